@@ -85,11 +85,6 @@ void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy)
 	auth_logins_refresh(auth);
 }
 
-void rp_auth_set_mailbox(struct rp_auth *auth, struct rp_mailbox *mailbox)
-{
-	auth->mailbox = mailbox;
-}
-
 uint32_t rp_auth_token_count(const struct rp_auth *auth)
 {
 	return auth->tokens.count;

@@ -25,7 +25,6 @@
 #include <service/rights.h>
 
 struct rp_auth;
-struct rp_mailbox;
 
 /**
  * Creates the module and loads the users and roles from the store.
@@ -78,12 +77,6 @@ void rp_auth_warn_about_administrators(const struct rp_auth *auth);
  * @param policy Borrowed until the next call. NULL, the initial value, allows everything.
  */
 void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy);
-
-/**
- * Sets the control thread's mailbox, which login.h needs. Call rp_auth_run() after running the
- * mailbox. Every login must have ended, and all mail must have run, before rp_auth_destroy().
- */
-void rp_auth_set_mailbox(struct rp_auth *auth, struct rp_mailbox *mailbox);
 
 /** Returns true if the prefix policy can refuse a call. */
 bool rp_auth_policy_is_active(const struct rp_auth *auth);

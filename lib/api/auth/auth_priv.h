@@ -135,11 +135,10 @@ struct rp_auth {
 	/** A digest of the password behind `root_hash`. Unlike the hash, it is equal on all nodes.
 	 */
 	uint64_t root_digest;
-	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
-	struct rp_list logins;	    /**< The logins that have succeeded (struct rp_login). */
-	uint64_t logins_expiry_ns;  /**< The time to look for logins whose JWT has expired. */
-	/** The number of logins in the mailbox. Any thread may change this field. */
-	_Atomic uint32_t logins_posted;
+	struct rp_list logins;	   /**< The logins that have succeeded (struct rp_login). */
+	uint64_t logins_expiry_ns; /**< The time to look for logins whose JWT has expired. */
+	/** The logins whose BEGIN is in flight. Any thread may change this field. */
+	_Atomic uint32_t logins_beginning;
 };
 
 /**

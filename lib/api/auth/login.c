@@ -3,8 +3,8 @@
 /*
  * Logins for the protocols that end on the shards; see login.h.
  *
- * Mail from one thread arrives in order. The control thread answers the end of a login with the
- * mail that frees the login, so no earlier mail can find the login freed.
+ * The messages from one thread arrive in order. The control thread responds to END with RELEASED,
+ * which frees the login, so no earlier message can find the login freed.
  */
 
 #include <stdatomic.h>
@@ -15,11 +15,12 @@
 #include <api/auth/login.h>
 #include <authpb/auth.pb-c.h>
 #include <base/util/alloc.h>
+#include <base/util/latest.h>
 
 #include "service_priv.h"
 
-/* The number of logins that may wait in the control thread's mailbox. */
-#define POSTED_MAX 4096
+/* The number of logins whose BEGIN may be on its way to the control thread. */
+#define BEGINNING_MAX 4096
 #define EXPIRY_SCAN_NS (100 * RP_NS_PER_MS)
 #define TEXT_NO_CREDENTIALS "ringpost: auth is on; connect with a user and a password"
 #define TEXT_REVOKED "ringpost: the user has been deleted or has a new password; log in again"
@@ -27,7 +28,8 @@
 
 struct rp_login {
 	struct rp_auth *auth;
-	struct rp_mailbox *home;
+	const struct rp_login_home *home;
+	struct rp_latest next_rights; /* From the control thread to the home. */
 
 	/* Only the home thread uses these fields. `fn` is NULL after rp_login_end(). */
 	rp_login_fn fn;
@@ -40,6 +42,7 @@ struct rp_login {
 	struct rp_api_login user;
 	uint64_t expiry_ns; /* The expiry of the client's JWT, or RP_NEVER. */
 	enum rp_login_status failure;
+	const char *failure_reason;
 	bool hashing;
 	size_t text_bytes;
 	char texts[];
@@ -47,28 +50,30 @@ struct rp_login {
 
 /* ---- The home thread ---- */
 
-static void on_rights(void *ctx, void *rights)
+static void send_to_control(struct rp_login *l, enum rp_login_event event)
 {
-	struct rp_login *l = ctx;
+	l->home->send_to_control(l->home->ctx, (struct rp_login_msg){event, l});
+}
 
+static void on_rights(struct rp_login *l)
+{
+	struct rp_rights *rights = rp_latest_take(&l->next_rights);
+
+	RP_ASSERT(rights != NULL);
 	if (l->fn)
 		l->fn(l->ctx, RP_LOGIN_OK, rights, NULL);
 	rp_rights_unref(l->rights);
 	l->rights = rights;
 }
 
-static void on_failure(void *ctx, void *reason)
+static void on_failed(struct rp_login *l)
 {
-	struct rp_login *l = ctx;
-
 	if (l->fn)
-		l->fn(l->ctx, l->failure, NULL, reason);
+		l->fn(l->ctx, l->failure, NULL, l->failure_reason);
 }
 
-static void on_released(void *ctx, void *unused)
+static void on_released(struct rp_login *l)
 {
-	struct rp_login *l = ctx;
-
 	rp_rights_unref(l->rights);
 	explicit_bzero(l->texts, l->text_bytes);
 	free(l);
@@ -76,11 +81,17 @@ static void on_released(void *ctx, void *unused)
 
 /* ---- The control thread ---- */
 
+static void send_to_home(struct rp_login *l, enum rp_login_event event)
+{
+	l->home->send_to_home(l->home->ctx, (struct rp_login_msg){event, l});
+}
+
 static void fail(struct rp_login *l, enum rp_login_status status, const char *reason)
 {
 	rp_list_unlink(&l->link);
 	l->failure = status;
-	rp_mailbox_post(l->home, on_failure, l, (void *)reason);
+	l->failure_reason = reason;
+	send_to_home(l, RP_LOGIN_EVENT_FAILED);
 }
 
 /* Sends the present rights of the login's user, or fails a login that is no longer valid. */
@@ -88,13 +99,20 @@ static void send_rights(struct rp_login *l)
 {
 	struct rp_auth *auth = l->auth;
 	struct auth_user *u = auth->enabled ? auth_user_find(auth, l->user.user) : NULL;
+	bool has_same_password = u && u->password_id == l->user.password_id;
+	struct rp_rights *rights, *unread;
 
-	if (auth->enabled && (!u || u->password_id != l->user.password_id))
+	if (auth->enabled && !has_same_password) {
 		fail(l, RP_LOGIN_DENIED, l->user.user[0] ? TEXT_REVOKED : TEXT_NO_CREDENTIALS);
+		return;
+	}
+	rights =
+		rp_rights_copy(auth_rights_of(auth, u, l->request.loopback), u ? l->user.user : "");
+	unread = rp_latest_put(&l->next_rights, rights);
+	if (unread)
+		rp_rights_unref(unread);
 	else
-		rp_mailbox_post(l->home, on_rights, l,
-			rp_rights_copy(auth_rights_of(auth, u, l->request.loopback),
-				u ? l->user.user : ""));
+		send_to_home(l, RP_LOGIN_EVENT_RIGHTS);
 }
 
 void auth_logins_refresh(struct rp_auth *auth)
@@ -191,13 +209,12 @@ static void check_token(struct rp_login *l)
 		refuse(l, "the token is invalid", t ? AUTH_TEXT_OLD_REVISION : AUTH_TEXT_BAD_TOKEN);
 }
 
-static void on_begin(void *ctx, void *unused)
+static void on_begin(struct rp_login *l)
 {
-	struct rp_login *l = ctx;
 	struct rp_auth *auth = l->auth;
 	const struct rp_api_backend *b = auth->rpc->backend;
 
-	atomic_fetch_sub(&auth->logins_posted, 1);
+	atomic_fetch_sub(&auth->logins_beginning, 1);
 	if (b->synced && !b->synced(b->ctx))
 		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_NOT_READY);
 	else if (!auth->enabled)
@@ -212,20 +229,18 @@ static void on_begin(void *ctx, void *unused)
 		fail(l, RP_LOGIN_DENIED, TEXT_NO_CREDENTIALS);
 }
 
-static void on_end(void *ctx, void *unused)
+static void on_end(struct rp_login *l)
 {
-	struct rp_login *l = ctx;
-
 	rp_list_unlink(&l->link);
 	if (l->hashing)
 		auth_hasher_detach_login(l->auth->hasher, l);
-	rp_mailbox_post(l->home, on_released, l, NULL);
+	send_to_home(l, RP_LOGIN_EVENT_RELEASED);
 }
 
 /* ---- Public functions ---- */
 
 struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
-	struct rp_mailbox *home, rp_login_fn fn, void *ctx)
+	const struct rp_login_home *home, rp_login_fn fn, void *ctx)
 {
 	struct rp_login_request r = *request;
 	const char **texts[] = {&r.user, &r.password, &r.token, &r.certificate_cn, &r.address};
@@ -233,8 +248,8 @@ struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_requ
 	size_t bytes = 0;
 	char *at;
 
-	if (atomic_fetch_add(&auth->logins_posted, 1) >= POSTED_MAX) {
-		atomic_fetch_sub(&auth->logins_posted, 1);
+	if (atomic_fetch_add(&auth->logins_beginning, 1) >= BEGINNING_MAX) {
+		atomic_fetch_sub(&auth->logins_beginning, 1);
 		return NULL;
 	}
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(texts); i++) {
@@ -255,7 +270,7 @@ struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_requ
 	}
 	l->request = r;
 	rp_list_init(&l->link);
-	rp_mailbox_post(auth->mailbox, on_begin, l, NULL);
+	send_to_control(l, RP_LOGIN_EVENT_BEGIN);
 	return l;
 }
 
@@ -264,7 +279,28 @@ void rp_login_end(struct rp_login *l)
 	if (!l)
 		return;
 	l->fn = NULL;
-	rp_mailbox_post(l->auth->mailbox, on_end, l, NULL);
+	send_to_control(l, RP_LOGIN_EVENT_END);
+}
+
+void rp_login_on_message(struct rp_login_msg msg)
+{
+	switch (msg.event) {
+	case RP_LOGIN_EVENT_BEGIN:
+		on_begin(msg.login);
+		break;
+	case RP_LOGIN_EVENT_END:
+		on_end(msg.login);
+		break;
+	case RP_LOGIN_EVENT_RIGHTS:
+		on_rights(msg.login);
+		break;
+	case RP_LOGIN_EVENT_FAILED:
+		on_failed(msg.login);
+		break;
+	case RP_LOGIN_EVENT_RELEASED:
+		on_released(msg.login);
+		break;
+	}
 }
 
 struct rp_rights *rp_login_trusted(void)

@@ -6,15 +6,28 @@
  *
  * The users and roles live on the control thread. A protocol starts a login on any thread, the
  * login's home. The control thread checks the credentials as the etcd API does, and sends the
- * client's rights (rights.h) to the home's mailbox. The control thread sends new rights after every
- * change to the users, the roles or the policies, until the protocol ends the login.
+ * client's rights (rights.h) to the home. The control thread sends new rights after every change to
+ * the users, the roles or the policies, until the protocol ends the login. A home that is behind
+ * gets only the latest rights.
+ *
+ * Every login must have ended, and all messages must have arrived, before rp_auth_destroy().
  */
 
+#include <api/auth/login_msg.h>
 #include <service/rights.h>
-#include <base/util/mailbox.h>
 
 struct rp_auth;
-struct rp_login;
+
+/**
+ * The path between a home thread and the control thread, which may be the same thread. Each
+ * function makes the other side call rp_login_on_message() later, and must keep the order and lose
+ * nothing.
+ */
+struct rp_login_home {
+	void (*send_to_control)(void *ctx, struct rp_login_msg msg);
+	void (*send_to_home)(void *ctx, struct rp_login_msg msg);
+	void *ctx;
+};
 
 /** The client's credentials, which are ignored while authentication is disabled. */
 struct rp_login_request {
@@ -49,17 +62,23 @@ typedef void (*rp_login_fn)(
  * Starts a login. `fn` never runs before this function has returned.
  *
  * @param request Copied.
- * @param home The mailbox of the calling thread.
+ * @param home The calling thread's path to the control thread. Borrowed until the login is freed.
  * @return The login, or NULL if too many logins are waiting for the control thread.
  */
 struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
-	struct rp_mailbox *home, rp_login_fn fn, void *ctx);
+	const struct rp_login_home *home, rp_login_fn fn, void *ctx);
 
 /**
  * Ends a login, whether or not the login has succeeded. No callback follows. Call this function on
  * the home thread, or on the control thread after the shards have stopped. `login` may be NULL.
  */
 void rp_login_end(struct rp_login *login);
+
+/**
+ * Handles a message on the thread that the message was sent to. The control thread must call
+ * rp_auth_run() afterwards.
+ */
+void rp_login_on_message(struct rp_login_msg msg);
 
 /**
  * Returns unrestricted rights for a program that embeds the node. The caller owns the reference.

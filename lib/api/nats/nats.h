@@ -23,7 +23,7 @@
 #include <queue/service.h>
 
 struct rp_auth;
-struct rp_mailbox;
+struct rp_login_home;
 struct rp_nats;
 struct rp_nats_conn;
 struct rp_tls_config;
@@ -107,8 +107,8 @@ struct rp_nats_config {
 	struct rp_nats_node *node;  /**< Must outlive the listener, as must the pointers below. */
 	struct rp_service *service; /**< The service of the listener's shard. */
 	struct rp_auth *auth;
-	struct rp_mailbox *mailbox; /**< The mailbox of the listener's shard. */
-	uint64_t uuid_seed;	    /**< A random number that differs for each shard and start. */
+	const struct rp_login_home *login_home; /**< The shard's path to the control thread. */
+	uint64_t uuid_seed; /**< A random number that differs for each shard and start. */
 	/** Starts a write. The owner calls rp_nats_write_done() later. */
 	void (*write)(void *ctx, struct rp_nats_write *write);
 	/**
@@ -118,8 +118,8 @@ struct rp_nats_config {
 	 */
 	void (*handshake)(void *ctx, struct rp_tls_session *session);
 	/**
-	 * Makes the thread of handshake() destroy a session, after the step that may be running.
-	 * That thread has allocated the session's memory, and freeing can take a millisecond.
+	 * Makes the owner destroy a session, after the step that may be running. The thread of
+	 * handshake() has allocated the session's memory, and freeing can take a millisecond.
 	 */
 	void (*release)(void *ctx, struct rp_tls_session *session);
 	/** Returns the settings in force for a queue; see rp_queues_policy(). */

@@ -7,6 +7,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
+#include <base/util/assert.h>
 #include <service/channel.h>
 
 #include <api/shm/session.h>
@@ -54,11 +55,18 @@ static void session_close(struct shm_session *s, enum rp_queue_close how)
 	rp_list_unlink(&s->unflushed);
 }
 
+static void send_to_control(struct shm_session *s, enum rp_shm_event event, const char *reason)
+{
+	const struct rp_shm_path *path = &s->poller->path;
+
+	path->send_to_control(path->ctx, (struct rp_shm_msg){event, s, reason});
+}
+
 /* Closes a session, and hands the session back to the control thread. */
 static void session_release(struct shm_session *s, enum rp_queue_close how)
 {
 	session_close(s, how);
-	rp_mailbox_post(s->poller->control, s->poller->owner_ops->released, s->owner, NULL);
+	send_to_control(s, RP_SHM_EVENT_RELEASED, NULL);
 }
 
 static void session_fail(struct shm_session *s, enum rp_queue_close how, const char *reason)
@@ -68,14 +76,15 @@ static void session_fail(struct shm_session *s, enum rp_queue_close how, const c
 		return;
 	}
 	session_close(s, how);
-	rp_mailbox_post(s->poller->control, s->poller->owner_ops->failed, s->owner, (void *)reason);
+	send_to_control(s, RP_SHM_EVENT_FAILED, reason);
 }
 
-void shm_on_attach(void *ctx, void *unused)
+/* ---- The control thread's messages ---- */
+
+static void on_attach(struct shm_session *s)
 {
 	/* An edge-triggered watch reports each write, although nobody resets the eventfd. */
 	struct epoll_event event = {.events = EPOLLIN | EPOLLET};
-	struct shm_session *s = ctx;
 
 	rp_list_init(&s->unflushed);
 	rp_list_init(&s->backlog);
@@ -87,10 +96,11 @@ void shm_on_attach(void *ctx, void *unused)
 		session_fail(s, RP_QUEUE_CLOSE_EVICTED, "the node cannot watch another descriptor");
 }
 
-void shm_on_rights(void *ctx, void *rights)
+static void on_rights(struct shm_session *s)
 {
-	struct shm_session *s = ctx;
+	struct rp_rights *rights = rp_latest_take(&s->next_rights);
 
+	RP_ASSERT(rights != NULL);
 	if (s->state == SHM_SESSION_CLOSED) {
 		rp_rights_unref(rights);
 		return;
@@ -102,25 +112,46 @@ void shm_on_rights(void *ctx, void *rights)
 	shm_requester_recheck(s);
 }
 
-void shm_on_hangup(void *ctx, void *unused)
+static void on_hangup(struct shm_session *s)
 {
-	struct shm_session *s = ctx;
-
 	if (s->state == SHM_SESSION_CLOSED)
 		session_release(s, RP_QUEUE_CLOSE_CRASHED);
 	else
 		s->state = SHM_SESSION_HUNG_UP;
 }
 
-void shm_on_evict(void *ctx, void *unused)
+static void on_drain(struct shm_poller *p)
 {
-	/* The client may still be running a job, so no other worker may get the job. */
-	session_release(ctx, RP_QUEUE_CLOSE_EVICTED);
+	enum shm_drain_change change = atomic_exchange(&p->drain_change, SHM_DRAIN_UNCHANGED);
+
+	RP_ASSERT(change != SHM_DRAIN_UNCHANGED);
+	p->draining = change == SHM_DRAIN_STARTED;
 }
 
-void shm_on_draining(void *ctx, void *on)
+void shm_poller_on_message(struct shm_poller *p, struct rp_shm_msg msg)
 {
-	((struct shm_poller *)ctx)->draining = on != NULL;
+	switch (msg.event) {
+	case RP_SHM_EVENT_ATTACH:
+		on_attach(msg.session);
+		return;
+	case RP_SHM_EVENT_RIGHTS:
+		on_rights(msg.session);
+		return;
+	case RP_SHM_EVENT_HANGUP:
+		on_hangup(msg.session);
+		return;
+	case RP_SHM_EVENT_EVICT:
+		/* The client may still be running a job, so no other worker may get the job. */
+		session_release(msg.session, RP_QUEUE_CLOSE_EVICTED);
+		return;
+	case RP_SHM_EVENT_DRAIN:
+		on_drain(p);
+		return;
+	case RP_SHM_EVENT_FAILED:
+	case RP_SHM_EVENT_RELEASED:
+		break;
+	}
+	RP_ASSERT(!"this event is never sent to a shard");
 }
 
 /* ---- The hooks ---- */
@@ -277,9 +308,8 @@ static void sleep_end(void *ctx, bool readable)
 
 /* ---- The poller ---- */
 
-struct shm_poller *shm_poller_create(struct rp_service *service, struct rp_mailbox *mailbox,
-	struct rp_mailbox *control, const struct shm_owner_ops *owner_ops,
-	struct rp_protocol *protocol)
+struct shm_poller *shm_poller_create(
+	struct rp_service *service, const struct rp_shm_path *path, struct rp_protocol *protocol)
 {
 	struct shm_poller *p = calloc(1, sizeof(*p));
 
@@ -291,9 +321,7 @@ struct shm_poller *shm_poller_create(struct rp_service *service, struct rp_mailb
 		return NULL;
 	}
 	p->service = service;
-	p->mailbox = mailbox;
-	p->control = control;
-	p->owner_ops = owner_ops;
+	p->path = *path;
 	rp_slab_init(&p->slab);
 	rp_list_init(&p->sessions);
 	rp_list_init(&p->unflushed);

@@ -30,7 +30,7 @@ enum shm_connection_state {
 	SHM_CONNECTION_HELLO,	/**< The node waits for the hello. */
 	SHM_CONNECTION_LOGIN,	/**< The credentials are being checked. */
 	SHM_CONNECTION_SERVING, /**< A shard has the session. */
-	/** The shard has been told to close the session, and no further mail may be sent to it. */
+	/** The shard has been told to close the session, and gets no further message about it. */
 	SHM_CONNECTION_CLOSING,
 	/** The shard is done. The memory stays intact until the client has closed its socket. */
 	SHM_CONNECTION_RELEASED,
@@ -78,6 +78,11 @@ static void log_connection(struct shm_connection *c, const char *what, const cha
 		    rp_loop_now_ns(shm->config.loop)))
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "%s the client at %s: %s", what, c->address,
 			reason);
+}
+
+static void send_to_shard(struct shm_poller *p, enum rp_shm_event event, struct shm_session *s)
+{
+	p->path.send_to_shard(p->path.ctx, (struct rp_shm_msg){.event = event, .session = s});
 }
 
 /* ---- The end of a connection ---- */
@@ -132,12 +137,12 @@ static void refuse(struct shm_connection *c, enum rp_client_status status, const
 	connection_finish(c);
 }
 
-/* Sends the shard the last mail for the connection's session. */
-static void begin_close(struct shm_connection *c, rp_mailbox_fn last_mail)
+/* Sends the shard the last message for the connection's session. */
+static void begin_close(struct shm_connection *c, enum rp_shm_event last_event)
 {
 	c->state = SHM_CONNECTION_CLOSING;
 	end_login(c);
-	rp_mailbox_post(c->session->poller->mailbox, last_mail, c->session, NULL);
+	send_to_shard(c->session->poller, last_event, c->session);
 }
 
 static void say_goodbye(struct shm_connection *c, const char *reason)
@@ -147,31 +152,34 @@ static void say_goodbye(struct shm_connection *c, const char *reason)
 	shutdown(c->socket, SHUT_WR);
 }
 
-static void evict(void *connection, void *reason)
+static void evict(struct shm_connection *c, const char *reason)
 {
-	struct shm_connection *c = connection;
-
 	if (c->state != SHM_CONNECTION_SERVING)
 		return;
 	log_connection(c, "disconnected", reason);
 	say_goodbye(c, reason);
-	begin_close(c, shm_on_evict);
+	begin_close(c, RP_SHM_EVENT_EVICT);
 }
 
-static void on_released(void *connection, void *unused)
+static void on_released(struct shm_connection *c)
 {
-	struct shm_connection *c = connection;
-
 	c->shm->sessions[c->shard]--;
 	c->state = SHM_CONNECTION_RELEASED;
 	if (!c->watch.loop)
 		connection_finish(c);
 }
 
-static const struct shm_owner_ops owner_ops = {
-	.failed = evict,
-	.released = on_released,
-};
+void rp_shm_on_control(struct rp_shm_msg msg)
+{
+	struct shm_connection *c = msg.session->owner;
+
+	if (msg.event == RP_SHM_EVENT_FAILED) {
+		evict(c, msg.reason);
+		return;
+	}
+	RP_ASSERT(msg.event == RP_SHM_EVENT_RELEASED);
+	on_released(c);
+}
 
 /* ---- The start of a connection ---- */
 
@@ -216,7 +224,7 @@ static int serve(struct shm_connection *c)
 	shm->accepted++;
 	c->state = SHM_CONNECTION_SERVING;
 	rp_loop_timer_cancel(&c->timer);
-	rp_mailbox_post(s->poller->mailbox, shm_on_attach, s, NULL);
+	send_to_shard(s->poller, RP_SHM_EVENT_ATTACH, s);
 	return 0;
 }
 
@@ -251,6 +259,16 @@ static void admit(struct shm_connection *c)
 	refuse(c, RP_CLIENT_UNAVAILABLE, fault);
 }
 
+static void send_rights(struct shm_session *s, struct rp_rights *rights)
+{
+	struct rp_rights *unread = rp_latest_put(&s->next_rights, rp_rights_ref(rights));
+
+	if (unread)
+		rp_rights_unref(unread);
+	else
+		send_to_shard(s->poller, RP_SHM_EVENT_RIGHTS, s);
+}
+
 static void on_login(
 	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason)
 {
@@ -262,7 +280,7 @@ static void on_login(
 		return;
 	}
 	if (status != RP_LOGIN_OK) {
-		evict(c, (void *)reason);
+		evict(c, reason);
 		return;
 	}
 	rp_rights_unref(c->rights);
@@ -271,8 +289,7 @@ static void on_login(
 		admit(c);
 		return;
 	}
-	rp_mailbox_post(
-		c->session->poller->mailbox, shm_on_rights, c->session, rp_rights_ref(rights));
+	send_rights(c->session, rights);
 }
 
 /* Finds the four strings of a hello. Returns false if the hello is malformed. */
@@ -313,7 +330,7 @@ static void read_hello(struct shm_connection *c)
 			.address = c->address,
 			.source = c->uid,
 			.loopback = true},
-		c->shm->config.mailbox, on_login, c);
+		c->shm->config.login_home, on_login, c);
 	explicit_bzero(bytes, (size_t)n);
 	if (!c->login)
 		refuse(c, RP_CLIENT_UNAVAILABLE, "too many clients are logging in; try again");
@@ -329,7 +346,7 @@ static void on_socket(void *ctx, uint32_t events)
 	}
 	rp_loop_fd_remove(&c->watch);
 	if (c->state == SHM_CONNECTION_SERVING)
-		begin_close(c, shm_on_hangup);
+		begin_close(c, RP_SHM_EVENT_HANGUP);
 	else if (c->state != SHM_CONNECTION_CLOSING)
 		connection_finish(c);
 }
@@ -472,17 +489,21 @@ struct rp_shm *rp_shm_create(const struct rp_shm_config *config)
 	return shm;
 }
 
-int rp_shm_add_shard(struct rp_shm *shm, struct rp_service *service, struct rp_mailbox *mailbox,
+int rp_shm_add_shard(struct rp_shm *shm, struct rp_service *service, const struct rp_shm_path *path,
 	struct rp_protocol *protocol)
 {
-	struct shm_poller *p =
-		shm_poller_create(service, mailbox, shm->config.mailbox, &owner_ops, protocol);
+	struct shm_poller *p = shm_poller_create(service, path, protocol);
 
 	if (!p)
 		return -errno;
 	p->backlog_bytes_max = shm->config.limits.backlog_bytes / shm->config.shards;
 	shm->pollers[shm->poller_count++] = p;
 	return 0;
+}
+
+void rp_shm_on_shard(struct rp_shm *shm, uint32_t shard, struct rp_shm_msg msg)
+{
+	shm_poller_on_message(shm->pollers[shard], msg);
 }
 
 void rp_shm_destroy(struct rp_shm *shm)
@@ -516,10 +537,15 @@ void rp_shm_set_limits(struct rp_shm *shm, const struct rp_shm_limits *limits)
 
 void rp_shm_set_draining(struct rp_shm *shm, bool draining)
 {
+	enum shm_drain_change change = draining ? SHM_DRAIN_STARTED : SHM_DRAIN_ENDED;
+
 	for (uint32_t i = 0; i < shm->poller_count; i++) {
 		struct shm_poller *p = shm->pollers[i];
+		enum shm_drain_change unread = atomic_exchange(&p->drain_change, change);
 
-		rp_mailbox_post(p->mailbox, shm_on_draining, p, draining ? p : NULL);
+		/* Otherwise, the message for the unread change is still on its way. */
+		if (unread == SHM_DRAIN_UNCHANGED)
+			send_to_shard(p, RP_SHM_EVENT_DRAIN, NULL);
 	}
 }
 

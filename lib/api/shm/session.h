@@ -17,6 +17,7 @@
  */
 
 #include <api/shm/shm.h>
+#include <base/util/latest.h>
 #include <base/util/list.h>
 #include <base/util/slab.h>
 #include <client/client.h>
@@ -40,17 +41,17 @@
 struct shm_session;
 struct shm_submitted;
 
-/** The functions that a shard posts to the control thread. Their `ctx` is the session's owner. */
-struct shm_owner_ops {
-	rp_mailbox_fn failed;	/**< The shard has closed the session. `arg` is a static text. */
-	rp_mailbox_fn released; /**< Answers shm_on_hangup() or shm_on_evict(). No mail follows. */
+/** A change of the drain state that the shard has not seen yet. */
+enum shm_drain_change {
+	SHM_DRAIN_UNCHANGED,
+	SHM_DRAIN_STARTED,
+	SHM_DRAIN_ENDED,
 };
 
 /** The server's state on one shard. */
 struct shm_poller {
 	struct rp_service *service;
-	struct rp_mailbox *mailbox, *control;
-	const struct shm_owner_ops *owner_ops;
+	struct rp_shm_path path;
 	int epoll; /**< The doorbells. The shard never reads a doorbell, which the client shares. */
 	uint64_t now_ns;
 	bool draining;
@@ -66,6 +67,9 @@ struct shm_poller {
 	uint32_t spare_count;
 	/** The copy of the present request's body, unless the request is large. */
 	_Alignas(16) uint8_t scratch[SHM_BATCH_BYTES_MAX];
+
+	/** The control thread sets the latest change, and the shard resets the field. */
+	_Atomic enum shm_drain_change drain_change;
 
 	/* The control thread also uses the fields below. Each has one writer. */
 	_Atomic uint64_t backlog_bytes, backlog_bytes_max;
@@ -131,10 +135,11 @@ enum shm_session_state {
 /** The control thread fills in the first group of fields. The shard then owns the session. */
 struct shm_session {
 	struct shm_map map;
-	int socket, doorbell; /**< Both stay open until the owner has received `released`. */
+	int socket, doorbell; /**< Both stay open until the control thread receives RELEASED. */
 	struct shm_poller *poller;
 	void *owner;
 	struct rp_rights *rights;
+	struct rp_latest next_rights;	  /**< The control thread puts later rights here. */
 	_Atomic uint32_t *user_consumers; /**< Shared by the user's sessions on all shards. */
 	struct rp_client_info client;
 	bool trusted; /**< The client belongs to a program that embeds the node. */
@@ -327,25 +332,11 @@ int64_t shm_requests_run(struct shm_session *s, uint64_t budget);
 
 /** Creates a poller, and fills in the hooks for its shard. Returns NULL and sets errno on failure.
  */
-struct shm_poller *shm_poller_create(struct rp_service *service, struct rp_mailbox *mailbox,
-	struct rp_mailbox *control, const struct shm_owner_ops *owner_ops,
-	struct rp_protocol *protocol);
+struct shm_poller *shm_poller_create(
+	struct rp_service *service, const struct rp_shm_path *path, struct rp_protocol *protocol);
 
 /** Closes the sessions and frees the poller, without calling the queues of the stopped shard. */
 void shm_poller_destroy(struct shm_poller *p);
 
-/*
- * The control thread posts the functions below to the shard. `ctx` is the session, except for
- * shm_on_draining(). The last mail for a session is shm_on_hangup() or shm_on_evict().
- */
-
-/** Starts to serve the session. */
-void shm_on_attach(void *ctx, void *unused);
-/** Replaces the session's rights. The session takes over the reference. */
-void shm_on_rights(void *ctx, void *rights);
-/** Executes the last requests of a client that has gone, and then closes the session. */
-void shm_on_hangup(void *ctx, void *unused);
-/** Closes the session of a client that may still be running. */
-void shm_on_evict(void *ctx, void *unused);
-/** Starts a drain if `on` is not NULL, and otherwise ends the drain. `ctx` is the poller. */
-void shm_on_draining(void *ctx, void *on);
+/** Handles a message from the control thread. */
+void shm_poller_on_message(struct shm_poller *p, struct rp_shm_msg msg);

@@ -9,13 +9,14 @@
  *
  *   1. Call rp_shm_create(), and rp_shm_add_shard() for each shard before the shards start.
  *   2. Call rp_shm_listen(), rp_shm_connect_local() or both.
- *   3. After the shards have stopped, run all mailboxes and call rp_shm_destroy().
+ *   3. After the shards have stopped, deliver all messages and call rp_shm_destroy().
  *
- * All functions run on the control thread.
+ * All functions run on the control thread, except rp_shm_on_shard().
  */
 
 #include <api/auth/login.h>
 #include <api/shm/counters.h>
+#include <api/shm/message.h>
 #include <base/loop/loop.h>
 #include <queue/protocol.h>
 #include <queue/service.h>
@@ -29,11 +30,20 @@ struct rp_shm_limits {
 	uint32_t value_bytes_max; /**< Determines the ring size of later connections. */
 };
 
+/** The path between the control thread and one shard, which keeps the order and loses nothing. */
+struct rp_shm_path {
+	/** Makes the shard call rp_shm_on_shard() later. */
+	void (*send_to_shard)(void *ctx, struct rp_shm_msg msg);
+	/** Runs on the shard, and makes the control thread call rp_shm_on_control() later. */
+	void (*send_to_control)(void *ctx, struct rp_shm_msg msg);
+	void *ctx;
+};
+
 /** The objects that the fields point to must outlive the server. */
 struct rp_shm_config {
 	struct rp_loop *loop;
-	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
 	struct rp_auth *auth;
+	const struct rp_login_home *login_home; /**< The home of the control thread's logins. */
 	uint32_t shards;
 	struct rp_shm_limits limits;
 };
@@ -54,12 +64,19 @@ void rp_shm_destroy(struct rp_shm *shm);
 /**
  * Creates the server's state for the next shard.
  *
- * @param service, mailbox The shard's service and mailbox, which must outlive the server.
+ * @param service The shard's service, which must outlive the server.
+ * @param path Copied.
  * @param protocol Receives the hooks for the shard's loop.
  * @return 0 or -errno.
  */
-int rp_shm_add_shard(struct rp_shm *shm, struct rp_service *service, struct rp_mailbox *mailbox,
+int rp_shm_add_shard(struct rp_shm *shm, struct rp_service *service, const struct rp_shm_path *path,
 	struct rp_protocol *protocol);
+
+/** Handles a message from a shard. */
+void rp_shm_on_control(struct rp_shm_msg msg);
+
+/** Handles a message from the control thread. This function runs on the shard `shard`. */
+void rp_shm_on_shard(struct rp_shm *shm, uint32_t shard, struct rp_shm_msg msg);
 
 /** Listens on the unix socket `path`, and replaces a dead node's socket. Returns 0 or -errno. */
 int rp_shm_listen(struct rp_shm *shm, const char *path);

@@ -265,10 +265,11 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 	ctl->listeners = control_listeners_create(env, ctl->services, ctl->tls);
 	ctl->client = control_local_client_create(
 		env, ctl->host, raft, ctl->stores, ctl->phase, ctl->catalog, ctl->writer);
+	ctl->logins = control_logins_create(env, ctl->host);
 	ctl->nats = control_nats_create(env, ctl->host, raft, ctl->phase, ctl->services, ctl->tls,
-		ctl->members, ctl->catalog, ctl->writer, ctl->durable);
+		ctl->members, ctl->catalog, ctl->writer, ctl->durable, ctl->logins);
 	ctl->rmb = control_rmb_create(env, ctl->host, ctl->phase, ctl->client);
-	ctl->shm = control_shm_create(env, ctl->phase, ctl->services);
+	ctl->shm = control_shm_create(env, ctl->host, ctl->phase, ctl->services, ctl->logins);
 	ctl->sinks =
 		control_sinks_create(env, ctl->host, raft, ctl->stores, ctl->writer, ctl->client);
 	ctl->health = control_health_create(env, ctl->host, raft, ctl->phase, ctl->services,
@@ -337,6 +338,7 @@ static void list_components(struct rp_control *ctl)
 		 */
 		{&control_listeners_component, ctl->listeners},
 		/* Users of the broker and the services. */
+		{&control_logins_component, ctl->logins},
 		{&control_shm_component, ctl->shm},
 		{&control_peers_component, ctl->peers},
 		{&control_local_client_component, ctl->client},
@@ -365,7 +367,7 @@ void control_disassemble(struct rp_control *ctl)
 		ctl->peer_service, ctl->listeners, ctl->client, ctl->nats, ctl->rmb, ctl->shm,
 		ctl->sinks, ctl->health, ctl->etcd_backend, ctl->metrics, ctl->prometheus,
 		ctl->telemetry, ctl->drain, ctl->stop, ctl->reload, ctl->housekeeping,
-		ctl->admin_backend};
+		ctl->admin_backend, ctl->logins};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(all); i++)
 		free(all[i]);

@@ -59,6 +59,7 @@ struct rp_control {
 	struct control_peer_service *peer_service;
 	struct control_listeners *listeners;
 	struct control_local_client *client;
+	struct control_logins *logins;
 	struct control_nats *nats;
 	struct control_rmb *rmb;
 	struct control_shm *shm;

@@ -30,6 +30,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <api/auth/login_msg.h>
+#include <api/shm/message.h>
 #include <base/util/units.h>
 #include <cluster/link/link.h>
 #include <model/record.h>
@@ -42,6 +44,7 @@ struct rp_catalog;
 struct rp_engine_snapshot;
 struct rp_impair_spec;
 struct rp_nats_block;
+struct rp_nats_write;
 struct rp_tap_config;
 struct rp_tls_config;
 struct rte_mbuf;
@@ -366,6 +369,21 @@ struct rp_ring_nats_socket {
 	int fd;
 };
 
+/**
+ * NATS_WRITE asks the control thread to write changes of definitions, and borrows `write` until
+ * NATS_WRITTEN. That response carries the arguments of rp_nats_write_done(); bytes: the reason,
+ * with a NUL.
+ */
+struct rp_ring_nats_write {
+	struct rp_nats_write *write;
+	int rc;
+};
+
+/** TLS_STEP_DONE returns a lent TLS session from the handshake thread to its shard. */
+struct rp_ring_tls_step_done {
+	int rc; /**< The result of rp_tls_handshake(). */
+};
+
 /* ---- The message ---- */
 
 /**
@@ -459,7 +477,14 @@ enum rp_ring_send_flags {
 	X(CATALOG_APPLIED)   /* catalog; one for each SET_CATALOG */                               \
 	                                                                                           \
 	/* Client protocols. */                                                                    \
-	X(NATS_SOCKET)       /* nats_socket; CONTROL_NATS_DEALT_MAX for the node */
+	X(LOGIN)             /* login; one of each event for each login */                         \
+	X(SHM)               /* shm; one of each event for each session */                         \
+	X(NATS_SOCKET)       /* nats_socket; CONTROL_NATS_DEALT_MAX for the node */                \
+	X(NATS_SETTINGS)     /* announces a value in a struct rp_latest; one for each shard */     \
+	X(NATS_TLS)          /* announces a value in a struct rp_latest; one for each shard */     \
+	X(NATS_WRITE)        /* nats_write; one for each shard */                                  \
+	X(NATS_WRITTEN)      /* nats_written; one for each shard */                                \
+	X(TLS_STEP_DONE)     /* tls_step_done; one for each shard, on its helper ring */
 /* clang-format on */
 
 enum rp_ring_msg_type {
@@ -528,7 +553,11 @@ struct rp_ring_msg {
 		struct rp_ring_catalog catalog;
 
 		/* Client protocols. */
+		struct rp_login_msg login;
+		struct rp_shm_msg shm;
 		struct rp_ring_nats_socket nats_socket;
+		struct rp_ring_nats_write nats_write, nats_written;
+		struct rp_ring_tls_step_done tls_step_done;
 	};
 };
 _Static_assert(sizeof(struct rp_ring_msg) == 128, "a ring slot is two cache lines");

@@ -337,3 +337,26 @@ def test_tls_is_mandatory_and_a_certificate_names_a_user(start, ca):
     wait_until("the new certificate is in use", lambda: "second" in str(
         Client(node.nats, tls=ca.context("root")).sock.getpeercert()["subject"]))
     assert c.depth("s") == 0
+
+
+def test_a_node_stops_cleanly_amid_a_crowd_of_handshakes_and_logins(start, ca):
+    """Accepted sockets, lent TLS sessions and logins are all on their way between threads when the shards stop."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    ca.issue("root")
+    node, = start(make_auth_cluster(1, "tls: true", tls=ca.server_options(ca_file=ca.cert, client_cert_auth=True))).nodes
+    context, logged_in = ca.context("root"), []
+
+    def log_in_until_refused():
+        with contextlib.suppress(OSError, Closed, ValueError):
+            for _ in range(10000):
+                Client(node.nats, tls=context).close()
+                logged_in.append(True)
+
+    with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(32) as pool:
+        crowd = [pool.submit(log_in_until_refused) for _ in range(32)]
+        wait_until("the crowd is logging in", lambda: len(logged_in) >= 100)
+        for _ in range(1000):
+            stack.enter_context(dial(node, "127.0.0.5"))
+        assert node.stop() == 0
+    for client in crowd:
+        client.result()

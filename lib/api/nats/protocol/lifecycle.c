@@ -284,7 +284,7 @@ void nats_session_connect(struct rp_nats_conn *conn, struct rp_span text)
 		nats_session_fail(conn, &nats->counters.protocol_errors,
 			"Parser Error: CONNECT needs a JSON object");
 	else if (!(conn->login = rp_login_begin(
-			   nats->config.auth, &request, nats->config.mailbox, on_login, conn)))
+			   nats->config.auth, &request, nats->config.login_home, on_login, conn)))
 		nats_session_fail(
 			conn, &nats->counters.refusals, "too many logins are waiting; retry");
 	else

@@ -5,8 +5,6 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <pthread.h>
-#include <semaphore.h>
 #include <sys/epoll.h>
 #include <sys/random.h>
 #include <sys/resource.h>
@@ -18,8 +16,11 @@
 #include <api/nats/tcp.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
+#include <base/util/latest.h>
 #include <base/util/log.h>
 #include <model/subject.h>
+#include <node/control/clients/handshaker.h>
+#include <node/control/clients/logins.h>
 #include <node/control/clients/nats.h>
 #include <node/control/core/server_limits.h>
 #include <node/control/raft/durable.h>
@@ -32,12 +33,16 @@
 /* A shard greets this many new clients in a loop iteration, each with three system calls. */
 #define GREETINGS_MAX 4
 #define ACCEPT_PAUSE_NS (2 * RP_NS_PER_MS)
+/* The requests of one shard that can wait for the handshake thread. */
+#define HANDSHAKER_SLOTS 4095
 
-/* The listener of one shard. After the start, only the shard uses `nats` and the later fields. */
+/* The listener of one shard. After the start, only the shard uses `engine` and the later fields. */
 struct nats_shard {
 	const struct rp_queues *queues;
 	struct control_nats *owner;
-	struct rp_mailbox *mailbox;
+	uint32_t index;
+	struct rp_latest next_settings, next_tls; /* From the control thread to the shard. */
+	struct rp_engine *engine;
 	struct rp_nats *nats;
 	struct rp_nats_tcp tcp;
 	int epoll_fd; /* -1 unless the listener uses kernel sockets. */
@@ -51,15 +56,6 @@ struct nats_acceptor {
 	struct rp_loop_fd watch;
 };
 
-/* The thread that computes the TLS handshakes. Each shard has at most one step in the mailbox. */
-struct nats_handshaker {
-	pthread_t thread;
-	struct rp_mailbox mailbox;
-	sem_t has_mail;
-	bool started;
-	bool stopping; /* Only the thread uses this field. */
-};
-
 struct control_nats {
 	struct control_env *env;
 	struct control_broker_host *host;
@@ -71,8 +67,14 @@ struct control_nats {
 	struct control_members *members;
 	struct control_catalog *catalog;
 	struct control_writer *writer;
+	struct control_logins *logins;
 
 	bool is_enabled; /* The other fields are unused without a listener. */
+	/*
+	 * While this flag is false, the shards do not run, and the control thread configures their
+	 * listeners directly. A client of a DPDK port could arrive before a message.
+	 */
+	bool has_started;
 	struct rp_nats_node node;
 	struct nats_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count, next_shard;
@@ -80,19 +82,19 @@ struct control_nats {
 	uint32_t acceptor_count;
 	struct rp_loop_timer accept_timer;
 	_Atomic uint32_t dealt;
-	struct nats_handshaker handshaker;
+	struct control_handshaker *handshaker; /* NULL without TLS. */
 
 	struct rp_kv_hook hook, raft_hook;
 	struct rp_list writes;	   /* The proposals without a result. */
 	uint64_t proposed_version; /* The catalog's version when the last proposal was made. */
-	struct rp_list parked; /* The proposals that wait until that proposal has been applied. */
+	struct rp_list deferred; /* The proposals that wait until that proposal has been applied. */
 
 	struct rp_nats_settings settings; /* The value that was last sent. */
 	uint64_t tls_stamp;		  /* The certificates that the shards have. */
 	struct rp_loop_timer update_timer;
 };
 
-/* A write of definitions, which travels from a shard to the store and back. */
+/* A shard's write of definitions, from its arrival until its result. */
 struct nats_proposal {
 	struct rp_list link;
 	struct nats_shard *shard;
@@ -146,122 +148,112 @@ static void shard_sleep_end(void *ctx, bool readable)
 	rp_nats_set_time(((struct nats_shard *)ctx)->nats, rp_loop_clock_ns());
 }
 
-static void shard_on_socket(void *ctx, void *fd)
+static void shard_on_socket(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct nats_shard *s = ctx;
 
-	s->arrivals[s->arrived++ % CONTROL_NATS_DEALT_MAX] = (int)(intptr_t)fd;
+	RP_ASSERT(s->arrived - s->greeted < CONTROL_NATS_DEALT_MAX);
+	s->arrivals[s->arrived % CONTROL_NATS_DEALT_MAX] = m->nats_socket.fd;
+	s->arrived++;
 }
 
-static void shard_on_settings(void *nats, void *settings)
+static void shard_on_settings(
+	void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	rp_nats_configure(nats, settings);
+	struct nats_shard *s = ctx;
+	struct rp_nats_settings *settings = rp_latest_take(&s->next_settings);
+
+	RP_ASSERT(settings != NULL);
+	rp_nats_configure(s->nats, settings);
 	free(settings);
 }
 
-static void shard_on_tls(void *nats, void *tls)
-{
-	rp_nats_set_tls(nats, tls);
-}
-
-static void shard_on_written(void *ctx, void *unused)
-{
-	struct nats_proposal *p = ctx;
-
-	rp_nats_write_done(p->write, p->rc, p->reason);
-	free(p);
-}
-
-static void shard_on_handshake(void *nats, void *rc)
-{
-	rp_nats_handshake_done(nats, (int)(intptr_t)rc);
-}
-
-/* ---- The thread for TLS handshakes ---- */
-
-static void handshaker_on_session(void *ctx, void *session)
+static void shard_on_tls(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct nats_shard *s = ctx;
+	struct rp_tls_config *tls = rp_latest_take(&s->next_tls);
 
-	rp_mailbox_post(s->mailbox, shard_on_handshake, s->nats,
-		(void *)(intptr_t)rp_tls_handshake(session));
+	RP_ASSERT(tls != NULL);
+	rp_nats_set_tls(s->nats, tls);
 }
 
-static void handshaker_on_release(void *unused, void *session)
+static void shard_write(void *ctx, struct rp_nats_write *write)
 {
-	rp_tls_session_destroy(session);
+	struct nats_shard *s = ctx;
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_NATS_WRITE, .nats_write.write = write};
+
+	rp_engine_send(s->engine, RP_ENGINE_CONTROL, &m);
 }
 
-static void handshaker_on_stop(void *ctx, void *unused)
+static void shard_on_written(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	((struct nats_handshaker *)ctx)->stopping = true;
+	const char *reason = (const char *)m->bytes->data;
+
+	rp_nats_write_done(m->nats_written.write, m->nats_written.rc, reason);
+	rp_ring_msg_free(m);
 }
 
-static void handshaker_wake(void *has_mail)
-{
-	sem_post(has_mail);
-}
-
-static void *handshaker_main(void *ctx)
-{
-	struct nats_handshaker *h = ctx;
-
-	while (!h->stopping) {
-		sem_wait(&h->has_mail);
-		rp_mailbox_run(&h->mailbox);
-	}
-	return NULL;
-}
-
-/* Starts the thread on the CPUs of the control thread. Returns 0 or -errno. */
-static int handshaker_start(struct nats_handshaker *h, struct control_error *error)
-{
-	int rc;
-
-	sem_init(&h->has_mail, 0, 0);
-	h->mailbox = (struct rp_mailbox){.wake = handshaker_wake, .ctx = &h->has_mail};
-	rc = pthread_create(&h->thread, NULL, handshaker_main, h);
-	h->started = rc == 0;
-	if (h->started)
-		pthread_setname_np(h->thread, "ringpost-tls");
-	else
-		snprintf(error->text, error->size,
-			"nats.tls: cannot start the thread for handshakes: %s; raise the limit on tasks",
-			strerror(rc));
-	return -rc;
-}
-
-/* Ends the thread after the shards have stopped, and returns the lent sessions to the listeners. */
-static void handshaker_stop(struct control_nats *n)
-{
-	struct nats_handshaker *h = &n->handshaker;
-
-	if (!h->started)
-		return;
-	rp_mailbox_post(&h->mailbox, handshaker_on_stop, h, NULL);
-	pthread_join(h->thread, NULL);
-	sem_destroy(&h->has_mail);
-	h->started = false;
-	control_env_run_mail(n->env);
-}
-
-/* Runs on a shard. */
 static void shard_handshake(void *ctx, struct rp_tls_session *session)
 {
 	struct nats_shard *s = ctx;
 
-	rp_mailbox_post(&s->owner->handshaker.mailbox, handshaker_on_session, s, session);
+	control_handshaker_step(s->owner->handshaker, s->index, session);
 }
 
-/* Runs on a shard, or on the control thread after the shards have stopped. */
+static void shard_on_step_done(
+	void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	struct nats_shard *s = ctx;
+
+	control_handshaker_step_done(s->owner->handshaker, s->index);
+	rp_nats_handshake_done(s->nats, m->tls_step_done.rc);
+}
+
 static void shard_release(void *ctx, struct rp_tls_session *session)
 {
-	struct nats_handshaker *h = &((struct nats_shard *)ctx)->owner->handshaker;
+	struct nats_shard *s = ctx;
 
-	if (h->started)
-		rp_mailbox_post(&h->mailbox, handshaker_on_release, NULL, session);
+	control_handshaker_release(s->owner->handshaker, s->index, session);
+}
+
+/* ---- To a shard ---- */
+
+static void send_to_shard(struct nats_shard *s, const struct rp_ring_msg *m)
+{
+	rp_broker_send(control_broker(s->owner->host), s->index, m);
+}
+
+static void send_settings_to_shard(struct nats_shard *s, const struct rp_nats_settings *settings)
+{
+	struct rp_nats_settings *copy, *unread;
+
+	if (!s->owner->has_started) {
+		rp_nats_configure(s->nats, settings);
+		return;
+	}
+	copy = rp_malloc(sizeof(*copy));
+	*copy = *settings;
+	unread = rp_latest_put(&s->next_settings, copy);
+	if (unread)
+		free(unread);
 	else
-		rp_tls_session_destroy(session);
+		send_to_shard(s, &(struct rp_ring_msg){.type = RP_RING_MSG_NATS_SETTINGS});
+}
+
+/* The shard takes over the reference to `tls`. */
+static void send_tls_to_shard(struct nats_shard *s, struct rp_tls_config *tls)
+{
+	struct rp_tls_config *unread;
+
+	if (!s->owner->has_started) {
+		rp_nats_set_tls(s->nats, tls);
+		return;
+	}
+	unread = rp_latest_put(&s->next_tls, tls);
+	if (unread)
+		rp_tls_config_unref(unread);
+	else
+		send_to_shard(s, &(struct rp_ring_msg){.type = RP_RING_MSG_NATS_TLS});
 }
 
 /* ---- Definitions ---- */
@@ -276,11 +268,20 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 		rp_loop_timer_in(n->env->loop, &n->update_timer, 0);
 }
 
-/* Reports the outcome of a write to its shard, after the definitions that the outcome rests on. */
+/*
+ * Reports the outcome of a write to its shard, after the definitions that the outcome rests on, and
+ * frees the proposal.
+ */
 static void proposal_finish(struct nats_proposal *p)
 {
+	const struct rp_span reason = {(const uint8_t *)p->reason, strlen(p->reason) + 1};
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_NATS_WRITTEN,
+		.bytes = rp_ring_bytes_join(&reason, 1),
+		.nats_written = {.write = p->write, .rc = p->rc}};
+
 	control_catalog_publish(p->shard->owner->catalog);
-	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
+	send_to_shard(p->shard, &m);
+	free(p);
 }
 
 static void propose(struct nats_proposal *p);
@@ -289,10 +290,10 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 {
 	struct nats_proposal *p = ctx;
 	const struct rp_catalog *catalog = control_catalog_current(p->shard->owner->catalog);
-	struct rp_list parked, *link;
+	struct rp_list deferred, *link;
 
-	rp_list_init(&parked);
-	rp_list_splice_back(&parked, &p->shard->owner->parked);
+	rp_list_init(&deferred);
+	rp_list_splice_back(&deferred, &p->shard->owner->deferred);
 	if (status == RP_GRPC_INVALID_ARGUMENT && p->write->version < catalog->stream_version) {
 		/* The shard finds the conflict with the newer definitions, and knows its error
 		 * code. */
@@ -309,7 +310,7 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 	rp_list_remove(&p->link);
 	rp_arena_free(&p->arena);
 	proposal_finish(p);
-	while ((link = rp_list_pop_front(&parked)))
+	while ((link = rp_list_pop_front(&deferred)))
 		propose(rp_list_entry(link, struct nats_proposal, link));
 }
 
@@ -345,7 +346,7 @@ static void propose(struct nats_proposal *p)
 
 	/* Raft applies a proposal later, and the two proposals may conflict. */
 	if (!rp_list_empty(&n->writes) && n->proposed_version == catalog->stream_version) {
-		rp_list_push_back(&n->parked, &p->link);
+		rp_list_push_back(&n->deferred, &p->link);
 		return;
 	}
 	if (w->version < RP_MAX(catalog->stream_version, d ? d->version : 0)) {
@@ -370,20 +371,13 @@ static void propose(struct nats_proposal *p)
 	control_writer_propose(n->writer, &p->txn, on_proposed, p);
 }
 
-static void on_write(void *shard, void *write)
+static void on_write(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
+	struct control_nats *n = ctx;
 	struct nats_proposal *p = rp_zalloc(sizeof(*p));
 
-	*p = (struct nats_proposal){.shard = shard, .write = write};
+	*p = (struct nats_proposal){.shard = &n->shards[from], .write = m->nats_write.write};
 	propose(p);
-}
-
-/* Runs on a shard. */
-static void shard_write(void *ctx, struct rp_nats_write *write)
-{
-	struct nats_shard *s = ctx;
-
-	rp_mailbox_post(&s->owner->env->mailbox, on_write, s, write);
 }
 
 /* ---- Settings ---- */
@@ -442,7 +436,7 @@ static int send_tls(struct control_nats *n, char *error, size_t error_size)
 
 		if (!tls)
 			return -EINVAL;
-		rp_mailbox_post(n->shards[i].mailbox, shard_on_tls, n->shards[i].nats, tls);
+		send_tls_to_shard(&n->shards[i], tls);
 	}
 	return 0;
 }
@@ -510,8 +504,7 @@ static void update(void *ctx)
 	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {
 		memcpy(&n->settings, &s, sizeof(s));
 		for (uint32_t i = 0; i < n->shard_count; i++)
-			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
-				memcpy(rp_zalloc(sizeof(s)), &s, sizeof(s)));
+			send_settings_to_shard(&n->shards[i], &s);
 	}
 	n->node.memory_bytes = rp_queues_memory_bytes(n->shards[0].queues);
 	n->node.storage_bytes = control_durable_report(n->durable)->stats.log_bytes;
@@ -587,7 +580,8 @@ static void on_acceptable(void *ctx, uint32_t events)
 		}
 		n->next_shard = (n->next_shard + 1) % n->shard_count;
 		atomic_fetch_add(&n->dealt, 1);
-		rp_mailbox_post(s->mailbox, shard_on_socket, s, (void *)(intptr_t)fd);
+		send_to_shard(s, &(struct rp_ring_msg){
+					 .type = RP_RING_MSG_NATS_SOCKET, .nats_socket.fd = fd});
 	}
 }
 
@@ -747,7 +741,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.node = &n->node,
 		.service = rp_engine_service(rp_shard_engine(shard)),
 		.auth = rp_api_auth(control_api(n->services)),
-		.mailbox = rp_shard_mailbox(shard),
+		.login_home = control_logins_shard_home(n->logins, n->shard_count - 1),
 		.uuid_seed = random_u64(),
 		.write = shard_write,
 		.handshake = shard_handshake,
@@ -759,11 +753,17 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 	*s = (struct nats_shard){
 		.owner = n,
 		.queues = rp_engine_queues(rp_shard_engine(shard)),
-		.mailbox = config.mailbox,
+		.index = config.shard,
+		.engine = rp_shard_engine(shard),
 		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
 		.epoll_fd = -1,
 	};
-	rp_engine_set_nats(rp_shard_engine(shard), &engine_ops, s->nats);
+	rp_engine_set_nats(s->engine, &engine_ops, s->nats);
+	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_SOCKET, shard_on_socket, s);
+	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_SETTINGS, shard_on_settings, s);
+	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_TLS, shard_on_tls, s);
+	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_WRITTEN, shard_on_written, s);
+	rp_engine_set_handler(s->engine, RP_RING_MSG_TLS_STEP_DONE, shard_on_step_done, s);
 	if (rp_conf_nats_port(n->env->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
 		return -errno;
 	return rp_shard_add_protocol(shard, &(struct rp_protocol){
@@ -776,6 +776,22 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 					    });
 }
 
+/* Starts the handshake thread and gives the listeners their certificates. Returns 0 or -errno. */
+static int start_tls(struct control_nats *n, struct control_error *error)
+{
+	n->handshaker =
+		control_handshaker_create(n->env->config.rings, n->shard_count, HANDSHAKER_SLOTS);
+	if (!n->handshaker) {
+		int rc = -errno;
+
+		snprintf(error->text, error->size,
+			"nats.tls: cannot start the thread for handshakes: %s; raise the limit on tasks",
+			strerror(-rc));
+		return rc;
+	}
+	return send_tls(n, error->text, error->size);
+}
+
 static int nats_init(void *ctx, struct control_error *error)
 {
 	struct control_nats *n = ctx;
@@ -785,6 +801,7 @@ static int nats_init(void *ctx, struct control_error *error)
 		return 0;
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
 	rp_kv_hook_add(rp_broker_kv(control_broker(n->host)), &n->hook);
+	rp_broker_set_handler(control_broker(n->host), RP_RING_MSG_NATS_WRITE, on_write, n);
 	for (uint32_t i = 0; i < n->env->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, n->env->config.shards[i]);
 	if (rc == 0 && n->raft->kv) {
@@ -792,11 +809,10 @@ static int nats_init(void *ctx, struct control_error *error)
 		rp_kv_hook_add(n->raft->kv, &n->raft_hook);
 	}
 	if (rc == 0 && n->env->conf->nats.tls)
-		rc = handshaker_start(&n->handshaker, error);
-	if (rc == 0 && n->env->conf->nats.tls)
-		rc = send_tls(n, error->text, error->size);
+		rc = start_tls(n, error);
 	if (rc == 0)
 		update(n);
+	n->has_started = true;
 	return rc;
 }
 
@@ -826,7 +842,11 @@ static void nats_fini(void *ctx)
 
 	if (!n->is_enabled)
 		return;
-	handshaker_stop(n);
+	if (n->handshaker) {
+		control_handshaker_stop(n->handshaker);
+		/* The listeners must get their lent sessions back before they are destroyed. */
+		control_broker_host_settle(n->host);
+	}
 	if (n->hook.on_commit)
 		rp_kv_hook_remove(rp_broker_kv(control_broker(n->host)), &n->hook);
 	if (n->raft_hook.on_commit)
@@ -839,7 +859,7 @@ static void nats_fini(void *ctx)
 		rp_loop_fd_remove(&n->acceptors[i].watch);
 		close(fd);
 	}
-	rp_list_splice_back(&n->writes, &n->parked);
+	rp_list_splice_back(&n->writes, &n->deferred);
 	while ((link = rp_list_pop_front(&n->writes))) {
 		struct nats_proposal *p = rp_list_entry(link, struct nats_proposal, link);
 
@@ -857,6 +877,7 @@ static void nats_fini(void *ctx)
 		if (n->shards[i].epoll_fd >= 0)
 			close(n->shards[i].epoll_fd);
 	}
+	control_handshaker_destroy(n->handshaker);
 	n->is_enabled = false;
 }
 
@@ -870,7 +891,7 @@ static int default_init(void *ctx, struct control_error *error)
 	n->is_enabled = true;
 	n->node.hash_key = rp_hash_key_random();
 	rp_list_init(&n->writes);
-	rp_list_init(&n->parked);
+	rp_list_init(&n->deferred);
 	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
 	rp_loop_timer_setup(&n->update_timer, update, n);
 	if (!rp_conf_nats_is_default(n->env->conf) || (rc = listen_on_kernel(n)) == 0)
@@ -890,7 +911,7 @@ struct control_nats *control_nats_create(struct control_env *env, struct control
 	const struct control_raft_view *raft, struct control_phase *phase,
 	struct control_services *services, struct control_tls *tls, struct control_members *members,
 	struct control_catalog *catalog, struct control_writer *writer,
-	const struct control_durable *durable)
+	const struct control_durable *durable, struct control_logins *logins)
 {
 	struct control_nats *n = rp_zalloc(sizeof(*n));
 
@@ -904,6 +925,7 @@ struct control_nats *control_nats_create(struct control_env *env, struct control
 	n->catalog = catalog;
 	n->writer = writer;
 	n->durable = durable;
+	n->logins = logins;
 	return n;
 }
 

@@ -7,12 +7,13 @@
  * The control thread accepts kernel connections and deals them out to the shards. Connections on a
  * DPDK port start on the shard whose TCP stack receives them. The control thread also keeps the
  * definitions of streams and consumers in hidden keys of the store, and sends every change and the
- * current settings to the shards' mailboxes. All functions run on the control thread.
+ * current settings to the shards. All functions run on the control thread.
  */
 
 #include <node/control/catalog/catalog_write.h>
 
 struct control_durable;
+struct control_logins;
 struct rp_metrics;
 
 struct control_nats;
@@ -22,7 +23,7 @@ struct control_nats *control_nats_create(struct control_env *env, struct control
 	const struct control_raft_view *raft, struct control_phase *phase,
 	struct control_services *services, struct control_tls *tls, struct control_members *members,
 	struct control_catalog *catalog, struct control_writer *writer,
-	const struct control_durable *durable);
+	const struct control_durable *durable, struct control_logins *logins);
 
 /** Listens on nats.listen, unless it is empty. Returns 0, or -errno with a message in `error`. */
 int control_nats_listen(struct control_nats *n, char *error, size_t error_size);

@@ -10,13 +10,73 @@
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
 
+/* The two ends of the path to one shard. */
+struct shm_shard {
+	struct control_shm *owner;
+	struct rp_engine *engine;
+	uint32_t index;
+};
+
 struct control_shm {
 	struct control_env *env;
+	struct control_broker_host *host;
 	struct control_phase *phase;
 	struct control_services *services;
+	struct control_logins *logins;
 
 	struct rp_shm *server;
+	struct shm_shard shards[RP_SHARDS_MAX];
 };
+
+/* ---- The messages between the server and its shards ---- */
+
+static void send_to_shard(void *ctx, struct rp_shm_msg msg)
+{
+	struct shm_shard *s = ctx;
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_SHM, .shm = msg};
+
+	rp_broker_send(control_broker(s->owner->host), s->index, &m);
+}
+
+static void shard_on_message(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	struct shm_shard *s = ctx;
+
+	rp_shm_on_shard(s->owner->server, s->index, m->shm);
+}
+
+static void shard_send_to_control(void *ctx, struct rp_shm_msg msg)
+{
+	struct shm_shard *s = ctx;
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_SHM, .shm = msg};
+
+	rp_engine_send(s->engine, RP_ENGINE_CONTROL, &m);
+}
+
+static void on_message(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	rp_shm_on_control(m->shm);
+}
+
+/* ---- The component ---- */
+
+/* Connects the server to a shard's loop and rings. Returns 0 or -errno. */
+static int add_shard(struct control_shm *shm, uint32_t index)
+{
+	struct rp_shard *shard = shm->env->config.shards[index];
+	struct shm_shard *s = &shm->shards[index];
+	const struct rp_shm_path path = {
+		.send_to_shard = send_to_shard, .send_to_control = shard_send_to_control, .ctx = s};
+	struct rp_protocol protocol;
+	int rc;
+
+	*s = (struct shm_shard){.owner = shm, .engine = rp_shard_engine(shard), .index = index};
+	rp_engine_set_handler(s->engine, RP_RING_MSG_SHM, shard_on_message, s);
+	rc = rp_shm_add_shard(shm->server, rp_engine_service(s->engine), &path, &protocol);
+	if (rc != 0)
+		return rc;
+	return rp_shard_add_protocol(shard, &protocol);
+}
 
 static struct rp_shm_limits limits_of(const struct rp_conf *c)
 {
@@ -33,23 +93,19 @@ static int shm_init(void *ctx, struct control_error *error)
 	struct control_shm *shm = ctx;
 	const struct rp_shm_config config = {
 		.loop = shm->env->loop,
-		.mailbox = &shm->env->mailbox,
+		.login_home = control_logins_own_home(shm->logins),
 		.auth = rp_api_auth(control_api(shm->services)),
 		.shards = shm->env->config.self.shards,
 		.limits = limits_of(shm->env->conf),
 	};
 
 	shm->server = rp_shm_create(&config);
+	rp_broker_set_handler(control_broker(shm->host), RP_RING_MSG_SHM, on_message, NULL);
 	for (uint32_t i = 0; shm->env->config.shards && i < config.shards; i++) {
-		struct rp_shard *shard = shm->env->config.shards[i];
-		struct rp_protocol protocol;
-		int rc = rp_shm_add_shard(shm->server, rp_engine_service(rp_shard_engine(shard)),
-			rp_shard_mailbox(shard), &protocol);
+		int rc = add_shard(shm, i);
 
 		if (rc != 0)
 			return rc;
-		if (rp_shard_add_protocol(shard, &protocol) != 0)
-			return -ENOSPC;
 	}
 	return 0;
 }
@@ -76,10 +132,11 @@ static void shm_fini(void *ctx)
 	rp_shm_destroy(shm->server);
 }
 
-struct control_shm *control_shm_create(
-	struct control_env *env, struct control_phase *phase, struct control_services *services)
+struct control_shm *control_shm_create(struct control_env *env, struct control_broker_host *host,
+	struct control_phase *phase, struct control_services *services,
+	struct control_logins *logins)
 {
-	return CONTROL_NEW(struct control_shm, env, phase, services);
+	return CONTROL_NEW(struct control_shm, env, host, phase, services, logins);
 }
 
 const struct control_component control_shm_component = {

@@ -72,7 +72,6 @@ static int services_init(void *ctx, struct control_error *error)
 	services->api = rp_api_create(&etcd);
 	if (!services->api)
 		return -errno;
-	rp_auth_set_mailbox(rp_api_auth(services->api), &services->env->mailbox);
 	services->health = rp_health_new(services->server);
 	services->reflection = rp_reflection_new(services->server);
 	services->gateway = rp_gateway_new(services->server, rp_proto_services);

@@ -9,7 +9,7 @@
 #include <api/grpc/server.h>
 #include <node/conf/conf.h>
 
-/** The accepted NATS sockets that may wait in the shards' mailboxes. */
+/** The accepted NATS sockets that may be on their way to a shard, or wait for their greeting. */
 #define CONTROL_NATS_DEALT_MAX 128
 
 /** Returns nats.connections, lowered to a quarter of the limit on open files. */

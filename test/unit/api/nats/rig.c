@@ -34,7 +34,7 @@ static struct rp_list clients, logins;
 /* ---- Logins; these functions replace those of api/auth ---- */
 
 struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
-	struct rp_mailbox *home, rp_login_fn fn, void *ctx)
+	const struct rp_login_home *home, rp_login_fn fn, void *ctx)
 {
 	struct rp_login *login = rp_malloc(sizeof(*login));
 

@@ -52,7 +52,7 @@ static uint64_t now_ns;
 /* ---- The surroundings of the listeners ---- */
 
 struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
-	struct rp_mailbox *home, rp_login_fn fn, void *ctx)
+	const struct rp_login_home *home, rp_login_fn fn, void *ctx)
 {
 	login = (struct rp_login){fn, ctx};
 	return &login;

@@ -3,7 +3,7 @@
 
 /* A small engine configuration for the tests that drive one shard with ring messages. */
 
-#include <node/shard/engine_priv.h>
+#include <node/shard/engine.h>
 
 /** Returns the configuration of node 1 with one shard, no ports and no links. */
 static inline struct rp_engine_config small_engine_config(

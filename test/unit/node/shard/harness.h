@@ -16,6 +16,8 @@
 #include <cmocka.h>
 #include <rte_mbuf.h>
 
+#include <node/shard/engine_priv.h>
+
 #include "../../../eal.h"
 #include "fixture.h"
 

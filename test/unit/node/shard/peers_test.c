@@ -11,6 +11,8 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
+#include <node/shard/engine_priv.h>
+
 #include "fixture.h"
 #include "../../../eal.h"
 

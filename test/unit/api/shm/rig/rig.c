@@ -149,18 +149,19 @@ static struct rp_queues *engine_create(void)
 
 /* ---- The control thread ---- */
 
-static void ignore(void *ctx)
+static void on_shard_message(void *ctx, struct rp_shm_msg msg)
 {
+	struct rig_connection *c = msg.session->owner;
+
+	if (msg.event == RP_SHM_EVENT_FAILED)
+		c->failure = msg.reason;
+	else
+		c->released = true;
 }
 
-static void on_failed(void *connection, void *reason)
+static void send_event(struct rig_connection *c, enum rp_shm_event event)
 {
-	((struct rig_connection *)connection)->failure = reason;
-}
-
-static void on_session_released(void *connection, void *unused)
-{
-	((struct rig_connection *)connection)->released = true;
+	shm_poller_on_message(rig.poller, (struct rp_shm_msg){event, &c->session});
 }
 
 struct rig_connection *rig_attach(struct shm_map map, int doorbell, struct rp_rights *rights)
@@ -175,7 +176,7 @@ struct rig_connection *rig_attach(struct shm_map map, int doorbell, struct rp_ri
 	c->session.rights = rights;
 	c->session.user_consumers = &rig.consumers;
 	rp_list_push_back(&rig.connections, &c->link);
-	shm_on_attach(&c->session, NULL);
+	send_event(c, RP_SHM_EVENT_ATTACH);
 	return c;
 }
 
@@ -208,7 +209,7 @@ void rig_hang_up(struct rig_connection *c)
 	c->hung_up = true;
 	rp_client_close(c->client);
 	c->client = NULL;
-	shm_on_hangup(&c->session, NULL);
+	send_event(c, RP_SHM_EVENT_HANGUP);
 }
 
 static void connection_free(struct rig_connection *c)
@@ -240,8 +241,7 @@ void rig_request_commit(struct rig_connection *c, size_t bytes)
 
 void rig_start(void)
 {
-	static const struct shm_owner_ops owner = {
-		.failed = on_failed, .released = on_session_released};
+	static const struct rp_shm_path path = {.send_to_control = on_shard_message};
 	static struct rp_channel channel = {.submit = service_submit,
 		.follow_up = service_follow_up,
 		.prefetch = service_prefetch,
@@ -251,8 +251,7 @@ void rig_start(void)
 		.recalled = service_recalled};
 
 	rp_log_set_level(RP_LOG_CRIT);
-	rig = (struct rig){
-		.now_ns = RP_NS_PER_S, .budget.limit_bytes = 64u << 20, .control.wake = ignore};
+	rig = (struct rig){.now_ns = RP_NS_PER_S, .budget.limit_bytes = 64u << 20};
 	rp_list_init(&rig.connections);
 	rig.buffers = rp_buffer_pool_create(NULL);
 	rig.service = rp_service_create(&(struct rp_service_config){.channel = &channel,
@@ -260,7 +259,7 @@ void rig_start(void)
 		.node = 1,
 		.shards = 1,
 		.buffers = rig.buffers});
-	rig.poller = shm_poller_create(rig.service, NULL, &rig.control, &owner, &rig.protocol);
+	rig.poller = shm_poller_create(rig.service, &path, &rig.protocol);
 	rig.poller->backlog_bytes_max = 2u << 20;
 	rig.queues = engine_create();
 	rp_queues_set_node(rig.queues, 1, RP_NODE_ONLINE, rig.now_ns);
@@ -276,7 +275,6 @@ void rig_iterate(void)
 	p->flush(p->ctx, rig.now_ns);
 	p->sleep_begin(p->ctx, rig.now_ns);
 	p->sleep_end(p->ctx, false);
-	rp_mailbox_run(&rig.control);
 }
 
 void rig_run(unsigned ms)

@@ -32,7 +32,6 @@ struct rig {
 
 	struct rp_buffer_pool *buffers;
 	struct rp_queue_budget budget;
-	struct rp_mailbox control;
 	struct rp_protocol protocol;
 	struct rp_list connections;
 	_Atomic uint32_t consumers;

@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the messages of logins. The test decides when each of the two threads receives. */
+
+#include <api/auth/login.h>
+
+#include "auth_rig.h"
+
+#define BEGINNING_MAX 4096
+#define QUEUE_SLOTS (4 * BEGINNING_MAX)
+
+/* The messages in flight in one direction. */
+struct queue {
+	struct rp_login_msg messages[QUEUE_SLOTS];
+	unsigned count;
+};
+
+/* What a protocol has learned about its login. */
+struct client {
+	unsigned calls;
+	enum rp_login_status status;
+	struct rp_rights *rights;
+};
+
+static struct queue to_control, to_home;
+
+static void push(struct queue *queue, struct rp_login_msg msg)
+{
+	assert_true(queue->count < QUEUE_SLOTS);
+	queue->messages[queue->count++] = msg;
+}
+
+static void deliver(struct queue *queue)
+{
+	for (unsigned i = 0; i < queue->count; i++)
+		rp_login_on_message(queue->messages[i]);
+	queue->count = 0;
+}
+
+static void deliver_round_trip(void)
+{
+	deliver(&to_control);
+	deliver(&to_home);
+}
+
+static void send_to_control(void *ctx, struct rp_login_msg msg)
+{
+	push(&to_control, msg);
+}
+
+static void send_to_home(void *ctx, struct rp_login_msg msg)
+{
+	push(&to_home, msg);
+}
+
+static void on_login(
+	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason)
+{
+	struct client *client = ctx;
+
+	client->calls++;
+	client->status = status;
+	client->rights = rights;
+}
+
+static struct rp_login *begin(struct rig *r, struct client *client)
+{
+	static const struct rp_login_home home = {send_to_control, send_to_home};
+	const struct rp_login_request request = {.certificate_cn = "alice"};
+
+	return rp_login_begin(rp_api_auth(r->e), &request, &home, on_login, client);
+}
+
+static bool may_read(const struct client *client, const char *key)
+{
+	return rp_rights_check(client->rights, false, rp_span_of(key), (struct rp_span){0}) == NULL;
+}
+
+static void stalled_home_gets_only_the_latest_rights(void **state)
+{
+	struct rig *r = *state;
+	struct client client = {0};
+	struct rp_login *login;
+
+	add_standard_users(r);
+	fake_token = authenticate(r, "root", "rootpw");
+	login = begin(r, &client);
+	deliver_round_trip();
+	assert_true(may_read(&client, "x"));
+
+	permit(r, "letters", AUTHPB__PERMISSION__TYPE__READ, "y", B(""));
+	rig_run(r);
+	forbid(r, "letters", "x", "");
+	rig_run(r);
+	assert_int_equal(to_home.count, 1);
+	deliver(&to_home);
+	assert_int_equal(client.calls, 2);
+	assert_true(may_read(&client, "y"));
+	assert_false(may_read(&client, "x"));
+
+	rp_login_end(login);
+	deliver_round_trip();
+}
+
+static void failure_follows_the_unread_rights(void **state)
+{
+	struct rig *r = *state;
+	struct client client = {0};
+	struct rp_login *login;
+
+	add_standard_users(r);
+	fake_token = authenticate(r, "root", "rootpw");
+	login = begin(r, &client);
+	deliver(&to_control);
+	user_delete(r, "alice");
+	rig_run(r);
+	deliver(&to_home);
+	assert_int_equal(client.calls, 2);
+	assert_int_equal(client.status, RP_LOGIN_DENIED);
+
+	rp_login_end(login);
+	deliver_round_trip();
+}
+
+static void stalled_control_thread_limits_the_logins(void **state)
+{
+	struct rig *r = *state;
+	struct client client = {0};
+	struct rp_login *login;
+
+	/* A client that hangs up does not make space for another. */
+	for (unsigned i = 0; i < BEGINNING_MAX; i++) {
+		login = begin(r, &client);
+		assert_non_null(login);
+		rp_login_end(login);
+	}
+	assert_null(begin(r, &client));
+	deliver_round_trip();
+	assert_int_equal(client.calls, 0);
+
+	login = begin(r, &client);
+	assert_non_null(login);
+	rp_login_end(login);
+	deliver_round_trip();
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		T(stalled_home_gets_only_the_latest_rights),
+		T(failure_follows_the_unread_rights),
+		T(stalled_control_thread_limits_the_logins),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
