@@ -6,8 +6,8 @@
  * messages of a queue. Each command handles one page of messages, so other commands run in between.
  * A message keeps its stored bytes.
  *
- * A command that has to wait sets state.progress, as scan.h describes. Only the shard's thread may
- * call these functions.
+ * A command that has to wait sets state.progress, as progress.h describes. Only the shard's thread
+ * may call these functions.
  */
 
 #include <queue/state.h>

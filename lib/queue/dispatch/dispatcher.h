@@ -3,35 +3,15 @@
 
 /*
  * The dispatcher role: executes the commands of all publishers against a queue's state.
+ *
+ * This module receives the commands, the timers and the results of calls, and passes each to the
+ * module that it concerns. The commands of a queue are executed in the order of their arrival.
+ *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/dispatch/clearing.h>
-#include <queue/state.h>
-
-/** Creates an empty state for a queue with roles. The caller decides where the state belongs. */
-struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase);
-
-/** Moves a state to a phase. Asserts that the table in the source file allows the transition. */
-void state_set_phase(struct state *s, enum phase phase);
-
-/**
- * Frees the parts of a frozen state that can be large, within the work budget. Returns true when
- * only state_free() remains. After the first call, nothing else may be done with the state.
- */
-bool state_dismantle(struct state *s, enum rp_queue_outcome outcome);
-
-/** Frees a state, and counts its remaining messages with `outcome`. */
-void state_free(struct state *s, enum rp_queue_outcome outcome);
-
-/** Returns true if a state has no messages, consumers, streams, keys or sessions. */
-bool state_is_empty(const struct state *s);
-
-/** Looks up the state's policy again. */
-void state_set_policy(struct state *s);
-
-/** Returns the limit on the encoded size of the state's messages. */
-uint64_t state_bytes_limit(const struct state *s);
+#include <queue/dispatch/lifecycle.h>
 
 /** Returns the state of a local queue with roles, and creates the state if necessary. */
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
@@ -70,6 +50,12 @@ void dispatcher_on_entry_timer(struct entry *e);
 
 /** Handles the timer of a consumer. */
 void dispatcher_on_consumer_timer(struct consumer *c);
+
+/** Starts the calls that entries are waiting for, up to the limits on open calls. */
+void dispatcher_start_calls(struct state *s);
+
+/** Completes a call. An unknown token is ignored. */
+void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);
 
 /** Expires and delivers the messages of a served state, and does its periodic maintenance. */
 void dispatcher_step(struct state *s);

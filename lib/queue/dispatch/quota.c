@@ -7,6 +7,7 @@
 
 #define RECHARGE_NS RP_NS_PER_S
 
+/* Makes `memory` and `disk` bytes the charge for a queue's messages. `quota` may be NULL. */
 static void charge(const struct rp_quota *quota, struct roles *r, int64_t memory, int64_t disk)
 {
 	rp_quota_add(quota, RP_QUOTA_memory_bytes, memory - r->charged_memory_bytes);
@@ -15,35 +16,40 @@ static void charge(const struct rp_quota *quota, struct roles *r, int64_t memory
 	r->charged_disk_bytes = disk;
 }
 
-/* A queue on disk keeps an index entry of each message in memory, and the bodies only as a cache.
- */
+/* Returns the memory for messages. A queue on disk has the bodies in memory only as a cache. */
 static int64_t memory_of(const struct state *s, uint64_t count, uint64_t bytes)
 {
 	return (int64_t)(count * sizeof(struct log_desc) + (s->backlog.log.pager ? 0 : bytes));
+}
+
+static int64_t disk_of(const struct state *s, uint64_t bytes)
+{
+	return s->backlog.log.pager ? (int64_t)bytes : 0;
 }
 
 RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
 {
 	const struct rp_quota *quota = queue_policy(qs, q)->quota;
 	const struct state *s = q->roles->state;
-	const struct log *log = quota && s ? &s->backlog.log : NULL;
+	const struct log *log;
 
-	if (!log || log->live == 0) {
+	if (!quota || !s || s->backlog.log.live == 0) {
 		charge(quota, q->roles, 0, 0);
 		return;
 	}
-	charge(quota, q->roles, memory_of(s, log->live, log->bytes),
-		log->pager ? (int64_t)log->bytes : 0);
+	log = &s->backlog.log;
+	charge(quota, q->roles, memory_of(s, log->live, log->bytes), disk_of(s, log->bytes));
 	queue_wake_by(qs, q, qs->now_ns + RECHARGE_NS);
 }
 
 RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
 {
 	const struct rp_quota *quota = s->policy->quota;
-	int64_t memory = memory_of(s, count, bytes),
-		disk = s->backlog.log.pager ? (int64_t)bytes : 0;
+	int64_t memory = memory_of(s, count, bytes);
+	int64_t disk = disk_of(s, bytes);
 	struct roles *r = s->queue->roles;
 
+	/* The queue's own acks since its last step must count in its favour. */
 	quota_charge_messages(s->qs, s->queue);
 	if (rp_quota_refuses(quota, RP_QUOTA_memory_bytes, memory))
 		return RP_Q_QUOTA_MEMORY;
@@ -54,6 +60,7 @@ RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_
 	return RP_Q_OK;
 }
 
+/* Moves a queue and its subscriptions to the new quota, and frees the charge for its messages. */
 static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, struct queue *q)
 {
 	const struct rp_quota *from = old ? rp_catalog_quota(old, queue_name(q)) : NULL;

@@ -3,93 +3,76 @@
 /* Counts, finds, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
-#include <queue/log/dedup.h>
-#include <queue/schedule/group.h>
+#include <queue/dispatch/common.h>
 #include <queue/dispatch/job.h>
-#include <queue/journal.h>
 #include <queue/dispatch/scan.h>
-#include <queue/state.h>
+#include <queue/journal.h>
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
-#define PURGE_MESSAGES_MAX 4096
+#define VISITS_MAX 4096
+/* RP_QUEUE_STAT visits this many messages for one unit of work. */
+#define STAT_VISITS_PER_WORK 4
+#define CANCEL_WORK 4
+#define SEQUENCE_LOOKUP_WORK 4
 
-void progress_forget(struct state *s)
-{
-	memory_free(&s->qs->memory, s->progress, sizeof(*s->progress));
-	s->progress = NULL;
-}
-
-RP_NOINLINE struct command_progress progress_resume(struct state *s)
-{
-	struct command_progress p = s->progress ? *s->progress : (struct command_progress){0};
-
-	progress_forget(s);
-	p.awaits_read = false;
-	return p;
-}
-
-static void scan_store(struct state *s, const struct command_progress *p)
-{
-	s->progress = memcpy(memory_alloc(&s->qs->memory, sizeof(*p)), p, sizeof(*p));
-}
-
-RP_COLD void progress_await_read(struct state *s, const struct command_progress *p)
-{
-	scan_store(s, p);
-	s->progress->awaits_read = true;
-}
-
-RP_NOINLINE bool scan_pauses(struct state *s, const struct command_progress *p)
-{
-	if (work_is_left(s->qs))
-		return false;
-	scan_store(s, p);
-	return true;
-}
-
-static const struct entry *entry_of(const struct log_ref *r)
-{
-	return log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
-}
-
-/* Returns false for a message that has left the queue, or that is about to leave. */
-static bool is_stored(const struct log_ref *r)
-{
-	const struct entry *e = entry_of(r);
-
-	return e ? e->state != ENTRY_DISCARDING : log_desc(r)->state != DESC_SETTLED;
-}
-
-/* Works as scan_pauses(), and also interrupts a command whose filter needs a key on disk. */
-static bool scan_pauses_at(struct state *s, const struct command_progress *p,
+/*
+ * Prepares the visit of a message. Returns RP_Q_OK, or interrupts the command and returns
+ * RP_Q_STALL if the work budget is used up or if the filter needs a key that is on disk.
+ */
+static enum rp_qstatus begin_visit(struct state *s, const struct command_progress *progress,
 	const struct log_ref *r, struct rp_span filter)
 {
-	if (scan_pauses(s, p))
-		return true;
-	if (filter.length == 0 || !is_stored(r) || state_fetch_summary(s, r, FETCH_SCAN))
-		return false;
-	progress_await_read(s, p);
-	return true;
+	bool has_key;
+
+	if (!work_is_left(s->qs)) {
+		progress_save(s, progress);
+		return RP_Q_STALL;
+	}
+	if (filter.length == 0 || !message_is_stored(r))
+		return RP_Q_OK;
+	has_key = state_fetch_summary(s, r, FETCH_SCAN);
+	if (has_key)
+		return RP_Q_OK;
+	progress_await_read(s, progress);
+	return RP_Q_STALL;
 }
 
-static bool is_selected(struct state *s, const struct log_ref *r, struct rp_span filter)
+/*
+ * Compares a message's key with a filter's patterns, and spends the work. Returns true if the
+ * message is stored and matches. An empty filter matches every key.
+ */
+static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_span filter)
 {
 	struct rp_span key;
 
+	if (!message_is_stored(r))
+		return false;
 	if (filter.length == 0)
 		return true;
 	key = log_summary(r).key;
 	for (struct rp_span rest = filter; rest.data;) {
 		struct rp_span pattern = rp_subject_cut(&rest, ' ');
 
+		/* A byte of the pattern costs about four times as much as a byte of the key. */
 		work_spend(s->qs, 1 + (4 * pattern.length + key.length) / 16);
 		if (rp_subject_matches(pattern, key))
 			return true;
 	}
 	return false;
 }
+
+/* Takes a message from its consumer, if one has the message, and revokes the delivery. */
+static void revoke_if_unacked(struct state *s, const struct log_ref *r)
+{
+	struct entry *e;
+
+	if (!message_run(r))
+		return;
+	e = backlog_entry(s, r);
+	consumer_release(e, true);
+}
+
+/* ---- RP_QUEUE_STAT ---- */
 
 /* Replaces the counts of the scan with those that a group keeps. `g` may be NULL. */
 static void stat_group(
@@ -109,76 +92,112 @@ static void stat_group(
 		stat->delivered = g->unacked + g->returned;
 }
 
-RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+/* Counts one message. progress->count counts those that no consumer with the filter could get. */
+static void stat_message(struct state *s, const struct log_ref *r, struct rp_span filter,
+	struct command_progress *progress)
 {
-	struct rp_span filter = rp_subject_cut(&body, ';');
-	struct rp_span group = rp_subject_cut(&body, ';');
-	bool wants_copies = body.length > 0;
-	struct command_progress p = progress_resume(s);
-	struct rp_queue_stat *stat = &p.stat;
-	struct backlog *b = &s->backlog;
-	struct log_ref r;
+	struct rp_queue_stat *stat = &progress->stat;
+	bool matches;
+
+	if (!message_is_stored(r))
+		return;
+	matches = apply_filter(s, r, filter);
+	if (matches && stat->first_id == 0) {
+		stat->first_id = log_id(r);
+		stat->first_age_ns = s->qs->now_ns - log_desc(r)->born_ns;
+	}
+	if (!matches || message_is_parked(r)) {
+		progress->count++;
+		return;
+	}
+	if (message_deliveries(r) > 0)
+		stat->delivered++;
+	if (message_deliveries(r) > 1)
+		stat->redelivered++;
+}
+
+/* Completes the counts of a scan, which has left out `excluded` messages, with the queue's totals.
+ */
+static void stat_totals(
+	const struct state *s, struct rp_span filter, uint32_t excluded, struct rp_queue_stat *stat)
+{
+	const struct backlog *b = &s->backlog;
 	uint32_t staying;
 
-	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
-		return RP_Q_INVALID;
-	for (bool more = log_seek(&b->log, p.next_id, &r);
-		more && p.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(&b->log, &r)) {
-		p.next_id = log_id(&r);
-		if (scan_pauses_at(s, &p, &r, filter))
-			return RP_Q_OK;
-		work_spend(s->qs, ++p.visited % 4 == 0);
-		if (!is_stored(&r))
-			continue;
-		if (!is_selected(s, &r, filter)) {
-			p.count++;
-			continue;
-		}
-		if (stat->first_id == 0) {
-			stat->first_id = log_id(&r);
-			stat->first_age_ns = s->qs->now_ns - log_desc(&r)->born_ns;
-		}
-		if (message_is_parked(&r)) {
-			p.count++;
-			continue;
-		}
-		stat->delivered += message_deliveries(&r) > 0;
-		stat->redelivered += message_deliveries(&r) > 1;
-	}
 	stat->next_id = s->queue->next_id;
 	/* A message counts until its dead-letter queue has it, but not for any consumer. */
 	stat->bytes = b->log.bytes;
 	stat->depth = backlog_depth(s);
 	staying = stat->depth - b->entries[ENTRY_DISCARDING];
+	/* Without a filter, the queue's counters also cover the messages beyond the scan. */
 	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
-		p.count = backlog_parked(s);
+		excluded = backlog_parked(s);
 	}
 	/* Messages that were counted may have expired during an interruption. */
 	stat->delivered = RP_MIN(stat->delivered, staying);
-	stat->undelivered = staying - RP_MIN(staying, p.count + stat->delivered);
-	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
-	memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
+	stat->undelivered = staying - RP_MIN(staying, excluded + stat->delivered);
+}
+
+RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+{
+	struct rp_span filter = rp_subject_cut(&body, ';');
+	struct rp_span group = rp_subject_cut(&body, ';');
+	bool wants_copies = body.length > 0;
+	struct command_progress progress = progress_resume(s);
+	struct log *log = &s->backlog.log;
+	struct log_ref r;
+
+	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
+		return RP_Q_INVALID;
+	for (bool more = log_seek(log, progress.next_id, &r);
+		more && progress.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(log, &r)) {
+		enum rp_qstatus status;
+
+		progress.next_id = log_id(&r);
+		status = begin_visit(s, &progress, &r, filter);
+		if (status != RP_Q_OK)
+			return status;
+		progress.visited++;
+		if (progress.visited % STAT_VISITS_PER_WORK == 0)
+			work_spend(s->qs, 1);
+		stat_message(s, &r, filter, &progress);
+	}
+	stat_totals(s, filter, progress.count, &progress.stat);
+	if (group.length > 0)
+		stat_group(group_find(s, group), filter, &progress.stat);
+	found_append(s->qs, &progress.stat, sizeof(progress.stat));
 	if (wants_copies && s->journal)
 		s->qs->journal->report_copies(s);
 	return RP_Q_OK;
 }
 
-/* Finds the first slot from `id` on whose sequence number a search allows. */
+/* ---- RP_QUEUE_SEARCH ---- */
+
+/*
+ * Finds the first descriptor from `id` on whose sequence number a search allows. An id consists of
+ * an epoch and a sequence number, so every epoch in the log has to be tried.
+ */
 static bool search_seek(
 	struct log *log, const struct rp_queue_search *search, uint64_t id, struct log_ref *r)
 {
+	if (search->sequence > RP_SEQUENCE_MAX)
+		return false;
 	/* Each epoch takes at most two rounds. */
-	while (search->sequence <= RP_SEQUENCE_MAX && log_seek(log, id, r)) {
+	while (log_seek(log, id, r)) {
 		uint32_t epoch = rp_route_idx_epoch(log_id(r));
+		uint64_t wanted_id = rp_route_idx_pack(epoch, search->sequence);
 
-		id = rp_route_idx_pack(epoch, search->sequence);
-		if (log_id(r) == id || (log_id(r) > id && search->mode != RP_QUEUE_SEARCH_EXACT))
+		if (log_id(r) < wanted_id) {
+			id = wanted_id;
+			continue;
+		}
+		if (log_id(r) == wanted_id || search->mode != RP_QUEUE_SEARCH_EXACT)
 			return true;
-		if (log_id(r) > id && epoch >= RP_EPOCH_MAX)
-			break;
-		if (log_id(r) > id)
-			id = rp_route_idx_pack(epoch + 1, search->sequence);
+		/* This epoch lacks the exact sequence number. */
+		if (epoch >= RP_EPOCH_MAX)
+			return false;
+		id = rp_route_idx_pack(epoch + 1, search->sequence);
 	}
 	return false;
 }
@@ -188,135 +207,169 @@ RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
 	const struct rp_queue_search search = {.sequence = sequence, .mode = RP_QUEUE_SEARCH_EXACT};
 	struct log_ref r;
 
-	work_spend(s->qs, 4);
+	work_spend(s->qs, SEQUENCE_LOOKUP_WORK);
 	return search_seek(&s->backlog.log, &search, 0, &r) ? log_id(&r) : 0;
 }
 
 RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 {
 	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
-	struct command_progress p = progress_resume(s);
+	struct command_progress progress = progress_resume(s);
+	const struct rp_span filter = body;
 	struct rp_queue_search out;
 	struct log_ref r;
 
+	if (!in || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+		return RP_Q_INVALID;
 	/* Only its requester may read an inbox. */
-	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX || s->queue->is_inbox)
+	if (s->queue->is_inbox)
 		return RP_Q_INVALID;
 	out = *in;
 	out.next_id = 0;
-	p.next_id = RP_MAX(p.next_id, in->next_id);
-	while (search_seek(&s->backlog.log, in, p.next_id, &r)) {
-		if (p.visited == PURGE_MESSAGES_MAX) {
-			out.next_id = p.next_id;
+	progress.next_id = RP_MAX(progress.next_id, in->next_id);
+	while (search_seek(&s->backlog.log, in, progress.next_id, &r)) {
+		enum rp_qstatus status;
+		bool matches;
+
+		if (progress.visited == VISITS_MAX) {
+			/* The client continues with a further command. */
+			out.next_id = progress.next_id;
 			break;
 		}
-		if (scan_pauses_at(s, &p, &r, body))
-			return RP_Q_OK;
-		p.visited++;
-		p.next_id = log_id(&r) + 1;
+		status = begin_visit(s, &progress, &r, filter);
+		if (status != RP_Q_OK)
+			return status;
+		progress.visited++;
+		progress.next_id = log_id(&r) + 1;
 		work_spend(s->qs, 1);
-		if (!is_stored(&r) || !is_selected(s, &r, body))
+		matches = apply_filter(s, &r, filter);
+		if (!matches)
 			continue;
-		p.stat.first_id = log_id(&r);
-		p.stat.first_age_ns = s->qs->now_ns - log_desc(&r)->born_ns;
+		/* The match is kept in `stat`, where it survives an interruption. */
+		progress.stat.first_id = log_id(&r);
+		progress.stat.first_age_ns = s->qs->now_ns - log_desc(&r)->born_ns;
 		if (in->mode != RP_QUEUE_SEARCH_LAST)
 			break;
 	}
-	if (p.stat.first_id) {
-		out.found_id = p.stat.first_id;
-		out.age_ns = p.stat.first_age_ns;
+	if (progress.stat.first_id) {
+		out.found_id = progress.stat.first_id;
+		out.age_ns = progress.stat.first_age_ns;
 	}
-	memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(out)), &out, sizeof(out));
+	found_append(s->qs, &out, sizeof(out));
 	return RP_Q_OK;
 }
 
+/* ---- RP_QUEUE_PURGE, RP_QUEUE_REMOVE and RP_QUEUE_CANCEL ---- */
+
+/* Finds the first message of a purge's range that the purge's kind applies to. */
 static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
 {
-	return (range->act == RP_QUEUE_REMOVE_ANY ? log_seek(&s->backlog.log, range->first_id, r)
-						  : backlog_seek_parked(s, range->first_id, r)) &&
-	       log_id(r) < range->end_id;
+	bool is_found;
+
+	if (range->act == RP_QUEUE_REMOVE_ANY)
+		is_found = log_seek(&s->backlog.log, range->first_id, r);
+	else
+		is_found = backlog_seek_parked(s, range->first_id, r);
+	return is_found && log_id(r) < range->end_id;
 }
 
 RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
-	struct command_progress p = progress_resume(s);
+	struct command_progress progress = progress_resume(s);
+	const struct rp_span filter = body;
 	struct rp_queue_purge left;
 	struct log_ref r;
 
-	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || body.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	left = (struct rp_queue_purge){
-		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id), in->act};
+	left = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
+		.end_id = RP_MIN(in->end_id, s->queue->next_id),
+		.act = in->act};
 	while (purge_seek(s, &left, &r)) {
-		if (p.visited == PURGE_MESSAGES_MAX) {
-			memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(left)), &left,
-				sizeof(left));
+		enum rp_qstatus status;
+		bool matches;
+
+		if (progress.visited == VISITS_MAX) {
+			/* The client sends the rest of the range as a further command. */
+			found_append(s->qs, &left, sizeof(left));
 			break;
 		}
-		/* The search for a parked message can use up the budget, and must not be repeated.
-		 */
-		p.next_id = log_id(&r);
-		if (scan_pauses_at(s, &p, &r, body))
-			return RP_Q_OK;
-		p.visited++;
-		p.next_id = left.first_id = log_id(&r) + 1;
+		/* The search for a parked message can use up the budget, so it is not repeated. */
+		progress.next_id = log_id(&r);
+		status = begin_visit(s, &progress, &r, filter);
+		if (status != RP_Q_OK)
+			return status;
+		progress.visited++;
+		left.first_id = log_id(&r) + 1;
 		work_spend(s->qs, 1);
-		if (!is_stored(&r) || !is_selected(s, &r, body))
+		matches = apply_filter(s, &r, filter);
+		if (!matches)
 			continue;
-		if (message_run(&r))
-			consumer_release(backlog_entry(s, &r), true);
+		revoke_if_unacked(s, &r);
 		if (in->act == RP_QUEUE_REQUEUE_PARKED)
 			backlog_unpark(s, &r);
 		else
 			backlog_discard(s, &r, RP_QUEUE_PURGED);
-		p.count++;
+		progress.count++;
 	}
-	result->count = p.count;
+	result->count = progress.count;
 	return RP_Q_OK;
 }
 
 RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 {
-	struct command_progress p = progress_resume(s);
+	struct command_progress progress = progress_resume(s);
 	struct log_ref r;
+	bool is_done;
 
-	for (; log_seek(&s->backlog.log, p.next_id, &r) &&
-		s->qs->now_ns - log_desc(&r)->born_ns >= age_ns;
-		work_spend(s->qs, 1)) {
-		if (scan_pauses(s, &p))
+	while (log_seek(&s->backlog.log, progress.next_id, &r)) {
+		if (s->qs->now_ns - log_desc(&r)->born_ns < age_ns)
+			break;
+		if (!work_is_left(s->qs)) {
+			progress_save(s, &progress);
 			return;
-		p.next_id = log_id(&r) + 1;
-		if (!is_stored(&r))
-			continue;
-		if (message_run(&r))
-			consumer_release(backlog_entry(s, &r), true);
-		backlog_discard(s, &r, RP_QUEUE_PURGED);
-		p.count++;
+		}
+		progress.next_id = log_id(&r) + 1;
+		if (message_is_stored(&r)) {
+			revoke_if_unacked(s, &r);
+			backlog_discard(s, &r, RP_QUEUE_PURGED);
+			progress.count++;
+		}
+		work_spend(s->qs, 1);
 	}
 	/* A queue without older messages is probably the new queue, which keeps its window. */
-	if ((age_ns == 0 || p.count > 0) && !dedup_expire(s, RP_NEVER))
-		scan_store(s, &p);
+	if (age_ns > 0 && progress.count == 0)
+		return;
+	is_done = dedup_expire(s, RP_NEVER);
+	if (!is_done)
+		progress_save(s, &progress);
 }
 
 RP_NOINLINE enum rp_qstatus scan_cancel(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
-	struct command_progress p = progress_resume(s);
+	struct command_progress progress = progress_resume(s);
 	struct rp_span key;
 	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
 
 	if (!ref)
 		return RP_Q_INVALID;
-	for (struct entry *e; (e = backlog_find_job(s, key, ref->job_id)) &&
-			      e->state != ENTRY_DISCARDING && !e->cancelled;) {
+	/* Without a job id, each round finds the next job with the key that has not ended. */
+	for (;;) {
+		struct entry *e = backlog_find_job(s, key, ref->job_id);
+
+		if (!e || e->state == ENTRY_DISCARDING || e->cancelled)
+			break;
 		job_fail(e, RP_QUEUE_CANCELLED);
-		p.count++;
-		work_spend(s->qs, 4);
-		if (!ref->job_id && scan_pauses(s, &p))
-			return RP_Q_OK;
+		progress.count++;
+		work_spend(s->qs, CANCEL_WORK);
+		if (!ref->job_id && !work_is_left(s->qs)) {
+			progress_save(s, &progress);
+			return RP_Q_STALL;
+		}
 	}
-	result->count = p.count;
+	result->count = progress.count;
 	return RP_Q_OK;
 }

@@ -5,8 +5,7 @@
  * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_SEARCH, RP_QUEUE_PURGE,
  * RP_QUEUE_REMOVE and RP_QUEUE_CANCEL.
  *
- * A command that uses up the work budget sets state.progress. The dispatcher then executes the same
- * command again in the next step, until state.progress is NULL and the result is valid.
+ * Each of these commands may be interrupted, as progress.h describes.
  *
  * Only the shard's thread may call these functions.
  */
@@ -36,6 +35,3 @@ void scan_remove(struct state *s, uint64_t age_ns);
 
 /** Executes RP_QUEUE_CANCEL. `result->count` receives the number of jobs that were cancelled. */
 enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result);
-
-/** Saves a command's progress and returns true if the work budget is used up. */
-bool scan_pauses(struct state *s, const struct command_progress *p);

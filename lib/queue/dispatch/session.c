@@ -13,10 +13,18 @@ struct session *session_find(const struct state *s, uint64_t node)
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &s->sessions) {
-		if (rp_list_entry(n, struct session, link)->node == node)
-			return rp_list_entry(n, struct session, link);
+		struct session *session = rp_list_entry(n, struct session, link);
+
+		if (session->node == node)
+			return session;
 	}
 	return NULL;
+}
+
+/* Returns true for a result that the dispatcher can repeat without having kept the result. */
+static bool is_plain_success(const struct frame_result *result, struct rp_span data)
+{
+	return result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0;
 }
 
 RP_COLD struct session *session_new(
@@ -46,7 +54,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 {
 	struct kept_result *kept;
 
-	if (result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0)
+	if (is_plain_success(result, data))
 		return;
 	kept = memory_alloc(&s->qs->memory, sizeof(*kept) + data.length);
 	session->kept_bytes += sizeof(*kept) + data.length;
@@ -58,19 +66,20 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 const struct kept_result *session_kept(struct session *session, uint64_t sequence)
 {
 	const struct kept_result *last = session->last_repeated;
-	/*
-	 * A publisher resends its commands in order, so a search continues from the previous one.
-	 */
-	const struct rp_list *n =
-		last && last->result.sequence <= sequence ? &last->link : session->results.next;
+	const struct rp_list *n = session->results.next;
 
+	/* A publisher resends its commands in order, so a search continues from the last one. */
+	if (last && last->result.sequence <= sequence)
+		n = &last->link;
 	for (; n != &session->results; n = n->next) {
 		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
 
-		if (kept->result.sequence == sequence)
-			return session->last_repeated = kept;
 		if (kept->result.sequence > sequence)
 			break;
+		if (kept->result.sequence == sequence) {
+			session->last_repeated = kept;
+			return kept;
+		}
 	}
 	return NULL;
 }

@@ -23,13 +23,13 @@ struct kept_result {
 	uint8_t data[];
 };
 
-/** The dispatcher's record of a publisher. */
+/** The dispatcher's record of a publisher. A state has at most one session for each node. */
 struct session {
 	struct rp_list link;
 	uint64_t node, id, next_sequence;
 	uint64_t used_ns;
-	struct rp_list results;
-	uint64_t kept_bytes;			 /**< The memory of `results`. */
+	struct rp_list results; /**< The struct kept_result, by ascending sequence number. */
+	uint64_t kept_bytes;	/**< The memory of `results`. */
 	const struct kept_result *last_repeated; /**< The result that was last repeated, or NULL. */
 };
 
@@ -49,7 +49,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 /** Returns the kept result of a command, or NULL if the command's result was plain success. */
 const struct kept_result *session_kept(struct session *session, uint64_t sequence);
 
-/** Frees the results below `sequence`, which the publisher has seen. */
+/** Frees the results below `sequence`, which the publisher has seen. UINT64_MAX frees all. */
 void session_trim(struct state *s, struct session *session, uint64_t sequence);
 
 /** Frees the sessions that have not been used for so long that their publishers have given up. */

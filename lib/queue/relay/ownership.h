@@ -16,11 +16,11 @@
 
 #include <queue/base/directory.h>
 
+/** How far a command justifies making this node the dispatcher, from the weakest reason up. */
 enum claim {
 	CLAIM_NEVER,
-	CLAIM_IF_LOST, /**< A serving node replaces a dispatcher that has failed, but starts none.
-			*/
-	CLAIM_IF_SERVING,
+	CLAIM_IF_LOST,	  /**< A serving node replaces a failed dispatcher, but creates no queue. */
+	CLAIM_IF_SERVING, /**< A serving node also creates the queue. */
 	CLAIM_ALWAYS, /**< Even a draining node claims, because messages would be lost otherwise. */
 };
 

@@ -35,8 +35,10 @@ void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_d
 void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
 	const struct rp_consumer_record *record);
 
-/** Handles the frames from FRAME_DELIVER to FRAME_MOVED, and FRAME_CHUNKS. Returns false for a
- * malformed frame. */
+/**
+ * Handles the frames from FRAME_DELIVER to FRAME_MOVED, and FRAME_CHUNKS. Returns false for a
+ * malformed frame.
+ */
 bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f);
 
 /** Attaches the subscriptions again whose events came from `node`. */

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The table of a reply queue's reply streams. dispatch/job.h creates, advances and ends them. */
+/* The table of a reply queue's reply streams. dispatch/reply_stream.h creates, advances and ends them. */
 
 #include <queue/base/directory.h>
 

@@ -2,14 +2,12 @@
 
 /* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
 
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
-#include <queue/log/dedup.h>
-#include <queue/schedule/group.h>
-#include <queue/dispatch/job.h>
+#include <queue/dispatch/common.h>
+#include <queue/dispatch/dead_letter.h>
+#include <queue/dispatch/reply_stream.h>
+#include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/transfer/replica.h>
-#include <queue/dispatch/session.h>
 
 #define ENCODE_BYTES 65536
 /* A message with a side entry or with attributes costs the receiver far more than its bytes do. */
@@ -18,13 +16,20 @@
 /* The amount that one step may send. */
 #define STEP_FRAMES 4
 #define STEP_KEYS 2048
+/* Without budget, a step still sends a frame, and then finds out whether that was the last. */
+#define STEP_FRAMES_MIN 2
 /* The work of one item of the delivery state, most of which falls on the follower. */
 #define ITEM_WORK 4
+/* The follower parses the settings of a consumer or a group, and builds the filter. */
+#define SETTINGS_WORK 16
+#define SCANNED_DESCS_PER_WORK 16
+#define RUN_BYTES_PER_WORK 256
 /* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
 #define DURATION_NS_MAX (1ull << 61)
 /* A higher delivery count could grow into the flag of a mark. */
 #define DELIVERIES_MAX (MARK_PARKED / 2)
 
+/* Starts a frame of a copy, and returns the address of its `bytes` bytes. */
 static void *replica_frame(
 	struct state *s, const struct replica *to, enum frame_type type, size_t bytes)
 {
@@ -41,50 +46,66 @@ static struct rp_span contents(const struct vector *b)
 	return (struct rp_span){b->data, b->length};
 }
 
+static void append_span(struct memory *memory, struct vector *v, struct rp_span bytes)
+{
+	uint8_t *out = vector_append(memory, v, bytes.length);
+
+	rp_span_write(out, bytes);
+}
+
 /* ---- The log and the deduplication window ---- */
 
+/* Describes a live message for FRAME_APPEND or RP_QUEUE_MERGE. */
 static struct frame_record record_of(const struct state *s, const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
-	uint32_t deliveries = slot->state == DESC_ASSIGNED ? 0 : message_deliveries(r);
+	const struct log_desc *desc = log_desc(r);
+	struct frame_record record = {.id = log_id(r), .age_ns = s->qs->now_ns - desc->born_ns};
 
-	return (struct frame_record){log_id(r), s->qs->now_ns - slot->born_ns,
-		deliveries | (message_is_parked(r) ? MARK_PARKED : 0)};
+	/* A first delivery that is still open is part of the delivery state, which follows. */
+	if (desc->state != DESC_ASSIGNED)
+		record.deliveries = message_deliveries(r);
+	if (message_is_parked(r))
+		record.deliveries |= MARK_PARKED;
+	return record;
 }
 
 uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 	bool (*select)(const struct log_ref *r), struct vector *out)
 {
 	struct memory *memory = &s->qs->memory;
+	/* The messages follow all records, and are therefore collected in this scratch space. */
 	struct vector *batch = &s->qs->found;
+	struct log *log = &s->backlog.log;
 	uint32_t count = 0, entry_count = 0;
 	struct log_ref r;
 
-	out->length = batch->length = 0;
+	out->length = 0;
+	batch->length = 0;
 	vector_append(memory, out, sizeof(struct frame_records));
-	for (bool more = log_seek(&s->backlog.log, from_id, &r);
-		more && count < count_max && entry_count < ENCODE_ENTRIES &&
-		out->length + batch->length < ENCODE_BYTES;
-		more = log_next(&s->backlog.log, &r)) {
-		const struct log_desc *slot = log_desc(&r);
-		struct frame_record *record;
-		struct rp_span bytes;
+	for (bool more = log_seek(log, from_id, &r); more; more = log_next(log, &r)) {
+		const struct log_desc *desc = log_desc(&r);
+		struct frame_record record;
 
+		if (count >= count_max || entry_count >= ENCODE_ENTRIES ||
+			out->length + batch->length >= ENCODE_BYTES)
+			break;
+		/* In a transfer, send_large_message() sends such a message without a copy. */
 		if (!select && count > 0 && log_buffer(&r))
 			break;
 		from_id = log_id(&r) + 1;
-		if (slot->state == DESC_SETTLED || (select && !select(&r)))
+		if (desc->state == DESC_SETTLED || (select && !select(&r)))
 			continue;
-		record = vector_append(memory, out, sizeof(*record));
-		*record = record_of(s, &r);
-		bytes = log_bytes(&r, 1);
-		rp_span_write(vector_append(memory, batch, bytes.length), bytes);
+		record = record_of(s, &r);
+		append_span(
+			memory, out, (struct rp_span){(const uint8_t *)&record, sizeof(record)});
+		append_span(memory, batch, log_bytes(&r, 1));
 		count++;
-		entry_count += slot->state == DESC_ENTRY || slot->is_scheduled;
+		if (desc->state == DESC_ENTRY || desc->is_scheduled)
+			entry_count++;
 	}
 	work_spend(s->qs, entry_count * ENTRY_WORK);
 	((struct frame_records *)out->data)->count = count;
-	rp_span_write(vector_append(memory, out, batch->length), contents(batch));
+	append_span(memory, out, contents(batch));
 	return from_id;
 }
 
@@ -96,6 +117,7 @@ void replica_rewind(struct state *s)
 	s->is_being_sent = false;
 }
 
+/* Sends the ids of the copied messages that have left the queue since the last call. */
 static void send_settled(struct state *s, const struct replica *to)
 {
 	struct vector *settled = &s->backlog.settled;
@@ -133,15 +155,17 @@ static bool send_large_message(struct state *s, const struct replica *to)
 static bool send_log(struct state *s, const struct replica *to)
 {
 	struct vector encoded = {0};
-	bool sent;
+	bool has_messages;
 
 	s->backlog.copied_id = replica_encode(s, s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
-	sent = encoded.length > sizeof(struct frame_records);
-	if (sent)
-		rp_span_write(
-			replica_frame(s, to, FRAME_APPEND, encoded.length), contents(&encoded));
+	has_messages = encoded.length > sizeof(struct frame_records);
+	if (has_messages) {
+		uint8_t *out = replica_frame(s, to, FRAME_APPEND, encoded.length);
+
+		rp_span_write(out, contents(&encoded));
+	}
 	vector_free(&s->qs->memory, &encoded);
-	return sent;
+	return has_messages;
 }
 
 /* Sends the next keys of the deduplication window. Returns false if there were none. */
@@ -162,14 +186,38 @@ static bool send_keys(struct state *s, const struct replica *to)
 	return count > 0;
 }
 
+/* Sends the next part of the log, or else of the window. Returns false if both have been sent. */
+static bool send_next_part(struct state *s, const struct replica *to)
+{
+	bool has_sent = send_large_message(s, to);
+
+	if (!has_sent)
+		has_sent = send_log(s, to);
+	if (!has_sent)
+		has_sent = send_keys(s, to);
+	return has_sent;
+}
+
+/* Returns true if a step that has sent `count` parts may send another. */
+static bool may_send_part(const struct state *s, unsigned count)
+{
+	return count < STEP_FRAMES_MIN || (count < STEP_FRAMES && work_is_left(s->qs));
+}
+
 bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 {
 	send_settled(s, to);
-	/* Without budget, a step still sends a frame, and finds out whether that was the last. */
-	for (unsigned i = 0; all || i < 2 || (i < STEP_FRAMES && work_is_left(s->qs)); i++) {
-		if (!all && queue_congested(s->qs, s->queue, to->node))
-			return false;
-		if (!send_large_message(s, to) && !send_log(s, to) && !send_keys(s, to))
+	for (unsigned count = 0; all || may_send_part(s, count); count++) {
+		bool has_sent;
+
+		if (!all) {
+			bool is_congested = queue_congested(s->qs, s->queue, to->node);
+
+			if (is_congested)
+				return false;
+		}
+		has_sent = send_next_part(s, to);
+		if (!has_sent)
 			return true;
 	}
 	queue_wake(s->qs, s->queue);
@@ -185,7 +233,7 @@ static void send_group(struct state *s, const struct replica *to, const struct c
 
 	out->idle_ns = s->qs->now_ns - g->left_ns;
 	rp_consumer_settings_encode(&g->settings, out + 1, settings_bytes);
-	work_spend(s->qs, 16);
+	work_spend(s->qs, SETTINGS_WORK);
 }
 
 static struct rp_span unknown_group(void)
@@ -204,10 +252,15 @@ static struct rp_span group_name_of(const struct entry *e)
 static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
 {
 	struct rp_span group = group_name_of(e);
-	size_t reason_bytes = e->reason.length - (e->reason.length > 0);
-	struct frame_entry *out = replica_frame(s, to, FRAME_ENTRY,
-		sizeof(*out) + e->rejectors.length + group.length + reason_bytes);
+	struct rp_span reason = contents(&e->reason);
+	struct frame_entry *out;
+	uint8_t *rest;
 
+	/* The reason travels without its terminator. */
+	if (reason.length > 0)
+		reason.length--;
+	out = replica_frame(s, to, FRAME_ENTRY,
+		sizeof(*out) + e->rejectors.length + group.length + reason.length);
 	*out = (struct frame_entry){
 		.id = e->id,
 		.delay_ns = time_left(s, e->until_ns),
@@ -220,47 +273,51 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		.isolate = e->isolate,
 		.group_bytes = (uint8_t)group.length,
 	};
-	rp_span_write(
-		rp_span_write(rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors)), group),
-		(struct rp_span){e->reason.data, reason_bytes});
+	rest = rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors));
+	rest = rp_span_write(rest, group);
+	rp_span_write(rest, reason);
 }
 
-/* Sends the state of a message that is parked, or has been requeued from parking. */
-static void send_slot(struct state *s, const struct replica *to, const struct log_ref *r)
+/* Sends the state of a message without an entry that is parked, or has been parked. */
+static void send_desc(struct state *s, const struct replica *to, const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
+	const struct log_desc *desc = log_desc(r);
+	struct frame_entry *out = replica_frame(s, to, FRAME_ENTRY, sizeof(*out));
 
-	*(struct frame_entry *)replica_frame(s, to, FRAME_ENTRY, sizeof(struct frame_entry)) =
-		(struct frame_entry){.id = log_id(r),
-			.deliveries = slot->deliveries,
-			.state = slot->state == DESC_PARKED ? ENTRY_PARKED : ENTRY_DELAYED,
-			.folded = true};
+	/* A requeued message travels as one whose delay has just ended. */
+	*out = (struct frame_entry){.id = log_id(r),
+		.deliveries = desc->deliveries,
+		.state = desc->state == DESC_PARKED ? ENTRY_PARKED : ENTRY_DELAYED,
+		.folded = true};
 	work_spend(s->qs, ENTRY_WORK);
 }
 
-/* Sends the slots of a memory queue that have a history. Returns false if the budget has run out.
- */
-static bool send_slots(struct state *s, struct replica *to, bool all)
+/* Sends the descriptors that have a history. Returns false if the budget has run out. */
+static bool send_descs(struct state *s, struct replica *to, bool all)
 {
+	struct log *log = &s->backlog.log;
 	struct log_ref r;
+	/* The copies of a durable queue have the marks already. */
+	bool more = !s->journal && log_seek(log, to->desc_id, &r);
 
-	for (bool more = !s->journal && log_seek(&s->backlog.log, to->desc_id, &r); more;
-		more = log_next(&s->backlog.log, &r)) {
-		const struct log_desc *slot = log_desc(&r);
+	for (; more; more = log_next(log, &r)) {
+		const struct log_desc *desc = log_desc(&r);
 
 		to->desc_id = log_id(&r);
 		if (!all && !work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, r.index % 16 == 0);
+		if (r.index % SCANNED_DESCS_PER_WORK == 0)
+			work_spend(s->qs, 1);
 		if (!r.segment->is_marked)
-			r.index = r.segment->count - 1;
-		else if (slot->state != DESC_ENTRY && desc_mark(slot) > 0)
-			send_slot(s, to, &r);
+			r.index = r.segment->count - 1; /* The rest of the segment is skipped. */
+		else if (desc->state != DESC_ENTRY && desc_mark(desc) > 0)
+			send_desc(s, to, &r);
 	}
 	to->desc_id = UINT64_MAX;
 	return true;
 }
 
+/* Sends a run of the consumer that was sent last, or a run of chunks without a consumer. */
 static void send_run(struct state *s, const struct replica *to, const struct run *run)
 {
 	size_t bytes = sizeof(struct frame_run);
@@ -272,9 +329,14 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 		out = replica_frame(s, to, FRAME_RUN, bytes + run->data_bytes);
 		memcpy(out + 1, run->data, run->data_bytes);
 	}
-	*out = (struct frame_run){run->first_event, run->first_id, s->qs->now_ns - run->since_ns,
-		run->count, run->kind, run->replay_bytes > 0, run->consumer == NULL};
-	work_spend(s->qs, run->data_bytes / 256);
+	*out = (struct frame_run){.first_event = run->first_event,
+		.first_id = run->first_id,
+		.age_ns = s->qs->now_ns - run->since_ns,
+		.count = run->count,
+		.kind = run->kind,
+		.written = run->replay_bytes > 0,
+		.unrouted = run->consumer == NULL};
+	work_spend(s->qs, run->data_bytes / RUN_BYTES_PER_WORK);
 }
 
 static void send_consumer(struct state *s, const struct replica *to, const struct consumer *c)
@@ -294,22 +356,29 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 	};
 	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
 	rp_consumer_settings_encode(&c->settings, out + 1, settings_bytes);
-	/* The follower parses the settings, and builds the consumer's filter. */
-	work_spend(s->qs, 16);
+	work_spend(s->qs, SETTINGS_WORK);
 }
 
-static void send_stream(struct state *s, const struct replica *to, const struct reply_stream *t)
+static void send_reply_stream(
+	struct state *s, const struct replica *to, const struct reply_stream *reply)
 {
-	size_t text_bytes = (size_t)t->key_bytes + t->queue_bytes;
+	size_t text_bytes = (size_t)reply->key_bytes + reply->queue_bytes;
 	struct frame_reply_stream *out =
 		replica_frame(s, to, FRAME_REPLY_STREAM, sizeof(*out) + text_bytes);
 
-	*out = (struct frame_reply_stream){t->job_id, time_left(s, t->until_ns), t->unwritten_bytes,
-		t->max_bytes, t->chunk_count, t->fenced_attempt, (uint8_t)t->state,
-		(uint8_t)t->outcome, t->key_bytes};
-	memcpy(out + 1, t->text, text_bytes);
+	*out = (struct frame_reply_stream){.job_id = reply->job_id,
+		.left_ns = time_left(s, reply->until_ns),
+		.unwritten_bytes = reply->unwritten_bytes,
+		.max_bytes = reply->max_bytes,
+		.chunk_count = reply->chunk_count,
+		.fenced_attempt = reply->fenced_attempt,
+		.state = (uint8_t)reply->state,
+		.outcome = (uint8_t)reply->outcome,
+		.key_bytes = reply->key_bytes};
+	memcpy(out + 1, reply->text, text_bytes);
 }
 
+/* Sends a session, and then each of its kept results. */
 static void send_session(struct state *s, const struct replica *to, const struct session *session)
 {
 	struct frame_session *out = replica_frame(s, to, FRAME_SESSION, sizeof(*out));
@@ -329,14 +398,17 @@ static void send_session(struct state *s, const struct replica *to, const struct
 /* Sends a consumer or its next run. Returns true if the consumer has no further run. */
 static bool send_consumer_part(struct state *s, struct replica *to, const struct consumer *c)
 {
-	if (to->run)
+	if (to->run) {
 		send_run(s, to, rp_list_entry(to->run, struct run, link));
-	else
+		to->run = to->run->next;
+	} else {
 		send_consumer(s, to, c);
-	to->run = to->run ? to->run->next : c->runs.next;
-	if (to->run == &c->runs)
-		to->run = NULL;
-	return !to->run;
+		to->run = c->runs.next;
+	}
+	if (to->run != &c->runs)
+		return false;
+	to->run = NULL;
+	return true;
 }
 
 /* Sends the next frames for the item `to->item` of a list. Returns true if the item is complete. */
@@ -349,7 +421,7 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 	else if (list == &s->backlog.entry_list)
 		send_entry(s, to, rp_list_entry(to->item, struct entry, all));
 	else if (list == &s->replies.all)
-		send_stream(s, to, rp_list_entry(to->item, struct reply_stream, link));
+		send_reply_stream(s, to, rp_list_entry(to->item, struct reply_stream, link));
 	else if (list == &s->sessions)
 		send_session(s, to, rp_list_entry(to->item, struct session, link));
 	else
@@ -357,27 +429,44 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 	return true;
 }
 
+/* Continues to send the items of a list. Returns false if the work budget has run out. */
+static bool send_list(struct state *s, struct replica *to, const struct rp_list *list, bool all)
+{
+	if (!to->item)
+		to->item = list->next;
+	while (to->item != list) {
+		bool is_complete;
+
+		if (!all && !work_is_left(s->qs))
+			return false;
+		is_complete = send_item(s, to, list);
+		if (is_complete)
+			to->item = to->item->next;
+		work_spend(s->qs, ITEM_WORK);
+	}
+	to->item = NULL;
+	return true;
+}
+
 bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 {
+	/* Entries refer to groups, and the runs of consumers refer to entries, so the order
+	 * matters. */
 	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
 		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions};
+	bool is_sent;
 
 	work_allow(s->qs);
 	s->is_being_sent = true;
-	if (!send_slots(s, to, all)) {
+	is_sent = send_descs(s, to, all);
+	while (is_sent && to->part < RP_ARRAY_SIZE(lists)) {
+		is_sent = send_list(s, to, lists[to->part], all);
+		if (is_sent)
+			to->part++;
+	}
+	if (!is_sent) {
 		queue_wake(s->qs, s->queue);
 		return false;
-	}
-	for (; to->part < RP_ARRAY_SIZE(lists); to->part++, to->item = NULL) {
-		to->item = to->item ? to->item : lists[to->part]->next;
-		for (; to->item != lists[to->part]; work_spend(s->qs, ITEM_WORK)) {
-			if (!all && !work_is_left(s->qs)) {
-				queue_wake(s->qs, s->queue);
-				return false;
-			}
-			if (send_item(s, to, lists[to->part]))
-				to->item = to->item->next;
-		}
 	}
 	s->is_being_sent = false;
 	return true;
@@ -388,7 +477,7 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 /*
  * A frame comes from a peer, which may be faulty. Each function below checks its frame against the
  * state before the function changes what the frame describes, so the state is valid after a
- * refusal.
+ * refusal. A function returns false to refuse its frame.
  */
 
 static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
@@ -401,16 +490,19 @@ static bool apply_append(struct state *s, const struct frame_records *head, stru
 		return false;
 	for (uint32_t i = 0; i < head->count; i++) {
 		struct rp_span bytes = {rest.data, rp_message_bytes(rest.data)};
-		struct rp_message m = rp_message_read(span_take(&rest, bytes.length));
+		struct rp_message m = rp_batch_take(&rest);
+		bool needs_schedule = m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
+		uint64_t id = records[i].id;
 		struct log_ref r;
 
-		if (records[i].id <= s->last_id || !id_fits_epoch(records[i].id, RP_EPOCH_MAX) ||
-			!message_is_valid(&m))
+		/* The log needs ascending ids. */
+		if (id <= s->last_id || !id_fits_epoch(id, RP_EPOCH_MAX))
 			return false;
-		s->last_id = records[i].id;
-		backlog_append(s, s->last_id, bytes, 1, s->qs->now_ns - records[i].age_ns);
-		if ((m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
-			log_find(&s->backlog.log, s->last_id, &r))
+		if (!message_is_valid(&m))
+			return false;
+		s->last_id = id;
+		backlog_append(s, id, bytes, 1, s->qs->now_ns - records[i].age_ns);
+		if (needs_schedule && log_find(&s->backlog.log, id, &r))
 			backlog_schedule(s, &r);
 	}
 	return true;
@@ -422,15 +514,28 @@ static bool apply_settle(struct state *s, const struct frame_records *head, stru
 		span_take(&rest, (uint64_t)head->count * sizeof(*ranges));
 	struct log_ref r;
 
-	for (uint32_t i = 0; ranges && i < head->count; i++) {
+	if (!ranges)
+		return false;
+	for (uint32_t i = 0; i < head->count; i++) {
 		for (uint32_t k = 0; k < ranges[i].count; k++) {
-			if (!log_find(&s->backlog.log, ranges[i].first_id + k, &r) ||
-				message_run(&r))
+			if (!log_find(&s->backlog.log, ranges[i].first_id + k, &r))
+				return false;
+			/* Runs arrive only after the source has stopped, when nothing settles. */
+			if (message_run(&r))
 				return false;
 			backlog_remove(s, &r, RP_QUEUE_TRANSFERRED);
 		}
 	}
-	return ranges != NULL;
+	return true;
+}
+
+static bool apply_dedup(struct state *s, const struct frame_dedup *in, struct rp_span key)
+{
+	if (key.length == 0 || key.length > RP_MESSAGE_KEY_BYTES_MAX ||
+		in->left_ns > DURATION_NS_MAX)
+		return false;
+	dedup_add_name(s, key, in->left_ns, in->id);
+	return true;
 }
 
 static bool apply_group(struct state *s, const struct frame_group *in, struct rp_span settings)
@@ -450,57 +555,74 @@ static bool apply_group(struct state *s, const struct frame_group *in, struct rp
 /* Returns true if the sender can have the message `r` in the state that a frame describes. */
 static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 {
-	const struct entry *e = log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
-	bool is_job = e && e->kind == ENTRY_JOB;
+	const struct entry *e = entry_if_any(r);
 
-	if (in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
-		in->delay_ns > DURATION_NS_MAX || message_run(r))
+	if (in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT)
 		return false;
-	/* A job has its entry from the start, and any other message gets its entry from one frame.
-	 */
-	if (!is_job)
-		return !e && in->state != ENTRY_FENCING;
+	if (in->delay_ns > DURATION_NS_MAX || message_run(r))
+		return false;
+	/* A plain message gets its entry from one frame, and has no reply queue to ask. */
+	if (!e)
+		return in->state != ENTRY_FENCING;
+	if (e->kind != ENTRY_JOB)
+		return false;
+	/* A job has had its entry since its arrival, keeps the entry, and is never parked. */
 	if (in->state == ENTRY_PARKED || in->folded)
 		return false;
 	return in->state != ENTRY_FENCING || e->has_reply;
 }
 
-static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
+/* Copies the history of a message's deliveries into its entry. */
+static void restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
+	struct rp_span reason)
 {
-	struct memory *memory = &s->qs->memory;
-	struct rp_span rejectors = {rest.data, (size_t)in->rejector_count * RP_UUID_BYTES};
-	struct rp_span group = {0, in->group_bytes};
-	struct consumer_group *g;
-	struct entry *e;
-	struct log_ref r;
+	struct memory *memory = &e->owner->qs->memory;
 
-	if (!span_take(&rest, rejectors.length) || !(group.data = span_take(&rest, group.length)) ||
-		rest.length > RP_QUEUE_REASON_BYTES_MAX || !log_find(&s->backlog.log, in->id, &r) ||
-		!entry_fits(in, &r))
-		return false;
-	e = backlog_entry(s, &r);
 	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
 	e->failures = in->failures;
 	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 	e->outcome = in->outcome;
 	e->isolate = in->isolate;
-	e->rejectors.length = e->reason.length = 0;
+	e->rejectors.length = 0;
 	if (rejectors.length > 0)
-		rp_span_write(vector_append(memory, &e->rejectors, rejectors.length), rejectors);
-	if (rest.length > 0)
-		*rp_span_write(vector_append(memory, &e->reason, rest.length + 1), rest) = '\0';
-	g = group.length > 0 ? group_find(s, group) : NULL;
+		append_span(memory, &e->rejectors, rejectors);
+	entry_keep_reason(e, reason);
+}
+
+/* Makes an entry pending for the consumer group that group_name_of() has named, if any. */
+static void restore_group(struct entry *e, struct rp_span name)
+{
+	struct consumer_group *g = name.length > 0 ? group_find(e->owner, name) : NULL;
+
 	if (g)
 		entry_join_group(e, g);
-	else if (rp_span_equal(group, unknown_group()))
+	else if (rp_span_equal(name, unknown_group()))
 		entry_seek_group(e);
-	/* An assigned entry gets its state from the run that follows. */
+}
+
+static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
+{
+	struct rp_span rejectors = {.length = (size_t)in->rejector_count * RP_UUID_BYTES};
+	struct rp_span group = {.length = in->group_bytes};
+	struct entry *e;
+	struct log_ref r;
+
+	rejectors.data = span_take(&rest, rejectors.length);
+	group.data = span_take(&rest, group.length);
+	if (!rejectors.data || !group.data || rest.length > RP_QUEUE_REASON_BYTES_MAX)
+		return false;
+	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r))
+		return false;
+	e = backlog_entry(s, &r);
+	restore_history(e, in, rejectors, rest);
+	restore_group(e, group);
+	/* An entry starts as ready or delayed. An assigned entry gets its state from its run. */
 	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
 	if (in->state == ENTRY_DISCARDING || in->state == ENTRY_FENCING ||
 		in->state == ENTRY_PARKED)
 		entry_set_state(e, in->state);
 	else if (in->folded)
-		entry_set_state(e, ENTRY_DELAYED);
+		entry_set_state(e, ENTRY_DELAYED); /* A ready entry could not be folded. */
 	if (in->folded)
 		entry_fold(e);
 	return true;
@@ -511,8 +633,9 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 	struct rp_decoded_settings decoded;
 	struct consumer *c;
 
-	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX ||
-		rest.length > RP_RECORD_BYTES_MAX || consumer_find(s, in->uuid))
+	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX)
+		return false;
+	if (rest.length > RP_RECORD_BYTES_MAX || consumer_find(s, in->uuid))
 		return false;
 	c = consumer_new(s, in->uuid, in->node);
 	if (!c)
@@ -523,6 +646,7 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 	c->next_event = in->next_event;
 	c->lost_event = in->lost_event;
 	c->subscribed_ns = s->qs->now_ns - in->subscription_age_ns;
+	/* The consumer gets no deliveries until its node attaches here. */
 	consumer_detach(c, in->gone ? CONSUMER_DETACHED : CONSUMER_SUSPECT, in->left_ns);
 	return true;
 }
@@ -531,11 +655,13 @@ static bool apply_run(struct state *s, const struct frame_run *in, struct rp_spa
 {
 	struct run *run;
 
-	if (!in->unrouted)
-		return !rp_list_empty(&s->consumers.all) &&
-		       consumer_restore_run(
-			       rp_list_entry(s->consumers.all.prev, struct consumer, link), in,
-			       data);
+	if (!in->unrouted) {
+		/* The run belongs to the consumer that has arrived last. */
+		if (rp_list_empty(&s->consumers.all))
+			return false;
+		return consumer_restore_run(
+			rp_list_entry(s->consumers.all.prev, struct consumer, link), in, data);
+	}
 	if (!chunks_are_valid(data, in->count))
 		return false;
 	run = chunks_restore(s, in, data);
@@ -545,29 +671,44 @@ static bool apply_run(struct state *s, const struct frame_run *in, struct rp_spa
 	return true;
 }
 
-static bool apply_stream(struct state *s, const struct frame_reply_stream *in, struct rp_span rest)
+static bool apply_reply_stream(
+	struct state *s, const struct frame_reply_stream *in, struct rp_span rest)
 {
-	struct rp_span key = {span_take(&rest, in->key_bytes), in->key_bytes};
-	struct reply_stream *t;
+	struct rp_span key = {.length = in->key_bytes};
+	struct reply_stream *reply;
 
-	if (!key.data || key.length == 0 || rest.length == 0 || rest.length > RP_NAME_BYTES_MAX ||
-		in->job_id == 0 || in->state >= REPLY_STATE_COUNT ||
-		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->left_ns > DURATION_NS_MAX)
+	/* After the key, `rest` is the name of the job's queue. */
+	key.data = span_take(&rest, key.length);
+	if (!key.data || key.length == 0)
 		return false;
-	t = reply_new(s, in->job_id, key, rest, in->left_ns);
-	t->unwritten_bytes = in->unwritten_bytes;
-	t->max_bytes = in->max_bytes;
-	t->chunk_count = in->chunk_count;
-	t->fenced_attempt = in->fenced_attempt;
-	t->outcome = in->outcome;
-	reply_set_state(t, in->state);
+	if (rest.length == 0 || rest.length > RP_NAME_BYTES_MAX)
+		return false;
+	if (in->state >= REPLY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT)
+		return false;
+	if (in->job_id == 0 || in->left_ns > DURATION_NS_MAX)
+		return false;
+	reply = reply_new(s, in->job_id, key, rest, in->left_ns);
+	reply->unwritten_bytes = in->unwritten_bytes;
+	reply->max_bytes = in->max_bytes;
+	reply->chunk_count = in->chunk_count;
+	reply->fenced_attempt = in->fenced_attempt;
+	reply->outcome = in->outcome;
+	reply_restore_state(reply, in->state);
+	return true;
+}
+
+/* Adds a kept result to the session that has arrived last. */
+static bool apply_outcome(struct state *s, const struct frame_result *in, struct rp_span data)
+{
+	if (rp_list_empty(&s->sessions))
+		return false;
+	session_keep(s, rp_list_entry(s->sessions.prev, struct session, link), in, data);
 	return true;
 }
 
 bool replica_apply(struct state *s, const struct frame *f)
 {
 	const struct frame_session *session = f->fixed;
-	const struct frame_dedup *dedup = f->fixed;
 
 	switch (f->type) {
 	case FRAME_APPEND:
@@ -581,24 +722,16 @@ bool replica_apply(struct state *s, const struct frame *f)
 	case FRAME_CONSUMER:
 		return apply_consumer(s, f->fixed, f->rest);
 	case FRAME_REPLY_STREAM:
-		return apply_stream(s, f->fixed, f->rest);
+		return apply_reply_stream(s, f->fixed, f->rest);
 	case FRAME_RUN:
 		return apply_run(s, f->fixed, f->rest);
 	case FRAME_DEDUP:
-		if (f->rest.length == 0 || f->rest.length > RP_MESSAGE_KEY_BYTES_MAX ||
-			dedup->left_ns > DURATION_NS_MAX)
-			return false;
-		dedup_add_name(s, f->rest, dedup->left_ns, dedup->id);
-		return true;
+		return apply_dedup(s, f->fixed, f->rest);
 	case FRAME_SESSION:
 		session_new(s, session->node, session->session, session->next_sequence);
 		return true;
 	case FRAME_OUTCOME:
-		if (rp_list_empty(&s->sessions))
-			return false;
-		session_keep(s, rp_list_entry(s->sessions.prev, struct session, link), f->fixed,
-			f->rest);
-		return true;
+		return apply_outcome(s, f->fixed, f->rest);
 	default:
 		return false;
 	}

@@ -4,10 +4,9 @@
 /*
  * Copies a queue's state to a follower on another node.
  *
- * The large parts of the state, the log and the deduplication window, are streamed while the
+ * The large parts of the state, the log and the deduplication window, are sent while the
  * dispatcher keeps serving, together with the messages that settle in the meantime. The delivery
- * state changes constantly, so that state is sent once, after the dispatcher has
- * stopped.
+ * state changes constantly, so that state is sent once, after the dispatcher has stopped.
  *
  * Only the shard's thread may call these functions.
  */
@@ -19,9 +18,10 @@ struct replica {
 	uint64_t node;
 	uint64_t id; /**< The transfer id that addresses the frames. */
 	/* The progress of replica_send_delivery_state(), which starts from zeroes. */
-	unsigned part;
-	const struct rp_list *item, *run;
-	uint64_t desc_id; /**< The next message whose slot may have a history to send. */
+	unsigned part;		    /**< The index of the list that is being sent. */
+	const struct rp_list *item; /**< The next item of that list, or NULL before its start. */
+	const struct rp_list *run;  /**< The next run of the consumer `item`, or NULL. */
+	uint64_t desc_id; /**< The next message whose descriptor may have a history to send. */
 };
 
 /** Makes the next replica_send_changes() start from the beginning, and stops tracking changes. */

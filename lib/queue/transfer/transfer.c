@@ -2,45 +2,83 @@
 
 /* Placement, the transfer protocol and the split-brain merge. See transfer.h. */
 
+#include <base/util/assert.h>
 #include <base/util/log.h>
-#include <queue/schedule/backlog.h>
-#include <queue/schedule/consumer.h>
-#include <queue/log/dedup.h>
+#include <queue/dispatch/common.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
-#include <queue/transfer/replica.h>
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/rate.h>
+#include <queue/transfer/replica.h>
 #include <queue/transfer/transfer.h>
 
+/* The number of transfers that a shard sends at a time. */
 #define TRANSFERS_MAX 256
+/* The pause after a timeout or a refusal. */
 #define RETRY_NS (100 * RP_NS_PER_MS)
+/* The pause after an obstacle that probably passes at once. */
+#define RETRY_SOON_NS (RETRY_NS / 10)
+/* A peer that has refused every transfer for this long no longer delays a drain. */
 #define REFUSED_NS RP_NS_PER_S
 
-enum transfer_state {
-	TRANSFER_OFFERED,  /* The target has been asked to reserve memory. */
-	TRANSFER_COPYING,  /* The log is being sent. */
-	TRANSFER_SYNCING,  /* The target has been asked to confirm that its copy is current. */
-	TRANSFER_SYNCED,   /* The source waits for its open calls to other queues. */
-	TRANSFER_STOPPED,  /* The source has stopped, and the delivery state is being sent. */
+enum transfer_stage {
+	/* The source still serves the state, and can abort the transfer. */
+	TRANSFER_OFFERED, /* The target has been asked to reserve memory. */
+	TRANSFER_COPYING, /* The log is being sent. */
+	TRANSFER_SYNCING, /* The target has been asked to confirm that its copy is current. */
+	TRANSFER_SYNCED,  /* The source waits for its open calls to other queues. */
+
+	/* The source has stopped for good, and the transfer owns the state. */
+	TRANSFER_STOPPED,  /* The delivery state is being sent. */
 	TRANSFER_GRANTING, /* The source waits for the target's confirmation of the grant. */
 	TRANSFER_REGRANT,  /* The grant may have been lost, and has to be offered again. */
-	TRANSFER_MERGING,
-	TRANSFER_ENDED, /* The target is the dispatcher, and the state is being freed. */
+
+	/* The target is no longer involved. */
+	TRANSFER_MERGING, /* The messages are being published to the present dispatcher. */
+	TRANSFER_ENDED,	  /* The target is the dispatcher, and the state is being freed. */
+	TRANSFER_STAGE_COUNT
 };
 
+/* The stages that may follow each stage. A new transfer is offered. An abort frees the transfer. */
+static const bool transfer_transitions[TRANSFER_STAGE_COUNT][TRANSFER_STAGE_COUNT] = {
+	[TRANSFER_OFFERED][TRANSFER_COPYING] = true,
+	[TRANSFER_OFFERED][TRANSFER_MERGING] = true, /* The transfer exists only for the merge. */
+	[TRANSFER_COPYING][TRANSFER_SYNCING] = true,
+	[TRANSFER_SYNCING][TRANSFER_SYNCED] = true,
+	[TRANSFER_SYNCED][TRANSFER_STOPPED] = true,
+	[TRANSFER_STOPPED][TRANSFER_GRANTING] = true,
+	[TRANSFER_STOPPED][TRANSFER_REGRANT] = true,
+	[TRANSFER_STOPPED][TRANSFER_MERGING] = true,
+	[TRANSFER_STOPPED][TRANSFER_ENDED] = true,
+	[TRANSFER_GRANTING][TRANSFER_STOPPED] =
+		true, /* The target has accepted a repeated offer. */
+	[TRANSFER_GRANTING][TRANSFER_REGRANT] = true,
+	[TRANSFER_GRANTING][TRANSFER_MERGING] = true,
+	[TRANSFER_GRANTING][TRANSFER_ENDED] = true,
+	[TRANSFER_REGRANT][TRANSFER_GRANTING] = true,
+	[TRANSFER_REGRANT][TRANSFER_REGRANT] = true,
+	[TRANSFER_REGRANT][TRANSFER_MERGING] = true,
+	[TRANSFER_REGRANT][TRANSFER_ENDED] = true,
+};
+
+/*
+ * The source's side of a transfer or a merge. A queue has at most one transfer that has not
+ * stopped. That transfer is the last of roles.transfers, and its `state` is roles.state.
+ */
 struct transfer {
 	struct rp_list link;
 	struct rp_hmap_node by_id;
 	struct queue *queue;
 	struct state *state;
-	enum transfer_state step;
+	enum transfer_stage stage;
 	struct replica to;
-	uint64_t incarnation; /* The target's incarnation. */
-	uint64_t progress_ns; /* The last time at which the target was heard from or written to. */
+	uint64_t incarnation; /* The target's incarnation, or 0 until the target has accepted. */
+	/* The last time at which the transfer has advanced. In a merge, the time of the next
+	 * command. */
+	uint64_t progress_ns;
 	struct frame_grant grant;
 	struct vector merging; /* The messages of the merge command that is open, if any. */
 	uint32_t merge_count;  /* The most messages in the next merge command. */
@@ -48,20 +86,31 @@ struct transfer {
 	struct dedup_key *merged_key, *merging_key;
 };
 
-/* The target's side of a transfer. */
+/*
+ * The target's side of a transfer. A follower has no stages of its own. Its state is in
+ * PHASE_FROZEN from the offer on, until a grant makes the state the served one, or the follower is
+ * dropped.
+ */
 struct follower {
 	struct rp_hmap_node by_id;
 	struct state *state;
-	uint64_t node;
-	uint64_t heard_ns;
+	uint64_t node;		 /* The source. */
+	uint64_t received_ns;	 /* The time of the last frame from the source. */
 	uint64_t reserved_bytes; /* The part of the reservation that the copy does not use yet. */
 };
+
+static void transfer_set_stage(struct transfer *t, enum transfer_stage stage)
+{
+	RP_ASSERT(transfer_transitions[t->stage][stage]);
+	t->stage = stage;
+}
 
 static struct transfer *transfer_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct transfer, link);
 }
 
+/* Sends a frame about the transfer `id` that has no contents but this shard's incarnation. */
 static void send_signal(
 	struct rp_queues *qs, uint32_t hash, uint64_t node, enum frame_type type, uint64_t id)
 {
@@ -73,81 +122,116 @@ static void send_signal(
 
 /* ---- The target ---- */
 
-static void follower_unreserve(struct rp_queues *qs, struct follower *fo, uint64_t bytes)
+/* Gives up to `bytes` of the reservation back, because the copy now uses that memory. */
+static void follower_unreserve(struct rp_queues *qs, struct follower *follower, uint64_t bytes)
 {
-	bytes = RP_MIN(bytes, fo->reserved_bytes);
-	fo->reserved_bytes -= bytes;
+	bytes = RP_MIN(bytes, follower->reserved_bytes);
+	follower->reserved_bytes -= bytes;
 	memory_charge(&qs->memory, -(int64_t)bytes);
 }
 
 /* Frees a queue's follower, and returns the follower's state. */
 static struct state *follower_take(struct rp_queues *qs, struct queue *q)
 {
-	struct follower *fo = q->roles->follower;
-	struct state *s = fo->state;
+	struct follower *follower = q->roles->follower;
+	struct state *s = follower->state;
 
-	follower_unreserve(qs, fo, UINT64_MAX);
-	rp_hmap_remove(&qs->followers, &fo->by_id);
-	memory_free(&qs->memory, fo, sizeof(*fo));
+	follower_unreserve(qs, follower, UINT64_MAX);
+	rp_hmap_remove(&qs->followers, &follower->by_id);
+	memory_free(&qs->memory, follower, sizeof(*follower));
 	q->roles->follower = NULL;
 	queue_wake(qs, q);
 	return s;
 }
 
+/* Frees a queue's follower and its copy, if there is a follower. */
 static void follower_drop(struct rp_queues *qs, struct queue *q)
 {
-	if (q->roles->follower)
-		state_free(follower_take(qs, q), RP_QUEUE_TRANSFERRED);
+	struct state *s;
+
+	if (!q->roles->follower)
+		return;
+	s = follower_take(qs, q);
+	state_free(s, RP_QUEUE_TRANSFERRED);
 }
 
+/* Returns true if this node could become the queue's dispatcher at `epoch`. */
 static bool may_inherit(const struct queue *q, uint32_t epoch)
 {
-	return !queue_is_durable(q) && q->ownership != OWNERSHIP_LOCAL && q->epoch <= epoch &&
-	       epoch <= RP_EPOCH_MAX;
+	if (queue_is_durable(q) || q->ownership == OWNERSHIP_LOCAL)
+		return false;
+	return q->epoch <= epoch && epoch <= RP_EPOCH_MAX;
 }
 
+/* Returns true if an offer repeats a grant that may have been lost. */
+static bool is_regrant(const struct frame_offer *offer)
+{
+	return offer->incarnation != 0;
+}
+
+/* Returns true if nothing but a lack of memory can keep this node from accepting an offer. */
+static bool may_follow(const struct rp_queues *qs, const struct queue *q, const struct frame *f)
+{
+	const struct follower *follower = q->roles->follower;
+	const struct frame_offer *offer = f->fixed;
+
+	if (!may_inherit(q, offer->epoch) || queue_isolated(qs, q, f->node))
+		return false;
+	if (!is_regrant(offer))
+		return qs->mode == RP_QUEUES_SERVING && qs->online;
+	/* Only the follower that the grant was made for is sure that the state was never served. */
+	return follower && follower->by_id.key == f->to && offer->incarnation == qs->incarnation;
+}
+
+/* Handles FRAME_OFFER, and returns the type of the answer. An accepted offer has a new follower. */
 static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_offer *offer = f->fixed;
-	bool repeated = offer->incarnation != 0;
-	struct follower *fo = q->roles->follower;
+	uint64_t reserved_bytes = 0;
+	struct follower *follower;
 
+	/* The grant has arrived, and only its confirmation was lost. */
 	if (q->installed == f->to)
 		return FRAME_GRANTED;
-	/*
-	 * Only the follower that the grant was made for can be sure that the state has not been
-	 * served.
-	 */
-	if (repeated && (!fo || fo->by_id.key != f->to || offer->incarnation != qs->incarnation))
-		return FRAME_REFUSE;
-	if (!repeated && (qs->mode != RP_QUEUES_SERVING || !qs->online))
-		return FRAME_REFUSE;
-	if (!may_inherit(q, offer->epoch) || queue_isolated(qs, q, f->node))
+	if (!may_follow(qs, q, f))
 		return FRAME_REFUSE;
 	follower_drop(qs, q);
-	if (!repeated &&
-		!memory_fits(&qs->memory, offer->bytes, offer->bytes < MEMORY_SEGMENT_BYTES))
-		return FRAME_REFUSE;
-	fo = q->roles->follower = memory_alloc(&qs->memory, sizeof(*fo));
-	*fo = (struct follower){.state = state_new(qs, q, PHASE_FROZEN),
-		.node = f->node,
-		.heard_ns = qs->now_ns,
-		.reserved_bytes = repeated ? 0 : offer->bytes};
-	memory_charge(&qs->memory, (int64_t)fo->reserved_bytes);
-	rp_hmap_add(&qs->followers, &fo->by_id, f->to);
+	/* After a grant, the source can no longer serve the queue, so memory is no reason to
+	 * refuse. */
+	if (!is_regrant(offer)) {
+		bool use_reserve = offer->bytes < MEMORY_SEGMENT_BYTES;
+
+		if (!memory_fits(&qs->memory, offer->bytes, use_reserve))
+			return FRAME_REFUSE;
+		reserved_bytes = offer->bytes;
+	}
+	follower = memory_alloc(&qs->memory, sizeof(*follower));
+	*follower = (struct follower){
+		.node = f->node, .received_ns = qs->now_ns, .reserved_bytes = reserved_bytes};
+	q->roles->follower = follower;
+	follower->state = state_new(qs, q, PHASE_FROZEN);
+	memory_charge(&qs->memory, (int64_t)reserved_bytes);
+	rp_hmap_add(&qs->followers, &follower->by_id, f->to);
 	return FRAME_ACCEPT;
 }
 
-static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f)
+/* Returns true if this node may serve its follower's state as a grant describes. */
+static bool grant_fits(const struct queue *q, const struct frame_grant *grant)
+{
+	if (!may_inherit(q, grant->epoch))
+		return false;
+	return grant->next_id > q->roles->follower->state->last_id &&
+	       id_fits_epoch(grant->next_id, grant->epoch);
+}
+
+/* Starts to serve the follower's state, for a FRAME_GRANT that fits. The follower is freed. */
+static void follower_promote(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_grant *grant = f->fixed;
 	const struct frame_owner known = {q->owner, q->epoch};
-	struct state *s = q->roles->follower->state;
+	struct state *s = follower_take(qs, q);
 
-	if (!may_inherit(q, grant->epoch) || grant->next_id <= s->last_id ||
-		!id_fits_epoch(grant->next_id, grant->epoch))
-		return false;
-	q->roles->state = follower_take(qs, q);
+	q->roles->state = s;
 	state_set_phase(s, PHASE_SERVING);
 	rate_inherit(s);
 	s->pin_node = grant->pin_node;
@@ -161,44 +245,84 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 	COUNT(qs, q, transfers_in, 1);
 	if (s->asks_journal)
 		qs->journal->on_policy(s);
-	return true;
 }
 
-static void follower_on_frame(struct rp_queues *qs, struct follower *fo, const struct frame *f)
+/* Drops a queue's follower because of a frame from the source, and notifies the source. */
+static void follower_refuse(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
-	struct queue *q = fo->state->queue;
-	uint32_t hash = queue_hash(q);
+	follower_drop(qs, q);
+	send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
+}
 
-	fo->heard_ns = qs->now_ns;
-	follower_unreserve(qs, fo, f->rest.length);
-	if (f->type == FRAME_ABORT) {
+/* Handles a frame from the source, after the offer. The follower may be freed. */
+static void follower_on_frame(
+	struct rp_queues *qs, struct follower *follower, const struct frame *f)
+{
+	struct queue *q = follower->state->queue;
+	bool is_applied = false;
+
+	follower->received_ns = qs->now_ns;
+	follower_unreserve(qs, follower, f->rest.length);
+	switch (f->type) {
+	case FRAME_ABORT:
 		follower_drop(qs, q);
-	} else if (f->type == FRAME_SYNC) {
-		send_signal(qs, hash, f->node, FRAME_SYNCED, f->to);
-	} else if (f->type == FRAME_GRANT
-			   ? !install(qs, q, f)
-			   : memory_is_overdrawn(&qs->memory) || !replica_apply(fo->state, f)) {
-		follower_drop(qs, q);
-		send_signal(qs, hash, f->node, FRAME_REFUSE, f->to);
-	} else if (f->type == FRAME_GRANT) {
-		send_signal(qs, hash, f->node, FRAME_GRANTED, f->to);
+		break;
+	case FRAME_SYNC:
+		send_signal(qs, queue_hash(q), f->node, FRAME_SYNCED, f->to);
+		break;
+	case FRAME_GRANT:
+		if (!grant_fits(q, f->fixed)) {
+			follower_refuse(qs, q, f);
+			break;
+		}
+		follower_promote(qs, q, f);
+		send_signal(qs, queue_hash(q), f->node, FRAME_GRANTED, f->to);
+		break;
+	default:
+		/* A source may send more than it has offered, but must not exhaust the memory. */
+		if (!memory_is_overdrawn(&qs->memory))
+			is_applied = replica_apply(follower->state, f);
+		if (!is_applied)
+			follower_refuse(qs, q, f);
+		break;
 	}
+}
+
+/* Drops a follower whose source has been silent for too long. */
+static void follower_step(struct rp_queues *qs, struct queue *q)
+{
+	/* The source gives up after dead_after_ns. The follower must outlast the source. */
+	uint64_t timeout_ns = q->roles->follower->received_ns + 2 * qs->config.dead_after_ns;
+
+	if (qs->now_ns >= timeout_ns)
+		follower_drop(qs, q);
+	else
+		queue_wake_by(qs, q, timeout_ns);
 }
 
 /* ---- The source ---- */
 
-static bool is_granted(const struct transfer *t)
+/* Returns true if this node will never serve a transfer's state again. */
+static bool has_stopped(const struct transfer *t)
 {
-	return t->step >= TRANSFER_STOPPED;
+	return t->stage >= TRANSFER_STOPPED;
 }
 
+/* Returns true if frames of the target, and their loss, still matter to a transfer. */
+static bool involves_target(const struct transfer *t)
+{
+	return t->stage != TRANSFER_MERGING && t->stage != TRANSFER_ENDED;
+}
+
+/* Returns the transfer of the state that is still being served, or NULL. */
 static struct transfer *copying_transfer(const struct queue *q)
 {
-	const struct rp_list *list = &q->roles->transfers;
+	struct transfer *newest;
 
-	return !rp_list_empty(list) && !is_granted(transfer_of(list->prev))
-		       ? transfer_of(list->prev)
-		       : NULL;
+	if (rp_list_empty(&q->roles->transfers))
+		return NULL;
+	newest = transfer_of(q->roles->transfers.prev);
+	return has_stopped(newest) ? NULL : newest;
 }
 
 bool transfer_is_copying(const struct queue *q)
@@ -206,14 +330,15 @@ bool transfer_is_copying(const struct queue *q)
 	return copying_transfer(q) != NULL;
 }
 
+/* Creates a transfer of a local queue's state, without a target yet. */
 static struct transfer *transfer_new(struct rp_queues *qs, struct queue *q)
 {
 	struct transfer *t = memory_alloc(&qs->memory, sizeof(*t));
 
-	*t = (struct transfer){.queue = q,
-		.state = dispatcher_state(qs, q),
-		.to.id = next_serial(qs),
-		.progress_ns = qs->now_ns};
+	RP_ASSERT(!copying_transfer(q));
+	*t = (struct transfer){.queue = q, .stage = TRANSFER_OFFERED, .progress_ns = qs->now_ns};
+	t->state = dispatcher_state(qs, q);
+	t->to.id = next_serial(qs);
 	rp_list_push_back(&q->roles->transfers, &t->link);
 	rp_hmap_add(&qs->transfers, &t->by_id, t->to.id);
 	return t;
@@ -221,7 +346,7 @@ static struct transfer *transfer_new(struct rp_queues *qs, struct queue *q)
 
 static void transfer_free(struct rp_queues *qs, struct transfer *t)
 {
-	if (is_granted(t))
+	if (has_stopped(t))
 		state_free(t->state, RP_QUEUE_TRANSFERRED);
 	rp_list_remove(&t->link);
 	rp_hmap_remove(&qs->transfers, &t->by_id);
@@ -230,11 +355,12 @@ static void transfer_free(struct rp_queues *qs, struct transfer *t)
 	memory_free(&qs->memory, t, sizeof(*t));
 }
 
-/* Gives up a transfer that has not been granted. The source simply keeps serving. */
+/* Frees a transfer that has not stopped. The source keeps serving, and retries after `wait_ns`. */
 static void transfer_abort(struct rp_queues *qs, struct transfer *t, uint64_t wait_ns)
 {
 	struct queue *q = t->queue;
 
+	RP_ASSERT(!has_stopped(t));
 	send_signal(qs, queue_hash(q), t->to.node, FRAME_ABORT, t->to.id);
 	replica_rewind(t->state);
 	state_set_phase(t->state, PHASE_SERVING);
@@ -242,6 +368,8 @@ static void transfer_abort(struct rp_queues *qs, struct transfer *t, uint64_t wa
 	transfer_free(qs, t);
 }
 
+/* Asks the target to prepare for a copy. After a grant, the offer names the target's incarnation.
+ */
 static void send_offer(struct rp_queues *qs, struct transfer *t)
 {
 	const struct log *log = &t->state->backlog.log;
@@ -253,27 +381,32 @@ static void send_offer(struct rp_queues *qs, struct transfer *t)
 		.bytes = log->bytes + log->live * sizeof(struct log_desc) +
 			 t->state->replies.unwritten_bytes,
 		.incarnation = t->incarnation,
-		.epoch = is_granted(t) ? t->grant.epoch : q->epoch + 1,
+		.epoch = has_stopped(t) ? t->grant.epoch : q->epoch + 1,
 	};
 }
 
 /*
- * Sends the attached consumers to the successor. Unless `all` is set, the function returns false
- * when the work budget runs out.
+ * Sends the attached consumers to the dispatcher in this node's view. Unless `all` is set, the
+ * function returns false when the work budget runs out.
  */
 static bool redirect_consumers(struct state *s, bool all)
 {
 	struct queue *q = s->queue;
+	const struct rp_list *n;
 
 	work_allow(s->qs);
-	for (const struct rp_list *n = s->consumers.all.next; n != &s->consumers.all; n = n->next) {
+	rp_list_foreach (n, &s->consumers.all) {
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 		struct frame_owner *out;
 
-		if (c->state > CONSUMER_BLOCKED)
+		/* This also skips the consumers that an interrupted call has redirected. */
+		if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
 			continue;
-		if (!all && !work_take(s->qs, REATTACH_WORK))
-			return false;
+		if (!all) {
+			if (!work_is_left(s->qs))
+				return false;
+			work_spend(s->qs, REATTACH_WORK);
+		}
 		consumer_suspect(c);
 		out = frame_send(s->qs, q, c->node, FRAME_MOVED, c->attach_id, sizeof(*out));
 		*out = (struct frame_owner){q->owner, q->epoch};
@@ -281,26 +414,34 @@ static bool redirect_consumers(struct state *s, bool all)
 	return true;
 }
 
-/* Continues to send the delivery state, and finally sends the grant. */
+/* Continues to redirect the consumers and to send the delivery state, and finally sends the grant.
+ */
 static void send_grant(struct rp_queues *qs, struct transfer *t)
 {
+	bool has_begun_sending = t->to.desc_id != 0;
 	struct frame_grant *out;
+	bool is_done;
 
 	t->progress_ns = qs->now_ns;
-	if (!t->to.desc_id && !redirect_consumers(t->state, false)) {
-		queue_wake(qs, t->queue);
-		return;
+	if (!has_begun_sending) {
+		is_done = redirect_consumers(t->state, false);
+		if (!is_done) {
+			queue_wake(qs, t->queue);
+			return;
+		}
 	}
-	if (!replica_send_delivery_state(t->state, &t->to, false))
+	is_done = replica_send_delivery_state(t->state, &t->to, false);
+	if (!is_done)
 		return;
-	t->step = TRANSFER_GRANTING;
+	transfer_set_stage(t, TRANSFER_GRANTING);
 	out = frame_send(qs, t->queue, t->to.node, FRAME_GRANT, t->to.id, sizeof(*out));
 	*out = t->grant;
 }
 
+/* Sends the rest of a frozen state's log at once, and starts on the delivery state. */
 static void grant_start(struct rp_queues *qs, struct transfer *t)
 {
-	t->step = TRANSFER_STOPPED;
+	transfer_set_stage(t, TRANSFER_STOPPED);
 	t->to = (struct replica){.node = t->to.node, .id = t->to.id};
 	replica_send_changes(t->state, &t->to, true);
 	send_grant(qs, t);
@@ -318,19 +459,22 @@ static void retire(struct rp_queues *qs, struct queue *q)
 	ownership_yield(qs, q);
 }
 
-static void grant(struct rp_queues *qs, struct transfer *t)
+/* Passes the point of no return: gives the target the next epoch, and stops serving. */
+static void stop_and_grant(struct rp_queues *qs, struct transfer *t)
 {
 	struct queue *q = t->queue;
 	struct state *s = t->state;
 
 	t->grant.epoch = epoch_after(qs, q->epoch);
-	t->grant.first_id = q->first_id;
-	t->grant.next_id = q->next_id;
-	t->grant.pin_node = s->pin_node == t->to.node ? 0 : s->pin_node;
 	if (t->grant.epoch == 0) {
+		/* The epochs are used up. */
 		transfer_abort(qs, t, REFUSED_NS);
 		return;
 	}
+	t->grant.first_id = q->first_id;
+	t->grant.next_id = q->next_id;
+	/* The request of a third node travels with the queue. */
+	t->grant.pin_node = s->pin_node == t->to.node ? 0 : s->pin_node;
 	ownership_learn(qs, q, t->grant.epoch, t->to.node);
 	retire(qs, q);
 	grant_start(qs, t);
@@ -339,20 +483,11 @@ static void grant(struct rp_queues *qs, struct transfer *t)
 
 /* ---- Merging ---- */
 
-static void merge_start(struct rp_queues *qs, struct transfer *t)
+/* Fails the jobs of a merging state, and resumes the calls of the messages that are leaving. */
+static void merge_end_jobs(struct state *s)
 {
-	struct state *s = t->state;
 	struct rp_list *n, *next;
 
-	t->step = TRANSFER_MERGING;
-	t->merge_count = UINT32_MAX;
-	t->progress_ns = qs->now_ns;
-	state_set_phase(s, PHASE_MERGING);
-	replica_rewind(s);
-	redirect_consumers(s, true);
-	consumers_close_all(s, FAILURE_LEFT);
-	while (!replies_free(s))
-		work_allow(qs);
 	rp_list_foreach_safe (n, next, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 
@@ -361,22 +496,37 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 		 * queue. That queue can also end the job by itself, at the real deadline.
 		 */
 		if (e->kind == ENTRY_JOB)
-			e->deadline_ns = RP_MIN(e->deadline_ns, qs->now_ns);
-		if (e->state == ENTRY_DISCARDING && !e->call)
-			entry_set_state(e, ENTRY_DISCARDING);
-		else if (e->state != ENTRY_DISCARDING && e->kind == ENTRY_JOB)
+			e->deadline_ns = RP_MIN(e->deadline_ns, s->qs->now_ns);
+		if (e->state == ENTRY_DISCARDING) {
+			/* Entering the state again starts the call without a further delay. */
+			if (!e->call)
+				entry_set_state(e, ENTRY_DISCARDING);
+		} else if (e->kind == ENTRY_JOB) {
 			job_fail(e, RP_QUEUE_WORKER_LOST);
+		}
 	}
+}
+
+/* Reduces a frozen state to its plain messages and keys, which merge_step() then publishes. */
+static void merge_start(struct rp_queues *qs, struct transfer *t)
+{
+	struct state *s = t->state;
+
+	transfer_set_stage(t, TRANSFER_MERGING);
+	t->merge_count = UINT32_MAX;
+	t->progress_ns = qs->now_ns;
+	state_set_phase(s, PHASE_MERGING);
+	replica_rewind(s);
+	redirect_consumers(s, true);
+	consumers_close_all(s, FAILURE_LEFT);
+	/* The reply streams must go now, however many allowances of work that takes. */
+	for (bool is_done = replies_free(s); !is_done; is_done = replies_free(s))
+		work_allow(qs);
+	merge_end_jobs(s);
 	queue_wake(qs, t->queue);
 }
 
-static bool is_mergeable(const struct log_ref *r)
-{
-	const struct entry *e = log_desc(r)->owner;
-
-	return log_desc(r)->state != DESC_ENTRY || e->state != ENTRY_DISCARDING;
-}
-
+/* Receives the result of a transfer's open RP_QUEUE_MERGE. */
 static void on_merged(
 	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
 {
@@ -384,18 +534,24 @@ static void on_merged(
 		RP_CONTAINER_OF(rp_hmap_find(&qs->transfers, token), struct transfer, by_id);
 	const struct frame_records *head = (const void *)t->merging.data;
 	const struct frame_record *records = (const void *)(head + 1);
+	bool has_keys = head->count == 0;
 	struct log_ref r;
 
-	for (uint32_t i = 0; result->status == RP_Q_OK && i < head->count; i++) {
-		if (log_find(&t->state->backlog.log, records[i].id, &r))
-			backlog_remove(t->state, &r, RP_QUEUE_MERGED);
-	}
-	/* A winner with an earlier version finds the keys invalid. */
-	if (head->count == 0 && (result->status == RP_Q_OK || result->status == RP_Q_INVALID))
+	/* A winner with an earlier version finds the keys invalid, and then does without them. */
+	if (has_keys && (result->status == RP_Q_OK || result->status == RP_Q_INVALID))
 		t->merged_key = t->merging_key;
-	/* A winner that is nearly full may still have room for fewer messages. */
-	t->merge_count = result->status == RP_Q_OK ? 2 * head->count : head->count / 2;
-	t->progress_ns = qs->now_ns + (result->status == RP_Q_OK ? 0 : RETRY_NS);
+	if (result->status == RP_Q_OK) {
+		for (uint32_t i = 0; i < head->count; i++) {
+			if (log_find(&t->state->backlog.log, records[i].id, &r))
+				backlog_remove(t->state, &r, RP_QUEUE_MERGED);
+		}
+		t->merge_count = 2 * head->count;
+		t->progress_ns = qs->now_ns;
+	} else {
+		/* A winner that is nearly full may still have space for fewer messages. */
+		t->merge_count = head->count / 2;
+		t->progress_ns = qs->now_ns + RETRY_NS;
+	}
 	t->merging.length = 0;
 	queue_wake(qs, q);
 }
@@ -418,12 +574,14 @@ static void merge_keys(struct rp_queues *qs, struct transfer *t)
 	submit_merge(qs, t);
 }
 
-/* Only one merge command is open at a time, so that a refusal cannot reorder the messages. */
+/* Submits the next merge command, or frees a merge that is complete. */
 static void merge_step(struct rp_queues *qs, struct transfer *t)
 {
 	struct state *s = t->state;
 
 	dispatcher_start_calls(s);
+	/* Only one merge command is open at a time, so that a refusal cannot reorder the messages.
+	 */
 	if (t->merging.length > 0)
 		return;
 	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
@@ -433,7 +591,9 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	} else if (s->backlog.log.live == 0) {
 		merge_keys(qs, t);
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {
-		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), is_mergeable, &t->merging);
+		/* The messages that are being discarded are not merged, but leave by their calls.
+		 */
+		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), message_is_stored, &t->merging);
 		submit_merge(qs, t);
 	}
 }
@@ -466,17 +626,18 @@ void transfer_give_up(struct rp_queues *qs, struct queue *q)
 	merge_start(qs, t);
 }
 
-/* A dispatcher yields to a higher (epoch, node) only when the messages can be sent to that node. */
-static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
+/* Reacts to a view that names a higher (epoch, node) while this node still dispatches. */
+static void yield_to_winner(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s = q->roles->state;
 
-	if (s && !queue_reaches(qs, q, q->owner)) {
-		outbid_later(qs, q);
-		return;
-	}
 	if (!s) {
 		ownership_yield(qs, q);
+		return;
+	}
+	/* A dispatcher yields only when its messages can be sent to the winner. */
+	if (!queue_reaches(qs, q, q->owner)) {
+		outbid_later(qs, q);
 		return;
 	}
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
@@ -488,25 +649,43 @@ static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
 
 /* ---- Placement ---- */
 
-static bool is_candidate(const struct rp_queues *qs, const struct peer *p)
+static bool peer_is_available(const struct peer *p)
 {
-	return p && p->state == RP_NODE_ONLINE && p->reachable && qs->now_ns >= p->refuses_until_ns;
+	return p->state == RP_NODE_ONLINE && p->reachable;
 }
 
+/* Returns true if a peer has been refusing every transfer for REFUSED_NS. */
+static bool peer_keeps_refusing(const struct rp_queues *qs, const struct peer *p)
+{
+	return p->refusing_ns && qs->now_ns - p->refusing_ns >= REFUSED_NS;
+}
+
+/* Returns true if a queue may be offered to `node` now. */
 static bool may_receive(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
-	return is_candidate(qs, peer_find(qs, node)) && !queue_isolated(qs, q, node);
+	const struct peer *p = peer_find(qs, node);
+
+	if (!p || !peer_is_available(p))
+		return false;
+	return qs->now_ns >= p->refuses_until_ns && !queue_isolated(qs, q, node);
 }
 
+/* Returns true if this node has a queue to pass on, which the zone policy allows on `node`. */
+static bool is_movable_to(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	/* lib/durable chooses its own target. */
+	if (q->durable)
+		return qs->journal->is_movable(q);
+	return q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node);
+}
+
+/* Returns true if a list of queues has one that could move to `node`. */
 static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list, uint64_t node)
 {
 	const struct rp_list *n;
 
 	rp_list_foreach (n, list) {
-		const struct queue *q = rp_list_entry(n, struct queue, link);
-
-		if (q->durable ? qs->journal->is_movable(q)
-			       : q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node))
+		if (is_movable_to(qs, rp_list_entry(n, struct queue, link), node))
 			return true;
 	}
 	return false;
@@ -515,7 +694,7 @@ static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list
 bool transfer_has_peer(const struct rp_queues *qs)
 {
 	for (uint32_t i = 0; i < qs->peer_count; i++) {
-		if (qs->peers[i].state == RP_NODE_ONLINE && qs->peers[i].reachable)
+		if (peer_is_available(&qs->peers[i]))
 			return true;
 	}
 	return false;
@@ -524,11 +703,12 @@ bool transfer_has_peer(const struct rp_queues *qs)
 bool transfer_has_movable(const struct rp_queues *qs, bool willing)
 {
 	/* A durable queue is no longer local while its dispatcher commits the last changes. */
-	for (uint32_t i = 0; (qs->local_count > 0 || qs->journal) && i < qs->peer_count; i++) {
+	if (qs->local_count == 0 && !qs->journal)
+		return false;
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
 		const struct peer *p = &qs->peers[i];
 
-		if (p->state != RP_NODE_ONLINE || !p->reachable ||
-			(willing && p->refusing_ns && qs->now_ns - p->refusing_ns >= REFUSED_NS))
+		if (!peer_is_available(p) || (willing && peer_keeps_refusing(qs, p)))
 			continue;
 		if (has_queue_for(qs, &qs->dormant, p->node) ||
 			has_queue_for(qs, &qs->idle, p->node) ||
@@ -552,147 +732,247 @@ static const struct consumer *remote_consumer(const struct state *s)
 	return NULL;
 }
 
-/* A draining node prefers the node of a consumer, and otherwise spreads its queues by hash. */
+/* Returns the node that a draining node should move a queue to, or 0. */
 static uint64_t drain_target(const struct rp_queues *qs, const struct queue *q)
 {
 	const struct consumer *c = q->roles->state ? remote_consumer(q->roles->state) : NULL;
 
-	for (uint32_t i = 0; !c && i < qs->peer_count; i++) {
+	if (c)
+		return c->node;
+	/* The queues without consumers are spread over the peers by their hashes. */
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
 		uint64_t node = qs->peers[(queue_hash(q) + (uint64_t)i) % qs->peer_count].node;
 
 		if (may_receive(qs, q, node))
 			return node;
 	}
-	return c ? c->node : 0;
+	return 0;
 }
 
-/* Returns the node that a serving dispatcher should move the queue to, or 0. */
-static uint64_t better_node(struct rp_queues *qs, struct queue *q, struct state *s)
+/* Fulfils or drops the request in state.pin_node, unless that request needs a transfer. */
+static void review_pin_request(struct rp_queues *qs, struct queue *q, struct state *s)
+{
+	if (s->pin_node == qs->config.node && !q->pinned)
+		ownership_take(qs, q, q->epoch, true);
+	/* The first pin wins. */
+	if (q->pinned)
+		s->pin_node = 0;
+	/* While consumers are connected here, the request waits. */
+	if (s->pin_node && s->consumers.local == 0 && !may_receive(qs, q, s->pin_node))
+		s->pin_node = 0;
+}
+
+/* Returns true if a queue may follow a consumer. A pinned queue needs an idle and lasting one. */
+static bool attracts_queue(
+	const struct rp_queues *qs, const struct queue *q, const struct consumer *c)
+{
+	if (!q->pinned)
+		return true;
+	return c->unacked == 0 && qs->now_ns - c->attached_ns >= qs->config.pin_ns;
+}
+
+/*
+ * Chooses the node that a serving dispatcher should move the queue to, or returns 0. If a consumer
+ * may attract the queue later, the function schedules another step.
+ */
+static uint64_t choose_better_node(struct rp_queues *qs, struct queue *q, struct state *s)
 {
 	const struct consumer *c;
 
-	if (s->pin_node == qs->config.node && !q->pinned)
-		ownership_take(qs, q, q->epoch, true);
-	if (q->pinned)
-		s->pin_node = 0;
+	review_pin_request(qs, q, s);
 	if (s->consumers.local > 0)
 		return 0;
-	if (s->pin_node && may_receive(qs, q, s->pin_node))
+	if (s->pin_node)
 		return s->pin_node;
-	s->pin_node = 0;
-	if (s->consumers.active == 0 || (q->pinned && s->consumers.by_uuid.count > 1))
+	if (s->consumers.active == 0)
+		return 0;
+	/* A pinned queue follows only its sole consumer. */
+	if (q->pinned && s->consumers.by_uuid.count > 1)
 		return 0;
 	c = remote_consumer(s);
-	if (c && (!q->pinned ||
-			 (c->unacked == 0 && qs->now_ns - c->attached_ns >= qs->config.pin_ns)))
+	if (c && attracts_queue(qs, q, c))
 		return c->node;
 	queue_wake_by(qs, q, qs->now_ns + RP_MIN(qs->config.pin_ns / 4, REFUSED_NS));
 	return 0;
 }
 
-static void place(struct rp_queues *qs, struct queue *q)
+/* Returns true if a transfer of a queue should not start just now. */
+static bool must_postpone_transfer(const struct rp_queues *qs, const struct roles *r)
+{
+	if (qs->now_ns < r->transfer_after_ns || qs->transfers.count >= TRANSFERS_MAX)
+		return true;
+	/* A purge or a replay would fail. */
+	if (r->state && r->state->clearing)
+		return true;
+	/* Each transfer writes an ownership record. */
+	return qs->ops->records_congested(qs->ctx);
+}
+
+/* Offers a local memory queue to another node, if the queue belongs there. */
+static void place_queue(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
-	bool draining = qs->mode != RP_QUEUES_SERVING;
+	bool is_draining = qs->mode != RP_QUEUES_SERVING;
 	uint64_t node = 0;
 	struct transfer *t;
 
-	if (draining)
+	if (is_draining)
 		node = drain_target(qs, q);
 	else if (r->state && q->owner == qs->config.node)
-		node = better_node(qs, q, r->state);
+		node = choose_better_node(qs, q, r->state);
 	if (!node)
 		return;
-	if (qs->now_ns < r->transfer_after_ns || qs->transfers.count >= TRANSFERS_MAX ||
-		(r->state && r->state->clearing) || qs->ops->records_congested(qs->ctx)) {
-		queue_wake_by(qs, q, RP_MAX(r->transfer_after_ns, qs->now_ns + RETRY_NS / 10));
+	if (must_postpone_transfer(qs, r)) {
+		queue_wake_by(qs, q, RP_MAX(r->transfer_after_ns, qs->now_ns + RETRY_SOON_NS));
 		return;
 	}
 	t = transfer_new(qs, q);
 	t->to.node = node;
-	t->grant.pinned = !draining && t->state->pin_node == node;
-	COUNT(qs, q, pins, !draining && q->pinned);
+	if (!is_draining) {
+		t->grant.pinned = t->state->pin_node == node;
+		if (q->pinned)
+			COUNT(qs, q, pins, 1);
+	}
 	send_offer(qs, t);
 }
 
 /* ---- Driving the source ---- */
 
+/* Handles FRAME_ACCEPT, which answers the first offer or a repeated one. */
+static void source_on_accept(
+	struct rp_queues *qs, struct transfer *t, const struct frame_accept *in)
+{
+	if (t->stage == TRANSFER_OFFERED) {
+		t->incarnation = in->incarnation;
+		transfer_set_stage(t, TRANSFER_COPYING);
+	} else if (t->stage == TRANSFER_GRANTING) {
+		/* The grant was lost, and the target has started a new copy. */
+		replica_rewind(t->state);
+		grant_start(qs, t);
+	}
+}
+
+/* Handles FRAME_REFUSE from the peer `p`, which may be NULL. The transfer may be freed. */
+static void source_on_refuse(struct rp_queues *qs, struct transfer *t, struct peer *p)
+{
+	if (p && !p->refusing_ns)
+		p->refusing_ns = qs->now_ns;
+	if (has_stopped(t)) {
+		merge_start(qs, t);
+		return;
+	}
+	/* The queue retries before this peer may be asked again, and so tries another peer first.
+	 */
+	if (p)
+		p->refuses_until_ns = qs->now_ns + RETRY_NS;
+	transfer_abort(qs, t, RETRY_NS / 2);
+}
+
+/* Handles FRAME_GRANTED for a transfer that has stopped. */
+static void source_on_granted(struct rp_queues *qs, struct transfer *t)
+{
+	const struct queue *q = t->queue;
+
+	/* This node may exit before the record has spread. */
+	if (qs->mode != RP_QUEUES_SERVING && q->ownership == OWNERSHIP_REMOTE)
+		ownership_announce(qs, q, (struct frame_owner){q->owner, q->epoch});
+	replica_rewind(t->state);
+	transfer_set_stage(t, TRANSFER_ENDED);
+}
+
+/* Handles a frame from the target. A frame that does not fit the transfer's stage is ignored. */
 static void source_on_frame(struct rp_queues *qs, struct transfer *t, const struct frame *f)
 {
-	const struct frame_accept *in = f->fixed;
 	struct peer *p = peer_find(qs, f->node);
 
 	queue_wake(qs, t->queue);
 	t->progress_ns = qs->now_ns;
-	if (p && (f->type != FRAME_REFUSE || !p->refusing_ns))
-		p->refusing_ns = f->type == FRAME_REFUSE ? qs->now_ns : 0;
-	if (f->type == FRAME_REFUSE && is_granted(t)) {
-		merge_start(qs, t);
-	} else if (f->type == FRAME_REFUSE) {
-		if (p)
-			p->refuses_until_ns = qs->now_ns + RETRY_NS;
-		transfer_abort(qs, t, RETRY_NS / 2);
-	} else if (f->type == FRAME_GRANTED && is_granted(t)) {
-		const struct queue *q = t->queue;
-
-		/* This node may exit before the record has spread. */
-		if (qs->mode != RP_QUEUES_SERVING && q->ownership == OWNERSHIP_REMOTE)
-			ownership_announce(qs, q, (struct frame_owner){q->owner, q->epoch});
-		replica_rewind(t->state);
-		t->step = TRANSFER_ENDED;
-	} else if (f->type == FRAME_ACCEPT && t->step == TRANSFER_GRANTING) {
-		replica_rewind(t->state);
-		grant_start(qs, t);
-	} else if (f->type == FRAME_ACCEPT && t->step == TRANSFER_OFFERED) {
-		t->incarnation = in->incarnation;
-		t->step = TRANSFER_COPYING;
-	} else if (f->type == FRAME_SYNCED && t->step == TRANSFER_SYNCING) {
-		t->step = TRANSFER_SYNCED;
+	if (f->type == FRAME_REFUSE) {
+		source_on_refuse(qs, t, p);
+		return;
+	}
+	if (p)
+		p->refusing_ns = 0;
+	if (f->type == FRAME_ACCEPT) {
+		source_on_accept(qs, t, f->fixed);
+	} else if (f->type == FRAME_SYNCED && t->stage == TRANSFER_SYNCING) {
+		transfer_set_stage(t, TRANSFER_SYNCED);
 		state_set_phase(t->state, PHASE_QUIESCING);
+	} else if (f->type == FRAME_GRANTED && has_stopped(t)) {
+		source_on_granted(qs, t);
 	}
 }
 
+/* Sends the changes of a state that is still served, and advances once the target has them all. */
+static void copy_step(struct rp_queues *qs, struct transfer *t)
+{
+	struct queue *q = t->queue;
+	bool is_current;
+
+	/* The target does not answer during the copy, so a stream that flows counts as progress. */
+	if (t->stage == TRANSFER_COPYING) {
+		bool is_congested = queue_congested(qs, q, t->to.node);
+
+		if (!is_congested)
+			t->progress_ns = qs->now_ns;
+	}
+	is_current = replica_send_changes(t->state, &t->to, false);
+	if (!is_current)
+		return;
+	if (t->stage == TRANSFER_COPYING) {
+		transfer_set_stage(t, TRANSFER_SYNCING);
+		send_signal(qs, queue_hash(q), t->to.node, FRAME_SYNC, t->to.id);
+		return;
+	}
+	/* The delivery state has no place for open calls, or for a closed consumer's messages. */
+	if (t->stage == TRANSFER_SYNCED && t->state->call_count == 0 &&
+		!state_has_leavers(t->state))
+		stop_and_grant(qs, t);
+}
+
+/* Frees the state of a completed transfer within the work budget, and then the transfer. */
+static void dismantle_step(struct rp_queues *qs, struct transfer *t)
+{
+	bool is_done = state_dismantle(t->state, RP_QUEUE_TRANSFERRED);
+
+	if (is_done)
+		transfer_free(qs, t);
+	else
+		queue_wake(qs, t->queue);
+}
+
+/* Advances a transfer, which may be freed. */
 static void source_step(struct rp_queues *qs, struct transfer *t)
 {
 	struct queue *q = t->queue;
 
-	if (t->step == TRANSFER_MERGING) {
+	if (t->stage == TRANSFER_MERGING) {
 		merge_step(qs, t);
 		return;
 	}
-	if (t->step == TRANSFER_ENDED) {
-		if (state_dismantle(t->state, RP_QUEUE_TRANSFERRED))
-			transfer_free(qs, t);
-		else
-			queue_wake(qs, q);
+	if (t->stage == TRANSFER_ENDED) {
+		dismantle_step(qs, t);
 		return;
 	}
-	if (t->step == TRANSFER_STOPPED)
+	if (t->stage == TRANSFER_STOPPED)
 		send_grant(qs, t);
+
 	if (qs->now_ns - t->progress_ns >= qs->config.dead_after_ns) {
-		if (is_granted(t))
+		/* The target is silent. It may be serving a granted state, so this node must not.
+		 */
+		if (has_stopped(t))
 			merge_start(qs, t);
 		else
 			transfer_abort(qs, t, RETRY_NS);
 		return;
 	}
 	queue_wake_by(qs, q, t->progress_ns + qs->config.dead_after_ns);
-	if (t->step == TRANSFER_REGRANT && queue_reaches(qs, q, t->to.node)) {
-		t->step = TRANSFER_GRANTING;
+
+	if (t->stage == TRANSFER_REGRANT && queue_reaches(qs, q, t->to.node)) {
+		transfer_set_stage(t, TRANSFER_GRANTING);
 		send_offer(qs, t);
-	}
-	if (t->step == TRANSFER_OFFERED || is_granted(t))
-		return;
-	if (t->step == TRANSFER_COPYING && !queue_congested(qs, q, t->to.node))
-		t->progress_ns = qs->now_ns;
-	if (!replica_send_changes(t->state, &t->to, false))
-		return;
-	if (t->step == TRANSFER_COPYING) {
-		t->step = TRANSFER_SYNCING;
-		send_signal(qs, queue_hash(q), t->to.node, FRAME_SYNC, t->to.id);
-	} else if (t->step == TRANSFER_SYNCED && t->state->call_count == 0 &&
-		   !state_has_leavers(t->state)) {
-		grant(qs, t);
+	} else if (t->stage != TRANSFER_OFFERED && !has_stopped(t)) {
+		copy_step(qs, t);
 	}
 }
 
@@ -701,47 +981,68 @@ RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 	struct rp_list *n, *next;
 
-	if (r->follower) {
-		/* The source gives up after dead_after_ns. The follower must outlast the source. */
-		uint64_t at_ns = r->follower->heard_ns + 2 * qs->config.dead_after_ns;
-
-		if (qs->now_ns >= at_ns)
-			follower_drop(qs, q);
-		else
-			queue_wake_by(qs, q, at_ns);
-	}
+	if (r->follower)
+		follower_step(qs, q);
 	if (q->ownership == OWNERSHIP_LOCAL && q->owner != qs->config.node)
-		yield_if_beaten(qs, q);
+		yield_to_winner(qs, q);
 	if (q->ownership == OWNERSHIP_LOCAL && !q->durable && !copying_transfer(q))
-		place(qs, q);
+		place_queue(qs, q);
 	rp_list_foreach_safe (n, next, &r->transfers)
 		source_step(qs, transfer_of(n));
 }
 
-RP_NOINLINE bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
+/* Passes a target's frame to its transfer, unless the frame is stale or from another node. */
+static void on_target_frame(struct rp_queues *qs, const struct frame *f)
 {
-	uint32_t hash;
-	struct rp_hmap_node *n;
-	struct queue *q;
+	struct rp_hmap_node *n = rp_hmap_find(&qs->transfers, f->to);
+	struct transfer *t;
 
-	if (f->type < FRAME_OFFER) {
-		n = rp_hmap_find(&qs->transfers, f->to);
-		if (n && RP_CONTAINER_OF(n, struct transfer, by_id)->to.node == f->node &&
-			RP_CONTAINER_OF(n, struct transfer, by_id)->step < TRANSFER_MERGING)
-			source_on_frame(qs, RP_CONTAINER_OF(n, struct transfer, by_id), f);
-		return true;
-	}
-	if (f->type > FRAME_OFFER) {
-		n = rp_hmap_find(&qs->followers, f->to);
-		if (n && RP_CONTAINER_OF(n, struct follower, by_id)->node == f->node)
-			follower_on_frame(qs, RP_CONTAINER_OF(n, struct follower, by_id), f);
-		return true;
-	}
+	if (!n)
+		return;
+	t = RP_CONTAINER_OF(n, struct transfer, by_id);
+	if (t->to.node == f->node && involves_target(t))
+		source_on_frame(qs, t, f);
+}
+
+/* Passes a source's frame to its follower, unless the frame is stale or from another node. */
+static void on_source_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->followers, f->to);
+	struct follower *follower;
+
+	if (!n)
+		return;
+	follower = RP_CONTAINER_OF(n, struct follower, by_id);
+	if (follower->node == f->node)
+		follower_on_frame(qs, follower, f);
+}
+
+/* Answers FRAME_OFFER. Returns false for a malformed frame. */
+static bool on_offer(struct rp_queues *qs, const struct frame *f)
+{
+	enum frame_type answer = FRAME_REFUSE;
+	struct queue *q;
+	uint32_t hash;
+
 	if (f->name.length == 0 || f->to == 0)
 		return false;
 	hash = rp_queue_hash(f->name.data, f->name.length);
 	q = directory_open(qs, f->name, hash);
-	send_signal(qs, hash, f->node, q ? answer_offer(qs, q, f) : FRAME_REFUSE, f->to);
+	if (q)
+		answer = answer_offer(qs, q, f);
+	send_signal(qs, hash, f->node, answer, f->to);
+	return true;
+}
+
+RP_NOINLINE bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
+{
+	if (f->type == FRAME_OFFER)
+		return on_offer(qs, f);
+	/* In enum frame_type, the target's frames precede the offer. */
+	if (f->type < FRAME_OFFER)
+		on_target_frame(qs, f);
+	else
+		on_source_frame(qs, f);
 	return true;
 }
 
@@ -752,13 +1053,13 @@ void transfer_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 	rp_list_foreach_safe (n, next, &q->roles->transfers) {
 		struct transfer *t = transfer_of(n);
 
-		if (t->to.node != node || t->step >= TRANSFER_MERGING)
+		if (t->to.node != node || !involves_target(t))
 			continue;
-		if (is_granted(t)) {
+		if (has_stopped(t)) {
 			replica_rewind(t->state);
-			t->step = TRANSFER_REGRANT;
+			transfer_set_stage(t, TRANSFER_REGRANT);
 		} else {
-			transfer_abort(qs, t, RETRY_NS / 10);
+			transfer_abort(qs, t, RETRY_SOON_NS);
 		}
 	}
 }
@@ -770,7 +1071,8 @@ void transfer_set_policy(struct queue *q)
 	rp_list_foreach (n, &q->roles->transfers) {
 		struct state *s = transfer_of(n)->state;
 
-		if (transfer_of(n)->step == TRANSFER_ENDED)
+		/* A state that is being dismantled only needs a policy that still exists. */
+		if (transfer_of(n)->stage == TRANSFER_ENDED)
 			s->policy = queue_policy(s->qs, q);
 		else
 			state_set_policy(s);

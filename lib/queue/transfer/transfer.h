@@ -28,8 +28,13 @@ static inline bool transfer_is_settled(const struct rp_queues *qs, const struct 
 
 	if (q->durable)
 		return true;
-	return qs->mode == RP_QUEUES_SERVING && q->owner == qs->config.node &&
-	       (!s || (!s->pin_node && (s->consumers.local > 0 || s->consumers.active == 0)));
+	/* The node drains, or has lost a split brain. */
+	if (qs->mode != RP_QUEUES_SERVING || q->owner != qs->config.node)
+		return false;
+	if (!s)
+		return true;
+	/* A queue moves to a node that has asked for it, or to its consumers if none is here. */
+	return !s->pin_node && (s->consumers.local > 0 || s->consumers.active == 0);
 }
 
 /** Returns true if a transfer of the queue's served state is in progress. */

@@ -1,0 +1,579 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Acks, rejects, retries and gets. See ack.h. */
+
+#include <queue/dispatch/ack.h>
+#include <queue/dispatch/common.h>
+#include <queue/dispatch/dead_letter.h>
+#include <queue/dispatch/job.h>
+#include <queue/dispatch/scan.h>
+#include <queue/journal.h>
+#include <queue/schedule/trace.h>
+
+/* A queue may have this many waiting entries before a late retry needs free memory. */
+#define FEW_RETRIES 256
+#define ACK_WORK 2
+
+/* ---- Finding and reporting messages ---- */
+
+/* Finds a message that a client may refer to. A message that is being discarded does not count. */
+static bool find_stored(struct state *s, uint64_t id, struct log_ref *r)
+{
+	return log_find(&s->backlog.log, id, r) && message_is_stored(r);
+}
+
+/* Returns the id that a command with these flags refers to; see RP_QUEUE_ANY_EPOCH. */
+static uint64_t resolve_id(struct state *s, uint64_t id, uint8_t flags)
+{
+	if (!(flags & RP_QUEUE_ANY_EPOCH) || rp_route_idx_epoch(id) != 0)
+		return id;
+	return scan_id_of_sequence(s, id);
+}
+
+/*
+ * Returns true if a client on `node` may have got the unknown message `id` on the other side of a
+ * split brain. The client must then repeat its request. If the client were told that the message is
+ * gone, and that side won, the message would stay assigned to the client for good. `c` is the
+ * client's consumer, or NULL.
+ */
+static RP_COLD bool may_be_elsewhere(
+	const struct state *s, uint64_t id, const struct consumer *c, uint64_t node)
+{
+	const struct queue *q = s->queue;
+
+	/* A durable queue has one dispatcher. */
+	if (s->journal)
+		return false;
+	/* This state has assigned the id itself. */
+	if (id >= q->first_id && id < q->next_id)
+		return false;
+	/* The client's own node sends its requests to the side that its deliveries come from. */
+	if (c && c->node == node && consumer_has_arrived(c))
+		return false;
+	/* A foreign id that is not from an earlier epoch proves that there is a rival. */
+	if (rp_route_idx_epoch(id) >= rp_route_idx_epoch(q->first_id))
+		return true;
+	return queue_may_be_split(s->qs, q);
+}
+
+/* Returns true for a plain message that no consumer has now, but that may have been delivered. */
+static bool accepts_late_ack(const struct state *s, const struct log_ref *r)
+{
+	const struct entry *e = entry_if_any(r);
+
+	if (e)
+		return e->kind == ENTRY_PLAIN && e->deliveries > 0;
+	if (log_desc(r)->deliveries > 0)
+		return true;
+	/* An earlier dispatcher of a durable queue has left no trace of its first deliveries. */
+	return s->journal && log_id(r) < s->journal->inherited_id;
+}
+
+/* Returns true if the consumer `c`, which may be NULL, may ack a stored message. */
+static bool may_ack(const struct state *s, const struct log_ref *r, const struct consumer *c)
+{
+	const struct run *run = message_run(r);
+	const struct entry *e;
+
+	if (!run)
+		return accepts_late_ack(s, r);
+	if (run->consumer == c)
+		return true;
+	if (run->consumer->state != CONSUMER_CLOSED)
+		return false;
+	/* The plain messages of a closed consumer are as good as requeued. */
+	e = entry_if_any(r);
+	return !e || e->kind == ENTRY_PLAIN;
+}
+
+/* Appends a struct rp_queue_found to the data of the result, optionally with the message. */
+static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, bool with_message)
+{
+	const struct run *run = message_run(r);
+	struct rp_span bytes = with_message ? log_bytes(r, 1) : (struct rp_span){0};
+	struct rp_queue_found *found =
+		vector_append(&s->qs->memory, &s->qs->found, sizeof(*found) + bytes.length);
+
+	*found = (struct rp_queue_found){
+		.id = log_id(r),
+		.deliveries = message_deliveries(r),
+		.bytes = (uint32_t)bytes.length,
+	};
+	if (run)
+		found->event =
+			run->first_event + RP_QUEUE_EVENT_STRIDE * (log_id(r) - run->first_id);
+	rp_span_write((uint8_t *)(found + 1), bytes);
+}
+
+/* Makes a message with an empty value the data of the result, which must be empty so far. */
+static void report_without_value(struct state *s, const struct log_ref *r)
+{
+	struct rp_message m = log_message(r);
+	struct rp_queue_found *found;
+	uint8_t *out;
+
+	m.value.length = 0;
+	report_found(s, r, false);
+	out = vector_append(&s->qs->memory, &s->qs->found, rp_message_size(&m));
+	rp_message_write(out, &m);
+	found = (struct rp_queue_found *)s->qs->found.data;
+	found->bytes = (uint32_t)rp_message_size(&m);
+}
+
+/* ---- RP_QUEUE_ACK ---- */
+
+/* An ack that has to be examined id by id. */
+struct ack {
+	const struct consumer *consumer; /* NULL if the sender is not a known consumer. */
+	uint64_t node;
+	uint8_t flags;
+	const struct rp_queue_range *ranges;
+	size_t range_count;
+	bool reports;	/* The result lists the acked messages. */
+	bool may_pause; /* The work budget may interrupt the command between two messages. */
+};
+
+/*
+ * Returns a number of messages from `r` on that can be acked together: they have consecutive ids
+ * and are in the same run. The number is at least 1, otherwise at most `limit`, and need not be the
+ * largest possible.
+ */
+static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
+{
+	/* The descriptors of later messages have lower addresses. */
+	const struct log_desc *first = log_desc(r), *desc = first - 1, *end;
+	uint32_t count;
+
+	if (limit == 1 || first->state != DESC_ASSIGNED)
+		return 1;
+	end = first - RP_MIN(limit, r->segment->count - r->index);
+	while (desc > end && desc->word == DESC_ASSIGNED && desc->owner == first->owner)
+		desc--;
+	count = (uint32_t)(first - desc);
+	/* A compaction leaves gaps between the ids. The stretch is halved until it has no gap. */
+	while ((first - (count - 1))->id_delta != first->id_delta + count - 1)
+		count /= 2;
+	return count;
+}
+
+/* Acks a message that is not in the state DESC_ASSIGNED. */
+static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
+{
+	struct entry *e = entry_if_any(r);
+
+	if (e && e->run) {
+		e->run->consumer->acks++;
+		consumer_release(e, false);
+	}
+	/* The reply queue of a job has to learn of the end first. */
+	if (e && e->kind == ENTRY_JOB)
+		backlog_discard(s, r, RP_QUEUE_COMPLETED);
+	else
+		backlog_remove(s, r, RP_QUEUE_ACKED);
+}
+
+/*
+ * Acks the message with an id of the command, and perhaps some that follow, up to `limit` in all.
+ * Returns the number of acked messages, which is 0 if the message counts as not found.
+ */
+static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_id, uint32_t limit)
+{
+	uint64_t id = resolve_id(s, given_id, ack->flags);
+	uint32_t count = 1;
+	struct log_ref r;
+
+	if (!find_stored(s, id, &r))
+		return 0;
+	if ((ack->flags & RP_QUEUE_ACK_EACH) && !may_ack(s, &r, ack->consumer))
+		return 0;
+	if (ack->reports)
+		report_found(s, &r, ack->flags & RP_QUEUE_WANT_MESSAGE);
+	else
+		count = assigned_stretch(&r, limit);
+	if (log_desc(&r)->state == DESC_ASSIGNED)
+		consumer_ack_plain(s, &r, count);
+	else
+		ack_one(s, &r);
+	return count;
+}
+
+/*
+ * Acks the ids of all ranges, apart from the first progress->visited ids, and counts those that
+ * were not found in progress->count. Returns RP_Q_OK, or RP_Q_STALL if the command has been
+ * interrupted.
+ */
+static enum rp_qstatus ack_each(
+	struct state *s, const struct ack *ack, struct command_progress *progress)
+{
+	/*
+	 * A transfer during a pause makes the count wrong. The command therefore pauses only after
+	 * it has used a whole budget by itself.
+	 */
+	int64_t pause_below = s->qs->work_left - s->qs->config.work_max;
+	uint32_t start = 0; /* The number of ids in the earlier ranges. */
+
+	for (size_t i = 0; i < ack->range_count; i++) {
+		const struct rp_queue_range *range = &ack->ranges[i];
+
+		while (progress->visited < start + range->count) {
+			uint32_t done = progress->visited - start, acked;
+
+			if (ack->may_pause && s->qs->work_left < pause_below &&
+				!work_is_left(s->qs)) {
+				progress_save(s, progress);
+				return RP_Q_STALL;
+			}
+			work_spend(s->qs, ACK_WORK);
+			acked = ack_from(s, ack, range->first_id + done, range->count - done);
+			if (acked == 0)
+				progress->count++;
+			progress->visited += RP_MAX(acked, 1u);
+		}
+		start += range->count;
+	}
+	return RP_Q_OK;
+}
+
+/* Checks that the sender may ack all ids of a range, and sets `lacks_some` if an id is not found.
+ */
+static enum rp_qstatus check_ack_range(
+	struct state *s, const struct ack *ack, struct rp_queue_range range, bool *lacks_some)
+{
+	bool needs_holder = !(ack->flags & (RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ACK_EACH));
+
+	for (uint32_t done = 0; done < range.count;) {
+		uint64_t id = resolve_id(s, range.first_id + done, ack->flags);
+		struct log_ref r;
+
+		if (!find_stored(s, id, &r)) {
+			if (!(ack->flags & RP_QUEUE_ANY_CONSUMER) &&
+				may_be_elsewhere(s, id, ack->consumer, ack->node))
+				return RP_Q_NO_DISPATCHER;
+			*lacks_some = true;
+			done++;
+			continue;
+		}
+		if (needs_holder && !may_ack(s, &r, ack->consumer)) {
+			STATE_COUNT(s, acks_refused, 1);
+			return RP_Q_NOT_HOLDER;
+		}
+		done += assigned_stretch(&r, range.count - done);
+	}
+	return RP_Q_OK;
+}
+
+/*
+ * Brings the messages of an ack with RP_QUEUE_WANT_MESSAGE into memory. Returns RP_Q_TOO_LARGE if
+ * they do not fit into one result, or interrupts the command and returns RP_Q_STALL for a read.
+ */
+static enum rp_qstatus fetch_acked(struct state *s, const struct ack *ack)
+{
+	uint64_t bytes = 0, count = 0;
+	bool must_wait = false;
+
+	for (size_t i = 0; i < ack->range_count; i++) {
+		for (uint32_t k = 0; k < ack->ranges[i].count; k++) {
+			struct log_ref r;
+			bool is_in_memory;
+
+			if (!find_stored(s, ack->ranges[i].first_id + k, &r))
+				continue;
+			bytes += log_size(&r, 1);
+			count++;
+			if (count > 1 && bytes > s->qs->config.limits.value_bytes_max)
+				return RP_Q_TOO_LARGE;
+			/* The loop continues, so that all reads start together. */
+			is_in_memory = state_fetch(s, &r, FETCH_ONE);
+			if (!is_in_memory)
+				must_wait = true;
+		}
+	}
+	if (!must_wait)
+		return RP_Q_OK;
+	progress_await_read(s, NULL);
+	return RP_Q_STALL;
+}
+
+/* Returns the number of ids in the ranges of an ack. */
+static uint64_t ack_count(struct rp_span body)
+{
+	const struct rp_queue_range *ranges = (const void *)body.data;
+	uint64_t total = 0;
+
+	for (size_t i = 0; i < body.length / sizeof(*ranges); i++)
+		total += ranges[i].count;
+	return total;
+}
+
+/* Executes any ack. All ranges are checked first, so that a refused ack changes nothing. */
+static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64_t node,
+	const struct rp_queue_ack *head, struct rp_span body, struct frame_result *result)
+{
+	struct ack ack = {.consumer = consumer_find(s, head->consumer),
+		.node = node,
+		.flags = head->flags,
+		.ranges = (const void *)body.data,
+		.range_count = body.length / sizeof(struct rp_queue_range)};
+	bool acks_each = head->flags & RP_QUEUE_ACK_EACH;
+	struct command_progress progress = {0};
+	uint64_t total = ack_count(body);
+	bool lacks_some = false;
+	enum rp_qstatus status;
+
+	if (s->progress)
+		progress = progress_resume(s);
+	if (body.length % sizeof(struct rp_queue_range) != 0 || total > RP_QUEUE_ACK_COUNT_MAX)
+		return RP_Q_INVALID;
+	if (total > FEW_MESSAGES && !work_is_left(s->qs)) {
+		progress_save(s, &progress);
+		return RP_Q_STALL;
+	}
+	/* A command that has begun to ack has passed these checks before its interruption. */
+	for (size_t i = 0; i < ack.range_count && progress.visited == 0; i++) {
+		status = check_ack_range(s, &ack, ack.ranges[i], &lacks_some);
+		if (status != RP_Q_OK)
+			return status;
+	}
+	if (head->flags & RP_QUEUE_WANT_MESSAGE) {
+		status = fetch_acked(s, &ack);
+		if (status != RP_Q_OK)
+			return status;
+		ack.reports = true;
+	} else {
+		/* The list lets the sender tell the acked ids from the missing ids. */
+		ack.reports = lacks_some && !acks_each;
+	}
+	/* Any other ack is atomic, and a list would not survive the pause. */
+	ack.may_pause = acks_each && !ack.reports && total > FEW_MESSAGES;
+	status = ack_each(s, &ack, &progress);
+	if (status != RP_Q_OK)
+		return status;
+	result->count = progress.count;
+	STATE_COUNT(s, acks_unknown, result->count);
+	return RP_Q_OK;
+}
+
+/*
+ * Returns true for the usual ack: one range of plain messages that one delivery has given to the
+ * sender. `r` then receives the first message.
+ */
+static bool is_usual_ack(
+	struct state *s, const struct rp_queue_ack *head, struct rp_span body, struct log_ref *r)
+{
+	const struct rp_queue_range *range = (const void *)body.data;
+
+	if (s->progress || body.length != sizeof(*range))
+		return false;
+	if ((head->flags & RP_QUEUE_WANT_MESSAGE) || range->count > RP_QUEUE_ACK_COUNT_MAX)
+		return false;
+	if (!log_find(&s->backlog.log, range->first_id, r) || log_desc(r)->state != DESC_ASSIGNED)
+		return false;
+	if (memcmp(message_run(r)->consumer->uuid, head->consumer, RP_UUID_BYTES) != 0)
+		return false;
+	return assigned_stretch(r, range->count) == range->count;
+}
+
+/* Returns true if something may have been waiting for an ack. */
+static bool ack_needs_step(const struct state *s)
+{
+	/* The ack has returned credit for a delivery. */
+	if (backlog_ready(s) > 0 || !rp_list_empty(&s->consumers.resending))
+		return true;
+	if (s->clearing || !rp_list_empty(&s->backlog.calls_due))
+		return true;
+	/* A follower or a journal has to learn of the ack. */
+	return !rp_list_empty(&s->queue->roles->transfers) || s->queue->durable;
+}
+
+enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queue_ack *head,
+	struct rp_span ranges, struct frame_result *result, bool has_session)
+{
+	enum rp_qstatus status = RP_Q_OK;
+	struct log_ref r;
+
+	if (!head)
+		return RP_Q_INVALID;
+	if (is_usual_ack(s, head, ranges, &r))
+		consumer_ack_plain(s, &r, ((const struct rp_queue_range *)ranges.data)->count);
+	else if (has_session || ack_count(ranges) <= FEW_MESSAGES)
+		status = ack_ranges(s, node, head, ranges, result);
+	else
+		status = RP_Q_STALL;
+	if (status == RP_Q_OK && ack_needs_step(s))
+		queue_wake(s->qs, s->queue);
+	return status;
+}
+
+/* ---- The commands for one message ---- */
+
+/* Returns true if the node has the memory to give a retried message its entry. */
+static bool retry_fits(const struct state *s)
+{
+	const uint32_t *entries = s->backlog.entries;
+
+	return entries[ENTRY_READY] + entries[ENTRY_DELAYED] < FEW_RETRIES ||
+	       memory_fits(&s->qs->memory, sizeof(struct entry), false);
+}
+
+/*
+ * Retries a message that no consumer has. After a failover, the dispatcher has no trace of the
+ * delivery. The message must still hold back its message group and its consumer group as any other
+ * retry does, and therefore gets an entry with a delivery.
+ */
+static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint64_t delay_ns)
+{
+	bool has_summary;
+	struct entry *e;
+
+	if (log_desc(r)->state != DESC_ENTRY && !retry_fits(s))
+		return RP_Q_QUEUE_BUFFERS;
+	has_summary = state_fetch_summary(s, r, FETCH_ONE);
+	if (!has_summary) {
+		progress_await_read(s, NULL);
+		return RP_Q_STALL;
+	}
+	e = backlog_entry(s, r);
+	e->deliveries = RP_MAX(e->deliveries, 1u);
+	entry_seek_group(e);
+	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
+	if (s->backlog.log.pager)
+		entry_fold(e);
+	return RP_Q_OK;
+}
+
+/* Gives a client that still works on a timed-out message a new timeout before the redelivery. */
+static void extend_late(struct state *s, const struct log_ref *r)
+{
+	struct entry *e = entry_if_any(r);
+	uint64_t timeout_ns;
+
+	if (!e || e->state != ENTRY_DELAYED || !e->group)
+		return;
+	timeout_ns = group_timeout_ns(e->group, e->deliveries);
+	if (timeout_ns > 0)
+		entry_ready_at(e, s->qs->now_ns + timeout_ns);
+}
+
+/* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */
+static RP_COLD enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
+	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
+{
+	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
+		return retry_late(s, r, delay_ns);
+	if (type == RP_QUEUE_DISCARD) {
+		struct entry *e = backlog_entry(s, r);
+
+		STATE_COUNT(s, rejects, 1);
+		entry_keep_reason(e, reason);
+		backlog_discard(s, r, RP_QUEUE_REJECTED);
+	} else if (type == RP_QUEUE_EXTEND) {
+		extend_late(s, r);
+	}
+	return RP_Q_OK;
+}
+
+/* Makes a message the data of the result, or interrupts the command until the message is read. */
+static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uint8_t flags)
+{
+	bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+
+	if (!is_in_memory) {
+		progress_await_read(s, NULL);
+		return RP_Q_STALL;
+	}
+	if (flags & RP_QUEUE_WITHOUT_VALUE)
+		report_without_value(s, r);
+	else
+		report_found(s, r, true);
+	return RP_Q_OK;
+}
+
+/* Takes an assigned entry from its consumer for RP_QUEUE_REJECT, _RETRY or _DISCARD. */
+static void nack(struct entry *e, enum rp_queue_command type,
+	const struct rp_queue_message_ref *ref, struct rp_span reason)
+{
+	struct state *s = e->owner;
+	bool is_parked;
+
+	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN)) {
+		STATE_COUNT(s, returns, 1);
+		consumer_fail(e, FAILURE_UNDELIVERED, 0);
+		return;
+	}
+	entry_keep_reason(e, reason);
+	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
+		job_fail(e, RP_QUEUE_FAILED);
+		return;
+	}
+	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",
+		(const char *)e->reason.data, e->run->consumer, e->deliveries, 0);
+	if (type == RP_QUEUE_RETRY) {
+		STATE_COUNT(s, retries, 1);
+		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS);
+		return;
+	}
+	STATE_COUNT(s, rejects, 1);
+	if (type == RP_QUEUE_DISCARD) {
+		consumer_fail(e, FAILURE_DISCARD, 0);
+		return;
+	}
+	is_parked = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
+		    !has_dead_letter_queue(s);
+	consumer_fail(e, is_parked ? FAILURE_PARK : FAILURE_REJECT, 0);
+}
+
+/* Executes a command for a message that a consumer has, if the sender may act for that consumer. */
+static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
+	enum rp_queue_command type, const struct rp_queue_message_ref *ref, struct rp_span reason)
+{
+	struct run *run = message_run(r);
+	struct entry *e;
+
+	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER) &&
+		memcmp(run->consumer->uuid, ref->consumer, RP_UUID_BYTES) != 0) {
+		if (type != RP_QUEUE_GET)
+			STATE_COUNT(s, acks_refused, 1);
+		return RP_Q_NOT_HOLDER;
+	}
+	if (type == RP_QUEUE_GET)
+		return get_message(s, r, ref->flags);
+	if (type == RP_QUEUE_EXTEND) {
+		consumer_extend(run);
+		return RP_Q_OK;
+	}
+	e = backlog_entry(s, r);
+	nack(e, type, ref, reason);
+	return RP_Q_OK;
+}
+
+RP_NOINLINE enum rp_qstatus ack_execute_for_message(
+	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
+{
+	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	struct log_ref r;
+	bool is_found;
+	uint64_t id;
+
+	if (!ref)
+		return RP_Q_INVALID;
+	progress_forget(s);
+	id = ref->id;
+	/* In a get, the bit of RP_QUEUE_ANY_EPOCH has another meaning. */
+	if (type != RP_QUEUE_GET)
+		id = resolve_id(s, id, ref->flags);
+	is_found = find_stored(s, id, &r);
+
+	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE)) {
+		if (!is_found)
+			return RP_Q_NOT_FOUND;
+		return get_message(s, &r, ref->flags);
+	}
+	if (is_found && message_run(&r))
+		return execute_unacked(s, &r, type, ref, body);
+	/* No consumer of this dispatcher has the message. */
+	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
+		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
+	if (may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node))
+		return RP_Q_NO_DISPATCHER;
+	return RP_Q_NOT_FOUND;
+}

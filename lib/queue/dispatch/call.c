@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The table of open calls. See call.h. */
+
+#include <base/util/assert.h>
+#include <queue/dispatch/call.h>
+#include <queue/state.h>
+
+#define CALLS_MAX 256
+/* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */
+#define DEAD_LETTER_BYTES_MAX (8u << 20)
+
+static size_t call_bytes(const struct rp_queue_request *request)
+{
+	return sizeof(struct call) + request->body_bytes + request->name.length;
+}
+
+/* A check that waits for a dead node must delay neither other calls nor a transfer. */
+static bool call_is_counted(const struct call *call)
+{
+	return call->request.type != RP_QUEUE_JOB_CHECK;
+}
+
+/* Opens a call with space for the request's body and name, and gives the call its token. */
+static struct call *call_new(struct state *s, struct rp_queue_request request)
+{
+	struct call *call = memory_alloc(&s->qs->memory, call_bytes(&request));
+	uint64_t serial = next_serial(s->qs);
+
+	*call = (struct call){.owner = s, .request = request};
+	/* Without the serial's zero bits, the token has the size that rp_queue_ops.call() allows.
+	 */
+	call->request.token = serial / (ATTACH_SERIAL_MASK + 1);
+	rp_list_init(&call->due);
+	rp_list_push_back(&s->calls, &call->link);
+	if (call_is_counted(call))
+		s->call_count++;
+	rp_hmap_add(&s->qs->calls, &call->by_token, call->request.token);
+	return call;
+}
+
+struct call *call_about_job(struct state *s, enum rp_queue_command type, struct rp_span queue,
+	struct rp_queue_job_ref ref, struct rp_span key, struct rp_span reason)
+{
+	const struct rp_queue_request request = {.type = type,
+		.name = queue,
+		.hash = rp_queue_hash(queue.data, queue.length),
+		.body_bytes = (uint32_t)(sizeof(ref) + key.length + reason.length)};
+	struct call *call = call_new(s, request);
+	uint8_t *out;
+
+	ref.key_bytes = (uint8_t)key.length;
+	memcpy(call->body, &ref, sizeof(ref));
+	out = rp_span_write(call->body + sizeof(ref), key);
+	out = rp_span_write(out, reason);
+	/* The call can outlive the caller's copy of the name. */
+	rp_span_write(out, queue);
+	call->request.name.data = out;
+	rp_list_push_back(&s->qs->calls_due, &call->due);
+	return call;
+}
+
+struct call *call_for_dead_letter(struct state *s, uint32_t bytes)
+{
+	struct call *call = call_new(s, (struct rp_queue_request){0});
+
+	call->dead_letter_bytes = bytes;
+	s->dead_letter_bytes += bytes;
+	return call;
+}
+
+void call_bind(struct call *call, struct entry *e)
+{
+	call->message_id = e->id;
+	e->call = call->request.token;
+}
+
+void call_retry_later(struct entry *e)
+{
+	struct rp_queues *qs = e->owner->qs;
+
+	e->call = 0;
+	queue_timer_set(qs, &e->timer, qs->now_ns + CALL_RETRY_NS);
+}
+
+struct call *call_find(const struct rp_queues *qs, uint64_t token)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->calls, token);
+
+	return n ? RP_CONTAINER_OF(n, struct call, by_token) : NULL;
+}
+
+void call_orphan(struct call *call)
+{
+	struct state *s = call->owner;
+
+	if (call_is_counted(call)) {
+		RP_ASSERT(s->call_count > 0);
+		s->call_count--;
+	}
+	s->dead_letter_bytes -= call->dead_letter_bytes;
+	call->owner = NULL;
+	rp_list_unlink(&call->link);
+}
+
+void call_free(struct rp_queues *qs, struct call *call)
+{
+	if (call->owner)
+		call_orphan(call);
+	rp_list_remove(&call->due);
+	rp_hmap_remove(&qs->calls, &call->by_token);
+	memory_free(&qs->memory, call, call_bytes(&call->request));
+}
+
+bool calls_may_open(const struct state *s)
+{
+	return s->call_count < CALLS_MAX && s->dead_letter_bytes < DEAD_LETTER_BYTES_MAX;
+}
+
+void calls_fini(struct state *s)
+{
+	while (!rp_list_empty(&s->calls))
+		call_orphan(rp_list_entry(s->calls.next, struct call, link));
+}

@@ -1,0 +1,138 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The life of a queue's state. See lifecycle.h. */
+
+#include <base/util/assert.h>
+#include <queue/dispatch/clearing.h>
+#include <queue/dispatch/lifecycle.h>
+#include <queue/dispatch/progress.h>
+#include <queue/dispatch/reply_stream.h>
+#include <queue/dispatch/session.h>
+#include <queue/journal.h>
+#include <queue/schedule/affinity.h>
+#include <queue/schedule/match.h>
+
+/* A work budget that nothing uses up. */
+#define WORK_UNLIMITED (INT64_MAX / 2)
+
+/*
+ * The phases that may follow each phase. A new state is serving, or is frozen while a transfer or
+ * lib/durable fills the state. A merging state is only freed.
+ */
+static const bool phase_transitions[PHASE_MERGING + 1][PHASE_MERGING + 1] = {
+	[PHASE_SERVING][PHASE_SERVING] = true,
+	[PHASE_SERVING][PHASE_QUIESCING] = true,
+	[PHASE_SERVING][PHASE_FROZEN] = true,
+	[PHASE_QUIESCING][PHASE_SERVING] = true, /* The transfer has been aborted. */
+	[PHASE_QUIESCING][PHASE_QUIESCING] = true,
+	[PHASE_QUIESCING][PHASE_FROZEN] = true,
+	[PHASE_FROZEN][PHASE_SERVING] = true, /* This node has inherited the state. */
+	[PHASE_FROZEN][PHASE_MERGING] = true,
+};
+
+void state_set_phase(struct state *s, enum phase phase)
+{
+	RP_ASSERT(phase_transitions[s->phase][phase]);
+	s->phase = phase;
+}
+
+void state_set_policy(struct state *s)
+{
+	s->policy = queue_policy(s->qs, s->queue);
+	s->asks_journal = s->qs->journal && (s->journal || s->policy->durability);
+	s->special_flags = RP_QUEUE_PUBLISH_PARKED;
+	/* A publish to a NATS stream needs a closer look only if the stream may be gone. */
+	if (!s->policy->is_stream || s->policy->is_being_removed)
+		s->special_flags |= RP_QUEUE_PUBLISH_STREAM;
+	backlog_on_policy(s);
+	consumers_on_policy(s);
+	if (s->asks_journal)
+		s->qs->journal->on_policy(s);
+}
+
+uint32_t state_depth_limit(const struct state *s)
+{
+	return s->policy->depth_max ? s->policy->depth_max : s->qs->config.limits.depth_max;
+}
+
+uint64_t state_bytes_limit(const struct state *s)
+{
+	if (s->policy->bytes_max)
+		return s->policy->bytes_max;
+	/* The node's default limit protects its memory, and does not apply to a queue on disk. */
+	return s->backlog.log.pager ? RP_QUEUE_BYTES_UNLIMITED : s->qs->config.limits.bytes_max;
+}
+
+RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
+{
+	struct state *s = memory_alloc(&qs->memory, sizeof(*s));
+
+	*s = (struct state){
+		.qs = qs, .queue = q, .phase = phase, .sweep_ns = qs->now_ns + STATE_SWEEP_NS};
+	pools_init(s);
+	ready_init(s);
+	backlog_init(s);
+	consumers_init(s);
+	replies_init(s);
+	rp_list_init(&s->calls);
+	rp_list_init(&s->sessions);
+	rp_list_init(&s->groups);
+	state_set_policy(s);
+	return s;
+}
+
+RP_COLD bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
+{
+	bool is_done;
+
+	/* Each part refers to the later parts, which therefore wait until the part is gone. */
+	work_allow(s->qs);
+	is_done = consumers_fini(s);
+	if (is_done) {
+		calls_fini(s);
+		is_done = replies_free(s);
+	}
+	if (is_done)
+		is_done = backlog_fini(s, outcome);
+	if (is_done)
+		is_done = groups_fini(s);
+	if (is_done)
+		is_done = ready_fini(s);
+	if (is_done)
+		is_done = dedup_fini(s);
+	if (is_done)
+		is_done = affinity_expire(s);
+	return is_done;
+}
+
+RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
+{
+	int64_t work_left = s->qs->work_left;
+
+	/* rp_queues_destroy() withdraws the policies without state_set_policy(). */
+	s->policy = queue_policy(s->qs, s->queue);
+	s->qs->work_left = WORK_UNLIMITED;
+	state_dismantle(s, outcome);
+	s->qs->work_left = work_left;
+	while (!rp_list_empty(&s->sessions))
+		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
+	match_fini(s);
+	progress_forget(s);
+	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
+	memory_free(&s->qs->memory, s, sizeof(*s));
+}
+
+bool state_is_empty(const struct state *s)
+{
+	/* Publishers and their messages. */
+	if (!rp_list_empty(&s->sessions) || s->backlog.log.live > 0 || s->dedup.oldest)
+		return false;
+	/* Consumers. */
+	if (!rp_list_empty(&s->consumers.all) || !rp_list_empty(&s->groups) || state_has_leavers(s))
+		return false;
+	/* The responses of jobs. */
+	if (!rp_list_empty(&s->replies.all) || !rp_list_empty(&s->replies.unrouted))
+		return false;
+	/* An operator's requests. The state of a durable queue belongs to lib/durable. */
+	return !s->clearing && !s->pin_node && !s->journal;
+}

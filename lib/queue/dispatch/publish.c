@@ -1,0 +1,636 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The admission and the enqueueing of new messages. See publish.h. */
+
+#include <model/dead_letter.h>
+#include <queue/dispatch/common.h>
+#include <queue/dispatch/dead_letter.h>
+#include <queue/dispatch/lifecycle.h>
+#include <queue/dispatch/progress.h>
+#include <queue/dispatch/publish.h>
+#include <queue/dispatch/quota.h>
+#include <queue/dispatch/reply_stream.h>
+#include <queue/journal.h>
+#include <queue/relay/removal.h>
+#include <queue/schedule/trace.h>
+
+/* A queue below this size may use the node's reserve of memory. */
+#define SMALL_QUEUE_BYTES 65536
+/* The flags that a client may set on a plain message and on a job. */
+#define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)
+#define JOB_FLAGS                                                                    \
+	(RP_MESSAGE_JOB | RP_MESSAGE_RAW | RP_MESSAGE_ENCODED | RP_MESSAGE_HEADERS | \
+		RP_MESSAGE_ATTRIBUTES)
+/* The flags of a message that is enqueued without a look at its fields. */
+#define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
+/* The work of enqueueing one message on the slow path. */
+#define ENQUEUE_WORK 16
+
+/* ---- The limits of the queue and of the node ---- */
+
+/* The messages for which a command needs space. */
+struct admission {
+	uint32_t count;
+	uint64_t bytes;
+	bool use_reserve;	/* The messages may always use the node's reserve of memory. */
+	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
+	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
+};
+
+/* Returns true if a queue may use the node's reserve of memory for `bytes` more bytes. */
+static bool deserves_reserve(const struct state *s, uint64_t bytes)
+{
+	const struct backlog *b = &s->backlog;
+	uint64_t limit_bytes;
+
+	/* lib/durable has its own limit on the index of the queues on disk. */
+	if (b->log.pager)
+		return true;
+	if (b->log.bytes + bytes <= SMALL_QUEUE_BYTES)
+		return true;
+	/* A consumer that waits will soon free the memory, unless unacked messages pile up. */
+	if (s->consumers.active == 0 || backlog_ready(s) > 0)
+		return false;
+	limit_bytes = __atomic_load_n(&s->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+	return b->log.bytes - b->discarding_bytes <= limit_bytes / RESERVE_SHARE;
+}
+
+/* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
+static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count, uint64_t bytes)
+{
+	const struct backlog *b = &s->backlog;
+	/* Discarded messages are free, until a dead-letter queue that stays full has too many wait.
+	 */
+	uint32_t discarding = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
+
+	if ((uint64_t)count + backlog_depth(s) - discarding > state_depth_limit(s))
+		return RP_Q_QUEUE_DEPTH;
+	if (b->log.bytes - b->discarding_bytes + bytes > state_bytes_limit(s))
+		return RP_Q_QUEUE_BYTES;
+	return RP_Q_OK;
+}
+
+/* Returns true if the policy answers a refusal by dropping the oldest message. */
+static bool drops_for(const struct rp_queue_policy *policy, enum rp_qstatus refusal)
+{
+	if (!policy->drop_oldest)
+		return false;
+	if (!policy->depth_max && !policy->bytes_max)
+		return true;
+	/* A queue with limits of its own has not agreed to lose messages below those limits. */
+	if (refusal == RP_Q_QUEUE_DEPTH)
+		return policy->depth_max > 0;
+	return refusal == RP_Q_QUEUE_BYTES && policy->bytes_max > 0;
+}
+
+/* Returns true if dropping another message can cure a refusal of `needed_bytes` of memory. */
+static bool drop_can_help(const struct state *s, const struct admission *a, enum rp_qstatus refusal,
+	uint64_t needed_bytes)
+{
+	/* The messages would not even fit into an empty queue. */
+	if (a->count > state_depth_limit(s) || a->bytes > state_bytes_limit(s))
+		return false;
+	if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
+		return false;
+	if (refusal != RP_Q_QUEUE_BUFFERS)
+		return true;
+	/* A message on disk has hardly any memory to give back. */
+	if (s->backlog.log.pager)
+		return false;
+	/* Dropped messages give their memory back only when their whole segment is free. */
+	return a->dropped_bytes <= needed_bytes + MEMORY_SEGMENT_BYTES;
+}
+
+/* Does the work of admit() for a queue that has a quota or is near a limit. */
+static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
+{
+	bool use_reserve = a.use_reserve || deserves_reserve(s, a.bytes);
+	uint64_t needed_bytes = a.count * sizeof(struct log_desc);
+
+	/* The bodies of a queue on disk are only a cache, outside the node's budget. */
+	if (!s->backlog.log.pager)
+		needed_bytes += a.bytes;
+	for (uint32_t drops = 0;; drops++) {
+		enum rp_qstatus status = check_queue_limits(s, a.count, a.bytes);
+		uint64_t freed_bytes;
+
+		/* A queue that has dropped as much as it adds does not grow. */
+		if (a.dropped_bytes >= needed_bytes)
+			use_reserve = true;
+		if (status == RP_Q_OK && !memory_fits(&s->qs->memory, needed_bytes, use_reserve))
+			status = RP_Q_QUEUE_BUFFERS;
+		if (status == RP_Q_OK)
+			break;
+		if (!drops_for(s->policy, status) || !drop_can_help(s, &a, status, needed_bytes))
+			return status;
+		if (a.may_interrupt && drops >= FEW_MESSAGES && !work_is_left(s->qs)) {
+			progress_save(
+				s, &(struct command_progress){.dropped_bytes = a.dropped_bytes});
+			return RP_Q_STALL;
+		}
+		freed_bytes = backlog_drop_oldest(s);
+		if (freed_bytes == 0)
+			return status;
+		a.dropped_bytes += freed_bytes;
+	}
+	if (s->policy->quota)
+		return quota_admit(s, a.count, a.bytes);
+	return RP_Q_OK;
+}
+
+/* Returns true if new messages fit without any of the exceptions of admit_near_limit(). */
+static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
+{
+	const struct log *log = &s->backlog.log;
+	uint64_t bytes_max =
+		s->policy->bytes_max ? s->policy->bytes_max : s->qs->config.limits.bytes_max;
+
+	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
+		return false;
+	return memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_desc), false);
+}
+
+/*
+ * Checks the queue's limits, its quota and the node's memory, and drops old messages if the policy
+ * allows that. Returns RP_Q_OK, a refusal, or RP_Q_STALL if the command has been interrupted.
+ */
+static enum rp_qstatus admit(struct state *s, struct admission a)
+{
+	if (!s->policy->quota && fits_easily(s, a.count, a.bytes))
+		return RP_Q_OK;
+	return admit_near_limit(s, a);
+}
+
+/* Counts a refused publish under its reason, if that reason has a counter. */
+static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
+{
+	if (status == RP_Q_TOO_LARGE)
+		STATE_COUNT(s, refused_too_large, 1);
+	else if (status == RP_Q_QUEUE_DEPTH)
+		STATE_COUNT(s, refused_depth, 1);
+	else if (status == RP_Q_QUEUE_BYTES)
+		STATE_COUNT(s, refused_bytes, 1);
+	else if (status == RP_Q_QUEUE_BUFFERS)
+		STATE_COUNT(s, refused_memory, 1);
+	else if (rp_qstatus_is_quota(status))
+		STATE_COUNT(s, refused_quota, 1);
+	else if (status == RP_Q_NO_CONSUMER || status == RP_Q_INCAPABLE)
+		STATE_COUNT(s, refused_no_consumer, 1);
+	else if (status == RP_Q_DEADLINE)
+		STATE_COUNT(s, refused_deadline, 1);
+}
+
+/* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
+static RP_COLD void on_journal_refusal(struct state *s, enum rp_qstatus status)
+{
+	if (status == RP_Q_STALL)
+		progress_await_read(s, NULL);
+	else if (status != RP_Q_QUEUE_BUFFERS) /* count_refusal() counts a lack of memory. */
+		STATE_COUNT(s, refused_durable, 1);
+}
+
+/* Asks lib/durable to admit and prepare a batch. RP_Q_STALL means an interrupted command. */
+static enum rp_qstatus journal_reserve(struct state *s, struct rp_span batch)
+{
+	enum rp_qstatus status = s->qs->journal->admit(s, batch.length);
+
+	if (status == RP_Q_OK)
+		status = s->qs->journal->prepare(s, batch);
+	if (status != RP_Q_OK)
+		on_journal_refusal(s, status);
+	return status;
+}
+
+/* ---- The slow path. `flags` are the command's RP_QUEUE_PUBLISH_ flags. ---- */
+
+/* Returns the reply stream for which a published message is a chunk, or NULL. */
+static struct reply_stream *reply_of(
+	const struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	if (s->replies.by_key.count == 0)
+		return NULL;
+	if ((m->flags & RP_MESSAGE_JOB) || (flags & RP_QUEUE_PUBLISH_DEAD_LETTER))
+		return NULL;
+	return reply_find(s, m->key, 0);
+}
+
+/* Returns true if the deduplication window applies to a message. */
+static bool is_deduplicated(const struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	struct rp_fields fields;
+
+	if (!s->policy->dedup_ns || (flags & RP_QUEUE_PUBLISH_DEAD_LETTER))
+		return false;
+	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&fields, m))
+		return true;
+	/* A requester would wait in vain for the response to a job that was skipped. */
+	return fields.meta.reply_to.length == 0;
+}
+
+/* Returns RP_Q_OK if a job is valid, is not overdue, and need not fail for lack of a worker. */
+static enum rp_qstatus check_new_job(
+	struct state *s, const struct rp_message *job, uint8_t flags, uint64_t age_ns)
+{
+	bool fails_fast = (flags & RP_QUEUE_PUBLISH_FAIL_FAST) || s->policy->fail_fast;
+	bool has_worker = s->consumers.workers > 0;
+	struct rp_fields fields;
+
+	if (!rp_fields_read(&fields, job))
+		return RP_Q_INVALID;
+	if (fields.ttl_us * RP_NS_PER_US <= age_ns)
+		return RP_Q_DEADLINE;
+	if (fails_fast && !has_worker)
+		return RP_Q_NO_CONSUMER;
+	if (fields.meta.need_count == 0 || (flags & RP_QUEUE_PUBLISH_WAIT))
+		return RP_Q_OK;
+	/* The job needs capabilities, and must not wait for a worker that has them. */
+	if (pools_accept(s, job, &fields.meta, (struct rp_span){0}))
+		return RP_Q_OK;
+	return has_worker ? RP_Q_INCAPABLE : RP_Q_NO_CONSUMER;
+}
+
+/* Returns true if a message has only allowed flags. check_new_job() checks a job's fields. */
+static bool is_well_formed(const struct rp_message *m)
+{
+	if (m->flags & RP_MESSAGE_JOB)
+		return !(m->flags & ~JOB_FLAGS);
+	return !(m->flags & ~PLAIN_FLAGS) && message_is_valid(m);
+}
+
+/* Checks a message that is not a chunk. */
+static enum rp_qstatus check_new_message(
+	struct state *s, const struct rp_message *m, uint8_t flags, uint64_t age_ns)
+{
+	/* An inbox takes only chunks, so the message's job has ended. */
+	if (s->queue->is_inbox)
+		return RP_Q_NOT_LIVE;
+	if ((m->flags & RP_MESSAGE_ENCODED) &&
+		rp_message_body(m).length > s->qs->config.limits.value_bytes_max)
+		return RP_Q_TOO_LARGE;
+	if (m->flags & RP_MESSAGE_JOB)
+		return check_new_job(s, m, flags, age_ns);
+	return RP_Q_OK;
+}
+
+/*
+ * Returns true if the queue's NATS stream is being deleted, or has just been deleted. Without a
+ * removal, a missing definition may only mean that this node has yet to learn of a new stream.
+ */
+static bool nats_stream_is_deleted(const struct state *s)
+{
+	if (s->policy->is_being_removed)
+		return true;
+	return !s->policy->is_stream && removal_age_ns(s->qs, queue_name(s->queue)) != RP_NEVER;
+}
+
+/*
+ * Checks each message of a batch. `new_count` receives the number of messages that will enter the
+ * log, which are those other than chunks and known duplicates.
+ */
+static RP_NOINLINE enum rp_qstatus admit_each(
+	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *new_count)
+{
+	if ((flags & RP_QUEUE_PUBLISH_STREAM) && nats_stream_is_deleted(s))
+		return RP_Q_NO_DISPATCHER;
+	*new_count = 0;
+	while (batch.length > 0) {
+		struct rp_message m = rp_batch_take(&batch);
+		struct reply_stream *reply = reply_of(s, &m, flags);
+		enum rp_qstatus status;
+
+		if (!is_well_formed(&m))
+			return RP_Q_INVALID;
+		if (reply) {
+			if (m.flags & RP_MESSAGE_ATTRIBUTES)
+				return RP_Q_CHUNK_ATTRIBUTES;
+			status = reply_admit(reply, m.value.length, m.value.length);
+		} else {
+			bool is_duplicate = is_deduplicated(s, &m, flags) && dedup_find(s, m.key);
+
+			if (!is_duplicate)
+				(*new_count)++;
+			status = check_new_message(s, &m, flags, age_ns);
+		}
+		if (status != RP_Q_OK)
+			return status;
+	}
+	return RP_Q_OK;
+}
+
+/* Parks a new message for RP_QUEUE_PUBLISH_PARKED. The value of its first header is the reason. */
+static RP_COLD void park_on_arrival(
+	struct state *s, const struct log_ref *r, const struct rp_message *m)
+{
+	struct entry *e = backlog_entry(s, r);
+	struct rp_header reason;
+	struct rp_fields fields;
+
+	if (rp_fields_read(&fields, m)) {
+		bool has_header = rp_headers_next(&fields.headers, &reason);
+
+		if (has_header)
+			entry_keep_reason(e, reason.value);
+	}
+	e->deliveries = 1;
+	entry_park(e);
+}
+
+/* Gives the message `m`, which is encoded in `bytes`, the queue's next id, and appends it. */
+static void enqueue_message(struct state *s, const struct rp_message *m, struct rp_span bytes,
+	uint8_t flags, uint64_t born_ns)
+{
+	bool needs_schedule = m->flags & ~SIMPLE_FLAGS;
+	bool is_parked = (flags & RP_QUEUE_PUBLISH_PARKED) && !(m->flags & RP_MESSAGE_JOB);
+	uint64_t id = s->queue->next_id++;
+	struct log_ref r;
+
+	backlog_append(s, id, bytes, 1, born_ns);
+	if (needs_schedule && log_find(&s->backlog.log, id, &r))
+		backlog_schedule(s, &r);
+	if (is_parked && log_find(&s->backlog.log, id, &r))
+		park_on_arrival(s, &r, m);
+}
+
+/* Adds a new message's key to the window. Returns the original if the message is a duplicate. */
+static const struct dedup_key *deduplicate(
+	struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	bool is_new;
+
+	if (!is_deduplicated(s, m, flags))
+		return NULL;
+	is_new = dedup_add(s, m->key, s->policy->dedup_ns, s->queue->next_id);
+	return is_new ? NULL : dedup_find(s, m->key);
+}
+
+/* Adds each message of an admitted batch to its reply stream or to the log, or skips a duplicate.
+ */
+static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags,
+	uint64_t born_ns, struct frame_result *result)
+{
+	while (batch.length > 0) {
+		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
+		struct rp_message m = rp_batch_take(&batch);
+		struct rp_queue_published published = {.id = s->queue->next_id};
+		struct reply_stream *reply = reply_of(s, &m, flags);
+
+		if (reply) {
+			bool is_throttled = reply_add_message(reply, &m);
+
+			if (is_throttled)
+				result->flags |= FRAME_RESULT_THROTTLED;
+		} else {
+			const struct dedup_key *original = deduplicate(s, &m, flags);
+
+			if (original) {
+				published = (struct rp_queue_published){original->id, true};
+				STATE_COUNT(s, deduplicated, 1);
+				result->count++;
+			} else {
+				enqueue_message(s, &m, bytes, flags, born_ns);
+			}
+		}
+		if (flags & RP_QUEUE_PUBLISH_WANT_IDS)
+			found_append(s->qs, &published, sizeof(published));
+	}
+}
+
+/* ---- RP_QUEUE_PUBLISH ---- */
+
+/* Returns true if the messages of a batch have to be examined one by one. */
+static bool needs_slow_path(const struct state *s, const struct rp_queue_publish *head,
+	const struct rp_batch_summary *summary)
+{
+	/* The batch has a job or attributes. */
+	if (summary->flags & ~SIMPLE_FLAGS)
+		return true;
+	/* A message may be a chunk. */
+	if (s->queue->is_inbox || s->replies.by_key.count > 0)
+		return true;
+	return s->policy->dedup_ns || (head->flags & s->special_flags);
+}
+
+/* Returns true if a value of a batch exceeds the node's limit. */
+static bool has_oversized_value(const struct state *s, const struct rp_queue_publish *head,
+	const struct rp_batch_summary *summary)
+{
+	uint64_t limit_bytes = s->qs->config.limits.value_bytes_max;
+
+	/* A dead letter adds its own head to a value that may have had the largest size. */
+	if (head->flags & RP_QUEUE_PUBLISH_DEAD_LETTER)
+		limit_bytes += RP_LETTER_HEAD_BYTES_MAX;
+	if (summary->value_bytes_max <= limit_bytes)
+		return false;
+	/* Only the body of an encoded job counts, and check_new_message() has checked the body. */
+	return !(summary->flags & RP_MESSAGE_ENCODED) || head->count > 1;
+}
+
+/* Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. */
+static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publish *head,
+	struct rp_span batch, const struct rp_batch_summary *summary, bool is_slow, uint64_t age_ns,
+	uint64_t dropped_bytes)
+{
+	bool is_dead_letter = head->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
+	uint32_t new_count = head->count;
+	enum rp_qstatus status;
+
+	if (is_slow) {
+		if (head->count > FEW_MESSAGES && !work_is_left(s->qs)) {
+			progress_save(
+				s, &(struct command_progress){.dropped_bytes = dropped_bytes});
+			return RP_Q_STALL;
+		}
+		status = admit_each(s, batch, head->flags, age_ns, &new_count);
+		if (status != RP_Q_OK)
+			return status;
+	}
+	if (has_oversized_value(s, head, summary))
+		return RP_Q_TOO_LARGE;
+	if (s->asks_journal) {
+		status = journal_reserve(s, batch);
+		if (status != RP_Q_OK)
+			return status;
+	}
+	/* The worker's backpressure, and not the queue's limits, bounds the chunks of a job. */
+	if (new_count == 0)
+		return RP_Q_OK;
+	if (s->policy->fail_fast && !is_dead_letter && rp_list_empty(&s->consumers.all))
+		return RP_Q_NO_CONSUMER;
+	/* A dead letter may use the reserve, because it frees its original. */
+	return admit(s, (struct admission){.count = new_count,
+				.bytes = batch.length,
+				.use_reserve = is_dead_letter,
+				.may_interrupt = true,
+				.dropped_bytes = dropped_bytes});
+}
+
+enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_queue_publish *head,
+	struct rp_span batch, uint64_t age_ns, struct frame_result *result)
+{
+	uint64_t born_ns = s->qs->now_ns - age_ns;
+	struct rp_batch_summary summary;
+	uint64_t dropped_bytes = 0;
+	enum rp_qstatus status;
+	bool is_slow;
+
+	if (s->progress)
+		dropped_bytes = progress_resume(s).dropped_bytes;
+	if (!head || head->count == 0 || !rp_batch_check(batch, head->count, &summary))
+		return RP_Q_INVALID;
+	is_slow = needs_slow_path(s, head, &summary);
+	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
+	if (status != RP_Q_OK) {
+		count_refusal(s, status);
+		return status;
+	}
+
+	result->first_id = s->queue->next_id;
+	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
+	if (is_slow) {
+		enqueue_each(s, batch, head->flags, born_ns, result);
+		work_spend(s->qs, (uint64_t)head->count * ENQUEUE_WORK);
+	} else {
+		backlog_append(s, s->queue->next_id, batch, head->count, born_ns);
+		s->queue->next_id += head->count;
+	}
+	if (s->queue->roles->trace_count > 0)
+		trace_enqueued(s, result->first_id, node);
+	return RP_Q_OK;
+}
+
+/* ---- RP_QUEUE_PUBLISH_ONCE ---- */
+
+/* Answers a repeated publish with the id of the original message. */
+static enum rp_qstatus confirm_duplicate(
+	struct state *s, const struct dedup_key *original, struct frame_result *result)
+{
+	enum rp_qstatus status = RP_Q_OK;
+
+	/* The result confirms the original, so it waits while the queue is becoming durable. */
+	if (s->asks_journal)
+		status = s->qs->journal->admit(s, 0);
+	progress_forget(s);
+	if (status == RP_Q_STALL || status == RP_Q_CONVERTING) {
+		on_journal_refusal(s, status);
+		return status;
+	}
+	STATE_COUNT(s, deduplicated, 1);
+	result->count = 1;
+	result->first_id = original->id;
+	return RP_Q_OK;
+}
+
+RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
+	uint64_t age_ns, struct frame_result *result)
+{
+	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
+	/* Names share the window with message keys, so a one-byte prefix keeps them apart. */
+	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = DEDUP_NAME_PREFIX;
+	const struct dedup_key *original;
+	const struct rp_queue_publish *head;
+	enum rp_qstatus status;
+	const uint8_t *name;
+	struct rp_span key;
+
+	if (!once || once->name_bytes > RP_QUEUE_ONCE_BYTES_MAX)
+		return RP_Q_INVALID;
+	name = span_take(&body, once->name_bytes);
+	if (!name)
+		return RP_Q_INVALID;
+	memcpy(text + 1, name, once->name_bytes);
+	key = (struct rp_span){text, 1u + once->name_bytes};
+	original = dedup_find(s, key);
+	if (original)
+		return confirm_duplicate(s, original, result);
+
+	head = span_take(&body, sizeof(*head));
+	status = publish_batch(s, node, head, body, age_ns, result);
+	/* A message that was skipped for its key has no id to remember. */
+	if (status == RP_Q_OK && result->count == 0)
+		dedup_add_name(s, key, once->window_ms * RP_NS_PER_MS, result->first_id);
+	return status;
+}
+
+/* ---- RP_QUEUE_MERGE ---- */
+
+/* Returns true if a batch consists of `count` valid plain messages. */
+static bool is_plain_batch(struct rp_span batch, uint32_t count)
+{
+	struct rp_batch_summary summary;
+
+	if (!rp_batch_check(batch, count, &summary) || (summary.flags & ~PLAIN_FLAGS))
+		return false;
+	while (batch.length > 0) {
+		struct rp_message m = rp_batch_take(&batch);
+
+		if (!message_is_valid(&m))
+			return false;
+	}
+	return true;
+}
+
+/* Appends a message of a split brain's loser. `mark` has its deliveries, and perhaps MARK_PARKED.
+ */
+static void merge_message(
+	struct state *s, uint64_t id, struct rp_span bytes, uint64_t age_ns, uint32_t mark)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns);
+	if (!log_find(&s->backlog.log, id, &r))
+		return;
+	backlog_schedule(s, &r);
+	if (mark == 0)
+		return;
+	e = backlog_entry(s, &r);
+	e->deliveries = mark & ~MARK_PARKED;
+	if (mark & MARK_PARKED)
+		entry_park(e);
+	else
+		entry_set_state(e, ENTRY_READY);
+}
+
+RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint64_t age_ns)
+{
+	const struct frame_records *head = span_take(&body, sizeof(*head));
+	uint64_t removal_ns = removal_age_ns(s->qs, queue_name(s->queue));
+	const struct frame_record *records;
+	enum rp_qstatus status = RP_Q_OK;
+
+	if (!head)
+		return RP_Q_INVALID;
+	/* A command without messages has the keys of the loser's deduplication window. */
+	if (head->count == 0) {
+		bool is_valid;
+
+		/* The keys may belong to the removed queue, and would then swallow new messages. */
+		if (removal_ns != RP_NEVER)
+			return RP_Q_OK;
+		is_valid = dedup_merge(s, body, age_ns);
+		return is_valid ? RP_Q_OK : RP_Q_INVALID;
+	}
+
+	records = span_take(&body, (uint64_t)head->count * sizeof(*records));
+	if (!records || !is_plain_batch(body, head->count))
+		return RP_Q_INVALID;
+	if (s->journal)
+		status = s->qs->journal->admit(s, body.length);
+	if (status == RP_Q_OK)
+		status = admit(s,
+			(struct admission){
+				.count = head->count, .bytes = body.length, .use_reserve = true});
+	if (status != RP_Q_OK)
+		return status;
+	for (uint32_t i = 0; i < head->count; i++) {
+		struct rp_span bytes = {body.data, rp_message_bytes(body.data)};
+		uint64_t message_age_ns = age_ns + records[i].age_ns;
+		uint64_t id = s->queue->next_id++;
+
+		span_take(&body, bytes.length);
+		/* A message that is older than the queue's removal belongs to the removed queue. */
+		if (message_age_ns < removal_ns)
+			merge_message(s, id, bytes, message_age_ns, records[i].deliveries);
+	}
+	return RP_Q_OK;
+}

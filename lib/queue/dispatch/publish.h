@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The commands that add messages: RP_QUEUE_PUBLISH, RP_QUEUE_PUBLISH_ONCE and RP_QUEUE_MERGE.
+ *
+ * A command adds all of its messages or none, so it first checks the whole batch, and then changes
+ * the queue. A batch of plain messages is appended with one copy. Any other batch takes the slow
+ * path, which looks at each message. A publish may be interrupted, as progress.h describes.
+ *
+ * `node` is the publisher's node, and `age_ns` is the age of the command. Only the shard's thread
+ * may call these functions.
+ */
+
+#include <queue/state.h>
+
+/**
+ * Executes RP_QUEUE_PUBLISH, and returns its status.
+ *
+ * @param head NULL if the body was too short.
+ * @param result Receives the first id, the number of duplicates and the flags. The result's data is
+ *   appended to rp_queues.found.
+ */
+enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_queue_publish *head,
+	struct rp_span batch, uint64_t age_ns, struct frame_result *result);
+
+/** Executes RP_QUEUE_PUBLISH_ONCE, in the same way as publish_batch(). */
+enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result);
+
+/** Executes RP_QUEUE_MERGE, and returns its status. */
+enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint64_t age_ns);

@@ -1,0 +1,894 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reply streams and their chunks. See reply_stream.h.
+ *
+ * - Every reply stream is on replies.all. It is in replies.by_key unless it is superseded.
+ * - A finished reply stream is on rp_queues.finished, and any other is in replies.running.
+ * - Only a settling reply stream has a call. Its timer is not armed while that call is open.
+ */
+
+#include <stdio.h>
+
+#include <base/util/assert.h>
+#include <model/job_output.h>
+#include <model/json.h>
+#include <queue/base/stats.h>
+#include <queue/dispatch/reply_stream.h>
+#include <queue/state.h>
+
+/* The number of finished reply streams that a shard remembers. */
+#define FINISHED_MAX 65536
+/* A reply queue with fewer reply streams may use the node's reserve of memory for another. */
+#define FEW_REPLIES 256
+/* An empty inbox keeps a table of up to 2 to this power chains for its next job. */
+#define INBOX_TABLE_BITS_MAX 8
+/* The work of ending a job without a worker, which includes the call to the job's queue. */
+#define FINAL_CHUNK_WORK 48
+#define DEPARTURE_WORK 8
+#define REPLY_FREE_WORK 3
+#define REPLY_EXPIRE_WORK 2
+#define CHUNK_ROUTE_WORK 2
+
+/* A search for the running reply streams that a closed consumer leaves without a requester. */
+struct departure {
+	struct departure *next;
+	bool abandons; /* The requester has left for good, so the jobs need no final chunk. */
+	uint16_t prefix_bytes; /* The consumer's `match` is the start of `key`. */
+	uint16_t key_bytes;    /* The reply streams before `key` have been visited. */
+	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
+};
+
+/* The states that may follow each state. A new reply stream is open. */
+static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {
+	[REPLY_OPEN][REPLY_STREAMING] = true,
+	[REPLY_OPEN][REPLY_SETTLING] = true,
+	[REPLY_OPEN][REPLY_FINISHED] = true, /* The job's queue has reported the end. */
+	[REPLY_STREAMING][REPLY_STREAMING] = true,
+	[REPLY_STREAMING][REPLY_SETTLING] = true,
+	[REPLY_STREAMING][REPLY_FINISHED] = true, /* The job's queue has reported the end. */
+	[REPLY_SETTLING][REPLY_SETTLING] = true,  /* The call is repeated. */
+	[REPLY_SETTLING][REPLY_FINISHED] = true,
+};
+
+static void reply_set_state(struct reply_stream *reply, enum reply_state state)
+{
+	RP_ASSERT(reply_transitions[reply->state][state]);
+	reply->state = state;
+}
+
+/* Returns true if a reply stream exists and its job has not ended. */
+static bool reply_is_live(const struct reply_stream *reply)
+{
+	return reply && (reply->state == REPLY_OPEN || reply->state == REPLY_STREAMING);
+}
+
+/* Returns true if the worker has to wait for the requester. `reply` may be NULL. */
+static bool reply_is_throttled(const struct reply_stream *reply)
+{
+	if (!reply_is_live(reply))
+		return false;
+	return reply->paused || reply->unwritten_bytes > RP_CHUNK_CREDIT_BYTES;
+}
+
+/* Returns the name of the job's queue. */
+static struct rp_span job_queue_name(const struct reply_stream *reply)
+{
+	return (struct rp_span){reply->text + reply->key_bytes, reply->queue_bytes};
+}
+
+/* ---- Creating and freeing ---- */
+
+void replies_init(struct state *s)
+{
+	rp_list_init(&s->replies.all);
+	rp_list_init(&s->replies.unrouted);
+	rp_list_init(&s->replies.returned);
+}
+
+/* Orders replies.running by key. With equal keys, the newest is first, and only it can be live. */
+static bool reply_before(const struct tree_node *n, const void *key)
+{
+	struct rp_span own = reply_key(RP_CONTAINER_OF(n, struct reply_stream, running));
+	const struct rp_span *other = key;
+	int order;
+
+	/* Random keys mostly differ in their first byte. */
+	if (other->length > 0 && own.data[0] != other->data[0])
+		return own.data[0] < other->data[0];
+	order = memcmp(own.data, other->data, RP_MIN(own.length, other->length));
+	if (order != 0)
+		return order < 0;
+	return own.length < other->length;
+}
+
+/* Returns the reply stream that a new one with this key and job id would supersede, or NULL. */
+static struct reply_stream *find_predecessor(
+	const struct state *s, struct rp_span key, uint64_t job_id)
+{
+	/* In an inbox, the key is only another form of the id, and the id is faster to find. */
+	return reply_find(s, key, s->queue->is_inbox ? job_id : 0);
+}
+
+struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span key,
+	struct rp_span queue, uint64_t left_ns)
+{
+	struct reply_stream *old = find_predecessor(s, key, job_id);
+	struct reply_stream *reply =
+		memory_alloc(&s->qs->memory, sizeof(*reply) + key.length + queue.length);
+
+	if (old) {
+		old->superseded = true;
+		rp_hmap_remove(&s->replies.by_key, &old->by_key);
+	}
+	*reply = (struct reply_stream){.owner = s,
+		.state = REPLY_OPEN,
+		.job_id = job_id,
+		.until_ns = s->qs->now_ns + left_ns,
+		.key_bytes = (uint8_t)key.length,
+		.queue_bytes = (uint8_t)queue.length};
+	rp_span_write(reply->text, key);
+	rp_span_write(reply->text + key.length, queue);
+	tree_insert(&s->replies.running, &reply->running, reply_before, &key);
+	rp_list_push_back(&s->replies.all, &reply->link);
+	rp_hmap_add(&s->replies.by_key, &reply->by_key, reply_hash(s, key, job_id));
+	queue_timer_init(&reply->timer, TIMER_REPLY);
+	queue_timer_set(s->qs, &reply->timer, reply->until_ns + DEADLINE_GRACE_NS);
+	return reply;
+}
+
+static void reply_free(struct reply_stream *reply)
+{
+	struct state *s = reply->owner;
+	struct rp_hmap *by_key = &s->replies.by_key;
+	bool keeps_table;
+
+	if (reply->state == REPLY_FINISHED) {
+		s->qs->finished_count--;
+		rp_list_remove(&reply->finished);
+	} else {
+		tree_remove(&s->replies.running, &reply->running);
+	}
+	rp_list_remove(&reply->link);
+	if (!reply->superseded)
+		rp_hmap_remove(by_key, &reply->by_key);
+	keeps_table = s->queue->is_inbox && by_key->bits <= INBOX_TABLE_BITS_MAX;
+	if (by_key->count == 0 && !keeps_table)
+		rp_hmap_free(by_key);
+	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
+	memory_free(&s->qs->memory, reply, sizeof(*reply) + reply->key_bytes + reply->queue_bytes);
+}
+
+/* Ends the first of a state's departures. */
+static void departure_free(struct state *s)
+{
+	struct departure *departure = s->replies.departures;
+
+	s->replies.departures = departure->next;
+	memory_free(&s->qs->memory, departure, sizeof(*departure));
+}
+
+bool replies_free(struct state *s)
+{
+	struct reply_streams *replies = &s->replies;
+	struct rp_list *n, *next;
+
+	while (replies->departures)
+		departure_free(s);
+	rp_list_foreach_safe (n, next, &s->calls) {
+		struct call *call = rp_list_entry(n, struct call, link);
+
+		if (call->reply)
+			call_orphan(call);
+	}
+	replies->routing = NULL;
+	while (!rp_list_empty(&replies->all) && work_is_left(s->qs)) {
+		work_spend(s->qs, REPLY_FREE_WORK);
+		reply_free(rp_list_entry(replies->all.next, struct reply_stream, link));
+	}
+	rp_list_splice_back(&replies->unrouted, &replies->returned);
+	while (!rp_list_empty(&replies->unrouted) && work_is_left(s->qs)) {
+		work_spend(s->qs, REPLY_FREE_WORK);
+		n = rp_list_pop_front(&replies->unrouted);
+		chunks_discard(s, rp_list_entry(n, struct run, link));
+	}
+	if (!rp_list_empty(&replies->all) || !rp_list_empty(&replies->unrouted))
+		return false;
+	rp_hmap_free(&replies->by_key);
+	return true;
+}
+
+bool replies_are_running(const struct state *s)
+{
+	return s->replies.running || s->replies.unwritten_bytes > 0;
+}
+
+/* ---- Settling and finishing ---- */
+
+/*
+ * Calls the job's queue to settle a job whose outcome is set. `code` is the worker's code for a
+ * failure. A repeated call lacks the code, which is only counted.
+ */
+static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_span code)
+{
+	struct rp_queue_job_ref ref = {.job_id = reply->job_id, .outcome = reply->outcome};
+	struct state *s = reply->owner;
+	struct call *call;
+
+	reply_set_state(reply, REPLY_SETTLING);
+	/* No call starts shortly before a transfer. The timer tries again, here or at the target.
+	 */
+	if (s->phase != PHASE_SERVING) {
+		queue_timer_set(s->qs, &reply->timer, s->qs->now_ns + CALL_RETRY_NS);
+		return;
+	}
+	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
+	/* The job's queue records the time to the first chunk. 0 stands for an unknown time. */
+	if (reply->opened_ns && reply->first_chunk_ns)
+		ref.ttl_us = (reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
+	call = call_about_job(
+		s, RP_QUEUE_JOB_SETTLE, job_queue_name(reply), ref, reply_key(reply), code);
+	call->reply = reply;
+}
+
+static void reply_settle(struct reply_stream *reply)
+{
+	reply_settle_with(reply, (struct rp_span){0});
+}
+
+/* Keeps a reply stream for JOB_MEMORY_NS, only to refuse late chunks and repeated submissions. */
+static void reply_remember(struct reply_stream *reply)
+{
+	struct rp_queues *qs = reply->owner->qs;
+
+	reply_set_state(reply, REPLY_FINISHED);
+	tree_remove(&reply->owner->replies.running, &reply->running);
+	queue_timer_set(qs, &reply->timer, RP_NEVER);
+	reply->until_ns = qs->now_ns + JOB_MEMORY_NS;
+	rp_list_push_back(&qs->finished, &reply->finished);
+	qs->finished_count++;
+	/* A shard that is far above its limit cannot wait for the regular sweep. */
+	if (qs->finished_count > 2 * FINISHED_MAX)
+		queue_timer_by(qs, &qs->sweep, qs->now_ns);
+	else
+		sweep_soon(qs);
+}
+
+/* Frees or remembers a reply stream once the job's queue knows that the job has ended. */
+static void reply_finish(struct reply_stream *reply)
+{
+	const struct state *s = reply->owner;
+
+	/*
+	 * An inbox refuses every late chunk anyway. The inbox remembers a job only while the
+	 * requester may resend the submission, which is until the final chunk is written.
+	 */
+	if (s->queue->is_inbox && (!inbox_remembers_jobs(s) || reply->unwritten_bytes == 0))
+		reply_free(reply);
+	else
+		reply_remember(reply);
+}
+
+void reply_restore_state(struct reply_stream *reply, enum reply_state state)
+{
+	struct rp_queues *qs = reply->owner->qs;
+
+	if (state == REPLY_STREAMING) {
+		reply_set_state(reply, REPLY_STREAMING);
+	} else if (state == REPLY_SETTLING) {
+		/* The timer makes the call as soon as the state is served. */
+		reply_set_state(reply, REPLY_SETTLING);
+		queue_timer_set(qs, &reply->timer, qs->now_ns);
+	} else if (state == REPLY_FINISHED) {
+		reply_remember(reply);
+	}
+}
+
+void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status)
+{
+	struct rp_queues *qs = reply->owner->qs;
+	bool is_settled = status == RP_Q_OK || status == RP_Q_NOT_FOUND;
+
+	RP_ASSERT(reply->state == REPLY_SETTLING);
+	/* After the deadline, the job has left its queue anyway. */
+	if (is_settled || qs->now_ns > reply->until_ns)
+		reply_finish(reply);
+	else
+		queue_timer_set(qs, &reply->timer, qs->now_ns + CALL_RETRY_NS);
+}
+
+void replies_expire(struct rp_queues *qs)
+{
+	while (!rp_list_empty(&qs->finished)) {
+		struct reply_stream *oldest =
+			rp_list_entry(qs->finished.next, struct reply_stream, finished);
+
+		if (qs->finished_count <= FINISHED_MAX && oldest->until_ns > qs->now_ns) {
+			sweep_soon(qs);
+			return;
+		}
+		/* A transfer may point into the state's list. The next loop iteration continues. */
+		if (!work_is_left(qs) || oldest->owner->is_being_sent) {
+			queue_timer_by(qs, &qs->sweep, qs->now_ns + 1);
+			return;
+		}
+		work_spend(qs, REPLY_EXPIRE_WORK);
+		queue_wake(qs, oldest->owner->queue);
+		reply_free(oldest);
+	}
+}
+
+/* ---- Passing chunks to the requester ---- */
+
+bool replies_are_routing(const struct state *s)
+{
+	return s->replies.reroute || s->replies.routing;
+}
+
+/* Stores chunks of a reply stream in a new run, which is on no list. */
+static RP_NOINLINE struct run *chunks_store(
+	struct reply_stream *reply, const struct rp_queue_delivery *chunks)
+{
+	const struct frame_chunks head = {.job_id = reply->job_id,
+		.number = chunks->number,
+		.key_bytes = reply->key_bytes,
+		.ends_job = chunks->ends_job};
+	struct run *run = chunks_new(reply->owner, chunks->first_id, chunks->count, &head,
+		chunks->job_key, chunks->batch);
+
+	reply->unwritten_bytes += run->data_bytes;
+	return run;
+}
+
+/* Returns the consumer that may be given the chunks of the job with a key now, or NULL. */
+static struct consumer *requester_of(struct state *s, struct rp_span key)
+{
+	struct consumer *c;
+
+	if (s->queue->is_inbox)
+		return inbox_requester(s);
+	c = pools_find_requester(s, key);
+	return c && c->state != CONSUMER_DETACHED ? c : NULL;
+}
+
+/* Passes a job's next chunks to their requester, and stores them unless they are written at once.
+ */
+static void add_chunks(
+	struct reply_stream *reply, struct rp_span batch, uint32_t count, bool ends_job)
+{
+	struct state *s = reply->owner;
+	/* New chunks must not overtake older chunks that are being routed or returned. */
+	bool must_wait = replies_are_routing(s) || !rp_list_empty(&s->consumers.leaving);
+	struct consumer *requester = must_wait ? NULL : requester_of(s, reply_key(reply));
+	struct rp_queue_delivery chunks = {.first_id = s->queue->next_id,
+		.count = count,
+		.deliveries = 1,
+		.batch = batch,
+		.number = reply->chunk_count,
+		.job_id = reply->job_id,
+		.job_key = reply_key(reply),
+		.ends_job = ends_job};
+	struct run *run;
+	int rc;
+
+	if (rp_buffer_contains(s->qs->memory.input, batch))
+		chunks.buffer = s->qs->memory.input;
+	s->queue->next_id += count;
+	if (!requester) {
+		run = chunks_store(reply, &chunks);
+		rp_list_push_back(&s->replies.unrouted, &run->link);
+		/* A search that is in progress reaches the new run by itself. */
+		if (must_wait && !s->replies.routing)
+			s->replies.reroute = true;
+		queue_wake(s->qs, s->queue);
+		return;
+	}
+	rc = consumer_pass_chunks(requester, &chunks);
+	if (rc == RP_QUEUE_WRITTEN)
+		return;
+	run = chunks_store(reply, &chunks);
+	consumer_add_chunks(requester, run, rc == 0);
+}
+
+/* Works as add_chunks() for one chunk that is not encoded yet. */
+static RP_NOINLINE void add_chunk(struct reply_stream *reply, const struct rp_message *chunk)
+{
+	struct memory *memory = &reply->owner->qs->memory;
+	size_t bytes = rp_message_size(chunk);
+	uint8_t *batch = memory_alloc(memory, bytes);
+
+	rp_message_write(batch, chunk);
+	add_chunks(reply, (struct rp_span){batch, bytes}, 1, chunk->flags & RP_MESSAGE_FINAL);
+	memory_free(memory, batch, bytes);
+}
+
+/* Finds consumers for the chunks that have none, within the work budget. */
+static void route_waiting(struct state *s)
+{
+	struct reply_streams *replies = &s->replies;
+
+	if (replies->reroute) {
+		/* The search starts again, with the returned runs in front because they are older.
+		 */
+		replies->reroute = false;
+		rp_list_splice_back(&replies->returned, &replies->unrouted);
+		rp_list_splice_back(&replies->unrouted, &replies->returned);
+		replies->routing = replies->unrouted.next;
+	}
+	while (replies->routing && replies->routing != &replies->unrouted) {
+		struct run *run = rp_list_entry(replies->routing, struct run, link);
+		struct consumer *requester;
+		struct rp_span key, batch;
+
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
+		replies->routing = run->link.next;
+		run_chunks(run, &key, &batch);
+		requester = requester_of(s, key);
+		if (requester) {
+			rp_list_remove(&run->link);
+			consumer_add_chunks(requester, run, false);
+		}
+		work_spend(s->qs, CHUNK_ROUTE_WORK);
+	}
+	replies->routing = NULL;
+}
+
+/* ---- Ending a job without its worker ---- */
+
+/* Sets a job's outcome, and adds the final chunk in place of the worker. `why` may be empty. */
+static RP_NOINLINE void add_final_chunk(
+	struct reply_stream *reply, enum rp_queue_outcome outcome, struct rp_span why)
+{
+	struct rp_message chunk = {.flags = RP_MESSAGE_FINAL | RP_MESSAGE_RAW};
+	char text[2 * RP_QUEUE_REASON_BYTES_MAX];
+
+	RP_ASSERT(reply_is_live(reply));
+	if (outcome != RP_QUEUE_COMPLETED) {
+		const char *code = rp_process_code_name(outcome_code(outcome));
+		const char *meaning = rp_process_code_text(outcome_code(outcome));
+
+		if (why.length > 0)
+			snprintf(text, sizeof(text), "%s: %.*s", meaning,
+				(int)RP_MIN(why.length, RP_QUEUE_REASON_BYTES_MAX), why.data);
+		else
+			snprintf(text, sizeof(text), "%s", meaning);
+		chunk.flags |= RP_MESSAGE_FAILED;
+		chunk.key = (struct rp_span){(const uint8_t *)code, strlen(code)};
+		chunk.value = (struct rp_span){(const uint8_t *)text, strlen(text)};
+	}
+	add_chunk(reply, &chunk);
+	work_spend(reply->owner->qs, FINAL_CHUNK_WORK);
+	reply->outcome = outcome;
+}
+
+/* Ends a live job, and notifies both the requester and the job's queue. */
+static RP_NOINLINE void reply_fail(struct reply_stream *reply, enum rp_queue_outcome outcome)
+{
+	add_final_chunk(reply, outcome, (struct rp_span){0});
+	reply_settle(reply);
+}
+
+void reply_on_timer(struct reply_stream *reply)
+{
+	if (reply_is_live(reply))
+		reply_fail(reply, RP_QUEUE_DEADLINE);
+	else if (reply->state == REPLY_SETTLING)
+		reply_settle(reply); /* The last call has failed, or could not start. */
+	else
+		reply_free(reply); /* An inbox's requester has confirmed the final chunk. */
+}
+
+RP_COLD void replies_expire_chunks(struct state *s)
+{
+	while (!rp_list_empty(&s->replies.unrouted) && !replies_are_routing(s) &&
+		work_is_left(s->qs)) {
+		struct run *oldest = rp_list_entry(s->replies.unrouted.next, struct run, link);
+		const struct frame_chunks *head;
+		struct reply_stream *reply;
+		struct rp_span key, batch;
+
+		if (s->qs->now_ns - oldest->since_ns < JOB_MEMORY_NS)
+			return;
+		head = run_chunks(oldest, &key, &batch);
+		reply = reply_find(s, key, head->job_id);
+		/* A job that has lost a chunk must not succeed. */
+		if (reply_is_live(reply))
+			reply_fail(reply, RP_QUEUE_CANCELLED);
+		rp_list_remove(&oldest->link);
+		chunks_discard(s, oldest);
+		work_spend(s->qs, 1);
+	}
+}
+
+/* Returns the next running reply stream whose key has a departure's prefix, or NULL. */
+static struct reply_stream *departure_peek(const struct state *s, const struct departure *departure)
+{
+	const struct rp_span prefix = {departure->key, departure->prefix_bytes};
+	const struct rp_span from = {departure->key, departure->key_bytes};
+	struct tree_node *n = tree_seek(s->replies.running, reply_before, &from);
+	struct reply_stream *reply;
+
+	if (!n)
+		return NULL;
+	reply = RP_CONTAINER_OF(n, struct reply_stream, running);
+	return rp_span_has_prefix(reply_key(reply), prefix) ? reply : NULL;
+}
+
+/* Moves a departure past a reply stream, and cancels its job unless another consumer wants it. */
+static void departure_visit(struct departure *departure, struct reply_stream *reply)
+{
+	struct state *s = reply->owner;
+
+	/* The key followed by a zero byte is the next possible key. */
+	rp_span_write(departure->key, reply_key(reply));
+	departure->key[reply->key_bytes] = 0;
+	departure->key_bytes = reply->key_bytes + 1;
+	if (!reply_is_live(reply) || pools_find_requester(s, reply_key(reply)))
+		return;
+	work_spend(s->qs, FINAL_CHUNK_WORK);
+	if (departure->abandons) {
+		reply->outcome = RP_QUEUE_CANCELLED;
+		reply_settle(reply);
+	} else {
+		reply_fail(reply, RP_QUEUE_CANCELLED);
+	}
+}
+
+/* Cancels the jobs whose requesters have left, within the work budget. */
+static void cancel_orphans(struct state *s)
+{
+	while (s->replies.departures) {
+		struct reply_stream *reply = departure_peek(s, s->replies.departures);
+
+		if (reply && !work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
+		if (reply)
+			departure_visit(s->replies.departures, reply);
+		else
+			departure_free(s);
+		work_spend(s->qs, DEPARTURE_WORK);
+	}
+}
+
+RP_COLD void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
+{
+	struct departure *departure;
+
+	if (!s->replies.running || match.length > RP_MESSAGE_KEY_BYTES_MAX)
+		return;
+	departure = memory_alloc(&s->qs->memory, sizeof(*departure));
+	*departure = (struct departure){.next = s->replies.departures,
+		.abandons = abandon,
+		.prefix_bytes = (uint16_t)match.length,
+		.key_bytes = (uint16_t)match.length};
+	rp_span_write(departure->key, match);
+	s->replies.departures = departure;
+	work_allow(s->qs);
+	cancel_orphans(s);
+}
+
+RP_NOINLINE void replies_step(struct state *s)
+{
+	work_allow(s->qs);
+	cancel_orphans(s);
+	/* The chunks that a closed consumer has yet to return are older than the waiting chunks. */
+	if (replies_are_routing(s) && rp_list_empty(&s->consumers.leaving))
+		route_waiting(s);
+}
+
+/* ---- The worker's chunks ---- */
+
+/* Returns true if the node has the memory for `bytes` more bytes of chunks. */
+static bool chunks_fit(const struct state *s, size_t bytes)
+{
+	const struct memory *memory = &s->qs->memory;
+	uint64_t limit_bytes = __atomic_load_n(&memory->budget->limit_bytes, __ATOMIC_RELAXED);
+	bool use_reserve = s->replies.unwritten_bytes <= limit_bytes / RESERVE_SHARE;
+
+	if (memory_fits(memory, bytes, use_reserve))
+		return true;
+	/*
+	 * Only the end of a job frees the job's memory. A full node therefore still takes chunks
+	 * for a reply queue whose earlier chunks have all been written.
+	 */
+	return s->replies.unwritten_bytes == 0 && !memory_is_overdrawn(memory);
+}
+
+enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, size_t bytes)
+{
+	struct state *s = reply->owner;
+	bool exceeds_job_limit = reply->max_bytes && body_bytes_max > reply->max_bytes;
+
+	if (!reply_is_live(reply)) {
+		STATE_COUNT(s, outputs_refused, 1);
+		return RP_Q_NOT_LIVE;
+	}
+	if (exceeds_job_limit || body_bytes_max > s->qs->config.limits.value_bytes_max) {
+		reply_fail(reply, RP_QUEUE_TOO_LARGE);
+		STATE_COUNT(s, outputs_refused, 1);
+		return RP_Q_TOO_LARGE;
+	}
+	return chunks_fit(s, bytes) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
+}
+
+/* Returns the code in the last chunk of a batch that fails its job. */
+static RP_COLD struct rp_span failure_code(struct rp_span batch)
+{
+	struct rp_message last = {0};
+
+	while (batch.length > 0)
+		last = rp_batch_take(&batch);
+	return last.key;
+}
+
+/*
+ * Notes that `count` chunks of the worker have been added, and settles the job after a final chunk.
+ * `last_flags` are the flags of the last chunk, and `code` is its code if that chunk fails the job.
+ */
+static void reply_advance(
+	struct reply_stream *reply, uint32_t count, uint8_t last_flags, struct rp_span code)
+{
+	bool fails_job = last_flags & RP_MESSAGE_FAILED;
+	bool is_only_failure = count == 1 && fails_job;
+
+	/* An immediate failure is no response, and must not improve the time to the first chunk. */
+	if (reply->state == REPLY_OPEN && !is_only_failure)
+		reply->first_chunk_ns = reply->owner->qs->now_ns;
+	reply->chunk_count += count;
+	reply->progressed = true;
+	reply_set_state(reply, REPLY_STREAMING);
+	if (last_flags & RP_MESSAGE_FINAL) {
+		reply->outcome = fails_job ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
+		reply_settle_with(reply, code);
+	}
+	STATE_COUNT(reply->owner, outputs, count);
+	if (reply_is_throttled(reply))
+		STATE_COUNT(reply->owner, outputs_throttled, 1);
+}
+
+bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
+{
+	const struct rp_message chunk = {.value = m->value, .flags = m->flags & RP_MESSAGE_FINAL};
+	uint8_t flags = chunk.flags, text[UINT8_MAX];
+	struct rp_span code = {text, 0};
+	struct rp_output output = {0};
+
+	/* An earlier message of the same batch may have ended the job. */
+	if (!reply_is_live(reply)) {
+		STATE_COUNT(reply->owner, outputs_refused, 1);
+		return false;
+	}
+	add_chunk(reply, &chunk);
+	/* Such a worker reports a failure only in the JSON of a final chunk, which is then short.
+	 */
+	if ((flags & RP_MESSAGE_FINAL) && chunk.value.length <= 2 * RP_CHUNK_REASON_BYTES_MAX)
+		rp_output_read(&output, chunk.value);
+	if (output.failed) {
+		flags |= RP_MESSAGE_FAILED;
+		if (rp_json_is(output.code, '"'))
+			code.length = rp_json_string_read(text, sizeof(text), output.code);
+	}
+	reply_advance(reply, 1, flags, code);
+	return reply_is_throttled(reply);
+}
+
+/* Answers a command that has no chunk that could follow, with the number of the next chunk. */
+static enum rp_qstatus report_chunk_count(
+	struct reply_stream *reply, uint32_t offered, struct frame_result *result)
+{
+	result->count = reply->chunk_count;
+	if (offered > 0)
+		STATE_COUNT(reply->owner, outputs_refused, 1);
+	if (!reply_is_live(reply))
+		return RP_Q_NOT_LIVE;
+	return offered > 0 ? RP_Q_GAP : RP_Q_OK;
+}
+
+/* Adds those chunks of a valid RP_QUEUE_RESPOND that the reply stream does not have yet. */
+static enum rp_qstatus add_numbered(struct reply_stream *reply, const struct rp_queue_respond *in,
+	struct rp_span batch, const struct rp_batch_summary *summary, struct frame_result *result)
+{
+	uint32_t number = in->number == RP_CHUNK_NEXT ? reply->chunk_count : in->number;
+	bool has_gap = number > reply->chunk_count;
+	/* The number of chunks at the start of the batch that are of no use. */
+	uint32_t skip = has_gap ? in->count : RP_MIN(in->count, reply->chunk_count - number);
+	bool fails_job = summary->flags & RP_MESSAGE_FAILED;
+	struct rp_span code = {0};
+	enum rp_qstatus status;
+
+	/* A worker can always fail a job with its last chunk, whichever chunks have arrived. */
+	if (skip == in->count && fails_job && reply_is_live(reply))
+		skip--;
+	else if (has_gap || in->count == 0)
+		return report_chunk_count(reply, in->count, result);
+	STATE_COUNT(reply->owner, outputs_repeated, skip);
+
+	if (skip < in->count) {
+		for (uint32_t i = 0; i < skip; i++)
+			rp_batch_take(&batch);
+		status = reply_admit(reply, summary->value_bytes_max, batch.length);
+		if (status != RP_Q_OK)
+			return status;
+		add_chunks(reply, batch, in->count - skip, summary->flags & RP_MESSAGE_FINAL);
+		if (fails_job)
+			code = failure_code(batch);
+		reply_advance(reply, in->count - skip, summary->flags, code);
+	}
+	if (reply_is_throttled(reply))
+		result->flags = FRAME_RESULT_THROTTLED;
+	return RP_Q_OK;
+}
+
+/* Returns true if a command comes from a worker that has lost the job to a later delivery. */
+static bool is_fenced(const struct reply_stream *reply, const struct rp_queue_respond *in)
+{
+	return in->attempt != 0 && in->attempt <= reply->fenced_attempt;
+}
+
+/* Executes RP_QUEUE_RESPOND, whose batch is not checked yet. `reply` may be NULL. */
+static enum rp_qstatus respond(struct state *s, struct reply_stream *reply,
+	const struct rp_queue_respond *in, struct rp_span batch, struct frame_result *result)
+{
+	struct rp_batch_summary summary;
+
+	if (in->count > RP_CHUNKS_MAX || !rp_chunks_check(batch, in->count, &summary))
+		return RP_Q_INVALID;
+	if (!reply || is_fenced(reply, in)) {
+		STATE_COUNT(s, outputs_refused, 1);
+		return RP_Q_NOT_LIVE;
+	}
+	return add_numbered(reply, in, batch, &summary, result);
+}
+
+/*
+ * Takes the head and the key of RP_QUEUE_RESPOND from `body`, and stores the job's reply stream or
+ * NULL in `reply`. Returns the head, or NULL if the body is too short.
+ */
+static const struct rp_queue_respond *respond_read(
+	const struct state *s, struct rp_span *body, struct reply_stream **reply)
+{
+	const struct rp_queue_respond *in = span_take(body, sizeof(*in));
+	const uint8_t *key;
+
+	if (!in)
+		return NULL;
+	key = span_take(body, in->key_bytes);
+	if (!key)
+		return NULL;
+	*reply = reply_find(s, (struct rp_span){key, in->key_bytes}, in->job_id);
+	return in;
+}
+
+RP_NOINLINE enum rp_qstatus reply_respond(
+	struct state *s, struct rp_span body, struct frame_result *result)
+{
+	struct reply_stream *reply;
+	const struct rp_queue_respond *in = respond_read(s, &body, &reply);
+
+	if (!in)
+		return RP_Q_INVALID;
+	return respond(s, reply, in, body, result);
+}
+
+bool reply_respond_at_once(
+	struct state *s, struct rp_span head, struct rp_span batch, struct frame_result *result)
+{
+	size_t bytes = head.length + batch.length;
+	struct reply_stream *reply;
+	const struct rp_queue_respond *in = respond_read(s, &head, &reply);
+
+	if (!in || head.length > 0)
+		return false;
+	/* Only the publisher can keep a result waiting while the job is throttled. */
+	if (reply && (reply->paused || reply->unwritten_bytes + bytes > RP_CHUNK_CREDIT_BYTES))
+		return false;
+	result->status = (uint8_t)respond(s, reply, in, batch, result);
+	return true;
+}
+
+/* ---- The RP_QUEUE_JOB_ commands ---- */
+
+/* Returns true if this inbox would know of a job that its requester has submitted before. */
+static bool knows_earlier_jobs(const struct state *s)
+{
+	const struct consumer *requester = inbox_requester(s);
+
+	/* A requester that is being greeted is new here, so the inbox has lost its state. */
+	return requester && !consumer_has_greeting(requester);
+}
+
+enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, struct rp_span key,
+	struct rp_span queue, uint64_t age_ns)
+{
+	uint64_t ttl_ns = ref->ttl_us * RP_NS_PER_US;
+	bool is_resent = ref->attempt != 0;
+	const struct reply_stream *old;
+	struct reply_stream *reply;
+
+	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX)
+		return RP_Q_INVALID;
+	if (ref->job_id == 0 || ref->ttl_us > RP_PROCESS_LEFT_US_MAX)
+		return RP_Q_INVALID;
+	if (is_resent && !knows_earlier_jobs(s))
+		return RP_Q_NOT_LIVE;
+	/* A new job may reuse the key of a job that has ended, but a resent job must not rerun. */
+	old = find_predecessor(s, key, ref->job_id);
+	if (old && (is_resent || reply_is_live(old))) {
+		STATE_COUNT(s, refused_exists, 1);
+		return RP_Q_EXISTS;
+	}
+	if (ttl_ns <= age_ns) {
+		STATE_COUNT(s, refused_deadline, 1);
+		return RP_Q_DEADLINE;
+	}
+	if (!memory_fits(&s->qs->memory, sizeof(*reply), s->replies.by_key.count < FEW_REPLIES))
+		return RP_Q_QUEUE_BUFFERS;
+	reply = reply_new(s, ref->job_id, key, queue, ttl_ns - age_ns);
+	reply->max_bytes = ref->max_bytes;
+	reply->opened_ns = s->qs->now_ns - age_ns;
+	STATE_COUNT(s, reply_streams, 1);
+	return RP_Q_OK;
+}
+
+/* Executes RP_QUEUE_JOB_CHECK. `reply` may be NULL. */
+static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
+{
+	bool has_progressed;
+
+	if (!reply || reply->state == REPLY_FINISHED)
+		return RP_Q_NOT_LIVE;
+	/* A worker that waits for its requester is not at fault for its silence. */
+	has_progressed = reply->progressed || reply_is_throttled(reply);
+	reply->progressed = false;
+	return has_progressed ? RP_Q_EXISTS : RP_Q_OK;
+}
+
+/* Executes RP_QUEUE_JOB_REDELIVER after the failure of delivery `attempt`. `reply` may be NULL. */
+static enum rp_qstatus reply_fence(struct reply_stream *reply, uint32_t attempt)
+{
+	/* A second worker could not continue a response that has begun. */
+	if (!reply || reply->state != REPLY_OPEN)
+		return RP_Q_NOT_LIVE;
+	/* A chunk of the earlier worker may still be in flight. */
+	reply->fenced_attempt = RP_MAX(reply->fenced_attempt, attempt);
+	return RP_Q_OK;
+}
+
+enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
+	const struct rp_queue_job_ref *ref, struct rp_span key, struct rp_span reason,
+	struct frame_result *result)
+{
+	struct reply_stream *reply = NULL;
+
+	if (s->replies.by_key.count > 0)
+		reply = reply_find(s, key, ref->job_id);
+	if (type == RP_QUEUE_JOB_CHECK)
+		return reply_report_progress(reply);
+	if (type == RP_QUEUE_JOB_REDELIVER)
+		return reply_fence(reply, ref->attempt);
+	/* The remaining commands succeed without effect once the job has ended. */
+	if (!reply_is_live(reply))
+		return RP_Q_OK;
+
+	if (type == RP_QUEUE_JOB_PROBE) {
+		if (reply_is_throttled(reply))
+			result->flags = FRAME_RESULT_THROTTLED;
+	} else if (type == RP_QUEUE_JOB_PAUSE || type == RP_QUEUE_JOB_CONTINUE) {
+		reply->paused = type == RP_QUEUE_JOB_PAUSE;
+	} else if (type == RP_QUEUE_JOB_END) {
+		/* The job's queue is the sender, so no call has to settle the job. */
+		add_final_chunk(reply, ref->outcome, reason);
+		reply_finish(reply);
+	} else if (type == RP_QUEUE_JOB_ABORT) {
+		if (ref->outcome == RP_QUEUE_CANCELLED)
+			reply_fail(reply, RP_QUEUE_CANCELLED);
+		else
+			reply_free(reply); /* The job's queue has refused the job. */
+	}
+	return RP_Q_OK;
+}

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The reply streams of a reply queue, and their chunks. schedule/reply.h has the structs.
+ *
+ * A job is a message in one queue, and its reply stream is part of the reply queue. The reply
+ * stream is *live* until the first terminal event: the worker's final chunk, a failure that the
+ * job's queue reports, a cancellation or the deadline. The reply stream then calls the job's queue
+ * to settle the job, and finally stays for a while to refuse late chunks.
+ *
+ * A requester gets a job's chunks in order, and at most one final chunk. A chunk that has no
+ * requester yet waits on replies.unrouted.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/dispatch/call.h>
+#include <queue/schedule/reply.h>
+
+/** The reply queue fails a job this long after the deadline, if the job's queue has not done so. */
+#define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)
+
+/* ---- All reply streams of a state ---- */
+
+/** Prepares the reply streams of a zeroed state. */
+void replies_init(struct state *s);
+
+/**
+ * Frees the reply streams and chunks of a state, and makes their open calls end without effect.
+ * Returns false if the work budget has run out first.
+ */
+bool replies_free(struct state *s);
+
+/** Returns true if a state has a reply stream whose job is not settled, or unwritten chunks. */
+bool replies_are_running(const struct state *s);
+
+/** Returns true if chunks without a consumer must look for one in replies_step(). */
+bool replies_are_routing(const struct state *s);
+
+/**
+ * Cancels the reply streams that have lost their requester with the last consumer of a pool. The
+ * following steps do the work that exceeds the budget.
+ *
+ * @param match The key prefix of the pool's consumers.
+ * @param abandon No requester will come back for the final chunks.
+ */
+void replies_on_departure(struct state *s, struct rp_span match, bool abandon);
+
+/** Continues to cancel reply streams and to route waiting chunks, within the work budget. */
+void replies_step(struct state *s);
+
+/** Discards the chunks that have found no consumer for too long, and cancels their jobs. */
+void replies_expire_chunks(struct state *s);
+
+/** Frees the shard's finished reply streams that are too old or too many. */
+void replies_expire(struct rp_queues *qs);
+
+/* ---- One reply stream ---- */
+
+/**
+ * Creates a reply stream in the state REPLY_OPEN, which supersedes any with the same key.
+ *
+ * @param queue The name of the job's queue.
+ * @param left_ns The time until the job's deadline.
+ */
+struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span key,
+	struct rp_span queue, uint64_t left_ns);
+
+/** Moves a new reply stream to any state that the source of a transfer has reported. */
+void reply_restore_state(struct reply_stream *reply, enum reply_state state);
+
+/**
+ * Returns RP_Q_OK if a reply stream accepts chunks. A chunk that is too large ends the job.
+ *
+ * @param body_bytes_max The size of the largest body.
+ * @param bytes The size of all the chunks.
+ */
+enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, size_t bytes);
+
+/**
+ * Adds a message that was published to the reply queue as the job's next chunk. Returns true if the
+ * worker must now wait for the requester.
+ */
+bool reply_add_message(struct reply_stream *reply, const struct rp_message *m);
+
+/** Handles a reply stream's timer, which may free the reply stream. */
+void reply_on_timer(struct reply_stream *reply);
+
+/** Handles the result of the call that settles the job. The reply stream may be freed. */
+void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status);
+
+/* ---- Commands ---- */
+
+/** Executes RP_QUEUE_JOB_OPEN, sent `age_ns` ago, for a job of the queue with the name `queue`. */
+enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, struct rp_span key,
+	struct rp_span queue, uint64_t age_ns);
+
+/**
+ * Executes an RP_QUEUE_JOB_ command other than _OPEN and _SETTLE, and returns its status.
+ *
+ * @param reason The part of the body after the key.
+ * @param result Receives the flags.
+ */
+enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
+	const struct rp_queue_job_ref *ref, struct rp_span key, struct rp_span reason,
+	struct frame_result *result);
+
+/** Executes RP_QUEUE_RESPOND, and returns its status. `result` receives the count and the flags. */
+enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame_result *result);
+
+/**
+ * Works as reply_respond() for a command whose `head` ends with the key, and also stores the status
+ * in `result`. Returns false, and changes nothing, for another command or if the result might have
+ * to wait for the requester.
+ */
+bool reply_respond_at_once(
+	struct state *s, struct rp_span head, struct rp_span batch, struct frame_result *result);
