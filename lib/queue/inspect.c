@@ -13,6 +13,7 @@
 #include <queue/schedule/ready.h>
 #include <queue/base/stats.h>
 #include <queue/relay/subscriber.h>
+#include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
 
 /* The number of queues or log descriptors that one page may examine. */

@@ -13,6 +13,7 @@
 #include <queue/log/dedup.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
+#include <queue/schedule/requeue.h>
 
 #include <durable/durable_priv.h>
 

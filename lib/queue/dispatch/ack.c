@@ -8,6 +8,7 @@
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
+#include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
 
 /* A queue may have this many waiting entries before a late retry needs free memory. */

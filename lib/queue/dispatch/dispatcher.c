@@ -13,6 +13,10 @@
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
+#include <queue/schedule/attach.h>
+#include <queue/schedule/deliver.h>
+#include <queue/schedule/requeue.h>
+#include <queue/schedule/send.h>
 #include <queue/warm.h>
 
 /* A session may keep results of this size even on a node whose memory is overdrawn. */

@@ -11,6 +11,7 @@
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/match.h>
+#include <queue/schedule/requeue.h>
 
 /* A work budget that nothing uses up. */
 #define WORK_UNLIMITED (INT64_MAX / 2)

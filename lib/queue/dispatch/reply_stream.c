@@ -15,6 +15,7 @@
 #include <model/json.h>
 #include <queue/base/stats.h>
 #include <queue/dispatch/reply_stream.h>
+#include <queue/schedule/send.h>
 #include <queue/state.h>
 
 /* The number of finished reply streams that a shard remembers. */

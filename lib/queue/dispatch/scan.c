@@ -7,6 +7,7 @@
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
+#include <queue/schedule/requeue.h>
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define VISITS_MAX 4096

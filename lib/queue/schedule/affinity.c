@@ -25,11 +25,11 @@ static struct affinity_key *affinity_oldest(const struct affinity *a)
 
 static void affinity_forget_oldest(struct state *s)
 {
-	struct affinity_key *k = affinity_oldest(s->affinity);
+	struct affinity_key *oldest = affinity_oldest(s->affinity);
 
-	rp_hmap_remove(&s->affinity->by_hash, &k->by_hash);
-	rp_list_remove(&k->link);
-	memory_free(&s->qs->memory, k, sizeof(*k));
+	rp_hmap_remove(&s->affinity->by_hash, &oldest->by_hash);
+	rp_list_remove(&oldest->link);
+	memory_free(&s->qs->memory, oldest, sizeof(*oldest));
 	s->qs->affinity_key_count--;
 }
 
@@ -37,60 +37,73 @@ static void affinity_forget_oldest(struct state *s)
 static bool affinity_is_full(const struct state *s)
 {
 	const struct rp_queues *qs = s->qs;
-	uint64_t share = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) /
-			 AFFINITY_MEMORY_SHARE;
+	uint64_t limit_bytes = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+	/* The other shards are assumed to have as many keys as this one. */
+	uint64_t node_bytes = qs->affinity_key_count * AFFINITY_KEY_BYTES * qs->config.shards;
+	size_t count = s->affinity->by_hash.count;
 
-	if (s->affinity->by_hash.count < AFFINITY_KEYS_MIN)
+	if (count < AFFINITY_KEYS_MIN)
 		return false;
-	return s->affinity->by_hash.count == AFFINITY_KEYS_MAX ||
-	       qs->affinity_key_count * AFFINITY_KEY_BYTES * qs->config.shards >= share ||
-	       !memory_fits(&qs->memory, 0, false);
+	if (count == AFFINITY_KEYS_MAX || node_bytes >= limit_bytes / AFFINITY_MEMORY_SHARE)
+		return true;
+	return !memory_fits(&qs->memory, 0, false);
+}
+
+static struct affinity *affinity_new(struct memory *memory)
+{
+	struct affinity *table = memory_alloc(memory, sizeof(*table));
+
+	table->by_hash = (struct rp_hmap){0};
+	rp_list_init(&table->keys);
+	return table;
 }
 
 struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 {
 	struct memory *memory = &s->qs->memory;
+	/* The key itself is not stored. Two keys with one hash merely share their consumer. */
 	uint64_t hash = state_hash(s, key);
-	struct affinity *a = s->affinity;
-	struct affinity_key *k;
+	struct affinity_key *record;
 	struct rp_hmap_node *n;
 
-	if (!a) {
-		a = s->affinity = memory_alloc(memory, sizeof(*a));
-		a->by_hash = (struct rp_hmap){0};
-		rp_list_init(&a->keys);
-	}
-	if ((n = rp_hmap_find(&a->by_hash, hash))) {
-		k = RP_CONTAINER_OF(n, struct affinity_key, by_hash);
-		rp_list_remove(&k->link);
+	if (!s->affinity)
+		s->affinity = affinity_new(memory);
+	n = rp_hmap_find(&s->affinity->by_hash, hash);
+	if (n) {
+		record = RP_CONTAINER_OF(n, struct affinity_key, by_hash);
+		rp_list_remove(&record->link);
 	} else {
 		if (affinity_is_full(s))
 			affinity_forget_oldest(s);
-		k = memset(memory_alloc(memory, sizeof(*k)), 0, sizeof(*k));
-		rp_hmap_add(&a->by_hash, &k->by_hash, hash);
+		record = memory_alloc(memory, sizeof(*record));
+		*record = (struct affinity_key){0};
+		rp_hmap_add(&s->affinity->by_hash, &record->by_hash, hash);
 		s->qs->affinity_key_count++;
 	}
-	k->used_ns = s->qs->now_ns;
-	rp_list_push_back(&a->keys, &k->link);
-	return k;
+	record->used_ns = s->qs->now_ns;
+	rp_list_push_back(&s->affinity->keys, &record->link);
+	return record;
 }
 
 RP_COLD bool affinity_expire(struct state *s)
 {
-	struct affinity *a = s->affinity;
+	bool has_consumers = !rp_list_empty(&s->consumers.all);
+	struct affinity *table = s->affinity;
 
-	if (!a)
+	if (!table)
 		return true;
-	while (a->by_hash.count > 0) {
-		if (!rp_list_empty(&s->consumers.all) &&
-			s->qs->now_ns - affinity_oldest(a)->used_ns < AFFINITY_IDLE_NS)
+	while (table->by_hash.count > 0) {
+		uint64_t idle_ns = s->qs->now_ns - affinity_oldest(table)->used_ns;
+
+		if (has_consumers && idle_ns < AFFINITY_IDLE_NS)
 			return true;
-		if (!work_take(s->qs, 1))
+		if (!work_is_left(s->qs))
 			return false;
+		work_spend(s->qs, 1);
 		affinity_forget_oldest(s);
 	}
-	rp_hmap_free(&a->by_hash);
-	memory_free(&s->qs->memory, a, sizeof(*a));
+	rp_hmap_free(&table->by_hash);
+	memory_free(&s->qs->memory, table, sizeof(*table));
 	s->affinity = NULL;
 	return true;
 }

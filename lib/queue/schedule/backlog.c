@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The ready lists, entries and outcomes of a queue's messages. See backlog.h. */
+/* The entries, delays and outcomes of a queue's messages. See backlog.h. */
 
 #include <base/util/assert.h>
 #include <base/util/rand.h>
@@ -14,9 +14,15 @@
 #include <queue/base/stats.h>
 #include <queue/schedule/trace.h>
 
+/* The memory that the allocator uses for an entry. */
 #define ENTRY_BYTES 256
 /* No message is older. */
 #define OLDEST_AGE_NS (1ull << 61)
+/* The most elements of the heap of delays that are checked for each new element. */
+#define DELAYS_PRUNE_STEPS 4
+/* A search through descriptors counts this many as one unit of work. */
+#define SEARCH_DESCS_PER_WORK 16
+#define RESTORE_DESCS_PER_WORK 4
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
@@ -27,6 +33,48 @@ void backlog_init(struct state *s)
 	rp_list_init(&b->entry_list);
 	rp_list_init(&b->calls_due);
 	rp_list_init(&b->seeking_group);
+}
+
+uint32_t backlog_depth(const struct state *s)
+{
+	return s->backlog.log.live;
+}
+
+uint32_t backlog_ready(const struct state *s)
+{
+	return s->backlog.ready + s->backlog.entries[ENTRY_READY];
+}
+
+uint32_t backlog_parked(const struct state *s)
+{
+	return s->backlog.parked + s->backlog.entries[ENTRY_PARKED];
+}
+
+bool has_dead_letter_queue(const struct state *s)
+{
+	return s->policy->dead_letter && s->policy->dead_letter[0];
+}
+
+uint64_t job_check_interval_ns(const struct state *s)
+{
+	return s->qs->config.dead_after_ns / 2;
+}
+
+bool backlog_is_early(const struct state *s, const struct log_desc *desc)
+{
+	return s->qs->now_ns - desc->born_ns < s->policy->delay_ns;
+}
+
+void backlog_wake_after_delay(struct state *s, const struct log_desc *desc)
+{
+	queue_wake_by(s->qs, s->queue, time_at_age(s->qs, desc->born_ns, s->policy->delay_ns));
+}
+
+/* Spends one unit of work on every `descs_per_work`-th descriptor of a walk through the log. */
+static void charge_walk(struct state *s, const struct log_ref *r, uint32_t descs_per_work)
+{
+	if (r->index % descs_per_work == 0)
+		work_spend(s->qs, 1);
 }
 
 static void count_outcome(
@@ -55,7 +103,9 @@ bool message_is_valid(const struct rp_message *m)
 {
 	struct rp_fields fields;
 
-	return !(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || rp_fields_read(&fields, m);
+	if (!(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)))
+		return true;
+	return rp_fields_read(&fields, m);
 }
 
 /* ---- Entries ---- */
@@ -117,11 +167,18 @@ uint64_t entry_expiry(const struct entry *e)
 
 	if (e->state == ENTRY_DISCARDING)
 		return RP_NEVER;
+	/* The TTL does not take a message from its consumer, but a job's deadline does. */
 	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
 		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
 	return e->kind == ENTRY_JOB ? RP_MIN(at_ns, e->deadline_ns) : at_ns;
 }
 
+/* ---- Jobs by key ---- */
+
+/*
+ * The jobs with one key form a ring, and only the first of them is in backlog.jobs_by_key. Returns
+ * the next job on the ring.
+ */
 static struct entry *job_after(const struct entry *e)
 {
 	return rp_list_entry(e->same_key.next, struct entry, same_key);
@@ -143,10 +200,17 @@ static struct entry *first_job(struct state *s, struct rp_span key, uint64_t has
 	return NULL;
 }
 
+/* Makes a job the first of its ring. */
 static void job_index(struct entry *e, uint64_t hash)
 {
 	e->is_indexed = true;
 	rp_hmap_add(&e->owner->backlog.jobs_by_key, &e->by_key, hash);
+}
+
+static void job_unindex(struct entry *e)
+{
+	e->is_indexed = false;
+	rp_hmap_remove(&e->owner->backlog.jobs_by_key, &e->by_key);
 }
 
 /* Adds a job behind the other jobs with its key. */
@@ -162,33 +226,48 @@ static void job_link(struct entry *e, struct rp_span key)
 		job_index(e, hash);
 }
 
-/* Makes the next job with the same key the first, if a job is the first. */
-static void job_yield(struct entry *e)
+/* Removes a job from its ring. If the job is the first, the next job takes its place. */
+static void job_unlink(struct entry *e)
 {
-	if (!e->is_indexed)
-		return;
-	e->is_indexed = false;
-	rp_hmap_remove(&e->owner->backlog.jobs_by_key, &e->by_key);
-	if (job_after(e) != e)
-		job_index(job_after(e), e->by_key.key);
+	if (e->is_indexed) {
+		job_unindex(e);
+		if (job_after(e) != e)
+			job_index(job_after(e), e->by_key.key);
+	}
+	rp_list_remove(&e->same_key);
+}
+
+/* Returns true if a job is the one that backlog_find_job() looks for. */
+static bool job_is_sought(const struct entry *e, uint64_t job_id)
+{
+	if (job_id != 0)
+		return e->job_id == job_id;
+	return e->state != ENTRY_DISCARDING && !e->cancelled;
 }
 
 struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id)
 {
-	struct entry *first = first_job(s, key, state_hash(s, key)), *e = first;
+	uint64_t hash = state_hash(s, key);
+	struct entry *first = first_job(s, key, hash);
+	struct entry *e = first;
 
-	while (e && (job_id ? e->job_id != job_id : e->state == ENTRY_DISCARDING || e->cancelled)) {
-		e = job_after(e) != first ? job_after(e) : NULL;
+	if (!first)
+		return NULL;
+	while (!job_is_sought(e, job_id)) {
 		work_spend(s->qs, 1);
+		e = job_after(e);
+		if (e == first)
+			return NULL;
 	}
 	/* The next search for a job that has not ended need not pass the ended jobs again. */
-	if (e && e != first && !job_id) {
-		first->is_indexed = false;
-		rp_hmap_remove(&s->backlog.jobs_by_key, &first->by_key);
-		job_index(e, first->by_key.key);
+	if (job_id == 0 && e != first) {
+		job_unindex(first);
+		job_index(e, hash);
 	}
 	return e;
 }
+
+/* ---- Entries that are pending for a consumer group ---- */
 
 static bool entry_fits_group(const struct entry *e, const struct consumer_group *g)
 {
@@ -207,7 +286,6 @@ RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
 	group_count(g, 0, 1);
 }
 
-/* The newest group comes first, because the group of a deleted consumer stays for a while. */
 RP_COLD void entry_seek_group(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -215,9 +293,13 @@ RP_COLD void entry_seek_group(struct entry *e)
 	if (e->kind != ENTRY_PLAIN || e->group)
 		return;
 	e->seeks_group = true;
-	for (struct rp_list *n = s->groups.prev; n != &s->groups && e->seeks_group; n = n->prev) {
+	/* The newest group comes first, because the group of a deleted consumer stays for a while.
+	 */
+	for (struct rp_list *n = s->groups.prev; n != &s->groups; n = n->prev) {
 		entry_join_group(e, rp_list_entry(n, struct consumer_group, link));
 		work_spend(s->qs, 1);
+		if (e->group)
+			return;
 	}
 }
 
@@ -259,112 +341,162 @@ RP_COLD void backlog_review_group(struct consumer_group *g)
 	}
 }
 
+/* ---- The states of an entry ---- */
+
+/* Returns the encoded size of an entry's message. */
+static uint32_t entry_message_bytes(const struct entry *e)
+{
+	struct log_ref r = entry_ref(e);
+
+	return log_size(&r, 1);
+}
+
+/* Takes an entry off the lists and out of the counts of its present state. */
 static void entry_leave_state(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
+	struct message_group *g = e->message_group;
 
 	if (e->list) {
-		tree_remove(&e->owner->backlog.by_id, &e->by_id);
+		tree_remove(&b->by_id, &e->by_id);
 		ready_remove_entry(e);
-		b->isolation_ended |= e->isolate;
+		if (e->isolate)
+			b->isolation_ended = true;
 	} else {
 		rp_list_remove(&e->link);
 	}
+	/* `link` shares its memory with `by_id`. */
 	rp_list_init(&e->link);
 	b->entries[e->state]--;
-	if (e->message_group) {
-		e->message_group->unacked -= e->state == ENTRY_ASSIGNED;
-		e->message_group->retrying -= e->is_retrying;
+	if (g && e->state == ENTRY_ASSIGNED)
+		g->unacked--;
+	if (e->is_retrying) {
+		g->retrying--;
 		e->is_retrying = false;
 	}
-	if (e->state == ENTRY_DISCARDING) {
-		struct log_ref r = entry_ref(e);
-
-		b->discarding_bytes -= log_size(&r, 1);
-	}
-	e->call = e->unanswered_ms = 0;
+	if (e->state == ENTRY_DISCARDING)
+		b->discarding_bytes -= entry_message_bytes(e);
+	/* The result of an open call no longer applies. */
+	e->call = 0;
+	e->unanswered_ms = 0;
 }
 
 /* Counts an entry's new state for its message group. */
 static void entry_count_for_group(struct entry *e)
 {
 	struct message_group *g = e->message_group;
+	bool is_delayed_retry = e->state == ENTRY_DELAYED && e->deliveries > 0;
 
-	e->is_retrying =
-		e->state == ENTRY_FENCING || (e->state == ENTRY_DELAYED && e->deliveries > 0);
-	g->retrying += e->is_retrying;
-	g->unacked += e->state == ENTRY_ASSIGNED;
+	if (is_delayed_retry || e->state == ENTRY_FENCING) {
+		e->is_retrying = true;
+		g->retrying++;
+	}
+	if (e->state == ENTRY_ASSIGNED)
+		g->unacked++;
 	ready_recheck_limit(e->owner, g);
+}
+
+/*
+ * Puts an entry on the lists of the state that it has just got. Returns the time at which that
+ * state needs the entry's timer, or RP_NEVER.
+ */
+static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
+{
+	struct state *s = e->owner;
+	struct backlog *b = &s->backlog;
+	struct log_ref r;
+
+	switch (state) {
+	case ENTRY_READY:
+		tree_insert(&b->by_id, &e->by_id, entry_before, &e->id);
+		entry_match(e);
+		break;
+	case ENTRY_DELAYED:
+		b->delayed_id = RP_MIN(b->delayed_id, e->id);
+		if (e->seeks_group)
+			rp_list_push_back(&b->seeking_group, &e->link);
+		return e->until_ns;
+	case ENTRY_PARKED:
+		r = entry_ref(e);
+		log_mark(&r, e->deliveries | MARK_PARKED);
+		b->parked_id = RP_MIN(b->parked_id, e->id);
+		break;
+	case ENTRY_ASSIGNED:
+		if (e->has_reply)
+			return s->qs->now_ns + job_check_interval_ns(s);
+		break;
+	case ENTRY_FENCING:
+		rp_list_push_back(&b->calls_due, &e->link);
+		break;
+	case ENTRY_DISCARDING:
+		b->discarding_bytes += entry_message_bytes(e);
+		rp_list_push_back(&b->calls_due, &e->link);
+		break;
+	case ENTRY_STATE_COUNT:
+		break;
+	}
+	return RP_NEVER;
 }
 
 RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 {
+	static const uint8_t successors[] = {
+#define TO(name) (1u << ENTRY_##name)
+#define X(name, next) [ENTRY_##name] = (next),
+#include <queue/schedule/entry_states.def>
+#undef X
+#undef TO
+	};
 	struct state *s = e->owner;
-	uint64_t at_ns;
+	uint64_t timer_ns, expiry_ns;
 
+	RP_ASSERT(successors[e->state] & (1u << state));
 	entry_leave_state(e);
-	if (state > ENTRY_DELAYED)
+	/* A consumer group counts an entry as returned only while it waits for a redelivery. */
+	if (state != ENTRY_READY && state != ENTRY_DELAYED)
 		entry_leave_group(e);
 	e->state = (uint8_t)state;
 	s->backlog.entries[state]++;
 	if (e->message_group)
 		entry_count_for_group(e);
-	at_ns = entry_expiry(e);
-	if (state == ENTRY_DISCARDING) {
-		struct log_ref r = entry_ref(e);
-
-		s->backlog.discarding_bytes += log_size(&r, 1);
-	}
-	if (state == ENTRY_READY) {
-		tree_insert(&e->owner->backlog.by_id, &e->by_id, entry_before, &e->id);
-		entry_match(e);
-	}
-	if (state == ENTRY_PARKED) {
-		struct log_ref r = entry_ref(e);
-
-		log_mark(&r, e->deliveries | MARK_PARKED);
-		s->backlog.parked_id = RP_MIN(s->backlog.parked_id, e->id);
-	}
-	if (state == ENTRY_ASSIGNED && e->has_reply)
-		at_ns = RP_MIN(at_ns, s->qs->now_ns + job_check_interval_ns(s));
-	if (state == ENTRY_DELAYED) {
-		at_ns = RP_MIN(at_ns, e->until_ns);
-		s->backlog.delayed_id = RP_MIN(s->backlog.delayed_id, e->id);
-		if (e->seeks_group)
-			rp_list_push_back(&s->backlog.seeking_group, &e->link);
-	}
-	if (state == ENTRY_FENCING || state == ENTRY_DISCARDING)
-		rp_list_push_back(&s->backlog.calls_due, &e->link);
-	queue_timer_set(s->qs, &e->timer, at_ns);
+	timer_ns = entry_enter_state(e, state);
+	expiry_ns = entry_expiry(e);
+	queue_timer_set(s->qs, &e->timer, RP_MIN(timer_ns, expiry_ns));
 }
 
 void entry_ready_at(struct entry *e, uint64_t at_ns)
 {
-	/* A ready list can be far larger than the entry, and no admission has checked that memory.
+	struct state *s = e->owner;
+
+	/* A list with filters can be far larger than the entry, and no admission has checked that.
 	 */
-	if (e->owner->pools.filters) {
+	if (s->pools.filters) {
 		struct log_ref r = entry_ref(e);
 
-		if (!ready_has_space(e->owner, &r))
-			at_ns = RP_MAX(at_ns, e->owner->qs->now_ns + READY_RETRY_NS);
+		if (!ready_has_space(s, &r))
+			at_ns = RP_MAX(at_ns, s->qs->now_ns + READY_RETRY_NS);
 	}
 	e->until_ns = at_ns;
-	entry_set_state(e, at_ns > e->owner->qs->now_ns ? ENTRY_DELAYED : ENTRY_READY);
+	entry_set_state(e, at_ns > s->qs->now_ns ? ENTRY_DELAYED : ENTRY_READY);
 }
 
-static void entry_read_fields(struct entry *e, const struct rp_message *m)
+/* ---- Creating and freeing entries ---- */
+
+/* Makes a new entry a job, if its message is one. */
+static void entry_read_job(struct entry *e, const struct rp_message *m)
 {
 	struct state *s = e->owner;
-	struct rp_fields f;
+	struct rp_fields fields;
 
-	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&f, m))
+	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&fields, m))
 		return;
 	e->kind = ENTRY_JOB;
-	e->job_id = f.job_id;
-	e->deadline_ns = time_at_age(s->qs, e->born_ns, f.ttl_us * RP_NS_PER_US);
-	e->priority = f.attributes.has_priority ? f.attributes.priority : s->policy->priority;
-	e->has_reply = f.meta.reply_to.length > 0;
-	e->has_needs = f.meta.need_count > 0;
+	e->job_id = fields.job_id;
+	e->deadline_ns = time_at_age(s->qs, e->born_ns, fields.ttl_us * RP_NS_PER_US);
+	e->priority =
+		fields.attributes.has_priority ? fields.attributes.priority : s->policy->priority;
+	e->has_reply = fields.meta.reply_to.length > 0;
+	e->has_needs = fields.meta.need_count > 0;
 	job_link(e, m->key);
 	s->backlog.job_count++;
 	if (!s->queue->roles->jobs)
@@ -375,17 +507,21 @@ static void entry_read_fields(struct entry *e, const struct rp_message *m)
 		s->backlog.log.pager->index_bytes += ENTRY_BYTES;
 }
 
-/* Gives a new entry the priority and the group of its message. */
+/* Gives a new entry the priority and the message group of its message. */
 static RP_NOINLINE void entry_read_schedule(struct entry *e, const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
-	const struct ready_list *l = slot->state == DESC_READY ? slot->owner : NULL;
+	const struct log_desc *desc = log_desc(r);
+	const struct ready_list *list = desc->state == DESC_READY ? desc->owner : NULL;
 	struct rp_schedule schedule;
 
 	log_schedule(r, &schedule);
 	if (e->kind == ENTRY_PLAIN)
 		e->priority = schedule.priority;
-	e->message_group = l && l->group ? l->group : message_group_open(e->owner, &schedule);
+	/* The message's list saves a lookup. */
+	if (list && list->group)
+		e->message_group = list->group;
+	else
+		e->message_group = message_group_open(e->owner, &schedule);
 	if (!e->message_group)
 		return;
 	message_group_name(e->owner, e->message_group, schedule.group);
@@ -393,56 +529,66 @@ static RP_NOINLINE void entry_read_schedule(struct entry *e, const struct log_re
 }
 
 /* Counts that a message leaves the state DESC_READY, DESC_DELAYED or DESC_PARKED. */
-static void desc_leave_state(struct state *s, struct log_desc *slot)
+static void desc_leave_state(struct state *s, struct log_desc *desc)
 {
-	if (slot->state == DESC_READY) {
-		s->backlog.ready--;
-		ready_remove_desc(s, slot);
-	} else if (slot->state == DESC_PARKED) {
-		s->backlog.parked--;
-	} else if (--s->backlog.delayed == 0) {
-		vector_free(&s->qs->memory, &s->backlog.delays);
+	struct backlog *b = &s->backlog;
+
+	if (desc->state == DESC_READY) {
+		b->ready--;
+		ready_remove_desc(s, desc);
+	} else if (desc->state == DESC_PARKED) {
+		b->parked--;
+	} else {
+		RP_ASSERT(desc->state == DESC_DELAYED);
+		b->delayed--;
+		/* Only stale elements remain in the heap. */
+		if (b->delayed == 0)
+			vector_free(&s->qs->memory, &b->delays);
 	}
 }
 
 struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 {
-	struct log_desc *slot = log_desc(r);
+	struct log_desc *desc = log_desc(r);
 	struct rp_message m;
 	struct entry *e;
 
-	if (slot->state == DESC_ENTRY)
-		return slot->owner;
+	if (desc->state == DESC_ENTRY)
+		return desc->owner;
 	e = memory_alloc(&s->qs->memory, sizeof(*e));
-	*e = (struct entry){.owner = s,
+	*e = (struct entry){
+		.owner = s,
 		.id = log_id(r),
-		.born_ns = slot->born_ns,
-		.priority = RP_PRIORITY_DEFAULT};
+		.born_ns = desc->born_ns,
+		.state = desc->state == DESC_ASSIGNED ? ENTRY_ASSIGNED : ENTRY_READY,
+		.priority = RP_PRIORITY_DEFAULT,
+	};
 	rp_list_init(&e->link);
 	rp_list_push_back(&s->backlog.entry_list, &e->all);
 	queue_timer_init(&e->timer, TIMER_ENTRY);
 	m = log_summary(r);
-	entry_read_fields(e, &m);
-	if (slot->is_scheduled)
+	entry_read_job(e, &m);
+	if (desc->is_scheduled)
 		entry_read_schedule(e, r);
-	if (slot->state == DESC_ASSIGNED) {
+
+	/* The entry takes over what the descriptor knows of the message's deliveries. */
+	if (desc->state == DESC_ASSIGNED) {
 		s->backlog.assigned--;
-		e->state = ENTRY_ASSIGNED;
-		e->run = slot->owner;
+		e->run = desc->owner;
 		e->deliveries = 1;
 	} else {
-		/* The caller gives the entry the real state, which determines the entry's list. */
-		desc_leave_state(s, slot);
-		e->deliveries = slot->deliveries;
-		e->failures = slot->deliveries - RP_MIN(slot->forgiven, slot->deliveries);
-		e->backoffs = slot->backoffs;
+		desc_leave_state(s, desc);
+		e->deliveries = desc->deliveries;
+		e->failures = desc->deliveries - RP_MIN(desc->forgiven, desc->deliveries);
+		e->backoffs = desc->backoffs;
 	}
 	s->backlog.entries[e->state]++;
-	slot->state = DESC_ENTRY;
-	slot->owner = e;
+	desc_set_state(desc, DESC_ENTRY);
+	desc->owner = e;
 	return e;
 }
 
+/* Frees an entry. The caller must settle the message, or give its descriptor another state. */
 static void entry_free(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -456,8 +602,7 @@ static void entry_free(struct entry *e)
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB) {
-		job_yield(e);
-		rp_list_remove(&e->same_key);
+		job_unlink(e);
 		s->backlog.job_count--;
 		if (s->backlog.log.pager)
 			s->backlog.log.pager->index_bytes -= ENTRY_BYTES;
@@ -467,73 +612,116 @@ static void entry_free(struct entry *e)
 	memory_free(&s->qs->memory, e, sizeof(*e));
 }
 
-/* ---- Delayed and parked messages without an entry ---- */
+/* ---- Delayed messages without an entry ---- */
 
-/* An element of backlog.delays. The element is stale if its message has another state by now. */
+/*
+ * An element of the binary heap backlog.delays. The element is stale if its message has another
+ * state or a later time by now.
+ */
 struct delay {
 	uint64_t at_ns, id;
 };
 
-/* Fills the hole at position `at` of a heap with `count` elements. */
-static void delays_place(struct delay *heap, size_t count, size_t at, struct delay d)
+static struct delay *delays_of(const struct state *s)
 {
-	for (; at > 0 && heap[(at - 1) / 2].at_ns > d.at_ns; at = (at - 1) / 2)
-		heap[at] = heap[(at - 1) / 2];
-	for (size_t child; (child = 2 * at + 1) < count; at = child) {
-		child += child + 1 < count && heap[child + 1].at_ns < heap[child].at_ns;
-		if (heap[child].at_ns >= d.at_ns)
-			break;
-		heap[at] = heap[child];
-	}
-	heap[at] = d;
+	return (struct delay *)s->backlog.delays.data;
 }
 
-/* Returns the time at which a message leaves the state DESC_DELAYED, or 0 for any other message. */
-static uint64_t delay_end(struct state *s, uint64_t id, struct log_ref *r)
+static size_t delays_length(const struct state *s)
+{
+	return s->backlog.delays.length / sizeof(struct delay);
+}
+
+/* Fills the hole at position `at` of a heap with an element, which rises or sinks to its place. */
+static void delays_place(struct delay *heap, size_t length, size_t at, struct delay element)
+{
+	while (at > 0) {
+		size_t parent = (at - 1) / 2;
+
+		if (heap[parent].at_ns <= element.at_ns)
+			break;
+		heap[at] = heap[parent];
+		at = parent;
+	}
+	while (2 * at + 1 < length) {
+		size_t child = 2 * at + 1;
+
+		if (child + 1 < length && heap[child + 1].at_ns < heap[child].at_ns)
+			child++;
+		if (heap[child].at_ns >= element.at_ns)
+			break;
+		heap[at] = heap[child];
+		at = child;
+	}
+	heap[at] = element;
+}
+
+/* Removes the element at a position of the heap. The last element fills the hole. */
+static void delays_remove(struct state *s, size_t at)
+{
+	struct delay *heap = delays_of(s);
+	size_t last = delays_length(s) - 1;
+
+	s->backlog.delays.length -= sizeof(*heap);
+	if (at < last)
+		delays_place(heap, last, at, heap[last]);
+}
+
+/* Finds the message `id`. Returns false unless the message is in state DESC_DELAYED. */
+static bool find_delayed(struct state *s, uint64_t id, struct log_ref *r)
+{
+	return log_find(&s->backlog.log, id, r) && log_desc(r)->state == DESC_DELAYED;
+}
+
+/* Returns the time at which a delay ends. A message becomes ready at its TTL, so that it expires.
+ */
+static uint64_t delay_end_ns(const struct state *s, const struct log_desc *desc)
 {
 	uint64_t ttl_ns = s->backlog.delays_ttl_ns;
 
-	if (!log_find(&s->backlog.log, id, r) || log_desc(r)->state != DESC_DELAYED)
-		return 0;
-	return RP_MIN(log_desc(r)->until_ns,
-		ttl_ns ? time_at_age(s->qs, log_desc(r)->born_ns, ttl_ns) : RP_NEVER);
+	if (ttl_ns == 0)
+		return desc->until_ns;
+	return RP_MIN(desc->until_ns, time_at_age(s->qs, desc->born_ns, ttl_ns));
 }
 
 /*
  * Removes stale elements faster than new elements arrive, because a message can leave long before
- * its time. Returns the number of elements that remain.
+ * its time. While most elements are stale, random probes find them quickly.
  */
-static size_t delays_weed(struct state *s, uint64_t seed)
+static void delays_prune(struct state *s, uint64_t seed)
 {
-	struct delay *heap = (struct delay *)s->backlog.delays.data;
-	size_t count = s->backlog.delays.length / sizeof(*heap);
 	struct rp_rand rand = {seed};
+	struct log_ref r;
 
-	for (unsigned i = 0; i < 4 && count > 2ull * s->backlog.delayed; i++) {
-		size_t at = rp_rand_below(&rand, count);
+	for (unsigned i = 0; i < DELAYS_PRUNE_STEPS; i++) {
+		size_t at;
 
-		if (!delay_end(s, heap[at].id, &(struct log_ref){0}) && at < --count)
-			delays_place(heap, count, at, heap[count]);
+		if (delays_length(s) <= 2ull * s->backlog.delayed)
+			return;
+		at = rp_rand_below(&rand, delays_length(s));
+		if (!find_delayed(s, delays_of(s)[at].id, &r))
+			delays_remove(s, at);
 	}
-	s->backlog.delays.length = count * sizeof(*heap);
-	return count;
 }
 
+/* Puts a message that has left its previous state into the state DESC_DELAYED. */
 static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_ns)
 {
-	struct vector *delays = &s->backlog.delays;
-	size_t count = delays_weed(s, log_id(r));
-	struct delay d = {.id = log_id(r)};
+	struct backlog *b = &s->backlog;
+	struct log_desc *desc = log_desc(r);
+	struct delay element = {.id = log_id(r)};
 
-	log_desc(r)->state = DESC_DELAYED;
-	log_desc(r)->until_ns = until_ns;
-	s->backlog.delayed++;
-	s->backlog.delayed_id = RP_MIN(s->backlog.delayed_id, d.id);
-	d.at_ns = delay_end(s, d.id, &(struct log_ref){0});
-	vector_append(&s->qs->memory, delays, sizeof(d));
-	delays_place((struct delay *)delays->data, count + 1, count, d);
-	vector_trim(&s->qs->memory, delays);
-	queue_wake_by(s->qs, s->queue, d.at_ns);
+	delays_prune(s, element.id);
+	desc_set_state(desc, DESC_DELAYED);
+	desc->until_ns = until_ns;
+	b->delayed++;
+	b->delayed_id = RP_MIN(b->delayed_id, element.id);
+
+	element.at_ns = delay_end_ns(s, desc);
+	vector_append(&s->qs->memory, &b->delays, sizeof(element));
+	delays_place(delays_of(s), delays_length(s), delays_length(s) - 1, element);
+	vector_trim(&s->qs->memory, &b->delays);
+	queue_wake_by(s->qs, s->queue, element.at_ns);
 }
 
 void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
@@ -544,133 +732,189 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 
 RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
 {
-	struct log_desc *slot = log_desc(r);
+	struct log_desc *desc = log_desc(r);
 	struct rp_schedule schedule;
 	uint8_t flags = log_schedule(r, &schedule);
-	uint64_t at_ns = time_at_age(s->qs, slot->born_ns,
-		RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS));
+	uint64_t delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
+	uint64_t at_ns = time_at_age(s->qs, desc->born_ns, delay_ns);
 
-	slot->is_scheduled = (flags & RP_MESSAGE_ATTRIBUTES) != 0;
-	if (flags & RP_MESSAGE_JOB)
-		entry_ready_at(backlog_entry(s, r), at_ns);
-	else if (!slot->is_scheduled || slot->parked)
+	desc->is_scheduled = (flags & RP_MESSAGE_ATTRIBUTES) != 0;
+	if (flags & RP_MESSAGE_JOB) {
+		struct entry *e = backlog_entry(s, r);
+
+		entry_ready_at(e, at_ns);
 		return;
-	else if (at_ns > s->qs->now_ns)
+	}
+	/* The cursor serves a message without attributes, and the caller parks a marked one. */
+	if (!desc->is_scheduled || desc->parked)
+		return;
+	if (at_ns > s->qs->now_ns) {
 		backlog_delay(s, r, at_ns);
-	/* Otherwise match.c lists the message when the node has the memory. */
-	else if (ready_has_space(s, r))
+		return;
+	}
+	/* Without the memory for a list, the message waits for match.c or for the cursor. */
+	if (ready_has_space(s, r))
 		ready_add(s, r, NULL);
 }
 
-static void desc_park(struct state *s, struct log_desc *slot)
+/* Returns true if a ready plain message is served from a list, and not by the cursor. */
+static bool desc_needs_list(const struct state *s, const struct log_desc *desc)
 {
-	slot->state = DESC_PARKED;
-	slot->owner = NULL;
-	slot->keeps_summary = false;
-	s->backlog.parked++;
+	return s->pools.filters || desc->is_scheduled;
 }
 
-RP_COLD void entry_fold(struct entry *e)
-{
-	struct state *s = e->owner;
-	struct log_ref r = entry_ref(e);
-	uint64_t until_ns = e->until_ns;
-
-	/* The text of the last retry is only informative, and is kept while memory is plentiful. */
-	if (e->reason.length > 0 &&
-		memory_fits(&s->qs->memory, s->qs->memory.budget->limit_bytes / 4 * 3, true))
-		return;
-	if (e->state == ENTRY_PARKED) {
-		entry_free(e);
-		desc_park(s, log_desc(&r));
-		return;
-	}
-	/* A retry holds back its message group through its entry, of which a group has only one. */
-	if (e->message_group && s->policy->group_limit == 1)
-		return;
-	/* A group's limit needs the entries of the pending messages, and also bounds their number.
-	 */
-	if (e->seeks_group || (entry_group(e) && e->group->settings.pending_max))
-		return;
-	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
-		e->rejectors.length > 0 || e->deliveries == 0 ||
-		e->deliveries > DESC_DELIVERIES_MAX ||
-		e->deliveries - e->failures > DESC_FORGIVEN_MAX)
-		return;
-	log_mark(&r, e->deliveries);
-	log_desc(&r)->forgiven = e->deliveries - e->failures;
-	log_desc(&r)->backoffs = e->backoffs;
-	log_desc(&r)->keeps_summary = false;
-	entry_free(e);
-	delays_add(s, &r, until_ns);
-}
-
-/* Makes a delayed message ready. Returns false if the message has to wait for a ready list. */
+/*
+ * Makes a delayed message ready. Returns false, and arranges for a later step, if the message has
+ * to wait for its key or for the memory for a list.
+ */
 static bool delay_finish(struct state *s, const struct log_ref *r)
 {
 	struct backlog *b = &s->backlog;
+	struct log_desc *desc = log_desc(r);
 	uint64_t id = log_id(r);
 
-	if (s->pools.filters && !state_fetch_summary(s, r, FETCH_ONE))
-		return false;
-	if ((s->pools.filters || log_desc(r)->is_scheduled) && !ready_has_space(s, r)) {
+	if (s->pools.filters) {
+		bool has_key = state_fetch_summary(s, r, FETCH_ONE);
+
+		if (!has_key)
+			return false;
+	}
+	if (desc_needs_list(s, desc) && !ready_has_space(s, r)) {
 		queue_wake_by(s->qs, s->queue, s->qs->now_ns + READY_RETRY_NS);
 		return false;
 	}
-	desc_leave_state(s, log_desc(r));
+	desc_leave_state(s, desc);
 	log_set_ready(&b->log, r);
-	b->head_id = b->ready++ > 0 ? RP_MIN(b->head_id, id) : id;
+	b->head_id = b->ready > 0 ? RP_MIN(b->head_id, id) : id;
+	b->ready++;
+
 	/* If the cursor went back, it would have to pass all scheduled messages again. */
-	log_desc(r)->is_scheduled |= s->ready.scheduled_count > 0;
-	if (!log_desc(r)->is_scheduled) {
+	if (s->ready.scheduled_count > 0)
+		desc->is_scheduled = true;
+	if (!desc->is_scheduled) {
 		b->cursor_id = RP_MIN(b->cursor_id, id);
 		if (id < s->ready.log.rank.id)
-			ready_announce(s, &s->ready.log, id, log_desc(r)->born_ns);
+			ready_announce(s, &s->ready.log, id, desc->born_ns);
 	}
-	if (s->pools.filters || log_desc(r)->is_scheduled)
+	if (desc_needs_list(s, desc))
 		ready_add(s, r, NULL);
 	return true;
 }
 
 RP_COLD void backlog_end_delays(struct state *s)
 {
-	struct vector *delays = &s->backlog.delays;
+	struct rp_queues *qs = s->qs;
 
-	for (work_allow(s->qs); s->backlog.delayed > 0; work_spend(s->qs, 2)) {
-		struct delay *heap = (struct delay *)delays->data;
-		size_t count = delays->length / sizeof(*heap);
+	work_allow(qs);
+	while (s->backlog.delayed > 0) {
+		struct delay first = delays_of(s)[0];
 		struct log_ref r;
-		uint64_t end_ns;
+		bool is_stale;
 
-		if (heap->at_ns > s->qs->now_ns) {
-			queue_wake_by(s->qs, s->queue, heap->at_ns);
+		if (first.at_ns > qs->now_ns) {
+			queue_wake_by(qs, s->queue, first.at_ns);
 			return;
 		}
-		if (!work_is_left(s->qs)) {
-			queue_wake(s->qs, s->queue);
+		if (!work_is_left(qs)) {
+			queue_wake(qs, s->queue);
 			return;
 		}
-		end_ns = delay_end(s, heap->id, &r);
-		if ((end_ns && end_ns <= s->qs->now_ns && !delay_finish(s, &r)) ||
-			s->backlog.delayed == 0)
+		is_stale = !find_delayed(s, first.id, &r) ||
+			   delay_end_ns(s, log_desc(&r)) > qs->now_ns;
+		if (!is_stale && !delay_finish(s, &r))
 			return;
-		delays->length -= sizeof(*heap);
-		delays_place(heap, count - 1, 0, heap[count - 1]);
-		vector_trim(&s->qs->memory, delays);
+		/* The heap was freed together with the last delay. */
+		if (s->backlog.delayed == 0)
+			return;
+		delays_remove(s, 0);
+		vector_trim(&qs->memory, &s->backlog.delays);
+		work_spend(qs, 2);
 	}
 }
 
-static void delays_on_policy(struct state *s)
+/* Recomputes the times in the heap for a new TTL, and sorts the heap again by insertion. */
+static void delays_apply_ttl(struct state *s)
 {
-	struct delay *heap = (struct delay *)s->backlog.delays.data;
+	struct delay *heap = delays_of(s);
+	struct log_ref r;
 
 	s->backlog.delays_ttl_ns = s->policy->ttl_ns;
-	for (size_t i = 0; i < s->backlog.delays.length / sizeof(*heap); i++)
-		delays_place(heap, i + 1, i,
-			(struct delay){delay_end(s, heap[i].id, &(struct log_ref){0}), heap[i].id});
+	for (size_t i = 0; i < delays_length(s); i++) {
+		/* A stale element gets the time 0, so that the next step removes it. */
+		struct delay element = {.at_ns = 0, .id = heap[i].id};
+
+		if (find_delayed(s, element.id, &r))
+			element.at_ns = delay_end_ns(s, log_desc(&r));
+		delays_place(heap, i + 1, i, element);
+	}
 }
 
-/* ---- Parking ---- */
+/* ---- Parking and folding ---- */
+
+/* Puts a message that has left its previous state into the state DESC_PARKED. */
+static void desc_park(struct state *s, struct log_desc *desc)
+{
+	desc_set_state(desc, DESC_PARKED);
+	desc->owner = NULL;
+	desc->keeps_summary = false;
+	s->backlog.parked++;
+}
+
+/* Returns true if the node uses less than a quarter of its message memory. */
+static bool memory_is_plentiful(const struct memory *memory)
+{
+	return memory_fits(memory, memory->budget->limit_bytes / 4 * 3, true);
+}
+
+/* Returns true if a message group or a consumer group needs the entry of a delayed retry. */
+static bool entry_is_needed_by_group(const struct entry *e)
+{
+	/* A retry holds back its message group through its entry, of which a group has only one. */
+	if (e->message_group && e->owner->policy->group_limit == 1)
+		return true;
+	if (e->seeks_group)
+		return true;
+	/* A consumer group's limit counts the entries, and also bounds their number. */
+	return entry_group(e) && e->group->settings.pending_max;
+}
+
+/* Returns true if an entry is a delayed retry of which a descriptor can store everything. */
+static bool entry_fits_delayed_desc(const struct entry *e)
+{
+	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN)
+		return false;
+	if (e->isolate || e->rejectors.length > 0)
+		return false;
+	if (e->deliveries == 0 || e->deliveries > DESC_DELIVERIES_MAX)
+		return false;
+	return e->deliveries - e->failures <= DESC_FORGIVEN_MAX;
+}
+
+RP_COLD void entry_fold(struct entry *e)
+{
+	struct state *s = e->owner;
+	struct log_ref r = entry_ref(e);
+	struct log_desc *desc = log_desc(&r);
+	uint64_t until_ns = e->until_ns;
+
+	/* The text of the last retry is only informative, and is kept while memory is plentiful. */
+	if (e->reason.length > 0 && memory_is_plentiful(&s->qs->memory))
+		return;
+	/* The descriptor of a parked message has its mark already. */
+	if (e->state == ENTRY_PARKED) {
+		entry_free(e);
+		desc_park(s, desc);
+		return;
+	}
+	if (entry_is_needed_by_group(e) || !entry_fits_delayed_desc(e))
+		return;
+	log_mark(&r, e->deliveries);
+	desc->forgiven = e->deliveries - e->failures;
+	desc->backoffs = e->backoffs;
+	desc->keeps_summary = false;
+	entry_free(e);
+	delays_add(s, &r, until_ns);
+}
 
 RP_COLD void entry_park(struct entry *e)
 {
@@ -687,46 +931,119 @@ RP_COLD void entry_park(struct entry *e)
 
 RP_COLD void backlog_unpark(struct state *s, const struct log_ref *r)
 {
-	struct log_desc *slot = log_desc(r);
+	struct log_desc *desc = log_desc(r);
 
-	if (slot->state == DESC_ENTRY)
-		entry_free(slot->owner);
+	RP_ASSERT(message_is_parked(r));
+	if (desc->state == DESC_ENTRY)
+		entry_free(desc->owner);
 	else
-		desc_leave_state(s, slot);
+		desc_leave_state(s, desc);
 	/* A count of 0 would stand for a first delivery, and a new dispatcher forgives only one. */
 	if (s->journal)
 		s->qs->journal->mark(s, r, 1);
 	else
 		log_mark(r, 1);
-	slot->forgiven = 1;
-	slot->backoffs = 0;
+	desc->forgiven = 1;
+	desc->backoffs = 0;
+	/* A delay of zero lets backlog_end_delays() wait for the key and for memory if necessary.
+	 */
 	delays_add(s, r, s->qs->now_ns);
+}
+
+/* ---- Searches ---- */
+
+bool backlog_seek(struct state *s, uint64_t id, struct log_ref *r)
+{
+	if (log_find(&s->backlog.log, id, r))
+		return true;
+	return log_seek(&s->backlog.log, id, r);
+}
+
+bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
+{
+	struct backlog *b = &s->backlog;
+	bool starts_at_head = id <= b->head_id;
+	bool found;
+
+	if (b->ready == 0)
+		return false;
+	found = backlog_seek(s, RP_MAX(id, b->head_id), r);
+	if (found && log_desc(r)->state != DESC_READY)
+		found = log_next_ready(&b->log, r);
+	if (found && starts_at_head)
+		b->head_id = log_id(r);
+	return found;
 }
 
 RP_COLD bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
 {
 	struct backlog *b = &s->backlog;
-	bool more = backlog_parked(s) > 0 && log_seek(&b->log, RP_MAX(id, b->parked_id), r);
+	bool starts_at_bound = id <= b->parked_id;
+	bool found = false;
 
-	for (; more && !message_is_parked(r); more = log_next(&b->log, r)) {
-		work_spend(s->qs, r->index % 16 == 0);
+	if (backlog_parked(s) > 0)
+		found = log_seek(&b->log, RP_MAX(id, b->parked_id), r);
+	while (found && !message_is_parked(r)) {
+		charge_walk(s, r, SEARCH_DESCS_PER_WORK);
+		/* Every parked message has a mark, so a segment without marks is skipped. */
 		if (!r->segment->is_marked)
 			r->index = r->segment->count - 1;
+		found = log_next(&b->log, r);
 	}
-	if (id <= b->parked_id)
-		b->parked_id = more ? log_id(r) : UINT64_MAX;
-	return more;
+	if (starts_at_bound)
+		b->parked_id = found ? log_id(r) : UINT64_MAX;
+	return found;
+}
+
+static bool message_is_delayed(const struct log_ref *r)
+{
+	const struct entry *e = desc_entry(log_desc(r));
+
+	return e ? e->state == ENTRY_DELAYED : log_desc(r)->state == DESC_DELAYED;
+}
+
+/* Returns the id of the oldest delayed message below `end_id`, or else `end_id`. */
+static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
+{
+	struct backlog *b = &s->backlog;
+	struct log_ref r;
+
+	if (b->delayed + b->entries[ENTRY_DELAYED] == 0)
+		return end_id;
+	for (bool more = log_seek(&b->log, b->delayed_id, &r); more && log_id(&r) < end_id;
+		more = log_next(&b->log, &r)) {
+		b->delayed_id = log_id(&r);
+		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
+		if (message_is_delayed(&r))
+			return log_id(&r);
+	}
+	return end_id;
+}
+
+/* Returns the id of the oldest ready message, with or without an entry, or UINT64_MAX. */
+static uint64_t oldest_ready(struct state *s)
+{
+	const struct entry *e = backlog_next_entry(s, 0);
+	uint64_t id = e ? e->id : UINT64_MAX;
+	struct log_ref r;
+
+	if (backlog_seek_ready(s, 0, &r))
+		id = RP_MIN(id, log_id(&r));
+	return id;
 }
 
 /* ---- Leaving the queue ---- */
 
-static void settle(struct state *s, const struct log_ref *r, uint32_t count)
+/* Removes `count` messages from the log, and tells the journal and a running transfer. */
+static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t count)
 {
 	struct backlog *b = &s->backlog;
-	uint64_t id = log_id(r), bytes = b->log.bytes;
+	uint64_t bytes_before = b->log.bytes;
+	uint64_t id = log_id(r);
 
 	if (s->journal)
 		s->qs->journal->settle(s, r, count);
+	/* A follower has got these messages, and must learn that they are gone. */
 	if (id < b->copied_id) {
 		struct rp_queue_range *range =
 			vector_append(&s->qs->memory, &b->settled, sizeof(*range));
@@ -738,58 +1055,75 @@ static void settle(struct state *s, const struct log_ref *r, uint32_t count)
 		work_spend(s->qs, r->segment->data_bytes / 512);
 	log_settle(&b->log, &s->qs->memory, r, count);
 	s->qs->message_count -= count;
-	s->qs->message_bytes -= bytes - b->log.bytes;
+	s->qs->message_bytes -= bytes_before - b->log.bytes;
 }
 
 void backlog_remove_plain(
 	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome)
 {
-	if (log_desc(r)->state == DESC_ASSIGNED) {
+	struct log_desc *first = log_desc(r);
+
+	if (first->state == DESC_ASSIGNED) {
 		s->backlog.assigned -= count;
 	} else {
+		/* The descriptors of later messages lie at lower addresses. */
 		for (uint32_t i = 0; i < count; i++)
-			desc_leave_state(s, log_desc(r) - i);
+			desc_leave_state(s, first - i);
 	}
 	count_outcome(s, log_id(r), count, outcome);
-	settle(s, r, count);
+	backlog_settle(s, r, count);
 }
 
 void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
 	struct rp_span code)
 {
 	struct state *s = e->owner;
+	bool has_moved = outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED;
 
-	if (e->kind == ENTRY_JOB && outcome != RP_QUEUE_TRANSFERRED && outcome != RP_QUEUE_MERGED &&
-		job_stats_count(
-			s->queue->roles->jobs, &s->qs->memory, outcome, code, s->qs->now_ns))
-		STATE_COUNT(s, jobs_unsuccessful, 1);
+	if (e->kind == ENTRY_JOB && !has_moved) {
+		bool has_failed = job_stats_count(
+			s->queue->roles->jobs, &s->qs->memory, outcome, code, s->qs->now_ns);
+
+		if (has_failed)
+			STATE_COUNT(s, jobs_unsuccessful, 1);
+	}
 	count_outcome(s, e->id, 1, outcome);
 	entry_free(e);
-	settle(s, r, 1);
+	backlog_settle(s, r, 1);
 }
 
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
-	if (log_desc(r)->state == DESC_ENTRY)
-		backlog_remove_entry(log_desc(r)->owner, r, outcome, (struct rp_span){0});
+	struct entry *e = desc_entry(log_desc(r));
+
+	if (e)
+		backlog_remove_entry(e, r, outcome, (struct rp_span){0});
 	else
 		backlog_remove_plain(s, r, 1, outcome);
 }
 
-static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcome)
+/* Returns true if a message with this outcome is published to another queue before it leaves. */
+static bool is_republished(const struct state *s, enum rp_queue_outcome outcome)
 {
-	return outcome == RP_QUEUE_REPLAYED ||
-	       (has_dead_letter_queue(s) && outcome != RP_QUEUE_PURGED &&
-		       outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_CANCELLED);
+	/* A replay sends a dead letter back to its origin. */
+	if (outcome == RP_QUEUE_REPLAYED)
+		return true;
+	/* A message that ends on purpose is no dead letter. */
+	if (outcome == RP_QUEUE_PURGED || outcome == RP_QUEUE_COMPLETED ||
+		outcome == RP_QUEUE_CANCELLED)
+		return false;
+	return has_dead_letter_queue(s);
 }
 
 RP_NOINLINE void backlog_discard(
 	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
-	struct entry *e = log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
+	struct entry *e = desc_entry(log_desc(r));
+	bool has_reply = e && e->has_reply;
 
 	work_spend(s->qs, e ? 4 : 1);
-	if (!(e && e->has_reply) && !is_dead_lettered(s, outcome)) {
+	/* No other queue has to be told. */
+	if (!has_reply && !is_republished(s, outcome)) {
 		backlog_remove(s, r, outcome);
 		return;
 	}
@@ -804,88 +1138,63 @@ RP_NOINLINE void backlog_discard(
 	entry_set_state(e, ENTRY_DISCARDING);
 }
 
-bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
-{
-	struct backlog *b = &s->backlog;
-	bool from_head = id <= b->head_id;
-
-	id = RP_MAX(id, b->head_id);
-	if (b->ready == 0 || (!log_find(&b->log, id, r) && !log_seek(&b->log, id, r)))
-		return false;
-	if (log_desc(r)->state != DESC_READY && !log_next_ready(&b->log, r))
-		return false;
-	if (from_head)
-		b->head_id = log_id(r);
-	return true;
-}
-
-/* Returns the id of the oldest delayed message below `end_id`, or else `end_id`. */
-static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
-{
-	struct backlog *b = &s->backlog;
-	struct log_ref r;
-
-	if (b->delayed + b->entries[ENTRY_DELAYED] == 0)
-		return end_id;
-	for (bool more = log_seek(&b->log, b->delayed_id, &r); more && log_id(&r) < end_id;
-		more = log_next(&b->log, &r)) {
-		const struct log_desc *slot = log_desc(&r);
-
-		b->delayed_id = log_id(&r);
-		work_spend(s->qs, r.index % 16 == 0);
-		if (slot->state == DESC_ENTRY
-				? ((const struct entry *)slot->owner)->state == ENTRY_DELAYED
-				: slot->state == DESC_DELAYED)
-			return log_id(&r);
-	}
-	return end_id;
-}
-
 RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 {
-	struct backlog *b = &s->backlog;
-	const struct entry *e = backlog_next_entry(s, 0);
+	uint64_t id = oldest_ready(s);
 	struct log_ref r;
-	uint64_t oldest = backlog_seek_ready(s, 0, &r) ? log_id(&r) : UINT64_MAX, bytes;
+	uint64_t bytes;
 
-	if (e)
-		oldest = RP_MIN(oldest, e->id);
-	oldest = backlog_seek_parked(s, 0, &r) ? log_id(&r) : oldest_delayed(s, oldest);
-	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
+	if (backlog_seek_parked(s, 0, &r))
+		id = log_id(&r);
+	else
+		id = oldest_delayed(s, id);
+	if (id == UINT64_MAX || !log_find(&s->backlog.log, id, &r))
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_desc);
 	backlog_discard(s, &r, RP_QUEUE_OVERFLOWED);
 	return bytes;
 }
 
-static void expire_oldest(struct state *s, bool parked)
+/*
+ * Discards a message if its TTL has passed, and returns true. Otherwise the expiry stops at this
+ * message, and continues in a later step.
+ */
+static bool expire_message(struct state *s, const struct log_ref *r)
 {
-	struct log_ref r;
+	uint64_t at_ns = time_at_age(s->qs, log_desc(r)->born_ns, s->policy->ttl_ns);
 
-	while (parked ? backlog_seek_parked(s, 0, &r) : backlog_seek_ready(s, 0, &r)) {
-		uint64_t at_ns = time_at_age(s->qs, log_desc(&r)->born_ns, s->policy->ttl_ns);
-
-		/* The end of a call wakes the queue. */
-		if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
-			return;
-		if (at_ns > s->qs->now_ns) {
-			queue_wake_by(s->qs, s->queue, at_ns);
-			return;
-		}
-		if (!work_is_left(s->qs)) {
-			queue_wake(s->qs, s->queue);
-			return;
-		}
-		backlog_discard(s, &r, RP_QUEUE_EXPIRED);
+	/* The end of a call wakes the queue. */
+	if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
+		return false;
+	if (at_ns > s->qs->now_ns) {
+		queue_wake_by(s->qs, s->queue, at_ns);
+		return false;
 	}
+	if (!work_is_left(s->qs)) {
+		queue_wake(s->qs, s->queue);
+		return false;
+	}
+	backlog_discard(s, r, RP_QUEUE_EXPIRED);
+	return true;
 }
 
 void backlog_expire(struct state *s)
 {
-	if (s->policy->ttl_ns && s->backlog.parked > 0)
-		expire_oldest(s, true);
-	if (s->policy->ttl_ns)
-		expire_oldest(s, false);
+	struct log_ref r;
+
+	if (s->policy->ttl_ns == 0)
+		return;
+	/* A parked message that has kept its entry expires through the entry's timer. */
+	if (s->backlog.parked > 0) {
+		while (backlog_seek_parked(s, 0, &r)) {
+			if (!expire_message(s, &r))
+				break;
+		}
+	}
+	while (backlog_seek_ready(s, 0, &r)) {
+		if (!expire_message(s, &r))
+			break;
+	}
 }
 
 void backlog_on_policy(struct state *s)
@@ -893,18 +1202,22 @@ void backlog_on_policy(struct state *s)
 	struct rp_list *n;
 
 	/* A longer TTL brings back the expired messages that are still stored. */
-	s->backlog.matched_id = s->backlog.cursor_id = 0;
+	s->backlog.matched_id = 0;
+	s->backlog.cursor_id = 0;
 	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
+
 	if (s->backlog.delays_ttl_ns == s->policy->ttl_ns)
 		return;
-	delays_on_policy(s);
+	delays_apply_ttl(s);
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 
 		queue_timer_by(s->qs, &e->timer, entry_expiry(e));
 	}
 }
+
+/* ---- The log of a durable queue ---- */
 
 RP_COLD void backlog_borrow(struct state *s, struct log *log)
 {
@@ -923,11 +1236,16 @@ RP_COLD void backlog_give_log(struct state *s, struct log *lender)
 	s->backlog.lender = lender;
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		const struct entry *e = rp_list_entry(n, struct entry, all);
-		bool has_ended = e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING;
 		struct log_ref r = entry_ref(e);
+		uint32_t mark = e->deliveries;
 
-		if (e->state != ENTRY_PARKED)
-			log_mark(&r, RP_MAX(e->deliveries, (uint32_t)has_ended));
+		/* A parked message has its mark already. */
+		if (e->state == ENTRY_PARKED)
+			continue;
+		/* A job that has ended must not run after a failover. */
+		if (e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING)
+			mark = RP_MAX(mark, 1u);
+		log_mark(&r, mark);
 	}
 }
 
@@ -936,7 +1254,28 @@ RP_COLD void backlog_on_pager(struct state *s)
 	s->backlog.log.pager->index_bytes += (uint64_t)s->backlog.job_count * ENTRY_BYTES;
 }
 
-/* The slots may still have the states and the owners of an earlier dispatcher on this node. */
+/*
+ * Gives a live message of a borrowed log the state that its fields and its mark call for. The
+ * descriptor may still have the state and the owner from an earlier dispatcher on this node.
+ */
+static void restore_message(struct state *s, const struct log_ref *r)
+{
+	struct log_desc *desc = log_desc(r);
+
+	log_set_ready(&s->backlog.log, r);
+	desc->keeps_summary = false;
+	desc->backoffs = 0;
+	/* The last delivery may have been cut short by the failover, and is no failure. */
+	desc->forgiven = desc->deliveries > 0 ? 1 : 0;
+	backlog_schedule(s, r);
+	if (desc->state == DESC_ENTRY) {
+		work_spend(s->qs, 1);
+	} else if (desc->parked) {
+		desc_leave_state(s, desc);
+		desc_park(s, desc);
+	}
+}
+
 RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 {
 	struct log *log = &s->backlog.log;
@@ -944,25 +1283,13 @@ RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 
 	work_allow(s->qs);
 	for (bool more = log_seek(log, *id, &r); more; more = log_next(log, &r)) {
-		struct log_desc *slot = log_desc(&r);
-
 		if (!work_is_left(s->qs)) {
 			*id = log_id(&r);
 			return false;
 		}
-		work_spend(s->qs, r.index % 4 == 0);
-		if (slot->state == DESC_SETTLED)
-			continue;
-		log_set_ready(log, &r);
-		slot->keeps_summary = slot->backoffs = 0;
-		slot->forgiven = slot->deliveries > 0;
-		backlog_schedule(s, &r);
-		if (slot->state == DESC_ENTRY) {
-			work_spend(s->qs, 1);
-		} else if (slot->parked) {
-			desc_leave_state(s, slot);
-			desc_park(s, slot);
-		}
+		charge_walk(s, &r, RESTORE_DESCS_PER_WORK);
+		if (log_desc(&r)->state != DESC_SETTLED)
+			restore_message(s, &r);
 	}
 	*id = UINT64_MAX;
 	return true;
@@ -975,10 +1302,13 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 
 	if (s->traced)
 		trace_end(s, 0, UINT64_MAX, outcome);
-	while (!rp_list_empty(&b->entry_list) && work_take(s->qs, 3))
+	while (!rp_list_empty(&b->entry_list)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 3);
 		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
-	if (!rp_list_empty(&b->entry_list))
-		return false;
+	}
+	/* If log_discard() needs several calls, the later ones find an empty log here. */
 	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
 	s->qs->message_count -= log->live;
 	s->qs->message_bytes -= log->bytes;
@@ -991,37 +1321,4 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 		b->lender = NULL;
 	}
 	return log_discard(log, &s->qs->memory, &s->qs->work_left);
-}
-
-uint32_t backlog_depth(const struct state *s)
-{
-	return s->backlog.log.live;
-}
-
-uint32_t backlog_ready(const struct state *s)
-{
-	return s->backlog.ready + s->backlog.entries[ENTRY_READY];
-}
-
-uint32_t backlog_parked(const struct state *s)
-{
-	return s->backlog.parked + s->backlog.entries[ENTRY_PARKED];
-}
-
-bool has_dead_letter_queue(const struct state *s)
-{
-	return s->policy->dead_letter && s->policy->dead_letter[0];
-}
-
-uint64_t job_check_interval_ns(const struct state *s)
-{
-	return s->qs->config.dead_after_ns / 2;
-}
-
-bool desc_is_early(struct state *s, const struct log_desc *slot)
-{
-	if (s->qs->now_ns - slot->born_ns >= s->policy->delay_ns)
-		return false;
-	queue_wake_by(s->qs, s->queue, time_at_age(s->qs, slot->born_ns, s->policy->delay_ns));
-	return true;
 }

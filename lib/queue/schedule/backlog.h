@@ -4,11 +4,19 @@
 /*
  * The messages of a queue, from their arrival to their outcome.
  *
- * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
- * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job.
- * A parked message, and a delayed message on disk, give their entries up again, because a whole
- * backlog can be parked or delayed.
- * The backlog does not choose consumers.
+ * A plain message needs only its descriptor in the log, and a cursor finds the oldest ready
+ * message. A message that is retried, redelivered or being dead-lettered gets a struct entry, as
+ * does every job. A parked message, and a delayed message on disk, are *folded* back into their
+ * descriptors, because a whole backlog can be parked or delayed. The backlog does not choose
+ * consumers.
+ *
+ * Invariants:
+ * - Every live message is counted once: by its descriptor's state in `ready`, `assigned`, `delayed`
+ *   or `parked`, or by its entry's state in `entries`. The sum is log.live.
+ * - A descriptor in state DESC_ENTRY and its entry refer to each other.
+ * - An entry has a ready list exactly in ENTRY_READY, and a run exactly in ENTRY_ASSIGNED, apart
+ * from the moment between backlog_entry() or consumer_release() and the next entry_set_state().
+ * - The ids `head_id`, `delayed_id` and `parked_id` are lower bounds, which searches tighten.
  *
  * Only the shard's thread may call these functions.
  */
@@ -24,16 +32,16 @@ enum entry_kind {
 };
 
 enum entry_state {
-	ENTRY_READY,
-	ENTRY_DELAYED,	  /**< The message becomes ready at `until_ns`. */
-	ENTRY_PARKED,	  /**< The message is not delivered until an operator requeues it. */
-	ENTRY_ASSIGNED,	  /**< A consumer has the message. */
-	ENTRY_FENCING,	  /**< A job waits for its reply queue's permission to be redelivered. */
-	ENTRY_DISCARDING, /**< The message waits for its dead-letter queue or its reply queue. */
+#define X(name, next) ENTRY_##name,
+#include <queue/schedule/entry_states.def>
+#undef X
 	ENTRY_STATE_COUNT
 };
 
-/** The side entry of a message that needs more state than a log slot has. */
+/** The limit of entry.backoffs. */
+#define BACKOFFS_MAX 7u
+
+/** The side entry of a message that needs more state than a descriptor has. */
 struct entry {
 	union {
 		struct tree_node by_id; /**< While `list` is set: a place in backlog.by_id. */
@@ -45,21 +53,22 @@ struct entry {
 	struct timer timer;
 	struct state *owner;
 	uint64_t id, born_ns;
-	uint64_t until_ns;
-	uint64_t call;	 /**< The token of the open call about this message, or 0. */
-	struct run *run; /**< Set in the state ENTRY_ASSIGNED. */
+	uint64_t until_ns; /**< The message is not delivered before this time. */
+	uint64_t call;	   /**< The token of the open call about this message, or 0. */
+	struct run *run;   /**< Set in the state ENTRY_ASSIGNED. */
 	uint32_t deliveries;
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
 	/** For an assigned job: how long its reply queue will have been silent at the next timer.
 	 */
 	uint32_t unanswered_ms;
-	uint8_t state : 3;    /**< An enum entry_state. */
-	uint8_t backoffs : 3; /**< How often every consumer has rejected the message, up to a limit.
-			       */
-	uint8_t outcome; /**< In ENTRY_DISCARDING, and in ENTRY_FENCING if permission is refused. */
-	uint8_t priority;     /**< May be RP_PRIORITY_DEFAULT for a plain message. */
-	uint8_t kind : 1;     /**< An enum entry_kind. */
-	bool isolate : 1;     /**< The message must be delivered alone. */
+	uint8_t state : 3; /**< An enum entry_state. */
+	/** How often every consumer has rejected the message, up to BACKOFFS_MAX. */
+	uint8_t backoffs : 3;
+	uint8_t outcome;  /**< In ENTRY_DISCARDING, and in ENTRY_FENCING for the case of a refusal.
+			   */
+	uint8_t priority; /**< May be RP_PRIORITY_DEFAULT for a plain message. */
+	uint8_t kind : 1; /**< An enum entry_kind. */
+	bool isolate : 1; /**< The message must be delivered alone. */
 	bool has_reply : 1;   /**< The job has a reply queue. */
 	bool is_indexed : 1;  /**< `by_key` is linked. */
 	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
@@ -87,11 +96,11 @@ struct backlog {
 	uint32_t delayed;  /**< The number of messages in state DESC_DELAYED. */
 	uint32_t parked;   /**< The number of messages in state DESC_PARKED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
-	uint64_t discarding_bytes; /**< The size of the entries that are ending. */
+	uint64_t discarding_bytes; /**< The size of the messages in ENTRY_DISCARDING. */
 	uint64_t matched_id;	   /**< The plain messages below this id have met the filters. */
 	/** Every message in state DESC_READY below this id has expired, or has its own schedule. */
 	uint64_t cursor_id;
-	bool match_paused;	   /**< The matching waits for the memory for a ready list. */
+	bool match_paused;	   /**< The matching waits for memory or for a read. */
 	bool isolation_ended;	   /**< An entry with `isolate` has left the state ENTRY_READY. */
 	struct rp_list entry_list; /**< All entries, in the order of their creation. */
 	struct tree_node *by_id;   /**< The ready entries. */
@@ -117,9 +126,6 @@ struct backlog {
 
 /** Prepares the backlog of a zeroed state. */
 void backlog_init(struct state *s);
-
-/** The limit of entry.backoffs. */
-#define BACKOFFS_MAX 7u
 
 /**
  * Takes over the log of a durable queue's copy. backlog_restore() must follow, and backlog_fini()
@@ -147,8 +153,10 @@ bool backlog_restore(struct state *s, uint64_t *id);
 /** Applies a new policy to the stored messages. */
 void backlog_on_policy(struct state *s);
 
-/** Frees every message, and counts each message with `outcome`. No consumer may have a message.
- * Returns false if the work budget has run out first. */
+/**
+ * Frees every message, and counts each message with `outcome`. No consumer may have a message.
+ * Returns false if the work budget has run out first.
+ */
 bool backlog_fini(struct state *s, enum rp_queue_outcome outcome);
 
 /** Returns the number of messages that have no outcome yet. */
@@ -160,14 +168,25 @@ uint32_t backlog_ready(const struct state *s);
 /** Returns the number of parked messages. */
 uint32_t backlog_parked(const struct state *s);
 
+/** Moves `count` plain messages from the count of ready ones to the count of assigned ones. */
+static inline void backlog_count_assigned(struct backlog *b, uint32_t count)
+{
+	b->ready -= count;
+	b->assigned += count;
+}
+
+/** Returns the entry of a message, or NULL if the message has none. */
+static inline struct entry *desc_entry(const struct log_desc *desc)
+{
+	return desc->state == DESC_ENTRY ? desc->owner : NULL;
+}
+
 /** Returns true if a message is parked. */
 static inline bool message_is_parked(const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
+	const struct entry *e = desc_entry(log_desc(r));
 
-	return slot->state == DESC_ENTRY
-		       ? ((const struct entry *)slot->owner)->state == ENTRY_PARKED
-		       : slot->state == DESC_PARKED;
+	return e ? e->state == ENTRY_PARKED : log_desc(r)->state == DESC_PARKED;
 }
 
 /** Returns true if the queue's policy names a dead-letter queue. */
@@ -190,19 +209,19 @@ uint64_t job_check_interval_ns(const struct state *s);
 bool message_is_valid(const struct rp_message *m);
 
 /**
- * Returns a live message's entry. A message without an entry gets an entry in the message's present
- * state.
+ * Returns a live message's entry. A message without an entry gets one. If no consumer has the
+ * message, the caller must then set the new entry's state.
  */
 struct entry *backlog_entry(struct state *s, const struct log_ref *r);
 
 /** Returns how often a live message has been delivered. */
 static inline uint32_t message_deliveries(const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
+	const struct log_desc *desc = log_desc(r);
 
-	if (slot->state == DESC_ENTRY)
-		return ((const struct entry *)slot->owner)->deliveries;
-	return slot->state == DESC_ASSIGNED ? 1 : slot->deliveries;
+	if (desc->state == DESC_ENTRY)
+		return ((const struct entry *)desc->owner)->deliveries;
+	return desc->state == DESC_ASSIGNED ? 1 : desc->deliveries;
 }
 
 /** Returns the position of an entry's message. */
@@ -233,17 +252,19 @@ void backlog_fill_group(struct consumer_group *g);
 /** Takes the entries from a group that the group's new filter does not accept. */
 void backlog_review_group(struct consumer_group *g);
 
-/** Moves an entry to a state, and updates the entry's list and timer. */
+/**
+ * Moves an entry to a state, and updates the entry's list and timer. The function asserts that
+ * entry_states.def allows the transition.
+ */
 void entry_set_state(struct entry *e, enum entry_state state);
 
-/** Frees the entry of a delayed or parked message, if the message's slot can keep the state. */
+/** Frees the entry of a delayed or parked message, if its descriptor can keep the state. */
 void entry_fold(struct entry *e);
 
 /** Parks a plain message that no consumer has. The entry may be freed. */
 void entry_park(struct entry *e);
 
-/** Makes a parked message ready in the next step, as if it had been delivered once without fault.
- */
+/** Makes a parked message ready in the next step, as if delivered once without a failure. */
 void backlog_unpark(struct state *s, const struct log_ref *r);
 
 /** Finds the oldest parked message whose id is at least `id`. */
@@ -276,8 +297,14 @@ bool entry_has_consumer(const struct entry *e, struct rp_span rejectors);
 /** Returns the oldest ready entry from `id` on, or NULL. */
 struct entry *backlog_next_entry(const struct state *s, uint64_t id);
 
-/** Returns true if a plain message is younger than the policy's delay, and schedules a step. */
-bool desc_is_early(struct state *s, const struct log_desc *slot);
+/** Returns true if a plain message is younger than the policy's delay. */
+bool backlog_is_early(const struct state *s, const struct log_desc *desc);
+
+/** Schedules a step for the time at which a message has waited for the policy's delay. */
+void backlog_wake_after_delay(struct state *s, const struct log_desc *desc);
+
+/** Works as log_seek() on the queue's log, and is faster if the message `id` is live. */
+bool backlog_seek(struct state *s, uint64_t id, struct log_ref *r);
 
 /** Finds the oldest message in state DESC_READY whose id is at least `id`. */
 bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
@@ -305,8 +332,10 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
  */
 uint64_t backlog_drop_oldest(struct state *s);
 
-/** Discards expired ready and parked messages within the work budget, and schedules the next
- * expiry. */
+/**
+ * Discards the expired ready and parked messages within the work budget, and schedules the next
+ * expiry.
+ */
 void backlog_expire(struct state *s);
 
 /**

@@ -32,6 +32,7 @@ RP_COLD struct consumer_group *group_open(struct state *s, struct rp_span name)
 	return g;
 }
 
+/* Lets a later step free the group's pool, once the pool has no members. */
 static void release_pool(struct consumer_group *g)
 {
 	if (!g->pool)
@@ -57,23 +58,26 @@ RP_COLD bool group_configure(struct consumer_group *g, const struct rp_consumer_
 	return before && before != g->pool;
 }
 
-RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t waiting)
+RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t returned)
 {
+	bool makes_space = unacked + returned < 0;
+
 	g->unacked += (uint32_t)unacked;
-	g->returned += (uint32_t)waiting;
-	if (unacked + waiting < 0 && g->pool->waiting.root)
+	g->returned += (uint32_t)returned;
+	if (makes_space && g->pool->waiting.root)
 		pool_wake(g->owner, g->pool);
 }
 
 bool group_accepts(const struct consumer_group *g, const struct rp_message *m)
 {
-	struct state *s = g->owner;
+	struct filter *const *filters;
+	uint32_t count;
 
 	if (!g->pool->filter)
 		return true;
-	s->qs->key.length = 0;
-	for (uint32_t i = filters_match(s, m); i-- > 0;) {
-		if (((struct filter **)s->qs->key.data)[i] == g->pool->filter)
+	count = filters_find(g->owner, m, &filters);
+	for (uint32_t i = 0; i < count; i++) {
+		if (filters[i] == g->pool->filter)
 			return true;
 	}
 	return false;
@@ -84,28 +88,37 @@ RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exa
 	const struct state *s = g->owner;
 	const struct filter *f = g->pool->filter;
 	uint32_t ready = s->backlog.ready + s->backlog.entries[ENTRY_READY];
+	uint32_t unmatched = ready - s->ready.listed_count;
 
-	*exact = !f || (ready == s->ready.listed_count && rp_list_empty(&f->pending));
-	return f ? f->plain_count + ready - s->ready.listed_count
-		 : ready - s->ready.non_plain_count;
+	if (!f) {
+		*exact = true;
+		return ready - s->ready.non_plain_count;
+	}
+	*exact = unmatched == 0 && !filter_is_new(f);
+	return f->plain_count + unmatched;
 }
 
 RP_NOINLINE uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries)
 {
+	uint32_t index;
+
 	if (g->backoff_count == 0 || deliveries <= 1)
 		return g->settings.ack_timeout_ms * RP_NS_PER_MS;
-	return rp_consumer_backoff_ms(&g->settings, RP_MIN(deliveries, g->backoff_count) - 1) *
-	       RP_NS_PER_MS;
+	/* The last value applies to all later deliveries. */
+	index = RP_MIN(deliveries, g->backoff_count) - 1;
+	return rp_consumer_backoff_ms(&g->settings, index) * RP_NS_PER_MS;
 }
 
-/* nats-server implements a delay by moving the start of the ack timeout, so the backoff adds to it.
- */
 uint64_t group_retry_ns(const struct consumer_group *g, uint32_t deliveries, uint64_t delay_ns)
 {
 	uint64_t sum_ns;
 
 	if (!g || delay_ns == 0)
 		return delay_ns;
+	/*
+	 * nats-server implements a delay by moving the start of the ack timeout. The amount by
+	 * which the backoff exceeds the first ack timeout therefore adds to the delay.
+	 */
 	sum_ns = delay_ns + group_timeout_ns(g, deliveries);
 	return sum_ns - RP_MIN(sum_ns, group_timeout_ns(g, 1));
 }
@@ -121,31 +134,45 @@ static void group_free(struct consumer_group *g)
 	keyed_free(s, &g->keyed, sizeof(*g));
 }
 
+/* Returns true if a group without members is no longer worth its memory. */
+static bool group_is_expendable(const struct consumer_group *g)
+{
+	const struct rp_queues *qs = g->owner->qs;
+
+	/* Entries point to the group. */
+	if (g->returned > 0)
+		return false;
+	return qs->now_ns - g->left_ns >= GROUP_IDLE_NS || !memory_fits(&qs->memory, 0, false);
+}
+
 RP_COLD bool groups_expire(struct state *s)
 {
+	bool has_empty_group = false;
 	struct rp_list *n, *next;
-	bool any = false;
 
 	rp_list_foreach_safe (n, next, &s->groups) {
 		struct consumer_group *g = rp_list_entry(n, struct consumer_group, link);
 
 		if (g->members > 0)
 			continue;
-		any = true;
-		if (g->returned == 0 &&
-			(s->qs->now_ns - g->left_ns >= GROUP_IDLE_NS ||
-				!memory_fits(&s->qs->memory, 0, false)) &&
-			work_take(s->qs, 2)) {
-			group_free(g);
-			queue_wake(s->qs, s->queue);
-		}
+		has_empty_group = true;
+		if (!group_is_expendable(g) || !work_is_left(s->qs))
+			continue;
+		work_spend(s->qs, 2);
+		group_free(g);
+		/* A step frees the group's pool. */
+		queue_wake(s->qs, s->queue);
 	}
-	return any;
+	return has_empty_group;
 }
 
 RP_COLD bool groups_fini(struct state *s)
 {
-	while (!rp_list_empty(&s->groups) && work_take(s->qs, 2))
+	while (!rp_list_empty(&s->groups)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 2);
 		group_free(rp_list_entry(s->groups.next, struct consumer_group, link));
-	return rp_list_empty(&s->groups);
+	}
+	return true;
 }

@@ -44,23 +44,26 @@ struct consumer_group *group_open(struct state *s, struct rp_span name);
 /** Replaces a group's settings with a member's. Returns true if the filter has changed. */
 bool group_configure(struct consumer_group *g, const struct rp_consumer_settings *settings);
 
-/** Adds to the numbers of a group's unacked messages and of its messages that wait for a
- * redelivery. */
-void group_count(struct consumer_group *g, int64_t unacked, int64_t waiting);
+/** Adds to a group's counts `unacked` and `returned`, and wakes its pool if that makes space. */
+void group_count(struct consumer_group *g, int64_t unacked, int64_t returned);
 
 /** Returns how many more messages may become pending for a group. */
 static inline uint32_t group_space(const struct consumer_group *g)
 {
-	uint32_t max = g->settings.pending_max;
+	uint32_t pending = g->unacked + g->returned;
+	uint32_t pending_max = g->settings.pending_max;
 
-	return max ? max - RP_MIN(max, g->unacked + g->returned) : UINT32_MAX;
+	if (pending_max == 0)
+		return UINT32_MAX;
+	return pending < pending_max ? pending_max - pending : 0;
 }
 
 /** Returns the lowest level whose messages a group may take now, or LEVEL_COUNT. */
 static inline unsigned group_level(const struct consumer_group *g)
 {
 	if (group_space(g) > 0)
-		return 0;
+		return LEVEL_JOB;
+	/* A redelivery does not add to the pending messages. */
 	return g->unacked < g->settings.pending_max ? LEVEL_RETURNED : LEVEL_COUNT;
 }
 
@@ -75,8 +78,7 @@ bool group_accepts(const struct consumer_group *g, const struct rp_message *m);
  */
 uint32_t group_undelivered(const struct consumer_group *g, bool *exact);
 
-/** Returns a group's ack timeout for a message's delivery number `deliveries`, or 0 if it has none.
- */
+/** Returns a group's ack timeout for the delivery number `deliveries`, or 0 if it has none. */
 uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries);
 
 /** Returns the delay of a retry for which the client has asked for `delay_ns`. `g` may be NULL. */

@@ -5,18 +5,22 @@
  * The two walks that put stored messages on the ready lists of a queue with filters.
  *
  * One cursor follows the end of the log and matches each new plain message once. A pass matches the
- * older ready messages again, for all the filters that have appeared since the previous pass.
+ * older ready messages again, for all the filters that have appeared since the previous pass. The
+ * consumers of those filters get no message before the pass has ended.
  *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/state.h>
 
+/** The result of match_step() if every message that may be delivered now is on its list. */
+#define MATCH_COMPLETE UINT64_MAX
+
 /**
  * Advances both walks with at most half of the work budget.
  *
- * @return UINT64_MAX if the cursor has caught up. Otherwise the ready lists are complete only below
- *   the returned id.
+ * @return MATCH_COMPLETE if the cursor has caught up. Otherwise the ready lists are complete only
+ * below the returned id.
  */
 uint64_t match_step(struct state *s);
 

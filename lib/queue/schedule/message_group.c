@@ -2,6 +2,7 @@
 
 /* The lifetime and the sizes of message groups. See message_group.h. */
 
+#include <base/util/assert.h>
 #include <queue/schedule/message_group.h>
 #include <queue/state.h>
 
@@ -12,9 +13,11 @@
 
 struct message_group *message_group_find(const struct state *s, uint64_t digest)
 {
-	struct rp_hmap_node *n =
-		s->message_groups ? rp_hmap_find(&s->message_groups->by_digest, digest) : NULL;
+	struct rp_hmap_node *n;
 
+	if (!s->message_groups)
+		return NULL;
+	n = rp_hmap_find(&s->message_groups->by_digest, digest);
 	return n ? RP_CONTAINER_OF(n, struct message_group, by_digest) : NULL;
 }
 
@@ -33,8 +36,23 @@ void message_group_name(struct state *s, struct message_group *g, struct rp_span
 {
 	if (g->name || name.length == 0)
 		return;
-	g->name = memcpy(memory_alloc(&s->qs->memory, name.length), name.data, name.length);
+	g->name = memory_alloc(&s->qs->memory, name.length);
+	memcpy(g->name, name.data, name.length);
 	g->name_bytes = (uint8_t)name.length;
+}
+
+static struct message_group *message_group_new(struct state *s, uint64_t digest)
+{
+	struct message_group *g;
+
+	if (!s->message_groups)
+		s->message_groups = message_groups_new(s);
+	g = memory_alloc(&s->qs->memory, sizeof(*g));
+	*g = (struct message_group){0};
+	rp_list_init(&g->lists);
+	rp_list_push_back(&s->message_groups->by_size[0], &g->by_size);
+	rp_hmap_add(&s->message_groups->by_digest, &g->by_digest, digest);
+	return g;
 }
 
 struct message_group *message_group_open(struct state *s, const struct rp_schedule *schedule)
@@ -43,19 +61,14 @@ struct message_group *message_group_open(struct state *s, const struct rp_schedu
 
 	if (!schedule->group_digest)
 		return NULL;
-	if (!(g = message_group_find(s, schedule->group_digest))) {
-		if (!s->message_groups)
-			s->message_groups = message_groups_new(s);
-		g = memory_alloc(&s->qs->memory, sizeof(*g));
-		*g = (struct message_group){0};
-		rp_list_init(&g->lists);
-		rp_list_push_back(&s->message_groups->by_size[0], &g->by_size);
-		rp_hmap_add(&s->message_groups->by_digest, &g->by_digest, schedule->group_digest);
-	}
+	g = message_group_find(s, schedule->group_digest);
+	if (!g)
+		g = message_group_new(s, schedule->group_digest);
 	message_group_name(s, g, schedule->group);
 	return g;
 }
 
+/* Frees a group that has no message, and the table together with its last group. */
 static void message_group_free_if_idle(struct state *s, struct message_group *g)
 {
 	struct message_groups *all = s->message_groups;
@@ -73,44 +86,80 @@ static void message_group_free_if_idle(struct state *s, struct message_group *g)
 	s->message_groups = NULL;
 }
 
-static unsigned bit_count_of(uint32_t number)
+/* Returns the index of the list in message_groups.by_size that a group belongs on. */
+static unsigned message_group_size_class(const struct message_group *g)
 {
-	return number ? 32 - (unsigned)__builtin_clz(number) : 0;
+	return g->ready ? 32 - (unsigned)__builtin_clz(g->ready) : 0;
 }
 
 void message_group_count_ready(struct state *s, struct message_group *g, int delta)
 {
-	unsigned before = bit_count_of(g->ready);
+	unsigned old_class = message_group_size_class(g);
+	unsigned new_class;
 
 	g->ready += (uint32_t)delta;
-	if (bit_count_of(g->ready) != before) {
+	new_class = message_group_size_class(g);
+	if (new_class != old_class) {
 		rp_list_remove(&g->by_size);
-		rp_list_push_front(
-			&s->message_groups->by_size[bit_count_of(g->ready)], &g->by_size);
+		rp_list_push_front(&s->message_groups->by_size[new_class], &g->by_size);
 	}
 	message_group_free_if_idle(s, g);
 }
 
 void message_group_drop_entry(struct state *s, struct message_group *g)
 {
+	RP_ASSERT(g->entries > 0);
 	g->entries--;
 	message_group_free_if_idle(s, g);
 }
 
+bool message_group_is_full(const struct state *s, const struct message_group *g)
+{
+	uint32_t limit = s->policy->group_limit;
+
+	if (limit == 0)
+		return false;
+	/* A limit of 1 promises a strict order, so a delayed retry also holds its group back. */
+	if (limit == 1)
+		return g->unacked > 0 || g->retrying > 0;
+	return g->unacked >= limit;
+}
+
 bool message_groups_are_scarce(const struct state *s)
 {
-	const struct memory *m = &s->qs->memory;
-	uint64_t sixteenth = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED) / 16;
+	const struct memory *memory = &s->qs->memory;
+	const struct rp_queue_budget *budget = memory->budget;
+	uint64_t sixteenth = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED) / 16;
 
 	if (!s->message_groups || s->message_groups->by_digest.count < GROUPS_MIN)
 		return false;
-	/* Beyond ten sixteenths, the node would count as too full for the copies of other queues.
+	/*
+	 * The groups of a queue on disk count as index. Beyond ten sixteenths of index, the node
+	 * would count as too full for the copies of other queues.
 	 */
 	if (s->backlog.log.pager &&
-		__atomic_load_n(&m->budget->index_bytes, __ATOMIC_RELAXED) > 9 * sixteenth)
+		__atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) > 9 * sixteenth)
 		return true;
 	/* Half of the reserve is left, so that the node's small queues keep working. */
-	return !memory_fits(m, sixteenth, true);
+	return !memory_fits(memory, sixteenth, true);
+}
+
+/*
+ * Inserts a group into an array of `count` groups that is sorted by size, largest first. A full
+ * array drops its smallest group. Returns the new count.
+ */
+static uint32_t insert_by_size(const struct message_group **sorted, uint32_t count,
+	uint32_t count_max, const struct message_group *g)
+{
+	uint32_t at = count;
+
+	for (; at > 0 && sorted[at - 1]->ready < g->ready; at--) {
+		if (at < count_max)
+			sorted[at] = sorted[at - 1];
+	}
+	if (at < count_max)
+		sorted[at] = g;
+	return RP_MIN(count + 1, count_max);
 }
 
 RP_COLD uint32_t message_groups_largest(
@@ -119,28 +168,19 @@ RP_COLD uint32_t message_groups_largest(
 	const struct message_groups *all = s->message_groups;
 	uint32_t count = 0, compared = 0;
 
-	for (unsigned i = all ? RP_ARRAY_SIZE(all->by_size) : 0; count < count_max && i-- > 0;) {
-		for (const struct rp_list *n = all->by_size[i].next;
-			n != &all->by_size[i] && compared < COMPARED_MAX; n = n->next, compared++) {
-			const struct message_group *g =
-				rp_list_entry(n, struct message_group, by_size);
-			uint32_t at = count;
+	if (!all)
+		return 0;
+	/* Once the array is full, the smaller classes have nothing to add. */
+	for (unsigned i = RP_ARRAY_SIZE(all->by_size); i > 0 && count < count_max; i--) {
+		const struct rp_list *n;
 
-			for (; at > 0 && out[at - 1]->ready < g->ready; at--) {
-				if (at < count_max)
-					out[at] = out[at - 1];
-			}
-			if (at < count_max)
-				out[at] = g;
-			count += count < count_max;
+		rp_list_foreach (n, &all->by_size[i - 1]) {
+			if (compared == COMPARED_MAX)
+				return count;
+			compared++;
+			count = insert_by_size(out, count, count_max,
+				rp_list_entry(n, struct message_group, by_size));
 		}
 	}
 	return count;
-}
-
-bool message_group_is_full(const struct state *s, const struct message_group *g)
-{
-	uint32_t limit = s->policy->group_limit;
-
-	return limit && g->unacked + (limit == 1 ? g->retrying : 0) >= limit;
 }

@@ -20,8 +20,8 @@ struct state;
 struct message_group {
 	struct rp_hmap_node by_digest;
 	struct rp_list by_size; /**< A place on message_groups.by_size. */
-	struct rp_list
-		lists;	  /**< The group's ready lists that have a message. ready.c sets this. */
+	/** The group's ready lists that have a message. ready.c sets this. */
+	struct rp_list lists;
 	uint8_t *name;	  /**< NULL until a message of the group has been in memory. */
 	struct turn turn; /**< ready.c sets this. */
 	uint32_t ready;	  /**< The messages on `lists`. */
@@ -30,12 +30,13 @@ struct message_group {
 	uint32_t unacked;  /**< Those among them that a consumer has. */
 	uint32_t retrying; /**< Those among them that have come back, and are not ready yet. */
 	uint8_t name_bytes;
-	bool is_limited; /**< group_limit has taken one of `lists` out of the running. */
+	bool is_limited; /**< group_limit keeps one of `lists` from being due. */
 };
 
 struct message_groups {
 	struct rp_hmap by_digest;
-	struct rp_list by_size[33]; /**< The groups by the number of bits in their `ready`. */
+	/** The groups by the number of significant bits in their `ready`, from 0 to 32. */
+	struct rp_list by_size[33];
 };
 
 /** Returns the group of a message, or NULL if there is none. */

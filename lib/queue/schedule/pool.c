@@ -2,108 +2,60 @@
 
 /* Filters, pools and their indexes. See pool.h. */
 
+#include <base/util/assert.h>
 #include <model/subject.h>
 #include <queue/schedule/pool.h>
 #include <queue/state.h>
 
-/* ---- Objects that are found by their contents ---- */
-
-struct key_head *key_start(struct state *s, enum keyed_type type)
-{
-	struct key_head *head;
-
-	s->qs->key.length = 0;
-	head = vector_append(&s->qs->memory, &s->qs->key, sizeof(*head));
-	*head = (struct key_head){.owner = s, .type = (uint8_t)type};
-	return head;
-}
-
-void key_append(struct state *s, const void *bytes, size_t length)
-{
-	if (length > 0)
-		memcpy(vector_append(&s->qs->memory, &s->qs->key, length), bytes, length);
-}
-
-static struct keyed *keyed_lookup(struct state *s, struct rp_span key, uint64_t hash)
-{
-	for (struct rp_hmap_node *n = rp_hmap_find(&s->qs->keyed, hash); n; n = n->next) {
-		struct keyed *k = RP_CONTAINER_OF(n, struct keyed, by_key);
-
-		if (n->key == hash && rp_span_equal(k->key, key))
-			return k;
-	}
-	return NULL;
-}
-
-RP_NOINLINE void *keyed_find(struct state *s)
-{
-	struct rp_span key = {s->qs->key.data, s->qs->key.length};
-
-	return keyed_lookup(s, key, state_hash(s, key));
-}
-
-RP_NOINLINE void *keyed_open(struct state *s, size_t size, bool *created)
-{
-	struct rp_span key = {s->qs->key.data, s->qs->key.length};
-	uint64_t hash = state_hash(s, key);
-	struct keyed *k = keyed_lookup(s, key, hash);
-
-	*created = !k;
-	if (k)
-		return k;
-	k = memset(memory_alloc(&s->qs->memory, size + key.length), 0, size);
-	k->key = (struct rp_span){memcpy((uint8_t *)k + size, key.data, key.length), key.length};
-	rp_hmap_add(&s->qs->keyed, &k->by_key, hash);
-	return k;
-}
-
-void keyed_hide(struct state *s, struct keyed *k)
-{
-	rp_hmap_remove(&s->qs->keyed, &k->by_key);
-	if (s->qs->keyed.count == 0)
-		rp_hmap_free(&s->qs->keyed);
-}
-
-void keyed_free(struct state *s, struct keyed *k, size_t size)
-{
-	memory_free(&s->qs->memory, k, size + k->key.length);
-}
-
-/* Returns the last `length` bytes of an object's key. */
-static struct rp_span keyed_tail(const struct keyed *k, size_t length)
-{
-	return (struct rp_span){k->key.data + k->key.length - length, length};
-}
-
 /* ---- Hooks ---- */
+
+static bool is_blank_byte(uint8_t byte)
+{
+	return byte == ' ' || byte == '\t';
+}
 
 static struct rp_span without_blanks(struct rp_span name)
 {
-	while (name.length > 0 && (name.data[0] == ' ' || name.data[0] == '\t'))
+	while (name.length > 0 && is_blank_byte(name.data[0]))
 		span_take(&name, 1);
-	while (name.length > 0 &&
-		(name.data[name.length - 1] == ' ' || name.data[name.length - 1] == '\t'))
+	while (name.length > 0 && is_blank_byte(name.data[name.length - 1]))
 		name.length--;
 	return name;
 }
 
-/* Adds a prefix, the patterns of a filter or the names of a list of capabilities to a trie. */
+static size_t count_parts(struct rp_span text, uint8_t separator)
+{
+	size_t count = 1;
+
+	for (size_t i = 0; i < text.length; i++) {
+		if (text.data[i] == separator)
+			count++;
+	}
+	return count;
+}
+
+/*
+ * Adds the parts of a text to a trie, and keeps their hooks in the empty vector `hooks`. The text
+ * is one prefix, patterns that are separated by spaces, or names that are separated by commas.
+ */
 static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 	struct rp_span text, enum trie_mode mode, void *owner)
 {
 	uint8_t separator = mode == TRIE_NAME ? ',' : ' ';
-	size_t count = 1;
+	size_t count = mode == TRIE_PREFIX ? 1 : count_parts(text, separator);
 
-	for (size_t i = 0; mode != TRIE_PREFIX && i < text.length; i++)
-		count += text.data[i] == separator;
+	/* The trie points to the hooks, so the vector must not move later. */
 	vector_grow(&s->qs->memory, hooks, count * sizeof(struct trie_hook));
-	while (count-- > 0) {
-		struct rp_span part = mode == TRIE_PREFIX ? text : rp_subject_cut(&text, separator);
+	for (size_t i = 0; i < count; i++) {
 		struct trie_hook *hook = vector_append(&s->qs->memory, hooks, sizeof(*hook));
+		struct rp_span part = text;
 
+		if (mode != TRIE_PREFIX)
+			part = rp_subject_cut(&text, separator);
+		if (mode == TRIE_NAME)
+			part = without_blanks(part);
 		hook->owner = owner;
-		trie_add(&s->qs->memory, root, hook,
-			mode == TRIE_NAME ? without_blanks(part) : part, mode);
+		trie_add(&s->qs->memory, root, hook, part, mode);
 		work_spend(s->qs, 2);
 	}
 }
@@ -130,12 +82,14 @@ void pools_init(struct state *s)
 /* Returns the filter for a consumer's settings, or NULL if the settings accept every message. */
 static struct filter *filter_open(struct state *s, const struct rp_consumer_settings *settings)
 {
+	struct key_head *head;
 	struct filter *f;
 	bool created;
 
-	if (!(settings->match.length | settings->max_bytes | settings->filter.length))
+	if (settings->match.length == 0 && settings->filter.length == 0 && settings->max_bytes == 0)
 		return NULL;
-	key_start(s, KEYED_FILTER)->text_bytes = (uint16_t)settings->match.length;
+	head = key_start(s, KEYED_FILTER);
+	head->text_bytes = (uint16_t)settings->match.length;
 	key_append(s, &settings->max_bytes, sizeof(settings->max_bytes));
 	key_append(s, settings->filter.data, settings->filter.length);
 	key_append(s, settings->match.data, settings->match.length);
@@ -147,6 +101,7 @@ static struct filter *filter_open(struct state *s, const struct rp_consumer_sett
 	rp_list_init(&f->pools.all);
 	rp_list_push_back(&s->pools.new_filters, &f->pending);
 	if (settings->filter.length > 0) {
+		/* The trie finds the patterns, and filter_accepts_rest() checks the prefix. */
 		f->prefix = keyed_tail(&f->keyed, settings->match.length);
 		hooks_add(s, &f->hooks, &s->pools.filters, settings->filter, TRIE_PATTERN, f);
 	} else {
@@ -157,7 +112,9 @@ static struct filter *filter_open(struct state *s, const struct rp_consumer_sett
 
 void filter_release(struct state *s, struct filter *f)
 {
-	if (--f->references == 0)
+	RP_ASSERT(f->references > 0);
+	f->references--;
+	if (f->references == 0)
 		keyed_free(s, &f->keyed, sizeof(*f));
 }
 
@@ -167,10 +124,18 @@ struct filter_search {
 	uint32_t count;
 };
 
+/* Checks those conditions of a filter that the trie does not check. */
+static bool filter_accepts_rest(const struct filter *f, const struct rp_message *m)
+{
+	if (!rp_span_has_prefix(m->key, f->prefix))
+		return false;
+	return f->max_bytes == 0 || rp_message_body(m).length <= f->max_bytes;
+}
+
+/* Appends a filter that the trie has found to the key, if the filter accepts the message. */
 static void on_filter_found(void *owner, void *ctx)
 {
 	struct filter_search *search = ctx;
-	const struct rp_message *m = search->message;
 	struct state *s = search->state;
 	struct filter *f = owner;
 
@@ -178,8 +143,7 @@ static void on_filter_found(void *owner, void *ctx)
 	if (f->found_serial == s->pools.serial)
 		return;
 	f->found_serial = s->pools.serial;
-	if (!rp_span_has_prefix(m->key, f->prefix) ||
-		(f->max_bytes && rp_message_body(m).length > f->max_bytes))
+	if (!filter_accepts_rest(f, search->message))
 		return;
 	key_append(s, &f, sizeof(f));
 	search->count++;
@@ -188,11 +152,24 @@ static void on_filter_found(void *owner, void *ctx)
 uint32_t filters_match(struct state *s, const struct rp_message *m)
 {
 	struct filter_search search = {s, m, 0};
+	uint32_t visited;
 
 	s->pools.serial++;
-	if (s->pools.filters)
-		work_spend(s->qs, trie_match(s->pools.filters, m->key, on_filter_found, &search));
+	if (!s->pools.filters)
+		return 0;
+	visited = trie_match(s->pools.filters, m->key, on_filter_found, &search);
+	work_spend(s->qs, visited);
 	return search.count;
+}
+
+uint32_t filters_find(struct state *s, const struct rp_message *m, struct filter *const **filters)
+{
+	uint32_t count;
+
+	s->qs->key.length = 0;
+	count = filters_match(s, m);
+	*filters = (struct filter *const *)s->qs->key.data;
+	return count;
 }
 
 /* ---- Pools ---- */
@@ -202,11 +179,43 @@ static struct pool_set *pool_set_of(struct state *s, const struct filter *f)
 	return f ? (struct pool_set *)&f->pools : &s->pools.unfiltered;
 }
 
+void pool_wake(struct state *s, struct pool *p)
+{
+	rp_list_remove(&p->work);
+	rp_list_push_back(&s->pools.woken, &p->work);
+}
+
+/* Fills a new pool, and has the next step connect the pool to the ready lists. */
+static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_settings *settings,
+	struct filter *f, struct consumer_group *g)
+{
+	struct pool_set *set = pool_set_of(s, f);
+	/* Only the ready lists that refer to the filter can need an edge to the pool. */
+	bool may_need_edges = !f || f->references > 1;
+
+	rp_list_init(&p->members);
+	rp_list_init(&p->edges);
+	rp_list_init(&p->rejected);
+	rp_list_init(&p->work);
+	rp_list_init(&p->with_credit[CREDIT_ANY]);
+	rp_list_init(&p->with_credit[CREDIT_PLAIN]);
+	p->filter = f;
+	p->group = g;
+	p->pulls = settings->pull;
+	p->serial = ++s->pools.serial;
+	p->cap_bytes = (uint16_t)settings->cap.length;
+	p->next_to_link = may_need_edges ? s->ready.all.next : &s->ready.all;
+	rp_list_push_back(&set->all, &p->sibling);
+	if (p->cap_bytes > 0)
+		hooks_add(s, &p->hooks, &set->caps, settings->cap, TRIE_NAME, p);
+	s->pools.count++;
+	pool_wake(s, p);
+}
+
 RP_COLD struct pool *pool_open(
 	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g)
 {
 	struct filter *f = filter_open(s, settings);
-	struct pool_set *set = pool_set_of(s, f);
 	struct pool *p;
 	bool created;
 
@@ -216,26 +225,8 @@ RP_COLD struct pool *pool_open(
 	key_append(s, &settings->pull, sizeof(settings->pull));
 	key_append(s, settings->cap.data, settings->cap.length);
 	p = keyed_open(s, sizeof(*p), &created);
-	if (created) {
-		struct rp_list *lists[] = {&p->members, &p->edges, &p->rejected, &p->work};
-
-		for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
-			rp_list_init(lists[i]);
-		for (unsigned i = 0; i < CREDIT_NONE; i++)
-			rp_list_init(&p->with_credit[i]);
-		p->filter = f;
-		p->group = g;
-		p->pulls = settings->pull;
-		p->serial = ++s->pools.serial;
-		p->cap_bytes = (uint16_t)settings->cap.length;
-		/* Only the ready lists that refer to the filter can need an edge to the pool. */
-		p->next_to_link = !f || f->references > 1 ? s->ready.all.next : &s->ready.all;
-		rp_list_push_back(&set->all, &p->sibling);
-		if (p->cap_bytes > 0)
-			hooks_add(s, &p->hooks, &set->caps, settings->cap, TRIE_NAME, p);
-		s->pools.count++;
-		pool_wake(s, p);
-	}
+	if (created)
+		pool_init(s, p, settings, f, g);
 	return p;
 }
 
@@ -246,7 +237,8 @@ RP_COLD void pool_join(struct consumer *c)
 
 	pool_leave(c);
 	c->pool = p;
-	s->consumers.workers += !p->pulls;
+	if (!p->pulls)
+		s->consumers.workers++;
 	rp_list_push_back(&p->members, &c->in_pool);
 }
 
@@ -255,7 +247,8 @@ void pool_leave(struct consumer *c)
 	if (!c->pool)
 		return;
 	rp_list_remove(&c->in_pool);
-	c->owner->consumers.workers -= !c->pool->pulls;
+	if (!c->pool->pulls)
+		c->owner->consumers.workers--;
 	if (rp_list_empty(&c->pool->members))
 		pool_wake(c->owner, c->pool);
 	c->pool = NULL;
@@ -272,6 +265,7 @@ RP_COLD void pool_retire(struct state *s, struct pool *p)
 	s->pools.count--;
 	if (!f || !rp_list_empty(&f->pools.all))
 		return;
+	/* This was the filter's last pool. Ready lists may still refer to the filter. */
 	keyed_hide(s, &f->keyed);
 	hooks_remove(s, &f->hooks, &s->pools.filters);
 	rp_list_unlink(&f->pending);
@@ -280,6 +274,7 @@ RP_COLD void pool_retire(struct state *s, struct pool *p)
 
 void pool_free(struct state *s, struct pool *p)
 {
+	RP_ASSERT(rp_list_empty(&p->members));
 	rp_list_remove(&p->work);
 	keyed_free(s, &p->keyed, sizeof(*p));
 }
@@ -292,34 +287,71 @@ bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta
 	return rp_meta_is_met(needs, keyed_tail(&p->keyed, p->cap_bytes));
 }
 
-RP_NOINLINE bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
-	bool (*fn)(struct state *s, struct pool *p, void *ctx), void *ctx)
+/*
+ * Finds the needed capability that the fewest pools of a set have.
+ *
+ * @param rarest Receives the capability's node in the trie, or NULL if nothing is needed.
+ * @return False if no pool has one of the capabilities.
+ */
+static bool find_rarest_capability(
+	const struct pool_set *set, const struct rp_meta *needs, const struct trie **rarest)
 {
-	const struct pool_set *set = pool_set_of(s, f);
+	*rarest = NULL;
+	if (!needs)
+		return true;
+	for (uint32_t i = 0; i < needs->need_count; i++) {
+		struct rp_span name = without_blanks(needs->need[i]);
+		const struct trie *node;
+
+		if (name.length == 0)
+			continue;
+		node = trie_find(set->caps, name);
+		if (!node)
+			return false;
+		if (!*rarest || node->hook_count < (*rarest)->hook_count)
+			*rarest = node;
+	}
+	return true;
+}
+
+/* Works as pools_find() for the pools that have the capability at the node `capability`. */
+static bool visit_capable_pools(struct state *s, const struct trie *capability,
+	const struct rp_meta *needs, pool_visitor *fn, void *ctx)
+{
 	const struct pool *previous = NULL;
-	const struct trie *rarest = NULL;
 	const struct rp_list *n;
 
-	for (uint32_t i = 0; needs && i < needs->need_count; i++) {
-		struct rp_span name = without_blanks(needs->need[i]);
-		const struct trie *t = trie_find(set->caps, name);
-
-		if (name.length > 0 && !t)
-			return false;
-		if (name.length > 0 && (!rarest || t->hook_count < rarest->hook_count))
-			rarest = t;
-	}
-	rp_list_foreach (n, rarest ? &rarest->exact : &set->all) {
-		struct pool *p = rarest ? rp_list_entry(n, struct trie_hook, link)->owner
-					: rp_list_entry(n, struct pool, sibling);
+	rp_list_foreach (n, &capability->exact) {
+		struct pool *p = rp_list_entry(n, struct trie_hook, link)->owner;
 
 		work_spend(s->qs, 1);
 		/* A consumer may name a capability twice. */
-		if (p != previous &&
-			(!rarest || needs->need_count == 1 || pool_is_capable(s, p, needs)) &&
-			fn(s, p, ctx))
-			return true;
+		if (p == previous)
+			continue;
 		previous = p;
+		if (needs->need_count > 1 && !pool_is_capable(s, p, needs))
+			continue;
+		if (fn(s, p, ctx))
+			return true;
+	}
+	return false;
+}
+
+RP_NOINLINE bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
+	pool_visitor *fn, void *ctx)
+{
+	const struct pool_set *set = pool_set_of(s, f);
+	const struct trie *rarest;
+	const struct rp_list *n;
+
+	if (!find_rarest_capability(set, needs, &rarest))
+		return false;
+	if (rarest)
+		return visit_capable_pools(s, rarest, needs, fn, ctx);
+	rp_list_foreach (n, &set->all) {
+		work_spend(s->qs, 1);
+		if (fn(s, rp_list_entry(n, struct pool, sibling), ctx))
+			return true;
 	}
 	return false;
 }
@@ -342,13 +374,16 @@ bool consumer_is_among(const struct consumer *c, struct rp_span rejectors)
 
 /* Works as pools_find() for all pools whose filter accepts a message. */
 static bool pools_search(struct state *s, const struct rp_message *m, const struct rp_meta *needs,
-	bool (*fn)(struct state *s, struct pool *p, void *ctx), void *ctx)
+	pool_visitor *fn, void *ctx)
 {
+	struct filter *const *filters;
+	uint32_t count;
+
 	if (pools_find(s, NULL, needs, fn, ctx))
 		return true;
-	s->qs->key.length = 0;
-	for (uint32_t i = 0, count = filters_match(s, m); i < count; i++) {
-		if (pools_find(s, ((struct filter **)s->qs->key.data)[i], needs, fn, ctx))
+	count = filters_find(s, m, &filters);
+	for (uint32_t i = 0; i < count; i++) {
+		if (pools_find(s, filters[i], needs, fn, ctx))
 			return true;
 	}
 	return false;
@@ -356,20 +391,21 @@ static bool pools_search(struct state *s, const struct rp_message *m, const stru
 
 struct member_search {
 	struct rp_span rejectors;
-	bool needs_push; /* A consumer that pulls does not count. */
-	struct consumer *found;
+	bool is_job;
 };
 
+/* Returns true if a pool has a member that may take the message of a struct member_search. */
 static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 {
-	struct member_search *search = ctx;
+	const struct member_search *search = ctx;
 	const struct rp_list *n;
 
-	if (p->pulls && search->needs_push)
+	if (p->pulls && search->is_job)
 		return false;
 	rp_list_foreach (n, &p->members) {
-		if (!consumer_is_among(
-			    rp_list_entry(n, struct consumer, in_pool), search->rejectors))
+		const struct consumer *c = rp_list_entry(n, struct consumer, in_pool);
+
+		if (!consumer_is_among(c, search->rejectors))
 			return true;
 	}
 	return false;
@@ -378,32 +414,29 @@ static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 RP_NOINLINE bool pools_accept(struct state *s, const struct rp_message *m,
 	const struct rp_meta *needs, struct rp_span rejectors)
 {
-	struct member_search search = {rejectors, m->flags & RP_MESSAGE_JOB};
+	struct member_search search = {.rejectors = rejectors, .is_job = m->flags & RP_MESSAGE_JOB};
 
 	return pools_search(s, m, needs, has_willing_member, &search);
 }
 
-/* A pool keeps its disconnected members last, so only the first member needs a look. */
-static bool has_connected_member(struct state *s, struct pool *p, void *ctx)
+/*
+ * Stores a pool's best candidate for a requester in the pointer at `ctx`, and ends the search
+ * unless that consumer is detached. A pool keeps its attached members first.
+ */
+static bool pick_requester(struct state *s, struct pool *p, void *ctx)
 {
-	struct member_search *search = ctx;
+	struct consumer **found = ctx;
 
 	if (p->pulls || rp_list_empty(&p->members))
 		return false;
-	search->found = rp_list_entry(p->members.next, struct consumer, in_pool);
-	return search->found->state != CONSUMER_DETACHED;
+	*found = rp_list_entry(p->members.next, struct consumer, in_pool);
+	return (*found)->state != CONSUMER_DETACHED;
 }
 
 RP_NOINLINE struct consumer *pools_find_requester(struct state *s, struct rp_span key)
 {
-	struct member_search search = {0};
+	struct consumer *found = NULL;
 
-	pools_search(s, &(struct rp_message){.key = key}, NULL, has_connected_member, &search);
-	return search.found;
-}
-
-void pool_wake(struct state *s, struct pool *p)
-{
-	rp_list_remove(&p->work);
-	rp_list_push_back(&s->pools.woken, &p->work);
+	pools_search(s, &(struct rp_message){.key = key}, NULL, pick_requester, &found);
+	return found;
 }

@@ -9,21 +9,21 @@
  * group. A trie leads from a message's key to its filters, and another from a capability to a
  * filter's pools.
  *
+ * Invariants:
+ * - A filter is in the trie while it has a pool. It stays allocated while a ready list names it.
+ * - A pool's attached members come before its other members.
+ * - A pool that has no members and is not kept is on pools.woken, where a step dissolves it.
+ *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/base/directory.h>
+#include <queue/schedule/keyed.h>
 #include <queue/schedule/rank.h>
 #include <queue/base/trie.h>
 
 struct consumer;
 struct state;
-
-/** The first member of an object that rp_queues.keyed finds by its contents. */
-struct keyed {
-	struct rp_hmap_node by_key;
-	struct rp_span key; /**< Stored after the object. Begins with a struct key_head. */
-};
 
 /** The pools that have the same filter. */
 struct pool_set {
@@ -53,23 +53,25 @@ enum credit {
 /** The consumers whose settings accept the same messages. ready.c keeps the edges. */
 struct pool {
 	struct keyed keyed;
-	struct rp_list with_credit[CREDIT_NONE]; /**< The members that have credit, in turn. */
+	/** The members that have credit, by enum credit. The member served last is at the end. */
+	struct rp_list with_credit[CREDIT_NONE];
 	struct filter *filter;	 /**< NULL if the members accept every key and size. */
 	struct ranks waiting;	 /**< The edges that wait for credit, by rank. */
-	struct rp_list work;	 /**< A place on pools.woken or pools.with_spare_credit. */
+	struct rp_list work;	 /**< A place on pools.woken or .with_spare_credit, or on none. */
 	struct rp_list rejected; /**< The edges whose rejectors are all the members with credit. */
-	struct rp_list
-		*next_to_link; /**< The next place on ready.all that a new pool must look at. */
+	/** The next place on ready.all that a new pool must look at. At the end, the list's head.
+	 */
+	struct rp_list *next_to_link;
 	struct rp_list members;
-	struct rp_list edges;	/**< The edges that are not refused. */
+	struct rp_list edges;	/**< The edges that are not on `rejected`. */
 	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
 	struct vector hooks;	/**< An array of struct trie_hook, for pool_set.caps. */
 	uint64_t serial;
 	bool pulls;   /**< The members pull, and can therefore take neither jobs nor chunks. */
 	bool is_kept; /**< The pool has its group's present settings, and stays without members. */
-	uint16_t cap_bytes;
-	struct consumer_group
-		*group; /**< The group of the members, or NULL. Stale in an abandoned pool. */
+	uint16_t cap_bytes; /**< The size of the list of capabilities, which ends the key. */
+	/** The group of the members, or NULL. Stale in an abandoned pool. */
+	struct consumer_group *group;
 	/** For each priority, the pool's last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
 };
@@ -77,60 +79,42 @@ struct pool {
 struct pools {
 	struct trie *filters; /**< Leads from a key to filters. NULL if there is no filter. */
 	struct rp_list woken; /**< The pools that are new, empty or have gained credit. */
-	struct rp_list
-		with_spare_credit;  /**< The pools that may have both credit and parked edges. */
+	/** The pools that may have both credit and waiting edges. */
+	struct rp_list with_spare_credit;
 	struct rp_list new_filters; /**< The filters whose first pass has not begun. */
 	struct pool_set unfiltered;
 	uint64_t serial; /**< Orders the creation of pools and lists, and numbers the searches. */
 	uint32_t count;
 };
 
-/* ---- Objects that are found by their contents ---- */
+/** Receives a pool that a search has found. Returns true to end the search. */
+typedef bool pool_visitor(struct state *s, struct pool *p, void *ctx);
 
-enum keyed_type {
-	KEYED_FILTER,
-	KEYED_POOL,
-	KEYED_LIST,
-	KEYED_GROUP,
-};
+/** Returns true if the ready lists do not know a filter yet. `f` may be NULL. See match.h. */
+static inline bool filter_is_new(const struct filter *f)
+{
+	return f && !rp_list_empty(&f->pending);
+}
 
-/** The start of every key. Each type gives the counts its own meaning. */
-struct key_head {
-	const struct state *owner;
-	uint8_t type; /**< An enum keyed_type. */
-	uint8_t level;
-	uint16_t text_bytes;
-	uint32_t filter_count;
-};
-
-/** Starts a key in rp_queues.key. The result is valid until the next key_append(). */
-struct key_head *key_start(struct state *s, enum keyed_type type);
-
-/** Appends bytes to the key. */
-void key_append(struct state *s, const void *bytes, size_t length);
-
-/**
- * Returns the object that has the key. A missing object is created, with `size` bytes of zeros
- * apart from its first member, which is a struct keyed.
- */
-void *keyed_open(struct state *s, size_t size, bool *created);
-
-/** Returns the object that has the key, or NULL. */
-void *keyed_find(struct state *s);
-
-/** Makes an object impossible to find. */
-void keyed_hide(struct state *s, struct keyed *k);
-
-/** Frees a hidden object. */
-void keyed_free(struct state *s, struct keyed *k, size_t size);
-
-/* ---- Filters and pools ---- */
+/** Returns true if a ready list has stopped offering its messages to a pool. */
+static inline bool pool_has_inactive_edges(const struct pool *p)
+{
+	return p->waiting.root || !rp_list_empty(&p->rejected);
+}
 
 /** Prepares the pools of a zeroed state. */
 void pools_init(struct state *s);
 
 /** Appends the address of each filter that accepts a message to the key. Returns their number. */
 uint32_t filters_match(struct state *s, const struct rp_message *m);
+
+/**
+ * Finds the filters that accept a message.
+ *
+ * @param filters Receives an array that replaces the key, and is valid until the next key starts.
+ * @return The number of filters.
+ */
+uint32_t filters_find(struct state *s, const struct rp_message *m, struct filter *const **filters);
 
 /** Drops a reference to a filter. */
 void filter_release(struct state *s, struct filter *f);
@@ -139,7 +123,7 @@ void filter_release(struct state *s, struct filter *f);
 struct pool *pool_open(
 	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g);
 
-/** Moves a consumer to the pool for its settings. The consumer must not have a turn. */
+/** Moves a consumer to the pool for its settings. The consumer must have no credit. */
 void pool_join(struct consumer *c);
 
 /** Removes a consumer from its pool, if any. An empty pool is freed by a later step. */
@@ -165,7 +149,7 @@ bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta
  * @return True if `fn` has returned true.
  */
 bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
-	bool (*fn)(struct state *s, struct pool *p, void *ctx), void *ctx);
+	pool_visitor *fn, void *ctx);
 
 /** Returns true if a pool without a filter has a capability. */
 bool pools_have_capability(const struct state *s, struct rp_span name);

@@ -5,8 +5,8 @@
  * Enforces a queue's rate_limit with the generic cell rate algorithm: each delivery moves
  * `state.rate_ns` one interval ahead, and no delivery happens before that time.
  *
- * Only the shard's thread may call these functions. Apart from rate_inherit(), they require a
- * policy that has a rate_limit.
+ * Only the shard's thread may call these functions. Apart from rate_on_policy() and
+ * rate_inherit(), they require a policy that has a rate_limit.
  */
 
 #include <queue/state.h>
@@ -23,8 +23,9 @@ static inline uint64_t rate_interval_ns(const struct state *s)
 /** Returns the time at which the next delivery was or will be due. */
 static inline uint64_t rate_next_ns(const struct state *s)
 {
-	return s->rate_ns + RATE_SLACK_NS < s->qs->now_ns ? s->qs->now_ns - RATE_SLACK_NS
-							  : s->rate_ns;
+	bool is_very_late = s->rate_ns + RATE_SLACK_NS < s->qs->now_ns;
+
+	return is_very_late ? s->qs->now_ns - RATE_SLACK_NS : s->rate_ns;
 }
 
 /** Returns how many messages may be delivered now. */
@@ -41,8 +42,16 @@ static inline void rate_spend(struct state *s, uint32_t count)
 	s->rate_ns = rate_next_ns(s) + count * rate_interval_ns(s);
 }
 
-/** Makes a new dispatcher wait for one interval, because its predecessor may just have delivered.
- */
+/** Shortens the present wait to one interval of a new policy. */
+static inline void rate_on_policy(struct state *s)
+{
+	if (s->policy->rate_limit)
+		s->rate_ns = RP_MIN(s->rate_ns, s->qs->now_ns + rate_interval_ns(s));
+	else
+		s->rate_ns = 0;
+}
+
+/** Makes a new dispatcher wait for one interval, since its predecessor may just have delivered. */
 static inline void rate_inherit(struct state *s)
 {
 	if (s->policy->rate_limit)

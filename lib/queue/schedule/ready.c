@@ -2,6 +2,7 @@
 
 /* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
 
+#include <base/util/assert.h>
 #include <queue/schedule/group.h>
 #include <queue/schedule/message_group.h>
 #include <queue/schedule/pool.h>
@@ -10,257 +11,134 @@
 
 /* The number of consumers that are compared for each delivery. */
 #define CHOICE_WIDTH 8
-/* A queue keeps this many empty lists for reuse, and two more for each pool. */
+/* A queue keeps this many empty lists for reuse. */
 #define EMPTY_LISTS_MIN 16
-/* A queue may have this many edges, and four more for each pool, however full the node is. */
+#define EMPTY_LISTS_PER_POOL 2
+/* A queue may have this many edges, however full the node is. */
 #define EDGES_MIN 1024
+#define EDGES_PER_POOL 4ull
 #define EDGES_RETRY_NS (100 * RP_NS_PER_MS)
-/* However full the node is, a queue's lists may name this many filters, and 32 more per pool. */
+/* A queue's lists may name this many filters, however full the node is. */
 #define REFERENCES_MIN 8192
+#define REFERENCES_PER_POOL 32ull
 /* A message that matches no more filters than this gets a list, however full the node is. */
 #define FEW_FILTERS 16
-/* A heap of ids is weeded when the heap is this much longer than twice its messages. */
+/* A heap of ids is pruned when the heap is this much longer than twice its messages. */
 #define STALE_IDS_MIN 16
+/* The most ids that are checked for each new id. */
+#define IDS_PRUNE_STEPS 4
 /* The approximate memory of a list together with its message group and one edge. */
 #define GROUPED_LIST_BYTES 512
 
-/* Says that a pool may take the messages of a list. */
+/*
+ * Says that a pool may take the messages of a list. Its places give an edge one of three states:
+ *
+ *   state     at_list              at_pool        rank
+ *   active    ready_list.active    pool.edges     in no tree
+ *   waiting   ready_list.inactive  pool.edges     in pool.waiting
+ *   rejected  ready_list.inactive  pool.rejected  in no tree
+ *
+ * list_reactivate_edges() changes only `at_list`, so an active edge can still have its old places
+ * at the pool. The pool then merely activates the edge once more.
+ */
 struct edge {
-	/* A place in pool.waiting. The rank is never worse than that of the list's first message.
-	 */
-	struct rank rank;
-	struct rp_list at_list; /* A place on ready_list.active or ready_list.inactive. */
-	struct rp_list at_pool; /* A place on pool.edges or pool.rejected. */
+	struct rank rank; /* The rank that the list had when the edge began to wait. */
+	struct rp_list at_list;
+	struct rp_list at_pool;
 	struct ready_list *list;
 	struct pool *pool;
 };
 
-/* ---- Ranks ---- */
-
-static bool turn_before(struct turn a, struct turn b)
-{
-	return a.id != b.id ? a.id < b.id : (int32_t)(a.serial - b.serial) < 0;
-}
-
-/*
- * Compares two messages of one priority. A message joins the line when the message arrives, or at
- * the last delivery from its group if that is later.
- */
-static bool line_before(uint64_t a_id, struct turn a, uint64_t b_id, struct turn b)
-{
-	uint64_t x = RP_MAX(a_id, (uint64_t)a.id), y = RP_MAX(b_id, (uint64_t)b.id);
-
-	if (x != y)
-		return x < y;
-	return a.id == b.id && a.serial == b.serial ? a_id < b_id : turn_before(a, b);
-}
-
-/* The ranks of one class have a total order that no delivery from another list changes. */
-static unsigned rank_class(const struct rank *r)
-{
-	return 2u * r->level + r->is_grouped;
-}
-
-static bool rank_before(const struct tree_node *n, const void *key)
-{
-	const struct rank *a = RP_CONTAINER_OF(n, struct rank, node), *b = key;
-
-	if (rank_class(a) != rank_class(b))
-		return rank_class(a) < rank_class(b);
-	return a->is_grouped ? line_before(a->id, a->turn, b->id, b->turn) : a->id < b->id;
-}
-
-static bool class_before(const struct tree_node *n, const void *class)
-{
-	return rank_class(RP_CONTAINER_OF(n, struct rank, node)) < *(const unsigned *)class;
-}
-
-static unsigned rank_priority(const struct state *s, const struct rank *r)
-{
-	unsigned priority = r->level - (r->level >= LEVEL_RETURNED	 ? LEVEL_RETURNED
-					       : r->level >= LEVEL_PLAIN ? LEVEL_PLAIN
-									 : 0u);
-
-	return priority < PRIORITY_LEVELS ? priority : s->policy->priority;
-}
-
-static struct rank *rank_of(const struct tree_node *n)
-{
-	return RP_CONTAINER_OF(n, struct rank, node);
-}
-
-/* Groups leave a tree at the front and return at the back, so the two ends need no search. */
-static RP_NOINLINE void rank_join(struct ranks *t, struct rank *r)
-{
-	if (rank_before(t->ends[1], r)) {
-		tree_attach(&t->root, t->ends[1], 1, &r->node);
-		t->ends[1] = &r->node;
-	} else if (!rank_before(t->ends[0], r)) {
-		tree_attach(&t->root, t->ends[0], 0, &r->node);
-		t->ends[0] = &r->node;
-	} else {
-		tree_insert(&t->root, &r->node, rank_before, r);
-	}
-}
-
-static void rank_insert(struct ranks *t, struct rank *r)
-{
-	r->inserted = true;
-	if (t->root) {
-		rank_join(t, r);
-		return;
-	}
-	r->node = (struct tree_node){0};
-	t->root = t->ends[0] = t->ends[1] = &r->node;
-}
-
-static RP_NOINLINE void rank_leave(struct ranks *t, struct rank *r)
-{
-	for (unsigned end = 0; end < 2; end++) {
-		if (t->ends[end] == &r->node)
-			t->ends[end] = tree_inward(&r->node, end);
-	}
-	tree_remove(&t->root, &r->node);
-}
-
-static void rank_remove(struct ranks *t, struct rank *r)
-{
-	if (!r->inserted)
-		return;
-	r->inserted = false;
-	if (t->ends[0] == t->ends[1])
-		t->root = NULL;
-	else
-		rank_leave(t, r);
-}
-
-/* Returns the first rank of a tree that is not empty, from a class on, or NULL. */
-static struct rank *rank_seek(const struct ranks *t, unsigned class)
-{
-	if (rank_class(rank_of(t->ends[1])) < class)
-		return NULL;
-	if (rank_class(rank_of(t->ends[0])) >= class)
-		return rank_of(t->ends[0]);
-	return rank_of(tree_seek(t->root, class_before, &class));
-}
-
-/*
- * Returns true if a message of rank `a` is ahead of one of rank `b` and the same priority. The
- * messages without a group may be on very many lists, so their turn is kept outside the ranks.
- */
-static bool rank_is_ahead(const struct rank *a, const struct rank *b, struct turn ungrouped)
-{
-	return line_before(a->id, a->is_grouped ? a->turn : ungrouped, b->id,
-		b->is_grouped ? b->turn : ungrouped);
-}
-
-/* Returns true if waiting has raised a message above one of a higher priority. */
-static bool rank_has_aged(const struct state *s, const struct rank *low, const struct rank *high)
-{
-	uint64_t levels = rank_priority(s, high) - rank_priority(s, low);
-
-	return (int64_t)(high->born_ns - low->born_ns - levels * s->policy->priority_aging_ns) > 0;
-}
-
-/*
- * Returns the best rank among `rival`, which may be NULL, and a tree from a level on. Ageing
- * compares only the first message of each priority, so ageing never changes the order within a
- * priority.
- */
-static RP_NOINLINE struct rank *rank_search(const struct state *s, const struct turn *ungrouped,
-	const struct ranks *t, unsigned level, struct rank *rival)
-{
-	struct rank *firsts[PRIORITY_LEVELS], *best = NULL;
-	unsigned class = 2 * level, found = 0, p;
-
-	if (rival) {
-		firsts[p = rank_priority(s, rival)] = rival;
-		found = 1u << p;
-	}
-	for (struct rank *r; (r = rank_seek(t, class));) {
-		p = rank_priority(s, r);
-		if (!(found >> p & 1) || rank_is_ahead(r, firsts[p], ungrouped[p]))
-			firsts[p] = r;
-		found |= 1u << p;
-		class = rank_class(r) + 1;
-	}
-	for (; found && (!best || s->policy->priority_aging_ns); found ^= 1u << p) {
-		p = 31 - (unsigned)__builtin_clz(found);
-		if (!best || rank_has_aged(s, firsts[p], best))
-			best = firsts[p];
-	}
-	return best;
-}
-
-/* Returns the best rank from a level on, or NULL. */
-static struct rank *rank_best(
-	const struct state *s, const struct turn *ungrouped, const struct ranks *t, unsigned level)
-{
-	if (!t->root)
-		return NULL;
-	if (t->ends[0] != t->ends[1])
-		return rank_search(s, ungrouped, t, level, NULL);
-	return rank_of(t->root)->level >= level ? rank_of(t->root) : NULL;
-}
-
 /* ---- A list's key ---- */
 
-/* The filters are followed by the encoded needs, the digest of a group, and the rejectors. */
-static const struct key_head *list_head(const struct ready_list *l)
+/*
+ * A list's key consists of a struct key_head, the addresses of the filters, the encoded needs, the
+ * digest of the message group, and the rejectors. Only `ready.log` has no key.
+ */
+
+static const struct key_head *list_key(const struct ready_list *list)
 {
-	return (const struct key_head *)l->keyed.key.data;
+	return (const struct key_head *)list->keyed.key.data;
 }
 
-static struct filter *const *list_filters(const struct ready_list *l)
+static struct filter *const *list_filters(const struct ready_list *list)
 {
-	return (struct filter *const *)(list_head(l) + 1);
+	return (struct filter *const *)(list_key(list) + 1);
 }
 
-static uint32_t list_filter_count(const struct ready_list *l)
+static uint32_t list_filter_count(const struct ready_list *list)
 {
-	return list_head(l) ? list_head(l)->filter_count : 0;
+	return list_key(list) ? list_key(list)->filter_count : 0;
 }
 
-const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs)
+const struct rp_meta *ready_needs(const struct ready_list *list, struct rp_meta *needs)
 {
-	if (!list_head(l) || list_head(l)->text_bytes == 0)
+	const struct key_head *head = list_key(list);
+	const uint8_t *encoded;
+
+	if (!head || head->text_bytes == 0)
 		return NULL;
-	rp_meta_read(
-		needs, (struct rp_span){(const uint8_t *)(list_filters(l) + list_filter_count(l)),
-			       list_head(l)->text_bytes});
+	encoded = (const uint8_t *)(list_filters(list) + head->filter_count);
+	rp_meta_read(needs, (struct rp_span){encoded, head->text_bytes});
 	return needs;
 }
 
-static struct rp_span list_rejectors(const struct ready_list *l)
+/* Returns true if a consumer has rejected the messages of a list. */
+static bool list_is_rejected_by(const struct ready_list *list, const struct consumer *c)
 {
-	const struct rp_span *key = &l->keyed.key;
+	if (list->rejector_bytes == 0)
+		return false;
+	return consumer_is_among(c, keyed_tail(&list->keyed, list->rejector_bytes));
+}
 
-	return (struct rp_span){key->data + key->length - l->rejector_bytes, l->rejector_bytes};
+/* Appends the capabilities that a job needs to the key, and returns their size. */
+static uint32_t key_append_needs(struct state *s, const struct rp_meta *meta)
+{
+	struct rp_meta only_needs = *meta;
+	uint8_t bytes[RP_META_BYTES_MAX];
+	uint32_t length;
+
+	/* Jobs that differ only in their other metadata share a list. */
+	only_needs.max_bytes = 0;
+	only_needs.reply_to.length = 0;
+	length = rp_meta_write(&only_needs, bytes);
+	key_append(s, bytes, length);
+	return length;
 }
 
 /* ---- Lists ---- */
 
-static void list_init(struct state *s, struct ready_list *l, unsigned level)
+static void list_init(struct state *s, struct ready_list *list, unsigned level)
 {
-	l->rank.level = (uint8_t)level;
-	rp_list_init(&l->active);
-	rp_list_init(&l->inactive);
-	rp_list_init(&l->work);
-	rp_list_init(&l->place);
-	rp_list_push_back(&s->ready.all, &l->link);
+	list->rank.level = (uint8_t)level;
+	rp_list_init(&list->active);
+	rp_list_init(&list->inactive);
+	rp_list_init(&list->work);
+	rp_list_init(&list->place);
+	rp_list_push_back(&s->ready.all, &list->link);
 }
 
 void ready_init(struct state *s)
 {
-	struct ready *d = &s->ready;
-	struct rp_list *lists[] = {
-		&d->all, &d->unlinked, &d->reviews, &d->rejected, &d->postponed, &d->empty};
+	struct ready *ready = &s->ready;
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
-		rp_list_init(lists[i]);
-	d->next_limit_check = &d->all;
-	list_init(s, &d->log, LEVEL_PLAIN + PRIORITY_LEVELS);
-	d->log.serial = ++s->pools.serial;
+	rp_list_init(&ready->all);
+	rp_list_init(&ready->unlinked);
+	rp_list_init(&ready->reviews);
+	rp_list_init(&ready->rejected);
+	rp_list_init(&ready->postponed);
+	rp_list_init(&ready->empty);
+	ready->next_limit_check = &ready->all;
+	/* The log's messages have the priority of the policy. Each new pool links itself to them.
+	 */
+	list_init(s, &ready->log, LEVEL_PLAIN + PRIORITY_LEVELS);
+	ready->log.serial = ++s->pools.serial;
+}
+
+/* Returns true if a list has got its edges. */
+static bool list_is_linked(const struct ready_list *list)
+{
+	return list->serial != 0;
 }
 
 static struct ready_list *list_of_work(const struct rp_list *n)
@@ -268,10 +146,11 @@ static struct ready_list *list_of_work(const struct rp_list *n)
 	return rp_list_entry(n, struct ready_list, work);
 }
 
-static void list_move(struct ready_list *l, struct rp_list *to)
+/* Moves a list to the end of one of the work lists in struct ready. */
+static void list_move(struct ready_list *list, struct rp_list *to)
 {
-	rp_list_remove(&l->work);
-	rp_list_push_back(to, &l->work);
+	rp_list_remove(&list->work);
+	rp_list_push_back(to, &list->work);
 }
 
 /*
@@ -280,76 +159,97 @@ static void list_move(struct ready_list *l, struct rp_list *to)
  */
 static bool references_are_scarce(const struct state *s)
 {
-	return s->ready.reference_count > REFERENCES_MIN + 32ull * s->pools.count &&
-	       !memory_fits(&s->qs->memory, 0, false);
+	uint64_t guaranteed = REFERENCES_MIN + REFERENCES_PER_POOL * s->pools.count;
+
+	return s->ready.reference_count > guaranteed && !memory_fits(&s->qs->memory, 0, false);
+}
+
+/* Returns true if a message belongs to a message group that does not exist yet. */
+static bool needs_new_message_group(const struct state *s, const struct log_ref *r)
+{
+	struct rp_schedule schedule;
+	uint8_t flags = log_schedule(r, &schedule);
+
+	if (flags == 0 || !schedule.group_digest)
+		return false;
+	return !message_group_find(s, schedule.group_digest);
 }
 
 bool ready_has_space(struct state *s, const struct log_ref *r)
 {
-	struct rp_schedule schedule;
+	struct filter *const *filters;
 	struct rp_message m;
 
-	if (log_desc(r)->state == DESC_DELAYED && message_groups_are_scarce(s) &&
-		log_schedule(r, &schedule) && schedule.group_digest &&
-		!message_group_find(s, schedule.group_digest))
-		return false;
+	/* Very many delays can end at once, long after their messages were admitted. */
+	if (log_desc(r)->state == DESC_DELAYED && message_groups_are_scarce(s)) {
+		if (needs_new_message_group(s, r))
+			return false;
+	}
 	if (!references_are_scarce(s))
 		return true;
 	m = log_summary(r);
-	s->qs->key.length = 0;
-	return filters_match(s, &m) <= FEW_FILTERS;
+	return filters_find(s, &m, &filters) <= FEW_FILTERS;
 }
 
-/* Returns the list for a message. `e` is NULL for a message in state DESC_READY. */
+/* Returns the level of a message. `e` is NULL for a message in state DESC_READY. */
+static unsigned message_level(const struct entry *e, unsigned priority)
+{
+	/* RP_PRIORITY_DEFAULT selects the level behind those of the real priorities. */
+	unsigned offset = RP_MIN(priority, (unsigned)PRIORITY_LEVELS);
+
+	if (e && e->kind == ENTRY_JOB)
+		return LEVEL_JOB + offset;
+	if (e && e->group)
+		return LEVEL_RETURNED + offset;
+	return LEVEL_PLAIN + offset;
+}
+
+/* Finds or creates the list for a message. `e`, `needs` and `g` may each be NULL. */
 static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	const struct entry *e, const struct rp_meta *needs, unsigned priority,
 	const struct message_group *g)
 {
-	unsigned first_level = !e		      ? LEVEL_PLAIN
-			       : e->kind == ENTRY_JOB ? 0
-			       : e->group	      ? LEVEL_RETURNED
-						      : LEVEL_PLAIN;
-	unsigned level = first_level + RP_MIN(priority, (unsigned)PRIORITY_LEVELS);
+	unsigned level = message_level(e, priority);
 	uint32_t filter_count, need_bytes = 0;
-	struct ready_list *l;
+	struct ready_list *list;
 	struct key_head *head;
 	bool created;
 
-	/* A redelivery must not wait behind a first delivery, for which memory may be lacking. */
-	key_start(s, KEYED_LIST)->level = (uint8_t)(e ? level : LEVEL_COUNT + level);
+	key_start(s, KEYED_LIST);
 	filter_count = filters_match(s, m);
-	if (needs) {
-		uint8_t bytes[RP_META_BYTES_MAX];
-		struct rp_meta only_needs = *needs;
-
-		only_needs.max_bytes = only_needs.reply_to.length = 0;
-		need_bytes = rp_meta_write(&only_needs, bytes);
-		key_append(s, bytes, need_bytes);
-	}
+	if (needs)
+		need_bytes = key_append_needs(s, needs);
 	if (g)
 		key_append(s, &g->by_digest.key, sizeof(g->by_digest.key));
 	if (e)
 		key_append(s, e->rejectors.data, e->rejectors.length);
+	/* The appends may have moved the key. */
 	head = (struct key_head *)s->qs->key.data;
 	head->filter_count = filter_count;
 	head->text_bytes = (uint16_t)need_bytes;
-	l = keyed_open(s, sizeof(*l), &created);
+	/*
+	 * Messages with and without entries get different keys. A redelivery must not wait behind a
+	 * first delivery, for which memory may be lacking.
+	 */
+	head->level = (uint8_t)(e ? level : LEVEL_COUNT + level);
+
+	list = keyed_open(s, sizeof(*list), &created);
 	if (!created)
-		return l;
-	list_init(s, l, level);
-	l->rank.is_grouped = g != NULL;
-	l->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
+		return list;
+	list_init(s, list, level);
+	list->rank.is_grouped = g != NULL;
+	list->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
 	for (uint32_t i = 0; i < filter_count; i++)
-		list_filters(l)[i]->references++;
+		list_filters(list)[i]->references++;
 	s->ready.reference_count += filter_count;
-	list_move(l, &s->ready.unlinked);
+	list_move(list, &s->ready.unlinked);
 	s->ready.empty_count++;
-	return l;
+	return list;
 }
 
 static void edge_free(struct state *s, struct edge *edge)
 {
-	rank_remove(&edge->pool->waiting, &edge->rank);
+	ranks_remove(&edge->pool->waiting, &edge->rank);
 	rp_list_remove(&edge->at_list);
 	rp_list_remove(&edge->at_pool);
 	memory_free(&s->qs->memory, edge, sizeof(*edge));
@@ -362,100 +262,123 @@ static struct edge *edge_at_list(const struct rp_list *n)
 	return rp_list_entry(n, struct edge, at_list);
 }
 
-static void list_free_edges(struct state *s, struct ready_list *l)
+/*
+ * Makes a list try all its pools again. This is needed when the list's rank improves, because the
+ * older ranks of the waiting edges would hide the improvement from the pools.
+ */
+static void list_reactivate_edges(struct ready_list *list)
 {
-	rp_list_splice_back(&l->active, &l->inactive);
-	while (!rp_list_empty(&l->active))
-		edge_free(s, edge_at_list(l->active.next));
-	ready_deactivate(s, l);
+	rp_list_splice_back(&list->active, &list->inactive);
+}
+
+static void list_free_edges(struct state *s, struct ready_list *list)
+{
+	rp_list_splice_back(&list->active, &list->inactive);
+	while (!rp_list_empty(&list->active))
+		edge_free(s, edge_at_list(list->active.next));
+	ready_deactivate(s, list);
 }
 
 /*
  * A queue on disk may use the node's reserve, because lib/durable limits its index. The groups need
  * far more memory than the index entries do, and so must count towards that limit.
  */
-static void list_set_indexed(struct state *s, struct ready_list *l, bool counts_as_index)
+static void list_count_as_index(struct state *s, struct ready_list *list, bool counts)
 {
-	s->qs->group_index_bytes +=
-		(uint64_t)(counts_as_index - l->counts_as_index) * GROUPED_LIST_BYTES;
-	l->counts_as_index = counts_as_index;
+	if (counts == list->counts_as_index)
+		return;
+	if (counts)
+		s->qs->group_index_bytes += GROUPED_LIST_BYTES;
+	else
+		s->qs->group_index_bytes -= GROUPED_LIST_BYTES;
+	list->counts_as_index = counts;
 }
 
-static void list_free(struct state *s, struct ready_list *l)
+/* Frees a list. The list has messages only if the whole state is being freed. */
+static void list_free(struct state *s, struct ready_list *list)
 {
-	list_set_indexed(s, l, false);
-	list_free_edges(s, l);
-	rp_list_remove(&l->link);
-	rp_list_remove(&l->work);
-	rp_list_remove(&l->place);
-	if (l == &s->ready.log)
+	list_count_as_index(s, list, false);
+	list_free_edges(s, list);
+	rp_list_remove(&list->link);
+	rp_list_remove(&list->work);
+	rp_list_remove(&list->place);
+	if (list == &s->ready.log)
 		return;
-	s->ready.empty_count -= l->count == 0;
-	if (l->group)
-		message_group_count_ready(s, l->group, -(int)l->count);
-	vector_free(&s->qs->memory, &l->ids);
-	keyed_hide(s, &l->keyed);
-	s->ready.reference_count -= list_filter_count(l);
-	for (uint32_t i = 0; i < list_filter_count(l); i++)
-		filter_release(s, list_filters(l)[i]);
-	keyed_free(s, &l->keyed, sizeof(*l));
+	if (list->count == 0)
+		s->ready.empty_count--;
+	if (list->group)
+		message_group_count_ready(s, list->group, -(int)list->count);
+	vector_free(&s->qs->memory, &list->ids);
+	keyed_hide(s, &list->keyed);
+	s->ready.reference_count -= list_filter_count(list);
+	for (uint32_t i = 0; i < list_filter_count(list); i++)
+		filter_release(s, list_filters(list)[i]);
+	keyed_free(s, &list->keyed, sizeof(*list));
 	work_spend(s->qs, 2);
 }
 
-void ready_activate(struct state *s, struct ready_list *l)
+void ready_activate(struct state *s, struct ready_list *list)
 {
-	if (!l->rank.inserted && !rp_list_empty(&l->active))
-		rank_insert(&s->ready.due, &l->rank);
+	if (!list->rank.inserted && !rp_list_empty(&list->active))
+		ranks_insert(&s->ready.due, &list->rank);
 }
 
-void ready_deactivate(struct state *s, struct ready_list *l)
+void ready_deactivate(struct state *s, struct ready_list *list)
 {
-	rank_remove(l->starved ? &s->ready.starved : &s->ready.due, &l->rank);
-	l->starved = false;
+	struct ranks *tree = list->starved ? &s->ready.starved : &s->ready.due;
+
+	ranks_remove(tree, &list->rank);
+	list->starved = false;
 }
 
-RP_COLD void ready_starve(struct state *s, struct ready_list *l)
+RP_COLD void ready_starve(struct state *s, struct ready_list *list)
 {
-	ready_deactivate(s, l);
-	rank_insert(&s->ready.starved, &l->rank);
-	l->starved = true;
+	ready_deactivate(s, list);
+	ranks_insert(&s->ready.starved, &list->rank);
+	list->starved = true;
 }
 
 RP_COLD void ready_retry_starved(struct state *s)
 {
-	struct ready_list *l = RP_CONTAINER_OF(
-		rank_best(s, s->ready.ungrouped, &s->ready.starved, 0), struct ready_list, rank);
+	struct rank *best = ranks_best(s, s->ready.ungrouped, &s->ready.starved, LEVEL_JOB);
+	struct ready_list *list;
 
-	ready_deactivate(s, l);
-	ready_activate(s, l);
+	RP_ASSERT(best);
+	list = RP_CONTAINER_OF(best, struct ready_list, rank);
+	ready_deactivate(s, list);
+	ready_activate(s, list);
 	work_spend(s->qs, 1);
 }
 
-void ready_postpone(struct state *s, struct ready_list *l)
+void ready_postpone(struct state *s, struct ready_list *list)
 {
-	ready_deactivate(s, l);
-	list_move(l, &s->ready.postponed);
+	ready_deactivate(s, list);
+	list_move(list, &s->ready.postponed);
 }
 
 void ready_resume(struct state *s)
 {
-	for (struct rp_list *n; (n = rp_list_pop_front(&s->ready.postponed));)
-		ready_activate(s, list_of_work(n));
+	while (!rp_list_empty(&s->ready.postponed)) {
+		struct rp_list *first = rp_list_pop_front(&s->ready.postponed);
+
+		ready_activate(s, list_of_work(first));
+	}
 }
 
-void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t born_ns)
+void ready_announce(struct state *s, struct ready_list *list, uint64_t id, uint64_t born_ns)
 {
-	bool overtakes = id < l->rank.id;
+	/* A message that comes back can be older than the list's first message. */
+	bool overtakes = id < list->rank.id;
 
-	/* The ranks of the parked edges would hide a message that comes back to the front. */
 	if (overtakes)
-		rp_list_splice_back(&l->active, &l->inactive);
-	if (overtakes || l->count == 0) {
-		ready_deactivate(s, l);
-		l->rank.id = id;
-		l->rank.born_ns = born_ns;
+		list_reactivate_edges(list);
+	if (overtakes || list->count == 0) {
+		/* A rank must not change while it is in a tree. */
+		ready_deactivate(s, list);
+		list->rank.id = id;
+		list->rank.born_ns = born_ns;
 	}
-	ready_activate(s, l);
+	ready_activate(s, list);
 }
 
 static struct ready_list *list_of_place(const struct rp_list *n)
@@ -483,14 +406,15 @@ RP_COLD void ready_on_policy(struct state *s)
 	s->ready.group_limit = s->policy->group_limit;
 }
 
-static RP_COLD void list_release_next(struct state *s)
+/* Takes one step of the walk over all lists that follows a change of group_limit. */
+static RP_COLD void recheck_next_limit(struct state *s)
 {
-	struct ready_list *l = rp_list_entry(s->ready.next_limit_check, struct ready_list, link);
+	struct ready_list *list = rp_list_entry(s->ready.next_limit_check, struct ready_list, link);
 
-	s->ready.next_limit_check = l->link.next;
+	s->ready.next_limit_check = list->link.next;
 	work_spend(s->qs, 1);
-	if (l->group)
-		ready_recheck_limit(s, l->group);
+	if (list->group)
+		ready_recheck_limit(s, list->group);
 }
 
 /* ---- The ids of a list ---- */
@@ -503,124 +427,198 @@ static RP_COLD void list_release_next(struct state *s)
  * arrives, and until then the list's rank has the only id.
  */
 
-static uint64_t *ids_of(const struct ready_list *l)
+static uint64_t *ids_of(const struct ready_list *list)
 {
-	return (uint64_t *)l->ids.data;
+	return (uint64_t *)list->ids.data;
 }
 
-static size_t ids_length(const struct ready_list *l)
+static size_t ids_length(const struct ready_list *list)
 {
-	return l->ids.length / sizeof(uint64_t);
+	return list->ids.length / sizeof(uint64_t);
 }
 
-/* Fills the hole at position `at` with an id. */
-static void ids_place(struct ready_list *l, size_t at, uint64_t id)
+/* Fills the hole at position `at` with an id, which rises or sinks to its place. */
+static void ids_place(struct ready_list *list, size_t at, uint64_t id)
 {
-	uint64_t *ids = ids_of(l);
+	uint64_t *ids = ids_of(list);
+	size_t length = ids_length(list);
 
-	for (; at > 0 && ids[(at - 1) / 2] > id; at = (at - 1) / 2)
-		ids[at] = ids[(at - 1) / 2];
-	for (size_t child; (child = 2 * at + 1) < ids_length(l); at = child) {
-		child += child + 1 < ids_length(l) && ids[child + 1] < ids[child];
+	while (at > 0) {
+		size_t parent = (at - 1) / 2;
+
+		if (ids[parent] <= id)
+			break;
+		ids[at] = ids[parent];
+		at = parent;
+	}
+	while (2 * at + 1 < length) {
+		size_t child = 2 * at + 1;
+
+		if (child + 1 < length && ids[child + 1] < ids[child])
+			child++;
 		if (ids[child] >= id)
 			break;
 		ids[at] = ids[child];
+		at = child;
 	}
 	ids[at] = id;
 }
 
 /* Adds an id to a list that has a message. The list's rank must not reflect the new id yet. */
-static void ids_push(struct state *s, struct ready_list *l, uint64_t id)
+static void ids_push(struct state *s, struct ready_list *list, uint64_t id)
 {
-	if (ids_length(l) == 0)
-		*(uint64_t *)vector_append(&s->qs->memory, &l->ids, sizeof(id)) = l->rank.id;
-	vector_append(&s->qs->memory, &l->ids, sizeof(id));
-	ids_place(l, ids_length(l) - 1, id);
-	vector_trim(&s->qs->memory, &l->ids);
+	struct memory *memory = &s->qs->memory;
+
+	/* This is the second message, so the first one enters the heap too. */
+	if (ids_length(list) == 0) {
+		vector_append(memory, &list->ids, sizeof(id));
+		ids_of(list)[0] = list->rank.id;
+	}
+	vector_append(memory, &list->ids, sizeof(id));
+	ids_place(list, ids_length(list) - 1, id);
+	vector_trim(memory, &list->ids);
 }
 
-/* Finds the message at a position of the heap. A stale id is removed instead. */
-static bool ids_check(struct state *s, struct ready_list *l, size_t at, struct log_ref *r)
+/* Finds the message at a position of the heap. Returns false if the id there is stale. */
+static bool ids_find(struct state *s, const struct ready_list *list, size_t at, struct log_ref *r)
 {
-	if (log_find(&s->backlog.log, ids_of(l)[at], r) &&
-		(log_desc(r)->state == DESC_ENTRY ? ((struct entry *)log_desc(r)->owner)->list
-						  : log_desc(r)->owner) == l)
-		return true;
-	l->ids.length -= sizeof(uint64_t);
-	if (at < ids_length(l))
-		ids_place(l, at, ids_of(l)[ids_length(l)]);
-	vector_trim(&s->qs->memory, &l->ids);
+	const struct entry *e;
+
+	if (!log_find(&s->backlog.log, ids_of(list)[at], r))
+		return false;
+	e = desc_entry(log_desc(r));
+	return e ? e->list == list : log_desc(r)->owner == list;
+}
+
+/* Removes the id at a position of the heap. The last id fills the hole. */
+static void ids_remove(struct state *s, struct ready_list *list, size_t at)
+{
+	size_t last = ids_length(list) - 1;
+
+	list->ids.length -= sizeof(uint64_t);
+	if (at < last)
+		ids_place(list, at, ids_of(list)[last]);
+	vector_trim(&s->qs->memory, &list->ids);
 	work_spend(s->qs, 1);
-	return false;
 }
 
 /* Removes stale ids faster than new ids arrive, a few at a time. */
-static void ids_weed(struct state *s, struct ready_list *l)
+static void ids_prune(struct state *s, struct ready_list *list)
 {
 	struct log_ref r;
 
-	for (unsigned i = 0; i < 4 && ids_length(l) > 2ull * l->count + STALE_IDS_MIN; i++) {
-		l->prune_position = l->prune_position > 0 && l->prune_position <= ids_length(l)
-					    ? l->prune_position - 1
-					    : (uint32_t)ids_length(l) - 1;
-		ids_check(s, l, l->prune_position, &r);
+	for (unsigned i = 0; i < IDS_PRUNE_STEPS; i++) {
+		if (ids_length(list) <= 2ull * list->count + STALE_IDS_MIN)
+			return;
+		/* The position cycles backwards through the heap, which may have shrunk. */
+		if (list->prune_position == 0 || list->prune_position > ids_length(list))
+			list->prune_position = (uint32_t)ids_length(list);
+		list->prune_position--;
+		if (!ids_find(s, list, list->prune_position, &r))
+			ids_remove(s, list, list->prune_position);
 	}
 }
 
-RP_NOINLINE bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r)
+RP_NOINLINE bool ready_head(struct state *s, struct ready_list *list, struct log_ref *r)
 {
-	if (ids_length(l) == 0)
-		return l->count > 0 && log_find(&s->backlog.log, l->rank.id, r);
-	while (l->count > 0) {
-		if (ids_check(s, l, 0, r))
-			return true;
+	if (list->count == 0)
+		return false;
+	if (ids_length(list) == 0)
+		return log_find(&s->backlog.log, list->rank.id, r);
+	while (!ids_find(s, list, 0, r)) {
+		ids_remove(s, list, 0);
 		if (!work_is_left(s->qs))
-			break;
+			return false;
 	}
-	return false;
+	return true;
 }
 
-/* Counts a message that joins or leaves a list. The groups report these counts. */
-static void count_listed(struct state *s, const struct ready_list *l, int delta)
+/* ---- Messages that join and leave lists ---- */
+
+/* Counts a message that joins or leaves a list. Consumer groups report these counts. */
+static void count_listed(struct state *s, const struct ready_list *list, int delta)
 {
+	bool is_plain = list->rank.level >= LEVEL_PLAIN && list->rank.level < LEVEL_RETURNED;
+
 	s->ready.listed_count += (uint32_t)delta;
-	if (l->rank.level < LEVEL_PLAIN || l->rank.level >= LEVEL_RETURNED) {
+	if (!is_plain) {
 		s->ready.non_plain_count += (uint32_t)delta;
 		return;
 	}
-	for (uint32_t i = list_filter_count(l); i-- > 0;)
-		list_filters(l)[i]->plain_count += (uint32_t)delta;
+	for (uint32_t i = 0, count = list_filter_count(list); i < count; i++)
+		list_filters(list)[i]->plain_count += (uint32_t)delta;
 }
 
-/* Counts that a message has left a list. */
-static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *l)
+/* Keeps a list that has lost its last message for reuse, together with its edges. */
+static void list_vacate(struct state *s, struct ready_list *list)
 {
-	struct message_group *g = l->group;
+	list->ids.length = 0;
+	if (list->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
+		vector_free(&s->qs->memory, &list->ids);
+	ready_deactivate(s, list);
+	list_count_as_index(s, list, false);
+	list->group = NULL;
+	rp_list_remove(&list->place);
+	rp_list_push_back(&s->ready.empty, &list->place);
+	s->ready.empty_count++;
+}
 
-	count_listed(s, l, -1);
-	if (--l->count == 0) {
-		l->ids.length = 0;
-		if (l->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
-			vector_free(&s->qs->memory, &l->ids);
-		ready_deactivate(s, l);
-		list_set_indexed(s, l, false);
-		l->group = NULL;
-		rp_list_remove(&l->place);
-		rp_list_push_back(&s->ready.empty, &l->place);
-		s->ready.empty_count++;
-	}
+/* Prepares an empty list for a message of the group `g`, which may be NULL. */
+static void list_occupy(struct state *s, struct ready_list *list, struct message_group *g)
+{
+	rp_list_unlink(&list->place);
+	s->ready.empty_count--;
+	/* Consumers may have left while the list was empty. list_link() covers a new list. */
+	if (list->rejector_bytes > 0 && list_is_linked(list))
+		list_move(list, &s->ready.reviews);
 	if (!g)
 		return;
-	/* Another list may have been held for this message. */
+	list_count_as_index(s, list, s->backlog.log.pager != NULL);
+	list->group = g;
+	rp_list_push_back(&g->lists, &list->place);
+	/* A message that comes back must not win its group another turn. */
+	ready_deactivate(s, list);
+	if (turn_before(list->rank.turn, g->turn))
+		list->rank.turn = g->turn;
+}
+
+/* Counts that a message has left a list. Its id becomes stale, and its group may be freed. */
+static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *list)
+{
+	struct message_group *g = list->group;
+
+	RP_ASSERT(list->count > 0);
+	count_listed(s, list, -1);
+	list->count--;
+	if (list->count == 0)
+		list_vacate(s, list);
+	if (!g)
+		return;
+	/* Under a strict order, another list may have waited for this message. */
 	ready_recheck_limit(s, g);
 	message_group_count_ready(s, g, -1);
 }
 
-RP_NOINLINE void ready_unlist_desc(struct state *s, struct log_desc *slot)
+/* Counts that the message `r` has joined a list. */
+static void list_grow(
+	struct state *s, struct ready_list *list, const struct log_ref *r, struct message_group *g)
 {
-	s->ready.scheduled_count -= slot->is_scheduled;
-	list_shrink(s, slot->owner);
-	slot->owner = NULL;
+	if (list->count == 0)
+		list_occupy(s, list, g);
+	else
+		ids_push(s, list, log_id(r));
+	ready_announce(s, list, log_id(r), log_desc(r)->born_ns);
+	list->count++;
+	count_listed(s, list, 1);
+	ids_prune(s, list);
+}
+
+RP_NOINLINE void ready_unlist_desc(struct state *s, struct log_desc *desc)
+{
+	if (desc->is_scheduled)
+		s->ready.scheduled_count--;
+	list_shrink(s, desc->owner);
+	desc->owner = NULL;
 }
 
 void ready_remove_entry(struct entry *e)
@@ -629,59 +627,45 @@ void ready_remove_entry(struct entry *e)
 	e->list = NULL;
 }
 
-/* Prepares an empty list for a message of the group `g`, which may be NULL. */
-static void list_occupy(struct state *s, struct ready_list *l, struct message_group *g)
-{
-	rp_list_unlink(&l->place);
-	s->ready.empty_count--;
-	if (l->rejector_bytes > 0 && l->serial)
-		list_move(l, &s->ready.reviews);
-	if (!g)
-		return;
-	list_set_indexed(s, l, s->backlog.log.pager != NULL);
-	l->group = g;
-	rp_list_push_back(&g->lists, &l->place);
-	/* A message that comes back must not win its group another turn. */
-	ready_deactivate(s, l);
-	if (turn_before(l->rank.turn, g->turn))
-		l->rank.turn = g->turn;
-}
-
 RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs)
 {
-	struct log_desc *slot = log_desc(r);
-	struct entry *e = slot->state == DESC_ENTRY ? slot->owner : NULL;
-	struct ready_list *l, *old = e ? e->list : slot->owner;
-	struct rp_schedule schedule = {.priority = e ? e->priority : RP_PRIORITY_DEFAULT};
-	struct message_group *g = e ? e->message_group : NULL;
+	struct log_desc *desc = log_desc(r);
+	struct entry *e = desc_entry(desc);
+	struct ready_list *old = e ? e->list : desc->owner;
 	struct rp_message m = log_summary(r);
+	unsigned priority = RP_PRIORITY_DEFAULT;
+	struct message_group *g = NULL;
+	struct ready_list *list;
 
-	if (!e && slot->is_scheduled) {
+	RP_ASSERT(e ? e->state == ENTRY_READY : desc->state == DESC_READY);
+	if (e) {
+		priority = e->priority;
+		g = e->message_group;
+	} else if (desc->is_scheduled) {
+		struct rp_schedule schedule = {.priority = RP_PRIORITY_DEFAULT};
+
 		log_schedule(r, &schedule);
+		priority = schedule.priority;
 		g = message_group_open(s, &schedule);
-		s->ready.scheduled_count += !old;
+		if (!old)
+			s->ready.scheduled_count++;
 		work_spend(s->qs, 4);
 	}
-	l = list_open(s, &m, e, needs, schedule.priority, g);
+	list = list_open(s, &m, e, needs, priority, g);
 	work_spend(s->qs, 3);
-	if (l == old)
+	if (list == old)
 		return;
+
+	/* The new list is counted first, since the group would be freed without any message. */
 	if (g)
 		message_group_count_ready(s, g, 1);
 	if (old)
 		list_shrink(s, old);
 	if (e)
-		e->list = l;
+		e->list = list;
 	else
-		slot->owner = l;
-	if (l->count == 0)
-		list_occupy(s, l, g);
-	else
-		ids_push(s, l, log_id(r));
-	ready_announce(s, l, log_id(r), slot->born_ns);
-	l->count++;
-	count_listed(s, l, 1);
-	ids_weed(s, l);
+		desc->owner = list;
+	list_grow(s, list, r, g);
 }
 
 /* ---- Edges ---- */
@@ -692,57 +676,65 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
  */
 static bool edges_are_scarce(const struct state *s)
 {
-	return s->ready.edge_count > EDGES_MIN + 4ull * s->pools.count &&
-	       !memory_fits(&s->qs->memory, 0, false);
+	uint64_t guaranteed = EDGES_MIN + EDGES_PER_POOL * s->pools.count;
+
+	return s->ready.edge_count > guaranteed && !memory_fits(&s->qs->memory, 0, false);
 }
 
-static bool edge_new(struct state *s, struct pool *p, void *list)
+/* Connects a list to a pool with an active edge. */
+static void edge_new(struct state *s, struct pool *p, struct ready_list *list)
 {
 	struct edge *edge = memory_alloc(&s->qs->memory, sizeof(*edge));
-	struct ready_list *l = list;
 
-	*edge = (struct edge){.list = l, .pool = p};
-	rp_list_push_back(&l->active, &edge->at_list);
+	*edge = (struct edge){.list = list, .pool = p};
+	rp_list_push_back(&list->active, &edge->at_list);
 	rp_list_push_back(&p->edges, &edge->at_pool);
 	s->ready.edge_count++;
-	ready_activate(s, l);
+	ready_activate(s, list);
 	work_spend(s->qs, 1);
+}
+
+/* A pool_visitor that connects every pool to the list at `ctx`. */
+static bool link_found_pool(struct state *s, struct pool *p, void *ctx)
+{
+	edge_new(s, p, ctx);
 	return false;
 }
 
-/* Hides an active edge from its list. */
+/* Hides an active edge from its list, and removes any old rank from the pool. */
 static void edge_hide(struct edge *edge)
 {
 	rp_list_remove(&edge->at_list);
 	rp_list_push_back(&edge->list->inactive, &edge->at_list);
-	rank_remove(&edge->pool->waiting, &edge->rank);
+	ranks_remove(&edge->pool->waiting, &edge->rank);
 }
 
-/* Parks an edge until its pool has credit for the list. */
-static void edge_park(struct edge *edge)
+/* Makes an active edge wait until its pool has credit for the list. */
+static void edge_wait(struct edge *edge)
 {
 	edge_hide(edge);
 	edge->rank = edge->list->rank;
-	rank_insert(&edge->pool->waiting, &edge->rank);
+	ranks_insert(&edge->pool->waiting, &edge->rank);
 }
 
 static void edge_activate(struct state *s, struct edge *edge)
 {
-	rank_remove(&edge->pool->waiting, &edge->rank);
+	ranks_remove(&edge->pool->waiting, &edge->rank);
 	rp_list_remove(&edge->at_list);
 	rp_list_push_back(&edge->list->active, &edge->at_list);
 	ready_activate(s, edge->list);
 	work_spend(s->qs, 1);
 }
 
+/* Moves an edge to pool.edges or pool.rejected. */
 static void edge_move(struct edge *edge, struct rp_list *to)
 {
 	rp_list_remove(&edge->at_pool);
 	rp_list_push_back(to, &edge->at_pool);
 }
 
-/* Parks an edge whose messages every consumer of the pool that has credit has rejected. */
-static RP_COLD void edge_refuse(struct edge *edge)
+/* Sets an edge aside because all members with credit have rejected the messages of its list. */
+static RP_COLD void edge_reject(struct edge *edge)
 {
 	edge_hide(edge);
 	edge_move(edge, &edge->pool->rejected);
@@ -754,54 +746,69 @@ static struct edge *edge_at_pool(const struct rp_list *n)
 }
 
 /* Connects a new list to the pools that exist. */
-static RP_NOINLINE void list_link(struct state *s, struct ready_list *l)
+static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
 {
 	struct rp_meta meta;
-	const struct rp_meta *needs = ready_needs(l, &meta);
+	const struct rp_meta *needs = ready_needs(list, &meta);
 
-	pools_find(s, NULL, needs, edge_new, l);
-	for (uint32_t i = 0; i < list_filter_count(l); i++)
-		pools_find(s, list_filters(l)[i], needs, edge_new, l);
-	l->serial = ++s->pools.serial;
-	rp_list_unlink(&l->work);
-	if (l->rejector_bytes > 0)
-		list_move(l, &s->ready.reviews);
-	work_spend(s->qs, 2 + list_filter_count(l));
+	pools_find(s, NULL, needs, link_found_pool, list);
+	for (uint32_t i = 0; i < list_filter_count(list); i++)
+		pools_find(s, list_filters(list)[i], needs, link_found_pool, list);
+	list->serial = ++s->pools.serial;
+	rp_list_unlink(&list->work);
+	if (list->rejector_bytes > 0)
+		list_move(list, &s->ready.reviews);
+	work_spend(s->qs, 2 + list_filter_count(list));
+}
+
+/* Returns true if a filter accepts the messages of a list. */
+static bool list_has_filter(const struct ready_list *list, const struct filter *f)
+{
+	for (uint32_t i = 0; i < list_filter_count(list); i++) {
+		if (list_filters(list)[i] == f)
+			return true;
+	}
+	return false;
 }
 
 /* Returns true if a pool's filter and capabilities accept the messages of a list. */
-static bool pool_takes(struct state *s, const struct pool *p, const struct ready_list *l)
+static bool pool_takes(struct state *s, const struct pool *p, const struct ready_list *list)
 {
-	bool accepted = !p->filter;
 	struct rp_meta meta;
 
-	for (uint32_t i = 0; !accepted && i < list_filter_count(l); i++)
-		accepted = list_filters(l)[i] == p->filter;
-	return accepted && pool_is_capable(s, p, ready_needs(l, &meta));
+	if (p->filter && !list_has_filter(list, p->filter))
+		return false;
+	return pool_is_capable(s, p, ready_needs(list, &meta));
 }
 
-/* Connects a new pool to the next list, if that list was linked before the pool existed. */
+/* Takes one step of a new pool's walk over all lists, and connects the pool to that list. */
 static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
 {
-	struct ready_list *l = rp_list_entry(p->next_to_link, struct ready_list, link);
+	struct ready_list *list = rp_list_entry(p->next_to_link, struct ready_list, link);
 
-	p->next_to_link = l->link.next;
-	work_spend(s->qs, 1 + list_filter_count(l) / 16);
-	if (l->serial == 0 || l->serial > p->serial || !pool_takes(s, p, l))
+	p->next_to_link = list->link.next;
+	work_spend(s->qs, 1 + list_filter_count(list) / 16);
+	/* list_link() will find the pool, or has found it. */
+	if (!list_is_linked(list) || list->serial > p->serial)
 		return;
-	if (l == &s->ready.log || !edges_are_scarce(s)) {
-		edge_new(s, p, l);
+	if (!pool_takes(s, p, list))
+		return;
+	if (list == &s->ready.log || !edges_are_scarce(s)) {
+		edge_new(s, p, list);
 		return;
 	}
-	list_free_edges(s, l);
-	l->serial = 0;
-	list_move(l, &s->ready.unlinked);
+	/* A list has either all its edges or none, so this list waits to be linked again. */
+	list_free_edges(s, list);
+	list->serial = 0;
+	list_move(list, &s->ready.unlinked);
 }
 
 /* Removes the next edge of a pool without members, or else the pool. */
 static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 {
-	if (!rp_list_empty(&p->sibling))
+	bool is_retired = rp_list_empty(&p->sibling);
+
+	if (!is_retired)
 		pool_retire(s, p);
 	/* Without filters, nothing is matched, and the log serves the plain messages again. */
 	if (!s->pools.filters)
@@ -816,22 +823,28 @@ static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 /* Returns the lowest level that a consumer of the pool can take now, or LEVEL_COUNT. */
 static unsigned pool_level(const struct pool *p)
 {
+	unsigned level;
+
 	/* The ready lists do not know a filter before its first pass has ended. */
-	if (p->filter && !rp_list_empty(&p->filter->pending))
+	if (filter_is_new(p->filter))
 		return LEVEL_COUNT;
 	if (!rp_list_empty(&p->with_credit[CREDIT_ANY]))
-		return p->group ? group_level(p->group) : 0;
-	if (rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
+		level = LEVEL_JOB;
+	else if (!rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
+		level = LEVEL_PLAIN;
+	else
 		return LEVEL_COUNT;
-	return p->group ? RP_MAX(group_level(p->group), (unsigned)LEVEL_PLAIN) : LEVEL_PLAIN;
+	return p->group ? RP_MAX(level, group_level(p->group)) : level;
 }
 
-/* Returns the best parked edge for which a pool has credit, or NULL. */
+/* Returns the best waiting edge for which a pool has credit, or NULL. */
 static struct edge *pool_best_edge(const struct state *s, const struct pool *p)
 {
-	struct rank *best =
-		p->waiting.root ? rank_best(s, p->ungrouped, &p->waiting, pool_level(p)) : NULL;
+	struct rank *best;
 
+	if (!p->waiting.root)
+		return NULL;
+	best = ranks_best(s, p->ungrouped, &p->waiting, pool_level(p));
 	return best ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }
 
@@ -853,6 +866,7 @@ static struct pool *pool_of_work(const struct rp_list *n)
 	return rp_list_entry(n, struct pool, work);
 }
 
+/* Does one piece of work for a woken pool. The pool stays on pools.woken until the last piece. */
 static void pool_step(struct state *s, struct pool *p)
 {
 	if (p->next_to_link != &s->ready.all) {
@@ -860,11 +874,29 @@ static void pool_step(struct state *s, struct pool *p)
 	} else if (rp_list_empty(&p->members) && !p->is_kept) {
 		pool_dissolve_next(s, p);
 	} else if (!rp_list_empty(&p->rejected)) {
-		edge_activate(s, edge_at_pool(p->rejected.next));
-		edge_move(edge_at_pool(p->rejected.next), &p->edges);
+		/* The member that has gained credit may not be among the rejectors. */
+		struct edge *edge = edge_at_pool(p->rejected.next);
+
+		edge_activate(s, edge);
+		edge_move(edge, &p->edges);
 	} else {
 		pool_advance(s, p);
 	}
+}
+
+/* ---- Housekeeping before each delivery ---- */
+
+/* Returns true if the oldest empty list should be freed. */
+static bool has_surplus_list(const struct state *s)
+{
+	const struct ready *ready = &s->ready;
+
+	if (ready->empty_count == 0)
+		return false;
+	if (ready->empty_count > EMPTY_LISTS_MIN + EMPTY_LISTS_PER_POOL * s->pools.count)
+		return true;
+	/* Other lists wait for the memory of the empty list's edges or filters. */
+	return !rp_list_empty(&ready->unlinked) || references_are_scarce(s);
 }
 
 static RP_NOINLINE void list_evict(struct state *s)
@@ -872,28 +904,27 @@ static RP_NOINLINE void list_evict(struct state *s)
 	list_free(s, list_of_place(s->ready.empty.next));
 }
 
-/*
- * The order matters: a pool that has lost its members must still meet the new lists, and no list
- * may be evicted during a pass over all lists.
- */
 bool ready_prepare(struct state *s)
 {
-	struct ready *d = &s->ready;
+	struct ready *ready = &s->ready;
 
+	/*
+	 * The order of the branches matters. A pool that has lost its members must still meet the
+	 * new lists, and no list may be evicted while a walk over all lists has its cursor there.
+	 */
 	while (work_is_left(s->qs)) {
-		bool waiting = !rp_list_empty(&d->unlinked);
+		bool has_unlinked = !rp_list_empty(&ready->unlinked);
 
-		if (waiting && !edges_are_scarce(s)) {
-			list_link(s, list_of_work(d->unlinked.next));
+		if (has_unlinked && !edges_are_scarce(s)) {
+			list_link(s, list_of_work(ready->unlinked.next));
 		} else if (!rp_list_empty(&s->pools.woken)) {
 			pool_step(s, pool_of_work(s->pools.woken.next));
-		} else if (d->next_limit_check != &d->all) {
-			list_release_next(s);
-		} else if (d->empty_count > EMPTY_LISTS_MIN + 2 * s->pools.count ||
-			   (d->empty_count > 0 && (waiting || references_are_scarce(s)))) {
+		} else if (ready->next_limit_check != &ready->all) {
+			recheck_next_limit(s);
+		} else if (has_surplus_list(s)) {
 			list_evict(s);
 		} else {
-			if (waiting)
+			if (has_unlinked)
 				queue_wake_by(s->qs, s->queue, s->qs->now_ns + EDGES_RETRY_NS);
 			return true;
 		}
@@ -903,13 +934,20 @@ bool ready_prepare(struct state *s)
 
 RP_COLD bool ready_fini(struct state *s)
 {
-	struct ready *d = &s->ready;
-
-	while (!rp_list_empty(&d->all) && work_take(s->qs, 2))
-		list_free(s, rp_list_entry(d->all.next, struct ready_list, link));
-	while (!rp_list_empty(&s->pools.woken) && work_take(s->qs, 8))
+	while (!rp_list_empty(&s->ready.all)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 2);
+		list_free(s, rp_list_entry(s->ready.all.next, struct ready_list, link));
+	}
+	/* Every pool was woken when it lost its last member or its group. */
+	while (!rp_list_empty(&s->pools.woken)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 8);
 		pool_dissolve_next(s, pool_of_work(s->pools.woken.next));
-	return rp_list_empty(&d->all) && rp_list_empty(&s->pools.woken);
+	}
+	return true;
 }
 
 /* ---- Reviews ---- */
@@ -924,154 +962,136 @@ struct ready_list *ready_next_review(const struct state *s)
 	return rp_list_empty(&s->ready.reviews) ? NULL : list_of_work(s->ready.reviews.next);
 }
 
-void ready_end_review(struct state *s, struct ready_list *l)
+void ready_end_review(struct state *s, struct ready_list *list)
 {
-	rp_list_unlink(&l->work);
-	if (l->rejector_bytes > 0 && l->count > 0)
-		list_move(l, &s->ready.rejected);
+	rp_list_unlink(&list->work);
+	if (list->rejector_bytes > 0 && list->count > 0)
+		list_move(list, &s->ready.rejected);
 }
 
-/* ---- The choice ---- */
+/* ---- The next list ---- */
 
 struct ready_list *ready_next(struct state *s)
 {
+	struct rp_list *spare = &s->pools.with_spare_credit;
 	struct rank *best;
 
-	while (!s->ready.due.root && !rp_list_empty(&s->pools.with_spare_credit))
-		pool_advance(s, pool_of_work(s->pools.with_spare_credit.next));
-	best = rank_best(s, s->ready.ungrouped, &s->ready.due, 0);
+	/* When no list is due, the pools that have credit left activate their next edges. */
+	while (!s->ready.due.root && !rp_list_empty(spare))
+		pool_advance(s, pool_of_work(spare->next));
+	best = ranks_best(s, s->ready.ungrouped, &s->ready.due, LEVEL_JOB);
 	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
 }
 
-/* The consumers that have been compared for one delivery. */
-struct choice {
-	struct consumer *consumer;
-	struct edge *edge;
-	unsigned count;
-};
-
-/* Prefers the consumer with the fewest unacked messages, and then a local consumer. */
-static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
+bool ready_confirm(struct state *s, struct ready_list *list, const struct log_ref *head)
 {
-	const struct ready_list *l = edge->list;
-	unsigned last = l->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
-	const struct rp_list *n;
+	bool keeps_place = list->rank.id == log_id(head) || rank_is_alone(&list->rank);
 
-	for (unsigned credit = 0; credit <= last; credit++) {
-		rp_list_foreach (n, &edge->pool->with_credit[credit]) {
-			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
-			const struct consumer *best = choice->consumer;
-
-			if (l->rejector_bytes > 0 && consumer_is_among(c, list_rejectors(l))) {
-				work_spend(s->qs, 1 + l->rejector_bytes / 256);
-				continue;
-			}
-			if (!best || c->unacked < best->unacked ||
-				(c->unacked == best->unacked && c->node == s->qs->config.node &&
-					best->node != c->node)) {
-				choice->consumer = c;
-				choice->edge = edge;
-			}
-			if (++choice->count == CHOICE_WIDTH)
-				return;
-		}
-	}
-}
-
-bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *head)
-{
-	const struct tree_node *node = &l->rank.node;
-	bool stays =
-		l->rank.id == log_id(head) || (!node->parent && !node->child[0] && !node->child[1]);
-
-	if (!stays)
-		ready_deactivate(s, l);
-	l->rank.id = log_id(head);
-	l->rank.born_ns = log_desc(head)->born_ns;
-	if (!stays)
-		ready_activate(s, l);
-	return stays;
+	if (!keeps_place)
+		ready_deactivate(s, list);
+	list->rank.id = log_id(head);
+	list->rank.born_ns = log_desc(head)->born_ns;
+	if (!keeps_place)
+		ready_activate(s, list);
+	return keeps_place;
 }
 
 /* ---- The lists of one message group ---- */
 
+/* Returns true if two lists of one group have the same priority, and so must keep their order. */
 static bool lists_are_siblings(
 	const struct state *s, const struct ready_list *a, const struct ready_list *b)
 {
 	return a != b && rank_priority(s, &a->rank) == rank_priority(s, &b->rank);
 }
 
-bool ready_is_limited(const struct state *s, const struct ready_list *l)
+bool ready_is_limited(const struct state *s, const struct ready_list *list)
 {
-	return l->group &&
-	       (message_group_is_full(s, l->group) ||
-		       (l->group->is_limited && !l->rank.inserted && !rp_list_empty(&l->active)));
+	if (!list->group)
+		return false;
+	if (message_group_is_full(s, list->group))
+		return true;
+	/* The list would be due, but waits for an older message on another list of the group. */
+	return list->group->is_limited && !list->rank.inserted && !rp_list_empty(&list->active);
+}
+
+/* Keeps a list from being due until ready_recheck_limit(). */
+static void list_stop_for_limit(struct state *s, struct ready_list *list)
+{
+	list->group->is_limited = true;
+	ready_deactivate(s, list);
 }
 
 /*
- * Holds a due list of a group if group_limit forbids a delivery from the list. Returns true if the
- * list cannot be served now.
+ * Applies group_limit to a due list of a group. Returns true if the list may be served now.
+ * Otherwise the list is stopped, or stays due if only the work budget has run out.
  */
-static RP_NOINLINE bool list_hold(struct state *s, struct ready_list *l)
+static RP_NOINLINE bool list_enforce_limit(struct state *s, struct ready_list *list)
 {
-	struct message_group *g = l->group;
-	bool holds = message_group_is_full(s, g);
+	const struct rp_list *n;
 
+	if (message_group_is_full(s, list->group)) {
+		list_stop_for_limit(s, list);
+		return false;
+	}
+	if (s->policy->group_limit != 1)
+		return true;
 	/* A strict order also makes a message wait for an older one that no consumer can take. */
-	for (const struct rp_list *n = g->lists.next;
-		!holds && s->policy->group_limit == 1 && n != &g->lists; n = n->next) {
+	rp_list_foreach (n, &list->group->lists) {
 		struct ready_list *other = list_of_place(n);
 		struct log_ref r;
 
 		work_spend(s->qs, 1);
-		if (!lists_are_siblings(s, l, other) || other->rank.id > l->rank.id)
+		if (!lists_are_siblings(s, list, other) || other->rank.id > list->rank.id)
 			continue;
+		/* The other rank may be out of date, so the list's real first message decides. */
 		if (!ready_head(s, other, &r))
-			return true;
-		holds = log_id(&r) < l->rank.id;
-		/* The held lists would otherwise keep the edges for which that list waits. */
-		if (holds && !other->serial)
+			return false;
+		if (log_id(&r) >= list->rank.id)
+			continue;
+		/* The stopped lists would otherwise keep the edges for which that list waits. */
+		if (!list_is_linked(other))
 			list_link(s, other);
+		list_stop_for_limit(s, list);
+		return false;
 	}
-	if (holds) {
-		g->is_limited = true;
-		ready_deactivate(s, l);
-	}
-	return holds;
+	return true;
 }
 
 /*
  * Returns a list of the same group that may have an older message for the pool `p`, but a later
- * turn than `l`, or NULL. Turns differ after a delivery to a pool that takes only some of the
+ * turn than `list`, or NULL. Turns differ after a delivery to a pool that takes only some of the
  * lists.
  */
 static RP_NOINLINE struct ready_list *list_overtaken(
-	struct state *s, const struct ready_list *l, const struct pool *p)
+	struct state *s, const struct ready_list *list, const struct pool *p)
 {
 	const struct rp_list *n;
 
-	rp_list_foreach (n, &l->group->lists) {
+	rp_list_foreach (n, &list->group->lists) {
 		struct ready_list *other = list_of_place(n);
 
 		work_spend(s->qs, 1);
-		if (other->rank.id < l->rank.id && lists_are_siblings(s, l, other) &&
-			turn_before(l->rank.turn, other->rank.turn) && pool_takes(s, p, other))
+		if (other->rank.id >= list->rank.id || !lists_are_siblings(s, list, other))
+			continue;
+		if (turn_before(list->rank.turn, other->rank.turn) && pool_takes(s, p, other))
 			return other;
 	}
 	return NULL;
 }
 
-static void list_set_turn(struct state *s, struct ready_list *l, struct turn turn)
+/* Changes the turn of a list, and moves the list to its new place among the due lists. */
+static void list_set_turn(struct state *s, struct ready_list *list, struct turn turn)
 {
-	bool was_due = l->rank.inserted, improves = turn_before(turn, l->rank.turn);
+	bool was_due = list->rank.inserted;
+	bool improves = turn_before(turn, list->rank.turn);
 
-	ready_deactivate(s, l);
-	l->rank.turn = turn;
-	/* The ranks of the parked edges would hide a better turn. */
+	ready_deactivate(s, list);
+	list->rank.turn = turn;
 	if (improves)
-		rp_list_splice_back(&l->active, &l->inactive);
+		list_reactivate_edges(list);
 	if (was_due || improves)
-		ready_activate(s, l);
+		ready_activate(s, list);
 }
 
 /*
@@ -1080,97 +1100,190 @@ static void list_set_turn(struct state *s, struct ready_list *l, struct turn tur
  * slower pool.
  */
 static RP_NOINLINE void siblings_move_back(
-	struct state *s, struct ready_list *l, const struct pool *p, struct turn turn)
+	struct state *s, struct ready_list *list, const struct pool *p, struct turn turn)
 {
 	const struct rp_list *n;
 
-	rp_list_foreach (n, &l->group->lists) {
+	rp_list_foreach (n, &list->group->lists) {
 		struct ready_list *other = list_of_place(n);
 
 		work_spend(s->qs, 1);
-		if (other == l ||
-			(lists_are_siblings(s, l, other) && turn_before(other->rank.turn, turn) &&
-				pool_takes(s, p, other)))
+		if (other == list) {
+			list_set_turn(s, list, turn);
+			continue;
+		}
+		if (!lists_are_siblings(s, list, other) || !turn_before(other->rank.turn, turn))
+			continue;
+		if (pool_takes(s, p, other))
 			list_set_turn(s, other, turn);
 	}
 }
 
-RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p)
+RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *list, struct pool *p)
 {
-	const struct turn turn = {s->queue->next_id - 1, ++s->ready.turn_serial};
-	unsigned priority = rank_priority(s, &l->rank);
+	unsigned priority = rank_priority(s, &list->rank);
+	struct turn now;
 
-	if (l->group) {
-		l->group->turn = turn;
-		siblings_move_back(s, l, p, turn);
+	s->ready.turn_serial++;
+	now = (struct turn){.id = s->queue->next_id - 1, .serial = s->ready.turn_serial};
+	if (list->group) {
+		list->group->turn = now;
+		siblings_move_back(s, list, p, now);
 	} else {
-		s->ready.ungrouped[priority] = p->ungrouped[priority] = turn;
+		/* The messages without a group take their turns together, like one group. */
+		s->ready.ungrouped[priority] = now;
+		p->ungrouped[priority] = now;
 	}
 }
 
 /* ---- The consumer of a message ---- */
 
-/* Returns a parked edge of a pool that must be served before the list `l`, or NULL. */
-static struct edge *pool_better_edge(
-	const struct state *s, const struct pool *p, struct ready_list *l)
-{
-	struct rank *best =
-		p->waiting.root ? rank_search(s, p->ungrouped, &p->waiting, pool_level(p), &l->rank)
-				: &l->rank;
+/* The best of the consumers that have been compared for one delivery. */
+struct choice {
+	struct consumer *consumer; /* NULL until a consumer has been compared. */
+	struct edge *edge;	   /* Leads to that consumer's pool. */
+	unsigned count;
+};
 
-	return best != &l->rank ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
+/* Returns the last value of enum credit that is good for the messages of a list. */
+static enum credit list_least_credit(const struct ready_list *list)
+{
+	return list->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
 }
 
-RP_NOINLINE bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer *c)
+/* Prefers the consumer with the fewest unacked messages, and then a local consumer. */
+static bool consumer_is_preferred(
+	const struct state *s, const struct consumer *c, const struct consumer *other)
 {
-	return c->credit <= (l->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY) &&
-	       pool_level(c->pool) <= l->rank.level && pool_takes(s, c->pool, l) &&
-	       !(l->rejector_bytes > 0 && consumer_is_among(c, list_rejectors(l))) &&
-	       !pool_better_edge(s, c->pool, l) && !(l->group && list_overtaken(s, l, c->pool));
+	if (c->unacked != other->unacked)
+		return c->unacked < other->unacked;
+	return c->node == s->qs->config.node && other->node != s->qs->config.node;
 }
 
-struct consumer *ready_choose(struct state *s, struct ready_list *l)
+/* Compares the members of an edge's pool that have credit, until CHOICE_WIDTH are compared. */
+static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
+{
+	const struct ready_list *list = edge->list;
+	unsigned least_credit = list_least_credit(list);
+	const struct rp_list *n;
+
+	for (unsigned credit = CREDIT_ANY; credit <= least_credit; credit++) {
+		rp_list_foreach (n, &edge->pool->with_credit[credit]) {
+			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
+
+			if (list_is_rejected_by(list, c)) {
+				work_spend(s->qs, 1 + list->rejector_bytes / 256);
+				continue;
+			}
+			if (!choice->consumer || consumer_is_preferred(s, c, choice->consumer)) {
+				choice->consumer = c;
+				choice->edge = edge;
+			}
+			choice->count++;
+			if (choice->count == CHOICE_WIDTH)
+				return;
+		}
+	}
+}
+
+/* Compares consumers along a list's active edges, and deactivates the edges that lead to none. */
+static struct choice list_compare_consumers(struct state *s, struct ready_list *list)
 {
 	struct choice choice = {0};
-	struct ready_list *older;
 	struct rp_list *n, *next;
-	struct edge *better;
 
-	if (l->group && s->policy->group_limit && list_hold(s, l))
-		return NULL;
-	rp_list_foreach_safe (n, next, &l->active) {
+	rp_list_foreach_safe (n, next, &list->active) {
 		struct edge *edge = edge_at_list(n);
-		unsigned before = choice.count;
+		bool has_credit = pool_level(edge->pool) <= list->rank.level;
+		unsigned count_before = choice.count;
 
-		if (pool_level(edge->pool) > l->rank.level) {
-			edge_park(edge);
-		} else {
+		if (has_credit) {
 			choice_compare(s, &choice, edge);
-			if (choice.count == before)
-				edge_refuse(edge);
+			if (choice.count == count_before)
+				edge_reject(edge);
+		} else {
+			edge_wait(edge);
 		}
 		work_spend(s->qs, 1);
 		if (choice.count == CHOICE_WIDTH || !work_is_left(s->qs))
 			break;
 	}
-	if (!choice.consumer) {
-		if (rp_list_empty(&l->active))
-			ready_deactivate(s, l);
-		return NULL;
-	}
-	if ((better = pool_better_edge(s, choice.edge->pool, l))) {
-		edge_activate(s, better);
-		return NULL;
-	}
-	if (l->group && (older = list_overtaken(s, l, choice.edge->pool))) {
-		const struct turn turn = l->rank.turn;
+	return choice;
+}
 
-		/* The older message gets the group's turn at this pool. */
-		siblings_move_back(s, l, choice.edge->pool, older->rank.turn);
-		list_set_turn(s, older, turn);
+/* Returns a waiting edge of a pool that must be served before the list `list`, or NULL. */
+static struct edge *pool_better_edge(
+	const struct state *s, const struct pool *p, struct ready_list *list)
+{
+	struct rank *best;
+
+	if (!p->waiting.root)
+		return NULL;
+	best = ranks_search(s, p->ungrouped, &p->waiting, pool_level(p), &list->rank);
+	return best == &list->rank ? NULL : RP_CONTAINER_OF(best, struct edge, rank);
+}
+
+/*
+ * Lets another list go first if that list has a message that the pool must get before the first
+ * message of `list`. Returns true if it has done so.
+ */
+static bool yield_to_better_list(struct state *s, struct ready_list *list, const struct pool *p)
+{
+	struct edge *better = pool_better_edge(s, p, list);
+	struct ready_list *older;
+	struct turn turn;
+
+	if (better) {
+		edge_activate(s, better);
+		return true;
+	}
+	if (!list->group)
+		return false;
+	older = list_overtaken(s, list, p);
+	if (!older)
+		return false;
+	/* The two lists swap turns, so that the older message gets the group's turn at this pool.
+	 */
+	turn = list->rank.turn;
+	siblings_move_back(s, list, p, older->rank.turn);
+	list_set_turn(s, older, turn);
+	return true;
+}
+
+struct consumer *ready_choose(struct state *s, struct ready_list *list)
+{
+	struct choice choice;
+
+	if (list->group && s->policy->group_limit) {
+		bool may_serve = list_enforce_limit(s, list);
+
+		if (!may_serve)
+			return NULL;
+	}
+	choice = list_compare_consumers(s, list);
+	if (!choice.consumer) {
+		/* If active edges remain, the work budget has run out, and the list stays due. */
+		if (rp_list_empty(&list->active))
+			ready_deactivate(s, list);
 		return NULL;
 	}
+	if (yield_to_better_list(s, list, choice.edge->pool))
+		return NULL;
+	/* The next choice begins with the other pools. */
 	rp_list_remove(&choice.edge->at_list);
-	rp_list_push_back(&l->active, &choice.edge->at_list);
+	rp_list_push_back(&list->active, &choice.edge->at_list);
 	return choice.consumer;
+}
+
+RP_NOINLINE bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c)
+{
+	/* The consumer and its group must have credit. */
+	if (c->credit > list_least_credit(list) || pool_level(c->pool) > list->rank.level)
+		return false;
+	if (!pool_takes(s, c->pool, list) || list_is_rejected_by(list, c))
+		return false;
+	/* The message must not overtake one that the consumer's pool has to get first. */
+	if (pool_better_edge(s, c->pool, list))
+		return false;
+	return !list->group || !list_overtaken(s, list, c->pool);
 }

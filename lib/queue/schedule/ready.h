@@ -5,17 +5,25 @@
  * The ready lists, and the choice of the next message and of its consumer.
  *
  * A ready message is on one list, together with the messages that have the same level, the same
- * message group, the same filters, the same needs and the same rejectors. An edge connects a list
- * to each pool that may take the list's messages. A list that finds a pool without credit parks the
- * edge at the pool, and does not look at the pool again. A pool that gains credit reactivates only
- * its best parked edge. The lists that have messages and an active edge are due, and the best due
- * list is served first.
+ * message group, the same filters, the same needs and the same rejectors. An *edge* connects a list
+ * to each pool that may take the list's messages. The lists that have a message and an active edge
+ * are *due*, and the due list with the best rank is served first.
  *
- * A delivery from a message group sends the group's lists to the back of their priority. A group at
- * its group_limit has its lists *held*, which keeps them from being due.
+ * A list that finds a pool without credit makes the edge wait at the pool, and does not look at the
+ * pool again. A pool that gains credit reactivates only its best waiting edge. Before a delivery,
+ * the pool's waiting edges are checked for a better message, which keeps each consumer's order.
+ *
+ * A delivery from a message group sends the group's lists to the back of their priority. The lists
+ * of a group that is at its group_limit are not due.
+ *
+ * Invariants:
+ * - The rank of a list or of a waiting edge may be out of date, but is never worse than that of the
+ *   list's first message. Messages can therefore leave without any update.
+ * - A list's `count` is the number of descriptors and entries that point to the list.
+ * - A list without messages is not due, and is on ready.empty. `ready.log` is the exception.
  *
  * While a queue has no filter, its plain messages without attributes are on no list. The list
- * `ready.log` then stands for the log. docs/internals/queue-engine.md explains the costs.
+ * `ready.log` then stands for the log. docs/internals/queue-engine.md has an example.
  *
  * Only the shard's thread may call these functions.
  */
@@ -29,15 +37,15 @@ struct state;
 /** Ready messages of one level and one message group that the same consumers may take. */
 struct ready_list {
 	struct keyed keyed;
-	/** A place in ready.due or .starved. The rank is never worse than that of the list's first
-	 * message. */
-	struct rank rank;
+	struct rank rank;	 /**< A place in ready.due or ready.starved, or in neither. */
 	struct rp_list active;	 /**< The edges to the pools that may have credit. */
 	struct rp_list inactive; /**< The other edges. */
-	uint32_t rejector_bytes;
-	uint32_t count; /**< The number of messages. */
-	/** A heap with the messages' ids, and with some stale ids. The heap is empty until the list
-	 * gets a second message, and until then `rank.id` is the only message's id. */
+	uint32_t rejector_bytes; /**< The size of the rejectors' uuids, which end the key. */
+	uint32_t count;		 /**< The number of messages. */
+	/**
+	 * A heap with the messages' ids, and with some stale ids. The heap is empty until the list
+	 * gets a second message, and until then `rank.id` is the only message's id.
+	 */
 	struct vector ids;
 	/** A place on ready.unlinked, .reviews, .rejected or .postponed, or on none. */
 	struct rp_list work;
@@ -66,9 +74,8 @@ struct ready {
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
 	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
-	struct rp_list
-		*next_limit_check; /**< The next of `all` that a new group_limit may release. */
-	uint32_t group_limit;	   /**< The limit under which the held lists were held. */
+	struct rp_list *next_limit_check; /**< The next of `all` to check for a new limit. */
+	uint32_t group_limit;		  /**< The limit that the groups were last checked for. */
 	uint32_t turn_serial;
 	/** For each priority, the last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
@@ -80,8 +87,10 @@ struct ready {
 /** Prepares the ready lists of a zeroed state. */
 void ready_init(struct state *s);
 
-/** Frees the lists and the pools of a state that has no consumers and no entries. Returns false if
- * the work budget has run out first. */
+/**
+ * Frees the lists and the pools of a state that has no consumers and no entries. Returns false if
+ * the work budget has run out first.
+ */
 bool ready_fini(struct state *s);
 
 /**
@@ -99,35 +108,35 @@ bool ready_has_space(struct state *s, const struct log_ref *r);
 void ready_remove_entry(struct entry *e);
 
 /** Takes a message in state DESC_READY off the list that the message is on. */
-void ready_unlist_desc(struct state *s, struct log_desc *slot);
+void ready_unlist_desc(struct state *s, struct log_desc *desc);
 
 /** Takes a message in state DESC_READY off its list, if the message is on a list. */
-static inline void ready_remove_desc(struct state *s, struct log_desc *slot)
+static inline void ready_remove_desc(struct state *s, struct log_desc *desc)
 {
-	if (slot->owner)
-		ready_unlist_desc(s, slot);
+	if (desc->owner)
+		ready_unlist_desc(s, desc);
 }
 
 /**
  * Finds the oldest message of a list other than `ready.log`. Returns false if the list is empty, or
  * if the work budget has run out.
  */
-bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r);
+bool ready_head(struct state *s, struct ready_list *list, struct log_ref *r);
 
 /** Notes that a list has a message. `id` may be lower than the id of every such message. */
-void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t born_ns);
+void ready_announce(struct state *s, struct ready_list *list, uint64_t id, uint64_t born_ns);
 
 /** Makes a list due if the list has an active edge. */
-void ready_activate(struct state *s, struct ready_list *l);
+void ready_activate(struct state *s, struct ready_list *list);
 
-/** Takes a due list out of the running, because the list is empty. */
-void ready_deactivate(struct state *s, struct ready_list *l);
+/** Makes sure that a list is neither due nor starved. */
+void ready_deactivate(struct state *s, struct ready_list *list);
 
-/** Takes a due list of plain messages out of the running until ready_resume(). */
-void ready_postpone(struct state *s, struct ready_list *l);
+/** Keeps a list of plain messages from being due until ready_resume(). */
+void ready_postpone(struct state *s, struct ready_list *list);
 
-/** Takes a due list of first deliveries out of the running, because the node lacks memory. */
-void ready_starve(struct state *s, struct ready_list *l);
+/** Keeps a list of first deliveries from being due, because the node lacks memory. */
+void ready_starve(struct state *s, struct ready_list *list);
 
 /** Makes the best of the starved lists due again. There must be such a list. */
 void ready_retry_starved(struct state *s);
@@ -135,10 +144,10 @@ void ready_retry_starved(struct state *s);
 /** Makes the postponed lists due again. */
 void ready_resume(struct state *s);
 
-/** Makes the held lists of a group due again, unless the group is at its limit. */
+/** Makes the lists that group_limit has stopped due again, unless their group is still full. */
 void ready_recheck_limit(struct state *s, struct message_group *g);
 
-/** Has ready_prepare() make the held lists due again if group_limit has changed. */
+/** Has ready_prepare() check all groups again if group_limit has changed. */
 void ready_on_policy(struct state *s);
 
 /**
@@ -150,11 +159,14 @@ bool ready_prepare(struct state *s);
 /** Schedules a review of the lists with rejectors, because a consumer has left or changed. */
 void ready_review_rejected(struct state *s);
 
-/** Returns a list whose messages may have lost their last consumer, or NULL. */
+/**
+ * Returns a list with rejectors whose messages may have lost their last consumer, or NULL. The list
+ * stays in review until ready_end_review().
+ */
 struct ready_list *ready_next_review(const struct state *s);
 
 /** Ends the review of a list. */
-void ready_end_review(struct state *s, struct ready_list *l);
+void ready_end_review(struct state *s, struct ready_list *list);
 
 /** Returns the due list with the best rank, or NULL if no pool with credit has an edge to try. */
 struct ready_list *ready_next(struct state *s);
@@ -162,33 +174,33 @@ struct ready_list *ready_next(struct state *s);
 /**
  * Gives a due list the rank of its oldest message. Returns false if another list may now be better.
  */
-bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *head);
+bool ready_confirm(struct state *s, struct ready_list *list, const struct log_ref *head);
 
 /**
  * Chooses the consumer for the oldest message of the best due list, whose rank is confirmed.
  *
- * @return NULL if no consumer has credit, if the list is held, or if another list must go first.
- *   The caller then asks ready_next() again.
+ * @return NULL if no consumer has credit, if the list's group is at its limit, or if another list
+ *   must go first. The caller then asks ready_next() again.
  */
-struct consumer *ready_choose(struct state *s, struct ready_list *l);
+struct consumer *ready_choose(struct state *s, struct ready_list *list);
 
 /** Returns true if `c` may take the place of the consumer that ready_choose() has returned. */
-bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer *c);
+bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c);
 
 /**
  * Sends a list's group to the back of its priority, before a delivery to a member of the pool `p`.
  * The call is needed only while the queue has a named group.
  */
-void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p);
+void ready_end_turn(struct state *s, struct ready_list *list, struct pool *p);
 
 /** Returns true if group_limit keeps the messages of a list from being delivered. */
-bool ready_is_limited(const struct state *s, const struct ready_list *l);
+bool ready_is_limited(const struct state *s, const struct ready_list *list);
 
 /** Returns the capabilities that the jobs of a list need, in `needs`, or NULL if there are none. */
-const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs);
+const struct rp_meta *ready_needs(const struct ready_list *list, struct rp_meta *needs);
 
 /** Returns true if a list has got its edges, and no pool may take the list's messages. */
-static inline bool ready_lacks_pool(const struct ready_list *l)
+static inline bool ready_lacks_pool(const struct ready_list *list)
 {
-	return l->serial && rp_list_empty(&l->active) && rp_list_empty(&l->inactive);
+	return list->serial != 0 && rp_list_empty(&list->active) && rp_list_empty(&list->inactive);
 }

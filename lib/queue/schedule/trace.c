@@ -22,21 +22,31 @@ static const char *outcome_word(enum rp_queue_outcome outcome)
 	return words[outcome];
 }
 
-/* Returns the trace to overwrite: the oldest that has ended, or otherwise the oldest. */
+/* Returns true if `a` should be overwritten before `b`: ended traces first, then older ones. */
+static bool trace_is_less_useful(const struct trace *a, const struct trace *b)
+{
+	bool a_has_ended = !a->state;
+	bool b_has_ended = !b->state;
+
+	if (a_has_ended != b_has_ended)
+		return a_has_ended;
+	return a->timeline.serial < b->timeline.serial;
+}
+
+/* Returns the trace to overwrite. The first call allocates the shard's table. */
 static struct trace *trace_to_replace(struct rp_queues *qs)
 {
-	struct trace *best;
+	struct trace *victim;
 
 	if (!qs->traces)
 		qs->traces = calloc(RP_QUEUE_TRACES, sizeof(*qs->traces));
 	RP_ASSERT(qs->traces != NULL);
-	best = qs->traces;
+	victim = qs->traces;
 	for (struct trace *t = qs->traces; t < qs->traces + RP_QUEUE_TRACES; t++) {
-		if (!t->state == !best->state ? t->timeline.serial < best->timeline.serial
-					      : !t->state)
-			best = t;
+		if (trace_is_less_useful(t, victim))
+			victim = t;
 	}
-	return best;
+	return victim;
 }
 
 struct trace *trace_start(struct state *s, const struct log_ref *r, uint64_t put_node)
@@ -47,11 +57,12 @@ struct trace *trace_start(struct state *s, const struct log_ref *r, uint64_t put
 	if (t->state)
 		t->state->traced--;
 	s->traced++;
+	s->qs->last_trace++;
 	*t = (struct trace){
 		.state = s,
 		.queue_id = s->queue->id,
 		.born_ns = log_desc(r)->born_ns,
-		.timeline = {.serial = ++s->qs->last_trace,
+		.timeline = {.serial = s->qs->last_trace,
 			.id = log_id(r),
 			.value_bytes = (uint32_t)m.value.length},
 	};
@@ -65,6 +76,7 @@ void trace_add(struct trace *t, const struct trace_event *event, uint64_t at_ns)
 	struct rp_queue_trace *line = &t->timeline;
 	struct rp_queue_trace_step *step;
 
+	/* A full trace keeps its start and its latest steps, and drops a step in between. */
 	if (line->step_count == RP_QUEUE_TRACE_STEPS) {
 		line->step_count--;
 		line->omitted++;
@@ -91,41 +103,57 @@ RP_COLD void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
 
 	if (s->qs->now_ns >= roles->trace_until_ns)
 		roles->trace_count = 0;
-	for (; roles->trace_count > 0 && log_find(&s->backlog.log, first_id, &r); first_id++) {
+	for (uint64_t id = first_id; roles->trace_count > 0; id++) {
+		struct trace *t;
+
+		if (!log_find(&s->backlog.log, id, &r))
+			return;
 		roles->trace_count--;
-		trace_add(trace_start(s, &r, node), &event, s->qs->now_ns);
+		t = trace_start(s, &r, node);
+		trace_add(t, &event, s->qs->now_ns);
 	}
 }
 
-static bool is_among(const struct trace *t, const struct state *s, uint64_t id, uint64_t count)
+/* Returns true if a running trace follows one of `count` consecutive messages of a state. */
+static bool trace_is_among(
+	const struct trace *t, const struct state *s, uint64_t first_id, uint64_t count)
 {
-	return t->state == s && t->timeline.id - id < count;
+	return t->state == s && t->timeline.id - first_id < count;
 }
 
 RP_COLD void trace_record(
 	struct state *s, uint64_t first_id, uint64_t count, struct trace_event event)
 {
 	for (struct trace *t = s->qs->traces; t < s->qs->traces + RP_QUEUE_TRACES; t++) {
-		if (is_among(t, s, first_id, count))
+		if (trace_is_among(t, s, first_id, count))
 			trace_add(t, &event, s->qs->now_ns);
 	}
+}
+
+/* Returns the last step of a message that leaves its queue with `outcome`. */
+static struct trace_event trace_last_event(const struct state *s, enum rp_queue_outcome outcome)
+{
+	const char *word = outcome_word(outcome);
+
+	if (outcome == RP_QUEUE_ACKED)
+		return (struct trace_event){.step = "acknowledged"};
+	if (outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED)
+		return (struct trace_event){.step = word, .node = s->queue->owner};
+	if (outcome == RP_QUEUE_COMPLETED || outcome == RP_QUEUE_PURGED ||
+		outcome == RP_QUEUE_REPLAYED)
+		return (struct trace_event){.step = word};
+	return (struct trace_event){.step = "discarded", .why = word};
 }
 
 RP_COLD void trace_end(
 	struct state *s, uint64_t first_id, uint64_t count, enum rp_queue_outcome outcome)
 {
-	struct trace_event event = {.step = outcome_word(outcome)};
+	struct trace_event event = trace_last_event(s, outcome);
 
-	if (outcome == RP_QUEUE_ACKED)
-		event.step = "acknowledged";
-	else if (outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED)
-		event.node = s->queue->owner;
-	else if (outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_PURGED &&
-		 outcome != RP_QUEUE_REPLAYED)
-		event = (struct trace_event){.step = "discarded", .why = event.step};
-	for (struct trace *t = s->qs->traces; s->traced && t < s->qs->traces + RP_QUEUE_TRACES;
-		t++) {
-		if (!is_among(t, s, first_id, count))
+	for (unsigned i = 0; i < RP_QUEUE_TRACES && s->traced > 0; i++) {
+		struct trace *t = &s->qs->traces[i];
+
+		if (!trace_is_among(t, s, first_id, count))
 			continue;
 		trace_add(t, &event, s->qs->now_ns);
 		t->timeline.age_ns = s->qs->now_ns - t->born_ns;

@@ -7,6 +7,7 @@
 #include <queue/dispatch/reply_stream.h>
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
+#include <queue/schedule/attach.h>
 #include <queue/transfer/replica.h>
 
 #define ENCODE_BYTES 65536

@@ -12,6 +12,7 @@
 #include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/rate.h>
+#include <queue/schedule/requeue.h>
 #include <queue/transfer/replica.h>
 #include <queue/transfer/transfer.h>
 

@@ -1,0 +1,759 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The dispatch loop. See deliver.h. */
+
+#include <base/util/assert.h>
+#include <queue/base/stats.h>
+#include <queue/journal.h>
+#include <queue/schedule/affinity.h>
+#include <queue/schedule/deliver.h>
+#include <queue/schedule/group.h>
+#include <queue/schedule/match.h>
+#include <queue/schedule/rate.h>
+#include <queue/schedule/ready.h>
+#include <queue/schedule/requeue.h>
+#include <queue/schedule/send.h>
+#include <queue/schedule/trace.h>
+#include <queue/state.h>
+
+/* A run of plain messages stops growing at this size, so that one frame stays small. */
+#define RUN_BYTES_MAX 32768
+/* The memory that a requeued message needs: an entry, and a run for the next delivery. */
+#define REQUEUE_BYTES 384
+/* A queue may have this many delivered messages even if the node has no memory to requeue them. */
+#define OUTSTANDING_MIN 256u
+#define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
+/* A queue on disk with more entries than this leaves a quarter of the memory to other queues. */
+#define MANY_ENTRIES 1024u
+
+/* Returns true if a message is ready and has no entry, attributes or history, as a run requires. */
+static bool desc_fits_plain_run(const struct log_desc *desc)
+{
+	return desc->word == DESC_READY;
+}
+
+static bool desc_is_expired(const struct state *s, const struct log_desc *desc)
+{
+	return s->policy->ttl_ns && s->qs->now_ns - desc->born_ns >= s->policy->ttl_ns;
+}
+
+/* ---- Statistics ---- */
+
+/*
+ * Records how long `count` messages from the descriptor `first` on have waited. Their ages
+ * decrease, so a stretch whose two ends are in one bucket needs no look at the messages between the
+ * ends.
+ */
+static void record_waits(struct state *s, const struct log_desc *first, uint32_t count)
+{
+	while (count > 0) {
+		uint64_t oldest_ns = s->qs->now_ns - first->born_ns;
+		unsigned bucket = times_bucket(oldest_ns);
+		uint64_t mean_ns = oldest_ns;
+		uint32_t stretch;
+
+		for (stretch = count; stretch > 1; stretch /= 2) {
+			/* The descriptors of later messages lie at lower addresses. */
+			const struct log_desc *last = first - (stretch - 1);
+			uint64_t newest_ns = s->qs->now_ns - last->born_ns;
+
+			if (oldest_ns == newest_ns || bucket == times_bucket(newest_ns)) {
+				mean_ns = (oldest_ns + newest_ns) / 2;
+				break;
+			}
+		}
+		times_add(&s->qs->wait, bucket, stretch, mean_ns, oldest_ns);
+		times_add(&s->queue->roles->wait, bucket, stretch, mean_ns, oldest_ns);
+		count -= stretch;
+		first -= stretch;
+	}
+}
+
+/*
+ * Sends and counts the messages of a new run, which begin at `r`, and starts their ack timeout.
+ * `deliveries` is 1 for a first delivery.
+ */
+static void deliver_run(struct consumer *c, uint64_t first_event, const struct log_ref *r,
+	uint32_t count, uint32_t deliveries)
+{
+	struct state *s = c->owner;
+
+	consumer_send_messages(c, first_event, r, count, deliveries);
+	c->deliveries += count;
+	if (deliveries == 1)
+		record_waits(s, log_desc(r), count);
+	TRACE(s, log_id(r), count, .step = "delivered", .consumer = c, .deliveries = deliveries);
+	if (c->node == s->qs->config.node)
+		STATE_COUNT(s, deliveries_local, count);
+	else
+		STATE_COUNT(s, deliveries_remote, count);
+	if (consumer_ack_timeout_ns(c)) {
+		uint64_t timeout_ns = consumer_delivery_timeout_ns(c, deliveries);
+
+		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + timeout_ns);
+	}
+}
+
+/* ---- One delivery ---- */
+
+static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
+{
+	struct state *s = c->owner;
+	struct log_ref r = entry_ref(e);
+	bool is_redelivery = e->deliveries > 0;
+
+	if (is_redelivery)
+		STATE_COUNT(s, redeliveries, 1);
+	e->deliveries++;
+	/* A durable queue does not record the first delivery of a plain message. */
+	if (s->journal && (e->kind == ENTRY_JOB || e->deliveries > 1))
+		s->qs->journal->mark(s, &r, e->deliveries);
+	consumer_assign(c, e);
+	deliver_run(c, e->run->first_event, &r, 1, e->deliveries);
+}
+
+/*
+ * Takes a plain message off its ready list, so that the message can join a run from `list`. Returns
+ * false if the message belongs to another list, or if the policy forbids its delivery now.
+ */
+static RP_NOINLINE bool take_for_run(
+	struct state *s, const struct ready_list *list, struct log_desc *desc)
+{
+	if (list != &s->ready.log && desc->owner != list)
+		return false;
+	if (desc_is_expired(s, desc))
+		return false;
+	if (backlog_is_early(s, desc)) {
+		backlog_wake_after_delay(s, desc);
+		return false;
+	}
+	ready_remove_desc(s, desc);
+	return true;
+}
+
+/* Returns true if `next` can follow the `count` messages of a run that begins with `first`. */
+static bool continues_run(const struct log_desc *first, uint32_t count, const struct log_desc *next)
+{
+	if (!desc_fits_plain_run(next))
+		return false;
+	/* A compacted segment has gaps between its ids. */
+	if (next->id_delta != first->id_delta + count)
+		return false;
+	return next->offset - first->offset < RUN_BYTES_MAX;
+}
+
+/*
+ * Delivers the message at `r` and up to `limit` - 1 messages of the same list that directly follow
+ * that message. Returns the number of messages.
+ */
+static uint32_t deliver_plain(
+	struct consumer *c, const struct ready_list *list, const struct log_ref *r, uint32_t limit)
+{
+	struct state *s = c->owner;
+	struct run *run = run_new(c, RUN_PLAIN, log_id(r), 0, (struct rp_span){0});
+	struct log_desc *first = log_desc(r);
+	/* Most queues have no lists and no time limits, so their messages need no further check. */
+	bool needs_checks = s->ready.listed_count > 0 || s->policy->delay_ns || s->policy->ttl_ns;
+	uint32_t count;
+
+	limit = RP_MIN(limit, RUN_COUNT_MAX);
+	limit = RP_MIN(limit, r->segment->count - r->index);
+	ready_remove_desc(s, first);
+	desc_assign(first, run);
+	for (count = 1; count < limit; count++) {
+		struct log_desc *next = first - count;
+
+		if (!continues_run(first, count, next))
+			break;
+		if (needs_checks && !take_for_run(s, list, next))
+			break;
+		desc_assign(next, run);
+	}
+
+	run->count = count;
+	run->unacked = count;
+	c->next_event += RP_QUEUE_EVENT_STRIDE * count;
+	consumer_count_unacked(c, count);
+	backlog_count_assigned(&s->backlog, count);
+	if (s->backlog.head_id == run->first_id)
+		s->backlog.head_id += count;
+	deliver_run(c, run->first_event, r, count, 1);
+	return count;
+}
+
+/* ---- The length of a run ---- */
+
+/* Returns true if the node could requeue all its unacked messages and `count` further ones. */
+static bool has_memory_to_requeue(const struct state *s, uint32_t count)
+{
+	const struct backlog *b = &s->backlog;
+	const struct rp_queues *qs = s->qs;
+	/* The other shards are assumed to have as many unacked messages as this one. */
+	uint64_t bytes = (qs->unacked_count * qs->config.shards + count) * REQUEUE_BYTES;
+	uint32_t waiting_entries = b->entries[ENTRY_READY] + b->entries[ENTRY_DELAYED];
+
+	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
+		bytes += qs->memory.budget->limit_bytes / 4;
+	return memory_fits(&qs->memory, bytes, true);
+}
+
+/*
+ * Returns how many of `count` plain messages may have their first delivery now, and schedules
+ * another attempt if the result is 0. Any delivered message can come back and need an entry, which
+ * cannot be refused then. The node therefore delivers only what it has the memory to requeue.
+ */
+static uint32_t admit_deliveries(struct state *s, uint32_t count)
+{
+	const struct backlog *b = &s->backlog;
+	uint32_t outstanding = b->log.live - b->ready - b->delayed;
+
+	if (outstanding + count <= OUTSTANDING_MIN)
+		return count;
+	if (has_memory_to_requeue(s, count))
+		return count;
+	/* A full node still grants the minimum, which jobs and parked messages must not use up. */
+	outstanding -= b->job_count + backlog_parked(s);
+	if (outstanding < OUTSTANDING_MIN)
+		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
+	queue_wake_by(s->qs, s->queue, s->qs->now_ns + MEMORY_RETRY_NS);
+	return 0;
+}
+
+/* Returns the length of the longest run that the ready plain messages could form. */
+static uint32_t run_count_max(const struct state *s)
+{
+	return RP_MIN(s->backlog.ready, RUN_COUNT_MAX);
+}
+
+/*
+ * Returns how many of `count` messages from `r` on a group may get in one run. A delivery has only
+ * one age, and NATS shows the time of each message, so the messages must be equally old.
+ */
+static RP_NOINLINE uint32_t group_run_limit(
+	const struct consumer_group *g, const struct log_ref *r, uint32_t count)
+{
+	const struct log_desc *first = log_desc(r);
+	uint32_t same_age = 0;
+
+	count = RP_MIN(count, group_space(g));
+	count = RP_MIN(count, r->segment->count - r->index);
+	while (same_age < count && (first - same_age)->born_ns == first->born_ns)
+		same_age++;
+	return same_age;
+}
+
+/*
+ * Returns the number of plain messages from `r` on that a consumer's next run may have. The result
+ * is 0 if the node lacks memory; see admit_deliveries().
+ */
+static uint32_t admit_run(struct consumer *c, const struct log_ref *r)
+{
+	struct state *s = c->owner;
+	uint32_t free_slots = consumer_prefetch(c) - c->unacked;
+	uint32_t count = admit_deliveries(s, RP_MIN(free_slots, run_count_max(s)));
+
+	if (count > 1) {
+		/* A short backlog is spread over the consumers. */
+		uint32_t fair_share = RP_MAX(s->backlog.ready / s->consumers.active, 1u);
+
+		count = RP_MIN(count, fair_share);
+	}
+	if (count > 1 && c->settings.pull)
+		count = (uint32_t)RP_MIN(count, events_between(c->next_event, c->end_event));
+	if (c->group)
+		count = group_run_limit(c->group, r, count);
+	return count;
+}
+
+/* ---- The messages that are on no list ---- */
+
+/* Returns true if a ready message is on a list because of its attributes. */
+static bool desc_has_own_list(const struct log_desc *desc)
+{
+	return desc->is_scheduled && desc->owner;
+}
+
+/* Returns true if a message in state DESC_READY may be on no list of its own. */
+static bool has_unscheduled_messages(const struct state *s)
+{
+	return s->backlog.ready > s->ready.scheduled_count;
+}
+
+/*
+ * Moves the cursor and `r` past the messages that their own lists serve. Returns false if no other
+ * message follows, or if the work budget has run out.
+ */
+static RP_NOINLINE bool skip_scheduled(struct state *s, struct log_ref *r)
+{
+	while (has_unscheduled_messages(s) && work_is_left(s->qs)) {
+		work_spend(s->qs, 1);
+		s->backlog.cursor_id = log_id(r) + 1;
+		if (!backlog_seek_ready(s, s->backlog.cursor_id, r))
+			return false;
+		if (!desc_has_own_list(log_desc(r)))
+			return true;
+	}
+	return false;
+}
+
+/* Works as ready_head() for the list `ready.log`, and advances the backlog's cursor. */
+static bool seek_log_head(struct state *s, struct log_ref *r)
+{
+	bool found = backlog_seek_ready(s, s->backlog.cursor_id, r);
+
+	if (!found)
+		return false;
+	/* A cursor that is not ahead of `head_id` has no effect, and need not follow. */
+	if (s->backlog.cursor_id > s->backlog.head_id)
+		s->backlog.cursor_id = log_id(r);
+	/* In a queue with filters, every message is served from a real list. */
+	if (s->pools.filters)
+		return false;
+	if (desc_has_own_list(log_desc(r)))
+		return skip_scheduled(s, r);
+	return true;
+}
+
+/* Finds the oldest message of any list. Returns false as ready_head() does. */
+static bool seek_list_head(struct state *s, struct ready_list *list, struct log_ref *r)
+{
+	if (list == &s->ready.log)
+		return seek_log_head(s, r);
+	return ready_head(s, list, r);
+}
+
+/* ---- Serving a list ---- */
+
+/*
+ * Asks the stream to a node for space for the message that the queue last tried to send. Returns
+ * false if the stream is congested, in which case the queue gets a step when there is space again.
+ */
+static bool request_space(struct state *s, uint64_t node)
+{
+	if (s->consumers.waits_for_large)
+		return !queue_congested_large(s->qs, s->queue, node);
+	return !queue_congested(s->qs, s->queue, node);
+}
+
+/* Works as request_space() for sending the message `r` to a consumer. */
+static bool request_space_for(const struct consumer *c, const struct log_ref *r)
+{
+	c->owner->consumers.waits_for_large = segment_is_large(r->segment);
+	return request_space(c->owner, c->node);
+}
+
+/* Returns true if a message must be delivered alone, and the consumer still has other messages. */
+static bool breaks_isolation(const struct consumer *c, const struct log_desc *desc)
+{
+	const struct entry *e = desc_entry(desc);
+
+	return e && e->isolate && c->unacked > 0;
+}
+
+/* Tries `c` in place of the chosen consumer. Returns true if `c` can take the message `r` now. */
+static bool try_other_consumer(
+	struct ready_list *list, const struct log_ref *r, const struct consumer *c)
+{
+	if (!ready_accepts(c->owner, list, c))
+		return false;
+	if (!request_space_for(c, r))
+		return false;
+	return !breaks_isolation(c, log_desc(r));
+}
+
+/*
+ * Returns the consumer that last had the affinity key of a message, if that consumer can take the
+ * message now. Otherwise `chosen` gets the key and is returned. The message must be in memory.
+ */
+static RP_NOINLINE struct consumer *apply_affinity(
+	struct ready_list *list, const struct log_ref *r, struct consumer *chosen)
+{
+	struct rp_message message = log_message(r);
+	struct state *s = chosen->owner;
+	struct affinity_key *key;
+	struct rp_fields fields;
+	struct consumer *last;
+	bool is_hit;
+
+	if (!rp_fields_read(&fields, &message) || fields.attributes.affinity.length == 0)
+		return chosen;
+	key = affinity_open(s, fields.attributes.affinity);
+	last = consumer_find(s, key->consumer);
+	work_spend(s->qs, 4);
+	is_hit = last == chosen;
+	if (last && !is_hit)
+		is_hit = try_other_consumer(list, r, last);
+	if (is_hit) {
+		STATE_COUNT(s, affinity_hits, 1);
+		return last;
+	}
+	STATE_COUNT(s, affinity_misses, 1);
+	memcpy(key->consumer, chosen->uuid, RP_UUID_BYTES);
+	return chosen;
+}
+
+/* Returns how many of `limit` messages the scheduling rules allow in one run. */
+static uint32_t scheduled_run_limit(const struct state *s, uint32_t limit)
+{
+	/* A run would take the turns of named groups. */
+	if (s->message_groups)
+		limit = 1;
+	/* A run would pass the messages of other priorities that have aged. */
+	if (s->policy->priority_aging_ns && s->ready.listed_count > 0)
+		limit = 1;
+	if (s->policy->rate_limit)
+		limit = RP_MIN(limit, rate_allowance(s));
+	return limit;
+}
+
+/* Delivers the message `r` of a list, in a run of at most `limit` messages if there is no entry. */
+static void deliver_from_list(
+	struct consumer *c, struct ready_list *list, const struct log_ref *r, uint32_t limit)
+{
+	const struct log_desc *desc = log_desc(r);
+	struct state *s = c->owner;
+	uint32_t count = 1;
+
+	if (desc->is_scheduled)
+		c = apply_affinity(list, r, c);
+	if (s->message_groups)
+		ready_end_turn(s, list, c->pool);
+	if (desc_fits_plain_run(desc)) {
+		count = deliver_plain(c, list, r, scheduled_run_limit(s, limit));
+		if (s->backlog.ready == 0)
+			ready_deactivate(s, list);
+	} else {
+		deliver_entry(c, backlog_entry(s, r));
+	}
+	if (s->policy->rate_limit)
+		rate_spend(s, count);
+	consumer_update_credit(c);
+}
+
+/* An expired message may wait for the dead-letter queue, and must not block the others. */
+static RP_COLD void skip_expired(struct state *s, struct ready_list *list, const struct log_ref *r)
+{
+	if (list == &s->ready.log)
+		s->backlog.cursor_id = log_id(r) + 1;
+	ready_remove_desc(s, log_desc(r));
+}
+
+/*
+ * Moves the first message of a due list out of the way, or the whole list, if no consumer may get
+ * the message from this list now. Returns true if it has done so.
+ */
+static bool set_aside_undeliverable(
+	struct state *s, struct ready_list *list, const struct log_ref *r)
+{
+	const struct log_desc *desc = log_desc(r);
+	/* The timer of an entry enforces the TTL and the delay. */
+	bool has_timer = desc->state == DESC_ENTRY;
+
+	if (!has_timer && desc_is_expired(s, desc)) {
+		skip_expired(s, list, r);
+		return true;
+	}
+	/* The message has left its list under a shorter TTL, or had none under a filter. */
+	if (desc->is_scheduled && list == &s->ready.log) {
+		ready_add(s, r, NULL);
+		return true;
+	}
+	if (!has_timer && backlog_is_early(s, desc)) {
+		backlog_wake_after_delay(s, desc);
+		ready_postpone(s, list);
+		return true;
+	}
+	return false;
+}
+
+/*
+ * Delivers the first message of a due list, or removes an obstacle to the next attempt. Returns
+ * false while the message is being read. No other list is served meanwhile, which keeps the order.
+ */
+static bool serve_list(struct state *s, struct ready_list *list, const struct log_ref *r)
+{
+	const struct log_desc *desc = log_desc(r);
+	struct consumer *c;
+	uint32_t limit = 1;
+
+	if (set_aside_undeliverable(s, list, r))
+		return true;
+	c = ready_choose(s, list);
+	if (!c)
+		return true;
+
+	/* A paused consumer has no credit, so the next attempt chooses another consumer. */
+	if (!request_space_for(c, r)) {
+		consumer_set_pause(c, PAUSE_CONGESTED);
+		return true;
+	}
+	if (breaks_isolation(c, desc)) {
+		consumer_set_pause(c, PAUSE_ISOLATION);
+		return true;
+	}
+	/* A message that has its entry needs no further memory if it comes back. */
+	if (desc->state != DESC_ENTRY)
+		limit = admit_run(c, r);
+	if (limit == 0) {
+		ready_starve(s, list);
+		return true;
+	}
+	if (!state_fetch(s, r, FETCH_DELIVERY))
+		return false;
+	deliver_from_list(c, list, r, limit);
+	return true;
+}
+
+/* ---- Consumers that are paused or behind ---- */
+
+/* Returns true if a consumer must end its pause, or must be sent its runs again. */
+static bool has_consumer_work(const struct consumers *consumers)
+{
+	return !rp_list_empty(&consumers->resuming) || !rp_list_empty(&consumers->resending);
+}
+
+/* Ends one pause, or else resends one run. Returns false while a message is being read. */
+static RP_COLD bool do_consumer_work(struct state *s)
+{
+	struct consumers *consumers = &s->consumers;
+	struct consumer *c;
+
+	work_spend(s->qs, 1);
+	if (!rp_list_empty(&consumers->resuming)) {
+		c = rp_list_entry(consumers->resuming.next, struct consumer, paused);
+		consumer_set_pause(c, PAUSE_NONE);
+		return true;
+	}
+	c = rp_list_entry(consumers->resending.next, struct consumer, in_line);
+	if (queue_congested(s->qs, s->queue, c->node)) {
+		consumer_set_pause(c, PAUSE_CONGESTED);
+	} else if (c->resend) {
+		bool is_sent = consumer_resend_run(c);
+
+		if (!is_sent)
+			return false;
+	}
+	consumer_update_credit(c);
+	return true;
+}
+
+/* Lets the consumers with PAUSE_CONGESTED try again, if a stream may have space by now. */
+static RP_NOINLINE void resume_congested(struct state *s)
+{
+	struct consumers *consumers = &s->consumers;
+	const struct consumer *first =
+		rp_list_entry(consumers->congested.next, struct consumer, paused);
+	bool may_have_space = consumers->unblocks != s->qs->unblocks;
+
+	/* If the first consumer's stream is still congested, this also asks for the next step. */
+	if (!may_have_space)
+		may_have_space = request_space(s, first->node);
+	if (may_have_space)
+		rp_list_splice_back(&consumers->resuming, &consumers->congested);
+}
+
+/* ---- The shortcut for a queue with one consumer ---- */
+
+/* Returns true if no setting of a queue can hold a ready message back. */
+static bool policy_delivers_at_once(const struct rp_queue_policy *policy)
+{
+	if (policy->ttl_ns || policy->delay_ns)
+		return false;
+	return !policy->paused && !policy->rate_limit;
+}
+
+/*
+ * Delivers one run if a memory queue has one consumer and only plain messages, so that there is
+ * nothing to choose. Most of many busy queues are like that. Returns true if no work is left, and
+ * false if the dispatch loop must run.
+ */
+static bool serve_only_consumer(struct state *s)
+{
+	struct consumer *c;
+	struct log_ref r;
+	uint32_t limit;
+
+	if (s->consumers.by_uuid.count != 1 || s->ready.listed_count > 0)
+		return false;
+	if (!policy_delivers_at_once(s->policy) || s->journal)
+		return false;
+	c = consumers_first(s);
+	if (c->credit == CREDIT_NONE)
+		return false;
+	if (!seek_log_head(s, &r))
+		return false;
+	if (!desc_fits_plain_run(log_desc(&r)))
+		return false;
+	if (!request_space_for(c, &r))
+		return false;
+	limit = admit_run(c, &r);
+	if (limit == 0)
+		return false;
+
+	deliver_plain(c, &s->ready.log, &r, limit);
+	consumer_update_credit(c);
+	if (s->backlog.ready > 0)
+		return false;
+	ready_deactivate(s, &s->ready.log);
+	return rp_list_empty(&s->pools.woken) && !has_consumer_work(&s->consumers);
+}
+
+/* Returns true if match_step() has to put messages on their lists. */
+static bool needs_matching(const struct state *s)
+{
+	return s->pools.filters || s->pass;
+}
+
+bool consumers_serve_idle(struct state *s)
+{
+	const struct consumer *c;
+
+	if (s->consumers.by_uuid.count != 1)
+		return false;
+	c = consumers_first(s);
+	if (c->unacked > 0 || c->settings.pull)
+		return false;
+	if (needs_matching(s) || !rp_list_empty(&s->consumers.leaving))
+		return false;
+	return serve_only_consumer(s);
+}
+
+/* ---- The loop ---- */
+
+/* The result of one iteration of the dispatch loop. */
+enum dispatch_result {
+	DISPATCH_CONTINUE,
+	DISPATCH_DONE,	  /* No consumer with credit can take a ready message now. */
+	DISPATCH_WAITING, /* A read from disk or the matching must finish, and wakes the queue. */
+};
+
+/*
+ * Makes the best starved list due again, if the node has memory for first deliveries by now.
+ * Returns true if it has done so.
+ */
+static bool retry_starved_list(struct state *s)
+{
+	if (!s->ready.starved.root || s->backlog.ready == 0)
+		return false;
+	if (admit_deliveries(s, run_count_max(s)) == 0)
+		return false;
+	ready_retry_starved(s);
+	return true;
+}
+
+/* Makes one attempt to deliver from the best list. `matched_id` is the result of match_step(). */
+static enum dispatch_result dispatch_best_list(struct state *s, uint64_t matched_id)
+{
+	struct ready_list *list = ready_next(s);
+	struct log_ref r;
+
+	if (!list)
+		return matched_id == MATCH_COMPLETE ? DISPATCH_DONE : DISPATCH_WAITING;
+	work_spend(s->qs, 1);
+	if (!seek_list_head(s, list, &r)) {
+		if (list->count == 0)
+			ready_deactivate(s, list);
+		return DISPATCH_CONTINUE;
+	}
+	/* The list's rank was out of date, so another list may be the best. */
+	if (!ready_confirm(s, list, &r))
+		return DISPATCH_CONTINUE;
+	/* An older message that is not matched yet must not be overtaken. */
+	if (list->rank.id >= matched_id)
+		return DISPATCH_WAITING;
+	if (!serve_list(s, list, &r))
+		return DISPATCH_WAITING;
+	return DISPATCH_CONTINUE;
+}
+
+/* Does the most urgent piece of work. New deliveries come last. */
+static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
+{
+	struct consumers *consumers = &s->consumers;
+	struct ready_list *reviewed;
+
+	/* The message for which consumers have paused may be gone. */
+	if (s->backlog.isolation_ended) {
+		s->backlog.isolation_ended = false;
+		rp_list_splice_back(&consumers->resuming, &consumers->isolated);
+	}
+	if (has_consumer_work(consumers)) {
+		bool is_done = do_consumer_work(s);
+
+		return is_done ? DISPATCH_CONTINUE : DISPATCH_WAITING;
+	}
+	reviewed = ready_next_review(s);
+	if (reviewed) {
+		consumers_review_list(s, reviewed);
+		return DISPATCH_CONTINUE;
+	}
+
+	if (backlog_ready(s) == 0 || s->policy->paused)
+		return DISPATCH_DONE;
+	if (s->rate_ns > s->qs->now_ns) {
+		queue_wake_by(s->qs, s->queue, s->rate_ns);
+		return DISPATCH_DONE;
+	}
+	if (retry_starved_list(s)) {
+		/* That list had no active edge, so the next starved list gets a chance. */
+		if (!s->ready.due.root)
+			return DISPATCH_CONTINUE;
+	}
+	return dispatch_best_list(s, matched_id);
+}
+
+bool consumers_dispatch(struct state *s)
+{
+	uint64_t matched_id = MATCH_COMPLETE;
+
+	work_allow(s->qs);
+	/* Newer messages must not overtake those that are coming back. */
+	if (!rp_list_empty(&s->consumers.leaving)) {
+		bool are_back = consumers_requeue_leaving(s);
+
+		if (!are_back)
+			return false;
+	}
+	/* The queue may still have messages that an operator has removed. */
+	if (s->queue->roles->missed_removals > 0)
+		return false;
+	if (needs_matching(s)) {
+		matched_id = match_step(s);
+		work_allow(s->qs);
+	} else if (serve_only_consumer(s)) {
+		return true;
+	}
+
+	/* What was set aside in earlier steps gets another chance. */
+	if (!rp_list_empty(&s->consumers.congested))
+		resume_congested(s);
+	ready_resume(s);
+	if (has_unscheduled_messages(s) && !s->pools.filters)
+		ready_activate(s, &s->ready.log);
+
+	while (ready_prepare(s)) {
+		enum dispatch_result result = dispatch_once(s, matched_id);
+
+		if (result != DISPATCH_CONTINUE)
+			return result == DISPATCH_DONE;
+	}
+	/* The work budget has run out. */
+	queue_wake(s->qs, s->queue);
+	return false;
+}
+
+bool consumer_pull(struct consumer *c, uint64_t end_event)
+{
+	const struct filter *filter = c->pool->filter;
+	bool is_dispatched;
+
+	c->end_event = end_event;
+	consumer_update_credit(c);
+	is_dispatched = consumers_dispatch(c->owner);
+	if (consumer_pull_is_used_up(c))
+		return true;
+	if (!is_dispatched || c->pause == PAUSE_CONGESTED)
+		return false;
+	/* The first pass of a new filter may still find a message. */
+	return !filter_is_new(filter);
+}

@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The dispatch loop, which gives ready messages to consumers.
+ *
+ * ready.h proposes the next message and its consumer. This module applies what can still stop the
+ * delivery: the policy's pause, rate, TTL and delay, backpressure, isolation, a lack of memory and
+ * a read from disk. Affinity may replace the consumer.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/schedule/consumer.h>
+
+/**
+ * Delivers ready messages within the work budget, and wakes the queue again if more can go out.
+ * Returns true if no consumer with credit is left that could take a ready message.
+ */
+bool consumers_dispatch(struct state *s);
+
+/**
+ * Delivers plain messages at once if the queue's only consumer has none. A busy consumer gets its
+ * messages from a step, in larger batches. Returns true if no work is left for a step.
+ */
+bool consumers_serve_idle(struct state *s);
+
+/**
+ * Executes RP_QUEUE_PULL for an active consumer. Returns false if the consumer has credit left and
+ * may still be sent a message that is ready now.
+ */
+bool consumer_pull(struct consumer *c, uint64_t end_event);

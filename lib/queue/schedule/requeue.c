@@ -1,0 +1,654 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h. */
+
+#include <base/util/assert.h>
+#include <queue/base/stats.h>
+#include <queue/journal.h>
+#include <queue/schedule/group.h>
+#include <queue/schedule/ready.h>
+#include <queue/schedule/requeue.h>
+#include <queue/schedule/send.h>
+#include <queue/schedule/trace.h>
+#include <queue/state.h>
+
+/* The work of requeueing one message. */
+#define REQUEUE_WORK 16
+/* The backoff of a message that every consumer has rejected. */
+#define REJECTED_NS_MIN RP_NS_PER_S
+#define REJECTED_NS_MAX (60 * RP_NS_PER_S)
+
+/* ---- Taking a message from its consumer ---- */
+
+void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count)
+{
+	struct run *run = log_desc(r)->owner;
+	struct consumer *c = run->consumer;
+
+	RP_ASSERT(count <= run->unacked);
+	backlog_remove_plain(s, r, count, RP_QUEUE_ACKED);
+	consumer_count_unacked(c, -(int64_t)count);
+	c->acks += count;
+	run->unacked -= count;
+	if (run->unacked == 0)
+		run_free(run);
+	consumer_update_credit(c);
+}
+
+void consumer_release(struct entry *e, bool revoke)
+{
+	struct state *s = e->owner;
+	struct run *run = e->run;
+	struct consumer *c = run->consumer;
+
+	RP_ASSERT(e->state == ENTRY_ASSIGNED);
+	if (e->kind == ENTRY_JOB) {
+		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
+		c->jobs--;
+	}
+	e->run = NULL;
+	run->unacked--;
+	if (run->unacked == 0)
+		run_free(run);
+	consumer_count_unacked(c, -1);
+	if (c->unacked == 0)
+		c->isolating = false;
+	if (revoke)
+		consumer_revoke(c, e);
+	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
+	consumer_update_credit(c);
+	consumer_check_drain(c);
+}
+
+/* ---- Requeueing ---- */
+
+static struct rp_span entry_rejectors(const struct entry *e)
+{
+	return (struct rp_span){e->rejectors.data, e->rejectors.length};
+}
+
+/* Returns true if a message has been rejected, and no other consumer may take the message. */
+static bool is_rejected_by_all(const struct entry *e)
+{
+	return e->rejectors.length > 0 && !entry_has_consumer(e, entry_rejectors(e));
+}
+
+static void entry_discard(struct entry *e, enum rp_queue_outcome outcome)
+{
+	struct log_ref r = entry_ref(e);
+
+	backlog_discard(e->owner, &r, outcome);
+}
+
+/* Offers a message that every consumer has rejected to all of them again, after a backoff. */
+static void requeue_with_backoff(struct entry *e)
+{
+	struct state *s = e->owner;
+	uint64_t backoff_ns;
+
+	STATE_COUNT(s, rejected_by_all, 1);
+	e->rejectors.length = 0;
+	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
+	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
+	entry_ready_at(e, s->qs->now_ns + backoff_ns);
+}
+
+void consumers_requeue(struct entry *e)
+{
+	struct state *s = e->owner;
+	bool is_job = e->kind == ENTRY_JOB;
+
+	/* A job waits for a worker until its deadline, whichever workers have left. */
+	if (!is_job && is_rejected_by_all(e)) {
+		if (has_dead_letter_queue(s)) {
+			entry_discard(e, RP_QUEUE_REJECTED);
+			return;
+		}
+		requeue_with_backoff(e);
+	} else {
+		entry_ready_at(e, e->until_ns);
+		/* The TTL does not apply while a consumer has the message, so it may have passed.
+		 */
+		if (entry_expiry(e) <= s->qs->now_ns) {
+			entry_discard(e, is_job ? RP_QUEUE_DEADLINE : RP_QUEUE_EXPIRED);
+			return;
+		}
+	}
+	/* A queue on disk can have more delayed messages than there is memory for entries. */
+	if (s->backlog.log.pager)
+		entry_fold(e);
+}
+
+RP_COLD void consumers_review_list(struct state *s, struct ready_list *list)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	if (!ready_head(s, list, &r)) {
+		/* If the list has messages, the work budget has run out. */
+		if (list->count == 0)
+			ready_end_review(s, list);
+		return;
+	}
+	/* Only a list with rejectors is reviewed, and only an entry can have rejectors. */
+	RP_ASSERT(log_desc(&r)->state == DESC_ENTRY);
+	e = log_desc(&r)->owner;
+	work_spend(s->qs, 4);
+
+	/* A job waits for a new worker until its deadline. */
+	if (e->kind == ENTRY_JOB) {
+		ready_end_review(s, list);
+		return;
+	}
+	if (entry_has_consumer(e, entry_rejectors(e))) {
+		/*
+		 * A filter that the list does not know yet may accept only this message. The
+		 * message then moves to another list, and the review continues with the next
+		 * message.
+		 */
+		entry_match(e);
+		if (e->list == list)
+			ready_end_review(s, list);
+		return;
+	}
+	if (e->rejectors.length > 0)
+		consumers_requeue(e);
+	else
+		ready_end_review(s, list);
+}
+
+/* ---- Failed deliveries ---- */
+
+/* Returns true if the consumer has vanished, possibly because of one of its messages. */
+static bool failure_is_crash(enum failure why)
+{
+	return why == FAILURE_CRASHED || why == FAILURE_LOST;
+}
+
+/* Returns true if a consumer that is alive has not accepted this very message. */
+static bool failure_is_refusal(enum failure why)
+{
+	return why == FAILURE_REJECT || why == FAILURE_RETRY;
+}
+
+/* Returns true if a failed delivery counts against the message's deliveries_max. */
+static bool failure_counts(const struct consumer *c, enum failure why, bool was_only_message)
+{
+	if (failure_is_refusal(why))
+		return true;
+	if (!failure_is_crash(why))
+		return false;
+	/* A consumer whose own limit is 1 wants no redelivery, whichever message is to blame. */
+	return was_only_message || c->settings.deliveries_max == 1;
+}
+
+/* Returns the lower of the policy's and the consumer's limit on failed deliveries, or 0. */
+static uint32_t failure_limit(const struct consumer *c)
+{
+	uint32_t of_policy = c->owner->policy->deliveries_max;
+	uint32_t of_consumer = c->settings.deliveries_max;
+
+	if (of_policy == 0)
+		return of_consumer;
+	if (of_consumer == 0)
+		return of_policy;
+	return RP_MIN(of_policy, of_consumer);
+}
+
+/*
+ * Returns true if a message's next delivery must be alone. A crash during such a delivery can be
+ * blamed on the message, so that a poison message reaches its limit and the others do not.
+ */
+static bool needs_isolation(
+	const struct consumer *c, const struct entry *e, enum failure why, bool counts)
+{
+	if (failure_limit(c) == 0)
+		return false;
+	/* The consumer has survived the message. */
+	if (failure_is_refusal(why))
+		return false;
+	if (e->isolate)
+		return true;
+	if (!failure_is_crash(why))
+		return false;
+	/* Under a consumer's own limit, only a crash that could not be counted starts an isolation.
+	 */
+	return !counts || c->owner->policy->deliveries_max > 0;
+}
+
+/* Returns true if a job may have had effects at its worker, and must therefore not run again. */
+static bool job_may_have_run(const struct consumer *c, enum failure why)
+{
+	if (why == FAILURE_LOST)
+		return true;
+	/* A basic worker sends no chunks, so its jobs count as started on delivery. */
+	return why == FAILURE_CRASHED && c->settings.basic;
+}
+
+/* Tells the node of a group's member that a message has reached its limit of failed deliveries. */
+static void send_exhausted(const struct consumer *c, const struct entry *e)
+{
+	struct state *s = c->owner;
+	struct rp_span name = queue_name(s->queue);
+	struct rp_span group = c->settings.group;
+	uint64_t node = c->state == CONSUMER_CLOSED ? c->last_node : c->node;
+	struct frame_exhausted *out;
+	uint8_t *text;
+
+	/* This node reports the event if the member's node cannot. */
+	if (!queue_reaches(s->qs, s->queue, node))
+		node = s->qs->config.node;
+	out = state_send(s, node, FRAME_EXHAUSTED, 0, sizeof(*out) + name.length + group.length);
+	*out = (struct frame_exhausted){e->id, e->deliveries, (uint8_t)name.length};
+	text = rp_span_write((uint8_t *)(out + 1), name);
+	rp_span_write(text, group);
+}
+
+/* Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. */
+static RP_COLD void entry_exhaust(const struct consumer *c, struct entry *e)
+{
+	if (c->settings.group.length > 0)
+		send_exhausted(c, e);
+	if (e->kind == ENTRY_JOB || has_dead_letter_queue(e->owner))
+		entry_discard(e, RP_QUEUE_EXHAUSTED);
+	else
+		entry_park(e);
+}
+
+/* Gives its next state to a message whose failure is recorded. `counts` is failure_counts(). */
+static void decide_after_failure(
+	const struct consumer *c, struct entry *e, enum failure why, bool counts)
+{
+	uint32_t limit = failure_limit(c);
+	bool is_exhausted = counts && limit > 0 && e->failures >= limit;
+	bool is_job = e->kind == ENTRY_JOB;
+
+	if (is_job && job_may_have_run(c, why)) {
+		entry_discard(e, RP_QUEUE_WORKER_LOST);
+	} else if (why == FAILURE_DISCARD) {
+		entry_discard(e, RP_QUEUE_REJECTED);
+	} else if (why == FAILURE_PARK) {
+		entry_park(e);
+	} else if (is_exhausted) {
+		entry_exhaust(c, e);
+	} else if (is_job && failure_is_refusal(why) && is_rejected_by_all(e)) {
+		/* The requester is waiting, so a job gets no backoff. */
+		entry_discard(e, RP_QUEUE_REJECTED);
+	} else if (e->has_reply) {
+		/* Only the reply queue knows whether the worker has already sent a chunk. */
+		entry_set_state(e, ENTRY_FENCING);
+	} else {
+		consumers_requeue(e);
+	}
+}
+
+/*
+ * Records a failed delivery in an entry that `c` has just released, and requeues, parks or discards
+ * the message. `was_only_message` says that the consumer had no other message.
+ */
+static void requeue_failed(
+	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
+{
+	bool counts = failure_counts(c, why, was_only_message);
+
+	if (e->cancelled) {
+		entry_discard(e, RP_QUEUE_CANCELLED);
+		return;
+	}
+	/* A delivery that never reached the client is undone. */
+	if (why == FAILURE_UNDELIVERED && e->deliveries > 0)
+		e->deliveries--;
+	/* The members of a group leave on purpose when the group is deleted. */
+	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
+		entry_join_group(e, c->group);
+	if (why == FAILURE_UNDELIVERED) {
+		consumers_requeue(e);
+		return;
+	}
+	if (counts)
+		e->failures++;
+	e->isolate = needs_isolation(c, e, why, counts);
+	/* This outcome applies if the reply queue refuses the redelivery. */
+	e->outcome = failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
+	decide_after_failure(c, e, why, counts);
+}
+
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
+{
+	const struct consumer *c = e->run->consumer;
+	struct rp_queues *qs = e->owner->qs;
+	bool is_job_retry = why == FAILURE_RETRY && e->kind == ENTRY_JOB;
+
+	/* The retry of a plain message may return to the same consumer, but that of a job may not.
+	 */
+	if (why == FAILURE_REJECT || is_job_retry) {
+		void *rejector = vector_append(&qs->memory, &e->rejectors, RP_UUID_BYTES);
+
+		memcpy(rejector, c->uuid, RP_UUID_BYTES);
+	}
+	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
+	consumer_release(e, false);
+	requeue_failed(c, e, why, true);
+}
+
+/* Requeues the unacked messages of a run from `id` on. The run may be freed. */
+static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
+{
+	static const char *const causes[] = {
+		[FAILURE_UNDELIVERED] = "the client did not read",
+		[FAILURE_LEFT] = "the consumer left",
+		[FAILURE_CRASHED] = "the consumer disconnected",
+		[FAILURE_LOST] = "the consumer was lost",
+		[FAILURE_RETRY] = "ack timeout",
+	};
+	const struct consumer *c = run->consumer;
+	struct state *s = c->owner;
+	/* After an ack timeout, the client still believes that it has the message. */
+	bool revoke = why == FAILURE_RETRY;
+	struct log_ref r;
+
+	while (run_seek(run, id, &r)) {
+		struct entry *e = backlog_entry(s, &r);
+		bool frees_run = run->unacked == 1;
+
+		id = e->id + 1;
+		TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
+			.deliveries = e->deliveries);
+		consumer_release(e, revoke);
+		requeue_failed(c, e, why, was_only_message);
+		work_spend(s->qs, REQUEUE_WORK);
+		if (frees_run)
+			return;
+	}
+}
+
+/* ---- Ack timeouts ---- */
+
+void consumer_extend(struct run *run)
+{
+	run->silent_ms = 0;
+	/* A job has no ack timeout, and its run time counts from `since_ns`. */
+	if (run->reports_progress)
+		return;
+	run->since_ns = run->consumer->owner->qs->now_ns;
+	run->extended = true;
+}
+
+/* Returns true if a run has plain messages. A job has a deadline instead of an ack timeout. */
+static bool run_can_time_out(const struct run *run)
+{
+	if (run->kind == RUN_ENTRY)
+		return run_entry(run)->kind == ENTRY_PLAIN;
+	return run->kind == RUN_PLAIN;
+}
+
+/* Returns the shortest ack timeout of any delivery to a consumer, or 0 if there is no timeout. */
+static uint64_t shortest_timeout_ns(const struct consumer *c)
+{
+	uint64_t timeout_ns = consumer_ack_timeout_ns(c);
+
+	if (!c->group)
+		return timeout_ns;
+	return RP_MIN(timeout_ns, c->group->shortest_ms * RP_NS_PER_MS);
+}
+
+void consumer_check_ack_timeout(struct consumer *c)
+{
+	uint64_t shortest_ns = shortest_timeout_ns(c);
+	struct rp_queues *qs = c->owner->qs;
+	struct rp_list *n;
+
+	if (c->timeout_cursor) {
+		/* An interrupted search continues. */
+		n = &c->timeout_cursor->link;
+		c->timeout_cursor = NULL;
+	} else {
+		n = c->runs.next;
+		c->timeout_ns = RP_NEVER;
+	}
+	while (shortest_ns > 0 && n != &c->runs) {
+		struct run *run = run_of(n);
+		uint64_t timeout_ns;
+
+		if (!work_is_left(qs)) {
+			c->timeout_cursor = run;
+			queue_timer_by(qs, &c->timer, qs->now_ns);
+			return;
+		}
+		work_spend(qs, 1);
+		n = n->next;
+		if (!run_can_time_out(run))
+			continue;
+		timeout_ns = consumer_delivery_timeout_ns(c, run_deliveries(run));
+		if (qs->now_ns - run->since_ns >= timeout_ns) {
+			STATE_COUNT(c->owner, ack_timeouts, run->unacked);
+			run_fail(run, run->first_id, FAILURE_RETRY, true);
+			continue;
+		}
+		c->timeout_ns = RP_MIN(c->timeout_ns, run->since_ns + timeout_ns);
+		/*
+		 * The later runs are younger than this one, unless this one was extended. The
+		 * search ends once even the shortest timeout could not make such a run the next to
+		 * time out.
+		 */
+		if (!run->extended && run->since_ns + shortest_ns >= c->timeout_ns)
+			break;
+	}
+	queue_timer_by(qs, &c->timer, c->timeout_ns);
+}
+
+/* ---- All messages of a consumer ---- */
+
+/* Passes unwritten chunks on to the next consumer that accepts them. */
+static void chunks_reroute(struct run *run, enum failure why)
+{
+	struct state *s = run->consumer->owner;
+	bool requester_may_return = why != FAILURE_LEFT && !s->queue->is_inbox;
+	struct rp_span key, batch;
+
+	run_unlink(run);
+	run_chunks(run, &key, &batch);
+	if (!requester_may_return && !pools_find_requester(s, key)) {
+		chunks_discard(s, run);
+		return;
+	}
+	rp_list_init(&run->replay);
+	run->consumer = NULL;
+	run->since_ns = s->qs->now_ns;
+	rp_list_push_back(&s->replies.returned, &run->link);
+	s->replies.reroute = true;
+	queue_wake(s->qs, s->queue);
+}
+
+/* Records why a consumer is about to lose all its messages, for fail_all_runs(). */
+static void consumer_note_failure(struct consumer *c, enum failure why)
+{
+	c->failure = why;
+	c->had_one_message = c->unacked == 1;
+}
+
+/* Takes all runs from a consumer. Returns false if the work budget has run out first. */
+static bool fail_all_runs(struct consumer *c)
+{
+	while (!rp_list_empty(&c->runs)) {
+		struct run *run = run_of(c->runs.next);
+		bool is_written = run->replay_bytes > 0;
+
+		if (!work_is_left(c->owner->qs))
+			return false;
+		if (run_has_messages(run))
+			run_fail(run, run->first_id, c->failure, c->had_one_message);
+		else if (run->kind == RUN_CHUNKS && !is_written)
+			chunks_reroute(run, c->failure);
+		else
+			run_free(run);
+		work_spend(c->owner->qs, 2);
+	}
+	return true;
+}
+
+/*
+ * Requeues the deliveries that a blocked consumer has returned. Returns false if the work budget
+ * has run out first. The newest run goes first: if the consumer attaches before the end, the older
+ * runs are resent, and the messages still arrive in order.
+ */
+static bool return_runs(struct consumer *c)
+{
+	struct state *s = c->owner;
+
+	for (;;) {
+		struct rp_list *n = c->return_cursor ? c->return_cursor->link.prev : c->runs.prev;
+		struct run *run;
+
+		if (n == &c->runs)
+			return true;
+		run = run_of(n);
+		if (run_last_event(run) < c->return_event)
+			return true;
+		if (!work_is_left(s->qs))
+			return false;
+		/* If the run is freed, the cursor moves back to the run's successor. */
+		c->return_cursor = run;
+		/* Chunks and revocations are meant for this consumer, so a resume resends them. */
+		if (run_has_messages(run)) {
+			uint64_t received = events_between(run->first_event, c->return_event);
+			uint32_t unacked_before = c->unacked;
+
+			run_fail(run, run->first_id + received, FAILURE_UNDELIVERED, false);
+			STATE_COUNT(s, returns, unacked_before - c->unacked);
+		}
+		work_spend(s->qs, 1);
+	}
+}
+
+RP_COLD bool consumers_requeue_leaving(struct state *s)
+{
+	struct rp_list *leaving = &s->consumers.leaving;
+
+	while (!rp_list_empty(leaving)) {
+		struct consumer *c = rp_list_entry(leaving->prev, struct consumer, in_line);
+		bool is_closed = c->state == CONSUMER_CLOSED;
+		bool is_done;
+
+		if (is_closed)
+			is_done = fail_all_runs(c);
+		else
+			is_done = return_runs(c);
+		if (!is_done) {
+			queue_wake(s->qs, s->queue);
+			return false;
+		}
+		if (is_closed)
+			consumer_free(c);
+		else
+			consumer_leave_line(c);
+	}
+	return true;
+}
+
+/*
+ * Returns true if a further recall would continue the consumer's series. A client that does not
+ * read is recalled once in accept_ns plus a part of dead_after_ns.
+ */
+static bool was_recalled_lately(const struct consumer *c)
+{
+	const struct rp_queues *qs = c->owner->qs;
+
+	return qs->now_ns - c->recalled_ns < 3 * qs->config.accept_ns + qs->config.dead_after_ns;
+}
+
+uint32_t consumer_recalls(const struct consumer *c)
+{
+	bool has_caught_up = c->unacked == 0 && rp_list_empty(&c->unwritten);
+
+	if (c->state == CONSUMER_BLOCKED)
+		return c->recalls;
+	if (c->state != CONSUMER_ACTIVE || has_caught_up)
+		return 0;
+	return was_recalled_lately(c) ? c->recalls : 0;
+}
+
+void consumer_return(struct consumer *c, uint64_t first_event)
+{
+	struct state *s = c->owner;
+
+	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
+	c->recalled_ns = s->qs->now_ns;
+	consumer_set_state(c, CONSUMER_BLOCKED);
+	c->return_cursor = NULL;
+	c->return_event = first_event;
+	rp_list_push_back(&s->consumers.leaving, &c->in_line);
+	work_allow(s->qs);
+	consumers_requeue_leaving(s);
+}
+
+struct consumer *consumer_restart(struct consumer *c, enum failure why)
+{
+	struct consumer *successor;
+	bool is_done;
+
+	consumer_note_failure(c, why);
+	c->lost_event = 0;
+	work_allow(c->owner->qs);
+	is_done = fail_all_runs(c);
+	if (is_done)
+		return c;
+
+	/* Forgetting the consumer makes space for its successor. */
+	consumer_forget(c);
+	successor = consumer_new(c->owner, c->uuid, 0);
+	RP_ASSERT(successor);
+	consumer_configure(successor, &c->settings);
+	successor->next_event = c->next_event;
+	successor->subscribed_ns = c->subscribed_ns;
+	successor->deliveries = c->deliveries;
+	successor->acks = c->acks;
+	return successor;
+}
+
+void consumer_close(struct consumer *c, enum failure why)
+{
+	struct state *s = c->owner;
+
+	consumer_note_failure(c, why);
+	consumer_forget(c);
+	/* This may have been the last consumer that had not rejected a message. */
+	ready_review_rejected(s);
+	work_allow(s->qs);
+	consumers_requeue_leaving(s);
+}
+
+RP_COLD void consumers_close_all(struct state *s, enum failure why)
+{
+	int64_t work_left = s->qs->work_left;
+
+	s->qs->work_left = INT64_MAX;
+	consumers_requeue_leaving(s);
+	while (!rp_list_empty(&s->consumers.all))
+		consumer_close(consumers_first(s), why);
+	s->qs->work_left = work_left;
+}
+
+bool consumers_fini(struct state *s)
+{
+	const struct rp_list *leaving = &s->consumers.leaving;
+
+	while (!rp_list_empty(&s->consumers.all)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 4);
+		consumer_forget(consumers_first(s));
+	}
+	while (!rp_list_empty(leaving)) {
+		struct consumer *c = rp_list_entry(leaving->next, struct consumer, in_line);
+
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, 2);
+		if (rp_list_empty(&c->runs))
+			consumer_free(c);
+		else
+			run_free(run_of(c->runs.next));
+	}
+	return true;
+}
