@@ -3,6 +3,12 @@
 /*
  * The public functions of the queue engine. This file decodes frames, runs timers and gives each
  * queue on the work list a step. The modules that this file calls do the actual work.
+ *
+ * Invariants:
+ * - Every entry point that can act stores the caller's time in rp_queues.now_ns first.
+ * - A module that leaves work for a queue wakes the queue or arms a timer. Nothing is polled.
+ * - The commands of this node reach a queue in the order of their submission. A command skips the
+ *   publisher only if no earlier command is waiting.
  */
 
 #include <errno.h>
@@ -33,17 +39,25 @@
 #define POLL_ROUNDS 4
 /* The work that a timer counts as, besides the work that its handler reports. */
 #define TIMER_WORK 4
+/* The most queues that one sweep forgets or wakes. */
 #define SWEEP_QUEUES 1024
 /* A shard refuses messages while the commands that wait for a result have this size. */
 #define PENDING_BYTES_MAX (64u << 20)
+/* Other commands are accepted for longer, because an ack frees memory. */
+#define PENDING_BYTES_MAX_OTHER (2 * PENDING_BYTES_MAX)
+/* A queue whose own waiting commands are smaller than PENDING_BYTES_FEW may go up to this size. */
+#define PENDING_BYTES_RESERVE (3 * PENDING_BYTES_MAX)
 #define PENDING_BYTES_FEW (64u << 10)
+/* The largest body of a command, which leaves ample space in a frame for the headers. */
+#define COMMAND_BODY_BYTES_MAX (RP_QUEUE_FRAME_BYTES_MAX / 2)
 /* A view without a record is kept this long, since the record may be on its way. */
 #define UNRECORDED_NS (10 * RP_NS_PER_S)
 /* How often the engine repeats an offer that its owner has refused with -EAGAIN. */
 #define OWNER_RETRY_NS (50 * RP_NS_PER_US)
 #define DRAIN_RETRY_NS (100 * RP_NS_PER_MS)
+#define FROZEN_RETRY_NS (100 * RP_NS_PER_MS)
 #define SPLIT_TICK_NS (100 * RP_NS_PER_MS)
-/* A reusable buffer that has grown beyond this size is freed after use. */
+/* A reusable vector that has grown beyond this size is freed after use. */
 #define VECTOR_KEEP_BYTES (256u << 10)
 
 static struct queue *queue_of(const struct rp_list *n)
@@ -56,13 +70,39 @@ static uint32_t hash_of(struct rp_span name)
 	return rp_queue_hash(name.data, name.length);
 }
 
+static struct queue *find_by_name(const struct rp_queues *qs, struct rp_span name)
+{
+	return directory_find(qs, name, hash_of(name));
+}
+
+/* Returns the state of a queue that this node dispatches, or NULL. `q` may be NULL. */
+static struct state *state_if_local(const struct queue *q)
+{
+	return q && q->roles ? q->roles->state : NULL;
+}
+
+/* Makes the cached policy of every queue out of date. */
+static void next_policy_version(struct rp_queues *qs)
+{
+	qs->policy_version++;
+	/* Version 0 stands for a queue without a cached policy. */
+	if (qs->policy_version == 0)
+		qs->policy_version = 1;
+}
+
+static bool config_is_valid(const struct rp_queues_config *config)
+{
+	if (config->node == 0 || config->shard >= config->shards)
+		return false;
+	return config->budget && config->dead_after_ns > 0;
+}
+
 struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
 	const struct rp_queue_ops *ops, void *ctx, uint64_t now_ns)
 {
 	struct rp_queues *qs;
 
-	if (!config->node || !config->budget || config->shard >= config->shards ||
-		!config->dead_after_ns) {
+	if (!config_is_valid(config)) {
 		errno = EINVAL;
 		return NULL;
 	}
@@ -78,32 +118,36 @@ struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
 	return qs;
 }
 
+/* Frees all roles of a queue, whatever they still hold. */
+static void abandon_roles(struct rp_queues *qs, struct queue *q)
+{
+	dispatcher_drop_deferred(qs, q, 0);
+	subscriber_free_all(qs, q);
+	publisher_free(qs, q);
+	transfer_free_all(qs, q);
+	if (q->roles->state)
+		state_free(q->roles->state, RP_QUEUE_ABANDONED);
+	directory_deactivate(qs, q);
+}
+
 void rp_queues_destroy(struct rp_queues *qs)
 {
-	struct rp_hmap_node *n;
-
 	if (!qs)
 		return;
 	/* The owner of the policies may have freed them, so no queue may use its cached policy. */
 	qs->policy_count = 0;
-	qs->policy_version = qs->policy_version + 1 ?: 1;
+	next_policy_version(qs);
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);
 
-		if (q && q->roles) {
-			dispatcher_drop_deferred(qs, q, 0);
-			subscriber_free_all(qs, q);
-			publisher_free(qs, q);
-			transfer_free_all(qs, q);
-			if (q->roles->state)
-				state_free(q->roles->state, RP_QUEUE_ABANDONED);
-			directory_deactivate(qs, q);
-		}
-		if (q)
-			directory_remove(qs, q);
+		if (!q)
+			continue;
+		if (q->roles)
+			abandon_roles(qs, q);
+		directory_remove(qs, q);
 	}
-	while ((n = rp_hmap_any(&qs->calls)))
-		dispatcher_on_call_done(qs, n->key, RP_Q_STOPPING);
+	while (qs->calls.count > 0)
+		dispatcher_on_call_done(qs, rp_hmap_any(&qs->calls)->key, RP_Q_STOPPING);
 	removals_fini(qs);
 	directory_fini(qs);
 	free(qs);
@@ -111,6 +155,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 /* ---- Frames ---- */
 
+/* The size of each type's fixed part. A type with the size 0 is unknown. */
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
@@ -146,13 +191,13 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 /* Finds the queue that a frame names or addresses. */
 static struct queue *frame_find(struct rp_queues *qs, const struct frame *f)
 {
-	return __builtin_expect(f->name.length > 0, 0)
-		       ? directory_find(qs, f->name, hash_of(f->name))
-		       : directory_by_id(qs, f->to);
+	if (__builtin_expect(f->name.length > 0, 0))
+		return find_by_name(qs, f->name);
+	return directory_by_id(qs, f->to);
 }
 
 /* Finds and wakes the queue that a frame names or addresses. */
-static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
+static struct queue *frame_wake_queue(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
 
@@ -161,11 +206,15 @@ static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
 	return q;
 }
 
+/* The handlers below that return a bool return false for a malformed frame. */
+
 static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 {
 	const struct frame_exhausted *in = f->fixed;
-	struct rp_span group = f->rest, name = {span_take(&group, in->name_bytes), in->name_bytes};
+	struct rp_span name = {.length = in->name_bytes};
+	struct rp_span group = f->rest;
 
+	name.data = span_take(&group, name.length);
 	if (!name.data || group.length > RP_NAME_BYTES_MAX)
 		return false;
 	if (qs->ops->exhausted)
@@ -184,76 +233,151 @@ static void on_missed_removal_result(
 static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
+	uint8_t *only_older;
 	uint64_t age_ns;
 
 	if (f->name.length == 0)
 		return false;
 	age_ns = removal_on_frame(qs, f);
-	if (age_ns == RP_NEVER || !q || !q->roles || !q->roles->state)
+	if (age_ns == RP_NEVER || !state_if_local(q))
 		return true;
 	q->roles->missed_removals++;
-	*(uint8_t *)publisher_submit(
-		qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, on_missed_removal_result, 0) = 1;
+	/* A body of one byte limits the removal to the messages that are older than the command. */
+	only_older = publisher_submit(
+		qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, on_missed_removal_result, 0);
+	*only_older = 1;
 	return true;
 }
 
-static bool on_frame(struct rp_queues *qs, const struct frame *f)
+/* Returns true if a command needs a step of its queue, whatever the dispatcher does with it. */
+static bool command_needs_step(const struct rp_queues *qs, const struct queue *q, uint8_t type)
+{
+	if (type != RP_QUEUE_ACK || !state_if_local(q))
+		return true;
+	/* An ack only removes messages, so the dispatcher decides whether a step follows. */
+	return !transfer_is_settled(qs, q);
+}
+
+static void on_command_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = frame_find(qs, f);
+
+	if (q && command_needs_step(qs, q, f->type))
+		queue_wake(qs, q);
+	dispatcher_on_command(qs, q, f);
+}
+
+/* Most results leave nothing to do, so the publisher decides about a step. */
+static void on_result_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = directory_by_id(qs, f->to);
+
+	if (q && q->roles)
+		publisher_on_frame(qs, q, f);
+}
+
+/* Handles FRAME_REDIRECT and FRAME_CLOSE. */
+static void on_session_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = frame_wake_queue(qs, f);
+
+	if (!q)
+		return;
+	if (f->type == FRAME_CLOSE)
+		dispatcher_on_close(q, f);
+	else
+		publisher_on_frame(qs, q, f);
+}
+
+static bool on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
 
+	if (f->name.length == 0)
+		return false;
+	/* An arbiter must remember whom it has elected, so only an election creates the queue. */
+	if (f->type == FRAME_ELECT)
+		q = directory_open(qs, f->name, hash_of(f->name));
+	else
+		q = frame_wake_queue(qs, f);
+	ownership_on_frame(qs, q, f);
+	return true;
+}
+
+static bool on_durable_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q;
+
+	if (f->name.length == 0)
+		return false;
+	/* A node without durable queues ignores the frame. */
+	if (!qs->journal)
+		return true;
+	q = frame_wake_queue(qs, f);
+	return qs->journal->on_frame(qs, q, f);
+}
+
+static bool on_nats_frame(struct rp_queues *qs, const struct frame *f)
+{
+	/* The fixed part is merely the first byte of the record. */
+	struct rp_span record = {f->fixed, 1 + f->rest.length};
+
+	if (!qs->ops->nats_frame)
+		return true;
+	return qs->ops->nats_frame(qs->ctx, f->node, record, qs->memory.input);
+}
+
+/* Passes a frame of a known type to the role that receives it. */
+static bool on_frame(struct rp_queues *qs, const struct frame *f)
+{
+	/* The types below FRAME_RESULT are commands. */
 	if (f->type < FRAME_RESULT) {
-		q = frame_find(qs, f);
-		/* An ack only removes messages, so the dispatcher decides whether a step follows.
-		 */
-		if (q && (f->type != RP_QUEUE_ACK || !q->roles || !q->roles->state ||
-				 !transfer_is_settled(qs, q)))
-			queue_wake(qs, q);
-		dispatcher_on_command(qs, q, f);
-	} else if (f->type == FRAME_RESULT) {
-		/* Most results leave nothing to do, so the publisher decides about a step. */
-		q = directory_by_id(qs, f->to);
-		if (q && q->roles)
-			publisher_on_frame(qs, q, f);
-	} else if (f->type <= FRAME_CLOSE) {
-		q = frame_queue(qs, f);
-		if (q && f->type == FRAME_CLOSE)
-			dispatcher_on_close(q, f);
-		else if (q)
-			publisher_on_frame(qs, q, f);
-	} else if (f->type <= FRAME_ANNOUNCE) {
-		if (f->name.length == 0)
-			return false;
-		q = f->type == FRAME_ELECT ? directory_open(qs, f->name, hash_of(f->name))
-					   : frame_queue(qs, f);
-		ownership_on_frame(qs, q, f);
-	} else if (f->type <= FRAME_MOVED || f->type == FRAME_CHUNKS) {
+		on_command_frame(qs, f);
+		return true;
+	}
+	switch (f->type) {
+	case FRAME_RESULT:
+		on_result_frame(qs, f);
+		return true;
+	case FRAME_REDIRECT:
+	case FRAME_CLOSE:
+		on_session_frame(qs, f);
+		return true;
+	case FRAME_ELECT:
+	case FRAME_LOOKUP:
+	case FRAME_ELECTED:
+	case FRAME_ANNOUNCE:
+		return on_ownership_frame(qs, f);
+	case FRAME_DELIVER:
+	case FRAME_REVOKE:
+	case FRAME_CHUNKS:
+	case FRAME_ENDED:
+	case FRAME_MOVED:
 		return subscriber_on_frame(qs, f);
-	} else if (f->type == FRAME_LEFT) {
-		dispatcher_on_left(qs, f);
-	} else if (f->type == FRAME_WRITTEN) {
+	case FRAME_WRITTEN:
 		dispatcher_on_written(qs, f);
-	} else if (f->type == FRAME_DURABLE) {
-		return f->name.length > 0 &&
-		       (!qs->journal || qs->journal->on_frame(qs, frame_queue(qs, f), f));
-	} else if (f->type == FRAME_REMOVED) {
+		return true;
+	case FRAME_LEFT:
+		dispatcher_on_left(qs, f);
+		return true;
+	case FRAME_DURABLE:
+		return on_durable_frame(qs, f);
+	case FRAME_REMOVED:
 		return on_removed(qs, f);
-	} else if (f->type == FRAME_EXHAUSTED) {
+	case FRAME_EXHAUSTED:
 		return on_exhausted(qs, f);
-	} else if (f->type == FRAME_NATS) {
-		return !qs->ops->nats_frame ||
-		       qs->ops->nats_frame(qs->ctx, f->node,
-			       (struct rp_span){f->fixed, 1 + f->rest.length}, qs->memory.input);
-	} else {
+	case FRAME_NATS:
+		return on_nats_frame(qs, f);
+	default:
 		return transfer_on_frame(qs, f);
 	}
-	return true;
 }
 
 RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
-	/* The frames in the last `cold_bytes` of the input have not been prepared for. */
+	/* The frames in the last `cold_bytes` of the input have not been prefetched for. */
 	size_t cold_bytes = warm_pays(qs) ? length : 0;
 	struct frame f;
 
@@ -263,9 +387,11 @@ RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
 		const struct frame_header *h = (const void *)bytes.data;
 		size_t head_bytes = sizeof(*h) + h->name_bytes + frame_fixed_bytes[h->type];
 
-		if (!frame_fixed_bytes[h->type] || h->bytes > RP_QUEUE_FRAME_BYTES_MAX ||
-			h->bytes < head_bytes)
+		if (frame_fixed_bytes[h->type] == 0)
 			return -EPROTO;
+		if (h->bytes < head_bytes || h->bytes > RP_QUEUE_FRAME_BYTES_MAX)
+			return -EPROTO;
+		/* The caller passes an incomplete frame again, together with its rest. */
 		if (h->bytes > bytes.length)
 			break;
 		if (bytes.length <= cold_bytes)
@@ -293,31 +419,42 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
 	return taken;
 }
 
-static void shrink(struct rp_queues *qs, struct vector *b)
+/* Empties a reusable vector, and frees its memory if it has grown large. */
+static void recycle_vector(struct rp_queues *qs, struct vector *vector)
 {
-	b->length = 0;
-	if (b->capacity > VECTOR_KEEP_BYTES)
-		vector_free(&qs->memory, b);
+	vector->length = 0;
+	if (vector->capacity > VECTOR_KEEP_BYTES)
+		vector_free(&qs->memory, vector);
 }
 
-/* Processes the loopback up to its last frame whose variable part is in a buffer. Returns the rest.
+/*
+ * Processes the loopback up to its last frame whose variable part has stayed in a shared buffer.
+ * Returns the frames that follow.
  */
 static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
 {
 	struct vector rests = qs->loopback_rests;
 	size_t done = 0;
 
+	/* The handlers may send new frames of this kind, which belong to the next round. */
 	qs->loopback_rests = (struct vector){0};
 	for (size_t at = 0; at < rests.length; at += sizeof(struct loopback_rest)) {
 		const struct loopback_rest *rest = (const void *)(rests.data + at);
 		const struct frame_header *h = (const void *)(frames.data + rest->offset);
+		const struct rp_span earlier = {frames.data + done, rest->offset - done};
 		const struct rp_span name = {(const uint8_t *)(h + 1), h->name_bytes};
+		const struct frame f = {
+			.node = qs->config.node,
+			.type = h->type,
+			.to = h->to,
+			.name = name,
+			.fixed = name.data + name.length,
+			.rest = rest->bytes,
+		};
 
-		rp_queues_receive(qs, qs->config.node,
-			(struct rp_span){frames.data + done, rest->offset - done}, qs->now_ns);
+		rp_queues_receive(qs, qs->config.node, earlier, qs->now_ns);
 		qs->memory.input = rest->buffer;
-		on_frame(qs, &(struct frame){qs->config.node, h->type, h->to, name,
-				     name.data + name.length, rest->bytes});
+		on_frame(qs, &f);
 		qs->memory.input = NULL;
 		done = rest->offset + h->bytes;
 	}
@@ -325,31 +462,49 @@ static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_
 	return (struct rp_span){frames.data + done, frames.length - done};
 }
 
+/* Processes the frames that this shard has sent to itself so far. */
 static void receive_loopback(struct rp_queues *qs)
 {
 	struct vector frames = qs->loopback;
 	struct rp_span bytes = {frames.data, frames.length};
 
+	/* The two vectors swap, so that the handlers can send while these frames are read. */
 	qs->loopback = qs->spare;
 	qs->spare = frames;
 	if (qs->loopback_rests.length > 0)
 		bytes = receive_rests(qs, bytes);
 	rp_queues_receive(qs, qs->config.node, bytes, qs->now_ns);
+	/* The loopback was congested, and queues may be waiting for space. */
 	if (qs->spare.length >= LOOPBACK_BYTES_MAX)
 		rp_queues_unblock(qs);
-	shrink(qs, &qs->spare);
+	recycle_vector(qs, &qs->spare);
 }
 
 /* ---- Steps and timers ---- */
 
-static bool is_unused(const struct roles *r)
+/* Returns true if a queue still needs its roles on this node. */
+static bool queue_is_in_use(const struct queue *q)
 {
-	return !r->state && !r->publisher && !r->follower && rp_list_empty(&r->subscriptions) &&
-	       rp_list_empty(&r->transfers) && rp_list_empty(&r->work) &&
-	       rp_list_empty(&r->deferred);
+	const struct roles *r = q->roles;
+
+	if (r->state || r->publisher || !rp_list_empty(&r->subscriptions))
+		return true;
+	if (r->follower || !rp_list_empty(&r->transfers))
+		return true;
+	if (!rp_list_empty(&r->work) || !rp_list_empty(&r->deferred))
+		return true;
+	return q->ownership == OWNERSHIP_ACQUIRING || q->durable;
 }
 
-/* Gives a step to all roles, of which the publisher is the last. */
+/* Returns true if a queue is being transferred, or may have to be. */
+static bool needs_transfer_step(const struct rp_queues *qs, const struct queue *q)
+{
+	if (q->roles->follower || !rp_list_empty(&q->roles->transfers))
+		return true;
+	return q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q);
+}
+
+/* Gives a step to all roles. The publisher is the last, since the others submit commands. */
 static void step_all(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -361,8 +516,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		dispatcher_step(r->state);
 	if (q->durable)
 		qs->journal->step(q);
-	if (r->follower || !rp_list_empty(&r->transfers) ||
-		(q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q)))
+	if (needs_transfer_step(qs, q))
 		transfer_step(qs, q);
 	if (q->ownership == OWNERSHIP_ACQUIRING)
 		ownership_step(qs, q);
@@ -373,6 +527,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	if (r->publisher)
 		publisher_step(qs, q);
 	r->found_vacant = false;
+	/* An idle queue costs no memory for a state. The next command creates one again. */
 	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
@@ -381,7 +536,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		quota_charge_messages(qs, q);
 }
 
-static void forget(struct rp_queues *qs, struct queue *q)
+/* Gives up an unused queue. Its entry in the directory stays while the queue has a record. */
+static void forget_queue(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles)
 		directory_deactivate(qs, q);
@@ -393,6 +549,7 @@ static void forget(struct rp_queues *qs, struct queue *q)
 		rp_list_unlink(&q->link);
 }
 
+/* Gives a queue on the work list its step, and lets the queue rest if it is then unused. */
 static void queue_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -401,11 +558,11 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 		step_all(qs, q);
 	else if (r->publisher)
 		publisher_step(qs, q);
-	if (!is_unused(r) || q->ownership == OWNERSHIP_ACQUIRING || q->durable)
+	if (queue_is_in_use(q))
 		return;
 	/* No requester comes back to an inbox that has lost its consumer. */
 	if (q->is_inbox && q->ownership == OWNERSHIP_LOCAL)
-		forget(qs, q);
+		forget_queue(qs, q);
 	else
 		directory_rest(qs, q);
 }
@@ -416,21 +573,26 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 	for (unsigned i = 0; !rp_list_empty(list); i++) {
 		uint64_t at_ns = queue_of(list->next)->idle_ns + idle_ns;
 
+		/* Forgetting a queue deletes its record, so the control thread must keep up. */
 		if (at_ns > qs->now_ns || i == SWEEP_QUEUES ||
 			qs->ops->records_congested(qs->ctx)) {
 			queue_timer_by(qs, &qs->sweep, RP_MAX(at_ns, qs->now_ns + RP_NS_PER_MS));
 			return;
 		}
-		forget(qs, queue_of(list->next));
+		forget_queue(qs, queue_of(list->next));
 	}
 }
 
+/* Returns true if a local queue has nothing that would be lost with its state. */
 static bool has_no_work(const struct queue *q)
 {
 	const struct state *s = q->roles->state;
 
-	return rp_list_empty(&q->roles->transfers) &&
-	       (!s || (backlog_depth(s) == 0 && !s->clearing && !replies_are_running(s)));
+	if (!rp_list_empty(&q->roles->transfers))
+		return false;
+	if (!s)
+		return true;
+	return backlog_depth(s) == 0 && !s->clearing && !replies_are_running(s);
 }
 
 /*
@@ -445,8 +607,9 @@ static void drain_finish(struct rp_queues *qs)
 
 	rp_list_foreach (n, &qs->active) {
 		struct queue *q = queue_of(n);
+		bool is_local_memory_queue = q->ownership == OWNERSHIP_LOCAL && !q->durable;
 
-		if (q->ownership == OWNERSHIP_LOCAL && has_peer && !q->durable && has_no_work(q)) {
+		if (has_peer && is_local_memory_queue && has_no_work(q)) {
 			if (q->roles->state)
 				state_free(q->roles->state, RP_QUEUE_ABANDONED);
 			q->roles->state = NULL;
@@ -465,26 +628,35 @@ static void drain_finish(struct rp_queues *qs)
 static void drain_step(struct rp_queues *qs)
 {
 	struct rp_list *n, *next;
-	unsigned woken = 0;
+	unsigned local_count = 0;
 
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
 	if (!transfer_has_movable(qs, false)) {
 		drain_finish(qs);
 		return;
 	}
+	/* The step of a local queue starts its transfer. */
 	rp_list_foreach (n, &qs->active) {
-		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && ++woken)
-			queue_wake(qs, queue_of(n));
-		else
-			subscriber_evict(qs, queue_of(n), false);
+		struct queue *q = queue_of(n);
+
+		if (q->ownership == OWNERSHIP_LOCAL) {
+			local_count++;
+			queue_wake(qs, q);
+		} else {
+			subscriber_evict(qs, q, false);
+		}
 	}
 	rp_list_foreach_safe (n, next, &qs->idle) {
-		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && woken++ < SWEEP_QUEUES)
+		if (queue_of(n)->ownership != OWNERSHIP_LOCAL)
+			continue;
+		if (local_count < SWEEP_QUEUES)
 			queue_wake(qs, queue_of(n));
+		local_count++;
 	}
-	while (woken++ < SWEEP_QUEUES && !rp_list_empty(&qs->dormant))
+	for (; local_count < SWEEP_QUEUES && !rp_list_empty(&qs->dormant); local_count++)
 		queue_wake(qs, queue_of(qs->dormant.next));
-	if (woken > SWEEP_QUEUES)
+	/* Further queues may be waiting. */
+	if (local_count >= SWEEP_QUEUES)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
 
@@ -510,9 +682,10 @@ static void split_count_down(struct rp_queues *qs)
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
 }
 
+/* Does the shard's periodic work. Each part arms the timer again if it has more to do. */
 static void sweep(struct rp_queues *qs)
 {
-	size_t queues = qs->by_name.count;
+	size_t count_before = qs->by_name.count;
 
 	split_count_down(qs);
 	removals_step(qs);
@@ -521,29 +694,33 @@ static void sweep(struct rp_queues *qs)
 	expire_list(qs, &qs->dormant, qs->config.limits.idle_ns);
 	expire_list(qs, &qs->idle, qs->config.limits.idle_ns);
 	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
-	shrink(qs, &qs->scratch);
-	shrink(qs, &qs->body);
-	shrink(qs, &qs->found);
-	shrink(qs, &qs->key);
-	directory_trim(qs, qs->by_name.count < queues);
+	recycle_vector(qs, &qs->scratch);
+	recycle_vector(qs, &qs->body);
+	recycle_vector(qs, &qs->found);
+	recycle_vector(qs, &qs->key);
+	directory_trim(qs, qs->by_name.count < count_before);
 	if (qs->mode != RP_QUEUES_SERVING)
 		drain_step(qs);
 }
 
-/* A frozen state does not change. The timers wait until the state is served, merged or freed. */
-static bool state_timer_runs(struct state *s, struct timer *t)
+/*
+ * Prepares for the handler of a state's timer, and returns true if the handler may run. A frozen
+ * state must not change, so its timers are postponed until the state is served, merged or freed.
+ */
+static bool admit_state_timer(struct state *s, struct timer *t)
 {
-	if (s->phase == PHASE_FROZEN)
-		queue_timer_set(s->qs, t, s->qs->now_ns + DRAIN_RETRY_NS);
-	else
-		queue_wake(s->qs, s->queue);
-	return s->phase != PHASE_FROZEN;
+	if (s->phase == PHASE_FROZEN) {
+		queue_timer_set(s->qs, t, s->qs->now_ns + FROZEN_RETRY_NS);
+		return false;
+	}
+	queue_wake(s->qs, s->queue);
+	return true;
 }
 
 static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct consumer *c;
-	struct reply_stream *stream;
+	struct reply_stream *reply;
 	struct entry *e;
 
 	switch (t->type) {
@@ -552,18 +729,18 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 		break;
 	case TIMER_ENTRY:
 		e = RP_CONTAINER_OF(t, struct entry, timer);
-		if (state_timer_runs(e->owner, t))
+		if (admit_state_timer(e->owner, t))
 			dispatcher_on_entry_timer(e);
 		break;
 	case TIMER_CONSUMER:
 		c = RP_CONTAINER_OF(t, struct consumer, timer);
-		if (state_timer_runs(c->owner, t))
+		if (admit_state_timer(c->owner, t))
 			dispatcher_on_consumer_timer(c);
 		break;
 	case TIMER_REPLY:
-		stream = RP_CONTAINER_OF(t, struct reply_stream, timer);
-		if (state_timer_runs(stream->owner, t))
-			reply_on_timer(stream);
+		reply = RP_CONTAINER_OF(t, struct reply_stream, timer);
+		if (admit_state_timer(reply->owner, t))
+			reply_on_timer(reply);
 		break;
 	case TIMER_SUBSCRIPTION:
 		subscriber_on_timer(qs, t);
@@ -577,9 +754,9 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 /* Returns true if a command for a queue would overtake no earlier command of this node. */
 static bool may_execute_at_once(const struct rp_queues *qs, const struct queue *q)
 {
-	const struct roles *r = q->roles;
-
-	return r && r->state && publisher_may_be_skipped(qs, q) && rp_list_empty(&r->deferred);
+	if (!q->roles || !q->roles->state)
+		return false;
+	return publisher_may_be_skipped(qs, q) && rp_list_empty(&q->roles->deferred);
 }
 
 /* Executes a command for a local queue at once. Returns false if the command must wait. */
@@ -601,28 +778,45 @@ static void on_call_result(
 	dispatcher_on_call_done(qs, token, result->status);
 }
 
-/* Submits the commands that dispatchers have for other queues. */
+/* Submits a call to a queue of this shard. The call may be finished and freed on return. */
+static void submit_call_here(struct rp_queues *qs, struct call *call)
+{
+	const struct rp_queue_request *request = &call->request;
+	const struct rp_span body = {call->body, request->body_bytes};
+	struct queue *q = directory_open(qs, request->name, request->hash);
+	struct rp_queue_result result;
+	uint8_t *copy;
+
+	if (!q) {
+		dispatcher_on_call_done(qs, request->token, RP_Q_LIMIT);
+		return;
+	}
+	if (execute_at_once(qs, q, request, (struct rp_span){0}, body, &result)) {
+		dispatcher_on_call_done(qs, request->token, result.status);
+		return;
+	}
+	copy = publisher_submit(
+		qs, q, request->type, request->body_bytes, 0, on_call_result, request->token);
+	memcpy(copy, body.data, body.length);
+}
+
+/* Submits the commands that dispatchers have for other queues, in order. */
 static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->calls_due)) {
 		struct call *call = rp_list_entry(qs->calls_due.next, struct call, due);
-		const struct rp_queue_request *r = &call->request;
-		bool here = rp_hash_pick(r->hash, qs->config.shards) == qs->config.shard;
-		struct queue *q = here ? directory_open(qs, r->name, r->hash) : NULL;
-		struct rp_queue_result result;
+		int rc;
 
-		if (!here && qs->ops->call(qs->ctx, r, call->body) != 0)
+		if (rp_hash_pick(call->request.hash, qs->config.shards) == qs->config.shard) {
+			rp_list_unlink(&call->due);
+			submit_call_here(qs, call);
+			continue;
+		}
+		rc = qs->ops->call(qs->ctx, &call->request, call->body);
+		/* The path to the other shard is full, so a later poll tries again. */
+		if (rc != 0)
 			return;
 		rp_list_unlink(&call->due);
-		if (q && execute_at_once(qs, q, r, (struct rp_span){0},
-				 (struct rp_span){call->body, r->body_bytes}, &result))
-			dispatcher_on_call_done(qs, r->token, result.status);
-		else if (q)
-			memcpy(publisher_submit(
-				       qs, q, r->type, r->body_bytes, 0, on_call_result, r->token),
-				call->body, r->body_bytes);
-		else if (here)
-			dispatcher_on_call_done(qs, r->token, RP_Q_LIMIT);
 	}
 }
 
@@ -644,27 +838,38 @@ static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 		r->scheduled = false;
 		rp_list_unlink(&r->work);
 		queue_step(qs, r->queue);
+		/* The allowances of the steps have added up to a second work budget. */
 		if (qs->work_allowed > qs->config.work_max)
 			return 0;
 	}
 	return budget;
 }
 
+/* Fires the timers that are due, within the work budget. */
+static void run_timers(struct rp_queues *qs)
+{
+	rp_wheel_advance(&qs->wheel, qs->now_ns);
+	while (work_is_left(qs)) {
+		struct rp_wheel_node *due = rp_wheel_pop(&qs->wheel);
+
+		if (!due)
+			return;
+		on_timer(qs, RP_CONTAINER_OF(due, struct timer, node));
+		work_spend(qs, TIMER_WORK);
+	}
+}
+
 RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	unsigned budget = POLL_STEPS;
-	struct rp_wheel_node *timer;
 
 	qs->now_ns = now_ns;
 	qs->work_left = qs->config.work_max;
 	qs->work_allowed = 0;
-	rp_wheel_advance(&qs->wheel, now_ns);
-	while (work_is_left(qs) && (timer = rp_wheel_pop(&qs->wheel))) {
-		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
-		work_spend(qs, TIMER_WORK);
-	}
+	run_timers(qs);
 	if (!rp_list_empty(&qs->backpressured))
 		subscribers_retry(qs);
+	/* Several rounds let a local command, its delivery and its result fit into one poll. */
 	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
 		if (!rp_list_empty(&qs->work))
 			budget = run_steps(qs, budget);
@@ -672,7 +877,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 			submit_calls(qs);
 		if (qs->loopback.length > 0)
 			receive_loopback(qs);
-		if (rp_list_empty(&qs->work) && qs->loopback.length == 0)
+		if (!rp_queues_has_work(qs))
 			return !rp_list_empty(&qs->wheel.due);
 	}
 	return true;
@@ -687,8 +892,9 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 {
 	uint64_t at_ns = rp_wheel_next(&qs->wheel);
 
-	if (!rp_list_empty(&qs->work) || qs->loopback.length > 0)
+	if (rp_queues_has_work(qs))
 		return 0;
+	/* No event says when the owner accepts what it has refused. */
 	if (!rp_list_empty(&qs->backpressured) || !rp_list_empty(&qs->calls_due))
 		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
 	return at_ns;
@@ -733,7 +939,7 @@ void rp_queues_set_policies(
 
 	qs->policies = policies;
 	qs->policy_count = count;
-	qs->policy_version = qs->policy_version + 1 ?: 1;
+	next_policy_version(qs);
 	rp_list_foreach (n, &qs->active)
 		queue_on_policy(qs, queue_of(n));
 }
@@ -747,26 +953,28 @@ static void outdate_policy(struct rp_queues *qs, struct queue *q)
 	q->roles->policy_version = q->roles->memory_version = 0;
 }
 
+/* Applies the settings of an outdated queue now, unless the queue is idle. */
 static void renew_policy(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles->policy_version != qs->policy_version && !q->roles->idle)
 		queue_on_policy(qs, q);
 }
 
+/* Applies one changed definition to the queues in use that it names or matches. */
 static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
 {
 	struct rp_list *n;
 	struct queue *q;
 
 	if (key->kind == RP_DEFINITION_PATTERN) {
-		qs->policy_version = qs->policy_version + 1 ?: 1;
+		next_policy_version(qs);
 		rp_list_foreach (n, &qs->active) {
 			q = queue_of(n);
 			if (rp_glob_match((const char *)key->path.data, q->name, q->name_bytes))
 				queue_on_policy(qs, q);
 		}
 	} else if (key->kind == RP_DEFINITION_QUEUE) {
-		q = directory_find(qs, key->name, rp_queue_hash(key->name.data, key->name.length));
+		q = find_by_name(qs, key->name);
 		if (!q || !q->roles)
 			return;
 		outdate_policy(qs, q);
@@ -810,7 +1018,7 @@ static bool visit_chains(
 			if (steps == CHAIN_STEPS_MAX)
 				return false;
 			name = next;
-			q = directory_find(qs, name, hash_of(name));
+			q = find_by_name(qs, name);
 			if (q && q->roles)
 				visit(qs, q);
 		}
@@ -865,8 +1073,12 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 
 	qs->catalog = catalog;
 	for (uint32_t i = 0; i < catalog->changed_count; i++) {
-		quotas_change |= catalog->changed[i]->key.kind == RP_DEFINITION_QUOTA;
-		patterns += catalog->changed[i]->key.kind == RP_DEFINITION_PATTERN;
+		const struct rp_definition_key *key = &catalog->changed[i]->key;
+
+		if (key->kind == RP_DEFINITION_QUOTA)
+			quotas_change = true;
+		if (key->kind == RP_DEFINITION_PATTERN)
+			patterns++;
 	}
 	if (quotas_change)
 		quota_on_change(qs, old);
@@ -880,6 +1092,7 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	renew_heirs(qs, old);
 }
 
+/* Tells every role of a queue that frames to and from a node may have been lost. */
 static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	dispatcher_drop_deferred(qs, q, node);
@@ -890,6 +1103,7 @@ static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 		qs->journal->on_reset(q, node);
 	if (q->roles->state)
 		dispatcher_on_reset(q->roles->state, node);
+	/* An open election is repeated at once. */
 	if (q->roles->arbiter == node)
 		q->roles->election_ns = 0;
 	queue_wake(qs, q);
@@ -900,6 +1114,7 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
+	/* The old zone policy may have hidden other dispatchers, which now come to light. */
 	if (qs->zones && qs->split_left_ns != RP_NEVER)
 		split_start_countdown(qs);
 	qs->zones = any;
@@ -915,12 +1130,25 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;
-	for (uint32_t i = 0; mode != qs->mode && i < qs->peer_count; i++)
-		qs->peers[i].refusing_ns = 0;
+	/* Refusals of transfers in the previous mode say nothing about the new mode. */
+	if (mode != qs->mode) {
+		for (uint32_t i = 0; i < qs->peer_count; i++)
+			qs->peers[i].refusing_ns = 0;
+	}
 	qs->mode = mode;
 	if (qs->journal)
 		wake_active(qs);
 	queue_timer_by(qs, &qs->sweep, now_ns);
+}
+
+/* Returns true if a consumer is a connected client of this node that a drain has to wait for. */
+static bool consumer_delays_drain(const struct rp_queues *qs, const struct consumer *c)
+{
+	if (c->drain == DRAIN_EVICTS || c->node != qs->config.node)
+		return false;
+	if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
+		return false;
+	return consumer_has_jobs(c);
 }
 
 /* Returns true if a client that cannot fail over has a job, or has yet to be told of the drain. */
@@ -936,10 +1164,7 @@ static bool has_awaited_client(const struct rp_queues *qs)
 		if (!q->roles->state)
 			continue;
 		rp_list_foreach (m, &q->roles->state->consumers.all) {
-			const struct consumer *c = rp_list_entry(m, struct consumer, link);
-
-			if (c->drain != DRAIN_EVICTS && c->node == qs->config.node &&
-				c->state <= CONSUMER_BLOCKED && consumer_has_jobs(c))
+			if (consumer_delays_drain(qs, rp_list_entry(m, struct consumer, link)))
 				return true;
 		}
 	}
@@ -949,24 +1174,40 @@ static bool has_awaited_client(const struct rp_queues *qs)
 bool rp_queues_is_handing_over(const struct rp_queues *qs)
 {
 	/* A queue that is being transferred to this node has to be passed on in turn. */
-	return qs->transfers.count > 0 || qs->followers.count > 0 || qs->pending_count > 0 ||
-	       transfer_has_movable(qs, true) ||
-	       (qs->mode != RP_QUEUES_SERVING && has_awaited_client(qs));
+	if (qs->transfers.count > 0 || qs->followers.count > 0)
+		return true;
+	if (qs->pending_count > 0 || transfer_has_movable(qs, true))
+		return true;
+	return qs->mode != RP_QUEUES_SERVING && has_awaited_client(qs);
 }
 
-/* Returns the peer with this id. A new peer takes the place of a departed peer. */
+/*
+ * Returns the peer with this id. A new peer takes the place of a departed peer. Returns NULL if the
+ * table is full.
+ */
 static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
 {
 	struct peer *p = peer_find(qs, node);
 
-	for (uint32_t i = 0; !p && i < RP_PEERS_MAX; i++) {
-		if (qs->peers[i].state == RP_NODE_GONE && !qs->peers[i].reachable) {
-			p = &qs->peers[i];
-			*p = (struct peer){.node = node};
-			qs->peer_count = RP_MAX(qs->peer_count, i + 1);
-		}
+	if (p)
+		return p;
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		p = &qs->peers[i];
+		if (p->state != RP_NODE_GONE || p->reachable)
+			continue;
+		*p = (struct peer){.node = node};
+		qs->peer_count = RP_MAX(qs->peer_count, i + 1);
+		return p;
 	}
-	return p;
+	return NULL;
+}
+
+/* Returns true if the only copy of a recorded queue is in the memory of a peer. */
+static bool lives_only_at(const struct queue *q, uint64_t node)
+{
+	if (q->ownership != OWNERSHIP_REMOTE || q->owner != node)
+		return false;
+	return q->recorded && !q->durable;
 }
 
 /* Counts and logs the queues whose messages are unavailable, and lost if the node has crashed. */
@@ -977,8 +1218,8 @@ static void report_lost_node(struct rp_queues *qs, uint64_t node)
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		const struct queue *q = directory_at(qs, i);
 
-		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded &&
-			 !q->durable;
+		if (q && lives_only_at(q, node))
+			count++;
 	}
 	qs->counters.dispatchers_lost += count;
 	if (count > 0)
@@ -989,24 +1230,37 @@ static void report_lost_node(struct rp_queues *qs, uint64_t node)
 			node, count, qs->config.shard);
 }
 
+/* Returns true if a member may be running queues of which this node cannot learn. */
+static bool has_hidden_member(const struct rp_queues *qs)
+{
+	if (qs->unidentified)
+		return true;
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (p->state == RP_NODE_GONE)
+			continue;
+		/* The records come over gRPC, which can be cut while the links work. */
+		if (!p->reachable || p->state != RP_NODE_ONLINE)
+			return true;
+	}
+	return false;
+}
+
 /* Starts or suspends the countdown after the set of unreachable members has changed. */
 static void split_update(struct rp_queues *qs)
 {
 	if (qs->split_left_ns == RP_NEVER)
 		split_start_countdown(qs);
-	if (qs->unidentified)
+	if (has_hidden_member(qs))
 		qs->split_left_ns = RP_NEVER;
-	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		/* The records come over gRPC, which can be cut while the links work. */
-		if (p->state != RP_NODE_GONE && (!p->reachable || p->state != RP_NODE_ONLINE))
-			qs->split_left_ns = RP_NEVER;
-	}
 }
 
 static void peer_update(
 	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
 {
-	if ((p->reachable || p->state == RP_NODE_ONLINE) && !reachable && state != RP_NODE_ONLINE)
+	bool was_in_contact = p->reachable || p->state == RP_NODE_ONLINE;
+	bool is_in_contact = reachable || state == RP_NODE_ONLINE;
+
+	if (was_in_contact && !is_in_contact)
 		report_lost_node(qs, p->node);
 	/* A node that is removed while it runs keeps its queues, as in a partition. */
 	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE)
@@ -1020,18 +1274,23 @@ static void peer_update(
 void rp_queues_set_node(
 	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns)
 {
-	struct peer *p = node == qs->config.node || node == 0 ? NULL : peer_open(qs, node);
+	struct peer *p;
 
 	qs->now_ns = now_ns;
 	if (node == qs->config.node) {
 		qs->online = state == RP_NODE_ONLINE;
 		wake_active(qs);
-	} else if (node == 0) {
+		return;
+	}
+	/* Node 0 stands for the members that have never been reached, whose ids are unknown. */
+	if (node == 0) {
 		qs->unidentified = state != RP_NODE_GONE;
 		split_update(qs);
-	} else if (p && p->state != state) {
-		peer_update(qs, p, state, p->reachable);
+		return;
 	}
+	p = peer_open(qs, node);
+	if (p && p->state != state)
+		peer_update(qs, p, state, p->reachable);
 }
 
 void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable, uint64_t now_ns)
@@ -1058,8 +1317,11 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 	if (p)
 		p->knows_removals = false;
 	rp_list_foreach (n, &qs->active) {
-		if (queue_hash(queue_of(n)) - first_hash <= last_hash - first_hash)
-			queue_reset(qs, queue_of(n), node);
+		struct queue *q = queue_of(n);
+		bool is_in_range = queue_hash(q) - first_hash <= last_hash - first_hash;
+
+		if (is_in_range)
+			queue_reset(qs, q, node);
 	}
 }
 
@@ -1074,13 +1336,20 @@ void rp_queues_unblock(struct rp_queues *qs)
 	rp_list_splice_back(&qs->work, &qs->blocked);
 }
 
+/* Returns true if an ownership record repeats what this node has recorded of a queue. */
+static bool record_is_known(const struct queue *q, const struct rp_dispatcher_record *record)
+{
+	return q->recorded && record->epoch == q->epoch && record->node == q->owner;
+}
+
 void rp_queue_set_record(
 	struct rp_queues *qs, struct rp_span name, struct rp_span text, uint64_t now_ns)
 {
 	struct rp_dispatcher_record record;
-	bool exists = rp_route_dispatcher_parse(&record, text.data, text.length) == 0 &&
-		      record.epoch <= RP_EPOCH_MAX;
-	struct queue *q = directory_find(qs, name, hash_of(name));
+	int rc = rp_route_dispatcher_parse(&record, text.data, text.length);
+	/* An invalid record counts as a deleted one. */
+	bool exists = rc == 0 && record.epoch <= RP_EPOCH_MAX;
+	struct queue *q = find_by_name(qs, name);
 	bool had_roles = q && q->roles;
 
 	qs->now_ns = now_ns;
@@ -1089,12 +1358,13 @@ void rp_queue_set_record(
 	if (!q)
 		return;
 	/* The echo of this node's own record must not keep an idle queue alive. */
-	if (exists && record.epoch == q->epoch && record.node == q->owner && q->recorded) {
+	if (exists && record_is_known(q, &record)) {
 		ownership_on_record(qs, q, &record);
 		return;
 	}
 	queue_wake(qs, q);
 	ownership_on_record(qs, q, exists ? &record : NULL);
+	/* Every node gets every record, but only the nodes that use a queue keep its roles. */
 	if (!had_roles && q->ownership != OWNERSHIP_LOCAL)
 		directory_deactivate(qs, q);
 }
@@ -1102,7 +1372,7 @@ void rp_queue_set_record(
 void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_record *record, uint64_t now_ns)
 {
-	struct queue *q = directory_find(qs, name, hash_of(name));
+	struct queue *q = find_by_name(qs, name);
 
 	qs->now_ns = now_ns;
 	if (!q || !q->roles || q->roles->idle)
@@ -1117,11 +1387,11 @@ void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
 
 static void count_puts(struct rp_queues *qs, struct queue *q, const struct rp_queue_result *result)
 {
-	if (result->published > 0) {
-		COUNT(qs, q, puts, result->published);
-		COUNT(qs, q, puts_forwarded,
-			result->node != qs->config.node ? result->published : 0);
-	}
+	if (result->published == 0)
+		return;
+	COUNT(qs, q, puts, result->published);
+	if (result->node != qs->config.node)
+		COUNT(qs, q, puts_forwarded, result->published);
 }
 
 static void on_client_result(
@@ -1147,9 +1417,14 @@ static RP_COLD void submit_removal(struct rp_queues *qs, struct queue *q, uint64
 		qs->journal->remove(q);
 }
 
-static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
+static void send_status(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 {
 	qs->ops->result(qs->ctx, token, &(struct rp_queue_result){.status = status});
+}
+
+static bool request_is_publish(const struct rp_queue_request *request)
+{
+	return request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
 }
 
 /* A queue with few waiting commands may use a reserve, so that one backlog stops no other queue. */
@@ -1157,8 +1432,25 @@ static RP_COLD bool may_use_reserve(const struct rp_queues *qs, const struct rp_
 {
 	const struct queue *q = directory_find(qs, r->name, r->hash);
 
-	return qs->pending_bytes < 3 * PENDING_BYTES_MAX &&
-	       (!q || !q->roles || publisher_pending_bytes(q) < PENDING_BYTES_FEW);
+	if (qs->pending_bytes >= PENDING_BYTES_RESERVE)
+		return false;
+	return !q || !q->roles || publisher_pending_bytes(q) < PENDING_BYTES_FEW;
+}
+
+/* Returns RP_Q_OK if the shard takes a further command, or else the reason for the refusal. */
+static enum rp_qstatus shard_admission(
+	const struct rp_queues *qs, const struct rp_queue_request *request)
+{
+	bool is_publish = request_is_publish(request);
+	uint64_t pending_max = is_publish ? PENDING_BYTES_MAX : PENDING_BYTES_MAX_OTHER;
+
+	if (is_publish && qs->mode == RP_QUEUES_STOPPING)
+		return RP_Q_STOPPING;
+	if (request->body_bytes > COMMAND_BODY_BYTES_MAX)
+		return RP_Q_TOO_LARGE;
+	if (qs->pending_bytes >= pending_max && !may_use_reserve(qs, request))
+		return RP_Q_LIMIT;
+	return RP_Q_OK;
 }
 
 /* Returns true if the quota does not allow a client to create the queue. */
@@ -1167,45 +1459,66 @@ static RP_COLD bool is_over_quota(const struct rp_queues *qs, struct rp_span nam
 	return rp_quota_refuses(quota_of(qs, name), RP_QUOTA_queues, 1);
 }
 
-/* Creates the queue of a command. Returns NULL after storing the result in `status`. */
+/* Creates the queue of a command. Returns NULL after storing the reason in `status`. */
 static RP_NOINLINE struct queue *create_for(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
 {
-	bool adds = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE ||
-		    request->type == RP_QUEUE_JOB_OPEN || request->type == RP_QUEUE_IMPORT;
+	bool adds_data = request_is_publish(request) || request->type == RP_QUEUE_JOB_OPEN ||
+			 request->type == RP_QUEUE_IMPORT;
 
-	if (!is_over_quota(qs, request->name))
-		return directory_get(qs, request->name, request->hash);
-	qs->counters.refused_quota += adds;
-	*status = adds ? RP_Q_QUOTA_QUEUES : RP_Q_NOT_FOUND;
+	if (!is_over_quota(qs, request->name)) {
+		struct queue *q = directory_get(qs, request->name, request->hash);
+
+		if (!q)
+			*status = RP_Q_LIMIT;
+		return q;
+	}
+	/* A command that only reads or removes finds no queue, which is no fault of the quota. */
+	if (!adds_data) {
+		*status = RP_Q_NOT_FOUND;
+		return NULL;
+	}
+	qs->counters.refused_quota++;
+	*status = RP_Q_QUOTA_QUEUES;
 	return NULL;
 }
 
-/* Executes or queues a command. Returns true if `result` has been filled. */
+/* Admits a command, and returns its queue. Returns NULL after storing the reason in `status`. */
+static struct queue *admit_request(
+	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
+{
+	struct queue *q;
+
+	*status = shard_admission(qs, request);
+	if (*status != RP_Q_OK)
+		return NULL;
+	q = directory_find(qs, request->name, request->hash);
+	if (!q)
+		q = create_for(qs, request, status);
+	return q;
+}
+
+/*
+ * Executes or queues a command whose body consists of `head` and `rest`. Returns true if `result`
+ * has been filled, and false if a callback will bring the result.
+ */
 static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
 {
-	bool publish = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
-	enum rp_qstatus status = RP_Q_LIMIT;
-	struct queue *q = NULL;
+	enum rp_qstatus status;
+	struct queue *q = admit_request(qs, request, &status);
 	uint8_t *body;
 
-	if (publish && qs->mode == RP_QUEUES_STOPPING)
-		status = RP_Q_STOPPING;
-	else if (request->body_bytes > RP_QUEUE_FRAME_BYTES_MAX / 2)
-		status = RP_Q_TOO_LARGE;
-	/* Acks are accepted for longer than messages, because an ack frees memory. */
-	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX) ||
-		 may_use_reserve(qs, request))
-		q = directory_find(qs, request->name, request->hash)
-			    ?: create_for(qs, request, &status);
 	if (!q) {
-		qs->counters.refused_limit += publish && status == RP_Q_LIMIT;
-		qs->counters.refused_stopping += status == RP_Q_STOPPING;
+		if (status == RP_Q_LIMIT && request_is_publish(request))
+			qs->counters.refused_limit++;
+		if (status == RP_Q_STOPPING)
+			qs->counters.refused_stopping++;
 		*result = (struct rp_queue_result){.status = status};
 		return true;
 	}
+	/* A drain waits for the jobs of an inbox, so the inbox gets no new ones. */
 	if (q->is_inbox && request->type == RP_QUEUE_JOB_OPEN && qs->mode != RP_QUEUES_SERVING) {
 		queue_wake(qs, q);
 		*result = (struct rp_queue_result){.status = RP_Q_STOPPING};
@@ -1219,30 +1532,39 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		submit_removal(qs, q, request->token);
 		return false;
 	}
+	/* A body in a shared buffer need not be copied. */
 	if (qs->memory.input) {
 		publisher_submit_shared(qs, q, request, rest, on_client_result);
 		return false;
 	}
 	body = publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
 		on_client_result, request->token);
-	rp_span_write(rp_span_write(body, head), rest);
+	body = rp_span_write(body, head);
+	rp_span_write(body, rest);
 	return false;
 }
 
-/* Returns true if a command has a large message, and not just many small ones. */
-static bool is_large(const struct rp_queue_request *request, struct rp_span start)
+/*
+ * Returns true if a command should travel in a shared buffer: it has one large message, or is too
+ * long to be copied. `start` is the beginning of the body.
+ */
+static bool needs_shared_buffer(const struct rp_queue_request *request, struct rp_span start)
 {
 	const struct rp_queue_publish *publish = (const void *)start.data;
 	const struct rp_queue_respond *respond = (const void *)start.data;
 
+	/* submit_command() refuses such a command. */
+	if (request->body_bytes > COMMAND_BODY_BYTES_MAX)
+		return false;
 	if (request->body_bytes > RP_BUFFER_COPY_BYTES_MAX)
-		return request->body_bytes <= RP_QUEUE_FRAME_BYTES_MAX / 2;
+		return true;
 	if (request->body_bytes < RP_BUFFER_BYTES_MIN)
 		return false;
 	if (request->type == RP_QUEUE_RESPOND)
 		return start.length >= sizeof(*respond) && respond->count == 1;
-	return request->type == RP_QUEUE_PUBLISH && start.length >= sizeof(*publish) &&
-	       publish->count == 1;
+	if (request->type == RP_QUEUE_PUBLISH)
+		return start.length >= sizeof(*publish) && publish->count == 1;
+	return false;
 }
 
 /* Works as submit_command(), from a buffer if the command is large. */
@@ -1252,9 +1574,11 @@ static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queu
 	struct rp_buffer *buffer;
 	bool is_done;
 
-	if (!is_large(request, head.length ? head : rest))
+	if (!needs_shared_buffer(request, head.length ? head : rest))
 		return submit_command(qs, request, head, rest, result);
-	qs->memory.input = buffer = rp_buffer_join(qs->memory.pool, request->buffer, head, &rest);
+	/* Afterwards `rest` is the whole body, and lies in the buffer. */
+	buffer = rp_buffer_join(qs->memory.pool, request->buffer, head, &rest);
+	qs->memory.input = buffer;
 	is_done = submit_command(qs, request, (struct rp_span){0}, rest, result);
 	qs->memory.input = NULL;
 	rp_buffer_put(buffer);
@@ -1268,9 +1592,11 @@ static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 {
 	struct queue *q = directory_find(qs, request->name, request->hash);
 	struct frame_result out = {0};
+	bool is_done = false;
 
-	if (!q || !may_execute_at_once(qs, q) ||
-		!reply_respond_at_once(q->roles->state, head, rest, &out))
+	if (q && may_execute_at_once(qs, q))
+		is_done = reply_respond_at_once(q->roles->state, head, rest, &out);
+	if (!is_done)
 		return submit_shared(qs, request, head, rest, result);
 	/* Only the end of a job leaves a call for the next poll to submit. */
 	if (!rp_list_empty(&qs->calls_due) || !transfer_is_settled(qs, q))
@@ -1280,19 +1606,23 @@ static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	return true;
 }
 
-static bool submit_any(struct rp_queues *qs, const struct rp_queue_request *request,
+/* Works as submit_command() for a short command, and takes the shortcut for chunks. */
+static bool submit_short(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
 {
-	return request->type == RP_QUEUE_RESPOND ? submit_chunks(qs, request, head, rest, result)
-						 : submit_command(qs, request, head, rest, result);
+	if (request->type == RP_QUEUE_RESPOND)
+		return submit_chunks(qs, request, head, rest, result);
+	return submit_command(qs, request, head, rest, result);
 }
 
+/* Submits a short command whose caller wants even an immediate result through the callback. */
 static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	struct rp_queue_result result;
+	bool is_done = submit_short(qs, request, head, rest, &result);
 
-	if (submit_any(qs, request, head, rest, &result))
+	if (is_done)
 		qs->ops->result(qs->ctx, request->token, &result);
 }
 
@@ -1300,11 +1630,14 @@ static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
 static RP_NOINLINE void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
-	struct rp_queue_result own, *result = request->result ?: &own;
-	bool is_done = request->type == RP_QUEUE_RESPOND
-			       ? submit_chunks(qs, request, head, rest, result)
-			       : submit_shared(qs, request, head, rest, result);
+	struct rp_queue_result own;
+	struct rp_queue_result *result = request->result ? request->result : &own;
+	bool is_done;
 
+	if (request->type == RP_QUEUE_RESPOND)
+		is_done = submit_chunks(qs, request, head, rest, result);
+	else
+		is_done = submit_shared(qs, request, head, rest, result);
 	if (is_done && !request->result)
 		qs->ops->result(qs->ctx, request->token, result);
 }
@@ -1316,7 +1649,7 @@ void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *reques
 	if (__builtin_expect(request->body_bytes >= RP_BUFFER_BYTES_MIN, 0))
 		submit_long(qs, request, head, rest);
 	else if (request->result)
-		submit_any(qs, request, head, rest, request->result);
+		submit_short(qs, request, head, rest, request->result);
 	else
 		submit_with_callback(qs, request, head, rest);
 }
@@ -1334,20 +1667,28 @@ void rp_queues_call_done(
 	dispatcher_on_call_done(qs, token, status);
 }
 
+/* Returns the result of a purge or a replay of a queue that has no state here. `q` may be NULL. */
+static enum rp_qstatus status_without_state(const struct queue *q)
+{
+	if (q && q->ownership == OWNERSHIP_REMOTE)
+		return RP_Q_NOT_HOLDER;
+	if (q && q->durable)
+		return RP_Q_NO_DISPATCHER;
+	/* The queue has no message. */
+	return RP_Q_OK;
+}
+
 void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	enum rp_queue_outcome outcome, uint32_t count_max, uint64_t now_ns)
 {
-	struct queue *q = directory_find(qs, name, hash_of(name));
-	struct state *s = q && q->roles ? q->roles->state : NULL;
+	struct queue *q = find_by_name(qs, name);
+	struct state *s = state_if_local(q);
 
 	qs->now_ns = now_ns;
 	if (!s) {
-		refuse(qs, token,
-			q && q->ownership == OWNERSHIP_REMOTE ? RP_Q_NOT_HOLDER
-			: q && q->durable		      ? RP_Q_NO_DISPATCHER
-							      : RP_Q_OK);
+		send_status(qs, token, status_without_state(q));
 	} else if (s->clearing || transfer_is_copying(q)) {
-		refuse(qs, token, RP_Q_STALL);
+		send_status(qs, token, RP_Q_STALL);
 	} else {
 		clearing_start(s, token, outcome, count_max);
 		queue_wake(qs, q);
@@ -1364,8 +1705,7 @@ void rp_queue_subscribe(
 		subscriber_configure(qs, request->handle, &request->settings);
 		return;
 	}
-	if (!directory_find(qs, request->name, hash_of(request->name)) &&
-		is_over_quota(qs, request->name)) {
+	if (!find_by_name(qs, request->name) && is_over_quota(qs, request->name)) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
 		return;
 	}
