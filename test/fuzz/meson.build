@@ -17,7 +17,7 @@ fuzz_targets = {
 	'message_log': [durable_sim_disk],
 	'node_record': [dep_broker],
 	'port': [dep_port],
-	'queue_frame': [dep_queue],
+	'queue_frame': [dep_queue_check],
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],
 	'route_record': [dep_model],

@@ -12,6 +12,7 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
+#include <queue/check/check.h>
 #include <queue/queue.h>
 
 #define WIRE_BYTES (1u << 20)
@@ -226,8 +227,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		else if (action > WAIT)
 			wire_action(first & 1, action, argument, value, &r);
 		now_ns += (action == WAIT ? argument : 1) * RP_NS_PER_MS;
-		rp_queues_poll(sides[0].qs, now_ns);
-		rp_queues_poll(sides[1].qs, now_ns);
+		for (unsigned i = 0; i < 2; i++) {
+			rp_queues_poll(sides[i].qs, now_ns);
+			rp_queues_assert(sides[i].qs, NULL, NULL);
+		}
 	}
 	rp_queues_destroy(sides[0].qs);
 	rp_queues_destroy(sides[1].qs);

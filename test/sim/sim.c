@@ -18,6 +18,7 @@
 #include <base/util/assert.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
+#include <queue/check/check.h>
 
 #include "sim_priv.h"
 #include "../eal.h"
@@ -35,6 +36,9 @@ void sim_eal_start(void)
 	RP_ASSERT(test_eal_init(512) >= 0);
 }
 
+/* The invariant checker then adds about a quarter to the time of a run. */
+#define CONDITIONS_PER_ITERATION 60
+
 struct sim *sim_create(const struct sim_options *options, const struct sim_hooks *hooks)
 {
 	struct sim *s = calloc(1, sizeof(*s));
@@ -44,6 +48,7 @@ struct sim *sim_create(const struct sim_options *options, const struct sim_hooks
 		s != NULL && options->nodes <= SIM_NODES_MAX && options->shards <= SIM_SHARDS_MAX);
 	s->options = *options;
 	s->hooks = *hooks;
+	s->check_pace.conditions_per_call = CONDITIONS_PER_ITERATION;
 	s->rand = (struct rp_rand){options->seed};
 	s->now_ns = RP_NS_PER_S;
 	for (unsigned i = 0; i < options->nodes; i++)
@@ -112,6 +117,29 @@ void sim_add_cycles(uint64_t *cycles, uint64_t begin)
 	*cycles += RP_MIN(took, CYCLES_MAX);
 }
 
+void sim_check_always(struct sim *s)
+{
+	s->check_pace.conditions_per_call = 0;
+}
+
+static void check_invariants(struct sim_node *n, unsigned shard)
+{
+	const struct rp_queues *qs = rp_engine_queues(n->shards[shard].engine);
+	struct sim *s = n->sim;
+	const char *report;
+	struct check c;
+
+	if (s->has_violated_invariant)
+		return;
+	report = rp_queues_check_paced(&c, qs, s->hooks.check_layer, &s->check_pace);
+	if (!report)
+		return;
+	s->has_violated_invariant = true;
+	if (!s->hooks.invariant_violated)
+		rp_assert_failed(report, __FILE__, __LINE__);
+	s->hooks.invariant_violated(n->index, shard, report);
+}
+
 /* Runs one loop iteration of a shard and schedules the next iteration. */
 static void run_shard(struct sim_node *n, unsigned shard)
 {
@@ -124,6 +152,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 		n->sim->hooks.shard_polled ? n->sim->hooks.shard_polled(n->index, shard) : RP_NEVER;
 
 	sim_add_cycles(&n->shards[shard].cycles, begin);
+	check_invariants(n, shard);
 
 	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
 					   shard == sim_link_shard(&n->options))) {

@@ -25,6 +25,7 @@
 #include <model/inbox.h>
 #include <node/broker/broker.h>
 #include <node/shard/engine.h>
+#include <queue/check/pace.h>
 
 #define SIM_NODES_MAX 9
 #define SIM_SHARDS_MAX 4
@@ -154,7 +155,7 @@ struct sim_hooks {
 	/** A timer of sim_at() has expired. */
 	void (*timer)(void *ctx, uint64_t id);
 
-	/* The next three hooks let a scenario add a module to the shards. */
+	/* The next four hooks let a scenario add a module to the shards. */
 
 	/** A shard has a new engine, which has not run yet. */
 	void (*shard_started)(unsigned node, unsigned shard, unsigned shards, struct rp_queues *qs);
@@ -162,10 +163,22 @@ struct sim_hooks {
 	uint64_t (*shard_polled)(unsigned node, unsigned shard);
 	/** A shard's engine is about to be destroyed. */
 	void (*shard_crashing)(unsigned node, unsigned shard);
+	/** Checks the module's invariants; see check_layer_fn. */
+	void (*check_layer)(struct check *c);
+
+	/**
+	 * A shard has violated an invariant, and the checks end. Without this hook, the program
+	 * aborts.
+	 */
+	void (*invariant_violated)(unsigned node, unsigned shard, const char *report);
 
 	/** Sees each frame on the gRPC fallback, and may change the frame. */
 	void (*tamper)(uint8_t *bytes, size_t length);
 };
+
+/** Makes the simulator check a shard's invariants after every iteration, and not only after some.
+ */
+void sim_check_always(struct sim *s);
 
 /** Starts DPDK's EAL without hugepages. Call this function once, before sim_create(). */
 void sim_eal_start(void);

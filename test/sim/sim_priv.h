@@ -145,6 +145,8 @@ struct sim {
 	/* The paths that are cut, indexed by source and destination. */
 	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], calls_cut_from[SIM_NODES_MAX][SIM_NODES_MAX];
 	char fault[256];
+	struct check_pace check_pace;
+	bool has_violated_invariant;
 	/** The number of events so far, and a hash of their times, types, places and sizes. */
 	uint64_t event_count, event_digest;
 };

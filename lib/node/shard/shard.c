@@ -23,12 +23,18 @@
 #include <net/port/park.h>
 #include <net/port/tap.h>
 #include <node/shard/shard.h>
+#include <queue/check/pace.h>
+#ifdef RP_CHECK_INVARIANTS
+#include <queue/check/check.h>
+#endif
 
 #include "load_priv.h"
 #include "sleep_priv.h"
 
 /* Ethernet frames that are received or transmitted in one call. */
 #define BURST 32
+/* The average cost of the invariant checker, for each busy iteration. */
+#define CONDITIONS_PER_ITERATION 100
 /** Ring messages that are processed in one iteration. */
 #define RING_BUDGET 64
 /** Bursts that are received from one port in one iteration, so that no port starves the others. */
@@ -64,6 +70,7 @@ struct rp_shard {
 	 */
 	uint64_t gap_ns_max[2], gap_window_ns, rto_floor_ns;
 	struct shard_load load;
+	struct check_pace check_pace;
 	_Atomic uint32_t iterations; /* Written by the shard and read by any thread. */
 	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
@@ -352,6 +359,15 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
+/* Checks the invariants of the queues from time to time, if this is a sanitizer build. */
+static void check_invariants(struct rp_shard *s)
+{
+#ifdef RP_CHECK_INVARIANTS
+	s->check_pace.conditions_per_call = CONDITIONS_PER_ITERATION;
+	rp_queues_assert(rp_engine_queues(s->engine), NULL, &s->check_pace);
+#endif
+}
+
 /* Runs one iteration. Returns true if the iteration did work or left work for the next. */
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
@@ -373,6 +389,8 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
 	busy |= rp_ring_flush(s->endpoint) > 0;
+	if (busy)
+		check_invariants(s);
 	return busy;
 }
 

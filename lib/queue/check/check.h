@@ -4,7 +4,7 @@
 /*
  * The invariant checker of the queue engine. The checker walks every object that a shard can reach,
  * recomputes the counters and the memory, and changes nothing. It is a library of its own, which
- * only tests, fuzzers and the sanitizer build of the daemon link.
+ * only tests, fuzzers and the sanitizer build of the daemon link. Each file checks one module.
  *
  * The first violation ends the whole check, so the code after a CHECK() may rely on the condition.
  *
@@ -13,7 +13,17 @@
 
 #include <setjmp.h>
 
+#include <queue/check/pace.h>
 #include <queue/state.h>
+
+/** The objects of a whole shard that the engine counts or keeps in one table. */
+struct check_totals {
+	uint64_t messages, message_bytes, unacked;
+	uint64_t consumers, attached_consumers, keyed, affinity_keys, grouped_lists;
+	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
+	uint64_t commands, command_bytes, subscriptions, open_subscriptions;
+	uint64_t backpressured_subscriptions, transfers, followers, timers;
+};
 
 /** One run of the checker. The sums are those of the objects that the run has visited so far. */
 struct check {
@@ -22,16 +32,19 @@ struct check {
 	uint64_t memory_bytes;	   /**< Must come to rp_queues.memory.used_bytes. */
 	uint64_t body_bytes;	   /**< The segments that count against log_pager.bodies. */
 	uint64_t index_bytes;	   /**< What the engine has added to log_pager.index_bytes. */
-	uint64_t name_bytes;	   /**< The names in the deduplication windows. */
-	uint64_t objects;	   /**< Counts the conditions, as a measure of the run's cost. */
+	struct check_totals found;
+	uint64_t conditions;   /**< The number of checked conditions, as a measure of the cost. */
+	struct tally *tallies; /**< A hash table of the visited objects; see check_priv.h. */
+	size_t tally_count, tally_capacity;
 	jmp_buf on_violation;
 	char report[512];
 };
 
 /**
  * Checks a higher layer that keeps objects in the engine's allocator, and adds those objects to
- * `c->memory_bytes`. The function runs after the engine has visited all its own objects, which
- * include the log and the deduplication window of each struct state, but not segment.block.
+ * `c->memory_bytes`. The function runs after the engine has visited all its own objects. Those
+ * include roles.state with its log and its deduplication window, but not segment.block. The layer
+ * calls check_state() for a state that is not in roles.state yet.
  */
 typedef void check_layer_fn(struct check *c);
 
@@ -44,10 +57,23 @@ typedef void check_layer_fn(struct check *c);
  */
 const char *rp_queues_check(struct check *c, const struct rp_queues *qs, check_layer_fn *layer);
 
+/** Works as rp_queues_check() if the pace allows a check now, and otherwise returns NULL. */
+const char *rp_queues_check_paced(struct check *c, const struct rp_queues *qs,
+	check_layer_fn *layer, struct check_pace *pace);
+
+/**
+ * Aborts the process with the report if rp_queues_check_paced() finds a violation.
+ *
+ * @param pace NULL checks in every call.
+ */
+void rp_queues_assert(const struct rp_queues *qs, check_layer_fn *layer, struct check_pace *pace);
+
+/* ---- For the checkers of the modules and of higher layers ---- */
+
 /** Ends the check with a report unless `cond` holds. A printf format states the invariant. */
 #define CHECK(c, cond, ...)                         \
 	do {                                        \
-		(c)->objects++;                     \
+		(c)->conditions++;                  \
 		if (!(cond))                        \
 			check_fail(c, __VA_ARGS__); \
 	} while (0)
@@ -79,5 +105,12 @@ void check_add_block(struct check *c, const void *block, size_t requested_bytes)
 /** Checks a log, and adds its memory to `c->memory_bytes`, `c->body_bytes` and `c->index_bytes`. */
 void check_log(struct check *c, const struct log *log);
 
-/** Checks a deduplication window, and adds its memory to `c->memory_bytes` and `c->name_bytes`. */
+/** Checks a deduplication window, and adds its memory to `c->memory_bytes`. */
 void check_dedup(struct check *c, const struct dedup *d);
+
+/**
+ * Checks a state with everything in it, and adds all that to the sums.
+ *
+ * @param restored_id The position of backlog_restore(), or UINT64_MAX if no restore is in progress.
+ */
+void check_state(struct check *c, const struct state *s, uint64_t restored_id);

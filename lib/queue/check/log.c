@@ -100,5 +100,4 @@ void check_dedup(struct check *c, const struct dedup *d)
 	CHECK(c, !d->copied || has_copied, "the last copied key is in the deduplication window");
 	CHECK_EQUAL(c, "the deduplication window counts its keys", d->by_key.count, count);
 	CHECK_EQUAL(c, "the deduplication window counts its names", d->name_bytes, name_bytes);
-	c->name_bytes += name_bytes;
 }

@@ -443,17 +443,6 @@ void dispatcher_on_close(struct queue *q, const struct frame *f)
 
 /* ---- Commands that wait behind an interrupted command ---- */
 
-/* A copy of a command's frame, which waits as it might have waited in its stream. */
-struct deferred {
-	struct rp_list link;
-	uint64_t node, since_ns;
-	struct rp_buffer *buffer; /* Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
-	struct rp_span rest;
-	uint8_t type;
-	struct frame_command command;
-	uint8_t bytes[];
-};
-
 /* Returns true if a queue's interrupted command waits for lib/durable, and not for budget. */
 static bool awaits_read(const struct queue *q)
 {

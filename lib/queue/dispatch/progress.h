@@ -21,6 +21,18 @@ struct state;
 /** A command that handles this many messages one by one runs even if the work budget is used up. */
 #define FEW_MESSAGES 16
 
+/** A copy of a command's frame, which waits as it might have waited in its stream. */
+struct deferred {
+	struct rp_list link;
+	uint64_t node, since_ns;
+	struct rp_buffer
+		*buffer; /**< Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	struct rp_span rest;
+	uint8_t type;
+	struct frame_command command;
+	uint8_t bytes[];
+};
+
 struct command_progress {
 	uint64_t next_id; /**< The message at which a scan continues. */
 	uint32_t visited; /**< The messages that the command has examined. */

@@ -31,15 +31,6 @@
 #define REPLY_EXPIRE_WORK 2
 #define CHUNK_ROUTE_WORK 2
 
-/* A search for the running reply streams that a closed consumer leaves without a requester. */
-struct departure {
-	struct departure *next;
-	bool abandons; /* The requester has left for good, so the jobs need no final chunk. */
-	uint16_t prefix_bytes; /* The consumer's `match` is the start of `key`. */
-	uint16_t key_bytes;    /* The reply streams before `key` have been visited. */
-	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
-};
-
 /* The states that may follow each state. A new reply stream is open. */
 static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {
 	[REPLY_OPEN][REPLY_STREAMING] = true,

@@ -6,6 +6,7 @@
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
+#include <queue/relay/relay_priv.h>
 
 /* A publisher without commands ends its session after this time. */
 #define IDLE_NS RP_NS_PER_S
@@ -17,70 +18,7 @@
 #define RELEASES_MIN 16
 #define RELEASE_WORK 2
 
-/* The result of accepted chunks, which waits until their requester catches up. */
-struct waiter {
-	struct rp_list link;
-	publisher_done *done;
-	uint64_t token;
-};
-
-/*
- * A job whose requester is behind. The job has one probe, however many chunks its worker sends. The
- * waiters are not pending commands, and the worker's protocol bounds their number.
- */
-struct throttled_job {
-	struct rp_hmap_node by_key;
-	struct rp_list waiters;
-};
-
-/* A command without a result. The command is on publisher.commands, or on .throttled. */
-struct command {
-	struct rp_list link;
-	publisher_done *done;
-	uint64_t token;
-	struct throttled_job *job; /* The job that a probe asks about, or NULL. */
-	uint64_t submitted_ns;	   /* The time of the submission, and later of the first send. */
-	uint64_t age_ns;	   /* The age at that time. */
-	uint32_t body_bytes;
-	uint8_t type;
-	uint8_t claim; /* An enum claim. */
-	bool was_sent;
-	bool is_shared; /* `body` is a struct shared_body. */
-	uint8_t body[];
-};
-
-/* The body of a large command, which stays in its buffer. */
-struct shared_body {
-	struct rp_buffer *buffer;
-	const uint8_t *data;
-};
-
 _Static_assert(offsetof(struct command, body) % _Alignof(struct shared_body) == 0, "aligned");
-
-/*
- * `commands` is in the order of submission, and results arrive in the same order. The first `sent`
- * commands are on their way to `node`. The first `doubtful` commands were sent before a reset, and
- * may have been executed. Neither number exceeds `count`, but either may be the larger.
- */
-struct publisher {
-	struct rp_list commands;
-	struct rp_list *unsent; /* The first command that has to be sent, or the list's head. */
-	uint32_t count, sent, doubtful;
-	uint32_t claims[CLAIM_ALWAYS + 1]; /* The number of commands with each need. */
-	uint64_t bytes;			   /* The size of the bodies of `commands`. */
-	uint64_t session;
-	uint64_t answered;	/* The sequence number of the first command. */
-	uint64_t node;		/* The node that the session is sent to, or 0 without a session. */
-	uint64_t remote_id;	/* That node's id for the queue, or 0. */
-	uint32_t session_epoch; /* See frame_command.session_epoch. */
-	uint64_t backoff_ns, send_after_ns; /* These delay the resend after repeated redirects. */
-	uint64_t used_ns;		    /* The time of the last result. */
-	uint64_t check_ns; /* No probe, timeout or idle close is due before this time. */
-	/* The probes that wait for `probe_ns`. */
-	struct rp_list throttled;
-	uint64_t probe_backoff_ns, probe_ns;
-	struct rp_hmap throttled_jobs; /* The table's key is a hash of the job's key. */
-};
 
 static struct command *command_of(const struct rp_list *n)
 {

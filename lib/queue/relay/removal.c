@@ -2,22 +2,12 @@
 
 /* The recent removals of queues. See removal.h. */
 
+#include <queue/relay/relay_priv.h>
 #include <queue/relay/removal.h>
 
 #define REMOVALS_MAX 4096
 /* A larger age in a frame is not plausible, and must not be taken for RP_NEVER. */
 #define REMOVAL_AGE_NS_MAX (1ull << 61)
-
-/* A removal is both on rp_queues.removals and in .removals_by_name. A name has one at most. */
-struct removal {
-	struct rp_list link;
-	struct rp_hmap_node by_name;
-	uint64_t wall_ns; /* By the clock of the node that has removed the queue. */
-	uint64_t at_ns;	  /* By this shard's clock. The value may have wrapped. */
-	uint64_t learned_ns;
-	uint8_t name_bytes;
-	uint8_t name[];
-};
 
 static struct removal *removal_find(const struct rp_queues *qs, struct rp_span name)
 {

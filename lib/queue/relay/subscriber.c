@@ -8,6 +8,7 @@
 #include <queue/base/settings.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
+#include <queue/relay/relay_priv.h>
 #include <queue/relay/subscriber.h>
 
 #define ATTACH_RETRY_NS (100 * RP_NS_PER_MS)
@@ -15,16 +16,6 @@
 #define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
 /* A blocked subscription is checked this many times within dead_after_ns. */
 #define BLOCKED_CHECKS 4
-
-enum subscription_state {
-	SUBSCRIPTION_ATTACHING, /* The attach command has no result yet. */
-	SUBSCRIPTION_WAITING,	/* The attach command has failed, and will be repeated. */
-	SUBSCRIPTION_ATTACHED,
-	SUBSCRIPTION_RECALLING, /* The client does not read, so the owner is dropping events. */
-	SUBSCRIPTION_BLOCKED, /* The dropped events are returned, and the client is still behind. */
-	SUBSCRIPTION_CLOSED,  /* The client has gone. Only its record is still to be updated. */
-	SUBSCRIPTION_STATE_COUNT
-};
 
 /* The states that may follow each state. A new subscription is attaching. */
 static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTION_STATE_COUNT] = {
@@ -41,60 +32,6 @@ static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTIO
 	[SUBSCRIPTION_RECALLING][SUBSCRIPTION_CLOSED] = true,
 	[SUBSCRIPTION_BLOCKED][SUBSCRIPTION_ATTACHING] = true,
 	[SUBSCRIPTION_BLOCKED][SUBSCRIPTION_CLOSED] = true,
-};
-
-/* An event that the owner could not take yet. */
-struct queued_event {
-	struct rp_list link;
-	struct rp_buffer *buffer; /* Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
-	struct rp_span rest;
-	uint32_t size; /* The size of the allocation. */
-	uint8_t type;
-	uint8_t bytes[]; /* Begins with the frame's bytes before `rest`; see pass_event(). */
-};
-
-/*
- * An event is first *passed* to the engine's owner, and later *written* to the client's socket.
- *
- * - A subscription has a handle, and counts against its quota, unless it is closed.
- * - `queued` is empty unless the subscription is attached. The subscription is on
- *   rp_queues.backpressured exactly while `queued` is not empty.
- * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.
- */
-struct subscription {
-	struct rp_list link;	      /* A place on roles.subscriptions. */
-	struct rp_list backpressured; /* A place on rp_queues.backpressured, or on no list. */
-	struct rp_hmap_node by_id, by_handle;
-	struct timer timer;
-	struct queue *queue;
-	enum subscription_state state;
-	uint8_t uuid[RP_UUID_BYTES];
-	struct rp_consumer_settings settings; /* Points into `settings_data`. */
-	struct vector settings_data;
-	bool recorded;	   /* The consumer's record has been seen to name this node. */
-	bool unrecorded;   /* The consumer has no record at all. */
-	bool was_attached; /* Some attach has succeeded. */
-	bool disconnected; /* The client, and not this node, has closed the subscription. */
-	uint8_t drain;	   /* An enum drain_state. */
-	uint64_t opened_ns;
-	uint64_t attach_id; /* by_id.key, and a serial number that each attach increments. */
-	uint64_t node;	    /* The dispatcher of the present attach, or 0 while that is unknown. */
-	uint64_t since_ns;  /* The start of the wait for a dispatcher, or for the client to read. */
-	struct rp_list queued; /* The struct queued_event, in order. */
-
-	uint64_t next_event; /* The revision to resume from: the last event passed on, plus one. */
-	uint64_t passed_event, written_event;
-	uint64_t report_event; /* The dispatcher must be notified when this event is written. */
-	/*
-	 * The size of the passed events becomes credit when the events are written. Two sums
-	 * replace a size for each event: `mark_bytes` for the events up to `mark_event`, and
-	 * `later_bytes` for the rest. `credit_bytes` is the credit that has not been sent to the
-	 * dispatcher yet.
-	 */
-	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
-	uint64_t deliveries;
-	struct rp_client_info client;
-	struct tree_node by_uuid;
 };
 
 static void subscription_set_state(struct subscription *sub, enum subscription_state state)

@@ -13,11 +13,6 @@
 /* The approximate memory of a key, with its part of the table. */
 #define AFFINITY_KEY_BYTES 80
 
-struct affinity {
-	struct rp_hmap by_hash;
-	struct rp_list keys; /* The key that was used least recently comes first. */
-};
-
 static struct affinity_key *affinity_oldest(const struct affinity *a)
 {
 	return rp_list_entry(a->keys.next, struct affinity_key, link);

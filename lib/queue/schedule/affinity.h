@@ -17,6 +17,11 @@ struct affinity_key {
 	uint8_t consumer[RP_UUID_BYTES]; /**< Zeros for a new key. */
 };
 
+struct affinity {
+	struct rp_hmap by_hash;
+	struct rp_list keys; /**< The key that was used least recently comes first. */
+};
+
 /** Returns the record of a key, and creates the record if necessary. The caller sets `consumer`. */
 struct affinity_key *affinity_open(struct state *s, struct rp_span key);
 

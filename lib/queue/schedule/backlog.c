@@ -14,8 +14,6 @@
 #include <queue/base/stats.h>
 #include <queue/schedule/trace.h>
 
-/* The memory that the allocator uses for an entry. */
-#define ENTRY_BYTES 256
 /* No message is older. */
 #define OLDEST_AGE_NS (1ull << 61)
 /* The most elements of the heap of delays that are checked for each new element. */
@@ -613,14 +611,6 @@ static void entry_free(struct entry *e)
 }
 
 /* ---- Delayed messages without an entry ---- */
-
-/*
- * An element of the binary heap backlog.delays. The element is stale if its message has another
- * state or a later time by now.
- */
-struct delay {
-	uint64_t at_ns, id;
-};
 
 static struct delay *delays_of(const struct state *s)
 {

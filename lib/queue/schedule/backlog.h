@@ -88,6 +88,17 @@ struct entry {
 	uint64_t deadline_ns; /**< For a job. */
 };
 
+/** The memory that the allocator uses for an entry. */
+#define ENTRY_BYTES 256
+
+/**
+ * An element of the binary heap backlog.delays. The element is stale if its message has another
+ * state or a later time by now.
+ */
+struct delay {
+	uint64_t at_ns, id;
+};
+
 struct backlog {
 	struct log log;
 	uint64_t head_id;  /**< No message below this id is in state DESC_READY. */

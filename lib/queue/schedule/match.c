@@ -9,21 +9,6 @@
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 
-/* A pass goes through these stages in order, and pass_next_stage() is the only transition. */
-enum pass_stage {
-	PASS_ENTRIES,	/* The pass matches the ready entries. */
-	PASS_LOG,	/* The pass matches the ready plain messages. */
-	PASS_RELEASING, /* The pass lets the consumers of its filters take messages. */
-};
-
-struct pass {
-	struct rp_list filters; /* The new filters, by filter.pending. */
-	enum pass_stage stage;
-	uint64_t next_id;    /* The position within the stage. */
-	uint64_t end_id;     /* Newer entries have met the filters on arrival. */
-	uint64_t log_end_id; /* The same for plain messages. */
-};
-
 /*
  * Gets what is needed to put a message on a list: the message's key, and the memory for a list. If
  * either is missing, the function pauses the matching, arranges for a later step and returns false.

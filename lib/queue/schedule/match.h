@@ -16,6 +16,21 @@
 /** The result of match_step() if every message that may be delivered now is on its list. */
 #define MATCH_COMPLETE UINT64_MAX
 
+/** A pass goes through these stages in order, and pass_next_stage() is the only transition. */
+enum pass_stage {
+	PASS_ENTRIES,	/**< The pass matches the ready entries. */
+	PASS_LOG,	/**< The pass matches the ready plain messages. */
+	PASS_RELEASING, /**< The pass lets the consumers of its filters take messages. */
+};
+
+struct pass {
+	struct rp_list filters; /**< The new filters, by filter.pending. */
+	enum pass_stage stage;
+	uint64_t next_id;    /**< The position within the stage. */
+	uint64_t end_id;     /**< Newer entries have met the filters on arrival. */
+	uint64_t log_end_id; /**< The same for plain messages. */
+};
+
 /**
  * Advances both walks with at most half of the work budget.
  *

@@ -27,27 +27,6 @@
 #define STALE_IDS_MIN 16
 /* The most ids that are checked for each new id. */
 #define IDS_PRUNE_STEPS 4
-/* The approximate memory of a list together with its message group and one edge. */
-#define GROUPED_LIST_BYTES 512
-
-/*
- * Says that a pool may take the messages of a list. Its places give an edge one of three states:
- *
- *   state     at_list              at_pool        rank
- *   active    ready_list.active    pool.edges     in no tree
- *   waiting   ready_list.inactive  pool.edges     in pool.waiting
- *   rejected  ready_list.inactive  pool.rejected  in no tree
- *
- * list_reactivate_edges() changes only `at_list`, so an active edge can still have its old places
- * at the pool. The pool then merely activates the edge once more.
- */
-struct edge {
-	struct rank rank; /* The rank that the list had when the edge began to wait. */
-	struct rp_list at_list;
-	struct rp_list at_pool;
-	struct ready_list *list;
-	struct pool *pool;
-};
 
 /* ---- A list's key ---- */
 

@@ -58,6 +58,28 @@ struct ready_list {
 	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
 
+/** The approximate memory of a list together with its message group and one edge. */
+#define GROUPED_LIST_BYTES 512
+
+/**
+ * Says that a pool may take the messages of a list. Its places give an edge one of three states:
+ *
+ *   state     at_list              at_pool        rank
+ *   active    ready_list.active    pool.edges     in no tree
+ *   waiting   ready_list.inactive  pool.edges     in pool.waiting
+ *   rejected  ready_list.inactive  pool.rejected  in no tree
+ *
+ * list_reactivate_edges() changes only `at_list`, so an active edge can still have its old places
+ * at the pool. The pool then merely activates the edge once more.
+ */
+struct edge {
+	struct rank rank; /**< The rank that the list had when the edge began to wait. */
+	struct rp_list at_list;
+	struct rp_list at_pool;
+	struct ready_list *list;
+	struct pool *pool;
+};
+
 struct ready {
 	struct ranks due;	  /**< The lists that may have a message and a consumer, by rank. */
 	uint32_t listed_count;	  /**< The number of messages on all lists. */

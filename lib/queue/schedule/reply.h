@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The table of a reply queue's reply streams. dispatch/reply_stream.h creates, advances and ends them. */
+/* The table of a reply queue's reply streams. dispatch/reply_stream.h creates, advances and ends
+ * them. */
 
 #include <queue/base/directory.h>
 
@@ -42,6 +43,15 @@ struct reply_stream {
 				    job. */
 	uint8_t key_bytes, queue_bytes;
 	uint8_t text[]; /**< The job's key, and then the name of the job's queue. */
+};
+
+/** A search for the running reply streams that a closed consumer leaves without a requester. */
+struct departure {
+	struct departure *next;
+	bool abandons; /**< The requester has left for good, so the jobs need no final chunk. */
+	uint16_t prefix_bytes; /**< The consumer's `match` is the start of `key`. */
+	uint16_t key_bytes;    /**< The reply streams before `key` have been visited. */
+	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
 struct reply_streams {

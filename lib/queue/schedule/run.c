@@ -7,19 +7,6 @@
 #include <queue/schedule/run.h>
 #include <queue/state.h>
 
-/* Follows the key in the data of a run that has `is_shared`. */
-struct RP_PACKED shared_batch {
-	struct rp_buffer *buffer;
-	const uint8_t *data;
-};
-
-static struct shared_batch *shared_batch_of(const struct run *run)
-{
-	const struct frame_chunks *head = (const void *)run->data;
-
-	return (struct shared_batch *)((uintptr_t)(head + 1) + head->key_bytes);
-}
-
 /* Allocates a run without a consumer. The caller fills the data. */
 static struct run *run_alloc(struct rp_queues *qs, enum run_kind kind, uint64_t first_id,
 	uint32_t count, size_t data_bytes)

@@ -141,6 +141,20 @@ void consumers_expire_replay(struct rp_queues *qs);
 
 /* ---- Runs of chunks ---- */
 
+/** Follows the key in the data of a run that has `is_shared`. */
+struct RP_PACKED shared_batch {
+	struct rp_buffer *buffer;
+	const uint8_t *data;
+};
+
+/** Returns the reference to the chunks of a run that has `is_shared`. */
+static inline struct shared_batch *shared_batch_of(const struct run *run)
+{
+	const struct frame_chunks *head = (const void *)run->data;
+
+	return (struct shared_batch *)((uintptr_t)(head + 1) + head->key_bytes);
+}
+
 /** Creates a run of `count` chunks that is on no list. A large batch stays in memory.input. */
 struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
 	const struct frame_chunks *head, struct rp_span key, struct rp_span batch);

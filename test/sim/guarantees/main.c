@@ -38,7 +38,7 @@
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
 
-static bool event_is_missing;
+static bool event_is_missing, invariant_is_violated;
 
 static const char *find_problem(void)
 {
@@ -147,6 +147,14 @@ static void on_started(unsigned node)
 	checker_on_started(node);
 }
 
+/* Unlike the guarantees, the invariants also hold with corrupt frames. */
+static void on_invariant_violated(unsigned node, unsigned shard, const char *report)
+{
+	printf("seed %" PRIu64 ", %" PRIu64 " ms: invariant violated on node %u, shard %u: %s\n",
+		scenario.seed, (uint64_t)(now_ns() / MS), node, shard, report);
+	invariant_is_violated = true;
+}
+
 /* Returns true if the seed has passed. `digest` depends on every random choice of the seed. */
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
@@ -160,7 +168,11 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	definitions_init();
 	faults_init();
 	hooks.tamper = corrupt ? faults_tamper : NULL;
+	hooks.invariant_violated = on_invariant_violated;
+	invariant_is_violated = false;
 	world_create(&hooks, &world_hooks);
+	if (verbose)
+		sim_check_always(scenario.sim);
 	NOTE("%u nodes, %u shards, durability %d, copies %u, fault level %d, fallback %d",
 		scenario.founders, scenario.options.shards, scenario.durability, scenario.copies,
 		scenario.level, scenario.options.grpc_fallback);
@@ -171,7 +183,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	definitions_fini();
 	if (leak)
 		printf("seed %" PRIu64 ", at the end: %s\n", seed, leak);
-	return !leak && !checker_has_failed();
+	return !leak && !invariant_is_violated && !checker_has_failed();
 }
 
 static void report(const char *event, uint64_t count)

@@ -9,6 +9,7 @@
 
 #include <base/util/assert.h>
 #include <queue/base/frame.h>
+#include <queue/check/check.h>
 
 #include "cluster.h"
 
@@ -904,6 +905,8 @@ static void shard_run(struct shard *s)
 		rp_queues_poll(s->qs, c->now_ns);
 	if (c->extension)
 		s->due_ns = c->extension->polled(s);
+	if (!c->skips_checks)
+		rp_queues_assert(s->qs, c->extension ? c->extension->check : NULL, &c->check_pace);
 	for (unsigned i = 0; i < c->node_count; i++)
 		reply_flush(s, i);
 }
@@ -977,6 +980,7 @@ void cluster_init(struct cluster *c, uint64_t seed, unsigned node_count)
 		.rand = {seed},
 		.node_count = node_count,
 		.latency_ns = 200 * RP_NS_PER_US,
+		.check_pace = {.conditions_per_call = 200},
 		.memory_bytes = 512u << 20};
 	rp_list_init(&c->timers);
 	for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {

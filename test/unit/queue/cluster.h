@@ -11,6 +11,7 @@
 
 #include <base/util/list.h>
 #include <base/util/rand.h>
+#include <queue/check/pace.h>
 #include <queue/fields.h>
 #include <queue/queue.h>
 
@@ -65,6 +66,8 @@ struct cluster_extension {
 	/** Does the work outside the shards in each loop iteration, and returns when more is due.
 	 */
 	uint64_t (*run)(void);
+	/** Checks the invariants of the extension; see check_layer_fn. */
+	void (*check)(struct check *c);
 };
 
 struct ownership_record {
@@ -107,6 +110,8 @@ struct cluster {
 	unsigned zone_crossings; /**< The frames with messages that were sent to another zone. */
 	struct cluster_hooks hooks;
 	const struct cluster_extension *extension; /**< May be NULL. */
+	struct check_pace check_pace;
+	bool skips_checks; /**< A test that counts instructions turns the invariant checker off. */
 	struct rp_list timers;
 	uint64_t last_stamp;
 	/** This function sees every frame, and may change the frame. May be NULL. */

@@ -587,6 +587,7 @@ static int run_scenario(const char *name, unsigned scenario_count)
 	cluster_init(c, 1, s->round == move_scan ? 2 : 1);
 	c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
 	c->latency_ns = RP_NS_PER_US;
+	c->skips_checks = true;
 	cluster_start(c, 0);
 	cluster_run(c, 5 * SEC);
 	s->start();

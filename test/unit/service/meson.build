@@ -1,3 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 test('unit/service/service',
-	executable('service_test', 'service_test.c', dependencies: [dep_service, dep_cmocka]), kwargs: unit_test)
+	executable('service_test', 'service_test.c', dependencies: [dep_service, dep_queue_check, dep_cmocka]), kwargs: unit_test)

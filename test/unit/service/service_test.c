@@ -10,6 +10,7 @@
 
 #include <cmocka.h>
 
+#include <queue/check/check.h>
 #include <queue/service.h>
 #include <service/channel.h>
 
@@ -105,11 +106,14 @@ static bool never(void *ctx)
 
 static void run(uint64_t for_ms)
 {
+	struct check_pace check_pace = {.conditions_per_call = 100};
+
 	for (uint64_t end_ns = now_ns + for_ms * RP_NS_PER_MS; now_ns < end_ns;
 		now_ns += RP_NS_PER_MS) {
 		while (rp_service_flush(service) | rp_queues_poll(qs, now_ns) |
 			rp_service_has_work(service))
 			continue;
+		rp_queues_assert(qs, NULL, &check_pace);
 	}
 }
 

@@ -7,6 +7,7 @@
 #include <api/auth/login.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <queue/check/check.h>
 #include <service/channel.h>
 
 #include "rig.h"
@@ -403,6 +404,8 @@ uint64_t rig_next_deadline(void)
 	return RP_MIN(listener_ns, queues_ns);
 }
 
+static struct check_pace check_pace = {.conditions_per_call = 500};
+
 /* Returns true if another iteration is needed. */
 static bool iterate(void)
 {
@@ -417,6 +420,7 @@ static bool iterate(void)
 		busy |= options.poll();
 	busy |= answer_logins();
 	busy |= complete_write();
+	rp_queues_assert(rig.queues, NULL, &check_pace);
 	return busy || rp_queues_has_work(rig.queues) || rig_next_deadline() <= rig.now_ns;
 }
 

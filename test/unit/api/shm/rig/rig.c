@@ -13,6 +13,7 @@
 #include <base/util/log.h>
 #include <model/job_meta.h>
 #include <model/key.h>
+#include <queue/check/check.h>
 #include <service/channel.h>
 
 #include "rig.h"
@@ -265,6 +266,8 @@ void rig_start(void)
 	rp_queues_set_node(rig.queues, 1, RP_NODE_ONLINE, rig.now_ns);
 }
 
+static struct check_pace check_pace = {.conditions_per_call = 100};
+
 void rig_iterate(void)
 {
 	const struct rp_protocol *p = &rig.protocol;
@@ -273,6 +276,7 @@ void rig_iterate(void)
 	rp_service_flush(rig.service);
 	rp_queues_poll(rig.queues, rig.now_ns);
 	p->flush(p->ctx, rig.now_ns);
+	rp_queues_assert(rig.queues, NULL, &check_pace);
 	p->sleep_begin(p->ctx, rig.now_ns);
 	p->sleep_end(p->ctx, false);
 }

@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * What the files of the checker share.
+ *
+ * A state is checked in two passes. The *inventory* walks the containers that own the objects, adds
+ * up the memory, and gives each object a tally. The second pass follows the references between the
+ * objects. Each reference must lead to an object with a tally, so a stale pointer is reported and
+ * never followed. The reference is counted in that tally, which is finally compared with the
+ * object's own counters.
+ */
+
+#include <inttypes.h>
+
+#include <queue/check/check.h>
+
+enum tally_kind {
+	TALLY_ENTRY,
+	TALLY_RUN,
+	TALLY_CONSUMER,
+	TALLY_POOL,
+	TALLY_FILTER,
+	TALLY_LIST,
+	TALLY_CONSUMER_GROUP,
+	TALLY_MESSAGE_GROUP,
+	TALLY_LISTED_DESC, /**< A descriptor whose id is in the heap of the message's ready list. */
+	TALLY_DELAYED_DESC, /**< A descriptor whose id is in backlog.delays. */
+};
+
+/** The references to one object that the walk has found. */
+struct tally {
+	const void *object;
+	enum tally_kind kind;
+	uint32_t messages;   /**< The messages in a run, a list, a filter or a message group. */
+	uint32_t references; /**< The members of a consumer group, the entries of a message group,
+				or the references to a filter. */
+	uint32_t unacked;    /**< The unacked messages of a group. */
+	uint32_t returned;   /**< The messages of a group that wait for a redelivery. */
+};
+
+/** Iterates `item` over a list of structs that are linked through `member`, after check_list(). */
+#define foreach_checked(item, c, list, type, member)                                       \
+	for (const type *item = check_first(c, list, #list, offsetof(type, member)); item; \
+		item = check_next(list, &item->member, offsetof(type, member)))
+
+/** Implement foreach_checked(). `offset` is the position of the list's node in an item. */
+const void *check_first(
+	struct check *c, const struct rp_list *list, const char *name, size_t offset);
+const void *check_next(const struct rp_list *list, const struct rp_list *node, size_t offset);
+
+/** Returns an object's tally, or NULL. The result is valid until the next tally_add(). */
+struct tally *tally_find(const struct check *c, const void *object, enum tally_kind kind);
+
+/** Gives an object a tally. An object that the inventory finds twice is a violation. */
+struct tally *tally_add(struct check *c, const void *object, enum tally_kind kind);
+
+/** Returns the tally of an object that another object refers to. The tally must exist. */
+struct tally *tally_of(struct check *c, const void *object, enum tally_kind kind);
+
+/** Returns true if node `a` must come before node `b` in a tree. */
+typedef bool tree_order_fn(const struct tree_node *a, const struct tree_node *b);
+
+/** Checks the links and the order of a tree, and returns its size. `before` may be NULL. */
+uint64_t check_tree(
+	struct check *c, const struct tree_node *root, tree_order_fn *before, const char *name);
+
+/** Returns true if `node` is in the tree with this root. */
+bool check_is_in_tree(const struct tree_node *root, const struct tree_node *node);
+
+/** Adds a vector of the shard's allocator to `c->memory_bytes`. */
+void check_add_vector(struct check *c, const struct vector *v);
+
+/** Counts a timer if it is armed. */
+void check_add_timer(struct check *c, const struct timer *t);
+
+/** Checks the table of queues and the lists that the queues are on. */
+void check_directory(struct check *c);
+
+/** Checks the parts of a queue's roles that belong to no higher module. */
+void check_roles(struct check *c, const struct roles *r);
+
+/** Checks a queue's publisher and subscriptions. */
+void check_relay(struct check *c, const struct roles *r);
+
+/** Checks the shard's recent removals. */
+void check_removals(struct check *c);
+
+/** Makes the inventory of a state's messages, consumers, pools, lists and groups. */
+void schedule_inventory(struct check *c, const struct state *s);
+
+/** Checks the references between the objects of schedule_inventory(). See check_state(). */
+void check_schedule(struct check *c, const struct state *s, uint64_t restored_id);
+
+/** Checks that no message of a queue's served state waits while a consumer could take it. */
+void check_progress(struct check *c, const struct state *s);
+
+/** Works as check_state() for a state that state_dismantle() has begun to free. */
+void check_dismantled_state(struct check *c, const struct state *s);
+
+/** Checks a queue's served state and its deferred commands. */
+void check_dispatch(struct check *c, const struct roles *r);
+
+/** Checks the shard's table of calls, after all states. */
+void check_calls(struct check *c);
+
+/** Checks a queue's transfers and its follower, with their states. */
+void check_transfers(struct check *c, const struct roles *r);

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The invariants of publishers, subscriptions and the recent removals. */
+
+#include <queue/check/check_priv.h>
+#include <queue/relay/relay_priv.h>
+
+/* Adds a command to the sums, and a probe also with the job that it asks about. */
+static void add_command(struct check *c, const struct publisher *p, const struct command *command)
+{
+	c->found.commands++;
+	c->found.command_bytes += sizeof(*command) + command->body_bytes;
+	if (command->is_shared) {
+		const struct shared_body *body = (const void *)command->body;
+
+		check_add_block(c, command, sizeof(*command) + sizeof(*body));
+		c->memory_bytes += body->buffer->size;
+	} else {
+		check_add_block(c, command, sizeof(*command) + command->body_bytes);
+	}
+	if (!command->job)
+		return;
+	CHECK(c, check_is_in_map(&p->throttled_jobs, &command->job->by_key),
+		"a probe asks about a throttled job");
+	check_add_block(c, command->job, sizeof(*command->job));
+	foreach_checked (waiter, c, &command->job->waiters, struct waiter, link)
+		check_add_block(c, waiter, sizeof(*waiter));
+}
+
+static void check_publisher(struct check *c, const struct publisher *p)
+{
+	const char *invariant = "a publisher counts its commands";
+	uint64_t count = 0, bytes = 0, probes = 0, claims[RP_ARRAY_SIZE(p->claims)] = {0};
+	const struct rp_list *unsent = &p->commands;
+
+	check_add_block(c, p, sizeof(*p));
+	foreach_checked (command, c, &p->commands, struct command, link) {
+		if (count == p->sent)
+			unsent = &command->link;
+		count++;
+		bytes += command->body_bytes;
+		claims[command->claim]++;
+		if (command->job)
+			probes++;
+		add_command(c, p, command);
+	}
+	foreach_checked (probe, c, &p->throttled, struct command, link) {
+		probes++;
+		add_command(c, p, probe);
+	}
+	CHECK_EQUAL(c, invariant, p->count, count);
+	CHECK_EQUAL(c, invariant, p->bytes, bytes);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(claims); i++)
+		CHECK_EQUAL(c, invariant, p->claims[i], claims[i]);
+	CHECK(c, p->sent <= count && p->doubtful <= count,
+		"%s: %u are sent and %u are doubtful of %" PRIu64, invariant, p->sent, p->doubtful,
+		count);
+	CHECK(c, p->unsent == unsent, "the unsent commands follow the %u sent ones", p->sent);
+	CHECK_EQUAL(c, "every throttled job has one probe", p->throttled_jobs.count, probes);
+}
+
+static void check_subscription(
+	struct check *c, const struct roles *r, const struct subscription *sub)
+{
+	const char *invariant = "a subscription is in the tables that fit its state";
+
+	CHECK(c, sub->queue == r->queue, "a subscription belongs to its queue");
+	CHECK(c, check_is_in_tree(r->by_uuid, &sub->by_uuid), "%s: the uuids", invariant);
+	CHECK(c, check_is_in_map(&c->qs->subscriptions, &sub->by_id), "%s: the ids", invariant);
+	c->found.subscriptions++;
+	if (sub->state == SUBSCRIPTION_CLOSED) {
+		CHECK(c, rp_wheel_armed(&sub->timer.node), "a closed subscription has a timer");
+	} else {
+		CHECK(c, check_is_in_map(&c->qs->handles, &sub->by_handle), "%s: the handles",
+			invariant);
+		c->found.open_subscriptions++;
+	}
+	if (!rp_list_empty(&sub->backpressured)) {
+		CHECK(c, !rp_list_empty(&sub->queued),
+			"a subscription under backpressure has an event");
+		c->found.backpressured_subscriptions++;
+	}
+	check_add_block(c, sub, sizeof(*sub));
+	check_add_vector(c, &sub->settings_data);
+	check_add_timer(c, &sub->timer);
+	foreach_checked (event, c, &sub->queued, struct queued_event, link) {
+		check_add_block(c, event, event->size);
+		if (event->buffer)
+			c->memory_bytes += event->buffer->size;
+	}
+}
+
+static bool subscription_before(const struct tree_node *a, const struct tree_node *b)
+{
+	return memcmp(RP_CONTAINER_OF(a, struct subscription, by_uuid)->uuid,
+		       RP_CONTAINER_OF(b, struct subscription, by_uuid)->uuid, RP_UUID_BYTES) < 0;
+}
+
+void check_relay(struct check *c, const struct roles *r)
+{
+	uint64_t subscriptions = 0;
+
+	if (r->publisher)
+		check_publisher(c, r->publisher);
+	foreach_checked (sub, c, &r->subscriptions, struct subscription, link) {
+		check_subscription(c, r, sub);
+		subscriptions++;
+	}
+	CHECK_EQUAL(c, "the tree of uuids has exactly the subscriptions",
+		check_tree(c, r->by_uuid, subscription_before, "by_uuid"), subscriptions);
+}
+
+void check_removals(struct check *c)
+{
+	const struct rp_queues *qs = c->qs;
+	uint64_t count = 0;
+
+	foreach_checked (removal, c, &qs->removals, struct removal, link) {
+		check_add_block(c, removal, sizeof(*removal) + removal->name_bytes);
+		count++;
+	}
+	CHECK_EQUAL(c, "the table of removals has exactly the listed ones",
+		qs->removals_by_name.count, count);
+}

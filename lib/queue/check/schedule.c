@@ -1,0 +1,889 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The invariants of a state's messages, consumers, pools, ready lists and groups. */
+
+#include <queue/check/check_priv.h>
+#include <queue/schedule/affinity.h>
+#include <queue/schedule/match.h>
+
+#define ONE_PLACE "every message is in exactly one place"
+
+static const struct key_head *list_key(const struct ready_list *l)
+{
+	return (const struct key_head *)l->keyed.key.data;
+}
+
+/* Returns the number of filters that accept a list's messages. The list for the log has no key. */
+static uint32_t filter_count_of(const struct ready_list *l)
+{
+	return list_key(l) ? list_key(l)->filter_count : 0;
+}
+
+static const struct filter *filter_at(const struct ready_list *l, uint32_t i)
+{
+	return ((const struct filter *const *)(list_key(l) + 1))[i];
+}
+
+/* Works as log_find(), but leaves the log's hint alone. */
+static const struct log_desc *find_desc(const struct state *s, uint64_t id)
+{
+	struct log copy = s->backlog.log;
+	struct log_ref r;
+
+	return log_find(&copy, id, &r) ? log_desc(&r) : NULL;
+}
+
+/* ---- The inventory ---- */
+
+/* Adds an object with a key. An object that is not hidden must be in the shard's table. */
+static void add_keyed(struct check *c, const struct keyed *k, size_t size, bool is_hidden)
+{
+	check_add_block(c, k, size + k->key.length);
+	if (is_hidden)
+		return;
+	CHECK(c, check_is_in_map(&c->qs->keyed, &k->by_key),
+		"a filter, pool, list or group can be found by its key");
+	c->found.keyed++;
+}
+
+typedef void hook_visitor(struct check *c, const struct trie_hook *hook);
+
+/* Adds the nodes of a trie from `t` down, and visits their hooks unless `visit` is NULL. */
+static void add_trie(struct check *c, const struct trie *t, hook_visitor *visit)
+{
+	const struct rp_list *lists[2];
+	uint64_t hooks = 0;
+
+	if (!t)
+		return;
+	lists[0] = &t->exact;
+	lists[1] = &t->open;
+	check_add_block(c, t, sizeof(*t) + t->end);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
+		foreach_checked (hook, c, lists[i], struct trie_hook, link) {
+			hooks++;
+			if (visit)
+				visit(c, hook);
+		}
+	}
+	CHECK_EQUAL(c, "a node of a trie counts its hooks", t->hook_count, hooks);
+	add_trie(c, t->star, visit);
+	for (const struct trie *child = t->child; child; child = child->sibling)
+		add_trie(c, child, visit);
+}
+
+static bool pool_is_retired(const struct pool *p)
+{
+	return rp_list_empty(&p->sibling);
+}
+
+static void add_pool(struct check *c, const struct pool *p)
+{
+	tally_add(c, p, TALLY_POOL);
+	add_keyed(c, &p->keyed, sizeof(*p), pool_is_retired(p));
+	check_add_vector(c, &p->hooks);
+}
+
+/* Adds the pools of a filter, or with NULL the pools without a filter. */
+static void add_pool_set(struct check *c, const struct pool_set *set, const struct filter *f)
+{
+	add_trie(c, set->caps, NULL);
+	foreach_checked (p, c, &set->all, struct pool, sibling) {
+		CHECK(c, p->filter == f, "a pool is in the set of its filter");
+		add_pool(c, p);
+	}
+}
+
+/* Adds a filter when the walk first meets it. A filter without pools is only in ready lists. */
+static void add_filter(struct check *c, const struct filter *f)
+{
+	bool has_pools = !rp_list_empty(&f->pools.all);
+
+	if (tally_find(c, f, TALLY_FILTER))
+		return;
+	tally_add(c, f, TALLY_FILTER)->references = has_pools ? 1 : 0;
+	add_keyed(c, &f->keyed, sizeof(*f), !has_pools);
+	check_add_vector(c, &f->hooks);
+	add_pool_set(c, &f->pools, f);
+}
+
+static void add_hooked_filter(struct check *c, const struct trie_hook *hook)
+{
+	add_filter(c, hook->owner);
+}
+
+static void add_pools(struct check *c, const struct state *s)
+{
+	add_pool_set(c, &s->pools.unfiltered, NULL);
+	add_trie(c, s->pools.filters, add_hooked_filter);
+	/* A retired pool stays woken until it has lost its edges. */
+	foreach_checked (p, c, &s->pools.woken, struct pool, work) {
+		if (pool_is_retired(p))
+			add_pool(c, p);
+	}
+	check_add_block(c, s->pass, sizeof(*s->pass));
+}
+
+static void add_lists(struct check *c, const struct state *s)
+{
+	uint64_t edges = 0, references = 0;
+
+	foreach_checked (l, c, &s->ready.all, struct ready_list, link) {
+		tally_add(c, l, TALLY_LIST);
+		if (l != &s->ready.log)
+			add_keyed(c, &l->keyed, sizeof(*l), false);
+		check_add_vector(c, &l->ids);
+		edges += check_list(c, &l->active, "active edges");
+		edges += check_list(c, &l->inactive, "inactive edges");
+		for (uint32_t i = 0; i < filter_count_of(l); i++) {
+			add_filter(c, filter_at(l, i));
+			tally_of(c, filter_at(l, i), TALLY_FILTER)->references++;
+			references++;
+		}
+		if (l->counts_as_index)
+			c->found.grouped_lists++;
+	}
+	CHECK_EQUAL(c, "a state counts its edges", s->ready.edge_count, edges);
+	CHECK_EQUAL(
+		c, "a state counts the filters of its lists", s->ready.reference_count, references);
+	c->memory_bytes += edges * memory_block_bytes(sizeof(struct edge));
+}
+
+static void add_groups(struct check *c, const struct state *s)
+{
+	const struct message_groups *all = s->message_groups;
+	uint64_t count = 0;
+
+	foreach_checked (g, c, &s->groups, struct consumer_group, link) {
+		tally_add(c, g, TALLY_CONSUMER_GROUP);
+		add_keyed(c, &g->keyed, sizeof(*g), false);
+		check_add_vector(c, &g->settings_data);
+	}
+	if (!all)
+		return;
+	check_add_block(c, all, sizeof(*all));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(all->by_size); i++) {
+		foreach_checked (g, c, &all->by_size[i], struct message_group, by_size) {
+			CHECK(c, check_is_in_map(&all->by_digest, &g->by_digest),
+				"a message group can be found by its digest");
+			tally_add(c, g, TALLY_MESSAGE_GROUP);
+			check_add_block(c, g, sizeof(*g));
+			check_add_block(c, g->name, g->name_bytes);
+			count++;
+		}
+	}
+	CHECK_EQUAL(c, "a state counts its message groups", all->by_digest.count, count);
+}
+
+static void add_run(struct check *c, const struct run *run)
+{
+	size_t data_bytes = run->data_bytes;
+
+	tally_add(c, run, TALLY_RUN);
+	if (run->is_shared) {
+		const struct shared_batch *shared = shared_batch_of(run);
+
+		c->memory_bytes += shared->buffer->size;
+		data_bytes = (size_t)((const uint8_t *)(shared + 1) - run->data);
+	}
+	check_add_block(c, run, sizeof(*run) + data_bytes);
+	if (run->replay_bytes > 0) {
+		c->found.replay_runs++;
+		c->found.replay_bytes += run->replay_bytes;
+	}
+}
+
+static bool consumer_is_connected(const struct consumer *consumer)
+{
+	return consumer->state == CONSUMER_ACTIVE || consumer->state == CONSUMER_BLOCKED;
+}
+
+static void add_consumer(struct check *c, const struct consumer *consumer)
+{
+	tally_add(c, consumer, TALLY_CONSUMER);
+	check_add_block(c, consumer, sizeof(*consumer));
+	check_add_vector(c, &consumer->settings_data);
+	check_add_timer(c, &consumer->timer);
+	c->found.unacked += consumer->unacked;
+	if (consumer->state != CONSUMER_CLOSED)
+		c->found.consumers++;
+	if (consumer_is_connected(consumer))
+		c->found.attached_consumers++;
+	foreach_checked (run, c, &consumer->runs, struct run, link)
+		add_run(c, run);
+}
+
+static void add_consumers(struct check *c, const struct state *s)
+{
+	foreach_checked (consumer, c, &s->consumers.all, struct consumer, link)
+		add_consumer(c, consumer);
+	foreach_checked (consumer, c, &s->consumers.leaving, struct consumer, in_line) {
+		if (consumer->state == CONSUMER_CLOSED)
+			add_consumer(c, consumer);
+	}
+	foreach_checked (run, c, &s->replies.unrouted, struct run, link)
+		add_run(c, run);
+	foreach_checked (run, c, &s->replies.returned, struct run, link)
+		add_run(c, run);
+}
+
+static void add_affinity(struct check *c, const struct affinity *a)
+{
+	uint64_t count = check_list(c, &a->keys, "affinity keys");
+
+	CHECK_EQUAL(c, "the table of affinity keys has the listed keys", a->by_hash.count, count);
+	check_add_block(c, a, sizeof(*a));
+	c->memory_bytes += count * memory_block_bytes(sizeof(struct affinity_key));
+	c->found.affinity_keys += count;
+}
+
+static void add_backlog(struct check *c, const struct backlog *b)
+{
+	foreach_checked (e, c, &b->entry_list, struct entry, all) {
+		tally_add(c, e, TALLY_ENTRY);
+		check_add_block(c, e, sizeof(*e));
+		check_add_vector(c, &e->rejectors);
+		check_add_vector(c, &e->reason);
+		check_add_timer(c, &e->timer);
+	}
+	check_add_vector(c, &b->settled);
+	check_add_vector(c, &b->delays);
+	if (b->log.pager)
+		c->index_bytes += (uint64_t)b->job_count * ENTRY_BYTES;
+	c->found.messages += b->log.live;
+	c->found.message_bytes += b->log.bytes;
+}
+
+void schedule_inventory(struct check *c, const struct state *s)
+{
+	add_backlog(c, &s->backlog);
+	add_consumers(c, s);
+	add_pools(c, s);
+	add_lists(c, s);
+	add_groups(c, s);
+	if (s->affinity)
+		add_affinity(c, s->affinity);
+}
+
+/* ---- Heaps ---- */
+
+/* Returns the ready list that a live message says it is on, or NULL. */
+static const struct ready_list *list_of_desc(struct check *c, const struct log_desc *desc)
+{
+	if (desc->state == DESC_READY)
+		return desc->owner;
+	if (desc->state != DESC_ENTRY)
+		return NULL;
+	tally_of(c, desc->owner, TALLY_ENTRY);
+	return ((const struct entry *)desc->owner)->list;
+}
+
+/* Notes that a list has the id of a message, unless the id is stale or repeated. */
+static void note_listed(
+	struct check *c, const struct state *s, const struct ready_list *l, uint64_t id)
+{
+	const struct log_desc *desc = find_desc(s, id);
+
+	if (desc && list_of_desc(c, desc) == l && !tally_find(c, desc, TALLY_LISTED_DESC))
+		tally_add(c, desc, TALLY_LISTED_DESC);
+}
+
+static void check_id_heap(struct check *c, const struct state *s, const struct ready_list *l)
+{
+	const uint64_t *ids = (const uint64_t *)l->ids.data;
+	size_t count = l->ids.length / sizeof(*ids);
+
+	/* A list that has never had two messages keeps the only id in its rank. */
+	if (count == 0 && l->count > 0)
+		note_listed(c, s, l, l->rank.id);
+	for (size_t i = 0; i < count; i++) {
+		CHECK(c, i == 0 || ids[(i - 1) / 2] <= ids[i],
+			"the ids of a ready list form a heap: position %zu", i);
+		note_listed(c, s, l, ids[i]);
+	}
+}
+
+static void check_delay_heap(struct check *c, const struct state *s)
+{
+	const struct delay *heap = (const struct delay *)s->backlog.delays.data;
+	size_t count = s->backlog.delays.length / sizeof(*heap);
+
+	for (size_t i = 0; i < count; i++) {
+		const struct log_desc *desc = find_desc(s, heap[i].id);
+
+		CHECK(c, i == 0 || heap[(i - 1) / 2].at_ns <= heap[i].at_ns,
+			"the delays form a heap: position %zu", i);
+		if (!desc || desc->state != DESC_DELAYED || heap[i].at_ns > desc->until_ns)
+			continue;
+		if (!tally_find(c, desc, TALLY_DELAYED_DESC))
+			tally_add(c, desc, TALLY_DELAYED_DESC);
+	}
+}
+
+/* ---- Messages ---- */
+
+/* The messages of a log, as its descriptors and entries describe them. */
+struct message_counts {
+	uint64_t descs[DESC_SETTLED], entries[ENTRY_STATE_COUNT];
+	uint64_t scheduled, jobs, first_jobs, discarding_bytes, awaiting_call, seeking_group;
+};
+
+static void check_listed(struct check *c, const struct log_ref *r, const struct ready_list *l)
+{
+	tally_of(c, l, TALLY_LIST)->messages++;
+	CHECK(c, tally_find(c, log_desc(r), TALLY_LISTED_DESC),
+		ONE_PLACE ": the ready list of message %" PRIu64 " lacks its id", log_id(r));
+	CHECK(c, l->rank.id <= log_id(r),
+		"the rank of a list is never behind a message: %" PRIu64 " and %" PRIu64,
+		l->rank.id, log_id(r));
+}
+
+static void check_assigned(
+	struct check *c, const struct state *s, uint64_t id, const struct run *run)
+{
+	struct tally *t = tally_find(c, run, TALLY_RUN);
+
+	CHECK(c, t && run->consumer && run->consumer->owner == s,
+		ONE_PLACE ": no consumer has the unacked message %" PRIu64, id);
+	CHECK(c, run_has_messages(run) && id - run->first_id < run->count,
+		ONE_PLACE ": message %" PRIu64 " is outside its run", id);
+	t->messages++;
+}
+
+/* Checks that something will take a message out of a state in which no consumer can get it. */
+static void check_entry_has_future(
+	struct check *c, const struct entry *e, struct message_counts *counts)
+{
+	bool has_timer = rp_wheel_armed(&e->timer.node), is_linked;
+
+	if (e->state == ENTRY_READY)
+		return;
+	is_linked = !rp_list_empty(&e->link);
+	if (e->state == ENTRY_DELAYED) {
+		CHECK(c, has_timer, ONE_PLACE ": the delayed message %" PRIu64 " has no timer",
+			e->id);
+		if (is_linked)
+			counts->seeking_group++;
+	}
+	if (e->state != ENTRY_FENCING && e->state != ENTRY_DISCARDING)
+		return;
+	if (is_linked)
+		counts->awaiting_call++;
+	else if (e->call)
+		CHECK(c, rp_hmap_find(&c->qs->calls, e->call),
+			ONE_PLACE ": the call about message %" PRIu64 " is gone", e->id);
+	else
+		CHECK(c, has_timer,
+			ONE_PLACE ": message %" PRIu64 " has neither a call nor a timer", e->id);
+}
+
+static void count_for_groups(struct check *c, const struct entry *e)
+{
+	if (e->message_group) {
+		struct tally *t = tally_of(c, e->message_group, TALLY_MESSAGE_GROUP);
+
+		t->references++;
+		if (e->state == ENTRY_ASSIGNED)
+			t->unacked++;
+		if (e->is_retrying)
+			t->returned++;
+	}
+	if (entry_group(e)) {
+		CHECK(c, e->state == ENTRY_READY || e->state == ENTRY_DELAYED,
+			"a message that has returned to a group is ready or delayed: message %" PRIu64,
+			e->id);
+		tally_of(c, e->group, TALLY_CONSUMER_GROUP)->returned++;
+	}
+}
+
+static void check_entry(struct check *c, const struct state *s, const struct log_ref *r,
+	struct message_counts *counts)
+{
+	const struct entry *e = log_desc(r)->owner;
+	uint64_t id = log_id(r);
+
+	CHECK(c, tally_find(c, e, TALLY_ENTRY) && e->owner == s && e->id == id,
+		ONE_PLACE ": message %" PRIu64 " has lost its entry", id);
+	CHECK(c,
+		(e->list != NULL) == (e->state == ENTRY_READY) &&
+			(e->run != NULL) == (e->state == ENTRY_ASSIGNED),
+		ONE_PLACE ": message %" PRIu64 " in state %d has the list %p and the run %p", id,
+		e->state, (void *)e->list, (void *)e->run);
+	counts->entries[e->state]++;
+	if (e->list) {
+		check_listed(c, r, e->list);
+		CHECK(c, check_is_in_tree(s->backlog.by_id, &e->by_id),
+			"a ready entry is in the tree of ids: message %" PRIu64, id);
+	}
+	if (e->run)
+		check_assigned(c, s, id, e->run);
+	if (e->run && e->kind == ENTRY_JOB)
+		tally_of(c, e->run->consumer, TALLY_CONSUMER)->messages++;
+	if (e->state == ENTRY_DISCARDING)
+		counts->discarding_bytes += log_size(r, 1);
+	if (e->kind == ENTRY_JOB)
+		counts->jobs++;
+	if (e->is_indexed) {
+		CHECK(c, check_is_in_map(&s->backlog.jobs_by_key, &e->by_key),
+			"the first job of a key can be found: message %" PRIu64, id);
+		counts->first_jobs++;
+	}
+	check_entry_has_future(c, e, counts);
+	count_for_groups(c, e);
+}
+
+static void check_message(struct check *c, const struct state *s, const struct log_ref *r,
+	struct message_counts *counts)
+{
+	const char *bounded = "no search starts behind its first message";
+	const struct log_desc *desc = log_desc(r);
+	const struct backlog *b = &s->backlog;
+	uint64_t id = log_id(r);
+
+	counts->descs[desc->state]++;
+	switch ((enum desc_state)desc->state) {
+	case DESC_READY:
+		CHECK(c, id >= b->head_id, "%s: message %" PRIu64 " is ready", bounded, id);
+		if (desc->owner)
+			check_listed(c, r, desc->owner);
+		if (desc->owner && desc->is_scheduled)
+			counts->scheduled++;
+		break;
+	case DESC_ASSIGNED:
+		check_assigned(c, s, id, desc->owner);
+		break;
+	case DESC_DELAYED:
+		CHECK(c, id >= b->delayed_id, "%s: message %" PRIu64 " is delayed", bounded, id);
+		CHECK(c, tally_find(c, desc, TALLY_DELAYED_DESC),
+			ONE_PLACE ": the delay heap lacks message %" PRIu64, id);
+		break;
+	case DESC_PARKED:
+		CHECK(c, id >= b->parked_id && r->segment->is_marked,
+			"%s: message %" PRIu64 " is parked", bounded, id);
+		break;
+	case DESC_ENTRY:
+		check_entry(c, s, r, counts);
+		break;
+	case DESC_SETTLED:
+		break;
+	}
+}
+
+static bool entry_is_older(const struct tree_node *a, const struct tree_node *b)
+{
+	return RP_CONTAINER_OF(a, struct entry, by_id)->id <
+	       RP_CONTAINER_OF(b, struct entry, by_id)->id;
+}
+
+static void check_backlog(struct check *c, const struct state *s, uint64_t restored_id)
+{
+	const char *counted = "the backlog counts its messages";
+	const char *listed = "an entry is on the lists that fit its state";
+	const struct backlog *b = &s->backlog;
+	struct message_counts counts = {0};
+
+	for (uint32_t position = 0; position < b->log.count; position++) {
+		struct log_ref r = {b->log.segments[position], position, 0};
+
+		for (; r.index < r.segment->count; r.index++) {
+			if (log_desc(&r)->state == DESC_SETTLED)
+				continue;
+			/* Until its restore, a descriptor has the state that an earlier dispatcher
+			 * left. */
+			if (log_id(&r) >= restored_id)
+				counts.descs[DESC_READY]++;
+			else
+				check_message(c, s, &r, &counts);
+		}
+	}
+	CHECK_EQUAL(c, counted, b->ready, counts.descs[DESC_READY]);
+	CHECK_EQUAL(c, counted, b->assigned, counts.descs[DESC_ASSIGNED]);
+	CHECK_EQUAL(c, counted, b->delayed, counts.descs[DESC_DELAYED]);
+	CHECK_EQUAL(c, counted, b->parked, counts.descs[DESC_PARKED]);
+	for (unsigned state = 0; state < ENTRY_STATE_COUNT; state++)
+		CHECK_EQUAL(c, counted, b->entries[state], counts.entries[state]);
+	CHECK_EQUAL(c, counted, b->job_count, counts.jobs);
+	CHECK_EQUAL(c, counted, b->discarding_bytes, counts.discarding_bytes);
+	CHECK_EQUAL(c, counted, s->ready.scheduled_count, counts.scheduled);
+	CHECK_EQUAL(c, listed, check_list(c, &b->entry_list, "entries"), counts.descs[DESC_ENTRY]);
+	CHECK_EQUAL(c, listed, check_tree(c, b->by_id, entry_is_older, "ready entries"),
+		counts.entries[ENTRY_READY]);
+	CHECK_EQUAL(c, listed, check_list(c, &b->calls_due, "calls_due"), counts.awaiting_call);
+	CHECK_EQUAL(
+		c, listed, check_list(c, &b->seeking_group, "seeking_group"), counts.seeking_group);
+	CHECK_EQUAL(c, listed, b->jobs_by_key.count, counts.first_jobs);
+}
+
+/* ---- Consumers and pools ---- */
+
+/* The consumers of a state, by the lists and counters that must have them. */
+struct consumer_counts {
+	uint64_t open, local, workers, active, with_credit, paused;
+	uint64_t unwritten_chunk_bytes;
+};
+
+static void check_runs(
+	struct check *c, const struct consumer *consumer, struct consumer_counts *counts)
+{
+	const char *invariant = "a consumer counts its runs";
+	const struct run *cursors[] = {consumer->resend, consumer->timeout_cursor};
+	uint64_t unacked = 0, unwritten = 0, next_event = 0;
+
+	foreach_checked (run, c, &consumer->runs, struct run, link) {
+		CHECK(c, run->consumer == consumer, "a run belongs to its consumer");
+		CHECK(c, run->first_event >= next_event,
+			"the runs of a consumer are in the order of events: %" PRIu64
+			" is below %" PRIu64,
+			run->first_event, next_event);
+		next_event = run_last_event(run) + 1;
+		if (run_has_messages(run)) {
+			CHECK_EQUAL(
+				c, ONE_PLACE, run->unacked, tally_of(c, run, TALLY_RUN)->messages);
+			CHECK(c, run->unacked > 0, "a run ends with its last unacked message");
+			unacked += run->unacked;
+		} else if (run->replay_bytes == 0) {
+			unwritten++;
+			if (run->kind == RUN_CHUNKS)
+				counts->unwritten_chunk_bytes += run->data_bytes;
+		}
+	}
+	CHECK(c, next_event <= consumer->next_event,
+		"the runs of a consumer end before its next event");
+	CHECK_EQUAL(c, invariant, consumer->unacked, unacked);
+	CHECK_EQUAL(c, invariant, consumer->jobs, tally_of(c, consumer, TALLY_CONSUMER)->messages);
+	CHECK_EQUAL(c, invariant, check_list(c, &consumer->unwritten, "unwritten"), unwritten);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cursors); i++) {
+		if (cursors[i])
+			tally_of(c, cursors[i], TALLY_RUN);
+	}
+	if (consumer->group) {
+		struct tally *t = tally_of(c, consumer->group, TALLY_CONSUMER_GROUP);
+
+		t->references++;
+		t->unacked += consumer->unacked;
+	}
+}
+
+/* Checks a consumer that is not closed. */
+static void check_consumer(struct check *c, const struct state *s, const struct consumer *consumer,
+	struct consumer_counts *counts)
+{
+	const char *invariant = "a consumer is in the tables that fit its state";
+
+	CHECK(c, consumer->owner == s && consumer->state != CONSUMER_CLOSED, "%s: all consumers",
+		invariant);
+	CHECK(c, check_is_in_map(&s->consumers.by_uuid, &consumer->by_uuid), "%s: the uuids",
+		invariant);
+	if (consumer_is_connected(consumer))
+		CHECK(c, check_is_in_map(&c->qs->consumers, &consumer->by_attach),
+			"%s: the attach ids", invariant);
+	else
+		CHECK(c, rp_wheel_armed(&consumer->timer.node),
+			"a disconnected consumer has a timer");
+	tally_of(c, consumer->pool, TALLY_POOL)->references++;
+	counts->open++;
+	if (consumer->node == c->qs->config.node)
+		counts->local++;
+	if (!consumer->pool->pulls)
+		counts->workers++;
+	if (consumer->state == CONSUMER_ACTIVE)
+		counts->active++;
+	if (consumer->credit != CREDIT_NONE)
+		counts->with_credit++;
+	if (consumer->pause != PAUSE_NONE)
+		counts->paused++;
+	check_runs(c, consumer, counts);
+}
+
+/* The pools of a state. */
+struct pool_counts {
+	uint64_t pools, edges, with_credit;
+};
+
+static void check_pool(struct check *c, const struct pool *p, struct pool_counts *counts)
+{
+	const char *invariant = "a consumer is on the lists of its pool that fit its credit";
+
+	CHECK_EQUAL(c, invariant, check_list(c, &p->members, "members"),
+		tally_of(c, p, TALLY_POOL)->references);
+	for (unsigned credit = 0; credit < CREDIT_NONE; credit++) {
+		foreach_checked (member, c, &p->with_credit[credit], struct consumer, in_line) {
+			CHECK(c,
+				member->pool == p && member->credit == credit &&
+					member->state == CONSUMER_ACTIVE,
+				"%s: the credit is %d and the state %d", invariant, member->credit,
+				member->state);
+			counts->with_credit++;
+		}
+	}
+	if (rp_list_empty(&p->members) && !p->is_kept)
+		CHECK(c, !rp_list_empty(&p->work), "a pool without members is about to be freed");
+	check_tree(c, p->waiting.root, NULL, "waiting edges");
+	counts->edges +=
+		check_list(c, &p->edges, "edges") + check_list(c, &p->rejected, "rejected");
+	if (!pool_is_retired(p))
+		counts->pools++;
+}
+
+/* Checks the pools of the filters below a node of the trie. Several hooks may lead to a filter. */
+static void check_filtered_pools(struct check *c, const struct trie *t, struct pool_counts *counts)
+{
+	const struct rp_list *lists[] = {&t->exact, &t->open};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
+		foreach_checked (hook, c, lists[i], struct trie_hook, link) {
+			const struct filter *f = hook->owner;
+			bool is_first_hook = (const uint8_t *)hook == f->hooks.data;
+
+			if (!is_first_hook)
+				continue;
+			foreach_checked (p, c, &f->pools.all, struct pool, sibling)
+				check_pool(c, p, counts);
+		}
+	}
+	if (t->star)
+		check_filtered_pools(c, t->star, counts);
+	for (const struct trie *child = t->child; child; child = child->sibling)
+		check_filtered_pools(c, child, counts);
+}
+
+static void check_pools(struct check *c, const struct state *s, uint64_t consumers_with_credit)
+{
+	struct pool_counts counts = {0};
+
+	foreach_checked (p, c, &s->pools.unfiltered.all, struct pool, sibling)
+		check_pool(c, p, &counts);
+	if (s->pools.filters)
+		check_filtered_pools(c, s->pools.filters, &counts);
+	foreach_checked (p, c, &s->pools.woken, struct pool, work) {
+		if (pool_is_retired(p))
+			check_pool(c, p, &counts);
+	}
+	CHECK_EQUAL(c, "a state counts its pools", s->pools.count, counts.pools);
+	CHECK_EQUAL(c, "every edge has a pool", s->ready.edge_count, counts.edges);
+	CHECK_EQUAL(c, "a consumer with credit is in line at its pool", consumers_with_credit,
+		counts.with_credit);
+}
+
+static void check_consumers(struct check *c, const struct state *s)
+{
+	const char *invariant = "a state counts its consumers";
+	const struct consumers *cs = &s->consumers;
+	struct consumer_counts counts = {0};
+
+	foreach_checked (consumer, c, &cs->all, struct consumer, link)
+		check_consumer(c, s, consumer, &counts);
+	foreach_checked (consumer, c, &cs->leaving, struct consumer, in_line) {
+		if (consumer->state == CONSUMER_CLOSED)
+			check_runs(c, consumer, &counts);
+	}
+	foreach_checked (run, c, &s->replies.unrouted, struct run, link)
+		counts.unwritten_chunk_bytes += run->data_bytes;
+	foreach_checked (run, c, &s->replies.returned, struct run, link)
+		counts.unwritten_chunk_bytes += run->data_bytes;
+	CHECK_EQUAL(c, invariant, cs->by_uuid.count, counts.open);
+	CHECK_EQUAL(c, invariant, cs->local, counts.local);
+	CHECK_EQUAL(c, invariant, cs->workers, counts.workers);
+	CHECK_EQUAL(c, invariant, cs->active, counts.active);
+	CHECK_EQUAL(c, "a paused consumer is on a list that resumes it", counts.paused,
+		check_list(c, &cs->congested, "congested") +
+			check_list(c, &cs->isolated, "isolated") +
+			check_list(c, &cs->resuming, "resuming"));
+	CHECK_EQUAL(c, "a state counts its unwritten chunks", s->replies.unwritten_bytes,
+		counts.unwritten_chunk_bytes);
+	check_pools(c, s, counts.with_credit);
+}
+
+/* ---- Ready lists and groups ---- */
+
+static bool list_is_plain(const struct ready_list *l)
+{
+	return l->rank.level >= LEVEL_PLAIN && l->rank.level < LEVEL_RETURNED;
+}
+
+static void check_edges(struct check *c, const struct ready_list *l, const struct rp_list *edges)
+{
+	foreach_checked (edge, c, edges, struct edge, at_list) {
+		CHECK(c, edge->list == l, "an edge belongs to its list");
+		tally_of(c, edge->pool, TALLY_POOL);
+		if (edge->rank.inserted)
+			CHECK(c, check_is_in_tree(edge->pool->waiting.root, &edge->rank.node),
+				"a waiting edge is in the tree of its pool");
+	}
+}
+
+/* Checks a ready list, and adds its messages to the tallies of its filters and of its group. */
+static void check_ready_list(struct check *c, const struct state *s, const struct ready_list *l)
+{
+	const struct ranks *ranks = l->starved ? &s->ready.starved : &s->ready.due;
+
+	CHECK_EQUAL(c, "a ready list counts its messages", l->count,
+		tally_of(c, l, TALLY_LIST)->messages);
+	if (l->rank.inserted)
+		CHECK(c, check_is_in_tree(ranks->root, &l->rank.node),
+			"a due or starved list is in its tree");
+	check_edges(c, l, &l->active);
+	check_edges(c, l, &l->inactive);
+	if (l->group)
+		tally_of(c, l->group, TALLY_MESSAGE_GROUP)->messages += l->count;
+	if (!list_is_plain(l))
+		return;
+	for (uint32_t i = 0; i < filter_count_of(l); i++)
+		tally_of(c, filter_at(l, i), TALLY_FILTER)->messages += l->count;
+}
+
+static void check_filters_of(struct check *c, const struct ready_list *l)
+{
+	const char *invariant = "a filter counts its lists and their messages";
+
+	for (uint32_t i = 0; i < filter_count_of(l); i++) {
+		const struct filter *f = filter_at(l, i);
+		const struct tally *t = tally_of(c, f, TALLY_FILTER);
+
+		CHECK_EQUAL(c, invariant, f->references, t->references);
+		CHECK_EQUAL(c, invariant, f->plain_count, t->messages);
+	}
+}
+
+static void check_ready(struct check *c, const struct state *s)
+{
+	const char *invariant = "a state counts its ready lists and their messages";
+	const struct ready *ready = &s->ready;
+	uint64_t listed = 0, non_plain = 0, empty = 0, ranked = 0;
+
+	foreach_checked (l, c, &ready->all, struct ready_list, link) {
+		check_ready_list(c, s, l);
+		listed += l->count;
+		if (!list_is_plain(l))
+			non_plain += l->count;
+		if (l->count == 0 && l != &ready->log)
+			empty++;
+		if (l->rank.inserted)
+			ranked++;
+	}
+	foreach_checked (l, c, &ready->all, struct ready_list, link)
+		check_filters_of(c, l);
+	CHECK_EQUAL(c, invariant, ready->listed_count, listed);
+	CHECK_EQUAL(c, invariant, ready->non_plain_count, non_plain);
+	CHECK_EQUAL(c, invariant, ready->empty_count, empty);
+	CHECK_EQUAL(c, invariant, check_list(c, &ready->empty, "empty lists"), empty);
+	CHECK_EQUAL(c, "the trees of ranks have exactly the due and starved lists", ranked,
+		check_tree(c, ready->due.root, NULL, "due") +
+			check_tree(c, ready->starved.root, NULL, "starved"));
+}
+
+static void check_message_group(struct check *c, const struct message_group *g)
+{
+	const char *invariant = "a message group counts its messages";
+	const struct tally *t = tally_of(c, g, TALLY_MESSAGE_GROUP);
+
+	CHECK_EQUAL(c, invariant, g->ready, t->messages);
+	CHECK_EQUAL(c, invariant, g->entries, t->references);
+	CHECK_EQUAL(c, invariant, g->unacked, t->unacked);
+	CHECK_EQUAL(c, invariant, g->retrying, t->returned);
+	CHECK(c, g->ready > 0 || g->entries > 0, "a message group ends with its last message");
+	foreach_checked (l, c, &g->lists, struct ready_list, place)
+		CHECK(c, l->group == g && l->count > 0, "a message group has only its own lists");
+}
+
+static void check_groups(struct check *c, const struct state *s)
+{
+	const char *invariant = "a consumer group counts its members and their messages";
+
+	foreach_checked (g, c, &s->groups, struct consumer_group, link) {
+		const struct tally *t = tally_of(c, g, TALLY_CONSUMER_GROUP);
+
+		CHECK_EQUAL(c, invariant, g->members, t->references);
+		CHECK_EQUAL(c, invariant, g->unacked, t->unacked);
+		CHECK_EQUAL(c, invariant, g->returned, t->returned);
+		tally_of(c, g->pool, TALLY_POOL);
+		CHECK(c, g->pool->is_kept, "a consumer group keeps its pool");
+	}
+	if (!s->message_groups)
+		return;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(s->message_groups->by_size); i++) {
+		foreach_checked (
+			g, c, &s->message_groups->by_size[i], struct message_group, by_size)
+			check_message_group(c, g);
+	}
+}
+
+/* Each step fills the tallies that the later steps compare. */
+void check_schedule(struct check *c, const struct state *s, uint64_t restored_id)
+{
+	foreach_checked (l, c, &s->ready.all, struct ready_list, link)
+		check_id_heap(c, s, l);
+	check_delay_heap(c, s);
+	check_backlog(c, s, restored_id);
+	check_consumers(c, s);
+	check_ready(c, s);
+	check_groups(c, s);
+}
+
+/* ---- Progress ---- */
+
+/* Returns true if a queue has a reason to deliver nothing now, whatever its consumers can take. */
+static bool deliveries_may_wait(const struct state *s)
+{
+	const struct roles *r = s->queue->roles;
+	const struct rp_queue_policy *policy = s->policy;
+
+	/* A step is due, or follows the end of a congestion or of a missed removal. */
+	if ((r->woken && !rp_list_empty(&r->work)) || r->missed_removals > 0)
+		return true;
+	if (policy->paused || policy->rate_limit)
+		return true;
+	/* The next message may be on its way from the disk, and no other may overtake it. */
+	if (s->backlog.log.pager)
+		return true;
+	/* A timer retries whatever has lacked memory. */
+	return s->backlog.match_paused || match_is_pending(s);
+}
+
+/* Returns true if a list has a message that any consumer whose filter fits may take now. */
+static bool list_is_deliverable(const struct state *s, const struct ready_list *l)
+{
+	struct rp_meta needs;
+
+	/* The list is starved of memory, is not linked yet, or waits for a delay or a review. */
+	if (l->starved || !rp_list_empty(&l->work))
+		return false;
+	if (l == &s->ready.log) {
+		/* Expired messages stay in the log while the dead-letter queue is behind. */
+		if (s->pools.filters || s->policy->ttl_ns || s->policy->delay_ns)
+			return false;
+		return s->backlog.ready > s->ready.listed_count;
+	}
+	if (l->group && s->policy->group_limit)
+		return false;
+	return l->count > 0 && l->rejector_bytes == 0 && !ready_needs(l, &needs);
+}
+
+static void check_pools_are_busy(
+	struct check *c, const struct pool_set *set, const struct ready_list *l)
+{
+	foreach_checked (p, c, &set->all, struct pool, sibling) {
+		bool has_credit = !rp_list_empty(&p->with_credit[CREDIT_ANY]);
+
+		if (l->rank.level >= LEVEL_PLAIN && !rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
+			has_credit = true;
+		if (p->group && group_level(p->group) > l->rank.level)
+			has_credit = false;
+		CHECK(c, !has_credit,
+			"a queue with a ready message and an idle consumer is due for a step: the list has level %d, from message %" PRIu64,
+			l->rank.level, l->rank.id);
+	}
+}
+
+void check_progress(struct check *c, const struct state *s)
+{
+	if (deliveries_may_wait(s))
+		return;
+	foreach_checked (l, c, &s->ready.all, struct ready_list, link) {
+		if (!list_is_deliverable(s, l))
+			continue;
+		check_pools_are_busy(c, &s->pools.unfiltered, l);
+		for (uint32_t i = 0; i < filter_count_of(l); i++)
+			check_pools_are_busy(c, &filter_at(l, i)->pools, l);
+	}
+}

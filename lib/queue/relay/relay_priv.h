@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The objects of publishers, subscriptions and removals. Only this module and the checker use them.
+ */
+
+#include <queue/relay/ownership.h>
+#include <queue/relay/publisher.h>
+#include <queue/relay/subscriber.h>
+
+/** The result of accepted chunks, which waits until their requester catches up. */
+struct waiter {
+	struct rp_list link;
+	publisher_done *done;
+	uint64_t token;
+};
+
+/**
+ * A job whose requester is behind. The job has one probe, however many chunks its worker sends. The
+ * waiters are not pending commands, and the worker's protocol bounds their number.
+ */
+struct throttled_job {
+	struct rp_hmap_node by_key;
+	struct rp_list waiters;
+};
+
+/** A command without a result. The command is on publisher.commands, or on .throttled. */
+struct command {
+	struct rp_list link;
+	publisher_done *done;
+	uint64_t token;
+	struct throttled_job *job; /**< The job that a probe asks about, or NULL. */
+	uint64_t submitted_ns;	   /**< The time of the submission, and later of the first send. */
+	uint64_t age_ns;	   /**< The age at that time. */
+	uint32_t body_bytes;
+	uint8_t type;
+	uint8_t claim; /**< An enum claim. */
+	bool was_sent;
+	bool is_shared; /**< `body` is a struct shared_body. */
+	uint8_t body[];
+};
+
+/** The body of a large command, which stays in its buffer. */
+struct shared_body {
+	struct rp_buffer *buffer;
+	const uint8_t *data;
+};
+
+/**
+ * `commands` is in the order of submission, and results arrive in the same order. The first `sent`
+ * commands are on their way to `node`. The first `doubtful` commands were sent before a reset, and
+ * may have been executed. Neither number exceeds `count`, but either may be the larger.
+ */
+struct publisher {
+	struct rp_list commands;
+	struct rp_list *unsent; /**< The first command that has to be sent, or the list's head. */
+	uint32_t count, sent, doubtful;
+	uint32_t claims[CLAIM_ALWAYS + 1]; /**< The number of commands with each need. */
+	uint64_t bytes;			   /**< The size of the bodies of `commands`. */
+	uint64_t session;
+	uint64_t answered;  /**< The sequence number of the first command. */
+	uint64_t node;	    /**< The node that the session is sent to, or 0 without a session. */
+	uint64_t remote_id; /**< That node's id for the queue, or 0. */
+	uint32_t session_epoch;		    /**< See frame_command.session_epoch. */
+	uint64_t backoff_ns, send_after_ns; /**< These delay the resend after repeated redirects. */
+	uint64_t used_ns;		    /**< The time of the last result. */
+	uint64_t check_ns; /**< No probe, timeout or idle close is due before this time. */
+	/** The probes that wait for `probe_ns`. */
+	struct rp_list throttled;
+	uint64_t probe_backoff_ns, probe_ns;
+	struct rp_hmap throttled_jobs; /**< The table's key is a hash of the job's key. */
+};
+
+enum subscription_state {
+	SUBSCRIPTION_ATTACHING, /**< The attach command has no result yet. */
+	SUBSCRIPTION_WAITING,	/**< The attach command has failed, and will be repeated. */
+	SUBSCRIPTION_ATTACHED,
+	SUBSCRIPTION_RECALLING, /**< The client does not read, so the owner is dropping events. */
+	SUBSCRIPTION_BLOCKED, /**< The dropped events are returned, and the client is still behind.
+			       */
+	SUBSCRIPTION_CLOSED,  /**< The client has gone. Only its record is still to be updated. */
+	SUBSCRIPTION_STATE_COUNT
+};
+
+/** An event that the owner could not take yet. */
+struct queued_event {
+	struct rp_list link;
+	struct rp_buffer
+		*buffer; /**< Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	struct rp_span rest;
+	uint32_t size; /**< The size of the allocation. */
+	uint8_t type;
+	uint8_t bytes[]; /**< Begins with the frame's bytes before `rest`; see pass_event(). */
+};
+
+/**
+ * An event is first *passed* to the engine's owner, and later *written* to the client's socket.
+ *
+ * - A subscription has a handle, and counts against its quota, unless it is closed.
+ * - `queued` is empty unless the subscription is attached. The subscription is on
+ *   rp_queues.backpressured exactly while `queued` is not empty.
+ * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.
+ */
+struct subscription {
+	struct rp_list link;	      /**< A place on roles.subscriptions. */
+	struct rp_list backpressured; /**< A place on rp_queues.backpressured, or on no list. */
+	struct rp_hmap_node by_id, by_handle;
+	struct timer timer;
+	struct queue *queue;
+	enum subscription_state state;
+	uint8_t uuid[RP_UUID_BYTES];
+	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
+	struct vector settings_data;
+	bool recorded;	   /**< The consumer's record has been seen to name this node. */
+	bool unrecorded;   /**< The consumer has no record at all. */
+	bool was_attached; /**< Some attach has succeeded. */
+	bool disconnected; /**< The client, and not this node, has closed the subscription. */
+	uint8_t drain;	   /**< An enum drain_state. */
+	uint64_t opened_ns;
+	uint64_t attach_id; /**< by_id.key, and a serial number that each attach increments. */
+	uint64_t node; /**< The dispatcher of the present attach, or 0 while that is unknown. */
+	uint64_t
+		since_ns; /**< The start of the wait for a dispatcher, or for the client to read. */
+	struct rp_list queued; /**< The struct queued_event, in order. */
+
+	uint64_t
+		next_event; /**< The revision to resume from: the last event passed on, plus one. */
+	uint64_t passed_event, written_event;
+	uint64_t report_event; /**< The dispatcher must be notified when this event is written. */
+	/**
+	 * The size of the passed events becomes credit when the events are written. Two sums
+	 * replace a size for each event: `mark_bytes` for the events up to `mark_event`, and
+	 * `later_bytes` for the rest. `credit_bytes` is the credit that has not been sent to the
+	 * dispatcher yet.
+	 */
+	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
+	uint64_t deliveries;
+	struct rp_client_info client;
+	struct tree_node by_uuid;
+};
+
+/** A removal is both on rp_queues.removals and in .removals_by_name. A name has one at most. */
+struct removal {
+	struct rp_list link;
+	struct rp_hmap_node by_name;
+	uint64_t wall_ns; /**< By the clock of the node that has removed the queue. */
+	uint64_t at_ns;	  /**< By this shard's clock. The value may have wrapped. */
+	uint64_t learned_ns;
+	uint8_t name_bytes;
+	uint8_t name[];
+};
