@@ -5,14 +5,15 @@
  * The log that stores the messages of one queue, in the order of their ids.
  *
  * A log is an array of segments. In a segment, the encoded messages grow up from the start and
- * their descriptors grow down from the end. A descriptor has the little state that every message needs. The
- * rest of the engine refers to a message by id, so the log is free to move messages. A segment is
- * freed when all its messages are settled, and compacted when only a few stragglers remain.
+ * their descriptors grow down from the end. A descriptor has the little state that every message
+ * needs. The rest of the engine refers to a message by id, so the log is free to move messages. A
+ * segment is freed when all its messages are settled, and compacted when only a few stragglers
+ * remain.
  *
  * A large message has a segment of its own, which refers to a shared buffer. In the log of a queue
- * on disk, a segment can be *paged out*: the segment keeps its descriptors, and the messages are only in
- * a file. Such a segment may keep the *summary* of a message, which is the message without its
- * value and its headers. The summaries of jobs, of unacked messages and of messages with a side
+ * on disk, a segment can be *paged out*: the segment keeps its descriptors, and the messages are
+ * only in a file. Such a segment may keep the *summary* of a message, which is the message without
+ * its value and its headers. The summaries of jobs, of unacked messages and of messages with a side
  * entry are always kept. The other summaries are kept if they are few, or small beside the values.
  * A message with attributes whose summary is not kept keeps its schedule (fields.h) instead.
  *
@@ -73,7 +74,7 @@ static inline void desc_set_state(struct log_desc *desc, enum desc_state state)
 {
 	static const uint8_t successors[] = {
 #define TO(name) (1u << DESC_##name)
-#define X(name, next) [DESC_##name] = (next),
+#define X(name, next) (next),
 #include <queue/log/desc_states.def>
 #undef X
 #undef TO
@@ -242,7 +243,8 @@ void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
 	uint64_t born_ns);
 
-/** Finds the first descriptor, settled or not, whose id is at least `id`. Returns false at the end. */
+/** Finds the first descriptor, settled or not, whose id is at least `id`. Returns false at the end.
+ */
 bool log_seek(struct log *log, uint64_t id, struct log_ref *r);
 
 /** Finds the message `id`. Returns false if the message is absent or settled. */
@@ -296,8 +298,8 @@ void log_remove(struct log *log, struct memory *m, uint32_t position);
 void log_shrink(struct log *log, struct memory *m, uint32_t position);
 
 /**
- * Divides a segment before the descriptor `r`, which must not be the first. The first part keeps the
- * block. The caller must remove a part without a live message.
+ * Divides a segment before the descriptor `r`, which must not be the first. The first part keeps
+ * the block. The caller must remove a part without a live message.
  */
 void log_split(struct log *log, struct memory *m, const struct log_ref *r);
 
