@@ -39,14 +39,14 @@ struct control_raft_transport {
 	struct control_services *services;
 	struct control_peers *peers;
 
-	struct rp_list streams, joins;
+	struct rp_list calls, joins;
 	uint32_t join_count;
 	struct rp_grpc_method methods[2];
 	struct rp_loop_timer peers_timer;
 };
 
 /* A call of Raft.Stream. Exactly one of `out` and `in` is set. */
-struct stream {
+struct raft_call {
 	struct rp_list link;
 	struct control_raft_transport *t;
 	uint64_t node;
@@ -57,36 +57,36 @@ struct stream {
 	bool refusal_sent;
 };
 
-static struct stream *stream_new(struct control_raft_transport *t, uint64_t node)
+static struct raft_call *raft_call_new(struct control_raft_transport *t, uint64_t node)
 {
-	struct stream *s = rp_zalloc(sizeof(*s));
+	struct raft_call *c = rp_zalloc(sizeof(*c));
 
-	s->t = t;
-	s->node = node;
-	rp_list_push_back(&t->streams, &s->link);
-	return s;
+	c->t = t;
+	c->node = node;
+	rp_list_push_back(&t->calls, &c->link);
+	return c;
 }
 
-static void stream_free(struct stream *s)
+static void raft_call_free(struct raft_call *c)
 {
-	rp_list_unlink(&s->link);
-	rp_bytebuf_free(&s->partial);
-	free(s);
+	rp_list_unlink(&c->link);
+	rp_bytebuf_free(&c->partial);
+	free(c);
 }
 
-/* Returns the newest stream to or from a node, or NULL. */
-static struct stream *stream_find(struct control_raft_transport *t, uint64_t node, bool out)
+/* Returns the newest call to or from a node, or NULL. */
+static struct raft_call *raft_call_find(struct control_raft_transport *t, uint64_t node, bool out)
 {
-	for (struct rp_list *n = t->streams.prev; n != &t->streams; n = n->prev) {
-		struct stream *s = rp_list_entry(n, struct stream, link);
+	for (struct rp_list *n = t->calls.prev; n != &t->calls; n = n->prev) {
+		struct raft_call *c = rp_list_entry(n, struct raft_call, link);
 
-		if (s->node == node && (s->out != NULL) == out)
-			return s;
+		if (c->node == node && (c->out != NULL) == out)
+			return c;
 	}
 	return NULL;
 }
 
-static bool frame_send(struct stream *s, enum frame_kind kind, struct rp_span part)
+static bool frame_send(struct raft_call *c, enum frame_kind kind, struct rp_span part)
 {
 	struct rp_bytebuf b = {0};
 	size_t length = part.length + 1;
@@ -99,9 +99,9 @@ static bool frame_send(struct stream *s, enum frame_kind kind, struct rp_span pa
 	rp_raft_put8(&b, (uint8_t)length);
 	rp_raft_put8(&b, kind);
 	rp_bytebuf_append(&b, part.data, part.length);
-	if (!s->out)
-		return rp_grpc_call_send_take(s->in, b.data, b.length, 0) == 0;
-	status = rp_grpc_client_call_send(s->out, b.data, b.length);
+	if (!c->out)
+		return rp_grpc_call_send_take(c->in, b.data, b.length, 0) == 0;
+	status = rp_grpc_client_call_send(c->out, b.data, b.length);
 	rp_bytebuf_free(&b);
 	return status == 0;
 }
@@ -109,62 +109,62 @@ static bool frame_send(struct stream *s, enum frame_kind kind, struct rp_span pa
 /* ---- receiving ---- */
 
 /* Passes a whole message to the member, and tells a sender that is refused why. */
-static void message_receive(struct stream *s, struct rp_span message)
+static void message_receive(struct raft_call *c, struct rp_span message)
 {
 	enum rp_raft_end refusal = rp_raft_receive(
-		control_raft_core(s->t->member), s->node, message, rp_loop_now_ns(s->t->env->loop));
+		control_raft_core(c->t->member), c->node, message, rp_loop_now_ns(c->t->env->loop));
 
-	if (refusal != RP_RAFT_END_NONE && !s->refusal_sent)
-		s->refusal_sent = frame_send(s,
+	if (refusal != RP_RAFT_END_NONE && !c->refusal_sent)
+		c->refusal_sent = frame_send(c,
 			refusal == RP_RAFT_END_REMOVED ? FRAME_REMOVED : FRAME_DISK_LOST,
 			rp_span_of(""));
 }
 
-static void frame_receive(struct stream *s, const uint8_t *data, size_t length)
+static void frame_receive(struct raft_call *c, const uint8_t *data, size_t length)
 {
 	enum frame_kind kind;
 	struct rp_span part;
 
 	if (rp_peer_decode_frame((struct rp_span){data, length}, &part) != 0 || part.length == 0 ||
-		s->partial.length > MESSAGE_BYTES_MAX) {
-		rp_bytebuf_free(&s->partial);
+		c->partial.length > MESSAGE_BYTES_MAX) {
+		rp_bytebuf_free(&c->partial);
 		return;
 	}
 	kind = part.data[0];
 	part = (struct rp_span){part.data + 1, part.length - 1};
-	if (kind == FRAME_MORE || s->partial.length > 0) {
-		rp_bytebuf_append(&s->partial, part.data, part.length);
-		part = rp_bytebuf_span(&s->partial);
+	if (kind == FRAME_MORE || c->partial.length > 0) {
+		rp_bytebuf_append(&c->partial, part.data, part.length);
+		part = rp_bytebuf_span(&c->partial);
 	}
 	switch (kind) {
 	case FRAME_MORE:
 		return;
 	case FRAME_LAST:
-		message_receive(s, part);
+		message_receive(c, part);
 		break;
 	case FRAME_REMOVED:
-		rp_raft_end(control_raft_core(s->t->member), RP_RAFT_END_REMOVED);
+		rp_raft_end(control_raft_core(c->t->member), RP_RAFT_END_REMOVED);
 		break;
 	case FRAME_DISK_LOST:
-		rp_raft_end(control_raft_core(s->t->member), RP_RAFT_END_DISK_LOST);
+		rp_raft_end(control_raft_core(c->t->member), RP_RAFT_END_DISK_LOST);
 		break;
 	}
-	rp_bytebuf_free(&s->partial);
-	control_raft_kick(s->t->member);
+	rp_bytebuf_free(&c->partial);
+	control_raft_kick(c->t->member);
 }
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(rp_grpc_call_conn(call));
-	struct stream *s;
+	struct raft_call *c;
 
 	if (!peer || !peer->proved) {
 		rp_grpc_call_finish(call, RP_GRPC_PERMISSION_DENIED, RP_RPC_TEXT_NOT_PROVED);
 		return;
 	}
-	s = stream_new(ctx, peer->node);
-	s->in = call;
-	rp_grpc_call_set_user(call, s);
+	c = raft_call_new(ctx, peer->node);
+	c->in = call;
+	rp_grpc_call_set_user(call, c);
 }
 
 static void on_request(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -174,14 +174,14 @@ static void on_request(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 static void on_half_close(struct rp_grpc_call *call, void *ctx)
 {
-	stream_free(rp_grpc_call_user(call));
+	raft_call_free(rp_grpc_call_user(call));
 	rp_grpc_call_finish(call, RP_GRPC_OK, NULL);
 }
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	if (rp_grpc_call_user(call))
-		stream_free(rp_grpc_call_user(call));
+		raft_call_free(rp_grpc_call_user(call));
 }
 
 static void on_response(
@@ -193,49 +193,49 @@ static void on_response(
 static void on_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
-	stream_free(ctx);
+	raft_call_free(ctx);
 }
 
 /* ---- sending ---- */
 
-static struct stream *outbound_get(struct control_raft_transport *t, uint64_t node)
+static struct raft_call *outbound_get(struct control_raft_transport *t, uint64_t node)
 {
 	static const struct rp_grpc_client_ops ops = {
 		.on_message = on_response, .on_finish = on_finish};
-	struct stream *s = stream_find(t, node, true);
-	struct rp_grpc_channel *channel = s ? NULL : control_peer_channel(t->peers, node);
+	struct raft_call *c = raft_call_find(t, node, true);
+	struct rp_grpc_channel *channel = c ? NULL : control_peer_channel(t->peers, node);
 
 	if (!channel)
-		return s;
-	s = stream_new(t, node);
-	s->channel = channel;
-	s->out = rp_grpc_channel_call(channel, RAFT_PATH_STREAM, NULL, 0, RP_NEVER, &ops, s);
-	if (s->out)
-		return s;
-	stream_free(s);
+		return c;
+	c = raft_call_new(t, node);
+	c->channel = channel;
+	c->out = rp_grpc_channel_call(channel, RAFT_PATH_STREAM, NULL, 0, RP_NEVER, &ops, c);
+	if (c->out)
+		return c;
+	raft_call_free(c);
 	return NULL;
 }
 
 static bool on_send(void *ctx, uint64_t node, struct rp_span message)
 {
-	struct stream *s = outbound_get(ctx, node);
+	struct raft_call *c = outbound_get(ctx, node);
 
-	if (!s) {
-		s = stream_find(ctx, node, false);
-		return s && message.length <= FRAME_BYTES && frame_send(s, FRAME_LAST, message);
+	if (!c) {
+		c = raft_call_find(ctx, node, false);
+		return c && message.length <= FRAME_BYTES && frame_send(c, FRAME_LAST, message);
 	}
-	if (rp_grpc_channel_queued_bytes(s->channel) > QUEUED_BYTES_MAX)
+	if (rp_grpc_channel_queued_bytes(c->channel) > QUEUED_BYTES_MAX)
 		return false;
 	for (size_t at = 0; at < message.length; at += FRAME_BYTES) {
 		size_t left = message.length - at;
 
-		if (frame_send(s, left > FRAME_BYTES ? FRAME_MORE : FRAME_LAST,
+		if (frame_send(c, left > FRAME_BYTES ? FRAME_MORE : FRAME_LAST,
 			    (struct rp_span){message.data + at, RP_MIN(left, (size_t)FRAME_BYTES)}))
 			continue;
 		/* The receiver discards the incomplete message with the call. */
 		if (at > 0) {
-			rp_grpc_client_call_cancel(s->out);
-			stream_free(s);
+			rp_grpc_client_call_cancel(c->out);
+			raft_call_free(c);
 		}
 		return false;
 	}
@@ -327,30 +327,30 @@ static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, v
 
 /* ---- the peers ---- */
 
-/* Adds the address of a member to the peers if necessary, and marks the slot in `wanted`. */
+/* Adds the address of a member to the peers if necessary, and marks the peer in `wanted`. */
 static void peer_want(
 	struct control_raft_transport *t, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
 {
 	struct rp_conf_endpoint e;
 	char address[280], url[300];
-	rp_repl_peer_id slot;
+	rp_repl_peer_id peer;
 
 	if (id == t->env->config.self.node || rp_conf_member_endpoint(urls, &e) != 0)
 		return;
 	rp_conf_endpoint_format(&e, address, sizeof(address));
 	snprintf(url, sizeof(url), "%s%s", e.tls ? "https://" : "http://", address);
-	for (slot = 0; slot < RP_PEERS_MAX; slot++) {
+	for (peer = 0; peer < RP_PEERS_MAX; peer++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), slot, &info) &&
+		if (rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), peer, &info) &&
 			strcmp(info.address, url) == 0) {
-			wanted[slot] = true;
+			wanted[peer] = true;
 			return;
 		}
 	}
-	slot = rp_broker_peer_add(control_broker(t->host), url, control_now(t->env));
-	if (slot != RP_REPL_NO_PEER)
-		wanted[slot] = true;
+	peer = rp_broker_peer_add(control_broker(t->host), url, control_now(t->env));
+	if (peer != RP_REPL_NO_PEER)
+		wanted[peer] = true;
 	control_kick(t->host);
 }
 
@@ -391,7 +391,7 @@ static void on_peers_timer(void *ctx)
 static int transport_init(void *ctx, struct control_error *error)
 {
 	struct control_raft_transport *t = ctx;
-	static const struct rp_grpc_call_ops stream_ops = {.on_start = on_start,
+	static const struct rp_grpc_call_ops raft_call_ops = {.on_start = on_start,
 		.on_message = on_request,
 		.on_half_close = on_half_close,
 		.on_cancel = on_cancel};
@@ -401,7 +401,7 @@ static int transport_init(void *ctx, struct control_error *error)
 	if (!t->raft->kv || !t->env->config.has_cluster)
 		return 0;
 	t->methods[0] = (struct rp_grpc_method){
-		RAFT_PATH_STREAM, RP_GRPC_BIDI, &stream_ops, t, FRAME_BYTES + 16};
+		RAFT_PATH_STREAM, RP_GRPC_BIDI, &raft_call_ops, t, FRAME_BYTES + 16};
 	t->methods[1] = (struct rp_grpc_method){
 		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, t, RP_RAFT_URLS_BYTES + 16};
 	rp_loop_timer_setup(&t->peers_timer, on_peers_timer, t);
@@ -427,7 +427,7 @@ struct control_raft_transport *control_raft_transport_create(struct control_env 
 	struct control_raft_transport *t = CONTROL_NEW(
 		struct control_raft_transport, env, host, raft, member, services, peers);
 
-	rp_list_init(&t->streams);
+	rp_list_init(&t->calls);
 	rp_list_init(&t->joins);
 	control_raft_set_sender(member, on_send, t);
 	return t;
