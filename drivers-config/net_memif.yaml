@@ -38,5 +38,5 @@ quirks:
   - A client never reconnects by itself, so the port restarts the device until a peer responds.
   - Reconnecting more than once per second has crashed a server that was starting.
   - A killed server leaves its socket file behind. The port uses a lock file to decide whether the socket can be removed.
-  - The driver unmaps its rings on EAL's interrupt thread, so its callbacks run with the shards parked.
+  - The driver unmaps its rings on EAL's interrupt thread, so its callbacks run with the shards quiesced.
   - The driver has no receive interrupts in DPDK 22.11.

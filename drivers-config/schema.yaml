@@ -59,7 +59,7 @@ properties:
     type: object
     properties:
       rx: {type: boolean, description: "the driver's receive interrupts work, so an idle shard with shards.idle: adaptive sleeps until a frame arrives"}
-      park: {type: boolean, description: "the driver's interrupt callbacks change the rings, so the shards are parked while a callback runs"}
+      park: {type: boolean, description: "the driver's interrupt callbacks change the rings, so the shards are quiesced while a callback runs"}
   socket:
     type: object
     required: [devarg, bound_when]

@@ -441,7 +441,7 @@ static int host_loop(void *arg)
 	struct perf_run *r = NULL;
 
 	prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0);
-	w->slot = rp_park_join();
+	w->quiesce = rp_quiesce_join();
 	rp_clock_reader_init(&w->reader, &h->worker.clock);
 	while (!atomic_load_explicit(&w->stop, memory_order_relaxed) || r) {
 		uint64_t now_ns;
@@ -465,7 +465,7 @@ static int host_loop(void *arg)
 		else if (perf_iteration_end(w, worked, now_ns))
 			rest(w, r, now_ns);
 	}
-	rp_park_leave(w->slot);
+	rp_quiesce_leave(w->quiesce);
 	return 0;
 }
 

@@ -26,7 +26,7 @@ uint64_t perf_iteration_begin(struct perf_worker *w)
 {
 	uint64_t now_ns = rp_clock_now(&w->reader), gap_ns = now_ns - w->iteration_ns;
 
-	rp_park_point(w->slot);
+	rp_quiesce_point(w->quiesce);
 	if (w->iteration_ns > 0 && gap_ns > w->gap_ns) {
 		w->gap_ns = gap_ns;
 		if (w->stack && 2 * gap_ns > RTO_MIN_NS)
@@ -54,12 +54,12 @@ void perf_iteration_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_
 	if (next_ns <= now_ns && !full)
 		return;
 	ts.tv_nsec = (long)(full ? SLEEP_NS_MAX : RP_MIN(next_ns - now_ns, most_ns));
-	rp_park_rest_begin(w->slot);
+	rp_quiesce_rest_begin(w->quiesce);
 	if (w->ktcp) {
 		fd.fd = rp_ktcp_fd(w->ktcp);
 		ppoll(&fd, 1, &ts, NULL);
 	} else {
 		nanosleep(&ts, NULL);
 	}
-	rp_park_rest_end(w->slot);
+	rp_quiesce_rest_end(w->quiesce);
 }

@@ -11,7 +11,7 @@
 #include <stdatomic.h>
 
 #include <net/ktcp/ktcp.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
 #include <node/ring/clock.h>
@@ -46,7 +46,7 @@ struct perf_worker {
 
 	/* Written by the lcore. The main thread reads these fields after the loop has ended. */
 	struct rp_clock_reader reader;
-	struct rp_park_slot *slot;
+	struct rp_quiesce_lcore *quiesce;
 	uint64_t busy_ns;      /**< Time of the last iteration that had work. */
 	uint64_t gap_ns;       /**< Duration of the longest iteration. */
 	uint64_t iteration_ns; /**< Start of the current iteration. */

@@ -59,7 +59,7 @@ def header(lib, output, depfile, *headers):
 def exports(output, *headers):
     text = re.sub(r"/\*.*?\*/", "", "".join(pathlib.Path(h).read_text() for h in headers), flags=re.S)
     names = set(re.findall(r"^(?!static|typedef)\w[^(;{}\n]*?\b(rp_\w+)\(", text, re.M))
-    # DPDK's drivers must find the wrappers in lib/net/port/park_intr.c. The script names no version, because only an
+    # DPDK's drivers must find the wrappers in lib/net/port/quiesce_intr.c. The script names no version, because only an
     # unversioned symbol can satisfy a reference to a version of librte_eal.
     symbols = "".join(f"\t{name};\n" for name in [*sorted(names), "rte_intr_*"])
     pathlib.Path(output).write_text("{\nglobal:\n" + symbols + "local:\n\t*;\n};\n")

@@ -357,7 +357,7 @@ static int init(struct arguments *a, bool telemetry, struct rp_eal_info *info, c
 	uint64_t mark;
 	int rc;
 
-	if (park_intr_bind() < 0 || port_log_open() < 0) {
+	if (quiesce_intr_bind() < 0 || port_log_open() < 0) {
 		drop(a);
 		return port_fail(error, error_size, -ENOSYS,
 			"cannot intercept DPDK's interrupt registration; link DPDK as shared "
@@ -422,7 +422,7 @@ void rp_eal_stop(void)
 	if (!state.started || state.stopped)
 		return;
 	state.stopped = true;
-	park_intr_end();
+	quiesce_intr_end();
 	rte_eal_cleanup();
 	port_log_close();
 	remove_runtime_dir(state.runtime_dir);

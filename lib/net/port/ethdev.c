@@ -9,7 +9,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 
@@ -24,33 +24,33 @@ static void append_remedy(const struct rp_port *p, char *error, size_t error_siz
 }
 
 /*
- * Calls into a driver that asks for parking are made under the parking mutex, which holds back that
- * driver's interrupt callbacks. Other drivers, such as iavf and ena, wait for their callbacks
+ * Calls into a driver that asks for quiescing are made under the quiesce mutex, which holds back
+ * that driver's interrupt callbacks. Other drivers, such as iavf and ena, wait for their callbacks
  * during a call.
  */
 static void enter_driver(const struct rp_port *p)
 {
-	if (p->driver.park_interrupts)
-		park_mutex_lock(NULL);
+	if (p->driver.quiesce_interrupts)
+		quiesce_mutex_lock(NULL);
 }
 
 static void leave_driver(const struct rp_port *p)
 {
-	if (p->driver.park_interrupts)
-		park_mutex_unlock();
+	if (p->driver.quiesce_interrupts)
+		quiesce_mutex_unlock();
 }
 
 /* Changes the state, and admits the shards to the device only while the port is running. */
 static void set_state(struct rp_port *p, enum port_state state)
 {
 	if ((state == PORT_RUNNING) != (p->state == PORT_RUNNING)) {
-		rp_park_all();
+		rp_quiesce_all();
 		for (uint16_t i = 0; i < p->queue_count; i++) {
 			p->queues[i].running = state == PORT_RUNNING;
 			p->queues[i].kernel_frames =
 				i == 0 && state == PORT_RUNNING ? p->kernel_frames : NULL;
 		}
-		rp_park_release();
+		rp_quiesce_release();
 	}
 	p->state = state;
 }
@@ -156,7 +156,7 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 	/* Not every virtual device has a promiscuous mode, so a failure is ignored. */
 	if (p->driver.promiscuous)
 		rte_eth_promiscuous_enable(id);
-	rp_park_all();
+	rp_quiesce_all();
 	for (uint16_t i = 0; i < p->queue_count; i++) {
 		struct rp_port_queue *q = &p->queues[i];
 
@@ -170,7 +170,7 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 		q->frame_bytes_max = p->mtu + RTE_ETHER_HDR_LEN + RTE_VLAN_HLEN;
 		q->lacp = i == 0 && p->member_count > 0 && p->config.bond_mode == RP_PORT_BOND_LACP;
 	}
-	rp_park_release();
+	rp_quiesce_release();
 	return 0;
 }
 

@@ -11,7 +11,7 @@
 #include <rte_ethdev.h>
 
 #include <base/util/log.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 
@@ -24,12 +24,12 @@ bool port_wants_interrupts(const struct rp_port *p)
 
 /*
  * The vhost library frees a departed peer's rings after this event, and does not wait for a shard
- * that is switching the interrupt of those rings. Parking waits for such a shard.
+ * that is switching the interrupt of those rings. Quiescing waits for such a shard.
  */
 static int on_link_event(uint16_t id, enum rte_eth_event_type type, void *arg, void *ret)
 {
-	rp_park_all();
-	rp_park_release();
+	rp_quiesce_all();
+	rp_quiesce_release();
 	return 0;
 }
 

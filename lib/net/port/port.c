@@ -16,7 +16,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 

@@ -8,9 +8,9 @@
  * 1. After rp_eal_start(), rp_port_create() attaches the device, negotiates offloads within the
  * limits of its driver file (drivers-config/), and starts the device.
  * 2. The control thread gives each shard its rp_port_queue(). Only that shard's lcore may then use
- * the queue, and the lcore must take part in parking (park.h). As an exception, one lcore may
+ * the queue, and the lcore must take part in quiescing (quiesce.h). As an exception, one lcore may
  * receive while another lcore transmits, if the port has no impairment for sent frames.
- * 3. In every loop iteration, even an idle iteration, the shard calls rp_park_point(),
+ * 3. In every loop iteration, even an idle iteration, the shard calls rp_quiesce_point(),
  * rp_port_rx(), rp_port_tx_burst() and rp_port_tx_flush().
  * 4. The control thread calls rp_port_supervise() about every 100 ms.
  * 5. After the shards have stopped, rp_port_destroy() closes the device.
@@ -302,7 +302,7 @@ bool rp_port_link_up(const struct rp_port *port);
  * Follows the port's link state and keeps its device working. The control thread calls this
  * function about every 100 ms. The function redials an absent peer process, resets a device that
  * asks for a reset or has stopped transmitting, and releases a removed device until that device
- * returns. A reset blocks the caller for as long as the driver takes; the shards are parked only
+ * returns. A reset blocks the caller for as long as the driver takes; the shards are quiesced only
  * briefly.
  *
  * @param now_ns the monotonic time

@@ -44,52 +44,52 @@ void port_log_quiet(bool quiet);
 void port_log_close(void);
 
 /**
- * Resolves EAL's own rte_intr_* functions, which park_intr.c interposes. Any thread may call this
- * function.
+ * Resolves EAL's own rte_intr_* functions, which quiesce_intr.c interposes. Any thread may call
+ * this function.
  *
  * @return 0, or -ENOSYS if the interposition does not work in this program.
  */
-int park_intr_bind(void);
+int quiesce_intr_bind(void);
 
 /**
  * Ends EAL's interrupt thread after the last port is closed. rte_eal_cleanup() would otherwise
  * unmap memory that the thread still uses, which sometimes crashes the process.
  */
-void park_intr_end(void);
+void quiesce_intr_end(void);
 
 /**
- * Locks the parking mutex. This recursive mutex serializes the calls into a driver that requires
- * parking with that driver's interrupt callbacks. A callback that is registered under the mutex
- * later runs under the mutex, with the lcores parked. Any thread may call this function.
+ * Locks the quiesce mutex. This recursive mutex serializes the calls into a driver that requires
+ * quiescing with that driver's interrupt callbacks. A callback that is registered under the mutex
+ * later runs under the mutex, with the lcores quiesced. Any thread may call this function.
  *
- * @param cancelled A flag that park_cancel() sets to abandon the wait; may be NULL.
+ * @param cancelled A flag that quiesce_cancel() sets to abandon the wait; may be NULL.
  * @return False, without the mutex, if the wait was cancelled.
  */
-bool park_mutex_lock(const bool *cancelled);
+bool quiesce_mutex_lock(const bool *cancelled);
 
-/** Releases a level of the parking mutex, which the calling thread must hold. */
-void park_mutex_unlock(void);
+/** Releases a level of the quiesce mutex, which the calling thread must hold. */
+void quiesce_mutex_unlock(void);
 
-/** Returns true if the calling thread holds the parking mutex at any depth. */
-bool park_mutex_is_mine(void);
+/** Returns true if the calling thread holds the quiesce mutex at any depth. */
+bool quiesce_mutex_is_mine(void);
 
 /**
- * Sets *cancelled and wakes the threads that wait in park_mutex_lock(). Any thread may call this
+ * Sets *cancelled and wakes the threads that wait in quiesce_mutex_lock(). Any thread may call this
  * function.
  */
-void park_cancel(bool *cancelled);
+void quiesce_cancel(bool *cancelled);
 
-/** Counts an interrupt callback that ran with the lcores parked. */
-void park_count_callback(void);
+/** Counts an interrupt callback that ran with the lcores quiesced. */
+void quiesce_count_callback(void);
 
-/** Counts a callback that was unregistered while it waited for the parking mutex. */
-void park_count_cancelled(void);
+/** Counts a callback that was unregistered while it waited for the quiesce mutex. */
+void quiesce_count_cancelled(void);
 
 /** Counts a callback that was removed because its descriptor had been closed. */
-void park_count_stale(void);
+void quiesce_count_stale(void);
 
 /** Adjusts the number of wrapped callbacks by `by`, which is 1 or -1. */
-void park_count_wrapped(int by);
+void quiesce_count_wrapped(int by);
 
 /* devargs.c */
 
@@ -178,7 +178,7 @@ struct port_driver {
 	uint32_t frame_segments_max;	  /* in a frame without TSO */
 	uint32_t tso_segments_max;	  /* in a TSO frame */
 	uint32_t tso_window_segments_max; /* in one segment of a TSO frame, including the header */
-	bool park_interrupts;		  /* shards are parked while an interrupt callback runs */
+	bool quiesce_interrupts;	  /* shards are quiesced while an interrupt callback runs */
 	bool rx_interrupts;		  /* an arriving frame can wake a sleeping shard */
 	char description[256];
 	char remedy[256]; /* advice for the error message when the device cannot be added */
@@ -330,7 +330,7 @@ struct port_impairment {
 };
 
 struct rp_port_queue {
-	/* Written with the lcores parked, read by the polling lcore. */
+	/* Written with the lcores quiesced, read by the polling lcore. */
 	bool running;
 	bool tso;	 /* the device performs TSO */
 	bool checksums;	 /* the device computes TCP checksums */
@@ -521,7 +521,7 @@ uint32_t port_flags_without_peer(const struct rp_port *p);
 /** Returns true if the configuration and the driver file ask for LRO. */
 bool port_wants_lro(const struct rp_port *p);
 
-/** Tells a queue which of the port's `flags` the device performs. The lcores must be parked. */
+/** Tells a queue which of the port's `flags` the device performs. The lcores must be quiesced. */
 void port_queue_set_offloads(struct rp_port_queue *q, uint32_t flags);
 
 /**
@@ -563,7 +563,7 @@ void port_vhost_follow_peer(struct rp_port *p, bool link_up);
 
 /* io.c */
 
-/** Drops and counts the frames that wait for the device. Call on the lcore, or with it parked. */
+/** Drops and counts the frames that wait for the device. Call on the lcore, or with it quiesced. */
 void port_drop_pending(struct rp_port_queue *q);
 
 /* gso.c */

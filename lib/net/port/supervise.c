@@ -11,7 +11,7 @@
 #include <rte_timer.h>
 
 #include <base/util/log.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 
@@ -40,11 +40,11 @@ static bool read_link(struct rp_port *p)
 	if (p->state != PORT_RUNNING || !has_member)
 		return false;
 	if (may_reconnect)
-		rp_park_all();
+		rp_quiesce_all();
 	if (rte_eth_link_get_nowait(p->nic.ethdev_id, &link) < 0)
 		link.link_status = RTE_ETH_LINK_DOWN;
 	if (may_reconnect)
-		rp_park_release();
+		rp_quiesce_release();
 	if (link.link_status == RTE_ETH_LINK_UP && link.link_speed != RTE_ETH_SPEED_NUM_UNKNOWN)
 		p->speed_mbps = link.link_speed;
 	return link.link_status == RTE_ETH_LINK_UP;

@@ -9,7 +9,7 @@
 #include <rte_eth_vhost.h>
 #include <rte_vhost.h>
 
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 
@@ -33,11 +33,11 @@ void port_vhost_follow_peer(struct rp_port *p, bool link_up)
 	if (flags == p->flags)
 		return;
 	p->flags = flags;
-	rp_park_all();
+	rp_quiesce_all();
 	for (uint16_t i = 0; i < p->queue_count; i++) {
 		port_queue_set_offloads(&p->queues[i], flags);
 		/* These frames were prepared for the previous peer. */
 		port_drop_pending(&p->queues[i]);
 	}
-	rp_park_release();
+	rp_quiesce_release();
 }

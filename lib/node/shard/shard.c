@@ -20,7 +20,7 @@
 
 #include <base/util/log.h>
 #include <durable/durable.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/tap.h>
 #include <node/shard/shard.h>
 #include <queue/check/pace.h>
@@ -60,9 +60,10 @@ struct rp_shard {
 	uint64_t spin_after_ns; /* Until this time, other threads need the CPU. */
 	int64_t wall_offset_ns;
 	/*
-	 * Lets another thread pause this lcore while a port is reconfigured. See net/port/park.h.
+	 * Lets another thread pause this lcore while a port is reconfigured. See
+	 * net/port/quiesce.h.
 	 */
-	struct rp_park_slot *park;
+	struct rp_quiesce_lcore *quiesce;
 	struct rp_tap tap;
 	/*
 	 * The longest iterations of the current and the previous window, the start of the current
@@ -461,11 +462,11 @@ static void sleep_for(struct rp_shard *s, struct pollfd *fds, unsigned count, ui
 	ts = (struct timespec){.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
 		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
 	s->load.loop.sleeps++;
-	if (s->park)
-		rp_park_rest_begin(s->park);
+	if (s->quiesce)
+		rp_quiesce_rest_begin(s->quiesce);
 	ppoll(fds, count, &ts, NULL);
-	if (s->park)
-		rp_park_rest_end(s->park);
+	if (s->quiesce)
+		rp_quiesce_rest_end(s->quiesce);
 	rp_ring_sleep_end(s->endpoint);
 }
 
@@ -563,7 +564,7 @@ int rp_shard_main(void *arg)
 	uint64_t now_ns = rp_clock_now(&s->clock), next_ns;
 
 	prctl(PR_SET_TIMERSLACK, 1);
-	s->park = s->polls ? rp_park_join() : NULL;
+	s->quiesce = s->polls ? rp_quiesce_join() : NULL;
 	s->idle_since_ns = s->gap_window_ns = now_ns;
 	shard_load_init(&s->load, rte_get_tsc_hz(), now_ns);
 	while (!atomic_load_explicit(&s->stop, memory_order_relaxed)) {
@@ -573,8 +574,8 @@ int rp_shard_main(void *arg)
 		busy = iterate(s, now_ns);
 		atomic_store_explicit(
 			&s->iterations, rp_shard_iterations(s) + 1, memory_order_relaxed);
-		if (s->park)
-			rp_park_point(s->park);
+		if (s->quiesce)
+			rp_quiesce_point(s->quiesce);
 		next_ns = rp_clock_now(&s->clock);
 		record_gap(s, next_ns - now_ns, next_ns);
 		shard_load_iteration(&s->load, busy, next_ns - now_ns);
@@ -586,8 +587,8 @@ int rp_shard_main(void *arg)
 		else if (!s->poll)
 			now_ns = rest(s, now_ns);
 	}
-	rp_park_leave(s->park);
-	s->park = NULL;
+	rp_quiesce_leave(s->quiesce);
+	s->quiesce = NULL;
 	return 0;
 }
 

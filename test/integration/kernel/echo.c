@@ -36,7 +36,7 @@
 
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
 
@@ -58,7 +58,7 @@
 #define GRACE_NS (5 * RP_NS_PER_S)
 
 struct echo {
-	struct rp_conn *conn;  /* NULL: the slot is free */
+	struct rp_conn *conn;  /* NULL: the lcore is free */
 	struct rte_mbuf *held; /* Received data that send() has not accepted yet. */
 	bool fin;
 };
@@ -331,13 +331,13 @@ static bool turn(struct rp_port_queue *q, uint64_t now_ns)
 
 /* Sleeps longer after each further iteration without work, so that a waiting server needs no CPU.
  */
-static void rest(struct rp_park_slot *slot, unsigned rests)
+static void rest(struct rp_quiesce_lcore *lcore, unsigned rests)
 {
 	struct timespec ts = {.tv_nsec = (long)RP_MIN(rests * REST_NS_MIN, REST_NS_MAX)};
 
-	rp_park_rest_begin(slot);
+	rp_quiesce_rest_begin(lcore);
 	nanosleep(&ts, NULL);
-	rp_park_rest_end(slot);
+	rp_quiesce_rest_end(lcore);
 }
 
 static bool is_over(uint64_t now_ns, uint64_t *end_ns)
@@ -355,18 +355,18 @@ static bool is_over(uint64_t now_ns, uint64_t *end_ns)
 static int serve(void *arg)
 {
 	struct rp_port_queue *q = port ? rp_port_queue(port, 0) : NULL;
-	struct rp_park_slot *slot = rp_park_join();
+	struct rp_quiesce_lcore *lcore = rp_quiesce_join();
 	uint64_t end_ns = RP_NEVER, now_ns = clock_ns(), reported_ns = now_ns;
 	bool told = false;
 	unsigned idle = 0;
 
-	if (!slot)
+	if (!lcore)
 		return -ENOSPC;
 	prctl(PR_SET_TIMERSLACK, 1);
 	while (!is_over(now_ns, &end_ns)) {
 		uint64_t begin_ns = now_ns;
 
-		rp_park_point(slot);
+		rp_quiesce_point(lcore);
 		idle = turn(q, now_ns) ? 0 : idle + 1;
 		now_ns = clock_ns();
 		turn_ns_max = RP_MAX(turn_ns_max, now_ns - begin_ns);
@@ -381,11 +381,11 @@ static int serve(void *arg)
 			fflush(stdout);
 		}
 		if (idle > IDLE_TURNS) {
-			rest(slot, idle - IDLE_TURNS);
+			rest(lcore, idle - IDLE_TURNS);
 			now_ns = clock_ns();
 		}
 	}
-	rp_park_leave(slot);
+	rp_quiesce_leave(lcore);
 	return 0;
 }
 

@@ -27,7 +27,7 @@
 #include <rte_mempool.h>
 
 #include <base/util/log.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/port.h>
 
 #define ETHER_TYPE_TEST 0x88b5 /* IEEE 802 local experimental */
@@ -202,31 +202,31 @@ static bool is_waiting(uint64_t sent)
 	return opt.mode == MODE_IDLE || has_sent_all || !rp_port_link_up(port);
 }
 
-static void rest(struct rp_park_slot *slot)
+static void rest(struct rp_quiesce_lcore *lcore)
 {
 	struct timespec ts = {.tv_nsec = RP_NS_PER_MS};
 
-	rp_park_rest_begin(slot);
+	rp_quiesce_rest_begin(lcore);
 	nanosleep(&ts, NULL);
-	rp_park_rest_end(slot);
+	rp_quiesce_rest_end(lcore);
 }
 
 static int poll_port(void *arg)
 {
 	struct rp_port_queue *q = rp_port_queue(port, 0);
 	struct rte_mempool *pool = arg;
-	struct rp_park_slot *slot = rp_park_join();
+	struct rp_quiesce_lcore *lcore = rp_quiesce_join();
 	uint64_t seq = 0, ping_ns = 0;
 	bool waiting = false;
 
-	if (!slot)
+	if (!lcore)
 		return -ENOSPC;
 	while (!atomic_load_explicit(&stopping, memory_order_relaxed)) {
 		struct rte_mbuf *burst[RP_PORT_BURST_MAX];
 		uint64_t now = now_ns();
 		uint16_t n;
 
-		rp_park_point(slot);
+		rp_quiesce_point(lcore);
 		n = rp_port_rx(q, burst, RP_PORT_BURST_MAX, now);
 		if (n > 0 && opt.mode == MODE_PING)
 			now = now_ns();
@@ -255,9 +255,9 @@ static int poll_port(void *arg)
 		}
 		rp_port_tx_flush(q, now);
 		if (is_waiting(seq))
-			rest(slot);
+			rest(lcore);
 	}
-	rp_park_leave(slot);
+	rp_quiesce_leave(lcore);
 	return 0;
 }
 
@@ -270,19 +270,19 @@ static void report(uint64_t begin_ns)
 {
 	const struct rp_port_queue_counters *c = rp_port_queue_counters(rp_port_queue(port, 0));
 	const struct rp_port_counters *pc = rp_port_counters(port);
-	struct rp_park_stats s;
+	struct rp_quiesce_stats s;
 
-	rp_park_stats(&s);
+	rp_quiesce_stats(&s);
 	printf("stat ms=%" PRIu64 " tx=%" PRIu64 " rx=%" PRIu64 " bad=%" PRIu64
 	       " link=%d redials=%" PRIu64 " failed=%" PRIu64 " full_drops=%" PRIu64
-	       " down_drops=%" PRIu64 " linearised=%" PRIu64 " impaired=%" PRIu64 " parks=%" PRIu64
-	       " callbacks=%" PRIu64 " cancelled=%" PRIu64 " stale=%" PRIu64 " wrapped=%" PRIu64
-	       " wait_us=%" PRIu64 " hold_us=%" PRIu64 "\n",
+	       " down_drops=%" PRIu64 " linearised=%" PRIu64 " impaired=%" PRIu64
+	       " quiesces=%" PRIu64 " callbacks=%" PRIu64 " cancelled=%" PRIu64 " stale=%" PRIu64
+	       " wrapped=%" PRIu64 " wait_us=%" PRIu64 " hold_us=%" PRIu64 "\n",
 		(uint64_t)((now_ns() - begin_ns) / RP_NS_PER_MS), get(&c->tx_packets),
 		get(&rx_good), get(&rx_bad), rp_port_link_up(port), get(&pc->redials),
 		get(&pc->redial_failures), get(&c->tx_full_drops), get(&c->tx_down_drops),
-		get(&c->tx_linearised), get(&c->impair_rx_drops), s.parks, s.callbacks, s.cancelled,
-		s.stale, s.wrapped, s.wait_ns_max / 1000u, s.hold_ns_max / 1000u);
+		get(&c->tx_linearised), get(&c->impair_rx_drops), s.quiesces, s.callbacks,
+		s.cancelled, s.stale, s.wrapped, s.wait_ns_max / 1000u, s.hold_ns_max / 1000u);
 	fflush(stdout);
 }
 

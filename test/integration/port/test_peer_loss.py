@@ -69,7 +69,7 @@ def test_survivor_reconnects(path, kind, role, signal_name, times):
         end.stop()
         assert not os.path.exists(end.runtime_folder)
     assert not os.listdir(path.parent)
-    assert kind == "vhost" or survivor.stat()["callbacks"] > 0, "no callback of the driver was parked"
+    assert kind == "vhost" or survivor.stat()["callbacks"] > 0, "no callback of the driver was quiesced"
 
 
 @pytest.mark.parametrize("kind, socket_type", [("memif", socket.SOCK_SEQPACKET), ("vhost", socket.SOCK_STREAM)],

@@ -231,7 +231,7 @@ static void reader_and_schema_agree(void **state)
 	assert_string_equal(d.socket_bound_when, "a=b");
 	assert_int_equal(d.devarg_count, 1);
 	assert_int_equal(d.match_count, 2);
-	assert_true(d.pci && d.bifurcated && d.park_interrupts && d.rx_interrupts);
+	assert_true(d.pci && d.bifurcated && d.quiesce_interrupts && d.rx_interrupts);
 	assert_true(d.lro && d.vhost && d.lro_bytes_max == 65535);
 	assert_int_equal(d.frame_segments_max, 8);
 	assert_int_equal(d.tso_segments_max, 255);
@@ -346,7 +346,7 @@ static void matches_driver_names(void **state)
 		assert_int_equal(port_driver_find(&d, cases[i][0], "/nonexistent", NULL, 0), 0);
 		assert_string_equal(d.name, cases[i][1]);
 		assert_int_equal(d.bifurcated, strcmp(d.name, "net_mlx5") == 0);
-		assert_int_equal(d.park_interrupts, strcmp(d.name, "net_memif") == 0);
+		assert_int_equal(d.quiesce_interrupts, strcmp(d.name, "net_memif") == 0);
 		/* The memory plan precedes the probe, so the plan uses the generic ring sizes. */
 		if (d.pci)
 			assert_true(

@@ -22,7 +22,7 @@
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
 #include <base/util/units.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/port.h>
 #include <net/port/port_priv.h>
 

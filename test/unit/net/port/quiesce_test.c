@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Tests lcore parking with real threads and with EAL's interrupt thread. Each poller sets the flag
- * `inside` while it would use a port. No thread may see that flag set while the lcores are parked.
+ * Tests lcore quiescing with real threads and with EAL's interrupt thread. Each poller sets the
+ * flag `inside` while it would use a port. No thread may see that flag set while the lcores are
+ * quiesced.
  */
 #include <errno.h>
 #include <pthread.h>
@@ -21,7 +22,7 @@
 
 #include <base/util/units.h>
 #include <net/port/eal.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 #include <net/port/port_priv.h>
 
 #define POLLERS 3
@@ -34,7 +35,7 @@ struct poller {
 	atomic_uint asleep;
 	atomic_uint inside; /* set while the poller would use a port */
 	_Atomic uint64_t loops;
-	struct rp_park_slot *slot;
+	struct rp_quiesce_lcore *lcore;
 	atomic_bool joined;
 };
 
@@ -59,25 +60,25 @@ static void *poll_loop(void *arg)
 {
 	struct poller *p = arg;
 
-	p->slot = rp_park_join();
-	atomic_store(&p->joined, p->slot != NULL);
-	while (p->slot && !atomic_load_explicit(&p->stop, memory_order_relaxed)) {
-		rp_park_point(p->slot);
+	p->lcore = rp_quiesce_join();
+	atomic_store(&p->joined, p->lcore != NULL);
+	while (p->lcore && !atomic_load_explicit(&p->stop, memory_order_relaxed)) {
+		rp_quiesce_point(p->lcore);
 		atomic_store_explicit(&p->inside, 1, memory_order_relaxed);
 		for (unsigned i = 0; i < 50; i++)
 			__asm__ volatile("" ::: "memory");
 		atomic_store_explicit(&p->inside, 0, memory_order_relaxed);
 		atomic_fetch_add_explicit(&p->loops, 1, memory_order_relaxed);
 		if (atomic_load_explicit(&p->sleeps, memory_order_relaxed)) {
-			rp_park_rest_begin(p->slot);
+			rp_quiesce_rest_begin(p->lcore);
 			atomic_store(&p->asleep, 1);
 			for (unsigned i = 0; i < PATIENCE_MS && atomic_load(&p->sleeps); i++)
 				nap(RP_NS_PER_MS);
 			atomic_store(&p->asleep, 0);
-			rp_park_rest_end(p->slot);
+			rp_quiesce_rest_end(p->lcore);
 		}
 	}
-	rp_park_leave(p->slot);
+	rp_quiesce_leave(p->lcore);
 	return NULL;
 }
 
@@ -120,112 +121,112 @@ static uint64_t loops(void)
 	return n;
 }
 
-static void no_lcore_polls_while_parked(void **state)
+static void no_lcore_polls_while_quiesced(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	start(false);
-	rp_park_stats(&before);
+	rp_quiesce_stats(&before);
 	for (unsigned i = 0; i < 300; i++) {
 		uint64_t now;
 
-		rp_park_all();
+		rp_quiesce_all();
 		now = loops();
 		for (unsigned j = 0; j < 100; j++)
 			assert_int_equal(inside(), 0);
 		assert_int_equal(loops(), now);
-		rp_park_release();
+		rp_quiesce_release();
 		if (i % 16 == 0)
 			nap(100000);
 	}
-	rp_park_stats(&after);
-	assert_int_equal(after.parks - before.parks, 300);
+	rp_quiesce_stats(&after);
+	assert_int_equal(after.quiesces - before.quiesces, 300);
 	for (unsigned i = 0; i < POLLERS; i++)
-		assert_true(atomic_load(&pollers[i].slot->parked_count) > 0);
+		assert_true(atomic_load(&pollers[i].lcore->quiesced_count) > 0);
 	stop();
 }
 
-static void a_sleeping_lcore_is_parked_at_once(void **state)
+static void a_sleeping_lcore_is_quiesced_at_once(void **state)
 {
 	start(true);
 	for (unsigned i = 0; i < POLLERS; i++)
 		wait_until(&pollers[i].asleep, 1);
-	rp_park_all();
+	rp_quiesce_all();
 	for (unsigned i = 0; i < POLLERS; i++) {
 		assert_int_equal(atomic_load(&pollers[i].asleep), 1);
 		assert_int_equal(atomic_load(&pollers[i].loops), 1);
 		atomic_store(&pollers[i].sleeps, false);
 	}
-	rp_park_release();
+	rp_quiesce_release();
 	stop();
 }
 
 static void one_thread_may_nest(void **state)
 {
 	start(false);
-	rp_park_all();
-	rp_park_all();
-	rp_park_release();
+	rp_quiesce_all();
+	rp_quiesce_all();
+	rp_quiesce_release();
 	for (unsigned j = 0; j < 1000; j++)
 		assert_int_equal(inside(), 0);
-	rp_park_release();
+	rp_quiesce_release();
 	for (uint64_t was = loops(); loops() == was;)
 		nap(100000);
 	stop();
 }
 
-/* A polling thread that parks the others does not wait for its own slot. */
-static void a_poller_may_park(void **state)
+/* A polling thread that quiesces the others does not wait for its own lcore. */
+static void a_poller_may_quiesce(void **state)
 {
-	struct rp_park_slot *own = rp_park_join();
+	struct rp_quiesce_lcore *own = rp_quiesce_join();
 
 	assert_non_null(own);
 	start(false);
-	rp_park_all();
-	rp_park_point(own);
+	rp_quiesce_all();
+	rp_quiesce_point(own);
 	assert_int_equal(inside(), 0);
-	rp_park_release();
-	rp_park_point(own);
+	rp_quiesce_release();
+	rp_quiesce_point(own);
 	stop();
-	rp_park_leave(own);
-	rp_park_leave(NULL);
+	rp_quiesce_leave(own);
+	rp_quiesce_leave(NULL);
 }
 
-static void *park_often(void *arg)
+static void *quiesce_often(void *arg)
 {
-	atomic_uint *parked = arg;
+	atomic_uint *quiesced = arg;
 
 	for (unsigned i = 0; i < 200; i++) {
-		rp_park_all();
-		if (atomic_fetch_add(parked, 1) != 0 || inside() != 0)
-			atomic_fetch_add(parked, 1000);
-		atomic_fetch_sub(parked, 1);
-		rp_park_release();
+		rp_quiesce_all();
+		if (atomic_fetch_add(quiesced, 1) != 0 || inside() != 0)
+			atomic_fetch_add(quiesced, 1000);
+		atomic_fetch_sub(quiesced, 1);
+		rp_quiesce_release();
 	}
 	return NULL;
 }
 
-static void parkers_exclude_each_other(void **state)
+static void quiesceers_exclude_each_other(void **state)
 {
 	pthread_t threads[3];
-	atomic_uint parked = 0;
+	atomic_uint quiesced = 0;
 
 	start(false);
 	for (unsigned i = 0; i < 3; i++)
-		assert_int_equal(pthread_create(&threads[i], NULL, park_often, &parked), 0);
+		assert_int_equal(pthread_create(&threads[i], NULL, quiesce_often, &quiesced), 0);
 	for (unsigned i = 0; i < 3; i++)
 		pthread_join(threads[i], NULL);
-	assert_int_equal(atomic_load(&parked), 0);
+	assert_int_equal(atomic_load(&quiesced), 0);
 	stop();
 }
 
 static void slots_are_reused(void **state)
 {
-	for (unsigned i = 0; i < 3 * RP_PARK_SLOTS_MAX; i++) {
-		struct rp_park_slot *slot = rp_park_join();
+	for (unsigned i = 0; i < 3 * RP_QUIESCE_LCORES_MAX; i++) {
+		struct rp_quiesce_lcore *lcore = rp_quiesce_join();
 
-		assert_non_null(slot);
-		rp_park_leave(slot);
+		assert_non_null(lcore);
+		rp_quiesce_leave(lcore);
 	}
 }
 
@@ -290,51 +291,51 @@ static void close_source(void)
 	rte_intr_instance_free(source.handle);
 }
 
-/* Registers a callback like a driver whose driver file enables parking. */
-static void register_parked(rte_intr_callback_fn callback)
+/* Registers a callback like a driver whose driver file enables quiescing. */
+static void register_quiesced(rte_intr_callback_fn callback)
 {
-	park_mutex_lock(NULL);
+	quiesce_mutex_lock(NULL);
 	assert_int_equal(rte_intr_callback_register(source.handle, callback, &source), 0);
-	park_mutex_unlock();
+	quiesce_mutex_unlock();
 }
 
 static void other_callbacks_do_not_wait_for_the_mutex(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	open_source();
 	assert_int_equal(rte_intr_callback_register(source.handle, on_event, &source), 0);
-	rp_park_stats(&before);
-	park_mutex_lock(NULL);
+	rp_quiesce_stats(&before);
+	quiesce_mutex_lock(NULL);
 	fire();
 	wait_until(&source.calls, 1);
-	park_mutex_unlock();
-	rp_park_stats(&after);
-	assert_int_equal(after.parks, before.parks);
+	quiesce_mutex_unlock();
+	rp_quiesce_stats(&after);
+	assert_int_equal(after.quiesces, before.quiesces);
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, &source), 1);
 	close_source();
 }
 
-static void callbacks_run_parked(void **state)
+static void callbacks_run_quiesced(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	start(false);
 	open_source();
-	rp_park_stats(&before);
-	register_parked(on_event);
+	rp_quiesce_stats(&before);
+	register_quiesced(on_event);
 	for (unsigned i = 1; i <= 20; i++) {
 		fire();
 		wait_until(&source.calls, i);
 	}
-	rp_park_stats(&after);
+	rp_quiesce_stats(&after);
 	assert_int_equal(atomic_load(&source.unsafe), 0);
 	assert_int_equal(after.callbacks - before.callbacks, 20);
 	assert_int_equal(after.wrapped - before.wrapped, 1);
 	assert_int_equal(rte_intr_callback_unregister(source.handle, on_event, NULL), 0);
 	/* The last call may not have returned yet. */
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, &source), 1);
-	rp_park_stats(&after);
+	rp_quiesce_stats(&after);
 	assert_int_equal(after.wrapped, before.wrapped);
 	close_source();
 	stop();
@@ -345,7 +346,7 @@ static void a_callback_may_unregister_itself(void **state)
 	start(false);
 	open_source();
 	source.unregisters_itself = true;
-	register_parked(on_event);
+	register_quiesced(on_event);
 	fire();
 	wait_until(&source.unregistered, 1);
 	assert_ptr_equal(source.arg_seen, &source);
@@ -358,19 +359,19 @@ static void a_callback_may_unregister_itself(void **state)
 /* A thread stops a port while the port's callback waits for that thread. */
 static void a_waiting_callback_is_cancelled(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	start(false);
 	open_source();
-	rp_park_stats(&before);
-	register_parked(on_event);
-	rp_park_all();
+	rp_quiesce_stats(&before);
+	register_quiesced(on_event);
+	rp_quiesce_all();
 	fire();
-	nap(500 * RP_NS_PER_MS); /* the interrupt thread now waits for the park mutex */
+	nap(500 * RP_NS_PER_MS); /* the interrupt thread now waits for the quiesce mutex */
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, (void *)-1), 1);
-	rp_park_release();
+	rp_quiesce_release();
 	nap(20 * RP_NS_PER_MS);
-	rp_park_stats(&after);
+	rp_quiesce_stats(&after);
 	assert_int_equal(atomic_load(&source.calls), 0);
 	assert_int_equal(after.cancelled - before.cancelled, 1);
 	close_source();
@@ -402,19 +403,19 @@ static void on_hasty_client(void *arg)
 
 static void a_closed_descriptor_is_removed(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	start(false);
 	open_source();
-	rp_park_stats(&before);
-	register_parked(on_hasty_client);
+	rp_quiesce_stats(&before);
+	register_quiesced(on_hasty_client);
 	for (unsigned i = 1; i <= 20; i++) {
 		fire();
 		wait_until(&source.calls, i);
 	}
 	assert_int_equal(
 		rte_intr_callback_unregister_sync(source.handle, on_hasty_client, &source), 1);
-	rp_park_stats(&after);
+	rp_quiesce_stats(&after);
 	assert_int_equal(atomic_load(&source.unsafe), 0);
 	assert_int_equal(after.stale - before.stale, 20);
 	assert_int_equal(after.wrapped, before.wrapped);
@@ -431,22 +432,22 @@ static void on_alarm(void *arg)
 }
 
 /*
- * EAL's alarms register their callback from inside librte_eal. If the alarms run parked, the
+ * EAL's alarms register their callback from inside librte_eal. If the alarms run quiesced, the
  * interposed function also receives the calls of shared libraries.
  */
-static void alarms_of_the_library_run_parked(void **state)
+static void alarms_of_the_library_run_quiesced(void **state)
 {
-	struct rp_park_stats before, after;
+	struct rp_quiesce_stats before, after;
 
 	start(false);
-	rp_park_stats(&before);
+	rp_quiesce_stats(&before);
 	for (unsigned i = 1; i <= 5; i++) {
-		park_mutex_lock(NULL);
+		quiesce_mutex_lock(NULL);
 		assert_int_equal(rte_eal_alarm_set(1000, on_alarm, NULL), 0);
-		park_mutex_unlock();
+		quiesce_mutex_unlock();
 		wait_until(&alarms, i);
 	}
-	rp_park_stats(&after);
+	rp_quiesce_stats(&after);
 	assert_true(after.callbacks - before.callbacks >= 5);
 	stop();
 }
@@ -457,7 +458,7 @@ static int start_eal(void **state)
 	char error[RP_PORT_ERROR_SIZE], prefix[32];
 
 	rp_eal_config_init(&c);
-	snprintf(prefix, sizeof(prefix), "park-test-%d", (int)getpid());
+	snprintf(prefix, sizeof(prefix), "quiesce-test-%d", (int)getpid());
 	c.file_prefix = prefix;
 	c.hugepages = RP_EAL_HUGEPAGES_OFF;
 	c.memory_mib = 64;
@@ -477,18 +478,18 @@ static int stop_eal(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(no_lcore_polls_while_parked),
-		cmocka_unit_test(a_sleeping_lcore_is_parked_at_once),
+		cmocka_unit_test(no_lcore_polls_while_quiesced),
+		cmocka_unit_test(a_sleeping_lcore_is_quiesced_at_once),
 		cmocka_unit_test(one_thread_may_nest),
-		cmocka_unit_test(a_poller_may_park),
-		cmocka_unit_test(parkers_exclude_each_other),
+		cmocka_unit_test(a_poller_may_quiesce),
+		cmocka_unit_test(quiesceers_exclude_each_other),
 		cmocka_unit_test(slots_are_reused),
 		cmocka_unit_test(other_callbacks_do_not_wait_for_the_mutex),
-		cmocka_unit_test(callbacks_run_parked),
+		cmocka_unit_test(callbacks_run_quiesced),
 		cmocka_unit_test(a_callback_may_unregister_itself),
 		cmocka_unit_test(a_waiting_callback_is_cancelled),
 		cmocka_unit_test(a_closed_descriptor_is_removed),
-		cmocka_unit_test(alarms_of_the_library_run_parked),
+		cmocka_unit_test(alarms_of_the_library_run_quiesced),
 	};
 
 	return cmocka_run_group_tests(tests, start_eal, stop_eal);

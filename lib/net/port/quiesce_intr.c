@@ -3,9 +3,9 @@
  * Interposes EAL's interrupt registration. Drivers are plugins that EAL loads, so their calls go
  * through the dynamic symbol table, where the executable's definitions come before librte_eal's.
  *
- * A callback that is registered under the parking mutex belongs to a driver whose file asks for
- * parking (memif). This file wraps such a callback so that it runs with the lcores parked. Every
- * other callback goes to EAL unchanged.
+ * A callback that is registered under the quiesce mutex belongs to a driver whose file asks for
+ * quiescing (memif). This file wraps such a callback so that it runs with the lcores quiesced.
+ * Every other callback goes to EAL unchanged.
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -21,7 +21,7 @@
 #include <rte_interrupts.h>
 
 #include <base/util/list.h>
-#include <net/port/park.h>
+#include <net/port/quiesce.h>
 
 #include "port_priv.h"
 
@@ -33,7 +33,7 @@
 /** Seconds to wait for EAL's interrupt thread to end. */
 #define END_WAIT_S 2
 
-/* A driver's callback that has been registered with EAL through call_parked(). */
+/* A driver's callback that has been registered with EAL through call_quiesced(). */
 struct registration {
 	struct rp_list node; /* protected by table_lock */
 	/* protected by table_lock; the table and each finder hold a reference */
@@ -44,7 +44,7 @@ struct registration {
 	rte_intr_callback_fn callback;
 	void *arg;
 	rte_intr_unregister_callback_fn on_unregister;
-	bool cancelled;				     /* set by park_cancel() */
+	bool cancelled;				     /* set by quiesce_cancel() */
 	const struct rte_intr_handle *cancel_handle; /* set before `cancelled` */
 	bool cancel_pending;			     /* private to the interrupt thread */
 	/* EAL has removed the callback after a cancellation */
@@ -91,14 +91,14 @@ static void bind_to_eal(void)
 	eal.remove_pending = (pending_fn)dlsym(RTLD_NEXT, "rte_intr_callback_unregister_pending");
 }
 
-int park_intr_bind(void)
+int quiesce_intr_bind(void)
 {
 	pthread_once(&bind_once, bind_to_eal);
 	return eal.add && eal.remove && eal.remove_sync && eal.remove_pending ? 0 : -ENOSYS;
 }
 
-/* Runs a driver's callback on EAL's interrupt thread, with the lcores parked. */
-static void call_parked(void *arg);
+/* Runs a driver's callback on EAL's interrupt thread, with the lcores quiesced. */
+static void call_quiesced(void *arg);
 
 static void cancelled_for_good(struct rte_intr_handle *handle, void *arg)
 {
@@ -116,8 +116,8 @@ static void leave_cancelled(struct registration *r)
 	if (r->cancel_pending)
 		return;
 	r->cancel_pending =
-		eal.remove_pending(r->cancel_handle, call_parked, r, cancelled_for_good) > 0;
-	park_count_cancelled();
+		eal.remove_pending(r->cancel_handle, call_quiesced, r, cancelled_for_good) > 0;
+	quiesce_count_cancelled();
 }
 
 static void put(struct registration *r)
@@ -145,7 +145,7 @@ static void forget(struct registration *r)
 	pthread_mutex_unlock(&table_lock);
 	if (!listed)
 		return;
-	park_count_wrapped(-1);
+	quiesce_count_wrapped(-1);
 	put(r);
 }
 
@@ -191,34 +191,34 @@ static void remove_stale(void)
 
 	while (handle && (r = find_stale()) != NULL) {
 		rte_intr_fd_set(handle, r->fd);
-		if (eal.remove(handle, call_parked, r) == -EAGAIN) {
+		if (eal.remove(handle, call_quiesced, r) == -EAGAIN) {
 			put(r);
 			break; /* this callback is running, and EAL removes it on failure */
 		}
 		forget(r);
 		put(r);
-		park_count_stale();
+		quiesce_count_stale();
 	}
 	rte_intr_instance_free(handle);
 }
 
-static void call_parked(void *arg)
+static void call_quiesced(void *arg)
 {
 	struct registration *r = arg;
 	const struct registration *outer = running;
 
-	if (!park_mutex_lock(&r->cancelled)) {
+	if (!quiesce_mutex_lock(&r->cancelled)) {
 		leave_cancelled(r);
 		return;
 	}
-	rp_park_all();
+	rp_quiesce_all();
 	running = r;
-	park_count_callback();
+	quiesce_count_callback();
 	r->callback(r->arg);
 	running = outer;
 	remove_stale();
-	rp_park_release();
-	park_mutex_unlock();
+	rp_quiesce_release();
+	quiesce_mutex_unlock();
 }
 
 static void end_this_thread(void *arg)
@@ -227,7 +227,7 @@ static void end_this_thread(void *arg)
 	pthread_exit(NULL);
 }
 
-void park_intr_end(void)
+void quiesce_intr_end(void)
 {
 	/* EAL keeps using the descriptor of a callback that never returned, so it stays open. */
 	struct rte_intr_handle *handle = rte_intr_instance_alloc(RTE_INTR_INSTANCE_F_PRIVATE);
@@ -244,7 +244,7 @@ void park_intr_end(void)
 	rte_intr_instance_free(handle);
 }
 
-/* EAL holds its interrupt lock here, so this function must not take the parking mutex. */
+/* EAL holds its interrupt lock here, so this function must not take the quiesce mutex. */
 static void unregistered(struct rte_intr_handle *handle, void *arg)
 {
 	struct registration *r = arg;
@@ -281,9 +281,9 @@ int rte_intr_callback_register(
 	struct stat st;
 	int rc;
 
-	if (park_intr_bind() < 0)
+	if (quiesce_intr_bind() < 0)
 		return -ENOSYS;
-	if (!handle || !cb || !park_mutex_is_mine())
+	if (!handle || !cb || !quiesce_mutex_is_mine())
 		return eal.add(handle, cb, cb_arg);
 	r = calloc(1, sizeof(*r));
 	if (!r)
@@ -299,15 +299,15 @@ int rte_intr_callback_register(
 	pthread_mutex_lock(&table_lock);
 	rp_list_push_back(&table, &r->node);
 	pthread_mutex_unlock(&table_lock);
-	park_count_wrapped(1);
-	rc = eal.add(handle, call_parked, r);
+	quiesce_count_wrapped(1);
+	rc = eal.add(handle, call_quiesced, r);
 	if (rc < 0)
 		forget(r);
 	return rc;
 }
 
 /*
- * Cancels a callback that waits for the parking mutex while the calling thread holds that mutex.
+ * Cancels a callback that waits for the quiesce mutex while the calling thread holds that mutex.
  * Unregistering would otherwise return -EAGAIN forever. The callback's device is being closed, so
  * its event is not needed.
  */
@@ -316,7 +316,7 @@ static int remove_waiting(const struct rte_intr_handle *handle, struct registrat
 	int rc = -EAGAIN;
 
 	r->cancel_handle = handle;
-	park_cancel(&r->cancelled);
+	quiesce_cancel(&r->cancelled);
 	for (unsigned i = 0; i < CANCEL_STEPS && rc == -EAGAIN; i++) {
 		struct timespec ts = {.tv_nsec = CANCEL_STEP_NS};
 
@@ -327,7 +327,7 @@ static int remove_waiting(const struct rte_intr_handle *handle, struct registrat
 		 * A callback that was already returning does not see the flag, so retry the
 		 * removal.
 		 */
-		rc = eal.remove(handle, call_parked, r);
+		rc = eal.remove(handle, call_quiesced, r);
 	}
 	return rc == -ENOENT && atomic_load_explicit(&r->gone, memory_order_acquire) ? 1 : rc;
 }
@@ -338,15 +338,15 @@ int rte_intr_callback_unregister(
 	struct registration *r;
 	int removed = 0, fd, rc = -ENOENT;
 
-	if (park_intr_bind() < 0)
+	if (quiesce_intr_bind() < 0)
 		return -ENOSYS;
 	fd = handle ? rte_intr_fd_get(handle) : -1;
 	r = find(fd, cb, cb_arg);
 	if (!r)
 		return eal.remove(handle, cb, cb_arg);
 	for (; r; r = find(fd, cb, cb_arg)) {
-		rc = eal.remove(handle, call_parked, r);
-		if (rc == -EAGAIN && park_mutex_is_mine() && running == NULL)
+		rc = eal.remove(handle, call_quiesced, r);
+		if (rc == -EAGAIN && quiesce_mutex_is_mine() && running == NULL)
 			rc = remove_waiting(handle, r);
 		/* -ENOENT means that EAL dropped the source when its descriptor was closed. */
 		if (rc >= 0 || rc == -ENOENT)
@@ -381,13 +381,13 @@ int rte_intr_callback_unregister_pending(const struct rte_intr_handle *handle,
 	struct registration *r;
 	int rc;
 
-	if (park_intr_bind() < 0)
+	if (quiesce_intr_bind() < 0)
 		return -ENOSYS;
 	r = handle ? find(rte_intr_fd_get(handle), cb, cb_arg) : NULL;
 	if (!r)
 		return eal.remove_pending(handle, cb, cb_arg, on_unregister);
 	r->on_unregister = on_unregister;
-	rc = eal.remove_pending(handle, call_parked, r, unregistered);
+	rc = eal.remove_pending(handle, call_quiesced, r, unregistered);
 	put(r);
 	return rc;
 }
