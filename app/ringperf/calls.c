@@ -55,14 +55,14 @@ static void redial(struct calls *c)
 			calls_fail(c, strerror(errno));
 }
 
-/* Records the completion of a call and frees its slot. `reason` is NULL after a success. */
-static void slot_end(struct calls_slot *s, const char *reason)
+/* Records the completion of a call and frees its entry. `reason` is NULL after a success. */
+static void call_end(struct perf_call *s, const char *reason)
 {
 	struct calls *c = s->calls;
 
 	c->open--;
 	s->next = c->free;
-	c->free = (unsigned)(s - c->slots);
+	c->free = (unsigned)(s - c->all);
 	if (reason) {
 		c->run->faults++;
 		perf_pace_lost(&c->run->pace, s->planned_ns);
@@ -76,7 +76,7 @@ static void slot_end(struct calls_slot *s, const char *reason)
 static void done(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	slot_end(ctx, code == RP_GRPC_OK ? NULL : message);
+	call_end(ctx, code == RP_GRPC_OK ? NULL : message);
 }
 
 static int open_channels(struct calls *c)
@@ -111,12 +111,12 @@ int calls_begin(struct perf_run *r, const struct calls_ops *ops)
 		.ops = ops,
 		.loop = rp_loop_new(),
 		.channel_count = o->connections,
-		.slot_count = o->connections * window,
+		.call_count = o->connections * window,
 		.buffer = malloc(CALLS_REQUEST_MAX)};
 	c->channels = calloc(c->channel_count, sizeof(struct rp_grpc_channel *));
 	c->ready = calloc(c->channel_count, sizeof(*c->ready));
-	c->slots = calloc(c->slot_count, sizeof(*c->slots));
-	if (!c->loop || !c->channels || !c->ready || !c->slots || !c->buffer) {
+	c->all = calloc(c->call_count, sizeof(*c->all));
+	if (!c->loop || !c->channels || !c->ready || !c->all || !c->buffer) {
 		r->why = "out of memory or file descriptors";
 		return -ENOMEM;
 	}
@@ -128,15 +128,15 @@ int calls_begin(struct perf_run *r, const struct calls_ops *ops)
 		r->why = "cannot start a connection to --peer";
 		return -EIO;
 	}
-	for (unsigned i = 0; i < c->slot_count; i++)
-		c->slots[i] = (struct calls_slot){
+	for (unsigned i = 0; i < c->call_count; i++)
+		c->all[i] = (struct perf_call){
 			.calls = c, .channel = c->channels[i % c->channel_count], .next = i + 1};
 	return 0;
 }
 
 static bool begin_one(struct calls *c, uint64_t now_ns)
 {
-	struct calls_slot *s = &c->slots[c->free];
+	struct perf_call *s = &c->all[c->free];
 	const uint8_t *data;
 	size_t length;
 
@@ -181,14 +181,14 @@ bool calls_poll(struct perf_run *r, uint64_t now_ns)
 		if (c->started)
 			perf_run_pace(r, now_ns);
 	}
-	while (c->started && n < BATCH_MAX && c->free < c->slot_count &&
+	while (c->started && n < BATCH_MAX && c->free < c->call_count &&
 		perf_pace_due(&r->pace, now_ns) && begin_one(c, now_ns))
 		n++;
 	if (c->started)
 		finish(c, now_ns);
 	/* Wake up before the next scheduled call, because epoll waits in whole milliseconds. */
 	next_ns = c->started ? perf_pace_next(&r->pace, now_ns) : RP_NEVER;
-	if (c->free == c->slot_count || next_ns == RP_NEVER)
+	if (c->free == c->call_count || next_ns == RP_NEVER)
 		wait_ns = RP_NS_PER_MS;
 	else if (next_ns > now_ns + 2 * RP_NS_PER_MS)
 		wait_ns = next_ns - now_ns - RP_NS_PER_MS;
@@ -211,7 +211,7 @@ void calls_end(struct perf_run *r, uint64_t now_ns)
 	rp_loop_destroy(c->loop);
 	free(c->channels);
 	free(c->ready);
-	free(c->slots);
+	free(c->all);
 	free(c->buffer);
 	free(c->mode);
 	free(c);

@@ -17,11 +17,11 @@
 struct calls;
 
 /** A place for one call in progress. */
-struct calls_slot {
+struct perf_call {
 	struct calls *calls;
 	struct rp_grpc_channel *channel;
 	uint64_t planned_ns, begun_ns;
-	unsigned next; /**< Index of the next free slot. */
+	unsigned next; /**< Index of the next free entry. */
 };
 
 /** The parts that differ between modes. `path` is the method of a unary call. */
@@ -37,7 +37,7 @@ struct calls_ops {
 	 * May be NULL.
 	 */
 	bool (*ready)(struct calls *c);
-	/** A response frees the slot but is not measured. The mode records completions itself. */
+	/** A response frees the entry but is not measured. The mode records completions itself. */
 	bool silent;
 };
 
@@ -46,7 +46,7 @@ struct calls {
 	struct perf_run *run;
 	const struct calls_ops *ops;
 	struct rp_loop *loop;
-	unsigned channel_count, ready_count, slot_count, free;
+	unsigned channel_count, ready_count, call_count, free;
 	unsigned open; /**< Calls in progress. */
 	bool started, failed;
 	uint64_t sent;
@@ -54,7 +54,7 @@ struct calls {
 	struct rp_grpc_channel **channels;
 	bool *ready;	    /**< For each channel, whether the channel has connected. */
 	uint64_t redial_ns; /**< When to redial the refused channels, or 0. */
-	struct calls_slot *slots;
+	struct perf_call *all;
 	uint8_t *buffer; /**< CALLS_REQUEST_MAX bytes in which the mode builds requests. */
 	void *mode;
 	char reason[160];

@@ -12,7 +12,7 @@
 
 struct conns;
 
-/** A slot for one connection. */
+/** An entry for one connection. */
 struct conns_conn {
 	struct conns *conns;
 	struct rp_conn *c; /**< NULL if not connected. */
@@ -38,17 +38,17 @@ struct conns {
 	struct perf_run *run;
 	const struct conns_ops *ops; /**< NULL on the server. */
 	bool echo;		     /**< Server: echo the data instead of discarding it. */
-	unsigned count;		     /**< Number of slots in `all`. */
+	unsigned count;		     /**< Number of entries in `all`. */
 	unsigned open;
-	unsigned idle;	    /**< Head of the list of idle slots, or `count` if the list is empty. */
+	unsigned idle; /**< Head of the list of idle entries, or `count` if the list is empty. */
 	unsigned next_conn; /**< Round-robin position, for the mode's use. */
 	bool started;	    /**< The client's schedule has started. */
-	unsigned closed;    /**< The slots whose connections the client has closed at the end. */
+	unsigned closed;    /**< The entries whose connections the client has closed at the end. */
 	struct conns_conn *all;
 };
 
 /**
- * Allocates the slots. A server also starts to listen.
+ * Allocates the entries. A server also starts to listen.
  *
  * @param echo Whether a server echoes.
  * @param lazy True if the mode dials each connection itself, so that the schedule starts at once.
@@ -57,7 +57,7 @@ struct conns {
 int conns_begin(
 	struct perf_run *r, const struct conns_ops *ops, bool echo, bool lazy, uint64_t now_ns);
 
-/** Aborts all connections and frees the slots. Implements perf_mode.end. */
+/** Aborts all connections and frees the entries. Implements perf_mode.end. */
 void conns_end(struct perf_run *r, uint64_t now_ns);
 
 /**
@@ -66,16 +66,16 @@ void conns_end(struct perf_run *r, uint64_t now_ns);
  */
 bool conns_ready(struct conns *cs, uint64_t now_ns);
 
-/** Dials the peer for one slot. On failure, ends the run and returns false. */
+/** Dials the peer for one entry. On failure, ends the run and returns false. */
 bool conns_dial(struct conns_conn *c, uint64_t now_ns);
 
 /** Sends `size` arbitrary bytes. Returns false if mbufs or send space are lacking. */
 bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns);
 
-/** Removes a slot from the idle list and returns the slot, or NULL if the list is empty. */
+/** Removes an entry from the idle list and returns the entry, or NULL if the list is empty. */
 struct conns_conn *conns_take_idle(struct conns *cs);
 
-/** Adds a slot to the idle list. */
+/** Adds an entry to the idle list. */
 void conns_put_idle(struct conns_conn *c);
 
 /**
@@ -84,7 +84,7 @@ void conns_put_idle(struct conns_conn *c);
  */
 bool conns_reply(struct conns_conn *c, uint32_t bytes);
 
-/** Counts a fault unless the slot's two checksums agree, and restarts both checksums. */
+/** Counts a fault unless the entry's two checksums agree, and restarts both checksums. */
 void conns_compare_sums(struct conns_conn *c);
 
 /** Finishes the run when its time is over and the open requests have completed or timed out. */

@@ -16,7 +16,7 @@
 
 #define WORKER_WINDOW_DEFAULT 1024u
 /** A power of two above the largest --window, because jobs may overtake each other. */
-#define SLOTS 32768u
+#define JOBS_MAX 32768u
 /** The most jobs in one loop iteration, so that the node can work on the previous ones. */
 #define BATCH_MAX 256u
 /** The most turns that the worker gives its jobs in one loop iteration. */
@@ -34,7 +34,7 @@ _Static_assert(sizeof(struct head) <= PERF_MESSAGE_MIN, "the smallest job has a 
 
 /** A job that the requester has submitted. */
 struct submitted {
-	uint64_t planned_ns, begun_ns; /**< `begun_ns` is 0 in a free slot. */
+	uint64_t planned_ns, begun_ns; /**< `begun_ns` is 0 in a free entry. */
 	uint32_t received;	       /**< The number of chunks so far. */
 };
 
@@ -49,11 +49,11 @@ struct running {
 struct state {
 	struct queues queues;
 	uint32_t window;
-	uint32_t open; /**< The used entries of `slots` or of `running`. */
+	uint32_t open; /**< The used entries of `submitted` or of `running`. */
 	uint64_t last_job;
 	union {
-		struct submitted slots[SLOTS]; /**< Indexed by the job's number. */
-		struct running running[SLOTS]; /**< In the order of arrival. */
+		struct submitted submitted[JOBS_MAX]; /**< Indexed by the job's number. */
+		struct running running[JOBS_MAX];     /**< In the order of arrival. */
 	};
 	uint8_t data[PERF_MESSAGE_MAX]; /**< Space for a head, followed by the pattern. */
 };
@@ -78,7 +78,7 @@ static void on_response(struct perf_run *r, const struct rp_client_event *e, uin
 {
 	const struct perf_options *o = r->options;
 	struct state *s = r->state;
-	struct submitted *job = &s->slots[e->id % SLOTS];
+	struct submitted *job = &s->submitted[e->id % JOBS_MAX];
 	const struct head expected = head_of(o, e->id, ++job->received);
 	bool last = e->type == RP_CLIENT_JOB_DONE;
 
@@ -112,10 +112,10 @@ static bool submit(struct perf_run *r, struct state *s, uint64_t now_ns)
 
 	for (unsigned n = 0; n < BATCH_MAX && perf_pace_due(&r->pace, now_ns); n++) {
 		const struct head head = head_of(o, s->last_job + 1, 0);
-		struct submitted *slot = &s->slots[head.job % SLOTS];
+		struct submitted *entry = &s->submitted[head.job % JOBS_MAX];
 		int64_t rc;
 
-		if (s->open >= s->window || slot->begun_ns != 0)
+		if (s->open >= s->window || entry->begun_ns != 0)
 			return false;
 		memcpy(s->data, &head, sizeof(head));
 		rc = rp_client_submit(s->queues.clients[0], &job);
@@ -124,7 +124,7 @@ static bool submit(struct perf_run *r, struct state *s, uint64_t now_ns)
 				perf_run_fail(r, "cannot submit a job: %s", strerror((int)-rc));
 			return false;
 		}
-		*slot = (struct submitted){perf_pace_take(&r->pace, now_ns), now_ns, 0};
+		*entry = (struct submitted){perf_pace_take(&r->pace, now_ns), now_ns, 0};
 		s->last_job++;
 		s->open++;
 	}
@@ -168,7 +168,7 @@ static void on_job(struct perf_run *r, const struct rp_client_event *e, uint64_t
 	} else if (!has_pattern(s, e)) {
 		perf_run_fail(r, "a job has wrong data; does queue %s have another requester?",
 			r->options->queue);
-	} else if (s->open == SLOTS) {
+	} else if (s->open == JOBS_MAX) {
 		perf_run_fail(r, "the node has delivered more jobs than --window allows");
 	} else {
 		*job = (struct running){e->consumer, e->id, (uint32_t)e->value_bytes, {0}};

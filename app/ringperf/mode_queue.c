@@ -21,7 +21,7 @@
 /** A consumer's prefetch, in windows, so that unprocessed acks do not hold up deliveries. */
 #define PREFETCH_WINDOWS 4u
 /** A power of two above the largest --window, because confirmations may overtake each other. */
-#define UNCONFIRMED_SLOTS 32768u
+#define UNCONFIRMED_MAX 32768u
 /** The most messages in one loop iteration, so that the node can work on the previous ones. */
 #define BATCH_MAX 256u
 #define REPLIES "-replies"
@@ -48,7 +48,7 @@ struct state {
 	uint64_t completed_count, completed_ns;
 	/** For the mode publish: the times of each message by its number, or zeros once confirmed.
 	 */
-	struct times unconfirmed[UNCONFIRMED_SLOTS];
+	struct times unconfirmed[UNCONFIRMED_MAX];
 };
 
 /* Identifies this process's CLOCK_MONOTONIC by the boot id and the time namespace. */
@@ -124,7 +124,7 @@ static void on_confirmed(struct perf_run *r, const struct rp_client_event *e, ui
 		perf_run_fail(r, "the node refused a message with %s: %s",
 			rp_client_status_name(e->status), e->reason);
 	for (uint32_t i = 0; r->mode == &perf_mode_publish && i < e->count; i++) {
-		struct times *times = &s->unconfirmed[(e->id - 1 + i) % UNCONFIRMED_SLOTS];
+		struct times *times = &s->unconfirmed[(e->id - 1 + i) % UNCONFIRMED_MAX];
 
 		if (e->status == RP_CLIENT_OK)
 			complete(r, *times, now_ns);
@@ -145,11 +145,11 @@ static uint64_t in_flight(const struct perf_run *r, const struct state *s)
 static bool produce(struct perf_run *r, struct state *s, uint64_t now_ns)
 {
 	for (unsigned n = 0; n < BATCH_MAX && perf_pace_due(&r->pace, now_ns); n++) {
-		struct times *slot = &s->unconfirmed[s->published % UNCONFIRMED_SLOTS];
+		struct times *entry = &s->unconfirmed[s->published % UNCONFIRMED_MAX];
 		struct head h = {.clock = s->clock, .times.begun_ns = now_ns};
 
 		if (in_flight(r, s) >= s->window ||
-			(r->mode == &perf_mode_publish && slot->begun_ns != 0))
+			(r->mode == &perf_mode_publish && entry->begun_ns != 0))
 			return false;
 		h.times.planned_ns = perf_pace_take(&r->pace, now_ns);
 		if (!queues_publish(&s->queues, &h, sizeof(h))) {
@@ -157,7 +157,7 @@ static bool produce(struct perf_run *r, struct state *s, uint64_t now_ns)
 			return false;
 		}
 		if (r->mode == &perf_mode_publish)
-			*slot = h.times;
+			*entry = h.times;
 		s->published++;
 	}
 	return true;

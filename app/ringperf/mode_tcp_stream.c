@@ -22,9 +22,9 @@
 #define SEGMENTS_MAX 1024u
 /** The most checksums that the client awaits at a time. Each takes one of the server's mbufs. */
 #define CLOSING_MAX 1024u
-/** Prefetch distances, in connections: for the connection, and for its slot. */
+/** Prefetch distances, in connections: for the connection, and for its entry. */
 #define CONNS_AHEAD 4u
-#define SLOTS_AHEAD 8u
+#define ENTRIES_AHEAD 8u
 
 static void stream_close(struct conns_conn *c, enum rp_close_reason why, uint64_t now_ns)
 {
@@ -61,7 +61,7 @@ static struct conns_conn *next_connection(struct conns *cs)
 		rp_tcp_usage(stack, &usage);
 		if (usage.segments >= SEGMENTS_MAX)
 			return NULL;
-		__builtin_prefetch(&cs->all[(index + SLOTS_AHEAD) % cs->count]);
+		__builtin_prefetch(&cs->all[(index + ENTRIES_AHEAD) % cs->count]);
 		rp_tcp_prefetch(cs->all[(index + CONNS_AHEAD) % cs->count].c);
 	}
 	cs->next_conn = index + 1 < cs->count ? index + 1 : 0;

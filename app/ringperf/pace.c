@@ -36,7 +36,7 @@ void perf_pace_begin(struct perf_pace *p, const struct perf_pace_config *config,
 	memset(p, 0, sizeof(*p));
 	p->config = *config;
 	p->begin_ns = now_ns;
-	p->slot_ns = RP_MAX(config->run_ns / PERF_SERIES_MAX + 1, RP_NS_PER_MS);
+	p->interval_ns = RP_MAX(config->run_ns / PERF_SERIES_MAX + 1, RP_NS_PER_MS);
 	rp_hist_init(&p->corrected);
 	rp_hist_init(&p->raw);
 }
@@ -126,7 +126,7 @@ static void record(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, 
 	uint64_t units, uint64_t now_ns)
 {
 	uint64_t took_ns = now_ns - planned_ns;
-	struct perf_pace_slot *s;
+	struct perf_pace_interval *s;
 
 	if (counts(p, now_ns)) {
 		p->ended_in_window += count;
@@ -137,7 +137,7 @@ static void record(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, 
 	p->done += count;
 	rp_hist_record_n(&p->corrected, took_ns, count);
 	rp_hist_record_n(&p->raw, now_ns - begun_ns, count);
-	s = &p->series[RP_MIN((planned_ns - from_ns(p)) / p->slot_ns, PERF_SERIES_MAX - 1u)];
+	s = &p->series[RP_MIN((planned_ns - from_ns(p)) / p->interval_ns, PERF_SERIES_MAX - 1u)];
 	s->count += count;
 	s->sum_ns += took_ns * count;
 	s->max_ns = RP_MAX(s->max_ns, took_ns);

@@ -32,13 +32,13 @@ struct perf_pace_config {
 };
 
 /** The corrected latencies of one interval of the time series. */
-struct perf_pace_slot {
+struct perf_pace_interval {
 	uint64_t count, sum_ns, max_ns;
 };
 
 struct perf_pace {
 	struct perf_pace_config config;
-	uint64_t begin_ns, slot_ns;
+	uint64_t begin_ns, interval_ns;
 	uint64_t taken; /**< Operations started in all phases. */
 	/** Operations scheduled in the window that were started, and that succeeded. */
 	uint64_t planned, done;
@@ -47,7 +47,7 @@ struct perf_pace {
 	uint64_t lost;	/**< Operations scheduled in the window that failed. */
 	uint64_t units; /**< Bytes or other units of the completions during the window. */
 	struct rp_hist corrected, raw;
-	struct perf_pace_slot series[PERF_SERIES_MAX]; /**< Indexed by scheduled time. */
+	struct perf_pace_interval series[PERF_SERIES_MAX]; /**< Indexed by scheduled time. */
 };
 
 /** The overall result of a run. */

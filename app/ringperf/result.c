@@ -220,12 +220,12 @@ static void csv_write(FILE *f, const struct perf_run *r)
 				us(rp_hist_percentile(&p->raw, perf_percents[i])),
 				p->corrected.count);
 	for (unsigned i = 0; i < PERF_SERIES_MAX; i++) {
-		const struct perf_pace_slot *s = &p->series[i];
+		const struct perf_pace_interval *s = &p->series[i];
 
 		if (s->count > 0)
 			fprintf(f, "ms,%.1f,%.3f,,%" PRIu64 ",%.3f\n",
-				(double)(i * p->slot_ns) / 1e6, us(s->sum_ns / s->count), s->count,
-				us(s->max_ns));
+				(double)(i * p->interval_ns) / 1e6, us(s->sum_ns / s->count),
+				s->count, us(s->max_ns));
 	}
 }
 

@@ -40,11 +40,11 @@ static json_t *series_json(const struct perf_pace *p)
 	json_t *a = json_array();
 
 	for (unsigned i = 0; i < PERF_SERIES_MAX; i++) {
-		const struct perf_pace_slot *s = &p->series[i];
+		const struct perf_pace_interval *s = &p->series[i];
 
 		if (s->count > 0)
 			json_array_append_new(
-				a, json_pack("[f, I, f, f]", (double)(i * p->slot_ns) / 1e6,
+				a, json_pack("[f, I, f, f]", (double)(i * p->interval_ns) / 1e6,
 					   (json_int_t)s->count,
 					   (double)s->sum_ns / (double)s->count / 1000,
 					   (double)s->max_ns / 1000));

@@ -31,13 +31,13 @@ static struct rp_client *client_new(void)
 		return NULL;
 	c->next_number = 1;
 	c->socket = c->doorbell = -1;
-	rp_list_init(&c->free_slots);
-	rp_list_init(&c->used_slots);
+	rp_list_init(&c->free_tags);
+	rp_list_init(&c->used_tags);
 	rp_list_init(&c->queues);
 	rp_list_init(&c->unsent);
 	rp_list_init(&c->gone);
 	for (unsigned i = 0; i < SHM_TAGS_MAX; i++)
-		rp_list_push_back(&c->free_slots, &c->slots[i].link);
+		rp_list_push_back(&c->free_tags, &c->by_tag[i].link);
 	c->timer = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC);
 	c->epoll = epoll_create1(EPOLL_CLOEXEC);
 	if (c->timer < 0 || c->epoll < 0 ||

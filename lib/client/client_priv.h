@@ -27,12 +27,12 @@ enum client_state {
 	CLIENT_FAILING,	  /**< The pending requests are being reported as unknown. */
 };
 
-/** A request that waits for its result. The slot's index is the request's tag. */
-struct client_slot {
+/** A request that waits for its result. The index in rp_client.by_tag is the request's tag. */
+struct client_pending {
 	uint64_t number; /**< The number of the first publish, the response or the job. */
-	uint32_t count;	 /**< 0 while the slot is free. */
+	uint32_t count;	 /**< 0 while the tag is free. */
 	enum rp_client_event_type result;
-	struct rp_list link; /**< In rp_client.free_slots, or else in rp_client.used_slots. */
+	struct rp_list link; /**< In rp_client.free_tags, or else in rp_client.used_tags. */
 	/** For chunks: their share of client_job.unconfirmed_bytes, their consumer and their job.
 	 */
 	uint32_t credit_bytes, consumer;
@@ -104,7 +104,7 @@ struct rp_client {
 	uint64_t next_number;
 	/** The request ring: written, made visible to the node, and last seen as read. */
 	uint64_t head, flushed_head, tail;
-	struct rp_list free_slots, used_slots;
+	struct rp_list free_tags, used_tags;
 	uint32_t used_count, job_count;
 	/** A request has failed with -EAGAIN while `tail` plus `results` was `blocked_at`. */
 	bool blocked;
@@ -138,7 +138,7 @@ struct rp_client {
 	char reason[SHM_REASON_BYTES + 160];
 	bool must_report; /**< The program has not been told of the last outcome. */
 
-	struct client_slot slots[SHM_TAGS_MAX];
+	struct client_pending by_tag[SHM_TAGS_MAX];
 };
 
 /**
@@ -177,11 +177,11 @@ void client_connection_close(struct rp_client *c);
 /** Wakes the shard if the shard sleeps and waits for what `moved` says has changed. */
 void client_wake_node(struct rp_client *c, uint32_t moved);
 
-/** Forgets what the node of a lost connection knew. The slots stay in use. */
+/** Forgets what the node of a lost connection knew. The tags stay in use. */
 void client_requests_reset(struct rp_client *c);
 
-/** Frees a slot after its last event. */
-void client_slot_free(struct rp_client *c, struct client_slot *slot);
+/** Frees a tag after its last event. */
+void client_pending_free(struct rp_client *c, struct client_pending *pending);
 
 /** Notes that a consumer has received the job `id`. Returns false if memory runs out. */
 bool client_job_add(struct rp_client_consumer *consumer, uint64_t id);

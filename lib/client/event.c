@@ -114,7 +114,7 @@ static unsigned read_chunks(struct rp_client *c, struct rp_client_event *events,
 		const struct shm_message *m = (const void *)cursor->at;
 
 		events[i] = (struct rp_client_event){.type = RP_CLIENT_JOB_OUTPUT,
-			.id = c->slots[cursor->event.tag % SHM_TAGS_MAX].number,
+			.id = c->by_tag[cursor->event.tag % SHM_TAGS_MAX].number,
 			.value = m + 1,
 			.value_bytes = m->value_bytes,
 			.reason = "",
@@ -178,17 +178,17 @@ static enum rp_client_status status_of_code(const char *code)
 	return strcmp(code, "OVERLOADED") == 0 ? RP_CLIENT_FULL : RP_CLIENT_FAILED;
 }
 
-/* Fills in the last event of a request, and frees the request's slot. */
-static void complete(struct rp_client *c, struct client_slot *slot, struct rp_client_event *e)
+/* Fills in the last event of a request, and frees the request's tag. */
+static void complete(struct rp_client *c, struct client_pending *pending, struct rp_client_event *e)
 {
-	e->type = slot->result;
-	e->id = slot->number;
-	e->count = slot->count;
+	e->type = pending->result;
+	e->id = pending->number;
+	e->count = pending->count;
 	if (e->status == RP_CLIENT_FAILED)
 		e->status = status_of_code(e->code);
 	else if (e->status != RP_CLIENT_OK && e->type == RP_CLIENT_JOB_DONE)
 		e->code = rp_client_status_name(e->status);
-	client_slot_free(c, slot);
+	client_pending_free(c, pending);
 }
 
 /* Handles a whole record. Returns true if the record has become the event `e`. */
@@ -207,7 +207,7 @@ static bool read_record(struct rp_client *c, const struct shm_event *r, struct r
 		.code = r->status == RP_CLIENT_FAILED ? body + r->count : ""};
 	if (r->type == SHM_RESULT) {
 		e->value_bytes = r->status == RP_CLIENT_OK ? bytes : 0;
-		complete(c, &c->slots[r->tag % SHM_TAGS_MAX], e);
+		complete(c, &c->by_tag[r->tag % SHM_TAGS_MAX], e);
 		return true;
 	}
 	e->consumer = consumer_of(c, r->consumer);
@@ -329,7 +329,7 @@ static unsigned collect(struct rp_client *c, struct rp_client_event *events, uns
 		for (; count < max && c->used_count > 0; count++) {
 			events[count] = (struct rp_client_event){
 				.status = RP_CLIENT_UNKNOWN, .reason = TEXT_UNKNOWN, .code = ""};
-			complete(c, rp_list_entry(c->used_slots.next, struct client_slot, link),
+			complete(c, rp_list_entry(c->used_tags.next, struct client_pending, link),
 				&events[count]);
 		}
 		if (c->used_count == 0)

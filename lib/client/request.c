@@ -128,16 +128,16 @@ void client_job_forget(struct rp_client_consumer *k, uint64_t id)
 }
 
 /* Returns the credit of a batch of chunks to its job, if a consumer still has the job. */
-static void job_credit(struct rp_client *c, const struct client_slot *slot)
+static void job_credit(struct rp_client *c, const struct client_pending *pending)
 {
-	const struct rp_client_consumer *k = c->consumers[slot->consumer % SHM_CONSUMERS_MAX];
+	const struct rp_client_consumer *k = c->consumers[pending->consumer % SHM_CONSUMERS_MAX];
 	struct client_job *job =
-		k && k->id == slot->consumer ? job_find(k, slot->message_id) : NULL;
+		k && k->id == pending->consumer ? job_find(k, pending->message_id) : NULL;
 
 	/* The chunks may belong to an earlier delivery of the job. */
 	if (job)
 		job->unconfirmed_bytes -=
-			RP_MIN(job->unconfirmed_bytes, (uint64_t)slot->credit_bytes);
+			RP_MIN(job->unconfirmed_bytes, (uint64_t)pending->credit_bytes);
 }
 
 /* ---- The ring ---- */
@@ -149,7 +149,7 @@ static void batch_close(struct rp_client *c)
 	if (!b->request)
 		return;
 	b->request->bytes = (uint32_t)(b->end - (uint8_t *)b->request);
-	b->request->arg = c->slots[b->request->tag].count = b->count;
+	b->request->arg = c->by_tag[b->request->tag].count = b->count;
 	c->head += shm_align(b->request->bytes);
 	b->queue = NULL;
 	b->request = NULL;
@@ -172,17 +172,17 @@ static uint64_t ring_space(const struct rp_client *c)
 }
 
 /*
- * Ends the open batch, and returns true if `bytes` bytes of records fit and a slot is free. A
- * request without a result passes false for `needs_slot`.
+ * Ends the open batch, and returns true if `bytes` bytes of records fit and a tag is free. A
+ * request without a result passes false for `needs_tag`.
  */
-static bool ring_has_room(struct rp_client *c, uint64_t bytes, bool needs_slot)
+static bool ring_has_room(struct rp_client *c, uint64_t bytes, bool needs_tag)
 {
 	if (c->state != CLIENT_CONNECTED)
 		return false;
 	batch_close(c);
 	if (ring_space(c) < bytes + SHM_BATCH_BYTES_MAX)
 		c->tail = atomic_load_explicit(&c->map.shared->request_tail, memory_order_acquire);
-	return ring_space(c) >= shm_align(bytes) && (!needs_slot || c->used_count < SHM_TAGS_MAX);
+	return ring_space(c) >= shm_align(bytes) && (!needs_tag || c->used_count < SHM_TAGS_MAX);
 }
 
 /* Notes that the program must get RP_CLIENT_WRITABLE, and returns -EAGAIN. */
@@ -211,31 +211,32 @@ static uint8_t *ring_append(struct rp_client *c, struct shm_request request, siz
 	return (uint8_t *)(at + 1);
 }
 
-/* Takes a free slot, and returns its tag. */
-static uint16_t slot_take(struct rp_client *c, enum rp_client_event_type result, uint32_t count)
+/* Takes a free tag, and returns that tag. */
+static uint16_t tag_take(struct rp_client *c, enum rp_client_event_type result, uint32_t count)
 {
-	struct client_slot *slot = rp_list_entry(c->free_slots.next, struct client_slot, link);
+	struct client_pending *pending =
+		rp_list_entry(c->free_tags.next, struct client_pending, link);
 
-	rp_list_remove(&slot->link);
-	rp_list_push_back(&c->used_slots, &slot->link);
-	slot->number = result == RP_CLIENT_SETTLED ? 0 : c->next_number;
-	slot->count = count;
-	slot->result = result;
-	slot->credit_bytes = 0;
+	rp_list_remove(&pending->link);
+	rp_list_push_back(&c->used_tags, &pending->link);
+	pending->number = result == RP_CLIENT_SETTLED ? 0 : c->next_number;
+	pending->count = count;
+	pending->result = result;
+	pending->credit_bytes = 0;
 	c->used_count++;
 	c->job_count += result == RP_CLIENT_JOB_DONE;
-	return (uint16_t)(slot - c->slots);
+	return (uint16_t)(pending - c->by_tag);
 }
 
-void client_slot_free(struct rp_client *c, struct client_slot *slot)
+void client_pending_free(struct rp_client *c, struct client_pending *pending)
 {
-	rp_list_remove(&slot->link);
-	rp_list_push_front(&c->free_slots, &slot->link);
-	if (slot->credit_bytes)
-		job_credit(c, slot);
-	slot->count = 0;
+	rp_list_remove(&pending->link);
+	rp_list_push_front(&c->free_tags, &pending->link);
+	if (pending->credit_bytes)
+		job_credit(c, pending);
+	pending->count = 0;
 	c->used_count--;
-	c->job_count -= slot->result == RP_CLIENT_JOB_DONE;
+	c->job_count -= pending->result == RP_CLIENT_JOB_DONE;
 	c->results++;
 }
 
@@ -319,7 +320,7 @@ static RP_NOINLINE int batch_open(struct rp_client_queue *q, size_t bytes)
 		memcpy(ring_append(c, name, q->name_bytes), q->name, q->name_bytes);
 		c->named[q->number] = q;
 	}
-	request.tag = slot_take(c, RP_CLIENT_CONFIRMED, 1);
+	request.tag = tag_take(c, RP_CLIENT_CONFIRMED, 1);
 	batch_start(c, request, bytes);
 	c->batch.queue = q;
 	return 0;
@@ -423,7 +424,7 @@ static bool send_acks(struct rp_client_consumer *k)
 		return true;
 	if (!ring_has_room(c, sizeof(request) + bytes, true))
 		return false;
-	request.tag = slot_take(c, RP_CLIENT_SETTLED, k->ack_count);
+	request.tag = tag_take(c, RP_CLIENT_SETTLED, k->ack_count);
 	memcpy(ring_append(c, request, bytes), k->ranges, bytes);
 	k->range_count = k->ack_count = 0;
 	return true;
@@ -604,7 +605,7 @@ static RP_NOINLINE int ack_job(struct rp_client_consumer *k, uint64_t id)
 
 	if (!ring_has_room(c, sizeof(request) + sizeof(chunk), true))
 		return block(c);
-	request.tag = slot_take(c, RP_CLIENT_SETTLED, 1);
+	request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
 	memcpy(ring_append(c, request, sizeof(chunk)), &chunk, sizeof(chunk));
 	client_job_forget(k, id);
 	return 0;
@@ -642,7 +643,7 @@ static int requeue(struct rp_client_consumer *k, struct shm_request request, con
 	if (!ring_has_room(c, sizeof(request) + bytes, true))
 		return block(c);
 	request.target = k->id;
-	request.tag = slot_take(c, RP_CLIENT_SETTLED, 1);
+	request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
 	append(ring_append(c, request, bytes), reason, bytes);
 	client_job_forget(k, request.id);
 	return 0;
@@ -695,7 +696,7 @@ int64_t rp_client_submit_sized(
 		return -EMSGSIZE;
 	if (!ring_has_room(c, sizeof(request) + bytes, true) || c->job_count == SHM_JOBS_MAX)
 		return block(c);
-	request.tag = slot_take(c, RP_CLIENT_JOB_DONE, 1);
+	request.tag = tag_take(c, RP_CLIENT_JOB_DONE, 1);
 	at = append(ring_append(c, request, bytes), &head, sizeof(head));
 	at = append(append(at, queue.data, queue.length), need.data, need.length);
 	append(headers_write(attributes_write(at, &a), job.headers, job.header_count), job.data,
@@ -709,16 +710,17 @@ int rp_client_cancel(struct rp_client *c, uint64_t job)
 
 	if (c->state != CLIENT_CONNECTED)
 		return 0;
-	rp_list_foreach (n, &c->used_slots) {
-		const struct client_slot *slot = rp_list_entry(n, struct client_slot, link);
+	rp_list_foreach (n, &c->used_tags) {
+		const struct client_pending *pending =
+			rp_list_entry(n, struct client_pending, link);
 
-		if (slot->result != RP_CLIENT_JOB_DONE || slot->number != job)
+		if (pending->result != RP_CLIENT_JOB_DONE || pending->number != job)
 			continue;
 		if (!ring_has_room(c, sizeof(struct shm_request), false))
 			return block(c);
 		ring_append(c,
 			(struct shm_request){
-				.type = SHM_CANCEL, .tag = (uint16_t)(slot - c->slots)},
+				.type = SHM_CANCEL, .tag = (uint16_t)(pending - c->by_tag)},
 			0);
 		break;
 	}
@@ -733,22 +735,22 @@ static bool chunks_open(struct rp_client_consumer *k, uint64_t id, size_t bytes)
 
 	if (!ring_has_room(c, sizeof(request) + bytes, true))
 		return false;
-	request.tag = slot_take(c, RP_CLIENT_CONFIRMED, 1);
-	c->slots[request.tag].consumer = k->id;
-	c->slots[request.tag].message_id = id;
+	request.tag = tag_take(c, RP_CLIENT_CONFIRMED, 1);
+	c->by_tag[request.tag].consumer = k->id;
+	c->by_tag[request.tag].message_id = id;
 	batch_start(c, request, sizeof(request) + bytes);
 	return true;
 }
 
 /*
- * Returns true if a job must wait for confirmations. Once half of the slots are in use, a job gets
- * only one slot, so that the jobs of slow requesters cannot take all slots.
+ * Returns true if a job must wait for confirmations. Once half of the tags are in use, a job gets
+ * only one tag, so that the jobs of slow requesters cannot take all tags.
  */
 static bool job_is_throttled(
-	const struct rp_client *c, const struct client_job *job, bool needs_slot)
+	const struct rp_client *c, const struct client_job *job, bool needs_tag)
 {
 	return job->unconfirmed_bytes >
-	       (needs_slot && c->used_count >= SHM_TAGS_MAX / 2 ? 0 : JOB_CREDIT_BYTES);
+	       (needs_tag && c->used_count >= SHM_TAGS_MAX / 2 ? 0 : JOB_CREDIT_BYTES);
 }
 
 static int64_t send_chunk(struct rp_client_consumer *k, uint64_t id, uint8_t flags,
@@ -781,7 +783,7 @@ static int64_t send_chunk(struct rp_client_consumer *k, uint64_t id, uint8_t fla
 	} else if (job) {
 		bytes += fits ? 0 : CHUNK_BATCH_COST;
 		job->unconfirmed_bytes += bytes;
-		c->slots[b->request->tag].credit_bytes += (uint32_t)bytes;
+		c->by_tag[b->request->tag].credit_bytes += (uint32_t)bytes;
 	}
 	return (int64_t)c->next_number++;
 }

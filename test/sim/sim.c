@@ -576,7 +576,7 @@ void sim_reset_streams(struct sim *s, unsigned node, unsigned other)
 		struct rp_stream_info info;
 		bool on_link = false;
 
-		for (uint32_t i = 0; i < rp_streams_slots(ss); i++)
+		for (uint32_t i = 0; i < rp_streams_index_end(ss); i++)
 			on_link |= rp_streams_at(ss, i, &info) && info.node == id &&
 				   info.path == RP_STREAM_PATH_LINK;
 		if (!on_link)

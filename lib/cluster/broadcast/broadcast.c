@@ -116,7 +116,7 @@ void rp_repl_destroy(struct rp_repl *r)
 		return;
 	r->config.ops = &mute;
 	rp_kv_hook_remove(r->kv, &r->hook);
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		repl_peer_drop_calls(r, p);
 		repl_queue_drop(r, p);
 		repl_round_free(&p->round);
@@ -143,7 +143,7 @@ static uint64_t repl_progress_ns(struct rp_repl *r, const struct repl_peer *p)
 /* Keeps the name lookups of the first dials from using up boot_ms. */
 static void repl_boot_extend(struct rp_repl *r)
 {
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		bool is_first_dial = p->used && p->dialing && !p->has_failed;
 		uint64_t deadline_ns;
 
@@ -166,7 +166,7 @@ static void repl_ready_check(struct rp_repl *r)
 		return;
 	repl_boot_extend(r);
 	late = r->now.ns >= r->boot_deadline_ns;
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used && p->blocks_ready && (p->connected || !late))
 			return;
 	r->ready = true;
@@ -175,7 +175,7 @@ static void repl_ready_check(struct rp_repl *r)
 		r->alone ? "no peer is reachable; starting without an initial sync"
 			 : "the initial sync with the peers is complete");
 	/* Send hellos now. Peers count this node as online only after learning that it is ready. */
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		p->hello_at_ns = 0;
 	r->config.ops->node_state(r->config.ctx, r->config.node, RP_REPL_ONLINE);
 	r->config.ops->ready(r->config.ctx, r->alone);
@@ -237,7 +237,7 @@ static void repl_dial(struct rp_repl *r, struct repl_peer *p)
 /** Advances the rounds, sends queued items, disconnects faulty peers and checks readiness. */
 static void repl_run_deferred(struct rp_repl *r)
 {
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		if (!p->used)
 			continue;
 		if (p->connected && p->fault == REPL_FAULT_NONE) {
@@ -301,7 +301,7 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 	enum repl_purpose purpose;
 	int error;
 
-	_Static_assert(RP_PEERS_MAX <= 256, "the low byte of a token must hold a peer slot");
+	_Static_assert(RP_PEERS_MAX <= 256, "the low byte of a token must hold a peer id");
 	r->now = now;
 	if (!c) {
 		REPL_COUNT(r, unknown_results, 1);
@@ -327,12 +327,12 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 }
 
 /*
- * A node without a slot has called. That node probably has an address that never responded, so dial
- * all such addresses now.
+ * A node without an entry has called. That node probably has an address that never responded, so
+ * dial all such addresses now.
  */
 static void repl_dial_unknown(struct rp_repl *r)
 {
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used && p->node == 0 && !p->self && !p->connected && !p->dialing &&
 			!p->refused && r->started)
 			p->dial_at_ns = RP_MIN(p->dial_at_ns, r->now.ns);
@@ -368,25 +368,25 @@ int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
 
 rp_repl_peer_id rp_repl_peer_add(struct rp_repl *r, const char *address, struct rp_repl_now now)
 {
-	struct repl_peer *free_slot = NULL;
+	struct repl_peer *unused = NULL;
 
 	for (struct repl_peer *p = r->peers; p < r->peers + RP_PEERS_MAX; p++) {
 		if (p->used && strcmp(p->address, address) == 0)
 			return repl_peer_id(r, p);
-		if (!p->used && !free_slot)
-			free_slot = p;
+		if (!p->used && !unused)
+			unused = p;
 	}
-	if (!free_slot)
+	if (!unused)
 		return RP_REPL_NO_PEER;
-	r->slots = RP_MAX(r->slots, repl_peer_id(r, free_slot) + 1);
-	*free_slot = (struct repl_peer){.used = true, .state = RP_REPL_DOWN};
-	free_slot->address = strdup(address);
-	RP_ASSERT(free_slot->address);
-	rp_list_init(&free_slot->queue);
-	rp_list_init(&free_slot->calls);
-	free_slot->dial_at_ns = now.ns;
-	free_slot->blocks_ready = !r->ready;
-	return repl_peer_id(r, free_slot);
+	r->peers_end = RP_MAX(r->peers_end, repl_peer_id(r, unused) + 1);
+	*unused = (struct repl_peer){.used = true, .state = RP_REPL_DOWN};
+	unused->address = strdup(address);
+	RP_ASSERT(unused->address);
+	rp_list_init(&unused->queue);
+	rp_list_init(&unused->calls);
+	unused->dial_at_ns = now.ns;
+	unused->blocks_ready = !r->ready;
+	return repl_peer_id(r, unused);
 }
 
 void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_now now)
@@ -419,7 +419,7 @@ void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, str
 	r->config.max_skew_s = times->max_skew_s;
 	/* A shorter interval takes effect without waiting for the old interval to end. */
 	latest_ns = now.ns + times->sync_s * RP_NS_PER_S;
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		p->sync_at_ns = RP_MIN(p->sync_at_ns, latest_ns);
 }
 
@@ -530,7 +530,7 @@ static void repl_sweep(struct rp_repl *r)
 	uint64_t wall = r->now.wall_us, end = wall > age ? wall - age : 0;
 	uint32_t dropped;
 
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used && !p->self && !p->refused)
 			end = RP_MIN(end, p->synced_wall_us);
 	if (wall > most)
@@ -598,7 +598,7 @@ void rp_repl_tick(struct rp_repl *r, struct rp_repl_now now)
 	r->now = now;
 	if (!r->started)
 		return;
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used)
 			repl_peer_tick(r, p);
 	repl_writes_tick(r);
@@ -639,7 +639,7 @@ uint64_t rp_repl_next_ns(const struct rp_repl *r)
 	if (!rp_list_empty(&r->writes))
 		next = RP_MIN(
 			next, rp_list_entry(r->writes.next, struct repl_write, node)->deadline_ns);
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		if (p->used) {
 			uint64_t at = repl_peer_next(r, p);
 
@@ -655,7 +655,7 @@ enum rp_repl_state rp_repl_state_of(const struct rp_repl *r, uint64_t node)
 {
 	if (node == r->config.node)
 		return r->ready ? RP_REPL_ONLINE : RP_REPL_SYNCING;
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used && p->node == node)
 			return p->state;
 	return RP_REPL_GONE;
@@ -686,7 +686,7 @@ bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_r
 
 bool rp_repl_has_peers(const struct rp_repl *r)
 {
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->used && !p->self)
 			return true;
 	return false;

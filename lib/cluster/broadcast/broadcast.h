@@ -220,12 +220,12 @@ void rp_repl_destroy(struct rp_repl *r);
  * Adds a peer, which is dialed at the next tick after rp_repl_start().
  *
  * @param address The address to pass to ops->dial(), which is copied.
- * @return The peer's slot, which is the existing slot for a known address, or RP_REPL_NO_PEER if
+ * @return The peer's id, which is the existing id for a known address, or RP_REPL_NO_PEER if
  *   the table already has RP_PEERS_MAX entries.
  */
 rp_repl_peer_id rp_repl_peer_add(struct rp_repl *r, const char *address, struct rp_repl_now now);
 
-/** Removes a peer: closes the connection and reports the node as GONE. Ignores an unused slot. */
+/** Removes a peer: closes the connection and reports the node as GONE. Ignores an unused entry. */
 void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_now now);
 
 /** The fields of struct rp_repl_config that can change at run time. Here, 0 selects no default. */
@@ -256,7 +256,7 @@ void rp_repl_start(struct rp_repl *r, struct rp_repl_now now);
  * @param node The peer's node id.
  * @param cluster_high, cluster_low The peer's cluster UUID.
  * @return 0; -EPERM if the peer is in another cluster; -EALREADY if the address leads to this node
- *   and will not be dialed again; -EEXIST if another slot has that node; or -ECANCELED if no dial
+ *   and will not be dialed again; -EEXIST if another entry has that node; or -ECANCELED if no dial
  *   is pending.
  */
 int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t node,
@@ -338,7 +338,7 @@ uint64_t rp_repl_next_ns(const struct rp_repl *r);
 /** Returns the state of a peer or of this node, or RP_REPL_GONE if the id is unknown. */
 enum rp_repl_state rp_repl_state_of(const struct rp_repl *r, uint64_t node);
 
-/** The status of a slot of the peer table. `self` is set if the address leads to this node. */
+/** The status of an entry of the peer table. `self` is set if the address leads to this node. */
 struct rp_repl_peer_info {
 	const char *address; /**< valid until the peer is removed */
 	uint64_t node;	     /**< 0 if the peer has never connected */
@@ -354,10 +354,10 @@ struct rp_repl_peer_info {
 };
 
 /**
- * Describes a slot of the peer table in `out`.
+ * Describes an entry of the peer table in `out`.
  *
- * @param peer A slot from 0 to RP_PEERS_MAX - 1.
- * @return False if the slot is unused.
+ * @param peer An id from 0 to RP_PEERS_MAX - 1.
+ * @return False if the entry is unused.
  */
 bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_peer_info *out);
 /** Returns true if the peer table has an address that does not lead to this node. */

@@ -225,7 +225,7 @@ enum repl_fault {
 	REPL_FAULT_OVERFLOW,
 };
 
-/** A slot of the peer table. `node` is 0 until the first successful dial. */
+/** An entry of the peer table. `node` is 0 until the first successful dial. */
 struct repl_peer {
 	bool used;
 	char *address;
@@ -265,7 +265,7 @@ struct rp_repl {
 	uint64_t token_next;
 	struct rp_repl_now now; /**< the time passed to the latest entry point */
 	struct repl_peer peers[RP_PEERS_MAX];
-	uint32_t slots; /**< number of entries in `peers` that were ever used */
+	uint32_t peers_end; /**< number of entries in `peers` that were ever used */
 	struct rp_list writes;
 	uint32_t write_count;
 	struct repl_write *proposing; /**< the write that rp_repl_propose() is applying */
@@ -320,7 +320,7 @@ void repl_state_update(struct rp_repl *r, struct repl_peer *p);
 /** Sets a peer's state. A change is logged and reported if the node id is known. */
 void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state state);
 
-/** Returns the slot of another node, or NULL if no slot has that id. */
+/** Returns the entry of another node, or NULL if no entry has that id. */
 struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node);
 
 /** Returns the index of a peer in the table, as the callbacks receive it. */

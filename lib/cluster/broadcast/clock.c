@@ -37,7 +37,7 @@ static bool stamps_are_ahead(const struct rp_repl *r)
 
 	if (stamp <= r->now.wall_us + (uint64_t)skew_us(r))
 		return false;
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		if (!p->used || !p->clock_known)
 			continue;
 		nodes++;

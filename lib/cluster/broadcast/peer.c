@@ -24,7 +24,7 @@ const char *rp_repl_state_name(enum rp_repl_state state)
 
 struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node)
 {
-	for (struct repl_peer *p = r->peers; node != 0 && p < r->peers + r->slots; p++)
+	for (struct repl_peer *p = r->peers; node != 0 && p < r->peers + r->peers_end; p++)
 		if (p->used && !p->self && p->node == node)
 			return p;
 	return NULL;
@@ -70,7 +70,7 @@ void repl_synced(struct rp_repl *r, struct repl_peer *p)
 
 void rp_repl_sync_now(struct rp_repl *r)
 {
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		p->sync_at_ns = 0;
 		p->sync_again = p->round.active;
 	}

@@ -203,7 +203,7 @@ static void repl_note_epochs(const struct rp_kv_event *events, uint32_t count)
 
 static bool repl_any_connected(const struct rp_repl *r)
 {
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
 		if (p->connected)
 			return true;
 	return false;
@@ -247,7 +247,7 @@ static uint32_t repl_commit_encode(struct rp_repl *r, const struct rp_kv_event *
 static bool repl_misses_peer(
 	const struct rp_repl *r, const struct rp_kv_event *events, uint32_t count)
 {
-	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (const struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		if (!p->used || p->self || p->state == RP_REPL_ONLINE)
 			continue;
 		for (uint32_t i = 0; i < count; i++)
@@ -278,7 +278,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 		return;
 	REPL_COUNT(r, writes, 1);
 	all = repl_blob_make(rp_bytebuf_span(encoded));
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		uint32_t n = total;
 
 		if (!p->connected)
@@ -309,7 +309,7 @@ void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record)
 {
 	struct repl_blob *b = repl_record_blob(r, record);
 
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++) {
 		if (!p->connected || !repl_eligible(r, p->node, record->key))
 			continue;
 		repl_enqueue(r, p, b, false);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The fixed pool of connection slots, and the two ways to end a connection: close and abort.
+ * The fixed pool of connections, and the two ways to end a connection: close and abort.
  *
  * A callback can end the connection that its caller is still processing. Such callers bracket their
- * work with link_conn_enter() and link_conn_leave(), which delays the reuse of the slot.
+ * work with link_conn_enter() and link_conn_leave(), which delays the reuse of the entry.
  */
 
 #include <base/util/assert.h>

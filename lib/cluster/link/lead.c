@@ -122,7 +122,7 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	for (uint8_t j = 0;
 		j < m.per_peer && lead->bundle == m.bundle && lead->state == LINK_LEAD_FORMING;
 		j++) {
-		int owner = rp_link_place(link_peer_slot(p), j, m.per_peer, l->config.shards,
+		int owner = rp_link_place(link_peer_rank(p), j, m.per_peer, l->config.shards,
 			usable, l->config.skip_shard_zero);
 
 		RP_ASSERT(owner >= 0);

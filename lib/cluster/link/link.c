@@ -48,15 +48,15 @@ static bool tables_create(struct rp_links *l)
 {
 	uint32_t conns = rp_links_connections_max(
 		l->config.peers_max, l->config.per_peer, l->config.handshakes_max);
-	uint32_t slots = 2;
+	uint32_t chains = 2;
 
 	/* The monitors of the paths need connections too. */
 	conns += RP_MIN(l->config.peers_max * RP_LINK_PATHS_MAX, 4u * RP_PEERS_MAX);
-	while (slots < 2 * l->config.peers_max)
-		slots *= 2;
-	l->by_node.bits = (unsigned)__builtin_ctz(slots);
+	while (chains < 2 * l->config.peers_max)
+		chains *= 2;
+	l->by_node.bits = (unsigned)__builtin_ctz(chains);
 	l->peers = calloc(l->config.peers_max, sizeof(struct link_peer *));
-	l->by_node.chains = calloc(slots, sizeof(l->by_node.chains[0]));
+	l->by_node.chains = calloc(chains, sizeof(l->by_node.chains[0]));
 	l->conns = calloc(conns, sizeof(l->conns[0]));
 	if (!l->peers || !l->by_node.chains || !l->conns)
 		return false;

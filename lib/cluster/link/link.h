@@ -339,7 +339,7 @@ int rp_links_listen(struct rp_links *l, struct rp_transport *t, uint16_t port);
  *
  * @param listen_ctx The struct rp_links.
  * @param events, ctx Receive the connection's callbacks and their argument.
- * @return 0, -ECONNREFUSED after rp_links_stop(), or -ENOMEM if no connection slot is free.
+ * @return 0, -ECONNREFUSED after rp_links_stop(), or -ENOMEM if the pool has no free connection.
  */
 int rp_links_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **ctx, uint64_t now_ns);
@@ -415,12 +415,12 @@ int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash);
  * and link j prefers range j. With more links than shards, consecutive links share a shard. If that
  * range has no usable shard, the first usable shard is chosen.
  *
- * @param slot The peer's rank among the peers, which spreads the peers over the shards of a range.
+ * @param rank The peer's rank among the peers, which spreads the peers over the shards of a range.
  * @param usable A bitmap of the shards that have a transport.
  * @param skip_shard_zero True to avoid shard 0 if the range has another usable shard.
  * @return The shard, or -ENOENT if no shard is usable.
  */
-int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
+int rp_link_place(uint32_t rank, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
 	bool skip_shard_zero);
 
 /**

@@ -139,7 +139,7 @@ enum link_state {
 	LINK_CLOSING, /* closed locally, waiting for the transport's on_close */
 };
 
-/** A slot of the connection pool. */
+/** An entry of the connection pool. */
 struct link_conn {
 	struct rp_links *links;
 	struct rp_conn *conn;	/* the transport's connection; NULL after it has closed */
@@ -147,7 +147,7 @@ struct link_conn {
 	struct rp_list entry;	/* entry in `handshakes`, `closing` or `conns_free` */
 	enum link_state state;
 	uint32_t depth;	     /* nesting depth of link_conn_enter() */
-	uint32_t generation; /* counts reuses of the slot, to detect stale tokens */
+	uint32_t generation; /* counts reuses of the entry, to detect stale tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
 	uint64_t peer_boot;	      /* the peer's incarnation, from LINK_PROBING on */
@@ -176,7 +176,7 @@ struct link_line {
 	struct rp_list dirty;	/* entry in links->dirty while a flush is needed */
 	struct link_conn *conn; /* the current connection, or NULL */
 
-	struct rte_mbuf **ring; /* the send queue, with at least posted_frames slots */
+	struct rte_mbuf **ring; /* the send queue, with at least posted_frames entries */
 	uint32_t ring_mask, head, tail;
 	uint32_t waiting;	  /* frames in the queue */
 	struct rte_mbuf *pending; /* a batch that the transport has not yet accepted */
@@ -312,7 +312,7 @@ struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node);
 struct link_peer *link_peer_get(struct rp_links *l, uint64_t node);
 
 /** Returns the number of added peers with a lower id, for use with rp_link_place(). */
-uint32_t link_peer_slot(const struct link_peer *p);
+uint32_t link_peer_rank(const struct link_peer *p);
 
 /** Returns true if `shard` is in the preferred range of a link; see rp_link_place(). */
 static inline bool link_in_range(uint32_t shard, uint32_t shards, uint32_t link, uint32_t per_peer)
@@ -330,20 +330,20 @@ struct link_line *link_line_get(struct link_peer *p, uint8_t link);
 /** Frees a line's queued frames and counts them as dropped. */
 void link_line_drop(struct link_line *line);
 
-/** Takes a cleared slot from the connection pool. Returns NULL if the pool is empty. */
+/** Takes a cleared entry from the connection pool. Returns NULL if the pool is empty. */
 struct link_conn *link_conn_new(struct rp_links *l);
 
 /**
- * Frees a connection's buffers. The slot returns to the pool at once, or at the outermost
+ * Frees a connection's buffers. The entry returns to the pool at once, or at the outermost
  * link_conn_leave().
  */
 void link_conn_free(struct link_conn *c);
 
-/** Keeps a slot from being reused while the caller runs code that may close the connection. */
+/** Keeps an entry from being reused while the caller runs code that may close the connection. */
 void link_conn_enter(struct link_conn *c);
 
 /**
- * Ends a link_conn_enter() section, and returns the slot to the pool if the connection was freed.
+ * Ends a link_conn_enter() section, and returns the entry to the pool if the connection was freed.
  */
 void link_conn_leave(struct link_conn *c);
 
@@ -351,11 +351,11 @@ void link_conn_leave(struct link_conn *c);
 void link_arm_timer(struct rp_links *l, uint64_t deadline_ns);
 
 /**
- * Detaches a connection from its line and closes it with a FIN. The slot is freed at on_close().
+ * Detaches a connection from its line and closes it with a FIN. The entry is freed at on_close().
  */
 void link_conn_close(struct link_conn *c, uint64_t now_ns);
 
-/** Detaches a connection from its line, resets the connection and frees the slot. */
+/** Detaches a connection from its line, resets the connection and frees the entry. */
 void link_conn_abort(struct link_conn *c, uint64_t now_ns);
 
 /** Returns the transport options for a link, with dead_after_ns as the user timeout. */

@@ -127,7 +127,7 @@ void link_owner_check_path(struct link_conn *c, uint64_t now_ns)
 		post_to_lead(c->links, &m, now_ns);
 }
 
-/* Identifies a connection in an ADMIT message: 20 bits of slot index and 12 bits of generation. */
+/* Identifies a connection in an ADMIT message: 20 bits of index and 12 bits of generation. */
 static uint32_t token_of(const struct link_conn *c)
 {
 	return (uint32_t)(c - c->links->conns) | (c->generation & 0xfff) << 20;
@@ -245,12 +245,12 @@ static void on_open_request(struct rp_links *l, const struct rp_link_msg *m, uin
  */
 static struct link_conn *conn_of(struct rp_links *l, uint32_t token)
 {
-	uint32_t slot = token & 0xfffff;
+	uint32_t index = token & 0xfffff;
 
-	if (slot >= l->conn_count || token_of(&l->conns[slot]) != token ||
-		l->conns[slot].state != LINK_DECIDE)
+	if (index >= l->conn_count || token_of(&l->conns[index]) != token ||
+		l->conns[index].state != LINK_DECIDE)
 		return NULL;
-	return &l->conns[slot];
+	return &l->conns[index];
 }
 
 /* Forwards the lead's verdict to the dialer, and attaches an admitted connection to its line. */

@@ -18,19 +18,19 @@
 static struct link_line *line_create(struct link_peer *p, uint8_t link)
 {
 	struct link_line *line = calloc(1, sizeof(*line));
-	uint32_t slots = 1;
+	uint32_t capacity = 1;
 
 	if (!line)
 		return NULL;
-	while (slots <
+	while (capacity <
 		(link_is_monitor(link) ? LINK_MONITOR_FRAMES : p->links->config.posted_frames))
-		slots *= 2;
-	line->ring = calloc(slots, sizeof(struct rte_mbuf *));
+		capacity *= 2;
+	line->ring = calloc(capacity, sizeof(struct rte_mbuf *));
 	if (!line->ring) {
 		free(line);
 		return NULL;
 	}
-	line->ring_mask = slots - 1;
+	line->ring_mask = capacity - 1;
 	line->peer = p;
 	line->link = link;
 	rp_list_init(&line->dirty);
@@ -126,7 +126,7 @@ struct link_peer *link_peer_get(struct rp_links *l, uint64_t node)
 	return peer_create(l, node);
 }
 
-uint32_t link_peer_slot(const struct link_peer *p)
+uint32_t link_peer_rank(const struct link_peer *p)
 {
 	const struct rp_links *l = p->links;
 	uint32_t rank = 0;
@@ -136,7 +136,7 @@ uint32_t link_peer_slot(const struct link_peer *p)
 	return rank;
 }
 
-int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
+int rp_link_place(uint32_t rank, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
 	bool skip_shard_zero)
 {
 	uint8_t fit[RP_SHARDS_MAX];
@@ -152,5 +152,5 @@ int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shar
 	if (n == 0)
 		return -ENOENT;
 	first = skip_shard_zero && n > 1 && fit[0] == 0 ? 1 : 0;
-	return fit[first + slot % (n - first)];
+	return fit[first + rank % (n - first)];
 }

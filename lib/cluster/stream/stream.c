@@ -39,8 +39,8 @@
 #define CREDIT_FRAMES (RP_STREAM_WINDOW_FRAMES / 4)
 /* A stream with this many unsent bytes is congested, until half of the bytes have been sent. */
 #define BACKLOG_BYTES (256u << 10)
-/* An empty buffer above this size is freed, at most once in each interval. */
-#define BUFFER_KEEP_BYTES (64u << 10)
+/* An empty bytebuf above this size is freed, at most once in each interval. */
+#define BYTEBUF_KEEP_BYTES (64u << 10)
 #define TRIM_NS RP_NS_PER_S
 #define OPEN_RETRY_NS (200 * RP_NS_PER_MS)
 /* The delay after a path has refused a frame, or after a shortage of mbufs. */
@@ -58,7 +58,7 @@ struct large_record {
 	uint32_t hash;
 	uint32_t head_bytes;	  /* The number of bytes of `head` that have not been sent. */
 	uint32_t head_offset;	  /* The position of those bytes. */
-	uint32_t memory_bytes;	  /* The record's part of stream_peer.buffer_bytes. */
+	uint32_t memory_bytes;	  /* The record's part of stream_peer.memory_bytes. */
 	struct rp_buffer *buffer; /* Contains `rest`. */
 	struct rp_span rest;	  /* The bytes that have not been sent. */
 	struct rp_bytebuf followers;
@@ -120,7 +120,7 @@ struct stream_peer {
 	uint8_t bundle_links; /* The number of links in the latest bundle, for inspection. */
 	uint32_t stream_count;
 	struct stream *streams; /* Sorted by hash. */
-	uint64_t buffer_bytes;
+	uint64_t memory_bytes;
 };
 
 struct rp_streams {
@@ -147,38 +147,38 @@ struct handshake {
 	uint32_t last_hash, window_bytes;
 };
 
-/* ---- Buffers ---- */
+/* ---- The memory of a peer ---- */
 
-static void peer_buffer_free(struct stream_peer *p, struct rp_bytebuf *b)
+static void peer_bytebuf_free(struct stream_peer *p, struct rp_bytebuf *b)
 {
-	p->buffer_bytes -= b->capacity;
+	p->memory_bytes -= b->capacity;
 	rp_bytebuf_free(b);
 }
 
-/* Makes space for `bytes` more bytes. Returns false if the peer's buffers have reached the limit.
+/* Makes space for `bytes` more bytes. Returns false if the peer's memory has reached the limit.
  */
-static RP_COLD bool peer_buffer_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
+static RP_COLD bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
 	struct rp_streams *ss = p->ss;
 	size_t wanted = rp_bytebuf_used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
-	size_t others_bytes = p->buffer_bytes - b->capacity;
+	size_t others_bytes = p->memory_bytes - b->capacity;
 
-	/* The spare eighth keeps a nearly full buffer from being moved for every append. */
+	/* The spare eighth keeps a nearly full bytebuf from being moved for every append. */
 	if (wanted + wanted / 8 <= b->capacity)
 		return rp_bytebuf_resize(b, b->capacity);
 	if (others_bytes + capacity > ss->config.peer_bytes_max || !rp_bytebuf_resize(b, capacity))
 		return false;
-	p->buffer_bytes = others_bytes + capacity;
-	if (capacity > BUFFER_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
+	p->memory_bytes = others_bytes + capacity;
+	if (capacity > BYTEBUF_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
 		ss->trim_ns = ss->now_ns + TRIM_NS;
 		ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
 	}
 	return true;
 }
 
-static inline uint8_t *peer_buffer_push(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
+static inline uint8_t *peer_bytebuf_push(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
-	if (unlikely(rp_bytebuf_spare(b) < bytes) && !peer_buffer_grow(p, b, bytes))
+	if (unlikely(rp_bytebuf_spare(b) < bytes) && !peer_bytebuf_grow(p, b, bytes))
 		return NULL;
 	b->length += bytes;
 	return b->data + b->length - bytes;
@@ -199,21 +199,21 @@ static size_t unsent_bytes(const struct stream *s)
 	return rp_bytebuf_used(&s->out) + s->large.bytes;
 }
 
-/* Counts the memory of a large record. Returns false if the peer's buffers would exceed the limit.
+/* Counts the memory of a large record. Returns false if the peer's memory would exceed the limit.
  */
 static bool large_charge(struct stream_peer *p, uint64_t bytes)
 {
-	if (p->buffer_bytes + bytes > p->ss->config.peer_bytes_max)
+	if (p->memory_bytes + bytes > p->ss->config.peer_bytes_max)
 		return false;
-	p->buffer_bytes += bytes;
+	p->memory_bytes += bytes;
 	return true;
 }
 
 static void large_free(struct stream *s, struct large_record *r)
 {
 	s->large.bytes -= r->head_bytes + r->rest.length + rp_bytebuf_used(&r->followers);
-	s->peer->buffer_bytes -= r->memory_bytes;
-	peer_buffer_free(s->peer, &r->followers);
+	s->peer->memory_bytes -= r->memory_bytes;
+	peer_bytebuf_free(s->peer, &r->followers);
 	rp_buffer_put(r->buffer);
 	rp_list_remove(&r->link);
 	free(r);
@@ -221,7 +221,7 @@ static void large_free(struct stream *s, struct large_record *r)
 
 static void large_drop_received(struct stream *s)
 {
-	s->peer->buffer_bytes -= s->large.in_bytes;
+	s->peer->memory_bytes -= s->large.in_bytes;
 	rp_buffer_put(s->large.in);
 	s->large.in = NULL;
 	s->large.in_bytes = s->large.in_received_bytes = 0;
@@ -230,8 +230,8 @@ static void large_drop_received(struct stream *s)
 /* Frees the bytes that a stream has not sent or not passed on. */
 static void stream_free_bytes(struct stream *s)
 {
-	peer_buffer_free(s->peer, &s->out);
-	peer_buffer_free(s->peer, &s->in);
+	peer_bytebuf_free(s->peer, &s->out);
+	peer_bytebuf_free(s->peer, &s->in);
 	while (has_large(s))
 		large_free(s, large_of(s->large.records.next));
 	large_drop_received(s);
@@ -616,7 +616,7 @@ static RP_NOINLINE uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_
 		return at;
 	}
 	before = large_find(s, hash);
-	at = peer_buffer_push(s->peer, before ? &before->followers : &s->out, bytes);
+	at = peer_bytebuf_push(s->peer, before ? &before->followers : &s->out, bytes);
 	if (!at)
 		stream_overflow(s);
 	else if (before)
@@ -644,7 +644,7 @@ uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uin
 	if (unlikely(rp_bytebuf_spare(&s->out) < bytes || s->large.bytes > 0 ||
 		     bytes >= RP_STREAM_LARGE_BYTES))
 		return send_slowly(s, hash, bytes);
-	return peer_buffer_push(s->peer, &s->out, bytes);
+	return peer_bytebuf_push(s->peer, &s->out, bytes);
 }
 
 uint8_t *rp_stream_send_shared(struct rp_streams *ss, uint64_t node, uint32_t hash,
@@ -667,7 +667,7 @@ static RP_NOINLINE bool is_behind_large(struct stream *s, uint32_t hash)
 {
 	const struct stream_peer *p = s->peer;
 
-	return (p->buffer_bytes > p->ss->config.peer_bytes_max / 2 || large_find(s, hash)) &&
+	return (p->memory_bytes > p->ss->config.peer_bytes_max / 2 || large_find(s, hash)) &&
 	       block(s, &s->large.blocked);
 }
 
@@ -933,7 +933,7 @@ static uint32_t send_data(struct stream *s)
 static void large_finish(struct stream *s, struct large_record *r)
 {
 	size_t bytes = rp_bytebuf_used(&r->followers);
-	uint8_t *at = bytes > 0 ? peer_buffer_push(s->peer, &s->out, bytes) : NULL;
+	uint8_t *at = bytes > 0 ? peer_bytebuf_push(s->peer, &s->out, bytes) : NULL;
 
 	if (at)
 		memcpy(at, r->followers.data + r->followers.consumed, bytes);
@@ -1123,7 +1123,7 @@ static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t byt
 		offset += (uint32_t)RP_MAX(taken, (int64_t)0);
 	}
 	if (taken >= 0 && offset < frame->pkt_len) {
-		at = peer_buffer_push(s->peer, &s->in, frame->pkt_len - offset);
+		at = peer_bytebuf_push(s->peer, &s->in, frame->pkt_len - offset);
 		if (!at) {
 			stream_overflow(s);
 			return;
@@ -1295,12 +1295,12 @@ static void stream_timer(struct stream *s)
 		handshake_timed_out(s->peer);
 }
 
-/* Frees a large buffer that is empty, or schedules another attempt. */
+/* Frees a large bytebuf that is empty, or schedules another attempt. */
 static void trim(struct stream_peer *p, struct rp_bytebuf *b)
 {
-	if (b->capacity > BUFFER_KEEP_BYTES && rp_bytebuf_used(b) == 0)
-		peer_buffer_free(p, b);
-	else if (b->capacity > BUFFER_KEEP_BYTES)
+	if (b->capacity > BYTEBUF_KEEP_BYTES && rp_bytebuf_used(b) == 0)
+		peer_bytebuf_free(p, b);
+	else if (b->capacity > BYTEBUF_KEEP_BYTES)
 		p->ss->trim_ns = p->ss->now_ns + TRIM_NS;
 }
 
@@ -1387,7 +1387,7 @@ bool rp_streams_idle(const struct rp_streams *ss)
 
 static void add_peer_info(const struct stream_peer *p, struct rp_streams_info *info)
 {
-	info->buffer_bytes += p->buffer_bytes;
+	info->buffer_bytes += p->memory_bytes;
 	for (const struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
 		info->queued_bytes += unsent_bytes(s);
 		if (s->state != STREAM_OPEN)
@@ -1411,19 +1411,19 @@ void rp_streams_info(const struct rp_streams *ss, uint64_t node, struct rp_strea
 		add_peer_info(ss->peers[i], info);
 }
 
-uint32_t rp_streams_slots(const struct rp_streams *ss)
+uint32_t rp_streams_index_end(const struct rp_streams *ss)
 {
 	return ss->peer_count * PEER_STREAMS_MAX;
 }
 
-bool rp_streams_at(const struct rp_streams *ss, uint32_t slot, struct rp_stream_info *info)
+bool rp_streams_at(const struct rp_streams *ss, uint32_t index, struct rp_stream_info *info)
 {
-	const struct stream_peer *p = ss->peers[slot / PEER_STREAMS_MAX];
+	const struct stream_peer *p = ss->peers[index / PEER_STREAMS_MAX];
 	const struct stream *s;
 
-	if (slot % PEER_STREAMS_MAX >= p->stream_count)
+	if (index % PEER_STREAMS_MAX >= p->stream_count)
 		return false;
-	s = &p->streams[slot % PEER_STREAMS_MAX];
+	s = &p->streams[index % PEER_STREAMS_MAX];
 	*info = (struct rp_stream_info){
 		.node = node_of(s),
 		.first_hash = s->first_hash,

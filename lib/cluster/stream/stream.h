@@ -255,11 +255,11 @@ struct rp_stream_info {
 	uint32_t resets;
 };
 
-/** Returns the number of slots for iterating with rp_streams_at(). */
-uint32_t rp_streams_slots(const struct rp_streams *ss);
+/** Returns the limit of the indexes for iterating with rp_streams_at(). */
+uint32_t rp_streams_index_end(const struct rp_streams *ss);
 
-/** Fills `info` from a slot below rp_streams_slots(). Returns false if the slot is empty. */
-bool rp_streams_at(const struct rp_streams *ss, uint32_t slot, struct rp_stream_info *info);
+/** Fills `info` from an index below rp_streams_index_end(). Returns false if no stream is there. */
+bool rp_streams_at(const struct rp_streams *ss, uint32_t index, struct rp_stream_info *info);
 
 /** Returns the layer's counters. The pointer is valid until the object is destroyed. */
 const struct rp_stream_counters *rp_streams_counters(const struct rp_streams *ss);

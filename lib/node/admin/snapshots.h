@@ -5,12 +5,12 @@
  * Snapshots of the shards' state.
  *
  * Only a shard's lcore may read the shard's state. To see that state, the control thread lends the
- * shard a buffer through the ring, and the shard fills the buffer and responds. One such exchange
- * with every shard is a round. Rounds run one at a time. A caller always waits for a round that
- * starts after its request, so the data is never older than the request.
+ * shard a snapshot through the ring, and the shard fills the snapshot and responds. One such
+ * exchange with every shard is a round. Rounds run one at a time. A caller always waits for a round
+ * that starts after its request, so the data is never older than the request.
  *
  * All callers that need only counters share a round. A caller that needs a page of a shard's table,
- * such as a list of queues, gets a round of its own, because there is one page buffer.
+ * such as a list of queues, gets a round of its own, because there is space for one page.
  *
  * All functions run on the control thread.
  */
@@ -30,14 +30,14 @@ struct rp_snapshot_query {
 	char name[RP_NAME_BYTES_MAX + 1];
 };
 
-/** Asks a shard to fill a buffer. Returns 0 if rp_snapshots_shard_done() will follow, or -errno. */
-typedef int (*rp_snapshots_request_fn)(
-	void *ctx, unsigned shard, struct rp_engine_snapshot *buffer);
+/** Asks a shard to fill a snapshot. Returns 0 if rp_snapshots_shard_done() will follow, or -errno.
+ */
+typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_engine_snapshot *out);
 
 /** A caller that waits for a round. */
 struct rp_snapshot_wait;
 
-/** The buffers and the waiting callers. Read the buffers only from a waiter's callback. */
+/** The snapshots and the waiting callers. Read the snapshots only from a waiter's callback. */
 struct rp_snapshots {
 	struct rp_engine_snapshot shards[RP_SHARDS_MAX];
 	struct rp_engine_view *view; /**< the page of the current round; see its `filled` flag */
@@ -51,15 +51,15 @@ struct rp_snapshots {
 };
 
 /**
- * Allocates the buffers for `shard_count` shards.
+ * Allocates the snapshots for `shard_count` shards.
  *
- * @param request Sends a buffer to a shard; receives `ctx`.
+ * @param request Sends a snapshot to a shard; receives `ctx`.
  * @return 0 or -ENOMEM. Call rp_snapshots_fini() in either case.
  */
 int rp_snapshots_init(
 	struct rp_snapshots *s, uint32_t shard_count, rp_snapshots_request_fn request, void *ctx);
 
-/** Frees the buffers and drops the waiters without calling them. The shards must have stopped. */
+/** Frees the snapshots and drops the waiters without calling them. The shards must have stopped. */
 void rp_snapshots_fini(struct rp_snapshots *s);
 
 /**
@@ -87,5 +87,5 @@ void rp_snapshots_wait(struct rp_snapshots *s, void (*done)(void *arg), void *ar
  */
 void rp_snapshots_cancel(struct rp_snapshot_wait *wait);
 
-/** Records that a shard has filled its buffer. The last shard completes the round. */
+/** Records that a shard has filled its snapshot. The last shard completes the round. */
 void rp_snapshots_shard_done(struct rp_snapshots *s);

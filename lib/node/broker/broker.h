@@ -288,7 +288,7 @@ bool rp_broker_prune_nodes(struct rp_broker *b, bool (*is_member)(void *ctx, uin
  * Adds a peer for replication to dial.
  *
  * @param address The peer's URL, which is copied.
- * @return The peer's slot, which is the existing slot for a known address, or RP_REPL_NO_PEER if
+ * @return The peer's id, which is the existing id for a known address, or RP_REPL_NO_PEER if
  *   there are already RP_PEERS_MAX peers.
  */
 rp_repl_peer_id rp_broker_peer_add(
@@ -390,11 +390,11 @@ typedef void (*rp_broker_command_fn)(void *ctx);
 /**
  * Asks a shard for statistics.
  *
- * @param buffer The shard's snapshot struct, which the shard borrows until `done` runs.
+ * @param out The shard's snapshot struct, which the shard borrows until `done` runs.
  * @return 0, or -EAGAIN if the ring is full.
  */
 int rp_broker_snapshot(
-	struct rp_broker *b, unsigned shard, void *buffer, rp_broker_command_fn done, void *ctx);
+	struct rp_broker *b, unsigned shard, void *out, rp_broker_command_fn done, void *ctx);
 
 /**
  * Changes the fault injection that a shard applies to a port.

@@ -125,11 +125,11 @@ static int post_command(
 }
 
 int rp_broker_snapshot(
-	struct rp_broker *b, unsigned shard, void *buffer, rp_broker_command_fn done, void *ctx)
+	struct rp_broker *b, unsigned shard, void *out, rp_broker_command_fn done, void *ctx)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SNAPSHOT,
-		.snapshot = {.token = command_add(b, done, ctx), .buffer = buffer},
+		.snapshot = {.token = command_add(b, done, ctx), .out = out},
 	};
 
 	return post_command(b, shard, &m, m.snapshot.token);

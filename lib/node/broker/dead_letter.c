@@ -185,10 +185,10 @@ static bool replay_allowed(const struct rp_broker *b, struct rp_span queue, stru
 /*
  * Turns a message into a plain message that keeps its headers, and its attributes other than the
  * delay. The value of a job becomes its envelope. A raw job whose envelope would be too large keeps
- * its bare data. The fields are written to `buffer`. Returns a block that the caller frees.
+ * its bare data. The fields are written to `scratch`. Returns a block that the caller frees.
  */
 static void *make_plain(
-	const struct rp_broker *b, struct rp_message *m, uint8_t buffer[RP_FIELDS_BYTES_MAX])
+	const struct rp_broker *b, struct rp_message *m, uint8_t scratch[RP_FIELDS_BYTES_MAX])
 {
 	const struct rp_message original = *m;
 	struct rp_fields fields;
@@ -201,8 +201,8 @@ static void *make_plain(
 	if (!(m->flags & RP_MESSAGE_ENCODED) && m->value.length > b->message_bytes)
 		m->value = original.value;
 	fields.job_id = fields.attributes.delay_ms = 0;
-	m->flags = rp_fields_write(buffer, &fields);
-	m->fields = (struct rp_span){buffer, rp_fields_size(&fields)};
+	m->flags = rp_fields_write(scratch, &fields);
+	m->fields = (struct rp_span){scratch, rp_fields_size(&fields)};
 	return block;
 }
 

@@ -18,7 +18,7 @@ struct policy_set {
 	struct engine_rules *rules; /**< NULL lets every key reach every node. */
 	uint32_t unconfirmed;	    /**< Shards that have not sent POLICIES_APPLIED for this set. */
 	uint32_t count;
-	char *texts; /**< One buffer for the strings of all items. */
+	char *texts; /**< One allocation for the strings of all items. */
 	struct rp_queue_policy items[];
 };
 

@@ -200,7 +200,7 @@ struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at);
 void conf_path(struct conf_at at, char *text, size_t size);
 
 /** Returns the length of the array rp_conf_memory.origins. */
-unsigned conf_slots_count(void);
+unsigned conf_origins_count(void);
 
 /** Returns the address of the field that holds the number of items in a list. */
 unsigned *conf_list_count(struct rp_conf *conf, const struct conf_entry *list);

@@ -18,7 +18,7 @@ struct rp_conf_memory *conf_memory_new(void)
 
 	if (!m)
 		return NULL;
-	m->origins = calloc(conf_slots_count(), sizeof(*m->origins));
+	m->origins = calloc(conf_origins_count(), sizeof(*m->origins));
 	if (!m->origins) {
 		free(m);
 		return NULL;
@@ -96,38 +96,38 @@ struct conf_at conf_at_item(
 }
 
 /*
- * Returns the number of origin slots of a list. The array of origins has one slot for each entry of
- * conf_entries, followed by the slots of each list.
+ * Returns the number of origins of a list. The array of origins has one element for each entry of
+ * conf_entries, followed by the origins of each list.
  */
-static unsigned list_slots(const struct conf_entry *list)
+static unsigned list_origins(const struct conf_entry *list)
 {
 	return list->bound * conf_item_entries_count;
 }
 
-unsigned conf_slots_count(void)
+unsigned conf_origins_count(void)
 {
 	unsigned n = conf_entries_count;
 
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		if (conf_entries[i].kind == CONF_LIST)
-			n += list_slots(&conf_entries[i]);
+			n += list_origins(&conf_entries[i]);
 	}
 	return n;
 }
 
 struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at)
 {
-	unsigned slot = conf_entries_count;
+	unsigned index = conf_entries_count;
 
 	if (!at.list)
 		return &conf->memory->origins[at.entry - conf_entries];
 	for (const struct conf_entry *e = conf_entries; e < at.list; e++) {
 		if (e->kind == CONF_LIST)
-			slot += list_slots(e);
+			index += list_origins(e);
 	}
 	RP_ASSERT(at.index < at.list->bound);
-	slot += at.index * conf_item_entries_count + (unsigned)(at.entry - conf_item_entries);
-	return &conf->memory->origins[slot];
+	index += at.index * conf_item_entries_count + (unsigned)(at.entry - conf_item_entries);
+	return &conf->memory->origins[index];
 }
 
 void conf_path(struct conf_at at, char *text, size_t size)

@@ -25,9 +25,9 @@ uint64_t node_stack_shards(const struct rp_conf *conf, uint32_t shards)
 	if (conf->ports_count == 0 || (k == 1 && !hardware))
 		return mask;
 	for (uint32_t j = 0; j < k; j++)
-		for (uint32_t slot = 0; slot < shards; slot++)
+		for (uint32_t rank = 0; rank < shards; rank++)
 			mask |= 1ull << rp_link_place(
-					slot, j, k, shards, all, conf->links.skip_shard_zero);
+					rank, j, k, shards, all, conf->links.skip_shard_zero);
 	return mask;
 }
 

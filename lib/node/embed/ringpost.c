@@ -497,20 +497,20 @@ bool rp_ringpost_get(
 	return rp->last_get != NULL;
 }
 
-/* Returns the end of the etcd key range that covers a prefix. The caller frees *buffer. */
-static struct rp_span prefix_end(struct rp_ringpost_bytes prefix, uint8_t **buffer)
+/* Returns the end of the etcd key range that covers a prefix. The caller frees *storage. */
+static struct rp_span prefix_end(struct rp_ringpost_bytes prefix, uint8_t **storage)
 {
 	size_t n = prefix.length;
 
-	*buffer = rp_zalloc(n + 1);
+	*storage = rp_zalloc(n + 1);
 	if (n > 0)
-		memcpy(*buffer, prefix.data, n);
-	while (n > 0 && (*buffer)[n - 1] == 0xff)
+		memcpy(*storage, prefix.data, n);
+	while (n > 0 && (*storage)[n - 1] == 0xff)
 		n--;
 	if (n == 0)
 		return (struct rp_span){(const uint8_t *)"", 1};
-	(*buffer)[n - 1]++;
-	return (struct rp_span){*buffer, n};
+	(*storage)[n - 1]++;
+	return (struct rp_span){*storage, n};
 }
 
 /* Returns the start of that range. Keys cannot be empty, so the smallest key is one zero byte. */
@@ -536,12 +536,12 @@ ssize_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes pref
 	bool (*fn)(void *ctx, const struct rp_ringpost_kv *kv), void *ctx)
 {
 	struct prefix_call call = {fn, ctx};
-	uint8_t *buffer;
-	struct rp_span end = prefix_end(prefix, &buffer);
+	uint8_t *storage;
+	struct rp_span end = prefix_end(prefix, &storage);
 	ssize_t n = rp_local_client_range(
 		rp_control_client(rp->ctl), prefix_start(prefix), end, 0, on_prefix, &call);
 
-	free(buffer);
+	free(storage);
 	return n;
 }
 
@@ -571,14 +571,14 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 	static const struct rp_local_client_watch_ops ops = {
 		.event = on_watch_event, .end = on_watch_end};
 	struct rp_ringpost_watch *w = rp_zalloc(sizeof(*w));
-	uint8_t *buffer = NULL;
-	struct rp_span last = exact ? (struct rp_span){0} : prefix_end(prefix, &buffer);
+	uint8_t *storage = NULL;
+	struct rp_span last = exact ? (struct rp_span){0} : prefix_end(prefix, &storage);
 
 	*w = (struct rp_ringpost_watch){.event = event, .end = end, .ctx = ctx};
 	rp_list_push_back(&rp->watches, &w->node);
 	w->watch = rp_local_client_watch(
 		rp_control_client(rp->ctl), prefix_start(prefix), last, start_revision, &ops, w);
-	free(buffer);
+	free(storage);
 	if (w->watch)
 		return w;
 	rp_ringpost_unwatch(w);

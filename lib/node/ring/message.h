@@ -198,7 +198,7 @@ struct rp_ring_set_limits {
 
 /**
  * The contents of the mbuf of SET_SECRETS: the secrets that authenticate links. A length of 0 means
- * that the secret is not set. The receiver wipes the buffer.
+ * that the secret is not set. The receiver wipes the mbuf.
  */
 struct rp_ring_secrets {
 	uint16_t length, previous_length;
@@ -212,10 +212,10 @@ struct rp_ring_set_tls {
 
 /* ---- Control thread to shard: administration ---- */
 
-/** SNAPSHOT asks for the shard's statistics. The shard borrows `buffer` until COMMAND_DONE. */
+/** SNAPSHOT asks for the shard's statistics. The shard borrows `out` until COMMAND_DONE. */
 struct rp_ring_snapshot {
 	uint64_t token;
-	struct rp_engine_snapshot *buffer;
+	struct rp_engine_snapshot *out;
 };
 
 /** IMPAIR injects faults on a port. The shard borrows `spec` until COMMAND_DONE. */

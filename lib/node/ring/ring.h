@@ -44,7 +44,7 @@
  * Rings between shards have no classes. A message that finds the ring full waits in the sender's
  * backlog. When the backlog is full too, the send fails with -ENOBUFS.
  *
- * Outgoing frames have a lower limit, RP_RING_PACKETS_OUT_MAX, because their buffers come from
+ * Outgoing frames have a lower limit, RP_RING_PACKETS_OUT_MAX, because their mbufs come from
  * pools that all shards share. A receiver that does not run therefore cannot empty those pools.
  *
  * Helper threads

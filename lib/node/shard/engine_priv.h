@@ -66,9 +66,9 @@ struct rp_engine {
 	const struct engine_rules *rules;
 	struct rp_hmap peers;
 	struct rp_hmap_node *peer_chains[1u << ENGINE_PEER_BITS];
-	struct engine_peer peer_slots[RP_PEERS_MAX];
+	struct engine_peer peer_entries[RP_PEERS_MAX];
 	/**
-	 * Each peer's RSS table, indexed like `peer_slots`. NULL if this shard has no TCP stacks.
+	 * Each peer's RSS table, indexed like `peer_entries`. NULL if this shard has no TCP stacks.
 	 */
 	struct rp_place *peer_places;
 	uint32_t peer_count;

@@ -103,7 +103,7 @@ static void on_snapshot(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	struct rp_ring_msg done = {
 		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->snapshot.token};
 
-	rp_engine_snapshot(e, m->snapshot.buffer, now_ns);
+	rp_engine_snapshot(e, m->snapshot.out, now_ns);
 	engine_send(e, ENGINE_THREAD_CONTROL, &done);
 }
 

@@ -68,7 +68,7 @@ static void find_paths(struct pairing *p)
 static void place_peer(struct rp_engine *e, const struct rp_ring_set_peer *peer)
 {
 	struct engine_peer *p = engine_peer_get(e, peer->node);
-	struct rp_place *place = p && e->peer_places ? &e->peer_places[p - e->peer_slots] : NULL;
+	struct rp_place *place = p && e->peer_places ? &e->peer_places[p - e->peer_entries] : NULL;
 
 	if (!place || peer->table_size == 0 || peer->owners == 0 ||
 		rp_place_init_spread(place, peer->rss_key, peer->table_size, peer->owners) != 0)

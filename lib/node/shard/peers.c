@@ -11,13 +11,13 @@
 #include <node/shard/engine_priv.h>
 
 /*
- * Takes over the slot of a peer without a path, or returns NULL. Node ids accumulate through
+ * Takes over the entry of a peer without a path, or returns NULL. Node ids accumulate through
  * reloads and through restarts of nodes without a fixed id, so the table would otherwise fill up.
  */
-static struct engine_peer *reuse_unreachable_slot(struct rp_engine *e)
+static struct engine_peer *reuse_unreachable_entry(struct rp_engine *e)
 {
 	for (uint32_t i = 0; i < e->peer_count; i++) {
-		struct engine_peer *p = &e->peer_slots[i];
+		struct engine_peer *p = &e->peer_entries[i];
 
 		if (p->bundle != 0 || p->moving || p->unary)
 			continue;
@@ -35,9 +35,9 @@ struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node)
 	if (n)
 		return RP_CONTAINER_OF(n, struct engine_peer, by_node);
 	if (e->peer_count < RP_PEERS_MAX)
-		p = &e->peer_slots[e->peer_count++];
+		p = &e->peer_entries[e->peer_count++];
 	else
-		p = reuse_unreachable_slot(e);
+		p = reuse_unreachable_entry(e);
 	if (!p)
 		return NULL;
 	*p = (struct engine_peer){0};
@@ -98,5 +98,5 @@ void engine_streams_set_limits(
 	rp_streams_raise_limit(e->streams, engine_peer_buffer_bytes(value_bytes_max));
 	e->fallback_disabled = !fallback_enabled;
 	for (uint32_t i = 0; i < e->peer_count; i++)
-		update_path(e, &e->peer_slots[i], now_ns);
+		update_path(e, &e->peer_entries[i], now_ns);
 }

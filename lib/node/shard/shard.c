@@ -275,7 +275,7 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 			continue;
 		}
 		if (m[i].type == RP_RING_MSG_SNAPSHOT)
-			fill_snapshot(s, m[i].snapshot.buffer);
+			fill_snapshot(s, m[i].snapshot.out);
 		if (m[i].type == RP_RING_MSG_SET_LIMITS)
 			s->idle_spin_ns = m[i].set_limits.idle_spin_ns;
 		rp_engine_on_message(s->engine,

@@ -109,7 +109,7 @@ static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
 
 	s->link_count = s->line_count = 0;
 	for (uint32_t i = 0; s->links_known && i < e->peer_count; i++) {
-		const struct engine_peer *p = &e->peer_slots[i];
+		const struct engine_peer *p = &e->peer_entries[i];
 		struct rp_engine_peer_view *v = &s->links_known[s->link_count];
 
 		v->node = p->by_node.key;

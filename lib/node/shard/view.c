@@ -98,12 +98,12 @@ static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, struct rp
 
 static void streams_fill(struct rp_engine *e, struct rp_engine_view *v)
 {
-	uint64_t slots = rp_streams_slots(e->streams), at = v->cursor;
+	uint64_t end = rp_streams_index_end(e->streams), at = v->cursor;
 
-	for (; at < slots && v->row_count < RP_ENGINE_VIEW_ROWS; at++)
+	for (; at < end && v->row_count < RP_ENGINE_VIEW_ROWS; at++)
 		v->row_count +=
 			rp_streams_at(e->streams, (uint32_t)at, &v->rows[v->row_count].stream);
-	v->next = at < slots ? at : 0;
+	v->next = at < end ? at : 0;
 }
 
 void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)

@@ -58,7 +58,7 @@
 #define GRACE_NS (5 * RP_NS_PER_S)
 
 struct echo {
-	struct rp_conn *conn;  /* NULL: the lcore is free */
+	struct rp_conn *conn;  /* NULL: the entry is free */
 	struct rte_mbuf *held; /* Received data that send() has not accepted yet. */
 	bool fin;
 };

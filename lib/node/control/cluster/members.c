@@ -35,7 +35,8 @@ struct control_members {
 	struct control_member strings[RP_PEERS_MAX + 1];
 	struct rp_api_member list[RP_PEERS_MAX + 1];
 	/**
-	 * By peer slot, the id that an updated member keeps until it responds at its new URL, or 0.
+	 * By peer id, the member id that an updated member keeps until it responds at its new URL,
+	 * or 0.
 	 */
 	uint64_t ids[RP_PEERS_MAX];
 	char own_url[300]; /**< the peer URL that MemberUpdate gave this node, or "" */
@@ -73,7 +74,7 @@ static bool same_endpoint(const char *a, const char *b)
 
 /*
  * Checks a node that announces itself at `url`. Returns 0 for a new node, 1 for a member (whose
- * slot is stored in *peer), or -EPERM for a member that an operator has removed.
+ * peer id is stored in *peer), or -EPERM for a member that an operator has removed.
  */
 static int announcement_check(struct control_members *m, const char *url, rp_repl_peer_id *peer)
 {
@@ -95,15 +96,15 @@ static int announcement_check(struct control_members *m, const char *url, rp_rep
 /* Records that an operator has removed the member at `url`, or has added that member again. */
 static void set_removed(struct control_members *m, const char *url, bool removed)
 {
-	char *slot;
+	char *entry;
 
 	for (uint32_t i = 0; i < CONTROL_REMOVED_MAX; i++)
 		if (m->removed[i][0] && same_endpoint(m->removed[i], url))
 			m->removed[i][0] = '\0';
 	if (!removed)
 		return;
-	slot = m->removed[m->removed_next++ % CONTROL_REMOVED_MAX];
-	snprintf(slot, sizeof(m->removed[0]), "%s", url);
+	entry = m->removed[m->removed_next++ % CONTROL_REMOVED_MAX];
+	snprintf(entry, sizeof(m->removed[0]), "%s", url);
 }
 
 /* ---- the Cluster service ---- */
@@ -122,7 +123,8 @@ static uint64_t member_id(
 	return rp_queue_hash(peer_url, strlen(peer_url));
 }
 
-/* Fills entry i of the member list. `peer` is the member's slot, or RP_PEERS_MAX for this node. */
+/* Fills entry i of the member list. `peer` is the member's peer id, or RP_PEERS_MAX for this node.
+ */
 static void member_fill(
 	struct control_members *m, uint32_t i, uint32_t peer, uint64_t node, const char *peer_url)
 {
@@ -242,7 +244,7 @@ int control_members_add(struct control_members *m, const char *const *peer_urls,
 	return 0;
 }
 
-/* Returns the slot of the peer with a given member id, or RP_REPL_NO_PEER. */
+/* Returns the peer id for a given member id, or RP_REPL_NO_PEER. */
 static rp_repl_peer_id peer_of_member(struct control_members *m, uint64_t id)
 {
 	struct rp_repl *repl = rp_broker_repl(control_broker(m->host));
@@ -375,7 +377,7 @@ static void members_reload(void *ctx, const struct rp_conf *next)
 	peer_url_t *new = configured_urls(m, next, &new_count);
 	rp_repl_peer_id id;
 
-	/* Remove peers first, so that their slots are free for the new peers. */
+	/* Remove peers first, so that their entries are free for the new peers. */
 	for (unsigned i = 0; i < old_count; i++)
 		if (!url_among(old[i], new, new_count))
 			remove_url(m, old[i]);

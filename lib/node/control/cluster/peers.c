@@ -163,10 +163,10 @@ static void peer_rejected(struct control_peer *p, const char *why)
 static struct control_peer *find_connected(struct control_peers *peers, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (peers->slots[i] && peers->slots[i]->node == node &&
-			peers->slots[i]->state == CONTROL_PEER_CONNECTED &&
-			peers->slots[i]->channel)
-			return peers->slots[i];
+		if (peers->by_id[i] && peers->by_id[i]->node == node &&
+			peers->by_id[i]->state == CONTROL_PEER_CONNECTED &&
+			peers->by_id[i]->channel)
+			return peers->by_id[i];
 	return NULL;
 }
 
@@ -439,7 +439,7 @@ static void on_peer_task(void *ctx)
 	struct control_peers *peers = ctx;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_peer *p = peers->slots[i];
+		struct control_peer *p = peers->by_id[i];
 
 		if (!p)
 			continue;
@@ -461,16 +461,16 @@ static void on_peer_task(void *ctx)
 
 void control_peer_dial(struct control_peers *peers, rp_repl_peer_id peer, const char *address)
 {
-	struct control_peer *p = peers->slots[peer];
+	struct control_peer *p = peers->by_id[peer];
 
 	if (!p) {
 		p = calloc(1, sizeof(*p));
 		RP_ASSERT(p != NULL);
 		p->owner = peers;
 		p->id = peer;
-		peers->slots[peer] = p;
+		peers->by_id[peer] = p;
 	}
-	/* The slot may have belonged to another peer. */
+	/* The id may have belonged to another peer. */
 	if (strcmp(p->address, address) != 0) {
 		p->dial_result = CONTROL_DIAL_UNREACHABLE;
 		p->dial_error[0] = '\0';
@@ -483,7 +483,7 @@ void control_peer_dial(struct control_peers *peers, rp_repl_peer_id peer, const 
 
 void control_peer_hangup(struct control_peers *peers, rp_repl_peer_id peer)
 {
-	struct control_peer *p = peers->slots[peer];
+	struct control_peer *p = peers->by_id[peer];
 
 	if (!p)
 		return;
@@ -538,14 +538,14 @@ static int start_call(struct control_peer *p, const char *path, struct rp_span b
 int control_peer_call(struct control_peers *peers, rp_repl_peer_id peer, enum rp_repl_kind kind,
 	struct rp_span bytes, uint64_t token)
 {
-	return start_call(peers->slots[peer],
+	return start_call(peers->by_id[peer],
 		kind == RP_REPL_APPLY ? RP_PEER_PATH_APPLY : RP_PEER_PATH_SYNC, bytes, token,
 		false);
 }
 
 uint64_t control_peer_progress_ns(struct control_peers *peers, rp_repl_peer_id peer)
 {
-	const struct control_peer *p = peers->slots[peer];
+	const struct control_peer *p = peers->by_id[peer];
 
 	return p && p->channel ? rp_grpc_channel_progress_ns(p->channel) : 0;
 }
@@ -620,7 +620,7 @@ void control_peer_await_definitions(struct control_peers *peers, rp_repl_peer_id
 	int64_t revision, uint64_t timeout_ns, void (*done)(void *ctx, enum rp_grpc_code code),
 	void *done_ctx)
 {
-	struct control_peer *p = peers->slots[peer];
+	struct control_peer *p = peers->by_id[peer];
 	struct definitions_call *call = malloc(sizeof(*call));
 	size_t length;
 	void *message = rp_peer_encode_definitions_request(revision, &length);
@@ -654,7 +654,7 @@ int control_peer_fallback_call(
 bool control_peer_get(
 	const struct control_peers *peers, rp_repl_peer_id peer, struct control_peer_info *info)
 {
-	const struct control_peer *p = peers->slots[peer];
+	const struct control_peer *p = peers->by_id[peer];
 
 	if (p)
 		*info = (struct control_peer_info){p->id, p->node, p->address,
@@ -665,15 +665,15 @@ bool control_peer_get(
 void control_peers_set_tls(struct control_peers *peers, struct rp_tls_config *tls)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (peers->slots[i] && peers->slots[i]->channel)
-			rp_grpc_channel_set_tls(peers->slots[i]->channel, tls);
+		if (peers->by_id[i] && peers->by_id[i]->channel)
+			rp_grpc_channel_set_tls(peers->by_id[i]->channel, tls);
 }
 
 void control_peers_restart(struct control_peers *peers)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (peers->slots[i])
-			peer_failed(peers->slots[i], "a restart was requested");
+		if (peers->by_id[i])
+			peer_failed(peers->by_id[i], "a restart was requested");
 }
 
 static int peers_init(void *ctx, struct control_error *error)
@@ -691,7 +691,7 @@ static void peers_fini(void *ctx)
 
 	rp_loop_task_cancel(&peers->task);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_peer *p = peers->slots[i];
+		struct control_peer *p = peers->by_id[i];
 
 		if (!p)
 			continue;
@@ -699,7 +699,7 @@ static void peers_fini(void *ctx)
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
 		free(p);
-		peers->slots[i] = NULL;
+		peers->by_id[i] = NULL;
 	}
 }
 

@@ -49,7 +49,7 @@ struct control_peers *control_peers_create(struct control_env *env,
 	struct control_proofs *proofs, struct control_members *members,
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out), void *raft_ctx);
 
-/** Schedules a dial of `address` for a peer slot; a callback of the broker. */
+/** Schedules a dial of `address` for a peer id; a callback of the broker. */
 void control_peer_dial(struct control_peers *peers, rp_repl_peer_id peer, const char *address);
 
 /** Schedules the closing of a peer's connection; a callback of the broker. */
@@ -98,7 +98,7 @@ void control_peers_restart(struct control_peers *peers);
 /** Adds the configured peers at startup, and closes the connections at shutdown. */
 extern const struct control_component control_peers_component;
 
-/** Describes the peer in a slot. Returns false if the node has never dialed that slot. */
+/** Describes the peer with an id. Returns false if the node has never dialed that id. */
 bool control_peer_get(
 	const struct control_peers *peers, rp_repl_peer_id peer, struct control_peer_info *info);
 

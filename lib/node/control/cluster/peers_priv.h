@@ -15,7 +15,7 @@ enum control_peer_state {
 	CONTROL_PEER_CONNECTED,
 };
 
-/** The connection to one peer. `id` is the peer's slot in the broker's replication module. */
+/** The connection to one peer. `id` is the peer's id in the broker's replication module. */
 struct control_peer {
 	struct control_peers *owner;
 	rp_repl_peer_id id;
@@ -47,7 +47,7 @@ struct control_peers {
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
 	void *raft_ctx;
 
-	struct control_peer *slots[RP_PEERS_MAX]; /**< by peer id; NULL until the first dial */
+	struct control_peer *by_id[RP_PEERS_MAX]; /**< NULL until the first dial */
 	struct rp_loop_task task;		  /**< carries out want_dial and want_hangup */
 };
 

@@ -103,8 +103,8 @@ bool control_peers_update_zones(struct control_peers *peers, const struct rp_con
 	bool changed = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (peers->slots[i])
-			changed |= control_zone_update(peers->slots[i], conf);
+		if (peers->by_id[i])
+			changed |= control_zone_update(peers->by_id[i], conf);
 	return changed;
 }
 
@@ -114,7 +114,7 @@ bool control_peers_update_zones(struct control_peers *peers, const struct rp_con
 bool control_peers_same_zone(const struct control_peers *peers, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (peers->slots[i] && peers->slots[i]->node == node)
-			return peers->slots[i]->in_zone;
+		if (peers->by_id[i] && peers->by_id[i]->node == node)
+			return peers->by_id[i]->in_zone;
 	return false;
 }

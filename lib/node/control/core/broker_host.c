@@ -210,7 +210,7 @@ static void broker_fini(void *ctx)
 	struct control_broker_host *host = ctx;
 	struct rp_ring_msg m;
 
-	/* Messages that remain in the rings still own buffers. */
+	/* Messages that remain in the rings still own memory. */
 	while (rp_ring_recv_any(host->env->end, &m, NULL, 1) == 1)
 		rp_ring_msg_free(&m);
 	rp_broker_destroy(host->broker);

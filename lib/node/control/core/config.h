@@ -75,10 +75,10 @@ struct rp_control_config {
 	struct rp_shard *const *shards;
 	/** the shards' clock, which the control thread keeps up to date */
 	struct rp_clock *clock;
-	struct rte_mempool *pool;	/**< message buffers */
-	struct rte_mempool *frame_pool; /**< frame buffers; used only for metrics */
+	struct rte_mempool *pool;	/**< mbufs for ring messages */
+	struct rte_mempool *frame_pool; /**< mbufs for frames; used only for metrics */
 	struct rte_mempool *tap_pool;	/**< blocks of captured packets; NULL without ports */
-	struct rte_mempool *nats_pool;	/**< send buffers for NATS clients on a port, or NULL */
+	struct rte_mempool *nats_pool;	/**< mbufs for NATS clients on a port, or NULL */
 	struct rp_port *const *ports;
 	uint32_t port_count;
 	uint64_t port_shards; /**< bit mask of the shards that poll a port */

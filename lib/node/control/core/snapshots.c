@@ -16,12 +16,12 @@ static void on_snapshot(void *ctx)
 	rp_snapshots_shard_done(ctx);
 }
 
-static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
+static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *out)
 {
 	struct control_snapshots *s = ctx;
 
 	control_kick(s->host);
-	return rp_broker_snapshot(control_broker(s->host), shard, buffer, on_snapshot, &s->rounds);
+	return rp_broker_snapshot(control_broker(s->host), shard, out, on_snapshot, &s->rounds);
 }
 
 struct rp_snapshots *control_snapshots_get(struct control_snapshots *s)

@@ -17,5 +17,5 @@ struct control_snapshots *control_snapshots_create(
 /** Returns the snapshots. The address is valid at once, and the contents after the start. */
 struct rp_snapshots *control_snapshots_get(struct control_snapshots *s);
 
-/** Allocates and frees the buffers of the snapshots. */
+/** Allocates and frees the snapshots. */
 extern const struct control_component control_snapshots_component;

@@ -103,11 +103,11 @@ static void on_snapshot(void *arg)
 
 static void exit_waiter_add(struct control_drain *d, int fd)
 {
-	int *slot = &d->exit_waiters[d->exit_waiter_count % CONTROL_EXIT_WAITERS_MAX];
+	int *waiter = &d->exit_waiters[d->exit_waiter_count % CONTROL_EXIT_WAITERS_MAX];
 
 	if (d->exit_waiter_count++ >= CONTROL_EXIT_WAITERS_MAX)
-		close(*slot);
-	*slot = fd;
+		close(*waiter);
+	*waiter = fd;
 	d->exit_waiter_unaware = true;
 }
 

@@ -40,7 +40,7 @@ enum fault_state {
 struct fault {
 	struct rp_list link;
 	enum control_condition_kind kind;
-	uint32_t object; /**< the index of a port or an address, a peer's slot, or 0 for the node */
+	uint32_t object; /**< the index of a port or an address, a peer's id, or 0 for the node */
 	enum fault_state state;
 	bool seen; /**< the current check has found the fault */
 	uint64_t since_ns;

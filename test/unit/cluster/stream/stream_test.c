@@ -332,7 +332,7 @@ static void nodes_with_different_shards_agree_on_intervals(void **state)
 	start(2, 3, 4, LINK);
 	exchange(64);
 	/* The first half has boundaries at a quarter and at a third of the hashes. */
-	for (uint32_t i = 0; i < rp_streams_slots(nodes[0].shards[0].streams); i++)
+	for (uint32_t i = 0; i < rp_streams_index_end(nodes[0].shards[0].streams); i++)
 		count += rp_streams_at(nodes[0].shards[0].streams, i, &info) && info.open;
 	assert_int_equal(count, 3);
 	assert_int_equal(info.first_hash, 0x55555556);

@@ -111,7 +111,7 @@ static inline void lan_snapshot(void)
 	static struct rp_engine_peer_view peers[RP_PEERS_MAX];
 	static struct rp_engine_line_view lines[RP_PEERS_MAX];
 	struct rp_engine_snapshot *s = &lan.snapshot;
-	struct rp_ring_msg m = {.type = RP_RING_MSG_SNAPSHOT, .snapshot.buffer = s};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SNAPSHOT, .snapshot.out = s};
 	const char *fault = rp_tcp_check(rp_engine_tcp(lan.shard, 0));
 	uint32_t open = 0, users = 0;
 

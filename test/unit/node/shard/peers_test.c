@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the choice of a peer's path, and the reuse of the slots of nodes that have left. */
+/* Tests the choice of a peer's path, and the reuse of the entries of nodes that have left. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -46,7 +46,7 @@ static void set_node(struct rp_engine *e, uint64_t node, enum rp_node_state stat
 	rp_engine_on_message(e, RP_ENGINE_CONTROL, &m, 1000);
 }
 
-static void slots_of_removed_peers_are_reused(void **state)
+static void entries_of_removed_peers_are_reused(void **state)
 {
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
@@ -99,7 +99,7 @@ static void the_fallback_can_be_turned_off(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(slots_of_removed_peers_are_reused),
+		cmocka_unit_test(entries_of_removed_peers_are_reused),
 		cmocka_unit_test(the_fallback_can_be_turned_off),
 	};
 
