@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
+#include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/glob.h>
 #include <catalog/catalog.h>
@@ -318,6 +320,10 @@ bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span 
 	const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS];
 	int order;
 
+	for (uint32_t i = 0; i < c->policy_count; i++) {
+		if (rp_span_is(queue, c->policies[i].dead_letter))
+			return true;
+	}
 	while (n && (order = compare_spans(queue, rp_span_of(n->definition->policy.dead_letter))))
 		n = n->children[order > 0];
 	return n != NULL;
@@ -338,6 +344,88 @@ const struct rp_definition *rp_catalog_next_source(
 		n = n->children[!follows];
 	}
 	return next;
+}
+
+/* ---- Policies ---- */
+
+/* The memory of rp_catalog.policies, which a catalog shares with its snapshots. */
+struct policy_block {
+	uint32_t references;
+	struct rp_arena strings;
+	struct rp_queue_policy items[];
+};
+
+static struct policy_block *policy_block_of(const struct rp_catalog *c)
+{
+	return RP_CONTAINER_OF((void *)c->policies, struct policy_block, items);
+}
+
+static void policies_release(struct rp_catalog *c)
+{
+	struct policy_block *block;
+
+	if (!c->policies)
+		return;
+	block = policy_block_of(c);
+	c->policies = NULL;
+	c->policy_count = 0;
+	block->references--;
+	if (block->references > 0)
+		return;
+	rp_arena_free(&block->strings);
+	free(block);
+}
+
+static const char *keep_string(struct policy_block *block, const char *text)
+{
+	char *copy = rp_arena_alloc(&block->strings, strlen(text) + 1);
+
+	return strcpy(copy, text);
+}
+
+static struct policy_block *policy_block_new(const struct rp_queue_policy *policies, uint32_t count)
+{
+	struct policy_block *block = rp_zalloc(sizeof(*block) + count * sizeof(policies[0]));
+
+	block->references = 1;
+	for (uint32_t i = 0; i < count; i++) {
+		struct rp_queue_policy *copy = &block->items[i];
+
+		*copy = policies[i];
+		copy->match = keep_string(block, copy->match);
+		for (unsigned field = 0; field < RP_FIELD_COUNT; field++) {
+			const struct rp_queue_field *f = &rp_queue_fields[field];
+			const char *queue;
+
+			if (f->kind != RP_FIELD_QUEUE)
+				continue;
+			queue = keep_string(block, rp_queue_field_queue(f, copy));
+			rp_queue_field_set_queue(f, copy, queue);
+		}
+	}
+	return block;
+}
+
+void rp_catalog_set_policies(
+	struct rp_catalog *c, const struct rp_queue_policy *policies, uint32_t count)
+{
+	if (count == 0 && c->policy_count == 0)
+		return;
+	policies_release(c);
+	if (count > 0) {
+		c->policies = policy_block_new(policies, count)->items;
+		c->policy_count = count;
+	}
+	c->version++;
+}
+
+const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue)
+{
+	for (uint32_t i = 0; i < c->policy_count; i++) {
+		if (rp_glob_match(c->policies[i].match, queue.data, queue.length))
+			return &c->policies[i];
+	}
+	return NULL;
 }
 
 /* ---- Changes ---- */
@@ -426,6 +514,8 @@ struct rp_catalog rp_catalog_copy(struct rp_catalog *c)
 
 	for (unsigned i = 0; i < RP_CATALOG_INDEXES; i++)
 		node_ref(c->roots[i]);
+	if (c->policies)
+		policy_block_of(c)->references++;
 	copy.changed = NULL;
 	copy.changed_count = 0;
 	return copy;
@@ -446,6 +536,7 @@ void rp_catalog_fini(struct rp_catalog *c)
 	for (uint32_t i = 0; i < c->changed_count; i++)
 		rp_definition_unref(c->changed[i]);
 	free(c->changed);
+	policies_release(c);
 	*c = (struct rp_catalog){.hash_key = c->hash_key};
 }
 
@@ -485,24 +576,24 @@ static void merge_patterns(
 	}
 }
 
-void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy *configured,
-	struct rp_span queue, struct rp_catalog_settings *out)
+void rp_catalog_resolve(
+	const struct rp_catalog *c, struct rp_span queue, struct rp_catalog_settings *out)
 {
-	const struct rp_definition *own = c ? rp_catalog_find(c, queue) : NULL;
+	const struct rp_definition *own = rp_catalog_find(c, queue);
+	const struct rp_queue_policy *configured = rp_catalog_policy(c, queue);
 
-	*out = (struct rp_catalog_settings){0};
+	*out = (struct rp_catalog_settings){.configured = configured};
 	if (own && own->key.kind == RP_DEFINITION_QUEUE) {
 		merge(out, own, &own->policy);
 		out->policy.is_stream = own->subjects != NULL;
 		out->policy.is_being_removed = own->policy.is_being_removed;
 	}
-	if (c)
-		merge_patterns(out, c->roots[RP_CATALOG_PATTERNS], queue);
+	merge_patterns(out, c->roots[RP_CATALOG_PATTERNS], queue);
 	if (configured && out->is_defined)
 		merge(out, NULL, configured);
 	else if (configured)
 		out->policy = *configured;
-	out->policy.quota = c ? rp_catalog_quota(c, queue) : NULL;
+	out->policy.quota = rp_catalog_quota(c, queue);
 	out->is_defined |= out->policy.quota != NULL;
 	/* A pattern can match its own dead-letter queue, whose messages would circulate for ever.
 	 */

@@ -3,6 +3,8 @@
 
 /*
  * The definitions of all queues, and the rule that merges them into the settings of one queue.
+ * Below the definitions, a catalog has the policies of the node's configuration as its lowest
+ * layer.
  *
  * The control thread changes one catalog as the key-value store changes, and gives snapshots of
  * that catalog to the shards. A snapshot shares its memory with the catalog and never changes, so
@@ -42,6 +44,9 @@ struct rp_catalog {
 	struct rp_hash_key hash_key; /**< Random. Keeps the indexes balanced, whatever the names. */
 	struct catalog_node *roots[RP_CATALOG_INDEXES];
 	uint32_t counts[RP_CATALOG_INDEXES];
+	/** The first policy that matches a queue applies. The address changes with the contents. */
+	const struct rp_queue_policy *policies;
+	uint32_t policy_count;
 	uint64_t version; /**< The number of changes. */
 	uint64_t
 		stream_version; /**< The last change of RP_CATALOG_STREAMS, or the last deletion. */
@@ -59,7 +64,14 @@ void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d);
 /** Deletes the definition with this rp_definition_key.path, if there is one. */
 void rp_catalog_delete(struct rp_catalog *c, struct rp_span path);
 
-/** Returns a catalog with the same definitions and no changes. Release it with rp_catalog_fini().
+/** Replaces the policies with copies of `count` policies and of their strings. */
+void rp_catalog_set_policies(
+	struct rp_catalog *c, const struct rp_queue_policy *policies, uint32_t count);
+
+/** Returns the policy that applies to a queue, or NULL. */
+const struct rp_queue_policy *rp_catalog_policy(const struct rp_catalog *c, struct rp_span queue);
+
+/** Returns a catalog with the same contents and no changes. Release it with rp_catalog_fini().
  */
 struct rp_catalog rp_catalog_copy(struct rp_catalog *c);
 
@@ -111,17 +123,19 @@ const char *rp_catalog_next_dead_letter_queue(const struct rp_catalog *c, const 
 /** Returns the quota whose prefix a queue has, or NULL. No quota covers a requester's inbox. */
 const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_span queue);
 
-/** Returns true if a definition or a pattern names this queue as its dead_letter. */
+/** Returns true if a definition, a pattern or a policy names this queue as its dead_letter. */
 bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span queue);
 
 /** Returns the first definition or pattern after `path` whose dead_letter is `queue`, or NULL. */
 const struct rp_definition *rp_catalog_next_source(
 	const struct rp_catalog *c, struct rp_span queue, struct rp_span path);
 
-/** The settings of one queue, and their origins. The pointers borrow from the sources. */
+/** The settings of one queue, and their origins. The pointers borrow from the catalog. */
 struct rp_catalog_settings {
 	struct rp_queue_policy policy;
 	bool is_defined; /**< A definition, a pattern or a quota applies to the queue. */
+	/** The policy that matches the queue, or NULL. Unless `is_defined`, it equals `policy`. */
+	const struct rp_queue_policy *configured;
 	/** The definition that supplies each field, or NULL for the configuration or the default.
 	 */
 	const struct rp_definition *sources[RP_FIELD_COUNT];
@@ -130,11 +144,8 @@ struct rp_catalog_settings {
 
 /**
  * Merges the settings of a queue. Each field comes from the first source that sets the field: the
- * queue's definition, the patterns from the longest to the shortest, and then `configured`. For
+ * queue's definition, the patterns from the longest to the shortest, and then the policy. For
  * `durability` and `copies`, the largest value of all sources applies.
- *
- * @param c May be NULL for an empty catalog.
- * @param configured The policy of the node's configuration that matches the queue, or NULL.
  */
-void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy *configured,
-	struct rp_span queue, struct rp_catalog_settings *out);
+void rp_catalog_resolve(
+	const struct rp_catalog *c, struct rp_span queue, struct rp_catalog_settings *out);

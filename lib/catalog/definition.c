@@ -125,7 +125,7 @@ static bool parse_queue(struct rp_definition *d, const struct rp_queue_field *f,
 	struct rp_span name = {
 		(const uint8_t *)json_string_value(value), json_string_length(value)};
 
-	if (!name.data || (name.length && (!rp_queue_name_is_valid(name) || rp_inbox_home(name))))
+	if (!name.data)
 		return rp_definition_fail(error,
 			"%s: expected the name of a queue, as a string of at most %d bytes without a slash",
 			f->name, RP_NAME_BYTES_MAX);
@@ -266,21 +266,15 @@ static bool parse_member(
 		       error, "stream: expected an object with options of a NATS stream");
 }
 
-/* Refuses the values that contradict each other. Another definition may supply the durability. */
-static bool check_combination(const struct rp_queue_policy *p, char *error)
+static bool check_fields(const struct rp_queue_policy *p, char *error)
 {
-	if (p->ttl_ns && p->delay_ns >= p->ttl_ns)
-		return rp_definition_fail(error, "delay_ms: " RP_POLICY_TEXT_DELAY);
-	if (p->envelope == RP_QUEUE_ENVELOPE_NEVER && p->reply_to && p->reply_to[0])
-		return rp_definition_fail(error, "reply_to: " RP_POLICY_TEXT_REPLY_TO);
-	if (p->copies && p->min_copies > p->copies)
-		return rp_definition_fail(error,
-			"min_copies: got %u, expected at most copies, which is %u", p->min_copies,
-			p->copies);
-	return p->durability != RP_QUEUE_REPLICATED || p->copies != 1 ||
-	       rp_definition_fail(error,
-		       "copies: got 1, expected at least 2 for a replicated queue; use the durability "
-		       "\"disk\" on a single node");
+	char cause[RP_FIELD_ERROR_BYTES];
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		if (!rp_queue_field_check(&rp_queue_fields[i], p, cause))
+			return rp_definition_fail(error, "%s: %s", rp_queue_fields[i].name, cause);
+	}
+	return true;
 }
 
 static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, char *error)
@@ -300,7 +294,7 @@ static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, 
 	if (d->key.kind == RP_DEFINITION_GROUP)
 		parse_group(d, json_object_get(object, "config"), &at);
 	json_decref(object);
-	return valid && check_combination(&d->policy, error);
+	return valid && check_fields(&d->policy, error);
 }
 
 /* Returns a bound on the size of the strings that parse_value() copies, with their NULs. */

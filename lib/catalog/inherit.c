@@ -20,7 +20,7 @@
 #define LOOKUP_WORK 8
 
 struct search {
-	const struct rp_setting_sources *from;
+	const struct rp_catalog *catalog;
 	struct rp_queue_policy *storage; /* Receives the strongest values. */
 	int64_t work_left;
 	/* The dead-letter queues between the present queue and the start, which end a cycle. */
@@ -28,55 +28,29 @@ struct search {
 	unsigned chain_length;
 };
 
-static const struct rp_catalog *catalog_of(const struct rp_setting_sources *from)
-{
-	static const struct rp_catalog empty;
-
-	return from->catalog ?: &empty;
-}
-
 static struct rp_span dead_letter_of(const struct rp_queue_policy *p)
 {
 	return rp_span_of(p->dead_letter ?: "");
 }
 
-/* Merges the settings of a queue without inheritance. */
-static void resolve_own(const struct rp_setting_sources *from, struct rp_span queue,
-	struct rp_catalog_settings *out)
+bool rp_settings_may_inherit(const struct rp_catalog *catalog)
 {
-	const struct rp_queue_policy *configured =
-		rp_queue_policy_match(from->policies, from->policy_count, queue);
-
-	rp_catalog_resolve(from->catalog, configured, queue, out);
-}
-
-bool rp_settings_is_dead_letter_queue(const struct rp_setting_sources *from, struct rp_span queue)
-{
-	for (uint32_t i = 0; i < from->policy_count; i++) {
-		if (rp_span_equal(dead_letter_of(&from->policies[i]), queue))
-			return true;
-	}
-	return rp_catalog_is_dead_letter_queue(catalog_of(from), queue);
-}
-
-bool rp_settings_may_inherit(const struct rp_setting_sources *from)
-{
-	const uint32_t *counts = catalog_of(from)->counts;
+	const uint32_t *counts = catalog->counts;
 	bool has_durable = counts[RP_CATALOG_DURABLE] > 0;
 	bool has_dead_letter = counts[RP_CATALOG_DEAD_LETTERS] > 0;
 
-	for (uint32_t i = 0; i < from->policy_count; i++) {
-		has_durable |= from->policies[i].durability != RP_QUEUE_MEMORY;
-		has_dead_letter |= dead_letter_of(&from->policies[i]).length > 0;
+	for (uint32_t i = 0; i < catalog->policy_count; i++) {
+		has_durable |= catalog->policies[i].durability != RP_QUEUE_MEMORY;
+		has_dead_letter |= dead_letter_of(&catalog->policies[i]).length > 0;
 	}
 	return has_durable && has_dead_letter;
 }
 
-struct rp_span rp_settings_dead_letter(const struct rp_setting_sources *from, struct rp_span queue)
+struct rp_span rp_settings_dead_letter(const struct rp_catalog *catalog, struct rp_span queue)
 {
 	struct rp_catalog_settings settings;
 
-	resolve_own(from, queue, &settings);
+	rp_catalog_resolve(catalog, queue, &settings);
 	return dead_letter_of(&settings.policy);
 }
 
@@ -124,9 +98,9 @@ static void raise_storage(struct rp_queue_policy *to, const struct rp_queue_poli
 	to->default_copies |= source->default_copies || source->copies == 0;
 }
 
-static bool sets_durability(const struct rp_setting_sources *from, struct rp_span queue)
+static bool sets_durability(const struct rp_catalog *catalog, struct rp_span queue)
 {
-	const struct rp_definition *own = rp_catalog_find(catalog_of(from), queue);
+	const struct rp_definition *own = rp_catalog_find(catalog, queue);
 
 	return own && own->key.kind == RP_DEFINITION_QUEUE &&
 	       (own->set & 1u << RP_FIELD_durability);
@@ -139,11 +113,11 @@ static void visit_queue(struct search *s, struct rp_span queue, struct rp_span t
 {
 	struct rp_catalog_settings settings;
 
-	s->work_left -= LOOKUP_WORK + catalog_of(s->from)->counts[RP_CATALOG_PATTERNS] +
-			s->from->policy_count;
+	s->work_left -=
+		LOOKUP_WORK + s->catalog->counts[RP_CATALOG_PATTERNS] + s->catalog->policy_count;
 	if (s->work_left < 0)
 		return;
-	resolve_own(s->from, queue, &settings);
+	rp_catalog_resolve(s->catalog, queue, &settings);
 	if (!rp_span_equal(dead_letter_of(&settings.policy), target))
 		return;
 	raise_storage(s->storage, &settings.policy);
@@ -161,7 +135,7 @@ static void visit_if_matching(
 /* Takes the storage of the durable definitions and patterns that share a queue with `pattern`. */
 static void visit_durable_definitions(struct search *s, const char *pattern, struct rp_span target)
 {
-	const struct rp_catalog *catalog = catalog_of(s->from);
+	const struct rp_catalog *catalog = s->catalog;
 	struct rp_span path = {0};
 
 	while (s->work_left >= 0) {
@@ -183,10 +157,10 @@ static void visit_dead_letter_queues(struct search *s, const char *pattern, stru
 {
 	const char *queue = "";
 
-	for (uint32_t i = 0; i < s->from->policy_count; i++)
-		visit_if_matching(s, pattern, dead_letter_of(&s->from->policies[i]), target);
+	for (uint32_t i = 0; i < s->catalog->policy_count; i++)
+		visit_if_matching(s, pattern, dead_letter_of(&s->catalog->policies[i]), target);
 	while (s->work_left >= 0) {
-		queue = rp_catalog_next_dead_letter_queue(catalog_of(s->from), queue);
+		queue = rp_catalog_next_dead_letter_queue(s->catalog, queue);
 		if (!queue)
 			return;
 		visit_if_matching(s, pattern, rp_span_of(queue), target);
@@ -196,9 +170,9 @@ static void visit_dead_letter_queues(struct search *s, const char *pattern, stru
 /* Takes the storage of the queues for which a pattern of the catalog names `target`. */
 static void visit_pattern(struct search *s, const char *pattern, struct rp_span target)
 {
-	for (uint32_t i = 0; i < s->from->policy_count; i++) {
-		if (may_overlap(pattern, s->from->policies[i].match))
-			raise_storage(s->storage, &s->from->policies[i]);
+	for (uint32_t i = 0; i < s->catalog->policy_count; i++) {
+		if (may_overlap(pattern, s->catalog->policies[i].match))
+			raise_storage(s->storage, &s->catalog->policies[i]);
 	}
 	visit_durable_definitions(s, pattern, target);
 	visit_dead_letter_queues(s, pattern, target);
@@ -228,20 +202,19 @@ static void visit_sources(struct search *s, struct rp_span target)
 {
 	struct rp_span path = {0};
 
-	if (sets_durability(s->from, target) || is_in_chain(s, target))
+	if (sets_durability(s->catalog, target) || is_in_chain(s, target))
 		return;
 	if (s->chain_length == RP_DEAD_LETTER_CHAIN_MAX) {
 		s->work_left = -1;
 		return;
 	}
 	s->chain[s->chain_length++] = target;
-	for (uint32_t i = 0; i < s->from->policy_count; i++) {
-		if (rp_span_equal(dead_letter_of(&s->from->policies[i]), target))
-			visit_policy(s, &s->from->policies[i], target);
+	for (uint32_t i = 0; i < s->catalog->policy_count; i++) {
+		if (rp_span_equal(dead_letter_of(&s->catalog->policies[i]), target))
+			visit_policy(s, &s->catalog->policies[i], target);
 	}
 	while (s->work_left >= 0) {
-		const struct rp_definition *d =
-			rp_catalog_next_source(catalog_of(s->from), target, path);
+		const struct rp_definition *d = rp_catalog_next_source(s->catalog, target, path);
 
 		if (!d)
 			break;
@@ -254,14 +227,15 @@ static void visit_sources(struct search *s, struct rp_span target)
 	s->chain_length--;
 }
 
-static void inherit(const struct rp_setting_sources *from, struct rp_span queue,
-	struct rp_catalog_settings *out)
+static void inherit(
+	const struct rp_catalog *catalog, struct rp_span queue, struct rp_catalog_settings *out)
 {
 	static const struct rp_queue_policy on_disk = {.durability = RP_QUEUE_DISK};
 	static const enum rp_queue_field_index fields[] = {
 		RP_FIELD_durability, RP_FIELD_copies, RP_FIELD_min_copies};
 	const struct rp_queue_policy own = out->policy;
-	struct search s = {.from = from, .storage = &out->policy, .work_left = SEARCH_WORK_MAX};
+	struct search s = {
+		.catalog = catalog, .storage = &out->policy, .work_left = SEARCH_WORK_MAX};
 
 	visit_sources(&s, queue);
 	if (s.work_left < 0)
@@ -275,10 +249,10 @@ static void inherit(const struct rp_setting_sources *from, struct rp_span queue,
 	out->is_defined |= out->policy.durability != RP_QUEUE_MEMORY;
 }
 
-void rp_settings_resolve(const struct rp_setting_sources *from, struct rp_span queue,
-	struct rp_catalog_settings *out)
+void rp_settings_resolve(
+	const struct rp_catalog *catalog, struct rp_span queue, struct rp_catalog_settings *out)
 {
-	resolve_own(from, queue, out);
-	if (rp_settings_may_inherit(from) && rp_settings_is_dead_letter_queue(from, queue))
-		inherit(from, queue, out);
+	rp_catalog_resolve(catalog, queue, out);
+	if (rp_settings_may_inherit(catalog) && rp_catalog_is_dead_letter_queue(catalog, queue))
+		inherit(catalog, queue, out);
 }

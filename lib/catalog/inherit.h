@@ -12,25 +12,15 @@
 /** The number of dead-letter queues in a row that inheritance follows. */
 #define RP_DEAD_LETTER_CHAIN_MAX 64
 
-/** Everything that supplies settings on one node. The pointers are borrowed. */
-struct rp_setting_sources {
-	const struct rp_catalog *catalog;	/**< May be NULL for an empty catalog. */
-	const struct rp_queue_policy *policies; /**< The policies of the configuration. */
-	uint32_t policy_count;
-};
-
-/** Returns true if a definition, a pattern or a policy names this queue as its dead_letter. */
-bool rp_settings_is_dead_letter_queue(const struct rp_setting_sources *from, struct rp_span queue);
-
 /** Returns false if no queue can inherit anything, because no source is durable. */
-bool rp_settings_may_inherit(const struct rp_setting_sources *from);
+bool rp_settings_may_inherit(const struct rp_catalog *catalog);
 
 /**
  * Returns the dead-letter queue of a queue.
  *
- * @return A name that is borrowed from the sources, or an empty span.
+ * @return A name that is borrowed from the catalog, or an empty span.
  */
-struct rp_span rp_settings_dead_letter(const struct rp_setting_sources *from, struct rp_span queue);
+struct rp_span rp_settings_dead_letter(const struct rp_catalog *catalog, struct rp_span queue);
 
 /**
  * Works as rp_catalog_resolve(), and then raises `durability`, `copies` and `min_copies` of a
@@ -39,5 +29,5 @@ struct rp_span rp_settings_dead_letter(const struct rp_setting_sources *from, st
  *
  * The work is bounded. A dead-letter queue with too many sources to examine is kept on disk.
  */
-void rp_settings_resolve(const struct rp_setting_sources *from, struct rp_span queue,
-	struct rp_catalog_settings *out);
+void rp_settings_resolve(
+	const struct rp_catalog *catalog, struct rp_span queue, struct rp_catalog_settings *out);

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Expands fields.def, and reads and writes the fields of a policy. See policy.h. */
+/* Expands fields.def, and reads, writes and validates the fields of a policy. See policy.h. */
 
+#include <stdarg.h>
 #include <stddef.h>
+#include <stdio.h>
 #include <string.h>
 
-#include <base/util/glob.h>
 #include <catalog/policy.h>
+#include <model/inbox.h>
+#include <model/key.h>
 
 #define COPIES_DEFAULT 3u
 
@@ -81,14 +84,49 @@ bool rp_queue_field_is_set(const struct rp_queue_field *f, const struct rp_queue
 					 : rp_queue_field_number(f, p) != 0;
 }
 
-const struct rp_queue_policy *rp_queue_policy_match(
-	const struct rp_queue_policy *policies, uint32_t count, struct rp_span queue)
+/* Writes a message into `error` as printf() would, and returns false. */
+__attribute__((format(printf, 2, 3))) static bool refuse_field(char *error, const char *format, ...)
 {
-	for (uint32_t i = 0; i < count; i++) {
-		if (rp_glob_match(policies[i].match, queue.data, queue.length))
-			return &policies[i];
+	va_list arguments;
+
+	va_start(arguments, format);
+	vsnprintf(error, RP_FIELD_ERROR_BYTES, format, arguments);
+	va_end(arguments);
+	return false;
+}
+
+bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_policy *p,
+	char error[RP_FIELD_ERROR_BYTES])
+{
+	const ptrdiff_t field = f - rp_queue_fields;
+
+	if (!rp_queue_field_is_set(f, p))
+		return true;
+	if (f->kind == RP_FIELD_QUEUE) {
+		const char *name = rp_queue_field_queue(f, p);
+
+		if (!rp_queue_name_is_valid(rp_span_of(name)))
+			return refuse_field(error,
+				"got \"%.64s\", expected a queue name: at most %d bytes, no /",
+				name, RP_NAME_BYTES_MAX);
+		if (rp_inbox_home(rp_span_of(name)))
+			return refuse_field(error,
+				"\"%s\" is the private inbox of a requester; name another queue",
+				name);
 	}
-	return NULL;
+	if (field == RP_FIELD_delay_ms && p->ttl_ns && p->delay_ns >= p->ttl_ns)
+		return refuse_field(error,
+			"every message would expire during its delay; lower delay_ms, or raise ttl_ms");
+	if (field == RP_FIELD_reply_to && p->envelope == RP_QUEUE_ENVELOPE_NEVER)
+		return refuse_field(error,
+			"no value is a job while envelope is never; remove reply_to or envelope");
+	if (field == RP_FIELD_copies && p->copies == 1 && p->durability == RP_QUEUE_REPLICATED)
+		return refuse_field(error,
+			"got 1, expected at least 2 for a replicated queue; use the durability \"disk\" on a single node");
+	if (field == RP_FIELD_min_copies && p->copies && p->min_copies > p->copies)
+		return refuse_field(error, "got %u, expected at most copies, which is %u",
+			p->min_copies, p->copies);
+	return true;
 }
 
 unsigned rp_queue_policy_copies(const struct rp_queue_policy *p, unsigned nodes)

@@ -50,12 +50,6 @@ struct rp_queue_policy {
 	const struct rp_quota *quota; /**< The quota that covers the queue, or NULL. */
 };
 
-/** Why a definition or a configured policy is refused whose fields defeat each other. */
-#define RP_POLICY_TEXT_DELAY \
-	"every message would expire during its delay; lower delay_ms, or raise ttl_ms"
-#define RP_POLICY_TEXT_REPLY_TO \
-	"no value is a job while envelope is never; remove reply_to or envelope"
-
 /** The index of each field in rp_queue_fields. */
 enum rp_queue_field_index {
 #define RP_FIELD(name, ...) RP_FIELD_##name,
@@ -102,9 +96,18 @@ void rp_queue_field_set_queue(
 /** Returns true if a field has a value other than its default. */
 bool rp_queue_field_is_set(const struct rp_queue_field *f, const struct rp_queue_policy *p);
 
-/** Returns the first of `count` policies whose `match` matches a queue, or NULL. */
-const struct rp_queue_policy *rp_queue_policy_match(
-	const struct rp_queue_policy *policies, uint32_t count, struct rp_span queue);
+/** The size of the text of rp_queue_field_check(). */
+#define RP_FIELD_ERROR_BYTES 256
+
+/**
+ * Validates one field of a definition or of a policy of the configuration, also against the other
+ * fields. The parser has already checked the field's type and range.
+ *
+ * @param error Receives the cause and the remedy after a failure, without the field's name.
+ * @return True if the field is valid.
+ */
+bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_policy *p,
+	char error[RP_FIELD_ERROR_BYTES]);
 
 /**
  * Returns the number of copies that a policy asks for, which is 1 for a memory queue.

@@ -5,7 +5,7 @@
  * A read-only snapshot that tells the shards which peers are excluded from a queue by
  * `local_prefix` or `zone_prefix` (docs/how-to/zones.md).
  *
- * The control thread builds the snapshot and sends a pointer to all shards in a SET_POLICIES
+ * The control thread builds the snapshot and sends a pointer to all shards in a SET_ZONE_RULES
  * message. The control thread frees a snapshot after every shard has confirmed the next snapshot.
  */
 
@@ -19,7 +19,7 @@ struct engine_zone {
 
 /** The prefix policy together with the first `count` entries of `nodes`. */
 struct engine_rules {
-	struct rp_policy *policy; /**< The snapshot holds a reference. */
+	struct rp_policy *policy; /**< The snapshot holds a reference. NULL restricts nothing. */
 	uint32_t count;
 	struct engine_zone nodes[RP_PEERS_MAX];
 };

@@ -135,7 +135,6 @@ void rp_queues_destroy(struct rp_queues *qs)
 	if (!qs)
 		return;
 	/* The owner of the policies may have freed them, so no queue may use its cached policy. */
-	qs->policy_count = 0;
 	next_policy_version(qs);
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);
@@ -932,13 +931,11 @@ static void queue_on_policy(struct rp_queues *qs, struct queue *q)
 	queue_wake(qs, q);
 }
 
-void rp_queues_set_policies(
-	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count)
+/* Makes every queue resolve its settings again. An idle queue does so when it is next used. */
+static void renew_all_policies(struct rp_queues *qs)
 {
 	struct rp_list *n;
 
-	qs->policies = policies;
-	qs->policy_count = count;
 	next_policy_version(qs);
 	rp_list_foreach (n, &qs->active)
 		queue_on_policy(qs, queue_of(n));
@@ -997,7 +994,7 @@ typedef void queue_visitor(struct rp_queues *qs, struct queue *q);
  * that may miss a queue, because a pattern has changed or because the steps have run out.
  */
 static bool visit_chains(
-	struct rp_queues *qs, const struct rp_setting_sources *sources, queue_visitor *visit)
+	struct rp_queues *qs, const struct rp_catalog *catalog, queue_visitor *visit)
 {
 	unsigned steps = 0;
 
@@ -1010,7 +1007,7 @@ static bool visit_chains(
 		if (key->kind != RP_DEFINITION_QUEUE)
 			continue;
 		for (;; steps++) {
-			struct rp_span next = rp_settings_dead_letter(sources, name);
+			struct rp_span next = rp_settings_dead_letter(catalog, name);
 			struct queue *q;
 
 			if (next.length == 0)
@@ -1029,23 +1026,23 @@ static bool visit_chains(
 /*
  * Visits the dead-letter queues whose inherited durability the latest changes may affect.
  *
- * @param sources The sources before or after the changes.
+ * @param catalog The catalog before or after the changes.
  */
 static void visit_heirs(
-	struct rp_queues *qs, const struct rp_setting_sources *sources, queue_visitor *visit)
+	struct rp_queues *qs, const struct rp_catalog *catalog, queue_visitor *visit)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle};
 	bool is_complete;
 	struct rp_list *n;
 
-	if (!rp_settings_may_inherit(sources))
+	if (!rp_settings_may_inherit(catalog))
 		return;
-	is_complete = visit_chains(qs, sources, visit);
+	is_complete = visit_chains(qs, catalog, visit);
 	if (is_complete)
 		return;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
 		rp_list_foreach (n, lists[i]) {
-			if (rp_settings_is_dead_letter_queue(sources, queue_name(queue_of(n))))
+			if (rp_catalog_is_dead_letter_queue(catalog, queue_name(queue_of(n))))
 				visit(qs, queue_of(n));
 		}
 	}
@@ -1054,21 +1051,17 @@ static void visit_heirs(
 /* Two passes resolve a dead-letter queue only once, however many of its sources have changed. */
 static void renew_heirs(struct rp_queues *qs, const struct rp_catalog *old)
 {
-	const struct rp_setting_sources after = setting_sources(qs);
-	struct rp_setting_sources before = after;
-
-	before.catalog = old;
-	visit_heirs(qs, &before, outdate_policy);
-	visit_heirs(qs, &after, outdate_policy);
-	visit_heirs(qs, &before, renew_policy);
-	visit_heirs(qs, &after, renew_policy);
+	visit_heirs(qs, old, outdate_policy);
+	visit_heirs(qs, qs->catalog, outdate_policy);
+	visit_heirs(qs, old, renew_policy);
+	visit_heirs(qs, qs->catalog, renew_policy);
 }
 
 void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
 {
 	const struct rp_catalog *old = qs->catalog;
-	bool quotas_change =
-		old && old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
+	bool quotas_change = old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
+	bool policies_change = old->policies != catalog->policies;
 	uint32_t patterns = 0;
 
 	qs->catalog = catalog;
@@ -1083,8 +1076,8 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	if (quotas_change)
 		quota_on_change(qs, old);
 	/* One pass over the queues costs less than a pass for each pattern. */
-	if (quotas_change || patterns > PATTERN_PASSES_MAX) {
-		rp_queues_set_policies(qs, qs->policies, qs->policy_count);
+	if (policies_change || quotas_change || patterns > PATTERN_PASSES_MAX) {
+		renew_all_policies(qs);
 		return;
 	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)

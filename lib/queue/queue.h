@@ -308,16 +308,9 @@ void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns);
 void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *limits);
 
 /**
- * Replaces the policies of the node's configuration, also for stored messages. The array must live
- * until the next call.
- */
-void rp_queues_set_policies(
-	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count);
-
-/**
- * Replaces the definitions, also for stored messages. A changed definition costs a lookup, and a
- * changed pattern costs a comparison with each queue that is in use. A changed quota visits every
- * queue.
+ * Replaces the definitions and the policies, also for stored messages. A changed definition costs a
+ * lookup, and a changed pattern costs a comparison with each queue that is in use. New policies
+ * visit every queue that is in use, and a changed quota visits every queue.
  *
  * @param catalog The next snapshot (rp_catalog_snapshot()), which must live until the next call.
  */
@@ -329,7 +322,7 @@ bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span n
 /** Returns the message memory that the whole node uses. Any thread may call this function. */
 uint64_t rp_queues_memory_bytes(const struct rp_queues *qs);
 
-/** Returns the settings of a queue. Their strings are valid until one of the two calls above. */
+/** Returns the settings of a queue. Their strings are valid until the next catalog. */
 struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name);
 
 /**

@@ -521,6 +521,10 @@ void sim_node_new(struct sim *s, unsigned index)
 	c.repl.seed = rp_rand_u64(&s->rand);
 	n->control = rp_broker_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
+	rp_catalog_set_policies(&n->catalog, n->options.policies, n->options.policy_count);
+	rp_catalog_feed_init(&n->feed, &(struct rp_catalog_feed_config){.broker = n->control,
+					       .catalog = &n->catalog,
+					       .shard_count = n->options.shards});
 	for (unsigned i = 0; i < n->options.shards; i++)
 		shard_new(n, i);
 	sim_clients_start(n);
@@ -543,7 +547,7 @@ void sim_node_start(struct sim_node *n)
 			sim_peer_add(n, p);
 	}
 	rp_broker_start(n->control, sim_now_of(n));
-	rp_broker_set_policies(n->control, n->options.policies, n->options.policy_count);
+	rp_catalog_feed_publish(&n->feed, sim_now_of(n));
 	sim_apply_zone_rules(n);
 	sim_wake_control(n, n->sim->now_ns);
 }
@@ -564,6 +568,8 @@ void sim_node_free(struct sim_node *n)
 	rp_broker_destroy(n->control);
 	for (unsigned k = 0; k < n->options.shards; k++)
 		rp_engine_destroy(n->shards[k].engine);
+	rp_catalog_feed_fini(&n->feed);
+	rp_catalog_fini(&n->catalog);
 	RP_ASSERT(n->budget.used_bytes == 0);
 	memset(n->between_shards, 0, sizeof(n->between_shards));
 	memset(n->to_shard, 0, sizeof(n->to_shard));

@@ -725,6 +725,16 @@ struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node)
 	return sim_now_of(&s->nodes[node]);
 }
 
+struct rp_catalog_feed *sim_catalog_feed(
+	struct sim *s, unsigned node, void (*on_applied)(void *ctx), void *ctx)
+{
+	struct rp_catalog_feed *feed = &s->nodes[node].feed;
+
+	feed->config.on_applied = on_applied;
+	feed->config.ctx = ctx;
+	return feed;
+}
+
 unsigned sim_shards(const struct sim *s, unsigned node)
 {
 	return s->nodes[node].options.shards;

@@ -24,6 +24,7 @@
 #include <base/util/list.h>
 #include <model/inbox.h>
 #include <node/broker/broker.h>
+#include <node/broker/catalog_feed.h>
 #include <node/shard/engine.h>
 #include <queue/check/pace.h>
 
@@ -435,6 +436,14 @@ struct rp_broker *sim_broker(struct sim *s, unsigned node);
 
 /** Schedules a run of a node's broker, and returns the node's time for a call of the broker. */
 struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node);
+
+/**
+ * Returns the feed of a running node, whose catalog has the policies of sim_options.
+ *
+ * @param on_applied,ctx Replace the feed's callback until the node crashes.
+ */
+struct rp_catalog_feed *sim_catalog_feed(
+	struct sim *s, unsigned node, void (*on_applied)(void *ctx), void *ctx);
 
 /** Returns the number of shards of a node. */
 unsigned sim_shards(const struct sim *s, unsigned node);

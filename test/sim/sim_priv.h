@@ -106,6 +106,8 @@ struct sim_node {
 	int64_t skew_us;      /* The error of the wall clock. */
 	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */
 	struct rp_broker *control;
+	struct rp_catalog catalog;
+	struct rp_catalog_feed feed;
 	uint64_t control_wake_ns;
 	struct sim_shard shards[SIM_SHARDS_MAX];
 	struct rte_mempool *queue_pool, *frame_pool;

@@ -49,11 +49,10 @@ static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, st
 	Ringpost__V1__QueueSetting subjects = RINGPOST__V1__QUEUE_SETTING__INIT;
 	Ringpost__V1__SettingsReply r = RINGPOST__V1__SETTINGS_REPLY__INIT;
 	Ringpost__V1__QueueSetting *list[RP_FIELD_COUNT + 1];
-	const struct rp_setting_sources sources = rp_broker_setting_sources(admin->broker, catalog);
 	struct setting items[RP_FIELD_COUNT];
 	struct rp_catalog_settings s;
 
-	rp_settings_resolve(&sources, queue, &s);
+	rp_settings_resolve(catalog, queue, &s);
 	/* The default number of copies can exceed the number that another source has chosen. */
 	if (s.policy.copies && s.policy.default_copies) {
 		const struct rp_raft_status *raft = admin->ops->node_state(admin->ctx).raft;

@@ -56,7 +56,7 @@ static void init_lists(struct rp_broker *b)
 	rp_list_init(&b->store.writes_done);
 	rp_list_init(&b->settings.by_expiry);
 	rp_list_init(&b->unpublished);
-	rp_list_init(&b->policy_sets);
+	rp_list_init(&b->rules_versions);
 	rp_list_init(&b->peers.changes);
 	rp_list_init(&b->relays.pending);
 }
@@ -100,7 +100,7 @@ void rp_broker_destroy(struct rp_broker *b)
 	broker_relays_free(b);
 	broker_fallback_free(b);
 	broker_peers_free(b);
-	broker_policies_free(b);
+	broker_zone_rules_free(b);
 	broker_publish_free(b);
 	broker_settings_free(b);
 	broker_store_free(b);
@@ -204,8 +204,8 @@ void rp_broker_on_message(
 	case RP_RING_MSG_DEAD_LETTER:
 		broker_on_dead_letter(b, shard, m);
 		return;
-	case RP_RING_MSG_POLICIES_APPLIED:
-		broker_on_policies_applied(b, m);
+	case RP_RING_MSG_ZONE_RULES_APPLIED:
+		broker_on_zone_rules_applied(b, m);
 		return;
 		/* clang-format off */
 	RP_RING_COMPONENT_CASES
@@ -220,7 +220,7 @@ void rp_broker_on_message(
 	case RP_RING_MSG_WRITTEN:
 	case RP_RING_MSG_RECALLED:
 	case RP_RING_MSG_DEAD_LETTER_DONE:
-	case RP_RING_MSG_SET_POLICIES:
+	case RP_RING_MSG_SET_ZONE_RULES:
 	case RP_RING_MSG_SET_DISPATCHER:
 	case RP_RING_MSG_SET_CONSUMER:
 	case RP_RING_MSG_SET_NODE:

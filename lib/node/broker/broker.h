@@ -177,22 +177,14 @@ struct rp_repl *rp_broker_repl(struct rp_broker *b);
 /** Returns the broker's counters. The pointer is valid until the broker is destroyed. */
 const struct rp_broker_counters *rp_broker_counters(const struct rp_broker *b);
 
-/* ---- Queues (channel.c, policies.c) ---- */
+/* ---- Queues (channel.c) ---- */
 
 /**
  * Returns the control thread's service, which the broker owns. The broker's caller runs
- * rp_service_flush() in every loop iteration. A subscription without settings takes the settings
- * from its consumer's record.
+ * rp_service_flush() in every loop iteration. A subscription with default settings takes the
+ * settings from its consumer's record.
  */
 struct rp_service *rp_broker_service(struct rp_broker *b);
-
-/** Returns the policy of the configuration that matches a queue, or NULL. Valid until a reload. */
-const struct rp_queue_policy *rp_broker_configured_policy(
-	const struct rp_broker *b, struct rp_span name);
-
-/** Combines a catalog with the policies of the configuration. Valid until a reload. */
-struct rp_setting_sources rp_broker_setting_sources(
-	const struct rp_broker *b, const struct rp_catalog *catalog);
 
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
@@ -335,7 +327,7 @@ void rp_broker_fallback_result(struct rp_broker *b, uint64_t token, bool failed)
 int rp_broker_fallback_receive(
 	struct rp_broker *b, uint64_t node, struct rp_span frame, uint64_t token);
 
-/* ---- Configuration and commands for the shards (commands.c, policies.c) ---- */
+/* ---- Configuration and commands for the shards (commands.c, zone_rules.c) ---- */
 
 /*
  * Unless a function says otherwise, the message waits in the broker while a ring is full. Each
@@ -357,10 +349,6 @@ struct rp_broker_limits {
 
 /** Applies every field of `limits` to the broker and to all shards. */
 void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *limits);
-
-/** Replaces the queue policies on all shards. The array and the strings are copied. */
-void rp_broker_set_policies(
-	struct rp_broker *b, const struct rp_queue_policy *policies, uint32_t count);
 
 /**
  * Replaces the zone policy. The shards then ignore the dispatchers and the consumers on nodes that

@@ -164,14 +164,14 @@ bool broker_publish_flush(struct rp_broker *b);
 /** Discards the records that are queued for publishing. */
 void broker_publish_free(struct rp_broker *b);
 
-/* ---- policies.c: queue policies and zone rules ---- */
+/* ---- zone_rules.c: the zone rules of the shards ---- */
 
-/** Sends the current policies again, with zone rules that reflect the current peers. */
-void broker_policies_resend(struct rp_broker *b);
-/** Handles POLICIES_APPLIED, and frees the policy sets that no shard uses any more. */
-void broker_on_policies_applied(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Frees all policy sets. The shards must have stopped. */
-void broker_policies_free(struct rp_broker *b);
+/** Sends the shards zone rules that reflect the zone policy and the current peers. */
+void broker_zone_rules_send(struct rp_broker *b);
+/** Handles ZONE_RULES_APPLIED, and frees the rules that no shard uses any more. */
+void broker_on_zone_rules_applied(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Frees all zone rules. The shards must have stopped. */
+void broker_zone_rules_free(struct rp_broker *b);
 
 /* ---- peers.c: membership changes ---- */
 
@@ -268,8 +268,8 @@ struct rp_broker {
 	struct broker_leases leases;
 	char record_error[512]; /**< records.c: the text of the last refused write. */
 	struct broker_settings settings;
-	struct rp_list unpublished; /**< publish.c: the keys to publish, oldest first. */
-	struct rp_list policy_sets; /**< policies.c: the sets still in use, newest last. */
+	struct rp_list unpublished;    /**< publish.c: the keys to publish, oldest first. */
+	struct rp_list rules_versions; /**< zone_rules.c: those still in use, newest last. */
 	struct broker_peers peers;
 	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */
 	struct rp_hash_key hash_key;

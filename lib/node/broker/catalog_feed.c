@@ -73,7 +73,8 @@ static void finish_snapshot(struct rp_catalog_feed *feed, struct catalog_snapsho
 	while (feed->snapshots.next != &snapshot->link)
 		free_oldest_snapshot(feed);
 	feed->applied_version = snapshot->catalog.version;
-	feed->config.on_applied(feed->config.ctx);
+	if (feed->config.on_applied)
+		feed->config.on_applied(feed->config.ctx);
 }
 
 static void on_catalog_applied(

@@ -21,7 +21,7 @@ struct rp_catalog_feed_config {
 	struct rp_broker *broker;
 	struct rp_catalog *catalog; /**< The catalog that the feed changes and publishes. */
 	uint32_t shard_count;	    /**< 0 in tests without shards. */
-	/** Reports that `applied_version` has advanced. */
+	/** Reports that `applied_version` has advanced. May be NULL. */
 	void (*on_applied)(void *ctx);
 	void *ctx;
 };

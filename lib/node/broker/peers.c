@@ -183,7 +183,7 @@ static void publish_changes(struct rp_broker *b)
 			broker_publish_node(b, s->id);
 		/* The node's zone is known now that the node has been dialed. */
 		if (b->zone_policy && s->state == RP_NODE_SYNCING) {
-			broker_policies_resend(b);
+			broker_zone_rules_send(b);
 			broker_publish_registry(b);
 		}
 		/* A node in these states has no gRPC channel, whichever side closed the channel. */

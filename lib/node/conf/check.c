@@ -12,7 +12,8 @@
 #include <string.h>
 
 #include <base/util/assert.h>
-#include <base/util/glob.h>
+#include <catalog/inherit.h>
+#include <node/conf/policies.h>
 #include <node/conf/prefixes.h>
 
 /* The largest number of NICs in one bond. */
@@ -308,103 +309,77 @@ static void check_port(const struct checker *c, unsigned i)
 	}
 }
 
-/* Returns the dead-letter queue of a queue, or NULL if there is none. */
-static const char *dead_letter_queue_of(const struct rp_conf *conf, const char *queue)
-{
-	for (unsigned i = 0; i < conf->queues.policies_count; i++) {
-		const struct rp_conf_policy *p = &conf->queues.policies[i];
-
-		if (!rp_glob_match(p->match, queue, strlen(queue)))
-			continue;
-		return p->dead_letter[0] && strcmp(p->dead_letter, queue) != 0 ? p->dead_letter
-									       : NULL;
-	}
-	return NULL;
-}
-
 /*
  * Follows the chain of dead-letter queues, and reports a cycle in which messages would circulate
  * forever.
  */
-static void check_dead_letter_cycle(const struct checker *c, unsigned policy)
+static void check_dead_letter_cycle(
+	const struct checker *c, const struct rp_catalog *catalog, unsigned i)
 {
-	const char *first = c->conf->queues.policies[policy].dead_letter, *at = first;
+	const char *first = catalog->policies[i].dead_letter;
+	struct rp_span queue = rp_span_of(first);
 
-	for (unsigned i = 0; at && at[0] && i <= c->conf->queues.policies_count; i++) {
-		at = dead_letter_queue_of(c->conf, at);
-		if (!at || strcmp(at, first) != 0)
+	for (unsigned hops = 0; queue.length > 0 && hops <= catalog->policy_count; hops++) {
+		queue = rp_settings_dead_letter(catalog, queue);
+		if (!rp_span_is(queue, first))
 			continue;
-		report_option(c, RP_CONF_ERROR,
-			at_item("queues", "policies", policy, "dead_letter"),
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "dead_letter"),
 			"the dead-letter queues form a cycle through \"%.64s\"; remove one dead_letter option",
 			first);
 		return;
 	}
 }
 
-static void check_durability(const struct checker *c, unsigned i)
+/* Checks that the other options let the node serve the storage that a policy asks for. */
+static void check_storage(const struct checker *c, const struct rp_catalog *catalog, unsigned i)
 {
-	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
-	bool durable = p->durability != RP_CONF_DURABILITY_MEMORY;
+	const struct rp_queue_policy *p = &catalog->policies[i];
 	char name[RP_NAME_BYTES_MAX + 1];
 
-	if (durable && c->conf->data_dir[0] == '\0')
+	if (p->durability == RP_QUEUE_MEMORY) {
+		if (p->copies || p->min_copies)
+			report_option(c, RP_CONF_ERROR,
+				at_item("queues", "policies", i,
+					p->copies ? "copies" : "min_copies"),
+				"a memory queue has no copies; set durability to replicated or disk");
+	} else if (c->conf->data_dir[0] == '\0') {
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
 			"a durable queue needs Raft mode; set data_dir, or set this option to memory");
-	else if (durable && rp_conf_policy_has_local_queue(c->conf, i, name))
+	} else if (rp_conf_policy_has_local_queue(c->conf, catalog, i, name)) {
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
 			"the policy applies to the queue \"%.64s\" under local_prefix, but a durable queue belongs to the whole cluster; change local_prefix, or put a memory policy for the local queues before this policy",
 			name);
-	if (!durable && (p->copies || p->min_copies))
-		report_option(c, RP_CONF_ERROR,
-			at_item("queues", "policies", i, p->copies ? "copies" : "min_copies"),
-			"a memory queue has no copies; set durability to replicated or disk");
-	else if (p->copies && p->min_copies > p->copies)
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "min_copies"),
-			"got %u, expected at most copies, which is %u", p->min_copies, p->copies);
-	else if (p->durability == RP_CONF_DURABILITY_REPLICATED && p->copies == 1)
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "copies"),
-			"got 1, expected at least 2 for a replicated queue; use durability: disk on a single node");
+	}
 }
 
-static void check_combination(const struct checker *c, unsigned i)
+static void check_policy(const struct checker *c, const struct rp_catalog *catalog, unsigned i)
 {
-	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
+	const struct rp_queue_policy *p = &catalog->policies[i];
+	char error[RP_FIELD_ERROR_BYTES];
 
-	if (p->ttl_ms && p->delay_ms >= p->ttl_ms)
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "delay_ms"),
-			RP_POLICY_TEXT_DELAY);
-	if (p->envelope == RP_CONF_ENVELOPE_NEVER && p->reply_to[0])
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "reply_to"),
-			RP_POLICY_TEXT_REPLY_TO);
+	if (p->match[0] == '\0')
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
+			"missing, expected a pattern of queue names such as jobs-*");
+	for (unsigned field = 0; field < RP_FIELD_COUNT; field++) {
+		const struct rp_queue_field *f = &rp_queue_fields[field];
+
+		if (!rp_queue_field_check(f, p, error))
+			report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, f->name),
+				"%s", error);
+	}
+	check_storage(c, catalog, i);
+	check_dead_letter_cycle(c, catalog, i);
 }
 
-static void check_queue_name(
-	const struct checker *c, unsigned policy, const char *option, const char *name)
-{
-	if (strlen(name) > RP_NAME_BYTES_MAX || strchr(name, '/'))
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", policy, option),
-			"got \"%.64s\", expected a queue name: at most %u bytes, no /", name,
-			RP_NAME_BYTES_MAX);
-}
-
+/* Checks the policies as the only layer of a catalog, because the definitions are not known yet. */
 static void check_policies(const struct checker *c)
 {
-	const struct rp_conf *conf = c->conf;
+	struct rp_catalog catalog = {0};
 
-	for (unsigned i = 0; i < conf->queues.policies_count; i++) {
-		const struct rp_conf_policy *p = &conf->queues.policies[i];
-
-		if (p->match[0] == '\0')
-			report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
-				"missing, expected a pattern of queue names such as jobs-*");
-#define RP_FIELD(...)
-#define RP_QUEUE_FIELD(name, help) check_queue_name(c, i, #name, p->name);
-#include <catalog/fields.def>
-		check_durability(c, i);
-		check_combination(c, i);
-		check_dead_letter_cycle(c, i);
-	}
+	rp_conf_set_policies(c->conf, &catalog);
+	for (unsigned i = 0; i < catalog.policy_count; i++)
+		check_policy(c, &catalog, i);
+	rp_catalog_fini(&catalog);
 }
 
 static void check_store(const struct checker *c)

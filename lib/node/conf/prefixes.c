@@ -30,15 +30,18 @@ struct rp_policy *rp_conf_prefix_policy(const struct rp_conf *c)
 	return policy;
 }
 
-/* Returns the index of the first entry of queues.policies that matches a queue, or their count. */
-static unsigned first_match(const struct rp_conf *conf, const char *name)
-{
-	unsigned i = 0;
+/* The queues that match a pattern. For a policy, only those to which no earlier policy applies. */
+struct selection {
+	const char *pattern;
+	const struct rp_catalog *catalog; /* NULL unless the pattern is that of `policy`. */
+	const struct rp_queue_policy *policy;
+};
 
-	while (i < conf->queues.policies_count &&
-		!rp_glob_match(conf->queues.policies[i].match, name, strlen(name)))
-		i++;
-	return i;
+static bool selects(const struct selection *selection, struct rp_span queue)
+{
+	if (selection->catalog)
+		return rp_catalog_policy(selection->catalog, queue) == selection->policy;
+	return rp_glob_match(selection->pattern, queue.data, queue.length);
 }
 
 /* Returns the part of a queue's name that a key prefix fixes, which may be empty. */
@@ -55,10 +58,11 @@ static struct rp_span name_in(const char *prefix)
  * If any name has the prefix and matches the pattern, then so does the prefix followed by some
  * suffix of the pattern. Wildcards stay in that name, where only other wildcards can match them.
  */
-static bool has_local_queue(const struct rp_conf *conf, const char *pattern, int index,
+static bool has_local_queue(const struct rp_conf *conf, const struct selection *selection,
 	char name[RP_NAME_BYTES_MAX + 1])
 {
 	struct rp_policy *policy = rp_conf_prefix_policy(conf);
+	const char *pattern = selection->pattern;
 	bool found = false;
 
 	for (unsigned i = 0; !found && i < conf->local_prefix.count; i++) {
@@ -67,26 +71,24 @@ static bool has_local_queue(const struct rp_conf *conf, const char *pattern, int
 		for (size_t at = 0; !found && at <= strlen(pattern); at++) {
 			snprintf(name, RP_NAME_BYTES_MAX + 1, "%.*s%s", (int)start.length,
 				(const char *)start.data, pattern + at);
-			found = name[0] != '\0' &&
-				(index < 0 ? rp_glob_match(pattern, name, strlen(name))
-					   : first_match(conf, name) == (unsigned)index) &&
-				!rp_policy_queue_may_leave(policy,
-					(struct rp_span){(const uint8_t *)name, strlen(name)},
-					true);
+			found = name[0] != '\0' && selects(selection, rp_span_of(name)) &&
+				!rp_policy_queue_may_leave(policy, rp_span_of(name), true);
 		}
 	}
 	rp_policy_destroy(policy);
 	return found;
 }
 
-bool rp_conf_policy_has_local_queue(
-	const struct rp_conf *conf, unsigned index, char name[RP_NAME_BYTES_MAX + 1])
+bool rp_conf_policy_has_local_queue(const struct rp_conf *conf, const struct rp_catalog *catalog,
+	unsigned index, char name[RP_NAME_BYTES_MAX + 1])
 {
-	return has_local_queue(conf, conf->queues.policies[index].match, (int)index, name);
+	const struct rp_queue_policy *policy = &catalog->policies[index];
+
+	return has_local_queue(conf, &(struct selection){policy->match, catalog, policy}, name);
 }
 
 bool rp_conf_pattern_has_local_queue(
 	const struct rp_conf *conf, const char *pattern, char name[RP_NAME_BYTES_MAX + 1])
 {
-	return has_local_queue(conf, pattern, -1, name);
+	return has_local_queue(conf, &(struct selection){.pattern = pattern}, name);
 }

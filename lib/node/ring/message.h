@@ -178,16 +178,6 @@ struct rp_ring_set_fallback {
 	bool up;
 };
 
-/**
- * SET_POLICIES replaces the queue policies and the zone rules. The shard borrows both until the
- * next SET_POLICIES.
- */
-struct rp_ring_set_policies {
-	const struct rp_queue_policy *policies;
-	uint32_t count;
-	const struct engine_rules *zone_rules; /**< NULL lets every queue reach every node. */
-};
-
 /** SET_LIMITS sets the options that a reload or a drain can change. */
 struct rp_ring_set_limits {
 	struct rp_queue_limits queue;
@@ -296,11 +286,6 @@ struct rp_ring_dead_letter {
 	uint32_t deliveries;
 	uint16_t target_length; /**< 0 for a replay, where the dead letter names its target. */
 	uint16_t reason_length;
-};
-
-/** POLICIES_APPLIED reports that the shard no longer uses any policies older than `policies`. */
-struct rp_ring_policies_applied {
-	const struct rp_queue_policy *policies;
 };
 
 /** COMMAND_DONE completes a SNAPSHOT, IMPAIR or TAP. */
@@ -423,8 +408,8 @@ enum rp_ring_send_flags {
 	X(SET_NODE,          RP_RING_NORMAL)                    /* set_node */                     \
 	X(SET_PEER,          RP_RING_NORMAL)                    /* set_peer, bytes */              \
 	X(SET_FALLBACK,      RP_RING_NORMAL)                    /* set_fallback */                 \
-	X(SET_POLICIES,      RP_RING_NORMAL | RP_RING_REQUEST)  /* set_policies ->                 \
-	                                                           POLICIES_APPLIED */             \
+	X(SET_ZONE_RULES,    RP_RING_NORMAL | RP_RING_REQUEST)  /* zone_rules ->                   \
+	                                                           ZONE_RULES_APPLIED */           \
 	X(SET_LIMITS,        RP_RING_NORMAL)                    /* set_limits */                   \
 	/* Replaces the link secrets. mbuf: struct rp_ring_secrets. */                             \
 	X(SET_SECRETS,       RP_RING_NORMAL)                                                       \
@@ -441,7 +426,7 @@ enum rp_ring_send_flags {
 	X(CLAIMED,           RP_RING_RESERVE)                   /* claimed */                      \
 	X(RELEASED,          RP_RING_RESERVE)                   /* released */                     \
 	X(DEAD_LETTER,       RP_RING_NORMAL)            /* dead_letter -> DEAD_LETTER_DONE */      \
-	X(POLICIES_APPLIED,  RP_RING_RESPONSE)                  /* policies_applied */             \
+	X(ZONE_RULES_APPLIED, RP_RING_RESPONSE)                 /* zone_rules */                   \
 	X(FALLBACK_OUT,      RP_RING_NORMAL | RP_RING_REQUEST)  /* fallback_out ->                 \
 	                                                           FALLBACK_OUT_DONE */            \
 	X(FALLBACK_IN_DONE,  RP_RING_RESPONSE)                  /* fallback_in_done */             \
@@ -524,7 +509,8 @@ struct rp_ring_msg {
 		struct rp_ring_set_node set_node;
 		struct rp_ring_set_peer set_peer;
 		struct rp_ring_set_fallback set_fallback;
-		struct rp_ring_set_policies set_policies;
+		/** The shard borrows the rules until its response to the next SET_ZONE_RULES. */
+		const struct engine_rules *zone_rules;
 		struct rp_ring_set_limits set_limits;
 		struct rp_ring_set_tls set_tls;
 		struct rp_ring_snapshot snapshot;
@@ -539,7 +525,6 @@ struct rp_ring_msg {
 		struct rp_ring_claimed claimed;
 		struct rp_ring_released released;
 		struct rp_ring_dead_letter dead_letter;
-		struct rp_ring_policies_applied policies_applied;
 		struct rp_ring_command_done command_done;
 
 		struct rp_ring_frame frame_out, frame_in;

@@ -77,15 +77,14 @@ static void on_set_secrets(struct rp_engine *e, const struct rp_ring_msg *m)
 	rte_pktmbuf_free(m->mbuf);
 }
 
-static void on_set_policies(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
+static void on_set_zone_rules(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_ring_msg used = {.type = RP_RING_MSG_POLICIES_APPLIED,
-		.policies_applied.policies = m->set_policies.policies};
+	const struct engine_rules *rules = m->zone_rules;
+	struct rp_ring_msg applied = {.type = RP_RING_MSG_ZONE_RULES_APPLIED, .zone_rules = rules};
 
-	e->rules = m->set_policies.zone_rules;
-	rp_queues_set_policies(e->queues, m->set_policies.policies, m->set_policies.count);
-	rp_queues_set_zones(e->queues, e->rules && e->rules->count > 0, now_ns);
-	engine_send(e, ENGINE_THREAD_CONTROL, &used);
+	e->rules = rules->policy ? rules : NULL;
+	rp_queues_set_zones(e->queues, rules->count > 0, now_ns);
+	engine_send(e, ENGINE_THREAD_CONTROL, &applied);
 }
 
 static void on_set_tls(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -164,8 +163,8 @@ void rp_engine_on_message(
 		rp_queues_call_done(
 			e->queues, m->dead_letter_done.token, m->dead_letter_done.status, now_ns);
 		return;
-	case RP_RING_MSG_SET_POLICIES:
-		on_set_policies(e, m, now_ns);
+	case RP_RING_MSG_SET_ZONE_RULES:
+		on_set_zone_rules(e, m, now_ns);
 		return;
 	case RP_RING_MSG_SET_DISPATCHER:
 	case RP_RING_MSG_SET_CONSUMER:
@@ -228,7 +227,7 @@ void rp_engine_on_message(
 	case RP_RING_MSG_TAP:
 	case RP_RING_MSG_CAPTURE:
 	case RP_RING_MSG_DEAD_LETTER:
-	case RP_RING_MSG_POLICIES_APPLIED:
+	case RP_RING_MSG_ZONE_RULES_APPLIED:
 	case RP_RING_MSG_CLAIMED:
 	case RP_RING_MSG_RELEASED:
 	case RP_RING_MSG_CONSUMER_PRESENCE:

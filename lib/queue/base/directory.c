@@ -19,6 +19,8 @@
 /* The cached blocks are freed when the shard's memory has fallen by this much. */
 #define TRIM_BYTES (1u << 20)
 
+static const struct rp_catalog empty_catalog;
+
 void directory_init(struct rp_queues *qs)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded, &qs->work,
@@ -32,6 +34,7 @@ void directory_init(struct rp_queues *qs)
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->memory.budget = qs->config.budget;
 	qs->memory.pool = qs->config.buffers;
+	qs->catalog = &empty_catalog;
 	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
 	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
@@ -58,46 +61,38 @@ void directory_fini(struct rp_queues *qs)
 
 static const struct rp_queue_policy no_policy;
 
-struct rp_setting_sources setting_sources(const struct rp_queues *qs)
-{
-	return (struct rp_setting_sources){qs->catalog, qs->policies, qs->policy_count};
-}
-
 struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
 {
-	const struct rp_setting_sources sources = setting_sources(qs);
 	struct rp_catalog_settings settings;
 
-	rp_settings_resolve(&sources, name, &settings);
+	rp_settings_resolve(qs->catalog, name, &settings);
 	return settings.policy;
 }
 
 bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name)
 {
-	const struct rp_setting_sources sources = setting_sources(qs);
-
-	return rp_settings_is_dead_letter_queue(&sources, name);
+	return rp_catalog_is_dead_letter_queue(qs->catalog, name);
 }
 
 const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
 {
-	return qs->catalog ? rp_catalog_quota(qs->catalog, name) : NULL;
+	return rp_catalog_quota(qs->catalog, name);
 }
 
 static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
-	const struct rp_queue_policy *configured =
-		rp_queue_policy_match(qs->policies, qs->policy_count, queue_name(q));
-	const struct rp_setting_sources sources = setting_sources(qs);
 	struct rp_catalog_settings settings;
 	struct roles *r = q->roles;
 
-	rp_settings_resolve(&sources, queue_name(q), &settings);
+	rp_settings_resolve(qs->catalog, queue_name(q), &settings);
 	if (settings.is_defined && !r->merged)
 		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
-	if (r->merged)
+	if (r->merged) {
 		*r->merged = settings.policy;
-	r->policy = r->merged ?: configured ?: &no_policy;
+		r->policy = r->merged;
+	} else {
+		r->policy = settings.configured ? settings.configured : &no_policy;
+	}
 	r->policy_version = qs->policy_version;
 }
 

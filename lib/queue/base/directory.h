@@ -161,12 +161,11 @@ struct rp_queues {
 	uint64_t last_serial; /**< The source of session, attach, transfer and call ids. */
 	struct memory memory;
 	enum rp_queues_mode mode;
-	bool online; /**< This node may claim queues. */
-	bool zones;  /**< The zone policy may keep queues from peers. */
-	const struct rp_queue_policy *policies;
-	const struct rp_catalog *catalog;      /**< NULL means no definitions. */
-	uint32_t policy_count, policy_version; /**< The version is never 0. */
-	const struct journal_ops *journal;     /**< NULL on a node without durable queues. */
+	bool online;			   /**< This node may claim queues. */
+	bool zones;			   /**< The zone policy may keep queues from peers. */
+	const struct rp_catalog *catalog;  /**< Never NULL. */
+	uint32_t policy_version;	   /**< The version is never 0. */
+	const struct journal_ops *journal; /**< NULL on a node without durable queues. */
 	struct rp_durable *durable;
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
@@ -308,9 +307,6 @@ void directory_fini(struct rp_queues *qs);
 
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
 const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
-
-/** Returns the catalog and the policies that are in force. */
-struct rp_setting_sources setting_sources(const struct rp_queues *qs);
 
 /** Returns the quota that covers a queue name, or NULL. */
 const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);

@@ -110,7 +110,7 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 {
 	int64_t work_left = s->qs->work_left;
 
-	/* rp_queues_destroy() withdraws the policies without state_set_policy(). */
+	/* rp_queues_destroy() outdates the cached policies without state_set_policy(). */
 	s->policy = queue_policy(s->qs, s->queue);
 	s->qs->work_left = WORK_UNLIMITED;
 	state_dismantle(s, outcome);

@@ -63,7 +63,7 @@ RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_
 /* Moves a queue and its subscriptions to the new quota, and frees the charge for its messages. */
 static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, struct queue *q)
 {
-	const struct rp_quota *from = old ? rp_catalog_quota(old, queue_name(q)) : NULL;
+	const struct rp_quota *from = rp_catalog_quota(old, queue_name(q));
 	const struct rp_quota *to = quota_of(qs, queue_name(q));
 	int64_t subscriptions = q->roles ? subscriber_count_open(q) : 0;
 

@@ -22,10 +22,9 @@ struct key {
 
 /* The catalog of one node. The versions are values of definitions.version. */
 struct view {
-	unsigned learned_version; /* What the control thread has. */
-	unsigned applied_version; /* What the shards have confirmed. */
-	struct rp_catalog catalog;
-	struct rp_catalog_feed feed; /* Zeroed until the node's first start. */
+	unsigned learned_version;     /* What the control thread has. */
+	unsigned applied_version;     /* What the shards have confirmed. */
+	struct rp_catalog_feed *feed; /* NULL until the node's first start. */
 };
 
 static struct definitions {
@@ -45,10 +44,10 @@ static void commit_key(struct view *v, const struct key *key)
 
 	snprintf(value, sizeof(value), "{%s}", key->fields + 1);
 	record.value = span_of(value);
-	if (record.deleted && rp_catalog_find(&v->catalog, path))
+	if (record.deleted && rp_catalog_find(v->feed->config.catalog, path))
 		counts.definitions_deleted++;
-	rp_catalog_feed_follow(&v->feed, &record);
-	if (!record.deleted && !rp_catalog_find(&v->catalog, path))
+	rp_catalog_feed_follow(v->feed, &record);
+	if (!record.deleted && !rp_catalog_find(v->feed->config.catalog, path))
 		checker_fail("the definition %s is refused", value);
 }
 
@@ -62,7 +61,7 @@ static void on_applied(void *view)
 	struct view *v = view;
 	unsigned node = (unsigned)(v - definitions.views);
 
-	if (v->feed.applied_version != v->catalog.version)
+	if (v->feed->applied_version != v->feed->config.catalog->version)
 		return;
 	NOTE("node %u has version %u of the definitions", node, v->learned_version);
 	v->applied_version = v->learned_version;
@@ -78,7 +77,7 @@ static void commit_keys(unsigned node)
 	for (unsigned i = 0; i < scenario.queue_count * SOURCE_COUNT; i++)
 		commit_key(v, &definitions.keys[i / SOURCE_COUNT][i % SOURCE_COUNT]);
 	/* A new version may have the same contents as the previous one. */
-	if (!rp_catalog_feed_publish(&v->feed, sim_broker_wake(scenario.sim, node)))
+	if (!rp_catalog_feed_publish(v->feed, sim_broker_wake(scenario.sim, node)))
 		on_applied(v);
 }
 
@@ -97,27 +96,13 @@ static void learn(void *view)
 		commit_keys(node);
 }
 
-static void view_fini(struct view *v)
-{
-	if (v->feed.config.catalog)
-		rp_catalog_feed_fini(&v->feed);
-	rp_catalog_fini(&v->catalog);
-	*v = (struct view){0};
-}
-
 void definitions_on_started(unsigned node)
 {
 	struct view *v = &definitions.views[node];
-	const struct rp_catalog_feed_config config = {.broker = sim_broker(scenario.sim, node),
-		.catalog = &v->catalog,
-		.shard_count = sim_shards(scenario.sim, node),
-		.on_applied = on_applied,
-		.ctx = v};
 
 	if (!scenario.has_changes)
 		return;
-	view_fini(v);
-	rp_catalog_feed_init(&v->feed, &config);
+	*v = (struct view){.feed = sim_catalog_feed(scenario.sim, node, on_applied, v)};
 	commit_keys(node);
 }
 
@@ -228,10 +213,4 @@ void definitions_init(void)
 			draw_storage(q);
 		write_definitions(q);
 	}
-}
-
-void definitions_fini(void)
-{
-	for (unsigned node = 0; node < NODES_MAX; node++)
-		view_fini(&definitions.views[node]);
 }

@@ -15,9 +15,6 @@
 /** Draws the first definitions of a seed. Call this function before any node starts. */
 void definitions_init(void);
 
-/** Frees the catalogs, after the nodes have been destroyed. */
-void definitions_fini(void);
-
 /** Gives the definitions to a node that has just started. */
 void definitions_on_started(unsigned node);
 

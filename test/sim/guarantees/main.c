@@ -180,7 +180,6 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	*digest =
 		scenario.rand.state ^ harness.rand.state ^ sim_rand(scenario.sim)->state ^ now_ns();
 	leak = world_destroy();
-	definitions_fini();
 	if (leak)
 		printf("seed %" PRIu64 ", at the end: %s\n", seed, leak);
 	return !leak && !invariant_is_violated && !checker_has_failed();

@@ -85,7 +85,9 @@ static void test_errors_name_the_cause(void **state)
 		{"q", "{\"max_age\":1}", "did you mean ttl_ms?"},
 		{"q", "{\"\\n\":1}", "?: no such field"},
 		{"q", "{\"durability\":\"file\"}", "\"memory\", \"replicated\" or \"disk\""},
-		{"q", "{\"dead_letter\":\"a/b\"}", "dead_letter: expected the name of a queue"},
+		{"q", "{\"dead_letter\":\"a/b\"}",
+			"dead_letter: got \"a/b\", expected a queue name"},
+		{"q", "{\"dead_letter\":1}", "dead_letter: expected the name of a queue"},
 		{"q", "{\"copies\":2,\"min_copies\":3}", "min_copies: got 3"},
 		{"q", "{\"durability\":\"replicated\",\"copies\":1}", "copies: got 1"},
 		{"q", "{\"subjects\":\"a\"}", "subjects: expected a list"},
@@ -106,15 +108,20 @@ static void test_errors_name_the_cause(void **state)
 
 static void test_each_field_has_its_own_source(void **state)
 {
-	const struct rp_queue_policy configured = {
-		.priority = 4, .prefetch = 4, .depth_max = 4, .ttl_ns = 4, .dead_letter = "dead"};
+	const struct rp_queue_policy configured = {.match = "*",
+		.priority = 4,
+		.prefetch = 4,
+		.depth_max = 4,
+		.ttl_ns = 4,
+		.dead_letter = "dead"};
 	struct rp_catalog_settings s;
 
 	put("*", "{\"priority\":3,\"prefetch\":3,\"depth_max\":3}");
 	put("orders-*", "{\"priority\":2,\"prefetch\":2}");
 	put("other-queues-*", "{\"prefetch\":9}");
 	put("orders-eu", "{\"priority\":1,\"ttl_ms\":0}");
-	rp_catalog_resolve(&catalog, &configured, rp_span_of("orders-eu"), &s);
+	rp_catalog_set_policies(&catalog, &configured, 1);
+	rp_catalog_resolve(&catalog, rp_span_of("orders-eu"), &s);
 	assert_int_equal(s.policy.priority, 1);
 	assert_int_equal(s.policy.prefetch, 2);
 	assert_int_equal(s.policy.depth_max, 3);
@@ -123,22 +130,47 @@ static void test_each_field_has_its_own_source(void **state)
 	assert_string_equal((const char *)s.sources[RP_FIELD_prefetch]->key.path.data, "orders-*");
 	assert_null(s.sources[RP_FIELD_dead_letter]);
 
-	rp_catalog_resolve(NULL, &configured, rp_span_of("orders-eu"), &s);
+	rp_catalog_fini(&catalog);
+	rp_catalog_set_policies(&catalog, &configured, 1);
+	rp_catalog_resolve(&catalog, rp_span_of("orders-eu"), &s);
 	assert_false(s.is_defined);
 	assert_int_equal(s.policy.priority, 4);
 }
 
+static void test_a_snapshot_keeps_its_policies(void **state)
+{
+	char dead_letter[] = "dead";
+	const struct rp_queue_policy policies[] = {
+		{.match = "a*", .dead_letter = dead_letter}, {.match = "*b", .priority = 2}};
+	struct rp_catalog snapshot;
+
+	rp_catalog_set_policies(&catalog, policies, 2);
+	snapshot = rp_catalog_snapshot(&catalog);
+	dead_letter[0] = 'x';
+	rp_catalog_set_policies(&catalog, NULL, 0);
+	assert_true(catalog.version > snapshot.version);
+	assert_null(rp_catalog_policy(&catalog, rp_span_of("ab")));
+
+	/* Only the first match applies. */
+	assert_int_equal(rp_catalog_policy(&snapshot, rp_span_of("ab"))->priority, 0);
+	assert_int_equal(rp_catalog_policy(&snapshot, rp_span_of("b"))->priority, 2);
+	assert_null(rp_catalog_policy(&snapshot, rp_span_of("c")));
+	assert_true(rp_catalog_is_dead_letter_queue(&snapshot, rp_span_of("dead")));
+	rp_catalog_fini(&snapshot);
+}
+
 static void test_the_strongest_storage_applies(void **state)
 {
-	const struct rp_queue_policy disk = {.durability = RP_QUEUE_DISK};
+	const struct rp_queue_policy disk = {.match = "*", .durability = RP_QUEUE_DISK};
 	struct rp_catalog_settings s;
 
 	put("q", "{\"durability\":\"memory\",\"copies\":1}");
 	put("q*", "{\"durability\":\"replicated\",\"copies\":2}");
-	rp_catalog_resolve(&catalog, NULL, rp_span_of("q"), &s);
+	rp_catalog_resolve(&catalog, rp_span_of("q"), &s);
 	assert_int_equal(s.policy.durability, RP_QUEUE_REPLICATED);
 	assert_int_equal(rp_queue_policy_copies(&s.policy, 5), 2);
-	rp_catalog_resolve(&catalog, &disk, rp_span_of("q"), &s);
+	rp_catalog_set_policies(&catalog, &disk, 1);
+	rp_catalog_resolve(&catalog, rp_span_of("q"), &s);
 	assert_int_equal(s.policy.durability, RP_QUEUE_DISK);
 	assert_null(s.sources[RP_FIELD_durability]);
 	assert_int_equal(rp_queue_policy_copies(&s.policy, 5), 3);
@@ -159,15 +191,17 @@ static void test_dead_letter_queues_are_indexed(void **state)
 
 static void test_no_queue_is_its_own_dead_letter_queue(void **state)
 {
-	const struct rp_queue_policy configured = {.dead_letter = "dead"};
+	const struct rp_queue_policy configured = {.match = "*", .dead_letter = "dead"};
 	struct rp_catalog_settings s;
 
 	put("team-*", "{\"dead_letter\":\"team-dead\"}");
-	rp_catalog_resolve(&catalog, NULL, rp_span_of("team-a"), &s);
+	rp_catalog_resolve(&catalog, rp_span_of("team-a"), &s);
 	assert_string_equal(s.policy.dead_letter, "team-dead");
-	rp_catalog_resolve(&catalog, &configured, rp_span_of("team-dead"), &s);
+	rp_catalog_set_policies(&catalog, &configured, 1);
+	rp_catalog_resolve(&catalog, rp_span_of("team-dead"), &s);
 	assert_null(s.policy.dead_letter);
-	rp_catalog_resolve(NULL, &configured, rp_span_of("dead"), &s);
+	rp_catalog_set_policies(&catalog, &configured, 1);
+	rp_catalog_resolve(&catalog, rp_span_of("dead"), &s);
 	assert_null(s.policy.dead_letter);
 	assert_true(s.is_defined);
 }
@@ -360,10 +394,10 @@ static void test_definitions_are_counted_by_prefix(void **state)
 
 static struct rp_queue_policy settings_of(const char *queue, const struct rp_queue_policy *policy)
 {
-	const struct rp_setting_sources sources = {&catalog, policy, policy != NULL};
 	struct rp_catalog_settings s;
 
-	rp_settings_resolve(&sources, rp_span_of(queue), &s);
+	rp_catalog_set_policies(&catalog, policy, policy ? 1 : 0);
+	rp_settings_resolve(&catalog, rp_span_of(queue), &s);
 	return s.policy;
 }
 
@@ -438,6 +472,7 @@ int main(void)
 		cmocka_unit_test(test_every_field_takes_its_largest_value),
 		cmocka_unit_test(test_errors_name_the_cause),
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
+		cmocka_unit_test_teardown(test_a_snapshot_keeps_its_policies, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
 		cmocka_unit_test_teardown(test_no_queue_is_its_own_dead_letter_queue, teardown),

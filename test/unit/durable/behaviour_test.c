@@ -123,8 +123,7 @@ static void crash_all(void)
 
 static void reload(unsigned node, const struct rp_queue_policy *p)
 {
-	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
-		rp_queues_set_policies(c->nodes[node].shards[i].qs, p, 1);
+	cluster_set_policies(c, node, p, 1);
 }
 
 static void accept_loss(unsigned node)

@@ -283,7 +283,7 @@ static void test_drop_oldest_applies_to_depth_and_memory(void **state)
 	while (put_sized(0, "q", "b", 10000) == RP_Q_OK)
 		assert_int_equal(info(0, "q").depth, 1000);
 	assert_int_equal(last.status, RP_Q_QUEUE_BUFFERS);
-	rp_queues_set_policies(cluster_engine(c, 0, "q"), &unlimited, 1);
+	cluster_set_policies(c, 0, &unlimited, 1);
 	for (unsigned i = 0; i < 1500; i++)
 		assert_int_equal(put_sized(0, "q", "b", 10000), RP_Q_OK);
 	assert_in_range(info(0, "q").bytes, 2u << 20, 4u << 20);
@@ -423,6 +423,7 @@ static void test_a_duplicate_needs_no_room(void **state)
 	put("ab");
 	assert_int_equal(put("a"), RP_Q_OK);
 	policy.drop_oldest = true;
+	cluster_set_policies(c, 0, &policy, 1);
 	assert_int_equal(put("b"), RP_Q_OK);
 	subscribe(0, "q", 1, "");
 	RECEIVED(1, "a b");
@@ -456,8 +457,7 @@ static void test_a_refusing_dead_letter_queue_does_not_block_fresh_messages(void
 	char keys[5001] = "";
 
 	start(1, (struct rp_queue_policy){0}, 0);
-	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
-		rp_queues_set_policies(c->nodes[0].shards[i].qs, policies, 2);
+	cluster_set_policies(c, 0, policies, 2);
 	memset(keys, 'a', 5000);
 	put(keys);
 	cluster_run(c, 1100 * MS);
@@ -475,7 +475,7 @@ static void test_a_reload_applies_timeouts_to_stored_messages(void **state)
 	requeue(RP_QUEUE_RETRY, 1, 100000);
 	cluster_run(c, 2 * SEC);
 	policy.ack_timeout_ns = policy.ttl_ns = SEC;
-	rp_queues_set_policies(cluster_engine(c, 0, "q"), &policy, 1);
+	cluster_set_policies(c, 0, &policy, 1);
 	cluster_run(c, 100 * MS);
 	RECEIVED(1, "a b -a");
 	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXPIRED], 2);
@@ -1010,8 +1010,7 @@ static void test_stat_counts_messages_that_wait_for_the_dead_letter_queue(void *
 	};
 
 	start(1, (struct rp_queue_policy){0}, 0);
-	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
-		rp_queues_set_policies(c->nodes[0].shards[i].qs, policies, 2);
+	cluster_set_policies(c, 0, policies, 2);
 	put("abc");
 	cluster_run(c, 1100 * MS);
 	assert_int_equal(submit(0, RP_QUEUE_STAT, "", 0, ""), RP_Q_OK);
@@ -1445,6 +1444,8 @@ static void test_cancel_and_overflow_end_jobs(void **state)
 	start_jobs();
 	policy.depth_max = 2;
 	policy.drop_oldest = true;
+	for (unsigned i = 0; i < c->node_count; i++)
+		cluster_set_policies(c, i, &policy, 1);
 	submit_job(2, "k", 20 * SEC);
 	submit_job(3, "l", 20 * SEC);
 	RECEIVED(2, "k");

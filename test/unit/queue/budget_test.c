@@ -136,7 +136,7 @@ static void test_a_higher_group_limit_releases_the_groups_within_the_budget(void
 	two = (struct rp_queue_policy){.match = "q", .group_limit = 2};
 	qs = cluster_engine(c, 0, "q");
 	work_left = qs->work_left;
-	rp_queues_set_policies(qs, &two, 1);
+	cluster_set_policies(c, 0, &two, 1);
 	assert_true(work_left - qs->work_left < 100);
 	rp_queues_poll(qs, c->now_ns);
 	assert_true(qs->work_left > -100);

@@ -752,6 +752,34 @@ static void run_online(void *ctx)
 		rp_queues_set_node(s->qs, n->id, RP_NODE_ONLINE, n->cluster->now_ns);
 }
 
+static struct rp_catalog *catalog_new(const struct rp_queue_policy *policies, uint32_t count)
+{
+	struct rp_catalog *catalog = calloc(1, sizeof(*catalog));
+
+	RP_ASSERT(catalog != NULL);
+	rp_catalog_set_policies(catalog, policies, count);
+	return catalog;
+}
+
+static void catalog_free(struct rp_catalog *catalog)
+{
+	if (catalog)
+		rp_catalog_fini(catalog);
+	free(catalog);
+}
+
+void cluster_set_policies(
+	struct cluster *c, unsigned node, const struct rp_queue_policy *policies, uint32_t count)
+{
+	struct node *n = &c->nodes[node];
+	struct rp_catalog *old = n->catalog;
+
+	n->catalog = catalog_new(policies, count);
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_catalog(n->shards[i].qs, n->catalog);
+	catalog_free(old);
+}
+
 void cluster_start(struct cluster *c, unsigned node)
 {
 	static const struct rp_queue_ops ops = {.send = on_send,
@@ -792,7 +820,9 @@ void cluster_start(struct cluster *c, unsigned node)
 
 		s->qs = rp_queues_create(&config, &ops, s, c->now_ns);
 		RP_ASSERT(s->qs != NULL);
-		rp_queues_set_policies(s->qs, c->policies, c->policy_count);
+		if (!n->catalog)
+			n->catalog = catalog_new(c->policies, c->policy_count);
+		rp_queues_set_catalog(s->qs, n->catalog);
 		rp_queues_set_zones(s->qs, true, c->now_ns);
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
 			if (i != node && i < c->node_count && c->nodes[i].id != 0)
@@ -823,6 +853,8 @@ void cluster_crash(struct cluster *c, unsigned node)
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++)
 			s->ends[i].out_bytes = s->ends[i].in_flight_bytes = 0;
 	}
+	catalog_free(n->catalog);
+	n->catalog = NULL;
 	RP_ASSERT(n->budget.used_bytes == 0);
 	n->up = n->frozen = false;
 	memset(n->records, 0, sizeof(n->records));

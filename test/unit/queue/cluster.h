@@ -85,6 +85,7 @@ struct node {
 	unsigned zone; /**< No queue and no record crosses from one zone to another. */
 	uint64_t incarnation;
 	struct rp_queue_budget budget;
+	struct rp_catalog *catalog; /**< Has the policies while the node is up. */
 	struct shard shards[CLUSTER_SHARDS];
 	struct ownership_record records[CLUSTER_RECORDS_MAX];
 	uint64_t heard_ns[CLUSTER_NODES_MAX], known_incarnation[CLUSTER_NODES_MAX];
@@ -196,3 +197,7 @@ void cluster_unsubscribe(struct cluster *c, unsigned node, const char *queue, ui
 
 /** Returns the sum of the totals of a node's shards, and checks that the counters add up. */
 struct rp_queues_totals cluster_totals(struct cluster *c, unsigned node);
+
+/** Replaces the policies of a running node with copies of `policies`, as a reload does. */
+void cluster_set_policies(
+	struct cluster *c, unsigned node, const struct rp_queue_policy *policies, uint32_t count);

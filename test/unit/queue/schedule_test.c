@@ -397,7 +397,7 @@ static void set_policy(bool paused, uint32_t group_limit, uint32_t rate_limit)
 	policy.rate_limit = rate_limit;
 	delivered_count = 0;
 	last_delivery_ns = c->now_ns;
-	rp_queues_set_policies(cluster_engine(c, 0, "q"), &policy, 1);
+	cluster_set_policies(c, 0, &policy, 1);
 }
 
 static void start(void)

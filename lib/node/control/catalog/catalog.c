@@ -7,6 +7,7 @@
 #include <api/peer/service.h>
 #include <base/util/log.h>
 #include <node/broker/catalog_feed.h>
+#include <node/conf/policies.h>
 #include <node/control/catalog/catalog.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
@@ -31,7 +32,7 @@ struct control_catalog {
 	struct control_services *services;
 	struct control_peers *peers;
 
-	struct rp_catalog current; /**< Has every valid definition in the store. */
+	struct rp_catalog current; /**< The policies, and every valid definition in the store. */
 	struct rp_kv_hook hook;
 	struct rp_catalog_feed feed;
 	struct rp_list waits;
@@ -75,18 +76,15 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 {
 	struct rp_catalog_settings settings;
 
-	rp_catalog_resolve(&c->current, rp_broker_configured_policy(control_broker(c->host), queue),
-		queue, &settings);
+	rp_catalog_resolve(&c->current, queue, &settings);
 	return settings.policy;
 }
 
 bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue)
 {
-	const struct rp_setting_sources sources =
-		rp_broker_setting_sources(control_broker(c->host), &c->current);
 	struct rp_catalog_settings settings;
 
-	rp_settings_resolve(&sources, queue, &settings);
+	rp_settings_resolve(&c->current, queue, &settings);
 	return settings.policy.durability != RP_QUEUE_MEMORY;
 }
 
@@ -339,8 +337,19 @@ static int catalog_init(void *ctx, struct control_error *error)
 	rp_loop_timer_setup(&c->timer, review, c);
 	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = c};
 	rp_kv_hook_add(control_keys(c->stores), &c->hook);
+	/* The policies precede any message of a peer. The definitions follow in the event loop. */
+	rp_conf_set_policies(c->env->conf, &c->current);
+	control_catalog_publish(c);
 	on_load(c);
 	return 0;
+}
+
+static void catalog_reload(void *ctx, const struct rp_conf *next)
+{
+	struct control_catalog *c = ctx;
+
+	rp_conf_set_policies(next, &c->current);
+	control_catalog_publish(c);
 }
 
 static void catalog_fini(void *ctx)
@@ -373,5 +382,6 @@ struct control_catalog *control_catalog_create(struct control_env *env,
 const struct control_component control_catalog_component = {
 	.name = "catalog",
 	.init = catalog_init,
+	.reload = catalog_reload,
 	.fini = catalog_fini,
 };

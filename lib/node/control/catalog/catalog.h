@@ -23,7 +23,7 @@ struct control_catalog *control_catalog_create(struct control_env *env,
 	struct control_stores *stores, struct control_services *services,
 	struct control_peers *peers);
 
-/** Follows the store, and passes the definitions to the shards. */
+/** Follows the store and the option queues.policies, and passes the catalog to the shards. */
 extern const struct control_component control_catalog_component;
 
 /** Sends the changes to the shards now, ahead of any message that the caller sends afterwards. */
@@ -74,5 +74,5 @@ void control_catalog_await(
 /** Returns a copy of the definitions; see rp_catalog_copy(). */
 struct rp_catalog control_catalog_copy(struct control_catalog *c);
 
-/** Returns every valid definition in the store. The address never changes. */
+/** Returns the policies and every valid definition in the store. The address never changes. */
 const struct rp_catalog *control_catalog_current(const struct control_catalog *c);

@@ -295,8 +295,7 @@ static void resolve(struct run *r, struct rp_span queue, struct rp_catalog_setti
 	int64_t patterns = r->after.counts[RP_CATALOG_PATTERNS];
 
 	r->work -= HOP_COST + patterns * (PATTERN_COST + (int64_t)queue.length);
-	rp_catalog_resolve(&r->after,
-		rp_broker_configured_policy(control_broker(r->node->host), queue), queue, out);
+	rp_catalog_resolve(&r->after, queue, out);
 }
 
 /*

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Applies the prefix policy (model/policy.h) and the queue policies; see policy.h. */
+/* Applies the prefix policy (model/policy.h); see policy.h. */
 
 #include <stdio.h>
 #include <string.h>
@@ -76,28 +76,6 @@ static void prefix_policy_use(struct control_policy *policy, const struct rp_con
 	rules_use(policy);
 }
 
-/*
- * Sends the queue policies to the shards. The configuration limits their number, so the array fits
- * on the stack.
- */
-static void queue_policies_use(struct control_policy *policy, const struct rp_conf *c)
-{
-	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
-
-	for (unsigned i = 0; i < c->queues.policies_count; i++) {
-		const struct rp_conf_policy *p = &c->queues.policies[i];
-
-		policies[i] = (struct rp_queue_policy){
-			.match = p->match,
-#define RP_FIELD(name, member, ctype, type, unit, scale, ...) \
-	.member = (ctype)(uint64_t){p->name * (scale)},
-#define RP_QUEUE_FIELD(name, help) .name = p->name,
-#include <catalog/fields.def>
-		};
-	}
-	rp_broker_set_policies(control_broker(policy->host), policies, c->queues.policies_count);
-}
-
 bool control_policy_may_replicate(struct control_policy *policy, uint64_t node, struct rp_span key)
 {
 	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
@@ -124,7 +102,6 @@ static void policy_reload(void *ctx, const struct rp_conf *next)
 	struct control_policy *policy = ctx;
 
 	prefix_policy_use(policy, next);
-	queue_policies_use(policy, next);
 }
 
 static int policy_init(void *ctx, struct control_error *error)

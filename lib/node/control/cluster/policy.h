@@ -2,9 +2,8 @@
 #pragma once
 
 /*
- * Applies the configured policies. The prefix policy decides which keys clients may write and which
- * keys are replicated to which peer. The queue policies set the limits and behaviour of queues by
- * name. All functions run on the control thread.
+ * Applies the prefix policy, which decides which keys clients may write and which keys are
+ * replicated to which peer. All functions run on the control thread.
  */
 
 #include <base/util/bytes.h>
@@ -35,5 +34,5 @@ bool control_policy_may_replicate(struct control_policy *policy, uint64_t node, 
  */
 bool control_policy_writable(struct control_policy *policy, struct rp_span key);
 
-/** Applies the policies at startup and on a reload. */
+/** Applies the prefix policy at startup and on a reload. */
 extern const struct control_component control_policy_component;

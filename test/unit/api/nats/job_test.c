@@ -148,7 +148,7 @@ static void the_deadline_comes_from_the_header_the_policy_or_the_default(void **
 {
 	static const struct rp_queue_policy policy = {.match = "brief", .job_ttl_ms = 50};
 
-	rp_queues_set_policies(rig.queues, &policy, 1);
+	rig_set_policy(&policy);
 	check_deadline("brief", TIMEOUT ": 500\r\n", 500);
 	check_deadline("brief", NULL, 50);
 	check_deadline("q", NULL, 30000);
@@ -199,7 +199,7 @@ static void unsub_stops_a_worker_without_failing_or_losing_a_job(void **state)
 	struct client *first, *second;
 	const char *inboxes[3];
 
-	rp_queues_set_policies(rig.queues, &two_at_a_time, 1);
+	rig_set_policy(&two_at_a_time);
 	first = subscribe_worker("q");
 	for (unsigned i = 0; i < 3; i++)
 		inboxes[i] = start_request(c, "$RP.JOB.q", text("%u", i));
@@ -221,7 +221,7 @@ static void the_sid_of_a_worker_is_free_again_after_unsub(void **state)
 	struct client *w = connect_client();
 	const struct message *first, *second;
 
-	rp_queues_set_policies(rig.queues, &two_at_a_time, 1);
+	rig_set_policy(&two_at_a_time);
 	publish(c, "$RP.JOB.q", "0");
 	publish(c, "$RP.JOB.q", "1");
 	say(w, "SUB $RP.JOB.q workers w\r\nUNSUB w 1\r\n");

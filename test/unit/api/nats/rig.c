@@ -28,7 +28,7 @@ struct rig rig;
 static struct rig_options options;
 static struct rp_service *service;
 static struct rp_queue_budget budget;
-static struct rp_catalog catalog, snapshot;
+static struct rp_catalog catalog, snapshots[2], *snapshot = snapshots;
 static struct rp_nats_write *open_write;
 static struct rp_list clients, logins;
 
@@ -78,7 +78,7 @@ static void put_definition(struct rp_span path, const char *value)
 	RP_ASSERT(d != NULL);
 	rp_catalog_put(&catalog, d);
 	is_valid = rp_nats_check_definition(
-		&catalog, rp_catalog_find(&snapshot, path), d, &work, error);
+		&catalog, rp_catalog_find(snapshot, path), d, &work, error);
 	RP_ASSERT(is_valid);
 }
 
@@ -96,18 +96,31 @@ static void delete_definitions(struct rp_span path)
 	}
 }
 
+/* The engine compares a snapshot with the previous one, so the two take turns in `snapshots`. */
+static void publish_catalog(void)
+{
+	struct rp_catalog *old = snapshot;
+
+	snapshot = old == &snapshots[0] ? &snapshots[1] : &snapshots[0];
+	*snapshot = rp_catalog_snapshot(&catalog);
+	rp_queues_set_catalog(rig.queues, snapshot);
+	rp_nats_set_catalog(rig.nats, snapshot);
+	rp_catalog_fini(old);
+}
+
+void rig_set_policy(const struct rp_queue_policy *policy)
+{
+	rp_catalog_set_policies(&catalog, policy, 1);
+	publish_catalog();
+}
+
 void rig_define(const char *path, const char *value)
 {
-	struct rp_catalog old = snapshot;
-
 	if (value)
 		put_definition(rp_span_of(path), value);
 	else
 		delete_definitions(rp_span_of(path));
-	snapshot = rp_catalog_snapshot(&catalog);
-	rp_queues_set_catalog(rig.queues, &snapshot);
-	rp_nats_set_catalog(rig.nats, &snapshot);
-	rp_catalog_fini(&old);
+	publish_catalog();
 }
 
 static void on_write(void *ctx, struct rp_nats_write *write)
@@ -465,5 +478,5 @@ void rig_stop(void)
 	rp_queues_destroy(rig.queues);
 	rp_service_destroy(service);
 	rp_catalog_fini(&catalog);
-	rp_catalog_fini(&snapshot);
+	rp_catalog_fini(snapshot);
 }

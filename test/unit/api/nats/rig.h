@@ -69,6 +69,9 @@ void rig_stop(void);
 /** Changes a definition, as in struct rp_nats_change. */
 void rig_define(const char *path, const char *value);
 
+/** Makes a copy of `policy` the only policy of the configuration. */
+void rig_set_policy(const struct rp_queue_policy *policy);
+
 /**
  * Runs loop iterations, each of which takes a microsecond, until no work is due.
  *

@@ -153,7 +153,7 @@ static void after_a_refused_batch_a_queue_fills_with_single_messages(void **stat
 	struct client *c = connect_client();
 	const char *inbox;
 
-	rp_queues_set_policies(rig.queues, &policy, 1);
+	rig_set_policy(&policy);
 	assert_ok(add_stream(c, "small", ""));
 	inbox = start_request(c, "small.k", "x", .count = 30);
 	for (unsigned i = 0; i < 30; i++)

@@ -345,16 +345,6 @@ static void test_refused_job_closes_its_reply_stream(void **state)
 	body_of(last_posted(), RP_QUEUE_PUBLISH);
 }
 
-static void test_configured_policy(void **state)
-{
-	const struct rp_queue_policy always = {.match = "*s", .envelope = RP_QUEUE_ENVELOPE_ALWAYS};
-
-	rp_broker_set_policies(f.broker, &always, 1);
-	assert_null(rp_broker_configured_policy(f.broker, span("q")));
-	assert_int_equal(rp_broker_configured_policy(f.broker, span("jobs"))->envelope,
-		RP_QUEUE_ENVELOPE_ALWAYS);
-}
-
 /* ---- The broker's own commands ---- */
 
 static void count_call(void *ctx)
@@ -446,7 +436,6 @@ int main(void)
 		TEST(test_pending_puts_are_limited),
 		TEST(test_job_opens_its_reply_stream_first),
 		TEST(test_refused_job_closes_its_reply_stream),
-		TEST(test_configured_policy),
 		TEST(test_commands_complete_separately),
 		TEST(test_dead_letter_is_relayed),
 		TEST(test_deliveries_are_collected),

@@ -1,0 +1,10 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Passes the option queues.policies to a catalog. */
+
+#include <catalog/catalog.h>
+#include <node/conf/conf.h>
+
+/** Makes the entries of queues.policies the lowest layer of a catalog, on the catalog's thread. */
+void rp_conf_set_policies(const struct rp_conf *conf, struct rp_catalog *catalog);
