@@ -13,7 +13,8 @@
  *                          integers, the name and the value
  *
  * A durable queue may still have messages of version 0.2 whose fields end with a NATS header block
- * and that lack RP_MESSAGE_HEADERS. rp_fields.legacy_headers has that block.
+ * and that lack RP_MESSAGE_HEADERS. No version rewrites such a message, so rp_fields.legacy_headers
+ * has that block.
  *
  * The functions are pure and may be called from any thread.
  */

@@ -192,15 +192,6 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES]);
 
 /**
- * Converts a stream or a consumer of version 0.2. Any thread may call this function.
- *
- * @param name "STREAM" or "STREAM.CONSUMER".
- * @param out Receives two strings that the caller frees.
- * @return False if the name or the value cannot be those of a definition.
- */
-bool rp_nats_convert(struct rp_span name, struct rp_span value, struct rp_nats_change *out);
-
-/**
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
  * rp_nats_set_catalog().
  *

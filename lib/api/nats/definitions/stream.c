@@ -243,28 +243,6 @@ json_t *nats_stream_definition(
 	return value;
 }
 
-bool rp_nats_convert(struct rp_span name, struct rp_span text, struct rp_nats_change *out)
-{
-	json_t *record = json_loadb((const char *)text.data, text.length, 0, NULL), *value = NULL;
-	struct nats_stream_change change = {.config = json_object_get(record, "config"),
-		.replicas_max = NATS_REPLICAS_MAX,
-		.is_new = true};
-	struct rp_span consumer = name, stream = rp_subject_cut(&consumer, '.');
-	enum nats_stream_difference difference;
-
-	if (json_is_object(change.config) && nats_name_is_valid(stream) &&
-		!memchr(stream.data, '?', stream.length))
-		value = consumer.data
-				? json_incref(record)
-				: nats_stream_definition(&change,
-					  json_string(nats_string(record, "created")), &difference);
-	if (value)
-		*out = (struct rp_nats_change){nats_path_of(name), json_dumps(value, JSON_COMPACT)};
-	json_decref(record);
-	json_decref(value);
-	return value != NULL;
-}
-
 /* ---- Conflicts ---- */
 
 /*

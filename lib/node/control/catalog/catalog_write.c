@@ -2,8 +2,7 @@
 
 /*
  * Validates and confirms the writes of definitions, whichever protocol makes them. The node also
- * writes definitions itself: for a put of reply_to on a queue's record, and to convert the NATS
- * streams of version 0.2. See catalog_write.h.
+ * writes definitions itself, for a put of reply_to on a queue's record. See catalog_write.h.
  *
  * The writes of one node take turns, so each write is checked against the results of all earlier
  * ones. In broadcast mode the store applies a write together with its check. In Raft mode a write
@@ -14,7 +13,6 @@
 #include <jansson.h>
 #include <stdio.h>
 
-#include <api/nats/nats.h>
 #include <api/rpc/consensus.h>
 #include <base/util/arena.h>
 #include <base/util/log.h>
@@ -22,11 +20,6 @@
 #include <node/control/catalog/catalog_check.h>
 #include <node/control/catalog/catalog_write.h>
 
-/* Version 0.2 has kept each NATS stream and consumer in a hidden key with this prefix. */
-#define OLD_PREFIX RP_KV_HIDDEN_PREFIX "nats/"
-#define OLD_END RP_KV_HIDDEN_PREFIX "nats0"
-#define OLD_PREFIX_BYTES (sizeof(OLD_PREFIX) - 1)
-#define CONVERSION_RETRY_NS (10 * RP_NS_PER_S)
 #define AUTH_PREFIX RP_KV_HIDDEN_PREFIX "auth/"
 /* How often a write is proposed, if its guards keep failing. */
 #define GUARD_ATTEMPTS_MAX 64
@@ -58,9 +51,6 @@ struct control_writer {
 
 	struct rp_loop_task start_task; /**< Runs when a store has become ready. */
 	bool starting;			/**< A wait is under way that will set `ready`. */
-	bool converted;	      /**< The conversion has been started, and no retry is due. */
-	uint32_t conversions; /**< The open writes that convert the keys of version 0.2. */
-	struct rp_loop_timer conversion_timer;
 };
 
 /* A write that is under way. */
@@ -84,7 +74,6 @@ struct write {
 
 	/* For the node's own writes. */
 	struct rp_kv_compare compare;
-	struct rp_kv_system_op system;
 
 	/* For a change of reply_to. `record` is the put on the queue's record that follows. */
 	struct rp_span queue, reply_to;
@@ -447,66 +436,6 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 		writer->inner->ctx, key, value, lease, prev_kv, caller, done, done_ctx);
 }
 
-/* ---- The streams of version 0.2 ---- */
-
-static void on_converted(void *ctx, int status, const char *message, const struct rp_kv_result *r)
-{
-	struct write *w = ctx;
-	struct control_writer *writer = w->owner;
-
-	if (status != RP_GRPC_OK || r->error) {
-		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
-			"cannot convert a NATS stream of version 0.2 yet, and will try again: %s",
-			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
-		rp_loop_timer_in(writer->env->loop, &writer->conversion_timer, CONVERSION_RETRY_NS);
-	}
-	write_free(w);
-	if (--writer->conversions == 0)
-		control_writer_on_store_ready(writer);
-}
-
-/* Returns a write that replaces an old key with a definition, or NULL after a warning. */
-static struct write *conversion_new(struct control_writer *writer, const struct rp_kv_record *old)
-{
-	struct rp_span name = {
-		old->key.data + OLD_PREFIX_BYTES, old->key.length - OLD_PREFIX_BYTES};
-	struct rp_nats_change change;
-	struct write *w;
-
-	if (!rp_nats_convert(name, old->value, &change)) {
-		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
-			"the NATS stream or consumer %.*s of version 0.2 cannot become a definition, and is "
-			"not served; create it again with a name without '?'",
-			(int)name.length, name.data);
-		return NULL;
-	}
-	w = write_new(writer, NULL, NULL);
-	prepare_put(w, rp_span_of(change.path), change.value);
-	/* Another member may have converted the key, and a client may have changed the result. */
-	w->compare.number = 0;
-	w->system = (struct rp_kv_system_op){RP_KV_SYSTEM_DELETE, write_copy(w, old->key)};
-	w->txn.system = &w->system;
-	w->txn.system_count = 1;
-	free(change.path);
-	free(change.value);
-	return w;
-}
-
-static void convert(struct control_writer *writer)
-{
-	struct rp_kv_record r = {.key = {(const uint8_t *)OLD_PREFIX, OLD_PREFIX_BYTES}};
-	const struct rp_span end = {(const uint8_t *)OLD_END, sizeof(OLD_END) - 1};
-	struct write *w;
-
-	/* Raft applies a proposal later, so the store does not change in this loop. */
-	while (rp_kv_record_page(writer->raft->kv, r.key, true, end, &r, 1) == 1) {
-		if (r.deleted || !(w = conversion_new(writer, &r)))
-			continue;
-		writer->conversions++;
-		writer->inner->propose(writer->inner->ctx, &w->txn, on_converted, w);
-	}
-}
-
 /* ---- The component ---- */
 
 static void on_started(void *ctx, uint64_t node)
@@ -522,24 +451,10 @@ static void start(void *ctx)
 {
 	struct control_writer *writer = ctx;
 
-	if (!control_stores_are_ready(writer->phase) || writer->conversions > 0)
+	if (writer->starting || !control_stores_are_ready(writer->phase))
 		return;
-	if (writer->raft->ready && !writer->converted) {
-		writer->converted = true;
-		convert(writer);
-	}
-	if (!writer->starting && writer->conversions == 0) {
-		writer->starting = true;
-		control_catalog_await(writer->catalog, on_started, writer);
-	}
-}
-
-static void on_conversion_timer(void *ctx)
-{
-	struct control_writer *writer = ctx;
-
-	writer->converted = false;
-	start(writer);
+	writer->starting = true;
+	control_catalog_await(writer->catalog, on_started, writer);
 }
 
 void control_writer_on_store_ready(struct control_writer *writer)
@@ -567,7 +482,6 @@ static void write_fini(void *ctx)
 	rp_loop_timer_cancel(&writer->turn_timer);
 	rp_list_splice_back(&writer->writes, &writer->waiting);
 	rp_loop_task_cancel(&writer->start_task);
-	rp_loop_timer_cancel(&writer->conversion_timer);
 	while (!rp_list_empty(&writer->writes))
 		write_free(rp_list_entry(writer->writes.next, struct write, link));
 }
@@ -585,7 +499,6 @@ struct control_writer *control_writer_create(struct control_env *env,
 	rp_loop_task_setup(&writer->turn_task, turn_start, writer);
 	rp_loop_timer_setup(&writer->turn_timer, on_turn_timer, writer);
 	rp_loop_task_setup(&writer->start_task, start, writer);
-	rp_loop_timer_setup(&writer->conversion_timer, on_conversion_timer, writer);
 	return writer;
 }
 
