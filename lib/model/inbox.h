@@ -10,6 +10,9 @@
  * moves it. An inbox stores no messages, and no policy applies to it. The message key of a job that
  * replies to an inbox is the job's id in hexadecimal.
  *
+ * An inbox is not listed, and ends as soon as its requester has gone. The requester confirms chunks
+ * itself, so an inbox keeps no written chunk for a resume.
+ *
  * The functions have no state and run on any thread.
  */
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The compact binary metadata of a job (docs/internals/queue-engine.md).
+ * The compact binary metadata of a job.
  *
  * The metadata travels in the message's fields (queue/fields.h), in this layout:
  *

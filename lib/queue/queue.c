@@ -9,6 +9,10 @@
  * - A module that leaves work for a queue wakes the queue or arms a timer. Nothing is polled.
  * - The commands of this node reach a queue in the order of their submission. A command skips the
  *   publisher only if no earlier command is waiting.
+ *
+ * The library is one translation unit, and the entry points marked RP_FLATTEN inline everything
+ * that they call. RP_NOINLINE and RP_COLD keep out the functions that a plain message does not
+ * need.
  */
 
 #include <errno.h>

@@ -179,7 +179,10 @@ static bool record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 
 	if (key_length < 0)
 		return true;
-	/* The other nodes would prefer a tombstone to a record of the same or an earlier epoch. */
+	/*
+	 * The other nodes would prefer a tombstone to a record of the same or an earlier epoch. The
+	 * record of a durable queue can therefore be ahead of the epoch in its message ids.
+	 */
 	if (rp_kv_record_get(b->kv, (struct rp_span){key, (size_t)key_length}, &stored) &&
 		stored.deleted && stored.epoch >= epoch)
 		epoch = rp_route_epoch_next(stored.epoch, 0) ?: epoch;

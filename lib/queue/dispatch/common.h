@@ -8,7 +8,7 @@
 /** Returns a message's entry, or NULL. Unlike backlog_entry(), the function never creates one. */
 static inline struct entry *entry_if_any(const struct log_ref *r)
 {
-	return log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
+	return desc_entry(log_desc(r));
 }
 
 /** Returns false for a message that has left the queue, or that is being discarded. */

@@ -252,7 +252,7 @@ void entry_join_group(struct entry *e, struct consumer_group *g);
 
 /**
  * Makes a plain message that is about to be requeued pending for the group that has had the
- * message, although the dispatcher does not know that group. The filters of a stream's consumers do
+ * message, although the dispatcher does not know that group. The filters of a queue's groups do
  * not overlap, so the filter identifies the group. The group may also appear during the delay.
  */
 void entry_seek_group(struct entry *e);

@@ -16,6 +16,10 @@
  * A delivery from a message group sends the group's lists to the back of their priority. The lists
  * of a group that is at its group_limit are not due.
  *
+ * A delivery takes logarithmic time, apart from these cases. A new list visits each capable pool. A
+ * message that comes back to the front makes its list try each pool again. A delivery from a
+ * message group visits each list of the group. A pool that gains credit retries each rejected edge.
+ *
  * Invariants:
  * - The rank of a list or of a waiting edge may be out of date, but is never worse than that of the
  *   list's first message. Messages can therefore leave without any update.
