@@ -13,7 +13,7 @@
  * Every login must have ended, and all messages must have arrived, before rp_auth_destroy().
  */
 
-#include <api/auth/login_msg.h>
+#include <model/login_msg.h>
 #include <service/rights.h>
 
 struct rp_auth;

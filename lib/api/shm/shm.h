@@ -16,8 +16,8 @@
 
 #include <api/auth/login.h>
 #include <api/shm/counters.h>
-#include <api/shm/message.h>
 #include <base/loop/loop.h>
+#include <model/shm_msg.h>
 #include <queue/protocol.h>
 #include <queue/service.h>
 

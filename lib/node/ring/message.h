@@ -30,11 +30,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <api/auth/login_msg.h>
-#include <api/shm/message.h>
 #include <base/util/units.h>
 #include <cluster/link/link.h>
+#include <model/login_msg.h>
 #include <model/record.h>
+#include <model/shm_msg.h>
 #include <net/ip/net.h>
 #include <queue/service.h>
 #include <service/channel.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The messages between a login's home thread and the control thread; see login.h. */
+/* The messages between a login's home thread and the control thread; see api/auth/login.h. */
 
 struct rp_login;
 
