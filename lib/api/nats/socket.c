@@ -17,7 +17,7 @@ struct nats_socket {
 	struct rp_nats_conn *conn;
 	int fd;
 	bool drained; /* The last read was short, and no event has followed. */
-	bool ending;  /* The end of the stream or an error waits behind the data. */
+	bool ending;  /* The end of the input or an error waits behind the data. */
 };
 
 static ssize_t socket_read(void *io, uint8_t *out, size_t size)
@@ -28,6 +28,7 @@ static ssize_t socket_read(void *io, uint8_t *out, size_t size)
 	if (s->drained)
 		return -EAGAIN;
 	n = recv(s->fd, out, size, 0);
+	/* A short read has emptied the socket, which saves the system call for -EAGAIN. */
 	s->drained = n > 0 && (size_t)n < size && !s->ending;
 	return n < 0 ? -errno : n;
 }
@@ -83,20 +84,31 @@ static bool peer_of(int fd, struct rp_endpoint *peer)
 	return true;
 }
 
-void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd)
+/* Registers a socket with the epoll set and with the listener. Returns false after a failure. */
+static bool socket_start(struct nats_socket *s, struct rp_nats *nats, int epoll_fd)
 {
-	struct nats_socket *s = calloc(1, sizeof(*s));
 	struct epoll_event event = {EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, {.ptr = s}};
 	struct rp_endpoint peer;
 
-	if (s && peer_of(fd, &peer) && epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0) {
-		s->fd = fd;
-		s->conn = rp_nats_accept(nats, &peer, &socket_io, s);
-		if (s->conn)
-			return;
+	if (!peer_of(s->fd, &peer))
+		return false;
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, s->fd, &event) != 0)
+		return false;
+	s->conn = rp_nats_accept(nats, &peer, &socket_io, s);
+	return s->conn != NULL;
+}
+
+void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd)
+{
+	struct nats_socket *s = calloc(1, sizeof(*s));
+
+	if (!s) {
+		close(fd);
+		return;
 	}
-	close(fd);
-	free(s);
+	s->fd = fd;
+	if (!socket_start(s, nats, epoll_fd))
+		socket_close(s);
 }
 
 void rp_nats_socket_poll(int epoll_fd)
@@ -107,10 +119,15 @@ void rp_nats_socket_poll(int epoll_fd)
 	for (int i = 0; i < count; i++) {
 		struct nats_socket *s = events[i].data.ptr;
 		uint32_t bits = events[i].events;
+		bool readable, writable;
 
-		s->ending |= bits & (EPOLLRDHUP | EPOLLHUP | EPOLLERR);
-		s->drained &= !(bits & EPOLLIN) && !s->ending;
-		rp_nats_conn_ready(
-			s->conn, (bits & EPOLLIN) || s->ending, (bits & EPOLLOUT) || s->ending);
+		if (bits & (EPOLLRDHUP | EPOLLHUP | EPOLLERR))
+			s->ending = true;
+		/* The listener finds the end or the error by reading or by writing. */
+		readable = (bits & EPOLLIN) || s->ending;
+		writable = (bits & EPOLLOUT) || s->ending;
+		if (readable)
+			s->drained = false;
+		rp_nats_conn_ready(s->conn, readable, writable);
 	}
 }

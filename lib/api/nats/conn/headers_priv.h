@@ -23,14 +23,16 @@ enum rp_attribute nats_attribute_of(struct rp_span name);
 
 /**
  * Returns the header block of a core NATS message as it may be delivered: unchanged, unless the
- * block has Nats-Request-Info. The result is valid until the listener's next conversion.
+ * block has Nats-Request-Info.
+ *
+ * @param scratch Holds a changed block until its next use.
  */
-struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block);
+struct rp_span nats_headers_screen(struct rp_bytebuf *scratch, struct rp_span block);
 
 /**
  * Builds the header block of a stored message.
  *
- * @param scratch Holds the block until the next use of the buffer.
+ * @param scratch Holds the block until its next use.
  * @return The block, which is empty if the message has no headers.
  */
 struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_message *m);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Buffers, and the lines that the server sends. See output_priv.h. */
+/* Byte arrays, and the lines that the server sends. See output_priv.h. */
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -11,21 +11,23 @@
 
 /* Clients choose API subjects and features by the server's version. */
 #define COMPATIBLE_VERSION "2.10.0"
-/* An output buffer with this many bytes no longer grows, because moving it would take too long. */
+#define SECONDS_PER_DAY 86400
+/* Output with this many bytes in one array no longer grows, because moving it would take too long.
+ */
 #define CHUNK_BYTES (256u << 10)
 
-/* A full output buffer, or a large payload. */
+/* A full array of output, or a large payload. */
 struct nats_chunk {
 	struct rp_list link;
-	struct rp_bytebuf buffer;
-	struct rp_buffer *shared; /* If not NULL, `buffer` describes a part of this buffer. */
+	struct rp_bytebuf bytes;
+	struct rp_buffer *shared; /* If not NULL, `bytes` describes a part of this buffer. */
 };
 
 /* Replaces the bytes that could break a line of the protocol or a JSON string. */
 static void make_printable(char *text)
 {
 	for (; *text; text++) {
-		if ((uint8_t)*text < ' ' || (uint8_t)*text >= 0x7f)
+		if (*text != ' ' && !nats_is_visible((uint8_t)*text))
 			*text = '?';
 	}
 }
@@ -49,35 +51,51 @@ json_t *nats_error_json(const struct nats_error *error)
 		error->err_code, "description", error->text);
 }
 
+static bool is_leap_year(unsigned year)
+{
+	if (year % 100 == 0)
+		return year % 400 == 0;
+	return year % 4 == 0;
+}
+
+/* `month` is 1 for January. */
 static unsigned month_days(unsigned year, unsigned month)
 {
-	if (month == 2)
-		return 28 + (year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
-	return 30 + (month + month / 8) % 2;
+	static const uint8_t days[] = {31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
+
+	if (month == 2 && is_leap_year(year))
+		return 29;
+	return days[month - 1];
 }
 
 json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns)
 {
 	uint64_t ns = nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - age_ns;
 	uint64_t seconds = ns / RP_NS_PER_S;
-	unsigned day = (unsigned)(seconds / 86400), time = (unsigned)(seconds % 86400);
+	unsigned day = (unsigned)(seconds / SECONDS_PER_DAY);
+	unsigned time = (unsigned)(seconds % SECONDS_PER_DAY);
 	unsigned year = 1970, month = 1;
 
-	for (; day >= month_days(year, month); month = month % 12 + 1) {
+	/* Sans-I/O code cannot call gmtime(), so the loop counts the months since 1970. */
+	while (day >= month_days(year, month)) {
 		day -= month_days(year, month);
-		year += month == 12;
+		month++;
+		if (month > 12) {
+			month = 1;
+			year++;
+		}
 	}
 	return json_sprintf("%04u-%02u-%02uT%02u:%02u:%02u.%09uZ", year, month, day + 1,
 		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
 }
 
-void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
+void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
 	size_t used = rp_bytebuf_used(b), before = b->capacity;
-	size_t capacity = RP_MAX(before, BUFFER_BYTES_MIN);
+	size_t capacity = RP_MAX(before, BYTEBUF_BYTES_MIN);
 	bool resized;
 
-	/* Moving the contents must free at least as much as it copies, or else the buffer doubles.
+	/* Moving the contents must free at least as much as it copies, or the array doubles.
 	 */
 	if (b->consumed < used)
 		capacity *= 2;
@@ -88,25 +106,29 @@ void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t by
 	if (!conn || capacity == before)
 		return;
 	nats_charge(conn, (int64_t)(capacity - before));
-	if (conn->state != CONN_CLOSED && capacity > BUFFER_BYTES_MIN)
+	/* The connection's timer frees a large array once the array is idle. */
+	if (conn->state != CONN_CLOSED && capacity > BYTEBUF_BYTES_MIN)
 		nats_conn_check_in(conn, RP_NS_PER_S);
 }
 
-void nats_buffer_free(struct rp_nats_conn *conn, struct rp_bytebuf *b)
+void nats_bytebuf_free(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 {
 	if (conn)
 		nats_charge(conn, -(int64_t)b->capacity);
 	rp_bytebuf_free(b);
 }
 
-void nats_large_free(struct rp_nats_conn *conn)
+void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 {
-	nats_charge(conn, -(int64_t)conn->large.bytes.capacity);
-	rp_buffer_put(conn->large.buffer);
-	memset(&conn->large, 0, sizeof(conn->large));
+	if (b->capacity <= BYTEBUF_BYTES_MIN)
+		return;
+	if (rp_bytebuf_used(b) == 0)
+		nats_bytebuf_free(conn, b);
+	else
+		nats_conn_check_in(conn, RP_NS_PER_S);
 }
 
-/* Moves the contents of a buffer to a new chunk at the end of a list. Returns their size. */
+/* Moves the contents of an array to a new chunk at the end of a list. Returns their size. */
 static size_t chunk_add(struct rp_list *list, struct rp_bytebuf *b, struct rp_buffer *shared)
 {
 	struct nats_chunk *chunk;
@@ -114,12 +136,13 @@ static size_t chunk_add(struct rp_list *list, struct rp_bytebuf *b, struct rp_bu
 	if (rp_bytebuf_used(b) == 0)
 		return 0;
 	chunk = rp_malloc(sizeof(*chunk));
-	*chunk = (struct nats_chunk){.buffer = *b, .shared = shared};
+	*chunk = (struct nats_chunk){.bytes = *b, .shared = shared};
 	rp_list_push_back(list, &chunk->link);
 	*b = (struct rp_bytebuf){0};
-	return rp_bytebuf_used(&chunk->buffer);
+	return rp_bytebuf_used(&chunk->bytes);
 }
 
+/* Adds a chunk that refers to a payload in `buffer` to a list. Returns the payload's size. */
 static size_t chunk_share(struct rp_nats_conn *conn, struct rp_list *list, struct rp_buffer *buffer,
 	struct rp_span payload)
 {
@@ -128,16 +151,18 @@ static size_t chunk_share(struct rp_nats_conn *conn, struct rp_list *list, struc
 		.capacity = payload.length};
 
 	nats_charge(conn, (int64_t)payload.length);
-	return chunk_add(list, &part, rp_buffer_get(buffer));
+	rp_buffer_get(buffer);
+	return chunk_add(list, &part, buffer);
 }
 
 static void chunk_free(struct rp_nats_conn *conn, struct nats_chunk *chunk)
 {
 	rp_list_remove(&chunk->link);
+	/* The bytes of a shared buffer are not the chunk's to free. */
 	if (chunk->shared)
-		chunk->buffer.data = NULL;
+		chunk->bytes.data = NULL;
 	rp_buffer_put(chunk->shared);
-	nats_buffer_free(conn, &chunk->buffer);
+	nats_bytebuf_free(conn, &chunk->bytes);
 	free(chunk);
 }
 
@@ -145,15 +170,16 @@ static void chunk_free(struct rp_nats_conn *conn, struct nats_chunk *chunk)
 static void output_retire(struct rp_nats_conn *conn, const uint8_t *end)
 {
 	nats_output_commit(conn, end);
-	conn->backlog_bytes += chunk_add(&conn->backlog, &conn->output, NULL);
+	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, &conn->output.newest, NULL);
 }
 
 uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct rp_buffer *buffer,
 	struct rp_span payload)
 {
-	if (!conn->output_ended) {
+	if (!conn->output.has_ended) {
 		output_retire(conn, end);
-		conn->backlog_bytes += chunk_share(conn, &conn->backlog, buffer, payload);
+		conn->output.backlog_bytes +=
+			chunk_share(conn, &conn->output.backlog, buffer, payload);
 	}
 	return nats_output_reserve(conn, FRAMING_BYTES);
 }
@@ -161,21 +187,24 @@ uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct
 void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct rp_buffer *buffer,
 	struct rp_span payload)
 {
+	bool is_shared = nats_shares(buffer, payload);
+
 	parts->bytes += payload.length;
-	if (nats_shares(buffer, payload) || parts->newest.length >= RP_BUFFER_COPY_BYTES_MAX)
+	/* `newest` must remain the end of the bytes, and small enough to be copied. */
+	if (is_shared || parts->newest.length >= RP_BUFFER_COPY_BYTES_MAX)
 		chunk_add(&parts->older, &parts->newest, NULL);
-	if (nats_shares(buffer, payload))
+	if (is_shared)
 		chunk_share(conn, &parts->older, buffer, payload);
 	else if (payload.length > 0)
-		rp_span_write(nats_buffer_append(conn, &parts->newest, payload.length), payload);
+		nats_bytebuf_write(conn, &parts->newest, payload);
 }
 
 uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts *parts)
 {
-	if (!rp_list_empty(&parts->older) && !conn->output_ended) {
+	if (!rp_list_empty(&parts->older) && !conn->output.has_ended) {
 		output_retire(conn, p);
-		conn->backlog_bytes += parts->bytes - parts->newest.length;
-		rp_list_splice_back(&conn->backlog, &parts->older);
+		conn->output.backlog_bytes += parts->bytes - parts->newest.length;
+		rp_list_splice_back(&conn->output.backlog, &parts->older);
 		p = nats_output_reserve(conn, parts->newest.length + FRAMING_BYTES);
 	}
 	return rp_span_write(p, rp_bytebuf_span(&parts->newest));
@@ -185,18 +214,18 @@ void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts)
 {
 	while (!rp_list_empty(&parts->older))
 		chunk_free(conn, rp_list_entry(parts->older.next, struct nats_chunk, link));
-	nats_buffer_free(conn, &parts->newest);
+	nats_bytebuf_free(conn, &parts->newest);
 }
 
 void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 {
-	struct rp_bytebuf *b = &conn->output;
+	struct rp_bytebuf *b = &conn->output.newest;
 
 	if (rp_bytebuf_used(b) < CHUNK_BYTES) {
-		nats_buffer_grow(conn, b, bytes);
+		nats_bytebuf_grow(conn, b, bytes);
 		return;
 	}
-	conn->backlog_bytes += chunk_add(&conn->backlog, b, NULL);
+	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, b, NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
 	*b = (struct rp_bytebuf){.data = rp_malloc(bytes), .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);
@@ -204,24 +233,33 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 
 static struct nats_chunk *oldest_chunk(const struct rp_nats_conn *conn)
 {
-	return rp_list_entry(conn->backlog.next, struct nats_chunk, link);
+	return rp_list_entry(conn->output.backlog.next, struct nats_chunk, link);
 }
 
 struct rp_span nats_output_front(const struct rp_nats_conn *conn)
 {
-	return rp_bytebuf_span(conn->backlog_bytes ? &oldest_chunk(conn)->buffer : &conn->output);
+	if (conn->output.backlog_bytes > 0)
+		return rp_bytebuf_span(&oldest_chunk(conn)->bytes);
+	return rp_bytebuf_span(&conn->output.newest);
 }
 
 void nats_output_consume(struct rp_nats_conn *conn, size_t bytes)
 {
-	struct nats_chunk *chunk = conn->backlog_bytes ? oldest_chunk(conn) : NULL;
+	struct nats_conn_output *output = &conn->output;
 
-	rp_bytebuf_consume(chunk ? &chunk->buffer : &conn->output, bytes);
-	conn->backlog_bytes -= chunk ? bytes : 0;
-	conn->sent_bytes += bytes;
-	conn->routed_bytes = RP_MIN(conn->routed_bytes, nats_output_bytes(conn));
-	if (chunk && chunk->buffer.length == 0)
-		chunk_free(conn, chunk);
+	RP_ASSERT(bytes <= nats_output_front(conn).length);
+	if (output->backlog_bytes > 0) {
+		struct nats_chunk *chunk = oldest_chunk(conn);
+
+		rp_bytebuf_consume(&chunk->bytes, bytes);
+		output->backlog_bytes -= bytes;
+		if (rp_bytebuf_used(&chunk->bytes) == 0)
+			chunk_free(conn, chunk);
+	} else {
+		rp_bytebuf_consume(&output->newest, bytes);
+	}
+	output->sent_bytes += bytes;
+	output->routed_bytes = RP_MIN(output->routed_bytes, nats_output_bytes(conn));
 }
 
 bool nats_output_discard(struct rp_nats_conn *conn)
@@ -235,13 +273,37 @@ bool nats_output_discard(struct rp_nats_conn *conn)
 	return nats_output_bytes(conn) == 0;
 }
 
+void nats_output_init(struct rp_nats_conn *conn)
+{
+	rp_list_init(&conn->output.backlog);
+}
+
+void nats_output_shrink(struct rp_nats_conn *conn)
+{
+	nats_bytebuf_shrink(conn, &conn->output.newest);
+}
+
+void nats_output_close(struct rp_nats_conn *conn)
+{
+	if (conn->output.backlog_bytes == 0)
+		nats_bytebuf_free(conn, &conn->output.newest);
+}
+
+void nats_output_free(struct rp_nats_conn *conn)
+{
+	nats_output_discard(conn);
+	nats_bytebuf_free(conn, &conn->output.newest);
+}
+
 #define PAIRS_OF(d) d "0" d "1" d "2" d "3" d "4" d "5" d "6" d "7" d "8" d "9"
 static const char digit_pairs[] = PAIRS_OF("0") PAIRS_OF("1") PAIRS_OF("2") PAIRS_OF("3")
 	PAIRS_OF("4") PAIRS_OF("5") PAIRS_OF("6") PAIRS_OF("7") PAIRS_OF("8") PAIRS_OF("9");
 
 uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 {
-	uint8_t digits[20], *end = digits + sizeof(digits), *p = end;
+	uint8_t digits[20];
+	uint8_t *end = digits + sizeof(digits);
+	uint8_t *p = end;
 
 	if (value < 10) {
 		*out = (uint8_t)('0' + value);
@@ -254,20 +316,18 @@ uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 	}
 	p -= 2;
 	memcpy(p, digit_pairs + 2 * value, 2);
-	p += value < 10;
-	return rp_span_write(out, (struct rp_span){p, (size_t)(end - p)});
+	/* The first pair may start with a zero. */
+	if (value < 10)
+		p++;
+	return rp_span_write(out, nats_span_between(p, end));
 }
 
 void nats_send(struct rp_nats_conn *conn, struct rp_span bytes)
 {
-	nats_output_commit(conn, rp_span_write(nats_output_reserve(conn, bytes.length), bytes));
-}
+	uint8_t *p = nats_output_reserve(conn, bytes.length);
 
-static void add_url(json_t *urls, struct rp_span address)
-{
-	if (address.length > 0)
-		json_array_append_new(
-			urls, json_stringn((const char *)address.data, address.length));
+	p = rp_span_write(p, bytes);
+	nats_output_commit(conn, p);
 }
 
 json_t *nats_node_name_json(const struct rp_nats *nats, uint64_t node)
@@ -288,7 +348,7 @@ json_t *nats_cluster_name_json(const struct rp_nats *nats)
 /* Returns the IP address of a client, whose `address` is "HOST:PORT" or "[HOST]:PORT". */
 static json_t *client_ip_json(const struct rp_nats_conn *conn)
 {
-	const char *start = conn->address;
+	const char *start = conn->client.address;
 	const char *end = strrchr(start, ':');
 
 	if (!end)
@@ -322,23 +382,36 @@ static void describe_server(json_t *info, const struct rp_nats *nats)
 		json_object_set_new(info, "cluster", nats_cluster_name_json(nats));
 }
 
+/* Returns a new array with the addresses of a list in which commas separate them. */
+static json_t *urls_json(const char *list)
+{
+	struct rp_span rest = nats_span(list);
+	json_t *urls = json_array();
+
+	while (rest.data) {
+		struct rp_span address = rp_subject_cut(&rest, ',');
+
+		if (address.length > 0)
+			json_array_append_new(
+				urls, json_stringn((const char *)address.data, address.length));
+	}
+	return urls;
+}
+
 static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
 {
 	const struct rp_nats *nats = conn->nats;
 	const struct rp_nats_settings *s = &nats->settings;
 	/* Each shard counts its own connections, but a client's id is unique on the node. */
 	uint64_t id = (conn->id - 1) * nats->config.shards + nats->config.shard + 1;
-	json_t *urls = json_array();
+	const char *urls = conn->client.loopback ? s->local_urls : s->remote_urls;
+	bool uses_tls = conn->client.uses_tls;
 
-	for (struct rp_span rest = nats_span(conn->loopback ? s->local_urls : s->remote_urls);
-		rest.data;)
-		add_url(urls, rp_subject_cut(&rest, ','));
 	json_object_set_new(info, "client_id", json_integer((json_int_t)id));
 	json_object_set_new(info, "client_ip", client_ip_json(conn));
-	json_object_set_new(info, "tls_required", json_boolean(conn->tls));
-	json_object_set_new(
-		info, "tls_verify", json_boolean(conn->tls && s->verifies_certificates));
-	json_object_set_new(info, "connect_urls", urls);
+	json_object_set_new(info, "tls_required", json_boolean(uses_tls));
+	json_object_set_new(info, "tls_verify", json_boolean(uses_tls && s->verifies_certificates));
+	json_object_set_new(info, "connect_urls", urls_json(urls));
 }
 
 void nats_send_info(struct rp_nats_conn *conn)
@@ -357,18 +430,23 @@ void nats_send_info(struct rp_nats_conn *conn)
 	json_decref(info);
 }
 
+void nats_send_refusal(struct rp_nats_conn *conn, struct rp_span line)
+{
+	conn->output.refusals++;
+	nats_send(conn, line);
+	nats_send(conn, SPAN("\r\n"));
+}
+
 void nats_send_violation(
 	struct rp_nats_conn *conn, const char *operation, struct rp_span subject, const char *why)
 {
 	char line[768];
 
-	conn->refused = true;
 	subject.length = RP_MIN(subject.length, (size_t)SUBJECT_BYTES_MAX);
 	snprintf(line, sizeof(line), "-ERR 'Permissions Violation for %s to \"%.*s\" (%.320s)'",
 		operation, SPAN_ARGS(subject), why);
 	make_printable(line);
-	nats_send(conn, nats_span(line));
-	nats_send(conn, SPAN("\r\n"));
+	nats_send_refusal(conn, nats_span(line));
 }
 
 void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_span payload)
@@ -378,10 +456,11 @@ void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_spa
 	if (to.length == 0)
 		return;
 	p = nats_output_reserve(conn, to.length + payload.length + FRAMING_BYTES);
-	p = rp_span_write(rp_span_write(p, SPAN("MSG ")), to);
-	*p++ = ' ';
-	p = rp_span_write(nats_put_number(p, payload.length), SPAN("\r\n"));
-	nats_output_commit(conn, rp_span_write(rp_span_write(p, payload), SPAN("\r\n")));
+	p = nats_put_verb(p, 0);
+	p = rp_span_write(p, to);
+	p = nats_put_sizes(p, 0, payload.length);
+	p = rp_span_write(p, payload);
+	nats_message_commit(conn, p);
 }
 
 void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
@@ -395,27 +474,30 @@ void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
 
 void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
 {
+	const struct rp_span start = SPAN("NATS/1.0 "), end = SPAN("\r\n\r\n");
 	char status[768];
+	size_t header_bytes;
 	va_list args;
-	size_t bytes, size;
 	uint8_t *p;
 
-	if (to.length == 0 || !conn->wants_headers)
+	if (to.length == 0 || !conn->client.wants_headers)
 		return;
 	va_start(args, format);
 	vsnprintf(status, sizeof(status), format, args);
 	va_end(args);
-	bytes = strlen("NATS/1.0 \r\n\r\n") + strlen(status);
-	size = to.length + bytes + FRAMING_BYTES;
-	p = nats_output_reserve(conn, size);
-	p = rp_span_write(rp_span_write(p, SPAN("HMSG ")), to);
-	p += snprintf((char *)p, size - to.length - strlen("HMSG "),
-		" %zu %zu\r\nNATS/1.0 %s\r\n\r\n\r\n", bytes, bytes, status);
-	nats_output_commit(conn, p);
+	header_bytes = start.length + strlen(status) + end.length;
+	p = nats_output_reserve(conn, to.length + header_bytes + FRAMING_BYTES);
+	p = nats_put_verb(p, header_bytes);
+	p = rp_span_write(p, to);
+	p = nats_put_sizes(p, header_bytes, 0);
+	p = rp_span_write(p, start);
+	p = rp_span_write(p, nats_span(status));
+	p = rp_span_write(p, end);
+	nats_message_commit(conn, p);
 }
 
 void nats_send_no_responders(struct rp_nats_conn *conn, struct rp_span to)
 {
-	if (conn->wants_no_responders)
+	if (conn->client.wants_no_responders)
 		nats_send_status(conn, to, "503");
 }

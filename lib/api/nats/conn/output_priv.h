@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Buffers, and the lines that the server sends. Sending only appends to the connection's output. */
+/* Byte arrays, and the lines that the server sends. Sending only appends to the connection's
+ * output. */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
-/** The smallest buffer. A connection's larger buffers are freed when they are idle. */
-#define BUFFER_BYTES_MIN 4096
+/** A connection gets no further credit while it has this much unsent output. */
+#define OUTPUT_CONGESTED_BYTES (256u << 10)
+/** The smallest byte array. A connection's larger arrays are freed when they are idle. */
+#define BYTEBUF_BYTES_MIN 4096
 /** The room for a verb, two sizes and the separators. */
 #define FRAMING_BYTES 64
 
@@ -37,37 +40,103 @@ json_t *nats_node_name_json(const struct rp_nats *nats, uint64_t node);
 json_t *nats_cluster_name_json(const struct rp_nats *nats);
 
 /** Makes room for `bytes` more bytes. `conn` pays for the memory, and may be NULL. */
-void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes);
+void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes);
 
-/** Frees a buffer's memory, and leaves the buffer empty. */
-void nats_buffer_free(struct rp_nats_conn *conn, struct rp_bytebuf *b);
+/** Frees the memory of a byte array, and leaves the array empty. */
+void nats_bytebuf_free(struct rp_nats_conn *conn, struct rp_bytebuf *b);
+
+/** Frees a connection's large byte array if that is empty. Otherwise arms the connection's timer.
+ */
+void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
 /** Returns the address of room for `bytes` bytes. The caller then advances `length`. */
-static inline uint8_t *nats_buffer_reserve(
+static inline uint8_t *nats_bytebuf_reserve(
 	struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
 	if (!b->data || rp_bytebuf_spare(b) < bytes)
-		nats_buffer_grow(conn, b, bytes);
+		nats_bytebuf_grow(conn, b, bytes);
 	return b->data + b->length;
 }
 
-/** Adds `bytes` bytes to a buffer, and returns their address. */
-static inline void *nats_buffer_append(
+/** Adds `bytes` bytes to a byte array, and returns their address. */
+static inline void *nats_bytebuf_append(
 	struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
-	uint8_t *p = nats_buffer_reserve(conn, b, bytes);
+	uint8_t *p = nats_bytebuf_reserve(conn, b, bytes);
 
 	b->length += bytes;
 	return p;
 }
 
+/** Adds a copy of `bytes` to a byte array. */
+static inline void nats_bytebuf_write(
+	struct rp_nats_conn *conn, struct rp_bytebuf *b, struct rp_span bytes)
+{
+	uint8_t *p = nats_bytebuf_append(conn, b, bytes.length);
+
+	rp_span_write(p, bytes);
+}
+
 /** Writes a number of at most 20 decimal digits, and returns the address after the number. */
 uint8_t *nats_put_number(uint8_t *out, uint64_t value);
+
+/** Writes the start of a message's first line, and returns the address for the subject. */
+static inline uint8_t *nats_put_verb(uint8_t *out, size_t header_bytes)
+{
+	if (header_bytes > 0)
+		*out++ = 'H';
+	return rp_span_write(out, SPAN("MSG "));
+}
+
+/** Writes the sizes that end a message's first line, and returns the address after the line. */
+static inline uint8_t *nats_put_sizes(uint8_t *out, size_t header_bytes, size_t payload_bytes)
+{
+	*out++ = ' ';
+	if (header_bytes > 0) {
+		out = nats_put_number(out, header_bytes);
+		*out++ = ' ';
+	}
+	out = nats_put_number(out, header_bytes + payload_bytes);
+	return rp_span_write(out, SPAN("\r\n"));
+}
+
+/** Prepares the output of a new connection. */
+void nats_output_init(struct rp_nats_conn *conn);
+
+/** Applies nats_bytebuf_shrink() to the output. */
+void nats_output_shrink(struct rp_nats_conn *conn);
+
+/** Frees the output of a connection. rp_nats.budget must suffice for the unsent part. */
+void nats_output_free(struct rp_nats_conn *conn);
+
+/** Frees the memory for new output, unless a backlog has to be discarded in steps. */
+void nats_output_close(struct rp_nats_conn *conn);
+
+/** Makes the connection drop all further output. */
+static inline void nats_output_end(struct rp_nats_conn *conn)
+{
+	conn->output.has_ended = true;
+}
+
+/** Notes whether the socket has refused the last write for lack of space. */
+static inline void nats_output_set_stalled(struct rp_nats_conn *conn, bool is_stalled)
+{
+	if (!is_stalled)
+		conn->output.stalled_ns = 0;
+	else if (!conn->output.stalled_ns)
+		conn->output.stalled_ns = conn->nats->now_ns;
+}
+
+/** Notes that the last `bytes` of the output are a published message, and not a response. */
+static inline void nats_output_count_routed(struct rp_nats_conn *conn, size_t bytes)
+{
+	conn->output.routed_bytes += bytes;
+}
 
 /** Returns the size of a connection's unsent output. */
 static inline size_t nats_output_bytes(const struct rp_nats_conn *conn)
 {
-	return conn->backlog_bytes + rp_bytebuf_used(&conn->output);
+	return conn->output.backlog_bytes + rp_bytebuf_used(&conn->output.newest);
 }
 
 /** Returns the oldest contiguous part of the unsent output. */
@@ -85,17 +154,24 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes);
 /** Returns room for `bytes` bytes of output. nats_output_commit() must follow. */
 static inline uint8_t *nats_output_reserve(struct rp_nats_conn *conn, size_t bytes)
 {
-	if (!conn->output.data || rp_bytebuf_spare(&conn->output) < bytes)
+	if (!conn->output.newest.data || rp_bytebuf_spare(&conn->output.newest) < bytes)
 		nats_output_grow(conn, bytes);
-	return conn->output.data + conn->output.length;
+	return conn->output.newest.data + conn->output.newest.length;
 }
 
 /** Sends the reserved bytes before `end`, unless the connection's output has ended. */
 static inline void nats_output_commit(struct rp_nats_conn *conn, const uint8_t *end)
 {
-	if (!conn->output_ended)
-		conn->output.length = (size_t)(end - conn->output.data);
+	if (!conn->output.has_ended)
+		conn->output.newest.length = (size_t)(end - conn->output.newest.data);
 	nats_wake_output(conn);
+}
+
+/** Sends a message whose payload ends at `end`, within reserved room for a line break. */
+static inline void nats_message_commit(struct rp_nats_conn *conn, uint8_t *end)
+{
+	end = rp_span_write(end, SPAN("\r\n"));
+	nats_output_commit(conn, end);
 }
 
 /** Does the work of nats_output_put() for a payload that stays in its buffer. */
@@ -111,8 +187,9 @@ uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct
 static inline uint8_t *nats_output_put(
 	struct rp_nats_conn *conn, uint8_t *p, struct rp_buffer *buffer, struct rp_span payload)
 {
-	return nats_shares(buffer, payload) ? nats_output_share(conn, p, buffer, payload)
-					    : rp_span_write(p, payload);
+	if (nats_shares(buffer, payload))
+		return nats_output_share(conn, p, buffer, payload);
+	return rp_span_write(p, payload);
 }
 
 /** Bytes that are collected for later output. Set up the list, and zero the rest. */
@@ -132,14 +209,14 @@ uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts
 /** Frees collected bytes. */
 void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts);
 
-/** Drops the large payload that a connection is receiving, if any. */
-void nats_large_free(struct rp_nats_conn *conn);
-
 /** Sends bytes as they are. */
 void nats_send(struct rp_nats_conn *conn, struct rp_span bytes);
 
 /** Sends the server's description. */
 void nats_send_info(struct rp_nats_conn *conn);
+
+/** Sends the line "-ERR ..." in place of +OK. `line` has no line break. */
+void nats_send_refusal(struct rp_nats_conn *conn, struct rp_span line);
 
 /**
  * Refuses an operation without closing the connection. Clients treat only a permissions violation

@@ -2,8 +2,40 @@
 
 /* Submits commands and passes their results on. See request_priv.h. */
 
-#include <base/util/alloc.h>
 #include <api/nats/conn/request_priv.h>
+#include <base/util/alloc.h>
+
+/* The most deferred commands that one call submits. A result may add a further command. */
+#define DEFERRED_STEP_MAX 4096
+
+/* Counts an open command, which keeps the connection from being freed. */
+static void account_add(struct rp_nats_conn *conn, size_t bytes)
+{
+	conn->commands.count++;
+	conn->commands.bytes += bytes;
+	nats_charge(conn, (int64_t)bytes);
+}
+
+static void account_remove(struct rp_nats_conn *conn, size_t bytes)
+{
+	RP_ASSERT(conn->commands.count > 0);
+	conn->commands.count--;
+	conn->commands.bytes -= bytes;
+	nats_charge(conn, -(int64_t)bytes);
+	nats_resume(conn);
+}
+
+void nats_queued_add(struct rp_nats_conn *conn, size_t bytes)
+{
+	conn->commands.queued++;
+	account_add(conn, bytes);
+}
+
+void nats_queued_remove(struct rp_nats_conn *conn, size_t bytes)
+{
+	conn->commands.queued--;
+	account_remove(conn, bytes);
+}
 
 static struct nats_request *request_of(struct rp_operation *op)
 {
@@ -21,32 +53,28 @@ static void request_release(struct nats_request *r)
 
 static void request_free(struct nats_request *r)
 {
-	struct rp_nats_conn *conn = r->conn;
-
 	rp_list_remove(&r->link);
-	conn->requests--;
-	conn->request_bytes -= r->charged_bytes;
-	nats_charge(conn, -(int64_t)r->charged_bytes);
+	account_remove(r->conn, r->charged_bytes);
 	request_release(r);
-	nats_resume(conn);
 }
 
 static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct nats_request *r = request_of(op);
 	struct rp_nats *nats = r->conn->nats;
+	bool was_in_callback = nats_callback_begin(nats);
 
-	if (r->command.slot)
-		*r->command.slot = NULL;
-	nats->in_callback = true;
+	if (r->command.handle)
+		*r->command.handle = NULL;
 	if (r->command.done)
 		r->command.done(r, result);
-	nats->in_callback = false;
+	nats_callback_end(nats, was_in_callback);
 	request_free(r);
 }
 
-/* Returns true if the service has taken the request, which may then have been freed. */
-static bool offer(struct nats_request *r)
+/* Submits a request. Returns true if the service has taken the request, which may then have been
+ * freed. */
+static bool try_submit(struct nats_request *r)
 {
 	struct rp_nats *nats = r->conn->nats;
 	const struct nats_command *c = &r->command;
@@ -56,32 +84,38 @@ static bool offer(struct nats_request *r)
 		.hash = c->hash,
 		.buffer = c->buffer,
 	};
+	int rc;
 
-	rp_list_push_back(&nats->requests, &r->link);
-	if (rp_service_submit(nats->config.service, &r->op, &request, c->head, c->rest) == 0)
+	/* The result may arrive within the call, and then takes the request off the list. */
+	rp_list_push_back(&nats->commands.submitted, &r->link);
+	rc = rp_service_submit(nats->config.service, &r->op, &request, c->head, c->rest);
+	if (rc == 0)
 		return true;
 	rp_list_remove(&r->link);
 	return false;
 }
 
+/* Copies a command without its body. The connection also pays for `body_bytes`. */
 static struct nats_request *request_new(
 	struct rp_nats_conn *conn, const struct nats_command *c, size_t body_bytes)
 {
 	size_t bytes = sizeof(struct nats_request) + c->queue.length + c->data.length;
 	struct nats_request *r = rp_malloc(bytes);
+	uint8_t *data;
 
-	*r = (struct nats_request){.op.done = on_result,
+	*r = (struct nats_request){
+		.op.done = on_result,
 		.conn = conn,
 		.command = *c,
-		.charged_bytes = bytes + body_bytes};
-	if (c->slot)
-		*c->slot = r;
+		.charged_bytes = bytes + body_bytes,
+	};
+	if (c->handle)
+		*c->handle = r;
+	data = rp_span_write(r->text, c->queue);
+	rp_span_write(data, c->data);
 	r->command.queue.data = r->text;
-	r->command.data.data = r->text + c->queue.length;
-	rp_span_write(rp_span_write(r->text, c->queue), c->data);
-	conn->requests++;
-	conn->request_bytes += r->charged_bytes;
-	nats_charge(conn, (int64_t)r->charged_bytes);
+	r->command.data.data = data;
+	account_add(conn, r->charged_bytes);
 	return r;
 }
 
@@ -89,7 +123,7 @@ struct rp_operation *nats_operation_new(struct rp_nats_conn *conn, size_t bytes,
 {
 	struct nats_request *r = request_new(conn, &(struct nats_command){.done = done}, bytes);
 
-	rp_list_push_back(&conn->nats->requests, &r->link);
+	rp_list_push_back(&conn->nats->commands.submitted, &r->link);
 	return &r->op;
 }
 
@@ -98,67 +132,88 @@ void nats_operation_free(struct rp_operation *op)
 	request_free(request_of(op));
 }
 
-void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
+/* Makes a request wait with a copy of its body. A `rest` in a buffer stays there. */
+static void defer(struct nats_request *r)
 {
-	size_t body_bytes = c->head.length + c->rest.length;
-	struct nats_request *r = request_new(conn, c, body_bytes);
-	struct rp_nats *nats = conn->nats;
+	struct nats_command *c = &r->command;
+	size_t copied_bytes = c->head.length + (c->buffer ? 0 : c->rest.length);
+	uint8_t *end;
 
-	if (!nats->in_callback && rp_list_empty(&nats->deferred) && offer(r))
-		return;
-	body_bytes -= c->buffer ? c->rest.length : 0;
-	r->body = rp_malloc(body_bytes + 1);
-	r->command.head = (struct rp_span){r->body, body_bytes};
-	rp_span_write(r->body, c->head);
+	/* The extra byte keeps an empty body from being NULL. */
+	r->body = rp_malloc(copied_bytes + 1);
+	end = rp_span_write(r->body, c->head);
+	c->head = (struct rp_span){r->body, copied_bytes};
 	if (c->buffer) {
 		rp_buffer_get(c->buffer);
 	} else {
-		rp_span_write(r->body + c->head.length, c->rest);
-		r->command.rest = (struct rp_span){0};
+		rp_span_write(end, c->rest);
+		c->rest = (struct rp_span){0};
 	}
-	conn->deferred++;
-	rp_list_push_back(&nats->deferred, &r->link);
+	r->conn->commands.deferred++;
+	rp_list_push_back(&r->conn->nats->commands.deferred, &r->link);
+}
+
+void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
+{
+	const struct nats_shard_commands *commands = &conn->nats->commands;
+	struct nats_request *r = request_new(conn, c, c->head.length + c->rest.length);
+	bool must_wait = commands->in_callback || !rp_list_empty(&commands->deferred);
+
+	if (must_wait) {
+		defer(r);
+		return;
+	}
+	if (!try_submit(r))
+		defer(r);
 }
 
 bool nats_submit_deferred(struct rp_nats *nats)
 {
-	bool any = !rp_list_empty(&nats->deferred);
-	struct rp_list *n;
+	struct rp_list *deferred = &nats->commands.deferred;
 
-	/* A result may add a further command, so the loop needs a bound of its own. */
-	for (unsigned i = 0; i < 4096 && (n = rp_list_pop_front(&nats->deferred)); i++) {
-		struct nats_request *r = rp_list_entry(n, struct nats_request, link);
+	if (rp_list_empty(deferred))
+		return false;
+	for (unsigned i = 0; i < DEFERRED_STEP_MAX && !rp_list_empty(deferred); i++) {
+		struct nats_request *r = rp_list_entry(deferred->next, struct nats_request, link);
 		struct rp_nats_conn *conn = r->conn;
 
-		if (!offer(r)) {
-			rp_list_push_front(&nats->deferred, n);
+		rp_list_unlink(&r->link);
+		if (!try_submit(r)) {
+			rp_list_push_front(deferred, &r->link);
 			break;
 		}
-		conn->deferred--;
+		conn->commands.deferred--;
 	}
-	return any;
+	return true;
 }
 
-void nats_request_disown(struct nats_request **slot)
+void nats_request_disown(struct nats_request **handle)
 {
-	if (!*slot)
+	if (!*handle)
 		return;
-	(*slot)->command.done = NULL;
-	(*slot)->command.slot = NULL;
-	*slot = NULL;
+	(*handle)->command.done = NULL;
+	(*handle)->command.handle = NULL;
+	*handle = NULL;
+}
+
+void nats_requests_init(struct rp_nats *nats)
+{
+	rp_list_init(&nats->commands.submitted);
+	rp_list_init(&nats->commands.deferred);
 }
 
 void nats_requests_free(struct rp_nats *nats)
 {
-	struct rp_list *n;
+	struct rp_list *all = &nats->commands.submitted;
 
-	rp_list_splice_back(&nats->requests, &nats->deferred);
-	while ((n = rp_list_pop_front(&nats->requests))) {
-		struct nats_request *r = rp_list_entry(n, struct nats_request, link);
+	rp_list_splice_back(all, &nats->commands.deferred);
+	while (!rp_list_empty(all)) {
+		struct nats_request *r = rp_list_entry(all->next, struct nats_request, link);
 
+		rp_list_unlink(&r->link);
 		rp_service_abandon(nats->config.service, &r->op);
-		if (r->command.slot)
-			*r->command.slot = NULL;
+		if (r->command.handle)
+			*r->command.handle = NULL;
 		request_release(r);
 	}
 }

@@ -6,7 +6,7 @@
  * of the service, waits in a list, so that all commands of a shard stay in order.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 struct nats_request;
 
@@ -21,8 +21,8 @@ struct nats_command {
 	struct rp_span head, rest; /**< The two parts of the body. */
 	struct rp_buffer *buffer;  /**< See rp_queue_request.buffer. */
 	nats_done_fn *done;	   /**< May be NULL. */
-	/** If set, `*slot` points to the request until its result or nats_request_disown(). */
-	struct nats_request **slot;
+	/** If set, `*handle` points to the request until its result or nats_request_disown(). */
+	struct nats_request **handle;
 	uint64_t argument;   /**< For `done`. */
 	struct rp_span data; /**< For `done`. */
 };
@@ -36,6 +36,9 @@ struct nats_request {
 	size_t charged_bytes;
 	uint8_t text[];
 };
+
+/** Prepares the lists of a new listener. */
+void nats_requests_init(struct rp_nats *nats);
 
 /** Submits a command for a connection, which then exists at least until the result. */
 void nats_submit(struct rp_nats_conn *conn, const struct nats_command *command);
@@ -53,8 +56,39 @@ void nats_operation_free(struct rp_operation *op);
 /** Submits the deferred commands, as far as the service takes them. Returns true if any waited. */
 bool nats_submit_deferred(struct rp_nats *nats);
 
-/** Ignores the result of the request in a slot, and empties the slot. The slot may be empty. */
-void nats_request_disown(struct nats_request **slot);
+/** Ignores the result of the request in `*handle`, if any, and sets `*handle` to NULL. */
+void nats_request_disown(struct nats_request **handle);
 
 /** Frees all requests of a listener without completing them. */
 void nats_requests_free(struct rp_nats *nats);
+
+/**
+ * Defers all commands, because a callback of the service has begun.
+ *
+ * @return The argument for nats_callback_end().
+ */
+static inline bool nats_callback_begin(struct rp_nats *nats)
+{
+	bool was_in_callback = nats->commands.in_callback;
+
+	nats->commands.in_callback = true;
+	return was_in_callback;
+}
+
+/** Undoes nats_callback_begin(). */
+static inline void nats_callback_end(struct rp_nats *nats, bool was_in_callback)
+{
+	nats->commands.in_callback = was_in_callback;
+}
+
+/** Counts a queued API request of `bytes` bytes as one of the connection's open commands. */
+void nats_queued_add(struct rp_nats_conn *conn, size_t bytes);
+
+/** Undoes nats_queued_add(), and resumes the connection. */
+void nats_queued_remove(struct rp_nats_conn *conn, size_t bytes);
+
+/** Notes that the client publishes. Lame-duck mode waits for a pause between the publishes. */
+static inline void nats_note_publish(struct rp_nats_conn *conn)
+{
+	conn->commands.published_ns = conn->nats->now_ns;
+}

@@ -7,19 +7,23 @@
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/keyring_priv.h>
 
+/* The hexadecimal digits of each of the three numbers in a grant. */
+#define HEX_DIGITS 16
+
 const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span subject)
 {
-	uint8_t key[SUBJECT_KEY_BYTES_MAX];
+	uint8_t text[SUBJECT_KEY_BYTES_MAX];
+	struct rp_span key;
 
-	if (nats_is_private(subject) || rp_rights_is_unrestricted(conn->rights))
+	if (nats_is_private(subject) || rp_rights_is_unrestricted(conn->client.rights))
 		return NULL;
-	return rp_rights_check(
-		conn->rights, true, nats_subject_key(key, subject), (struct rp_span){0});
+	key = nats_subject_key(text, subject);
+	return rp_rights_check(conn->client.rights, true, key, (struct rp_span){0});
 }
 
 const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span pattern)
 {
-	return rp_rights_check_subject(conn->rights, false, pattern);
+	return rp_rights_check_subject(conn->client.rights, false, pattern);
 }
 
 /* Returns true if the client may publish to a subject, and into the stream that captures it. */
@@ -27,12 +31,14 @@ static bool may_reach(const struct rp_nats_conn *conn, struct rp_span subject)
 {
 	const struct nats_pattern *route;
 
-	if (rp_rights_is_unrestricted(conn->rights))
+	if (rp_rights_is_unrestricted(conn->client.rights))
 		return true;
-	if (nats_check_publish(conn, subject))
+	if (nats_check_publish(conn, subject) != NULL)
 		return false;
 	route = nats_catalog_route(conn->nats, subject);
-	return !route || !rp_rights_check_publish(conn->rights, route->owner->stream, subject);
+	if (!route)
+		return true;
+	return rp_rights_check_publish(conn->client.rights, route->owner->stream, subject) == NULL;
 }
 
 /* The subjects of JetStream and of jobs have permissions of their own. */
@@ -46,7 +52,9 @@ bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply)
 {
 	if (reply.length == 0 || nats_is_private(reply))
 		return false;
-	return is_command(reply) ? rp_rights_is_unrestricted(conn->rights) : may_reach(conn, reply);
+	if (is_command(reply))
+		return rp_rights_is_unrestricted(conn->client.rights);
+	return may_reach(conn, reply);
 }
 
 static uint64_t sign(
@@ -64,14 +72,23 @@ static uint8_t *put_hex(uint8_t *p, uint64_t value)
 	return p;
 }
 
-/* Reads 16 digits. Other characters give some number, which then fails the signature. */
+/* Reads HEX_DIGITS digits. Other characters give some number, which then fails the signature. */
 static uint64_t get_hex(const uint8_t *p)
 {
 	uint64_t value = 0;
 
-	for (unsigned i = 0; i < 16; i++)
+	for (unsigned i = 0; i < HEX_DIGITS; i++)
 		value = value * 16 + p[i] - (p[i] >= 'a' ? 'a' - 10 : '0');
 	return value;
+}
+
+/* Returns true if both the requester and the responder could publish to a reply subject. */
+static bool needs_no_grant(const struct rp_nats_conn *responder, const struct record_message *from,
+	struct rp_span reply)
+{
+	if (!(from->flags & MESSAGE_REDIRECT))
+		return false;
+	return is_command(reply) || may_reach(responder, reply);
 }
 
 struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct record_message *from,
@@ -80,31 +97,34 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
 	const struct nats_origin *shard = nats_origin_find(conn->nats, from->shard);
 	uint8_t *p;
 
-	if ((from->flags & MESSAGE_REDIRECT) && (is_command(reply) || may_reach(conn, reply)))
+	if (needs_no_grant(conn, from, reply))
 		return reply;
 	/* The requester's shard may have gone while the request was passed on. */
 	if (!shard)
-		shard = conn->nats->interests.own;
+		shard = conn->nats->mesh.interests.own;
 	conn->nats->budget -= 256;
-	p = put_hex(put_hex(rp_span_write(text, SPAN(GRANT_PREFIX)), shard->by_id.key), from->user);
-	p = put_hex(p, sign(&shard->key, from->user, conn->user, reply));
+	p = rp_span_write(text, SPAN(GRANT_PREFIX));
+	p = put_hex(p, shard->by_id.key);
+	p = put_hex(p, from->user);
+	p = put_hex(p, sign(&shard->key, from->user, conn->client.user, reply));
 	*p++ = '.';
-	return (struct rp_span){text, (size_t)(rp_span_write(p, reply) - text)};
+	p = rp_span_write(p, reply);
+	return nats_span_between(text, p);
 }
 
-/* Returns true if the 48 digits of a grant carry the signature of a present or a former shard. */
-static bool is_signed(
+/* Returns true if the digits of a grant carry the signature of a present or a former shard. */
+static bool verify_signature(
 	struct rp_nats *nats, const uint8_t *digits, uint64_t responder, struct rp_span reply)
 {
 	uint64_t shard_id = get_hex(digits);
-	uint64_t requester = get_hex(digits + 16);
-	uint64_t signature = get_hex(digits + 32);
+	uint64_t requester = get_hex(digits + HEX_DIGITS);
+	uint64_t signature = get_hex(digits + 2 * HEX_DIGITS);
 	const struct nats_origin *shard = nats_origin_find(nats, shard_id);
 	uint32_t position = 0;
 
 	if (shard && sign(&shard->key, requester, responder, reply) == signature)
 		return true;
-	nats->budget -= nats->keyring.count;
+	nats->budget -= nats->mesh.keyring.count;
 	for (const struct rp_hash_key *key = nats_keyring_next(nats, shard_id, &position); key;
 		key = nats_keyring_next(nats, shard_id, &position)) {
 		nats->budget -= 256;
@@ -122,10 +142,11 @@ uint64_t nats_grant_redeem(struct rp_nats *nats, uint64_t user, struct rp_span *
 	while (nats_skip(&rest, SPAN(GRANT_PREFIX))) {
 		struct rp_span digits = rp_subject_cut(&rest, '.');
 
-		if (digits.length != 48 || rest.length == 0 ||
-			!is_signed(nats, digits.data, user, rest))
+		if (digits.length != GRANT_DIGITS || rest.length == 0)
 			break;
-		user = get_hex(digits.data + 16);
+		if (!verify_signature(nats, digits.data, user, rest))
+			break;
+		user = get_hex(digits.data + HEX_DIGITS);
 		*subject = rest;
 	}
 	return user;

@@ -13,11 +13,12 @@
  * grant, and no shard has to remember one. A key outlasts its shard; see keyring_priv.h.
  */
 
+#include <api/nats/conn/work_priv.h>
 #include <api/nats/mesh/record_priv.h>
-#include <api/nats/state_priv.h>
 
 #define GRANT_PREFIX "_INBOX.GRANT."
-#define GRANT_BYTES_MAX (sizeof(GRANT_PREFIX) + 48 + SUBJECT_BYTES_MAX)
+#define GRANT_DIGITS 48
+#define GRANT_BYTES_MAX (sizeof(GRANT_PREFIX) + GRANT_DIGITS + SUBJECT_BYTES_MAX)
 
 /** Returns true if a subject or a pattern that is not empty is private to each user. */
 static inline bool nats_is_private(struct rp_span subject)

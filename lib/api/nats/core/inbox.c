@@ -2,10 +2,10 @@
 
 /* Keeps the subscriptions of a connection. See inbox_priv.h. */
 
+#include <api/nats/conn/output_priv.h>
 #include <api/nats/core/access_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/mesh/interest_priv.h>
-#include <api/nats/conn/output_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/hash.h>
 
@@ -19,8 +19,10 @@ static uint64_t sid_hash(const struct rp_nats_conn *conn, struct rp_span sid)
 
 static struct nats_inbox *find_by_sid(const struct rp_nats_conn *conn, struct rp_span sid)
 {
-	for (struct rp_hmap_node *n = rp_hmap_find(&conn->sids, sid_hash(conn, sid)); n;
-		n = n->next) {
+	uint64_t hash = sid_hash(conn, sid);
+	struct rp_hmap_node *n;
+
+	nats_foreach_key (n, &conn->core.sids, hash) {
 		struct nats_inbox *inbox = RP_CONTAINER_OF(n, struct nats_inbox, by_sid);
 
 		if (rp_span_equal(inbox->sid, sid))
@@ -38,19 +40,22 @@ static const char *check_subscription(
 
 	if (subject.length > SUBJECT_BYTES_MAX || queue.length > SUBJECT_BYTES_MAX)
 		return "ringpost: a subject and the name of a queue group must have at most 255 bytes";
-	if ((why = nats_check_subscribe(conn, subject))) {
+	why = nats_check_subscribe(conn, subject);
+	if (why) {
 		conn->nats->counters.denials++;
 		return why;
 	}
-	if (conn->subscription_bytes + bytes > bytes_max / 2 ||
+	/* One connection may use half of the node's limit. */
+	if (conn->core.subscription_bytes + bytes > bytes_max / 2 ||
 		conn->nats->config.node->subscription_bytes + bytes > bytes_max)
 		return "ringpost: maximum subscriptions exceeded; unsubscribe, or raise nats.memory_bytes";
 	return NULL;
 }
 
+/* Counts a subscription of `bytes` bytes that begins, with a `count` of 1, or ends, with -1. */
 static void charge(struct rp_nats_conn *conn, int count, size_t bytes)
 {
-	conn->subscription_bytes += (uint64_t)count * bytes;
+	conn->core.subscription_bytes += (uint64_t)count * bytes;
 	conn->nats->config.node->subscription_bytes += (uint64_t)count * bytes;
 	conn->nats->config.node->subscriptions += (uint32_t)count;
 	conn->nats->budget -= 256;
@@ -65,73 +70,83 @@ bool nats_subscribe(
 	const char *why;
 
 	if (!rp_subject_is_valid(subject, true)) {
-		nats_send(conn, SPAN("-ERR 'Invalid Subject'\r\n"));
+		nats_send_refusal(conn, SPAN("-ERR 'Invalid Subject'"));
 		return false;
 	}
+	/* A sid that is in use keeps its subscription. */
 	if (find_by_sid(conn, sid))
 		return true;
-	if ((why = check_subscription(conn, subject, queue, bytes))) {
+	why = check_subscription(conn, subject, queue, bytes);
+	if (why) {
 		conn->nats->budget -= 1024;
 		nats_send_violation(conn, "Subscription", subject, why);
 		return false;
 	}
 	inbox = rp_malloc(own_bytes);
-	*inbox = (struct nats_inbox){
-		.conn = conn,
-		.interest = nats_interest_open(conn, subject, queue),
-		.sid = {inbox->text, sid.length},
-	};
+	*inbox = (struct nats_inbox){.conn = conn, .sid = {inbox->text, sid.length}};
 	rp_span_write(inbox->text, sid);
-	rp_list_init(&inbox->pulls);
-	rp_list_push_back(&conn->inboxes, &inbox->link);
-	rp_list_push_front(&inbox->interest->inboxes, &inbox->by_interest);
-	rp_hmap_add(&conn->sids, &inbox->by_sid, sid_hash(conn, sid));
+	rp_list_init(&inbox->refs);
+	inbox->interest = nats_interest_join(conn, subject, queue, &inbox->by_interest);
+	rp_list_push_back(&conn->core.inboxes, &inbox->link);
+	rp_hmap_add(&conn->core.sids, &inbox->by_sid, sid_hash(conn, sid));
 	charge(conn, 1, bytes);
-	conn->last_inbox = NULL;
+	conn->core.last_inbox = NULL;
 	/* The announcement of a shared interest may still be on its way. */
-	conn->relay_serial = conn->nats->relay.serial;
+	conn->core.relay_serial = conn->nats->mesh.relay.serial;
 	return true;
 }
 
-static void inbox_free(struct rp_nats_conn *conn, struct nats_inbox *inbox)
+void nats_inbox_ref_set(struct nats_inbox_ref *ref, struct nats_inbox *inbox,
+	void (*on_ended)(struct nats_inbox_ref *ref))
 {
-	struct nats_cursor *fanout = &conn->nats->router.fanout.inboxes;
-	struct rp_list *n;
+	ref->inbox = inbox;
+	ref->on_ended = on_ended;
+	rp_list_push_back(&inbox->refs, &ref->link);
+}
 
-	while ((n = rp_list_pop_front(&inbox->pulls))) {
-		struct nats_pull *pull = rp_list_entry(n, struct nats_pull, by_inbox);
-
-		pull->inbox = NULL;
-		nats_wake_group(pull->group);
-	}
-	if (conn->last_inbox == inbox)
-		conn->last_inbox = NULL;
-	if (fanout->next == &inbox->by_interest)
-		fanout->next = fanout->next->next;
-	rp_list_remove(&inbox->link);
-	rp_list_remove(&inbox->by_interest);
-	rp_hmap_remove(&conn->sids, &inbox->by_sid);
-	charge(conn, -1, sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
-	if (rp_list_empty(&inbox->interest->inboxes)) {
-		nats_interest_retire(conn->nats, inbox->interest);
-		conn->relay_serial = conn->nats->relay.serial;
-	}
-	free(inbox);
+void nats_inbox_ref_clear(struct nats_inbox_ref *ref)
+{
+	rp_list_unlink(&ref->link);
+	ref->inbox = NULL;
 }
 
 void nats_inbox_end(struct nats_inbox *inbox)
 {
-	inbox_free(inbox->conn, inbox);
+	struct rp_nats_conn *conn = inbox->conn;
+	struct nats_cursor *fanout = &conn->nats->core.router.fanout.inboxes;
+	bool was_withdrawn;
+
+	while (!rp_list_empty(&inbox->refs)) {
+		struct nats_inbox_ref *ref =
+			rp_list_entry(inbox->refs.next, struct nats_inbox_ref, link);
+
+		nats_inbox_ref_clear(ref);
+		ref->on_ended(ref);
+	}
+	if (conn->core.last_inbox == inbox)
+		conn->core.last_inbox = NULL;
+	/* An open fan-out may be about to visit this subscription. */
+	if (fanout->next == &inbox->by_interest)
+		fanout->next = fanout->next->next;
+	rp_list_remove(&inbox->link);
+	rp_hmap_remove(&conn->core.sids, &inbox->by_sid);
+	charge(conn, -1, sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
+	was_withdrawn = nats_interest_leave(conn->nats, inbox->interest, &inbox->by_interest);
+	if (was_withdrawn)
+		conn->core.relay_serial = conn->nats->mesh.relay.serial;
+	free(inbox);
 }
 
 void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)
 {
 	struct nats_inbox *inbox = find_by_sid(conn, sid);
 
-	if (inbox && count > inbox->sent)
+	if (!inbox)
+		return;
+	if (count > inbox->sent)
 		inbox->sent_max = count;
-	else if (inbox)
-		inbox_free(conn, inbox);
+	else
+		nats_inbox_end(inbox);
 }
 
 /* Returns a subscription of a connection, outside of queue groups, whose pattern ends at a branch.
@@ -139,98 +154,134 @@ void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t co
 static struct nats_inbox *find_at(
 	struct rp_nats_conn *conn, const struct nats_branch *branch, unsigned *steps)
 {
-	struct nats_interest *interest = nats_interest_at(conn->nats, branch, conn->user);
+	struct nats_interest *interest = nats_interest_at(conn->nats, branch, conn->client.user);
 	struct rp_list *n;
 
 	if (!interest)
 		return NULL;
-	for (n = interest->inboxes.next; n != &interest->inboxes && ++*steps < SEARCH_STEPS_MAX;
-		n = n->next) {
-		if (rp_list_entry(n, struct nats_inbox, by_interest)->conn == conn)
-			return rp_list_entry(n, struct nats_inbox, by_interest);
+	rp_list_foreach (n, &interest->inboxes) {
+		struct nats_inbox *inbox = rp_list_entry(n, struct nats_inbox, by_interest);
+
+		*steps += 1;
+		if (*steps >= SEARCH_STEPS_MAX)
+			return NULL;
+		if (inbox->conn == conn)
+			return inbox;
 	}
 	return NULL;
 }
 
+/* Searches the tree for a subscription of a connection that matches a subject. */
 static struct nats_inbox *search(struct rp_nats_conn *conn, struct rp_span subject)
 {
-	struct nats_tree *tree = &conn->nats->interests.tree;
+	struct nats_tree *tree = &conn->nats->mesh.interests.tree;
 	struct nats_inbox *inbox = NULL;
 	struct nats_walk walk;
 	unsigned steps = 0;
 
-	nats_walk_start(&walk, tree, subject, conn->user);
-	while (!inbox && walk.depth > 0 && ++steps < SEARCH_STEPS_MAX) {
-		const struct nats_branch *branch = nats_walk_step(&walk, tree);
+	nats_walk_start(&walk, tree, subject, conn->client.user);
+	while (!inbox && walk.depth > 0) {
+		const struct nats_branch *branch;
 
-		inbox = branch ? find_at(conn, branch, &steps) : NULL;
+		steps++;
+		if (steps >= SEARCH_STEPS_MAX)
+			break;
+		branch = nats_walk_step(&walk, tree);
+		if (branch)
+			inbox = find_at(conn, branch, &steps);
 	}
 	conn->nats->budget -= 32 * steps;
 	/* A pattern that starts with a wildcard must not hide the inboxes of later replies. */
 	if (inbox && rp_subject_literal_bytes(inbox->interest->set->pattern) > 0)
-		conn->last_inbox = inbox;
+		conn->core.last_inbox = inbox;
 	return inbox;
+}
+
+void nats_inbox_address(
+	const struct nats_inbox *inbox, struct rp_span subject, struct nats_reply *reply)
+{
+	uint8_t *p = rp_span_write(reply->text, subject);
+
+	*p++ = ' ';
+	p = rp_span_write(p, inbox->sid);
+	reply->length = (uint16_t)(p - reply->text);
 }
 
 struct nats_inbox *nats_inbox_find(
 	struct rp_nats_conn *conn, struct rp_span subject, struct nats_reply *reply)
 {
-	struct nats_inbox *inbox = conn->last_inbox;
-	uint8_t *end;
+	struct nats_inbox *inbox = conn->core.last_inbox;
 
 	reply->length = 0;
 	if (subject.length == 0)
 		return NULL;
-	if ((!inbox || !rp_subject_matches(inbox->interest->set->pattern, subject)) &&
-		!(inbox = search(conn, subject)))
-		return NULL;
-	end = rp_span_write(reply->text, subject);
-	*end++ = ' ';
-	reply->length = (uint16_t)(rp_span_write(end, inbox->sid) - reply->text);
+	/* A client library normally has one subscription for all its replies. */
+	if (!inbox || !rp_subject_matches(inbox->interest->set->pattern, subject))
+		inbox = search(conn, subject);
+	if (inbox)
+		nats_inbox_address(inbox, subject, reply);
 	return inbox;
 }
 
 void nats_inbox_count(struct rp_nats_conn *conn, struct nats_inbox *inbox)
 {
-	if (++inbox->sent == inbox->sent_max)
-		inbox_free(conn, inbox);
+	inbox->sent++;
+	if (inbox->sent == inbox->sent_max)
+		nats_inbox_end(inbox);
 }
 
 static struct nats_inbox *first_inbox(const struct rp_nats_conn *conn)
 {
-	return rp_list_entry(conn->inboxes.next, struct nats_inbox, link);
+	return rp_list_entry(conn->core.inboxes.next, struct nats_inbox, link);
+}
+
+void nats_inboxes_recheck(struct rp_nats_conn *conn)
+{
+	conn->core.unchecked_inboxes = conn->core.sids.count;
+	nats_wake_output(conn);
+}
+
+/* Ends the first subscription if the rights forbid it. Otherwise moves it behind the others. */
+static void check_first_inbox(struct rp_nats_conn *conn)
+{
+	struct nats_inbox *inbox = first_inbox(conn);
+	struct rp_span pattern = inbox->interest->set->pattern;
+	const char *why = nats_check_subscribe(conn, pattern);
+
+	if (why) {
+		conn->nats->budget -= 1024;
+		conn->nats->counters.denials++;
+		nats_send_violation(conn, "Subscription", pattern, why);
+		nats_inbox_end(inbox);
+		return;
+	}
+	conn->nats->budget -= 256;
+	rp_list_remove(&inbox->link);
+	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 }
 
 bool nats_inboxes_check_rights(struct rp_nats_conn *conn)
 {
-	while (conn->unchecked_inboxes > 0 && conn->nats->budget > 0 && conn->rights &&
-		!rp_list_empty(&conn->inboxes)) {
-		struct nats_inbox *inbox = first_inbox(conn);
-		struct rp_span pattern = inbox->interest->set->pattern;
-		const char *why = nats_check_subscribe(conn, pattern);
-
-		conn->unchecked_inboxes--;
-		conn->nats->budget -= why ? 1024 : 256;
-		rp_list_remove(&inbox->link);
-		rp_list_push_back(&conn->inboxes, &inbox->link);
-		if (!why)
-			continue;
-		conn->nats->counters.denials++;
-		nats_send_violation(conn, "Subscription", pattern, why);
-		inbox_free(conn, inbox);
+	while (conn->core.unchecked_inboxes > 0) {
+		if (conn->nats->budget <= 0)
+			return false;
+		/* The connection may have failed or unsubscribed since the rights changed. */
+		if (!conn->client.rights || rp_list_empty(&conn->core.inboxes))
+			break;
+		conn->core.unchecked_inboxes--;
+		check_first_inbox(conn);
 	}
-	if (conn->nats->budget > 0)
-		conn->unchecked_inboxes = 0;
-	return conn->unchecked_inboxes == 0;
+	conn->core.unchecked_inboxes = 0;
+	return true;
 }
 
 bool nats_inboxes_free(struct rp_nats_conn *conn)
 {
-	while (!rp_list_empty(&conn->inboxes)) {
+	while (!rp_list_empty(&conn->core.inboxes)) {
 		if (conn->nats->budget <= 0)
 			return false;
-		inbox_free(conn, first_inbox(conn));
+		nats_inbox_end(first_inbox(conn));
 	}
-	rp_hmap_free(&conn->sids);
+	rp_hmap_free(&conn->core.sids);
 	return true;
 }

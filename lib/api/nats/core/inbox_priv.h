@@ -7,7 +7,7 @@
  * as a PubAck or a pulled message, go to one inbox of the connection that has asked.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /**
  * Executes SUB with a sid of at most SID_BYTES_MAX bytes, after nats_route_admit().
@@ -33,7 +33,18 @@ void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t co
 struct nats_inbox *nats_inbox_find(
 	struct rp_nats_conn *conn, struct rp_span subject, struct nats_reply *reply);
 
-/** Counts a message for an inbox, which may end the inbox and detach its pull requests. */
+/** Stores the address of an inbox for a subject of at most SUBJECT_BYTES_MAX bytes. */
+void nats_inbox_address(
+	const struct nats_inbox *inbox, struct rp_span subject, struct nats_reply *reply);
+
+/** Makes `ref` point to an inbox until the inbox ends, which then calls `on_ended`. */
+void nats_inbox_ref_set(struct nats_inbox_ref *ref, struct nats_inbox *inbox,
+	void (*on_ended)(struct nats_inbox_ref *ref));
+
+/** Drops a reference, whose inbox may have ended. */
+void nats_inbox_ref_clear(struct nats_inbox_ref *ref);
+
+/** Counts a message for an inbox, which may end the inbox and its references. */
 void nats_inbox_count(struct rp_nats_conn *conn, struct nats_inbox *inbox);
 
 /** Stores the address for the only reply to a request, and counts that reply in advance. */
@@ -45,6 +56,9 @@ static inline void nats_inbox_reserve(
 	if (inbox)
 		nats_inbox_count(conn, inbox);
 }
+
+/** Schedules nats_inboxes_check_rights() for all subscriptions, because the rights have changed. */
+void nats_inboxes_recheck(struct rp_nats_conn *conn);
 
 /**
  * Ends the subscriptions that the connection's rights no longer permit, within rp_nats.budget.

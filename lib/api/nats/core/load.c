@@ -2,8 +2,8 @@
 
 /* Counts the unanswered requests of the members of queue groups. See load_priv.h. */
 
-#include <base/util/alloc.h>
 #include <api/nats/core/load_priv.h>
+#include <base/util/alloc.h>
 
 /* A further request of a shard displaces the oldest one. */
 #define REQUESTS_MAX 65536
@@ -26,27 +26,27 @@ struct unanswered {
 
 static struct unanswered *oldest(const struct rp_nats *nats)
 {
-	return rp_list_entry(nats->load.requests.next, struct unanswered, link);
+	return rp_list_entry(nats->core.load.requests.next, struct unanswered, link);
 }
 
-static void forget(struct rp_nats *nats, struct unanswered *u)
+static void forget(struct rp_nats *nats, struct unanswered *request)
 {
-	--*u->load;
-	nats->load.count--;
-	rp_list_remove(&u->link);
-	rp_list_remove(&u->by_subject);
-	if (rp_list_empty(&u->subject->requests)) {
-		rp_hmap_remove(&nats->load.subjects, &u->subject->node);
-		free(u->subject);
+	*request->load -= 1;
+	nats->core.load.count--;
+	rp_list_remove(&request->link);
+	rp_list_remove(&request->by_subject);
+	if (rp_list_empty(&request->subject->requests)) {
+		rp_hmap_remove(&nats->core.load.subjects, &request->subject->node);
+		free(request->subject);
 	}
-	free(u);
+	free(request);
 }
 
 static void on_timer(struct nats_timer *timer)
 {
-	struct rp_nats *nats = RP_CONTAINER_OF(timer, struct rp_nats, load.timer);
+	struct rp_nats *nats = RP_CONTAINER_OF(timer, struct rp_nats, core.load.timer);
 
-	for (unsigned i = 0; nats->load.count > 0; i++) {
+	for (unsigned i = 0; nats->core.load.count > 0; i++) {
 		if (i == SCAN_MAX || oldest(nats)->expires_ns > nats->now_ns) {
 			nats_timer_set(nats, timer,
 				RP_MAX(oldest(nats)->expires_ns, nats->now_ns + RP_NS_PER_MS));
@@ -64,7 +64,7 @@ static uint64_t hash_of(const struct rp_nats *nats, struct rp_span subject)
 
 static struct reply_subject *subject_find(const struct rp_nats *nats, uint64_t hash)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&nats->load.subjects, hash);
+	struct rp_hmap_node *n = rp_hmap_find(&nats->core.load.subjects, hash);
 
 	return n ? RP_CONTAINER_OF(n, struct reply_subject, node) : NULL;
 }
@@ -72,62 +72,74 @@ static struct reply_subject *subject_find(const struct rp_nats *nats, uint64_t h
 void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, struct rp_span reply)
 {
 	uint64_t hash = hash_of(nats, reply);
-	struct reply_subject *s = subject_find(nats, hash);
-	struct unanswered *u = rp_malloc(sizeof(*u));
+	struct reply_subject *subject = subject_find(nats, hash);
+	struct unanswered *request = rp_malloc(sizeof(*request));
 
-	if (!s) {
-		s = rp_malloc(sizeof(*s));
-		rp_list_init(&s->requests);
-		rp_hmap_add(&nats->load.subjects, &s->node, hash);
+	if (!subject) {
+		subject = rp_malloc(sizeof(*subject));
+		rp_list_init(&subject->requests);
+		rp_hmap_add(&nats->core.load.subjects, &subject->node, hash);
 	}
-	*u = (struct unanswered){
-		.subject = s,
+	*request = (struct unanswered){
+		.subject = subject,
 		.load = nats_load_of(nats, member),
 		.conn = member->conn,
 		.expires_ns = nats->now_ns + UNANSWERED_NS,
 	};
-	rp_list_push_back(&s->requests, &u->by_subject);
-	rp_list_push_back(&nats->load.requests, &u->link);
-	++*u->load;
-	if (!rp_wheel_armed(&nats->load.timer.node))
-		nats_timer_set(nats, &nats->load.timer, u->expires_ns);
-	if (++nats->load.count > REQUESTS_MAX) {
+	rp_list_push_back(&subject->requests, &request->by_subject);
+	rp_list_push_back(&nats->core.load.requests, &request->link);
+	*request->load += 1;
+	nats->core.load.count++;
+	if (!nats_timer_is_armed(&nats->core.load.timer))
+		nats_timer_set(nats, &nats->core.load.timer, request->expires_ns);
+	if (nats->core.load.count > REQUESTS_MAX) {
 		nats->counters.core_unanswered++;
 		forget(nats, oldest(nats));
 	}
 }
 
-void nats_load_answer(struct rp_nats *nats, struct rp_span subject, uint64_t conn)
+/* Returns the request that the connection with the id `conn` has got, among those of one subject.
+ */
+static struct unanswered *request_find(
+	struct rp_nats *nats, struct reply_subject *subject, uint64_t conn)
 {
-	struct reply_subject *s =
-		nats->load.count ? subject_find(nats, hash_of(nats, subject)) : NULL;
 	unsigned scanned = 0;
 	struct rp_list *n;
 
-	if (!s)
-		return;
-	for (n = s->requests.next; rp_list_entry(n, struct unanswered, by_subject)->conn != conn;) {
+	rp_list_foreach (n, &subject->requests) {
+		struct unanswered *request = rp_list_entry(n, struct unanswered, by_subject);
+
+		if (request->conn == conn)
+			return request;
 		nats->budget -= 8;
-		n = n->next;
-		/* The member has let another connection answer, so the oldest request is assumed.
-		 */
-		if (n == &s->requests || ++scanned == SCAN_MAX) {
-			n = s->requests.next;
+		scanned++;
+		if (scanned == SCAN_MAX)
 			break;
-		}
 	}
-	forget(nats, rp_list_entry(n, struct unanswered, by_subject));
+	/* The member has let another connection answer, so the oldest request is assumed. */
+	return rp_list_entry(subject->requests.next, struct unanswered, by_subject);
+}
+
+void nats_load_answer(struct rp_nats *nats, struct rp_span subject, uint64_t conn)
+{
+	struct reply_subject *awaited;
+
+	if (nats->core.load.count == 0)
+		return;
+	awaited = subject_find(nats, hash_of(nats, subject));
+	if (awaited)
+		forget(nats, request_find(nats, awaited, conn));
 }
 
 void nats_load_init(struct rp_nats *nats)
 {
-	rp_list_init(&nats->load.requests);
-	nats_timer_init(&nats->load.timer, on_timer);
+	rp_list_init(&nats->core.load.requests);
+	nats_timer_init(&nats->core.load.timer, on_timer);
 }
 
 void nats_load_free(struct rp_nats *nats)
 {
-	while (nats->load.count > 0)
+	while (nats->core.load.count > 0)
 		forget(nats, oldest(nats));
-	rp_hmap_free(&nats->load.subjects);
+	rp_hmap_free(&nats->core.load.subjects);
 }

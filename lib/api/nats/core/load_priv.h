@@ -8,7 +8,7 @@
  * shard remembers a request until a message with the reply subject passes that shard, or for 10 s.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Returns the counter of a member. Two members share a counter only by a rare accident. */
 static inline _Atomic uint32_t *nats_load_of(

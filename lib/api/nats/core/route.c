@@ -2,15 +2,15 @@
 
 /* Passes published messages to the matching subscriptions. See route_priv.h. */
 
-#include <api/nats/core/access_priv.h>
 #include <api/nats/conn/headers_priv.h>
+#include <api/nats/core/access_priv.h>
 #include <api/nats/core/inbox_priv.h>
-#include <api/nats/mesh/interest_priv.h>
 #include <api/nats/core/load_priv.h>
+#include <api/nats/core/route_priv.h>
 #include <api/nats/definitions/position_priv.h>
+#include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 #include <base/util/alloc.h>
-#include <api/nats/core/route_priv.h>
 
 /* A subscriber that is far behind but still reads pauses its publishers once in this many bytes. */
 #define SLOW_STEP_BYTES 65536
@@ -27,7 +27,12 @@
 /* Only peers that disagree about their interests can pass a message on this often. */
 #define PASSES_MAX UINT8_MAX
 #define RANK_LEAVING UINT64_MAX
+/* The most messages of the listener itself that wait for their fan-out. */
 #define POSTED_MAX 8192
+/* A fan-out with fewer steps and at most one copy is completed even beyond the budget. */
+#define SMALL_FANOUT_STEPS 32
+/* The least budget for each kind of work in nats_route_step(). */
+#define SHARE_MIN 4096
 
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
 {
@@ -47,153 +52,212 @@ static struct rp_list *cursor_next(struct nats_cursor *c)
 
 /* ---- Waiting connections ---- */
 
-static bool wait(struct rp_nats_conn *conn)
+/* Makes a connection's parser wait for the next wake_all(). */
+static void suspend(struct rp_nats_conn *conn)
 {
 	conn->nats->budget -= 128;
-	if (rp_list_empty(&conn->waiting))
-		rp_list_push_back(&conn->nats->router.waiting, &conn->waiting);
-	return false;
+	if (rp_list_empty(&conn->core.waiting))
+		rp_list_push_back(&conn->nats->core.router.waiting, &conn->core.waiting);
 }
 
 static void wake_all(struct rp_nats *nats)
 {
-	struct rp_list *n;
+	struct rp_list *waiting = &nats->core.router.waiting;
 
-	while ((n = rp_list_pop_front(&nats->router.waiting)))
-		nats_wake_input(rp_list_entry(n, struct rp_nats_conn, waiting));
+	while (!rp_list_empty(waiting)) {
+		struct rp_list *n = rp_list_pop_front(waiting);
+
+		nats_wake_input(rp_list_entry(n, struct rp_nats_conn, core.waiting));
+	}
 }
 
 static void on_recheck(struct nats_timer *timer)
 {
-	wake_all(RP_CONTAINER_OF(timer, struct rp_nats, router.recheck));
+	wake_all(RP_CONTAINER_OF(timer, struct rp_nats, core.router.recheck));
 }
 
+/* Returns the end of a publisher's pause. Two publishers may share an entry, and then both pause.
+ */
 static uint64_t *pause_of(struct rp_nats *nats, uint64_t conn_id)
 {
-	return &nats->router.pause_until_ns[conn_id % RP_ARRAY_SIZE(nats->router.pause_until_ns)];
+	return &nats->core.router
+			.pause_until_ns[conn_id % RP_ARRAY_SIZE(nats->core.router.pause_until_ns)];
+}
+
+/* Finds out whether a connection must wait for a backlog before it sends `bytes` more bytes. */
+static void update_congestion(struct rp_nats_conn *conn, size_t bytes)
+{
+	struct nats_congestion *congested = &conn->core.congested;
+
+	/* Otherwise each of many connections could add one large message to a backlog. */
+	if (bytes > LARGE_BYTES && !congested->is_set)
+		*congested = nats_relay_check_jam(conn->nats);
+	if (congested->is_set)
+		congested->is_set = nats_relay_check_congestion(conn->nats, congested->shard);
 }
 
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct rp_nats *nats = conn->nats;
+	struct nats_router *router = &nats->core.router;
 
-	if (nats->router.fanout.open)
-		return wait(conn);
-	/* Otherwise each of many connections could add one large message to a backlog. */
-	if (bytes > LARGE_BYTES && nats->relay.jammed.is_set && !conn->congested.is_set) {
-		nats->relay.jammed.is_set = nats_relay_is_congested(nats, nats->relay.jammed.shard);
-		conn->congested = nats->relay.jammed;
+	if (router->fanout.open) {
+		suspend(conn);
+		return false;
 	}
-	if (conn->congested.is_set)
-		conn->congested.is_set = nats_relay_is_congested(nats, conn->congested.shard);
-	if (conn->congested.is_set || nats->now_ns < *pause_of(nats, nats_conn_id(conn))) {
-		if (!rp_wheel_armed(&nats->router.recheck.node))
-			nats_timer_set(nats, &nats->router.recheck, nats->now_ns + RECHECK_NS);
-		return wait(conn);
+	update_congestion(conn, bytes);
+	if (conn->core.congested.is_set || nats->now_ns < *pause_of(nats, nats_conn_id(conn))) {
+		/* No event reports the end of a backlog or of a pause. */
+		if (!nats_timer_is_armed(&router->recheck))
+			nats_timer_set(nats, &router->recheck, nats->now_ns + RECHECK_NS);
+		suspend(conn);
+		return false;
 	}
-	nats->relay.congested.is_set = false;
-	nats->router.admitted_serial = nats->relay.serial;
+	nats_relay_reset_congestion(nats);
+	router->admitted_serial = nats->mesh.relay.serial;
 	return true;
 }
 
 void nats_route_account(struct rp_nats_conn *conn)
 {
-	const struct nats_relay *relay = &conn->nats->relay;
+	const struct nats_relay *relay = &conn->nats->mesh.relay;
 
-	if (relay->serial != conn->nats->router.admitted_serial)
-		conn->relay_serial = relay->serial;
+	if (relay->serial != conn->nats->core.router.admitted_serial)
+		conn->core.relay_serial = relay->serial;
 	if (relay->congested.is_set)
-		conn->congested = relay->congested;
+		conn->core.congested = relay->congested;
 }
 
-bool nats_route_is_settled(struct rp_nats_conn *conn)
+bool nats_route_settle(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
+	const struct nats_fanout *f = &nats->core.router.fanout;
 
-	if (nats->router.fanout.open && nats->router.fanout.publisher == conn)
-		return wait(conn);
-	if (conn->relay_serial <= nats->relay.synced_serial)
-		return true;
-	nats_relay_sync(nats);
-	return wait(conn);
+	if (f->open && f->publisher == conn) {
+		suspend(conn);
+		return false;
+	}
+	if (conn->core.relay_serial > nats->mesh.relay.synced_serial) {
+		nats_relay_sync(nats);
+		suspend(conn);
+		return false;
+	}
+	return true;
+}
+
+void nats_route_conn_init(struct rp_nats_conn *conn)
+{
+	rp_list_init(&conn->core.inboxes);
+	rp_list_init(&conn->core.waiting);
+}
+
+void nats_route_conn_stop(struct rp_nats_conn *conn)
+{
+	struct nats_fanout *f = &conn->nats->core.router.fanout;
+
+	rp_list_unlink(&conn->core.waiting);
+	if (f->publisher == conn)
+		f->publisher = NULL;
 }
 
 /* ---- Deliveries ---- */
 
 static bool is_receiving(const struct rp_nats_conn *conn)
 {
-	return conn->state < CONN_PARTING && !conn->output_ended && !conn->overflowed;
+	return conn->state < CONN_PARTING && !conn->output.has_ended && !conn->core.overflowed;
+}
+
+/* Returns true if the connection with this id has published the message, and wants no echo. */
+static bool is_unwanted_echo(const struct nats_fanout *f, uint64_t conn_id)
+{
+	return !(f->from.flags & MESSAGE_ECHO) && f->from.conn == conn_id;
 }
 
 static bool may_receive(const struct nats_fanout *f, const struct rp_nats_conn *conn)
 {
-	return is_receiving(conn) &&
-	       ((f->from.flags & MESSAGE_ECHO) || f->from.conn != nats_conn_id(conn));
+	return is_receiving(conn) && !is_unwanted_echo(f, nats_conn_id(conn));
+}
+
+/* Returns true for a request that was published on this shard, which counts the members' loads. */
+static bool is_own_request(const struct rp_nats *nats, const struct nats_fanout *f)
+{
+	return f->message.reply.length > 0 && f->from.shard == nats_own_id(nats);
 }
 
 /* Notes a message that a client sends or receives, so that lame-duck mode can wait for replies. */
 static void count_replies(struct rp_nats_conn *conn, const struct nats_message *m)
 {
 	if (m->reply.length > 0) {
-		conn->open_replies = nats_conn_has_open_replies(conn) ? conn->open_replies + 1 : 1;
-		conn->request_ns = conn->nats->now_ns;
-	} else if (nats_is_private(m->subject)) {
-		conn->open_replies -= conn->open_replies > 0;
+		/* A request. Earlier requests that have timed out are forgotten. */
+		if (!nats_conn_has_open_replies(conn))
+			conn->core.open_replies = 0;
+		conn->core.open_replies++;
+		conn->core.request_ns = conn->nats->now_ns;
+	} else if (nats_is_private(m->subject) && conn->core.open_replies > 0) {
+		/* A message to an inbox is probably a reply. */
+		conn->core.open_replies--;
 	}
 }
 
+/* Writes MSG or HMSG for a subscription. */
 static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 {
 	struct rp_nats_conn *conn = inbox->conn;
 	const struct nats_message *m = &f->message;
+	struct rp_span headers = {
+		m->headers.data, conn->client.wants_headers ? m->headers.length : 0};
 	struct rp_span reply = m->reply;
-	size_t header_bytes = conn->wants_headers ? m->headers.length : 0;
-	size_t bytes = header_bytes + m->payload.length;
-	size_t copied_bytes = header_bytes + nats_copied_bytes(m->buffer, m->payload);
+	size_t copied_bytes = nats_copied_bytes(m->buffer, m->payload);
 	size_t earlier_bytes = nats_output_bytes(conn);
-	uint8_t grant[GRANT_BYTES_MAX], *start, *p;
+	uint8_t grant[GRANT_BYTES_MAX];
+	size_t line_bytes_max;
+	uint8_t *start, *p;
 
-	if (reply.length > 0 && conn->user != f->from.user)
+	if (reply.length > 0 && conn->client.user != f->from.user)
 		reply = nats_grant_make(conn, &f->from, reply, grant);
-	start = nats_output_reserve(conn, m->subject.length + inbox->sid.length + reply.length +
-						  copied_bytes + FRAMING_BYTES);
-	p = header_bytes ? rp_span_write(start, SPAN("HMSG ")) : rp_span_write(start, SPAN("MSG "));
+	line_bytes_max = m->subject.length + inbox->sid.length + reply.length + FRAMING_BYTES;
+	start = nats_output_reserve(conn, line_bytes_max + headers.length + copied_bytes);
+	p = nats_put_verb(start, headers.length);
 	p = rp_span_write(p, m->subject);
 	*p++ = ' ';
 	p = rp_span_write(p, inbox->sid);
-	*p++ = ' ';
 	if (reply.length > 0) {
+		*p++ = ' ';
 		p = rp_span_write(p, reply);
-		*p++ = ' ';
 	}
-	if (header_bytes) {
-		p = nats_put_number(p, header_bytes);
-		*p++ = ' ';
-	}
-	p = rp_span_write(nats_put_number(p, bytes), SPAN("\r\n"));
-	p = rp_span_write(p, (struct rp_span){m->headers.data, header_bytes});
-	conn->nats->budget -= 64 + (int64_t)((size_t)(p - start) + copied_bytes - header_bytes) / 4;
+	p = nats_put_sizes(p, headers.length, m->payload.length);
+	p = rp_span_write(p, headers);
+	copied_bytes += (size_t)(p - start);
+	conn->nats->budget -= 64 + (int64_t)copied_bytes / 4;
 	p = nats_output_put(conn, p, m->buffer, m->payload);
-	nats_output_commit(conn, rp_span_write(p, SPAN("\r\n")));
-	conn->routed_bytes += nats_output_bytes(conn) - earlier_bytes;
+	nats_message_commit(conn, p);
+	nats_output_count_routed(conn, nats_output_bytes(conn) - earlier_bytes);
 }
 
 /* Gives a subscriber that is far behind, but still reads, a chance to catch up. */
 static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 {
 	struct rp_nats *nats = conn->nats;
-	const struct record_message *from = &nats->router.fanout.from;
+	const struct record_message *from = &nats->core.router.fanout.from;
+	uint64_t bytes_max = RP_MIN(nats_backlog_bytes_max(nats), nats->settings.memory_bytes);
+	uint64_t stalled_ns = conn->output.stalled_ns;
 	size_t bytes = nats_output_bytes(conn);
 	const struct nats_origin *shard;
 
-	if (bytes > RP_MIN(nats_backlog_bytes_max(nats), nats->settings.memory_bytes) / 2 &&
-		bytes / SLOW_STEP_BYTES != earlier_bytes / SLOW_STEP_BYTES &&
-		(!conn->stalled_ns || nats->now_ns - conn->stalled_ns < READING_NS) &&
-		(shard = nats_origin_find(nats, from->shard)))
+	if (bytes <= bytes_max / 2)
+		return;
+	if (bytes / SLOW_STEP_BYTES == earlier_bytes / SLOW_STEP_BYTES)
+		return;
+	/* A subscriber that has stopped reading must not hold up its publishers. */
+	if (stalled_ns && nats->now_ns - stalled_ns >= READING_NS)
+		return;
+	shard = nats_origin_find(nats, from->shard);
+	if (shard)
 		nats_relay_send(nats, shard->address,
 			&(struct nats_record){.type = RECORD_SLOW, .id = from->conn}, NULL);
 }
 
+/* Gives the message to a subscription of this shard, which may end the subscription. */
 static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 {
 	struct rp_nats_conn *conn = inbox->conn;
@@ -202,7 +266,7 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 	f->wanted = true;
 	if (pending_bytes > nats_backlog_bytes_max(conn->nats)) {
 		/* The message may lie in this connection's input, so the flush closes it. */
-		conn->overflowed = true;
+		conn->core.overflowed = true;
 		conn->nats->counters.core_dropped++;
 		nats_wake_output(conn);
 		return;
@@ -215,42 +279,53 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 	nats_inbox_count(conn, inbox);
 }
 
-/* Sends the message to another shard, either for one member or for the other subscriptions. */
-static void forward(struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *i)
+/* Sends a peer the requester's inbox ahead of a request, if the peer may not know the inbox yet. */
+static void announce_reply_inbox(struct rp_nats *nats, const struct nats_fanout *f, uint64_t node)
 {
-	struct nats_record r = {.type = RECORD_MESSAGE, .message = f->from};
-	struct nats_peer *peer = nats_relay_peer(nats, i->shard->address.node);
-	struct nats_message m = f->message;
+	struct nats_peer *peer = nats_relay_peer(nats, node);
 	const struct nats_inbox *inbox;
 	struct nats_reply unused;
 
-	/* The reply must not be quicker than the repeated announcement of its inbox. */
-	if (peer && nats_peer_lacks_interests(nats, peer) && f->publisher &&
-		(inbox = nats_inbox_find(f->publisher, m.reply, &unused)))
+	if (!peer || !f->publisher || !nats_peer_lacks_interests(nats, peer))
+		return;
+	inbox = nats_inbox_find(f->publisher, f->message.reply, &unused);
+	if (inbox)
 		nats_interest_announce(nats, peer, inbox->interest);
-	m.queue = i->set->queue;
-	r.message.member = i->id;
+}
+
+/* Sends the message to another shard, either for one member or for the other subscriptions. */
+static void forward(
+	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
+{
+	struct nats_record r = {.type = RECORD_MESSAGE, .message = f->from};
+	struct nats_message m = f->message;
+
+	announce_reply_inbox(nats, f, interest->shard->address.node);
+	m.queue = interest->set->queue;
+	r.message.member = interest->id;
 	r.message.header_bytes = (uint32_t)m.headers.length;
-	nats_relay_send(nats, i->shard->address, &r, &m);
+	nats_relay_send(nats, interest->shard->address, &r, &m);
 	nats->counters.core_forwarded++;
 	f->wanted = true;
 }
 
 /* Returns true if the message may go to the subscriptions of an interest. */
-static bool is_eligible(struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *i)
+static bool is_eligible(
+	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
 {
-	struct nats_origin *shard = i->shard;
+	struct nats_origin *shard = interest->shard;
 
-	if (f->from.audience && f->from.audience != i->user)
+	if (f->from.audience && f->from.audience != interest->user)
 		return false;
-	if (shard == nats->interests.own)
+	if (nats_is_own(nats, shard))
 		return true;
-	if (shard->checked_serial != f->serial) {
-		shard->checked_serial = f->serial;
-		shard->isolated =
+	/* The zone policy is asked only once for each message and shard. */
+	if (shard->fanout.checked_serial != f->serial) {
+		shard->fanout.checked_serial = f->serial;
+		shard->fanout.isolated =
 			nats_relay_is_isolated(nats, f->message.subject, shard->address.node);
 	}
-	return !shard->forgotten && !shard->isolated;
+	return !shard->forgotten && !shard->fanout.isolated;
 }
 
 /* ---- Queue groups ---- */
@@ -261,82 +336,106 @@ static struct nats_inbox *inbox_of(const struct nats_interest *member)
 }
 
 static bool member_may_receive(
-	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *i)
+	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
 {
-	if (!is_eligible(nats, f, i))
+	if (!is_eligible(nats, f, interest))
 		return false;
-	if (i->shard != nats->interests.own)
-		return (f->from.flags & MESSAGE_ECHO) || f->from.conn != i->conn;
-	return !rp_list_empty(&i->inboxes) && may_receive(f, inbox_of(i)->conn);
+	if (!nats_is_own(nats, interest->shard))
+		return !is_unwanted_echo(f, interest->conn);
+	/* A retired member stays in its set while a fan-out is open. */
+	if (rp_list_empty(&interest->inboxes))
+		return false;
+	return may_receive(f, inbox_of(interest)->conn);
 }
 
 /* Returns true for a member that lame-duck mode is about to close, as far as this shard knows. */
-static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *i)
+static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *interest)
 {
-	const struct nats_fanout *f = &nats->router.fanout;
+	const struct nats_fanout *f = &nats->core.router.fanout;
 
-	if (i->shard == nats->interests.own)
-		return inbox_of(i)->conn->state != CONN_OPEN;
-	if (i->shard->address.node == nats->relay.self.node)
+	if (nats_is_own(nats, interest->shard))
+		return inbox_of(interest)->conn->state != CONN_OPEN;
+	if (nats_is_this_node(nats, interest->shard->address.node))
 		return nats->settings.lame_duck;
-	return f->scope == FANOUT_GROUP && i->shard->address.node == f->leaving_node;
+	return f->scope == FANOUT_GROUP && interest->shard->address.node == f->leaving_node;
 }
 
 /* Returns a number that is lower for a better member. No member is better than one with 0. */
 static uint64_t rank_of(
-	struct rp_nats *nats, const struct nats_fanout *f, const struct nats_interest *i)
+	struct rp_nats *nats, const struct nats_fanout *f, const struct nats_interest *interest)
 {
-	if (is_leaving(nats, i))
+	if (is_leaving(nats, interest))
 		return RANK_LEAVING;
 	/*
 	 * New members may keep leaving before the message reaches them. A member of this shard
 	 * cannot be missed, and each miss of the oldest member brings one that stays nearer.
 	 */
 	if (f->from.passes >= FAIR_PASSES_MAX)
-		return i->shard == nats->interests.own ? 0 : i->age_serial;
-	return f->message.reply.length > 0 ? *nats_load_of(nats, i) : 0;
+		return nats_is_own(nats, interest->shard) ? 0 : interest->age_serial;
+	return f->message.reply.length > 0 ? *nats_load_of(nats, interest) : 0;
 }
 
 /*
- * Looks in a set for a better member than the best one so far. Sets with different patterns and the
- * same name are one group, for which the first such set keeps the choice. Among the members with
- * the lowest rank, the member that was chosen longest ago wins.
+ * Adds a matching set to its queue group, and returns the group. Sets with different patterns and
+ * the same name are one group, for which the first such set keeps the choice.
  */
+static struct nats_set *group_join(struct nats_fanout *f, struct nats_set *set)
+{
+	struct rp_hmap_node *known = rp_hmap_find(&f->groups_by_name, set->fanout.by_name.key);
+
+	if (known) {
+		struct nats_set *group = RP_CONTAINER_OF(known, struct nats_set, fanout.by_name);
+
+		set->fanout.next_set = group->fanout.next_set;
+		group->fanout.next_set = set;
+		return group;
+	}
+	set->fanout.choice = NULL;
+	set->fanout.next_set = NULL;
+	set->fanout.next_group = f->groups;
+	f->groups = set;
+	rp_hmap_add(&f->groups_by_name, &set->fanout.by_name, set->fanout.by_name.key);
+	return set;
+}
+
+/* Returns true if a member beats a group's choice. At equal ranks, the one that waited longer wins.
+ */
+static bool is_better(
+	const struct nats_set *group, const struct nats_interest *member, uint64_t rank)
+{
+	if (!group->fanout.choice)
+		return true;
+	if (rank != group->fanout.choice_rank)
+		return rank < group->fanout.choice_rank;
+	return member->chosen_serial < group->fanout.choice->chosen_serial;
+}
+
+/* Looks in a set for a better member than the best one that the set's group has so far. */
 static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
 {
-	struct rp_hmap_node *known = rp_hmap_find(&f->groups_by_name, set->by_name.key);
-	struct nats_set *group = known ? RP_CONTAINER_OF(known, struct nats_set, by_name) : set;
+	struct nats_set *group = group_join(f, set);
 	unsigned scanned = 0;
 	struct rp_list *n;
 
 	nats->budget -= 128;
-	if (!known) {
-		set->choice = NULL;
-		set->next_set = NULL;
-		set->next_group = f->groups;
-		f->groups = set;
-		rp_hmap_add(&f->groups_by_name, &set->by_name, set->by_name.key);
-	} else {
-		set->next_set = group->next_set;
-		group->next_set = set;
-	}
-	for (n = set->interests.next; n != &set->interests && scanned++ < MEMBERS_SCAN_MAX;
-		n = n->next) {
-		struct nats_interest *i = rp_list_entry(n, struct nats_interest, by_set);
+	rp_list_foreach (n, &set->interests) {
+		struct nats_interest *member = rp_list_entry(n, struct nats_interest, by_set);
 		uint64_t rank;
 
+		if (scanned == MEMBERS_SCAN_MAX)
+			return;
+		scanned++;
 		nats->budget -= 16;
-		if (!member_may_receive(nats, f, i))
+		if (!member_may_receive(nats, f, member))
 			continue;
-		rank = rank_of(nats, f, i);
-		if (!group->choice || rank < group->choice_rank ||
-			(rank == group->choice_rank &&
-				i->chosen_serial < group->choice->chosen_serial)) {
-			group->choice = i;
-			group->choice_rank = rank;
+		rank = rank_of(nats, f, member);
+		if (is_better(group, member, rank)) {
+			group->fanout.choice = member;
+			group->fanout.choice_rank = rank;
 		}
+		/* The later members of the set were chosen more recently, so none can be better. */
 		if (rank == 0)
-			break;
+			return;
 	}
 }
 
@@ -347,25 +446,26 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
  */
 static bool search_substitute(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *group)
 {
-	struct nats_interest *i;
+	struct nats_interest *interest;
 	struct rp_list *n;
 
 	if (!f->searched) {
-		group->choice = NULL;
+		group->fanout.choice = NULL;
 		f->searched = group;
 		cursor_start(&f->members, &group->interests);
 	}
 	n = cursor_next(&f->members);
 	if (!n) {
-		f->searched = f->searched->next_set;
-		if (f->searched)
-			cursor_start(&f->members, &f->searched->interests);
-		return !f->searched;
-	}
-	i = rp_list_entry(n, struct nats_interest, by_set);
-	if (!member_may_receive(nats, f, i))
+		f->searched = f->searched->fanout.next_set;
+		if (!f->searched)
+			return true;
+		cursor_start(&f->members, &f->searched->interests);
 		return false;
-	group->choice = i;
+	}
+	interest = rp_list_entry(n, struct nats_interest, by_set);
+	if (!member_may_receive(nats, f, interest))
+		return false;
+	group->fanout.choice = interest;
 	f->searched = NULL;
 	return true;
 }
@@ -379,9 +479,9 @@ static const struct nats_origin *return_address(struct rp_nats *nats, const stru
 {
 	const struct nats_origin *origin = nats_origin_find(nats, f->from.shard);
 
-	if (!origin || origin == nats->interests.own)
+	if (!origin || nats_is_own(nats, origin))
 		return NULL;
-	if (origin->address.node == nats->relay.self.node)
+	if (nats_is_this_node(nats, origin->address.node))
 		return origin;
 	return nats_relay_peer(nats, origin->address.node) ? origin : NULL;
 }
@@ -391,32 +491,36 @@ static void send_back(struct rp_nats *nats, struct nats_fanout *f, const struct 
 	struct nats_record r = {.type = RECORD_MESSAGE, .message = f->from};
 
 	r.message.member = 0;
-	r.message.flags |= nats->settings.lame_duck ? MESSAGE_LEAVING : 0;
+	if (nats->settings.lame_duck)
+		r.message.flags |= MESSAGE_LEAVING;
 	nats_relay_send(nats, origin->address, &r, &f->message);
 	nats->counters.core_forwarded++;
 }
 
 /* Passes the message to the chosen member of a group. */
-static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *i)
+static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *member)
 {
-	/* The message goes to another shard only by way of its publisher's shard. */
-	if (f->scope == FANOUT_GROUP && i->shard != nats->interests.own && return_address(nats, f))
+	bool is_here = nats_is_own(nats, member->shard);
+	bool has_missed = f->scope == FANOUT_GROUP;
+
+	/* Such a message goes elsewhere only by way of its publisher's shard; see
+	 * on_no_substitute(). */
+	if (has_missed && !is_here && return_address(nats, f))
 		return;
-	i->chosen_serial = f->serial;
-	rp_list_remove(&i->by_set);
-	rp_list_push_back(&i->set->interests, &i->by_set);
-	if (f->message.reply.length > 0 && f->from.shard == nats->interests.own->by_id.key)
-		nats_load_add(nats, i, f->message.reply);
-	if (i->shard == nats->interests.own)
-		deliver(inbox_of(i), f);
+	nats_interest_choose(member, f->serial);
+	if (is_own_request(nats, f))
+		nats_load_add(nats, member, f->message.reply);
+	if (is_here)
+		deliver(inbox_of(member), f);
 	else
-		forward(nats, f, i);
+		forward(nats, f, member);
 }
 
+/* Serves the first of the groups that have yet to get the message, or searches on for a member. */
 static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 {
 	struct nats_set *group = f->groups;
-	bool has_member = group->choice && member_may_receive(nats, f, group->choice);
+	bool has_member = group->fanout.choice && member_may_receive(nats, f, group->fanout.choice);
 
 	if (!has_member) {
 		bool has_ended = search_substitute(nats, f, group);
@@ -425,59 +529,81 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 			return;
 	}
 	nats->budget -= 64;
-	f->groups = group->next_group;
-	rp_hmap_remove(&f->groups_by_name, &group->by_name);
-	if (group->choice)
-		serve_member(nats, f, group->choice);
+	f->groups = group->fanout.next_group;
+	rp_hmap_remove(&f->groups_by_name, &group->fanout.by_name);
+	if (group->fanout.choice)
+		serve_member(nats, f, group->fanout.choice);
 }
 
 /* ---- The fan-out ---- */
 
-static void visit_interest(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *i)
+/* Serves an interest outside of queue groups. */
+static void visit_interest(
+	struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *interest)
 {
-	if (i->shard == nats->interests.own) {
-		if (is_eligible(nats, f, i))
-			cursor_start(&f->inboxes, &i->inboxes);
-	} else if (f->scope == FANOUT_ALL && i->shard->served_serial != f->serial &&
-		   is_eligible(nats, f, i)) {
-		i->shard->served_serial = f->serial;
-		forward(nats, f, i);
+	if (nats_is_own(nats, interest->shard)) {
+		if (is_eligible(nats, f, interest))
+			cursor_start(&f->inboxes, &interest->inboxes);
+		return;
 	}
+	/* Only the publisher's shard forwards, and one copy serves all interests of a shard. */
+	if (f->scope != FANOUT_ALL || interest->shard->fanout.served_serial == f->serial)
+		return;
+	if (!is_eligible(nats, f, interest))
+		return;
+	interest->shard->fanout.served_serial = f->serial;
+	forward(nats, f, interest);
 }
 
+/* Starts to serve a set whose pattern matches the message, if the scope includes the set. */
 static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
 {
-	if (set->queue.length == 0 && f->scope != FANOUT_GROUP)
-		cursor_start(&f->interests, &set->interests);
-	else if (set->queue.length > 0 &&
-		 (f->scope == FANOUT_ALL || rp_span_equal(set->queue, f->message.queue)))
+	bool is_queue_group = set->queue.length > 0;
+
+	if (!is_queue_group) {
+		if (f->scope != FANOUT_GROUP)
+			cursor_start(&f->interests, &set->interests);
+		return;
+	}
+	if (f->scope == FANOUT_ALL || rp_span_equal(set->queue, f->message.queue))
 		choose_member(nats, f, set);
 }
 
 /* Takes one small step, at the innermost level that has work. Returns false at the end. */
 static bool fanout_advance(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct nats_branch *branch;
-	struct rp_list *n;
+	struct rp_list *n = cursor_next(&f->inboxes);
 
-	if ((n = cursor_next(&f->inboxes))) {
+	if (n) {
 		struct nats_inbox *inbox = rp_list_entry(n, struct nats_inbox, by_interest);
 
 		if (may_receive(f, inbox->conn))
 			deliver(inbox, f);
-	} else if ((n = cursor_next(&f->interests))) {
-		visit_interest(nats, f, rp_list_entry(n, struct nats_interest, by_set));
-	} else if ((n = cursor_next(&f->sets))) {
-		visit_set(nats, f, rp_list_entry(n, struct nats_set, link));
-	} else if (f->walk.depth > 0) {
-		if ((branch = nats_walk_step(&f->walk, &nats->interests.tree)))
-			cursor_start(&f->sets, &branch->entries);
-	} else if (f->groups) {
-		serve_group(nats, f);
-	} else {
-		return false;
+		return true;
 	}
-	return true;
+	n = cursor_next(&f->interests);
+	if (n) {
+		visit_interest(nats, f, rp_list_entry(n, struct nats_interest, by_set));
+		return true;
+	}
+	n = cursor_next(&f->sets);
+	if (n) {
+		visit_set(nats, f, rp_list_entry(n, struct nats_set, link));
+		return true;
+	}
+	if (f->walk.depth > 0) {
+		struct nats_branch *branch = nats_walk_step(&f->walk, &nats->mesh.interests.tree);
+
+		if (branch)
+			cursor_start(&f->sets, &branch->entries);
+		return true;
+	}
+	/* The choice in a group is final only when the walk has found all sets of the group. */
+	if (f->groups) {
+		serve_group(nats, f);
+		return true;
+	}
+	return false;
 }
 
 static void report_no_responders(struct rp_nats_conn *conn, const struct nats_message *m)
@@ -485,27 +611,38 @@ static void report_no_responders(struct rp_nats_conn *conn, const struct nats_me
 	struct nats_reply reply;
 
 	conn->nats->counters.core_no_subscribers++;
-	if (!conn->wants_no_responders)
+	if (!conn->client.wants_no_responders)
 		return;
 	nats_inbox_reserve(conn, m->reply, &reply);
 	nats_send_status(
 		conn, nats_reply_span(&reply), "503\r\nNats-Subject: %.*s", SPAN_ARGS(m->subject));
 }
 
-/* Keeps the message of a fan-out that outlasts the publisher's input buffer. */
+/* Copies a part of a message to `p`, makes the part point there, and returns the next address. */
+static uint8_t *move_part(uint8_t *p, struct rp_span *part)
+{
+	uint8_t *end = rp_span_write(p, *part);
+
+	part->data = p;
+	return end;
+}
+
+/* Keeps the message of a fan-out that outlasts the publisher's input. */
 static void fanout_keep(struct nats_fanout *f)
 {
 	struct nats_message *m = &f->message;
-	struct rp_span *parts[] = {&m->subject, &m->reply, &m->headers, &m->payload};
-	uint8_t *p = f->copy = rp_malloc(m->subject.length + m->reply.length + m->headers.length +
-					 (m->buffer ? 0 : m->payload.length));
+	size_t payload_bytes = m->buffer ? 0 : m->payload.length;
+	uint8_t *p;
 
+	f->copy =
+		rp_malloc(m->subject.length + m->reply.length + m->headers.length + payload_bytes);
+	p = move_part(f->copy, &m->subject);
+	p = move_part(p, &m->reply);
+	p = move_part(p, &m->headers);
 	if (m->buffer)
 		rp_buffer_get(m->buffer);
-	for (size_t i = 0; i < RP_ARRAY_SIZE(parts) - (m->buffer != NULL); i++) {
-		p = rp_span_write(p, *parts[i]);
-		parts[i]->data = p - parts[i]->length;
-	}
+	else
+		move_part(p, &m->payload);
 	f->walk.subject = m->subject;
 }
 
@@ -529,54 +666,81 @@ static void on_no_substitute(struct rp_nats *nats, struct nats_fanout *f)
 		nats->counters.core_dropped++;
 }
 
-/* Continues the fan-out. A small fan-out is always completed, which saves the copy. */
-static void fanout_run(struct rp_nats *nats)
+/* Leaves the rest of a fan-out to the next loop iteration. */
+static void fanout_suspend(struct nats_fanout *f)
 {
-	struct nats_fanout *f = &nats->router.fanout;
-	uint64_t deliveries = nats->counters.core_deliveries + nats->counters.core_forwarded;
+	/* The message of another scope lies in a block, which stays until the next record is read.
+	 */
+	if (f->scope == FANOUT_ALL && !f->copy)
+		fanout_keep(f);
+	if (f->publisher)
+		nats_route_account(f->publisher);
+	f->open = true;
+}
 
-	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
-		nats->budget -= 32;
-		if (nats->budget > 0 ||
-			(steps < 32 &&
-				nats->counters.core_deliveries + nats->counters.core_forwarded <=
-					deliveries + 1))
-			continue;
-		if (f->scope == FANOUT_ALL && !f->copy)
-			fanout_keep(f);
-		if (f->publisher)
-			nats_route_account(f->publisher);
-		f->open = true;
-		return;
-	}
-	if (f->wanted && f->publisher && !f->captured)
-		count_replies(f->publisher, &f->message);
-	else if (f->publisher && !f->captured)
-		report_no_responders(f->publisher, &f->message);
-	else if (!f->wanted && f->scope == FANOUT_GROUP)
+static void fanout_finish(struct rp_nats *nats, struct nats_fanout *f)
+{
+	if (f->publisher && !f->captured) {
+		if (f->wanted)
+			count_replies(f->publisher, &f->message);
+		else
+			report_no_responders(f->publisher, &f->message);
+	} else if (f->scope == FANOUT_GROUP && !f->wanted) {
 		on_no_substitute(nats, f);
+	}
 	if (f->publisher)
 		nats_route_account(f->publisher);
 	fanout_release(f);
 	f->publisher = NULL;
-	f->inboxes = f->interests = f->sets = (struct nats_cursor){0};
+	/* The lists may be freed from now on. */
+	f->inboxes = (struct nats_cursor){0};
+	f->interests = (struct nats_cursor){0};
+	f->sets = (struct nats_cursor){0};
 	f->open = false;
+}
+
+/* Returns the number of all messages that this shard has delivered or forwarded. */
+static uint64_t copies_made(const struct rp_nats *nats)
+{
+	return nats->counters.core_deliveries + nats->counters.core_forwarded;
+}
+
+/* Continues the fan-out. A small fan-out is always completed, which saves the copy. */
+static void fanout_run(struct rp_nats *nats)
+{
+	struct nats_fanout *f = &nats->core.router.fanout;
+	uint64_t earlier_copies = copies_made(nats);
+
+	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
+		bool is_small;
+
+		nats->budget -= 32;
+		if (nats->budget > 0)
+			continue;
+		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;
+		if (!is_small) {
+			fanout_suspend(f);
+			return;
+		}
+	}
+	fanout_finish(nats, f);
 }
 
 static void fanout_start(struct rp_nats *nats, enum fanout_scope scope)
 {
-	struct nats_fanout *f = &nats->router.fanout;
+	struct nats_fanout *f = &nats->core.router.fanout;
 
 	f->scope = scope;
-	nats_walk_start(&f->walk, &nats->interests.tree, f->message.subject, f->from.audience);
+	nats_walk_start(&f->walk, &nats->mesh.interests.tree, f->message.subject, f->from.audience);
 	fanout_run(nats);
 }
 
 static struct nats_fanout *fanout_prepare(
 	struct rp_nats *nats, const struct record_message *from, const struct nats_message *m)
 {
-	struct nats_fanout *f = &nats->router.fanout;
+	struct nats_fanout *f = &nats->core.router.fanout;
 
+	RP_ASSERT(!f->open);
 	f->serial++;
 	f->from = *from;
 	f->message = *m;
@@ -586,59 +750,73 @@ static struct nats_fanout *fanout_prepare(
 
 /* ---- Messages from clients ---- */
 
+static void refuse_message(struct rp_nats_conn *conn, const struct nats_message *m, const char *why)
+{
+	conn->nats->budget -= 1024;
+	nats_send_violation(conn, "Publish", m->subject, why);
+}
+
 /* Returns true if a message may be routed. Otherwise tells the client, unless a stream has. */
 static bool check_message(struct rp_nats_conn *conn, const struct nats_message *m,
 	const struct record_message *from, bool captured)
 {
-	struct rp_nats *nats = conn->nats;
-	const char *why = NULL;
+	bool is_refused_request = conn->state == CONN_REFUSING && m->reply.length > 0;
+	const char *why;
 
 	/* As in nats-server, a wildcard in the subject of a message is an ordinary token. */
-	if (!captured && conn->pedantic && !rp_subject_is_valid(m->subject, false))
+	if (!captured && conn->client.pedantic && !rp_subject_is_valid(m->subject, false))
 		nats_send(conn, SPAN("-ERR 'Invalid Publish Subject'\r\n"));
 	if (m->subject.length > SUBJECT_BYTES_MAX) {
-		why = "ringpost: a subject must have at most 255 bytes";
-	} else if (!rp_subject_is_valid(m->subject, true) ||
-		   (conn->state >= CONN_REFUSING && conn->state < CONN_PARTING &&
-			   m->reply.length > 0)) {
+		if (!captured)
+			refuse_message(conn, m, "ringpost: a subject must have at most 255 bytes");
+		return false;
+	}
+	if (!rp_subject_is_valid(m->subject, true) || is_refused_request) {
 		if (!captured)
 			report_no_responders(conn, m);
 		return false;
-	} else if (!from->audience && (why = nats_check_publish(conn, m->subject))) {
-		nats->counters.denials += !captured;
 	}
+	/* A message to a private subject, or with a grant, needs no permission. */
+	if (from->audience)
+		return true;
+	why = nats_check_publish(conn, m->subject);
 	if (why && !captured) {
-		nats->budget -= 1024;
-		nats_send_violation(conn, "Publish", m->subject, why);
+		conn->nats->counters.denials++;
+		refuse_message(conn, m, why);
 	}
-	return !why;
+	return why == NULL;
 }
 
 void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *sent, bool captured)
 {
 	struct rp_nats *nats = conn->nats;
-	struct nats_fanout *f = &nats->router.fanout;
+	struct nats_fanout *f = &nats->core.router.fanout;
 	struct record_message from;
 	struct nats_message m;
 
 	/* Most messages for streams end here. */
-	if (captured && !nats_tree_may_match(&nats->interests.tree, sent->subject))
+	if (captured && !nats_tree_may_match(&nats->mesh.interests.tree, sent->subject))
 		return;
 	m = *sent;
 	from = (struct record_message){
-		.shard = nats->interests.own->by_id.key,
+		.shard = nats_own_id(nats),
 		.conn = nats_conn_id(conn),
-		.user = conn->user,
-		.flags = (conn->echo ? MESSAGE_ECHO : 0) |
-			 (nats_may_redirect(conn, m.reply) ? MESSAGE_REDIRECT : 0),
+		.user = conn->client.user,
 	};
+	if (conn->client.echo)
+		from.flags |= MESSAGE_ECHO;
+	if (nats_may_redirect(conn, m.reply))
+		from.flags |= MESSAGE_REDIRECT;
 	if (nats_is_private(m.subject))
-		from.audience = nats_grant_redeem(nats, conn->user, &m.subject);
+		from.audience = nats_grant_redeem(nats, conn->client.user, &m.subject);
 	if (!check_message(conn, &m, &from, captured))
 		return;
-	if (m.headers.length > 0)
-		m.headers = nats_headers_screen(nats, m.headers);
-	nats->counters.core_publishes += !captured;
+	if (m.headers.length > 0) {
+		nats->budget -= (int64_t)m.headers.length;
+		m.headers = nats_headers_screen(&nats->core.header_block, m.headers);
+	}
+	if (!captured)
+		nats->counters.core_publishes++;
 	nats_load_answer(nats, m.subject, from.conn);
 	fanout_prepare(nats, &from, &m);
 	f->publisher = conn;
@@ -658,28 +836,30 @@ void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_spa
 {
 	struct posted *p;
 
-	if (subject.length > SUBJECT_BYTES_MAX || nats->router.posted_count == POSTED_MAX) {
+	if (subject.length > SUBJECT_BYTES_MAX || nats->core.router.posted_count == POSTED_MAX) {
 		nats->counters.core_dropped++;
 		return;
 	}
 	p = rp_malloc(sizeof(*p) + subject.length + payload.length);
 	p->message = (struct nats_message){.subject = {p->text, subject.length},
 		.payload = {p->text + subject.length, payload.length}};
-	rp_span_write(rp_span_write(p->text, subject), payload);
-	rp_list_push_back(&nats->router.posted, &p->link);
-	nats->router.posted_count++;
+	rp_span_write(p->text, subject);
+	rp_span_write(p->text + subject.length, payload);
+	rp_list_push_back(&nats->core.router.posted, &p->link);
+	nats->core.router.posted_count++;
 }
 
 static struct posted *posted_take(struct rp_nats *nats)
 {
-	nats->router.posted_count--;
-	return rp_list_entry(rp_list_pop_front(&nats->router.posted), struct posted, link);
+	struct rp_list *n = rp_list_pop_front(&nats->core.router.posted);
+
+	nats->core.router.posted_count--;
+	return rp_list_entry(n, struct posted, link);
 }
 
 static void publish_posted(struct rp_nats *nats)
 {
-	const struct record_message from = {
-		.shard = nats->interests.own->by_id.key, .flags = MESSAGE_ECHO};
+	const struct record_message from = {.shard = nats_own_id(nats), .flags = MESSAGE_ECHO};
 	struct posted *p = posted_take(nats);
 
 	fanout_prepare(nats, &from, &p->message);
@@ -693,7 +873,7 @@ static void publish_posted(struct rp_nats *nats)
 static void pass_on(struct rp_nats *nats, struct nats_fanout *f)
 {
 	/* The request no longer counts for the member that it has missed. */
-	if (f->message.reply.length > 0 && f->from.shard == nats->interests.own->by_id.key)
+	if (is_own_request(nats, f))
 		nats_load_answer(nats, f->message.reply, 0);
 	fanout_start(nats, FANOUT_GROUP);
 }
@@ -701,20 +881,33 @@ static void pass_on(struct rp_nats *nats, struct nats_fanout *f)
 /* Returns the member of this shard that a message is for, or NULL if that member has gone. */
 static struct nats_interest *addressee(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct nats_interest *i = nats_interest_find(nats, nats->interests.own, f->from.member);
+	struct nats_interest *interest =
+		nats_interest_find(nats, nats->mesh.interests.own, f->from.member);
 
-	if (!i || rp_list_empty(&i->inboxes) || !rp_span_equal(i->set->queue, f->message.queue) ||
-		!rp_subject_matches(i->set->pattern, f->message.subject))
+	if (!interest || rp_list_empty(&interest->inboxes))
 		return NULL;
-	return i;
+	/* After a restart of this node, the same id may belong to another member. */
+	if (!rp_span_equal(interest->set->queue, f->message.queue))
+		return NULL;
+	return rp_subject_matches(interest->set->pattern, f->message.subject) ? interest : NULL;
 }
 
+/* Returns true if the member that another shard has chosen gets the message. */
+static bool member_accepts(
+	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *member)
+{
+	if (!member_may_receive(nats, f, member))
+		return false;
+	/* A leaving member takes a message only if the search for another has kept failing. */
+	return !is_leaving(nats, member) || f->from.passes >= FAIR_PASSES_MAX;
+}
+
+/* Executes a message for which another shard has chosen a member of this shard. */
 static void on_group_message(struct rp_nats *nats, struct nats_fanout *f)
 {
 	struct nats_interest *member = addressee(nats, f);
 
-	if (member && member_may_receive(nats, f, member) &&
-		(!is_leaving(nats, member) || f->from.passes >= FAIR_PASSES_MAX)) {
+	if (member && member_accepts(nats, f, member)) {
 		deliver(inbox_of(member), f);
 		return;
 	}
@@ -742,7 +935,7 @@ static void on_message(
 	}
 	f->leaving_node = (f->from.flags & MESSAGE_LEAVING) ? r->node : 0;
 	f->from.flags &= ~MESSAGE_LEAVING;
-	has_returned = f->from.member == 0 && f->from.shard == nats->interests.own->by_id.key;
+	has_returned = f->from.member == 0 && f->from.shard == nats_own_id(nats);
 	if (has_returned)
 		pass_on(nats, f);
 	else
@@ -758,6 +951,7 @@ static void on_record(
 		on_message(nats, r, m);
 		break;
 	case RECORD_REMOVE:
+		/* No interest has the id 0; see struct record_position. */
 		if (r->id == 0)
 			nats_position_apply(nats, r, m);
 		else
@@ -771,10 +965,8 @@ static void on_record(
 			&(struct nats_record){.type = RECORD_SYNCED, .id = r->id}, NULL);
 		break;
 	case RECORD_SYNCED:
-		if (--nats->relay.unsynced_shards == 0) {
-			nats->relay.synced_serial = r->id;
+		if (nats_relay_on_synced(nats, r->id))
 			wake_all(nats);
-		}
 		break;
 	default:
 		nats_interests_apply(nats, r, m);
@@ -783,22 +975,38 @@ static void on_record(
 
 bool nats_route_has_work(const struct rp_nats *nats)
 {
-	return nats->router.fanout.open || nats->relay.open_shards || nats->relay.announcing ||
-	       nats->router.posted_count > 0 || !rp_list_empty(&nats->relay.arrived) ||
-	       !rp_list_empty(&nats->interests.retired);
+	const struct nats_router *router = &nats->core.router;
+	const struct nats_relay *relay = &nats->mesh.relay;
+
+	if (router->fanout.open || router->posted_count > 0)
+		return true;
+	if (relay->open_shards || !rp_list_empty(&relay->arrived))
+		return true;
+	return relay->announcing || !rp_list_empty(&nats->mesh.interests.retired);
+}
+
+/* Executes the records that have arrived, until the budget is spent or a fan-out stays open. */
+static void read_records(struct rp_nats *nats)
+{
+	while (nats->budget > 0 && !nats->core.router.fanout.open) {
+		struct nats_message m;
+		const struct nats_record *r = nats_relay_next(nats, &m);
+
+		if (!r)
+			return;
+		on_record(nats, r, &m);
+	}
 }
 
 bool nats_route_step(struct rp_nats *nats)
 {
-	struct nats_fanout *f = &nats->router.fanout;
-	const struct nats_record *r;
-	struct nats_message m;
-	int64_t reserve;
+	struct nats_fanout *f = &nats->core.router.fanout;
+	int64_t share;
 
 	if (!nats_route_has_work(nats))
 		return false;
 	if (f->open) {
-		nats->relay.congested.is_set = false;
+		nats_relay_reset_congestion(nats);
 		fanout_run(nats);
 		if (f->open)
 			return true;
@@ -807,24 +1015,24 @@ bool nats_route_step(struct rp_nats *nats)
 		if (f->scope != FANOUT_ALL)
 			return true;
 	}
-	/* Neither kind of work can starve the other. */
-	reserve = RP_MAX(nats->budget / 2, (int64_t)4096);
-	nats->budget = reserve;
+	/* The interests and the messages get one share each, so that neither starves the other. */
+	share = RP_MAX(nats->budget / 2, (int64_t)SHARE_MIN);
+	nats->budget = share;
 	nats_interests_step(nats);
-	nats->budget += reserve;
-	while (nats->budget > reserve / 2 && !f->open && nats->router.posted_count > 0)
+	nats->budget += share;
+	/* The listener's own messages leave half a share to the records. */
+	while (nats->budget > share / 2 && !f->open && nats->core.router.posted_count > 0)
 		publish_posted(nats);
 	nats_relay_flush(nats);
-	while (nats->budget > 0 && !f->open && (r = nats_relay_next(nats, &m)))
-		on_record(nats, r, &m);
+	read_records(nats);
 	return true;
 }
 
 void nats_route_init(struct rp_nats *nats)
 {
-	rp_list_init(&nats->router.waiting);
-	rp_list_init(&nats->router.posted);
-	nats_timer_init(&nats->router.recheck, on_recheck);
+	rp_list_init(&nats->core.router.waiting);
+	rp_list_init(&nats->core.router.posted);
+	nats_timer_init(&nats->core.router.recheck, on_recheck);
 	nats_relay_init(nats);
 	nats_interests_init(nats);
 	nats_load_init(nats);
@@ -832,14 +1040,15 @@ void nats_route_init(struct rp_nats *nats)
 
 void nats_route_free(struct rp_nats *nats)
 {
-	struct nats_fanout *f = &nats->router.fanout;
+	struct nats_fanout *f = &nats->core.router.fanout;
 
-	for (; f->groups; f->groups = f->groups->next_group)
-		rp_hmap_remove(&f->groups_by_name, &f->groups->by_name);
+	for (; f->groups; f->groups = f->groups->fanout.next_group)
+		rp_hmap_remove(&f->groups_by_name, &f->groups->fanout.by_name);
 	rp_hmap_free(&f->groups_by_name);
 	fanout_release(f);
-	while (nats->router.posted_count > 0)
+	while (nats->core.router.posted_count > 0)
 		free(posted_take(nats));
+	rp_bytebuf_free(&nats->core.header_block);
 	nats_load_free(nats);
 	nats_interests_free(nats);
 	nats_relay_free(nats);

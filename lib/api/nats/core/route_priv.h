@@ -12,13 +12,19 @@
  * no interest.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Prepares the routing of a new listener, including the relay and the table of interests. */
 void nats_route_init(struct rp_nats *nats);
 
 /** Frees the routing state after all connections have been freed. */
 void nats_route_free(struct rp_nats *nats);
+
+/** Prepares the part of a new connection that belongs to core NATS. */
+void nats_route_conn_init(struct rp_nats_conn *conn);
+
+/** Drops the router's pointers to a connection that is being closed. */
+void nats_route_conn_stop(struct rp_nats_conn *conn);
 
 /** Returns true if a connection may subscribe, or publish `bytes`, now. Otherwise wakes it later.
  */
@@ -31,7 +37,7 @@ void nats_route_account(struct rp_nats_conn *conn);
  * Returns true if the connection's operations have taken effect on all shards of the node, so that
  * PONG may follow. Otherwise wakes the connection later.
  */
-bool nats_route_is_settled(struct rp_nats_conn *conn);
+bool nats_route_settle(struct rp_nats_conn *conn);
 
 /**
  * Executes a PUB or HPUB after nats_route_admit().
@@ -49,3 +55,10 @@ bool nats_route_step(struct rp_nats *nats);
 
 /** Returns true if nats_route_step() or nats_relay_flush() has work. */
 bool nats_route_has_work(const struct rp_nats *nats);
+
+/** Returns true if the client probably owes or awaits the reply to a core request. */
+static inline bool nats_conn_has_open_replies(const struct rp_nats_conn *conn)
+{
+	return conn->core.open_replies > 0 &&
+	       conn->nats->now_ns - conn->core.request_ns < UNANSWERED_NS;
+}

@@ -6,9 +6,10 @@
 
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>
-#include <base/util/alloc.h>
 #include <api/nats/definitions/stream_priv.h>
+#include <base/util/alloc.h>
 
+/* Returns true if a definition sorts before a key. */
 static bool is_below(const struct nats_definition *d, struct rp_span key)
 {
 	struct rp_span own = nats_span(d->key);
@@ -19,12 +20,12 @@ static bool is_below(const struct nats_definition *d, struct rp_span key)
 
 uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key)
 {
-	uint32_t low = 0, high = nats->definition_count;
+	uint32_t low = 0, high = nats->definitions.count;
 
 	while (low < high) {
 		uint32_t middle = (low + high) / 2;
 
-		if (is_below(nats->definitions[middle], key))
+		if (is_below(nats->definitions.sorted[middle], key))
 			low = middle + 1;
 		else
 			high = middle;
@@ -35,22 +36,24 @@ uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key)
 struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_span key)
 {
 	uint32_t at = nats_catalog_seek(nats, key);
+	struct nats_definition *d;
 
-	return at < nats->definition_count &&
-			       rp_span_equal(nats_span(nats->definitions[at]->key), key)
-		       ? nats->definitions[at]
-		       : NULL;
+	if (at == nats->definitions.count)
+		return NULL;
+	d = nats->definitions.sorted[at];
+	return rp_span_is(key, d->key) ? d : NULL;
 }
 
 struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct rp_span key)
 {
 	struct nats_definition *d = nats_catalog_find(nats, key);
 
-	return d && d->consumer.length > 0 &&
-			       (nats_catalog_find(nats, d->stream) ||
-				       rp_catalog_find(nats->catalog, d->stream))
-		       ? d
-		       : NULL;
+	if (!d || !nats_is_consumer(d))
+		return NULL;
+	if (nats_catalog_find(nats, d->stream))
+		return d;
+	/* Only the catalog has the streams without subjects. */
+	return rp_catalog_find(nats->definitions.catalog, d->stream) ? d : NULL;
 }
 
 uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count)
@@ -59,23 +62,28 @@ uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span strea
 	struct rp_span bound = {text, stream.length + 1};
 	uint32_t first;
 
-	*rp_span_write(text, stream) = '.';
+	/* The keys of the consumers lie between "STREAM." and "STREAM/". */
+	rp_span_write(text, stream);
+	text[stream.length] = '.';
 	first = nats_catalog_seek(nats, bound);
-	text[stream.length]++;
+	text[stream.length] = '.' + 1;
 	*count = nats_catalog_seek(nats, bound) - first;
 	return first;
 }
 
 const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_span subject)
 {
+	struct nats_tree *routes = &nats->definitions.routes;
 	struct nats_walk walk;
 
-	for (nats_walk_start(&walk, &nats->routes, subject, 0); walk.depth > 0;
-		nats->budget -= 32) {
-		const struct nats_branch *branch = nats_walk_step(&walk, &nats->routes);
+	nats_walk_start(&walk, routes, subject, 0);
+	while (walk.depth > 0) {
+		const struct nats_branch *branch = nats_walk_step(&walk, routes);
 
+		/* The subjects of streams do not overlap, so the first match is the only one. */
 		if (branch && !rp_list_empty(&branch->entries))
 			return rp_list_entry(branch->entries.next, struct nats_pattern, link);
+		nats->budget -= 32;
 	}
 	return NULL;
 }
@@ -107,7 +115,8 @@ static void load_settings(struct nats_definition *d)
 	const json_t *backoff = json_object_get(d->config, "backoff");
 	size_t backoff_count = RP_MIN(json_array_size(backoff), (size_t)RP_BACKOFF_COUNT_MAX);
 	uint32_t pending_max = (uint32_t)nats_positive(d->config, "max_ack_pending");
-	char *filter = nats_consumer_filter(d->config), group[RP_NAME_BYTES_MAX + 1];
+	char *filter = nats_consumer_filter(d->config);
+	char group[RP_NAME_BYTES_MAX + 1];
 	uint32_t backoff_ms[RP_BACKOFF_COUNT_MAX];
 	struct rp_consumer_settings settings;
 
@@ -145,18 +154,19 @@ static struct nats_definition *definition_new(
 	struct rp_nats *nats, const struct rp_definition *source, const char *key)
 {
 	struct nats_definition *d = rp_malloc(sizeof(*d) + strlen(key) + 1);
-	struct rp_queue_policy policy;
 	struct nats_error error;
 
 	*d = (struct nats_definition){0};
-	rp_list_init(&d->groups);
-	d->consumer = nats_span(strcpy(d->key, key));
+	rp_list_init(&d->bindings);
+	strcpy(d->key, key);
+	d->consumer = nats_span(d->key);
 	d->stream = rp_subject_cut(&d->consumer, '.');
 	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
-	if (d->consumer.data) {
+	if (nats_is_consumer(d)) {
 		d->record = nats_consumer_record(source, &error);
 	} else {
-		policy = nats->config.policy(nats->config.ctx, d->stream);
+		struct rp_queue_policy policy = nats->config.policy(nats->config.ctx, d->stream);
+
 		d->record =
 			nats_stream_record(source, &policy, nats->settings.replicas_max, &error);
 	}
@@ -167,7 +177,7 @@ static struct nats_definition *definition_new(
 	}
 	d->config = json_object_get(d->record, "config");
 	d->is_being_removed = source->policy.is_being_removed;
-	if (d->consumer.data)
+	if (nats_is_consumer(d))
 		load_consumer(d);
 	else
 		load_stream(d);
@@ -176,20 +186,23 @@ static struct nats_definition *definition_new(
 
 struct nats_definition *nats_catalog_stream(struct rp_nats *nats, struct rp_span name)
 {
-	const struct rp_definition *source = rp_catalog_find(nats->catalog, name);
+	const struct rp_definition *source = rp_catalog_find(nats->definitions.catalog, name);
 
-	return source && source->key.kind == RP_DEFINITION_QUEUE
-		       ? definition_new(nats, source, (const char *)source->key.path.data)
-		       : NULL;
+	if (!source || source->key.kind != RP_DEFINITION_QUEUE)
+		return NULL;
+	return definition_new(nats, source, (const char *)source->key.path.data);
 }
 
 void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
 {
 	if (!d)
 		return;
-	for (uint32_t i = 0; i < d->subject_count && d->subjects[i].branch; i++) {
+	RP_ASSERT(rp_list_empty(&d->bindings));
+	for (uint32_t i = 0; i < d->subject_count; i++) {
+		if (!d->subjects[i].branch)
+			continue;
 		rp_list_remove(&d->subjects[i].link);
-		nats_tree_prune(&nats->routes, d->subjects[i].branch);
+		nats_tree_prune(&nats->definitions.routes, d->subjects[i].branch);
 	}
 	free(d->subjects);
 	free(d->settings_data);
@@ -197,21 +210,33 @@ void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
 	free(d);
 }
 
-/* Passes the groups of a consumer to its new definition, which is NULL after a deletion. */
-static void move_groups(struct nats_definition *from, struct nats_definition *to)
+void nats_bind(struct nats_binding *binding, struct nats_definition *consumer,
+	const struct nats_binding_ops *ops)
 {
-	struct rp_list *n;
+	binding->definition = consumer;
+	binding->ops = ops;
+	rp_list_push_back(&consumer->bindings, &binding->link);
+}
 
-	while ((n = rp_list_pop_front(&from->groups))) {
-		struct nats_group *group = rp_list_entry(n, struct nats_group, by_definition);
+void nats_unbind(struct nats_binding *binding)
+{
+	rp_list_unlink(&binding->link);
+	binding->definition = NULL;
+}
 
-		group->definition = to;
-		if (to) {
-			group->reconfigured |=
-				!rp_consumer_settings_equal(&from->settings, &to->settings);
-			rp_list_push_back(&to->groups, n);
-		}
-		nats_wake_group(group);
+/* Passes the bindings of a consumer to its new definition, which is NULL after a deletion. */
+static void move_bindings(struct nats_definition *from, struct nats_definition *to)
+{
+	while (!rp_list_empty(&from->bindings)) {
+		struct nats_binding *binding =
+			rp_list_entry(from->bindings.next, struct nats_binding, link);
+		bool has_new_settings =
+			to && !rp_consumer_settings_equal(&from->settings, &to->settings);
+
+		nats_unbind(binding);
+		if (to)
+			nats_bind(binding, to, binding->ops);
+		binding->ops->on_redefined(binding, has_new_settings);
 	}
 }
 
@@ -221,49 +246,76 @@ static bool is_same_object(const struct nats_definition *a, const struct nats_de
 	return strcmp(nats_string(a->record, "created"), nats_string(b->record, "created")) == 0;
 }
 
-/* Follows the catalog for one path. */
+/* Makes a stream capture its subjects. */
+static void add_routes(struct rp_nats *nats, struct nats_definition *d)
+{
+	for (uint32_t i = 0; i < d->subject_count; i++) {
+		struct nats_pattern *pattern = &d->subjects[i];
+
+		pattern->branch = nats_tree_open(&nats->definitions.routes, pattern->text, 0);
+		rp_list_push_back(&pattern->branch->entries, &pattern->link);
+	}
+}
+
+static void sorted_insert(
+	struct nats_shard_definitions *all, uint32_t at, struct nats_definition *d)
+{
+	all->sorted = reallocarray(all->sorted, all->count + 1, sizeof(all->sorted[0]));
+	RP_ASSERT(all->sorted != NULL);
+	memmove(all->sorted + at + 1, all->sorted + at, (all->count - at) * sizeof(all->sorted[0]));
+	all->sorted[at] = d;
+	all->count++;
+}
+
+static void sorted_remove(struct nats_shard_definitions *all, uint32_t at)
+{
+	all->count--;
+	memmove(all->sorted + at, all->sorted + at + 1, (all->count - at) * sizeof(all->sorted[0]));
+}
+
+/* Returns true if the shard keeps a parsed copy of a definition, which may be NULL. */
+static bool is_kept(const struct rp_definition *source)
+{
+	return source && (source->subjects || source->key.kind == RP_DEFINITION_GROUP);
+}
+
+/* Follows the catalog for one path, whose definition is new, has changed or has been deleted. */
 static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 {
-	const struct rp_definition *source = rp_catalog_find(nats->catalog, path->path);
+	struct nats_shard_definitions *all = &nats->definitions;
+	const struct rp_definition *source = rp_catalog_find(all->catalog, path->path);
 	struct nats_definition *old, *d = NULL;
 	char key[NATS_KEY_BYTES];
-	uint32_t at, after;
+	uint32_t at;
 
 	if (!nats_key_of(key, path))
 		return;
 	old = nats_catalog_find(nats, nats_span(key));
-	if (source && (source->subjects || path->kind == RP_DEFINITION_GROUP))
-		d = definition_new(nats, source, key);
 	at = nats_catalog_seek(nats, nats_span(key));
-	after = nats->definition_count - at - (old != NULL);
-	for (uint32_t i = 0; d && i < d->subject_count; i++) {
-		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
-		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
-	}
+	if (is_kept(source))
+		d = definition_new(nats, source, key);
+	if (d)
+		add_routes(nats, d);
 	nats_presence_replace(nats, old, d);
-	if (old && d && is_same_object(old, d))
-		d->position = old->position;
-	if (old) {
-		move_groups(old, d);
-		nats_definition_free(nats, old);
-	} else if (d) {
-		nats->definitions =
-			reallocarray(nats->definitions, nats->definition_count + 1, sizeof(d));
-		RP_ASSERT(nats->definitions != NULL);
-	} else {
+	if (!old) {
+		if (d)
+			sorted_insert(all, at, d);
 		return;
 	}
-	memmove(nats->definitions + at + (d != NULL), nats->definitions + at + (old != NULL),
-		after * sizeof(d));
-	nats->definition_count = at + (d != NULL) + after;
+	if (d && is_same_object(old, d))
+		d->position = old->position;
+	move_bindings(old, d);
+	nats_definition_free(nats, old);
 	if (d)
-		nats->definitions[at] = d;
+		all->sorted[at] = d;
+	else
+		sorted_remove(all, at);
 }
 
 void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
 {
-	nats->catalog = catalog;
-	nats->lanes[LANE_WRITES].held = false;
+	nats->definitions.catalog = catalog;
+	nats_lane_release(nats, LANE_WRITES);
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		define(nats, &catalog->changed[i]->key);
 }
@@ -272,16 +324,18 @@ void nats_catalog_init(struct rp_nats *nats)
 {
 	static const struct rp_catalog empty;
 
-	nats->catalog = &empty;
+	nats->definitions.catalog = &empty;
+	nats_tree_init(&nats->definitions.routes, &nats->config.node->hash_key);
+	rp_list_init(&nats->definitions.unbound);
+	rp_list_init(&nats->definitions.expired);
 }
 
 void nats_catalog_free(struct rp_nats *nats)
 {
-	for (uint32_t i = 0; i < nats->definition_count; i++) {
-		nats_presence_replace(nats, nats->definitions[i], NULL);
-		nats_definition_free(nats, nats->definitions[i]);
+	for (uint32_t i = 0; i < nats->definitions.count; i++) {
+		nats_presence_replace(nats, nats->definitions.sorted[i], NULL);
+		nats_definition_free(nats, nats->definitions.sorted[i]);
 	}
-	rp_hmap_free(&nats->consumers_by_subject);
-	free(nats->definitions);
-	rp_hmap_free(&nats->routes.literals);
+	free(nats->definitions.sorted);
+	rp_hmap_free(&nats->definitions.routes.literals);
 }

@@ -9,9 +9,10 @@
  * The definition of a queue without subjects is a stream too, which the API does not list.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
-/** Returns the position in rp_nats.definitions of the first key that is not below `key`. */
+/** Returns the position in nats_shard_definitions.sorted of the first key that is not below `key`.
+ */
 uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key);
 
 /** Returns the definition with this key, or NULL. The pointer is valid until the next change. */
@@ -35,8 +36,15 @@ uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span strea
 /** Returns a stream's pattern that matches a subject, or NULL. Charges rp_nats.budget. */
 const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_span subject);
 
+/** Ties a connection's binding to a consumer. */
+void nats_bind(struct nats_binding *binding, struct nats_definition *consumer,
+	const struct nats_binding_ops *ops);
+
+/** Ends a binding, unless the binding has ended already. */
+void nats_unbind(struct nats_binding *binding);
+
 /** Prepares the catalog of a new listener. */
 void nats_catalog_init(struct rp_nats *nats);
 
-/** Frees all definitions. No group may refer to a definition any more. */
+/** Frees all definitions. No binding may refer to a definition any more. */
 void nats_catalog_free(struct rp_nats *nats);

@@ -9,9 +9,7 @@
 /* Tells a consumer from an earlier consumer with the same name. */
 static uint64_t creation_hash(const struct nats_definition *d)
 {
-	struct rp_span created = nats_span(nats_string(d->record, "created"));
-
-	return rp_hash(&(struct rp_hash_key){{0}}, created.data, created.length);
+	return nats_public_hash(nats_span(nats_string(d->record, "created")));
 }
 
 static void adopt(struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
@@ -20,34 +18,27 @@ static void adopt(struct rp_nats *nats, struct nats_definition *d, struct nats_p
 
 	d->position = position;
 	/* The client may have subscribed again before the end of its old connection was noticed. */
-	rp_list_foreach (n, &d->groups) {
-		struct nats_group *g = rp_list_entry(n, struct nats_group, by_definition);
+	rp_list_foreach (n, &d->bindings) {
+		struct nats_binding *binding = rp_list_entry(n, struct nats_binding, link);
 
 		nats->budget -= 4;
-		if (nats_group_has_delivered(g))
-			continue;
-		g->position = position;
-		g->announced_sequence = position.sequence;
+		binding->ops->on_position(binding, position);
 	}
 }
 
-void nats_position_announce(struct nats_group *g)
+void nats_position_announce(
+	struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
 {
-	struct nats_definition *d = g->definition;
+	const struct nats_message names = {.subject = d->stream, .queue = d->consumer};
 	struct nats_record r = {.type = RECORD_REMOVE};
-	struct rp_nats *nats = g->conn->nats;
 
-	if (!d || g->position.sequence == 0)
-		return;
 	r.position = (struct record_position){
 		.created = creation_hash(d),
-		.sequence = g->position.sequence,
-		.message_id = g->position.id,
+		.sequence = position.sequence,
+		.message_id = position.id,
 	};
-	nats_relay_announce(
-		nats, &r, &(struct nats_message){.subject = d->stream, .queue = d->consumer});
-	g->announced_sequence = g->position.sequence;
-	adopt(nats, d, g->position);
+	nats_relay_announce(nats, &r, &names);
+	adopt(nats, d, position);
 }
 
 void nats_position_apply(
@@ -59,7 +50,7 @@ void nats_position_apply(
 
 	*end++ = '.';
 	end = rp_span_write(end, m->queue);
-	d = nats_catalog_consumer(nats, (struct rp_span){key, (size_t)(end - key)});
+	d = nats_catalog_consumer(nats, nats_span_between(key, end));
 	if (!d || !nats_is_push(d) || creation_hash(d) != r->position.created)
 		return;
 	adopt(nats, d, (struct nats_position){r->position.sequence, r->position.message_id});

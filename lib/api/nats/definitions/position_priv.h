@@ -11,10 +11,11 @@
  * that was announced last. The position does not depend on the queue, which may move meanwhile.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
-/** Tells all shards the position of a group, unless the group has none or is being deleted. */
-void nats_position_announce(struct nats_group *g);
+/** Sends the position of a push consumer's subscriber to all shards, including this one. */
+void nats_position_announce(
+	struct rp_nats *nats, struct nats_definition *d, struct nats_position position);
 
 /** Executes another shard's announcement. `m` has the names of the stream and the consumer. */
 void nats_position_apply(

@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
-#include <api/nats/mesh/interest_priv.h>
 #include <api/nats/definitions/presence_priv.h>
+#include <api/nats/mesh/interest_priv.h>
 
 #define MARKER_SIZE 32
 /* The bounds of the interval at which a shard checks whether it still needs its marker. */
@@ -20,14 +20,16 @@
 /* The subject is private to user 0, which does not exist. */
 static struct rp_span marker_subject(char text[MARKER_SIZE], const struct nats_definition *d)
 {
-	snprintf(text, MARKER_SIZE, "_ACTIVE.%016" PRIx64,
-		rp_hash(&(struct rp_hash_key){{0}}, d->key, strlen(d->key)));
+	snprintf(text, MARKER_SIZE, "_ACTIVE.%016" PRIx64, nats_public_hash(nats_span(d->key)));
 	return nats_span(text);
 }
 
-static bool is_live(const struct rp_nats *nats, const struct nats_interest *i)
+/* Returns false for an interest that has ended, and only waits to be freed. */
+static bool is_live(const struct rp_nats *nats, const struct nats_interest *interest)
 {
-	return i->shard == nats->interests.own ? !rp_list_empty(&i->inboxes) : !i->shard->forgotten;
+	if (nats_is_own(nats, interest->shard))
+		return !rp_list_empty(&interest->inboxes);
+	return !interest->shard->forgotten;
 }
 
 bool nats_is_present(const struct rp_nats *nats, const struct nats_definition *d)
@@ -35,7 +37,7 @@ bool nats_is_present(const struct rp_nats *nats, const struct nats_definition *d
 	const struct rp_hmap_node *n;
 	const struct rp_list *i;
 
-	nats_foreach_key (n, &nats->interests.sets_by_subject, d->presence.by_subject.key) {
+	nats_foreach_key (n, &nats->mesh.interests.sets_by_subject, nats_presence_key(d)) {
 		rp_list_foreach (i, &RP_CONTAINER_OF(n, struct nats_set, by_subject)->interests) {
 			if (is_live(nats, rp_list_entry(i, struct nats_interest, by_set)))
 				return true;
@@ -55,59 +57,89 @@ void nats_presence_touch(struct rp_nats *nats, struct nats_definition *d)
 {
 	struct nats_presence *p = &d->presence;
 	char text[MARKER_SIZE];
+	struct rp_span subject;
 
 	if (!p->threshold_ns || nats_is_push(d))
 		return;
 	p->used_ns = nats->now_ns;
 	if (p->marker)
 		return;
-	p->marker = nats_interest_mark(nats, marker_subject(text, d));
-	rp_list_push_back(&p->marker->inboxes, &p->by_marker);
+	subject = marker_subject(text, d);
+	p->marker = nats_interest_mark(nats, subject, &p->by_marker);
 	nats_timer_set(nats, &p->timer, nats->now_ns + check_interval_ns(p));
 }
 
 static void marker_retire(struct rp_nats *nats, struct nats_presence *p)
 {
-	rp_list_remove(&p->by_marker);
-	if (rp_list_empty(&p->marker->inboxes))
-		nats_interest_retire(nats, p->marker);
+	nats_interest_leave(nats, p->marker, &p->by_marker);
 	p->marker = NULL;
 	p->unacked = 0;
 }
 
-/* Returns true while a pull request is open, or a client may be working on a message. */
-static bool is_served(struct rp_nats *nats, struct nats_definition *d)
+static const struct nats_binding *binding_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct nats_binding, link);
+}
+
+static bool has_open_pulls(const struct nats_definition *d)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &d->bindings) {
+		if (binding_of(n)->ops->pull_count(binding_of(n)) > 0)
+			return true;
+	}
+	return false;
+}
+
+/* Both counts of unacked messages are estimates that err upwards, so both must agree. */
+static bool has_unacked_messages(const struct nats_definition *d)
+{
+	const struct rp_list *n;
+
+	if (d->presence.unacked == 0)
+		return false;
+	rp_list_foreach (n, &d->bindings) {
+		if (binding_of(n)->ops->owes_acks(binding_of(n)))
+			return true;
+	}
+	return false;
+}
+
+/* Returns true if this shard has used a consumer lately, or a client may be working on a message.
+ */
+static bool is_served(const struct rp_nats *nats, const struct nats_definition *d)
 {
 	uint64_t ack_wait_ns = nats_positive(d->config, "ack_wait");
 	uint64_t unused_ns = nats->now_ns - d->presence.used_ns;
-	bool working = false;
-	struct rp_list *n;
 
-	rp_list_foreach (n, &d->groups) {
-		const struct nats_group *g = rp_list_entry(n, struct nats_group, by_definition);
-
-		if (g->pull_count > 0) {
-			d->presence.used_ns = nats->now_ns;
-			return true;
-		}
-		working |= g->conn->unacked > 0 && d->presence.unacked > 0;
-	}
-	return unused_ns < check_interval_ns(&d->presence) ||
-	       (working && (!ack_wait_ns || unused_ns < ack_wait_ns));
+	if (unused_ns < check_interval_ns(&d->presence))
+		return true;
+	if (ack_wait_ns && unused_ns >= ack_wait_ns)
+		return false;
+	return has_unacked_messages(d);
 }
 
 /* ---- Expiry ---- */
 
+/* Returns true if another node may serve a consumer, now or after its next connection. */
+static bool may_have_peers(const struct rp_nats *nats)
+{
+	return !nats->settings.alone || nats->settings.replicas_max > 1 ||
+	       nats->mesh.relay.had_peers;
+}
+
 /* Returns the time at which this shard deletes a consumer that stays absent. */
 static uint64_t expiry_ns(const struct rp_nats *nats, const struct nats_presence *p)
 {
-	uint64_t at_ns = p->absent_ns + p->threshold_ns;
+	const struct nats_relay *relay = &nats->mesh.relay;
+	uint64_t at_ns = p->watch.absent_ns + p->threshold_ns;
 	const struct rp_list *n;
 
-	if (!nats->settings.alone || nats->settings.replicas_max > 1 || nats->relay.had_peers)
-		at_ns = RP_MAX(at_ns, nats->relay.changed_ns + SETTLE_NS);
-	rp_list_foreach (n, &nats->relay.peers) {
-		if (rp_list_entry(n, struct nats_peer, link)->node.key < nats->relay.self.node)
+	if (may_have_peers(nats))
+		at_ns = RP_MAX(at_ns, relay->changed_ns + SETTLE_NS);
+	rp_list_foreach (n, &relay->peers) {
+		if (rp_list_entry(n, struct nats_peer, link)->node.key < relay->self.node)
 			at_ns += TURN_NS;
 	}
 	return at_ns;
@@ -119,12 +151,13 @@ static bool check_expiry(struct rp_nats *nats, struct nats_definition *d)
 	struct nats_presence *p = &d->presence;
 	uint64_t at_ns;
 
+	/* On each node, only the shard with the stream's hash deletes the consumer. */
 	if (rp_hash_pick(d->hash, nats->config.shards) != nats->config.shard)
 		return false;
 	/* A set whose interests have just ended counts, because only its removal sets `absent_ns`.
 	 */
-	if (rp_hmap_find(&nats->interests.sets_by_subject, p->by_subject.key))
-		p->absent_ns = nats->now_ns;
+	if (rp_hmap_find(&nats->mesh.interests.sets_by_subject, nats_presence_key(d)))
+		nats_watch_restart(nats, &p->watch);
 	at_ns = expiry_ns(nats, p);
 	if (at_ns <= nats->now_ns)
 		return true;
@@ -137,53 +170,76 @@ static void on_timer(struct nats_timer *timer)
 	struct nats_definition *d = RP_CONTAINER_OF(timer, struct nats_definition, presence.timer);
 	struct nats_presence *p = &d->presence;
 	struct rp_nats *nats = p->nats;
+	bool has_expired;
 
-	if (p->marker && is_served(nats, d)) {
-		nats_timer_set(nats, timer, nats->now_ns + check_interval_ns(p));
-		return;
-	}
 	if (p->marker) {
+		if (has_open_pulls(d))
+			p->used_ns = nats->now_ns;
+		if (is_served(nats, d)) {
+			nats_timer_set(nats, timer, nats->now_ns + check_interval_ns(p));
+			return;
+		}
 		marker_retire(nats, p);
-		p->absent_ns = nats->now_ns;
+		nats_watch_restart(nats, &p->watch);
 	}
-	if (check_expiry(nats, d) && rp_list_empty(&p->expired))
-		rp_list_push_back(&nats->expired, &p->expired);
+	has_expired = check_expiry(nats, d);
+	if (has_expired && rp_list_empty(&p->expired))
+		rp_list_push_back(&nats->definitions.expired, &p->expired);
 }
 
 struct nats_definition *nats_presence_next_expired(struct rp_nats *nats)
 {
-	struct rp_list *n = rp_list_pop_front(&nats->expired);
-	struct nats_definition *d =
-		n ? rp_list_entry(n, struct nats_definition, presence.expired) : NULL;
+	struct rp_list *n = rp_list_pop_front(&nats->definitions.expired);
+	struct nats_definition *d;
 
-	if (!d || d->presence.marker || !check_expiry(nats, d))
+	if (!n)
+		return NULL;
+	d = rp_list_entry(n, struct nats_definition, presence.expired);
+	/* The consumer may have come into use again while it waited on the list. */
+	if (d->presence.marker)
+		return NULL;
+	if (!check_expiry(nats, d))
 		return NULL;
 	nats_timer_set(nats, &d->presence.timer, nats->now_ns + RETRY_NS);
 	return d;
 }
 
+struct nats_definition *nats_presence_take_unbound(struct rp_nats *nats)
+{
+	struct rp_list *n = rp_list_pop_front(&nats->definitions.unbound);
+
+	return n ? rp_list_entry(n, struct nats_definition, presence.unbound) : NULL;
+}
+
 /* ---- Definitions ---- */
+
+/* Returns the nats_set_key() of a push consumer's subscriptions, or of a pull consumer's markers.
+ */
+static uint64_t watched_key(const struct rp_nats *nats, const struct nats_definition *d)
+{
+	struct rp_span queue = nats_span(nats_string(d->config, "deliver_group"));
+	char text[MARKER_SIZE];
+
+	if (nats_is_push(d))
+		return nats_set_key(nats, d->presence.deliver_subject, queue, false);
+	return nats_set_key(nats, marker_subject(text, d), SPAN(""), true);
+}
 
 static void presence_open(struct rp_nats *nats, struct nats_definition *d, uint64_t absent_ns)
 {
-	struct rp_span queue = nats_span(nats_string(d->config, "deliver_group"));
 	struct nats_presence *p = &d->presence;
-	char text[MARKER_SIZE];
 
 	*p = (struct nats_presence){
 		.nats = nats,
 		.deliver_subject = nats_span(nats_string(d->config, "deliver_subject")),
 		.threshold_ns = nats_positive(d->config, "inactive_threshold"),
-		.absent_ns = absent_ns,
 	};
 	rp_list_init(&p->unbound);
 	rp_list_init(&p->expired);
 	nats_timer_init(&p->timer, on_timer);
-	rp_hmap_add(&nats->consumers_by_subject, &p->by_subject,
-		nats_is_push(d) ? nats_set_key(nats, p->deliver_subject, queue, false)
-				: nats_set_key(nats, marker_subject(text, d), SPAN(""), true));
+	nats_watch_start(nats, &p->watch, watched_key(nats, d), absent_ns);
 	if (nats_is_push(d))
-		rp_list_push_back(&nats->unbound, &p->unbound);
+		rp_list_push_back(&nats->definitions.unbound, &p->unbound);
 	if (p->threshold_ns)
 		nats_timer_set(nats, &p->timer, absent_ns + p->threshold_ns);
 }
@@ -195,22 +251,24 @@ static void presence_close(struct rp_nats *nats, struct nats_presence *p)
 	nats_timer_set(nats, &p->timer, RP_NEVER);
 	rp_list_remove(&p->unbound);
 	rp_list_remove(&p->expired);
-	rp_hmap_remove(&nats->consumers_by_subject, &p->by_subject);
+	nats_watch_stop(nats, &p->watch);
 }
 
 void nats_presence_replace(
 	struct rp_nats *nats, struct nats_definition *old, struct nats_definition *d)
 {
-	if (d && d->consumer.length > 0) {
-		presence_open(nats, d,
-			old && json_equal(old->config, d->config) ? old->presence.absent_ns
-								  : nats->now_ns);
+	if (d && nats_is_consumer(d)) {
+		/* A change of the configuration counts as activity. */
+		bool is_unchanged = old && json_equal(old->config, d->config);
+
+		presence_open(nats, d, is_unchanged ? old->presence.watch.absent_ns : nats->now_ns);
 		/* The consumer may have had open pull requests before it got a threshold. */
-		if (old && !rp_list_empty(&old->groups)) {
+		if (old && !rp_list_empty(&old->bindings)) {
 			nats_presence_touch(nats, d);
 			d->presence.unacked = old->presence.unacked;
 		}
 	}
-	if (old && old->consumer.length > 0)
+	/* The old marker ends last, so that the other shards see no gap. */
+	if (old && nats_is_consumer(old))
 		presence_close(nats, &old->presence);
 }

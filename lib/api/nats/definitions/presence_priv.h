@@ -11,7 +11,7 @@
  * message can match. Presence therefore does not depend on the queue, which may move or disappear.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /**
  * Passes the presence of a definition to its successor. Streams are ignored.
@@ -21,6 +21,25 @@
  */
 void nats_presence_replace(
 	struct rp_nats *nats, struct nats_definition *old, struct nats_definition *d);
+
+/** Returns the nats_set_key() of the sets that make a consumer present. */
+static inline uint64_t nats_presence_key(const struct nats_definition *d)
+{
+	return d->presence.watch.by_subject.key;
+}
+
+/** Notes that this shard has delivered `count` messages of a consumer. */
+static inline void nats_presence_count_delivered(struct nats_definition *d, uint64_t count)
+{
+	d->presence.unacked += count;
+}
+
+/** Notes that a client of this shard has settled `count` messages, which it may have got elsewhere.
+ */
+static inline void nats_presence_count_settled(struct nats_definition *d, uint64_t count)
+{
+	d->presence.unacked -= RP_MIN(d->presence.unacked, count);
+}
 
 /** Notes a pull request or an ack for a consumer. */
 void nats_presence_touch(struct rp_nats *nats, struct nats_definition *d);
@@ -33,3 +52,6 @@ bool nats_is_present(const struct rp_nats *nats, const struct nats_definition *d
  * later if it still exists and is still inactive.
  */
 struct nats_definition *nats_presence_next_expired(struct rp_nats *nats);
+
+/** Takes the next new or changed push consumer off its list. Returns NULL if there is none. */
+struct nats_definition *nats_presence_take_unbound(struct rp_nats *nats);

@@ -2,12 +2,14 @@
 
 /* Validates and converts the configurations of streams and consumers. See schema_priv.h. */
 
-#include <base/util/alloc.h>
 #include <api/nats/definitions/schema_priv.h>
+#include <base/util/alloc.h>
 
 #define ERROR_JSON 400, 10025
-#define ERROR_STREAM 500, 10052
-#define ERROR_CONSUMER 500, 10012
+#define ERR_CODE_STREAM 10052
+#define ERR_CODE_CONSUMER 10012
+#define ERROR_STREAM 500, ERR_CODE_STREAM
+#define ERROR_CONSUMER 500, ERR_CODE_CONSUMER
 
 #define FILTERS_MAX 16
 /* Every shard keeps each definition as parsed JSON, where an entry takes far more than its text. */
@@ -17,15 +19,15 @@
 #define DURATION_NS_MAX (UINT32_MAX * RP_NS_PER_MS)
 #define INACTIVE_NS_DEFAULT (5 * RP_NS_PER_S)
 #define HEARTBEAT_NS_MIN (100 * RP_NS_PER_MS)
+#define AGE_NS_MIN (100 * RP_NS_PER_MS)
 #define WAITING_DEFAULT 512
 #define ACK_PENDING_DEFAULT 1000
 
 /* The treatment of an option that a client has set. An option without an entry is refused. */
 struct option {
 	const char *name;
-	json_type type; /* JSON_TRUE stands for a boolean. */
-	bool copied; /* The value is kept. Otherwise the code below handles or replaces the value.
-		      */
+	json_type type;	     /* JSON_TRUE stands for a boolean. */
+	bool copied;	     /* The value is kept. Otherwise the code below handles the value. */
 	const char *refusal; /* If not NULL, the option is refused with this explanation. */
 	bool has_numbers;    /* The items of the array are not strings. */
 };
@@ -86,21 +88,31 @@ static const struct option consumer_options[] = {
 bool nats_name_is_valid(struct rp_span name)
 {
 	for (size_t i = 0; i < name.length; i++) {
-		if (name.data[i] <= ' ' || name.data[i] >= 0x7f || strchr(".*>/\\\"", name.data[i]))
+		if (!nats_is_visible(name.data[i]) || strchr(".*>/\\\"", name.data[i]))
 			return false;
 	}
 	return name.length > 0 && name.length <= RP_NAME_BYTES_MAX;
 }
 
+/* Returns true if a value is absent, empty, false, not positive, or a word for "off". */
 static bool is_unset_scalar(const json_t *value)
 {
-	const char *text = json_string_value(value);
+	static const char *const unset_texts[] = {"", "none", "default", TIME_UNKNOWN};
 
-	if (text)
-		return !text[0] || !strcmp(text, "none") || !strcmp(text, "default") ||
-		       !strcmp(text, "0001-01-01T00:00:00Z");
-	return !json_is_true(value) && json_number_value(value) <= 0 &&
-	       json_array_size(value) == 0 && json_object_size(value) == 0;
+	if (json_is_string(value)) {
+		for (size_t i = 0; i < RP_ARRAY_SIZE(unset_texts); i++) {
+			if (strcmp(json_string_value(value), unset_texts[i]) == 0)
+				return true;
+		}
+		return false;
+	}
+	if (json_is_array(value))
+		return json_array_size(value) == 0;
+	if (json_is_object(value))
+		return json_object_size(value) == 0;
+	if (json_is_number(value))
+		return json_number_value(value) <= 0;
+	return !json_is_true(value);
 }
 
 bool nats_is_unset(const json_t *value)
@@ -108,14 +120,17 @@ bool nats_is_unset(const json_t *value)
 	const char *name;
 	json_t *member;
 
+	if (!json_is_object(value))
+		return is_unset_scalar(value);
 	json_object_foreach((json_t *)value, name, member)
 	{
 		if (!is_unset_scalar(member))
 			return false;
 	}
-	return json_is_object(value) || is_unset_scalar(value);
+	return true;
 }
 
+/* Returns false for an object or an array that contains anything but strings. */
 static bool has_only_strings(json_t *value)
 {
 	const char *name;
@@ -135,6 +150,32 @@ static bool has_only_strings(json_t *value)
 	return true;
 }
 
+/* Returns the entry for an option, or the empty entry that ends the table. */
+static const struct option *option_find(const struct option *table, const char *name)
+{
+	while (table->name && strcmp(table->name, name) != 0)
+		table++;
+	return table;
+}
+
+/* Returns true if a client has set an option, rather than sent the value for "off". */
+static bool option_is_set(const struct option *option, const json_t *value)
+{
+	bool has_text = json_string_length(value) > 0 || json_object_size(value) > 0;
+
+	/* A subject or a description may well be the word "none". */
+	if (option->copied && has_text)
+		return true;
+	return !nats_is_unset(value);
+}
+
+static bool option_has_type(const struct option *option, json_t *value)
+{
+	if (json_typeof(value) != option->type)
+		return false;
+	return option->has_numbers || has_only_strings(value);
+}
+
 /* Checks all options of a request, and copies the kept options into `config`. */
 static bool copy_options(json_t *request, const struct option *options, json_t *config,
 	int err_code, struct nats_error *error)
@@ -144,28 +185,22 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 
 	json_object_foreach(request, name, value)
 	{
-		const struct option *o = options;
-		bool is_text;
+		const struct option *option = option_find(options, name);
 
-		while (o->name && strcmp(o->name, name) != 0)
-			o++;
-		/* A subject or a description may well be the word "none". */
-		is_text =
-			o->copied && (json_string_length(value) > 0 || json_object_size(value) > 0);
-		if (!is_text && nats_is_unset(value))
+		if (!option_is_set(option, value))
 			continue;
-		if (!o->name || o->refusal)
+		if (!option->name || option->refusal)
 			return nats_fail(error, 500, err_code,
 				"ringpost: %.64s is not supported; %s", name,
-				o->refusal ? o->refusal : "leave the option unset");
-		if (json_typeof(value) != o->type || !(o->has_numbers || has_only_strings(value)))
+				option->refusal ? option->refusal : "leave the option unset");
+		if (!option_has_type(option, value))
 			return nats_fail(
 				error, ERROR_JSON, "invalid JSON: %s has the wrong type", name);
 		if (json_object_size(value) > METADATA_ENTRIES_MAX)
 			return nats_fail(error, 500, err_code,
 				"ringpost: %s has more than %d entries; remove some", name,
 				METADATA_ENTRIES_MAX);
-		if (o->copied)
+		if (option->copied)
 			json_object_set(config, name, value);
 	}
 	return true;
@@ -173,7 +208,7 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 
 static bool is_one_of(const json_t *request, const char *name, const char *a, const char *b)
 {
-	return !strcmp(nats_string(request, name), a) || !strcmp(nats_string(request, name), b);
+	return nats_string_is(request, name, a) || nats_string_is(request, name, b);
 }
 
 static void clamp(json_t *config, const char *name, uint64_t max)
@@ -190,8 +225,9 @@ static struct rp_span item_span(const json_t *array, size_t i)
 /* A subject becomes a message key, which has no slash. A semicolon ends a consumer's setting. */
 static bool is_valid_pattern(struct rp_span pattern)
 {
-	return pattern.length <= SUBJECT_BYTES_MAX && rp_subject_is_valid(pattern, true) &&
-	       !memchr(pattern.data, '/', pattern.length) &&
+	if (!nats_is_pattern(pattern))
+		return false;
+	return !memchr(pattern.data, '/', pattern.length) &&
 	       !memchr(pattern.data, ';', pattern.length);
 }
 
@@ -227,66 +263,117 @@ static bool check_subjects(const json_t *subjects, struct nats_error *error)
 				"subject \"%.*s\" overlaps with the JetStream API",
 				SPAN_ARGS(subject));
 	}
-	if ((overlap = find_overlap(subjects)))
+	overlap = find_overlap(subjects);
+	if (overlap > 0)
 		return nats_fail(error, ERROR_STREAM,
 			"subject \"%.*s\" overlaps with another subject of the stream",
 			SPAN_ARGS(item_span(subjects, overlap)));
 	return true;
 }
 
-static bool check_stream(
+/* Returns the reason for which a stream cannot have more than `replicas_max` copies. */
+static const char *replica_limit_text(unsigned replicas_max)
+{
+	if (replicas_max == 0)
+		return "the node has no data_dir";
+	if (replicas_max < NATS_REPLICAS_MAX)
+		return "the cluster has no more nodes";
+	return "a queue has at most 5 copies";
+}
+
+/* Checks num_replicas and storage, and sets the values that this node can provide. */
+static bool convert_storage(
 	json_t *request, json_t *config, unsigned replicas_max, struct nats_error *error)
 {
-	uint64_t age_ns = nats_positive(request, "max_age");
+	uint64_t replicas = RP_MAX(nats_positive(request, "num_replicas"), 1u);
+	unsigned allowed = RP_MAX(replicas_max, 1u);
+	bool has_disk = replicas_max > 0;
 
-	if (strcmp(nats_string(request, "retention"), "workqueue") != 0)
+	if (replicas > allowed)
+		return nats_fail(error, 500, 10074,
+			"ringpost: replicas > %u are not supported, because %s; lower num_replicas",
+			allowed, replica_limit_text(replicas_max));
+	nats_set_number(config, "num_replicas", replicas);
+	if (nats_has_string(request, "storage") && !is_one_of(request, "storage", "file", "memory"))
+		return nats_fail(error, ERROR_JSON, "invalid JSON: storage must be file or memory");
+	if (has_disk && !nats_string_is(request, "storage", "memory"))
+		json_object_set_new(config, "storage", json_string("file"));
+	return true;
+}
+
+/* Checks max_age, and fits the duplicate_window to it. */
+static bool convert_durations(json_t *request, json_t *config, struct nats_error *error)
+{
+	uint64_t age_ns = nats_positive(request, "max_age");
+	uint64_t window_ns = nats_positive(request, "duplicate_window");
+
+	clamp(config, "duplicate_window", DURATION_NS_MAX);
+	if (age_ns == 0)
+		return true;
+	if (age_ns < AGE_NS_MIN)
+		return nats_fail(error, ERROR_STREAM, "max age needs to be >= 100ms");
+	/* A client that edits max_age sends back the default window. */
+	if (window_ns > age_ns && window_ns != WINDOW_NS_DEFAULT)
+		return nats_fail(
+			error, ERROR_STREAM, "duplicates window can not be larger then max age");
+	clamp(config, "duplicate_window", age_ns);
+	return true;
+}
+
+/* Checks the request for a stream, and applies the request to the defaults in `config`. */
+static bool convert_stream(
+	json_t *request, json_t *config, unsigned replicas_max, struct nats_error *error)
+{
+	if (!nats_string_is(request, "retention", "workqueue"))
 		return nats_fail(error, ERROR_STREAM,
 			"ringpost: only work-queue retention is supported, and therefore no key-value or "
 			"object store; set retention to workqueue, or list the stream in the server's option "
 			"nats.as_workqueue");
-	if (!copy_options(request, stream_options, config, 10052, error))
+	if (!copy_options(request, stream_options, config, ERR_CODE_STREAM, error))
 		return false;
-	if (nats_positive(request, "num_replicas") > RP_MAX(replicas_max, 1u))
-		return nats_fail(error, 500, 10074,
-			"ringpost: replicas > %u are not supported, because %s; lower num_replicas",
-			RP_MAX(replicas_max, 1u),
-			replicas_max == 0		   ? "the node has no data_dir"
-			: replicas_max < NATS_REPLICAS_MAX ? "the cluster has no more nodes"
-							   : "a queue has at most 5 copies");
-	json_object_set_new(config, "num_replicas",
-		json_integer((json_int_t)RP_MAX(nats_positive(request, "num_replicas"), 1u)));
-	if (nats_string(request, "storage")[0] && !is_one_of(request, "storage", "file", "memory"))
-		return nats_fail(error, ERROR_JSON, "invalid JSON: storage must be file or memory");
-	if (replicas_max > 0 && strcmp(nats_string(request, "storage"), "memory") != 0)
-		json_object_set_new(config, "storage", json_string("file"));
+	if (!convert_storage(request, config, replicas_max, error))
+		return false;
 	if (!is_one_of(config, "discard", "old", "new"))
 		return nats_fail(error, ERROR_JSON, "invalid JSON: discard must be old or new");
-	if (age_ns && age_ns < 100 * RP_NS_PER_MS)
-		return nats_fail(error, ERROR_STREAM, "max age needs to be >= 100ms");
-	/* A client that edits max_age sends back the default window. */
-	if (age_ns && nats_positive(request, "duplicate_window") > age_ns &&
-		nats_positive(request, "duplicate_window") != WINDOW_NS_DEFAULT)
-		return nats_fail(
-			error, ERROR_STREAM, "duplicates window can not be larger then max age");
-	clamp(config, "duplicate_window", age_ns ?: DURATION_NS_MAX);
-	clamp(config, "duplicate_window", DURATION_NS_MAX);
+	if (!convert_durations(request, config, error))
+		return false;
 	clamp(config, "max_msg_size", INT32_MAX);
 	return check_subjects(json_object_get(config, "subjects"), error);
+}
+
+/* Returns a new object with the configuration of a stream whose client has set no option. */
+static json_t *stream_defaults(const char *name)
+{
+	static const char *const flags[] = {"sealed", "deny_delete", "deny_purge",
+		"allow_rollup_hdrs", "allow_direct", "mirror_direct"};
+	json_t *config = json_object();
+
+	json_object_set_new(config, "name", json_string(name));
+	json_object_set_new(config, "subjects", json_pack("[s]", name));
+	json_object_set_new(config, "retention", json_string("workqueue"));
+	json_object_set_new(config, "storage", json_string("memory"));
+	json_object_set_new(config, "discard", json_string("old"));
+	json_object_set_new(config, "compression", json_string("none"));
+	json_object_set_new(config, "num_replicas", json_integer(1));
+	json_object_set_new(config, "max_consumers", json_integer(UNLIMITED));
+	json_object_set_new(config, "max_msgs", json_integer(UNLIMITED));
+	json_object_set_new(config, "max_bytes", json_integer(UNLIMITED));
+	json_object_set_new(config, "max_age", json_integer(0));
+	json_object_set_new(config, "max_msgs_per_subject", json_integer(UNLIMITED));
+	json_object_set_new(config, "max_msg_size", json_integer(UNLIMITED));
+	json_object_set_new(config, "duplicate_window", json_integer(WINDOW_NS_DEFAULT));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(flags); i++)
+		json_object_set_new(config, flags[i], json_false());
+	json_object_set_new(config, "consumer_limits", json_object());
+	return config;
 }
 
 json_t *nats_stream_config(
 	json_t *request, const char *name, unsigned replicas_max, struct nats_error *error)
 {
-	json_t *config = json_pack("{s:s,s:[s],s:s,s:s,s:s,s:s,s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:I,s:b,"
-				   "s:b,s:b,s:b,s:b,s:b,s:{}}",
-		"name", name, "subjects", name, "retention", "workqueue", "storage", "memory",
-		"discard", "old", "compression", "none", "num_replicas", 1, "max_consumers", -1,
-		"max_msgs", -1, "max_bytes", -1, "max_age", 0, "max_msgs_per_subject", -1,
-		"max_msg_size", -1, "duplicate_window", (json_int_t)WINDOW_NS_DEFAULT, "sealed",
-		false, "deny_delete", false, "deny_purge", false, "allow_rollup_hdrs", false,
-		"allow_direct", false, "mirror_direct", false, "consumer_limits");
+	json_t *config = stream_defaults(name);
 
-	if (check_stream(request, config, replicas_max, error))
+	if (convert_stream(request, config, replicas_max, error))
 		return config;
 	json_decref(config);
 	return NULL;
@@ -306,7 +393,8 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 		if (item_span(filters, i).length == 0)
 			return nats_fail(error, 400, 10139,
 				"consumer filter in FilterSubjects cannot be empty");
-		valid &= is_valid_pattern(item_span(filters, i));
+		if (!is_valid_pattern(item_span(filters, i)))
+			valid = false;
 		bytes += item_span(filters, i).length + 1;
 	}
 	if (!valid || json_array_size(filters) > FILTERS_MAX || bytes > RP_QUEUE_FILTER_BYTES_MAX)
@@ -319,7 +407,7 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 	return true;
 }
 
-static bool check_backoff(json_t *config, struct nats_error *error)
+static bool convert_backoff(json_t *config, struct nats_error *error)
 {
 	const json_t *backoff = json_object_get(config, "backoff");
 	uint64_t deliveries_max = nats_positive(config, "max_deliver");
@@ -343,12 +431,13 @@ static bool check_backoff(json_t *config, struct nats_error *error)
 	if (deliveries_max && json_array_size(backoff) > deliveries_max)
 		return nats_fail(error, 400, 10116,
 			"max deliver is required to be > length of backoff values");
+	/* As in nats-server, the first value replaces ack_wait. */
 	if (backoff)
 		json_object_set(config, "ack_wait", json_array_get(backoff, 0));
 	return true;
 }
 
-static bool check_push(json_t *request, json_t *config, struct nats_error *error)
+static bool convert_push(json_t *request, json_t *config, struct nats_error *error)
 {
 	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
 	uint64_t heartbeat_ns = nats_positive(config, "idle_heartbeat");
@@ -362,7 +451,7 @@ static bool check_push(json_t *request, json_t *config, struct nats_error *error
 			error, 400, 10089, "consumer flow control requires a push based consumer");
 	if (subject.length == 0)
 		return true;
-	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, true) ||
+	if (!nats_is_pattern(subject) ||
 		strlen(nats_string(config, "deliver_group")) > SUBJECT_BYTES_MAX)
 		return nats_fail(error, 400, 10112,
 			"invalid push consumer deliver subject: the subject and the group have at most 255 bytes");
@@ -380,13 +469,37 @@ static bool check_push(json_t *request, json_t *config, struct nats_error *error
 	return true;
 }
 
-static bool check_consumer(json_t *request, json_t *config, struct nats_error *error)
+/* Checks that a consumer takes every message once, at once and with an ack of its own. */
+static bool check_policies(const json_t *request, const json_t *config, struct nats_error *error)
 {
-	bool durable = nats_string(request, "durable_name")[0];
-	const char *name = nats_string(request, durable ? "durable_name" : "name");
+	bool is_push = json_object_get(config, "deliver_subject");
 
-	if (!copy_options(request, consumer_options, config, 10012, error) ||
-		!check_push(request, config, error))
+	if (!nats_string_is(request, "ack_policy", "explicit")) {
+		/* nats-server has two errors for this. */
+		if (is_push || nats_string_is(request, "ack_policy", "all"))
+			return nats_fail(
+				error, 400, 10098, "workqueue stream requires explicit ack");
+		return nats_fail(error, 400, 10084,
+			"consumer in pull mode requires explicit ack policy on workqueue stream");
+	}
+	if (!is_one_of(request, "deliver_policy", "", "all"))
+		return nats_fail(
+			error, 400, 10101, "consumer must be deliver all on workqueue stream");
+	if (!is_one_of(request, "replay_policy", "", "instant"))
+		return nats_fail(error, ERROR_CONSUMER,
+			"ringpost: replay at the original rate is not supported; leave replay_policy unset");
+	return true;
+}
+
+/* Checks the request for a consumer, and applies the request to the defaults in `config`. */
+static bool convert_consumer(json_t *request, json_t *config, struct nats_error *error)
+{
+	bool is_durable = nats_has_string(request, "durable_name");
+	const char *name = nats_string(request, is_durable ? "durable_name" : "name");
+
+	if (!copy_options(request, consumer_options, config, ERR_CODE_CONSUMER, error))
+		return false;
+	if (!convert_push(request, config, error))
 		return false;
 	if (!nats_name_is_valid(nats_span(name)))
 		return nats_fail(error, 400, 10103,
@@ -394,46 +507,40 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 			"without . * > / \\ \"");
 	if (!is_one_of(request, "name", "", name))
 		return nats_fail(error, 400, 10132, "consumer durable and name have to be equal");
-	if (strcmp(nats_string(request, "ack_policy"), "all") == 0 ||
-		(json_object_get(config, "deliver_subject") &&
-			strcmp(nats_string(request, "ack_policy"), "explicit") != 0))
-		return nats_fail(error, 400, 10098, "workqueue stream requires explicit ack");
-	if (strcmp(nats_string(request, "ack_policy"), "explicit") != 0)
-		return nats_fail(error, 400, 10084,
-			"consumer in pull mode requires explicit ack policy on workqueue stream");
-	if (!is_one_of(request, "deliver_policy", "", "all"))
-		return nats_fail(
-			error, 400, 10101, "consumer must be deliver all on workqueue stream");
-	if (!is_one_of(request, "replay_policy", "", "instant"))
-		return nats_fail(error, ERROR_CONSUMER,
-			"ringpost: replay at the original rate is not supported; leave replay_policy unset");
+	if (!check_policies(request, config, error))
+		return false;
 	if (nats_positive(request, "num_replicas") > NATS_REPLICAS_MAX)
 		return nats_fail(error, ERROR_CONSUMER_REPLICAS);
-	if (durable)
+	if (is_durable)
 		json_object_set_new(config, "durable_name", json_string(name));
 	else if (!nats_positive(config, "inactive_threshold"))
-		json_object_set_new(
-			config, "inactive_threshold", json_integer(INACTIVE_NS_DEFAULT));
+		nats_set_number(config, "inactive_threshold", INACTIVE_NS_DEFAULT);
 	json_object_set_new(config, "name", json_string(name));
+	/* A negative number has counted as unset so far, but here it lifts the default limit. */
 	if (json_integer_value(json_object_get(request, "max_ack_pending")) < 0)
-		json_object_set_new(config, "max_ack_pending", json_integer(-1));
+		json_object_set_new(config, "max_ack_pending", json_integer(UNLIMITED));
 	clamp(config, "max_ack_pending", ACK_PENDING_MAX);
 	clamp(config, "ack_wait", DURATION_NS_MAX);
 	clamp(config, "max_deliver", INT32_MAX);
-	return check_backoff(config, error) && check_filters(config, error);
+	if (!convert_backoff(config, error))
+		return false;
+	return check_filters(config, error);
 }
 
 json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_error *error)
 {
-	json_t *config =
-		json_pack("{s:s,s:s,s:s,s:i,s:i,s:i,s:i}", "deliver_policy", "all", "ack_policy",
-			"explicit", "replay_policy", "instant", "max_deliver", -1, "max_waiting",
-			WAITING_DEFAULT, "max_ack_pending", ACK_PENDING_DEFAULT, "num_replicas", 0);
+	json_t *config = json_object();
 
+	json_object_set_new(config, "deliver_policy", json_string("all"));
+	json_object_set_new(config, "ack_policy", json_string("explicit"));
+	json_object_set_new(config, "replay_policy", json_string("instant"));
+	json_object_set_new(config, "max_deliver", json_integer(UNLIMITED));
+	nats_set_number(config, "max_waiting", WAITING_DEFAULT);
+	nats_set_number(config, "max_ack_pending", ACK_PENDING_DEFAULT);
+	nats_set_number(config, "num_replicas", 0);
 	if (ack_wait_ms > 0)
-		json_object_set_new(
-			config, "ack_wait", json_integer((json_int_t)(ack_wait_ms * RP_NS_PER_MS)));
-	if (check_consumer(request, config, error))
+		nats_set_number(config, "ack_wait", ack_wait_ms * RP_NS_PER_MS);
+	if (convert_consumer(request, config, error))
 		return config;
 	json_decref(config);
 	return NULL;

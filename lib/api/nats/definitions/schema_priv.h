@@ -10,6 +10,9 @@
 
 #define SUBJECTS_PER_STREAM_MAX 32
 #define ACK_PENDING_MAX 65536
+/** What the API reports for a limit that is off, and for a time that is not known. */
+#define UNLIMITED (-1)
+#define TIME_UNKNOWN "0001-01-01T00:00:00Z"
 
 /** Returns true if a stream or a consumer may have this name. */
 bool nats_name_is_valid(struct rp_span name);

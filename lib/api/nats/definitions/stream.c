@@ -5,41 +5,49 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include <base/util/alloc.h>
 #include <api/nats/definitions/stream_priv.h>
+#include <base/util/alloc.h>
 #include <catalog/overlap.h>
 
 /* The subjects of all streams together. */
 #define ROUTES_MAX 8192
 /* The cost of parsing a byte of JSON, in the units of nats_conflicts.work. */
 #define JSON_BYTE_COST 8
-#define TIME_UNKNOWN "0001-01-01T00:00:00Z"
+/* Stands in for the name of a stream where only the other options matter. */
+#define ANY_NAME "s"
 
 /* ---- Names ---- */
 
 bool nats_key_of(char key[NATS_KEY_BYTES], const struct rp_definition_key *from)
 {
-	struct rp_span group = from->path;
-	bool is_group = from->kind == RP_DEFINITION_GROUP;
+	struct rp_span consumer = from->path;
 
-	if (is_group) {
-		nats_skip(&group, from->name);
-		nats_skip(&group, SPAN(RP_DEFINITION_GROUPS));
+	if (!nats_name_is_valid(from->name))
+		return false;
+	if (from->kind == RP_DEFINITION_QUEUE) {
+		snprintf(key, NATS_KEY_BYTES, "%.*s", SPAN_ARGS(from->name));
+		return nats_name_is_valid(from->path);
 	}
-	snprintf(key, NATS_KEY_BYTES, "%.*s%s%.*s", SPAN_ARGS(from->name), is_group ? "." : "",
-		is_group ? (int)group.length : 0, group.data);
-	return (is_group || from->kind == RP_DEFINITION_QUEUE) && nats_name_is_valid(from->name) &&
-	       nats_name_is_valid(group);
+	if (from->kind != RP_DEFINITION_GROUP)
+		return false;
+	nats_skip(&consumer, from->name);
+	nats_skip(&consumer, SPAN(RP_DEFINITION_GROUPS));
+	snprintf(key, NATS_KEY_BYTES, "%.*s.%.*s", SPAN_ARGS(from->name), SPAN_ARGS(consumer));
+	return nats_name_is_valid(consumer);
 }
 
 char *nats_path_of(struct rp_span key)
 {
 	size_t size = key.length + sizeof(RP_DEFINITION_GROUPS);
-	struct rp_span stream = rp_subject_cut(&key, '.');
+	struct rp_span consumer = key;
+	struct rp_span stream = rp_subject_cut(&consumer, '.');
 	char *path = rp_malloc(size);
 
-	snprintf(path, size, "%.*s%s%.*s", SPAN_ARGS(stream), key.data ? RP_DEFINITION_GROUPS : "",
-		(int)key.length, key.data ?: stream.data);
+	if (consumer.data)
+		snprintf(path, size, "%.*s" RP_DEFINITION_GROUPS "%.*s", SPAN_ARGS(stream),
+			SPAN_ARGS(consumer));
+	else
+		snprintf(path, size, "%.*s", SPAN_ARGS(stream));
 	return path;
 }
 
@@ -51,27 +59,38 @@ static bool is_limit(const struct rp_queue_field *f)
 	return f->nats_name[0] && !f->choices && f != &rp_queue_fields[RP_FIELD_copies];
 }
 
-static void report_policy(json_t *config, const struct rp_queue_policy *p, unsigned replicas_max)
+static bool has_size_limit(const struct rp_queue_policy *policy)
 {
-	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
-		f++) {
-		if (is_limit(f) && rp_queue_field_is_set(f, p))
-			json_object_set_new(config, f->nats_name,
-				json_integer((json_int_t)(rp_queue_field_number(f, p) * f->scale)));
+	return policy->depth_max || policy->bytes_max;
+}
+
+/* Overwrites the options of a stream with the queue's settings that are in force. */
+static void report_policy(
+	json_t *config, const struct rp_queue_policy *policy, unsigned replicas_max)
+{
+	bool is_on_disk = policy->durability == RP_QUEUE_DISK;
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if (is_limit(f) && rp_queue_field_is_set(f, policy))
+			nats_set_number(
+				config, f->nats_name, rp_queue_field_number(f, policy) * f->scale);
 	}
-	if (p->depth_max || p->bytes_max || p->drop_oldest)
-		json_object_set_new(config, "discard", json_string(p->drop_oldest ? "old" : "new"));
-	json_object_set_new(
-		config, "storage", json_string(p->durability == RP_QUEUE_DISK ? "file" : "memory"));
-	json_object_set_new(config, "num_replicas",
-		json_integer(rp_queue_policy_copies(p, RP_MAX(replicas_max, 1u))));
+	if (has_size_limit(policy) || policy->drop_oldest)
+		json_object_set_new(
+			config, "discard", json_string(policy->drop_oldest ? "old" : "new"));
+	json_object_set_new(config, "storage", json_string(is_on_disk ? "file" : "memory"));
+	nats_set_number(
+		config, "num_replicas", rp_queue_policy_copies(policy, RP_MAX(replicas_max, 1u)));
 }
 
 /* Returns the configuration that the fields `stream` and `subjects` of a value give, or NULL. */
 static json_t *stored_config(const json_t *value, const char *name, struct nats_error *error)
 {
-	json_t *request = json_pack("{s:s}", "retention", "workqueue"), *config;
+	json_t *request = json_pack("{s:s}", "retention", "workqueue");
 	json_t *subjects = json_object_get(value, "subjects");
+	json_t *config;
 
 	json_object_update(request, json_object_get(value, "stream"));
 	json_object_del(request, "created");
@@ -79,26 +98,32 @@ static json_t *stored_config(const json_t *value, const char *name, struct nats_
 	if (subjects)
 		json_object_set(request, "subjects", subjects);
 	config = nats_stream_config(request, name, 0, error);
+	/* Only a client's request gets the stream's name as its default subject. */
 	if (json_array_size(subjects) == 0)
 		json_object_del(config, "subjects");
 	json_decref(request);
 	return config;
 }
 
+/* Returns a record that takes over `config`, or NULL without one. `holder` has the member
+ * "created". */
 static json_t *record_new(const json_t *holder, json_t *config)
 {
-	const char *created = nats_string(holder, "created");
+	const char *created = TIME_UNKNOWN;
 
-	return config ? json_pack("{s:s,s:o}", "created", created[0] ? created : TIME_UNKNOWN,
-				"config", config)
-		      : NULL;
+	if (!config)
+		return NULL;
+	if (nats_has_string(holder, "created"))
+		created = nats_string(holder, "created");
+	return json_pack("{s:s,s:o}", "created", created, "config", config);
 }
 
 json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_policy *in_force,
 	unsigned replicas_max, struct nats_error *error)
 {
 	json_t *value = json_loads(d->value, 0, NULL);
-	json_t *config = stored_config(value, (const char *)d->key.path.data, error), *record;
+	json_t *config = stored_config(value, (const char *)d->key.path.data, error);
+	json_t *record;
 
 	if (config)
 		report_policy(config, in_force, replicas_max);
@@ -109,15 +134,17 @@ json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_
 
 json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *error)
 {
-	json_t *value = json_loads(d->value, 0, NULL), *stored = json_object_get(value, "config");
-	json_t *config = NULL, *record;
+	json_t *value = json_loads(d->value, 0, NULL);
+	json_t *stored = json_object_get(value, "config");
+	size_t known_members = json_is_string(json_object_get(value, "created")) ? 2 : 1;
+	json_t *config = NULL;
+	json_t *record;
 
-	if (!json_is_object(stored) ||
-		json_object_size(value) > 1u + json_is_string(json_object_get(value, "created")))
+	if (json_is_object(stored) && json_object_size(value) <= known_members)
+		config = nats_consumer_config(stored, 0, error);
+	else
 		nats_fail(error, ERROR_BAD_REQUEST,
 			"expected {\"config\":{...}} with the options of a JetStream consumer");
-	else
-		config = nats_consumer_config(stored, 0, error);
 	record = record_new(value, config);
 	json_decref(value);
 	return record;
@@ -125,6 +152,7 @@ json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *e
 
 /* ---- From a configuration to a definition ---- */
 
+/* Sets a field of a definition to a number, or to the choice with that index. */
 static void set_field(json_t *value, enum rp_queue_field_index index, uint64_t number)
 {
 	const struct rp_queue_field *f = &rp_queue_fields[index];
@@ -133,63 +161,111 @@ static void set_field(json_t *value, enum rp_queue_field_index index, uint64_t n
 		f->choices ? json_string(f->choices[number]) : json_integer((json_int_t)number));
 }
 
-static void define_limits(json_t *value, const struct nats_stream_change *c)
+/* Sets, keeps or removes the field for one numeric limit of a stream. */
+static void define_limit(
+	json_t *value, const struct nats_stream_change *c, enum rp_queue_field_index index)
 {
-	bool drops = strcmp(nats_string(c->config, "discard"), "old") == 0;
-	bool had_limit = c->old && (c->old->policy.depth_max || c->old->policy.bytes_max);
+	const struct rp_queue_field *f = &rp_queue_fields[index];
+	uint64_t rounded_up = (nats_positive(c->config, f->nats_name) + f->scale - 1) / f->scale;
+	uint64_t asked = RP_MIN(rounded_up, f->max);
 
-	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
-		const struct rp_queue_field *f = &rp_queue_fields[i];
-		uint64_t asked;
-
-		if (!is_limit(f))
-			continue;
-		asked = RP_MIN(
-			(nats_positive(c->config, f->nats_name) + f->scale - 1) / f->scale, f->max);
-		if (asked && (c->is_new || asked != rp_queue_field_number(f, &c->in_force)))
-			set_field(value, i, asked);
-		else if (!asked && !c->is_new && nats_positive(value, f->name))
-			json_object_del(value, f->name);
+	if (asked > 0) {
+		if (c->is_new || asked != rp_queue_field_number(f, &c->in_force))
+			set_field(value, index, asked);
+		return;
 	}
-	/* Without a limit of the stream, `discard` must not lose messages at a limit of the node.
-	 */
-	if (nats_positive(c->config, "max_msgs") || nats_positive(c->config, "max_bytes")) {
+	/* Only an update lifts a limit. A queue that becomes a stream keeps its own. */
+	if (!c->is_new && nats_positive(value, f->name))
+		json_object_del(value, f->name);
+}
+
+/* Translates `discard`, which must not lose messages at a limit that only the node has set. */
+static void define_overflow(json_t *value, const struct nats_stream_change *c)
+{
+	bool drops = nats_string_is(c->config, "discard", "old");
+	bool has_limit =
+		nats_positive(c->config, "max_msgs") || nats_positive(c->config, "max_bytes");
+	bool had_limit = c->old && has_size_limit(&c->old->policy);
+
+	if (has_limit) {
 		if (c->is_new || drops != c->in_force.drop_oldest)
 			set_field(value, RP_FIELD_overflow, drops);
 	} else if (had_limit && !c->is_new) {
+		/* The update lifts the last limit, and the field goes with that limit. */
 		json_object_del(value, "overflow");
 	} else if (!drops && c->in_force.drop_oldest) {
+		/* The client may always forbid the loss that a pattern or a policy allows. */
 		set_field(value, RP_FIELD_overflow, false);
 	}
 }
 
-static void define_storage(json_t *value, const struct nats_stream_change *c)
+static void define_limits(json_t *value, const struct nats_stream_change *c)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		if (is_limit(&rp_queue_fields[i]))
+			define_limit(value, c, i);
+	}
+	define_overflow(value, c);
+}
+
+/* Returns the durability that the configuration of a stream asks for. A higher value is safer. */
+static unsigned asked_durability(const json_t *config)
+{
+	if (nats_string_is(config, "storage", "file"))
+		return RP_QUEUE_DISK;
+	return nats_positive(config, "num_replicas") > 1 ? RP_QUEUE_REPLICATED : RP_QUEUE_MEMORY;
+}
+
+/* Returns the durability that the queue's own definition has had so far. */
+static unsigned own_durability(const struct nats_stream_change *c)
+{
+	return c->old ? c->old->policy.durability : RP_QUEUE_MEMORY;
+}
+
+/* Sets the storage of a new stream, which never makes an existing queue less safe. */
+static void define_new_storage(json_t *value, const struct nats_stream_change *c)
 {
 	unsigned copies = (unsigned)nats_positive(c->config, "num_replicas");
-	unsigned durability = strcmp(nats_string(c->config, "storage"), "file") == 0 ? RP_QUEUE_DISK
-			      : copies > 1 ? RP_QUEUE_REPLICATED
-					   : RP_QUEUE_MEMORY;
-	unsigned own = c->old ? c->old->policy.durability : RP_QUEUE_MEMORY;
+	unsigned asked = asked_durability(c->config);
 
-	if (c->is_new && own >= durability && own)
+	if (asked == RP_QUEUE_MEMORY)
+		return;
+	if (asked > own_durability(c))
+		set_field(value, RP_FIELD_durability, asked);
+	else
 		copies = RP_MAX(copies, rp_queue_policy_copies(&c->old->policy, c->replicas_max));
-	if (c->is_new ? durability > own
-		      : durability && (durability < own || durability > c->in_force.durability))
-		set_field(value, RP_FIELD_durability, durability);
-	if (durability &&
-		(c->is_new || copies != rp_queue_policy_copies(&c->in_force, c->replicas_max)))
-		set_field(value, RP_FIELD_copies, copies);
-	if (!durability && own && !c->is_new) {
+	set_field(value, RP_FIELD_copies, copies);
+}
+
+/* Updates the storage of a stream. A value that only repeats the one in force is not written. */
+static void update_storage(json_t *value, const struct nats_stream_change *c)
+{
+	unsigned copies = (unsigned)nats_positive(c->config, "num_replicas");
+	unsigned asked = asked_durability(c->config);
+	unsigned own = own_durability(c);
+
+	if (asked == RP_QUEUE_MEMORY) {
+		if (own == RP_QUEUE_MEMORY)
+			return;
 		json_object_del(value, "durability");
 		json_object_del(value, "copies");
 		json_object_del(value, "min_copies");
+		return;
 	}
+	if (asked < own || asked > c->in_force.durability)
+		set_field(value, RP_FIELD_durability, asked);
+	if (copies != rp_queue_policy_copies(&c->in_force, c->replicas_max))
+		set_field(value, RP_FIELD_copies, copies);
 }
 
 /* Returns true if the field `stream` cannot have this option, because another field has it. */
 static bool has_own_field(const char *option)
 {
-	for (unsigned i = 0; option[0] && i < RP_FIELD_COUNT; i++) {
+	/* The empty name belongs to the fields that NATS lacks. */
+	if (!option[0])
+		return false;
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		/* `discard` is reported back even while no limit gives it an effect. */
 		if (i != RP_FIELD_overflow && strcmp(rp_queue_fields[i].nats_name, option) == 0)
 			return true;
 	}
@@ -200,8 +276,10 @@ static bool has_own_field(const char *option)
 static json_t *other_options(json_t *config)
 {
 	struct nats_error error;
-	json_t *defaults = stored_config(NULL, "s", &error), *options = json_object(), *value;
+	json_t *defaults = stored_config(NULL, ANY_NAME, &error);
+	json_t *options = json_object();
 	const char *name;
+	json_t *value;
 
 	json_object_foreach(config, name, value)
 	{
@@ -212,33 +290,52 @@ static json_t *other_options(json_t *config)
 	return options;
 }
 
+/* Compares a result of other_options() with the options in the earlier value of a definition. */
+static enum nats_stream_difference compare_options(json_t *options, const json_t *before)
+{
+	struct nats_error error;
+	json_t *old_config = stored_config(before, ANY_NAME, &error);
+	json_t *old_options = other_options(old_config);
+	json_t *new_options = json_copy(options);
+	enum nats_stream_difference difference = NATS_STREAM_SAME;
+
+	if (!json_equal(new_options, old_options)) {
+		/* Any effect of `discard` shows in the field `overflow`. */
+		json_object_del(new_options, "discard");
+		json_object_del(old_options, "discard");
+		difference = json_equal(new_options, old_options) ? NATS_STREAM_EQUIVALENT
+								  : NATS_STREAM_DIFFERS;
+	}
+	json_decref(new_options);
+	json_decref(old_options);
+	json_decref(old_config);
+	return difference;
+}
+
 json_t *nats_stream_definition(
 	const struct nats_stream_change *c, json_t *now, enum nats_stream_difference *difference)
 {
 	json_t *before = json_loads(c->old ? c->old->value : "{}", 0, NULL);
-	json_t *value = json_copy(before), *options = other_options(c->config), *copy;
 	json_t *created = json_object_get(json_object_get(before, "stream"), "created");
-	json_t *subjects = json_object_get(c->config, "subjects"), *config, *old_options;
-	struct nats_error error;
+	json_t *subjects = json_object_get(c->config, "subjects");
+	json_t *options = other_options(c->config);
+	json_t *value = json_copy(before);
 
 	define_limits(value, c);
-	define_storage(value, c);
+	if (c->is_new)
+		define_new_storage(value, c);
+	else
+		update_storage(value, c);
 	if (subjects)
 		json_object_set(value, "subjects", subjects);
-	config = stored_config(before, "s", &error);
-	old_options = other_options(config);
-	copy = json_copy(options);
-	*difference = json_equal(options, old_options) ? NATS_STREAM_SAME : NATS_STREAM_EQUIVALENT;
-	json_object_del(copy, "discard");
-	json_object_del(old_options, "discard");
-	if (!c->old || !json_equal(value, before) || !json_equal(copy, old_options))
+	/* So far, `value` still has the old field `stream`. */
+	if (c->old && json_equal(value, before))
+		*difference = compare_options(options, before);
+	else
 		*difference = NATS_STREAM_DIFFERS;
-	json_object_set(options, "created", created ?: now);
+	json_object_set(options, "created", created ? created : now);
 	json_object_set_new(value, "stream", options);
-	json_decref(old_options);
-	json_decref(config);
 	json_decref(before);
-	json_decref(copy);
 	json_decref(now);
 	return value;
 }
@@ -287,6 +384,7 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 		return nats_fail(error, 400, 10027,
 			"ringpost: the subjects resemble too many subjects of other streams to be "
 			"checked for overlaps; use fewer wildcards, or other first tokens");
+	/* A stream that gains no subject stays valid even beyond the limit. */
 	if (count > count_subjects(kept) && others + count > ROUTES_MAX)
 		return nats_fail(error, 400, 10027,
 			"ringpost: all streams together have at most %d subjects; use wildcards",
@@ -299,9 +397,11 @@ bool nats_check_filters(
 {
 	struct rp_span rest = path;
 	struct rp_catalog_subject wanted = {.queue = rp_subject_cut(&rest, '/'), .path = path};
-	int rc = find_overlap(c, wanted, filter[0] ? filter : ">", c->old ? c->old->filters : NULL);
+	const char *kept = c->old ? c->old->filters : NULL;
+	bool has_filter = filter[0] != '\0';
+	int rc = find_overlap(c, wanted, has_filter ? filter : ">", kept);
 
-	if (rc == -EEXIST && filter[0])
+	if (rc == -EEXIST && has_filter)
 		return nats_fail(
 			error, 400, 10100, "filtered consumer not unique on workqueue stream");
 	if (rc == -EEXIST)
@@ -317,7 +417,8 @@ bool nats_check_filters(
 static bool check_stream(
 	struct nats_conflicts *c, const struct rp_definition *d, const json_t *value, char *text)
 {
-	json_t *options = json_object_get(value, "stream"), *config, *member;
+	json_t *options = json_object_get(value, "stream");
+	json_t *config, *member;
 	struct nats_error error;
 	const char *name;
 	bool valid;
@@ -332,8 +433,11 @@ static bool check_stream(
 	config = stored_config(value, (const char *)d->key.path.data, &error);
 	valid = config && nats_check_routes(c, d->key.name, d->subjects, &error);
 	json_decref(config);
-	return valid || rp_definition_fail(text, "%s: %s",
-				strstr(error.text, "subject") ? "subjects" : "stream", error.text);
+	if (valid)
+		return true;
+	/* The error names the field of the definition that has the offending option. */
+	return rp_definition_fail(
+		text, "%s: %s", strstr(error.text, "subject") ? "subjects" : "stream", error.text);
 }
 
 static bool check_group_options(const struct rp_definition *d, char *text)
@@ -341,13 +445,15 @@ static bool check_group_options(const struct rp_definition *d, char *text)
 	const char *name = strrchr((const char *)d->key.path.data, '/') + 1;
 	struct nats_error error;
 	json_t *record = nats_consumer_record(d, &error);
-	bool has_name = strcmp(nats_string(json_object_get(record, "config"), "name"), name) == 0;
+	bool has_name = nats_string_is(json_object_get(record, "config"), "name", name);
 
 	if (!record)
 		return rp_definition_fail(text, "config: %s", error.text);
 	json_decref(record);
-	return has_name ||
-	       rp_definition_fail(text, "config: the name must be the last part of the key");
+	if (!has_name)
+		return rp_definition_fail(
+			text, "config: the name must be the last part of the key");
+	return true;
 }
 
 /* Checks that the max_consumers of a stream allows a new consumer group. */
@@ -364,19 +470,23 @@ static bool check_group_count(struct nats_conflicts *c, const struct rp_definiti
 	value = json_loads(stream->value, 0, NULL);
 	max = nats_positive(json_object_get(value, "stream"), "max_consumers");
 	json_decref(value);
-	return max == 0 || rp_catalog_count(c->catalog, siblings).groups <= max ||
-	       rp_definition_fail(text,
-		       "the stream allows no more consumers; delete some or raise its max_consumers");
+	if (max > 0 && rp_catalog_count(c->catalog, siblings).groups > max)
+		return rp_definition_fail(text,
+			"the stream allows no more consumers; delete some or raise its max_consumers");
+	return true;
 }
 
 static bool check_group(struct nats_conflicts *c, const struct rp_definition *d, char *text)
 {
 	struct nats_error error;
 
-	if (!check_group_options(d, text) || !check_group_count(c, d, text))
+	if (!check_group_options(d, text))
+		return false;
+	if (!check_group_count(c, d, text))
 		return false;
 	if (nats_check_filters(c, d->key.path, d->filters, &error))
 		return true;
+	/* The search has given up, and has found no definition that the error could name. */
 	if (c->work < 0)
 		return rp_definition_fail(text, "config: %s", error.text);
 	return rp_definition_fail(text,
@@ -389,19 +499,22 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES])
 {
 	struct nats_conflicts conflicts = {catalog, old, NATS_CONFLICTS_WORK};
-	bool is_group = d->key.kind == RP_DEFINITION_GROUP, valid;
 	json_t *value = json_loads(d->value, 0, NULL);
+	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
+	bool is_stream = d->subjects || json_object_get(value, "stream");
 	char key[NATS_KEY_BYTES];
+	bool valid;
 
-	if (!is_group && !d->subjects && !json_object_get(value, "stream"))
+	if (!is_group && !is_stream)
 		valid = true;
 	else if (!nats_key_of(key, &d->key))
 		valid = rp_definition_fail(error,
 			"the name of a NATS stream or consumer must be ASCII, without white space and "
 			"without . * > / \\ \"; use another name");
+	else if (is_group)
+		valid = check_group(&conflicts, d, error);
 	else
-		valid = is_group ? check_group(&conflicts, d, error)
-				 : check_stream(&conflicts, d, value, error);
+		valid = check_stream(&conflicts, d, value, error);
 	json_decref(value);
 	*work -= NATS_CONFLICTS_WORK - conflicts.work;
 	return valid;

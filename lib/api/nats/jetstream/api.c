@@ -6,14 +6,14 @@
 #include <stdio.h>
 
 #include <api/auth/audit.h>
+#include <api/nats/conn/request_priv.h>
 #include <api/nats/core/access_priv.h>
-#include <api/nats/jetstream/api_priv.h>
+#include <api/nats/core/route_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>
-#include <api/nats/jetstream/report_priv.h>
-#include <api/nats/conn/request_priv.h>
-#include <api/nats/core/route_priv.h>
 #include <api/nats/definitions/stream_priv.h>
+#include <api/nats/jetstream/api_priv.h>
+#include <api/nats/jetstream/report_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/glob.h>
 #include <model/key.h>
@@ -26,7 +26,10 @@
 
 #define ERROR_NO_STREAM 404, 10059, "stream not found"
 #define ERROR_NO_CONSUMER 404, 10014, "consumer not found"
-#define TIME_UNKNOWN "0001-01-01T00:00:00Z"
+#define ERROR_STREAM 500, 10052
+#define ERROR_CONSUMER 500, 10012
+/* Parsed JSON can take this multiple of the size of its text. */
+#define JSON_MEMORY_FACTOR 32
 
 /* What a client must be permitted to do with the queue. */
 enum access {
@@ -46,6 +49,10 @@ struct method {
 	bool (*run)(struct nats_call *call);
 };
 
+/*
+ * A request in progress. plan() fills in the response and the remaining work, and advance() does
+ * that work in the order of the fields. A call waits for at most one write or one command.
+ */
 struct nats_call {
 	struct rp_nats *nats;
 	struct rp_nats_conn *conn; /* NULL for the deletion of an inactive consumer. */
@@ -61,9 +68,12 @@ struct nats_call {
 	/* The work that remains before the response is complete. */
 	struct rp_nats_write write;
 	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
+	/* For stream_delete(). */
+	bool removes;	  /* The queue has to be removed. */
+	bool has_removed; /* The first removal is done, so the definition can be deleted. */
+	bool lacks_mark;  /* The store has refused the mark that stops the publishes. */
 	bool purges;
-	bool removes, has_removed, lacks_mark; /* See stream_delete(). */
-	struct rp_queue_purge range;
+	struct rp_queue_purge range; /* The ids that have yet to be purged. */
 	uint64_t purged;
 	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
@@ -72,54 +82,64 @@ struct nats_call {
 
 /* ---- Helpers ---- */
 
-static struct rp_nats *nats_of(const struct nats_call *call)
-{
-	return call->nats;
-}
-
-static void set_number(json_t *object, const char *name, uint64_t value)
-{
-	json_object_set_new(object, name, json_integer((json_int_t)value));
-}
-
-static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue, enum access access)
+/* Returns NULL if the client may read or write the record of a queue, or the reason. */
+static const char *check_record(struct rp_nats_conn *conn, struct rp_span queue, bool writes)
 {
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
-	struct rp_span none = {0};
-	struct rp_span record = {text, (size_t)rp_route_key_dispatcher(queue, text, sizeof(text))};
-	const char *why = rp_rights_check_queue(conn->rights, queue);
+	struct rp_span key = {text, (size_t)rp_route_key_dispatcher(queue, text, sizeof(text))};
 
-	if (access == ACCESS_SEE)
-		return rp_rights_check(conn->rights, false, record, none) &&
-				       rp_rights_check_publish(conn->rights, queue, none)
-			       ? nats_check_consume(conn, queue)
-			       : NULL;
-	if (!why && access >= ACCESS_DEFINE)
-		why = rp_rights_check(conn->rights, true, record, none);
-	if (!why && access == ACCESS_CONSUME)
-		why = rp_rights_check_consume(conn->rights, queue, conn->uuid);
-	if (!why && access == ACCESS_EMPTY)
-		why = nats_check_consume(conn, queue);
-	return why;
+	return rp_rights_check(conn->client.rights, writes, key, (struct rp_span){0});
 }
 
+/* Returns NULL if the client has an access to a queue, or the reason. */
+static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue, enum access access)
+{
+	const char *why;
+
+	if (access == ACCESS_NONE)
+		return NULL;
+	if (access == ACCESS_SEE) {
+		if (check_record(conn, queue, false) == NULL)
+			return NULL;
+		if (rp_rights_check_publish(conn->client.rights, queue, (struct rp_span){0}) ==
+			NULL)
+			return NULL;
+		return nats_check_consume(conn, queue);
+	}
+	why = rp_rights_check_queue(conn->client.rights, queue);
+	if (why)
+		return why;
+	if (access == ACCESS_CONSUME)
+		return rp_rights_check_consume(conn->client.rights, queue, conn->client.uuid);
+	why = check_record(conn, queue, true);
+	if (why || access == ACCESS_DEFINE)
+		return why;
+	return nats_check_consume(conn, queue);
+}
+
+/* Returns the catalog's definition of the call's stream, or NULL. */
+static const struct rp_definition *stored_stream(const struct nats_call *call)
+{
+	return rp_catalog_find(call->nats->definitions.catalog, nats_span(call->stream));
+}
+
+/* Returns the call's stream, which is valid until the next call, or NULL with an error. */
 static struct nats_definition *find_stream(struct nats_call *call)
 {
-	nats_definition_free(nats_of(call), call->found);
-	call->found = nats_catalog_stream(nats_of(call), nats_span(call->stream));
+	nats_definition_free(call->nats, call->found);
+	call->found = nats_catalog_stream(call->nats, nats_span(call->stream));
 	if (!call->found)
 		nats_fail(&call->error, ERROR_NO_STREAM);
 	return call->found;
 }
 
-#define KEY_SIZE NATS_KEY_BYTES
-
-static struct nats_definition *find_consumer(struct nats_call *call, char key[KEY_SIZE])
+/* Writes the key of the call's consumer. Returns the consumer, or NULL with an error. */
+static struct nats_definition *find_consumer(struct nats_call *call, char key[NATS_KEY_BYTES])
 {
 	struct nats_definition *d;
 
-	snprintf(key, KEY_SIZE, "%s.%s", call->stream, call->consumer);
-	d = nats_catalog_find(nats_of(call), nats_span(key));
+	snprintf(key, NATS_KEY_BYTES, "%s.%s", call->stream, call->consumer);
+	d = nats_catalog_find(call->nats, nats_span(key));
 	if (!d)
 		nats_fail(&call->error, ERROR_NO_CONSUMER);
 	return d;
@@ -130,14 +150,14 @@ static void change_add(struct nats_call *call, const char *key, const json_t *re
 {
 	struct rp_nats_write *w = &call->write;
 
-	/* The array doubles whenever its size reaches a power of two. */
-	if ((w->count & (w->count - 1)) == 0)
-		w->changes = reallocarray(w->changes, 2 * w->count + 1, sizeof(w->changes[0]));
+	/* A write has at most two changes. */
+	w->changes = reallocarray(w->changes, w->count + 1, sizeof(w->changes[0]));
 	RP_ASSERT(w->changes != NULL);
-	w->changes[w->count++] = (struct rp_nats_change){
-		nats_path_of(nats_span(key)),
-		record ? json_dumps(record, JSON_COMPACT) : NULL,
+	w->changes[w->count] = (struct rp_nats_change){
+		.path = nats_path_of(nats_span(key)),
+		.value = record ? json_dumps(record, JSON_COMPACT) : NULL,
 	};
+	w->count++;
 }
 
 static void changes_free(struct nats_call *call)
@@ -152,7 +172,7 @@ static void changes_free(struct nats_call *call)
 
 static void delete_consumers(struct nats_call *call)
 {
-	char all[KEY_SIZE];
+	char all[NATS_KEY_BYTES];
 
 	snprintf(all, sizeof(all), "%s.", call->stream);
 	change_add(call, all, NULL);
@@ -162,25 +182,26 @@ static void delete_consumers(struct nats_call *call)
 static json_t *define(
 	struct nats_call *call, const char *key, const struct nats_definition *old, json_t *config)
 {
-	json_t *record = json_pack("{s:o,s:O}", "created",
-		old ? json_string(nats_string(old->record, "created"))
-		    : nats_time_json(nats_of(call), 0),
-		"config", config);
+	json_t *created = old ? json_string(nats_string(old->record, "created"))
+			      : nats_time_json(call->nats, 0);
+	json_t *record = json_pack("{s:o,s:O}", "created", created, "config", config);
 
 	if (!old || !json_equal(old->config, config))
 		change_add(call, key, record);
 	return record;
 }
 
-static bool has_room(struct nats_call *call, int err_code)
+/* Returns false, with the error `err_code`, if the limit forbids a further definition. */
+static bool check_room(struct nats_call *call, int err_code)
 {
-	const struct rp_nats *nats = nats_of(call);
+	const struct rp_nats *nats = call->nats;
 
-	return nats->definition_count < nats->settings.definitions_max ||
-	       nats_fail(&call->error, 400, err_code,
-		       "ringpost: the maximum of %u streams and consumers is reached; delete some or "
-		       "raise nats.definitions",
-		       nats->settings.definitions_max);
+	if (nats->definitions.count < nats->settings.definitions_max)
+		return true;
+	return nats_fail(&call->error, 400, err_code,
+		"ringpost: the maximum of %u streams and consumers is reached; delete some or "
+		"raise nats.definitions",
+		nats->settings.definitions_max);
 }
 
 /* ---- Descriptions ---- */
@@ -212,16 +233,31 @@ static void count_later(struct nats_call *call, const char *queue, const char *f
 
 static json_t *describe_stream(struct nats_call *call, const json_t *record, const char *name)
 {
-	json_t *info = json_copy((json_t *)record), *state = json_object();
+	json_t *info = json_copy((json_t *)record);
+	json_t *state = json_object();
 	uint32_t consumers = 0;
 
-	if (rp_catalog_find(nats_of(call)->catalog, nats_span(name)))
-		nats_catalog_consumers(nats_of(call), nats_span(name), &consumers);
-	set_number(state, "consumer_count", consumers);
+	if (rp_catalog_find(call->nats->definitions.catalog, nats_span(name)))
+		nats_catalog_consumers(call->nats, nats_span(name), &consumers);
+	nats_set_number(state, "consumer_count", consumers);
 	json_object_set_new(info, "state", state);
-	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
+	json_object_set_new(info, "ts", nats_time_json(call->nats, 0));
 	count_later(call, name, "", "", json_object_get(record, "config"), info);
 	return info;
+}
+
+/* Returns the number of the pull requests that wait for a consumer on this shard. */
+static uint64_t count_waiting(const struct nats_definition *d)
+{
+	const struct rp_list *n;
+	uint64_t waiting = 0;
+
+	rp_list_foreach (n, &d->bindings) {
+		const struct nats_binding *binding = rp_list_entry(n, struct nats_binding, link);
+
+		waiting += binding->ops->pull_count(binding);
+	}
+	return waiting;
 }
 
 /* `d` is the consumer's present definition, or NULL for a new one. find_stream() has succeeded. */
@@ -230,60 +266,92 @@ static json_t *describe_consumer(
 {
 	const json_t *config = json_object_get(record, "config");
 	json_t *info = json_copy((json_t *)record);
-	char *filter = nats_consumer_filter(config), group[RP_NAME_BYTES_MAX + 1];
-	const struct rp_list *n;
+	char *filter = nats_consumer_filter(config);
+	char group[RP_NAME_BYTES_MAX + 1];
 	uint64_t waiting = 0;
 
 	if (d && nats_is_push(d)) {
-		if (nats_is_present(nats_of(call), d))
+		if (nats_is_present(call->nats, d))
 			json_object_set_new(info, "push_bound", json_true());
 	} else if (d) {
-		rp_list_foreach (n, &d->groups)
-			waiting += rp_list_entry(n, struct nats_group, by_definition)->pull_count;
+		waiting = count_waiting(d);
 	}
 	json_object_set_new(info, "stream_name", json_string(call->stream));
 	json_object_set(info, "name", json_object_get(config, "name"));
-	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
-	set_number(info, "num_waiting", waiting);
+	json_object_set_new(info, "ts", nats_time_json(call->nats, 0));
+	nats_set_number(info, "num_waiting", waiting);
 	nats_group_name(group, nats_span(nats_string(config, "name")));
 	count_later(call, call->stream, filter, group, call->found->config, info);
 	free(filter);
 	return info;
 }
 
+/* Returns the sequence number of the newest message that a queue has ever had, or 0. */
+static uint64_t last_sequence(const struct rp_queue_stat *stat)
+{
+	uint64_t next = rp_route_idx_sequence(stat->next_id);
+
+	return next > 0 ? next - 1 : 0;
+}
+
+/* Returns the sequence number of the oldest message. An empty queue reports the next one, or 0. */
+static uint64_t first_sequence(const struct rp_queue_stat *stat)
+{
+	uint64_t last = last_sequence(stat);
+
+	if (stat->first_id)
+		return rp_route_idx_sequence(stat->first_id);
+	return last > 0 ? last + 1 : 0;
+}
+
+static void fill_stream_state(
+	const struct rp_nats *nats, json_t *state, const struct rp_queue_stat *stat)
+{
+	json_t *first_time = stat->first_id ? nats_time_json(nats, stat->first_age_ns)
+					    : json_string(TIME_UNKNOWN);
+
+	nats_set_number(state, "messages", stat->depth);
+	nats_set_number(state, "bytes", stat->bytes);
+	nats_set_number(state, "first_seq", first_sequence(stat));
+	nats_set_number(state, "last_seq", last_sequence(stat));
+	json_object_set_new(state, "first_ts", first_time);
+	json_object_set_new(state, "last_ts", json_string(TIME_UNKNOWN));
+}
+
+/* Returns a new object for a place in a stream. The queue does not know the consumer sequence. */
+static json_t *place_json(uint64_t sequence)
+{
+	return json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq", (json_int_t)sequence);
+}
+
+static void fill_consumer_counts(json_t *info, const struct rp_queue_stat *stat)
+{
+	uint64_t first = first_sequence(stat);
+	uint64_t last = last_sequence(stat);
+
+	nats_set_number(info, "num_pending", stat->undelivered);
+	nats_set_number(info, "num_ack_pending", stat->delivered);
+	nats_set_number(info, "num_redelivered", stat->redelivered);
+	json_object_set_new(info, "delivered", place_json(last - RP_MIN(last, stat->undelivered)));
+	json_object_set_new(info, "ack_floor", place_json(first > 0 ? first - 1 : 0));
+}
+
+/* Completes the description of a stream, which has the member `state`, or of a consumer. */
 static void fill_counts(const struct rp_nats *nats, json_t *info, const struct rp_queue_stat *stat)
 {
-	uint64_t last = RP_MAX(rp_route_idx_sequence(stat->next_id), 1u) - 1;
-	uint64_t first = stat->first_id ? rp_route_idx_sequence(stat->first_id) : last + (last > 0);
 	json_t *state = json_object_get(info, "state");
 
-	if (state) {
-		set_number(state, "messages", stat->depth);
-		set_number(state, "bytes", stat->bytes);
-		set_number(state, "first_seq", first);
-		set_number(state, "last_seq", last);
-		json_object_set_new(state, "first_ts",
-			stat->first_id ? nats_time_json(nats, stat->first_age_ns)
-				       : json_string(TIME_UNKNOWN));
-		json_object_set_new(state, "last_ts", json_string(TIME_UNKNOWN));
-		return;
-	}
-	set_number(info, "num_pending", stat->undelivered);
-	set_number(info, "num_ack_pending", stat->delivered);
-	set_number(info, "num_redelivered", stat->redelivered);
-	json_object_set_new(info, "delivered",
-		json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq",
-			(json_int_t)(last - RP_MIN(last, stat->undelivered))));
-	json_object_set_new(info, "ack_floor",
-		json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq",
-			(json_int_t)(first - (first > 0))));
+	if (state)
+		fill_stream_state(nats, state, stat);
+	else
+		fill_consumer_counts(info, stat);
 }
 
 /* ---- Streams ---- */
 
 static bool account_info(struct nats_call *call)
 {
-	call->response = nats_report_account(nats_of(call));
+	call->response = nats_report_account(call->nats);
 	return true;
 }
 
@@ -300,15 +368,18 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 static bool check_subjects(
 	struct nats_call *call, const struct rp_definition *old, const json_t *subjects)
 {
-	struct nats_conflicts conflicts = {nats_of(call)->catalog, old, NATS_CONFLICTS_WORK};
-	uint8_t list[SUBJECTS_PER_STREAM_MAX * (SUBJECT_BYTES_MAX + 1)], *end = list;
+	struct nats_conflicts conflicts = {
+		call->nats->definitions.catalog, old, NATS_CONFLICTS_WORK};
+	uint8_t list[SUBJECTS_PER_STREAM_MAX * (SUBJECT_BYTES_MAX + 1)];
+	const char *kept = old ? old->subjects : NULL;
+	uint8_t *end = list;
 
 	for (size_t i = 0; i < json_array_size(subjects); i++) {
 		struct rp_span subject = nats_span(json_string_value(json_array_get(subjects, i)));
-		const char *why = rp_rights_check_capture(call->conn->rights, subject);
+		const char *why = rp_rights_check_capture(call->conn->client.rights, subject);
 
-		if (why && !rp_definition_lists_subject(old ? old->subjects : NULL, subject)) {
-			nats_of(call)->counters.denials++;
+		if (why && !rp_definition_lists_subject(kept, subject)) {
+			call->nats->counters.denials++;
 			return nats_fail(&call->error, ERROR_DENIED,
 				"subject %.128s: %s; a stream needs read and write permission on "
 				"/nats/SUBJECT, unless the subject starts with the stream's name",
@@ -324,53 +395,72 @@ static bool check_subjects(
 		&conflicts, nats_span(call->stream), (const char *)list, &call->error);
 }
 
-/* `changes` is true if the call would change an option that has an effect. */
-static bool stream_is_acceptable(struct nats_call *call, const struct nats_definition *old,
-	json_t *config, bool update, bool changes)
+/* Returns true if an update moves a stream between memory and disk. */
+static bool changes_storage(
+	const struct nats_call *call, const struct nats_definition *old, const json_t *config)
+{
+	/* A pattern or a policy may have put a stream on disk that asks for memory. */
+	if (!nats_string_is(config, "storage", "file"))
+		return stored_stream(call)->policy.durability == RP_QUEUE_DISK;
+	return old->subject_count > 0 && !nats_string_is(old->config, "storage", "file");
+}
+
+/* Checks that a new configuration keeps the prohibitions of the old one. */
+static bool check_denials(
+	struct nats_call *call, const struct nats_definition *old, const json_t *config)
 {
 	static const char *const denials[] = {"deny_purge", "deny_delete"};
-	bool is_file = strcmp(nats_string(config, "storage"), "file") == 0;
-	bool exists = old && old->subject_count > 0;
-	const struct rp_definition *own =
-		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
-	const char *why;
 
-	if (!changes)
-		return true;
-	if ((is_file || nats_positive(config, "num_replicas") > 1) &&
-		(why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
-		return nats_fail(&call->error, 500, 10052, "%s", why);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(denials); i++) {
+		if (nats_flag(old->config, denials[i]) && !nats_flag(config, denials[i]))
+			return nats_fail(&call->error, ERROR_STREAM,
+				"stream configuration update can not cancel %s", denials[i]);
+	}
+	return true;
+}
+
+/* Checks a creation or an update that has an effect. `old` is the queue's definition, or NULL. */
+static bool check_stream_change(
+	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
+{
+	bool is_durable = nats_string_is(config, "storage", "file") || is_replicated(config);
+	/* A queue without subjects is not yet a stream that a creation could collide with. */
+	bool exists = old && old->subject_count > 0;
+
+	if (is_durable) {
+		const char *why =
+			rp_rights_check_durable(call->conn->client.rights, nats_span(call->stream));
+
+		if (why)
+			return nats_fail(&call->error, ERROR_STREAM, "%s", why);
+	}
 	if (exists && !update)
 		return nats_fail(&call->error, 400, 10058,
 			"stream name already in use with a different configuration");
-	/* A pattern or a policy may have put a stream on disk that asks for memory. */
-	if (update && (is_file ? exists && strcmp(nats_string(old->config, "storage"), "file") != 0
-			       : own->policy.durability == RP_QUEUE_DISK))
-		return nats_fail(&call->error, 500, 10052,
+	if (update && changes_storage(call, old, config))
+		return nats_fail(&call->error, ERROR_STREAM,
 			"stream configuration update can not change storage type");
-	for (size_t i = 0; old && i < RP_ARRAY_SIZE(denials); i++) {
-		if (json_is_true(json_object_get(old->config, denials[i])) &&
-			!json_is_true(json_object_get(config, denials[i])))
-			return nats_fail(&call->error, 500, 10052,
-				"stream configuration update can not cancel %s", denials[i]);
-	}
-	return (exists || has_room(call, 10027)) &&
-	       check_subjects(call, own, json_object_get(config, "subjects"));
+	if (old && !check_denials(call, old, config))
+		return false;
+	if (!exists && !check_room(call, 10027))
+		return false;
+	return check_subjects(call, stored_stream(call), json_object_get(config, "subjects"));
 }
 
 static bool stream_describe(struct nats_call *call)
 {
 	const struct nats_definition *d = find_stream(call);
 
-	if (d)
-		call->response = describe_stream(call, d->record, d->key);
-	return d;
+	if (!d)
+		return false;
+	call->response = describe_stream(call, d->record, d->key);
+	return true;
 }
 
 /* Returns true if the option nats.as_workqueue lists the call's stream. */
 static bool is_listed_as_workqueue(const struct nats_call *call)
 {
-	for (const char *p = nats_of(call)->settings.as_workqueue; *p; p += strlen(p) + 1) {
+	for (const char *p = call->nats->settings.as_workqueue; *p; p += strlen(p) + 1) {
 		if (rp_glob_match(p, call->stream, strlen(call->stream)))
 			return true;
 	}
@@ -381,72 +471,94 @@ static bool is_listed_as_workqueue(const struct nats_call *call)
 static bool convert_retention(struct nats_call *call)
 {
 	const char *retention = nats_string(call->request, "retention");
+	bool is_convertible = !retention[0] || strcmp(retention, "limits") == 0 ||
+			      strcmp(retention, "interest") == 0;
 
-	if ((retention[0] && strcmp(retention, "limits") != 0 &&
-		    strcmp(retention, "interest") != 0) ||
-		!is_listed_as_workqueue(call))
+	if (!is_convertible || !is_listed_as_workqueue(call))
 		return false;
 	json_object_set_new(call->request, "retention", json_string("workqueue"));
 	return true;
 }
 
-static bool stream_define(struct nats_call *call, bool update)
+/* Checks that the call's stream may be created or updated. `old` is a result of find_stream(). */
+static bool check_stream_name(
+	struct nats_call *call, const struct nats_definition *old, bool update)
 {
-	struct rp_nats *nats = nats_of(call);
-	const struct rp_span queue = nats_span(call->stream);
-	const struct nats_definition *old = find_stream(call);
-	const char *name = nats_string(call->request, "name");
-	struct nats_stream_change change = {.replicas_max = nats->settings.replicas_max,
-		.in_force = nats->config.policy(nats->config.ctx, queue),
-		.old = old ? rp_catalog_find(nats->catalog, queue) : NULL,
-		.is_new = !old || (!update && old->subject_count == 0)};
-	enum nats_stream_difference difference;
-	json_t *value;
-	bool acceptable;
-	bool converted = convert_retention(call);
-
-	if (name[0] && strcmp(name, call->stream) != 0)
+	if (nats_has_string(call->request, "name") &&
+		!nats_string_is(call->request, "name", call->stream))
 		return nats_fail(
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (update && !old)
-		return false;
+		return nats_fail(&call->error, ERROR_NO_STREAM);
 	if (old && old->is_being_removed)
 		return nats_fail(&call->error, ERROR_UNAVAILABLE,
 			"ringpost: the stream is being deleted; retry, or delete the stream again if its deletion has failed");
 	if (strchr(call->stream, '?'))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: a '?' makes the name of a stream a pattern; use another name");
-	change.config = nats_stream_config(
-		call->request, call->stream, nats->settings.replicas_max, &call->error);
-	if (!change.config)
-		return false;
-	if (update && old->subject_count == 0 &&
-		nats_is_unset(json_object_get(call->request, "subjects")))
-		json_object_del(change.config, "subjects");
-	value = nats_stream_definition(&change, nats_time_json(nats, 0), &difference);
-	acceptable = stream_is_acceptable(
-		call, old, change.config, update, difference == NATS_STREAM_DIFFERS);
-	if (acceptable && !old && nats->settings.replicas_max == 0 &&
-		strcmp(nats_string(call->request, "storage"), "memory") != 0)
-		NATS_WARN(nats,
+	return true;
+}
+
+/* Logs where a new stream differs from what its client expects. */
+static void warn_of_substitutions(
+	struct nats_call *call, const struct nats_stream_change *change, bool converted_retention)
+{
+	bool expects_disk = !nats_string_is(call->request, "storage", "memory");
+
+	if (!change->old && expects_disk && change->replicas_max == 0)
+		NATS_WARN(call->nats,
 			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
 			"messages if its node crashes; set data_dir, or set the stream's storage to memory",
-			call->conn->address, call->stream);
-	if (acceptable && change.is_new && converted)
+			call->conn->client.address, call->stream);
+	if (change->is_new && converted_retention)
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"nats: %s did not ask for work-queue retention, but nats.as_workqueue makes "
 			"stream %s a work queue, from which an ack removes a message",
-			call->conn->address, call->stream);
-	/* Consumers may be left over from a definition that an etcd client has deleted. */
-	if (acceptable && !old)
-		delete_consumers(call);
-	if (acceptable && difference != NATS_STREAM_SAME)
-		change_add(call, call->stream, value);
-	/* The response has the values in force, which are known after the write. */
-	call->then = stream_describe;
+			call->conn->client.address, call->stream);
+}
+
+/* Plans the creation or the update of a stream. */
+static bool stream_define(struct nats_call *call, bool update)
+{
+	struct rp_nats *nats = call->nats;
+	const struct nats_definition *old = find_stream(call);
+	bool is_plain_queue = old && old->subject_count == 0;
+	struct nats_stream_change change = {
+		.replicas_max = nats->settings.replicas_max,
+		.in_force = nats->config.policy(nats->config.ctx, nats_span(call->stream)),
+		.old = old ? stored_stream(call) : NULL,
+		.is_new = !old || (is_plain_queue && !update),
+	};
+	bool converted_retention = convert_retention(call);
+	enum nats_stream_difference difference;
+	bool is_acceptable = true;
+	json_t *value;
+
+	if (!check_stream_name(call, old, update))
+		return false;
+	change.config =
+		nats_stream_config(call->request, call->stream, change.replicas_max, &call->error);
+	if (!change.config)
+		return false;
+	/* An update does not give a plain queue the default subject. */
+	if (update && is_plain_queue && nats_is_unset(json_object_get(call->request, "subjects")))
+		json_object_del(change.config, "subjects");
+	value = nats_stream_definition(&change, nats_time_json(nats, 0), &difference);
+	if (difference == NATS_STREAM_DIFFERS)
+		is_acceptable = check_stream_change(call, old, change.config, update);
+	if (is_acceptable) {
+		warn_of_substitutions(call, &change, converted_retention);
+		/* Consumers may be left over from a definition that an etcd client has deleted. */
+		if (!old)
+			delete_consumers(call);
+		if (difference != NATS_STREAM_SAME)
+			change_add(call, call->stream, value);
+		/* The response has the values in force, which are known after the write. */
+		call->then = stream_describe;
+	}
 	json_decref(value);
 	json_decref(change.config);
-	return acceptable;
+	return is_acceptable;
 }
 
 static bool stream_create(struct nats_call *call)
@@ -473,8 +585,7 @@ static bool stream_info(struct nats_call *call)
 /* Returns true if the call's stream exists, and has the mark of a removal. */
 static bool is_marked(const struct nats_call *call)
 {
-	const struct rp_definition *d =
-		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
+	const struct rp_definition *d = stored_stream(call);
 
 	return d && d->policy.is_being_removed;
 }
@@ -482,8 +593,7 @@ static bool is_marked(const struct nats_call *call)
 /* Adds a change that sets or clears the mark of a removal. The stream must exist. */
 static void change_mark(struct nats_call *call, bool marks)
 {
-	const struct rp_definition *d =
-		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
+	const struct rp_definition *d = stored_stream(call);
 	json_t *value = json_loads(d->value, 0, NULL);
 
 	if (marks)
@@ -506,8 +616,10 @@ static bool stream_delete(struct nats_call *call)
 {
 	if (!find_stream(call))
 		return false;
+	/* The request has no options, and audit() must not report a filter. */
 	json_object_clear(call->request);
-	call->has_removed &= call->lacks_mark || is_marked(call);
+	if (!call->lacks_mark && !is_marked(call))
+		call->has_removed = false;
 	if (!call->has_removed) {
 		call->removes = true;
 		change_mark(call, true);
@@ -527,59 +639,80 @@ static bool stream_purge(struct nats_call *call)
 
 	if (!d)
 		return false;
-	if (json_is_true(json_object_get(d->config, "deny_purge")))
+	if (nats_flag(d->config, "deny_purge"))
 		return nats_fail(&call->error, 500, 10110, "stream purge not permitted");
 	if (nats_positive(call->request, "seq") || nats_positive(call->request, "keep"))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: a purge with seq or keep is not supported; purge by subject or purge all");
-	if (filter.length > SUBJECT_BYTES_MAX ||
-		(filter.length && !rp_subject_is_valid(filter, true)))
+	if (filter.length > 0 && !nats_is_pattern(filter))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST, "invalid filter subject");
 	call->purges = true;
 	call->response = json_pack("{s:b,s:i}", "success", true, "purged", 0);
 	return true;
 }
 
+/* Returns true if a definition is a stream that the client may see, and that has the subject if
+ * any. */
+static bool is_listed_stream(
+	struct nats_call *call, const struct nats_definition *d, struct rp_span subject)
+{
+	if (nats_is_consumer(d))
+		return false;
+	if (subject.length > 0 && !has_subject(d, subject))
+		return false;
+	return check_access(call->conn, d->stream, ACCESS_SEE) == NULL;
+}
+
+/* Returns a new item for a list: the name of a stream or a consumer, or its description. */
+static json_t *list_item(struct nats_call *call, const struct nats_definition *d, bool describe)
+{
+	struct nats_definition *in_force;
+	json_t *item;
+
+	if (!describe)
+		return json_incref(json_object_get(d->config, "name"));
+	if (nats_is_consumer(d))
+		return describe_consumer(call, d->record, d);
+	in_force = nats_catalog_stream(call->nats, d->stream);
+	item = describe_stream(call, in_force->record, d->key);
+	nats_definition_free(call->nats, in_force);
+	return item;
+}
+
 /* Lists the streams, or the consumers of the call's stream, by name or with their descriptions. */
 static bool list(struct nats_call *call, bool describe)
 {
+	const struct rp_nats *nats = call->nats;
 	struct rp_span subject = nats_span(nats_string(call->request, "subject"));
-	uint64_t offset = nats_positive(call->request, "offset"), total = 0;
+	uint64_t offset = nats_positive(call->request, "offset");
 	uint64_t limit = describe ? LIST_PAGE : NAMES_PAGE;
-	const struct rp_nats *nats = nats_of(call);
-	uint32_t first = 0, count = nats->definition_count;
-	bool streams = !call->stream[0];
+	uint32_t first = 0, count = nats->definitions.count;
+	bool lists_streams = !call->stream[0];
+	uint64_t total = 0;
 	json_t *items;
 
-	if (!streams && !find_stream(call))
-		return false;
-	if (!streams)
+	if (!lists_streams) {
+		if (!find_stream(call))
+			return false;
 		first = nats_catalog_consumers(nats, nats_span(call->stream), &count);
+	}
+	/* The cut bounds the cost of comparing the subject with those of every stream. */
 	subject.length = RP_MIN(subject.length, SUBJECT_BYTES_MAX + 1u);
 	items = json_array();
 	for (uint32_t i = first; i < first + count; i++) {
-		const struct nats_definition *d = nats->definitions[i];
+		const struct nats_definition *d = nats->definitions.sorted[i];
 
-		if (streams &&
-			(d->consumer.length > 0 || (subject.length && !has_subject(d, subject)) ||
-				check_access(call->conn, d->stream, ACCESS_SEE)))
+		if (lists_streams && !is_listed_stream(call, d, subject))
 			continue;
-		if (total++ < offset || json_array_size(items) == limit)
-			continue;
-		if (!describe) {
-			json_array_append(items, json_object_get(d->config, "name"));
-		} else if (streams) {
-			struct nats_definition *now = nats_catalog_stream(nats_of(call), d->stream);
-
-			json_array_append_new(items, describe_stream(call, now->record, d->key));
-			nats_definition_free(nats_of(call), now);
-		} else {
-			json_array_append_new(items, describe_consumer(call, d->record, d));
-		}
+		if (total >= offset && json_array_size(items) < limit)
+			json_array_append_new(items, list_item(call, d, describe));
+		total++;
 	}
-	call->response = json_pack("{s:I,s:I,s:I,s:o}", "total", (json_int_t)total, "offset",
-		(json_int_t)RP_MIN(offset, total), "limit", (json_int_t)limit,
-		streams ? "streams" : "consumers", items);
+	call->response = json_object();
+	nats_set_number(call->response, "total", total);
+	nats_set_number(call->response, "offset", RP_MIN(offset, total));
+	nats_set_number(call->response, "limit", limit);
+	json_object_set_new(call->response, lists_streams ? "streams" : "consumers", items);
 	return true;
 }
 
@@ -600,10 +733,11 @@ static bool list_descriptions(struct nats_call *call)
 static bool check_siblings(struct nats_call *call, const struct nats_definition *stream,
 	const struct nats_definition *old, const json_t *config)
 {
-	const struct rp_nats *nats = nats_of(call);
-	struct nats_conflicts conflicts = {nats->catalog, .work = NATS_CONFLICTS_WORK};
+	const struct rp_nats *nats = call->nats;
+	struct nats_conflicts conflicts = {nats->definitions.catalog, .work = NATS_CONFLICTS_WORK};
 	uint64_t max = nats_positive(stream->config, "max_consumers");
-	char key[KEY_SIZE], *filter, *path;
+	char key[NATS_KEY_BYTES];
+	char *filter, *path;
 	uint32_t count;
 	bool is_unique;
 
@@ -613,90 +747,122 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	snprintf(key, sizeof(key), "%s.%s", call->stream, call->consumer);
 	path = nats_path_of(nats_span(key));
 	filter = nats_consumer_filter(config);
-	conflicts.old = rp_catalog_find(nats->catalog, nats_span(path));
+	conflicts.old = rp_catalog_find(nats->definitions.catalog, nats_span(path));
 	is_unique = nats_check_filters(&conflicts, nats_span(path), filter, &call->error);
 	free(filter);
 	free(path);
 	if (!is_unique)
 		return false;
-	return old || has_room(call, 10026);
+	if (old)
+		return true;
+	return check_room(call, 10026);
 }
 
-/* Checks the options of a consumer that depend on other definitions. */
-static bool check_delivery(struct nats_call *call, const struct nats_definition *stream,
-	const struct nats_definition *old, const json_t *config)
+/* Checks the deliver subject of a push consumer against the permissions and the streams. */
+static bool check_deliver_subject(struct nats_call *call, const struct nats_definition *stream,
+	const struct nats_definition *old, struct rp_span subject)
 {
-	static const char *const fixed[] = {"idle_heartbeat", "flow_control"};
-	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
-	const struct nats_pattern *route =
-		subject.length > 0 ? nats_catalog_route(nats_of(call), subject) : NULL;
-	const char *why;
+	const struct nats_pattern *route = nats_catalog_route(call->nats, subject);
+	bool is_unchanged = old && rp_span_equal(old->presence.deliver_subject, subject);
+	const char *why = NULL;
 
 	/* A push consumer sends its messages, or refusals, to whoever subscribes to the subject. */
-	if (subject.length > 0 && !(old && rp_span_equal(old->presence.deliver_subject, subject)) &&
-		(why = nats_check_publish(call->conn, subject))) {
-		nats_of(call)->counters.denials++;
+	if (!is_unchanged)
+		why = nats_check_publish(call->conn, subject);
+	if (why) {
+		call->nats->counters.denials++;
 		return nats_fail(&call->error, ERROR_DENIED, "deliver_subject %.*s: %s",
 			SPAN_ARGS(subject), why);
 	}
-	if (route && rp_span_equal(route->owner->stream, stream->stream))
+	if (!route)
+		return true;
+	if (rp_span_equal(route->owner->stream, stream->stream))
 		return nats_fail(
 			&call->error, 400, 10081, "consumer deliver subject forms a cycle");
-	if (route)
-		return nats_fail(&call->error, 500, 10012,
-			"ringpost: a consumer cannot deliver into the stream %s; choose another deliver_subject",
-			route->owner->key);
-	if (!old)
-		return true;
-	for (size_t i = 0; i < RP_ARRAY_SIZE(fixed); i++) {
-		json_t *a = json_object_get(old->config, fixed[i]),
-		       *b = json_object_get(config, fixed[i]);
+	return nats_fail(&call->error, ERROR_CONSUMER,
+		"ringpost: a consumer cannot deliver into the stream %s; choose another deliver_subject",
+		route->owner->key);
+}
 
-		if ((a || b) && !json_equal(a, b))
+/* Checks that an update leaves the way in which a consumer reaches its clients alone. */
+static bool check_consumer_update(
+	struct nats_call *call, const struct nats_definition *old, const json_t *config)
+{
+	static const char *const fixed[] = {"idle_heartbeat", "flow_control"};
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+	bool is_push = subject.length > 0;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(fixed); i++) {
+		json_t *before = json_object_get(old->config, fixed[i]);
+		json_t *after = json_object_get(config, fixed[i]);
+
+		/* json_equal() is false for two absent values. */
+		if ((before || after) && !json_equal(before, after))
 			return nats_fail(
-				&call->error, 500, 10012, "%s can not be updated", fixed[i]);
+				&call->error, ERROR_CONSUMER, "%s can not be updated", fixed[i]);
 	}
-	if (nats_is_push(old) != (subject.length > 0))
-		return nats_fail(&call->error, 500, 10012, "can not update %s based",
-			nats_is_push(old) ? "push consumer to pull" : "pull consumer to push");
+	if (nats_is_push(old) != is_push)
+		return nats_fail(&call->error, ERROR_CONSUMER, "can not update %s based",
+			is_push ? "pull consumer to push" : "push consumer to pull");
+	/* The deliver subject may change only while nobody subscribes to the old one. */
 	if (!rp_span_equal(old->presence.deliver_subject, subject) &&
-		nats_is_present(nats_of(call), old))
+		nats_is_present(call->nats, old))
 		return nats_fail(&call->error, 400, 10013, "consumer name already in use");
 	return true;
 }
 
+/* Checks a consumer that is new, or whose configuration differs from that of `old`. */
+static bool check_consumer_change(struct nats_call *call, const struct nats_definition *stream,
+	const struct nats_definition *old, const json_t *config)
+{
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+
+	if (nats_positive(config, "num_replicas") > nats_positive(stream->config, "num_replicas"))
+		return nats_fail(&call->error, ERROR_CONSUMER_REPLICAS);
+	if (old && nats_string_is(call->request, "action", "create"))
+		return nats_fail(&call->error, 400, 10148, "consumer already exists");
+	if (!old && nats_string_is(call->request, "action", "update"))
+		return nats_fail(&call->error, 400, 10149, "consumer does not exist");
+	if (subject.length > 0 && !check_deliver_subject(call, stream, old, subject))
+		return false;
+	if (old && !check_consumer_update(call, old, config))
+		return false;
+	return check_siblings(call, stream, old, config);
+}
+
+/* Removes the differences that must not make the repeated creation of a consumer a conflict. */
+static void align_with_old(
+	const struct nats_call *call, const struct nats_definition *old, json_t *config)
+{
+	const json_t *requested = json_object_get(call->request, "config");
+
+	/* The consumer is older than the node's default for ack_wait. */
+	if (!nats_positive(old->config, "ack_wait") && !nats_positive(requested, "ack_wait"))
+		json_object_del(config, "ack_wait");
+	/* Version 0.3.0 has stored a num_replicas of 1 as 0. */
+	if (!nats_positive(old->config, "num_replicas") &&
+		nats_positive(config, "num_replicas") == 1)
+		nats_set_number(config, "num_replicas", 0);
+}
+
+/* Plans the write of a consumer with a converted configuration, and the response. */
 static bool consumer_store(
 	struct nats_call *call, const struct nats_definition *stream, json_t *config)
 {
-	const char *action = nats_string(call->request, "action");
 	const struct nats_definition *old;
-	char key[KEY_SIZE];
+	char key[NATS_KEY_BYTES];
 	json_t *record;
-	bool same;
+	bool is_same;
 
-	if (call->consumer[0] && strcmp(call->consumer, nats_string(config, "name")) != 0)
+	if (call->consumer[0] && !nats_string_is(config, "name", call->consumer))
 		return nats_fail(&call->error, 400, 10017,
 			"consumer name in subject does not match durable name in request");
 	snprintf(call->consumer, sizeof(call->consumer), "%s", nats_string(config, "name"));
 	old = find_consumer(call, key);
-	/* The default of ack_wait must not make the repeated creation of a consumer a conflict. */
-	if (old && strcmp(action, "create") == 0 && !nats_positive(old->config, "ack_wait") &&
-		!nats_positive(json_object_get(call->request, "config"), "ack_wait"))
-		json_object_del(config, "ack_wait");
-	/* Version 0.3.0 has stored a num_replicas of 1 as 0. */
-	if (old && strcmp(action, "create") == 0 && !nats_positive(old->config, "num_replicas") &&
-		nats_positive(config, "num_replicas") == 1)
-		set_number(config, "num_replicas", 0);
-	same = old && json_equal(old->config, config);
-	if (!same && nats_positive(config, "num_replicas") >
-			     nats_positive(stream->config, "num_replicas"))
-		return nats_fail(&call->error, ERROR_CONSUMER_REPLICAS);
-	if (old && !same && strcmp(action, "create") == 0)
-		return nats_fail(&call->error, 400, 10148, "consumer already exists");
-	if (!old && strcmp(action, "update") == 0)
-		return nats_fail(&call->error, 400, 10149, "consumer does not exist");
-	if (!same && (!check_delivery(call, stream, old, config) ||
-			     !check_siblings(call, stream, old, config)))
+	if (old && nats_string_is(call->request, "action", "create"))
+		align_with_old(call, old, config);
+	is_same = old && json_equal(old->config, config);
+	if (!is_same && !check_consumer_change(call, stream, old, config))
 		return false;
 	record = define(call, key, old, config);
 	call->response = describe_consumer(call, record, old);
@@ -708,26 +874,33 @@ static bool consumer_store(
 static void name_consumer(struct nats_call *call, json_t *requested)
 {
 	const char *durable_name = nats_string(requested, "durable_name");
+	json_t *name;
 
 	/* nats.go may send both names, and expects the one in the subject to win. */
 	if (durable_name[0] && strcmp(durable_name, call->consumer) == 0)
 		json_object_del(requested, "name");
-	if (durable_name[0] || nats_string(requested, "name")[0])
+	if (durable_name[0] || nats_has_string(requested, "name"))
 		return;
-	json_object_set_new(requested, "name",
-		call->consumer[0] ? json_string(call->consumer)
-				  : json_sprintf("%016" PRIx64, rp_rand_u64(&nats_of(call)->rand)));
+	if (call->consumer[0])
+		name = json_string(call->consumer);
+	else
+		name = json_sprintf("%016" PRIx64, rp_rand_u64(&call->nats->rand));
+	json_object_set_new(requested, "name", name);
+}
+
+/* Returns true for the codes with which nats-server enforces its rules for work queues. */
+static bool is_workqueue_rule(int err_code)
+{
+	return err_code == 10084 || (err_code >= 10098 && err_code <= 10101);
 }
 
 /* Tells a client that did not ask for a work queue why the stream has the rules of one. */
 static void explain_conversion(struct nats_call *call)
 {
-	struct nats_error *e = &call->error, plain = *e;
+	const struct nats_error plain = call->error;
 
-	/* These are the codes of nats-server's rules for work queues. */
-	if ((e->err_code == 10084 || (e->err_code >= 10098 && e->err_code <= 10101)) &&
-		is_listed_as_workqueue(call))
-		nats_fail(e, plain.code, plain.err_code,
+	if (is_workqueue_rule(plain.err_code) && is_listed_as_workqueue(call))
+		nats_fail(&call->error, plain.code, plain.err_code,
 			"%s; ringpost: nats.as_workqueue makes this stream a work queue, which gives a "
 			"message to one consumer and cannot replay; let all workers share one consumer "
 			"with explicit acks",
@@ -736,11 +909,12 @@ static void explain_conversion(struct nats_call *call)
 
 static bool consumer_create(struct nats_call *call)
 {
-	json_t *requested = json_object_get(call->request, "config"), *config;
+	json_t *requested = json_object_get(call->request, "config");
 	const struct nats_definition *stream = find_stream(call);
-	bool stored;
+	bool stored = false;
+	json_t *config;
 
-	if (strcmp(nats_string(call->request, "stream_name"), call->stream) != 0)
+	if (!nats_string_is(call->request, "stream_name", call->stream))
 		return nats_fail(
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (!json_is_object(requested))
@@ -748,8 +922,9 @@ static bool consumer_create(struct nats_call *call)
 	if (!stream)
 		return false;
 	name_consumer(call, requested);
-	config = nats_consumer_config(requested, nats_of(call)->settings.ack_wait_ms, &call->error);
-	stored = config && consumer_store(call, stream, config);
+	config = nats_consumer_config(requested, call->nats->settings.ack_wait_ms, &call->error);
+	if (config)
+		stored = consumer_store(call, stream, config);
 	json_decref(config);
 	if (!stored)
 		explain_conversion(call);
@@ -758,19 +933,25 @@ static bool consumer_create(struct nats_call *call)
 
 static bool consumer_info(struct nats_call *call)
 {
-	char key[KEY_SIZE];
-	const struct nats_definition *d = find_stream(call) ? find_consumer(call, key) : NULL;
+	const struct nats_definition *d;
+	char key[NATS_KEY_BYTES];
 
-	if (d)
-		call->response = describe_consumer(call, d->record, d);
-	return d;
+	if (!find_stream(call))
+		return false;
+	d = find_consumer(call, key);
+	if (!d)
+		return false;
+	call->response = describe_consumer(call, d->record, d);
+	return true;
 }
 
 static bool consumer_delete(struct nats_call *call)
 {
-	char key[KEY_SIZE];
+	char key[NATS_KEY_BYTES];
 
-	if (!find_stream(call) || !find_consumer(call, key))
+	if (!find_stream(call))
+		return false;
+	if (!find_consumer(call, key))
 		return false;
 	change_add(call, key, NULL);
 	call->response = json_pack("{s:b}", "success", true);
@@ -783,9 +964,11 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 	uint64_t id, uint32_t deliveries)
 {
 	uint8_t name[RP_NAME_BYTES_MAX];
-	char subject[KEY_SIZE + 64], *text;
+	char subject[NATS_KEY_BYTES + 64];
 	json_t *event;
+	char *text;
 
+	/* This undoes nats_group_name(). */
 	for (size_t i = 0; i < consumer.length; i++)
 		name[i] = consumer.data[i] == '/' ? ';' : consumer.data[i];
 	consumer.data = name;
@@ -793,14 +976,17 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 		return;
 	snprintf(subject, sizeof(subject), "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.%.*s.%.*s",
 		SPAN_ARGS(stream), SPAN_ARGS(consumer));
-	if (!nats_tree_may_match(&nats->interests.tree, nats_span(subject)))
+	if (!nats_tree_may_match(&nats->mesh.interests.tree, nats_span(subject)))
 		return;
-	event = json_pack("{s:s,s:o,s:o,s:s%,s:s%,s:I,s:I}", "type",
-		"io.nats.jetstream.advisory.v1.max_deliver", "id",
-		json_sprintf("%022" PRIX64, rp_rand_u64(&nats->rand)), "timestamp",
-		nats_time_json(nats, 0), "stream", stream.data, stream.length, "consumer",
-		consumer.data, consumer.length, "stream_seq", (json_int_t)rp_route_idx_sequence(id),
-		"deliveries", (json_int_t)deliveries);
+	event = json_pack("{s:s}", "type", "io.nats.jetstream.advisory.v1.max_deliver");
+	json_object_set_new(event, "id", json_sprintf("%022" PRIX64, rp_rand_u64(&nats->rand)));
+	json_object_set_new(event, "timestamp", nats_time_json(nats, 0));
+	json_object_set_new(
+		event, "stream", json_stringn((const char *)stream.data, stream.length));
+	json_object_set_new(
+		event, "consumer", json_stringn((const char *)consumer.data, consumer.length));
+	nats_set_number(event, "stream_seq", rp_route_idx_sequence(id));
+	nats_set_number(event, "deliveries", deliveries);
 	text = json_dumps(event, JSON_COMPACT);
 	nats_route_post(nats, nats_span(subject), nats_span(text));
 	free(text);
@@ -828,7 +1014,7 @@ static const struct method methods[] = {
 
 void nats_api_free(struct rp_nats_conn *conn)
 {
-	struct nats_call *call = conn->call;
+	struct nats_call *call = conn->jetstream.call;
 
 	if (!call)
 		return;
@@ -839,9 +1025,10 @@ void nats_api_free(struct rp_nats_conn *conn)
 	json_decref(call->uncounted);
 	nats_charge(conn, -(int64_t)call->charged_bytes);
 	free(call);
-	conn->call = NULL;
+	conn->jetstream.call = NULL;
 }
 
+/* Sends the call's response or its error, and frees the call. */
 static void finish(struct nats_call *call, bool success)
 {
 	json_t *response = success ? json_incref(call->response) : nats_error_json(&call->error);
@@ -874,6 +1061,7 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 				});
 }
 
+/* Returns the part of the response that is counted next, or NULL. */
 static json_t *last_uncounted(const struct nats_call *call)
 {
 	return json_array_get(call->uncounted, json_array_size(call->uncounted) - 1);
@@ -881,11 +1069,11 @@ static json_t *last_uncounted(const struct nats_call *call)
 
 static void start_write(struct nats_call *call)
 {
-	struct rp_nats *nats = nats_of(call);
+	struct rp_nats *nats = call->nats;
 
-	call->write.version = nats->catalog->version;
+	call->write.version = nats->definitions.catalog->version;
 	/* Other changes wait for this one, so that they do not fail as out of date. */
-	nats->lanes[LANE_WRITES].held = true;
+	nats_lane_hold(nats, LANE_WRITES);
 	nats->config.write(nats->config.ctx, &call->write);
 }
 
@@ -907,8 +1095,7 @@ static void advance(struct nats_call *call)
 	} else if (call->removes) {
 		submit(call, RP_QUEUE_REMOVE, call->stream, (struct rp_span){0}, "");
 	} else if (call->purges) {
-		submit(call, RP_QUEUE_PURGE, call->stream,
-			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
+		submit(call, RP_QUEUE_PURGE, call->stream, SPAN_OF(call->range),
 			nats_string(call->request, "filter"));
 	} else if (part && call->conn->state != CONN_CLOSED) {
 		submit(call, RP_QUEUE_STAT,
@@ -930,13 +1117,13 @@ static void start_queue(struct nats_call *call, json_t *part)
 
 	json_array_set_new(part, UNCOUNTED_MAY_START, json_false());
 	submit(call, RP_QUEUE_IMPORT, json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
-		(struct rp_span){(const uint8_t *)&nothing, sizeof(nothing)}, "");
+		SPAN_OF(nothing), "");
 }
 
 /* Completes the last uncounted part of the response with the result of RP_QUEUE_STAT. */
 static void on_counted(struct nats_call *call, const struct rp_queue_result *result)
 {
-	const struct rp_nats *nats = nats_of(call);
+	const struct rp_nats *nats = call->nats;
 	json_t *part = last_uncounted(call);
 	json_t *info = json_array_get(part, UNCOUNTED_INFO);
 	bool may_start = json_is_true(json_array_get(part, UNCOUNTED_MAY_START));
@@ -962,6 +1149,7 @@ static void on_counted(struct nats_call *call, const struct rp_queue_result *res
 	advance(call);
 }
 
+/* A step for nats_call.then that fails with the error that the call already has. */
 static bool report_error(struct nats_call *call)
 {
 	return false;
@@ -977,9 +1165,32 @@ static void give_up(struct nats_call *call)
 	advance(call);
 }
 
+static void on_removed(struct nats_call *call)
+{
+	/* After the first removal, stream_delete() runs again and deletes the definition. */
+	if (!call->has_removed) {
+		call->has_removed = true;
+		attempt(call);
+		return;
+	}
+	call->removes = false;
+	advance(call);
+}
+
+static void on_purged(struct nats_call *call, const struct rp_queue_result *result)
+{
+	call->purged += result->count;
+	nats_set_number(call->response, "purged", call->purged);
+	/* The queue purges in bounded steps, and returns the range that is left, if any. */
+	call->purges = result->data.length == sizeof(call->range);
+	if (call->purges)
+		memcpy(&call->range, result->data.data, sizeof(call->range));
+	advance(call);
+}
+
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result)
 {
-	struct nats_call *call = r->conn->call;
+	struct nats_call *call = r->conn->jetstream.call;
 
 	/* A queue that cannot start is reported without a leader, and so are the later ones. */
 	if (r->command.type == RP_QUEUE_IMPORT) {
@@ -994,36 +1205,22 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 		give_up(call);
 		return;
 	}
-	if (r->command.type == RP_QUEUE_STAT) {
+	if (r->command.type == RP_QUEUE_STAT)
 		on_counted(call, result);
-		return;
-	}
-	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
-		call->has_removed = true;
-		attempt(call);
-		return;
-	}
-	if (r->command.type == RP_QUEUE_REMOVE)
-		call->removes = false;
-	if (r->command.type == RP_QUEUE_PURGE) {
-		call->purged += result->count;
-		call->purges = result->data.length == sizeof(call->range);
-		if (call->purges)
-			memcpy(&call->range, result->data.data, sizeof(call->range));
-		if (json_object_get(call->response, "purged"))
-			set_number(call->response, "purged", call->purged);
-	}
-	advance(call);
+	else if (r->command.type == RP_QUEUE_REMOVE)
+		on_removed(call);
+	else
+		on_purged(call, result);
 }
 
 /* Logs who deletes or purges a stream. */
 static void audit(const struct nats_call *call)
 {
-	const char *user = rp_rights_user(call->conn->rights);
+	const char *user = rp_rights_user(call->conn->client.rights);
 	const char *filter = nats_string(call->request, "filter");
 	char actor[RP_AUDIT_ACTOR_BYTES];
 
-	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->address),
+	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->client.address),
 		"%s the NATS stream \"%s\"%s%s", call->removes ? "delete" : "purge", call->stream,
 		filter[0] ? " of the subjects " : "", filter);
 }
@@ -1041,11 +1238,14 @@ static bool plan(struct nats_call *call)
 
 static void carry_out(struct nats_call *call)
 {
-	if (call->purges || (call->removes && !call->has_removed && call->attempts == 0))
+	bool starts_deletion = call->removes && !call->has_removed && call->attempts == 0;
+
+	if (call->purges || starts_deletion)
 		audit(call);
 	advance(call);
 }
 
+/* Plans a call anew against the present definitions, and carries the plan out. */
 static void attempt(struct nats_call *call)
 {
 	if (plan(call))
@@ -1061,55 +1261,100 @@ void nats_api_expire(struct rp_nats *nats)
 
 	if (!d)
 		return;
-	call = nats->expiring = rp_malloc(sizeof(*call));
+	call = rp_malloc(sizeof(*call));
 	*call = (struct nats_call){.nats = nats};
+	nats->jetstream.expiring = call;
 	change_add(call, d->key, NULL);
 	start_write(call);
 }
 
 void nats_api_expiry_free(struct rp_nats *nats)
 {
-	if (nats->expiring)
-		changes_free(nats->expiring);
-	free(nats->expiring);
-	nats->expiring = NULL;
+	if (nats->jetstream.expiring)
+		changes_free(nats->jetstream.expiring);
+	free(nats->jetstream.expiring);
+	nats->jetstream.expiring = NULL;
 }
 
 /* An attempt checks permissions, which a closed connection lacks. A deletion is past its checks. */
 static bool may_attempt_again(const struct nats_call *call)
 {
-	return call->attempts < ATTEMPTS_MAX && (call->conn->rights || call->has_removed);
+	return call->attempts < ATTEMPTS_MAX && (call->conn->client.rights || call->has_removed);
+}
+
+/* Continues a call whose write has met a newer catalog, and has changed nothing. */
+static void on_write_stale(struct nats_call *call)
+{
+	call->attempts++;
+	if (may_attempt_again(call)) {
+		attempt(call);
+		return;
+	}
+	nats_fail(&call->error, ERROR_UNAVAILABLE,
+		"ringpost: the definition was not stored: other clients keep changing "
+		"definitions; retry");
+	finish(call, false);
+}
+
+static void on_write_failed(struct nats_call *call, int rc, const char *reason)
+{
+	bool was_mark = call->removes && !call->has_removed;
+
+	/* A node that is slow to confirm the mark must not prevent the deletion. */
+	if (was_mark && is_marked(call)) {
+		advance(call);
+		return;
+	}
+	/* Nor must a store that refuses the mark; see stream_delete(). */
+	if (was_mark && rc == -EPERM) {
+		call->lacks_mark = true;
+		advance(call);
+		return;
+	}
+	if (rp_span_starts_with(nats_span(reason), "ringpost: "))
+		nats_fail(&call->error, ERROR_UNAVAILABLE, "%s", reason);
+	else
+		nats_fail(&call->error, ERROR_UNAVAILABLE,
+			"ringpost: the definition was not stored: %s", reason);
+	finish(call, false);
 }
 
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
-	bool was_mark = call->removes && !call->has_removed;
-	/* A node that is slow to apply the mark must not prevent the deletion. */
-	bool is_marked_unconfirmed = was_mark && rc != -ESTALE && is_marked(call);
-	bool is_mark_refused = was_mark && rc == -EPERM && !is_marked_unconfirmed;
 
-	call->lacks_mark |= is_mark_refused;
-	nats_of(call)->lanes[LANE_WRITES].held = false;
+	nats_lane_release(call->nats, LANE_WRITES);
 	changes_free(call);
-	call->attempts += rc == -ESTALE;
+	/* A failed deletion of an inactive consumer is repeated by nats_presence_next_expired(). */
 	if (!call->conn)
-		nats_api_expiry_free(nats_of(call));
-	else if (rc == 0 || is_marked_unconfirmed || is_mark_refused)
+		nats_api_expiry_free(call->nats);
+	else if (rc == 0)
 		advance(call);
-	else if (rc == -ESTALE && may_attempt_again(call))
-		attempt(call);
 	else if (rc == -ESTALE)
-		finish(call,
-			nats_fail(&call->error, ERROR_UNAVAILABLE,
-				"ringpost: the definition was not stored: other clients keep changing "
-				"definitions; retry"));
+		on_write_stale(call);
 	else
-		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "%s%s",
-				     strstr(reason, "ringpost: ") == reason
-					     ? ""
-					     : "ringpost: the definition was not stored: ",
-				     reason));
+		on_write_failed(call, rc, reason);
+}
+
+/* Removes the method from a subject, and leaves the names. Returns NULL for an unknown method. */
+static const struct method *take_method(struct rp_span *subject)
+{
+	for (size_t i = 0; i < RP_ARRAY_SIZE(methods); i++) {
+		struct rp_span rest = *subject;
+		bool matches;
+
+		if (!nats_skip(&rest, nats_span(methods[i].subject)))
+			continue;
+		if (methods[i].names == 0)
+			matches = rest.length == 0;
+		else
+			matches = nats_skip(&rest, SPAN("."));
+		if (matches) {
+			*subject = rest;
+			return &methods[i];
+		}
+	}
+	return NULL;
 }
 
 /* Finds the method of a subject, and reads the names that follow the method. */
@@ -1117,48 +1362,45 @@ static bool parse_subject(struct nats_call *call, struct rp_span subject)
 {
 	char *names[] = {call->stream, call->consumer};
 	unsigned count = 0;
-	struct rp_span rest = {0};
+	bool has_surplus, allows_surplus;
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(methods) && !call->method; i++) {
-		rest = subject;
-		if (nats_skip(&rest, nats_span(methods[i].subject)) &&
-			(methods[i].names == 0 ? rest.length == 0 : nats_skip(&rest, SPAN("."))))
-			call->method = &methods[i];
-	}
+	call->method = take_method(&subject);
 	if (!call->method)
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: $JS.API.%.*s is not supported; Ringpost serves only work-queue streams "
 			"and their consumers",
 			(int)RP_MIN(subject.length, 128u), subject.data);
-	/* A consumer's filter may follow its name. The request repeats that filter. */
-	for (; call->method->names > 0 && rest.data && count < RP_ARRAY_SIZE(names); count++) {
-		struct rp_span name = rp_subject_cut(&rest, '.');
+	if (call->method->names == 0)
+		return true;
+	for (; subject.data && count < RP_ARRAY_SIZE(names); count++) {
+		struct rp_span name = rp_subject_cut(&subject, '.');
 
 		if (!nats_name_is_valid(name))
 			return nats_fail(&call->error, ERROR_BAD_REQUEST,
 				"ringpost: a name must have at most 255 ASCII characters, without white "
 				"space and without . * > / \\ \"");
-		*rp_span_write((uint8_t *)names[count], name) = '\0';
+		memcpy(names[count], name.data, name.length);
+		names[count][name.length] = '\0';
 	}
-	if (count < call->method->names ||
-		(call->method->run != consumer_create &&
-			(count > call->method->names || rest.length > 0)))
+	has_surplus = count > call->method->names || subject.length > 0;
+	/* A new consumer's name and filter may follow the stream. The request repeats the filter.
+	 */
+	allows_surplus = call->method->run == consumer_create;
+	if (count < call->method->names || (has_surplus && !allows_surplus))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: the subject of %s needs %u names", call->method->subject,
 			call->method->names);
 	return true;
 }
 
+/* Checks the client's permission for the call's method, and parses the body. */
 static bool parse_request(struct nats_call *call, struct rp_span body)
 {
-	const char *why =
-		call->method->access == ACCESS_NONE
-			? NULL
-			: check_access(call->conn, nats_span(call->stream), call->method->access);
+	const char *why = check_access(call->conn, nats_span(call->stream), call->method->access);
 	json_error_t error = {.text = "the request is not an object"};
 
 	if (why) {
-		nats_of(call)->counters.denials++;
+		call->nats->counters.denials++;
 		return nats_fail(&call->error, ERROR_DENIED, "stream %s: %s", call->stream, why);
 	}
 	if (body.length > REQUEST_BYTES_MAX)
@@ -1170,33 +1412,43 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 		call->method->run == account_info)
 		body = SPAN("{}");
 	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
-	/* Parsed JSON can take far more memory than its text. */
-	call->charged_bytes += 32 * body.length;
-	nats_charge(call->conn, 32 * (int64_t)body.length);
-	return json_is_object(call->request) ||
-	       nats_fail(&call->error, 400, 10025, "invalid JSON: %s", error.text);
+	call->charged_bytes += JSON_MEMORY_FACTOR * body.length;
+	nats_charge(call->conn, JSON_MEMORY_FACTOR * (int64_t)body.length);
+	if (!json_is_object(call->request))
+		return nats_fail(&call->error, 400, 10025, "invalid JSON: %s", error.text);
+	return true;
+}
+
+/* Parses and plans a new call. Returns false with an error. */
+static bool prepare(struct nats_call *call, const struct nats_api_request *request)
+{
+	if (!parse_subject(call, request->subject))
+		return false;
+	if (!parse_request(call, request->body))
+		return false;
+	return plan(call);
 }
 
 bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request, bool may_write)
 {
 	struct nats_call *call = rp_malloc(sizeof(*call));
-	bool is_planned;
+	bool writes;
 
+	RP_ASSERT(!conn->jetstream.call);
 	*call = (struct nats_call){.nats = conn->nats,
 		.conn = conn,
 		.reply = request->reply,
 		.uncounted = json_array(),
 		.charged_bytes = sizeof(*call)};
-	conn->call = call;
+	conn->jetstream.call = call;
 	nats_charge(conn, sizeof(*call));
-	is_planned = parse_subject(call, request->subject) && parse_request(call, request->body) &&
-		     plan(call);
-	if (!is_planned) {
+	if (!prepare(call, request)) {
 		finish(call, false);
 		return true;
 	}
 	/* The removal of a queue is followed by the deletion of its definition. */
-	if (!may_write && (call->write.count > 0 || call->removes)) {
+	writes = call->write.count > 0 || call->removes;
+	if (writes && !may_write) {
 		nats_api_free(conn);
 		return false;
 	}

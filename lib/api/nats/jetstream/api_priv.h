@@ -6,7 +6,7 @@
  * may write definitions, then purge or remove a queue, and then count messages, in that order.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /**
  * Starts a request. The connection must have no request in progress.
@@ -19,7 +19,7 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 /** Returns true if nats_api_expire() has work. */
 static inline bool nats_api_may_expire(const struct rp_nats *nats)
 {
-	return !rp_list_empty(&nats->expired) && !nats->expiring;
+	return !rp_list_empty(&nats->definitions.expired) && !nats->jetstream.expiring;
 }
 
 /** Starts the deletion of the next consumer that has been inactive for its threshold. */

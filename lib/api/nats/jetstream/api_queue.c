@@ -2,9 +2,10 @@
 
 /* Keeps the API requests of a connection until they can start. See api_queue_priv.h. */
 
+#include <api/nats/conn/request_priv.h>
+#include <api/nats/core/inbox_priv.h>
 #include <api/nats/jetstream/api_priv.h>
 #include <api/nats/jetstream/api_queue_priv.h>
-#include <api/nats/core/inbox_priv.h>
 #include <api/nats/jetstream/message_priv.h>
 #include <base/util/alloc.h>
 
@@ -34,14 +35,11 @@ static struct queued_request *oldest(const struct rp_list *list)
 static void queued_free(struct rp_nats_conn *conn, struct queued_request *q)
 {
 	rp_list_remove(&q->link);
-	conn->api_queue.count--;
-	conn->api_queue.purges -= is_purge(q);
-	conn->requests--;
-	conn->request_bytes -= q->charged_bytes;
-	nats_charge(conn, -(int64_t)q->charged_bytes);
+	if (is_purge(q))
+		conn->jetstream.api_queue.purges--;
+	nats_queued_remove(conn, q->charged_bytes);
 	rp_buffer_put(q->buffer);
 	free(q);
-	nats_resume(conn);
 }
 
 static struct queued_request *queued_new(struct rp_span subject, const struct nats_message *m)
@@ -68,7 +66,7 @@ static struct queued_request *queued_new(struct rp_span subject, const struct na
 void nats_api_queue_add(
 	struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
 {
-	struct nats_api_queue *queue = &conn->api_queue;
+	struct nats_api_queue *queue = &conn->jetstream.api_queue;
 	struct queued_request *q = queued_new(subject, m);
 
 	conn->nats->counters.api_requests++;
@@ -77,11 +75,9 @@ void nats_api_queue_add(
 	nats_inbox_reserve(conn, m->reply, &q->request.reply);
 	rp_list_push_back(
 		nats_is_message_request(subject) ? &queue->lookups : &queue->calls, &q->link);
-	queue->count++;
-	queue->purges += is_purge(q);
-	conn->requests++;
-	conn->request_bytes += q->charged_bytes;
-	nats_charge(conn, (int64_t)q->charged_bytes);
+	if (is_purge(q))
+		queue->purges++;
+	nats_queued_add(conn, q->charged_bytes);
 	nats_api_queue_step(conn);
 }
 
@@ -110,17 +106,17 @@ static void start_lookup(struct rp_nats_conn *conn, struct queued_request *q)
 
 void nats_api_queue_step(struct rp_nats_conn *conn)
 {
-	struct nats_api_queue *queue = &conn->api_queue;
+	struct nats_api_queue *queue = &conn->jetstream.api_queue;
 
-	if (!conn->call && !rp_list_empty(&queue->calls))
+	if (!conn->jetstream.call && !rp_list_empty(&queue->calls))
 		start_call(conn, oldest(&queue->calls));
-	if (!conn->looking_up && !rp_list_empty(&queue->lookups))
+	if (!conn->jetstream.looking_up && !rp_list_empty(&queue->lookups))
 		start_lookup(conn, oldest(&queue->lookups));
 }
 
 void nats_api_queue_clear(struct rp_nats_conn *conn)
 {
-	struct nats_api_queue *queue = &conn->api_queue;
+	struct nats_api_queue *queue = &conn->jetstream.api_queue;
 
 	while (!rp_list_empty(&queue->calls))
 		queued_free(conn, oldest(&queue->calls));

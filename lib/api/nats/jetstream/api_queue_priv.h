@@ -11,7 +11,7 @@
  * queue and delays the closing of the connection.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /**
  * Takes a request, and starts the request at once if nothing is in its way. No batch may be open.

@@ -7,10 +7,10 @@
  * has one such request in progress.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Returns true if the part of a subject after "$JS.API." names one of these requests. */
 bool nats_is_message_request(struct rp_span subject);
 
-/** Starts such a request. rp_nats_conn.looking_up must be false. */
+/** Starts such a request. nats_conn_jetstream.looking_up must be false. */
 void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_request *request);

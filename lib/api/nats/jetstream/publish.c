@@ -2,17 +2,18 @@
 
 /* Collects publishes and acks into batches, and sends their replies. See publish_priv.h. */
 
-#include <api/nats/core/access_priv.h>
-#include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/conn/headers_priv.h>
-#include <api/nats/core/inbox_priv.h>
 #include <api/nats/conn/output_priv.h>
+#include <api/nats/conn/request_priv.h>
+#include <api/nats/core/access_priv.h>
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>
 #include <api/nats/jetstream/publish_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
-#include <api/nats/conn/request_priv.h>
 
 #define BATCH_COUNT_MAX 256
+#define ACKS_COUNT_MAX 1024
 #define BATCH_BYTES_MAX 32768
 /* The queue copies a larger message straight from the input. */
 #define COPY_BYTES_MAX 4096
@@ -20,34 +21,41 @@
 #define COMMAND_COST 256
 
 #define ACK_SUBJECT_TOKENS 9
+#define NAK_ARGUMENT_BYTES_MAX 128
+#define TERM_REASON_BYTES_MAX 256u
 
 #define ERROR_FULL 503, 10077
 
 /* ---- Batches ---- */
 
+/* Returns the size of a reply in a batch. An even size keeps the next reply aligned. */
+static size_t reply_bytes(uint16_t length)
+{
+	return sizeof(length) + (length + 1u) / 2 * 2;
+}
+
+/* Adds the address of a message's reply, which may be empty, to a batch. */
 static void batch_add_reply(struct rp_nats_conn *conn, struct nats_batch *b, struct rp_span subject)
 {
-	uint8_t *p = nats_buffer_reserve(NULL, &b->replies, sizeof(struct nats_reply));
+	struct nats_reply *reply =
+		(struct nats_reply *)nats_bytebuf_reserve(NULL, &b->replies, sizeof(*reply));
 
-	/* Each reply takes an even number of bytes, which keeps the next one aligned. */
-	nats_inbox_reserve(conn, subject, (struct nats_reply *)p);
-	b->replies.length += sizeof(uint16_t) + (((struct nats_reply *)p)->length + 1u) / 2 * 2;
+	nats_inbox_reserve(conn, subject, reply);
+	b->replies.length += reply_bytes(reply->length);
 }
 
 /* Removes the next address from the replies of a batch. */
-static struct rp_span next_reply(struct rp_span *replies)
+static struct rp_span take_reply(struct rp_span *replies)
 {
-	struct rp_span to = {replies->data + sizeof(uint16_t), 0};
+	const uint8_t *text = replies->data + offsetof(struct nats_reply, text);
 	uint16_t length;
-	size_t bytes;
 
 	memcpy(&length, replies->data, sizeof(length));
-	bytes = sizeof(length) + (length + 1u) / 2 * 2;
-	*replies = (struct rp_span){replies->data + bytes, replies->length - bytes};
-	to.length = length;
-	return to;
+	*replies = nats_span_after(*replies, reply_bytes(length));
+	return (struct rp_span){text, length};
 }
 
+/* Submits a batch, followed by `rest`. The batch stays open for the same queue, and is empty. */
 static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 	enum rp_queue_command type, struct rp_span rest, nats_done_fn *done)
 {
@@ -65,7 +73,8 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 			  });
 	b->count = 0;
 	b->buffer = NULL;
-	b->body.length = b->replies.length = 0;
+	b->body.length = 0;
+	b->replies.length = 0;
 }
 
 /* ---- The results of publishes ---- */
@@ -82,7 +91,8 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 static void describe_refusal(
 	struct nats_error *error, const struct nats_request *r, enum rp_qstatus status)
 {
-	const struct rp_quota *quota = rp_catalog_quota(r->conn->nats->catalog, r->command.queue);
+	const struct rp_quota *quota =
+		rp_catalog_quota(r->conn->nats->definitions.catalog, r->command.queue);
 
 	if (quota && rp_qstatus_is_quota(status))
 		nats_fail(error, 400, 10002,
@@ -117,10 +127,11 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 	json = publish_error_json(&error, r->command.queue);
 	text = json_dumps(json, JSON_COMPACT);
 	for (struct rp_span replies = r->command.data; replies.length > 0;) {
-		struct rp_span to = next_reply(&replies);
+		struct rp_span to = take_reply(&replies);
 
-		unreported |= to.length == 0;
-		if (transient && conn->wants_no_responders)
+		if (to.length == 0)
+			unreported = true;
+		if (transient && conn->client.wants_no_responders)
 			nats_send_no_responders(conn, to);
 		else
 			nats_send_reply(conn, to, nats_span(text));
@@ -130,45 +141,62 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 	if (unreported)
 		NATS_WARN(conn->nats,
 			"queue %.*s refused messages from %s, which does not ask for confirmations: %s",
-			SPAN_ARGS(r->command.queue), conn->address, error.text);
+			SPAN_ARGS(r->command.queue), conn->client.address, error.text);
 	conn->nats->counters.publishes_refused += r->command.argument;
 	/* A queue takes all of a batch or nothing, but may have room for single messages. */
-	conn->single_until_ns = conn->nats->now_ns + RP_NS_PER_S;
+	conn->jetstream.single_until_ns = conn->nats->now_ns + RP_NS_PER_S;
+}
+
+/* Sends a PubAck. `text` already has the part before the sequence number, which starts at `p`. */
+static void send_puback(struct rp_nats_conn *conn, struct rp_span to, const uint8_t *text,
+	uint8_t *p, struct rp_queue_published outcome)
+{
+	p = nats_put_number(p, rp_route_idx_sequence(outcome.id));
+	if (outcome.duplicate)
+		p = rp_span_write(p, SPAN(",\"duplicate\":true"));
+	*p++ = '}';
+	nats_send_reply(conn, to, nats_span_between(text, p));
 }
 
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
-	uint8_t text[RP_NAME_BYTES_MAX + 96], *number = text;
+	uint64_t count = r->command.argument;
+	/* The result either lists each message, or the messages have consecutive ids. */
 	const struct rp_queue_published *listed = (const void *)result->data.data;
-	struct rp_queue_published m = {result->first_id, result->count >= r->command.argument};
-	bool is_listed = result->data.length == r->command.argument * sizeof(*listed);
+	bool is_listed = result->data.length == count * sizeof(*listed);
+	struct rp_queue_published outcome = {
+		.id = result->first_id, .duplicate = result->count >= count};
+	struct rp_span replies = r->command.data;
+	uint8_t text[RP_NAME_BYTES_MAX + 96];
+	uint8_t *number;
 
 	if (result->status != RP_Q_OK) {
 		on_refused(r, result->status);
 		return;
 	}
-	r->conn->nats->counters.publishes += r->command.argument;
-	number = rp_span_write(rp_span_write(number, SPAN("{\"stream\":\"")), r->command.queue);
+	r->conn->nats->counters.publishes += count;
+	number = rp_span_write(text, SPAN("{\"stream\":\""));
+	number = rp_span_write(number, r->command.queue);
 	number = rp_span_write(number, SPAN("\",\"seq\":"));
-	for (struct rp_span replies = r->command.data; replies.length > 0; m.id += m.id != 0) {
-		uint8_t *end;
+	for (size_t i = 0; replies.length > 0; i++) {
+		struct rp_span to = take_reply(&replies);
 
 		if (is_listed)
-			m = *listed++;
-		end = nats_put_number(number, rp_route_idx_sequence(m.id));
-		if (m.duplicate)
-			end = rp_span_write(end, SPAN(",\"duplicate\":true"));
-		*end++ = '}';
-		nats_send_reply(r->conn, next_reply(&replies),
-			(struct rp_span){text, (size_t)(end - text)});
+			outcome = listed[i];
+		send_puback(r->conn, to, text, number, outcome);
+		/* An id of 0 means that the ids are not known. */
+		if (outcome.id != 0)
+			outcome.id++;
 	}
 }
 
 /* ---- Publishes ---- */
 
+/* Submits the collected publishes. `rest` is the payload of the last one, unless that was copied.
+ */
 static void publishes_flush(struct rp_nats_conn *conn, struct rp_span rest)
 {
-	struct nats_batch *b = &conn->nats->publishes;
+	struct nats_batch *b = &conn->nats->jetstream.publishes;
 
 	if (b->count == 0)
 		return;
@@ -176,18 +204,20 @@ static void publishes_flush(struct rp_nats_conn *conn, struct rp_span rest)
 	batch_submit(conn, b, RP_QUEUE_PUBLISH, rest, on_published);
 }
 
+/* Answers a publish with an error in the form that the client understands. Returns false. */
 static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
 	const struct nats_error *error, struct rp_span stream)
 {
 	struct nats_reply reply;
 
 	conn->nats->counters.publishes_refused++;
-	conn->nats->counters.denials += error->code == 403;
+	if (error->code == 403)
+		conn->nats->counters.denials++;
 	conn->nats->budget -= COMMAND_COST;
 	nats_inbox_reserve(conn, m->reply, &reply);
 	if (reply.length == 0)
 		nats_send_violation(conn, "Publish", m->subject, error->text);
-	else if (error->code == 503 && conn->wants_no_responders)
+	else if (error->code == 503 && conn->client.wants_no_responders)
 		nats_send_no_responders(conn, nats_reply_span(&reply));
 	else
 		nats_send_json(conn, nats_reply_span(&reply), publish_error_json(error, stream));
@@ -197,52 +227,74 @@ static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
 /* Returns the pattern of the stream that captures a subject, or NULL. */
 static const struct nats_pattern *find_route(struct rp_nats_conn *conn, struct rp_span subject)
 {
-	const struct nats_batch *b = &conn->nats->publishes;
+	const struct nats_batch *b = &conn->nats->jetstream.publishes;
 
 	/* Other users could read a private subject from a stream. */
-	if (nats_is_private(subject) && rp_rights_user(conn->rights)[0])
+	if (nats_is_private(subject) && rp_rights_user(conn->client.rights)[0])
 		return NULL;
 	if (b->definition && rp_subject_matches(b->route->text, subject))
 		return b->route;
 	return nats_catalog_route(conn->nats, subject);
 }
 
-/* Makes the open batch one for the stream of the pattern `p`, or returns false. */
-static bool route(struct rp_nats_conn *conn, const struct nats_pattern *p, struct rp_span subject,
-	struct nats_error *error)
+/* Returns true if a subject can be a message key. */
+static bool is_storable(struct rp_span subject)
 {
-	struct nats_batch *b = &conn->nats->publishes;
+	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, false))
+		return false;
+	return !memchr(subject.data, '/', subject.length);
+}
+
+/* Submits the open batch, and opens one for another stream. Otherwise returns false with an error.
+ */
+static bool publishes_open(
+	struct rp_nats_conn *conn, struct nats_definition *stream, struct nats_error *error)
+{
+	struct nats_batch *b = &conn->nats->jetstream.publishes;
+	const char *why = rp_rights_check_queue(conn->client.rights, stream->stream);
+
+	if (why)
+		return nats_fail(error, ERROR_DENIED, "%s", why);
+	if (stream->is_being_removed)
+		return nats_fail(error, ERROR_UNAVAILABLE,
+			"ringpost: the stream is being deleted; if that has failed, delete the stream again");
+	publishes_flush(conn, (struct rp_span){0});
+	b->definition = stream;
+	b->permitted = rp_rights_check_publish(
+			       conn->client.rights, stream->stream, (struct rp_span){0}) == NULL;
+	return true;
+}
+
+/* Makes the open batch one for a subject that matches `route`, or returns false with an error. */
+static bool publishes_set_subject(struct rp_nats_conn *conn, const struct nats_pattern *route,
+	struct rp_span subject, struct nats_error *error)
+{
+	struct nats_batch *b = &conn->nats->jetstream.publishes;
 	const char *why = NULL;
 
-	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, false) ||
-		memchr(subject.data, '/', subject.length))
+	if (!is_storable(subject))
 		return nats_fail(error, ERROR_BAD_REQUEST,
 			"ringpost: a subject must have at most 255 bytes, and no wildcard, empty token or "
 			"slash");
-	if (p->owner != b->definition) {
-		const struct nats_definition *d = p->owner;
-
-		if ((why = rp_rights_check_queue(conn->rights, d->stream)))
-			return nats_fail(error, ERROR_DENIED, "%s", why);
-		if (d->is_being_removed)
-			return nats_fail(error, ERROR_UNAVAILABLE,
-				"ringpost: the stream is being deleted; if that has failed, delete the stream again");
-		publishes_flush(conn, (struct rp_span){0});
-		b->definition = d;
-		b->permitted =
-			!rp_rights_check_publish(conn->rights, d->stream, (struct rp_span){0});
+	if (route->owner != b->definition) {
+		if (!publishes_open(conn, route->owner, error))
+			return false;
 	}
-	b->route = p;
+	b->route = route;
 	if (!b->permitted)
-		why = rp_rights_check_publish(conn->rights, b->definition->stream, subject);
-	b->subject = why ? (struct rp_span){0} : subject;
-	return !why || nats_fail(error, ERROR_DENIED, "%s", why);
+		why = rp_rights_check_publish(conn->client.rights, b->definition->stream, subject);
+	if (why) {
+		/* The next message with this subject must not skip the check. */
+		b->subject = (struct rp_span){0};
+		return nats_fail(error, ERROR_DENIED, "%s", why);
+	}
+	b->subject = subject;
+	return true;
 }
 
 static struct rp_span trim(struct rp_span s)
 {
-	while (nats_skip(&s, SPAN(" ")) || nats_skip(&s, SPAN("\t")))
-		;
+	s = nats_after_blanks(s);
 	while (s.length > 0 && s.data[s.length - 1] <= ' ')
 		s.length--;
 	return s;
@@ -260,126 +312,189 @@ static bool header_sort(struct rp_fields *f, const struct rp_header *h, struct n
 		return true;
 	}
 	why = rp_attribute_set(&f->attributes, which, trim(h->value));
-	return !why || nats_fail(error, ERROR_BAD_REQUEST, "ringpost: the header %.*s %s",
-			       SPAN_ARGS(h->name), why);
+	if (why)
+		return nats_fail(error, ERROR_BAD_REQUEST, "ringpost: the header %.*s %s",
+			SPAN_ARGS(h->name), why);
+	return true;
 }
 
-/*
- * Converts a header block into fields that point into rp_nats.header_list, finds the header
- * Nats-Msg-Id, and refuses the headers that ask for a missing feature.
- */
-static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_span stream,
-	struct rp_span *id, struct rp_fields *f, struct nats_error *error)
+/* What the headers of a publish say. */
+struct publish_headers {
+	struct rp_span id;	 /* The value of Nats-Msg-Id, or empty. */
+	struct rp_fields fields; /* Points into nats_shard_jetstream.header_list. */
+};
+
+/* Applies the header "Nats-`name`", and refuses a header that asks for a missing feature. */
+static bool read_nats_header(struct rp_span name, struct rp_span value, struct rp_span stream,
+	struct publish_headers *out, struct nats_error *error)
 {
 	static const char *const unsupported[] = {
 		"Expected-Last-", "Rollup", "TTL", "Batch-", "Schedule", "Incr"};
+
+	if (rp_span_equal(name, SPAN("Msg-Id")))
+		out->id = trim(value);
+	if (rp_span_equal(name, SPAN("Expected-Stream")) && !rp_span_equal(trim(value), stream))
+		return nats_fail(error, 400, 10060, "expected stream does not match");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(unsupported); i++) {
+		if (rp_span_starts_with(name, unsupported[i]))
+			return nats_fail(error, ERROR_BAD_REQUEST,
+				"ringpost: the header Nats-%.*s is not supported", SPAN_ARGS(name));
+	}
+	return true;
+}
+
+/* Converts the header block of a publish to `stream`, or returns false with an error. */
+static bool read_headers(struct rp_nats *nats, struct rp_span block, struct rp_span stream,
+	struct publish_headers *out, struct nats_error *error)
+{
+	struct rp_bytebuf *parsed = &nats->jetstream.header_list;
+	struct rp_span list;
 	struct rp_header h;
 
 	nats->budget -= 2 * (int64_t)block.length;
-	if (!nats_headers_parse(&nats->header_list, block, error))
+	if (!nats_headers_parse(parsed, block, error))
 		return false;
-	memset(f, 0, offsetof(struct rp_fields, meta));
-	f->headers.data = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.length);
-	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
-		rp_headers_next(&list, &h);) {
-		if (!header_sort(f, &h, error))
+	/* `meta` is large, and only jobs use it. */
+	memset(&out->fields, 0, offsetof(struct rp_fields, meta));
+	/* The headers that are kept form a second list behind the first. */
+	out->fields.headers.data = nats_bytebuf_reserve(NULL, parsed, parsed->length);
+	list = rp_bytebuf_span(parsed);
+	while (rp_headers_next(&list, &h)) {
+		if (!header_sort(&out->fields, &h, error))
 			return false;
 		if (!nats_skip(&h.name, SPAN("Nats-")))
 			continue;
-		if (rp_span_equal(h.name, SPAN("Msg-Id")))
-			*id = trim(h.value);
-		if (rp_span_equal(h.name, SPAN("Expected-Stream")) &&
-			!rp_span_equal(trim(h.value), stream))
-			return nats_fail(error, 400, 10060, "expected stream does not match");
-		for (size_t i = 0; i < RP_ARRAY_SIZE(unsupported); i++) {
-			if (rp_span_has_prefix(h.name, nats_span(unsupported[i])))
-				return nats_fail(error, ERROR_BAD_REQUEST,
-					"ringpost: the header Nats-%.*s is not supported",
-					SPAN_ARGS(h.name));
-		}
+		if (!read_nats_header(h.name, h.value, stream, out, error))
+			return false;
 	}
-	return id->length <= RP_QUEUE_ONCE_BYTES_MAX ||
-	       nats_fail(error, ERROR_BAD_REQUEST,
-		       "ringpost: Nats-Msg-Id must have at most %d bytes", RP_QUEUE_ONCE_BYTES_MAX);
+	if (out->id.length > RP_QUEUE_ONCE_BYTES_MAX)
+		return nats_fail(error, ERROR_BAD_REQUEST,
+			"ringpost: Nats-Msg-Id must have at most %d bytes",
+			RP_QUEUE_ONCE_BYTES_MAX);
+	return true;
 }
 
-/* `p` is NULL if the message has the subject of the open batch. */
-static bool check_message(struct rp_nats_conn *conn, const struct nats_message *m,
-	const struct nats_pattern *p, struct rp_span *id, struct rp_fields *f)
+/* Checks the size, the value and the headers of a message for the stream of the open batch. */
+static bool check_contents(struct rp_nats_conn *conn, const struct nats_message *m,
+	struct publish_headers *headers, struct nats_error *error)
 {
-	const struct nats_definition *d;
-	struct nats_error error;
+	const struct nats_definition *d = conn->nats->jetstream.publishes.definition;
 	const char *why;
 
+	if (d->message_bytes_max && m->headers.length + m->payload.length > d->message_bytes_max)
+		return nats_fail(error, 400, 10054, "message size exceeds maximum allowed");
+	why = rp_rights_check_value(conn->client.rights, m->subject, m->payload);
+	if (why)
+		return nats_fail(error, ERROR_DENIED, "%s", why);
+	if (m->headers.length == 0)
+		return true;
+	return read_headers(conn->nats, m->headers, d->stream, headers, error);
+}
+
+/*
+ * Returns true if a message may join the batch that is then open. Otherwise answers the client.
+ * `route` is NULL if the message has the subject of the open batch.
+ */
+static bool admit_message(struct rp_nats_conn *conn, const struct nats_message *m,
+	const struct nats_pattern *route, struct publish_headers *headers)
+{
+	struct nats_error error;
+
+	/* A publisher that waits for no reply could not notice a refusal. */
 	if (conn->state >= CONN_REFUSING && m->reply.length > 0) {
 		nats_fail(&error, ERROR_UNAVAILABLE, "ringpost: the node is draining; reconnect");
 		return refuse(conn, m, &error, SPAN(""));
 	}
-	if (p && !route(conn, p, m->subject, &error))
-		return refuse(conn, m, &error, SPAN(""));
-	d = conn->nats->publishes.definition;
-	if (d->message_bytes_max && m->headers.length + m->payload.length > d->message_bytes_max)
-		nats_fail(&error, 400, 10054, "message size exceeds maximum allowed");
-	else if ((why = rp_rights_check_value(conn->rights, m->subject, m->payload)))
-		nats_fail(&error, ERROR_DENIED, "%s", why);
-	else if (m->headers.length == 0 ||
-		 check_headers(conn->nats, m->headers, d->stream, id, f, &error))
+	if (route) {
+		if (!publishes_set_subject(conn, route, m->subject, &error))
+			return refuse(conn, m, &error, SPAN(""));
+	}
+	if (!check_contents(conn, m, headers, &error))
+		return refuse(conn, m, &error, conn->nats->jetstream.publishes.definition->stream);
+	return true;
+}
+
+/* Starts the body of RP_QUEUE_PUBLISH_ONCE, which then continues as that of RP_QUEUE_PUBLISH. */
+static void append_once(struct nats_batch *b, struct rp_span id)
+{
+	struct rp_queue_once *once = nats_bytebuf_append(NULL, &b->body, sizeof(*once) + id.length);
+
+	*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
+	rp_span_write((uint8_t *)(once + 1), id);
+}
+
+/* Adds a message without its payload to a batch. `fields` is valid if the message has headers. */
+static void append_message(
+	struct nats_batch *b, const struct nats_message *m, const struct rp_fields *fields)
+{
+	size_t fields_bytes = m->headers.length > 0 ? rp_fields_size(fields) : 0;
+	struct rp_message_header *header;
+	uint8_t *p;
+
+	if (b->count == 0) {
+		struct rp_queue_publish *start =
+			nats_bytebuf_append(NULL, &b->body, sizeof(*start));
+
+		*start = (struct rp_queue_publish){
+			1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
+	}
+	b->count++;
+	header = nats_bytebuf_append(
+		NULL, &b->body, sizeof(*header) + m->subject.length + fields_bytes);
+	*header = (struct rp_message_header){
+		.value_bytes = (uint32_t)m->payload.length,
+		.fields_bytes = (uint16_t)fields_bytes,
+		.key_bytes = (uint8_t)m->subject.length,
+	};
+	p = rp_span_write((uint8_t *)(header + 1), m->subject);
+	if (m->headers.length > 0)
+		header->flags = rp_fields_write(p, fields);
+}
+
+/* Returns true if the message that has just been added must be the last of its batch. */
+static bool ends_batch(
+	const struct rp_nats_conn *conn, const struct nats_batch *b, const struct nats_message *m)
+{
+	if (m->payload.length > COPY_BYTES_MAX)
 		return true;
-	return refuse(conn, m, &error, d->stream);
+	if (b->count == BATCH_COUNT_MAX || b->body.length >= BATCH_BYTES_MAX)
+		return true;
+	return conn->nats->now_ns < conn->jetstream.single_until_ns;
 }
 
 bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 {
-	struct rp_span id = {0};
-	struct nats_batch *b = &conn->nats->publishes;
-	const struct nats_pattern *p = NULL;
-	struct rp_message_header *header;
-	struct rp_fields f;
+	struct nats_batch *b = &conn->nats->jetstream.publishes;
+	bool repeats_subject = b->definition && rp_span_equal(m->subject, b->subject);
+	const struct nats_pattern *route = NULL;
+	struct publish_headers headers;
+	bool has_id;
 
-	conn->published_ns = conn->nats->now_ns;
-	if ((!b->definition || !rp_span_equal(m->subject, b->subject)) &&
-		!(p = find_route(conn, m->subject)))
-		return false;
-	if (!check_message(conn, m, p, &id, &f))
+	nats_note_publish(conn);
+	if (!repeats_subject) {
+		route = find_route(conn, m->subject);
+		if (!route)
+			return false;
+	}
+	headers.id = (struct rp_span){0};
+	if (!admit_message(conn, m, route, &headers))
 		return true;
-	if (id.length > 0 || m->buffer) {
+	has_id = headers.id.length > 0;
+	/* A message with an id, or in a buffer of its own, is alone in its command. */
+	if (has_id || m->buffer) {
 		publishes_flush(conn, (struct rp_span){0});
 		b->buffer = m->buffer;
 	}
-	if (id.length > 0) {
-		struct rp_queue_once *once;
-
-		once = nats_buffer_append(NULL, &b->body, sizeof(*once) + id.length);
-		*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
-		rp_span_write((uint8_t *)(once + 1), id);
-	}
-	if (b->count++ == 0)
-		*(struct rp_queue_publish *)nats_buffer_append(NULL, &b->body,
-			sizeof(struct rp_queue_publish)) = (struct rp_queue_publish){
-			1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
-	header = nats_buffer_append(NULL, &b->body, sizeof(*header) + m->subject.length);
-	*header = (struct rp_message_header){
-		.value_bytes = (uint32_t)m->payload.length,
-		.key_bytes = (uint8_t)m->subject.length,
-	};
-	rp_span_write((uint8_t *)(header + 1), m->subject);
-	if (m->headers.length > 0) {
-		size_t at = (size_t)((uint8_t *)header - b->body.data), bytes = rp_fields_size(&f);
-		uint8_t flags = rp_fields_write(nats_buffer_append(NULL, &b->body, bytes), &f);
-
-		/* The buffer may have moved. */
-		header = (struct rp_message_header *)(b->body.data + at);
-		header->fields_bytes = (uint16_t)bytes;
-		header->flags = flags;
-	}
+	if (has_id)
+		append_once(b, headers.id);
+	append_message(b, m, &headers.fields);
 	batch_add_reply(conn, b, m->reply);
-	if (id.length > 0)
+	if (has_id)
 		batch_submit(conn, b, RP_QUEUE_PUBLISH_ONCE, m->payload, on_published);
-	else if (m->payload.length > COPY_BYTES_MAX || b->count == BATCH_COUNT_MAX ||
-		 b->body.length >= BATCH_BYTES_MAX || conn->published_ns < conn->single_until_ns)
+	else if (ends_batch(conn, b, m))
 		publishes_flush(conn, m->payload);
 	else
-		rp_span_write(nats_buffer_append(NULL, &b->body, m->payload.length), m->payload);
+		nats_bytebuf_write(NULL, &b->body, m->payload);
 	return true;
 }
 
@@ -391,24 +506,26 @@ static void on_acked(const struct nats_request *r, const struct rp_queue_result 
 
 	/* A client does not repeat a failed ack, so the message would stay assigned for good. */
 	if (!done && r->command.type != RP_QUEUE_EXTEND)
-		nats_groups_restart(r->conn, r->command.queue);
+		nats_pullers_restart(r->conn, r->command.queue);
 	for (struct rp_span replies = r->command.data; replies.length > 0;) {
+		struct rp_span to = take_reply(&replies);
+
 		if (done)
-			nats_send_reply(r->conn, next_reply(&replies), SPAN(""));
+			nats_send_reply(r->conn, to, SPAN(""));
 		else
-			nats_send_no_responders(r->conn, next_reply(&replies));
+			nats_send_no_responders(r->conn, to);
 	}
 }
 
 static void acks_flush(struct rp_nats_conn *conn)
 {
-	struct nats_batch *b = &conn->nats->acks;
+	struct nats_batch *b = &conn->nats->jetstream.acks;
 
 	/* A worker publishes a result before acking the input, and expects that order. */
 	publishes_flush(conn, (struct rp_span){0});
 	if (b->count == 0)
 		return;
-	b->presence->unacked -= RP_MIN(b->presence->unacked, b->count);
+	nats_presence_count_settled(b->definition, b->count);
 	batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
 }
 
@@ -440,18 +557,19 @@ static struct rp_span ack_subject_tail(struct rp_span subject)
 static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 {
 	struct rp_span rest = ack_subject_tail(subject);
-	struct nats_batch *b = &conn->nats->acks;
-	struct rp_span key, stream;
+	struct nats_batch *b = &conn->nats->jetstream.acks;
+	struct rp_span stream, consumer, key;
 	struct nats_definition *d;
 	const char *why;
 
 	if (b->count > 0)
 		acks_flush(conn);
 	b->definition = NULL;
-	key = stream = rp_subject_cut(&rest, '.');
-	key.length += 1 + rp_subject_cut(&rest, '.').length;
+	stream = rp_subject_cut(&rest, '.');
+	consumer = rp_subject_cut(&rest, '.');
 	if (!rest.data)
 		return "ringpost: the ack subject names no consumer";
+	key = nats_span_between(stream.data, consumer.data + consumer.length);
 	why = nats_check_consume(conn, stream);
 	if (why) {
 		conn->nats->counters.denials++;
@@ -463,7 +581,6 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 	nats_presence_touch(conn->nats, d);
 	nats_delivered_ids(conn, d, b->known);
 	b->definition = d;
-	b->presence = &d->presence;
 	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
 	return NULL;
 }
@@ -476,7 +593,8 @@ static uint64_t id_of_sequence(const struct nats_batch *b, uint64_t sequence)
 {
 	for (size_t i = 0; i < RP_ARRAY_SIZE(b->known); i++) {
 		const struct nats_id_range *range = &b->known[i];
-		uint64_t id = (range->first & ~RP_SEQUENCE_MAX) | sequence;
+		uint64_t epoch_bits = range->first & ~RP_SEQUENCE_MAX;
+		uint64_t id = epoch_bits | sequence;
 
 		if (id >= range->first && id <= range->last)
 			return id;
@@ -484,36 +602,50 @@ static uint64_t id_of_sequence(const struct nats_batch *b, uint64_t sequence)
 	return sequence;
 }
 
+/* Returns the last range of ids in a batch of acks that is not empty. */
+static struct rp_queue_range *last_range(const struct nats_batch *b)
+{
+	return (struct rp_queue_range *)(b->body.data + b->body.length) - 1;
+}
+
 static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span reply)
 {
-	struct nats_batch *b = &conn->nats->acks;
-	struct rp_queue_range *range;
+	struct nats_batch *b = &conn->nats->jetstream.acks;
+	bool extends_range = false;
 
-	/* An ack counts from any connection and also after a redelivery, as in JetStream. */
-	if (b->count == 0)
-		*(struct rp_queue_ack *)nats_buffer_append(
-			NULL, &b->body, sizeof(struct rp_queue_ack)) =
-			(struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH};
-	range = (struct rp_queue_range *)(b->body.data + b->body.length) - 1;
-	if (b->count++ == 0 || range->first_id + range->count != id) {
-		range = nats_buffer_append(NULL, &b->body, sizeof(*range));
-		*range = (struct rp_queue_range){.first_id = id};
+	if (b->count == 0) {
+		struct rp_queue_ack *start = nats_bytebuf_append(NULL, &b->body, sizeof(*start));
+
+		/* An ack counts from any connection and also after a redelivery, as in JetStream.
+		 */
+		*start = (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH};
+	} else {
+		extends_range = last_range(b)->first_id + last_range(b)->count == id;
 	}
-	range->count++;
+	if (extends_range) {
+		last_range(b)->count++;
+	} else {
+		struct rp_queue_range *range = nats_bytebuf_append(NULL, &b->body, sizeof(*range));
+
+		*range = (struct rp_queue_range){.first_id = id, .count = 1};
+	}
+	b->count++;
 	if (reply.length > 0)
 		batch_add_reply(conn, b, reply);
-	if (b->count == 4 * BATCH_COUNT_MAX)
+	if (b->count == ACKS_COUNT_MAX)
 		acks_flush(conn);
 }
 
 /* Reads the argument of -NAK, which is empty or {"delay": NANOSECONDS}. */
 static uint32_t nak_delay_ms(struct rp_span argument)
 {
-	json_t *json = argument.length > 0 && argument.length <= 128
-			       ? json_loadb((const char *)argument.data, argument.length, 0, NULL)
-			       : NULL;
-	uint64_t delay_ms = (nats_positive(json, "delay") + RP_NS_PER_MS - 1) / RP_NS_PER_MS;
+	uint64_t delay_ms;
+	json_t *json;
 
+	if (argument.length == 0)
+		return 0;
+	json = nats_json_parse(argument, NAK_ARGUMENT_BYTES_MAX);
+	delay_ms = (nats_positive(json, "delay") + RP_NS_PER_MS - 1) / RP_NS_PER_MS;
 	json_decref(json);
 	return (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
 }
@@ -524,7 +656,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	struct rp_queue_message_ref ref = {
 		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH | RP_QUEUE_LATE};
 	struct rp_span argument = m->payload, reason = {0};
-	struct nats_batch *b = &conn->nats->acks;
+	struct nats_batch *b = &conn->nats->jetstream.acks;
 	enum rp_queue_command type;
 
 	if (nats_skip(&argument, SPAN("-NAK"))) {
@@ -533,16 +665,19 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	} else if (nats_skip(&argument, SPAN("+TERM"))) {
 		type = RP_QUEUE_DISCARD;
 		reason = trim(argument);
-		reason.length = RP_MIN(reason.length, 256u);
+		reason.length = RP_MIN(reason.length, TERM_REASON_BYTES_MAX);
 	} else if (rp_span_equal(argument, SPAN("+WPI"))) {
 		type = RP_QUEUE_EXTEND;
 	} else {
 		return false;
 	}
-	conn->unacked -= conn->unacked > 0 && type != RP_QUEUE_EXTEND;
-	b->presence->unacked -= b->presence->unacked > 0 && type != RP_QUEUE_EXTEND;
+	if (type != RP_QUEUE_EXTEND) {
+		nats_count_settled(conn);
+		nats_presence_count_settled(b->definition, 1);
+	}
+	/* The command follows the earlier acks, and then uses their empty batch. */
 	acks_flush(conn);
-	memcpy(nats_buffer_append(NULL, &b->body, sizeof(ref)), &ref, sizeof(ref));
+	nats_bytebuf_write(NULL, &b->body, SPAN_OF(ref));
 	batch_add_reply(conn, b, m->reply);
 	batch_submit(conn, b, type, reason, on_acked);
 	return true;
@@ -559,16 +694,35 @@ static bool answer_unapplied(struct rp_nats_conn *conn, const struct nats_messag
 	return reply.length > 0;
 }
 
-/* Returns NULL, or the reason for which the ack is refused. */
+/* Reads the sequence from "DELIVERIES.SEQUENCE...", the end of an ack subject. */
+static bool read_sequence(struct rp_span tokens, uint64_t *sequence)
+{
+	struct rp_span token;
+
+	rp_subject_cut(&tokens, '.');
+	token = rp_subject_cut(&tokens, '.');
+	if (!nats_number(token, sequence))
+		return false;
+	return *sequence <= RP_SEQUENCE_MAX;
+}
+
+static bool is_plain_ack(struct rp_span payload)
+{
+	return payload.length == 0 || rp_span_equal(payload, SPAN("+ACK")) ||
+	       rp_span_equal(payload, SPAN("+OK"));
+}
+
+/* Executes a message to an ack subject. Returns NULL, or the reason for which it is refused. */
 static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 {
-	struct nats_batch *b = &conn->nats->acks;
-	struct rp_span rest = m->subject, next = m->payload;
-	const char *why;
-	uint64_t id;
+	struct nats_batch *b = &conn->nats->jetstream.acks;
+	bool repeats_consumer = b->definition && rp_span_has_prefix(m->subject, b->subject);
+	struct rp_span payload = m->payload;
+	uint64_t sequence, id;
 
-	if (!b->definition || !rp_span_has_prefix(rest, b->subject)) {
-		why = acks_open(conn, rest);
+	if (!repeats_consumer) {
+		const char *why = acks_open(conn, m->subject);
+
 		if (why)
 			return why;
 		/* A worker cannot know that its consumer was deleted, so the ack is no error. */
@@ -577,23 +731,23 @@ static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 			return NULL;
 		}
 	}
-	nats_skip(&rest, b->subject);
-	rp_subject_cut(&rest, '.');
-	if (!nats_number(rp_subject_cut(&rest, '.'), &id) || id > RP_SEQUENCE_MAX)
+	if (!read_sequence(nats_span_after(m->subject, b->subject.length), &sequence))
 		return "ringpost: the ack subject has no valid sequence number";
-	id = id_of_sequence(b, id);
-	if (next.length == 0 || rp_span_equal(next, SPAN("+ACK")) ||
-		rp_span_equal(next, SPAN("+OK"))) {
+	id = id_of_sequence(b, sequence);
+	if (is_plain_ack(payload)) {
 		acks_add(conn, id, m->reply);
-	} else if (nats_skip(&next, SPAN("+NXT"))) {
-		acks_add(conn, id, (struct rp_span){0});
-		nats_pull(conn, nats_span(b->definition->key), m->reply, trim(next));
-	} else {
-		return settle(conn, id, m)
-			       ? NULL
-			       : "ringpost: an ack must be +ACK, -NAK, +WPI, +TERM or +NXT";
+		nats_count_settled(conn);
+		return NULL;
 	}
-	conn->unacked -= conn->unacked > 0;
+	/* An ack that is also a pull request, to which the reply subject belongs. */
+	if (nats_skip(&payload, SPAN("+NXT"))) {
+		acks_add(conn, id, (struct rp_span){0});
+		nats_pull(conn, nats_span(b->definition->key), m->reply, trim(payload));
+		nats_count_settled(conn);
+		return NULL;
+	}
+	if (!settle(conn, id, m))
+		return "ringpost: an ack must be +ACK, -NAK, +WPI, +TERM or +NXT";
 	return NULL;
 }
 
@@ -613,5 +767,6 @@ void nats_ack(struct rp_nats_conn *conn, const struct nats_message *m)
 void nats_batches_flush(struct rp_nats_conn *conn)
 {
 	acks_flush(conn);
-	conn->nats->publishes.definition = conn->nats->acks.definition = NULL;
+	conn->nats->jetstream.publishes.definition = NULL;
+	conn->nats->jetstream.acks.definition = NULL;
 }

@@ -7,7 +7,7 @@
  * it returns.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Passes a PUB or HPUB to the stream that has its subject. Returns false if there is no stream. */
 bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m);

@@ -9,7 +9,7 @@
  * the subscriber's shard, and never through the routing of core NATS.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Binds the newest subscription of a connection, which must have one, to its push consumers. */
 void nats_push_subscribed(struct rp_nats_conn *conn);

@@ -2,17 +2,9 @@
 
 /* Describes the account and the copies of a stream. See report_priv.h. */
 
-#include <api/nats/jetstream/report_priv.h>
 #include <api/nats/definitions/schema_priv.h>
+#include <api/nats/jetstream/report_priv.h>
 #include <base/util/node_name.h>
-
-#define UNLIMITED (-1)
-
-static void set_number(json_t *object, const char *name, uint64_t value)
-{
-	json_object_set_new(
-		object, name, json_integer((json_int_t)RP_MIN(value, (uint64_t)INT64_MAX)));
-}
 
 /* ---- The account ---- */
 
@@ -23,9 +15,9 @@ static json_t *account_limits(const struct rp_nats_settings *s)
 
 	json_object_set_new(limits, "max_memory", json_integer(UNLIMITED));
 	json_object_set_new(limits, "max_storage", json_integer(has_disk ? UNLIMITED : 0));
-	set_number(limits, "max_streams", s->definitions_max);
-	set_number(limits, "max_consumers", s->definitions_max);
-	set_number(limits, "max_ack_pending", ACK_PENDING_MAX);
+	nats_set_number(limits, "max_streams", s->definitions_max);
+	nats_set_number(limits, "max_consumers", s->definitions_max);
+	nats_set_number(limits, "max_ack_pending", ACK_PENDING_MAX);
 	json_object_set_new(limits, "memory_max_stream_bytes", json_integer(UNLIMITED));
 	json_object_set_new(limits, "storage_max_stream_bytes", json_integer(UNLIMITED));
 	json_object_set_new(limits, "max_bytes_required", json_false());
@@ -37,21 +29,21 @@ static void count_definitions(json_t *account, const struct rp_nats *nats)
 {
 	uint64_t streams = 0, reserved_memory = 0, reserved_storage = 0;
 
-	for (uint32_t i = 0; i < nats->definition_count; i++) {
-		const struct nats_definition *d = nats->definitions[i];
+	for (uint32_t i = 0; i < nats->definitions.count; i++) {
+		const struct nats_definition *d = nats->definitions.sorted[i];
 
-		if (d->consumer.length > 0)
+		if (nats_is_consumer(d))
 			continue;
 		streams++;
-		if (strcmp(nats_string(d->config, "storage"), "file") == 0)
+		if (nats_string_is(d->config, "storage", "file"))
 			reserved_storage += nats_positive(d->config, "max_bytes");
 		else
 			reserved_memory += nats_positive(d->config, "max_bytes");
 	}
-	set_number(account, "streams", streams);
-	set_number(account, "consumers", nats->definition_count - streams);
-	set_number(account, "reserved_memory", reserved_memory);
-	set_number(account, "reserved_storage", reserved_storage);
+	nats_set_number(account, "streams", streams);
+	nats_set_number(account, "consumers", nats->definitions.count - streams);
+	nats_set_number(account, "reserved_memory", reserved_memory);
+	nats_set_number(account, "reserved_storage", reserved_storage);
 }
 
 json_t *nats_report_account(const struct rp_nats *nats)
@@ -60,12 +52,12 @@ json_t *nats_report_account(const struct rp_nats *nats)
 	json_t *account = json_object();
 	json_t *api = json_object();
 
-	set_number(account, "memory", node->memory_bytes);
-	set_number(account, "storage", node->storage_bytes);
+	nats_set_number(account, "memory", node->memory_bytes);
+	nats_set_number(account, "storage", node->storage_bytes);
 	count_definitions(account, nats);
 	json_object_set_new(account, "limits", account_limits(&nats->settings));
-	set_number(api, "total", node->api_requests);
-	set_number(api, "errors", node->api_errors);
+	nats_set_number(api, "total", node->api_requests);
+	nats_set_number(api, "errors", node->api_errors);
 	json_object_set_new(account, "api", api);
 	return account;
 }
@@ -79,11 +71,11 @@ static json_t *replica_json(const struct rp_nats *nats, const struct rp_queue_co
 	json_object_set_new(replica, "name", nats_node_name_json(nats, copy->node));
 	json_object_set_new(replica, "peer", json_sprintf("%" RP_PRI_NODE, copy->node));
 	json_object_set_new(replica, "current", json_boolean(copy->is_in_sync));
-	set_number(replica, "active", copy->silent_ns);
+	nats_set_number(replica, "active", copy->silent_ns);
 	if (!copy->is_reachable)
 		json_object_set_new(replica, "offline", json_true());
 	if (copy->lag > 0)
-		set_number(replica, "lag", copy->lag);
+		nats_set_number(replica, "lag", copy->lag);
 	return replica;
 }
 

@@ -3,7 +3,7 @@
 
 /* The parts of API responses that monitoring tools read: the account, and a stream's copies. */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Returns a new object with the response to $JS.API.INFO. The whole node is the account. */
 json_t *nats_report_account(const struct rp_nats *nats);

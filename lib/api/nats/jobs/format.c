@@ -6,9 +6,9 @@
 #include <stdio.h>
 #include <strings.h>
 
-#include <base/util/hex.h>
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/jobs/format_priv.h>
+#include <base/util/hex.h>
 #include <model/key.h>
 
 #define ERROR_HEADER "Nats-Service-Error"
@@ -26,6 +26,18 @@ bool job_fail_with(struct job_error *error, const char *code, const char *format
 	error->code = nats_span(code);
 	error->reason = nats_span(error->text);
 	return false;
+}
+
+/* Returns the reason for a status, with the remedy that applies to jobs. */
+static const char *status_text(enum rp_qstatus status)
+{
+	if (status == RP_Q_NO_CONSUMER)
+		return "there is no worker, and fail_fast is set; start a worker";
+	if (status == RP_Q_INCAPABLE)
+		return "no worker has the capabilities that the job needs; start such a worker, or set wait";
+	if (status == RP_Q_TOO_LARGE)
+		return "the message exceeds limits.message_bytes";
+	return rp_qstatus_text(status);
 }
 
 bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_qstatus status)
@@ -50,17 +62,11 @@ bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_q
 		[RP_Q_DEADLINE] = "DEADLINE_EXCEEDED",
 	};
 	const char *code = codes[status] ? codes[status] : "UNAVAILABLE";
-	const char *text =
-		status == RP_Q_NO_CONSUMER
-			? "there is no worker, and fail_fast is set; start a worker"
-		: status == RP_Q_INCAPABLE
-			? "no worker has the capabilities that the job needs; start such a worker, or set wait"
-		: status == RP_Q_TOO_LARGE ? "the message exceeds limits.message_bytes"
-					   : rp_qstatus_text(status);
 
-	return queue.length > 0
-		       ? job_fail_with(error, code, "queue \"%.*s\": %s", SPAN_ARGS(queue), text)
-		       : job_fail_with(error, code, "%s", text);
+	if (queue.length == 0)
+		return job_fail_with(error, code, "%s", status_text(status));
+	return job_fail_with(
+		error, code, "queue \"%.*s\": %s", SPAN_ARGS(queue), status_text(status));
 }
 
 /* Counts a denial, and names the permission `access` on /q/QUEUE/`role`/ as the remedy. */
@@ -70,14 +76,16 @@ static bool deny(struct rp_nats_conn *conn, const char *why, const char *access,
 	conn->nats->counters.denials++;
 	return job_fail_with(error, "PERMISSION_DENIED",
 		"%s; user \"%s\" needs %s permission on the prefix /q/%.*s/%c/", why,
-		rp_rights_user(conn->rights), access, SPAN_ARGS(queue), role);
+		rp_rights_user(conn->client.rights), access, SPAN_ARGS(queue), role);
 }
 
-bool job_may_work(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error)
+bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error)
 {
 	const char *why = nats_check_consume(conn, queue);
 
-	return !why || deny(conn, why, "read and write", queue, 'c', error);
+	if (why)
+		return deny(conn, why, "read and write", queue, 'c', error);
+	return true;
 }
 
 /* ---- Subjects ---- */
@@ -90,12 +98,30 @@ bool job_take_number(struct rp_span *subject, uint64_t *out)
 	for (size_t i = 0; i < token.length; i++) {
 		unsigned digit = token.data[i] - (unsigned)'0';
 
-		if (digit > 9 || __builtin_mul_overflow(value, 10, &value) ||
-			__builtin_add_overflow(value, digit, &value))
+		if (digit > 9)
 			return false;
+		if (value > (UINT64_MAX - digit) / 10)
+			return false;
+		value = value * 10 + digit;
 	}
 	*out = value;
 	return token.length > 0;
+}
+
+/* Returns true if the byte at `index` of a name cannot appear in a subject as it is. */
+static bool needs_escape(struct rp_span name, size_t index)
+{
+	uint8_t c = name.data[index];
+
+	if (c == '.') {
+		/* A dot must not produce an empty token. */
+		bool is_at_edge = index == 0 || index == name.length - 1;
+
+		return is_at_edge || name.data[index - 1] == '.';
+	}
+	if (!nats_is_visible(c))
+		return true;
+	return c == '%' || c == '*' || c == '>';
 }
 
 uint8_t *job_escape(uint8_t *out, struct rp_span name)
@@ -103,8 +129,7 @@ uint8_t *job_escape(uint8_t *out, struct rp_span name)
 	for (size_t i = 0; i < name.length; i++) {
 		uint8_t c = name.data[i];
 
-		if (c > ' ' && c < 0x7f && c != '%' && c != '*' && c != '>' &&
-			(c != '.' || (i > 0 && i + 1 < name.length && name.data[i - 1] != '.'))) {
+		if (!needs_escape(name, i)) {
 			*out++ = c;
 			continue;
 		}
@@ -115,42 +140,63 @@ uint8_t *job_escape(uint8_t *out, struct rp_span name)
 	return out;
 }
 
-static bool unescape(struct rp_span tokens, uint8_t buffer[RP_NAME_BYTES_MAX], struct rp_span *name)
+/* Removes one byte, or its escape, from a text that is not empty. Returns -1 for a bad escape. */
+static int take_byte(struct rp_span *text)
 {
-	*name = (struct rp_span){buffer, 0};
-	for (size_t i = 0; i < tokens.length; i++) {
-		int c = tokens.data[i];
+	int first = text->data[0];
+	int high, low;
 
-		if (c == '%') {
-			if (tokens.length - i < 3 || rp_hex_digit(tokens.data[i + 1]) < 0 ||
-				rp_hex_digit(tokens.data[i + 2]) < 0)
-				return false;
-			c = 16 * rp_hex_digit(tokens.data[i + 1]) +
-			    rp_hex_digit(tokens.data[i + 2]);
-			i += 2;
-		}
-		if (name->length == RP_NAME_BYTES_MAX)
-			return false;
-		buffer[name->length++] = (uint8_t)c;
+	if (first != '%') {
+		*text = nats_span_after(*text, 1);
+		return first;
 	}
+	if (text->length < 3)
+		return -1;
+	high = rp_hex_digit(text->data[1]);
+	low = rp_hex_digit(text->data[2]);
+	if (high < 0 || low < 0)
+		return -1;
+	*text = nats_span_after(*text, 3);
+	return 16 * high + low;
+}
+
+/* Undoes job_escape(). Returns false if the tokens are malformed, or the name is too long. */
+static bool unescape(
+	struct rp_span tokens, uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name)
+{
+	size_t length = 0;
+
+	if (!rp_subject_is_valid(tokens, false))
+		return false;
+	while (tokens.length > 0) {
+		int c = take_byte(&tokens);
+
+		if (c < 0 || length == RP_NAME_BYTES_MAX)
+			return false;
+		storage[length++] = (uint8_t)c;
+	}
+	*name = (struct rp_span){storage, length};
 	return true;
 }
 
 const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name)
 {
-	return rp_inbox_home(name) ? "the name is that of a private reply queue"
-				   : rp_rights_check_queue(conn->rights, name);
+	if (rp_inbox_home(name))
+		return "the name is that of a private reply queue";
+	return rp_rights_check_queue(conn->client.rights, name);
 }
 
 bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
-	uint8_t buffer[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error)
+	uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error)
 {
 	const char *why;
 
-	if (!rp_subject_is_valid(tokens, false) || !unescape(tokens, buffer, name))
+	if (unescape(tokens, storage, name))
+		why = job_queue_fault(conn, *name);
+	else
 		why = "a queue's name has 1 to 255 bytes, in which a wildcard, a percent sign and a "
 		      "dot next to an empty token must be written as %2A, %3E, %25 and %2E";
-	else if (!(why = job_queue_fault(conn, *name)))
+	if (!why)
 		return true;
 	return job_fail_with(error, "INVALID_ARGUMENT", "queue \"%.*s\": %s",
 		(int)RP_MIN(tokens.length, 64u), tokens.data ? (const char *)tokens.data : "", why);
@@ -158,13 +204,14 @@ bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 
 bool job_uuid_of(const struct rp_nats_conn *conn, struct rp_span token, uint8_t uuid[RP_UUID_BYTES])
 {
-	const struct rp_span user = nats_span(rp_rights_user(conn->rights));
+	const struct rp_span user = nats_span(rp_rights_user(conn->client.rights));
 	struct rp_hash_key key;
 	uint64_t halves[2];
 
 	_Static_assert(sizeof(key) == RP_UUID_BYTES, "a token is a hash key");
-	if (token.length != JOB_TOKEN_BYTES ||
-		rp_uuid_parse(token.data, token.length, (uint8_t *)&key) != 0)
+	if (token.length != JOB_TOKEN_BYTES)
+		return false;
+	if (rp_uuid_parse(token.data, token.length, (uint8_t *)&key) != 0)
 		return false;
 	halves[0] = rp_hash(&key, user.data, user.length);
 	halves[1] = rp_hash_u64(&key, halves[0]);
@@ -176,13 +223,16 @@ void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES])
 {
 	/* The state of rp_nats.rand can be computed from its output, but the hash hides that state.
 	 */
-	for (unsigned i = 0; i < JOB_TOKEN_BYTES; i += RP_INBOX_KEY_BYTES)
-		rp_inbox_key_write(token + i,
-			rp_hash_u64(&nats->config.node->hash_key, rp_rand_u64(&nats->rand)));
+	for (unsigned i = 0; i < JOB_TOKEN_BYTES; i += RP_INBOX_KEY_BYTES) {
+		uint64_t random = rp_rand_u64(&nats->rand);
+
+		rp_inbox_key_write(token + i, rp_hash_u64(&nats->config.node->hash_key, random));
+	}
 }
 
 /* ---- Headers ---- */
 
+/* Returns true if a text begins with `start`, in any case. */
 static bool starts_like(struct rp_span text, struct rp_span start)
 {
 	return text.length >= start.length &&
@@ -196,13 +246,18 @@ static bool is_like(struct rp_span a, struct rp_span b)
 
 static bool read_range(struct rp_span text, uint64_t min, uint64_t max, uint64_t *out)
 {
-	return nats_number(text, out) && *out >= min && *out <= max;
+	if (!nats_number(text, out))
+		return false;
+	return *out >= min && *out <= max;
 }
 
+/* Sets `flag` for the text "true". Returns false unless the text is "true" or "false". */
 static bool read_flag(struct rp_span text, uint8_t flag, uint8_t *flags)
 {
-	*flags |= is_like(text, SPAN("true")) ? flag : 0;
-	return is_like(text, SPAN("true")) || is_like(text, SPAN("false"));
+	if (!is_like(text, SPAN("true")))
+		return is_like(text, SPAN("false"));
+	*flags |= flag;
+	return true;
 }
 
 /* Applies an attribute of a job. Returns NULL, or what is wrong with the header. */
@@ -213,7 +268,9 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 	if (is_like(h->name, SPAN(JOB_TIMEOUT_HEADER))) {
 		if (!read_range(h->value, 1, RP_PROCESS_LEFT_US_MAX / 1000, &number))
 			return "must be a number of milliseconds from 1 to 2^40";
-		r->fields.ttl_us = r->fields.ttl_us ? r->fields.ttl_us : number * 1000;
+		/* The timeout in the subject of a command, or in an earlier header, wins. */
+		if (r->fields.ttl_us == 0)
+			r->fields.ttl_us = number * 1000;
 	} else if (is_like(h->name, SPAN("Ringpost-Max-Bytes"))) {
 		if (!read_range(h->value, 1, UINT32_MAX, &number))
 			return "must be a positive number of bytes";
@@ -234,15 +291,18 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 	return NULL;
 }
 
+/* Applies an attribute of a plain message. Returns as attribute_read() does. */
 static const char *key_read(struct rp_job_request *r, const struct rp_header *h)
 {
+	struct rp_span key = h->value;
+	bool has_valid_size = key.length > 0 && key.length <= RP_MESSAGE_KEY_BYTES_MAX;
+
 	if (!is_like(h->name, SPAN("Ringpost-Key")))
 		return "is not an attribute of a plain message";
-	r->key = h->value;
-	return h->value.length - 1 < RP_MESSAGE_KEY_BYTES_MAX &&
-			       !memchr(r->key.data, '/', r->key.length)
-		       ? NULL
-		       : "must have 1 to 255 bytes, and no slash";
+	if (!has_valid_size || memchr(key.data, '/', key.length))
+		return "must have 1 to 255 bytes, and no slash";
+	r->key = key;
+	return NULL;
 }
 
 /* Applies a header whose name begins with "Ringpost-". Returns as attribute_read() does. */
@@ -252,35 +312,45 @@ static const char *reserved_read(struct rp_job_request *r, const struct rp_heade
 
 	if (which != RP_ATTRIBUTE_COUNT)
 		return rp_attribute_set(&r->fields.attributes, which, h->value);
-	return is_job ? attribute_read(r, h) : key_read(r, h);
+	if (is_job)
+		return attribute_read(r, h);
+	return key_read(r, h);
 }
 
-/* Applies the attributes, and appends the other headers to rp_nats.header_list as a second list. */
+/* Applies the attributes, and appends the other headers to nats_shard_jobs.header_list as a second
+ * list. */
 static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job,
 	struct rp_job_request *r, struct job_error *error)
 {
+	struct rp_bytebuf *parsed = &nats->jobs.header_list;
 	struct nats_error fault;
+	struct rp_span list;
 	struct rp_header h;
 	uint8_t *start, *end;
 
 	nats->budget -= 3 * (int64_t)block.length;
-	if (!nats_headers_parse(&nats->header_list, block, &fault))
+	if (!nats_headers_parse(parsed, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
-	start = end = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.length);
-	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
-		rp_headers_next(&list, &h);) {
+	start = nats_bytebuf_reserve(NULL, parsed, parsed->length);
+	end = start;
+	list = rp_bytebuf_span(parsed);
+	while (rp_headers_next(&list, &h)) {
 		const char *why;
 
-		if (!starts_like(h.name, SPAN("Ringpost-")))
+		if (!starts_like(h.name, SPAN("Ringpost-"))) {
 			end = rp_header_write(end, &h);
-		else if ((why = reserved_read(r, &h, is_job)))
+			continue;
+		}
+		why = reserved_read(r, &h, is_job);
+		if (why)
 			return job_fail_with(error, "INVALID_ARGUMENT", "the header %.*s %s",
 				(int)RP_MIN(h.name.length, 64u), h.name.data, why);
 	}
-	r->fields.headers = (struct rp_span){start, (size_t)(end - start)};
-	return r->fields.headers.length <= RP_JOB_HEADERS_BYTES_MAX ||
-	       job_fail_with(
-		       error, "TOO_LARGE", "the headers exceed %d bytes", RP_JOB_HEADERS_BYTES_MAX);
+	r->fields.headers = nats_span_between(start, end);
+	if (r->fields.headers.length > RP_JOB_HEADERS_BYTES_MAX)
+		return job_fail_with(error, "TOO_LARGE", "the headers exceed %d bytes",
+			RP_JOB_HEADERS_BYTES_MAX);
+	return true;
 }
 
 bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, bool is_job,
@@ -291,13 +361,17 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 	r->value = m->payload;
 	r->buffer = m->buffer;
 	r->message_flags = is_job ? RP_MESSAGE_RAW : 0;
-	if (m->headers.length > 0 && !headers_read(conn->nats, m->headers, is_job, r, error))
-		return false;
-	if (rp_rights_is_unrestricted(conn->rights))
+	if (m->headers.length > 0) {
+		if (!headers_read(conn->nats, m->headers, is_job, r, error))
+			return false;
+	}
+	if (rp_rights_is_unrestricted(conn->client.rights))
 		return true;
-	if ((why = rp_rights_check_publish(conn->rights, r->queue, r->key)))
+	why = rp_rights_check_publish(conn->client.rights, r->queue, r->key);
+	if (why)
 		return deny(conn, why, "write", r->queue, 'p', error);
-	if (!(why = rp_rights_check_value(conn->rights, r->key, r->value)))
+	why = rp_rights_check_value(conn->client.rights, r->key, r->value);
+	if (!why)
 		return true;
 	conn->nats->counters.denials++;
 	return job_fail_with(error, "PERMISSION_DENIED",
@@ -306,27 +380,34 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 		why);
 }
 
-bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_error *error)
+bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error)
 {
 	struct nats_error fault;
 	bool failed = false;
+	struct rp_span list;
 	struct rp_header h;
 
 	if (block.length == 0)
 		return false;
 	nats->budget -= 2 * (int64_t)block.length;
-	if (!nats_headers_parse(&nats->header_list, block, &fault))
-		return !job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
+	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault)) {
+		job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
+		return true;
+	}
 	*error = (struct job_error){.code = SPAN("WORKER_ERROR")};
-	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
-		rp_headers_next(&list, &h);) {
-		bool is_code = is_like(h.name, SPAN(ERROR_CODE_HEADER));
+	list = rp_bytebuf_span(&nats->jobs.header_list);
+	while (rp_headers_next(&list, &h)) {
+		struct rp_span *part;
 
-		if (!is_code && !is_like(h.name, SPAN(ERROR_HEADER)))
+		if (is_like(h.name, SPAN(ERROR_CODE_HEADER)))
+			part = &error->code;
+		else if (is_like(h.name, SPAN(ERROR_HEADER)))
+			part = &error->reason;
+		else
 			continue;
 		failed = true;
 		if (h.value.length > 0)
-			*(is_code ? &error->code : &error->reason) = h.value;
+			*part = h.value;
 	}
 	return failed;
 }
@@ -336,19 +417,25 @@ bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_
 uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
 	struct rp_span headers, size_t payload_bytes, size_t copied_bytes)
 {
-	uint8_t *p = nats_output_reserve(conn, address.length + headers.length + copied_bytes + 64);
+	uint8_t *p = nats_output_reserve(
+		conn, address.length + headers.length + copied_bytes + FRAMING_BYTES);
 
-	headers.length = conn->wants_headers ? headers.length : 0;
-	if (headers.length > 0)
-		*p++ = 'H';
-	p = rp_span_write(rp_span_write(p, SPAN("MSG ")), address);
-	*p++ = ' ';
-	if (headers.length > 0) {
-		p = nats_put_number(p, headers.length);
-		*p++ = ' ';
-	}
-	p = rp_span_write(nats_put_number(p, headers.length + payload_bytes), SPAN("\r\n"));
+	if (!conn->client.wants_headers)
+		headers.length = 0;
+	p = nats_put_verb(p, headers.length);
+	p = rp_span_write(p, address);
+	p = nats_put_sizes(p, headers.length, payload_bytes);
 	return rp_span_write(p, headers);
+}
+
+void job_message_send(struct rp_nats_conn *conn, struct rp_span address, struct rp_span headers,
+	struct rp_buffer *buffer, struct rp_span payload)
+{
+	uint8_t *p = job_message_begin(
+		conn, address, headers, payload.length, nats_copied_bytes(buffer, payload));
+
+	p = nats_output_put(conn, p, buffer, payload);
+	nats_message_commit(conn, p);
 }
 
 /* Writes at most `bytes_max` bytes of a text as one line, and returns the address after the line.
@@ -362,20 +449,21 @@ static uint8_t *put_line(uint8_t *out, struct rp_span text, size_t bytes_max)
 
 void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error)
 {
-	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + 512], *p;
+	/* Client libraries recognize an error by a reason that is not empty. */
+	struct rp_span reason = error->reason.length > 0 ? error->reason : error->code;
+	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + 512];
+	uint8_t *p;
 
-	if (to.length == 0 || !conn->wants_headers) {
+	if (to.length == 0 || !conn->client.wants_headers) {
 		snprintf((char *)block, sizeof(block), "%.*s: %.*s", SPAN_ARGS(error->code),
 			SPAN_ARGS(error->reason));
 		nats_send_violation(conn, "Publish", SPAN(JOB_PREFIX ">"), (const char *)block);
 		return;
 	}
 	p = rp_span_write(block, SPAN("NATS/1.0\r\n" ERROR_CODE_HEADER ": "));
-	p = rp_span_write(put_line(p, error->code, UINT8_MAX), SPAN(ERROR_HEADER ": "));
-	/* Client libraries recognize an error by a reason that is not empty. */
-	p = put_line(
-		p, error->reason.length ? error->reason : error->code, RP_CHUNK_REASON_BYTES_MAX);
+	p = put_line(p, error->code, UINT8_MAX);
+	p = rp_span_write(p, SPAN(ERROR_HEADER ": "));
+	p = put_line(p, reason, RP_CHUNK_REASON_BYTES_MAX);
 	p = rp_span_write(p, SPAN("\r\n"));
-	job_message_end(conn,
-		job_message_begin(conn, to, (struct rp_span){block, (size_t)(p - block)}, 0, 0));
+	job_message_send(conn, to, nats_span_between(block, p), NULL, SPAN(""));
 }

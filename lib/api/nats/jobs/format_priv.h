@@ -26,7 +26,7 @@ bool job_fail_with(struct job_error *error, const char *code, const char *format
 bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_qstatus status);
 
 /** Returns true if the client may be a worker of a queue. Otherwise counts a denial. */
-bool job_may_work(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error);
+bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error);
 
 /** Removes the first token from a subject. Returns false unless the token is a 64-bit number. */
 bool job_take_number(struct rp_span *subject, uint64_t *out);
@@ -40,11 +40,10 @@ const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name
 /**
  * Decodes the name of a queue from subject tokens, and checks the name.
  *
- * @param buffer Receives the name if the tokens have escapes.
- * @param name Receives the name, which points into `tokens` or `buffer`.
+ * @param name Receives the name, which points into `storage`.
  */
 bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
-	uint8_t buffer[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error);
+	uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error);
 
 /**
  * Derives the UUID of a consumer from a client's token and from the user's name, so that neither
@@ -62,17 +61,18 @@ void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES]);
  * Reads a job or a plain message, and checks the client's permissions.
  *
  * @param r Has the queue, and receives the rest. The spans point into the message and into
- *   rp_nats.header_list. `ttl_us` stays as it is without a header, and `key` is empty without one.
+ *   nats_shard_jobs.header_list. `ttl_us` stays as it is without a header, and `key` is empty
+ * without one.
  */
 bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, bool is_job,
 	struct rp_job_request *r, struct job_error *error);
 
 /** Returns true if the headers of a reply report an error, to which `error` then points. */
-bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
+bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
 
 /**
  * Starts a message. The caller writes `payload_bytes` bytes at the returned address, and then calls
- * job_message_end() with the address after them.
+ * nats_message_commit() with the address after them.
  *
  * @param address "SUBJECT SID" or "SUBJECT SID REPLY".
  * @param headers A header block, which is left out for a client without headers. May be empty.
@@ -81,11 +81,10 @@ bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_
 uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
 	struct rp_span headers, size_t payload_bytes, size_t copied_bytes);
 
-/** Sends the message that job_message_begin() has started. */
-static inline void job_message_end(struct rp_nats_conn *conn, uint8_t *end)
-{
-	nats_output_commit(conn, rp_span_write(end, SPAN("\r\n")));
-}
+/** Sends a whole message, as job_message_begin() describes it. `buffer` contains the payload, or is
+ * NULL. */
+void job_message_send(struct rp_nats_conn *conn, struct rp_span address, struct rp_span headers,
+	struct rp_buffer *buffer, struct rp_span payload);
 
 /** Answers a request with an error. Without an address or headers, the client gets -ERR. */
 void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error);

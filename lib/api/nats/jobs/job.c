@@ -10,6 +10,7 @@
 
 /* A longer `open` has many jobs to resume, and waits for its turn in a lane. */
 #define OPEN_QUICK_BYTES 4096
+#define ROLE_BYTES_MAX 32
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
 static struct job_session *session_of(const struct rp_list *n)
@@ -19,87 +20,142 @@ static struct job_session *session_of(const struct rp_list *n)
 
 /* ---- The commands of the full protocol ---- */
 
+/* The members of the command `open`. */
+enum open_member {
+	OPEN_ROLE,
+	OPEN_TOKEN,
+	OPEN_INBOX,
+	OPEN_JOBS,
+	OPEN_QUEUE,
+	OPEN_SLOTS,
+	OPEN_CAPABILITIES,
+	OPEN_REVISION,
+	OPEN_MEMBER_COUNT,
+};
+
+/* Reads the payload of `open`, and stores the JSON value of the role. Returns false if malformed.
+ */
+static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
+	struct job_open *open, struct rp_span *role)
+{
+	static const char *const names[OPEN_MEMBER_COUNT] = {
+		"role", "token", "inbox", "jobs", "queue", "slots", "capabilities", "revision"};
+	struct rp_span values[OPEN_MEMBER_COUNT];
+	uint8_t text[JOB_TOKEN_BYTES + 1];
+	struct rp_json_summary summary;
+	struct rp_span token;
+
+	if (!rp_json_scan(payload, names, OPEN_MEMBER_COUNT, values, &summary))
+		return false;
+	*role = values[OPEN_ROLE];
+	open->inbox = values[OPEN_INBOX];
+	open->jobs = values[OPEN_JOBS];
+	open->queue = values[OPEN_QUEUE];
+	open->slots = values[OPEN_SLOTS];
+	open->capabilities = values[OPEN_CAPABILITIES];
+	open->revision = values[OPEN_REVISION];
+	token = job_string_read(text, sizeof(text), values[OPEN_TOKEN]);
+	return job_uuid_of(conn, token, open->uuid);
+}
+
 /* Returns 0, -EAGAIN, or -EINVAL with an error. */
 static int open_session(
 	struct rp_nats_conn *conn, uint64_t number, struct rp_span payload, struct job_error *error)
 {
-	static const char *const names[] = {
-		"role", "token", "inbox", "jobs", "queue", "slots", "capabilities", "revision"};
-	struct rp_span v[RP_ARRAY_SIZE(names)], role;
-	uint8_t text[JOB_TOKEN_BYTES + 1];
-	struct rp_json_summary summary;
 	struct job_open open = {.session = number};
-	int rc = -EINVAL;
+	uint8_t text[ROLE_BYTES_MAX + 1];
+	struct rp_span role;
 
 	conn->nats->budget -= 4 * (int64_t)payload.length;
 	if (conn->state != CONN_OPEN || conn->jobs.must_move) {
 		job_fail_with(error, "retry", TEXT_MOVE);
-		return rc;
+		return -EINVAL;
 	}
-	if (!rp_json_scan(payload, names, RP_ARRAY_SIZE(names), v, &summary) ||
-		!job_uuid_of(conn, job_string_read(text, sizeof(text), v[1]), open.uuid)) {
+	if (!open_read(conn, payload, &open, &role)) {
 		job_fail_with(error, "INVALID_ARGUMENT",
 			"open: the payload must be a JSON object whose token has 32 hexadecimal digits");
-		return rc;
+		return -EINVAL;
 	}
-	role = job_string_read(text, sizeof(text), v[0]);
-	open.inbox = v[2];
-	open.jobs = v[3];
-	open.queue = v[4];
-	open.slots = v[5];
-	open.capabilities = v[6];
-	open.revision = v[7];
+	role = job_string_read(text, sizeof(text), role);
 	if (rp_span_equal(role, SPAN("requester")))
-		rc = job_requester_open(conn, &open, error);
-	else if (rp_span_equal(role, SPAN("worker")))
-		rc = job_worker_open(conn, &open, error);
+		return job_requester_open(conn, &open, error);
+	if (rp_span_equal(role, SPAN("worker")))
+		return job_worker_open(conn, &open, error);
+	job_fail_with(error, "INVALID_ARGUMENT", "open: the role must be requester or worker");
+	return -EINVAL;
+}
+
+/* Executes `open` for a session that does not exist. Returns false if the command has to wait. */
+static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struct nats_message *m)
+{
+	struct job_error error;
+	int rc;
+
+	job_chunks_flush(conn->nats);
+	if (!conn->jobs.subscribed) {
+		nats_send_violation(conn, "Publish", m->subject, "subscribe to $RP.E.> first");
+		return true;
+	}
+	if (m->payload.length > OPEN_QUICK_BYTES) {
+		if (!nats_lane_enter(conn, LANE_RESUMES))
+			return false;
+	}
+	rc = open_session(conn, number, m->payload, &error);
+	if (rc == -EAGAIN) {
+		nats_wake_input(conn);
+		return false;
+	}
+	if (rc == -EINVAL)
+		job_send_closed(conn, number, 0, &error);
+	return true;
+}
+
+/* Executes a command of an open session. Returns false if the command has to wait. */
+static bool execute_command(struct job_session *s, struct rp_span verb, struct rp_span arguments,
+	const struct nats_message *m)
+{
+	int rc;
+
+	if (rp_span_equal(verb, SPAN("close"))) {
+		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
+		return true;
+	}
+	if (s->role->is_worker)
+		rc = job_worker_execute(s, verb, arguments, m);
 	else
-		job_fail_with(
-			error, "INVALID_ARGUMENT", "open: the role must be requester or worker");
-	return rc;
+		rc = job_requester_execute(s, verb, arguments, m);
+	if (rc == -EAGAIN) {
+		nats_wake_input(s->conn);
+		return false;
+	}
+	if (rc == -EINVAL)
+		job_session_end(s, "INVALID_ARGUMENT",
+			"the session has sent an unknown command, or one with invalid arguments",
+			RP_QUEUE_CLOSE_CRASHED);
+	return true;
 }
 
 /* Executes "SESSION.VERB.ARGUMENTS". Returns false if the command has to wait. */
 static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct nats_message *m)
 {
-	struct job_error error;
+	uint64_t number;
+	bool has_number = job_take_number(&rest, &number);
 	struct job_session *s;
 	struct rp_span verb;
-	uint64_t number;
-	int rc = 0;
 
-	if (!job_take_number(&rest, &number) || number >= JOB_BASIC_KEY) {
+	if (!has_number || number >= JOB_BASIC_KEY) {
 		nats_send_violation(
 			conn, "Publish", m->subject, "the session must be a number below 2^63");
 		return true;
 	}
 	verb = rp_subject_cut(&rest, '.');
 	s = job_session_find(conn, number);
-	if (!s && rp_span_equal(verb, SPAN("open"))) {
-		job_chunks_flush(conn->nats);
-		if (!conn->jobs.subscribed)
-			nats_send_violation(
-				conn, "Publish", m->subject, "subscribe to $RP.E.> first");
-		else if (m->payload.length > OPEN_QUICK_BYTES &&
-			 !nats_lane_enter(conn, LANE_RESUMES))
-			return false;
-		else if ((rc = open_session(conn, number, m->payload, &error)) == -EINVAL)
-			job_send_closed(conn, number, 0, &error);
-	} else if (!s || s->why) {
+	if (!s && rp_span_equal(verb, SPAN("open")))
+		return execute_open(conn, number, m);
+	/* The client may have sent the command before it got the event `closed`. */
+	if (!s || job_session_is_ending(s))
 		return true;
-	} else if (rp_span_equal(verb, SPAN("close"))) {
-		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
-	} else {
-		rc = s->role->is_worker ? job_worker_execute(s, verb, rest, m)
-					: job_requester_execute(s, verb, rest, m);
-		if (rc == -EINVAL)
-			job_session_end(s, "INVALID_ARGUMENT",
-				"the session has sent an unknown command, or one with invalid arguments",
-				RP_QUEUE_CLOSE_CRASHED);
-	}
-	if (rc == -EAGAIN)
-		nats_wake_input(conn);
-	return rc != -EAGAIN;
+	return execute_command(s, verb, rest, m);
 }
 
 /* ---- The operations of the NATS protocol ---- */
@@ -136,6 +192,9 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 void nats_job_subscribe(
 	struct rp_nats_conn *conn, struct rp_span subject, struct rp_span group, struct rp_span sid)
 {
+	/* A malformed subject is passed on as well, so that the client gets an error. */
+	bool has_wildcard =
+		rp_subject_is_valid(subject, true) && !rp_subject_is_valid(subject, false);
 	struct rp_span queue = subject;
 
 	job_chunks_flush(conn->nats);
@@ -143,10 +202,14 @@ void nats_job_subscribe(
 		rp_span_write(conn->jobs.sid, sid);
 		conn->jobs.sid_bytes = (uint8_t)sid.length;
 		conn->jobs.subscribed = true;
-	} else if (group.length > 0 && nats_skip(&queue, SPAN(JOB_PREFIX "JOB.")) &&
-		   (rp_subject_is_valid(subject, false) || !rp_subject_is_valid(subject, true))) {
-		job_worker_subscribe(conn, subject, queue, sid);
+		return;
 	}
+	/* Only a member of a queue group for one queue is a worker. Other subscriptions get
+	 * nothing. */
+	if (group.length == 0 || has_wildcard)
+		return;
+	if (nats_skip(&queue, SPAN(JOB_PREFIX "JOB.")))
+		job_worker_subscribe(conn, subject, queue, sid);
 }
 
 static void end_sessions(struct rp_nats_conn *conn, bool basic_too, enum rp_queue_close how)
@@ -161,8 +224,10 @@ static void end_sessions(struct rp_nats_conn *conn, bool basic_too, enum rp_queu
 
 bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)
 {
-	if (conn->jobs.subscribed &&
-		rp_span_equal(sid, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes})) {
+	const struct rp_span events_sid = {conn->jobs.sid, conn->jobs.sid_bytes};
+
+	/* The sessions of the full protocol cannot go on without their events. */
+	if (conn->jobs.subscribed && rp_span_equal(sid, events_sid)) {
 		conn->jobs.subscribed = false;
 		conn->nats->budget -= 16 * (int64_t)conn->jobs.by_key.count;
 		end_sessions(conn, false, RP_QUEUE_CLOSE_LOST);
@@ -175,6 +240,13 @@ bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_
 }
 
 /* ---- The state of the connection ---- */
+
+void nats_jobs_conn_init(struct rp_nats_conn *conn)
+{
+	conn->jobs.by_key.secret = &conn->nats->config.node->hash_key;
+	rp_list_init(&conn->jobs.all);
+	rp_list_init(&conn->jobs.blocked);
+}
 
 void nats_jobs_end(struct rp_nats_conn *conn, enum rp_queue_close how)
 {
@@ -196,7 +268,7 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 		return;
 	end_sessions(conn, false, RP_QUEUE_CLOSE_EVICTED);
 	rp_list_foreach (n, &conn->jobs.all) {
-		if (session_of(n)->role->is_worker && !session_of(n)->why)
+		if (session_of(n)->role->is_worker && !job_session_is_ending(session_of(n)))
 			job_worker_stop(session_of(n));
 	}
 }
@@ -206,7 +278,8 @@ bool nats_jobs_are_running(const struct rp_nats_conn *conn)
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &conn->jobs.all) {
-		if (!session_of(n)->why && session_of(n)->role->has_jobs(session_of(n)))
+		if (!job_session_is_ending(session_of(n)) &&
+			session_of(n)->role->has_jobs(session_of(n)))
 			return true;
 	}
 	return false;
@@ -218,13 +291,25 @@ void nats_jobs_check_rights(struct rp_nats_conn *conn)
 
 	rp_list_foreach (n, &conn->jobs.all) {
 		struct job_session *s = session_of(n);
-		const char *why = s->role->is_worker && !s->why
-					  ? nats_check_consume(conn, s->subscriber->name)
-					  : NULL;
+		const char *why;
 
-		if (why && job_session_is_basic(s))
+		if (!s->role->is_worker || job_session_is_ending(s))
+			continue;
+		why = nats_check_consume(conn, s->subscriber->name);
+		if (!why)
+			continue;
+		/* A basic session has no event that could carry the reason. */
+		if (job_session_is_basic(s))
 			nats_send_violation(conn, "Subscription", SPAN(JOB_PREFIX "JOB.>"), why);
-		if (why)
-			job_session_end(s, "PERMISSION_DENIED", why, RP_QUEUE_CLOSE_CRASHED);
+		job_session_end(s, "PERMISSION_DENIED", why, RP_QUEUE_CLOSE_CRASHED);
 	}
+}
+
+void nats_jobs_shard_free(struct rp_nats *nats)
+{
+	rp_bytebuf_free(&nats->jobs.chunks.batch);
+	rp_bytebuf_free(&nats->jobs.header_list);
+	rp_bytebuf_free(&nats->jobs.publish_head);
+	rp_bytebuf_free(&nats->jobs.delivery_block);
+	rp_bytebuf_free(&nats->jobs.delivery_headers);
 }

@@ -14,6 +14,12 @@ static inline bool nats_is_job_subject(struct rp_span subject)
 	return rp_span_has_prefix(subject, SPAN(JOB_PREFIX));
 }
 
+/** Frees the module's state in a listener. A zeroed struct needs no preparation. */
+void nats_jobs_shard_free(struct rp_nats *nats);
+
+/** Prepares the module's part of a new connection. */
+void nats_jobs_conn_init(struct rp_nats_conn *conn);
+
 /** Executes PUB or HPUB. Returns false if the message has to wait, and has been scheduled again. */
 bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m);
 

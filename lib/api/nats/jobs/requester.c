@@ -5,10 +5,10 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/jobs/requester_priv.h>
 #include <base/util/alloc.h>
-#include <api/nats/conn/request_priv.h>
 
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. A resume or a close handles all jobs in the same iteration. */
@@ -23,9 +23,13 @@ struct requester {
 	struct rp_inbox inbox;
 	struct rp_hash_key id_key; /* Turns the number of a job into the job's id, at any node. */
 	uint32_t job_count;
-	uint64_t taken_event, marked_event, unmarked_bytes;
+	/* The event `mark` asks the client to confirm the chunks so far, which frees them. */
+	uint64_t taken_event;  /* The queue's event of the last chunk that has been sent. */
+	uint64_t marked_event; /* The `taken_event` in the last mark. */
+	uint64_t unmarked_bytes;
 };
 
+/* A job whose reply stream has not ended. The service frees the job through on_released(). */
 struct submitted {
 	struct rp_job job;
 	uint64_t number;	    /* 0 in a basic session. */
@@ -56,7 +60,8 @@ static struct submitted *submitted_new(
 		.queue_bytes = (uint8_t)queue.length,
 		.reply_bytes = (uint16_t)reply.length};
 	rp_list_init(&j->response.older);
-	rp_span_write(rp_span_write(j->reply, reply), queue);
+	rp_span_write(j->reply, reply);
+	rp_span_write(j->reply + reply.length, queue);
 	nats_charge(r->session.conn, (int64_t)bytes);
 	r->job_count++;
 	return j;
@@ -71,9 +76,15 @@ static void submitted_free(struct requester *r, struct submitted *j)
 	free(j);
 }
 
+/* Returns the id of a job, which has 63 bits and is never 0. */
 static uint64_t id_of(const struct requester *r, uint64_t number)
 {
-	return rp_hash_u64(&r->id_key, number) >> 1 | 1;
+	return (rp_hash_u64(&r->id_key, number) >> 1) | 1;
+}
+
+static struct rp_span reply_address(const struct submitted *j)
+{
+	return (struct rp_span){j->reply, j->reply_bytes};
 }
 
 /* ---- Responses ---- */
@@ -85,24 +96,28 @@ static void send_error_event(struct requester *r, uint64_t number, const struct 
 	size_t bytes = error->code.length + 1 + error->reason.length;
 	uint8_t *p = job_event_begin(conn, r->session.by_key.key, &e, bytes, bytes);
 
+	/* The first line of the payload is the code, and the rest is the reason. */
 	for (size_t i = 0; i < error->code.length; i++)
 		*p++ = error->code.data[i] == '\n' ? ' ' : error->code.data[i];
 	*p++ = '\n';
-	job_message_end(conn, rp_span_write(p, error->reason));
+	p = rp_span_write(p, error->reason);
+	nats_message_commit(conn, p);
 }
 
 static void send_error(struct submitted *j, const struct job_error *error)
 {
 	struct requester *r = requester_of(&j->job);
 
-	r->session.conn->nats->counters.jobs_failed += !j->answered;
+	if (!j->answered)
+		r->session.conn->nats->counters.jobs_failed++;
 	if (j->number)
 		send_error_event(r, j->number, error);
 	else if (!j->answered)
-		job_send_error(r->session.conn, (struct rp_span){j->reply, j->reply_bytes}, error);
+		job_send_error(r->session.conn, reply_address(j), error);
 	j->answered = true;
 }
 
+/* Sends the error with which a worker has ended a job. */
 static void send_failure(struct submitted *j, const struct rp_message *chunk)
 {
 	struct job_error error;
@@ -127,15 +142,17 @@ static void send_chunks(struct submitted *j, const struct rp_queue_delivery *d, 
 	uint8_t *p = job_event_begin(s->conn, s->by_key.key, &e, earlier_bytes + last.length,
 		earlier_bytes + nats_copied_bytes(d->buffer, last));
 
+	/* Every chunk but the last one is preceded by its size. */
 	for (struct rp_span batch = d->batch; count > 1; count--) {
 		const struct rp_message m = rp_batch_take(&batch);
 		const struct rp_span body = rp_message_body(&m);
 		const uint32_t length = htobe32((uint32_t)body.length);
 
-		p = rp_span_write(p, (struct rp_span){(const uint8_t *)&length, sizeof(length)});
+		p = rp_span_write(p, SPAN_OF(length));
 		p = rp_span_write(p, body);
 	}
-	job_message_end(s->conn, nats_output_put(s->conn, p, d->buffer, last));
+	p = nats_output_put(s->conn, p, d->buffer, last);
+	nats_message_commit(s->conn, p);
 }
 
 static void send_mark(struct requester *r)
@@ -156,18 +173,23 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 	struct rp_message last = {0};
 	uint32_t count = 0;
 	size_t bytes = 0;
+	bool has_failed;
 
-	if (!job_session_has_space(&r->session))
+	if (!job_session_admit(&r->session))
 		return 0;
-	while (count < d->count && !((last = rp_batch_take(&batch)).flags & RP_MESSAGE_FAILED)) {
+	/* Counts the chunks that precede a failure, which can only be the last message. */
+	while (count < d->count) {
+		last = rp_batch_take(&batch);
+		if (last.flags & RP_MESSAGE_FAILED)
+			break;
 		body = rp_message_body(&last);
 		bytes += body.length;
 		count++;
 	}
+	has_failed = count < d->count;
 	if (count > 0)
-		send_chunks(
-			submitted_of(job), d, count, bytes, body, count == d->count && d->ends_job);
-	if (count < d->count)
+		send_chunks(submitted_of(job), d, count, bytes, body, d->ends_job && !has_failed);
+	if (has_failed)
 		send_failure(submitted_of(job), &last);
 	r->taken_event = rp_queue_last_event(d);
 	r->unmarked_bytes += d->batch.length + EVENT_BYTES;
@@ -182,31 +204,36 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 static void join(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
 {
 	struct rp_nats_conn *conn = requester_of(&j->job)->session.conn;
-	const struct rp_span body = rp_message_body(m), to = {j->reply, j->reply_bytes};
+	const struct rp_span body = rp_message_body(m);
 	struct nats_parts *parts = &j->response;
 	uint32_t bytes_max = conn->nats->settings.payload_bytes_max;
+	bool is_final = m->flags & RP_MESSAGE_FINAL;
 	struct job_error error;
 	uint8_t *p;
 
 	if (m->flags & RP_MESSAGE_FAILED) {
 		send_failure(j, m);
-	} else if (parts->bytes + body.length > bytes_max) {
+		return;
+	}
+	if (parts->bytes + body.length > bytes_max) {
 		job_fail_with(&error, "TOO_LARGE",
 			"the joined response exceeds limits.message_bytes (%u); stream the job with an SDK",
 			bytes_max);
 		send_error(j, &error);
 		rp_job_cancel(&j->job);
-	} else if ((m->flags & RP_MESSAGE_FINAL) && parts->bytes == 0) {
-		p = job_message_begin(
-			conn, to, SPAN(""), body.length, nats_copied_bytes(buffer, body));
-		job_message_end(conn, nats_output_put(conn, p, buffer, body));
-	} else {
-		nats_parts_add(conn, parts, buffer, body);
-		if (!(m->flags & RP_MESSAGE_FINAL))
-			return;
-		p = job_message_begin(conn, to, SPAN(""), parts->bytes, parts->newest.length);
-		job_message_end(conn, nats_parts_put(conn, p, parts));
+		return;
 	}
+	/* The usual response has one chunk, which need not be collected. */
+	if (is_final && parts->bytes == 0) {
+		job_message_send(conn, reply_address(j), SPAN(""), buffer, body);
+		return;
+	}
+	nats_parts_add(conn, parts, buffer, body);
+	if (!is_final)
+		return;
+	p = job_message_begin(conn, reply_address(j), SPAN(""), parts->bytes, parts->newest.length);
+	p = nats_parts_put(conn, p, parts);
+	nats_message_commit(conn, p);
 }
 
 static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
@@ -214,7 +241,7 @@ static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delive
 	struct submitted *j = submitted_of(job);
 	struct rp_span batch = d->batch;
 
-	if (!job_session_has_space(&requester_of(job)->session))
+	if (!job_session_admit(&requester_of(job)->session))
 		return 0;
 	for (uint32_t i = 0; i < d->count && !j->answered; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
@@ -249,7 +276,7 @@ static void on_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
 
 static void on_tick(struct job_session *s)
 {
-	if (!s->why)
+	if (!job_session_is_ending(s))
 		send_mark((struct requester *)s);
 }
 
@@ -260,8 +287,12 @@ static bool has_jobs(const struct job_session *s)
 
 static void on_close(struct job_session *s, enum rp_queue_close how)
 {
-	rp_inbox_close(&((struct requester *)s)->inbox,
-		job_session_is_basic(s) ? RP_QUEUE_CLOSE_CRASHED : how);
+	struct requester *r = (struct requester *)s;
+
+	/* A basic requester cannot resume, so its jobs are cancelled at once. */
+	if (job_session_is_basic(s))
+		how = RP_QUEUE_CLOSE_CRASHED;
+	rp_inbox_close(&r->inbox, how);
 }
 
 static struct requester *requester_new(
@@ -271,7 +302,7 @@ static struct requester *requester_new(
 	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
 	static const struct rp_inbox_ops full = {on_chunks, on_lost, on_released, on_ended};
 	const struct rp_client_info client =
-		rp_client_info_of(conn->address, rp_rights_user(conn->rights));
+		rp_client_info_of(conn->client.address, rp_rights_user(conn->client.rights));
 	struct requester *r = job_session_new(conn, &role, key, sizeof(*r), error);
 
 	if (!r)
@@ -282,41 +313,71 @@ static struct requester *requester_new(
 	return r;
 }
 
+/* Reads [JOB, CHUNKS]: the number of a job, and the number of chunks that the client has. */
+static bool pair_read(struct rp_span pair, uint64_t *number, uint64_t *chunks)
+{
+	struct rp_span item;
+
+	if (!rp_json_is(pair, '['))
+		return false;
+	item = rp_json_next(&pair);
+	if (!rp_json_unsigned(item, number))
+		return false;
+	item = rp_json_next(&pair);
+	if (!rp_json_unsigned(item, chunks))
+		return false;
+	return *number > 0 && *chunks <= UINT32_MAX;
+}
+
 /* Adds the jobs that a resuming requester has listed. Returns false if the list is malformed. */
 static bool adopt(struct requester *r, struct rp_span jobs)
 {
 	if (!rp_json_is(jobs, '['))
 		return jobs.length == 0;
-	for (struct rp_span pair; (pair = rp_json_next(&jobs)).length > 0;) {
+	for (struct rp_span pair = rp_json_next(&jobs); pair.length > 0;
+		pair = rp_json_next(&jobs)) {
 		uint64_t number, chunks, id;
+		struct submitted *j;
 
-		if (!rp_json_is(pair, '[') || !rp_json_unsigned(rp_json_next(&pair), &number) ||
-			number == 0 || !rp_json_unsigned(rp_json_next(&pair), &chunks) ||
-			chunks > UINT32_MAX || rp_inbox_find(&r->inbox, id = id_of(r, number)))
+		if (!pair_read(pair, &number, &chunks))
+			return false;
+		id = id_of(r, number);
+		if (rp_inbox_find(&r->inbox, id))
 			return false;
 		/* The list also has jobs that have ended, or that have never arrived. */
 		if (r->job_count == 2 * JOBS_MAX)
 			return false;
-		rp_inbox_adopt(&r->inbox, &submitted_new(r, number, SPAN(""), SPAN(""))->job, id,
-			(uint32_t)chunks);
+		j = submitted_new(r, number, SPAN(""), SPAN(""));
+		rp_inbox_adopt(&r->inbox, &j->job, id, (uint32_t)chunks);
 		r->session.last_job = RP_MAX(r->session.last_job, number);
 	}
 	return true;
 }
 
-int job_requester_open(
-	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error)
+/* Opens a requester's new or earlier inbox. Returns 0, -EAGAIN or -EINVAL. */
+static int inbox_open(struct requester *r, const struct job_open *open)
 {
 	uint8_t text[2 * RP_INBOX_NAME_BYTES];
 	const struct rp_span name = job_string_read(text, sizeof(text), open->inbox);
+
+	if (!adopt(r, open->jobs))
+		return -EINVAL;
+	/* The responses to earlier jobs go to the earlier inbox. */
+	if (r->job_count > 0 && name.length == 0)
+		return -EINVAL;
+	return rp_inbox_open(&r->inbox, name, open->uuid);
+}
+
+int job_requester_open(
+	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error)
+{
 	struct requester *r = requester_new(conn, open->session, error);
-	int rc = -EINVAL;
+	int rc;
 
 	if (!r)
-		return rc;
+		return -EINVAL;
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
-	if (adopt(r, open->jobs) && (name.length > 0 || r->job_count == 0))
-		rc = rp_inbox_open(&r->inbox, name, open->uuid);
+	rc = inbox_open(r, open);
 	if (rc == 0) {
 		job_send_open(&r->session, (struct rp_span){r->inbox.name, sizeof(r->inbox.name)});
 		return 0;
@@ -335,14 +396,15 @@ static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 	struct rp_job_request *request, struct job_error *error)
 {
 	const struct rp_nats_config *config = &conn->nats->config;
-	uint64_t ttl_ms;
 
 	conn->nats->budget -= JOB_COMMAND_COST;
-	if (!job_queue_read(conn, queue, name, &request->queue, error) ||
-		!job_request_read(conn, m, is_job, request, error))
+	if (!job_queue_read(conn, queue, name, &request->queue, error))
+		return false;
+	if (!job_request_read(conn, m, is_job, request, error))
 		return false;
 	if (is_job && request->fields.ttl_us == 0) {
-		ttl_ms = config->policy(config->ctx, request->queue).job_ttl_ms;
+		uint64_t ttl_ms = config->policy(config->ctx, request->queue).job_ttl_ms;
+
 		request->fields.ttl_us = 1000 * (ttl_ms ? ttl_ms : TTL_MS_DEFAULT);
 	}
 	/* A stopping node without peers has disconnected the idle workers, so the job could not
@@ -350,89 +412,124 @@ static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 	if (is_job && conn->state > CONN_OPEN && conn->nats->settings.alone)
 		return job_fail_with(
 			error, "UNAVAILABLE", "the node is stopping, and no other node serves");
-	return conn->state < CONN_REFUSING ||
-	       job_fail_with(error, "UNAVAILABLE", "the node is draining; connect to another node");
+	if (conn->state >= CONN_REFUSING)
+		return job_fail_with(
+			error, "UNAVAILABLE", "the node is draining; connect to another node");
+	return true;
 }
 
-static bool has_room(const struct requester *r, struct job_error *error)
+/* Returns false, with an error, if the limit forbids a further job. */
+static bool check_room(const struct requester *r, struct job_error *error)
 {
-	return r->job_count < JOBS_MAX ||
-	       job_fail_with(error, "OVERLOADED",
-		       "the requester has %d jobs; wait for some of them to end", JOBS_MAX);
+	if (r->job_count >= JOBS_MAX)
+		return job_fail_with(error, "OVERLOADED",
+			"the requester has %d jobs; wait for some of them to end", JOBS_MAX);
+	return true;
 }
 
-static int submit(struct requester *r, struct submitted *j, struct rp_job_request *request)
+/* Submits a new job. Returns 0 or -EAGAIN. `reply` is empty unless the session is basic. */
+static int submit(
+	struct requester *r, uint64_t number, struct rp_span reply, struct rp_job_request *request)
 {
+	struct submitted *j = submitted_new(r, number, request->queue, reply);
 	int rc = rp_inbox_submit(&r->inbox, &j->job, request);
 
-	if (rc != 0)
+	if (rc != 0) {
 		submitted_free(r, j);
-	r->session.conn->nats->counters.jobs += rc == 0;
-	return rc;
+		return rc;
+	}
+	r->session.conn->nats->counters.jobs++;
+	return 0;
 }
 
+/* Fails a job of the full protocol. `job` is NULL if the job was never submitted. */
+static void refuse(
+	struct requester *r, uint64_t number, struct rp_job *job, const struct job_error *error)
+{
+	if (job) {
+		send_error(submitted_of(job), error);
+		rp_job_drop(job);
+		return;
+	}
+	r->session.conn->nats->counters.jobs_failed++;
+	send_error_event(r, number, error);
+}
+
+/* Executes "submit.JOB.TIMEOUT.QUEUE". After a resume, the client repeats its unanswered jobs. */
 static int execute_submit(struct requester *r, uint64_t number, struct rp_span arguments,
 	const struct nats_message *m)
 {
 	struct rp_job_request request = {.fields.job_id = id_of(r, number)};
-	bool is_resent = number <= r->session.last_job;
-	struct rp_job *job = is_resent ? rp_inbox_find(&r->inbox, request.fields.job_id) : NULL;
 	uint8_t name[RP_NAME_BYTES_MAX];
+	struct rp_job *resent = NULL;
 	struct job_error error;
 	uint64_t ttl_ms;
+	bool is_valid;
 	int rc = 0;
 
 	if (!job_take_number(&arguments, &ttl_ms))
 		return -EINVAL;
-	if (is_resent && !job)
-		return 0;
-	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
-	if (request_read(r->session.conn, arguments, m, true, name, &request, &error) &&
-		(job || has_room(r, &error))) {
-		rc = job ? rp_inbox_resubmit(job, &request)
-			 : submit(r, submitted_new(r, number, request.queue, SPAN("")), &request);
-	} else if (job) {
-		send_error(submitted_of(job), &error);
-		rp_job_drop(job);
-	} else {
-		r->session.conn->nats->counters.jobs_failed++;
-		send_error_event(r, number, &error);
+	if (number <= r->session.last_job) {
+		resent = rp_inbox_find(&r->inbox, request.fields.job_id);
+		/* The job has ended meanwhile. */
+		if (!resent)
+			return 0;
 	}
+	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
+	is_valid = request_read(r->session.conn, arguments, m, true, name, &request, &error);
+	if (is_valid && !resent)
+		is_valid = check_room(r, &error);
+	if (!is_valid)
+		refuse(r, number, resent, &error);
+	else if (resent)
+		rc = rp_inbox_resubmit(resent, &request);
+	else
+		rc = submit(r, number, SPAN(""), &request);
 	if (rc == 0)
 		r->session.last_job = RP_MAX(r->session.last_job, number);
 	return rc;
+}
+
+/* Executes pause, continue or cancel. The job may have ended. Returns 0 or -EINVAL. */
+static int execute_control(struct requester *r, struct rp_span verb, uint64_t number)
+{
+	struct rp_job *job = rp_inbox_find(&r->inbox, id_of(r, number));
+	bool is_pause = rp_span_equal(verb, SPAN("pause"));
+	struct job_error error;
+
+	r->session.conn->nats->budget -= JOB_COMMAND_COST;
+	if (is_pause || rp_span_equal(verb, SPAN("continue"))) {
+		if (job)
+			rp_job_pause(job, is_pause);
+		return 0;
+	}
+	if (!rp_span_equal(verb, SPAN("cancel")))
+		return -EINVAL;
+	if (job) {
+		job_fail_with(&error, "CANCELLED", "the requester has cancelled the job");
+		refuse(r, number, job, &error);
+	}
+	return 0;
 }
 
 int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
 	const struct nats_message *m)
 {
 	struct requester *r = (struct requester *)s;
-	bool is_pause = rp_span_equal(verb, SPAN("pause"));
-	struct job_error error;
-	struct rp_job *job;
 	uint64_t number;
 
-	if (!job_take_number(&arguments, &number) || number == 0)
+	if (!job_take_number(&arguments, &number))
+		return -EINVAL;
+	if (number == 0)
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("submit")))
 		return execute_submit(r, number, arguments, m);
+	/* The number of `mark` is an event, and that of the other verbs is a job. */
 	if (rp_span_equal(verb, SPAN("mark"))) {
 		rp_subscriber_written(s->subscriber, RP_MIN(number, r->marked_event));
 		return 0;
 	}
-	s->conn->nats->budget -= JOB_COMMAND_COST;
-	job = rp_inbox_find(&r->inbox, id_of(r, number));
-	if (is_pause || rp_span_equal(verb, SPAN("continue"))) {
-		if (job)
-			rp_job_pause(job, is_pause);
-	} else if (!rp_span_equal(verb, SPAN("cancel"))) {
-		return -EINVAL;
-	} else if (job) {
-		job_fail_with(&error, "CANCELLED", "the requester has cancelled the job");
-		send_error(submitted_of(job), &error);
-		rp_job_drop(job);
-	}
-	return 0;
+	return execute_control(r, verb, number);
 }
 
 static void on_detached(const struct nats_request *r, const struct rp_queue_result *result)
@@ -446,7 +543,7 @@ static void on_detached(const struct nats_request *r, const struct rp_queue_resu
 	job_send_error(r->conn, SPAN(""), &error);
 }
 
-/* Submits a job whose response nobody waits for. */
+/* Submits a job whose response nobody waits for. Returns false if the job has to wait. */
 static bool submit_detached(struct rp_nats_conn *conn, struct rp_job_request *request)
 {
 	struct rp_operation *op = nats_operation_new(
@@ -463,33 +560,60 @@ static bool submit_detached(struct rp_nats_conn *conn, struct rp_job_request *re
 	return true;
 }
 
-bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
+/* Returns the connection's basic requester if that may have a further job, or NULL with an error.
+ */
+static struct requester *basic_requester_open(struct rp_nats_conn *conn, struct job_error *error)
 {
 	struct requester *r = (struct requester *)job_session_find(conn, JOB_BASIC_KEY);
+
+	if (!r)
+		r = requester_new(conn, JOB_BASIC_KEY, error);
+	if (!r)
+		return NULL;
+	return check_room(r, error) ? r : NULL;
+}
+
+/* Answers a plain request with an error. `inbox` is that of `reply`, or NULL. */
+static void refuse_basic(struct rp_nats_conn *conn, struct nats_inbox *inbox,
+	const struct nats_reply *reply, const struct job_error *error)
+{
+	conn->nats->counters.jobs_failed++;
+	job_send_error(conn, nats_reply_span(reply), error);
+	if (inbox)
+		nats_inbox_count(conn, inbox);
+}
+
+bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
+{
 	struct rp_job_request request = {0};
 	uint8_t name[RP_NAME_BYTES_MAX];
 	struct nats_reply reply;
-	struct job_error error;
 	struct nats_inbox *inbox = nats_inbox_find(conn, m->reply, &reply);
+	struct job_error error;
+	struct requester *r;
 
-	conn->published_ns = conn->nats->now_ns;
-	if (!request_read(conn, queue, m, true, name, &request, &error) ||
-		(inbox && ((!r && !(r = requester_new(conn, JOB_BASIC_KEY, &error))) ||
-				  !has_room(r, &error)))) {
-		conn->nats->counters.jobs_failed++;
-		job_send_error(conn, nats_reply_span(&reply), &error);
-	} else if (!inbox && m->reply.length > 0) {
+	nats_note_publish(conn);
+	if (!request_read(conn, queue, m, true, name, &request, &error)) {
+		refuse_basic(conn, inbox, &reply, &error);
+		return true;
+	}
+	if (m->reply.length == 0)
+		return submit_detached(conn, &request);
+	if (!inbox) {
 		nats_send_violation(conn, "Publish", m->subject,
 			"the reply of a job goes only to its requester's connection; subscribe to the "
 			"reply subject there");
-	} else if (!inbox) {
-		return submit_detached(conn, &request);
-	} else if (submit(r, submitted_new(r, 0, request.queue, nats_reply_span(&reply)),
-			   &request) != 0) {
-		return false;
+		return true;
 	}
-	if (inbox)
-		nats_inbox_count(conn, inbox);
+	r = basic_requester_open(conn, &error);
+	if (!r) {
+		refuse_basic(conn, inbox, &reply, &error);
+		return true;
+	}
+	if (submit(r, 0, nats_reply_span(&reply), &request) != 0)
+		return false;
+	/* The reply is counted only now, because a request that has to wait is executed again. */
+	nats_inbox_count(conn, inbox);
 	return true;
 }
 
@@ -497,6 +621,8 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
+	const struct rp_queue_published *listed = (const void *)result->data.data;
+	uint64_t id = result->data.length == sizeof(*listed) ? listed->id : result->first_id;
 	struct job_error error;
 	char text[48];
 
@@ -507,22 +633,41 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 		return;
 	}
 	r->conn->nats->counters.publishes++;
-	snprintf(text, sizeof(text), "{\"id\":\"%" PRIu64 "\"}",
-		result->data.length == sizeof(struct rp_queue_published)
-			? ((const struct rp_queue_published *)result->data.data)->id
-			: result->first_id);
+	snprintf(text, sizeof(text), "{\"id\":\"%" PRIu64 "\"}", id);
 	nats_send_reply(r->conn, r->command.data, nats_span(text));
+}
+
+/* Returns the body of RP_QUEUE_PUBLISH for one message, up to the value. `head` holds the result.
+ */
+static struct rp_span publish_head_write(struct rp_bytebuf *head, const struct rp_job_request *r)
+{
+	const struct rp_queue_publish start = {1, RP_QUEUE_PUBLISH_WANT_IDS};
+	size_t fields_bytes = rp_fields_size(&r->fields);
+	struct rp_message_header *header;
+	uint8_t *fields;
+
+	head->length = 0;
+	nats_bytebuf_write(NULL, head, SPAN_OF(start));
+	header = nats_bytebuf_append(NULL, head, sizeof(*header) + r->key.length + fields_bytes);
+	*header = (struct rp_message_header){
+		.value_bytes = (uint32_t)r->value.length,
+		.fields_bytes = (uint16_t)fields_bytes,
+		.key_bytes = (uint8_t)r->key.length,
+	};
+	fields = rp_span_write((uint8_t *)(header + 1), r->key);
+	header->flags = rp_fields_write(fields, &r->fields);
+	return rp_bytebuf_span(head);
 }
 
 void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
 {
-	struct rp_bytebuf *head = &conn->nats->header_block;
-	uint8_t name[RP_NAME_BYTES_MAX], key[JOB_TOKEN_BYTES], *p;
+	uint8_t name[RP_NAME_BYTES_MAX], key[JOB_TOKEN_BYTES];
+	struct rp_span head;
 	struct rp_job_request r = {0};
 	struct nats_reply reply;
 	struct job_error error;
 
-	conn->published_ns = conn->nats->now_ns;
+	nats_note_publish(conn);
 	nats_inbox_reserve(conn, m->reply, &reply);
 	if (!request_read(conn, queue, m, false, name, &r, &error)) {
 		conn->nats->counters.publishes_refused++;
@@ -533,22 +678,11 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 		job_token_new(conn->nats, key);
 		r.key = (struct rp_span){key, sizeof(key)};
 	}
-	head->length = 0;
-	p = nats_buffer_append(NULL, head,
-		sizeof(struct rp_queue_publish) + sizeof(struct rp_message_header) + r.key.length +
-			rp_fields_size(&r.fields));
-	*(struct rp_queue_publish *)p = (struct rp_queue_publish){1, RP_QUEUE_PUBLISH_WANT_IDS};
-	p += sizeof(struct rp_queue_publish);
-	*(struct rp_message_header *)p = (struct rp_message_header){
-		.value_bytes = (uint32_t)r.value.length,
-		.fields_bytes = (uint16_t)rp_fields_size(&r.fields),
-		.key_bytes = (uint8_t)r.key.length,
-		.flags = rp_fields_write(
-			rp_span_write(p + sizeof(struct rp_message_header), r.key), &r.fields)};
+	head = publish_head_write(&conn->nats->jobs.publish_head, &r);
 	nats_submit(conn, &(struct nats_command){.type = RP_QUEUE_PUBLISH,
 				  .queue = r.queue,
 				  .hash = rp_queue_hash(r.queue.data, r.queue.length),
-				  .head = rp_bytebuf_span(head),
+				  .head = head,
 				  .rest = r.value,
 				  .buffer = r.buffer,
 				  .done = on_published,

@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
-#include <base/util/alloc.h>
 #include <api/nats/jobs/session_priv.h>
+#include <base/util/alloc.h>
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
 #define SESSIONS_PER_NODE_MAX 65536
@@ -15,9 +15,11 @@
 uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
 	size_t payload_bytes, size_t copied_bytes)
 {
-	uint8_t address[256 + JOB_ESCAPED_BYTES_MAX], *p;
+	uint8_t address[256 + JOB_ESCAPED_BYTES_MAX];
+	uint8_t *p;
 
-	p = nats_put_number(rp_span_write(address, SPAN(JOB_PREFIX "E.")), session);
+	p = rp_span_write(address, SPAN(JOB_PREFIX "E."));
+	p = nats_put_number(p, session);
 	*p++ = '.';
 	p = rp_span_write(p, e->verb);
 	for (unsigned i = 0; i < e->count; i++) {
@@ -30,8 +32,8 @@ uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const stru
 	}
 	*p++ = ' ';
 	p = rp_span_write(p, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes});
-	return job_message_begin(conn, (struct rp_span){address, (size_t)(p - address)}, e->headers,
-		payload_bytes, copied_bytes);
+	return job_message_begin(
+		conn, nats_span_between(address, p), e->headers, payload_bytes, copied_bytes);
 }
 
 void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload)
@@ -39,30 +41,35 @@ void job_event_send(const struct job_session *s, const struct job_event *e, stru
 	uint8_t *p = job_event_begin(
 		s->conn, s->by_key.key, e, payload.length, nats_copied_bytes(e->buffer, payload));
 
-	job_message_end(s->conn, nats_output_put(s->conn, p, e->buffer, payload));
+	p = nats_output_put(s->conn, p, e->buffer, payload);
+	nats_message_commit(s->conn, p);
 }
 
 void job_send_open(const struct job_session *s, struct rp_span inbox)
 {
+	uint32_t bytes_max = s->conn->nats->settings.payload_bytes_max;
 	char text[64 + RP_INBOX_NAME_BYTES];
 
-	snprintf(text, sizeof(text), "{\"message_bytes\":%u%s%.*s%s}",
-		s->conn->nats->settings.payload_bytes_max, inbox.length ? ",\"inbox\":\"" : "",
-		SPAN_ARGS(inbox), inbox.length ? "\"" : "");
+	if (inbox.length > 0)
+		snprintf(text, sizeof(text), "{\"message_bytes\":%u,\"inbox\":\"%.*s\"}", bytes_max,
+			SPAN_ARGS(inbox));
+	else
+		snprintf(text, sizeof(text), "{\"message_bytes\":%u}", bytes_max);
 	job_event_send(s, &(struct job_event){.verb = SPAN("open")}, nats_span(text));
 }
 
 void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
 	const struct job_error *error)
 {
-	char verb[48];
 	struct job_event e = {.count = 1, .numbers = {last_job}};
+	char verb[48];
+	uint8_t *p;
 
 	snprintf(verb, sizeof(verb), "closed.%.*s", SPAN_ARGS(error->code));
 	e.verb = nats_span(verb);
-	job_message_end(conn, rp_span_write(job_event_begin(conn, session, &e, error->reason.length,
-						    error->reason.length),
-				      error->reason));
+	p = job_event_begin(conn, session, &e, error->reason.length, error->reason.length);
+	p = rp_span_write(p, error->reason);
+	nats_message_commit(conn, p);
 }
 
 /* ---- The life of a session ---- */
@@ -72,12 +79,12 @@ static void on_timer(struct nats_timer *timer)
 	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
 
 	s->role->tick(s);
-	if (!s->why)
+	if (!job_session_is_ending(s))
 		return;
 	if (!job_session_is_basic(s))
 		job_send_closed(s->conn, s->by_key.key, s->last_job,
 			&(struct job_error){
-				.code = nats_span(s->why), .reason = nats_span(s->reason)});
+				.code = nats_span(s->end_code), .reason = nats_span(s->reason)});
 	job_session_free(s, s->how);
 }
 
@@ -95,7 +102,8 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 			SESSIONS_PER_CONNECTION_MAX, SESSIONS_PER_NODE_MAX);
 		return NULL;
 	}
-	s = memset(rp_malloc(bytes), 0, bytes);
+	s = rp_malloc(bytes);
+	memset(s, 0, bytes);
 	*s = (struct job_session){.conn = conn, .role = role, .bytes = bytes};
 	rp_hmap_add(&conn->jobs.by_key, &s->by_key, key);
 	rp_list_push_back(&conn->jobs.all, &s->link);
@@ -126,18 +134,15 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 
 void job_session_tick_in(struct job_session *s, uint64_t delay_ns)
 {
-	uint64_t at_ns = s->conn->nats->now_ns + delay_ns;
-
-	if (!rp_wheel_armed(&s->timer.node) || at_ns < s->timer.node.deadline_ns)
-		nats_timer_set(s->conn->nats, &s->timer, at_ns);
+	nats_timer_within(s->conn->nats, &s->timer, delay_ns);
 }
 
 void job_session_end(
-	struct job_session *s, const char *why, const char *reason, enum rp_queue_close how)
+	struct job_session *s, const char *code, const char *reason, enum rp_queue_close how)
 {
-	if (s->why)
+	if (job_session_is_ending(s))
 		return;
-	s->why = why;
+	s->end_code = code;
 	s->reason = reason;
 	s->how = how;
 	job_session_tick_in(s, 0);
@@ -145,7 +150,7 @@ void job_session_end(
 
 void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 {
-	static const char *const words[] = {
+	static const char *const codes[] = {
 		[RP_QUEUE_END_REPLACED] = "REPLACED",
 		[RP_QUEUE_END_REMOVED] = "REMOVED",
 		[RP_QUEUE_END_LIMIT] = "OVERLOADED",
@@ -156,16 +161,17 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 	};
 
 	if (reason == RP_QUEUE_END_OUTPUTS_LOST) {
-		job_session_end(s, words[reason],
+		job_session_end(s, codes[reason],
 			"the requester's inbox was lost with its node, or has expired",
 			RP_QUEUE_CLOSE_LEFT);
 		return;
 	}
-	if (reason >= RP_QUEUE_END_DRAINING && !s->why) {
+	/* This node cannot serve the session, so the connection starts to leave. */
+	if (reason >= RP_QUEUE_END_DRAINING && !job_session_is_ending(s)) {
 		s->conn->jobs.must_move = true;
 		nats_conn_check_in(s->conn, 0);
 	}
-	job_session_end(s, words[reason], rp_queue_end_text(reason), RP_QUEUE_CLOSE_EVICTED);
+	job_session_end(s, codes[reason], rp_queue_end_text(reason), RP_QUEUE_CLOSE_EVICTED);
 }
 
 /* ---- Backpressure ---- */
@@ -175,9 +181,9 @@ static bool is_congested(const struct rp_nats_conn *conn)
 	return nats_output_bytes(conn) >= OUTPUT_CONGESTED_BYTES;
 }
 
-bool job_session_has_space(struct job_session *s)
+bool job_session_admit(struct job_session *s)
 {
-	if (s->why)
+	if (job_session_is_ending(s))
 		return false;
 	if (!is_congested(s->conn))
 		return true;
@@ -188,7 +194,9 @@ bool job_session_has_space(struct job_session *s)
 
 void job_sessions_unblock(struct rp_nats_conn *conn)
 {
-	for (struct rp_list *n;
-		!is_congested(conn) && (n = rp_list_pop_front(&conn->jobs.blocked));)
+	while (!rp_list_empty(&conn->jobs.blocked) && !is_congested(conn)) {
+		struct rp_list *n = rp_list_pop_front(&conn->jobs.blocked);
+
 		rp_subscriber_writable(rp_list_entry(n, struct job_session, blocked)->subscriber);
+	}
 }

@@ -31,12 +31,16 @@ struct job_open {
 	struct rp_span queue, slots, capabilities, revision;
 };
 
-/** Decodes a JSON string into a buffer. Returns nothing for another value, or for a longer text. */
-static inline struct rp_span job_string_read(uint8_t *buffer, size_t size, struct rp_span value)
+/** Decodes a JSON string into `storage`. Returns nothing for another value, or for a longer text.
+ */
+static inline struct rp_span job_string_read(uint8_t *storage, size_t size, struct rp_span value)
 {
-	size_t length = rp_json_is(value, '"') ? rp_json_string_read(buffer, size, value) : 0;
+	size_t length;
 
-	return (struct rp_span){buffer, length < size ? length : 0};
+	if (!rp_json_is(value, '"'))
+		return (struct rp_span){storage, 0};
+	length = rp_json_string_read(storage, size, value);
+	return (struct rp_span){storage, length < size ? length : 0};
 }
 
 struct job_session;
@@ -64,7 +68,8 @@ struct job_session {
 	uint64_t last_job; /**< For a requester: the highest job number that has been taken. */
 
 	/* The fields below are set once the session is ending. All texts are static. */
-	const char *why, *reason;
+	const char *end_code; /**< The word in the subject of the event `closed`. */
+	const char *reason;
 	enum rp_queue_close how;
 };
 
@@ -72,6 +77,12 @@ struct job_session {
 static inline bool job_session_is_basic(const struct job_session *s)
 {
 	return s->by_key.key & JOB_BASIC_KEY;
+}
+
+/** Returns true between job_session_end() and the timer that frees the session. */
+static inline bool job_session_is_ending(const struct job_session *s)
+{
+	return s->end_code != NULL;
 }
 
 /** Returns the session with a key, which may be ending, or NULL. */
@@ -96,7 +107,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how);
 
 /** Lets the session's timer send the event `closed` and free the session. The first call counts. */
 void job_session_end(
-	struct job_session *s, const char *why, const char *reason, enum rp_queue_close how);
+	struct job_session *s, const char *code, const char *reason, enum rp_queue_close how);
 
 /** Ends a session whose subscription has ended. */
 void job_session_on_ended(struct job_session *s, enum rp_queue_end reason);
@@ -104,10 +115,13 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason);
 /** Makes the session's timer fire within `delay_ns`. */
 void job_session_tick_in(struct job_session *s, uint64_t delay_ns);
 
-/** Returns true if a session may be given a delivery. Otherwise the service must keep it. */
-bool job_session_has_space(struct job_session *s);
+/**
+ * Returns true if a session takes a delivery now. Otherwise the service must keep the delivery, and
+ * job_sessions_unblock() asks for it later.
+ */
+bool job_session_admit(struct job_session *s);
 
-/** Offers the kept deliveries again while the connection's output has space. */
+/** Asks for the kept deliveries again while the connection's output has space. */
 void job_sessions_unblock(struct rp_nats_conn *conn);
 
 /** An event of the full protocol. */

@@ -6,8 +6,8 @@
 #include <stdio.h>
 
 #include <api/nats/conn/headers_priv.h>
-#include <api/nats/jobs/worker_priv.h>
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/jobs/worker_priv.h>
 #include <base/util/alloc.h>
 #include <model/record.h>
 
@@ -18,13 +18,17 @@
 #define BASIC_RETRY_MS 1000
 /* The `count` of a command that ends a job or settles a message. */
 #define COUNT_END UINT64_MAX
+/* The `slots` of a worker that leaves its prefetch to the queue. */
+#define SLOTS_DEFAULT (-1)
+/* Two numbers of 20 digits, and their separators. */
+#define CONFIRMATION_BYTES_MAX 48
 
 struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
 	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
-	int64_t slots;			 /* 0 after a stop, or -1 for the queue's prefetch. */
+	int64_t slots;			 /* 0 after a stop, or SLOTS_DEFAULT. */
 	bool must_configure;		 /* The subscription does not have `slots` yet. */
 	uint64_t last_deadline_ns;	 /* No delivered job has a later deadline. */
 	char capabilities[RP_CAP_BYTES_MAX + 1];
@@ -47,7 +51,8 @@ struct command {
 	uint64_t id;
 	uint64_t count; /* The job's number of chunks after the command, or COUNT_END. */
 	size_t bytes;
-	bool is_sync, is_query;
+	bool is_sync;  /* The worker waits for the confirmation of these chunks. */
+	bool is_query; /* The command has no chunks, and asks how many the job has. */
 };
 
 static const struct rp_subscriber_ops subscriber_ops;
@@ -57,9 +62,10 @@ static struct worker *worker_of(struct rp_subscriber *sub)
 	return RP_CONTAINER_OF(sub, struct worker, subscriber);
 }
 
-static struct rp_span span_between(const uint8_t *start, const uint8_t *end)
+/* Returns true if the worker has a subscription, which the queue may have ended since the open. */
+static bool is_subscribed(const struct worker *w)
 {
-	return (struct rp_span){start, (size_t)(end - start)};
+	return w->subscriber.by_handle.key != 0;
 }
 
 /* ---- Confirmations ---- */
@@ -70,18 +76,24 @@ static void confirmations_flush(struct worker *w)
 
 	if (text.length == 0)
 		return;
+	/* The last item needs no separator. */
 	text.length--;
 	job_event_send(&w->session, &(struct job_event){.verb = SPAN("confirmed")}, text);
 	w->confirmations.length = 0;
 }
 
+/* Confirms that the job `id` has `count` chunks, or has ended. */
 static void confirm(struct worker *w, uint64_t id, uint64_t count)
 {
 	struct rp_bytebuf *b = &w->confirmations;
-	uint8_t *p = nats_put_number(nats_buffer_reserve(w->session.conn, b, 48), id);
+	uint8_t *p = nats_bytebuf_reserve(w->session.conn, b, CONFIRMATION_BYTES_MAX);
 
+	p = nats_put_number(p, id);
 	*p++ = ' ';
-	p = count == COUNT_END ? rp_span_write(p, SPAN("end")) : nats_put_number(p, count);
+	if (count == COUNT_END)
+		p = rp_span_write(p, SPAN("end"));
+	else
+		p = nats_put_number(p, count);
 	*p++ = ' ';
 	b->length = (size_t)(p - b->data);
 	/* A worker waits for credit, and for the end of its last jobs when it stops. */
@@ -108,29 +120,51 @@ static void command_free(struct command *c)
 	free(c);
 }
 
-static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
+/* Returns true if repeating a command cannot help, so that the worker should give the job up. */
+static bool is_permanent(enum rp_qstatus status)
 {
-	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+	static const bool permanent[RP_QSTATUS_COUNT] = {
+		[RP_Q_NOT_LIVE] = true,
+		[RP_Q_NOT_FOUND] = true,
+		[RP_Q_NOT_HOLDER] = true,
+		[RP_Q_TOO_LARGE] = true,
+		[RP_Q_INVALID] = true,
+	};
+
+	return status < RP_QSTATUS_COUNT && permanent[status];
+}
+
+/* Sends the result of a command to a worker of the full protocol. */
+static void report_result(const struct command *c, const struct rp_queue_result *result)
+{
 	enum rp_qstatus status = result->status;
 	struct worker *w = c->worker;
 
-	if (job_session_is_basic(&w->session)) {
-		if (w->unsubscribed)
-			job_session_tick_in(&w->session, 0);
-	} else if (status == RP_Q_OK || status == RP_Q_NOT_A_JOB) {
-		/* A job without a reply queue has nobody to read its chunks. */
+	/* A job without a reply queue has nobody to read its chunks, which is no failure. */
+	if (status == RP_Q_OK || status == RP_Q_NOT_A_JOB) {
+		bool has_answer = c->is_query && status == RP_Q_OK;
+
 		if (c->is_sync || c->count == COUNT_END)
-			confirm(w, c->id,
-				c->is_query && status == RP_Q_OK ? result->count : c->count);
-	} else if (status == RP_Q_NOT_LIVE || status == RP_Q_NOT_FOUND ||
-		   status == RP_Q_NOT_HOLDER || status == RP_Q_TOO_LARGE ||
-		   status == RP_Q_INVALID) {
+			confirm(w, c->id, has_answer ? result->count : c->count);
+	} else if (is_permanent(status)) {
 		send_revoked(w, c->id, 0, rp_qstatus_text(status));
 	} else {
-		job_event_send(&w->session,
-			&(struct job_event){.verb = SPAN("resend"), .count = 1, .numbers = {c->id}},
-			nats_span(rp_qstatus_text(status)));
+		const struct job_event e = {.verb = SPAN("resend"), .count = 1, .numbers = {c->id}};
+
+		job_event_send(&w->session, &e, nats_span(rp_qstatus_text(status)));
 	}
+}
+
+static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+	struct worker *w = c->worker;
+
+	/* A basic worker gets no results, but its end may have waited for this one. */
+	if (!job_session_is_basic(&w->session))
+		report_result(c, result);
+	else if (w->unsubscribed)
+		job_session_tick_in(&w->session, 0);
 	command_free(c);
 }
 
@@ -149,42 +183,57 @@ static struct command *command_new(struct worker *w, uint64_t id, uint64_t count
 	return c;
 }
 
-/* Returns 0 or -EAGAIN. The service has to look a job up that the worker got in another session. */
+/* Submits chunks. Returns 0 or -EAGAIN. */
 static int respond(struct command *c, const struct rp_response *response)
 {
+	struct rp_service *service = c->worker->session.conn->nats->config.service;
 	struct rp_subscriber *sub = &c->worker->subscriber;
-	int rc = sub->service ? rp_subscriber_respond(sub, &c->op, response) : -ENOENT;
 
-	return rc != -ENOENT ? rc
-			     : rp_service_respond(c->worker->session.conn->nats->config.service,
-				       &c->op, sub->name, sub->uuid, response);
+	if (sub->service) {
+		int rc = rp_subscriber_respond(sub, &c->op, response);
+
+		if (rc != -ENOENT)
+			return rc;
+	}
+	/* The worker has got the job in another session, so the service has to look the job up. */
+	return rp_service_respond(service, &c->op, sub->name, sub->uuid, response);
 }
 
-/* Submits RP_QUEUE_ACK, or RP_QUEUE_RETRY with `ref`. `op` may be NULL. Returns 0 or -EAGAIN. */
-static int settle(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
-	const struct rp_queue_message_ref *ref, bool is_ack, struct rp_span reason)
+static struct rp_queue_request queue_request(enum rp_queue_command type, struct rp_span queue)
 {
-	struct rp_queue_request request = {.type = is_ack ? RP_QUEUE_ACK : RP_QUEUE_RETRY,
-		.name = queue,
-		.hash = rp_queue_hash(queue.data, queue.length)};
+	return (struct rp_queue_request){
+		.type = type, .name = queue, .hash = rp_queue_hash(queue.data, queue.length)};
+}
+
+/* Acks a plain message. Returns 0 or -EAGAIN. */
+static int submit_ack(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
+	const struct rp_queue_message_ref *ref)
+{
+	struct rp_queue_request request = queue_request(RP_QUEUE_ACK, queue);
 	const struct rp_queue_range range = {ref->id, 1};
 	struct rp_queue_ack ack = {0};
 
 	memcpy(ack.consumer, ref->consumer, RP_UUID_BYTES);
+	return rp_service_submit(service, op, &request, SPAN_OF(ack), SPAN_OF(range));
+}
+
+/* Returns a message to its queue for another attempt. Returns 0 or -EAGAIN. */
+static int submit_retry(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
+	const struct rp_queue_message_ref *ref, struct rp_span reason)
+{
+	struct rp_queue_request request = queue_request(RP_QUEUE_RETRY, queue);
+
 	reason.length = RP_MIN(reason.length, RP_QUEUE_REASON_BYTES_MAX);
-	return is_ack ? rp_service_submit(service, op, &request,
-				(struct rp_span){(const uint8_t *)&ack, sizeof(ack)},
-				(struct rp_span){(const uint8_t *)&range, sizeof(range)})
-		      : rp_service_submit(service, op, &request,
-				(struct rp_span){(const uint8_t *)ref, sizeof(*ref)}, reason);
+	return rp_service_submit(service, op, &request, SPAN_OF(*ref), reason);
 }
 
 static void chunk_append(
 	struct rp_bytebuf *batch, struct rp_span key, struct rp_span body, uint8_t flags)
 {
 	const struct rp_message m = {.key = key, .value = body, .flags = flags | RP_MESSAGE_RAW};
+	uint8_t *p = nats_bytebuf_append(NULL, batch, rp_message_size(&m));
 
-	rp_message_write(nats_buffer_append(NULL, batch, rp_message_size(&m)), &m);
+	rp_message_write(p, &m);
 }
 
 /*
@@ -194,16 +243,21 @@ static void chunk_append(
 static struct rp_span chunk_finish(
 	struct rp_bytebuf *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
 {
-	struct rp_message_header *h = nats_buffer_append(NULL, batch, sizeof(*h));
+	struct rp_message_header *h = nats_bytebuf_append(NULL, batch, sizeof(*h));
 
 	*h = (struct rp_message_header){(uint32_t)body.length, .flags = flags | RP_MESSAGE_RAW};
-	if (*buffer && rp_buffer_prepend(*buffer, rp_bytebuf_span(batch), &body))
-		return body;
+	if (*buffer) {
+		bool has_moved = rp_buffer_prepend(*buffer, rp_bytebuf_span(batch), &body);
+
+		if (has_moved)
+			return body;
+	}
 	*buffer = NULL;
-	rp_span_write(nats_buffer_append(NULL, batch, body.length), body);
+	nats_bytebuf_write(NULL, batch, body);
 	return rp_bytebuf_span(batch);
 }
 
+/* Adds the final chunk of a job that has failed. The key of that chunk is the error code. */
 static void failure_append(struct rp_bytebuf *batch, struct rp_span code, struct rp_span reason)
 {
 	code.length = RP_MIN(code.length, (size_t)UINT8_MAX);
@@ -218,13 +272,16 @@ static struct rp_span with_time_left(struct rp_nats *nats, struct rp_span block,
 {
 	uint8_t *start, *p;
 
-	nats->delivery_headers.length = 0;
-	start = nats_buffer_reserve(NULL, &nats->delivery_headers, block.length + 64);
+	nats->jobs.delivery_headers.length = 0;
+	start = nats_bytebuf_reserve(NULL, &nats->jobs.delivery_headers, block.length + 64);
 	p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
-	p = rp_span_write(nats_put_number(p, left_ms), SPAN("\r\n"));
+	p = nats_put_number(p, left_ms);
+	p = rp_span_write(p, SPAN("\r\n"));
+	/* The job's own headers follow, or else only the empty line. */
 	if (!nats_skip(&block, SPAN("NATS/1.0\r\n")))
 		block = SPAN("\r\n");
-	return span_between(start, rp_span_write(p, block));
+	p = rp_span_write(p, block);
+	return nats_span_between(start, p);
 }
 
 /* Returns a message that was on its way when a basic worker unsubscribed. */
@@ -232,24 +289,24 @@ static void give_back(struct worker *w, uint64_t id)
 {
 	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
 	struct rp_nats *nats = w->session.conn->nats;
-	bool was_in_callback = nats->in_callback;
+	bool was_in_callback = nats_callback_begin(nats);
 
 	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
 	/* A job that the service remembered would keep the worker and a drain waiting. */
 	w->subscriber.holds_jobs = false;
-	nats->in_callback = true;
 	nats_submit(w->session.conn, &(struct nats_command){.type = RP_QUEUE_RETRY,
 					     .queue = w->subscriber.name,
 					     .hash = w->subscriber.hash,
-					     .head = {(const uint8_t *)&ref, sizeof(ref)}});
-	nats->in_callback = was_in_callback;
+					     .head = SPAN_OF(ref)});
+	nats_callback_end(nats, was_in_callback);
 }
 
-/* The second bit keeps the key apart from that of the connection's basic requester. */
+/* Returns the key of a basic worker. The lowest bit keeps it apart from the basic requester's. */
 static uint64_t key_of(const struct rp_nats_conn *conn, struct rp_span sid)
 {
-	return rp_hash(&conn->nats->config.node->hash_key, sid.data, sid.length) | JOB_BASIC_KEY |
-	       1;
+	uint64_t hash = rp_hash(&conn->nats->config.node->hash_key, sid.data, sid.length);
+
+	return hash | JOB_BASIC_KEY | 1;
 }
 
 static void unsubscribe(struct worker *w)
@@ -260,31 +317,33 @@ static void unsubscribe(struct worker *w)
 	job_worker_stop(&w->session);
 	/* The client may use the sid again while this worker finishes its jobs. */
 	rp_hmap_remove(&conn->jobs.by_key, &w->session.by_key);
-	rp_hmap_add(&conn->jobs.by_key, &w->session.by_key,
-		key_of(conn, (struct rp_span){w->token, sizeof(w->token)}));
+	rp_hmap_add(&conn->jobs.by_key, &w->session.by_key, key_of(conn, SPAN_OF(w->token)));
 }
 
-/* `left_ms` is 0 for a plain message. */
+/* Sends a job, or with a `left_ms` of 0 a plain message, to a basic worker as a request. */
 static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, uint64_t left_ms,
 	struct rp_buffer *buffer, struct rp_span body)
 {
-	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + 128], *p;
+	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + 128];
 	struct rp_nats_conn *conn = w->session.conn;
+	bool is_job = left_ms > 0;
+	uint8_t *p;
 
+	/* The reply subject has all that another node needs to execute the reply. */
 	p = rp_span_write(address, w->address);
-	p = rp_span_write(p, left_ms ? SPAN(" " JOB_PREFIX "R.") : SPAN(" " JOB_PREFIX "A."));
-	p = rp_span_write(p, (struct rp_span){w->token, sizeof(w->token)});
+	p = rp_span_write(p, is_job ? SPAN(" " JOB_PREFIX "R.") : SPAN(" " JOB_PREFIX "A."));
+	p = rp_span_write(p, SPAN_OF(w->token));
 	*p++ = '.';
 	p = nats_put_number(p, id);
 	*p++ = '.';
 	p = job_escape(p, w->subscriber.name);
-	if (left_ms)
+	if (is_job)
 		headers = with_time_left(conn->nats, headers, left_ms);
-	p = job_message_begin(conn, span_between(address, p), headers, body.length,
-		nats_copied_bytes(buffer, body));
-	job_message_end(conn, nats_output_put(conn, p, buffer, body));
-	w->unacked += left_ms == 0;
-	if (++w->deliveries == w->deliveries_max)
+	else
+		w->unacked++;
+	job_message_send(conn, nats_span_between(address, p), headers, buffer, body);
+	w->deliveries++;
+	if (w->deliveries == w->deliveries_max)
 		unsubscribe(w);
 }
 
@@ -293,30 +352,37 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	const struct rp_message *m)
 {
 	struct rp_nats *nats = w->session.conn->nats;
-	struct job_event e = {.verb = SPAN("message"),
+	uint64_t id = d->first_id + index;
+	uint64_t event = d->first_event + RP_QUEUE_EVENT_STRIDE * index;
+	struct job_event e = {
+		.verb = SPAN("message"),
 		.count = 3,
-		.numbers = {d->first_id + index, d->first_event + RP_QUEUE_EVENT_STRIDE * index,
-			d->deliveries},
+		.numbers = {id, event, d->deliveries},
 		.key = m->key,
-		.buffer = d->buffer};
-	struct rp_fields f;
+		.buffer = d->buffer,
+	};
+	bool has_fields = false;
+	uint64_t left_ms = 0;
+	struct rp_fields fields;
 
-	if (m->fields.length > 0 && rp_fields_read(&f, m)) {
-		if (f.headers.length > 0 || f.legacy_headers.length > 0)
-			e.headers = nats_headers_format(&nats->delivery_block, m);
-		if (f.job_id) {
-			uint64_t left_us = rp_job_left_us(&f, d->age_ns);
+	if (m->fields.length > 0)
+		has_fields = rp_fields_read(&fields, m);
+	if (has_fields && (fields.headers.length > 0 || fields.legacy_headers.length > 0))
+		e.headers = nats_headers_format(&nats->jobs.delivery_block, m);
+	/* The event for a job has the time that is left in place of the key. */
+	if (has_fields && fields.job_id) {
+		uint64_t left_us = rp_job_left_us(&fields, d->age_ns);
 
-			e.verb = SPAN("job");
-			e.key.length = 0;
-			e.numbers[e.count++] = (left_us + 999) / 1000;
-			w->last_deadline_ns =
-				RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
-		}
+		left_ms = (left_us + 999) / 1000;
+		e.verb = SPAN("job");
+		e.key.length = 0;
+		e.numbers[e.count++] = left_ms;
+		w->last_deadline_ns =
+			RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
 	}
 	nats->counters.deliveries++;
 	if (job_session_is_basic(&w->session))
-		send_basic(w, e.numbers[0], e.headers, e.numbers[3], d->buffer, rp_message_body(m));
+		send_basic(w, id, e.headers, left_ms, d->buffer, rp_message_body(m));
 	else
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
@@ -327,7 +393,7 @@ static uint32_t on_deliver(
 	struct worker *w = worker_of(sub);
 	struct rp_span batch = d->batch;
 
-	if (!job_session_has_space(&w->session))
+	if (!job_session_admit(&w->session))
 		return 0;
 	/* The confirmation of an earlier attempt must not seem to concern this one. */
 	if (d->deliveries > 1)
@@ -349,7 +415,7 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 {
 	struct worker *w = worker_of(sub);
 
-	if (!job_session_has_space(&w->session))
+	if (!job_session_admit(&w->session))
 		return false;
 	if (!job_session_is_basic(&w->session))
 		send_revoked(w, id, event, NULL);
@@ -377,26 +443,33 @@ static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, o
 static int subscribe(struct worker *w)
 {
 	struct rp_nats_conn *conn = w->session.conn;
-	struct rp_queue_subscription request = {.unrecorded = true,
-		.client = rp_client_info_of(conn->address, rp_rights_user(conn->rights))};
+	const char *user = rp_rights_user(conn->client.rights);
+	struct rp_queue_subscription request = {
+		.unrecorded = true,
+		.client = rp_client_info_of(conn->client.address, user),
+	};
 
-	request.settings = (struct rp_consumer_settings){.cap = nats_span(w->capabilities),
+	request.settings = (struct rp_consumer_settings){
+		.cap = nats_span(w->capabilities),
 		.prefetch = w->slots > 0 ? (uint32_t)w->slots : 0,
 		.stopped = w->slots == 0,
 		.fixed = true,
-		.basic = job_session_is_basic(&w->session)};
-	return w->subscriber.by_handle.key
-		       ? rp_subscriber_configure(&w->subscriber, &request.settings)
-		       : rp_subscriber_open(conn->nats->config.service, &w->subscriber, &request);
+		.basic = job_session_is_basic(&w->session),
+	};
+	if (is_subscribed(w))
+		return rp_subscriber_configure(&w->subscriber, &request.settings);
+	return rp_subscriber_open(conn->nats->config.service, &w->subscriber, &request);
 }
 
-/* The service keeps a job whose reply went to another node, but no job outlives its deadline. */
 static bool has_jobs(const struct job_session *s)
 {
 	const struct worker *w = (const struct worker *)s;
 
-	return !rp_list_empty(&w->commands) ||
-	       (w->subscriber.jobs.count > 0 && s->conn->nats->now_ns < w->last_deadline_ns);
+	if (!rp_list_empty(&w->commands))
+		return true;
+	/* The service keeps a job whose reply went to another node, but no job outlives its
+	 * deadline. */
+	return w->subscriber.jobs.count > 0 && s->conn->nats->now_ns < w->last_deadline_ns;
 }
 
 static bool is_idle(const struct worker *w)
@@ -409,19 +482,26 @@ static void on_tick(struct job_session *s)
 	struct worker *w = (struct worker *)s;
 
 	confirmations_flush(w);
-	if (s->why)
+	if (job_session_is_ending(s))
 		return;
 	if (w->unsubscribed && is_idle(w)) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 		return;
 	}
-	if (w->must_configure || !w->subscriber.by_handle.key) {
+	if (w->must_configure || !is_subscribed(w)) {
+		int rc;
+
 		/* A revision of 0 would take the worker's jobs away. */
-		w->subscriber.next_event = RP_MAX(w->subscriber.next_event, w->deliveries > 0);
-		w->must_configure = subscribe(w) != 0;
+		if (w->deliveries > 0 && w->subscriber.next_event == 0)
+			w->subscriber.next_event = 1;
+		rc = subscribe(w);
+		w->must_configure = rc != 0;
 	}
-	if (w->must_configure || w->unsubscribed)
-		job_session_tick_in(s, w->must_configure ? REOPEN_NS : RP_NS_PER_S);
+	/* No event reports that the deadline of an unsubscribed worker's last job has passed. */
+	if (w->must_configure)
+		job_session_tick_in(s, REOPEN_NS);
+	else if (w->unsubscribed)
+		job_session_tick_in(s, RP_NS_PER_S);
 }
 
 static void on_close(struct job_session *s, enum rp_queue_close how)
@@ -438,27 +518,30 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 		command_free(c);
 	}
 	rp_subscriber_close(&w->subscriber, how);
-	nats_buffer_free(s->conn, &w->confirmations);
+	nats_bytebuf_free(s->conn, &w->confirmations);
 }
 
+/* Returns a worker without a subscription, or NULL with an error. The caller writes the address. */
 static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES], size_t address_bytes, struct job_error *error)
 {
 	static const struct job_role role = {on_tick, has_jobs, on_close, true};
 	struct worker *w;
 
-	if (!job_may_work(conn, queue, error) ||
-		!(w = job_session_new(
-			  conn, &role, key, sizeof(*w) + queue.length + address_bytes, error)))
+	if (!job_check_worker(conn, queue, error))
+		return NULL;
+	w = job_session_new(conn, &role, key, sizeof(*w) + queue.length + address_bytes, error);
+	if (!w)
 		return NULL;
 	w->session.subscriber = &w->subscriber;
 	w->subscriber = (struct rp_subscriber){.ops = &subscriber_ops,
 		.name = {w->text, queue.length},
 		.holds_jobs = true,
-		.resends = !(key & JOB_BASIC_KEY)};
+		.resends = !job_session_is_basic(&w->session)};
 	memcpy(w->subscriber.uuid, uuid, RP_UUID_BYTES);
-	w->address = (struct rp_span){rp_span_write(w->text, queue), address_bytes};
-	w->slots = -1;
+	rp_span_write(w->text, queue);
+	w->address = (struct rp_span){w->text + queue.length, address_bytes};
+	w->slots = SLOTS_DEFAULT;
 	rp_list_init(&w->commands);
 	return w;
 }
@@ -467,9 +550,20 @@ void job_worker_stop(struct job_session *s)
 {
 	struct worker *w = (struct worker *)s;
 
-	w->must_configure |= w->slots != 0;
+	if (w->slots != 0)
+		w->must_configure = true;
 	w->slots = 0;
 	job_session_tick_in(s, 0);
+}
+
+/* Returns true if a text is exactly one capability, by the rules for the needs of a job. */
+static bool is_capability(struct rp_span name)
+{
+	struct rp_meta parsed = {0};
+
+	if (!rp_meta_add_needs(&parsed, name))
+		return false;
+	return parsed.need_count == 1 && !memchr(name.data, ',', name.length);
 }
 
 /* Joins a list of capabilities with commas. Returns false if the list is malformed or too long. */
@@ -478,27 +572,46 @@ static bool capabilities_read(char out[RP_CAP_BYTES_MAX + 1], struct rp_span lis
 	uint8_t text[RP_CAP_BYTES_MAX + 1];
 	size_t length = 0;
 
+	/* The list may be absent or null. */
 	if (!rp_json_is(list, '['))
 		return list.length == 0 || rp_json_is(list, 'n');
-	for (struct rp_span item; (item = rp_json_next(&list)).length > 0;) {
+	for (struct rp_span item = rp_json_next(&list); item.length > 0;
+		item = rp_json_next(&list)) {
 		const struct rp_span name = job_string_read(text, sizeof(text), item);
-		struct rp_meta one = {0};
+		const char *separator = length > 0 ? "," : "";
 
-		if (!rp_meta_add_needs(&one, name) || one.need_count != 1 ||
-			memchr(name.data, ',', name.length) ||
-			length + (length > 0) + name.length > RP_CAP_BYTES_MAX)
+		if (!is_capability(name))
 			return false;
-		length +=
-			(size_t)sprintf(out + length, "%s%.*s", length ? "," : "", SPAN_ARGS(name));
+		if (length + strlen(separator) + name.length > RP_CAP_BYTES_MAX)
+			return false;
+		length += (size_t)sprintf(out + length, "%s%.*s", separator, SPAN_ARGS(name));
 	}
 	return true;
+}
+
+/* Applies the optional members of the command `open`. Returns false if one of them is invalid. */
+static bool options_read(struct worker *w, const struct job_open *open)
+{
+	if (open->slots.length > 0) {
+		uint64_t slots;
+
+		if (!rp_json_unsigned(open->slots, &slots))
+			return false;
+		if (slots > SLOTS_MAX)
+			return false;
+		w->slots = (int64_t)slots;
+	}
+	if (open->revision.length > 0) {
+		if (!rp_json_unsigned(open->revision, &w->subscriber.next_event))
+			return false;
+	}
+	return capabilities_read(w->capabilities, open->capabilities);
 }
 
 int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error)
 {
 	uint8_t text[RP_NAME_BYTES_MAX + 1];
 	const struct rp_span queue = job_string_read(text, sizeof(text), open->queue);
-	uint64_t slots = 0;
 	const char *why = job_queue_fault(conn, queue);
 	struct worker *w;
 	int rc = -EINVAL;
@@ -506,17 +619,14 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 	if (why) {
 		job_fail_with(
 			error, "INVALID_ARGUMENT", "queue \"%.*s\": %s", SPAN_ARGS(queue), why);
-		return rc;
+		return -EINVAL;
 	}
-	if (!(w = worker_new(conn, open->session, queue, open->uuid, 0, error)))
-		return rc;
-	if (rp_json_unsigned(open->slots, &slots) && slots <= SLOTS_MAX)
-		w->slots = (int64_t)slots;
-	if ((open->slots.length == 0 || w->slots >= 0) &&
-		(open->revision.length == 0 ||
-			rp_json_unsigned(open->revision, &w->subscriber.next_event)) &&
-		capabilities_read(w->capabilities, open->capabilities) &&
-		(rc = subscribe(w)) == 0) {
+	w = worker_new(conn, open->session, queue, open->uuid, 0, error);
+	if (!w)
+		return -EINVAL;
+	if (options_read(w, open))
+		rc = subscribe(w);
+	if (rc == 0) {
 		job_send_open(&w->session, SPAN(""));
 		return 0;
 	}
@@ -530,6 +640,7 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 
 /* ---- The commands of the full protocol ---- */
 
+/* Ends a command that the service cannot take now, so that the worker sends it again. */
 static void refuse_for_now(struct command *c)
 {
 	on_result(&c->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
@@ -537,17 +648,18 @@ static void refuse_for_now(struct command *c)
 
 void job_chunks_flush(struct rp_nats *nats)
 {
-	struct nats_chunks *b = &nats->chunks;
+	struct nats_chunks *b = &nats->jobs.chunks;
 	struct worker *w = (struct worker *)b->session;
+	uint64_t count = (uint64_t)b->response.number + b->response.count;
 	struct command *c;
 
 	if (!w)
 		return;
 	b->session = NULL;
+	/* With a buffer, chunk_finish() has moved the batch there. */
 	if (!b->response.buffer)
 		b->response.batch = rp_bytebuf_span(&b->batch);
-	c = command_new(w, b->response.message_id,
-		b->is_final ? COUNT_END : (uint64_t)b->response.number + b->response.count,
+	c = command_new(w, b->response.message_id, b->is_final ? COUNT_END : count,
 		b->response.batch.length);
 	c->is_sync = b->is_sync;
 	c->is_query = b->response.count == 0;
@@ -556,22 +668,87 @@ void job_chunks_flush(struct rp_nats *nats)
 	b->batch.length = 0;
 }
 
-/* Makes the open batch one that `count` chunks from `number` on can join, and returns the batch. */
-static struct nats_chunks *chunks_open(
-	struct worker *w, uint64_t id, uint32_t number, uint32_t count)
+/* The arguments of the commands chunks, sync, final and error. */
+struct chunks_command {
+	uint64_t id;
+	uint32_t number; /* The number of the first chunk within its job. */
+	uint32_t count;
+	bool is_sync, is_final, is_error;
+};
+
+/* Reads "NUMBER.COUNT", or only "NUMBER" for an error. Returns false if the command is malformed.
+ */
+static bool chunks_command_read(
+	struct chunks_command *c, struct rp_span verb, struct rp_span arguments)
+{
+	uint64_t number, count = 1;
+
+	if (rp_span_equal(verb, SPAN("final"))) {
+		c->is_final = true;
+	} else if (rp_span_equal(verb, SPAN("error"))) {
+		c->is_final = true;
+		c->is_error = true;
+	} else if (rp_span_equal(verb, SPAN("sync"))) {
+		c->is_sync = true;
+	} else if (!rp_span_equal(verb, SPAN("chunks"))) {
+		return false;
+	}
+	if (!job_take_number(&arguments, &number))
+		return false;
+	if (!c->is_error) {
+		if (!job_take_number(&arguments, &count))
+			return false;
+	}
+	if (number >= UINT32_MAX - RP_CHUNKS_MAX || count > RP_CHUNKS_MAX)
+		return false;
+	c->number = (uint32_t)number;
+	c->count = (uint32_t)count;
+	/* A sync without chunks asks for the job's number of chunks. */
+	return count > 0 || c->is_sync;
+}
+
+/* Returns true if the chunks of a command directly follow those of the open batch, and fit into it.
+ */
+static bool continues_batch(
+	const struct nats_chunks *b, const struct worker *w, const struct chunks_command *c)
+{
+	if (b->session != &w->session || b->response.message_id != c->id)
+		return false;
+	if (c->count == 0 || b->response.count + c->count > RP_CHUNKS_MAX)
+		return false;
+	return b->response.number + b->response.count == c->number;
+}
+
+/* Makes the open batch one that the chunks of a command can join, and returns the batch. */
+static struct nats_chunks *chunks_open(struct worker *w, const struct chunks_command *c)
 {
 	struct rp_nats *nats = w->session.conn->nats;
-	struct nats_chunks *b = &nats->chunks;
+	struct nats_chunks *b = &nats->jobs.chunks;
 
-	if (b->session != &w->session || b->response.message_id != id || count == 0 ||
-		b->response.number + b->response.count != number ||
-		b->response.count + count > RP_CHUNKS_MAX) {
-		job_chunks_flush(nats);
-		b->session = &w->session;
-		b->response = (struct rp_response){.message_id = id, .number = number};
-		b->is_sync = b->is_final = false;
-	}
+	if (continues_batch(b, w, c))
+		return b;
+	job_chunks_flush(nats);
+	b->session = &w->session;
+	b->response = (struct rp_response){.message_id = c->id, .number = c->number};
+	b->is_sync = false;
+	b->is_final = false;
 	return b;
+}
+
+/* Removes a chunk that is preceded by its size from a payload. Returns false if it is cut short. */
+static bool take_chunk(struct rp_span *payload, struct rp_span *chunk)
+{
+	uint32_t length;
+
+	if (payload->length < sizeof(length))
+		return false;
+	memcpy(&length, payload->data, sizeof(length));
+	length = be32toh(length);
+	if (payload->length - sizeof(length) < length)
+		return false;
+	*chunk = (struct rp_span){payload->data + sizeof(length), length};
+	*payload = nats_span_after(*payload, sizeof(length) + length);
+	return true;
 }
 
 /* Adds the chunks of a message to a batch. Returns false, without a change, for malformed chunks.
@@ -583,72 +760,90 @@ static bool chunks_append(
 	struct rp_span payload = m->payload;
 	size_t before = batch->length;
 
-	for (; count > 1; count--) {
-		uint32_t length = 0;
+	if (count == 0)
+		return payload.length == 0;
+	for (uint32_t i = 0; i < count - 1; i++) {
+		struct rp_span chunk;
 
-		memcpy(&length, payload.data, RP_MIN(sizeof(length), payload.length));
-		length = be32toh(length);
-		if (payload.length < sizeof(length) + (size_t)length) {
+		if (!take_chunk(&payload, &chunk)) {
 			batch->length = before;
 			return false;
 		}
-		chunk_append(batch, SPAN(""),
-			(struct rp_span){payload.data + sizeof(length), length}, 0);
-		payload.data += sizeof(length) + length;
-		payload.length -= sizeof(length) + length;
+		chunk_append(batch, SPAN(""), chunk, 0);
 	}
-	if (count == 0)
-		return payload.length == 0;
+	/* The last chunk is the rest of the payload. */
 	b->response.buffer = m->buffer;
 	b->response.batch =
 		chunk_finish(batch, &b->response.buffer, payload, is_final ? RP_MESSAGE_FINAL : 0);
 	return true;
 }
 
+/* Executes chunks, sync, final or error for the job `id`. Returns 0 or -EINVAL. */
 static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	struct rp_span arguments, const struct nats_message *m)
 {
-	struct rp_span payload = m->payload;
-	bool is_error = rp_span_equal(verb, SPAN("error")),
-	     is_sync = rp_span_equal(verb, SPAN("sync"));
-	bool is_final = is_error || rp_span_equal(verb, SPAN("final"));
-	struct rp_span code = is_error ? rp_subject_cut(&payload, '\n') : SPAN("");
 	struct rp_nats *nats = w->session.conn->nats;
-	uint64_t number, count = 1;
+	struct chunks_command c = {.id = id};
+	struct rp_span reason = m->payload;
+	struct rp_span code = {0};
 	struct nats_chunks *b;
+	bool may_grow;
 
-	if ((!is_final && !is_sync && !rp_span_equal(verb, SPAN("chunks"))) ||
-		!job_take_number(&arguments, &number) || number >= UINT32_MAX - RP_CHUNKS_MAX ||
-		(is_error ? code.length == 0 : !job_take_number(&arguments, &count)) ||
-		count > RP_CHUNKS_MAX || (count == 0 && !is_sync))
+	if (!chunks_command_read(&c, verb, arguments))
 		return -EINVAL;
-	nats->budget -= 8 * (int64_t)count;
+	if (c.is_error) {
+		code = rp_subject_cut(&reason, '\n');
+		if (code.length == 0)
+			return -EINVAL;
+	}
+	nats->budget -= 8 * (int64_t)c.count;
 	/* A buffer has no headroom for the chunks of earlier messages. */
 	if (m->buffer)
 		job_chunks_flush(nats);
-	b = chunks_open(w, id, (uint32_t)number, (uint32_t)count);
-	if (is_error) {
-		failure_append(&b->batch, code, payload);
-	} else if (!chunks_append(b, m, (uint32_t)count, is_final)) {
+	b = chunks_open(w, &c);
+	if (c.is_error) {
+		failure_append(&b->batch, code, reason);
+	} else if (!chunks_append(b, m, c.count, c.is_final)) {
 		job_chunks_flush(nats);
 		return -EINVAL;
 	}
-	b->response.count += (uint32_t)count;
-	b->is_sync |= is_sync;
-	b->is_final = is_final;
-	if (is_final || count == 0 || m->buffer || b->batch.length >= BATCH_BYTES_MAX)
+	b->response.count += c.count;
+	b->is_final = c.is_final;
+	if (c.is_sync)
+		b->is_sync = true;
+	may_grow = !c.is_final && c.count > 0 && !m->buffer;
+	if (!may_grow || b->batch.length >= BATCH_BYTES_MAX)
 		job_chunks_flush(nats);
 	return 0;
+}
+
+/* Executes ack, or retry with a delay and a reason, for the message `id`. */
+static void execute_settle(
+	struct worker *w, uint64_t id, bool is_ack, uint64_t delay_ms, struct rp_span reason)
+{
+	struct rp_queue_message_ref ref = {
+		.id = id, .delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX)};
+	struct rp_nats *nats = w->session.conn->nats;
+	struct command *c;
+	int rc;
+
+	job_chunks_flush(nats);
+	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	rp_subscriber_release(&w->subscriber, id, 1);
+	c = command_new(w, id, COUNT_END, 0);
+	if (is_ack)
+		rc = submit_ack(nats->config.service, &c->op, w->subscriber.name, &ref);
+	else
+		rc = submit_retry(nats->config.service, &c->op, w->subscriber.name, &ref, reason);
+	if (rc != 0)
+		refuse_for_now(c);
 }
 
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
 	const struct nats_message *m)
 {
-	bool is_ack = rp_span_equal(verb, SPAN("ack"));
 	struct worker *w = (struct worker *)s;
-	struct rp_queue_message_ref ref = {0};
-	uint64_t id, delay_ms = 0;
-	struct command *c;
+	uint64_t id, delay_ms;
 
 	if (rp_span_equal(verb, SPAN("stop"))) {
 		job_worker_stop(s);
@@ -656,20 +851,17 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	}
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
-	if (!is_ack && !rp_span_equal(verb, SPAN("retry")))
-		return execute_chunks(w, id, verb, arguments, m);
-	if (!is_ack && !job_take_number(&arguments, &delay_ms))
-		return -EINVAL;
-	job_chunks_flush(s->conn->nats);
-	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
-	ref.id = id;
-	ref.delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
-	rp_subscriber_release(&w->subscriber, id, 1);
-	c = command_new(w, id, COUNT_END, 0);
-	if (settle(s->conn->nats->config.service, &c->op, w->subscriber.name, &ref, is_ack,
-		    m->payload) != 0)
-		refuse_for_now(c);
-	return 0;
+	if (rp_span_equal(verb, SPAN("ack"))) {
+		execute_settle(w, id, true, 0, SPAN(""));
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("retry"))) {
+		if (!job_take_number(&arguments, &delay_ms))
+			return -EINVAL;
+		execute_settle(w, id, false, delay_ms, m->payload);
+		return 0;
+	}
+	return execute_chunks(w, id, verb, arguments, m);
 }
 
 /* ---- Basic workers ---- */
@@ -677,18 +869,19 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 void job_worker_subscribe(
 	struct rp_nats_conn *conn, struct rp_span subject, struct rp_span queue, struct rp_span sid)
 {
-	uint8_t name[RP_NAME_BYTES_MAX], token[JOB_TOKEN_BYTES], uuid[RP_UUID_BYTES], *p;
+	uint8_t name[RP_NAME_BYTES_MAX], token[JOB_TOKEN_BYTES], uuid[RP_UUID_BYTES];
 	uint64_t key = key_of(conn, sid);
+	struct worker *w = NULL;
 	struct job_error error;
-	struct worker *w;
+	uint8_t *p;
 
 	if (job_session_find(conn, key) || conn->state != CONN_OPEN)
 		return;
 	job_token_new(conn->nats, token);
-	job_uuid_of(conn, (struct rp_span){token, sizeof(token)}, uuid);
-	if (!job_queue_read(conn, queue, name, &queue, &error) ||
-		!(w = worker_new(
-			  conn, key, queue, uuid, subject.length + 1 + sid.length, &error))) {
+	job_uuid_of(conn, SPAN_OF(token), uuid);
+	if (job_queue_read(conn, queue, name, &queue, &error))
+		w = worker_new(conn, key, queue, uuid, subject.length + 1 + sid.length, &error);
+	if (!w) {
 		nats_send_violation(conn, "Subscription", subject, error.text);
 		return;
 	}
@@ -696,6 +889,7 @@ void job_worker_subscribe(
 	p = rp_span_write(w->text + queue.length, subject);
 	*p++ = ' ';
 	rp_span_write(p, sid);
+	/* The tick subscribes, and tries again later if necessary. */
 	on_tick(&w->session);
 }
 
@@ -713,70 +907,115 @@ bool job_worker_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint6
 	return true;
 }
 
-/* Submits the reply of a basic worker. `w` is NULL if the worker is not on this shard. */
-static int reply(struct rp_nats_conn *conn, struct worker *w, struct rp_span queue,
-	const struct rp_queue_message_ref *ref, bool is_job, const struct nats_message *m)
+/* The reply of a basic worker. */
+struct basic_reply {
+	struct worker *worker; /* NULL if the worker has got the message on another shard. */
+	struct rp_span queue;
+	struct rp_queue_message_ref ref;
+	const struct nats_message *message;
+	bool has_failed;
+	struct job_error error; /* Valid if `has_failed`. */
+};
+
+/* Submits the reply to a job as its only chunk. `c` is the command of `op`, or NULL. */
+static int submit_response(struct rp_nats *nats, const struct basic_reply *reply, struct command *c,
+	struct rp_operation *op)
 {
-	struct command *c = w ? command_new(w, ref->id, COUNT_END, m->payload.length) : NULL;
-	struct rp_operation *op = c ? &c->op : nats_operation_new(conn, m->payload.length, NULL);
-	struct rp_response response = {.message_id = ref->id, .count = 1};
-	struct rp_nats *nats = conn->nats;
-	struct rp_bytebuf *batch = &nats->chunks.batch;
-	struct job_error error;
-	bool failed = job_reply_has_error(nats, m->headers, &error);
+	struct rp_response response = {.message_id = reply->ref.id, .count = 1};
+	struct rp_bytebuf *batch = &nats->jobs.chunks.batch;
 	int rc;
 
-	if (!is_job) {
-		rc = settle(nats->config.service, op, queue, ref, !failed,
-			failed ? error.reason : SPAN(""));
+	RP_ASSERT(!nats->jobs.chunks.session);
+	if (reply->has_failed) {
+		failure_append(batch, reply->error.code, reply->error.reason);
+		response.batch = rp_bytebuf_span(batch);
 	} else {
-		if (failed) {
-			failure_append(batch, error.code, error.reason);
-			response.batch = rp_bytebuf_span(batch);
-		} else {
-			response.buffer = m->buffer;
-			response.batch =
-				chunk_finish(batch, &response.buffer, m->payload, RP_MESSAGE_FINAL);
-		}
-		rc = c ? respond(c, &response)
-		       : rp_service_respond(
-				 nats->config.service, op, queue, ref->consumer, &response);
-		batch->length = 0;
+		response.buffer = reply->message->buffer;
+		response.batch = chunk_finish(
+			batch, &response.buffer, reply->message->payload, RP_MESSAGE_FINAL);
 	}
-	if (rc != 0 && c)
-		command_free(c);
-	else if (rc != 0)
-		nats_operation_free(op);
-	else if (w && !is_job)
-		w->unacked -= w->unacked > 0;
+	if (c)
+		rc = respond(c, &response);
+	else
+		rc = rp_service_respond(
+			nats->config.service, op, reply->queue, reply->ref.consumer, &response);
+	batch->length = 0;
 	return rc;
+}
+
+/* Submits the reply to a job or to a plain message. Returns false if the reply has to wait. */
+static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *reply, bool is_job)
+{
+	struct rp_service *service = conn->nats->config.service;
+	size_t bytes = reply->message->payload.length;
+	struct worker *w = reply->worker;
+	struct command *c = NULL;
+	struct rp_operation *op;
+	int rc;
+
+	/* A worker on this shard waits for the result before it ends. Otherwise the connection
+	 * does. */
+	if (w) {
+		c = command_new(w, reply->ref.id, COUNT_END, bytes);
+		op = &c->op;
+	} else {
+		op = nats_operation_new(conn, bytes, NULL);
+	}
+	if (is_job)
+		rc = submit_response(conn->nats, reply, c, op);
+	else if (reply->has_failed)
+		rc = submit_retry(service, op, reply->queue, &reply->ref, reply->error.reason);
+	else
+		rc = submit_ack(service, op, reply->queue, &reply->ref);
+	if (rc != 0) {
+		if (c)
+			command_free(c);
+		else
+			nats_operation_free(op);
+		return false;
+	}
+	if (w && !is_job && w->unacked > 0)
+		w->unacked--;
+	return true;
+}
+
+/* Reads "TOKEN.ID.QUEUE" into `reply`, or returns false with an error. `name` receives the queue.
+ */
+static bool reply_address_read(struct rp_nats_conn *conn, struct rp_span address,
+	uint8_t name[RP_NAME_BYTES_MAX], struct basic_reply *reply)
+{
+	struct rp_span token = rp_subject_cut(&address, '.');
+	bool has_uuid = job_uuid_of(conn, token, reply->ref.consumer);
+	uint64_t id;
+	bool has_id = job_take_number(&address, &id);
+
+	if (!has_uuid || !has_id)
+		return job_fail_with(
+			&reply->error, "INVALID_ARGUMENT", "this is no reply subject of a job");
+	reply->ref.id = id;
+	if (!job_queue_read(conn, address, name, &reply->queue, &reply->error))
+		return false;
+	return job_check_worker(conn, reply->queue, &reply->error);
 }
 
 bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is_job,
 	const struct nats_message *m)
 {
-	struct rp_queue_message_ref ref = {.delay_ms = BASIC_RETRY_MS};
 	struct rp_nats *nats = conn->nats;
 	uint8_t name[RP_NAME_BYTES_MAX];
 	struct rp_subscriber *sub;
-	struct job_error error;
-	struct rp_span queue;
-	uint64_t id;
+	struct basic_reply reply;
 
 	nats->budget -= JOB_COMMAND_COST;
-	if (!job_uuid_of(conn, rp_subject_cut(&address, '.'), ref.consumer) ||
-		!job_take_number(&address, &id)) {
-		nats_send_violation(
-			conn, "Publish", m->subject, "this is no reply subject of a job");
+	reply.message = m;
+	reply.ref = (struct rp_queue_message_ref){.delay_ms = BASIC_RETRY_MS};
+	if (!reply_address_read(conn, address, name, &reply)) {
+		nats_send_violation(conn, "Publish", m->subject, reply.error.text);
 		return true;
 	}
-	if (!job_queue_read(conn, address, name, &queue, &error) ||
-		!job_may_work(conn, queue, &error)) {
-		nats_send_violation(conn, "Publish", m->subject, error.text);
-		return true;
-	}
-	ref.id = id;
-	sub = rp_subscriber_find(nats->config.service, queue, ref.consumer);
-	return reply(conn, sub && sub->ops == &subscriber_ops ? worker_of(sub) : NULL, queue, &ref,
-		       is_job, m) == 0;
+	sub = rp_subscriber_find(nats->config.service, reply.queue, reply.ref.consumer);
+	/* The subscriber may belong to another protocol. */
+	reply.worker = sub && sub->ops == &subscriber_ops ? worker_of(sub) : NULL;
+	reply.has_failed = job_reply_read_error(nats, m->headers, &reply.error);
+	return submit_reply(conn, &reply, is_job);
 }

@@ -10,6 +10,8 @@
 /* The interests of peers may take this multiple of the limit for the node's own subscriptions. */
 #define PEER_MEMORY_FACTOR 4
 #define SHARDS_MAX (RP_PEERS_MAX * RP_SHARDS_MAX)
+/* The owner of the markers. No client has this user. */
+#define MARKER_USER 0
 
 static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 {
@@ -20,39 +22,63 @@ static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 
 struct nats_origin *nats_origin_find(const struct rp_nats *nats, uint64_t id)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&nats->interests.shards_by_id, id);
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.shards_by_id, id);
 
 	return n ? RP_CONTAINER_OF(n, struct nats_origin, by_id) : NULL;
 }
 
+/* Returns the entry of a shard, and creates the entry if necessary. Returns NULL at the limit. */
 static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address address)
 {
-	struct nats_interests *t = &nats->interests;
-	struct nats_origin *s = nats_origin_find(nats, nats_address_id(address));
+	struct nats_interests *table = &nats->mesh.interests;
+	uint64_t id = nats_address_id(address);
+	struct nats_origin *shard = nats_origin_find(nats, id);
 
-	if (s || t->shards_by_id.count == SHARDS_MAX)
-		return s;
-	s = rp_malloc(sizeof(*s));
-	*s = (struct nats_origin){
+	if (shard)
+		return shard;
+	if (table->shards_by_id.count == SHARDS_MAX)
+		return NULL;
+	table->serial++;
+	shard = rp_malloc(sizeof(*shard));
+	*shard = (struct nats_origin){
 		.address = address,
-		.salt = rp_hash_u64(key_of(nats), ++t->serial),
-		.first_load = (uint32_t)rp_hash_u64(key_of(nats), nats_address_id(address)),
+		.salt = rp_hash_u64(key_of(nats), table->serial),
+		.first_load = (uint32_t)rp_hash_u64(key_of(nats), id),
 	};
-	rp_list_init(&s->interests);
-	rp_list_push_back(&t->shards, &s->link);
-	rp_hmap_add(&t->shards_by_id, &s->by_id, nats_address_id(address));
-	return s;
+	rp_list_init(&shard->interests);
+	rp_list_push_back(&table->shards, &shard->link);
+	rp_hmap_add(&table->shards_by_id, &shard->by_id, id);
+	return shard;
 }
 
 /* Retires all interests of a shard at once. The last of them frees the struct. */
-static void shard_forget(struct rp_nats *nats, struct nats_origin *s)
+static void shard_forget(struct rp_nats *nats, struct nats_origin *shard)
 {
-	rp_list_remove(&s->link);
-	rp_hmap_remove(&nats->interests.shards_by_id, &s->by_id);
-	rp_list_splice_back(&nats->interests.retired, &s->interests);
-	s->forgotten = true;
-	if (s->interest_count == 0)
-		free(s);
+	rp_list_remove(&shard->link);
+	rp_hmap_remove(&nats->mesh.interests.shards_by_id, &shard->by_id);
+	rp_list_splice_back(&nats->mesh.interests.retired, &shard->interests);
+	shard->forgotten = true;
+	if (shard->interest_count == 0)
+		free(shard);
+}
+
+/* ---- Watches ---- */
+
+void nats_watch_start(
+	struct rp_nats *nats, struct nats_watch *watch, uint64_t key, uint64_t absent_ns)
+{
+	watch->absent_ns = absent_ns;
+	rp_hmap_add(&nats->mesh.interests.watches, &watch->by_subject, key);
+}
+
+void nats_watch_restart(const struct rp_nats *nats, struct nats_watch *watch)
+{
+	watch->absent_ns = nats->now_ns;
+}
+
+void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch)
+{
+	rp_hmap_remove(&nats->mesh.interests.watches, &watch->by_subject);
 }
 
 /* ---- Interests ---- */
@@ -62,6 +88,7 @@ size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue)
 	size_t bytes = sizeof(struct nats_interest) + sizeof(struct nats_set) + pattern.length +
 		       queue.length;
 
+	/* At worst, each token needs a new branch. */
 	for (; pattern.data; rp_subject_cut(&pattern, '.'))
 		bytes += sizeof(struct nats_branch);
 	return bytes;
@@ -70,17 +97,25 @@ size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue)
 uint64_t nats_set_key(
 	const struct rp_nats *nats, struct rp_span pattern, struct rp_span queue, bool is_marker)
 {
-	uint64_t key = rp_hash(key_of(nats), pattern.data, pattern.length) + is_marker;
+	uint64_t key = rp_hash(key_of(nats), pattern.data, pattern.length);
 
-	return queue.length > 0 ? rp_hash_more(key_of(nats), key, queue.data, queue.length) : key;
+	/* A client that subscribes to the subject of a marker must not count as that marker. */
+	if (is_marker)
+		key++;
+	if (queue.length > 0)
+		key = rp_hash_more(key_of(nats), key, queue.data, queue.length);
+	return key;
 }
 
+/* Returns the set for a queue group at the branch of `pattern`, and creates the set if necessary.
+ */
 static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branch,
 	struct rp_span pattern, struct rp_span queue, uint64_t user)
 {
-	uint64_t name = queue.length ? rp_hash(key_of(nats), queue.data, queue.length) : 0;
-	uint64_t key = branch->node.key + 3 * name;
-	struct rp_hmap_node *n = rp_hmap_find(&nats->interests.sets, key);
+	uint64_t name_hash = queue.length ? rp_hash(key_of(nats), queue.data, queue.length) : 0;
+	/* The factor keeps the key from being symmetric in the two hashes. */
+	uint64_t key = branch->node.key + 3 * name_hash;
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.sets, key);
 	struct nats_set *set;
 
 	if (n)
@@ -88,86 +123,103 @@ static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branc
 	set = rp_malloc(sizeof(*set) + pattern.length + queue.length);
 	*set = (struct nats_set){
 		.branch = branch,
-		.by_name.key = name,
 		.pattern = {set->text, pattern.length},
 		.queue = {set->text + pattern.length, queue.length},
+		.fanout.by_name.key = name_hash,
 	};
-	rp_span_write(rp_span_write(set->text, pattern), queue);
+	rp_span_write(set->text, pattern);
+	rp_span_write(set->text + pattern.length, queue);
 	rp_list_init(&set->interests);
 	rp_list_push_back(&branch->entries, &set->link);
-	rp_hmap_add(&nats->interests.sets, &set->by_key, key);
-	rp_hmap_add(&nats->interests.sets_by_subject, &set->by_subject,
-		nats_set_key(nats, pattern, queue, user == 0));
+	rp_hmap_add(&nats->mesh.interests.sets, &set->by_key, key);
+	rp_hmap_add(&nats->mesh.interests.sets_by_subject, &set->by_subject,
+		nats_set_key(nats, pattern, queue, user == MARKER_USER));
 	return set;
+}
+
+/* Frees a set whose last interest has gone. */
+static void set_free(struct rp_nats *nats, struct nats_set *set)
+{
+	struct nats_interests *table = &nats->mesh.interests;
+	struct rp_hmap_node *n;
+
+	nats_foreach_key (n, &table->watches, set->by_subject.key)
+		nats_watch_restart(nats, RP_CONTAINER_OF(n, struct nats_watch, by_subject));
+	rp_hmap_remove(&table->sets_by_subject, &set->by_subject);
+	rp_list_remove(&set->link);
+	rp_hmap_remove(&table->sets, &set->by_key);
+	nats_tree_prune(&table->tree, set->branch);
+	free(set);
 }
 
 struct nats_interest *nats_interest_find(
 	const struct rp_nats *nats, const struct nats_origin *shard, uint64_t id)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&nats->interests.by_id, shard->salt + id);
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.by_id, shard->salt + id);
 
 	return n ? RP_CONTAINER_OF(n, struct nats_interest, by_id) : NULL;
 }
 
+/* Adds an interest of any shard to the table. `branch` is that of `pattern`. */
 static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_origin *shard,
 	struct record_interest ids, struct nats_branch *branch, struct rp_span pattern,
 	struct rp_span queue)
 {
-	struct nats_interest *i = rp_malloc(sizeof(*i));
+	struct nats_interests *table = &nats->mesh.interests;
+	struct nats_set *set = set_open(nats, branch, pattern, queue, ids.user);
+	struct nats_interest *interest = rp_malloc(sizeof(*interest));
 
-	*i = (struct nats_interest){
-		.set = set_open(nats, branch, pattern, queue, ids.user),
+	table->age_serial++;
+	*interest = (struct nats_interest){
+		.set = set,
 		.shard = shard,
 		.id = ids.id,
 		.user = ids.user,
 		.conn = ids.conn,
-		.age_serial = ++nats->interests.age_serial,
+		.age_serial = table->age_serial,
 		.bytes = (uint32_t)nats_interest_bytes(pattern, queue),
 	};
-	rp_list_init(&i->inboxes);
+	rp_list_init(&interest->inboxes);
 	/* A set lists the members of a queue group by the time at which each was last chosen. */
-	rp_list_push_front(&i->set->interests, &i->by_set);
-	rp_list_push_back(&shard->interests, &i->link);
-	rp_hmap_add(&nats->interests.by_id, &i->by_id, shard->salt + i->id);
+	rp_list_push_front(&set->interests, &interest->by_set);
+	rp_list_push_back(&shard->interests, &interest->link);
+	rp_hmap_add(&table->by_id, &interest->by_id, shard->salt + interest->id);
 	shard->interest_count++;
-	if (shard->address.node != nats->relay.self.node)
-		nats->interests.peer_bytes += i->bytes;
-	nats->budget -= 3 * i->bytes;
-	return i;
+	if (!nats_is_this_node(nats, shard->address.node))
+		table->peer_bytes += interest->bytes;
+	nats->budget -= 3 * interest->bytes;
+	return interest;
 }
 
-static void interest_free(struct rp_nats *nats, struct nats_interest *i)
+/* Frees an interest, and also its set and its forgotten shard if the interest was their last. */
+static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 {
-	struct nats_set *set = i->set;
-	struct rp_hmap_node *n;
+	struct nats_origin *shard = interest->shard;
+	struct nats_set *set = interest->set;
 
-	nats->budget -= i->bytes;
-	if (i->shard->address.node != nats->relay.self.node)
-		nats->interests.peer_bytes -= i->bytes;
-	if (--i->shard->interest_count == 0 && i->shard->forgotten)
-		free(i->shard);
-	rp_list_remove(&i->link);
-	rp_list_remove(&i->by_set);
-	rp_hmap_remove(&nats->interests.by_id, &i->by_id);
-	free(i);
-	if (!rp_list_empty(&set->interests))
-		return;
-	nats_foreach_key (n, &nats->consumers_by_subject, set->by_subject.key)
-		RP_CONTAINER_OF(n, struct nats_presence, by_subject)->absent_ns = nats->now_ns;
-	rp_hmap_remove(&nats->interests.sets_by_subject, &set->by_subject);
-	rp_list_remove(&set->link);
-	rp_hmap_remove(&nats->interests.sets, &set->by_key);
-	nats_tree_prune(&nats->interests.tree, set->branch);
-	free(set);
+	RP_ASSERT(shard->interest_count > 0);
+	nats->budget -= interest->bytes;
+	if (!nats_is_this_node(nats, shard->address.node))
+		nats->mesh.interests.peer_bytes -= interest->bytes;
+	rp_list_remove(&interest->link);
+	rp_list_remove(&interest->by_set);
+	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
+	free(interest);
+	shard->interest_count--;
+	if (shard->forgotten && shard->interest_count == 0)
+		free(shard);
+	if (rp_list_empty(&set->interests))
+		set_free(nats, set);
 }
 
 /* ---- The interests of this shard ---- */
 
 void nats_interest_announce(
-	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *i)
+	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *interest)
 {
-	struct nats_record r = {.type = RECORD_ADD, .interest = {i->id, i->user, i->conn}};
-	struct nats_message m = {.subject = i->set->pattern, .queue = i->set->queue};
+	struct nats_record r = {
+		.type = RECORD_ADD, .interest = {interest->id, interest->user, interest->conn}};
+	struct nats_message m = {.subject = interest->set->pattern, .queue = interest->set->queue};
 
 	if (peer)
 		nats_relay_to_peer(nats, peer, &r, &m);
@@ -185,107 +237,137 @@ static uint64_t shared_id(
 struct nats_interest *nats_interest_at(
 	const struct rp_nats *nats, const struct nats_branch *branch, uint64_t user)
 {
-	return nats_interest_find(nats, nats->interests.own, shared_id(nats, branch, user));
+	return nats_interest_find(nats, nats->mesh.interests.own, shared_id(nats, branch, user));
 }
 
+/* Returns this shard's interest for a new subscription, and announces the interest if necessary. */
 static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, uint64_t conn_id,
 	struct rp_span pattern, struct rp_span queue)
 {
-	struct nats_origin *own = nats->interests.own;
-	struct nats_branch *branch = nats_tree_open(&nats->interests.tree, pattern, user);
+	struct nats_interests *table = &nats->mesh.interests;
+	struct nats_branch *branch = nats_tree_open(&table->tree, pattern, user);
 	struct record_interest ids = {.user = user};
-	struct nats_interest *i;
+	struct nats_interest *interest;
 
 	if (queue.length > 0) {
-		ids.id = ++nats->interests.members;
+		table->members++;
+		ids.id = table->members;
 		ids.conn = conn_id;
 	} else {
 		ids.id = shared_id(nats, branch, user);
 	}
-	i = nats_interest_find(nats, own, ids.id);
-	if (!i) {
-		i = interest_new(nats, own, ids, branch, pattern, queue);
-	} else if (rp_list_empty(&i->inboxes)) {
-		rp_list_remove(&i->link);
-		rp_list_push_back(&own->interests, &i->link);
+	interest = nats_interest_find(nats, table->own, ids.id);
+	/* Another subscription of the user has announced the interest already. */
+	if (interest && !rp_list_empty(&interest->inboxes))
+		return interest;
+	if (interest) {
+		/* The interest is retired, but has not been freed yet. */
+		rp_list_remove(&interest->link);
+		rp_list_push_back(&table->own->interests, &interest->link);
 	} else {
-		return i;
+		interest = interest_new(nats, table->own, ids, branch, pattern, queue);
 	}
-	nats_interest_announce(nats, NULL, i);
-	return i;
+	nats_interest_announce(nats, NULL, interest);
+	return interest;
 }
 
-struct nats_interest *nats_interest_open(
-	struct rp_nats_conn *conn, struct rp_span pattern, struct rp_span queue)
+struct nats_interest *nats_interest_join(struct rp_nats_conn *conn, struct rp_span pattern,
+	struct rp_span queue, struct rp_list *link)
 {
-	return interest_open(conn->nats, conn->user, nats_conn_id(conn), pattern, queue);
+	struct nats_interest *interest =
+		interest_open(conn->nats, conn->client.user, nats_conn_id(conn), pattern, queue);
+
+	/* A fan-out that is under way has passed the front, and so skips the new subscription. */
+	rp_list_push_front(&interest->inboxes, link);
+	return interest;
 }
 
-struct nats_interest *nats_interest_mark(struct rp_nats *nats, struct rp_span subject)
+struct nats_interest *nats_interest_mark(
+	struct rp_nats *nats, struct rp_span subject, struct rp_list *link)
 {
-	return interest_open(nats, 0, 0, subject, SPAN(""));
+	struct nats_interest *marker = interest_open(nats, MARKER_USER, 0, subject, SPAN(""));
+
+	rp_list_push_back(&marker->inboxes, link);
+	return marker;
 }
 
-void nats_interest_retire(struct rp_nats *nats, struct nats_interest *i)
+/* Withdraws an interest of this shard. A fan-out may still point to it, so it is freed later. */
+static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
+	struct nats_record r = {.type = RECORD_REMOVE, .id = interest->id};
 	struct rp_list *n;
 
-	rp_list_foreach (n, &nats->relay.peers) {
+	rp_list_foreach (n, &nats->mesh.relay.peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
-		if (peer->unannounced == &i->link)
-			peer->unannounced = i->link.next;
+		if (peer->unannounced == &interest->link)
+			peer->unannounced = interest->link.next;
 	}
-	rp_list_remove(&i->link);
-	rp_list_push_back(&nats->interests.retired, &i->link);
-	nats_relay_announce(nats, &(struct nats_record){.type = RECORD_REMOVE, .id = i->id}, NULL);
+	rp_list_remove(&interest->link);
+	rp_list_push_back(&nats->mesh.interests.retired, &interest->link);
+	nats_relay_announce(nats, &r, NULL);
 }
 
+bool nats_interest_leave(struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link)
+{
+	RP_ASSERT(nats_is_own(nats, interest->shard));
+	rp_list_remove(link);
+	if (!rp_list_empty(&interest->inboxes))
+		return false;
+	interest_retire(nats, interest);
+	return true;
+}
+
+/* Sends this shard's interests to the peers that are new or have forgotten them. */
 static void announce_again(struct rp_nats *nats)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &nats->relay.peers) {
+	rp_list_foreach (n, &nats->mesh.relay.peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
-		for (; nats_peer_lacks_interests(nats, peer);
-			peer->unannounced = peer->unannounced->next) {
+		while (nats_peer_lacks_interests(nats, peer)) {
+			const struct nats_interest *interest =
+				rp_list_entry(peer->unannounced, struct nats_interest, link);
+
 			if (nats->budget <= 0)
 				return;
 			/* The peer must be able to keep pace. */
 			nats->budget -= 1024;
-			nats_interest_announce(nats, peer,
-				rp_list_entry(peer->unannounced, struct nats_interest, link));
+			nats_interest_announce(nats, peer, interest);
+			peer->unannounced = peer->unannounced->next;
 		}
 	}
-	nats->relay.announcing = false;
+	nats->mesh.relay.announcing = false;
 }
 
 void nats_interests_step(struct rp_nats *nats)
 {
-	struct rp_list *retired = &nats->interests.retired;
+	struct rp_list *retired = &nats->mesh.interests.retired;
 
 	while (nats->budget > 0 && !rp_list_empty(retired))
 		interest_free(nats, rp_list_entry(retired->next, struct nats_interest, link));
-	if (nats->relay.announcing)
+	if (nats->mesh.relay.announcing)
 		announce_again(nats);
 }
 
 /* ---- The interests of other shards ---- */
 
+/* Forgets the shards of a peer whose records may have been lost. */
 static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 {
 	struct rp_list *n, *next;
 
-	nats->relay.changed_ns = nats->now_ns;
-	rp_list_foreach_safe (n, next, &nats->interests.shards) {
-		struct nats_origin *s = rp_list_entry(n, struct nats_origin, link);
+	nats->mesh.relay.changed_ns = nats->now_ns;
+	rp_list_foreach_safe (n, next, &nats->mesh.interests.shards) {
+		struct nats_origin *shard = rp_list_entry(n, struct nats_origin, link);
+		uint32_t hash = shard->address.hash;
+		bool is_in_range = r->hashes.first <= hash && hash <= r->hashes.last;
 
 		nats->budget -= 8;
-		if (s->address.node == r->node && s->address.hash >= r->hashes.first &&
-			s->address.hash <= r->hashes.last) {
-			nats_keyring_keep(nats, s);
-			shard_forget(nats, s);
+		if (shard->address.node == r->node && is_in_range) {
+			nats_keyring_keep(nats, shard);
+			shard_forget(nats, shard);
 		}
 	}
 }
@@ -300,64 +382,76 @@ static void on_hello(struct rp_nats *nats, struct nats_origin *shard, const stru
 static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
-	if (r->node == nats->relay.self.node ||
-		nats->interests.peer_bytes <
-			PEER_MEMORY_FACTOR * nats_subscription_bytes_max(nats)) {
-		interest_new(nats, shard, r->interest,
-			nats_tree_open(&nats->interests.tree, m->subject, r->interest.user),
-			m->subject, m->queue);
+	struct nats_interests *table = &nats->mesh.interests;
+	bool is_full = table->peer_bytes >= PEER_MEMORY_FACTOR * nats_subscription_bytes_max(nats);
+	struct nats_branch *branch;
+
+	/* The subscriptions of this node were counted against their limit when they began. */
+	if (is_full && !nats_is_this_node(nats, r->node)) {
+		nats->counters.core_interest_dropped++;
+		NATS_WARN(nats,
+			"ignoring a subscription on node %s, because the subscriptions of the peers "
+			"need too much memory; raise nats.memory_bytes",
+			RP_NODE_TEXT(r->node));
 		return;
 	}
-	nats->counters.core_interest_dropped++;
-	NATS_WARN(nats,
-		"ignoring a subscription on node %s, because the subscriptions of the peers "
-		"need too much memory; raise nats.memory_bytes",
-		RP_NODE_TEXT(r->node));
+	branch = nats_tree_open(&table->tree, m->subject, r->interest.user);
+	interest_new(nats, shard, r->interest, branch, m->subject, m->queue);
 }
 
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
 	struct nats_address from = {r->node, r->from};
-	struct nats_origin *shard = r->type == RECORD_HELLO
-					    ? shard_open(nats, from)
-					    : nats_origin_find(nats, nats_address_id(from));
-	struct nats_interest *i = shard ? nats_interest_find(nats, shard, r->id) : NULL;
+	struct nats_interest *interest;
+	struct nats_origin *shard;
 
-	if (r->type == RECORD_FORGET)
+	if (r->type == RECORD_FORGET) {
 		on_forget(nats, r);
-	else if (!shard || shard->address.node != r->node)
 		return;
-	else if (r->type == RECORD_HELLO)
+	}
+	if (r->type == RECORD_HELLO)
+		shard = shard_open(nats, from);
+	else
+		shard = nats_origin_find(nats, nats_address_id(from));
+	/* A peer could choose a hash that gives the id of another node's shard. */
+	if (!shard || shard->address.node != r->node)
+		return;
+	if (r->type == RECORD_HELLO) {
 		on_hello(nats, shard, r, m);
-	else if (r->type == RECORD_ADD && !i)
+		return;
+	}
+	/* An announcement may be repeated, and a withdrawal may concern an ignored interest. */
+	interest = nats_interest_find(nats, shard, r->id);
+	if (r->type == RECORD_ADD && !interest)
 		on_add(nats, shard, r, m);
-	else if (r->type == RECORD_REMOVE && i)
-		interest_free(nats, i);
+	else if (r->type == RECORD_REMOVE && interest)
+		interest_free(nats, interest);
 }
 
 void nats_interests_init(struct rp_nats *nats)
 {
-	struct nats_interests *t = &nats->interests;
+	struct nats_interests *table = &nats->mesh.interests;
 
-	nats_tree_init(&t->tree, key_of(nats));
-	rp_list_init(&t->shards);
-	rp_list_init(&t->retired);
-	t->own = shard_open(nats, nats->relay.self);
-	t->own->key = nats->relay.key;
+	nats_tree_init(&table->tree, key_of(nats));
+	rp_list_init(&table->shards);
+	rp_list_init(&table->retired);
+	table->own = shard_open(nats, nats->mesh.relay.self);
+	table->own->key = nats->mesh.relay.key;
 }
 
 void nats_interests_free(struct rp_nats *nats)
 {
-	struct nats_interests *t = &nats->interests;
+	struct nats_interests *table = &nats->mesh.interests;
 
-	while (!rp_list_empty(&t->shards))
-		shard_forget(nats, rp_list_entry(t->shards.next, struct nats_origin, link));
-	while (!rp_list_empty(&t->retired))
-		interest_free(nats, rp_list_entry(t->retired.next, struct nats_interest, link));
-	rp_hmap_free(&t->tree.literals);
-	rp_hmap_free(&t->sets);
-	rp_hmap_free(&t->sets_by_subject);
-	rp_hmap_free(&t->by_id);
-	rp_hmap_free(&t->shards_by_id);
+	while (!rp_list_empty(&table->shards))
+		shard_forget(nats, rp_list_entry(table->shards.next, struct nats_origin, link));
+	while (!rp_list_empty(&table->retired))
+		interest_free(nats, rp_list_entry(table->retired.next, struct nats_interest, link));
+	rp_hmap_free(&table->tree.literals);
+	rp_hmap_free(&table->sets);
+	rp_hmap_free(&table->sets_by_subject);
+	rp_hmap_free(&table->watches);
+	rp_hmap_free(&table->by_id);
+	rp_hmap_free(&table->shards_by_id);
 }

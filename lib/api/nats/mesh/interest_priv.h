@@ -12,6 +12,17 @@
 
 #include <api/nats/mesh/relay_priv.h>
 
+/** Visits the nodes of a table that have the key `wanted`. */
+#define nats_foreach_key(n, table, wanted)                            \
+	for ((n) = rp_hmap_find(table, wanted); (n); (n) = (n)->next) \
+		if ((n)->key == (wanted))
+
+/** Returns the memory that the subscriptions of the whole node may need on each shard. */
+static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
+{
+	return nats->settings.memory_bytes * nats->config.shards;
+}
+
 /** Prepares the table of a new listener, after nats_relay_init(). */
 void nats_interests_init(struct rp_nats *nats);
 
@@ -21,19 +32,56 @@ void nats_interests_free(struct rp_nats *nats);
 /** Returns the memory that an interest needs at most. */
 size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue);
 
-/** Returns the interest to which a new subscription of a connection belongs, and announces it. */
-struct nats_interest *nats_interest_open(
-	struct rp_nats_conn *conn, struct rp_span pattern, struct rp_span queue);
+/** Returns true for the shard of this listener. */
+static inline bool nats_is_own(const struct rp_nats *nats, const struct nats_origin *shard)
+{
+	return shard == nats->mesh.interests.own;
+}
 
-/** Returns this shard's interest for a marker (presence_priv.h), and announces it. */
-struct nats_interest *nats_interest_mark(struct rp_nats *nats, struct rp_span subject);
+/** Returns the number by which all nodes know the shard of this listener. */
+static inline uint64_t nats_own_id(const struct rp_nats *nats)
+{
+	return nats->mesh.interests.own->by_id.key;
+}
+
+/**
+ * Adds a new subscription of a connection to its interest, and announces a new interest.
+ *
+ * @param link Becomes the subscription's place in nats_interest.inboxes.
+ */
+struct nats_interest *nats_interest_join(struct rp_nats_conn *conn, struct rp_span pattern,
+	struct rp_span queue, struct rp_list *link);
+
+/** Works as nats_interest_join() for a marker (definitions/presence_priv.h). */
+struct nats_interest *nats_interest_mark(
+	struct rp_nats *nats, struct rp_span subject, struct rp_list *link);
 
 /** Returns the key that the sets of all users with this pattern and queue group share. */
 uint64_t nats_set_key(
 	const struct rp_nats *nats, struct rp_span pattern, struct rp_span queue, bool is_marker);
 
-/** Withdraws an interest of this shard whose last subscription has ended. */
-void nats_interest_retire(struct rp_nats *nats, struct nats_interest *interest);
+/** Removes a subscription or a marker. Returns true if that has withdrawn the interest. */
+bool nats_interest_leave(
+	struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link);
+
+/** Notes that the fan-out `serial` has chosen a member, which moves to the end of its set. */
+static inline void nats_interest_choose(struct nats_interest *member, uint64_t serial)
+{
+	member->chosen_serial = serial;
+	rp_list_remove(&member->by_set);
+	rp_list_push_back(&member->set->interests, &member->by_set);
+}
+
+/** Starts to watch the sets with the nats_set_key() `key`, which count as absent since `absent_ns`.
+ */
+void nats_watch_start(
+	struct rp_nats *nats, struct nats_watch *watch, uint64_t key, uint64_t absent_ns);
+
+/** Makes the watched sets count as absent only from now on. */
+void nats_watch_restart(const struct rp_nats *nats, struct nats_watch *watch);
+
+/** Ends a watch. */
+void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch);
 
 /** Announces an interest of this shard to one peer, or to all other shards if `peer` is NULL. */
 void nats_interest_announce(

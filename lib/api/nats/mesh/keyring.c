@@ -13,7 +13,8 @@ static bool is_same(const struct nats_former_key *a, const struct nats_former_ke
 }
 
 /* Returns the entry for a key: its own, a new one, or else the one that expires first. */
-static struct nats_former_key *entry_for(struct nats_keyring *ring, const struct nats_former_key *k)
+static struct nats_former_key *entry_open(
+	struct nats_keyring *ring, const struct nats_former_key *k)
 {
 	struct nats_former_key *first_to_expire = &ring->keys[0];
 
@@ -23,14 +24,18 @@ static struct nats_former_key *entry_for(struct nats_keyring *ring, const struct
 		if (ring->keys[i].expires_ns < first_to_expire->expires_ns)
 			first_to_expire = &ring->keys[i];
 	}
-	return ring->count < FORMER_KEYS_MAX ? &ring->keys[ring->count++] : first_to_expire;
+	if (ring->count == FORMER_KEYS_MAX)
+		return first_to_expire;
+	ring->count++;
+	return &ring->keys[ring->count - 1];
 }
 
+/* Keeps a key, unless that would displace one that stays valid for longer. */
 static void add(struct rp_nats *nats, const struct nats_former_key *k)
 {
-	struct nats_former_key *entry = entry_for(&nats->keyring, k);
+	struct nats_former_key *entry = entry_open(&nats->mesh.keyring, k);
 
-	nats->budget -= nats->keyring.count;
+	nats->budget -= nats->mesh.keyring.count;
 	if (entry->expires_ns < k->expires_ns)
 		*entry = *k;
 }
@@ -68,14 +73,14 @@ struct rp_span nats_keyring_export(
 	size_t count = 0;
 
 	/* The peer may have restarted, and this shard may have yet to forget the old shards. */
-	rp_list_foreach (n, &nats->interests.shards) {
+	rp_list_foreach (n, &nats->mesh.interests.shards) {
 		const struct nats_origin *s = rp_list_entry(n, struct nats_origin, link);
 
 		if (s->address.node == node && count < FORMER_KEYS_MAX)
 			out[count++] = encode(s->by_id.key, &s->key, KEEP_NS);
 	}
-	for (uint32_t i = 0; i < nats->keyring.count && count < FORMER_KEYS_MAX; i++) {
-		const struct nats_former_key *k = &nats->keyring.keys[i];
+	for (uint32_t i = 0; i < nats->mesh.keyring.count && count < FORMER_KEYS_MAX; i++) {
+		const struct nats_former_key *k = &nats->mesh.keyring.keys[i];
 
 		if (k->expires_ns > nats->now_ns)
 			out[count++] = encode(k->shard, &k->key, k->expires_ns - nats->now_ns);
@@ -86,9 +91,10 @@ struct rp_span nats_keyring_export(
 const struct rp_hash_key *nats_keyring_next(
 	const struct rp_nats *nats, uint64_t shard, uint32_t *position)
 {
-	while (*position < nats->keyring.count) {
-		const struct nats_former_key *k = &nats->keyring.keys[(*position)++];
+	while (*position < nats->mesh.keyring.count) {
+		const struct nats_former_key *k = &nats->mesh.keyring.keys[*position];
 
+		*position += 1;
 		if (k->shard == shard && k->expires_ns > nats->now_ns)
 			return &k->key;
 	}

@@ -9,7 +9,7 @@
  * these keys on, because the responder may move as well, to a node that has only just started.
  */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 /** Keeps the key of a shard that is being forgotten. */
 void nats_keyring_keep(struct rp_nats *nats, const struct nats_origin *shard);

@@ -2,9 +2,9 @@
 
 /* Carries records between the listeners of different shards. See relay_priv.h. */
 
-#include <base/util/alloc.h>
 #include <api/nats/mesh/keyring_priv.h>
 #include <api/nats/mesh/relay_priv.h>
+#include <base/util/alloc.h>
 
 #define BLOCK_BYTES_MIN 4096
 #define BLOCK_BYTES_MAX 65536
@@ -13,6 +13,7 @@
 /* At this backlog, which few publishers cannot cause, announcements and large messages wait. */
 #define JAMMED_BYTES (16u << 20)
 
+/* Returns the lowest queue hash that belongs to a shard; the inverse of rp_hash_pick(). */
 static uint32_t first_hash(uint32_t shard, uint32_t shards)
 {
 	return (uint32_t)((((uint64_t)shard << 32) + shards - 1) / shards);
@@ -20,6 +21,8 @@ static uint32_t first_hash(uint32_t shard, uint32_t shards)
 
 /* ---- The shards of this node ---- */
 
+/* Returns the size of the blocks that all shards have allocated for a shard, and it has not read.
+ */
 static _Atomic uint64_t *backlog_of(const struct rp_nats *nats, unsigned shard)
 {
 	return &nats->config.node->backlog_bytes[shard];
@@ -33,15 +36,16 @@ static void block_free(struct rp_nats *nats, unsigned shard, struct rp_nats_bloc
 
 void rp_nats_on_block(struct rp_nats *nats, struct rp_nats_block *block)
 {
-	rp_list_push_back(&nats->relay.arrived, &block->link);
+	rp_list_push_back(&nats->mesh.relay.arrived, &block->link);
 }
 
+/* Passes the open block for a shard on. After nats_relay_stop(), the block is dropped. */
 static void block_post(struct rp_nats *nats, unsigned shard)
 {
-	struct rp_nats_block *b = nats->relay.open[shard];
+	struct rp_nats_block *b = nats->mesh.relay.open[shard];
 
-	nats->relay.open[shard] = NULL;
-	nats->relay.open_shards &= ~(1u << shard);
+	nats->mesh.relay.open[shard] = NULL;
+	nats->mesh.relay.open_shards &= ~(1u << shard);
 	if (shard == nats->config.shard)
 		rp_nats_on_block(nats, b);
 	else if (nats->config.mesh)
@@ -50,21 +54,31 @@ static void block_post(struct rp_nats *nats, unsigned shard)
 		block_free(nats, shard, b);
 }
 
+/* Makes a new block the open one for a shard, after the previous one has been posted. */
+static void block_open(struct rp_nats *nats, unsigned shard, struct rp_nats_block *b)
+{
+	struct nats_relay *relay = &nats->mesh.relay;
+
+	if (relay->open[shard])
+		block_post(nats, shard);
+	relay->open[shard] = b;
+	relay->open_shards |= 1u << shard;
+	*backlog_of(nats, shard) += b->capacity;
+}
+
 /* Returns space for a record to a shard. A busy sender gets larger and larger blocks. */
 static uint8_t *block_append(struct rp_nats *nats, unsigned shard, size_t bytes)
 {
-	struct rp_nats_block *b = nats->relay.open[shard];
+	struct rp_nats_block *b = nats->mesh.relay.open[shard];
 
 	if (!b || b->capacity - b->tail < bytes) {
-		size_t capacity = b ? RP_MIN(4 * b->tail, BLOCK_BYTES_MAX) : 0;
+		size_t capacity = RP_MAX(bytes, BLOCK_BYTES_MIN);
 
-		capacity = RP_MAX(capacity, RP_MAX(bytes, BLOCK_BYTES_MIN));
 		if (b)
-			block_post(nats, shard);
-		b = nats->relay.open[shard] = rp_malloc(sizeof(*b) + capacity);
+			capacity = RP_MAX(capacity, RP_MIN(4 * b->tail, BLOCK_BYTES_MAX));
+		b = rp_malloc(sizeof(*b) + capacity);
 		*b = (struct rp_nats_block){.capacity = capacity};
-		nats->relay.open_shards |= 1u << shard;
-		*backlog_of(nats, shard) += capacity;
+		block_open(nats, shard, b);
 	}
 	b->tail += bytes;
 	return b->data + b->tail - bytes;
@@ -76,24 +90,22 @@ static uint8_t *block_share(
 {
 	struct rp_nats_block *b = rp_malloc(sizeof(*b) + bytes - m->payload.length);
 
-	if (nats->relay.open[shard])
-		block_post(nats, shard);
-	*b = (struct rp_nats_block){.tail = bytes,
+	*b = (struct rp_nats_block){
+		.tail = bytes,
 		.capacity = bytes,
 		.buffer = rp_buffer_get(m->buffer),
-		.payload = m->payload.data};
-	nats->relay.open[shard] = b;
-	nats->relay.open_shards |= 1u << shard;
-	*backlog_of(nats, shard) += bytes;
+		.payload = m->payload.data,
+	};
+	block_open(nats, shard, b);
 	return b->data;
 }
 
 bool nats_relay_flush(struct rp_nats *nats)
 {
-	bool any = nats->relay.open_shards != 0;
+	bool any = nats->mesh.relay.open_shards != 0;
 
-	while (nats->relay.open_shards)
-		block_post(nats, (unsigned)__builtin_ctz(nats->relay.open_shards));
+	while (nats->mesh.relay.open_shards)
+		block_post(nats, (unsigned)__builtin_ctz(nats->mesh.relay.open_shards));
 	return any;
 }
 
@@ -103,8 +115,8 @@ bool nats_relay_flush(struct rp_nats *nats)
 static void record_prepare(
 	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
 {
-	r->node = nats->relay.self.node;
-	r->from = nats->relay.self.hash;
+	r->node = nats->mesh.relay.self.node;
+	r->from = nats->mesh.relay.self.hash;
 	r->bytes = sizeof(*r);
 	if (m) {
 		r->subject_bytes = (uint8_t)m->subject.length;
@@ -127,8 +139,10 @@ static void record_write(
 	memcpy(p, r, sizeof(*r));
 	if (!m)
 		return;
-	p = rp_span_write(rp_span_write(p + sizeof(*r), m->subject), m->reply);
-	p = rp_span_write(rp_span_write(p, m->queue), m->headers);
+	p = rp_span_write(p + sizeof(*r), m->subject);
+	p = rp_span_write(p, m->reply);
+	p = rp_span_write(p, m->queue);
+	p = rp_span_write(p, m->headers);
 	if (with_payload)
 		rp_span_write(p, m->payload);
 }
@@ -138,6 +152,7 @@ static size_t header_bytes_of(const struct nats_record *r)
 	return r->type == RECORD_MESSAGE ? r->message.header_bytes : 0;
 }
 
+/* Returns the variable parts that follow a record whose sizes are valid. */
 static struct nats_message parts_of(const struct nats_record *r)
 {
 	struct nats_message m = {.subject = {(const uint8_t *)(r + 1), r->subject_bytes}};
@@ -152,15 +167,36 @@ static struct nats_message parts_of(const struct nats_record *r)
 
 /* ---- Sending ---- */
 
+/* Returns true if a record is lost at this backlog. Only messages may be lost. */
+static bool must_drop(
+	const struct rp_nats *nats, const struct nats_record *r, uint64_t backlog_bytes)
+{
+	return r->type == RECORD_MESSAGE && backlog_bytes > nats_backlog_bytes_max(nats);
+}
+
+/* Counts a record that was not sent. A reset of the stream makes up for the other types. */
+static void count_drop(struct rp_nats *nats, const struct nats_record *r)
+{
+	if (r->type == RECORD_MESSAGE)
+		nats->counters.core_dropped++;
+}
+
+/* Sends a prepared record to a shard of this node. */
 static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
-	if (r->type == RECORD_MESSAGE && *backlog_of(nats, shard) > nats_backlog_bytes_max(nats))
-		nats->counters.core_dropped++;
-	else if (is_shared(m))
-		record_write(block_share(nats, shard, r->bytes, m), r, m, false);
+	bool shares = is_shared(m);
+	uint8_t *p;
+
+	if (must_drop(nats, r, *backlog_of(nats, shard))) {
+		count_drop(nats, r);
+		return;
+	}
+	if (shares)
+		p = block_share(nats, shard, r->bytes, m);
 	else
-		record_write(block_append(nats, shard, r->bytes), r, m, true);
+		p = block_append(nats, shard, r->bytes);
+	record_write(p, r, m, !shares);
 }
 
 static void to_all_shards(
@@ -170,29 +206,37 @@ static void to_all_shards(
 		to_shard(nats, shard, r, m);
 }
 
-/* Returns the bytes that this shard has added to a peer's stream since the stream is congested. */
-static uint64_t peer_backlog(struct rp_nats *nats, struct nats_peer *peer)
+/* Restarts the count of a peer's backlog unless the stream to the peer is congested. */
+static void peer_update_backlog(struct rp_nats *nats, struct nats_peer *peer)
 {
-	if (!nats->config.mesh->congested(
-		    nats->config.mesh_ctx, peer->node.key, nats->relay.self.hash))
+	const struct rp_nats_config *config = &nats->config;
+
+	if (!config->mesh->congested(config->mesh_ctx, peer->node.key, nats->mesh.relay.self.hash))
 		peer->backlog_bytes = 0;
-	return peer->backlog_bytes;
 }
 
+/* Writes a record to this shard's stream to a peer. */
 static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
 	const struct nats_message *m)
 {
 	const struct rp_nats_mesh *mesh = nats->config.mesh;
+	void *ctx = nats->config.mesh_ctx;
 	bool shares = is_shared(m) && mesh->send_shared;
-	uint8_t *p = NULL;
+	uint8_t *p;
 
 	record_prepare(nats, r, m);
-	if (peer_backlog(nats, peer) <= nats_backlog_bytes_max(nats) || r->type != RECORD_MESSAGE)
-		p = shares ? mesh->send_shared(nats->config.mesh_ctx, peer->node.key, r->from,
-				     r->bytes - (uint32_t)m->payload.length, m->buffer, m->payload)
-			   : mesh->send(nats->config.mesh_ctx, peer->node.key, r->from, r->bytes);
+	peer_update_backlog(nats, peer);
+	if (must_drop(nats, r, peer->backlog_bytes)) {
+		count_drop(nats, r);
+		return;
+	}
+	if (shares)
+		p = mesh->send_shared(ctx, peer->node.key, r->from,
+			r->bytes - (uint32_t)m->payload.length, m->buffer, m->payload);
+	else
+		p = mesh->send(ctx, peer->node.key, r->from, r->bytes);
 	if (!p) {
-		nats->counters.core_dropped += r->type == RECORD_MESSAGE;
+		count_drop(nats, r);
 		return;
 	}
 	record_write(p, r, m, !shares);
@@ -201,7 +245,7 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 
 static struct nats_record hello(const struct rp_nats *nats)
 {
-	const struct rp_hash_key *key = &nats->relay.key;
+	const struct rp_hash_key *key = &nats->mesh.relay.key;
 
 	return (struct nats_record){.type = RECORD_HELLO, .key = {key->words[0], key->words[1]}};
 }
@@ -226,7 +270,7 @@ void nats_relay_to_peer(struct rp_nats *nats, struct nats_peer *peer, struct nat
 
 struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&nats->relay.peers_by_node, node);
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.relay.peers_by_node, node);
 
 	return n ? RP_CONTAINER_OF(n, struct nats_peer, node) : NULL;
 }
@@ -234,31 +278,37 @@ struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node)
 void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_record *r,
 	const struct nats_message *m)
 {
-	unsigned shard = rp_hash_pick(to.hash, nats->config.shards);
-	struct nats_peer *peer;
-	uint64_t backlog = 0;
+	struct nats_relay *relay = &nats->mesh.relay;
+	uint64_t backlog_bytes;
 
 	r->to = to.hash;
-	if (to.node == nats->relay.self.node) {
+	if (nats_is_this_node(nats, to.node)) {
+		unsigned shard = rp_hash_pick(to.hash, nats->config.shards);
+
 		record_prepare(nats, r, m);
 		to_shard(nats, shard, r, m);
-		nats->relay.serial += r->type == RECORD_MESSAGE;
-		backlog = *backlog_of(nats, shard);
-	} else if ((peer = nats_relay_peer(nats, to.node))) {
-		nats_relay_to_peer(nats, peer, r, m);
-		backlog = peer->backlog_bytes;
+		if (r->type == RECORD_MESSAGE)
+			relay->serial++;
+		backlog_bytes = *backlog_of(nats, shard);
 	} else {
-		nats->counters.core_dropped += r->type == RECORD_MESSAGE;
+		struct nats_peer *peer = nats_relay_peer(nats, to.node);
+
+		if (!peer) {
+			count_drop(nats, r);
+			return;
+		}
+		nats_relay_to_peer(nats, peer, r, m);
+		backlog_bytes = peer->backlog_bytes;
 	}
-	if (backlog > CONGESTED_BYTES)
-		nats->relay.congested = (struct nats_congestion){true, to};
-	if (backlog > JAMMED_BYTES)
-		nats->relay.jammed = nats->relay.congested;
+	if (backlog_bytes > CONGESTED_BYTES)
+		relay->congested = (struct nats_congestion){true, to};
+	if (backlog_bytes > JAMMED_BYTES)
+		relay->jammed = relay->congested;
 }
 
 void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
 {
-	struct nats_relay *relay = &nats->relay;
+	struct nats_relay *relay = &nats->mesh.relay;
 	struct rp_list *n;
 
 	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
@@ -280,50 +330,81 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 	}
 }
 
-bool nats_relay_is_congested(struct rp_nats *nats, struct nats_address to)
+bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to)
 {
-	struct nats_peer *peer = nats_relay_peer(nats, to.node);
+	struct nats_peer *peer;
 
-	if (to.node != nats->relay.self.node)
-		return peer && peer_backlog(nats, peer) > 0;
-	return *backlog_of(nats, rp_hash_pick(to.hash, nats->config.shards)) > CONGESTED_BYTES;
+	if (nats_is_this_node(nats, to.node))
+		return *backlog_of(nats, rp_hash_pick(to.hash, nats->config.shards)) >
+		       CONGESTED_BYTES;
+	peer = nats_relay_peer(nats, to.node);
+	if (!peer)
+		return false;
+	peer_update_backlog(nats, peer);
+	return peer->backlog_bytes > 0;
+}
+
+struct nats_congestion nats_relay_check_jam(struct rp_nats *nats)
+{
+	struct nats_congestion *jammed = &nats->mesh.relay.jammed;
+
+	if (jammed->is_set)
+		jammed->is_set = nats_relay_check_congestion(nats, jammed->shard);
+	return *jammed;
 }
 
 bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, uint64_t node)
 {
 	uint8_t text[SUBJECT_KEY_BYTES_MAX];
+	struct rp_span key;
 
-	return node != nats->relay.self.node && nats->config.mesh->isolated(nats->config.mesh_ctx,
-							nats_subject_key(text, subject), node);
+	if (nats_is_this_node(nats, node))
+		return false;
+	key = nats_subject_key(text, subject);
+	return nats->config.mesh->isolated(nats->config.mesh_ctx, key, node);
 }
 
 void nats_relay_sync(struct rp_nats *nats)
 {
-	struct nats_record r = {.type = RECORD_SYNC, .id = nats->relay.serial};
+	struct nats_record r = {.type = RECORD_SYNC, .id = nats->mesh.relay.serial};
 
-	if (nats->relay.unsynced_shards > 0)
+	if (nats->mesh.relay.unsynced_shards > 0)
 		return;
 	record_prepare(nats, &r, NULL);
-	nats->relay.unsynced_shards = nats->config.shards;
+	nats->mesh.relay.unsynced_shards = nats->config.shards;
 	to_all_shards(nats, &r, NULL);
+}
+
+bool nats_relay_on_synced(struct rp_nats *nats, uint64_t serial)
+{
+	struct nats_relay *relay = &nats->mesh.relay;
+
+	relay->unsynced_shards--;
+	if (relay->unsynced_shards > 0)
+		return false;
+	relay->synced_serial = serial;
+	return true;
 }
 
 /* ---- Receiving ---- */
 
 const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_message *m)
 {
-	while (!rp_list_empty(&nats->relay.arrived)) {
+	while (!rp_list_empty(&nats->mesh.relay.arrived)) {
 		struct rp_nats_block *b =
-			rp_list_entry(nats->relay.arrived.next, struct rp_nats_block, link);
+			rp_list_entry(nats->mesh.relay.arrived.next, struct rp_nats_block, link);
 		const struct nats_record *r = (const void *)(b->data + b->head);
 
 		if (b->head < b->tail) {
 			b->head += r->bytes;
 			*m = parts_of(r);
 			m->buffer = b->buffer;
-			m->payload.data = b->buffer ? b->payload : m->payload.data;
+			if (b->buffer)
+				m->payload.data = b->payload;
 			return r;
 		}
+		/* The block is freed only now, because the caller was still using its last record.
+		 */
 		rp_list_remove(&b->link);
 		block_free(nats, nats->config.shard, b);
 	}
@@ -340,18 +421,37 @@ static bool is_word(struct rp_span text)
 	return true;
 }
 
+/* Returns true if a frame of `bytes` bytes from a peer is a well-formed record. */
 static bool record_is_valid(const struct nats_record *r, size_t bytes)
 {
 	struct nats_message m;
+	size_t part_bytes;
 
-	if (bytes < sizeof(*r) || r->bytes != bytes || r->type < RECORD_HELLO ||
-		r->type >= RECORD_FORGET ||
-		bytes - sizeof(*r) <
-			header_bytes_of(r) + r->subject_bytes + r->reply_bytes + r->queue_bytes)
+	if (bytes < sizeof(*r) || r->bytes != bytes)
 		return false;
+	/* The types from RECORD_FORGET on stay within a node. */
+	if (r->type < RECORD_HELLO || r->type >= RECORD_FORGET)
+		return false;
+	part_bytes = header_bytes_of(r) + r->subject_bytes + r->reply_bytes + r->queue_bytes;
+	if (part_bytes > bytes - sizeof(*r))
+		return false;
+	if (r->type != RECORD_ADD && r->type != RECORD_MESSAGE)
+		return true;
 	m = parts_of(r);
-	return (r->type != RECORD_ADD && r->type != RECORD_MESSAGE) ||
-	       (rp_subject_is_valid(m.subject, true) && is_word(m.reply));
+	return rp_subject_is_valid(m.subject, true) && is_word(m.reply);
+}
+
+/* Returns true if a shard of this node is so far behind that not even announcements may be added.
+ */
+static bool has_overloaded_shard(const struct rp_nats *nats)
+{
+	uint64_t bytes_max = 2 * (nats_backlog_bytes_max(nats) + nats->settings.payload_bytes_max);
+
+	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
+		if (*backlog_of(nats, shard) > bytes_max)
+			return true;
+	}
+	return false;
 }
 
 /* Passes a peer's message on. A stream cannot be paused, so a backlog pauses the publisher. */
@@ -379,7 +479,7 @@ bool rp_nats_on_frame(
 	struct nats_message m;
 	struct nats_record r;
 
-	if (!record_is_valid(received, frame.length) || node == nats->relay.self.node)
+	if (!record_is_valid(received, frame.length) || nats_is_this_node(nats, node))
 		return false;
 	r = *received;
 	r.node = node;
@@ -390,11 +490,8 @@ bool rp_nats_on_frame(
 		return true;
 	}
 	/* Only messages can be dropped. After the reset, the peer announces its interest again. */
-	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
-		if (*backlog_of(nats, shard) >
-			2 * (nats_backlog_bytes_max(nats) + nats->settings.payload_bytes_max))
-			return false;
-	}
+	if (has_overloaded_shard(nats))
+		return false;
 	if (r.type == RECORD_SLOW)
 		to_shard(nats, rp_hash_pick(r.to, nats->config.shards), &r, &m);
 	else
@@ -409,20 +506,22 @@ void rp_nats_on_reset(struct rp_nats *nats, uint64_t node, uint32_t first, uint3
 	struct nats_record r = {
 		.bytes = sizeof(r), .type = RECORD_FORGET, .node = node, .hashes = {first, last}};
 	struct nats_peer *peer = nats_relay_peer(nats, node);
+	uint32_t own_hash = nats->mesh.relay.self.hash;
+	bool is_own_stream = first <= own_hash && own_hash <= last;
 
 	to_all_shards(nats, &r, NULL);
 	/* The other end of the stream forgets this shard in the same way. */
-	if (peer && first <= nats->relay.self.hash && nats->relay.self.hash <= last) {
+	if (peer && is_own_stream) {
 		peer->greeted = false;
-		peer->unannounced = nats->interests.own->interests.next;
-		nats->relay.announcing = true;
+		peer->unannounced = nats->mesh.interests.own->interests.next;
+		nats->mesh.relay.announcing = true;
 	}
 }
 
 static void peer_free(struct rp_nats *nats, struct nats_peer *peer)
 {
 	rp_list_remove(&peer->link);
-	rp_hmap_remove(&nats->relay.peers_by_node, &peer->node);
+	rp_hmap_remove(&nats->mesh.relay.peers_by_node, &peer->node);
 	free(peer);
 }
 
@@ -432,13 +531,13 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 	uint32_t shard = nats->config.shard, shards = nats->config.shards;
 
 	if (reachable && !peer) {
-		nats->relay.changed_ns = nats->now_ns;
-		nats->relay.had_peers = true;
+		nats->mesh.relay.changed_ns = nats->now_ns;
+		nats->mesh.relay.had_peers = true;
 		peer = rp_malloc(sizeof(*peer));
-		*peer = (struct nats_peer){.unannounced = nats->interests.own->interests.next};
-		rp_list_push_back(&nats->relay.peers, &peer->link);
-		rp_hmap_add(&nats->relay.peers_by_node, &peer->node, node);
-		nats->relay.announcing = true;
+		*peer = (struct nats_peer){.unannounced = nats->mesh.interests.own->interests.next};
+		rp_list_push_back(&nats->mesh.relay.peers, &peer->link);
+		rp_hmap_add(&nats->mesh.relay.peers_by_node, &peer->node, node);
+		nats->mesh.relay.announcing = true;
 	} else if (!reachable && peer) {
 		peer_free(nats, peer);
 		/* The last shard's end wraps around to the highest hash. */
@@ -450,13 +549,14 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 void nats_relay_init(struct rp_nats *nats)
 {
 	const struct rp_nats_config *c = &nats->config;
-	struct nats_relay *relay = &nats->relay;
+	struct nats_relay *relay = &nats->mesh.relay;
 	struct nats_record r;
 
 	relay->changed_ns = nats->now_ns;
 	rp_list_init(&relay->arrived);
 	rp_list_init(&relay->peers);
 	relay->self = (struct nats_address){c->node_id, first_hash(c->shard, c->shards)};
+	/* Each shard derives a key of its own from the node's secret. */
 	for (uint32_t i = 0; i < RP_ARRAY_SIZE(relay->key.words); i++)
 		relay->key.words[i] = rp_hash_more(&c->node->hash_key, ~c->shard, &i, sizeof(i));
 	r = hello(nats);
@@ -466,20 +566,21 @@ void nats_relay_init(struct rp_nats *nats)
 
 void nats_relay_stop(struct rp_nats *nats)
 {
-	while (!rp_list_empty(&nats->relay.peers))
-		peer_free(nats, rp_list_entry(nats->relay.peers.next, struct nats_peer, link));
-	rp_hmap_free(&nats->relay.peers_by_node);
+	while (!rp_list_empty(&nats->mesh.relay.peers))
+		peer_free(nats, rp_list_entry(nats->mesh.relay.peers.next, struct nats_peer, link));
+	rp_hmap_free(&nats->mesh.relay.peers_by_node);
 	nats->config.mesh = NULL;
 }
 
 void nats_relay_free(struct rp_nats *nats)
 {
-	struct rp_list *n;
+	struct nats_relay *relay = &nats->mesh.relay;
+	struct rp_list *n, *next;
 
 	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
-		if (nats->relay.open[shard])
-			block_free(nats, shard, nats->relay.open[shard]);
+		if (relay->open[shard])
+			block_free(nats, shard, relay->open[shard]);
 	}
-	while ((n = rp_list_pop_front(&nats->relay.arrived)))
+	rp_list_foreach_safe (n, next, &relay->arrived)
 		block_free(nats, nats->config.shard, rp_list_entry(n, struct rp_nats_block, link));
 }

@@ -9,8 +9,14 @@
  * record on within its node. The records from one shard to another therefore stay in order.
  */
 
+#include <api/nats/conn/work_priv.h>
 #include <api/nats/mesh/record_priv.h>
-#include <api/nats/state_priv.h>
+
+/** Returns true for the node of this listener. */
+static inline bool nats_is_this_node(const struct rp_nats *nats, uint64_t node)
+{
+	return node == nats->mesh.relay.self.node;
+}
 
 /** Prepares the relay of a new listener, and greets the node's shards. */
 void nats_relay_init(struct rp_nats *nats);
@@ -37,13 +43,25 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node);
 
 /** Returns true if a sender should wait for the backlog towards a shard to shrink. */
-bool nats_relay_is_congested(struct rp_nats *nats, struct nats_address to);
+bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to);
+
+/** Returns the last shard whose backlog was too large for large messages, if that still holds. */
+struct nats_congestion nats_relay_check_jam(struct rp_nats *nats);
+
+/** Clears nats_relay.congested, so that the field describes only the records that follow. */
+static inline void nats_relay_reset_congestion(struct rp_nats *nats)
+{
+	nats->mesh.relay.congested.is_set = false;
+}
 
 /** Returns true if the zone policy keeps a subject from a node. */
 bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, uint64_t node);
 
 /** Asks the node's other shards to confirm the records so far, unless a request is open. */
 void nats_relay_sync(struct rp_nats *nats);
+
+/** Executes RECORD_SYNCED. Returns true if that was the last shard to confirm. */
+bool nats_relay_on_synced(struct rp_nats *nats, uint64_t serial);
 
 /** Passes the records for the node's shards on. Returns true if there were any. */
 bool nats_relay_flush(struct rp_nats *nats);
@@ -63,4 +81,11 @@ const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_mess
 static inline uint64_t nats_backlog_bytes_max(const struct rp_nats *nats)
 {
 	return RP_MAX((uint64_t)64 << 20, 2 * (uint64_t)nats->settings.payload_bytes_max);
+}
+
+/** Returns true while a peer has not been sent all interests of this shard. */
+static inline bool nats_peer_lacks_interests(
+	const struct rp_nats *nats, const struct nats_peer *peer)
+{
+	return peer->unannounced != &nats->mesh.interests.own->interests;
 }

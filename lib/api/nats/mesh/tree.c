@@ -14,13 +14,19 @@ void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key)
 	rp_list_init(&tree->root.entries);
 }
 
+static bool is_root(const struct nats_branch *branch)
+{
+	return !branch->parent;
+}
+
+/* Returns the key of a child. The user takes the place of the root in a private path. */
 static uint64_t child_hash(const struct nats_tree *tree, const struct nats_branch *parent,
 	struct rp_span token, uint64_t user)
 {
-	bool is_private = !parent->parent && token.length > 0 && token.data[0] == '_';
+	bool is_private = is_root(parent) && rp_span_has_prefix(token, SPAN("_"));
+	uint64_t seed = is_private ? user : parent->node.key;
 
-	return rp_hash_more(
-		tree->key, is_private ? user : parent->node.key, token.data, token.length);
+	return rp_hash_more(tree->key, seed, token.data, token.length);
 }
 
 static struct nats_branch *literal_find(const struct nats_tree *tree, uint64_t hash)
@@ -30,13 +36,21 @@ static struct nats_branch *literal_find(const struct nats_tree *tree, uint64_t h
 	return n ? RP_CONTAINER_OF(n, struct nats_branch, node) : NULL;
 }
 
+/* Returns the parent's pointer to its child for a wildcard, or NULL for a literal token. */
+static struct nats_branch **wildcard_of(struct nats_branch *parent, struct rp_span token)
+{
+	if (rp_span_equal(token, SPAN("*")))
+		return &parent->any;
+	if (rp_span_equal(token, SPAN(">")))
+		return &parent->rest;
+	return NULL;
+}
+
+/* Returns the child of a branch for a token, and creates the child if necessary. */
 static struct nats_branch *child_open(
 	struct nats_tree *tree, struct nats_branch *parent, struct rp_span token, uint64_t user)
 {
-	uint8_t first = token.length == 1 ? token.data[0] : 0;
-	struct nats_branch **wildcard = first == '*'   ? &parent->any
-					: first == '>' ? &parent->rest
-						       : NULL;
+	struct nats_branch **wildcard = wildcard_of(parent, token);
 	uint64_t hash = child_hash(tree, parent, token, user);
 	struct nats_branch *child = wildcard ? *wildcard : literal_find(tree, hash);
 
@@ -45,10 +59,13 @@ static struct nats_branch *child_open(
 	child = rp_malloc(sizeof(*child));
 	*child = (struct nats_branch){.node.key = hash, .parent = parent, .initial = token.data[0]};
 	rp_list_init(&child->entries);
-	if (wildcard)
-		return *wildcard = child;
+	if (wildcard) {
+		*wildcard = child;
+		return child;
+	}
 	parent->literals++;
-	tree->initials[child->initial] += !parent->parent;
+	if (is_root(parent))
+		tree->initials[child->initial]++;
 	rp_hmap_add(&tree->literals, &child->node, hash);
 	return child;
 }
@@ -57,52 +74,71 @@ struct nats_branch *nats_tree_open(struct nats_tree *tree, struct rp_span patter
 {
 	struct nats_branch *branch = &tree->root;
 
-	while (pattern.data)
-		branch = child_open(tree, branch, rp_subject_cut(&pattern, '.'), user);
+	while (pattern.data) {
+		struct rp_span token = rp_subject_cut(&pattern, '.');
+
+		branch = child_open(tree, branch, token, user);
+	}
 	return branch;
 }
 
-void nats_tree_prune(struct nats_tree *tree, struct nats_branch *b)
+static bool is_unused(const struct nats_branch *branch)
 {
-	while (b->parent && rp_list_empty(&b->entries) && !b->literals && !b->any && !b->rest) {
-		struct nats_branch *parent = b->parent;
+	bool has_children = branch->literals > 0 || branch->any || branch->rest;
 
-		if (parent->any == b) {
+	return !has_children && rp_list_empty(&branch->entries);
+}
+
+void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch)
+{
+	while (!is_root(branch) && is_unused(branch)) {
+		struct nats_branch *parent = branch->parent;
+
+		if (parent->any == branch) {
 			parent->any = NULL;
-		} else if (parent->rest == b) {
+		} else if (parent->rest == branch) {
 			parent->rest = NULL;
 		} else {
 			parent->literals--;
-			tree->initials[b->initial] -= !parent->parent;
-			rp_hmap_remove(&tree->literals, &b->node);
+			if (is_root(parent))
+				tree->initials[branch->initial]--;
+			rp_hmap_remove(&tree->literals, &branch->node);
 		}
-		free(b);
-		b = parent;
+		free(branch);
+		branch = parent;
 	}
 }
 
+/* Plans the visit of a branch, which may be NULL. `at` is the offset of the next token. */
 static void push(struct nats_walk *walk, struct nats_branch *branch, size_t at)
 {
 	if (!branch)
 		return;
 	walk->stack[walk->depth].branch = branch;
-	walk->stack[walk->depth++].at = at;
+	walk->stack[walk->depth].at = at;
+	walk->depth++;
 }
 
 struct nats_branch *nats_walk_step(struct nats_walk *walk, const struct nats_tree *tree)
 {
-	struct nats_branch *b = walk->stack[--walk->depth].branch;
-	size_t at = walk->stack[walk->depth].at, length = walk->subject.length;
+	/* The offset that follows the last token, as if the subject ended with a dot. */
+	size_t end = walk->subject.length + 1;
+	struct nats_branch *branch;
 	struct rp_span rest, token;
+	size_t at;
 
-	if (at > length)
-		return b;
-	rest = (struct rp_span){walk->subject.data + at, length - at};
+	walk->depth--;
+	branch = walk->stack[walk->depth].branch;
+	at = walk->stack[walk->depth].at;
+	if (at >= end)
+		return branch;
+	rest = nats_span_after(walk->subject, at);
 	token = rp_subject_cut(&rest, '.');
 	at += token.length + 1;
-	push(walk, b->rest, length + 1);
-	push(walk, b->any, at);
-	if (b->literals > 0)
-		push(walk, literal_find(tree, child_hash(tree, b, token, walk->user)), at);
+	/* The wildcard `>` takes all remaining tokens. The last child is visited first. */
+	push(walk, branch->rest, end);
+	push(walk, branch->any, at);
+	if (branch->literals > 0)
+		push(walk, literal_find(tree, child_hash(tree, branch, token, walk->user)), at);
 	return NULL;
 }

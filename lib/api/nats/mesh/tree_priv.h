@@ -12,11 +12,11 @@
  * private patterns add no cost to the private messages of other users.
  */
 
+#include <api/nats/conn/text_priv.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 
-/** The longest pattern, and the most tokens that such a pattern has. */
-#define SUBJECT_BYTES_MAX RP_MESSAGE_KEY_BYTES_MAX
+/** The most tokens that a pattern has. */
 #define SUBJECT_TOKENS_MAX ((SUBJECT_BYTES_MAX + 1) / 2)
 
 struct nats_branch {
@@ -68,7 +68,7 @@ static inline void nats_walk_start(
 {
 	walk->subject = subject;
 	walk->user = user;
-	walk->depth = nats_tree_may_match(tree, subject);
+	walk->depth = nats_tree_may_match(tree, subject) ? 1 : 0;
 	walk->stack[0].branch = &tree->root;
 	walk->stack[0].at = 0;
 }

@@ -5,15 +5,17 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include <api/nats/jetstream/api_priv.h>
-#include <api/nats/protocol/io_priv.h>
-#include <api/nats/core/inbox_priv.h>
-#include <api/nats/jobs/job_priv.h>
 #include <api/nats/conn/output_priv.h>
-#include <api/nats/protocol/parser_priv.h>
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/core/route_priv.h>
+#include <api/nats/jetstream/api_priv.h>
+#include <api/nats/jetstream/jetstream_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
+#include <api/nats/jobs/job_priv.h>
 #include <api/nats/mesh/relay_priv.h>
+#include <api/nats/protocol/io_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
+#include <api/nats/protocol/parser_priv.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
 #include <base/util/hash.h>
@@ -24,6 +26,12 @@
 #define WRITE_BYTES_MAX (256u << 10)
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
 #define WRITE_COST 3072
+#define READ_COST 1024
+/* A TLS session fails if it owes the client this much, as after a flood of key updates. */
+#define TLS_PENDING_BYTES_MAX (4 * WRITE_BYTES_MAX)
+#define IPV4_BYTES 4
+/* One host usually has a whole /64 of IPv6 addresses, so only that prefix identifies a source. */
+#define IPV6_PREFIX_BYTES 8
 /* A client that accepts no output for this long is closed, as by nats-server's write_deadline. */
 #define STALL_NS (10 * RP_NS_PER_S)
 /* The approximate size of a TLS session with its buffers. */
@@ -31,34 +39,26 @@
 
 /* ---- Creation ---- */
 
-static void shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b)
-{
-	if (b->capacity > BUFFER_BYTES_MIN && rp_bytebuf_used(b) == 0)
-		nats_buffer_free(conn, b);
-	else if (b->capacity > BUFFER_BYTES_MIN)
-		nats_conn_check_in(conn, RP_NS_PER_S);
-}
-
 static void on_timer(struct nats_timer *timer)
 {
-	struct rp_nats_conn *conn = RP_CONTAINER_OF(timer, struct rp_nats_conn, timer);
+	struct rp_nats_conn *conn = RP_CONTAINER_OF(timer, struct rp_nats_conn, work.timer);
 	struct rp_nats *nats = conn->nats;
 
-	if (conn->stalled_ns && nats->now_ns - conn->stalled_ns >= STALL_NS) {
+	if (conn->output.stalled_ns && nats->now_ns - conn->output.stalled_ns >= STALL_NS) {
 		nats->counters.slow_clients++;
 		NATS_WARN(nats, "closing the connection from %s, which has not read for 10 s",
-			conn->address);
-		nats_session_close(conn);
+			conn->client.address);
+		nats_conn_close(conn);
 		return;
 	}
-	/* A stream that lacked buffers reports no event, so the write is repeated from here. */
-	if (conn->stalled_ns) {
+	/* A socket that lacked buffers reports no event, so the write is repeated from here. */
+	if (conn->output.stalled_ns) {
 		rp_nats_conn_ready(conn, false, true);
 		nats_conn_check_in(conn, RP_NS_PER_S);
 	}
-	shrink(conn, &conn->input);
-	shrink(conn, &conn->output);
-	nats_session_check(conn);
+	nats_bytebuf_shrink(conn, &conn->protocol.input);
+	nats_output_shrink(conn);
+	nats_conn_check(conn);
 }
 
 /* Unwraps an IPv4 address that a socket for both families reports as an IPv6 address. */
@@ -73,101 +73,158 @@ static struct rp_endpoint plain_endpoint(struct rp_endpoint e)
 	return e;
 }
 
-struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoint *from,
-	const struct rp_nats_io *ops, void *io)
+static bool is_loopback(const struct rp_endpoint *peer)
 {
 	static const uint8_t loopback6[16] = {[15] = 1};
-	struct rp_endpoint peer = plain_endpoint(*from);
-	/* One host usually has a whole /64 of IPv6 addresses. */
-	uint64_t hash = rp_hash(&nats->config.node->hash_key, peer.addr, peer.family == 4 ? 4 : 8);
-	struct rp_tls_session *tls = NULL;
-	struct rp_nats_conn *conn;
 
-	if (nats->settings.lame_duck ||
-		(nats->tls && !(tls = rp_tls_session_new(nats->tls, NULL, (struct rp_span){0})))) {
-		nats->counters.refusals++;
-		return NULL;
-	}
-	conn = rp_malloc(sizeof(*conn));
+	if (peer->family == 4)
+		return peer->addr[0] == 127;
+	return memcmp(peer->addr, loopback6, sizeof(loopback6)) == 0;
+}
+
+/* Fills in what the address says about a client. */
+static void describe_client(struct rp_nats_conn *conn, const struct rp_endpoint *from)
+{
+	struct rp_endpoint peer = plain_endpoint(*from);
+	size_t source_bytes = peer.family == 4 ? IPV4_BYTES : IPV6_PREFIX_BYTES;
+	uint64_t hash = rp_hash(&conn->nats->config.node->hash_key, peer.addr, source_bytes);
+
+	conn->client.source = hash % RP_NATS_SOURCES;
+	conn->client.loopback = !conn->protocol.ops->remote && is_loopback(&peer);
+	rp_endpoint_format(&peer, conn->client.address, sizeof(conn->client.address));
+}
+
+/* `tls` is NULL for a connection without TLS. */
+static struct rp_nats_conn *conn_new(
+	struct rp_nats *nats, const struct rp_nats_io *ops, void *io, struct rp_tls_session *tls)
+{
+	struct rp_nats_conn *conn = rp_malloc(sizeof(*conn));
+
+	nats->protocol.last_conn_id++;
 	*conn = (struct rp_nats_conn){
 		.nats = nats,
-		.id = ++nats->serial,
-		.source = hash % RP_NATS_SOURCES,
-		.loopback = !ops->remote && (peer.family == 4 ? peer.addr[0] == 127
-							      : !memcmp(peer.addr, loopback6, 16)),
-		.ops = ops,
-		.io = io,
-		.tls = tls,
-		.writable = true,
-		.jobs.by_key.secret = &nats->config.node->hash_key,
+		.id = nats->protocol.last_conn_id,
+		.state = CONN_GREETED,
+		.client.uses_tls = tls != NULL,
+		.protocol = {.ops = ops, .io = io, .tls = tls, .writable = true},
 	};
-	rp_endpoint_format(&peer, conn->address, sizeof(conn->address));
-	rp_list_init(&conn->input_work);
-	rp_list_init(&conn->output_work);
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
-		rp_list_init(&conn->places[kind].link);
-		conn->places[kind].conn = conn;
-	}
-	rp_list_init(&conn->api_queue.calls);
-	rp_list_init(&conn->api_queue.lookups);
-	rp_list_init(&conn->backlog);
-	rp_list_init(&conn->waiting);
-	rp_list_init(&conn->inboxes);
-	rp_list_init(&conn->groups);
-	rp_list_init(&conn->jobs.all);
-	rp_list_init(&conn->jobs.blocked);
-	rp_list_init(&conn->unwritten);
-	nats_timer_init(&conn->timer, on_timer);
-	rp_list_push_back(&nats->conns, &conn->link);
+	nats_work_conn_init(conn, on_timer);
+	nats_output_init(conn);
+	nats_route_conn_init(conn);
+	nats_jetstream_conn_init(conn);
+	nats_jobs_conn_init(conn);
+	rp_list_push_back(&nats->protocol.conns, &conn->protocol.link);
 	nats_charge(conn, (int64_t)sizeof(*conn) + (tls ? TLS_SESSION_BYTES : 0));
-	nats->counters.accepts++;
-	nats_session_start(conn);
-	conn->greeting_bytes = tls ? rp_bytebuf_span(&conn->output).length : 0;
 	return conn;
 }
 
-void nats_conn_free(struct rp_nats_conn *conn)
+struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoint *from,
+	const struct rp_nats_io *ops, void *io)
 {
+	struct rp_tls_session *tls = NULL;
+	struct rp_nats_conn *conn;
+
+	if (nats->settings.lame_duck) {
+		nats->counters.refusals++;
+		return NULL;
+	}
+	if (nats->protocol.tls) {
+		tls = rp_tls_session_new(nats->protocol.tls, NULL, (struct rp_span){0});
+		if (!tls) {
+			nats->counters.refusals++;
+			return NULL;
+		}
+	}
+	conn = conn_new(nats, ops, io, tls);
+	describe_client(conn, from);
+	nats->counters.accepts++;
+	nats_conn_start(conn);
+	/* In NATS, the first INFO precedes the TLS handshake. */
+	if (tls)
+		conn->protocol.greeting_bytes = nats_output_bytes(conn);
+	return conn;
+}
+
+/* Frees a closed connection. rp_nats.budget must suffice for its subscriptions and its output. */
+static void conn_free(struct rp_nats_conn *conn)
+{
+	RP_ASSERT(conn->state == CONN_CLOSED);
+	RP_ASSERT(conn->jetstream.puller_count == 0);
+	RP_ASSERT(rp_list_empty(&conn->jobs.all));
 	nats_api_free(conn);
 	nats_inboxes_free(conn);
-	nats_output_discard(conn);
-	nats_buffer_free(conn, &conn->output);
-	rp_list_remove(&conn->link);
-	rp_list_remove(&conn->output_work);
-	conn->nats->memory_bytes -= conn->memory_bytes;
+	nats_output_free(conn);
+	nats_work_conn_free(conn);
+	rp_list_remove(&conn->protocol.link);
+	nats_charge(conn, -(int64_t)conn->memory_bytes);
 	free(conn);
+}
+
+void nats_conns_init(struct rp_nats *nats)
+{
+	rp_list_init(&nats->protocol.conns);
+	rp_list_init(&nats->protocol.anonymous);
+}
+
+void nats_conns_free(struct rp_nats *nats)
+{
+	while (!rp_list_empty(&nats->protocol.conns))
+		conn_free(nats_conn_of(nats->protocol.conns.next));
+	rp_tls_config_unref(nats->protocol.tls);
 }
 
 void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable)
 {
-	conn->readable |= readable;
-	if (readable && !conn->paused)
-		nats_wake_input(conn);
-	if (writable && !conn->writable) {
-		conn->writable = true;
+	if (readable) {
+		conn->protocol.readable = true;
+		if (!conn->work.is_paused)
+			nats_wake_input(conn);
+	}
+	if (writable && !conn->protocol.writable) {
+		conn->protocol.writable = true;
 		nats_wake_output(conn);
 	}
 }
 
-/* ---- Input ---- */
+/* ---- TLS ---- */
 
-static ssize_t read_stream(struct rp_nats_conn *conn, uint8_t *out, size_t size)
+/* Returns true if the connection has a TLS session that the shard may use now. */
+static bool tls_is_here(const struct rp_nats_conn *conn)
 {
-	ssize_t n = conn->ops->read(conn->io, out, size);
+	return conn->protocol.tls && conn != conn->nats->protocol.lender;
+}
 
-	if (n > 0)
-		conn->nats->counters.received_bytes += (uint64_t)n;
-	return n;
+void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls)
+{
+	struct rp_list *n, *next;
+
+	rp_tls_config_unref(nats->protocol.tls);
+	nats->protocol.tls = tls;
+	rp_list_foreach_safe (n, next, &nats->protocol.conns) {
+		struct rp_nats_conn *conn = nats_conn_of(n);
+
+		/* rp_nats_handshake_done() checks a session that is lent. */
+		if (!tls_is_here(conn))
+			continue;
+		if (rp_tls_session_recheck(conn->protocol.tls, tls))
+			continue;
+		nats->counters.protocol_errors++;
+		NATS_WARN(nats, "closing the connection from %s: %s", conn->client.address,
+			rp_tls_error(conn->protocol.tls));
+		nats_conn_close(conn);
+	}
 }
 
 /* Reports the failure of the TLS session, and returns -EPROTO. */
 static int fail_tls(struct rp_nats_conn *conn)
 {
+	struct rp_span alert = rp_tls_pending(conn->protocol.tls);
+
 	conn->nats->counters.protocol_errors++;
-	NATS_WARN(conn->nats, "TLS with %s failed: %s", conn->address, rp_tls_error(conn->tls));
+	NATS_WARN(conn->nats, "TLS with %s failed: %s", conn->client.address,
+		rp_tls_error(conn->protocol.tls));
 	/* The alert tells the client the cause. */
-	conn->ops->write(
-		conn->io, rp_tls_pending(conn->tls).data, rp_tls_pending(conn->tls).length);
+	conn->protocol.ops->write(conn->protocol.io, alert.data, alert.length);
 	return -EPROTO;
 }
 
@@ -176,137 +233,205 @@ static void lend_tls(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
 
-	nats->lanes[LANE_HANDSHAKES].held = true;
-	nats->lanes[LANE_HANDSHAKES].used_ns = 0;
-	nats->lender = conn;
-	nats->config.handshake(nats->config.ctx, conn->tls);
+	nats_lane_lend(nats, LANE_HANDSHAKES);
+	nats->protocol.lender = conn;
+	nats->config.handshake(nats->config.ctx, conn->protocol.tls);
 }
 
 void rp_nats_handshake_done(struct rp_nats *nats, int rc)
 {
-	struct rp_nats_conn *conn = nats->lender;
+	struct rp_nats_conn *conn = nats->protocol.lender;
+	bool has_failed = rc < 0 && rc != -EAGAIN;
 
-	nats->lanes[LANE_HANDSHAKES].held = false;
-	nats->lender = NULL;
+	nats_lane_release(nats, LANE_HANDSHAKES);
+	nats->protocol.lender = NULL;
+	/* The connection has been closed during the step. */
 	if (!conn)
 		return;
 	/* The revocation lists may have changed during the step. */
-	if ((rc < 0 && rc != -EAGAIN) || !rp_tls_session_recheck(conn->tls, nats->tls)) {
+	if (!has_failed)
+		has_failed = !rp_tls_session_recheck(conn->protocol.tls, nats->protocol.tls);
+	if (has_failed) {
 		fail_tls(conn);
-		nats_session_close(conn);
+		nats_conn_close(conn);
 		return;
 	}
 	/* The session may hold the first records with data. */
-	conn->readable |= rc == 0;
+	if (rc == 0)
+		conn->protocol.readable = true;
 	nats_wake_input(conn);
 	nats_wake_output(conn);
+}
+
+/* ---- Input ---- */
+
+static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
+{
+	ssize_t n = conn->protocol.ops->read(conn->protocol.io, out, size);
+
+	if (n > 0)
+		conn->nats->counters.received_bytes += (uint64_t)n;
+	return n;
 }
 
 /* Returns as rp_nats_io.read() does, or -EINPROGRESS if the caller should try again later. */
 static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
+	struct rp_tls_session *tls = conn->protocol.tls;
 	/* rp_tls_feed() takes all of this, because the session has run out of ciphertext. */
 	uint8_t ciphertext[RP_TLS_IN_BYTES / 2];
-	ssize_t n = rp_tls_open(conn->tls) ? rp_tls_read(conn->tls, out, size) : -EAGAIN;
+	ssize_t n = -EAGAIN;
+	size_t pending_bytes;
 
+	if (rp_tls_open(tls))
+		n = rp_tls_read(tls, out, size);
 	if (n == -EAGAIN) {
-		n = read_stream(conn, ciphertext, sizeof(ciphertext));
+		n = read_socket(conn, ciphertext, sizeof(ciphertext));
 		if (n <= 0)
 			return n;
 		conn->nats->budget -= n;
-		if (rp_tls_feed(conn->tls, ciphertext, (size_t)n) != (size_t)n)
+		if (rp_tls_feed(tls, ciphertext, (size_t)n) != (size_t)n)
 			return fail_tls(conn);
-		if (!rp_tls_open(conn->tls)) {
+		if (!rp_tls_open(tls)) {
 			lend_tls(conn);
 			return -EINPROGRESS;
 		}
-		n = rp_tls_read(conn->tls, out, size);
+		n = rp_tls_read(tls, out, size);
 	}
-	if (rp_tls_pending(conn->tls).length > 0)
+	/* Reading can make the session answer, for example a key update. */
+	pending_bytes = rp_tls_pending(tls).length;
+	if (pending_bytes > 0)
 		nats_wake_output(conn);
-	if (n == -EAGAIN && rp_tls_pending(conn->tls).length <= 4 * WRITE_BYTES_MAX)
+	if (n >= 0)
+		return n;
+	if (n == -EAGAIN && pending_bytes <= TLS_PENDING_BYTES_MAX)
 		return -EINPROGRESS;
-	return n >= 0 ? n : fail_tls(conn);
+	return fail_tls(conn);
 }
 
+/* Reads once, into the input or into the large payload that is being received. */
 static void fill(struct rp_nats_conn *conn)
 {
-	struct rp_bytebuf *b = conn->large.buffer ? &conn->large.bytes : &conn->input;
-	uint8_t *out = nats_buffer_reserve(conn, b, conn->large.buffer ? 0 : BUFFER_BYTES_MIN / 2);
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	bool is_large = protocol->large.buffer != NULL;
+	struct rp_bytebuf *b = is_large ? &protocol->large.bytes : &protocol->input;
+	uint8_t *out = nats_bytebuf_reserve(conn, b, is_large ? 0 : BYTEBUF_BYTES_MIN / 2);
 	size_t size = RP_MIN(rp_bytebuf_spare(b), READ_BYTES_MAX);
-	bool secure = conn->tls && conn->state < CONN_FAILING;
-	ssize_t n = secure ? read_tls(conn, out, size) : read_stream(conn, out, size);
+	ssize_t n;
 
-	if (n == -EAGAIN)
-		conn->readable = false;
-	else if (n <= 0 && n != -EINPROGRESS)
-		conn->input_ended = true;
-	if (n <= 0)
+	/* The input of a failing connection is discarded without being decrypted. */
+	if (protocol->tls && conn->state < CONN_FAILING)
+		n = read_tls(conn, out, size);
+	else
+		n = read_socket(conn, out, size);
+	if (n == -EINPROGRESS)
 		return;
+	if (n == -EAGAIN) {
+		protocol->readable = false;
+		return;
+	}
+	if (n <= 0) {
+		protocol->input_ended = true;
+		return;
+	}
 	b->length += (size_t)n;
 	conn->nats->budget -= n / 8;
-	/* A client that fills the buffer gets a larger one, so that its batches grow. */
+	/* A client that fills the input gets a larger one, so that its batches grow. */
 	if ((size_t)n == size && b->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
-		nats_buffer_grow(conn, b, b->capacity);
+		nats_bytebuf_grow(conn, b, b->capacity);
+}
+
+/* Returns true if the connection may read now. Otherwise its handshake wakes it later. */
+static bool take_read_turn(struct rp_nats_conn *conn)
+{
+	struct rp_tls_session *tls = conn->protocol.tls;
+	bool is_in_handshake;
+
+	if (conn == conn->nats->protocol.lender)
+		return false;
+	is_in_handshake = tls && !rp_tls_open(tls) && conn->state == CONN_GREETED;
+	if (!is_in_handshake)
+		return true;
+	return nats_lane_enter(conn, LANE_HANDSHAKES);
 }
 
 void nats_conn_read(struct rp_nats_conn *conn)
 {
+	const struct nats_conn_protocol *protocol = &conn->protocol;
+	/* The input may have operations that had to wait, and these go first. */
 	enum parse_result result = nats_parse(conn);
 
-	if (result == PARSE_STARVED && conn->readable && !conn->input_ended) {
-		conn->nats->budget -= 1024;
-		if (conn == conn->nats->lender ||
-			(conn->tls && !rp_tls_open(conn->tls) && conn->state == CONN_GREETED &&
-				!nats_lane_enter(conn, LANE_HANDSHAKES))) {
-			conn->paused = true;
+	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
+		conn->nats->budget -= READ_COST;
+		if (!take_read_turn(conn)) {
+			nats_set_paused(conn, true);
 			return;
 		}
 		fill(conn);
 		result = nats_parse(conn);
 	}
-	conn->paused = result == PARSE_PAUSED;
-	if (result == PARSE_STARVED && conn->input_ended)
-		nats_session_part(conn);
-	else if (result == PARSE_YIELDED || (result == PARSE_STARVED && conn->readable))
+	nats_set_paused(conn, result == PARSE_PAUSED);
+	if (result == PARSE_PAUSED)
+		return;
+	if (result == PARSE_STARVED && protocol->input_ended)
+		nats_conn_part(conn);
+	else if (result == PARSE_YIELDED || protocol->readable)
 		nats_wake_input(conn);
 }
 
 /* ---- Output ---- */
 
-/* Returns the bytes that go to the stream next, and encrypts more output if necessary. */
+/* Returns the bytes that go to the socket next, and encrypts more output if necessary. */
 static struct rp_span next_bytes(struct rp_nats_conn *conn)
 {
+	struct rp_tls_session *tls = conn->protocol.tls;
 	struct rp_span plain = nats_output_front(conn);
 
-	plain.length =
-		RP_MIN(plain.length, conn->greeting_bytes ? conn->greeting_bytes : WRITE_BYTES_MAX);
-	if (!conn->tls || conn->greeting_bytes)
+	if (conn->protocol.greeting_bytes > 0) {
+		plain.length = RP_MIN(plain.length, conn->protocol.greeting_bytes);
 		return plain;
-	if (!nats_tls_is_here(conn))
+	}
+	plain.length = RP_MIN(plain.length, WRITE_BYTES_MAX);
+	if (!tls)
+		return plain;
+	if (!tls_is_here(conn))
 		return (struct rp_span){0};
-	if (rp_tls_pending(conn->tls).length == 0 && plain.length > 0) {
+	if (rp_tls_pending(tls).length == 0 && plain.length > 0) {
 		plain.length = RP_MIN(plain.length, 2 * RP_TLS_RECORD_BYTES);
-		/* Before the end of the handshake, the only output is an error, which is dropped.
-		 */
-		rp_tls_write(conn->tls, plain.data, plain.length);
+		/* During the handshake, the only output is an error, which is dropped. */
+		rp_tls_write(tls, plain.data, plain.length);
 		nats_output_consume(conn, plain.length);
 	}
-	return rp_tls_pending(conn->tls);
+	return rp_tls_pending(tls);
+}
+
+/* Removes the first `bytes` of what next_bytes() has returned. */
+static void on_sent(struct rp_nats_conn *conn, size_t bytes)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+
+	conn->nats->budget -= (int64_t)bytes / 4;
+	conn->nats->counters.sent_bytes += bytes;
+	if (protocol->tls && protocol->greeting_bytes == 0)
+		rp_tls_sent(protocol->tls, bytes);
+	else
+		nats_output_consume(conn, bytes);
+	protocol->greeting_bytes -= RP_MIN(protocol->greeting_bytes, bytes);
 }
 
 static void on_stall(struct rp_nats_conn *conn, bool lacks_buffers)
 {
-	conn->writable = false;
-	if (!conn->stalled_ns)
-		conn->stalled_ns = conn->nats->now_ns;
+	conn->protocol.writable = false;
+	nats_output_set_stalled(conn, true);
 	nats_conn_check_in(conn, lacks_buffers ? RP_NS_PER_MS : RP_NS_PER_S);
 }
 
 /* Returns true if all output has been sent. */
 static bool send_output(struct rp_nats_conn *conn)
 {
-	for (size_t total = 0; conn->writable && !conn->output_ended;) {
+	size_t total = 0;
+
+	while (conn->protocol.writable && !conn->output.has_ended) {
 		struct rp_span bytes = next_bytes(conn);
 		ssize_t n;
 
@@ -316,74 +441,147 @@ static bool send_output(struct rp_nats_conn *conn)
 			nats_wake_output(conn);
 			return false;
 		}
-		n = conn->ops->write(conn->io, bytes.data, bytes.length);
+		n = conn->protocol.ops->write(conn->protocol.io, bytes.data, bytes.length);
 		if (n == -EAGAIN || n == -ENOBUFS) {
 			on_stall(conn, n == -ENOBUFS);
 			return false;
 		}
-		conn->stalled_ns = 0;
+		nats_output_set_stalled(conn, false);
 		if (n < 0) {
-			/* The input may still hold acks. Reading finds the same error afterwards.
-			 */
-			conn->output_ended = true;
+			/* The input may still hold acks. Reading finds the same error later. */
+			nats_output_end(conn);
 			rp_nats_conn_ready(conn, true, false);
 			break;
 		}
 		total += (size_t)n;
-		conn->nats->budget -= n / 4;
-		conn->nats->counters.sent_bytes += (uint64_t)n;
-		if (conn->tls && !conn->greeting_bytes)
-			rp_tls_sent(conn->tls, (size_t)n);
-		else
-			nats_output_consume(conn, (size_t)n);
-		conn->greeting_bytes -= RP_MIN(conn->greeting_bytes, (size_t)n);
+		on_sent(conn, (size_t)n);
 	}
-	if (conn->output_ended && !nats_output_discard(conn))
+	if (!conn->output.has_ended)
+		return false;
+	/* Output that can never be sent counts as sent. */
+	if (!nats_output_discard(conn))
 		nats_wake_output(conn);
-	return conn->output_ended;
+	return true;
+}
+
+/* Returns true while a command, an API request or a job session may still produce output. */
+static bool awaits_results(const struct rp_nats_conn *conn)
+{
+	return conn->commands.count > 0 || conn->jetstream.call || conn->jobs.by_key.count > 0;
+}
+
+/* Frees a closed connection in steps. Whatever the connection waits for wakes it again. */
+static void continue_freeing(struct rp_nats_conn *conn)
+{
+	bool is_empty = nats_output_discard(conn);
+
+	if (is_empty)
+		is_empty = nats_inboxes_free(conn);
+	if (!is_empty)
+		nats_wake_output(conn);
+	else if (!awaits_results(conn) && conn->jetstream.puller_count == 0)
+		conn_free(conn);
+}
+
+/* Returns true if closing the socket now cannot destroy input or output. */
+static bool is_drained(const struct rp_nats_conn *conn)
+{
+	const struct nats_conn_protocol *protocol = &conn->protocol;
+	bool has_unexecuted_input = conn->work.is_paused || !rp_list_empty(&conn->work.input);
+
+	/* Closing a socket with unread input would reset it, and could destroy the last output. */
+	if (!protocol->input_ended || has_unexecuted_input)
+		return false;
+	return !protocol->ops->is_sending || !protocol->ops->is_sending(protocol->io);
+}
+
+/* Ends the output of a connection that has sent everything, and closes it once the client has. */
+static void continue_parting(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+
+	if (!conn->output.has_ended) {
+		/* nats.go drops the error of a login if close_notify arrives together with it. */
+		if (protocol->tls && conn->client.rights) {
+			rp_tls_close(protocol->tls);
+			send_output(conn);
+		}
+		protocol->ops->shutdown(protocol->io);
+		nats_output_end(conn);
+	}
+	if (is_drained(conn))
+		nats_conn_close(conn);
+}
+
+static void close_slow_consumer(struct rp_nats_conn *conn)
+{
+	conn->nats->counters.slow_clients++;
+	NATS_WARN(conn->nats,
+		"closing the connection from %s, a slow consumer with %u MiB of unread messages",
+		conn->client.address, (unsigned)(nats_backlog_bytes_max(conn->nats) >> 20));
+	nats_conn_close(conn);
 }
 
 void nats_conn_write(struct rp_nats_conn *conn)
 {
-	uint64_t sent_before = conn->sent_bytes;
-	bool waits = conn->requests > 0 || conn->call || conn->jobs.by_key.count > 0;
-	bool sent;
+	uint64_t sent_before = conn->output.sent_bytes;
+	/* This comes first, because a result within this call would add output after the write. */
+	bool may_get_output = awaits_results(conn);
+	bool has_sent_all;
 
-	if (conn->overflowed && conn->state != CONN_CLOSED) {
-		conn->nats->counters.slow_clients++;
-		NATS_WARN(conn->nats,
-			"closing the connection from %s, a slow consumer with %u MiB of unread messages",
-			conn->address, (unsigned)(nats_backlog_bytes_max(conn->nats) >> 20));
-		nats_session_close(conn);
-	}
+	if (conn->core.overflowed && conn->state != CONN_CLOSED)
+		close_slow_consumer(conn);
 	if (conn->state == CONN_CLOSED) {
-		if (!nats_output_discard(conn) || !nats_inboxes_free(conn))
-			nats_wake_output(conn);
-		else if (!waits && conn->group_count == 0)
-			nats_conn_free(conn);
+		continue_freeing(conn);
 		return;
 	}
-	if (conn->unchecked_inboxes > 0 && !nats_inboxes_check_rights(conn))
+	if (!nats_inboxes_check_rights(conn))
 		nats_wake_output(conn);
 	conn->nats->budget -= WRITE_COST;
-	sent = send_output(conn);
-	nats_groups_written(conn);
+	has_sent_all = send_output(conn);
+	nats_pullers_written(conn);
 	job_sessions_unblock(conn);
-	if (conn->paused && conn->sent_bytes != sent_before)
+	/* The parser may have paused because of the unsent responses. */
+	if (conn->work.is_paused && conn->output.sent_bytes != sent_before)
 		nats_wake_input(conn);
-	if (conn->state < CONN_PARTING || !sent || waits)
+	if (conn->state >= CONN_PARTING && has_sent_all && !may_get_output)
+		continue_parting(conn);
+}
+
+/* ---- Memory ---- */
+
+void nats_conns_enforce_memory(struct rp_nats *nats)
+{
+	struct rp_nats_conn *victim = NULL;
+	uint64_t anonymous_bytes = 0;
+	struct rp_list *n;
+
+	if (nats->memory_bytes <= nats->settings.memory_bytes)
 		return;
-	if (!conn->output_ended) {
-		/* nats.go drops the error of a login if close_notify arrives together with it. */
-		if (conn->tls && conn->rights) {
-			rp_tls_close(conn->tls);
-			send_output(conn);
-		}
-		conn->ops->shutdown(conn->io);
-		conn->output_ended = true;
+	if (nats->now_ns < nats->protocol.memory_check_ns)
+		return;
+	rp_list_foreach (n, &nats->protocol.conns) {
+		struct rp_nats_conn *conn = nats_conn_of(n);
+
+		if (!victim || conn->memory_bytes > victim->memory_bytes)
+			victim = conn;
+		if (!rp_list_empty(&conn->protocol.anonymous))
+			anonymous_bytes += conn->memory_bytes;
 	}
-	/* Closing a socket with unread input would reset it, and could destroy the last output. */
-	if (conn->input_ended && !conn->paused && rp_list_empty(&conn->input_work) &&
-		!(conn->ops->is_sending && conn->ops->is_sending(conn->io)))
-		nats_session_close(conn);
+	/* The anonymous connections count as one, so strangers cannot push out a known client. */
+	if (victim && anonymous_bytes > victim->memory_bytes) {
+		nats_displace_anonymous(nats);
+		return;
+	}
+	/* A closed connection returns its memory when its commands have their results. */
+	if (!victim || victim->state == CONN_CLOSED) {
+		nats->protocol.memory_check_ns = nats->now_ns + RP_NS_PER_MS;
+		return;
+	}
+	nats->counters.slow_clients++;
+	NATS_WARN(nats,
+		"nats.memory_bytes is exhausted; closing the connection from %s, which uses the most "
+		"(%" PRIu64 " KiB)",
+		victim->client.address, victim->memory_bytes >> 10);
+	nats_conn_close(victim);
 }

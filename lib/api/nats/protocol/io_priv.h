@@ -3,14 +3,25 @@
 
 /* The input and output of a connection, with or without TLS. */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
-/** Reads from the connection's stream at most once, and executes the input. */
+/** Prepares the lists of connections in a new listener. */
+void nats_conns_init(struct rp_nats *nats);
+
+/** Frees all connections, which must be closed and have neither pullers nor job sessions. */
+void nats_conns_free(struct rp_nats *nats);
+
+/** Reads from the connection's socket at most once, and executes the input. */
 void nats_conn_read(struct rp_nats_conn *conn);
 
 /** Writes the connection's output, and continues its closing. The connection may be freed. */
 void nats_conn_write(struct rp_nats_conn *conn);
 
-/** Frees a closed connection together with its groups and its API request. rp_nats.budget must
- * suffice for its subscriptions and its output. */
-void nats_conn_free(struct rp_nats_conn *conn);
+/** Closes one connection while all connections together have more than their memory limit. */
+void nats_conns_enforce_memory(struct rp_nats *nats);
+
+/** Returns the connection for a node of nats_shard_protocol.conns. */
+static inline struct rp_nats_conn *nats_conn_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct rp_nats_conn, protocol.link);
+}

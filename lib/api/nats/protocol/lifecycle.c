@@ -2,10 +2,13 @@
 
 /* Moves a connection through its states. See lifecycle_priv.h. */
 
-#include <api/nats/jetstream/api_queue_priv.h>
-#include <api/nats/jobs/job_priv.h>
 #include <api/nats/conn/output_priv.h>
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/core/route_priv.h>
+#include <api/nats/jetstream/api_queue_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
+#include <api/nats/jobs/job_priv.h>
+#include <api/nats/protocol/large_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <base/tls/tls.h>
 
@@ -21,104 +24,130 @@
 #define CLOSE_COST 8192
 #define TLS_CLOSE_COST 32768
 
-static void set_state(struct rp_nats_conn *conn, enum conn_state state, uint64_t duration_ns)
+static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 {
+#define TO(name) (1u << CONN_##name)
+#define X(name, next) [CONN_##name] = (next),
+	static const unsigned successors[] = {
+#include <api/nats/conn/states.def>
+	};
+#undef X
+#undef TO
+
+	RP_ASSERT(successors[conn->state] & (1u << state));
 	conn->state = state;
-	conn->deadline_ns = duration_ns ? conn->nats->now_ns + duration_ns : RP_NEVER;
-	if (duration_ns)
-		nats_conn_check_in(conn, state == CONN_LEAVING ? QUIET_NS : duration_ns);
+}
+
+/* Makes nats_conn_check() end the present state after `duration_ns` at the latest, or never for 0.
+ */
+static void set_deadline(struct rp_nats_conn *conn, uint64_t duration_ns)
+{
+	if (duration_ns == 0) {
+		conn->protocol.deadline_ns = RP_NEVER;
+		return;
+	}
+	conn->protocol.deadline_ns = conn->nats->now_ns + duration_ns;
+	/* A leaving connection goes as soon as it is quiet. */
+	nats_conn_check_in(conn, conn->state == CONN_LEAVING ? QUIET_NS : duration_ns);
+}
+
+/* Begins a state that lasts at most `duration_ns`, and lets the parser and the closing continue. */
+static void enter(struct rp_nats_conn *conn, enum conn_state state, uint64_t duration_ns)
+{
+	set_state(conn, state);
+	set_deadline(conn, duration_ns);
 	nats_resume(conn);
 }
 
 static void anonymous_remove(struct rp_nats_conn *conn)
 {
-	if (rp_list_empty(&conn->anonymous))
+	if (rp_list_empty(&conn->protocol.anonymous))
 		return;
-	rp_list_unlink(&conn->anonymous);
-	conn->nats->anonymous_count--;
-	conn->nats->anonymous_by_source[conn->source]--;
+	rp_list_unlink(&conn->protocol.anonymous);
+	conn->nats->protocol.anonymous_count--;
+	conn->nats->protocol.anonymous_by_source[conn->client.source]--;
 }
 
 /* ---- Closing ---- */
 
-static void leave_lanes(struct rp_nats_conn *conn)
-{
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
-		rp_list_unlink(&conn->places[kind].link);
-		if (conn->nats->lanes[kind].turn == conn)
-			conn->nats->lanes[kind].turn = NULL;
-	}
-}
-
+/* Ends everything that needs the client's rights, and then the login. */
 static void log_out(struct rp_nats_conn *conn)
 {
-	nats_groups_close(conn, RP_QUEUE_CLOSE_CRASHED);
+	nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
 	nats_api_queue_clear(conn);
-	leave_lanes(conn);
-	rp_login_end(conn->login);
-	conn->login = NULL;
-	conn->rights = NULL;
+	nats_lanes_leave(conn);
+	rp_login_end(conn->protocol.login);
+	conn->protocol.login = NULL;
+	conn->client.rights = NULL;
 }
 
-void nats_session_close(struct rp_nats_conn *conn)
+/* Closes the socket, and releases the TLS session. */
+static void close_socket(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	struct rp_nats *nats = conn->nats;
+
+	protocol->ops->close(protocol->io);
+	nats->config.node->sockets--;
+	nats->budget -= CLOSE_COST;
+	if (!protocol->tls)
+		return;
+	nats->budget -= TLS_CLOSE_COST;
+	if (conn == nats->protocol.lender)
+		nats->protocol.lender = NULL;
+	nats->config.release(nats->config.ctx, protocol->tls);
+	protocol->tls = NULL;
+}
+
+void nats_conn_close(struct rp_nats_conn *conn)
 {
 	struct rp_nats_node *node = conn->nats->config.node;
 
 	if (conn->state == CONN_CLOSED)
 		return;
-	conn->output_ended = true;
+	nats_output_end(conn);
 	log_out(conn);
-	rp_list_unlink(&conn->waiting);
-	if (conn->nats->router.fanout.publisher == conn)
-		conn->nats->router.fanout.publisher = NULL;
+	nats_route_conn_stop(conn);
 	anonymous_remove(conn);
-	if (conn->admitted) {
+	if (conn->protocol.admitted) {
 		node->connections--;
-		node->by_source[conn->source]--;
+		node->by_source[conn->client.source]--;
 	}
-	node->sockets--;
-	conn->ops->close(conn->io);
-	conn->nats->budget -= CLOSE_COST + (conn->tls ? TLS_CLOSE_COST : 0);
-	if (conn == conn->nats->lender)
-		conn->nats->lender = NULL;
-	if (conn->tls)
-		conn->nats->config.release(conn->nats->config.ctx, conn->tls);
-	conn->tls = NULL;
-	nats_buffer_free(conn, &conn->input);
+	close_socket(conn);
+	nats_bytebuf_free(conn, &conn->protocol.input);
 	nats_large_free(conn);
-	if (conn->backlog_bytes == 0)
-		nats_buffer_free(conn, &conn->output);
-	rp_list_unlink(&conn->input_work);
-	nats_timer_set(conn->nats, &conn->timer, RP_NEVER);
-	set_state(conn, CONN_CLOSED, 0);
+	nats_output_close(conn);
+	enter(conn, CONN_CLOSED, 0);
+	nats_work_conn_stop(conn);
 }
 
-void nats_session_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error)
+void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error)
 {
 	if (conn->state >= CONN_FAILING)
 		return;
 	if (counter) {
-		++*counter;
-		NATS_WARN(conn->nats, "closing the connection from %s: %s", conn->address, error);
+		*counter += 1;
+		NATS_WARN(conn->nats, "closing the connection from %s: %s", conn->client.address,
+			error);
 	}
 	log_out(conn);
 	nats_send(conn, SPAN("-ERR '"));
 	nats_send(conn, nats_span(error));
 	nats_send(conn, SPAN("'\r\n"));
-	set_state(conn, CONN_FAILING, CLOSING_NS);
+	enter(conn, CONN_FAILING, CLOSING_NS);
 }
 
-void nats_session_part(struct rp_nats_conn *conn)
+void nats_conn_part(struct rp_nats_conn *conn)
 {
 	if (conn->state >= CONN_PARTING) {
 		nats_wake_output(conn);
 	} else if (conn->state < CONN_OPEN) {
-		nats_session_close(conn);
+		nats_conn_close(conn);
 	} else {
-		nats_groups_close(conn, RP_QUEUE_CLOSE_CRASHED);
+		nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
 		nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
-		set_state(conn, CONN_PARTING, CLOSING_NS);
+		enter(conn, CONN_PARTING, CLOSING_NS);
 	}
 }
 
@@ -127,84 +156,133 @@ void nats_session_part(struct rp_nats_conn *conn)
 /* Clients fail their handshake if an INFO arrives before the first PONG, so the INFO waits. */
 static void update_info(struct rp_nats_conn *conn)
 {
-	if (conn->info_outdated && conn->pong_sent && conn->wants_info) {
-		conn->info_outdated = false;
+	if (conn->protocol.info_outdated && conn->protocol.pong_sent && conn->client.wants_info) {
+		conn->protocol.info_outdated = false;
 		nats_send_info(conn);
 	}
 }
 
-void nats_session_ping(struct rp_nats_conn *conn)
+void nats_conn_ping(struct rp_nats_conn *conn)
 {
 	nats_send(conn, SPAN("PONG\r\n"));
-	conn->pong_sent = true;
+	conn->protocol.pong_sent = true;
 	update_info(conn);
 }
 
 /* The client will reconnect to another node, and may ack its remaining messages there. */
-static void send_away(struct rp_nats_conn *conn)
+static void evict(struct rp_nats_conn *conn)
 {
-	nats_groups_close(conn, conn->unacked > 0 ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);
+	nats_pullers_close(
+		conn, conn->jetstream.unacked > 0 ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_EVICTED);
-	set_state(conn, CONN_PARTING, CLOSING_NS);
+	enter(conn, CONN_PARTING, CLOSING_NS);
 }
 
-void nats_session_announce(struct rp_nats_conn *conn)
+/* Stops the deliveries to a client, which then has some time to finish its work. */
+static void start_leaving(struct rp_nats_conn *conn)
+{
+	enter(conn, CONN_LEAVING, LEAVING_NS);
+	nats_pullers_wake(conn);
+	nats_jobs_leave(conn);
+}
+
+void nats_conn_announce(struct rp_nats_conn *conn)
 {
 	bool lame_duck = conn->nats->settings.lame_duck;
 
-	conn->info_outdated = true;
+	conn->protocol.info_outdated = true;
 	if (conn->state < CONN_OPEN && lame_duck)
-		nats_session_close(conn);
+		nats_conn_close(conn);
 	if (conn->state != CONN_OPEN)
 		return;
 	update_info(conn);
-	if (lame_duck) {
-		set_state(conn, CONN_LEAVING, LEAVING_NS);
-		nats_groups_wake(conn);
-		nats_jobs_leave(conn);
-	}
+	if (lame_duck)
+		start_leaving(conn);
 }
 
 /* A client may send API requests and hang up without waiting for the responses. */
 static bool has_left_api_requests(const struct rp_nats_conn *conn)
 {
-	bool has_requests = conn->call || conn->api_queue.count > 0;
+	bool has_requests = conn->jetstream.call || conn->commands.queued > 0;
 
-	return has_requests && conn->state == CONN_PARTING && conn->input_ended;
+	return has_requests && conn->protocol.input_ended;
 }
 
-void nats_session_check(struct rp_nats_conn *conn)
+static bool is_publishing(const struct rp_nats_conn *conn)
 {
-	struct rp_nats *nats = conn->nats;
-	bool late = nats->now_ns >= conn->deadline_ns;
-	bool publishing = nats->now_ns - conn->published_ns < QUIET_NS;
-	bool has_jobs = conn->state >= CONN_LEAVING && nats_jobs_are_running(conn);
+	return conn->nats->now_ns - conn->commands.published_ns < QUIET_NS;
+}
+
+/* Returns true if a leaving client would lose nothing if its connection ended now. */
+static bool is_quiet(const struct rp_nats_conn *conn)
+{
+	if (is_publishing(conn) || conn->commands.count > 0)
+		return false;
+	if (nats_conn_has_open_replies(conn) || nats_jobs_are_running(conn))
+		return false;
+	if (conn->jetstream.call || conn->jetstream.unacked > 0)
+		return false;
+	return nats_pullers_are_quiet(conn);
+}
+
+/* Ends or renews a state whose time is up. */
+static void on_deadline(struct rp_nats_conn *conn)
+{
+	switch (conn->state) {
+	case CONN_GREETED:
+	case CONN_LOGGING_IN:
+		nats_conn_fail(conn, &conn->nats->counters.refusals, "Authentication Timeout");
+		break;
+	case CONN_LEAVING:
+		if (is_publishing(conn) || nats_jobs_are_running(conn))
+			enter(conn, CONN_REFUSING, REFUSING_NS);
+		else
+			evict(conn);
+		break;
+	case CONN_REFUSING:
+		if (nats_jobs_are_running(conn))
+			enter(conn, CONN_REFUSING, REFUSING_NS);
+		else
+			evict(conn);
+		break;
+	case CONN_PARTING:
+		if (has_left_api_requests(conn) && !conn->nats->settings.lame_duck)
+			enter(conn, CONN_PARTING, CLOSING_NS);
+		else
+			nats_conn_close(conn);
+		break;
+	case CONN_FAILING:
+		nats_conn_close(conn);
+		break;
+	case CONN_OPEN:
+	case CONN_CLOSED:
+		/* These states have no deadline. */
+		break;
+	}
+}
+
+void nats_conn_check(struct rp_nats_conn *conn)
+{
+	uint64_t deadline_ns = conn->protocol.deadline_ns;
+	uint64_t now_ns = conn->nats->now_ns;
 
 	if (conn->state == CONN_OPEN && conn->jobs.must_move) {
-		set_state(conn, CONN_LEAVING, LEAVING_NS);
-		nats_groups_wake(conn);
-		nats_jobs_leave(conn);
-	} else if (conn->state == CONN_LEAVING && !late) {
-		if (publishing || has_jobs || conn->unacked > 0 || conn->requests > 0 ||
-			conn->call || nats_conn_has_open_replies(conn) ||
-			!nats_groups_are_quiet(conn))
-			nats_conn_check_in(conn, QUIET_NS);
-		else
-			send_away(conn);
-	} else if (!late) {
-		if (conn->deadline_ns != RP_NEVER)
-			nats_conn_check_in(conn, conn->deadline_ns - nats->now_ns);
-	} else if (conn->state < CONN_OPEN) {
-		nats_session_fail(conn, &nats->counters.refusals, "Authentication Timeout");
-	} else if ((conn->state == CONN_LEAVING && publishing) || has_jobs) {
-		set_state(conn, CONN_REFUSING, REFUSING_NS);
-	} else if (conn->state <= CONN_REFUSING) {
-		send_away(conn);
-	} else if (has_left_api_requests(conn) && !nats->settings.lame_duck) {
-		set_state(conn, CONN_PARTING, CLOSING_NS);
-	} else {
-		nats_session_close(conn);
+		start_leaving(conn);
+		return;
 	}
+	if (now_ns >= deadline_ns) {
+		on_deadline(conn);
+		return;
+	}
+	if (conn->state == CONN_LEAVING) {
+		if (is_quiet(conn))
+			evict(conn);
+		else
+			nats_conn_check_in(conn, QUIET_NS);
+		return;
+	}
+	if (deadline_ns != RP_NEVER)
+		nats_conn_check_in(conn, deadline_ns - now_ns);
 }
 
 /* ---- The login ---- */
@@ -215,113 +293,145 @@ static const char *admit(struct rp_nats_conn *conn)
 {
 	const struct rp_nats_settings *s = &conn->nats->settings;
 	struct rp_nats_node *node = conn->nats->config.node;
+	/* Counting comes first, because other shards admit connections at the same time. */
 	uint32_t all = node->connections++;
-	uint32_t same = node->by_source[conn->source]++;
+	uint32_t same = node->by_source[conn->client.source]++;
 
 	if (all < s->connections_max && same < s->connections_per_address_max) {
-		conn->admitted = true;
+		conn->protocol.admitted = true;
 		return NULL;
 	}
 	node->connections--;
-	node->by_source[conn->source]--;
-	return all < s->connections_max
-		       ? "maximum connections exceeded for this address; raise nats.connections_per_address"
-		       : "maximum connections exceeded; raise nats.connections";
+	node->by_source[conn->client.source]--;
+	if (all >= s->connections_max)
+		return "maximum connections exceeded; raise nats.connections";
+	return "maximum connections exceeded for this address; raise nats.connections_per_address";
 }
 
+static void on_logged_in(struct rp_nats_conn *conn)
+{
+	const char *limit = admit(conn);
+
+	if (limit) {
+		nats_conn_fail(conn, &conn->nats->counters.refusals, limit);
+		return;
+	}
+	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
+	anonymous_remove(conn);
+	enter(conn, CONN_OPEN, 0);
+	if (conn->client.verbose)
+		nats_send(conn, SPAN("+OK\r\n"));
+}
+
+/* Ends whatever the client's new rights no longer permit. */
+static void on_rights_changed(struct rp_nats_conn *conn)
+{
+	nats_pullers_check_rights(conn);
+	nats_inboxes_recheck(conn);
+	nats_jobs_check_rights(conn);
+}
+
+/* Receives the result of the login, and every later change of the client's rights. */
 static void on_login(
 	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason)
 {
 	struct rp_nats_conn *conn = ctx;
 
-	conn->rights = rights;
-	/* The control thread has logged the reason for a denial. Clients look for this text. */
-	if (status == RP_LOGIN_DENIED) {
-		nats_session_fail(conn, NULL, "Authorization Violation");
-	} else if (status == RP_LOGIN_EXPIRED) {
-		nats_session_fail(conn, NULL, "User Authentication Expired");
-	} else if (status != RP_LOGIN_OK || (!conn->admitted && (reason = admit(conn)))) {
-		nats_session_fail(conn, &conn->nats->counters.refusals, reason);
-	} else if (conn->state == CONN_LOGGING_IN) {
-		struct rp_span user = nats_span(rp_rights_user(rights));
-
-		conn->user = rp_hash(&(struct rp_hash_key){{0}}, user.data, user.length);
-		anonymous_remove(conn);
-		set_state(conn, CONN_OPEN, 0);
-		if (conn->verbose)
-			nats_send(conn, SPAN("+OK\r\n"));
-	} else {
-		nats_groups_check_rights(conn);
-		conn->unchecked_inboxes = conn->sids.count;
-		nats_wake_output(conn);
-		nats_jobs_check_rights(conn);
-	}
+	conn->client.rights = rights;
+	/* The control thread has logged the reason for a denial. Clients look for these texts. */
+	if (status == RP_LOGIN_DENIED)
+		nats_conn_fail(conn, NULL, "Authorization Violation");
+	else if (status == RP_LOGIN_EXPIRED)
+		nats_conn_fail(conn, NULL, "User Authentication Expired");
+	else if (status != RP_LOGIN_OK)
+		nats_conn_fail(conn, &conn->nats->counters.refusals, reason);
+	else if (conn->state == CONN_LOGGING_IN)
+		on_logged_in(conn);
+	else
+		on_rights_changed(conn);
 }
 
-void nats_session_connect(struct rp_nats_conn *conn, struct rp_span text)
+/* Applies the options of CONNECT other than the credentials. The first three are on by default. */
+static void read_options(struct nats_client *client, const json_t *options)
 {
-	json_t *options = json_loadb((const char *)text.data, text.length, 0, NULL);
+	client->verbose = !json_is_false(json_object_get(options, "verbose"));
+	client->pedantic = !json_is_false(json_object_get(options, "pedantic"));
+	client->echo = !json_is_false(json_object_get(options, "echo"));
+	client->wants_headers = nats_flag(options, "headers");
+	client->wants_no_responders = client->wants_headers && nats_flag(options, "no_responders");
+	client->wants_info = nats_positive(options, "protocol") > 0;
+}
+
+/* Asks the control thread to check the credentials. The deadline of the greeting stays in force. */
+static void begin_login(struct rp_nats_conn *conn, const json_t *options)
+{
 	struct rp_nats *nats = conn->nats;
-	struct rp_login_request request = {
+	const struct rp_login_request request = {
 		.user = nats_string(options, "user"),
 		.password = nats_string(options, "pass"),
 		.token = nats_string(options, "auth_token"),
-		.certificate_cn = conn->tls ? rp_tls_peer_cn(conn->tls) : NULL,
-		.address = conn->address,
-		.source = conn->source,
-		.loopback = conn->loopback,
+		.certificate_cn = conn->protocol.tls ? rp_tls_peer_cn(conn->protocol.tls) : NULL,
+		.address = conn->client.address,
+		.source = conn->client.source,
+		.loopback = conn->client.loopback,
 	};
 
-	nats->budget -= 4096 + 16 * (int64_t)text.length;
-	conn->verbose = !json_is_false(json_object_get(options, "verbose"));
-	conn->pedantic = !json_is_false(json_object_get(options, "pedantic"));
-	conn->echo = !json_is_false(json_object_get(options, "echo"));
-	conn->wants_headers = json_is_true(json_object_get(options, "headers"));
-	conn->wants_no_responders =
-		conn->wants_headers && json_is_true(json_object_get(options, "no_responders"));
-	conn->wants_info = nats_positive(options, "protocol") > 0;
-	if (!json_is_object(options))
-		nats_session_fail(conn, &nats->counters.protocol_errors,
-			"Parser Error: CONNECT needs a JSON object");
-	else if (!(conn->login = rp_login_begin(
-			   nats->config.auth, &request, nats->config.login_home, on_login, conn)))
-		nats_session_fail(
-			conn, &nats->counters.refusals, "too many logins are waiting; retry");
+	conn->protocol.login = rp_login_begin(
+		nats->config.auth, &request, nats->config.login_home, on_login, conn);
+	if (conn->protocol.login)
+		set_state(conn, CONN_LOGGING_IN);
 	else
-		conn->state = CONN_LOGGING_IN;
+		nats_conn_fail(
+			conn, &nats->counters.refusals, "too many logins are waiting; retry");
+}
+
+void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
+{
+	json_t *options = nats_json_parse(text, LINE_BYTES_MAX);
+
+	conn->nats->budget -= 4096 + 16 * (int64_t)text.length;
+	read_options(&conn->client, options);
+	if (json_is_object(options))
+		begin_login(conn, options);
+	else
+		nats_conn_fail(conn, &conn->nats->counters.protocol_errors,
+			"Parser Error: CONNECT needs a JSON object");
 	json_decref(options);
 }
 
-void nats_session_displace(struct rp_nats *nats)
+void nats_displace_anonymous(struct rp_nats *nats)
 {
+	const uint16_t *counts = nats->protocol.anonymous_by_source;
 	struct rp_nats_conn *victim = NULL;
 	struct rp_list *n;
 
-	rp_list_foreach (n, &nats->anonymous) {
-		struct rp_nats_conn *conn = rp_list_entry(n, struct rp_nats_conn, anonymous);
+	rp_list_foreach (n, &nats->protocol.anonymous) {
+		struct rp_nats_conn *conn =
+			rp_list_entry(n, struct rp_nats_conn, protocol.anonymous);
 
-		if (!victim || nats->anonymous_by_source[conn->source] >
-				       nats->anonymous_by_source[victim->source])
+		if (!victim || counts[conn->client.source] > counts[victim->client.source])
 			victim = conn;
 	}
+	RP_ASSERT(victim != NULL);
 	nats->counters.refusals++;
 	NATS_WARN(nats, "too many connections have not logged in; closing the one from %s",
-		victim->address);
-	nats_session_close(victim);
+		victim->client.address);
+	nats_conn_close(victim);
 }
 
-void nats_session_start(struct rp_nats_conn *conn)
+void nats_conn_start(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
 	uint64_t random[2] = {rp_rand_u64(&nats->rand), rp_rand_u64(&nats->rand)};
 
-	if (nats->anonymous_count == RP_NATS_ANONYMOUS_MAX)
-		nats_session_displace(nats);
-	rp_list_push_back(&nats->anonymous, &conn->anonymous);
-	nats->anonymous_count++;
-	nats->anonymous_by_source[conn->source]++;
+	if (nats->protocol.anonymous_count == RP_NATS_ANONYMOUS_MAX)
+		nats_displace_anonymous(nats);
+	rp_list_push_back(&nats->protocol.anonymous, &conn->protocol.anonymous);
+	nats->protocol.anonymous_count++;
+	nats->protocol.anonymous_by_source[conn->client.source]++;
 	nats->config.node->sockets++;
-	memcpy(conn->uuid, random, RP_UUID_BYTES);
-	set_state(conn, CONN_GREETED, LOGIN_NS);
+	memcpy(conn->client.uuid, random, RP_UUID_BYTES);
+	RP_ASSERT(conn->state == CONN_GREETED);
+	set_deadline(conn, LOGIN_NS);
 	nats_send_info(conn);
 }

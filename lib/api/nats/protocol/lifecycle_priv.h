@@ -3,33 +3,33 @@
 
 /* The states of a connection (enum conn_state): the login, lame-duck mode and closing. */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
-/** Sets up the session of a new connection and greets the client. May close another connection. */
-void nats_session_start(struct rp_nats_conn *conn);
+/** Sets up the state of a new connection, and greets the client. May close another connection. */
+void nats_conn_start(struct rp_nats_conn *conn);
 
 /** Closes the oldest anonymous connection of the address that has the most. One must exist. */
-void nats_session_displace(struct rp_nats *nats);
+void nats_displace_anonymous(struct rp_nats *nats);
 
 /** Executes CONNECT, whose argument is `options`. */
-void nats_session_connect(struct rp_nats_conn *conn, struct rp_span options);
+void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span options);
 
 /** Executes PING. The first PING ends the handshake, so a postponed announcement follows. */
-void nats_session_ping(struct rp_nats_conn *conn);
+void nats_conn_ping(struct rp_nats_conn *conn);
 
 /** Announces changed settings to a client, and starts to leave in lame-duck mode. */
-void nats_session_announce(struct rp_nats_conn *conn);
+void nats_conn_announce(struct rp_nats_conn *conn);
 
 /** Ends the connection's state if the time has come. Otherwise arms the timer for the next check.
  */
-void nats_session_check(struct rp_nats_conn *conn);
+void nats_conn_check(struct rp_nats_conn *conn);
 
 /** Reports that the client has closed its side, and that all its input has been executed. */
-void nats_session_part(struct rp_nats_conn *conn);
+void nats_conn_part(struct rp_nats_conn *conn);
 
 /** Sends a final error, and closes the connection in order. A `counter` other than NULL is
  * incremented, and the error is then logged. */
-void nats_session_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error);
+void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error);
 
-/** Closes the connection's stream at once. The struct stays valid until the next flush. */
-void nats_session_close(struct rp_nats_conn *conn);
+/** Closes the connection's socket at once. The struct stays valid until the next flush. */
+void nats_conn_close(struct rp_nats_conn *conn);

@@ -2,22 +2,26 @@
 
 /* Splits a connection's input into operations, and passes each operation to its module. */
 
-#include <api/nats/jetstream/api_queue_priv.h>
-#include <api/nats/definitions/catalog_priv.h>
-#include <api/nats/core/inbox_priv.h>
-#include <api/nats/jobs/job_priv.h>
 #include <api/nats/conn/output_priv.h>
-#include <api/nats/protocol/parser_priv.h>
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/core/route_priv.h>
+#include <api/nats/definitions/catalog_priv.h>
+#include <api/nats/jetstream/api_queue_priv.h>
 #include <api/nats/jetstream/publish_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
 #include <api/nats/jetstream/push_priv.h>
-#include <api/nats/core/route_priv.h>
+#include <api/nats/jobs/job_priv.h>
+#include <api/nats/protocol/large_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
+#include <api/nats/protocol/parser_priv.h>
 
 /* The parser pauses while a connection has this much in unsent responses, or in open commands. */
 #define OUTPUT_BYTES_MAX (4u << 20)
 #define REQUEST_BYTES_MAX (1u << 20)
 #define WORDS_MAX 5
+#define LINE_BREAK_BYTES 2
+/* The bit that distinguishes a lower-case letter from its capital in ASCII. */
+#define LOWER_CASE_BIT 0x20
 
 /* The first line of an operation. */
 struct line {
@@ -27,49 +31,69 @@ struct line {
 	unsigned count; /* WORDS_MAX + 1 stands for more words. */
 };
 
+/* Ends the connection with a protocol error, after the operations that preceded the error. */
 static enum parse_result fail(struct rp_nats_conn *conn, const char *error)
 {
 	nats_batches_flush(conn);
-	nats_session_fail(conn, &conn->nats->counters.protocol_errors, error);
+	nats_conn_fail(conn, &conn->nats->counters.protocol_errors, error);
 	return PARSE_DONE;
 }
 
-static void split(struct line *l)
+/* Finds the words of a line. */
+static void split(struct line *line)
 {
-	const uint8_t *p = l->text.data, *end = p + l->text.length;
+	const uint8_t *p = line->text.data;
+	const uint8_t *end = p + line->text.length;
 
-	for (l->count = 0; l->count <= WORDS_MAX; l->count++) {
+	for (line->count = 0; line->count <= WORDS_MAX; line->count++) {
 		const uint8_t *start;
 
 		while (p < end && *p <= ' ')
 			p++;
 		if (p == end)
 			return;
+		start = p;
 		/* The line break stops this loop. */
-		for (start = p; *p > ' '; p++)
-			;
-		if (l->count < WORDS_MAX)
-			l->words[l->count] = (struct rp_span){start, (size_t)(p - start)};
+		while (*p > ' ')
+			p++;
+		if (line->count < WORDS_MAX)
+			line->words[line->count] = nats_span_between(start, p);
 	}
 }
 
 /* Compares a word with an upper-case verb, ignoring the case. */
 static inline bool is_verb(struct rp_span word, struct rp_span verb)
 {
-	for (size_t i = 0; word.length == verb.length && i < verb.length; i++) {
-		if ((word.data[i] & ~0x20) != verb.data[i])
+	if (word.length != verb.length)
+		return false;
+	for (size_t i = 0; i < verb.length; i++) {
+		if ((word.data[i] & ~LOWER_CASE_BIT) != verb.data[i])
 			return false;
 	}
-	return word.length == verb.length;
+	return true;
 }
 
 /* A purge must not remove a message that the same connection has published afterwards. */
 static bool would_overtake_purge(struct rp_nats_conn *conn, struct rp_span subject)
 {
-	return conn->api_queue.purges > 0 && nats_catalog_route(conn->nats, subject);
+	return conn->jetstream.api_queue.purges > 0 && nats_catalog_route(conn->nats, subject);
 }
 
-/* Executes a message. Returns false if the message has to wait for its turn. */
+/* Executes a message for core NATS, which a stream may capture. Returns as dispatch() does. */
+static bool publish(struct rp_nats_conn *conn, const struct nats_message *m)
+{
+	bool is_captured;
+
+	if (would_overtake_purge(conn, m->subject))
+		return false;
+	if (!nats_route_admit(conn, m->headers.length + m->payload.length))
+		return false;
+	is_captured = nats_publish(conn, m);
+	nats_route_publish(conn, m, is_captured);
+	return true;
+}
+
+/* Passes a message to the module for its subject. Returns false if it has to wait for its turn. */
 static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 {
 	struct rp_span rest = m->subject;
@@ -80,84 +104,107 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 	}
 	if (rp_span_has_prefix(rest, SPAN("$JS.ACK."))) {
 		nats_ack(conn, m);
-	} else if (nats_skip(&rest, SPAN(FLOW_PREFIX))) {
-		nats_flow_confirm(conn, rest);
-	} else if (!nats_skip(&rest, SPAN("$JS.API."))) {
-		if (would_overtake_purge(conn, m->subject))
-			return false;
-		if (!nats_route_admit(conn, m->headers.length + m->payload.length))
-			return false;
-		nats_route_publish(conn, m, nats_publish(conn, m));
-	} else if (nats_skip(&rest, SPAN("CONSUMER.MSG.NEXT."))) {
-		nats_pull(conn, rest, m->reply, m->payload);
-	} else {
-		nats_batches_flush(conn);
-		nats_api_queue_add(conn, rest, m);
+		return true;
 	}
+	if (nats_skip(&rest, SPAN(FLOW_PREFIX))) {
+		nats_flow_confirm(conn, rest);
+		return true;
+	}
+	if (!nats_skip(&rest, SPAN("$JS.API.")))
+		return publish(conn, m);
+	if (nats_skip(&rest, SPAN("CONSUMER.MSG.NEXT."))) {
+		nats_pull(conn, rest, m->reply, m->payload);
+		return true;
+	}
+	nats_batches_flush(conn);
+	nats_api_queue_add(conn, rest, m);
 	return true;
 }
 
 /*
- * Starts to receive a large payload into a buffer of its own, and moves the payload's first bytes
- * from the end of the input. The stored form of the headers will precede the payload.
+ * Reads "PUB SUBJECT [REPLY] BYTES" or "HPUB SUBJECT [REPLY] HEADER_BYTES BYTES" into a message
+ * whose headers and payload have only their sizes. Returns false if the line is malformed.
  */
-static RP_NOINLINE void large_begin(
-	struct rp_nats_conn *conn, struct rp_span first, size_t header_bytes, size_t bytes)
+static bool read_arguments(const struct line *line, bool has_headers, struct nats_message *m)
 {
-	size_t headroom = RP_BUFFER_HEADROOM_BYTES + RP_MIN(2 * header_bytes, RP_FIELDS_BYTES_MAX);
-	struct rp_buffer *b =
-		rp_buffer_new(rp_service_buffers(conn->nats->config.service), headroom + bytes);
+	unsigned words_without_reply = has_headers ? 4 : 3;
+	bool has_reply = line->count == words_without_reply + 1;
+	uint64_t bytes, header_bytes = 0;
 
-	conn->large.buffer = b;
-	conn->large.bytes = (struct rp_bytebuf){
-		.data = b->data + headroom, .length = first.length, .capacity = bytes};
-	nats_charge(conn, (int64_t)bytes);
-	rp_span_write(conn->large.bytes.data, first);
-	conn->input.length -= first.length;
+	if (line->count != words_without_reply && !has_reply)
+		return false;
+	if (!nats_number(line->words[line->count - 1], &bytes))
+		return false;
+	if (has_headers) {
+		if (!nats_number(line->words[line->count - 2], &header_bytes))
+			return false;
+	}
+	if (header_bytes > bytes)
+		return false;
+	*m = (struct nats_message){
+		.subject = line->words[1],
+		.headers.length = header_bytes,
+		.payload.length = bytes - header_bytes,
+	};
+	if (has_reply)
+		m->reply = line->words[2];
+	return true;
 }
 
-/* Parses "PUB SUBJECT [REPLY] BYTES" or "HPUB SUBJECT [REPLY] HEADER_BYTES BYTES", and the data. */
-static enum parse_result parse_message(
-	struct rp_nats_conn *conn, struct rp_span input, struct line *l, bool has_headers)
+static bool is_too_large(const struct rp_nats *nats, const struct nats_message *m)
 {
-	unsigned plain = 3 + has_headers;
-	uint64_t bytes, header_bytes = 0;
-	const uint8_t *data = input.data + l->bytes;
-	struct nats_message m;
+	uint32_t bytes_max = nats->settings.payload_bytes_max;
 
-	if ((l->count != plain && l->count != plain + 1) ||
-		!nats_number(l->words[l->count - 1], &bytes) ||
-		(has_headers && !nats_number(l->words[l->count - 2], &header_bytes)) ||
-		header_bytes > bytes)
-		return fail(conn, "Parser Error: PUB or HPUB has invalid arguments");
+	if (m->headers.length + m->payload.length <= bytes_max)
+		return false;
 	/* The size limit of a job counts only its body. */
-	if (bytes > conn->nats->settings.payload_bytes_max &&
-		(!nats_is_job_subject(l->words[1]) || header_bytes > RP_FIELDS_BYTES_MAX ||
-			bytes - header_bytes > conn->nats->settings.payload_bytes_max))
+	if (!nats_is_job_subject(m->subject))
+		return true;
+	return m->headers.length > RP_FIELDS_BYTES_MAX || m->payload.length > bytes_max;
+}
+
+/* Prepares for the rest of a message whose payload will begin at the offset `at` of the input. */
+static void expect_rest(
+	struct rp_nats_conn *conn, struct rp_span input, size_t at, const struct nats_message *m)
+{
+	size_t rest_bytes = m->payload.length + LINE_BREAK_BYTES;
+
+	if (m->payload.length <= RP_BUFFER_COPY_BYTES_MAX) {
+		conn->protocol.needed_bytes = at + rest_bytes;
+		return;
+	}
+	/* The headers stay in the input, so they have to be complete first. */
+	if (input.length >= at)
+		nats_large_begin(conn, nats_span_after(input, at), m->headers.length, rest_bytes);
+}
+
+/* Executes PUB or HPUB if its data has arrived, and extends `line->bytes` by the data in `input`.
+ */
+static enum parse_result parse_message(
+	struct rp_nats_conn *conn, struct rp_span input, struct line *line, bool has_headers)
+{
+	struct nats_message m;
+	size_t payload_at, end;
+
+	if (!read_arguments(line, has_headers, &m))
+		return fail(conn, "Parser Error: PUB or HPUB has invalid arguments");
+	if (is_too_large(conn->nats, &m))
 		return fail(conn, "Maximum Payload Violation");
-	if (!conn->large.buffer && input.length < l->bytes + bytes + 2) {
-		if (bytes - header_bytes <= RP_BUFFER_COPY_BYTES_MAX)
-			conn->needed_bytes = l->bytes + bytes + 2;
-		else if (input.length >= l->bytes + header_bytes)
-			large_begin(conn,
-				(struct rp_span){data + header_bytes,
-					input.length - l->bytes - header_bytes},
-				header_bytes, bytes - header_bytes + 2);
+	m.headers.data = input.data + line->bytes;
+	m.buffer = conn->protocol.large.buffer;
+	payload_at = line->bytes + m.headers.length;
+	/* With a buffer, the line is parsed for the second time, and the payload is complete. */
+	end = m.buffer ? payload_at : payload_at + m.payload.length + LINE_BREAK_BYTES;
+	if (input.length < end) {
+		expect_rest(conn, input, payload_at, &m);
 		return PARSE_STARVED;
 	}
-	m = (struct nats_message){
-		.subject = l->words[1],
-		.reply = l->count > plain ? l->words[2] : (struct rp_span){0},
-		.headers = {data, header_bytes},
-		.payload = {conn->large.buffer ? conn->large.bytes.data : data + header_bytes,
-			bytes - header_bytes},
-		.buffer = conn->large.buffer,
-	};
-	if (memcmp(m.payload.data + m.payload.length, "\r\n", 2) != 0)
+	m.payload.data = m.buffer ? conn->protocol.large.bytes.data : input.data + payload_at;
+	if (memcmp(m.payload.data + m.payload.length, "\r\n", LINE_BREAK_BYTES) != 0)
 		return fail(conn, "Parser Error: the payload does not have the announced size");
 	if (m.reply.length > SUBJECT_BYTES_MAX)
 		return fail(conn, "Parser Error: a reply subject has at most 255 bytes");
-	l->bytes += m.buffer ? header_bytes : bytes + 2;
+	line->bytes = end;
 	if (!dispatch(conn, &m))
 		return PARSE_PAUSED;
 	if (m.buffer)
@@ -165,112 +212,153 @@ static enum parse_result parse_message(
 	return PARSE_DONE;
 }
 
-static enum parse_result parse_other(struct rp_nats_conn *conn, const struct line *l)
+/* Executes "SUB SUBJECT [QUEUE] SID". */
+static enum parse_result parse_sub(struct rp_nats_conn *conn, const struct line *line)
 {
-	struct rp_span verb = l->words[0];
-	uint64_t count = 0;
+	struct rp_span subject, queue, sid;
 
-	conn->nats->budget -= 64;
-	if (is_verb(verb, SPAN("SUB"))) {
-		if (l->count < 3 || l->count > 4 || l->words[l->count - 1].length > SID_BYTES_MAX)
-			return fail(conn, "Parser Error: SUB has invalid arguments");
-		if (nats_is_job_subject(l->words[1])) {
-			nats_job_subscribe(conn, l->words[1],
-				l->count == 4 ? l->words[2] : SPAN(""), l->words[l->count - 1]);
-			return PARSE_DONE;
-		}
-		if (!nats_route_admit(conn, 0))
-			return PARSE_PAUSED;
-		conn->refused = !nats_subscribe(conn, l->words[1],
-			l->count == 4 ? l->words[2] : (struct rp_span){0}, l->words[l->count - 1]);
-		if (!conn->refused)
-			nats_push_subscribed(conn);
-		nats_route_account(conn);
-	} else if (is_verb(verb, SPAN("UNSUB"))) {
-		if (l->count != 2 && (l->count != 3 || !nats_number(l->words[2], &count)))
-			return fail(conn, "Parser Error: UNSUB has invalid arguments");
-		if (!nats_job_unsubscribe(conn, l->words[1], count))
-			nats_unsubscribe(conn, l->words[1], count);
-	} else {
-		return fail(conn, "Unknown Protocol Operation");
+	if (line->count != 3 && line->count != 4)
+		return fail(conn, "Parser Error: SUB has invalid arguments");
+	subject = line->words[1];
+	queue = line->count == 4 ? line->words[2] : SPAN("");
+	sid = line->words[line->count - 1];
+	if (sid.length > SID_BYTES_MAX)
+		return fail(conn, "Parser Error: SUB has invalid arguments");
+	if (nats_is_job_subject(subject)) {
+		nats_job_subscribe(conn, subject, queue, sid);
+		return PARSE_DONE;
 	}
+	if (!nats_route_admit(conn, 0))
+		return PARSE_PAUSED;
+	if (nats_subscribe(conn, subject, queue, sid))
+		nats_push_subscribed(conn);
+	nats_route_account(conn);
 	return PARSE_DONE;
 }
 
-static enum parse_result parse_operation(
-	struct rp_nats_conn *conn, struct rp_span input, struct line *l)
+/* Executes "UNSUB SID [COUNT]". */
+static enum parse_result parse_unsub(struct rp_nats_conn *conn, const struct line *line)
 {
-	struct rp_span verb = l->words[0];
-	enum parse_result result;
+	bool is_valid = line->count == 2;
+	uint64_t count = 0;
+
+	if (line->count == 3)
+		is_valid = nats_number(line->words[2], &count);
+	if (!is_valid)
+		return fail(conn, "Parser Error: UNSUB has invalid arguments");
+	if (!nats_job_unsubscribe(conn, line->words[1], count))
+		nats_unsubscribe(conn, line->words[1], count);
+	return PARSE_DONE;
+}
+
+static enum parse_result parse_other(struct rp_nats_conn *conn, const struct line *line)
+{
+	conn->nats->budget -= 64;
+	if (is_verb(line->words[0], SPAN("SUB")))
+		return parse_sub(conn, line);
+	if (is_verb(line->words[0], SPAN("UNSUB")))
+		return parse_unsub(conn, line);
+	return fail(conn, "Unknown Protocol Operation");
+}
+
+/* Executes the first operation of a connection. */
+static enum parse_result parse_connect(struct rp_nats_conn *conn, const struct line *line)
+{
+	struct rp_span verb = line->words[0];
+	struct rp_span options =
+		nats_span_between(verb.data + verb.length, line->text.data + line->text.length);
 
 	/* This rule also stops a web page that makes a browser send an HTTP request to the port. */
-	if (conn->state == CONN_GREETED) {
-		const uint8_t *options = verb.data + verb.length;
+	if (!is_verb(verb, SPAN("CONNECT")))
+		return fail(
+			conn, "Unknown Protocol Operation: the first operation must be CONNECT");
+	nats_conn_log_in(conn, options);
+	return PARSE_DONE;
+}
 
-		if (!is_verb(verb, SPAN("CONNECT")))
-			return fail(conn,
-				"Unknown Protocol Operation: the first operation must be CONNECT");
-		nats_session_connect(
-			conn, (struct rp_span){
-				      options, (size_t)(l->text.data + l->text.length - options)});
-		return PARSE_DONE;
-	}
-	conn->refused = false;
+/* Executes the operation that begins with a line, which has at least one word. */
+static enum parse_result parse_operation(
+	struct rp_nats_conn *conn, struct rp_span input, struct line *line)
+{
+	uint32_t earlier_refusals = conn->output.refusals;
+	struct rp_span verb = line->words[0];
+	enum parse_result result;
+	bool was_refused;
+
+	if (conn->state == CONN_GREETED)
+		return parse_connect(conn, line);
 	if (is_verb(verb, SPAN("PUB")) || is_verb(verb, SPAN("HPUB"))) {
-		result = parse_message(conn, input, l, verb.length == 4);
+		bool has_headers = verb.length == strlen("HPUB");
+
+		result = parse_message(conn, input, line, has_headers);
 	} else if (is_verb(verb, SPAN("PING"))) {
-		if (!nats_route_is_settled(conn))
+		if (!nats_route_settle(conn))
 			return PARSE_PAUSED;
-		nats_session_ping(conn);
+		nats_conn_ping(conn);
 		return PARSE_DONE;
 	} else if (is_verb(verb, SPAN("PONG"))) {
 		return PARSE_DONE;
 	} else {
-		result = parse_other(conn, l);
+		result = parse_other(conn, line);
 	}
-	if (conn->verbose && !conn->refused && result == PARSE_DONE && conn->state < CONN_FAILING)
+	if (!conn->client.verbose || result != PARSE_DONE)
+		return result;
+	was_refused = conn->output.refusals != earlier_refusals || conn->state >= CONN_FAILING;
+	if (!was_refused)
 		nats_send(conn, SPAN("+OK\r\n"));
-	return result;
+	return PARSE_DONE;
 }
 
+/* Published messages do not count, so that a slow subscriber can still unsubscribe and ack. */
 static bool has_too_many_responses(const struct rp_nats_conn *conn)
 {
-	return nats_output_bytes(conn) > conn->routed_bytes + OUTPUT_BYTES_MAX;
+	return nats_output_bytes(conn) > conn->output.routed_bytes + OUTPUT_BYTES_MAX;
 }
 
+/* Returns true if further operations must wait for the login, for results or for the client. */
+static bool must_pause(const struct rp_nats_conn *conn)
+{
+	if (conn->state == CONN_LOGGING_IN)
+		return true;
+	return conn->commands.bytes > REQUEST_BYTES_MAX || has_too_many_responses(conn);
+}
+
+/* Executes the first operation in the input, and removes the operation. */
 static enum parse_result parse_next(struct rp_nats_conn *conn)
 {
-	struct rp_span input = rp_bytebuf_span(&conn->input);
-	enum parse_result result;
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	struct rp_span input = rp_bytebuf_span(&protocol->input);
+	enum parse_result result = PARSE_DONE;
 	const uint8_t *end;
-	struct line l;
+	struct line line;
 
 	if (conn->state >= CONN_FAILING) {
-		rp_bytebuf_consume(&conn->input, input.length);
+		rp_bytebuf_consume(&protocol->input, input.length);
 		nats_large_free(conn);
-		conn->needed_bytes = 0;
+		protocol->needed_bytes = 0;
 		return PARSE_STARVED;
 	}
-	if (conn->state == CONN_LOGGING_IN || conn->request_bytes > REQUEST_BYTES_MAX ||
-		has_too_many_responses(conn))
+	if (must_pause(conn))
 		return PARSE_PAUSED;
-	if (input.length == 0 || input.length < conn->needed_bytes ||
-		conn->large.bytes.length < conn->large.bytes.capacity)
+	if (input.length == 0 || input.length < protocol->needed_bytes ||
+		nats_large_is_incomplete(conn))
 		return PARSE_STARVED;
 	if (conn->nats->budget <= 0)
 		return PARSE_YIELDED;
-	conn->needed_bytes = 0;
+	protocol->needed_bytes = 0;
 	end = memchr(input.data, '\n', RP_MIN(input.length, LINE_BYTES_MAX));
+	if (!end && input.length < LINE_BYTES_MAX)
+		return PARSE_STARVED;
 	if (!end)
-		return input.length < LINE_BYTES_MAX ? PARSE_STARVED
-						     : fail(conn, "maximum control line exceeded");
-	l.text = (struct rp_span){input.data, (size_t)(end - input.data)};
-	l.bytes = l.text.length + 1;
-	split(&l);
-	result = l.count > 0 ? parse_operation(conn, input, &l) : PARSE_DONE;
+		return fail(conn, "maximum control line exceeded");
+	line.text = nats_span_between(input.data, end);
+	line.bytes = line.text.length + 1;
+	split(&line);
+	if (line.count > 0)
+		result = parse_operation(conn, input, &line);
 	if (result == PARSE_DONE) {
-		conn->nats->budget -= (int64_t)l.bytes + 16;
-		rp_bytebuf_consume(&conn->input, l.bytes);
+		conn->nats->budget -= (int64_t)line.bytes + 16;
+		rp_bytebuf_consume(&protocol->input, line.bytes);
 	}
 	return result;
 }
@@ -279,10 +367,12 @@ enum parse_result nats_parse(struct rp_nats_conn *conn)
 {
 	enum parse_result result;
 
-	if (conn->api_queue.count > 0 && !has_too_many_responses(conn))
+	if (conn->commands.queued > 0 && !has_too_many_responses(conn))
 		nats_api_queue_step(conn);
-	while ((result = parse_next(conn)) == PARSE_DONE)
-		;
+	do {
+		result = parse_next(conn);
+	} while (result == PARSE_DONE);
+	/* The batches are shared by all connections, and point into the input. */
 	nats_batches_flush(conn);
 	job_chunks_flush(conn->nats);
 	return result;

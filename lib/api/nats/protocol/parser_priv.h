@@ -3,7 +3,7 @@
 
 /* The parser of the client protocol: CONNECT, PUB, HPUB, SUB, UNSUB, PING and PONG. */
 
-#include <api/nats/state_priv.h>
+#include <api/nats/conn/work_priv.h>
 
 enum parse_result {
 	PARSE_DONE,    /**< One operation was executed. nats_parse() never returns this value. */

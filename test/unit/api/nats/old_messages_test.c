@@ -55,7 +55,7 @@ static void a_message_keeps_its_nats_headers(void **state)
 	assert_span(m.key, "k");
 	assert_span(rp_message_body(&m), "body");
 	assert_span(nats_headers_format(&scratch, &m), BLOCK);
-	nats_buffer_free(NULL, &scratch);
+	nats_bytebuf_free(NULL, &scratch);
 }
 
 static void a_job_keeps_its_properties_and_its_envelope(void **state)

@@ -66,13 +66,13 @@ static void mesh_post(void *ctx, unsigned shard, struct rp_nats_block *block)
 {
 	struct shard *s = ctx;
 
-	*(void **)nats_buffer_append(
+	*(void **)nats_bytebuf_append(
 		NULL, &s->blocks[first_shard[s->node] + shard], sizeof(block)) = block;
 }
 
 static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 {
-	return nats_buffer_append(NULL, &((struct shard *)ctx)->streams[node - 1], bytes);
+	return nats_bytebuf_append(NULL, &((struct shard *)ctx)->streams[node - 1], bytes);
 }
 
 static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
@@ -88,7 +88,7 @@ static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 /* Returns the shard of a node at which the stream from `s` ends. */
 static struct shard *entry_of(const struct shard *s, unsigned node)
 {
-	return &shards[first_shard[node] + rp_hash_pick(s->nats->relay.self.hash, node + 1)];
+	return &shards[first_shard[node] + rp_hash_pick(s->nats->mesh.relay.self.hash, node + 1)];
 }
 
 static void pass_blocks(struct shard *s, unsigned to)
@@ -249,7 +249,7 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 {
-	memcpy(nats_buffer_append(NULL, &((struct client *)io)->out, length), data, length);
+	memcpy(nats_bytebuf_append(NULL, &((struct client *)io)->out, length), data, length);
 	return (ssize_t)length;
 }
 
@@ -259,7 +259,7 @@ static void client_end(void *io)
 
 static __attribute__((format(printf, 2, 3))) void say(struct client *c, const char *format, ...)
 {
-	char *text = (char *)nats_buffer_reserve(NULL, &c->in, 256);
+	char *text = (char *)nats_bytebuf_reserve(NULL, &c->in, 256);
 	va_list args;
 
 	va_start(args, format);
@@ -271,7 +271,7 @@ static __attribute__((format(printf, 2, 3))) void say(struct client *c, const ch
 static void publish_large(struct client *c, const char *subject)
 {
 	say(c, "PUB %s %u\r\n", subject, 1u << 20);
-	memset(nats_buffer_append(NULL, &c->in, 1u << 20), 'x', 1u << 20);
+	memset(nats_bytebuf_append(NULL, &c->in, 1u << 20), 'x', 1u << 20);
 	say(c, "\r\n");
 }
 
@@ -388,31 +388,31 @@ static void interest_ends_with_a_path_and_returns_with_it(void **state)
 	run(1000);
 	set_reachable(1, 2, false);
 	run(1000);
-	assert_int_equal(shards[5].nats->interests.by_id.count, 1);
-	assert_int_equal(shards[0].nats->interests.by_id.count, 5002);
+	assert_int_equal(shards[5].nats->mesh.interests.by_id.count, 1);
+	assert_int_equal(shards[0].nats->mesh.interests.by_id.count, 5002);
 
 	/* The inbox is the last subscription to be announced again, but the request brings it
 	 * along. */
 	set_reachable(1, 2, true);
-	while (shards[2].nats->interests.by_id.count < 5002)
+	while (shards[2].nats->mesh.interests.by_id.count < 5002)
 		run(1);
 	say(many, "UNSUB 4000\r\nPUB service _r 0\r\n\r\n");
 	await(other, "MSG service");
 	say(other, "PUB _r 0\r\n\r\n");
 	await(many, "MSG _r r 0");
-	assert_true(shards[2].nats->relay.announcing);
+	assert_true(shards[2].nats->mesh.relay.announcing);
 	run(1000);
-	assert_int_equal(shards[5].nats->interests.by_id.count, 5001);
+	assert_int_equal(shards[5].nats->mesh.interests.by_id.count, 5001);
 
 	/* A reset concerns only the shards whose first hash is in the range. */
 	rp_nats_on_reset(entry_of(&shards[2], 2)->nats, 2, 0x80000001, 0xaaaaaaaa);
 	run(1000);
-	assert_int_equal(shards[5].nats->interests.by_id.count, 5001);
+	assert_int_equal(shards[5].nats->mesh.interests.by_id.count, 5001);
 	rp_nats_on_reset(entry_of(&shards[2], 2)->nats, 2, 0x80000000, 0xaaaaaaaa);
 	rp_nats_on_reset(shards[2].nats, 3, 0x80000000, 0xaaaaaaaa);
 	run(1000);
-	assert_int_equal(shards[3].nats->interests.by_id.count, 5001);
-	assert_int_equal(shards[3].nats->interests.shards_by_id.count, 4);
+	assert_int_equal(shards[3].nats->mesh.interests.by_id.count, 5001);
+	assert_int_equal(shards[3].nats->mesh.interests.shards_by_id.count, 4);
 }
 
 static void an_unanswered_request_counts_for_ten_seconds(void **state)
@@ -534,9 +534,10 @@ static void a_member_that_leaves_during_a_long_fanout_is_replaced(void **state)
 	say(publisher, "PUB work 0\r\n\r\n");
 	do {
 		iterate(&shards[0]);
-		assert_true(shards[0].nats->router.fanout.open);
-	} while (!shards[0].nats->router.fanout.groups ||
-		 shards[0].nats->router.fanout.groups->choice->conn != nats_conn_id(leaving->conn));
+		assert_true(shards[0].nats->core.router.fanout.open);
+	} while (!shards[0].nats->core.router.fanout.groups ||
+		 shards[0].nats->core.router.fanout.groups->fanout.choice->conn !=
+			 nats_conn_id(leaving->conn));
 	say(leaving, "UNSUB 1\r\n");
 	settle();
 	assert_int_equal(heard(leaving, "MSG work"), 0);
@@ -605,7 +606,7 @@ static void a_grant_outlasts_the_node_of_the_requester(void **state)
 	responder->out.length = 0;
 	say(caller, "PUB ask _r 0\r\n\r\n");
 	settle();
-	*(char *)nats_buffer_append(NULL, &responder->out, 1) = '\0';
+	*(char *)nats_bytebuf_append(NULL, &responder->out, 1) = '\0';
 	assert_int_equal(sscanf((char *)responder->out.data, "MSG ask 1 %127s", grant), 1);
 
 	set_reachable(0, 1, false);
@@ -806,7 +807,7 @@ static uint64_t subscriptions(unsigned shard)
 
 static uint64_t interests(unsigned shard)
 {
-	return shards[shard].nats->interests.by_id.count;
+	return shards[shard].nats->mesh.interests.by_id.count;
 }
 
 static void large_work_is_spread_over_iterations(void **state)
@@ -827,11 +828,11 @@ static void large_work_is_spread_over_iterations(void **state)
 	/* The subscriptions end while a fan-out is open. */
 	say(publisher, "PUB s 0\r\n\r\n");
 	iterate(&shards[0]);
-	assert_true(shards[0].nats->router.fanout.open);
+	assert_true(shards[0].nats->core.router.fanout.open);
 	hang_up(crowd);
 	check_gradual(0, subscriptions, 0);
 	check_gradual(0, interests, 0);
-	assert_int_equal(shards[0].nats->interests.tree.literals.count, 0);
+	assert_int_equal(shards[0].nats->mesh.interests.tree.literals.count, 0);
 }
 
 static void a_malformed_record_is_refused(void **state)

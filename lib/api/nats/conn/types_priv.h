@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state of the module conn, and the types that all later modules use. */
+
+#include <api/nats/conn/text_priv.h>
+#include <base/util/bytebuf.h>
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <base/util/wheel.h>
+
+enum conn_state {
+#define X(name, next) CONN_##name,
+#include <api/nats/conn/states.def>
+#undef X
+};
+
+/** What the listener knows about a client from its address, its CONNECT and its login. */
+struct nats_client {
+	char address[64];
+	uint32_t source; /**< The index of the address in rp_nats_node.by_source. */
+	bool loopback, uses_tls;
+	bool verbose, pedantic, echo, wants_headers, wants_no_responders, wants_info;
+	struct rp_rights *rights; /**< NULL before the login, and from CONN_FAILING on. */
+	uint64_t user; /**< A hash of the name of the user, which is the same on all nodes. */
+	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the connection's pullers differ at the end.
+				      */
+};
+
+/** The address of a reply, as "SUBJECT SID". A length of 0 means that nobody waits for one. */
+struct nats_reply {
+	uint16_t length;
+	uint8_t text[SUBJECT_BYTES_MAX + 1 + SID_BYTES_MAX];
+};
+
+/** The arguments of PUB or HPUB. */
+struct nats_message {
+	struct rp_span subject, reply, headers, payload;
+	struct rp_span queue;	  /**< In a record, the name of a queue group. */
+	struct rp_buffer *buffer; /**< Contains a large payload, or is NULL; see nats_shares(). */
+};
+
+/** Returns true if a payload travels as a reference to `buffer`, which contains it or is NULL. */
+static inline bool nats_shares(const struct rp_buffer *buffer, struct rp_span payload)
+{
+	return buffer && payload.length > RP_BUFFER_COPY_BYTES_MAX;
+}
+
+/** Returns the number of bytes of a payload that have to be copied. */
+static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp_span payload)
+{
+	return nats_shares(buffer, payload) ? 0 : payload.length;
+}
+
+/* ---- work.c ---- */
+
+struct nats_timer {
+	struct rp_wheel_node node;
+	void (*fn)(struct nats_timer *timer);
+};
+
+/** The kinds of work that wait in a struct nats_lane. */
+enum lane_kind {
+	LANE_API,
+	/** API requests that change definitions. The lane is held while a change is under way. */
+	LANE_WRITES,
+	LANE_RESUMES, /**< Job sessions that have many jobs to resume. */
+	LANE_HANDSHAKES,
+	LANE_COUNT,
+};
+
+/** A connection's place among those that wait in a lane. */
+struct nats_place {
+	struct rp_list link;
+	struct rp_nats_conn *conn;
+};
+
+/**
+ * Work that may take a millisecond waits in a lane. One connection gets a turn in a loop iteration,
+ * and a pause after each turn leaves most of the time to the other work of the shard.
+ */
+struct nats_lane {
+	struct rp_list waiting;
+	struct rp_nats_conn *turn;
+	uint64_t used_ns; /**< The start of the iteration that used the lane, or 0. */
+	uint64_t open_ns; /**< The end of the pause. */
+	bool held;	  /**< The lane is closed until further notice. */
+};
+
+struct nats_shard_work {
+	struct rp_list input, output; /**< The connections that have to read, and to write. */
+	struct nats_lane lanes[LANE_COUNT];
+	struct rp_wheel wheel;
+};
+
+struct nats_conn_work {
+	struct rp_list input, output; /**< Places on the lists of struct nats_shard_work. */
+	struct nats_place places[LANE_COUNT];
+	struct nats_timer timer;
+	bool is_paused; /**< The parser waits for an event other than input. */
+};
+
+/* ---- output.c ---- */
+
+/** The unsent output is `backlog` followed by `newest`. */
+struct nats_conn_output {
+	struct rp_bytebuf newest;
+	struct rp_list backlog; /**< Parts of type struct nats_chunk, none of which is empty. */
+	size_t backlog_bytes;	/**< The sum of those parts. */
+	size_t routed_bytes;	/**< At most this much of the unsent output came from publishers. */
+	uint64_t sent_bytes;	/**< The bytes that have left the output. */
+	uint64_t stalled_ns;	/**< The time since which the socket accepts nothing, or 0. */
+	uint32_t refusals; /**< Counts the operations that have got an error in place of +OK. */
+	bool has_ended;	   /**< Further output is dropped. */
+};
+
+/* ---- request.c ---- */
+
+/** Between the calls of request.c, each struct nats_request is on exactly one of the lists. */
+struct nats_shard_commands {
+	struct rp_list submitted; /**< The service has these requests, and will report results. */
+	struct rp_list deferred;  /**< These requests wait for the service, oldest first. */
+	bool in_callback;	  /**< A callback of the service is running. */
+};
+
+struct nats_conn_commands {
+	uint32_t count;	       /**< The commands without a result, and the queued API requests. */
+	uint32_t deferred;     /**< The commands among them that the service has not accepted. */
+	uint32_t queued;       /**< The API requests among them. */
+	uint64_t bytes;	       /**< The memory of all of these. */
+	uint64_t published_ns; /**< The time of the client's last publish. */
+};

@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Prepares and frees the state of the module jetstream. */
+
+#include <api/nats/listener_priv.h>
+
+/** Prepares the module in a new listener. */
+void nats_jetstream_init(struct rp_nats *nats);
+
+/** Frees the module's state after all connections have been freed. */
+void nats_jetstream_free(struct rp_nats *nats);
+
+/** Prepares the module's part of a new connection. */
+void nats_jetstream_conn_init(struct rp_nats_conn *conn);

@@ -1,0 +1,158 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state of the module mesh: the paths to other shards, and what each shard subscribes to. */
+
+#include <api/nats/conn/types_priv.h>
+#include <api/nats/mesh/record_priv.h>
+#include <api/nats/mesh/tree_priv.h>
+
+/** A shard of any node. `hash` is the first queue hash that belongs to the shard. */
+struct nats_address {
+	uint64_t node;
+	uint32_t hash;
+};
+
+/** Returns the number by which all nodes know a shard. */
+static inline uint64_t nats_address_id(struct nats_address address)
+{
+	return address.node + address.hash * 0x9e3779b97f4a7c15ull;
+}
+
+/* ---- relay.c ---- */
+
+/** Names a shard whose backlog a sender has to wait for. */
+struct nats_congestion {
+	bool is_set;
+	struct nats_address shard;
+};
+
+/** A node that this shard can reach. */
+struct nats_peer {
+	struct rp_list link;
+	struct rp_hmap_node node;
+	/** The first of this shard's interests that the peer may lack, or the head of their list.
+	 */
+	struct rp_list *unannounced;
+	uint64_t backlog_bytes; /**< What this shard has added to the stream since it is congested.
+				 */
+	bool greeted;		/**< RECORD_HELLO has been sent since the last reset. */
+};
+
+struct nats_relay {
+	struct nats_address self;
+	struct rp_hash_key key;			   /**< This shard's key for grants. */
+	struct rp_nats_block *open[RP_SHARDS_MAX]; /**< The unsent records for each shard. */
+	uint32_t open_shards;			   /**< A bit for each block in `open`. */
+	struct rp_list arrived, peers;
+	struct rp_hmap peers_by_node;
+	uint64_t changed_ns; /**< The start, or the last new peer or lost stream. */
+	bool had_peers;
+	bool announcing; /**< A peer may lack some of this shard's interests. */
+	/** Counts the messages and announcements to the node's shards, and the confirmed ones. */
+	uint64_t serial, synced_serial;
+	uint32_t unsynced_shards;	  /**< The shards that have yet to answer RECORD_SYNC. */
+	struct nats_congestion congested; /**< Set when a record joins a large backlog. */
+	/** The last backlog that was too large for large messages. */
+	struct nats_congestion jammed;
+};
+
+/* ---- keyring.c ---- */
+
+/** A further key displaces the one that expires first. */
+#define FORMER_KEYS_MAX 512
+
+struct nats_former_key {
+	uint64_t shard; /**< The result of nats_address_id(). */
+	struct rp_hash_key key;
+	uint64_t expires_ns;
+};
+
+/** See keyring_priv.h. The unused entries are zero. */
+struct nats_keyring {
+	uint32_t count;
+	struct nats_former_key keys[FORMER_KEYS_MAX];
+};
+
+/* ---- interest.c ---- */
+
+/*
+ * A fan-out visits shards, sets and interests for every message, so these structs lend it space for
+ * its notes. Only core/route.c uses the members named `fanout`.
+ */
+
+/** What this listener knows about a shard, which may be its own. */
+struct nats_origin {
+	struct rp_list link, interests;
+	struct rp_hmap_node by_id; /**< The key is the result of nats_address_id(). */
+	struct nats_address address;
+	struct rp_hash_key key;	 /**< Signs the grants for the requests from that shard. */
+	uint64_t salt;		 /**< Makes the ids of the interests unique in the table. */
+	uint32_t first_load;	 /**< The members use the counters from this one onwards. */
+	uint32_t interest_count; /**< Includes the retired interests. */
+	bool forgotten; /**< The stream from the shard was reset, so all interests are retired. */
+	struct {
+		uint64_t served_serial;	 /**< The last fan-out that has sent a copy to the shard. */
+		uint64_t checked_serial; /**< The last fan-out that has set `isolated`. */
+		bool isolated; /**< The zone policy keeps that fan-out's message from the shard. */
+	} fanout;
+};
+
+/** The interests with one pattern and one queue group, as an entry of nats_interests.tree. */
+struct nats_set {
+	struct rp_list link, interests;
+	struct rp_hmap_node by_key;
+	struct rp_hmap_node by_subject; /**< See nats_set_key(). */
+	struct nats_branch *branch;
+	struct rp_span pattern, queue; /**< `queue` is empty outside of queue groups. */
+	/** The choice of the present fan-out for the queue group. */
+	struct {
+		struct rp_hmap_node by_name; /**< The key is always the hash of `queue`. */
+		struct nats_set *next_group;
+		struct nats_set *next_set; /**< The group's next set that matches the message. */
+		struct nats_interest *choice;
+		uint64_t choice_rank;
+	} fanout;
+	uint8_t text[];
+};
+
+/** A member of a queue group, or the other subscriptions of a user to a pattern on one shard. */
+struct nats_interest {
+	struct rp_list link; /**< A place among its shard's interests, or among the retired ones. */
+	struct rp_list by_set;
+	struct rp_list inboxes; /**< The subscriptions, if the interest is this shard's. */
+	struct rp_hmap_node by_id;
+	struct nats_set *set;
+	struct nats_origin *shard;
+	uint64_t id, user, conn; /**< As in struct record_interest. */
+	uint64_t chosen_serial;	 /**< See nats_interest_choose(). */
+	uint64_t age_serial;	 /**< Lower for an interest that this shard has known for longer. */
+	uint32_t bytes;		 /**< The result of nats_interest_bytes(). */
+};
+
+/** Notes when the sets with one result of nats_set_key() have last existed. */
+struct nats_watch {
+	struct rp_hmap_node by_subject;
+	uint64_t absent_ns; /**< The last removal of such a set, or the start of the watch. */
+};
+
+/**
+ * Every set has an interest, and every leaf of the tree has a set. An interest of this shard is
+ * retired exactly if the interest has no subscription.
+ */
+struct nats_interests {
+	struct nats_tree tree;
+	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id, watches;
+	struct rp_list shards;
+	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
+	struct nats_origin *own;
+	uint64_t serial, members; /**< Count the known shards, and this shard's members. */
+	uint64_t age_serial;	  /**< Counts the known interests. */
+	uint64_t peer_bytes;	  /**< The memory for the interests of other nodes. */
+};
+
+struct nats_shard_mesh {
+	struct nats_relay relay;
+	struct nats_interests interests;
+	struct nats_keyring keyring;
+};

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state of the module protocol: sockets, TLS sessions, input and logins. */
+
+#include <api/nats/conn/types_priv.h>
+
+struct nats_shard_protocol {
+	struct rp_list
+		conns; /**< All connections, including the closed ones that are not yet freed. */
+	uint64_t last_conn_id;
+	struct rp_list anonymous; /**< The connections that have not logged in, oldest first. */
+	uint32_t anonymous_count;
+	uint16_t anonymous_by_source[RP_NATS_SOURCES];
+	struct rp_tls_config *tls;
+	struct rp_nats_conn *lender; /**< Another thread uses the TLS session of this connection. */
+	uint64_t memory_check_ns; /**< No connection is closed for its memory before this time. */
+};
+
+struct nats_conn_protocol {
+	/* io.c */
+	struct rp_list link; /**< A place on nats_shard_protocol.conns. */
+	const struct rp_nats_io *ops;
+	void *io;
+	struct rp_tls_session *tls;
+	size_t greeting_bytes; /**< The bytes at the start of the output that TLS does not cover. */
+	bool readable, writable, input_ended;
+
+	/* parser.c and large.c */
+	struct rp_bytebuf input;
+	size_t needed_bytes; /**< The size of the incomplete operation in `input`, if known. */
+	/** Receives the large payload of the last operation in `input`, with its line break. */
+	struct {
+		struct rp_buffer *buffer;
+		struct rp_bytebuf bytes; /**< The part of the buffer after its headroom. */
+	} large;
+
+	/* lifecycle.c */
+	uint64_t deadline_ns; /**< The time at which the state ends at the latest, or RP_NEVER. */
+	struct rp_list anonymous; /**< A place on nats_shard_protocol.anonymous. */
+	struct rp_login *login;
+	bool admitted;	    /**< The connection is counted in struct rp_nats_node. */
+	bool pong_sent;	    /**< The client's first PING has been answered. */
+	bool info_outdated; /**< The settings have changed since the last INFO. */
+};
