@@ -360,8 +360,9 @@ static void check_entry_has_future(
 		return;
 	is_linked = !rp_list_empty(&e->link);
 	if (e->state == ENTRY_DELAYED) {
-		CHECK(c, has_timer, ONE_PLACE ": the delayed message %" PRIu64 " has no timer",
-			e->id);
+		/* A merging state lets its timers lapse, because its messages are leaving. */
+		CHECK(c, has_timer || e->owner->phase == PHASE_MERGING,
+			ONE_PLACE ": the delayed message %" PRIu64 " has no timer", e->id);
 		if (is_linked)
 			counts->seeking_group++;
 	}
