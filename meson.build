@@ -114,7 +114,7 @@ lib_folders = [
 	'queue', 'service', 'durable',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/peer', 'api/services', 'api/nats', 'api/shm',
 	'connector/rmb', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
-	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
+	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/bridge', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]
 foreach f : lib_folders
 	subdir('lib' / f)

@@ -8,7 +8,6 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <pthread.h>
-#include <semaphore.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -53,16 +52,11 @@ struct open_file {
 	bool is_dirty;
 };
 
-/* A thread that performs one batch at a time. */
+/* The state of one I/O thread, which performs one batch at a time. */
 struct worker {
 	struct rp_durable_files *files;
 	uint32_t shard;
 	enum rp_durable_worker role;
-	pthread_t thread;
-	sem_t wake;
-	bool is_started, ok;
-	struct rp_durable_io *batch;
-	uint32_t count;
 
 	struct open_file reading, written[OPEN_FILES_MAX];
 	uint32_t written_count;
@@ -74,13 +68,11 @@ struct worker {
 };
 
 struct shard {
-	struct rp_durable *durable;
 	struct worker workers[RP_DURABLE_WORKER_COUNT];
 	struct rp_durable_entry *entries; /* The files at the start. */
 	size_t entry_count;
 	bool has_version; /* SHARD.head names the present format. */
 	int start_error;
-	_Atomic uint64_t free_bytes; /* As of the last write. */
 	_Atomic uint64_t write_began_ns, write_longest_ns;
 };
 
@@ -620,7 +612,7 @@ int rp_durable_files_perform(
 	return s->start_error;
 }
 
-/* ---- The threads ---- */
+/* ---- The batches of the I/O threads ---- */
 
 static bool should_retry(struct worker *w, int rc)
 {
@@ -653,9 +645,9 @@ static void run_read(struct worker *w, struct rp_durable_io *io)
 		file_name(name, w->shard, io->file), strerror(-rc));
 }
 
-static bool run_batch(struct worker *w)
+static bool run_batch(struct worker *w, struct rp_durable_io *batch, uint32_t count)
 {
-	for (struct rp_durable_io *io = w->batch; io < w->batch + w->count; io++) {
+	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
 		int rc;
 
 		if (is_read(io)) {
@@ -677,82 +669,43 @@ static bool run_batch(struct worker *w)
 	return true;
 }
 
-static bool worker_wait(struct worker *w)
+/* Notes the duration of a write to the log for rp_durable_files_longest_write_ns(). */
+static void end_timed_write(struct shard *s)
 {
-	while (sem_wait(&w->wake) != 0)
-		;
-	return !atomic_load(&w->files->is_stopping);
+	uint64_t began_ns = atomic_exchange(&s->write_began_ns, 0);
+	uint64_t took_ns = clock_ns() - began_ns;
+
+	if (took_ns > atomic_load(&s->write_longest_ns))
+		atomic_store(&s->write_longest_ns, took_ns);
 }
 
-static void *worker_main(void *ctx)
+bool rp_durable_files_run(struct rp_durable_files *f, uint32_t shard, enum rp_durable_worker worker,
+	struct rp_durable_io *batch, uint32_t count)
 {
-	struct worker *w = ctx;
-	struct rp_durable_files *f = w->files;
-	struct shard *s = &f->shards[w->shard];
+	struct shard *s = &f->shards[shard];
+	struct worker *w = &s->workers[worker];
+	bool is_timed = worker == RP_DURABLE_LOG_WRITER;
+	bool ok;
 
-	while (worker_wait(w)) {
-		if (w->role == RP_DURABLE_LOG_WRITER)
-			atomic_store(&s->write_began_ns, clock_ns());
-		w->ok = run_batch(w);
-		close_file(&w->reading.fd);
-		if (w->role == RP_DURABLE_LOG_WRITER) {
-			uint64_t took_ns = clock_ns() - atomic_exchange(&s->write_began_ns, 0);
-
-			if (took_ns > atomic_load(&s->write_longest_ns))
-				atomic_store(&s->write_longest_ns, took_ns);
-		}
-		if (w->role != RP_DURABLE_READER)
-			atomic_store(&s->free_bytes, rp_durable_files_free_bytes(f));
-		f->config.done(f->config.ctx, w->shard, w->role);
-	}
-	return NULL;
+	if (is_timed)
+		atomic_store(&s->write_began_ns, clock_ns());
+	ok = run_batch(w, batch, count);
+	close_file(&w->reading.fd);
+	if (is_timed)
+		end_timed_write(s);
+	return ok;
 }
 
-static int worker_start(struct worker *w)
+void rp_durable_files_interrupt(struct rp_durable_files *f)
 {
-	static const char *const names[RP_DURABLE_WORKER_COUNT] = {
-		[RP_DURABLE_LOG_WRITER] = "ringpost-write",
-		[RP_DURABLE_QUEUE_WRITER] = "ringpost-store",
-		[RP_DURABLE_READER] = "ringpost-read",
-	};
-	int rc = pthread_create(&w->thread, NULL, worker_main, w);
-
-	w->is_started = rc == 0;
-	if (w->is_started)
-		pthread_setname_np(w->thread, names[w->role]);
-	return -rc;
+	atomic_store(&f->is_stopping, true);
 }
 
-static void worker_stop(struct worker *w)
+static void worker_close(struct worker *w)
 {
-	if (w->is_started) {
-		sem_post(&w->wake);
-		pthread_join(w->thread, NULL);
-	}
-	sem_destroy(&w->wake);
 	while (w->written_count > 0)
 		close_written(w, &w->written[0]);
 	close_file(&w->sync_fd);
-}
-
-void rp_durable_files_submit(struct rp_durable_files *f, uint32_t shard,
-	enum rp_durable_worker worker, struct rp_durable_io *batch, uint32_t count)
-{
-	struct worker *w = &f->shards[shard].workers[worker];
-
-	w->batch = batch;
-	w->count = count;
-	sem_post(&w->wake);
-}
-
-void rp_durable_files_complete(
-	struct rp_durable_files *f, uint32_t shard, enum rp_durable_worker worker, uint64_t now_ns)
-{
-	struct shard *s = &f->shards[shard];
-
-	rp_durable_complete(s->durable, worker, s->workers[worker].ok, now_ns);
-	if (worker != RP_DURABLE_READER)
-		rp_durable_set_free_bytes(s->durable, atomic_load(&s->free_bytes));
 }
 
 uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *f)
@@ -1107,7 +1060,6 @@ struct rp_durable_files *rp_durable_files_open(
 				.role = role,
 				.reading.fd = -1,
 				.sync_fd = -1};
-			sem_init(&w->wake, 0, 0);
 			if (rc == 0 && role != RP_DURABLE_READER &&
 				(w->sync_fd = open_file(&f->directories[QUEUES], ".", O_RDONLY)) <
 					0)
@@ -1136,7 +1088,6 @@ int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct 
 	int found = rp_durable_recover(d, s->entries, s->entry_count, now_ns);
 	int rc = s->start_error ?: RP_MIN(found, 0);
 
-	s->durable = d;
 	free(s->entries);
 	s->entries = NULL;
 	if (rc == 0 && found != RP_DURABLE_INTACT)
@@ -1146,8 +1097,6 @@ int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct 
 			shard, f->directories[LOGS].path,
 			found == RP_DURABLE_DAMAGED ? "is damaged"
 						    : "comes from another data directory");
-	for (unsigned role = 0; rc == 0 && role < RP_DURABLE_WORKER_COUNT; role++)
-		rc = worker_start(&s->workers[role]);
 	return rc == 0 ? 0 : fail(f, rc, error, error_size);
 }
 
@@ -1155,10 +1104,9 @@ void rp_durable_files_close(struct rp_durable_files *f)
 {
 	if (!f)
 		return;
-	atomic_store(&f->is_stopping, true);
 	for (struct shard *s = f->shards; s < f->shards + f->config.shards; s++) {
 		for (unsigned role = 0; role < RP_DURABLE_WORKER_COUNT; role++)
-			worker_stop(&s->workers[role]);
+			worker_close(&s->workers[role]);
 		free(s->entries);
 	}
 	for (unsigned i = 0; i < DIRECTORY_COUNT; i++)

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The files of a node's durable queues on a real disk, and the threads that perform the I/O of
- * durable.h. The directory DATA_DIR/queues contains:
+ * The files of a node's durable queues on a real disk, and the system calls that perform the I/O
+ * of durable.h. The directory DATA_DIR/queues contains:
  *
  *   GENERATION-of-SHARDS/SHARD-NUMBER.log  the write-ahead log of a shard
  *   GENERATION-of-SHARDS/SHARD.range       the head of that log
@@ -15,12 +15,13 @@
  * A start with another number of shards rewrites the logs as the next generation. A damaged or
  * foreign file gets the suffix ".damaged", and only an operator deletes such a file.
  *
- * One thread opens, recovers and closes the files. The other functions name their threads.
+ * One thread opens, recovers and closes the files. The owner gives each worker of each shard an I/O
+ * thread, which calls rp_durable_files_run().
  */
 
 #include <durable/durable.h>
 
-/** The files and the I/O threads of all shards. */
+/** The files of all shards. */
 struct rp_durable_files;
 
 /** The arguments of rp_durable_files_open(). All callbacks are required, and get `ctx`. */
@@ -29,8 +30,6 @@ struct rp_durable_files_config {
 	uint32_t shards;
 	uint64_t owner;		/**< The value of rp_durable_config.owner. */
 	uint64_t reserve_bytes; /**< The value of rp_durable_settings.reserve_bytes. */
-	/** Runs on an I/O thread, and must make the shard call rp_durable_files_complete(). */
-	void (*done)(void *ctx, uint32_t shard, enum rp_durable_worker worker);
 	/** Runs on an I/O thread that waits for free space, ten times a second. */
 	void (*no_space)(void *ctx, uint32_t shard);
 	/** Reports the bytes that the start has read and written, at most once a second. */
@@ -47,16 +46,18 @@ struct rp_durable_files_config {
 struct rp_durable_files *rp_durable_files_open(
 	const struct rp_durable_files_config *config, char *error, size_t error_size);
 
-/** Waits for the threads, and frees `files`, which may be NULL. No shard may be running. */
+/** Makes the batches that wait for a resource fail, so that the I/O threads can end. */
+void rp_durable_files_interrupt(struct rp_durable_files *files);
+
+/** Frees `files`, which may be NULL. The I/O threads must have ended. */
 void rp_durable_files_close(struct rp_durable_files *files);
 
 /** Returns the value for rp_durable_config.file_bytes. */
 uint32_t rp_durable_files_file_bytes(const struct rp_durable_files *files);
 
 /**
- * Calls rp_durable_recover() with the files of a shard, and starts the shard's I/O threads.
+ * Calls rp_durable_recover() with the files of a shard.
  *
- * @param d The shard's module, which the completions then go to.
  * @return 0, or -errno with a message in `error`.
  */
 int rp_durable_files_recover(struct rp_durable_files *files, uint32_t shard, struct rp_durable *d,
@@ -66,13 +67,14 @@ int rp_durable_files_recover(struct rp_durable_files *files, uint32_t shard, str
 int rp_durable_files_perform(struct rp_durable_files *files, uint32_t shard,
 	struct rp_durable_io *batch, uint32_t count);
 
-/** Implements rp_durable_ops.submit on the shard's thread. */
-void rp_durable_files_submit(struct rp_durable_files *files, uint32_t shard,
+/**
+ * Performs a batch of rp_durable_ops.submit on the I/O thread of `worker`. A write waits while the
+ * disk is full, or while the process lacks descriptors or memory.
+ *
+ * @return The argument `ok` of rp_durable_complete().
+ */
+bool rp_durable_files_run(struct rp_durable_files *files, uint32_t shard,
 	enum rp_durable_worker worker, struct rp_durable_io *batch, uint32_t count);
-
-/** Passes the result of a batch and the free space to the shard's module, on the shard's thread. */
-void rp_durable_files_complete(struct rp_durable_files *files, uint32_t shard,
-	enum rp_durable_worker worker, uint64_t now_ns);
 
 /** Maintains the ballast, and returns the disk's free bytes. Any thread may call this function. */
 uint64_t rp_durable_files_free_bytes(struct rp_durable_files *files);

@@ -756,6 +756,20 @@ const char *sim_status_name(enum rp_qstatus status)
 	return (unsigned)status < RP_QSTATUS_COUNT ? names[status] : "?";
 }
 
+bool sim_is_connected(const struct sim *s, unsigned node, uint64_t peer)
+{
+	unsigned other = sim_index_of(peer);
+
+	if (peer == 0 || other >= s->options.nodes)
+		return false;
+	return s->nodes[other].id == peer && s->nodes[node].peer_open[other];
+}
+
+bool sim_calls_succeed(const struct sim *s, unsigned node, unsigned other)
+{
+	return !is_disconnected(s, node, other);
+}
+
 unsigned sim_bundles(const struct sim *s, unsigned node)
 {
 	const struct sim_node *n = &s->nodes[node];

@@ -457,6 +457,12 @@ const char *sim_status_name(enum rp_qstatus status);
 /** Converts a node's index to the id with which the node begins. */
 uint64_t sim_node_id(unsigned node);
 
+/** Returns true if a running node has a gRPC connection to the node with the id `peer`. */
+bool sim_is_connected(const struct sim *s, unsigned node, uint64_t peer);
+
+/** Returns true if `other` would answer a gRPC call of `node` now. */
+bool sim_calls_succeed(const struct sim *s, unsigned node, unsigned other);
+
 /** Returns the number of peers to which a running node has a bundle. */
 unsigned sim_bundles(const struct sim *s, unsigned node);
 

@@ -6,8 +6,7 @@
  * read nor delete. The functions exist only in a build with libraft.
  *
  * The registry runs on the thread of the Raft member, and the durable queues run on the shards. The
- * owner carries each struct rp_durable_mail from one thread to the other, and keeps the order of
- * the mail for a shard. The registry is sans-I/O.
+ * owner passes each changed record to its shard, in order. The registry is sans-I/O.
  */
 
 #include <cluster/raft/raft.h>
@@ -16,7 +15,7 @@
 /** The hidden key of a record is this prefix and the name of the queue. */
 #define RP_DURABLE_KEY_PREFIX RP_KV_HIDDEN_PREFIX "queue/"
 
-/** A record on its way to a shard, or a swap on its way to Raft. The receiver calls free(). */
+/** A changed record, or a swap of a record. The owner of the struct calls free(). */
 struct rp_durable_mail {
 	struct rp_list link;
 	struct rp_span name;   /**< Points into `key`. */

@@ -32,6 +32,7 @@
 
 #include <base/util/units.h>
 #include <cluster/link/link.h>
+#include <durable/durable.h>
 #include <model/login_msg.h>
 #include <model/record.h>
 #include <model/shm_msg.h>
@@ -40,6 +41,7 @@
 #include <service/channel.h>
 
 struct engine_rules;
+struct rp_bridge_query;
 struct rp_catalog;
 struct rp_engine_snapshot;
 struct rp_impair_spec;
@@ -347,6 +349,42 @@ struct rp_ring_catalog {
 	const struct rp_catalog *snapshot;
 };
 
+/*
+ * DURABLE_RECORD passes a shard the record of a durable queue. bytes: name, record (empty if
+ * deleted). node/bridge/bridge.h explains the messages of durable queues.
+ */
+
+/** DURABLE_SWAP proposes a change of a record. bytes: name, record (empty to delete the record). */
+struct rp_ring_durable_swap {
+	uint64_t expected_version;
+};
+
+/** The most DURABLE_TICK messages that a shard has not answered. */
+#define RP_RING_DURABLE_TICKS_MAX 16
+
+/**
+ * DURABLE_TICK updates a shard's durable queues. bytes: struct rp_durable_settings.
+ * DURABLE_REPORT responds with the state of the disk. bytes: struct rp_durable_stats.
+ */
+struct rp_ring_durable_tick {
+	uint64_t free_bytes;
+	bool is_ready; /**< The records so far include all that were agreed before the start. */
+};
+
+/** DISK_BATCH asks an I/O thread to perform operations, which it borrows until DISK_DONE. */
+struct rp_ring_disk_batch {
+	enum rp_durable_worker worker;
+	uint32_t count;
+	struct rp_durable_io *operations;
+};
+
+/** DISK_DONE completes a batch. Until then, DISK_FULL reports that the batch waits for space. */
+struct rp_ring_disk_done {
+	enum rp_durable_worker worker;
+	bool ok;	     /**< See rp_durable_complete(). */
+	uint64_t free_bytes; /**< The disk's free space after a batch of a writer. */
+};
+
 /* ---- Messages of the components: client protocols ---- */
 
 /** NATS_SOCKET passes an accepted connection to a shard, which becomes the descriptor's owner. */
@@ -460,6 +498,16 @@ enum rp_ring_send_flags {
 	/* Durable queues and definitions. */                                                      \
 	X(SET_CATALOG)       /* catalog; one for each change, whose writer awaits the response */  \
 	X(CATALOG_APPLIED)   /* catalog; one for each SET_CATALOG */                               \
+	X(DURABLE_RECORD)    /* one for each record at the start, and for each later change */     \
+	X(DURABLE_SWAP)      /* durable_swap; one for each queue and for each retry interval */    \
+	X(DURABLE_TICK)      /* durable_tick; RP_RING_DURABLE_TICKS_MAX for each shard */          \
+	X(DURABLE_REPORT)    /* durable_report; one for each DURABLE_TICK */                       \
+	X(DURABLE_QUERY)     /* durable_query; one for each Admin call, and one for a stop */      \
+	X(DURABLE_QUERY_DONE) /* durable_query; one for each DURABLE_QUERY */                      \
+	/* Between a shard and its I/O threads; see node/control/raft/io_threads.h. */             \
+	X(DISK_BATCH)        /* disk_batch; one for each I/O thread */                             \
+	X(DISK_DONE)         /* disk_done; one for each DISK_BATCH */                              \
+	X(DISK_FULL)         /* one for each shard */                                              \
 	                                                                                           \
 	/* Client protocols. */                                                                    \
 	X(LOGIN)             /* login; one of each event for each login */                         \
@@ -536,6 +584,12 @@ struct rp_ring_msg {
 
 		/* Durable queues and definitions. */
 		struct rp_ring_catalog catalog;
+		struct rp_ring_durable_swap durable_swap;
+		struct rp_ring_durable_tick durable_tick;
+		struct rp_durable_vitals durable_report;
+		struct rp_bridge_query *durable_query; /**< Lent to the shard, and returned. */
+		struct rp_ring_disk_batch disk_batch;
+		struct rp_ring_disk_done disk_done;
 
 		/* Client protocols. */
 		struct rp_login_msg login;

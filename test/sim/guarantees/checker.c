@@ -427,6 +427,26 @@ void checker_on_zone(unsigned node, bool isolated)
 		memset(checker.isolated_since_ns, 0, sizeof(checker.isolated_since_ns));
 }
 
+void checker_on_drain_approved(unsigned node)
+{
+	unsigned voters = 0, staying = 0;
+
+	/* After a failure, the members may change, and a drain may have been forced. */
+	if (!checker_is_calm_since(now_ns()))
+		return;
+	for (unsigned i = 0; i < NODES_MAX; i++) {
+		if (!world_is_member(i))
+			continue;
+		voters++;
+		if (world_is_up(i) && !world_is_draining(i))
+			staying++;
+	}
+	/* A smaller cluster cannot survive any stop, so its guard only warns. */
+	EXPECT(voters < 3 || staying > voters / 2,
+		"safe stop: node %u may drain, although only %u of %u voters stay", node, staying,
+		voters);
+}
+
 void checker_on_started(unsigned node)
 {
 	check_all_copies();

@@ -131,6 +131,9 @@ uint64_t checker_waiting_id(const struct queue *q);
 
 /* These functions implement the world_hooks of the same names. */
 void checker_on_started(unsigned node);
+
+/** Checks that Raft keeps its majority if all draining nodes stop. */
+void checker_on_drain_approved(unsigned node);
 void checker_on_exiting(unsigned node);
 void checker_on_recovery(const struct queue *q);
 void checker_on_record_changed(const char *queue, const struct rp_durable_record *old);

@@ -99,17 +99,19 @@ static void restart_workers(unsigned node)
 
 /* ---- The operator ---- */
 
+/* Returns true if another node serves, and a node has its links to the others. */
+static bool has_successor(unsigned node)
+{
+	return world_serving_node(node + 1) != (int)node && sim_knows_peers(scenario.sim, node);
+}
+
 /*
- * Returns true if a node may drain or stop. Without a failure, the operator leaves a node serving,
- * waits for the links of a node that has started, and in a Raft cluster takes out only one node of
- * a healthy cluster.
+ * Returns true if a serving node may leave whatever its stop guard says. Without a failure, the
+ * operator leaves a successor, and in a Raft cluster takes out only one node of a healthy cluster.
  */
 static bool may_leave(unsigned node)
 {
-	if (world_serving_node(node) != (int)node)
-		return false;
-	if (world_serving_node(node + 1) != (int)node && sim_knows_peers(scenario.sim, node) &&
-		!(has_raft() && world_problem()))
+	if (has_successor(node) && !(has_raft() && world_problem()))
 		return true;
 	if (checker_is_calm_since(now_ns()))
 		return false;
@@ -120,21 +122,24 @@ static bool may_leave(unsigned node)
 
 static bool drain(unsigned node)
 {
+	bool is_calm = checker_is_calm_since(now_ns());
+
+	if (world_serving_node(node) != (int)node)
+		return false;
+	/* The guard alone has to keep the guarantees, however many nodes are out already. */
+	if (has_raft() && is_calm && has_successor(node)) {
+		world_drain(node, false);
+		return true;
+	}
 	if (!may_leave(node))
 		return false;
-	sim_drain(scenario.sim, node, true);
+	world_drain(node, has_raft() && one_in(2));
 	return true;
-}
-
-static void cancel_drain(unsigned node)
-{
-	if (world_is_up(node))
-		sim_drain(scenario.sim, node, false);
 }
 
 static bool stop(unsigned node)
 {
-	if (!may_leave(node) || !may_exit(node))
+	if (world_serving_node(node) != (int)node || !may_leave(node) || !may_exit(node))
 		return false;
 	/* A queue with a single copy is offline while its node is down. */
 	if (scenario.copies == 1)
@@ -655,7 +660,7 @@ static const struct kind kinds[] = {
 	{"crashes of a client", LEVEL_NO_FAILURES, ANY, 1, crash_client},
 	{"clients that stop reading", LEVEL_NO_FAILURES, ANY, 1, stall_client},
 	{"workers that stop", LEVEL_NO_FAILURES, ANY, 3, stop_worker, restart_workers},
-	{"drains", LEVEL_NO_FAILURES, ANY, 3, drain, cancel_drain},
+	{"drains", LEVEL_NO_FAILURES, ANY, 3, drain, world_cancel_drain},
 	{"stops", LEVEL_NO_FAILURES, ANY, 2, stop, world_start},
 	{"reloads", LEVEL_NO_FAILURES, ANY, 1, reload, restore_limits},
 	{"moves and new racks", LEVEL_NO_FAILURES, RAFT, 4, move_queue},

@@ -10,6 +10,7 @@
  * files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
+ *   stops.c       runs the stop guards
  *   world.c       runs the nodes, and plays the operator
  *   checker.c     keeps the history, and checks the guarantees
  *   definitions.c changes the definitions, and passes them to the nodes
@@ -158,8 +159,8 @@ static void on_invariant_violated(unsigned node, unsigned shard, const char *rep
 /* Returns true if the seed has passed. `digest` depends on every random choice of the seed. */
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
-	static const struct world_hooks world_hooks = {
-		on_started, checker_on_exiting, checker_on_record_changed, checker_on_recovery};
+	static const struct world_hooks world_hooks = {on_started, checker_on_exiting,
+		checker_on_record_changed, checker_on_recovery, checker_on_drain_approved};
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 

@@ -118,6 +118,9 @@ extern struct scenario {
 	X(zeroed_tails, "zeroed tails of message logs")                       \
 	X(old_images, "old images of message logs")                           \
 	X(deleted_logs, "deleted message logs")                               \
+	X(drains_approved, "drains that the stop guard approved")             \
+	X(drains_refused, "drains that the stop guard refused")               \
+	X(stops_unsafe, "stops that were unsafe when the wait ended")         \
 	X(members_added, "members added")                                     \
 	X(learners_added, "learners added")                                   \
 	X(members_removed, "members removed")                                 \

@@ -155,6 +155,13 @@ MUTATIONS = [
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/placement/registry.c",
      "note_key(g, r.key);", ";"),
+    (None, "a shard takes a failed write for a success", "node/bridge/shard_end.c",
+     "done->worker, done->ok, now_ns", "done->worker, true, now_ns"),
+    (None, "the bridge does not pass on the deletion of a record", "node/bridge/bridge.c",
+     "send_to_shard(b, shard_of(b, changed->name), &m);",
+     "if (changed->record.length) send_to_shard(b, shard_of(b, changed->name), &m);"),
+    ("safe stop", "a drain is approved without a recorded intent", "node/bridge/stop_guard.c",
+     "if (has_changed && may_swap)", "if (has_changed && may_swap && g->kind != RP_STOP_DRAIN)"),
     (None, "Raft counts an entry as stored before its write", "cluster/raft/step.c",
      "\tr->ops->write(r->ctx, w);\n",
      "\tr->ops->write(r->ctx, w);\n\tif (!raft_is_installing(r) && r->log.last > r->lib.last_stored)\n"

@@ -7,10 +7,29 @@
 
 #include <queue/inspect.h>
 
+#include "stops.h"
 #include "world.h"
 
 /* The daemon compares the peers with the Raft members at this interval. */
 #define PEERS_NS (100 * MS)
+
+/* The daemon's default of stop.grace_ms, and the interval at which it checks the verdict. */
+#define STOP_GRACE_NS (5 * SEC)
+#define VERDICT_POLL_NS (5 * MS)
+
+enum drain { DRAIN_OFF, DRAIN_ASKING, DRAIN_ASKING_FORCED, DRAIN_ON };
+
+/* The state that ends with the process of a node. */
+struct process {
+	enum drain drain;
+	uint64_t stop_by_ns;  /* After SIGTERM, the end of the wait for a safe stop; otherwise 0. */
+	bool is_handing_over; /* The node is a Raft leader that looks for a successor. */
+	/* The operator's `ringpostctl recover` for each queue. `done` is NULL unless it is open. */
+	struct recovery {
+		struct rp_bridge_query query;
+		const struct queue *queue;
+	} recoveries[QUEUES_MAX];
+};
 
 /* The operator's plan for the node at one address. */
 enum role { ROLE_VACANT, ROLE_JOINING, ROLE_MEMBER, ROLE_LEAVING };
@@ -21,8 +40,7 @@ static struct world {
 	enum role roles[NODES_MAX];
 	unsigned wanted_size, joined;
 	uint64_t started_ns[NODES_MAX];
-	/* The time by which a stopping Raft leader gives up the search for a successor, or 0. */
-	uint64_t resign_by_ns[NODES_MAX];
+	struct process processes[NODES_MAX];
 } world;
 
 /* ---- Raft on the simulator's clock ---- */
@@ -46,10 +64,39 @@ static void wake_members(uint64_t at_ns)
 	after(at_ns - now_ns(), run_members, NULL);
 }
 
-static void wake_shard(unsigned node, unsigned shard, uint64_t at_ns)
+/* ---- The bridge on the simulator's rings ---- */
+
+static void send_to_shard(unsigned node, unsigned shard, const struct rp_ring_msg *m)
 {
-	sim_wake(scenario.sim, node, shard, at_ns);
+	rp_broker_send(sim_broker(scenario.sim, node), shard, m);
 }
+
+static void send_to_control(unsigned node, unsigned shard, const struct rp_ring_msg *m)
+{
+	rp_engine_send(sim_engine(scenario.sim, node, shard), RP_ENGINE_CONTROL, m);
+}
+
+static bool is_connected(unsigned node, uint64_t peer)
+{
+	return sim_is_connected(scenario.sim, node, peer);
+}
+
+static void on_shard_started(unsigned node, unsigned shard, unsigned shards, struct rp_queues *qs)
+{
+	static const enum rp_ring_msg_type shard_types[] = RP_BRIDGE_SHARD_TYPES;
+	static const enum rp_ring_msg_type control_types[] = RP_BRIDGE_CONTROL_TYPES;
+	struct persist_node *n = &persist.nodes[node];
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(shard_types); i++)
+		rp_engine_set_handler(sim_engine(scenario.sim, node, shard), shard_types[i],
+			rp_bridge_shard_on_message, &n->disks[shard].end);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(control_types); i++)
+		rp_broker_set_handler(sim_broker(scenario.sim, node), control_types[i],
+			rp_bridge_on_message, &n->bridge);
+	persist_shard_start(node, shard, shards, qs);
+}
+
+/* ---- The Raft members ---- */
 
 /* If the cluster has refused a node's Raft member, the node transfers all queues and exits. */
 static void on_expelled(unsigned node)
@@ -131,11 +178,21 @@ static bool awaits_links(unsigned node)
 	return sim_bundles(scenario.sim, node) < peers;
 }
 
+/* In Raft mode, the daemon serves once the Raft member has restored the store. */
+static bool has_store(unsigned node)
+{
+	if (!has_raft())
+		return true;
+	return harness.nodes[node].raft && rp_bridge_has_ticked(&persist.nodes[node].bridge);
+}
+
 static bool is_serving(unsigned node)
 {
-	/* In Raft mode, the daemon serves once the Raft member has restored the store. */
-	return sim_is_serving(scenario.sim, node) && !world.resign_by_ns[node] &&
-	       (!has_raft() || persist.nodes[node].tick_ns != 0) && !awaits_links(node);
+	const struct process *p = &world.processes[node];
+	bool is_leaving = p->stop_by_ns != 0 || p->drain != DRAIN_OFF;
+
+	return sim_is_serving(scenario.sim, node) && !is_leaving && has_store(node) &&
+	       !awaits_links(node);
 }
 
 int world_serving_node(unsigned preferred)
@@ -235,8 +292,8 @@ void world_crash(unsigned node)
 	NOTE("node %u exits", node);
 	world.hooks.exiting(node);
 	count_events(node);
-	world.resign_by_ns[node] = 0;
 	sim_crash(scenario.sim, node);
+	memset(&world.processes[node], 0, sizeof(world.processes[node]));
 }
 
 static void on_stopped(void *ctx, unsigned node)
@@ -244,47 +301,112 @@ static void on_stopped(void *ctx, unsigned node)
 	world_crash(node);
 }
 
-static bool is_leader(const struct member *n)
+static unsigned node_of(const struct process *p)
 {
-	return n->raft && rp_raft_status(n->raft)->leader == n->id;
+	return (unsigned)(p - world.processes);
 }
 
-static void continue_stop(void *ctx)
+/* Starts or refuses a drain once the guard has a verdict. */
+static void continue_drain(void *process)
 {
-	const struct member *n = ctx;
-	unsigned node = (unsigned)(n - harness.nodes);
+	struct process *p = process;
+	unsigned node = node_of(p);
+	enum rp_stop_verdict verdict = stops_report(node)->verdict;
 
-	if (!world.resign_by_ns[node])
+	if (p->drain != DRAIN_ASKING && p->drain != DRAIN_ASKING_FORCED)
 		return;
-	if (sim_is_frozen(scenario.sim, node) ||
-		(n->raft && now_ns() < world.resign_by_ns[node] &&
-			(is_leader(n) || rp_raft_status(n->raft)->leader == 0))) {
-		after(5 * MS, continue_stop, ctx);
+	if (verdict == RP_VERDICT_PENDING || sim_is_frozen(scenario.sim, node)) {
+		after(VERDICT_POLL_NS, continue_drain, p);
 		return;
 	}
-	world.resign_by_ns[node] = 0;
+	if (verdict == RP_VERDICT_UNSAFE && p->drain == DRAIN_ASKING) {
+		NOTE("node %u refuses to drain: %s", node, stops_report(node)->reasons.obstacle);
+		counts.drains_refused++;
+		world_cancel_drain(node);
+		return;
+	}
+	NOTE("node %u drains", node);
+	p->drain = DRAIN_ON;
+	sim_drain(scenario.sim, node, true);
+	if (verdict == RP_VERDICT_SAFE && harness.nodes[node].raft) {
+		counts.drains_approved++;
+		world.hooks.drain_approved(node);
+	}
+}
+
+void world_drain(unsigned node, bool is_forced)
+{
+	world.processes[node].drain = is_forced ? DRAIN_ASKING_FORCED : DRAIN_ASKING;
+	stops_intend(node, RP_STOP_DRAIN, is_forced);
+	continue_drain(&world.processes[node]);
+}
+
+void world_cancel_drain(unsigned node)
+{
+	struct process *p = &world.processes[node];
+
+	if (p->drain == DRAIN_ON)
+		sim_drain(scenario.sim, node, false);
+	if (p->drain != DRAIN_OFF)
+		stops_intend(node, RP_STOP_NONE, false);
+	p->drain = DRAIN_OFF;
+}
+
+bool world_is_draining(unsigned node)
+{
+	return world.processes[node].drain == DRAIN_ON;
+}
+
+static bool delays_stop(const struct process *p)
+{
+	const struct rp_stop_report *report = stops_report(node_of(p));
+
+	if (sim_is_frozen(scenario.sim, node_of(p)))
+		return true;
+	if (now_ns() >= p->stop_by_ns)
+		return false;
+	return rp_stop_should_wait(report) || (p->is_handing_over && report->has_majority);
+}
+
+static void continue_stop(void *process)
+{
+	struct process *p = process;
+	unsigned node = node_of(p);
+
+	if (p->stop_by_ns == 0)
+		return;
+	if (delays_stop(p)) {
+		after(VERDICT_POLL_NS, continue_stop, p);
+		return;
+	}
+	NOTE("node %u stops waiting; %s", node, stops_report(node)->reasons.obstacle);
+	counts.stops_unsafe += stops_report(node)->verdict == RP_VERDICT_UNSAFE;
+	p->stop_by_ns = 0;
 	if (!sim_is_stopping(scenario.sim, node))
 		sim_stop(scenario.sim, node);
 }
 
-static void ignore_result(void *ctx, const struct rp_raft_result *result)
+static void on_handed_over(void *process, const struct rp_raft_result *result)
 {
+	struct process *p = process;
+
+	p->is_handing_over = false;
 }
 
-/* A Raft leader first transfers the leadership, as in lib/node/control/lifecycle/stop.c. */
+/* A Raft leader also transfers the leadership, as in lib/node/control/lifecycle/stop.c. */
 void world_stop(unsigned node)
 {
-	struct member *n = &harness.nodes[node];
+	struct process *p = &world.processes[node];
+	const struct member *n = &harness.nodes[node];
 
-	if (!is_leader(n)) {
-		sim_stop(scenario.sim, node);
-		return;
+	p->stop_by_ns = now_ns() + STOP_GRACE_NS;
+	stops_intend(node, RP_STOP_EXIT, true);
+	if (n->raft && rp_raft_status(n->raft)->leader == n->id) {
+		p->is_handing_over = true;
+		rp_raft_move_leader(n->raft, 0, on_handed_over, p);
+		persist_wake_member(node);
 	}
-	world.resign_by_ns[node] = now_ns() + SEC;
-	rp_raft_move_leader(n->raft, 0, ignore_result, NULL);
-	n->run_ns = 0;
-	wake_members(0);
-	continue_stop(n);
+	continue_stop(p);
 }
 
 void world_freeze(unsigned node, uint64_t for_ns)
@@ -410,6 +532,29 @@ static void on_tick(void *unused)
 	after(PEERS_NS, on_tick, NULL);
 }
 
+static void on_recovery_answered(struct rp_bridge_query *query)
+{
+	const struct recovery *recovery = RP_CONTAINER_OF(query, struct recovery, query);
+
+	query->done = NULL;
+	if (query->loss_status != 0)
+		return;
+	NOTE("the operator recovers %s", query->name);
+	world.hooks.recovery(recovery->queue);
+}
+
+static void start_recovery(unsigned node, const struct queue *q)
+{
+	struct recovery *recovery = &world.processes[node].recoveries[q - scenario.queues];
+
+	if (recovery->query.done || !harness.nodes[node].raft)
+		return;
+	*recovery =
+		(struct recovery){{.type = RP_BRIDGE_ACCEPT_LOSS, .done = on_recovery_answered}, q};
+	strcpy(recovery->query.name, q->name);
+	rp_bridge_query_start(&persist.nodes[node].bridge, &recovery->query);
+}
+
 void world_recover_queues(void)
 {
 	for (unsigned q = 0; q < scenario.queue_count; q++) {
@@ -423,14 +568,8 @@ void world_recover_queues(void)
 
 		for (unsigned i = 0; i < r->count; i++)
 			waits |= !member_find(r->copy_set[i].node);
-		if (!waits || !sim_is_serving(scenario.sim, node) ||
-			rp_durable_accept_loss(
-				persist_durable(node, name), span_of(name), now_ns()))
-			continue;
-		NOTE("the operator recovers %s", name);
-		world.hooks.recovery(&scenario.queues[q]);
-		for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++)
-			wake_shard(node, shard, 0);
+		if (waits && sim_is_serving(scenario.sim, node))
+			start_recovery(node, &scenario.queues[q]);
 	}
 }
 
@@ -478,6 +617,14 @@ static bool queue_is_healthy(const struct queue *q)
 	return persist_is_healthy(q->name) && world_durability(persist_record(q->name)) >= wanted;
 }
 
+static bool has_stop_intents(void)
+{
+	struct rp_stop_intents intents;
+
+	rp_stop_intents_read(rp_raft_machine(most_advanced()->raft), &intents);
+	return intents.count > 0;
+}
+
 const char *world_problem(void)
 {
 	if (has_raft() && !raft_is_healthy())
@@ -495,7 +642,11 @@ const char *world_problem(void)
 	for (unsigned node = 0; node < NODES_MAX; node++) {
 		if (!persist_is_intact(node))
 			return "a node has not repaired its files";
+		if (stops_report(node)->awaits_refill)
+			return "a node still waits for its copies";
 	}
+	if (has_raft() && has_stop_intents())
+		return "a node has not withdrawn its intent to stop";
 	return NULL;
 }
 
@@ -549,14 +700,21 @@ void world_describe(void)
 
 void world_create(const struct sim_hooks *clients, const struct world_hooks *hooks)
 {
-	static struct persist_ops ops = {now_ns, wake_shard, wake_members, on_expelled};
+	static struct persist_ops ops = {.now = now_ns,
+		.send_to_shard = send_to_shard,
+		.send_to_control = send_to_control,
+		.is_connected = is_connected,
+		.member_started = stops_on_member_started,
+		.member_ran = stops_run,
+		.wake_members = wake_members,
+		.expelled = on_expelled};
 	struct sim_hooks all = *clients;
 
 	world = (struct world){
 		.hooks = *hooks, .members_wake_ns = RP_NEVER, .wanted_size = scenario.founders};
 	all.stopped = on_stopped;
 	if (has_raft()) {
-		all.shard_started = persist_shard_start;
+		all.shard_started = on_shard_started;
 		all.shard_polled = persist_shard_poll;
 		all.shard_crashing = persist_shard_crash;
 	}

@@ -21,6 +21,8 @@ struct world_hooks {
 	void (*record_changed)(const char *queue, const struct rp_durable_record *old);
 	/** The operator accepts a loss for an offline queue. */
 	void (*recovery)(const struct queue *q);
+	/** The stop guard of a node has approved a drain, which now begins. */
+	void (*drain_approved)(unsigned node);
 };
 
 /** Creates the simulator of `scenario`, and starts the founders. */
@@ -56,7 +58,20 @@ void world_start(unsigned node);
 /** Ends the process of a node at once, if the node is up. */
 void world_crash(unsigned node);
 
-/** Stops a running node as SIGTERM does. The node exits by itself. */
+/**
+ * Asks a serving node to drain. The drain begins when the node's stop guard has approved the drain.
+ *
+ * @param is_forced The drain also begins after a refusal.
+ */
+void world_drain(unsigned node, bool is_forced);
+
+/** Cancels the drain of a running node, if there is one. */
+void world_cancel_drain(unsigned node);
+
+/** Returns true if the drain of a node has begun. */
+bool world_is_draining(unsigned node);
+
+/** Stops a running node as SIGTERM does. The node awaits a safe stop, and exits by itself. */
 void world_stop(unsigned node);
 
 /** Suspends a running node with its Raft member, as SIGSTOP does. */

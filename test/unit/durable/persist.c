@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The message logs and the control threads of simulated nodes. See persist.h. */
+/* The disks of simulated nodes, and the hosts of both ends of their bridges. See persist.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -13,21 +13,8 @@
 
 #include "persist.h"
 
-/* The first three values are those of the daemon. */
 #define ELECTION_MS 1000
-#define TICK_NS RP_NS_PER_S
-#define LEADERLESS_TICK_NS (100 * MS)
 #define RESERVE_BYTES (1u << 20)
-
-/* Mail for a shard: a record, or else the periodic update. */
-struct mail {
-	struct rp_list link;
-	uint64_t at_ns;
-	struct rp_durable_mail *record;
-	struct rp_durable_settings settings;
-	uint64_t free_bytes;
-	bool becomes_ready;
-};
 
 struct persist persist;
 struct persist_totals persist_totals;
@@ -72,13 +59,13 @@ static void perform(struct persist_disk *disk, enum rp_durable_worker worker, bo
 	b->ios = NULL;
 }
 
-static void on_submit(
-	void *ctx, enum rp_durable_worker worker, struct rp_durable_io *batch, uint32_t count)
+static void on_submit(void *ctx, const struct rp_ring_msg *m)
 {
+	const struct rp_ring_disk_batch *batch = &m->disk_batch;
 	struct persist_disk *disk = ctx;
 
-	RP_ASSERT(!disk->batches[worker].ios && batch);
-	disk->batches[worker] = (struct persist_batch){batch, count,
+	RP_ASSERT(!disk->batches[batch->worker].ios && batch->operations);
+	disk->batches[batch->worker] = (struct persist_batch){batch->operations, batch->count,
 		persist.ops->now() + 1 + pick(persist.nodes[disk->node].disk_latency_ns)};
 }
 
@@ -160,6 +147,7 @@ static void complete_io(struct persist_disk *disk, uint64_t now_ns)
 {
 	for (unsigned worker = 0; worker < RP_DURABLE_WORKER_COUNT; worker++) {
 		bool fails = disk->fail_next_write && worker != RP_DURABLE_READER;
+		struct rp_ring_msg m;
 
 		if (!disk->batches[worker].ios || now_ns < disk->batches[worker].done_ns)
 			continue;
@@ -169,9 +157,9 @@ static void complete_io(struct persist_disk *disk, uint64_t now_ns)
 			persist_totals.failed_writes++;
 			lose_writes(disk, worker);
 		}
-		rp_durable_complete(disk->durable, worker, !fails, now_ns);
-		if (worker != RP_DURABLE_READER)
-			rp_durable_set_free_bytes(disk->durable, free_bytes_of(disk->node));
+		m = (struct rp_ring_msg){.type = RP_RING_MSG_DISK_DONE,
+			.disk_done = {worker, !fails, free_bytes_of(disk->node)}};
+		rp_bridge_shard_on_message(&disk->end, RP_SHARDS_MAX, &m, now_ns);
 	}
 }
 
@@ -452,24 +440,50 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 	return mask;
 }
 
-/* ---- Control threads, which do what lib/node/control/raft/durable.c does ---- */
+/* ---- The control thread's end of the bridge ---- */
 
-static struct mail *post(struct persist_disk *disk)
+static unsigned node_of(const struct persist_node *control)
 {
-	struct mail *m = calloc(1, sizeof(*m));
-
-	m->at_ns = persist.ops->now() + pick(MS / 4);
-	persist.ops->wake_shard(disk->node, disk->shard, m->at_ns);
-	rp_list_push_back(&disk->inbox, &m->link);
-	return m;
+	return (unsigned)(control - persist.nodes);
 }
 
-static bool is_connected(void *ctx, uint64_t node)
+void persist_wake_member(unsigned node)
 {
-	const struct rp_durable *d = ((struct persist_node *)ctx)->disks[0].durable;
-	const struct peer *peer = d ? peer_find(d->qs, node) : NULL;
+	uint64_t at_ns = persist.ops->now() + pick(MS / 4);
+	struct member *n = &harness.nodes[node];
 
-	return peer && peer->reachable;
+	n->run_ns = RP_MIN(n->run_ns, at_ns);
+	if (persist.ops->wake_members)
+		persist.ops->wake_members(at_ns);
+}
+
+/* The bridge runs after each run of the member. */
+static void wake_control(void *control)
+{
+	persist_wake_member(node_of(control));
+}
+
+static void send_to_shard(void *control, unsigned shard, const struct rp_ring_msg *m)
+{
+	persist.ops->send_to_shard(node_of(control), shard, m);
+}
+
+static struct rp_bridge_inputs inputs_of(void *ctx)
+{
+	const struct persist_node *control = ctx;
+
+	return (struct rp_bridge_inputs){
+		.placement = {control->rack ?: "", "", persist.rebalance_ns, persist.stop_wait_ns},
+		.queues_max = persist.queues_max * control->shards,
+		.reserve_bytes = persist.capacity_bytes / 4 ?: RESERVE_BYTES,
+		.refill_bytes_per_s = persist.refill_bytes_per_s,
+		.free_bytes = free_bytes_of(node_of(control)),
+	};
+}
+
+static bool is_connected(void *control, uint64_t node)
+{
+	return persist.ops->is_connected(node_of(control), node);
 }
 
 static bool is_zoned(void *ctx, struct rp_span queue)
@@ -477,56 +491,61 @@ static bool is_zoned(void *ctx, struct rp_span queue)
 	return false;
 }
 
+static void on_swapped(void *ctx, const struct rp_raft_result *result)
+{
+	persist_totals.swaps_unknown += result->error == RP_RAFT_TIMED_OUT;
+}
+
 static void on_member_started(struct member *n)
 {
-	static const struct rp_placement_ops ops = {is_connected, is_zoned};
+	static const struct rp_bridge_ops ops = {.send = send_to_shard,
+		.wake = wake_control,
+		.wake_raft = wake_control,
+		.inputs = inputs_of,
+		.placement = {is_connected, is_zoned},
+		.swap_done = on_swapped};
 	struct persist_node *control = &persist.nodes[index_of(n)];
+	const struct rp_bridge_config config = {n->raft, n->id, control->shards, &ops, control};
 
-	control->tick_ns = 0;
-	control->ready = false;
 	rp_durable_registry_init(&control->registry, n->raft, NULL, NULL);
-	rp_placement_init(&control->placement, &control->registry, n->id, &ops, control);
+	rp_bridge_open(&control->bridge, &config);
+	if (persist.ops->member_started)
+		persist.ops->member_started(index_of(n));
+}
+
+/* Takes the agreed records from a member that has applied more than any other. */
+static void follow_records(const struct member *n)
+{
+	struct persist_node *control = &persist.nodes[index_of(n)];
+	bool is_ahead = n->applied > persist.applied;
+	struct rp_durable_mail *record;
+
+	while ((record = rp_durable_registry_next(&control->registry))) {
+		if (is_ahead)
+			agree(record);
+		free(record);
+	}
+	if (is_ahead && !rp_bridge_has_ticked(&control->bridge))
+		agree_on_deletions(n);
+	persist.applied = RP_MAX(persist.applied, n->applied);
 }
 
 static void on_member_ran(struct member *n)
 {
-	struct persist_node *control = &persist.nodes[index_of(n)];
-	const struct rp_raft_status *status = rp_raft_status(n->raft);
-	const struct rp_placement_options options = {
-		control->rack ?: "", "", persist.rebalance_ns, persist.stop_wait_ns};
-	struct rp_durable_settings settings = {0};
-	struct rp_durable_mail *record;
+	uint64_t bridge_ns, owner_ns = RP_NEVER;
 
-	while ((record = rp_durable_registry_next(&control->registry))) {
-		if (n->applied > persist.applied)
-			agree(record);
-		post(disk_of(index_of(n), record->name))->record = record;
-	}
-	if (n->applied > persist.applied && control->tick_ns == 0)
-		agree_on_deletions(n);
-	persist.applied = RP_MAX(persist.applied, n->applied);
-	if (!(status->ready || status->restored) || harness.now_ns < control->tick_ns)
-		return;
-	rp_placement_tick(&control->placement, &options, &settings, harness.now_ns);
-	n->run_ns = harness.now_ns;
-	for (unsigned i = 0; i < control->shards; i++) {
-		struct mail *m = post(&control->disks[i]);
-
-		m->settings = settings;
-		m->settings.refill_bytes_per_s = persist.refill_bytes_per_s;
-		m->settings.queues_max = persist.queues_max;
-		m->settings.reserve_bytes = persist.capacity_bytes / 4 ?: RESERVE_BYTES;
-		m->free_bytes = free_bytes_of(index_of(n));
-		m->becomes_ready = status->ready && !control->ready;
-	}
-	control->ready = status->ready;
-	control->tick_ns = harness.now_ns + (status->ready ? TICK_NS : LEADERLESS_TICK_NS);
+	follow_records(n);
+	bridge_ns = rp_bridge_run(&persist.nodes[index_of(n)].bridge, harness.now_ns);
+	if (persist.ops->member_ran)
+		owner_ns = persist.ops->member_ran(index_of(n));
+	n->run_ns = RP_MIN(n->run_ns, RP_MIN(bridge_ns, owner_ns));
 }
 
 static void on_member_stopping(struct member *n)
 {
 	struct persist_node *control = &persist.nodes[index_of(n)];
 
+	rp_bridge_close(&control->bridge);
 	rp_durable_registry_fini(&control->registry);
 	if (rp_raft_status(n->raft)->end != RP_RAFT_END_NONE && control->disks[0].durable &&
 		persist.ops->expelled)
@@ -539,70 +558,23 @@ uint64_t persist_run_members(void)
 	return harness_run(1);
 }
 
-static void on_swapped(void *ctx, const struct rp_raft_result *result)
+/* ---- The shards' ends of the bridge ---- */
+
+static void send_to_control(void *ctx, const struct rp_ring_msg *m)
 {
-	persist_totals.swaps_unknown += result->error == RP_RAFT_TIMED_OUT;
+	const struct persist_disk *disk = ctx;
+
+	persist_totals.swaps += m->type == RP_RING_MSG_DURABLE_SWAP;
+	persist.ops->send_to_control(disk->node, disk->shard, m);
 }
 
-static void on_swap(
-	void *ctx, struct rp_span name, uint64_t expected, const struct rp_durable_record *record)
+static void open_end(struct persist_disk *disk, struct rp_queues *qs)
 {
-	unsigned node = ((struct persist_disk *)ctx)->node;
-	struct rp_durable_mail *swap = rp_durable_swap_mail(name, expected, record);
-	uint64_t at_ns = persist.ops->now() + pick(MS / 4);
-	struct member *n = &harness.nodes[node];
-
-	if (n->raft)
-		rp_durable_registry_propose(&persist.nodes[node].registry, swap, on_swapped);
-	n->run_ns = RP_MIN(n->run_ns, at_ns);
-	if (persist.ops->wake_members)
-		persist.ops->wake_members(at_ns);
-	persist_totals.swaps++;
-	free(swap);
-}
-
-/* ---- Shards ---- */
-
-static void mail_free(struct mail *m)
-{
-	rp_list_remove(&m->link);
-	free(m->record);
-	free(m);
-}
-
-/* Handles the mail that has arrived, in order. Returns the time of the next mail. */
-static uint64_t read_mail(struct persist_disk *disk, uint64_t now_ns)
-{
-	while (!rp_list_empty(&disk->inbox)) {
-		struct mail *m = rp_list_entry(disk->inbox.next, struct mail, link);
-
-		if (m->at_ns > now_ns)
-			return m->at_ns;
-		if (m->record) {
-			rp_durable_set_record(
-				disk->durable, m->record->name, m->record->record, now_ns);
-		} else {
-			struct rp_durable_vitals vitals;
-
-			rp_durable_configure(disk->durable, &m->settings);
-			rp_durable_set_free_bytes(disk->durable, m->free_bytes);
-			vitals = rp_durable_vitals(disk->durable, now_ns);
-			rp_placement_add_vitals(&persist.nodes[disk->node].placement, &vitals);
-		}
-		if (m->becomes_ready)
-			rp_durable_set_ready(disk->durable, now_ns);
-		mail_free(m);
-	}
-	return RP_NEVER;
-}
-
-static struct rp_durable *create(struct persist_disk *disk, struct rp_queues *qs)
-{
-	static const struct rp_durable_ops ops = {on_swap, on_submit, on_perform};
+	static const struct rp_bridge_shard_ops ops = {send_to_control, on_submit, on_perform};
 	const struct rp_durable_config config = {harness.nodes[disk->node].disk.id,
 		persist.file_bytes, persist.scrub_ns, &persist.nodes[disk->node].refill_clock_ns};
 
-	return rp_durable_create(qs, &config, &ops, disk);
+	rp_bridge_shard_open(&disk->end, qs, &config, &ops, disk);
 }
 
 /* Runs a recovery in an engine of its own, during or directly after which the power fails. */
@@ -612,18 +584,17 @@ static void interrupt_recovery(struct persist_disk *disk, const struct rp_queues
 	struct rp_queue_budget budget = {.limit_bytes = model->memory.budget->limit_bytes};
 	struct rp_queues_config config = model->config;
 	struct rp_queues *qs;
-	struct rp_durable *d;
 
 	config.budget = &budget;
 	config.seed = pick(UINT64_MAX);
 	qs = rp_queues_create(&config, &ops, NULL, persist.ops->now());
 	rp_queues_set_wall_offset(qs, model->wall_offset_ns);
-	d = create(disk, qs);
+	open_end(disk, qs);
 	disk->recovery_steps = pick(4u << pick(4));
 	persist_totals.interrupted_recoveries +=
-		sim_disk_recover(&disk->files, d, persist.ops->now()) < 0;
+		sim_disk_recover(&disk->files, disk->end.durable, persist.ops->now()) < 0;
 	lose_writes(disk, RP_DURABLE_WORKER_COUNT);
-	rp_durable_destroy(d);
+	rp_bridge_shard_close(&disk->end);
 	rp_queues_destroy(qs);
 }
 
@@ -640,11 +611,11 @@ void persist_shard_start(unsigned node, unsigned shard, unsigned shards, struct 
 		member_start(n);
 	disk->node = node;
 	disk->shard = shard;
-	rp_list_init(&disk->inbox);
 	if (persist.interrupts_recovery && pick(3) == 0)
 		interrupt_recovery(disk, qs);
 	disk->recovery_steps = UINT64_MAX;
-	disk->durable = create(disk, qs);
+	open_end(disk, qs);
+	disk->durable = disk->end.durable;
 	found = sim_disk_recover(&disk->files, disk->durable, persist.ops->now());
 	RP_ASSERT(found >= 0);
 	persist_totals.damaged_logs += found == RP_DURABLE_DAMAGED;
@@ -653,7 +624,7 @@ void persist_shard_start(unsigned node, unsigned shard, unsigned shards, struct 
 uint64_t persist_shard_poll(unsigned node, unsigned shard)
 {
 	struct persist_disk *disk = &persist.nodes[node].disks[shard];
-	uint64_t now_ns = persist.ops->now(), mail_ns = read_mail(disk, now_ns), at_ns;
+	uint64_t now_ns = persist.ops->now(), at_ns;
 	bool was_compacting = is_in_step(disk, PERSIST_COMPACTING);
 
 	complete_io(disk, now_ns);
@@ -663,7 +634,7 @@ uint64_t persist_shard_poll(unsigned node, unsigned shard)
 		if (disk->batches[worker].ios)
 			at_ns = RP_MIN(at_ns, disk->batches[worker].done_ns);
 	}
-	return RP_MIN(at_ns, mail_ns);
+	return at_ns;
 }
 
 void persist_shard_crash(unsigned node, unsigned shard)
@@ -676,10 +647,8 @@ void persist_shard_crash(unsigned node, unsigned shard)
 		perform(disk, worker, true);
 	lose_writes(disk, RP_DURABLE_WORKER_COUNT);
 	disk->fail_next_write = false;
-	rp_durable_destroy(disk->durable);
+	rp_bridge_shard_close(&disk->end);
 	disk->durable = NULL;
-	while (!rp_list_empty(&disk->inbox))
-		mail_free(rp_list_entry(disk->inbox.next, struct mail, link));
 	member_crash(&harness.nodes[node]);
 }
 

@@ -3,14 +3,16 @@
 
 /*
  * Adds durable queues to the queue engines of a simulated cluster. Each node gets a Raft member
- * (harness.h), and each shard gets lib/durable and a disk (sim_disk.h). The records of the
- * queues go through the daemon's registry and through libraft.
+ * (harness.h), and each shard gets lib/durable and a disk (sim_disk.h). The daemon's bridge
+ * (node/bridge/bridge.h) connects the two.
  *
  * Node i is Raft member i. Raft has its own network, which `harness.cut` partitions. The owner
- * supplies the engines and the clock. The owners are world.c and test/sim/guarantees/world.c.
+ * supplies the engines, the rings and the clock. The owners are world.c and
+ * test/sim/guarantees/world.c.
  */
 
-#include <durable/placement/placement.h>
+#include <node/bridge/bridge.h>
+#include <node/bridge/shard_end.h>
 
 #include "harness.h"
 #include "sim_disk.h"
@@ -30,11 +32,19 @@ enum persist_step {
 	PERSIST_STEP_COUNT
 };
 
-/** The services of the owner. Only the first two functions are required. */
+/** The services of the owner. Only the first four functions are required. */
 struct persist_ops {
 	uint64_t (*now)(void);
-	/** Asks for a call of persist_shard_poll() by `at_ns`. */
-	void (*wake_shard)(unsigned node, unsigned shard, uint64_t at_ns);
+	/** Carries a message to rp_bridge_shard_on_message() of a shard. */
+	void (*send_to_shard)(unsigned node, unsigned shard, const struct rp_ring_msg *m);
+	/** Carries a shard's message to rp_bridge_on_message(). */
+	void (*send_to_control)(unsigned node, unsigned shard, const struct rp_ring_msg *m);
+	/** Returns true if a node is connected to the node with the id `peer`. */
+	bool (*is_connected)(unsigned node, uint64_t peer);
+	/** Reports that a node has a new Raft member and an open bridge. */
+	void (*member_started)(unsigned node);
+	/** Follows each run of a member. Returns the time by which the member must run again. */
+	uint64_t (*member_ran)(unsigned node);
 	/** Asks for a call of persist_run_members() by `at_ns`. */
 	void (*wake_members)(uint64_t at_ns);
 	/** Reports that the cluster has refused the member of a running node, which must now stop.
@@ -47,7 +57,8 @@ struct persist_ops {
 /** The disk of one shard. */
 struct persist_disk {
 	unsigned node, shard;
-	struct rp_durable *durable; /**< NULL while the node is down. */
+	struct rp_bridge_shard end;
+	struct rp_durable *durable; /**< That of `end`; NULL while the node is down. */
 	struct sim_disk files;
 	/** The open batch of each worker, which takes effect at `done_ns`. */
 	struct persist_batch {
@@ -56,7 +67,6 @@ struct persist_disk {
 		uint64_t done_ns;
 	} batches[RP_DURABLE_WORKER_COUNT];
 	uint64_t recovery_steps; /**< The operations after which the power fails during a start. */
-	struct rp_list inbox;	 /**< The mail from the control thread. */
 	bool fail_next_write;
 };
 
@@ -64,12 +74,11 @@ struct persist_node {
 	unsigned shards;
 	struct persist_disk disks[PERSIST_SHARDS_MAX];
 	uint64_t disk_latency_ns;
-	struct rp_durable_registry registry; /**< Valid while the node's Raft member runs. */
-	struct rp_placement placement;
+	struct rp_bridge bridge; /**< Open while the node's Raft member runs. */
+	/** Follows the records for persist_record(), independently of the bridge. */
+	struct rp_durable_registry registry;
 	const char *rack; /**< May be NULL. */
 	uint64_t refill_clock_ns;
-	uint64_t tick_ns; /**< The next update of the settings. */
-	bool ready;	  /**< The shards have been told that the records are current. */
 };
 
 extern struct persist {
@@ -123,6 +132,9 @@ void persist_shard_crash(unsigned node, unsigned shard);
 
 /** Runs the Raft members, and returns the time of their next event. */
 uint64_t persist_run_members(void);
+
+/** Makes a node's Raft member run soon. */
+void persist_wake_member(unsigned node);
 
 /* ---- Damage ---- */
 

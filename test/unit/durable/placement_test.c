@@ -237,9 +237,11 @@ static void copies_go_to_different_racks(void **state)
 	start(4);
 	create(4);
 	assert_int_equal(copies_on(3), 4);
-	assert_int_equal(rp_placement_count_shared_racks(&persist.nodes[0].placement, &example), 4);
+	assert_int_equal(
+		rp_placement_count_shared_racks(&persist.nodes[0].bridge.placement, &example), 4);
 	start(5);
-	assert_int_equal(rp_placement_count_shared_racks(&persist.nodes[0].placement, &example), 0);
+	assert_int_equal(
+		rp_placement_count_shared_racks(&persist.nodes[0].bridge.placement, &example), 0);
 	create(4);
 	assert_int_equal(copies_on(4), 4);
 	persist.rebalance_ns = SEC;

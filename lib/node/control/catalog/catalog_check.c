@@ -564,7 +564,7 @@ static bool check_branch(struct run *r, const struct rp_kv_op *ops, uint32_t cou
 	return valid;
 }
 
-enum control_verdict control_check_txn(const struct control_checker *checker,
+enum rp_stop_verdict control_check_txn(const struct control_checker *checker,
 	const struct rp_kv_txn *txn, const struct rp_catalog *seen, struct control_check *out)
 {
 	struct run r = {.node = checker,

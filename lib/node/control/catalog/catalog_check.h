@@ -24,7 +24,7 @@ struct control_checker {
 	struct control_catalog *catalog;
 };
 
-enum control_verdict {
+enum rp_stop_verdict {
 	CONTROL_CHECK_PASSED,
 	CONTROL_CHECK_REFUSED,
 	/** The check of the client's permissions rests on a definition that has changed since. */
@@ -48,7 +48,7 @@ bool control_check_applies(const struct control_checker *checker, const struct r
  * @param seen The catalog at the time when the client's permissions were checked.
  * @param out Must be empty. Receives the guards, which borrow from `txn`, or the refusal.
  */
-enum control_verdict control_check_txn(const struct control_checker *checker,
+enum rp_stop_verdict control_check_txn(const struct control_checker *checker,
 	const struct rp_kv_txn *txn, const struct rp_catalog *seen, struct control_check *out);
 
 /** Frees the guards, and leaves the result empty. */

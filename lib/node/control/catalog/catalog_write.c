@@ -233,7 +233,7 @@ static void propose_guarded(struct write *w)
 	inner->propose(inner->ctx, &w->txn, on_guarded, w);
 }
 
-static enum control_verdict write_check(struct write *w)
+static enum rp_stop_verdict write_check(struct write *w)
 {
 	struct control_writer *writer = w->owner;
 	const struct control_checker checker = checker_of(writer);
@@ -248,7 +248,7 @@ static enum control_verdict write_check(struct write *w)
 static void turn_start(void *ctx)
 {
 	struct control_writer *writer = ctx;
-	enum control_verdict verdict;
+	enum rp_stop_verdict verdict;
 	struct write *w;
 
 	if (writer->turn || rp_list_empty(&writer->waiting))

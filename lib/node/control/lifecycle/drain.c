@@ -85,7 +85,7 @@ static void on_snapshot(void *arg)
 	struct control_drain *d = arg;
 	struct rp_admin_drain_progress left = count_remaining(d);
 	bool empty = left.queues == 0 && left.messages == 0 && left.consumers == 0;
-	bool may_stop = control_safety_report(d->safety)->verdict == CONTROL_VERDICT_SAFE ||
+	bool may_stop = control_safety_report(d->safety)->verdict == RP_VERDICT_SAFE ||
 			(d->flags & RP_DRAIN_FORCE);
 	uint64_t delay_ns = d->exit_waiter_unaware ? EXIT_DELAY_UNAWARE_NS : EXIT_DELAY_NS;
 
@@ -141,13 +141,13 @@ void control_drain_cancel(struct control_drain *d)
 /* Starts or refuses the drain once the answer is known. */
 static void await_answer(struct control_drain *d)
 {
-	enum control_verdict verdict = control_safety_report(d->safety)->verdict;
+	enum rp_stop_verdict verdict = control_safety_report(d->safety)->verdict;
 
-	if (verdict == CONTROL_VERDICT_PENDING) {
+	if (verdict == RP_VERDICT_PENDING) {
 		rp_loop_timer_in(d->env->loop, &d->timer, ASKING_POLL_NS);
 		return;
 	}
-	if (verdict == CONTROL_VERDICT_UNSAFE && !(d->flags & RP_DRAIN_FORCE)) {
+	if (verdict == RP_VERDICT_UNSAFE && !(d->flags & RP_DRAIN_FORCE)) {
 		if (d->flags & RP_DRAIN_WAIT)
 			rp_loop_timer_in(d->env->loop, &d->timer, POLL_NS);
 		else
@@ -156,7 +156,7 @@ static void await_answer(struct control_drain *d)
 			sizeof(d->refusal));
 		return;
 	}
-	if (verdict == CONTROL_VERDICT_UNSAFE)
+	if (verdict == RP_VERDICT_UNSAFE)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain is forced although %s",
 			control_safety_report(d->safety)->reasons.obstacle);
 	d->refusal[0] = '\0';

@@ -40,7 +40,7 @@ static void next_phase(struct control_stop *stop)
 	stop->shards_done = 0;
 	if (control_phase_stop(stop->phase) == CONTROL_STOP_WAITING) {
 		control_phase_set_stop(stop->phase, CONTROL_STOP_TRANSFERRING);
-		if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_UNSAFE)
+		if (control_safety_report(stop->safety)->verdict == RP_VERDICT_UNSAFE)
 			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "stopping although %s",
 				control_safety_report(stop->safety)->reasons.obstacle);
 		else
@@ -65,14 +65,12 @@ static void next_phase(struct control_stop *stop)
 	control_kick(stop->host);
 }
 
-/* Without a majority, the node can neither record its intent nor see a copy set change. */
 static bool awaits_safety(struct control_stop *stop)
 {
-	if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_SAFE ||
-		!control_safety_report(stop->safety)->has_majority ||
+	if (!rp_stop_should_wait(control_safety_report(stop->safety)) ||
 		control_drain_is_forced(stop->drain))
 		return false;
-	if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_UNSAFE &&
+	if (control_safety_report(stop->safety)->verdict == RP_VERDICT_UNSAFE &&
 		!stop->has_logged_wait) {
 		stop->has_logged_wait = true;
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,

@@ -5,13 +5,12 @@
  * Connects the durable queues of the shards (lib/durable) to Raft and to the disk. The component
  * does nothing without data_dir. See docs/internals/durable-queues.md.
  *
- *   durable.c        passes records and proposals between the shards and Raft, and connects the
- *                    shards to their files
+ *   durable.c        runs both ends of the bridge (node/bridge/bridge.h), and opens the files
+ *   io_threads.c     performs the I/O of a shard
  *   durable_admin.c  implements Admin.Copies, Admin.Recover and Admin.Rebalance
  */
 
-#include <durable/durable.h>
-#include <durable/placement/safety.h>
+#include <node/bridge/bridge.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
 
@@ -26,19 +25,12 @@ struct control_durable_report {
 	uint32_t write_us, others_write_us;
 };
 
-/** A check for a safe stop that visits the shards, one after the other. */
-struct control_durable_survey {
-	struct rp_stop_check check;
-	void (*done)(void *ctx, void *survey); /**< runs on the control thread */
-	void *ctx;
-};
-
 struct control_durable;
 
 /** Creates the component, as component.h describes. */
 struct control_durable *control_durable_create(struct control_env *env,
-	const struct control_raft_view *raft, struct control_raft *member,
-	struct control_stores *stores, struct control_peers *peers);
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_stores *stores, struct control_peers *peers);
 
 /** Recovers the message logs. The component starts after the Raft member. */
 extern const struct control_component control_durable_component;
@@ -59,14 +51,11 @@ uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span 
 /** Adds the metrics of the durable queues, if the node has data_dir. */
 void control_durable_metrics(struct control_durable *d, struct rp_metrics *m);
 
-/** Starts a survey, which is borrowed until its `done` runs. The durable queues must be running. */
-void control_durable_survey(struct control_durable *d, struct control_durable_survey *survey);
-
 /** Adds the queues of all shards to `check` at once. The shards must have stopped. */
 void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check);
 
-/** Returns true if this node hosts durable queues. */
-bool control_durable_is_running(const struct control_durable *d);
+/** Returns the control thread's end of the bridge, or NULL if the node hosts no durable queues. */
+struct rp_bridge *control_durable_bridge(struct control_durable *d);
 
 /** Returns the latest statistics of the shards and of the disk. */
 const struct control_durable_report *control_durable_report(const struct control_durable *d);

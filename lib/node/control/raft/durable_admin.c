@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Admin.Copies, Admin.Recover and Admin.Rebalance. A request that needs the shards visits them in
- * turn, through their mailboxes.
- */
+/* Admin.Copies, Admin.Recover and Admin.Rebalance. The first two are queries to the shards. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -11,30 +8,18 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <node/admin/method.h>
 #include <node/control/raft/durable_priv.h>
 
-#define ROWS_MAX 16384
 #define MOVES_MAX 1000u
+#define COPY_VIEWS_MAX (2 * RP_DURABLE_COPIES_MAX + 1)
 
-struct row {
-	char name[RP_NAME_BYTES_MAX + 1];
-	struct rp_durable_info info;
-	Ringpost__V1__DurableQueueView view;
-	Ringpost__V1__CopyView copies[2 * RP_DURABLE_COPIES_MAX + 1],
-		*copy_list[2 * RP_DURABLE_COPIES_MAX + 1];
-};
-
+/* A call that waits for the shards. */
 struct request {
-	struct control_durable *host;
-	struct rp_grpc_call
-		*call; /* NULL after a cancellation. Only the control thread uses this. */
-	char name[RP_NAME_BYTES_MAX + 1];
-	bool exact, more;
-	int rc;
-	size_t count;
-	struct row *rows;
+	struct control_durable *component;
+	struct rp_grpc_call *call; /* NULL after a cancellation. */
+	struct rp_bridge_query query;
 };
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -45,40 +30,45 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		r->call = NULL;
 }
 
-static struct request *request_new(
-	struct control_durable *d, struct rp_grpc_call *call, const char *name)
+static struct request *request_new(struct control_durable *d, struct rp_grpc_call *call,
+	enum rp_bridge_query_type type, const char *name)
 {
-	struct request *r = calloc(1, sizeof(*r));
+	struct request *r = rp_zalloc(sizeof(*r));
 
-	RP_ASSERT(r != NULL);
-	r->host = d;
+	r->component = d;
 	r->call = call;
-	snprintf(r->name, sizeof(r->name), "%s", name);
+	r->query.type = type;
+	snprintf(r->query.name, sizeof(r->query.name), "%s", name);
 	rp_grpc_call_set_user(call, r);
 	return r;
 }
 
-/* ---- Admin.Copies ---- */
-
-static void add_row(void *ctx, const struct rp_durable_info *info)
+/* Runs the query. A node without durable queues has no results to add to the query. */
+static void request_start(struct request *r, void (*done)(struct rp_bridge_query *query))
 {
-	struct request *r = ctx;
-	size_t length = strlen(r->name);
-
-	if (info->name.length < length || (r->exact && info->name.length > length) ||
-		memcmp(info->name.data, r->name, length) != 0)
-		return;
-	r->more |= r->count == ROWS_MAX;
-	if (r->more)
-		return;
-	if ((r->count & (r->count - 1)) == 0)
-		r->rows = realloc(r->rows, RP_MAX(2 * r->count, 1u) * sizeof(r->rows[0]));
-	RP_ASSERT(r->rows != NULL);
-	r->rows[r->count] = (struct row){.info = *info};
-	memcpy(r->rows[r->count++].name, info->name.data, info->name.length);
+	r->query.done = done;
+	if (r->component->is_running)
+		rp_bridge_query_start(&r->component->bridge, &r->query);
+	else
+		done(&r->query);
 }
 
-static Ringpost__V1__DurableQueueView *view_of(struct row *row)
+/* ---- Admin.Copies ---- */
+
+/* The memory of one queue in a reply. */
+struct queue_view {
+	Ringpost__V1__DurableQueueView view;
+	Ringpost__V1__CopyView copies[COPY_VIEWS_MAX], *copy_list[COPY_VIEWS_MAX];
+};
+
+static const char *durability_word(enum rp_queue_durability durability)
+{
+	if (durability == RP_QUEUE_DISK)
+		return "disk";
+	return durability == RP_QUEUE_MEMORY ? "memory" : "replicated";
+}
+
+static void fill_view(struct queue_view *out, struct rp_bridge_row *row)
 {
 	static const char *const states[] = {
 #define X(name, word) word,
@@ -86,13 +76,11 @@ static Ringpost__V1__DurableQueueView *view_of(struct row *row)
 #undef X
 	};
 	const struct rp_durable_info *info = &row->info;
-	Ringpost__V1__DurableQueueView *v = &row->view;
+	Ringpost__V1__DurableQueueView *v = &out->view;
 
 	ringpost__v1__durable_queue_view__init(v);
 	v->name = row->name;
-	v->durability = info->storage.durability == RP_QUEUE_DISK ? "disk"
-			: info->storage.durability		  ? "replicated"
-								  : "memory";
+	v->durability = (char *)durability_word(info->storage.durability);
 	v->state = (char *)states[info->state];
 	v->dispatcher = info->dispatcher;
 	v->epoch = info->epoch;
@@ -100,125 +88,115 @@ static Ringpost__V1__DurableQueueView *view_of(struct row *row)
 	v->min_copies = info->storage.min_copies;
 	v->messages = info->messages;
 	v->bytes = info->bytes;
-	v->copies = row->copy_list;
-	for (; v->n_copies < info->copy_count; v->n_copies++) {
-		Ringpost__V1__CopyView *c = v->copies[v->n_copies] = &row->copies[v->n_copies];
+	v->copies = out->copy_list;
+	v->n_copies = info->copy_count;
+	for (uint32_t i = 0; i < info->copy_count; i++) {
+		Ringpost__V1__CopyView *copy = &out->copies[i];
 
-		ringpost__v1__copy_view__init(c);
-		c->node = info->copies[v->n_copies].node;
-		c->state = (char *)info->copies[v->n_copies].state;
-		c->lag_bytes = info->copies[v->n_copies].lag_bytes;
-		c->lag_ns = info->copies[v->n_copies].lag_ns;
+		ringpost__v1__copy_view__init(copy);
+		copy->node = info->copies[i].node;
+		copy->state = (char *)info->copies[i].state;
+		copy->lag_bytes = info->copies[i].lag_bytes;
+		copy->lag_ns = info->copies[i].lag_ns;
+		v->copies[i] = copy;
 	}
-	return v;
 }
 
-static void list_reply(void *ctx, void *request)
+static void reply_with_copies(struct request *r)
 {
 	Ringpost__V1__CopiesReply reply = RINGPOST__V1__COPIES_REPLY__INIT;
-	struct control_durable *d = ctx;
-	struct request *r = request;
+	const struct rp_bridge_listing *listing = &r->query.listing;
+	/* The extra element avoids an allocation of 0 bytes. */
+	struct queue_view *views = rp_zalloc((listing->count + 1) * sizeof(*views));
 
-	reply.node = d->env->config.self.node;
-	reply.more = r->more;
-	reply.queues = calloc(r->count + 1, sizeof(reply.queues[0]));
-	RP_ASSERT(reply.queues != NULL);
-	for (; reply.n_queues < r->count; reply.n_queues++)
-		reply.queues[reply.n_queues] = view_of(&r->rows[reply.n_queues]);
-	if (r->call) {
-		rp_grpc_call_set_user(r->call, NULL);
-		admin_reply(r->call, &reply.base);
+	reply.node = r->component->env->config.self.node;
+	reply.more = listing->is_truncated;
+	reply.queues = rp_zalloc((listing->count + 1) * sizeof(reply.queues[0]));
+	reply.n_queues = listing->count;
+	for (size_t i = 0; i < listing->count; i++) {
+		fill_view(&views[i], &listing->rows[i]);
+		reply.queues[i] = &views[i].view;
 	}
+	rp_grpc_call_set_user(r->call, NULL);
+	admin_reply(r->call, &reply.base);
 	free(reply.queues);
-	free(r->rows);
-	free(r);
+	free(views);
 }
 
-static void shard_list(void *ctx, void *request)
+static void on_listed(struct rp_bridge_query *query)
 {
-	struct durable_shard *s = ctx;
-	struct control_durable *d = s->host;
+	struct request *r = RP_CONTAINER_OF(query, struct request, query);
 
-	rp_durable_list(s->durable, durable_now(s), add_row, request);
-	if (s->index + 1 < d->shard_count)
-		rp_mailbox_post(rp_shard_mailbox(s[1].shard), shard_list, s + 1, request);
-	else
-		rp_mailbox_post(&d->env->mailbox, list_reply, d, request);
+	if (r->call)
+		reply_with_copies(r);
+	free(query->listing.rows);
+	free(r);
 }
 
 static void on_copies(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__ListRequest *q = ringpost__v1__list_request__unpack(NULL, length, data);
-	struct control_durable *d = ctx;
 	struct request *r;
 
 	if (admin_reject_malformed(call, q))
 		return;
-	r = request_new(d, call, q->queue);
-	r->exact = q->exact;
+	r = request_new(ctx, call, RP_BRIDGE_LIST, q->queue);
+	r->query.listing.is_exact = q->exact;
 	ringpost__v1__list_request__free_unpacked(q, NULL);
-	if (d->is_running)
-		rp_mailbox_post(
-			rp_shard_mailbox(r->host->shards[0].shard), shard_list, r->host->shards, r);
-	else
-		list_reply(d, r);
+	request_start(r, on_listed);
 }
 
 /* ---- Admin.Recover ---- */
 
-static void recover_reply(void *ctx, void *request)
+static void refuse_recovery(struct request *r, enum rp_grpc_code code, const char *reason)
 {
-	Ringpost__V1__RecoverReply reply = RINGPOST__V1__RECOVER_REPLY__INIT;
-	struct request *r = request;
 	char text[RP_NAME_BYTES_MAX + 128];
 
-	snprintf(text, sizeof(text), "ringpost: queue \"%s\" %s", r->name,
-		r->rc == -ENOENT ? "is not a durable queue"
-		: r->rc == -EBUSY
-			? "is not offline, so there is no loss to accept"
-			: "is still being looked for on the other nodes; try again in a few seconds");
-	if (r->call)
-		rp_grpc_call_set_user(r->call, NULL);
-	if (r->call && r->rc == 0)
-		admin_reply(r->call, &reply.base);
-	else if (r->call)
-		rp_grpc_call_finish(r->call,
-			r->rc == -ENOENT  ? RP_GRPC_NOT_FOUND
-			: r->rc == -EBUSY ? RP_GRPC_FAILED_PRECONDITION
-					  : RP_GRPC_UNAVAILABLE,
-			text);
-	free(r);
+	snprintf(text, sizeof(text), "ringpost: queue \"%s\" %s", r->query.name, reason);
+	rp_grpc_call_finish(r->call, code, text);
 }
 
-static void shard_recover(void *ctx, void *request)
+static void reply_to_recovery(struct request *r)
 {
-	struct durable_shard *s = ctx;
-	struct request *r = request;
+	Ringpost__V1__RecoverReply reply = RINGPOST__V1__RECOVER_REPLY__INIT;
+	int status = r->query.loss_status;
 
-	r->rc = rp_durable_accept_loss(s->durable,
-		(struct rp_span){(const uint8_t *)r->name, strlen(r->name)}, durable_now(s));
-	rp_mailbox_post(&s->host->env->mailbox, recover_reply, NULL, r);
+	rp_grpc_call_set_user(r->call, NULL);
+	if (status == 0)
+		admin_reply(r->call, &reply.base);
+	else if (status == -ENOENT)
+		refuse_recovery(r, RP_GRPC_NOT_FOUND, "is not a durable queue");
+	else if (status == -EBUSY)
+		refuse_recovery(r, RP_GRPC_FAILED_PRECONDITION,
+			"is not offline, so there is no loss to accept");
+	else
+		refuse_recovery(r, RP_GRPC_UNAVAILABLE,
+			"is still being looked for on the other nodes; try again in a few seconds");
+}
+
+static void on_loss_answered(struct rp_bridge_query *query)
+{
+	struct request *r = RP_CONTAINER_OF(query, struct request, query);
+
+	if (r->call)
+		reply_to_recovery(r);
+	free(r);
 }
 
 static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__RecoverRequest *q = ringpost__v1__recover_request__unpack(NULL, length, data);
-	struct control_durable *d = ctx;
-	struct durable_shard *s;
-	struct request *r;
 
 	if (admin_reject_malformed(call, q))
 		return;
-	if (!q->accept_loss) {
+	if (q->accept_loss) {
+		struct request *r = request_new(ctx, call, RP_BRIDGE_ACCEPT_LOSS, q->queue);
+
+		r->query.loss_status = -ENOENT;
+		request_start(r, on_loss_answered);
+	} else {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: a recovery can lose confirmed messages and repeat acked ones; confirm with accept_loss");
-	} else if (!(r = request_new(d, call, q->queue))->host->is_running) {
-		r->rc = -ENOENT;
-		recover_reply(NULL, r);
-	} else {
-		s = &r->host->shards[rp_hash_pick(
-			rp_queue_hash(r->name, strlen(r->name)), r->host->shard_count)];
-		rp_mailbox_post(rp_shard_mailbox(s->shard), shard_recover, s, r);
 	}
 	ringpost__v1__recover_request__free_unpacked(q, NULL);
 }
@@ -253,7 +231,7 @@ static void add_move(void *ctx, const struct rp_placement_move *m)
 
 static void rebalance(struct control_durable *d, struct rp_grpc_call *call, bool dry_run)
 {
-	struct rp_placement *placement = &d->placement;
+	struct rp_placement *placement = &d->bridge.placement;
 	struct plan_reply *p = calloc(1, sizeof(*p));
 
 	RP_ASSERT(p != NULL);

@@ -3,23 +3,23 @@
 
 /* The state that the files of durable.h share. */
 
-#include <durable/files.h>
-#include <durable/placement/placement.h>
+#include <node/bridge/shard_end.h>
 #include <node/control/raft/durable.h>
-#include <node/shard/shard.h>
+#include <node/control/raft/io_threads.h>
 
-/** The shard's thread owns `durable` while the shard runs. */
+/** The shard's thread owns `end` and `flush_ns` while the shard runs. */
 struct durable_shard {
-	struct control_durable *host;
+	struct control_durable *component;
 	uint32_t index;
-	struct rp_shard *shard;
-	struct rp_durable *durable;
-	uint64_t flush_ns;
-	struct rp_durable_stats stats; /**< The control thread's copy. */
+	struct rp_engine *engine;
+	struct rp_bridge_shard end;
+	struct io_threads *threads;
+	uint64_t flush_ns; /**< The time by which the durable queues must be flushed again. */
 };
 
 struct control_durable {
 	struct control_env *env;
+	struct control_broker_host *host;
 	const struct control_raft_view *raft;
 	struct control_raft *member;
 	struct control_stores *stores;
@@ -27,21 +27,12 @@ struct control_durable {
 
 	bool is_running;
 	struct control_durable_report report;
+	struct rp_bridge bridge;
 	struct durable_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count;
 	struct rp_durable_files *files;
-	struct rp_durable_registry registry;
-	struct rp_placement placement;
 	uint64_t refill_clock_ns; /**< The shards share this variable. */
-	struct rp_kv_hook intents_hook;
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
-	bool ready;
 	uint64_t slow_until_ns;
 };
-
-/** Returns the time of a shard's present loop iteration. */
-static inline uint64_t durable_now(const struct durable_shard *s)
-{
-	return rp_engine_now(rp_shard_engine(s->shard));
-}

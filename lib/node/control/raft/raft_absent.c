@@ -66,8 +66,8 @@ const struct rp_api_backend *control_raft_backend_ops(const struct control_raft_
 }
 
 struct control_durable *control_durable_create(struct control_env *env,
-	const struct control_raft_view *raft, struct control_raft *member,
-	struct control_stores *stores, struct control_peers *peers)
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_stores *stores, struct control_peers *peers)
 {
 	return NULL;
 }
@@ -98,17 +98,16 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 }
 
 struct control_safety *control_safety_create(struct control_env *env,
-	struct control_broker_host *host, const struct control_raft_view *raft,
-	struct control_raft *member, struct control_phase *phase, struct control_peers *peers,
+	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
 	struct control_catalog *catalog, struct control_durable *durable,
 	void (*on_refill)(void *ctx), void *ctx)
 {
 	return NULL;
 }
 
-const struct control_safety_report *control_safety_report(const struct control_safety *safety)
+const struct rp_stop_report *control_safety_report(const struct control_safety *safety)
 {
-	static const struct control_safety_report none;
+	static const struct rp_stop_report none;
 
 	return &none;
 }

@@ -52,19 +52,19 @@ static void draining_node_refuses_consumers(void **state)
 
 static void an_unsafe_drain_is_refused_or_waits(void **state)
 {
-	struct control_safety_report *safety;
+	struct rp_stop_report *safety;
 
 	node_start("");
 	/* Without data_dir, nothing else writes the report. */
-	safety = (struct control_safety_report *)control_safety_report(ctl->safety);
-	safety->verdict = CONTROL_VERDICT_UNSAFE;
+	safety = (struct rp_stop_report *)control_safety_report(ctl->safety);
+	safety->verdict = RP_VERDICT_UNSAFE;
 	strcpy(safety->reasons.obstacle, "obstacle");
 	control_drain_begin(ctl->drain, 0, -1);
 	assert_int_equal(control_phase_drain(ctl->phase), CONTROL_DRAIN_OFF);
 	assert_string_equal(control_drain_report(ctl->drain).obstacle, "obstacle");
 	rp_control_drain(ctl, true);
 	assert_false(control_is_draining(ctl->phase) || control_drain_report(ctl->drain).is_asking);
-	safety->verdict = CONTROL_VERDICT_SAFE;
+	safety->verdict = RP_VERDICT_SAFE;
 	run_until(control_is_draining(ctl->phase));
 }
 

@@ -1,0 +1,228 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The control thread's end of the bridge to the durable queues. See bridge.h. */
+
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <durable/placement/intent.h>
+#include <node/bridge/bridge.h>
+
+#define TICK_NS RP_NS_PER_S
+
+static void send_to_shard(struct rp_bridge *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	b->config.ops->send(b->config.ctx, shard, m);
+}
+
+static unsigned shard_of(const struct rp_bridge *b, struct rp_span queue)
+{
+	return rp_hash_pick(rp_queue_hash(queue.data, queue.length), b->config.shard_count);
+}
+
+/* ---- Records and swaps ---- */
+
+static void send_changed_records(struct rp_bridge *b)
+{
+	for (;;) {
+		struct rp_durable_mail *changed = rp_durable_registry_next(&b->registry);
+		struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_RECORD};
+
+		if (!changed)
+			return;
+		m.name_length = (uint16_t)changed->name.length;
+		m.bytes = rp_ring_bytes_join((struct rp_span[]){changed->name, changed->record}, 2);
+		send_to_shard(b, shard_of(b, changed->name), &m);
+		free(changed);
+	}
+}
+
+static void propose_swap(struct rp_bridge *b, const struct rp_ring_msg *m)
+{
+	const struct rp_span body = rp_ring_msg_body(m);
+	const struct rp_durable_record *record = body.length > 0 ? (const void *)body.data : NULL;
+	struct rp_durable_mail *swap =
+		rp_durable_swap_mail(rp_ring_msg_name(m), m->durable_swap.expected_version, record);
+
+	rp_durable_registry_propose(&b->registry, swap, b->config.ops->swap_done);
+	free(swap);
+	b->config.ops->wake_raft(b->config.ctx);
+}
+
+/* ---- Ticks ---- */
+
+/* Runs the placement, and describes the cluster and the options for the shards. */
+static void prepare_settings(struct rp_bridge *b, const struct rp_bridge_inputs *inputs,
+	struct rp_durable_settings *settings, uint64_t now_ns)
+{
+	uint32_t shard_count = b->config.shard_count;
+
+	/* The shards compare settings together with their padding. */
+	memset(settings, 0, sizeof(*settings));
+	settings->queues_max = (inputs->queues_max + shard_count - 1) / shard_count;
+	settings->reserve_bytes = inputs->reserve_bytes;
+	settings->refill_bytes_per_s = inputs->refill_bytes_per_s;
+	rp_placement_tick(&b->placement, &inputs->placement, settings, now_ns);
+	b->config.ops->wake_raft(b->config.ctx);
+}
+
+static void send_ticks(struct rp_bridge *b, uint64_t now_ns)
+{
+	const struct rp_bridge_inputs inputs = b->config.ops->inputs(b->config.ctx);
+	struct rp_durable_settings settings;
+	const struct rp_span body = {(const uint8_t *)&settings, sizeof(settings)};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_TICK};
+
+	b->tick_ns = now_ns + TICK_NS;
+	b->was_ready = rp_raft_status(b->config.raft)->ready;
+	prepare_settings(b, &inputs, &settings, now_ns);
+	m.durable_tick.free_bytes = inputs.free_bytes;
+	m.durable_tick.is_ready = b->was_ready;
+	for (unsigned shard = 0; shard < b->config.shard_count; shard++) {
+		/* A stalled shard misses nothing, because each tick has the whole state. */
+		if (b->shards[shard].open_ticks == RP_RING_DURABLE_TICKS_MAX)
+			continue;
+		b->shards[shard].open_ticks++;
+		m.bytes = rp_ring_bytes_join(&body, 1);
+		send_to_shard(b, shard, &m);
+	}
+}
+
+static void on_report(struct rp_bridge *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct rp_bridge_shard_view *view = &b->shards[shard];
+	struct rp_durable_stats stats;
+
+	RP_ASSERT(view->open_ticks > 0 && m->bytes->length == sizeof(stats));
+	view->open_ticks--;
+	memcpy(&stats, m->bytes->data, sizeof(stats));
+#define X(name, help) b->stats.name += stats.name - view->stats.name;
+	RP_DURABLE_COUNTERS(X)
+	RP_DURABLE_GAUGES(X)
+#undef X
+	view->stats = stats;
+	rp_placement_add_vitals(&b->placement, &m->durable_report);
+}
+
+bool rp_bridge_has_ticked(const struct rp_bridge *b)
+{
+	return b->tick_ns != RP_NEVER;
+}
+
+static bool is_tick_due(const struct rp_bridge *b, uint64_t now_ns)
+{
+	const struct rp_raft_status *status = rp_raft_status(b->config.raft);
+
+	/* The shards must learn of these two steps before the node's clients do. */
+	if (status->ready && !b->was_ready)
+		return true;
+	if (status->restored && !rp_bridge_has_ticked(b))
+		return true;
+	return now_ns >= b->tick_ns;
+}
+
+uint64_t rp_bridge_run(struct rp_bridge *b, uint64_t now_ns)
+{
+	send_changed_records(b);
+	if (is_tick_due(b, now_ns))
+		send_ticks(b, now_ns);
+	return b->tick_ns;
+}
+
+/*
+ * A node can exit within milliseconds of recording its intent to stop. The shards must know the
+ * intent by then, or they replace the node's copies as after a crash.
+ */
+static void tick_on_intent(void *ctx, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, uint64_t origin)
+{
+	struct rp_bridge *b = ctx;
+
+	/* An intent is the only change of its transaction. */
+	if (!b->was_ready || count != 1)
+		return;
+	if (!rp_span_equal(rp_kv_version_key(events[0].kv), rp_span_of(RP_STOP_INTENTS_KEY)))
+		return;
+	b->tick_ns = 0;
+	b->config.ops->wake(b->config.ctx);
+}
+
+/* ---- Queries ---- */
+
+static void send_query(struct rp_bridge *b, unsigned shard, struct rp_bridge_query *query)
+{
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_QUERY, .durable_query = query};
+
+	send_changed_records(b);
+	send_to_shard(b, shard, &m);
+}
+
+static bool visits_all_shards(const struct rp_bridge_query *query)
+{
+	return query->type != RP_BRIDGE_ACCEPT_LOSS;
+}
+
+void rp_bridge_query_start(struct rp_bridge *b, struct rp_bridge_query *query)
+{
+	unsigned first = visits_all_shards(query) ? 0 : shard_of(b, rp_span_of(query->name));
+
+	send_query(b, first, query);
+}
+
+/* A query that went directly to the next shard could overtake the records for that shard. */
+static void on_query_done(struct rp_bridge *b, unsigned shard, struct rp_bridge_query *query)
+{
+	if (visits_all_shards(query) && shard + 1 < b->config.shard_count)
+		send_query(b, shard + 1, query);
+	else
+		query->done(query);
+}
+
+/* ---- Messages and life cycle ---- */
+
+static void dispatch_from_shard(struct rp_bridge *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	RP_ASSERT(shard < b->config.shard_count);
+	switch (m->type) {
+	case RP_RING_MSG_DURABLE_SWAP:
+		propose_swap(b, m);
+		break;
+	case RP_RING_MSG_DURABLE_REPORT:
+		on_report(b, shard, m);
+		break;
+	case RP_RING_MSG_DURABLE_QUERY_DONE:
+		on_query_done(b, shard, m->durable_query);
+		break;
+	default:
+		RP_ASSERT(!"the type is not in RP_BRIDGE_CONTROL_TYPES");
+	}
+}
+
+void rp_bridge_on_message(void *ctx, unsigned shard, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	struct rp_bridge *b = ctx;
+
+	if (b->config.raft)
+		dispatch_from_shard(b, shard, m);
+	rp_ring_bytes_free(m->bytes);
+}
+
+void rp_bridge_open(struct rp_bridge *b, const struct rp_bridge_config *config)
+{
+	memset(b, 0, sizeof(*b));
+	b->config = *config;
+	b->tick_ns = RP_NEVER;
+	rp_durable_registry_init(&b->registry, config->raft, config->ops->wake, config->ctx);
+	rp_placement_init(
+		&b->placement, &b->registry, config->node, &config->ops->placement, config->ctx);
+	b->intents_hook = (struct rp_kv_hook){.on_commit = tick_on_intent, .ctx = b};
+	rp_kv_hook_add(rp_raft_machine(config->raft)->kv, &b->intents_hook);
+}
+
+void rp_bridge_close(struct rp_bridge *b)
+{
+	rp_kv_hook_remove(rp_raft_machine(b->config.raft)->kv, &b->intents_hook);
+	rp_durable_registry_fini(&b->registry);
+	b->config.raft = NULL;
+}

@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The bridge between the Raft member on the control thread and the durable queues on the shards.
+ * This file is the control thread's end, and shard_end.h is the end of each shard.
+ *
+ *   to a shard       from the shard       purpose
+ *   DURABLE_RECORD                        a record has changed in Raft
+ *                    DURABLE_SWAP         the shard proposes to change a record
+ *   DURABLE_TICK     DURABLE_REPORT       settings and statistics, once a second
+ *   DURABLE_QUERY    DURABLE_QUERY_DONE   a request of an operator or of stop_guard.h
+ *
+ * Invariant: a tick or a query reaches a shard after every record that the member has applied
+ * before. A shard that becomes ready, or that judges a stop, therefore has those records.
+ *
+ * The module is sans-I/O, and exists only in a build with libraft. The control thread calls all
+ * functions, and never from a callback of the Raft member.
+ */
+
+#include <durable/placement/placement.h>
+#include <node/bridge/query.h>
+#include <node/ring/message.h>
+
+/** The initializer of an array with the types that rp_bridge_on_message() handles. */
+#define RP_BRIDGE_CONTROL_TYPES                                       \
+	{                                                             \
+		RP_RING_MSG_DURABLE_SWAP, RP_RING_MSG_DURABLE_REPORT, \
+			RP_RING_MSG_DURABLE_QUERY_DONE                \
+	}
+
+/** What the bridge learns about its node for each tick. */
+struct rp_bridge_inputs {
+	struct rp_placement_options placement;
+	uint32_t queues_max;			    /**< For all shards together. */
+	uint64_t reserve_bytes, refill_bytes_per_s; /**< See struct rp_durable_settings. */
+	uint64_t free_bytes;			    /**< The free space of the disk. */
+};
+
+/** The services of the owner. No callback may call the bridge or the Raft member. */
+struct rp_bridge_ops {
+	/** Sends a message to a shard, reliably and in order. Takes the message's data. */
+	void (*send)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
+	/** Asks for a call of rp_bridge_run() soon. */
+	void (*wake)(void *ctx);
+	/** Asks for a run of the Raft member soon. */
+	void (*wake_raft)(void *ctx);
+	/** Returns the present options of the node and the state of its disk. */
+	struct rp_bridge_inputs (*inputs)(void *ctx);
+	struct rp_placement_ops placement;
+	/** Receives the outcome of each swap, with a NULL context. May be NULL. */
+	rp_raft_done_fn swap_done;
+};
+
+/** The arguments of rp_bridge_open(). The pointers must stay valid until rp_bridge_close(). */
+struct rp_bridge_config {
+	struct rp_raft *raft;
+	uint64_t node;
+	uint32_t shard_count;
+	const struct rp_bridge_ops *ops;
+	void *ctx;
+};
+
+/** The control thread's end. The owner may use the first three fields. */
+struct rp_bridge {
+	struct rp_bridge_config config; /**< `raft` is NULL while the bridge is closed. */
+	struct rp_placement placement;
+	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
+
+	struct rp_durable_registry registry;
+	struct rp_kv_hook intents_hook;
+	uint64_t tick_ns; /**< The time of the next tick; RP_NEVER until the member serves. */
+	bool was_ready;	  /**< The member had caught up at the last tick. */
+	struct rp_bridge_shard_view {
+		uint32_t open_ticks;	       /**< The ticks that the shard has not answered. */
+		struct rp_durable_stats stats; /**< The shard's latest report. */
+	} shards[RP_SHARDS_MAX];
+};
+
+/** Starts to follow the store of a Raft member. `config` is copied. */
+void rp_bridge_open(struct rp_bridge *bridge, const struct rp_bridge_config *config);
+
+/** Stops following the store. The open queries never finish. */
+void rp_bridge_close(struct rp_bridge *bridge);
+
+/**
+ * Sends the changed records and a tick that is due. Also call this function when the member starts
+ * to serve and when the member has caught up.
+ *
+ * @return The monotonic time at which to call again, or RP_NEVER.
+ */
+uint64_t rp_bridge_run(struct rp_bridge *bridge, uint64_t now_ns);
+
+/** Returns true once the shards have been sent their settings. */
+bool rp_bridge_has_ticked(const struct rp_bridge *bridge);
+
+/** Handles a message, as an rp_ring_handler_fn. A closed bridge discards the message. */
+void rp_bridge_on_message(
+	void *bridge, unsigned shard, const struct rp_ring_msg *m, uint64_t now_ns);
+
+/**
+ * Passes a query to the shards that the query concerns, one after the other.
+ *
+ * @param query Borrowed until its `done` runs, which is never before this function returns.
+ */
+void rp_bridge_query_start(struct rp_bridge *bridge, struct rp_bridge_query *query);

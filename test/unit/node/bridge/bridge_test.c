@@ -1,0 +1,140 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the order and the bounds of the messages that the control thread's end sends. */
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include <node/bridge/bridge.h>
+
+#include "harness.h"
+
+#define SHARDS 2
+#define SENT_MAX 64
+
+static struct rp_bridge bridge;
+static unsigned queries_done;
+/* The types of the messages for each shard. No shard answers unless a test does. */
+static struct {
+	uint8_t types[SENT_MAX];
+	unsigned count;
+} sent[SHARDS];
+
+static void on_send(void *ctx, unsigned shard, const struct rp_ring_msg *m)
+{
+	assert_in_range(sent[shard].count, 0, SENT_MAX - 1);
+	sent[shard].types[sent[shard].count++] = m->type;
+	rp_ring_bytes_free(m->bytes);
+}
+
+static void wake_member(void *ctx)
+{
+	harness.nodes[0].run_ns = 0;
+}
+
+static struct rp_bridge_inputs inputs(void *ctx)
+{
+	return (struct rp_bridge_inputs){.placement = {.rack = "", .zone = ""}};
+}
+
+static int open_bridge(void **state)
+{
+	static const struct rp_bridge_ops ops = {on_send, wake_member, wake_member, inputs};
+	struct member *member = &harness.nodes[0];
+
+	memset(sent, 0, sizeof(sent));
+	harness_init(1, 1000);
+	harness.snapshot_entries = 16;
+	harness.chunk_bytes = 2000;
+	harness.delay_ms = harness.disk_ms = 1;
+	harness_found(1, 1);
+	member_start(member);
+	harness_run(10 * RP_NS_PER_S);
+	rp_bridge_open(&bridge, &(struct rp_bridge_config){member->raft, member->id, SHARDS, &ops});
+	return 0;
+}
+
+static int close_bridge(void **state)
+{
+	rp_bridge_close(&bridge);
+	harness_free();
+	return 0;
+}
+
+static void run_seconds(unsigned seconds)
+{
+	for (unsigned i = 0; i < seconds; i++) {
+		harness_run(RP_NS_PER_S);
+		rp_bridge_run(&bridge, harness.now_ns);
+	}
+}
+
+static void a_stalled_shard_gets_a_bounded_number_of_ticks(void **state)
+{
+	const struct rp_durable_stats stats = {.queues = 7};
+	const struct rp_span body = {(const uint8_t *)&stats, sizeof(stats)};
+	const struct rp_ring_msg report = {
+		.type = RP_RING_MSG_DURABLE_REPORT, .bytes = rp_ring_bytes_join(&body, 1)};
+
+	run_seconds(2 * RP_RING_DURABLE_TICKS_MAX);
+	assert_int_equal(sent[0].count, RP_RING_DURABLE_TICKS_MAX);
+
+	rp_bridge_on_message(&bridge, 0, &report, harness.now_ns);
+	run_seconds(3);
+	assert_int_equal(bridge.stats.queues, 7);
+	assert_int_equal(sent[0].count, RP_RING_DURABLE_TICKS_MAX + 1);
+	assert_int_equal(sent[1].count, RP_RING_DURABLE_TICKS_MAX);
+}
+
+/* Commits the record of a queue without running the bridge, and returns the queue's shard. */
+static unsigned commit_record(const char *queue)
+{
+	const struct rp_durable_record record = {.version = 1};
+	const struct rp_span parts[] = {
+		rp_span_of(queue), {(const uint8_t *)&record, sizeof(record)}};
+	const struct rp_ring_msg swap = {.type = RP_RING_MSG_DURABLE_SWAP,
+		.name_length = (uint16_t)strlen(queue),
+		.bytes = rp_ring_bytes_join(parts, 2)};
+
+	rp_bridge_on_message(&bridge, 0, &swap, harness.now_ns);
+	harness_run(RP_NS_PER_S);
+	return rp_hash_pick(rp_queue_hash(queue, strlen(queue)), SHARDS);
+}
+
+static void on_query_done(struct rp_bridge_query *query)
+{
+	queries_done++;
+}
+
+static void a_query_follows_the_records_to_each_shard(void **state)
+{
+	struct rp_bridge_query query = {.type = RP_BRIDGE_CHECK_STOP, .done = on_query_done};
+	const struct rp_ring_msg done = {
+		.type = RP_RING_MSG_DURABLE_QUERY_DONE, .durable_query = &query};
+	unsigned shard = commit_record("jobs");
+
+	rp_bridge_query_start(&bridge, &query);
+	rp_bridge_on_message(&bridge, 0, &done, harness.now_ns);
+	assert_int_equal(queries_done, 0);
+	rp_bridge_on_message(&bridge, 1, &done, harness.now_ns);
+	assert_int_equal(queries_done, 1);
+	assert_int_equal(sent[shard].count, 2);
+	assert_int_equal(sent[shard].types[0], RP_RING_MSG_DURABLE_RECORD);
+	assert_int_equal(sent[shard].types[1], RP_RING_MSG_DURABLE_QUERY);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(
+			a_stalled_shard_gets_a_bounded_number_of_ticks, open_bridge, close_bridge),
+		cmocka_unit_test_setup_teardown(
+			a_query_follows_the_records_to_each_shard, open_bridge, close_bridge),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
