@@ -19,11 +19,6 @@ static void on_ring(void *ctx, uint32_t events)
 	/* The loop reads the rings in every iteration, so this event only has to wake the loop. */
 }
 
-static void wake_loop(void *ctx)
-{
-	rp_loop_wake(ctx);
-}
-
 static void on_signal(void *ctx, int signo)
 {
 	struct rp_control *ctl = ctx;
@@ -58,8 +53,6 @@ int rp_control_run(struct rp_control *ctl)
 			control_stop_begin(ctl->stop);
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
-		if (rp_mailbox_run(&ctl->env.mailbox))
-			control_kick(ctl->host);
 		control_telemetry_poll(ctl->telemetry);
 		rp_ring_flush(ctl->env.end);
 		sleeping = !busy && rp_ring_sleep_begin(ctl->env.end);
@@ -87,7 +80,6 @@ static int create_loop(struct rp_control *ctl)
 	ctl->env.loop = rp_loop_new();
 	if (!ctl->env.loop)
 		return -errno;
-	ctl->env.mailbox = (struct rp_mailbox){.wake = wake_loop, .ctx = ctl->env.loop};
 	rp_loop_fd_setup(&ctl->ring_watch, on_ring, ctl);
 	rc = rp_loop_fd_add(ctl->env.loop, &ctl->ring_watch, rp_ring_fd(ctl->env.end), EPOLLIN);
 	if (rc)

@@ -7,7 +7,7 @@ raft_mode = dep_libraft.found() ? files(
 ) : files('raft/raft_absent.c')
 lib_control = static_library('rp_control',
 	'assembly.c', 'check.c', 'control.c', 'operations.c',
-	'core/broker_host.c', 'core/broker_writes.c', 'core/component.c', 'core/env.c', 'core/grpc_services.c', 'core/phase.c',
+	'core/broker_host.c', 'core/broker_writes.c', 'core/component.c', 'core/grpc_services.c', 'core/phase.c',
 	'core/resource_limits.c', 'core/server_limits.c', 'core/snapshots.c', 'core/stores.c',
 	'security/auth.c', 'security/link_tls.c', 'security/proof.c', 'security/secrets.c', 'security/tls.c',
 	'cluster/link_mismatch.c', 'cluster/members.c', 'cluster/peers.c', 'cluster/policy.c', 'cluster/zone.c',

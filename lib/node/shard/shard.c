@@ -76,7 +76,6 @@ struct rp_shard {
 	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
 	struct rp_ring_set *rings;
-	struct rp_mailbox mailbox;
 };
 
 /* ---- the engine's callbacks ---- */
@@ -124,13 +123,6 @@ static const struct rp_engine_ops shard_engine_ops = {
 
 /* ---- creation ---- */
 
-static void shard_wake(void *ctx)
-{
-	struct rp_shard *s = ctx;
-
-	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
-}
-
 struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 {
 	struct rp_engine_config engine = config->engine;
@@ -145,7 +137,6 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 		.poll = config->poll,
 		.idle_spin_ns = config->idle_spin_ns,
 		.rings = config->rings,
-		.mailbox = {.wake = shard_wake, .ctx = s},
 	};
 	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
 	rp_clock_reader_init(&s->clock, config->clock);
@@ -181,7 +172,7 @@ uint32_t rp_shard_iterations(const struct rp_shard *s)
 void rp_shard_request_stop(struct rp_shard *s)
 {
 	atomic_store(&s->stop, true);
-	shard_wake(s);
+	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
 }
 
 int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol)
@@ -195,11 +186,6 @@ int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol
 struct rp_engine *rp_shard_engine(struct rp_shard *s)
 {
 	return s->engine;
-}
-
-struct rp_mailbox *rp_shard_mailbox(struct rp_shard *s)
-{
-	return &s->mailbox;
 }
 
 /* ---- one iteration ---- */
@@ -378,7 +364,6 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 	rp_engine_set_now(s->engine, now_ns);
 	busy = poll_rings(s, now_ns);
 	busy |= poll_helpers(s, now_ns);
-	busy |= rp_mailbox_run(&s->mailbox);
 	busy |= poll_ports(s, now_ns);
 	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)

@@ -18,7 +18,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <base/util/mailbox.h>
 #include <node/shard/engine.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
@@ -71,10 +70,6 @@ int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol
 
 /** Returns the shard's engine, which another thread may use only while the loop is not running. */
 struct rp_engine *rp_shard_engine(struct rp_shard *s);
-
-/** Returns the mailbox that the loop runs in every iteration. Any thread may post to the mailbox.
- */
-struct rp_mailbox *rp_shard_mailbox(struct rp_shard *s);
 
 /**
  * Runs the loop on the calling lcore until rp_shard_request_stop() is called.

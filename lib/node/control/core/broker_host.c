@@ -136,7 +136,6 @@ void control_broker_host_settle(struct control_broker_host *host)
 	const struct rp_control_config *config = &host->env->config;
 	bool busy;
 
-	control_env_run_mail(host->env);
 	if (!host->broker || !config->shards)
 		return;
 	do {

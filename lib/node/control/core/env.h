@@ -12,7 +12,6 @@
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/log.h>
-#include <base/util/mailbox.h>
 #include <cluster/broadcast/broadcast.h>
 #include <node/control/core/component.h>
 #include <node/control/core/config.h>
@@ -40,7 +39,6 @@ struct control_env {
 	uint64_t started_ns; /**< loop time at which rp_control_run() was called */
 	struct rp_loop *loop;
 	struct rp_ring_endpoint *end; /**< this thread's end of the rings to the shards */
-	struct rp_mailbox mailbox;    /**< any thread may post to the mailbox */
 };
 
 /** Returns the loop time and the wall-clock time, in the form that the broker takes. */
@@ -65,9 +63,3 @@ static inline struct rp_hmap control_map_new(void)
 	RP_ASSERT(map.chains != NULL);
 	return map;
 }
-
-/**
- * Runs the mailboxes of the control thread and of all shards until the mailboxes are empty. The
- * shards must have stopped.
- */
-void control_env_run_mail(struct control_env *env);
