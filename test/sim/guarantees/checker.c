@@ -707,6 +707,16 @@ static bool was_stalled(unsigned consumer, const struct sim_delivery *d)
 	return d->arrived_ns < checker.stalled_until_ns[consumer] + IN_FLIGHT_NS;
 }
 
+/*
+ * A delivery waits at the node of a consumer that has stalled. Meanwhile a late ack can remove the
+ * message, and after a failure so can the ack of the consumer that has got the message next.
+ */
+static bool was_overtaken_by_ack(
+	const struct message *m, unsigned consumer, const struct sim_delivery *d)
+{
+	return was_stalled(consumer, d) && (m->meets_late || !is_strict(m));
+}
+
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d)
 {
@@ -725,8 +735,7 @@ struct message *checker_on_delivery(
 		"message %u has crossed a zone boundary", m->number);
 	EXPECT(m->unparked || !is_too_late(m, d, m->parked_ns),
 		"G1: message %u was delivered while it was parked", m->number);
-	/* A late ack can remove a message that is on its way to a consumer that has stalled. */
-	EXPECT(!is_too_late(m, d, m->settled_ns) || (m->meets_late && was_stalled(consumer, d)),
+	EXPECT(!is_too_late(m, d, m->settled_ns) || was_overtaken_by_ack(m, consumer, d),
 		"G1, G3: message %u was delivered after its ack had been confirmed", m->number);
 	/* A consumer that has stalled first reads the deliveries that were on their way. */
 	EXPECT(!has_returned(m, node, d) || was_stalled(consumer, d),
