@@ -210,7 +210,7 @@ enum rp_durable_recovery {
  *
  * @param entries The shard's head and log files, and the files of the queues that belong to the
  *   shard, in any order.
- * @return An enum rp_durable_recovery, -EPROTO for a log of a later version of the format, or the
+ * @return An enum rp_durable_recovery, -EPROTO for a log of another version of the format, or the
  *   error of a write. After an error, the files are still usable, and `d` may only be destroyed.
  */
 int rp_durable_recover(struct rp_durable *d, const struct rp_durable_entry *entries, size_t count,

@@ -27,6 +27,8 @@
 #define UNFINISHED "unfinished"
 #define SET_ASIDE_SUFFIX ".damaged"
 #define SET_ASIDE_MAX 10000
+/* The error for a log of version 0.2. No system call of this file returns that number. */
+#define ERROR_VERSION_0_2 (-ENOEXEC)
 #define RETRY_US 100000
 #define LOG_INTERVAL_NS (60 * RP_NS_PER_S)
 #define FILE_BYTES_MAX (16u << 20)
@@ -328,7 +330,21 @@ static int store_version(const struct directory *dir, uint32_t shard)
 		       ?: (fsync(dir->fd) != 0 ? -EIO : 0);
 }
 
-/* Copies a head of version 0.2 to the head's present place. Returns -EPROTO for a later format. */
+/* Returns an error if a file is an intact head of another format. A missing file is no error. */
+static int check_head_format(const struct directory *dir, const char *name)
+{
+	struct rp_span bytes;
+	int rc = load_file(dir, name, &bytes);
+
+	if (head_is_of_version_0_2(bytes))
+		rc = ERROR_VERSION_0_2;
+	else if (head_has_other_format(bytes))
+		rc = -EPROTO;
+	free((void *)bytes.data);
+	return rc;
+}
+
+/* Finds out whether SHARD.head already has the content that store_version() writes. */
 static int load_version(const struct directory *dir, uint32_t shard, bool *is_present)
 {
 	const struct log_head version = head_make(0, 0, 0).first;
@@ -338,10 +354,6 @@ static int load_version(const struct directory *dir, uint32_t shard, bool *is_pr
 
 	*is_present =
 		rp_span_equal(bytes, (struct rp_span){(const uint8_t *)&version, sizeof(version)});
-	if (head_has_other_format(bytes))
-		rc = -EPROTO;
-	else if (head_check(bytes))
-		rc = store_file(dir, file_name(name, shard, log_file(0)), bytes);
 	free((void *)bytes.data);
 	return rc;
 }
@@ -936,12 +948,8 @@ static int rewrite_log(struct rewrite *r)
 {
 	struct rp_span head = {0};
 	char name[NAME_BYTES];
-	bool has_version;
-	int rc = load_version(&r->from, r->shard, &has_version)
-			 ?: load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
+	int rc = load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
 
-	if (rc == 0 && head_has_other_format(head))
-		rc = -EPROTO;
 	if (rc == 0) {
 		split_log_begin(r->splitter, head);
 		r->rc = directory_visit(&r->from, rewrite_file, r) ?: r->rc;
@@ -978,6 +986,23 @@ static int rewrite(struct rewrite *r, const struct generation *old)
 	return r->rc;
 }
 
+/* Refuses a generation with a log of another format. The check changes no file. */
+static int check_generation(const struct directory *root, const struct generation *generation)
+{
+	struct directory dir;
+	char name[NAME_BYTES];
+	int rc = directory_open(&dir, root, generation->name);
+
+	for (uint32_t shard = 0; rc == 0 && shard < generation->shards; shard++) {
+		rc = check_head_format(&dir, version_name(name, shard));
+		/* Version 0.3 may have been stopped halfway through its conversion. */
+		if (rc == 0)
+			rc = check_head_format(&dir, file_name(name, shard, log_file(0)));
+	}
+	close_file(&dir.fd);
+	return rc;
+}
+
 /* Opens the generation for the present number of shards, and removes all other generations. */
 static int open_generation(struct rp_durable_files *f)
 {
@@ -985,6 +1010,8 @@ static int open_generation(struct rp_durable_files *f)
 	struct generation found = {0};
 	int rc = directory_visit(&f->root, find_newest, &found);
 
+	if (rc == 0 && found.number > 0)
+		rc = check_generation(&f->root, &found);
 	if (rc == 0 && faccessat(f->root.fd, UNFINISHED, F_OK, 0) == 0)
 		rc = remove_generation(&f->root, UNFINISHED, NULL);
 	r.present = generation_make(
@@ -1001,7 +1028,13 @@ static int open_generation(struct rp_durable_files *f)
 
 static int fail(const struct rp_durable_files *f, int rc, char *error, size_t error_size)
 {
-	if (rc == -EPROTO)
+	if (rc == ERROR_VERSION_0_2)
+		snprintf(error, error_size,
+			"the durable queues in %.256s were written by version 0.2 of ringpostd, which "
+			"this version cannot read; start version 0.3 once to convert the queues, and "
+			"then start this version again",
+			f->root.path);
+	else if (rc == -EPROTO)
 		snprintf(error, error_size,
 			"the message log in %.256s has the format of another version of ringpostd; "
 			"start the version that wrote the log",
@@ -1009,9 +1042,8 @@ static int fail(const struct rp_durable_files *f, int rc, char *error, size_t er
 	else if (is_no_space(rc))
 		snprintf(error, error_size,
 			"cannot recover the durable queues in %.256s: %s; the start needs space for a "
-			"second copy of the messages in the write-ahead log, which has all messages "
-			"after an upgrade from version 0.2; no message was lost, so free some space and "
-			"start the node again",
+			"second copy of the messages in the write-ahead log; no message was lost, so "
+			"free some space and start the node again",
 			f->root.path, strerror(-rc));
 	else
 		snprintf(error, error_size,

@@ -17,7 +17,7 @@
 #include <queue/schedule/backlog.h>
 
 #define LOG_FORMAT 0x33515052u	   /* "RPQ3" */
-#define LOG_FORMAT_0_2 0x32515052u /* "RPQ2" */
+#define LOG_FORMAT_0_2 0x32515052u /* "RPQ2", which is only recognized, to explain the refusal. */
 /* Numbers beyond these limits can only come from damage. */
 #define FILES_MAX (1u << 20)
 #define FILE_NUMBER_MAX (1ull << 62)
@@ -337,7 +337,14 @@ bool head_has_other_format(struct rp_span bytes)
 {
 	const struct log_head *head = head_of_any_format(bytes);
 
-	return head && head->format != LOG_FORMAT && head->format != LOG_FORMAT_0_2;
+	return head && head->format != LOG_FORMAT;
+}
+
+bool head_is_of_version_0_2(struct rp_span bytes)
+{
+	const struct log_head *head = head_of_any_format(bytes);
+
+	return head && head->format == LOG_FORMAT_0_2;
 }
 
 const struct log_head *head_check(struct rp_span bytes)

@@ -238,10 +238,13 @@ struct RP_PACKED head_file {
 /** Returns the content of a head file. */
 struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes);
 
-/** Returns true if untrusted bytes are an intact head of an unknown version of the format. */
+/** Returns true if untrusted bytes are an intact head of another version of the format. */
 bool head_has_other_format(struct rp_span bytes);
 
-/** Returns the head in an untrusted head file, also of version 0.2, or NULL if none is intact. */
+/** Returns true if untrusted bytes are an intact head that Ringpost 0.2 has written. */
+bool head_is_of_version_0_2(struct rp_span bytes);
+
+/** Returns the head in an untrusted head file, or NULL if none is intact. */
 const struct log_head *head_check(struct rp_span bytes);
 
 /** Returns the owner that a log file names, or 0 if the first group is damaged or missing. */

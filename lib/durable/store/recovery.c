@@ -247,7 +247,7 @@ static void load_indexes(struct recovery *r)
 }
 
 /*
- * Deletes the files of an interrupted checkpoint or conversion, which are newer than all files in
+ * Deletes the files of an interrupted checkpoint or start, which are newer than all files in
  * use. Each failed start would otherwise leave less space for the next one.
  */
 static void remove_unfinished(struct recovery *r)
@@ -320,7 +320,8 @@ static void replay(void *ctx, const struct change *c)
 		replay_lost(copy, c);
 	} else {
 		copy_apply(copy, c);
-		/* A log of version 0.2 has the whole backlog. */
+		/* The log can have more messages than fit into the memory, whose limit may have
+		 * changed. */
 		r->error = checkpoint_spill(r->d);
 	}
 }

@@ -228,23 +228,18 @@ def test_unreadable(start):
 
 
 @pytest.mark.parametrize("cpus", ["0", "0,0"])
-def test_old_version(start, cpus):
-    """A data directory of version 0.2.1 keeps its queues, also if the number of shards changes with the upgrade.
-
-    That version was killed after it had written the archived directory. The directory has several log files, a key,
-    the stream S of which the first half is acked, a large message, and a message with headers.
-    """
+def test_version_0_2_is_refused(cpus):
+    """A node does not start with the queues of version 0.2.1, names the remedy, and changes none of their files."""
     c = make_cluster(1, shards={"idle": "adaptive", "cpus": cpus}, dpdk={"hugepages": "off"})
     node, = c.nodes
     shutil.unpack_archive(Path(__file__).with_name("data-0.2.1.tar.xz"), node.dir)
-    start(c)
-    wait_served(c, ["S", "large", "H"])
-    assert node.get("key") == "value" and file_with(queue_files(node, ".log"), marker("S", COUNT))
-    converted = node.definition("S")
-    assert (converted["durability"], converted["copies"]) == ("disk", 1) and node.definition("S/groups/w")
-    c.restart()
-    check(c, "S", range(COUNT, 2 * COUNT))
-    check(c, "large", range(1), 1000000)
-    message, = bulk.Client(wait_served(c, ["H"])).fetch("H")
-    assert message.data == b"with headers" and b"Colour: red\r\n" in message.headers
-    assert "damaged" not in node.log_text()
+
+    def contents():
+        return {path: path.is_file() and path.read_bytes() for path in Path(node.dir, "data/queues").rglob("*")}
+
+    before = contents()
+    with c:
+        node.process.wait(WAIT_S)
+        assert node.stop() != 0
+        assert "start version 0.3 once" in node.log_text()
+        assert contents() == before

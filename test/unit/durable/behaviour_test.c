@@ -1196,58 +1196,8 @@ static void an_operator_gives_up_a_message_that_no_copy_has(void **state)
 	assert_int_equal(consume(0), 99);
 }
 
-/* A log in the format of version 0.2, which has one group in each file. */
-struct old_log {
-	struct memory memory;
-	struct sim_disk disk;
-	struct vector group;
-	uint64_t file, bytes;
-};
-
-static void old_log_commit(struct old_log *log)
+static void a_log_may_exceed_the_memory_of_the_next_start(void **state)
 {
-	struct change_commit commit = {harness.nodes[0].disk.id};
-	struct log_head head = {0, 0x32515052, 1, log->file + 1};
-	struct rp_span rest;
-
-	if (log->file > 0)
-		group_seal(&log->memory, &log->group, log->file, log->bytes);
-	rest = vector_span(&log->group);
-	commit.offset = rest.length;
-	for (const struct change *change; (change = change_next(&rest));)
-		commit.chain = commit.chain * 0x01000193u + change->crc;
-	memcpy(change_append(&log->memory, &log->group, (struct change){.type = CHANGE_COMMIT},
-		       sizeof(commit))
-			->body,
-		&commit, sizeof(commit));
-	changes_sign(&log->group, commit.offset);
-	head.synced_bytes = log->bytes = log->group.length;
-	head.crc = rp_queue_hash(&head.format, sizeof(head) - sizeof(head.crc));
-	sim_disk_write(&log->disk, (struct rp_durable_file){RP_DURABLE_LOG, .number = ++log->file},
-		0, vector_span(&log->group));
-	sim_disk_write(&log->disk, (struct rp_durable_file){RP_DURABLE_HEAD}, 0,
-		(struct rp_span){(const uint8_t *)&head, sizeof(head)});
-	vector_free(&log->memory, &log->group);
-}
-
-static void old_log_add(void *ctx, const struct change *change)
-{
-	struct old_log *log = ctx;
-
-	if (log->group.length >= 64u << 10)
-		old_log_commit(log);
-	if (change->type != CHANGE_INDEX)
-		memcpy(vector_append(&log->memory, &log->group, change->bytes), change,
-			change->bytes);
-}
-
-static void a_log_of_version_0_2_may_exceed_the_memory(void **state)
-{
-	struct rp_queue_budget budget = {0};
-	struct old_log log = {.memory.budget = &budget};
-	struct log_scan scan = {&log.memory};
-	const struct sim_file *f;
-
 	prepare(1, RP_QUEUE_DISK);
 	c->memory_bytes = 256u << 20;
 	persist.file_bytes = 16u << 20;
@@ -1255,18 +1205,10 @@ static void a_log_of_version_0_2_may_exceed_the_memory(void **state)
 	put_many(0, 5000);
 	crash_all();
 	assert_null(sim_disk_last(persist_files(0, "q"), RP_DURABLE_DATA));
-	f = last_file(0, RP_DURABLE_LOG);
-	log_scan_file(&scan, 1, (struct rp_span){f->data, f->length}, old_log_add, &log);
-	log_scan_end(&scan);
-	old_log_commit(&log);
-	sim_disk_copy(persist_files(0, "q"), &log.disk);
-	sim_disk_wipe(&log.disk);
-	vector_free(&log.memory, &scan.files);
-	memory_fini(&log.memory);
 
 	c->memory_bytes = 2u << 20;
 	persist.file_bytes = 64u << 10;
-	/* An interrupted conversion leaves files behind, which must not pile up. */
+	/* An interrupted start leaves files behind, which must not pile up. */
 	for (unsigned i = 0; i < 3; i++) {
 		cluster_start(c, 0);
 		assert_true(persist_disk_bytes(0) < 2 * 6000 * VALUE_BYTES);
@@ -1870,7 +1812,7 @@ int main(int argc, char **argv)
 		TEST(an_obsolete_log_file_with_a_torn_write_is_not_damage),
 		TEST(a_recovery_takes_the_union_of_damaged_copies),
 		TEST(an_operator_gives_up_a_message_that_no_copy_has),
-		TEST(a_log_of_version_0_2_may_exceed_the_memory),
+		TEST(a_log_may_exceed_the_memory_of_the_next_start),
 		TEST(small_queues_share_the_syncs_of_a_checkpoint),
 		TEST(stragglers_free_their_files),
 		TEST(fragmented_copies_are_compared_in_parts),

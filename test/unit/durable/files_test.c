@@ -85,8 +85,8 @@ static long size_of(const char *path)
 	return stat(path, &st) == 0 ? st.st_size : -1;
 }
 
-/* Returns the format that version 0.2 finds in a head file, or 0 if that version sees damage. */
-static uint32_t format_for_0_2(const char *path)
+/* Returns the format of a file that is a single intact head, or else 0. */
+static uint32_t format_of(const char *path)
 {
 	struct log_head head;
 	int fd = open(path, O_RDONLY);
@@ -232,23 +232,35 @@ static void a_rewrite_removes_an_intact_generation(void **state)
 	put_log(OWNER, false);
 	assert_true(reopen(2));
 	assert_int_equal(size_of("queues/1-of-1"), -1);
-	assert_int_equal(format_for_0_2("queues/2-of-2/1.head"), head_make(1, 1, 0).first.format);
+	assert_int_equal(format_of("queues/2-of-2/1.head"), head_make(1, 1, 0).first.format);
 }
 
-static void version_0_2_refuses_a_log_only_after_a_write(void **state)
+static void the_first_write_records_the_format(void **state)
 {
 	const struct rp_durable_file head_id = {RP_DURABLE_HEAD};
-	struct head_file head = {0};
+	const struct head_file head = head_make(1, 2, 0);
 
-	put_head("queues/1-of-1/0.head", 0x32515052);
-	assert_true(reopen(1));
-	assert_int_equal(perform(RP_DURABLE_READ, head_id, &head, sizeof(head)), 0);
-	assert_int_equal(head.first.format, 0x32515052);
-	write_queues(1);
-	assert_int_equal(format_for_0_2("queues/1-of-1/0.head"), 0x32515052);
-	head = head_make(1, 2, 0);
 	assert_int_equal(perform(RP_DURABLE_WRITE, head_id, &head, sizeof(head)), 0);
-	assert_int_equal(format_for_0_2("queues/1-of-1/0.head"), head.first.format);
+	assert_int_equal(format_of("queues/1-of-1/0.head"), head.first.format);
+	assert_true(reopen(1));
+}
+
+/* An interrupted conversion by version 0.3 leaves the old head in the second file. */
+static void a_log_of_version_0_2_is_refused(void **state)
+{
+	static const char *const paths[] = {"queues/1-of-1/0.head", "queues/1-of-1/0.range"};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(paths); i++) {
+		put_head(paths[i], 0x32515052);
+		for (uint32_t shards = 1; shards <= 2; shards++) {
+			assert_false(reopen(shards));
+			assert_non_null(strstr(error, "start version 0.3 once"));
+			assert_int_equal(format_of(paths[i]), 0x32515052);
+			assert_int_equal(size_of(paths[1 - i]), -1);
+			assert_int_equal(size_of("queues/2-of-2"), -1);
+		}
+		assert_int_equal(unlink(paths[i]), 0);
+	}
 }
 
 static void a_later_format_is_refused(void **state)
@@ -258,7 +270,7 @@ static void a_later_format_is_refused(void **state)
 		assert_false(reopen(shards));
 		assert_int_equal(errno, EPROTO);
 		assert_non_null(strstr(error, "format of another version"));
-		assert_int_equal(format_for_0_2("queues/1-of-1/0.head"), 0x39515052);
+		assert_int_equal(format_of("queues/1-of-1/0.head"), 0x39515052);
 	}
 }
 
@@ -273,7 +285,8 @@ int main(void)
 		TEST(a_rewrite_keeps_damaged_and_unknown_files),
 		TEST(a_rewrite_keeps_foreign_files),
 		TEST(a_rewrite_removes_an_intact_generation),
-		TEST(version_0_2_refuses_a_log_only_after_a_write),
+		TEST(the_first_write_records_the_format),
+		TEST(a_log_of_version_0_2_is_refused),
 		TEST(a_later_format_is_refused),
 	};
 

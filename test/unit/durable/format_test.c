@@ -245,9 +245,10 @@ static void a_message_cannot_forge_a_group(void **state)
 	vector_free(&memory, &forged);
 }
 
-static void a_log_of_version_0_2_is_read(void **state)
+/* A log that version 0.3 has converted keeps such groups until its first checkpoint. */
+static void a_group_without_a_manifest_is_read(void **state)
 {
-	struct log_head head = {0, 0x32515052, 1, 1, 0};
+	struct head_file head;
 	struct change_commit end = {OWNER};
 	struct rp_span rest;
 
@@ -257,8 +258,8 @@ static void a_log_of_version_0_2_is_read(void **state)
 		end.chain = end.chain * 0x01000193u + c->crc;
 	end.offset = group.length;
 	add_change(CHANGE_COMMIT, &end, sizeof(end));
-	append(&files[1], group.data, head.synced_bytes = group.length);
-	head.crc = rp_queue_hash(&head.format, sizeof(head) - sizeof(head.crc));
+	append(&files[1], group.data, group.length);
+	head = head_make(1, 1, group.length);
 	append(&files[0], &head, sizeof(head));
 	assert_false(head_has_other_format(vector_span(&files[0])));
 	scan();
@@ -339,7 +340,7 @@ int main(void)
 		TEST(a_seal_covers_a_group_across_a_torn_file),
 		TEST(lost_metadata_is_reported),
 		TEST(a_message_cannot_forge_a_group),
-		TEST(a_log_of_version_0_2_is_read),
+		TEST(a_group_without_a_manifest_is_read),
 		TEST(a_checksum_does_not_depend_on_the_cuts),
 		TEST(a_checksum_in_slices_equals_the_plain_checksum),
 		TEST(a_split_carries_a_lost_message),
