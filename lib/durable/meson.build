@@ -1,7 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_durable = static_library('rp_durable',
-	'store/block.c', 'store/cache.c', 'format/change.c', 'store/checkpoint.c', 'format/checksum.c', 'store/copy.c', 'format/crc32c.c', 'store/disk.c', 'durable.c', 'replica/election.c', 'files.c',
-	'replica/follower.c', 'format/format.c', 'placement/intent.c', 'replica/leader.c', 'replica/place.c', 'placement/plan.c', 'replica/record.c', 'store/recovery.c', 'replica/repair.c', 'placement/safety.c', 'replica/serve.c', 'format/split.c',
+	'format/change.c', 'format/checksum.c', 'format/format.c', 'format/split.c',
+	'store/block.c', 'store/cache.c', 'store/checkpoint.c', 'store/copy.c', 'store/disk.c', 'store/recovery.c', 'store/store.c',
+	'replica/commit.c', 'replica/copy_set.c', 'replica/election.c', 'replica/follower.c', 'replica/frames.c', 'replica/handover.c',
+	'replica/inbox.c', 'replica/leader.c', 'replica/lifecycle.c', 'replica/load.c', 'replica/place.c', 'replica/record.c',
+	'replica/refill.c', 'replica/remote.c', 'replica/repair.c', 'replica/serve.c',
+	'placement/intent.c', 'placement/plan.c', 'placement/safety.c',
+	'describe.c', 'durable.c', 'files.c', 'hooks.c',
 	dep_libraft.found() ? ['placement/placement.c', 'placement/registry.c'] : [],
 	# The checksums use the CRC32 instruction, which DPDK requires anyway.
 	c_args: host_machine.cpu_family() == 'x86_64' ? ['-msse4.2'] : [],

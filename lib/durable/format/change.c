@@ -1,153 +1,198 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Builds lists of changes, and merges each addition into the last change where possible. */
+/* Builds lists of changes. See change.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/format/change.h>
 
 /* A change stops growing at this size. */
 #define CHANGE_BYTES (64u << 10)
-/* The messages of one change share a time, if their times differ by less than this. */
+/* The messages of one change share a time, if their times differ by at most this. */
 #define SAME_TIME_NS RP_NS_PER_MS
 
-/* Returns the last change if that change has the kind of `header` and may still grow, or NULL. */
-static struct change *open_change(const struct change_list *list, struct change header)
+static struct change *last_change(const struct change_list *list)
 {
-	struct change *c;
+	return (struct change *)(list->bytes.data + list->last);
+}
+
+/* Returns the last change if that change has the kind of `header` and may still grow, or NULL. */
+static struct change *growable_change(const struct change_list *list, struct change header)
+{
+	struct change *last;
 
 	if (list->bytes.length == 0)
 		return NULL;
-	c = (struct change *)(list->bytes.data + list->last);
-	return c->type == header.type && c->space == header.space && c->bytes < CHANGE_BYTES ? c
-											     : NULL;
+	last = last_change(list);
+	if (last->type != header.type || last->space != header.space)
+		return NULL;
+	return last->bytes < CHANGE_BYTES ? last : NULL;
 }
 
-void *changes_start(struct memory *m, struct change_list *list, struct change header, size_t bytes)
+void *changes_start(
+	struct memory *memory, struct change_list *list, struct change header, size_t bytes)
 {
 	list->last = list->bytes.length;
-	return change_append(m, &list->bytes, header, bytes)->body;
+	return change_append(memory, &list->bytes, header, bytes)->body;
 }
 
-static void *changes_grow(struct memory *m, struct change_list *list, size_t bytes)
+/* Appends bytes to the body of the last change. */
+static void grow_last_change(struct memory *memory, struct change_list *list, struct rp_span bytes)
 {
-	((struct change *)(list->bytes.data + list->last))->bytes += (uint32_t)bytes;
-	return vector_append(m, &list->bytes, bytes);
+	last_change(list)->bytes += (uint32_t)bytes.length;
+	vector_add_span(memory, &list->bytes, bytes);
 }
 
-void changes_add_items(struct memory *m, struct change_list *list, struct change header,
+/* Returns true if one header can describe `items` together with the items that `next` begins. */
+static bool items_can_join(const struct change_items *items, const struct change_items *next)
+{
+	int64_t gap_ns = (int64_t)(next->born_ns - items->born_ns);
+
+	if (items->first_id + items->count != next->first_id)
+		return false;
+	if (items->deliveries != next->deliveries)
+		return false;
+	return gap_ns >= -(int64_t)SAME_TIME_NS && gap_ns <= (int64_t)SAME_TIME_NS;
+}
+
+void changes_add_items(struct memory *memory, struct change_list *list, struct change header,
 	struct change_items first, struct rp_span batch)
 {
+	/* Each round adds about CHANGE_BYTES, so a long batch becomes several changes. */
 	while (batch.length > 0) {
-		struct change *c = open_change(list, header);
-		struct change_items *items = c ? (void *)c->body : NULL;
-		size_t bytes = 0;
+		struct change *last = growable_change(list, header);
+		struct change_items *items = last ? (void *)last->body : NULL;
+		struct rp_span part = {batch.data, 0};
 
-		if (!items || items->first_id + items->count != first.first_id ||
-			items->deliveries != first.deliveries ||
-			first.born_ns - items->born_ns + SAME_TIME_NS > 2 * SAME_TIME_NS) {
-			items = changes_start(m, list, header, sizeof(*items));
+		if (!items || !items_can_join(items, &first)) {
+			items = changes_start(memory, list, header, sizeof(*items));
 			*items = first;
 		}
-		for (; bytes < batch.length && bytes < CHANGE_BYTES; first.first_id++) {
+		while (part.length < batch.length && part.length < CHANGE_BYTES) {
+			const uint8_t *message = batch.data + part.length;
+
 			items->count++;
-			items->flags |=
-				((const struct rp_message_header *)(batch.data + bytes))->flags;
-			bytes += rp_message_bytes(batch.data + bytes);
+			items->flags |= ((const struct rp_message_header *)message)->flags;
+			part.length += rp_message_bytes(message);
+			first.first_id++;
 		}
-		memcpy(changes_grow(m, list, bytes), span_take(&batch, bytes), bytes);
+		grow_last_change(memory, list, part);
+		span_take(&batch, part.length);
 	}
 }
 
-static void add_large(struct memory *m, struct change_list *list, struct large_change c)
+/* Adds a signed large change, and takes a reference to its buffer. */
+static void add_large(struct memory *memory, struct change_list *list, struct large_change large)
 {
-	memcpy(vector_append(m, &list->large, sizeof(c)), &c, sizeof(c));
-	rp_buffer_get(c.buffer);
-	list->large_bytes += c.head.change.bytes;
+	vector_add_span(memory, &list->large, BYTES_OF(large));
+	rp_buffer_get(large.buffer);
+	list->large_bytes += large.head.change.bytes;
 }
 
-void changes_add_large(struct memory *m, struct change_list *list, struct change header,
+void changes_add_large(struct memory *memory, struct change_list *list, struct change header,
 	struct change_items items, struct rp_buffer *buffer, struct rp_span message)
 {
-	struct large_change c = {list->bytes.length, {header, items}, 0, buffer, message};
+	struct large_change large = {.offset = list->bytes.length,
+		.head = {header, items},
+		.buffer = buffer,
+		.message = message};
 
-	c.head.items.count = 1;
-	c.head.items.flags = rp_message_read(message.data).flags;
-	large_change_sign(&c);
-	add_large(m, list, c);
+	large.head.items.count = 1;
+	large.head.items.flags = rp_message_read(message.data).flags;
+	large_change_sign(&large);
+	add_large(memory, list, large);
 }
 
 bool changes_are_large(struct rp_span changes)
 {
-	const struct change *c = span_take(&changes, sizeof(*c));
-	const struct change_items *items = span_take(&changes, sizeof(*items));
+	const struct change *change = (const void *)changes.data;
+	const struct change_items *items;
 
-	return changes.length >= RP_BUFFER_BYTES_MIN && c->type == CHANGE_ITEMS &&
-	       items->count == 1 && c->bytes == sizeof(*c) + sizeof(*items) + changes.length;
+	if (changes.length < sizeof(*change) + sizeof(*items) + RP_BUFFER_BYTES_MIN)
+		return false;
+	if (change->type != CHANGE_ITEMS || change->bytes != changes.length)
+		return false;
+	items = (const void *)change->body;
+	return items->count == 1;
 }
 
-void changes_add_signed(struct memory *m, struct change_list *list, struct rp_buffer *buffer,
+void changes_add_signed(struct memory *memory, struct change_list *list, struct rp_buffer *buffer,
 	struct rp_span changes)
 {
-	struct large_change c = {list->bytes.length, .buffer = buffer, .message = changes};
-
 	if (rp_buffer_contains(buffer, changes) && changes_are_large(changes)) {
-		memcpy(&c.head, changes.data, sizeof(c.head));
-		span_take(&c.message, sizeof(c.head));
-		c.message_crc = checksum_add_shared(0, buffer, c.message);
-		add_large(m, list, c);
+		struct large_change large = {
+			.offset = list->bytes.length, .buffer = buffer, .message = changes};
+
+		/* Only the headers are copied. The manifest needs the message's own checksum. */
+		memcpy(&large.head, changes.data, sizeof(large.head));
+		span_take(&large.message, sizeof(large.head));
+		large.message_crc = checksum_add_shared(0, buffer, large.message);
+		add_large(memory, list, large);
 	} else if (changes.length > 0) {
-		rp_span_write(vector_append(m, &list->bytes, changes.length), changes);
+		vector_add_span(memory, &list->bytes, changes);
 	}
 }
 
-void changes_add_list(struct memory *m, struct change_list *list, const struct change_list *other)
+void changes_add_list(
+	struct memory *memory, struct change_list *list, const struct change_list *other)
 {
-	foreach_large (c, other) {
-		struct large_change moved = *c;
+	/* The large changes keep their places among the other list's bytes. */
+	foreach_large (large, other) {
+		struct large_change moved = *large;
 
 		moved.offset += list->bytes.length;
-		add_large(m, list, moved);
+		add_large(memory, list, moved);
 	}
-	changes_add_signed(m, list, NULL, vector_span(&other->bytes));
+	changes_add_signed(memory, list, NULL, vector_span(&other->bytes));
 }
 
 void changes_clear(struct change_list *list)
 {
-	foreach_large (c, list) {
-		rp_buffer_put(c->buffer);
+	foreach_large (large, list) {
+		rp_buffer_put(large->buffer);
 	}
-	list->bytes.length = list->large.length = list->large_bytes = 0;
+	list->bytes.length = 0;
+	list->large.length = 0;
+	list->large_bytes = 0;
 }
 
-void changes_free(struct memory *m, struct change_list *list)
+void changes_free(struct memory *memory, struct change_list *list)
 {
 	changes_clear(list);
-	vector_free(m, &list->bytes);
-	vector_free(m, &list->large);
+	vector_free(memory, &list->bytes);
+	vector_free(memory, &list->large);
 }
 
-/* Extends the range at the end of a buffer by `range`. Returns false if the two do not join. */
-static bool range_extend(struct vector *b, struct id_range range)
+/* Returns the range with which a vector ends. */
+static struct id_range *last_range(const struct vector *vector)
 {
-	struct id_range *last = (struct id_range *)(b->data + b->length) - 1;
+	return (struct id_range *)(vector->data + vector->length) - 1;
+}
 
-	if (last->first_id + last->count != range.first_id ||
-		last->deliveries != range.deliveries || range.count > UINT32_MAX - last->count)
+/* Returns true if one range can describe both `range` and `next`. */
+static bool ranges_can_join(const struct id_range *range, struct id_range next)
+{
+	if (range->first_id + range->count != next.first_id)
 		return false;
-	last->count += range.count;
-	return true;
+	return range->deliveries == next.deliveries && next.count <= UINT32_MAX - range->count;
 }
 
-void ranges_add(struct memory *m, struct vector *ranges, struct id_range range)
+void ranges_add(struct memory *memory, struct vector *ranges, struct id_range range)
 {
-	if (ranges->length == 0 || !range_extend(ranges, range))
-		memcpy(vector_append(m, ranges, sizeof(range)), &range, sizeof(range));
+	if (ranges->length > 0 && ranges_can_join(last_range(ranges), range))
+		last_range(ranges)->count += range.count;
+	else
+		vector_add_span(memory, ranges, BYTES_OF(range));
 }
 
-void changes_add_range(
-	struct memory *m, struct change_list *list, struct change header, struct id_range range)
+void changes_add_range(struct memory *memory, struct change_list *list, struct change header,
+	struct id_range range)
 {
-	if (!open_change(list, header))
-		memcpy(changes_start(m, list, header, sizeof(range)), &range, sizeof(range));
-	else if (!range_extend(&list->bytes, range))
-		memcpy(changes_grow(m, list, sizeof(range)), &range, sizeof(range));
+	if (!growable_change(list, header)) {
+		struct id_range *body = changes_start(memory, list, header, sizeof(range));
+
+		*body = range;
+	} else if (ranges_can_join(last_range(&list->bytes), range)) {
+		last_range(&list->bytes)->count += range.count;
+	} else {
+		grow_last_change(memory, list, BYTES_OF(range));
+	}
 }

@@ -27,6 +27,12 @@
 /* The part of CHANGE_ITEMS before the batch. */
 #define ITEMS_PREFIX_BYTES (sizeof(struct change) + sizeof(struct change_items))
 
+/* The multiplier of the hash that chains the checksums of a group: the FNV prime. */
+#define CHAIN_MULTIPLIER 0x01000193u
+/* The value of scanned_file.sealed_bytes for a file that no later group has sealed. */
+#define UNSEALED UINT64_MAX
+
+/* What a manifest has in place of an item. */
 struct RP_PACKED item_summary {
 	uint32_t bytes, crc;
 };
@@ -49,41 +55,82 @@ static uint32_t checksum(const void *start, size_t bytes)
 
 /* ---- Changes ---- */
 
+/* Returns true if a range has ids, and avoids the ids 0 and UINT64_MAX, which mean "none". */
 static bool range_is_valid(uint64_t first_id, uint32_t count)
 {
-	return first_id > 0 && count > 0 && first_id < UINT64_MAX - count;
+	if (first_id == 0 || count == 0)
+		return false;
+	return first_id < UINT64_MAX - count;
 }
 
+/* Checks the inside of an item whose framing rp_batch_check() has accepted. */
 static bool content_is_valid(enum space space, const uint8_t *item)
 {
-	const struct rp_message m = rp_message_read(item);
+	const struct rp_message message = rp_message_read(item);
 
-	return space == SPACE_KEYS ? m.value.length == sizeof(struct key_value)
-				   : message_is_valid(&m);
+	if (space == SPACE_KEYS)
+		return message.value.length == sizeof(struct key_value);
+	return message_is_valid(&message);
 }
 
 bool item_is_valid(enum space space, struct rp_span item)
 {
 	struct rp_batch_summary summary;
 
-	return rp_batch_check(item, 1, &summary) && content_is_valid(space, item.data);
+	if (!rp_batch_check(item, 1, &summary))
+		return false;
+	return content_is_valid(space, item.data);
 }
 
+/* Checks the body of CHANGE_ITEMS. */
 static bool items_are_valid(enum space space, struct rp_span body)
 {
 	const struct change_items *items = span_take(&body, sizeof(*items));
 	struct rp_batch_summary summary;
 
-	if (!items || !range_is_valid(items->first_id, items->count) ||
-		!rp_batch_check(body, items->count, &summary) || (summary.flags & ~items->flags))
+	if (!items || !range_is_valid(items->first_id, items->count))
 		return false;
-	while ((summary.flags || space == SPACE_KEYS) && body.length > 0) {
-		if (!content_is_valid(space, span_take(&body, rp_message_bytes(body.data))))
+	if (!rp_batch_check(body, items->count, &summary))
+		return false;
+	/* The header must announce every flag that a message has. */
+	if (summary.flags & ~items->flags)
+		return false;
+	/* A message without flags has no inner structure. */
+	if (summary.flags == 0 && space == SPACE_MESSAGES)
+		return true;
+	while (body.length > 0) {
+		const uint8_t *item = span_take(&body, rp_message_bytes(body.data));
+
+		if (!content_is_valid(space, item))
 			return false;
 	}
 	return true;
 }
 
+/* Checks the body of CHANGE_SETTLE or CHANGE_MARK. */
+static bool ranges_are_valid(struct rp_span body)
+{
+	foreach_element (struct id_range, range, body) {
+		if (!range_is_valid(range->first_id, range->count))
+			return false;
+	}
+	return body.length % sizeof(struct id_range) == 0;
+}
+
+/* Checks the body of CHANGE_COPY, whose name must have the hash in the change's header. */
+static bool description_is_valid(struct rp_span body, uint32_t hash)
+{
+	const struct change_copy *fixed = span_take(&body, sizeof(*fixed));
+	const struct rp_span name = body;
+
+	if (!fixed)
+		return false;
+	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX)
+		return false;
+	return rp_queue_hash(name.data, name.length) == hash;
+}
+
+/* Checks the body of CHANGE_LOST. */
 static bool loss_is_valid(struct rp_span body)
 {
 	const struct change_items *items = span_take(&body, sizeof(*items));
@@ -91,46 +138,46 @@ static bool loss_is_valid(struct rp_span body)
 
 	if (!items || body.length != sizeof(bytes))
 		return false;
+	if (items->count != 1 || !range_is_valid(items->first_id, 1))
+		return false;
 	memcpy(&bytes, body.data, sizeof(bytes));
-	return items->count == 1 && range_is_valid(items->first_id, 1) && bytes >= ITEM_BYTES_MIN &&
-	       bytes <= ITEM_BYTES_MAX;
+	return bytes >= ITEM_BYTES_MIN && bytes <= ITEM_BYTES_MAX;
 }
 
+/* Checks the body of CHANGE_INDEX. */
 static bool index_is_valid(struct rp_span body)
 {
-	const struct change_index *index = span_take(&body, sizeof(*index));
+	const struct change_index *index = (const void *)body.data;
 
-	return index && body.length == 0 && index->number <= FILE_NUMBER_MAX &&
-	       index->bytes <= FILE_NUMBER_MAX;
+	if (body.length != sizeof(*index))
+		return false;
+	return index->number <= FILE_NUMBER_MAX && index->bytes <= FILE_NUMBER_MAX;
 }
 
+/* Checks the body of CHANGE_BLOCK. */
 static bool block_is_valid(struct rp_span body)
 {
 	const struct change_block *block = span_take(&body, sizeof(*block));
 
-	return block && block->file <= FILE_NUMBER_MAX && log_index_check(body);
+	if (!block || block->file > FILE_NUMBER_MAX)
+		return false;
+	return log_index_check(body);
 }
 
-static bool body_is_valid(const struct change *c)
+static bool body_is_valid(const struct change *change)
 {
-	struct rp_span body = change_body(c);
-	const struct id_range *range;
+	const struct rp_span body = change_body(change);
 
-	switch (c->type) {
+	switch (change->type) {
 	case CHANGE_ITEMS:
-		return items_are_valid(c->space, body);
+		return items_are_valid(change->space, body);
 	case CHANGE_SETTLE:
 	case CHANGE_MARK:
-		while ((range = span_take(&body, sizeof(*range))))
-			if (!range_is_valid(range->first_id, range->count))
-				return false;
-		return body.length == 0;
+		return ranges_are_valid(body);
 	case CHANGE_POSITION:
 		return body.length == sizeof(struct position);
 	case CHANGE_COPY:
-		return span_take(&body, sizeof(struct change_copy)) && body.length > 0 &&
-		       body.length <= RP_NAME_BYTES_MAX &&
-		       rp_queue_hash(body.data, body.length) == c->hash;
+		return description_is_valid(body, change->hash);
 	case CHANGE_DROP:
 		return true;
 	case CHANGE_SEAL:
@@ -152,13 +199,20 @@ static bool body_is_valid(const struct change *c)
 
 const struct change *change_check_shared(const struct rp_buffer *buffer, struct rp_span bytes)
 {
-	const struct change *c = (const void *)bytes.data;
+	const struct change *change = (const void *)bytes.data;
+	struct rp_span signed_bytes;
 
-	if (bytes.length < sizeof(*c) || c->bytes < sizeof(*c) || c->bytes > bytes.length ||
-		c->space >= SPACE_COUNT)
+	if (bytes.length < sizeof(*change))
 		return NULL;
-	bytes = (struct rp_span){bytes.data + sizeof(c->crc), c->bytes - sizeof(c->crc)};
-	return c->crc == checksum_add_shared(0, buffer, bytes) && body_is_valid(c) ? c : NULL;
+	if (change->bytes < sizeof(*change) || change->bytes > bytes.length)
+		return NULL;
+	if (change->space >= SPACE_COUNT)
+		return NULL;
+	signed_bytes = change_span(change);
+	span_take(&signed_bytes, sizeof(change->crc));
+	if (change->crc != checksum_add_shared(0, buffer, signed_bytes))
+		return NULL;
+	return body_is_valid(change) ? change : NULL;
 }
 
 const struct change *change_check(struct rp_span bytes)
@@ -167,138 +221,171 @@ const struct change *change_check(struct rp_span bytes)
 }
 
 struct change *change_append(
-	struct memory *m, struct vector *out, struct change header, size_t body_bytes)
+	struct memory *memory, struct vector *out, struct change header, size_t body_bytes)
 {
-	struct change *c = vector_append(m, out, sizeof(*c) + body_bytes);
+	struct change *change = vector_append(memory, out, sizeof(*change) + body_bytes);
 
-	header.bytes = (uint32_t)(sizeof(*c) + body_bytes);
-	*c = header;
-	return c;
+	header.bytes = (uint32_t)(sizeof(*change) + body_bytes);
+	*change = header;
+	return change;
 }
 
-void large_change_sign(struct large_change *c)
+void change_append_body(
+	struct memory *memory, struct vector *out, struct change header, struct rp_span body)
 {
-	c->head.change.bytes = (uint32_t)(sizeof(c->head) + c->message.length);
-	c->message_crc = checksum_add_shared(0, c->buffer, c->message);
-	c->head.change.crc = checksum_join(
-		checksum(&c->head, sizeof(c->head)), c->message_crc, c->message.length);
+	struct change *change = change_append(memory, out, header, body.length);
+
+	rp_span_write(change->body, body);
 }
 
-void changes_sign(struct vector *b, size_t offset)
+void large_change_sign(struct large_change *large)
 {
-	while (offset < b->length) {
-		struct change *c = (struct change *)(b->data + offset);
+	uint32_t head_crc;
 
-		c->crc = checksum(c, c->bytes);
-		offset += c->bytes;
+	large->head.change.bytes = (uint32_t)(sizeof(large->head) + large->message.length);
+	head_crc = checksum(&large->head, sizeof(large->head));
+	large->message_crc = checksum_add_shared(0, large->buffer, large->message);
+	large->head.change.crc = checksum_join(head_crc, large->message_crc, large->message.length);
+}
+
+void changes_sign(struct vector *changes, size_t offset)
+{
+	while (offset < changes->length) {
+		struct change *change = (struct change *)(changes->data + offset);
+
+		change->crc = checksum(change, change->bytes);
+		offset += change->bytes;
 	}
 }
 
 /* ---- Groups ---- */
 
-static uint32_t chain_add(uint32_t chain, const struct change *c)
+/* Extends change_commit.chain, which depends on the changes of a group and on their order. */
+static uint32_t chain_add(uint32_t chain, const struct change *change)
 {
-	return chain * 0x01000193u + c->crc;
+	return chain * CHAIN_MULTIPLIER + change->crc;
 }
 
-void group_seal(struct memory *m, struct vector *group, uint64_t file, uint64_t valid_bytes)
+/* Appends and signs a change that belongs to the log itself, and to no queue. */
+static void append_framing(
+	struct memory *memory, struct vector *group, enum change_type type, struct rp_span body)
 {
-	const struct change_seal seal = {file, valid_bytes};
 	size_t offset = group->length;
 
-	memcpy(change_append(m, group, (struct change){.type = CHANGE_SEAL}, sizeof(seal))->body,
-		&seal, sizeof(seal));
+	change_append_body(memory, group, (struct change){.type = type}, body);
 	changes_sign(group, offset);
 }
 
-static uint32_t item_count(const struct change *c)
+void group_seal(struct memory *memory, struct vector *group, uint64_t file, uint64_t valid_bytes)
 {
-	return ((const struct change_items *)c->body)->count;
+	const struct change_seal seal = {file, valid_bytes};
+
+	append_framing(memory, group, CHANGE_SEAL, BYTES_OF(seal));
+}
+
+static uint32_t item_count(const struct change *change)
+{
+	return ((const struct change_items *)change->body)->count;
 }
 
 /* Returns the size of the part of a change that a manifest repeats literally. */
-static size_t repeated_bytes(const struct change *c)
+static size_t repeated_bytes(const struct change *change)
 {
-	return c->type == CHANGE_ITEMS ? ITEMS_PREFIX_BYTES : c->bytes;
+	return change->type == CHANGE_ITEMS ? ITEMS_PREFIX_BYTES : change->bytes;
 }
 
-/* Returns the size of the manifest's entries for some changes. */
-static size_t manifest_bytes(struct rp_span changes)
+/* Returns the size of the body of a group's manifest. */
+static size_t manifest_bytes(const struct change_list *group)
 {
-	size_t bytes = 0;
+	const struct rp_span changes = vector_span(&group->bytes);
+	size_t large_count = group->large.length / sizeof(struct large_change);
+	size_t bytes = large_count * (ITEMS_PREFIX_BYTES + sizeof(struct item_summary));
 
-	for (const struct change *c; (c = change_next(&changes));) {
-		bytes += repeated_bytes(c);
-		if (c->type == CHANGE_ITEMS)
-			bytes += item_count(c) * sizeof(struct item_summary);
+	foreach_change (change, changes) {
+		bytes += repeated_bytes(change);
+		if (change->type == CHANGE_ITEMS)
+			bytes += item_count(change) * sizeof(struct item_summary);
 	}
-	return bytes;
+	return bytes + sizeof(struct change_commit);
 }
 
 /* Writes the manifest's entries for changes, extends `commit`, and returns the next address. */
 static uint8_t *manifest_add(uint8_t *out, struct rp_span changes, struct change_commit *commit)
 {
-	for (const struct change *c; (c = change_next(&changes));) {
-		struct rp_span rest = {(const uint8_t *)c, c->bytes};
+	foreach_change (change, changes) {
+		const struct rp_span repeated = {(const uint8_t *)change, repeated_bytes(change)};
+		struct rp_span items = change_span(change);
 
-		commit->chain = chain_add(commit->chain, c);
-		memcpy(out, span_take(&rest, repeated_bytes(c)), repeated_bytes(c));
-		out += repeated_bytes(c);
-		for (; rest.length > 0; out += sizeof(struct item_summary)) {
-			uint32_t bytes = (uint32_t)rp_message_bytes(rest.data);
+		commit->chain = chain_add(commit->chain, change);
+		out = rp_span_write(out, repeated);
+		span_take(&items, repeated.length);
+		while (items.length > 0) {
+			uint32_t bytes = (uint32_t)rp_message_bytes(items.data);
+			const struct item_summary summary = {
+				bytes, rp_queue_hash(items.data, bytes)};
 
-			*(struct item_summary *)out = (struct item_summary){
-				bytes, rp_queue_hash(span_take(&rest, bytes), bytes)};
+			out = rp_span_write(out, BYTES_OF(summary));
+			span_take(&items, bytes);
 		}
 	}
 	return out;
 }
 
+/* Works as manifest_add() for a large change, whose message need not be read again. */
+static uint8_t *manifest_add_large(
+	uint8_t *out, const struct large_change *large, struct change_commit *commit)
+{
+	const struct item_summary summary = {(uint32_t)large->message.length, large->message_crc};
+
+	commit->chain = chain_add(commit->chain, &large->head.change);
+	out = rp_span_write(out, BYTES_OF(large->head));
+	return rp_span_write(out, BYTES_OF(summary));
+}
+
+/* Returns the checksum of a manifest's body, up to the field of the trailer that stores it. */
 static uint32_t manifest_checksum(const uint8_t *body, const struct change_commit *trailer)
 {
-	return rp_queue_hash(body,
-		(size_t)((const uint8_t *)trailer - body) + offsetof(struct change_commit, chain));
+	size_t entry_bytes = (size_t)((const uint8_t *)trailer - body);
+
+	return rp_queue_hash(body, entry_bytes + offsetof(struct change_commit, chain));
 }
 
-void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start)
+void group_commit_list(
+	struct memory *memory, struct change_list *group, uint64_t owner, uint64_t start)
 {
-	struct change_commit commit = {owner, start, start + changes_size(group), 0}, *trailer;
-	struct vector *bytes = &group->bytes;
-	size_t length = bytes->length, at = 0;
-	size_t large_count = group->large.length / sizeof(struct large_change);
-	struct change *manifest = change_append(m, bytes, (struct change){.type = CHANGE_MANIFEST},
-		manifest_bytes(vector_span(bytes)) + sizeof(*trailer) +
-			large_count * (ITEMS_PREFIX_BYTES + sizeof(struct item_summary)));
+	struct change_commit commit = {
+		.owner = owner, .start = start, .offset = start + changes_size(group)};
+	size_t manifest_offset = group->bytes.length;
+	size_t body_bytes = manifest_bytes(group);
+	struct change *manifest = change_append(
+		memory, &group->bytes, (struct change){.type = CHANGE_MANIFEST}, body_bytes);
+	struct change_commit *trailer;
 	uint8_t *out = manifest->body;
+	size_t done = 0;
 
-	foreach_large (c, group) {
-		out = manifest_add(out, changes_between(group, at, c->offset), &commit);
-		commit.chain = chain_add(commit.chain, &c->head.change);
-		memcpy(out, &c->head, ITEMS_PREFIX_BYTES);
-		*(struct item_summary *)(out + ITEMS_PREFIX_BYTES) =
-			(struct item_summary){(uint32_t)c->message.length, c->message_crc};
-		out += ITEMS_PREFIX_BYTES + sizeof(struct item_summary);
-		at = c->offset;
+	/* The entries follow the order of the file, in which large and other changes alternate. */
+	foreach_large (large, group) {
+		out = manifest_add(out, changes_between(group, done, large->offset), &commit);
+		out = manifest_add_large(out, large, &commit);
+		done = large->offset;
 	}
-	out = manifest_add(out, changes_between(group, at, length), &commit);
-	trailer = memcpy(out, &commit, sizeof(commit));
+	out = manifest_add(out, changes_between(group, done, manifest_offset), &commit);
+	trailer = (struct change_commit *)out;
+	*trailer = commit;
 	trailer->chain = manifest_checksum(manifest->body, trailer);
-	changes_sign(bytes, length);
+	changes_sign(&group->bytes, manifest_offset);
 
-	length = bytes->length;
+	/* The commit covers the manifest too. */
 	commit.offset = start + changes_size(group);
 	commit.chain = chain_add(commit.chain, manifest);
-	memcpy(change_append(m, bytes, (struct change){.type = CHANGE_COMMIT}, sizeof(commit))
-			->body,
-		&commit, sizeof(commit));
-	changes_sign(bytes, length);
+	append_framing(memory, &group->bytes, CHANGE_COMMIT, BYTES_OF(commit));
 }
 
-void group_commit(struct memory *m, struct vector *group, uint64_t owner, uint64_t start)
+void group_commit(struct memory *memory, struct vector *group, uint64_t owner, uint64_t start)
 {
 	struct change_list list = {*group};
 
-	group_commit_list(m, &list, owner, start);
+	group_commit_list(memory, &list, owner, start);
 	*group = list.bytes;
 }
 
@@ -320,14 +407,19 @@ struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t syn
 	return (struct head_file){.first = head, .second = head};
 }
 
+/* Returns the first of the two heads of an untrusted head file that is intact, or NULL. */
 static const struct log_head *head_of_any_format(struct rp_span bytes)
 {
-	for (size_t at = 0; at < sizeof(struct head_file);
-		at += offsetof(struct head_file, second)) {
-		const struct log_head *head =
-			at + sizeof(*head) <= bytes.length ? (const void *)(bytes.data + at) : NULL;
+	const size_t offsets[] = {
+		offsetof(struct head_file, first), offsetof(struct head_file, second)};
 
-		if (head && head->crc == checksum(head, sizeof(*head)))
+	for (size_t i = 0; i < RP_ARRAY_SIZE(offsets); i++) {
+		const struct log_head *head;
+
+		if (offsets[i] + sizeof(*head) > bytes.length)
+			return NULL;
+		head = (const void *)(bytes.data + offsets[i]);
+		if (head->crc == checksum(head, sizeof(*head)))
 			return head;
 	}
 	return NULL;
@@ -351,11 +443,14 @@ const struct log_head *head_check(struct rp_span bytes)
 {
 	const struct log_head *head = head_of_any_format(bytes);
 
-	return head && !head_has_other_format(bytes) && head->first_file > 0 &&
-			       head->last_file <= FILE_NUMBER_MAX &&
-			       head->last_file - head->first_file < FILES_MAX
-		       ? head
-		       : NULL;
+	if (!head || head->format != LOG_FORMAT)
+		return NULL;
+	if (head->first_file == 0 || head->last_file > FILE_NUMBER_MAX)
+		return NULL;
+	/* The difference wraps around if the files are in the wrong order. */
+	if (head->last_file - head->first_file >= FILES_MAX)
+		return NULL;
+	return head;
 }
 
 /* ---- Finding and rebuilding groups ---- */
@@ -368,88 +463,136 @@ struct group {
 	struct vector rebuilt;
 };
 
+/* Returns the change at an offset of a file if that change is intact, or NULL. */
 static const struct change *change_at(struct rp_span file, uint64_t offset)
 {
 	return change_check((struct rp_span){file.data + offset, file.length - offset});
 }
 
-/* Returns true if an undamaged group begins at `start`, and then fills `g`. */
-static bool group_at(struct rp_span file, uint64_t start, struct group *g)
+/* Fills `group` from the undamaged group that begins at `start`. Returns false if none does. */
+static bool read_group(struct rp_span file, uint64_t start, struct group *group)
 {
+	const struct change *change = change_at(file, start);
 	const struct change_commit *commit;
-	const struct change *c;
-	uint64_t at = start;
+	uint64_t offset = start;
 	uint32_t chain = 0;
 
-	for (; (c = change_at(file, at)) && c->type != CHANGE_COMMIT; at += c->bytes)
-		chain = chain_add(chain, c);
-	commit = c ? (const void *)c->body : NULL;
-	if (!commit || commit->start != start || commit->offset != at || commit->chain != chain)
+	while (change && change->type != CHANGE_COMMIT) {
+		chain = chain_add(chain, change);
+		offset += change->bytes;
+		change = change_at(file, offset);
+	}
+	if (!change)
 		return false;
-	*g = (struct group){.owner = commit->owner,
+	/* The commit must belong to exactly these changes, at exactly this place. */
+	commit = (const void *)change->body;
+	if (commit->start != start || commit->offset != offset || commit->chain != chain)
+		return false;
+	*group = (struct group){.owner = commit->owner,
 		.start = start,
-		.end = at + COMMIT_BYTES,
-		.changes = {file.data + start, at - start}};
+		.end = offset + COMMIT_BYTES,
+		.changes = {file.data + start, offset - start}};
 	return true;
 }
 
 uint64_t log_file_owner(struct rp_span bytes)
 {
-	struct group g;
+	struct group first;
 
-	return bytes.length > 0 && group_at(bytes, 0, &g) ? g.owner : 0;
+	if (bytes.length == 0)
+		return 0;
+	return read_group(bytes, 0, &first) ? first.owner : 0;
 }
 
-/* Appends a change with the header of `c`, and with `items` and `rest` as the body. */
-static void append_items(struct memory *m, struct vector *out, struct change c,
+/* Appends a change with `header`, another type, and `items` and `rest` as the body. */
+static void append_items(struct memory *memory, struct vector *out, struct change header,
 	enum change_type type, const struct change_items *items, struct rp_span rest)
 {
 	uint8_t *body;
 
-	c.type = type;
-	body = change_append(m, out, c, sizeof(*items) + rest.length)->body;
+	header.type = type;
+	body = change_append(memory, out, header, sizeof(*items) + rest.length)->body;
 	memcpy(body, items, sizeof(*items));
 	rp_span_write(body + sizeof(*items), rest);
 }
 
 /*
- * Appends the intact and the lost items of `batch` to `out`. `c` is the manifest's entry for the
- * batch, and the summaries are taken from `manifest`. Returns false if the entry is malformed.
+ * Appends the items of a possibly damaged `batch` to `out`: CHANGE_ITEMS for each run of intact
+ * items, and CHANGE_LOST for each other item. `entry` is the manifest's entry for the batch, and
+ * the summaries are taken from `manifest`. Returns false if the entry is malformed.
  */
-static bool rebuild_items(struct memory *m, const struct change *c, struct rp_span *manifest,
-	struct rp_span batch, struct vector *out)
+static bool rebuild_items(struct memory *memory, const struct change *entry,
+	struct rp_span *manifest, struct rp_span batch, struct vector *out)
 {
-	struct change_items run = *(const struct change_items *)c->body;
-	struct rp_span intact = {batch.data, 0};
+	struct change_items run = *(const struct change_items *)entry->body;
+	struct rp_span run_bytes = {batch.data, 0};
 
 	run.count = 0;
-	for (uint32_t left = item_count(c); left > 0; left--) {
+	for (uint32_t i = 0; i < item_count(entry); i++) {
 		const struct item_summary *summary = span_take(manifest, sizeof(*summary));
-		const uint8_t *item = summary ? span_take(&batch, summary->bytes) : NULL;
-		bool is_intact;
+		struct change_items lost = run;
+		const uint8_t *item;
+		uint32_t item_bytes;
 
+		if (!summary)
+			return false;
+		item_bytes = summary->bytes;
+		item = span_take(&batch, item_bytes);
 		if (!item)
 			return false;
-		is_intact = rp_queue_hash(item, summary->bytes) == summary->crc;
-		run.count += is_intact;
-		intact.length += is_intact ? summary->bytes : 0;
-		if (run.count > 0 && (!is_intact || left == 1))
-			append_items(m, out, *c, CHANGE_ITEMS, &run, intact);
-		if (is_intact)
+		if (rp_queue_hash(item, item_bytes) == summary->crc) {
+			run.count++;
+			run_bytes.length += item_bytes;
 			continue;
-		run.first_id += run.count;
-		run.count = 1;
-		append_items(m, out, *c, CHANGE_LOST, &run,
-			(struct rp_span){(const uint8_t *)summary, sizeof(summary->bytes)});
-		run.first_id++;
+		}
+
+		/* A damaged item ends the run, and the next run starts behind that item. */
+		if (run.count > 0)
+			append_items(memory, out, *entry, CHANGE_ITEMS, &run, run_bytes);
+		lost.first_id = run.first_id + run.count;
+		lost.count = 1;
+		append_items(memory, out, *entry, CHANGE_LOST, &lost, BYTES_OF(item_bytes));
+		run.first_id = lost.first_id + 1;
 		run.count = 0;
-		intact = (struct rp_span){batch.data, 0};
+		run_bytes = (struct rp_span){batch.data, 0};
 	}
+	if (run.count > 0)
+		append_items(memory, out, *entry, CHANGE_ITEMS, &run, run_bytes);
 	return batch.length == 0;
 }
 
-/* Rebuilds the changes of a group into `out`, if `trailer` ends an intact manifest. */
-static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
+/*
+ * Takes the next entry from `manifest` and the change that it describes from `damaged`, and appends
+ * the rebuilt change to `out`. Returns false if the entry is malformed.
+ */
+static bool rebuild_change(struct memory *memory, struct rp_span *manifest, struct rp_span *damaged,
+	struct vector *out)
+{
+	const struct change *entry = (const void *)manifest->data;
+	struct rp_span original;
+
+	if (manifest->length < sizeof(*entry))
+		return false;
+	if (entry->bytes < sizeof(*entry) || entry->bytes < repeated_bytes(entry))
+		return false;
+	if (manifest->length < repeated_bytes(entry) || damaged->length < entry->bytes)
+		return false;
+	original = (struct rp_span){damaged->data, entry->bytes};
+	span_take(manifest, repeated_bytes(entry));
+	span_take(damaged, entry->bytes);
+
+	/* The manifest has every change in full, except for the items. */
+	if (entry->type != CHANGE_ITEMS) {
+		vector_add_span(memory, out, change_span(entry));
+		return true;
+	}
+	span_take(&original, ITEMS_PREFIX_BYTES);
+	return rebuild_items(memory, entry, manifest, original, out);
+}
+
+/* Rebuilds the changes of a group into `out`. Returns false unless `trailer` ends an intact
+ * manifest. */
+static bool rebuild_from_manifest(struct memory *memory, struct rp_span file,
 	const struct change_commit *trailer, struct vector *out)
 {
 	const uint8_t *body = file.data + trailer->offset + sizeof(struct change);
@@ -459,21 +602,10 @@ static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
 	if (manifest_checksum(body, trailer) != trailer->chain)
 		return false;
 	while (manifest.length > 0) {
-		const struct change *c = (const void *)manifest.data;
-		const uint8_t *original;
-
-		if (manifest.length < sizeof(*c) || c->bytes < sizeof(*c) ||
-			c->bytes < repeated_bytes(c) || !span_take(&manifest, repeated_bytes(c)) ||
-			!(original = span_take(&damaged, c->bytes)))
-			return false;
-		if (c->type != CHANGE_ITEMS)
-			memcpy(vector_append(m, out, c->bytes), c, c->bytes);
-		else if (!rebuild_items(m, c, &manifest,
-				 (struct rp_span){original + ITEMS_PREFIX_BYTES,
-					 c->bytes - ITEMS_PREFIX_BYTES},
-				 out))
+		if (!rebuild_change(memory, &manifest, &damaged, out))
 			return false;
 	}
+	/* The result comes from a file, so it is validated like any other change. */
 	changes_sign(out, 0);
 	for (struct rp_span rest = vector_span(out); rest.length > 0; change_next(&rest)) {
 		if (!change_check(rest))
@@ -482,63 +614,90 @@ static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
 	return damaged.length == 0;
 }
 
-/* Copies the changes of a group to `out`, if those changes lead to exactly the body `commit`. */
-static bool rebuild_from_changes(struct memory *m, struct rp_span file,
+/*
+ * Copies the changes of a group with a damaged manifest to `out`. Returns false unless those
+ * changes lead to exactly the body `commit`.
+ */
+static bool rebuild_from_changes(struct memory *memory, struct rp_span file,
 	const struct change_commit *commit, struct vector *out)
 {
-	const struct change *c;
-	size_t length;
-	bool matches;
+	uint64_t offset = commit->start;
+	const uint8_t *new_commit;
+	size_t change_bytes;
 
-	for (uint64_t at = commit->start;
-		at < commit->offset && (c = change_at(file, at)) && c->type != CHANGE_MANIFEST;
-		at += c->bytes)
-		memcpy(vector_append(m, out, c->bytes), c, c->bytes);
-	length = out->length;
-	group_commit(m, out, commit->owner, commit->start);
-	matches = memcmp(out->data + out->length - sizeof(*commit), commit, sizeof(*commit)) == 0;
-	out->length = length;
-	return matches;
+	while (offset < commit->offset) {
+		const struct change *change = change_at(file, offset);
+
+		if (!change || change->type == CHANGE_MANIFEST)
+			break;
+		vector_add_span(memory, out, change_span(change));
+		offset += change->bytes;
+	}
+	/* The manifest and the commit are made again only for the comparison. */
+	change_bytes = out->length;
+	group_commit(memory, out, commit->owner, commit->start);
+	new_commit = out->data + out->length - sizeof(*commit);
+	out->length = change_bytes;
+	return memcmp(new_commit, commit, sizeof(*commit)) == 0;
 }
 
 /*
- * Searches damaged bytes for the first group from `from` on that is undamaged or can be rebuilt.
- * The search relies on the owner, which no message can contain.
+ * Rebuilds the damaged group to which `found` belongs. `found` lies in the file, and is either the
+ * trailer of the group's manifest or the body of its commit. Returns false if neither helps.
  */
-static bool group_search(struct log_scan *scan, struct rp_span file, uint64_t from, struct group *g)
+static bool rebuild_group(struct log_scan *scan, struct rp_span file,
+	const struct change_commit *found, struct group *group)
 {
-	const struct change_commit *found;
+	uint64_t end = (uint64_t)((const uint8_t *)(found + 1) - file.data);
+	bool is_commit = found->offset + COMMIT_BYTES == end;
+	struct vector changes = {0};
+	bool is_rebuilt = rebuild_from_manifest(scan->memory, file, found, &changes);
 
-	for (uint64_t at = from + sizeof(struct change); at + sizeof(*found) <= file.length; at++) {
-		struct vector out = {0};
-		uint64_t end;
+	if (is_rebuilt)
+		end += COMMIT_BYTES;
+	else if (is_commit && changes.length == 0)
+		is_rebuilt = rebuild_from_changes(scan->memory, file, found, &changes);
+	if (!is_rebuilt) {
+		vector_free(scan->memory, &changes);
+		return false;
+	}
+	*group = (struct group){.owner = scan->owner,
+		.start = found->start,
+		.end = end,
+		.changes = vector_span(&changes),
+		.is_rebuilt = true,
+		.rebuilt = changes};
+	return true;
+}
 
-		found = memmem(file.data + at,
-			file.length - at - (sizeof(*found) - sizeof(scan->owner)), &scan->owner,
-			sizeof(scan->owner));
-		if (!found)
-			break;
-		at = (uint64_t)((const uint8_t *)found - file.data);
-		end = at + sizeof(*found);
-		if (found->start < from || found->start > found->offset ||
-			found->offset > at - sizeof(struct change))
-			continue;
-		if (group_at(file, found->start, g))
-			return true;
-		if (rebuild_from_manifest(scan->memory, file, found, &out)) {
-			end += COMMIT_BYTES;
-		} else if (out.length > 0 || found->offset + COMMIT_BYTES != end ||
-			   !rebuild_from_changes(scan->memory, file, found, &out)) {
-			vector_free(scan->memory, &out);
-			continue;
-		}
-		*g = (struct group){.owner = scan->owner,
-			.start = found->start,
-			.end = end,
-			.changes = vector_span(&out),
-			.is_rebuilt = true,
-			.rebuilt = out};
+/*
+ * Finds the first group from `from` on that is undamaged or can be rebuilt. After damage, the
+ * search looks for a struct change_commit by its owner, which no message can contain.
+ */
+static bool find_group(
+	struct log_scan *scan, struct rp_span file, uint64_t from, struct group *group)
+{
+	const size_t after_owner = sizeof(struct change_commit) - sizeof(scan->owner);
+
+	if (read_group(file, from, group))
 		return true;
+	for (uint64_t at = from + sizeof(struct change);
+		at + sizeof(struct change_commit) <= file.length; at++) {
+		const struct change_commit *found = memmem(file.data + at,
+			file.length - at - after_owner, &scan->owner, sizeof(scan->owner));
+
+		if (!found)
+			return false;
+		at = (uint64_t)((const uint8_t *)found - file.data);
+		/* The group must lie between `from` and the header of the change that was found. */
+		if (found->start < from || found->start > found->offset)
+			continue;
+		if (found->offset > at - sizeof(struct change))
+			continue;
+		if (read_group(file, found->start, group))
+			return true;
+		if (rebuild_group(scan, file, found, group))
+			return true;
 	}
 	return false;
 }
@@ -546,7 +705,7 @@ static bool group_search(struct log_scan *scan, struct rp_span file, uint64_t fr
 /* ---- Scanning ---- */
 
 /* Returns the entry of a file, and inserts an empty entry if necessary. */
-static struct scanned_file *scanned(struct log_scan *scan, uint64_t number)
+static struct scanned_file *file_entry(struct log_scan *scan, uint64_t number)
 {
 	size_t count = scan->files.length / sizeof(struct scanned_file), at = count;
 	struct scanned_file *files = (void *)scan->files.data;
@@ -558,7 +717,7 @@ static struct scanned_file *scanned(struct log_scan *scan, uint64_t number)
 	vector_append(scan->memory, &scan->files, sizeof(*files));
 	files = (void *)scan->files.data;
 	memmove(files + at + 1, files + at, (count - at) * sizeof(*files));
-	files[at] = (struct scanned_file){.number = number, .sealed_bytes = UINT64_MAX};
+	files[at] = (struct scanned_file){.number = number, .sealed_bytes = UNSEALED};
 	return &files[at];
 }
 
@@ -578,35 +737,40 @@ static uint64_t first_file_of(const struct log_scan *scan)
 }
 
 /* Returns true if the head or a seal says that a group was synced. */
-static bool is_covered(struct log_scan *scan, const struct group *g)
+static bool was_synced(struct log_scan *scan, const struct group *group)
 {
-	uint64_t sealed_bytes = scanned(scan, g->file)->sealed_bytes;
+	uint64_t sealed_bytes = file_entry(scan, group->file)->sealed_bytes;
 
-	if (sealed_bytes != UINT64_MAX)
-		return g->end <= sealed_bytes;
-	return scan->head && scan->head->last_file == g->file && g->end <= scan->head->synced_bytes;
+	if (sealed_bytes != UNSEALED)
+		return group->end <= sealed_bytes;
+	if (!scan->head || scan->head->last_file != group->file)
+		return false;
+	return group->end <= scan->head->synced_bytes;
 }
 
 /* Counts a group as complete, and notes the group's seals. */
-static void group_accept(struct log_scan *scan, struct group *g)
+static void group_accept(struct log_scan *scan, struct group *group)
 {
-	struct scanned_file *f = scanned(scan, g->file);
-	struct rp_span rest = g->changes;
+	struct scanned_file *file = file_entry(scan, group->file);
 
-	f->valid_bytes += g->end - g->start;
-	f->end = g->end;
-	f->owner = g->owner;
-	f->is_damaged |= g->is_rebuilt || f->valid_bytes != f->end;
-	g->is_accepted = true;
-	for (const struct change *c; (c = change_next(&rest));) {
-		const struct change_seal *seal = (const void *)c->body;
+	file->valid_bytes += group->end - group->start;
+	file->end = group->end;
+	file->owner = group->owner;
+	/* The two sizes differ if the scan has skipped bytes before this group. */
+	if (group->is_rebuilt || file->valid_bytes != file->end)
+		file->is_damaged = true;
+	group->is_accepted = true;
+	foreach_change (change, group->changes) {
+		const struct change_seal *seal = (const void *)change->body;
 
-		if (c->type == CHANGE_SEAL && seal->file >= first_file_of(scan) &&
-			seal->file < g->file)
-			scanned(scan, seal->file)->sealed_bytes = seal->valid_bytes;
+		if (change->type != CHANGE_SEAL)
+			continue;
+		if (seal->file >= first_file_of(scan) && seal->file < group->file)
+			file_entry(scan, seal->file)->sealed_bytes = seal->valid_bytes;
 	}
 }
 
+/* Removes the first `count` groups from log_scan.groups. */
 static void groups_free(struct log_scan *scan, size_t count)
 {
 	for (size_t i = 0; i < count; i++)
@@ -618,10 +782,18 @@ static void groups_free(struct log_scan *scan, size_t count)
 		vector_free(scan->memory, &scan->groups);
 }
 
-static bool belongs_to_queue(const struct change *c)
+/* Returns false for the framing of the log, and for the type that only an index may have. */
+static bool belongs_to_queue(const struct change *change)
 {
-	return c->type != CHANGE_SEAL && c->type != CHANGE_COMMIT && c->type != CHANGE_MANIFEST &&
-	       c->type != CHANGE_BLOCK;
+	switch (change->type) {
+	case CHANGE_SEAL:
+	case CHANGE_COMMIT:
+	case CHANGE_MANIFEST:
+	case CHANGE_BLOCK:
+		return false;
+	default:
+		return true;
+	}
 }
 
 /*
@@ -629,39 +801,66 @@ static bool belongs_to_queue(const struct change *c)
  * until a later file has a complete group, because the seals of that file decide.
  */
 void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
-	void (*fn)(void *ctx, const struct change *c), void *ctx)
+	void (*fn)(void *ctx, const struct change *change), void *ctx)
 {
-	size_t waiting = group_count(scan), count;
-	struct group g = {0};
+	size_t waiting = group_count(scan);
+	struct group last = {0};
+	size_t decided;
 
 	if (number < first_file_of(scan) || number > FILE_NUMBER_MAX)
 		return;
-	scanned(scan, number);
-	while (g.end < bytes.length &&
-		(group_at(bytes, g.end, &g) || group_search(scan, bytes, g.end, &g))) {
-		g.file = number;
-		scan->owner = g.owner;
-		*(struct group *)vector_append(scan->memory, &scan->groups, sizeof(g)) = g;
+	/* A file gets its entry even if the file has no group. */
+	file_entry(scan, number);
+	while (last.end < bytes.length) {
+		if (!find_group(scan, bytes, last.end, &last))
+			break;
+		last.file = number;
+		scan->owner = last.owner;
+		vector_add_span(scan->memory, &scan->groups, BYTES_OF(last));
 	}
-	count = group_count(scan) - (g.is_rebuilt && !is_covered(scan, &g));
-	if (count == waiting)
+	decided = group_count(scan);
+	if (last.is_rebuilt && !was_synced(scan, &last))
+		decided--;
+	if (decided == waiting)
 		return;
-	for (size_t i = waiting; i < count; i++)
-		group_accept(scan, group_numbered(scan, i));
-	for (size_t i = waiting; i-- > 0;) {
-		if (is_covered(scan, group_numbered(scan, i)))
-			group_accept(scan, group_numbered(scan, i));
-	}
-	for (size_t i = 0; i < count; i++) {
-		struct rp_span rest = group_numbered(scan, i)->changes;
-		const struct change *c;
 
-		while (group_numbered(scan, i)->is_accepted && (c = change_next(&rest))) {
-			if (belongs_to_queue(c))
-				fn(ctx, c);
+	for (size_t i = waiting; i < decided; i++)
+		group_accept(scan, group_numbered(scan, i));
+	/* The waiting groups are judged backwards, since each may seal the file of an earlier one.
+	 */
+	for (size_t i = waiting; i > 0; i--) {
+		struct group *group = group_numbered(scan, i - 1);
+
+		if (was_synced(scan, group))
+			group_accept(scan, group);
+	}
+	for (size_t i = 0; i < decided; i++) {
+		const struct group *group = group_numbered(scan, i);
+
+		if (!group->is_accepted)
+			continue;
+		foreach_change (change, group->changes) {
+			if (belongs_to_queue(change))
+				fn(ctx, change);
 		}
 	}
-	groups_free(scan, count);
+	groups_free(scan, decided);
+}
+
+/* Returns true if a file has every group that was synced. `is_last` says that no later file has a
+ * group. */
+static bool file_is_whole(
+	const struct scanned_file *file, const struct log_head *head, bool is_last)
+{
+	if (file->sealed_bytes != UNSEALED)
+		return file->valid_bytes == file->sealed_bytes;
+	/* Only the last file may lack a seal, and that file must have no hole. */
+	if (!is_last || file->valid_bytes != file->end)
+		return false;
+	/* The head follows the writes, and may not know the file yet. */
+	if (!head || file->number > head->last_file)
+		return true;
+	return file->number == head->last_file && file->end >= head->synced_bytes;
 }
 
 bool log_scan_end(struct log_scan *scan)
@@ -670,26 +869,24 @@ bool log_scan_end(struct log_scan *scan)
 	struct scanned_file *files;
 	bool is_last = true;
 	/* A new log gets its head before its first file. */
-	bool intact = head || scan->files.length == 0;
+	bool is_intact = head || scan->files.length == 0;
 
 	groups_free(scan, group_count(scan));
+	/* The files that the head names get an entry even if they are missing. */
 	if (head) {
-		scanned(scan, head->first_file);
-		scanned(scan, head->last_file);
+		file_entry(scan, head->first_file);
+		file_entry(scan, head->last_file);
 	}
 	files = (void *)scan->files.data;
-	for (size_t i = scan->files.length / sizeof(*files); i-- > 0;) {
-		struct scanned_file *f = &files[i];
-		bool is_whole = f->valid_bytes == f->sealed_bytes;
+	for (size_t i = scan->files.length / sizeof(*files); i > 0; i--) {
+		struct scanned_file *file = &files[i - 1];
 
-		if (f->sealed_bytes == UINT64_MAX)
-			is_whole = is_last && f->valid_bytes == f->end &&
-				   (!head || f->number > head->last_file ||
-					   (f->number == head->last_file &&
-						   f->end >= head->synced_bytes));
-		f->is_damaged |= !is_whole;
-		intact &= is_whole;
-		is_last &= f->valid_bytes == 0;
+		if (!file_is_whole(file, head, is_last)) {
+			file->is_damaged = true;
+			is_intact = false;
+		}
+		if (file->valid_bytes > 0)
+			is_last = false;
 	}
-	return intact;
+	return is_intact;
 }

@@ -154,6 +154,22 @@ struct change_list {
 	for (const struct large_change *c = (const void *)(list)->large.data; \
 		c && (const uint8_t *)c < (list)->large.data + (list)->large.length; c++)
 
+/** Visits each whole element of a type in a struct rp_span. The loop must not change the span. */
+#define foreach_element(type, element, span)                                                      \
+	for (const type *element = (const void *)(span).data;                                     \
+		element &&                                                                        \
+		(size_t)((const uint8_t *)element - (span).data) + sizeof(type) <= (span).length; \
+		element++)
+
+/** Visits each change in a struct rp_span of valid changes. The loop must not change the span. */
+#define foreach_change(change_, span)                                              \
+	for (const struct change *change_ = (const void *)(span).data;             \
+		change_ && (const uint8_t *)change_ < (span).data + (span).length; \
+		change_ = (const void *)((const uint8_t *)change_ + change_->bytes))
+
+/** The bytes of a variable, as a struct rp_span. */
+#define BYTES_OF(variable) ((struct rp_span){(const uint8_t *)&(variable), sizeof(variable)})
+
 /** Returns the size of all changes of a list. */
 static inline uint64_t changes_size(const struct change_list *list)
 {
@@ -163,19 +179,32 @@ static inline uint64_t changes_size(const struct change_list *list)
 /** Returns the part of change_list.bytes between two offsets. */
 static inline struct rp_span changes_between(const struct change_list *list, size_t from, size_t to)
 {
-	return (struct rp_span){from < to ? list->bytes.data + from : NULL, to - from};
+	if (from == to)
+		return (struct rp_span){0};
+	return (struct rp_span){list->bytes.data + from, to - from};
 }
 
 /** Returns true if position `a` is later than position `b`. */
 static inline bool position_after(struct position a, struct position b)
 {
-	return a.epoch != b.epoch ? a.epoch > b.epoch : a.sequence > b.sequence;
+	if (a.epoch != b.epoch)
+		return a.epoch > b.epoch;
+	return a.sequence > b.sequence;
 }
 
-/** Returns the contents of a buffer. */
-static inline struct rp_span vector_span(const struct vector *b)
+/** Returns the contents of a vector. */
+static inline struct rp_span vector_span(const struct vector *vector)
 {
-	return (struct rp_span){b->data, b->length};
+	return (struct rp_span){vector->data, vector->length};
+}
+
+/** Appends a copy of some bytes to a vector. */
+static inline void vector_add_span(
+	struct memory *memory, struct vector *vector, struct rp_span bytes)
+{
+	uint8_t *end = vector_append(memory, vector, bytes.length);
+
+	rp_span_write(end, bytes);
 }
 
 /** Returns the part of a change after the header. */
@@ -184,10 +213,28 @@ static inline struct rp_span change_body(const struct change *c)
 	return (struct rp_span){c->body, c->bytes - sizeof(*c)};
 }
 
+/** Returns a whole change as bytes. */
+static inline struct rp_span change_span(const struct change *change)
+{
+	return (struct rp_span){(const uint8_t *)change, change->bytes};
+}
+
 /** Removes the first change from trusted bytes, and returns that change, or NULL at the end. */
 static inline const struct change *change_next(struct rp_span *bytes)
 {
-	return bytes->length ? span_take(bytes, ((const struct change *)bytes->data)->bytes) : NULL;
+	const struct change *first = (const void *)bytes->data;
+
+	if (bytes->length == 0)
+		return NULL;
+	return span_take(bytes, first->bytes);
+}
+
+/** Returns true if the items of a valid CHANGE_ITEMS can come from a dispatcher of `epoch`. */
+static inline bool items_fit_epoch(const struct change *change, uint32_t epoch)
+{
+	const struct change_items *items = (const void *)change->body;
+
+	return id_fits_epoch(items->first_id + items->count, epoch);
 }
 
 /** Returns the first change of untrusted bytes if the change is intact and valid, or NULL. */
@@ -198,25 +245,30 @@ const struct change *change_check_shared(const struct rp_buffer *buffer, struct 
 
 /** Appends a change without a checksum. The caller fills the `body_bytes` of the result's body. */
 struct change *change_append(
-	struct memory *m, struct vector *out, struct change header, size_t body_bytes);
+	struct memory *memory, struct vector *out, struct change header, size_t body_bytes);
 
-/** Sets the checksums of the changes in a buffer, from `offset` on. */
-void changes_sign(struct vector *b, size_t offset);
+/** Appends a change without a checksum, and with a copy of `body`. */
+void change_append_body(
+	struct memory *memory, struct vector *out, struct change header, struct rp_span body);
+
+/** Sets the checksums of the changes in a vector, from `offset` on. */
+void changes_sign(struct vector *changes, size_t offset);
 
 /** Sets the size and the checksums of a large change. */
 void large_change_sign(struct large_change *c);
 
 /** Appends CHANGE_SEAL. */
-void group_seal(struct memory *m, struct vector *group, uint64_t file, uint64_t valid_bytes);
+void group_seal(struct memory *memory, struct vector *group, uint64_t file, uint64_t valid_bytes);
 
 /**
  * Appends the manifest and the commit to valid, signed changes. The group will be written at the
  * offset `start`, after the previous group has been synced.
  */
-void group_commit(struct memory *m, struct vector *group, uint64_t owner, uint64_t start);
+void group_commit(struct memory *memory, struct vector *group, uint64_t owner, uint64_t start);
 
 /** Works as group_commit() for a group that may have large changes. */
-void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start);
+void group_commit_list(
+	struct memory *memory, struct change_list *group, uint64_t owner, uint64_t start);
 
 /** Returns the checksum of an item, which also covers its identity. `buffer` may be NULL. */
 uint32_t record_checksum(uint64_t uid, enum space space, uint64_t id,
@@ -266,7 +318,7 @@ struct log_scan {
 	uint64_t owner;		     /**< The expected owner, and later that of the last group. */
 	const struct log_head *head; /**< The result of head_check(), which may be NULL. */
 	struct vector files;  /**< An array of struct scanned_file, which the caller frees. */
-	struct vector groups; /**< Private. log_scan_end() frees this buffer. */
+	struct vector groups; /**< Private. log_scan_end() frees this vector. */
 };
 
 /**

@@ -24,81 +24,82 @@ struct splitter {
 struct splitter *split_begin(
 	uint32_t shards, uint64_t owner, const struct splitter_ops *ops, void *ctx)
 {
-	struct splitter *s = calloc(1, sizeof(*s));
+	struct splitter *splitter = calloc(1, sizeof(*splitter));
 
-	RP_ASSERT(s != NULL);
-	s->memory.budget = &s->budget;
-	s->scan = (struct log_scan){.memory = &s->memory, .owner = owner};
-	s->ops = ops;
-	s->ctx = ctx;
-	s->shards = shards;
-	return s;
+	RP_ASSERT(splitter != NULL);
+	splitter->memory.budget = &splitter->budget;
+	splitter->scan = (struct log_scan){.memory = &splitter->memory, .owner = owner};
+	splitter->ops = ops;
+	splitter->ctx = ctx;
+	splitter->shards = shards;
+	return splitter;
 }
 
-void split_log_begin(struct splitter *s, struct rp_span head)
+void split_log_begin(struct splitter *splitter, struct rp_span head)
 {
-	s->scan.head = head_check(head);
-	if (!s->scan.head && head.length > 0)
-		s->ops->damaged(s->ctx, 0);
+	splitter->scan.head = head_check(head);
+	if (!splitter->scan.head && head.length > 0)
+		splitter->ops->damaged(splitter->ctx, 0);
 }
 
-static void split_change(void *ctx, const struct change *c)
+/* Collects a change for the shard to which the change's queue belongs from now on. */
+static void split_change(void *ctx, const struct change *change)
 {
-	struct splitter *s = ctx;
-	struct split_log *log = &s->logs[rp_hash_pick(c->hash, s->shards)];
+	struct splitter *splitter = ctx;
+	struct split_log *log = &splitter->logs[rp_hash_pick(change->hash, splitter->shards)];
 
-	memcpy(vector_append(&s->memory, &log->group, c->bytes), c, c->bytes);
+	vector_add_span(&splitter->memory, &log->group, change_span(change));
 }
 
 /* Emits the collected changes of a shard as a file with one group. */
-static void emit_group(struct splitter *s, uint32_t shard)
+static void emit_group(struct splitter *splitter, uint32_t shard)
 {
-	struct split_log *log = &s->logs[shard];
+	struct split_log *log = &splitter->logs[shard];
 
 	if (log->file > 0)
-		group_seal(&s->memory, &log->group, log->file, log->bytes);
-	group_commit(&s->memory, &log->group, s->scan.owner, 0);
+		group_seal(&splitter->memory, &log->group, log->file, log->bytes);
+	group_commit(&splitter->memory, &log->group, splitter->scan.owner, 0);
 	log->bytes = log->group.length;
-	s->ops->emit(s->ctx, shard, ++log->file, vector_span(&log->group));
-	vector_free(&s->memory, &log->group);
+	log->file++;
+	splitter->ops->emit(splitter->ctx, shard, log->file, vector_span(&log->group));
+	vector_free(&splitter->memory, &log->group);
 }
 
-void split_file(struct splitter *s, uint64_t number, struct rp_span bytes)
+void split_file(struct splitter *splitter, uint64_t number, struct rp_span bytes)
 {
-	log_scan_file(&s->scan, number, bytes, split_change, s);
-	for (uint32_t shard = 0; shard < s->shards; shard++) {
-		if (s->logs[shard].group.length > 0)
-			emit_group(s, shard);
+	log_scan_file(&splitter->scan, number, bytes, split_change, splitter);
+	for (uint32_t shard = 0; shard < splitter->shards; shard++) {
+		if (splitter->logs[shard].group.length > 0)
+			emit_group(splitter, shard);
 	}
 }
 
-void split_log_end(struct splitter *s)
+void split_log_end(struct splitter *splitter)
 {
-	const struct scanned_file *f;
 	struct rp_span files;
 
-	s->has_lost_changes |= !log_scan_end(&s->scan);
-	files = vector_span(&s->scan.files);
-	while ((f = span_take(&files, sizeof(*f)))) {
-		if (f->is_damaged)
-			s->ops->damaged(s->ctx, f->number);
+	if (!log_scan_end(&splitter->scan))
+		splitter->has_lost_changes = true;
+	files = vector_span(&splitter->scan.files);
+	foreach_element (struct scanned_file, file, files) {
+		if (file->is_damaged)
+			splitter->ops->damaged(splitter->ctx, file->number);
 	}
-	vector_free(&s->memory, &s->scan.files);
+	vector_free(&splitter->memory, &splitter->scan.files);
 }
 
-void split_end(struct splitter *s)
+void split_end(struct splitter *splitter)
 {
-	for (uint32_t shard = 0; shard < s->shards; shard++) {
-		const struct split_log *log = &s->logs[shard];
+	for (uint32_t shard = 0; shard < splitter->shards; shard++) {
+		const struct split_log *log = &splitter->logs[shard];
 		const struct head_file head = head_make(1, log->file, log->bytes);
 
 		/* A log that has a file and no head counts as damaged. */
-		if (s->has_lost_changes && log->file == 0)
-			emit_group(s, shard);
-		if (!s->has_lost_changes && log->file > 0)
-			s->ops->emit(s->ctx, shard, 0,
-				(struct rp_span){(const uint8_t *)&head, sizeof(head)});
+		if (splitter->has_lost_changes && log->file == 0)
+			emit_group(splitter, shard);
+		if (!splitter->has_lost_changes && log->file > 0)
+			splitter->ops->emit(splitter->ctx, shard, 0, BYTES_OF(head));
 	}
-	memory_fini(&s->memory);
-	free(s);
+	memory_fini(&splitter->memory);
+	free(splitter);
 }

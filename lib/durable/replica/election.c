@@ -1,464 +1,679 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates the record of a durable queue, and finds or replaces the queue's dispatcher.
- *
- * The node of any in-sync copy may take over, so safety needs no agreement besides the swap. The
- * nodes still compare their positions first, and the latest copy takes over. That rule keeps
- * nodes from competing, and protects the others from a copy whose disk has silently lost writes.
- * A copy that was read from disk may be an old image, so that copy never skips the comparison.
- */
+/* Creates the record, and finds or replaces the dispatcher. See election.h. */
 
 #include <errno.h>
 
+#include <durable/replica/place.h>
+#include <durable/replica/repair.h>
 #include <queue/transfer/transfer.h>
-
-#include <durable/durable_priv.h>
 
 /* A dispatcher that has become unreachable gets this long to come back. */
 #define GRACE_NS (200 * RP_NS_PER_MS)
+/* The pause between two probes during a search, and once the search has a result. */
 #define PROBE_NS (100 * RP_NS_PER_MS)
 #define PROBE_SLOW_NS RP_NS_PER_S
 /* A copy that the dispatcher does not need is deleted after this time. */
 #define SURPLUS_NS (60 * RP_NS_PER_S)
 /* No copy has this incarnation; see random_id(). */
 #define INCARNATION_LOST 1
+/* The criteria of a rank, above the bits of the tiebreak. */
+#define RANK_STAYS (1ull << 63)
+#define RANK_WAS_DISPATCHER (1ull << 62)
+#define RANK_CRITERIA_BITS 2
+#define THEN(a, b) (is_due(dq, a) ? (b) : (a))
 
 void election_restart(struct durable_queue *dq)
 {
-	dq->confirmed = false;
-	dq->refusal = RP_Q_OK;
-	dq->search_ns = RP_NEVER;
-	dq->probe_ns = 0;
-	vector_free(&dq->d->io_memory, &dq->answers);
+	struct election *election = &dq->election;
+
+	election->is_confirmed = false;
+	election->refusal = RP_Q_OK;
+	election->search_ns = RP_NEVER;
+	election->probe_ns = 0;
+	vector_free(io_memory_of(dq), &election->answers);
 }
 
-static struct answer *answer_find(const struct durable_queue *dq, uint64_t node)
+/* Returns the time at which the present search has lasted for `duration_ns`. */
+static uint64_t after_search(const struct durable_queue *dq, uint64_t duration_ns)
 {
-	for (size_t at = 0; at < dq->answers.length; at += sizeof(struct answer)) {
-		if (((struct answer *)(dq->answers.data + at))->node == node)
-			return (struct answer *)(dq->answers.data + at);
+	return dq->election.search_ns + duration_ns;
+}
+
+/* ---- Probes and answers ---- */
+
+struct answer *election_answer(const struct durable_queue *dq, uint64_t node)
+{
+	struct answer *answers = (struct answer *)dq->election.answers.data;
+
+	for (size_t i = 0; i < dq->election.answers.length / sizeof(*answers); i++) {
+		if (answers[i].node == node)
+			return &answers[i];
 	}
 	return NULL;
 }
 
 uint8_t election_memory_flag(const struct queue *q)
 {
-	return q && (has_memory_state(q) || q->roles->follower ||
-			    !rp_list_empty(&q->roles->transfers))
-		       ? FLAG_IN_MEMORY
-		       : 0;
+	if (has_memory_state(q))
+		return FLAG_IN_MEMORY;
+	/* The state is on its way to this node, or from this node. */
+	if (q->roles->follower || !rp_list_empty(&q->roles->transfers))
+		return FLAG_IN_MEMORY;
+	return 0;
 }
 
+/* Returns true if this node's disk is stuck, or its copy cannot be read. */
+static bool has_sick_disk(const struct durable_queue *dq)
+{
+	return is_due(dq, disk_stuck_at(store_of(dq))) || is_due(dq, copy_unreadable_at(dq->copy));
+}
+
+/* Returns this node's DURABLE_STATUS for the queue with a uid. */
 static struct frame_durable own_status(const struct durable_queue *dq, uint64_t uid)
 {
-	struct frame_durable frame = {
-		.uid = uid, .session = dq->record.version, .flags = dq->leader ? FLAG_LEADING : 0};
+	struct frame_durable frame = {.uid = uid, .session = dq->record.version};
 
-	if (dq->copy && dq->copy->by_uid.key == uid) {
+	if (dq->leader)
+		frame.flags |= FLAG_LEADING;
+	if (dq->copy && copy_uid(dq->copy) == uid) {
 		frame.incarnation = dq->copy->incarnation;
 		frame.position = dq->copy->position;
-		frame.flags |= dq->copy->recovered ? FLAG_RECOVERED : 0;
-		frame.flags |= repair_is_salvaging(dq) ? FLAG_SALVAGING : 0;
+		if (dq->copy->recovered)
+			frame.flags |= FLAG_RECOVERED;
+		if (repair_is_salvaging(dq))
+			frame.flags |= FLAG_SALVAGING;
 	}
-	frame.flags |= dq->q->roles->awaits_record ? election_memory_flag(dq->q) : 0;
-	/* A node whose disk is stuck leaves the takeover to others, as a draining node does. */
-	if (dq->d->qs->mode != RP_QUEUES_SERVING || now_of(dq) >= disk_stuck_at(dq->d) ||
-		now_of(dq) >= copy_unreadable_at(dq->copy))
+	if (dq->q->roles->awaits_record)
+		frame.flags |= election_memory_flag(dq->q);
+	/* A node with a sick disk leaves the takeover to others, as a draining node does. */
+	if (node_is_leaving(dq) || has_sick_disk(dq))
 		frame.flags |= FLAG_DRAINING;
 	return frame;
 }
 
-void election_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	const struct frame_durable *frame)
+void election_on_probe(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
-	const struct rp_durable_record *r = &dq->record;
-	struct answer *a = answer_find(dq, node);
-
-	if (type == DURABLE_PROBE) {
-		durable_send(dq, node, DURABLE_STATUS, own_status(dq, frame->uid), 0);
-		return;
-	}
-	/* A dispatcher that has not seen its own record yet will lead in a moment. */
-	if (dq->leader || dq->session || frame->uid != r->uid ||
-		(node == r->dispatcher && frame->epoch < r->epoch))
-		return;
-	if (node == r->dispatcher && frame->epoch == r->epoch && (frame->flags & FLAG_LEADING)) {
-		bool surplus = dq->copy && !dq->copy->foreign && frame->session == r->version &&
-			       r->count >= r->storage.copies && !record_has(r, self_of(dq), 0);
-
-		election_restart(dq);
-		dq->confirmed = true;
-		dq->probe_ns = now_of(dq) + PROBE_SLOW_NS;
-		dq->surplus_ns = surplus ? RP_MIN(dq->surplus_ns, now_of(dq)) : RP_NEVER;
-		if (surplus && now_of(dq) - dq->surplus_ns >= SURPLUS_NS)
-			copy_discard(
-				dq->copy, "other nodes have all the copies that the queue needs");
-		return;
-	}
-	if (node == r->dispatcher)
-		dq->confirmed = false;
-	if (!a)
-		a = vector_append(&dq->d->io_memory, &dq->answers, sizeof(*a));
-	*a = (struct answer){node, *frame};
+	durable_send(dq, node, DURABLE_STATUS, own_status(dq, frame->uid), 0);
 }
 
-/* Returns a record in which this node is the dispatcher of the next epoch. Epoch 0 is a failure. */
-static struct rp_durable_record next_record(struct durable_queue *dq)
+/* Returns true if a live dispatcher, whose record has `version`, has no use for this node's copy.
+ */
+static bool is_surplus(const struct durable_queue *dq, uint64_t version)
 {
-	struct rp_durable_record next = dq->record;
-	/* The claim must also replace the queue's ownership record, which can be ahead. */
-	uint32_t seen = RP_MAX(dq->q->epoch, dq->q->roles->ignored.epoch);
-	uint32_t epoch = RP_MAX(next.epoch, seen);
+	const struct rp_durable_record *record = &dq->record;
 
-	/* Ids start with their epoch, and must exceed the ids in a copy from another cluster. */
-	next.epoch = epoch_after(dq->d->qs, RP_MAX(epoch, dq->copy ? dq->copy->position.epoch : 0));
-	next.dispatcher = self_of(dq);
-	next.move = (struct rp_durable_move){0};
-	next.claim = dq->claim = dq->claim ?: random_id(dq->d);
-	return next;
+	if (!dq->copy || dq->copy->foreign)
+		return false;
+	/* This node's record may be outdated, and the present one may name the copy. */
+	if (version != record->version)
+		return false;
+	return record->count >= record->storage.copies && !record_has_node(record, self_of(dq));
 }
 
-static unsigned count_reachable(const struct durable_queue *dq)
+/* Ends the search, because the dispatcher leads. Deletes a copy that has long been surplus. */
+static void confirm_dispatcher(struct durable_queue *dq, uint64_t version)
 {
-	unsigned count = 0;
+	struct election *election = &dq->election;
 
-	for (uint32_t i = 0; i < dq->d->settings.node_count; i++)
-		count += reaches(dq, dq->d->settings.nodes[i]);
-	return count;
-}
-
-static void create_record(struct durable_queue *dq)
-{
-	struct rp_durable_record next = next_record(dq);
-
-	next.uid = random_id(dq->d);
-	next.storage = record_wanted(dq);
-	if (dq->copy) {
-		/* The messages of another cluster stay offline until an operator accepts them. */
-		next.uid = dq->copy->by_uid.key;
-		next.claim = 0;
-		next.storage = (struct rp_queue_storage){RP_QUEUE_DISK, 1, 1};
-		next.copy_set[next.count++] =
-			(struct rp_durable_copy_id){self_of(dq), INCARNATION_LOST};
-	} else if (has_memory_state(dq->q)) {
-		/* The state is the only copy, until the leader has made more. */
-		next.storage = (struct rp_queue_storage){RP_QUEUE_REPLICATED, 1, 1};
-		next.copy_set[next.count++] = (struct rp_durable_copy_id){self_of(dq), next.claim};
-	} else if (count_reachable(dq) < next.storage.min_copies) {
-		if (has_come(dq, dq->search_ns + dead_after_of(dq)))
-			dq->refusal = RP_Q_FEW_COPIES;
+	election_restart(dq);
+	election->is_confirmed = true;
+	election->probe_ns = now_of(dq) + PROBE_SLOW_NS;
+	if (!is_surplus(dq, version)) {
+		election->surplus_ns = RP_NEVER;
 		return;
 	}
-	dq->refusal = RP_Q_OK;
-	if (next.epoch && next.storage.durability && has_come(dq, dq->propose_ns))
-		record_propose(dq, &next);
+	election->surplus_ns = RP_MIN(election->surplus_ns, now_of(dq));
+	if (is_due(dq, election->surplus_ns + SURPLUS_NS))
+		discard_own_copy(dq, "other nodes have all the copies that the queue needs");
 }
 
-static void take_over(struct durable_queue *dq)
+void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
-	const struct rp_durable_record *r = &dq->record;
-	struct rp_durable_record next;
+	const struct rp_durable_record *record = &dq->record;
+	struct answer *answer;
 
-	if (!has_come(dq, dq->propose_ns))
+	/* Only a node without a role searches. */
+	if (dq->leader || is_following(dq))
 		return;
-	next = next_record(dq);
-	next.count = 0;
-	for (unsigned i = 0; i < r->count; i++) {
-		if (reaches(dq, r->copy_set[i].node))
-			next.copy_set[next.count++] = r->copy_set[i];
+	if (frame->uid != record->uid)
+		return;
+	if (node == record->dispatcher) {
+		/* A dispatcher that has not seen its own record yet will lead in a moment. */
+		if (frame->epoch < record->epoch)
+			return;
+		if (frame->epoch == record->epoch && (frame->flags & FLAG_LEADING)) {
+			confirm_dispatcher(dq, frame->session);
+			return;
+		}
+		dq->election.is_confirmed = false;
 	}
-	if (next.count < r->storage.min_copies) {
-		next.count = r->count;
-		memcpy(next.copy_set, r->copy_set, sizeof(next.copy_set));
-	}
-	place_keep_former(dq, &next);
-	if (next.epoch)
-		record_propose(dq, &next);
+	answer = election_answer(dq, node);
+	if (!answer)
+		answer = vector_append(io_memory_of(dq), &dq->election.answers, sizeof(*answer));
+	*answer = (struct answer){node, *frame};
 }
 
+/* Returns true if the search needs the status of another node. */
+static bool needs_status_of(const struct durable_queue *dq, uint64_t node)
+{
+	/* Any node may have the memory queue, or a copy with which an offline queue can continue.
+	 */
+	if (dq->record.version == 0 || dq->election.refusal == RP_Q_OFFLINE)
+		return true;
+	if (node == dq->record.dispatcher)
+		return true;
+	return !dq->election.is_confirmed && record_has_node(&dq->record, node);
+}
+
+/* Asks the relevant nodes for their status, if the last probe is long enough ago. */
 static void probe(struct durable_queue *dq)
 {
 	const struct rp_durable_settings *settings = &dq->d->settings;
-	bool slow = dq->confirmed || dq->refusal != RP_Q_OK;
+	struct election *election = &dq->election;
+	bool has_result = election->is_confirmed || election->refusal != RP_Q_OK;
 
-	if (!has_come(dq, dq->probe_ns))
+	if (!is_due(dq, election->probe_ns)) {
+		wake_at(dq, election->probe_ns);
 		return;
-	dq->probe_ns = now_of(dq) + (slow ? PROBE_SLOW_NS : PROBE_NS);
-	queue_wake_by(dq->d->qs, dq->q, dq->probe_ns);
+	}
+	election->probe_ns = now_of(dq) + (has_result ? PROBE_SLOW_NS : PROBE_NS);
+	wake_at(dq, election->probe_ns);
 	for (uint32_t i = 0; i < settings->node_count; i++) {
 		uint64_t node = settings->nodes[i];
 
-		if (node != self_of(dq) && reaches(dq, node) &&
-			(!dq->record.version || node == dq->record.dispatcher ||
-				dq->refusal == RP_Q_OFFLINE ||
-				(!dq->confirmed && record_has(&dq->record, node, 0))))
+		if (reaches_peer(dq, node) && needs_status_of(dq, node))
 			durable_send(dq, node, DURABLE_PROBE, (struct frame_durable){0}, 0);
 	}
 }
 
-/* Orders copies with the same position. */
-static uint64_t rank_of(const struct durable_queue *dq, uint64_t node, uint8_t flags)
-{
-	struct rp_rand mix = {node ^ queue_hash(dq->q)};
+/* ---- Claims ---- */
 
-	return (uint64_t) !(flags & FLAG_DRAINING) << 63 |
-	       (uint64_t)(node == dq->record.dispatcher) << 62 | rp_rand_u64(&mix) >> 2;
+/*
+ * Gives this node a claim if it has none, and returns a record with that claim in which this node
+ * is the dispatcher of the next epoch. The epoch is 0 if the epochs have run out.
+ */
+static struct rp_durable_record make_claim(struct durable_queue *dq)
+{
+	struct rp_durable_record next = dq->record;
+	/* The claim must also replace the queue's ownership record, which can be ahead. */
+	uint32_t ownership_epoch = RP_MAX(dq->q->epoch, dq->q->roles->ignored.epoch);
+	uint32_t epoch = RP_MAX(next.epoch, ownership_epoch);
+
+	/* Ids start with their epoch, and must exceed the ids in a copy from another cluster. */
+	if (dq->copy)
+		epoch = RP_MAX(epoch, dq->copy->position.epoch);
+	next.epoch = epoch_after(dq->d->qs, epoch);
+	next.dispatcher = self_of(dq);
+	next.move = (struct rp_durable_move){0};
+	if (dq->claim == 0)
+		dq->claim = random_id(dq->d->qs);
+	next.claim = dq->claim;
+	return next;
 }
 
-bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy_id m)
+/* Makes one copy on this node the whole copy set of a record. */
+static void set_single_copy(const struct durable_queue *dq, struct rp_durable_record *record,
+	enum rp_queue_durability durability, uint64_t incarnation)
 {
-	const struct answer *a = answer_find(dq, m.node);
+	record->storage =
+		(struct rp_queue_storage){.durability = durability, .copies = 1, .min_copies = 1};
+	record->copy_set[0] = (struct rp_durable_copy_id){self_of(dq), incarnation};
+	record->count = 1;
+}
 
-	if (m.node == self_of(dq))
+/* Proposes the first record of a queue. */
+static void create_record(struct durable_queue *dq)
+{
+	struct rp_durable_record next = make_claim(dq);
+
+	next.uid = random_id(dq->d->qs);
+	next.storage = record_wanted(dq);
+	if (dq->copy) {
+		/* The messages of another cluster stay offline until an operator accepts them. */
+		next.uid = copy_uid(dq->copy);
+		next.claim = 0;
+		set_single_copy(dq, &next, RP_QUEUE_DISK, INCARNATION_LOST);
+	} else if (has_memory_state(dq->q)) {
+		/* The state is the only copy, until the leader has made more. */
+		set_single_copy(dq, &next, RP_QUEUE_REPLICATED, next.claim);
+	} else if (place_count_reachable(dq) < next.storage.min_copies) {
+		/* The links may still be coming up, so the commands wait for a while. */
+		uint64_t timeout_ns = after_search(dq, dead_after_of(dq));
+
+		if (is_due(dq, timeout_ns))
+			dq->election.refusal = RP_Q_FEW_COPIES;
+		else
+			wake_at(dq, timeout_ns);
+		return;
+	}
+	dq->election.refusal = RP_Q_OK;
+	if (next.epoch != 0 && next.storage.durability != RP_QUEUE_MEMORY)
+		record_propose_paced(dq, &next);
+}
+
+/* Returns true if another node has the state of the memory queue, or has not denied that yet. */
+static bool other_node_may_have_state(const struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		const struct answer *answer = election_answer(dq, settings->nodes[i]);
+
+		if (!reaches_peer(dq, settings->nodes[i]))
+			continue;
+		if (!answer || (answer->frame.flags & FLAG_IN_MEMORY))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Creates the record, or leaves that to the dispatcher of the memory queue, which keeps its state
+ * in that way. A dispatcher that has another policy misses its chance, and merges its messages
+ * later.
+ */
+static void step_without_record(struct durable_queue *dq)
+{
+	uint64_t timeout_ns = after_search(dq, dead_after_of(dq));
+	bool was_memory_queue = dq->q->roles->awaits_record && dq->q->epoch != 0;
+
+	if (has_memory_state(dq->q)) {
+		/* The target of the transfer will create the record. */
+		if (transfer_is_copying(dq->q))
+			return;
+	} else if (was_memory_queue && !is_due(dq, timeout_ns)) {
+		wake_at(dq, timeout_ns);
+		probe(dq);
+		/* The state may also be arriving on this node. */
+		if (dq->q->roles->follower || other_node_may_have_state(dq))
+			return;
+	}
+	create_record(dq);
+}
+
+/* Proposes this node as the dispatcher of the next epoch, unless the last proposal is recent. */
+static void take_over(struct durable_queue *dq)
+{
+	const struct rp_durable_record *old = &dq->record;
+	struct rp_durable_record next;
+
+	if (!is_due(dq, dq->propose_ns)) {
+		wake_at(dq, dq->propose_ns);
+		return;
+	}
+	/* The same swap drops the unreachable copies, which would delay the first commit. */
+	next = make_claim(dq);
+	next.count = 0;
+	for (unsigned i = 0; i < old->count; i++) {
+		if (!reaches(dq, old->copy_set[i].node))
+			continue;
+		next.copy_set[next.count] = old->copy_set[i];
+		next.count++;
+	}
+	/* The copy set never shrinks below min_copies. */
+	if (next.count < old->storage.min_copies) {
+		next.count = old->count;
+		memcpy(next.copy_set, old->copy_set, sizeof(next.copy_set));
+	}
+	place_keep_former(dq, &next);
+	if (next.epoch != 0)
+		record_propose(dq, &next);
+}
+
+/* Returns true if this node has every committed change, and so may take over. */
+static bool is_eligible(const struct durable_queue *dq)
+{
+	if (dq->record.count > 0)
 		return record_has_own_copy(dq);
-	return reaches(dq, m.node) && a && a->frame.incarnation == m.incarnation;
+	/* A queue without a copy set has no changes, so the node only has to be able to keep a
+	 * copy. */
+	if (store_of(dq)->disk.failed)
+		return false;
+	return !dq->copy || has_copy_of_record(dq);
 }
 
-enum rp_copy_standing election_standing(const struct durable_queue *dq, struct rp_durable_copy_id m)
+void election_on_request(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
-	const struct answer *a = answer_find(dq, m.node);
+	if (!is_following(dq) || frame->session != dq->follower.session)
+		return;
+	if (node != dq->record.dispatcher)
+		return;
+	/* The copy is in sync with a live dispatcher, so no positions need to be compared. */
+	if (is_eligible(dq) && dq->d->settings.has_leader)
+		take_over(dq);
+}
 
-	if (a && a->frame.incarnation != m.incarnation)
-		return RP_COPY_INCOMPLETE;
-	/* A live dispatcher removes an incomplete copy from the record at once. */
-	return reaches(dq, m.node) && (a || dq->session || dq->confirmed) ? RP_COPY_COMPLETE
-									  : RP_COPY_UNCONFIRMED;
+/* ---- The comparison of the copies ---- */
+
+/* Orders copies with the same position. The highest rank takes over first. */
+static uint64_t rank_of(
+	const struct durable_queue *dq, uint64_t node, const struct frame_durable *status)
+{
+	uint64_t rank = place_tiebreak(dq, node) >> RANK_CRITERIA_BITS;
+
+	if (!(status->flags & FLAG_DRAINING))
+		rank |= RANK_STAYS;
+	if (node == dq->record.dispatcher)
+		rank |= RANK_WAS_DISPATCHER;
+	return rank;
+}
+
+bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy_id member)
+{
+	const struct answer *answer = election_answer(dq, member.node);
+
+	if (member.node == self_of(dq))
+		return record_has_own_copy(dq);
+	if (!answer || !reaches(dq, member.node))
+		return false;
+	return answer->frame.incarnation == member.incarnation;
 }
 
 /* The state of the copy set, including this node's copy. */
 struct survey {
-	unsigned silent, unreachable, complete;
+	unsigned unreachable;
+	unsigned silent; /* The reachable nodes that have not answered. */
+	unsigned complete;
 	/* A complete copy has been in sync with a dispatcher since its node started. */
-	bool current;
-	bool later, preferred; /* A complete copy has a later position, or else a higher rank. */
+	bool has_current;
+	bool has_later;	    /* A complete copy has a later position than this node's. */
+	bool has_preferred; /* A complete copy is not behind this node's, and has a higher rank. */
 };
+
+/* Adds the complete copy on `node` to a survey. */
+static void survey_add(const struct durable_queue *dq, struct survey *survey, uint64_t node,
+	const struct frame_durable *status, const struct frame_durable *own)
+{
+	bool is_behind = position_after(own->position, status->position);
+
+	survey->complete++;
+	if (!(status->flags & FLAG_RECOVERED))
+		survey->has_current = true;
+	if (position_after(status->position, own->position))
+		survey->has_later = true;
+	if (!is_behind && rank_of(dq, node, status) > rank_of(dq, self_of(dq), own))
+		survey->has_preferred = true;
+}
 
 static struct survey survey_copies(const struct durable_queue *dq)
 {
 	const struct frame_durable own = own_status(dq, dq->record.uid);
-	struct survey s = {0};
+	struct survey survey = {0};
 
 	for (unsigned i = 0; i < dq->record.count; i++) {
-		const struct rp_durable_copy_id m = dq->record.copy_set[i];
-		const struct answer *a = answer_find(dq, m.node);
-		const struct frame_durable *frame = m.node == self_of(dq) ? &own
-						    : a			  ? &a->frame
-									  : NULL;
+		const struct rp_durable_copy_id member = dq->record.copy_set[i];
+		const struct answer *answer = election_answer(dq, member.node);
 
-		if (m.node != self_of(dq) && !reaches(dq, m.node)) {
-			s.unreachable++;
-		} else if (!frame) {
-			s.silent++;
-		} else if (election_is_complete(dq, m)) {
-			s.complete++;
-			s.current |= !(frame->flags & FLAG_RECOVERED);
-			s.later |= position_after(frame->position, own.position);
-			s.preferred |= !position_after(own.position, frame->position) &&
-				       rank_of(dq, m.node, frame->flags) >
-					       rank_of(dq, self_of(dq), own.flags);
+		if (member.node == self_of(dq)) {
+			if (record_has_own_copy(dq))
+				survey_add(dq, &survey, member.node, &own, &own);
+		} else if (!reaches(dq, member.node)) {
+			survey.unreachable++;
+		} else if (!answer) {
+			survey.silent++;
+		} else if (election_is_complete(dq, member)) {
+			survey_add(dq, &survey, member.node, &answer->frame, &own);
 		}
 	}
-	return s;
+	return survey;
 }
 
-/*
- * Returns true if some in-sync copy can take over. A copy from disk needs a second complete copy to
- * compare with, unless all nodes of the copy set have answered and no such copy exists.
+static bool all_have_answered(const struct survey *survey)
+{
+	return survey->silent == 0 && survey->unreachable == 0;
+}
+
+/* Returns true if some in-sync copy can take over. */
+static bool has_candidate(const struct survey *survey)
+{
+	if (survey->has_current)
+		return true;
+	/* A copy from disk needs a second complete copy to compare with, unless none can exist. */
+	return survey->complete >= (all_have_answered(survey) ? 1u : 2u);
+}
+
+/* Returns true if this node has a copy that has not been compared since it was read from disk. */
+static bool has_recovered_copy(const struct durable_queue *dq)
+{
+	return dq->copy && dq->copy->recovered;
+}
+
+/* Returns the time from which this eligible node stops waiting for better candidates, or RP_NEVER.
  */
-static bool has_candidate(const struct survey *s)
-{
-	return s->current || s->complete >= (s->silent + s->unreachable > 0 ? 2u : 1u);
-}
-
-static bool has_waited(const struct durable_queue *dq, uint64_t for_ns)
-{
-	return has_come(dq, dq->search_ns + for_ns);
-}
-
-/*
- * Returns true if the creation of the record is left to the dispatcher of the memory queue, which
- * keeps its state in that way. A dispatcher with another policy has to merge its messages later.
- */
-static bool leaves_creation(struct durable_queue *dq)
-{
-	const struct rp_durable_settings *settings = &dq->d->settings;
-	bool leaves;
-
-	if (has_memory_state(dq->q))
-		return transfer_is_copying(dq->q);
-	if (!dq->q->roles->awaits_record || dq->q->epoch == 0 || has_waited(dq, dead_after_of(dq)))
-		return false;
-	probe(dq);
-	leaves = dq->q->roles->follower;
-	for (uint32_t i = 0; i < settings->node_count; i++) {
-		const struct answer *a = answer_find(dq, settings->nodes[i]);
-
-		leaves |= settings->nodes[i] != self_of(dq) && reaches(dq, settings->nodes[i]) &&
-			  (!a || (a->frame.flags & FLAG_IN_MEMORY));
-	}
-	return leaves;
-}
-
-static bool may_take_over(const struct durable_queue *dq, const struct survey *s)
+static uint64_t takeover_at(const struct durable_queue *dq, const struct survey *survey)
 {
 	uint64_t patience_ns = dead_after_of(dq);
+	uint64_t at_ns = dq->election.claim_after_ns;
 
-	if (!has_come(dq, dq->claim_after_ns) || (s->preferred && !has_waited(dq, patience_ns)))
-		return false;
-	if (!dq->copy || !dq->copy->recovered)
-		return (!s->silent || has_waited(dq, 2 * GRACE_NS)) &&
-		       (!s->later || has_waited(dq, 2 * patience_ns));
-	return !s->later && (!s->silent || has_waited(dq, patience_ns));
+	if (survey->has_preferred)
+		at_ns = THEN(at_ns, after_search(dq, patience_ns));
+	if (has_recovered_copy(dq)) {
+		/* The copy may be an old image, so it never overtakes a later copy. */
+		if (survey->has_later)
+			return THEN(at_ns, RP_NEVER);
+		if (survey->silent > 0)
+			at_ns = THEN(at_ns, after_search(dq, patience_ns));
+		return at_ns;
+	}
+	/* The copy has every committed change, so the waits only keep nodes from competing. */
+	if (survey->silent > 0)
+		at_ns = THEN(at_ns, after_search(dq, 2 * GRACE_NS));
+	if (survey->has_later)
+		at_ns = THEN(at_ns, after_search(dq, 2 * patience_ns));
+	return at_ns;
 }
 
-static bool dispatcher_is_gone(const struct durable_queue *dq)
+/* Returns the time from which the record's dispatcher, which has not confirmed, counts as gone. */
+static uint64_t dispatcher_gone_at(const struct durable_queue *dq)
 {
 	uint64_t node = dq->record.dispatcher;
 
+	/* This node does not lead, and neither does a dispatcher whose answer has been kept. */
 	if (node == self_of(dq))
-		return true;
+		return 0;
 	if (reaches(dq, node))
-		return answer_find(dq, node) || has_waited(dq, dead_after_of(dq));
+		return election_answer(dq, node) ? 0 : after_search(dq, dead_after_of(dq));
+	/* A node that has followed since its start has seen the link fail. */
+	if (dq->copy && !dq->copy->recovered)
+		return after_search(dq, GRACE_NS);
 	/* The links of a node that has just started may not be up yet. */
-	return has_waited(dq, GRACE_NS) &&
-	       ((dq->copy && !dq->copy->recovered) ||
-		       has_come(dq, dq->d->ready_ns + dead_after_of(dq)));
+	return THEN(after_search(dq, GRACE_NS), dq->d->ready_ns + dead_after_of(dq));
 }
+
+/* ---- A queue without a dispatcher ---- */
 
 /* The move of an offline queue would keep the controller from starting other moves. */
 static void give_up_move(struct durable_queue *dq)
 {
 	struct rp_durable_record next = dq->record;
 
-	if (!next.move.to || next.dispatcher != self_of(dq) || !has_come(dq, dq->propose_ns))
+	if (next.move.to == 0 || next.dispatcher != self_of(dq))
 		return;
 	next.move = (struct rp_durable_move){0};
-	record_propose(dq, &next);
+	record_propose_paced(dq, &next);
 }
 
-/* Returns true if this node has every committed change. A queue without a copy set has none. */
-static bool is_eligible(const struct durable_queue *dq)
+static void go_offline(struct durable_queue *dq, const struct survey *survey)
 {
-	if (dq->record.count > 0)
-		return record_has_own_copy(dq);
-	return !dq->d->disk.failed && (!dq->copy || dq->copy->by_uid.key == dq->record.uid);
+	const char *reason = "no reachable node has a complete copy";
+
+	if (survey->complete > 0)
+		reason =
+			"the only reachable copy was read from disk, and may be outdated until it is compared with a second copy";
+	QUEUE_LOG(dq, RP_LOG_ERROR,
+		"offline, because %s; start the missing nodes, or run `ringpostctl recover QUEUE --accept-loss`",
+		reason);
+	dq->election.refusal = RP_Q_OFFLINE;
+	/* An operator who accepts the loss needs the status of all nodes. */
+	dq->election.probe_ns = 0;
+	probe(dq);
 }
 
-/* The copy is in sync with a live dispatcher, so no positions need to be compared. */
-void election_on_request(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+/* Handles a queue of which no reachable copy may take over. */
+static void step_without_candidate(struct durable_queue *dq, const struct survey *survey)
 {
-	bool is_current =
-		dq->session && frame->session == dq->session && node == dq->record.dispatcher;
+	uint64_t timeout_ns = after_search(dq, dead_after_of(dq));
 
-	if (is_current && is_eligible(dq) && dq->d->settings.has_leader)
+	/* A crash has lost the messages of what was still a memory queue, as it may. */
+	if (rp_durable_record_is_memory(&dq->record) && all_have_answered(survey)) {
+		record_propose_paced(dq, NULL);
+		return;
+	}
+	if (dq->election.refusal == RP_Q_OFFLINE) {
+		give_up_move(dq);
+	} else if (dq->election.refusal == RP_Q_OK) {
+		if (all_have_answered(survey) || is_due(dq, timeout_ns))
+			go_offline(dq, survey);
+		else
+			wake_at(dq, timeout_ns);
+	}
+}
+
+/* Compares the copies of a queue whose dispatcher is gone, and takes over when it is this node's
+ * turn. */
+static void replace_dispatcher(struct durable_queue *dq)
+{
+	const struct survey survey = survey_copies(dq);
+	uint64_t at_ns;
+
+	/* Any node can take a queue without a copy set. */
+	if (dq->record.count > 0 && !has_candidate(&survey)) {
+		step_without_candidate(dq, &survey);
+		return;
+	}
+	dq->election.refusal = RP_Q_OK;
+	if (!is_eligible(dq))
+		return;
+	at_ns = takeover_at(dq, &survey);
+	if (is_due(dq, at_ns))
 		take_over(dq);
+	else
+		wake_at(dq, at_ns);
+}
+
+/* Returns true if the record's dispatcher has chosen this node as its successor. */
+static bool has_received_handover(const struct durable_queue *dq)
+{
+	const struct frame_durable *last = &dq->handover.last_frame;
+
+	return last->uid == dq->record.uid && last->epoch == dq->record.epoch;
+}
+
+/* Returns true if the zone rules keep this node from the queue, and it cannot take over either. */
+static bool is_in_other_zone(const struct durable_queue *dq)
+{
+	if (dq->record.version == 0 || is_eligible(dq))
+		return false;
+	return queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher);
 }
 
 void election_step(struct durable_queue *dq)
 {
-	const struct rp_durable_record *r = &dq->record;
-	bool eligible = is_eligible(dq);
-	struct survey s;
+	struct election *election = &dq->election;
+	uint64_t gone_ns;
 
 	/* A queue in another zone is not offline. */
-	if (r->version && !eligible && queue_isolated(dq->d->qs, dq->q, r->dispatcher)) {
+	if (is_in_other_zone(dq)) {
 		election_restart(dq);
-		dq->refusal = RP_Q_APART;
+		election->refusal = RP_Q_APART;
 		return;
 	}
-	if (dq->refusal == RP_Q_APART || (dq->confirmed && !reaches(dq, r->dispatcher)))
+	if (election->refusal == RP_Q_APART)
 		election_restart(dq);
-	if (dq->confirmed) {
+	if (election->is_confirmed && !reaches(dq, dq->record.dispatcher))
+		election_restart(dq);
+	if (election->is_confirmed) {
+		/* The answers show when this node's copy is no longer needed. */
 		if (dq->copy)
 			probe(dq);
 		return;
 	}
-	dq->search_ns = RP_MIN(dq->search_ns, now_of(dq));
-	if (!r->version) {
-		if (!leaves_creation(dq))
-			create_record(dq);
+
+	election->search_ns = RP_MIN(election->search_ns, now_of(dq));
+	if (dq->record.version == 0) {
+		step_without_record(dq);
 		return;
 	}
-	if (eligible && dq->handover_frame.uid == r->uid && dq->handover_frame.epoch == r->epoch) {
+	if (has_received_handover(dq) && is_eligible(dq)) {
 		take_over(dq);
 		return;
 	}
 	probe(dq);
-	if (!dispatcher_is_gone(dq))
-		return;
-	s = survey_copies(dq);
-	if (r->count == 0 || has_candidate(&s)) {
-		dq->refusal = RP_Q_OK;
-		if (eligible && may_take_over(dq, &s))
-			take_over(dq);
-	} else if (rp_durable_record_is_memory(r) && s.silent + s.unreachable == 0) {
-		/* A crash has lost the messages of what was still a memory queue. */
-		if (has_come(dq, dq->propose_ns))
-			record_propose(dq, NULL);
-	} else if (dq->refusal == RP_Q_OK &&
-		   (s.silent + s.unreachable == 0 || has_waited(dq, dead_after_of(dq)))) {
-		QUEUE_LOG(dq, RP_LOG_ERROR,
-			"offline, because %s; start the missing nodes, or run `ringpostctl recover "
-			"QUEUE --accept-loss`",
-			s.complete > 0 ? "the only reachable copy was read from disk, and may be "
-					 "outdated until it is compared with a second copy"
-				       : "no reachable node has a complete copy");
-		dq->refusal = RP_Q_OFFLINE;
-		dq->probe_ns = 0;
-		probe(dq);
-	} else if (dq->refusal == RP_Q_OFFLINE) {
-		give_up_move(dq);
-	}
+	gone_ns = dispatcher_gone_at(dq);
+	if (is_due(dq, gone_ns))
+		replace_dispatcher(dq);
+	else
+		wake_at(dq, gone_ns);
 }
 
+/* ---- Accepting a loss ---- */
+
 /* Returns true if a node has a copy with which the queue can continue after a loss. */
-static bool is_usable(const struct durable_queue *dq, const struct answer *a)
+static bool is_usable(const struct durable_queue *dq, const struct answer *answer)
 {
+	bool is_damaged;
+
+	if (answer->frame.incarnation == 0)
+		return false;
+	is_damaged = record_has_node(&dq->record, answer->node) &&
+		     !record_has(&dq->record, answer->node, answer->frame.incarnation);
 	/* A damaged copy can have the latest position, and still lack what a complete one has. */
-	return a->frame.incarnation &&
-	       (!record_has(&dq->record, a->node, 0) ||
-		       record_has(&dq->record, a->node, a->frame.incarnation) ||
-		       survey_copies(dq).complete == 0);
+	return !is_damaged || survey_copies(dq).complete == 0;
+}
+
+/* Returns true if the queue should rather continue with the copy of `answer` than that of `best`.
+ */
+static bool is_better(
+	const struct durable_queue *dq, const struct answer *answer, const struct answer *best)
+{
+	if (!is_usable(dq, answer))
+		return false;
+	return !is_usable(dq, best) || position_after(answer->frame.position, best->frame.position);
 }
 
 int election_accept_loss(struct durable_queue *dq)
 {
 	const struct rp_durable_settings *settings = &dq->d->settings;
 	struct answer best = {self_of(dq), own_status(dq, dq->record.uid)};
+	uint32_t last_epoch = RP_MAX(dq->record.epoch, best.frame.position.epoch);
 	struct rp_durable_record next = dq->record;
+	bool has_copy;
 
-	if (dq->leader || dq->session || dq->confirmed)
+	if (dq->leader || is_following(dq) || dq->election.is_confirmed)
 		return -EBUSY;
-	if (dq->refusal != RP_Q_OFFLINE)
+	if (dq->election.refusal != RP_Q_OFFLINE)
 		return -EAGAIN;
-	next.epoch = RP_MAX(next.epoch, best.frame.position.epoch);
+	/* Every reachable node must have answered, since any of them may have the best copy. */
 	for (uint32_t i = 0; i < settings->node_count; i++) {
-		const struct answer *a = answer_find(dq, settings->nodes[i]);
+		const struct answer *answer = election_answer(dq, settings->nodes[i]);
 
-		if (settings->nodes[i] == self_of(dq) || !reaches(dq, settings->nodes[i]))
+		if (!reaches_peer(dq, settings->nodes[i]))
 			continue;
-		if (!a)
+		if (!answer)
 			return -EAGAIN;
-		if (is_usable(dq, a) && (!is_usable(dq, &best) || position_after(a->frame.position,
-									  best.frame.position)))
-			best = *a;
-		next.epoch = RP_MAX(next.epoch, a->frame.position.epoch);
+		if (is_better(dq, answer, &best))
+			best = *answer;
+		last_epoch = RP_MAX(last_epoch, answer->frame.position.epoch);
 	}
 	if (best.frame.flags & FLAG_SALVAGING)
 		return -EAGAIN;
+
 	/* The new epoch fences a dispatcher that is merely cut off. */
-	next.epoch = epoch_after(dq->d->qs, next.epoch);
+	next.epoch = epoch_after(dq->d->qs, last_epoch);
+	if (next.epoch == 0)
+		return -EBUSY;
+	/* The best copy becomes the whole copy set, and its node then takes over in the usual way.
+	 */
+	has_copy = best.frame.incarnation != 0;
 	next.dispatcher = best.node;
 	next.claim = 0;
 	next.move = (struct rp_durable_move){0};
-	next.count = best.frame.incarnation != 0;
+	next.count = has_copy ? 1 : 0;
 	next.copy_set[0] = (struct rp_durable_copy_id){best.node, best.frame.incarnation};
-	if (!next.epoch)
-		return -EBUSY;
 	QUEUE_LOG(dq, RP_LOG_WARNING,
 		"an operator has accepted the loss of messages; continuing %s",
-		next.count ? "with the most recent copy" : "without messages");
+		has_copy ? "with the most recent copy" : "without messages");
 	record_propose(dq, &next);
 	return 0;
 }

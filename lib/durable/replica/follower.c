@@ -1,30 +1,82 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The follower's side of replication. A follower obeys only the dispatcher that its own view of the
- * record names. That view never goes back, so a follower never returns to an earlier epoch.
- */
+/* The follower's side of replication. See follower.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/replica/place.h>
 
+/* A follower without space checks this often whether it has space again. */
 #define FULL_RETRY_NS (100 * RP_NS_PER_MS)
+/* A failed move to disk is reported for this long, which outlasts the pause to the next request. */
+#define MOVE_REFUSAL_NS RP_NS_PER_S
+/* A refill may exceed the limit on index entries a little, since the dispatcher can be at it. */
+#define REFILL_INDEX_EIGHTHS_MAX 5
 
-/* The checked changes of a frame with FLAG_MORE. */
-struct part {
-	struct rp_buffer *buffer;
-	struct rp_span changes;
-};
+/* ---- Space ---- */
 
-void follower_drop_parts(struct durable_queue *dq)
+/* Returns why this node takes no new messages for the queue, or RP_Q_OK. */
+static enum rp_qstatus refusal_of(const struct durable_queue *dq)
 {
-	for (size_t at = 0; at < dq->parts.length; at += sizeof(struct part)) {
-		struct rp_buffer *buffer = ((struct part *)(dq->parts.data + at))->buffer;
+	bool on_disk = dq->copy ? dq->copy->on_disk : record_is_on_disk(dq);
 
-		dq->d->kept_bytes -= buffer->size;
-		rp_buffer_put(buffer);
-	}
-	vector_free(&dq->d->io_memory, &dq->parts);
+	if (!is_due(dq, dq->follower.disk_full_until_ns))
+		return RP_Q_DISK_FULL;
+	return copy_refusal(store_of(dq), on_disk, 0);
 }
+
+/* Returns true if this node has no space for a refill. */
+static bool is_full(const struct durable_queue *dq)
+{
+	enum rp_qstatus refusal = refusal_of(dq);
+
+	if (refusal == RP_Q_INDEX_FULL)
+		return copy_index_exceeds(store_of(dq), REFILL_INDEX_EIGHTHS_MAX);
+	return refusal != RP_Q_OK;
+}
+
+/* Returns true if the disk has no space for what the copy lacks of `bytes` of messages. */
+static bool lacks_disk_space(const struct durable_queue *dq, uint64_t bytes)
+{
+	/* A new queue gets its copies anyway, and then refuses puts with the right reason. */
+	if (!record_is_on_disk(dq) || dq->record.count == 0)
+		return false;
+	return disk_is_full(store_of(dq), bytes - RP_MIN(bytes, copy_message_bytes(dq->copy)));
+}
+
+/* Returns true if the queue needs a disk, and this shard's disk has failed. */
+static bool lacks_working_disk(const struct durable_queue *dq)
+{
+	return record_is_on_disk(dq) && store_of(dq)->disk.failed;
+}
+
+/* Returns true if this node is among the nodes that may have copies. */
+static bool is_member(const struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		if (settings->nodes[i] == self_of(dq))
+			return true;
+	}
+	return false;
+}
+
+bool follower_is_candidate(const struct durable_queue *dq)
+{
+	if (!is_member(dq) || place_is_reserved(dq))
+		return false;
+	if (dq->follower.was_full || is_full(dq))
+		return false;
+	if (place_is_impaired(dq, self_of(dq)) || lacks_working_disk(dq))
+		return false;
+	if (queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher))
+		return false;
+	/* The copy from another cluster stays until an operator decides, and is in the way. */
+	if (dq->copy && dq->copy->foreign)
+		return has_copy_of_record(dq);
+	return true;
+}
+
+/* ---- Opening a session ---- */
 
 static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags)
 {
@@ -32,211 +84,221 @@ static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, ui
 		(struct frame_durable){.session = session, .flags = flags}, 0);
 }
 
-static enum rp_qstatus refusal_of(const struct durable_queue *dq)
-{
-	if (now_of(dq) < dq->disk_full_until_ns)
-		return RP_Q_DISK_FULL;
-	return copy_refusal(dq->d,
-		dq->copy ? dq->copy->on_disk : dq->record.storage.durability == RP_QUEUE_DISK, 0);
-}
-
-/* A refill may exceed the limit on index entries a little, since the dispatcher can be at it. */
-static bool is_full(const struct durable_queue *dq)
-{
-	enum rp_qstatus refusal = refusal_of(dq);
-
-	return refusal == RP_Q_INDEX_FULL ? copy_index_exceeds(dq->d, 5) : refusal != RP_Q_OK;
-}
-
-bool follower_is_candidate(const struct durable_queue *dq)
-{
-	const struct rp_durable_settings *settings = &dq->d->settings;
-	bool is_member = false;
-
-	for (uint32_t i = 0; i < settings->node_count; i++)
-		is_member |= settings->nodes[i] == self_of(dq);
-	if (!is_member || dq->was_full || is_full(dq) || place_is_impaired(dq, self_of(dq)) ||
-		place_is_reserved(dq) || queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher))
-		return false;
-	if (dq->copy && dq->copy->foreign && dq->copy->by_uid.key != dq->record.uid)
-		return false;
-	return !dq->d->disk.failed || dq->record.storage.durability != RP_QUEUE_DISK;
-}
-
-/* Lists the next ids of the copy. The keys follow when all messages have been listed. */
+/* Lists the ids of the copy from `cursor` on, as far as one step may. */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
-	struct vector *out = &dq->d->changes;
-	struct memory *m = &dq->d->io_memory;
-	struct copy *copy = dq->copy;
+	const struct frame_durable frame = {
+		.session = dq->follower.session, .incarnation = dq->follower.incarnation};
+	struct vector *body = &dq->d->changes;
+	struct memory *memory = io_memory_of(dq);
 
-	out->length = 0;
-	vector_append(m, out, sizeof(cursor));
+	/* The body begins with the cursor at which the lists end, which is known only afterwards.
+	 */
+	body->length = 0;
+	vector_append(memory, body, sizeof(cursor));
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		struct vector ranges = {0};
 
-		if (space == 0 || cursor.id[space - 1] == UINT64_MAX)
-			cursor.id[space] = copy_list(copy, space, cursor.id[space], &ranges);
-		rp_span_write(
-			change_append(m, out, copy_header(copy, CHANGE_MARK, space), ranges.length)
-				->body,
+		if (cursor_has_reached(&cursor, space))
+			cursor.id[space] = copy_list(dq->copy, space, cursor.id[space], &ranges);
+		change_append_body(memory, body, copy_header(dq->copy, CHANGE_MARK, space),
 			vector_span(&ranges));
-		vector_free(m, &ranges);
+		vector_free(memory, &ranges);
 	}
-	memcpy(out->data, &cursor, sizeof(cursor));
-	changes_sign(out, sizeof(cursor));
-	rp_span_write(durable_send(dq, dq->record.dispatcher, DURABLE_CONTENTS,
-			      (struct frame_durable){.session = dq->session,
-				      .incarnation = dq->session_incarnation},
-			      out->length),
-		vector_span(out));
+	memcpy(body->data, &cursor, sizeof(cursor));
+	changes_sign(body, sizeof(cursor));
+	durable_send_body(dq, dq->record.dispatcher, DURABLE_CONTENTS, frame, vector_span(body));
 }
 
+/* Returns true if a frame comes from the dispatcher and the epoch that this node's record names. */
+static bool is_from_dispatcher(
+	const struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+{
+	return node == dq->record.dispatcher && frame->epoch == dq->record.epoch;
+}
+
+/*
+ * Returns true if a copy outside the copy set should make way for a new copy of `bytes` of
+ * messages. An outdated copy may be the very thing that fills this node.
+ */
+static bool should_start_afresh(const struct durable_queue *dq, uint64_t bytes)
+{
+	if (!dq->copy || dq->copy->foreign)
+		return false;
+	if (!is_full(dq))
+		return false;
+	/* A copy on a full disk is kept while a new copy would not be much smaller. */
+	return !lacks_disk_space(dq, 0) || copy_message_bytes(dq->copy) > 2 * bytes;
+}
+
+/* Returns true if this node can start a session for a queue with `bytes` of messages. */
+static bool can_follow(const struct durable_queue *dq, bool is_in_set, uint64_t bytes)
+{
+	/* Commits wait for a copy in the set, so that copy follows even on a full disk. */
+	if (!is_in_set && lacks_disk_space(dq, bytes))
+		return false;
+	/* An existing copy must be of this queue, and not on a failed disk. */
+	if (dq->copy)
+		return has_copy_of_record(dq) && dq->copy->incarnation != 0;
+	if (dq->record.count > 0 && is_full(dq))
+		return false;
+	return !lacks_working_disk(dq);
+}
+
+/* Handles DURABLE_OPEN, which replaces any earlier session. */
+static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+{
+	struct follower_role *follower = &dq->follower;
+	bool matches_record = frame->uid == dq->record.uid && is_from_dispatcher(dq, node, frame);
+	bool is_in_set = frame->flags & FLAG_IN_SET;
+
+	/* Either this node or the sender has yet to learn of the present record. */
+	if (!dq->d->ready || !matches_record) {
+		refuse(dq, node, frame->session, FLAG_SOON);
+		return;
+	}
+	follower->session = 0;
+	follower_drop_parts(dq);
+	if (!is_in_set && should_start_afresh(dq, frame->bytes))
+		discard_own_copy(dq, "this node needs the space for a new copy");
+	if (!can_follow(dq, is_in_set, frame->bytes)) {
+		if (lacks_disk_space(dq, frame->bytes))
+			follower->was_full = true;
+		refuse(dq, node, frame->session, 0);
+		return;
+	}
+
+	if (!dq->copy)
+		create_own_copy(dq);
+	follower->session = frame->session;
+	follower->incarnation = dq->copy->incarnation;
+	follower->reported = (struct frame_durable){0};
+	dq->copy->applied = (struct progress){.session = frame->session};
+	send_contents(dq, (struct list_cursor){0});
+}
+
+/* Handles DURABLE_LIST. Returns false if the frame is malformed. */
 static bool on_list(struct durable_queue *dq, struct rp_span rest)
 {
 	const struct list_cursor *cursor = span_take(&rest, sizeof(*cursor));
 
-	if (cursor)
-		send_contents(dq, *cursor);
-	return cursor != NULL;
+	if (!cursor)
+		return false;
+	send_contents(dq, *cursor);
+	return true;
 }
 
-static uint64_t own_bytes(const struct durable_queue *dq)
-{
-	return dq->copy ? dq->copy->logs[SPACE_MESSAGES]->bytes : 0;
-}
+/* ---- Changes ---- */
 
-/* Returns true if the disk has no space for what the copy lacks of `bytes` of messages. */
-static bool lacks_space(const struct durable_queue *dq, uint64_t bytes)
+void follower_drop_parts(struct durable_queue *dq)
 {
-	return dq->record.storage.durability == RP_QUEUE_DISK && dq->record.count > 0 &&
-	       disk_is_full(dq->d, bytes - RP_MIN(bytes, own_bytes(dq)));
-}
+	const struct rp_span parts = vector_span(&dq->follower.parts);
 
-static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
-{
-	const struct rp_durable_record *r = &dq->record;
-
-	if (!dq->d->ready || r->uid != frame->uid || r->epoch != frame->epoch ||
-		r->dispatcher != node) {
-		refuse(dq, node, frame->session, FLAG_SOON);
-		return;
+	foreach_element (struct follower_part, part, parts) {
+		dq->d->kept_bytes -= part->buffer->size;
+		rp_buffer_put(part->buffer);
 	}
-	dq->session = 0;
-	follower_drop_parts(dq);
-	/*
-	 * An outdated copy may be the very thing that fills this node. A copy on a full disk is
-	 * kept while a new copy would not be much smaller.
-	 */
-	if (!(frame->flags & FLAG_IN_SET) && is_full(dq) && dq->copy && !dq->copy->foreign &&
-		(!lacks_space(dq, 0) || own_bytes(dq) > 2 * frame->bytes))
-		copy_discard(dq->copy, "this node needs the space for a new copy");
-	if ((!(frame->flags & FLAG_IN_SET) && lacks_space(dq, frame->bytes)) ||
-		(dq->copy ? dq->copy->by_uid.key != r->uid || !dq->copy->incarnation
-			  : (is_full(dq) && r->count > 0) ||
-					(dq->d->disk.failed &&
-						r->storage.durability == RP_QUEUE_DISK))) {
-		dq->was_full |= lacks_space(dq, frame->bytes);
-		refuse(dq, node, frame->session, 0);
-		return;
-	}
-	if (!dq->copy)
-		copy_create(dq);
-	dq->session = frame->session;
-	dq->session_incarnation = dq->copy->incarnation;
-	dq->copy->applied = (struct progress){.session = frame->session};
-	dq->reported = (struct frame_durable){0};
-	send_contents(dq, (struct list_cursor){0});
+	vector_free(io_memory_of(dq), &dq->follower.parts);
 }
 
 /* Keeps changes until the rest of their batch arrives. Returns false if the node has no memory. */
 static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 {
-	struct memory *m = &dq->d->qs->memory;
-	struct part *part = vector_append(&dq->d->io_memory, &dq->parts, sizeof(*part));
+	struct memory *memory = &dq->d->qs->memory;
+	struct follower_part part = {.changes = changes};
 
-	part->changes = changes;
-	part->buffer = rp_buffer_share(m->pool, m->input, &part->changes);
-	dq->d->kept_bytes += part->buffer->size;
+	part.buffer = rp_buffer_share(memory->pool, memory->input, &part.changes);
+	vector_add_span(io_memory_of(dq), &dq->follower.parts, BYTES_OF(part));
+	dq->d->kept_bytes += part.buffer->size;
 	return dq->d->kept_bytes <= KEPT_BYTES_MAX;
 }
 
-/* Stores the parts, whose large messages stay in their buffers. Returns the size of the parts. */
+/* Stores and frees the parts. Returns the size of their changes. */
 static uint64_t store_parts(struct durable_queue *dq)
 {
-	struct memory *m = &dq->d->qs->memory;
-	struct rp_buffer *input = m->input;
+	const struct rp_span parts = vector_span(&dq->follower.parts);
+	struct memory *memory = &dq->d->qs->memory;
+	struct rp_buffer *present_input = memory->input;
 	uint64_t bytes = 0;
 
-	for (size_t at = 0; at < dq->parts.length; at += sizeof(struct part)) {
-		const struct part *part = (const void *)(dq->parts.data + at);
-
-		m->input = part->buffer;
+	foreach_element (struct follower_part, part, parts) {
+		/* A large message is not copied if it lies in the engine's input buffer. */
+		memory->input = part->buffer;
 		copy_store(dq->copy, part->changes);
 		bytes += part->changes.length;
 	}
-	m->input = input;
+	memory->input = present_input;
 	follower_drop_parts(dq);
 	return bytes;
 }
 
 /* Returns true if the dispatcher of the present session can have made a valid change. */
-static bool change_fits(const struct durable_queue *dq, const struct change *c)
+static bool change_fits(const struct durable_queue *dq, const struct change *change)
 {
-	const struct position *position = (const void *)c->body;
+	const struct position *position = (const void *)change->body;
 
-	if (c->uid != dq->copy->by_uid.key || c->hash != dq->copy->hash)
+	if (!copy_owns_change(dq->copy, change))
 		return false;
-	if (c->type == CHANGE_ITEMS)
-		return items_fit_epoch(c, dq->record.epoch);
-	if (c->type == CHANGE_POSITION)
+	switch (change->type) {
+	case CHANGE_ITEMS:
+		return items_fit_epoch(change, dq->record.epoch);
+	case CHANGE_POSITION:
 		return position->epoch == dq->record.epoch &&
 		       position->sequence >= dq->copy->applied.sequence;
-	return c->type == CHANGE_SETTLE || c->type == CHANGE_MARK;
+	case CHANGE_SETTLE:
+	case CHANGE_MARK:
+		return true;
+	default:
+		return false;
+	}
 }
 
+/* Handles DURABLE_CHANGES. Returns false, and applies nothing, if any change is malformed. */
 static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool has_more)
 {
 	struct copy *copy = dq->copy;
 	struct progress applied = copy->applied;
 
 	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
-		const struct change *c = change_check_shared(dq->d->qs->memory.input, rest);
+		const struct change *change = change_check_shared(dq->d->qs->memory.input, rest);
 
-		if (!c || !change_fits(dq, c) || (has_more && c->type == CHANGE_POSITION))
+		if (!change || !change_fits(dq, change))
 			return false;
-		if (c->type == CHANGE_POSITION)
-			applied.sequence = ((const struct position *)c->body)->sequence;
+		if (change->type != CHANGE_POSITION)
+			continue;
+		/* Only the last frame of a batch may have the position. */
+		if (has_more)
+			return false;
+		applied.sequence = ((const struct position *)change->body)->sequence;
 	}
 	if (has_more)
 		return keep_part(dq, changes);
-	applied.bytes += store_parts(dq) + changes.length;
+
+	/* The whole batch enters one group of the log, so a crash cannot leave a part of it. */
+	applied.bytes += store_parts(dq);
+	applied.bytes += changes.length;
 	copy->applied = applied;
 	copy_store(copy, changes);
-	if (applied.sequence > 0)
+	/* A position says that the copy is equal to the dispatcher's, whatever its origin. */
+	if (applied.sequence > 0) {
 		copy->recovered = false;
-	if (applied.sequence > 0 && copy->foreign) {
-		copy->foreign = false;
-		copy_describe(copy);
+		copy_clear_foreign(copy);
 	}
 	return true;
 }
 
-/* A handover counts only if every part has arrived. */
-static void on_handover(
-	struct durable_queue *dq, const struct frame_durable *frame, struct rp_span part)
+/* Handles DURABLE_TO_DISK, and makes the next step report even if nothing has changed. */
+static void on_to_disk(struct durable_queue *dq)
 {
-	dq->handover_frame.uid = 0;
-	if (frame->bytes == 0) {
-		dq->handover.length = 0;
-		dq->handover_ns = now_of(dq);
-	}
-	if (frame->bytes != dq->handover.length || frame->bytes > RP_QUEUE_FRAME_BYTES_MAX)
-		return;
-	if (part.length > 0)
-		rp_span_write(vector_append(&dq->d->io_memory, &dq->handover, part.length), part);
-	if (frame->position.epoch)
-		dq->handover_frame = *frame;
+	copy_move_to_disk(dq->copy);
+	dq->follower.disk_full_until_ns = dq->copy->on_disk ? 0 : now_of(dq) + MOVE_REFUSAL_NS;
+	dq->follower.reported = (struct frame_durable){0};
+}
+
+/* Returns true if the copy has lost data since the start of the session. */
+static bool has_lost_copy(const struct durable_queue *dq)
+{
+	return dq->copy->incarnation != dq->follower.incarnation;
 }
 
 bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
@@ -246,50 +308,89 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 		on_open(dq, node, frame);
 		return true;
 	}
-	if (!dq->session || node != dq->record.dispatcher || frame->epoch != dq->record.epoch ||
-		dq->copy->incarnation != dq->session_incarnation)
+	/* A frame for an earlier epoch or session is not malformed, but only late. */
+	if (!is_following(dq) || !is_from_dispatcher(dq, node, frame))
 		return true;
-	if (type == DURABLE_LIST)
-		return frame->session != dq->session || on_list(dq, rest);
-	if (type == DURABLE_CHANGES)
-		return frame->session != dq->session ||
-		       on_changes(dq, rest, frame->flags & FLAG_MORE);
+	if (has_lost_copy(dq))
+		return true;
+
+	/* These two frames belong to the epoch, and name no session. */
 	if (type == DURABLE_TO_DISK) {
-		dq->disk_full_until_ns = copy_move_to_disk(dq->copy) ? 0 : now_of(dq) + RP_NS_PER_S;
-		dq->reported = (struct frame_durable){0};
+		on_to_disk(dq);
 		return true;
 	}
-	on_handover(dq, frame, rest);
-	return true;
+	if (type == DURABLE_HANDOVER) {
+		handover_receive(dq, frame, rest);
+		return true;
+	}
+	if (frame->session != dq->follower.session)
+		return true;
+	if (type == DURABLE_LIST)
+		return on_list(dq, rest);
+	return on_changes(dq, rest, frame->flags & FLAG_MORE);
+}
+
+/* ---- Reports ---- */
+
+/* Returns true if this node has run out of space in a refill for which no commit waits. */
+static bool must_give_up_refill(const struct durable_queue *dq)
+{
+	bool is_filled = dq->copy->applied.sequence > 0;
+
+	if (is_filled || dq->record.count == 0)
+		return false;
+	return is_full(dq) && !record_has_own_copy(dq);
+}
+
+/* Returns the DURABLE_STORED that describes the copy now. */
+static struct frame_durable make_report(const struct durable_queue *dq)
+{
+	const struct copy *copy = dq->copy;
+	struct frame_durable frame = {.session = dq->follower.session,
+		.safe_bytes = copy_safe_bytes(copy),
+		.refusal = (uint8_t)refusal_of(dq)};
+
+	/* A node that cannot read its copy is no better a successor than one that drains. */
+	if (node_is_leaving(dq) || is_due(dq, copy_unreadable_at(copy)))
+		frame.flags |= FLAG_DRAINING;
+	if (!copy_is_on_disk(copy))
+		frame.flags |= FLAG_IN_MEMORY;
+	/* Until the first sync of this session, copy.stored describes an earlier session. */
+	if (copy->stored.session == frame.session) {
+		frame.bytes = copy->stored.bytes;
+		frame.position.sequence = copy->stored.sequence;
+	}
+	return frame;
+}
+
+/* Returns true if a report tells the dispatcher something that the last report has not. */
+static bool is_news(const struct frame_durable *report, const struct frame_durable *last)
+{
+	if (report->bytes != last->bytes)
+		return true;
+	return report->flags != last->flags || report->refusal != last->refusal;
 }
 
 void follower_step(struct durable_queue *dq)
 {
-	const struct copy *copy = dq->copy;
-	struct frame_durable frame = {.session = dq->session, .refusal = (uint8_t)refusal_of(dq)};
+	struct follower_role *follower = &dq->follower;
+	struct frame_durable report;
 
-	if (copy->incarnation != dq->session_incarnation ||
-		(is_full(dq) && dq->record.count > 0 && copy->applied.sequence == 0 &&
-			!record_has_own_copy(dq))) {
-		dq->was_full |= is_full(dq);
-		refuse(dq, dq->record.dispatcher, dq->session, 0);
-		dq->session = 0;
+	if (has_lost_copy(dq) || must_give_up_refill(dq)) {
+		if (is_full(dq))
+			follower->was_full = true;
+		refuse(dq, dq->record.dispatcher, follower->session, 0);
+		follower->session = 0;
 		return;
 	}
-	if (frame.refusal)
-		queue_wake_by(dq->d->qs, dq->q, now_of(dq) + FULL_RETRY_NS);
-	if (dq->d->qs->mode != RP_QUEUES_SERVING || has_come(dq, copy_unreadable_at(copy)))
-		frame.flags |= FLAG_DRAINING;
-	if (!copy_is_on_disk(copy))
-		frame.flags |= FLAG_IN_MEMORY;
-	frame.safe_bytes = copy_safe_bytes(copy);
-	if (copy->stored.session == dq->session) {
-		frame.bytes = copy->stored.bytes;
-		frame.position.sequence = copy->stored.sequence;
-	}
-	if (frame.bytes == dq->reported.bytes && frame.flags == dq->reported.flags &&
-		frame.refusal == dq->reported.refusal)
+	report = make_report(dq);
+	/* No event announces that there is space again, or that the copy has become unreadable. */
+	if (report.refusal != RP_Q_OK)
+		wake_at(dq, now_of(dq) + FULL_RETRY_NS);
+	if (!node_is_leaving(dq))
+		wake_at(dq, copy_unreadable_at(dq->copy));
+	if (!is_news(&report, &follower->reported))
 		return;
-	dq->reported = frame;
-	durable_send(dq, dq->record.dispatcher, DURABLE_STORED, frame, 0);
+	follower->reported = report;
+	durable_send(dq, dq->record.dispatcher, DURABLE_STORED, report, 0);
 }

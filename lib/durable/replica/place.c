@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What a shard knows about the nodes' places (placement.h), and the choice of a node for a copy. */
+/* The choice of a node for a copy. See place.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/replica/place.h>
+
+/* The criteria of a cost are fields of one number, with the most important in the highest bits. */
+#define COST_UNFIT (1ull << 62)
+#define COST_NO_FORMER_COPY (1ull << 61)
+#define COST_RACK_MATES_SHIFT 56
+#define COST_LOAD_SHIFT 16
 
 static struct rp_durable_place place_of(const struct rp_durable *d, uint64_t node)
 {
@@ -20,82 +26,150 @@ bool place_has(const struct rp_durable *d, uint64_t node, uint32_t flags)
 
 bool place_is_impaired(const struct durable_queue *dq, uint64_t node)
 {
-	return dq->record.storage.durability == RP_QUEUE_DISK &&
-	       place_has(dq->d, node, RP_PLACE_SLOW | RP_PLACE_FULL);
+	return record_is_on_disk(dq) && place_has(dq->d, node, RP_PLACE_SLOW | RP_PLACE_FULL);
 }
 
-/* Returns the index of a node among the present and the former copies, or `storage.copies`. */
-static unsigned desc_of(const struct rp_durable_record *r, uint64_t node)
+bool place_is_fit(const struct durable_queue *dq, uint64_t node)
 {
-	unsigned i = 0;
+	return !place_is_impaired(dq, node) && !place_has(dq->d, node, RP_PLACE_STOPPING);
+}
 
-	while (i < r->storage.copies && r->copy_set[i].node != node)
-		i++;
-	return i;
+/* Returns true if one of the first `count` entries of a record's copy set names a node. */
+static bool names_node(const struct rp_durable_record *record, unsigned count, uint64_t node)
+{
+	for (unsigned i = 0; i < count; i++) {
+		if (record->copy_set[i].node == node)
+			return true;
+	}
+	return false;
+}
+
+bool place_is_former(const struct durable_queue *dq, uint64_t node)
+{
+	return names_node(&dq->record, dq->record.storage.copies, node);
+}
+
+/*
+ * Adds the nodes that only the present record names to `next`, behind the first `used` entries.
+ * Returns the new number of entries.
+ */
+static unsigned add_former(const struct durable_queue *dq, struct rp_durable_record *next,
+	unsigned used, bool only_awaited)
+{
+	const struct rp_durable_record *old = &dq->record;
+
+	for (unsigned i = 0; i < old->storage.copies && used < next->storage.copies; i++) {
+		uint64_t node = old->copy_set[i].node;
+
+		if (node == 0 || names_node(next, used, node))
+			continue;
+		if (only_awaited && !place_has(dq->d, node, RP_PLACE_AWAITED))
+			continue;
+		next->copy_set[used].node = node;
+		used++;
+	}
+	return used;
 }
 
 void place_keep_former(const struct durable_queue *dq, struct rp_durable_record *next)
 {
-	const struct rp_durable_record *old = &dq->record;
 	unsigned used = next->count;
 
 	memset(next->copy_set + used, 0,
 		(RP_DURABLE_COPIES_MAX - used) * sizeof(next->copy_set[0]));
 	/* The awaited nodes come first, because not all former copies may fit. */
-	for (unsigned pass = 0; pass < 2; pass++) {
-		for (unsigned i = 0; i < old->storage.copies && used < next->storage.copies; i++) {
-			uint64_t node = old->copy_set[i].node;
+	used = add_former(dq, next, used, true);
+	add_former(dq, next, used, false);
+}
 
-			if (node && desc_of(next, node) == next->storage.copies &&
-				(pass > 0 || place_has(dq->d, node, RP_PLACE_AWAITED)))
-				next->copy_set[used++].node = node;
-		}
+static bool contains(const uint64_t *nodes, unsigned count, uint64_t node)
+{
+	for (unsigned i = 0; i < count; i++) {
+		if (nodes[i] == node)
+			return true;
 	}
+	return false;
 }
 
 unsigned place_count_awaited(const struct durable_queue *dq, const uint64_t *nodes, unsigned count)
 {
-	const struct rp_durable_record *r = &dq->record;
+	const struct rp_durable_record *record = &dq->record;
 	unsigned awaited = 0;
 
-	for (unsigned i = 0; i < r->storage.copies; i++) {
-		uint64_t node = r->copy_set[i].node;
-		bool is_new = desc_of(r, node) == i;
+	for (unsigned i = 0; i < record->storage.copies; i++) {
+		uint64_t node = record->copy_set[i].node;
+		bool is_repeated = names_node(record, i, node);
 
-		for (unsigned k = 0; k < count; k++)
-			is_new &= nodes[k] != node;
-		awaited += is_new && place_has(dq->d, node, RP_PLACE_AWAITED);
+		if (is_repeated || contains(nodes, count, node))
+			continue;
+		if (place_has(dq->d, node, RP_PLACE_AWAITED))
+			awaited++;
 	}
 	return awaited;
 }
 
-bool place_is_former(const struct durable_queue *dq, uint64_t node)
+unsigned place_count_reachable(const struct durable_queue *dq)
 {
-	return desc_of(&dq->record, node) < dq->record.storage.copies;
+	unsigned count = 0;
+
+	for (uint32_t i = 0; i < dq->d->settings.node_count; i++) {
+		if (reaches(dq, dq->d->settings.nodes[i]))
+			count++;
+	}
+	return count;
 }
 
 bool place_is_reserved(const struct durable_queue *dq)
 {
-	const struct rp_durable_record *r = &dq->record;
-	uint64_t nodes[RP_DURABLE_COPIES_MAX];
+	const struct rp_durable_record *record = &dq->record;
+	uint64_t in_sync[RP_DURABLE_COPIES_MAX];
 
-	for (unsigned i = 0; i < r->count; i++)
-		nodes[i] = r->copy_set[i].node;
-	return !place_is_former(dq, self_of(dq)) &&
-	       r->count + place_count_awaited(dq, nodes, r->count) >= r->storage.copies;
+	if (place_is_former(dq, self_of(dq)))
+		return false;
+	for (unsigned i = 0; i < record->count; i++)
+		in_sync[i] = record->copy_set[i].node;
+	return record->count + place_count_awaited(dq, in_sync, record->count) >=
+	       record->storage.copies;
+}
+
+uint64_t place_tiebreak(const struct durable_queue *dq, uint64_t node)
+{
+	struct rp_rand mix = {node ^ queue_hash(dq->q)};
+
+	return rp_rand_u64(&mix);
+}
+
+/* Counts the `nodes` in a rack. A node without a rack, which is rack 0, shares none. */
+static uint64_t count_in_rack(
+	const struct rp_durable *d, uint32_t rack, const uint64_t *nodes, unsigned count)
+{
+	uint64_t mates = 0;
+
+	if (rack == 0)
+		return 0;
+	for (unsigned i = 0; i < count; i++) {
+		if (place_of(d, nodes[i]).rack == rack)
+			mates++;
+	}
+	return mates;
 }
 
 uint64_t place_cost(
 	const struct durable_queue *dq, uint32_t index, const uint64_t *nodes, unsigned count)
 {
-	const struct rp_durable_settings *s = &dq->d->settings;
-	uint64_t node = s->nodes[index], mates = 0;
-	struct rp_rand mix = {node ^ queue_hash(dq->q)};
-	bool is_unfit = place_is_impaired(dq, node) || (s->places[index].flags & RP_PLACE_STOPPING);
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	uint64_t node = settings->nodes[index];
+	uint64_t rack_mates = count_in_rack(dq->d, settings->places[index].rack, nodes, count);
+	uint64_t cost = 0;
 
-	for (unsigned i = 0; i < count && s->places[index].rack; i++)
-		mates += place_of(dq->d, nodes[i]).rack == s->places[index].rack;
+	if (!place_is_fit(dq, node))
+		cost |= COST_UNFIT;
 	/* A former copy has most of the messages already. */
-	return (uint64_t)is_unfit << 62 | (uint64_t)!place_is_former(dq, node) << 61 | mates << 56 |
-	       (uint64_t)s->loads[index] << 16 | rp_rand_u64(&mix) >> 48;
+	if (!place_is_former(dq, node))
+		cost |= COST_NO_FORMER_COPY;
+	cost |= rack_mates << COST_RACK_MATES_SHIFT;
+	cost |= (uint64_t)settings->loads[index] << COST_LOAD_SHIFT;
+	/* The bits below the load decide between equal nodes. */
+	cost |= place_tiebreak(dq, node) >> (64 - COST_LOAD_SHIFT);
+	return cost;
 }

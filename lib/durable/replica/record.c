@@ -1,96 +1,97 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The record of a durable queue, and the frames that nodes send about the queue. */
+/* The record of a durable queue. See record.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/replica/record.h>
 
-bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *r)
+/* The time after which a proposal is repeated. */
+#define PROPOSAL_RETRY_NS (250 * RP_NS_PER_MS)
+
+static bool storage_is_valid(struct rp_queue_storage storage)
 {
-	*r = (struct rp_durable_record){0};
-	if (bytes.length != sizeof(*r) && bytes.length != sizeof(*r) - sizeof(r->move))
+	if (storage.durability != RP_QUEUE_REPLICATED && storage.durability != RP_QUEUE_DISK)
 		return false;
-	memcpy(r, bytes.data, bytes.length);
-	return r->version && r->dispatcher && r->epoch <= RP_EPOCH_MAX &&
-	       r->count <= RP_DURABLE_COPIES_MAX && r->storage.durability >= RP_QUEUE_REPLICATED &&
-	       r->storage.durability <= RP_QUEUE_DISK && r->storage.min_copies > 0 &&
-	       r->storage.copies <= RP_DURABLE_COPIES_MAX;
+	return storage.min_copies > 0 && storage.copies <= RP_DURABLE_COPIES_MAX;
 }
 
-bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incarnation)
+bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *record)
 {
-	for (unsigned i = 0; i < r->count; i++) {
-		if (r->copy_set[i].node == node)
-			return !incarnation || r->copy_set[i].incarnation == incarnation;
+	const size_t bytes_without_move = sizeof(*record) - sizeof(record->move);
+
+	*record = (struct rp_durable_record){0};
+	if (bytes.length != sizeof(*record) && bytes.length != bytes_without_move)
+		return false;
+	memcpy(record, bytes.data, bytes.length);
+	if (record->version == 0 || record->dispatcher == 0)
+		return false;
+	if (record->epoch > RP_EPOCH_MAX || record->count > RP_DURABLE_COPIES_MAX)
+		return false;
+	return storage_is_valid(record->storage);
+}
+
+/* A replicated queue has at least two copies, so a single copy marks the start of a conversion. */
+bool rp_durable_record_is_memory(const struct rp_durable_record *record)
+{
+	return record->storage.durability == RP_QUEUE_REPLICATED && record->storage.copies == 1;
+}
+
+bool record_has(const struct rp_durable_record *record, uint64_t node, uint64_t incarnation)
+{
+	for (unsigned i = 0; i < record->count; i++) {
+		if (record->copy_set[i].node == node)
+			return incarnation == 0 || record->copy_set[i].incarnation == incarnation;
 	}
 	return false;
 }
 
-/* A replicated queue has at least two copies. */
-bool rp_durable_record_is_memory(const struct rp_durable_record *r)
+bool record_has_node(const struct rp_durable_record *record, uint64_t node)
 {
-	return r->storage.durability == RP_QUEUE_REPLICATED && r->storage.copies == 1;
+	return record_has(record, node, 0);
 }
 
 bool record_has_own_copy(const struct durable_queue *dq)
 {
-	const struct copy *copy = dq->copy;
-
-	return copy && copy->incarnation && copy->by_uid.key == dq->record.uid &&
-	       record_has(&dq->record, self_of(dq), copy->incarnation);
+	/* A copy on a failed disk has the incarnation 0, which must not match here. */
+	if (!has_copy_of_record(dq) || dq->copy->incarnation == 0)
+		return false;
+	return record_has(&dq->record, self_of(dq), dq->copy->incarnation);
 }
 
 struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 {
-	const struct rp_queue_policy *p = queue_policy(dq->d->qs, dq->q);
-	struct rp_queue_storage s = dq->record.storage;
+	const struct rp_queue_policy *policy = queue_policy(dq->d->qs, dq->q);
+	struct rp_queue_storage wanted = dq->record.storage;
 
-	s.durability = p->durability;
-	if (s.durability) {
-		s.copies = (uint8_t)rp_queue_policy_copies(p, dq->d->settings.node_count);
-		s.min_copies = p->min_copies ?: s.copies / 2 + 1;
-	}
-	return s;
+	wanted.durability = policy->durability;
+	/* A queue that is to become a memory queue keeps its copies until the queue is empty. */
+	if (wanted.durability == RP_QUEUE_MEMORY)
+		return wanted;
+	wanted.copies = (uint8_t)rp_queue_policy_copies(policy, dq->d->settings.node_count);
+	wanted.min_copies = policy->min_copies;
+	/* The default is a majority. */
+	if (wanted.min_copies == 0)
+		wanted.min_copies = wanted.copies / 2 + 1;
+	return wanted;
 }
 
 void record_propose(struct durable_queue *dq, struct rp_durable_record *next)
 {
-	if (next)
-		next->version = random_id(dq->d);
+	const struct store *store = store_of(dq);
+
+	if (next) {
+		/* All nodes would take a malformed record for one of another version. */
+		RP_ASSERT(next->count <= RP_DURABLE_COPIES_MAX);
+		next->version = random_id(dq->d->qs);
+	}
 	dq->propose_ns = now_of(dq) + PROPOSAL_RETRY_NS;
-	queue_wake_by(dq->d->qs, dq->q, dq->propose_ns);
-	dq->d->ops->swap(dq->d->ctx, queue_name(dq->q), dq->record.version, next);
+	wake_at(dq, dq->propose_ns);
+	store->ops->swap(store->ctx, queue_name(dq->q), dq->record.version, next);
 }
 
-/* Writes the start of a frame at `out`, and returns the address of the rest. */
-static void *head_write(const struct durable_queue *dq, uint8_t *out, enum durable_frame_type type,
-	struct frame_durable frame)
+void record_propose_paced(struct durable_queue *dq, struct rp_durable_record *next)
 {
-	frame.uid = frame.uid ?: dq->record.uid;
-	frame.epoch = frame.epoch ?: dq->record.epoch;
-	if (dq->d->qs->mode != RP_QUEUES_SERVING)
-		frame.flags |= FLAG_DRAINING;
-	out[0] = (uint8_t)type;
-	memcpy(out + 1, &frame, sizeof(frame));
-	return out + 1 + sizeof(frame);
-}
-
-void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra)
-{
-	uint8_t *out = frame_send_raw(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
-		queue_name(dq->q), 1 + sizeof(frame) + extra);
-
-	return head_write(dq, out, type, frame);
-}
-
-void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
-	struct frame_durable frame, size_t extra, const struct large_change *c)
-{
-	uint8_t *out = frame_send_shared(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
-		queue_name(dq->q), 1 + sizeof(frame) + extra + sizeof(c->head), c->buffer,
-		c->message);
-
-	out = head_write(dq, out, type, frame);
-	memcpy(out + extra, &c->head, sizeof(c->head));
-	return out;
+	if (is_due(dq, dq->propose_ns))
+		record_propose(dq, next);
+	else
+		wake_at(dq, dq->propose_ns);
 }

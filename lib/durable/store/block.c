@@ -1,112 +1,162 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The places of a copy's segments in the copy's files.
- *
- * A segment of a copy on disk has no block until a checkpoint has stored the segment. Each live
- * item counts once: in rp_durable.unstored_bytes, in its file's live bytes, or in copy.missing.
- */
+/* The places of a copy's segments in the copy's files. See block.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/store/copy.h>
 
-/* A checkpoint follows the first change after the first time, and deletes files after the second.
- */
+/* A checkpoint follows a change after this time at the latest. */
 #define CHECKPOINT_IDLE_NS (60 * RP_NS_PER_S)
+/* A checkpoint that frees much space or deals with damage follows after this time. */
 #define CHECKPOINT_SOON_NS RP_NS_PER_S
+/* Unused files are worth an early checkpoint when they reach this fraction of a file's size. */
+#define UNUSED_DIVISOR 4
+/* A compaction must free at least this fraction of a file's size. */
+#define SPARSE_DIVISOR 64
 
-static void checkpoint_within(struct rp_durable *d, uint64_t delay_ns)
+/* A block starts as WRITING in a checkpoint, and as PAGED_OUT or DAMAGED in a recovery. */
+static const unsigned block_successors[] = {
+	[BLOCK_WRITING] = MAY_BECOME(BLOCK_CACHED) | MAY_BECOME(BLOCK_PAGED_OUT),
+	[BLOCK_CACHED] = MAY_BECOME(BLOCK_CACHED) | MAY_BECOME(BLOCK_PAGED_OUT),
+	[BLOCK_PAGED_OUT] =
+		MAY_BECOME(BLOCK_READING) | MAY_BECOME(BLOCK_CACHED) | MAY_BECOME(BLOCK_DAMAGED),
+	/* Every read ends in PAGED_OUT at first. The scrub can find damage during the read. */
+	[BLOCK_READING] = MAY_BECOME(BLOCK_PAGED_OUT) | MAY_BECOME(BLOCK_DAMAGED),
+	/* A repair frees the block. */
+	[BLOCK_DAMAGED] = 0,
+};
+
+void block_set_state(struct block *block, enum block_state state)
 {
-	d->checkpoint.due_ns = RP_MIN(d->checkpoint.due_ns, d->qs->now_ns + delay_ns);
+	ASSERT_TRANSITION(block_successors, block->state, state);
+	block->state = (uint8_t)state;
+}
+
+/* Makes the next checkpoint start after `delay_ns` at the latest. */
+static void checkpoint_within(struct store *store, uint64_t delay_ns)
+{
+	store->checkpoint.due_ns = RP_MIN(store->checkpoint.due_ns, store->qs->now_ns + delay_ns);
 }
 
 void copy_changed(struct copy *copy)
 {
 	if (rp_list_empty(&copy->changed))
-		rp_list_push_back(&copy->d->checkpoint.changed, &copy->changed);
-	checkpoint_within(copy->d, CHECKPOINT_IDLE_NS);
+		rp_list_push_back(&copy->store->checkpoint.changed, &copy->changed);
+	checkpoint_within(copy->store, CHECKPOINT_IDLE_NS);
 }
 
 /* ---- Files ---- */
 
-void file_retire(struct rp_durable *d, struct file *f)
+void file_retire(struct store *store, struct file *file)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
+	bool frees_much;
 
-	if (f->copy && f->copy->data_file == f)
-		f->copy->data_file = NULL;
-	if (k->compacted == f)
-		k->compacted = NULL;
-	f->copy = NULL;
-	rp_list_unlink(&f->sparse);
-	rp_list_remove(&f->link);
-	rp_list_push_back(&k->unused, &f->link);
-	k->unused_bytes += f->bytes;
-	checkpoint_within(d, f->is_damaged || k->unused_bytes >= d->config.file_bytes / 4
-				     ? CHECKPOINT_SOON_NS
-				     : CHECKPOINT_IDLE_NS);
+	if (file->copy && file->copy->data_file == file)
+		file->copy->data_file = NULL;
+	if (checkpoint->compacted == file)
+		checkpoint->compacted = NULL;
+	file->copy = NULL;
+	rp_list_unlink(&file->sparse);
+	rp_list_remove(&file->link);
+	rp_list_push_back(&checkpoint->unused, &file->link);
+	checkpoint->unused_bytes += file->bytes;
+
+	frees_much = checkpoint->unused_bytes >= store->config.file_bytes / UNUSED_DIVISOR;
+	if (file->is_damaged || frees_much)
+		checkpoint_within(store, CHECKPOINT_SOON_NS);
+	else
+		checkpoint_within(store, CHECKPOINT_IDLE_NS);
 }
 
-void file_review(struct rp_durable *d, struct file *f)
+/* Returns true if at least half of a data file is dead, and a compaction is worth its work. */
+static bool is_sparse(const struct store *store, const struct file *file)
 {
-	uint64_t dead_bytes = f->bytes - RP_MIN(f->bytes, f->live_bytes);
+	uint64_t dead_bytes = file->bytes - RP_MIN(file->bytes, file->live_bytes);
 
-	if (d->is_recovering)
+	return dead_bytes >= file->live_bytes &&
+	       dead_bytes >= store->config.file_bytes / SPARSE_DIVISOR;
+}
+
+void file_review(struct store *store, struct file *file)
+{
+	/* The live bytes mean nothing until all indexes and the whole log have been read. */
+	if (store->is_recovering)
 		return;
-	if (f->live_bytes == 0) {
-		file_retire(d, f);
-	} else if (f->is_damaged ||
-		   (dead_bytes >= f->live_bytes && dead_bytes >= d->config.file_bytes / 64)) {
-		rp_list_remove(&f->sparse);
-		if (f->is_damaged)
-			rp_list_push_front(&d->checkpoint.sparse, &f->sparse);
-		else
-			rp_list_push_back(&d->checkpoint.sparse, &f->sparse);
-		f->changed_ns = d->qs->now_ns;
-	} else {
-		rp_list_unlink(&f->sparse);
+	if (file->live_bytes == 0) {
+		file_retire(store, file);
+		return;
+	}
+	rp_list_unlink(&file->sparse);
+	if (file->is_damaged) {
+		rp_list_push_front(&store->checkpoint.sparse, &file->sparse);
+		file->changed_ns = store->qs->now_ns;
+	} else if (is_sparse(store, file)) {
+		rp_list_push_back(&store->checkpoint.sparse, &file->sparse);
+		file->changed_ns = store->qs->now_ns;
 	}
 }
 
 /* ---- Blocks ---- */
 
-/* Adds items to the total that fits their segment. */
-static void count_items(struct copy *copy, const struct segment *s, int64_t count, int64_t bytes)
+/* Adds items to the one total that fits their segment. Negative numbers take items away. */
+static void count_items(
+	struct copy *copy, const struct segment *segment, int64_t count, int64_t bytes)
 {
-	if (!s->block) {
-		copy->d->unstored_bytes += (uint64_t)bytes;
-	} else if (!s->block->file) {
+	const struct block *block = segment->block;
+
+	if (!block) {
+		copy->store->unstored_bytes += (uint64_t)bytes;
+	} else if (!block->file) {
 		copy->missing += (uint64_t)count;
 	} else {
-		s->block->file->live_bytes += (uint64_t)(bytes + count * RECORD_HEADER_BYTES);
-		file_review(copy->d, s->block->file);
+		int64_t record_bytes = bytes + count * RECORD_HEADER_BYTES;
+
+		/* A wrong count would delete a file that still has live items. */
+		RP_ASSERT((int64_t)block->file->live_bytes + record_bytes >= 0);
+		block->file->live_bytes += (uint64_t)record_bytes;
+		file_review(copy->store, block->file);
 	}
 }
 
-static void count_segment(struct copy *copy, const struct segment *s, int64_t sign)
+static void count_segment(struct copy *copy, const struct segment *segment)
 {
-	count_items(copy, s, sign * s->live, sign * s->live_bytes);
+	count_items(copy, segment, segment->live, segment->live_bytes);
 }
 
-static struct block *block_alloc(struct segment *s, struct block value)
+static void uncount_segment(struct copy *copy, const struct segment *segment)
 {
-	struct rp_durable *d = value.copy->d;
-	struct block *b = s->block = memory_alloc(&d->qs->memory, sizeof(*b));
-
-	*b = value;
-	b->first_id = s->first_id;
-	rp_list_init(&b->link);
-	d->cache.block_count++;
-	return b;
+	count_items(copy, segment, -(int64_t)segment->live, -(int64_t)segment->live_bytes);
 }
 
-static void block_free(struct segment *s)
+/* Gives a segment a new block with the fields of `value`. The block is on no list. */
+static struct block *block_new(struct segment *segment, struct block value)
 {
-	struct rp_durable *d = s->block->copy->d;
+	struct store *store = value.copy->store;
+	struct block *block = memory_alloc(&store->qs->memory, sizeof(*block));
 
-	rp_list_remove(&s->block->link);
-	memory_free(&d->qs->memory, s->block, sizeof(*s->block));
-	s->block = NULL;
-	d->cache.block_count--;
+	*block = value;
+	block->first_id = segment->first_id;
+	rp_list_init(&block->link);
+	segment->block = block;
+	store->cache.block_count++;
+	return block;
+}
+
+static void block_free(struct block *block)
+{
+	struct store *store = block->copy->store;
+
+	rp_list_remove(&block->link);
+	memory_free(&store->qs->memory, block, sizeof(*block));
+	store->cache.block_count--;
+}
+
+/* Takes the block from a segment whose items no longer count for that block. */
+static void drop_block(struct copy *copy, struct segment *segment)
+{
+	copy->stored_descs -= segment->count;
+	block_free(segment->block);
+	segment->block = NULL;
 }
 
 /* Makes the next checkpoint visit a copy's segments from `id` on. */
@@ -120,93 +170,109 @@ void blocks_on_insert(struct copy *copy, enum space space, uint64_t id, uint64_t
 {
 	if (!copy->on_disk)
 		return;
-	copy->d->unstored_bytes += bytes;
+	copy->store->unstored_bytes += bytes;
 	visit_from(copy, space, id);
 }
 
-void blocks_on_settle(struct copy *copy, const struct log_ref *r, uint32_t count)
+void blocks_on_settle(struct copy *copy, const struct log_ref *ref, uint32_t count)
 {
-	struct segment *s = r->segment;
-	bool is_last = count == s->live;
+	struct segment *segment = ref->segment;
 
 	if (!copy->on_disk)
 		return;
-	count_items(
-		copy, s, -(int64_t)count, -(int64_t)(is_last ? s->live_bytes : log_size(r, count)));
-	if (!is_last || !s->block)
+	if (count < segment->live) {
+		count_items(copy, segment, -(int64_t)count, -(int64_t)log_size(ref, count));
 		return;
-	copy->stored_slots -= s->count;
-	block_free(s);
+	}
+	/* The segment loses its last items. */
+	uncount_segment(copy, segment);
+	if (segment->block)
+		drop_block(copy, segment);
 }
 
-void block_attach(
-	struct copy *copy, enum space space, struct segment *s, struct file *file, uint32_t offset)
+void block_attach(struct copy *copy, enum space space, struct segment *segment, struct file *file,
+	uint32_t offset)
 {
-	enum block_state state = !file ? BLOCK_DAMAGED : s->data ? BLOCK_WRITING : BLOCK_PAGED_OUT;
+	struct block value = {.copy = copy, .file = file, .offset = offset, .space = space};
 
-	if (s->data)
-		count_segment(copy, s, -1);
-	block_alloc(s, (struct block){.copy = copy,
-			       .file = file,
-			       .offset = offset,
-			       .space = space,
-			       .state = state});
-	count_segment(copy, s, 1);
-	copy->stored_slots += s->count;
+	RP_ASSERT(!segment->block);
 	if (!file)
-		visit_from(copy, space, s->first_id);
+		value.state = BLOCK_DAMAGED;
+	else if (segment->data)
+		value.state = BLOCK_WRITING;
+	else
+		value.state = BLOCK_PAGED_OUT;
+	/* A segment in memory has counted as unstored. A segment from an index is new. */
+	if (segment->data)
+		uncount_segment(copy, segment);
+	block_new(segment, value);
+	count_segment(copy, segment);
+	copy->stored_descs += segment->count;
+	/* The next index must record that the items have no file. */
+	if (!file)
+		visit_from(copy, space, segment->first_id);
 }
 
-void block_detach(struct segment *s)
+void block_detach(struct segment *segment)
 {
-	struct copy *copy = s->block->copy;
+	struct copy *copy = segment->block->copy;
 
-	visit_from(copy, s->block->space, s->first_id);
-	checkpoint_within(copy->d, CHECKPOINT_SOON_NS);
-	count_segment(copy, s, -1);
-	copy->stored_slots -= s->count;
-	block_free(s);
-	count_segment(copy, s, 1);
+	/* Without its block, a segment that is paged out would have its items nowhere. */
+	RP_ASSERT(segment->data);
+	visit_from(copy, segment->block->space, segment->first_id);
+	checkpoint_within(copy->store, CHECKPOINT_SOON_NS);
+	uncount_segment(copy, segment);
+	drop_block(copy, segment);
+	count_segment(copy, segment);
 }
 
-void block_set_damaged(struct segment *s)
+void block_set_damaged(struct segment *segment)
 {
-	struct block *b = s->block;
-	struct copy *copy = b->copy;
+	struct block *block = segment->block;
+	struct copy *copy = block->copy;
 
-	count_segment(copy, s, -1);
-	b->file = NULL;
-	b->state = BLOCK_DAMAGED;
-	count_segment(copy, s, 1);
-	visit_from(copy, b->space, s->first_id);
-	copy->d->stats.messages_damaged += s->live;
+	uncount_segment(copy, segment);
+	block->file = NULL;
+	block_set_state(block, BLOCK_DAMAGED);
+	count_segment(copy, segment);
+	visit_from(copy, block->space, segment->first_id);
+	copy->store->stats.messages_damaged += segment->live;
+	/* The nodes that the repair has already asked were not asked for these items. */
 	copy->repair.is_outdated = true;
 	copy_wake(copy);
 }
 
-struct log_ref block_ref(const struct block *b)
+struct log_ref block_ref(const struct block *block)
 {
-	struct log_ref r;
+	struct log_ref ref;
+	bool is_found = log_seek(block->copy->logs[block->space], block->first_id, &ref);
 
-	log_seek(b->copy->logs[b->space], b->first_id, &r);
-	return r;
+	RP_ASSERT(is_found && ref.segment->block == block);
+	return ref;
 }
 
-static bool is_paged_out(const struct segment *s)
+/* Returns true if two segments are paged out, and the second follows the first in their file. */
+static bool are_adjacent_in_file(const struct segment *first, const struct segment *second)
 {
-	return s->block && s->block->state == BLOCK_PAGED_OUT;
+	if (!segment_has_block_in(first, BLOCK_PAGED_OUT) ||
+		!segment_has_block_in(second, BLOCK_PAGED_OUT))
+		return false;
+	if (first->block->file != second->block->file)
+		return false;
+	return first->block->offset + segment_file_bytes(first) == second->block->offset;
 }
 
-/* Joins two segments that are neighbours in a file, so that a slow queue has few blocks. */
-static void join(struct copy *copy, struct log *log, uint32_t position)
+/* Joins a segment with the next one if possible, so that a slow queue has few blocks. */
+static void join_with_next(struct copy *copy, struct log *log, uint32_t position)
 {
-	struct segment *a = log->segments[position], *b = log->segments[position + 1];
-	struct segment second = *b;
+	const struct segment *second = log->segments[position + 1];
+	struct block *second_block = second->block;
 
-	if (is_paged_out(a) && is_paged_out(b) && a->block->file == b->block->file &&
-		a->block->offset + segment_file_bytes(a) == b->block->offset &&
-		log_join(log, &copy->d->qs->memory, position))
-		block_free(&second);
+	if (!are_adjacent_in_file(log->segments[position], second))
+		return;
+	/* The joined segment keeps the first block. */
+	if (log_join(log, &copy->store->qs->memory, position))
+		block_free(second_block);
 }
 
 void block_join(struct copy *copy, enum space space, uint32_t position)
@@ -214,55 +280,64 @@ void block_join(struct copy *copy, enum space space, uint32_t position)
 	struct log *log = copy->logs[space];
 
 	if (position + 1 < log->count)
-		join(copy, log, position);
+		join_with_next(copy, log, position);
 	if (position > 0)
-		join(copy, log, position - 1);
+		join_with_next(copy, log, position - 1);
 }
 
 static void remove_if_empty(struct copy *copy, struct log *log, uint32_t position)
 {
-	struct segment *s = log->segments[position];
+	struct segment *segment = log->segments[position];
 
-	if (s->live > 0)
+	if (segment->live > 0)
 		return;
-	if (s->block) {
-		copy->stored_slots -= s->count;
-		block_free(s);
-	}
-	log_remove(log, &copy->d->qs->memory, position);
+	if (segment->block)
+		drop_block(copy, segment);
+	log_remove(log, &copy->store->qs->memory, position);
+}
+
+/* Gives the second part of a divided segment a block like `first`, at `offset` of the same file. */
+static void block_divide(struct block *first, struct segment *second_part, uint32_t offset)
+{
+	struct block *second;
+
+	/* The open read no longer fits, and its completion makes the queue ask again. */
+	if (first->state == BLOCK_READING)
+		block_set_state(first, BLOCK_PAGED_OUT);
+	second = block_new(second_part, *first);
+	second->offset = offset;
+	/* The second block directly follows the first on that block's list. */
+	if (!rp_list_empty(&first->link))
+		rp_list_push_front(&first->link, &second->link);
 }
 
 void blocks_cut(struct copy *copy, enum space space, uint64_t id)
 {
 	struct log *log = copy->logs[space];
-	struct block *b, *second;
-	struct log_ref r;
+	struct block *block;
+	struct log_ref ref;
 	uint32_t offset;
 
-	if (!log_seek(log, id, &r) || r.index == 0)
+	if (!log_seek(log, id, &ref))
 		return;
-	b = r.segment->block;
-	offset = b ? record_offset(&r) : 0;
-	log_split(log, &copy->d->qs->memory, &r);
-	if (b) {
-		/* The open read no longer fits, and its completion makes the queue ask again. */
-		if (b->state == BLOCK_READING)
-			b->state = BLOCK_PAGED_OUT;
-		second = block_alloc(log->segments[r.position + 1], *b);
-		second->offset = offset;
-		if (!rp_list_empty(&b->link))
-			rp_list_push_front(&b->link, &second->link);
-	}
-	remove_if_empty(copy, log, r.position + 1);
-	remove_if_empty(copy, log, r.position);
+	if (ref.index == 0)
+		return;
+	/* The split invalidates `ref`, apart from its position. */
+	block = ref.segment->block;
+	offset = block ? record_offset(&ref) : 0;
+	log_split(log, &copy->store->qs->memory, &ref);
+	if (block)
+		block_divide(block, log->segments[ref.position + 1], offset);
+	remove_if_empty(copy, log, ref.position + 1);
+	remove_if_empty(copy, log, ref.position);
 }
 
-void blocks_forget(struct copy *copy, struct segment *s)
+void blocks_forget(struct copy *copy, struct segment *segment)
 {
-	if (s->block)
-		block_free(s);
+	if (segment->block)
+		drop_block(copy, segment);
 	else if (copy->on_disk)
-		count_segment(copy, s, -1);
+		uncount_segment(copy, segment);
 }
 
 /* ---- The index ---- */
@@ -270,10 +345,14 @@ void blocks_forget(struct copy *copy, struct segment *s)
 void index_add_range(
 	struct copy *copy, enum change_type type, enum space space, struct id_range range)
 {
-	if (range.first_id >= copy->indexed_end_id[space] || copy->d->is_reading_index)
+	/* A later checkpoint writes such items as they are then, if they still exist. */
+	if (range.first_id >= copy->indexed_end_id[space])
 		return;
-	changes_add_range(
-		&copy->d->io_memory, &copy->index_changes, copy_header(copy, type, space), range);
+	/* The change comes from the index itself. */
+	if (copy->store->is_reading_index)
+		return;
+	changes_add_range(&copy->store->io_memory, &copy->index_changes,
+		copy_header(copy, type, space), range);
 	copy->index_entries++;
 	copy_changed(copy);
 }

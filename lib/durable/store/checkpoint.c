@@ -1,150 +1,214 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Checkpoints, which move the live messages of the write-ahead log to the files of their queues.
- *
- * A checkpoint closes the present log file, and writes the segments that have no block from memory.
- * The indexes receive the new blocks, and the acks and marks of earlier blocks. When those files
- * are synced, one group of the log names the new length of every index, and the head then drops the
- * old log files. Until that group, a recovery ignores whatever the checkpoint has written.
- *
- * The queues keep changing meanwhile, so an index may include later changes. That is harmless: the
- * log has those changes before the group, and replaying a change twice gives the same result.
- */
+/* Checkpoints, and the compaction of sparse data files. See checkpoint.h. */
 
-#include <base/util/assert.h>
-
-#include <durable/durable_priv.h>
+#include <durable/store/copy.h>
 
 /* The shard encodes one batch in one loop iteration. */
 #define BATCH_BYTES (512u << 10)
 #define BATCH_OPERATIONS 256
 #define BATCH_SEGMENTS 4096
+/* Writing the index entries of this many descriptors is as much work as visiting a segment. */
+#define DESCS_PER_VISIT 16
 /* A checkpoint starts when the messages without a block take an eighth of the memory, or this. */
 #define UNSTORED_BYTES_MIN (128u << 10)
 /* The log pauses while a checkpoint is behind by this many times that amount. */
 #define PAUSE_FACTOR 4
+/* A recovery stores segments when it is behind by this many times that amount. */
+#define SPILL_FACTOR (2 * PAUSE_FACTOR)
+/* The log grows by at least this many times the size of a commit before the next checkpoint. */
+#define COMMIT_FACTOR 8
+/* An index may always have one outdated entry for so many bytes of a file's size. */
+#define FILE_BYTES_PER_SPARE_ENTRY 1024
 /* A sparse file is compacted when the file has not changed for this long. */
 #define SPARSE_NS (10 * RP_NS_PER_S)
-#define DISK_FULL_NS (200 * RP_NS_PER_MS)
+/* The delay of a checkpoint or a compaction that frees a full disk or deals with damage. */
+#define URGENT_NS (200 * RP_NS_PER_MS)
 
-static uint64_t unstored_limit(const struct rp_durable *d)
+static const unsigned checkpoint_successors[] = {
+	[CHECKPOINT_IDLE] = MAY_BECOME(CHECKPOINT_STORING),
+	/* A recovery performs its I/O at once, and commits without the states in between. */
+	[CHECKPOINT_STORING] = MAY_BECOME(CHECKPOINT_SYNCING) | MAY_BECOME(CHECKPOINT_COMMITTING),
+	[CHECKPOINT_SYNCING] = MAY_BECOME(CHECKPOINT_SYNCED),
+	[CHECKPOINT_SYNCED] = MAY_BECOME(CHECKPOINT_COMMITTING),
+	[CHECKPOINT_COMMITTING] = MAY_BECOME(CHECKPOINT_IDLE),
+};
+
+static void set_state(struct checkpoint *checkpoint, enum checkpoint_state state)
 {
-	uint64_t share = __atomic_load_n(&d->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) / 8 /
-			 d->qs->config.shards;
+	ASSERT_TRANSITION(checkpoint_successors, checkpoint->state, state);
+	checkpoint->state = state;
+}
 
-	return RP_MIN(RP_MAX(share, UNSTORED_BYTES_MIN), d->config.file_bytes);
+/* Returns the size of the items without a block at which a checkpoint starts. */
+static uint64_t unstored_limit(const struct store *store)
+{
+	uint64_t limit_bytes =
+		__atomic_load_n(&store->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t share = limit_bytes / 8 / store->qs->config.shards;
+
+	return RP_MIN(RP_MAX(share, UNSTORED_BYTES_MIN), store->config.file_bytes);
+}
+
+/* Returns true if the disk has no space for one more file. */
+static bool is_short_of_space(const struct store *store)
+{
+	return disk_is_full(store, store->config.file_bytes);
 }
 
 /* ---- Batches ---- */
 
-static struct rp_durable_io *batch_of(const struct checkpoint *k, uint32_t *count)
+static struct rp_durable_io *batch_of(const struct checkpoint *checkpoint)
 {
-	*count = (uint32_t)(k->batch.length / sizeof(struct rp_durable_io));
-	return (struct rp_durable_io *)k->batch.data;
+	return (struct rp_durable_io *)checkpoint->batch.data;
 }
 
-static void batch_add(struct rp_durable *d, struct rp_durable_io io)
+static uint32_t batch_count(const struct checkpoint *checkpoint)
 {
-	memcpy(vector_append(&d->io_memory, &d->checkpoint.batch, sizeof(io)), &io, sizeof(io));
+	return (uint32_t)(checkpoint->batch.length / sizeof(struct rp_durable_io));
 }
 
-static bool batch_is_full(const struct checkpoint *k)
+static void batch_add(struct store *store, struct rp_durable_io io)
 {
-	return k->data.length + k->shared_bytes >= BATCH_BYTES || k->visited >= BATCH_SEGMENTS ||
-	       k->batch.length >= BATCH_OPERATIONS * sizeof(struct rp_durable_io);
+	vector_add_span(&store->io_memory, &store->checkpoint.batch, BYTES_OF(io));
 }
 
-static void file_grow(struct rp_durable *d, struct file *f, size_t bytes)
+static bool batch_is_full(const struct checkpoint *checkpoint)
 {
-	f->bytes += bytes;
-	d->disk.file_bytes += bytes;
-	d->stats.log_moved_bytes += bytes;
+	if (checkpoint->data.length + checkpoint->shared_bytes >= BATCH_BYTES)
+		return true;
+	return checkpoint->visited >= BATCH_SEGMENTS || batch_count(checkpoint) >= BATCH_OPERATIONS;
+}
+
+static void file_grow(struct store *store, struct file *file, size_t bytes)
+{
+	file->bytes += bytes;
+	store->disk.file_bytes += bytes;
+	store->stats.log_moved_bytes += bytes;
+}
+
+/* Returns the batch's last write if that write appends checkpoint.data to `file`, or NULL. */
+static struct rp_durable_io *growable_write(
+	const struct checkpoint *checkpoint, const struct file *file)
+{
+	struct rp_durable_io *last;
+
+	if (batch_count(checkpoint) == 0)
+		return NULL;
+	last = batch_of(checkpoint) + batch_count(checkpoint) - 1;
+	/* Only the write of a large message has its address yet. */
+	if (last->data)
+		return NULL;
+	if (last->file.uid != file->id.uid || last->file.number != file->id.number)
+		return NULL;
+	return last;
 }
 
 /* Appends `bytes` to a file, and returns the place for those bytes. */
-static uint8_t *file_append(struct rp_durable *d, struct file *f, size_t bytes)
+static uint8_t *file_append(struct store *store, struct file *file, size_t bytes)
 {
-	struct checkpoint *k = &d->checkpoint;
-	uint32_t count;
-	struct rp_durable_io *batch = batch_of(k, &count);
+	struct rp_durable_io *last = growable_write(&store->checkpoint, file);
 
-	if (count > 0 && !batch[count - 1].data && batch[count - 1].file.uid == f->id.uid &&
-		batch[count - 1].file.number == f->id.number)
-		batch[count - 1].bytes += (uint32_t)bytes;
+	if (last)
+		last->bytes += (uint32_t)bytes;
 	else
-		batch_add(d, (struct rp_durable_io){
-				     RP_DURABLE_WRITE, f->id, f->bytes, .bytes = (uint32_t)bytes});
-	file_grow(d, f, bytes);
-	return vector_append(&d->io_memory, &k->data, bytes);
+		batch_add(store, (struct rp_durable_io){.action = RP_DURABLE_WRITE,
+					 .file = file->id,
+					 .offset = file->bytes,
+					 .bytes = (uint32_t)bytes});
+	file_grow(store, file, bytes);
+	return vector_append(&store->io_memory, &store->checkpoint.data, bytes);
+}
+
+/* Appends a copy of some bytes to a file. */
+static void file_append_span(struct store *store, struct file *file, struct rp_span bytes)
+{
+	uint8_t *out = file_append(store, file, bytes.length);
+
+	rp_span_write(out, bytes);
 }
 
 /* Appends a large message to a file straight from the message's buffer. */
 static void file_append_shared(
-	struct rp_durable *d, struct file *f, struct rp_buffer *buffer, struct rp_span message)
+	struct store *store, struct file *file, struct rp_buffer *buffer, struct rp_span message)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
 
-	batch_add(d, (struct rp_durable_io){RP_DURABLE_WRITE, f->id, f->bytes,
-			     (uint8_t *)message.data, (uint32_t)message.length});
-	file_grow(d, f, message.length);
-	*(struct rp_buffer **)vector_append(&d->io_memory, &k->shared, sizeof(buffer)) =
-		rp_buffer_get(buffer);
-	k->shared_bytes += message.length;
+	batch_add(store, (struct rp_durable_io){.action = RP_DURABLE_WRITE,
+				 .file = file->id,
+				 .offset = file->bytes,
+				 .data = (uint8_t *)message.data,
+				 .bytes = (uint32_t)message.length});
+	file_grow(store, file, message.length);
+	/* An ack may free the message's segment while the write is open. */
+	rp_buffer_get(buffer);
+	vector_add_span(&store->io_memory, &checkpoint->shared, BYTES_OF(buffer));
+	checkpoint->shared_bytes += message.length;
 }
 
-static void drop_shared(struct rp_durable *d)
+/* Drops the references that file_append_shared() has taken. */
+static void drop_shared(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
+	struct rp_buffer **buffers = (struct rp_buffer **)checkpoint->shared.data;
 
-	for (size_t at = 0; at < k->shared.length; at += sizeof(struct rp_buffer *))
-		rp_buffer_put(*(struct rp_buffer **)(k->shared.data + at));
-	vector_free(&d->io_memory, &k->shared);
-	k->shared_bytes = 0;
+	for (size_t i = 0; i < checkpoint->shared.length / sizeof(*buffers); i++)
+		rp_buffer_put(buffers[i]);
+	vector_free(&store->io_memory, &checkpoint->shared);
+	checkpoint->shared_bytes = 0;
 }
 
-/* Gives the writes of the batch their data, which has stopped moving. */
-static struct rp_durable_io *batch_finish(struct checkpoint *k, uint32_t *count)
+/* Gives the writes of the batch their addresses in checkpoint.data, which has stopped moving. */
+static void batch_finish(struct checkpoint *checkpoint)
 {
-	struct rp_durable_io *batch = batch_of(k, count);
 	size_t offset = 0;
 
-	for (uint32_t i = 0; i < *count && batch[i].action == RP_DURABLE_WRITE; i++) {
-		if (batch[i].data)
+	for (uint32_t i = 0; i < batch_count(checkpoint); i++) {
+		struct rp_durable_io *io = &batch_of(checkpoint)[i];
+
+		if (io->action != RP_DURABLE_WRITE || io->data)
 			continue;
-		batch[i].data = k->data.data + offset;
-		offset += batch[i].bytes;
+		io->data = checkpoint->data.data + offset;
+		offset += io->bytes;
 	}
-	return batch;
+	RP_ASSERT(offset == checkpoint->data.length);
 }
 
-static void batch_done(struct rp_durable *d)
+/* Passes the blocks of a written batch to the cache, and empties the batch. */
+static void batch_done(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
 
-	while (!rp_list_empty(&k->writing))
-		cache_on_stored(rp_list_entry(k->writing.next, struct block, link));
-	drop_shared(d);
-	k->batch.length = k->data.length = k->visited = 0;
-	if (k->state != CHECKPOINT_STORING) {
-		vector_free(&d->io_memory, &k->data);
-		vector_free(&d->io_memory, &k->batch);
+	/* The cache takes each block from the list. */
+	while (!rp_list_empty(&checkpoint->writing))
+		cache_on_stored(rp_list_entry(checkpoint->writing.next, struct block, link));
+	drop_shared(store);
+	checkpoint->batch.length = 0;
+	checkpoint->data.length = 0;
+	checkpoint->visited = 0;
+	/* The memory is kept only while further batches of writes follow. */
+	if (checkpoint->state != CHECKPOINT_STORING) {
+		vector_free(&store->io_memory, &checkpoint->data);
+		vector_free(&store->io_memory, &checkpoint->batch);
 	}
 }
 
 /* ---- Storing a copy ---- */
 
+/* Starts a new file of a copy with its header. */
 static struct file *file_create(struct copy *copy, enum rp_durable_file_kind kind)
 {
-	struct rp_durable *d = copy->d;
-	const struct file_header header = file_header_make(d->config.owner, copy->by_uid.key);
-	struct file *f = file_new(d, copy_file(copy, kind, ++d->checkpoint.last_number), 0);
+	struct store *store = copy->store;
+	const struct file_header header = file_header_make(store->config.owner, copy_uid(copy));
+	struct file *file;
 
-	f->copy = copy;
-	f->crc = checksum_add(0, (struct rp_span){(const uint8_t *)&header, sizeof(header)});
-	rp_list_push_back(&copy->files, &f->link);
-	memcpy(file_append(d, f, sizeof(header)), &header, sizeof(header));
-	return f;
+	store->checkpoint.last_number++;
+	file = file_new(store, copy_file(copy, kind, store->checkpoint.last_number), 0);
+	file->copy = copy;
+	file->crc = checksum_add(0, BYTES_OF(header));
+	rp_list_push_back(&copy->files, &file->link);
+	file_append_span(store, file, BYTES_OF(header));
+	return file;
 }
 
 /* Reports that a move to disk has written `bytes` more. */
@@ -152,397 +216,542 @@ static void count_moved(struct copy *copy, uint64_t bytes)
 {
 	bytes = RP_MIN(bytes, copy->unmoved_bytes);
 	copy->unmoved_bytes -= bytes;
-	copy->d->unmoved_bytes -= bytes;
+	copy->store->unmoved_bytes -= bytes;
 }
 
-static struct segment *store(struct copy *copy, enum space space, uint32_t position)
+/* Appends the records of a segment without settled items to the copy's data file. */
+static void append_records(struct copy *copy, enum space space, struct segment *segment)
 {
-	struct rp_durable *d = copy->d;
-	struct log *log = copy->logs[space];
-	struct log_ref r = {log->segments[position]};
-	struct rp_buffer *buffer = log_buffer(&r);
-	struct file *f = copy->data_file;
-	uint64_t offset;
+	struct log_ref ref = {.segment = segment};
+	struct rp_buffer *buffer = log_buffer(&ref);
 	uint8_t *out;
 
-	if (r.segment->live < r.segment->count) {
-		log_shrink(log, &d->qs->memory, position);
-		r.segment = log->segments[position];
-	}
-	if (!f || f->bytes >= d->config.file_bytes)
-		f = copy->data_file = file_create(copy, RP_DURABLE_DATA);
-	offset = f->bytes;
-	out = file_append(d, f, buffer ? RECORD_HEADER_BYTES : segment_file_bytes(r.segment));
-	for (; r.index < r.segment->count; r.index++) {
-		struct rp_span item = log_bytes(&r, 1);
-		uint32_t crc = record_checksum(copy->by_uid.key, space, log_id(&r), buffer, item);
+	/* A large message is the only item of its segment, and is not copied. */
+	if (buffer) {
+		const struct rp_span message = log_bytes(&ref, 1);
+		uint32_t crc =
+			record_checksum(copy_uid(copy), space, log_id(&ref), buffer, message);
 
-		memcpy(out, &crc, sizeof(crc));
-		if (buffer)
-			file_append_shared(d, f, buffer, item);
-		else
-			out = rp_span_write(out + sizeof(crc), item);
+		file_append_span(copy->store, copy->data_file, BYTES_OF(crc));
+		file_append_shared(copy->store, copy->data_file, buffer, message);
+		return;
 	}
-	count_moved(copy, r.segment->live_bytes);
-	block_attach(copy, space, r.segment, f, (uint32_t)offset);
-	rp_list_push_back(&d->checkpoint.writing, &r.segment->block->link);
-	return r.segment;
+	out = file_append(copy->store, copy->data_file, segment_file_bytes(segment));
+	for (; ref.index < segment->count; ref.index++) {
+		const struct rp_span item = log_bytes(&ref, 1);
+		uint32_t crc = record_checksum(copy_uid(copy), space, log_id(&ref), NULL, item);
+
+		out = rp_span_write(out, BYTES_OF(crc));
+		out = rp_span_write(out, item);
+	}
 }
 
-static void index_add_block(struct copy *copy, enum space space, struct segment *s)
+/* Adds a segment without a block to the batch. Returns the segment, which may have moved. */
+static struct segment *store_segment(struct copy *copy, enum space space, uint32_t position)
 {
-	struct rp_durable *d = copy->d;
-	struct change_list *list = &copy->index_changes;
-	const struct change_block place = {
-		s->block->file ? s->block->file->id.number : 0, s->block->offset};
+	struct store *store = copy->store;
+	struct log *log = copy->logs[space];
+	struct segment *segment = log->segments[position];
+	uint64_t offset;
 
-	memcpy(changes_start(
-		       &d->io_memory, list, copy_header(copy, CHANGE_BLOCK, space), sizeof(place)),
-		&place, sizeof(place));
-	log_index_write(s, d->qs->wall_offset_ns, &d->io_memory, &list->bytes);
-	((struct change *)(list->bytes.data + list->last))->bytes =
-		(uint32_t)(list->bytes.length - list->last);
-	copy->indexed_end_id[space] = RP_MAX(copy->indexed_end_id[space], segment_end_id(s));
-	copy->index_entries += s->count;
-	d->checkpoint.visited += s->count / 16;
+	/* A message that has been acked is not written again. */
+	if (segment->live < segment->count) {
+		log_shrink(log, &store->qs->memory, position);
+		segment = log->segments[position];
+	}
+	if (!copy->data_file || copy->data_file->bytes >= store->config.file_bytes)
+		copy->data_file = file_create(copy, RP_DURABLE_DATA);
+	offset = copy->data_file->bytes;
+	append_records(copy, space, segment);
+	count_moved(copy, segment->live_bytes);
+	block_attach(copy, space, segment, copy->data_file, (uint32_t)offset);
+	rp_list_push_back(&store->checkpoint.writing, &segment->block->link);
+	return segment;
 }
 
+/* Adds the CHANGE_BLOCK of a segment to the changes that the index has yet to get. */
+static void index_add_block(struct copy *copy, enum space space, struct segment *segment)
+{
+	struct store *store = copy->store;
+	struct change_list *list = &copy->index_changes;
+	const struct block *block = segment->block;
+	struct change_block *place;
+	struct change *change;
+
+	place = changes_start(
+		&store->io_memory, list, copy_header(copy, CHANGE_BLOCK, space), sizeof(*place));
+	place->file = block->file ? block->file->id.number : 0;
+	place->offset = block->offset;
+	/* The log appends its descriptors to the same change, whose size is known only then. */
+	log_index_write(segment, store->qs->wall_offset_ns, &store->io_memory, &list->bytes);
+	change = (struct change *)(list->bytes.data + list->last);
+	change->bytes = (uint32_t)(list->bytes.length - list->last);
+
+	copy->indexed_end_id[space] = RP_MAX(copy->indexed_end_id[space], segment_end_id(segment));
+	copy->index_entries += segment->count;
+	store->checkpoint.visited += segment->count / DESCS_PER_VISIT;
+}
+
+/* Appends the collected changes to the copy's index file. */
 static void index_write(struct copy *copy)
 {
 	struct vector *changes = &copy->index_changes.bytes;
-	struct rp_span rest = vector_span(changes);
 
 	if (changes->length == 0)
 		return;
 	if (!copy->index_file)
 		copy->index_file = file_create(copy, RP_DURABLE_INDEX);
 	changes_sign(changes, 0);
-	rp_span_write(file_append(copy->d, copy->index_file, rest.length), rest);
-	copy->index_file->crc = checksum_add(copy->index_file->crc, rest);
-	vector_free(&copy->d->io_memory, changes);
+	file_append_span(copy->store, copy->index_file, vector_span(changes));
+	copy->index_file->crc = checksum_add(copy->index_file->crc, vector_span(changes));
+	vector_free(&copy->store->io_memory, changes);
 }
 
-/* Returns true if the index is damaged, or consists mostly of items that are gone. */
+/* Returns true if the index is missing or damaged, or consists mostly of items that are gone. */
 static bool index_is_outdated(const struct copy *copy)
 {
-	return !copy->index_file || copy->index_file->is_damaged || copy->stored_slots == 0 ||
-	       copy->index_entries > 2 * copy->stored_slots + copy->d->config.file_bytes / 1024;
+	uint64_t spare_entries = copy->store->config.file_bytes / FILE_BYTES_PER_SPARE_ENTRY;
+
+	if (!copy->index_file || copy->index_file->is_damaged)
+		return true;
+	if (copy->stored_descs == 0)
+		return true;
+	return copy->index_entries > 2 * copy->stored_descs + spare_entries;
 }
 
-static void visit_begin(struct checkpoint *k, struct copy *copy)
+/* Starts an empty index. The old file stays on the disk until this checkpoint has committed. */
+static void index_restart(struct copy *copy)
 {
-	rp_list_unlink(&copy->changed);
-	if (copy->move == MOVE_WAITING)
-		copy->move = MOVE_STORING;
-	k->copy = copy;
-	k->space = 0;
-	k->rewrites_index = index_is_outdated(copy);
-	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		k->id[space] = k->rewrites_index ? 0 : copy->unstored_id[space];
-		k->end_id[space] = log_end_id(copy->logs[space]);
-		copy->unstored_id[space] = UINT64_MAX;
-		if (k->rewrites_index)
-			copy->indexed_end_id[space] = 0;
-	}
-	if (!k->rewrites_index)
-		return;
-	if (copy->index_file) {
-		copy->index_file->copy = NULL;
-		rp_list_remove(&copy->index_file->link);
-		rp_list_push_back(&k->obsolete, &copy->index_file->link);
+	struct file *old = copy->index_file;
+
+	if (old) {
+		old->copy = NULL;
+		rp_list_remove(&old->link);
+		rp_list_push_back(&copy->store->checkpoint.obsolete, &old->link);
 	}
 	copy->index_file = NULL;
 	copy->index_entries = 0;
-	vector_free(&copy->d->io_memory, &copy->index_changes.bytes);
+	vector_free(&copy->store->io_memory, &copy->index_changes.bytes);
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		copy->indexed_end_id[space] = 0;
+		copy->unstored_id[space] = 0;
+	}
+}
+
+/* Makes a waiting copy the present one. Items that arrive later are left to the next checkpoint. */
+static void visit_begin(struct checkpoint *checkpoint, struct copy *copy)
+{
+	rp_list_unlink(&copy->changed);
+	if (copy->move == MOVE_WAITING)
+		copy_set_move(copy, MOVE_STORING);
+	checkpoint->copy = copy;
+	checkpoint->space = 0;
+	checkpoint->rewrites_index = index_is_outdated(copy);
+	if (checkpoint->rewrites_index)
+		index_restart(copy);
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		checkpoint->id[space] = copy->unstored_id[space];
+		checkpoint->end_id[space] = log_end_id(copy->logs[space]);
+		copy->unstored_id[space] = UINT64_MAX;
+	}
+}
+
+/* Finds the next segment to visit in the present space. Returns false at the end of that space. */
+static bool visit_find(const struct checkpoint *checkpoint, struct log_ref *ref)
+{
+	unsigned space = checkpoint->space;
+
+	if (checkpoint->id[space] >= checkpoint->end_id[space])
+		return false;
+	return log_seek(checkpoint->copy->logs[space], checkpoint->id[space], ref);
+}
+
+/* Stores the segment at `ref` if necessary, and gives the index what the index lacks about it. */
+static void visit_segment(struct checkpoint *checkpoint, const struct log_ref *ref)
+{
+	struct copy *copy = checkpoint->copy;
+	struct segment *segment = ref->segment;
+	unsigned space = checkpoint->space;
+
+	if (segment->block) {
+		checkpoint->id[space] = segment_end_id(segment);
+		if (checkpoint->rewrites_index || segment->block->state == BLOCK_DAMAGED)
+			index_add_block(copy, space, segment);
+		return;
+	}
+	/* The checksum of a large message may take several batches. Each slice ends its batch. */
+	if (!checksum_prepare(log_buffer(ref), log_bytes(ref, 1), slice_bytes(copy->store))) {
+		checkpoint->visited = BATCH_SEGMENTS;
+		return;
+	}
+	checkpoint->id[space] = segment_end_id(segment);
+	segment = store_segment(copy, space, ref->position);
+	index_add_block(copy, space, segment);
 }
 
 /* Continues with the present copy until the copy is stored or the batch is full. */
-static void visit(struct checkpoint *k)
+static void visit(struct checkpoint *checkpoint)
 {
-	struct copy *copy = k->copy;
+	while (checkpoint->space < SPACE_COUNT && !batch_is_full(checkpoint)) {
+		struct log_ref ref;
 
-	for (; k->space < SPACE_COUNT && !batch_is_full(k); k->visited++) {
-		struct segment *s;
-		struct log_ref r;
-
-		if (k->id[k->space] >= k->end_id[k->space] ||
-			!log_seek(copy->logs[k->space], k->id[k->space], &r)) {
-			k->space++;
-			continue;
-		}
-		s = r.segment;
-		/* The checksum of a large message may take several batches. */
-		if (!s->block &&
-			!checksum_prepare(log_buffer(&r), log_bytes(&r, 1), slice_bytes(copy->d))) {
-			k->visited = BATCH_SEGMENTS;
-			break;
-		}
-		k->id[k->space] = segment_end_id(s);
-		if (!s->block)
-			index_add_block(copy, k->space, store(copy, k->space, r.position));
-		else if (k->rewrites_index || !s->block->file)
-			index_add_block(copy, k->space, s);
+		if (visit_find(checkpoint, &ref))
+			visit_segment(checkpoint, &ref);
+		else
+			checkpoint->space++;
+		checkpoint->visited++;
 	}
-	index_write(copy);
-	if (k->space == SPACE_COUNT)
-		k->copy = NULL;
+	index_write(checkpoint->copy);
+	if (checkpoint->space == SPACE_COUNT)
+		checkpoint->copy = NULL;
 }
 
 /* Fills the next batch. Returns true if all copies of the checkpoint have been visited. */
-static bool store_batch(struct checkpoint *k)
+static bool fill_batch(struct checkpoint *checkpoint)
 {
-	while (!batch_is_full(k)) {
-		if (!k->copy && rp_list_empty(&k->waiting))
-			return true;
-		if (!k->copy)
-			visit_begin(k, rp_list_entry(k->waiting.next, struct copy, changed));
-		visit(k);
+	while (!batch_is_full(checkpoint)) {
+		if (!checkpoint->copy) {
+			if (rp_list_empty(&checkpoint->waiting))
+				return true;
+			visit_begin(checkpoint,
+				rp_list_entry(checkpoint->waiting.next, struct copy, changed));
+		}
+		visit(checkpoint);
 	}
 	return false;
 }
 
 /* ---- The steps of a checkpoint ---- */
 
-static void begin(struct rp_durable *d)
+/* Starts a checkpoint, which covers the log files that are closed now. */
+static void begin(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
 
-	disk_close_file(d);
-	k->first_file = d->disk.last_file;
-	k->log_bytes = k->unused_bytes = 0;
-	k->due_ns = RP_NEVER;
-	k->state = CHECKPOINT_STORING;
-	rp_list_splice_back(&k->waiting, &k->changed);
-	rp_list_splice_back(&k->obsolete, &k->unused);
+	set_state(checkpoint, CHECKPOINT_STORING);
+	disk_close_file(store);
+	checkpoint->first_file = store->disk.last_file;
+	checkpoint->log_bytes = 0;
+	checkpoint->unused_bytes = 0;
+	checkpoint->due_ns = RP_NEVER;
+	rp_list_splice_back(&checkpoint->waiting, &checkpoint->changed);
+	rp_list_splice_back(&checkpoint->obsolete, &checkpoint->unused);
 }
 
-void checkpoint_commit(struct rp_durable *d)
+/* Writes to the log what a recovery must know about a copy once the old log files are gone. */
+static void commit_copy(struct copy *copy)
 {
-	struct checkpoint *k = &d->checkpoint;
-	size_t before = d->disk.filling.bytes.length;
-	struct rp_list *n;
+	const struct file *file = copy->index_file;
 
-	rp_list_foreach (n, &d->copies) {
-		struct copy *copy = rp_list_entry(n, struct copy, link);
-		const struct file *f = copy->index_file;
+	copy->index = (struct change_index){0};
+	if (file)
+		copy->index = (struct change_index){file->id.number, file->bytes, file->crc};
+	/* All items of a moving copy are in its files now. The move ends when this group is synced.
+	 */
+	if (copy->move == MOVE_STORING) {
+		copy_set_move(copy, MOVE_COMMITTING);
+		count_moved(copy, UINT64_MAX);
+		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
+	}
+	if (copy->name.length > 0)
+		copy_describe(copy);
+	copy_log(copy, CHANGE_INDEX, BYTES_OF(copy->index), (struct rp_span){0});
+}
 
-		copy->index = f ? (struct change_index){f->id.number, f->bytes, f->crc}
-				: (struct change_index){0};
-		if (copy->move == MOVE_STORING) {
-			copy->move = MOVE_COMMITTING;
-			count_moved(copy, UINT64_MAX);
-			rp_list_push_back(&d->disk.dirty, &copy->dirty);
+void checkpoint_commit(struct store *store)
+{
+	struct checkpoint *checkpoint = &store->checkpoint;
+	size_t bytes_before = store->disk.filling.bytes.length;
+	struct rp_list *node;
+
+	/* The cut drops the only durable form of whatever has not been stored. */
+	RP_ASSERT(rp_list_empty(&checkpoint->waiting) && !checkpoint->copy);
+	set_state(checkpoint, CHECKPOINT_COMMITTING);
+	rp_list_foreach (node, &store->copies)
+		commit_copy(rp_list_entry(node, struct copy, link));
+	checkpoint->commit_bytes = store->disk.filling.bytes.length - bytes_before;
+	disk_cut(store, checkpoint->first_file);
+	store->stats.checkpoints++;
+}
+
+/* Fills the batch with the deletions of obsolete files. The last deletion ends the checkpoint. */
+static void remove_obsolete_files(struct store *store)
+{
+	struct checkpoint *checkpoint = &store->checkpoint;
+
+	while (!rp_list_empty(&checkpoint->obsolete) && !batch_is_full(checkpoint)) {
+		struct file *file = rp_list_entry(checkpoint->obsolete.next, struct file, link);
+
+		if (file->is_damaged) {
+			batch_add(store, (struct rp_durable_io){RP_DURABLE_SET_ASIDE, file->id});
+			store->stats.files_set_aside++;
+		} else {
+			batch_add(store, (struct rp_durable_io){RP_DURABLE_REMOVE, file->id});
 		}
-		if (copy->name.length > 0)
-			copy_describe(copy);
-		copy_log(copy, CHANGE_INDEX,
-			(struct rp_span){(const uint8_t *)&copy->index, sizeof(copy->index)},
-			(struct rp_span){0});
+		file_free(store, file);
 	}
-	k->commit_bytes = d->disk.filling.bytes.length - before;
-	k->state = CHECKPOINT_COMMITTING;
-	disk_cut(d, k->first_file);
-	d->stats.checkpoints++;
+	if (rp_list_empty(&checkpoint->obsolete))
+		set_state(checkpoint, CHECKPOINT_IDLE);
 }
 
-static void remove_batch(struct rp_durable *d)
+/* Returns the time at which the next checkpoint starts, which is 0 if a size demands one now. */
+static uint64_t next_start_ns(const struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
-
-	while (!rp_list_empty(&k->obsolete) && !batch_is_full(k)) {
-		struct file *f = rp_list_entry(k->obsolete.next, struct file, link);
-
-		batch_add(d,
-			(struct rp_durable_io){
-				f->is_damaged ? RP_DURABLE_SET_ASIDE : RP_DURABLE_REMOVE, f->id});
-		d->stats.files_set_aside += f->is_damaged;
-		file_free(d, f);
-	}
-	if (rp_list_empty(&k->obsolete))
-		k->state = CHECKPOINT_IDLE;
-}
-
-static uint64_t due_ns(struct rp_durable *d)
-{
-	struct checkpoint *k = &d->checkpoint;
-
-	if (k->unused_bytes > 0 && disk_is_full(d, d->config.file_bytes))
-		k->due_ns = RP_MIN(k->due_ns, d->qs->now_ns + DISK_FULL_NS);
+	const struct checkpoint *checkpoint = &store->checkpoint;
 	/* The descriptions of very many queues must not fill the log by themselves. */
-	if (k->log_bytes >= RP_MAX(d->config.file_bytes, 8 * k->commit_bytes) ||
-		d->unstored_bytes >= unstored_limit(d))
+	uint64_t log_bytes_max =
+		RP_MAX(store->config.file_bytes, COMMIT_FACTOR * checkpoint->commit_bytes);
+
+	if (checkpoint->log_bytes >= log_bytes_max)
 		return 0;
-	return k->due_ns;
+	if (store->unstored_bytes >= unstored_limit(store))
+		return 0;
+	return checkpoint->due_ns;
 }
 
 /* ---- Compaction ---- */
 
+/* Returns the time at which the compaction of the first sparse file starts, or RP_NEVER. */
+static uint64_t compaction_start_ns(const struct store *store)
+{
+	const struct file *file;
+
+	if (rp_list_empty(&store->checkpoint.sparse))
+		return RP_NEVER;
+	file = rp_list_entry(store->checkpoint.sparse.next, struct file, sparse);
+	if (file->is_damaged || is_short_of_space(store))
+		return file->changed_ns + URGENT_NS;
+	/* A file that consumers are still emptying will soon be deleted anyway. */
+	return file->changed_ns + SPARSE_NS;
+}
+
+static void compaction_begin(struct checkpoint *checkpoint)
+{
+	struct file *file = rp_list_entry(checkpoint->sparse.next, struct file, sparse);
+
+	checkpoint->compacted = file;
+	checkpoint->compacted_space = 0;
+	checkpoint->compacted_id = 0;
+	/* The items must not be stored in the same file again. */
+	if (file->copy->data_file == file)
+		file->copy->data_file = NULL;
+}
+
+/* Gives up the compaction of a file for now, and lets the files of other queues go first. */
+static void compaction_postpone(struct store *store)
+{
+	struct checkpoint *checkpoint = &store->checkpoint;
+	struct file *file = checkpoint->compacted;
+
+	rp_list_remove(&file->sparse);
+	rp_list_push_back(&checkpoint->sparse, &file->sparse);
+	file->changed_ns = store->qs->now_ns;
+	checkpoint->compacted = NULL;
+}
+
+/*
+ * Looks at the next segment of the compacted file's copy, and takes the block away if the block
+ * lies in that file. Returns false while the block is being read or written.
+ */
+static bool compact_next_segment(struct checkpoint *checkpoint)
+{
+	struct copy *copy = checkpoint->compacted->copy;
+	const struct block *block;
+	struct log_ref ref;
+
+	/* The search goes round until the file has lost its last block. */
+	if (!log_seek(copy->logs[checkpoint->compacted_space], checkpoint->compacted_id, &ref)) {
+		checkpoint->compacted_space = (checkpoint->compacted_space + 1) % SPACE_COUNT;
+		checkpoint->compacted_id = 0;
+		return true;
+	}
+	block = ref.segment->block;
+	if (block && block->file == checkpoint->compacted) {
+		bool is_in_memory = cache_fetch(copy, block->space, &ref, FETCH_ONE, 0);
+
+		if (!is_in_memory || block->state == BLOCK_WRITING)
+			return false;
+		block_detach(ref.segment);
+	}
+	checkpoint->compacted_id = segment_end_id(ref.segment);
+	return true;
+}
+
 /*
  * Takes the blocks out of a sparse or damaged file, so that a checkpoint stores their items again.
- * Returns the time of the next step.
+ * file_retire() ends the compaction. Returns the time of the next step, or RP_NEVER if the end of
+ * some I/O will cause that step.
  */
-static uint64_t compact(struct rp_durable *d)
+static uint64_t compact(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
-	uint64_t now_ns = d->qs->now_ns;
+	struct checkpoint *checkpoint = &store->checkpoint;
+	uint64_t now_ns = store->qs->now_ns;
 
-	if (!k->compacted) {
-		struct file *f;
-		uint64_t at_ns;
+	if (!checkpoint->compacted) {
+		uint64_t start_ns = compaction_start_ns(store);
 
-		if (rp_list_empty(&k->sparse))
-			return RP_NEVER;
-		f = rp_list_entry(k->sparse.next, struct file, sparse);
-		at_ns = f->changed_ns + (f->is_damaged || disk_is_full(d, d->config.file_bytes)
-							? DISK_FULL_NS
-							: SPARSE_NS);
-		if (now_ns < at_ns)
-			return at_ns;
-		k->compacted = f;
-		k->compacted_space = k->compacted_id = 0;
-		if (f->copy->data_file == f)
-			f->copy->data_file = NULL;
+		if (now_ns < start_ns)
+			return start_ns;
+		compaction_begin(checkpoint);
 	}
-	for (unsigned i = 0; k->compacted && i < BATCH_OPERATIONS; i++) {
-		struct copy *copy = k->compacted->copy;
-		const struct block *b;
-		struct log_ref r;
-
-		if (d->unstored_bytes >= unstored_limit(d))
+	for (unsigned i = 0; checkpoint->compacted && i < BATCH_OPERATIONS; i++) {
+		/* The items stay in memory until a checkpoint has stored them. */
+		if (store->unstored_bytes >= unstored_limit(store))
 			return RP_NEVER;
-		/* The files of other queues go first. */
-		if (copy->unreadable_ns != RP_NEVER) {
-			rp_list_remove(&k->compacted->sparse);
-			rp_list_push_back(&k->sparse, &k->compacted->sparse);
-			k->compacted->changed_ns = now_ns;
-			k->compacted = NULL;
-			break;
-		}
-		if (!log_seek(copy->logs[k->compacted_space], k->compacted_id, &r)) {
-			k->compacted_space = (k->compacted_space + 1) % SPACE_COUNT;
-			k->compacted_id = 0;
-			continue;
-		}
-		b = r.segment->block;
-		if (b && b->file == k->compacted &&
-			(!cache_fetch(copy, b->space, &r, FETCH_ONE, 0) ||
-				b->state == BLOCK_WRITING))
+		if (checkpoint->compacted->copy->unreadable_ns != RP_NEVER)
+			compaction_postpone(store);
+		else if (!compact_next_segment(checkpoint))
 			return RP_NEVER;
-		k->compacted_id = segment_end_id(r.segment);
-		if (b && b->file == k->compacted)
-			block_detach(r.segment);
 	}
 	return now_ns;
 }
 
 /* ---- Driving ---- */
 
-uint64_t checkpoint_flush(struct rp_durable *d)
+/* Fills the batch with whatever the present state has to do. */
+static void advance(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
-	struct rp_durable_io *batch;
-	uint64_t compact_ns, at_ns;
-	uint32_t count;
+	struct checkpoint *checkpoint = &store->checkpoint;
+	bool is_cut_synced = store->disk.synced_cuts == store->disk.cuts;
 
-	if (d->disk.failed)
-		return RP_NEVER;
-	compact_ns = compact(d);
-	if (k->batch.length > 0)
-		return compact_ns;
-	if (k->state == CHECKPOINT_IDLE && (at_ns = due_ns(d)) > d->qs->now_ns)
-		return RP_MIN(at_ns, compact_ns);
-	if (k->state == CHECKPOINT_IDLE)
-		begin(d);
-	if (k->state == CHECKPOINT_STORING && store_batch(k)) {
-		batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
-		k->state = CHECKPOINT_SYNCING;
+	if (checkpoint->state == CHECKPOINT_STORING) {
+		bool is_last_batch = fill_batch(checkpoint);
+
+		if (is_last_batch) {
+			batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
+			set_state(checkpoint, CHECKPOINT_SYNCING);
+		}
+	} else if (checkpoint->state == CHECKPOINT_COMMITTING && is_cut_synced) {
+		/* No recovery can need the obsolete files any more. */
+		remove_obsolete_files(store);
 	}
-	if (k->state == CHECKPOINT_COMMITTING && d->disk.synced_cuts == d->disk.cuts)
-		remove_batch(d);
-	batch = batch_finish(k, &count);
-	k->visited = 0;
-	if (count > 0)
-		d->ops->submit(d->ctx, RP_DURABLE_QUEUE_WRITER, batch, count);
-	return count == 0 && k->state <= CHECKPOINT_STORING ? d->qs->now_ns : compact_ns;
+	batch_finish(checkpoint);
+	checkpoint->visited = 0;
 }
 
-void checkpoint_on_written(struct rp_durable *d)
+uint64_t checkpoint_flush(struct store *store)
 {
-	batch_done(d);
-	if (d->checkpoint.state == CHECKPOINT_SYNCING)
-		d->checkpoint.state = CHECKPOINT_SYNCED;
+	struct checkpoint *checkpoint = &store->checkpoint;
+	uint64_t now_ns = store->qs->now_ns;
+	uint64_t compact_ns;
+
+	if (store->disk.failed)
+		return RP_NEVER;
+	compact_ns = compact(store);
+	/* The writer has one batch at a time. */
+	if (batch_count(checkpoint) > 0)
+		return compact_ns;
+
+	if (checkpoint->state == CHECKPOINT_IDLE) {
+		uint64_t start_ns;
+
+		/* Only a checkpoint deletes the unused files, whose space is needed. */
+		if (checkpoint->unused_bytes > 0 && is_short_of_space(store))
+			checkpoint->due_ns = RP_MIN(checkpoint->due_ns, now_ns + URGENT_NS);
+		start_ns = next_start_ns(store);
+		if (now_ns < start_ns)
+			return RP_MIN(start_ns, compact_ns);
+		begin(store);
+	}
+	advance(store);
+	if (batch_count(checkpoint) > 0) {
+		store->ops->submit(store->ctx, RP_DURABLE_QUEUE_WRITER, batch_of(checkpoint),
+			batch_count(checkpoint));
+		return compact_ns;
+	}
+	/* No completion will follow, so the next batch or the next checkpoint needs another call.
+	 */
+	if (checkpoint->state == CHECKPOINT_STORING || checkpoint->state == CHECKPOINT_IDLE)
+		return now_ns;
+	return compact_ns;
 }
 
-bool checkpoint_is_behind(const struct rp_durable *d)
+void checkpoint_on_written(struct store *store)
 {
-	return d->unstored_bytes > PAUSE_FACTOR * unstored_limit(d) + d->unmoved_bytes;
+	batch_done(store);
+	if (store->checkpoint.state == CHECKPOINT_SYNCING)
+		set_state(&store->checkpoint, CHECKPOINT_SYNCED);
 }
 
-bool checkpoint_pauses_log(const struct rp_durable *d)
+bool checkpoint_is_behind(const struct store *store)
 {
-	return (d->checkpoint.state == CHECKPOINT_STORING ||
-		       d->checkpoint.state == CHECKPOINT_SYNCING) &&
-	       checkpoint_is_behind(d);
+	/* The items of a copy that moves to disk were in memory before, and do not count. */
+	return store->unstored_bytes > PAUSE_FACTOR * unstored_limit(store) + store->unmoved_bytes;
 }
 
-/* Stores the waiting copies at once. */
-static int store_now(struct rp_durable *d, bool syncs)
+bool checkpoint_pauses_log(const struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
+	enum checkpoint_state state = store->checkpoint.state;
+
+	/* In the other states, the checkpoint itself needs the log in order to go on. */
+	if (state != CHECKPOINT_STORING && state != CHECKPOINT_SYNCING)
+		return false;
+	return checkpoint_is_behind(store);
+}
+
+/* Stores the waiting copies at once, during a recovery. Returns 0 or -errno. */
+static int store_now(struct store *store, bool ends_with_sync)
+{
+	struct checkpoint *checkpoint = &store->checkpoint;
 	bool is_done = false;
 	int rc = 0;
 
 	while (rc == 0 && !is_done) {
-		struct rp_durable_io *batch;
-		uint32_t count;
-
-		if ((is_done = store_batch(k)) && syncs)
-			batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
-		batch = batch_finish(k, &count);
-		rc = count > 0 ? d->ops->perform(d->ctx, batch, count) : 0;
-		batch_done(d);
+		is_done = fill_batch(checkpoint);
+		if (is_done && ends_with_sync)
+			batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
+		batch_finish(checkpoint);
+		if (batch_count(checkpoint) > 0)
+			rc = store->ops->perform(
+				store->ctx, batch_of(checkpoint), batch_count(checkpoint));
+		batch_done(store);
 	}
 	return rc;
 }
 
-int checkpoint_spill(struct rp_durable *d)
+int checkpoint_spill(struct store *store)
 {
-	if (d->unstored_bytes < 2 * PAUSE_FACTOR * unstored_limit(d))
+	if (store->unstored_bytes < SPILL_FACTOR * unstored_limit(store))
 		return 0;
-	rp_list_splice_back(&d->checkpoint.waiting, &d->checkpoint.changed);
-	return store_now(d, false);
+	/* The log still has these items, so the sync is left to the next checkpoint. */
+	rp_list_splice_back(&store->checkpoint.waiting, &store->checkpoint.changed);
+	return store_now(store, false);
 }
 
-int checkpoint_now(struct rp_durable *d)
+int checkpoint_now(struct store *store)
 {
 	int rc;
 
-	begin(d);
-	if ((rc = store_now(d, true)) == 0)
-		checkpoint_commit(d);
+	begin(store);
+	rc = store_now(store, true);
+	if (rc == 0)
+		checkpoint_commit(store);
 	return rc;
 }
 
-void checkpoint_init(struct rp_durable *d)
+void checkpoint_init(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
-	struct rp_list *lists[] = {
-		&k->changed, &k->waiting, &k->writing, &k->unused, &k->obsolete, &k->sparse};
+	struct checkpoint *checkpoint = &store->checkpoint;
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
-		rp_list_init(lists[i]);
-	k->due_ns = RP_NEVER;
+	rp_list_init(&checkpoint->changed);
+	rp_list_init(&checkpoint->waiting);
+	rp_list_init(&checkpoint->writing);
+	rp_list_init(&checkpoint->unused);
+	rp_list_init(&checkpoint->obsolete);
+	rp_list_init(&checkpoint->sparse);
+	checkpoint->due_ns = RP_NEVER;
 }
 
-void checkpoint_fini(struct rp_durable *d)
+void checkpoint_fini(struct store *store)
 {
-	struct checkpoint *k = &d->checkpoint;
+	struct checkpoint *checkpoint = &store->checkpoint;
 
-	rp_list_splice_back(&k->unused, &k->obsolete);
-	while (!rp_list_empty(&k->unused))
-		file_free(d, rp_list_entry(k->unused.next, struct file, link));
-	vector_free(&d->io_memory, &k->batch);
-	vector_free(&d->io_memory, &k->data);
-	drop_shared(d);
-	RP_ASSERT(d->unstored_bytes == 0 && d->cache.block_count == 0);
+	rp_list_splice_back(&checkpoint->unused, &checkpoint->obsolete);
+	while (!rp_list_empty(&checkpoint->unused))
+		file_free(store, rp_list_entry(checkpoint->unused.next, struct file, link));
+	vector_free(&store->io_memory, &checkpoint->batch);
+	vector_free(&store->io_memory, &checkpoint->data);
+	drop_shared(store);
+	RP_ASSERT(store->unstored_bytes == 0);
+	RP_ASSERT(store->cache.block_count == 0);
 }

@@ -1,135 +1,158 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The copies on this node.
- *
- * A copy keeps its items in two logs of the kind that the queue engine uses. While the node
- * dispatches the queue, the engine borrows the log of the messages, so the node has each message
- * once. Items never change and ids are never reused, so two copies can be compared by their ranges
- * of ids alone.
- */
+/* The copies on this node. See copy.h. */
 
 #include <errno.h>
 
+#include <durable/store/copy.h>
 #include <queue/schedule/backlog.h>
-
-#include <durable/durable_priv.h>
 
 /* The size of the changes that may wait for the disk. */
 #define UNWRITTEN_BYTES_MAX (64u << 20)
+/* Puts are refused when the index entries take this many eighths of the node's memory. */
+#define INDEX_EIGHTHS_MAX 4
 #define SWEEP_NS RP_NS_PER_S
+/* The work of freeing a segment is this constant, and one unit for so many bytes. */
+#define FREE_WORK 2
+#define FREE_BYTES_PER_WORK 512
 
-/* ---- The copy's life ---- */
+/* ---- Creating and deleting ---- */
 
-struct copy *copy_new(struct rp_durable *d, uint64_t uid, uint32_t hash, bool on_disk)
+struct copy *copy_new(struct store *store, uint64_t uid, uint32_t hash, bool on_disk)
 {
-	struct copy *copy = memory_alloc(&d->qs->memory, sizeof(*copy));
-	struct rp_list *lists[] = {
-		&copy->dirty, &copy->syncing, &copy->changed, &copy->scrubbed, &copy->files};
+	struct copy *copy = memory_alloc(&store->qs->memory, sizeof(*copy));
 
-	*copy = (struct copy){.d = d,
+	*copy = (struct copy){.store = store,
 		.hash = hash,
 		.on_disk = on_disk,
 		.sweep_ns = RP_NEVER,
 		.unreadable_ns = RP_NEVER};
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
-		rp_list_init(lists[i]);
+	rp_list_init(&copy->dirty);
+	rp_list_init(&copy->syncing);
+	rp_list_init(&copy->changed);
+	rp_list_init(&copy->scrubbed);
+	rp_list_init(&copy->files);
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		copy->logs[space] = &copy->own_logs[space];
-		copy->logs[space]->pager = on_disk ? &d->cache.pager : NULL;
+		copy->logs[space]->pager = on_disk ? &store->cache.pager : NULL;
 		copy->unstored_id[space] = UINT64_MAX;
 	}
-	rp_list_push_back(&d->copies, &copy->link);
-	rp_hmap_add(&d->copies_by_uid, &copy->by_uid, uid);
+	rp_list_push_back(&store->copies, &copy->link);
+	rp_hmap_add(&store->copies_by_uid, &copy->by_uid, uid);
 	return copy;
 }
 
-void copy_assign(struct copy *copy, struct durable_queue *dq)
+struct copy *copy_find(const struct store *store, uint64_t uid)
 {
-	copy->queue = dq;
-	copy->hash = queue_hash(dq->q);
-	copy->incarnation = copy->on_disk && dq->d->disk.failed ? 0 : random_id(dq->d);
-	rp_span_write(vector_append(&dq->d->qs->memory, &copy->name, dq->q->name_bytes),
-		queue_name(dq->q));
+	struct rp_hmap_node *node = rp_hmap_find(&store->copies_by_uid, uid);
+
+	return node ? RP_CONTAINER_OF(node, struct copy, by_uid) : NULL;
+}
+
+void copy_reincarnate(struct copy *copy)
+{
+	/* A copy on a failed disk can never become complete, so no record may name the copy. */
+	if (copy->on_disk && copy->store->disk.failed)
+		copy->incarnation = 0;
+	else
+		copy->incarnation = random_id(copy->store->qs);
 	copy_describe(copy);
-	dq->copy = copy;
 }
 
-void copy_create(struct durable_queue *dq)
+void copy_assign(struct copy *copy, struct queue *q)
 {
-	bool on_disk = dq->record.storage.durability == RP_QUEUE_DISK;
-
-	copy_assign(copy_new(dq->d, dq->record.uid, queue_hash(dq->q), on_disk), dq);
+	copy->queue = q;
+	copy->hash = queue_hash(q);
+	vector_add_span(&copy->store->qs->memory, &copy->name, queue_name(q));
+	copy_reincarnate(copy);
 }
 
-bool copy_move_to_disk(struct copy *copy)
+void copy_clear_foreign(struct copy *copy)
 {
-	struct rp_durable *d = copy->d;
+	if (!copy->foreign)
+		return;
+	copy->foreign = false;
+	copy_describe(copy);
+}
+
+void copy_move_to_disk(struct copy *copy)
+{
+	struct store *store = copy->store;
 	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes + copy->logs[SPACE_KEYS]->bytes;
 
-	if (copy->on_disk || d->disk.failed || disk_is_full(d, bytes))
-		return copy->on_disk;
+	if (copy->on_disk)
+		return;
+	if (store->disk.failed || disk_is_full(store, bytes))
+		return;
 	copy->on_disk = true;
-	copy->move = MOVE_WAITING;
-	d->unmoved_bytes += copy->unmoved_bytes = bytes;
+	copy_set_move(copy, MOVE_WAITING);
+	copy->unmoved_bytes = bytes;
+	store->unmoved_bytes += bytes;
+	/* All items count as new, so the checkpoint that starts now stores them. */
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		log_set_pager(copy->logs[space], &d->qs->memory, &d->cache.pager);
+		log_set_pager(copy->logs[space], &store->qs->memory, &store->cache.pager);
 		blocks_on_insert(copy, space, 0, copy->logs[space]->bytes);
 	}
-	if (copy->queue->leader && copy->queue->leader->state)
-		backlog_on_pager(copy->queue->leader->state);
-	d->checkpoint.due_ns = d->qs->now_ns;
+	if (copy_borrower(copy))
+		backlog_on_pager(copy_borrower(copy));
+	store->checkpoint.due_ns = store->qs->now_ns;
 	copy_describe(copy);
-	return true;
 }
 
-/* Moves a copy to rp_durable.deleted. Only the copy's blocks still refer to the copy. */
+/* Moves a copy to store.deleted. Only the copy's blocks still refer to the copy. */
 static void copy_retire(struct copy *copy)
 {
-	struct rp_durable *d = copy->d;
+	struct store *store = copy->store;
 
-	d->unmoved_bytes -= copy->unmoved_bytes;
+	RP_ASSERT(!copy_borrower(copy));
+	store->unmoved_bytes -= copy->unmoved_bytes;
 	copy->unmoved_bytes = 0;
 	cache_forget(copy);
 	while (!rp_list_empty(&copy->files))
-		file_retire(d, rp_list_entry(copy->files.next, struct file, link));
-	if (copy->queue)
-		copy->queue->copy = NULL;
+		file_retire(store, rp_list_entry(copy->files.next, struct file, link));
 	copy->queue = NULL;
-	copy->read_count = copy->awaits_step = 0;
-	if (d->checkpoint.copy == copy)
-		d->checkpoint.copy = NULL;
+	if (store->checkpoint.copy == copy)
+		store->checkpoint.copy = NULL;
 	rp_list_remove(&copy->dirty);
 	rp_list_remove(&copy->syncing);
 	rp_list_remove(&copy->changed);
 	rp_list_remove(&copy->link);
-	rp_hmap_remove(&d->copies_by_uid, &copy->by_uid);
-	vector_free(&d->io_memory, &copy->index_changes.bytes);
-	vector_free(&d->qs->memory, &copy->name);
-	rp_list_push_front(&d->deleted, &copy->link);
+	rp_hmap_remove(&store->copies_by_uid, &copy->by_uid);
+	vector_free(&store->io_memory, &copy->index_changes.bytes);
+	vector_free(&store->qs->memory, &copy->name);
+	rp_list_push_front(&store->deleted, &copy->link);
 }
 
-bool copy_free_deleted(struct rp_durable *d, int64_t work_left)
+/* Frees a log of a deleted copy from its end. Returns false if the budget has run out first. */
+static bool free_log(struct copy *copy, struct log *log, int64_t *work_left)
 {
-	struct memory *m = &d->qs->memory;
+	struct memory *memory = &copy->store->qs->memory;
 
-	while (!rp_list_empty(&d->deleted)) {
-		struct copy *copy = rp_list_entry(d->deleted.next, struct copy, link);
+	while (log->count > 0) {
+		struct segment *last = log->segments[log->count - 1];
+		uint32_t bytes = last->data ? last->data_bytes : last->size;
 
-		for (struct log *log = copy->own_logs; log < copy->own_logs + SPACE_COUNT; log++) {
-			while (log->count > 0) {
-				struct segment *s = log->segments[log->count - 1];
+		if (*work_left <= 0)
+			return false;
+		*work_left -= FREE_WORK + bytes / FREE_BYTES_PER_WORK;
+		blocks_forget(copy, last);
+		log_remove(log, memory, log->count - 1);
+	}
+	log_free(log, memory);
+	return true;
+}
 
-				if (work_left <= 0)
-					return false;
-				work_left -= 2 + (s->data ? s->data_bytes : s->size) / 512;
-				blocks_forget(copy, s);
-				log_remove(log, m, log->count - 1);
-			}
-			log_free(log, m);
+bool copy_free_deleted(struct store *store, int64_t work_left)
+{
+	while (!rp_list_empty(&store->deleted)) {
+		struct copy *copy = rp_list_entry(store->deleted.next, struct copy, link);
+
+		for (unsigned space = 0; space < SPACE_COUNT; space++) {
+			if (!free_log(copy, &copy->own_logs[space], &work_left))
+				return false;
 		}
 		rp_list_remove(&copy->link);
-		memory_free(m, copy, sizeof(*copy));
+		memory_free(&store->qs->memory, copy, sizeof(*copy));
 	}
 	return true;
 }
@@ -137,53 +160,62 @@ bool copy_free_deleted(struct rp_durable *d, int64_t work_left)
 void copy_free(struct copy *copy)
 {
 	copy_retire(copy);
-	copy_free_deleted(copy->d, INT64_MAX);
+	copy_free_deleted(copy->store, INT64_MAX);
+}
+
+/* Returns true if the changes of a copy go to the write-ahead log. */
+static bool is_logged(const struct copy *copy)
+{
+	return copy->on_disk && !copy->store->disk.failed;
 }
 
 void copy_log(struct copy *copy, enum change_type type, struct rp_span fixed, struct rp_span rest)
 {
-	struct rp_durable *d = copy->d;
-	size_t offset = d->disk.filling.bytes.length;
-	struct change *c;
+	struct vector *group = &copy->store->disk.filling.bytes;
+	size_t offset = group->length;
+	struct change *change;
+	uint8_t *out;
 
-	if (!copy->on_disk || d->disk.failed)
+	if (!is_logged(copy))
 		return;
-	c = change_append(&d->io_memory, &d->disk.filling.bytes, copy_header(copy, type, 0),
+	change = change_append(&copy->store->io_memory, group, copy_header(copy, type, 0),
 		fixed.length + rest.length);
-	rp_span_write(rp_span_write(c->body, fixed), rest);
-	changes_sign(&d->disk.filling.bytes, offset);
+	out = rp_span_write(change->body, fixed);
+	rp_span_write(out, rest);
+	changes_sign(group, offset);
 }
 
-void copy_delete(struct copy *copy)
+/* Deletes a copy for good. Later calls of copy_free_deleted() free the rest of a large copy. */
+static void copy_delete(struct copy *copy)
 {
 	copy_log(copy, CHANGE_DROP, (struct rp_span){0}, (struct rp_span){0});
 	copy_retire(copy);
-	copy_free_deleted(copy->d, copy->d->qs->config.work_max);
+	copy_free_deleted(copy->store, copy->store->qs->config.work_max);
 }
 
 void copy_set_aside(struct copy *copy)
 {
-	struct rp_list *n;
+	struct rp_list *node;
 
-	rp_list_foreach (n, &copy->files)
-		rp_list_entry(n, struct file, link)->is_damaged = true;
+	rp_list_foreach (node, &copy->files)
+		rp_list_entry(node, struct file, link)->is_damaged = true;
 	copy_delete(copy);
 }
 
 void copy_discard(struct copy *copy, const char *reason)
 {
-	uint64_t messages = copy->logs[SPACE_MESSAGES]->live, keys = copy->logs[SPACE_KEYS]->live;
+	uint64_t messages = copy->logs[SPACE_MESSAGES]->live;
+	uint64_t keys = copy->logs[SPACE_KEYS]->live;
 
 	if (messages + keys > 0)
 		COPY_LOG(copy, RP_LOG_INFO,
 			"removed %ju messages and %ju deduplication keys with this node's outdated copy, because %s",
 			(uintmax_t)messages, (uintmax_t)keys, reason);
-	copy->d->stats.items_removed += messages + keys;
+	copy->store->stats.items_removed += messages + keys;
 	copy_delete(copy);
 }
 
-/* Returns true if a copy's items are not all on their way to disk, which no record must count on.
- */
+/* Returns true if a restart would find only some of the items of a copy that moves to disk. */
 static bool is_partly_on_disk(const struct copy *copy)
 {
 	return copy->move == MOVE_WAITING || copy->move == MOVE_STORING;
@@ -191,351 +223,490 @@ static bool is_partly_on_disk(const struct copy *copy)
 
 void copy_describe(struct copy *copy)
 {
-	const struct change_copy fixed = {
-		is_partly_on_disk(copy) ? random_id(copy->d) : copy->incarnation, copy->position,
-		copy->foreign};
+	struct change_copy fixed = {copy->incarnation, copy->position, copy->foreign};
 
-	copy_log(copy, CHANGE_COPY, (struct rp_span){(const uint8_t *)&fixed, sizeof(fixed)},
-		vector_span(&copy->name));
+	/* With a wrong incarnation, a crash during the move leaves a copy that no record names. */
+	if (is_partly_on_disk(copy))
+		fixed.incarnation = random_id(copy->store->qs);
+	copy_log(copy, CHANGE_COPY, BYTES_OF(fixed), vector_span(&copy->name));
 }
 
-bool copy_index_exceeds(const struct rp_durable *d, unsigned eighths)
+/* ---- Admission ---- */
+
+bool copy_index_exceeds(const struct store *store, unsigned eighths)
 {
-	const struct rp_queue_budget *budget = d->qs->memory.budget;
+	const struct rp_queue_budget *budget = store->qs->memory.budget;
+	uint64_t index_bytes = __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED);
+	uint64_t limit_bytes = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
 
-	return __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) >
-	       __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED) / 8 * eighths;
+	return index_bytes > limit_bytes / 8 * eighths;
 }
 
-enum rp_qstatus copy_refusal(const struct rp_durable *d, bool on_disk, uint64_t bytes)
+enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t bytes)
 {
 	if (!on_disk)
-		return memory_fits(&d->qs->memory, bytes, false) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
-	if (disk_is_full(d, bytes))
+		return memory_fits(&store->qs->memory, bytes, false) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
+	if (disk_is_full(store, bytes))
 		return RP_Q_DISK_FULL;
-	if (d->disk.failed || changes_size(&d->disk.filling) > UNWRITTEN_BYTES_MAX ||
-		!memory_fits(&d->qs->memory, 0, true))
+	/* The disk does not keep up with the producers. */
+	if (store->disk.failed || changes_size(&store->disk.filling) > UNWRITTEN_BYTES_MAX)
 		return RP_Q_QUEUE_BUFFERS;
-	return copy_index_exceeds(d, 4) ? RP_Q_INDEX_FULL : RP_Q_OK;
+	/* The bodies are outside the budget, so only a node without any reserve refuses them. */
+	if (!memory_fits(&store->qs->memory, 0, true))
+		return RP_Q_QUEUE_BUFFERS;
+	if (copy_index_exceeds(store, INDEX_EIGHTHS_MAX))
+		return RP_Q_INDEX_FULL;
+	return RP_Q_OK;
 }
 
 /* ---- Finding items ---- */
 
-bool copy_seek(struct copy *copy, enum space space, uint64_t id, struct log_ref *r)
+bool copy_seek(struct copy *copy, enum space space, uint64_t id, struct log_ref *ref)
 {
 	struct log *log = copy->logs[space];
-	bool more = log_find(log, id, r) || log_seek(log, id, r);
+	bool is_found;
 
-	while (more && log_desc(r)->state == DESC_SETTLED)
-		more = log_next(log, r);
-	return more;
+	/* Most ids are live, and log_find() has a fast path for those. */
+	if (log_find(log, id, ref))
+		return true;
+	is_found = log_seek(log, id, ref);
+	while (is_found && log_desc(ref)->state == DESC_SETTLED)
+		is_found = log_next(log, ref);
+	return is_found;
 }
 
-bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct log_ref *r)
+bool copy_seek_before(
+	struct copy *copy, enum space space, uint64_t id, uint64_t end_id, struct log_ref *ref)
+{
+	if (!copy_seek(copy, space, id, ref))
+		return false;
+	return log_id(ref) < end_id;
+}
+
+bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct log_ref *ref)
 {
 	struct log *log = copy->logs[space];
-	bool more = copy->missing > 0 && log_seek(log, id, r);
+	bool is_found;
 
-	while (more && !(r->segment->block && r->segment->block->state == BLOCK_DAMAGED)) {
-		r->index = r->segment->count - 1;
-		more = log_next(log, r);
+	if (copy->missing == 0)
+		return false;
+	is_found = log_seek(log, id, ref);
+	while (is_found && !segment_has_block_in(ref->segment, BLOCK_DAMAGED)) {
+		/* The search skips the rest of an intact segment. */
+		ref->index = ref->segment->count - 1;
+		is_found = log_next(log, ref);
 	}
-	return more;
+	return is_found;
 }
 
 uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vector *ranges)
 {
-	struct memory *m = &copy->d->io_memory;
-	int64_t work_left = copy->d->qs->config.work_max;
+	struct memory *memory = &copy->store->io_memory;
+	int64_t work_left = copy->store->qs->config.work_max;
 	struct log *log = copy->logs[space];
-	struct log_ref r;
+	struct log_ref ref;
 
-	for (bool more = log_seek(log, id, &r); more; more = log_next(log, &r)) {
-		const struct segment *s = r.segment;
+	for (bool more = log_seek(log, id, &ref); more; more = log_next(log, &ref)) {
+		const struct segment *segment = ref.segment;
+		const struct log_desc *desc = log_desc(&ref);
 
-		if (work_left-- <= 0)
-			return log_id(&r);
-		if (segment_is_dense(s) && !s->is_marked) {
-			ranges_add(m, ranges, (struct id_range){log_id(&r), s->count - r.index});
-			r.index = s->count - 1;
-		} else if (log_desc(&r)->state != DESC_SETTLED) {
-			ranges_add(m, ranges,
-				(struct id_range){log_id(&r), 1, desc_mark(log_desc(&r))});
+		if (work_left <= 0)
+			return log_id(&ref);
+		work_left--;
+		if (segment_is_dense(segment) && !segment->is_marked) {
+			/* One range describes the rest of the segment. */
+			ranges_add(memory, ranges,
+				(struct id_range){log_id(&ref), segment->count - ref.index});
+			ref.index = segment->count - 1;
+		} else if (desc->state != DESC_SETTLED) {
+			ranges_add(memory, ranges,
+				(struct id_range){log_id(&ref), 1, desc_mark(desc)});
 		}
 	}
 	return UINT64_MAX;
 }
 
+/* Adds a live item that is in memory to a list of changes. */
+static void add_item_to(
+	struct change_list *out, struct copy *copy, enum space space, const struct log_ref *ref)
+{
+	struct memory *memory = &copy->store->io_memory;
+	const struct log_desc *desc = log_desc(ref);
+	const struct change header = copy_header(copy, CHANGE_ITEMS, space);
+	const struct change_items item = {.first_id = log_id(ref),
+		.born_ns = wall_ns(copy->store->qs, desc->born_ns),
+		.deliveries = desc_mark(desc)};
+
+	if (log_buffer(ref))
+		changes_add_large(memory, out, header, item, log_buffer(ref), log_bytes(ref, 1));
+	else
+		changes_add_items(memory, out, header, item, log_bytes(ref, 1));
+}
+
 int copy_read(
 	struct copy *copy, enum space space, uint64_t *id, uint64_t end_id, struct change_list *out)
 {
-	struct log_ref r;
+	struct log_ref ref;
 
-	if (!copy_seek(copy, space, *id, &r) || log_id(&r) >= end_id) {
+	if (!copy_seek_before(copy, space, *id, end_id, &ref)) {
 		*id = end_id;
 		return 0;
 	}
-	if (!cache_fetch(copy, space, &r, FETCH_SCAN, end_id))
-		return r.segment->block->state == BLOCK_DAMAGED ? -EIO : -EAGAIN;
-	if (log_buffer(&r) && !is_prepared(copy->queue, log_buffer(&r), log_bytes(&r, 1)))
+	if (!cache_fetch(copy, space, &ref, FETCH_SCAN, end_id))
+		return ref.segment->block->state == BLOCK_DAMAGED ? -EIO : -EAGAIN;
+	/* Only a large message has a buffer, and needs several steps for its checksum. */
+	if (!store_advance_checksum(copy->store, copy->queue, log_buffer(&ref), log_bytes(&ref, 1)))
 		return -EAGAIN;
-	for (; r.index < r.segment->count && log_id(&r) < end_id; r.index++) {
-		const struct log_desc *slot = log_desc(&r);
-		const struct change header = copy_header(copy, CHANGE_ITEMS, space);
-		const struct change_items items = {
-			log_id(&r), wall_ns(copy->d->qs, slot->born_ns), 0, desc_mark(slot)};
-
-		if (log_buffer(&r))
-			changes_add_large(&copy->d->io_memory, out, header, items, log_buffer(&r),
-				log_bytes(&r, 1));
-		else if (slot->state != DESC_SETTLED)
-			changes_add_items(
-				&copy->d->io_memory, out, header, items, log_bytes(&r, 1));
+	for (; ref.index < ref.segment->count && log_id(&ref) < end_id; ref.index++) {
+		if (log_desc(&ref)->state != DESC_SETTLED)
+			add_item_to(out, copy, space, &ref);
 	}
-	*id = RP_MIN(segment_end_id(r.segment), end_id);
+	*id = RP_MIN(segment_end_id(ref.segment), end_id);
 	return 0;
 }
 
 /* ---- Applying changes ---- */
 
-/* Returns the number of live items from `r` on that follow each other and lie below `end_id`. */
-static uint32_t live_run(struct log_ref r, uint64_t end_id)
+/* Returns the number of live items from `ref` on that follow each other and lie below `end_id`. */
+static uint32_t live_run(struct log_ref ref, uint64_t end_id)
 {
-	uint32_t first = r.index;
+	uint32_t first = ref.index;
 
-	while (r.index < r.segment->count && log_desc(&r)->state != DESC_SETTLED &&
-		log_id(&r) < end_id)
-		r.index++;
-	return r.index - first;
+	for (; ref.index < ref.segment->count; ref.index++) {
+		if (log_desc(&ref)->state == DESC_SETTLED || log_id(&ref) >= end_id)
+			break;
+	}
+	return ref.index - first;
+}
+
+/*
+ * Removes the first live item from `id` on, which is at `ref`, and the items below `end_id` that
+ * can go in the same step. Returns the id at which to continue.
+ */
+static uint64_t remove_run(
+	struct copy *copy, struct log *log, const struct log_ref *ref, uint64_t id, uint64_t end_id)
+{
+	struct memory *memory = &copy->store->qs->memory;
+	struct segment *segment = ref->segment;
+	uint64_t next_id = segment_end_id(segment);
+	bool covers_segment = id <= segment->first_id && next_id <= end_id;
+	bool is_last_segment = ref->position + 1 == log->count;
+	uint32_t count;
+
+	/* The last segment is settled item by item, so that the log can reuse it for appends. */
+	if (covers_segment && !is_last_segment) {
+		blocks_on_settle(copy, ref, segment->live);
+		log_remove(log, memory, ref->position);
+		return next_id;
+	}
+	count = live_run(*ref, end_id);
+	next_id = segment->first_id + segment_desc(segment, ref->index + count - 1)->id_delta + 1;
+	blocks_on_settle(copy, ref, count);
+	log_settle(log, memory, ref, count);
+	return next_id;
 }
 
 void copy_remove(struct copy *copy, enum space space, uint64_t id, uint64_t end_id)
 {
-	struct log *log = copy->logs[space];
-	struct log_ref r;
+	/* The engine's lists would keep the removed messages. */
+	RP_ASSERT(!copy_is_borrowed(copy, space));
+	while (id < end_id) {
+		struct log_ref ref;
 
-	while (id < end_id && copy_seek(copy, space, id, &r) && log_id(&r) < end_id) {
-		bool is_whole = id <= r.segment->first_id && segment_end_id(r.segment) <= end_id &&
-				r.position + 1 < log->count;
-		uint32_t count = is_whole ? r.segment->live : live_run(r, end_id);
-
-		id = is_whole ? segment_end_id(r.segment)
-			      : log_id(&(struct log_ref){r.segment, 0, r.index + count - 1}) + 1;
-		blocks_on_settle(copy, &r, count);
-		if (is_whole)
-			log_remove(log, &copy->d->qs->memory, r.position);
-		else
-			log_settle(log, &copy->d->qs->memory, &r, count);
+		if (!copy_seek_before(copy, space, id, end_id, &ref))
+			break;
+		id = remove_run(copy, copy->logs[space], &ref, id, end_id);
 	}
-	copy->sweep_ns = RP_MIN(copy->sweep_ns, copy->d->qs->now_ns + SWEEP_NS);
+	copy->sweep_ns = RP_MIN(copy->sweep_ns, copy->store->qs->now_ns + SWEEP_NS);
 }
 
-static void mark(struct copy *copy, enum space space, struct id_range range)
+/* Gives the live items of a range the range's delivery count. */
+static void mark_range(struct copy *copy, enum space space, struct id_range range)
 {
-	struct log_ref r;
+	struct log_ref ref;
+	bool more = copy_seek(copy, space, range.first_id, &ref);
 
-	for (bool more = copy_seek(copy, space, range.first_id, &r);
-		more && log_id(&r) - range.first_id < range.count;
-		more = log_next(copy->logs[space], &r)) {
-		if (log_desc(&r)->state != DESC_SETTLED)
-			log_mark(&r, range.deliveries);
+	while (more && log_id(&ref) < range.first_id + range.count) {
+		if (log_desc(&ref)->state != DESC_SETTLED)
+			log_mark(&ref, range.deliveries);
+		more = log_next(copy->logs[space], &ref);
 	}
 }
 
+/* Removes the first `count` messages from a valid batch, and returns them. */
 static struct rp_span take_messages(struct rp_span *batch, uint64_t count)
 {
 	const uint8_t *start = batch->data;
 
-	while (count-- > 0)
+	for (uint64_t i = 0; i < count; i++)
 		span_take(batch, rp_message_bytes(batch->data));
 	return (struct rp_span){start, (size_t)(batch->data - start)};
 }
 
 /*
- * Returns true if the bytes from another node can be the damaged item at `r`. The engine has built
- * its state from what a borrowed log still knows about the message, so the bytes must agree.
+ * Returns true if the bytes from another node can be the damaged item at `ref`. The engine has
+ * built its state from what a borrowed log still knows about the message, so the bytes must agree.
  */
 static bool item_matches(
-	const struct copy *copy, enum space space, const struct log_ref *r, const uint8_t *bytes)
+	const struct copy *copy, enum space space, const struct log_ref *ref, const uint8_t *bytes)
 {
-	const struct rp_message m = rp_message_read(bytes);
+	const struct rp_message message = rp_message_read(bytes);
+	uint8_t scheduling_flags = message.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
 	struct rp_schedule schedule;
-	struct rp_message kept;
+	struct rp_message summary;
 
-	if (log_size(r, 1) != rp_message_size(&m))
+	if (log_size(ref, 1) != rp_message_size(&message))
 		return false;
-	if (copy->logs[space] == &copy->own_logs[space])
+	if (!copy_is_borrowed(copy, space))
 		return true;
-	if (log_schedule(r, &schedule) != (m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)))
+	if (log_schedule(ref, &schedule) != scheduling_flags)
 		return false;
-	kept = log_kept_summary(r);
-	return kept.key.length == 0 ||
-	       (rp_span_equal(m.key, kept.key) && rp_span_has_prefix(m.fields, kept.fields));
+	summary = log_kept_summary(ref);
+	/* The segment has kept no summary of this message. */
+	if (summary.key.length == 0)
+		return true;
+	return rp_span_equal(message.key, summary.key) &&
+	       rp_span_has_prefix(message.fields, summary.fields);
+}
+
+/* Returns how many messages from the start of `batch` can fill the damaged items from `ref` on. */
+static uint32_t count_matching(
+	const struct copy *copy, enum space space, struct log_ref ref, struct rp_span batch)
+{
+	uint64_t first_id = log_id(&ref);
+	uint32_t count = 0;
+
+	for (; batch.length > 0 && ref.index < ref.segment->count; ref.index++) {
+		/* The ids of a batch have no gaps. */
+		if (log_id(&ref) != first_id + count || log_desc(&ref)->state == DESC_SETTLED)
+			break;
+		if (!item_matches(copy, space, &ref, batch.data))
+			break;
+		take_messages(&batch, 1);
+		count++;
+	}
+	return count;
+}
+
+/* Fills `count` damaged items from `id` on with `items`, which the next checkpoint stores. */
+static void repair_items(
+	struct copy *copy, enum space space, uint64_t id, uint32_t count, struct rp_span items)
+{
+	struct log *log = copy->logs[space];
+	struct memory *memory = &copy->store->qs->memory;
+	struct log_ref ref;
+
+	/* The items get a segment of their own, because their neighbours may stay damaged. */
+	blocks_cut(copy, space, id);
+	blocks_cut(copy, space, id + count);
+	log_seek(log, id, &ref);
+	RP_ASSERT(ref.segment->data_bytes == items.length);
+	if (segment_is_large(ref.segment)) {
+		struct rp_buffer *buffer = rp_buffer_share(memory->pool, memory->input, &items);
+
+		log_page_in_large(log, memory, ref.position, buffer, items.data);
+	} else {
+		log_page_in(log, memory, ref.position);
+		rp_span_write(log->segments[ref.position]->data, items);
+	}
+	block_detach(log->segments[ref.position]);
+	copy->store->stats.messages_repaired += count;
 }
 
 /*
- * Fills the damaged item at `r`, and the damaged items that follow, from the start of `batch`.
- * Returns the number of messages that the function has taken from the batch, which is at least 1.
+ * Takes the message for the existing item at `ref` from `batch`. If the item is damaged, the
+ * message and its successors repair as many items as possible. Returns the number of messages
+ * taken.
  */
-static uint32_t repair_items(
-	struct copy *copy, enum space space, struct log_ref r, struct rp_span *batch)
+static uint32_t take_existing(
+	struct copy *copy, enum space space, const struct log_ref *ref, struct rp_span *batch)
 {
-	struct log *log = copy->logs[space];
-	struct memory *m = &copy->d->qs->memory;
-	struct rp_span items = *batch;
-	uint64_t id = log_id(&r);
+	struct rp_span items;
 	uint32_t count = 0;
 
-	for (; batch->length > 0 && r.index < r.segment->count && log_id(&r) == id + count &&
-		log_desc(&r)->state != DESC_SETTLED && item_matches(copy, space, &r, batch->data);
-		r.index++, count++)
-		take_messages(batch, 1);
+	if (segment_has_block_in(ref->segment, BLOCK_DAMAGED))
+		count = count_matching(copy, space, *ref, *batch);
 	if (count == 0) {
 		take_messages(batch, 1);
 		return 1;
 	}
-	blocks_cut(copy, space, id);
-	blocks_cut(copy, space, id + count);
-	log_seek(log, id, &r);
-	items.length = (size_t)(batch->data - items.data);
-	if (segment_is_large(r.segment)) {
-		struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &items);
-
-		log_page_in_large(log, m, r.position, buffer, items.data);
-	} else {
-		log_page_in(log, m, r.position);
-		rp_span_write(log->segments[r.position]->data, items);
-	}
-	block_detach(log->segments[r.position]);
-	copy->d->stats.messages_repaired += count;
+	items = take_messages(batch, count);
+	repair_items(copy, space, log_id(ref), count, items);
 	return count;
 }
 
-void copy_add_items(struct copy *copy, const struct change *c, bool only_damaged)
+/* Inserts a batch into a gap of a log. `items` has the ids, the time and the delivery count. */
+static void insert_items(
+	struct copy *copy, enum space space, const struct change_items *items, struct rp_span batch)
 {
-	struct rp_queues *qs = copy->d->qs;
-	struct rp_span batch = change_body(c);
+	struct rp_queues *qs = copy->store->qs;
+	uint64_t born_ns = log_time(items->born_ns, qs->now_ns, qs->wall_offset_ns);
+
+	/* The engine would never learn of the messages. */
+	RP_ASSERT(!copy_is_borrowed(copy, space));
+	/* The log inserts only between segments. */
+	blocks_cut(copy, space, items->first_id);
+	blocks_cut(copy, space, items->first_id + items->count);
+	blocks_on_insert(copy, space, items->first_id, batch.length);
+	log_insert(copy->logs[space], &qs->memory, items->first_id, batch, born_ns);
+	if (items->deliveries > 0)
+		mark_range(copy, space,
+			(struct id_range){items->first_id, items->count, items->deliveries});
+}
+
+void copy_add_items(struct copy *copy, const struct change *change, bool only_damaged)
+{
+	struct rp_span batch = change_body(change);
 	const struct change_items *items = span_take(&batch, sizeof(*items));
 	uint64_t end_id = items->first_id + items->count;
+	uint64_t id = items->first_id;
 
-	for (uint64_t id = items->first_id, count; id < end_id; id += count) {
-		struct log_ref r;
-		bool has_later = copy_seek(copy, c->space, id, &r);
-		struct rp_span part = batch;
+	/* The change's ids alternate between items that the copy has, and gaps. */
+	while (id < end_id) {
+		struct log_ref next;
+		bool has_next = copy_seek_before(copy, change->space, id, end_id, &next);
+		uint64_t gap_end_id = has_next ? log_id(&next) : end_id;
+		struct change_items gap = *items;
+		struct rp_span gap_bytes = batch;
 
-		count = (has_later ? RP_MIN(log_id(&r), end_id) : end_id) - id;
-		if (count == 0 && r.segment->block && r.segment->block->state == BLOCK_DAMAGED) {
-			count = repair_items(copy, c->space, r, &batch);
+		if (gap_end_id == id) {
+			id += take_existing(copy, change->space, &next, &batch);
 			continue;
 		}
-		if (id + count < end_id)
-			part = take_messages(&batch, RP_MAX(count, 1u));
-		if (count == 0 || only_damaged) {
-			count = RP_MAX(count, 1u);
-			continue;
-		}
-		blocks_cut(copy, c->space, id);
-		blocks_cut(copy, c->space, id + count);
-		blocks_on_insert(copy, c->space, id, part.length);
-		log_insert(copy->logs[c->space], &qs->memory, id, part,
-			log_time(items->born_ns, qs->now_ns, qs->wall_offset_ns));
-		if (items->deliveries > 0)
-			mark(copy, c->space,
-				(struct id_range){id, (uint32_t)count, items->deliveries});
+		gap.first_id = id;
+		gap.count = (uint32_t)(gap_end_id - id);
+		/* Usually the gap takes the rest of the batch, which then need not be parsed. */
+		if (has_next)
+			gap_bytes = take_messages(&batch, gap.count);
+		if (!only_damaged)
+			insert_items(copy, change->space, &gap, gap_bytes);
+		id = gap_end_id;
 	}
 }
 
-void copy_apply(struct copy *copy, const struct change *c)
+/* Applies a valid CHANGE_MARK or CHANGE_SETTLE, and passes its ranges on to the index. */
+static void apply_ranges(struct copy *copy, const struct change *change)
 {
-	struct rp_span body = change_body(c);
-	const struct id_range *range;
+	const struct rp_span ranges = change_body(change);
 
-	if (c->type == CHANGE_ITEMS)
-		copy_add_items(copy, c, false);
-	if (c->type == CHANGE_POSITION)
-		memcpy(&copy->position, c->body, sizeof(copy->position));
-	while ((c->type == CHANGE_MARK || c->type == CHANGE_SETTLE) &&
-		(range = span_take(&body, sizeof(*range)))) {
-		index_add_range(copy, c->type, c->space, *range);
-		if (c->type == CHANGE_MARK)
-			mark(copy, c->space, *range);
+	foreach_element (struct id_range, range, ranges) {
+		index_add_range(copy, change->type, change->space, *range);
+		if (change->type == CHANGE_MARK)
+			mark_range(copy, change->space, *range);
 		else
-			copy_remove(
-				copy, c->space, range->first_id, range->first_id + range->count);
+			copy_remove(copy, change->space, range->first_id,
+				range->first_id + range->count);
 	}
 }
 
-/* Notes that a copy has new changes. Returns true if the write-ahead log needs the changes. */
-static bool begin_store(struct copy *copy, bool has_changes)
+void copy_apply(struct copy *copy, const struct change *change)
+{
+	switch (change->type) {
+	case CHANGE_ITEMS:
+		copy_add_items(copy, change, false);
+		break;
+	case CHANGE_MARK:
+	case CHANGE_SETTLE:
+		apply_ranges(copy, change);
+		break;
+	case CHANGE_POSITION:
+		memcpy(&copy->position, change->body, sizeof(copy->position));
+		break;
+	default:
+		/* The other types describe files, and concern only the recovery. */
+		break;
+	}
+}
+
+/* Makes copy.stored catch up with copy.applied: at once in memory, and on disk after the next sync.
+ */
+static void track_progress(struct copy *copy, bool has_changes)
 {
 	if (!copy->on_disk || is_partly_on_disk(copy))
 		copy->stored = copy->applied;
 	else if (has_changes && rp_list_empty(&copy->dirty))
-		rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
-	return copy->on_disk && !copy->d->disk.failed;
+		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
 }
 
 void copy_store(struct copy *copy, struct rp_span changes)
 {
-	struct rp_durable *d = copy->d;
+	struct store *store = copy->store;
 
-	if (begin_store(copy, changes.length > 0))
-		changes_add_signed(&d->io_memory, &d->disk.filling, d->qs->memory.input, changes);
-	for (const struct change *c; (c = change_next(&changes));)
-		copy_apply(copy, c);
+	track_progress(copy, changes.length > 0);
+	if (is_logged(copy))
+		changes_add_signed(
+			&store->io_memory, &store->disk.filling, store->qs->memory.input, changes);
+	foreach_change (change, changes) {
+		copy_apply(copy, change);
+	}
 }
 
 void copy_store_batch(struct copy *copy, const struct change_list *batch)
 {
-	struct rp_span changes = vector_span(&batch->bytes);
+	const struct rp_span changes = vector_span(&batch->bytes);
 
-	if (begin_store(copy, true))
-		changes_add_list(&copy->d->io_memory, &copy->d->disk.filling, batch);
-	for (const struct change *c; (c = change_next(&changes));) {
-		if (c->space != SPACE_MESSAGES || c->type == CHANGE_POSITION)
-			copy_apply(copy, c);
+	track_progress(copy, true);
+	if (is_logged(copy))
+		changes_add_list(&copy->store->io_memory, &copy->store->disk.filling, batch);
+	foreach_change (change, changes) {
+		if (change->space == SPACE_KEYS || change->type == CHANGE_POSITION)
+			copy_apply(copy, change);
 	}
 }
 
 void copy_remove_damaged(struct copy *copy)
 {
-	struct rp_durable *d = copy->d;
+	struct memory *memory = &copy->store->io_memory;
 	struct change_list removals = {0};
-	struct log_ref r;
 
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		for (uint64_t id = 0; copy_seek_damaged(copy, space, id, &r);) {
-			id = segment_end_id(r.segment);
-			changes_add_range(&d->io_memory, &removals,
-				copy_header(copy, CHANGE_SETTLE, space),
-				(struct id_range){
-					r.segment->first_id, (uint32_t)(id - r.segment->first_id)});
+		const struct change header = copy_header(copy, CHANGE_SETTLE, space);
+		struct log_ref ref;
+		bool is_found = copy_seek_damaged(copy, space, 0, &ref);
+
+		while (is_found) {
+			uint64_t first_id = ref.segment->first_id;
+			uint64_t end_id = segment_end_id(ref.segment);
+
+			changes_add_range(memory, &removals, header,
+				(struct id_range){first_id, (uint32_t)(end_id - first_id)});
+			is_found = copy_seek_damaged(copy, space, end_id, &ref);
 		}
 	}
 	changes_sign(&removals.bytes, 0);
 	copy_store(copy, vector_span(&removals.bytes));
-	vector_free(&d->io_memory, &removals.bytes);
+	vector_free(memory, &removals.bytes);
+}
+
+/* Compacts the logs within the work budget, and chooses the time of the next sweep. */
+static void sweep(struct copy *copy)
+{
+	struct rp_queues *qs = copy->store->qs;
+	uint64_t next_ns = RP_NEVER;
+
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		/* The engine compacts the log that it has borrowed. */
+		if (copy_is_borrowed(copy, space))
+			continue;
+		work_allow(qs);
+		if (!log_compact(copy->logs[space], &qs->memory, &qs->work_left)) {
+			/* The sweep stays due, and continues in the next step. */
+			copy_wake(copy);
+			return;
+		}
+		if (copy->logs[space]->shrinkable)
+			next_ns = qs->now_ns + SWEEP_NS;
+	}
+	copy->sweep_ns = next_ns;
 }
 
 void copy_step(struct copy *copy)
 {
-	struct rp_queues *qs = copy->d->qs;
-	bool is_shrinkable = false;
+	struct rp_queues *qs = copy->store->qs;
 
 	cache_on_step(copy);
-	if (!has_come(copy->queue, copy->sweep_ns))
-		return;
-	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		/* The engine compacts the log that it has borrowed. */
-		if (copy->logs[space] != &copy->own_logs[space])
-			continue;
-		work_allow(qs);
-		if (!log_compact(copy->logs[space], &qs->memory, &qs->work_left)) {
-			copy_wake(copy);
-			return;
-		}
-		is_shrinkable |= copy->logs[space]->shrinkable;
-	}
-	copy->sweep_ns = is_shrinkable ? qs->now_ns + SWEEP_NS : RP_NEVER;
-	has_come(copy->queue, copy->sweep_ns);
+	if (qs->now_ns >= copy->sweep_ns)
+		sweep(copy);
+	if (copy->sweep_ns > qs->now_ns && copy->sweep_ns != RP_NEVER)
+		queue_wake_by(qs, copy->queue, copy->sweep_ns);
 }

@@ -1,13 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The shard's write-ahead log, with its group commit and its head file.
- *
- * One write is in progress at a time, and the changes that arrive meanwhile form the next group.
- * Only a recovery reads the log.
- */
+/* The shard's write-ahead log. See disk.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/store/copy.h>
 
 /* The head follows the last write after this time, so that a busy log pays few extra syncs. */
 #define HEAD_DELAY_NS (100 * RP_NS_PER_MS)
@@ -16,197 +11,262 @@
 #define WRITE_NS_PER_BYTE 20
 #define VECTOR_KEEP_BYTES (4u << 20)
 
-struct file *file_new(struct rp_durable *d, struct rp_durable_file id, uint64_t bytes)
+struct file *file_new(struct store *store, struct rp_durable_file id, uint64_t bytes)
 {
-	struct file *f = memory_alloc(&d->io_memory, sizeof(*f));
+	struct file *file = memory_alloc(&store->io_memory, sizeof(*file));
 
-	*f = (struct file){.id = id, .bytes = bytes};
-	rp_list_init(&f->link);
-	rp_list_init(&f->sparse);
-	d->disk.file_bytes += bytes;
-	return f;
+	*file = (struct file){.id = id, .bytes = bytes};
+	rp_list_init(&file->link);
+	rp_list_init(&file->sparse);
+	store->disk.file_bytes += bytes;
+	return file;
 }
 
-void file_free(struct rp_durable *d, struct file *f)
+void file_free(struct store *store, struct file *file)
 {
-	d->disk.file_bytes -= f->bytes;
-	rp_list_remove(&f->link);
-	rp_list_remove(&f->sparse);
-	memory_free(&d->io_memory, f, sizeof(*f));
+	store->disk.file_bytes -= file->bytes;
+	rp_list_remove(&file->link);
+	rp_list_remove(&file->sparse);
+	memory_free(&store->io_memory, file, sizeof(*file));
 }
 
-void disk_close_file(struct rp_durable *d)
+static struct rp_durable_file last_file_id(const struct disk *disk)
 {
-	struct disk *disk = &d->disk;
-	const struct rp_durable_file id = {RP_DURABLE_LOG, .number = disk->last_file};
+	return (struct rp_durable_file){.kind = RP_DURABLE_LOG, .number = disk->last_file};
+}
+
+void disk_close_file(struct store *store)
+{
+	struct disk *disk = &store->disk;
+	struct file *closed;
 
 	if (disk->last_bytes == 0)
 		return;
-	group_seal(&d->io_memory, &disk->filling.bytes, disk->last_file++, disk->last_bytes);
-	rp_list_push_back(&d->checkpoint.unused, &file_new(d, id, disk->last_bytes)->link);
+	/* The first group of the next file records the final size of this file. */
+	group_seal(&store->io_memory, &disk->filling.bytes, disk->last_file, disk->last_bytes);
+	closed = file_new(store, last_file_id(disk), disk->last_bytes);
+	rp_list_push_back(&store->checkpoint.unused, &closed->link);
+	disk->last_file++;
 	disk->last_bytes = 0;
 }
 
-void disk_cut(struct rp_durable *d, uint64_t first_file)
+void disk_cut(struct store *store, uint64_t first_file)
 {
-	d->disk.first_file = first_file;
-	d->disk.head_ns = 0;
-	d->disk.cuts++;
+	RP_ASSERT(first_file <= store->disk.last_file);
+	store->disk.first_file = first_file;
+	store->disk.head_ns = 0;
+	store->disk.cuts++;
 }
 
-bool disk_is_full(const struct rp_durable *d, uint64_t bytes)
+bool disk_is_full(const struct store *store, uint64_t bytes)
 {
+	const struct disk *disk = &store->disk;
 	uint64_t unwritten =
-		changes_size(&d->disk.filling) + changes_size(&d->disk.writing) + d->unstored_bytes;
-	/* Acks and retries double an index, and the old index stays until the new one is complete.
-	 */
+		changes_size(&disk->filling) + changes_size(&disk->writing) + store->unstored_bytes;
+	/* The shards share the disk, and each of them may be about to write as much. */
+	uint64_t for_shards = unwritten * store->qs->config.shards;
+	/* Acks and retries double an index, and the old index stays until the new one is whole. */
 	uint64_t for_indexes =
-		2 * __atomic_load_n(&d->qs->memory.budget->index_bytes, __ATOMIC_RELAXED);
+		2 * __atomic_load_n(&store->qs->memory.budget->index_bytes, __ATOMIC_RELAXED);
 
-	return d->disk.free_bytes <
-	       d->settings.reserve_bytes + for_indexes + unwritten * d->qs->config.shards + bytes;
+	return disk->free_bytes < disk->reserve_bytes + for_indexes + for_shards + bytes;
 }
 
-uint64_t disk_stuck_at(const struct rp_durable *d)
+bool disk_refuses_puts(const struct store *store)
 {
-	return d->disk.busy_ns == RP_NEVER ? RP_NEVER
-					   : d->disk.busy_ns + d->qs->config.dead_after_ns;
+	return disk_is_full(store, 0) || store->qs->now_ns < store->disk.full_until_ns;
 }
 
-static void batch_add(struct rp_durable *d, struct rp_durable_io io)
+uint64_t disk_stuck_at(const struct store *store)
 {
-	memcpy(vector_append(&d->io_memory, &d->disk.batch, sizeof(io)), &io, sizeof(io));
+	if (store->disk.busy_ns == RP_NEVER)
+		return RP_NEVER;
+	return store->disk.busy_ns + store->qs->config.dead_after_ns;
 }
 
-/* Writes the next part of a group. */
-static void add_part(struct rp_durable *d, struct rp_span bytes)
+static void batch_add(struct store *store, struct rp_durable_io io)
 {
-	if (bytes.length > 0)
-		batch_add(d,
-			(struct rp_durable_io){RP_DURABLE_WRITE,
-				{RP_DURABLE_LOG, .number = d->disk.last_file}, d->disk.last_bytes,
-				(uint8_t *)bytes.data, (uint32_t)bytes.length});
-	d->disk.last_bytes += bytes.length;
+	vector_add_span(&store->io_memory, &store->disk.batch, BYTES_OF(io));
 }
 
-static void write_group(struct rp_durable *d)
+/* Adds the write of the next part of a group to the batch. */
+static void add_part(struct store *store, struct rp_span bytes)
 {
-	struct disk *disk = &d->disk;
-	struct change_list spare = disk->writing, *group = &disk->writing;
-	struct rp_list *n;
-	size_t at = 0;
+	struct disk *disk = &store->disk;
 
-	if (disk->last_bytes >= d->config.file_bytes)
-		disk_close_file(d);
-	group_commit_list(&d->io_memory, &disk->filling, d->config.owner, disk->last_bytes);
+	if (bytes.length == 0)
+		return;
+	batch_add(store, (struct rp_durable_io){.action = RP_DURABLE_WRITE,
+				 .file = last_file_id(disk),
+				 .offset = disk->last_bytes,
+				 .data = (uint8_t *)bytes.data,
+				 .bytes = (uint32_t)bytes.length});
+	disk->last_bytes += bytes.length;
+}
+
+/* Completes the group that has been filling, and adds its writes and its sync to the batch. */
+static void add_group(struct store *store)
+{
+	struct disk *disk = &store->disk;
+	const struct change_list *group = &disk->writing;
+	struct change_list emptied = disk->writing;
+	size_t done = 0;
+
+	RP_ASSERT(changes_size(&emptied) == 0);
+	if (disk->last_bytes >= store->config.file_bytes)
+		disk_close_file(store);
+	group_commit_list(&store->io_memory, &disk->filling, store->config.owner, disk->last_bytes);
+	/* The two lists trade places, so that both keep their memory. */
 	disk->writing = disk->filling;
-	disk->filling = spare;
-	foreach_large (c, group) {
-		add_part(d, changes_between(group, at, c->offset));
-		add_part(d, (struct rp_span){(const uint8_t *)&c->head, sizeof(c->head)});
-		add_part(d, c->message);
-		at = c->offset;
-	}
-	add_part(d, changes_between(group, at, group->bytes.length));
-	batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
-	d->checkpoint.log_bytes += changes_size(group);
-	while ((n = rp_list_pop_front(&disk->dirty))) {
-		struct copy *copy = rp_list_entry(n, struct copy, dirty);
+	disk->filling = emptied;
 
+	/* A large message is written straight from its buffer. */
+	foreach_large (large, group) {
+		add_part(store, changes_between(group, done, large->offset));
+		add_part(store, BYTES_OF(large->head));
+		add_part(store, large->message);
+		done = large->offset;
+	}
+	add_part(store, changes_between(group, done, group->bytes.length));
+	batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
+	store->checkpoint.log_bytes += changes_size(group);
+
+	/* What each copy has applied by now will be stored when this group is synced. */
+	while (!rp_list_empty(&disk->dirty)) {
+		struct copy *copy = rp_list_entry(disk->dirty.next, struct copy, dirty);
+
+		rp_list_unlink(&copy->dirty);
 		copy->writing = copy->applied;
 		rp_list_push_back(&disk->syncing, &copy->syncing);
 	}
 }
 
-uint64_t disk_flush(struct rp_durable *d, bool is_paused)
+/* Adds the write of the head to the batch. The head may describe only what is synced before it. */
+static void add_head(struct store *store)
 {
-	struct disk *disk = &d->disk;
-	uint64_t now_ns = d->qs->now_ns;
-	bool has_head = now_ns >= disk->head_ns || disk->is_new;
+	struct disk *disk = &store->disk;
+
+	disk->head = head_make(disk->first_file, disk->last_file, disk->last_bytes);
+	batch_add(store, (struct rp_durable_io){.action = RP_DURABLE_WRITE,
+				 .file = {RP_DURABLE_HEAD},
+				 .data = (uint8_t *)&disk->head,
+				 .bytes = sizeof(disk->head)});
+	batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
+}
+
+uint64_t disk_flush(struct store *store, bool is_paused)
+{
+	struct disk *disk = &store->disk;
+	uint64_t now_ns = store->qs->now_ns;
+	bool has_changes = changes_size(&disk->filling) > 0;
+	bool is_head_due = now_ns >= disk->head_ns;
 
 	if (disk->batch.length > 0 || disk->failed)
 		return RP_NEVER;
-	if (changes_size(&disk->filling) == 0 && now_ns < disk->head_ns)
+	if (!has_changes && !is_head_due)
 		return disk->head_ns;
 	disk->busy_ns = RP_MIN(disk->busy_ns, now_ns);
 	if (is_paused)
 		return RP_NEVER;
-	/* A new log gets its head before its first file. */
-	if (changes_size(&disk->filling) > 0 && !disk->is_new)
-		write_group(d);
-	if (has_head) {
-		disk->head = head_make(disk->first_file, disk->last_file, disk->last_bytes);
-		batch_add(d, (struct rp_durable_io){RP_DURABLE_WRITE, {RP_DURABLE_HEAD}, 0,
-				     (uint8_t *)&disk->head, sizeof(disk->head)});
-		batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
-		if (!disk->is_new) {
-			disk->head_ns = RP_NEVER;
-			disk->written_cuts = disk->cuts;
-		}
-	} else if (disk->head_ns == RP_NEVER) {
-		disk->head_ns = now_ns + HEAD_DELAY_NS;
+
+	if (disk->is_new) {
+		/* A file without a head means damage, so the first group waits for the next write.
+		 */
+		add_head(store);
+		disk->is_new = false;
+	} else if (is_head_due) {
+		if (has_changes)
+			add_group(store);
+		add_head(store);
+		disk->head_ns = RP_NEVER;
+		disk->written_cuts = disk->cuts;
+	} else {
+		add_group(store);
+		if (disk->head_ns == RP_NEVER)
+			disk->head_ns = now_ns + HEAD_DELAY_NS;
 	}
-	disk->is_new = false;
 	disk->started_ns = now_ns;
-	d->ops->submit(d->ctx, RP_DURABLE_LOG_WRITER, (struct rp_durable_io *)disk->batch.data,
+	store->ops->submit(store->ctx, RP_DURABLE_LOG_WRITER,
+		(struct rp_durable_io *)disk->batch.data,
 		(uint32_t)(disk->batch.length / sizeof(struct rp_durable_io)));
 	return RP_NEVER;
 }
 
-static void sample_write(struct rp_durable *d)
+/* Counts the write that has just ended, and records how long each of its syncs has taken. */
+static void sample_write(struct store *store)
 {
-	struct disk *disk = &d->disk;
-	const struct rp_durable_io *batch = (const void *)disk->batch.data;
-	uint64_t took_ns = d->qs->now_ns - disk->started_ns;
+	struct disk *disk = &store->disk;
+	const struct rp_span batch = vector_span(&disk->batch);
+	uint64_t transfer_ns = changes_size(&disk->writing) * WRITE_NS_PER_BYTE;
+	uint64_t took_ns = store->qs->now_ns - disk->started_ns;
+	uint64_t took_us;
 	unsigned syncs = 0;
 
-	took_ns -= RP_MIN(took_ns, (uint64_t)changes_size(&disk->writing) * WRITE_NS_PER_BYTE);
 	/* A write of a group together with the head has two syncs. */
-	for (size_t i = 0; i < disk->batch.length / sizeof(*batch); i++)
-		syncs += batch[i].action == RP_DURABLE_SYNC;
+	foreach_element (struct rp_durable_io, io, batch) {
+		if (io->action == RP_DURABLE_SYNC)
+			syncs++;
+	}
+	took_ns -= RP_MIN(took_ns, transfer_ns);
 	took_ns /= RP_MAX(syncs, 1u);
-	disk->write_us[d->stats.log_writes++ % WRITE_SAMPLES] =
-		(uint32_t)RP_MIN(took_ns / RP_NS_PER_US + 1, (uint64_t)UINT32_MAX);
+	/* A sample is never 0, which means "no sample". */
+	took_us = took_ns / RP_NS_PER_US + 1;
+	disk->write_us[store->stats.log_writes % WRITE_SAMPLES] =
+		(uint32_t)RP_MIN(took_us, (uint64_t)UINT32_MAX);
+	store->stats.log_writes++;
 }
 
-uint32_t disk_write_us(struct rp_durable *d)
+/* Returns the median, which is the largest sample that exceeds at most half of the samples. */
+static uint32_t median_of(const uint32_t samples[WRITE_SAMPLES])
 {
-	const uint32_t *samples = d->disk.write_us;
 	uint32_t median = 0;
 
-	if (d->disk.sampled_writes == d->stats.log_writes)
-		return 0;
-	d->disk.sampled_writes = d->stats.log_writes;
 	for (unsigned i = 0; i < WRITE_SAMPLES; i++) {
-		unsigned below = 0;
+		unsigned smaller = 0;
 
-		for (unsigned k = 0; k < WRITE_SAMPLES; k++)
-			below += samples[k] < samples[i];
-		if (below <= WRITE_SAMPLES / 2)
+		for (unsigned k = 0; k < WRITE_SAMPLES; k++) {
+			if (samples[k] < samples[i])
+				smaller++;
+		}
+		if (smaller <= WRITE_SAMPLES / 2)
 			median = RP_MAX(median, samples[i]);
 	}
 	return median;
 }
 
-void disk_written(struct rp_durable *d)
+uint32_t disk_take_write_us(struct store *store)
 {
-	struct disk *disk = &d->disk;
-	struct rp_list *n;
+	if (store->disk.sampled_writes == store->stats.log_writes)
+		return 0;
+	store->disk.sampled_writes = store->stats.log_writes;
+	return median_of(store->disk.write_us);
+}
 
-	sample_write(d);
-	d->stats.log_writes_slow += d->qs->now_ns - disk->busy_ns > SLOW_WRITE_NS;
-	d->stats.log_written_bytes += changes_size(&disk->writing);
+void disk_written(struct store *store)
+{
+	struct disk *disk = &store->disk;
+
+	/* A completion without a write would confirm changes that are not on the disk. */
+	RP_ASSERT(disk->batch.length > 0);
+	sample_write(store);
+	if (store->qs->now_ns - disk->busy_ns > SLOW_WRITE_NS)
+		store->stats.log_writes_slow++;
+	store->stats.log_written_bytes += changes_size(&disk->writing);
 	disk->synced_cuts = disk->written_cuts;
 	disk->batch.length = 0;
 	disk->busy_ns = RP_NEVER;
 	changes_clear(&disk->writing);
 	if (disk->writing.bytes.capacity > VECTOR_KEEP_BYTES)
-		changes_free(&d->io_memory, &disk->writing);
-	while ((n = rp_list_pop_front(&disk->syncing))) {
-		struct copy *copy = rp_list_entry(n, struct copy, syncing);
+		changes_free(&store->io_memory, &disk->writing);
 
+	while (!rp_list_empty(&disk->syncing)) {
+		struct copy *copy = rp_list_entry(disk->syncing.next, struct copy, syncing);
+
+		rp_list_unlink(&copy->syncing);
 		copy->stored = copy->writing;
-		copy->move = MOVE_NONE;
+		/* The first group that a moving copy waits for is the commit of its checkpoint. */
+		if (copy->move != MOVE_NONE)
+			copy_set_move(copy, MOVE_NONE);
 		copy_wake(copy);
 	}
 }

@@ -1,141 +1,219 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Rebuilds the copies at a start. docs/internals/durable-queues.md has a table of the cases.
+ * Rebuilds the copies at a start.
  *
  * A first pass over the write-ahead log finds the index that the last checkpoint has named for each
  * copy. The indexes are then loaded, and a second pass replays the log on top. No data file is
- * read.
+ * read. A damaged or foreign file is never deleted, but set aside. The cases are:
+ *
+ * - An incomplete last group is a write that was never confirmed. The group is ignored.
+ * - Index bytes or files that the log does not name come from an interrupted checkpoint. The bytes
+ *   are ignored, and the files are deleted before anything is written.
+ * - A log file before the head's first file is a deletion that a power failure has undone. The file
+ *   is deleted, and not replayed.
+ * - A damaged change, manifest or commit, or half of the head, loses nothing.
+ * - A damaged body in the log, or a missing or truncated data file, leaves damaged items whose ids
+ *   are known. The copy stays complete, and repairs the items.
+ * - An index that is missing or differs from its checksum has lost ids of one queue. That copy gets
+ *   a new incarnation, and keeps its readable items.
+ * - A missing group or log file, or the lack of an intact head, has lost changes of unknown queues.
+ *   All copies get a new incarnation, and keep their readable items. A copy may also have lost its
+ *   name, which the record with the copy's uid supplies later.
+ * - A log with the id of another data directory is a restored backup. All copies get a new
+ *   incarnation, and are kept although no record exists.
+ * - A head of another format stops the start.
  */
 
 #include <errno.h>
 #include <stdlib.h>
 
-#include <durable/durable_priv.h>
+#include <durable/store/copy.h>
+#include <durable/store/recovery.h>
 
 #define READ_BYTES_MAX (16u << 20)
+#define HEAD_BYTES_MAX 4096
+#define WHOLE_FILE UINT64_MAX
+/* A higher number of a file comes from damage, and would soon make the next numbers wrap. */
+#define FILE_NUMBER_LIMIT (UINT64_MAX / 2)
+/* The first checkpoint deletes the replayed log files after this time. */
+#define FIRST_CHECKPOINT_NS RP_NS_PER_S
 
-/* A file that exists. `file` is set once a copy or the log has taken charge of the file. */
+/* A file that exists. */
 struct found {
 	struct rp_durable_entry entry;
-	struct file *file;
-	bool is_taken;
+	bool is_taken; /* The recovery has decided what happens to the file. */
+	struct file
+		*file; /* Set once a copy or the next checkpoint has taken charge of the file. */
 };
 
 struct recovery {
-	struct rp_durable *d;
+	struct store *store;
 	struct found *found; /* Sorted by kind, uid and number. */
 	size_t count;
 	struct vector bytes; /* The last file that was read. */
 	struct log_head head_copy;
-	const struct log_head *head;
+	const struct log_head *head; /* NULL, or points to `head_copy`. */
 	struct log_scan scan;
-	bool is_intact, is_foreign;
+	bool is_intact;	 /* The log has all changes that were synced. */
+	bool is_foreign; /* The log comes from another data directory. */
 	bool needs_checkpoint;
-	int error;
+	int error; /* The first error, after which no further I/O is performed. */
 };
+
+#define foreach_found(file, recovery)                                                              \
+	for (struct found *file = (recovery)->found; file < (recovery)->found + (recovery)->count; \
+		file++)
 
 /* ---- Files ---- */
 
-static int compare_files(const void *a, const void *b)
+/* Orders structs that begin with a struct rp_durable_file. */
+static int compare_files(const void *left, const void *right)
 {
-	const struct rp_durable_file *x = a, *y = b;
+	const struct rp_durable_file *a = left, *b = right;
 
-	if (x->kind != y->kind)
-		return x->kind < y->kind ? -1 : 1;
-	if (x->uid != y->uid)
-		return x->uid < y->uid ? -1 : 1;
-	return (x->number > y->number) - (x->number < y->number);
+	if (a->kind != b->kind)
+		return a->kind < b->kind ? -1 : 1;
+	if (a->uid != b->uid)
+		return a->uid < b->uid ? -1 : 1;
+	if (a->number != b->number)
+		return a->number < b->number ? -1 : 1;
+	return 0;
 }
 
+/* Returns the existing file with an identity, or NULL. */
 static struct found *find(const struct recovery *r, struct rp_durable_file id)
 {
-	return r->count ? bsearch(&id, r->found, r->count, sizeof(r->found[0]), compare_files)
-			: NULL;
+	return bsearch(&id, r->found, r->count, sizeof(r->found[0]), compare_files);
 }
 
-#define foreach_found(f, r) for (struct found *f = (r)->found; f < (r)->found + (r)->count; f++)
-
-/* Returns the first `bytes` bytes of a file, or as many as can be read. */
-static struct rp_span read_start(struct recovery *r, const struct found *f, uint64_t bytes)
+static bool is_file_of_queue(const struct found *found)
 {
-	struct rp_durable *d = r->d;
+	return found->entry.file.kind == RP_DURABLE_DATA ||
+	       found->entry.file.kind == RP_DURABLE_INDEX;
+}
+
+/* Makes sure that no new file of a queue gets a number that is in use. */
+static void reserve_number(struct store *store, uint64_t number)
+{
+	if (number < FILE_NUMBER_LIMIT)
+		store->checkpoint.last_number = RP_MAX(store->checkpoint.last_number, number);
+}
+
+/* Performs an operation, unless an earlier one has failed. */
+static void perform(struct recovery *r, struct rp_durable_io *io)
+{
+	if (r->error == 0)
+		r->error = r->store->ops->perform(r->store->ctx, io, 1);
+}
+
+/* Reads the first `bytes` bytes of a file, or as many as possible. The next read ends the result.
+ */
+static struct rp_span read_start(struct recovery *r, const struct found *found, uint64_t bytes)
+{
 	size_t done = 0;
 
-	bytes = RP_MIN(bytes, f->entry.bytes);
+	bytes = RP_MIN(bytes, found->entry.bytes);
 	r->bytes.length = 0;
-	vector_append(&d->io_memory, &r->bytes, bytes + 1);
+	/* The extra byte gives even an empty file an address. */
+	vector_append(&r->store->io_memory, &r->bytes, bytes + 1);
 	while (done < bytes) {
-		struct rp_durable_io io = {RP_DURABLE_READ, f->entry.file, done,
-			r->bytes.data + done, (uint32_t)RP_MIN(bytes - done, READ_BYTES_MAX)};
+		struct rp_durable_io io = {.action = RP_DURABLE_READ,
+			.file = found->entry.file,
+			.offset = done,
+			.data = r->bytes.data + done,
+			.bytes = (uint32_t)RP_MIN(bytes - done, READ_BYTES_MAX)};
 
-		r->error = r->error ?: d->ops->perform(d->ctx, &io, 1);
+		perform(r, &io);
 		done += io.read_bytes;
 		if (io.read_bytes < io.bytes)
 			break;
 	}
-	d->stats.recovery_read_bytes += done;
+	r->store->stats.recovery_read_bytes += done;
 	return (struct rp_span){r->bytes.data, done};
 }
 
-static void set_aside(struct recovery *r, const struct found *f)
+static void set_aside(struct recovery *r, const struct found *found)
 {
-	r->error =
-		r->error
-			?: r->d->ops->perform(r->d->ctx,
-				   &(struct rp_durable_io){RP_DURABLE_SET_ASIDE, f->entry.file}, 1);
-	r->d->stats.files_set_aside++;
+	perform(r, &(struct rp_durable_io){RP_DURABLE_SET_ASIDE, found->entry.file});
+	r->store->stats.files_set_aside++;
 }
 
-/* Takes charge of a file for a copy, or with NULL for the deletion by the next checkpoint. */
-static struct file *take(struct recovery *r, struct found *f, struct copy *copy)
+/* Gives a file to a copy, or with NULL to the next checkpoint, unless the file has been taken. */
+static struct file *take(struct recovery *r, struct found *found, struct copy *copy)
 {
-	if (f->is_taken)
-		return f->file;
-	f->is_taken = true;
-	f->file = file_new(r->d, f->entry.file, f->entry.bytes);
-	f->file->copy = copy;
-	rp_list_push_back(copy ? &copy->files : &r->d->checkpoint.unused, &f->file->link);
-	return f->file;
+	struct rp_list *list = copy ? &copy->files : &r->store->checkpoint.unused;
+
+	if (found->is_taken)
+		return found->file;
+	found->is_taken = true;
+	found->file = file_new(r->store, found->entry.file, found->entry.bytes);
+	found->file->copy = copy;
+	rp_list_push_back(list, &found->file->link);
+	return found->file;
 }
 
-/* Returns true if this node has begun a queue's file. A power failure can leave zeros. */
-static bool is_own(struct recovery *r, const struct found *f, struct rp_span start)
+/* Has the next checkpoint delete a file, or set a damaged file aside. */
+static void retire(struct recovery *r, struct found *found, bool is_damaged)
 {
-	const struct file_header own = file_header_make(r->d->config.owner, f->entry.file.uid);
-	size_t bytes = RP_MIN(start.length, sizeof(own));
+	struct file *file = take(r, found, NULL);
 
-	return bytes == RP_MIN(f->entry.bytes, sizeof(own)) &&
-	       (!memcmp(start.data, &own, bytes) ||
-		       !memcmp(start.data, &(struct file_header){0}, bytes));
+	file->is_damaged = is_damaged;
 }
 
-static struct copy *copy_find(const struct rp_durable *d, uint64_t uid)
+/* Returns true if the bytes at the start of a queue's file show that this node has begun the file.
+ */
+static bool is_own(const struct recovery *r, const struct found *found, struct rp_span start)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&d->copies_by_uid, uid);
+	const struct file_header own =
+		file_header_make(r->store->config.owner, found->entry.file.uid);
+	const struct file_header zeros = {0};
+	size_t bytes = RP_MIN(found->entry.bytes, sizeof(own));
 
-	return n ? RP_CONTAINER_OF(n, struct copy, by_uid) : NULL;
+	/* The header could not be read. */
+	if (RP_MIN(start.length, sizeof(own)) != bytes)
+		return false;
+	/* A power failure can leave zeros in place of the header. */
+	return memcmp(start.data, &own, bytes) == 0 || memcmp(start.data, &zeros, bytes) == 0;
 }
 
-static struct copy *copy_open(struct rp_durable *d, uint64_t uid, uint32_t hash)
+/* Returns the copy with a uid, and creates that copy if necessary. */
+static struct copy *copy_open(struct store *store, uint64_t uid, uint32_t hash)
 {
-	return copy_find(d, uid) ?: copy_new(d, uid, hash, true);
+	struct copy *copy = copy_find(store, uid);
+
+	if (copy)
+		return copy;
+	return copy_new(store, uid, hash, true);
 }
 
-/* Returns true if a file that neither the log nor an index refers to has nothing of value. */
-static bool may_delete(struct recovery *r, const struct found *f)
+/*
+ * Reads a file that neither the log nor an index refers to, and returns true if the file has
+ * nothing of value. A power failure leaves such files when it undoes a deletion or interrupts a
+ * checkpoint.
+ */
+static bool inspect_leftover(struct recovery *r, const struct found *found)
 {
-	const struct copy *copy = copy_find(r->d, f->entry.file.uid);
+	const struct copy *copy = copy_find(r->store, found->entry.file.uid);
+	struct rp_span bytes;
 
-	/* A power failure can undo a deletion, or interrupt a checkpoint. */
-	if (f->entry.file.kind == RP_DURABLE_LOG) {
-		uint64_t owner = log_file_owner(read_start(r, f, UINT64_MAX));
+	if (found->entry.file.kind == RP_DURABLE_LOG) {
+		uint64_t owner;
 
+		bytes = read_start(r, found, WHOLE_FILE);
+		owner = log_file_owner(bytes);
 		/* A file whose first write was torn names no owner. */
-		return owner ? owner == r->d->config.owner : r->is_intact && !r->is_foreign;
+		if (owner == 0)
+			return r->is_intact && !r->is_foreign;
+		return owner == r->store->config.owner;
 	}
-	return r->is_intact && !(copy && copy->has_damaged_index) &&
-	       is_own(r, f, read_start(r, f, sizeof(struct file_header)));
+	/* The lost part of the log or of the index may have referred to the file. */
+	if (!r->is_intact)
+		return false;
+	if (copy && copy->has_damaged_index)
+		return false;
+	bytes = read_start(r, found, sizeof(struct file_header));
+	return is_own(r, found, bytes);
 }
 
 /* ---- Indexes ---- */
@@ -144,259 +222,324 @@ static bool may_delete(struct recovery *r, const struct found *f)
 static struct segment *insert_index(struct copy *copy, enum space space, struct rp_span index,
 	struct file *file, uint32_t offset)
 {
-	const struct rp_queues *qs = copy->d->qs;
-	uint64_t end_id, first_id = log_index_range(index, &end_id);
+	struct rp_queues *qs = copy->store->qs;
 	struct log *log = copy->logs[space];
-	struct segment *s;
+	uint64_t end_id;
+	uint64_t first_id = log_index_range(index, &end_id);
 	uint32_t position;
 
 	copy_remove(copy, space, first_id, end_id);
 	blocks_cut(copy, space, first_id);
 	blocks_cut(copy, space, end_id);
-	position =
-		log_index_insert(log, &copy->d->qs->memory, index, qs->now_ns, qs->wall_offset_ns);
-	s = log->segments[position];
-	block_attach(copy, space, s, file, offset);
-	return s;
+	position = log_index_insert(log, &qs->memory, index, qs->now_ns, qs->wall_offset_ns);
+	block_attach(copy, space, log->segments[position], file, offset);
+	return log->segments[position];
 }
 
-static void load_block(struct recovery *r, struct copy *copy, const struct change *c)
+/* Applies a valid CHANGE_BLOCK. The items of a block whose file is missing are damaged. */
+static void load_block(struct recovery *r, struct copy *copy, const struct change *change)
 {
-	struct rp_span index = change_body(c);
+	struct rp_span index = change_body(change);
 	const struct change_block *place = span_take(&index, sizeof(*place));
-	struct found *f = find(r, copy_file(copy, RP_DURABLE_DATA, place->file));
-	struct file *file = f ? take(r, f, copy) : NULL;
-	struct segment *s = insert_index(copy, c->space, index, file, place->offset);
-	struct checkpoint *k = &r->d->checkpoint;
+	struct found *found = find(r, copy_file(copy, RP_DURABLE_DATA, place->file));
+	enum space space = change->space;
+	struct file *file = NULL;
+	struct segment *segment;
 
+	if (found)
+		file = take(r, found, copy);
+	segment = insert_index(copy, space, index, file, place->offset);
 	/* The compaction reads what is left of a truncated file. */
-	if (file && place->offset + segment_file_bytes(s) > file->bytes)
+	if (file && place->offset + segment_file_bytes(segment) > file->bytes)
 		file->is_damaged = true;
-	if (place->file < UINT64_MAX / 2)
-		k->last_number = RP_MAX(k->last_number, place->file);
-	copy->index_entries += s->count;
-	copy->indexed_end_id[c->space] = RP_MAX(copy->indexed_end_id[c->space], segment_end_id(s));
-	block_join(copy, c->space, block_ref(s->block).position);
+	reserve_number(r->store, place->file);
+	copy->index_entries += segment->count;
+	copy->indexed_end_id[space] = RP_MAX(copy->indexed_end_id[space], segment_end_id(segment));
+	block_join(copy, space, block_ref(segment->block).position);
 }
 
-/* Applies the intact changes of an index. Returns false if the index has other bytes too. */
+/* Applies the intact changes of an index file. Returns false if the file has other bytes too. */
 static bool load_changes(struct recovery *r, struct copy *copy, struct rp_span rest)
 {
-	bool is_intact = span_take(&rest, sizeof(struct file_header)) != NULL;
+	const struct file_header *header = span_take(&rest, sizeof(*header));
+	bool is_intact = header != NULL;
 
 	while (rest.length >= sizeof(struct change)) {
-		const struct change *c = (const void *)rest.data;
+		const struct change *change = (const void *)rest.data;
 
-		if (c->uid != copy->by_uid.key || !change_check(rest)) {
+		/* After damage, the search for the next change advances byte by byte. */
+		if (change->uid != copy_uid(copy) || !change_check(rest)) {
 			is_intact = false;
 			span_take(&rest, 1);
 			continue;
 		}
-		if (c->type == CHANGE_BLOCK) {
-			load_block(r, copy, c);
-		} else if (c->type == CHANGE_SETTLE || c->type == CHANGE_MARK) {
-			copy_apply(copy, c);
-			copy->index_entries += c->bytes / sizeof(struct id_range);
+		if (change->type == CHANGE_BLOCK) {
+			load_block(r, copy, change);
+		} else if (change->type == CHANGE_SETTLE || change->type == CHANGE_MARK) {
+			copy_apply(copy, change);
+			copy->index_entries += change->bytes / sizeof(struct id_range);
 		}
 		change_next(&rest);
 	}
 	return is_intact && rest.length == 0;
 }
 
-/* Loads the index that an intact log names. */
+/* Loads the index that an intact log names, or as much of it as is readable. */
 static void load_named_index(struct recovery *r, struct copy *copy)
 {
-	struct found *f = find(r, copy_file(copy, RP_DURABLE_INDEX, copy->index.number));
-	struct rp_span bytes = f ? read_start(r, f, copy->index.bytes) : (struct rp_span){0};
-	bool is_intact = f && checksum_add(0, bytes) == copy->index.crc;
+	struct found *found = find(r, copy_file(copy, RP_DURABLE_INDEX, copy->index.number));
+	bool is_as_named, is_readable;
+	struct rp_span bytes;
 
-	if (load_changes(r, copy, bytes) && is_intact && bytes.length == copy->index.bytes) {
-		f->entry.bytes = bytes.length;
-		copy->index_file = take(r, f, copy);
-		copy->index_file->crc = copy->index.crc;
+	if (!found) {
+		copy->has_damaged_index = true;
 		return;
 	}
-	if (f)
-		take(r, f, NULL)->is_damaged = true;
-	copy->has_damaged_index = true;
+	bytes = read_start(r, found, copy->index.bytes);
+	is_as_named =
+		bytes.length == copy->index.bytes && checksum_add(0, bytes) == copy->index.crc;
+	is_readable = load_changes(r, copy, bytes);
+	if (!is_as_named || !is_readable) {
+		retire(r, found, true);
+		copy->has_damaged_index = true;
+		return;
+	}
+	/* The next checkpoint overwrites whatever an interrupted checkpoint has appended. */
+	found->entry.bytes = bytes.length;
+	copy->index_file = take(r, found, copy);
+	copy->index_file->crc = copy->index.crc;
 }
 
-/* A damaged log may name an outdated index or none, so every index is loaded as far as it goes. */
-static void load_any_index(struct recovery *r, struct found *f)
+/* Loads an index file as far as it goes. The checkpoint that ends the recovery replaces the file.
+ */
+static void load_any_index(struct recovery *r, struct found *found)
 {
-	struct copy *copy = copy_open(r->d, f->entry.file.uid, f->entry.file.hash);
-	struct rp_span bytes = read_start(r, f, UINT64_MAX);
+	struct copy *copy = copy_open(r->store, found->entry.file.uid, found->entry.file.hash);
+	struct rp_span bytes = read_start(r, found, WHOLE_FILE);
+	struct file *file = take(r, found, NULL);
+	bool is_readable = load_changes(r, copy, bytes);
 
-	take(r, f, NULL)->is_damaged = !load_changes(r, copy, bytes) || !is_own(r, f, bytes);
+	file->is_damaged = !is_readable || !is_own(r, found, bytes);
 }
 
 static void load_indexes(struct recovery *r)
 {
-	struct rp_list *n;
+	struct rp_list *node;
 
-	r->d->is_reading_index = true;
-	rp_list_foreach (n, &r->d->copies) {
-		if (r->is_intact && rp_list_entry(n, struct copy, link)->index.number)
-			load_named_index(r, rp_list_entry(n, struct copy, link));
+	r->store->is_reading_index = true;
+	if (r->is_intact) {
+		rp_list_foreach (node, &r->store->copies) {
+			struct copy *copy = rp_list_entry(node, struct copy, link);
+
+			if (copy->index.number != 0)
+				load_named_index(r, copy);
+		}
+	} else {
+		/* A damaged log may name an outdated index or none. */
+		foreach_found (found, r) {
+			if (found->entry.file.kind == RP_DURABLE_INDEX)
+				load_any_index(r, found);
+		}
 	}
-	foreach_found (f, r) {
-		if (!r->is_intact && f->entry.file.kind == RP_DURABLE_INDEX)
-			load_any_index(r, f);
-	}
-	r->d->is_reading_index = false;
+	r->store->is_reading_index = false;
 }
 
 /*
- * Deletes the files of an interrupted checkpoint or start, which are newer than all files in
- * use. Each failed start would otherwise leave less space for the next one.
+ * Deletes the files of an interrupted checkpoint or start, which are newer than all files in use.
+ * Each failed start would otherwise leave less space for the next one.
  */
 static void remove_unfinished(struct recovery *r)
 {
 	uint64_t last_used = 0;
 
-	foreach_found (f, r) {
-		if (f->is_taken)
-			last_used = RP_MAX(last_used, f->entry.file.number);
+	foreach_found (found, r) {
+		if (found->is_taken)
+			last_used = RP_MAX(last_used, found->entry.file.number);
 	}
-	foreach_found (f, r) {
-		if (f->entry.file.kind < RP_DURABLE_DATA || f->entry.file.number <= last_used ||
-			!may_delete(r, f) || r->error)
+	foreach_found (found, r) {
+		bool is_worthless;
+
+		if (!is_file_of_queue(found) || found->entry.file.number <= last_used)
 			continue;
-		f->is_taken = true;
-		r->error = r->d->ops->perform(
-			r->d->ctx, &(struct rp_durable_io){RP_DURABLE_REMOVE, f->entry.file}, 1);
+		is_worthless = inspect_leftover(r, found);
+		if (!is_worthless || r->error)
+			continue;
+		found->is_taken = true;
+		perform(r, &(struct rp_durable_io){RP_DURABLE_REMOVE, found->entry.file});
 	}
 }
 
 /* ---- The log ---- */
 
-static void find_index(void *ctx, const struct change *c)
+/* Handles a change in the first pass, which keeps the last index that is named for each copy. */
+static void note_index(void *ctx, const struct change *change)
 {
 	struct recovery *r = ctx;
+	struct copy *copy;
 
-	if (c->type == CHANGE_INDEX)
-		memcpy(&copy_open(r->d, c->uid, c->hash)->index, c->body,
-			sizeof(struct change_index));
-	if (c->type == CHANGE_DROP && copy_find(r->d, c->uid))
-		copy_free(copy_find(r->d, c->uid));
+	if (change->type == CHANGE_INDEX) {
+		copy = copy_open(r->store, change->uid, change->hash);
+		memcpy(&copy->index, change->body, sizeof(copy->index));
+	} else if (change->type == CHANGE_DROP) {
+		copy = copy_find(r->store, change->uid);
+		if (copy)
+			copy_free(copy);
+	}
 }
 
-static void replay_lost(struct copy *copy, const struct change *c)
+/* Applies a CHANGE_LOST, which adds a damaged item unless the index has supplied the item. */
+static void replay_lost(struct copy *copy, const struct change *change)
 {
-	const struct change_items *item = (const void *)c->body;
-	struct memory *m = &copy->d->io_memory;
+	const struct change_items *item = (const void *)change->body;
+	struct memory *memory = &copy->store->io_memory;
 	struct vector index = {0};
 	struct log_ref ref;
 	uint32_t bytes;
 
-	if (log_find(copy->logs[c->space], item->first_id, &ref))
+	if (log_find(copy->logs[change->space], item->first_id, &ref))
 		return;
 	memcpy(&bytes, item + 1, sizeof(bytes));
-	log_index_write_one(item->first_id, bytes, item->born_ns, item->deliveries, m, &index);
-	insert_index(copy, c->space, vector_span(&index), NULL, 0);
-	vector_free(m, &index);
+	log_index_write_one(item->first_id, bytes, item->born_ns, item->deliveries, memory, &index);
+	insert_index(copy, change->space, vector_span(&index), NULL, 0);
+	vector_free(memory, &index);
 }
 
-/* A copy's CHANGE_COPY can follow the copy's items, because a checkpoint repeats that change. */
-static void replay(void *ctx, const struct change *c)
+/* Applies a CHANGE_COPY. */
+static void replay_description(struct copy *copy, const struct change *change)
+{
+	struct rp_span name = change_body(change);
+	const struct change_copy *fixed = span_take(&name, sizeof(*fixed));
+
+	copy->incarnation = fixed->incarnation;
+	copy->position = fixed->position;
+	copy->foreign = fixed->foreign;
+	copy->name.length = 0;
+	vector_add_span(&copy->store->qs->memory, &copy->name, name);
+}
+
+/* Handles a change in the second pass. */
+static void replay(void *ctx, const struct change *change)
 {
 	struct recovery *r = ctx;
-	struct copy *copy = r->error ? NULL : copy_open(r->d, c->uid, c->hash);
-	struct rp_span body = change_body(c);
+	struct copy *copy;
 
-	if (!copy)
+	if (r->error)
 		return;
-	if (c->type == CHANGE_DROP) {
+	/* Any change creates its copy, because CHANGE_COPY may come only with the next checkpoint.
+	 */
+	copy = copy_open(r->store, change->uid, change->hash);
+	switch (change->type) {
+	case CHANGE_DROP:
 		copy_free(copy);
-	} else if (c->type == CHANGE_COPY) {
-		const struct change_copy *fixed = span_take(&body, sizeof(*fixed));
-
-		copy->incarnation = fixed->incarnation;
-		copy->position = fixed->position;
-		copy->foreign = fixed->foreign;
-		copy->name.length = 0;
-		rp_span_write(vector_append(&r->d->qs->memory, &copy->name, body.length), body);
-	} else if (c->type == CHANGE_LOST) {
-		replay_lost(copy, c);
-	} else {
-		copy_apply(copy, c);
+		break;
+	case CHANGE_COPY:
+		replay_description(copy, change);
+		break;
+	case CHANGE_LOST:
+		replay_lost(copy, change);
+		break;
+	default:
+		copy_apply(copy, change);
 		/* The log can have more messages than fit into the memory, whose limit may have
 		 * changed. */
-		r->error = checkpoint_spill(r->d);
+		r->error = checkpoint_spill(r->store);
+		break;
 	}
 }
 
-static bool is_in_log(const struct recovery *r, const struct found *f)
+/* Returns true for a file of the write-ahead log that the head has not dropped. */
+static bool is_in_log(const struct recovery *r, const struct found *found)
 {
-	return f->entry.file.kind == RP_DURABLE_LOG &&
-	       (!r->head || f->entry.file.number >= r->head->first_file);
+	if (found->entry.file.kind != RP_DURABLE_LOG)
+		return false;
+	return !r->head || found->entry.file.number >= r->head->first_file;
 }
 
 /* Passes the changes of the log to `fn`. Returns false if synced changes are missing. */
-static bool scan_log(struct recovery *r, void (*fn)(void *ctx, const struct change *c))
+static bool scan_log(struct recovery *r, void (*fn)(void *ctx, const struct change *change))
 {
-	vector_free(&r->d->io_memory, &r->scan.files);
-	r->scan = (struct log_scan){&r->d->io_memory, r->d->config.owner, r->head};
-	foreach_found (f, r) {
-		if (is_in_log(r, f) && !r->error)
-			log_scan_file(&r->scan, f->entry.file.number, read_start(r, f, UINT64_MAX),
-				fn, r);
+	vector_free(&r->store->io_memory, &r->scan.files);
+	r->scan = (struct log_scan){&r->store->io_memory, r->store->config.owner, r->head};
+	foreach_found (found, r) {
+		struct rp_span bytes;
+
+		if (!is_in_log(r, found) || r->error)
+			continue;
+		bytes = read_start(r, found, WHOLE_FILE);
+		log_scan_file(&r->scan, found->entry.file.number, bytes, fn, r);
 	}
 	return log_scan_end(&r->scan);
+}
+
+/* Keeps a scanned file in the log until the next checkpoint. The file may be missing. */
+static void keep_log_file(struct recovery *r, const struct scanned_file *scanned)
+{
+	struct found *found =
+		find(r, (struct rp_durable_file){RP_DURABLE_LOG, .number = scanned->number});
+	bool is_foreign = scanned->owner != 0 && scanned->owner != r->store->config.owner;
+	struct disk *disk = &r->store->disk;
+
+	/* The head says where the log begins. Without a head, the existing files do. */
+	if (r->head && scanned->number < r->head->first_file)
+		return;
+	if (!r->head && !found)
+		return;
+	if (disk->first_file == 0)
+		disk->first_file = scanned->number;
+	/* The seal accepts a torn end or damage, so that the next start finds the log intact. */
+	if (scanned->sealed_bytes != scanned->valid_bytes)
+		group_seal(&r->store->io_memory, &disk->filling.bytes, scanned->number,
+			scanned->valid_bytes);
+	if (found)
+		retire(r, found, scanned->is_damaged || is_foreign);
 }
 
 /* Starts a new file, whose first group records the present length of every unsealed file. */
 static void continue_log(struct recovery *r)
 {
-	const struct scanned_file *files = (const void *)r->scan.files.data;
-	size_t count = r->scan.files.length / sizeof(*files);
-	struct disk *disk = &r->d->disk;
+	const struct rp_span files = vector_span(&r->scan.files);
+	struct disk *disk = &r->store->disk;
 
-	disk->is_new = count == 0 && r->is_intact;
+	/* A new log stays off the disk until its first change. Any other log gets a new head now.
+	 */
+	disk->is_new = files.length == 0 && r->is_intact;
 	disk->head_ns = disk->is_new ? RP_NEVER : 0;
 	disk->last_file = 1;
-	for (size_t i = 0; i < count; i++) {
-		struct found *f = find(
-			r, (struct rp_durable_file){RP_DURABLE_LOG, .number = files[i].number});
-
-		disk->last_file = files[i].number + 1;
-		if (r->head ? files[i].number < r->head->first_file : !f)
-			continue;
-		disk->first_file = disk->first_file ?: files[i].number;
-		if (files[i].sealed_bytes != files[i].valid_bytes)
-			group_seal(&r->d->io_memory, &disk->filling.bytes, files[i].number,
-				files[i].valid_bytes);
-		if (f)
-			take(r, f, NULL)->is_damaged =
-				files[i].is_damaged ||
-				(files[i].owner && files[i].owner != r->d->config.owner);
+	foreach_element (struct scanned_file, scanned, files) {
+		disk->last_file = scanned->number + 1;
+		keep_log_file(r, scanned);
 	}
-	disk->first_file = disk->first_file ?: disk->last_file;
+	if (disk->first_file == 0)
+		disk->first_file = disk->last_file;
 }
 
 /* ---- The result ---- */
 
 /* Decides about a file that neither the log nor an index refers to. */
-static void review_leftover(struct recovery *r, struct found *f)
+static void review_leftover(struct recovery *r, struct found *found)
 {
-	if (f->entry.file.kind == RP_DURABLE_HEAD) {
+	if (found->entry.file.kind == RP_DURABLE_HEAD) {
+		/* An unreadable head without any other file is only a torn first write. */
 		if (!r->head && !r->is_intact)
-			set_aside(r, f);
+			set_aside(r, found);
 		return;
 	}
-	if (may_delete(r, f))
-		take(r, f, NULL);
+	if (inspect_leftover(r, found))
+		retire(r, found, false);
 	else
-		set_aside(r, f);
+		set_aside(r, found);
 }
 
+/* Reports the damage of a copy, and makes sure that no record counts on a copy that has lost ids.
+ */
 static void review_copy(struct recovery *r, struct copy *copy)
 {
-	bool is_damaged = !r->is_intact || copy->has_damaged_index;
-	struct rp_list *n, *next;
+	bool has_lost_ids = !r->is_intact || copy->has_damaged_index;
+	struct store *store = r->store;
+	struct rp_list *node, *next;
 
 	copy->recovered = true;
-	r->d->stats.messages_damaged += copy->missing;
+	store->stats.messages_damaged += copy->missing;
 	if (copy->has_damaged_index)
 		COPY_LOG(copy, RP_LOG_ERROR,
 			"the index of this node's copy is damaged or missing, so the copy counts as incomplete; another node refills the copy, or else the queue stays offline until `ringpostctl recover`");
@@ -404,96 +547,132 @@ static void review_copy(struct recovery *r, struct copy *copy)
 		COPY_LOG(copy, RP_LOG_ERROR,
 			"%ju messages of this node's copy are damaged or missing; the node fetches them from another copy; check the disk",
 			(uintmax_t)copy->missing);
-	if (is_damaged || r->is_foreign) {
-		/* The new incarnation, the new index and the seals that accept the damage are one
-		 * group. */
-		copy->incarnation = random_id(r->d);
-		copy->foreign |= r->is_foreign;
+
+	if (has_lost_ids || r->is_foreign) {
+		/* One group has the new incarnation, the new index and the seals that accept the
+		 * damage. */
+		copy->incarnation = random_id(store->qs);
+		if (r->is_foreign)
+			copy->foreign = true;
 		copy_remove_damaged(copy);
 		copy_changed(copy);
-		/* Damage can take a copy's name, which the queue's record then supplies. */
-		r->d->stats.copies_damaged += is_damaged && copy->name.length > 0;
 		r->needs_checkpoint = true;
 	}
-	rp_list_foreach_safe (n, next, &copy->files) {
-		if (rp_list_entry(n, struct file, link) != copy->index_file)
-			file_review(r->d, rp_list_entry(n, struct file, link));
+	/* A copy that has lost its name is counted when the queue's record supplies the name. */
+	if (has_lost_ids && copy->name.length > 0)
+		store->stats.copies_damaged++;
+
+	/* The live bytes of the data files are final only now. */
+	rp_list_foreach_safe (node, next, &copy->files) {
+		struct file *file = rp_list_entry(node, struct file, link);
+
+		if (file != copy->index_file)
+			file_review(store, file);
 	}
+}
+
+/* Sets recovery.head if the head file is intact. Returns false for a head of another format. */
+static bool load_head(struct recovery *r)
+{
+	const struct found *found = find(r, (struct rp_durable_file){RP_DURABLE_HEAD});
+	const struct log_head *head;
+	struct rp_span bytes;
+
+	if (!found)
+		return true;
+	bytes = read_start(r, found, HEAD_BYTES_MAX);
+	if (head_has_other_format(bytes))
+		return false;
+	head = head_check(bytes);
+	if (head) {
+		r->head_copy = *head;
+		r->head = &r->head_copy;
+	}
+	return true;
+}
+
+/* Returns true if the shard has files, but no head to say which changes they lack. */
+static bool has_lost_head(const struct recovery *r)
+{
+	if (r->head || r->count == 0)
+		return false;
+	/* The head sorts first, so it is the last file only if it is the only file. */
+	return r->found[r->count - 1].entry.file.kind != RP_DURABLE_HEAD;
 }
 
 static void recover(struct recovery *r)
 {
-	const struct found *head = find(r, (struct rp_durable_file){RP_DURABLE_HEAD});
-	struct rp_span bytes = head ? read_start(r, head, 4096) : (struct rp_span){0};
-	struct rp_durable *d = r->d;
-	struct rp_list *n;
+	struct store *store = r->store;
+	struct rp_list *node;
 
-	if (head_has_other_format(bytes)) {
+	if (!load_head(r)) {
 		r->error = -EPROTO;
 		return;
 	}
-	if (head_check(bytes))
-		r->head = memcpy(&r->head_copy, head_check(bytes), sizeof(r->head_copy));
-	/* A shard that has only the files of queues has lost its log. */
-	r->is_intact = scan_log(r, find_index) &&
-		       (r->head || r->count == 0 ||
-			       r->found[r->count - 1].entry.file.kind == RP_DURABLE_HEAD);
-	r->is_foreign = r->scan.owner != d->config.owner;
+	r->is_intact = scan_log(r, note_index);
+	if (has_lost_head(r))
+		r->is_intact = false;
+	r->is_foreign = r->scan.owner != store->config.owner;
 	load_indexes(r);
 	remove_unfinished(r);
 	scan_log(r, replay);
 	continue_log(r);
-	d->is_recovering = false;
-	foreach_found (f, r) {
-		if (!f->is_taken && !r->error)
-			review_leftover(r, f);
+
+	store->is_recovering = false;
+	foreach_found (found, r) {
+		if (!found->is_taken && !r->error)
+			review_leftover(r, found);
 	}
-	rp_list_foreach (n, &d->copies)
-		review_copy(r, rp_list_entry(n, struct copy, link));
+	rp_list_foreach (node, &store->copies)
+		review_copy(r, rp_list_entry(node, struct copy, link));
 	if (r->needs_checkpoint && !r->error)
-		r->error = checkpoint_now(d);
-	else if (!rp_list_empty(&d->checkpoint.unused))
-		d->checkpoint.due_ns = d->qs->now_ns + RP_NS_PER_S;
+		r->error = checkpoint_now(store);
+	else if (!rp_list_empty(&store->checkpoint.unused))
+		store->checkpoint.due_ns = store->qs->now_ns + FIRST_CHECKPOINT_NS;
 }
 
 /* Deletes the files that a failed start has written, which may have filled the disk. */
 static void remove_new_files(struct recovery *r)
 {
-	struct rp_list *n, *m;
+	struct rp_list *copy_node, *file_node;
 
-	rp_list_foreach (n, &r->d->copies) {
-		rp_list_foreach (m, &rp_list_entry(n, struct copy, link)->files) {
-			struct rp_durable_io io = {
-				RP_DURABLE_REMOVE, rp_list_entry(m, struct file, link)->id};
+	rp_list_foreach (copy_node, &r->store->copies) {
+		struct copy *copy = rp_list_entry(copy_node, struct copy, link);
 
-			if (!find(r, io.file))
-				r->d->ops->perform(r->d->ctx, &io, 1);
+		rp_list_foreach (file_node, &copy->files) {
+			const struct file *file = rp_list_entry(file_node, struct file, link);
+			struct rp_durable_io io = {RP_DURABLE_REMOVE, file->id};
+
+			if (!find(r, file->id))
+				r->store->ops->perform(r->store->ctx, &io, 1);
 		}
 	}
 }
 
-int recovery_run(struct rp_durable *d, const struct rp_durable_entry *entries, size_t count)
+int recovery_run(struct store *store, const struct rp_durable_entry *entries, size_t count)
 {
-	struct recovery r = {.d = d, .count = count};
+	/* The extra element gives even an empty array an address. */
+	size_t found_bytes = (count + 1) * sizeof(struct found);
+	struct recovery r = {.store = store, .count = count};
 
-	r.found = memory_alloc(&d->io_memory, (count + 1) * sizeof(r.found[0]));
+	r.found = memory_alloc(&store->io_memory, found_bytes);
 	for (size_t i = 0; i < count; i++) {
-		r.found[i] = (struct found){entries[i]};
-		if (entries[i].file.kind >= RP_DURABLE_DATA &&
-			entries[i].file.number < UINT64_MAX / 2)
-			d->checkpoint.last_number =
-				RP_MAX(d->checkpoint.last_number, entries[i].file.number);
+		r.found[i] = (struct found){.entry = entries[i]};
+		if (is_file_of_queue(&r.found[i]))
+			reserve_number(store, entries[i].file.number);
 	}
 	qsort(r.found, count, sizeof(r.found[0]), compare_files);
-	d->is_recovering = true;
+	store->is_recovering = true;
 	recover(&r);
 	if (r.error)
 		remove_new_files(&r);
-	memory_free(&d->io_memory, r.found, (count + 1) * sizeof(r.found[0]));
-	vector_free(&d->io_memory, &r.bytes);
-	vector_free(&d->io_memory, &r.scan.files);
-	return r.error	      ? r.error
-	       : r.is_foreign ? RP_DURABLE_FOREIGN
-	       : r.is_intact  ? RP_DURABLE_INTACT
-			      : RP_DURABLE_DAMAGED;
+	memory_free(&store->io_memory, r.found, found_bytes);
+	vector_free(&store->io_memory, &r.bytes);
+	vector_free(&store->io_memory, &r.scan.files);
+
+	if (r.error)
+		return r.error;
+	if (r.is_foreign)
+		return RP_DURABLE_FOREIGN;
+	return r.is_intact ? RP_DURABLE_INTACT : RP_DURABLE_DAMAGED;
 }

@@ -11,7 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <durable/durable_priv.h>
+#include <durable/replica/leader_state.h>
 #include <model/record.h>
 
 #include "world.h"
@@ -1695,10 +1695,10 @@ static void a_large_copy_is_freed_in_steps(void **state)
 	assert_int_equal(put_tiny("q", 10000), 10000);
 	cluster_run(c, CHECKPOINT_NS);
 	d = persist_durable((persist_dispatcher("q") + 1) % 3, "q");
-	before = d->cache.pager.index_bytes;
+	before = d->store.cache.pager.index_bytes;
 	rp_durable_set_record(d, text("q"), (struct rp_span){0}, c->now_ns);
-	assert_true(d->cache.pager.index_bytes > before / 2);
-	for (; d->cache.pager.index_bytes > 0; steps++)
+	assert_true(d->store.cache.pager.index_bytes > before / 2);
+	for (; d->store.cache.pager.index_bytes > 0; steps++)
 		rp_durable_flush(d, c->now_ns);
 	assert_in_range(steps, 3, 1000);
 }

@@ -2,7 +2,7 @@
 
 /* Classifies and signs the frames of durable queues. See frames.h. */
 
-#include <durable/durable_priv.h>
+#include <durable/replica/leader_state.h>
 
 #include "frames.h"
 

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <durable/durable_priv.h>
+#include <durable/replica/record.h>
 #include <queue/schedule/backlog.h>
 #include <queue/base/frame.h>
 
@@ -74,8 +74,8 @@ static int on_perform(void *ctx, struct rp_durable_io *batch, uint32_t count)
 	struct persist_disk *disk = ctx;
 
 	if (disk->durable)
-		persist.recovery_bytes_max = RP_MAX(
-			persist.recovery_bytes_max, disk->durable->cache.pager.bodies.used_bytes);
+		persist.recovery_bytes_max = RP_MAX(persist.recovery_bytes_max,
+			disk->durable->store.cache.pager.bodies.used_bytes);
 	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
 		if (io->action != RP_DURABLE_READ && io->action != RP_DURABLE_READ_UNCACHED) {
 			if (disk->recovery_steps == 0)
@@ -99,7 +99,7 @@ bool persist_is_busy(unsigned node, enum rp_durable_worker worker)
 static bool is_in_step(const struct persist_disk *disk, enum persist_step step)
 {
 	const struct persist_batch *b = &disk->batches[RP_DURABLE_QUEUE_WRITER];
-	const struct checkpoint *k = &disk->durable->checkpoint;
+	const struct checkpoint *k = &disk->durable->store.checkpoint;
 	bool deletes = b->ios && b->ios->action >= RP_DURABLE_REMOVE;
 
 	if (step == PERSIST_STORING)
@@ -262,7 +262,7 @@ static struct copy *copy_of(unsigned node, const char *queue)
 {
 	struct rp_durable *d = persist_durable(node, queue);
 	struct rp_hmap_node *n =
-		d ? rp_hmap_find(&d->copies_by_uid, persist_record(queue)->uid) : NULL;
+		d ? rp_hmap_find(&d->store.copies_by_uid, persist_record(queue)->uid) : NULL;
 
 	return n ? RP_CONTAINER_OF(n, struct copy, by_uid) : NULL;
 }
@@ -338,7 +338,7 @@ bool persist_is_intact(unsigned node)
 		disk < persist.nodes[node].disks + PERSIST_SHARDS_MAX && disk->durable; disk++) {
 		struct rp_list *n;
 
-		rp_list_foreach (n, &disk->durable->copies) {
+		rp_list_foreach (n, &disk->durable->store.copies) {
 			const struct copy *copy = rp_list_entry(n, struct copy, link);
 
 			if (copy->missing > 0 || !index_is_intact(&disk->files, copy) ||
@@ -718,7 +718,7 @@ struct rp_durable_info persist_info(unsigned node, const char *queue)
 
 uint64_t persist_index_bytes(unsigned node, unsigned shard)
 {
-	return persist.nodes[node].disks[shard].durable->cache.index_bytes;
+	return persist.nodes[node].disks[shard].durable->store.cache.index_bytes;
 }
 
 bool persist_is_healthy(const char *queue)

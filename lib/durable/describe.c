@@ -1,0 +1,290 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The public functions that describe the durable queues of a shard. None changes a queue. See
+ * durable.h. */
+
+#include <durable/placement/safety.h>
+#include <durable/replica/leader.h>
+#include <durable/replica/place.h>
+#include <durable/replica/remote.h>
+#include <durable/replica/serve.h>
+#include <queue/schedule/backlog.h>
+
+static void add_copy_info(struct rp_durable_info *info, struct rp_durable_copy_info copy)
+{
+	info->copies[info->copy_count] = copy;
+	info->copy_count++;
+}
+
+/* ---- The dispatcher's view ---- */
+
+/* Returns the size of the messages that a follower has yet to receive, or to write to disk. */
+static uint64_t lacking_bytes(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	uint64_t bytes = copy_message_bytes(dq->copy);
+	bool has_messages = remote->state == REMOTE_FILLED ||
+			    record_has(&dq->record, remote->node, remote->incarnation);
+	bool is_moving = dq->copy->on_disk && (remote->flags & FLAG_IN_MEMORY);
+
+	if (has_messages && !is_moving)
+		return 0;
+	return bytes - RP_MIN(bytes, remote->safe_bytes);
+}
+
+/* Returns the word with which `ringpostctl copies` describes a follower. */
+static const char *follower_word(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	if (!reaches(dq, remote->node))
+		return "unreachable";
+	if (remote->refusal != RP_Q_OK)
+		return "full";
+	if (remote_is_in_sync(dq, remote))
+		return "in sync";
+	if (record_is_on_disk(dq) && place_has(dq->d, remote->node, RP_PLACE_FULL))
+		return "full";
+	if (remote_is_slow(dq, remote) || remote_is_shunned(dq, remote))
+		return "slow";
+	return "syncing";
+}
+
+/* Returns the state of a queue that this node dispatches, and that has `in_sync` good copies. */
+static enum rp_durable_state state_at_leader(const struct durable_queue *dq, unsigned in_sync)
+{
+	if (leader_is_stalled(dq))
+		return RP_DURABLE_FEW_COPIES;
+	if (dq->leader->service != SERVICE_SERVING)
+		return RP_DURABLE_STARTING;
+	if (dq->leader->refusal == RP_Q_FEW_COPIES)
+		return RP_DURABLE_FEW_COPIES;
+	if (serve_is_converting(dq))
+		return RP_DURABLE_CONVERTING;
+	return in_sync < dq->record.storage.copies ? RP_DURABLE_DEGRADED : RP_DURABLE_OK;
+}
+
+/* Fills the state and the copies of `info` on the dispatcher, whose own copy comes first. */
+static void describe_as_leader(const struct durable_queue *dq, struct rp_durable_info *info)
+{
+	struct rp_durable_copy_info own = {
+		.node = self_of(dq), .state = "dispatcher", .lag_bytes = dq->copy->unmoved_bytes};
+	unsigned in_sync = 1;
+
+	if (own_sequence(dq) > 0)
+		own.lag_bytes += dq->leader->sent_bytes - dq->copy->stored.bytes;
+	add_copy_info(info, own);
+	foreach_remote (remote, dq->leader) {
+		struct rp_durable_copy_info copy = {
+			.node = remote->node, .state = follower_word(dq, remote)};
+
+		copy.lag_bytes = RP_MAX(remote_lag_bytes(remote), lacking_bytes(dq, remote));
+		if (remote_is_awaited(remote))
+			copy.lag_ns = now_of(dq) - remote->progress_ns;
+		add_copy_info(info, copy);
+		if (remote_is_in_sync(dq, remote))
+			in_sync++;
+	}
+	info->state = state_at_leader(dq, in_sync);
+}
+
+/* ---- The view of other nodes ---- */
+
+/* Returns true if this node has heard from a dispatcher that leads. */
+static bool knows_dispatcher(const struct durable_queue *dq)
+{
+	return is_following(dq) || dq->election.is_confirmed;
+}
+
+/* Returns the state of a queue that this node does not dispatch. */
+static enum rp_durable_state state_elsewhere(const struct durable_queue *dq)
+{
+	if (dq->election.refusal == RP_Q_OFFLINE)
+		return RP_DURABLE_OFFLINE;
+	if (dq->election.refusal == RP_Q_FEW_COPIES)
+		return RP_DURABLE_FEW_COPIES;
+	if (has_memory_state(dq->q))
+		return RP_DURABLE_CONVERTING;
+	return knows_dispatcher(dq) ? RP_DURABLE_REMOTE : RP_DURABLE_STARTING;
+}
+
+/* Returns the word with which a node that does not dispatch describes a member of the copy set. */
+static const char *member_word(const struct durable_queue *dq, struct rp_durable_copy_id member)
+{
+	if (!reaches(dq, member.node))
+		return "unreachable";
+	/* Only a node that finds the queue offline has asked all members. */
+	if (dq->election.refusal == RP_Q_OFFLINE && !election_is_complete(dq, member))
+		return "incomplete";
+	return "in copy set";
+}
+
+static void describe(const struct durable_queue *dq, struct rp_durable_info *info)
+{
+	const struct rp_durable_record *record = &dq->record;
+
+	*info = (struct rp_durable_info){.name = queue_name(dq->q),
+		.dispatcher = record->dispatcher,
+		.epoch = record->epoch,
+		.storage = record->storage,
+		.messages = copy_message_count(dq->copy),
+		.bytes = copy_message_bytes(dq->copy)};
+	if (rp_durable_record_is_memory(record))
+		info->storage.durability = RP_QUEUE_MEMORY;
+	if (dq->leader) {
+		describe_as_leader(dq, info);
+		return;
+	}
+	info->state = state_elsewhere(dq);
+	for (unsigned i = 0; i < record->count; i++) {
+		const struct rp_durable_copy_id member = record->copy_set[i];
+
+		add_copy_info(info, (struct rp_durable_copy_info){
+					    .node = member.node, .state = member_word(dq, member)});
+	}
+}
+
+void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
+	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx)
+{
+	struct rp_durable_info info;
+	struct rp_list *node;
+
+	d->qs->now_ns = now_ns;
+	rp_list_foreach (node, &d->queues) {
+		describe(durable_queue_of(node), &info);
+		fn(ctx, &info);
+	}
+}
+
+/* ---- Safe stops ---- */
+
+/* Returns what the dispatcher knows about another node's copy in the copy set. */
+static enum rp_copy_standing standing_at_leader(
+	const struct durable_queue *dq, struct rp_durable_copy_id member)
+{
+	const struct remote_copy *remote = remote_find(dq->leader, member.node);
+
+	if (!remote || remote->incarnation == 0)
+		return RP_COPY_UNCONFIRMED;
+	if (remote->incarnation != member.incarnation)
+		return RP_COPY_INCOMPLETE;
+	return remote_is_in_sync(dq, remote) ? RP_COPY_COMPLETE : RP_COPY_UNCONFIRMED;
+}
+
+/* Returns what a node that does not dispatch knows about another node's copy in the copy set. */
+static enum rp_copy_standing standing_elsewhere(
+	const struct durable_queue *dq, struct rp_durable_copy_id member)
+{
+	const struct answer *answer = election_answer(dq, member.node);
+
+	if (answer && answer->frame.incarnation != member.incarnation)
+		return RP_COPY_INCOMPLETE;
+	if (!reaches(dq, member.node))
+		return RP_COPY_UNCONFIRMED;
+	/* A live dispatcher removes an incomplete copy from the record at once. */
+	return answer || knows_dispatcher(dq) ? RP_COPY_COMPLETE : RP_COPY_UNCONFIRMED;
+}
+
+static void describe_for_stop(const struct durable_queue *dq, struct rp_stop_queue *out)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	const struct rp_durable_record *record = &dq->record;
+
+	*out = (struct rp_stop_queue){.name = queue_name(dq->q),
+		.storage = record->storage,
+		.has_complete_copy = record_has_own_copy(dq),
+		.is_on_disk = dq->copy && copy_is_on_disk(dq->copy),
+		.messages = copy_message_count(dq->copy),
+		.is_offline = dq->election.refusal == RP_Q_OFFLINE,
+		.is_candidate = follower_is_candidate(dq)};
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		if (!queue_isolated(dq->d->qs, dq->q, settings->nodes[i]))
+			out->node_count++;
+	}
+	for (unsigned i = 0; i < record->count; i++) {
+		const struct rp_durable_copy_id member = record->copy_set[i];
+		struct rp_stop_copy *other = &out->others[out->other_count];
+
+		if (member.node == self_of(dq))
+			continue;
+		other->node = member.node;
+		other->standing = dq->leader ? standing_at_leader(dq, member)
+					     : standing_elsewhere(dq, member);
+		out->other_count++;
+	}
+}
+
+void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check)
+{
+	struct rp_stop_queue queue;
+	struct rp_list *node;
+
+	d->qs->now_ns = now_ns;
+	rp_list_foreach (node, &d->queues) {
+		const struct durable_queue *dq = durable_queue_of(node);
+
+		/* A queue without a copy set has no messages. */
+		if (dq->record.count == 0)
+			continue;
+		describe_for_stop(dq, &queue);
+		rp_stop_check_add(check, &queue);
+	}
+}
+
+/* ---- Metrics ---- */
+
+/* Adds a queue to the gauges. */
+static void add_to_gauges(const struct durable_queue *dq, struct rp_durable_stats *stats)
+{
+	struct rp_durable_info info;
+
+	describe(dq, &info);
+	if (dq->record.version != 0)
+		stats->queues++;
+	if (info.state == RP_DURABLE_DEGRADED)
+		stats->queues_degraded++;
+	else if (info.state == RP_DURABLE_FEW_COPIES)
+		stats->queues_few_copies++;
+	else if (info.state == RP_DURABLE_OFFLINE)
+		stats->queues_offline++;
+	/* Only the dispatcher knows lags, and the first one is that of its own disk. */
+	for (unsigned i = 1; i < info.copy_count; i++)
+		stats->lag_bytes += info.copies[i].lag_bytes;
+	if (!dq->copy)
+		return;
+	stats->copies++;
+	stats->messages += info.messages;
+	stats->messages_missing += dq->copy->missing;
+	if (dq->copy->unreadable_ns != RP_NEVER)
+		stats->copies_unreadable++;
+}
+
+void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats)
+{
+	const struct store *store = &d->store;
+	struct rp_list *node;
+
+	d->qs->now_ns = now_ns;
+	*stats = store->stats;
+	stats->log_bytes = store->disk.file_bytes + store->disk.last_bytes;
+	stats->index_bytes = store->cache.index_bytes;
+	stats->cache_bytes = store->cache.pager.bodies.used_bytes;
+	stats->disk_full = disk_refuses_puts(store) ? 1 : 0;
+	stats->disk_failed = store->disk.failed ? 1 : 0;
+	rp_list_foreach (node, &d->queues)
+		add_to_gauges(durable_queue_of(node), stats);
+}
+
+uint64_t rp_durable_message_count(const struct rp_queues *qs)
+{
+	const struct rp_list *node;
+	uint64_t count = 0;
+
+	if (!qs->journal)
+		return 0;
+	rp_list_foreach (node, &qs->durable->queues) {
+		const struct leader *leader = durable_queue_of(node)->leader;
+
+		if (leader && leader->state)
+			count += backlog_depth(leader->state);
+	}
+	return count;
+}

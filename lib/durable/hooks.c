@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The hooks of the queue engine. Most are functions of the roles, and the others are here. */
+
+#include <durable/hooks.h>
+#include <durable/replica/inbox.h>
+#include <durable/replica/leader.h>
+#include <durable/replica/lifecycle.h>
+#include <durable/replica/remote.h>
+#include <durable/replica/serve.h>
+
+static bool is_at_queue_limit(const struct rp_durable *d)
+{
+	return d->queue_count >= d->settings.queues_max;
+}
+
+/* Finds the way for a command to a queue that this node knows as durable. */
+static enum route route_by_record(
+	const struct durable_queue *dq, uint64_t *node, enum rp_qstatus *refusal)
+{
+	if (dq->removal.uid != 0 && !dq->is_suspended)
+		return ROUTE_WAIT;
+	if (dq->election.refusal != RP_Q_OK) {
+		*refusal = dq->election.refusal;
+		return ROUTE_UNAVAILABLE;
+	}
+	*node = dq->record.dispatcher;
+	/* A former dispatcher may exit after its epoch, and leave a command's outcome unknown. */
+	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
+		return ROUTE_WAIT;
+	return dq->record.version != 0 ? ROUTE_FOUND : ROUTE_WAIT;
+}
+
+/* Implements journal_ops.route. The first command that needs a dispatcher makes a queue durable. */
+static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
+	enum rp_qstatus *refusal)
+{
+	struct rp_durable *d = qs->durable;
+
+	if (!q->durable && queue_policy(qs, q)->durability == RP_QUEUE_MEMORY) {
+		/* The engine need not ask again until the policies change. */
+		q->roles->memory_version = qs->policy_version;
+		return ROUTE_MEMORY;
+	}
+	/* A memory queue keeps working during its conversion. */
+	if (has_memory_state(q))
+		return ROUTE_MEMORY;
+	if (!q->durable) {
+		/* The queue may have a record that this node has not seen yet. */
+		if (!d->ready)
+			return ROUTE_UNAVAILABLE;
+		/* A command that creates no queue can only be meant for a memory queue. */
+		if (need < CLAIM_IF_SERVING)
+			return ROUTE_MEMORY;
+		if (is_at_queue_limit(d)) {
+			*refusal = RP_Q_DURABLE_LIMIT;
+			return ROUTE_UNAVAILABLE;
+		}
+		lifecycle_adopt(d, q);
+	}
+	return route_by_record(q->durable, node, refusal);
+}
+
+/* Implements journal_ops.on_policy, which starts the conversion of a memory queue on this node. */
+static void on_policy(struct state *s)
+{
+	struct rp_durable *d = s->qs->durable;
+	struct queue *q = s->queue;
+
+	if (q->durable) {
+		if (q->durable->leader)
+			q->durable->leader->wanted = record_wanted(q->durable);
+		return;
+	}
+	if (q->ownership != OWNERSHIP_LOCAL)
+		return;
+	/* Until the shard is ready, it does not know its limit. */
+	if (!d->ready || !is_at_queue_limit(d))
+		lifecycle_adopt(d, q);
+}
+
+static enum rp_qstatus admit(struct state *s, uint64_t bytes)
+{
+	/* The limit on durable queues may have prevented the conversion so far. */
+	if (!s->queue->durable)
+		on_policy(s);
+	return serve_admit(s, bytes);
+}
+
+static enum redirect_reason redirect_reason(const struct queue *q)
+{
+	if (q->durable->leader && leader_is_stalled(q->durable))
+		return REDIRECT_FEW_COPIES;
+	return REDIRECT_BUSY;
+}
+
+/* Implements journal_ops.is_movable. A drain waits for the queues for which the result is true. */
+static bool is_movable(const struct queue *q)
+{
+	const struct durable_queue *dq = q->durable;
+
+	/* The state or the window would be lost, and can move once the next epoch has begun. */
+	if (!dq->leader)
+		return has_memory_state(q) || is_downgrading(dq);
+	if (dq->leader->service == SERVICE_STOPPED)
+		return false;
+	/* A queue that has just been converted is about to get its first follower. */
+	return remotes_successor(dq) || rp_durable_record_is_memory(&dq->record);
+}
+
+/* Implements journal_ops.report_copies. */
+static void report_copies(const struct state *s)
+{
+	const struct durable_queue *dq = s->queue->durable;
+	struct leader *leader = dq->leader;
+
+	foreach_remote (remote, leader) {
+		bool is_reachable = reaches(dq, remote->node);
+		bool is_silent = !is_reachable || remote_is_awaited(remote);
+		const struct rp_queue_copy copy = {
+			.node = remote->node,
+			.lag = leader->sequence - RP_MIN(leader->sequence, remote->sequence),
+			.silent_ns = is_silent ? now_of(dq) - remote->progress_ns : 0,
+			.is_reachable = is_reachable,
+			.is_in_sync = remote_is_in_sync(dq, remote),
+		};
+
+		vector_add_span(&s->qs->memory, &s->qs->found, BYTES_OF(copy));
+	}
+}
+
+const struct journal_ops durable_journal_ops = {
+	.route = route,
+	.redirect_reason = redirect_reason,
+	.on_policy = on_policy,
+	.remove = lifecycle_remove,
+	.step = lifecycle_step,
+	.on_frame = inbox_on_frame,
+	.on_reset = inbox_on_reset,
+	.is_movable = is_movable,
+	.report_copies = report_copies,
+	.send = serve_send,
+	.deliver = serve_deliver,
+	.admit = admit,
+	.prepare = serve_prepare,
+	.append = serve_append,
+	.settle = serve_settle,
+	.mark = serve_mark,
+	.fetch = serve_fetch,
+	.key_add = serve_key_add,
+	.key_drop = serve_key_drop,
+};

@@ -1,0 +1,141 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Stores, sends and commits batches of changes. See commit.h. */
+
+#include <durable/replica/commit.h>
+#include <durable/replica/remote.h>
+#include <durable/replica/serve.h>
+
+void commit_append_position(struct durable_queue *dq, struct vector *out)
+{
+	const struct leader *leader = dq->leader;
+	struct position position = {leader->epoch, leader->sequence, dq->q->next_id};
+
+	/* Until the state exists, the next id is still the one that the copy has inherited. */
+	if (leader->service == SERVICE_WAITING)
+		position.next_id = dq->copy->position.next_id;
+	change_append_body(io_memory_of(dq), out, copy_header(dq->copy, CHANGE_POSITION, 0),
+		BYTES_OF(position));
+}
+
+/* Ends a batch with its position, signs the batch, and stores it in this node's copy. */
+static void store_batch(struct durable_queue *dq, struct change_list *batch)
+{
+	struct leader *leader = dq->leader;
+
+	leader->sequence++;
+	commit_append_position(dq, &batch->bytes);
+	changes_sign(&batch->bytes, 0);
+	leader->sent_bytes += changes_size(batch);
+	dq->copy->applied = (struct progress){leader->claim, leader->sent_bytes, leader->sequence};
+	copy_store_batch(dq->copy, batch);
+}
+
+/* Returns true if a batch is needed even without a change, to prove that this node still leads. */
+static bool needs_empty_batch(const struct durable_queue *dq)
+{
+	bool starts_epoch = dq->leader->sequence == 0;
+
+	return starts_epoch || serve_has_denial(dq);
+}
+
+void commit_flush(struct durable_queue *dq)
+{
+	struct change_list *batch = &dq->d->items;
+	struct change_list without_position;
+	size_t change_bytes;
+
+	/* Leftovers in the scratch list would become changes of this queue. */
+	RP_ASSERT(changes_size(batch) == 0);
+	serve_take_changes(dq, batch);
+	if (changes_size(batch) == 0 && !needs_empty_batch(dq))
+		return;
+	change_bytes = batch->bytes.length;
+	store_batch(dq, batch);
+
+	/* A position says that a copy is complete, which a copy that is being filled is not. */
+	without_position = *batch;
+	without_position.bytes.length = change_bytes;
+	foreach_remote (remote, dq->leader) {
+		if (remote->state == REMOTE_FILLED)
+			remote_send(dq, remote, batch);
+		else if (remote->state == REMOTE_FILLING)
+			remote_send(dq, remote, &without_position);
+	}
+	changes_clear(batch);
+}
+
+void commit_flush_locally(struct durable_queue *dq)
+{
+	struct change_list *batch = &dq->d->items;
+
+	serve_take_changes(dq, batch);
+	if (changes_size(batch) > 0)
+		store_batch(dq, batch);
+	changes_clear(batch);
+}
+
+/* Returns the last batch that the other nodes' copies in a record's copy set have all stored. */
+static uint64_t stored_by_all(
+	const struct durable_queue *dq, const struct rp_durable_record *record)
+{
+	uint64_t sequence = UINT64_MAX;
+
+	for (unsigned i = 0; i < record->count; i++) {
+		const struct rp_durable_copy_id member = record->copy_set[i];
+		const struct remote_copy *remote;
+
+		if (member.node == self_of(dq))
+			continue;
+		remote = remote_find(dq->leader, member.node);
+		/* Another copy on the same node does not count for the copy that the record names.
+		 */
+		if (!remote || remote->incarnation != member.incarnation)
+			return 0;
+		sequence = RP_MIN(sequence, remote->sequence);
+	}
+	return sequence;
+}
+
+/* Returns true if a follower is filled and keeps up, so that it is in the copy set or about to
+ * join. */
+static bool is_worth_waiting_for(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	if (!remote_has_position(remote) || remote_is_slow(dq, remote))
+		return false;
+	return !remote_is_shunned(dq, remote) && is_due(dq, remote->join_after_ns);
+}
+
+void commit_advance(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	uint64_t sequence;
+
+	if (dq->record.count < dq->record.storage.min_copies)
+		return;
+	sequence = RP_MIN(own_sequence(dq), stored_by_all(dq, &dq->record));
+	if (leader->is_proposing)
+		sequence = RP_MIN(sequence, stored_by_all(dq, &leader->proposal));
+	/* A follower that is about to join could never catch up unless commits wait for it. */
+	foreach_remote (remote, leader) {
+		if (is_worth_waiting_for(dq, remote))
+			sequence = RP_MIN(sequence, remote->sequence);
+	}
+	/* A commit beyond the last batch would release the frames of future changes. */
+	RP_ASSERT(sequence <= leader->sequence);
+	leader->committed = RP_MAX(leader->committed, sequence);
+	/* The copy has been in sync with a dispatcher now, namely with this one. */
+	if (leader->committed > 0)
+		dq->copy->recovered = false;
+}
+
+bool commit_is_settled(const struct leader *leader)
+{
+	for (unsigned kind = 0; kind < PENDING_COUNT; kind++) {
+		if (changes_size(&leader->pending[kind]) > 0)
+			return false;
+	}
+	if (leader->committed < leader->sequence || leader->held.length > 0)
+		return false;
+	return !leader->is_proposing;
+}

@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The follower's side of replication. A follower obeys only the dispatcher that its own view of the
+ * record names. That view never goes back, so a follower never returns to an earlier epoch.
+ */
+
+#include <durable/replica/frames.h>
+
+/** A follower reports only what its copy has stored in the present session. */
+struct follower_role {
+	uint64_t session;     /**< 0 if this node does not follow. */
+	uint64_t incarnation; /**< That of the copy at the start. The session ends if it changes. */
+	struct frame_durable reported; /**< The last DURABLE_STORED. */
+	struct vector parts;	       /**< An array of struct follower_part. */
+	uint64_t disk_full_until_ns;   /**< Until then, the follower reports no space for a move. */
+	bool was_full;		       /**< This node has given up a refill for lack of space. */
+};
+
+/** The checked changes of a frame with FLAG_MORE, which wait for the rest of their batch. */
+struct follower_part {
+	struct rp_buffer *buffer;
+	struct rp_span changes;
+};
+
+/** Handles a frame from the dispatcher. Returns false if the frame is malformed. */
+bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
+	const struct frame_durable *frame, struct rp_span rest);
+
+/** Reports the follower's progress, or ends a session that cannot continue. */
+void follower_step(struct durable_queue *dq);
+
+/** Returns true if this node can hold a copy, and the dispatcher would choose this node for one. */
+bool follower_is_candidate(const struct durable_queue *dq);
+
+/** Frees the changes of a batch that has not arrived completely. */
+void follower_drop_parts(struct durable_queue *dq);

@@ -1,0 +1,519 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The life of a durable queue on one node. See lifecycle.h. */
+
+#include <durable/replica/inbox.h>
+#include <durable/replica/leader.h>
+#include <durable/replica/lifecycle.h>
+#include <durable/replica/repair.h>
+#include <durable/replica/serve.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/log/dedup.h>
+#include <queue/relay/publisher.h>
+#include <queue/transfer/transfer.h>
+
+/* ---- Creating and freeing ---- */
+
+struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
+{
+	struct durable_queue *dq = memory_alloc(&d->qs->memory, sizeof(*dq));
+
+	*dq = (struct durable_queue){.d = d,
+		.q = q,
+		.election = {.search_ns = RP_NEVER, .surplus_ns = RP_NEVER},
+		.stall_ns = RP_NEVER};
+	rp_list_init(&dq->deferred);
+	rp_list_push_back(&d->queues, &dq->link);
+	d->queue_count++;
+	q->durable = dq;
+	q->roles->awaits_record = true;
+	wake_now(dq);
+	return dq;
+}
+
+/* Opens a queue that exists already, and to which the limit on queues therefore does not apply. */
+static struct durable_queue *open_by_name(struct rp_durable *d, struct rp_span name)
+{
+	uint32_t queues_max = d->qs->config.queues_max;
+	struct queue *q;
+
+	d->qs->config.queues_max = UINT32_MAX;
+	q = directory_open(d->qs, name, rp_queue_hash(name.data, name.length));
+	d->qs->config.queues_max = queues_max;
+	if (q->durable)
+		return q->durable;
+	return lifecycle_adopt(d, q);
+}
+
+/* Frees the durable part of a queue that has neither a leader nor a copy. */
+static void durable_queue_free(struct durable_queue *dq)
+{
+	struct rp_durable *d = dq->d;
+
+	RP_ASSERT(!dq->leader && !dq->copy);
+	dq->q->durable = NULL;
+	dq->q->roles->awaits_record = false;
+	dq->q->roles->memory_version = 0;
+	d->queue_count--;
+	rp_list_remove(&dq->link);
+	inbox_clear(dq);
+	follower_drop_parts(dq);
+	handover_discard(dq);
+	dedup_discard(d->qs, &dq->downgrade.window);
+	vector_free(io_memory_of(dq), &dq->election.answers);
+	vector_free(io_memory_of(dq), &dq->requests);
+	memory_free(&d->qs->memory, dq, sizeof(*dq));
+}
+
+void lifecycle_destroy(struct durable_queue *dq)
+{
+	if (dq->leader) {
+		serve_abandon(dq);
+		leader_free(dq);
+	}
+	if (dq->copy)
+		copy_free(dq->copy);
+	dq->copy = NULL;
+	durable_queue_free(dq);
+}
+
+/* ---- From a memory queue, and back ---- */
+
+/* Ends this node's part in the memory queue, whose messages are merged into the durable queue. */
+static void leave_memory_queue(struct durable_queue *dq)
+{
+	struct queue *q = dq->q;
+
+	if (!q->roles->awaits_record)
+		return;
+	q->roles->awaits_record = false;
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		ownership_release(dq->d->qs, q);
+		if (q->roles->state)
+			transfer_give_up(dq->d->qs, q);
+	}
+	/* A node that has just started can find an outdated record, and then needs this view. */
+	if (q->owner)
+		q->roles->ignored = (struct frame_owner){q->owner, q->epoch};
+	serve_follow_record(dq);
+}
+
+/* Returns true if this node dispatches the memory queue, and the record is the one it has proposed.
+ */
+static bool has_won_conversion(const struct durable_queue *dq)
+{
+	if (!dq->q->roles->awaits_record || dq->q->ownership != OWNERSHIP_LOCAL)
+		return false;
+	/* The proposal has named the state with the claim as its incarnation. */
+	return dq->claim != 0 && record_has(&dq->record, self_of(dq), dq->claim);
+}
+
+/* Makes the state of the memory queue the first copy of the durable queue, and starts to lead. */
+static void convert_memory_queue(struct durable_queue *dq)
+{
+	dq->q->roles->awaits_record = false;
+	create_own_copy(dq);
+	dq->copy->incarnation = dq->claim;
+	election_restart(dq);
+	leader_start(dq);
+}
+
+/* Returns the time from which a queue without a record and a copy is a memory queue again, or
+ * RP_NEVER. */
+static uint64_t returns_to_memory_at(const struct durable_queue *dq)
+{
+	bool wants_record = record_wanted(dq).durability != RP_QUEUE_MEMORY;
+
+	if (is_downgrading(dq))
+		return 0;
+	/* Without a state, only a waiting command is a reason to create the record. */
+	if (!has_memory_state(dq->q))
+		return wants_record && publisher_pending(dq->q) > 0 ? RP_NEVER : 0;
+	if (wants_record)
+		return RP_NEVER;
+	/* The policy has changed back, but this node's proposal may still succeed and need the
+	 * state. */
+	if (dq->claim != 0)
+		return dq->propose_ns + dead_after_of(dq);
+	return 0;
+}
+
+/* Frees a queue without a record and without a copy, which is a memory queue from now on. */
+static void become_memory_queue(struct durable_queue *dq)
+{
+	struct rp_queues *qs = dq->d->qs;
+	struct queue *q = dq->q;
+	const struct frame_owner ignored = q->roles->ignored;
+	const uint32_t epoch = dq->downgrade.epoch;
+	struct dedup window = {0};
+
+	dedup_move(&window, &dq->downgrade.window);
+	durable_queue_free(dq);
+	q->roles->ignored = (struct frame_owner){0};
+	/* After a downgrade, this node dispatches the memory queue with the window that it has
+	 * kept. */
+	if (window.oldest) {
+		struct state *s;
+
+		q->next_id = rp_route_idx_pack(epoch, rp_route_idx_sequence(q->next_id));
+		q->first_id = q->next_id;
+		ownership_take(qs, q, epoch, false);
+		s = dispatcher_state(qs, q);
+		dedup_move(&s->dedup, &window);
+	}
+	/* Other nodes may have seen the end earlier, and chosen a dispatcher since. */
+	if (ignored.epoch > q->epoch)
+		ownership_learn(qs, q, ignored.epoch, ignored.node);
+}
+
+/* ---- Recovered copies ---- */
+
+/* Makes a recovered copy the copy of its queue, and sets the files of any other copy aside. */
+static void replace_copy(struct durable_queue *dq, struct copy *copy)
+{
+	if (dq->copy)
+		copy_set_aside(dq->copy);
+	dq->copy = copy;
+	copy->queue = dq->q;
+}
+
+void lifecycle_attach_named_copies(struct rp_durable *d)
+{
+	struct rp_list *node, *next;
+
+	rp_list_foreach_safe (node, next, &d->store.copies) {
+		struct copy *copy = rp_list_entry(node, struct copy, link);
+		struct durable_queue *dq;
+
+		if (copy->name.length == 0)
+			continue;
+		dq = open_by_name(d, vector_span(&copy->name));
+		leave_memory_queue(dq);
+		/* Damage can hide the deletion of an earlier queue with the same name. */
+		if (dq->copy && position_after(dq->copy->position, copy->position))
+			copy_set_aside(copy);
+		else
+			replace_copy(dq, copy);
+	}
+}
+
+/* Gives a queue the copy without a name that has the uid of the queue's record, if there is one. */
+static void attach_unnamed_copy(struct durable_queue *dq)
+{
+	struct copy *copy = copy_find(store_of(dq), dq->record.uid);
+
+	if (dq->record.version == 0)
+		return;
+	if (!copy || copy->queue)
+		return;
+	/* A copy from another cluster stays until an operator decides. */
+	if (dq->copy && dq->copy->foreign)
+		return;
+	replace_copy(dq, copy);
+	copy_assign(copy, dq->q);
+	store_of(dq)->stats.copies_damaged++;
+}
+
+void lifecycle_attach_unnamed_copies(struct rp_durable *d)
+{
+	struct rp_list *node, *next;
+
+	rp_list_foreach (node, &d->queues)
+		attach_unnamed_copy(durable_queue_of(node));
+	rp_list_foreach_safe (node, next, &d->store.copies) {
+		struct copy *copy = rp_list_entry(node, struct copy, link);
+
+		if (copy->queue)
+			continue;
+		if (copy_message_count(copy) > 0)
+			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+				"setting aside the files of %ju messages, because the damaged write-ahead log does not name their queue and no queue has a record for them",
+				(uintmax_t)copy_message_count(copy));
+		copy_set_aside(copy);
+	}
+}
+
+/* ---- Following the record ---- */
+
+/* Returns true if the record no longer makes this node's leader the dispatcher. */
+static bool leader_is_deposed(const struct durable_queue *dq)
+{
+	if (dq->record.claim != dq->leader->claim || dq->record.epoch != dq->leader->epoch)
+		return true;
+	return has_lost_own_copy(dq);
+}
+
+/* Returns true if this node's copy belongs to a queue that has ended. */
+static bool has_orphaned_copy(const struct durable_queue *dq)
+{
+	if (!dq->copy || has_copy_of_record(dq))
+		return false;
+	/* The record of a foreign copy was in another cluster, so its messages still count. */
+	return !dq->copy->foreign || copy_message_count(dq->copy) == 0;
+}
+
+/* Returns true if the record is the result of the claim that this process has proposed. */
+static bool has_won_claim(const struct durable_queue *dq)
+{
+	if (dq->claim == 0 || dq->record.claim != dq->claim)
+		return false;
+	return dq->record.dispatcher == self_of(dq);
+}
+
+/* Returns true if this node's copy is still good enough to lead with. */
+static bool can_lead(const struct durable_queue *dq)
+{
+	if (dq->record.count > 0)
+		return record_has_own_copy(dq);
+	/* A new queue has no copy set yet, so any working copy will do. */
+	return has_copy_of_record(dq) && dq->copy->incarnation != 0;
+}
+
+/* Deletes the copy of a queue that has ended, and starts or stops to lead as the record says. */
+static void follow_record(struct durable_queue *dq)
+{
+	bool needs_first_copy;
+
+	if (dq->leader && leader_is_deposed(dq))
+		leader_stop(dq, 0);
+	/* Until the records are current, a missing record proves nothing. */
+	if (!dq->d->ready || dq->leader)
+		return;
+	if (has_orphaned_copy(dq))
+		discard_own_copy(dq, "the queue has been removed since");
+	if (!has_won_claim(dq))
+		return;
+	needs_first_copy = dq->record.count == 0 && !dq->copy;
+	if (needs_first_copy && !store_of(dq)->disk.failed)
+		create_own_copy(dq);
+	if (can_lead(dq))
+		leader_start(dq);
+	dq->claim = 0;
+}
+
+/* A malformed record must not pass for a missing one, which would delete this node's copy. */
+static void suspend(struct durable_queue *dq)
+{
+	QUEUE_LOG(dq, RP_LOG_ERROR,
+		"offline on this node, because the record of the queue's copies is malformed; "
+		"run the same version on all nodes");
+	leave_memory_queue(dq);
+	if (dq->leader)
+		leader_stop(dq, 0);
+	election_restart(dq);
+	dq->follower.session = 0;
+	dq->claim = 0;
+	dq->election.refusal = RP_Q_OFFLINE;
+	dq->is_suspended = true;
+}
+
+/* Returns true if the record is what this node's downgrade has proposed, and not a removal's work.
+ */
+static bool continues_downgrade(const struct durable_queue *dq, const struct rp_durable_record *old)
+{
+	/* The queue for which the window was reserved has come and gone. */
+	if (old->epoch >= dq->downgrade.epoch)
+		return false;
+	if (dq->record.version == 0)
+		return dq->downgrade.is_to_memory;
+	return dq->record.uid != old->uid && dq->record.claim == dq->claim;
+}
+
+/* Ends the roles that depended on the record `old`, whose epoch or whole queue has ended. */
+static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record *old)
+{
+	const struct rp_durable_record *record = &dq->record;
+	struct rp_queues *qs = dq->d->qs;
+	bool had_copy = dq->copy && copy_uid(dq->copy) == old->uid;
+	bool is_own_claim = record->claim == dq->claim;
+
+	leave_memory_queue(dq);
+	if (!continues_downgrade(dq, old))
+		dedup_discard(qs, &dq->downgrade.window);
+	/* The copy's queue has ended in this cluster, so even a foreign copy may be deleted now. */
+	if (had_copy && record->uid != old->uid)
+		dq->copy->foreign = false;
+	if (record->version == 0 && old->dispatcher == self_of(dq))
+		qs->ops->released(qs->ctx, queue_name(dq->q), dq->q->epoch);
+
+	dq->follower.session = 0;
+	dq->election.claim_after_ns = 0;
+	dq->election.surplus_ns = RP_NEVER;
+	/* A claim and a handover apply only to the direct successor of the record they were made
+	 * for. */
+	if (!is_own_claim || dq->handover.last_frame.uid != record->uid)
+		handover_discard(dq);
+	if (!is_own_claim)
+		dq->claim = 0;
+	if (dq->leader)
+		leader_stop(dq, 0);
+	election_restart(dq);
+	serve_follow_record(dq);
+	follow_record(dq);
+}
+
+/* Makes `next` the record of a queue. A version of 0 means that the record is gone. */
+static void apply_record(struct durable_queue *dq, const struct rp_durable_record *next)
+{
+	const struct rp_durable_record old = dq->record;
+
+	if (dq->is_suspended) {
+		dq->is_suspended = false;
+		election_restart(dq);
+	}
+	if (next->version == old.version)
+		return;
+	dq->record = *next;
+	/* Any proposal was based on the old version, so it has succeeded or can no longer succeed.
+	 */
+	dq->propose_ns = 0;
+	if (dq->leader)
+		dq->leader->is_proposing = false;
+
+	/* A change within an epoch concerns only the copy set, which the next step sees. */
+	if (next->uid == old.uid && next->epoch == old.epoch)
+		return;
+	if (has_won_conversion(dq))
+		convert_memory_queue(dq);
+	else
+		enter_epoch(dq, &old);
+}
+
+void lifecycle_set_record(struct rp_durable *d, struct rp_span name, struct rp_span record)
+{
+	struct rp_durable_record next = {0};
+	bool is_valid = true;
+	struct durable_queue *dq;
+
+	if (record.length > 0) {
+		is_valid = rp_durable_record_read(record, &next);
+	} else {
+		/* The deletion of a record concerns only a queue that is durable on this node. */
+		const struct queue *q =
+			directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
+
+		if (!q || !q->durable)
+			return;
+	}
+	dq = open_by_name(d, name);
+	if (is_valid)
+		apply_record(dq, &next);
+	else
+		suspend(dq);
+}
+
+/* ---- Removal ---- */
+
+/* Notes the dispatcher that a removal has to wait for, if the queue is being served. */
+static void note_removed_dispatcher(struct durable_queue *dq)
+{
+	dq->removal.dispatcher = dq->election.refusal == RP_Q_OK ? dq->record.dispatcher : 0;
+}
+
+void lifecycle_remove(struct queue *q)
+{
+	struct durable_queue *dq = q->durable;
+
+	dq->removal.uid = dq->record.uid;
+	dq->removal.since_ns = now_of(dq);
+	note_removed_dispatcher(dq);
+}
+
+/* Returns true if the dispatcher of a removed queue is another node that may still be serving it.
+ */
+static bool awaits_removed_dispatcher(const struct durable_queue *dq)
+{
+	if (dq->removal.dispatcher == 0 || dq->ended_uid == dq->removal.uid)
+		return false;
+	return reaches_peer(dq, dq->removal.dispatcher);
+}
+
+/*
+ * Deletes the record, whatever the state of the copies. Returns true once the record is gone and
+ * its dispatcher has stopped, or once the command has timed out.
+ */
+static bool removal_step(struct durable_queue *dq)
+{
+	uint64_t dispatcher_timeout_ns = dq->removal.since_ns + dead_after_of(dq);
+	uint64_t timeout_ns = dispatcher_timeout_ns + dead_after_of(dq);
+
+	if (is_due(dq, timeout_ns))
+		return true;
+	wake_at(dq, timeout_ns);
+	if (dq->record.uid == dq->removal.uid) {
+		note_removed_dispatcher(dq);
+		record_propose_paced(dq, NULL);
+		return false;
+	}
+	if (!awaits_removed_dispatcher(dq) || is_due(dq, dispatcher_timeout_ns))
+		return true;
+	wake_at(dq, dispatcher_timeout_ns);
+	return false;
+}
+
+/* ---- The step ---- */
+
+/* Runs the leader or the follower. A node with either role knows the dispatcher, and does not
+ * search. */
+static void step_role(struct durable_queue *dq)
+{
+	if (dq->leader) {
+		leader_step(dq);
+		election_restart(dq);
+	} else if (is_following(dq)) {
+		follower_step(dq);
+		election_restart(dq);
+	}
+}
+
+/* Repairs this node's copy, and does the copy's housekeeping. */
+static void step_copy(struct durable_queue *dq)
+{
+	bool is_beyond_repair = repair_step(dq);
+
+	if (is_beyond_repair) {
+		leader_stop(dq, 0);
+		repair_give_up(dq);
+	}
+	if (dq->copy)
+		copy_step(dq->copy);
+}
+
+void lifecycle_step(struct queue *q)
+{
+	struct durable_queue *dq = q->durable;
+	bool has_removed = false;
+	bool has_role;
+
+	if (!rp_list_empty(&dq->deferred))
+		inbox_resume(dq);
+	if (!is_following(dq))
+		follower_drop_parts(dq);
+	if (dq->is_suspended)
+		return;
+	follow_record(dq);
+
+	if (dq->removal.uid != 0) {
+		has_removed = removal_step(dq);
+		if (has_removed)
+			dq->removal.uid = 0;
+		else if (dq->record.version == 0)
+			return; /* The queue must not start afresh until the removal has ended. */
+	}
+	step_role(dq);
+
+	/* A proposal to create the record may still succeed, but then any node can take over. */
+	if (dq->record.version == 0 && !dq->copy) {
+		uint64_t memory_ns = has_removed ? 0 : returns_to_memory_at(dq);
+
+		if (is_due(dq, memory_ns)) {
+			become_memory_queue(dq);
+			return;
+		}
+		wake_at(dq, memory_ns);
+	}
+	has_role = dq->leader || is_following(dq);
+	if (dq->d->ready && !has_role)
+		election_step(dq);
+	step_copy(dq);
+}

@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Builds the engine's state from a copy. See load.h. */
+
+#include <durable/replica/load.h>
+#include <durable/replica/serve.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/dispatch/job.h>
+#include <queue/log/dedup.h>
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/requeue.h>
+#include <queue/schedule/rate.h>
+
+#define LOAD_STEP_BYTES (256u << 10)
+/* A new queue starts its ids at a random number, so that a late ack cannot match that queue. */
+#define FIRST_SEQUENCE_MAX (1ull << 39)
+/* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
+#define KEPT_SEQUENCE_MAX (3ull << 38)
+
+/* Adds a stored key, which is in memory, to the deduplication window, or else removes the key. */
+static void load_key(struct durable_queue *dq, const struct log_ref *ref)
+{
+	struct state *s = dq->leader->state;
+	const struct rp_message item = log_message(ref);
+	const struct key_value *value = (const void *)item.value.data;
+	int64_t left_ns = (int64_t)(value->expires_ns - wall_ns(s->qs, now_of(dq)));
+	bool is_added = false;
+
+	if (left_ns > 0)
+		is_added = dedup_add(s, item.key, (uint64_t)left_ns, value->id);
+	if (is_added)
+		s->dedup.newest->serial = log_id(ref);
+	else
+		serve_expire_key(dq, log_id(ref));
+}
+
+/* Fills the deduplication window. Returns false if the queue has to wait for another step. */
+static bool load_keys(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	size_t bytes = 0;
+	struct log_ref ref;
+
+	while (copy_seek(dq->copy, SPACE_KEYS, leader->key_load_id, &ref)) {
+		bytes += log_size(&ref, 1);
+		if (bytes > LOAD_STEP_BYTES) {
+			wake_now(dq);
+			return false;
+		}
+		/* The end of the read wakes the queue. */
+		if (!cache_fetch(dq->copy, SPACE_KEYS, &ref, FETCH_SCAN, UINT64_MAX))
+			return false;
+		load_key(dq, &ref);
+		leader->key_load_id = log_id(&ref) + 1;
+	}
+	return true;
+}
+
+/*
+ * Returns the first id that a leader assigns, which is not below `least_id`. The ids of an earlier
+ * epoch can have carried into the leader's epoch, and a log takes its ids only in ascending order.
+ */
+static uint64_t first_id_of(const struct leader *leader, uint64_t sequence, uint64_t least_id)
+{
+	return RP_MAX(rp_route_idx_pack(leader->epoch, sequence), least_id);
+}
+
+/* Creates a frozen state that borrows the copy's messages, and chooses the epoch's first id. */
+static void create_state(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	struct copy *copy = dq->copy;
+	uint64_t sequence = rp_route_idx_sequence(copy->position.next_id);
+	uint64_t end_id =
+		RP_MAX(log_end_id(copy->logs[SPACE_MESSAGES]), log_end_id(copy->logs[SPACE_KEYS]));
+	uint64_t first_id;
+
+	if (sequence == 0 || sequence > KEPT_SEQUENCE_MAX)
+		sequence = 1 + rp_rand_below(&dq->d->qs->rand, FIRST_SEQUENCE_MAX - 1);
+	first_id = first_id_of(leader, sequence, end_id);
+
+	serve_set_service(leader, SERVICE_LOADING);
+	leader->state = state_new(dq->d->qs, dq->q, PHASE_FROZEN);
+	leader->next_key_id = first_id;
+	leader->journal.inherited_id = first_id;
+	dq->q->first_id = first_id;
+	dq->q->next_id = first_id;
+	backlog_borrow(leader->state, copy->logs[SPACE_MESSAGES]);
+	copy->logs[SPACE_MESSAGES] = &leader->state->backlog.log;
+}
+
+/* Without a handover nobody knows the workers, so each job that may have started fails. */
+static void end_doubtful_jobs(struct state *s)
+{
+	struct rp_list *node, *next;
+
+	/* A handover that did not fit may have left some consumers. */
+	consumers_close_all(s, FAILURE_LOST);
+	rp_list_foreach_safe (node, next, &s->backlog.entry_list) {
+		struct entry *entry = rp_list_entry(node, struct entry, all);
+
+		if (entry->kind != ENTRY_JOB || entry->state == ENTRY_DISCARDING)
+			continue;
+		if (entry->deliveries > 0)
+			job_fail(entry, RP_QUEUE_WORKER_LOST);
+	}
+}
+
+/* Stores a window that the state has not built from the copy. */
+static void store_window(struct state *s)
+{
+	for (struct dedup_key *key = s->dedup.oldest; key; key = key->next)
+		serve_key_add(s, key);
+}
+
+/* Makes the engine report the state's changes and frames from now on. */
+static void attach_journal(struct durable_queue *dq)
+{
+	dq->leader->journal.uid = dq->record.uid;
+	dq->leader->state->journal = &dq->leader->journal;
+}
+
+/* Gives the loaded state to the engine. */
+static void start_serving(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	struct state *s = leader->state;
+
+	attach_journal(dq);
+	state_set_policy(s);
+	if (is_downgrading(dq)) {
+		dedup_move(&s->dedup, &dq->downgrade.window);
+		store_window(s);
+	}
+	if (handover_is_usable(&dq->handover))
+		COUNT(s->qs, dq->q, transfers_in, 1);
+	else
+		end_doubtful_jobs(s);
+	handover_discard(dq);
+
+	serve_set_service(leader, SERVICE_SERVING);
+	state_set_phase(s, PHASE_SERVING);
+	rate_inherit(s);
+	dq->q->roles->state = s;
+	ownership_take(s->qs, dq->q, leader->epoch, false);
+}
+
+/* Returns true if a leader that waits may build its state now. */
+static bool may_load(const struct durable_queue *dq)
+{
+	/* The first commit proves that all in-sync copies are equal to this one. */
+	if (dq->leader->committed == 0)
+		return false;
+	/* Without a damaged message, the state could not know whether that message is a job. */
+	return dq->copy->missing == 0;
+}
+
+void load_step(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+
+	if (leader->service == SERVICE_WAITING && may_load(dq))
+		create_state(dq);
+	if (leader->service != SERVICE_LOADING)
+		return;
+	/* The keys, the messages and the handover may each take many steps. */
+	if (!load_keys(dq))
+		return;
+	if (!backlog_restore(leader->state, &leader->load_id)) {
+		wake_now(dq);
+		return;
+	}
+	if (!handover_apply(dq))
+		return;
+	start_serving(dq);
+	wake_now(dq);
+}
+
+void load_memory_state(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	struct queue *q = dq->q;
+	struct state *s = dispatcher_state(dq->d->qs, q);
+
+	RP_ASSERT(copy_message_count(dq->copy) == 0);
+	leader->state = s;
+	serve_set_service(leader, SERVICE_SERVING);
+	q->next_id = first_id_of(leader, rp_route_idx_sequence(q->next_id), q->next_id);
+	leader->next_key_id = q->next_id;
+	/* The state's log becomes the copy's log, and counts as borrowed from now on. */
+	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
+	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
+	attach_journal(dq);
+	s->asks_journal = true;
+	/* Only the record decides where a durable queue is. */
+	s->pin_node = 0;
+	store_window(s);
+	ownership_take(s->qs, q, leader->epoch, false);
+}

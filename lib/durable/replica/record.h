@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Evaluates and proposes the record of a durable queue, which is struct rp_durable_record. */
+
+#include <durable/replica/durable_queue.h>
+
+/** Returns true if a record's copy set has a copy on a node. */
+bool record_has_node(const struct rp_durable_record *record, uint64_t node);
+
+/**
+ * Returns true if a record's copy set has this very copy. An incarnation of 0 stands for a copy
+ * that is not known yet, and matches any copy on the node.
+ */
+bool record_has(const struct rp_durable_record *record, uint64_t node, uint64_t incarnation);
+
+/** Returns true if this node's copy has every committed change. */
+bool record_has_own_copy(const struct durable_queue *dq);
+
+/** Returns true if the record says that the queue's messages are on disk. */
+static inline bool record_is_on_disk(const struct durable_queue *dq)
+{
+	return dq->record.storage.durability == RP_QUEUE_DISK;
+}
+
+/** Returns the storage that the queue's settings ask for, without zero fields. */
+struct rp_queue_storage record_wanted(const struct durable_queue *dq);
+
+/** Proposes a successor of the present record, and gives `next` a version. NULL deletes. */
+void record_propose(struct durable_queue *dq, struct rp_durable_record *next);
+
+/** Works as record_propose(), unless the last proposal is recent. The queue is then woken later. */
+void record_propose_paced(struct durable_queue *dq, struct rp_durable_record *next);

@@ -1,0 +1,327 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The leader's sessions with its followers. See remote.h. */
+
+#include <durable/replica/place.h>
+#include <durable/replica/remote.h>
+
+/* A copy that makes no progress for this long is replaced, if enough other copies exist. */
+#define SLOW_NS (300 * RP_NS_PER_MS)
+/* The pauses after a refusal by a follower that only lacks the record, and after any other. */
+#define OPEN_SOON_NS (2 * RP_NS_PER_MS)
+#define OPEN_RETRY_NS (500 * RP_NS_PER_MS)
+#define COLLECTED_BYTES_MAX (LAG_BYTES_MAX / 2)
+
+static const unsigned remote_successors[] = {
+	[REMOTE_CLOSED] = MAY_BECOME(REMOTE_OPENING),
+	[REMOTE_OPENING] = MAY_BECOME(REMOTE_FILLING) | MAY_BECOME(REMOTE_CLOSED),
+	[REMOTE_FILLING] = MAY_BECOME(REMOTE_FILLED) | MAY_BECOME(REMOTE_CLOSED),
+	[REMOTE_FILLED] = MAY_BECOME(REMOTE_CLOSED),
+};
+
+void remote_set_state(struct remote_copy *remote, enum remote_state state)
+{
+	ASSERT_TRANSITION(remote_successors, remote->state, state);
+	remote->state = state;
+}
+
+struct remote_copy *remote_find(struct leader *leader, uint64_t node)
+{
+	foreach_remote (remote, leader) {
+		if (remote->node == node)
+			return remote;
+	}
+	return NULL;
+}
+
+void remote_add(struct durable_queue *dq, uint64_t node)
+{
+	struct leader *leader = dq->leader;
+
+	if (node == self_of(dq) || remote_find(leader, node))
+		return;
+	if (leader->remote_count == RP_ARRAY_SIZE(leader->remotes))
+		return;
+	leader->remotes[leader->remote_count] =
+		(struct remote_copy){.node = node, .progress_ns = now_of(dq)};
+	leader->remote_count++;
+}
+
+/* ---- Questions ---- */
+
+/* Returns true if the record or the open proposal has a copy, in the sense of record_has(). */
+static bool is_required(const struct durable_queue *dq, uint64_t node, uint64_t incarnation)
+{
+	if (record_has(&dq->record, node, incarnation))
+		return true;
+	return dq->leader->is_proposing && record_has(&dq->leader->proposal, node, incarnation);
+}
+
+bool remote_node_is_required(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return is_required(dq, remote->node, 0);
+}
+
+bool remote_is_required(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return is_required(dq, remote->node, remote->incarnation);
+}
+
+/* Returns the time from which a follower is slow unless it makes progress, or RP_NEVER. */
+static uint64_t slow_at(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	if (!reaches(dq, remote->node))
+		return 0;
+	return remote_is_awaited(remote) ? remote->progress_ns + SLOW_NS : RP_NEVER;
+}
+
+bool remote_is_slow(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	wake_at(dq, slow_at(dq, remote));
+	return is_due(dq, slow_at(dq, remote));
+}
+
+bool remote_is_sound(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return record_has(&dq->record, remote->node, remote->incarnation) &&
+	       !remote_is_slow(dq, remote);
+}
+
+bool remote_is_in_sync(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return remote_has_position(remote) && remote_is_sound(dq, remote);
+}
+
+bool remote_is_full(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return record_is_on_disk(dq) && remote->refusal == RP_Q_DISK_FULL;
+}
+
+bool remote_is_impaired(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return remote_is_full(dq, remote) || place_is_impaired(dq, remote->node);
+}
+
+bool remote_is_fit(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return place_is_fit(dq, remote->node) && !remote_is_full(dq, remote);
+}
+
+bool remote_is_shunned(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return dq->leader->shuns_impaired && remote_is_impaired(dq, remote);
+}
+
+bool remotes_are_enough(const struct durable_queue *dq)
+{
+	unsigned count = 1;
+
+	foreach_remote (remote, dq->leader) {
+		if (remote_is_sound(dq, remote))
+			count++;
+	}
+	return count >= dq->leader->wanted.min_copies;
+}
+
+/* How suitable a follower is as the next dispatcher. */
+enum successor_rank { RANK_NONE, RANK_UNFIT, RANK_FIT, RANK_MOVE_TARGET };
+
+static enum successor_rank rank_as_successor(
+	const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	if (!remote_is_in_sync(dq, remote) || (remote->flags & FLAG_DRAINING))
+		return RANK_NONE;
+	if (remote->node == dq->record.move.to)
+		return RANK_MOVE_TARGET;
+	return remote_is_fit(dq, remote) ? RANK_FIT : RANK_UNFIT;
+}
+
+const struct remote_copy *remotes_successor(const struct durable_queue *dq)
+{
+	const struct remote_copy *best = NULL;
+	enum successor_rank best_rank = RANK_NONE;
+
+	foreach_remote (remote, dq->leader) {
+		enum successor_rank rank = rank_as_successor(dq, remote);
+
+		if (rank > best_rank) {
+			best = remote;
+			best_rank = rank;
+		}
+	}
+	return best;
+}
+
+/* ---- Opening and closing ---- */
+
+/* Starts the clock of remote_is_slow(), unless the dispatcher is waiting for the follower already.
+ */
+static void start_waiting(const struct durable_queue *dq, struct remote_copy *remote)
+{
+	if (!remote_is_awaited(remote))
+		remote->progress_ns = now_of(dq);
+}
+
+void remote_reset(struct durable_queue *dq, struct remote_copy *remote, uint64_t wait_ns)
+{
+	start_waiting(dq, remote);
+	if (remote->state != REMOTE_CLOSED)
+		remote_set_state(remote, REMOTE_CLOSED);
+	for (unsigned space = 0; space < SPACE_COUNT; space++)
+		vector_free(io_memory_of(dq), &remote->missing[space]);
+	changes_free(io_memory_of(dq), &remote->collected);
+	/* Only what the leader knows about the follower itself outlasts a session. */
+	*remote = (struct remote_copy){.node = remote->node,
+		.incarnation = remote->incarnation,
+		.state = remote->state,
+		.progress_ns = remote->progress_ns,
+		.join_after_ns = remote->join_after_ns,
+		.open_after_ns = now_of(dq) + wait_ns};
+}
+
+void remote_close(struct durable_queue *dq, struct remote_copy *remote)
+{
+	if (remote->state != REMOTE_CLOSED)
+		durable_send(dq, remote->node, DURABLE_CLOSE,
+			(struct frame_durable){.session = remote->session}, 0);
+	remote_reset(dq, remote, 0);
+}
+
+/* Starts a session. The follower answers with its first list of ids, or with a refusal. */
+static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
+{
+	struct frame_durable frame = {.bytes = copy_message_bytes(dq->copy)};
+
+	remote_set_state(remote, REMOTE_OPENING);
+	remote->session = random_id(dq->d->qs);
+	remote->open_after_ns = now_of(dq);
+	remote->is_listing = true;
+	frame.session = remote->session;
+	if (remote_node_is_required(dq, remote))
+		frame.flags = FLAG_IN_SET;
+	durable_send(dq, remote->node, DURABLE_OPEN, frame, 0);
+}
+
+void remotes_open(struct durable_queue *dq)
+{
+	foreach_remote (remote, dq->leader) {
+		if (remote->state == REMOTE_OPENING) {
+			uint64_t timeout_ns = remote->open_after_ns + dead_after_of(dq);
+
+			if (is_due(dq, timeout_ns))
+				remote_close(dq, remote);
+			else
+				wake_at(dq, timeout_ns);
+		}
+		if (remote->state != REMOTE_CLOSED || !reaches(dq, remote->node))
+			continue;
+		if (is_due(dq, remote->open_after_ns))
+			remote_open(dq, remote);
+		else
+			wake_at(dq, remote->open_after_ns);
+	}
+}
+
+void remote_on_refusal(
+	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame)
+{
+	/* A follower that only lacks the record will have it in a moment, unless it has had time.
+	 */
+	bool is_brief = (frame->flags & FLAG_SOON) && !remote_is_slow(dq, remote);
+
+	remote_reset(dq, remote, is_brief ? OPEN_SOON_NS : OPEN_RETRY_NS);
+}
+
+/* ---- Changes and reports ---- */
+
+/*
+ * An in-sync copy may take over at any moment, so its corrections are collected and sent as one
+ * batch. The copy would otherwise have a message without the message's deduplication key.
+ */
+static bool must_collect(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	if (remote->state != REMOTE_FILLING || !remote_is_required(dq, remote))
+		return false;
+	return changes_size(&remote->collected) < COLLECTED_BYTES_MAX;
+}
+
+static void count_sent(const struct durable_queue *dq, struct remote_copy *remote, size_t bytes)
+{
+	start_waiting(dq, remote);
+	remote->sent_bytes += bytes;
+}
+
+/* Sends changes that are not large in one frame, if there are any. */
+static void send_small(
+	struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes, uint8_t flags)
+{
+	const struct frame_durable frame = {.session = remote->session, .flags = flags};
+
+	if (changes.length == 0)
+		return;
+	count_sent(dq, remote, changes.length);
+	durable_send_body(dq, remote->node, DURABLE_CHANGES, frame, changes);
+}
+
+/* Sends a list. Each large message takes a frame, and all frames but the last have FLAG_MORE. */
+static void send_list(
+	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
+{
+	uint64_t end_bytes = remote->sent_bytes + changes_size(list);
+	size_t done = 0;
+
+	foreach_large (large, list) {
+		struct frame_durable frame = {.session = remote->session};
+
+		send_small(dq, remote, changes_between(list, done, large->offset), FLAG_MORE);
+		count_sent(dq, remote, large->head.change.bytes);
+		if (remote->sent_bytes < end_bytes)
+			frame.flags = FLAG_MORE;
+		durable_send_large(dq, remote->node, DURABLE_CHANGES, frame, 0, large);
+		done = large->offset;
+	}
+	send_small(dq, remote, changes_between(list, done, list->bytes.length), 0);
+}
+
+void remote_send(
+	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
+{
+	if (must_collect(dq, remote)) {
+		changes_add_list(io_memory_of(dq), &remote->collected, list);
+	} else if (changes_size(&remote->collected) > 0) {
+		/* The collection ends, and leaves together with the new changes. */
+		changes_add_list(io_memory_of(dq), &remote->collected, list);
+		send_list(dq, remote, &remote->collected);
+		changes_free(io_memory_of(dq), &remote->collected);
+	} else {
+		send_list(dq, remote, list);
+	}
+}
+
+/* Returns true if a follower reports only what the dispatcher has sent in this session. */
+static bool report_fits(const struct leader *leader, const struct remote_copy *remote,
+	const struct frame_durable *frame)
+{
+	/* A position says that the copy is complete, so the first position follows the refill. */
+	uint64_t sent_sequence = remote->state == REMOTE_FILLED ? leader->sequence : 0;
+
+	if (remote->state == REMOTE_OPENING)
+		return false;
+	return frame->bytes <= remote->sent_bytes && frame->position.sequence <= sent_sequence;
+}
+
+bool remote_on_report(
+	struct durable_queue *dq, struct remote_copy *remote, const struct frame_durable *frame)
+{
+	if (!report_fits(dq->leader, remote, frame))
+		return false;
+	remote->flags = frame->flags;
+	remote->safe_bytes = frame->safe_bytes;
+	/* A later version may have reasons that this version does not know. */
+	remote->refusal = frame->refusal < RP_QSTATUS_COUNT ? frame->refusal : RP_Q_QUEUE_BUFFERS;
+	if (frame->bytes > remote->stored_bytes)
+		remote->progress_ns = now_of(dq);
+	remote->stored_bytes = frame->bytes;
+	remote->sequence = frame->position.sequence;
+	return true;
+}

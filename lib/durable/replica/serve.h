@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Connects the dispatcher's copy to the queue engine.
+ *
+ * The engine's changes are collected here, and the engine's frames are held until those changes are
+ * committed. A client therefore never sees a result or a delivery that a failover could undo.
+ */
+
+#include <durable/replica/leader_state.h>
+
+/** The type of a held FRAME_DELIVER whose message stays in its buffer. No handover has one. */
+#define HELD_SHARED 0xff
+
+/** The data of such a frame. */
+struct RP_PACKED held_shared {
+	struct frame_deliver fixed;
+	struct rp_buffer *buffer;
+	struct rp_span batch;
+};
+
+/* These functions implement the journal_ops of the same names. */
+void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to, size_t bytes);
+struct frame_deliver *serve_deliver(const struct queue *q, uint64_t node, uint64_t to,
+	struct rp_buffer *buffer, struct rp_span batch);
+enum rp_qstatus serve_admit(struct state *s, uint64_t bytes);
+enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch);
+void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
+void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count);
+void serve_mark(struct state *s, const struct log_ref *ref, uint32_t mark);
+bool serve_fetch(struct state *s, const struct log_ref *ref, enum fetch purpose);
+void serve_key_add(struct state *s, struct dedup_key *key);
+void serve_key_drop(struct state *s, const struct dedup_key *key);
+
+/** Changes what the leader does with the state, and asserts that the transition is allowed. */
+void serve_set_service(struct leader *leader, enum service service);
+
+/** Adds the removal of the key with this item id to the pending changes. */
+void serve_expire_key(struct durable_queue *dq, uint64_t id);
+
+/** Returns true if a leader's record and copy have less durability or fewer copies than wanted. */
+bool serve_is_converting(const struct durable_queue *dq);
+
+/** Moves the pending changes to `out`. Only the large changes have checksums. */
+void serve_take_changes(struct durable_queue *dq, struct change_list *out);
+
+/**
+ * Returns true if a new held result says that a message is gone or has another consumer. A replaced
+ * dispatcher could be wrong about that, so such a result needs a commit even without a change.
+ */
+bool serve_has_denial(const struct durable_queue *dq);
+
+/** Sends the held frames whose changes are committed. No change may be pending. */
+void serve_release(struct durable_queue *dq);
+
+/** Takes the state from the engine, and tells the consumers to attach again. */
+void serve_freeze(struct durable_queue *dq);
+
+/** Frees the state, and reports an unknown outcome for the commands that are not committed. */
+void serve_stop(struct durable_queue *dq);
+
+/** Frees the state without a frame or a callback, because the shard is being destroyed. */
+void serve_abandon(struct durable_queue *dq);
+
+/** Sets the engine's view of the dispatcher from the record, on a node that does not serve. */
+void serve_follow_record(struct durable_queue *dq);

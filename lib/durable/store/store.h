@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The storage engine of one shard. The store keeps copies (copy.h), and knows nothing about
+ * records, leaders or other nodes. From the engine, the store takes only the time, the memory and
+ * the work budget, and wakes the queue of a copy when I/O for that copy has ended.
+ *
+ * Each file calls only the files above it:
+ *
+ *   disk.c        appends to the write-ahead log
+ *   block.c       keeps the places of a copy's segments in the copy's files
+ *   cache.c       reads and caches blocks, and scrubs the files
+ *   copy.c        applies changes to a copy, and lists and reads the copy's items
+ *   checkpoint.c  moves messages from the write-ahead log to the files of their queues
+ *   recovery.c    rebuilds the copies at a start
+ *   store.c       creates and drives the parts
+ */
+
+#include <durable/store/cache.h>
+#include <durable/store/checkpoint.h>
+
+/** A unit of the engine's work budget pays for the checksum of this many bytes. */
+#define CHECKSUM_BYTES_PER_WORK 128
+
+struct store {
+	struct rp_queues *qs;
+	struct rp_durable_config config;
+	const struct rp_durable_ops *ops;
+	void *ctx;
+	struct rp_list copies;
+	struct rp_hmap copies_by_uid; /**< Has exactly the copies on `copies`. */
+	struct rp_list deleted; /**< The deleted copies whose segments are still being freed. */
+	struct disk disk;
+	struct checkpoint checkpoint;
+	struct cache cache;
+	uint64_t unstored_bytes; /**< The size of the live items on disk that have no block. */
+	uint64_t unmoved_bytes;	 /**< The sum of copy.unmoved_bytes. */
+	bool is_recovering, is_reading_index;
+	/** The memory for I/O has its own limits, and must not use up the message memory. */
+	struct memory io_memory;
+	struct rp_queue_budget io_budget;
+	struct rp_durable_stats stats; /**< The counters. The replication adds to them too. */
+};
+
+/** Returns the size of a slice of a checksum, which takes a quarter of an iteration's work. */
+static inline size_t slice_bytes(const struct store *store)
+{
+	return (size_t)store->qs->config.work_max * CHECKSUM_BYTES_PER_WORK / 4;
+}
+
+/**
+ * Computes the next slice of the checksum of a large message, as checksum_prepare() does.
+ *
+ * @return True if the checksum is ready. Otherwise the queue `q` gets another step.
+ */
+static inline bool store_advance_checksum(
+	struct store *store, struct queue *q, struct rp_buffer *buffer, struct rp_span bytes)
+{
+	if (checksum_prepare(buffer, bytes, slice_bytes(store)))
+		return true;
+	work_allow(store->qs);
+	work_spend(store->qs, slice_bytes(store) / CHECKSUM_BYTES_PER_WORK);
+	queue_wake(store->qs, q);
+	return false;
+}
+
+/** Returns a random number above 1, for a uid, an incarnation, a version or a session. */
+static inline uint64_t random_id(struct rp_queues *qs)
+{
+	return rp_rand_u64(&qs->rand) | 2;
+}
+
+/** Converts a time of the shard's clock to the wall clock. */
+static inline uint64_t wall_ns(const struct rp_queues *qs, uint64_t at_ns)
+{
+	return at_ns + (uint64_t)qs->wall_offset_ns;
+}
+
+/** Prepares an empty store. The arguments are those of rp_durable_create(). */
+void store_init(struct store *store, struct rp_queues *qs, const struct rp_durable_config *config,
+	const struct rp_durable_ops *ops, void *ctx);
+
+/** Frees the store with its copies. Other modules must have freed their part of `io_memory`. */
+void store_fini(struct store *store);
+
+/** Starts the I/O that is due. Returns the time by which to call again, or RP_NEVER. */
+uint64_t store_flush(struct store *store);
+
+/** Ends all writing after a failed write or sync. The copies on disk lose their incarnations. */
+void store_fail(struct store *store);
