@@ -19,17 +19,28 @@ static bool is_member(const struct rp_raft_machine *machine, uint64_t node)
 	return false;
 }
 
+/* Adds an intent at the end of a list that has space. */
+static void append(struct rp_stop_intents *list, struct rp_stop_intent intent)
+{
+	list->at[list->count] = intent;
+	list->count++;
+}
+
 void rp_stop_intents_read(const struct rp_raft_machine *machine, struct rp_stop_intents *out)
 {
 	struct rp_stop_intents stored = {0};
-	struct rp_kv_record r;
+	struct rp_kv_record record;
 
-	if (rp_kv_record_get(machine->kv, key, &r) && !r.deleted && r.value.length > 0)
-		memcpy(&stored, r.value.data, RP_MIN(r.value.length, sizeof(stored)));
-	*out = (struct rp_stop_intents){.version = stored.version};
+	*out = (struct rp_stop_intents){0};
+	if (!rp_kv_record_get(machine->kv, key, &record))
+		return;
+	if (record.deleted || record.value.length == 0)
+		return;
+	memcpy(&stored, record.value.data, RP_MIN(record.value.length, sizeof(stored)));
+	out->version = stored.version;
 	for (uint32_t i = 0; i < stored.count && i < RP_RAFT_MEMBERS_MAX; i++) {
 		if (is_member(machine, stored.at[i].node))
-			out->at[out->count++] = stored.at[i];
+			append(out, stored.at[i]);
 	}
 }
 
@@ -42,23 +53,38 @@ const struct rp_stop_intent *rp_stop_intents_find(const struct rp_stop_intents *
 	return NULL;
 }
 
+/* Returns true if rp_stop_intents_set() has something to do. `old` is the node's intent, or NULL.
+ */
+static bool changes_list(const struct rp_stop_intents *list, const struct rp_stop_intent *old,
+	struct rp_stop_intent intent)
+{
+	if (old)
+		return old->process != intent.process || old->kind != intent.kind;
+	return intent.kind != RP_STOP_NONE && list->count < RP_RAFT_MEMBERS_MAX;
+}
+
 bool rp_stop_intents_set(struct rp_stop_intents *list, struct rp_stop_intent intent)
 {
 	const struct rp_stop_intent *old = rp_stop_intents_find(list, intent.node);
-	size_t i = old ? (size_t)(old - list->at) : list->count;
+	bool is_removal = intent.kind == RP_STOP_NONE;
 
-	if (old ? old->process == intent.process && old->kind == intent.kind
-		: intent.kind == RP_STOP_NONE || i == RP_RAFT_MEMBERS_MAX)
+	if (!changes_list(list, old, intent))
 		return false;
 	list->version++;
-	if (old && old->process == intent.process && intent.kind != RP_STOP_NONE) {
-		list->at[i] = intent;
-		return true;
+	if (old) {
+		size_t index = (size_t)(old - list->at);
+
+		/* A drain that becomes an exit keeps its precedence over later intents. */
+		if (old->process == intent.process && !is_removal) {
+			list->at[index] = intent;
+			return true;
+		}
+		list->count--;
+		memmove(list->at + index, list->at + index + 1,
+			(list->count - index) * sizeof(intent));
 	}
-	if (old)
-		memmove(list->at + i, list->at + i + 1, (--list->count - i) * sizeof(intent));
-	if (intent.kind != RP_STOP_NONE)
-		list->at[list->count++] = intent;
+	if (!is_removal)
+		append(list, intent);
 	return true;
 }
 

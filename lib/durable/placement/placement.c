@@ -26,6 +26,9 @@
 
 /* A node that has returned stays awaited for this long, so that its sessions can open. */
 #define RETURN_NS (3 * RP_NS_PER_S)
+/* A disk that counts as slow recovers only below this factor, so that the report does not flap. */
+#define RECOVERY_FACTOR (SLOW_FACTOR / 2)
+#define MODEL_QUEUES_MIN ((size_t)64)
 /* A run ends when this many of its latest moves have failed. */
 #define FAILURES_MAX (4 * RP_PLACEMENT_MOVES_MAX)
 
@@ -67,87 +70,147 @@ static struct rp_span key_of(struct report_key *key, uint64_t node)
 	return (struct rp_span){(const uint8_t *)key, sizeof(*key)};
 }
 
-/* Returns false, and a zeroed report, for a node that has none. */
+/* Reads the report of a node. Returns false, and a zeroed report, for a node that has none. */
 static bool report_read(
 	const struct rp_placement *p, uint64_t node, struct rp_placement_report *out)
 {
 	struct report_key key;
-	struct rp_kv_record r;
+	struct rp_kv_record record;
 
 	*out = (struct rp_placement_report){0};
-	if (!rp_kv_record_get(machine_of(p)->kv, key_of(&key, node), &r) || r.deleted ||
-		r.value.length < sizeof(*out))
+	if (!rp_kv_record_get(machine_of(p)->kv, key_of(&key, node), &record))
 		return false;
-	memcpy(out, r.value.data, sizeof(*out));
+	if (record.deleted || record.value.length < sizeof(*out))
+		return false;
+	memcpy(out, record.value.data, sizeof(*out));
 	return true;
 }
 
 void rp_placement_add_vitals(struct rp_placement *p, const struct rp_durable_vitals *vitals)
 {
+	if (vitals->is_full)
+		p->vitals.is_full = true;
+	/* An idle shard has no measurement. */
+	if (vitals->write_us == 0)
+		return;
 	/* The shards share one disk, and a busy shard may only seem to write slowly. */
-	if (vitals->write_us && (!p->vitals.write_us || vitals->write_us < p->vitals.write_us))
+	if (p->vitals.write_us == 0 || vitals->write_us < p->vitals.write_us)
 		p->vitals.write_us = vitals->write_us;
-	p->vitals.is_full |= vitals->is_full;
+}
+
+/* Inserts a value into an ascending array of `count` values. */
+static void insert_sorted(uint32_t *sorted, uint32_t count, uint32_t value)
+{
+	uint32_t at = count;
+
+	for (; at > 0 && sorted[at - 1] > value; at--)
+		sorted[at] = sorted[at - 1];
+	sorted[at] = value;
 }
 
 /* Returns the upper median of the other nodes' write times, or 0 if none is known. */
-static uint32_t others_write_us(const struct rp_placement *p, const struct rp_durable_settings *s)
+static uint32_t others_write_us(
+	const struct rp_placement *p, const struct rp_durable_settings *settings)
 {
-	uint32_t sorted[RP_DURABLE_NODES_MAX], count = 0, at;
-	struct rp_placement_report r;
+	uint32_t sorted[RP_DURABLE_NODES_MAX];
+	uint32_t count = 0;
 
-	for (uint32_t i = 0; i < s->node_count; i++) {
-		if (s->nodes[i] == p->node || !report_read(p, s->nodes[i], &r) || !r.write_us)
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		struct rp_placement_report report;
+
+		report_read(p, settings->nodes[i], &report);
+		if (settings->nodes[i] == p->node || report.write_us == 0)
 			continue;
-		for (at = count++; at > 0 && sorted[at - 1] > r.write_us; at--)
-			sorted[at] = sorted[at - 1];
-		sorted[at] = r.write_us;
+		insert_sorted(sorted, count, report.write_us);
+		count++;
 	}
 	return count > 0 ? sorted[count / 2] : 0;
 }
 
-/* Returns true, and starts afresh, once a condition has held at every call for `for_ns`. */
-static bool has_lasted(bool holds, uint64_t *since_ns, uint64_t for_ns, uint64_t now_ns)
+/*
+ * Tracks in *since_ns how long a condition has held at every call. Returns true, and starts afresh,
+ * once that has lasted for `for_ns`.
+ */
+static bool debounce(bool holds, uint64_t *since_ns, uint64_t for_ns, uint64_t now_ns)
 {
-	*since_ns = holds ? RP_MIN(*since_ns, now_ns) : RP_NEVER;
-	if (!holds || now_ns - *since_ns < for_ns)
+	if (!holds) {
+		*since_ns = RP_NEVER;
+		return false;
+	}
+	*since_ns = RP_MIN(*since_ns, now_ns);
+	if (now_ns - *since_ns < for_ns)
 		return false;
 	*since_ns = RP_NEVER;
 	return true;
 }
 
-/* Only large and lasting differences change the report, since each change is a write to Raft. */
-static void judge_disk(struct rp_placement *p, const struct rp_durable_settings *s, uint64_t now_ns)
+/* Changes the reported write time if it has doubled, or has been halved for some time. */
+static void update_write_time(struct rp_placement *p, uint32_t write_us, uint64_t now_ns)
 {
-	struct rp_placement_report *r = &p->report;
-	bool was_slow = r->flags & RP_PLACE_SLOW, was_full = r->flags & RP_PLACE_FULL, is_slow;
+	bool has_doubled = write_us / 2 >= p->report.write_us;
+	bool has_halved = write_us <= p->report.write_us / 2;
+
+	if (has_doubled)
+		p->report.write_us = write_us;
+	else if (debounce(has_halved, &p->faster_ns, FASTER_AFTER_NS, now_ns))
+		p->report.write_us = write_us;
+}
+
+/* Sets or clears RP_PLACE_SLOW once the comparison with the other nodes has contradicted it for
+ * some time. */
+static void update_slow_flag(struct rp_placement *p, uint32_t write_us, uint64_t now_ns)
+{
+	bool was_slow = p->report.flags & RP_PLACE_SLOW;
+	uint32_t factor = was_slow ? RECOVERY_FACTOR : SLOW_FACTOR;
+	uint64_t delay_ns = was_slow ? FAST_AFTER_NS : SLOW_AFTER_NS;
+	bool is_slow = p->others_write_us > 0 && write_us / factor >= p->others_write_us;
+
+	if (debounce(is_slow != was_slow, &p->slow_ns, delay_ns, now_ns))
+		p->report.flags ^= RP_PLACE_SLOW;
+}
+
+/* Sets RP_PLACE_FULL at once, and clears the flag once the disk has had space for some time. */
+static void update_full_flag(struct rp_placement *p, uint64_t now_ns)
+{
+	bool was_full = p->report.flags & RP_PLACE_FULL;
+	uint64_t delay_ns = was_full ? SPACE_AFTER_NS : 0;
+
+	if (debounce(p->vitals.is_full != was_full, &p->full_ns, delay_ns, now_ns))
+		p->report.flags ^= RP_PLACE_FULL;
+}
+
+/* Only large and lasting differences change the report, since each change is a write to Raft. */
+static void judge_disk(
+	struct rp_placement *p, const struct rp_durable_settings *settings, uint64_t now_ns)
+{
 	uint32_t write_us;
 
 	/* Differences below this floor make no disk slow. An idle disk keeps its figure. */
-	if (p->vitals.write_us)
+	if (p->vitals.write_us > 0)
 		p->write_us = RP_MAX(p->vitals.write_us, SLOW_US / SLOW_FACTOR);
-	write_us = p->write_us ?: r->write_us;
-	if (write_us / 2 >= r->write_us ||
-		has_lasted(write_us <= r->write_us / 2, &p->faster_ns, FASTER_AFTER_NS, now_ns))
-		r->write_us = write_us;
-	p->others_write_us = others_write_us(p, s);
-	is_slow = p->others_write_us && write_us / (SLOW_FACTOR >> was_slow) >= p->others_write_us;
-	if (has_lasted(is_slow != was_slow, &p->slow_ns, was_slow ? FAST_AFTER_NS : SLOW_AFTER_NS,
-		    now_ns))
-		r->flags ^= RP_PLACE_SLOW;
-	if (has_lasted(p->vitals.is_full != was_full, &p->full_ns, was_full ? SPACE_AFTER_NS : 0,
-		    now_ns))
-		r->flags ^= RP_PLACE_FULL;
+	/* A node that has not written since its start goes by its stored report. */
+	write_us = p->write_us > 0 ? p->write_us : p->report.write_us;
+	p->others_write_us = others_write_us(p, settings);
+	update_write_time(p, write_us, now_ns);
+	update_slow_flag(p, write_us, now_ns);
+	update_full_flag(p, now_ns);
 	p->vitals = (struct rp_durable_vitals){0};
 }
 
+/* Returns the hash of a rack's or a zone's name. Only the empty name has the hash 0. */
 static uint32_t hash_of(const char *name)
 {
-	return name[0] ? rp_queue_hash(name, strlen(name)) ?: 1 : 0;
+	uint32_t hash;
+
+	if (name[0] == '\0')
+		return 0;
+	hash = rp_queue_hash(name, strlen(name));
+	return hash != 0 ? hash : 1;
 }
 
+/* Updates this node's report, and proposes the report if the store has another one. */
 static void report_self(struct rp_placement *p, const struct rp_placement_options *options,
-	const struct rp_durable_settings *s, uint64_t now_ns)
+	const struct rp_durable_settings *settings, uint64_t now_ns)
 {
 	struct rp_placement_report stored;
 	bool is_stored = report_read(p, p->node, &stored);
@@ -159,7 +222,7 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 	p->has_report = true;
 	p->report.rack = hash_of(options->rack);
 	p->report.zone = hash_of(options->zone);
-	judge_disk(p, s, now_ns);
+	judge_disk(p, settings, now_ns);
 	if (!is_stored || memcmp(&stored, &p->report, sizeof(stored)) != 0)
 		rp_durable_registry_write(p->registry,
 			&(struct rp_kv_system_op){.type = RP_KV_SYSTEM_PUT,
@@ -172,34 +235,34 @@ static void delete_reports_of_removed_nodes(struct rp_placement *p)
 {
 	struct report_key key;
 	const struct rp_span end = {(const uint8_t *)REPORT_PREFIX_END, sizeof(key.prefix)};
-	struct rp_kv_record r = {.key = {(const uint8_t *)REPORT_PREFIX, sizeof(key.prefix)}};
+	struct rp_kv_record record = {.key = {(const uint8_t *)REPORT_PREFIX, sizeof(key.prefix)}};
 
-	while (rp_kv_record_page(machine_of(p)->kv, r.key, true, end, &r, 1) == 1) {
-		if (r.deleted || r.key.length != sizeof(key))
+	while (rp_kv_record_page(machine_of(p)->kv, record.key, true, end, &record, 1) == 1) {
+		if (record.deleted || record.key.length != sizeof(key))
 			continue;
-		memcpy(&key, r.key.data, sizeof(key));
+		memcpy(&key, record.key.data, sizeof(key));
 		if (!rp_raft_member_find(machine_of(p), key.node))
 			rp_durable_registry_write(p->registry,
 				&(struct rp_kv_system_op){
-					.type = RP_KV_SYSTEM_DELETE, .key = r.key},
+					.type = RP_KV_SYSTEM_DELETE, .key = record.key},
 				NULL);
 	}
 }
 
 /* Fills the nodes and their places, except RP_PLACE_AWAITED. */
-static void read_places(const struct rp_placement *p, struct rp_durable_settings *s)
+static void read_places(const struct rp_placement *p, struct rp_durable_settings *settings)
 {
 	struct rp_stop_intents intents;
-	struct rp_placement_report r;
+	struct rp_placement_report report;
 
 	rp_stop_intents_read(machine_of(p), &intents);
-	rp_durable_registry_nodes(p->registry, s);
-	for (uint32_t i = 0; i < s->node_count; i++) {
-		report_read(p, s->nodes[i], &r);
-		s->places[i].rack = r.rack;
-		s->places[i].flags = r.flags & (RP_PLACE_SLOW | RP_PLACE_FULL);
-		if (rp_stop_intents_find(&intents, s->nodes[i]))
-			s->places[i].flags |= RP_PLACE_STOPPING;
+	rp_durable_registry_nodes(p->registry, settings);
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		report_read(p, settings->nodes[i], &report);
+		settings->places[i].rack = report.rack;
+		settings->places[i].flags = report.flags & (RP_PLACE_SLOW | RP_PLACE_FULL);
+		if (rp_stop_intents_find(&intents, settings->nodes[i]))
+			settings->places[i].flags |= RP_PLACE_STOPPING;
 	}
 }
 
@@ -210,32 +273,45 @@ static struct rp_placement_stop *stop_of(struct rp_placement *p, uint64_t node)
 {
 	struct rp_placement_stop *oldest = p->stops;
 
-	for (struct rp_placement_stop *s = p->stops; s < p->stops + RP_ARRAY_SIZE(p->stops); s++) {
-		if (s->node == node)
-			return s;
-		if (s->seen_ns < oldest->seen_ns)
-			oldest = s;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(p->stops); i++) {
+		struct rp_placement_stop *stop = &p->stops[i];
+
+		if (stop->node == node)
+			return stop;
+		if (stop->seen_ns < oldest->seen_ns)
+			oldest = stop;
 	}
 	return oldest;
 }
 
-/* Sets RP_PLACE_AWAITED. The wait counts from the last time that the node was connected. */
-static void await_stopped_nodes(
-	struct rp_placement *p, struct rp_durable_settings *s, uint64_t wait_ns, uint64_t now_ns)
+/* Notes that a node has a stop intent at present. `stop` may still be the entry of another node. */
+static void note_stopping(
+	struct rp_placement *p, struct rp_placement_stop *stop, uint64_t node, uint64_t now_ns)
 {
-	for (uint32_t i = 0; i < s->node_count; i++) {
-		struct rp_placement_stop *stop = stop_of(p, s->nodes[i]);
+	bool is_new_stop = stop->node != node || now_ns - stop->seen_ns > RETURN_NS;
 
-		if (s->places[i].flags & RP_PLACE_STOPPING) {
-			if (stop->node != s->nodes[i] || now_ns - stop->seen_ns > RETURN_NS ||
-				p->ops->reaches(p->ctx, s->nodes[i]))
-				stop->since_ns = now_ns;
-			stop->node = s->nodes[i];
-			stop->seen_ns = now_ns;
-		}
-		if (stop->node == s->nodes[i] && now_ns - stop->seen_ns <= RETURN_NS &&
-			now_ns - stop->since_ns < wait_ns)
-			s->places[i].flags |= RP_PLACE_AWAITED;
+	/* The wait counts from the last time that the node was connected. */
+	if (is_new_stop || p->ops->reaches(p->ctx, node))
+		stop->since_ns = now_ns;
+	stop->node = node;
+	stop->seen_ns = now_ns;
+}
+
+/* Sets RP_PLACE_AWAITED for the nodes that have stopped on purpose less than `wait_ns` ago. */
+static void await_stopped_nodes(struct rp_placement *p, struct rp_durable_settings *settings,
+	uint64_t wait_ns, uint64_t now_ns)
+{
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		uint64_t node = settings->nodes[i];
+		struct rp_placement_stop *stop = stop_of(p, node);
+
+		if (settings->places[i].flags & RP_PLACE_STOPPING)
+			note_stopping(p, stop, node, now_ns);
+		/* The node has no intent, and has not just returned either. */
+		if (stop->node != node || now_ns - stop->seen_ns > RETURN_NS)
+			continue;
+		if (now_ns - stop->since_ns < wait_ns)
+			settings->places[i].flags |= RP_PLACE_AWAITED;
 	}
 }
 
@@ -248,102 +324,135 @@ struct model {
 	struct model_source {
 		struct rp_span name, record;
 	} * sources;
-	uint32_t available, moving;
+	uint32_t available; /* A bit for each node that may give up and receive queues. */
+	uint32_t moving;    /* The number of moves in progress. */
 };
 
-static uint32_t index_of(const struct rp_durable_settings *s, uint64_t node)
+/* Returns the index of a node in the settings, or `node_count` for a node that is no member. */
+static uint32_t index_of(const struct rp_durable_settings *settings, uint64_t node)
 {
 	uint32_t i = 0;
 
-	while (i < s->node_count && s->nodes[i] != node)
+	while (i < settings->node_count && settings->nodes[i] != node)
 		i++;
 	return i;
 }
 
-static void model_add_nodes(struct rp_placement *p, struct model *m)
+/* Adds the nodes. A node is available if it has reported, has no flag, and is connected. */
+static void model_add_nodes(struct rp_placement *p, struct model *model)
 {
-	const struct rp_durable_settings *s = &m->settings;
-	struct rp_placement_report r;
+	const struct rp_durable_settings *settings = &model->settings;
 
-	read_places(p, &m->settings);
-	m->plan.node_count = s->node_count;
-	for (uint32_t i = 0; i < s->node_count; i++) {
-		bool is_available =
-			report_read(p, s->nodes[i], &r) && !s->places[i].flags &&
-			(s->nodes[i] == p->node || p->ops->reaches(p->ctx, s->nodes[i]));
+	read_places(p, &model->settings);
+	model->plan.node_count = settings->node_count;
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		uint64_t node = settings->nodes[i];
+		struct rp_placement_report report;
+		bool has_report = report_read(p, node, &report);
 
-		m->plan.nodes[i] = (struct rp_plan_node){r.rack, r.zone, is_available};
-		m->available |= (uint32_t)is_available << i;
+		model->plan.nodes[i] =
+			(struct rp_plan_node){.rack = report.rack, .zone = report.zone};
+		if (!has_report || settings->places[i].flags != 0)
+			continue;
+		if (node == p->node || p->ops->reaches(p->ctx, node)) {
+			model->plan.nodes[i].is_available = true;
+			model->available |= 1u << i;
+		}
 	}
+}
+
+/* Returns true if a queue is moving already, is stopped, or is still being converted. */
+static bool is_busy(const struct rp_durable_record *record)
+{
+	if (record->move.to != 0 || record->count < record->storage.min_copies)
+		return true;
+	return rp_durable_record_is_memory(record);
+}
+
+/* Applies the move that is in progress for the queue with this index, if the move can proceed. */
+static void model_add_move(struct model *model, uint32_t queue, struct rp_durable_move move)
+{
+	uint32_t from = index_of(&model->settings, move.from);
+	uint32_t to = index_of(&model->settings, move.to);
+	uint32_t involved;
+
+	if (from == model->settings.node_count || to == model->settings.node_count)
+		return;
+	/* A move that waits for an absent node does not hold up other moves. */
+	involved = model->plan.queues[queue].members | 1u << to;
+	if (involved & ~model->available)
+		return;
+	model->moving++;
+	rp_plan_apply(&model->plan, &(struct rp_plan_move){queue, (uint8_t)from, (uint8_t)to});
 }
 
 /* Adds a queue as the queue will be after the move that is in progress. */
-static void model_add_queue(struct rp_placement *p, struct model *m, struct model_source source)
+static void model_add_queue(struct rp_placement *p, struct model *model, struct model_source source)
 {
-	const struct rp_durable_settings *s = &m->settings;
-	struct rp_plan_queue *q = &m->plan.queues[m->plan.queue_count];
-	struct rp_durable_record r;
-	uint32_t from, to;
+	const struct rp_durable_settings *settings = &model->settings;
+	uint32_t index = model->plan.queue_count;
+	struct rp_plan_queue *q = &model->plan.queues[index];
+	struct rp_durable_record record;
+	uint32_t dispatcher;
 
-	if (!rp_durable_record_read(source.record, &r) ||
-		index_of(s, r.dispatcher) == s->node_count)
+	if (!rp_durable_record_read(source.record, &record))
 		return;
-	*q = (struct rp_plan_queue){.dispatcher = (uint8_t)index_of(s, r.dispatcher),
+	dispatcher = index_of(settings, record.dispatcher);
+	if (dispatcher == settings->node_count)
+		return;
+	*q = (struct rp_plan_queue){.dispatcher = (uint8_t)dispatcher,
+		.members = 1u << dispatcher,
 		.is_zoned = p->ops->is_zoned(p->ctx, source.name),
-		.is_fixed = r.move.to || r.count < r.storage.min_copies ||
-			    rp_durable_record_is_memory(&r)};
-	q->members = 1u << q->dispatcher;
-	for (unsigned i = 0; i < r.count; i++) {
-		if (index_of(s, r.copy_set[i].node) < s->node_count)
-			q->members |= 1u << index_of(s, r.copy_set[i].node);
+		.is_fixed = is_busy(&record)};
+	for (unsigned i = 0; i < record.count; i++) {
+		uint32_t member = index_of(settings, record.copy_set[i].node);
+
+		if (member < settings->node_count)
+			q->members |= 1u << member;
 	}
-	q->lacks_copies = __builtin_popcount(q->members) != r.storage.copies;
-	from = index_of(s, r.move.from);
-	to = index_of(s, r.move.to);
-	/* A move that waits for an absent node does not hold up other moves. */
-	if (from < s->node_count && to < s->node_count &&
-		!((q->members | 1u << to) & ~m->available)) {
-		m->moving++;
-		rp_plan_apply(&m->plan,
-			&(struct rp_plan_move){m->plan.queue_count, (uint8_t)from, (uint8_t)to});
-	}
-	m->sources[m->plan.queue_count++] = source;
+	q->lacks_copies = __builtin_popcount(q->members) != record.storage.copies;
+	model_add_move(model, index, record.move);
+	model->sources[index] = source;
+	model->plan.queue_count++;
 }
 
-static void model_load(struct rp_placement *p, struct model *m)
+/* Builds the model from the store. The caller frees the model with model_free(). */
+static void model_load(struct rp_placement *p, struct model *model)
 {
 	struct model_source source = {0};
 	size_t capacity = 0;
 
-	*m = (struct model){.plan.first = p->first};
-	model_add_nodes(p, m);
+	*model = (struct model){.plan.first = p->first};
+	model_add_nodes(p, model);
 	while (rp_durable_registry_walk(p->registry, &source.name, &source.record)) {
-		if (m->plan.queue_count == capacity) {
-			capacity = RP_MAX(2 * capacity, (size_t)64);
-			m->plan.queues =
-				realloc(m->plan.queues, capacity * sizeof(*m->plan.queues));
-			m->sources = realloc(m->sources, capacity * sizeof(*m->sources));
-			RP_ASSERT(m->plan.queues && m->sources);
+		if (model->plan.queue_count == capacity) {
+			capacity = RP_MAX(2 * capacity, MODEL_QUEUES_MIN);
+			model->plan.queues =
+				realloc(model->plan.queues, capacity * sizeof(*model->plan.queues));
+			model->sources =
+				realloc(model->sources, capacity * sizeof(*model->sources));
+			RP_ASSERT(model->plan.queues && model->sources);
 		}
-		model_add_queue(p, m, source);
+		model_add_queue(p, model, source);
 	}
-	rp_plan_start(&m->plan);
+	rp_plan_start(&model->plan);
 }
 
-static void model_free(struct model *m)
+static void model_free(struct model *model)
 {
-	free(m->plan.queues);
-	free(m->sources);
+	free(model->plan.queues);
+	free(model->sources);
 }
 
-static struct rp_placement_move describe(const struct model *m, const struct rp_plan_move *move)
+/* Translates a move of the model, which must not have been applied yet, into names and ids. */
+static struct rp_placement_move describe(const struct model *model, const struct rp_plan_move *move)
 {
-	const struct rp_plan_queue *q = &m->plan.queues[move->queue];
+	const struct rp_plan_queue *q = &model->plan.queues[move->queue];
 
-	return (struct rp_placement_move){.queue = m->sources[move->queue].name,
-		.move = {m->settings.nodes[move->from], m->settings.nodes[move->to]},
+	return (struct rp_placement_move){.queue = model->sources[move->queue].name,
+		.move = {model->settings.nodes[move->from], model->settings.nodes[move->to]},
 		.moves_dispatcher = move->from == q->dispatcher,
-		.moves_copy = !(q->members >> move->to & 1),
+		.moves_copy = !(q->members & (1u << move->to)),
 		.reason = move->reason};
 }
 
@@ -351,62 +460,82 @@ void rp_placement_plan(
 	struct rp_placement *p, void (*fn)(void *ctx, const struct rp_placement_move *), void *ctx)
 {
 	struct rp_plan_move move;
-	struct model m;
+	struct model model;
 
-	model_load(p, &m);
-	while (rp_plan_next(&m.plan, &move)) {
-		const struct rp_placement_move described = describe(&m, &move);
+	model_load(p, &model);
+	while (rp_plan_next(&model.plan, &move)) {
+		const struct rp_placement_move described = describe(&model, &move);
 
 		fn(ctx, &described);
-		rp_plan_apply(&m.plan, &move);
+		rp_plan_apply(&model.plan, &move);
 	}
-	model_free(&m);
+	model_free(&model);
 }
 
 uint32_t rp_placement_count_shared_racks(struct rp_placement *p, struct rp_span *example)
 {
 	struct rp_plan_move move;
 	uint32_t count = 0;
-	struct model m;
+	struct model model;
 
-	model_load(p, &m);
-	while (rp_plan_next(&m.plan, &move) && move.reason == RP_PLAN_RACKS)
-		rp_plan_apply(&m.plan, &move);
-	for (uint32_t i = 0; i < m.plan.queue_count; i++) {
-		const struct rp_plan_queue *q = &m.plan.queues[i];
-
-		if (m.settings.nodes[q->dispatcher] == p->node &&
-			rp_plan_shared_racks(&m.plan, q) > 0 && count++ == 0)
-			*example = m.sources[i].name;
+	/* The moves for racks come first in a plan, so whatever they leave cannot be changed. */
+	model_load(p, &model);
+	while (rp_plan_next(&model.plan, &move)) {
+		if (move.reason != RP_PLAN_RACKS)
+			break;
+		rp_plan_apply(&model.plan, &move);
 	}
-	model_free(&m);
+	for (uint32_t i = 0; i < model.plan.queue_count; i++) {
+		const struct rp_plan_queue *q = &model.plan.queues[i];
+
+		if (model.settings.nodes[q->dispatcher] != p->node)
+			continue;
+		if (rp_plan_shared_racks(&model.plan, q) == 0)
+			continue;
+		if (count == 0)
+			*example = model.sources[i].name;
+		count++;
+	}
+	model_free(&model);
 	return count;
 }
 
-static void count_copies(struct rp_placement *p, struct rp_durable_settings *s)
+/* Returns true if neither a record nor the list of nodes has changed since the last count. */
+static bool is_count_current(
+	const struct rp_placement *p, const struct rp_durable_settings *settings)
 {
-	struct model m;
+	if (p->counted_changes != p->registry->changes ||
+		p->counted.node_count != settings->node_count)
+		return false;
+	return memcmp(p->counted.nodes, settings->nodes,
+		       settings->node_count * sizeof(settings->nodes[0])) == 0;
+}
 
-	if (p->counted_changes != p->registry->changes || p->counted.node_count != s->node_count ||
-		memcmp(p->counted.nodes, s->nodes, s->node_count * sizeof(s->nodes[0])) != 0) {
-		model_load(p, &m);
-		p->counted = m.settings;
+/* Fills the loads of the settings. A count reads all records, so its result is kept. */
+static void count_copies(struct rp_placement *p, struct rp_durable_settings *settings)
+{
+	if (!is_count_current(p, settings)) {
+		struct model model;
+
+		model_load(p, &model);
+		p->counted = model.settings;
 		p->counted_changes = p->registry->changes;
-		for (uint32_t i = 0; i < s->node_count; i++)
-			p->counted.loads[i] = m.plan.nodes[i].copies;
-		model_free(&m);
+		for (uint32_t i = 0; i < settings->node_count; i++)
+			p->counted.loads[i] = model.plan.nodes[i].copies;
+		model_free(&model);
 	}
-	memcpy(s->loads, p->counted.loads, sizeof(s->loads));
+	memcpy(settings->loads, p->counted.loads, sizeof(settings->loads));
 }
 
 /* ---- The controller ---- */
 
+/* Returns this run's earlier attempt at the move in a record, or NULL. */
 static const struct rp_placement_attempt *attempt_find(
-	const struct rp_placement *p, const struct rp_durable_record *r)
+	const struct rp_placement *p, const struct rp_durable_record *record)
 {
 	for (size_t i = 0; i < RP_ARRAY_SIZE(p->attempts); i++) {
-		if (p->attempts[i].uid == r->uid &&
-			memcmp(&p->attempts[i].move, &r->move, sizeof(r->move)) == 0)
+		if (p->attempts[i].uid == record->uid &&
+			memcmp(&p->attempts[i].move, &record->move, sizeof(record->move)) == 0)
 			return &p->attempts[i];
 	}
 	return NULL;
@@ -414,31 +543,34 @@ static const struct rp_placement_attempt *attempt_find(
 
 /* Proposes a record with the move, possibly once more. Returns false if the move has failed. */
 static bool start_move(
-	struct rp_placement *p, const struct model *m, const struct rp_plan_move *move)
+	struct rp_placement *p, const struct model *model, const struct rp_plan_move *move)
 {
-	const struct rp_placement_move d = describe(m, move);
+	const struct rp_placement_move described = describe(model, move);
 	const struct rp_placement_attempt *earlier;
-	struct rp_durable_record r;
+	struct rp_durable_record record;
 	struct rp_durable_mail *swap;
 	uint64_t expected;
 
-	rp_durable_record_read(m->sources[move->queue].record, &r);
-	expected = r.version;
-	r.move = d.move;
-	earlier = attempt_find(p, &r);
+	rp_durable_record_read(model->sources[move->queue].record, &record);
+	expected = record.version;
+	record.move = described.move;
+	earlier = attempt_find(p, &record);
+	/* The record has changed since, and the move is still wanted: the dispatcher has given up.
+	 */
 	if (earlier && earlier->version != expected)
 		return false;
 	if (!earlier) {
-		p->attempts[p->moves_started++ % RP_ARRAY_SIZE(p->attempts)] =
-			(struct rp_placement_attempt){r.uid, expected, r.move};
+		p->attempts[p->moves_started % RP_ARRAY_SIZE(p->attempts)] =
+			(struct rp_placement_attempt){record.uid, expected, record.move};
+		p->moves_started++;
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "queue %.*s: moving %s from node %s to node %s",
-			(int)d.queue.length, d.queue.data,
-			d.moves_dispatcher ? "the dispatcher" : "a copy", RP_NODE_TEXT(d.move.from),
-			RP_NODE_TEXT(d.move.to));
+			(int)described.queue.length, described.queue.data,
+			described.moves_dispatcher ? "the dispatcher" : "a copy",
+			RP_NODE_TEXT(described.move.from), RP_NODE_TEXT(described.move.to));
 	}
 	/* At most one successor of a version is ever stored, so the successor may depend on it. */
-	r.version = rp_rand_u64(&(struct rp_rand){expected}) | 2;
-	swap = rp_durable_swap_mail(d.queue, expected, &r);
+	record.version = rp_rand_u64(&(struct rp_rand){expected}) | 2;
+	swap = rp_durable_swap_mail(described.queue, expected, &record);
 	rp_durable_registry_propose(p->registry, swap, NULL);
 	free(swap);
 	return true;
@@ -449,21 +581,23 @@ static void continue_run(struct rp_placement *p)
 {
 	struct rp_plan_move move;
 	unsigned failures = 0;
-	struct model m;
+	struct model model;
 
-	model_load(p, &m);
-	while (m.moving < RP_PLACEMENT_MOVES_MAX && failures < FAILURES_MAX &&
-		rp_plan_next(&m.plan, &move)) {
-		if (start_move(p, &m, &move)) {
-			rp_plan_apply(&m.plan, &move);
-			m.moving++;
+	model_load(p, &model);
+	while (model.moving < RP_PLACEMENT_MOVES_MAX && failures < FAILURES_MAX) {
+		if (!rp_plan_next(&model.plan, &move))
+			break;
+		if (start_move(p, &model, &move)) {
+			rp_plan_apply(&model.plan, &move);
+			model.moving++;
 		} else {
 			failures++;
 		}
-		m.plan.queues[move.queue].is_fixed = true;
+		/* A record has space for one move. */
+		model.plan.queues[move.queue].is_fixed = true;
 	}
-	p->available = m.available;
-	p->is_running = m.moving > 0 && failures < FAILURES_MAX;
+	p->available = model.available;
+	p->is_running = model.moving > 0 && failures < FAILURES_MAX;
 	if (!p->is_running && failures > 0) {
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"placement: %u moves have failed, so the queues stay unevenly spread until the next run; see `ringpostctl copies`, and check that the nodes reach each other and have space for the copies",
@@ -471,7 +605,7 @@ static void continue_run(struct rp_placement *p)
 		/* The next run tries other queues first. */
 		p->first = move.queue + 1;
 	}
-	model_free(&m);
+	model_free(&model);
 }
 
 void rp_placement_rebalance(struct rp_placement *p)
@@ -480,27 +614,39 @@ void rp_placement_rebalance(struct rp_placement *p)
 	continue_run(p);
 }
 
-/* A run starts only after a whole pause in which no node has come, gone or been awaited. */
-static void control(struct rp_placement *p, const struct rp_durable_settings *s, uint64_t pause_ns,
-	uint64_t now_ns)
+static bool awaits_any_node(const struct rp_durable_settings *settings)
 {
-	bool is_awaiting = false;
-	struct model m = {0};
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		if (settings->places[i].flags & RP_PLACE_AWAITED)
+			return true;
+	}
+	return false;
+}
 
+/* Continues a run, or starts one after a whole pause in which no node has come, gone or been
+ * awaited. */
+static void control(struct rp_placement *p, const struct rp_durable_settings *settings,
+	uint64_t pause_ns, uint64_t now_ns)
+{
+	struct model model = {0};
+	bool is_stable, has_lost_node;
+
+	/* On any other node, no node counts as available, and so the pause never ends. */
 	if (is_leader(p)) {
 		delete_reports_of_removed_nodes(p);
-		model_add_nodes(p, &m);
+		model_add_nodes(p, &model);
 	}
-	for (uint32_t i = 0; i < s->node_count; i++)
-		is_awaiting |= (s->places[i].flags & RP_PLACE_AWAITED) != 0;
-	if (p->is_running || is_awaiting || !m.available || m.available != p->available)
+	is_stable = model.available != 0 && model.available == p->available;
+	has_lost_node = p->available & ~model.available;
+	p->available = model.available;
+	if (p->is_running || !is_stable || awaits_any_node(settings))
 		p->waiting_ns = now_ns;
-	if (!is_leader(p) || (p->available & ~m.available))
+	if (!is_leader(p) || has_lost_node)
 		p->is_running = false;
-	p->available = m.available;
+
 	if (p->is_running) {
 		continue_run(p);
-	} else if (pause_ns && now_ns - p->waiting_ns >= pause_ns) {
+	} else if (pause_ns > 0 && now_ns - p->waiting_ns >= pause_ns) {
 		p->waiting_ns = now_ns;
 		rp_placement_rebalance(p);
 	}

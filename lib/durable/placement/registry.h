@@ -43,11 +43,11 @@ struct rp_durable_registry {
  * @param on_change Reports that rp_durable_registry_next() has a result. The callback runs inside
  *   this function or inside a call of the member, and must not call the registry. May be NULL.
  */
-void rp_durable_registry_init(
-	struct rp_durable_registry *g, struct rp_raft *raft, void (*on_change)(void *), void *ctx);
+void rp_durable_registry_init(struct rp_durable_registry *registry, struct rp_raft *raft,
+	void (*on_change)(void *), void *ctx);
 
 /** Stops watching the store, and frees the mail that has not been taken. */
-void rp_durable_registry_fini(struct rp_durable_registry *g);
+void rp_durable_registry_fini(struct rp_durable_registry *registry);
 
 /**
  * Takes a record that has changed, for rp_durable_set_record() on the shard of the queue. A
@@ -55,7 +55,7 @@ void rp_durable_registry_fini(struct rp_durable_registry *g);
  *
  * @return Mail with the present value of the record, or NULL if no further record has changed.
  */
-struct rp_durable_mail *rp_durable_registry_next(struct rp_durable_registry *g);
+struct rp_durable_mail *rp_durable_registry_next(struct rp_durable_registry *registry);
 
 /**
  * Finds the next record in the order of the names. The results are valid until the store changes.
@@ -64,7 +64,7 @@ struct rp_durable_mail *rp_durable_registry_next(struct rp_durable_registry *g);
  * @return False after the last record.
  */
 bool rp_durable_registry_walk(
-	const struct rp_durable_registry *g, struct rp_span *name, struct rp_span *record);
+	const struct rp_durable_registry *registry, struct rp_span *name, struct rp_span *record);
 
 /**
  * Lists the nodes that may have copies, which are the members of the cluster except the learners.
@@ -72,15 +72,15 @@ bool rp_durable_registry_walk(
  * @param settings Receives `nodes` and `node_count`.
  */
 void rp_durable_registry_nodes(
-	const struct rp_durable_registry *g, struct rp_durable_settings *settings);
+	const struct rp_durable_registry *registry, struct rp_durable_settings *settings);
 
 /** Returns mail with the arguments of rp_durable_ops.swap. Any thread may call this function. */
 struct rp_durable_mail *rp_durable_swap_mail(
 	struct rp_span name, uint64_t expected, const struct rp_durable_record *record);
 
 /** Works as rp_durable_registry_propose() for any write of a hidden key. */
-void rp_durable_registry_write(
-	struct rp_durable_registry *g, const struct rp_kv_system_op *op, rp_raft_done_fn done);
+void rp_durable_registry_write(struct rp_durable_registry *registry,
+	const struct rp_kv_system_op *op, rp_raft_done_fn done);
 
 /**
  * Proposes a swap, unless the member knows no leader. The caller then runs the member. The shard
@@ -89,5 +89,5 @@ void rp_durable_registry_write(
  * @param swap Borrowed for the call.
  * @param done Receives the outcome of the proposal, with a NULL context. May be NULL.
  */
-void rp_durable_registry_propose(
-	struct rp_durable_registry *g, const struct rp_durable_mail *swap, rp_raft_done_fn done);
+void rp_durable_registry_propose(struct rp_durable_registry *registry,
+	const struct rp_durable_mail *swap, rp_raft_done_fn done);

@@ -9,30 +9,31 @@
 #include <durable/placement/safety.h>
 
 /* Returns the intent of another node, unless this process has recorded its own intent earlier. */
-static enum rp_stop_kind earlier_intent(const struct rp_stop_cluster *c, uint64_t node)
+static enum rp_stop_kind earlier_intent(const struct rp_stop_cluster *cluster, uint64_t node)
 {
-	for (uint32_t i = 0; i < c->intents.count; i++) {
-		if (c->intents.at[i].node == node)
-			return c->intents.at[i].kind;
-		if (c->intents.at[i].node == c->self && c->intents.at[i].process == c->process)
+	for (uint32_t i = 0; i < cluster->intents.count; i++) {
+		if (cluster->intents.at[i].node == node)
+			return cluster->intents.at[i].kind;
+		if (cluster->intents.at[i].node == cluster->self &&
+			cluster->intents.at[i].process == cluster->process)
 			break;
 	}
 	return RP_STOP_NONE;
 }
 
-static bool is_reachable(const struct rp_stop_cluster *c, uint64_t node)
+static bool is_reachable(const struct rp_stop_cluster *cluster, uint64_t node)
 {
-	for (uint32_t i = 0; i < c->member_count; i++) {
-		if (c->members[i].node == node)
-			return c->members[i].is_reachable;
+	for (uint32_t i = 0; i < cluster->member_count; i++) {
+		if (cluster->members[i].node == node)
+			return cluster->members[i].is_reachable;
 	}
 	return false;
 }
 
 /* Returns true if another node keeps running. */
-static bool stays(const struct rp_stop_cluster *c, uint64_t node)
+static bool stays(const struct rp_stop_cluster *cluster, uint64_t node)
 {
-	return is_reachable(c, node) && earlier_intent(c, node) == RP_STOP_NONE;
+	return is_reachable(cluster, node) && earlier_intent(cluster, node) == RP_STOP_NONE;
 }
 
 bool rp_stop_has_majority(const struct rp_stop_cluster *cluster)
@@ -40,109 +41,176 @@ bool rp_stop_has_majority(const struct rp_stop_cluster *cluster)
 	uint32_t voters = 0, reachable = 0;
 
 	for (uint32_t i = 0; i < cluster->member_count; i++) {
-		voters += cluster->members[i].is_voter;
-		reachable += cluster->members[i].is_voter && cluster->members[i].is_reachable;
+		if (!cluster->members[i].is_voter)
+			continue;
+		voters++;
+		if (cluster->members[i].is_reachable)
+			reachable++;
 	}
 	return reachable > voters / 2;
 }
 
+/* Counts a queue in a finding. Only the first queue is kept as the example. */
 static void note(
-	struct rp_stop_finding *f, struct rp_span name, uint32_t remaining, uint32_t needed)
+	struct rp_stop_finding *finding, struct rp_span name, uint32_t remaining, uint32_t needed)
 {
-	if (f->count++ > 0)
+	finding->count++;
+	if (finding->count > 1)
 		return;
-	memcpy(f->name, name.data, RP_MIN(name.length, (size_t)RP_NAME_BYTES_MAX));
-	f->remaining = remaining;
-	f->needed = needed;
+	memcpy(finding->name, name.data, RP_MIN(name.length, (size_t)RP_NAME_BYTES_MAX));
+	finding->remaining = remaining;
+	finding->needed = needed;
+}
+
+/* Returns true if the dispatcher is about to fill a copy on this node, which has no complete one.
+ */
+static bool awaits_refill(const struct rp_stop_queue *queue)
+{
+	if (!queue->is_candidate || queue->is_offline)
+		return false;
+	return queue->other_count < queue->storage.copies;
+}
+
+/* Counts the complete copies of a queue on other nodes that keep running. */
+static uint32_t count_remaining(
+	const struct rp_stop_cluster *cluster, const struct rp_stop_queue *queue)
+{
+	uint32_t remaining = 0;
+
+	for (uint32_t i = 0; i < queue->other_count; i++) {
+		const struct rp_stop_copy *other = &queue->others[i];
+
+		if (other->standing == RP_COPY_COMPLETE && stays(cluster, other->node))
+			remaining++;
+	}
+	return remaining;
+}
+
+/* Returns true if a queue's messages outlast the stop, on this node's disk or on another node. */
+static bool messages_survive(
+	const struct rp_stop_cluster *cluster, const struct rp_stop_queue *queue)
+{
+	if (queue->is_on_disk)
+		return true;
+	for (uint32_t i = 0; i < queue->other_count; i++) {
+		const struct rp_stop_copy *other = &queue->others[i];
+
+		if (other->standing == RP_COPY_INCOMPLETE || !is_reachable(cluster, other->node))
+			continue;
+		/* A node that only drains still has its copy. */
+		if (earlier_intent(cluster, other->node) != RP_STOP_EXIT)
+			return true;
+	}
+	return false;
 }
 
 void rp_stop_check_add(struct rp_stop_check *check, const struct rp_stop_queue *queue)
 {
-	const struct rp_stop_cluster *c = &check->cluster;
-	uint32_t most = RP_MIN((uint32_t)queue->storage.copies, queue->node_count);
-	uint32_t needed = queue->storage.min_copies, remaining = 0;
-	bool is_last = !queue->is_on_disk;
+	uint32_t possible_copies = RP_MIN((uint32_t)queue->storage.copies, queue->node_count);
+	bool has_messages_in_memory = !queue->is_on_disk && queue->messages > 0;
+	uint32_t needed = queue->storage.min_copies;
+	uint32_t remaining;
 
+	/* The queue does not depend on this node. */
 	if (!queue->has_complete_copy) {
-		check->refills += queue->is_candidate && !queue->is_offline &&
-				  queue->other_count < queue->storage.copies;
+		if (awaits_refill(queue))
+			check->refills++;
 		return;
 	}
-	for (const struct rp_stop_copy *o = queue->others; o < queue->others + queue->other_count;
-		o++) {
-		remaining += o->standing == RP_COPY_COMPLETE && stays(c, o->node);
-		/* A node that only drains still has its copy. */
-		is_last &= o->standing == RP_COPY_INCOMPLETE || !is_reachable(c, o->node) ||
-			   earlier_intent(c, o->node) == RP_STOP_EXIT;
-	}
-	check->messages_lost += is_last ? queue->messages : 0;
+	if (!messages_survive(&check->cluster, queue))
+		check->messages_lost += queue->messages;
+	remaining = count_remaining(&check->cluster, queue);
 	if (remaining >= needed)
 		return;
-	if (most > needed)
+
+	if (possible_copies > needed) {
+		/* With all its copies the queue would keep working, so waiting helps. */
 		note(&check->blocking, queue->name, remaining, needed);
-	else if (most > 1 && remaining == 0 && !queue->is_on_disk && queue->messages > 0)
+	} else if (possible_copies > 1 && remaining == 0 && has_messages_in_memory) {
+		/* The queue has to stop anyway, but one more copy would save its messages. */
 		note(&check->blocking, queue->name, 0, 1);
-	else
+	} else {
 		note(&check->fragile, queue->name, remaining, needed);
+	}
 }
 
-static void check_raft(const struct rp_stop_cluster *c, struct rp_stop_reasons *reasons)
+/* Says why another voter does not count for the majority, and what to do. */
+static const char *absence_of(
+	const struct rp_stop_cluster *cluster, const struct rp_stop_member *member)
+{
+	if (!member->is_reachable)
+		return "is unreachable; start that node, or remove the member";
+	if (member->is_log_full)
+		return "has a full disk; free space on that node";
+	if (earlier_intent(cluster, member->node) == RP_STOP_DRAIN)
+		return "is draining; restart or undrain that node first";
+	return "is stopping; wait until that node has restarted";
+}
+
+/* Writes an obstacle or a warning if Raft would have no majority without this node. */
+static void check_raft(const struct rp_stop_cluster *cluster, struct rp_stop_reasons *reasons)
 {
 	const struct rp_stop_member *missing = NULL;
 	uint32_t voters = 0, remaining = 0;
-	bool votes = false;
+	bool is_self_voter = false;
+	bool is_unavoidable;
 
-	for (const struct rp_stop_member *m = c->members; m < c->members + c->member_count; m++) {
-		voters += m->is_voter;
-		if (m->node == c->self)
-			votes = m->is_voter;
-		else if (m->is_voter && !m->is_log_full && stays(c, m->node))
+	for (uint32_t i = 0; i < cluster->member_count; i++) {
+		const struct rp_stop_member *member = &cluster->members[i];
+
+		if (!member->is_voter)
+			continue;
+		voters++;
+		if (member->node == cluster->self)
+			is_self_voter = true;
+		else if (!member->is_log_full && stays(cluster, member->node))
 			remaining++;
-		else if (m->is_voter)
-			missing = m;
+		else
+			missing = member;
 	}
 	if (remaining > voters / 2)
 		return;
-	if (missing && (voters > 2 || !votes))
-		snprintf(reasons->obstacle, sizeof(reasons->obstacle),
-			"Raft would keep %u of %u voters, which is no majority, because node %s %s",
-			remaining, voters, RP_NODE_TEXT(missing->node),
-			!missing->is_reachable
-				? "is unreachable; start that node, or remove the member"
-			: missing->is_log_full ? "has a full disk; free space on that node"
-			: earlier_intent(c, missing->node) == RP_STOP_DRAIN
-				? "is draining; restart or undrain that node first"
-				: "is stopping; wait until that node has restarted");
-	else
+
+	/* One of two voters can never stop without taking the majority along. */
+	is_unavoidable = !missing || (is_self_voter && voters <= 2);
+	if (is_unavoidable)
 		snprintf(reasons->warning, sizeof(reasons->warning),
 			"a cluster of %u voter%s has no Raft majority while this node is down",
 			voters, voters == 1 ? "" : "s");
+	else
+		snprintf(reasons->obstacle, sizeof(reasons->obstacle),
+			"Raft would keep %u of %u voters, which is no majority, because node %s %s",
+			remaining, voters, RP_NODE_TEXT(missing->node),
+			absence_of(cluster, missing));
 }
 
 /* Appends a finding to `text`, which has RP_STOP_TEXT_BYTES bytes. */
-static void explain(char *text, const struct rp_stop_finding *f, const char *remedy)
+static void explain(char *text, const struct rp_stop_finding *finding, const char *remedy)
 {
 	size_t length = strlen(text);
 	char more[48] = "";
 
-	if (f->count > 1)
-		snprintf(more, sizeof(more), " (the first of %u such queues)", f->count);
+	if (finding->count > 1)
+		snprintf(more, sizeof(more), " (the first of %u such queues)", finding->count);
 	snprintf(text + length, RP_STOP_TEXT_BYTES - length,
 		"%squeue \"%s\"%s would keep %u of the %u complete copies that the queue needs; %s",
-		length > 0 ? ", and " : "", f->name, more, f->remaining, f->needed, remedy);
+		length > 0 ? ", and " : "", finding->name, more, finding->remaining,
+		finding->needed, remedy);
 }
 
 /* No refill replaces the copies of a node that drains, so a wait for one would never end. */
 static void explain_blocking(const struct rp_stop_check *check, char *text)
 {
-	const struct rp_stop_cluster *c = &check->cluster;
+	const struct rp_stop_cluster *cluster = &check->cluster;
 	char remedy[RP_STOP_TEXT_BYTES / 2] = "wait for the refill or start the missing nodes";
 
-	for (const struct rp_stop_member *m = c->members; m < c->members + c->member_count; m++) {
-		if (m->node != c->self && earlier_intent(c, m->node) == RP_STOP_DRAIN)
+	for (const struct rp_stop_member *member = cluster->members;
+		member < cluster->members + cluster->member_count; member++) {
+		if (member->node != cluster->self &&
+			earlier_intent(cluster, member->node) == RP_STOP_DRAIN)
 			snprintf(remedy, sizeof(remedy),
 				"node %.80s is draining, so its copies do not count; restart, undrain or remove that node",
-				RP_NODE_TEXT(m->node));
+				RP_NODE_TEXT(member->node));
 	}
 	strcat(remedy, ", and see `ringpostctl copies`");
 	explain(text, &check->blocking, remedy);
@@ -150,8 +218,10 @@ static void explain_blocking(const struct rp_stop_check *check, char *text)
 
 bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *reasons)
 {
-	reasons->obstacle[0] = reasons->warning[0] = '\0';
+	reasons->obstacle[0] = '\0';
+	reasons->warning[0] = '\0';
 	check_raft(&check->cluster, reasons);
+	/* The answer names one obstacle, and Raft comes first. */
 	if (check->blocking.count > 0 && !reasons->obstacle[0])
 		explain_blocking(check, reasons->obstacle);
 	if (check->fragile.count > 0)

@@ -153,7 +153,7 @@ MUTATIONS = [
     (None, "a swap does not compare the version", "kv/mvcc/txn.c",
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/placement/registry.c",
-     "note_key(g, r.key);", ";"),
+     "note_key(registry, r.key);", ";"),
     (None, "a shard takes a failed write for a success", "node/bridge/shard_end.c",
      "done->worker, done->ok, now_ns", "done->worker, true, now_ns"),
     (None, "the bridge does not pass on the deletion of a record", "node/bridge/bridge.c",
