@@ -9,7 +9,9 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
+#include <durable/check/check.h>
 #include <durable/format/split.h>
+#include <queue/check/check.h>
 #include <sim_disk.h>
 
 #define OWNER 7
@@ -69,6 +71,7 @@ static void run_node(struct host *h)
 
 	for (uint64_t step = 1; is_running && step <= STEPS; step++) {
 		rp_durable_flush(d, step * 10 * RP_NS_PER_S);
+		rp_queues_assert(qs, rp_durable_check, NULL);
 		for (unsigned worker = 0; worker < RP_DURABLE_WORKER_COUNT; worker++) {
 			if (!h->batches[worker])
 				continue;

@@ -69,8 +69,8 @@ struct copy {
 	struct position position;
 	/** The items. A pointer leads to `own_logs`, or to the state that has borrowed the log. */
 	struct log *logs[SPACE_COUNT];
-	struct log own_logs[SPACE_COUNT];
-	uint64_t sweep_ns; /**< The next time to compact `own_logs`. */
+	struct log own_logs[SPACE_COUNT]; /**< An element is stale while its log is borrowed. */
+	uint64_t sweep_ns;		  /**< The next time to compact `own_logs`. */
 	/** The progress that has been applied, that is being written, and that is stored. */
 	struct progress applied, writing, stored;
 	uint32_t hash;

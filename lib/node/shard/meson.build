@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # In a sanitizer build, each shard checks the invariants of its queues.
-shard_checks = get_option('b_sanitize') == 'none' ? [] : [dep_queue_check]
+shard_checks = get_option('b_sanitize') == 'none' ? [] : [dep_durable_check]
 lib_shard = static_library('rp_shard',
 	'clients.c', 'engine.c', 'inbox.c', 'links.c', 'nats_mesh.c', 'load.c', 'outbox.c', 'paths.c', 'peers.c', 'ports.c',
 	'queue_ops.c', 'ranking.c', 'shard.c', 'snapshot.c', 'stream_ops.c', 'view.c',

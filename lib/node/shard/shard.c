@@ -25,6 +25,7 @@
 #include <node/shard/shard.h>
 #include <queue/check/pace.h>
 #ifdef RP_CHECK_INVARIANTS
+#include <durable/check/check.h>
 #include <queue/check/check.h>
 #endif
 
@@ -351,7 +352,7 @@ static void check_invariants(struct rp_shard *s)
 {
 #ifdef RP_CHECK_INVARIANTS
 	s->check_pace.conditions_per_call = CONDITIONS_PER_ITERATION;
-	rp_queues_assert(rp_engine_queues(s->engine), NULL, &s->check_pace);
+	rp_queues_assert(rp_engine_queues(s->engine), rp_durable_check, &s->check_pace);
 #endif
 }
 

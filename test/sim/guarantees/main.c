@@ -26,6 +26,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
+#include <durable/check/check.h>
 
 #include "checker.h"
 #include "clients.h"
@@ -169,6 +170,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	definitions_init();
 	faults_init();
 	hooks.tamper = corrupt ? faults_tamper : NULL;
+	hooks.check_layer = rp_durable_check;
 	hooks.invariant_violated = on_invariant_violated;
 	invariant_is_violated = false;
 	world_create(&hooks, &world_hooks);

@@ -6,7 +6,7 @@ endforeach
 
 durable_sim_disk = declare_dependency(
 	link_with: static_library('durable_sim_disk', 'sim_disk.c', dependencies: dep_durable),
-	include_directories: include_directories('.'), dependencies: dep_durable)
+	include_directories: include_directories('.'), dependencies: dep_durable_check)
 
 skip_without_libraft = ['-c', 'echo "skipped: the test needs libraft 0.22.1, and this build lacks it"; exit 77']
 if not dep_libraft.found()

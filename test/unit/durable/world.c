@@ -3,6 +3,7 @@
 /* Connects the engines of cluster.h to their disks and Raft members. See world.h. */
 
 #include <base/util/alloc.h>
+#include <durable/check/check.h>
 #include <queue/base/directory.h>
 
 #include "world.h"
@@ -87,7 +88,7 @@ static void on_crashing(struct shard *s)
 void world_init(uint64_t seed, unsigned node_count)
 {
 	static const struct cluster_extension extension = {
-		on_started, on_polled, on_crashing, persist_run_members};
+		on_started, on_polled, on_crashing, persist_run_members, .check = rp_durable_check};
 	static const struct persist_ops ops = {now, send_to_shard, send_to_control, is_connected};
 
 	cluster_init(&world, seed, node_count);

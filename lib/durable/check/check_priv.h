@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* What the files of the checker share. */
+
+#include <inttypes.h>
+
+#include <durable/check/check.h>
+#include <durable/replica/durable_queue.h>
+#include <queue/check/check.h>
+
+/** Returns the memory that a list of changes counts against its allocator. */
+static inline uint64_t check_changes_bytes(const struct change_list *list)
+{
+	return check_vector_bytes(&list->bytes) + check_vector_bytes(&list->large);
+}
+
+/** Checks the store with all its copies. Returns the part of store.io_memory that the store uses.
+ */
+uint64_t check_store(struct check *c, const struct store *store);
+
+/** Checks all durable queues with their roles. Returns the part of store.io_memory that they use.
+ */
+uint64_t check_durable_queues(struct check *c, const struct rp_durable *d);
