@@ -36,7 +36,7 @@ void sim_eal_start(void)
 	RP_ASSERT(test_eal_init(512) >= 0);
 }
 
-/* The invariant checker then adds about a quarter to the time of a run. */
+/* The average cost of the invariant checker, which is a small part of an iteration's. */
 #define CONDITIONS_PER_ITERATION 60
 
 struct sim *sim_create(const struct sim_options *options, const struct sim_hooks *hooks)

@@ -2,7 +2,7 @@
 """Checks that the simulator notices a broken rule.
 
 Each mutation changes one passage in a temporary copy of one source file. The test links the copy into the simulator
-with the build's own commands. The simulator must then report a violation of the named guarantee.
+with the build's own commands. The simulator must then report a violation of the named guarantee or invariant.
 A crash of the simulator, an event with the count 0, and a seed that also fails without the mutation do not count.
 """
 import re
@@ -179,6 +179,19 @@ MUTATIONS = [
      "\tr->ops->write(r->ctx, w);\n",
      "\tr->ops->write(r->ctx, w);\n\tif (!raft_is_installing(r) && r->log.last > r->lib.last_stored)\n"
      "raft_step_event(r, &(struct raft_event){.type = RAFT_PERSISTED_ENTRIES, .persisted_entries.index = r->log.last});"),
+    # One mutation for each group of the invariants in lib/queue/check.
+    ("in exactly one place", "a requeued message stays in its run", "queue/schedule/requeue.c",
+     "e->run = NULL;", ""),
+    ("the backlog counts its messages", "a message that gets an entry is counted twice", "queue/schedule/backlog.c",
+     "s->backlog.assigned--;", ""),
+    ("the shard's totals equal", "a closed consumer still counts for its shard", "queue/schedule/consumer.c",
+     "s->qs->consumer_count--;", ""),
+    ("is in line at its pool", "a consumer with credit is on no list", "queue/schedule/consumer.c",
+     "rp_list_push_back(&pool->with_credit[c->credit], &c->in_line);", ""),
+    ("the accounted memory equals", "the final chunk of a failed job is never freed", "queue/dispatch/reply_stream.c",
+     "memory_free(memory, batch, bytes);", ""),
+    ("an idle consumer is due for a step", "new credit does not wake a pool", "queue/schedule/consumer.c",
+     "has_gained && pool_has_inactive_edges(pool)", "false"),
 ]
 
 
