@@ -76,8 +76,9 @@ struct rp_nats_settings {
 	uint32_t definitions_max;
 	uint32_t replicas_max; /**< The most copies of a stream, or 0 without durable queues. */
 	uint32_t ack_wait_ms;  /**< The ack_wait of a new consumer that sets none, or 0. */
-	/** The patterns of nats.as_workqueue. Each has a terminator, and an empty one ends the
-	 * list. */
+	/**
+	 * The patterns of nats.as_workqueue. Each has a terminator, and an empty one ends the list.
+	 */
 	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	bool auth_required;
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
@@ -127,9 +128,10 @@ struct rp_nats_config {
 	void *ctx;
 };
 
-/** The byte stream of a connection. These functions must not call the listener. */
+/** The socket of a connection. These functions must not call the listener. */
 struct rp_nats_io {
-	/** Returns the number of bytes read, 0 at the end of the stream, -EAGAIN or another error.
+	/**
+	 * Returns the number of bytes read, 0 at the end of the input, -EAGAIN or another error.
 	 */
 	ssize_t (*read)(void *io, uint8_t *out, size_t size);
 	/**
@@ -139,9 +141,10 @@ struct rp_nats_io {
 	ssize_t (*write)(void *io, const uint8_t *data, size_t length);
 	/** Ends the output after the accepted bytes. Reading continues. */
 	void (*shutdown)(void *io);
-	/** Releases the stream. The struct rp_nats_conn must not be used afterwards. */
+	/** Releases the socket. The struct rp_nats_conn must not be used afterwards. */
 	void (*close)(void *io);
-	/** Returns true while close() would discard accepted bytes. NULL means that it never does.
+	/**
+	 * Returns true while close() would discard accepted bytes. NULL means that it never does.
 	 */
 	bool (*is_sending)(void *io);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
@@ -165,8 +168,10 @@ void rp_nats_destroy(struct rp_nats *nats);
 /** Copies new settings, and announces a change of the addresses or of the mode to the clients. */
 void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *settings);
 
-/** Makes new connections use TLS, and closes the connections whose certificate `tls` revokes. The
- * listener takes over the reference to `tls`. */
+/**
+ * Makes new connections use TLS, and closes the connections whose certificate `tls` revokes. The
+ * listener takes over the reference to `tls`.
+ */
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
 
 /** Completes rp_nats_config.handshake(). `rc` is the result of rp_tls_handshake(). */
@@ -204,13 +209,13 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 /**
  * Adds a connection.
  *
- * @param ops,io The connection's byte stream, which must be writable.
- * @return The connection, or NULL in lame-duck mode. The caller then closes the stream.
+ * @param ops,io The connection's socket, which must be writable.
+ * @return The connection, or NULL in lame-duck mode. The caller then closes the socket.
  */
 struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoint *peer,
 	const struct rp_nats_io *ops, void *io);
 
-/** Reports that a connection's stream has become readable or writable, or has failed. */
+/** Reports that a connection's socket has become readable or writable, or has failed. */
 void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable);
 
 /** Takes over a block that another shard has posted. */

@@ -46,7 +46,8 @@ void rp_nats_destroy(struct rp_nats *nats)
 		return;
 	nats->budget = INT64_MAX;
 	nats_relay_stop(nats);
-	/* Closing a subscription can cause callbacks for other connections, so none is freed yet.
+	/*
+	 * Closing a subscription can cause callbacks for other connections, so none is freed yet.
 	 */
 	rp_list_foreach (n, &nats->protocol.conns) {
 		nats_conn_close(nats_conn_of(n));

@@ -37,7 +37,8 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 	return (ssize_t)bytes.length;
 }
 
-/* Copies as much as the pool allows into mbufs of the size of a segment. Returns NULL for none.
+/*
+ * Copies as much as the pool allows into mbufs of the size of a segment. Returns NULL for none.
  */
 static struct rte_mbuf *chain_from(struct rte_mempool *pool, struct rp_span bytes, uint32_t segment)
 {
@@ -63,6 +64,7 @@ static struct rte_mbuf *chain_from(struct rte_mempool *pool, struct rp_span byte
 	return first;
 }
 
+/* Copies as many bytes into mbufs as the TCP stack and the pool allow, and sends them. */
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 {
 	struct tcp_client *client = io;
@@ -76,11 +78,13 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 		return -EPIPE;
 	ops = client->socket->transport->ops;
 	segment = ops->segment_bytes(client->socket);
-	/* A client that announces a tiny segment size must not get a whole mbuf for each segment.
+	/*
+	 * A client that announces a tiny segment size must not get a whole mbuf for each segment.
 	 */
 	if (segment < RP_NATS_TCP_ROOM / 2 || segment > RP_NATS_TCP_ROOM)
 		segment = RP_NATS_TCP_ROOM;
-	/* Without space, the send of one byte fails, and makes the stack report when there is some.
+	/*
+	 * Without space, the send of one byte fails, and makes the stack report when there is some.
 	 */
 	space = RP_MIN(RP_MAX(ops->send_space(client->socket), 1u), SEND_BYTES_MAX);
 	/* Clients that do not read can hold half of the pool. The other half serves everybody. */
@@ -88,7 +92,9 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 		struct rp_tcp_info info;
 
 		rp_tcp_conn_info(client->socket, &info);
-		space = info.unsent + info.unacked == 0 ? RP_MIN(space, 2 * segment) : 0;
+		if (info.unsent + info.unacked > 0)
+			return -ENOBUFS;
+		space = RP_MIN(space, 2 * segment);
 	}
 	chain = chain_from(pool, (struct rp_span){data, RP_MIN(length, space)}, segment);
 	if (!chain)

@@ -12,7 +12,8 @@
 /* Clients choose API subjects and features by the server's version. */
 #define COMPATIBLE_VERSION "2.10.0"
 #define SECONDS_PER_DAY 86400
-/* Output with this many bytes in one array no longer grows, because moving it would take too long.
+/*
+ * Output with this many bytes in one array no longer grows, because moving it would take too long.
  */
 #define CHUNK_BYTES (256u << 10)
 
@@ -95,7 +96,8 @@ void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t b
 	size_t capacity = RP_MAX(before, BYTEBUF_BYTES_MIN);
 	bool resized;
 
-	/* Moving the contents must free at least as much as it copies, or the array doubles.
+	/*
+	 * Moving the contents must free at least as much as it copies, or the array doubles.
 	 */
 	if (b->consumed < used)
 		capacity *= 2;

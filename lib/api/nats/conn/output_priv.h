@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Byte arrays, and the lines that the server sends. Sending only appends to the connection's
- * output. */
+/*
+ * Byte arrays, and the lines that the server sends. Sending only appends to the connection's
+ * output.
+ */
 
 #include <api/nats/conn/work_priv.h>
 
@@ -45,7 +47,8 @@ void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t b
 /** Frees the memory of a byte array, and leaves the array empty. */
 void nats_bytebuf_free(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
-/** Frees a connection's large byte array if that is empty. Otherwise arms the connection's timer.
+/**
+ * Frees a connection's large byte array if that is empty. Otherwise arms the connection's timer.
  */
 void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
@@ -243,6 +246,7 @@ void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json);
 void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
 	__attribute__((format(printf, 3, 4)));
 
-/** Reports that nothing serves the subject of a request, if the client has asked for such reports.
+/**
+ * Reports that nothing serves the subject of a request, if the client has asked for such reports.
  */
 void nats_send_no_responders(struct rp_nats_conn *conn, struct rp_span to);

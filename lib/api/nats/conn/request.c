@@ -72,8 +72,10 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 	request_free(r);
 }
 
-/* Submits a request. Returns true if the service has taken the request, which may then have been
- * freed. */
+/*
+ * Submits a request. Returns true if the service has taken the request, which may then have been
+ * freed.
+ */
 static bool try_submit(struct nats_request *r)
 {
 	struct rp_nats *nats = r->conn->nats;

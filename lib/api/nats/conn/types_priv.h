@@ -23,8 +23,7 @@ struct nats_client {
 	bool verbose, pedantic, echo, wants_headers, wants_no_responders, wants_info;
 	struct rp_rights *rights; /**< NULL before the login, and from CONN_FAILING on. */
 	uint64_t user; /**< A hash of the name of the user, which is the same on all nodes. */
-	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the connection's pullers differ at the end.
-				      */
+	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the pullers differ only at the end. */
 };
 
 /** The address of a reply, as "SUBJECT SID". A length of 0 means that nobody waits for one. */

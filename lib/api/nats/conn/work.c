@@ -165,6 +165,7 @@ static struct rp_nats_conn *lane_choose(
 	return best;
 }
 
+/* Ends the lane's last turn, and wakes the connection that gets the next one. */
 static void lane_step(
 	struct rp_nats *nats, enum lane_kind kind, const uint16_t *anonymous_by_source)
 {

@@ -149,7 +149,8 @@ void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t co
 		nats_inbox_end(inbox);
 }
 
-/* Returns a subscription of a connection, outside of queue groups, whose pattern ends at a branch.
+/*
+ * Returns a subscription of a connection, outside of queue groups, whose pattern ends at a branch.
  */
 static struct nats_inbox *find_at(
 	struct rp_nats_conn *conn, const struct nats_branch *branch, unsigned *steps)

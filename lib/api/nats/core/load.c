@@ -42,6 +42,7 @@ static void forget(struct rp_nats *nats, struct unanswered *request)
 	free(request);
 }
 
+/* Forgets a bounded number of the requests that have timed out. */
 static void on_timer(struct nats_timer *timer)
 {
 	struct rp_nats *nats = RP_CONTAINER_OF(timer, struct rp_nats, core.load.timer);
@@ -98,7 +99,8 @@ void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, str
 	}
 }
 
-/* Returns the request that the connection with the id `conn` has got, among those of one subject.
+/*
+ * Returns the request that the connection with the id `conn` has got, among those of one subject.
  */
 static struct unanswered *request_find(
 	struct rp_nats *nats, struct reply_subject *subject, uint64_t conn)

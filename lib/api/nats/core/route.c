@@ -76,7 +76,8 @@ static void on_recheck(struct nats_timer *timer)
 	wake_all(RP_CONTAINER_OF(timer, struct rp_nats, core.router.recheck));
 }
 
-/* Returns the end of a publisher's pause. Two publishers may share an entry, and then both pause.
+/*
+ * Returns the end of a publisher's pause. Two publishers may share an entry, and then both pause.
  */
 static uint64_t *pause_of(struct rp_nats *nats, uint64_t conn_id)
 {
@@ -398,7 +399,8 @@ static struct nats_set *group_join(struct nats_fanout *f, struct nats_set *set)
 	return set;
 }
 
-/* Returns true if a member beats a group's choice. At equal ranks, the one that waited longer wins.
+/*
+ * Returns true if a member beats a group's choice. At equal ranks, the one that waited longer wins.
  */
 static bool is_better(
 	const struct nats_set *group, const struct nats_interest *member, uint64_t rank)
@@ -503,8 +505,10 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	bool is_here = nats_is_own(nats, member->shard);
 	bool has_missed = f->scope == FANOUT_GROUP;
 
-	/* Such a message goes elsewhere only by way of its publisher's shard; see
-	 * on_no_substitute(). */
+	/*
+	 * Such a message goes elsewhere only by way of its publisher's shard; see
+	 * on_no_substitute().
+	 */
 	if (has_missed && !is_here && return_address(nats, f))
 		return;
 	nats_interest_choose(member, f->serial);
@@ -669,7 +673,8 @@ static void on_no_substitute(struct rp_nats *nats, struct nats_fanout *f)
 /* Leaves the rest of a fan-out to the next loop iteration. */
 static void fanout_suspend(struct nats_fanout *f)
 {
-	/* The message of another scope lies in a block, which stays until the next record is read.
+	/*
+	 * The message of another scope lies in a block, which stays until the next record is read.
 	 */
 	if (f->scope == FANOUT_ALL && !f->copy)
 		fanout_keep(f);
@@ -678,6 +683,7 @@ static void fanout_suspend(struct nats_fanout *f)
 	f->open = true;
 }
 
+/* Deals with a message that has found no receiver, and closes the fan-out. */
 static void fanout_finish(struct rp_nats *nats, struct nats_fanout *f)
 {
 	if (f->publisher && !f->captured) {
@@ -922,6 +928,7 @@ static void on_group_message(struct rp_nats *nats, struct nats_fanout *f)
 	pass_on(nats, f);
 }
 
+/* Executes a message that another shard has forwarded or returned. */
 static void on_message(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {

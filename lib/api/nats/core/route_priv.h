@@ -26,7 +26,8 @@ void nats_route_conn_init(struct rp_nats_conn *conn);
 /** Drops the router's pointers to a connection that is being closed. */
 void nats_route_conn_stop(struct rp_nats_conn *conn);
 
-/** Returns true if a connection may subscribe, or publish `bytes`, now. Otherwise wakes it later.
+/**
+ * Returns true if a connection may subscribe, or publish `bytes`, now. Otherwise wakes it later.
  */
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes);
 
@@ -49,8 +50,10 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *m,
 /** Copies a message of the listener itself, which nats_route_step() then publishes. */
 void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload);
 
-/** Continues the fan-out, and executes records, within rp_nats.budget. Returns true if there was
- * work. */
+/**
+ * Continues the fan-out, and executes records, within rp_nats.budget. Returns true if there was
+ * work.
+ */
 bool nats_route_step(struct rp_nats *nats);
 
 /** Returns true if nats_route_step() or nats_relay_flush() has work. */

@@ -58,8 +58,7 @@ struct nats_fanout {
 	struct nats_message message;
 	uint8_t *copy;			/**< Holds the message of an open fan-out, or is NULL. */
 	struct rp_nats_conn *publisher; /**< NULL if that connection is elsewhere or has closed. */
-	uint64_t leaving_node; /**< The node that has returned the message in lame-duck mode, or 0.
-				*/
+	uint64_t leaving_node; /**< The lame-duck node that has returned the message, or 0. */
 	struct nats_cursor sets, interests, inboxes;
 	/** The position of a search for a substitute in the first of `groups`, or NULL. */
 	struct nats_set *searched;

@@ -93,6 +93,7 @@ static uint32_t milliseconds(uint64_t ns)
 	return (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
 }
 
+/* Copies the options that publishes need out of a stream's JSON. */
 static void load_stream(struct nats_definition *d)
 {
 	const json_t *subjects = json_object_get(d->config, "subjects");

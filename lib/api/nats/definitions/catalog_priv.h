@@ -11,7 +11,8 @@
 
 #include <api/nats/conn/work_priv.h>
 
-/** Returns the position in nats_shard_definitions.sorted of the first key that is not below `key`.
+/**
+ * Returns the position in nats_shard_definitions.sorted of the first key that is not below `key`.
  */
 uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key);
 

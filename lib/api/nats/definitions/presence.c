@@ -106,7 +106,8 @@ static bool has_unacked_messages(const struct nats_definition *d)
 	return false;
 }
 
-/* Returns true if this shard has used a consumer lately, or a client may be working on a message.
+/*
+ * Returns true if this shard has used a consumer lately, or a client may be working on a message.
  */
 static bool is_served(const struct rp_nats *nats, const struct nats_definition *d)
 {
@@ -154,7 +155,8 @@ static bool check_expiry(struct rp_nats *nats, struct nats_definition *d)
 	/* On each node, only the shard with the stream's hash deletes the consumer. */
 	if (rp_hash_pick(d->hash, nats->config.shards) != nats->config.shard)
 		return false;
-	/* A set whose interests have just ended counts, because only its removal sets `absent_ns`.
+	/*
+	 * A set whose interests have just ended counts, because only its removal sets `absent_ns`.
 	 */
 	if (rp_hmap_find(&nats->mesh.interests.sets_by_subject, nats_presence_key(d)))
 		nats_watch_restart(nats, &p->watch);
@@ -165,6 +167,7 @@ static bool check_expiry(struct rp_nats *nats, struct nats_definition *d)
 	return false;
 }
 
+/* Withdraws the marker of a consumer that is idle here, and then checks whether it has expired. */
 static void on_timer(struct nats_timer *timer)
 {
 	struct nats_definition *d = RP_CONTAINER_OF(timer, struct nats_definition, presence.timer);
@@ -213,7 +216,8 @@ struct nats_definition *nats_presence_take_unbound(struct rp_nats *nats)
 
 /* ---- Definitions ---- */
 
-/* Returns the nats_set_key() of a push consumer's subscriptions, or of a pull consumer's markers.
+/*
+ * Returns the nats_set_key() of a push consumer's subscriptions, or of a pull consumer's markers.
  */
 static uint64_t watched_key(const struct rp_nats *nats, const struct nats_definition *d)
 {
@@ -225,6 +229,7 @@ static uint64_t watched_key(const struct rp_nats *nats, const struct nats_defini
 	return nats_set_key(nats, marker_subject(text, d), SPAN(""), true);
 }
 
+/* Starts to track a consumer, which counts as absent since `absent_ns`. */
 static void presence_open(struct rp_nats *nats, struct nats_definition *d, uint64_t absent_ns)
 {
 	struct nats_presence *p = &d->presence;

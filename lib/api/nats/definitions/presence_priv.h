@@ -34,7 +34,8 @@ static inline void nats_presence_count_delivered(struct nats_definition *d, uint
 	d->presence.unacked += count;
 }
 
-/** Notes that a client of this shard has settled `count` messages, which it may have got elsewhere.
+/**
+ * Notes that a client of this shard has settled `count` messages, which it may have got elsewhere.
  */
 static inline void nats_presence_count_settled(struct nats_definition *d, uint64_t count)
 {

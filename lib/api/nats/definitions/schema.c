@@ -243,6 +243,7 @@ static size_t find_overlap(const json_t *patterns)
 	return 0;
 }
 
+/* Checks the subjects of one stream among themselves. stream.c compares them with other streams. */
 static bool check_subjects(const json_t *subjects, struct nats_error *error)
 {
 	size_t overlap;
@@ -379,6 +380,7 @@ json_t *nats_stream_config(
 	return NULL;
 }
 
+/* Checks the filters of one consumer among themselves. */
 static bool check_filters(const json_t *config, struct nats_error *error)
 {
 	const json_t *filters = json_object_get(config, "filter_subjects");
@@ -437,6 +439,7 @@ static bool convert_backoff(json_t *config, struct nats_error *error)
 	return true;
 }
 
+/* Checks the options that only a push consumer may have, and removes the one that it may not. */
 static bool convert_push(json_t *request, json_t *config, struct nats_error *error)
 {
 	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));

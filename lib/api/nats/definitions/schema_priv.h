@@ -35,7 +35,8 @@ json_t *nats_stream_config(
  */
 json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_error *error);
 
-/** Returns a converted consumer's filter subjects, separated by spaces. The caller frees the text.
+/**
+ * Returns a converted consumer's filter subjects, separated by spaces. The caller frees the text.
  */
 char *nats_consumer_filter(const json_t *config);
 

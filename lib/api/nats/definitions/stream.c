@@ -105,8 +105,10 @@ static json_t *stored_config(const json_t *value, const char *name, struct nats_
 	return config;
 }
 
-/* Returns a record that takes over `config`, or NULL without one. `holder` has the member
- * "created". */
+/*
+ * Returns a record that takes over `config`, or NULL without one. `holder` has the member
+ * "created".
+ */
 static json_t *record_new(const json_t *holder, json_t *config)
 {
 	const char *created = TIME_UNKNOWN;
@@ -414,6 +416,7 @@ bool nats_check_filters(
 	return true;
 }
 
+/* Checks the parsed `value` of a stream's definition. Otherwise writes an error to `text`. */
 static bool check_stream(
 	struct nats_conflicts *c, const struct rp_definition *d, const json_t *value, char *text)
 {
@@ -440,6 +443,7 @@ static bool check_stream(
 		text, "%s: %s", strstr(error.text, "subject") ? "subjects" : "stream", error.text);
 }
 
+/* Checks that the value of a consumer group is a valid consumer with the name in its key. */
 static bool check_group_options(const struct rp_definition *d, char *text)
 {
 	const char *name = strrchr((const char *)d->key.path.data, '/') + 1;
@@ -476,6 +480,7 @@ static bool check_group_count(struct nats_conflicts *c, const struct rp_definiti
 	return true;
 }
 
+/* Checks the definition of a consumer group. Otherwise writes an error to `text`. */
 static bool check_group(struct nats_conflicts *c, const struct rp_definition *d, char *text)
 {
 	struct nats_error error;

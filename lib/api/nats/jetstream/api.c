@@ -231,6 +231,7 @@ static void count_later(struct nats_call *call, const char *queue, const char *f
 		call->uncounted, json_pack("[s,o,O,b]", queue, selection, info, replicated));
 }
 
+/* Returns a new object with a stream's info, whose counts are filled in later. */
 static json_t *describe_stream(struct nats_call *call, const json_t *record, const char *name)
 {
 	json_t *info = json_copy((json_t *)record);
@@ -651,8 +652,10 @@ static bool stream_purge(struct nats_call *call)
 	return true;
 }
 
-/* Returns true if a definition is a stream that the client may see, and that has the subject if
- * any. */
+/*
+ * Returns true if a definition is a stream that the client may see, and that has the subject if
+ * any.
+ */
 static bool is_listed_stream(
 	struct nats_call *call, const struct nats_definition *d, struct rp_span subject)
 {
@@ -907,6 +910,7 @@ static void explain_conversion(struct nats_call *call)
 			plain.text);
 }
 
+/* Plans the creation or the update of a consumer. */
 static bool consumer_create(struct nats_call *call)
 {
 	json_t *requested = json_object_get(call->request, "config");
@@ -1188,6 +1192,7 @@ static void on_purged(struct nats_call *call, const struct rp_queue_result *resu
 	advance(call);
 }
 
+/* Continues a call with the result of the command that advance() has submitted. */
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct nats_call *call = r->conn->jetstream.call;
@@ -1296,6 +1301,7 @@ static void on_write_stale(struct nats_call *call)
 	finish(call, false);
 }
 
+/* Continues a call whose write was refused, or has an unknown outcome. */
 static void on_write_failed(struct nats_call *call, int rc, const char *reason)
 {
 	bool was_mark = call->removes && !call->has_removed;
@@ -1383,7 +1389,8 @@ static bool parse_subject(struct nats_call *call, struct rp_span subject)
 		names[count][name.length] = '\0';
 	}
 	has_surplus = count > call->method->names || subject.length > 0;
-	/* A new consumer's name and filter may follow the stream. The request repeats the filter.
+	/*
+	 * A new consumer's name and filter may follow the stream. The request repeats the filter.
 	 */
 	allows_surplus = call->method->run == consumer_create;
 	if (count < call->method->names || (has_surplus && !allows_surplus))

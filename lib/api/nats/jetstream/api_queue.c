@@ -42,6 +42,7 @@ static void queued_free(struct rp_nats_conn *conn, struct queued_request *q)
 	free(q);
 }
 
+/* Copies a request. A large body stays in its buffer. */
 static struct queued_request *queued_new(struct rp_span subject, const struct nats_message *m)
 {
 	size_t copied_bytes = subject.length + nats_copied_bytes(m->buffer, m->payload);
@@ -81,6 +82,7 @@ void nats_api_queue_add(
 	nats_api_queue_step(conn);
 }
 
+/* Starts a request at its turn. One that turns out to write may have to queue again for that. */
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {
 	bool has_turn = nats_lane_enter(conn, q->lane);

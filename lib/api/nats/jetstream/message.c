@@ -134,6 +134,7 @@ static void send_direct(const struct nats_request *r, const struct lookup *looku
 	nats_send(conn, SPAN("\r\n"));
 }
 
+/* Answers a get with the message. */
 static void send_found(
 	const struct nats_request *r, const struct lookup *lookup, const struct rp_message *m)
 {
@@ -221,6 +222,7 @@ static void on_purged(const struct nats_request *r, const struct rp_queue_result
 	respond(r->conn, &lookup, json_pack("{s:b}", "success", true));
 }
 
+/* Continues the search, or reads or deletes the message that was found. */
 static void on_searched(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct rp_queue_message_ref ref = {.flags = RP_QUEUE_ANY_STATE};

@@ -88,6 +88,7 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 	return json;
 }
 
+/* Translates the status of a refused publish into the error that nats-server would send. */
 static void describe_refusal(
 	struct nats_error *error, const struct nats_request *r, enum rp_qstatus status)
 {
@@ -113,6 +114,7 @@ static void describe_refusal(
 		nats_fail(error, ERROR_UNAVAILABLE, "ringpost: %s", rp_qstatus_text(status));
 }
 
+/* Answers every publish of a batch that the queue has refused. */
 static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 {
 	/* Clients publish again by themselves after "no responders". */
@@ -158,6 +160,7 @@ static void send_puback(struct rp_nats_conn *conn, struct rp_span to, const uint
 	nats_send_reply(conn, to, nats_span_between(text, p));
 }
 
+/* Answers every publish of a batch. The command's `data` has the addresses of the replies. */
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	uint64_t count = r->command.argument;
@@ -192,7 +195,8 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 
 /* ---- Publishes ---- */
 
-/* Submits the collected publishes. `rest` is the payload of the last one, unless that was copied.
+/*
+ * Submits the collected publishes. `rest` is the payload of the last one, unless that was copied.
  */
 static void publishes_flush(struct rp_nats_conn *conn, struct rp_span rest)
 {
@@ -245,7 +249,8 @@ static bool is_storable(struct rp_span subject)
 	return !memchr(subject.data, '/', subject.length);
 }
 
-/* Submits the open batch, and opens one for another stream. Otherwise returns false with an error.
+/*
+ * Submits the open batch, and opens one for another stream. Otherwise returns false with an error.
  */
 static bool publishes_open(
 	struct rp_nats_conn *conn, struct nats_definition *stream, struct nats_error *error)
@@ -500,6 +505,7 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 
 /* ---- Acks ---- */
 
+/* Answers the acks that have asked for a confirmation. */
 static void on_acked(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	bool done = result->status == RP_Q_OK || result->status == RP_Q_NOT_FOUND;
@@ -608,6 +614,7 @@ static struct rp_queue_range *last_range(const struct nats_batch *b)
 	return (struct rp_queue_range *)(b->body.data + b->body.length) - 1;
 }
 
+/* Adds an ack to the open batch, in which consecutive ids form one range. */
 static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span reply)
 {
 	struct nats_batch *b = &conn->nats->jetstream.acks;
@@ -616,7 +623,8 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 	if (b->count == 0) {
 		struct rp_queue_ack *start = nats_bytebuf_append(NULL, &b->body, sizeof(*start));
 
-		/* An ack counts from any connection and also after a redelivery, as in JetStream.
+		/*
+		 * An ack counts from any connection and also after a redelivery, as in JetStream.
 		 */
 		*start = (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH};
 	} else {

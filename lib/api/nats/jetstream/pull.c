@@ -147,6 +147,7 @@ static struct nats_pull *pull_of(const struct rp_list *n)
 	return rp_list_entry(n, struct nats_pull, link);
 }
 
+/* Ends a request without a status. */
 static void pull_free(struct nats_pull *pull)
 {
 	struct nats_puller *puller = pull->puller;
@@ -204,7 +205,8 @@ static void send_heartbeat(struct nats_pull *pull)
 	struct nats_puller *puller = pull->puller;
 	char stalled[NATS_KEY_BYTES + 64] = "";
 
-	/* The heartbeat repeats an open request for flow control, which the client may have lost.
+	/*
+	 * The heartbeat repeats an open request for flow control, which the client may have lost.
 	 */
 	if (puller->flow_asked_bytes)
 		snprintf(stalled, sizeof(stalled), "\r\nNats-Consumer-Stalled: " FLOW_PREFIX "%.*s",
@@ -216,6 +218,7 @@ static void send_heartbeat(struct nats_pull *pull)
 	nats_inbox_count(puller->conn, pull->target.inbox);
 }
 
+/* Ends a request that has expired, or sends its heartbeat. */
 static void on_pull_timer(struct nats_timer *timer)
 {
 	struct nats_pull *pull = RP_CONTAINER_OF(timer, struct nats_pull, timer);
@@ -365,6 +368,7 @@ static void puller_detach(struct nats_puller *puller)
 	rp_list_unlink(&puller->unwritten);
 }
 
+/* Ends the subscription, and frees the puller. No callback of the service may call this. */
 static void puller_free(struct nats_puller *puller)
 {
 	struct rp_nats_conn *conn = puller->conn;
@@ -425,7 +429,8 @@ static void puller_subscribe(struct nats_puller *puller)
 			RP_QUEUE_CLOSE_LEFT);
 }
 
-/* Gives the subscription the consumer's new settings. After a failure, the next step tries again.
+/*
+ * Gives the subscription the consumer's new settings. After a failure, the next step tries again.
  */
 static void puller_reconfigure(struct nats_puller *puller)
 {
@@ -438,6 +443,7 @@ static void puller_reconfigure(struct nats_puller *puller)
 
 /* ---- Credit ---- */
 
+/* Receives the result of a credit, whose `first_id` is the dispatcher's next event. */
 static void on_pull_result(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct nats_puller *puller = RP_CONTAINER_OF(r->command.handle, struct nats_puller, credit);
@@ -541,6 +547,7 @@ static struct demand puller_collect_demand(struct nats_puller *puller)
 	return demand;
 }
 
+/* Lets the dispatcher deliver the events before `end_event`. */
 static void puller_send_credit(struct nats_puller *puller, uint64_t end_event)
 {
 	struct rp_queue_pull body = {.end_event = end_event};
@@ -748,7 +755,8 @@ static const char *puller_refusal(const struct rp_nats_conn *conn)
 	return "the connections of a node can pull from at most 32768 consumers; use another node";
 }
 
-/* Refuses a request for which puller_open() has failed. Some libraries drop the text of a status.
+/*
+ * Refuses a request for which puller_open() has failed. Some libraries drop the text of a status.
  */
 static void refuse_puller(
 	struct rp_nats_conn *conn, struct rp_span to, const struct nats_definition *d)
@@ -1168,6 +1176,7 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
+/* Takes an event without a message. Returns false if the event must come again. */
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct nats_puller *puller = puller_of_subscriber(sub);
@@ -1187,6 +1196,7 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 	return true;
 }
 
+/* Reacts when the queue has ended or refused the subscription. */
 static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
 	const char *remedy = reason == RP_QUEUE_END_LIMIT ? LIMIT_REMEDY : "";

@@ -13,7 +13,8 @@ struct nats_id_range {
 
 /** Consecutive publishes or acks of one connection for one queue. */
 struct nats_batch {
-	/** The stream of the publishes, or the consumer of the acks. NULL while no batch is open.
+	/**
+	 * The stream of the publishes, or the consumer of the acks. NULL while no batch is open.
 	 */
 	struct nats_definition *definition;
 	/** The last subject, or the start of the ack subjects. Points into the input. */

@@ -221,7 +221,8 @@ bool job_uuid_of(const struct rp_nats_conn *conn, struct rp_span token, uint8_t 
 
 void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES])
 {
-	/* The state of rp_nats.rand can be computed from its output, but the hash hides that state.
+	/*
+	 * The state of rp_nats.rand can be computed from its output, but the hash hides that state.
 	 */
 	for (unsigned i = 0; i < JOB_TOKEN_BYTES; i += RP_INBOX_KEY_BYTES) {
 		uint64_t random = rp_rand_u64(&nats->rand);
@@ -317,8 +318,10 @@ static const char *reserved_read(struct rp_job_request *r, const struct rp_heade
 	return key_read(r, h);
 }
 
-/* Applies the attributes, and appends the other headers to nats_shard_jobs.header_list as a second
- * list. */
+/*
+ * Applies the attributes, and appends the other headers to nats_shard_jobs.header_list as a second
+ * list.
+ */
 static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job,
 	struct rp_job_request *r, struct job_error *error)
 {
@@ -438,7 +441,8 @@ void job_message_send(struct rp_nats_conn *conn, struct rp_span address, struct 
 	nats_message_commit(conn, p);
 }
 
-/* Writes at most `bytes_max` bytes of a text as one line, and returns the address after the line.
+/*
+ * Writes at most `bytes_max` bytes of a text as one line, and returns the address after the line.
  */
 static uint8_t *put_line(uint8_t *out, struct rp_span text, size_t bytes_max)
 {

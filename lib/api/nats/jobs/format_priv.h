@@ -21,8 +21,10 @@ struct job_error {
 bool job_fail_with(struct job_error *error, const char *code, const char *format, ...)
 	__attribute__((format(printf, 3, 4)));
 
-/** Fills in the error for a command that a queue has not confirmed, and returns false. `queue` may
- * be empty. */
+/**
+ * Fills in the error for a command that a queue has not confirmed, and returns false. `queue` may
+ * be empty.
+ */
 bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_qstatus status);
 
 /** Returns true if the client may be a worker of a queue. Otherwise counts a denial. */
@@ -81,8 +83,10 @@ bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job
 uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
 	struct rp_span headers, size_t payload_bytes, size_t copied_bytes);
 
-/** Sends a whole message, as job_message_begin() describes it. `buffer` contains the payload, or is
- * NULL. */
+/**
+ * Sends a whole message, as job_message_begin() describes it. `buffer` contains the payload, or is
+ * NULL.
+ */
 void job_message_send(struct rp_nats_conn *conn, struct rp_span address, struct rp_span headers,
 	struct rp_buffer *buffer, struct rp_span payload);
 

@@ -33,7 +33,8 @@ enum open_member {
 	OPEN_MEMBER_COUNT,
 };
 
-/* Reads the payload of `open`, and stores the JSON value of the role. Returns false if malformed.
+/*
+ * Reads the payload of `open`, and stores the JSON value of the role. Returns false if malformed.
  */
 static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	struct job_open *open, struct rp_span *role)
@@ -204,8 +205,10 @@ void nats_job_subscribe(
 		conn->jobs.subscribed = true;
 		return;
 	}
-	/* Only a member of a queue group for one queue is a worker. Other subscriptions get
-	 * nothing. */
+	/*
+	 * Only a member of a queue group for one queue is a worker. Other subscriptions get
+	 * nothing.
+	 */
 	if (group.length == 0 || has_wildcard)
 		return;
 	if (nats_skip(&queue, SPAN(JOB_PREFIX "JOB.")))

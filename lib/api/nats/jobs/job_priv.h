@@ -36,7 +36,8 @@ void nats_jobs_end(struct rp_nats_conn *conn, enum rp_queue_close how);
 /** Closes the sessions of a connection at once. No callback of the service may call this. */
 void nats_jobs_free(struct rp_nats_conn *conn);
 
-/** Begins lame-duck mode: stops the basic workers, and ends the sessions that can resume elsewhere.
+/**
+ * Begins lame-duck mode: stops the basic workers, and ends the sessions that can resume elsewhere.
  */
 void nats_jobs_leave(struct rp_nats_conn *conn);
 

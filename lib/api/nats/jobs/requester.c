@@ -13,7 +13,8 @@
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. A resume or a close handles all jobs in the same iteration. */
 #define JOBS_MAX 32768
-/* A requester is asked to confirm after this many bytes, in which an event counts as EVENT_BYTES.
+/*
+ * A requester is asked to confirm after this many bytes, in which an event counts as EVENT_BYTES.
  */
 #define MARK_BYTES (64u << 10)
 #define EVENT_BYTES 256
@@ -166,6 +167,7 @@ static void send_mark(struct requester *r)
 		SPAN(""));
 }
 
+/* Sends a job's chunks to a requester of the full protocol. Returns the number taken. */
 static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 {
 	struct requester *r = requester_of(job);
@@ -236,6 +238,7 @@ static void join(struct submitted *j, const struct rp_message *m, struct rp_buff
 	nats_message_commit(conn, p);
 }
 
+/* Collects a job's chunks for a basic requester. Returns the number taken. */
 static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 {
 	struct submitted *j = submitted_of(job);
@@ -295,6 +298,7 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	rp_inbox_close(&r->inbox, how);
 }
 
+/* Returns a requester whose inbox is not open yet, or NULL with an error. */
 static struct requester *requester_new(
 	struct rp_nats_conn *conn, uint64_t key, struct job_error *error)
 {
@@ -407,8 +411,10 @@ static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 
 		request->fields.ttl_us = 1000 * (ttl_ms ? ttl_ms : TTL_MS_DEFAULT);
 	}
-	/* A stopping node without peers has disconnected the idle workers, so the job could not
-	 * run. */
+	/*
+	 * A stopping node without peers has disconnected the idle workers, so the job could not
+	 * run.
+	 */
 	if (is_job && conn->state > CONN_OPEN && conn->nats->settings.alone)
 		return job_fail_with(
 			error, "UNAVAILABLE", "the node is stopping, and no other node serves");
@@ -560,7 +566,8 @@ static bool submit_detached(struct rp_nats_conn *conn, struct rp_job_request *re
 	return true;
 }
 
-/* Returns the connection's basic requester if that may have a further job, or NULL with an error.
+/*
+ * Returns the connection's basic requester if that may have a further job, or NULL with an error.
  */
 static struct requester *basic_requester_open(struct rp_nats_conn *conn, struct job_error *error)
 {
@@ -637,7 +644,8 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 	nats_send_reply(r->conn, r->command.data, nats_span(text));
 }
 
-/* Returns the body of RP_QUEUE_PUBLISH for one message, up to the value. `head` holds the result.
+/*
+ * Returns the body of RP_QUEUE_PUBLISH for one message, up to the value. `head` holds the result.
  */
 static struct rp_span publish_head_write(struct rp_bytebuf *head, const struct rp_job_request *r)
 {

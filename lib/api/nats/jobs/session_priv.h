@@ -31,7 +31,8 @@ struct job_open {
 	struct rp_span queue, slots, capabilities, revision;
 };
 
-/** Decodes a JSON string into `storage`. Returns nothing for another value, or for a longer text.
+/**
+ * Decodes a JSON string into `storage`. Returns nothing for another value, or for a longer text.
  */
 static inline struct rp_span job_string_read(uint8_t *storage, size_t size, struct rp_span value)
 {
@@ -144,7 +145,8 @@ void job_event_send(const struct job_session *s, const struct job_event *e, stru
 /** Sends the event `open`. `inbox` is empty for a worker. */
 void job_send_open(const struct job_session *s, struct rp_span inbox);
 
-/** Sends the event `closed` for a session that need not exist. `error` has the word and the reason.
+/**
+ * Sends the event `closed` for a session that need not exist. `error` has the word and the reason.
  */
 void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
 	const struct job_error *error);

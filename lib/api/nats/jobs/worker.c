@@ -168,6 +168,7 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 	command_free(c);
 }
 
+/* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
 static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
 	struct command *c = rp_malloc(sizeof(*c));
@@ -387,10 +388,12 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
 
+/* Sends jobs or plain messages to a worker. Returns the number taken. */
 static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
 	struct worker *w = worker_of(sub);
+	bool is_reply_stream = d->job_id != 0;
 	struct rp_span batch = d->batch;
 
 	if (!job_session_admit(&w->session))
@@ -399,7 +402,7 @@ static uint32_t on_deliver(
 	if (d->deliveries > 1)
 		confirmations_flush(w);
 	/* The chunks of other jobs are not for a worker, even if its queue is their reply queue. */
-	for (uint32_t i = 0; i < d->count && !d->job_id; i++) {
+	for (uint32_t i = 0; !is_reply_stream && i < d->count; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
 
 		if (w->unsubscribed)
@@ -467,8 +470,10 @@ static bool has_jobs(const struct job_session *s)
 
 	if (!rp_list_empty(&w->commands))
 		return true;
-	/* The service keeps a job whose reply went to another node, but no job outlives its
-	 * deadline. */
+	/*
+	 * The service keeps a job whose reply went to another node, but no job outlives its
+	 * deadline.
+	 */
 	return w->subscriber.jobs.count > 0 && s->conn->nats->now_ns < w->last_deadline_ns;
 }
 
@@ -477,6 +482,7 @@ static bool is_idle(const struct worker *w)
 	return !has_jobs(&w->session) && w->unacked == 0;
 }
 
+/* Sends the collected confirmations, and brings the subscription into the state that is wanted. */
 static void on_tick(struct job_session *s)
 {
 	struct worker *w = (struct worker *)s;
@@ -676,7 +682,8 @@ struct chunks_command {
 	bool is_sync, is_final, is_error;
 };
 
-/* Reads "NUMBER.COUNT", or only "NUMBER" for an error. Returns false if the command is malformed.
+/*
+ * Reads "NUMBER.COUNT", or only "NUMBER" for an error. Returns false if the command is malformed.
  */
 static bool chunks_command_read(
 	struct chunks_command *c, struct rp_span verb, struct rp_span arguments)
@@ -707,7 +714,8 @@ static bool chunks_command_read(
 	return count > 0 || c->is_sync;
 }
 
-/* Returns true if the chunks of a command directly follow those of the open batch, and fit into it.
+/*
+ * Returns true if the chunks of a command directly follow those of the open batch, and fit into it.
  */
 static bool continues_batch(
 	const struct nats_chunks *b, const struct worker *w, const struct chunks_command *c)
@@ -751,7 +759,8 @@ static bool take_chunk(struct rp_span *payload, struct rp_span *chunk)
 	return true;
 }
 
-/* Adds the chunks of a message to a batch. Returns false, without a change, for malformed chunks.
+/*
+ * Adds the chunks of a message to a batch. Returns false, without a change, for malformed chunks.
  */
 static bool chunks_append(
 	struct nats_chunks *b, const struct nats_message *m, uint32_t count, bool is_final)
@@ -953,8 +962,10 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 	struct rp_operation *op;
 	int rc;
 
-	/* A worker on this shard waits for the result before it ends. Otherwise the connection
-	 * does. */
+	/*
+	 * A worker on this shard waits for the result before it ends. Otherwise the connection
+	 * does.
+	 */
 	if (w) {
 		c = command_new(w, reply->ref.id, COUNT_END, bytes);
 		op = &c->op;
@@ -979,7 +990,8 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 	return true;
 }
 
-/* Reads "TOKEN.ID.QUEUE" into `reply`, or returns false with an error. `name` receives the queue.
+/*
+ * Reads "TOKEN.ID.QUEUE" into `reply`, or returns false with an error. `name` receives the queue.
  */
 static bool reply_address_read(struct rp_nats_conn *conn, struct rp_span address,
 	uint8_t name[RP_NAME_BYTES_MAX], struct basic_reply *reply)

@@ -107,7 +107,8 @@ uint64_t nats_set_key(
 	return key;
 }
 
-/* Returns the set for a queue group at the branch of `pattern`, and creates the set if necessary.
+/*
+ * Returns the set for a queue group at the branch of `pattern`, and creates the set if necessary.
  */
 static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branch,
 	struct rp_span pattern, struct rp_span queue, uint64_t user)
@@ -379,6 +380,7 @@ static void on_hello(struct rp_nats *nats, struct nats_origin *shard, const stru
 	nats_keyring_import(nats, m->payload);
 }
 
+/* Adds an interest that another shard has announced, unless the memory for peers is used up. */
 static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
 	const struct nats_message *m)
 {

@@ -72,7 +72,8 @@ static inline void nats_interest_choose(struct nats_interest *member, uint64_t s
 	rp_list_push_back(&member->set->interests, &member->by_set);
 }
 
-/** Starts to watch the sets with the nats_set_key() `key`, which count as absent since `absent_ns`.
+/**
+ * Starts to watch the sets with the nats_set_key() `key`, which count as absent since `absent_ns`.
  */
 void nats_watch_start(
 	struct rp_nats *nats, struct nats_watch *watch, uint64_t key, uint64_t absent_ns);
@@ -102,6 +103,8 @@ struct nats_origin *nats_origin_find(const struct rp_nats *nats, uint64_t id);
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m);
 
-/** Frees retired interests and announces interests to peers, within rp_nats.budget. No fan-out may
- * be open. */
+/**
+ * Frees retired interests and announces interests to peers, within rp_nats.budget. No fan-out may
+ * be open.
+ */
 void nats_interests_step(struct rp_nats *nats);

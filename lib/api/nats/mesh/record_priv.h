@@ -11,7 +11,8 @@
 enum record_type {
 	RECORD_HELLO = 1, /**< `key`, and record_keys. Precedes the sender's other records. */
 	RECORD_ADD,	  /**< `interest`, the pattern, and the name of the queue group. */
-	/** `id`, which is that of an interest. With the id 0: `position`, a stream and a consumer.
+	/**
+	 * `id`, which is that of an interest. With the id 0: `position`, a stream and a consumer.
 	 */
 	RECORD_REMOVE,
 	/** `message`, the subject, the reply subject, the queue group, headers and payload. */

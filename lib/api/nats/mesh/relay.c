@@ -21,7 +21,8 @@ static uint32_t first_hash(uint32_t shard, uint32_t shards)
 
 /* ---- The shards of this node ---- */
 
-/* Returns the size of the blocks that all shards have allocated for a shard, and it has not read.
+/*
+ * Returns the size of the blocks that all shards have allocated for a shard, and it has not read.
  */
 static _Atomic uint64_t *backlog_of(const struct rp_nats *nats, unsigned shard)
 {
@@ -403,7 +404,8 @@ const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_mess
 				m->payload.data = b->payload;
 			return r;
 		}
-		/* The block is freed only now, because the caller was still using its last record.
+		/*
+		 * The block is freed only now, because the caller was still using its last record.
 		 */
 		rp_list_remove(&b->link);
 		block_free(nats, nats->config.shard, b);
@@ -441,7 +443,8 @@ static bool record_is_valid(const struct nats_record *r, size_t bytes)
 	return rp_subject_is_valid(m.subject, true) && is_word(m.reply);
 }
 
-/* Returns true if a shard of this node is so far behind that not even announcements may be added.
+/*
+ * Returns true if a shard of this node is so far behind that not even announcements may be added.
  */
 static bool has_overloaded_shard(const struct rp_nats *nats)
 {

@@ -27,8 +27,10 @@ void nats_relay_stop(struct rp_nats *nats);
 /** Frees the unsent and the unread records. */
 void nats_relay_free(struct rp_nats *nats);
 
-/** Sends a record about an interest or a position to all other shards of this node, and to all
- * peers. */
+/**
+ * Sends a record about an interest or a position to all other shards of this node, and to all
+ * peers.
+ */
 void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m);
 
 /** Sends a record to all shards of one peer. `m` supplies the variable parts, and may be NULL. */

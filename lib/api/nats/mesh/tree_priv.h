@@ -52,8 +52,10 @@ void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key);
 /** Returns the branch of a valid pattern, and creates the branch if necessary. */
 struct nats_branch *nats_tree_open(struct nats_tree *tree, struct rp_span pattern, uint64_t user);
 
-/** Frees a branch and the branch's ancestors, as far as the branches have neither entries nor
- * children. */
+/**
+ * Frees a branch and the branch's ancestors, as far as the branches have neither entries nor
+ * children.
+ */
 void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch);
 
 /** Returns false if a glance shows that no pattern matches a subject that is not empty. */

@@ -31,11 +31,11 @@ struct nats_congestion {
 struct nats_peer {
 	struct rp_list link;
 	struct rp_hmap_node node;
-	/** The first of this shard's interests that the peer may lack, or the head of their list.
+	/**
+	 * The first of this shard's interests that the peer may lack, or the head of their list.
 	 */
 	struct rp_list *unannounced;
-	uint64_t backlog_bytes; /**< What this shard has added to the stream since it is congested.
-				 */
+	uint64_t backlog_bytes; /**< What this shard has added to the congested stream. */
 	bool greeted;		/**< RECORD_HELLO has been sent since the last reset. */
 };
 

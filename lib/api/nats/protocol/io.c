@@ -39,6 +39,7 @@
 
 /* ---- Creation ---- */
 
+/* Checks a connection for a stall, for idle memory and for the end of its state. */
 static void on_timer(struct nats_timer *timer)
 {
 	struct rp_nats_conn *conn = RP_CONTAINER_OF(timer, struct rp_nats_conn, work.timer);

@@ -38,7 +38,8 @@ static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 	conn->state = state;
 }
 
-/* Makes nats_conn_check() end the present state after `duration_ns` at the latest, or never for 0.
+/*
+ * Makes nats_conn_check() end the present state after `duration_ns` at the latest, or never for 0.
  */
 static void set_deadline(struct rp_nats_conn *conn, uint64_t duration_ns)
 {
@@ -287,7 +288,8 @@ void nats_conn_check(struct rp_nats_conn *conn)
 
 /* ---- The login ---- */
 
-/* Counts a connection that has logged in. Returns NULL, or the limit that forbids the connection.
+/*
+ * Counts a connection that has logged in. Returns NULL, or the limit that forbids the connection.
  */
 static const char *admit(struct rp_nats_conn *conn)
 {
@@ -308,6 +310,7 @@ static const char *admit(struct rp_nats_conn *conn)
 	return "maximum connections exceeded for this address; raise nats.connections_per_address";
 }
 
+/* Opens a connection with valid credentials, unless a connection limit forbids that. */
 static void on_logged_in(struct rp_nats_conn *conn)
 {
 	const char *limit = admit(conn);

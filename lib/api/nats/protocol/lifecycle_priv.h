@@ -20,15 +20,18 @@ void nats_conn_ping(struct rp_nats_conn *conn);
 /** Announces changed settings to a client, and starts to leave in lame-duck mode. */
 void nats_conn_announce(struct rp_nats_conn *conn);
 
-/** Ends the connection's state if the time has come. Otherwise arms the timer for the next check.
+/**
+ * Ends the connection's state if the time has come. Otherwise arms the timer for the next check.
  */
 void nats_conn_check(struct rp_nats_conn *conn);
 
 /** Reports that the client has closed its side, and that all its input has been executed. */
 void nats_conn_part(struct rp_nats_conn *conn);
 
-/** Sends a final error, and closes the connection in order. A `counter` other than NULL is
- * incremented, and the error is then logged. */
+/**
+ * Sends a final error, and closes the connection in order. A `counter` other than NULL is
+ * incremented, and the error is then logged.
+ */
 void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error);
 
 /** Closes the connection's socket at once. The struct stays valid until the next flush. */

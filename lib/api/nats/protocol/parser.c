@@ -178,7 +178,8 @@ static void expect_rest(
 		nats_large_begin(conn, nats_span_after(input, at), m->headers.length, rest_bytes);
 }
 
-/* Executes PUB or HPUB if its data has arrived, and extends `line->bytes` by the data in `input`.
+/*
+ * Executes PUB or HPUB if its data has arrived, and extends `line->bytes` by the data in `input`.
  */
 static enum parse_result parse_message(
 	struct rp_nats_conn *conn, struct rp_span input, struct line *line, bool has_headers)
