@@ -99,6 +99,7 @@ static uint64_t clock_ns(void)
 	return (uint64_t)now.tv_sec * RP_NS_PER_S + (uint64_t)now.tv_nsec;
 }
 
+/* Counts bytes that the start has read or written, and reports the total at most once a second. */
 static void report_progress(struct rp_durable_files *f, uint64_t bytes)
 {
 	f->start_bytes += bytes;
@@ -124,12 +125,16 @@ static struct rp_durable_file log_file(uint64_t number)
 
 static bool is_same_file(const struct rp_durable_file *a, const struct rp_durable_file *b)
 {
-	return a->kind == b->kind && a->uid == b->uid && a->number == b->number &&
-	       a->hash == b->hash;
+	if (a->kind != b->kind || a->number != b->number)
+		return false;
+	return a->uid == b->uid && a->hash == b->hash;
 }
 
+/* Writes the name of a file to `name`, and returns `name`. */
 static const char *file_name(char name[NAME_BYTES], uint32_t shard, struct rp_durable_file file)
 {
+	/* The name of a queue's file has no shard, so the file survives a change of their number.
+	 */
 	if (file.kind == RP_DURABLE_HEAD)
 		snprintf(name, NAME_BYTES, "%u.range", shard);
 	else if (file.kind == RP_DURABLE_LOG)
@@ -158,14 +163,18 @@ static bool parse_log_name(const char *name, uint32_t *shard, struct rp_durable_
 	return strcmp(name, file_name(expected, *shard, *file)) == 0;
 }
 
+/* Returns true if `name` is the name of a data file or an index, and then identifies the file. */
 static bool parse_queue_name(const char *name, struct rp_durable_file *file)
 {
+	int fields = sscanf(
+		name, "%8x-%16" SCNx64 "-%19" SCNu64, &file->hash, &file->uid, &file->number);
 	char expected[NAME_BYTES];
 
+	if (fields != 3 || file->number == 0)
+		return false;
 	file->kind = strstr(name, ".index") ? RP_DURABLE_INDEX : RP_DURABLE_DATA;
-	return sscanf(name, "%8x-%16" SCNx64 "-%19" SCNu64, &file->hash, &file->uid,
-		       &file->number) == 3 &&
-	       file->number > 0 && strcmp(name, file_name(expected, 0, *file)) == 0;
+	/* Only the exact spelling counts, which excludes the files that were set aside. */
+	return strcmp(name, file_name(expected, 0, *file)) == 0;
 }
 
 /* Returns true for the files beside the logs that have no messages. */
@@ -179,6 +188,7 @@ static bool is_auxiliary(const char *name)
 
 /* ---- System calls ---- */
 
+/* Returns the descriptor of a file in a directory, or -errno. */
 static int open_file(const struct directory *dir, const char *name, int flags)
 {
 	int fd = openat(dir->fd, name, flags | O_CLOEXEC, 0600);
@@ -193,15 +203,19 @@ static void close_file(int *fd)
 	*fd = -1;
 }
 
+/* Returns 0 or -errno. */
 static int write_all(int fd, struct rp_span bytes, uint64_t offset)
 {
-	for (size_t done = 0; done < bytes.length;) {
-		ssize_t n =
+	size_t done = 0;
+
+	while (done < bytes.length) {
+		ssize_t written =
 			pwrite(fd, bytes.data + done, bytes.length - done, (off_t)(offset + done));
 
-		if (n < 0 && errno != EINTR)
+		if (written >= 0)
+			done += (size_t)written;
+		else if (errno != EINTR)
 			return -errno;
-		done += n > 0 ? (size_t)n : 0;
 	}
 	return 0;
 }
@@ -209,7 +223,16 @@ static int write_all(int fd, struct rp_span bytes, uint64_t offset)
 /* Returns true for the errors with which a disk or a file system reports lost data. */
 static bool is_damage(int rc)
 {
-	return rc == -EIO || rc == -EBADMSG || rc == -EUCLEAN || rc == -ENODATA || rc == -EILSEQ;
+	switch (-rc) {
+	case EIO:
+	case EBADMSG:
+	case EUCLEAN:
+	case ENODATA:
+	case EILSEQ:
+		return true;
+	default:
+		return false;
+	}
 }
 
 /* Returns the number of bytes before the end of the file or the first damage, or -errno. */
@@ -218,13 +241,14 @@ static int64_t read_all(int fd, uint8_t *out, size_t bytes, uint64_t offset)
 	size_t done = 0;
 
 	while (done < bytes) {
-		ssize_t n = pread(fd, out + done, bytes - done, (off_t)(offset + done));
+		ssize_t got = pread(fd, out + done, bytes - done, (off_t)(offset + done));
 
-		if (n == 0 || (n < 0 && is_damage(-errno)))
+		if (got > 0)
+			done += (size_t)got;
+		else if (got == 0 || is_damage(-errno))
 			break;
-		if (n < 0 && errno != EINTR)
+		else if (errno != EINTR)
 			return -errno;
-		done += n > 0 ? (size_t)n : 0;
 	}
 	return (int64_t)done;
 }
@@ -232,22 +256,38 @@ static int64_t read_all(int fd, uint8_t *out, size_t bytes, uint64_t offset)
 /* Reserves space, so that a write cannot fail halfway for lack of space. */
 static int allocate(int fd, uint64_t bytes)
 {
-	int rc;
+	while (fallocate(fd, 0, 0, (off_t)bytes) != 0) {
+		/* Some file systems cannot reserve space, and the node then does without. */
+		if (errno == EOPNOTSUPP)
+			return 0;
+		if (errno != EINTR)
+			return -errno;
+	}
+	return 0;
+}
 
-	while ((rc = fallocate(fd, 0, 0, (off_t)bytes)) != 0 && errno == EINTR)
-		;
-	return rc == 0 || errno == EOPNOTSUPP ? 0 : -errno;
+/* Replaces the content of an open file, and syncs the file. */
+static int replace_content(int fd, struct rp_span bytes)
+{
+	int rc = write_all(fd, bytes, 0);
+
+	if (rc != 0)
+		return rc;
+	if (ftruncate(fd, (off_t)bytes.length) != 0)
+		return -EIO;
+	return fdatasync(fd) == 0 ? 0 : -EIO;
 }
 
 /* Makes `bytes` the content of a file, and syncs the file, but not the file's name. */
 static int store_file(const struct directory *dir, const char *name, struct rp_span bytes)
 {
-	int fd = open_file(dir, name, O_WRONLY | O_CREAT),
-	    rc = fd < 0 ? fd : write_all(fd, bytes, 0);
+	int fd = open_file(dir, name, O_WRONLY | O_CREAT);
+	int rc;
 
-	if (rc == 0 && (ftruncate(fd, (off_t)bytes.length) != 0 || fdatasync(fd) != 0))
-		rc = -EIO;
-	close_file(&fd);
+	if (fd < 0)
+		return fd;
+	rc = replace_content(fd, bytes);
+	close(fd);
 	return rc;
 }
 
@@ -260,36 +300,50 @@ static int open_synced(const struct directory *dir, const char *name)
 {
 	int fd = open_file(dir, name, O_RDONLY);
 
-	if (fd >= 0 && fdatasync(fd) != 0) {
+	if (fd < 0)
+		return fd;
+	if (fdatasync(fd) != 0) {
 		close(fd);
 		return -EIO;
 	}
-	if (fd >= 0)
-		posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+	posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
 	return fd;
 }
 
-/* Reads a file of a log into a buffer that the caller frees. A missing file is empty. */
+/* Reads an open file into memory that the caller frees. `out` is set only after a success. */
+static int load_content(int fd, struct rp_span *out)
+{
+	struct stat st;
+	uint8_t *data;
+	int64_t bytes;
+
+	if (fstat(fd, &st) != 0)
+		return -errno;
+	if (st.st_size > UINT32_MAX)
+		return -EFBIG;
+	/* The extra byte gives even an empty file an address. */
+	data = malloc((size_t)st.st_size + 1);
+	if (!data)
+		return -EFBIG;
+	bytes = read_all(fd, data, (size_t)st.st_size, 0);
+	if (bytes < 0) {
+		free(data);
+		return (int)bytes;
+	}
+	*out = (struct rp_span){data, (size_t)bytes};
+	return 0;
+}
+
+/* Reads a file of a log into memory that the caller frees. A missing file is empty. */
 static int load_file(const struct directory *dir, const char *name, struct rp_span *out)
 {
-	int fd = open_synced(dir, name), rc = 0;
-	uint8_t *data = NULL;
-	struct stat st;
-	int64_t bytes;
+	int fd = open_synced(dir, name);
+	int rc;
 
 	*out = (struct rp_span){0};
 	if (fd < 0)
 		return fd == -ENOENT ? 0 : fd;
-	if (fstat(fd, &st) != 0)
-		rc = -errno;
-	else if (st.st_size > UINT32_MAX || !(data = malloc((size_t)st.st_size + 1)))
-		rc = -EFBIG;
-	else if ((bytes = read_all(fd, data, (size_t)st.st_size, 0)) < 0)
-		rc = (int)bytes;
-	else
-		*out = (struct rp_span){data, (size_t)bytes};
-	if (rc != 0)
-		free(data);
+	rc = load_content(fd, out);
 	close(fd);
 	return rc;
 }
@@ -298,15 +352,21 @@ static int load_file(const struct directory *dir, const char *name, struct rp_sp
 static int set_aside(const struct directory *dir, const char *name, bool keep_name)
 {
 	char kept[NAME_MAX + 1];
+	int rc;
 
+	/* An earlier file of the same name may have been set aside too. */
 	snprintf(kept, sizeof(kept), "%.200s" SET_ASIDE_SUFFIX, name);
 	for (unsigned i = 2; faccessat(dir->fd, kept, F_OK, AT_SYMLINK_NOFOLLOW) == 0; i++) {
 		if (i == SET_ASIDE_MAX)
 			return -EEXIST;
 		snprintf(kept, sizeof(kept), "%.200s.%u" SET_ASIDE_SUFFIX, name, i);
 	}
-	if ((keep_name ? linkat(dir->fd, name, dir->fd, kept, 0)
-		       : renameat(dir->fd, name, dir->fd, kept)) != 0)
+	if (keep_name)
+		rc = linkat(dir->fd, name, dir->fd, kept, 0);
+	else
+		rc = renameat(dir->fd, name, dir->fd, kept);
+	/* The damage may be that the file is missing. */
+	if (rc != 0)
 		return errno == ENOENT ? 0 : -errno;
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
 		"the file %s/%s is damaged or belongs to another data directory, and is kept as %s; "
@@ -317,17 +377,18 @@ static int set_aside(const struct directory *dir, const char *name, bool keep_na
 }
 
 /*
- * Version 0.2 has the head of a log in SHARD.head, and refuses the log only if that file is a
- * single intact head of another format. The file gets such a content before the log is changed.
+ * Writes SHARD.head, a single head that names only the format. Every version of ringpostd refuses a
+ * log if that file has another format, so the file is written before the log is changed.
  */
 static int store_version(const struct directory *dir, uint32_t shard)
 {
 	const struct log_head version = head_make(0, 0, 0).first;
 	char name[NAME_BYTES];
+	int rc = store_file(dir, version_name(name, shard), BYTES_OF(version));
 
-	return store_file(dir, version_name(name, shard),
-		       (struct rp_span){(const uint8_t *)&version, sizeof(version)})
-		       ?: (fsync(dir->fd) != 0 ? -EIO : 0);
+	if (rc != 0)
+		return rc;
+	return fsync(dir->fd) == 0 ? 0 : -EIO;
 }
 
 /* Returns an error if a file is an intact head of another format. A missing file is no error. */
@@ -352,8 +413,7 @@ static int load_version(const struct directory *dir, uint32_t shard, bool *is_pr
 	struct rp_span bytes;
 	int rc = load_file(dir, version_name(name, shard), &bytes);
 
-	*is_present =
-		rp_span_equal(bytes, (struct rp_span){(const uint8_t *)&version, sizeof(version)});
+	*is_present = rp_span_equal(bytes, BYTES_OF(version));
 	free((void *)bytes.data);
 	return rc;
 }
@@ -367,31 +427,43 @@ static uint64_t free_bytes_of(const struct rp_durable_files *f)
 	return fstatvfs(f->root.fd, &fs) == 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : UINT64_MAX;
 }
 
+/* Creates the ballast. Returns false if the file cannot be created. */
+static bool create_ballast(struct rp_durable_files *f, uint64_t bytes)
+{
+	int fd = open_file(&f->directories[LOGS], BALLAST, O_WRONLY | O_CREAT);
+
+	if (fd < 0)
+		return false;
+	allocate(fd, bytes);
+	close(fd);
+	return true;
+}
+
 /*
  * Gives the ballast up when the disk is almost full, and restores the ballast when there is space.
  * Returns true after either.
  */
 static bool balance(struct rp_durable_files *f, uint64_t free_bytes)
 {
-	uint64_t bytes = f->config.reserve_bytes / 2;
-	bool changed;
-	int fd;
+	uint64_t ballast_bytes = f->config.reserve_bytes / 2;
+	bool is_almost_full = free_bytes < ballast_bytes / 2;
+	/* The margin keeps the ballast itself from making the node refuse puts. */
+	bool has_space = free_bytes > f->config.reserve_bytes + 2 * ballast_bytes;
+	bool had_ballast, has_changed;
 
 	pthread_mutex_lock(&f->ballast_lock);
-	changed = f->has_ballast;
-	if (f->has_ballast && free_bytes < bytes / 2) {
-		unlinkat(f->directories[LOGS].fd, BALLAST, 0);
-		f->has_ballast = false;
-	} else if (!f->has_ballast && atomic_load(&f->is_used) &&
-		   free_bytes > f->config.reserve_bytes + 2 * bytes &&
-		   (fd = open_file(&f->directories[LOGS], BALLAST, O_WRONLY | O_CREAT)) >= 0) {
-		allocate(fd, bytes);
-		close(fd);
-		f->has_ballast = true;
+	had_ballast = f->has_ballast;
+	if (had_ballast) {
+		if (is_almost_full) {
+			unlinkat(f->directories[LOGS].fd, BALLAST, 0);
+			f->has_ballast = false;
+		}
+	} else if (has_space && atomic_load(&f->is_used)) {
+		f->has_ballast = create_ballast(f, ballast_bytes);
 	}
-	changed ^= f->has_ballast;
+	has_changed = f->has_ballast != had_ballast;
 	pthread_mutex_unlock(&f->ballast_lock);
-	return changed;
+	return has_changed;
 }
 
 uint64_t rp_durable_files_free_bytes(struct rp_durable_files *f)
@@ -402,7 +474,9 @@ uint64_t rp_durable_files_free_bytes(struct rp_durable_files *f)
 	/* Another program that is still filling the disk would take the ballast's space too. */
 	if (free_bytes < before && free_bytes < f->config.reserve_bytes)
 		return free_bytes;
-	return balance(f, free_bytes) ? free_bytes_of(f) : free_bytes;
+	if (balance(f, free_bytes))
+		free_bytes = free_bytes_of(f);
+	return free_bytes;
 }
 
 /* ---- Operations ---- */
@@ -415,6 +489,7 @@ static int worker_open(struct worker *w, const struct rp_durable_file *file, int
 		file_name(name, w->shard, *file), flags);
 }
 
+/* Makes the kernel forget the pages of an uncached read. */
 static void drop_cache(int fd, const struct rp_durable_io *io)
 {
 	uint64_t before = io->offset % PAGE_BYTES;
@@ -428,59 +503,73 @@ static void drop_cache(int fd, const struct rp_durable_io *io)
 /* A missing file is empty, and damage makes the read short. */
 static int do_read(struct worker *w, struct rp_durable_io *io)
 {
-	struct open_file *o = &w->reading;
+	struct open_file *reading = &w->reading;
 	int64_t bytes;
 
 	io->read_bytes = 0;
-	if (o->fd < 0 || !is_same_file(&o->file, &io->file)) {
-		close_file(&o->fd);
-		*o = (struct open_file){
-			.file = io->file, .fd = worker_open(w, &io->file, O_RDONLY)};
+	/* The reads of a batch are mostly from one file, which stays open between them. */
+	if (reading->fd < 0 || !is_same_file(&reading->file, &io->file)) {
+		close_file(&reading->fd);
+		reading->file = io->file;
+		reading->fd = worker_open(w, &io->file, O_RDONLY);
 	}
-	if (o->fd < 0)
-		return o->fd == -ENOENT ? 0 : o->fd;
-	drop_cache(o->fd, io);
-	bytes = read_all(o->fd, io->data, io->bytes, io->offset);
-	drop_cache(o->fd, io);
-	io->read_bytes = (uint32_t)RP_MAX(bytes, 0);
-	return (int)RP_MIN(bytes, 0);
+	if (reading->fd < 0)
+		return reading->fd == -ENOENT ? 0 : reading->fd;
+	/* An uncached read neither uses the kernel's pages nor displaces others with its own. */
+	drop_cache(reading->fd, io);
+	bytes = read_all(reading->fd, io->data, io->bytes, io->offset);
+	drop_cache(reading->fd, io);
+	if (bytes < 0)
+		return (int)bytes;
+	io->read_bytes = (uint32_t)bytes;
+	return 0;
 }
 
+/* Returns the entry of a file that a worker has open for writing, or NULL. */
 static struct open_file *find_written(struct worker *w, const struct rp_durable_file *file)
 {
-	for (uint32_t i = w->written_count; i-- > 0;) {
+	for (uint32_t i = 0; i < w->written_count; i++) {
 		if (is_same_file(&w->written[i].file, file))
 			return &w->written[i];
 	}
 	return NULL;
 }
 
-static void close_written(struct worker *w, struct open_file *o)
+/* Closes a written file, and gives its place in the array to the last file. */
+static void close_written(struct worker *w, struct open_file *written)
 {
-	close(o->fd);
-	*o = w->written[--w->written_count];
+	close(written->fd);
+	w->written_count--;
+	*written = w->written[w->written_count];
 }
 
 /* Returns the descriptor for a write, or -errno. The next sync covers the file. */
 static int open_for_write(struct worker *w, const struct rp_durable_file *file)
 {
-	struct open_file *o = find_written(w, file);
+	struct open_file *written = find_written(w, file);
 	int fd;
 
-	if (o) {
-		o->is_dirty = true;
-		return o->fd;
+	if (written) {
+		written->is_dirty = true;
+		return written->fd;
 	}
 	if (w->written_count == OPEN_FILES_MAX) {
-		w->has_closed_dirty_file |= w->written[0].is_dirty;
+		/* Without its descriptor, only a sync of the whole file system covers the file. */
+		if (w->written[0].is_dirty)
+			w->has_closed_dirty_file = true;
 		close_written(w, &w->written[0]);
 	}
-	if ((fd = worker_open(w, file, O_WRONLY)) == -ENOENT) {
+	/* Only a new name needs a sync of its directory. */
+	fd = worker_open(w, file, O_WRONLY);
+	if (fd == -ENOENT) {
 		fd = worker_open(w, file, O_WRONLY | O_CREAT);
 		w->has_new_name[directory_of(file)] = true;
 	}
-	if (fd >= 0)
-		w->written[w->written_count++] = (struct open_file){*file, fd, true};
+	if (fd < 0)
+		return fd;
+	w->written[w->written_count] =
+		(struct open_file){.file = *file, .fd = fd, .is_dirty = true};
+	w->written_count++;
 	return fd;
 }
 
@@ -498,78 +587,124 @@ static void zero_ahead(struct worker *w, int fd, const struct rp_durable_io *io)
 		w->zeroed_end = 0;
 	w->group_bytes += io->bytes;
 	w->small_groups = w->group_bytes < SMALL_GROUP_BYTES ? w->small_groups + 1 : 0;
-	if (w->small_groups < SMALL_GROUPS || end <= w->zeroed_end || end >= w->files->file_bytes)
+	/* With large groups, the zeros would cost more than they save. */
+	if (w->small_groups < SMALL_GROUPS)
+		return;
+	if (end <= w->zeroed_end || end >= w->files->file_bytes)
 		return;
 	w->zeroed_end = RP_MIN(end + ZEROED_BYTES, w->files->file_bytes);
 	write_all(fd, (struct rp_span){zeros, w->zeroed_end - end}, end);
 }
 
-static int do_write(struct worker *w, const struct rp_durable_io *io)
+/* Writes to a file of the write-ahead log, whose space is reserved in advance. */
+static int write_log(struct worker *w, int fd, const struct rp_durable_io *io)
 {
 	struct rp_durable_files *f = w->files;
-	struct shard *s = &f->shards[w->shard];
 	uint64_t end = io->offset + io->bytes;
-	int fd, rc;
+	int rc;
 
-	if (directory_of(&io->file) == LOGS && !s->has_version) {
-		if ((rc = store_version(&f->directories[LOGS], w->shard)) != 0)
-			return rc;
-		s->has_version = true;
-	}
-	if ((fd = open_for_write(w, &io->file)) < 0)
-		return fd;
-	if (io->file.kind == RP_DURABLE_LOG && (io->offset == 0 || end > f->file_bytes)) {
+	/* A new file gets its usual size at once. The last group may exceed that size. */
+	if (io->offset == 0 || end > f->file_bytes) {
+		bool was_used = atomic_exchange(&f->is_used, true);
+
 		/* Producers can fill a small disk before the next check of the free space. */
-		if (!atomic_exchange(&f->is_used, true))
+		if (!was_used)
 			balance(f, free_bytes_of(f));
-		if ((rc = allocate(fd, RP_MAX(end, f->file_bytes))) != 0)
+		rc = allocate(fd, RP_MAX(end, f->file_bytes));
+		if (rc != 0)
 			return rc;
 	}
 	rc = write_all(fd, (struct rp_span){io->data, io->bytes}, io->offset);
-	if (rc == 0 && io->file.kind == RP_DURABLE_LOG)
+	if (rc == 0)
 		zero_ahead(w, fd, io);
 	return rc;
+}
+
+static int do_write(struct worker *w, const struct rp_durable_io *io)
+{
+	struct shard *shard = &w->files->shards[w->shard];
+	int fd;
+
+	if (directory_of(&io->file) == LOGS && !shard->has_version) {
+		int rc = store_version(&w->files->directories[LOGS], w->shard);
+
+		if (rc != 0)
+			return rc;
+		shard->has_version = true;
+	}
+	fd = open_for_write(w, &io->file);
+	if (fd < 0)
+		return fd;
+	if (io->file.kind == RP_DURABLE_LOG)
+		return write_log(w, fd, io);
+	return write_all(fd, (struct rp_span){io->data, io->bytes}, io->offset);
+}
+
+/* Syncs the files and the names that a worker has written. Returns false at the first failure. */
+static bool sync_written(const struct worker *w)
+{
+	if (w->has_closed_dirty_file)
+		return syncfs(w->sync_fd) == 0;
+	for (uint32_t i = 0; i < w->written_count; i++) {
+		if (!w->written[i].is_dirty)
+			continue;
+		if (fdatasync(w->written[i].fd) != 0)
+			return false;
+	}
+	for (unsigned i = 0; i < DIRECTORY_COUNT; i++) {
+		if (!w->has_new_name[i])
+			continue;
+		if (fsync(w->files->directories[i].fd) != 0)
+			return false;
+	}
+	return true;
+}
+
+/* Returns the number of the log file that a worker goes on writing, or 0. */
+static uint64_t present_log_file(const struct worker *w)
+{
+	uint64_t number = 0;
+
+	if (w->role != RP_DURABLE_LOG_WRITER)
+		return 0;
+	for (uint32_t i = 0; i < w->written_count; i++) {
+		if (w->written[i].file.kind == RP_DURABLE_LOG)
+			number = RP_MAX(number, w->written[i].file.number);
+	}
+	return number;
 }
 
 /* A failed sync is never repeated, because the kernel may have dropped the data. */
 static int do_sync(struct worker *w)
 {
-	bool is_synced = w->has_closed_dirty_file, ok = !is_synced || syncfs(w->sync_fd) == 0;
-	uint64_t last_log = 0;
+	bool is_synced = sync_written(w);
+	uint64_t present_log = present_log_file(w);
 
-	for (uint32_t i = 0; i < w->written_count; i++) {
-		struct open_file *o = &w->written[i];
-
-		ok = ok && (is_synced || !o->is_dirty || fdatasync(o->fd) == 0);
-		o->is_dirty = false;
-		if (o->file.kind == RP_DURABLE_LOG && w->role == RP_DURABLE_LOG_WRITER)
-			last_log = RP_MAX(last_log, o->file.number);
-	}
-	for (unsigned i = 0; i < DIRECTORY_COUNT; i++) {
-		ok = ok &&
-		     (is_synced || !w->has_new_name[i] || fsync(w->files->directories[i].fd) == 0);
-		w->has_new_name[i] = false;
-	}
 	w->has_closed_dirty_file = false;
+	memset(w->has_new_name, 0, sizeof(w->has_new_name));
 	w->group_bytes = 0;
 	/* Only the present log file stays open, because a descriptor keeps a deleted file's space.
 	 */
-	for (uint32_t i = w->written_count; i-- > 0;) {
-		if (w->written[i].file.kind != RP_DURABLE_LOG ||
-			w->written[i].file.number != last_log)
-			close_written(w, &w->written[i]);
+	for (uint32_t i = w->written_count; i > 0; i--) {
+		struct open_file *written = &w->written[i - 1];
+
+		if (written->file.kind == RP_DURABLE_LOG && written->file.number == present_log)
+			written->is_dirty = false;
+		else
+			close_written(w, written);
 	}
-	return ok ? 0 : -EIO;
+	return is_synced ? 0 : -EIO;
 }
 
+/* Deletes a file or sets it aside. A file that cannot be deleted only wastes space. */
 static int do_remove(struct worker *w, const struct rp_durable_io *io)
 {
 	const struct directory *dir = &w->files->directories[directory_of(&io->file)];
-	struct open_file *o = find_written(w, &io->file);
+	struct open_file *written = find_written(w, &io->file);
 	char name[NAME_BYTES];
 
-	if (o)
-		close_written(w, o);
+	if (written)
+		close_written(w, written);
 	close_file(&w->reading.fd);
 	file_name(name, w->shard, io->file);
 	if (io->action == RP_DURABLE_SET_ASIDE) {
@@ -594,7 +729,9 @@ static int do_io(struct worker *w, struct rp_durable_io *io)
 		return do_read(w, io);
 	if (io->action == RP_DURABLE_WRITE)
 		return do_write(w, io);
-	return io->action == RP_DURABLE_SYNC ? do_sync(w) : do_remove(w, io);
+	if (io->action == RP_DURABLE_SYNC)
+		return do_sync(w);
+	return do_remove(w, io);
 }
 
 static bool is_no_space(int rc)
@@ -611,13 +748,18 @@ int rp_durable_files_perform(
 	/* A file that cannot be opened is not damaged, so even a read's error ends the start. */
 	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
 		io->read_bytes = 0;
+		/* A start that has filled the disk still deletes what it has written. */
 		if (is_no_space(s->start_error) && io->action == RP_DURABLE_REMOVE)
 			do_remove(w, io);
 		if (s->start_error != 0)
 			continue;
 		s->start_error = do_io(w, io);
-		if (is_no_space(s->start_error) && balance(f, 0))
-			s->start_error = do_io(w, io);
+		if (is_no_space(s->start_error)) {
+			bool has_freed_ballast = balance(f, 0);
+
+			if (has_freed_ballast)
+				s->start_error = do_io(w, io);
+		}
 		report_progress(f, is_read(io) ? io->read_bytes : io->bytes);
 	}
 	close_file(&w->reading.fd);
@@ -626,18 +768,32 @@ int rp_durable_files_perform(
 
 /* ---- The batches of the I/O threads ---- */
 
-static bool should_retry(struct worker *w, int rc)
+/* Returns true for the errors of a write that can pass without a repair. */
+static bool is_transient(int rc)
+{
+	if (is_no_space(rc))
+		return true;
+	return rc == -EMFILE || rc == -ENFILE || rc == -ENOMEM;
+}
+
+/* Performs an operation other than a read, and repeats it after a transient error until the node
+ * stops. */
+static int do_io_patiently(struct worker *w, struct rp_durable_io *io)
 {
 	struct rp_durable_files *f = w->files;
+	int rc = do_io(w, io);
 
-	if (!is_no_space(rc) && rc != -EMFILE && rc != -ENFILE && rc != -ENOMEM)
-		return false;
-	if (is_no_space(rc)) {
-		balance(f, 0);
-		f->config.no_space(f->config.ctx, w->shard);
+	while (is_transient(rc)) {
+		if (is_no_space(rc)) {
+			balance(f, 0);
+			f->config.no_space(f->config.ctx, w->shard);
+		}
+		usleep(RETRY_US);
+		if (atomic_load(&f->is_stopping))
+			break;
+		rc = do_io(w, io);
 	}
-	usleep(RETRY_US);
-	return !atomic_load(&f->is_stopping);
+	return rc;
 }
 
 /* The shard repeats a read that has failed, so that the other files need not wait. */
@@ -666,8 +822,7 @@ static bool run_batch(struct worker *w, struct rp_durable_io *batch, uint32_t co
 			run_read(w, io);
 			continue;
 		}
-		while (should_retry(w, rc = do_io(w, io)))
-			;
+		rc = do_io_patiently(w, io);
 		if (rc == 0)
 			continue;
 		if (atomic_load(&w->files->is_stopping))
@@ -737,14 +892,21 @@ uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *f)
 
 /* ---- Directories ---- */
 
-/* Opens a directory, and creates the directory if necessary. */
+/* Opens a directory, and creates the directory if necessary. After an error, dir->fd is negative.
+ */
 static int directory_open(struct directory *dir, const struct directory *parent, const char *name)
 {
 	snprintf(dir->path, sizeof(dir->path), "%.3000s/%.255s", parent->path, name);
-	if (mkdirat(parent->fd, name, 0700) == 0 ? fsync(parent->fd) != 0 : errno != EEXIST)
-		return dir->fd = -errno;
+	dir->fd = -1;
+	if (mkdirat(parent->fd, name, 0700) == 0) {
+		/* The new name must be durable before any file in the directory is. */
+		if (fsync(parent->fd) != 0)
+			return -errno;
+	} else if (errno != EEXIST) {
+		return -errno;
+	}
 	dir->fd = open_file(parent, name, O_RDONLY | O_DIRECTORY);
-	return RP_MIN(dir->fd, 0);
+	return dir->fd < 0 ? dir->fd : 0;
 }
 
 typedef int visit_fn(void *ctx, const struct directory *dir, const char *name);
@@ -768,13 +930,15 @@ static int directory_visit(const struct directory *dir, visit_fn *fn, void *ctx)
 	if (count < 0)
 		return -errno;
 	for (int i = 0; i < count; i++) {
-		rc = rc ?: fn(ctx, dir, entries[i]->d_name);
+		if (rc == 0)
+			rc = fn(ctx, dir, entries[i]->d_name);
 		free(entries[i]);
 	}
 	free(entries);
 	return rc;
 }
 
+/* Warns of a file that the node does not use. Returns 0, so that a visit goes on. */
 static int report_unknown(const struct directory *dir, const char *name)
 {
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
@@ -785,6 +949,30 @@ static int report_unknown(const struct directory *dir, const char *name)
 	return 0;
 }
 
+/* Adds a file to those with which a shard starts. */
+static void add_entry(struct shard *shard, struct rp_durable_entry entry)
+{
+	/* The array doubles whenever the count is 0 or a power of two. */
+	if ((shard->entry_count & (shard->entry_count - 1)) == 0)
+		shard->entries =
+			reallocarray(shard->entries, 2 * shard->entry_count + 1, sizeof(entry));
+	RP_ASSERT(shard->entries != NULL);
+	shard->entries[shard->entry_count] = entry;
+	shard->entry_count++;
+}
+
+/* Finds the identity and the shard of a file from its name. Returns false for an unknown name. */
+static bool identify(const struct rp_durable_files *f, bool is_log, const char *name,
+	uint32_t *shard, struct rp_durable_file *file)
+{
+	if (is_log)
+		return parse_log_name(name, shard, file) && *shard < f->config.shards;
+	if (!parse_queue_name(name, file))
+		return false;
+	*shard = rp_hash_pick(file->hash, f->config.shards);
+	return true;
+}
+
 /* Adds a file to the list of the file's shard. */
 static int list_file(void *ctx, const struct directory *dir, const char *name)
 {
@@ -792,36 +980,32 @@ static int list_file(void *ctx, const struct directory *dir, const char *name)
 	bool is_log = dir == &f->directories[LOGS];
 	struct rp_durable_file file;
 	struct stat st;
-	struct shard *s;
 	uint32_t shard;
-	int fd;
 
 	if (is_log && is_auxiliary(name))
 		return 0;
-	if (is_log ? !parse_log_name(name, &shard, &file) || shard >= f->config.shards
-		   : !parse_queue_name(name, &file))
+	if (!identify(f, is_log, name, &shard, &file))
 		return report_unknown(dir, name);
 	if (fstatat(dir->fd, name, &st, 0) != 0)
 		return -errno;
 	if (!S_ISREG(st.st_mode))
 		return report_unknown(dir, name);
+	/* The recovery must read only what the disk really has. */
 	if (is_log) {
-		if ((fd = open_synced(dir, name)) < 0)
+		int fd = open_synced(dir, name);
+
+		if (fd < 0)
 			return fd;
 		close(fd);
 	}
-	s = &f->shards[is_log ? shard : rp_hash_pick(file.hash, f->config.shards)];
-	/* The array doubles whenever the count is a power of two. */
-	if ((s->entry_count & (s->entry_count - 1)) == 0)
-		s->entries = reallocarray(s->entries, 2 * s->entry_count + 1, sizeof(*s->entries));
-	RP_ASSERT(s->entries != NULL);
-	s->entries[s->entry_count++] = (struct rp_durable_entry){file, (uint64_t)st.st_size};
+	add_entry(&f->shards[shard], (struct rp_durable_entry){file, (uint64_t)st.st_size});
 	report_progress(f, 0);
 	return 0;
 }
 
 /* ---- Generations ---- */
 
+/* A directory with the logs of one number of shards. */
 struct generation {
 	unsigned number, shards;
 	char name[NAME_BYTES];
@@ -838,12 +1022,17 @@ static struct generation generation_make(unsigned number, unsigned shards)
 /* Returns the generation with a name. The number is 0 if the name has another form. */
 static struct generation generation_parse(const char *name)
 {
+	struct generation parsed;
 	unsigned number, shards;
+	int fields = sscanf(name, "%9u-of-%9u", &number, &shards);
 
-	return sscanf(name, "%9u-of-%9u", &number, &shards) == 2 && shards <= RP_SHARDS_MAX &&
-			       strcmp(name, generation_make(number, shards).name) == 0
-		       ? generation_make(number, shards)
-		       : (struct generation){0};
+	if (fields != 2 || shards > RP_SHARDS_MAX)
+		return (struct generation){0};
+	parsed = generation_make(number, shards);
+	/* Only the exact spelling counts. */
+	if (strcmp(name, parsed.name) != 0)
+		return (struct generation){0};
+	return parsed;
 }
 
 static int find_newest(void *ctx, const struct directory *root, const char *name)
@@ -855,34 +1044,39 @@ static int find_newest(void *ctx, const struct directory *root, const char *name
 	return 0;
 }
 
-/* Deletes a file of an obsolete generation. If `owner` is not NULL, foreign files are kept. */
-static int remove_log_file(void *owner, const struct directory *dir, const char *name)
+/* Deletes a file of an obsolete generation. If `ctx` points to the owner, foreign files are kept.
+ */
+static int remove_log_file(void *ctx, const struct directory *dir, const char *name)
 {
+	const uint64_t *owner = ctx;
 	struct rp_durable_file file = {0};
-	struct rp_span bytes = {0};
-	uint64_t found;
 	uint32_t shard;
-	int rc = 0;
 
 	if (!is_auxiliary(name) && !parse_log_name(name, &shard, &file))
 		return report_unknown(dir, name);
-	if (owner && file.kind == RP_DURABLE_LOG)
-		rc = load_file(dir, name, &bytes);
-	found = log_file_owner(bytes);
-	free((void *)bytes.data);
-	if (found != 0 && found != *(const uint64_t *)owner)
-		return set_aside(dir, name, false);
-	if (rc == 0)
-		unlinkat(dir->fd, name, 0);
-	return rc;
+	if (owner && file.kind == RP_DURABLE_LOG) {
+		struct rp_span bytes;
+		int rc = load_file(dir, name, &bytes);
+		uint64_t found_owner = log_file_owner(bytes);
+
+		free((void *)bytes.data);
+		if (rc != 0)
+			return rc;
+		if (found_owner != 0 && found_owner != *owner)
+			return set_aside(dir, name, false);
+	}
+	unlinkat(dir->fd, name, 0);
+	return 0;
 }
 
 /* Deletes the logs in a directory, and the directory if nothing else is left. */
 static int remove_generation(const struct directory *root, const char *name, uint64_t *owner)
 {
 	struct directory dir;
-	int rc = directory_open(&dir, root, name) ?: directory_visit(&dir, remove_log_file, owner);
+	int rc = directory_open(&dir, root, name);
 
+	if (rc == 0)
+		rc = directory_visit(&dir, remove_log_file, owner);
 	close_file(&dir.fd);
 	unlinkat(root->fd, name, AT_REMOVEDIR);
 	return rc;
@@ -898,6 +1092,7 @@ struct rewrite {
 	int rc;
 };
 
+/* Removes an entry of the root directory if the entry is an earlier generation. */
 static int remove_obsolete(void *ctx, const struct directory *root, const char *name)
 {
 	struct rewrite *r = ctx;
@@ -910,24 +1105,29 @@ static int remove_obsolete(void *ctx, const struct directory *root, const char *
 	return report_unknown(root, name);
 }
 
+/* Implements splitter_ops.emit. */
 static void rewrite_emit(void *ctx, uint32_t shard, uint64_t file, struct rp_span bytes)
 {
 	struct rewrite *r = ctx;
 	char name[NAME_BYTES];
 
-	r->rc = r->rc ?: store_file(&r->to, file_name(name, shard, log_file(file)), bytes);
+	if (r->rc == 0)
+		r->rc = store_file(&r->to, file_name(name, shard, log_file(file)), bytes);
 	report_progress(r->files, bytes.length);
 }
 
-/* The old log must stay complete until the new generation exists. */
+/* Implements splitter_ops.damaged. The old log must stay complete until the new generation exists.
+ */
 static void rewrite_damaged(void *ctx, uint64_t file)
 {
 	struct rewrite *r = ctx;
 	char name[NAME_BYTES];
 
-	r->rc = r->rc ?: set_aside(&r->from, file_name(name, r->shard, log_file(file)), true);
+	if (r->rc == 0)
+		r->rc = set_aside(&r->from, file_name(name, r->shard, log_file(file)), true);
 }
 
+/* Passes a file of the old generation to the splitter, if the file belongs to the present log. */
 static int rewrite_file(void *ctx, const struct directory *dir, const char *name)
 {
 	struct rewrite *r = ctx;
@@ -935,8 +1135,14 @@ static int rewrite_file(void *ctx, const struct directory *dir, const char *name
 	struct rp_span bytes;
 	uint32_t shard;
 
-	if (r->rc != 0 || !parse_log_name(name, &shard, &file) || shard != r->shard ||
-		file.kind != RP_DURABLE_LOG || (r->rc = load_file(dir, name, &bytes)) != 0)
+	if (r->rc != 0)
+		return r->rc;
+	if (!parse_log_name(name, &shard, &file))
+		return 0;
+	if (shard != r->shard || file.kind != RP_DURABLE_LOG)
+		return 0;
+	r->rc = load_file(dir, name, &bytes);
+	if (r->rc != 0)
 		return r->rc;
 	report_progress(r->files, bytes.length);
 	split_file(r->splitter, file.number, bytes);
@@ -944,21 +1150,44 @@ static int rewrite_file(void *ctx, const struct directory *dir, const char *name
 	return r->rc;
 }
 
-static int rewrite_log(struct rewrite *r)
+/* Passes the old log of rewrite.shard to the splitter. An error is left in rewrite.rc. */
+static void rewrite_log(struct rewrite *r)
 {
-	struct rp_span head = {0};
 	char name[NAME_BYTES];
-	int rc = load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
+	struct rp_span head;
+	int rc;
 
-	if (rc == 0) {
-		split_log_begin(r->splitter, head);
-		r->rc = directory_visit(&r->from, rewrite_file, r) ?: r->rc;
-		split_log_end(r->splitter);
-	}
+	r->rc = load_file(&r->from, file_name(name, r->shard, log_file(0)), &head);
+	if (r->rc != 0)
+		return;
+	split_log_begin(r->splitter, head);
+	rc = directory_visit(&r->from, rewrite_file, r);
+	if (rc != 0)
+		r->rc = rc;
+	split_log_end(r->splitter);
 	free((void *)head.data);
-	return rc ?: r->rc;
 }
 
+/* Gives the rewritten logs their final name, which makes them the newest generation. */
+static int rewrite_commit(struct rewrite *r)
+{
+	const struct directory *root = &r->files->root;
+
+	for (uint32_t shard = 0; shard < r->present.shards; shard++) {
+		int rc = store_version(&r->to, shard);
+
+		if (rc != 0)
+			return rc;
+	}
+	/* The names of the files that were set aside must outlast the removal of the old logs. */
+	if (fsync(r->from.fd) != 0)
+		return -errno;
+	if (renameat(root->fd, UNFINISHED, root->fd, r->present.name) != 0)
+		return -errno;
+	return fsync(root->fd) == 0 ? 0 : -errno;
+}
+
+/* Rewrites the logs of `old` for the present number of shards. A failure leaves `old` in force. */
 static int rewrite(struct rewrite *r, const struct generation *old)
 {
 	static const struct splitter_ops ops = {rewrite_emit, rewrite_damaged};
@@ -966,19 +1195,16 @@ static int rewrite(struct rewrite *r, const struct generation *old)
 
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "rewriting the message logs of %u shards for %u shards",
 		old->shards, r->present.shards);
-	r->from.fd = r->to.fd = -1;
-	r->rc = directory_open(&r->from, root, old->name)
-			?: directory_open(&r->to, root, UNFINISHED);
+	r->to.fd = -1;
+	r->rc = directory_open(&r->from, root, old->name);
+	if (r->rc == 0)
+		r->rc = directory_open(&r->to, root, UNFINISHED);
 	r->splitter = split_begin(r->present.shards, r->files->config.owner, &ops, r);
 	for (r->shard = 0; r->rc == 0 && r->shard < old->shards; r->shard++)
-		r->rc = rewrite_log(r);
+		rewrite_log(r);
 	split_end(r->splitter);
-	for (uint32_t shard = 0; r->rc == 0 && shard < r->present.shards; shard++)
-		r->rc = store_version(&r->to, shard);
-	if (r->rc == 0 && (fsync(r->from.fd) != 0 ||
-				  renameat(root->fd, UNFINISHED, root->fd, r->present.name) != 0 ||
-				  fsync(root->fd) != 0))
-		r->rc = -errno;
+	if (r->rc == 0)
+		r->rc = rewrite_commit(r);
 	close_file(&r->from.fd);
 	close_file(&r->to.fd);
 	if (r->rc != 0)
@@ -1003,29 +1229,50 @@ static int check_generation(const struct directory *root, const struct generatio
 	return rc;
 }
 
+/* Makes sure that rewrite.present is the newest generation, and has the present number of shards.
+ */
+static int prepare_generation(struct rewrite *r)
+{
+	struct rp_durable_files *f = r->files;
+	struct generation newest = {0};
+	int rc = directory_visit(&f->root, find_newest, &newest);
+
+	if (rc == 0 && newest.number > 0)
+		rc = check_generation(&f->root, &newest);
+	/* An earlier start was interrupted in a rewrite. */
+	if (rc == 0 && faccessat(f->root.fd, UNFINISHED, F_OK, 0) == 0)
+		rc = remove_generation(&f->root, UNFINISHED, NULL);
+	if (rc != 0)
+		return rc;
+	if (newest.shards == f->config.shards) {
+		r->present = newest;
+		return 0;
+	}
+	r->present = generation_make(newest.number + 1, f->config.shards);
+	/* A new data directory has nothing to rewrite. */
+	if (newest.number == 0)
+		return 0;
+	return rewrite(r, &newest);
+}
+
 /* Opens the generation for the present number of shards, and removes all other generations. */
 static int open_generation(struct rp_durable_files *f)
 {
 	struct rewrite r = {.files = f};
-	struct generation found = {0};
-	int rc = directory_visit(&f->root, find_newest, &found);
+	int rc = prepare_generation(&r);
 
-	if (rc == 0 && found.number > 0)
-		rc = check_generation(&f->root, &found);
-	if (rc == 0 && faccessat(f->root.fd, UNFINISHED, F_OK, 0) == 0)
-		rc = remove_generation(&f->root, UNFINISHED, NULL);
-	r.present = generation_make(
-		found.number + (found.shards != f->config.shards), f->config.shards);
-	if (rc == 0 && found.number > 0 && found.number != r.present.number)
-		rc = rewrite(&r, &found);
-	rc = rc ?: directory_open(&f->directories[LOGS], &f->root, r.present.name);
+	if (rc == 0)
+		rc = directory_open(&f->directories[LOGS], &f->root, r.present.name);
 	for (uint32_t i = 0; rc == 0 && i < f->config.shards; i++)
 		rc = load_version(&f->directories[LOGS], i, &f->shards[i].has_version);
-	return rc ?: directory_visit(&f->root, remove_obsolete, &r);
+	if (rc == 0)
+		rc = directory_visit(&f->root, remove_obsolete, &r);
+	return rc;
 }
 
 /* ---- Starting and stopping ---- */
 
+/* Explains the error `rc` of a start in `error`, and returns `rc`. */
 static int fail(const struct rp_durable_files *f, int rc, char *error, size_t error_size)
 {
 	if (rc == ERROR_VERSION_0_2)
@@ -1053,19 +1300,38 @@ static int fail(const struct rp_durable_files *f, int rc, char *error, size_t er
 	return rc;
 }
 
+/* Opens or creates DATA_DIR/queues. */
+static int open_root(struct rp_durable_files *f, const char *data_dir)
+{
+	struct directory data;
+	int rc;
+
+	/* An error names the data directory until the root has its own path. */
+	snprintf(f->root.path, sizeof(f->root.path), "%s", data_dir);
+	snprintf(data.path, sizeof(data.path), "%s", data_dir);
+	data.fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (data.fd < 0)
+		return -errno;
+	rc = directory_open(&f->root, &data, "queues");
+	close(data.fd);
+	return rc;
+}
+
+/* Opens all directories, and lists the files of each shard. */
 static int open_directories(struct rp_durable_files *f, const char *data_dir)
 {
-	struct directory data = {.fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC)};
-	int rc = data.fd < 0 ? -errno : 0;
+	int rc = open_root(f, data_dir);
 
-	snprintf(data.path, sizeof(data.path), "%s", data_dir);
-	snprintf(f->root.path, sizeof(f->root.path), "%s", data_dir);
-	rc = rc ?: directory_open(&f->root, &data, "queues");
-	close_file(&data.fd);
-	rc = rc ?: open_generation(f) ?: directory_open(&f->directories[QUEUES], &f->root, COPIES);
-	for (struct directory *dir = f->directories;
-		rc == 0 && dir < f->directories + DIRECTORY_COUNT; dir++)
-		rc = fsync(dir->fd) != 0 ? -errno : directory_visit(dir, list_file, f);
+	if (rc == 0)
+		rc = open_generation(f);
+	if (rc == 0)
+		rc = directory_open(&f->directories[QUEUES], &f->root, COPIES);
+	for (unsigned i = 0; rc == 0 && i < DIRECTORY_COUNT; i++) {
+		/* A process that was killed may have left names that are not on the disk yet. */
+		if (fsync(f->directories[i].fd) != 0)
+			return -errno;
+		rc = directory_visit(&f->directories[i], list_file, f);
+	}
 	return rc;
 }
 
@@ -1077,7 +1343,9 @@ struct rp_durable_files *rp_durable_files_open(
 
 	RP_ASSERT(f != NULL);
 	f->config = *config;
-	f->root.fd = f->directories[LOGS].fd = f->directories[QUEUES].fd = -1;
+	f->root.fd = -1;
+	f->directories[LOGS].fd = -1;
+	f->directories[QUEUES].fd = -1;
 	/* The reserve has space for several files of each shard, which a checkpoint needs. */
 	f->file_bytes = (uint32_t)RP_MAX(
 		RP_MIN(config->reserve_bytes / 8 / config->shards, FILE_BYTES_MAX), FILE_BYTES_MIN);
@@ -1092,9 +1360,12 @@ struct rp_durable_files *rp_durable_files_open(
 				.role = role,
 				.reading.fd = -1,
 				.sync_fd = -1};
-			if (rc == 0 && role != RP_DURABLE_READER &&
-				(w->sync_fd = open_file(&f->directories[QUEUES], ".", O_RDONLY)) <
-					0)
+			/* Even after an error, each worker must be fit for
+			 * rp_durable_files_close(). */
+			if (rc != 0 || role == RP_DURABLE_READER)
+				continue;
+			w->sync_fd = open_file(&f->directories[QUEUES], ".", O_RDONLY);
+			if (w->sync_fd < 0)
 				rc = w->sync_fd;
 		}
 	}
@@ -1118,7 +1389,7 @@ int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct 
 {
 	struct shard *s = &f->shards[shard];
 	int found = rp_durable_recover(d, s->entries, s->entry_count, now_ns);
-	int rc = s->start_error ?: RP_MIN(found, 0);
+	int rc = s->start_error != 0 ? s->start_error : RP_MIN(found, 0);
 
 	free(s->entries);
 	s->entries = NULL;
