@@ -21,7 +21,6 @@
 #define RANK_STAYS (1ull << 63)
 #define RANK_WAS_DISPATCHER (1ull << 62)
 #define RANK_CRITERIA_BITS 2
-#define THEN(a, b) (is_due(dq, a) ? (b) : (a))
 
 void election_restart(struct durable_queue *dq)
 {
@@ -447,20 +446,20 @@ static uint64_t takeover_at(const struct durable_queue *dq, const struct survey 
 	uint64_t at_ns = dq->election.claim_after_ns;
 
 	if (survey->has_preferred)
-		at_ns = THEN(at_ns, after_search(dq, patience_ns));
+		at_ns = RP_MAX(at_ns, after_search(dq, patience_ns));
 	if (has_recovered_copy(dq)) {
 		/* The copy may be an old image, so it never overtakes a later copy. */
 		if (survey->has_later)
-			return THEN(at_ns, RP_NEVER);
+			return RP_NEVER;
 		if (survey->silent > 0)
-			at_ns = THEN(at_ns, after_search(dq, patience_ns));
+			at_ns = RP_MAX(at_ns, after_search(dq, patience_ns));
 		return at_ns;
 	}
 	/* The copy has every committed change, so the waits only keep nodes from competing. */
 	if (survey->silent > 0)
-		at_ns = THEN(at_ns, after_search(dq, 2 * GRACE_NS));
+		at_ns = RP_MAX(at_ns, after_search(dq, 2 * GRACE_NS));
 	if (survey->has_later)
-		at_ns = THEN(at_ns, after_search(dq, 2 * patience_ns));
+		at_ns = RP_MAX(at_ns, after_search(dq, 2 * patience_ns));
 	return at_ns;
 }
 
@@ -478,7 +477,7 @@ static uint64_t dispatcher_gone_at(const struct durable_queue *dq)
 	if (dq->copy && !dq->copy->recovered)
 		return after_search(dq, GRACE_NS);
 	/* The links of a node that has just started may not be up yet. */
-	return THEN(after_search(dq, GRACE_NS), dq->d->ready_ns + dead_after_of(dq));
+	return RP_MAX(after_search(dq, GRACE_NS), dq->d->ready_ns + dead_after_of(dq));
 }
 
 /* ---- A queue without a dispatcher ---- */

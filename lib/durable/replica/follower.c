@@ -387,8 +387,7 @@ void follower_step(struct durable_queue *dq)
 	/* No event announces that there is space again, or that the copy has become unreadable. */
 	if (report.refusal != RP_Q_OK)
 		wake_at(dq, now_of(dq) + FULL_RETRY_NS);
-	if (!node_is_leaving(dq))
-		wake_at(dq, copy_unreadable_at(dq->copy));
+	wake_at(dq, copy_unreadable_at(dq->copy));
 	if (!is_news(&report, &follower->reported))
 		return;
 	follower->reported = report;

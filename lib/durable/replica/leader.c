@@ -402,20 +402,19 @@ static void finish_handover(struct durable_queue *dq)
 static void hand_over_if_wanted(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
-	bool has_successor;
 
-	if (!node_is_leaving(dq))
-		wake_at(dq, copy_unreadable_at(dq->copy));
-	has_successor = wants_to_leave(dq) && remotes_successor(dq);
 	if (leader->service == SERVICE_FROZEN) {
 		finish_handover(dq);
-	} else if (leader->service == SERVICE_SERVING) {
-		/* A handover that has not frozen the state yet can still be called off. */
-		if (has_successor)
-			quiesce(dq);
-		else
-			state_set_phase(leader->state, PHASE_SERVING);
+		return;
 	}
+	if (leader->service != SERVICE_SERVING)
+		return;
+	wake_at(dq, copy_unreadable_at(dq->copy));
+	/* A handover that has not frozen the state yet can still be called off. */
+	if (wants_to_leave(dq) && remotes_successor(dq))
+		quiesce(dq);
+	else
+		state_set_phase(leader->state, PHASE_SERVING);
 }
 
 /* Stops serving while commits are impossible. The leader stays, and goes on looking for copies. */
@@ -505,6 +504,7 @@ void leader_step(struct durable_queue *dq)
 	}
 	load_step(dq);
 
+	remotes_wake_when_slow(dq);
 	watch_record_changes(dq);
 	review_epoch(dq);
 }

@@ -77,8 +77,14 @@ static uint64_t slow_at(const struct durable_queue *dq, const struct remote_copy
 
 bool remote_is_slow(const struct durable_queue *dq, const struct remote_copy *remote)
 {
-	wake_at(dq, slow_at(dq, remote));
 	return is_due(dq, slow_at(dq, remote));
+}
+
+void remotes_wake_when_slow(struct durable_queue *dq)
+{
+	foreach_remote (remote, dq->leader) {
+		wake_at(dq, slow_at(dq, remote));
+	}
 }
 
 bool remote_is_sound(const struct durable_queue *dq, const struct remote_copy *remote)

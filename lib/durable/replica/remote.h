@@ -74,6 +74,9 @@ bool remotes_are_enough(const struct durable_queue *dq);
 /** Returns the best follower that could take the queue from the dispatcher, or NULL. */
 const struct remote_copy *remotes_successor(const struct durable_queue *dq);
 
+/** Gives the queue a step when the next follower becomes slow, which no frame announces. */
+void remotes_wake_when_slow(struct durable_queue *dq);
+
 /** Starts the sessions that are due, and gives up those that have got no answer. */
 void remotes_open(struct durable_queue *dq);
 
