@@ -60,9 +60,7 @@ static void check_shard(struct check *c, check_layer_fn *layer)
 	c->queue = NULL;
 	check_removals(c);
 	check_calls(c);
-	/* Without its checker, the share of lib/durable is unknown. */
-	if (layer || !c->qs->durable)
-		check_totals(c);
+	check_totals(c);
 }
 
 const char *rp_queues_check(struct check *c, const struct rp_queues *qs, check_layer_fn *layer)
