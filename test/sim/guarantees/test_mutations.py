@@ -19,6 +19,7 @@ SIMULATOR = "test/sim/guarantees/sim_guarantees"
 SEEDS = 30000
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
+    "a drain is approved without a recorded intent": 109,
     "a follower reports changes before their sync": 991,
     "a commit ignores the new set while a swap is open": 5843,
     "a replaced dispatcher answers an ack without a commit": 763,
@@ -168,8 +169,8 @@ MUTATIONS = [
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/placement/registry.c",
      "note_key(registry, r.key);", ";"),
-    (None, "a shard takes a failed write for a success", "node/bridge/shard_end.c",
-     "done->worker, done->ok, now_ns", "done->worker, true, now_ns"),
+    (None, "a shard's swap of a record names no version", "node/bridge/shard_end.c",
+     ".durable_swap.expected_version = expected", ".durable_swap.expected_version = 0"),
     (None, "the bridge does not pass on the deletion of a record", "node/bridge/bridge.c",
      "send_to_shard(b, shard_of(b, changed->name), &m);",
      "if (changed->record.length) send_to_shard(b, shard_of(b, changed->name), &m);"),
