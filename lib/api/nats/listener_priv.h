@@ -22,6 +22,9 @@
 #include <base/util/log_limit.h>
 #include <base/util/rand.h>
 
+/** Copying or sending this many bytes costs one unit of rp_nats.budget. */
+#define COPIED_BYTES_PER_COST 4
+
 /** The listener of one shard. */
 struct rp_nats {
 	struct rp_nats_config config;

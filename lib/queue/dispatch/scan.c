@@ -16,6 +16,9 @@
 #define CANCEL_WORK 4
 #define SEQUENCE_LOOKUP_WORK 4
 
+/* Work in the units of work_spend(). */
+#define KEY_BYTES_PER_WORK 16
+
 /*
  * Prepares the visit of a message. Returns RP_Q_OK, or interrupts the command and returns
  * RP_Q_STALL if the work budget is used up or if the filter needs a key that is on disk.
@@ -55,7 +58,7 @@ static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_spa
 		struct rp_span pattern = rp_subject_cut(&rest, ' ');
 
 		/* A byte of the pattern costs about four times as much as a byte of the key. */
-		work_spend(s->qs, 1 + (4 * pattern.length + key.length) / 16);
+		work_spend(s->qs, 1 + (4 * pattern.length + key.length) / KEY_BYTES_PER_WORK);
 		if (rp_subject_matches(pattern, key))
 			return true;
 	}

@@ -442,6 +442,13 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 #define TO(name) (1u << ENTRY_##name)
 #define X(name, next) [ENTRY_##name] = (next),
 #include <queue/schedule/entry_states.def>
+
+/* Work in the units of work_spend(). */
+#define DELAY_END_WORK 2
+#define FREED_BYTES_PER_WORK 512
+#define ENTRY_DISCARD_WORK 4
+#define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
+#define ENTRY_FREE_WORK 3
 #undef X
 #undef TO
 	};
@@ -818,7 +825,7 @@ RP_COLD void backlog_end_delays(struct state *s)
 			return;
 		delays_remove(s, 0);
 		vector_trim(&qs->memory, &s->backlog.delays);
-		work_spend(qs, 2);
+		work_spend(qs, DELAY_END_WORK);
 	}
 }
 
@@ -1042,7 +1049,7 @@ static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t co
 	}
 	/* Freeing a segment returns pages to the kernel. */
 	if (r->segment->live == count && b->log.count > 1)
-		work_spend(s->qs, r->segment->data_bytes / 512);
+		work_spend(s->qs, r->segment->data_bytes / FREED_BYTES_PER_WORK);
 	log_settle(&b->log, &s->qs->memory, r, count);
 	s->qs->message_count -= count;
 	s->qs->message_bytes -= bytes_before - b->log.bytes;
@@ -1111,7 +1118,7 @@ RP_NOINLINE void backlog_discard(
 	struct entry *e = desc_entry(log_desc(r));
 	bool has_reply = e && e->has_reply;
 
-	work_spend(s->qs, e ? 4 : 1);
+	work_spend(s->qs, e ? ENTRY_DISCARD_WORK : 1);
 	/* No other queue has to be told. */
 	if (!has_reply && !is_republished(s, outcome)) {
 		backlog_remove(s, r, outcome);
@@ -1119,7 +1126,7 @@ RP_NOINLINE void backlog_discard(
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
-	work_spend(s->qs, 3);
+	work_spend(s->qs, DISCARD_REPORT_WORK);
 	/* A job that has ended must not run after a failover. */
 	if (s->journal && e->kind == ENTRY_JOB && e->deliveries == 0)
 		s->qs->journal->mark(s, r, 1);
@@ -1295,7 +1302,7 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 	while (!rp_list_empty(&b->entry_list)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 3);
+		work_spend(s->qs, ENTRY_FREE_WORK);
 		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
 	}
 	/* If log_discard() needs several calls, the later ones find an empty log here. */

@@ -26,6 +26,9 @@
 /* A queue on disk with more entries than this leaves a quarter of the memory to other queues. */
 #define MANY_ENTRIES 1024u
 
+/* Work in the units of work_spend(). */
+#define AFFINITY_WORK 4
+
 /* Returns true if a message is ready and has no entry, attributes or history, as a run requires. */
 static bool desc_fits_plain_run(const struct log_desc *desc)
 {
@@ -379,7 +382,7 @@ static RP_NOINLINE struct consumer *apply_affinity(
 		return chosen;
 	key = affinity_open(s, fields.attributes.affinity);
 	last = consumer_find(s, key->consumer);
-	work_spend(s->qs, 4);
+	work_spend(s->qs, AFFINITY_WORK);
 	is_hit = last == chosen;
 	if (last && !is_hit)
 		is_hit = try_other_consumer(list, r, last);

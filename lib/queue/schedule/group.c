@@ -6,6 +6,9 @@
 #include <queue/schedule/group.h>
 #include <queue/state.h>
 
+/* Work in the units of work_spend(). */
+#define GROUP_FREE_WORK 2
+
 static void key_of_group(struct state *s, struct rp_span name)
 {
 	key_start(s, KEYED_GROUP);
@@ -158,7 +161,7 @@ RP_COLD bool groups_expire(struct state *s)
 		has_empty_group = true;
 		if (!group_is_expendable(g) || !work_is_left(s->qs))
 			continue;
-		work_spend(s->qs, 2);
+		work_spend(s->qs, GROUP_FREE_WORK);
 		group_free(g);
 		/* A step frees the group's pool. */
 		queue_wake(s->qs, s->queue);
@@ -171,7 +174,7 @@ RP_COLD bool groups_fini(struct state *s)
 	while (!rp_list_empty(&s->groups)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 2);
+		work_spend(s->qs, GROUP_FREE_WORK);
 		group_free(rp_list_entry(s->groups.next, struct consumer_group, link));
 	}
 	return true;

@@ -9,6 +9,9 @@
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 
+/* Work in the units of work_spend(). */
+#define ENTRY_MATCH_WORK 2
+
 /*
  * Gets what is needed to put a message on a list: the message's key, and the memory for a list. If
  * either is missing, the function pauses the matching, arranges for a later step and returns false.
@@ -109,7 +112,7 @@ static void pass_match_entry(struct state *s, struct pass *pass)
 		return;
 	pass->next_id = e->id + 1;
 	entry_match(e);
-	work_spend(s->qs, 2);
+	work_spend(s->qs, ENTRY_MATCH_WORK);
 }
 
 /* Matches plain messages while more than `reserve` work is left, and may end the stage PASS_LOG. */

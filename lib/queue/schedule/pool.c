@@ -7,6 +7,9 @@
 #include <queue/schedule/pool.h>
 #include <queue/state.h>
 
+/* Work in the units of work_spend(). */
+#define HOOK_WORK 2 /* Adding a hook to a trie, or removing one. */
+
 /* ---- Hooks ---- */
 
 static bool is_blank_byte(uint8_t byte)
@@ -56,7 +59,7 @@ static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 			part = without_blanks(part);
 		hook->owner = owner;
 		trie_add(&s->qs->memory, root, hook, part, mode);
-		work_spend(s->qs, 2);
+		work_spend(s->qs, HOOK_WORK);
 	}
 }
 
@@ -64,7 +67,7 @@ static void hooks_remove(struct state *s, struct vector *hooks, struct trie **ro
 {
 	for (size_t at = 0; at < hooks->length; at += sizeof(struct trie_hook)) {
 		trie_remove(&s->qs->memory, root, (struct trie_hook *)(hooks->data + at));
-		work_spend(s->qs, 2);
+		work_spend(s->qs, HOOK_WORK);
 	}
 	vector_free(&s->qs->memory, hooks);
 }

@@ -28,6 +28,15 @@
 /* The most ids that are checked for each new id. */
 #define IDS_PRUNE_STEPS 4
 
+/* Work in the units of work_spend(). */
+#define LIST_FREE_WORK 2
+#define GROUP_OPEN_WORK 4
+#define LIST_OPEN_WORK 3
+#define LIST_LINK_WORK 2
+#define FILTERS_PER_WORK 16
+#define POOL_DISSOLVE_WORK 8
+#define REJECTOR_BYTES_PER_WORK 256
+
 /* ---- A list's key ---- */
 
 /*
@@ -293,7 +302,7 @@ static void list_free(struct state *s, struct ready_list *list)
 	for (uint32_t i = 0; i < list_filter_count(list); i++)
 		filter_release(s, list_filters(list)[i]);
 	keyed_free(s, &list->keyed, sizeof(*list));
-	work_spend(s->qs, 2);
+	work_spend(s->qs, LIST_FREE_WORK);
 }
 
 void ready_activate(struct state *s, struct ready_list *list)
@@ -628,10 +637,10 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 		g = message_group_open(s, &schedule);
 		if (!old)
 			s->ready.scheduled_count++;
-		work_spend(s->qs, 4);
+		work_spend(s->qs, GROUP_OPEN_WORK);
 	}
 	list = list_open(s, &m, e, needs, priority, g);
-	work_spend(s->qs, 3);
+	work_spend(s->qs, LIST_OPEN_WORK);
 	if (list == old)
 		return;
 
@@ -737,7 +746,7 @@ static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
 	rp_list_unlink(&list->work);
 	if (list->rejector_bytes > 0)
 		list_move(list, &s->ready.reviews);
-	work_spend(s->qs, 2 + list_filter_count(list));
+	work_spend(s->qs, LIST_LINK_WORK + list_filter_count(list));
 }
 
 /* Returns true if a filter accepts the messages of a list. */
@@ -766,7 +775,7 @@ static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
 	struct ready_list *list = rp_list_entry(p->next_to_link, struct ready_list, link);
 
 	p->next_to_link = list->link.next;
-	work_spend(s->qs, 1 + list_filter_count(list) / 16);
+	work_spend(s->qs, 1 + list_filter_count(list) / FILTERS_PER_WORK);
 	/* list_link() will find the pool, or has found it. */
 	if (!list_is_linked(list) || list->serial > p->serial)
 		return;
@@ -916,14 +925,14 @@ RP_COLD bool ready_fini(struct state *s)
 	while (!rp_list_empty(&s->ready.all)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 2);
+		work_spend(s->qs, LIST_FREE_WORK);
 		list_free(s, rp_list_entry(s->ready.all.next, struct ready_list, link));
 	}
 	/* Every pool was woken when it lost its last member or its group. */
 	while (!rp_list_empty(&s->pools.woken)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 8);
+		work_spend(s->qs, POOL_DISSOLVE_WORK);
 		pool_dissolve_next(s, pool_of_work(s->pools.woken.next));
 	}
 	return true;
@@ -1151,7 +1160,8 @@ static void choice_compare(struct state *s, struct choice *choice, struct edge *
 			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
 
 			if (list_is_rejected_by(list, c)) {
-				work_spend(s->qs, 1 + list->rejector_bytes / 256);
+				work_spend(
+					s->qs, 1 + list->rejector_bytes / REJECTOR_BYTES_PER_WORK);
 				continue;
 			}
 			if (!choice->consumer || consumer_is_preferred(s, c, choice->consumer)) {

@@ -18,6 +18,12 @@
 #define REJECTED_NS_MIN RP_NS_PER_S
 #define REJECTED_NS_MAX (60 * RP_NS_PER_S)
 
+/* Work in the units of work_spend(). */
+#define REVIEW_WORK 4
+#define RUN_FAIL_WORK 2
+#define CONSUMER_FORGET_WORK 4
+#define CONSUMER_FREE_WORK 2
+
 /* ---- Taking a message from its consumer ---- */
 
 void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count)
@@ -133,7 +139,7 @@ RP_COLD void consumers_review_list(struct state *s, struct ready_list *list)
 	/* Only a list with rejectors is reviewed, and only an entry can have rejectors. */
 	RP_ASSERT(log_desc(&r)->state == DESC_ENTRY);
 	e = log_desc(&r)->owner;
-	work_spend(s->qs, 4);
+	work_spend(s->qs, REVIEW_WORK);
 
 	/* A job waits for a new worker until its deadline. */
 	if (e->kind == ENTRY_JOB) {
@@ -482,7 +488,7 @@ static bool fail_all_runs(struct consumer *c)
 			chunks_reroute(run, c->failure);
 		else
 			run_free(run);
-		work_spend(c->owner->qs, 2);
+		work_spend(c->owner->qs, RUN_FAIL_WORK);
 	}
 	return true;
 }
@@ -636,7 +642,7 @@ bool consumers_fini(struct state *s)
 	while (!rp_list_empty(&s->consumers.all)) {
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 4);
+		work_spend(s->qs, CONSUMER_FORGET_WORK);
 		consumer_forget(consumers_first(s));
 	}
 	while (!rp_list_empty(leaving)) {
@@ -644,7 +650,7 @@ bool consumers_fini(struct state *s)
 
 		if (!work_is_left(s->qs))
 			return false;
-		work_spend(s->qs, 2);
+		work_spend(s->qs, CONSUMER_FREE_WORK);
 		if (rp_list_empty(&c->runs))
 			consumer_free(c);
 		else

@@ -7,6 +7,9 @@
 #include <queue/schedule/run.h>
 #include <queue/state.h>
 
+/* Work in the units of work_spend(). */
+#define RUN_FORGET_WORK 2
+
 /* Allocates a run without a consumer. The caller fills the data. */
 static struct run *run_alloc(struct rp_queues *qs, enum run_kind kind, uint64_t first_id,
 	uint32_t count, size_t data_bytes)
@@ -270,7 +273,7 @@ void consumers_expire_replay(struct rp_queues *qs)
 			queue_timer_by(qs, &qs->sweep, qs->now_ns + 1);
 			return;
 		}
-		work_spend(qs, 2);
+		work_spend(qs, RUN_FORGET_WORK);
 		run_forget(oldest);
 	}
 }

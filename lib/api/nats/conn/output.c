@@ -269,7 +269,7 @@ bool nats_output_discard(struct rp_nats_conn *conn)
 	while (nats_output_bytes(conn) > 0 && conn->nats->budget > 0) {
 		size_t bytes = nats_output_front(conn).length;
 
-		conn->nats->budget -= (int64_t)bytes / 4;
+		conn->nats->budget -= (int64_t)bytes / COPIED_BYTES_PER_COST;
 		nats_output_consume(conn, bytes);
 	}
 	return nats_output_bytes(conn) == 0;

@@ -15,17 +15,46 @@
 /** The room for a verb, two sizes and the separators. */
 #define FRAMING_BYTES 64
 
+/** The cost of refusing an operation with -ERR, in the units of rp_nats.budget. */
+#define VIOLATION_COST 1024
+
 /** An error of the JetStream API. Clients act on `err_code`, which is that of nats-server. */
 struct nats_error {
 	int code, err_code;
 	char text[320];
 };
 
-#define ERROR_BAD_REQUEST 400, 10003
-#define ERROR_DENIED 403, 10003
-#define ERROR_UNAVAILABLE 503, 10008
+/* The values of nats_error.code that the server itself acts on. They are HTTP's statuses. */
+#define CODE_BAD_REQUEST 400
+#define CODE_DENIED 403
+#define CODE_UNAVAILABLE 503
 
-/** Fills in an error, and returns false. */
+/* The values of nats_error.err_code that several places use. */
+#define ERR_CODE_CONSUMER 10012
+#define ERR_CODE_CONSUMER_LIMIT 10026
+#define ERR_CODE_STREAM_LIMIT 10027
+#define ERR_CODE_STREAM 10052
+#define ERR_CODE_PULL_NEEDS_ACK 10084
+#define ERR_CODE_WORKQUEUE_NEEDS_ACK 10098
+#define ERR_CODE_WORKQUEUE_UNFILTERED 10099
+#define ERR_CODE_WORKQUEUE_NOT_UNIQUE 10100
+#define ERR_CODE_WORKQUEUE_DELIVER_ALL 10101
+
+/* Each ERROR_ macro supplies the arguments `code` and `err_code` of nats_fail(). */
+#define ERROR_BAD_REQUEST CODE_BAD_REQUEST, 10003
+#define ERROR_DENIED CODE_DENIED, 10003
+#define ERROR_UNAVAILABLE CODE_UNAVAILABLE, 10008
+#define ERROR_JSON CODE_BAD_REQUEST, 10025
+#define ERROR_STREAM 500, ERR_CODE_STREAM
+#define ERROR_CONSUMER 500, ERR_CODE_CONSUMER
+#define ERROR_NO_STREAM 404, 10059, "stream not found"
+
+/**
+ * Fills in an error, and returns false.
+ *
+ * @param code An HTTP status.
+ * @param err_code The number that nats-server has for the same error, in its errors.json.
+ */
 bool nats_fail(struct nats_error *error, int code, int err_code, const char *format, ...)
 	__attribute__((format(printf, 4, 5)));
 

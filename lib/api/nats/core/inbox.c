@@ -12,6 +12,11 @@
 /* The most branches and subscriptions that the search for a reply's inbox looks at. */
 #define SEARCH_STEPS_MAX 16384
 
+/* Costs in the units of rp_nats.budget. */
+#define SUBSCRIPTION_COST 256 /* Beginning or ending a subscription. */
+#define SEARCH_STEP_COST 32
+#define RIGHTS_CHECK_COST 256
+
 static uint64_t sid_hash(const struct rp_nats_conn *conn, struct rp_span sid)
 {
 	return rp_hash(&conn->nats->config.node->hash_key, sid.data, sid.length);
@@ -58,7 +63,7 @@ static void charge(struct rp_nats_conn *conn, int count, size_t bytes)
 	conn->core.subscription_bytes += (uint64_t)count * bytes;
 	conn->nats->config.node->subscription_bytes += (uint64_t)count * bytes;
 	conn->nats->config.node->subscriptions += (uint32_t)count;
-	conn->nats->budget -= 256;
+	conn->nats->budget -= SUBSCRIPTION_COST;
 }
 
 bool nats_subscribe(
@@ -78,7 +83,7 @@ bool nats_subscribe(
 		return true;
 	why = check_subscription(conn, subject, queue, bytes);
 	if (why) {
-		conn->nats->budget -= 1024;
+		conn->nats->budget -= VIOLATION_COST;
 		nats_send_violation(conn, "Subscription", subject, why);
 		return false;
 	}
@@ -191,7 +196,7 @@ static struct nats_inbox *search(struct rp_nats_conn *conn, struct rp_span subje
 		if (branch)
 			inbox = find_at(conn, branch, &steps);
 	}
-	conn->nats->budget -= 32 * steps;
+	conn->nats->budget -= SEARCH_STEP_COST * steps;
 	/* A pattern that starts with a wildcard must not hide the inboxes of later replies. */
 	if (inbox && rp_subject_literal_bytes(inbox->interest->set->pattern) > 0)
 		conn->core.last_inbox = inbox;
@@ -250,13 +255,13 @@ static void check_first_inbox(struct rp_nats_conn *conn)
 	const char *why = nats_check_subscribe(conn, pattern);
 
 	if (why) {
-		conn->nats->budget -= 1024;
+		conn->nats->budget -= VIOLATION_COST;
 		conn->nats->counters.denials++;
 		nats_send_violation(conn, "Subscription", pattern, why);
 		nats_inbox_end(inbox);
 		return;
 	}
-	conn->nats->budget -= 256;
+	conn->nats->budget -= RIGHTS_CHECK_COST;
 	rp_list_remove(&inbox->link);
 	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 }

@@ -10,6 +10,9 @@
 /* The most requests that an answer or the timer looks at. */
 #define SCAN_MAX 1024
 
+/* A cost in the units of rp_nats.budget. */
+#define SCAN_STEP_COST 8
+
 /* The requests with one reply subject, oldest first. */
 struct reply_subject {
 	struct rp_hmap_node node;
@@ -113,7 +116,7 @@ static struct unanswered *request_find(
 
 		if (request->conn == conn)
 			return request;
-		nats->budget -= 8;
+		nats->budget -= SCAN_STEP_COST;
 		scanned++;
 		if (scanned == SCAN_MAX)
 			break;

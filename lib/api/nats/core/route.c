@@ -34,6 +34,15 @@
 /* The least budget for each kind of work in nats_route_step(). */
 #define SHARE_MIN 4096
 
+/* Costs in the units of rp_nats.budget. */
+#define SUSPEND_COST 128
+#define DELIVERY_COST 64 /* Without the bytes that are copied. */
+#define MEMBER_CHOICE_COST 128
+#define MEMBER_SCAN_COST 16 /* For each member that a choice examines. */
+#define GROUP_COST 64
+#define FANOUT_STEP_COST 32
+#define RECORD_COST 64
+
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
 {
 	*c = (struct nats_cursor){list->next, list};
@@ -55,7 +64,7 @@ static struct rp_list *cursor_next(struct nats_cursor *c)
 /* Makes a connection's parser wait for the next wake_all(). */
 static void suspend(struct rp_nats_conn *conn)
 {
-	conn->nats->budget -= 128;
+	conn->nats->budget -= SUSPEND_COST;
 	if (rp_list_empty(&conn->core.waiting))
 		rp_list_push_back(&conn->nats->core.router.waiting, &conn->core.waiting);
 }
@@ -229,7 +238,7 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	p = nats_put_sizes(p, headers.length, m->payload.length);
 	p = rp_span_write(p, headers);
 	copied_bytes += (size_t)(p - start);
-	conn->nats->budget -= 64 + (int64_t)copied_bytes / 4;
+	conn->nats->budget -= DELIVERY_COST + (int64_t)copied_bytes / COPIED_BYTES_PER_COST;
 	p = nats_output_put(conn, p, m->buffer, m->payload);
 	nats_message_commit(conn, p);
 	nats_output_count_routed(conn, nats_output_bytes(conn) - earlier_bytes);
@@ -419,7 +428,7 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 	unsigned scanned = 0;
 	struct rp_list *n;
 
-	nats->budget -= 128;
+	nats->budget -= MEMBER_CHOICE_COST;
 	rp_list_foreach (n, &set->interests) {
 		struct nats_interest *member = rp_list_entry(n, struct nats_interest, by_set);
 		uint64_t rank;
@@ -427,7 +436,7 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 		if (scanned == MEMBERS_SCAN_MAX)
 			return;
 		scanned++;
-		nats->budget -= 16;
+		nats->budget -= MEMBER_SCAN_COST;
 		if (!member_may_receive(nats, f, member))
 			continue;
 		rank = rank_of(nats, f, member);
@@ -532,7 +541,7 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 		if (!has_ended)
 			return;
 	}
-	nats->budget -= 64;
+	nats->budget -= GROUP_COST;
 	f->groups = group->fanout.next_group;
 	rp_hmap_remove(&f->groups_by_name, &group->fanout.by_name);
 	if (group->fanout.choice)
@@ -720,7 +729,7 @@ static void fanout_run(struct rp_nats *nats)
 	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
 		bool is_small;
 
-		nats->budget -= 32;
+		nats->budget -= FANOUT_STEP_COST;
 		if (nats->budget > 0)
 			continue;
 		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;
@@ -758,7 +767,7 @@ static struct nats_fanout *fanout_prepare(
 
 static void refuse_message(struct rp_nats_conn *conn, const struct nats_message *m, const char *why)
 {
-	conn->nats->budget -= 1024;
+	conn->nats->budget -= VIOLATION_COST;
 	nats_send_violation(conn, "Publish", m->subject, why);
 }
 
@@ -952,7 +961,7 @@ static void on_message(
 static void on_record(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
-	nats->budget -= 64;
+	nats->budget -= RECORD_COST;
 	switch (r->type) {
 	case RECORD_MESSAGE:
 		on_message(nats, r, m);

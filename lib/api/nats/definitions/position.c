@@ -6,6 +6,9 @@
 #include <api/nats/definitions/position_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 
+/* A cost in the units of rp_nats.budget. */
+#define BINDING_UPDATE_COST 4
+
 /* Tells a consumer from an earlier consumer with the same name. */
 static uint64_t creation_hash(const struct nats_definition *d)
 {
@@ -21,7 +24,7 @@ static void adopt(struct rp_nats *nats, struct nats_definition *d, struct nats_p
 	rp_list_foreach (n, &d->bindings) {
 		struct nats_binding *binding = rp_list_entry(n, struct nats_binding, link);
 
-		nats->budget -= 4;
+		nats->budget -= BINDING_UPDATE_COST;
 		binding->ops->on_position(binding, position);
 	}
 }

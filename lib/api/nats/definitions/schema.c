@@ -5,12 +5,6 @@
 #include <api/nats/definitions/schema_priv.h>
 #include <base/util/alloc.h>
 
-#define ERROR_JSON 400, 10025
-#define ERR_CODE_STREAM 10052
-#define ERR_CODE_CONSUMER 10012
-#define ERROR_STREAM 500, ERR_CODE_STREAM
-#define ERROR_CONSUMER 500, ERR_CODE_CONSUMER
-
 #define FILTERS_MAX 16
 /* Every shard keeps each definition as parsed JSON, where an entry takes far more than its text. */
 #define METADATA_ENTRIES_MAX 32
@@ -480,14 +474,14 @@ static bool check_policies(const json_t *request, const json_t *config, struct n
 	if (!nats_string_is(request, "ack_policy", "explicit")) {
 		/* nats-server has two errors for this. */
 		if (is_push || nats_string_is(request, "ack_policy", "all"))
-			return nats_fail(
-				error, 400, 10098, "workqueue stream requires explicit ack");
-		return nats_fail(error, 400, 10084,
+			return nats_fail(error, 400, ERR_CODE_WORKQUEUE_NEEDS_ACK,
+				"workqueue stream requires explicit ack");
+		return nats_fail(error, 400, ERR_CODE_PULL_NEEDS_ACK,
 			"consumer in pull mode requires explicit ack policy on workqueue stream");
 	}
 	if (!is_one_of(request, "deliver_policy", "", "all"))
-		return nats_fail(
-			error, 400, 10101, "consumer must be deliver all on workqueue stream");
+		return nats_fail(error, 400, ERR_CODE_WORKQUEUE_DELIVER_ALL,
+			"consumer must be deliver all on workqueue stream");
 	if (!is_one_of(request, "replay_policy", "", "instant"))
 		return nats_fail(error, ERROR_CONSUMER,
 			"ringpost: replay at the original rate is not supported; leave replay_policy unset");

@@ -383,12 +383,12 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 	if (rc == -EEXIST)
 		return nats_fail(error, 400, 10065, "subjects overlap with an existing stream");
 	if (rc == -E2BIG)
-		return nats_fail(error, 400, 10027,
+		return nats_fail(error, 400, ERR_CODE_STREAM_LIMIT,
 			"ringpost: the subjects resemble too many subjects of other streams to be "
 			"checked for overlaps; use fewer wildcards, or other first tokens");
 	/* A stream that gains no subject stays valid even beyond the limit. */
 	if (count > count_subjects(kept) && others + count > ROUTES_MAX)
-		return nats_fail(error, 400, 10027,
+		return nats_fail(error, 400, ERR_CODE_STREAM_LIMIT,
 			"ringpost: all streams together have at most %d subjects; use wildcards",
 			ROUTES_MAX);
 	return true;
@@ -404,13 +404,13 @@ bool nats_check_filters(
 	int rc = find_overlap(c, wanted, has_filter ? filter : ">", kept);
 
 	if (rc == -EEXIST && has_filter)
-		return nats_fail(
-			error, 400, 10100, "filtered consumer not unique on workqueue stream");
+		return nats_fail(error, 400, ERR_CODE_WORKQUEUE_NOT_UNIQUE,
+			"filtered consumer not unique on workqueue stream");
 	if (rc == -EEXIST)
-		return nats_fail(error, 400, 10099,
+		return nats_fail(error, 400, ERR_CODE_WORKQUEUE_UNFILTERED,
 			"multiple non-filtered consumers not allowed on workqueue stream");
 	if (rc == -E2BIG)
-		return nats_fail(error, 400, 10026,
+		return nats_fail(error, 400, ERR_CODE_CONSUMER_LIMIT,
 			"ringpost: the filter resembles too many filters of other consumers to be "
 			"checked for overlaps; use fewer wildcards");
 	return true;

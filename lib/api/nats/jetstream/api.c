@@ -24,10 +24,7 @@
 /* How often a request starts again because another shard or node has changed the definitions. */
 #define ATTEMPTS_MAX 64
 
-#define ERROR_NO_STREAM 404, 10059, "stream not found"
 #define ERROR_NO_CONSUMER 404, 10014, "consumer not found"
-#define ERROR_STREAM 500, 10052
-#define ERROR_CONSUMER 500, 10012
 /* Parsed JSON can take this multiple of the size of its text. */
 #define JSON_MEMORY_FACTOR 32
 
@@ -443,7 +440,7 @@ static bool check_stream_change(
 			"stream configuration update can not change storage type");
 	if (old && !check_denials(call, old, config))
 		return false;
-	if (!exists && !check_room(call, 10027))
+	if (!exists && !check_room(call, ERR_CODE_STREAM_LIMIT))
 		return false;
 	return check_subjects(call, stored_stream(call), json_object_get(config, "subjects"));
 }
@@ -746,7 +743,8 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 
 	nats_catalog_consumers(nats, stream->stream, &count);
 	if (!old && max && count >= max)
-		return nats_fail(&call->error, 400, 10026, "maximum consumers limit reached");
+		return nats_fail(&call->error, 400, ERR_CODE_CONSUMER_LIMIT,
+			"maximum consumers limit reached");
 	snprintf(key, sizeof(key), "%s.%s", call->stream, call->consumer);
 	path = nats_path_of(nats_span(key));
 	filter = nats_consumer_filter(config);
@@ -758,7 +756,7 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 		return false;
 	if (old)
 		return true;
-	return check_room(call, 10026);
+	return check_room(call, ERR_CODE_CONSUMER_LIMIT);
 }
 
 /* Checks the deliver subject of a push consumer against the permissions and the streams. */
@@ -894,7 +892,9 @@ static void name_consumer(struct nats_call *call, json_t *requested)
 /* Returns true for the codes with which nats-server enforces its rules for work queues. */
 static bool is_workqueue_rule(int err_code)
 {
-	return err_code == 10084 || (err_code >= 10098 && err_code <= 10101);
+	return err_code == ERR_CODE_PULL_NEEDS_ACK ||
+	       (err_code >= ERR_CODE_WORKQUEUE_NEEDS_ACK &&
+		       err_code <= ERR_CODE_WORKQUEUE_DELIVER_ALL);
 }
 
 /* Tells a client that did not ask for a work queue why the stream has the rules of one. */
@@ -1422,7 +1422,7 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 	call->charged_bytes += JSON_MEMORY_FACTOR * body.length;
 	nats_charge(call->conn, JSON_MEMORY_FACTOR * (int64_t)body.length);
 	if (!json_is_object(call->request))
-		return nats_fail(&call->error, 400, 10025, "invalid JSON: %s", error.text);
+		return nats_fail(&call->error, ERROR_JSON, "invalid JSON: %s", error.text);
 	return true;
 }
 

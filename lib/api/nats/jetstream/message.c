@@ -17,6 +17,12 @@
 /* How often a search starts again because a consumer has acked the message that was found. */
 #define ATTEMPTS_MAX 16
 
+/* A cost in the units of rp_nats.budget. */
+#define LOOKUP_COST 32768
+
+/* The status of a direct get for a bad request, in place of CODE_BAD_REQUEST. */
+#define STATUS_DIRECT_BAD_REQUEST 408
+
 enum verb { VERB_GET, VERB_DIRECT, VERB_DELETE, VERB_COUNT };
 
 static const char *const prefixes[VERB_COUNT] = {
@@ -52,7 +58,8 @@ static void refuse(
 		respond(conn, lookup, nats_error_json(error));
 	else
 		nats_send_status(conn, nats_reply_span(&lookup->reply), "%d %s",
-			error->code == 400 ? 408 : error->code, error->text);
+			error->code == CODE_BAD_REQUEST ? STATUS_DIRECT_BAD_REQUEST : error->code,
+			error->text);
 }
 
 /* Ends a request for which the queue has failed, or has no message. */
@@ -317,7 +324,7 @@ static bool parse_request(
 	if (json_is_object(request))
 		is_valid = parse_search(lookup, request, last, error);
 	else
-		nats_fail(error, 400, 10025,
+		nats_fail(error, ERROR_JSON,
 			"invalid JSON: the request must be an object of at most %d bytes",
 			REQUEST_BYTES_MAX);
 	json_decref(request);
@@ -335,7 +342,7 @@ static bool check_stream(struct rp_nats_conn *conn, enum verb verb, const struct
 		return nats_fail(error, ERROR_DENIED, "stream %.*s: %s", SPAN_ARGS(name), why);
 	}
 	if (!d)
-		return nats_fail(error, 404, 10059, "stream not found");
+		return nats_fail(error, ERROR_NO_STREAM);
 	if (verb == VERB_DELETE && nats_flag(d->config, "deny_delete"))
 		return nats_fail(error, 500, 10057, "message delete not permitted");
 	return true;
@@ -396,7 +403,7 @@ void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_reque
 	}
 	if (nats_name_is_valid(name))
 		d = nats_catalog_stream(conn->nats, name);
-	conn->nats->budget -= 32768;
+	conn->nats->budget -= LOOKUP_COST;
 	start(conn, &lookup, d, name, last, request->body);
 	nats_definition_free(conn->nats, d);
 }

@@ -26,6 +26,9 @@
 
 #define ERROR_FULL 503, 10077
 
+/* A cost in the units of rp_nats.budget. */
+#define HEADER_BYTE_COST 2
+
 /* ---- Batches ---- */
 
 /* Returns the size of a reply in a batch. An even size keeps the next reply aligned. */
@@ -215,13 +218,13 @@ static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
 	struct nats_reply reply;
 
 	conn->nats->counters.publishes_refused++;
-	if (error->code == 403)
+	if (error->code == CODE_DENIED)
 		conn->nats->counters.denials++;
 	conn->nats->budget -= COMMAND_COST;
 	nats_inbox_reserve(conn, m->reply, &reply);
 	if (reply.length == 0)
 		nats_send_violation(conn, "Publish", m->subject, error->text);
-	else if (error->code == 503 && conn->client.wants_no_responders)
+	else if (error->code == CODE_UNAVAILABLE && conn->client.wants_no_responders)
 		nats_send_no_responders(conn, nats_reply_span(&reply));
 	else
 		nats_send_json(conn, nats_reply_span(&reply), publish_error_json(error, stream));
@@ -356,7 +359,7 @@ static bool read_headers(struct rp_nats *nats, struct rp_span block, struct rp_s
 	struct rp_span list;
 	struct rp_header h;
 
-	nats->budget -= 2 * (int64_t)block.length;
+	nats->budget -= HEADER_BYTE_COST * (int64_t)block.length;
 	if (!nats_headers_parse(parsed, block, error))
 		return false;
 	/* `meta` is large, and only jobs use it. */

@@ -106,6 +106,10 @@ static void puller_set_state(struct nats_puller *puller, enum puller_state state
 #define X(name, next) [PULLER_##name] = (next),
 	static const unsigned successors[] = {
 #include <api/nats/jetstream/puller_states.def>
+
+/* Costs in the units of rp_nats.budget. */
+#define PULLER_SCAN_COST 4
+#define PULL_REQUEST_COST 1024
 	};
 #undef X
 #undef TO
@@ -317,7 +321,7 @@ static struct nats_puller *puller_find(struct rp_nats_conn *conn, const struct n
 {
 	struct rp_list *n;
 
-	conn->nats->budget -= 4 * conn->jetstream.puller_count;
+	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count;
 	rp_list_foreach (n, &conn->jetstream.pullers) {
 		if (puller_of(n)->binding.definition == d)
 			return puller_of(n);
@@ -833,7 +837,7 @@ void nats_pull(
 	struct nats_pull pull = {0};
 
 	conn->nats->counters.pulls++;
-	conn->nats->budget -= 1024;
+	conn->nats->budget -= PULL_REQUEST_COST;
 	pull.target.inbox = nats_inbox_find(conn, reply, &pull.reply);
 	if (!pull.target.inbox || conn->state >= CONN_PARTING)
 		return;
@@ -906,7 +910,7 @@ void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
 {
 	struct rp_list *n;
 
-	conn->nats->budget -= 4 * conn->jetstream.puller_count;
+	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count;
 	rp_list_foreach (n, &conn->jetstream.pullers) {
 		struct nats_puller *puller = puller_of(n);
 

@@ -8,11 +8,15 @@
 #include <api/nats/jetstream/push_priv.h>
 #include <api/nats/mesh/interest_priv.h>
 
+/* Costs in the units of rp_nats.budget. */
+#define BIND_COST 1024
+#define SET_SEARCH_COST 128
+
 static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
 {
 	struct rp_nats *nats = inbox->conn->nats;
 
-	nats->budget -= 1024;
+	nats->budget -= BIND_COST;
 	if (nats_inbox_is_bound(inbox, d) || inbox->conn->state >= CONN_PARTING)
 		return;
 	/* A consumer without its stream serves nobody. */
@@ -51,7 +55,7 @@ void nats_push_step(struct rp_nats *nats)
 
 		if (!d)
 			return;
-		nats->budget -= 128;
+		nats->budget -= SET_SEARCH_COST;
 		nats_foreach_key (n, &nats->mesh.interests.sets_by_subject, nats_presence_key(d))
 			bind_set(RP_CONTAINER_OF(n, struct nats_set, by_subject), d);
 	}

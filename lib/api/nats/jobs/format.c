@@ -14,6 +14,10 @@
 #define ERROR_HEADER "Nats-Service-Error"
 #define ERROR_CODE_HEADER "Nats-Service-Error-Code"
 
+/* Costs in the units of rp_nats.budget. */
+#define REQUEST_HEADER_BYTE_COST 3
+#define REPLY_HEADER_BYTE_COST 2
+
 /* ---- Errors ---- */
 
 bool job_fail_with(struct job_error *error, const char *code, const char *format, ...)
@@ -331,7 +335,7 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 	struct rp_header h;
 	uint8_t *start, *end;
 
-	nats->budget -= 3 * (int64_t)block.length;
+	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
 	if (!nats_headers_parse(parsed, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
 	start = nats_bytebuf_reserve(NULL, parsed, parsed->length);
@@ -392,7 +396,7 @@ bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job
 
 	if (block.length == 0)
 		return false;
-	nats->budget -= 2 * (int64_t)block.length;
+	nats->budget -= REPLY_HEADER_BYTE_COST * (int64_t)block.length;
 	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault)) {
 		job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
 		return true;

@@ -13,6 +13,10 @@
 #define ROLE_BYTES_MAX 32
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
+/* Costs in the units of rp_nats.budget. */
+#define OPEN_BYTE_COST 4 /* For each byte of JSON in the command `open`. */
+#define SESSION_SCAN_COST 16
+
 static struct job_session *session_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct job_session, link);
@@ -67,7 +71,7 @@ static int open_session(
 	uint8_t text[ROLE_BYTES_MAX + 1];
 	struct rp_span role;
 
-	conn->nats->budget -= 4 * (int64_t)payload.length;
+	conn->nats->budget -= OPEN_BYTE_COST * (int64_t)payload.length;
 	if (conn->state != CONN_OPEN || conn->jobs.must_move) {
 		job_fail_with(error, "retry", TEXT_MOVE);
 		return -EINVAL;
@@ -232,7 +236,7 @@ bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_
 	/* The sessions of the full protocol cannot go on without their events. */
 	if (conn->jobs.subscribed && rp_span_equal(sid, events_sid)) {
 		conn->jobs.subscribed = false;
-		conn->nats->budget -= 16 * (int64_t)conn->jobs.by_key.count;
+		conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
 		end_sessions(conn, false, RP_QUEUE_CLOSE_LOST);
 		return true;
 	}

@@ -23,6 +23,9 @@
 /* Two numbers of 20 digits, and their separators. */
 #define CONFIRMATION_BYTES_MAX 48
 
+/* A cost in the units of rp_nats.budget. */
+#define CHUNK_COST 8
+
 struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
@@ -805,7 +808,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 		if (code.length == 0)
 			return -EINVAL;
 	}
-	nats->budget -= 8 * (int64_t)c.count;
+	nats->budget -= CHUNK_COST * (int64_t)c.count;
 	/* A buffer has no headroom for the chunks of earlier messages. */
 	if (m->buffer)
 		job_chunks_flush(nats);

@@ -13,6 +13,11 @@
 /* The owner of the markers. No client has this user. */
 #define MARKER_USER 0
 
+/* Costs in the units of rp_nats.budget. */
+#define INTEREST_BYTE_COST 3
+#define REANNOUNCE_COST 1024
+#define SHARD_SCAN_COST 8
+
 static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 {
 	return &nats->config.node->hash_key;
@@ -188,7 +193,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	shard->interest_count++;
 	if (!nats_is_this_node(nats, shard->address.node))
 		table->peer_bytes += interest->bytes;
-	nats->budget -= 3 * interest->bytes;
+	nats->budget -= INTEREST_BYTE_COST * interest->bytes;
 	return interest;
 }
 
@@ -334,7 +339,7 @@ static void announce_again(struct rp_nats *nats)
 			if (nats->budget <= 0)
 				return;
 			/* The peer must be able to keep pace. */
-			nats->budget -= 1024;
+			nats->budget -= REANNOUNCE_COST;
 			nats_interest_announce(nats, peer, interest);
 			peer->unannounced = peer->unannounced->next;
 		}
@@ -365,7 +370,7 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 		uint32_t hash = shard->address.hash;
 		bool is_in_range = r->hashes.first <= hash && hash <= r->hashes.last;
 
-		nats->budget -= 8;
+		nats->budget -= SHARD_SCAN_COST;
 		if (shard->address.node == r->node && is_in_range) {
 			nats_keyring_keep(nats, shard);
 			shard_forget(nats, shard);

@@ -13,6 +13,9 @@
 /* At this backlog, which few publishers cannot cause, announcements and large messages wait. */
 #define JAMMED_BYTES (16u << 20)
 
+/* A cost in the units of rp_nats.budget. */
+#define RECORD_PREPARE_COST 32
+
 /* Returns the lowest queue hash that belongs to a shard; the inverse of rp_hash_pick(). */
 static uint32_t first_hash(uint32_t shard, uint32_t shards)
 {
@@ -126,7 +129,7 @@ static void record_prepare(
 		r->bytes += (uint32_t)(m->subject.length + m->reply.length + m->queue.length +
 				       m->headers.length + m->payload.length);
 	}
-	nats->budget -= 32 + r->bytes / 4;
+	nats->budget -= RECORD_PREPARE_COST + r->bytes / COPIED_BYTES_PER_COST;
 }
 
 static bool is_shared(const struct nats_message *m)

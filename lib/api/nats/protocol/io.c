@@ -37,6 +37,9 @@
 /* The approximate size of a TLS session with its buffers. */
 #define TLS_SESSION_BYTES (128u << 10)
 
+/* Reading this many bytes costs one unit of rp_nats.budget. */
+#define READ_BYTES_PER_COST 8
+
 /* ---- Creation ---- */
 
 /* Checks a connection for a stall, for idle memory and for the end of its state. */
@@ -336,7 +339,7 @@ static void fill(struct rp_nats_conn *conn)
 		return;
 	}
 	b->length += (size_t)n;
-	conn->nats->budget -= n / 8;
+	conn->nats->budget -= n / READ_BYTES_PER_COST;
 	/* A client that fills the input gets a larger one, so that its batches grow. */
 	if ((size_t)n == size && b->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
 		nats_bytebuf_grow(conn, b, b->capacity);
@@ -411,7 +414,7 @@ static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
 
-	conn->nats->budget -= (int64_t)bytes / 4;
+	conn->nats->budget -= (int64_t)bytes / COPIED_BYTES_PER_COST;
 	conn->nats->counters.sent_bytes += bytes;
 	if (protocol->tls && protocol->greeting_bytes == 0)
 		rp_tls_sent(protocol->tls, bytes);

@@ -30,6 +30,10 @@ static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 #define X(name, next) [CONN_##name] = (next),
 	static const unsigned successors[] = {
 #include <api/nats/conn/states.def>
+
+/* Costs in the units of rp_nats.budget. */
+#define LOGIN_COST 4096
+#define LOGIN_BYTE_COST 16 /* For each byte of JSON in CONNECT. */
 	};
 #undef X
 #undef TO
@@ -392,7 +396,7 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
 {
 	json_t *options = nats_json_parse(text, LINE_BYTES_MAX);
 
-	conn->nats->budget -= 4096 + 16 * (int64_t)text.length;
+	conn->nats->budget -= LOGIN_COST + LOGIN_BYTE_COST * (int64_t)text.length;
 	read_options(&conn->client, options);
 	if (json_is_object(options))
 		begin_login(conn, options);
