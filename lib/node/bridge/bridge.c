@@ -80,13 +80,22 @@ static void send_ticks(struct rp_bridge *b, uint64_t now_ns)
 	m.durable_tick.free_bytes = inputs.free_bytes;
 	m.durable_tick.is_ready = b->was_ready;
 	for (unsigned shard = 0; shard < b->config.shard_count; shard++) {
-		/* A stalled shard misses nothing, because each tick has the whole state. */
-		if (b->shards[shard].open_ticks == RP_RING_DURABLE_TICKS_MAX)
+		struct rp_bridge_shard_view *view = &b->shards[shard];
+
+		/* Each tick has the whole state, so a stalled shard needs only a later tick. */
+		view->has_missed_tick = view->open_ticks == RP_RING_DURABLE_TICKS_MAX;
+		if (view->has_missed_tick)
 			continue;
-		b->shards[shard].open_ticks++;
+		view->open_ticks++;
 		m.bytes = rp_ring_bytes_join(&body, 1);
 		send_to_shard(b, shard, &m);
 	}
+}
+
+static void tick_soon(struct rp_bridge *b)
+{
+	b->tick_ns = 0;
+	b->config.ops->wake(b->config.ctx);
 }
 
 static void on_report(struct rp_bridge *b, unsigned shard, const struct rp_ring_msg *m)
@@ -103,6 +112,10 @@ static void on_report(struct rp_bridge *b, unsigned shard, const struct rp_ring_
 #undef X
 	view->stats = stats;
 	rp_placement_add_vitals(&b->placement, &m->durable_report);
+	/* The shard continues with the state from before its stall, which may lack a stop intent.
+	 */
+	if (view->has_missed_tick && view->open_ticks == 0)
+		tick_soon(b);
 }
 
 bool rp_bridge_has_ticked(const struct rp_bridge *b)
@@ -144,8 +157,7 @@ static void tick_on_intent(void *ctx, int64_t revision, const struct rp_kv_event
 		return;
 	if (!rp_span_equal(rp_kv_version_key(events[0].kv), rp_span_of(RP_STOP_INTENTS_KEY)))
 		return;
-	b->tick_ns = 0;
-	b->config.ops->wake(b->config.ctx);
+	tick_soon(b);
 }
 
 /* ---- Queries ---- */

@@ -73,6 +73,7 @@ struct rp_bridge {
 	bool was_ready;	  /**< The member had caught up at the last tick. */
 	struct rp_bridge_shard_view {
 		uint32_t open_ticks;	       /**< The ticks that the shard has not answered. */
+		bool has_missed_tick;	       /**< The shard was not sent the latest tick. */
 		struct rp_durable_stats stats; /**< The shard's latest report. */
 	} shards[RP_SHARDS_MAX];
 };

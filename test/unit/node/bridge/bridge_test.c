@@ -90,6 +90,30 @@ static void a_stalled_shard_gets_a_bounded_number_of_ticks(void **state)
 	assert_int_equal(sent[1].count, RP_RING_DURABLE_TICKS_MAX);
 }
 
+static void answer_ticks(unsigned shard, unsigned count)
+{
+	const struct rp_durable_stats stats = {0};
+	const struct rp_span body = {(const uint8_t *)&stats, sizeof(stats)};
+
+	for (unsigned i = 0; i < count; i++) {
+		const struct rp_ring_msg report = {
+			.type = RP_RING_MSG_DURABLE_REPORT, .bytes = rp_ring_bytes_join(&body, 1)};
+
+		rp_bridge_on_message(&bridge, shard, &report, harness.now_ns);
+		rp_bridge_run(&bridge, harness.now_ns);
+	}
+}
+
+static void a_shard_gets_the_present_state_at_once_after_a_stall(void **state)
+{
+	run_seconds(RP_RING_DURABLE_TICKS_MAX + 1);
+	answer_ticks(0, RP_RING_DURABLE_TICKS_MAX);
+	assert_int_equal(sent[0].count, RP_RING_DURABLE_TICKS_MAX + 1);
+
+	answer_ticks(0, 1);
+	assert_int_equal(sent[0].count, RP_RING_DURABLE_TICKS_MAX + 1);
+}
+
 /* Commits the record of a queue without running the bridge, and returns the queue's shard. */
 static unsigned commit_record(const char *queue)
 {
@@ -132,6 +156,9 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(
 			a_stalled_shard_gets_a_bounded_number_of_ticks, open_bridge, close_bridge),
+		cmocka_unit_test_setup_teardown(
+			a_shard_gets_the_present_state_at_once_after_a_stall, open_bridge,
+			close_bridge),
 		cmocka_unit_test_setup_teardown(
 			a_query_follows_the_records_to_each_shard, open_bridge, close_bridge),
 	};
