@@ -709,7 +709,7 @@ static int do_remove(struct worker *w, const struct rp_durable_io *io)
 	file_name(name, w->shard, io->file);
 	if (io->action == RP_DURABLE_SET_ASIDE) {
 		w->has_new_name[directory_of(&io->file)] = true;
-		return set_aside(dir, name, false);
+		return set_aside(dir, name, /* keep_name= */ false);
 	}
 	if (unlinkat(dir->fd, name, 0) != 0 && errno != ENOENT)
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
@@ -1063,7 +1063,7 @@ static int remove_log_file(void *ctx, const struct directory *dir, const char *n
 		if (rc != 0)
 			return rc;
 		if (found_owner != 0 && found_owner != *owner)
-			return set_aside(dir, name, false);
+			return set_aside(dir, name, /* keep_name= */ false);
 	}
 	unlinkat(dir->fd, name, 0);
 	return 0;
@@ -1124,7 +1124,8 @@ static void rewrite_damaged(void *ctx, uint64_t file)
 	char name[NAME_BYTES];
 
 	if (r->rc == 0)
-		r->rc = set_aside(&r->from, file_name(name, r->shard, log_file(file)), true);
+		r->rc = set_aside(
+			&r->from, file_name(name, r->shard, log_file(file)), /* keep_name= */ true);
 }
 
 /* Passes a file of the old generation to the splitter, if the file belongs to the present log. */
@@ -1208,7 +1209,7 @@ static int rewrite(struct rewrite *r, const struct generation *old)
 	close_file(&r->from.fd);
 	close_file(&r->to.fd);
 	if (r->rc != 0)
-		remove_generation(root, UNFINISHED, NULL);
+		remove_generation(root, UNFINISHED, /* owner= */ NULL);
 	return r->rc;
 }
 
@@ -1241,7 +1242,7 @@ static int prepare_generation(struct rewrite *r)
 		rc = check_generation(&f->root, &newest);
 	/* An earlier start was interrupted in a rewrite. */
 	if (rc == 0 && faccessat(f->root.fd, UNFINISHED, F_OK, 0) == 0)
-		rc = remove_generation(&f->root, UNFINISHED, NULL);
+		rc = remove_generation(&f->root, UNFINISHED, /* owner= */ NULL);
 	if (rc != 0)
 		return rc;
 	if (newest.shards == f->config.shards) {

@@ -619,7 +619,7 @@ static void drain_finish(struct rp_queues *qs)
 			ownership_release(qs, q);
 		}
 		if (q->ownership != OWNERSHIP_LOCAL)
-			subscriber_evict(qs, q, true);
+			subscriber_evict(qs, q, /* all= */ true);
 	}
 	if (has_peer && qs->local_count > 0) {
 		expire_list(qs, &qs->dormant, 0);
@@ -634,7 +634,7 @@ static void drain_step(struct rp_queues *qs)
 	unsigned local_count = 0;
 
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
-	if (!transfer_has_movable(qs, false)) {
+	if (!transfer_has_movable(qs, /* willing= */ false)) {
 		drain_finish(qs);
 		return;
 	}
@@ -646,7 +646,7 @@ static void drain_step(struct rp_queues *qs)
 			local_count++;
 			queue_wake(qs, q);
 		} else {
-			subscriber_evict(qs, q, false);
+			subscriber_evict(qs, q, /* all= */ false);
 		}
 	}
 	rp_list_foreach_safe (n, next, &qs->idle) {
@@ -1173,7 +1173,7 @@ bool rp_queues_is_handing_over(const struct rp_queues *qs)
 	/* A queue that is being transferred to this node has to be passed on in turn. */
 	if (qs->transfers.count > 0 || qs->followers.count > 0)
 		return true;
-	if (qs->pending_count > 0 || transfer_has_movable(qs, true))
+	if (qs->pending_count > 0 || transfer_has_movable(qs, /* willing= */ true))
 		return true;
 	return qs->mode != RP_QUEUES_SERVING && has_awaited_client(qs);
 }

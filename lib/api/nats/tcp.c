@@ -146,12 +146,13 @@ static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64
 
 	rp_mbuf_copy_out(chain, 0, out, chain->pkt_len);
 	rte_pktmbuf_free(chain);
-	rp_nats_conn_ready(client->conn, true, false);
+	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ false);
 }
 
 static void on_writable(void *ctx, struct rp_conn *c, uint64_t now_ns)
 {
-	rp_nats_conn_ready(((struct tcp_client *)ctx)->conn, false, true);
+	rp_nats_conn_ready(
+		((struct tcp_client *)ctx)->conn, /* readable= */ false, /* writable= */ true);
 }
 
 static void on_peer_fin(void *ctx, struct rp_conn *c, uint64_t now_ns)
@@ -159,7 +160,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *c, uint64_t now_ns)
 	struct tcp_client *client = ctx;
 
 	client->ended = true;
-	rp_nats_conn_ready(client->conn, true, false);
+	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ false);
 }
 
 static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uint64_t now_ns)
@@ -168,7 +169,7 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 
 	client->socket = NULL;
 	client->ended = true;
-	rp_nats_conn_ready(client->conn, true, true);
+	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ true);
 }
 
 static const struct rp_conn_events client_events = {

@@ -141,7 +141,7 @@ void changes_add_list(
 		moved.offset += list->bytes.length;
 		add_large(memory, list, moved);
 	}
-	changes_add_signed(memory, list, NULL, vector_span(&other->bytes));
+	changes_add_signed(memory, list, /* buffer= */ NULL, vector_span(&other->bytes));
 }
 
 void changes_clear(struct change_list *list)

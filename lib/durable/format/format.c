@@ -217,7 +217,7 @@ const struct change *change_check_shared(const struct rp_buffer *buffer, struct 
 
 const struct change *change_check(struct rp_span bytes)
 {
-	return change_check_shared(NULL, bytes);
+	return change_check_shared(/* buffer= */ NULL, bytes);
 }
 
 struct change *change_append(
@@ -393,7 +393,7 @@ void group_commit(struct memory *memory, struct vector *group, uint64_t owner, u
 
 struct file_header file_header_make(uint64_t owner, uint64_t uid)
 {
-	struct file_header header = {0, LOG_FORMAT, owner, uid};
+	struct file_header header = {/* crc= */ 0, LOG_FORMAT, owner, uid};
 
 	header.crc = checksum(&header, sizeof(header));
 	return header;
@@ -401,7 +401,7 @@ struct file_header file_header_make(uint64_t owner, uint64_t uid)
 
 struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes)
 {
-	struct log_head head = {0, LOG_FORMAT, first_file, last_file, synced_bytes};
+	struct log_head head = {/* crc= */ 0, LOG_FORMAT, first_file, last_file, synced_bytes};
 
 	head.crc = checksum(&head, sizeof(head));
 	return (struct head_file){.first = head, .second = head};

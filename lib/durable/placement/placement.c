@@ -228,7 +228,7 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 			&(struct rp_kv_system_op){.type = RP_KV_SYSTEM_PUT,
 				.key = key_of(&key, p->node),
 				.value = {(const uint8_t *)&p->report, sizeof(p->report)}},
-			NULL);
+			/* done= */ NULL);
 }
 
 static void delete_reports_of_removed_nodes(struct rp_placement *p)
@@ -237,7 +237,8 @@ static void delete_reports_of_removed_nodes(struct rp_placement *p)
 	const struct rp_span end = {(const uint8_t *)REPORT_PREFIX_END, sizeof(key.prefix)};
 	struct rp_kv_record record = {.key = {(const uint8_t *)REPORT_PREFIX, sizeof(key.prefix)}};
 
-	while (rp_kv_record_page(machine_of(p)->kv, record.key, true, end, &record, 1) == 1) {
+	while (rp_kv_record_page(
+		       machine_of(p)->kv, record.key, /* after= */ true, end, &record, 1) == 1) {
 		if (record.deleted || record.key.length != sizeof(key))
 			continue;
 		memcpy(&key, record.key.data, sizeof(key));
@@ -245,7 +246,7 @@ static void delete_reports_of_removed_nodes(struct rp_placement *p)
 			rp_durable_registry_write(p->registry,
 				&(struct rp_kv_system_op){
 					.type = RP_KV_SYSTEM_DELETE, .key = record.key},
-				NULL);
+				/* done= */ NULL);
 	}
 }
 
@@ -571,7 +572,7 @@ static bool start_move(
 	/* At most one successor of a version is ever stored, so the successor may depend on it. */
 	record.version = rp_rand_u64(&(struct rp_rand){expected}) | 2;
 	swap = rp_durable_swap_mail(described.queue, expected, &record);
-	rp_durable_registry_propose(p->registry, swap, NULL);
+	rp_durable_registry_propose(p->registry, swap, /* done= */ NULL);
 	free(swap);
 	return true;
 }

@@ -90,7 +90,7 @@ void rp_durable_registry_init(struct rp_durable_registry *registry, struct rp_ra
 		.ctx = ctx};
 	rp_list_init(&registry->changed);
 	rp_kv_hook_add(store_of(registry), &registry->hook);
-	while (rp_kv_record_page(store_of(registry), r.key, true, end, &r, 1) == 1)
+	while (rp_kv_record_page(store_of(registry), r.key, /* after= */ true, end, &r, 1) == 1)
 		note_key(registry, r.key);
 }
 
@@ -127,7 +127,7 @@ bool rp_durable_registry_walk(
 	if (name->data)
 		r.key = (struct rp_span){name->data - PREFIX_BYTES, PREFIX_BYTES + name->length};
 
-	while (rp_kv_record_page(store_of(registry), r.key, true, end, &r, 1) == 1) {
+	while (rp_kv_record_page(store_of(registry), r.key, /* after= */ true, end, &r, 1) == 1) {
 		*name = name_in_key(r.key);
 		*record = r.value;
 		if (!r.deleted && name->length <= RP_NAME_BYTES_MAX)
@@ -180,7 +180,7 @@ void rp_durable_registry_write(struct rp_durable_registry *registry,
 	if (rp_raft_status(registry->raft)->leader != 0)
 		rp_raft_propose(registry->raft,
 			&(struct rp_raft_command){.type = RP_RAFT_TXN, .txn = &txn},
-			done ? done : ignore_result, NULL);
+			done ? done : ignore_result, /* ctx= */ NULL);
 }
 
 void rp_durable_registry_propose(struct rp_durable_registry *registry,

@@ -516,7 +516,7 @@ static void step_without_candidate(struct durable_queue *dq, const struct survey
 
 	/* A crash has lost the messages of what was still a memory queue, as it may. */
 	if (rp_durable_record_is_memory(&dq->record) && all_have_answered(survey)) {
-		record_propose_paced(dq, NULL);
+		record_propose_paced(dq, /* next= */ NULL);
 		return;
 	}
 	if (dq->election.refusal == RP_Q_OFFLINE) {

@@ -126,7 +126,8 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 	 */
 	is_done = hold_retried(dq);
 	if (is_done)
-		is_done = replica_send_delivery_state(leader->state, &leader->successor, false);
+		is_done = replica_send_delivery_state(
+			leader->state, &leader->successor, /* all= */ false);
 	frame.bytes = leader->handed_bytes;
 	if (is_done) {
 		frame.position = dq->copy->position;
@@ -204,7 +205,7 @@ static struct id_range messages_of(const struct frame *frame)
 	const struct frame_run *run = frame->fixed;
 
 	if (frame->type == FRAME_ENTRY)
-		return (struct id_range){entry->id, 1};
+		return (struct id_range){entry->id, /* count= */ 1};
 	if (frame->type == FRAME_RUN && run->kind == RUN_PLAIN)
 		return (struct id_range){run->first_id, run->count};
 	return (struct id_range){0};

@@ -212,7 +212,7 @@ static void defer(
 	struct deferred_frame *deferred = memory_alloc(io_memory_of(dq), sizeof(*deferred));
 
 	*deferred = (struct deferred_frame){.node = node, .type = type, .bytes = bytes};
-	deferred->buffer = rp_buffer_share(NULL, d->qs->memory.input, &deferred->bytes);
+	deferred->buffer = rp_buffer_share(/* pool= */ NULL, d->qs->memory.input, &deferred->bytes);
 	d->kept_bytes += deferred->buffer->size;
 	rp_list_push_back(&dq->deferred, &deferred->link);
 	if (is_overloaded(d))

@@ -320,11 +320,11 @@ static void end_queue(struct durable_queue *dq)
 	leader_stop(dq, FLAG_SOON);
 
 	if (!is_downgrading(dq)) {
-		record_propose(dq, NULL);
+		record_propose(dq, /* next= */ NULL);
 	} else if (dq->downgrade.is_to_memory) {
 		/* The other nodes follow this claim as soon as the record is gone. */
 		ownership_announce(qs, dq->q, (struct frame_owner){self_of(dq), next.epoch});
-		record_propose(dq, NULL);
+		record_propose(dq, /* next= */ NULL);
 	} else {
 		/* The record of a new queue replaces the old record in one swap. */
 		next.uid = random_id(qs);

@@ -157,7 +157,7 @@ static void become_memory_queue(struct durable_queue *dq)
 
 		q->next_id = rp_route_idx_pack(epoch, rp_route_idx_sequence(q->next_id));
 		q->first_id = q->next_id;
-		ownership_take(qs, q, epoch, false);
+		ownership_take(qs, q, epoch, /* pinned= */ false);
 		s = dispatcher_state(qs, q);
 		dedup_move(&s->dedup, &window);
 	}
@@ -442,7 +442,7 @@ static bool removal_step(struct durable_queue *dq)
 	wake_at(dq, timeout_ns);
 	if (dq->record.uid == dq->removal.uid) {
 		note_removed_dispatcher(dq);
-		record_propose_paced(dq, NULL);
+		record_propose_paced(dq, /* next= */ NULL);
 		return false;
 	}
 	if (!awaits_removed_dispatcher(dq) || is_due(dq, dispatcher_timeout_ns))

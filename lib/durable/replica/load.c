@@ -142,7 +142,7 @@ static void start_serving(struct durable_queue *dq)
 	state_set_phase(s, PHASE_SERVING);
 	rate_inherit(s);
 	dq->q->roles->state = s;
-	ownership_take(s->qs, dq->q, leader->epoch, false);
+	ownership_take(s->qs, dq->q, leader->epoch, /* pinned= */ false);
 }
 
 /* Returns true if a leader that waits may build its state now. */
@@ -195,5 +195,5 @@ void load_memory_state(struct durable_queue *dq)
 	/* Only the record decides where a durable queue is. */
 	s->pin_node = 0;
 	store_window(s);
-	ownership_take(s->qs, q, leader->epoch, false);
+	ownership_take(s->qs, q, leader->epoch, /* pinned= */ false);
 }

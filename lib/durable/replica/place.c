@@ -78,8 +78,8 @@ void place_keep_former(const struct durable_queue *dq, struct rp_durable_record 
 	memset(next->copy_set + used, 0,
 		(RP_DURABLE_COPIES_MAX - used) * sizeof(next->copy_set[0]));
 	/* The awaited nodes come first, because not all former copies may fit. */
-	used = add_former(dq, next, used, true);
-	add_former(dq, next, used, false);
+	used = add_former(dq, next, used, /* only_awaited= */ true);
+	add_former(dq, next, used, /* only_awaited= */ false);
 }
 
 static bool contains(const uint64_t *nodes, unsigned count, uint64_t node)

@@ -446,7 +446,7 @@ static bool on_items(struct durable_queue *dq, struct fetch_range rest, struct r
 		store_of(dq)->stats.messages_repaired += copy->logs[rest.space]->live - live_before;
 	} else {
 		foreach_change (change, changes) {
-			copy_add_items(copy, change, true);
+			copy_add_items(copy, change, /* only_damaged= */ true);
 		}
 	}
 	repair->range.first_id = rest.first_id;

@@ -68,7 +68,7 @@ void serve_expire_key(struct durable_queue *dq, uint64_t id)
 	struct change_list *list = open_pending(dq, PENDING_EXPIRED);
 
 	changes_add_range(io_memory_of(dq), list, copy_header(dq->copy, CHANGE_SETTLE, SPACE_KEYS),
-		(struct id_range){id, 1, 0});
+		(struct id_range){id, /* count= */ 1, /* deliveries= */ 0});
 }
 
 /* Items come before their marks and their removal, and ids are not reused, so the order is safe. */
@@ -198,7 +198,7 @@ void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count)
 {
 	struct durable_queue *dq = s->queue->durable;
 
-	add_range(dq, CHANGE_SETTLE, (struct id_range){log_id(ref), count, 0});
+	add_range(dq, CHANGE_SETTLE, (struct id_range){log_id(ref), count, /* deliveries= */ 0});
 	blocks_on_settle(dq->copy, ref, count);
 }
 

@@ -438,7 +438,8 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 		if (offset_in_read(io, &ref) >= io->bytes)
 			has_all_items = false;
 		else if (!item_is_intact(request, io, &ref))
-			ranges_add(io_memory, &damaged, (struct id_range){log_id(&ref), 1});
+			ranges_add(io_memory, &damaged,
+				(struct id_range){log_id(&ref), /* count= */ 1});
 	}
 	if (request->kind == READ_BLOCK)
 		block_set_state(ref.segment->block, BLOCK_PAGED_OUT);

@@ -239,7 +239,8 @@ static void append_records(struct copy *copy, enum space space, struct segment *
 	out = file_append(copy->store, copy->data_file, segment_file_bytes(segment));
 	for (; ref.index < segment->count; ref.index++) {
 		const struct rp_span item = log_bytes(&ref, 1);
-		uint32_t crc = record_checksum(copy_uid(copy), space, log_id(&ref), NULL, item);
+		uint32_t crc = record_checksum(
+			copy_uid(copy), space, log_id(&ref), /* buffer= */ NULL, item);
 
 		out = rp_span_write(out, BYTES_OF(crc));
 		out = rp_span_write(out, item);
@@ -715,7 +716,7 @@ int checkpoint_spill(struct store *store)
 		return 0;
 	/* The log still has these items, so the sync is left to the next checkpoint. */
 	rp_list_splice_back(&store->checkpoint.waiting, &store->checkpoint.changed);
-	return store_now(store, false);
+	return store_now(store, /* ends_with_sync= */ false);
 }
 
 int checkpoint_now(struct store *store)
@@ -723,7 +724,7 @@ int checkpoint_now(struct store *store)
 	int rc;
 
 	begin(store);
-	rc = store_now(store, true);
+	rc = store_now(store, /* ends_with_sync= */ true);
 	if (rc == 0)
 		checkpoint_commit(store);
 	return rc;

@@ -245,14 +245,16 @@ bool copy_index_exceeds(const struct store *store, unsigned eighths)
 enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t bytes)
 {
 	if (!on_disk)
-		return memory_fits(&store->qs->memory, bytes, false) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
+		return memory_fits(&store->qs->memory, bytes, /* use_reserve= */ false)
+			       ? RP_Q_OK
+			       : RP_Q_QUEUE_BUFFERS;
 	if (disk_is_full(store, bytes))
 		return RP_Q_DISK_FULL;
 	/* The disk does not keep up with the producers. */
 	if (store->disk.failed || changes_size(&store->disk.filling) > UNWRITTEN_BYTES_MAX)
 		return RP_Q_QUEUE_BUFFERS;
 	/* The bodies are outside the budget, so only a node without any reserve refuses them. */
-	if (!memory_fits(&store->qs->memory, 0, true))
+	if (!memory_fits(&store->qs->memory, 0, /* use_reserve= */ true))
 		return RP_Q_QUEUE_BUFFERS;
 	if (copy_index_exceeds(store, INDEX_EIGHTHS_MAX))
 		return RP_Q_INDEX_FULL;
@@ -320,7 +322,7 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vect
 			ref.index = segment->count - 1;
 		} else if (desc->state != DESC_SETTLED) {
 			ranges_add(memory, ranges,
-				(struct id_range){log_id(&ref), 1, desc_mark(desc)});
+				(struct id_range){log_id(&ref), /* count= */ 1, desc_mark(desc)});
 		}
 	}
 	return UINT64_MAX;
@@ -603,7 +605,7 @@ void copy_apply(struct copy *copy, const struct change *change)
 {
 	switch (change->type) {
 	case CHANGE_ITEMS:
-		copy_add_items(copy, change, false);
+		copy_add_items(copy, change, /* only_damaged= */ false);
 		break;
 	case CHANGE_MARK:
 	case CHANGE_SETTLE:
@@ -645,7 +647,7 @@ void copy_store_batch(struct copy *copy, const struct change_list *batch)
 {
 	const struct rp_span changes = vector_span(&batch->bytes);
 
-	track_progress(copy, true);
+	track_progress(copy, /* has_changes= */ true);
 	if (is_logged(copy))
 		changes_add_list(&copy->store->io_memory, &copy->store->disk.filling, batch);
 	foreach_change (change, changes) {

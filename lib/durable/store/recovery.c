@@ -156,7 +156,7 @@ static struct file *take(struct recovery *r, struct found *found, struct copy *c
 /* Has the next checkpoint delete a file, or set a damaged file aside. */
 static void retire(struct recovery *r, struct found *found, bool is_damaged)
 {
-	struct file *file = take(r, found, NULL);
+	struct file *file = take(r, found, /* copy= */ NULL);
 
 	file->is_damaged = is_damaged;
 }
@@ -184,7 +184,7 @@ static struct copy *copy_open(struct store *store, uint64_t uid, uint32_t hash)
 
 	if (copy)
 		return copy;
-	return copy_new(store, uid, hash, true);
+	return copy_new(store, uid, hash, /* on_disk= */ true);
 }
 
 /*
@@ -300,7 +300,7 @@ static void load_named_index(struct recovery *r, struct copy *copy)
 		bytes.length == copy->index.bytes && checksum_add(0, bytes) == copy->index.crc;
 	is_readable = load_changes(r, copy, bytes);
 	if (!is_as_named || !is_readable) {
-		retire(r, found, true);
+		retire(r, found, /* is_damaged= */ true);
 		copy->has_damaged_index = true;
 		return;
 	}
@@ -316,7 +316,7 @@ static void load_any_index(struct recovery *r, struct found *found)
 {
 	struct copy *copy = copy_open(r->store, found->entry.file.uid, found->entry.file.hash);
 	struct rp_span bytes = read_start(r, found, WHOLE_FILE);
-	struct file *file = take(r, found, NULL);
+	struct file *file = take(r, found, /* copy= */ NULL);
 	bool is_readable = load_changes(r, copy, bytes);
 
 	file->is_damaged = !is_readable || !is_own(r, found, bytes);
@@ -400,7 +400,7 @@ static void replay_lost(struct copy *copy, const struct change *change)
 		return;
 	memcpy(&bytes, item + 1, sizeof(bytes));
 	log_index_write_one(item->first_id, bytes, item->born_ns, item->deliveries, memory, &index);
-	insert_index(copy, change->space, vector_span(&index), NULL, 0);
+	insert_index(copy, change->space, vector_span(&index), /* file= */ NULL, 0);
 	vector_free(memory, &index);
 }
 
@@ -525,7 +525,7 @@ static void review_leftover(struct recovery *r, struct found *found)
 		return;
 	}
 	if (inspect_leftover(r, found))
-		retire(r, found, false);
+		retire(r, found, /* is_damaged= */ false);
 	else
 		set_aside(r, found);
 }

@@ -76,7 +76,7 @@ RP_COLD void trie_add(struct memory *m, struct trie **root, struct trie_hook *ho
 	struct trie *t;
 
 	if (!*root)
-		*root = trie_new(m, NULL, (struct rp_span){0});
+		*root = trie_new(m, /* parent= */ NULL, (struct rp_span){0});
 	t = *root;
 	/* A pattern alternates between literal text and wildcards. */
 	while (text.length > 0 && mode == TRIE_PATTERN) {

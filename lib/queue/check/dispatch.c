@@ -50,7 +50,8 @@ static void check_replies(struct check *c, const struct state *s)
 			current++;
 		}
 	}
-	CHECK_EQUAL(c, invariant, check_tree(c, replies->running, NULL, "running"), running);
+	CHECK_EQUAL(c, invariant, check_tree(c, replies->running, /* before= */ NULL, "running"),
+		running);
 	CHECK_EQUAL(c, invariant, replies->by_key.count, current);
 	for (const struct departure *d = replies->departures; d; d = d->next)
 		check_add_block(c, d, sizeof(*d));

@@ -87,7 +87,7 @@ static void add_pool(struct check *c, const struct pool *p)
 /* Adds the pools of a filter, or with NULL the pools without a filter. */
 static void add_pool_set(struct check *c, const struct pool_set *set, const struct filter *f)
 {
-	add_trie(c, set->caps, NULL);
+	add_trie(c, set->caps, /* visit= */ NULL);
 	foreach_checked (p, c, &set->all, struct pool, sibling) {
 		CHECK(c, p->filter == f, "a pool is in the set of its filter");
 		add_pool(c, p);
@@ -131,7 +131,7 @@ static void add_lists(struct check *c, const struct state *s)
 	foreach_checked (l, c, &s->ready.all, struct ready_list, link) {
 		tally_add(c, l, TALLY_LIST);
 		if (l != &s->ready.log)
-			add_keyed(c, &l->keyed, sizeof(*l), false);
+			add_keyed(c, &l->keyed, sizeof(*l), /* is_hidden= */ false);
 		check_add_vector(c, &l->ids);
 		edges += check_list(c, &l->active, "active edges");
 		edges += check_list(c, &l->inactive, "inactive edges");
@@ -156,7 +156,7 @@ static void add_groups(struct check *c, const struct state *s)
 
 	foreach_checked (g, c, &s->groups, struct consumer_group, link) {
 		tally_add(c, g, TALLY_CONSUMER_GROUP);
-		add_keyed(c, &g->keyed, sizeof(*g), false);
+		add_keyed(c, &g->keyed, sizeof(*g), /* is_hidden= */ false);
 		check_add_vector(c, &g->settings_data);
 	}
 	if (!all)
@@ -484,7 +484,7 @@ static void check_backlog(struct check *c, const struct state *s, uint64_t resto
 	struct message_counts counts = {0};
 
 	for (uint32_t position = 0; position < b->log.count; position++) {
-		struct log_ref r = {b->log.segments[position], position, 0};
+		struct log_ref r = {b->log.segments[position], position, /* index= */ 0};
 
 		for (; r.index < r.segment->count; r.index++) {
 			if (log_desc(&r)->state == DESC_SETTLED)
@@ -619,7 +619,7 @@ static void check_pool(struct check *c, const struct pool *p, struct pool_counts
 	}
 	if (rp_list_empty(&p->members) && !p->is_kept)
 		CHECK(c, !rp_list_empty(&p->work), "a pool without members is about to be freed");
-	check_tree(c, p->waiting.root, NULL, "waiting edges");
+	check_tree(c, p->waiting.root, /* before= */ NULL, "waiting edges");
 	counts->edges +=
 		check_list(c, &p->edges, "edges") + check_list(c, &p->rejected, "rejected");
 	if (!pool_is_retired(p))
@@ -769,8 +769,8 @@ static void check_ready(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, invariant, ready->empty_count, empty);
 	CHECK_EQUAL(c, invariant, check_list(c, &ready->empty, "empty lists"), empty);
 	CHECK_EQUAL(c, "the trees of ranks have exactly the due and starved lists", ranked,
-		check_tree(c, ready->due.root, NULL, "due") +
-			check_tree(c, ready->starved.root, NULL, "starved"));
+		check_tree(c, ready->due.root, /* before= */ NULL, "due") +
+			check_tree(c, ready->starved.root, /* before= */ NULL, "starved"));
 }
 
 static void check_message_group(struct check *c, const struct message_group *g)

@@ -100,7 +100,7 @@ uint64_t check_tree(
 {
 	struct tree_walk walk = {.before = before, .name = name};
 
-	walk_tree(c, &walk, root, NULL);
+	walk_tree(c, &walk, root, /* parent= */ NULL);
 	return walk.size;
 }
 

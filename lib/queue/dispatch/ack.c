@@ -114,7 +114,7 @@ static void report_without_value(struct state *s, const struct log_ref *r)
 	uint8_t *out;
 
 	m.value.length = 0;
-	report_found(s, r, false);
+	report_found(s, r, /* with_message= */ false);
 	out = vector_append(&s->qs->memory, &s->qs->found, rp_message_size(&m));
 	rp_message_write(out, &m);
 	found = (struct rp_queue_found *)s->qs->found.data;
@@ -164,7 +164,7 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
 
 	if (e && e->run) {
 		e->run->consumer->acks++;
-		consumer_release(e, false);
+		consumer_release(e, /* revoke= */ false);
 	}
 	/* The reply queue of a job has to learn of the end first. */
 	if (e && e->kind == ENTRY_JOB)
@@ -413,7 +413,7 @@ static bool retry_fits(const struct state *s)
 	const uint32_t *entries = s->backlog.entries;
 
 	return entries[ENTRY_READY] + entries[ENTRY_DELAYED] < FEW_RETRIES ||
-	       memory_fits(&s->qs->memory, sizeof(struct entry), false);
+	       memory_fits(&s->qs->memory, sizeof(struct entry), /* use_reserve= */ false);
 }
 
 /*
@@ -485,7 +485,7 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 	if (flags & RP_QUEUE_WITHOUT_VALUE)
 		report_without_value(s, r);
 	else
-		report_found(s, r, true);
+		report_found(s, r, /* with_message= */ true);
 	return RP_Q_OK;
 }
 

@@ -220,7 +220,7 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		return publish_merge(s, f->rest, command->age_ns);
 	case RP_QUEUE_ACK:
 		head = span_take(&rest, sizeof(struct rp_queue_ack));
-		return ack_execute(s, f->node, head, rest, result, true);
+		return ack_execute(s, f->node, head, rest, result, /* has_session= */ true);
 	case RP_QUEUE_GET:
 	case RP_QUEUE_REJECT:
 	case RP_QUEUE_RETRY:
@@ -654,7 +654,7 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 	if (type == RP_QUEUE_ACK) {
 		const struct rp_queue_ack *in = take_head(qs, head, &rest, sizeof(*in));
 
-		status = ack_execute(s, qs->config.node, in, rest, &out, false);
+		status = ack_execute(s, qs->config.node, in, rest, &out, /* has_session= */ false);
 		if (status == RP_Q_STALL)
 			return false;
 		queue_wake_by(qs, s->queue, s->sweep_ns);

@@ -113,7 +113,7 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	if (e->cancelled)
 		outcome = RP_QUEUE_CANCELLED;
 	if (e->run)
-		consumer_release(e, true);
+		consumer_release(e, /* revoke= */ true);
 	backlog_discard(e->owner, &r, outcome);
 }
 

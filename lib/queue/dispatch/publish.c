@@ -147,7 +147,8 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 
 	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
 		return false;
-	return memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_desc), false);
+	return memory_fits(
+		&s->qs->memory, bytes + count * sizeof(struct log_desc), /* use_reserve= */ false);
 }
 
 /*
@@ -383,7 +384,8 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 			const struct dedup_key *original = deduplicate(s, &m, flags);
 
 			if (original) {
-				published = (struct rp_queue_published){original->id, true};
+				published = (struct rp_queue_published){
+					original->id, /* duplicate= */ true};
 				STATE_COUNT(s, deduplicated, 1);
 				result->count++;
 			} else {
@@ -515,6 +517,7 @@ static enum rp_qstatus confirm_duplicate(
 		return status;
 	}
 	STATE_COUNT(s, deduplicated, 1);
+	/* The count of a publish is the number of duplicates. */
 	result->count = 1;
 	result->first_id = original->id;
 	return RP_Q_OK;

@@ -421,7 +421,7 @@ static void route_waiting(struct state *s)
 		requester = requester_of(s, key);
 		if (requester) {
 			rp_list_remove(&run->link);
-			consumer_add_chunks(requester, run, false);
+			consumer_add_chunks(requester, run, /* is_passed= */ false);
 		}
 		work_spend(s->qs, CHUNK_ROUTE_WORK);
 	}

@@ -73,7 +73,7 @@ static void revoke_if_unacked(struct state *s, const struct log_ref *r)
 	if (!message_run(r))
 		return;
 	e = backlog_entry(s, r);
-	consumer_release(e, true);
+	consumer_release(e, /* revoke= */ true);
 }
 
 /* ---- RP_QUEUE_STAT ---- */

@@ -147,7 +147,7 @@ struct part {
 
 static struct part whole(struct segment *s)
 {
-	return (struct part){s, 0, s->count};
+	return (struct part){s, /* first= */ 0, s->count};
 }
 
 static uint32_t part_count(struct part part)
@@ -160,7 +160,8 @@ static uint32_t part_bytes(struct part part)
 {
 	if (!part.segment)
 		return 0;
-	return log_size(&(struct log_ref){part.segment, 0, part.first}, part_count(part));
+	return log_size(
+		&(struct log_ref){part.segment, /* position= */ 0, part.first}, part_count(part));
 }
 
 /* Adds the descriptors of a part to a segment, and the messages too if both are in memory. */
@@ -250,7 +251,7 @@ static void segment_resize(struct log *log, struct memory *m, uint32_t position,
 {
 	struct segment *s = segment_new(log, m, size, log->segments[position]->first_id);
 
-	segment_add_part(s, whole(log->segments[position]), false);
+	segment_add_part(s, whole(log->segments[position]), /* with_settled= */ false);
 	segment_replace(log, m, position, s);
 }
 
@@ -806,12 +807,12 @@ static bool summaries_try(
 static void summaries_append(struct memory *m, struct vector *out, const struct part parts[2])
 {
 	size_t length = out->length;
-	bool fits = summaries_try(m, out, parts, true);
+	bool fits = summaries_try(m, out, parts, /* with_optional= */ true);
 
 	if (fits)
 		return;
 	out->length = length;
-	summaries_try(m, out, parts, false);
+	summaries_try(m, out, parts, /* with_optional= */ false);
 }
 
 /* ---- Paging ---- */
@@ -828,8 +829,8 @@ static struct segment *segment_index(
 	s = segment_new_paged(log, m, 0, part_count(first) + part_count(second),
 		(struct rp_span){summaries.data, summaries.length});
 	vector_free(m, &summaries);
-	segment_add_part(s, first, true);
-	segment_add_part(s, second, true);
+	segment_add_part(s, first, /* with_settled= */ true);
+	segment_add_part(s, second, /* with_settled= */ true);
 	return s;
 }
 
@@ -841,7 +842,7 @@ static struct segment *segment_copy(struct log *log, struct memory *m, struct pa
 	if (!part.segment->data)
 		return segment_index(log, m, part, (struct part){0});
 	s = segment_new(log, m, size_for(part_count(part), part_bytes(part)), 0);
-	segment_add_part(s, part, true);
+	segment_add_part(s, part, /* with_settled= */ true);
 	return s;
 }
 
@@ -851,7 +852,8 @@ RP_COLD void log_split(struct log *log, struct memory *m, const struct log_ref *
 
 	segment_insert(log, m, r->position + 1,
 		segment_copy(log, m, (struct part){s, r->index, s->count}));
-	segment_replace(log, m, r->position, segment_copy(log, m, (struct part){s, 0, r->index}));
+	segment_replace(log, m, r->position,
+		segment_copy(log, m, (struct part){s, /* first= */ 0, r->index}));
 }
 
 void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager)
@@ -883,7 +885,7 @@ void log_page_in(struct log *log, struct memory *m, uint32_t position)
 	if (size > MEMORY_SEGMENT_BYTES * 3 / 4)
 		size = RP_MAX(size, (uint32_t)MEMORY_SEGMENT_BYTES);
 	s = segment_new(log, m, size, 0);
-	segment_add_part(s, whole(old), true);
+	segment_add_part(s, whole(old), /* with_settled= */ true);
 	segment_replace(log, m, position, s);
 }
 
@@ -892,7 +894,7 @@ void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
 {
 	struct segment *s = segment_new_shared(log, m, 0, buffer, message);
 
-	segment_add_part(s, whole(log->segments[position]), true);
+	segment_add_part(s, whole(log->segments[position]), /* with_settled= */ true);
 	segment_replace(log, m, position, s);
 }
 

@@ -152,7 +152,7 @@ static void restore_record(struct rp_queues *qs, struct queue *q)
 
 	/* Only lib/durable chooses the epochs of a durable queue. */
 	if (queue_is_durable(q)) {
-		ownership_take(qs, q, q->epoch, false);
+		ownership_take(qs, q, q->epoch, /* pinned= */ false);
 		return;
 	}
 	epoch = epoch_after(qs, q->epoch);
@@ -347,7 +347,7 @@ static void win_election(struct rp_queues *qs, struct queue *q, bool is_failover
 	COUNT(qs, q, claims, 1);
 	if (is_failover)
 		COUNT(qs, q, failovers, 1);
-	ownership_take(qs, q, q->epoch, false);
+	ownership_take(qs, q, q->epoch, /* pinned= */ false);
 }
 
 /* Handles the arbiter's answer. */

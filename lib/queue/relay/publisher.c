@@ -216,7 +216,7 @@ static void command_complete(struct rp_queues *qs, struct queue *q, struct comma
 	const struct rp_queue_result *result)
 {
 	if (c->job)
-		throttled_job_free(qs, q, c->job, true);
+		throttled_job_free(qs, q, c->job, /* report= */ true);
 	else if (c->done)
 		c->done(qs, q, c->token, result);
 	command_free(qs, c);
@@ -361,7 +361,8 @@ static struct throttled_job *throttled_job_get(
 	rp_list_init(&job->waiters);
 	rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
 
-	probe = command_new(qs, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length), NULL, 0);
+	probe = command_new(
+		qs, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length), /* done= */ NULL, 0);
 	probe->job = job;
 	memcpy(probe->body, &ref, sizeof(ref));
 	rp_span_write(probe->body + sizeof(ref), key);
@@ -396,9 +397,9 @@ static RP_COLD void on_probed(struct rp_queues *qs, struct queue *q, struct comm
 			command_push(qs, q->roles->publisher, c);
 			return;
 		}
-		release_waiter(qs, q, c->job, true);
+		release_waiter(qs, q, c->job, /* report= */ true);
 	}
-	command_complete(qs, q, c, NULL);
+	command_complete(qs, q, c, /* result= */ NULL);
 }
 
 /* Returns the number of messages that a command has published, if the command has succeeded. */
@@ -724,7 +725,7 @@ static void commands_free(struct rp_queues *qs, struct queue *q, struct rp_list 
 		struct command *c = command_of(n);
 
 		if (c->job)
-			throttled_job_free(qs, q, c->job, false);
+			throttled_job_free(qs, q, c->job, /* report= */ false);
 		command_free(qs, c);
 	}
 }

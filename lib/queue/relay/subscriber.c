@@ -151,7 +151,8 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_queue_command type,
 	uint64_t event, enum rp_queue_close how)
 {
-	struct frame_detach *out = publisher_submit(qs, sub->queue, type, sizeof(*out), 0, NULL, 0);
+	struct frame_detach *out =
+		publisher_submit(qs, sub->queue, type, sizeof(*out), 0, /* done= */ NULL, 0);
 
 	*out = (struct frame_detach){
 		.attach_id = sub->attach_id, .event = event, .how = (uint8_t)how};
@@ -264,7 +265,7 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 		qs, &sub->timer, is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
 	/* The dispatcher of an inbox keeps every chunk until it gets a report. */
 	if (q->is_inbox && sub->written_event > 0)
-		return_credit(qs, sub, true);
+		return_credit(qs, sub, /* must_report= */ true);
 	/* The view may have changed while the command was on its way. */
 	if (node != queue_dispatcher(qs, q))
 		q->roles->recheck = true;

@@ -41,7 +41,7 @@ static bool affinity_is_full(const struct state *s)
 		return false;
 	if (count == AFFINITY_KEYS_MAX || node_bytes >= limit_bytes / AFFINITY_MEMORY_SHARE)
 		return true;
-	return !memory_fits(&qs->memory, 0, false);
+	return !memory_fits(&qs->memory, 0, /* use_reserve= */ false);
 }
 
 static struct affinity *affinity_new(struct memory *memory)

@@ -751,7 +751,7 @@ RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
 	}
 	/* Without the memory for a list, the message waits for match.c or for the cursor. */
 	if (ready_has_space(s, r))
-		ready_add(s, r, NULL);
+		ready_add(s, r, /* needs= */ NULL);
 }
 
 /* Returns true if a ready plain message is served from a list, and not by the cursor. */
@@ -794,7 +794,7 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 			ready_announce(s, &s->ready.log, id, desc->born_ns);
 	}
 	if (desc_needs_list(s, desc))
-		ready_add(s, r, NULL);
+		ready_add(s, r, /* needs= */ NULL);
 	return true;
 }
 
@@ -860,7 +860,7 @@ static void desc_park(struct state *s, struct log_desc *desc)
 /* Returns true if the node uses less than a quarter of its message memory. */
 static bool memory_is_plentiful(const struct memory *memory)
 {
-	return memory_fits(memory, memory->budget->limit_bytes / 4 * 3, true);
+	return memory_fits(memory, memory->budget->limit_bytes / 4 * 3, /* use_reserve= */ true);
 }
 
 /* Returns true if a message group or a consumer group needs the entry of a delayed retry. */

@@ -197,7 +197,7 @@ static bool has_memory_to_requeue(const struct state *s, uint32_t count)
 
 	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
 		bytes += qs->memory.budget->limit_bytes / 4;
-	return memory_fits(&qs->memory, bytes, true);
+	return memory_fits(&qs->memory, bytes, /* use_reserve= */ true);
 }
 
 /*
@@ -458,7 +458,7 @@ static bool set_aside_undeliverable(
 	}
 	/* The message has left its list under a shorter TTL, or had none under a filter. */
 	if (desc->is_scheduled && list == &s->ready.log) {
-		ready_add(s, r, NULL);
+		ready_add(s, r, /* needs= */ NULL);
 		return true;
 	}
 	if (!has_timer && backlog_is_early(s, desc)) {

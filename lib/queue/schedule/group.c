@@ -145,7 +145,8 @@ static bool group_is_expendable(const struct consumer_group *g)
 	/* Entries point to the group. */
 	if (g->returned > 0)
 		return false;
-	return qs->now_ns - g->left_ns >= GROUP_IDLE_NS || !memory_fits(&qs->memory, 0, false);
+	return qs->now_ns - g->left_ns >= GROUP_IDLE_NS ||
+	       !memory_fits(&qs->memory, 0, /* use_reserve= */ false);
 }
 
 RP_COLD bool groups_expire(struct state *s)

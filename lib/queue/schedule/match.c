@@ -62,7 +62,7 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 			}
 			if (!match_prepare(s, &r))
 				return false;
-			ready_add(s, &r, NULL);
+			ready_add(s, &r, /* needs= */ NULL);
 		}
 		work_spend(s->qs, 1);
 		*id += 1;

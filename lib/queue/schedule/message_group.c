@@ -141,7 +141,7 @@ bool message_groups_are_scarce(const struct state *s)
 		__atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) > 9 * sixteenth)
 		return true;
 	/* Half of the reserve is left, so that the node's small queues keep working. */
-	return !memory_fits(memory, sixteenth, true);
+	return !memory_fits(memory, sixteenth, /* use_reserve= */ true);
 }
 
 /*

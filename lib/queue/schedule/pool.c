@@ -154,7 +154,7 @@ static void on_filter_found(void *owner, void *ctx)
 
 uint32_t filters_match(struct state *s, const struct rp_message *m)
 {
-	struct filter_search search = {s, m, 0};
+	struct filter_search search = {s, m, /* count= */ 0};
 	uint32_t visited;
 
 	s->pools.serial++;
@@ -440,6 +440,7 @@ RP_NOINLINE struct consumer *pools_find_requester(struct state *s, struct rp_spa
 {
 	struct consumer *found = NULL;
 
-	pools_search(s, &(struct rp_message){.key = key}, NULL, pick_requester, &found);
+	pools_search(
+		s, &(struct rp_message){.key = key}, /* needs= */ NULL, pick_requester, &found);
 	return found;
 }

@@ -231,7 +231,7 @@ struct rank *ranks_best(const struct state *s, const struct turn *ungrouped,
 	if (!tree->root)
 		return NULL;
 	if (!ranks_have_one(tree))
-		return ranks_search(s, ungrouped, tree, level, NULL);
+		return ranks_search(s, ungrouped, tree, level, /* rival= */ NULL);
 	only = rank_of(tree->root);
 	return only->level >= level ? only : NULL;
 }

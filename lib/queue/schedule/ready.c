@@ -149,7 +149,8 @@ static bool references_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = REFERENCES_MIN + REFERENCES_PER_POOL * s->pools.count;
 
-	return s->ready.reference_count > guaranteed && !memory_fits(&s->qs->memory, 0, false);
+	return s->ready.reference_count > guaranteed &&
+	       !memory_fits(&s->qs->memory, 0, /* use_reserve= */ false);
 }
 
 /* Returns true if a message belongs to a message group that does not exist yet. */
@@ -285,7 +286,7 @@ static void list_count_as_index(struct state *s, struct ready_list *list, bool c
 /* Frees a list. The list has messages only if the whole state is being freed. */
 static void list_free(struct state *s, struct ready_list *list)
 {
-	list_count_as_index(s, list, false);
+	list_count_as_index(s, list, /* counts= */ false);
 	list_free_edges(s, list);
 	rp_list_remove(&list->link);
 	rp_list_remove(&list->work);
@@ -544,7 +545,7 @@ static void list_vacate(struct state *s, struct ready_list *list)
 	if (list->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
 		vector_free(&s->qs->memory, &list->ids);
 	ready_deactivate(s, list);
-	list_count_as_index(s, list, false);
+	list_count_as_index(s, list, /* counts= */ false);
 	list->group = NULL;
 	rp_list_remove(&list->place);
 	rp_list_push_back(&s->ready.empty, &list->place);
@@ -666,7 +667,8 @@ static bool edges_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = EDGES_MIN + EDGES_PER_POOL * s->pools.count;
 
-	return s->ready.edge_count > guaranteed && !memory_fits(&s->qs->memory, 0, false);
+	return s->ready.edge_count > guaranteed &&
+	       !memory_fits(&s->qs->memory, 0, /* use_reserve= */ false);
 }
 
 /* Connects a list to a pool with an active edge. */

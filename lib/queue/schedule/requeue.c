@@ -333,8 +333,8 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 		memcpy(rejector, c->uuid, RP_UUID_BYTES);
 	}
 	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
-	consumer_release(e, false);
-	requeue_failed(c, e, why, true);
+	consumer_release(e, /* revoke= */ false);
+	requeue_failed(c, e, why, /* was_only_message= */ true);
 }
 
 /* Requeues the unacked messages of a run from `id` on. The run may be freed. */
@@ -428,7 +428,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 		timeout_ns = consumer_delivery_timeout_ns(c, run_deliveries(run));
 		if (qs->now_ns - run->since_ns >= timeout_ns) {
 			STATE_COUNT(c->owner, ack_timeouts, run->unacked);
-			run_fail(run, run->first_id, FAILURE_RETRY, true);
+			run_fail(run, run->first_id, FAILURE_RETRY, /* was_only_message= */ true);
 			continue;
 		}
 		c->timeout_ns = RP_MIN(c->timeout_ns, run->since_ns + timeout_ns);
@@ -520,7 +520,8 @@ static bool return_runs(struct consumer *c)
 			uint64_t received = events_between(run->first_event, c->return_event);
 			uint32_t unacked_before = c->unacked;
 
-			run_fail(run, run->first_id + received, FAILURE_UNDELIVERED, false);
+			run_fail(run, run->first_id + received, FAILURE_UNDELIVERED,
+				/* was_only_message= */ false);
 			STATE_COUNT(s, returns, unacked_before - c->unacked);
 		}
 		work_spend(s->qs, 1);
@@ -578,9 +579,11 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 {
 	struct state *s = c->owner;
 
+	/* The series is only reported, so that an operator can find a client that does not read. */
 	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
 	c->recalled_ns = s->qs->now_ns;
 	consumer_set_state(c, CONSUMER_BLOCKED);
+	/* The requeueing may take several loop iterations, and starts at the newest run. */
 	c->return_cursor = NULL;
 	c->return_event = first_event;
 	rp_list_push_back(&s->consumers.leaving, &c->in_line);

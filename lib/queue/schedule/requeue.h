@@ -56,7 +56,11 @@ void consumer_check_ack_timeout(struct consumer *c);
 
 /* ---- All messages of a consumer ---- */
 
-/** Executes RP_QUEUE_RETURN: requeues the deliveries from `first_event` on, and blocks. */
+/**
+ * Executes RP_QUEUE_RETURN, with which the consumer's node gives back the deliveries that it could
+ * not write to the client. Requeues the deliveries from `first_event` on, and makes the consumer
+ * CONSUMER_BLOCKED.
+ */
 void consumer_return(struct consumer *c, uint64_t first_event);
 
 /**

@@ -373,13 +373,13 @@ static void send_grant(struct rp_queues *qs, struct transfer *t)
 
 	t->progress_ns = qs->now_ns;
 	if (!has_begun_sending) {
-		is_done = redirect_consumers(t->state, false);
+		is_done = redirect_consumers(t->state, /* all= */ false);
 		if (!is_done) {
 			queue_wake(qs, t->queue);
 			return;
 		}
 	}
-	is_done = replica_send_delivery_state(t->state, &t->to, false);
+	is_done = replica_send_delivery_state(t->state, &t->to, /* all= */ false);
 	if (!is_done)
 		return;
 	transfer_set_stage(t, TRANSFER_GRANTING);
@@ -392,7 +392,7 @@ static void grant_start(struct rp_queues *qs, struct transfer *t)
 {
 	transfer_set_stage(t, TRANSFER_STOPPED);
 	t->to = (struct replica){.node = t->to.node, .id = t->to.id};
-	replica_send_changes(t->state, &t->to, true);
+	replica_send_changes(t->state, &t->to, /* all= */ true);
 	send_grant(qs, t);
 }
 
@@ -466,7 +466,7 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 	t->progress_ns = qs->now_ns;
 	state_set_phase(s, PHASE_MERGING);
 	replica_rewind(s);
-	redirect_consumers(s, true);
+	redirect_consumers(s, /* all= */ true);
 	consumers_close_all(s, FAILURE_LEFT);
 	/* The reply streams must go now, however many allowances of work that takes. */
 	for (bool is_done = replies_free(s); !is_done; is_done = replies_free(s))
@@ -702,7 +702,7 @@ static uint64_t drain_target(const struct rp_queues *qs, const struct queue *q)
 static void review_pin_request(struct rp_queues *qs, struct queue *q, struct state *s)
 {
 	if (s->pin_node == qs->config.node && !q->pinned)
-		ownership_take(qs, q, q->epoch, true);
+		ownership_take(qs, q, q->epoch, /* pinned= */ true);
 	/* The first pin wins. */
 	if (q->pinned)
 		s->pin_node = 0;
@@ -865,7 +865,7 @@ static void copy_step(struct rp_queues *qs, struct transfer *t)
 		if (!is_congested)
 			t->progress_ns = qs->now_ns;
 	}
-	is_current = replica_send_changes(t->state, &t->to, false);
+	is_current = replica_send_changes(t->state, &t->to, /* all= */ false);
 	if (!is_current)
 		return;
 	if (t->stage == TRANSFER_COPYING) {

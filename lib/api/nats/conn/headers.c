@@ -144,7 +144,7 @@ bool nats_headers_parse(struct rp_bytebuf *list, struct rp_span block, struct na
 			"ringpost: headers must start with the line NATS/1.0 and end with an empty line");
 	list->length = 0;
 	/* A line of at least three bytes grows by at most one byte. */
-	nats_bytebuf_reserve(NULL, list, 2 * block.length);
+	nats_bytebuf_reserve(/* conn= */ NULL, list, 2 * block.length);
 	block = nats_span_after(block, BLOCK_START.length);
 	while (block.length > 0) {
 		struct rp_span line = take_line(&block);
@@ -190,7 +190,7 @@ struct rp_span nats_headers_screen(struct rp_bytebuf *scratch, struct rp_span bl
 	if (!has_request_info(block))
 		return block;
 	scratch->length = 0;
-	start = nats_bytebuf_reserve(NULL, scratch, block.length);
+	start = nats_bytebuf_reserve(/* conn= */ NULL, scratch, block.length);
 	p = start;
 	while (block.length > 0) {
 		struct rp_span line = take_line(&block);
@@ -216,7 +216,8 @@ struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_m
 	scratch->length = 0;
 	/* A line has as many bytes as its header has in the list. */
 	start = nats_bytebuf_reserve(
-		NULL, scratch, BLOCK_START.length + fields.headers.length + LINE_END.length);
+		/* conn= */ NULL, scratch,
+		BLOCK_START.length + fields.headers.length + LINE_END.length);
 	p = rp_span_write(start, BLOCK_START);
 	while (rp_headers_next(&fields.headers, &h)) {
 		if (!rp_header_is_valid(&h) || names_request_info(h.name))

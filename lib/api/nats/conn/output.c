@@ -172,7 +172,8 @@ static void chunk_free(struct rp_nats_conn *conn, struct nats_chunk *chunk)
 static void output_retire(struct rp_nats_conn *conn, const uint8_t *end)
 {
 	nats_output_commit(conn, end);
-	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, &conn->output.newest, NULL);
+	conn->output.backlog_bytes +=
+		chunk_add(&conn->output.backlog, &conn->output.newest, /* shared= */ NULL);
 }
 
 uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct rp_buffer *buffer,
@@ -194,7 +195,7 @@ void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct 
 	parts->bytes += payload.length;
 	/* `newest` must remain the end of the bytes, and small enough to be copied. */
 	if (is_shared || parts->newest.length >= RP_BUFFER_COPY_BYTES_MAX)
-		chunk_add(&parts->older, &parts->newest, NULL);
+		chunk_add(&parts->older, &parts->newest, /* shared= */ NULL);
 	if (is_shared)
 		chunk_share(conn, &parts->older, buffer, payload);
 	else if (payload.length > 0)
@@ -227,7 +228,7 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 		nats_bytebuf_grow(conn, b, bytes);
 		return;
 	}
-	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, b, NULL);
+	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, b, /* shared= */ NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
 	*b = (struct rp_bytebuf){.data = rp_malloc(bytes), .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);

@@ -21,12 +21,12 @@ const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span s
 	if (nats_is_private(subject) || rp_rights_is_unrestricted(conn->client.rights))
 		return NULL;
 	key = nats_subject_key(text, subject);
-	return rp_rights_check(conn->client.rights, true, key, (struct rp_span){0});
+	return rp_rights_check(conn->client.rights, /* write= */ true, key, (struct rp_span){0});
 }
 
 const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span pattern)
 {
-	return rp_rights_check_subject(conn->client.rights, false, pattern);
+	return rp_rights_check_subject(conn->client.rights, /* write= */ false, pattern);
 }
 
 /* Returns true if the client may publish to a subject, and into the stream that captures it. */

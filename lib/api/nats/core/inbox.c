@@ -74,7 +74,7 @@ bool nats_subscribe(
 	struct nats_inbox *inbox;
 	const char *why;
 
-	if (!rp_subject_is_valid(subject, true)) {
+	if (!rp_subject_is_valid(subject, /* wildcards= */ true)) {
 		nats_send_refusal(conn, SPAN("-ERR 'Invalid Subject'"));
 		return false;
 	}
@@ -94,9 +94,9 @@ bool nats_subscribe(
 	inbox->interest = nats_interest_join(conn, subject, queue, &inbox->by_interest);
 	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 	rp_hmap_add(&conn->core.sids, &inbox->by_sid, sid_hash(conn, sid));
-	charge(conn, 1, bytes);
+	charge(conn, /* count= */ 1, bytes);
 	conn->core.last_inbox = NULL;
-	/* The announcement of a shared interest may still be on its way. */
+	/* The next PONG waits for the announcement, which may be an earlier subscription's. */
 	conn->core.relay_serial = conn->nats->mesh.relay.serial;
 	return true;
 }
@@ -135,8 +135,9 @@ void nats_inbox_end(struct nats_inbox *inbox)
 		fanout->next = fanout->next->next;
 	rp_list_remove(&inbox->link);
 	rp_hmap_remove(&conn->core.sids, &inbox->by_sid);
-	charge(conn, -1, sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
+	charge(conn, /* count= */ -1, sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
 	was_withdrawn = nats_interest_leave(conn->nats, inbox->interest, &inbox->by_interest);
+	/* The client's next PONG waits until the node's other shards have seen the withdrawal. */
 	if (was_withdrawn)
 		conn->core.relay_serial = conn->nats->mesh.relay.serial;
 	free(inbox);

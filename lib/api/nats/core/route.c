@@ -132,6 +132,7 @@ void nats_route_account(struct rp_nats_conn *conn)
 {
 	const struct nats_relay *relay = &conn->nats->mesh.relay;
 
+	/* If the operation has relayed records, the client's next PONG waits for their arrival. */
 	if (relay->serial != conn->nats->core.router.admitted_serial)
 		conn->core.relay_serial = relay->serial;
 	if (relay->congested.is_set)
@@ -779,14 +780,15 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 	const char *why;
 
 	/* As in nats-server, a wildcard in the subject of a message is an ordinary token. */
-	if (!captured && conn->client.pedantic && !rp_subject_is_valid(m->subject, false))
+	if (!captured && conn->client.pedantic &&
+		!rp_subject_is_valid(m->subject, /* wildcards= */ false))
 		nats_send(conn, SPAN("-ERR 'Invalid Publish Subject'\r\n"));
 	if (m->subject.length > SUBJECT_BYTES_MAX) {
 		if (!captured)
 			refuse_message(conn, m, "ringpost: a subject must have at most 255 bytes");
 		return false;
 	}
-	if (!rp_subject_is_valid(m->subject, true) || is_refused_request) {
+	if (!rp_subject_is_valid(m->subject, /* wildcards= */ true) || is_refused_request) {
 		if (!captured)
 			report_no_responders(conn, m);
 		return false;

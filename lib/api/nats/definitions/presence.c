@@ -225,8 +225,9 @@ static uint64_t watched_key(const struct rp_nats *nats, const struct nats_defini
 	char text[MARKER_SIZE];
 
 	if (nats_is_push(d))
-		return nats_set_key(nats, d->presence.deliver_subject, queue, false);
-	return nats_set_key(nats, marker_subject(text, d), SPAN(""), true);
+		return nats_set_key(
+			nats, d->presence.deliver_subject, queue, /* is_marker= */ false);
+	return nats_set_key(nats, marker_subject(text, d), SPAN(""), /* is_marker= */ true);
 }
 
 /* Starts to track a consumer, which counts as absent since `absent_ns`. */

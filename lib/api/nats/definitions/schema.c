@@ -452,7 +452,7 @@ static bool convert_push(json_t *request, json_t *config, struct nats_error *err
 		strlen(nats_string(config, "deliver_group")) > SUBJECT_BYTES_MAX)
 		return nats_fail(error, 400, 10112,
 			"invalid push consumer deliver subject: the subject and the group have at most 255 bytes");
-	if (!rp_subject_is_valid(subject, false))
+	if (!rp_subject_is_valid(subject, /* wildcards= */ false))
 		return nats_fail(error, 400, 10079, "consumer deliver subject has wildcards");
 	if (nats_positive(request, "max_waiting"))
 		return nats_fail(

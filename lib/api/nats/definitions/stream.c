@@ -197,7 +197,7 @@ static void define_overflow(json_t *value, const struct nats_stream_change *c)
 		json_object_del(value, "overflow");
 	} else if (!drops && c->in_force.drop_oldest) {
 		/* The client may always forbid the loss that a pattern or a policy allows. */
-		set_field(value, RP_FIELD_overflow, false);
+		set_field(value, RP_FIELD_overflow, /* number= */ false);
 	}
 }
 
@@ -278,7 +278,7 @@ static bool has_own_field(const char *option)
 static json_t *other_options(json_t *config)
 {
 	struct nats_error error;
-	json_t *defaults = stored_config(NULL, ANY_NAME, &error);
+	json_t *defaults = stored_config(/* value= */ NULL, ANY_NAME, &error);
 	json_t *options = json_object();
 	const char *name;
 	json_t *value;

@@ -28,6 +28,9 @@
 /* Parsed JSON can take this multiple of the size of its text. */
 #define JSON_MEMORY_FACTOR 32
 
+/* The space for an advisory's subject without the stream and the consumer. */
+#define ADVISORY_PREFIX_BYTES 64
+
 /* What a client must be permitted to do with the queue. */
 enum access {
 	ACCESS_NONE,
@@ -96,7 +99,7 @@ static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue,
 	if (access == ACCESS_NONE)
 		return NULL;
 	if (access == ACCESS_SEE) {
-		if (check_record(conn, queue, false) == NULL)
+		if (check_record(conn, queue, /* writes= */ false) == NULL)
 			return NULL;
 		if (rp_rights_check_publish(conn->client.rights, queue, (struct rp_span){0}) ==
 			NULL)
@@ -108,7 +111,7 @@ static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue,
 		return why;
 	if (access == ACCESS_CONSUME)
 		return rp_rights_check_consume(conn->client.rights, queue, conn->client.uuid);
-	why = check_record(conn, queue, true);
+	why = check_record(conn, queue, /* writes= */ true);
 	if (why || access == ACCESS_DEFINE)
 		return why;
 	return nats_check_consume(conn, queue);
@@ -172,7 +175,7 @@ static void delete_consumers(struct nats_call *call)
 	char all[NATS_KEY_BYTES];
 
 	snprintf(all, sizeof(all), "%s.", call->stream);
-	change_add(call, all, NULL);
+	change_add(call, all, /* record= */ NULL);
 }
 
 /* Returns a new record with `config`, and writes the record unless `old` has that configuration. */
@@ -561,12 +564,12 @@ static bool stream_define(struct nats_call *call, bool update)
 
 static bool stream_create(struct nats_call *call)
 {
-	return stream_define(call, false);
+	return stream_define(call, /* update= */ false);
 }
 
 static bool stream_update(struct nats_call *call)
 {
-	return stream_define(call, true);
+	return stream_define(call, /* update= */ true);
 }
 
 static bool stream_info(struct nats_call *call)
@@ -620,12 +623,12 @@ static bool stream_delete(struct nats_call *call)
 		call->has_removed = false;
 	if (!call->has_removed) {
 		call->removes = true;
-		change_mark(call, true);
+		change_mark(call, /* marks= */ true);
 		return true;
 	}
 	call->removes = call->lacks_mark;
 	delete_consumers(call);
-	change_add(call, call->stream, NULL);
+	change_add(call, call->stream, /* record= */ NULL);
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
 }
@@ -718,13 +721,13 @@ static bool list(struct nats_call *call, bool describe)
 
 static bool list_names(struct nats_call *call)
 {
-	return list(call, false);
+	return list(call, /* describe= */ false);
 }
 
 static bool list_descriptions(struct nats_call *call)
 {
 	call->starts_queues = true;
-	return list(call, true);
+	return list(call, /* describe= */ true);
 }
 
 /* ---- Consumers ---- */
@@ -957,7 +960,7 @@ static bool consumer_delete(struct nats_call *call)
 		return false;
 	if (!find_consumer(call, key))
 		return false;
-	change_add(call, key, NULL);
+	change_add(call, key, /* record= */ NULL);
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
 }
@@ -968,7 +971,7 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 	uint64_t id, uint32_t deliveries)
 {
 	uint8_t name[RP_NAME_BYTES_MAX];
-	char subject[NATS_KEY_BYTES + 64];
+	char subject[NATS_KEY_BYTES + ADVISORY_PREFIX_BYTES];
 	json_t *event;
 	char *text;
 
@@ -1095,7 +1098,7 @@ static void advance(struct nats_call *call)
 		if (success)
 			advance(call);
 		else
-			finish(call, false);
+			finish(call, /* success= */ false);
 	} else if (call->removes) {
 		submit(call, RP_QUEUE_REMOVE, call->stream, (struct rp_span){0}, "");
 	} else if (call->purges) {
@@ -1107,7 +1110,7 @@ static void advance(struct nats_call *call)
 			(struct rp_span){0},
 			json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
 	} else {
-		finish(call, true);
+		finish(call, /* success= */ true);
 	}
 }
 
@@ -1163,7 +1166,7 @@ static bool report_error(struct nats_call *call)
 static void give_up(struct nats_call *call)
 {
 	if (call->removes && is_marked(call))
-		change_mark(call, false);
+		change_mark(call, /* marks= */ false);
 	call->removes = false;
 	call->then = report_error;
 	advance(call);
@@ -1237,7 +1240,7 @@ static bool plan(struct nats_call *call)
 	call->response = NULL;
 	call->then = NULL;
 	json_array_clear(call->uncounted);
-	call->range = (struct rp_queue_purge){0, UINT64_MAX};
+	call->range = (struct rp_queue_purge){/* first_id= */ 0, /* end_id= */ UINT64_MAX};
 	return call->method->run(call);
 }
 
@@ -1256,7 +1259,7 @@ static void attempt(struct nats_call *call)
 	if (plan(call))
 		carry_out(call);
 	else
-		finish(call, false);
+		finish(call, /* success= */ false);
 }
 
 void nats_api_expire(struct rp_nats *nats)
@@ -1269,7 +1272,7 @@ void nats_api_expire(struct rp_nats *nats)
 	call = rp_malloc(sizeof(*call));
 	*call = (struct nats_call){.nats = nats};
 	nats->jetstream.expiring = call;
-	change_add(call, d->key, NULL);
+	change_add(call, d->key, /* record= */ NULL);
 	start_write(call);
 }
 
@@ -1298,7 +1301,7 @@ static void on_write_stale(struct nats_call *call)
 	nats_fail(&call->error, ERROR_UNAVAILABLE,
 		"ringpost: the definition was not stored: other clients keep changing "
 		"definitions; retry");
-	finish(call, false);
+	finish(call, /* success= */ false);
 }
 
 /* Continues a call whose write was refused, or has an unknown outcome. */
@@ -1322,7 +1325,7 @@ static void on_write_failed(struct nats_call *call, int rc, const char *reason)
 	else
 		nats_fail(&call->error, ERROR_UNAVAILABLE,
 			"ringpost: the definition was not stored: %s", reason);
-	finish(call, false);
+	finish(call, /* success= */ false);
 }
 
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
@@ -1450,7 +1453,7 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 	conn->jetstream.call = call;
 	nats_charge(conn, sizeof(*call));
 	if (!prepare(call, request)) {
-		finish(call, false);
+		finish(call, /* success= */ false);
 		return true;
 	}
 	/* The removal of a queue is followed by the deletion of its definition. */

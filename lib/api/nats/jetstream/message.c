@@ -23,6 +23,9 @@
 /* The status of a direct get for a bad request, in place of CODE_BAD_REQUEST. */
 #define STATUS_DIRECT_BAD_REQUEST 408
 
+/* The space for the headers that a direct get adds, without the stream and the subject. */
+#define ADDED_HEADERS_EXTRA_BYTES 192
+
 enum verb { VERB_GET, VERB_DIRECT, VERB_DELETE, VERB_COUNT };
 
 static const char *const prefixes[VERB_COUNT] = {
@@ -111,7 +114,7 @@ static json_t *subject_json(struct rp_span key)
 static void send_direct(const struct nats_request *r, const struct lookup *lookup,
 	const json_t *description, struct rp_span headers, struct rp_span value)
 {
-	char added[2 * SUBJECT_BYTES_MAX + 192], sizes[FRAMING_BYTES];
+	char added[2 * SUBJECT_BYTES_MAX + ADDED_HEADERS_EXTRA_BYTES], sizes[FRAMING_BYTES];
 	struct rp_nats_conn *conn = r->conn;
 	size_t header_bytes;
 
@@ -221,6 +224,7 @@ static void on_purged(const struct nats_request *r, const struct rp_queue_result
 {
 	struct lookup lookup = lookup_of(r);
 
+	/* The count of a purge is the number of messages that were removed. */
 	if (result->status != RP_Q_OK || result->count == 0) {
 		refuse_status(r, &lookup, result->status);
 		return;

@@ -29,6 +29,9 @@
 /* A cost in the units of rp_nats.budget. */
 #define HEADER_BYTE_COST 2
 
+/* The space for a PubAck without the stream's name. */
+#define PUBACK_JSON_BYTES 96
+
 /* ---- Batches ---- */
 
 /* Returns the size of a reply in a batch. An even size keeps the next reply aligned. */
@@ -40,8 +43,8 @@ static size_t reply_bytes(uint16_t length)
 /* Adds the address of a message's reply, which may be empty, to a batch. */
 static void batch_add_reply(struct rp_nats_conn *conn, struct nats_batch *b, struct rp_span subject)
 {
-	struct nats_reply *reply =
-		(struct nats_reply *)nats_bytebuf_reserve(NULL, &b->replies, sizeof(*reply));
+	struct nats_reply *reply = (struct nats_reply *)nats_bytebuf_reserve(
+		/* conn= */ NULL, &b->replies, sizeof(*reply));
 
 	nats_inbox_reserve(conn, subject, reply);
 	b->replies.length += reply_bytes(reply->length);
@@ -147,6 +150,7 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 		NATS_WARN(conn->nats,
 			"queue %.*s refused messages from %s, which does not ask for confirmations: %s",
 			SPAN_ARGS(r->command.queue), conn->client.address, error.text);
+	/* batch_submit() has put the number of messages into `argument`. */
 	conn->nats->counters.publishes_refused += r->command.argument;
 	/* A queue takes all of a batch or nothing, but may have room for single messages. */
 	conn->jetstream.single_until_ns = conn->nats->now_ns + RP_NS_PER_S;
@@ -163,24 +167,28 @@ static void send_puback(struct rp_nats_conn *conn, struct rp_span to, const uint
 	nats_send_reply(conn, to, nats_span_between(text, p));
 }
 
-/* Answers every publish of a batch. The command's `data` has the addresses of the replies. */
+/*
+ * Sends a PubAck for every publish of a batch. The command's `argument` is the number of messages,
+ * and its `data` has the addresses of the replies.
+ */
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
-	uint64_t count = r->command.argument;
+	uint64_t batch_count = r->command.argument;
 	/* The result either lists each message, or the messages have consecutive ids. */
 	const struct rp_queue_published *listed = (const void *)result->data.data;
-	bool is_listed = result->data.length == count * sizeof(*listed);
+	bool is_listed = result->data.length == batch_count * sizeof(*listed);
+	/* The result counts the duplicates. Without a list, all messages share one verdict. */
 	struct rp_queue_published outcome = {
-		.id = result->first_id, .duplicate = result->count >= count};
+		.id = result->first_id, .duplicate = result->count >= batch_count};
 	struct rp_span replies = r->command.data;
-	uint8_t text[RP_NAME_BYTES_MAX + 96];
+	uint8_t text[RP_NAME_BYTES_MAX + PUBACK_JSON_BYTES];
 	uint8_t *number;
 
 	if (result->status != RP_Q_OK) {
 		on_refused(r, result->status);
 		return;
 	}
-	r->conn->nats->counters.publishes += count;
+	r->conn->nats->counters.publishes += batch_count;
 	number = rp_span_write(text, SPAN("{\"stream\":\""));
 	number = rp_span_write(number, r->command.queue);
 	number = rp_span_write(number, SPAN("\",\"seq\":"));
@@ -247,7 +255,8 @@ static const struct nats_pattern *find_route(struct rp_nats_conn *conn, struct r
 /* Returns true if a subject can be a message key. */
 static bool is_storable(struct rp_span subject)
 {
-	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, false))
+	if (subject.length > SUBJECT_BYTES_MAX ||
+		!rp_subject_is_valid(subject, /* wildcards= */ false))
 		return false;
 	return !memchr(subject.data, '/', subject.length);
 }
@@ -365,7 +374,7 @@ static bool read_headers(struct rp_nats *nats, struct rp_span block, struct rp_s
 	/* `meta` is large, and only jobs use it. */
 	memset(&out->fields, 0, offsetof(struct rp_fields, meta));
 	/* The headers that are kept form a second list behind the first. */
-	out->fields.headers.data = nats_bytebuf_reserve(NULL, parsed, parsed->length);
+	out->fields.headers.data = nats_bytebuf_reserve(/* conn= */ NULL, parsed, parsed->length);
 	list = rp_bytebuf_span(parsed);
 	while (rp_headers_next(&list, &h)) {
 		if (!header_sort(&out->fields, &h, error))
@@ -425,7 +434,8 @@ static bool admit_message(struct rp_nats_conn *conn, const struct nats_message *
 /* Starts the body of RP_QUEUE_PUBLISH_ONCE, which then continues as that of RP_QUEUE_PUBLISH. */
 static void append_once(struct nats_batch *b, struct rp_span id)
 {
-	struct rp_queue_once *once = nats_bytebuf_append(NULL, &b->body, sizeof(*once) + id.length);
+	struct rp_queue_once *once =
+		nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*once) + id.length);
 
 	*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
 	rp_span_write((uint8_t *)(once + 1), id);
@@ -441,14 +451,15 @@ static void append_message(
 
 	if (b->count == 0) {
 		struct rp_queue_publish *start =
-			nats_bytebuf_append(NULL, &b->body, sizeof(*start));
+			nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*start));
 
+		/* publishes_flush() replaces the count when the batch is complete. */
 		*start = (struct rp_queue_publish){
-			1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
+			/* count= */ 1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
 	}
 	b->count++;
 	header = nats_bytebuf_append(
-		NULL, &b->body, sizeof(*header) + m->subject.length + fields_bytes);
+		/* conn= */ NULL, &b->body, sizeof(*header) + m->subject.length + fields_bytes);
 	*header = (struct rp_message_header){
 		.value_bytes = (uint32_t)m->payload.length,
 		.fields_bytes = (uint16_t)fields_bytes,
@@ -502,7 +513,7 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	else if (ends_batch(conn, b, m))
 		publishes_flush(conn, m->payload);
 	else
-		nats_bytebuf_write(NULL, &b->body, m->payload);
+		nats_bytebuf_write(/* conn= */ NULL, &b->body, m->payload);
 	return true;
 }
 
@@ -624,7 +635,8 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 	bool extends_range = false;
 
 	if (b->count == 0) {
-		struct rp_queue_ack *start = nats_bytebuf_append(NULL, &b->body, sizeof(*start));
+		struct rp_queue_ack *start =
+			nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*start));
 
 		/*
 		 * An ack counts from any connection and also after a redelivery, as in JetStream.
@@ -636,7 +648,8 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 	if (extends_range) {
 		last_range(b)->count++;
 	} else {
-		struct rp_queue_range *range = nats_bytebuf_append(NULL, &b->body, sizeof(*range));
+		struct rp_queue_range *range =
+			nats_bytebuf_append(/* conn= */ NULL, &b->body, sizeof(*range));
 
 		*range = (struct rp_queue_range){.first_id = id, .count = 1};
 	}
@@ -688,7 +701,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	}
 	/* The command follows the earlier acks, and then uses their empty batch. */
 	acks_flush(conn);
-	nats_bytebuf_write(NULL, &b->body, SPAN_OF(ref));
+	nats_bytebuf_write(/* conn= */ NULL, &b->body, SPAN_OF(ref));
 	batch_add_reply(conn, b, m->reply);
 	batch_submit(conn, b, type, reason, on_acked);
 	return true;

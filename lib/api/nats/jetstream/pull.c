@@ -110,6 +110,12 @@ static void puller_set_state(struct nats_puller *puller, enum puller_state state
 /* Costs in the units of rp_nats.budget. */
 #define PULLER_SCAN_COST 4
 #define PULL_REQUEST_COST 1024
+
+/* The space for an ack subject's prefix, dots and numbers. */
+#define ACK_SUBJECT_EXTRA_BYTES 96
+
+/* The space for the header Nats-Consumer-Stalled without the consumer's key. */
+#define STALLED_EXTRA_BYTES 64
 	};
 #undef X
 #undef TO
@@ -207,7 +213,7 @@ static void pull_end(struct nats_pull *pull, const char *status, bool pending)
 static void send_heartbeat(struct nats_pull *pull)
 {
 	struct nats_puller *puller = pull->puller;
-	char stalled[NATS_KEY_BYTES + 64] = "";
+	char stalled[NATS_KEY_BYTES + STALLED_EXTRA_BYTES] = "";
 
 	/*
 	 * The heartbeat repeats an open request for flow control, which the client may have lost.
@@ -230,7 +236,7 @@ static void on_pull_timer(struct nats_timer *timer)
 	struct rp_nats *nats = puller->conn->nats;
 
 	if (nats->now_ns >= pull->expires_ns) {
-		pull_end(pull, STATUS_TIMEOUT, true);
+		pull_end(pull, STATUS_TIMEOUT, /* pending= */ true);
 		return;
 	}
 	if (pull->target.inbox && nats->now_ns >= pull->heartbeat_at_ns) {
@@ -604,7 +610,7 @@ static void puller_settle(struct nats_puller *puller)
 		return;
 	rp_list_foreach_safe (n, next, &puller->pulls) {
 		if (pull_of(n)->asked)
-			pull_end(pull_of(n), "404 No Messages", false);
+			pull_end(pull_of(n), "404 No Messages", /* pending= */ false);
 	}
 }
 
@@ -944,7 +950,7 @@ static void push_on_sent(struct nats_pull *pull)
 struct ack_subject {
 	struct rp_span start; /* Everything before SEQUENCE. */
 	struct rp_span time;  /* ".TIME." */
-	uint8_t text[2 * RP_NAME_BYTES_MAX + 96];
+	uint8_t text[2 * RP_NAME_BYTES_MAX + ACK_SUBJECT_EXTRA_BYTES];
 };
 
 static void ack_subject_init(
@@ -1045,7 +1051,7 @@ static void pull_on_sent(struct nats_pull *pull)
 	if (pull->push)
 		push_on_sent(pull);
 	else if (pull->left == 0 && pull->bytes_left > 0)
-		pull_end(pull, "409 Batch Completed", true);
+		pull_end(pull, "409 Batch Completed", /* pending= */ true);
 	else if (pull->left == 0)
 		pull_free(pull);
 }
@@ -1068,7 +1074,7 @@ static bool deliver(struct nats_puller *puller, const struct outgoing *out)
 			return true;
 		}
 		/* A request without an inbox ends silently. */
-		pull_end(pull, "409 Message Size Exceeds MaxBytes", true);
+		pull_end(pull, "409 Message Size Exceeds MaxBytes", /* pending= */ true);
 	}
 	return false;
 }

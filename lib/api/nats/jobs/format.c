@@ -18,6 +18,9 @@
 #define REQUEST_HEADER_BYTE_COST 3
 #define REPLY_HEADER_BYTE_COST 2
 
+/* The space for the headers of an error, without the reason. */
+#define ERROR_BLOCK_EXTRA_BYTES 512
+
 /* ---- Errors ---- */
 
 bool job_fail_with(struct job_error *error, const char *code, const char *format, ...)
@@ -170,7 +173,7 @@ static bool unescape(
 {
 	size_t length = 0;
 
-	if (!rp_subject_is_valid(tokens, false))
+	if (!rp_subject_is_valid(tokens, /* wildcards= */ false))
 		return false;
 	while (tokens.length > 0) {
 		int c = take_byte(&tokens);
@@ -338,7 +341,7 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
 	if (!nats_headers_parse(parsed, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
-	start = nats_bytebuf_reserve(NULL, parsed, parsed->length);
+	start = nats_bytebuf_reserve(/* conn= */ NULL, parsed, parsed->length);
 	end = start;
 	list = rp_bytebuf_span(parsed);
 	while (rp_headers_next(&list, &h)) {
@@ -459,7 +462,7 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 {
 	/* Client libraries recognize an error by a reason that is not empty. */
 	struct rp_span reason = error->reason.length > 0 ? error->reason : error->code;
-	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + 512];
+	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + ERROR_BLOCK_EXTRA_BYTES];
 	uint8_t *p;
 
 	if (to.length == 0 || !conn->client.wants_headers) {
@@ -473,5 +476,5 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 	p = rp_span_write(p, SPAN(ERROR_HEADER ": "));
 	p = put_line(p, reason, RP_CHUNK_REASON_BYTES_MAX);
 	p = rp_span_write(p, SPAN("\r\n"));
-	job_message_send(conn, to, nats_span_between(block, p), NULL, SPAN(""));
+	job_message_send(conn, to, nats_span_between(block, p), /* buffer= */ NULL, SPAN(""));
 }

@@ -178,9 +178,9 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	if (nats_skip(&rest, SPAN(JOB_PREFIX "JOB."))) {
 		done = job_request(conn, rest, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "R."))) {
-		done = job_worker_reply(conn, rest, true, m);
+		done = job_worker_reply(conn, rest, /* is_job= */ true, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "A."))) {
-		done = job_worker_reply(conn, rest, false, m);
+		done = job_worker_reply(conn, rest, /* is_job= */ false, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "PUB."))) {
 		job_publish(conn, rest, m);
 	} else {
@@ -198,8 +198,8 @@ void nats_job_subscribe(
 	struct rp_nats_conn *conn, struct rp_span subject, struct rp_span group, struct rp_span sid)
 {
 	/* A malformed subject is passed on as well, so that the client gets an error. */
-	bool has_wildcard =
-		rp_subject_is_valid(subject, true) && !rp_subject_is_valid(subject, false);
+	bool has_wildcard = rp_subject_is_valid(subject, /* wildcards= */ true) &&
+			    !rp_subject_is_valid(subject, /* wildcards= */ false);
 	struct rp_span queue = subject;
 
 	job_chunks_flush(conn->nats);
@@ -237,7 +237,7 @@ bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_
 	if (conn->jobs.subscribed && rp_span_equal(sid, events_sid)) {
 		conn->jobs.subscribed = false;
 		conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
-		end_sessions(conn, false, RP_QUEUE_CLOSE_LOST);
+		end_sessions(conn, /* basic_too= */ false, RP_QUEUE_CLOSE_LOST);
 		return true;
 	}
 	if (conn->jobs.by_key.count == 0)
@@ -257,7 +257,7 @@ void nats_jobs_conn_init(struct rp_nats_conn *conn)
 
 void nats_jobs_end(struct rp_nats_conn *conn, enum rp_queue_close how)
 {
-	end_sessions(conn, true, how);
+	end_sessions(conn, /* basic_too= */ true, how);
 }
 
 void nats_jobs_free(struct rp_nats_conn *conn)
@@ -273,7 +273,7 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 	/* Without another node, the workers have to finish the jobs that are waiting. */
 	if (conn->nats->settings.alone && !conn->jobs.must_move)
 		return;
-	end_sessions(conn, false, RP_QUEUE_CLOSE_EVICTED);
+	end_sessions(conn, /* basic_too= */ false, RP_QUEUE_CLOSE_EVICTED);
 	rp_list_foreach (n, &conn->jobs.all) {
 		if (session_of(n)->role->is_worker && !job_session_is_ending(session_of(n)))
 			job_worker_stop(session_of(n));

@@ -482,7 +482,8 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 			return 0;
 	}
 	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
-	is_valid = request_read(r->session.conn, arguments, m, true, name, &request, &error);
+	is_valid = request_read(
+		r->session.conn, arguments, m, /* is_job= */ true, name, &request, &error);
 	if (is_valid && !resent)
 		is_valid = check_room(r, &error);
 	if (!is_valid)
@@ -600,7 +601,7 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 	struct requester *r;
 
 	nats_note_publish(conn);
-	if (!request_read(conn, queue, m, true, name, &request, &error)) {
+	if (!request_read(conn, queue, m, /* is_job= */ true, name, &request, &error)) {
 		refuse_basic(conn, inbox, &reply, &error);
 		return true;
 	}
@@ -649,14 +650,15 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
  */
 static struct rp_span publish_head_write(struct rp_bytebuf *head, const struct rp_job_request *r)
 {
-	const struct rp_queue_publish start = {1, RP_QUEUE_PUBLISH_WANT_IDS};
+	const struct rp_queue_publish start = {/* count= */ 1, RP_QUEUE_PUBLISH_WANT_IDS};
 	size_t fields_bytes = rp_fields_size(&r->fields);
 	struct rp_message_header *header;
 	uint8_t *fields;
 
 	head->length = 0;
-	nats_bytebuf_write(NULL, head, SPAN_OF(start));
-	header = nats_bytebuf_append(NULL, head, sizeof(*header) + r->key.length + fields_bytes);
+	nats_bytebuf_write(/* conn= */ NULL, head, SPAN_OF(start));
+	header = nats_bytebuf_append(
+		/* conn= */ NULL, head, sizeof(*header) + r->key.length + fields_bytes);
 	*header = (struct rp_message_header){
 		.value_bytes = (uint32_t)r->value.length,
 		.fields_bytes = (uint16_t)fields_bytes,
@@ -677,7 +679,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 
 	nats_note_publish(conn);
 	nats_inbox_reserve(conn, m->reply, &reply);
-	if (!request_read(conn, queue, m, false, name, &r, &error)) {
+	if (!request_read(conn, queue, m, /* is_job= */ false, name, &r, &error)) {
 		conn->nats->counters.publishes_refused++;
 		job_send_error(conn, nats_reply_span(&reply), &error);
 		return;

@@ -10,12 +10,18 @@
 #define SESSIONS_PER_CONNECTION_MAX 16384
 #define SESSIONS_PER_NODE_MAX 65536
 
+/* The space for an event's subject and sid, without the key. */
+#define EVENT_ADDRESS_BYTES 256
+
+/* The space for the JSON of the event `open`, without the inbox's name. */
+#define OPEN_JSON_BYTES 64
+
 /* ---- Events ---- */
 
 uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
 	size_t payload_bytes, size_t copied_bytes)
 {
-	uint8_t address[256 + JOB_ESCAPED_BYTES_MAX];
+	uint8_t address[EVENT_ADDRESS_BYTES + JOB_ESCAPED_BYTES_MAX];
 	uint8_t *p;
 
 	p = rp_span_write(address, SPAN(JOB_PREFIX "E."));
@@ -48,7 +54,7 @@ void job_event_send(const struct job_session *s, const struct job_event *e, stru
 void job_send_open(const struct job_session *s, struct rp_span inbox)
 {
 	uint32_t bytes_max = s->conn->nats->settings.payload_bytes_max;
-	char text[64 + RP_INBOX_NAME_BYTES];
+	char text[OPEN_JSON_BYTES + RP_INBOX_NAME_BYTES];
 
 	if (inbox.length > 0)
 		snprintf(text, sizeof(text), "{\"message_bytes\":%u,\"inbox\":\"%.*s\"}", bytes_max,

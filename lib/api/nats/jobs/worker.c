@@ -26,6 +26,12 @@
 /* A cost in the units of rp_nats.budget. */
 #define CHUNK_COST 8
 
+/* The space for a reply subject's prefix, dots and numbers. */
+#define REPLY_SUBJECT_EXTRA_BYTES 128
+
+/* The space for the version line and the timeout header of a delivery. */
+#define TIMEOUT_HEADER_BYTES 64
+
 struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
@@ -148,6 +154,7 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 		bool has_answer = c->is_query && status == RP_Q_OK;
 
 		if (c->is_sync || c->count == COUNT_END)
+			/* The result counts the chunks that the reply stream has. */
 			confirm(w, c->id, has_answer ? result->count : c->count);
 	} else if (is_permanent(status)) {
 		send_revoked(w, c->id, 0, rp_qstatus_text(status));
@@ -214,7 +221,7 @@ static int submit_ack(struct rp_service *service, struct rp_operation *op, struc
 	const struct rp_queue_message_ref *ref)
 {
 	struct rp_queue_request request = queue_request(RP_QUEUE_ACK, queue);
-	const struct rp_queue_range range = {ref->id, 1};
+	const struct rp_queue_range range = {ref->id, /* count= */ 1};
 	struct rp_queue_ack ack = {0};
 
 	memcpy(ack.consumer, ref->consumer, RP_UUID_BYTES);
@@ -235,7 +242,7 @@ static void chunk_append(
 	struct rp_bytebuf *batch, struct rp_span key, struct rp_span body, uint8_t flags)
 {
 	const struct rp_message m = {.key = key, .value = body, .flags = flags | RP_MESSAGE_RAW};
-	uint8_t *p = nats_bytebuf_append(NULL, batch, rp_message_size(&m));
+	uint8_t *p = nats_bytebuf_append(/* conn= */ NULL, batch, rp_message_size(&m));
 
 	rp_message_write(p, &m);
 }
@@ -247,7 +254,7 @@ static void chunk_append(
 static struct rp_span chunk_finish(
 	struct rp_bytebuf *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
 {
-	struct rp_message_header *h = nats_bytebuf_append(NULL, batch, sizeof(*h));
+	struct rp_message_header *h = nats_bytebuf_append(/* conn= */ NULL, batch, sizeof(*h));
 
 	*h = (struct rp_message_header){(uint32_t)body.length, .flags = flags | RP_MESSAGE_RAW};
 	if (*buffer) {
@@ -257,7 +264,7 @@ static struct rp_span chunk_finish(
 			return body;
 	}
 	*buffer = NULL;
-	nats_bytebuf_write(NULL, batch, body);
+	nats_bytebuf_write(/* conn= */ NULL, batch, body);
 	return rp_bytebuf_span(batch);
 }
 
@@ -277,7 +284,8 @@ static struct rp_span with_time_left(struct rp_nats *nats, struct rp_span block,
 	uint8_t *start, *p;
 
 	nats->jobs.delivery_headers.length = 0;
-	start = nats_bytebuf_reserve(NULL, &nats->jobs.delivery_headers, block.length + 64);
+	start = nats_bytebuf_reserve(/* conn= */ NULL, &nats->jobs.delivery_headers,
+		block.length + TIMEOUT_HEADER_BYTES);
 	p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
 	p = nats_put_number(p, left_ms);
 	p = rp_span_write(p, SPAN("\r\n"));
@@ -328,7 +336,7 @@ static void unsubscribe(struct worker *w)
 static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, uint64_t left_ms,
 	struct rp_buffer *buffer, struct rp_span body)
 {
-	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + 128];
+	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + REPLY_SUBJECT_EXTRA_BYTES];
 	struct rp_nats_conn *conn = w->session.conn;
 	bool is_job = left_ms > 0;
 	uint8_t *p;
@@ -424,7 +432,7 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 	if (!job_session_admit(&w->session))
 		return false;
 	if (!job_session_is_basic(&w->session))
-		send_revoked(w, id, event, NULL);
+		send_revoked(w, id, event, /* reason= */ NULL);
 	else if (w->unsubscribed)
 		job_session_tick_in(&w->session, 0);
 	return true;
@@ -864,13 +872,13 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("ack"))) {
-		execute_settle(w, id, true, 0, SPAN(""));
+		execute_settle(w, id, /* is_ack= */ true, 0, SPAN(""));
 		return 0;
 	}
 	if (rp_span_equal(verb, SPAN("retry"))) {
 		if (!job_take_number(&arguments, &delay_ms))
 			return -EINVAL;
-		execute_settle(w, id, false, delay_ms, m->payload);
+		execute_settle(w, id, /* is_ack= */ false, delay_ms, m->payload);
 		return 0;
 	}
 	return execute_chunks(w, id, verb, arguments, m);
@@ -973,7 +981,7 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 		c = command_new(w, reply->ref.id, COUNT_END, bytes);
 		op = &c->op;
 	} else {
-		op = nats_operation_new(conn, bytes, NULL);
+		op = nats_operation_new(conn, bytes, /* done= */ NULL);
 	}
 	if (is_job)
 		rc = submit_response(conn->nats, reply, c, op);

@@ -255,6 +255,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	struct record_interest ids = {.user = user};
 	struct nats_interest *interest;
 
+	/* Each member of a queue group has its own interest. Other subscriptions share one. */
 	if (queue.length > 0) {
 		table->members++;
 		ids.id = table->members;
@@ -273,7 +274,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	} else {
 		interest = interest_new(nats, table->own, ids, branch, pattern, queue);
 	}
-	nats_interest_announce(nats, NULL, interest);
+	nats_interest_announce(nats, /* peer= */ NULL, interest);
 	return interest;
 }
 

@@ -305,7 +305,7 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 		backlog_bytes = peer->backlog_bytes;
 	}
 	if (backlog_bytes > CONGESTED_BYTES)
-		relay->congested = (struct nats_congestion){true, to};
+		relay->congested = (struct nats_congestion){/* is_set= */ true, to};
 	if (backlog_bytes > JAMMED_BYTES)
 		relay->jammed = relay->congested;
 }
@@ -322,15 +322,16 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 		to_shard(nats, shard, r, m);
 		relay->serial++;
 		if (*backlog_of(nats, shard) > JAMMED_BYTES)
-			relay->congested = (struct nats_congestion){
-				true, {r->node, first_hash(shard, nats->config.shards)}};
+			relay->congested = (struct nats_congestion){/* is_set= */ true,
+				{r->node, first_hash(shard, nats->config.shards)}};
 	}
 	rp_list_foreach (n, &relay->peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
 		nats_relay_to_peer(nats, peer, r, m);
 		if (peer->backlog_bytes > JAMMED_BYTES)
-			relay->congested = (struct nats_congestion){true, {peer->node.key}};
+			relay->congested =
+				(struct nats_congestion){/* is_set= */ true, {peer->node.key}};
 	}
 }
 
@@ -443,7 +444,7 @@ static bool record_is_valid(const struct nats_record *r, size_t bytes)
 	if (r->type != RECORD_ADD && r->type != RECORD_MESSAGE)
 		return true;
 	m = parts_of(r);
-	return rp_subject_is_valid(m.subject, true) && is_word(m.reply);
+	return rp_subject_is_valid(m.subject, /* wildcards= */ true) && is_word(m.reply);
 }
 
 /*

@@ -146,9 +146,13 @@ struct nats_interests {
 	struct rp_list shards;
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
 	struct nats_origin *own;
-	uint64_t serial, members; /**< Count the known shards, and this shard's members. */
-	uint64_t age_serial;	  /**< Counts the known interests. */
-	uint64_t peer_bytes;	  /**< The memory for the interests of other nodes. */
+	/**
+	 * Neither number ever falls. `serial` yields the salt of each shard that becomes known, and
+	 * `members` is the id of this shard's latest member of a queue group.
+	 */
+	uint64_t serial, members;
+	uint64_t age_serial; /**< Counts the known interests. */
+	uint64_t peer_bytes; /**< The memory for the interests of other nodes. */
 };
 
 struct nats_shard_mesh {

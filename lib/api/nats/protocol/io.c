@@ -57,7 +57,7 @@ static void on_timer(struct nats_timer *timer)
 	}
 	/* A socket that lacked buffers reports no event, so the write is repeated from here. */
 	if (conn->output.stalled_ns) {
-		rp_nats_conn_ready(conn, false, true);
+		rp_nats_conn_ready(conn, /* readable= */ false, /* writable= */ true);
 		nats_conn_check_in(conn, RP_NS_PER_S);
 	}
 	nats_bytebuf_shrink(conn, &conn->protocol.input);
@@ -133,7 +133,8 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 		return NULL;
 	}
 	if (nats->protocol.tls) {
-		tls = rp_tls_session_new(nats->protocol.tls, NULL, (struct rp_span){0});
+		tls = rp_tls_session_new(
+			nats->protocol.tls, /* server_name= */ NULL, (struct rp_span){0});
 		if (!tls) {
 			nats->counters.refusals++;
 			return NULL;
@@ -368,7 +369,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
 		conn->nats->budget -= READ_COST;
 		if (!take_read_turn(conn)) {
-			nats_set_paused(conn, true);
+			nats_set_paused(conn, /* is_paused= */ true);
 			return;
 		}
 		fill(conn);
@@ -426,7 +427,7 @@ static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 static void on_stall(struct rp_nats_conn *conn, bool lacks_buffers)
 {
 	conn->protocol.writable = false;
-	nats_output_set_stalled(conn, true);
+	nats_output_set_stalled(conn, /* is_stalled= */ true);
 	nats_conn_check_in(conn, lacks_buffers ? RP_NS_PER_MS : RP_NS_PER_S);
 }
 
@@ -450,11 +451,11 @@ static bool send_output(struct rp_nats_conn *conn)
 			on_stall(conn, n == -ENOBUFS);
 			return false;
 		}
-		nats_output_set_stalled(conn, false);
+		nats_output_set_stalled(conn, /* is_stalled= */ false);
 		if (n < 0) {
 			/* The input may still hold acks. Reading finds the same error later. */
 			nats_output_end(conn);
-			rp_nats_conn_ready(conn, true, false);
+			rp_nats_conn_ready(conn, /* readable= */ true, /* writable= */ false);
 			break;
 		}
 		total += (size_t)n;

@@ -347,9 +347,9 @@ static void on_login(
 	conn->client.rights = rights;
 	/* The control thread has logged the reason for a denial. Clients look for these texts. */
 	if (status == RP_LOGIN_DENIED)
-		nats_conn_fail(conn, NULL, "Authorization Violation");
+		nats_conn_fail(conn, /* counter= */ NULL, "Authorization Violation");
 	else if (status == RP_LOGIN_EXPIRED)
-		nats_conn_fail(conn, NULL, "User Authentication Expired");
+		nats_conn_fail(conn, /* counter= */ NULL, "User Authentication Expired");
 	else if (status != RP_LOGIN_OK)
 		nats_conn_fail(conn, &conn->nats->counters.refusals, reason);
 	else if (conn->state == CONN_LOGGING_IN)
