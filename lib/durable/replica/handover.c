@@ -86,8 +86,9 @@ static bool hold_retried(struct durable_queue *dq)
 
 	work_allow(dq->d->qs);
 	for (; more; more = log_next(log, &ref)) {
-		if (!work_take(dq->d->qs, 1))
+		if (!work_is_left(dq->d->qs))
 			break;
+		work_spend(dq->d->qs, 1);
 		/* A segment without marks has no such message, and is skipped as a whole. */
 		if (!ref.segment->is_marked)
 			ref.index = ref.segment->count - 1;
@@ -119,8 +120,10 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 		leader->retried_id = 0;
 		leader->handed_bytes = 0;
 	}
-	if (leader->handed_bytes > 0 && queue_congested(dq->d->qs, dq->q, node))
+	if (leader->handed_bytes > 0 && queue_is_congested(dq->d->qs, dq->q, node)) {
+		queue_wait_for_space(dq->d->qs, dq->q);
 		return false;
+	}
 
 	/* The engine's frames for the successor are held like any others, and form the next part.
 	 */
@@ -316,10 +319,11 @@ bool handover_apply(struct durable_queue *dq)
 		struct frame frame;
 		bool fits;
 
-		if (!work_take(dq->d->qs, FRAME_WORK)) {
+		if (!work_is_left(dq->d->qs)) {
 			wake_now(dq);
 			return false;
 		}
+		work_spend(dq->d->qs, FRAME_WORK);
 		fits = take_frame(&rest, &frame);
 		if (fits) {
 			/* The next step takes the same frame again. */

@@ -331,10 +331,15 @@ void refill_step(struct durable_queue *dq, struct remote_copy *remote)
 	/* A refill for which no commit waits gives way to the limit and to other traffic. */
 	if (lacks_items(remote) && !remote_is_required(dq, remote)) {
 		uint64_t until_ns = throttled_until(dq, remote);
+		bool must_pause = !is_due(dq, until_ns);
 
 		wake_at(dq, until_ns);
 		/* The windows of many queues would together exceed the memory of the stream. */
-		if (!is_due(dq, until_ns) || queue_congested(dq->d->qs, dq->q, remote->node)) {
+		if (!must_pause && queue_is_congested(dq->d->qs, dq->q, remote->node)) {
+			queue_wait_for_space(dq->d->qs, dq->q);
+			must_pause = true;
+		}
+		if (must_pause) {
 			/* The pause is not the follower's fault, and must not make it slow. */
 			if (remote_lag_bytes(remote) == 0)
 				remote->progress_ns = now_of(dq);

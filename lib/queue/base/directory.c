@@ -411,35 +411,26 @@ bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
 	return qs->split_left_ns > 0 || qs->now_ns < qs->inherited_until_ns;
 }
 
-/* Makes a queue wait for rp_queues_unblock(). A queue that is due for a step keeps its place. */
-static void queue_block(struct rp_queues *qs, struct queue *q)
+bool queue_is_congested(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	if (node == qs->config.node)
+		return qs->loopback.length >= LOOPBACK_BYTES_MAX;
+	return qs->ops->congested(qs->ctx, node, queue_hash(q));
+}
+
+RP_NOINLINE bool queue_is_congested_large(
+	const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	if (node == qs->config.node || !qs->ops->congested_large)
+		return queue_is_congested(qs, q, node);
+	return qs->ops->congested_large(qs->ctx, node, queue_hash(q));
+}
+
+void queue_wait_for_space(struct rp_queues *qs, struct queue *q)
 {
 	q->roles->woken = true;
 	if (rp_list_empty(&q->roles->work))
 		rp_list_push_back(&qs->blocked, &q->roles->work);
-}
-
-bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
-{
-	bool is_congested;
-
-	if (node == qs->config.node)
-		is_congested = qs->loopback.length >= LOOPBACK_BYTES_MAX;
-	else
-		is_congested = qs->ops->congested(qs->ctx, node, queue_hash(q));
-	if (is_congested)
-		queue_block(qs, q);
-	return is_congested;
-}
-
-RP_NOINLINE bool queue_congested_large(struct rp_queues *qs, struct queue *q, uint64_t node)
-{
-	if (node == qs->config.node || !qs->ops->congested_large)
-		return queue_congested(qs, q, node);
-	if (!qs->ops->congested_large(qs->ctx, node, queue_hash(q)))
-		return false;
-	queue_block(qs, q);
-	return true;
 }
 
 /* Returns space for a frame to an unreachable node, so that the sender needs no special case. */

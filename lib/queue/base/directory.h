@@ -250,15 +250,6 @@ static inline bool work_is_left(const struct rp_queues *qs)
 	return qs->work_left > 0;
 }
 
-/** Spends `units` of the budget and returns true, unless a scan must stop. */
-static inline bool work_take(struct rp_queues *qs, uint64_t units)
-{
-	if (!work_is_left(qs))
-		return false;
-	work_spend(qs, units);
-	return true;
-}
-
 /** Grants a small allowance, so that a queue makes progress after another has used the budget. */
 static inline void work_allow(struct rp_queues *qs)
 {
@@ -446,15 +437,19 @@ bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t n
 bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q);
 
 /**
- * Asks for permission to send to a node. If the stream is congested, the function puts the queue on
- * rp_queues.blocked, so that the queue gets a step when sending is possible again.
- *
- * @return True if the queue must not send more now.
+ * Returns true if a queue must not send more to a node now. A caller that has more to send then
+ * calls queue_wait_for_space().
  */
-bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node);
+bool queue_is_congested(const struct rp_queues *qs, const struct queue *q, uint64_t node);
 
-/** Works as queue_congested() before a frame with a large message. */
-bool queue_congested_large(struct rp_queues *qs, struct queue *q, uint64_t node);
+/** Works as queue_is_congested() before a frame with a large message. */
+bool queue_is_congested_large(const struct rp_queues *qs, const struct queue *q, uint64_t node);
+
+/**
+ * Schedules a step of a queue for the next rp_queues_unblock(), which follows once a congested
+ * stream has space again. A queue that is already due for a step keeps its place.
+ */
+void queue_wait_for_space(struct rp_queues *qs, struct queue *q);
 
 /**
  * Sends a frame. A frame for an unreachable node is discarded.

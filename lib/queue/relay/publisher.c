@@ -577,11 +577,13 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 		if (p->sent >= READ_WINDOW && returns_messages(c))
 			return;
 		if (c->is_shared)
-			is_congested = queue_congested_large(qs, q, p->node);
+			is_congested = queue_is_congested_large(qs, q, p->node);
 		else
-			is_congested = queue_congested(qs, q, p->node);
-		if (is_congested)
+			is_congested = queue_is_congested(qs, q, p->node);
+		if (is_congested) {
+			queue_wait_for_space(qs, q);
 			return;
+		}
 		send_command(qs, q, name);
 	}
 }

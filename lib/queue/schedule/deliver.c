@@ -327,22 +327,30 @@ static bool seek_list_head(struct state *s, struct ready_list *list, struct log_
 
 /* ---- Serving a list ---- */
 
-/*
- * Asks the stream to a node for space for the message that the queue last tried to send. Returns
- * false if the stream is congested, in which case the queue gets a step when there is space again.
- */
-static bool request_space(struct state *s, uint64_t node)
+/* Returns true if the stream to a consumer has space for a message, which may be a large one. */
+static bool has_space(const struct consumer *c, bool is_large)
 {
-	if (s->consumers.waits_for_large)
-		return !queue_congested_large(s->qs, s->queue, node);
-	return !queue_congested(s->qs, s->queue, node);
+	const struct state *s = c->owner;
+
+	if (is_large)
+		return !queue_is_congested_large(s->qs, s->queue, c->node);
+	return !queue_is_congested(s->qs, s->queue, c->node);
 }
 
-/* Works as request_space() for sending the message `r` to a consumer. */
-static bool request_space_for(const struct consumer *c, const struct log_ref *r)
+/*
+ * Prepares to send the message `r` to a consumer. Returns false if the stream is congested, in
+ * which case the queue gets a step when there is space again.
+ */
+static bool request_space(const struct consumer *c, const struct log_ref *r)
 {
-	c->owner->consumers.waits_for_large = segment_is_large(r->segment);
-	return request_space(c->owner, c->node);
+	struct state *s = c->owner;
+
+	/* resume_congested() checks the stream for the kind of message that was tried last. */
+	s->consumers.waits_for_large = segment_is_large(r->segment);
+	if (has_space(c, s->consumers.waits_for_large))
+		return true;
+	queue_wait_for_space(s->qs, s->queue);
+	return false;
 }
 
 /* Returns true if a message must be delivered alone, and the consumer still has other messages. */
@@ -357,11 +365,12 @@ static bool breaks_isolation(const struct consumer *c, const struct log_desc *de
 static bool try_other_consumer(
 	struct ready_list *list, const struct log_ref *r, const struct consumer *c)
 {
+	bool may_send;
+
 	if (!ready_accepts(c->owner, list, c))
 		return false;
-	if (!request_space_for(c, r))
-		return false;
-	return !breaks_isolation(c, log_desc(r));
+	may_send = request_space(c, r);
+	return may_send && !breaks_isolation(c, log_desc(r));
 }
 
 /*
@@ -478,6 +487,7 @@ static bool serve_list(struct state *s, struct ready_list *list, const struct lo
 	const struct log_desc *desc = log_desc(r);
 	struct consumer *c;
 	uint32_t limit = 1;
+	bool may_send;
 
 	if (set_aside_undeliverable(s, list, r))
 		return true;
@@ -486,7 +496,8 @@ static bool serve_list(struct state *s, struct ready_list *list, const struct lo
 		return true;
 
 	/* A paused consumer has no credit, so the next attempt chooses another consumer. */
-	if (!request_space_for(c, r)) {
+	may_send = request_space(c, r);
+	if (!may_send) {
 		consumer_set_pause(c, PAUSE_CONGESTED);
 		return true;
 	}
@@ -528,7 +539,8 @@ static RP_COLD bool do_consumer_work(struct state *s)
 		return true;
 	}
 	c = rp_list_entry(consumers->resending.next, struct consumer, in_line);
-	if (queue_congested(s->qs, s->queue, c->node)) {
+	if (queue_is_congested(s->qs, s->queue, c->node)) {
+		queue_wait_for_space(s->qs, s->queue);
 		consumer_set_pause(c, PAUSE_CONGESTED);
 	} else if (c->resend) {
 		bool is_sent = consumer_resend_run(c);
@@ -546,13 +558,12 @@ static RP_NOINLINE void resume_congested(struct state *s)
 	struct consumers *consumers = &s->consumers;
 	const struct consumer *first =
 		rp_list_entry(consumers->congested.next, struct consumer, paused);
-	bool may_have_space = consumers->unblocks != s->qs->unblocks;
+	bool was_unblocked = consumers->unblocks != s->qs->unblocks;
 
-	/* If the first consumer's stream is still congested, this also asks for the next step. */
-	if (!may_have_space)
-		may_have_space = request_space(s, first->node);
-	if (may_have_space)
+	if (was_unblocked || has_space(first, consumers->waits_for_large))
 		rp_list_splice_back(&consumers->resuming, &consumers->congested);
+	else
+		queue_wait_for_space(s->qs, s->queue);
 }
 
 /* ---- The shortcut for a queue with one consumer ---- */
@@ -575,6 +586,7 @@ static bool serve_only_consumer(struct state *s)
 	struct consumer *c;
 	struct log_ref r;
 	uint32_t limit;
+	bool may_send;
 
 	if (s->consumers.by_uuid.count != 1 || s->ready.listed_count > 0)
 		return false;
@@ -587,7 +599,8 @@ static bool serve_only_consumer(struct state *s)
 		return false;
 	if (!desc_fits_plain_run(log_desc(&r)))
 		return false;
-	if (!request_space_for(c, &r))
+	may_send = request_space(c, &r);
+	if (!may_send)
 		return false;
 	limit = admit_run(c, &r);
 	if (limit == 0)

@@ -160,8 +160,11 @@ RP_NOINLINE void consumer_add_chunks(struct consumer *c, struct run *run, bool i
 		return;
 	if (is_passed) {
 		charge_chunks(c, run->data_bytes);
-	} else if (consumer_window_is_full(c) || queue_congested(s->qs, s->queue, c->node)) {
+	} else if (consumer_window_is_full(c)) {
 		/* Backpressure: the run and its successors go out later, as after a resume. */
+		c->resend = run;
+	} else if (queue_is_congested(s->qs, s->queue, c->node)) {
+		queue_wait_for_space(s->qs, s->queue);
 		c->resend = run;
 	} else {
 		send_chunks(run, 0);

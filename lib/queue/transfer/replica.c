@@ -211,11 +211,9 @@ bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 	for (unsigned count = 0; all || may_send_part(s, count); count++) {
 		bool has_sent;
 
-		if (!all) {
-			bool is_congested = queue_congested(s->qs, s->queue, to->node);
-
-			if (is_congested)
-				return false;
+		if (!all && queue_is_congested(s->qs, s->queue, to->node)) {
+			queue_wait_for_space(s->qs, s->queue);
+			return false;
 		}
 		has_sent = send_next_part(s, to);
 		if (!has_sent)

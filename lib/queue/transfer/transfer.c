@@ -860,9 +860,9 @@ static void copy_step(struct rp_queues *qs, struct transfer *t)
 
 	/* The target does not answer during the copy, so a stream that flows counts as progress. */
 	if (t->stage == TRANSFER_COPYING) {
-		bool is_congested = queue_congested(qs, q, t->to.node);
-
-		if (!is_congested)
+		if (queue_is_congested(qs, q, t->to.node))
+			queue_wait_for_space(qs, q);
+		else
 			t->progress_ns = qs->now_ns;
 	}
 	is_current = replica_send_changes(t->state, &t->to, /* all= */ false);
