@@ -238,7 +238,10 @@ struct rp_queues {
 /** Adds `n` to a counter of a queue that has roles, and to the shard's sum. */
 #define COUNT(qs, q, name, n) ((qs)->counters.name += (n), (q)->roles->counters.name += (n))
 
-/** Counts work against the budget of this loop iteration. */
+/**
+ * Counts work against the budget of this loop iteration. A unit is about 150 instructions, or one
+ * step of a walk through a log, a list or a heap. Costlier operations have named weights.
+ */
 static inline void work_spend(struct rp_queues *qs, uint64_t units)
 {
 	qs->work_left -= (int64_t)units;

@@ -18,6 +18,8 @@
 
 /* Work in the units of work_spend(). */
 #define KEY_BYTES_PER_WORK 16
+/* Matching a byte of a pattern costs about as much as matching this many bytes of a key. */
+#define PATTERN_BYTE_WEIGHT 4
 
 /*
  * Prepares the visit of a message. Returns RP_Q_OK, or interrupts the command and returns
@@ -56,9 +58,9 @@ static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_spa
 	key = log_summary(r).key;
 	for (struct rp_span rest = filter; rest.data;) {
 		struct rp_span pattern = rp_subject_cut(&rest, ' ');
+		size_t compared_bytes = PATTERN_BYTE_WEIGHT * pattern.length + key.length;
 
-		/* A byte of the pattern costs about four times as much as a byte of the key. */
-		work_spend(s->qs, 1 + (4 * pattern.length + key.length) / KEY_BYTES_PER_WORK);
+		work_spend(s->qs, 1 + compared_bytes / KEY_BYTES_PER_WORK);
 		if (rp_subject_matches(pattern, key))
 			return true;
 	}

@@ -22,6 +22,13 @@
 #define SEARCH_DESCS_PER_WORK 16
 #define RESTORE_DESCS_PER_WORK 4
 
+/* Work in the units of work_spend(). */
+#define DELAY_END_WORK 2
+#define FREED_BYTES_PER_WORK 512
+#define ENTRY_DISCARD_WORK 4
+#define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
+#define ENTRY_FREE_WORK 3
+
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
 void backlog_init(struct state *s)
@@ -442,13 +449,6 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 #define TO(name) (1u << ENTRY_##name)
 #define X(name, next) [ENTRY_##name] = (next),
 #include <queue/schedule/entry_states.def>
-
-/* Work in the units of work_spend(). */
-#define DELAY_END_WORK 2
-#define FREED_BYTES_PER_WORK 512
-#define ENTRY_DISCARD_WORK 4
-#define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
-#define ENTRY_FREE_WORK 3
 #undef X
 #undef TO
 	};

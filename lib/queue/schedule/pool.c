@@ -9,6 +9,7 @@
 
 /* Work in the units of work_spend(). */
 #define HOOK_WORK 2 /* Adding a hook to a trie, or removing one. */
+#define CAPABILITY_BYTES_PER_WORK 16u
 
 /* ---- Hooks ---- */
 
@@ -286,7 +287,7 @@ bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta
 {
 	if (!needs)
 		return true;
-	work_spend(s->qs, needs->need_count * (1 + p->cap_bytes / 16u));
+	work_spend(s->qs, needs->need_count * (1 + p->cap_bytes / CAPABILITY_BYTES_PER_WORK));
 	return rp_meta_is_met(needs, keyed_tail(&p->keyed, p->cap_bytes));
 }
 
