@@ -431,6 +431,7 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 			return s->qs->now_ns + job_check_interval_ns(s);
 		break;
 	case ENTRY_FENCING:
+		/* RP_QUEUE_JOB_REDELIVER will ask whether a second worker may get the job. */
 		rp_list_push_back(&b->calls_due, &e->link);
 		break;
 	case ENTRY_DISCARDING:

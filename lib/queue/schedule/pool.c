@@ -136,7 +136,10 @@ static bool filter_accepts_rest(const struct filter *f, const struct rp_message 
 	return f->max_bytes == 0 || rp_message_body(m).length <= f->max_bytes;
 }
 
-/* Appends a filter that the trie has found to the key, if the filter accepts the message. */
+/*
+ * Appends a filter that the trie has found to the scratch key rp_queues.key, if the filter accepts
+ * the message. The filters that accept a message are part of the key of the message's ready list.
+ */
 static void on_filter_found(void *owner, void *ctx)
 {
 	struct filter_search *search = ctx;

@@ -793,7 +793,10 @@ static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
 	list_move(list, &s->ready.unlinked);
 }
 
-/* Removes the next edge of a pool without members, or else the pool. */
+/*
+ * Takes one step in freeing a pool without members, which may have an edge to every ready list.
+ * Removes the next edge, or else the pool.
+ */
 static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 {
 	bool is_retired = rp_list_empty(&p->sibling);
