@@ -63,6 +63,7 @@ struct durable_queue {
 	struct rp_durable *d;
 	struct queue *q;
 	struct rp_durable_record record; /**< A version of 0 means that no record exists. */
+	uint64_t last_dispatcher;	 /**< The dispatcher of the previous record, or 0. */
 	/** The stored record is malformed, so this node leaves the queue alone. */
 	bool is_suspended;
 	struct copy *copy;

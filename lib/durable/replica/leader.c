@@ -322,7 +322,7 @@ static void end_queue(struct durable_queue *dq)
 	if (!is_downgrading(dq)) {
 		record_propose(dq, /* next= */ NULL);
 	} else if (dq->downgrade.is_to_memory) {
-		/* The other nodes follow this claim as soon as the record is gone. */
+		/* The claim also reaches a node that has missed this dispatcher's record. */
 		ownership_announce(qs, dq->q, (struct frame_owner){self_of(dq), next.epoch});
 		record_propose(dq, /* next= */ NULL);
 	} else {

@@ -145,6 +145,8 @@ static void become_memory_queue(struct durable_queue *dq)
 	struct queue *q = dq->q;
 	const struct frame_owner ignored = q->roles->ignored;
 	const uint32_t epoch = dq->downgrade.epoch;
+	const uint64_t last_dispatcher = dq->last_dispatcher;
+	bool may_go_on_elsewhere = last_dispatcher != 0 && reaches_peer(dq, last_dispatcher);
 	struct dedup window = {0};
 
 	dedup_move(&window, &dq->downgrade.window);
@@ -161,6 +163,13 @@ static void become_memory_queue(struct durable_queue *dq)
 		s = dispatcher_state(qs, q);
 		dedup_move(&s->dedup, &window);
 	}
+	/*
+	 * The last dispatcher may be keeping the queue after a downgrade, and the deletion of the
+	 * record can overtake its announcement. That node therefore stays in the view until it
+	 * denies being the dispatcher, as it does when an ownership record is deleted.
+	 */
+	if (may_go_on_elsewhere)
+		ownership_learn(qs, q, q->epoch, last_dispatcher);
 	/* Other nodes may have seen the end earlier, and chosen a dispatcher since. */
 	if (ignored.epoch > q->epoch)
 		ownership_learn(qs, q, ignored.epoch, ignored.node);
@@ -364,6 +373,7 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 	if (next->version == old.version)
 		return;
 	dq->record = *next;
+	dq->last_dispatcher = old.dispatcher;
 	/* Any proposal was based on the old version, so it has succeeded or can no longer succeed.
 	 */
 	dq->propose_ns = 0;

@@ -689,6 +689,43 @@ static void less_durability_keeps_the_window(void **state)
 	}
 }
 
+/* Holds back or releases the frames and the ownership records that a node sends. Raft goes on. */
+static void delay_frames_of(unsigned node, bool is_delayed)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		c->cut[node][i] = is_delayed && i != node;
+}
+
+static void a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links(void **state)
+{
+	/* The arbiter of the election is another node for two of the dispatchers. */
+	for (unsigned dispatcher = 0; dispatcher < 3; dispatcher++) {
+		const struct rp_message repeated = {.key = text("1")};
+
+		if (dispatcher > 0)
+			finish(state);
+		prepare(3, RP_QUEUE_REPLICATED);
+		policy.dedup_ns = 1000 * SEC;
+		start_all();
+		put_many(dispatcher, 1);
+		assert_int_equal(consume(dispatcher), 1);
+		assert_int_equal(persist_dispatcher("q"), dispatcher);
+
+		delay_frames_of(dispatcher, true);
+		change_policy((struct rp_queue_storage){RP_QUEUE_MEMORY});
+		cluster_run(c, 200 * MS);
+		assert_int_equal(persist_record("q")->version, 0);
+		cluster_publish(c, (dispatcher + 1) % 3, "q", &repeated, on_done, NULL);
+		cluster_run(c, 200 * MS);
+		delay_frames_of(dispatcher, false);
+
+		assert_int_equal(await(), RP_Q_OK);
+		assert_int_equal(consume(dispatcher), 0);
+		for (unsigned node = 0; node < 3; node++)
+			assert_int_equal(cluster_totals(c, node).counters.ownership_lost, 0);
+	}
+}
+
 static void a_merged_memory_queue_brings_its_window(void **state)
 {
 	static const struct rp_queue_policy disk = {
@@ -1785,6 +1822,7 @@ int main(int argc, char **argv)
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),
 		TEST(less_durability_keeps_the_window),
+		TEST(a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links),
 		TEST(a_merged_memory_queue_brings_its_window),
 		TEST(a_removal_during_a_downgrade_ends_the_window),
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
