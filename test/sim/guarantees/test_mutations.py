@@ -20,6 +20,7 @@ SEEDS = 30000
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
     "a drain is approved without a recorded intent": 109,
+    "the bridge reports a failed write as a success": 67,
     "a follower reports changes before their sync": 991,
     "a commit ignores the new set while a swap is open": 5843,
     "a replaced dispatcher answers an ack without a commit": 763,
@@ -174,6 +175,8 @@ MUTATIONS = [
     (None, "the bridge does not pass on the deletion of a record", "node/bridge/bridge.c",
      "send_to_shard(b, shard_of(b, changed->name), &m);",
      "if (changed->record.length) send_to_shard(b, shard_of(b, changed->name), &m);"),
+    ("G1", "the bridge reports a failed write as a success", "node/bridge/shard_end.c",
+     "done->worker, done->ok, now_ns", "done->worker, true, now_ns"),
     ("safe stop", "a drain is approved without a recorded intent", "node/bridge/stop_guard.c",
      "if (has_changed && may_swap)", "if (has_changed && may_swap && g->kind != RP_STOP_DRAIN)"),
     (None, "Raft counts an entry as stored before its write", "cluster/raft/step.c",

@@ -154,6 +154,7 @@ static void complete_io(struct persist_disk *disk, uint64_t now_ns)
 		perform(disk, worker, fails);
 		if (fails) {
 			disk->fail_next_write = false;
+			disk->has_failed = true;
 			persist_totals.failed_writes++;
 			lose_writes(disk, worker);
 		}
@@ -436,6 +437,9 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 			continue;
 		if (log_find(copy->logs[SPACE_MESSAGES], id, &ref) != expected)
 			mask |= 1u << index_of(member);
+		/* After a failed write, the files may lack whatever the copy has in memory. */
+		if (copy->on_disk && disk_of(index_of(member), span_of_text(queue))->has_failed)
+			mask |= 1u << index_of(member);
 	}
 	return mask;
 }
@@ -647,6 +651,7 @@ void persist_shard_crash(unsigned node, unsigned shard)
 		perform(disk, worker, true);
 	lose_writes(disk, RP_DURABLE_WORKER_COUNT);
 	disk->fail_next_write = false;
+	disk->has_failed = false;
 	rp_bridge_shard_close(&disk->end);
 	disk->durable = NULL;
 	member_crash(&harness.nodes[node]);

@@ -68,6 +68,7 @@ struct persist_disk {
 	} batches[RP_DURABLE_WORKER_COUNT];
 	uint64_t recovery_steps; /**< The operations after which the power fails during a start. */
 	bool fail_next_write;
+	bool has_failed; /**< A write has failed since the shard started. */
 };
 
 struct persist_node {
@@ -195,7 +196,8 @@ bool persist_is_member(const char *queue, unsigned node);
 
 /**
  * Looks for a message in the copies that the agreed record of a queue names. Only the running nodes
- * that still have those copies take part.
+ * that still have those copies take part. A copy on a disk that has failed a write contradicts
+ * every expectation, because its node must have given the copy up.
  *
  * @return A mask with a bit for each node whose copy contradicts `expected`.
  */
