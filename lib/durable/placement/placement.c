@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The reports of the nodes, and the placement controller. See placement.h. */
+/*
+ * The reports of the nodes, and the placement controller. See placement.h.
+ *
+ * Terms:
+ * - report: a node's rack, zone and disk state, which the node keeps in a hidden key of the Raft
+ *   store.
+ */
 
 #include <stdlib.h>
 

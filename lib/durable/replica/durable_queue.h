@@ -27,6 +27,16 @@
  *
  * A queue acts only in its steps. Whoever finds that an action is not due yet calls wake_at(), so
  * that the queue gets a step in time. A question such as is_due() never arms a timer.
+ *
+ * Terms that all these files use. lib/durable/store/store.h defines those of the storage, and
+ * lib/queue/state.h those of the *engine*, which is lib/queue.
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
+ * - claim: a random number in a proposal, by which a node recognises its own takeover.
+ * - remote: the leader's view of one follower. A session is one unbroken exchange with that
+ *   follower.
+ * - batch: the changes of one step. It is committed when the whole copy set has stored it.
+ * - position: the epoch and the number of the last batch in a complete copy.
  */
 
 #include <durable/replica/election.h>

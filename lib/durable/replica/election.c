@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Creates the record, and finds or replaces the dispatcher. See election.h. */
+/*
+ * Creates the record, and finds or replaces the dispatcher. See election.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - copy set: the copies that have every committed change. They are called in sync.
+ * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
+ * - claim: a random number in a proposal, by which a node recognises its own takeover.
+ * - position: the epoch and the number of the last batch in a complete copy.
+ * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
+ * - probe, answer: the request for a node's status, and the status that the search has kept.
+ * - recovered copy: one that was read from disk, and has not been in sync with a dispatcher since.
+ * - rank of a copy: decides which of the copies with the same position takes over first.
+ */
 
 #include <errno.h>
 
@@ -21,6 +34,8 @@
 #define RANK_STAYS (1ull << 63)
 #define RANK_WAS_DISPATCHER (1ull << 62)
 #define RANK_CRITERIA_BITS 2
+/* A takeover waits this long for reachable nodes that have not answered. */
+#define SILENT_WAIT_NS (2 * GRACE_NS)
 
 void election_restart(struct durable_queue *dq)
 {
@@ -457,7 +472,7 @@ static uint64_t takeover_at(const struct durable_queue *dq, const struct survey 
 	}
 	/* The copy has every committed change, so the waits only keep nodes from competing. */
 	if (survey->silent > 0)
-		at_ns = RP_MAX(at_ns, after_search(dq, 2 * GRACE_NS));
+		at_ns = RP_MAX(at_ns, after_search(dq, SILENT_WAIT_NS));
 	if (survey->has_later)
 		at_ns = RP_MAX(at_ns, after_search(dq, 2 * patience_ns));
 	return at_ns;

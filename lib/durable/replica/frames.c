@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Sends the frames of durable queues. See frames.h. */
+/*
+ * Sends the frames of durable queues. See frames.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ */
 
 #include <durable/replica/durable_queue.h>
 

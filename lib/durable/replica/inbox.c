@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Passes received frames to the roles. See inbox.h. */
+/*
+ * Passes received frames to the roles. See inbox.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
+ *   to.
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - deferred frame: a received frame that waits for the checksum of a large message, or behind one.
+ */
 
 #include <base/util/node_name.h>
 #include <durable/replica/inbox.h>
@@ -9,6 +17,8 @@
 
 /* The work of handling a deferred frame, apart from its bytes. */
 #define FRAME_WORK 4
+/* Beyond this size of kept frames, deferred frames are handled at once. */
+#define OVERLOAD_BYTES (KEPT_BYTES_MAX / 2)
 
 static void deferred_free(struct rp_durable *d, struct deferred_frame *deferred)
 {
@@ -78,6 +88,7 @@ static void on_close(struct durable_queue *dq, uint64_t node, const struct frame
 		return;
 	lose_dispatcher(dq);
 	if (frame->flags & FLAG_SOON)
+		/* The dispatcher has chosen a successor, which gets a head start. */
 		dq->election.claim_after_ns = now_of(dq) + SUCCESSOR_NS;
 }
 
@@ -150,7 +161,7 @@ static bool advance_checksum(struct durable_queue *dq, enum durable_frame_type t
 /* A frame cannot be dropped, so a shard with very many deferred frames ignores the work budget. */
 static bool is_overloaded(const struct rp_durable *d)
 {
-	return d->kept_bytes > KEPT_BYTES_MAX / 2;
+	return d->kept_bytes > OVERLOAD_BYTES;
 }
 
 /* Works on the first deferred frame within the budget. Returns true if the frame can be handled

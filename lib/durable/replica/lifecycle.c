@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The life of a durable queue on one node. See lifecycle.h. */
+/*
+ * The life of a durable queue on one node. See lifecycle.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
+ *   to.
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - proposal: a new record, which Raft accepts only if the old one is unchanged (a swap).
+ * - claim: a random number in a proposal, by which a node recognises its own takeover.
+ * - conversion: the change of a memory queue into a durable queue.
+ * - downgrade: ending an empty queue, so that it starts afresh with less durability.
+ * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
+ * - foreign copy: a copy that comes from another cluster's data directory.
+ */
 
 #include <durable/replica/inbox.h>
 #include <durable/replica/leader.h>
@@ -373,6 +386,7 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 	if (next->version == old.version)
 		return;
 	dq->record = *next;
+	/* become_memory_queue() needs this node if the record is gone. */
 	dq->last_dispatcher = old.dispatcher;
 	/* Any proposal was based on the old version, so it has succeeded or can no longer succeed.
 	 */

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Builds the engine's state from a copy. See load.h. */
+/*
+ * Builds the engine's state from a copy. See load.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - leader, follower: the dispatcher's role in the replication, and a node that it sends changes
+ *   to.
+ * - copy: one node's data of a durable queue.
+ * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
+ * - handover: passing the consumers and their unacked messages to the next dispatcher (the
+ *   successor).
+ * - deduplication window: the recent message keys, by which a repeated publish is recognised.
+ * - sequence number: the part of a message id below the epoch, which NATS clients see.
+ */
 
 #include <durable/replica/load.h>
 #include <durable/replica/serve.h>
@@ -29,6 +41,7 @@ static void load_key(struct durable_queue *dq, const struct log_ref *ref)
 	if (left_ns > 0)
 		is_added = dedup_add(s, item.key, (uint64_t)left_ns, value->id);
 	if (is_added)
+		/* serve_key_drop() needs the id of the stored item when the key expires. */
 		s->dedup.newest->serial = log_id(ref);
 	else
 		serve_expire_key(dq, log_id(ref));
@@ -82,6 +95,7 @@ static void create_state(struct durable_queue *dq)
 	serve_set_service(leader, SERVICE_LOADING);
 	leader->state = state_new(dq->d->qs, dq->q, PHASE_FROZEN);
 	leader->next_key_id = first_id;
+	/* accepts_late_ack() assumes that an earlier dispatcher may have delivered any lower id. */
 	leader->journal.inherited_id = first_id;
 	dq->q->first_id = first_id;
 	dq->q->next_id = first_id;

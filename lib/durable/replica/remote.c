@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The leader's sessions with its followers. See remote.h. */
+/*
+ * The leader's sessions with its followers. See remote.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - remote: the leader's view of one follower. A session is one unbroken exchange with that
+ *   follower.
+ * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
+ * - copy set: the copies that have every committed change. They are called in sync.
+ * - position: the epoch and the number of the last batch in a complete copy.
+ * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
+ * - sound follower: one that is in the copy set and keeps up.
+ * - required follower: one that the record or the open proposal names, so that commits wait for it.
+ * - impaired, fit: a node is impaired if its disk is slow or full, and fit unless impaired or
+ *   stopping.
+ * - shunned follower: an impaired one that is left out, because enough healthy copies exist.
+ */
 
 #include <durable/replica/place.h>
 #include <durable/replica/remote.h>

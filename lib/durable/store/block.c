@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The places of a copy's segments in the copy's files. See block.h. */
+/*
+ * The places of a copy's segments in the copy's files. See block.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
+ * - paged out: only in a file, and not in memory.
+ * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
+ */
 
 #include <durable/store/copy.h>
 
@@ -190,6 +201,7 @@ void blocks_on_settle(struct copy *copy, const struct log_ref *ref, uint32_t cou
 		drop_block(copy, segment);
 }
 
+/* Records that a segment's items lie at `offset` of a file, or are damaged if `file` is NULL. */
 void block_attach(struct copy *copy, enum space space, struct segment *segment, struct file *file,
 	uint32_t offset)
 {
@@ -311,6 +323,10 @@ static void block_divide(struct block *first, struct segment *second_part, uint3
 		rp_list_push_front(&first->link, &second->link);
 }
 
+/*
+ * Splits the segment that has `id`, and its block, so that no segment has live items on both sides
+ * of `id`.
+ */
 void blocks_cut(struct copy *copy, enum space space, uint64_t id)
 {
 	struct log *log = copy->logs[space];

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The cache of blocks, the reads that fill the cache, and the scrub. See cache.h. */
+/*
+ * The cache of blocks, the reads that fill the cache, and the scrub. See cache.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - paged out: only in a file, and not in memory.
+ * - pinned block: a block that a waiting queue has just used, and that must stay in memory.
+ * - scrub: the slow background read of all files, which finds damage early.
+ */
 
 #include <durable/store/copy.h>
 
@@ -26,6 +37,10 @@
 #define SCRUB_STEP_SEGMENTS 256
 /* The result of scrub_advance() when a copy has been verified completely. */
 #define SCRUB_DONE (-1)
+/* The cache leaves this fraction of the memory alone, which is the reserve of memory_fits(). */
+#define RESERVE_DIVISOR 8
+/* Blocks that nobody needs yet may fill this fraction of the cache. */
+#define SPECULATIVE_DIVISOR 2
 
 /* ---- The cache ---- */
 
@@ -35,7 +50,7 @@ static int64_t cache_limit(const struct store *store)
 	const struct rp_queue_budget *budget = store->qs->memory.budget;
 	int64_t limit = (int64_t)__atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
 	int64_t used = (int64_t)__atomic_load_n(&budget->used_bytes, __ATOMIC_RELAXED);
-	int64_t reserve = limit / 8;
+	int64_t reserve = limit / RESERVE_DIVISOR;
 	int64_t share = (limit - reserve - used) / store->qs->config.shards;
 
 	/* The segments without a block are in the same memory, and cannot be evicted. */
@@ -48,10 +63,10 @@ static int64_t cache_size(const struct store *store)
 	return (int64_t)(store->cache.pager.bodies.used_bytes + store->cache.reading_bytes);
 }
 
-/* Returns the space for blocks that nobody needs yet, which may use only half of the cache. */
+/* Returns the space for blocks that nobody needs yet. */
 static int64_t speculative_space(const struct store *store)
 {
-	return cache_limit(store) / 2 - cache_size(store);
+	return cache_limit(store) / SPECULATIVE_DIVISOR - cache_size(store);
 }
 
 /* Makes a block whose segment is in memory the most recently used block of the cache. */
@@ -185,6 +200,7 @@ static uint32_t read_block(struct segment *segment, enum read_kind kind)
 static void start_page_in(struct segment *segment, enum fetch purpose)
 {
 	block_set_state(segment->block, BLOCK_READING);
+	/* release_behind() evicts such a block as soon as the scan has passed it. */
 	segment->block->is_scanned = purpose == FETCH_SCAN;
 	read_block(segment, READ_BLOCK);
 }
@@ -473,6 +489,7 @@ static void on_index_read(struct copy *copy, const struct rp_durable_io *io)
 		(uintmax_t)io->file.number);
 	copy->index_file->is_damaged = true;
 	copy_changed(copy);
+	/* A checkpoint starts at once, and writes the index again. */
 	copy->store->checkpoint.due_ns = 0;
 }
 
@@ -528,6 +545,7 @@ static void finish_page_in(
 	if (request->has_failed)
 		copy->unreadable_ns = RP_NEVER;
 	copy->read_count--;
+	/* The copy's blocks stay pinned until the queue has had a step in which to use them. */
 	copy->awaits_step = copy->queue != NULL;
 	copy_wake(copy);
 }

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Checkpoints, and the compaction of sparse data files. See checkpoint.h. */
+/*
+ * Checkpoints, and the compaction of sparse data files. See checkpoint.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
+ * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
+ * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
+ * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
+ */
 
 #include <durable/store/copy.h>
 
@@ -10,7 +22,9 @@
 #define BATCH_SEGMENTS 4096
 /* Writing the index entries of this many descriptors is as much work as visiting a segment. */
 #define DESCS_PER_VISIT 16
-/* A checkpoint starts when the messages without a block take an eighth of the memory, or this. */
+/* A checkpoint starts when the messages without a block take this fraction of the memory. */
+#define UNSTORED_DIVISOR 8
+/* A small node still collects this much for a checkpoint. */
 #define UNSTORED_BYTES_MIN (128u << 10)
 /* The log pauses while a checkpoint is behind by this many times that amount. */
 #define PAUSE_FACTOR 4
@@ -45,7 +59,7 @@ static uint64_t unstored_limit(const struct store *store)
 {
 	uint64_t limit_bytes =
 		__atomic_load_n(&store->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
-	uint64_t share = limit_bytes / 8 / store->qs->config.shards;
+	uint64_t share = limit_bytes / UNSTORED_DIVISOR / store->qs->config.shards;
 
 	return RP_MIN(RP_MAX(share, UNSTORED_BYTES_MIN), store->config.file_bytes);
 }
@@ -431,6 +445,7 @@ static void begin(struct store *store)
 
 	set_state(checkpoint, CHECKPOINT_STORING);
 	disk_close_file(store);
+	/* checkpoint_commit() will drop the log files before this one. */
 	checkpoint->first_file = store->disk.last_file;
 	checkpoint->log_bytes = 0;
 	checkpoint->unused_bytes = 0;

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The copies on this node. See copy.h. */
+/*
+ * The copies on this node. See copy.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - change: one encoded update of a copy, such as new items, delivery counts or removals.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
+ * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
+ * - foreign copy: a copy that comes from another cluster's data directory.
+ * - set aside: kept on the disk for an operator, but no longer used.
+ */
 
 #include <errno.h>
 

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The shard's write-ahead log. See disk.h. */
+/*
+ * The shard's write-ahead log. See disk.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - change: one encoded update of a copy, such as new items, delivery counts or removals.
+ * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
+ * - head: the small file that says where the write-ahead log begins, and how far it is synced.
+ * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
+ * - seal: a change that records the final size of a file of the write-ahead log.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
+ */
 
 #include <durable/store/copy.h>
 
@@ -10,6 +23,8 @@
 /* The duration of a write counts without the time that its bytes take at 50 MB/s. */
 #define WRITE_NS_PER_BYTE 20
 #define VECTOR_KEEP_BYTES (4u << 20)
+/* The disk keeps this many times the size of the indexes free. */
+#define INDEX_SPACE_FACTOR 2
 
 struct file *file_new(struct store *store, struct rp_durable_file id, uint64_t bytes)
 {
@@ -54,10 +69,15 @@ void disk_cut(struct store *store, uint64_t first_file)
 {
 	RP_ASSERT(first_file <= store->disk.last_file);
 	store->disk.first_file = first_file;
+	/* The head is due at once. A checkpoint deletes files when `synced_cuts` has caught up. */
 	store->disk.head_ns = 0;
 	store->disk.cuts++;
 }
 
+/*
+ * Returns true if `bytes` more would leave too little space for the reserve, for what is accepted
+ * but not written yet, and for rewriting the indexes.
+ */
 bool disk_is_full(const struct store *store, uint64_t bytes)
 {
 	const struct disk *disk = &store->disk;
@@ -67,7 +87,8 @@ bool disk_is_full(const struct store *store, uint64_t bytes)
 	uint64_t for_shards = unwritten * store->qs->config.shards;
 	/* Acks and retries double an index, and the old index stays until the new one is whole. */
 	uint64_t for_indexes =
-		2 * __atomic_load_n(&store->qs->memory.budget->index_bytes, __ATOMIC_RELAXED);
+		INDEX_SPACE_FACTOR *
+		__atomic_load_n(&store->qs->memory.budget->index_bytes, __ATOMIC_RELAXED);
 
 	return disk->free_bytes < disk->reserve_bytes + for_indexes + for_shards + bytes;
 }

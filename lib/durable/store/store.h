@@ -15,6 +15,15 @@
  *   checkpoint.c  moves messages from the write-ahead log to the files of their queues
  *   recovery.c    rebuilds the copies at a start
  *   store.c       creates and drives the parts
+ *
+ * Terms that all these files use. lib/queue/state.h defines those of the engine.
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - change: one encoded update of a copy, such as new items, delivery counts or removals.
+ * - block: the place of a log segment's items in a data file. A segment without one is unstored.
+ * - index: the file that lists a copy's blocks, ids and delivery counts. It is also kept in memory.
+ * - checkpoint: writes unstored segments to data files, so that old write-ahead log files can go.
+ * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
  */
 
 #include <durable/store/cache.h>

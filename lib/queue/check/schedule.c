@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The invariants of a state's messages, consumers, pools, ready lists and groups. */
+/*
+ * The invariants of a state's messages, consumers, pools, ready lists and groups.
+ *
+ * Terms:
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - scheduled message: a message that is served from a ready list, usually because it has
+ *   attributes.
+ */
 
 #include <queue/check/check_priv.h>
 #include <queue/schedule/affinity.h>
@@ -433,6 +445,11 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 	count_for_groups(c, e);
 }
 
+/*
+ * Checks that a message is where its state says, and counts it for the comparison with the
+ * backlog's totals. Searches start at `head_id`, `delayed_id` and `parked_id`, and the search for
+ * parked messages skips unmarked segments, so a message outside those bounds would never be found.
+ */
 static void check_message(struct check *c, const struct state *s, const struct log_ref *r,
 	struct message_counts *counts)
 {

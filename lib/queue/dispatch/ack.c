@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Acks, rejects, retries and gets. See ack.h. */
+/*
+ * Acks, rejects, retries and gets. See ack.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - late command: a command for a message that has already come back from its consumer.
+ * - interrupted command: a command that has saved its progress, and runs again in a later step.
+ * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
+ */
 
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/common.h>
@@ -386,6 +396,10 @@ static bool ack_needs_step(const struct state *s)
 	return !rp_list_empty(&s->queue->roles->transfers) || s->queue->durable;
 }
 
+/*
+ * Acks the usual single range on a fast path, and any other ranges id by id. A large ack without a
+ * session gets RP_Q_STALL, because only a command in a session can be interrupted.
+ */
 enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queue_ack *head,
 	struct rp_span ranges, struct frame_result *result, bool has_session)
 {

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Saves and restores pages of messages. See backup.h. */
+/*
+ * Saves and restores pages of messages. See backup.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - page: the messages that one command exports or imports, each after a struct rp_queue_saved.
+ * - interrupted command: a command that has saved its progress, and runs again in a later step.
+ * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - deduplication window: the recent message keys, by which a repeated publish is recognised.
+ */
 
 #include <base/util/assert.h>
 #include <queue/dispatch/backup.h>
@@ -91,6 +100,10 @@ static bool export_page(struct state *s, struct rp_queue_exported *page)
 	return true;
 }
 
+/*
+ * Answers with the next page of a backup. The client sends back the range of the previous page, so
+ * the dispatcher keeps nothing between two pages.
+ */
 RP_COLD enum rp_qstatus backup_export(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
@@ -99,9 +112,11 @@ RP_COLD enum rp_qstatus backup_export(
 		.bytes = s->backlog.log.bytes, .durability = durability_of(s)};
 	bool is_same_queue;
 
+	/* An interrupted export starts its page again. */
 	progress_forget(s);
 	if (!in)
 		return RP_Q_INVALID;
+	/* Only a durable queue can be exported. */
 	if (!s->journal)
 		return RP_Q_NOT_FOUND;
 	if (!work_is_left(s->qs)) {
@@ -111,6 +126,7 @@ RP_COLD enum rp_qstatus backup_export(
 	/* A queue that has been created again has unrelated ids, and none of the old messages. */
 	is_same_queue = in->uid == s->journal->uid;
 	page.range = is_same_queue ? *in : (struct rp_queue_export){.uid = s->journal->uid};
+	/* The first page fixes the end, so that a busy queue's backup does not go on for ever. */
 	if (page.range.end_id == 0)
 		page.range.end_id = s->queue->next_id;
 	if (s->policy->dead_letter)

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Sessions, waiting commands, consumers, timers and the step. See dispatcher.h. */
+/*
+ * Sessions, waiting commands, consumers, timers and the step. See dispatcher.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - session: the numbered commands of one publisher, and the results that it may ask for again.
+ * - interrupted command: a command that has saved its progress, and runs again in a later step.
+ * - deferred command: an interrupted command, or a command that waits behind one.
+ * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
+ * - call: a request that this queue sends to another queue. A token identifies the result.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - clearing: an operator's purge or replay of a whole queue.
+ * - sweep: the periodic expiry and compaction of a state.
+ */
 
 #include <queue/dispatch/ack.h>
 #include <queue/dispatch/backup.h>
@@ -514,6 +527,9 @@ static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct def
 	struct rp_buffer *input = qs->memory.input;
 	bool is_answered;
 
+	/*
+	 * The command may then keep a reference to its buffer instead of copying a large message.
+	 */
 	qs->memory.input = d->buffer;
 	/* A large message must not count against its own admission. */
 	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
@@ -533,6 +549,10 @@ RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 		struct deferred *d = rp_list_entry(q->roles->deferred.next, struct deferred, link);
 		bool is_answered;
 
+		/*
+		 * The wait counts towards the command's age, from which TTLs and deadlines are
+		 * computed.
+		 */
 		d->command.age_ns += qs->now_ns - d->since_ns;
 		d->since_ns = qs->now_ns;
 		if (!work_is_left(qs) || count == count_max) {

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The end of a job in its own queue, and the calls to its reply queue. See job.h. */
+/*
+ * The end of a job in its own queue, and the calls to its reply queue. See job.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - call: a request that this queue sends to another queue. A token identifies the result.
+ * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
+ *   redelivery.
+ * - settling a job: telling the job's queue that the job has ended, so that the queue removes it.
+ * - revocation: an event that takes a message back from a client.
+ */
 
 #include <stdio.h>
 
@@ -94,6 +105,7 @@ static bool stays_assigned(const struct entry *e, enum rp_queue_outcome outcome)
 static void mark_cancelled(struct entry *e)
 {
 	e->cancelled = true;
+	/* The result of an open check is ignored. */
 	e->call = 0;
 	queue_timer_set(e->owner->qs, &e->timer, entry_expiry(e));
 }
@@ -177,6 +189,10 @@ RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command t
 
 /* ---- Checks and results ---- */
 
+/*
+ * Asks the reply queue whether a running job is still wanted, and cancels the job if that queue has
+ * not answered for too long.
+ */
 RP_NOINLINE void job_check(struct entry *e)
 {
 	struct state *s = e->owner;

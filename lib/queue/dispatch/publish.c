@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The admission and the enqueueing of new messages. See publish.h. */
+/*
+ * The admission and the enqueueing of new messages. See publish.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - slow path: examining a batch message by message, instead of appending it as a whole.
+ * - deduplication window: the recent message keys, by which a repeated publish is recognised.
+ * - interrupted command: a command that has saved its progress, and runs again in a later step.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <model/dead_letter.h>
 #include <queue/dispatch/common.h>

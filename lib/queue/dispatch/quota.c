@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Charges queues to their quotas. See quota.h. */
+/*
+ * Charges queues to their quotas. See quota.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - charge: the usage that a queue has added to its quota's counters.
+ */
 
 #include <queue/dispatch/quota.h>
 #include <queue/relay/subscriber.h>

@@ -6,6 +6,19 @@
  * - Every reply stream is on replies.all. It is in replies.by_key unless it is superseded.
  * - A finished reply stream is on rp_queues.finished, and any other is in replies.running.
  * - Only a settling reply stream has a call. Its timer is not armed while that call is open.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - live reply stream: one whose job has not ended.
+ * - settling a job: telling the job's queue that the job has ended, so that the queue removes it.
+ * - call: a request that this queue sends to another queue. A token identifies the result.
+ * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
+ *   redelivery.
+ * - throttled: the worker must wait, because the requester has paused or is too far behind.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - written: taken by the client's connection.
+ * - routing: finding a requester for the stored chunks that have none.
+ * - departure: the search for the jobs of a requester that has left, by the prefix of their keys.
+ * - greeting: an event that only tells the client the present event number.
  */
 
 #include <stdio.h>
@@ -110,6 +123,10 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 		memory_alloc(&s->qs->memory, sizeof(*reply) + key.length + queue.length);
 
 	if (old) {
+		/*
+		 * The old reply stream stays until its own end, but the key now leads to the new
+		 * one.
+		 */
 		old->superseded = true;
 		rp_hmap_remove(&s->replies.by_key, &old->by_key);
 	}
@@ -632,6 +649,7 @@ static void reply_advance(
 	if (reply->state == REPLY_OPEN && !is_only_failure)
 		reply->first_chunk_ns = reply->owner->qs->now_ns;
 	reply->chunk_count += count;
+	/* reply_report_progress() tells the job's queue that the worker is alive. */
 	reply->progressed = true;
 	reply_set_state(reply, REPLY_STREAMING);
 	if (last_flags & RP_MESSAGE_FINAL) {

@@ -1056,6 +1056,11 @@ uint64_t log_index_range(struct rp_span index, uint64_t *end_id)
 	return h->first_id;
 }
 
+/*
+ * Rebuilds a segment at a recovery from its *index*, which is the stored form of its descriptors
+ * and summaries. The messages themselves stay in their file. Returns the segment's position in the
+ * log.
+ */
 uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span index, uint64_t now_ns,
 	int64_t wall_offset_ns)
 {
@@ -1069,6 +1074,10 @@ uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span inde
 		const struct index_desc *in = &h->descs[i];
 		struct log_desc desc = {.born_ns = log_time(in->wall_ns, now_ns, wall_offset_ns)};
 
+		/*
+		 * The mark says that the message is gone, or has its delivery count and parked
+		 * flag.
+		 */
 		if (in->mark == INDEX_SETTLED)
 			desc.state = DESC_SETTLED;
 		else

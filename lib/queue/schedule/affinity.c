@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The table of affinity keys. See affinity.h. */
+/*
+ * The table of affinity keys. See affinity.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - affinity table: remembers which consumer last had each affinity key, least recently used first.
+ */
 
 #include <queue/schedule/affinity.h>
 
@@ -53,6 +58,7 @@ static struct affinity *affinity_new(struct memory *memory)
 	return table;
 }
 
+/* Finds or creates the record of a key, and makes it the last one to be forgotten. */
 struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 {
 	struct memory *memory = &s->qs->memory;

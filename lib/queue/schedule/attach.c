@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Attaches consumers, and restores their runs after a transfer. See attach.h. */
+/*
+ * Attaches consumers, and restores their runs after a transfer. See attach.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - greeting: an event that only tells the client the present event number.
+ * - written: taken by the client's connection.
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <queue/schedule/attach.h>
 #include <queue/schedule/requeue.h>
@@ -95,7 +105,10 @@ static struct run *first_run_from(struct consumer *c, uint64_t event)
 	return found;
 }
 
-/* Makes a consumer that has just become active receive its events from the number `from` on. */
+/*
+ * Makes a consumer that has just become active receive its events from the number `from` on. The
+ * events before that number count as written.
+ */
 static void attach_resume(struct consumer *c, uint64_t from, bool is_same_subscription)
 {
 	struct state *s = c->owner;
@@ -105,6 +118,7 @@ static void attach_resume(struct consumer *c, uint64_t from, bool is_same_subscr
 
 	if (has_earlier_events)
 		consumer_written(c, from > 0 ? from - 1 : 0, 0);
+	/* The new attach starts with an empty window, and consumer_resend_run() fills it. */
 	c->unwritten_bytes = 0;
 	c->resend_event = from;
 	c->resend = first_run_from(c, from);
@@ -250,12 +264,14 @@ static bool run_fits(const struct consumer *c, const struct frame_run *in, struc
 	}
 }
 
+/* Recreates a transferred run, and gives its unacked messages back to the consumer. */
 static void restore_plain_run(struct consumer *c, const struct frame_run *in)
 {
 	struct run *run = run_new(c, RUN_PLAIN, in->first_id, in->count, (struct rp_span){0});
 	struct state *s = c->owner;
 	struct log_ref r;
 
+	/* run_new() has counted the whole range, of which only some messages may be unacked. */
 	run->unacked = 0;
 	foreach_in_run (&r, &s->backlog.log, in) {
 		if (!is_unacked_in_run(log_desc(&r)))

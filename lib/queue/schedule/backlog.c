@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The entries, delays and outcomes of a queue's messages. See backlog.h. */
+/*
+ * The entries, delays and outcomes of a queue's messages. See backlog.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - cursor: the id from which the log is searched for ready messages that are on no list.
+ * - scheduled message: a message that is served from a ready list, usually because it has
+ *   attributes.
+ * - folding: freeing an entry, after its state has been saved in the descriptor.
+ * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
+ *   redelivery.
+ * - pending: delivered to a member of a consumer group, and without an outcome so far.
+ * - call: a request that this queue sends to another queue. A token identifies the result.
+ */
 
 #include <base/util/assert.h>
 #include <base/util/rand.h>
@@ -21,6 +36,8 @@
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
 #define RESTORE_DESCS_PER_WORK 4
+/* Memory is plentiful while this many quarters of it are free. */
+#define PLENTIFUL_FREE_QUARTERS 3
 
 /* Work in the units of work_spend(). */
 #define DELAY_END_WORK 2
@@ -297,6 +314,7 @@ RP_COLD void entry_seek_group(struct entry *e)
 
 	if (e->kind != ENTRY_PLAIN || e->group)
 		return;
+	/* If no group accepts the message now, backlog_fill_group() offers it to later groups. */
 	e->seeks_group = true;
 	/* The newest group comes first, because the group of a deleted consumer stays for a while.
 	 */
@@ -366,6 +384,10 @@ static void entry_leave_state(struct entry *e)
 		tree_remove(&b->by_id, &e->by_id);
 		ready_remove_entry(e);
 		if (e->isolate)
+			/*
+			 * dispatch_once() then resumes the consumers that have paused for this
+			 * message.
+			 */
 			b->isolation_ended = true;
 	} else {
 		rp_list_remove(&e->link);
@@ -417,6 +439,7 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 		entry_match(e);
 		break;
 	case ENTRY_DELAYED:
+		/* oldest_delayed() starts its search at this id. */
 		b->delayed_id = RP_MIN(b->delayed_id, e->id);
 		if (e->seeks_group)
 			rp_list_push_back(&b->seeking_group, &e->link);
@@ -479,7 +502,7 @@ void entry_ready_at(struct entry *e, uint64_t at_ns)
 	if (s->pools.filters) {
 		struct log_ref r = entry_ref(e);
 
-		if (!ready_has_space(s, &r))
+		if (!ready_probe_space(s, &r))
 			at_ns = RP_MAX(at_ns, s->qs->now_ns + READY_RETRY_NS);
 	}
 	e->until_ns = at_ns;
@@ -751,7 +774,7 @@ RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
 		return;
 	}
 	/* Without the memory for a list, the message waits for match.c or for the cursor. */
-	if (ready_has_space(s, r))
+	if (ready_probe_space(s, r))
 		ready_add(s, r, /* needs= */ NULL);
 }
 
@@ -763,7 +786,7 @@ static bool desc_needs_list(const struct state *s, const struct log_desc *desc)
 
 /*
  * Makes a delayed message ready. Returns false, and arranges for a later step, if the message has
- * to wait for its key or for the memory for a list.
+ * to wait for its message key to be read from disk, or for the memory for a list.
  */
 static bool delay_finish(struct state *s, const struct log_ref *r)
 {
@@ -777,7 +800,7 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 		if (!has_key)
 			return false;
 	}
-	if (desc_needs_list(s, desc) && !ready_has_space(s, r)) {
+	if (desc_needs_list(s, desc) && !ready_probe_space(s, r)) {
 		queue_wake_by(s->qs, s->queue, s->qs->now_ns + READY_RETRY_NS);
 		return false;
 	}
@@ -858,10 +881,11 @@ static void desc_park(struct state *s, struct log_desc *desc)
 	s->backlog.parked++;
 }
 
-/* Returns true if the node uses less than a quarter of its message memory. */
+/* Returns true if the node can afford to keep data that is only informative. */
 static bool memory_is_plentiful(const struct memory *memory)
 {
-	return memory_fits(memory, memory->budget->limit_bytes / 4 * 3, /* use_reserve= */ true);
+	return memory_fits(memory, memory->budget->limit_bytes / 4 * PLENTIFUL_FREE_QUARTERS,
+		/* use_reserve= */ true);
 }
 
 /* Returns true if a message group or a consumer group needs the entry of a delayed retry. */
@@ -888,6 +912,10 @@ static bool entry_fits_delayed_desc(const struct entry *e)
 	return e->deliveries - e->failures <= DESC_FORGIVEN_MAX;
 }
 
+/*
+ * Saves memory by replacing the entry of a parked or delayed message with its descriptor. Does
+ * nothing if the entry has state that is needed and that a descriptor cannot keep.
+ */
 RP_COLD void entry_fold(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -907,6 +935,7 @@ RP_COLD void entry_fold(struct entry *e)
 	if (entry_is_needed_by_group(e) || !entry_fits_delayed_desc(e))
 		return;
 	log_mark(&r, e->deliveries);
+	/* backlog_entry() recomputes the failures from the deliveries that were no failures. */
 	desc->forgiven = e->deliveries - e->failures;
 	desc->backoffs = e->backoffs;
 	desc->keeps_summary = false;
@@ -1136,6 +1165,7 @@ RP_NOINLINE void backlog_discard(
 	entry_set_state(e, ENTRY_DISCARDING);
 }
 
+/* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
 RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 {
 	uint64_t id = oldest_ready(s);

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The table of a queue's consumers, their states, settings and credit. See consumer.h. */
+/*
+ * The table of a queue's consumers, their states, settings and credit. See consumer.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - credit: what a consumer can take now: any message, only plain messages, or nothing.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - greeting: an event that only tells the client the present event number.
+ * - window: the bytes that a consumer's node may be sent before it reports them as written.
+ * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <base/util/assert.h>
 #include <queue/base/settings.h>
@@ -94,6 +107,10 @@ void consumer_leave_line(struct consumer *c)
 	c->credit = CREDIT_NONE;
 }
 
+/*
+ * Puts a consumer where the dispatch loop will find it: on its pool's list for its credit, on the
+ * list of resending consumers, or on no list if it can take nothing.
+ */
 void consumer_update_credit(struct consumer *c)
 {
 	enum credit before = c->credit;
@@ -115,8 +132,9 @@ void consumer_update_credit(struct consumer *c)
 		return;
 	rp_list_push_back(&pool->with_credit[c->credit], &c->in_line);
 
-	/* A ready list that has found no credit in this pool does not ask again by itself. */
+	/* A lower value of enum credit allows more. */
 	has_gained = c->credit < before;
+	/* A ready list that has found no credit in this pool does not ask again by itself. */
 	if (has_gained && pool_has_inactive_edges(pool))
 		pool_wake(c->owner, pool);
 }
@@ -129,6 +147,10 @@ RP_NOINLINE void consumer_set_pause(struct consumer *c, enum consumer_pause paus
 	c->pause = pause;
 	if (pause == PAUSE_CONGESTED) {
 		if (rp_list_empty(&consumers->congested))
+			/*
+			 * resume_congested() compares this count to see whether a stream has got
+			 * space.
+			 */
 			consumers->unblocks = c->owner->qs->unblocks;
 		rp_list_push_back(&consumers->congested, &c->paused);
 	} else if (pause == PAUSE_ISOLATION) {
@@ -302,6 +324,7 @@ static void consumer_set_group(struct consumer *c, struct consumer_group *group)
 	consumer_count_unacked(c, -(int64_t)unacked);
 	if (c->group) {
 		c->group->members--;
+		/* A group without members expires some time after this. */
 		c->group->left_ns = c->owner->qs->now_ns;
 	}
 	c->group = group;
@@ -427,6 +450,7 @@ void consumer_forget(struct consumer *c)
 	struct state *s = c->owner;
 
 	consumer_set_state(c, CONSUMER_CLOSED);
+	/* send_exhausted() may still have to notify that node. */
 	c->last_node = c->node;
 	consumer_set_node(c, 0);
 	queue_timer_set(s->qs, &c->timer, RP_NEVER);

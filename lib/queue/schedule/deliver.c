@@ -1,6 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The dispatch loop. See deliver.h. */
+/*
+ * The dispatch loop. See deliver.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - rank: the place of a list's oldest message in the order of delivery.
+ * - due list: a ready list that has a message, and an edge to a pool that may have credit.
+ * - starved list: a ready list that waits until the node has the memory for first deliveries.
+ * - cursor: the id from which the log is searched for ready messages that are on no list.
+ * - scheduled message: a message that is served from a ready list, usually because it has
+ *   attributes.
+ * - matching: finding the filters that accept a message, and putting it on the list for those
+ *   filters.
+ * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ */
 
 #include <base/util/assert.h>
 #include <queue/base/stats.h>
@@ -23,8 +42,9 @@
 /* A queue may have this many delivered messages even if the node has no memory to requeue them. */
 #define OUTSTANDING_MIN 256u
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
-/* A queue on disk with more entries than this leaves a quarter of the memory to other queues. */
+/* A queue on disk with more entries than this leaves 1/SPARED_MEMORY_DIVISOR of the memory free. */
 #define MANY_ENTRIES 1024u
+#define SPARED_MEMORY_DIVISOR 4
 
 /* Work in the units of work_spend(). */
 #define AFFINITY_WORK 4
@@ -32,6 +52,7 @@
 /* Returns true if a message is ready and has no entry, attributes or history, as a run requires. */
 static bool desc_fits_plain_run(const struct log_desc *desc)
 {
+	/* `word` overlays the state and all flags and counts, which must therefore be zero. */
 	return desc->word == DESC_READY;
 }
 
@@ -99,6 +120,7 @@ static void deliver_run(struct consumer *c, uint64_t first_event, const struct l
 
 /* ---- One delivery ---- */
 
+/* Delivers a job or a message with a history, in a run of its own, and counts the attempt. */
 static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
 {
 	struct state *s = c->owner;
@@ -178,6 +200,7 @@ static uint32_t deliver_plain(
 	c->next_event += RP_QUEUE_EVENT_STRIDE * count;
 	consumer_count_unacked(c, count);
 	backlog_count_assigned(&s->backlog, count);
+	/* The next search for a ready message need not pass this run. */
 	if (s->backlog.head_id == run->first_id)
 		s->backlog.head_id += count;
 	deliver_run(c, run->first_event, r, count, 1);
@@ -196,7 +219,7 @@ static bool has_memory_to_requeue(const struct state *s, uint32_t count)
 	uint32_t waiting_entries = b->entries[ENTRY_READY] + b->entries[ENTRY_DELAYED];
 
 	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
-		bytes += qs->memory.budget->limit_bytes / 4;
+		bytes += qs->memory.budget->limit_bytes / SPARED_MEMORY_DIVISOR;
 	return memory_fits(&qs->memory, bytes, /* use_reserve= */ true);
 }
 
@@ -299,7 +322,10 @@ static RP_NOINLINE bool skip_scheduled(struct state *s, struct log_ref *r)
 	return false;
 }
 
-/* Works as ready_head() for the list `ready.log`, and advances the backlog's cursor. */
+/*
+ * Finds the oldest ready message that the log itself serves, and advances the cursor. Returns false
+ * if there is none, or if the work budget has run out.
+ */
 static bool seek_log_head(struct state *s, struct log_ref *r)
 {
 	bool found = backlog_seek_ready(s, s->backlog.cursor_id, r);

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The settings, the counts and the lifetime of consumer groups. See group.h. */
+/*
+ * The settings, the counts and the lifetime of consumer groups. See group.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - pending: delivered to a member of a consumer group, and without an outcome so far.
+ * - filter: a consumer's condition on the keys and the sizes of messages.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - matching: finding the filters that accept a message, and putting it on the list for those
+ *   filters.
+ * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
+ *   lookup.
+ */
 
 #include <queue/base/settings.h>
 #include <queue/schedule/group.h>
@@ -9,6 +21,7 @@
 /* Work in the units of work_spend(). */
 #define GROUP_FREE_WORK 2
 
+/* Builds the scratch key under which the group with a name is found. */
 static void key_of_group(struct state *s, struct rp_span name)
 {
 	key_start(s, KEYED_GROUP);
@@ -86,6 +99,10 @@ bool group_accepts(const struct consumer_group *g, const struct rp_message *m)
 	return false;
 }
 
+/*
+ * Estimates a group's backlog from counters, without a scan. A message that is not matched yet
+ * counts as accepted, which makes the result inexact.
+ */
 RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exact)
 {
 	const struct state *s = g->owner;

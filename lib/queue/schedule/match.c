@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Matches new plain messages, and the backlog for new filters. See match.h. */
+/*
+ * Matches new plain messages, and the backlog for new filters. See match.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - filter: a consumer's condition on the keys and the sizes of messages.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - matching: finding the filters that accept a message, and putting it on the list for those
+ *   filters.
+ * - pass: a walk that matches the older ready messages again, because new filters have appeared.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <base/util/assert.h>
 #include <queue/schedule/backlog.h>
@@ -24,7 +35,7 @@ static bool match_prepare(struct state *s, const struct log_ref *r)
 		s->backlog.match_paused = true;
 		return false;
 	}
-	if (!ready_has_space(s, r)) {
+	if (!ready_probe_space(s, r)) {
 		queue_wake_by(s->qs, s->queue, s->qs->now_ns + READY_RETRY_NS);
 		s->backlog.match_paused = true;
 		return false;
@@ -184,6 +195,10 @@ static void match_old_messages(struct state *s, int64_t reserve)
 	}
 }
 
+/*
+ * Divides the work budget between the pass, the matching of new messages, and deliveries. Returns
+ * the first id that is not matched yet, or MATCH_COMPLETE.
+ */
 RP_NOINLINE uint64_t match_step(struct state *s)
 {
 	/* Half of the budget is left for deliveries. */

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The lifetime and the sizes of message groups. See message_group.h. */
+/*
+ * The lifetime and the sizes of message groups. See message_group.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - digest: the hash of a message group's name, which identifies the group.
+ * - size class: the number of bits in a group's count of ready messages.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <base/util/assert.h>
 #include <queue/schedule/message_group.h>
@@ -10,6 +17,8 @@
 #define GROUPS_MIN 256
 /* The number of groups that message_groups_largest() compares. */
 #define COMPARED_MAX 256
+/* New groups of a queue on disk wait once the index takes this many sixteenths of the memory. */
+#define GROUPS_INDEX_SIXTEENTHS_MAX 9
 
 struct message_group *message_group_find(const struct state *s, uint64_t digest)
 {
@@ -137,8 +146,8 @@ bool message_groups_are_scarce(const struct state *s)
 	 * The groups of a queue on disk count as index. Beyond ten sixteenths of index, the node
 	 * would count as too full for the copies of other queues.
 	 */
-	if (s->backlog.log.pager &&
-		__atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) > 9 * sixteenth)
+	if (s->backlog.log.pager && __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) >
+					    GROUPS_INDEX_SIXTEENTHS_MAX * sixteenth)
 		return true;
 	/* Half of the reserve is left, so that the node's small queues keep working. */
 	return !memory_fits(memory, sixteenth, /* use_reserve= */ true);

@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Filters, pools and their indexes. See pool.h. */
+/*
+ * Filters, pools and their indexes. See pool.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - filter: a consumer's condition on the keys and the sizes of messages.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - retired pool: a pool that no search finds any more, and that is freed after its last edge.
+ * - hook: the registration of a filter or a pool under one prefix, pattern or capability in a trie.
+ * - needs: the capabilities that a job requires of its worker.
+ * - rejectors: the consumers that have rejected a message, and must not get it again.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
+ *   lookup.
+ */
 
 #include <base/util/assert.h>
 #include <model/subject.h>
@@ -101,6 +115,7 @@ static struct filter *filter_open(struct state *s, const struct rp_consumer_sett
 	if (!created)
 		return f;
 	f->max_bytes = settings->max_bytes;
+	/* All pools of the filter share this reference, and pool_retire() drops it. */
 	f->references = 1;
 	rp_list_init(&f->pools.all);
 	rp_list_push_back(&s->pools.new_filters, &f->pending);
@@ -161,6 +176,7 @@ uint32_t filters_match(struct state *s, const struct rp_message *m)
 	struct filter_search search = {s, m, /* count= */ 0};
 	uint32_t visited;
 
+	/* A new number lets on_filter_found() recognise the filters that this search has seen. */
 	s->pools.serial++;
 	if (!s->pools.filters)
 		return 0;
@@ -209,8 +225,10 @@ static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_
 	p->filter = f;
 	p->group = g;
 	p->pulls = settings->pull;
+	/* pool_link_next() skips the lists that were linked later, which have found the pool. */
 	p->serial = ++s->pools.serial;
 	p->cap_bytes = (uint16_t)settings->cap.length;
+	/* pool_step() walks the ready lists from here. The list's head means no walk. */
 	p->next_to_link = may_need_edges ? s->ready.all.next : &s->ready.all;
 	rp_list_push_back(&set->all, &p->sibling);
 	if (p->cap_bytes > 0)
@@ -219,6 +237,10 @@ static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_
 	pool_wake(s, p);
 }
 
+/*
+ * Finds or creates the pool whose identity is the filter, the group, the pull mode and the
+ * capabilities of `settings`.
+ */
 RP_COLD struct pool *pool_open(
 	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g)
 {
@@ -286,7 +308,7 @@ void pool_free(struct state *s, struct pool *p)
 	keyed_free(s, &p->keyed, sizeof(*p));
 }
 
-bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta *needs)
+bool pool_compare_needs(struct state *s, const struct pool *p, const struct rp_meta *needs)
 {
 	if (!needs)
 		return true;
@@ -336,7 +358,7 @@ static bool visit_capable_pools(struct state *s, const struct trie *capability,
 		if (p == previous)
 			continue;
 		previous = p;
-		if (needs->need_count > 1 && !pool_is_capable(s, p, needs))
+		if (needs->need_count > 1 && !pool_compare_needs(s, p, needs))
 			continue;
 		if (fn(s, p, ctx))
 			return true;

@@ -105,13 +105,13 @@ static inline bool pool_has_inactive_edges(const struct pool *p)
 /** Prepares the pools of a zeroed state. */
 void pools_init(struct state *s);
 
-/** Appends the address of each filter that accepts a message to the key. Returns their number. */
+/** Appends the address of each filter that accepts a message to rp_queues.key. Returns how many. */
 uint32_t filters_match(struct state *s, const struct rp_message *m);
 
 /**
  * Finds the filters that accept a message.
  *
- * @param filters Receives an array that replaces the key, and is valid until the next key starts.
+ * @param filters Receives an array in rp_queues.key, which is valid until the next key_start().
  * @return The number of filters.
  */
 uint32_t filters_find(struct state *s, const struct rp_message *m, struct filter *const **filters);
@@ -138,8 +138,13 @@ void pool_retire(struct state *s, struct pool *p);
 /** Frees a retired pool that has no edges. */
 void pool_free(struct state *s, struct pool *p);
 
-/** Returns true if a pool has the capabilities that a job needs. `needs` may be NULL. */
-bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta *needs);
+/**
+ * Compares a pool's capabilities with those that a job needs, and charges the work budget.
+ *
+ * @param needs May be NULL.
+ * @return True if the pool has them all.
+ */
+bool pool_compare_needs(struct state *s, const struct pool *p, const struct rp_meta *needs);
 
 /**
  * Calls `fn` for the pools of a filter that have the needed capabilities, until `fn` returns true.

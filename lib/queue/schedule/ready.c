@@ -1,6 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
+/*
+ * Ready lists, their edges to pools, and the order in which they are served. See ready.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - filter: a consumer's condition on the keys and the sizes of messages.
+ * - pool: the consumers with the same filter, capabilities and consumer group.
+ * - ready list: ready messages of one priority and message group that the same pools may take.
+ * - edge: the link from a ready list to a pool that may take the list's messages.
+ * - active, waiting, rejected edge: the pool may have credit, has none, or has it only at
+ *   rejectors.
+ * - linked: said of a ready list that has got its edges.
+ * - due list: a ready list that has a message, and an edge to a pool that may have credit.
+ * - starved list: a ready list that waits until the node has the memory for first deliveries.
+ * - rank: the place of a list's oldest message in the order of delivery.
+ * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
+ * - turn: the time of a message group's last delivery. The group with the earliest turn is next.
+ * - needs: the capabilities that a job requires of its worker.
+ * - rejectors: the consumers that have rejected a message, and must not get it again.
+ * - review: the check whether the rejected messages of a list still have a possible consumer.
+ * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
+ *   lookup.
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <base/util/assert.h>
 #include <queue/schedule/group.h>
@@ -79,7 +102,7 @@ static bool list_is_rejected_by(const struct ready_list *list, const struct cons
 	return consumer_is_among(c, keyed_tail(&list->keyed, list->rejector_bytes));
 }
 
-/* Appends the capabilities that a job needs to the key, and returns their size. */
+/* Appends the capabilities that a job needs to the scratch key, and returns their size. */
 static uint32_t key_append_needs(struct state *s, const struct rp_meta *meta)
 {
 	struct rp_meta only_needs = *meta;
@@ -164,7 +187,7 @@ static bool needs_new_message_group(const struct state *s, const struct log_ref 
 	return !message_group_find(s, schedule.group_digest);
 }
 
-bool ready_has_space(struct state *s, const struct log_ref *r)
+bool ready_probe_space(struct state *s, const struct log_ref *r)
 {
 	struct filter *const *filters;
 	struct rp_message m;
@@ -193,7 +216,11 @@ static unsigned message_level(const struct entry *e, unsigned priority)
 	return LEVEL_PLAIN + offset;
 }
 
-/* Finds or creates the list for a message. `e`, `needs` and `g` may each be NULL. */
+/*
+ * Finds or creates the list for a message. Messages share a list if they agree in everything that
+ * decides who may take them and when, so all of that goes into the scratch key. `e`, `needs` and
+ * `g` may each be NULL.
+ */
 static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	const struct entry *e, const struct rp_meta *needs, unsigned priority,
 	const struct message_group *g)
@@ -232,6 +259,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 		list_filters(list)[i]->references++;
 	s->ready.reference_count += filter_count;
 	list_move(list, &s->ready.unlinked);
+	/* The list counts as empty until list_occupy() gives it its first message. */
 	s->ready.empty_count++;
 	return list;
 }
@@ -354,6 +382,10 @@ void ready_resume(struct state *s)
 	}
 }
 
+/*
+ * Makes a list due for a message that joins it, and improves the list's rank if that message is the
+ * oldest.
+ */
 void ready_announce(struct state *s, struct ready_list *list, uint64_t id, uint64_t born_ns)
 {
 	/* A message that comes back can be older than the list's first message. */
@@ -391,6 +423,9 @@ void ready_recheck_limit(struct state *s, struct message_group *g)
 RP_COLD void ready_on_policy(struct state *s)
 {
 	if (s->ready.group_limit != s->policy->group_limit)
+		/*
+		 * ready_prepare() now visits every list, because the new limit may free its group.
+		 */
 		s->ready.next_limit_check = s->ready.all.next;
 	s->ready.group_limit = s->policy->group_limit;
 }
@@ -703,10 +738,12 @@ static void edge_hide(struct edge *edge)
 static void edge_wait(struct edge *edge)
 {
 	edge_hide(edge);
+	/* The pool sorts its waiting edges by this snapshot, and later activates the best one. */
 	edge->rank = edge->list->rank;
 	ranks_insert(&edge->pool->waiting, &edge->rank);
 }
 
+/* Lets a list offer its messages to the edge's pool again. */
 static void edge_activate(struct state *s, struct edge *edge)
 {
 	ranks_remove(&edge->pool->waiting, &edge->rank);
@@ -744,6 +781,10 @@ static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
 	pools_find(s, NULL, needs, link_found_pool, list);
 	for (uint32_t i = 0; i < list_filter_count(list); i++)
 		pools_find(s, list_filters(list)[i], needs, link_found_pool, list);
+	/*
+	 * The list now counts as linked, and pool_link_next() gives it no second edge to these
+	 * pools.
+	 */
 	list->serial = ++s->pools.serial;
 	rp_list_unlink(&list->work);
 	if (list->rejector_bytes > 0)
@@ -761,14 +802,17 @@ static bool list_has_filter(const struct ready_list *list, const struct filter *
 	return false;
 }
 
-/* Returns true if a pool's filter and capabilities accept the messages of a list. */
+/*
+ * Returns true if a pool's filter and capabilities accept the messages of a list. The comparison of
+ * capabilities is charged to the work budget.
+ */
 static bool pool_takes(struct state *s, const struct pool *p, const struct ready_list *list)
 {
 	struct rp_meta meta;
 
 	if (p->filter && !list_has_filter(list, p->filter))
 		return false;
-	return pool_is_capable(s, p, ready_needs(list, &meta));
+	return pool_compare_needs(s, p, ready_needs(list, &meta));
 }
 
 /* Takes one step of a new pool's walk over all lists, and connects the pool to that list. */
@@ -976,6 +1020,10 @@ struct ready_list *ready_next(struct state *s)
 	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
 }
 
+/*
+ * Updates a list's rank, which may be that of a message that has left. Returns true if the list is
+ * certain to be the best one still.
+ */
 bool ready_confirm(struct state *s, struct ready_list *list, const struct log_ref *head)
 {
 	bool keeps_place = list->rank.id == log_id(head) || rank_is_alone(&list->rank);
@@ -1244,6 +1292,10 @@ static bool yield_to_better_list(struct state *s, struct ready_list *list, const
 	return true;
 }
 
+/*
+ * Chooses the consumer for a list's oldest message. Returns NULL if the list has to wait, or if the
+ * chosen pool must get a message of another list first.
+ */
 struct consumer *ready_choose(struct state *s, struct ready_list *list)
 {
 	struct choice choice;

@@ -127,8 +127,12 @@ bool ready_fini(struct state *s);
  */
 void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs);
 
-/** Returns false if the node lacks the memory for the list that a message may need. */
-bool ready_has_space(struct state *s, const struct log_ref *r);
+/**
+ * Probes whether the node has the memory for the list that a message may need, and returns true if
+ * so. On a full node, the probe searches the filters, which charges the work budget and overwrites
+ * rp_queues.key.
+ */
+bool ready_probe_space(struct state *s, const struct log_ref *r);
 
 /** Takes a ready entry off its list. */
 void ready_remove_entry(struct entry *e);

@@ -1,6 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h. */
+/*
+ * Acks, failed deliveries, ack timeouts, and consumers that leave. See requeue.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - revocation: an event that takes a message back from a client.
+ * - written: taken by the client's connection.
+ * - rejectors: the consumers that have rejected a message, and must not get it again.
+ * - review: the check whether the rejected messages of a list still have a possible consumer.
+ * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
+ *   redelivery.
+ * - folding: freeing an entry, after its state has been saved in the descriptor.
+ * - recall: the return of deliveries that a consumer's node could not write to the client.
+ */
 
 #include <base/util/assert.h>
 #include <queue/base/stats.h>
@@ -17,6 +33,8 @@
 /* The backoff of a message that every consumer has rejected. */
 #define REJECTED_NS_MIN RP_NS_PER_S
 #define REJECTED_NS_MAX (60 * RP_NS_PER_S)
+/* Recalls form a series if they are at most this many accept_ns, plus dead_after_ns, apart. */
+#define RECALL_SERIES_PERIODS 3
 
 /* Work in the units of work_spend(). */
 #define REVIEW_WORK 4
@@ -377,6 +395,7 @@ void consumer_extend(struct run *run)
 	if (run->reports_progress)
 		return;
 	run->since_ns = run->consumer->owner->qs->now_ns;
+	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
 	run->extended = true;
 }
 
@@ -398,6 +417,10 @@ static uint64_t shortest_timeout_ns(const struct consumer *c)
 	return RP_MIN(timeout_ns, c->group->shortest_ms * RP_NS_PER_MS);
 }
 
+/*
+ * Requeues the runs whose ack timeout has passed, and sets the timer for the next one. A search
+ * that runs out of work budget continues at `timeout_cursor`.
+ */
 void consumer_check_ack_timeout(struct consumer *c)
 {
 	uint64_t shortest_ns = shortest_timeout_ns(c);
@@ -561,7 +584,8 @@ static bool was_recalled_lately(const struct consumer *c)
 {
 	const struct rp_queues *qs = c->owner->qs;
 
-	return qs->now_ns - c->recalled_ns < 3 * qs->config.accept_ns + qs->config.dead_after_ns;
+	return qs->now_ns - c->recalled_ns <
+	       RECALL_SERIES_PERIODS * qs->config.accept_ns + qs->config.dead_after_ns;
 }
 
 uint32_t consumer_recalls(const struct consumer *c)
@@ -591,12 +615,17 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 	consumers_requeue_leaving(s);
 }
 
+/*
+ * Takes all messages from a consumer whose client starts afresh. If that exceeds the work budget,
+ * the old consumer is closed and requeues the rest later, and a new one takes its place.
+ */
 struct consumer *consumer_restart(struct consumer *c, enum failure why)
 {
 	struct consumer *successor;
 	bool is_done;
 
 	consumer_note_failure(c, why);
+	/* A client that starts afresh need not be told of chunks that have expired. */
 	c->lost_event = 0;
 	work_allow(c->owner->qs);
 	is_done = fail_all_runs(c);
@@ -627,6 +656,7 @@ void consumer_close(struct consumer *c, enum failure why)
 	consumers_requeue_leaving(s);
 }
 
+/* Closes every consumer and requeues its messages at once, without regard to the work budget. */
 RP_COLD void consumers_close_all(struct state *s, enum failure why)
 {
 	int64_t work_left = s->qs->work_left;

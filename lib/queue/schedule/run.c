@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The memory and the lists of runs, and the storage of response chunks. See run.h. */
+/*
+ * The memory and the lists of runs, and the storage of response chunks. See run.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - revocation: an event that takes a message back from a client.
+ * - written: taken by the client's connection.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ */
 
 #include <base/util/assert.h>
 #include <queue/journal.h>
@@ -252,6 +261,7 @@ static void run_forget(struct run *run)
 	struct consumer *c = run->consumer;
 
 	if (run->kind == RUN_CHUNKS)
+		/* consumer_attach() compares the client's position with this number. */
 		c->lost_event = RP_MAX(c->lost_event, run_last_event(run));
 	run_free(run);
 }

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Sends and resends the events of consumers. See send.h. */
+/*
+ * Sends and resends the events of consumers. See send.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - revocation: an event that takes a message back from a client.
+ * - written: taken by the client's connection.
+ * - window: the bytes that a consumer's node may be sent before it reports them as written.
+ */
 
 #include <errno.h>
 
@@ -133,6 +142,10 @@ static RP_NOINLINE void send_chunks(const struct run *run, uint32_t skip)
 	charge_chunks(c, bytes);
 }
 
+/*
+ * Offers chunks directly to a subscriber on this node, which saves a frame. Returns -EAGAIN if they
+ * must take the usual path, and otherwise the subscriber's result.
+ */
 int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d)
 {
 	struct state *s = c->owner;

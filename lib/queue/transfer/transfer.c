@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Placement, the transfer protocol and the split-brain merge. See transfer.h. */
+/*
+ * Placement, the transfer protocol and the split-brain merge. See transfer.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - grant: the source's final permission for the target to dispatch the queue in the next epoch.
+ * - follower: the copy of a queue's state that the target of a transfer builds up.
+ * - view: the dispatcher and the epoch of a queue, as far as this node knows.
+ */
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
@@ -925,6 +932,10 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
 	}
 }
 
+/*
+ * Advances this node's parts in moving a queue: as the target of a transfer, as the loser of a
+ * split brain, and as the source of new and running transfers.
+ */
 RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -932,8 +943,10 @@ RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
 
 	if (r->follower)
 		follower_step(qs, q);
+	/* This node still dispatches, although it has learned of a dispatcher that outranks it. */
 	if (q->ownership == OWNERSHIP_LOCAL && q->owner != qs->config.node)
 		yield_to_winner(qs, q);
+	/* A memory queue that is not moving yet may belong on another node. */
 	if (q->ownership == OWNERSHIP_LOCAL && !q->durable && !copying_transfer(q))
 		place_queue(qs, q);
 	rp_list_foreach_safe (n, next, &r->transfers)

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tracks which consumers are in use. See presence_priv.h. */
+/*
+ * Tracks which consumers are in use. See presence_priv.h.
+ *
+ * Terms:
+ * - interest: a shard's announcement that it wants the messages of a subject pattern.
+ * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
+ * - expired consumer: one that has been unused in the whole cluster for its inactive_threshold.
+ */
 
 #include <stdio.h>
 
@@ -190,6 +197,10 @@ static void on_timer(struct nats_timer *timer)
 		rp_list_push_back(&nats->definitions.expired, &p->expired);
 }
 
+/*
+ * Takes the next candidate off the list of expired consumers. Returns it for deletion, or NULL if
+ * the list is empty or the candidate is in use again.
+ */
 struct nats_definition *nats_presence_next_expired(struct rp_nats *nats)
 {
 	struct rp_list *n = rp_list_pop_front(&nats->definitions.expired);
@@ -203,6 +214,7 @@ struct nats_definition *nats_presence_next_expired(struct rp_nats *nats)
 		return NULL;
 	if (!check_expiry(nats, d))
 		return NULL;
+	/* If the deletion fails, the timer puts the consumer on the list again. */
 	nats_timer_set(nats, &d->presence.timer, nats->now_ns + RETRY_NS);
 	return d;
 }

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps and announces the interests of the shards. See interest_priv.h. */
+/*
+ * Keeps and announces the interests of the shards. See interest_priv.h.
+ *
+ * Terms:
+ * - interest: a shard's announcement that it wants the messages of a subject pattern.
+ */
 
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/keyring_priv.h>
@@ -325,7 +330,11 @@ bool nats_interest_leave(struct rp_nats *nats, struct nats_interest *interest, s
 	return true;
 }
 
-/* Sends this shard's interests to the peers that are new or have forgotten them. */
+/*
+ * Sends this shard's interests to the peers that are new or have forgotten them. `unannounced` is
+ * each peer's place in the list of interests, so a later call continues when the work budget of
+ * this loop iteration has run out.
+ */
 static void announce_again(struct rp_nats *nats)
 {
 	struct rp_list *n;
@@ -339,7 +348,7 @@ static void announce_again(struct rp_nats *nats)
 
 			if (nats->budget <= 0)
 				return;
-			/* The peer must be able to keep pace. */
+			/* The cost limits the rate, so that the peer can keep pace. */
 			nats->budget -= REANNOUNCE_COST;
 			nats_interest_announce(nats, peer, interest);
 			peer->unannounced = peer->unannounced->next;

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Moves a connection through its states. See lifecycle_priv.h. */
+/*
+ * Moves a connection through its states. See lifecycle_priv.h.
+ *
+ * Terms:
+ * - anonymous connection: one that has not logged in yet.
+ * - source: the index of a client's address, by which connections are counted.
+ */
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/inbox_priv.h>
@@ -406,6 +412,10 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
 	json_decref(options);
 }
 
+/*
+ * Makes space for a new connection by closing the oldest anonymous one of the address that has the
+ * most. A flood from one address thus displaces only its own connections.
+ */
 void nats_displace_anonymous(struct rp_nats *nats)
 {
 	const uint16_t *counts = nats->protocol.anonymous_by_source;
