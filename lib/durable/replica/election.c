@@ -100,6 +100,9 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 	}
 	if (dq->q->roles->awaits_record)
 		frame.flags |= election_memory_flag(dq->q);
+	/* The next step gives the kept window a state. */
+	if (is_downgrading(dq) && dq->downgrade.is_to_memory)
+		frame.flags |= FLAG_IN_MEMORY;
 	/* A node with a sick disk leaves the takeover to others, as a draining node does. */
 	if (node_is_leaving(dq) || has_sick_disk(dq))
 		frame.flags |= FLAG_DRAINING;
@@ -290,13 +293,14 @@ static bool other_node_may_have_state(const struct durable_queue *dq)
 static void step_without_record(struct durable_queue *dq)
 {
 	uint64_t timeout_ns = after_search(dq, dead_after_of(dq));
-	bool was_memory_queue = dq->q->roles->awaits_record && dq->q->epoch != 0;
+	/* A queue whose record has been deleted may also go on as a memory queue. */
+	bool may_be_memory_queue = !dq->copy && dq->q->epoch != 0;
 
 	if (has_memory_state(dq->q)) {
 		/* The target of the transfer will create the record. */
 		if (transfer_is_copying(dq->q))
 			return;
-	} else if (was_memory_queue && !is_due(dq, timeout_ns)) {
+	} else if (may_be_memory_queue && !is_due(dq, timeout_ns)) {
 		wake_at(dq, timeout_ns);
 		probe(dq);
 		/* The state may also be arriving on this node. */

@@ -139,13 +139,13 @@ static uint64_t returns_to_memory_at(const struct durable_queue *dq)
 
 	if (is_downgrading(dq))
 		return 0;
-	/* Without a state, only a waiting command is a reason to create the record. */
-	if (!has_memory_state(dq->q))
-		return wants_record && publisher_pending(dq->q) > 0 ? RP_NEVER : 0;
+	/* Only a state or a waiting command is a reason to create the record. */
 	if (wants_record)
-		return RP_NEVER;
-	/* The policy has changed back, but this node's proposal may still succeed and need the
-	 * state. */
+		return has_memory_state(dq->q) || publisher_pending(dq->q) > 0 ? RP_NEVER : 0;
+	/*
+	 * The policy has changed back, but this node's proposal may still succeed. The record would
+	 * then need the present state, or displace a state that has begun since.
+	 */
 	if (dq->claim != 0)
 		return dq->propose_ns + dead_after_of(dq);
 	return 0;

@@ -726,6 +726,73 @@ static void a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links(void **st
 	}
 }
 
+static void count_delivery(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	received += deliveries > 0;
+}
+
+/* Attaches a consumer that counts its deliveries in `received`, and never acks. */
+static void subscribe_without_acks(unsigned node)
+{
+	received = 0;
+	c->hooks.event = count_delivery;
+	cluster_subscribe(c, node, "q", 1, ++last_handle, 0, "");
+}
+
+static void an_open_proposal_keeps_its_node_from_starting_a_memory_queue(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	harness.delay_ms = 50;
+	subscribe_without_acks(0);
+	cluster_run(c, MS);
+	assert_int_equal(persist_record("q")->version, 0);
+
+	change_policy((struct rp_queue_storage){RP_QUEUE_MEMORY});
+	put_many(0, 1);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(received, 1);
+}
+
+static void cut_raft(unsigned node, bool is_cut)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		harness.cut[node][i] = harness.cut[i][node] = is_cut && i != node;
+}
+
+static void a_node_that_sees_a_downgrade_late_leaves_the_memory_queue_alone(void **state)
+{
+	static const struct rp_queue_policy memory = {.match = "q", .dedup_ns = 1000 * SEC};
+	const struct rp_message second = {.key = text("second")};
+	unsigned late, other;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	policy.dedup_ns = memory.dedup_ns;
+	start_all();
+	put_many(0, 1);
+	assert_int_equal(consume(0), 1);
+	late = harness.last_leader == node_id(1) ? 2 : 1;
+	other = 3 - late;
+
+	cut_raft(late, true);
+	reload(0, &memory);
+	reload(other, &memory);
+	cluster_run(c, 100 * MS);
+	assert_int_equal(persist_record("q")->version, 0);
+	subscribe_without_acks(0);
+	put_many(0, 1);
+
+	/* The node sees the deletion while it has a waiting command and the old policy. */
+	cluster_publish(c, late, "q", &second, on_done, NULL);
+	cut_raft(late, false);
+	cluster_run(c, SEC);
+	reload(late, &memory);
+	assert_int_equal(await(), RP_Q_OK);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(received, 2);
+}
+
 static void a_merged_memory_queue_brings_its_window(void **state)
 {
 	static const struct rp_queue_policy disk = {
@@ -1823,6 +1890,8 @@ int main(int argc, char **argv)
 		TEST(less_durability_waits_for_an_empty_queue),
 		TEST(less_durability_keeps_the_window),
 		TEST(a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links),
+		TEST(an_open_proposal_keeps_its_node_from_starting_a_memory_queue),
+		TEST(a_node_that_sees_a_downgrade_late_leaves_the_memory_queue_alone),
 		TEST(a_merged_memory_queue_brings_its_window),
 		TEST(a_removal_during_a_downgrade_ends_the_window),
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
