@@ -213,6 +213,7 @@ def test_wrong_secret_gets_no_explanation(enter, tmp_path, port):
     c.nodes[1].extra["links"] = {"per_peer": 2, "secret_file": write_private(tmp_path / "other", os.urandom(20).hex())}
     for n in enter(c).nodes:
         wait_until("the node responds", lambda: n.ctl("status"))
+    wait_until("a node refuses the other", lambda: any(refusals(c)) or any("secret is wrong" in n.log_text() for n in c.nodes))
     # The acceptor sends no reason. The dialer sees an invalid MAC, or never dials.
     assert "up" not in states(c)
     assert set(refusals(c)) <= {"", "the secret is wrong", "closed before the handshake was over"}

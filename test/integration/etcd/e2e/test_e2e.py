@@ -93,10 +93,8 @@ def build_suite(mode):
         env = dict(os.environ, GO111MODULE="off", GOPATH=GOPATH, GOFLAGS="", GOCACHE=folder / "go-cache",
                    GOTOOLCHAIN="local", GOGC="400")
         program.unlink(missing_ok=True)
-        result = run(go, "test", "-vet=off", "-gcflags=-dwarf=false", "-ldflags=-s", "-c", "-o", program,
-                     "-overlay", write_overlay(folder, mode == "raft"), PACKAGE, env=env, timeout=BUILD_S, status=None)
-        if result.returncode != 0:
-            skip(f"the suite does not build: {result.stderr.strip()[-500:]}")
+        run(go, "test", "-vet=off", "-gcflags=-dwarf=false", "-ldflags=-s", "-c", "-o", program,
+            "-overlay", write_overlay(folder, mode == "raft"), PACKAGE, env=env, timeout=BUILD_S)
         return program
 
 
