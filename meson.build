@@ -29,10 +29,8 @@ add_project_arguments(cc.get_supported_arguments([
 	'-mstringop-strategy=libcall',
 	# SLP vectorization merges adjacent fields into vector loads, which then stall on earlier scalar stores.
 	'-fno-tree-slp-vectorize',
-	# gcc would move scalars to vector registers to compute a minimum, which costs more than it saves.
-	'-mno-stv',
+	# In position-independent code, gcc would not inline a function that has external linkage.
 	'-fno-semantic-interposition',
-	'-fno-plt',
 ]), language: 'c')
 add_project_arguments(
 	'-D_GNU_SOURCE',

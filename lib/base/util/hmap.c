@@ -45,7 +45,7 @@ static void grow(struct rp_hmap *h)
 	RP_ASSERT(h->chains != NULL);
 }
 
-static RP_NOINLINE void add_slowly(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
+static void add_slowly(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
 	if (h->count >= chain_count(h) && !h->unmoved)
 		grow(h);

@@ -74,7 +74,7 @@ static uint64_t wheel_find_next(const struct rp_wheel *w)
  * Inserts a node into the slot for its deadline. Returns the tick at which that slot must be
  * processed.
  */
-static RP_INLINE uint64_t wheel_place(struct rp_wheel *w, struct rp_wheel_node *n)
+static inline uint64_t wheel_place(struct rp_wheel *w, struct rp_wheel_node *n)
 {
 	/* The deadline is rounded up, because a timer must not fire early. */
 	uint64_t due = (n->deadline_ns >> RP_WHEEL_SHIFT) +

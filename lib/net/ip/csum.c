@@ -21,7 +21,7 @@
  * the loops subtract 0x8000 from each word by flipping the top bit. This function adds that bias
  * back for `words` words, and adds `rest`.
  */
-static RP_INLINE uint16_t csum_finish(__m128i sums, size_t words, uint32_t rest)
+static inline uint16_t csum_finish(__m128i sums, size_t words, uint32_t rest)
 {
 	uint32_t sum;
 
@@ -31,7 +31,7 @@ static RP_INLINE uint16_t csum_finish(__m128i sums, size_t words, uint32_t rest)
 	return (uint16_t)((sum + (sum << 16 | sum >> 16)) >> 16);
 }
 
-static RP_NOINLINE uint16_t csum_by_16(const uint8_t *p, size_t length)
+static uint16_t csum_by_16(const uint8_t *p, size_t length)
 {
 	const __m128i flip = _mm_set1_epi16(INT16_MIN), one = _mm_set1_epi16(1);
 	size_t words = length / 16 * 8;
@@ -201,7 +201,7 @@ bool csum_by(enum csum_method method, const void *data, size_t length, uint16_t 
 }
 
 /* Sums a buffer that is too long for a single pass. */
-static RP_NOINLINE uint16_t csum_passes(const uint8_t *p, size_t length)
+static uint16_t csum_passes(const uint8_t *p, size_t length)
 {
 	uint64_t sum = 0;
 

@@ -20,7 +20,7 @@
  * that passes pointers, such as net_ring, delivers mbufs that the sender still references. Returns
  * NULL and frees m if the pool is empty.
  */
-static RP_NOINLINE struct rte_mbuf *net_unshare(struct rp_net *net, struct rte_mbuf *m)
+static struct rte_mbuf *net_unshare(struct rp_net *net, struct rte_mbuf *m)
 {
 	struct rte_mbuf *copy;
 	const struct rte_mbuf *s = m;
@@ -78,7 +78,7 @@ static bool net_group_mac(const struct rp_net *net, const uint8_t mac[6])
 }
 
 /* Filters a frame by destination and VLAN, and dispatches it by EtherType. Consumes m. */
-static RP_NOINLINE bool net_rx_dispatch(
+static bool net_rx_dispatch(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	struct rp_net_counters *c = net->counters;
@@ -107,7 +107,7 @@ static RP_NOINLINE bool net_rx_dispatch(
 /*
  * Tries the fast path: untagged IPv4 for the interface's MAC address in a single unshared mbuf.
  */
-static RP_INLINE bool net_rx_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
+static inline bool net_rx_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
 	const struct net_eth *eth = rte_pktmbuf_mtod(m, const struct net_eth *);
 
@@ -121,7 +121,7 @@ static RP_INLINE bool net_rx_fast(struct rp_net *net, struct rte_mbuf *m, struct
 }
 
 /* Handles a frame that missed the fast path, including chained, shared and short frames. */
-static RP_NOINLINE bool net_rx_slow(
+static bool net_rx_slow(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	if (m->next || rte_mbuf_refcnt_read(m) != 1) {
@@ -140,14 +140,14 @@ static RP_NOINLINE bool net_rx_slow(
 	return m && net_rx_dispatch(net, m, out, now_ns);
 }
 
-static RP_INLINE bool net_rx_frame(
+static inline bool net_rx_frame(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	net->counters->rx_bytes += m->pkt_len;
 	return likely(net_rx_fast(net, m, out)) || net_rx_slow(net, m, out, now_ns);
 }
 
-static RP_NOINLINE unsigned net_rx_burst(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
+static unsigned net_rx_burst(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
 	struct rp_net_packet *out, uint64_t now_ns)
 {
 	unsigned k = 0;

@@ -45,7 +45,7 @@ static int ip_local(const struct rp_net *net, const uint8_t dst[4])
 }
 
 /* Checks the header checksum, using the device's result if that is trusted. */
-static RP_INLINE bool ip_csum_bad(
+static inline bool ip_csum_bad(
 	struct rp_net *net, const struct rte_mbuf *m, const void *ip, unsigned ihl)
 {
 	uint64_t flag = m->ol_flags & RTE_MBUF_F_RX_IP_CKSUM_MASK;
@@ -160,7 +160,7 @@ static bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m, const struct net_i
 	return ip_tcp_input(net, m, ihl, length, pseudo, out);
 }
 
-static RP_NOINLINE bool ip_input_slow(
+static bool ip_input_slow(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	struct rp_net_counters *c = net->counters;
@@ -198,7 +198,7 @@ static RP_NOINLINE bool ip_input_slow(
  * Returns true for an unfragmented TCP packet without IP options that has a valid header checksum,
  * a cached source, and the first local address as its destination.
  */
-static RP_INLINE bool ip_is_fast(
+static inline bool ip_is_fast(
 	struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip)
 {
 	uint32_t src = net_load32(ip->src);

@@ -18,8 +18,8 @@ static inline uint8_t net_tos(const struct rp_net *net, const struct rp_net_segm
 	return (uint8_t)(net->iface.dscp << 2 | s->ecn);
 }
 
-static RP_NOINLINE void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh,
-	struct rte_mbuf *m, const struct rp_net_segment *s, uint64_t now_ns)
+static void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
+	const struct rp_net_segment *s, uint64_t now_ns)
 {
 	struct net_ip4 *ip = rte_pktmbuf_mtod_offset(m, struct net_ip4 *, NET_ETH_BYTES);
 	uint8_t *tcp = (uint8_t *)(ip + 1);
@@ -63,8 +63,8 @@ static uint32_t net_flow_label(
 	return (uint32_t)(h >> 44);
 }
 
-static RP_NOINLINE void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh,
-	struct rte_mbuf *m, const struct rp_net_segment *s, uint64_t now_ns)
+static void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
+	const struct rp_net_segment *s, uint64_t now_ns)
 {
 	const uint16_t more = NET_IP6_BYTES - sizeof(struct net_ip4);
 	const union rp_ip *local = &net->addrs[s->local].ip;
@@ -102,7 +102,7 @@ static RP_NOINLINE void net_output_tcp6(struct rp_net *net, struct rp_neigh *nei
  * Returns true if the fast path applies: untagged IPv4, software checksums and a reachable
  * neighbour.
  */
-static RP_INLINE bool net_tx_is_fast(
+static inline bool net_tx_is_fast(
 	const struct rp_net *net, const struct rp_neigh *neigh, const struct rp_net_segment *s)
 {
 	return likely(neigh->state == NEIGH_REACHABLE && !net->iface.vlan &&
@@ -113,7 +113,7 @@ static RP_INLINE bool net_tx_is_fast(
  * Writes the Ethernet and IPv4 headers for `length` bytes of TCP, and returns the pseudo-header
  * sum.
  */
-static RP_INLINE uint64_t net_fast_headers(const struct rp_net *net, const struct rp_neigh *neigh,
+static inline uint64_t net_fast_headers(const struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *s, uint32_t length, uint8_t *restrict to)
 {
 	uint32_t src = net_ip4_of(&net->addrs[s->local].ip), dst = net_ip4_of(s->remote);

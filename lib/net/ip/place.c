@@ -177,7 +177,7 @@ static inline bool search_fits(const struct rp_place_search *s, unsigned end, ui
 }
 
 /* Returns true if the port in `state` is in range and maps to the wanted shards. */
-static RP_INLINE bool search_hit(const struct rp_place_search *s, bool both, uint64_t state)
+static inline bool search_hit(const struct rp_place_search *s, bool both, uint64_t state)
 {
 	return unlikely(search_fits(s, 0, state) & (!both || search_fits(s, 1, state))) &&
 	       state >> 32 >= s->first && state >> 32 <= s->last;
@@ -198,7 +198,7 @@ static inline uint16_t search_found(struct rp_place_search *s, uint64_t state, u
 	return (uint16_t)(state >> 32);
 }
 
-static RP_INLINE uint16_t search_walk(struct rp_place_search *s, bool both)
+static inline uint16_t search_walk(struct rp_place_search *s, bool both)
 {
 	const uint32_t end = s->step + s->left;
 	uint64_t state = s->state;

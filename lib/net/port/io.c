@@ -48,7 +48,7 @@ static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t 
  * Passes a received burst through the impairment, and refills the burst with the frames that are
  * due.
  */
-static RP_COLD uint16_t impair_rx(
+static uint16_t impair_rx(
 	struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n, uint16_t max, uint64_t now_ns)
 {
 	for (uint16_t i = 0; i < n; i++)
@@ -118,7 +118,7 @@ static bool send_pending(struct rp_port_queue *q)
  * Copies a chain into a single mbuf with the same offload flags, and frees the chain. Returns NULL
  * after counting a failure.
  */
-static RP_NOINLINE struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
+static struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	struct rte_mbuf *copy = rte_pktmbuf_copy(frame, q->linear_pool, 0, UINT32_MAX);
 
@@ -144,7 +144,7 @@ static inline bool lacks_checksum(const struct rp_port_queue *q, const struct rt
 }
 
 /* Completes the TCP checksum, whose field holds the sum of the pseudo-header. */
-static RP_NOINLINE void add_checksum(struct rp_port_queue *q, struct rte_mbuf *frame)
+static void add_checksum(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	uint32_t l4 = (uint32_t)(frame->l2_len + frame->l3_len);
 
@@ -259,15 +259,14 @@ void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns
 		enqueue(q, frame);
 }
 
-static RP_NOINLINE void tx_each(
-	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+static void tx_each(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	for (unsigned i = 0; i < n; i++)
 		rp_port_tx(q, frames[i], now_ns);
 }
 
 /* Keeps the prepared frames that the device did not take. Returns their bytes. */
-static RP_NOINLINE uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
+static uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
 {
 	uint64_t bytes = 0;
 
@@ -281,7 +280,7 @@ static RP_NOINLINE uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **f
 }
 
 /* Prepares a burst and counts its TSO frames. Returns how many frames the driver accepted. */
-static RP_NOINLINE unsigned prepare_burst(
+static unsigned prepare_burst(
 	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t *bytes)
 {
 	unsigned ready = rte_eth_tx_prepare(q->ethdev_id, q->index, frames, (uint16_t)n), tso = 0;
@@ -319,7 +318,7 @@ void rp_port_tx_burst(
 		tx_each(q, frames + ready, n - ready, now_ns);
 }
 
-RP_COLD void port_drop_pending(struct rp_port_queue *q)
+void port_drop_pending(struct rp_port_queue *q)
 {
 	PORT_COUNT(&q->counters, tx_down_drops, q->pending_count);
 	for (; q->pending_count > 0; q->pending_count--) {
@@ -328,7 +327,7 @@ RP_COLD void port_drop_pending(struct rp_port_queue *q)
 	}
 }
 
-static RP_NOINLINE bool flush(struct rp_port_queue *q, uint64_t now_ns)
+static bool flush(struct rp_port_queue *q, uint64_t now_ns)
 {
 	bool worked = false;
 

@@ -32,7 +32,7 @@ static inline void rtt_smooth(struct tcp_conn *c, uint64_t rtt_ns)
 }
 
 /* Keeps the windowed minimum of RFC 8985 6.2 step 1. */
-static RP_NOINLINE void rtt_min_update(struct tcp_conn *c, uint64_t rtt_ns, uint64_t now_ns)
+static void rtt_min_update(struct tcp_conn *c, uint64_t rtt_ns, uint64_t now_ns)
 {
 	if (now_ns >= c->rtt_period_end_ns) {
 		c->rtt_min_ns = c->rtt_period_min_ns;
@@ -76,7 +76,7 @@ static void rtt_of_retransmission(struct tcp_conn *c, const struct tcp_ack_resul
  * can fall behind snd_una without limit is therefore pulled along or forgotten here. A new field of
  * that kind belongs in this function and in check_markers().
  */
-static RP_COLD void markers_age(struct tcp_conn *c)
+static void markers_age(struct tcp_conn *c)
 {
 	const uint32_t oldest = c->snd_una - MARKER_AGE_BYTES;
 	uint32_t *const markers[] = {&c->recover, &c->ecn_recover, &c->reo_round_end, &c->rack_fack,
@@ -108,7 +108,7 @@ struct ack_freed {
 	unsigned count;
 };
 
-static RP_NOINLINE void ack_freed_back(struct ack_freed *f)
+static void ack_freed_back(struct ack_freed *f)
 {
 	rte_mempool_put_bulk(f->mbufs[0]->pool, (void **)f->mbufs, f->count);
 	f->count = 0;
@@ -191,8 +191,7 @@ static inline void ack_plain(
 }
 
 /* Frees or trims the remaining acknowledged segments individually, and advances snd_una. */
-static RP_NOINLINE void ack_rest(
-	struct tcp_conn *c, uint32_t ack, struct tcp_ack_result *r, uint64_t now_ns)
+static void ack_rest(struct tcp_conn *c, uint32_t ack, struct tcp_ack_result *r, uint64_t now_ns)
 {
 	struct tseg *t;
 
@@ -250,7 +249,7 @@ static void ack_progress(struct tcp_conn *c, uint64_t now_ns)
 }
 
 /* Finishes an ACK after its cumulative part: SACK blocks, RTT, ECN, loss detection and cwnd. */
-static RP_NOINLINE void ack_follow(struct tcp_conn *c, const struct tcp_segment_in *in,
+static void ack_follow(struct tcp_conn *c, const struct tcp_segment_in *in,
 	struct tcp_ack_result *r, uint64_t now_ns)
 {
 	if (in->opt.sack_count > 0)
@@ -274,8 +273,7 @@ static RP_NOINLINE void ack_follow(struct tcp_conn *c, const struct tcp_segment_
 		tcp_loss_on_ack(c, r, now_ns);
 }
 
-static RP_NOINLINE void ack_any(
-	struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
+static void ack_any(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_counters *n = tcp_stack_of(c)->counters;
 	struct tcp_ack_result r = {.has_ts = in->opt.has_ts, .ts_echo = in->opt.ts_echo};
@@ -307,8 +305,8 @@ static RP_NOINLINE void ack_any(
 /*
  * Continues on the general path after ack_take() met an unusual segment, or RACK suspects a loss.
  */
-static RP_NOINLINE void ack_finish_slow(struct tcp_conn *c, const struct tcp_segment_in *in,
-	uint32_t una, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
+static void ack_finish_slow(struct tcp_conn *c, const struct tcp_segment_in *in, uint32_t una,
+	uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
 	struct tcp_ack_result r = {.has_ts = in->opt.has_ts, .ts_echo = in->opt.ts_echo};
 
@@ -342,8 +340,7 @@ static RP_INLINE void ack_finish_fast(
 	rp_neigh_confirm(tcp_stack_of(c)->net, c->neigh, now_ns);
 }
 
-static RP_NOINLINE void ack_several(
-	struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
+static void ack_several(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
 	uint64_t xmit_ns = 0;
 	uint32_t una = c->snd_una, end = ack_take(c, in->ack, &xmit_ns);

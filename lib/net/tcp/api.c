@@ -140,7 +140,7 @@ static uint32_t api_receive_gaps(const struct rp_conn *conn)
 	return tcp_conn_of(conn)->stat_gaps;
 }
 
-RP_NOINLINE bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
+bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 {
 	uint32_t queued = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
 
@@ -151,7 +151,7 @@ RP_NOINLINE bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 }
 
 /* Records a refused send, so that on_writable follows when there is space. Returns -EAGAIN. */
-static RP_NOINLINE int send_refused(struct tcp_conn *c, int rc, uint32_t bytes)
+static int send_refused(struct tcp_conn *c, int rc, uint32_t bytes)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 

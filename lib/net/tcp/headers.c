@@ -4,7 +4,7 @@
 /* A small ring of preallocated header mbufs for data segments; see tcp_header_mbuf(). */
 
 /* Bulk allocation is cheaper. If the pool is nearly empty, fall back to a single mbuf. */
-RP_NOINLINE void tcp_headers_more(struct rp_tcp_stack *s)
+void tcp_headers_more(struct rp_tcp_stack *s)
 {
 	struct rte_mempool *pool = s->net_config.header_pool;
 	struct rte_mbuf *more[TCP_HEADERS_AHEAD / 2];

@@ -297,7 +297,7 @@ static void input_timestamp(struct tcp_conn *c, const struct tcp_segment_in *in,
 	}
 }
 
-static RP_NOINLINE void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
+static void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 
@@ -409,7 +409,7 @@ static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, 
  * Redirects a packet to the shard that owns its flow. Returns false if the packet stays here. A
  * packet is never redirected twice, which rules out loops.
  */
-static RP_NOINLINE bool tcp_redirect(
+static bool tcp_redirect(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, const struct flow_key *key)
 {
 	const struct rp_place_flow flow = {
@@ -432,8 +432,8 @@ static RP_NOINLINE bool tcp_redirect(
 /*
  * Handles a segment without a connection. `index` is a TIME-WAIT record's flow index, or FLOW_NONE.
  */
-static RP_NOINLINE void input_unknown_flow(struct rp_tcp_stack *s, const struct flow_key *key,
-	uint32_t index, struct tcp_segment_in *in, uint64_t now_ns)
+static void input_unknown_flow(struct rp_tcp_stack *s, const struct flow_key *key, uint32_t index,
+	struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct tcp_tw *tw = index == FLOW_NONE ? NULL : &s->tws[index - s->config.connections_max];
 	struct tcp_conn *c = tcp_listen_input(s, key, in, tw, now_ns);
@@ -468,7 +468,7 @@ static RP_INLINE bool input_begin(
 }
 
 /* Looks up the flow of a segment that does not belong to s->recent. */
-static RP_NOINLINE void input_look_up(
+static void input_look_up(
 	struct rp_tcp_stack *s, struct rp_net_packet *p, const uint32_t *hash, uint64_t now_ns)
 {
 	struct flow_key key = tcp_key_of(p);

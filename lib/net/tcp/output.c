@@ -72,7 +72,7 @@ static inline bool out_copy(struct tseg *t, struct rte_mbuf *m)
  * Adds the payload of t to the header mbuf m, by copy or by reference. Returns false if mbufs ran
  * out.
  */
-static RP_NOINLINE bool out_payload(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
+static bool out_payload(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	struct rte_mbuf *p = t->payload;
@@ -123,7 +123,7 @@ static inline void out_account_new(
 	tcp_stack_of(c)->counters->tx_bytes += bytes;
 }
 
-static RP_NOINLINE void out_account_again(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
+static void out_account_again(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_counters *n = tcp_stack_of(c)->counters;
 	uint32_t span = tseg_span(t);
@@ -266,7 +266,7 @@ struct out_run {
 	uint8_t headers[TCP_OUT_HEADERS + TCP_TS_BYTES];
 };
 
-static RP_NOINLINE void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_ns)
+static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	unsigned options = c->flags & TCPF_TS ? TCP_TS_BYTES : 0;
@@ -293,8 +293,7 @@ static RP_NOINLINE void out_run_make(struct tcp_conn *c, struct out_run *run, ui
 }
 
 /* Returns a header mbuf of `bytes` unwritten bytes with the payload attached, or NULL. */
-static RP_NOINLINE struct rte_mbuf *out_header_and_payload(
-	struct tcp_conn *c, struct tseg *t, unsigned bytes)
+static struct rte_mbuf *out_header_and_payload(struct tcp_conn *c, struct tseg *t, unsigned bytes)
 {
 	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
 
@@ -322,7 +321,7 @@ static inline void out_run_stamp(const struct out_run *run, const struct tseg *t
 }
 
 /* Sends t and the full segments after it, up to `space` bytes, and accounts for them together. */
-static RP_NOINLINE bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct tseg *t,
+static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct tseg *t,
 	uint32_t space, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -653,7 +652,7 @@ void tcp_block(struct tcp_conn *c)
 	rp_list_push_back(&s->blocked, &c->dirty);
 }
 
-static RP_NOINLINE void out_all(struct tcp_conn *c, uint64_t now_ns)
+static void out_all(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	enum out_result result;

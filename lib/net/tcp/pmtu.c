@@ -181,7 +181,7 @@ static bool large_segment_arrived(const struct tcp_conn *c, uint32_t ack)
 	return false;
 }
 
-RP_COLD void tcp_pmtu_on_ack(struct tcp_conn *c, uint32_t ack, uint64_t now_ns)
+void tcp_pmtu_on_ack(struct tcp_conn *c, uint32_t ack, uint64_t now_ns)
 {
 	if (c->black_hole == TCP_BLACK_HOLE_RETRYING) {
 		if (large_segment_arrived(c, ack))

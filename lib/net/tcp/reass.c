@@ -318,7 +318,7 @@ static inline void data_ack(struct tcp_conn *c, uint64_t now_ns)
  * The slow path of tcp_data(), for duplicate, out-of-order and chained segments. Takes ownership of
  * m.
  */
-static RP_NOINLINE void data_other(
+static void data_other(
 	struct tcp_conn *c, struct tcp_segment_in *in, struct rte_mbuf *m, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);

@@ -82,7 +82,7 @@ static void sendq_grow(struct tcp_conn *c, struct tseg *t, uint32_t bytes)
 }
 
 /* Sums a full segment now, while the data is still in the CPU cache. */
-static RP_NOINLINE void sendq_sum_full(struct tcp_conn *c, struct tseg *t)
+static void sendq_sum_full(struct tcp_conn *c, struct tseg *t)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 
@@ -257,7 +257,7 @@ static RP_INLINE bool sendq_push_plain(struct tcp_conn *c, struct rte_mbuf *m)
 	return true;
 }
 
-static RP_NOINLINE int sendq_push_chain(struct tcp_conn *c, struct rte_mbuf *chain)
+static int sendq_push_chain(struct tcp_conn *c, struct rte_mbuf *chain)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	uint32_t need = 2 + chain->pkt_len / c->mss + chain->nb_segs;

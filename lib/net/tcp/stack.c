@@ -275,7 +275,7 @@ static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
  * prefetch the flow table slots, the connections and their send queues, so that the cache misses
  * overlap.
  */
-static RP_NOINLINE void stack_input_many(
+static void stack_input_many(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
 	struct tcp_conn *conns[RP_NET_BURST];
@@ -327,7 +327,7 @@ static void stack_input(
 	}
 }
 
-static RP_NOINLINE void stack_rx_bursts(
+static void stack_rx_bursts(
 	struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	struct rp_net_packet packets[RP_NET_BURST];
@@ -382,7 +382,7 @@ void rp_tcp_rx_error(struct rp_tcp_stack *s, const struct rp_net_packet *error, 
  * Offers a new connection to the listener's accept callback. Returns false if the connection was
  * rejected or closed.
  */
-static RP_NOINLINE bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
+static bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tcp_listener *l = c->listener;
 	struct rp_endpoint peer = rp_ip_to_endpoint(&c->key.remote, c->key.remote_port);
@@ -422,7 +422,7 @@ static void serve_writable(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that precede data: accept and open. Returns false if the connection has
  * ended.
  */
-static RP_NOINLINE bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
+static bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_NEIGH_FAILED) {
 		c->flags &= ~TCPF_NEIGH_FAILED;
@@ -442,7 +442,7 @@ static RP_NOINLINE bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that follow data: peer FIN, writable and close. Returns false if the
  * connection has ended.
  */
-static RP_NOINLINE bool serve_after_data(struct tcp_conn *c, uint64_t now_ns)
+static bool serve_after_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_EV_FIN && !(c->flags & TCPF_DEAD)) {
 		c->flags &= ~TCPF_EV_FIN;
@@ -492,7 +492,7 @@ static bool stack_has_segments(const struct rp_tcp_stack *s)
 }
 
 /* Wakes the senders that were refused, once a quarter of the segment records is free again. */
-static RP_COLD void stack_wake_starved(struct rp_tcp_stack *s)
+static void stack_wake_starved(struct rp_tcp_stack *s)
 {
 	if (!stack_has_segments(s))
 		return;
@@ -502,7 +502,7 @@ static RP_COLD void stack_wake_starved(struct rp_tcp_stack *s)
 			tcp_mark_dirty(&s->conns[i]);
 }
 
-static RP_COLD void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
+static void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	struct rp_list *l;
 
@@ -525,7 +525,7 @@ static inline void stack_prefetch_owner(const struct tcp_conn *c)
 	}
 }
 
-static RP_NOINLINE unsigned stack_timers(struct rp_tcp_stack *s, uint64_t now_ns)
+static unsigned stack_timers(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	struct rp_wheel_node *n;
 	unsigned fired = 0;

@@ -69,7 +69,7 @@ static inline uint64_t timer_tlp_ns(const struct tcp_conn *c)
  * recovery or after the first probe, so a lost retransmission would wait for the RTO. Near peers
  * are probed with exponential backoff instead, as in QUIC (RFC 9002 section 6.2).
  */
-static RP_NOINLINE uint64_t timer_probe_ns(const struct tcp_conn *c)
+static uint64_t timer_probe_ns(const struct tcp_conn *c)
 {
 	uint64_t pto_ns;
 
@@ -97,7 +97,7 @@ static uint64_t timer_stalled_since(const struct tcp_conn *c)
  * Sets the timer when data is queued but none is in flight. The persist timer runs unless the
  * connection only waits for a poll or for mbufs.
  */
-static RP_NOINLINE void timer_set_unsent(struct tcp_conn *c, uint64_t now_ns)
+static void timer_set_unsent(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_BLOCKED || !rp_list_empty(&c->dirty)) {
 		c->timer = TCP_TIMER_NONE;

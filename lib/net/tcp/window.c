@@ -37,7 +37,7 @@ static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t space)
  * part of the shared budget. The floor keeps the window open, since nothing would announce its
  * reopening.
  */
-static RP_COLD uint32_t window_shared(const struct tcp_conn *c, uint32_t space)
+static uint32_t window_shared(const struct tcp_conn *c, uint32_t space)
 {
 	uint32_t bytes = tcp_ooo_limit(c) * tcp_stack_of(c)->mbuf_payload_bytes;
 

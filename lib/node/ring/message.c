@@ -94,7 +94,7 @@ void rp_ring_bytes_free(struct rp_ring_bytes *bytes)
 	free(bytes);
 }
 
-static RP_NOINLINE struct rp_ring_bytes *large_command_bytes(
+static struct rp_ring_bytes *large_command_bytes(
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	struct rp_buffer *buffer = rp_buffer_join(NULL, request->buffer, head, &rest);

@@ -524,8 +524,7 @@ refused:
 }
 
 /* Sends a PACKETS_OUT, unless the receiver has yet to read RP_RING_PACKETS_OUT_MAX of them. */
-static RP_NOINLINE int post_packets_out(
-	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+static int post_packets_out(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	struct ring_pair *p = e->out[to];
 	uint32_t *oldest_end = &p->packets_out_ends[p->packets_out_oldest];

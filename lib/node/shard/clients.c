@@ -47,9 +47,7 @@ static int offer(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 
 /* ---- From the queues to a client ---- */
 
-/* The paths to other threads are out of line, so that a direct call needs no stack frame. */
-static RP_NOINLINE void post_result(
-	struct rp_engine *e, uint64_t token, const struct rp_queue_result *result)
+static void post_result(struct rp_engine *e, uint64_t token, const struct rp_queue_result *result)
 {
 	engine_send(e, thread_of(token),
 		&(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
@@ -57,7 +55,7 @@ static RP_NOINLINE void post_result(
 			.result = {without_thread(token), *result}});
 }
 
-static RP_NOINLINE int post_delivery(
+static int post_delivery(
 	struct rp_engine *e, uint64_t handle, const struct rp_queue_delivery *delivery)
 {
 	return offer(e, thread_of(handle),
@@ -148,8 +146,8 @@ static struct rp_engine *engine_of(struct rp_channel *channel)
 	return RP_CONTAINER_OF(channel, struct rp_engine, channel);
 }
 
-static RP_NOINLINE int post_command(struct rp_engine *e, unsigned shard,
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+static int post_command(struct rp_engine *e, unsigned shard, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest)
 {
 	struct rp_ring_msg m;
 

@@ -146,7 +146,7 @@ void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
  * Closing a link discards the frames in flight, and the last frames name the new dispatchers. A
  * silent peer, or the constant traffic of a durable queue, delays the stop only for a limited time.
  */
-static RP_COLD bool has_handed_over(struct rp_engine *e)
+static bool has_handed_over(struct rp_engine *e)
 {
 	if (rp_queues_is_handing_over(e->queues)) {
 		e->stop_confirm_ns = 0;

@@ -140,7 +140,7 @@ static bool post_packets_out(struct rp_engine *e, struct engine_port *p)
 	return true;
 }
 
-static RP_NOINLINE bool port_send(struct rp_engine *e, uint32_t port)
+static bool port_send(struct rp_engine *e, uint32_t port)
 {
 	struct engine_port *p = &e->port[port];
 	bool sent = false;

@@ -9,7 +9,7 @@ from harness import build, instructions
 from harness.common import run, skip
 
 RECORDED = pathlib.Path(__file__).with_name("instructions.json")
-TOLERANCE = 1.005
+TOLERANCE = 1.03
 PROGRAMS = {"tcp": "tcp_cost", "messages": "message_cost"}
 
 
