@@ -56,6 +56,7 @@ def test_messages(nodes):
     b.take("SETTLED")
     b.take("MESSAGE", id=m.id, count=2)
     a.subscribe("q")
+    node.wait_stat("queue_consumers", 2)
     assert api.reject(m.consumer, m.id, b"not me") == 0
     b.take("SETTLED")
     m = a.take("MESSAGE", id=m.id, count=3)
