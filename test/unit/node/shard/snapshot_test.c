@@ -9,7 +9,7 @@ static struct rp_engine_view view;
 static void request_snapshot(struct rp_engine_snapshot *s)
 {
 	harness_send((struct rp_ring_msg){
-		.type = RP_RING_MSG_SNAPSHOT, .snapshot = {.token = 77, .buffer = s}});
+		.type = RP_RING_MSG_SNAPSHOT, .snapshot = {.token = 77, .out = s}});
 	assert_int_equal(harness_last(RP_RING_MSG_COMMAND_DONE)->command_done.token, 77);
 }
 
