@@ -58,6 +58,9 @@ is_optimized = get_option('optimization') in ['2', '3']
 # The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
 # less than the data plane, and compiles faster.
 control_plane_options = is_optimized ? ['optimization=1'] : []
+# A library of many small files compiles faster as one unit, which reads the headers only once. The names of its
+# static functions must then be unique.
+unity_options = ['unity=on', 'unity_size=100']
 
 build_tests = get_option('tests') and not meson.is_subproject()
 

@@ -34,7 +34,7 @@ lib_proto = static_library('rp_proto', proto_generated, proto_generated_once,
 	include_directories: inc_proto,
 	dependencies: [dep_protobuf_c],
 	c_args: ['-w'],
-	override_options: control_plane_options,
+	override_options: control_plane_options + unity_options,
 )
 dep_proto = declare_dependency(link_with: lib_proto, include_directories: inc_proto,
 	sources: proto_headers, dependencies: [dep_protobuf_c])

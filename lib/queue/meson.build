@@ -15,7 +15,7 @@ lib_queue = static_library('rp_queue',
 	# In the inlined functions, gcc would guess that deeply nested blocks are rare, and optimize those for size.
 	c_args: cc.get_supported_arguments('--param=hot-bb-frequency-fraction=100000'),
 	gnu_symbol_visibility: 'hidden',
-	override_options: ['unity=on', 'unity_size=100'],
+	override_options: unity_options,
 )
 dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model, dep_catalog])
 
@@ -25,6 +25,6 @@ lib_queue_check = static_library('rp_queue_check',
 	dependencies: dep_queue,
 	gnu_symbol_visibility: 'hidden',
 	build_by_default: false,
-	override_options: ['unity=on', 'unity_size=100'] + control_plane_options,
+	override_options: unity_options + control_plane_options,
 )
 dep_queue_check = declare_dependency(link_with: lib_queue_check, dependencies: dep_queue)

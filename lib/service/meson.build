@@ -6,6 +6,6 @@ lib_service = static_library('rp_service',
 	'operation.c', 'requester.c', 'service.c', 'subscriber.c', 'worker.c',
 	objects: lib_rights.extract_all_objects(recursive: false),
 	dependencies: [dep_util, dep_model, dep_queue],
-	override_options: ['unity=on', 'unity_size=100'],
+	override_options: unity_options,
 )
 dep_service = declare_dependency(link_with: lib_service, dependencies: [dep_util, dep_model, dep_mvcc, dep_queue])

@@ -17,6 +17,6 @@ lib_link = static_library('rp_link',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_tls, dep_dpdk, dep_mbedtls],
 	gnu_symbol_visibility: 'hidden',
-	override_options: ['unity=on', 'unity_size=100'],
+	override_options: unity_options,
 )
 dep_link = declare_dependency(link_with: lib_link, dependencies: [dep_util, dep_model, dep_tls, dep_dpdk, dep_mbedtls])

@@ -235,7 +235,7 @@ void kv_lease_destroy(struct rp_kv *kv)
 	kv->leases_known = 0;
 }
 
-static int key_order(const void *a, const void *b)
+static int attached_key_order(const void *a, const void *b)
 {
 	const struct rp_kv_key *x = *(struct rp_kv_key *const *)a;
 	const struct rp_kv_key *y = *(struct rp_kv_key *const *)b;
@@ -253,7 +253,7 @@ struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l)
 		keys[i++] = rp_list_entry(n, struct rp_kv_key, lease_link);
 	RP_ASSERT(i == l->key_count);
 	if (i > 1)
-		qsort(keys, i, sizeof(keys[0]), key_order);
+		qsort(keys, i, sizeof(keys[0]), attached_key_order);
 	return keys;
 }
 

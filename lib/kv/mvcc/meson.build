@@ -21,7 +21,7 @@ lib_mvcc = static_library('rp_mvcc',
 	'watch.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util],
-	override_options: control_plane_options,
+	override_options: control_plane_options + unity_options,
 )
 dep_mvcc = declare_dependency(link_with: lib_mvcc, include_directories: inc_lib,
 	dependencies: [dep_util])

@@ -7,6 +7,6 @@ lib_ip = static_library('rp_ip',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_dpdk],
 	gnu_symbol_visibility: 'hidden',
-	override_options: ['unity=on', 'unity_size=100'],
+	override_options: unity_options,
 )
 dep_ip = declare_dependency(link_with: lib_ip, dependencies: [dep_util, dep_dpdk])

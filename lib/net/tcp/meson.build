@@ -8,6 +8,6 @@ lib_tcp = static_library('rp_tcp',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_ip, dep_dpdk],
 	gnu_symbol_visibility: 'hidden',
-	override_options: ['unity=on', 'unity_size=100'],
+	override_options: unity_options,
 )
 dep_tcp = declare_dependency(link_with: lib_tcp, dependencies: [dep_util, dep_ip, dep_dpdk])

@@ -40,19 +40,20 @@ static void totals_add(Ringpost__V1__HistorySample *sum, const struct rp_queues_
 	sum->wait_sum_us += t->wait.sum_ns / RP_NS_PER_US;
 }
 
-static void on_snapshot(void *ctx);
+static void on_history_snapshot(void *ctx);
 
 /* Asks the next shard. If the shard's ring is full, the history skips this sample. */
 static void shard_ask(struct rp_admin *admin)
 {
 	struct admin_history *h = admin->history;
 
-	if (rp_broker_snapshot(admin->broker, h->shard, &h->snapshot, on_snapshot, admin) != 0)
+	if (rp_broker_snapshot(admin->broker, h->shard, &h->snapshot, on_history_snapshot, admin) !=
+		0)
 		rp_loop_timer_in(admin->loop, &h->timer, INTERVAL_NS);
 	admin_kick(admin);
 }
 
-static void on_snapshot(void *ctx)
+static void on_history_snapshot(void *ctx)
 {
 	struct rp_admin *admin = ctx;
 	struct admin_history *h = admin->history;
@@ -67,7 +68,7 @@ static void on_snapshot(void *ctx)
 	rp_loop_timer_in(admin->loop, &h->timer, INTERVAL_NS);
 }
 
-static void on_timer(void *ctx)
+static void on_history_timer(void *ctx)
 {
 	struct rp_admin *admin = ctx;
 
@@ -107,7 +108,7 @@ int admin_history_register(struct rp_admin *admin)
 	admin->history = calloc(1, sizeof(*admin->history));
 	if (!admin->history)
 		return -ENOMEM;
-	rp_loop_timer_setup(&admin->history->timer, on_timer, admin);
+	rp_loop_timer_setup(&admin->history->timer, on_history_timer, admin);
 	rp_loop_timer_in(admin->loop, &admin->history->timer, INTERVAL_NS);
 	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
 }

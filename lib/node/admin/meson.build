@@ -33,6 +33,6 @@ lib_admin = static_library('rp_admin', status_page_files,
 	'trace.c',
 	include_directories: inc_lib,
 	dependencies: admin_deps,
-	override_options: control_plane_options,
+	override_options: control_plane_options + unity_options,
 )
 dep_admin = declare_dependency(link_with: lib_admin, dependencies: admin_deps)
