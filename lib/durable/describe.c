@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The public functions that describe the durable queues of a shard. None changes a queue. See
- * durable.h. */
+/*
+ * The public functions that describe the durable queues of a shard. None changes a queue. See
+ * durable.h.
+ *
+ * Terms:
+ * - record: the queue's value in Raft, which names the dispatcher and the copy set.
+ * - copy set: the copies that have every committed change. Each is named by its node and its
+ *   *incarnation*, a random number that changes whenever the copy may have lost data.
+ * - leader: the dispatcher's role in the replication. A *remote* is its view of one follower.
+ * - standing: whether a copy of the copy set is complete, as far as this node knows.
+ */
 
 #include <durable/placement/safety.h>
 #include <durable/replica/leader.h>
@@ -42,6 +51,7 @@ static const char *follower_word(const struct durable_queue *dq, const struct re
 		return "in sync";
 	if (record_is_on_disk(dq) && place_has(dq->d, remote->node, RP_PLACE_FULL))
 		return "full";
+	/* A shunned copy is kept out of the copy set because of its disk. */
 	if (remote_is_slow(dq, remote) || remote_is_shunned(dq, remote))
 		return "slow";
 	return "syncing";
@@ -68,6 +78,10 @@ static void describe_as_leader(const struct durable_queue *dq, struct rp_durable
 		.node = self_of(dq), .state = "dispatcher", .lag_bytes = dq->copy->unmoved_bytes};
 	unsigned in_sync = 1;
 
+	/*
+	 * The own copy lags by the changes that it has not stored yet. `stored` belongs to this
+	 * epoch only after the epoch's first batch.
+	 */
 	if (own_sequence(dq) > 0)
 		own.lag_bytes += dq->leader->sent_bytes - dq->copy->stored.bytes;
 	add_copy_info(info, own);
@@ -116,6 +130,10 @@ static const char *member_word(const struct durable_queue *dq, struct rp_durable
 	return "in copy set";
 }
 
+/*
+ * Fills `info` with this node's view of a queue, for the listing and the gauges. Only the
+ * dispatcher knows the lags, so any other node lists the copy set of the record.
+ */
 static void describe(const struct durable_queue *dq, struct rp_durable_info *info)
 {
 	const struct rp_durable_record *record = &dq->record;
@@ -126,6 +144,10 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 		.storage = record->storage,
 		.messages = copy_message_count(dq->copy),
 		.bytes = copy_message_bytes(dq->copy)};
+	/*
+	 * At the start of a conversion, the messages are still only in the memory of the
+	 * dispatcher.
+	 */
 	if (rp_durable_record_is_memory(record))
 		info->storage.durability = RP_QUEUE_MEMORY;
 	if (dq->leader) {
@@ -162,6 +184,7 @@ static enum rp_copy_standing standing_at_leader(
 {
 	const struct remote_copy *remote = remote_find(dq->leader, member.node);
 
+	/* The follower has not responded yet. */
 	if (!remote || remote->incarnation == 0)
 		return RP_COPY_UNCONFIRMED;
 	if (remote->incarnation != member.incarnation)
@@ -175,6 +198,7 @@ static enum rp_copy_standing standing_elsewhere(
 {
 	const struct answer *answer = election_answer(dq, member.node);
 
+	/* The node has told this node's election that it no longer has the copy of the record. */
 	if (answer && answer->frame.incarnation != member.incarnation)
 		return RP_COPY_INCOMPLETE;
 	if (!reaches(dq, member.node))
@@ -183,6 +207,10 @@ static enum rp_copy_standing standing_elsewhere(
 	return answer || knows_dispatcher(dq) ? RP_COPY_COMPLETE : RP_COPY_UNCONFIRMED;
 }
 
+/*
+ * Fills `out` with what safety.c needs to decide whether a queue survives a stop of this node: the
+ * state of the own copy, the number of nodes that the zones allow, and the other copies' standings.
+ */
 static void describe_for_stop(const struct durable_queue *dq, struct rp_stop_queue *out)
 {
 	const struct rp_durable_settings *settings = &dq->d->settings;
@@ -231,7 +259,7 @@ void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop
 
 /* ---- Metrics ---- */
 
-/* Adds a queue to the gauges. */
+/* Counts a queue by its state, and adds its lag and the contents of its local copy to `stats`. */
 static void add_to_gauges(const struct durable_queue *dq, struct rp_durable_stats *stats)
 {
 	struct rp_durable_info info;

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The public functions that create and drive the durable queues of a shard. See durable.h. */
+/*
+ * The public functions that create and drive the durable queues of a shard. See durable.h.
+ *
+ * A shard has the storage (struct store) and a list of durable queues. A queue acts only in a
+ * *step*, which the queue engine runs after the queue has been woken. A *checkpoint* moves messages
+ * from the write-ahead log to the data files and indexes of their queues. The *head* is a small
+ * file that names the files of the log.
+ */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -13,6 +20,7 @@
 
 #define SCRATCH_KEEP_BYTES (4u << 20)
 
+/* Gives every durable queue a step, after a change that any of them may be waiting for. */
 static void wake_all(struct rp_durable *d)
 {
 	struct rp_list *node;
@@ -54,6 +62,7 @@ int rp_durable_recover(
 	int result;
 
 	d->qs->now_ns = now_ns;
+	/* The first background verification of the files waits for a whole pause. */
 	d->store.cache.scrub.next_ns = now_ns + d->store.config.scrub_ns;
 	result = recovery_run(&d->store, entries, count);
 	if (result >= 0)
@@ -109,7 +118,10 @@ void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns)
 	wake_all(d);
 }
 
-/* The indexes must not be ahead of the log, so the log first gets all pending changes. */
+/*
+ * Commits a checkpoint whose files are synced. The indexes must not be ahead of the write-ahead
+ * log, so the log first gets the pending changes of all queues that this node dispatches.
+ */
 static void commit_checkpoint(struct rp_durable *d)
 {
 	struct rp_list *node;
@@ -142,6 +154,7 @@ uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 		commit_checkpoint(d);
 	trim_scratch(d);
 	next_ns = store_flush(&d->store);
+	/* Deleted copies are freed in slices, and the next slice is due at once. */
 	return has_freed_all ? next_ns : now_ns;
 }
 
@@ -178,6 +191,7 @@ int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t n
 		return -EAGAIN;
 	if (!q || !q->durable)
 		return -ENOENT;
+	/* The queue is only about to become durable, and has no record yet. */
 	if (q->durable->record.version == 0)
 		return -ENOENT;
 	return election_accept_loss(q->durable);

@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Performs the I/O of durable queues on a real disk. See files.h. */
+/*
+ * Performs the I/O of durable queues on a real disk. See files.h.
+ *
+ * Terms:
+ * - log: the write-ahead log of a shard. A *group* is the changes that one sync of the log covers.
+ * - head: the file SHARD.range, which names the first and the last file of a log.
+ * - worker: one of a shard's I/O threads: the log writer, the queue writer or the reader.
+ * - reserve: the free space below which the node refuses puts.
+ * - ballast: a file that only occupies space. Its deletion lets writes go on when the disk is full.
+ * - generation: a directory with the logs for one number of shards. A *rewrite* makes the next one.
+ * - owner: the number that identifies the data directory. A file with another owner is *foreign*.
+ * - to set aside: to rename a damaged or foreign file, which is then kept for the operator.
+ *
+ * Unless its comment says otherwise, a function that returns an int returns 0 or -errno.
+ */
 
 #include <dirent.h>
 #include <errno.h>
@@ -40,6 +54,8 @@
 #define SMALL_GROUPS 32
 #define SMALL_GROUP_BYTES (32u << 10)
 #define ZEROED_BYTES (256u << 10)
+/* The reserve has space for this many files of each shard, unless they would be too small. */
+#define RESERVE_FILES 8
 
 struct directory {
 	int fd;
@@ -160,6 +176,7 @@ static bool parse_log_name(const char *name, uint32_t *shard, struct rp_durable_
 	if (sscanf(name, "%9u-%19" SCNu64, shard, &number) < 1)
 		return false;
 	*file = log_file(number);
+	/* A head's name has no number. Only the exact spelling counts. */
 	return strcmp(name, file_name(expected, *shard, *file)) == 0;
 }
 
@@ -440,10 +457,11 @@ static bool create_ballast(struct rp_durable_files *f, uint64_t bytes)
 }
 
 /*
- * Gives the ballast up when the disk is almost full, and restores the ballast when there is space.
- * Returns true after either.
+ * Deletes the ballast if `free_bytes` says that the disk is almost full, and creates the ballast
+ * when there is space. A caller whose write has found no space passes 0. Returns true if the
+ * ballast has been deleted or created.
  */
-static bool balance(struct rp_durable_files *f, uint64_t free_bytes)
+static bool adjust_ballast(struct rp_durable_files *f, uint64_t free_bytes)
 {
 	uint64_t ballast_bytes = f->config.reserve_bytes / 2;
 	bool is_almost_full = free_bytes < ballast_bytes / 2;
@@ -474,7 +492,7 @@ uint64_t rp_durable_files_free_bytes(struct rp_durable_files *f)
 	/* Another program that is still filling the disk would take the ballast's space too. */
 	if (free_bytes < before && free_bytes < f->config.reserve_bytes)
 		return free_bytes;
-	if (balance(f, free_bytes))
+	if (adjust_ballast(f, free_bytes))
 		free_bytes = free_bytes_of(f);
 	return free_bytes;
 }
@@ -500,7 +518,10 @@ static void drop_cache(int fd, const struct rp_durable_io *io)
 			(off_t)(before + io->bytes + PAGE_BYTES - 1), POSIX_FADV_DONTNEED);
 }
 
-/* A missing file is empty, and damage makes the read short. */
+/*
+ * Performs a read, and sets `io->read_bytes`. A missing file counts as empty, and damage makes the
+ * read short, so neither is an error.
+ */
 static int do_read(struct worker *w, struct rp_durable_io *io)
 {
 	struct open_file *reading = &w->reading;
@@ -543,7 +564,10 @@ static void close_written(struct worker *w, struct open_file *written)
 	*written = w->written[w->written_count];
 }
 
-/* Returns the descriptor for a write, or -errno. The next sync covers the file. */
+/*
+ * Returns the descriptor for a write, or -errno, and creates the file if necessary. The worker
+ * keeps the descriptor, and notes what its next sync must cover.
+ */
 static int open_for_write(struct worker *w, const struct rp_durable_file *file)
 {
 	struct open_file *written = find_written(w, file);
@@ -574,22 +598,25 @@ static int open_for_write(struct worker *w, const struct rp_durable_file *file)
 }
 
 /*
- * The first write to a reserved block changes the file's metadata, which doubles the time of a
- * small sync. Zeros ahead of the groups let many syncs share that change. Errors are left to the
- * sync.
+ * Writes zeros after the log write `io`, if the latest groups have all been small. The first write
+ * to a reserved block changes the file's metadata, which doubles the time of a small sync. Zeros
+ * ahead of the groups let many syncs share that change. Errors are left to the sync.
  */
 static void zero_ahead(struct worker *w, int fd, const struct rp_durable_io *io)
 {
 	static uint8_t zeros[ZEROED_BYTES];
 	uint64_t end = io->offset + io->bytes;
 
+	/* A new file has no zeros yet. */
 	if (io->offset == 0)
 		w->zeroed_end = 0;
+	/* A group may take several writes. do_sync() resets its size. */
 	w->group_bytes += io->bytes;
 	w->small_groups = w->group_bytes < SMALL_GROUP_BYTES ? w->small_groups + 1 : 0;
 	/* With large groups, the zeros would cost more than they save. */
 	if (w->small_groups < SMALL_GROUPS)
 		return;
+	/* Earlier zeros still cover this write, or the file is full. */
 	if (end <= w->zeroed_end || end >= w->files->file_bytes)
 		return;
 	w->zeroed_end = RP_MIN(end + ZEROED_BYTES, w->files->file_bytes);
@@ -609,7 +636,7 @@ static int write_log(struct worker *w, int fd, const struct rp_durable_io *io)
 
 		/* Producers can fill a small disk before the next check of the free space. */
 		if (!was_used)
-			balance(f, free_bytes_of(f));
+			adjust_ballast(f, free_bytes_of(f));
 		rc = allocate(fd, RP_MAX(end, f->file_bytes));
 		if (rc != 0)
 			return rc;
@@ -620,6 +647,10 @@ static int write_log(struct worker *w, int fd, const struct rp_durable_io *io)
 	return rc;
 }
 
+/*
+ * Performs a write, without a sync. The first write to a shard's log is preceded by the file that
+ * names the format, so that another version of ringpostd refuses the log.
+ */
 static int do_write(struct worker *w, const struct rp_durable_io *io)
 {
 	struct shard *shard = &w->files->shards[w->shard];
@@ -674,7 +705,11 @@ static uint64_t present_log_file(const struct worker *w)
 	return number;
 }
 
-/* A failed sync is never repeated, because the kernel may have dropped the data. */
+/*
+ * Makes the worker's writes since its last sync durable, and closes the files that are finished.
+ * The worker forgets those writes even after a failure: a failed sync is never repeated, because
+ * the kernel may have dropped the data.
+ */
 static int do_sync(struct worker *w)
 {
 	bool is_synced = sync_written(w);
@@ -703,6 +738,7 @@ static int do_remove(struct worker *w, const struct rp_durable_io *io)
 	struct open_file *written = find_written(w, &io->file);
 	char name[NAME_BYTES];
 
+	/* An open descriptor would keep the space of a deleted file. */
 	if (written)
 		close_written(w, written);
 	close_file(&w->reading.fd);
@@ -751,11 +787,14 @@ int rp_durable_files_perform(
 		/* A start that has filled the disk still deletes what it has written. */
 		if (is_no_space(s->start_error) && io->action == RP_DURABLE_REMOVE)
 			do_remove(w, io);
+		/*
+		 * The first error is kept for rp_durable_files_recover(), and ends all other I/O.
+		 */
 		if (s->start_error != 0)
 			continue;
 		s->start_error = do_io(w, io);
 		if (is_no_space(s->start_error)) {
-			bool has_freed_ballast = balance(f, 0);
+			bool has_freed_ballast = adjust_ballast(f, 0);
 
 			if (has_freed_ballast)
 				s->start_error = do_io(w, io);
@@ -785,7 +824,7 @@ static int do_io_patiently(struct worker *w, struct rp_durable_io *io)
 
 	while (is_transient(rc)) {
 		if (is_no_space(rc)) {
-			balance(f, 0);
+			adjust_ballast(f, 0);
 			f->config.no_space(f->config.ctx, w->shard);
 		}
 		usleep(RETRY_US);
@@ -796,7 +835,11 @@ static int do_io_patiently(struct worker *w, struct rp_durable_io *io)
 	return rc;
 }
 
-/* The shard repeats a read that has failed, so that the other files need not wait. */
+/*
+ * Performs a read on an I/O thread. A failure other than damage sets `io->is_unavailable`, and is
+ * logged at most once a minute. The shard repeats such a read, so that the other files need not
+ * wait.
+ */
 static void run_read(struct worker *w, struct rp_durable_io *io)
 {
 	char name[NAME_BYTES];
@@ -813,6 +856,10 @@ static void run_read(struct worker *w, struct rp_durable_io *io)
 		file_name(name, w->shard, io->file), strerror(-rc));
 }
 
+/*
+ * Performs the operations of a batch in order. Returns false at the first operation other than a
+ * read that fails for good, and skips the rest.
+ */
 static bool run_batch(struct worker *w, struct rp_durable_io *batch, uint32_t count)
 {
 	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
@@ -825,6 +872,7 @@ static bool run_batch(struct worker *w, struct rp_durable_io *batch, uint32_t co
 		rc = do_io_patiently(w, io);
 		if (rc == 0)
 			continue;
+		/* A stop interrupts the retries, so the error need not be a fault of the disk. */
 		if (atomic_load(&w->files->is_stopping))
 			return false;
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
@@ -884,6 +932,7 @@ uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *f)
 		uint64_t took_ns = atomic_exchange(&s->write_longest_ns, 0);
 
 		longest_ns = RP_MAX(longest_ns, took_ns);
+		/* A write is still open, and may be stuck. */
 		if (began_ns != 0 && began_ns < now_ns)
 			longest_ns = RP_MAX(longest_ns, now_ns - began_ns);
 	}
@@ -961,7 +1010,10 @@ static void add_entry(struct shard *shard, struct rp_durable_entry entry)
 	shard->entry_count++;
 }
 
-/* Finds the identity and the shard of a file from its name. Returns false for an unknown name. */
+/*
+ * Finds the identity and the shard of a file from its name. `is_log` says that the file is in the
+ * directory of the logs. Returns false for an unknown name.
+ */
 static bool identify(const struct rp_durable_files *f, bool is_log, const char *name,
 	uint32_t *shard, struct rp_durable_file *file)
 {
@@ -973,7 +1025,10 @@ static bool identify(const struct rp_durable_files *f, bool is_log, const char *
 	return true;
 }
 
-/* Adds a file to the list of the file's shard. */
+/*
+ * Adds a directory entry to the files from which its shard will recover, or warns of an unknown
+ * entry. A visit_fn whose `ctx` is the struct rp_durable_files.
+ */
 static int list_file(void *ctx, const struct directory *dir, const char *name)
 {
 	struct rp_durable_files *f = ctx;
@@ -1044,7 +1099,9 @@ static int find_newest(void *ctx, const struct directory *root, const char *name
 	return 0;
 }
 
-/* Deletes a file of an obsolete generation. If `ctx` points to the owner, foreign files are kept.
+/*
+ * Deletes a file of an obsolete generation, unless its name is unknown. A visit_fn whose `ctx` is
+ * NULL or points to this node's owner. In the latter case, a foreign log file is set aside instead.
  */
 static int remove_log_file(void *ctx, const struct directory *dir, const char *name)
 {
@@ -1062,6 +1119,7 @@ static int remove_log_file(void *ctx, const struct directory *dir, const char *n
 		free((void *)bytes.data);
 		if (rc != 0)
 			return rc;
+		/* The owner is 0 if the file does not begin with an intact group. */
 		if (found_owner != 0 && found_owner != *owner)
 			return set_aside(dir, name, /* keep_name= */ false);
 	}
@@ -1128,7 +1186,10 @@ static void rewrite_damaged(void *ctx, uint64_t file)
 			&r->from, file_name(name, r->shard, log_file(file)), /* keep_name= */ true);
 }
 
-/* Passes a file of the old generation to the splitter, if the file belongs to the present log. */
+/*
+ * Passes a file of the old generation to the splitter, if the file belongs to the log of
+ * rewrite.shard. A visit_fn whose `ctx` is the struct rewrite.
+ */
 static int rewrite_file(void *ctx, const struct directory *dir, const char *name)
 {
 	struct rewrite *r = ctx;
@@ -1148,6 +1209,7 @@ static int rewrite_file(void *ctx, const struct directory *dir, const char *name
 	report_progress(r->files, bytes.length);
 	split_file(r->splitter, file.number, bytes);
 	free((void *)bytes.data);
+	/* The splitter's callbacks may have set an error. */
 	return r->rc;
 }
 
@@ -1230,7 +1292,9 @@ static int check_generation(const struct directory *root, const struct generatio
 	return rc;
 }
 
-/* Makes sure that rewrite.present is the newest generation, and has the present number of shards.
+/*
+ * Chooses the generation to use, and stores it in rewrite.present. That is the newest one if it has
+ * the configured number of shards. Otherwise it is the next one, into which the logs are rewritten.
  */
 static int prepare_generation(struct rewrite *r)
 {
@@ -1274,7 +1338,8 @@ static int open_generation(struct rp_durable_files *f)
 /* ---- Starting and stopping ---- */
 
 /* Explains the error `rc` of a start in `error`, and returns `rc`. */
-static int fail(const struct rp_durable_files *f, int rc, char *error, size_t error_size)
+static int explain_start_error(
+	const struct rp_durable_files *f, int rc, char *error, size_t error_size)
 {
 	if (rc == ERROR_VERSION_0_2)
 		snprintf(error, error_size,
@@ -1349,7 +1414,8 @@ struct rp_durable_files *rp_durable_files_open(
 	f->directories[QUEUES].fd = -1;
 	/* The reserve has space for several files of each shard, which a checkpoint needs. */
 	f->file_bytes = (uint32_t)RP_MAX(
-		RP_MIN(config->reserve_bytes / 8 / config->shards, FILE_BYTES_MAX), FILE_BYTES_MIN);
+		RP_MIN(config->reserve_bytes / RESERVE_FILES / config->shards, FILE_BYTES_MAX),
+		FILE_BYTES_MIN);
 	pthread_mutex_init(&f->ballast_lock, NULL);
 	rc = open_directories(f, config->data_dir);
 	for (uint32_t shard = 0; shard < config->shards; shard++) {
@@ -1371,11 +1437,12 @@ struct rp_durable_files *rp_durable_files_open(
 		}
 	}
 	if (rc != 0) {
-		fail(f, rc, error, error_size);
+		explain_start_error(f, rc, error, error_size);
 		rp_durable_files_close(f);
 		errno = -rc;
 		return NULL;
 	}
+	/* An earlier run may have left its ballast. */
 	f->has_ballast = faccessat(f->directories[LOGS].fd, BALLAST, F_OK, 0) == 0;
 	return f;
 }
@@ -1390,6 +1457,9 @@ int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct 
 {
 	struct shard *s = &f->shards[shard];
 	int found = rp_durable_recover(d, s->entries, s->entry_count, now_ns);
+	/*
+	 * `found` is an enum rp_durable_recovery or -errno. An error of the I/O takes precedence.
+	 */
 	int rc = s->start_error != 0 ? s->start_error : RP_MIN(found, 0);
 
 	free(s->entries);
@@ -1401,7 +1471,7 @@ int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct 
 			shard, f->directories[LOGS].path,
 			found == RP_DURABLE_DAMAGED ? "is damaged"
 						    : "comes from another data directory");
-	return rc == 0 ? 0 : fail(f, rc, error, error_size);
+	return rc == 0 ? 0 : explain_start_error(f, rc, error, error_size);
 }
 
 void rp_durable_files_close(struct rp_durable_files *f)

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The hooks of the queue engine. Most are functions of the roles, and the others are here. */
+/*
+ * The hooks of the queue engine. Most are functions of the roles, and the others are here.
+ *
+ * The *engine* is lib/queue, which calls these hooks as described in lib/queue/journal.h. The
+ * *roles* are those of lib/durable/replica, such as the leader and the follower. A durable queue's
+ * *record* in Raft names its dispatcher and its epoch. To *adopt* a queue is to give it a struct
+ * durable_queue. A *conversion* makes a running memory queue durable.
+ */
 
 #include <durable/hooks.h>
 #include <durable/replica/inbox.h>
@@ -14,12 +21,17 @@ static bool is_at_queue_limit(const struct rp_durable *d)
 	return d->queue_count >= d->settings.queues_max;
 }
 
-/* Finds the way for a command to a queue that this node knows as durable. */
+/*
+ * Finds the dispatcher for a command to a queue that this node knows as durable. Sets `node` for
+ * ROUTE_FOUND, and `refusal` for ROUTE_UNAVAILABLE.
+ */
 static enum route route_by_record(
 	const struct durable_queue *dq, uint64_t *node, enum rp_qstatus *refusal)
 {
+	/* This node is deleting the record, so its dispatcher is about to be obsolete. */
 	if (dq->removal.uid != 0 && !dq->is_suspended)
 		return ROUTE_WAIT;
+	/* The search for a dispatcher has found that no node can serve the queue now. */
 	if (dq->election.refusal != RP_Q_OK) {
 		*refusal = dq->election.refusal;
 		return ROUTE_UNAVAILABLE;
@@ -28,6 +40,7 @@ static enum route route_by_record(
 	/* A former dispatcher may exit after its epoch, and leave a command's outcome unknown. */
 	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
 		return ROUTE_WAIT;
+	/* Version 0 means that the record has yet to be created. */
 	return dq->record.version != 0 ? ROUTE_FOUND : ROUTE_WAIT;
 }
 
@@ -61,7 +74,11 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	return route_by_record(q->durable, node, refusal);
 }
 
-/* Implements journal_ops.on_policy, which starts the conversion of a memory queue on this node. */
+/*
+ * Implements journal_ops.on_policy, which reacts to the policy of a queue that this node
+ * dispatches. A leader notes the storage that the policy now asks for. A memory queue starts its
+ * conversion, unless the shard has reached its limit on durable queues.
+ */
 static void on_policy(struct state *s)
 {
 	struct rp_durable *d = s->qs->durable;
@@ -99,16 +116,23 @@ static bool is_movable(const struct queue *q)
 {
 	const struct durable_queue *dq = q->durable;
 
-	/* The state or the window would be lost, and can move once the next epoch has begun. */
+	/*
+	 * Without a leader, the queue may be between two durabilities. A stop would then lose its
+	 * messages or its deduplication window, which can move once the next epoch has begun.
+	 */
 	if (!dq->leader)
 		return has_memory_state(q) || is_downgrading(dq);
+	/* The leader has already given up its state. */
 	if (dq->leader->service == SERVICE_STOPPED)
 		return false;
 	/* A queue that has just been converted is about to get its first follower. */
 	return remotes_successor(dq) || rp_durable_record_is_memory(&dq->record);
 }
 
-/* Implements journal_ops.report_copies. */
+/*
+ * Implements journal_ops.report_copies: describes each follower's copy in rp_queues.found. The lag
+ * is a number of batches. A follower is silent while it is unreachable or owes a confirmation.
+ */
 static void report_copies(const struct state *s)
 {
 	const struct durable_queue *dq = s->queue->durable;

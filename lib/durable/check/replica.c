@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The invariants of the replication: the roles, the order of commits, and the followers. */
+/*
+ * The invariants of the replication: the roles, the order of commits, and the followers.
+ *
+ * The checker only reads the state. The text of each CHECK is the invariant. The walk also sums the
+ * memory of the objects, which check.c compares with the allocators' totals.
+ *
+ * Terms:
+ * - leader: the dispatcher's role in the replication. A *remote* is its view of one follower.
+ * - batch: the changes of one step, with a *sequence* number from 1 in each epoch. A copy's
+ *   *position* is the epoch and the number of its last batch.
+ * - held frame: a result or a delivery that the leader sends only after the commit of its batch.
+ * - filled: a follower is filled once the leader has sent it everything that it lacked.
+ * - state: the queue engine's data of a queue. The leader's *service* says who has the state.
+ */
 
 #include <durable/check/check_priv.h>
 #include <durable/replica/inbox.h>
@@ -8,8 +21,8 @@
 
 /* What the walk has found in all queues. */
 struct queue_sums {
-	uint64_t io_bytes;
-	uint64_t kept_bytes;
+	uint64_t io_bytes;   /* The memory from store.io_memory. */
+	uint64_t kept_bytes; /* The buffers of the received frames that are kept for later. */
 };
 
 /* ---- The leader ---- */
@@ -24,6 +37,7 @@ static void check_commit_order(struct check *c, const struct durable_queue *dq)
 		"a batch is made before it is stored: batch %" PRIu64, own_sequence(dq));
 	CHECK(c, leader->committed <= own_sequence(dq),
 		"a batch is stored before it is committed: batch %" PRIu64, leader->committed);
+	/* Before the first batch, the copy still has the position of an earlier epoch. */
 	if (leader->sequence == 0)
 		return;
 	CHECK_EQUAL(c, positioned, dq->copy->position.epoch, leader->epoch);
@@ -46,6 +60,7 @@ static void check_held(struct check *c, const struct leader *leader)
 
 		if (held->type == HELD_SHARED)
 			shared_bytes += ((const struct held_shared *)held->data)->batch.length;
+		/* The frames from this offset on have no batch number yet. */
 		if (at >= leader->held_stamped)
 			continue;
 		CHECK(c, held->sequence >= last_sequence,
@@ -59,6 +74,10 @@ static void check_held(struct check *c, const struct leader *leader)
 		c, "the leader counts its held messages", leader->held_shared_bytes, shared_bytes);
 }
 
+/*
+ * Checks that the leader's view of one follower fits the state of their session, and adds the
+ * memory of the follower's refill to `sums`.
+ */
 static void check_remote(struct check *c, const struct durable_queue *dq,
 	const struct remote_copy *remote, struct queue_sums *sums)
 {
@@ -94,6 +113,7 @@ static void check_service(struct check *c, const struct durable_queue *dq)
 		"the leader has a state from the loading to the stop: its service is %d",
 		leader->service);
 	CHECK(c, copy_borrower(dq->copy) == leader->state, "the leader's state has the copy's log");
+	/* The engine's checker covers a served state. Any other state is checked here. */
 	if (leader->service == SERVICE_SERVING) {
 		CHECK(c, dq->q->roles->state == leader->state,
 			"the engine has the state that is served");
@@ -102,10 +122,14 @@ static void check_service(struct check *c, const struct durable_queue *dq)
 	} else if (leader->service == SERVICE_LOADING) {
 		check_state(c, leader->state, leader->load_id);
 	} else if (leader->service == SERVICE_FROZEN) {
-		check_state(c, leader->state, UINT64_MAX);
+		check_state(c, leader->state, /* restored_id= */ UINT64_MAX);
 	}
 }
 
+/*
+ * Checks a queue that this node dispatches, with its followers and its proposed copy set, and adds
+ * the memory of the leader to the sums.
+ */
 static void check_leader(struct check *c, const struct durable_queue *dq, struct queue_sums *sums)
 {
 	struct leader *leader = dq->leader;
@@ -133,6 +157,7 @@ static void check_leader(struct check *c, const struct durable_queue *dq, struct
 
 /* ---- The other roles ---- */
 
+/* Checks that a follower's copy belongs to the record and to the present session. */
 static void check_follower_role(struct check *c, const struct durable_queue *dq)
 {
 	const char *positioned = "a filled follower has the position of its last batch";
@@ -141,13 +166,17 @@ static void check_follower_role(struct check *c, const struct durable_queue *dq)
 	CHECK(c, has_copy_of_record(dq), "a follower has a copy of the record's queue");
 	CHECK_EQUAL(c, "a follower's copy counts the changes of the session", copy->applied.session,
 		dq->follower.session);
+	/* A copy that is still being filled has no position in this session. */
 	if (copy->applied.sequence == 0)
 		return;
 	CHECK_EQUAL(c, positioned, copy->position.epoch, dq->record.epoch);
 	CHECK_EQUAL(c, positioned, copy->position.sequence, copy->applied.sequence);
 }
 
-/* Adds the frames that a queue keeps for later. */
+/*
+ * Adds the memory of the received frames that a queue keeps for later to `sums`: the parts of a
+ * follower's unfinished changes, and the frames that wait for a checksum.
+ */
 static void add_kept_frames(
 	struct check *c, const struct durable_queue *dq, struct queue_sums *sums)
 {
@@ -165,6 +194,7 @@ static void add_kept_frames(
 	}
 }
 
+/* Checks one queue in the role that this node has, and adds its memory to the sums. */
 static void check_durable_queue(
 	struct check *c, const struct durable_queue *dq, struct queue_sums *sums)
 {

@@ -1,6 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The invariants of the store: copies, blocks, indexes, files, the cache and the write-ahead log.
+/*
+ * The invariants of the store: copies, blocks, indexes, files, the cache and the write-ahead log.
+ *
+ * The checker only reads the state. The text of each CHECK is the invariant. The walk recounts what
+ * the store counts incrementally, and compares the results. check_add_block() counts an allocation,
+ * and has nothing to do with struct block.
+ *
+ * Terms:
+ * - copy: one node's data of a queue. It has one *log* of *segments* for each *space*, which is a
+ *   kind of *item*: messages or deduplication keys.
+ * - block: the place of a segment in a data file. A segment without one is *unstored*.
+ * - record: an item with its checksum, in a data file.
+ * - checkpoint: stores segments and updates the *index* files, so that the write-ahead log can be
+ *   *cut*, which drops its old files.
+ * - sparse file: a data file that waits for the compaction. A *retired* file waits for its
+ *   deletion.
+ * - moving copy: a copy that is being converted from memory to disk.
  */
 
 #include <durable/check/check_priv.h>
@@ -94,7 +110,10 @@ static bool will_be_visited(
 	return !rp_list_empty(&copy->changed) && copy->unstored_id[space] < end_id;
 }
 
-/* Checks that a segment of a live copy on disk survives the next cut of the write-ahead log. */
+/*
+ * Checks that a segment of a live copy on disk survives the next cut of the write-ahead log, and
+ * that its block lies within a data file of the copy. Adds the block to `sums`.
+ */
 static void check_place(struct check *c, const struct copy *copy, enum space space,
 	const struct segment *segment, struct copy_sums *sums)
 {
@@ -107,6 +126,7 @@ static void check_place(struct check *c, const struct copy *copy, enum space spa
 	if (!block)
 		return;
 	sums->stored_descs += segment->count;
+	/* A block without a file is damaged, and its items await a repair. */
 	if (!block->file) {
 		sums->missing += segment->live;
 		return;
@@ -137,6 +157,7 @@ static uint64_t record_bytes_in(struct check *c, const struct copy *copy, const 
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		const struct log *log = copy->logs[space];
 
+		/* The scan counts as work of the checker, although it has no CHECK. */
 		c->conditions += log->count;
 		for (uint32_t i = 0; i < log->count; i++) {
 			const struct segment *segment = log->segments[i];
@@ -235,6 +256,7 @@ static void check_block_list(
 		CHECK_EQUAL(c, invariant, rp_list_entry(node, struct block, link)->state, state);
 }
 
+/* Checks the cache's counts of blocks and reads. `sums` must already cover all copies. */
 static void check_cache(struct check *c, const struct cache *cache, struct store_sums *sums)
 {
 	CHECK_EQUAL(c, "the cache counts all blocks", cache->block_count, sums->blocks);
@@ -250,6 +272,10 @@ static void check_cache(struct check *c, const struct cache *cache, struct store
 
 /* ---- Copies ---- */
 
+/*
+ * Checks a live copy with its items and files, compares the copy's counters with a recount, and
+ * adds the copy to `sums`.
+ */
 static void check_copy(struct check *c, const struct copy *copy, struct store_sums *sums)
 {
 	const char *counted = "a copy counts the items of its blocks";
@@ -290,6 +316,10 @@ static void check_copy(struct check *c, const struct copy *copy, struct store_su
 
 /* ---- The write-ahead log and the checkpoint ---- */
 
+/*
+ * Checks the state of the write-ahead log, and the accounted disk space. `sums` must already cover
+ * all files, including the retired ones.
+ */
 static void check_disk(struct check *c, const struct disk *disk, struct store_sums *sums)
 {
 	uint64_t syncing_copies = check_list(c, &disk->syncing, "the copies of the open write");
@@ -307,6 +337,10 @@ static void check_disk(struct check *c, const struct disk *disk, struct store_su
 			  check_changes_bytes(&disk->writing) + check_vector_bytes(&disk->batch);
 }
 
+/*
+ * Checks the checkpoint's lists against `sums`, which must already cover all copies. Adds the
+ * retired files and the checkpoint's memory to `sums`.
+ */
 static void check_checkpoint(
 	struct check *c, const struct checkpoint *checkpoint, struct store_sums *sums)
 {

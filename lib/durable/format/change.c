@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Builds lists of changes. See change.h. */
+/*
+ * Builds lists of changes. See change.h.
+ *
+ * Terms:
+ * - change: one encoded update of a queue, which is a struct change and a body. A *signed* change
+ *   has its checksum.
+ * - item: a message or a deduplication key. A *batch* is items back to back.
+ * - large change: the change of one large message. The list refers to the message's buffer, and
+ *   keeps such changes apart from the bytes of the others, each with its offset among those bytes.
+ */
 
 #include <durable/format/change.h>
 
@@ -62,10 +71,12 @@ void changes_add_items(struct memory *memory, struct change_list *list, struct c
 		struct change_items *items = last ? (void *)last->body : NULL;
 		struct rp_span part = {batch.data, 0};
 
+		/* The items extend the last change if its header describes them too. */
 		if (!items || !items_can_join(items, &first)) {
 			items = changes_start(memory, list, header, sizeof(*items));
 			*items = first;
 		}
+		/* `first` advances with the items, so that it can head the next change. */
 		while (part.length < batch.length && part.length < CHANGE_BYTES) {
 			const uint8_t *message = batch.data + part.length;
 
@@ -186,6 +197,7 @@ void ranges_add(struct memory *memory, struct vector *ranges, struct id_range ra
 void changes_add_range(struct memory *memory, struct change_list *list, struct change header,
 	struct id_range range)
 {
+	/* The range starts a new change, extends the last range, or follows that range. */
 	if (!growable_change(list, header)) {
 		struct id_range *body = changes_start(memory, list, header, sizeof(range));
 

@@ -43,6 +43,7 @@ uint32_t checksum_join(uint32_t first, uint32_t second, size_t second_bytes)
 {
 	uint32_t power = POLYNOMIAL_X_TO_THE_8;
 
+	/* Zero times any power is zero. */
 	if (first == 0)
 		return second;
 	for (size_t exponent = second_bytes; exponent > 0; exponent >>= 1) {
@@ -87,9 +88,11 @@ bool checksum_prepare(struct rp_buffer *buffer, struct rp_span bytes, size_t sli
 	struct rp_span slice;
 	union prepared part;
 
+	/* A small message, or one outside the buffer, is read whole by each checksum. */
 	if (bytes.length < RP_BUFFER_BYTES_MIN || !rp_buffer_contains(buffer, bytes))
 		return true;
 	offset = (size_t)(bytes.data - buffer->data);
+	/* Only whole units are prepared, and their numbers must fit into union prepared. */
 	end_unit = RP_MIN((offset + bytes.length) / UNIT_BYTES, (size_t)UINT16_MAX);
 
 	/* The slice continues the part that earlier calls have prepared, or starts a new part. */

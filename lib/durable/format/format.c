@@ -11,6 +11,18 @@
  * The body of a manifest has each change of the group, except that a struct item_summary replaces
  * each item. A struct change_commit ends the body. There, `offset` is the position of the manifest,
  * and `chain` is the checksum of the body up to that field.
+ *
+ * Terms:
+ * - item: a message or a deduplication key. Its *space* says which. A *batch* is items back to
+ *   back.
+ * - change: one encoded update of a queue, which is a struct change and a body. To *sign* a change
+ *   is to set its checksum.
+ * - large change: the change of one large message, which stays in its buffer and is not copied.
+ * - group: the changes of one write to the write-ahead log, followed by a manifest and a commit.
+ * - seal: a change that states the final size of an earlier log file.
+ * - head: a small file that names the first and the last log file, and the synced size of the last.
+ * - owner: the number that identifies the data directory. Each commit contains that number.
+ * - torn write: a group that a crash has interrupted. It was never confirmed, so it may be dropped.
  */
 
 #include <durable/format/format.h>
@@ -82,7 +94,7 @@ bool item_is_valid(enum space space, struct rp_span item)
 	return content_is_valid(space, item.data);
 }
 
-/* Checks the body of CHANGE_ITEMS. */
+/* Returns true if untrusted bytes are a valid body of CHANGE_ITEMS: a header and its items. */
 static bool items_are_valid(enum space space, struct rp_span body)
 {
 	const struct change_items *items = span_take(&body, sizeof(*items));
@@ -130,7 +142,10 @@ static bool description_is_valid(struct rp_span body, uint32_t hash)
 	return rp_queue_hash(name.data, name.length) == hash;
 }
 
-/* Checks the body of CHANGE_LOST. */
+/*
+ * Returns true if untrusted bytes are a valid body of CHANGE_LOST, which stands for one damaged
+ * item: a struct change_items with the id of that item, and then the size that the item had.
+ */
 static bool loss_is_valid(struct rp_span body)
 {
 	const struct change_items *items = span_take(&body, sizeof(*items));
@@ -164,6 +179,10 @@ static bool block_is_valid(struct rp_span body)
 	return log_index_check(body);
 }
 
+/*
+ * Returns true if the body of an untrusted change has the form that its type requires, so that
+ * later code can use the body without checks. The caller has checked `change->bytes`.
+ */
 static bool body_is_valid(const struct change *change)
 {
 	const struct rp_span body = change_body(change);
@@ -208,6 +227,7 @@ const struct change *change_check_shared(const struct rp_buffer *buffer, struct 
 		return NULL;
 	if (change->space >= SPACE_COUNT)
 		return NULL;
+	/* The checksum covers everything after its own field. */
 	signed_bytes = change_span(change);
 	span_take(&signed_bytes, sizeof(change->crc));
 	if (change->crc != checksum_add_shared(0, buffer, signed_bytes))
@@ -309,7 +329,10 @@ static size_t manifest_bytes(const struct change_list *group)
 	return bytes + sizeof(struct change_commit);
 }
 
-/* Writes the manifest's entries for changes, extends `commit`, and returns the next address. */
+/*
+ * Writes the manifest's entries for `changes` to `out`, and returns the address after them. Also
+ * adds the changes to `commit->chain`, the checksum over all changes of the group.
+ */
 static uint8_t *manifest_add(uint8_t *out, struct rp_span changes, struct change_commit *commit)
 {
 	foreach_change (change, changes) {
@@ -319,6 +342,7 @@ static uint8_t *manifest_add(uint8_t *out, struct rp_span changes, struct change
 		commit->chain = chain_add(commit->chain, change);
 		out = rp_span_write(out, repeated);
 		span_take(&items, repeated.length);
+		/* Only CHANGE_ITEMS has bytes left. Each item gets a size and a checksum. */
 		while (items.length > 0) {
 			uint32_t bytes = (uint32_t)rp_message_bytes(items.data);
 			const struct item_summary summary = {
@@ -361,7 +385,7 @@ void group_commit_list(
 		memory, &group->bytes, (struct change){.type = CHANGE_MANIFEST}, body_bytes);
 	struct change_commit *trailer;
 	uint8_t *out = manifest->body;
-	size_t done = 0;
+	size_t done = 0; /* The part of group->bytes that has its entries. */
 
 	/* The entries follow the order of the file, in which large and other changes alternate. */
 	foreach_large (large, group) {
@@ -370,6 +394,7 @@ void group_commit_list(
 		done = large->offset;
 	}
 	out = manifest_add(out, changes_between(group, done, manifest_offset), &commit);
+	/* The trailer lets a scan find and verify the manifest if the commit is damaged. */
 	trailer = (struct change_commit *)out;
 	*trailer = commit;
 	trailer->chain = manifest_checksum(manifest->body, trailer);
@@ -445,6 +470,7 @@ const struct log_head *head_check(struct rp_span bytes)
 
 	if (!head || head->format != LOG_FORMAT)
 		return NULL;
+	/* Log files are numbered from 1. */
 	if (head->first_file == 0 || head->last_file > FILE_NUMBER_MAX)
 		return NULL;
 	/* The difference wraps around if the files are in the wrong order. */
@@ -459,7 +485,8 @@ const struct log_head *head_check(struct rp_span bytes)
 struct group {
 	uint64_t file, owner, start, end;
 	struct rp_span changes; /* Points into the file, or into `rebuilt`. */
-	bool is_rebuilt, is_accepted;
+	bool is_rebuilt;	/* The group is damaged, and `changes` is its reconstruction. */
+	bool is_accepted;	/* The group is no torn write, so its changes count. */
 	struct vector rebuilt;
 };
 
@@ -571,6 +598,7 @@ static bool rebuild_change(struct memory *memory, struct rp_span *manifest, stru
 	const struct change *entry = (const void *)manifest->data;
 	struct rp_span original;
 
+	/* The entry is untrusted. Its field `bytes` is the size of the original change. */
 	if (manifest->length < sizeof(*entry))
 		return false;
 	if (entry->bytes < sizeof(*entry) || entry->bytes < repeated_bytes(entry))
@@ -590,8 +618,11 @@ static bool rebuild_change(struct memory *memory, struct rp_span *manifest, stru
 	return rebuild_items(memory, entry, manifest, original, out);
 }
 
-/* Rebuilds the changes of a group into `out`. Returns false unless `trailer` ends an intact
- * manifest. */
+/*
+ * Rebuilds the changes of a damaged group into `out`, with CHANGE_LOST for each damaged item.
+ * `trailer` lies in `file`, and is the supposed end of the group's manifest. Returns false if no
+ * intact manifest ends there, or if the manifest does not describe valid changes.
+ */
 static bool rebuild_from_manifest(struct memory *memory, struct rp_span file,
 	const struct change_commit *trailer, struct vector *out)
 {
@@ -653,6 +684,10 @@ static bool rebuild_group(struct log_scan *scan, struct rp_span file,
 	struct vector changes = {0};
 	bool is_rebuilt = rebuild_from_manifest(scan->memory, file, found, &changes);
 
+	/*
+	 * After a trailer, the group still has its commit. Otherwise `found` may be the body of the
+	 * commit, and the changes may be intact although the manifest is not.
+	 */
 	if (is_rebuilt)
 		end += COMMIT_BYTES;
 	else if (is_commit && changes.length == 0)
@@ -704,7 +739,10 @@ static bool find_group(
 
 /* ---- Scanning ---- */
 
-/* Returns the entry of a file, and inserts an empty entry if necessary. */
+/*
+ * Returns the entry of a file in log_scan.files, which is sorted by number, and inserts an empty
+ * entry if necessary. An insertion invalidates the pointers to other entries.
+ */
 static struct scanned_file *file_entry(struct log_scan *scan, uint64_t number)
 {
 	size_t count = scan->files.length / sizeof(struct scanned_file), at = count;
@@ -748,7 +786,10 @@ static bool was_synced(struct log_scan *scan, const struct group *group)
 	return group->end <= scan->head->synced_bytes;
 }
 
-/* Counts a group as complete, and notes the group's seals. */
+/*
+ * Decides that a group counts: adds the group to the valid bytes of its file, and records the final
+ * sizes that the group's seals state for earlier files.
+ */
 static void group_accept(struct log_scan *scan, struct group *group)
 {
 	struct scanned_file *file = file_entry(scan, group->file);
@@ -818,9 +859,14 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 		scan->owner = last.owner;
 		vector_add_span(scan->memory, &scan->groups, BYTES_OF(last));
 	}
+	/*
+	 * The list now has `waiting` groups of earlier files, and then those of this file. The
+	 * first `decided` groups are accepted or dropped in this call.
+	 */
 	decided = group_count(scan);
 	if (last.is_rebuilt && !was_synced(scan, &last))
 		decided--;
+	/* This file has no complete group, and so says nothing about the waiting ones. */
 	if (decided == waiting)
 		return;
 
@@ -834,6 +880,7 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 		if (was_synced(scan, group))
 			group_accept(scan, group);
 	}
+	/* The caller gets the accepted changes in the order of the log. */
 	for (size_t i = 0; i < decided; i++) {
 		const struct group *group = group_numbered(scan, i);
 
@@ -878,6 +925,7 @@ bool log_scan_end(struct log_scan *scan)
 		file_entry(scan, head->last_file);
 	}
 	files = (void *)scan->files.data;
+	/* The loop runs backwards, so that `is_last` stays true until a file has a group. */
 	for (size_t i = scan->files.length / sizeof(*files); i > 0; i--) {
 		struct scanned_file *file = &files[i - 1];
 

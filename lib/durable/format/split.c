@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Redistributes the write-ahead logs over another number of shards. See split.h. */
+/*
+ * Redistributes the write-ahead logs over another number of shards. See split.h.
+ *
+ * Each change of the old logs goes to the shard that the hash of its queue now selects. A new log
+ * gets at most one file for each old file. format.h describes groups, seals and the head file.
+ */
 
 #include <stdlib.h>
 
@@ -51,14 +56,17 @@ static void split_change(void *ctx, const struct change *change)
 	vector_add_span(&splitter->memory, &log->group, change_span(change));
 }
 
-/* Emits the collected changes of a shard as a file with one group. */
+/*
+ * Emits the collected changes of a shard as the next file of its new log. The file has one group,
+ * which also seals the previous file, that is, records that file's size.
+ */
 static void emit_group(struct splitter *splitter, uint32_t shard)
 {
 	struct split_log *log = &splitter->logs[shard];
 
 	if (log->file > 0)
 		group_seal(&splitter->memory, &log->group, log->file, log->bytes);
-	group_commit(&splitter->memory, &log->group, splitter->scan.owner, 0);
+	group_commit(&splitter->memory, &log->group, splitter->scan.owner, /* start= */ 0);
 	log->bytes = log->group.length;
 	log->file++;
 	splitter->ops->emit(splitter->ctx, shard, log->file, vector_span(&log->group));
@@ -92,13 +100,16 @@ void split_end(struct splitter *splitter)
 {
 	for (uint32_t shard = 0; shard < splitter->shards; shard++) {
 		const struct split_log *log = &splitter->logs[shard];
-		const struct head_file head = head_make(1, log->file, log->bytes);
+		const struct head_file head = head_make(/* first_file= */ 1, log->file, log->bytes);
 
-		/* A log that has a file and no head counts as damaged. */
+		/*
+		 * Lost changes may belong to any queue, so each new log must appear damaged to the
+		 * recovery. A log appears so if it has a file and no head.
+		 */
 		if (splitter->has_lost_changes && log->file == 0)
 			emit_group(splitter, shard);
 		if (!splitter->has_lost_changes && log->file > 0)
-			splitter->ops->emit(splitter->ctx, shard, 0, BYTES_OF(head));
+			splitter->ops->emit(splitter->ctx, shard, /* file= */ 0, BYTES_OF(head));
 	}
 	memory_fini(&splitter->memory);
 	free(splitter);

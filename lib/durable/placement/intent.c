@@ -79,6 +79,7 @@ bool rp_stop_intents_set(struct rp_stop_intents *list, struct rp_stop_intent int
 			list->at[index] = intent;
 			return true;
 		}
+		/* The old intent is removed. That of a new process then goes to the end. */
 		list->count--;
 		memmove(list->at + index, list->at + index + 1,
 			(list->count - index) * sizeof(intent));

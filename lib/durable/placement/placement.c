@@ -6,6 +6,15 @@
  * Terms:
  * - report: a node's rack, zone and disk state, which the node keeps in a hidden key of the Raft
  *   store.
+ * - place: a node's rack and RP_PLACE_* flags, as the shards get them.
+ * - vitals: a shard's measurements of the disk.
+ * - stop intent: a node's announcement that it drains or exits. The copies of such a node are
+ *   *awaited*, that is, not replaced for some time.
+ * - record: a queue's value in Raft. A *move* in the record asks the dispatcher to pass a copy or
+ *   its own role to another node.
+ * - model: a snapshot of the nodes and the records, on which the planner (plan.h) searches for
+ *   moves.
+ * - run: a period in which the controller on the Raft leader starts moves, until none is left.
  */
 
 #include <stdlib.h>
@@ -18,6 +27,7 @@
 #include <durable/placement/placement.h>
 
 #define REPORT_PREFIX RP_KV_HIDDEN_PREFIX "place/"
+/* The end of the range of the reports' keys: '0' is the character after '/'. */
 #define REPORT_PREFIX_END RP_KV_HIDDEN_PREFIX "place0"
 
 /* A disk is slow if its writes take this long, and this many times as long as those of others. */
@@ -34,6 +44,9 @@
 #define RETURN_NS (3 * RP_NS_PER_S)
 /* A disk that counts as slow recovers only below this factor, so that the report does not flap. */
 #define RECOVERY_FACTOR (SLOW_FACTOR / 2)
+/* Keeps the random version of a record above 1, as random_id() does. 0 means "no record". */
+#define VERSION_NONZERO_BIT 2
+/* The first capacity of the model's arrays. */
 #define MODEL_QUEUES_MIN ((size_t)64)
 /* A run ends when this many of its latest moves have failed. */
 #define FAILURES_MAX (4 * RP_PLACEMENT_MOVES_MAX)
@@ -185,8 +198,12 @@ static void update_full_flag(struct rp_placement *p, uint64_t now_ns)
 		p->report.flags ^= RP_PLACE_FULL;
 }
 
-/* Only large and lasting differences change the report, since each change is a write to Raft. */
-static void judge_disk(
+/*
+ * Updates the write time and the flags of this node's report from the shards' measurements since
+ * the last tick, and then forgets those measurements. Only large and lasting differences change the
+ * report, since each change is a write to Raft.
+ */
+static void update_disk_report(
 	struct rp_placement *p, const struct rp_durable_settings *settings, uint64_t now_ns)
 {
 	uint32_t write_us;
@@ -222,13 +239,13 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 	bool is_stored = report_read(p, p->node, &stored);
 	struct report_key key;
 
-	/* A restart does not make a disk faster. */
+	/* The first call starts from the stored report, because a restart makes no disk faster. */
 	if (!p->has_report)
 		p->report = stored;
 	p->has_report = true;
 	p->report.rack = hash_of(options->rack);
 	p->report.zone = hash_of(options->zone);
-	judge_disk(p, settings, now_ns);
+	update_disk_report(p, settings, now_ns);
 	if (!is_stored || memcmp(&stored, &p->report, sizeof(stored)) != 0)
 		rp_durable_registry_write(p->registry,
 			&(struct rp_kv_system_op){.type = RP_KV_SYSTEM_PUT,
@@ -237,12 +254,17 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 			/* done= */ NULL);
 }
 
+/*
+ * Proposes to delete the reports of the nodes that have left the cluster, and cannot do so
+ * themselves.
+ */
 static void delete_reports_of_removed_nodes(struct rp_placement *p)
 {
 	struct report_key key;
 	const struct rp_span end = {(const uint8_t *)REPORT_PREFIX_END, sizeof(key.prefix)};
 	struct rp_kv_record record = {.key = {(const uint8_t *)REPORT_PREFIX, sizeof(key.prefix)}};
 
+	/* Each call reads the one key that follows `record.key`. */
 	while (rp_kv_record_page(
 		       machine_of(p)->kv, record.key, /* after= */ true, end, &record, 1) == 1) {
 		if (record.deleted || record.key.length != sizeof(key))
@@ -275,7 +297,10 @@ static void read_places(const struct rp_placement *p, struct rp_durable_settings
 
 /* ---- Planned stops ---- */
 
-/* Returns the entry of a node, or else the entry that has been out of use for longest. */
+/*
+ * Returns the entry of a node in rp_placement.stops. For a node without one, returns the entry that
+ * has been out of use for longest, which the caller may reuse.
+ */
 static struct rp_placement_stop *stop_of(struct rp_placement *p, uint64_t node)
 {
 	struct rp_placement_stop *oldest = p->stops;
@@ -317,6 +342,7 @@ static void await_stopped_nodes(struct rp_placement *p, struct rp_durable_settin
 		/* The node has no intent, and has not just returned either. */
 		if (stop->node != node || now_ns - stop->seen_ns > RETURN_NS)
 			continue;
+		/* `since_ns` is the last contact with the node, or the start of its stop. */
 		if (now_ns - stop->since_ns < wait_ns)
 			settings->places[i].flags |= RP_PLACE_AWAITED;
 	}
@@ -376,13 +402,17 @@ static bool is_busy(const struct rp_durable_record *record)
 	return rp_durable_record_is_memory(record);
 }
 
-/* Applies the move that is in progress for the queue with this index, if the move can proceed. */
+/*
+ * Applies the move in the record of the queue with this index to the model, so that the planner
+ * does not solve the same problem twice. Ignores a move that cannot proceed.
+ */
 static void model_add_move(struct model *model, uint32_t queue, struct rp_durable_move move)
 {
 	uint32_t from = index_of(&model->settings, move.from);
 	uint32_t to = index_of(&model->settings, move.to);
 	uint32_t involved;
 
+	/* The record has no move, or one of the nodes is no member. */
 	if (from == model->settings.node_count || to == model->settings.node_count)
 		return;
 	/* A move that waits for an absent node does not hold up other moves. */
@@ -393,7 +423,10 @@ static void model_add_move(struct model *model, uint32_t queue, struct rp_durabl
 	rp_plan_apply(&model->plan, &(struct rp_plan_move){queue, (uint8_t)from, (uint8_t)to});
 }
 
-/* Adds a queue as the queue will be after the move that is in progress. */
+/*
+ * Adds a queue to the model, as the queue will be after the move that is in progress. Skips a queue
+ * whose record is malformed or whose dispatcher is no member. The arrays must have space.
+ */
 static void model_add_queue(struct rp_placement *p, struct model *model, struct model_source source)
 {
 	const struct rp_durable_settings *settings = &model->settings;
@@ -548,7 +581,11 @@ static const struct rp_placement_attempt *attempt_find(
 	return NULL;
 }
 
-/* Proposes a record with the move, possibly once more. Returns false if the move has failed. */
+/*
+ * Proposes a record that asks the queue's dispatcher for a move. A proposal may be lost, so a later
+ * call repeats it while the record is unchanged. Returns false if this run has already tried the
+ * move, and the move has failed.
+ */
 static bool start_move(
 	struct rp_placement *p, const struct model *model, const struct rp_plan_move *move)
 {
@@ -567,6 +604,7 @@ static bool start_move(
 	if (earlier && earlier->version != expected)
 		return false;
 	if (!earlier) {
+		/* The array is a ring, in which this attempt replaces the oldest one. */
 		p->attempts[p->moves_started % RP_ARRAY_SIZE(p->attempts)] =
 			(struct rp_placement_attempt){record.uid, expected, record.move};
 		p->moves_started++;
@@ -575,15 +613,21 @@ static bool start_move(
 			described.moves_dispatcher ? "the dispatcher" : "a copy",
 			RP_NODE_TEXT(described.move.from), RP_NODE_TEXT(described.move.to));
 	}
-	/* At most one successor of a version is ever stored, so the successor may depend on it. */
-	record.version = rp_rand_u64(&(struct rp_rand){expected}) | 2;
+	/*
+	 * The new version must look random. The old version can be the seed, because Raft stores at
+	 * most one successor of a version.
+	 */
+	record.version = rp_rand_u64(&(struct rp_rand){expected}) | VERSION_NONZERO_BIT;
 	swap = rp_durable_swap_mail(described.queue, expected, &record);
 	rp_durable_registry_propose(p->registry, swap, /* done= */ NULL);
 	free(swap);
 	return true;
 }
 
-/* Starts the next moves of a run, and ends a run that has no move left. */
+/*
+ * Starts moves until RP_PLACEMENT_MOVES_MAX are in progress. Ends the run if no move is left, or if
+ * too many have failed.
+ */
 static void continue_run(struct rp_placement *p)
 {
 	struct rp_plan_move move;
@@ -603,6 +647,7 @@ static void continue_run(struct rp_placement *p)
 		/* A record has space for one move. */
 		model.plan.queues[move.queue].is_fixed = true;
 	}
+	/* run_controller() compares with this set at the next tick, to notice a lost node. */
 	p->available = model.available;
 	p->is_running = model.moving > 0 && failures < FAILURES_MAX;
 	if (!p->is_running && failures > 0) {
@@ -630,9 +675,12 @@ static bool awaits_any_node(const struct rp_durable_settings *settings)
 	return false;
 }
 
-/* Continues a run, or starts one after a whole pause in which no node has come, gone or been
- * awaited. */
-static void control(struct rp_placement *p, const struct rp_durable_settings *settings,
+/*
+ * Runs the controller for one tick. Continues a run, or starts one after `pause_ns` in which no
+ * node has come, gone or been awaited. A pause of 0 starts no run. A run ends early if this node
+ * loses the Raft leadership, or if a node becomes unavailable.
+ */
+static void run_controller(struct rp_placement *p, const struct rp_durable_settings *settings,
 	uint64_t pause_ns, uint64_t now_ns)
 {
 	struct model model = {0};
@@ -646,6 +694,7 @@ static void control(struct rp_placement *p, const struct rp_durable_settings *se
 	is_stable = model.available != 0 && model.available == p->available;
 	has_lost_node = p->available & ~model.available;
 	p->available = model.available;
+	/* The pause starts afresh. */
 	if (p->is_running || !is_stable || awaits_any_node(settings))
 		p->waiting_ns = now_ns;
 	if (!is_leader(p) || has_lost_node)
@@ -670,5 +719,5 @@ void rp_placement_tick(struct rp_placement *p, const struct rp_placement_options
 	count_copies(p, settings);
 	if (status->ready)
 		report_self(p, options, settings, now_ns);
-	control(p, settings, options->rebalance_ns, now_ns);
+	run_controller(p, settings, options->rebalance_ns, now_ns);
 }

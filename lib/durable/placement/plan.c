@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The planner of the placement. See plan.h. */
+/*
+ * The planner of the placement. See plan.h.
+ *
+ * Terms:
+ * - move: passes a queue's copy, its dispatcher or both from one node to another.
+ * - pass: one visit of all queues in search of moves for one reason; see `passes`.
+ * - load: a node's number of dispatchers in a pass for dispatchers, and otherwise of copies.
+ * - mask: a set of nodes, with one bit for each index of rp_plan.nodes.
+ * - follower: a node that has a copy of a queue, and is not its dispatcher.
+ */
 
 #include <durable/placement/plan.h>
 
@@ -73,6 +82,7 @@ void rp_plan_apply(struct rp_plan *p, const struct rp_plan_move *move)
 {
 	struct rp_plan_queue *q = &p->queues[move->queue];
 
+	/* If the target has a copy already, only the dispatcher changes. */
 	if (has_copy(q, move->from) && !has_copy(q, move->to)) {
 		q->members &= ~bit_of(move->from);
 		q->members |= bit_of(move->to);
@@ -122,6 +132,7 @@ static uint32_t load_of(const struct rp_plan *p, uint32_t node)
 	return p->nodes[node].copies;
 }
 
+/* Returns the nodes that may give up and receive queues, with their number and their total load. */
 static struct available available_of(const struct rp_plan *p)
 {
 	struct available available = {0};
@@ -145,6 +156,9 @@ static bool evens_load(
 	bool is_from_above_mean = from_load * available->count > available->load;
 	bool is_to_below_mean = to_load * available->count < available->load;
 
+	/*
+	 * A small difference is not worth a move, and a move would only reverse a difference of 1.
+	 */
 	if (from_load <= to_load + 1 + to_load / TOLERANCE_DIVISOR)
 		return false;
 	if (passes[p->pass].is_direct)
@@ -248,6 +262,9 @@ bool rp_plan_next(struct rp_plan *p, struct rp_plan_move *move)
 		const struct available available = available_of(p);
 
 		move->reason = passes[p->pass].reason;
+		/*
+		 * The pass resumes where the last call has left it, and wraps around from `first`.
+		 */
 		while (p->visited < p->queue_count) {
 			move->queue = (p->first % p->queue_count + p->visited) % p->queue_count;
 			p->visited++;

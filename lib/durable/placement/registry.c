@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The records of durable queues in the Raft store. See registry.h. */
+/*
+ * The records of durable queues in the Raft store. See registry.h.
+ *
+ * A queue's *record* names its dispatcher and its copies. *Mail* is an allocated message that
+ * carries one record between this thread and a shard. A *swap* is a compare-and-swap of a record.
+ */
 
 #include <stdlib.h>
 
 #include <base/util/assert.h>
 #include <durable/placement/registry.h>
 
+/* The end of the range of the records' keys: '0' is the character after '/'. */
 #define PREFIX_END RP_KV_HIDDEN_PREFIX "queue0"
 #define PREFIX_BYTES (sizeof(RP_DURABLE_KEY_PREFIX) - 1)
 
@@ -56,7 +62,10 @@ static struct rp_span name_in_key(struct rp_span key)
 	return (struct rp_span){key.data + PREFIX_BYTES, key.length - PREFIX_BYTES};
 }
 
-/* Notes that a hidden key has changed. The value is read only when the mail is taken. */
+/*
+ * Queues mail for a hidden key that has changed, if the key is a record, and notifies the owner.
+ * The value is read only when the mail is taken.
+ */
 static void note_key(struct rp_durable_registry *registry, struct rp_span key)
 {
 	struct rp_durable_mail *mail;
@@ -90,6 +99,7 @@ void rp_durable_registry_init(struct rp_durable_registry *registry, struct rp_ra
 		.ctx = ctx};
 	rp_list_init(&registry->changed);
 	rp_kv_hook_add(store_of(registry), &registry->hook);
+	/* Each call reads the one key that follows `r.key`. */
 	while (rp_kv_record_page(store_of(registry), r.key, /* after= */ true, end, &r, 1) == 1)
 		note_key(registry, r.key);
 }
@@ -161,6 +171,7 @@ struct rp_durable_mail *rp_durable_swap_mail(
 	if (record) {
 		struct rp_span bytes = {(const uint8_t *)record, sizeof(*record)};
 
+		/* A record without a move is stored without that field, which is the last one. */
 		if (record->move.to == 0)
 			bytes.length -= sizeof(record->move);
 		mail_set_record(mail, bytes);

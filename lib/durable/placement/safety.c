@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Decides whether it is safe to stop this node. See safety.h. */
+/*
+ * Decides whether it is safe to stop this node. See safety.h.
+ *
+ * Terms:
+ * - intent: a node's announcement in Raft that it drains or exits. Of two nodes that want to stop,
+ *   the one with the earlier intent goes first.
+ * - complete copy: a copy of a queue that has every committed change. A *refill* makes one.
+ * - finding: a count of queues, with one example. *Blocking* queues forbid the stop. *Fragile*
+ *   queues could not keep working during any stop, and cause only a warning.
+ */
 
 #include <stdio.h>
 #include <string.h>
@@ -8,7 +17,10 @@
 #include <base/util/node_name.h>
 #include <durable/placement/safety.h>
 
-/* Returns the intent of another node, unless this process has recorded its own intent earlier. */
+/*
+ * Returns the kind of another node's intent if that intent precedes the one of this process, or if
+ * this process has none. Returns RP_STOP_NONE otherwise. The list has the oldest intent first.
+ */
 static enum rp_stop_kind earlier_intent(const struct rp_stop_cluster *cluster, uint64_t node)
 {
 	for (uint32_t i = 0; i < cluster->intents.count; i++) {
@@ -198,7 +210,11 @@ static void explain(char *text, const struct rp_stop_finding *finding, const cha
 		finding->needed, remedy);
 }
 
-/* No refill replaces the copies of a node that drains, so a wait for one would never end. */
+/*
+ * Appends the explanation of the queues that forbid the stop to `text`. The usual remedy is to wait
+ * for the refill. No refill replaces the copies of a node that drains, so the remedy then names
+ * that node.
+ */
 static void explain_blocking(const struct rp_stop_check *check, char *text)
 {
 	const struct rp_stop_cluster *cluster = &check->cluster;
