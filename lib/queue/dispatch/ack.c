@@ -10,6 +10,8 @@
  * - late command: a command for a message that has already come back from its consumer.
  * - interrupted command: a command that has saved its progress, and runs again in a later step.
  * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
+ * - plain message: a message that is not a job.
+ * - fold: to free an entry whose state the descriptor can keep.
  */
 
 #include <queue/dispatch/ack.h>
@@ -80,7 +82,10 @@ static bool accepts_late_ack(const struct state *s, const struct log_ref *r)
 	return s->journal && log_id(r) < s->journal->inherited_id;
 }
 
-/* Returns true if the consumer `c`, which may be NULL, may ack a stored message. */
+/*
+ * Returns true if the consumer `c`, which may be NULL, may ack a stored message. The message must
+ * be with `c`, or be a plain message that is waiting for a redelivery.
+ */
 static bool may_ack(const struct state *s, const struct log_ref *r, const struct consumer *c)
 {
 	const struct run *run = message_run(r);
@@ -110,6 +115,7 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 		.deliveries = message_deliveries(r),
 		.bytes = (uint32_t)bytes.length,
 	};
+	/* An unacked message is reported with the event number of its delivery. */
 	if (run)
 		found->event =
 			run->first_event + RP_QUEUE_EVENT_STRIDE * (log_id(r) - run->first_id);
@@ -158,6 +164,7 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	if (limit == 1 || first->state != DESC_ASSIGNED)
 		return 1;
 	end = first - RP_MIN(limit, r->segment->count - r->index);
+	/* `word` overlays the state and all flags, and `owner` is the message's run. */
 	while (desc > end && desc->word == DESC_ASSIGNED && desc->owner == first->owner)
 		desc--;
 	count = (uint32_t)(first - desc);
@@ -167,7 +174,10 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	return count;
 }
 
-/* Acks a message that is not in the state DESC_ASSIGNED. */
+/*
+ * Acks a message that has an entry, or that no consumer has any more. consumer_ack_plain() handles
+ * the others.
+ */
 static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
 {
 	struct entry *e = entry_if_any(r);
@@ -197,6 +207,10 @@ static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_
 		return 0;
 	if ((ack->flags & RP_QUEUE_ACK_EACH) && !may_ack(s, &r, ack->consumer))
 		return 0;
+	/*
+	 * A report needs an item for each message, so only an ack without one takes several at
+	 * once.
+	 */
 	if (ack->reports)
 		report_found(s, &r, ack->flags & RP_QUEUE_WANT_MESSAGE);
 	else
@@ -257,6 +271,10 @@ static enum rp_qstatus check_ack_range(
 		struct log_ref r;
 
 		if (!find_stored(s, id, &r)) {
+			/*
+			 * This status makes the client repeat the ack, perhaps at the other
+			 * dispatcher.
+			 */
 			if (!(ack->flags & RP_QUEUE_ANY_CONSUMER) &&
 				may_be_elsewhere(s, id, ack->consumer, ack->node))
 				return RP_Q_NO_DISPATCHER;
@@ -316,7 +334,11 @@ static uint64_t ack_count(struct rp_span body)
 	return total;
 }
 
-/* Executes any ack. All ranges are checked first, so that a refused ack changes nothing. */
+/*
+ * Executes any ack. All ranges are checked first, so that a refused ack changes nothing.
+ * `result->count` receives the number of ids that were not found. With RP_QUEUE_ACK_EACH, a message
+ * of another consumer counts as not found instead of refusing the whole ack.
+ */
 static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64_t node,
 	const struct rp_queue_ack *head, struct rp_span body, struct frame_result *result)
 {
@@ -469,7 +491,11 @@ static void extend_late(struct state *s, const struct log_ref *r)
 		entry_ready_at(e, s->qs->now_ns + timeout_ns);
 }
 
-/* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */
+/*
+ * Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer.
+ * This happens if a client answers after its ack timeout or after a failover. Other commands, and a
+ * retry of a parked message, succeed without effect.
+ */
 static RP_COLD enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
 	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
 {
@@ -503,19 +529,25 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 	return RP_Q_OK;
 }
 
-/* Takes an assigned entry from its consumer for RP_QUEUE_REJECT, _RETRY or _DISCARD. */
+/*
+ * Takes an assigned entry from its consumer for RP_QUEUE_REJECT, _RETRY or _DISCARD. The command
+ * and its flags select the kind of failure, by which consumer_fail() decides what becomes of the
+ * message.
+ */
 static void nack(struct entry *e, enum rp_queue_command type,
 	const struct rp_queue_message_ref *ref, struct rp_span reason)
 {
 	struct state *s = e->owner;
-	bool is_parked;
+	bool must_park;
 
+	/* The client never saw the message, so the delivery does not count. */
 	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN)) {
 		STATE_COUNT(s, returns, 1);
 		consumer_fail(e, FAILURE_UNDELIVERED, 0);
 		return;
 	}
 	entry_keep_reason(e, reason);
+	/* A part of the job's response is lost, so the job fails instead of being rejected. */
 	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
 		job_fail(e, RP_QUEUE_FAILED);
 		return;
@@ -532,9 +564,10 @@ static void nack(struct entry *e, enum rp_queue_command type,
 		consumer_fail(e, FAILURE_DISCARD, 0);
 		return;
 	}
-	is_parked = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
+	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
+	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
 		    !has_dead_letter_queue(s);
-	consumer_fail(e, is_parked ? FAILURE_PARK : FAILURE_REJECT, 0);
+	consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0);
 }
 
 /* Executes a command for a message that a consumer has, if the sender may act for that consumer. */
@@ -561,6 +594,10 @@ static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
 	return RP_Q_OK;
 }
 
+/*
+ * Finds the message of a get, reject, retry, extend or discard, and executes the command according
+ * to whether a consumer has the message. The rest of the body is the client's reason.
+ */
 RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {

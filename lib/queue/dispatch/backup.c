@@ -35,7 +35,11 @@ static enum rp_queue_durability durability_of(const struct state *s)
 	return s->backlog.log.pager ? RP_QUEUE_DISK : RP_QUEUE_REPLICATED;
 }
 
-/* Appends a live message, which must be in memory, to the page. */
+/*
+ * Appends a live message, which must be in memory, to the page. The message follows a struct
+ * rp_queue_saved with its state, whose times are converted to the wall clock so that another node
+ * can use them.
+ */
 static void export_message(struct state *s, const struct log_ref *r, struct rp_queue_exported *page)
 {
 	const struct log_desc *desc = log_desc(r);
@@ -159,6 +163,7 @@ static const struct rp_queue_saved *saved_take(struct rp_span *page, struct rp_s
 
 	if (!saved || page->length < sizeof(struct rp_message_header))
 		return NULL;
+	/* export_message() never saves the outcome of a replay. */
 	if (saved->outcome >= RP_QUEUE_OUTCOME_COUNT || saved->outcome == RP_QUEUE_REPLAYED)
 		return NULL;
 	bytes->length = rp_message_bytes(page->data);
@@ -193,6 +198,7 @@ static void import_retry(struct state *s, const struct log_ref *r, uint64_t due_
 	if (s->backlog.entries[ENTRY_DELAYED] < PENDING_RETRIES_MAX)
 		entry_seek_group(e);
 	entry_ready_at(e, due_ns);
+	/* A queue on disk frees the entry again if the log's descriptor can keep the delay. */
 	if (s->backlog.log.pager)
 		entry_fold(e);
 }
@@ -205,6 +211,7 @@ static void import_message(
 	uint64_t id = s->queue->next_id++;
 	uint64_t born_ns = log_time(saved->put_ns, qs->now_ns, qs->wall_offset_ns);
 	uint64_t wall_ns = qs->now_ns + (uint64_t)qs->wall_offset_ns;
+	/* The end of the delay on this node's clock, or now if that time has passed. */
 	uint64_t due_ns = qs->now_ns + (RP_MAX(saved->due_ns, wall_ns) - wall_ns);
 	bool is_job = rp_message_read(bytes.data).flags & RP_MESSAGE_JOB;
 	struct log_ref r;
@@ -214,6 +221,7 @@ static void import_message(
 	/* A job starts without deliveries, because a failover would fail a marked job. */
 	if (!is_job && saved->deliveries > 0) {
 		log_mark(&r, RP_MIN(saved->deliveries, DESC_DELIVERIES_MAX));
+		/* As after a failover, the last delivery does not count as a failure. */
 		log_desc(&r)->forgiven = 1;
 		if (s->journal)
 			qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
@@ -257,6 +265,10 @@ static enum rp_qstatus admit_page(struct state *s, struct rp_span page)
 		       : RP_Q_QUEUE_BUFFERS;
 }
 
+/*
+ * Restores a page of a backup. A client may resend a page, so a recently seen token succeeds
+ * without adding anything.
+ */
 RP_COLD enum rp_qstatus backup_import(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
@@ -273,6 +285,7 @@ RP_COLD enum rp_qstatus backup_import(
 	if (!in || s->queue->is_inbox)
 		return RP_Q_INVALID;
 	memcpy(text + 2, in, sizeof(*in));
+	/* In this command, `count` tells the client how durable the queue is. */
 	result->count = durability_of(s);
 	if (dedup_find(s, name))
 		return RP_Q_OK;

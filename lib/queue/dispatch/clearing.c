@@ -55,7 +55,11 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 	return is_purge || e->kind == ENTRY_PLAIN;
 }
 
-/* Takes messages until the clearing has enough or has to wait. */
+/*
+ * Discards or replays the next messages of the clearing, in the order of their ids. Sets `left` to
+ * 0 at the end of the range. Returns early if the work budget is used up or too many replays are
+ * open.
+ */
 static void clear_messages(struct state *s)
 {
 	struct clearing *c = s->clearing;
@@ -92,6 +96,7 @@ RP_COLD void clearing_step(struct state *s)
 	clear_messages(s);
 	if (c->left > 0 || c->open_replays > 0 || c->committing)
 		return;
+	/* The scan has ended and all replays are answered. The result must be sent only once. */
 	c->committing = true;
 	/* A frame to node 0 makes lib/durable call clearing_end() after the commit. */
 	if (s->journal)

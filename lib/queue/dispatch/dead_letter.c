@@ -28,7 +28,11 @@ void entry_keep_reason(struct entry *e, struct rp_span text)
 	copy[text.length] = '\0';
 }
 
-/* Gives the owner a copy of an entry's message, and makes the entry wait for the result. */
+/*
+ * Passes a message to the engine's host for publishing, and makes the entry wait for the result. A
+ * replay has no `to`, because the dead letter itself names its origin. If the host cannot take the
+ * message now, the entry's timer tries again.
+ */
 static void submit_dead_letter(struct entry *e, const struct log_ref *r)
 {
 	struct state *s = e->owner;
@@ -61,7 +65,10 @@ void dead_letter_send(struct entry *e)
 		submit_dead_letter(e, &r);
 		return;
 	}
-	/* A reload or a transfer has taken the dead-letter queue away. */
+	/*
+	 * A reload or a transfer has taken the dead-letter queue away. As in a queue that never had
+	 * one, a plain message that has failed too often is parked, and any other is removed.
+	 */
 	if (e->outcome == RP_QUEUE_EXHAUSTED && e->kind == ENTRY_PLAIN)
 		entry_park(e);
 	else

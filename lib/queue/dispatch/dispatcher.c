@@ -13,6 +13,9 @@
  * - pool: the consumers with the same filter, capabilities and consumer group.
  * - clearing: an operator's purge or replay of a whole queue.
  * - sweep: the periodic expiry and compaction of a state.
+ * - attach id: identifies a subscription, and in its low bits one attach of that subscription.
+ * - doubtful command: a command that its publisher has sent before, and that may have been
+ *   executed.
  */
 
 #include <queue/dispatch/ack.h>
@@ -54,7 +57,10 @@ struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
 
 /* ---- Consumers ---- */
 
-/* Closes a consumer. If it was the last with its settings, its jobs as a requester are cancelled.
+/*
+ * Closes a consumer and requeues its messages. The consumer may also be the requester of the jobs
+ * whose keys begin with its `match`. If no other member of its pool is left to receive their
+ * responses, those jobs are cancelled.
  */
 static void close_consumer(struct consumer *c, enum failure why)
 {
@@ -74,7 +80,10 @@ static void close_consumer(struct consumer *c, enum failure why)
 		replies_on_departure(s, match, is_gone_for_good);
 }
 
-/* Executes RP_QUEUE_ATTACH. */
+/*
+ * Executes RP_QUEUE_ATTACH, which connects a subscription on `node` to a new or a resuming
+ * consumer.
+ */
 static RP_COLD enum rp_qstatus attach_consumer(
 	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
@@ -83,7 +92,10 @@ static RP_COLD enum rp_qstatus attach_consumer(
 
 	if (!head || body.length > RP_RECORD_BYTES_MAX || head->start_revision > START_REVISION_MAX)
 		return RP_Q_INVALID;
-	/* All consumers of a queue attach together after a transfer. */
+	/*
+	 * All consumers of a queue attach together after a transfer, so a queue with many spreads
+	 * them over several steps. An interrupted attach simply starts again.
+	 */
 	progress_forget(s);
 	if (s->consumers.by_uuid.count > FEW_CONSUMERS && !work_is_left(s->qs)) {
 		progress_save(s, NULL);
@@ -94,13 +106,16 @@ static RP_COLD enum rp_qstatus attach_consumer(
 	return consumer_attach(s, node, head, &decoded.settings, age_ns);
 }
 
-/* Executes RP_QUEUE_PULL. */
+/*
+ * Executes RP_QUEUE_PULL, with which a consumer asks for deliveries up to an event number. The
+ * result's `first_id` is no message id here: it receives the consumer's next event number.
+ */
 static RP_NOINLINE enum rp_qstatus execute_pull(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_pull *in = span_take(&body, sizeof(*in));
 	struct consumer *c;
-	bool is_served;
+	bool is_complete;
 
 	if (!in)
 		return RP_Q_INVALID;
@@ -108,8 +123,8 @@ static RP_NOINLINE enum rp_qstatus execute_pull(
 	if (!c || c->node != node || c->state != CONSUMER_ACTIVE)
 		return RP_Q_NO_CONSUMER;
 	/* The next event is reported only if no ready message is still to follow. */
-	is_served = consumer_pull(c, in->end_event);
-	if (is_served)
+	is_complete = consumer_pull(c, in->end_event);
+	if (is_complete)
 		result->first_id = c->next_event;
 	return RP_Q_OK;
 }
@@ -120,7 +135,11 @@ static bool is_same_subscription(uint64_t attach_id, uint64_t other_id)
 	return (attach_id & ~ATTACH_SERIAL_MASK) == (other_id & ~ATTACH_SERIAL_MASK);
 }
 
-/* Executes RP_QUEUE_DETACH or RP_QUEUE_RETURN. */
+/*
+ * Executes a report from a consumer's node: RP_QUEUE_DETACH if the client has gone, or
+ * RP_QUEUE_RETURN if the client does not read. The body's `event` is the last written event for a
+ * detach, and the first event to take back for a return.
+ */
 static RP_COLD enum rp_qstatus detach_or_return(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
@@ -139,6 +158,7 @@ static RP_COLD enum rp_qstatus detach_or_return(
 		return RP_Q_OK;
 	}
 	consumer_written(c, in->event, 0);
+	/* Only a client that may come back keeps its messages for a while. */
 	if (in->how == RP_QUEUE_CLOSE_LEFT)
 		close_consumer(c, FAILURE_LEFT);
 	else if (in->how == RP_QUEUE_CLOSE_CRASHED)
@@ -162,6 +182,10 @@ static struct consumer *consumer_of_frame(const struct rp_queues *qs, const stru
 	return c->node == f->node ? c : NULL;
 }
 
+/*
+ * Handles a subscriber's report that the client's connection has taken events, which allows further
+ * deliveries.
+ */
 RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
 {
 	struct consumer *c = consumer_of_frame(qs, f);
@@ -171,6 +195,7 @@ RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const st
 		return;
 	queue_wake(qs, c->owner->queue);
 	consumer_written(c, written->event, written->credit_bytes);
+	/* Written chunks are kept for a resume, but only up to a limit for the shard. */
 	if (qs->replay_bytes > qs->config.limits.replay_bytes)
 		consumers_expire_replay(qs);
 }
@@ -282,7 +307,10 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	return RP_Q_INVALID;
 }
 
-/* Notifies a publisher that its command was not executed. `q` may be NULL. */
+/*
+ * Notifies a publisher that its command was not executed, with the newest epoch known here and, if
+ * the queue has moved, the new dispatcher. `q` may be NULL.
+ */
 static RP_COLD void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
 	enum redirect_reason reason)
 {
@@ -320,6 +348,7 @@ static enum redirect_reason redirect_reason(
 	const struct frame_command *command = f->fixed;
 	bool has_newer_view;
 
+	/* Without a name, the command has used a queue id that this node no longer knows. */
 	if (!q)
 		return f->name.length > 0 ? REDIRECT_VACANT : REDIRECT_STALE_ID;
 	if (queue_is_durable(q))
@@ -353,6 +382,7 @@ static struct session *enter_session(struct state *s, const struct frame *f)
 		}
 		return session;
 	}
+	/* The earlier commands of this session went to a state that this one knows nothing of. */
 	if (command->sequence != 1)
 		return NULL;
 	/*
@@ -387,6 +417,7 @@ static void repeat_result(struct state *s, struct session *session, const struct
 	const struct kept_result *kept = session_kept(session, command->sequence);
 
 	STATE_COUNT(s, commands_duplicate, 1);
+	/* A session keeps every result except plain success. */
 	if (kept)
 		send_result(s, f, &kept->result, (struct rp_span){kept->data, kept->data_bytes});
 	else
@@ -405,6 +436,7 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 	struct rp_span data;
 	struct state *s;
 
+	/* A zone boundary separates the publisher's node from the queue. */
 	if (q && queue_isolated(qs, q, f->node)) {
 		redirect(qs, q, f, REDIRECT_ISOLATED);
 		return true;
@@ -421,6 +453,7 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 		return true;
 	}
 	session->used_ns = qs->now_ns;
+	/* The publisher has seen the results below `answered`, and will not ask for them again. */
 	session_trim(s, session, command->answered);
 	/* A publisher that never confirms its results must not exhaust the node's memory. */
 	if (session->kept_bytes > SESSION_KEEP_BYTES && memory_is_overdrawn(&qs->memory)) {
@@ -435,6 +468,7 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 
 	qs->found.length = 0;
 	result.status = (uint8_t)execute(s, f, &result);
+	/* An interrupted command keeps its number, because it will be executed again. */
 	if (s->progress)
 		return false;
 	session->next_sequence++;
@@ -470,7 +504,10 @@ static int64_t deferred_shared_bytes(const struct rp_queues *qs, const struct de
 	return d->buffer && d->node != qs->config.node ? d->buffer->size : 0;
 }
 
-/* Appends a command to roles.deferred. */
+/*
+ * Appends a command to roles.deferred. The frame is valid only during this call, so its body is
+ * copied, or kept by a reference if it lies in a shared buffer.
+ */
 static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	bool is_shared = rp_buffer_contains(qs->memory.input, f->rest);
@@ -508,6 +545,10 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 		defer(qs, q, f);
 }
 
+/*
+ * Removes a deferred command that has been answered or dropped, and undoes the memory charge of
+ * defer().
+ */
 static void deferred_free(struct rp_queues *qs, struct queue *q, struct deferred *d)
 {
 	/* The state's progress belongs to the first command. */
@@ -528,7 +569,8 @@ static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct def
 	bool is_answered;
 
 	/*
-	 * The command may then keep a reference to its buffer instead of copying a large message.
+	 * With its buffer as the present input, the command can keep a reference to a large message
+	 * instead of copying it.
 	 */
 	qs->memory.input = d->buffer;
 	/* A large message must not count against its own admission. */
@@ -656,12 +698,17 @@ static void serve_published(struct state *s, uint32_t published)
 
 	if (published == 1 && may_skip_step(s))
 		is_served = consumers_serve_idle(s);
+	/* With nothing left to deliver, the queue needs a step only for its next sweep. */
 	if (is_served)
 		queue_wake_by(s->qs, s->queue, s->sweep_ns);
 	else
 		queue_wake(s->qs, s->queue);
 }
 
+/*
+ * This shortcut saves a local client the frames and the session. It covers only the frequent
+ * commands whose results never have to wait: acks, publishes and some job commands.
+ */
 bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_span head,
 	struct rp_span rest, uint64_t age_ns, struct rp_queue_result *result)
 {
@@ -714,6 +761,9 @@ RP_NOINLINE void dispatcher_start_calls(struct state *s)
 		struct log_ref r = entry_ref(e);
 		bool is_in_memory;
 
+		/*
+		 * A job with a reply queue reports to that queue. Any other message is republished.
+		 */
 		if (e->has_reply) {
 			rp_list_pop_front(&s->backlog.calls_due);
 			job_start_call(e);
@@ -737,6 +787,7 @@ static void on_entry_call_done(struct state *s, const struct call *call, enum rp
 	if (!log_find(&s->backlog.log, call->message_id, &r))
 		return;
 	e = entry_if_any(&r);
+	/* The entry has changed its state since the call began, and no longer wants the result. */
 	if (!e || e->call != call->request.token)
 		return;
 	if (e->has_reply)
@@ -753,6 +804,7 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 	if (!call)
 		return;
 	s = call->owner;
+	/* A call that has outlived its state is only freed. */
 	if (s) {
 		if (call->reply)
 			reply_on_call_done(call->reply, status);
@@ -765,6 +817,10 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 
 /* ---- Timers and the step ---- */
 
+/*
+ * An entry has one timer for the earliest of its events: the retry of a call, the TTL or deadline,
+ * the check of a running job, and the end of a delay. The state tells which is due.
+ */
 void dispatcher_on_entry_timer(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -818,6 +874,7 @@ static RP_COLD bool sweep_state(struct state *s)
 	sessions_expire(s);
 	replies_expire_chunks(s);
 	s->sweep_ns = s->qs->now_ns + STATE_SWEEP_NS;
+	/* Another sweep is needed while anything is left that can expire or shrink. */
 	has_expiring_groups = groups_expire(s);
 	if (has_expiring_groups || s->backlog.log.shrinkable)
 		return true;
@@ -842,11 +899,13 @@ void dispatcher_step(struct state *s)
 		backlog_expire(s);
 	}
 	consumers_dispatch(s);
+	/* A reply queue may have jobs to cancel, or chunks that need a requester. */
 	if (s->replies.departures || replies_are_routing(s))
 		replies_step(s);
 	/* A drain may be waiting for the last job of an inbox's requester. */
 	if (s->queue->is_inbox && !rp_list_empty(&s->consumers.all))
 		consumer_check_drain(rp_list_entry(s->consumers.all.next, struct consumer, link));
+	/* No call starts shortly before a transfer, which has to wait for the open calls. */
 	if (s->phase == PHASE_SERVING && !rp_list_empty(&s->backlog.calls_due))
 		dispatcher_start_calls(s);
 	if (qs->now_ns >= s->sweep_ns)

@@ -44,7 +44,11 @@ static const char *undelivered_advice(const struct entry *e, const struct rp_fie
 	return "start more workers";
 }
 
-/* Returns the explanation of a job's failure for its requester. The result may lie in `text`. */
+/*
+ * Returns the explanation of a job's failure for its requester. The result may lie in `text`. The
+ * explanation is the worker's own reason, or advice for a job that no worker took before its
+ * deadline. It is empty in other cases.
+ */
 static struct rp_span explain_failure(
 	const struct entry *e, const struct rp_fields *fields, char text[RP_QUEUE_REASON_BYTES_MAX])
 {
@@ -52,6 +56,7 @@ static struct rp_span explain_failure(
 	bool is_workers_failure = e->outcome == RP_QUEUE_REJECTED ||
 				  e->outcome == RP_QUEUE_EXHAUSTED || e->outcome == RP_QUEUE_FAILED;
 
+	/* The stored reason ends with a terminator, which is not sent. */
 	if (is_workers_failure && e->reason.length > 0)
 		return (struct rp_span){e->reason.data, e->reason.length - 1};
 	if (e->outcome != RP_QUEUE_DEADLINE || e->deliveries > 0)
@@ -62,7 +67,10 @@ static struct rp_span explain_failure(
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
-/* Opens a call to the reply queue that a job names in its fields. */
+/*
+ * Opens a call to the reply queue that a job names in its fields. The caller uses call_bind() if
+ * the entry has to wait for the result.
+ */
 static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type)
 {
 	const struct rp_queue_job_ref ref = {
@@ -122,6 +130,10 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 			call_reply_queue(e, RP_QUEUE_JOB_END);
 		return;
 	}
+	/*
+	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
+	 * stands.
+	 */
 	if (e->cancelled)
 		outcome = RP_QUEUE_CANCELLED;
 	if (e->run)
@@ -129,7 +141,10 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-/* Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. */
+/*
+ * Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. `code` is the
+ * worker's error code, for the statistics. A job that is already gone is ignored.
+ */
 static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
 	struct rp_span code)
 {
@@ -169,6 +184,10 @@ const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span
 	return key->data ? ref : NULL;
 }
 
+/*
+ * Parses the job's reference, and passes the command to the job's queue or to the reply queue,
+ * whichever role this state has for the command.
+ */
 RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type,
 	struct rp_span body, uint64_t age_ns, struct frame_result *result)
 {
@@ -218,7 +237,11 @@ RP_NOINLINE void job_check(struct entry *e)
 	queue_timer_set(s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + wait_ns));
 }
 
-/* Handles the result of RP_QUEUE_JOB_CHECK. Any status but these three is no answer. */
+/*
+ * Handles the result of RP_QUEUE_JOB_CHECK. An answer resets `unanswered_ms`, by which job_check()
+ * cancels the job, and updates the worker's reported silence. RP_Q_NOT_LIVE means that nobody wants
+ * the job any more. Any other status counts as no answer.
+ */
 static void on_check_done(struct entry *e, enum rp_qstatus status)
 {
 	e->call = 0;
@@ -248,6 +271,7 @@ static void on_end_done(struct entry *e, const struct log_ref *r, enum rp_qstatu
 		call_retry_later(e);
 }
 
+/* The entry's state tells which of the three calls in job.h has completed. */
 void job_on_call_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
 {
 	if (e->state == ENTRY_ASSIGNED) {

@@ -45,6 +45,10 @@ void state_set_phase(struct state *s, enum phase phase)
 	s->phase = phase;
 }
 
+/*
+ * Caches the queue's policy and what the publish path derives from it, and applies the policy to
+ * the messages, the consumers and lib/durable.
+ */
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
@@ -120,6 +124,7 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 
 	/* rp_queues_destroy() outdates the cached policies without state_set_policy(). */
 	s->policy = queue_policy(s->qs, s->queue);
+	/* With an unlimited budget, one call frees whatever earlier calls have left. */
 	s->qs->work_left = WORK_UNLIMITED;
 	state_dismantle(s, outcome);
 	s->qs->work_left = work_left;

@@ -8,6 +8,8 @@
  * - deduplication window: the recent message keys, by which a repeated publish is recognised.
  * - interrupted command: a command that has saved its progress, and runs again in a later step.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - chunk: a part of a job's response. A message is one if its key is that of a reply stream here.
+ * - dropping: discarding the oldest messages to make space, under the policy drop_oldest.
  */
 
 #include <model/dead_letter.h>
@@ -67,7 +69,9 @@ static bool deserves_reserve(const struct state *s, uint64_t bytes)
 static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count, uint64_t bytes)
 {
 	const struct backlog *b = &s->backlog;
-	/* Discarded messages are free, until a dead-letter queue that stays full has too many wait.
+	/*
+	 * Messages that wait for the dead-letter queue do not count towards the depth, up to
+	 * DISCARDING_MAX of them.
 	 */
 	uint32_t discarding = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
 
@@ -83,6 +87,7 @@ static bool drops_for(const struct rp_queue_policy *policy, enum rp_qstatus refu
 {
 	if (!policy->drop_oldest)
 		return false;
+	/* A queue without limits of its own drops for any of the node's limits. */
 	if (!policy->depth_max && !policy->bytes_max)
 		return true;
 	/* A queue with limits of its own has not agreed to lose messages below those limits. */
@@ -98,8 +103,10 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 	/* The messages would not even fit into an empty queue. */
 	if (a->count > state_depth_limit(s) || a->bytes > state_bytes_limit(s))
 		return false;
+	/* Further dropped messages would only pile up in front of the dead-letter queue. */
 	if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
 		return false;
+	/* Every drop helps against the queue's own limits. The rest concerns the node's memory. */
 	if (refusal != RP_Q_QUEUE_BUFFERS)
 		return true;
 	/* A message on disk has hardly any memory to give back. */
@@ -109,7 +116,11 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 	return a->dropped_bytes <= needed_bytes + MEMORY_SEGMENT_BYTES;
 }
 
-/* Does the work of admit() for a queue that has a quota or is near a limit. */
+/*
+ * Admits messages to a queue that has a quota or is near a limit. Each round checks the queue's
+ * limits and the node's memory, and drops one old message if the policy allows that. The quota is
+ * checked last. Returns as admit() does.
+ */
 static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 {
 	bool use_reserve = a.use_reserve || deserves_reserve(s, a.bytes);
@@ -230,6 +241,7 @@ static bool is_deduplicated(const struct state *s, const struct rp_message *m, u
 
 	if (!s->policy->dedup_ns || (flags & RP_QUEUE_PUBLISH_DEAD_LETTER))
 		return false;
+	/* The window applies to every plain message, and to a job without a reply queue. */
 	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&fields, m))
 		return true;
 	/* A requester would wait in vain for the response to a job that was skipped. */
@@ -266,13 +278,14 @@ static bool is_well_formed(const struct rp_message *m)
 	return !(m->flags & ~PLAIN_FLAGS) && message_is_valid(m);
 }
 
-/* Checks a message that is not a chunk. */
+/* Returns RP_Q_OK, or the reason for which the queue refuses a message that is not a chunk. */
 static enum rp_qstatus check_new_message(
 	struct state *s, const struct rp_message *m, uint8_t flags, uint64_t age_ns)
 {
 	/* An inbox takes only chunks, so the message's job has ended. */
 	if (s->queue->is_inbox)
 		return RP_Q_NOT_LIVE;
+	/* For an encoded job, the size limit applies to the body; see has_oversized_value(). */
 	if ((m->flags & RP_MESSAGE_ENCODED) &&
 		rp_message_body(m).length > s->qs->config.limits.value_bytes_max)
 		return RP_Q_TOO_LARGE;
@@ -340,6 +353,7 @@ static RP_COLD void park_on_arrival(
 		if (has_header)
 			entry_keep_reason(e, reason.value);
 	}
+	/* The message counts as delivered once, like one that a consumer has had parked. */
 	e->deliveries = 1;
 	entry_park(e);
 }
@@ -354,6 +368,7 @@ static void enqueue_message(struct state *s, const struct rp_message *m, struct 
 	struct log_ref r;
 
 	backlog_append(s, id, bytes, 1, born_ns);
+	/* A job or a message with attributes needs its priority, delay and group applied. */
 	if (needs_schedule && log_find(&s->backlog.log, id, &r))
 		backlog_schedule(s, &r);
 	if (is_parked && log_find(&s->backlog.log, id, &r))
@@ -372,7 +387,10 @@ static const struct dedup_key *deduplicate(
 	return is_new ? NULL : dedup_find(s, m->key);
 }
 
-/* Adds each message of an admitted batch to its reply stream or to the log, or skips a duplicate.
+/*
+ * Adds each message of an admitted batch to its reply stream or to the log, or skips a duplicate.
+ * `result` receives the number of duplicates in `count`, and FRAME_RESULT_THROTTLED if a worker
+ * must wait. With RP_QUEUE_PUBLISH_WANT_IDS, the result's data has the id of each message.
  */
 static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags,
 	uint64_t born_ns, struct frame_result *result)
@@ -417,6 +435,9 @@ static bool needs_slow_path(const struct state *s, const struct rp_queue_publish
 	/* A message may be a chunk. */
 	if (s->queue->is_inbox || s->replies.by_key.count > 0)
 		return true;
+	/*
+	 * A key may be a duplicate, or a flag asks for parking or for a check of the NATS stream.
+	 */
 	return s->policy->dedup_ns || (head->flags & s->special_flags);
 }
 
@@ -435,7 +456,11 @@ static bool has_oversized_value(const struct state *s, const struct rp_queue_pub
 	return !(summary->flags & RP_MESSAGE_ENCODED) || head->count > 1;
 }
 
-/* Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. */
+/*
+ * Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. `is_slow`
+ * is the result of needs_slow_path(). `dropped_bytes` is the memory that the command has freed
+ * before an interruption.
+ */
 static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publish *head,
 	struct rp_span batch, const struct rp_batch_summary *summary, bool is_slow, uint64_t age_ns,
 	uint64_t dropped_bytes)
@@ -456,6 +481,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
+	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
 	if (s->asks_journal) {
 		status = journal_reserve(s, batch);
 		if (status != RP_Q_OK)
@@ -474,6 +500,10 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 				.dropped_bytes = dropped_bytes});
 }
 
+/*
+ * Validates and admits a batch as a whole, and then enqueues it. The messages count as born when
+ * the command was submitted, so that their time in transit counts towards TTLs and deadlines.
+ */
 enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_queue_publish *head,
 	struct rp_span batch, uint64_t age_ns, struct frame_result *result)
 {
@@ -503,6 +533,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 		backlog_append(s, s->queue->next_id, batch, head->count, born_ns);
 		s->queue->next_id += head->count;
 	}
+	/* An operator has asked to trace the next messages that arrive. */
 	if (s->queue->roles->trace_count > 0)
 		trace_enqueued(s, result->first_id, node);
 	return RP_Q_OK;
@@ -531,6 +562,10 @@ static enum rp_qstatus confirm_duplicate(
 	return RP_Q_OK;
 }
 
+/*
+ * Publishes a message unless the deduplication window has the name that the producer has given to
+ * it. The body is a struct rp_queue_once, the name, and the body of RP_QUEUE_PUBLISH.
+ */
 RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result)
 {
@@ -592,6 +627,7 @@ static void merge_message(
 	if (!log_find(&s->backlog.log, id, &r))
 		return;
 	backlog_schedule(s, &r);
+	/* Only a message that has been delivered or parked needs an entry for its history. */
 	if (mark == 0)
 		return;
 	e = backlog_entry(s, &r);
@@ -602,6 +638,11 @@ static void merge_message(
 		entry_set_state(e, ENTRY_READY);
 }
 
+/*
+ * Takes over messages from a dispatcher that has lost a split brain to this one. The body has a
+ * record with the age and the mark of each message, and then the messages, which get new ids here.
+ * `removal_ns` is the time since the queue was last deleted, or RP_NEVER.
+ */
 RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_records *head = span_take(&body, sizeof(*head));

@@ -32,6 +32,10 @@ static int64_t disk_of(const struct state *s, uint64_t bytes)
 	return s->backlog.log.pager ? (int64_t)bytes : 0;
 }
 
+/*
+ * Brings the quota's counters up to date with the queue's stored messages. Acks do not update the
+ * counters, so the queue is woken to repeat this while it has a charge.
+ */
 RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
 {
 	const struct rp_quota *quota = queue_policy(qs, q)->quota;
@@ -47,6 +51,10 @@ RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
 	queue_wake_by(qs, q, qs->now_ns + RECHARGE_NS);
 }
 
+/*
+ * Checks new messages against the quota, and charges them at once if they fit, so that the quota's
+ * other queues see the usage.
+ */
 RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
 {
 	const struct rp_quota *quota = s->policy->quota;

@@ -19,6 +19,8 @@
  * - routing: finding a requester for the stored chunks that have none.
  * - departure: the search for the jobs of a requester that has left, by the prefix of their keys.
  * - greeting: an event that only tells the client the present event number.
+ * - inbox: the private reply queue of one requester.
+ * - finished reply stream: one whose job is settled. It is kept only to refuse late chunks.
  */
 
 #include <stdio.h>
@@ -146,6 +148,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 	return reply;
 }
 
+/* Removes a reply stream in any state from all indexes, and frees it. Stored chunks stay. */
 static void reply_free(struct reply_stream *reply)
 {
 	struct state *s = reply->owner;
@@ -161,6 +164,7 @@ static void reply_free(struct reply_stream *reply)
 	rp_list_remove(&reply->link);
 	if (!reply->superseded)
 		rp_hmap_remove(by_key, &reply->by_key);
+	/* An inbox often empties between two jobs, and need not allocate its table each time. */
 	keeps_table = s->queue->is_inbox && by_key->bits <= INBOX_TABLE_BITS_MAX;
 	if (by_key->count == 0 && !keeps_table)
 		rp_hmap_free(by_key);
@@ -190,6 +194,7 @@ bool replies_free(struct state *s)
 		if (call->reply)
 			call_orphan(call);
 	}
+	/* The cursor of route_waiting() must not point to a run that is freed below. */
 	replies->routing = NULL;
 	while (!rp_list_empty(&replies->all) && work_is_left(s->qs)) {
 		work_spend(s->qs, REPLY_FREE_WORK);
@@ -232,11 +237,15 @@ static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_
 		return;
 	}
 	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
-	/* The job's queue records the time to the first chunk. 0 stands for an unknown time. */
+	/*
+	 * In this command, `ttl_us` has the time to the first chunk, which the job's queue records.
+	 * The added 1 keeps a short time from being 0, which means unknown.
+	 */
 	if (reply->opened_ns && reply->first_chunk_ns)
 		ref.ttl_us = (reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
 	call = call_about_job(
 		s, RP_QUEUE_JOB_SETTLE, job_queue_name(reply), ref, reply_key(reply), code);
+	/* dispatcher_on_call_done() then passes the result to reply_on_call_done(). */
 	call->reply = reply;
 }
 
@@ -293,6 +302,10 @@ void reply_restore_state(struct reply_stream *reply, enum reply_state state)
 	}
 }
 
+/*
+ * Finishes a reply stream if the job's queue no longer has the job. Otherwise the timer repeats the
+ * call.
+ */
 void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status)
 {
 	struct rp_queues *qs = reply->owner->qs;
@@ -322,6 +335,7 @@ void replies_expire(struct rp_queues *qs)
 			return;
 		}
 		work_spend(qs, REPLY_EXPIRE_WORK);
+		/* The queue may be idle without this reply stream, and a step checks that. */
 		queue_wake(qs, oldest->owner->queue);
 		reply_free(oldest);
 	}
@@ -345,6 +359,7 @@ static RP_NOINLINE struct run *chunks_store(
 	struct run *run = chunks_new(reply->owner, chunks->first_id, chunks->count, &head,
 		chunks->job_key, chunks->batch);
 
+	/* reply_is_throttled() makes the worker wait while this sum is too large. */
 	reply->unwritten_bytes += run->data_bytes;
 	return run;
 }
@@ -360,7 +375,9 @@ static struct consumer *requester_of(struct state *s, struct rp_span key)
 	return c && c->state != CONSUMER_DETACHED ? c : NULL;
 }
 
-/* Passes a job's next chunks to their requester, and stores them unless they are written at once.
+/*
+ * Passes a job's next chunks to their requester, and stores them unless they are written at once.
+ * `batch` has `count` encoded chunks, and `ends_job` says that the last one is final.
  */
 static void add_chunks(
 	struct reply_stream *reply, struct rp_span batch, uint32_t count, bool ends_job)
@@ -380,8 +397,10 @@ static void add_chunks(
 	struct run *run;
 	int rc;
 
+	/* If the chunks lie in the command's buffer, the receiver can share that buffer. */
 	if (rp_buffer_contains(s->qs->memory.input, batch))
 		chunks.buffer = s->qs->memory.input;
+	/* Chunks never enter the log, but take their ids from the same sequence as messages. */
 	s->queue->next_id += count;
 	if (!requester) {
 		run = chunks_store(reply, &chunks);
@@ -396,6 +415,7 @@ static void add_chunks(
 	if (rc == RP_QUEUE_WRITTEN)
 		return;
 	run = chunks_store(reply, &chunks);
+	/* With 0, the subscriber has the chunks already, so the run is not sent again. */
 	consumer_add_chunks(requester, run, rc == 0);
 }
 
@@ -420,6 +440,7 @@ static void route_waiting(struct state *s)
 		/* The search starts again, with the returned runs in front because they are older.
 		 */
 		replies->reroute = false;
+		/* The two splices leave all runs on `unrouted`. */
 		rp_list_splice_back(&replies->returned, &replies->unrouted);
 		rp_list_splice_back(&replies->unrouted, &replies->returned);
 		replies->routing = replies->unrouted.next;
@@ -455,6 +476,7 @@ static RP_NOINLINE void add_final_chunk(
 	char text[2 * RP_QUEUE_REASON_BYTES_MAX];
 
 	RP_ASSERT(reply_is_live(reply));
+	/* A failure is a chunk with the error code as its key and the explanation as its value. */
 	if (outcome != RP_QUEUE_COMPLETED) {
 		const char *code = rp_process_code_name(outcome_code(outcome));
 		const char *meaning = rp_process_code_text(outcome_code(outcome));
@@ -480,6 +502,10 @@ static RP_NOINLINE void reply_fail(struct reply_stream *reply, enum rp_queue_out
 	reply_settle(reply);
 }
 
+/*
+ * The timer's meaning depends on the state. For a live job, the deadline and its grace period have
+ * passed.
+ */
 void reply_on_timer(struct reply_stream *reply)
 {
 	if (reply_is_live(reply))
@@ -538,6 +564,7 @@ static void departure_visit(struct departure *departure, struct reply_stream *re
 	if (!reply_is_live(reply) || pools_find_requester(s, reply_key(reply)))
 		return;
 	work_spend(s->qs, FINAL_CHUNK_WORK);
+	/* A requester that has left for good needs no final chunk. Any other may return for it. */
 	if (departure->abandons) {
 		reply->outcome = RP_QUEUE_CANCELLED;
 		reply_settle(reply);
@@ -568,6 +595,7 @@ RP_COLD void replies_on_departure(struct state *s, struct rp_span match, bool ab
 {
 	struct departure *departure;
 
+	/* No job is running, or the prefix is longer than any job's key. */
 	if (!s->replies.running || match.length > RP_MESSAGE_KEY_BYTES_MAX)
 		return;
 	departure = memory_alloc(&s->qs->memory, sizeof(*departure));
@@ -575,6 +603,7 @@ RP_COLD void replies_on_departure(struct state *s, struct rp_span match, bool ab
 		.abandons = abandon,
 		.prefix_bytes = (uint16_t)match.length,
 		.key_bytes = (uint16_t)match.length};
+	/* `key` is the position of the search, which starts at the prefix itself. */
 	rp_span_write(departure->key, match);
 	s->replies.departures = departure;
 	work_allow(s->qs);
@@ -597,6 +626,7 @@ static bool chunks_fit(const struct state *s, size_t bytes)
 {
 	const struct memory *memory = &s->qs->memory;
 	uint64_t limit_bytes = __atomic_load_n(&memory->budget->limit_bytes, __ATOMIC_RELAXED);
+	/* Only a reply queue whose requesters keep up may use the node's reserve. */
 	bool use_reserve = s->replies.unwritten_bytes <= limit_bytes / RESERVE_SHARE;
 
 	if (memory_fits(memory, bytes, use_reserve))
@@ -674,7 +704,9 @@ bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
 		return false;
 	}
 	add_chunk(reply, &chunk);
-	/* Such a worker reports a failure only in the JSON of a final chunk, which is then short.
+	/*
+	 * A worker that responds by publishing reports a failure only in the JSON of its final
+	 * chunk. Such a chunk is short, so longer ones are not parsed.
 	 */
 	if ((flags & RP_MESSAGE_FINAL) && chunk.value.length <= 2 * RP_CHUNK_REASON_BYTES_MAX)
 		rp_output_read(&output, chunk.value);
@@ -699,7 +731,11 @@ static enum rp_qstatus report_chunk_count(
 	return offered > 0 ? RP_Q_GAP : RP_Q_OK;
 }
 
-/* Adds those chunks of a valid RP_QUEUE_RESPOND that the reply stream does not have yet. */
+/*
+ * Adds those chunks of a valid RP_QUEUE_RESPOND that the reply stream does not have yet. A worker
+ * numbers its chunks, so that it can resend them. Repeated chunks are skipped, and a batch that
+ * begins beyond the next number is refused with RP_Q_GAP.
+ */
 static enum rp_qstatus add_numbered(struct reply_stream *reply, const struct rp_queue_respond *in,
 	struct rp_span batch, const struct rp_batch_summary *summary, struct frame_result *result)
 {
@@ -740,7 +776,10 @@ static bool is_fenced(const struct reply_stream *reply, const struct rp_queue_re
 	return in->attempt != 0 && in->attempt <= reply->fenced_attempt;
 }
 
-/* Executes RP_QUEUE_RESPOND, whose batch is not checked yet. `reply` may be NULL. */
+/*
+ * Validates the chunks of RP_QUEUE_RESPOND and adds them, unless the job is unknown (`reply` is
+ * NULL) or has gone to another worker.
+ */
 static enum rp_qstatus respond(struct state *s, struct reply_stream *reply,
 	const struct rp_queue_respond *in, struct rp_span batch, struct frame_result *result)
 {
@@ -812,6 +851,10 @@ static bool knows_earlier_jobs(const struct state *s)
 	return requester && !consumer_has_greeting(requester);
 }
 
+/*
+ * Creates the reply stream for a job that is being submitted, so that the worker's chunks have a
+ * destination. Refuses a duplicate, an overdue job, and a job for which the node lacks memory.
+ */
 enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, struct rp_span key,
 	struct rp_span queue, uint64_t age_ns)
 {
@@ -824,6 +867,7 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 		return RP_Q_INVALID;
 	if (ref->job_id == 0 || ref->ttl_us > RP_PROCESS_LEFT_US_MAX)
 		return RP_Q_INVALID;
+	/* The first submission may have run, and this inbox could not tell. */
 	if (is_resent && !knows_earlier_jobs(s))
 		return RP_Q_NOT_LIVE;
 	/* A new job may reuse the key of a job that has ended, but a resent job must not rerun. */
@@ -840,12 +884,17 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 		return RP_Q_QUEUE_BUFFERS;
 	reply = reply_new(s, ref->job_id, key, queue, ttl_ns - age_ns);
 	reply->max_bytes = ref->max_bytes;
+	/* reply_settle_with() measures the time to the first chunk from the submission. */
 	reply->opened_ns = s->qs->now_ns - age_ns;
 	STATE_COUNT(s, reply_streams, 1);
 	return RP_Q_OK;
 }
 
-/* Executes RP_QUEUE_JOB_CHECK. `reply` may be NULL. */
+/*
+ * Executes RP_QUEUE_JOB_CHECK. Returns RP_Q_EXISTS if the job has made progress since the last
+ * check, RP_Q_OK if its worker has been silent, and RP_Q_NOT_LIVE if the job is no longer wanted.
+ * `reply` may be NULL.
+ */
 static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
 {
 	bool has_progressed;
@@ -858,7 +907,11 @@ static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
 	return has_progressed ? RP_Q_EXISTS : RP_Q_OK;
 }
 
-/* Executes RP_QUEUE_JOB_REDELIVER after the failure of delivery `attempt`. `reply` may be NULL. */
+/*
+ * Executes RP_QUEUE_JOB_REDELIVER after the failure of delivery `attempt`. Returns RP_Q_OK if the
+ * job may go to another worker. is_fenced() then refuses the earlier worker's chunks. `reply` may
+ * be NULL.
+ */
 static enum rp_qstatus reply_fence(struct reply_stream *reply, uint32_t attempt)
 {
 	/* A second worker could not continue a response that has begun. */
@@ -869,6 +922,11 @@ static enum rp_qstatus reply_fence(struct reply_stream *reply, uint32_t attempt)
 	return RP_Q_OK;
 }
 
+/*
+ * Finds a job's reply stream and applies a control command to it. _PROBE asks whether the worker
+ * must still wait, _PAUSE and _CONTINUE are the requester's flow control, _END reports an end that
+ * the job's queue has seen, and _ABORT withdraws the job.
+ */
 enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
 	const struct rp_queue_job_ref *ref, struct rp_span key, struct rp_span reason,
 	struct frame_result *result)

@@ -9,6 +9,7 @@
  * - sequence number: the part of a message id below the epoch, which NATS clients see.
  * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
 #include <model/subject.h>
@@ -89,7 +90,10 @@ static void revoke_if_unacked(struct state *s, const struct log_ref *r)
 
 /* ---- RP_QUEUE_STAT ---- */
 
-/* Replaces the counts of the scan with those that a group keeps. `g` may be NULL. */
+/*
+ * Replaces the counts of the scan, which covers only the oldest messages, with the counters of a
+ * consumer group where those are reliable. `g` may be NULL.
+ */
 static void stat_group(
 	const struct consumer_group *g, struct rp_span filter, struct rp_queue_stat *stat)
 {
@@ -102,7 +106,10 @@ static void stat_group(
 	undelivered = group_undelivered(g, &exact);
 	if (exact)
 		stat->undelivered = undelivered;
-	/* Without a limit, a group on disk does not keep track of its delayed messages. */
+	/*
+	 * Without a limit, a group on disk does not keep track of its delayed messages. `returned`
+	 * counts the messages that wait for a redelivery to the group.
+	 */
 	if (g->settings.pending_max || !g->owner->backlog.log.pager)
 		stat->delivered = g->unacked + g->returned;
 }
@@ -143,6 +150,7 @@ static void stat_totals(
 	/* A message counts until its dead-letter queue has it, but not for any consumer. */
 	stat->bytes = b->log.bytes;
 	stat->depth = backlog_depth(s);
+	/* The messages that stay in the queue are each excluded, delivered or undelivered. */
 	staying = stat->depth - b->entries[ENTRY_DISCARDING];
 	/* Without a filter, the queue's counters also cover the messages beyond the scan. */
 	if (filter.length == 0) {
@@ -154,6 +162,11 @@ static void stat_totals(
 	stat->undelivered = staying - RP_MIN(staying, excluded + stat->delivered);
 }
 
+/*
+ * Counts the messages that match a filter. The scan examines only the oldest messages, and
+ * stat_totals() accounts for the rest. The body is "filter;group;copies", of which each part is
+ * optional. A third part asks for the state of a durable queue's copies.
+ */
 RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 {
 	struct rp_span filter = rp_subject_cut(&body, ';');
@@ -226,6 +239,11 @@ RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
 	return search_seek(&s->backlog.log, &search, 0, &r) ? log_id(&r) : 0;
 }
 
+/*
+ * Finds the first or the last stored message that has a suitable sequence number and matches the
+ * filter. The result's data is the request with the match filled in. Its `next_id` is not 0 if the
+ * search has stopped at VISITS_MAX.
+ */
 RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 {
 	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
@@ -241,6 +259,7 @@ RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 		return RP_Q_INVALID;
 	out = *in;
 	out.next_id = 0;
+	/* The search continues after an interruption, or after the client's previous command. */
 	progress.next_id = RP_MAX(progress.next_id, in->next_id);
 	while (search_seek(&s->backlog.log, in, progress.next_id, &r)) {
 		enum rp_qstatus status;
@@ -288,27 +307,31 @@ static bool purge_seek(struct state *s, const struct rp_queue_purge *range, stru
 	return is_found && log_id(r) < range->end_id;
 }
 
+/*
+ * Discards the messages of a range of ids that match a filter, or requeues the parked ones among
+ * them, as the request's `act` says. One command visits at most VISITS_MAX messages.
+ */
 RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
 	struct command_progress progress = progress_resume(s);
 	const struct rp_span filter = body;
-	struct rp_queue_purge left;
+	struct rp_queue_purge remaining;
 	struct log_ref r;
 
 	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	left = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
+	remaining = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
 		.end_id = RP_MIN(in->end_id, s->queue->next_id),
 		.act = in->act};
-	while (purge_seek(s, &left, &r)) {
+	while (purge_seek(s, &remaining, &r)) {
 		enum rp_qstatus status;
 		bool matches;
 
 		if (progress.visited == VISITS_MAX) {
 			/* The client sends the rest of the range as a further command. */
-			found_append(s->qs, &left, sizeof(left));
+			found_append(s->qs, &remaining, sizeof(remaining));
 			break;
 		}
 		/* The search for a parked message can use up the budget, so it is not repeated. */
@@ -317,7 +340,7 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 		if (status != RP_Q_OK)
 			return status;
 		progress.visited++;
-		left.first_id = log_id(&r) + 1;
+		remaining.first_id = log_id(&r) + 1;
 		work_spend(s->qs, 1);
 		matches = apply_filter(s, &r, filter);
 		if (!matches)
@@ -333,6 +356,11 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	return RP_Q_OK;
 }
 
+/*
+ * Empties a queue that is being deleted, and then its deduplication window, which has the recent
+ * message keys. `age_ns` is not 0 if this node has learned of the deletion late. The younger
+ * messages then belong to a new queue with the same name, and stay.
+ */
 RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 {
 	struct command_progress progress = progress_resume(s);
@@ -362,6 +390,7 @@ RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 		progress_save(s, &progress);
 }
 
+/* Cancels the job with the key and the id in the body, or all jobs with the key if the id is 0. */
 RP_NOINLINE enum rp_qstatus scan_cancel(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {

@@ -10,6 +10,7 @@
  * - written: taken by the client's connection.
  * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - inbox: the private reply queue of one requester.
  */
 
 #include <queue/schedule/attach.h>
@@ -67,8 +68,12 @@ static void consumer_greet(struct consumer *c)
 static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 {
 	struct state *s = c->owner;
-	/* In any other case, an earlier client may still be working on the messages. */
+	/*
+	 * A new client after a disconnect means that the earlier one has crashed. In any other
+	 * case, an earlier client may still be working on the messages.
+	 */
 	bool has_crashed = from == 0 && c->state == CONSUMER_DETACHED;
+	/* 0 means a new client, and 1 a subscription that has had no event yet. */
 	bool has_foreign_events = from > 1;
 
 	c = consumer_restart(c, has_crashed ? FAILURE_CRASHED : FAILURE_LOST);
@@ -112,7 +117,9 @@ static struct run *first_run_from(struct consumer *c, uint64_t event)
 static void attach_resume(struct consumer *c, uint64_t from, bool is_same_subscription)
 {
 	struct state *s = c->owner;
-	/* At an inbox, the earlier events of the same subscription may not have left its node yet.
+	/*
+	 * A client that resumes has the earlier events. The exception is a subscription to an inbox
+	 * that attaches again, whose node may not have written those events yet.
 	 */
 	bool has_earlier_events = !is_same_subscription || !s->queue->is_inbox;
 
@@ -136,7 +143,10 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	/* The first event that the client lacks, or 0 if the client starts afresh. */
 	uint64_t from = attach->start_revision;
 
-	/* A subscription that attaches again resumes, even if it has had no event yet. */
+	/*
+	 * A subscription that attaches again resumes, even if it has had no event yet. The number 1
+	 * lies before every event.
+	 */
 	if (is_same && from == 0)
 		from = 1;
 	if (replaces && attach_is_superseded(c, attach, age_ns)) {

@@ -15,6 +15,9 @@
  *   redelivery.
  * - pending: delivered to a member of a consumer group, and without an outcome so far.
  * - call: a request that this queue sends to another queue. A token identifies the result.
+ * - parked: kept in the queue, but not delivered until an operator requeues the message.
+ * - index: what a queue on disk keeps in memory about its messages.
+ * - borrowed log: a log that lib/durable owns, and lends to the state while this node dispatches.
  */
 
 #include <base/util/assert.h>
@@ -113,6 +116,7 @@ void backlog_append(
 	if (s->journal)
 		s->qs->journal->append(s, first_id, batch, born_ns);
 	log_append(&s->backlog.log, &s->qs->memory, first_id, batch, born_ns);
+	/* No older message is ready, so the search for a ready message can start here. */
 	if (s->backlog.ready == 0)
 		s->backlog.head_id = first_id;
 	s->backlog.ready += count;
@@ -359,6 +363,7 @@ RP_COLD void backlog_review_group(struct consumer_group *g)
 		if (entry_group(e) != g || entry_fits_group(e, g))
 			continue;
 		entry_leave_group(e);
+		/* Pending messages have ready lists of their own, so the entry has to move. */
 		if (e->state == ENTRY_READY)
 			entry_match(e);
 	}
@@ -408,7 +413,10 @@ static void entry_leave_state(struct entry *e)
 	e->unanswered_ms = 0;
 }
 
-/* Counts an entry's new state for its message group. */
+/*
+ * Counts an entry's new state for its message group. message_group_is_full() applies group_limit to
+ * these counts, so the group's stopped lists are checked again.
+ */
 static void entry_count_for_group(struct entry *e)
 {
 	struct message_group *g = e->message_group;
@@ -511,7 +519,10 @@ void entry_ready_at(struct entry *e, uint64_t at_ns)
 
 /* ---- Creating and freeing entries ---- */
 
-/* Makes a new entry a job, if its message is one. */
+/*
+ * If the message of a new entry is a job, copies the job's fields to the entry, and makes the job
+ * findable by its key.
+ */
 static void entry_read_job(struct entry *e, const struct rp_message *m)
 {
 	struct state *s = e->owner;
@@ -582,6 +593,9 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	struct rp_message m;
 	struct entry *e;
 
+	/*
+	 * A descriptor's `owner` is its entry, its run or its ready list, depending on the state.
+	 */
 	if (desc->state == DESC_ENTRY)
 		return desc->owner;
 	e = memory_alloc(&s->qs->memory, sizeof(*e));
@@ -759,6 +773,7 @@ RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
 	uint64_t delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
 	uint64_t at_ns = time_at_age(s->qs, desc->born_ns, delay_ns);
 
+	/* A message with attributes is served from a ready list, and the cursor skips it. */
 	desc->is_scheduled = (flags & RP_MESSAGE_ATTRIBUTES) != 0;
 	if (flags & RP_MESSAGE_JOB) {
 		struct entry *e = backlog_entry(s, r);
@@ -812,6 +827,7 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 	/* If the cursor went back, it would have to pass all scheduled messages again. */
 	if (s->ready.scheduled_count > 0)
 		desc->is_scheduled = true;
+	/* The cursor and the log's rank may have passed the message, and must go back to it. */
 	if (!desc->is_scheduled) {
 		b->cursor_id = RP_MIN(b->cursor_id, id);
 		if (id < s->ready.log.rank.id)
@@ -840,6 +856,9 @@ RP_COLD void backlog_end_delays(struct state *s)
 			queue_wake(qs, s->queue);
 			return;
 		}
+		/*
+		 * The heap keeps the element of a message that has left or has been delayed again.
+		 */
 		is_stale = !find_delayed(s, first.id, &r) ||
 			   delay_end_ns(s, log_desc(&r)) > qs->now_ns;
 		if (!is_stale && !delay_finish(s, &r))
@@ -909,6 +928,7 @@ static bool entry_fits_delayed_desc(const struct entry *e)
 		return false;
 	if (e->deliveries == 0 || e->deliveries > DESC_DELIVERIES_MAX)
 		return false;
+	/* The descriptor has only a few bits for the deliveries that were no failures. */
 	return e->deliveries - e->failures <= DESC_FORGIVEN_MAX;
 }
 
@@ -951,6 +971,7 @@ RP_COLD void entry_park(struct entry *e)
 	STATE_COUNT(s, parkings, 1);
 	TRACE(s, e->id, 1, .step = "parked", .deliveries = e->deliveries);
 	entry_set_state(e, ENTRY_PARKED);
+	/* A durable queue records the parking, so that it survives a failover. */
 	if (s->journal)
 		s->qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
 	entry_fold(e);
@@ -997,6 +1018,7 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
 	found = backlog_seek(s, RP_MAX(id, b->head_id), r);
 	if (found && log_desc(r)->state != DESC_READY)
 		found = log_next_ready(&b->log, r);
+	/* No older message is ready, so later searches can start here. */
 	if (found && starts_at_head)
 		b->head_id = log_id(r);
 	return found;
@@ -1017,6 +1039,7 @@ RP_COLD bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r
 			r->index = r->segment->count - 1;
 		found = log_next(&b->log, r);
 	}
+	/* The search has covered all older messages, so later searches can start at its result. */
 	if (starts_at_bound)
 		b->parked_id = found ? log_id(r) : UINT64_MAX;
 	return found;
@@ -1039,6 +1062,7 @@ static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
 		return end_id;
 	for (bool more = log_seek(&b->log, b->delayed_id, &r); more && log_id(&r) < end_id;
 		more = log_next(&b->log, &r)) {
+		/* No earlier message is delayed, so the next search starts here. */
 		b->delayed_id = log_id(&r);
 		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
 		if (message_is_delayed(&r))
@@ -1070,7 +1094,9 @@ static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t co
 
 	if (s->journal)
 		s->qs->journal->settle(s, r, count);
-	/* A follower has got these messages, and must learn that they are gone. */
+	/*
+	 * The target of a transfer has a copy of these messages, and must learn that they are gone.
+	 */
 	if (id < b->copied_id) {
 		struct rp_queue_range *range =
 			vector_append(&s->qs->memory, &b->settled, sizeof(*range));
@@ -1107,6 +1133,7 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
 	struct state *s = e->owner;
 	bool has_moved = outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED;
 
+	/* A job that moves to another dispatcher has not ended, and stays out of the statistics. */
 	if (e->kind == ENTRY_JOB && !has_moved) {
 		bool has_failed = job_stats_count(
 			s->queue->roles->jobs, &s->qs->memory, outcome, code, s->qs->now_ns);
@@ -1162,6 +1189,10 @@ RP_NOINLINE void backlog_discard(
 		s->qs->journal->mark(s, r, 1);
 	if (!e->has_reply && outcome != RP_QUEUE_REPLAYED)
 		TRACE(s, e->id, 1, .step = "dead-lettering", .why = s->policy->dead_letter);
+	/*
+	 * In this state, dispatcher_start_calls() notifies the other queue, whose answer removes
+	 * the message.
+	 */
 	entry_set_state(e, ENTRY_DISCARDING);
 }
 
@@ -1232,11 +1263,13 @@ void backlog_on_policy(struct state *s)
 	/* A longer TTL brings back the expired messages that are still stored. */
 	s->backlog.matched_id = 0;
 	s->backlog.cursor_id = 0;
+	/* The log gets the best possible rank, which ready_confirm() corrects before a delivery. */
 	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
 
 	if (s->backlog.delays_ttl_ns == s->policy->ttl_ns)
 		return;
+	/* The TTL has changed, so delays and the timers of entries may have to end earlier. */
 	delays_apply_ttl(s);
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
@@ -1296,6 +1329,7 @@ static void restore_message(struct state *s, const struct log_ref *r)
 	/* The last delivery may have been cut short by the failover, and is no failure. */
 	desc->forgiven = desc->deliveries > 0 ? 1 : 0;
 	backlog_schedule(s, r);
+	/* A job has got its entry. A plain message whose mark says so is parked again. */
 	if (desc->state == DESC_ENTRY) {
 		work_spend(s->qs, 1);
 	} else if (desc->parked) {
@@ -1343,6 +1377,10 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 	vector_free(&s->qs->memory, &b->settled);
 	vector_free(&s->qs->memory, &b->delays);
 	rp_hmap_free(&b->jobs_by_key);
+	/*
+	 * A borrowed log goes back to lib/durable with its messages, and nothing is left to
+	 * discard.
+	 */
 	if (b->lender) {
 		*b->lender = *log;
 		*log = (struct log){0};

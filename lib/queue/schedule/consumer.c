@@ -13,6 +13,9 @@
  * - window: the bytes that a consumer's node may be sent before it reports them as written.
  * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - inbox: the private reply queue of one requester.
+ * - drain: moving all consumers off a node. The drain waits for the jobs of a client that cannot
+ *   move.
  */
 
 #include <base/util/assert.h>
@@ -74,6 +77,7 @@ static enum credit credit_of(const struct consumer *c)
 	/* The consumer must finish its messages before it can take such a message. */
 	if (c->pause == PAUSE_ISOLATION && c->unacked > 0)
 		return CREDIT_NONE;
+	/* The client wants no further messages, or its node is being drained. */
 	if (c->settings.stopped || c->drain >= DRAIN_WAITING)
 		return CREDIT_NONE;
 	/* A consumer that pulls cannot run jobs. */
@@ -87,6 +91,7 @@ static enum credit credit_of(const struct consumer *c)
 
 uint32_t consumer_free_slots(const struct consumer *c)
 {
+	/* `roles->jobs` is set once the queue has had a job. */
 	bool is_worker = c->settings.basic || c->owner->queue->roles->jobs;
 	uint32_t slots;
 
@@ -171,6 +176,7 @@ void consumer_assign(struct consumer *c, struct entry *e)
 {
 	RP_ASSERT(!e->run);
 	e->run = run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0});
+	/* The reply queue sees the job's chunks, and so can tell whether the worker is silent. */
 	e->run->reports_progress = e->has_reply;
 	consumer_count_unacked(c, 1);
 	if (e->kind == ENTRY_JOB)
@@ -192,6 +198,7 @@ bool consumer_has_greeting(const struct consumer *c)
 {
 	if (rp_list_empty(&c->unwritten))
 		return false;
+	/* A greeting is the only event with the message id 0. */
 	return rp_list_entry(c->unwritten.next, struct run, replay)->first_id == 0;
 }
 
@@ -228,6 +235,10 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 	struct state *s = c->owner;
 
 	RP_ASSERT(successors[c->state] & (1u << state));
+	/*
+	 * The consumer leaves the index and the count of its old state, and enters those of the
+	 * new.
+	 */
 	if (consumer_is_attached(c))
 		rp_hmap_remove(&s->qs->consumers, &c->by_attach);
 	if (c->state == CONSUMER_ACTIVE)
@@ -344,6 +355,10 @@ RP_COLD struct consumer_group *consumers_configure_group(
 	g = group_open(s, settings->group);
 	is_new = !g->pool;
 	has_new_filter = group_configure(g, settings);
+	/*
+	 * The messages that wait for a redelivery to the group must agree with its filter: those
+	 * that no longer match leave, and matching ones without a group join.
+	 */
 	if (has_new_filter)
 		backlog_review_group(g);
 	if (is_new || has_new_filter)
@@ -351,6 +366,10 @@ RP_COLD struct consumer_group *consumers_configure_group(
 	return g;
 }
 
+/*
+ * Applies the settings of an attach, and moves the consumer to the consumer group and the pool that
+ * they select. Unchanged settings have no effect.
+ */
 void consumer_configure(struct consumer *c, const struct rp_consumer_settings *settings)
 {
 	struct consumer_group *group;

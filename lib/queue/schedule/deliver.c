@@ -19,6 +19,7 @@
  * - matching: finding the filters that accept a message, and putting it on the list for those
  *   filters.
  * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
 #include <base/util/assert.h>
@@ -64,9 +65,9 @@ static bool desc_is_expired(const struct state *s, const struct log_desc *desc)
 /* ---- Statistics ---- */
 
 /*
- * Records how long `count` messages from the descriptor `first` on have waited. Their ages
- * decrease, so a stretch whose two ends are in one bucket needs no look at the messages between the
- * ends.
+ * Adds the waiting times of `count` messages, from the descriptor `first` on, to the histograms of
+ * the shard and the queue. The ages decrease, so a stretch whose two ends are in one bucket is
+ * added as a whole. A stretch is halved until that holds.
  */
 static void record_waits(struct state *s, const struct log_desc *first, uint32_t count)
 {
@@ -195,6 +196,7 @@ static uint32_t deliver_plain(
 		desc_assign(next, run);
 	}
 
+	/* The run was created empty, so run_new() has not taken its event numbers yet. */
 	run->count = count;
 	run->unacked = count;
 	c->next_event += RP_QUEUE_EVENT_STRIDE * count;
@@ -218,6 +220,7 @@ static bool has_memory_to_requeue(const struct state *s, uint32_t count)
 	uint64_t bytes = (qs->unacked_count * qs->config.shards + count) * REQUEUE_BYTES;
 	uint32_t waiting_entries = b->entries[ENTRY_READY] + b->entries[ENTRY_DELAYED];
 
+	/* A queue on disk can have more messages than memory for entries, so it stops earlier. */
 	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
 		bytes += qs->memory.budget->limit_bytes / SPARED_MEMORY_DIVISOR;
 	return memory_fits(&qs->memory, bytes, /* use_reserve= */ true);
@@ -231,6 +234,7 @@ static bool has_memory_to_requeue(const struct state *s, uint32_t count)
 static uint32_t admit_deliveries(struct state *s, uint32_t count)
 {
 	const struct backlog *b = &s->backlog;
+	/* These messages are unacked or parked, or have an entry. */
 	uint32_t outstanding = b->log.live - b->ready - b->delayed;
 
 	if (outstanding + count <= OUTSTANDING_MIN)
@@ -284,6 +288,7 @@ static uint32_t admit_run(struct consumer *c, const struct log_ref *r)
 
 		count = RP_MIN(count, fair_share);
 	}
+	/* A consumer that pulls gets no more events than it has asked for. */
 	if (count > 1 && c->settings.pull)
 		count = (uint32_t)RP_MIN(count, events_between(c->next_event, c->end_event));
 	if (c->group)
@@ -452,6 +457,9 @@ static void deliver_from_list(
 	struct state *s = c->owner;
 	uint32_t count = 1;
 
+	/*
+	 * Only a message with attributes can have an affinity key, which may change the consumer.
+	 */
 	if (desc->is_scheduled)
 		c = apply_affinity(list, r, c);
 	if (s->message_groups)
@@ -552,7 +560,10 @@ static bool has_consumer_work(const struct consumers *consumers)
 	return !rp_list_empty(&consumers->resuming) || !rp_list_empty(&consumers->resending);
 }
 
-/* Ends one pause, or else resends one run. Returns false while a message is being read. */
+/*
+ * Ends the pause of one consumer, or else resends one run to a consumer that has resumed or fallen
+ * behind. has_consumer_work() must be true. Returns false while a message is being read from disk.
+ */
 static RP_COLD bool do_consumer_work(struct state *s)
 {
 	struct consumers *consumers = &s->consumers;
@@ -584,6 +595,7 @@ static RP_NOINLINE void resume_congested(struct state *s)
 	struct consumers *consumers = &s->consumers;
 	const struct consumer *first =
 		rp_list_entry(consumers->congested.next, struct consumer, paused);
+	/* The shard's counter has moved if any stream has got space since the first pause began. */
 	bool was_unblocked = consumers->unblocks != s->qs->unblocks;
 
 	if (was_unblocked || has_space(first, consumers->waits_for_large))
@@ -637,6 +649,7 @@ static bool serve_only_consumer(struct state *s)
 	if (s->backlog.ready > 0)
 		return false;
 	ready_deactivate(s, &s->ready.log);
+	/* Every message is out, but a pool or a consumer may still need the dispatch loop. */
 	return rp_list_empty(&s->pools.woken) && !has_consumer_work(&s->consumers);
 }
 
@@ -655,6 +668,9 @@ bool consumers_serve_idle(struct state *s)
 	c = consumers_first(s);
 	if (c->unacked > 0 || c->settings.pull)
 		return false;
+	/*
+	 * Filters, and messages that are coming back from a consumer, need the full dispatch loop.
+	 */
 	if (needs_matching(s) || !rp_list_empty(&s->consumers.leaving))
 		return false;
 	return serve_only_consumer(s);
@@ -708,7 +724,11 @@ static enum dispatch_result dispatch_best_list(struct state *s, uint64_t matched
 	return DISPATCH_CONTINUE;
 }
 
-/* Does the most urgent piece of work. New deliveries come last. */
+/*
+ * Does the most urgent piece of work. New deliveries come last. Before them come resends, and the
+ * review of rejected messages that may have lost their last consumer. `matched_id` is the result of
+ * match_step().
+ */
 static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 {
 	struct consumers *consumers = &s->consumers;
@@ -732,6 +752,7 @@ static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 
 	if (backlog_ready(s) == 0 || s->policy->paused)
 		return DISPATCH_DONE;
+	/* The policy's rate_limit forbids a delivery before this time. */
 	if (s->rate_ns > s->qs->now_ns) {
 		queue_wake_by(s->qs, s->queue, s->rate_ns);
 		return DISPATCH_DONE;
@@ -784,6 +805,10 @@ bool consumers_dispatch(struct state *s)
 	return false;
 }
 
+/*
+ * Lets a consumer have the events below `end_event`, and delivers at once, so that the command's
+ * result can tell the client whether the queue has run dry.
+ */
 bool consumer_pull(struct consumer *c, uint64_t end_event)
 {
 	const struct filter *filter = c->pool->filter;

@@ -61,13 +61,22 @@ RP_COLD bool group_configure(struct consumer_group *g, const struct rp_consumer_
 {
 	const struct pool *before = g->pool;
 
+	/* Only a new group has no pool yet. */
 	if (before && rp_consumer_settings_equal(&g->settings, settings))
 		return false;
 	g->settings = settings_keep(&g->owner->qs->memory, &g->settings_data, settings);
 	g->backoff_count = rp_consumer_backoff_count(settings);
+	/*
+	 * The backoff has an ack timeout for each delivery. The shortest one tells
+	 * consumer_check_ack_timeout() where its search may stop.
+	 */
 	g->shortest_ms = UINT32_MAX;
 	for (uint32_t i = 0; i < g->backoff_count; i++)
 		g->shortest_ms = RP_MIN(g->shortest_ms, rp_consumer_backoff_ms(settings, i));
+	/*
+	 * The group keeps a pool even without members, so that its filter goes on counting
+	 * messages.
+	 */
 	release_pool(g);
 	g->pool = pool_open(g->owner, &g->settings, g);
 	g->pool->is_kept = true;
@@ -110,6 +119,7 @@ RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exa
 	uint32_t ready = s->backlog.ready + s->backlog.entries[ENTRY_READY];
 	uint32_t unmatched = ready - s->ready.listed_count;
 
+	/* Without a filter, all ready messages count except jobs and pending redeliveries. */
 	if (!f) {
 		*exact = true;
 		return ready - s->ready.non_plain_count;

@@ -11,6 +11,7 @@
  *   filters.
  * - pass: a walk that matches the older ready messages again, because new filters have appeared.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - reserve: here, the part of the work budget that a walk must leave for others.
  */
 
 #include <base/util/assert.h>
@@ -88,6 +89,7 @@ static struct pass *pass_new(struct state *s)
 {
 	struct pass *pass = memory_alloc(&s->qs->memory, sizeof(*pass));
 
+	/* Entries and plain messages beyond these two ids meet the new filters without the pass. */
 	*pass = (struct pass){
 		.stage = PASS_ENTRIES,
 		.end_id = s->queue->next_id,
@@ -140,6 +142,9 @@ static void pass_match_log(struct state *s, struct pass *pass, int64_t reserve)
 /* Lets the consumers of the next filter of a finished pass take messages. */
 static void pass_release_filter(struct state *s, struct pass *pass)
 {
+	/*
+	 * Once the filter is off the pass's list, filter_is_new() no longer holds its pools back.
+	 */
 	struct rp_list *first = rp_list_pop_front(&pass->filters);
 	struct filter *f = rp_list_entry(first, struct filter, pending);
 	struct rp_list *n;

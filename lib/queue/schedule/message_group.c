@@ -7,6 +7,7 @@
  * - digest: the hash of a message group's name, which identifies the group.
  * - size class: the number of bits in a group's count of ready messages.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - index: what a queue on disk keeps in memory about its messages.
  */
 
 #include <base/util/assert.h>
@@ -108,6 +109,7 @@ void message_group_count_ready(struct state *s, struct message_group *g, int del
 
 	g->ready += (uint32_t)delta;
 	new_class = message_group_size_class(g);
+	/* The lists by size class let message_groups_largest() avoid a visit of every group. */
 	if (new_class != old_class) {
 		rp_list_remove(&g->by_size);
 		rp_list_push_front(&s->message_groups->by_size[new_class], &g->by_size);

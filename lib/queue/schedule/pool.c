@@ -14,6 +14,7 @@
  * - edge: the link from a ready list to a pool that may take the list's messages.
  * - scratch key: the shard's buffer rp_queues.key, in which an object's identity is built for a
  *   lookup.
+ * - pass: the walk in match.c that matches the stored messages against new filters.
  */
 
 #include <base/util/assert.h>
@@ -97,7 +98,11 @@ void pools_init(struct state *s)
 	rp_list_init(&s->pools.with_spare_credit);
 }
 
-/* Returns the filter for a consumer's settings, or NULL if the settings accept every message. */
+/*
+ * Returns the filter for a consumer's settings, or NULL if the settings accept every message. Equal
+ * settings share one filter. A new filter is registered in the trie of message keys, and waits for
+ * its pass.
+ */
 static struct filter *filter_open(struct state *s, const struct rp_consumer_settings *settings)
 {
 	struct key_head *head;
@@ -107,6 +112,7 @@ static struct filter *filter_open(struct state *s, const struct rp_consumer_sett
 	if (settings->match.length == 0 && settings->filter.length == 0 && settings->max_bytes == 0)
 		return NULL;
 	head = key_start(s, KEYED_FILTER);
+	/* The length of `match` marks where the two strings of the key meet. */
 	head->text_bytes = (uint16_t)settings->match.length;
 	key_append(s, &settings->max_bytes, sizeof(settings->max_bytes));
 	key_append(s, settings->filter.data, settings->filter.length);
@@ -266,6 +272,7 @@ RP_COLD void pool_join(struct consumer *c)
 
 	pool_leave(c);
 	c->pool = p;
+	/* Only a consumer that does not pull can run jobs. */
 	if (!p->pulls)
 		s->consumers.workers++;
 	rp_list_push_back(&p->members, &c->in_pool);
@@ -358,6 +365,9 @@ static bool visit_capable_pools(struct state *s, const struct trie *capability,
 		if (p == previous)
 			continue;
 		previous = p;
+		/*
+		 * The trie has established one capability, so only further ones need a comparison.
+		 */
 		if (needs->need_count > 1 && !pool_compare_needs(s, p, needs))
 			continue;
 		if (fn(s, p, ctx))
@@ -373,6 +383,10 @@ RP_NOINLINE bool pools_find(struct state *s, const struct filter *f, const struc
 	const struct trie *rarest;
 	const struct rp_list *n;
 
+	/*
+	 * A suitable pool has every needed capability, so the pools with the rarest one are the
+	 * fewest candidates. Without needs, all pools of the filter are suitable.
+	 */
 	if (!find_rarest_capability(set, needs, &rarest))
 		return false;
 	if (rarest)
@@ -423,7 +437,10 @@ struct member_search {
 	bool is_job;
 };
 
-/* Returns true if a pool has a member that may take the message of a struct member_search. */
+/*
+ * A pool_visitor that returns true if a pool has a member that has not rejected the message of the
+ * struct member_search at `ctx`. Consumers that pull take no jobs.
+ */
 static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 {
 	const struct member_search *search = ctx;

@@ -31,7 +31,11 @@ bool turn_before(struct turn a, struct turn b)
 	return (int32_t)(a.serial - b.serial) < 0;
 }
 
-/* Returns true if message `a` has joined the line of its priority before message `b`. */
+/*
+ * Returns true if message `a` has joined the line of its priority before message `b`. A message
+ * joins at its arrival, or at its group's last turn if that is later. Ties go to the earlier turn,
+ * and within one turn to the older message.
+ */
 static bool line_before(uint64_t a_id, struct turn a_turn, uint64_t b_id, struct turn b_turn)
 {
 	/* Message ids serve as the clock. */
@@ -85,6 +89,7 @@ unsigned rank_priority(const struct state *s, const struct rank *rank)
 		priority -= LEVEL_RETURNED;
 	else if (rank->level >= LEVEL_PLAIN)
 		priority -= LEVEL_PLAIN;
+	/* The extra level of a kind stands for the policy's priority, which a reload can change. */
 	return priority < PRIORITY_LEVELS ? priority : s->policy->priority;
 }
 
@@ -110,7 +115,10 @@ static bool rank_has_aged(const struct state *s, const struct rank *low, const s
 
 /* ---- Trees ---- */
 
-/* Groups leave a tree at the front and return at the back, so the two ends need no search. */
+/*
+ * Inserts a rank into a tree that is not empty. Groups leave a tree at the front and return at the
+ * back, so the two ends are tried before a search.
+ */
 static RP_NOINLINE void ranks_insert_among(struct ranks *tree, struct rank *rank)
 {
 	if (rank_before(tree->ends[RANKS_LAST], rank)) {
@@ -203,6 +211,10 @@ static struct rank *fronts_pop(struct line_fronts *fronts)
 	return fronts->ranks[priority];
 }
 
+/*
+ * Finds the front of each priority's line, and returns the front with the highest priority, unless
+ * a lower one has waited long enough to pass it.
+ */
 RP_NOINLINE struct rank *ranks_search(const struct state *s, const struct turn *ungrouped,
 	const struct ranks *tree, unsigned level, struct rank *rival)
 {

@@ -23,6 +23,8 @@
  *   lookup.
  * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - strict order: a group_limit of 1, under which a message group's messages go out one by one.
+ * - siblings: the lists of one message group that have the same priority.
  */
 
 #include <base/util/assert.h>
@@ -199,6 +201,7 @@ bool ready_probe_space(struct state *s, const struct log_ref *r)
 	}
 	if (!references_are_scarce(s))
 		return true;
+	/* Memory is short, so only a message whose list has a short key may have a list. */
 	m = log_summary(r);
 	return filters_find(s, &m, &filters) <= FEW_FILTERS;
 }
@@ -254,6 +257,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 		return list;
 	list_init(s, list, level);
 	list->rank.is_grouped = g != NULL;
+	/* The key holds pointers to the filters, so the list keeps a reference to each. */
 	list->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
 	for (uint32_t i = 0; i < filter_count; i++)
 		list_filters(list)[i]->references++;
@@ -319,6 +323,7 @@ static void list_free(struct state *s, struct ready_list *list)
 	rp_list_remove(&list->link);
 	rp_list_remove(&list->work);
 	rp_list_remove(&list->place);
+	/* This list is embedded in the state, and has no key, ids or group. */
 	if (list == &s->ready.log)
 		return;
 	if (list->count == 0)
@@ -411,6 +416,7 @@ void ready_recheck_limit(struct state *s, struct message_group *g)
 {
 	const struct rp_list *n;
 
+	/* No list of the group is stopped, or the group still has too many messages in flight. */
 	if (!g->is_limited || message_group_is_full(s, g))
 		return;
 	g->is_limited = false;
@@ -526,7 +532,10 @@ static void ids_remove(struct state *s, struct ready_list *list, size_t at)
 	work_spend(s->qs, 1);
 }
 
-/* Removes stale ids faster than new ids arrive, a few at a time. */
+/*
+ * Removes stale ids faster than new ids arrive, a few at a time. The function acts only while more
+ * than about half of the heap is stale.
+ */
 static void ids_prune(struct state *s, struct ready_list *list)
 {
 	struct log_ref r;
@@ -547,8 +556,10 @@ RP_NOINLINE bool ready_head(struct state *s, struct ready_list *list, struct log
 {
 	if (list->count == 0)
 		return false;
+	/* A list that has had only one message keeps that id in its rank, and has no heap. */
 	if (ids_length(list) == 0)
 		return log_find(&s->backlog.log, list->rank.id, r);
+	/* The top of the heap may have the ids of messages that have left the list. */
 	while (!ids_find(s, list, 0, r)) {
 		ids_remove(s, list, 0);
 		if (!work_is_left(s->qs))
@@ -576,6 +587,7 @@ static void count_listed(struct state *s, const struct ready_list *list, int del
 /* Keeps a list that has lost its last message for reuse, together with its edges. */
 static void list_vacate(struct state *s, struct ready_list *list)
 {
+	/* All remaining ids are stale. A small heap keeps its memory for the next messages. */
 	list->ids.length = 0;
 	if (list->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
 		vector_free(&s->qs->memory, &list->ids);
@@ -662,6 +674,10 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 	struct ready_list *list;
 
 	RP_ASSERT(e ? e->state == ENTRY_READY : desc->state == DESC_READY);
+	/*
+	 * The priority and the group come from the entry, or else from the message's attributes. A
+	 * message without either has the defaults.
+	 */
 	if (e) {
 		priority = e->priority;
 		g = e->message_group;
@@ -772,7 +788,10 @@ static struct edge *edge_at_pool(const struct rp_list *n)
 	return rp_list_entry(n, struct edge, at_pool);
 }
 
-/* Connects a new list to the pools that exist. */
+/*
+ * Gives an unlinked list an edge to each pool that has the needed capabilities and either no filter
+ * or one of the list's filters.
+ */
 static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
 {
 	struct rp_meta meta;
@@ -787,6 +806,7 @@ static RP_NOINLINE void list_link(struct state *s, struct ready_list *list)
 	 */
 	list->serial = ++s->pools.serial;
 	rp_list_unlink(&list->work);
+	/* The list's rejectors may be the only consumers that are left. */
 	if (list->rejector_bytes > 0)
 		list_move(list, &s->ready.reviews);
 	work_spend(s->qs, LIST_LINK_WORK + list_filter_count(list));
@@ -843,6 +863,7 @@ static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
  */
 static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 {
+	/* The first step retires the pool: it leaves the indexes, so that it gets no new edge. */
 	bool is_retired = rp_list_empty(&p->sibling);
 
 	if (!is_retired)
@@ -857,7 +878,11 @@ static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 		edge_free(s, edge_at_pool(p->edges.next));
 }
 
-/* Returns the lowest level that a consumer of the pool can take now, or LEVEL_COUNT. */
+/*
+ * Returns the lowest level that a consumer of the pool can take now, or LEVEL_COUNT. The levels are
+ * ordered so that the pool can also take all higher ones. LEVEL_COUNT means that it can take
+ * nothing.
+ */
 static unsigned pool_level(const struct pool *p)
 {
 	unsigned level;
@@ -871,6 +896,7 @@ static unsigned pool_level(const struct pool *p)
 		level = LEVEL_PLAIN;
 	else
 		return LEVEL_COUNT;
+	/* A consumer group at its limit of pending messages takes only its own redeliveries. */
 	return p->group ? RP_MAX(level, group_level(p->group)) : level;
 }
 
@@ -903,7 +929,11 @@ static struct pool *pool_of_work(const struct rp_list *n)
 	return rp_list_entry(n, struct pool, work);
 }
 
-/* Does one piece of work for a woken pool. The pool stays on pools.woken until the last piece. */
+/*
+ * Does one piece of work for a woken pool. The pool stays on pools.woken until the last piece. A
+ * pool is woken when it is new and needs its edges, when it is empty and must be freed, or when it
+ * has gained credit.
+ */
 static void pool_step(struct state *s, struct pool *p)
 {
 	if (p->next_to_link != &s->ready.all) {
@@ -1002,6 +1032,7 @@ struct ready_list *ready_next_review(const struct state *s)
 void ready_end_review(struct state *s, struct ready_list *list)
 {
 	rp_list_unlink(&list->work);
+	/* ready_review_rejected() takes the list from there when the consumers change again. */
 	if (list->rejector_bytes > 0 && list->count > 0)
 		list_move(list, &s->ready.rejected);
 }
@@ -1129,6 +1160,7 @@ static void list_set_turn(struct state *s, struct ready_list *list, struct turn 
 
 	ready_deactivate(s, list);
 	list->rank.turn = turn;
+	/* The list's waiting edges have the old rank, which would hide the improvement. */
 	if (improves)
 		list_reactivate_edges(list);
 	if (was_due || improves)
@@ -1166,6 +1198,9 @@ RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *list, struct
 	struct turn now;
 
 	s->ready.turn_serial++;
+	/*
+	 * The newest message id serves as the clock, and the serial orders turns with the same id.
+	 */
 	now = (struct turn){.id = s->queue->next_id - 1, .serial = s->ready.turn_serial};
 	if (list->group) {
 		list->group->turn = now;
@@ -1201,7 +1236,10 @@ static bool consumer_is_preferred(
 	return c->node == s->qs->config.node && other->node != s->qs->config.node;
 }
 
-/* Compares the members of an edge's pool that have credit, until CHOICE_WIDTH are compared. */
+/*
+ * Compares the members of an edge's pool that have credit, until CHOICE_WIDTH are compared.
+ * `choice` keeps the preferred one. The members that have rejected the list's messages are skipped.
+ */
 static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
 {
 	const struct ready_list *list = edge->list;
@@ -1241,6 +1279,7 @@ static struct choice list_compare_consumers(struct state *s, struct ready_list *
 
 		if (has_credit) {
 			choice_compare(s, &choice, edge);
+			/* Every member with credit was skipped as a rejector. */
 			if (choice.count == count_before)
 				edge_reject(edge);
 		} else {

@@ -16,6 +16,8 @@
  *   redelivery.
  * - folding: freeing an entry, after its state has been saved in the descriptor.
  * - recall: the return of deliveries that a consumer's node could not write to the client.
+ * - blocked consumer: one whose deliveries have been recalled. It gets none until it attaches
+ *   again.
  */
 
 #include <base/util/assert.h>
@@ -75,12 +77,14 @@ void consumer_release(struct entry *e, bool revoke)
 	if (run->unacked == 0)
 		run_free(run);
 	consumer_count_unacked(c, -1);
+	/* A message that had to be alone is gone, so the consumer may take others again. */
 	if (c->unacked == 0)
 		c->isolating = false;
 	if (revoke)
 		consumer_revoke(c, e);
 	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
 	consumer_update_credit(c);
+	/* A drain of the consumer's node may have been waiting for this job. */
 	consumer_check_drain(c);
 }
 
@@ -112,6 +116,7 @@ static void requeue_with_backoff(struct entry *e)
 
 	STATE_COUNT(s, rejected_by_all, 1);
 	e->rejectors.length = 0;
+	/* The backoff doubles with each round of rejections. */
 	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
 	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
 	entry_ready_at(e, s->qs->now_ns + backoff_ns);
@@ -143,6 +148,11 @@ void consumers_requeue(struct entry *e)
 		entry_fold(e);
 }
 
+/*
+ * Examines the oldest message of a list of rejected messages, and requeues it if only its rejectors
+ * are left. The review ends at a message that may stay, because the others on the list have the
+ * same rejectors.
+ */
 RP_COLD void consumers_review_list(struct state *s, struct ready_list *list)
 {
 	struct log_ref r;
@@ -226,6 +236,7 @@ static uint32_t failure_limit(const struct consumer *c)
 static bool needs_isolation(
 	const struct consumer *c, const struct entry *e, enum failure why, bool counts)
 {
+	/* Without a limit on failures, there is no use in finding the message to blame. */
 	if (failure_limit(c) == 0)
 		return false;
 	/* The consumer has survived the message. */
@@ -249,7 +260,11 @@ static bool job_may_have_run(const struct consumer *c, enum failure why)
 	return why == FAILURE_CRASHED && c->settings.basic;
 }
 
-/* Tells the node of a group's member that a message has reached its limit of failed deliveries. */
+/*
+ * Reports that a message has reached its limit of failed deliveries at a member of a consumer
+ * group, so that the member's node can announce that to NATS clients. The frame ends with the names
+ * of the queue and the group.
+ */
 static void send_exhausted(const struct consumer *c, const struct entry *e)
 {
 	struct state *s = c->owner;
@@ -315,6 +330,7 @@ static void requeue_failed(
 {
 	bool counts = failure_counts(c, why, was_only_message);
 
+	/* The job has already ended for its requester, and has only occupied the worker's slot. */
 	if (e->cancelled) {
 		entry_discard(e, RP_QUEUE_CANCELLED);
 		return;
@@ -322,7 +338,10 @@ static void requeue_failed(
 	/* A delivery that never reached the client is undone. */
 	if (why == FAILURE_UNDELIVERED && e->deliveries > 0)
 		e->deliveries--;
-	/* The members of a group leave on purpose when the group is deleted. */
+	/*
+	 * The message stays pending for the consumer group, unless the member has left on purpose,
+	 * as all members do when the group is deleted.
+	 */
 	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
 		entry_join_group(e, c->group);
 	if (why == FAILURE_UNDELIVERED) {
@@ -352,10 +371,17 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 	}
 	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
 	consumer_release(e, /* revoke= */ false);
+	/*
+	 * The client has named this very message, so the blame is as certain as for an only
+	 * message.
+	 */
 	requeue_failed(c, e, why, /* was_only_message= */ true);
 }
 
-/* Requeues the unacked messages of a run from `id` on. The run may be freed. */
+/*
+ * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
+ * lets a crash of the consumer count against the message; see failure_counts().
+ */
 static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
 {
 	static const char *const causes[] = {
@@ -468,7 +494,11 @@ void consumer_check_ack_timeout(struct consumer *c)
 
 /* ---- All messages of a consumer ---- */
 
-/* Passes unwritten chunks on to the next consumer that accepts them. */
+/*
+ * Takes unwritten chunks from a consumer that is losing its runs, and leaves them for
+ * replies_step() to find another requester. The chunks are discarded if no consumer accepts them
+ * and their requester will not return.
+ */
 static void chunks_reroute(struct run *run, enum failure why)
 {
 	struct state *s = run->consumer->owner;
@@ -496,7 +526,11 @@ static void consumer_note_failure(struct consumer *c, enum failure why)
 	c->had_one_message = c->unacked == 1;
 }
 
-/* Takes all runs from a consumer. Returns false if the work budget has run out first. */
+/*
+ * Takes all runs from a consumer. Returns false if the work budget has run out first. Messages are
+ * requeued, unwritten chunks look for another requester, and the other events are dropped.
+ * consumer_note_failure() has recorded the reason.
+ */
 static bool fail_all_runs(struct consumer *c)
 {
 	while (!rp_list_empty(&c->runs)) {
@@ -560,6 +594,10 @@ RP_COLD bool consumers_requeue_leaving(struct state *s)
 		bool is_closed = c->state == CONSUMER_CLOSED;
 		bool is_done;
 
+		/*
+		 * A closed consumer loses all its runs, and a blocked one only the recalled
+		 * deliveries.
+		 */
 		if (is_closed)
 			is_done = fail_all_runs(c);
 		else
@@ -637,6 +675,7 @@ struct consumer *consumer_restart(struct consumer *c, enum failure why)
 	successor = consumer_new(c->owner, c->uuid, 0);
 	RP_ASSERT(successor);
 	consumer_configure(successor, &c->settings);
+	/* To the client and to an operator, the successor is still the same consumer. */
 	successor->next_event = c->next_event;
 	successor->subscribed_ns = c->subscribed_ns;
 	successor->deliveries = c->deliveries;

@@ -9,6 +9,9 @@
  * - revocation: an event that takes a message back from a client.
  * - written: taken by the client's connection.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - inbox: the private reply queue of one requester.
+ * - shared batch: large chunks that stay in the buffer in which they arrived, instead of being
+ *   copied.
  */
 
 #include <base/util/assert.h>
@@ -81,6 +84,7 @@ void run_unlink(struct run *run)
 {
 	struct consumer *c = run->consumer;
 
+	/* The cursors of a resend, a return and a search for timeouts must not be left dangling. */
 	if (c->resend == run)
 		c->resend = run_next(run);
 	if (c->return_cursor == run)
@@ -186,6 +190,9 @@ void *chunks_send(struct state *s, uint64_t node, uint8_t type, uint64_t to, siz
 	size_t batch_offset = fixed_bytes + sizeof(head) + key.length;
 	uint8_t *out;
 
+	/*
+	 * The frame consists of the fixed part, the head, the job's key and the remaining chunks.
+	 */
 	for (uint32_t i = 0; i < skip; i++)
 		rp_batch_take(&batch);
 	head.number += skip;
@@ -246,7 +253,11 @@ void run_written(struct run *run)
 		run_free(run);
 		return;
 	}
-	/* An event that is written to a socket may still be lost, and is kept for a resume. */
+	/*
+	 * An event that is written to a socket may still be lost, and is kept for a resume. The run
+	 * moves to the shard's list, from which consumers_expire_replay() frees it by age and by
+	 * size.
+	 */
 	run->replay_bytes = (uint32_t)sizeof(*run) + run->data_bytes;
 	run->since_ns = qs->now_ns;
 	qs->replay_bytes += run->replay_bytes;

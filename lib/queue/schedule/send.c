@@ -9,6 +9,7 @@
  * - revocation: an event that takes a message back from a client.
  * - written: taken by the client's connection.
  * - window: the bytes that a consumer's node may be sent before it reports them as written.
+ * - subscriber: the part of the engine on the consumer's node, which passes events to the client.
  */
 
 #include <errno.h>
@@ -50,7 +51,11 @@ static RP_NOINLINE struct frame_deliver *send_large(
 		(struct rp_span){0}, sizeof(struct frame_deliver), buffer, batch);
 }
 
-/* Gets a delivery to the consumer's subscriber by the cheapest path. `buffer` may be NULL. */
+/*
+ * Gets a delivery to the consumer's subscriber by the cheapest path. `buffer` may be NULL. A local
+ * subscriber is called directly. Otherwise a frame refers to `buffer`, which only a large message
+ * has, or carries a copy of the batch.
+ */
 static void send_delivery(const struct consumer *c, const struct frame_deliver *delivery,
 	struct rp_span batch, struct rp_buffer *buffer)
 {
@@ -87,6 +92,7 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 	};
 	bool is_exact;
 
+	/* JetStream tells the client with each delivery how many messages remain. */
 	if (c->group)
 		delivery.remaining = group_undelivered(c->group, &is_exact);
 	send_delivery(c, &delivery, batch, log_buffer(r));
@@ -158,6 +164,7 @@ int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d)
 	d->first_event = c->next_event;
 	/* Only an inbox keeps no written chunks for a resume. */
 	rc = subscriber_deliver_chunks(s->qs, c->attach_id, d, s->queue->is_inbox);
+	/* No run will exist for these chunks, so their event numbers are used up here. */
 	if (rc == RP_QUEUE_WRITTEN)
 		c->next_event += RP_QUEUE_EVENT_STRIDE * d->count;
 	return rc;
@@ -182,6 +189,7 @@ RP_NOINLINE void consumer_add_chunks(struct consumer *c, struct run *run, bool i
 	} else {
 		send_chunks(run, 0);
 	}
+	/* The consumer can take no new message now, and a step has to continue any resend. */
 	if (c->resend || consumer_window_is_full(c)) {
 		consumer_update_credit(c);
 		queue_wake(s->qs, s->queue);

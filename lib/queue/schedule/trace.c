@@ -59,6 +59,7 @@ struct trace *trace_start(struct state *s, const struct log_ref *r, uint64_t put
 	struct trace *t = trace_to_replace(s->qs);
 	struct rp_message m = log_summary(r);
 
+	/* A running trace is overwritten, so its queue has one traced message less. */
 	if (t->state)
 		t->state->traced--;
 	s->traced++;
@@ -106,6 +107,10 @@ RP_COLD void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
 	struct roles *roles = s->queue->roles;
 	struct log_ref r;
 
+	/*
+	 * `trace_count` is the number of arrivals that an operator wants traced. The request
+	 * expires.
+	 */
 	if (s->qs->now_ns >= roles->trace_until_ns)
 		roles->trace_count = 0;
 	for (uint64_t id = first_id; roles->trace_count > 0; id++) {
