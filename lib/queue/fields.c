@@ -58,6 +58,7 @@ bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 		return false;
 	if ((m->flags & RP_MESSAGE_ATTRIBUTES) && !rp_attributes_take(&out->attributes, &rest))
 		return false;
+	/* The flag says in which of the two formats the remaining bytes are. */
 	if (m->flags & RP_MESSAGE_HEADERS)
 		out->headers = rest;
 	else

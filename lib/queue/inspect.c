@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Reads the state of queues for operators. See inspect.h, and the last part of queue.h. */
+/*
+ * Reads the state of queues for operators. See inspect.h, and the last part of queue.h.
+ *
+ * Terms:
+ * - state: the messages and consumers of a queue, which only its dispatcher has.
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded. The
+ *   entry then has the message's state, and the descriptor only points to the entry.
+ * - run: the record of consecutive events that one consumer was sent.
+ * - ready list: ready messages that the same pools may take. A pool is a set of equal consumers.
+ * - page: the part of a listing that one call returns, so that a listing never blocks the shard.
+ */
 
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
@@ -69,6 +80,7 @@ static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
 	if (desc->state == DESC_DELAYED)
 		return time_until(s->qs, desc->until_ns);
+	/* The policy's delay leaves a message in DESC_READY, and depends only on its age. */
 	if (desc->state == DESC_READY)
 		return time_until(s->qs, time_at_age(s->qs, desc->born_ns, s->policy->delay_ns));
 	return 0;
@@ -94,7 +106,10 @@ static const struct ready_list *list_at(const struct log_ref *r)
 	return log_desc(r)->state == DESC_READY ? log_desc(r)->owner : NULL;
 }
 
-/* Returns the value of rp_queue_message_info.waits_for. */
+/*
+ * Returns why a message has not been delivered, in the words of rp_queue_message_info.waits_for.
+ * Returns NULL for a message that is neither ready nor delayed.
+ */
 static const char *wait_cause(const struct state *s, const struct log_ref *r)
 {
 	const struct ready_list *l = list_at(r);
@@ -149,6 +164,7 @@ static uint32_t count_delayed_plain(const struct state *s)
 	for (uint32_t end = log->count; end > 0; end--) {
 		const struct segment *segment = log->segments[end - 1];
 
+		/* If even the first message of a segment is too young, all its messages are. */
 		if (segment->count == 0 || age_of(s, segment_desc(segment, 0)) < delay_ns) {
 			count += segment->live;
 			continue;
@@ -187,6 +203,10 @@ struct unacked_times {
 	uint64_t oldest_ns, silent_ns;
 };
 
+/*
+ * Returns the age of a consumer's oldest unacked delivery, and the longest time for which such a
+ * delivery has shown no progress. Only the first RUNS_SCAN_MAX runs are examined.
+ */
 static struct unacked_times unacked_times(const struct consumer *c)
 {
 	const struct rp_list *n = c->runs.next;
@@ -204,6 +224,10 @@ static struct unacked_times unacked_times(const struct consumer *c)
 		t.oldest_ns = RP_MAX(t.oldest_ns, age_ns);
 		t.silent_ns = RP_MAX(t.silent_ns,
 			run->reports_progress ? run->silent_ms * RP_NS_PER_MS : age_ns);
+		/*
+		 * The runs are in the order of delivery. If nothing has refreshed the times of this
+		 * run, no later run can have larger ones.
+		 */
 		if (!run->reports_progress && !run->extended)
 			break;
 	}
@@ -242,6 +266,7 @@ static bool is_saturated(const struct state *s, const struct rp_queue_info *info
 	return info->slots_free == 0 || info->waits_for == lacks_slot;
 }
 
+/* Fills the fields of `info` that only the dispatcher knows: the backlog and the consumers. */
 static void describe_state(struct state *s, struct rp_queue_info *info)
 {
 	const struct backlog *b = &s->backlog;
@@ -249,6 +274,7 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	const struct rp_list *n;
 
 	info->depth = backlog_depth(s);
+	/* The backlog counts the messages within the policy's delay as ready. */
 	info->ready = backlog_ready(s) - delayed;
 	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
 	info->delayed =
@@ -277,6 +303,10 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->saturated = is_saturated(s, info);
 }
 
+/*
+ * Overwrites `info` with what this node knows of a queue. A queue that is unused here has only its
+ * name and dispatcher, and a queue in use also has counters. Only the dispatcher adds the messages.
+ */
 static void describe_queue(
 	const struct rp_queues *qs, const struct queue *q, struct rp_queue_info *info)
 {
@@ -344,6 +374,7 @@ struct scan {
 	uint32_t end;	/* The listing ends before this index. */
 };
 
+/* Starts a page at `index` of the table. A page for an exact name covers that one queue only. */
 static struct scan scan_start(
 	const struct rp_queues *qs, const struct rp_queue_page *page, uint32_t index)
 {
@@ -478,6 +509,9 @@ static void describe_needs(const struct state *s, struct rp_queue_details *d)
 		struct rp_meta needs;
 		uint32_t missing;
 
+		/*
+		 * Only lists of jobs that have needs, and that no pool may take, are of interest.
+		 */
 		if (l->count == 0 || !ready_lacks_pool(l) || !ready_needs(l, &needs))
 			continue;
 		missing = missing_bits(s, &needs);
@@ -505,6 +539,7 @@ void rp_queue_describe(
 
 /* ---- Consumers ---- */
 
+/* Returns the word for a consumer's state in a listing. The most serious obstacle wins. */
 static const char *consumer_state_word(const struct consumer *c, uint32_t prefetch)
 {
 	const struct state *s = c->owner;
@@ -517,6 +552,7 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 		return "detached";
 	if (c->state == CONSUMER_BLOCKED || c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
 		return "backpressure";
+	/* An isolating consumer has a message that must be delivered alone. */
 	return c->unacked >= prefetch || c->isolating ? "full" : "ready";
 }
 
@@ -534,6 +570,7 @@ static void describe_settings(const struct rp_queue_policy *policy,
 	info->match = settings->match;
 }
 
+/* Overwrites `info` with the dispatcher's knowledge of a consumer, apart from the queue's name. */
 static void describe_consumer(const struct consumer *c, struct rp_queue_consumer_info *info)
 {
 	const struct state *s = c->owner;
@@ -586,6 +623,7 @@ uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_que
 
 		if (!q->roles)
 			continue;
+		/* The dispatcher lists all consumers. Any other node knows only its own clients. */
 		list = s ? &s->consumers.all : &q->roles->subscriptions;
 		for (n = list->next; n != list; n = n->next, position++) {
 			struct rp_queue_consumer_info info;
@@ -624,6 +662,7 @@ static enum entry_state state_as_entry(const struct state *s, const struct log_r
 	return ENTRY_READY;
 }
 
+/* Fills a row of a listing for a live message that is in memory. The row points into the log. */
 static void describe_message(
 	const struct state *s, const struct log_ref *r, struct rp_queue_message_info *info)
 {
@@ -655,6 +694,7 @@ static void describe_message(
 		info->node = run->consumer->node;
 		memcpy(info->consumer, run->consumer->uuid, RP_UUID_BYTES);
 	}
+	/* The stored reason ends with a terminator, which the span leaves out. */
 	if (e && e->reason.length > 0)
 		info->reason = (struct rp_span){e->reason.data, e->reason.length - 1};
 	if (e && e->kind == ENTRY_JOB) {
@@ -674,6 +714,7 @@ static bool listing_may_have_rows(const struct state *s, enum rp_queue_listing l
 	return true;
 }
 
+/* Returns true if a message is still in the queue, and is of the kind that a listing shows. */
 static bool listing_selects(enum rp_queue_listing listing, const struct log_ref *r)
 {
 	if (log_desc(r)->state == DESC_SETTLED)
@@ -716,6 +757,7 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 
 /* ---- Traces ---- */
 
+/* Copies a trace for the caller, and adds the present age and wait cause of an unfinished one. */
 static void copy_trace(
 	const struct rp_queues *qs, const struct trace *t, struct rp_queue_trace *out)
 {

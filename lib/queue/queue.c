@@ -13,6 +13,17 @@
  * The library is one translation unit, and the entry points marked RP_FLATTEN inline everything
  * that they call. RP_NOINLINE and RP_COLD keep out the functions that a plain message does not
  * need.
+ *
+ * Terms:
+ * - owner: the code that embeds the engine and provides rp_queues.ops. Only queue.owner is a node.
+ * - roles: what a queue needs while it is in use on this node, such as a publisher or a state.
+ * - state: the messages and consumers of a queue, which only its dispatcher has.
+ * - step: one visit of a queue by rp_queues_poll(). To *wake* a queue is to ask for a step.
+ * - view: the dispatcher and the epoch of a queue, as far as this node knows.
+ * - loopback: the frames that this shard sends to itself.
+ * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
+ * - idle, dormant: an unused queue that still has its roles, and a local one that has lost them.
+ * - sweep: the shard's timer for cleaning up and for driving a drain.
  */
 
 #include <errno.h>
@@ -149,6 +160,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 			abandon_roles(qs, q);
 		directory_remove(qs, q);
 	}
+	/* The calls of a freed state stay in the table until they get a result. */
 	while (qs->calls.count > 0)
 		dispatcher_on_call_done(qs, rp_hmap_any(&qs->calls)->key, RP_Q_STOPPING);
 	removals_fini(qs);
@@ -211,6 +223,10 @@ static struct queue *frame_wake_queue(struct rp_queues *qs, const struct frame *
 
 /* The handlers below that return a bool return false for a malformed frame. */
 
+/*
+ * Handles FRAME_EXHAUSTED by telling the owner that a message has used up its deliveries. The
+ * variable part is the queue's name, followed by the name of the consumer group.
+ */
 static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 {
 	const struct frame_exhausted *in = f->fixed;
@@ -242,8 +258,10 @@ static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 	if (f->name.length == 0)
 		return false;
 	age_ns = removal_on_frame(qs, f);
+	/* The removal is known already, or this node has none of the queue's messages. */
 	if (age_ns == RP_NEVER || !state_if_local(q))
 		return true;
+	/* The dispatcher delivers nothing until the command below has its result. */
 	q->roles->missed_removals++;
 	/* A body of one byte limits the removal to the messages that are older than the command. */
 	only_older = publisher_submit(
@@ -279,7 +297,10 @@ static void on_result_frame(struct rp_queues *qs, const struct frame *f)
 		publisher_on_frame(qs, q, f);
 }
 
-/* Handles FRAME_REDIRECT and FRAME_CLOSE. */
+/*
+ * Handles the frames that interrupt a publisher's session, which is its numbered series of
+ * commands: the dispatcher's FRAME_REDIRECT, and the FRAME_CLOSE of an idle publisher.
+ */
 static void on_session_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_wake_queue(qs, f);
@@ -292,6 +313,7 @@ static void on_session_frame(struct rp_queues *qs, const struct frame *f)
 		publisher_on_frame(qs, q, f);
 }
 
+/* Passes a frame of an election, or an announcement of a dispatcher, to ownership.c. */
 static bool on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
@@ -307,6 +329,7 @@ static bool on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
+/* Passes a frame of the replication of a durable queue to lib/durable. */
 static bool on_durable_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q;
@@ -397,6 +420,7 @@ RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
 		/* The caller passes an incomplete frame again, together with its rest. */
 		if (h->bytes > bytes.length)
 			break;
+		/* The prefetched frames are used up, so prefetch the queues of the next group. */
 		if (bytes.length <= cold_bytes)
 			cold_bytes = bytes.length - warm_frames(qs, bytes);
 		f.type = h->type;
@@ -431,8 +455,9 @@ static void recycle_vector(struct rp_queues *qs, struct vector *vector)
 }
 
 /*
- * Processes the loopback up to its last frame whose variable part has stayed in a shared buffer.
- * Returns the frames that follow.
+ * Processes the loopback up to its last frame whose variable part (its *rest*) was not copied, but
+ * has stayed in a shared buffer. rp_queues_receive() cannot decode such a frame, and gets only the
+ * ordinary frames in between. Returns the frames that follow.
  */
 static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
 {
@@ -456,6 +481,7 @@ static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_
 		};
 
 		rp_queues_receive(qs, qs->config.node, earlier, qs->now_ns);
+		/* A handler that keeps the rest can then take a reference instead of a copy. */
 		qs->memory.input = rest->buffer;
 		on_frame(qs, &f);
 		qs->memory.input = NULL;
@@ -513,6 +539,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 
 	r->woken = false;
+	/* These commands wait behind a long command that was interrupted. */
 	if (!rp_list_empty(&r->deferred))
 		dispatcher_resume(qs, q);
 	if (r->state)
@@ -523,18 +550,21 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		transfer_step(qs, q);
 	if (q->ownership == OWNERSHIP_ACQUIRING)
 		ownership_step(qs, q);
+	/* The view has changed, so subscriptions may be attached to the wrong node. */
 	if (r->recheck) {
 		r->recheck = false;
 		subscriber_recheck(qs, q);
 	}
 	if (r->publisher)
 		publisher_step(qs, q);
+	/* The arbiter's answer that the queue has no dispatcher is good for one step only. */
 	r->found_vacant = false;
 	/* An idle queue costs no memory for a state. The next command creates one again. */
 	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
+	/* The step may have changed the size of the queue, which its quota has to count. */
 	if (r->merged && r->merged->quota)
 		quota_charge_messages(qs, q);
 }
@@ -557,6 +587,7 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
+	/* Without `woken`, only the publisher has asked for the step. */
 	if (r->woken || q->durable)
 		step_all(qs, q);
 	else if (r->publisher)
@@ -570,7 +601,10 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 		directory_rest(qs, q);
 }
 
-/* Forgets the queues at the front of a list that have been idle for `idle_ns`. */
+/*
+ * Forgets the queues that have been idle for `idle_ns`, from a list that has the oldest queue
+ * first. If a queue remains, the function schedules the sweep that continues.
+ */
 static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idle_ns)
 {
 	for (unsigned i = 0; !rp_list_empty(list); i++) {
@@ -621,6 +655,7 @@ static void drain_finish(struct rp_queues *qs)
 		if (q->ownership != OWNERSHIP_LOCAL)
 			subscriber_evict(qs, q, /* all= */ true);
 	}
+	/* The unused queues end at once, without their usual idle time. */
 	if (has_peer && qs->local_count > 0) {
 		expire_list(qs, &qs->dormant, 0);
 		expire_list(qs, &qs->idle, 0);
@@ -649,6 +684,7 @@ static void drain_step(struct rp_queues *qs)
 			subscriber_evict(qs, q, /* all= */ false);
 		}
 	}
+	/* Unused local queues have to move too, but only while few others are awake. */
 	rp_list_foreach_safe (n, next, &qs->idle) {
 		if (queue_of(n)->ownership != OWNERSHIP_LOCAL)
 			continue;
@@ -673,7 +709,10 @@ static void split_start_countdown(struct rp_queues *qs)
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
 }
 
-/* A frozen node receives no records, so a long gap between two sweeps counts as only one tick. */
+/*
+ * Reduces the time for which a split brain is still possible. RP_NEVER suspends the countdown. A
+ * frozen node receives no records, so a long gap between two sweeps counts as only one tick.
+ */
 static void split_count_down(struct rp_queues *qs)
 {
 	uint64_t passed_ns = RP_MIN(qs->now_ns - qs->swept_ns, SPLIT_TICK_NS);
@@ -720,6 +759,7 @@ static bool admit_state_timer(struct state *s, struct timer *t)
 	return true;
 }
 
+/* Passes a timer that has fired to the module whose struct contains the timer. */
 static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct consumer *c;
@@ -798,6 +838,7 @@ static void submit_call_here(struct rp_queues *qs, struct call *call)
 		dispatcher_on_call_done(qs, request->token, result.status);
 		return;
 	}
+	/* The queue is remote or has earlier commands, so the call goes through the publisher. */
 	copy = publisher_submit(
 		qs, q, request->type, request->body_bytes, 0, on_call_result, request->token);
 	memcpy(copy, body.data, body.length);
@@ -810,6 +851,7 @@ static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 		struct call *call = rp_list_entry(qs->calls_due.next, struct call, due);
 		int rc;
 
+		/* The hash of a queue's name selects the queue's shard. */
 		if (rp_hash_pick(call->request.hash, qs->config.shards) == qs->config.shard) {
 			rp_list_unlink(&call->due);
 			submit_call_here(qs, call);
@@ -880,6 +922,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 			submit_calls(qs);
 		if (qs->loopback.length > 0)
 			receive_loopback(qs);
+		/* Only timers for which the work budget did not suffice can be left. */
 		if (!rp_queues_has_work(qs))
 			return !rp_list_empty(&qs->wheel.due);
 	}
@@ -968,6 +1011,7 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 	struct queue *q;
 
 	if (key->kind == RP_DEFINITION_PATTERN) {
+		/* Idle queues may match too, and notice the new version when they are next used. */
 		next_policy_version(qs);
 		rp_list_foreach (n, &qs->active) {
 			q = queue_of(n);
@@ -1010,6 +1054,7 @@ static bool visit_chains(
 			return false;
 		if (key->kind != RP_DEFINITION_QUEUE)
 			continue;
+		/* Follow the dead-letter queue of each queue. The limit also ends a cycle. */
 		for (;; steps++) {
 			struct rp_span next = rp_settings_dead_letter(catalog, name);
 			struct queue *q;
@@ -1044,6 +1089,7 @@ static void visit_heirs(
 	is_complete = visit_chains(qs, catalog, visit);
 	if (is_complete)
 		return;
+	/* The affected queues are unknown, so visit every dead-letter queue that has roles. */
 	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
 		rp_list_foreach (n, lists[i]) {
 			if (rp_catalog_is_dead_letter_queue(catalog, queue_name(queue_of(n))))
@@ -1069,6 +1115,7 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	uint32_t patterns = 0;
 
 	qs->catalog = catalog;
+	/* Find out whether the changes are narrow enough to be applied one by one. */
 	for (uint32_t i = 0; i < catalog->changed_count; i++) {
 		const struct rp_definition_key *key = &catalog->changed[i]->key;
 
@@ -1086,6 +1133,7 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		on_definition(qs, &catalog->changed[i]->key);
+	/* A dead-letter queue may inherit its durability from a queue that has changed. */
 	renew_heirs(qs, old);
 }
 
@@ -1115,6 +1163,7 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	if (qs->zones && qs->split_left_ns != RP_NEVER)
 		split_start_countdown(qs);
 	qs->zones = any;
+	/* For a queue, a peer that is now outside its zone is like a peer whose stream broke. */
 	rp_list_foreach (n, &qs->active) {
 		for (uint32_t i = 0; i < qs->peer_count; i++) {
 			if (queue_isolated(qs, queue_of(n), qs->peers[i].node))
@@ -1133,6 +1182,7 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 			qs->peers[i].refusing_ns = 0;
 	}
 	qs->mode = mode;
+	/* The sweep starts the transfers of a drain, and lib/durable sees the mode in a step. */
 	if (qs->journal)
 		wake_active(qs);
 	queue_timer_by(qs, &qs->sweep, now_ns);
@@ -1251,6 +1301,10 @@ static void split_update(struct rp_queues *qs)
 		qs->split_left_ns = RP_NEVER;
 }
 
+/*
+ * Stores a peer's replication state and whether frames can reach the peer. Every queue in use gets
+ * a step, because its route or its placement may depend on the peer.
+ */
 static void peer_update(
 	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
 {
@@ -1298,6 +1352,10 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 	if (!p || p->reachable == reachable)
 		return;
 	peer_update(qs, p, p->state, reachable);
+	/*
+	 * A returning peer is told the removals that it has missed. A lost peer loses the streams
+	 * of all queue hashes.
+	 */
 	if (reachable)
 		removals_step(qs);
 	else
@@ -1311,6 +1369,7 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
+	/* A FRAME_REMOVED may be among the lost frames, so the removals are sent again. */
 	if (p)
 		p->knows_removals = false;
 	rp_list_foreach (n, &qs->active) {
@@ -1525,6 +1584,10 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		count_puts(qs, q, result);
 		return true;
 	}
+	/*
+	 * From here on the publisher takes the command. A removal needs a callback of its own,
+	 * which remembers the removal for the peers.
+	 */
 	if (request->type == RP_QUEUE_REMOVE) {
 		submit_removal(qs, q, request->token);
 		return false;
@@ -1557,6 +1620,7 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 		return true;
 	if (request->body_bytes < RP_BUFFER_BYTES_MIN)
 		return false;
+	/* Between the two limits, only a single message is large enough to be kept by reference. */
 	if (request->type == RP_QUEUE_RESPOND)
 		return start.length >= sizeof(*respond) && respond->count == 1;
 	if (request->type == RP_QUEUE_PUBLISH)
@@ -1564,7 +1628,10 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 	return false;
 }
 
-/* Works as submit_command(), from a buffer if the command is large. */
+/*
+ * Works as submit_command(), but first puts a large command into a reference-counted buffer. While
+ * memory.input names that buffer, whoever keeps the body takes a reference instead of a copy.
+ */
 static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
 {
@@ -1582,7 +1649,11 @@ static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queu
 	return is_done;
 }
 
-/* Works as submit_shared() for chunks, which usually go straight to their requester. */
+/*
+ * Submits the response chunks of a job (RP_QUEUE_RESPOND). If this node dispatches the reply queue,
+ * the chunks usually go straight to their requester. Otherwise the function works as
+ * submit_shared(). Returns true if `result` has been filled.
+ */
 static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
@@ -1623,7 +1694,11 @@ static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
 		qs->ops->result(qs->ctx, request->token, &result);
 }
 
-/* Submits a command of at least RP_BUFFER_BYTES_MIN bytes. */
+/*
+ * Submits a command of at least RP_BUFFER_BYTES_MIN bytes, which may need a shared buffer. An
+ * immediate result goes to request->result, or to the callback if the caller has not set that
+ * field.
+ */
 static RP_NOINLINE void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
@@ -1685,6 +1760,7 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	if (!s) {
 		send_status(qs, token, status_without_state(q));
 	} else if (s->clearing || transfer_is_copying(q)) {
+		/* Another purge or replay is running, or a transfer would interrupt this one. */
 		send_status(qs, token, RP_Q_STALL);
 	} else {
 		clearing_start(s, token, outcome, count_max);

@@ -29,6 +29,10 @@ static void warm_tails(const struct state **states, unsigned count)
 	const struct segment *tails[WARM_GROUP];
 	unsigned tail_count = 0;
 
+	/*
+	 * Each loop follows one more pointer: the array of segments, the last segment, and the
+	 * places for its next message and descriptor.
+	 */
 	for (unsigned i = 0; i < count; i++) {
 		memory_prefetch(states[i]->sessions.next, sizeof(struct session));
 		memory_prefetch(states[i]->backlog.log.segments, 1);
@@ -130,7 +134,7 @@ void warm_publishers(const struct rp_queues *qs, const struct rp_span *names, un
 }
 
 /* Loads what a state points to. Most of many busy queues have one consumer and few sessions. */
-static void warm_consumer(const struct rp_queues *qs, const struct state *s)
+static void warm_state_parts(const struct rp_queues *qs, const struct state *s)
 {
 	const struct roles *r = s->queue->roles;
 
@@ -154,6 +158,10 @@ RP_NOINLINE void warm_steps(const struct rp_queues *qs)
 	const struct rp_list *n = qs->work.next;
 	unsigned count = 0;
 
+	/*
+	 * Each loop follows one more pointer: the states, their consumers and subscriptions, and
+	 * finally the segment that was read last and the subscriptions' hash chains.
+	 */
 	for (unsigned i = 0; i < WARM_GROUP && n != &qs->work; i++, n = n->next) {
 		const struct roles *r = rp_list_entry(n, struct roles, work);
 
@@ -165,7 +173,7 @@ RP_NOINLINE void warm_steps(const struct rp_queues *qs)
 		memory_prefetch(r->state, sizeof(*r->state));
 	}
 	for (unsigned i = 0; i < count; i++)
-		warm_consumer(qs, states[i]);
+		warm_state_parts(qs, states[i]);
 	for (unsigned i = 0; i < count; i++) {
 		const struct rp_list *subscriptions = &states[i]->queue->roles->subscriptions;
 		const struct log *log = &states[i]->backlog.log;

@@ -37,6 +37,10 @@ void directory_init(struct rp_queues *qs)
 	qs->catalog = &empty_catalog;
 	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
+	/*
+	 * An incarnation is never 0. The serials start at random, so that a peer does not take the
+	 * ids of this run for those of an earlier run, and have half their range left.
+	 */
 	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
 	qs->last_serial = (rp_rand_u64(&qs->rand) >> 1) & ~ATTACH_SERIAL_MASK;
 }
@@ -79,6 +83,11 @@ const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
 	return rp_catalog_quota(qs->catalog, name);
 }
 
+/*
+ * Looks up a queue's policy in the catalog, and caches the result in the roles. Queues without a
+ * definition share the policy of the configuration. A queue that a definition has applied to needs
+ * a merged copy of its own, and keeps using that copy.
+ */
 static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
 	struct rp_catalog_settings settings;
@@ -127,6 +136,7 @@ static bool names_equal(const uint8_t *a, const uint8_t *b, size_t length)
 	return !memcmp(a, b, length);
 }
 
+/* Returns the queue with this name among those that rp_queues.by_name has under `key`, or NULL. */
 static struct queue *find_under(const struct rp_queues *qs, struct rp_span name, uint64_t key)
 {
 	for (struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, key); n; n = n->next) {
@@ -202,6 +212,7 @@ static void index_release(struct rp_queues *qs, uint32_t index)
 	index_set(qs, index, NULL);
 }
 
+/* Creates a queue without roles or a dispatcher, adds it to both tables and charges its quota. */
 static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
@@ -263,12 +274,14 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
+	/* An idle queue keeps the time at which it became idle. */
 	if (r->idle)
 		qs->idle_count--;
 	else
 		q->idle_ns = qs->now_ns;
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
+	/* Refund what the queue's messages were last charged to their quota. */
 	if (r->charged_memory_bytes) {
 		const struct rp_quota *quota = quota_of(qs, queue_name(q));
 
@@ -344,6 +357,7 @@ static void shrink_indexes(struct rp_queues *qs)
 		return;
 	while (kept > 0 && !directory_at(qs, kept - 1))
 		kept--;
+	/* The copy pays only if the table loses at least half of its size. */
 	if (kept > count / 2)
 		return;
 	kept_bytes = kept * sizeof(struct queue *);
@@ -450,6 +464,7 @@ void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t
 		out = vector_append(&qs->memory, &qs->loopback, total);
 	else
 		out = qs->ops->send(qs->ctx, node, hash, total);
+	/* The owner has no stream to the node. */
 	if (!out)
 		out = discarded_frame(qs, total);
 	*(struct frame_header *)out = (struct frame_header){total, type, (uint8_t)name.length, to};

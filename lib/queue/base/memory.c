@@ -78,6 +78,7 @@ void *memory_alloc(struct memory *m, size_t bytes)
 
 	bytes = memory_block_bytes(bytes);
 	memory_charge(m, (int64_t)bytes);
+	/* A cached block begins with the pointer to the next cached block. */
 	if (__builtin_expect(block != NULL, 1)) {
 		cache->head = *(void **)block;
 		cache->bytes -= (uint32_t)bytes;
@@ -145,6 +146,7 @@ void memory_unshare(struct memory *m, struct rp_buffer *b)
 bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
 {
 	uint64_t limit = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
+	/* The node's total lags behind, so this shard's unreported change is added. */
 	uint64_t used = __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) + m->used_bytes -
 			m->reported_bytes;
 

@@ -63,7 +63,11 @@ static const char *code_name(const struct job_stats *stats, unsigned code)
 	return own_code(stats, code)->name;
 }
 
-/* Returns the enum job_code for a worker's code, and adds the code if there is space. */
+/*
+ * Returns the enum job_code under which a failure is counted that a worker has called `name`. A new
+ * name gets a code of its own. JOB_CODE_WORKER_ERROR stands for the names that cannot have one,
+ * because they are no short C strings or because the table is full.
+ */
 static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, struct rp_span name)
 {
 	unsigned count = code_count(stats);
@@ -117,6 +121,7 @@ bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_ou
 		stats->counts[code]++;
 	else
 		own_code(stats, code)->count++;
+	/* A cancellation is neither a success nor a failure, and stays out of the failure rate. */
 	if (code == RP_PROCESS_CANCELLED)
 		return false;
 	recent = present_minute(stats, now_ns);
@@ -133,6 +138,7 @@ struct rp_queue_recent job_stats_recent(const struct job_stats *stats, uint64_t 
 	uint64_t idle_minutes = now_ns / MINUTE_NS - stats->minute;
 	struct rp_queue_recent sum = {0};
 
+	/* `minutes` is a ring. Go back from the last minute with a job, as far as is recent. */
 	for (unsigned i = 0; i + idle_minutes < RP_QUEUE_RECENT_MINUTES; i++) {
 		const struct rp_queue_recent *part =
 			&stats->minutes[(stats->minute + RP_QUEUE_RECENT_MINUTES - i) %

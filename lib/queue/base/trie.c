@@ -62,6 +62,7 @@ static struct trie *trie_extend(struct memory *m, struct trie *t, struct rp_span
 			return *place;
 		}
 		same = trie_common_bytes(next, text);
+		/* The text ends or differs within the child's label, and needs a node there. */
 		if (next->start + same < next->end)
 			trie_split(m, place, (struct rp_span){text.data, same});
 		t = *place;
@@ -94,6 +95,7 @@ RP_COLD void trie_add(struct memory *m, struct trie **root, struct trie_hook *ho
 			text.length = 0;
 			break;
 		}
+		/* The wildcard is '*', which has a child of its own, with an empty label. */
 		if (!t->star)
 			t->star = trie_new(m, t, (struct rp_span){0});
 		t = t->star;
@@ -115,6 +117,7 @@ RP_COLD void trie_remove(struct memory *m, struct trie **root, struct trie_hook 
 
 	rp_list_remove(&hook->link);
 	t->hook_count--;
+	/* Free the nodes that have led only to this hook, from the bottom up. */
 	while (t && trie_is_unused(t)) {
 		struct trie *parent = t->parent;
 

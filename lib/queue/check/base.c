@@ -10,6 +10,7 @@ struct queue_counts {
 	uint64_t all, local, active, idle, with_work, scheduled;
 };
 
+/* Checks that the queue at `index` can be found, and counts it for check_queue_lists(). */
 static void check_queue(
 	struct check *c, const struct queue *q, uint32_t index, struct queue_counts *counts)
 {
@@ -34,6 +35,11 @@ static void check_queue(
 		counts->scheduled++;
 }
 
+/*
+ * Checks that the shard's lists of queues have exactly the queues that the table says they should.
+ * A dormant queue is local and has no roles. An unrecorded queue is any other queue without roles,
+ * whose ownership record is missing.
+ */
 static void check_queue_lists(struct check *c, const struct queue_counts *counts)
 {
 	const char *invariant = "a queue is on the list that fits its use";
@@ -96,6 +102,7 @@ void check_roles(struct check *c, const struct roles *r)
 
 		CHECK(c, !has_source && !has_client, "an idle queue has only empty roles");
 	}
+	/* Add the memory and the timer to the sums that check_totals() compares. */
 	check_add_block(c, r, sizeof(*r));
 	check_add_block(c, r->merged, sizeof(*r->merged));
 	check_add_block(c, r->jobs, sizeof(*r->jobs));

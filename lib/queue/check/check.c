@@ -40,6 +40,11 @@ static void check_totals(struct check *c)
 		qs->memory.used_bytes, c->memory_bytes);
 }
 
+/*
+ * Checks each module's part of every queue in use, and then the objects of the shard itself. The
+ * totals come last, because all other checks add to them. `layer` checks a higher layer, or is
+ * NULL. A report names the queue in `c->queue`.
+ */
 static void check_shard(struct check *c, check_layer_fn *layer)
 {
 	check_directory(c);
@@ -77,6 +82,7 @@ const char *rp_queues_check_paced(
 {
 	const char *report;
 
+	/* The calls after a check pay off its cost, and skip their own checks meanwhile. */
 	if (pace->conditions_per_call > 0 && pace->debt > pace->conditions_per_call) {
 		pace->debt -= pace->conditions_per_call;
 		return NULL;

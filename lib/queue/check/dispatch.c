@@ -8,6 +8,7 @@
 #include <queue/dispatch/progress.h>
 #include <queue/dispatch/session.h>
 
+/* Adds the memory of the publishers' sessions, and checks the size of their kept results. */
 static void check_sessions(struct check *c, const struct state *s)
 {
 	foreach_checked (session, c, &s->sessions, struct session, link) {
@@ -23,6 +24,11 @@ static void check_sessions(struct check *c, const struct state *s)
 	}
 }
 
+/*
+ * Checks that each reply stream, which is the record of one job's response, can be found and can
+ * end. The tree `running` has the unfinished streams. The table of keys has all but the superseded
+ * streams, whose key a later job has taken.
+ */
 static void check_replies(struct check *c, const struct state *s)
 {
 	const char *invariant = "a reply stream is in the tables that fit its state";
@@ -57,6 +63,7 @@ static void check_replies(struct check *c, const struct state *s)
 		check_add_block(c, d, sizeof(*d));
 }
 
+/* Checks a state's calls, which are its open commands to other queues, against its counters. */
 static void check_state_calls(struct check *c, const struct state *s)
 {
 	const char *invariant = "a state counts its calls";
@@ -66,6 +73,7 @@ static void check_state_calls(struct check *c, const struct state *s)
 		CHECK(c, call->owner == s, "a call belongs to its state");
 		CHECK(c, check_is_in_map(&c->qs->calls, &call->by_token),
 			"a call is in the table of tokens");
+		/* state.call_count leaves this kind of call out. */
 		if (call->request.type != RP_QUEUE_JOB_CHECK)
 			counted++;
 		dead_letter_bytes += call->dead_letter_bytes;
@@ -99,6 +107,7 @@ void check_state(struct check *c, const struct state *s, uint64_t restored_id)
 
 void check_dispatch(struct check *c, const struct roles *r)
 {
+	/* The deferred commands wait behind a long command that was interrupted. */
 	foreach_checked (d, c, &r->deferred, struct deferred, link) {
 		check_add_block(c, d, sizeof(*d) + (d->buffer ? 0 : d->rest.length));
 		/* The publisher accounts for the buffer of this node's own command. */

@@ -6,6 +6,11 @@
 
 #include <queue/check/check.h>
 
+/*
+ * Adds a segment's memory to the sums that the engine has charged. A segment that is paged out
+ * counts for the shard and for the pager's index. A segment in memory counts for the pager's bodies
+ * if the queue is on disk, and otherwise for the shard.
+ */
 static void add_segment_memory(struct check *c, const struct log *log, struct segment *s)
 {
 	const struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
@@ -86,6 +91,7 @@ void check_dedup(struct check *c, const struct dedup *d)
 		uint64_t bytes = memory_block_bytes(sizeof(*k) + k->length);
 
 		count++;
+		/* The limit on the count also ends the walk through a chain with a cycle. */
 		CHECK(c, count <= d->by_key.count && check_is_in_map(&d->by_key, &k->by_key),
 			"each key of the deduplication window is in its table: key %" PRIu64,
 			count);

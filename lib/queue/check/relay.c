@@ -5,7 +5,10 @@
 #include <queue/check/check_priv.h>
 #include <queue/relay/relay_priv.h>
 
-/* Adds a command to the sums, and a probe also with the job that it asks about. */
+/*
+ * Adds a command to the shard's sums. A *probe* is a command that asks whether the requester of a
+ * throttled job has caught up, and owns that job and its withheld results (waiters).
+ */
 static void add_command(struct check *c, const struct publisher *p, const struct command *command)
 {
 	c->found.commands++;
@@ -27,6 +30,10 @@ static void add_command(struct check *c, const struct publisher *p, const struct
 		check_add_block(c, waiter, sizeof(*waiter));
 }
 
+/*
+ * Recomputes a publisher's counters and its first unsent command from its lists, and compares them.
+ * A probe is either among the commands, or waits for its turn on `throttled`.
+ */
 static void check_publisher(struct check *c, const struct publisher *p)
 {
 	const char *invariant = "a publisher counts its commands";
@@ -59,6 +66,10 @@ static void check_publisher(struct check *c, const struct publisher *p)
 	CHECK_EQUAL(c, "every throttled job has one probe", p->throttled_jobs.count, probes);
 }
 
+/*
+ * Checks that a subscription is in the right tables, and that a closed one will be freed. Adds the
+ * subscription, and the events that wait in it, to the shard's sums.
+ */
 static void check_subscription(
 	struct check *c, const struct roles *r, const struct subscription *sub)
 {

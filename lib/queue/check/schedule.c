@@ -12,6 +12,12 @@
  * - edge: the link from a ready list to a pool that may take the list's messages.
  * - scheduled message: a message that is served from a ready list, usually because it has
  *   attributes.
+ * - tally: the checker's count of the references to one object. The add_ functions give each object
+ *   a tally and add up the memory. tally_of() fails for an object without a tally, so a call whose
+ *   result is unused checks that a pointer is not stale.
+ * - hook: the link from a node of a trie to a filter or a pool.
+ * - rank: the place of a list or an edge in the order of delivery, by level and message id.
+ * - retired pool: a pool that has left its filter, and is freed once it has lost its edges.
  */
 
 #include <queue/check/check_priv.h>
@@ -136,6 +142,7 @@ static void add_pools(struct check *c, const struct state *s)
 	check_add_block(c, s->pass, sizeof(*s->pass));
 }
 
+/* Adds the ready lists, their edges and the filters that they refer to, and checks the counts. */
 static void add_lists(struct check *c, const struct state *s)
 {
 	uint64_t edges = 0, references = 0;
@@ -161,6 +168,7 @@ static void add_lists(struct check *c, const struct state *s)
 	c->memory_bytes += edges * memory_block_bytes(sizeof(struct edge));
 }
 
+/* Adds the consumer groups and the message groups. The latter are listed by their size. */
 static void add_groups(struct check *c, const struct state *s)
 {
 	const struct message_groups *all = s->message_groups;
@@ -187,6 +195,9 @@ static void add_groups(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, "a state counts its message groups", all->by_digest.count, count);
 }
 
+/*
+ * Adds a run. A run with `replay_bytes` is written, and is kept only to be resent after a resume.
+ */
 static void add_run(struct check *c, const struct run *run)
 {
 	size_t data_bytes = run->data_bytes;
@@ -195,6 +206,7 @@ static void add_run(struct check *c, const struct run *run)
 	if (run->is_shared) {
 		const struct shared_batch *shared = shared_batch_of(run);
 
+		/* The run's own data ends with the reference to the buffer that has the batch. */
 		c->memory_bytes += shared->buffer->size;
 		data_bytes = (size_t)((const uint8_t *)(shared + 1) - run->data);
 	}
@@ -210,6 +222,9 @@ static bool consumer_is_connected(const struct consumer *consumer)
 	return consumer->state == CONSUMER_ACTIVE || consumer->state == CONSUMER_BLOCKED;
 }
 
+/*
+ * Adds a consumer and its runs, and counts the consumer in the shard's totals that fit its state.
+ */
 static void add_consumer(struct check *c, const struct consumer *consumer)
 {
 	tally_add(c, consumer, TALLY_CONSUMER);
@@ -225,10 +240,12 @@ static void add_consumer(struct check *c, const struct consumer *consumer)
 		add_run(c, run);
 }
 
+/* Adds all consumers, and the runs of chunks that belong to no consumer. */
 static void add_consumers(struct check *c, const struct state *s)
 {
 	foreach_checked (consumer, c, &s->consumers.all, struct consumer, link)
 		add_consumer(c, consumer);
+	/* A closed consumer is only on this list. The other consumers have been added above. */
 	foreach_checked (consumer, c, &s->consumers.leaving, struct consumer, in_line) {
 		if (consumer->state == CONSUMER_CLOSED)
 			add_consumer(c, consumer);
@@ -249,6 +266,7 @@ static void add_affinity(struct check *c, const struct affinity *a)
 	c->found.affinity_keys += count;
 }
 
+/* Adds the entries of a backlog, and counts its messages in the shard's totals. */
 static void add_backlog(struct check *c, const struct backlog *b)
 {
 	foreach_checked (e, c, &b->entry_list, struct entry, all) {
@@ -260,6 +278,7 @@ static void add_backlog(struct check *c, const struct backlog *b)
 	}
 	check_add_vector(c, &b->settled);
 	check_add_vector(c, &b->delays);
+	/* On disk, the entries of jobs count as part of the index that stays in memory. */
 	if (b->log.pager)
 		c->index_bytes += (uint64_t)b->job_count * ENTRY_BYTES;
 	c->found.messages += b->log.live;
@@ -300,6 +319,7 @@ static void note_listed(
 		tally_add(c, desc, TALLY_LISTED_DESC);
 }
 
+/* Checks the order of a ready list's heap of ids, and notes its messages for check_listed(). */
 static void check_id_heap(struct check *c, const struct state *s, const struct ready_list *l)
 {
 	const uint64_t *ids = (const uint64_t *)l->ids.data;
@@ -315,6 +335,10 @@ static void check_id_heap(struct check *c, const struct state *s, const struct r
 	}
 }
 
+/*
+ * Checks the order of the heap of delays, and notes the messages that the heap will wake in time.
+ * check_message() requires that note of every delayed message. Stale items in the heap are allowed.
+ */
 static void check_delay_heap(struct check *c, const struct state *s)
 {
 	const struct delay *heap = (const struct delay *)s->backlog.delays.data;
@@ -350,6 +374,10 @@ static void check_listed(struct check *c, const struct log_ref *r, const struct 
 		l->rank.id, log_id(r));
 }
 
+/*
+ * Checks that the unacked message `id` lies in a run of one of the state's consumers, and counts
+ * it.
+ */
 static void check_assigned(
 	struct check *c, const struct state *s, uint64_t id, const struct run *run)
 {
@@ -370,6 +398,7 @@ static void check_entry_has_future(
 
 	if (e->state == ENTRY_READY)
 		return;
+	/* `link` puts a delayed entry on backlog.seeking_group, and others on .calls_due. */
 	is_linked = !rp_list_empty(&e->link);
 	if (e->state == ENTRY_DELAYED) {
 		/* A merging state lets its timers lapse, because its messages are leaving. */
@@ -378,6 +407,10 @@ static void check_entry_has_future(
 		if (is_linked)
 			counts->seeking_group++;
 	}
+	/*
+	 * These two states end with the result of a call to another queue. The call is due, is
+	 * open, or will be repeated by the timer.
+	 */
 	if (e->state != ENTRY_FENCING && e->state != ENTRY_DISCARDING)
 		return;
 	if (is_linked)
@@ -390,6 +423,9 @@ static void check_entry_has_future(
 			ONE_PLACE ": message %" PRIu64 " has neither a call nor a timer", e->id);
 }
 
+/*
+ * Counts an entry in the tallies of its message group, and of the consumer group that it waits for.
+ */
 static void count_for_groups(struct check *c, const struct entry *e)
 {
 	if (e->message_group) {
@@ -409,6 +445,11 @@ static void count_for_groups(struct check *c, const struct entry *e)
 	}
 }
 
+/*
+ * Checks that a message and its entry refer to each other, and that the entry is on a ready list
+ * exactly if it is ready, and in a run exactly if it is unacked. Counts the entry for
+ * check_backlog().
+ */
 static void check_entry(struct check *c, const struct state *s, const struct log_ref *r,
 	struct message_counts *counts)
 {
@@ -430,6 +471,7 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 	}
 	if (e->run)
 		check_assigned(c, s, id, e->run);
+	/* The tally of a consumer counts only its jobs. */
 	if (e->run && e->kind == ENTRY_JOB)
 		tally_of(c, e->run->consumer, TALLY_CONSUMER)->messages++;
 	if (e->state == ENTRY_DISCARDING)
@@ -493,6 +535,10 @@ static bool entry_is_older(const struct tree_node *a, const struct tree_node *b)
 	       RP_CONTAINER_OF(b, struct entry, by_id)->id;
 }
 
+/*
+ * Checks every live message, and compares the backlog's counters and lists with what was found. A
+ * durable queue may not have restored the messages from `restored_id` on, which count as ready.
+ */
 static void check_backlog(struct check *c, const struct state *s, uint64_t restored_id)
 {
 	const char *counted = "the backlog counts its messages";
@@ -540,6 +586,10 @@ struct consumer_counts {
 	uint64_t unwritten_chunk_bytes;
 };
 
+/*
+ * Checks that a consumer's runs are in order, and agree with the consumer's counters and with the
+ * messages that check_backlog() has found in them. Counts the consumer for its consumer group.
+ */
 static void check_runs(
 	struct check *c, const struct consumer *consumer, struct consumer_counts *counts)
 {
@@ -560,6 +610,9 @@ static void check_runs(
 			CHECK(c, run->unacked > 0, "a run ends with its last unacked message");
 			unacked += run->unacked;
 		} else if (run->replay_bytes == 0) {
+			/*
+			 * The run has chunks or a revocation, and has not reached the client yet.
+			 */
 			unwritten++;
 			if (run->kind == RUN_CHUNKS)
 				counts->unwritten_chunk_bytes += run->data_bytes;
@@ -582,7 +635,10 @@ static void check_runs(
 	}
 }
 
-/* Checks a consumer that is not closed. */
+/*
+ * Checks that a consumer that is not closed can be found, and will time out if it is disconnected.
+ * Counts the consumer for its pool, and in `counts` for check_consumers().
+ */
 static void check_consumer(struct check *c, const struct state *s, const struct consumer *consumer,
 	struct consumer_counts *counts)
 {
@@ -618,6 +674,10 @@ struct pool_counts {
 	uint64_t pools, edges, with_credit;
 };
 
+/*
+ * Checks a pool's list of members, and its lines of the members that can take a message, of which
+ * there is one for each kind of credit. Adds the pool to `counts`.
+ */
 static void check_pool(struct check *c, const struct pool *p, struct pool_counts *counts)
 {
 	const char *invariant = "a consumer is on the lists of its pool that fit its credit";
@@ -665,6 +725,10 @@ static void check_filtered_pools(struct check *c, const struct trie *t, struct p
 		check_filtered_pools(c, child, counts);
 }
 
+/*
+ * Checks every pool: those without a filter, those with one, and the retired ones. Together they
+ * must have all edges, and all the consumers that check_consumers() has found to have credit.
+ */
 static void check_pools(struct check *c, const struct state *s, uint64_t consumers_with_credit)
 {
 	struct pool_counts counts = {0};
@@ -683,6 +747,7 @@ static void check_pools(struct check *c, const struct state *s, uint64_t consume
 		counts.with_credit);
 }
 
+/* Checks all consumers, compares the state's counters with them, and then checks their pools. */
 static void check_consumers(struct check *c, const struct state *s)
 {
 	const char *invariant = "a state counts its consumers";
@@ -691,6 +756,7 @@ static void check_consumers(struct check *c, const struct state *s)
 
 	foreach_checked (consumer, c, &cs->all, struct consumer, link)
 		check_consumer(c, s, consumer, &counts);
+	/* A closed consumer keeps its runs until its messages have been released. */
 	foreach_checked (consumer, c, &cs->leaving, struct consumer, in_line) {
 		if (consumer->state == CONSUMER_CLOSED)
 			check_runs(c, consumer, &counts);
@@ -763,6 +829,7 @@ static void check_filters_of(struct check *c, const struct ready_list *l)
 	}
 }
 
+/* Checks every ready list, and compares the state's counters and trees with the lists. */
 static void check_ready(struct check *c, const struct state *s)
 {
 	const char *invariant = "a state counts its ready lists and their messages";
@@ -779,6 +846,7 @@ static void check_ready(struct check *c, const struct state *s)
 		if (l->rank.inserted)
 			ranked++;
 	}
+	/* The tallies of the filters are complete only after the first loop. */
 	foreach_checked (l, c, &ready->all, struct ready_list, link)
 		check_filters_of(c, l);
 	CHECK_EQUAL(c, invariant, ready->listed_count, listed);
@@ -790,6 +858,7 @@ static void check_ready(struct check *c, const struct state *s)
 			check_tree(c, ready->starved.root, /* before= */ NULL, "starved"));
 }
 
+/* Compares a message group's counters with the lists and entries that were found to refer to it. */
 static void check_message_group(struct check *c, const struct message_group *g)
 {
 	const char *invariant = "a message group counts its messages";
@@ -804,6 +873,9 @@ static void check_message_group(struct check *c, const struct message_group *g)
 		CHECK(c, l->group == g && l->count > 0, "a message group has only its own lists");
 }
 
+/*
+ * Compares the consumer groups and the message groups with their tallies, which must be complete.
+ */
 static void check_groups(struct check *c, const struct state *s)
 {
 	const char *invariant = "a consumer group counts its members and their messages";
@@ -877,6 +949,10 @@ static bool list_is_deliverable(const struct state *s, const struct ready_list *
 	return l->count > 0 && l->rejector_bytes == 0 && !ready_needs(l, &needs);
 }
 
+/*
+ * Checks that no pool of a set has an idle consumer that could take a message of the deliverable
+ * list `l`. Such a consumer would mean that the engine has missed a wakeup.
+ */
 static void check_pools_are_busy(
 	struct check *c, const struct pool_set *set, const struct ready_list *l)
 {
@@ -885,6 +961,7 @@ static void check_pools_are_busy(
 
 		if (l->rank.level >= LEVEL_PLAIN && !rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
 			has_credit = true;
+		/* A consumer group may be restricted to the higher levels. */
 		if (p->group && group_level(p->group) > l->rank.level)
 			has_credit = false;
 		CHECK(c, !has_credit,

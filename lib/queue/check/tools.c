@@ -80,6 +80,9 @@ struct tree_walk {
 	uint64_t size;
 };
 
+/*
+ * Checks the parent links and the order of the subtree at `n`, and adds its nodes to `walk->size`.
+ */
 static void walk_tree(struct check *c, struct tree_walk *walk, const struct tree_node *n,
 	const struct tree_node *parent)
 {
@@ -165,6 +168,7 @@ static struct tally *tally_place(const struct check *c, const void *object, enum
 	}
 }
 
+/* Doubles the hash table of tallies, which moves every tally. */
 static void tallies_grow(struct check *c)
 {
 	struct tally *old = c->tallies;

@@ -5,6 +5,10 @@
 #include <queue/check/check_priv.h>
 #include <queue/transfer/transfer_priv.h>
 
+/*
+ * Checks an outgoing transfer or merge. Until it stops, the transfer shares the served state, which
+ * check_dispatch() covers. Afterwards the transfer owns the state, which is checked here.
+ */
 static void check_transfer(struct check *c, const struct roles *r, const struct transfer *t)
 {
 	CHECK(c, t->queue == r->queue, "a transfer belongs to its queue");
@@ -19,6 +23,7 @@ static void check_transfer(struct check *c, const struct roles *r, const struct 
 	}
 	CHECK(c, t->state != r->state && !state_is_served(t->state),
 		"a granted state is never served again: the transfer's stage is %d", t->stage);
+	/* The state of a completed transfer is freed in parts, and is no longer consistent. */
 	if (t->stage == TRANSFER_ENDED)
 		check_dismantled_state(c, t->state);
 	else

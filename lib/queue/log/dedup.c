@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The deduplication window. See dedup.h. */
+/*
+ * The deduplication window. See dedup.h.
+ *
+ * Terms:
+ * - window: the keys of the recent messages of one queue, oldest first. It detects a duplicate.
+ * - name: a key that a producer has given a message just for that purpose. It begins with
+ *   DEDUP_NAME_PREFIX. The names of all queues share a part of the node's memory budget.
+ */
 
 #include <stdlib.h>
 
@@ -49,6 +56,7 @@ static void count_name(struct rp_queues *qs, struct dedup *d, int64_t delta)
 	qs->name_bytes_delta += delta;
 	if (d->name_bytes == 0)
 		queues--;
+	/* All shards write the node's totals, so small changes are collected first. */
 	if (queues == 0 && llabs(qs->name_bytes_delta) < NAMES_REPORT_BYTES)
 		return;
 	__atomic_fetch_add(&qs->memory.budget->name_queues, queues, __ATOMIC_RELAXED);
@@ -90,6 +98,7 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 	for (; n; n = n->next) {
 		const struct dedup_key *k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
 
+		/* An expired key stays in the table until dedup_expire() reaches it. */
 		if (k->expires_ns > s->qs->now_ns && rp_span_equal(key_text(k), key))
 			return k;
 	}
@@ -115,11 +124,16 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 	d->newest = k;
 	if (is_name(key))
 		count_name(s->qs, d, key_memory_bytes(k));
+	/* A durable queue replicates its window. */
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
 	return true;
 }
 
+/*
+ * Removes the oldest key from a window that is not empty, without telling a durable queue's
+ * journal.
+ */
 static void free_oldest(struct rp_queues *qs, struct dedup *d)
 {
 	struct dedup_key *k = d->oldest;
@@ -127,6 +141,7 @@ static void free_oldest(struct rp_queues *qs, struct dedup *d)
 	d->oldest = k->next;
 	if (!d->oldest)
 		d->newest = NULL;
+	/* A running transfer then continues with the new oldest key, which is the next one. */
 	if (d->copied == k)
 		d->copied = NULL;
 	rp_hmap_remove(&d->by_key, &k->by_key);
@@ -208,6 +223,7 @@ bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
 		if (!key || head->key_bytes == 0 || head->left_ns > WINDOW_NS_MAX)
 			return false;
 		work_spend(s->qs, KEY_WORK);
+		/* The key may have expired while its command was on the way. */
 		if (head->left_ns > age_ns)
 			dedup_add_name(s, (struct rp_span){key, head->key_bytes},
 				head->left_ns - age_ns, head->id);
@@ -238,6 +254,7 @@ RP_NOINLINE bool dedup_expire(struct state *s, uint64_t now_ns)
 		drop_oldest(s);
 		work_spend(s->qs, 1);
 	}
+	/* An empty window needs no hash table. */
 	if (!d->oldest)
 		dedup_fini(s);
 	return true;

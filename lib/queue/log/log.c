@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The segments of a queue's log. See log.h. */
+/*
+ * The segments of a queue's log. See log.h.
+ *
+ * Terms:
+ * - live, settled: a message is live until it leaves the queue. Its descriptor is then settled, and
+ *   stays in the segment, as do its bytes.
+ * - open segment: a segment whose messages are in its own allocation, and that has no block.
+ * - block: the place of a segment's messages in a file.
+ * - pager: accounts for the memory of a queue on disk, whose segments can be *paged out*. Such a
+ *   segment keeps its descriptors and summaries, and its messages are only in the file.
+ * - summary: a message without its value and its headers.
+ * - schedule: the delay, priority and message group of a message.
+ * - position: the index of a segment in log.segments, whose elements are called *places*.
+ * - unready flag: says that a segment has no ready message, so that a search can skip it.
+ */
 
 #include <stdlib.h>
 
@@ -95,10 +109,12 @@ static struct segment *segment_new_paged(
 	return s;
 }
 
+/* Frees a segment, and refunds its memory to the allocator that was charged for its kind. */
 static void segment_free(struct log *log, struct memory *m, struct segment *s)
 {
 	struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
 
+	/* The segment is paged out, and comes from segment_new_paged(). */
 	if (!s->data) {
 		memory_charge(m, -(int64_t)s->size);
 		log->pager->index_bytes -= s->size;
@@ -205,6 +221,7 @@ static void places_grow(struct log *log, struct memory *m)
 	places_free(&old, m);
 }
 
+/* Adds a segment to the log at `position`. The caller updates the log's totals. */
 static void segment_insert(struct log *log, struct memory *m, uint32_t position, struct segment *s)
 {
 	RP_ASSERT(position <= log->count);
@@ -214,16 +231,21 @@ static void segment_insert(struct log *log, struct memory *m, uint32_t position,
 	log->count++;
 	log->segments[position] = s;
 	log_unready_flags(log)[position] = 0;
+	/* The cursor of log_compact() stays with the segment that it points to. */
 	if (position < log->compacted)
 		log->compacted++;
 }
 
-/* Moves the shorter side of the array, since a queue mostly loses its oldest segment. */
+/*
+ * Frees a segment and closes the gap. The caller updates the log's totals. The shorter side of the
+ * array moves, since a queue mostly loses its oldest segment.
+ */
 static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32_t position)
 {
 	RP_ASSERT(position < log->count);
 	segment_free(log, m, log->segments[position]);
 	log->count--;
+	/* The cursor of log_compact() stays with the segment that it points to. */
 	if (position < log->compacted)
 		log->compacted--;
 	if (position < log->count / 2) {
@@ -233,6 +255,7 @@ static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32
 	} else {
 		places_move(log, position, position + 1, log->count - position);
 	}
+	/* The last segment receives new messages, and must never be skipped. */
 	if (log->count > 0)
 		log_unready_flags(log)[log->count - 1] = 0;
 	log->hint = position < log->count ? position : 0;
@@ -287,6 +310,7 @@ static uint32_t segment_fill(
 	if (s->count == 0)
 		s->first_id = first_id;
 	delta = first_id - s->first_id;
+	/* After a large gap, the ids would not fit the 16 bits of log_desc.id_delta. */
 	if (delta > ID_DELTA_MAX)
 		return 0;
 	space = RP_MIN(space, RP_BUFFER_BYTES_MIN - 1 + (uint32_t)sizeof(*desc));
@@ -295,6 +319,7 @@ static uint32_t segment_fill(
 
 		if (bytes + sizeof(*desc) > space)
 			break;
+		/* The state is 0, which is DESC_READY. Descriptors grow down from the end. */
 		*desc = (struct log_desc){.born_ns = born_ns,
 			.offset = (uint16_t)(s->data_bytes + taken),
 			.id_delta = (uint16_t)delta};
@@ -366,7 +391,10 @@ static void log_add_large(struct log *log, struct memory *m, uint32_t position, 
 	log->live++;
 }
 
-/* Adds messages before the segment at `position`. */
+/*
+ * Adds a batch with consecutive ids before the segment at `position`. Each round either fills the
+ * preceding segment, or makes space for the next message. The caller updates `log->bytes`.
+ */
 static RP_NOINLINE void log_add(struct log *log, struct memory *m, uint32_t position, uint64_t id,
 	struct rp_span batch, uint64_t born_ns)
 {
@@ -472,6 +500,7 @@ RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 		}
 		if (next == log->count)
 			return false;
+		/* Only a scan from the segment's start proves that no message in it is ready. */
 		if (covers_segment)
 			unready[r->position] = 1;
 		/* The search succeeds, because the last segment is never flagged. */
@@ -512,12 +541,17 @@ void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint
 	log->bytes -= bytes;
 	s->live -= count;
 	s->live_bytes -= bytes;
+	/*
+	 * While other messages are live, the settled ones keep their space. Writing `word` also
+	 * clears their delivery counts and flags.
+	 */
 	if (s->live > 0) {
 		for (uint32_t i = 0; i < count; i++)
 			segment_desc(s, r->index + i)->word = DESC_SETTLED;
 	} else if (!segment_is_reused(log, r->position)) {
 		segment_remove(log, m, r->position);
 	} else {
+		/* The segment starts afresh, and log_compact() sees it as being in use. */
 		s->count = s->data_bytes = 0;
 		s->swept = NEVER_SWEPT;
 		s->is_marked = false;
@@ -698,6 +732,7 @@ static void summary_append(
 	struct rp_message_header *header;
 	struct rp_fields f;
 
+	/* The headers end the fields. Without a job or attributes, the fields have nothing else. */
 	if ((summary.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
 		rp_fields_read(&f, &summary))
 		summary.fields.length -= f.headers.length + f.legacy_headers.length;
@@ -707,6 +742,10 @@ static void summary_append(
 	summary.value.length = 0;
 	header = vector_append(m, out, rp_message_size(&summary));
 	rp_message_write((uint8_t *)header, &summary);
+	/*
+	 * From this size, summary_read() works out the length of the body. Unlike that length, the
+	 * size is often equal for many messages, which can then share one summary.
+	 */
 	header->value_bytes = message_bytes - body_bytes;
 }
 
@@ -763,6 +802,7 @@ static void summary_write(struct summary_writer *w, const struct log_ref *r)
 		summary_append(w->memory, w->out, summary, log_size(r, 1));
 	else
 		schedule_append(w->memory, w->out, r);
+	/* The message has neither a summary nor a schedule, and keeps NO_SUMMARY. */
 	if (w->out->length == at)
 		return;
 	position = summary_share(w, at);
@@ -817,7 +857,9 @@ static void summaries_append(struct memory *m, struct vector *out, const struct 
 
 /* ---- Paging ---- */
 
-/* Returns a segment that is paged out, with the descriptors of two parts. The second may be empty.
+/*
+ * Returns a new segment that is paged out, with the descriptors and summaries of two consecutive
+ * parts. The second part may be empty. The caller puts the segment into the log.
  */
 static struct segment *segment_index(
 	struct log *log, struct memory *m, struct part first, struct part second)
@@ -885,6 +927,7 @@ void log_page_in(struct log *log, struct memory *m, uint32_t position)
 	if (size > MEMORY_SEGMENT_BYTES * 3 / 4)
 		size = RP_MAX(size, (uint32_t)MEMORY_SEGMENT_BYTES);
 	s = segment_new(log, m, size, 0);
+	/* The old segment has no messages, so this copies only the descriptors. */
 	segment_add_part(s, whole(old), /* with_settled= */ true);
 	segment_replace(log, m, position, s);
 }
@@ -908,6 +951,7 @@ bool log_join(struct log *log, struct memory *m, uint32_t position)
 	if (size > MEMORY_SEGMENT_BYTES || last_id - a->first_id > UINT16_MAX)
 		return false;
 	segment_replace(log, m, position, segment_index(log, m, whole(a), whole(b)));
+	/* The flag described only the first of the two segments. */
 	log_unready_flags(log)[position] = 0;
 	segment_remove(log, m, position + 1);
 	return true;
@@ -991,6 +1035,7 @@ static bool summary_is_valid(
 	if (at + sizeof(*h) > summaries.length)
 		return false;
 	h = (const void *)(summaries.data + at);
+	/* A summary always has a key, so this is a struct kept_schedule. */
 	if (h->key_bytes == 0)
 		return schedule_is_valid((const void *)h, summaries.length - at);
 	summary_bytes = sizeof(*h) + h->key_bytes + h->fields_bytes;
@@ -1034,6 +1079,7 @@ bool log_index_check(struct rp_span index)
 	if (index.length < sizeof(*h) || !index_header_is_valid(h))
 		return false;
 	descs_end = sizeof(*h) + (uint64_t)h->count * sizeof(h->descs[0]);
+	/* The summaries begin with a 16-bit position for each descriptor. */
 	if (descs_end + h->count * sizeof(uint16_t) > index.length)
 		return false;
 	summaries = (struct rp_span){index.data + descs_end, index.length - descs_end};
@@ -1045,6 +1091,7 @@ bool log_index_check(struct rp_span index)
 		if (h->descs[i].mark != INDEX_SETTLED)
 			has_live = true;
 	}
+	/* A log has no place for a segment that is paged out and has no live message. */
 	return has_live;
 }
 

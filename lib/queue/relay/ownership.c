@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Views, claims and elections. See ownership.h. */
+/*
+ * Views, claims and elections. See ownership.h.
+ *
+ * Terms:
+ * - view: the highest (epoch, node) that this node knows for a queue, in queue.epoch and .owner.
+ * - record: the replicated key that names a queue's dispatcher. Records spread slowly.
+ * - claim: a node's request to become the dispatcher, at a higher epoch.
+ * - arbiter: the node that decides the claims for a queue, so that two nodes do not both win.
+ * - inbox: a requester's private reply queue. Its name contains its *home*, the node that has
+ *   created it. An inbox has no record while it stays at home.
+ */
 
 #include <base/util/assert.h>
 #include <model/inbox.h>
@@ -42,6 +52,9 @@ static void set_ownership(struct rp_queues *qs, struct queue *q, enum ownership_
 		qs->local_count++;
 	q->ownership = (uint8_t)state;
 	if (q->roles) {
+		/*
+		 * The wait for an unreachable rival ends, and the subscriptions may have to move.
+		 */
 		q->roles->outbid_ns = 0;
 		q->roles->recheck = true;
 		queue_wake(qs, q);
@@ -115,6 +128,10 @@ RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epo
 		return;
 	q->epoch = epoch;
 	q->owner = node;
+	/*
+	 * This node keeps dispatching for now. If the higher epoch is its own, it adopts that epoch
+	 * and records it.
+	 */
 	if (q->ownership == OWNERSHIP_LOCAL) {
 		if (names_this_node)
 			ownership_take(qs, q, epoch, q->pinned);
@@ -196,7 +213,11 @@ static uint64_t arbiter_weight(const struct queue *q, uint64_t node)
 	return rp_rand_u64(&mix);
 }
 
-/* Returns the node that decides a queue's elections, which may be this node. */
+/*
+ * Returns the node that decides a queue's elections, which may be this node. That is the home of an
+ * inbox if possible. Otherwise it is the usable node with the highest weight, so that nodes with
+ * the same peers choose the same arbiter without talking to each other.
+ */
 static uint64_t arbiter_of(const struct rp_queues *qs, const struct queue *q)
 {
 	uint64_t home = rp_inbox_home(queue_name(q));
@@ -285,6 +306,10 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	if (q->owner == qs->config.node && q->roles->follower)
 		return ROUTE_WAIT;
 
+	/*
+	 * No usable dispatcher is known. A node that may not claim the queue still asks the
+	 * arbiter, unless the dispatcher is merely unreachable or the arbiter has just answered.
+	 */
 	claims = may_claim(qs, q, need);
 	if (!claims && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
@@ -324,12 +349,14 @@ static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const
 	/* An inbox's first epoch has no record, so a claim of another node skips that epoch. */
 	if (epoch && q->is_inbox && f->node != rp_inbox_home(queue_name(q)))
 		epoch = epoch_after(qs, epoch);
+	/* The epochs are used up. */
 	if (!epoch)
 		return none;
 	if (q->ownership == OWNERSHIP_LOCAL) {
 		/* The arbiter itself dispatches, and outbids the claimant's view. */
 		ownership_take(qs, q, epoch, q->pinned);
 	} else if (f->type == FRAME_ELECT) {
+		/* The claim is granted. The arbiter's view now names the claimant to any rival. */
 		ownership_learn(qs, q, epoch, f->node);
 	} else {
 		return none;
@@ -340,6 +367,7 @@ static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const
 /* Starts to dispatch a queue without inherited messages, at the epoch in the view. */
 static void win_election(struct rp_queues *qs, struct queue *q, bool is_failover)
 {
+	/* A random start makes it unlikely that two dispatchers of one epoch use the same ids. */
 	uint64_t sequence = 1 + rp_rand_below(&qs->rand, FIRST_SEQUENCE_MAX - 1);
 
 	q->first_id = rp_route_idx_pack(q->epoch, sequence);
@@ -350,7 +378,10 @@ static void win_election(struct rp_queues *qs, struct queue *q, bool is_failover
 	ownership_take(qs, q, q->epoch, /* pinned= */ false);
 }
 
-/* Handles the arbiter's answer. */
+/*
+ * Ends an election with the arbiter's answer, which names this node, another node or no node. This
+ * node starts to dispatch only if it has claimed the queue and knows of no higher claim.
+ */
 static void on_elected(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *answer = f->fixed;
@@ -358,12 +389,14 @@ static void on_elected(struct rp_queues *qs, struct queue *q, const struct frame
 	struct roles *r = q->roles;
 	bool is_accepted, is_newest;
 
+	/* The answer belongs to an election that this node has abandoned. */
 	if (q->ownership != OWNERSHIP_ACQUIRING || r->arbiter != f->node)
 		return;
 	if (!answer->node) {
 		/* A claim that has been refused is repeated when the election times out. */
 		if (r->claiming)
 			return;
+		/* The publisher's next step fails the waiting commands instead of asking again. */
 		r->found_vacant = true;
 		follow_view(qs, q);
 		return;
@@ -398,6 +431,7 @@ RP_COLD void ownership_on_frame(struct rp_queues *qs, struct queue *q, const str
 {
 	const struct frame_owner *in = f->fixed;
 
+	/* No dispatcher could succeed one with such an epoch. */
 	if (in->epoch >= RP_EPOCH_MAX)
 		return;
 	if (f->type == FRAME_ELECT || f->type == FRAME_LOOKUP)

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The publisher's sessions, resends and timeouts. See publisher.h. */
+/*
+ * The publisher's sessions, resends and timeouts. See publisher.h.
+ *
+ * Terms:
+ * - session: a numbered series of commands. The numbers let the dispatcher recognize a resend.
+ * - reset: the loss of a stream, and possibly of frames in both directions.
+ * - doubtful command: a command that was sent before a reset, and may have been executed.
+ * - outstanding command: a command without a result that is sent or doubtful.
+ * - claim: how far a command justifies making this node the dispatcher; see enum claim.
+ * - throttled job: a job whose requester reads too slowly. The results of its accepted chunks are
+ *   withheld as *waiters*, which slows the worker down. A *probe* is the command that asks the
+ *   dispatcher whether the requester has caught up.
+ */
 
 #include <base/util/assert.h>
 #include <queue/journal.h>
@@ -39,8 +51,10 @@ static struct rp_span body_of(const struct command *c)
 static enum claim claim_of(uint8_t type)
 {
 	switch (type) {
+	/* These messages have no other dispatcher left. */
 	case RP_QUEUE_MERGE:
 		return CLAIM_ALWAYS;
+	/* These commands create the queue if it does not exist. */
 	case RP_QUEUE_PUBLISH:
 	case RP_QUEUE_PUBLISH_ONCE:
 	case RP_QUEUE_IMPORT:
@@ -48,6 +62,7 @@ static enum claim claim_of(uint8_t type)
 	case RP_QUEUE_JOB_OPEN:
 	case RP_QUEUE_PIN:
 		return CLAIM_IF_SERVING;
+	/* These commands need an answer after a failure, but are no reason to create a queue. */
 	case RP_QUEUE_STAT:
 	case RP_QUEUE_SEARCH:
 	case RP_QUEUE_PURGE:
@@ -72,6 +87,10 @@ static uint32_t outstanding_count(const struct publisher *p)
 	return RP_MAX(p->sent, p->doubtful);
 }
 
+/*
+ * Allocates a command with space for its body, and counts it among the shard's pending commands.
+ * The caller fills the body, and puts the command on a list.
+ */
 static struct command *command_new(struct rp_queues *qs, enum rp_queue_command type,
 	uint32_t body_bytes, publisher_done *done, uint64_t token)
 {
@@ -91,6 +110,7 @@ static struct command *command_new(struct rp_queues *qs, enum rp_queue_command t
 	return c;
 }
 
+/* Frees a command that is on no list, and releases the buffer of a shared body. */
 static void command_free(struct rp_queues *qs, struct command *c)
 {
 	size_t stored_bytes = c->body_bytes;
@@ -222,7 +242,10 @@ static void command_complete(struct rp_queues *qs, struct queue *q, struct comma
 	command_free(qs, c);
 }
 
-/* The result of such a command can be far larger than the command, so credit does not bound it. */
+/*
+ * Returns true if a command's result contains messages. Such a result can be far larger than the
+ * command, so the stream's credit does not bound it, and READ_WINDOW does.
+ */
 static bool returns_messages(const struct command *c)
 {
 	if (c->type == RP_QUEUE_GET) {
@@ -281,6 +304,7 @@ static RP_COLD void fail_commands(
 		struct command *c = command_pop(qs, p);
 		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
 
+		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
 		if (result.status != RP_Q_NOT_FOUND)
@@ -366,6 +390,7 @@ static struct throttled_job *throttled_job_get(
 	probe->job = job;
 	memcpy(probe->body, &ref, sizeof(ref));
 	rp_span_write(probe->body + sizeof(ref), key);
+	/* The requester may catch up at once, so the first probe gets the shortest delay. */
 	p->probe_backoff_ns = 0;
 	probe_later(qs, p, probe);
 	return job;
@@ -431,6 +456,9 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		p->remote_id = in->from;
 	if (result.status == RP_Q_OK)
 		result.published = published_count(c);
+	/*
+	 * A probe has no caller. The result of chunks is withheld while their requester is behind.
+	 */
 	if (c->job)
 		on_probed(qs, q, c, requester_is_behind);
 	else if (requester_is_behind && chunk_key(c).length > 0)
@@ -448,6 +476,7 @@ static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const str
 	const struct frame_redirect *in = f->fixed;
 	struct publisher *p = q->roles->publisher;
 
+	/* The redirect concerns an earlier sending, which has been rewound already. */
 	if (f->node != p->node || p->sent == 0)
 		return;
 	if (p->doubtful > 0) {
@@ -459,6 +488,7 @@ static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const str
 	}
 	rewind_unsent(qs, q);
 	switch (in->reason) {
+	/* The view is corrected first, so that the resend goes to another node. */
 	case REDIRECT_MOVED:
 		if (in->epoch <= RP_EPOCH_MAX)
 			ownership_learn(qs, q, in->epoch, in->node);
@@ -505,7 +535,7 @@ void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 
 /* ---- Sending ---- */
 
-/* Directs the commands to another node. */
+/* Directs the commands to another node. They start a new session unless one is doubtful. */
 static void retarget(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	struct publisher *p = q->roles->publisher;
@@ -545,6 +575,7 @@ static void send_command(struct rp_queues *qs, struct queue *q, struct rp_span n
 		c->age_ns += qs->now_ns - c->submitted_ns;
 		c->submitted_ns = qs->now_ns;
 	}
+	/* `sent` is this command's position in the list, and the doubtful commands come first. */
 	if (p->sent < p->doubtful)
 		flags |= FRAME_COMMAND_DOUBTFUL;
 	if (q->durable)
@@ -639,6 +670,7 @@ static bool route_commands(struct rp_queues *qs, struct queue *q)
 		fail_commands(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : refusal);
 		return false;
 	}
+	/* The dispatcher is alive, but has no path yet. The commands wait, up to their timeout. */
 	if (!queue_reaches(qs, q, node))
 		return false;
 	if (!keeps_node)
@@ -666,7 +698,10 @@ static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
 	publisher_free(qs, q);
 }
 
-/* Does the work that depends on time. An idle publisher is freed. */
+/*
+ * Submits the probes that are due, fails the commands that have timed out, and sets `check_ns` to
+ * the next time at which there can be such work. A publisher that has long been idle is freed.
+ */
 static RP_COLD void run_deadlines(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
@@ -702,12 +737,14 @@ void publisher_step(struct rp_queues *qs, struct queue *q)
 
 	if (qs->now_ns >= p->check_ns) {
 		run_deadlines(qs, q);
+		/* The publisher was idle, and has been freed. */
 		if (!q->roles->publisher)
 			return;
 	}
 	queue_wake_by(qs, q, p->check_ns);
 	if (p->sent == p->count)
 		return;
+	/* The publisher backs off after repeated redirects. */
 	if (qs->now_ns < p->send_after_ns) {
 		queue_wake_by(qs, q, p->send_after_ns);
 		return;

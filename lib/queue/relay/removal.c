@@ -35,7 +35,9 @@ static void removal_free(struct rp_queues *qs, struct removal *r)
 	memory_free(&qs->memory, r, sizeof(*r) + r->name_bytes);
 }
 
-/* Remembers a removal, which replaces an earlier one of the queue, or the oldest in a full table.
+/*
+ * Remembers the removal of a queue for the nodes that may have missed it. The new record replaces
+ * an earlier one of the same queue, or else the oldest one if the table is full.
  */
 static struct removal *removal_new(
 	struct rp_queues *qs, struct rp_span name, struct frame_removed when)
@@ -55,6 +57,7 @@ static struct removal *removal_new(
 	rp_list_push_back(&qs->removals, &r->link);
 	rp_hmap_add(&qs->removals_by_name, &r->by_name,
 		rp_hash(&qs->config.hash_key, name.data, name.length));
+	/* The sweep forgets the removal when it is obsolete. */
 	sweep_soon(qs);
 	return r;
 }
@@ -89,6 +92,7 @@ uint64_t removal_on_frame(struct rp_queues *qs, const struct frame *f)
 	int64_t wall_age_ns = (int64_t)(qs->now_ns + (uint64_t)qs->wall_offset_ns - when.wall_ns);
 	const struct removal *known = removal_find(qs, f->name);
 
+	/* The wall time identifies a removal, which several peers may report. */
 	if (known && known->wall_ns >= when.wall_ns)
 		return RP_NEVER;
 	/*

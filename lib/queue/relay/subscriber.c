@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h. */
+/*
+ * Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h.
+ *
+ * Terms:
+ * - owner: the code that embeds the engine, and writes to the clients' sockets.
+ * - event: a message, a response chunk or the revocation of a message. The events of a consumer
+ *   have ascending numbers, which an etcd client sees as revisions.
+ * - passed, written: the owner has taken an event, and the owner has sent it to the client.
+ * - attach: the command that asks the dispatcher for a consumer's events. Each has a new id.
+ * - credit: the size of written events, which the dispatcher may then send in further events.
+ * - accept timeout: the time (accept_ns) for which a client may leave events unread. The events are
+ *   then *recalled* from the owner, and returned to the dispatcher for other consumers.
+ * - view: the dispatcher and the epoch of a queue, as far as this node knows.
+ */
 
 #include <errno.h>
 
@@ -133,6 +146,7 @@ uint32_t subscriber_count_open(const struct queue *q)
 	return count;
 }
 
+/* Frees a subscription in any state, without notifying the dispatcher or the owner. */
 static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 {
 	if (sub->state != SUBSCRIPTION_CLOSED)
@@ -143,6 +157,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
 	vector_free(&qs->memory, &sub->settings_data);
+	/* The queue's step finds out whether the queue is still in use. */
 	queue_wake(qs, sub->queue);
 	memory_free(&qs->memory, sub, sizeof(*sub));
 }
@@ -203,7 +218,11 @@ static RP_COLD void subscription_end(
 
 /* ---- Credit ---- */
 
-/* Turns the size of the events that are written by now into credit. */
+/*
+ * Turns the size of the events that are written by now into credit. The sizes of single events are
+ * not kept. `mark_bytes` is the size of the events up to `mark_event`, and `later_bytes` that of
+ * the later ones, so each sum becomes credit when its last event is written.
+ */
 static void collect_credit(struct subscription *sub)
 {
 	if (sub->written_event >= sub->mark_event) {
@@ -226,6 +245,7 @@ static void return_credit(struct rp_queues *qs, struct subscription *sub, bool m
 	struct frame_written *out;
 
 	collect_credit(sub);
+	/* No dispatcher is known that could use the credit. */
 	if (!sub->node)
 		return;
 	if (!must_report && sub->credit_bytes < CREDIT_BATCH_BYTES)
@@ -261,6 +281,7 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 	sub->was_attached = true;
 	sub->node = node;
 	sub->since_ns = qs->now_ns;
+	/* The timer now watches the accept timeout of the events from an earlier attach. */
 	queue_timer_set(
 		qs, &sub->timer, is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
 	/* The dispatcher of an inbox keeps every chunk until it gets a report. */
@@ -281,6 +302,7 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
 		sub && sub->attach_id == attach_id && sub->state == SUBSCRIPTION_ATTACHING;
 
 	if (!is_awaited) {
+		/* The subscription has closed or attached again, so this attach is not wanted. */
 		leave_dispatcher(qs, q, result->node, attach_id);
 	} else if (result->status == RP_Q_OK) {
 		complete_attach(qs, sub, result->node);
@@ -383,6 +405,7 @@ void subscriber_open(
 	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
 	struct subscription *sub;
 
+	/* A drain would have to wait for such a client. */
 	if (request->cannot_fail_over && qs->mode != RP_QUEUES_SERVING) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_DRAINING);
 		return;
@@ -431,6 +454,10 @@ void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close
 		subscription_close(qs, sub, how);
 }
 
+/*
+ * Handles the deletion of a consumer's key, which means that the consumer has left for good. The
+ * subscription may be freed.
+ */
 static void on_consumer_record_deleted(struct rp_queues *qs, struct subscription *sub)
 {
 	/* A deletion before the subscription's own record belongs to an earlier client. */
@@ -471,6 +498,7 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 	if (!sub->recorded || sub->settings.fixed)
 		return;
 	has_changed = set_settings(qs, sub, &record->settings);
+	/* Only an attach takes the settings to the dispatcher. */
 	if (has_changed)
 		attach_again(qs, sub);
 }
@@ -502,6 +530,7 @@ RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 
 		if (!has_moved && !retries_now)
 			continue;
+		/* The next step starts again, and skips the subscriptions that are done. */
 		if (!work_is_left(qs)) {
 			q->roles->recheck = true;
 			queue_wake(qs, q);
@@ -526,7 +555,10 @@ static void on_chunks_passed(struct subscription *sub, const struct rp_queue_del
 	sub->deliveries += d->count;
 }
 
-/* Does the work of pass_event() for FRAME_CHUNKS. */
+/*
+ * Passes the response chunks of one job to the owner, and counts them for the credit. A struct
+ * frame_chunks and the job's key follow `d`. Returns false if the owner cannot take them now.
+ */
 static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
 	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
 {
@@ -549,7 +581,10 @@ static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *s
 	return true;
 }
 
-/* Does the work of pass_event() for FRAME_DELIVER. */
+/*
+ * Passes a batch of messages to the owner, and counts its size for the credit. Returns false if the
+ * owner cannot take the batch now.
+ */
 static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
 {
@@ -571,7 +606,10 @@ static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
 	return true;
 }
 
-/* Does the work of pass_event() for FRAME_REVOKE. */
+/*
+ * Tells the owner that a delivered message has been taken back. Returns false if the owner cannot
+ * take the event now.
+ */
 static bool pass_revocation(struct rp_queues *qs, struct subscription *sub,
 	const struct frame_revoke *revoke, struct rp_span key)
 {
@@ -580,6 +618,7 @@ static bool pass_revocation(struct rp_queues *qs, struct subscription *sub,
 	if (rc != 0)
 		return false;
 	sub->passed_event = revoke->event;
+	/* The dispatcher keeps a revocation until it hears that the event is written. */
 	sub->report_event = revoke->event;
 	return true;
 }
@@ -675,7 +714,11 @@ static size_t chunks_head_bytes(const struct frame *f)
 	return f->type == FRAME_CHUNKS ? sizeof(*head) + head->key_bytes : 0;
 }
 
-/* Keeps an event for subscribers_retry(). `rest` is as for pass_event(). */
+/*
+ * Keeps an event that the owner cannot take now, for subscribers_retry(). `rest` is as for
+ * pass_event(). A large `rest` in a shared buffer is kept by reference, and everything else is
+ * copied.
+ */
 static RP_COLD void queue_event(
 	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
 {
@@ -747,6 +790,7 @@ static void relay_event(struct rp_queues *qs, struct subscription *sub, const st
 
 	if (f->type == FRAME_CHUNKS && !has_separate_batch(f))
 		span_take(&rest, chunks_head_bytes(f));
+	/* While any event of the shard is queued, a new event must not overtake it. */
 	if (rp_list_empty(&qs->backpressured))
 		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->memory.input);
 	if (!is_passed)
@@ -760,6 +804,7 @@ bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 
 	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
 		return true;
+	/* A frame of a replaced attach is checked, but does not affect the subscription. */
 	is_for_latest_attach = sub->attach_id == f->to;
 	if (f->type == FRAME_ENDED) {
 		const struct frame_ended *ended = f->fixed;
@@ -795,11 +840,13 @@ void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event)
 
 	if (!sub || event <= sub->written_event)
 		return;
+	/* The dispatcher keeps chunks and revocations until it hears that they are written. */
 	must_report = sub->written_event < sub->report_event;
 	sub->written_event = RP_MIN(event, sub->passed_event);
 	/* Any progress restarts the accept timeout. */
 	if (sub->state == SUBSCRIPTION_ATTACHED)
 		sub->since_ns = qs->now_ns;
+	/* A blocked client that has caught up can take events again. */
 	if (sub->state == SUBSCRIPTION_BLOCKED && !is_behind(sub))
 		attach(qs, sub);
 	else
@@ -817,6 +864,7 @@ void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_d
 
 	if (!sub || sub->state != SUBSCRIPTION_RECALLING)
 		return;
+	/* Any other value does not name a passed event, so nothing was dropped. */
 	if (first_dropped >= RP_QUEUE_EVENT_STRIDE && first_dropped <= sub->passed_event) {
 		/* The client resumes just after the event that precedes the dropped events. */
 		sub->next_event = first_dropped - RP_QUEUE_EVENT_STRIDE + 1;
@@ -848,6 +896,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 	switch (sub->state) {
 	case SUBSCRIPTION_ATTACHING:
 	case SUBSCRIPTION_WAITING:
+		/* Without a dispatcher for so long, the client had better try another node. */
 		if (qs->now_ns - sub->since_ns >= qs->config.dead_after_ns)
 			subscription_end(qs, sub, RP_QUEUE_END_UNAVAILABLE);
 		else
@@ -856,6 +905,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 	case SUBSCRIPTION_ATTACHED:
 		check_accept_timeout(qs, sub);
 		break;
+	/* Only the owner's call of rp_queue_recalled() ends a recall. */
 	case SUBSCRIPTION_RECALLING:
 	case SUBSCRIPTION_STATE_COUNT:
 		break;

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
+/*
+ * The frames that copy a queue's state, and how a follower applies the frames. See replica.h.
+ *
+ * Terms:
+ * - follower: the copy of a state that the target of a transfer builds up.
+ * - delivery state: everything but the log and the deduplication window. It is sent last.
+ * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
+ * - entry: the larger record of a job, or of a message that is retried or being discarded. To
+ *   *fold* an entry is to free it, and to keep its state in the descriptor.
+ * - mark: a message's delivery count and parked flag. A message with a mark has a *history*.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - session: a publisher's numbered commands, with the results that a resend would need.
+ * - all: as a parameter, makes a function ignore the work budget of the loop iteration.
+ */
 
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
@@ -152,7 +165,10 @@ static bool send_large_message(struct state *s, const struct replica *to)
 	return true;
 }
 
-/* Sends the next part of the log. Returns false if there was nothing to send. */
+/*
+ * Sends the next part of the log, from backlog.copied_id on, and advances that id. Returns false if
+ * there was nothing to send.
+ */
 static bool send_log(struct state *s, const struct replica *to)
 {
 	struct vector encoded = {0};
@@ -219,6 +235,7 @@ bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 		if (!has_sent)
 			return true;
 	}
+	/* This step has sent its share, and the next step continues. */
 	queue_wake(s->qs, s->queue);
 	return false;
 }
@@ -248,6 +265,10 @@ static struct rp_span group_name_of(const struct entry *e)
 	return entry_group(e) ? e->group->settings.group : (struct rp_span){0};
 }
 
+/*
+ * Sends the entry of a message that the follower has already. The variable part consists of the
+ * uuids of the consumers that have rejected the message, the group's name and the reason.
+ */
 static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
 {
 	struct rp_span group = group_name_of(e);
@@ -291,7 +312,10 @@ static void send_desc(struct state *s, const struct replica *to, const struct lo
 	work_spend(s->qs, ENTRY_WORK);
 }
 
-/* Sends the descriptors that have a history. Returns false if the budget has run out. */
+/*
+ * Sends the marks of the messages without an entry, from `to->desc_id` on. That id becomes
+ * UINT64_MAX at the end. Returns false if the budget has run out.
+ */
 static bool send_descs(struct state *s, struct replica *to, bool all)
 {
 	struct log *log = &s->backlog.log;
@@ -322,6 +346,7 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 	size_t bytes = sizeof(struct frame_run);
 	struct frame_run *out;
 
+	/* The batch of a run of chunks may be in a shared buffer, which chunks_send() handles. */
 	if (run->kind == RUN_CHUNKS) {
 		out = chunks_send(s, to->node, FRAME_RUN, to->id, &bytes, run, 0);
 	} else {
@@ -338,6 +363,10 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 	work_spend(s->qs, run->data_bytes / RUN_BYTES_PER_WORK);
 }
 
+/*
+ * Sends a consumer with its settings, but without its runs. Times travel as durations, because the
+ * nodes have different clocks.
+ */
 static void send_consumer(struct state *s, const struct replica *to, const struct consumer *c)
 {
 	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&c->settings);
@@ -358,6 +387,7 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 	work_spend(s->qs, SETTINGS_WORK);
 }
 
+/* Sends the progress of one job's response, followed by the job's key and the name of its queue. */
 static void send_reply_stream(
 	struct state *s, const struct replica *to, const struct reply_stream *reply)
 {
@@ -424,6 +454,7 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 	else if (list == &s->sessions)
 		send_session(s, to, rp_list_entry(to->item, struct session, link));
 	else
+		/* The two remaining lists have the runs of chunks that no consumer has. */
 		send_run(s, to, rp_list_entry(to->item, struct run, link));
 	return true;
 }
@@ -456,6 +487,7 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 	bool is_sent;
 
 	work_allow(s->qs);
+	/* Nothing may expire meanwhile, because `to` points into the lists. */
 	s->is_being_sent = true;
 	is_sent = send_descs(s, to, all);
 	while (is_sent && to->part < RP_ARRAY_SIZE(lists)) {
@@ -479,6 +511,10 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
  * refusal. A function returns false to refuse its frame.
  */
 
+/*
+ * Adds the messages of a FRAME_APPEND to the log. `rest` has a record with the id and the age of
+ * each message, and then the batch.
+ */
 static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
 {
 	const struct frame_record *records =
@@ -501,12 +537,14 @@ static bool apply_append(struct state *s, const struct frame_records *head, stru
 			return false;
 		s->last_id = id;
 		backlog_append(s, id, bytes, 1, s->qs->now_ns - records[i].age_ns);
+		/* A job needs its entry, and attributes may delay a message or choose its list. */
 		if (needs_schedule && log_find(&s->backlog.log, id, &r))
 			backlog_schedule(s, &r);
 	}
 	return true;
 }
 
+/* Removes the ranges of messages that have left the source's queue since they were copied. */
 static bool apply_settle(struct state *s, const struct frame_records *head, struct rp_span rest)
 {
 	const struct rp_queue_range *ranges =
@@ -537,6 +575,7 @@ static bool apply_dedup(struct state *s, const struct frame_dedup *in, struct rp
 	return true;
 }
 
+/* Creates the consumer group that `settings` names, and restores how long it has been idle. */
 static bool apply_group(struct state *s, const struct frame_group *in, struct rp_span settings)
 {
 	struct rp_decoded_settings decoded;
@@ -563,6 +602,7 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 	/* A plain message gets its entry from one frame, and has no reply queue to ask. */
 	if (!e)
 		return in->state != ENTRY_FENCING;
+	/* A plain message with an entry has had its frame already. */
 	if (e->kind != ENTRY_JOB)
 		return false;
 	/* A job has had its entry since its arrival, keeps the entry, and is never parked. */
@@ -599,6 +639,10 @@ static void restore_group(struct entry *e, struct rp_span name)
 		entry_seek_group(e);
 }
 
+/*
+ * Restores the delivery state of a message from FRAME_ENTRY. `rest` has the uuids of the consumers
+ * that have rejected the message, the name of its consumer group, and the reason.
+ */
 static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
 {
 	struct rp_span rejectors = {.length = (size_t)in->rejector_count * RP_UUID_BYTES};
@@ -627,6 +671,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	return true;
 }
 
+/* Creates a consumer from FRAME_CONSUMER. `rest` has the settings. The consumer's runs follow. */
 static bool apply_consumer(struct state *s, const struct frame_consumer *in, struct rp_span rest)
 {
 	struct rp_decoded_settings decoded;
@@ -650,6 +695,10 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 	return true;
 }
 
+/*
+ * Restores a run from FRAME_RUN. An *unrouted* run has response chunks that no consumer has been
+ * given yet.
+ */
 static bool apply_run(struct state *s, const struct frame_run *in, struct rp_span data)
 {
 	struct run *run;
@@ -666,10 +715,12 @@ static bool apply_run(struct state *s, const struct frame_run *in, struct rp_spa
 	run = chunks_restore(s, in, data);
 	run->since_ns -= in->age_ns;
 	rp_list_push_back(&s->replies.unrouted, &run->link);
+	/* The new dispatcher has to search for a consumer of these chunks. */
 	s->replies.reroute = true;
 	return true;
 }
 
+/* Creates the record of one job's response from FRAME_REPLY_STREAM. `rest` begins with the key. */
 static bool apply_reply_stream(
 	struct state *s, const struct frame_reply_stream *in, struct rp_span rest)
 {

@@ -7,6 +7,11 @@
  * - grant: the source's final permission for the target to dispatch the queue in the next epoch.
  * - follower: the copy of a queue's state that the target of a transfer builds up.
  * - view: the dispatcher and the epoch of a queue, as far as this node knows.
+ * - regrant: the offer that a source repeats because its grant may have been lost.
+ * - merge: publishing the plain messages of a state that can no longer be served to the queue's
+ *   present dispatcher, the *winner*. The jobs of that state fail.
+ * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
+ * - pin: keeps a queue at its dispatcher. state.pin_node is a node that has asked for the pin.
  */
 
 #include <base/util/assert.h>
@@ -151,6 +156,7 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 		return FRAME_GRANTED;
 	if (!may_follow(qs, q, f))
 		return FRAME_REFUSE;
+	/* A new offer replaces the copy of any earlier one. */
 	follower_drop(qs, q);
 	/* After a grant, the source can no longer serve the queue, so memory is no reason to
 	 * refuse. */
@@ -166,6 +172,7 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 		.node = f->node, .received_ns = qs->now_ns, .reserved_bytes = reserved_bytes};
 	q->roles->follower = follower;
 	follower->state = state_new(qs, q, PHASE_FROZEN);
+	/* The reservation counts as used memory, so that nothing else takes the space. */
 	memory_charge(&qs->memory, (int64_t)reserved_bytes);
 	rp_hmap_add(&qs->followers, &follower->by_id, f->to);
 	return FRAME_ACCEPT;
@@ -193,12 +200,15 @@ static void follower_promote(struct rp_queues *qs, struct queue *q, const struct
 	s->pin_node = grant->pin_node;
 	q->first_id = grant->first_id;
 	q->next_id = grant->next_id;
+	/* A repeated offer of this transfer is then confirmed, and not accepted again. */
 	q->installed = f->to;
+	/* The source may know of a partition that this node has yet to notice. */
 	qs->inherited_until_ns = qs->now_ns + 2 * qs->config.dead_after_ns;
 	ownership_take(qs, q, grant->epoch, grant->pinned);
 	/* A rival may have claimed the same epoch, and still wins if its node id is higher. */
 	ownership_learn(qs, q, known.epoch, known.node);
 	COUNT(qs, q, transfers_in, 1);
+	/* The policy may ask for a durable queue, which is up to lib/durable. */
 	if (s->asks_journal)
 		qs->journal->on_policy(s);
 }
@@ -223,6 +233,7 @@ static void follower_on_frame(
 	case FRAME_ABORT:
 		follower_drop(qs, q);
 		break;
+	/* Frames arrive in order, so the copy has all that the source sent before this one. */
 	case FRAME_SYNC:
 		send_signal(qs, queue_hash(q), f->node, FRAME_SYNCED, f->to);
 		break;
@@ -300,6 +311,7 @@ static struct transfer *transfer_new(struct rp_queues *qs, struct queue *q)
 	return t;
 }
 
+/* Frees a transfer. A transfer that has stopped owns its state, which is freed too. */
 static void transfer_free(struct rp_queues *qs, struct transfer *t)
 {
 	if (has_stopped(t))
@@ -324,7 +336,9 @@ static void transfer_abort(struct rp_queues *qs, struct transfer *t, uint64_t wa
 	transfer_free(qs, t);
 }
 
-/* Asks the target to prepare for a copy. After a grant, the offer names the target's incarnation.
+/*
+ * Asks the target to prepare for a copy, and tells it how much memory to reserve and which epoch it
+ * would get. After a grant, the offer names the target's incarnation, which makes it a regrant.
  */
 static void send_offer(struct rp_queues *qs, struct transfer *t)
 {
@@ -363,6 +377,7 @@ static bool redirect_consumers(struct state *s, bool all)
 				return false;
 			work_spend(s->qs, REATTACH_WORK);
 		}
+		/* The consumer keeps its unacked messages, and its node attaches anew. */
 		consumer_suspect(c);
 		out = frame_send(s->qs, q, c->node, FRAME_MOVED, c->attach_id, sizeof(*out));
 		*out = (struct frame_owner){q->owner, q->epoch};
@@ -370,7 +385,10 @@ static bool redirect_consumers(struct state *s, bool all)
 	return true;
 }
 
-/* Continues to redirect the consumers and to send the delivery state, and finally sends the grant.
+/*
+ * Continues the last part of a transfer within the work budget: redirects the consumers, sends the
+ * delivery state, and finally sends the grant. Each step calls this function until the grant is
+ * sent.
  */
 static void send_grant(struct rp_queues *qs, struct transfer *t)
 {
@@ -469,6 +487,7 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 	struct state *s = t->state;
 
 	transfer_set_stage(t, TRANSFER_MERGING);
+	/* The first command is as large as possible. on_merged() adapts the size. */
 	t->merge_count = UINT32_MAX;
 	t->progress_ns = qs->now_ns;
 	state_set_phase(s, PHASE_MERGING);
@@ -482,7 +501,11 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 	queue_wake(qs, t->queue);
 }
 
-/* Receives the result of a transfer's open RP_QUEUE_MERGE. */
+/*
+ * Receives the result of a transfer's open RP_QUEUE_MERGE, which has either messages or keys of the
+ * deduplication window. What the winner has accepted is done. After a refusal, the merge pauses and
+ * then tries again. The size of the next command doubles or halves accordingly.
+ */
 static void on_merged(
 	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
 {
@@ -541,8 +564,10 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	if (t->merging.length > 0)
 		return;
 	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
+		/* All messages have left, and the winner has all keys. */
 		transfer_free(qs, t);
 	} else if (qs->now_ns < t->progress_ns) {
+		/* The merge pauses after a refusal. */
 		queue_wake_by(qs, t->queue, t->progress_ns);
 	} else if (s->backlog.log.live == 0) {
 		merge_keys(qs, t);
@@ -587,6 +612,7 @@ static void yield_to_winner(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s = q->roles->state;
 
+	/* Without a state, there is nothing to merge. */
 	if (!s) {
 		ownership_yield(qs, q);
 		return;
@@ -688,7 +714,10 @@ static const struct consumer *remote_consumer(const struct state *s)
 	return NULL;
 }
 
-/* Returns the node that a draining node should move a queue to, or 0. */
+/*
+ * Returns the node that a draining node should move a queue to, or 0. The node of a consumer is
+ * preferred, because deliveries are then local.
+ */
 static uint64_t drain_target(const struct rp_queues *qs, const struct queue *q)
 {
 	const struct consumer *c = q->roles->state ? remote_consumer(q->roles->state) : NULL;
@@ -736,6 +765,7 @@ static uint64_t choose_better_node(struct rp_queues *qs, struct queue *q, struct
 	const struct consumer *c;
 
 	review_pin_request(qs, q, s);
+	/* A queue stays with its local consumers, even if another node has asked for it. */
 	if (s->consumers.local > 0)
 		return 0;
 	if (s->pin_node)
@@ -785,6 +815,7 @@ static void place_queue(struct rp_queues *qs, struct queue *q)
 	t = transfer_new(qs, q);
 	t->to.node = node;
 	if (!is_draining) {
+		/* The queue is pinned at the target only if the target has asked for that. */
 		t->grant.pinned = t->state->pin_node == node;
 		if (q->pinned)
 			COUNT(qs, q, pins, 1);
@@ -813,6 +844,7 @@ static void source_on_refuse(struct rp_queues *qs, struct transfer *t, struct pe
 {
 	if (p && !p->refusing_ns)
 		p->refusing_ns = qs->now_ns;
+	/* After the grant, this node must not serve the state again, and can only merge it. */
 	if (has_stopped(t)) {
 		merge_start(qs, t);
 		return;
@@ -853,6 +885,7 @@ static void source_on_frame(struct rp_queues *qs, struct transfer *t, const stru
 		source_on_accept(qs, t, f->fixed);
 	} else if (f->type == FRAME_SYNCED && t->stage == TRANSFER_SYNCING) {
 		transfer_set_stage(t, TRANSFER_SYNCED);
+		/* No further call starts, so that the open calls end and the grant can follow. */
 		state_set_phase(t->state, PHASE_QUIESCING);
 	} else if (f->type == FRAME_GRANTED && has_stopped(t)) {
 		source_on_granted(qs, t);
@@ -924,6 +957,7 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
 	}
 	queue_wake_by(qs, q, t->progress_ns + qs->config.dead_after_ns);
 
+	/* After a broken stream, the answer to a new offer shows whether the grant has arrived. */
 	if (t->stage == TRANSFER_REGRANT && queue_reaches(qs, q, t->to.node)) {
 		transfer_set_stage(t, TRANSFER_GRANTING);
 		send_offer(qs, t);
@@ -1017,6 +1051,10 @@ void transfer_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 
 		if (t->to.node != node || !involves_target(t))
 			continue;
+		/*
+		 * A grant is final and must be repeated. Before the grant, the transfer starts
+		 * afresh.
+		 */
 		if (has_stopped(t)) {
 			replica_rewind(t->state);
 			transfer_set_stage(t, TRANSFER_REGRANT);
