@@ -227,7 +227,7 @@ static struct queue *frame_wake_queue(struct rp_queues *qs, const struct frame *
  * Handles FRAME_EXHAUSTED by telling the owner that a message has used up its deliveries. The
  * variable part is the queue's name, followed by the name of the consumer group.
  */
-static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
+static bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 {
 	const struct frame_exhausted *in = f->fixed;
 	struct rp_span name = {.length = in->name_bytes};
@@ -1484,7 +1484,7 @@ static bool request_is_publish(const struct rp_queue_request *request)
 }
 
 /* A queue with few waiting commands may use a reserve, so that one backlog stops no other queue. */
-static RP_COLD bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_request *r)
+static bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_request *r)
 {
 	const struct queue *q = directory_find(qs, r->name, r->hash);
 
@@ -1510,13 +1510,13 @@ static enum rp_qstatus shard_admission(
 }
 
 /* Returns true if the quota does not allow a client to create the queue. */
-static RP_COLD bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
+static bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
 {
 	return rp_quota_refuses(quota_of(qs, name), RP_QUOTA_queues, 1);
 }
 
 /* Creates the queue of a command. Returns NULL after storing the reason in `status`. */
-static RP_NOINLINE struct queue *create_for(
+static struct queue *create_for(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
 {
 	bool adds_data = request_is_publish(request) || request->type == RP_QUEUE_JOB_OPEN ||
@@ -1632,7 +1632,7 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
  * Works as submit_command(), but first puts a large command into a reference-counted buffer. While
  * memory.input names that buffer, whoever keeps the body takes a reference instead of a copy.
  */
-static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
+static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
 {
 	struct rp_buffer *buffer;
@@ -1684,8 +1684,8 @@ static bool submit_short(struct rp_queues *qs, const struct rp_queue_request *re
 }
 
 /* Submits a short command whose caller wants even an immediate result through the callback. */
-static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+static void submit_with_callback(struct rp_queues *qs, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest)
 {
 	struct rp_queue_result result;
 	bool is_done = submit_short(qs, request, head, rest, &result);
@@ -1699,7 +1699,7 @@ static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
  * immediate result goes to request->result, or to the callback if the caller has not set that
  * field.
  */
-static RP_NOINLINE void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
+static void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
 	struct rp_queue_result own;

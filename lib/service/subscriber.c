@@ -373,7 +373,7 @@ void rp_subscriber_writable(struct rp_subscriber *sub)
 }
 
 /* Adds an event to the backlog, and offers the backlog now or in the flush. */
-static RP_NOINLINE void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
+static void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 {
 	size_t size = sizeof(struct event) + d->job_key.length + d->batch.length;
 	/* A batch in a shared buffer is not copied, but counts for the size of the backlog. */

@@ -109,8 +109,8 @@ static bool accepts_response(const struct address *to, const struct rp_response 
 }
 
 /* Builds the ack or the discard that the final chunk of a job without a reply queue stands for. */
-static RP_NOINLINE void settle_command(const struct holder *holder,
-	const struct rp_response *response, union command_head *head, struct step *out)
+static void settle_command(const struct holder *holder, const struct rp_response *response,
+	union command_head *head, struct step *out)
 {
 	const struct rp_message last = last_chunk(response);
 
@@ -231,7 +231,7 @@ static void on_checked(struct rp_operation *op, const struct rp_queue_result *re
 }
 
 /* Forgets a job whose deadline has passed, and otherwise asks the job's queue about the job. */
-static RP_COLD void held_check(struct rp_service *service, struct held_job *job)
+static void held_check(struct rp_service *service, struct held_job *job)
 {
 	const struct holder holder = holder_of(job->sub);
 	struct check_step *check;

@@ -88,7 +88,7 @@ const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
  * definition share the policy of the configuration. A queue that a definition has applied to needs
  * a merged copy of its own, and keeps using that copy.
  */
-static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
+static void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
 	struct rp_catalog_settings settings;
 	struct roles *r = q->roles;

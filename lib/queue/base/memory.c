@@ -198,7 +198,7 @@ RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t capacity)
 	v->capacity = capacity;
 }
 
-RP_COLD void vector_shrink(struct memory *m, struct vector *v)
+void vector_shrink(struct memory *m, struct vector *v)
 {
 	size_t capacity = RP_MAX(v->length + v->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES);
 

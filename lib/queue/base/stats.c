@@ -27,7 +27,7 @@ enum rp_process_code outcome_code(enum rp_queue_outcome outcome)
 	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
 }
 
-RP_COLD struct job_stats *job_stats_new(struct memory *m)
+struct job_stats *job_stats_new(struct memory *m)
 {
 	struct job_stats *stats = memory_alloc(m, sizeof(*stats));
 
@@ -68,7 +68,7 @@ static const char *code_name(const struct job_stats *stats, unsigned code)
  * name gets a code of its own. JOB_CODE_WORKER_ERROR stands for the names that cannot have one,
  * because they are no short C strings or because the table is full.
  */
-static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, struct rp_span name)
+static unsigned code_open(struct job_stats *stats, struct memory *m, struct rp_span name)
 {
 	unsigned count = code_count(stats);
 	struct rp_queue_tally *added;

@@ -41,14 +41,14 @@ static void tree_raise(struct tree_node **root, struct tree_node *n)
 	parent->parent = n;
 }
 
-RP_NOINLINE void tree_balance(struct tree_node **root, struct tree_node *n)
+void tree_balance(struct tree_node **root, struct tree_node *n)
 {
 	while (n->parent && tree_weight(n) > tree_weight(n->parent))
 		tree_raise(root, n);
 }
 
 /* Moves a node down until the node has at most one child. */
-static RP_NOINLINE void tree_sink(struct tree_node **root, struct tree_node *n)
+static void tree_sink(struct tree_node **root, struct tree_node *n)
 {
 	while (n->child[0] && n->child[1]) {
 		struct tree_node *left = n->child[0], *right = n->child[1];

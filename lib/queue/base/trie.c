@@ -71,8 +71,8 @@ static struct trie *trie_extend(struct memory *m, struct trie *t, struct rp_span
 	return t;
 }
 
-RP_COLD void trie_add(struct memory *m, struct trie **root, struct trie_hook *hook,
-	struct rp_span text, enum trie_mode mode)
+void trie_add(struct memory *m, struct trie **root, struct trie_hook *hook, struct rp_span text,
+	enum trie_mode mode)
 {
 	struct trie *t;
 
@@ -111,7 +111,7 @@ static bool trie_is_unused(const struct trie *t)
 	return t->hook_count == 0 && !t->child && !t->star;
 }
 
-RP_COLD void trie_remove(struct memory *m, struct trie **root, struct trie_hook *hook)
+void trie_remove(struct memory *m, struct trie **root, struct trie_hook *hook)
 {
 	struct trie *t = hook->node;
 
@@ -172,7 +172,7 @@ static uint32_t trie_report(const struct rp_list *hooks, void (*fn)(void *, void
 }
 
 /* Each level of the recursion consumes a token, so the key's length limits the depth. */
-RP_NOINLINE uint32_t trie_match(
+uint32_t trie_match(
 	const struct trie *t, struct rp_span key, void (*fn)(void *owner, void *ctx), void *ctx)
 {
 	uint32_t visited = 0;

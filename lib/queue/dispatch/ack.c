@@ -49,7 +49,7 @@ static uint64_t resolve_id(struct state *s, uint64_t id, uint8_t flags)
  * gone, and that side won, the message would stay assigned to the client for good. `c` is the
  * client's consumer, or NULL.
  */
-static RP_COLD bool may_be_elsewhere(
+static bool may_be_elsewhere(
 	const struct state *s, uint64_t id, const struct consumer *c, uint64_t node)
 {
 	const struct queue *q = s->queue;
@@ -496,7 +496,7 @@ static void extend_late(struct state *s, const struct log_ref *r)
  * This happens if a client answers after its ack timeout or after a failover. Other commands, and a
  * retry of a parked message, succeed without effect.
  */
-static RP_COLD enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
+static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
 	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
 {
 	if (type == RP_QUEUE_RETRY && !message_is_parked(r))

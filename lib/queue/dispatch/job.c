@@ -212,7 +212,7 @@ RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command t
  * Asks the reply queue whether a running job is still wanted, and cancels the job if that queue has
  * not answered for too long.
  */
-RP_NOINLINE void job_check(struct entry *e)
+void job_check(struct entry *e)
 {
 	struct state *s = e->owner;
 	uint64_t interval_ns = job_check_interval_ns(s);

@@ -94,7 +94,7 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 	return s;
 }
 
-RP_COLD bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
+bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 {
 	bool is_done;
 

@@ -35,7 +35,7 @@ RP_NOINLINE void progress_save(struct state *s, const struct command_progress *p
 	*s->progress = progress ? *progress : (struct command_progress){0};
 }
 
-RP_COLD void progress_await_read(struct state *s, const struct command_progress *progress)
+void progress_await_read(struct state *s, const struct command_progress *progress)
 {
 	progress_save(s, progress);
 	s->progress->awaits_read = true;

@@ -182,7 +182,7 @@ static enum rp_qstatus admit(struct state *s, struct admission a)
 }
 
 /* Counts a refused publish under its reason, if that reason has a counter. */
-static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
+static void count_refusal(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_TOO_LARGE)
 		STATE_COUNT(s, refused_too_large, 1);
@@ -201,7 +201,7 @@ static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 }
 
 /* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
-static RP_COLD void on_journal_refusal(struct state *s, enum rp_qstatus status)
+static void on_journal_refusal(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_STALL)
 		progress_await_read(s, NULL);
@@ -340,8 +340,7 @@ static RP_NOINLINE enum rp_qstatus admit_each(
 }
 
 /* Parks a new message for RP_QUEUE_PUBLISH_PARKED. The value of its first header is the reason. */
-static RP_COLD void park_on_arrival(
-	struct state *s, const struct log_ref *r, const struct rp_message *m)
+static void park_on_arrival(struct state *s, const struct log_ref *r, const struct rp_message *m)
 {
 	struct entry *e = backlog_entry(s, r);
 	struct rp_header reason;

@@ -55,7 +55,7 @@ RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
  * Checks new messages against the quota, and charges them at once if they fit, so that the quota's
  * other queues see the usage.
  */
-RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
+enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
 {
 	const struct rp_quota *quota = s->policy->quota;
 	int64_t memory = memory_of(s, count, bytes);
@@ -88,7 +88,7 @@ static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, str
 		charge(from, q->roles, 0, 0);
 }
 
-RP_COLD void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)
+void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)
 {
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);

@@ -420,7 +420,7 @@ static void add_chunks(
 }
 
 /* Works as add_chunks() for one chunk that is not encoded yet. */
-static RP_NOINLINE void add_chunk(struct reply_stream *reply, const struct rp_message *chunk)
+static void add_chunk(struct reply_stream *reply, const struct rp_message *chunk)
 {
 	struct memory *memory = &reply->owner->qs->memory;
 	size_t bytes = rp_message_size(chunk);
@@ -469,7 +469,7 @@ static void route_waiting(struct state *s)
 /* ---- Ending a job without its worker ---- */
 
 /* Sets a job's outcome, and adds the final chunk in place of the worker. `why` may be empty. */
-static RP_NOINLINE void add_final_chunk(
+static void add_final_chunk(
 	struct reply_stream *reply, enum rp_queue_outcome outcome, struct rp_span why)
 {
 	struct rp_message chunk = {.flags = RP_MESSAGE_FINAL | RP_MESSAGE_RAW};
@@ -516,7 +516,7 @@ void reply_on_timer(struct reply_stream *reply)
 		reply_free(reply); /* An inbox's requester has confirmed the final chunk. */
 }
 
-RP_COLD void replies_expire_chunks(struct state *s)
+void replies_expire_chunks(struct state *s)
 {
 	while (!rp_list_empty(&s->replies.unrouted) && !replies_are_routing(s) &&
 		work_is_left(s->qs)) {
@@ -591,7 +591,7 @@ static void cancel_orphans(struct state *s)
 	}
 }
 
-RP_COLD void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
+void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 {
 	struct departure *departure;
 
@@ -656,7 +656,7 @@ enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, s
 }
 
 /* Returns the code in the last chunk of a batch that fails its job. */
-static RP_COLD struct rp_span failure_code(struct rp_span batch)
+static struct rp_span failure_code(struct rp_span batch)
 {
 	struct rp_message last = {0};
 

@@ -105,7 +105,7 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 	}
 }
 
-RP_COLD void sessions_expire(struct state *s)
+void sessions_expire(struct state *s)
 {
 	struct rp_list *n, *next;
 

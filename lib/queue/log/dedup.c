@@ -243,7 +243,7 @@ bool dedup_fini(struct state *s)
 	return true;
 }
 
-RP_NOINLINE bool dedup_expire(struct state *s, uint64_t now_ns)
+bool dedup_expire(struct state *s, uint64_t now_ns)
 {
 	struct dedup *d = &s->dedup;
 

@@ -582,7 +582,7 @@ static bool segment_is_sparse(const struct segment *s)
 	return size_for(s->live, s->live_bytes) <= s->size / COMPACT_SHARE;
 }
 
-RP_COLD bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
+bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
 {
 	bool starts_pass = log->compacted == 0;
 
@@ -690,7 +690,7 @@ RP_NOINLINE struct rp_message log_kept_summary(const struct log_ref *r)
 	return summary_read(r->segment->bytes, r->segment->count, r->index, log_size(r, 1));
 }
 
-RP_NOINLINE uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out)
+uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out)
 {
 	const struct segment *s = r->segment;
 	const struct kept_schedule *kept =
@@ -888,7 +888,7 @@ static struct segment *segment_copy(struct log *log, struct memory *m, struct pa
 	return s;
 }
 
-RP_COLD void log_split(struct log *log, struct memory *m, const struct log_ref *r)
+void log_split(struct log *log, struct memory *m, const struct log_ref *r)
 {
 	struct segment *s = r->segment;
 

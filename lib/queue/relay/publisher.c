@@ -685,7 +685,7 @@ bool publisher_may_be_skipped(const struct rp_queues *qs, const struct queue *q)
 }
 
 /* Frees an idle publisher, and lets the dispatcher forget the session early. */
-static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
+static void close_idle(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 

@@ -86,7 +86,7 @@ struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 	return record;
 }
 
-RP_COLD bool affinity_expire(struct state *s)
+bool affinity_expire(struct state *s)
 {
 	bool has_consumers = !rp_list_empty(&s->consumers.all);
 	struct affinity *table = s->affinity;

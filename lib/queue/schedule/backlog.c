@@ -157,7 +157,7 @@ static const struct rp_meta *entry_needs(
 	return rp_fields_read(fields, &m) ? &fields->meta : NULL;
 }
 
-RP_NOINLINE void entry_match(struct entry *e)
+void entry_match(struct entry *e)
 {
 	struct log_ref r = entry_ref(e);
 	struct rp_fields fields;
@@ -165,7 +165,7 @@ RP_NOINLINE void entry_match(struct entry *e)
 	ready_add(e->owner, &r, entry_needs(e, &r, &fields));
 }
 
-RP_NOINLINE bool entry_has_consumer(const struct entry *e, struct rp_span rejectors)
+bool entry_has_consumer(const struct entry *e, struct rp_span rejectors)
 {
 	struct log_ref r = entry_ref(e);
 	struct rp_message m = log_summary(&r);
@@ -303,7 +303,7 @@ static bool entry_fits_group(const struct entry *e, const struct consumer_group 
 	return e->kind == ENTRY_PLAIN && group_accepts(g, &m);
 }
 
-RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
+void entry_join_group(struct entry *e, struct consumer_group *g)
 {
 	if (e->group || !entry_fits_group(e, g))
 		return;
@@ -312,7 +312,7 @@ RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
 	group_count(g, 0, 1);
 }
 
-RP_COLD void entry_seek_group(struct entry *e)
+void entry_seek_group(struct entry *e)
 {
 	struct state *s = e->owner;
 
@@ -330,7 +330,7 @@ RP_COLD void entry_seek_group(struct entry *e)
 	}
 }
 
-RP_COLD void backlog_fill_group(struct consumer_group *g)
+void backlog_fill_group(struct consumer_group *g)
 {
 	struct rp_list *n, *next;
 
@@ -353,7 +353,7 @@ static void entry_leave_group(struct entry *e)
 	e->group = NULL;
 }
 
-RP_COLD void backlog_review_group(struct consumer_group *g)
+void backlog_review_group(struct consumer_group *g)
 {
 	struct rp_list *n;
 
@@ -475,7 +475,7 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 	return RP_NEVER;
 }
 
-RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
+void entry_set_state(struct entry *e, enum entry_state state)
 {
 	static const uint8_t successors[] = {
 #define TO(name) (1u << ENTRY_##name)
@@ -765,7 +765,7 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	delays_add(s, r, until_ns);
 }
 
-RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
+void backlog_schedule(struct state *s, const struct log_ref *r)
 {
 	struct log_desc *desc = log_desc(r);
 	struct rp_schedule schedule;
@@ -936,7 +936,7 @@ static bool entry_fits_delayed_desc(const struct entry *e)
  * Saves memory by replacing the entry of a parked or delayed message with its descriptor. Does
  * nothing if the entry has state that is needed and that a descriptor cannot keep.
  */
-RP_COLD void entry_fold(struct entry *e)
+void entry_fold(struct entry *e)
 {
 	struct state *s = e->owner;
 	struct log_ref r = entry_ref(e);
@@ -963,7 +963,7 @@ RP_COLD void entry_fold(struct entry *e)
 	delays_add(s, &r, until_ns);
 }
 
-RP_COLD void entry_park(struct entry *e)
+void entry_park(struct entry *e)
 {
 	struct state *s = e->owner;
 	struct log_ref r = entry_ref(e);
@@ -977,7 +977,7 @@ RP_COLD void entry_park(struct entry *e)
 	entry_fold(e);
 }
 
-RP_COLD void backlog_unpark(struct state *s, const struct log_ref *r)
+void backlog_unpark(struct state *s, const struct log_ref *r)
 {
 	struct log_desc *desc = log_desc(r);
 
@@ -1024,7 +1024,7 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
 	return found;
 }
 
-RP_COLD bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
+bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
 {
 	struct backlog *b = &s->backlog;
 	bool starts_at_bound = id <= b->parked_id;
@@ -1197,7 +1197,7 @@ RP_NOINLINE void backlog_discard(
 }
 
 /* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
-RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
+uint64_t backlog_drop_oldest(struct state *s)
 {
 	uint64_t id = oldest_ready(s);
 	struct log_ref r;
@@ -1280,7 +1280,7 @@ void backlog_on_policy(struct state *s)
 
 /* ---- The log of a durable queue ---- */
 
-RP_COLD void backlog_borrow(struct state *s, struct log *log)
+void backlog_borrow(struct state *s, struct log *log)
 {
 	s->backlog.log = *log;
 	s->backlog.lender = log;
@@ -1290,7 +1290,7 @@ RP_COLD void backlog_borrow(struct state *s, struct log *log)
 	STATE_COUNT(s, enqueued, log->live);
 }
 
-RP_COLD void backlog_give_log(struct state *s, struct log *lender)
+void backlog_give_log(struct state *s, struct log *lender)
 {
 	struct rp_list *n;
 
@@ -1310,7 +1310,7 @@ RP_COLD void backlog_give_log(struct state *s, struct log *lender)
 	}
 }
 
-RP_COLD void backlog_on_pager(struct state *s)
+void backlog_on_pager(struct state *s)
 {
 	s->backlog.log.pager->index_bytes += (uint64_t)s->backlog.job_count * ENTRY_BYTES;
 }
@@ -1338,7 +1338,7 @@ static void restore_message(struct state *s, const struct log_ref *r)
 	}
 }
 
-RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
+bool backlog_restore(struct state *s, uint64_t *id)
 {
 	struct log *log = &s->backlog.log;
 	struct log_ref r;

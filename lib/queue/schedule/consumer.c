@@ -344,7 +344,7 @@ static void consumer_set_group(struct consumer *c, struct consumer_group *group)
 	consumer_count_unacked(c, unacked);
 }
 
-RP_COLD struct consumer_group *consumers_configure_group(
+struct consumer_group *consumers_configure_group(
 	struct state *s, const struct rp_consumer_settings *settings)
 {
 	struct consumer_group *g;

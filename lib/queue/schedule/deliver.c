@@ -477,7 +477,7 @@ static void deliver_from_list(
 }
 
 /* An expired message may wait for the dead-letter queue, and must not block the others. */
-static RP_COLD void skip_expired(struct state *s, struct ready_list *list, const struct log_ref *r)
+static void skip_expired(struct state *s, struct ready_list *list, const struct log_ref *r)
 {
 	if (list == &s->ready.log)
 		s->backlog.cursor_id = log_id(r) + 1;
@@ -590,7 +590,7 @@ static RP_COLD bool do_consumer_work(struct state *s)
 }
 
 /* Lets the consumers with PAUSE_CONGESTED try again, if a stream may have space by now. */
-static RP_NOINLINE void resume_congested(struct state *s)
+static void resume_congested(struct state *s)
 {
 	struct consumers *consumers = &s->consumers;
 	const struct consumer *first =

@@ -28,13 +28,13 @@ static void key_of_group(struct state *s, struct rp_span name)
 	key_append(s, name.data, name.length);
 }
 
-RP_COLD struct consumer_group *group_find(struct state *s, struct rp_span name)
+struct consumer_group *group_find(struct state *s, struct rp_span name)
 {
 	key_of_group(s, name);
 	return keyed_find(s);
 }
 
-RP_COLD struct consumer_group *group_open(struct state *s, struct rp_span name)
+struct consumer_group *group_open(struct state *s, struct rp_span name)
 {
 	struct consumer_group *g;
 	bool created;
@@ -57,7 +57,7 @@ static void release_pool(struct consumer_group *g)
 	pool_wake(g->owner, g->pool);
 }
 
-RP_COLD bool group_configure(struct consumer_group *g, const struct rp_consumer_settings *settings)
+bool group_configure(struct consumer_group *g, const struct rp_consumer_settings *settings)
 {
 	const struct pool *before = g->pool;
 
@@ -112,7 +112,7 @@ bool group_accepts(const struct consumer_group *g, const struct rp_message *m)
  * Estimates a group's backlog from counters, without a scan. A message that is not matched yet
  * counts as accepted, which makes the result inexact.
  */
-RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exact)
+uint32_t group_undelivered(const struct consumer_group *g, bool *exact)
 {
 	const struct state *s = g->owner;
 	const struct filter *f = g->pool->filter;
@@ -128,7 +128,7 @@ RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exa
 	return f->plain_count + unmatched;
 }
 
-RP_NOINLINE uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries)
+uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries)
 {
 	uint32_t index;
 
@@ -176,7 +176,7 @@ static bool group_is_expendable(const struct consumer_group *g)
 	       !memory_fits(&qs->memory, 0, /* use_reserve= */ false);
 }
 
-RP_COLD bool groups_expire(struct state *s)
+bool groups_expire(struct state *s)
 {
 	bool has_empty_group = false;
 	struct rp_list *n, *next;
@@ -197,7 +197,7 @@ RP_COLD bool groups_expire(struct state *s)
 	return has_empty_group;
 }
 
-RP_COLD bool groups_fini(struct state *s)
+bool groups_fini(struct state *s)
 {
 	while (!rp_list_empty(&s->groups)) {
 		if (!work_is_left(s->qs))

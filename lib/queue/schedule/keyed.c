@@ -41,14 +41,14 @@ static struct keyed *keyed_lookup(struct state *s, struct rp_span key, uint64_t 
 	return NULL;
 }
 
-RP_NOINLINE void *keyed_find(struct state *s)
+void *keyed_find(struct state *s)
 {
 	struct rp_span key = {s->qs->key.data, s->qs->key.length};
 
 	return keyed_lookup(s, key, state_hash(s, key));
 }
 
-RP_NOINLINE void *keyed_open(struct state *s, size_t size, bool *created)
+void *keyed_open(struct state *s, size_t size, bool *created)
 {
 	struct rp_span key = {s->qs->key.data, s->qs->key.length};
 	uint64_t hash = state_hash(s, key);

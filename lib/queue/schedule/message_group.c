@@ -173,7 +173,7 @@ static uint32_t insert_by_size(const struct message_group **sorted, uint32_t cou
 	return RP_MIN(count + 1, count_max);
 }
 
-RP_COLD uint32_t message_groups_largest(
+uint32_t message_groups_largest(
 	const struct state *s, const struct message_group **out, uint32_t count_max)
 {
 	const struct message_groups *all = s->message_groups;

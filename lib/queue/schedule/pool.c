@@ -247,7 +247,7 @@ static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_
  * Finds or creates the pool whose identity is the filter, the group, the pull mode and the
  * capabilities of `settings`.
  */
-RP_COLD struct pool *pool_open(
+struct pool *pool_open(
 	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g)
 {
 	struct filter *f = filter_open(s, settings);
@@ -265,7 +265,7 @@ RP_COLD struct pool *pool_open(
 	return p;
 }
 
-RP_COLD void pool_join(struct consumer *c)
+void pool_join(struct consumer *c)
 {
 	struct state *s = c->owner;
 	struct pool *p = pool_open(s, &c->settings, c->group);
@@ -290,7 +290,7 @@ void pool_leave(struct consumer *c)
 	c->pool = NULL;
 }
 
-RP_COLD void pool_retire(struct state *s, struct pool *p)
+void pool_retire(struct state *s, struct pool *p)
 {
 	struct filter *f = p->filter;
 
@@ -376,7 +376,7 @@ static bool visit_capable_pools(struct state *s, const struct trie *capability,
 	return false;
 }
 
-RP_NOINLINE bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
+bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
 	pool_visitor *fn, void *ctx)
 {
 	const struct pool_set *set = pool_set_of(s, f);
@@ -457,8 +457,8 @@ static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 	return false;
 }
 
-RP_NOINLINE bool pools_accept(struct state *s, const struct rp_message *m,
-	const struct rp_meta *needs, struct rp_span rejectors)
+bool pools_accept(struct state *s, const struct rp_message *m, const struct rp_meta *needs,
+	struct rp_span rejectors)
 {
 	struct member_search search = {.rejectors = rejectors, .is_job = m->flags & RP_MESSAGE_JOB};
 

@@ -353,14 +353,14 @@ void ready_deactivate(struct state *s, struct ready_list *list)
 	list->starved = false;
 }
 
-RP_COLD void ready_starve(struct state *s, struct ready_list *list)
+void ready_starve(struct state *s, struct ready_list *list)
 {
 	ready_deactivate(s, list);
 	ranks_insert(&s->ready.starved, &list->rank);
 	list->starved = true;
 }
 
-RP_COLD void ready_retry_starved(struct state *s)
+void ready_retry_starved(struct state *s)
 {
 	struct rank *best = ranks_best(s, s->ready.ungrouped, &s->ready.starved, LEVEL_JOB);
 	struct ready_list *list;
@@ -426,7 +426,7 @@ void ready_recheck_limit(struct state *s, struct message_group *g)
 	}
 }
 
-RP_COLD void ready_on_policy(struct state *s)
+void ready_on_policy(struct state *s)
 {
 	if (s->ready.group_limit != s->policy->group_limit)
 		/*
@@ -437,7 +437,7 @@ RP_COLD void ready_on_policy(struct state *s)
 }
 
 /* Takes one step of the walk over all lists that follows a change of group_limit. */
-static RP_COLD void recheck_next_limit(struct state *s)
+static void recheck_next_limit(struct state *s)
 {
 	struct ready_list *list = rp_list_entry(s->ready.next_limit_check, struct ready_list, link);
 
@@ -619,7 +619,7 @@ static void list_occupy(struct state *s, struct ready_list *list, struct message
 }
 
 /* Counts that a message has left a list. Its id becomes stale, and its group may be freed. */
-static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *list)
+static void list_shrink(struct state *s, struct ready_list *list)
 {
 	struct message_group *g = list->group;
 
@@ -777,7 +777,7 @@ static void edge_move(struct edge *edge, struct rp_list *to)
 }
 
 /* Sets an edge aside because all members with credit have rejected the messages of its list. */
-static RP_COLD void edge_reject(struct edge *edge)
+static void edge_reject(struct edge *edge)
 {
 	edge_hide(edge);
 	edge_move(edge, &edge->pool->rejected);
@@ -999,7 +999,7 @@ bool ready_prepare(struct state *s)
 	return false;
 }
 
-RP_COLD bool ready_fini(struct state *s)
+bool ready_fini(struct state *s)
 {
 	while (!rp_list_empty(&s->ready.all)) {
 		if (!work_is_left(s->qs))
@@ -1192,7 +1192,7 @@ static RP_NOINLINE void siblings_move_back(
 	}
 }
 
-RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *list, struct pool *p)
+void ready_end_turn(struct state *s, struct ready_list *list, struct pool *p)
 {
 	unsigned priority = rank_priority(s, &list->rank);
 	struct turn now;
@@ -1360,7 +1360,7 @@ struct consumer *ready_choose(struct state *s, struct ready_list *list)
 	return choice.consumer;
 }
 
-RP_NOINLINE bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c)
+bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c)
 {
 	/* The consumer and its group must have credit. */
 	if (c->credit > list_least_credit(list) || pool_level(c->pool) > list->rank.level)

@@ -284,7 +284,7 @@ static void send_exhausted(const struct consumer *c, const struct entry *e)
 }
 
 /* Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. */
-static RP_COLD void entry_exhaust(const struct consumer *c, struct entry *e)
+static void entry_exhaust(const struct consumer *c, struct entry *e)
 {
 	if (c->settings.group.length > 0)
 		send_exhausted(c, e);
@@ -696,7 +696,7 @@ void consumer_close(struct consumer *c, enum failure why)
 }
 
 /* Closes every consumer and requeues its messages at once, without regard to the work budget. */
-RP_COLD void consumers_close_all(struct state *s, enum failure why)
+void consumers_close_all(struct state *s, enum failure why)
 {
 	int64_t work_left = s->qs->work_left;
 

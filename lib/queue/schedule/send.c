@@ -40,7 +40,7 @@ static bool consumer_may_skip_frames(const struct consumer *c)
 /* ---- Messages ---- */
 
 /* Sends a FRAME_DELIVER that refers to the buffer of a large message. Returns the fixed part. */
-static RP_NOINLINE struct frame_deliver *send_large(
+static struct frame_deliver *send_large(
 	const struct consumer *c, struct rp_buffer *buffer, struct rp_span batch)
 {
 	const struct state *s = c->owner;
@@ -132,7 +132,7 @@ static void charge_chunks(struct consumer *c, size_t bytes)
 }
 
 /* Sends the chunks of a run to its consumer, except the first `skip`. */
-static RP_NOINLINE void send_chunks(const struct run *run, uint32_t skip)
+static void send_chunks(const struct run *run, uint32_t skip)
 {
 	struct consumer *c = run->consumer;
 	size_t bytes = sizeof(struct frame_deliver);
@@ -227,7 +227,7 @@ static bool resend_messages(struct run *run, uint64_t skip)
 	return true;
 }
 
-RP_COLD bool consumer_resend_run(struct consumer *c)
+bool consumer_resend_run(struct consumer *c)
 {
 	struct run *run = c->resend;
 	uint64_t received = events_between(run->first_event, c->resend_event);

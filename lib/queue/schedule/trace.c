@@ -131,8 +131,7 @@ static bool trace_is_among(
 	return t->state == s && t->timeline.id - first_id < count;
 }
 
-RP_COLD void trace_record(
-	struct state *s, uint64_t first_id, uint64_t count, struct trace_event event)
+void trace_record(struct state *s, uint64_t first_id, uint64_t count, struct trace_event event)
 {
 	for (struct trace *t = s->qs->traces; t < s->qs->traces + RP_QUEUE_TRACES; t++) {
 		if (trace_is_among(t, s, first_id, count))
