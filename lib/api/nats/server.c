@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Creates the listener of a shard, and drives its modules in each loop iteration. See nats.h. */
+/*
+ * Creates the listener of a shard, and drives its modules in each loop iteration. See nats.h.
+ *
+ * Terms:
+ * - budget: the work that a phase of the loop iteration may still do. What is left over waits for
+ *   the next iteration.
+ * - woken connection: one that is on the work list for input or for output.
+ * - puller: the JetStream pull requests of a connection for one consumer.
+ */
 
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/route_priv.h>
@@ -44,6 +52,7 @@ void rp_nats_destroy(struct rp_nats *nats)
 
 	if (!nats)
 		return;
+	/* There is no further iteration, so all work must be done at once. */
 	nats->budget = INT64_MAX;
 	nats_relay_stop(nats);
 	/*
@@ -142,16 +151,23 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	bool has_routed, has_read, has_submitted;
 
 	rp_nats_set_time(nats, now_ns);
+	/*
+	 * The messages of other shards have their own budget, so that clients cannot starve them.
+	 */
 	nats->budget = ROUTE_BUDGET;
 	has_routed = nats_route_step(nats);
 	nats->budget = INPUT_BUDGET;
 	if (nats->must_announce)
 		announce_settings(nats);
 	nats_timers_run(nats);
+	/* New push consumers find their subscribers, and inactive consumers are deleted. */
 	if (!rp_list_empty(&nats->definitions.unbound))
 		nats_push_step(nats);
 	if (nats_api_may_expire(nats))
 		nats_api_expire(nats);
+	/*
+	 * The connections that wait for a turn at slow work are woken before the input is served.
+	 */
 	nats_lanes_step(nats, nats->protocol.anonymous_by_source);
 	has_read = serve_input(nats);
 	has_submitted = serve_queues(nats);

@@ -63,6 +63,7 @@ static const struct rp_nats_io socket_io = {
 	.close = socket_close,
 };
 
+/* Stores the address and port of a socket's other end. Returns false if the socket has none. */
 static bool peer_of(int fd, struct rp_endpoint *peer)
 {
 	union {

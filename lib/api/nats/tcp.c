@@ -19,6 +19,7 @@ struct tcp_client {
 	bool ended;
 };
 
+/* Implements rp_nats_io.read() with the bytes that on_data() has collected. */
 static ssize_t client_read(void *io, uint8_t *out, size_t size)
 {
 	struct tcp_client *client = io;
@@ -31,6 +32,7 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 	rp_bytebuf_consume(&client->received, bytes.length);
 	if (client->received.length == 0 && client->received.capacity > BYTEBUF_BYTES_MIN)
 		nats_bytebuf_free(client->conn, &client->received);
+	/* Only now does the receive window open again, which gives the client backpressure. */
 	if (client->socket)
 		client->socket->transport->ops->consume(
 			client->socket, (uint32_t)bytes.length, client->tcp->nats->now_ns);
@@ -87,7 +89,10 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 	 * Without space, the send of one byte fails, and makes the stack report when there is some.
 	 */
 	space = RP_MIN(RP_MAX(ops->send_space(client->socket), 1u), SEND_BYTES_MAX);
-	/* Clients that do not read can hold half of the pool. The other half serves everybody. */
+	/*
+	 * Clients that do not read can hold half of the pool. Beyond that, a client gets two
+	 * segments at a time, and only when its earlier data is acknowledged.
+	 */
 	if (rte_mempool_avail_count(pool) < pool->size / 2) {
 		struct rp_tcp_info info;
 
@@ -179,6 +184,10 @@ static const struct rp_conn_events client_events = {
 	.on_close = on_close,
 };
 
+/*
+ * Makes a new connection of the TCP stack a client of the listener. Returns 0, or -errno to refuse
+ * the connection.
+ */
 static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **conn_ctx, uint64_t now_ns)
 {

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Converts between NATS header blocks and lists of headers. See headers_priv.h. */
+/*
+ * Converts between NATS header blocks and lists of headers. See headers_priv.h.
+ *
+ * Terms:
+ * - block: headers as NATS sends them: "NATS/1.0", a line for each header, and an empty line.
+ * - list: headers as a queue stores them.
+ * - folded value: one that continues on a line that starts with a blank.
+ */
 
 #include <strings.h>
 
@@ -42,7 +49,10 @@ static bool names_request_info(struct rp_span text)
 	return matched == wanted.length;
 }
 
-/* Some client libraries also begin a new header after a single CR or LF within a line. */
+/*
+ * Returns true if a client could read Nats-Request-Info anywhere in a text. Some client libraries
+ * also begin a new header after a single CR or LF within a line.
+ */
 static bool has_request_info(struct rp_span line)
 {
 	while (line.data) {
@@ -152,6 +162,7 @@ bool nats_headers_parse(struct rp_bytebuf *list, struct rp_span block, struct na
 		/* The block ends with a line break, so every line has one. */
 		line.length -= LINE_END.length;
 		dropping = is_dropped(line, dropping);
+		/* An empty line ends the headers, and no header may follow it. */
 		if (line.length == 0)
 			ended = true;
 		if (dropping || line.length == 0)
@@ -220,6 +231,10 @@ struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_m
 		BLOCK_START.length + fields.headers.length + LINE_END.length);
 	p = rp_span_write(start, BLOCK_START);
 	while (rp_headers_next(&fields.headers, &h)) {
+		/*
+		 * A message from another protocol may have headers that NATS cannot carry or must
+		 * not trust.
+		 */
 		if (!rp_header_is_valid(&h) || names_request_info(h.name))
 			continue;
 		p = rp_span_write(p, h.name);
@@ -227,6 +242,7 @@ struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_m
 		p = rp_span_write(p, h.value);
 		p = rp_span_write(p, LINE_END);
 	}
+	/* No header is left. */
 	if (p == start + BLOCK_START.length)
 		return (struct rp_span){0};
 	p = rp_span_write(p, LINE_END);

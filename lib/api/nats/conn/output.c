@@ -97,7 +97,8 @@ void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t b
 	bool resized;
 
 	/*
-	 * Moving the contents must free at least as much as it copies, or the array doubles.
+	 * Resizing also drops the consumed bytes at the front. That alone is worth the copy only if
+	 * it frees at least as much as it moves. Otherwise the array doubles.
 	 */
 	if (b->consumed < used)
 		capacity *= 2;
@@ -204,6 +205,9 @@ void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct 
 
 uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts *parts)
 {
+	/*
+	 * The older parts join the output without a copy, behind what has been written up to `p`.
+	 */
 	if (!rp_list_empty(&parts->older) && !conn->output.has_ended) {
 		output_retire(conn, p);
 		conn->output.backlog_bytes += parts->bytes - parts->newest.length;
@@ -228,6 +232,7 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 		nats_bytebuf_grow(conn, b, bytes);
 		return;
 	}
+	/* Growing would copy too much, so the full array joins the backlog and a new one begins. */
 	conn->output.backlog_bytes += chunk_add(&conn->output.backlog, b, /* shared= */ NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
 	*b = (struct rp_bytebuf){.data = rp_malloc(bytes), .capacity = bytes};
@@ -262,6 +267,7 @@ void nats_output_consume(struct rp_nats_conn *conn, size_t bytes)
 		rp_bytebuf_consume(&output->newest, bytes);
 	}
 	output->sent_bytes += bytes;
+	/* The published messages are a part of the unsent output, and so cannot exceed it. */
 	output->routed_bytes = RP_MIN(output->routed_bytes, nats_output_bytes(conn));
 }
 
@@ -363,6 +369,10 @@ static json_t *client_ip_json(const struct rp_nats_conn *conn)
 	return json_stringn(start, (size_t)(end - start));
 }
 
+/*
+ * Adds the members of INFO that are the same for all clients. "ldm" is lame-duck mode, and "proto"
+ * 1 says that the server may send further INFO lines.
+ */
 static void describe_server(json_t *info, const struct rp_nats *nats)
 {
 	const struct rp_nats_settings *s = &nats->settings;
@@ -401,6 +411,10 @@ static json_t *urls_json(const char *list)
 	return urls;
 }
 
+/*
+ * Adds the members of INFO that depend on the client. "connect_urls" lists the addresses to which
+ * the client can fail over.
+ */
 static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
 {
 	const struct rp_nats *nats = conn->nats;

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Submits commands and passes their results on. See request_priv.h. */
+/*
+ * Submits commands and passes their results on. See request_priv.h.
+ *
+ * Terms:
+ * - service: the shard's interface to the queues.
+ * - request: a command together with its state, from its submission to its result.
+ * - deferred request: one that waits until the service can take it.
+ */
 
 #include <api/nats/conn/request_priv.h>
 #include <base/util/alloc.h>
@@ -58,6 +65,10 @@ static void request_free(struct nats_request *r)
 	request_release(r);
 }
 
+/*
+ * Passes the service's result to the command's `done`, and frees the request. Commands that `done`
+ * submits are deferred, because this is a callback of the service.
+ */
 static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct nats_request *r = request_of(op);
@@ -97,7 +108,11 @@ static bool try_submit(struct nats_request *r)
 	return false;
 }
 
-/* Copies a command without its body. The connection also pays for `body_bytes`. */
+/*
+ * Allocates a request with copies of a command's queue name and `data`, but not of its body. The
+ * connection's memory account is also charged with `body_bytes`, and the connection is not freed
+ * before the request.
+ */
 static struct nats_request *request_new(
 	struct rp_nats_conn *conn, const struct nats_command *c, size_t body_bytes)
 {
@@ -180,6 +195,9 @@ bool nats_submit_deferred(struct rp_nats *nats)
 		struct rp_nats_conn *conn = r->conn;
 
 		rp_list_unlink(&r->link);
+		/*
+		 * The service is still busy. The request keeps its place, so that the order stays.
+		 */
 		if (!try_submit(r)) {
 			rp_list_push_front(deferred, &r->link);
 			break;

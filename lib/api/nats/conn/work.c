@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Timers, work lists and lanes. See work_priv.h. */
+/*
+ * Timers, work lists and lanes. See work_priv.h.
+ *
+ * Terms:
+ * - lane: a line in which connections wait for one kind of slow work, such as TLS handshakes.
+ * - turn: the right of one connection to do that work in one loop iteration. A pause follows a slow
+ *   turn.
+ * - anonymous connection: one that has not logged in.
+ * - source: the index of a client's address.
+ */
 
 #include <api/nats/conn/work_priv.h>
 
@@ -92,6 +101,7 @@ bool nats_lane_enter(struct rp_nats_conn *conn, enum lane_kind kind)
 	}
 	rp_list_unlink(&conn->work.places[kind].link);
 	lane->turn = NULL;
+	/* This closes the lane until lane_end_turn() has measured the turn. */
 	lane->used_ns = conn->nats->now_ns;
 	return true;
 }

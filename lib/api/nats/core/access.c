@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Checks the permissions for subjects, and signs the grants for replies. See access_priv.h. */
+/*
+ * Checks the permissions for subjects, and signs the grants for replies. See access_priv.h.
+ *
+ * Terms:
+ * - grant: a signed reply subject that lets one user answer a request of another user, without the
+ *   permission to publish to that subject.
+ * - former shard: one whose node has gone or restarted. Its signing key stays in the keyring.
+ */
 
 #include <api/nats/core/access_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
@@ -115,7 +122,11 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
 	return nats_span_between(text, p);
 }
 
-/* Returns true if the digits of a grant carry the signature of a present or a former shard. */
+/*
+ * Returns true if a grant was issued to `responder` for `reply`. `digits` has the ids of the
+ * requester's shard and user, and the signature, which may come from the present or a former key of
+ * that shard.
+ */
 static bool verify_signature(
 	struct rp_nats *nats, const uint8_t *digits, uint64_t responder, struct rp_span reply)
 {
@@ -149,6 +160,7 @@ uint64_t nats_grant_redeem(struct rp_nats *nats, uint64_t user, struct rp_span *
 			break;
 		if (!verify_signature(nats, digits.data, user, rest))
 			break;
+		/* The answer goes to the requester, who is also the responder of a nested grant. */
 		user = get_hex(digits.data + HEX_DIGITS);
 		*subject = rest;
 	}

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps the subscriptions of a connection. See inbox_priv.h. */
+/*
+ * Keeps the subscriptions of a connection. See inbox_priv.h.
+ *
+ * Terms:
+ * - inbox: a client's subscription.
+ * - sid: the client's id for a subscription.
+ * - interest: this shard's announcement to the others that it wants the messages of a pattern.
+ *   Several inboxes can share one.
+ * - branch: a node in the tree of the patterns.
+ * - fan-out: the delivery of one message to all matching inboxes, which can span loop iterations.
+ */
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/access_priv.h>
@@ -95,6 +105,7 @@ bool nats_subscribe(
 	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 	rp_hmap_add(&conn->core.sids, &inbox->by_sid, sid_hash(conn, sid));
 	charge(conn, /* count= */ 1, bytes);
+	/* The new subscription may match the reply subjects better than the cached one. */
 	conn->core.last_inbox = NULL;
 	/* The next PONG waits for the announcement, which may be an earlier subscription's. */
 	conn->core.relay_serial = conn->nats->mesh.relay.serial;
@@ -166,6 +177,7 @@ static struct nats_inbox *find_at(
 
 	if (!interest)
 		return NULL;
+	/* The interest has the subscriptions of all the user's connections on this shard. */
 	rp_list_foreach (n, &interest->inboxes) {
 		struct nats_inbox *inbox = rp_list_entry(n, struct nats_inbox, by_interest);
 
@@ -178,7 +190,10 @@ static struct nats_inbox *find_at(
 	return NULL;
 }
 
-/* Searches the tree for a subscription of a connection that matches a subject. */
+/*
+ * Searches the tree for a subscription of a connection that matches a reply subject, and caches the
+ * result in `last_inbox`. Returns NULL if there is none, or after SEARCH_STEPS_MAX steps.
+ */
 static struct nats_inbox *search(struct rp_nats_conn *conn, struct rp_span subject)
 {
 	struct nats_tree *tree = &conn->nats->mesh.interests.tree;

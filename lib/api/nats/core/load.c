@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Counts the unanswered requests of the members of queue groups. See load_priv.h. */
+/*
+ * Counts the unanswered requests of the members of queue groups. See load_priv.h.
+ *
+ * Terms:
+ * - member: a subscription in a queue group.
+ * - load: the number of a member's unanswered requests. A new request goes to a member with a low
+ *   load.
+ */
 
 #include <api/nats/core/load_priv.h>
 #include <base/util/alloc.h>
@@ -32,6 +39,7 @@ static struct unanswered *oldest(const struct rp_nats *nats)
 	return rp_list_entry(nats->core.load.requests.next, struct unanswered, link);
 }
 
+/* Frees a request that was answered or given up, which lowers the load of its member. */
 static void forget(struct rp_nats *nats, struct unanswered *request)
 {
 	*request->load -= 1;
@@ -52,6 +60,7 @@ static void on_timer(struct nats_timer *timer)
 
 	for (unsigned i = 0; nats->core.load.count > 0; i++) {
 		if (i == SCAN_MAX || oldest(nats)->expires_ns > nats->now_ns) {
+			/* The rest waits for at least a millisecond, so that other work can run. */
 			nats_timer_set(nats, timer,
 				RP_MAX(oldest(nats)->expires_ns, nats->now_ns + RP_NS_PER_MS));
 			return;
@@ -96,6 +105,7 @@ void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, str
 	nats->core.load.count++;
 	if (!nats_timer_is_armed(&nats->core.load.timer))
 		nats_timer_set(nats, &nats->core.load.timer, request->expires_ns);
+	/* The oldest request is given up, which bounds the memory. */
 	if (nats->core.load.count > REQUESTS_MAX) {
 		nats->counters.core_unanswered++;
 		forget(nats, oldest(nats));

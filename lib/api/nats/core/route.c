@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Passes published messages to the matching subscriptions. See route_priv.h. */
+/*
+ * Passes published messages to the matching subscriptions. See route_priv.h.
+ *
+ * Terms:
+ * - inbox: a client's subscription on this shard.
+ * - interest: a shard's announcement that it wants the messages of a pattern.
+ * - member: the interest of one subscription in a queue group. A group's message goes to one
+ *   member.
+ * - set: the interests with the same pattern and queue group.
+ * - fan-out: the passing of one message to all receivers. It is open while it waits for the next
+ *   loop iteration, because rp_nats.budget, the work allowed in one iteration, has run out.
+ * - record: what shards send to each other, such as a message or a change of an interest.
+ * - miss, pass: a message misses a member that has gone, and is passed on to a substitute.
+ * - captured: a JetStream stream has also taken the message.
+ * - audience: the only user who may receive a message to a private subject, which starts with "_".
+ */
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/core/access_priv.h>
@@ -111,6 +126,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 	struct rp_nats *nats = conn->nats;
 	struct nats_router *router = &nats->core.router;
 
+	/* A shard has only one fan-out at a time. */
 	if (router->fanout.open) {
 		suspend(conn);
 		return false;
@@ -123,6 +139,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 		suspend(conn);
 		return false;
 	}
+	/* From this starting point, nats_route_account() sees what the operation has relayed. */
 	nats_relay_reset_congestion(nats);
 	router->admitted_serial = nats->mesh.relay.serial;
 	return true;
@@ -148,6 +165,7 @@ bool nats_route_settle(struct rp_nats_conn *conn)
 		suspend(conn);
 		return false;
 	}
+	/* Some shard has not confirmed the records that this connection has caused. */
 	if (conn->core.relay_serial > nats->mesh.relay.synced_serial) {
 		nats_relay_sync(nats);
 		suspend(conn);
@@ -195,7 +213,10 @@ static bool is_own_request(const struct rp_nats *nats, const struct nats_fanout 
 	return f->message.reply.length > 0 && f->from.shard == nats_own_id(nats);
 }
 
-/* Notes a message that a client sends or receives, so that lame-duck mode can wait for replies. */
+/*
+ * Updates the estimate of the replies that a client owes or awaits, for a message that the client
+ * sends or receives. Lame-duck mode waits for those replies before it closes the connection.
+ */
 static void count_replies(struct rp_nats_conn *conn, const struct nats_message *m)
 {
 	if (m->reply.length > 0) {
@@ -224,6 +245,10 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	size_t line_bytes_max;
 	uint8_t *start, *p;
 
+	/*
+	 * Another user may lack the permission for the reply subject, and then gets a signed
+	 * substitute.
+	 */
 	if (reply.length > 0 && conn->client.user != f->from.user)
 		reply = nats_grant_make(conn, &f->from, reply, grant);
 	line_bytes_max = m->subject.length + inbox->sid.length + reply.length + FRAMING_BYTES;
@@ -242,10 +267,15 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	conn->nats->budget -= DELIVERY_COST + (int64_t)copied_bytes / COPIED_BYTES_PER_COST;
 	p = nats_output_put(conn, p, m->buffer, m->payload);
 	nats_message_commit(conn, p);
+	/* Published messages do not count towards the unsent responses that pause the parser. */
 	nats_output_count_routed(conn, nats_output_bytes(conn) - earlier_bytes);
 }
 
-/* Gives a subscriber that is far behind, but still reads, a chance to catch up. */
+/*
+ * Asks the shard of the message's publisher to pause that publisher briefly, so that the subscriber
+ * `conn` can catch up before it is closed as a slow consumer. `earlier_bytes` is the subscriber's
+ * unsent output before the message.
+ */
 static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 {
 	struct rp_nats *nats = conn->nats;
@@ -257,6 +287,7 @@ static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 
 	if (bytes <= bytes_max / 2)
 		return;
+	/* One request for each SLOW_STEP_BYTES of output is enough. */
 	if (bytes / SLOW_STEP_BYTES == earlier_bytes / SLOW_STEP_BYTES)
 		return;
 	/* A subscriber that has stopped reading must not hold up its publishers. */
@@ -276,7 +307,10 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 
 	f->wanted = true;
 	if (pending_bytes > nats_backlog_bytes_max(conn->nats)) {
-		/* The message may lie in this connection's input, so the flush closes it. */
+		/*
+		 * The client is too slow and must be closed. The message may lie in this
+		 * connection's input, so the closing is left to the next write.
+		 */
 		conn->core.overflowed = true;
 		conn->nats->counters.core_dropped++;
 		nats_wake_output(conn);
@@ -336,6 +370,7 @@ static bool is_eligible(
 		shard->fanout.isolated =
 			nats_relay_is_isolated(nats, f->message.subject, shard->address.node);
 	}
+	/* The interests of a forgotten shard only wait to be freed. */
 	return !shard->forgotten && !shard->fanout.isolated;
 }
 
@@ -346,6 +381,10 @@ static struct nats_inbox *inbox_of(const struct nats_interest *member)
 	return rp_list_entry(member->inboxes.next, struct nats_inbox, by_interest);
 }
 
+/*
+ * Returns true if a member of a queue group can be chosen for the message. Only for a member of
+ * this shard is the state of the connection known.
+ */
 static bool member_may_receive(
 	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
 {
@@ -371,15 +410,19 @@ static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *i
 	return f->scope == FANOUT_GROUP && interest->shard->address.node == f->leaving_node;
 }
 
-/* Returns a number that is lower for a better member. No member is better than one with 0. */
+/*
+ * Ranks a member for the message. Lower is better, and 0 is the best. A request prefers the member
+ * with the fewest unanswered requests, and for other messages all members are equal.
+ */
 static uint64_t rank_of(
 	struct rp_nats *nats, const struct nats_fanout *f, const struct nats_interest *interest)
 {
 	if (is_leaving(nats, interest))
 		return RANK_LEAVING;
 	/*
-	 * New members may keep leaving before the message reaches them. A member of this shard
-	 * cannot be missed, and each miss of the oldest member brings one that stays nearer.
+	 * The message keeps missing members, perhaps because new ones leave quickly. It now prefers
+	 * a member of this shard, which cannot be missed, and then the one that has existed
+	 * longest.
 	 */
 	if (f->from.passes >= FAIR_PASSES_MAX)
 		return nats_is_own(nats, interest->shard) ? 0 : interest->age_serial;
@@ -461,6 +504,7 @@ static bool search_substitute(struct rp_nats *nats, struct nats_fanout *f, struc
 	struct nats_interest *interest;
 	struct rp_list *n;
 
+	/* This is the first step. `searched` is the set of the group that the cursor is in. */
 	if (!f->searched) {
 		group->fanout.choice = NULL;
 		f->searched = group;
@@ -516,8 +560,8 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	bool has_missed = f->scope == FANOUT_GROUP;
 
 	/*
-	 * Such a message goes elsewhere only by way of its publisher's shard; see
-	 * on_no_substitute().
+	 * A message that has missed its member reaches another shard only through its publisher's
+	 * shard. It stays undelivered here, so on_no_substitute() sends it back.
 	 */
 	if (has_missed && !is_here && return_address(nats, f))
 		return;
@@ -551,7 +595,10 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 
 /* ---- The fan-out ---- */
 
-/* Serves an interest outside of queue groups. */
+/*
+ * Serves an interest outside of queue groups: starts the visit of its inboxes if it is this
+ * shard's, and otherwise forwards the message to its shard.
+ */
 static void visit_interest(
 	struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *interest)
 {
@@ -579,11 +626,16 @@ static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_s
 			cursor_start(&f->interests, &set->interests);
 		return;
 	}
+	/* A forwarded message concerns no group, unless it has missed a member of this one. */
 	if (f->scope == FANOUT_ALL || rp_span_equal(set->queue, f->message.queue))
 		choose_member(nats, f, set);
 }
 
-/* Takes one small step, at the innermost level that has work. Returns false at the end. */
+/*
+ * Takes one small step of a fan-out, so that the caller can stop after any step. The cursors stand
+ * for nested loops: over the matching branches of the subject tree, their sets, the sets' interests
+ * and the interests' inboxes. The innermost one with work advances. Returns false at the end.
+ */
 static bool fanout_advance(struct rp_nats *nats, struct nats_fanout *f)
 {
 	struct rp_list *n = cursor_next(&f->inboxes);
@@ -641,7 +693,10 @@ static uint8_t *move_part(uint8_t *p, struct rp_span *part)
 	return end;
 }
 
-/* Keeps the message of a fan-out that outlasts the publisher's input. */
+/*
+ * Copies the message of a fan-out that outlasts the publisher's input. A payload in a shared buffer
+ * gets a reference instead. fanout_release() undoes both.
+ */
 static void fanout_keep(struct nats_fanout *f)
 {
 	struct nats_message *m = &f->message;
@@ -693,7 +748,10 @@ static void fanout_suspend(struct nats_fanout *f)
 	f->open = true;
 }
 
-/* Deals with a message that has found no receiver, and closes the fan-out. */
+/*
+ * Closes a fan-out. If the message has found no receiver, a local publisher gets "no responders",
+ * and a message that has missed its member is returned or dropped.
+ */
 static void fanout_finish(struct rp_nats *nats, struct nats_fanout *f)
 {
 	if (f->publisher && !f->captured) {
@@ -721,7 +779,10 @@ static uint64_t copies_made(const struct rp_nats *nats)
 	return nats->counters.core_deliveries + nats->counters.core_forwarded;
 }
 
-/* Continues the fan-out. A small fan-out is always completed, which saves the copy. */
+/*
+ * Continues the fan-out until it ends or the budget is spent. A small fan-out is completed even
+ * beyond the budget, because suspending it would cost a copy of the message.
+ */
 static void fanout_run(struct rp_nats *nats)
 {
 	struct nats_fanout *f = &nats->core.router.fanout;
@@ -772,10 +833,14 @@ static void refuse_message(struct rp_nats_conn *conn, const struct nats_message 
 	nats_send_violation(conn, "Publish", m->subject, why);
 }
 
-/* Returns true if a message may be routed. Otherwise tells the client, unless a stream has. */
+/*
+ * Returns true if a message has a valid subject to which the client may publish. Otherwise tells
+ * the client, unless a stream has `captured` the message and answers itself.
+ */
 static bool check_message(struct rp_nats_conn *conn, const struct nats_message *m,
 	const struct record_message *from, bool captured)
 {
+	/* The connection is about to be closed, so a reply could no longer reach it. */
 	bool is_refused_request = conn->state == CONN_REFUSING && m->reply.length > 0;
 	const char *why;
 
@@ -824,16 +889,22 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 		from.flags |= MESSAGE_ECHO;
 	if (nats_may_redirect(conn, m.reply))
 		from.flags |= MESSAGE_REDIRECT;
+	/*
+	 * A private subject reaches only the publisher's own user, or the requester who is named in
+	 * a signed reply subject (a grant; see access_priv.h).
+	 */
 	if (nats_is_private(m.subject))
 		from.audience = nats_grant_redeem(nats, conn->client.user, &m.subject);
 	if (!check_message(conn, &m, &from, captured))
 		return;
+	/* A client must not forge the header Nats-Request-Info. */
 	if (m.headers.length > 0) {
 		nats->budget -= (int64_t)m.headers.length;
 		m.headers = nats_headers_screen(&nats->core.header_block, m.headers);
 	}
 	if (!captured)
 		nats->counters.core_publishes++;
+	/* If the message is the reply to a request, the load of the member falls. */
 	nats_load_answer(nats, m.subject, from.conn);
 	fanout_prepare(nats, &from, &m);
 	f->publisher = conn;
@@ -946,13 +1017,18 @@ static void on_message(
 	struct nats_fanout *f = fanout_prepare(nats, &r->message, m);
 	bool has_returned;
 
+	/* Without a queue group, the message is for this shard's ordinary subscriptions. */
 	if (m->queue.length == 0) {
 		nats_load_answer(nats, m->subject, f->from.conn);
 		fanout_start(nats, FANOUT_SHARD);
 		return;
 	}
+	/*
+	 * is_leaving() avoids the members of a node that has returned the message while it drains.
+	 */
 	f->leaving_node = (f->from.flags & MESSAGE_LEAVING) ? r->node : 0;
 	f->from.flags &= ~MESSAGE_LEAVING;
+	/* send_back() clears the member when it returns a message to the publisher's shard. */
 	has_returned = f->from.member == 0 && f->from.shard == nats_own_id(nats);
 	if (has_returned)
 		pass_on(nats, f);
@@ -960,6 +1036,7 @@ static void on_message(
 		on_group_message(nats, f);
 }
 
+/* Executes a record that a shard has sent to this one; see enum record_type. */
 static void on_record(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
@@ -969,7 +1046,10 @@ static void on_record(
 		on_message(nats, r, m);
 		break;
 	case RECORD_REMOVE:
-		/* No interest has the id 0; see struct record_position. */
+		/*
+		 * With the id 0, which no interest has, the record carries the position of a push
+		 * consumer.
+		 */
 		if (r->id == 0)
 			nats_position_apply(nats, r, m);
 		else
@@ -983,6 +1063,7 @@ static void on_record(
 			&(struct nats_record){.type = RECORD_SYNCED, .id = r->id}, NULL);
 		break;
 	case RECORD_SYNCED:
+		/* The connections whose PONG has waited for all shards may continue. */
 		if (nats_relay_on_synced(nats, r->id))
 			wake_all(nats);
 		break;

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps the shard's copy of the definitions. See catalog_priv.h. */
+/*
+ * Keeps the shard's copy of the definitions. See catalog_priv.h.
+ *
+ * Terms:
+ * - catalog: the node's definitions of queues and consumer groups, as stored text. This file parses
+ *   those that are JetStream streams or consumers.
+ * - route: a subject pattern by which a stream captures messages.
+ * - binding: the tie between a consumer and a connection that receives its messages.
+ * - presence: the tracking of whether a consumer is in use (presence_priv.h).
+ */
 
 #include <stdio.h>
 
@@ -104,6 +113,7 @@ static void load_stream(struct nats_definition *d)
 	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
 	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
 	d->subject_count = (uint32_t)json_array_size(subjects);
+	/* The extra byte keeps the size from being 0. */
 	d->subjects = rp_malloc(d->subject_count * sizeof(d->subjects[0]) + 1);
 	for (uint32_t i = 0; i < d->subject_count; i++) {
 		d->subjects[i] = (struct nats_pattern){
@@ -153,7 +163,11 @@ static void load_consumer(struct nats_definition *d)
 	load_settings(d);
 }
 
-/* Returns NULL unless the options are valid. A value from a peer gets the checks of a request. */
+/*
+ * Parses the catalog's entry `source` into a new stream or consumer with the key "STREAM" or
+ * "STREAM.CONSUMER". The entry may come from a peer, and so gets the checks of a request. Returns
+ * NULL, with a warning, if it fails them.
+ */
 static struct nats_definition *definition_new(
 	struct rp_nats *nats, const struct rp_definition *source, const char *key)
 {
@@ -283,8 +297,11 @@ static bool is_kept(const struct rp_definition *source)
 	return source && (source->subjects || source->key.kind == RP_DEFINITION_GROUP);
 }
 
-/* Follows the catalog for one path, whose definition is new, has changed or has been deleted. */
-static void define(struct rp_nats *nats, const struct rp_definition_key *path)
+/*
+ * Creates, replaces or frees the parsed copy of the catalog's entry at `path`. A replacement takes
+ * over the bindings of the old copy.
+ */
+static void update_definition(struct rp_nats *nats, const struct rp_definition_key *path)
 {
 	struct nats_shard_definitions *all = &nats->definitions;
 	const struct rp_definition *source = rp_catalog_find(all->catalog, path->path);
@@ -292,6 +309,7 @@ static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 	char key[NATS_KEY_BYTES];
 	uint32_t at;
 
+	/* An entry whose name NATS cannot express has no copy. */
 	if (!nats_key_of(key, path))
 		return;
 	old = nats_catalog_find(nats, nats_span(key));
@@ -306,6 +324,7 @@ static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 			sorted_insert(all, at, d);
 		return;
 	}
+	/* A changed consumer continues its sequence, whereas a recreated one starts again. */
 	if (d && is_same_object(old, d))
 		d->position = old->position;
 	move_bindings(old, d);
@@ -321,7 +340,7 @@ void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
 	nats->definitions.catalog = catalog;
 	nats_lane_release(nats, LANE_WRITES);
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
-		define(nats, &catalog->changed[i]->key);
+		update_definition(nats, &catalog->changed[i]->key);
 }
 
 void nats_catalog_init(struct rp_nats *nats)

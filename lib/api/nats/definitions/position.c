@@ -15,6 +15,7 @@ static uint64_t creation_hash(const struct nats_definition *d)
 	return nats_public_hash(nats_span(nats_string(d->record, "created")));
 }
 
+/* Makes `position` the one from which the consumer's new subscriptions on this shard continue. */
 static void adopt(struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
 {
 	struct rp_list *n;
@@ -33,6 +34,7 @@ void nats_position_announce(
 	struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
 {
 	const struct nats_message names = {.subject = d->stream, .queue = d->consumer};
+	/* The position travels as the removal of the interest 0, which older nodes ignore. */
 	struct nats_record r = {.type = RECORD_REMOVE};
 
 	r.position = (struct record_position){
@@ -54,6 +56,7 @@ void nats_position_apply(
 	*end++ = '.';
 	end = rp_span_write(end, m->queue);
 	d = nats_catalog_consumer(nats, nats_span_between(key, end));
+	/* The announcement may concern an earlier consumer with the same name. */
 	if (!d || !nats_is_push(d) || creation_hash(d) != r->position.created)
 		return;
 	adopt(nats, d, (struct nats_position){r->position.sequence, r->position.message_id});

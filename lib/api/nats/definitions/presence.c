@@ -7,6 +7,9 @@
  * - interest: a shard's announcement that it wants the messages of a subject pattern.
  * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
  * - expired consumer: one that has been unused in the whole cluster for its inactive_threshold.
+ * - set: the interests with the same pattern and queue group.
+ * - watch: notes since when the set of a consumer's markers or subscribers has been absent.
+ * - binding: the tie between a consumer and a connection that receives its messages.
  */
 
 #include <stdio.h>
@@ -71,6 +74,9 @@ void nats_presence_touch(struct rp_nats *nats, struct nats_definition *d)
 	p->used_ns = nats->now_ns;
 	if (p->marker)
 		return;
+	/*
+	 * The marker tells all shards that the consumer is in use, until on_timer() withdraws it.
+	 */
 	subject = marker_subject(text, d);
 	p->marker = nats_interest_mark(nats, subject, &p->by_marker);
 	nats_timer_set(nats, &p->timer, nats->now_ns + check_interval_ns(p));
@@ -99,7 +105,10 @@ static bool has_open_pulls(const struct nats_definition *d)
 	return false;
 }
 
-/* Both counts of unacked messages are estimates that err upwards, so both must agree. */
+/*
+ * Returns true if a client of this shard probably owes an ack for a consumer. Both counts of
+ * unacked messages are estimates that err upwards, so both must agree.
+ */
 static bool has_unacked_messages(const struct nats_definition *d)
 {
 	const struct rp_list *n;
@@ -123,6 +132,7 @@ static bool is_served(const struct rp_nats *nats, const struct nats_definition *
 
 	if (unused_ns < check_interval_ns(&d->presence))
 		return true;
+	/* After ack_wait, the queue has taken all messages back from the clients. */
 	if (ack_wait_ns && unused_ns >= ack_wait_ns)
 		return false;
 	return has_unacked_messages(d);
@@ -144,8 +154,13 @@ static uint64_t expiry_ns(const struct rp_nats *nats, const struct nats_presence
 	uint64_t at_ns = p->watch.absent_ns + p->threshold_ns;
 	const struct rp_list *n;
 
+	/* A new or reconnected peer may use the consumer, and needs time to announce that. */
 	if (may_have_peers(nats))
 		at_ns = RP_MAX(at_ns, relay->changed_ns + SETTLE_NS);
+	/*
+	 * Each peer with a lower id gets its turn first, so that the nodes do not all write at
+	 * once.
+	 */
 	rp_list_foreach (n, &relay->peers) {
 		if (rp_list_entry(n, struct nats_peer, link)->node.key < relay->self.node)
 			at_ns += TURN_NS;
@@ -256,6 +271,7 @@ static void presence_open(struct rp_nats *nats, struct nats_definition *d, uint6
 	rp_list_init(&p->expired);
 	nats_timer_init(&p->timer, on_timer);
 	nats_watch_start(nats, &p->watch, watched_key(nats, d), absent_ns);
+	/* nats_push_step() looks for the existing subscriptions to the deliver subject. */
 	if (nats_is_push(d))
 		rp_list_push_back(&nats->definitions.unbound, &p->unbound);
 	if (p->threshold_ns)

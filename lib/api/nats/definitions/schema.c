@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Validates and converts the configurations of streams and consumers. See schema_priv.h. */
+/*
+ * Validates and converts the configurations of streams and consumers. See schema_priv.h.
+ *
+ * Terms:
+ * - request: the configuration as the client has sent it.
+ * - config: the configuration that Ringpost stores, which starts from the defaults.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error, on which clients act.
+ */
 
 #include <api/nats/definitions/schema_priv.h>
 #include <base/util/alloc.h>
@@ -291,6 +299,7 @@ static bool convert_storage(
 	nats_set_number(config, "num_replicas", replicas);
 	if (nats_has_string(request, "storage") && !is_one_of(request, "storage", "file", "memory"))
 		return nats_fail(error, ERROR_JSON, "invalid JSON: storage must be file or memory");
+	/* JetStream's default is a file. A node without a disk leaves the stream in memory. */
 	if (has_disk && !nats_string_is(request, "storage", "memory"))
 		json_object_set_new(config, "storage", json_string("file"));
 	return true;
@@ -403,6 +412,10 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 	return true;
 }
 
+/*
+ * Checks a consumer's `backoff`, the list of ack timeouts in nanoseconds for successive deliveries,
+ * and derives ack_wait from it. Returns false with an error.
+ */
 static bool convert_backoff(json_t *config, struct nats_error *error)
 {
 	const json_t *backoff = json_object_get(config, "backoff");
@@ -433,7 +446,10 @@ static bool convert_backoff(json_t *config, struct nats_error *error)
 	return true;
 }
 
-/* Checks the options that only a push consumer may have, and removes the one that it may not. */
+/*
+ * Checks the options that only a push consumer, which has a deliver_subject, may have. A push
+ * consumer also loses the default max_waiting, which is a limit on pull requests.
+ */
 static bool convert_push(json_t *request, json_t *config, struct nats_error *error)
 {
 	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
@@ -508,6 +524,7 @@ static bool convert_consumer(json_t *request, json_t *config, struct nats_error 
 		return false;
 	if (nats_positive(request, "num_replicas") > NATS_REPLICAS_MAX)
 		return nats_fail(error, ERROR_CONSUMER_REPLICAS);
+	/* A consumer without a durable name is deleted once it has been unused for a while. */
 	if (is_durable)
 		json_object_set_new(config, "durable_name", json_string(name));
 	else if (!nats_positive(config, "inactive_threshold"))

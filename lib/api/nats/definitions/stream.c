@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Translates between definitions and the configurations of JetStream. See stream_priv.h. */
+/*
+ * Translates between definitions and the configurations of JetStream. See stream_priv.h.
+ *
+ * Terms:
+ * - definition: the catalog's entry for a queue or a consumer group. Its `value` is a JSON object
+ *   of fields.
+ * - configuration: the JSON of a stream or a consumer in the JetStream API, which has options.
+ * - record: {"created": TIME, "config": CONFIGURATION}.
+ * - in force: the queue's effective settings, which patterns and the node's policy also shape.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -88,6 +99,9 @@ static void report_policy(
 /* Returns the configuration that the fields `stream` and `subjects` of a value give, or NULL. */
 static json_t *stored_config(const json_t *value, const char *name, struct nats_error *error)
 {
+	/*
+	 * The stored options are turned into a request, so that they get its checks and defaults.
+	 */
 	json_t *request = json_pack("{s:s}", "retention", "workqueue");
 	json_t *subjects = json_object_get(value, "subjects");
 	json_t *config;
@@ -138,6 +152,7 @@ json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *e
 {
 	json_t *value = json_loads(d->value, 0, NULL);
 	json_t *stored = json_object_get(value, "config");
+	/* The value may have only the member "config", and optionally "created". */
 	size_t known_members = json_is_string(json_object_get(value, "created")) ? 2 : 1;
 	json_t *config = NULL;
 	json_t *record;
@@ -168,10 +183,12 @@ static void define_limit(
 	json_t *value, const struct nats_stream_change *c, enum rp_queue_field_index index)
 {
 	const struct rp_queue_field *f = &rp_queue_fields[index];
+	/* `scale` converts the option's unit, such as nanoseconds, to that of the field. */
 	uint64_t rounded_up = (nats_positive(c->config, f->nats_name) + f->scale - 1) / f->scale;
 	uint64_t asked = RP_MIN(rounded_up, f->max);
 
 	if (asked > 0) {
+		/* A value that repeats the one in force may be inherited, and so is not written. */
 		if (c->is_new || asked != rp_queue_field_number(f, &c->in_force))
 			set_field(value, index, asked);
 		return;
@@ -181,7 +198,11 @@ static void define_limit(
 		json_object_del(value, f->name);
 }
 
-/* Translates `discard`, which must not lose messages at a limit that only the node has set. */
+/*
+ * Sets the field `overflow` from the option `discard`. Clients send "old", which drops the oldest
+ * messages, by default. That counts only with a limit of the stream's own, so that a limit that the
+ * node has set never loses messages.
+ */
 static void define_overflow(json_t *value, const struct nats_stream_change *c)
 {
 	bool drops = nats_string_is(c->config, "discard", "old");
@@ -232,6 +253,7 @@ static void define_new_storage(json_t *value, const struct nats_stream_change *c
 
 	if (asked == RP_QUEUE_MEMORY)
 		return;
+	/* If the queue is as durable as asked already, it keeps at least its present copies. */
 	if (asked > own_durability(c))
 		set_field(value, RP_FIELD_durability, asked);
 	else
@@ -254,6 +276,7 @@ static void update_storage(json_t *value, const struct nats_stream_change *c)
 		json_object_del(value, "min_copies");
 		return;
 	}
+	/* The update lowers the queue's own durability, or raises the one in force. */
 	if (asked < own || asked > c->in_force.durability)
 		set_field(value, RP_FIELD_durability, asked);
 	if (copies != rp_queue_policy_copies(&c->in_force, c->replicas_max))
@@ -376,6 +399,7 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 	const struct rp_definition *listed = rp_catalog_find(c->catalog, name);
 	const char *kept = c->old ? c->old->subjects : NULL;
 	uint32_t count = count_subjects(subjects);
+	/* The subjects of all other streams. */
 	uint32_t others = c->catalog->counts[RP_CATALOG_SUBJECTS] -
 			  count_subjects(listed ? listed->subjects : NULL);
 	int rc = find_overlap(c, (struct rp_catalog_subject){.path = name}, subjects, kept);
@@ -401,6 +425,7 @@ bool nats_check_filters(
 	struct rp_catalog_subject wanted = {.queue = rp_subject_cut(&rest, '/'), .path = path};
 	const char *kept = c->old ? c->old->filters : NULL;
 	bool has_filter = filter[0] != '\0';
+	/* A consumer without a filter gets every subject, like the pattern ">". */
 	int rc = find_overlap(c, wanted, has_filter ? filter : ">", kept);
 
 	if (rc == -EEXIST && has_filter)
@@ -464,6 +489,7 @@ static bool check_group_options(const struct rp_definition *d, char *text)
 static bool check_group_count(struct nats_conflicts *c, const struct rp_definition *d, char *text)
 {
 	const struct rp_definition *stream = rp_catalog_find(c->catalog, d->key.name);
+	/* The prefix "STREAM/" of the stream's groups. */
 	struct rp_span siblings = {d->key.path.data, d->key.name.length + 1};
 	json_t *value;
 	uint64_t max;
@@ -474,6 +500,7 @@ static bool check_group_count(struct nats_conflicts *c, const struct rp_definiti
 	value = json_loads(stream->value, 0, NULL);
 	max = nats_positive(json_object_get(value, "stream"), "max_consumers");
 	json_decref(value);
+	/* The catalog has the new group already, so the count may equal the limit. */
 	if (max > 0 && rp_catalog_count(c->catalog, siblings).groups > max)
 		return rp_definition_fail(text,
 			"the stream allows no more consumers; delete some or raise its max_consumers");
@@ -521,6 +548,7 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 	else
 		valid = check_stream(&conflicts, d, value, error);
 	json_decref(value);
+	/* The caller's allowance falls by what the search for conflicts has used. */
 	*work -= NATS_CONFLICTS_WORK - conflicts.work;
 	return valid;
 }

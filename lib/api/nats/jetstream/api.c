@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Answers JetStream API requests. See api_priv.h. */
+/*
+ * Answers JetStream API requests. See api_priv.h.
+ *
+ * Terms:
+ * - call: a request in progress. Planning a call changes nothing, and carrying it out does.
+ * - definition: the stored form of a stream or a consumer. The catalog is the shard's copy of all.
+ * - plain queue: a queue whose definition has no subjects.
+ * - mark: a flag in a stream's definition that stops the publishes during a deletion.
+ * - uncounted part: a description in the response that still needs the queue's numbers of messages.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error, on which clients act.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -91,7 +102,10 @@ static const char *check_record(struct rp_nats_conn *conn, struct rp_span queue,
 	return rp_rights_check(conn->client.rights, writes, key, (struct rp_span){0});
 }
 
-/* Returns NULL if the client has an access to a queue, or the reason. */
+/*
+ * Returns NULL if the client has the permissions that enum access lists for `access`, or the
+ * reason.
+ */
 static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue, enum access access)
 {
 	const char *why;
@@ -219,7 +233,10 @@ static bool is_replicated(const json_t *stream_config)
 	return nats_positive(stream_config, "num_replicas") > 1;
 }
 
-/* Leaves the counts and the copies in `info` to the queue's dispatcher. */
+/*
+ * Notes that the description `info` needs counts that only the queue's dispatcher has. advance()
+ * asks for them, for the messages that match `filter` and the consumer `group`, which may be empty.
+ */
 static void count_later(struct nats_call *call, const char *queue, const char *filter,
 	const char *group, const json_t *stream_config, json_t *info)
 {
@@ -261,7 +278,11 @@ static uint64_t count_waiting(const struct nats_definition *d)
 	return waiting;
 }
 
-/* `d` is the consumer's present definition, or NULL for a new one. find_stream() has succeeded. */
+/*
+ * Returns a new object with the info of the consumer that `record` defines. The counts are filled
+ * in later. `d` is the consumer's present definition, or NULL for a new one. find_stream() has
+ * succeeded.
+ */
 static json_t *describe_consumer(
 	struct nats_call *call, const json_t *record, const struct nats_definition *d)
 {
@@ -305,6 +326,7 @@ static uint64_t first_sequence(const struct rp_queue_stat *stat)
 	return last > 0 ? last + 1 : 0;
 }
 
+/* Writes a queue's statistics into the member `state` of a stream's info. */
 static void fill_stream_state(
 	const struct rp_nats *nats, json_t *state, const struct rp_queue_stat *stat)
 {
@@ -365,7 +387,10 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 	return false;
 }
 
-/* Checks the permission for the subjects that a stream gains, and then looks for overlaps. */
+/*
+ * Checks the subjects of a new or changed stream: the client must be permitted to capture those
+ * that `old` lacks, and none may overlap another stream's. Returns false with an error.
+ */
 static bool check_subjects(
 	struct nats_call *call, const struct rp_definition *old, const json_t *subjects)
 {
@@ -389,6 +414,10 @@ static bool check_subjects(
 		end = rp_span_write(end, subject);
 		*end++ = ' ';
 	}
+	/*
+	 * `list` has the subjects with a space after each. The last space becomes the end of the
+	 * string.
+	 */
 	if (end == list)
 		return true;
 	end[-1] = '\0';
@@ -420,7 +449,10 @@ static bool check_denials(
 	return true;
 }
 
-/* Checks a creation or an update that has an effect. `old` is the queue's definition, or NULL. */
+/*
+ * Returns true if a stream may get `config`, which differs from what is stored. Otherwise sets the
+ * call's error. `old` is the queue's definition, or NULL.
+ */
 static bool check_stream_change(
 	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
 {
@@ -518,7 +550,10 @@ static void warn_of_substitutions(
 			call->conn->client.address, call->stream);
 }
 
-/* Plans the creation or the update of a stream. */
+/*
+ * Plans the creation or the update of a stream: converts the request to a definition, checks it,
+ * and adds the write unless nothing changes. Returns false with an error.
+ */
 static bool stream_define(struct nats_call *call, bool update)
 {
 	struct rp_nats *nats = call->nats;
@@ -545,6 +580,7 @@ static bool stream_define(struct nats_call *call, bool update)
 	if (update && is_plain_queue && nats_is_unset(json_object_get(call->request, "subjects")))
 		json_object_del(change.config, "subjects");
 	value = nats_stream_definition(&change, nats_time_json(nats, 0), &difference);
+	/* A client may repeat a creation, so a request without an effect needs no further check. */
 	if (difference == NATS_STREAM_DIFFERS)
 		is_acceptable = check_stream_change(call, old, change.config, update);
 	if (is_acceptable) {
@@ -606,12 +642,12 @@ static void change_mark(struct nats_call *call, bool marks)
 }
 
 /*
- * A deletion marks the definition, which stops the publishes on all nodes, and removes the queue.
- * The function then runs again, and deletes the definition. If the mark has gone meanwhile, the
- * stream may have new messages, and the deletion starts over.
- *
- * A store that refuses the mark, for example because the store is full, must not prevent the
- * deletion. A second removal then takes the messages that were published after the first.
+ * Plans the next phase of a stream's deletion. A deletion marks the definition, which stops the
+ * publishes on all nodes, and removes the queue. The function then runs again, and deletes the
+ * definition. If the mark has gone meanwhile, the stream may have new messages, and the deletion
+ * starts over.  A store that refuses the mark, for example because the store is full, must not
+ * prevent the deletion. A second removal then takes the messages that were published after the
+ * first.
  */
 static bool stream_delete(struct nats_call *call)
 {
@@ -619,6 +655,7 @@ static bool stream_delete(struct nats_call *call)
 		return false;
 	/* The request has no options, and audit() must not report a filter. */
 	json_object_clear(call->request);
+	/* Without the mark, an earlier removal does not count. */
 	if (!call->lacks_mark && !is_marked(call))
 		call->has_removed = false;
 	if (!call->has_removed) {
@@ -626,6 +663,9 @@ static bool stream_delete(struct nats_call *call)
 		change_mark(call, /* marks= */ true);
 		return true;
 	}
+	/*
+	 * The second phase deletes the definitions. Only an unmarked stream needs a second removal.
+	 */
 	call->removes = call->lacks_mark;
 	delete_consumers(call);
 	change_add(call, call->stream, /* record= */ NULL);
@@ -633,6 +673,10 @@ static bool stream_delete(struct nats_call *call)
 	return true;
 }
 
+/*
+ * Checks a purge, and plans it. advance() removes the messages, and on_purged() fills in their
+ * number.
+ */
 static bool stream_purge(struct nats_call *call)
 {
 	struct rp_span filter = nats_span(nats_string(call->request, "filter"));
@@ -676,6 +720,7 @@ static json_t *list_item(struct nats_call *call, const struct nats_definition *d
 		return json_incref(json_object_get(d->config, "name"));
 	if (nats_is_consumer(d))
 		return describe_consumer(call, d->record, d);
+	/* The stream is parsed anew, because the policy that applies to it may have changed. */
 	in_force = nats_catalog_stream(call->nats, d->stream);
 	item = describe_stream(call, in_force->record, d->key);
 	nats_definition_free(call->nats, in_force);
@@ -707,6 +752,7 @@ static bool list(struct nats_call *call, bool describe)
 
 		if (lists_streams && !is_listed_stream(call, d, subject))
 			continue;
+		/* The response has one page of items, but `total` counts all of them. */
 		if (total >= offset && json_array_size(items) < limit)
 			json_array_append_new(items, list_item(call, d, describe));
 		total++;
@@ -732,7 +778,10 @@ static bool list_descriptions(struct nats_call *call)
 
 /* ---- Consumers ---- */
 
-/* On a work queue, no two consumers may be able to get the same message. */
+/*
+ * Checks a new or changed consumer against the others: the limits on their number, and the rule of
+ * work queues that no two consumers can get the same message. `old` is NULL for a new consumer.
+ */
 static bool check_siblings(struct nats_call *call, const struct nats_definition *stream,
 	const struct nats_definition *old, const json_t *config)
 {
@@ -778,6 +827,7 @@ static bool check_deliver_subject(struct nats_call *call, const struct nats_defi
 		return nats_fail(&call->error, ERROR_DENIED, "deliver_subject %.*s: %s",
 			SPAN_ARGS(subject), why);
 	}
+	/* No stream may capture the deliver subject. */
 	if (!route)
 		return true;
 	if (rp_span_equal(route->owner->stream, stream->stream))
@@ -862,9 +912,11 @@ static bool consumer_store(
 		return nats_fail(&call->error, 400, 10017,
 			"consumer name in subject does not match durable name in request");
 	snprintf(call->consumer, sizeof(call->consumer), "%s", nats_string(config, "name"));
+	/* For a new consumer, this sets an error that nobody reads. */
 	old = find_consumer(call, key);
 	if (old && nats_string_is(call->request, "action", "create"))
 		align_with_old(call, old, config);
+	/* Repeating a creation with the same configuration succeeds, and writes nothing. */
 	is_same = old && json_equal(old->config, config);
 	if (!is_same && !check_consumer_change(call, stream, old, config))
 		return false;
@@ -874,7 +926,10 @@ static bool consumer_store(
 	return true;
 }
 
-/* Gives a consumer without a name the one in the subject, or a random one. */
+/*
+ * Settles the name in a consumer's `requested` configuration. A consumer without a name gets the
+ * one in the subject, or a random one.
+ */
 static void name_consumer(struct nats_call *call, json_t *requested)
 {
 	const char *durable_name = nats_string(requested, "durable_name");
@@ -979,10 +1034,12 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 	for (size_t i = 0; i < consumer.length; i++)
 		name[i] = consumer.data[i] == '/' ? ';' : consumer.data[i];
 	consumer.data = name;
+	/* A queue or a group of another protocol may have a name that no subject can carry. */
 	if (!nats_name_is_valid(stream) || !nats_name_is_valid(consumer))
 		return;
 	snprintf(subject, sizeof(subject), "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.%.*s.%.*s",
 		SPAN_ARGS(stream), SPAN_ARGS(consumer));
+	/* The JSON is built only if somebody may have subscribed to the advisory. */
 	if (!nats_tree_may_match(&nats->mesh.interests.tree, nats_span(subject)))
 		return;
 	event = json_pack("{s:s}", "type", "io.nats.jetstream.advisory.v1.max_deliver");
@@ -1055,6 +1112,10 @@ static void finish(struct nats_call *call, bool success)
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result);
 static void attempt(struct nats_call *call);
 
+/*
+ * Sends a command with the body `head` and `filter` to a queue. on_queue_result() continues the
+ * call.
+ */
 static void submit(struct nats_call *call, enum rp_queue_command type, const char *queue,
 	struct rp_span head, const char *filter)
 {
@@ -1084,7 +1145,11 @@ static void start_write(struct nats_call *call)
 	nats->config.write(nats->config.ctx, &call->write);
 }
 
-/* Starts the next piece of the remaining work. The call may be freed. */
+/*
+ * Starts the next piece of a call's remaining work: the write of definitions, the step `then`, the
+ * removal or purge of the queue, and the counts. Each completion calls this function again. When
+ * nothing is left, the response is sent and the call is freed.
+ */
 static void advance(struct nats_call *call)
 {
 	const json_t *part = last_uncounted(call);
@@ -1139,10 +1204,12 @@ static void on_counted(struct nats_call *call, const struct rp_queue_result *res
 	struct rp_queue_stat stat = {0};
 	struct rp_span copies = {0};
 
+	/* The part stays on the list, and is counted again once the queue exists. */
 	if (!exists && may_start && call->starts_queues) {
 		start_queue(call, part);
 		return;
 	}
+	/* The statistics are followed by the states of the queue's copies. */
 	if (exists) {
 		memcpy(&stat, result->data.data, sizeof(stat));
 		copies.data = result->data.data + sizeof(stat);
@@ -1320,6 +1387,7 @@ static void on_write_failed(struct nats_call *call, int rc, const char *reason)
 		advance(call);
 		return;
 	}
+	/* A reason with this prefix is a complete error text already. */
 	if (rp_span_starts_with(nats_span(reason), "ringpost: "))
 		nats_fail(&call->error, ERROR_UNAVAILABLE, "%s", reason);
 	else
@@ -1422,6 +1490,7 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 		call->method->run == account_info)
 		body = SPAN("{}");
 	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
+	/* The connection pays for the parsed request until nats_api_free(). */
 	call->charged_bytes += JSON_MEMORY_FACTOR * body.length;
 	nats_charge(call->conn, JSON_MEMORY_FACTOR * (int64_t)body.length);
 	if (!json_is_object(call->request))
@@ -1458,6 +1527,9 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 	}
 	/* The removal of a queue is followed by the deletion of its definition. */
 	writes = call->write.count > 0 || call->removes;
+	/*
+	 * The plan has changed nothing, so the caller can repeat the request at its turn to write.
+	 */
 	if (writes && !may_write) {
 		nats_api_free(conn);
 		return false;

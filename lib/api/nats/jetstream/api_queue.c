@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps the API requests of a connection until they can start. See api_queue_priv.h. */
+/*
+ * Keeps the API requests of a connection until they can start. See api_queue_priv.h.
+ *
+ * Terms:
+ * - call: a request that api.c executes.
+ * - lookup: a request for one stored message, which message.c executes.
+ * - lane: a line in which connections wait for a turn at slow work (conn/work_priv.h).
+ */
 
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>
@@ -76,6 +83,7 @@ void nats_api_queue_add(
 	nats_inbox_reserve(conn, m->reply, &q->request.reply);
 	rp_list_push_back(
 		nats_is_message_request(subject) ? &queue->lookups : &queue->calls, &q->link);
+	/* The parser holds back later publishes to streams while a purge is queued. */
 	if (is_purge(q))
 		queue->purges++;
 	nats_queued_add(conn, q->charged_bytes);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Reads and deletes single messages of a stream. See message_priv.h. */
+/*
+ * Reads and deletes single messages of a stream. See message_priv.h.
+ *
+ * Terms:
+ * - lookup: one such request.
+ * - direct get: a get whose response is the message itself, and not JSON.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error.
+ */
 
 #include <stdio.h>
 
@@ -51,7 +59,7 @@ static void respond(struct rp_nats_conn *conn, const struct lookup *lookup, json
 	nats_send_json(conn, nats_reply_span(&lookup->reply), response);
 }
 
-/* A direct get reports an error as a status. */
+/* Ends a lookup with an error: as JSON, or as a status for a direct get. */
 static void refuse(
 	struct rp_nats_conn *conn, const struct lookup *lookup, const struct nats_error *error)
 {
@@ -93,7 +101,10 @@ static json_t *base64_json(struct rp_span data)
 	return json;
 }
 
-/* Returns a message key as the subject that a consumer would see. */
+/*
+ * Returns a new string with a message key as a subject. A key from another protocol may have bytes
+ * that no subject can have, which become underscores.
+ */
 static json_t *subject_json(struct rp_span key)
 {
 	char text[SUBJECT_BYTES_MAX + 1];
@@ -110,7 +121,10 @@ static json_t *subject_json(struct rp_span key)
 	return json_stringn(text, key.length);
 }
 
-/* A direct get has the description of the message in further headers, and the value unencoded. */
+/*
+ * Answers a direct get with the message's own headers and value. The subject, sequence and time
+ * from `description` go into added headers.
+ */
 static void send_direct(const struct nats_request *r, const struct lookup *lookup,
 	const json_t *description, struct rp_span headers, struct rp_span value)
 {
@@ -168,6 +182,10 @@ static void send_found(
 
 /* ---- Commands ---- */
 
+/*
+ * Sends the next command of a lookup to the queue. `done` gets a copy of the lookup through
+ * lookup_of(). Only a search carries the subject filter.
+ */
 static void submit(struct rp_nats_conn *conn, struct rp_span queue, const struct lookup *lookup,
 	enum rp_queue_command type, struct rp_span body, nats_done_fn *done)
 {
@@ -198,6 +216,10 @@ static void search(struct rp_nats_conn *conn, struct rp_span queue, const struct
 	submit(conn, queue, lookup, RP_QUEUE_SEARCH, SPAN_OF(lookup->search), on_searched);
 }
 
+/*
+ * Receives the message that a search has found, and answers the get. If the message has gone
+ * meanwhile, the search is repeated.
+ */
 static void on_read(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct rp_span data = result->data;
@@ -220,6 +242,7 @@ static void on_read(const struct nats_request *r, const struct rp_queue_result *
 	}
 }
 
+/* Answers a delete with the result of purging the one message. */
 static void on_purged(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct lookup lookup = lookup_of(r);
@@ -271,6 +294,7 @@ static bool is_known_option(enum verb verb, const char *name)
 	return strcmp(name, "last_by_subj") == 0 || strcmp(name, "next_by_subj") == 0;
 }
 
+/* Returns false with an error if a request sets an option that Ringpost lacks. */
 static bool check_options(json_t *request, enum verb verb, struct nats_error *error)
 {
 	const char *name;
@@ -292,7 +316,7 @@ static bool parse_search(
 	struct rp_span next = nats_span(nats_string(request, "next_by_subj"));
 	uint64_t sequence = nats_positive(request, "seq");
 	struct rp_span filter = next;
-	bool is_clear = true;
+	bool is_unambiguous = true;
 
 	if (!check_options(request, lookup->verb, error))
 		return false;
@@ -301,14 +325,14 @@ static bool parse_search(
 	if (last.length > 0) {
 		lookup->search.mode = RP_QUEUE_SEARCH_LAST;
 		filter = last;
-		is_clear = sequence == 0 && next.length == 0;
+		is_unambiguous = sequence == 0 && next.length == 0;
 	} else if (next.length > 0) {
 		lookup->search.mode = RP_QUEUE_SEARCH_NEXT;
 	} else {
 		lookup->search.mode = RP_QUEUE_SEARCH_EXACT;
-		is_clear = sequence > 0;
+		is_unambiguous = sequence > 0;
 	}
-	if (!is_clear)
+	if (!is_unambiguous)
 		return nats_fail(error, ERROR_BAD_REQUEST,
 			"bad request: set seq, last_by_subj, or next_by_subj with an optional seq");
 	if (filter.length > 0 && !nats_is_pattern(filter))
@@ -319,6 +343,10 @@ static bool parse_search(
 	return true;
 }
 
+/*
+ * Parses the JSON body of a request into the search of `lookup`, or returns false with an error.
+ * `last` is as for parse_search().
+ */
 static bool parse_request(
 	struct lookup *lookup, struct rp_span body, struct rp_span last, struct nats_error *error)
 {
@@ -335,7 +363,10 @@ static bool parse_request(
 	return is_valid;
 }
 
-/* Whoever may consume can already read and ack every message of the queue. */
+/*
+ * Checks that the client may read or delete messages of the stream `name`, whose definition `d` is
+ * NULL if there is none. Whoever may consume can already read and ack every message of the queue.
+ */
 static bool check_stream(struct rp_nats_conn *conn, enum verb verb, const struct nats_definition *d,
 	struct rp_span name, struct nats_error *error)
 {

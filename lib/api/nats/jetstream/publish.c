@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Collects publishes and acks into batches, and sends their replies. See publish_priv.h. */
+/*
+ * Collects publishes and acks into batches, and sends their replies. See publish_priv.h.
+ *
+ * Terms:
+ * - open batch: the publishes for one stream, or the acks for one consumer, that the parser has
+ *   read and not submitted yet.
+ * - route: the subject pattern by which a stream captures a message.
+ * - PubAck: JetStream's JSON reply to a publish.
+ * - sequence, epoch: the lower and the upper part of a message id. NATS clients see only the
+ *   sequence.
+ * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
+ *   same error.
+ */
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/output_priv.h>
@@ -61,7 +73,11 @@ static struct rp_span take_reply(struct rp_span *replies)
 	return (struct rp_span){text, length};
 }
 
-/* Submits a batch, followed by `rest`. The batch stays open for the same queue, and is empty. */
+/*
+ * Submits a batch as one command whose body ends with `rest`. `done` gets the number of messages as
+ * `argument`, and the reply addresses as `data`. The batch stays open for the same queue, and is
+ * empty.
+ */
 static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 	enum rp_queue_command type, struct rp_span rest, nats_done_fn *done)
 {
@@ -247,6 +263,7 @@ static const struct nats_pattern *find_route(struct rp_nats_conn *conn, struct r
 	/* Other users could read a private subject from a stream. */
 	if (nats_is_private(subject) && rp_rights_user(conn->client.rights)[0])
 		return NULL;
+	/* Consecutive messages usually match the same pattern, which saves the search. */
 	if (b->definition && rp_subject_matches(b->route->text, subject))
 		return b->route;
 	return nats_catalog_route(conn->nats, subject);
@@ -277,6 +294,7 @@ static bool publishes_open(
 			"ringpost: the stream is being deleted; if that has failed, delete the stream again");
 	publishes_flush(conn, (struct rp_span){0});
 	b->definition = stream;
+	/* With permission for every key of the queue, the single subjects need no check. */
 	b->permitted = rp_rights_check_publish(
 			       conn->client.rights, stream->stream, (struct rp_span){0}) == NULL;
 	return true;
@@ -317,8 +335,12 @@ static struct rp_span trim(struct rp_span s)
 	return s;
 }
 
-/* Applies a header of a message if the header is an attribute. Otherwise the header is kept. */
-static bool header_sort(struct rp_fields *f, const struct rp_header *h, struct nats_error *error)
+/*
+ * Puts a header into the fields of a message: as an attribute, such as Ringpost-Priority, or else
+ * at the end of `f->headers`, which must have space. Returns false for an invalid attribute.
+ */
+static bool apply_or_keep_header(
+	struct rp_fields *f, const struct rp_header *h, struct nats_error *error)
 {
 	enum rp_attribute which = nats_attribute_of(h->name);
 	const char *why;
@@ -377,7 +399,7 @@ static bool read_headers(struct rp_nats *nats, struct rp_span block, struct rp_s
 	out->fields.headers.data = nats_bytebuf_reserve(/* conn= */ NULL, parsed, parsed->length);
 	list = rp_bytebuf_span(parsed);
 	while (rp_headers_next(&list, &h)) {
-		if (!header_sort(&out->fields, &h, error))
+		if (!apply_or_keep_header(&out->fields, &h, error))
 			return false;
 		if (!nats_skip(&h.name, SPAN("Nats-")))
 			continue;
@@ -496,6 +518,7 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 			return false;
 	}
 	headers.id = (struct rp_span){0};
+	/* A refused message has been answered, and still counts as captured by the stream. */
 	if (!admit_message(conn, m, route, &headers))
 		return true;
 	has_id = headers.id.length > 0;
@@ -504,9 +527,16 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 		publishes_flush(conn, (struct rp_span){0});
 		b->buffer = m->buffer;
 	}
+	/*
+	 * With Nats-Msg-Id, the queue drops the message if it has seen that id within the window.
+	 */
 	if (has_id)
 		append_once(b, headers.id);
 	append_message(b, m, &headers.fields);
+	/*
+	 * The payload then follows as the rest of the command, or is copied if the batch stays
+	 * open.
+	 */
 	batch_add_reply(conn, b, m->reply);
 	if (has_id)
 		batch_submit(conn, b, RP_QUEUE_PUBLISH_ONCE, m->payload, on_published);
@@ -519,7 +549,10 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 
 /* ---- Acks ---- */
 
-/* Answers the acks that have asked for a confirmation. */
+/*
+ * Receives the result of acks, or of -NAK, +WPI or +TERM, and answers those that have a reply
+ * subject. A message that has gone already counts as done.
+ */
 static void on_acked(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	bool done = result->status == RP_Q_OK || result->status == RP_Q_NOT_FOUND;
@@ -598,9 +631,12 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 	d = nats_catalog_consumer(conn->nats, key);
 	if (!d)
 		return NULL;
+	/* An ack counts as activity, which keeps the consumer from expiring. */
 	nats_presence_touch(conn->nats, d);
+	/* id_of_sequence() finds the epochs of the acked messages in these ranges. */
 	nats_delivered_ids(conn, d, b->known);
 	b->definition = d;
+	/* Further acks with this prefix, which ends after the consumer, join the batch. */
 	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
 	return NULL;
 }
@@ -674,9 +710,16 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 	return (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
 }
 
-/* Executes -NAK, +WPI or +TERM. Returns false for any other payload. */
+/*
+ * Executes -NAK (redeliver, perhaps after a delay), +WPI (work in progress: extend the ack timeout)
+ * or +TERM (discard) for the message `id` of the open batch's consumer. Returns false for any other
+ * payload.
+ */
 static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_message *m)
 {
+	/*
+	 * As in JetStream, the command counts from any connection, and also after the ack timeout.
+	 */
 	struct rp_queue_message_ref ref = {
 		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH | RP_QUEUE_LATE};
 	struct rp_span argument = m->payload, reason = {0};
@@ -783,6 +826,7 @@ void nats_ack(struct rp_nats_conn *conn, const struct nats_message *m)
 	conn->nats->counters.acks++;
 	if (!why)
 		return;
+	/* A refusal goes to the reply subject if there is one, and is otherwise a -ERR line. */
 	answered = answer_unapplied(conn, m);
 	if (!answered)
 		nats_send_violation(conn, "Publish", m->subject, why);

@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Serves pull requests. See pull_priv.h. */
+/*
+ * Serves pull requests. See pull_priv.h.
+ *
+ * Terms:
+ * - puller: the pull requests of one connection for one consumer, with their subscription to the
+ *   queue. puller_states.def has its states.
+ * - step: a puller's deferred work, which runs outside the callbacks of the service.
+ * - event: a numbered delivery or notification of the subscription.
+ * - credit: the event number before which the dispatcher must stop delivering.
+ * - inbox: the client's NATS subscription that receives the messages of a request.
+ * - status: a message without a payload whose header has a code, such as 408.
+ * - hurried request: one with no_wait that ends as soon as the queue has no message for it.
+ * - push consumer: is served as a pull request that never ends.
+ * - position: the consumer sequence and the id of the last delivery, which heartbeats report.
+ * - flow control: a push subscriber confirms the bytes that it has got, and otherwise gets no more.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -34,6 +49,16 @@
 /* Client libraries ignore an unknown status 409 and keep waiting, but they all report 400. */
 #define STATUS_LIMIT "400 Bad Request - "
 #define LIMIT_REMEDY "; raise limits.queues, or close consumers"
+
+/* Costs in the units of rp_nats.budget. */
+#define PULLER_SCAN_COST 4
+#define PULL_REQUEST_COST 1024
+
+/* The space for an ack subject's prefix, dots and numbers. */
+#define ACK_SUBJECT_EXTRA_BYTES 96
+
+/* The space for the header Nats-Consumer-Stalled without the consumer's key. */
+#define STALLED_EXTRA_BYTES 64
 
 enum puller_state {
 #define X(name, next) PULLER_##name,
@@ -106,16 +131,6 @@ static void puller_set_state(struct nats_puller *puller, enum puller_state state
 #define X(name, next) [PULLER_##name] = (next),
 	static const unsigned successors[] = {
 #include <api/nats/jetstream/puller_states.def>
-
-/* Costs in the units of rp_nats.budget. */
-#define PULLER_SCAN_COST 4
-#define PULL_REQUEST_COST 1024
-
-/* The space for an ack subject's prefix, dots and numbers. */
-#define ACK_SUBJECT_EXTRA_BYTES 96
-
-/* The space for the header Nats-Consumer-Stalled without the consumer's key. */
-#define STALLED_EXTRA_BYTES 64
 	};
 #undef X
 #undef TO
@@ -157,7 +172,10 @@ static struct nats_pull *pull_of(const struct rp_list *n)
 	return rp_list_entry(n, struct nats_pull, link);
 }
 
-/* Ends a request without a status. */
+/*
+ * Frees a request without sending a status. The position of a push subscription is announced first,
+ * so that the client's next subscription continues from it on any shard.
+ */
 static void pull_free(struct nats_pull *pull)
 {
 	struct nats_puller *puller = pull->puller;
@@ -357,6 +375,7 @@ static struct nats_puller *puller_open(struct rp_nats_conn *conn, struct nats_de
 		.key = {puller->text, key.length},
 	};
 	rp_span_write(puller->text, key);
+	/* Each puller is a consumer of its own to the queue, so its UUID gets a random end. */
 	memcpy(puller->subscriber.uuid, conn->client.uuid, RP_UUID_BYTES);
 	memcpy(puller->subscriber.uuid + RP_UUID_BYTES - sizeof(random), &random, sizeof(random));
 	rp_list_init(&puller->work);
@@ -422,14 +441,19 @@ static void puller_subscribe(struct nats_puller *puller)
 	};
 	int rc;
 
+	/*
+	 * This kind of close leaves the unacked messages with the UUID, for the new subscription.
+	 */
 	rp_subscriber_close(&puller->subscriber, RP_QUEUE_CLOSE_EVICTED);
 	puller_detach(puller);
+	/* Without an event to resume from, the queue requeues those messages instead. */
 	if (puller->afresh)
 		puller->subscriber.next_event = 0;
 	puller->afresh = false;
 	puller->reconfigured = false;
 	puller_set_state(puller, PULLER_ATTACHING);
 	rc = rp_subscriber_open(puller->conn->nats->config.service, &puller->subscriber, &request);
+	/* The service is busy, so the next step tries again. */
 	if (rc == -EAGAIN)
 		puller_continue(puller, PULLER_DETACHED);
 	else if (rc != 0)
@@ -458,8 +482,12 @@ static void on_pull_result(const struct nats_request *r, const struct rp_queue_r
 {
 	struct nats_puller *puller = RP_CONTAINER_OF(r->command.handle, struct nats_puller, credit);
 
+	/* The puller has been detached or closed since it sent the credit. */
 	if (puller->state != PULLER_PULLING)
 		return;
+	/*
+	 * The deliveries before this event may still be on their way. puller_step() waits for them.
+	 */
 	puller->settled_event = result->first_id;
 	if (result->status == RP_Q_OK) {
 		puller_continue(puller, PULLER_SETTLING);
@@ -486,7 +514,7 @@ static bool pull_is_bound(const struct nats_pull *pull)
 }
 
 /* Asks the client to confirm the messages so far, once those fill half of the window. */
-static void flow_ask(struct nats_pull *pull)
+static void request_flow_confirmation(struct nats_pull *pull)
 {
 	struct nats_puller *puller = pull->puller;
 	uint8_t to[sizeof(pull->reply.text) + sizeof(FLOW_PREFIX) + NATS_KEY_BYTES];
@@ -546,11 +574,15 @@ static struct demand puller_collect_demand(struct nats_puller *puller)
 			continue;
 		}
 		demand.messages = RP_MIN(demand.messages + pull_demand(pull), CREDIT_MAX);
+		/*
+		 * puller_settle() may end only the requests that were hurried when this credit was
+		 * sent.
+		 */
 		pull->asked = pull->hurried;
 		if (pull->hurried)
 			demand.is_hurried = true;
 		if (puller->controls_flow)
-			flow_ask(pull);
+			request_flow_confirmation(pull);
 	}
 	if (puller->controls_flow)
 		demand.messages = RP_MIN(demand.messages, flow_demand(puller));
@@ -589,6 +621,10 @@ static void puller_update_credit(struct nats_puller *puller)
 	if (conn->state != CONN_OPEN)
 		demand = (struct demand){0};
 	wanted_event = next_event(puller) + RP_QUEUE_EVENT_STRIDE * demand.messages;
+	/*
+	 * A client that reads too slowly gets no more credit. nats_pullers_written() wakes the
+	 * puller when the output has shrunk.
+	 */
 	if (wanted_event > granted_event && nats_output_bytes(conn) > OUTPUT_CONGESTED_BYTES) {
 		conn->jetstream.starved = true;
 		return;
@@ -620,6 +656,7 @@ static void puller_step(struct nats_puller *puller)
 	struct rp_nats_conn *conn = puller->conn;
 	bool changes_subscription, is_open;
 
+	/* The consumer has been deleted. */
 	if (!puller->binding.definition)
 		puller_close(puller, "409 Consumer Deleted", RP_QUEUE_CLOSE_LEFT);
 	changes_subscription = puller->state == PULLER_CLOSING || puller->state == PULLER_DETACHED;
@@ -633,8 +670,10 @@ static void puller_step(struct nats_puller *puller)
 		nats_resume(conn);
 		return;
 	}
+	/* All deliveries that preceded the result of the last credit have arrived. */
 	if (puller->state == PULLER_SETTLING && next_event(puller) >= puller->settled_event)
 		puller_settle(puller);
+	/* The puller pauses after a failure, and the timer wakes it. */
 	if (nats_timer_is_armed(&puller->retry))
 		return;
 	is_open = conn->state == CONN_OPEN;
@@ -682,6 +721,10 @@ static const char *pull_parse(struct nats_pull *pull, struct rp_span body)
 	const char *status = NULL;
 	json_t *request;
 
+	/*
+	 * An empty body asks for one message, which pull_add() fills in. A number is the batch
+	 * size.
+	 */
 	if (body.length == 0)
 		return NULL;
 	if (nats_number(body, &pull->left))
@@ -740,6 +783,7 @@ static void pull_add(struct nats_puller *puller, const struct nats_pull *parsed)
 	pull->puller = puller;
 	pull->left = RP_MAX(pull->left, 1u);
 	pull->limits_bytes = pull->bytes_left > 0;
+	/* With an expiry, a no_wait request waits for its first message; see pull_on_sent(). */
 	pull->hurried = pull->no_wait && !pull->expires_ns;
 	pull->expires_ns = expiry_of(nats, parsed);
 	pull->heartbeat_at_ns = RP_NEVER;
@@ -845,6 +889,7 @@ void nats_pull(
 	conn->nats->counters.pulls++;
 	conn->nats->budget -= PULL_REQUEST_COST;
 	pull.target.inbox = nats_inbox_find(conn, reply, &pull.reply);
+	/* Nobody could receive the messages, or even a status. */
 	if (!pull.target.inbox || conn->state >= CONN_PARTING)
 		return;
 	/* The status of a refusal counts as a message of the subscription. */
@@ -922,6 +967,7 @@ void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
 
 		if (!puller->flow_asked_bytes || !rp_span_equal(puller->key, key))
 			continue;
+		/* The response covers only the bytes that preceded the request for it. */
 		puller->flow_bytes -= puller->flow_asked_bytes;
 		puller->flow_asked_bytes = 0;
 		puller_wake(puller);
@@ -953,6 +999,10 @@ struct ack_subject {
 	uint8_t text[2 * RP_NAME_BYTES_MAX + ACK_SUBJECT_EXTRA_BYTES];
 };
 
+/*
+ * Formats the shared parts of the ack subjects once for a delivery. TIME is the wall-clock time, in
+ * nanoseconds, at which the messages were enqueued.
+ */
 static void ack_subject_init(
 	struct ack_subject *a, const struct nats_puller *puller, const struct rp_queue_delivery *d)
 {
@@ -993,7 +1043,11 @@ static uint8_t *put_ack_subject(uint8_t *p, const struct outgoing *out, uint64_t
 	return nats_put_number(p, out->pending);
 }
 
-/* Sends a message, unless the message exceeds the bytes that the request has left. */
+/*
+ * Writes a message to a request's inbox, with its ack subject as the reply subject, and stores its
+ * size in the puller's `message_bytes`. Returns false, and sends nothing, if that size exceeds the
+ * bytes that the request has left.
+ */
 static bool send_message(struct nats_pull *pull, const struct outgoing *out)
 {
 	struct nats_puller *puller = pull->puller;
@@ -1039,6 +1093,7 @@ static void pull_on_sent(struct nats_pull *pull)
 	pull->left--;
 	if (pull->limits_bytes)
 		pull->bytes_left -= puller->message_bytes;
+	/* Once a no_wait request has a message, it waits for no further one. */
 	pull->hurried = pull->no_wait;
 	if (pull->heartbeat_ns)
 		pull->heartbeat_at_ns = puller->conn->nats->now_ns + pull->heartbeat_ns;
@@ -1048,6 +1103,10 @@ static void pull_on_sent(struct nats_pull *pull)
 		rp_list_remove(&pull->link);
 		rp_list_push_back(&puller->pulls, &pull->link);
 	}
+	/*
+	 * A client that limits the bytes must learn that its request has ended with some of them
+	 * left.
+	 */
 	if (pull->push)
 		push_on_sent(pull);
 	else if (pull->left == 0 && pull->bytes_left > 0)
@@ -1128,6 +1187,7 @@ static void remember_ids(struct nats_puller *puller, const struct rp_queue_deliv
 		range->last = RP_MAX(range->last, ids.last);
 		return;
 	}
+	/* The delivery is from a new epoch, whose range displaces the older of the two. */
 	puller->delivered[1] = puller->delivered[0];
 	puller->delivered[0] = ids;
 }
@@ -1148,7 +1208,11 @@ static struct nats_puller *puller_of_subscriber(struct rp_subscriber *sub)
 	return RP_CONTAINER_OF(sub, struct nats_puller, subscriber);
 }
 
-/* The subscriber does not collect, so `count` is 1. */
+/*
+ * Passes the messages of a delivery to the open requests, and returns those that no request wants
+ * to the queue. The subscriber does not collect deliveries, so `count` is 1. Returns the number of
+ * messages taken.
+ */
 static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
@@ -1163,6 +1227,9 @@ static uint32_t on_deliver(
 	/* A detached puller subscribes again, and then gets these messages anew. */
 	if (puller->state == PULLER_DETACHED)
 		return 0;
+	/*
+	 * give_back() must not enter the service from its own callback, so commands are deferred.
+	 */
 	was_in_callback = nats_callback_begin(nats);
 	ack_subject_init(&subject, puller, d);
 	for (uint32_t i = 0; i < d->count; i++) {
@@ -1173,11 +1240,13 @@ static uint32_t on_deliver(
 			give_back(puller, out.id);
 	}
 	nats_callback_end(nats, was_in_callback);
+	/* The position has advanced by the number of messages that were sent. */
 	if (puller->position.sequence > sequence)
 		remember_ids(puller, d);
 	if (puller->binding.definition)
 		nats_presence_count_delivered(
 			puller->binding.definition, puller->position.sequence - sequence);
+	/* nats_pullers_written() tells the queue when these messages have reached the socket. */
 	puller->last_event = rp_queue_last_event(d);
 	if (rp_list_empty(&puller->unwritten))
 		mark_unwritten(puller);
@@ -1186,7 +1255,10 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
-/* Takes an event without a message. Returns false if the event must come again. */
+/*
+ * Takes an event without a message: the start of the subscription if `id` is 0, and otherwise the
+ * loss of an unacked message. Returns false if the event must come again.
+ */
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct nats_puller *puller = puller_of_subscriber(sub);
@@ -1246,13 +1318,16 @@ void nats_pullers_written(struct rp_nats_conn *conn)
 			conn->jetstream.unwritten.next, struct nats_puller, unwritten);
 		uint64_t event = puller->mark_event;
 
+		/* The list is in the order of the output, so the later pullers have to wait too. */
 		if (puller->mark_offset > conn->output.sent_bytes)
 			break;
 		rp_list_unlink(&puller->unwritten);
+		/* Deliveries that followed the mark get a new one. */
 		if (puller->last_event > event)
 			mark_unwritten(puller);
 		rp_subscriber_written(&puller->subscriber, event);
 	}
+	/* The pullers that have withheld credit because of the unsent output may now send it. */
 	if (conn->jetstream.starved && nats_output_bytes(conn) <= OUTPUT_CONGESTED_BYTES) {
 		conn->jetstream.starved = false;
 		nats_pullers_wake(conn);

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Binds subscriptions to push consumers. See push_priv.h. */
+/*
+ * Binds subscriptions to push consumers. See push_priv.h.
+ *
+ * Terms:
+ * - inbox: a client's NATS subscription.
+ * - set: the subscriptions of all shards to one subject in one queue group.
+ * - unbound consumer: a new or changed one whose existing subscriptions have yet to be bound.
+ */
 
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>

@@ -8,6 +8,10 @@
 
 /* ---- The account ---- */
 
+/*
+ * Returns a new object with the member `limits` of $JS.API.INFO. A node without durable queues
+ * reports that it has no storage.
+ */
 static json_t *account_limits(const struct rp_nats_settings *s)
 {
 	bool has_disk = s->replicas_max > 0;
@@ -64,6 +68,7 @@ json_t *nats_report_account(const struct rp_nats *nats)
 
 /* ---- Copies ---- */
 
+/* Returns a new object that describes a copy of a queue as JetStream describes a replica. */
 static json_t *replica_json(const struct rp_nats *nats, const struct rp_queue_copy *copy)
 {
 	json_t *replica = json_object();

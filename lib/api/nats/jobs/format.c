@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The text formats of jobs over NATS. See format_priv.h. */
+/*
+ * The text formats of jobs over NATS. See format_priv.h.
+ *
+ * Terms:
+ * - attribute: a header "Ringpost-..." that configures the job or message, and is not passed on.
+ * - token: 32 secret hexadecimal digits from which, with the user, a session's UUID is derived.
+ * - budget: the work that the shard may still do in this loop iteration.
+ */
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -220,6 +227,7 @@ bool job_uuid_of(const struct rp_nats_conn *conn, struct rp_span token, uint8_t 
 		return false;
 	if (rp_uuid_parse(token.data, token.length, (uint8_t *)&key) != 0)
 		return false;
+	/* The UUID depends on the user, so another user with the same token gets another UUID. */
 	halves[0] = rp_hash(&key, user.data, user.length);
 	halves[1] = rp_hash_u64(&key, halves[0]);
 	memcpy(uuid, halves, RP_UUID_BYTES);
@@ -326,8 +334,9 @@ static const char *reserved_read(struct rp_job_request *r, const struct rp_heade
 }
 
 /*
- * Applies the attributes, and appends the other headers to nats_shard_jobs.header_list as a second
- * list.
+ * Splits the header block of a request into attributes, which go into the fields of `r`, and the
+ * client's own headers, which travel with the message. Those are appended to
+ * nats_shard_jobs.header_list, and stay valid until its next use. Returns false with an error.
  */
 static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job,
 	struct rp_job_request *r, struct job_error *error)
@@ -341,6 +350,7 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
 	if (!nats_headers_parse(parsed, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
+	/* The kept headers are a subset of the parsed ones, so the same size again is enough. */
 	start = nats_bytebuf_reserve(/* conn= */ NULL, parsed, parsed->length);
 	end = start;
 	list = rp_bytebuf_span(parsed);
@@ -370,6 +380,7 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 
 	r->value = m->payload;
 	r->buffer = m->buffer;
+	/* The body of a job is opaque data, and not a JSON envelope. */
 	r->message_flags = is_job ? RP_MESSAGE_RAW : 0;
 	if (m->headers.length > 0) {
 		if (!headers_read(conn->nats, m->headers, is_job, r, error))
@@ -380,6 +391,7 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 	why = rp_rights_check_publish(conn->client.rights, r->queue, r->key);
 	if (why)
 		return deny(conn, why, "write", r->queue, 'p', error);
+	/* A value can name a further queue, to which the node would write on the user's behalf. */
 	why = rp_rights_check_value(conn->client.rights, r->key, r->value);
 	if (!why)
 		return true;
@@ -400,6 +412,7 @@ bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job
 	if (block.length == 0)
 		return false;
 	nats->budget -= REPLY_HEADER_BYTE_COST * (int64_t)block.length;
+	/* Malformed headers could hide an error, so they fail the job. */
 	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault)) {
 		job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
 		return true;
@@ -430,6 +443,7 @@ uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
 	uint8_t *p = nats_output_reserve(
 		conn, address.length + headers.length + copied_bytes + FRAMING_BYTES);
 
+	/* A client that has not enabled headers in CONNECT cannot parse HMSG. */
 	if (!conn->client.wants_headers)
 		headers.length = 0;
 	p = nats_put_verb(p, headers.length);
@@ -465,6 +479,7 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + ERROR_BLOCK_EXTRA_BYTES];
 	uint8_t *p;
 
+	/* Without a reply subject or headers, only a -ERR line can carry the error. */
 	if (to.length == 0 || !conn->client.wants_headers) {
 		snprintf((char *)block, sizeof(block), "%.*s: %.*s", SPAN_ARGS(error->code),
 			SPAN_ARGS(error->reason));

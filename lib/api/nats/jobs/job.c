@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Passes the operations on the subjects of jobs to the requesters and workers. See job_priv.h. */
+/*
+ * Passes the operations on the subjects of jobs to the requesters and workers. See job_priv.h.
+ *
+ * Terms:
+ * - session: one requester or worker on a connection.
+ * - full protocol: the client opens numbered sessions itself, sends commands to $RP.C.SESSION.VERB,
+ *   and receives events on $RP.E.>.
+ * - basic session: one that the listener keeps for a plain request or a queue group of a stock
+ *   client.
+ * - open batch: the chunks that a worker has sent and that are not submitted yet.
+ *   job_chunks_flush() submits them, so that a later operation cannot overtake them.
+ * - lane: a line in which connections wait for a turn at slow work (conn/work_priv.h).
+ */
 
 #include <errno.h>
 
@@ -63,7 +75,10 @@ static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	return job_uuid_of(conn, token, open->uuid);
 }
 
-/* Returns 0, -EAGAIN, or -EINVAL with an error. */
+/*
+ * Opens the session `number` as the requester or worker that the JSON `payload` describes. Returns
+ * 0, -EAGAIN, or -EINVAL with an error.
+ */
 static int open_session(
 	struct rp_nats_conn *conn, uint64_t number, struct rp_span payload, struct job_error *error)
 {
@@ -72,6 +87,9 @@ static int open_session(
 	struct rp_span role;
 
 	conn->nats->budget -= OPEN_BYTE_COST * (int64_t)payload.length;
+	/*
+	 * The connection is about to leave this node. The code "retry" sends the client elsewhere.
+	 */
 	if (conn->state != CONN_OPEN || conn->jobs.must_move) {
 		job_fail_with(error, "retry", TEXT_MOVE);
 		return -EINVAL;
@@ -106,6 +124,7 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 			return false;
 	}
 	rc = open_session(conn, number, m->payload, &error);
+	/* The command stays in the input, and the next loop iteration parses it again. */
 	if (rc == -EAGAIN) {
 		nats_wake_input(conn);
 		return false;
@@ -129,6 +148,7 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 		rc = job_worker_execute(s, verb, arguments, m);
 	else
 		rc = job_requester_execute(s, verb, arguments, m);
+	/* The command stays in the input, and the next loop iteration parses it again. */
 	if (rc == -EAGAIN) {
 		nats_wake_input(s->conn);
 		return false;
@@ -172,6 +192,10 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	struct job_error error;
 	bool done = true;
 
+	/*
+	 * "C." is a command of a session. "R." and "A." are the reply subjects that a basic worker
+	 * has got with a job and with a plain message.
+	 */
 	if (nats_skip(&rest, SPAN(JOB_PREFIX "C.")))
 		return execute(conn, rest, m);
 	job_chunks_flush(conn->nats);
@@ -203,6 +227,7 @@ void nats_job_subscribe(
 	struct rp_span queue = subject;
 
 	job_chunks_flush(conn->nats);
+	/* This subscription receives the events of all sessions of the connection. */
 	if (rp_span_equal(subject, SPAN(JOB_PREFIX "E.>"))) {
 		rp_span_write(conn->jobs.sid, sid);
 		conn->jobs.sid_bytes = (uint8_t)sid.length;
@@ -274,6 +299,9 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 	if (conn->nats->settings.alone && !conn->jobs.must_move)
 		return;
 	end_sessions(conn, /* basic_too= */ false, RP_QUEUE_CLOSE_EVICTED);
+	/*
+	 * The remaining workers are basic ones. They cannot resume, so they finish their jobs here.
+	 */
 	rp_list_foreach (n, &conn->jobs.all) {
 		if (session_of(n)->role->is_worker && !job_session_is_ending(session_of(n)))
 			job_worker_stop(session_of(n));

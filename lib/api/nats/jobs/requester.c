@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The requesters of jobs over NATS. See requester_priv.h. */
+/*
+ * The requesters of jobs over NATS. See requester_priv.h.
+ *
+ * Terms:
+ * - full protocol: the client opens a session, numbers its jobs, and receives events with the
+ *   chunks. The session can resume at another node.
+ * - basic requester: serves the plain NATS requests of a connection, each with one reply.
+ * - inbox: the private queue through which the chunks of a requester's jobs arrive. A struct
+ *   nats_inbox, in contrast, is the client's NATS subscription to a reply subject.
+ * - mark: an event that the client echoes, to confirm that it has all chunks before the mark.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -51,6 +61,10 @@ static struct submitted *submitted_of(struct rp_job *job)
 	return RP_CONTAINER_OF(job, struct submitted, job);
 }
 
+/*
+ * Allocates the record of a job, and counts it for the requester and in the connection's memory.
+ * The record keeps `reply` to address a basic requester's response, and `queue` for error texts.
+ */
 static struct submitted *submitted_new(
 	struct requester *r, uint64_t number, struct rp_span queue, struct rp_span reply)
 {
@@ -90,6 +104,7 @@ static struct rp_span reply_address(const struct submitted *j)
 
 /* ---- Responses ---- */
 
+/* Sends the event `error`, which ends the job `number` for a client of the full protocol. */
 static void send_error_event(struct requester *r, uint64_t number, const struct job_error *error)
 {
 	const struct job_event e = {.verb = SPAN("error"), .count = 1, .numbers = {number}};
@@ -105,6 +120,7 @@ static void send_error_event(struct requester *r, uint64_t number, const struct 
 	nats_message_commit(conn, p);
 }
 
+/* Reports the failure of a job to its requester. A basic requester gets at most one reply. */
 static void send_error(struct submitted *j, const struct job_error *error)
 {
 	struct requester *r = requester_of(&j->job);
@@ -193,6 +209,10 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 		send_chunks(submitted_of(job), d, count, bytes, body, d->ends_job && !has_failed);
 	if (has_failed)
 		send_failure(submitted_of(job), &last);
+	/*
+	 * The inbox keeps the chunks for a resume until the client confirms them. A mark asks for
+	 * that now after many bytes, and otherwise from the timer.
+	 */
 	r->taken_event = rp_queue_last_event(d);
 	r->unmarked_bytes += d->batch.length + EVENT_BYTES;
 	if (r->unmarked_bytes >= MARK_BYTES)
@@ -203,7 +223,7 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 }
 
 /* Adds a chunk to the joined response of a basic requester, and sends a complete response. */
-static void join(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
+static void join_chunk(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
 {
 	struct rp_nats_conn *conn = requester_of(&j->job)->session.conn;
 	const struct rp_span body = rp_message_body(m);
@@ -233,6 +253,9 @@ static void join(struct submitted *j, const struct rp_message *m, struct rp_buff
 	nats_parts_add(conn, parts, buffer, body);
 	if (!is_final)
 		return;
+	/*
+	 * Only the newest part is copied into the output. The older parts move there as they are.
+	 */
 	p = job_message_begin(conn, reply_address(j), SPAN(""), parts->bytes, parts->newest.length);
 	p = nats_parts_put(conn, p, parts);
 	nats_message_commit(conn, p);
@@ -249,8 +272,9 @@ static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delive
 	for (uint32_t i = 0; i < d->count && !j->answered; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
 
-		join(j, &m, d->buffer);
+		join_chunk(j, &m, d->buffer);
 	}
+	/* A basic requester cannot resume, so the inbox need not keep the chunks. */
 	rp_subscriber_written(&job->inbox->subscriber, rp_queue_last_event(d));
 	return d->count;
 }
@@ -334,8 +358,9 @@ static bool pair_read(struct rp_span pair, uint64_t *number, uint64_t *chunks)
 }
 
 /* Adds the jobs that a resuming requester has listed. Returns false if the list is malformed. */
-static bool adopt(struct requester *r, struct rp_span jobs)
+static bool adopt_jobs(struct requester *r, struct rp_span jobs)
 {
+	/* A new requester sends no list. */
 	if (!rp_json_is(jobs, '['))
 		return jobs.length == 0;
 	for (struct rp_span pair = rp_json_next(&jobs); pair.length > 0;
@@ -346,6 +371,7 @@ static bool adopt(struct requester *r, struct rp_span jobs)
 		if (!pair_read(pair, &number, &chunks))
 			return false;
 		id = id_of(r, number);
+		/* The list names a job twice. */
 		if (rp_inbox_find(&r->inbox, id))
 			return false;
 		/* The list also has jobs that have ended, or that have never arrived. */
@@ -353,6 +379,7 @@ static bool adopt(struct requester *r, struct rp_span jobs)
 			return false;
 		j = submitted_new(r, number, SPAN(""), SPAN(""));
 		rp_inbox_adopt(&r->inbox, &j->job, id, (uint32_t)chunks);
+		/* execute_submit() treats the numbers up to `last_job` as repetitions. */
 		r->session.last_job = RP_MAX(r->session.last_job, number);
 	}
 	return true;
@@ -364,7 +391,7 @@ static int inbox_open(struct requester *r, const struct job_open *open)
 	uint8_t text[2 * RP_INBOX_NAME_BYTES];
 	const struct rp_span name = job_string_read(text, sizeof(text), open->inbox);
 
-	if (!adopt(r, open->jobs))
+	if (!adopt_jobs(r, open->jobs))
 		return -EINVAL;
 	/* The responses to earlier jobs go to the earlier inbox. */
 	if (r->job_count > 0 && name.length == 0)
@@ -380,6 +407,7 @@ int job_requester_open(
 
 	if (!r)
 		return -EINVAL;
+	/* The UUID survives a resume, so a job's number yields the same id at every node. */
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
 	rc = inbox_open(r, open);
 	if (rc == 0) {
@@ -394,7 +422,11 @@ int job_requester_open(
 
 /* ---- Submitting ---- */
 
-/* Reads and checks a job or a plain message. `name` receives the decoded name of the queue. */
+/*
+ * Fills in `request` from a job or a plain message for the escaped name `queue`, which is decoded
+ * into `name`. Returns false with an error if the message is invalid or forbidden, or if the node
+ * is stopping.
+ */
 static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 	const struct nats_message *m, bool is_job, uint8_t name[RP_NAME_BYTES_MAX],
 	struct rp_job_request *request, struct job_error *error)
@@ -406,6 +438,10 @@ static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 		return false;
 	if (!job_request_read(conn, m, is_job, request, error))
 		return false;
+	/*
+	 * Every job has a deadline. Without a timeout from the client, the queue's policy gives
+	 * one.
+	 */
 	if (is_job && request->fields.ttl_us == 0) {
 		uint64_t ttl_ms = config->policy(config->ctx, request->queue).job_ttl_ms;
 
@@ -461,7 +497,11 @@ static void refuse(
 	send_error_event(r, number, error);
 }
 
-/* Executes "submit.JOB.TIMEOUT.QUEUE". After a resume, the client repeats its unanswered jobs. */
+/*
+ * Executes "submit.JOB.TIMEOUT.QUEUE", of which `number` is JOB and `arguments` is the rest. After
+ * a resume, the client repeats its unanswered jobs. Returns 0, also after a refusal that was sent
+ * as an event, -EAGAIN if the command has to wait, or -EINVAL if it is malformed.
+ */
 static int execute_submit(struct requester *r, uint64_t number, struct rp_span arguments,
 	const struct nats_message *m)
 {
@@ -475,6 +515,7 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 
 	if (!job_take_number(&arguments, &ttl_ms))
 		return -EINVAL;
+	/* Job numbers only grow, so such a number belongs to a job that the client repeats. */
 	if (number <= r->session.last_job) {
 		resent = rp_inbox_find(&r->inbox, request.fields.job_id);
 		/* The job has ended meanwhile. */
@@ -492,6 +533,9 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 		rc = rp_inbox_resubmit(resent, &request);
 	else
 		rc = submit(r, number, SPAN(""), &request);
+	/*
+	 * A command that has to wait is executed again, and must not look like a repetition then.
+	 */
 	if (rc == 0)
 		r->session.last_job = RP_MAX(r->session.last_job, number);
 	return rc;
@@ -527,18 +571,24 @@ int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_
 
 	if (!job_take_number(&arguments, &number))
 		return -EINVAL;
+	/* The numbers of jobs and events start at 1. */
 	if (number == 0)
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("submit")))
 		return execute_submit(r, number, arguments, m);
 	/* The number of `mark` is an event, and that of the other verbs is a job. */
 	if (rp_span_equal(verb, SPAN("mark"))) {
+		/*
+		 * The inbox frees the confirmed chunks. A client cannot confirm beyond the last
+		 * mark.
+		 */
 		rp_subscriber_written(s->subscriber, RP_MIN(number, r->marked_event));
 		return 0;
 	}
 	return execute_control(r, verb, number);
 }
 
+/* Reports the refusal of a job that has no reply subject, as a -ERR line. */
 static void on_detached(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct job_error error;
@@ -557,6 +607,7 @@ static bool submit_detached(struct rp_nats_conn *conn, struct rp_job_request *re
 		conn, request->value.length + request->fields.headers.length, on_detached);
 	uint8_t key[JOB_TOKEN_BYTES];
 
+	/* The job gets a random message key. */
 	job_token_new(conn->nats, key);
 	request->key = (struct rp_span){key, sizeof(key)};
 	if (rp_service_submit_job(conn->nats->config.service, op, request) != 0) {
@@ -605,6 +656,7 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 		refuse_basic(conn, inbox, &reply, &error);
 		return true;
 	}
+	/* Without a reply subject, the job runs and its response is discarded. */
 	if (m->reply.length == 0)
 		return submit_detached(conn, &request);
 	if (!inbox) {
@@ -627,8 +679,13 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 
 /* ---- Plain messages ---- */
 
+/*
+ * Answers a publish to $RP.PUB with the message's id or an error. The command's `data` is the
+ * address of the reply.
+ */
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
+	/* The result has the id either in a list of one entry, or in `first_id`. */
 	const struct rp_queue_published *listed = (const void *)result->data.data;
 	uint64_t id = result->data.length == sizeof(*listed) ? listed->id : result->first_id;
 	struct job_error error;
@@ -684,6 +741,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 		job_send_error(conn, nats_reply_span(&reply), &error);
 		return;
 	}
+	/* Without the header Ringpost-Key, the message gets a random key. */
 	if (r.key.length == 0) {
 		job_token_new(conn->nats, key);
 		r.key = (struct rp_span){key, sizeof(key)};

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The table, the events and the end of job sessions. See session_priv.h. */
+/*
+ * The table, the events and the end of job sessions. See session_priv.h.
+ *
+ * Terms:
+ * - session: one requester or worker on a connection.
+ * - event: a message to the client on $RP.E.SESSION.VERB. A basic session, which the listener keeps
+ *   for a stock NATS client, has no events.
+ * - sid: the client's id for a NATS subscription.
+ */
 
 #include <stdio.h>
 
@@ -9,6 +17,8 @@
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
 #define SESSIONS_PER_NODE_MAX 65536
+/* The cost of opening a session, in the units of rp_nats.budget. */
+#define SESSION_COST (8 * JOB_COMMAND_COST)
 
 /* The space for an event's subject and sid, without the key. */
 #define EVENT_ADDRESS_BYTES 256
@@ -80,6 +90,10 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 
 /* ---- The life of a session ---- */
 
+/*
+ * Does the deferred work of a session's role, and completes job_session_end(). The timer runs
+ * outside the service's callbacks, and so may close the subscription.
+ */
 static void on_timer(struct nats_timer *timer)
 {
 	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
@@ -100,7 +114,7 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 	struct rp_nats_node *node = conn->nats->config.node;
 	struct job_session *s;
 
-	conn->nats->budget -= 8 * JOB_COMMAND_COST;
+	conn->nats->budget -= SESSION_COST;
 	if (conn->jobs.by_key.count >= SESSIONS_PER_CONNECTION_MAX ||
 		node->job_sessions >= SESSIONS_PER_NODE_MAX) {
 		job_fail_with(error, "OVERLOADED",
@@ -156,6 +170,7 @@ void job_session_end(
 
 void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 {
+	/* The word in the event `closed`. After "retry", the client resumes at another node. */
 	static const char *const codes[] = {
 		[RP_QUEUE_END_REPLACED] = "REPLACED",
 		[RP_QUEUE_END_REMOVED] = "REMOVED",
@@ -166,6 +181,7 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 		[RP_QUEUE_END_UNAVAILABLE] = "retry",
 	};
 
+	/* Chunks are missing, so there is nothing to resume. */
 	if (reason == RP_QUEUE_END_OUTPUTS_LOST) {
 		job_session_end(s, codes[reason],
 			"the requester's inbox was lost with its node, or has expired",

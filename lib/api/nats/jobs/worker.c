@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The workers of jobs over NATS. See worker_priv.h. */
+/*
+ * The workers of jobs over NATS. See worker_priv.h.
+ *
+ * Terms:
+ * - full protocol: the client opens a session, exchanges commands and events, and can resume.
+ * - basic worker: a stock client's subscription in a queue group. The worker gets a job as a NATS
+ *   request, and its one reply is the whole response.
+ * - confirmation: tells a worker how many chunks of a job are stored, or that the job has ended.
+ * - revision, event: the queue numbers the events of a subscription, and a worker resumes from such
+ *   a number.
+ * - tick: the run of a session's timer, outside the callbacks of the service.
+ * - open batch: consecutive chunks of one job that the parser has read and not submitted yet.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -91,7 +103,10 @@ static void confirmations_flush(struct worker *w)
 	w->confirmations.length = 0;
 }
 
-/* Confirms that the job `id` has `count` chunks, or has ended. */
+/*
+ * Adds "ID COUNT" or "ID end" to the next event `confirmed`, which tells the worker that it need
+ * not send those chunks again. The ends of jobs are collected for a moment, to save events.
+ */
 static void confirm(struct worker *w, uint64_t id, uint64_t count)
 {
 	struct rp_bytebuf *b = &w->confirmations;
@@ -157,8 +172,13 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 			/* The result counts the chunks that the reply stream has. */
 			confirm(w, c->id, has_answer ? result->count : c->count);
 	} else if (is_permanent(status)) {
+		/*
+		 * The worker must give the job up. No event of the queue stands behind this, hence
+		 * the 0.
+		 */
 		send_revoked(w, c->id, 0, rp_qstatus_text(status));
 	} else {
+		/* The failure may pass, so the worker is asked to send the command again. */
 		const struct job_event e = {.verb = SPAN("resend"), .count = 1, .numbers = {c->id}};
 
 		job_event_send(&w->session, &e, nats_span(rp_qstatus_text(status)));
@@ -195,11 +215,12 @@ static struct command *command_new(struct worker *w, uint64_t id, uint64_t count
 }
 
 /* Submits chunks. Returns 0 or -EAGAIN. */
-static int respond(struct command *c, const struct rp_response *response)
+static int submit_chunks(struct command *c, const struct rp_response *response)
 {
 	struct rp_service *service = c->worker->session.conn->nats->config.service;
 	struct rp_subscriber *sub = &c->worker->subscriber;
 
+	/* An open subscriber remembers where the responses of the jobs that it delivered go. */
 	if (sub->service) {
 		int rc = rp_subscriber_respond(sub, &c->op, response);
 
@@ -248,8 +269,9 @@ static void chunk_append(
 }
 
 /*
- * Works as chunk_append(), and returns the batch. If the body lies in `*buffer`, the batch moves
- * there, in front of the body. Otherwise `*buffer` becomes NULL.
+ * Appends the last chunk to a batch, and returns the whole batch. A large body is not copied: if it
+ * lies in `*buffer` with enough headroom, the batch is copied in front of it instead. Otherwise
+ * `*buffer` becomes NULL.
  */
 static struct rp_span chunk_finish(
 	struct rp_bytebuf *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
@@ -296,7 +318,11 @@ static struct rp_span with_time_left(struct rp_nats *nats, struct rp_span block,
 	return nats_span_between(start, p);
 }
 
-/* Returns a message that was on its way when a basic worker unsubscribed. */
+/*
+ * Returns a message to its queue, without counting the delivery, because a basic worker
+ * unsubscribed while the message was on its way. The caller is a callback of the service, so the
+ * command is deferred.
+ */
 static void give_back(struct worker *w, uint64_t id)
 {
 	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
@@ -355,11 +381,15 @@ static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, ui
 		w->unacked++;
 	job_message_send(conn, nats_span_between(address, p), headers, buffer, body);
 	w->deliveries++;
+	/* The client has asked, with UNSUB and a count, for only this many messages. */
 	if (w->deliveries == w->deliveries_max)
 		unsubscribe(w);
 }
 
-/* Sends the message at position `index` of a delivery. */
+/*
+ * Sends `m`, the message at position `index` of a delivery, to the worker: as the event `job` or
+ * `message`, or as a request to a basic worker.
+ */
 static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_t index,
 	const struct rp_message *m)
 {
@@ -385,10 +415,12 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	if (has_fields && fields.job_id) {
 		uint64_t left_us = rp_job_left_us(&fields, d->age_ns);
 
+		/* The time is rounded up to whole milliseconds. */
 		left_ms = (left_us + 999) / 1000;
 		e.verb = SPAN("job");
 		e.key.length = 0;
 		e.numbers[e.count++] = left_ms;
+		/* has_jobs() stops waiting for replies after this time. */
 		w->last_deadline_ns =
 			RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
 	}
@@ -421,10 +453,15 @@ static uint32_t on_deliver(
 		else
 			deliver(w, d, i, &m);
 	}
+	/* This tells the queue that the client may have seen the messages. */
 	rp_subscriber_written(sub, rp_queue_last_event(d));
 	return d->count;
 }
 
+/*
+ * Tells a worker that the queue has taken the message `id` away. A basic worker cannot be told, but
+ * may now be idle and free to end. Returns false if the service must repeat the event later.
+ */
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct worker *w = worker_of(sub);
@@ -463,6 +500,7 @@ static int subscribe(struct worker *w)
 		.client = rp_client_info_of(conn->client.address, user),
 	};
 
+	/* A prefetch of 0 leaves the choice to the queue, whereas 0 slots stop the deliveries. */
 	request.settings = (struct rp_consumer_settings){
 		.cap = nats_span(w->capabilities),
 		.prefetch = w->slots > 0 ? (uint32_t)w->slots : 0,
@@ -475,6 +513,7 @@ static int subscribe(struct worker *w)
 	return rp_subscriber_open(conn->nats->config.service, &w->subscriber, &request);
 }
 
+/* Returns true while a command of the worker has no result, or a delivered job may still run. */
 static bool has_jobs(const struct job_session *s)
 {
 	const struct worker *w = (const struct worker *)s;
@@ -501,6 +540,7 @@ static void on_tick(struct job_session *s)
 	confirmations_flush(w);
 	if (job_session_is_ending(s))
 		return;
+	/* A basic worker that has unsubscribed ends after its last reply. */
 	if (w->unsubscribed && is_idle(w)) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 		return;
@@ -508,7 +548,7 @@ static void on_tick(struct job_session *s)
 	if (w->must_configure || !is_subscribed(w)) {
 		int rc;
 
-		/* A revision of 0 would take the worker's jobs away. */
+		/* Revision 0 would start afresh and requeue the jobs that the worker has. */
 		if (w->deliveries > 0 && w->subscriber.next_event == 0)
 			w->subscriber.next_event = 1;
 		rc = subscribe(w);
@@ -521,6 +561,10 @@ static void on_tick(struct job_session *s)
 		job_session_tick_in(s, RP_NS_PER_S);
 }
 
+/*
+ * Abandons the worker's open commands, and closes its subscription. `how` decides what the queue
+ * does with the unacked messages.
+ */
 static void on_close(struct job_session *s, enum rp_queue_close how)
 {
 	struct worker *w = (struct worker *)s;
@@ -551,6 +595,10 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	if (!w)
 		return NULL;
 	w->session.subscriber = &w->subscriber;
+	/*
+	 * The service remembers the reply address of each delivered job. Only a worker of the full
+	 * protocol can send chunks again after a refusal.
+	 */
 	w->subscriber = (struct rp_subscriber){.ops = &subscriber_ops,
 		.name = {w->text, queue.length},
 		.holds_jobs = true,
@@ -647,6 +695,7 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 		job_send_open(&w->session, SPAN(""));
 		return 0;
 	}
+	/* This text applies to -EINVAL. After -EAGAIN, the caller repeats the command. */
 	job_session_free(&w->session, RP_QUEUE_CLOSE_LOST);
 	job_fail_with(error, "INVALID_ARGUMENT",
 		"open: revision must be a number, slots from 0 to %d, and capabilities a list of names without spaces, "
@@ -667,6 +716,7 @@ void job_chunks_flush(struct rp_nats *nats)
 {
 	struct nats_chunks *b = &nats->jobs.chunks;
 	struct worker *w = (struct worker *)b->session;
+	/* The number of chunks that the job has after this batch. */
 	uint64_t count = (uint64_t)b->response.number + b->response.count;
 	struct command *c;
 
@@ -680,7 +730,7 @@ void job_chunks_flush(struct rp_nats *nats)
 		b->response.batch.length);
 	c->is_sync = b->is_sync;
 	c->is_query = b->response.count == 0;
-	if (respond(c, &b->response) != 0)
+	if (submit_chunks(c, &b->response) != 0)
 		refuse_for_now(c);
 	b->batch.length = 0;
 }
@@ -717,6 +767,7 @@ static bool chunks_command_read(
 		if (!job_take_number(&arguments, &count))
 			return false;
 	}
+	/* The number of the last chunk must fit into 32 bits. */
 	if (number >= UINT32_MAX - RP_CHUNKS_MAX || count > RP_CHUNKS_MAX)
 		return false;
 	c->number = (uint32_t)number;
@@ -798,7 +849,11 @@ static bool chunks_append(
 	return true;
 }
 
-/* Executes chunks, sync, final or error for the job `id`. Returns 0 or -EINVAL. */
+/*
+ * Adds the chunks of the command chunks, sync, final or error to the open batch for the job `id`,
+ * and submits the batch if it cannot grow. `sync` also asks for a confirmation, and `final` and
+ * `error` end the job. Returns 0, or -EINVAL for a malformed command.
+ */
 static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	struct rp_span arguments, const struct nats_message *m)
 {
@@ -811,6 +866,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 
 	if (!chunks_command_read(&c, verb, arguments))
 		return -EINVAL;
+	/* The first line of an error's payload is the code, and the rest is the reason. */
 	if (c.is_error) {
 		code = rp_subject_cut(&reason, '\n');
 		if (code.length == 0)
@@ -831,6 +887,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	b->is_final = c.is_final;
 	if (c.is_sync)
 		b->is_sync = true;
+	/* Nothing can follow the job's end, a query for the count, or a chunk in its own buffer. */
 	may_grow = !c.is_final && c.count > 0 && !m->buffer;
 	if (!may_grow || b->batch.length >= BATCH_BYTES_MAX)
 		job_chunks_flush(nats);
@@ -849,6 +906,7 @@ static void execute_settle(
 
 	job_chunks_flush(nats);
 	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	/* If the message is a job, the service may now forget its reply address. */
 	rp_subscriber_release(&w->subscriber, id, 1);
 	c = command_new(w, id, COUNT_END, 0);
 	if (is_ack)
@@ -895,8 +953,12 @@ void job_worker_subscribe(
 	struct job_error error;
 	uint8_t *p;
 
+	/* A sid that is in use keeps its worker, and a leaving connection gets no new one. */
 	if (job_session_find(conn, key) || conn->state != CONN_OPEN)
 		return;
+	/*
+	 * Each reply subject carries the token, from which any node can derive the worker's UUID.
+	 */
 	job_token_new(conn->nats, token);
 	job_uuid_of(conn, SPAN_OF(token), uuid);
 	if (job_queue_read(conn, queue, name, &queue, &error))
@@ -906,6 +968,7 @@ void job_worker_subscribe(
 		return;
 	}
 	memcpy(w->token, token, sizeof(token));
+	/* This fills in `w->address`, which follows the queue's name. */
 	p = rp_span_write(w->text + queue.length, subject);
 	*p++ = ' ';
 	rp_span_write(p, sid);
@@ -923,6 +986,7 @@ bool job_worker_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint6
 	if (count > w->deliveries)
 		return true;
 	unsubscribe(w);
+	/* The tick stops the deliveries, or ends the worker if it is idle. */
 	on_tick(&w->session);
 	return true;
 }
@@ -945,6 +1009,7 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	struct rp_bytebuf *batch = &nats->jobs.chunks.batch;
 	int rc;
 
+	/* No batch is open, so its array can serve as scratch space. */
 	RP_ASSERT(!nats->jobs.chunks.session);
 	if (reply->has_failed) {
 		failure_append(batch, reply->error.code, reply->error.reason);
@@ -955,7 +1020,7 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 			batch, &response.buffer, reply->message->payload, RP_MESSAGE_FINAL);
 	}
 	if (c)
-		rc = respond(c, &response);
+		rc = submit_chunks(c, &response);
 	else
 		rc = rp_service_respond(
 			nats->config.service, op, reply->queue, reply->ref.consumer, &response);
@@ -996,6 +1061,7 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 			nats_operation_free(op);
 		return false;
 	}
+	/* is_idle() waits for the replies to the plain messages that the worker has got. */
 	if (w && !is_job && w->unacked > 0)
 		w->unacked--;
 	return true;
@@ -1031,6 +1097,7 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is
 
 	nats->budget -= JOB_COMMAND_COST;
 	reply.message = m;
+	/* The delay applies if the worker fails a plain message, which is then retried. */
 	reply.ref = (struct rp_queue_message_ref){.delay_ms = BASIC_RETRY_MS};
 	if (!reply_address_read(conn, address, name, &reply)) {
 		nats_send_violation(conn, "Publish", m->subject, reply.error.text);

@@ -5,6 +5,13 @@
  *
  * Terms:
  * - interest: a shard's announcement that it wants the messages of a subject pattern.
+ * - set: the interests with the same pattern and queue group.
+ * - branch: the node of a pattern in the subject tree.
+ * - retired interest: one that has ended, and stays in the tree until no fan-out can point to it.
+ * - fan-out: the delivery of one message, which can span loop iterations (core/route_priv.h).
+ * - forgotten shard: one whose stream to this node was reset, so that its interests are void.
+ * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
+ * - watch: notes when a set last existed, for the expiry of inactive consumers.
  */
 
 #include <api/nats/mesh/interest_priv.h>
@@ -48,6 +55,10 @@ static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address 
 		return shard;
 	if (table->shards_by_id.count == SHARDS_MAX)
 		return NULL;
+	/*
+	 * A shard that returns gets a new salt, so its ids cannot collide with its retired
+	 * interests.
+	 */
 	table->serial++;
 	shard = rp_malloc(sizeof(*shard));
 	*shard = (struct nats_origin){
@@ -154,6 +165,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	struct nats_interests *table = &nats->mesh.interests;
 	struct rp_hmap_node *n;
 
+	/* A consumer that watches this set counts as inactive from now on. */
 	nats_foreach_key (n, &table->watches, set->by_subject.key)
 		nats_watch_restart(nats, RP_CONTAINER_OF(n, struct nats_watch, by_subject));
 	rp_hmap_remove(&table->sets_by_subject, &set->by_subject);
@@ -309,6 +321,7 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 	struct nats_record r = {.type = RECORD_REMOVE, .id = interest->id};
 	struct rp_list *n;
 
+	/* A peer's place in the list of unannounced interests must not point to this one. */
 	rp_list_foreach (n, &nats->mesh.relay.peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
@@ -382,6 +395,9 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 
 		nats->budget -= SHARD_SCAN_COST;
 		if (shard->address.node == r->node && is_in_range) {
+			/*
+			 * The reply subjects that were signed with the shard's key must stay valid.
+			 */
 			nats_keyring_keep(nats, shard);
 			shard_forget(nats, shard);
 		}

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps the keys of former shards. See keyring_priv.h. */
+/*
+ * Keeps the keys of former shards. See keyring_priv.h.
+ *
+ * Terms:
+ * - grant: a signed reply subject with which one user can answer a request of another.
+ * - former shard: a peer's shard that this shard has forgotten, as after a restart of the peer.
+ */
 
 #include <api/nats/mesh/keyring_priv.h>
 

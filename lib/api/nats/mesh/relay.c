@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Carries records between the listeners of different shards. See relay_priv.h. */
+/*
+ * Carries records between the listeners of different shards. See relay_priv.h.
+ *
+ * Terms:
+ * - block: an array of records for one shard of this node. The open block still takes records.
+ * - backlog: the bytes that wait for a shard or a peer.
+ * - congested, jammed: a backlog above CONGESTED_BYTES, and above JAMMED_BYTES.
+ * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
+ *   for a backlog.
+ * - serial: counts the records to this node's shards, so that a PONG can wait for their execution.
+ */
 
 #include <api/nats/mesh/keyring_priv.h>
 #include <api/nats/mesh/relay_priv.h>
@@ -94,6 +104,7 @@ static uint8_t *block_share(
 {
 	struct rp_nats_block *b = rp_malloc(sizeof(*b) + bytes - m->payload.length);
 
+	/* The sizes include the payload, so that it counts towards the backlog. */
 	*b = (struct rp_nats_block){
 		.tail = bytes,
 		.capacity = bytes,
@@ -137,6 +148,10 @@ static bool is_shared(const struct nats_message *m)
 	return m && nats_shares(m->buffer, m->payload);
 }
 
+/*
+ * Writes a prepared record and the parts of `m`, which may be NULL, at `p`. A payload that stays in
+ * its shared buffer is left out.
+ */
 static void record_write(
 	uint8_t *p, const struct nats_record *r, const struct nats_message *m, bool with_payload)
 {
@@ -219,7 +234,10 @@ static void peer_update_backlog(struct rp_nats *nats, struct nats_peer *peer)
 		peer->backlog_bytes = 0;
 }
 
-/* Writes a record to this shard's stream to a peer. */
+/*
+ * Writes a record to this shard's stream to a peer, or drops it if the stream cannot take it. A
+ * large payload is passed by reference if the transport can do that.
+ */
 static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
 	const struct nats_message *m)
 {
@@ -304,6 +322,7 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 		nats_relay_to_peer(nats, peer, r, m);
 		backlog_bytes = peer->backlog_bytes;
 	}
+	/* The router reads these fields, and makes the publisher wait for the backlog to shrink. */
 	if (backlog_bytes > CONGESTED_BYTES)
 		relay->congested = (struct nats_congestion){/* is_set= */ true, to};
 	if (backlog_bytes > JAMMED_BYTES)
@@ -321,6 +340,9 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 		record_prepare(nats, r, m);
 		to_shard(nats, shard, r, m);
 		relay->serial++;
+		/*
+		 * An announcement cannot be dropped, so the router makes its client wait instead.
+		 */
 		if (*backlog_of(nats, shard) > JAMMED_BYTES)
 			relay->congested = (struct nats_congestion){/* is_set= */ true,
 				{r->node, first_hash(shard, nats->config.shards)}};
@@ -345,6 +367,7 @@ bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to)
 	peer = nats_relay_peer(nats, to.node);
 	if (!peer)
 		return false;
+	/* The count stays above 0 only while the stream is congested. */
 	peer_update_backlog(nats, peer);
 	return peer->backlog_bytes > 0;
 }
@@ -489,6 +512,7 @@ bool rp_nats_on_frame(
 	if (!record_is_valid(received, frame.length) || nats_is_this_node(nats, node))
 		return false;
 	r = *received;
+	/* The sender is the authenticated peer, whatever the record claims. */
 	r.node = node;
 	m = parts_of(received);
 	m.buffer = buffer;
@@ -496,7 +520,10 @@ bool rp_nats_on_frame(
 		relay_message(nats, &r, &m);
 		return true;
 	}
-	/* Only messages can be dropped. After the reset, the peer announces its interest again. */
+	/*
+	 * Only messages can be dropped. The result false resets the stream, after which the peer
+	 * announces its interests again.
+	 */
 	if (has_overloaded_shard(nats))
 		return false;
 	if (r.type == RECORD_SLOW)
@@ -516,6 +543,7 @@ void rp_nats_on_reset(struct rp_nats *nats, uint64_t node, uint32_t first, uint3
 	uint32_t own_hash = nats->mesh.relay.self.hash;
 	bool is_own_stream = first <= own_hash && own_hash <= last;
 
+	/* Every shard of this node drops the interests that it has learned through the stream. */
 	to_all_shards(nats, &r, NULL);
 	/* The other end of the stream forgets this shard in the same way. */
 	if (peer && is_own_stream) {
@@ -540,6 +568,10 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 	if (reachable && !peer) {
 		nats->mesh.relay.changed_ns = nats->now_ns;
 		nats->mesh.relay.had_peers = true;
+		/*
+		 * The new peer lacks all interests of this shard, which nats_interests_step()
+		 * sends.
+		 */
 		peer = rp_malloc(sizeof(*peer));
 		*peer = (struct nats_peer){.unannounced = nats->mesh.interests.own->interests.next};
 		rp_list_push_back(&nats->mesh.relay.peers, &peer->link);
@@ -566,6 +598,7 @@ void nats_relay_init(struct rp_nats *nats)
 	/* Each shard derives a key of its own from the node's secret. */
 	for (uint32_t i = 0; i < RP_ARRAY_SIZE(relay->key.words); i++)
 		relay->key.words[i] = rp_hash_more(&c->node->hash_key, ~c->shard, &i, sizeof(i));
+	/* The greeting gives that key to the node's shards. */
 	r = hello(nats);
 	record_prepare(nats, &r, NULL);
 	to_all_shards(nats, &r, NULL);

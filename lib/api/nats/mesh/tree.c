@@ -64,6 +64,7 @@ static struct nats_branch *child_open(
 		return child;
 	}
 	parent->literals++;
+	/* nats_tree_may_match() rules out most subjects by their first byte. */
 	if (is_root(parent))
 		tree->initials[child->initial]++;
 	rp_hmap_add(&tree->literals, &child->node, hash);
@@ -130,6 +131,7 @@ struct nats_branch *nats_walk_step(struct nats_walk *walk, const struct nats_tre
 	walk->depth--;
 	branch = walk->stack[walk->depth].branch;
 	at = walk->stack[walk->depth].at;
+	/* The path to the branch has used up all tokens, so the branch matches. */
 	if (at >= end)
 		return branch;
 	rest = nats_span_after(walk->subject, at);

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Creates, reads, writes and frees connections. See io_priv.h. */
+/*
+ * Creates, reads, writes and frees connections. See io_priv.h.
+ *
+ * Terms:
+ * - budget: the work that the shard may still do in this loop iteration.
+ * - lender: the connection whose TLS session another thread is using for a step of the handshake.
+ * - greeting: the first INFO line, which is sent in the clear before TLS begins.
+ * - stall: the socket accepts no output.
+ * - parting: the orderly end of a connection, which first sends its remaining output.
+ * - anonymous connection: one that has not logged in.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -98,7 +108,10 @@ static void describe_client(struct rp_nats_conn *conn, const struct rp_endpoint 
 	rp_endpoint_format(&peer, conn->client.address, sizeof(conn->client.address));
 }
 
-/* `tls` is NULL for a connection without TLS. */
+/*
+ * Allocates a connection on the socket `io`, and prepares the part of each module. `tls` is NULL
+ * for a connection without TLS.
+ */
 static struct rp_nats_conn *conn_new(
 	struct rp_nats *nats, const struct rp_nats_io *ops, void *io, struct rp_tls_session *tls)
 {
@@ -279,7 +292,11 @@ static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 	return n;
 }
 
-/* Returns as rp_nats_io.read() does, or -EINPROGRESS if the caller should try again later. */
+/*
+ * Reads decrypted bytes, and refills the TLS session from the socket at most once. Returns as
+ * rp_nats_io.read() does, or -EINPROGRESS if there is no plaintext yet although the socket may have
+ * more.
+ */
 static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
 	struct rp_tls_session *tls = conn->protocol.tls;
@@ -297,6 +314,7 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 		conn->nats->budget -= n;
 		if (rp_tls_feed(tls, ciphertext, (size_t)n) != (size_t)n)
 			return fail_tls(conn);
+		/* The bytes belong to the handshake, which another thread continues. */
 		if (!rp_tls_open(tls)) {
 			lend_tls(conn);
 			return -EINPROGRESS;
@@ -315,11 +333,12 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 }
 
 /* Reads once, into the input or into the large payload that is being received. */
-static void fill(struct rp_nats_conn *conn)
+static void read_input(struct rp_nats_conn *conn)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
 	bool is_large = protocol->large.buffer != NULL;
 	struct rp_bytebuf *b = is_large ? &protocol->large.bytes : &protocol->input;
+	/* The buffer of a large payload has its final size, and must not grow. */
 	uint8_t *out = nats_bytebuf_reserve(conn, b, is_large ? 0 : BYTEBUF_BYTES_MIN / 2);
 	size_t size = RP_MIN(rp_bytebuf_spare(b), READ_BYTES_MAX);
 	ssize_t n;
@@ -335,6 +354,7 @@ static void fill(struct rp_nats_conn *conn)
 		protocol->readable = false;
 		return;
 	}
+	/* An error ends the input in the same way as the client's close. */
 	if (n <= 0) {
 		protocol->input_ended = true;
 		return;
@@ -372,12 +392,16 @@ void nats_conn_read(struct rp_nats_conn *conn)
 			nats_set_paused(conn, /* is_paused= */ true);
 			return;
 		}
-		fill(conn);
+		read_input(conn);
 		result = nats_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
 	if (result == PARSE_PAUSED)
 		return;
+	/*
+	 * The connection ends after its last operation, or continues in the next iteration if it
+	 * has more.
+	 */
 	if (result == PARSE_STARVED && protocol->input_ended)
 		nats_conn_part(conn);
 	else if (result == PARSE_YIELDED || protocol->readable)
@@ -392,6 +416,7 @@ static struct rp_span next_bytes(struct rp_nats_conn *conn)
 	struct rp_tls_session *tls = conn->protocol.tls;
 	struct rp_span plain = nats_output_front(conn);
 
+	/* The greeting is not encrypted. */
 	if (conn->protocol.greeting_bytes > 0) {
 		plain.length = RP_MIN(plain.length, conn->protocol.greeting_bytes);
 		return plain;
@@ -401,6 +426,7 @@ static struct rp_span next_bytes(struct rp_nats_conn *conn)
 		return plain;
 	if (!tls_is_here(conn))
 		return (struct rp_span){0};
+	/* More is encrypted only when the earlier ciphertext has been sent. */
 	if (rp_tls_pending(tls).length == 0 && plain.length > 0) {
 		plain.length = RP_MIN(plain.length, 2 * RP_TLS_RECORD_BYTES);
 		/* During the handshake, the only output is an error, which is dropped. */
@@ -431,7 +457,10 @@ static void on_stall(struct rp_nats_conn *conn, bool lacks_buffers)
 	nats_conn_check_in(conn, lacks_buffers ? RP_NS_PER_MS : RP_NS_PER_S);
 }
 
-/* Returns true if all output has been sent. */
+/*
+ * Writes the output to the socket until the socket is full or the connection has had its share,
+ * WRITE_BYTES_MAX. Returns true if all output has been sent, or can never be.
+ */
 static bool send_output(struct rp_nats_conn *conn)
 {
 	size_t total = 0;
@@ -534,16 +563,22 @@ void nats_conn_write(struct rp_nats_conn *conn)
 	bool may_get_output = awaits_results(conn);
 	bool has_sent_all;
 
+	/*
+	 * The router has dropped a message for this client, and has left the closing to this
+	 * function.
+	 */
 	if (conn->core.overflowed && conn->state != CONN_CLOSED)
 		close_slow_consumer(conn);
 	if (conn->state == CONN_CLOSED) {
 		continue_freeing(conn);
 		return;
 	}
+	/* After a change of the rights, the subscriptions are checked over several iterations. */
 	if (!nats_inboxes_check_rights(conn))
 		nats_wake_output(conn);
 	conn->nats->budget -= WRITE_COST;
 	has_sent_all = send_output(conn);
+	/* Deliveries that have waited for space in the output may continue. */
 	nats_pullers_written(conn);
 	job_sessions_unblock(conn);
 	/* The parser may have paused because of the unsent responses. */

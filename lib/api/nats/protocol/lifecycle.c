@@ -6,6 +6,9 @@
  * Terms:
  * - anonymous connection: one that has not logged in yet.
  * - source: the index of a client's address, by which connections are counted.
+ * - lame-duck mode: the node is draining, and asks its clients to reconnect elsewhere. A connection
+ *   then goes through CONN_LEAVING, perhaps CONN_REFUSING, and CONN_PARTING (conn/states.def).
+ * - puller: the JetStream pull requests of a connection for one consumer.
  */
 
 #include <api/nats/conn/output_priv.h>
@@ -30,16 +33,16 @@
 #define CLOSE_COST 8192
 #define TLS_CLOSE_COST 32768
 
+/* Costs in the units of rp_nats.budget. */
+#define LOGIN_COST 4096
+#define LOGIN_BYTE_COST 16 /* For each byte of JSON in CONNECT. */
+
 static void set_state(struct rp_nats_conn *conn, enum conn_state state)
 {
 #define TO(name) (1u << CONN_##name)
 #define X(name, next) [CONN_##name] = (next),
 	static const unsigned successors[] = {
 #include <api/nats/conn/states.def>
-
-/* Costs in the units of rp_nats.budget. */
-#define LOGIN_COST 4096
-#define LOGIN_BYTE_COST 16 /* For each byte of JSON in CONNECT. */
 	};
 #undef X
 #undef TO
@@ -129,6 +132,7 @@ void nats_conn_close(struct rp_nats_conn *conn)
 	nats_bytebuf_free(conn, &conn->protocol.input);
 	nats_large_free(conn);
 	nats_output_close(conn);
+	/* This wakes the output, and nats_conn_write() then frees the struct. */
 	enter(conn, CONN_CLOSED, 0);
 	nats_work_conn_stop(conn);
 }
@@ -152,10 +156,16 @@ void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *er
 void nats_conn_part(struct rp_nats_conn *conn)
 {
 	if (conn->state >= CONN_PARTING) {
+		/* The closing has begun already, and may have waited for the end of the input. */
 		nats_wake_output(conn);
 	} else if (conn->state < CONN_OPEN) {
+		/* A client that has not logged in awaits no results. */
 		nats_conn_close(conn);
 	} else {
+		/*
+		 * The client takes no more messages, but still gets the results of its open
+		 * commands.
+		 */
 		nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
 		nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
 		enter(conn, CONN_PARTING, CLOSING_NS);
@@ -202,6 +212,7 @@ void nats_conn_announce(struct rp_nats_conn *conn)
 	bool lame_duck = conn->nats->settings.lame_duck;
 
 	conn->protocol.info_outdated = true;
+	/* A client that has not logged in has no work to finish. */
 	if (conn->state < CONN_OPEN && lame_duck)
 		nats_conn_close(conn);
 	if (conn->state != CONN_OPEN)
@@ -245,18 +256,27 @@ static void on_deadline(struct rp_nats_conn *conn)
 		nats_conn_fail(conn, &conn->nats->counters.refusals, "Authentication Timeout");
 		break;
 	case CONN_LEAVING:
+		/*
+		 * A busy client gets refusals first, so that none of its publishes stays
+		 * unanswered.
+		 */
 		if (is_publishing(conn) || nats_jobs_are_running(conn))
 			enter(conn, CONN_REFUSING, REFUSING_NS);
 		else
 			evict(conn);
 		break;
 	case CONN_REFUSING:
+		/* Closing would fail the running jobs, so the state is renewed until they end. */
 		if (nats_jobs_are_running(conn))
 			enter(conn, CONN_REFUSING, REFUSING_NS);
 		else
 			evict(conn);
 		break;
 	case CONN_PARTING:
+		/*
+		 * The requests of a client that has hung up are still executed, unless the node is
+		 * draining.
+		 */
 		if (has_left_api_requests(conn) && !conn->nats->settings.lame_duck)
 			enter(conn, CONN_PARTING, CLOSING_NS);
 		else
@@ -277,6 +297,7 @@ void nats_conn_check(struct rp_nats_conn *conn)
 	uint64_t deadline_ns = conn->protocol.deadline_ns;
 	uint64_t now_ns = conn->nats->now_ns;
 
+	/* This node cannot serve a job session, so the connection leaves as in lame-duck mode. */
 	if (conn->state == CONN_OPEN && conn->jobs.must_move) {
 		start_leaving(conn);
 		return;
@@ -285,6 +306,7 @@ void nats_conn_check(struct rp_nats_conn *conn)
 		on_deadline(conn);
 		return;
 	}
+	/* No event reports that a client has become quiet, so the timer polls. */
 	if (conn->state == CONN_LEAVING) {
 		if (is_quiet(conn))
 			evict(conn);
@@ -447,6 +469,7 @@ void nats_conn_start(struct rp_nats_conn *conn)
 	nats->protocol.anonymous_count++;
 	nats->protocol.anonymous_by_source[conn->client.source]++;
 	nats->config.node->sockets++;
+	/* The UUIDs under which the client consumes from queues are derived from this one. */
 	memcpy(conn->client.uuid, random, RP_UUID_BYTES);
 	RP_ASSERT(conn->state == CONN_GREETED);
 	set_deadline(conn, LOGIN_NS);

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Splits a connection's input into operations, and passes each operation to its module. */
+/*
+ * Splits a connection's input into operations, and passes each operation to its module.
+ *
+ * Terms:
+ * - operation: one line of the client protocol, with its payload if it has one.
+ * - large payload: one that is received into a buffer of its own, and not into the input.
+ * - open batch: publishes, acks or chunks that are parsed and not submitted yet. They are flushed
+ *   before an operation that must not overtake them.
+ * - budget: the work that the shard may still do in this loop iteration.
+ */
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/inbox_priv.h>
@@ -116,6 +125,7 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 	}
 	if (!nats_skip(&rest, SPAN("$JS.API.")))
 		return publish(conn, m);
+	/* A pull request is executed at once. The other API requests wait in a queue. */
 	if (nats_skip(&rest, SPAN("CONSUMER.MSG.NEXT."))) {
 		nats_pull(conn, rest, m->reply, m->payload);
 		return true;
@@ -173,6 +183,7 @@ static void expect_rest(
 {
 	size_t rest_bytes = m->payload.length + LINE_BREAK_BYTES;
 
+	/* A small payload stays in the input. parse_next() waits until that has enough bytes. */
 	if (m->payload.length <= RP_BUFFER_COPY_BYTES_MAX) {
 		conn->protocol.needed_bytes = at + rest_bytes;
 		return;
@@ -210,6 +221,7 @@ static enum parse_result parse_message(
 	if (m.reply.length > SUBJECT_BYTES_MAX)
 		return fail(conn, "Parser Error: a reply subject has at most 255 bytes");
 	line->bytes = end;
+	/* The operation stays in the input, and is parsed again when the connection is woken. */
 	if (!dispatch(conn, &m))
 		return PARSE_PAUSED;
 	if (m.buffer)
@@ -233,8 +245,12 @@ static enum parse_result parse_sub(struct rp_nats_conn *conn, const struct line 
 		nats_job_subscribe(conn, subject, queue, sid);
 		return PARSE_DONE;
 	}
+	/*
+	 * A subscription is announced to all shards, so it waits for a backlog as a publish does.
+	 */
 	if (!nats_route_admit(conn, 0))
 		return PARSE_PAUSED;
+	/* The subject may be the one to which a JetStream push consumer delivers. */
 	if (nats_subscribe(conn, subject, queue, sid))
 		nats_push_subscribed(conn);
 	nats_route_account(conn);
@@ -297,6 +313,10 @@ static enum parse_result parse_operation(
 
 		result = parse_message(conn, input, line, has_headers);
 	} else if (is_verb(verb, SPAN("PING"))) {
+		/*
+		 * Clients use PING as a flush, so PONG waits until all shards have seen the earlier
+		 * operations.
+		 */
 		if (!nats_route_settle(conn))
 			return PARSE_PAUSED;
 		nats_conn_ping(conn);
@@ -306,6 +326,7 @@ static enum parse_result parse_operation(
 	} else {
 		result = parse_other(conn, line);
 	}
+	/* A verbose client gets +OK for each operation that has not got an error. */
 	if (!conn->client.verbose || result != PARSE_DONE)
 		return result;
 	was_refused = conn->output.refusals != earlier_refusals || conn->state >= CONN_FAILING;
@@ -337,6 +358,7 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 	const uint8_t *end;
 	struct line line;
 
+	/* After a fatal error, the input is only discarded. */
 	if (conn->state >= CONN_FAILING) {
 		rp_bytebuf_consume(&protocol->input, input.length);
 		nats_large_free(conn);
@@ -372,6 +394,7 @@ enum parse_result nats_parse(struct rp_nats_conn *conn)
 {
 	enum parse_result result;
 
+	/* API requests from earlier input may have got their turn. */
 	if (conn->commands.queued > 0 && !has_too_many_responses(conn))
 		nats_api_queue_step(conn);
 	do {
