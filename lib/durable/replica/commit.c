@@ -125,9 +125,11 @@ void commit_advance(struct durable_queue *dq)
 	struct leader *leader = dq->leader;
 	uint64_t sequence;
 
+	/* Nothing commits with fewer copies than the queue requires. */
 	if (dq->record.count < dq->record.storage.min_copies)
 		return;
 	sequence = RP_MIN(own_sequence(dq), stored_by_all(dq, &dq->record));
+	/* The proposed copy set may come into force at any moment. */
 	if (leader->is_proposing)
 		sequence = RP_MIN(sequence, stored_by_all(dq, &leader->proposal));
 	/* A follower that is about to join could never catch up unless commits wait for it. */

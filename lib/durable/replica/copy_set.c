@@ -38,8 +38,11 @@ static bool needs_successor(const struct durable_queue *dq)
 	return node_is_leaving(dq) && rp_durable_record_is_memory(&dq->record);
 }
 
-/* Returns the number of copies among which one is on a node that does not drain, if that is
- * possible. */
+/*
+ * Returns the number of copies that a leaving dispatcher needs in order to have one on a node that
+ * does not drain: its own, those of the draining followers, and one more. The number of nodes is
+ * the limit.
+ */
 static uint8_t copies_with_successor(const struct durable_queue *dq)
 {
 	unsigned most = RP_MIN(dq->d->settings.node_count, RP_DURABLE_COPIES_MAX);
@@ -78,6 +81,7 @@ static bool is_usable_target(const struct durable_queue *dq, uint64_t node)
 		return false;
 	if (!place_is_fit(dq, node))
 		return false;
+	/* The node is no follower yet, and so has reported nothing against the move. */
 	if (!remote)
 		return true;
 	return !remote_is_full(dq, remote) && !(remote->flags & FLAG_DRAINING);
@@ -166,12 +170,14 @@ static void drop_follower(struct durable_queue *dq, struct remote_copy *remote)
 static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t move_target)
 {
 	struct leader *leader = dq->leader;
+	/* The dispatcher's own copy counts too. */
 	unsigned good_copies = 1;
 
 	foreach_remote (remote, leader) {
 		if (remote_is_sound(dq, remote) && !remote_is_impaired(dq, remote))
 			good_copies++;
 	}
+	/* The loop runs backwards, because the last follower takes a dropped one's place. */
 	for (uint32_t i = leader->remote_count; i > 0; i--) {
 		struct remote_copy *remote = &leader->remotes[i - 1];
 		bool is_move_target = remote->node == move_target;
@@ -246,7 +252,11 @@ static bool may_await_nodes(const struct durable_queue *dq)
 	return !node_is_leaving(dq) || remotes_successor(dq);
 }
 
-/* Adds followers until `copies` copies look promising, or are left to awaited nodes. */
+/*
+ * Adds followers until the queue has `copies` promising copies, which are the dispatcher's and
+ * those that are neither slow nor impaired. A place that is kept for an awaited node goes to no
+ * other node.
+ */
 static void add_followers(struct durable_queue *dq, unsigned copies)
 {
 	uint64_t promising[1 + RP_ARRAY_SIZE(dq->leader->remotes)] = {self_of(dq)};
@@ -263,6 +273,7 @@ static void add_followers(struct durable_queue *dq, unsigned copies)
 		return;
 	may_await = may_await_nodes(dq);
 	while (count < copies) {
+		/* The awaited nodes would fill all remaining places. */
 		bool only_awaited =
 			may_await && count + place_count_awaited(dq, promising, count) >= copies;
 		uint64_t node = recruit(dq, promising, count, only_awaited);
@@ -295,6 +306,9 @@ void copy_set_choose_followers(struct durable_queue *dq, struct rp_queue_storage
 void copy_set_move_to_disk(struct durable_queue *dq)
 {
 	copy_move_to_disk(dq->copy);
+	/*
+	 * The own disk is full or has failed, so puts are refused until a later attempt succeeds.
+	 */
 	if (!dq->copy->on_disk) {
 		dq->leader->refusal = RP_Q_DISK_FULL;
 		wake_at(dq, now_of(dq) + TO_DISK_NS);
@@ -415,6 +429,7 @@ static struct rp_durable_record build_record(
 	if (moves_dispatcher)
 		next.storage.copies = RP_MAX(next.storage.copies, TWO_COPIES);
 	choose_members(dq, &next);
+	/* The number was the limit for the choice, and now becomes what the record states. */
 	next.storage.copies = RP_MAX(target.copies, next.count);
 
 	/* The move of a copy ends when the target has joined. That of the dispatcher needs a
@@ -472,6 +487,10 @@ static bool is_worth_proposing(const struct durable_queue *dq, const struct rp_d
 	return true;
 }
 
+/*
+ * Logs a proposed change of the durability or of the copy set, as a warning if the queue falls
+ * below `copies` copies. The first copy set of a new queue is not worth a line.
+ */
 static void log_proposal(
 	const struct durable_queue *dq, const struct rp_durable_record *next, unsigned copies)
 {

@@ -13,6 +13,9 @@
  * - probe, answer: the request for a node's status, and the status that the search has kept.
  * - recovered copy: one that was read from disk, and has not been in sync with a dispatcher since.
  * - rank of a copy: decides which of the copies with the same position takes over first.
+ * - search: the time in which a node that neither leads nor follows looks for the dispatcher.
+ * - complete copy: one that the copy set names with its present incarnation.
+ * - dead_after: the configured time after which a silent node counts as dead.
  */
 
 #include <errno.h>
@@ -83,9 +86,13 @@ static bool has_sick_disk(const struct durable_queue *dq)
 	return is_due(dq, disk_stuck_at(store_of(dq))) || is_due(dq, copy_unreadable_at(dq->copy));
 }
 
-/* Returns this node's DURABLE_STATUS for the queue with a uid. */
+/*
+ * Returns this node's DURABLE_STATUS for the queue with a uid: what its copy has, and the flags by
+ * which other nodes decide who takes over.
+ */
 static struct frame_durable own_status(const struct durable_queue *dq, uint64_t uid)
 {
+	/* In this frame, `session` carries the version of the sender's record. */
 	struct frame_durable frame = {.uid = uid, .session = dq->record.version};
 
 	if (dq->leader)
@@ -98,6 +105,7 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 		if (repair_is_salvaging(dq))
 			frame.flags |= FLAG_SALVAGING;
 	}
+	/* A node that would create the record must know whether the memory queue is here. */
 	if (dq->q->roles->awaits_record)
 		frame.flags |= election_memory_flag(dq->q);
 	/* The next step gives the kept window a state. */
@@ -163,6 +171,7 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct fr
 			confirm_dispatcher(dq, frame->session);
 			return;
 		}
+		/* The dispatcher does not lead, so its answer is kept like any other. */
 		dq->election.is_confirmed = false;
 	}
 	answer = election_answer(dq, node);
@@ -265,6 +274,7 @@ static void create_record(struct durable_queue *dq)
 		return;
 	}
 	dq->election.refusal = RP_Q_OK;
+	/* Epoch 0 means that the epochs have run out. A memory queue needs no record. */
 	if (next.epoch != 0 && next.storage.durability != RP_QUEUE_MEMORY)
 		record_propose_paced(dq, &next);
 }
@@ -335,6 +345,7 @@ static void take_over(struct durable_queue *dq)
 		memcpy(next.copy_set, old->copy_set, sizeof(next.copy_set));
 	}
 	place_keep_former(dq, &next);
+	/* Epoch 0 means that the epochs have run out. */
 	if (next.epoch != 0)
 		record_propose(dq, &next);
 }
@@ -414,6 +425,10 @@ static void survey_add(const struct durable_queue *dq, struct survey *survey, ui
 		survey->has_preferred = true;
 }
 
+/*
+ * Classifies each member of the copy set by its answer, to decide whether any copy may take over,
+ * and whether this node should wait for a better one.
+ */
 static struct survey survey_copies(const struct durable_queue *dq)
 {
 	const struct frame_durable own = own_status(dq, dq->record.uid);
@@ -528,7 +543,10 @@ static void go_offline(struct durable_queue *dq, const struct survey *survey)
 	probe(dq);
 }
 
-/* Handles a queue of which no reachable copy may take over. */
+/*
+ * Handles a queue of which no reachable copy may take over. The queue goes offline once all copies
+ * have answered, or the search has timed out.
+ */
 static void step_without_candidate(struct durable_queue *dq, const struct survey *survey)
 {
 	uint64_t timeout_ns = after_search(dq, dead_after_of(dq));
@@ -597,6 +615,7 @@ void election_step(struct durable_queue *dq)
 		election->refusal = RP_Q_APART;
 		return;
 	}
+	/* The zone rules allow the queue again. */
 	if (election->refusal == RP_Q_APART)
 		election_restart(dq);
 	if (election->is_confirmed && !reaches(dq, dq->record.dispatcher))
@@ -608,11 +627,13 @@ void election_step(struct durable_queue *dq)
 		return;
 	}
 
+	/* The search starts now, unless it is under way. */
 	election->search_ns = RP_MIN(election->search_ns, now_of(dq));
 	if (dq->record.version == 0) {
 		step_without_record(dq);
 		return;
 	}
+	/* The chosen successor need not compare positions. */
 	if (has_received_handover(dq) && is_eligible(dq)) {
 		take_over(dq);
 		return;
@@ -674,6 +695,7 @@ int election_accept_loss(struct durable_queue *dq)
 			best = *answer;
 		last_epoch = RP_MAX(last_epoch, answer->frame.position.epoch);
 	}
+	/* The best copy is still collecting messages from the other damaged copies. */
 	if (best.frame.flags & FLAG_SALVAGING)
 		return -EAGAIN;
 

@@ -96,7 +96,11 @@ static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, ui
 		(struct frame_durable){.session = session, .flags = flags}, 0);
 }
 
-/* Lists the ids of the copy from `cursor` on, as far as one step may. */
+/*
+ * Sends the dispatcher the ids and delivery counts of this copy from `cursor` on, as far as one
+ * step may. The dispatcher compares them with its own. Each space's list is encoded as a
+ * CHANGE_MARK.
+ */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
 	const struct frame_durable frame = {
@@ -152,6 +156,7 @@ static bool can_follow(const struct durable_queue *dq, bool is_in_set, uint64_t 
 	/* An existing copy must be of this queue, and not on a failed disk. */
 	if (dq->copy)
 		return has_copy_of_record(dq) && dq->copy->incarnation != 0;
+	/* A full node takes no new copy, except of a new queue, which has no messages yet. */
 	if (dq->record.count > 0 && is_full(dq))
 		return false;
 	return !lacks_working_disk(dq);
@@ -174,6 +179,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 	if (!is_in_set && should_start_afresh(dq, frame->bytes))
 		discard_own_copy(dq, "this node needs the space for a new copy");
 	if (!can_follow(dq, is_in_set, frame->bytes)) {
+		/* follower_is_candidate() then knows that no refill is to be expected. */
 		if (lacks_disk_space(dq, frame->bytes))
 			follower->was_full = true;
 		refuse(dq, node, frame->session, 0);
@@ -245,7 +251,11 @@ static uint64_t store_parts(struct durable_queue *dq)
 	return bytes;
 }
 
-/* Returns true if the dispatcher of the present session can have made a valid change. */
+/*
+ * Returns true if a well-formed change can come from the dispatcher of the present session: the
+ * change is for this copy, has a type that dispatchers send, and does not contradict the epoch or
+ * the last position.
+ */
 static bool change_fits(const struct durable_queue *dq, const struct change *change)
 {
 	const struct position *position = (const void *)change->body;

@@ -11,6 +11,8 @@
  * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - summary: a message's key and properties, which stay in memory while the message is unacked.
+ * - retried message: a plain message that has been delivered, and waits for another delivery.
  */
 
 #include <durable/replica/serve.h>
@@ -85,8 +87,10 @@ static bool is_retried(const struct log_desc *desc)
 	return desc->state == DESC_READY || desc->state == DESC_DELAYED;
 }
 
-/* Adds the next retried messages to the held frames, within the work budget. Returns true at the
- * end. */
+/*
+ * Adds the next retried messages to the handover, as one held frame, within the work budget.
+ * leader.retried_id keeps the place. Returns true once the whole log has been visited.
+ */
 static bool hold_retried(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
@@ -142,6 +146,7 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 	if (is_done)
 		is_done = replica_send_delivery_state(
 			leader->state, &leader->successor, /* all= */ false);
+	/* `bytes` is the offset of this part, and only the last part has a position. */
 	frame.bytes = leader->handed_bytes;
 	if (is_done) {
 		frame.position = dq->copy->position;

@@ -73,7 +73,10 @@ static void note_ended_epoch(struct durable_queue *dq, const struct frame_durabl
 	dq->ended_epoch = frame->epoch;
 }
 
-/* Handles DURABLE_CLOSE. */
+/*
+ * Handles DURABLE_CLOSE. The frame's `session` says what has ended: with 0 the dispatcher's epoch,
+ * with SESSION_FROZEN only its service of commands, and otherwise that session with this node.
+ */
 static void on_close(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
 	bool ends_epoch = frame->session == 0;
@@ -244,6 +247,7 @@ static void answer_without_record(struct rp_queues *qs, const struct queue *q,
 		answer.flags |= election_memory_flag(q);
 	out = frame_send_raw(
 		qs, received->node, hash, FRAME_DURABLE, 0, received->name, 1 + sizeof(answer));
+	/* The first byte of FRAME_DURABLE is the type. */
 	out[0] = (uint8_t)answer_type;
 	memcpy(out + 1, &answer, sizeof(answer));
 }
@@ -258,6 +262,7 @@ bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *r
 		return false;
 	if (type == DURABLE_OPEN && frame->session == 0)
 		return false;
+	/* The zone rules keep the sender from this queue, so its frame is ignored. */
 	if (q && queue_isolated(qs, q, received->node))
 		return true;
 	if (!dq) {
@@ -268,6 +273,7 @@ bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *r
 			answer_without_record(qs, q, received, DURABLE_STATUS);
 		return true;
 	}
+	/* A frame must not overtake the deferred ones. */
 	if (rp_list_empty(&dq->deferred)) {
 		bool is_ready = advance_checksum(dq, type, qs->memory.input, received->rest);
 

@@ -17,6 +17,8 @@
  *   successor).
  * - move: the record's request to take a copy, or the dispatcher, from one node to another.
  * - downgrade: ending an empty queue, so that it starts afresh with less durability.
+ * - state: the queue engine's data of the queue. A *frozen* state takes no more commands.
+ * - stalled: a copy has blocked the commits for so long that the queue stops serving.
  */
 
 #include <durable/replica/commit.h>
@@ -61,6 +63,7 @@ void leader_start(struct durable_queue *dq)
 	dq->claim = 0;
 	store_of(dq)->stats.takeovers++;
 	copy_clear_foreign(copy);
+	/* This node serves the queue from memory, and converts it without a pause. */
 	if (dq->q->ownership == OWNERSHIP_LOCAL)
 		load_memory_state(dq);
 	if (dq->record.count > 0)
@@ -150,7 +153,10 @@ void leader_on_reset(struct durable_queue *dq, uint64_t node)
 
 /* ---- The health of the copy set ---- */
 
-/* Returns why the copies take no new messages, or RP_Q_OK. */
+/*
+ * Returns why the queue must refuse new messages, or RP_Q_OK: too few nodes are reachable, or a
+ * follower for which commits wait has no space or lags too far.
+ */
 static enum rp_qstatus refusal_of_copies(const struct durable_queue *dq, unsigned min_copies)
 {
 	enum rp_qstatus refusal = RP_Q_OK;
@@ -183,7 +189,10 @@ static bool blocks_commits(const struct durable_queue *dq, const struct remote_c
 	return !remote_has_position(remote) || remote->sequence < own_sequence(dq);
 }
 
-/* Notes since when commits have been impossible. */
+/*
+ * Sets leader.blocked_ns to the time since which commits have been impossible, or to RP_NEVER.
+ * leader_is_stalled() acts on a blockage that lasts.
+ */
 static void track_blockage(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
@@ -248,6 +257,10 @@ static void watch_record_changes(struct durable_queue *dq)
 	uint64_t timeout_ns = leader->proposed_ns + dead_after_of(dq);
 
 	if (!leader->is_proposing) {
+		/*
+		 * `has_leader` is about Raft. A follower may reach a Raft leader that this node
+		 * does not.
+		 */
 		if (!dq->d->settings.has_leader && leader_is_stalled(dq))
 			ask_for_takeover(dq);
 	} else if (!is_due(dq, timeout_ns)) {
@@ -268,6 +281,7 @@ static uint64_t resigns_at(const struct durable_queue *dq)
 	bool is_loading = leader->service == SERVICE_LOADING;
 	uint64_t at_ns = RP_NEVER;
 
+	/* A dispatcher without its data, or with too many uncommitted frames, gives up at once. */
 	if (has_lost_own_copy(dq) || held_bytes > HELD_BYTES_MAX)
 		return 0;
 	if (!awaits_disk && !is_loading)
@@ -292,6 +306,7 @@ static bool may_end(const struct durable_queue *dq)
 		return false;
 	if (!commit_is_settled(leader))
 		return false;
+	/* A job's reply stream is open, or a purge or replay is in progress. */
 	if (!rp_list_empty(&s->replies.all) || s->clearing)
 		return false;
 	/* Without Raft, the queue would stop instead of ending. */
@@ -337,6 +352,7 @@ static void end_queue(struct durable_queue *dq)
 	dq->downgrade.is_to_memory = next.storage.durability == RP_QUEUE_MEMORY;
 	leader_stop(dq, FLAG_SOON);
 
+	/* Without a window to keep, the record is simply deleted. */
 	if (!is_downgrading(dq)) {
 		record_propose(dq, /* next= */ NULL);
 	} else if (dq->downgrade.is_to_memory) {
@@ -352,7 +368,11 @@ static void end_queue(struct durable_queue *dq)
 	}
 }
 
-/* Returns true if the dispatcher should pass the queue on, although this node could keep it. */
+/*
+ * Returns true if the dispatcher should pass the queue on, although this node could keep it: the
+ * record asks for a move and its target is ready, or this node's disk is slow or full and a
+ * follower's is not.
+ */
 static bool should_yield(const struct durable_queue *dq)
 {
 	const struct rp_durable_move move = copy_set_move_of(dq);
@@ -387,6 +407,7 @@ static void quiesce(struct durable_queue *dq)
 	struct state *s = leader->state;
 	bool is_busy = s->call_count > 0 || s->clearing;
 
+	/* The first call starts the time limit for the open commands. */
 	if (s->phase == PHASE_SERVING)
 		leader->quiesce_ns = now_of(dq) + QUIESCE_NS;
 	state_set_phase(s, PHASE_QUIESCING);
@@ -446,7 +467,10 @@ static void stop_for_lack_of_copies(struct durable_queue *dq)
 		serve_stop(dq);
 }
 
-/* Decides whether the epoch goes on. The leader may be gone afterwards. */
+/*
+ * Decides whether the epoch goes on. In this order, the dispatcher may resign, stop serving for
+ * lack of copies, end an empty queue, or hand the queue over. The leader may be gone afterwards.
+ */
 static void review_epoch(struct durable_queue *dq)
 {
 	uint64_t resign_ns = resigns_at(dq);

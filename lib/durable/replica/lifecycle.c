@@ -13,6 +13,9 @@
  * - downgrade: ending an empty queue, so that it starts afresh with less durability.
  * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
  * - foreign copy: a copy that comes from another cluster's data directory.
+ * - window: the deduplication keys of a queue, which a downgrade passes on to the next queue.
+ * - view: the engine's belief about a queue's dispatcher and epoch (queue.owner and queue.epoch).
+ * - removal: a command that deletes the queue's record, whatever the state of the copies.
  */
 
 #include <durable/replica/inbox.h>
@@ -39,6 +42,7 @@ struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
 	rp_list_push_back(&d->queues, &dq->link);
 	d->queue_count++;
 	q->durable = dq;
+	/* The engine goes on treating the queue as a memory queue until the record exists. */
 	q->roles->awaits_record = true;
 	wake_now(dq);
 	return dq;
@@ -66,6 +70,7 @@ static void durable_queue_free(struct durable_queue *dq)
 	RP_ASSERT(!dq->leader && !dq->copy);
 	dq->q->durable = NULL;
 	dq->q->roles->awaits_record = false;
+	/* The engine must ask again whether the queue is durable. */
 	dq->q->roles->memory_version = 0;
 	d->queue_count--;
 	rp_list_remove(&dq->link);
@@ -170,6 +175,7 @@ static void become_memory_queue(struct durable_queue *dq)
 	if (window.oldest) {
 		struct state *s;
 
+		/* The ids continue their sequence in the new epoch. */
 		q->next_id = rp_route_idx_pack(epoch, rp_route_idx_sequence(q->next_id));
 		q->first_id = q->next_id;
 		ownership_take(qs, q, epoch, /* pinned= */ false);
@@ -308,12 +314,18 @@ static void follow_record(struct durable_queue *dq)
 	needs_first_copy = dq->record.count == 0 && !dq->copy;
 	if (needs_first_copy && !store_of(dq)->disk.failed)
 		create_own_copy(dq);
+	/*
+	 * A claim is used up even if the copy can no longer lead. The election then starts again.
+	 */
 	if (can_lead(dq))
 		leader_start(dq);
 	dq->claim = 0;
 }
 
-/* A malformed record must not pass for a missing one, which would delete this node's copy. */
+/*
+ * Takes a queue out of service on this node until a valid record arrives. A malformed record must
+ * not pass for a missing one, which would delete this node's copy.
+ */
 static void suspend(struct durable_queue *dq)
 {
 	QUEUE_LOG(dq, RP_LOG_ERROR,
@@ -379,6 +391,7 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 {
 	const struct rp_durable_record old = dq->record;
 
+	/* A valid record ends the suspension that a malformed one has caused. */
 	if (dq->is_suspended) {
 		dq->is_suspended = false;
 		election_restart(dq);
@@ -464,6 +477,7 @@ static bool removal_step(struct durable_queue *dq)
 	if (is_due(dq, timeout_ns))
 		return true;
 	wake_at(dq, timeout_ns);
+	/* The record still exists, and its dispatcher may have changed. */
 	if (dq->record.uid == dq->removal.uid) {
 		note_removed_dispatcher(dq);
 		record_propose_paced(dq, /* next= */ NULL);

@@ -29,7 +29,10 @@
 /* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
 #define KEPT_SEQUENCE_MAX (3ull << 38)
 
-/* Adds a stored key, which is in memory, to the deduplication window, or else removes the key. */
+/*
+ * Adds the stored key at `ref`, which is in memory, to the deduplication window. A key that has
+ * expired, or that the window does not take, is removed from the copies.
+ */
 static void load_key(struct durable_queue *dq, const struct log_ref *ref)
 {
 	struct state *s = dq->leader->state;
@@ -103,7 +106,10 @@ static void create_state(struct durable_queue *dq)
 	copy->logs[SPACE_MESSAGES] = &leader->state->backlog.log;
 }
 
-/* Without a handover nobody knows the workers, so each job that may have started fails. */
+/*
+ * Fails each job that has been delivered, after a takeover without a handover. Nobody knows the
+ * workers then, and a job that may have started must not run again unnoticed.
+ */
 static void end_doubtful_jobs(struct state *s)
 {
 	struct rp_list *node, *next;
@@ -142,6 +148,7 @@ static void start_serving(struct durable_queue *dq)
 
 	attach_journal(dq);
 	state_set_policy(s);
+	/* This queue continues one that has ended for a downgrade, and inherits its window. */
 	if (is_downgrading(dq)) {
 		dedup_move(&s->dedup, &dq->downgrade.window);
 		store_window(s);

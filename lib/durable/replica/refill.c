@@ -142,8 +142,10 @@ static bool list_advances(const struct list_cursor *from, const struct list_curs
 	return true;
 }
 
-/* Finds the ranges of each space in the untrusted changes of DURABLE_CONTENTS. Returns false if
- * malformed. */
+/*
+ * Finds the follower's ranges of ids for each space in the untrusted body of DURABLE_CONTENTS,
+ * which has one CHANGE_MARK for each space. Returns false if the body is malformed.
+ */
 static bool read_lists(struct rp_span changes, struct rp_span lists[SPACE_COUNT])
 {
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
@@ -193,6 +195,7 @@ bool refill_on_contents(struct durable_queue *dq, struct remote_copy *remote,
 	remote->incarnation = frame->incarnation;
 	remote->progress_ns = now_of(dq);
 
+	/* The follower gets its removals and marks now. refill_step() sends the missing items. */
 	corrections->length = 0;
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		if (cursor_has_reached(&remote->compared, space))
@@ -268,7 +271,10 @@ static bool has_space(const struct remote_copy *remote, const struct change_list
 	return remote_lag_bytes(remote) + changes_size(out) < FILL_WINDOW_BYTES;
 }
 
-/* Adds the next missing items to `out`. Returns false while those are being read or repaired. */
+/*
+ * Adds the next items that a follower lacks to `out`, and advances the place in its missing ranges.
+ * Returns false while those items are being read or repaired.
+ */
 static bool read_missing(
 	struct durable_queue *dq, struct remote_copy *remote, struct change_list *out)
 {
@@ -306,7 +312,10 @@ static void finish_part(
 		(struct frame_durable){.session = remote->session}, BYTES_OF(remote->compared));
 }
 
-/* Sends as much as one step may. */
+/*
+ * Sends a follower as many of its missing items as one step and the window allow. After the last
+ * known gap, asks for the next list of ids or completes the refill.
+ */
 static void fill(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct change_list *out = &dq->d->items;

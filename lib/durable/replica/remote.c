@@ -208,13 +208,17 @@ void remote_close(struct durable_queue *dq, struct remote_copy *remote)
 	remote_reset(dq, remote, 0);
 }
 
-/* Starts a session. The follower answers with its first list of ids, or with a refusal. */
+/*
+ * Starts a session. The follower answers with its first list of ids, or with a refusal. The frame
+ * has the size of the queue's messages, by which the follower judges its space.
+ */
 static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct frame_durable frame = {.bytes = copy_message_bytes(dq->copy)};
 
 	remote_set_state(remote, REMOTE_OPENING);
 	remote->session = random_id(dq->d->qs);
+	/* While the session is opening, this field has its start, for the timeout. */
 	remote->open_after_ns = now_of(dq);
 	remote->is_listing = true;
 	frame.session = remote->session;
@@ -284,7 +288,10 @@ static void send_small(
 	durable_send_body(dq, remote->node, DURABLE_CHANGES, frame, changes);
 }
 
-/* Sends a list. Each large message takes a frame, and all frames but the last have FLAG_MORE. */
+/*
+ * Sends a list of changes to a follower. Each large message takes a frame of its own. All frames
+ * but the last have FLAG_MORE, so that the follower applies the list as a whole.
+ */
 static void send_list(
 	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
 {

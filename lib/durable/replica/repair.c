@@ -31,7 +31,10 @@ struct request {
 
 /* ---- Answering ---- */
 
-/* Sends rp_durable.items, which has either one large change or other changes. */
+/*
+ * Sends the reply to a request: the range that is left to ask for, and the items in the scratch
+ * list rp_durable.items, which is emptied. That list has either one large change or other changes.
+ */
 static void send_items(struct durable_queue *dq, const struct request *request)
 {
 	const struct frame_durable frame = {.session = request->token};
@@ -99,6 +102,7 @@ static bool answer(struct durable_queue *dq, struct request *request)
 	if (has_copy_of_record(dq)) {
 		bool is_read = read_reply(dq->copy, &request->range, reply);
 
+		/* A reply with some items leaves at once. Only an empty one waits for the read. */
 		if (!is_read && reply->bytes.length == 0)
 			return false;
 	} else {
@@ -180,7 +184,7 @@ bool repair_is_salvaging(const struct durable_queue *dq)
 	return salvage_source(dq) != NO_SOURCE;
 }
 
-/* Moves a range to the next ids that the copy lacks. */
+/* Sets a range to the first run of ids, from its `first_id` on, that the copy lacks. */
 static void find_gap(struct copy *copy, struct fetch_range *range)
 {
 	struct log_ref ref;
@@ -237,7 +241,11 @@ static void ask(struct durable_queue *dq)
 		(struct frame_durable){.session = repair->token}, BYTES_OF(repair->range));
 }
 
-/* Ends a round that has left damage. Returns true if the damaged items cannot be repaired. */
+/*
+ * Ends a round that has left damage, and schedules the next one. Returns true if the damaged items
+ * cannot be repaired: this node dispatches, the round has missed nothing, and a scrub has found all
+ * damage.
+ */
 static bool end_round(struct durable_queue *dq)
 {
 	struct repair *repair = &dq->copy->repair;
@@ -343,7 +351,10 @@ static bool must_pause(const struct durable_queue *dq)
 	return !dq->leader && disk_is_full(store_of(dq), 0);
 }
 
-/* Sends the next request, to the present node or to a later one. Returns as repair_step() does. */
+/*
+ * Sends the next request, to the present node or to a later one. Returns true if no node has the
+ * damaged items, so that the dispatcher must call repair_give_up().
+ */
 static bool ask_next(struct durable_queue *dq)
 {
 	struct repair *repair = &dq->copy->repair;
@@ -376,6 +387,7 @@ bool repair_step(struct durable_queue *dq)
 		return false;
 
 	repair = &dq->copy->repair;
+	/* A request is open. */
 	if (repair->token != 0) {
 		if (reaches(dq, repair->node) && !is_due(dq, repair->next_ns)) {
 			wake_at(dq, repair->next_ns);
@@ -461,6 +473,7 @@ static bool on_items(struct durable_queue *dq, struct fetch_range rest, struct r
 			copy_add_items(copy, change, /* only_damaged= */ true);
 		}
 	}
+	/* The request is closed, and the next step asks for the rest at once. */
 	repair->range.first_id = rest.first_id;
 	repair->token = 0;
 	repair->next_ns = 0;

@@ -13,6 +13,8 @@
  * - conversion: the change of a memory queue into a durable queue.
  * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
  * - clearing: an operator's purge or replay of a whole queue.
+ * - state: the queue engine's data of the queue. A *frozen* state takes no more commands.
+ * - pending changes: those that the engine has made, and that no batch has yet.
  */
 
 #include <durable/replica/serve.h>
@@ -110,7 +112,10 @@ bool serve_is_converting(const struct durable_queue *dq)
 	return record_is_on_disk(dq) && !copy_is_on_disk(dq->copy);
 }
 
-/* Most conversions are short, so publishes first wait. The queue's later commands wait too. */
+/*
+ * Returns the status for a publish during a conversion. Most conversions are short, so the publish
+ * and the queue's later commands first wait (RP_Q_STALL). After a timeout, publishes are refused.
+ */
 static enum rp_qstatus await_conversion(struct durable_queue *dq)
 {
 	uint64_t deadline_ns;
@@ -141,6 +146,7 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 	if (changes_size(&dq->leader->pending[PENDING_MESSAGES]) > PENDING_BYTES_MAX)
 		return RP_Q_QUEUE_BUFFERS;
 	status = copy_refusal(store_of(dq), dq->copy->on_disk, bytes);
+	/* The node reports its disk as full for a while, even if smaller puts still fit. */
 	if (status == RP_Q_DISK_FULL)
 		store_of(dq)->disk.full_until_ns = now_of(dq) + DISK_FULL_REPORT_NS;
 	return status;
@@ -226,7 +232,10 @@ bool serve_fetch(struct state *s, const struct log_ref *ref, enum fetch purpose)
 	return cache_fetch(s->queue->durable->copy, SPACE_MESSAGES, ref, purpose, UINT64_MAX);
 }
 
-/* A key is stored as a message with that key, whose value is struct key_value. */
+/*
+ * A key is stored as a message with that key, whose value is struct key_value. `key->serial` keeps
+ * the id of that item, so that serve_key_drop() can remove it.
+ */
 void serve_key_add(struct state *s, struct dedup_key *key)
 {
 	struct durable_queue *dq = s->queue->durable;
@@ -447,12 +456,16 @@ void serve_freeze(struct durable_queue *dq)
 	serve_follow_record(dq);
 }
 
-/* Sends what may still be said of a held frame whose changes may never be committed. */
+/*
+ * Disposes of a held frame when the leader stops before the frame's commit. A result becomes
+ * "outcome unknown", a delivery or a revocation is dropped, and any other frame is sent.
+ */
 static void held_send_uncommitted(struct durable_queue *dq, const struct held *held)
 {
 	const struct frame_result *result = (const void *)held->data;
 	struct frame_result *unknown;
 
+	/* The marker at the end of a clearing is no frame. */
 	if (held->node == 0)
 		return;
 	switch (held->type) {
@@ -484,6 +497,7 @@ static void free_state(struct durable_queue *dq)
 	s->journal = NULL;
 	state_free(s, RP_QUEUE_TRANSFERRED);
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];
+	/* The copy compacts the log itself again. */
 	dq->copy->sweep_ns = now_of(dq);
 	dq->leader->state = NULL;
 }

@@ -11,6 +11,11 @@
  * - paged out: only in a file, and not in memory.
  * - pinned block: a block that a waiting queue has just used, and that must stay in memory.
  * - scrub: the slow background read of all files, which finds damage early.
+ * - step: one turn of a queue in the engine. copy.step counts the steps.
+ * - record: an item with its checksum, in a data file.
+ * - scan: a read of a log in the order of the ids, such as for a refill, which needs each block
+ *   once.
+ * - batch: the read requests that the reader thread has at present.
  */
 
 #include <durable/store/copy.h>
@@ -169,7 +174,10 @@ static void read_add(struct copy *copy, struct read request)
 		copy->read_count++;
 }
 
-/* Requests the records from a segment's first live item to its last. Returns their size. */
+/*
+ * Queues a read of a segment's records, from its first live item to its last, for the cache or for
+ * the scrub. Returns the size of the read.
+ */
 static uint32_t read_block(struct segment *segment, enum read_kind kind)
 {
 	struct log_ref first = {.segment = segment};
@@ -205,7 +213,10 @@ static void start_page_in(struct segment *segment, enum fetch purpose)
 	read_block(segment, READ_BLOCK);
 }
 
-/* Returns true if a segment has a message of the ready list `list`, which may be NULL. */
+/*
+ * Returns true if a segment has a message that waits for delivery on the engine's ready list
+ * `list`, which may be NULL.
+ */
 static bool has_ready(const struct segment *segment, const void *list)
 {
 	for (uint32_t i = 0; i < segment->count; i++) {
@@ -236,6 +247,7 @@ static void read_ahead(struct copy *copy, const struct log *log, const struct lo
 		/* A read that displaces another block would only have to be repeated. */
 		if (speculative_space(copy->store) < segment->data_bytes)
 			return;
+		/* A scan needs every segment, and a delivery only those of its ready list. */
 		if (purpose == FETCH_SCAN || has_ready(segment, list))
 			start_page_in(segment, purpose);
 	}
@@ -271,6 +283,7 @@ bool cache_fetch(struct copy *copy, enum space space, const struct log_ref *ref,
 		start_page_in(ref->segment, purpose);
 	else if (block->state == BLOCK_CACHED)
 		touch(block);
+	/* A block that only scans have used leaves early. Any other use keeps the block. */
 	if (purpose == FETCH_SCAN)
 		release_behind(copy->store, copy->logs[space], ref->position);
 	else
@@ -362,7 +375,10 @@ static bool item_is_intact(
 	return item_is_valid(request->space, item);
 }
 
-/* Gives the damaged items of a block their own segments, which a repair will fill. */
+/*
+ * Gives the damaged items of a block their own segments, which a repair will fill. `ranges` is an
+ * array of struct id_range with their ids.
+ */
 static void isolate(struct copy *copy, enum space space, struct rp_span ranges)
 {
 	foreach_element (struct id_range, range, ranges) {
@@ -375,7 +391,10 @@ static void isolate(struct copy *copy, enum space space, struct rp_span ranges)
 	}
 }
 
-/* Handles the items of a segment that are damaged in their file. `ranges` has their ids. */
+/*
+ * Handles items of a segment that are damaged in their file, whose ids are in `ranges`. The file
+ * gets no further items, and a compaction will empty it.
+ */
 static void on_damage(struct segment *segment, struct rp_span ranges)
 {
 	struct block *block = segment->block;
@@ -409,6 +428,7 @@ static bool read_find(const struct read *request, struct log_ref *ref)
 	/* A compaction may have moved the items, or a scrub may have found them damaged. */
 	if (!block->file || block->file->id.number != request->io.file.number)
 		return false;
+	/* A block that has been cut since the request no longer waits for this read. */
 	return request->kind == READ_SCRUB || block->state == BLOCK_READING;
 }
 
@@ -457,6 +477,7 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 			ranges_add(io_memory, &damaged,
 				(struct id_range){log_id(&ref), /* count= */ 1});
 	}
+	/* The read is over, whatever its result. page_in() caches the block below. */
 	if (request->kind == READ_BLOCK)
 		block_set_state(ref.segment->block, BLOCK_PAGED_OUT);
 	if (damaged.length > 0) {
@@ -542,6 +563,7 @@ static void finish_page_in(
 		return;
 	if (!io->is_unavailable)
 		on_block_read(request, io);
+	/* This was the repetition of a failed read, and it needs no further one. */
 	if (request->has_failed)
 		copy->unreadable_ns = RP_NEVER;
 	copy->read_count--;
@@ -590,6 +612,7 @@ void cache_on_read(struct store *store)
 {
 	struct cache *cache = &store->cache;
 
+	/* While large checksums are unfinished, cache_flush() calls this function again. */
 	cache->is_checking = !advance_checksums(store);
 	if (cache->is_checking)
 		return;

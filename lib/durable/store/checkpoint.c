@@ -12,6 +12,9 @@
  * - sparse file: a data file that consists mostly of removed items. A compaction empties it.
  * - group: the changes that one write appends to the write-ahead log, and one sync makes durable.
  * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
+ * - batch: the I/O operations that the writer thread gets at once.
+ * - visit: a checkpoint's walk over one copy, which stores its segments and extends its index.
+ * - move: the conversion of a copy from memory to disk.
  */
 
 #include <durable/store/copy.h>
@@ -118,7 +121,10 @@ static struct rp_durable_io *growable_write(
 	return last;
 }
 
-/* Appends `bytes` to a file, and returns the place for those bytes. */
+/*
+ * Adds a write of `bytes` bytes at the end of a file to the batch, or extends the last write.
+ * Returns the memory that the caller fills, which is valid until the next addition.
+ */
 static uint8_t *file_append(struct store *store, struct file *file, size_t bytes)
 {
 	struct rp_durable_io *last = growable_write(&store->checkpoint, file);
@@ -142,7 +148,10 @@ static void file_append_span(struct store *store, struct file *file, struct rp_s
 	rp_span_write(out, bytes);
 }
 
-/* Appends a large message to a file straight from the message's buffer. */
+/*
+ * Adds a write of a large message at the end of a file to the batch. The write reads straight from
+ * the message's buffer, to which the batch keeps a reference.
+ */
 static void file_append_shared(
 	struct store *store, struct file *file, struct rp_buffer *buffer, struct rp_span message)
 {
@@ -233,7 +242,10 @@ static void count_moved(struct copy *copy, uint64_t bytes)
 	copy->store->unmoved_bytes -= bytes;
 }
 
-/* Appends the records of a segment without settled items to the copy's data file. */
+/*
+ * Appends each item of a segment, after its checksum, to the copy's data file. The segment must
+ * have no removed items.
+ */
 static void append_records(struct copy *copy, enum space space, struct segment *segment)
 {
 	struct log_ref ref = {.segment = segment};
@@ -261,7 +273,10 @@ static void append_records(struct copy *copy, enum space space, struct segment *
 	}
 }
 
-/* Adds a segment without a block to the batch. Returns the segment, which may have moved. */
+/*
+ * Adds the writes for the unstored segment at `position` of a log to the batch, and gives the
+ * segment its block. Returns the segment, which may have moved in memory.
+ */
 static struct segment *store_segment(struct copy *copy, enum space space, uint32_t position)
 {
 	struct store *store = copy->store;
@@ -329,12 +344,16 @@ static bool index_is_outdated(const struct copy *copy)
 
 	if (!copy->index_file || copy->index_file->is_damaged)
 		return true;
+	/* No block is left, so the old index can go without a successor. */
 	if (copy->stored_descs == 0)
 		return true;
 	return copy->index_entries > 2 * copy->stored_descs + spare_entries;
 }
 
-/* Starts an empty index. The old file stays on the disk until this checkpoint has committed. */
+/*
+ * Starts an empty index, which the visit then fills with all segments of the copy. The old file
+ * stays on the disk until this checkpoint has committed.
+ */
 static void index_restart(struct copy *copy)
 {
 	struct file *old = copy->index_file;
@@ -353,7 +372,10 @@ static void index_restart(struct copy *copy)
 	}
 }
 
-/* Makes a waiting copy the present one. Items that arrive later are left to the next checkpoint. */
+/*
+ * Starts the visit of a waiting copy. The visit covers the ids from the first unstored one to the
+ * present end of each log. Items that arrive later are left to the next checkpoint.
+ */
 static void visit_begin(struct checkpoint *checkpoint, struct copy *copy)
 {
 	rp_list_unlink(&copy->changed);
@@ -367,6 +389,7 @@ static void visit_begin(struct checkpoint *checkpoint, struct copy *copy)
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		checkpoint->id[space] = copy->unstored_id[space];
 		checkpoint->end_id[space] = log_end_id(copy->logs[space]);
+		/* Nothing is left for the next checkpoint, until a change lowers this id again. */
 		copy->unstored_id[space] = UINT64_MAX;
 	}
 }
@@ -390,6 +413,10 @@ static void visit_segment(struct checkpoint *checkpoint, const struct log_ref *r
 
 	if (segment->block) {
 		checkpoint->id[space] = segment_end_id(segment);
+		/*
+		 * The index has a stored block already, unless the index is new or the block has
+		 * lost its file.
+		 */
 		if (checkpoint->rewrites_index || segment->block->state == BLOCK_DAMAGED)
 			index_add_block(copy, space, segment);
 		return;
@@ -450,6 +477,10 @@ static void begin(struct store *store)
 	checkpoint->log_bytes = 0;
 	checkpoint->unused_bytes = 0;
 	checkpoint->due_ns = RP_NEVER;
+	/*
+	 * This checkpoint visits the copies that have changed so far, and deletes the files that
+	 * are unused by now.
+	 */
 	rp_list_splice_back(&checkpoint->waiting, &checkpoint->changed);
 	rp_list_splice_back(&checkpoint->obsolete, &checkpoint->unused);
 }
@@ -466,9 +497,11 @@ static void commit_copy(struct copy *copy)
 	 */
 	if (copy->move == MOVE_STORING) {
 		copy_set_move(copy, MOVE_COMMITTING);
+		/* Whatever is left of the estimate counts as moved. */
 		count_moved(copy, UINT64_MAX);
 		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
 	}
+	/* Damage to the log can have left a recovered copy without its name. */
 	if (copy->name.length > 0)
 		copy_describe(copy);
 	copy_log(copy, CHANGE_INDEX, BYTES_OF(copy->index), (struct rp_span){0});
@@ -583,7 +616,8 @@ static bool compact_next_segment(struct checkpoint *checkpoint)
 	}
 	block = ref.segment->block;
 	if (block && block->file == checkpoint->compacted) {
-		bool is_in_memory = cache_fetch(copy, block->space, &ref, FETCH_ONE, 0);
+		bool is_in_memory =
+			cache_fetch(copy, block->space, &ref, FETCH_ONE, /* end_id= */ 0);
 
 		if (!is_in_memory || block->state == BLOCK_WRITING)
 			return false;
@@ -614,6 +648,7 @@ static uint64_t compact(struct store *store)
 		/* The items stay in memory until a checkpoint has stored them. */
 		if (store->unstored_bytes >= unstored_limit(store))
 			return RP_NEVER;
+		/* A file that cannot be read at present must not block the other files. */
 		if (checkpoint->compacted->copy->unreadable_ns != RP_NEVER)
 			compaction_postpone(store);
 		else if (!compact_next_segment(checkpoint))
@@ -624,8 +659,11 @@ static uint64_t compact(struct store *store)
 
 /* ---- Driving ---- */
 
-/* Fills the batch with whatever the present state has to do. */
-static void advance(struct store *store)
+/*
+ * Fills the empty batch with the next I/O of the checkpoint: the writes for the waiting copies and
+ * then a sync, or, after the commit, the deletions of obsolete files.
+ */
+static void build_next_batch(struct store *store)
 {
 	struct checkpoint *checkpoint = &store->checkpoint;
 	bool is_cut_synced = store->disk.synced_cuts == store->disk.cuts;
@@ -669,7 +707,7 @@ uint64_t checkpoint_flush(struct store *store)
 			return RP_MIN(start_ns, compact_ns);
 		begin(store);
 	}
-	advance(store);
+	build_next_batch(store);
 	if (batch_count(checkpoint) > 0) {
 		store->ops->submit(store->ctx, RP_DURABLE_QUEUE_WRITER, batch_of(checkpoint),
 			batch_count(checkpoint));

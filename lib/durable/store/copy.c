@@ -13,6 +13,8 @@
  * - borrowed log: a copy's log of messages while the dispatcher's state uses it as its own.
  * - foreign copy: a copy that comes from another cluster's data directory.
  * - set aside: kept on the disk for an operator, but no longer used.
+ * - damaged item: one whose id is known and whose bytes are lost. A repair fetches the bytes.
+ * - mark: the delivery count of an item. To *settle* an item is to remove it.
  */
 
 #include <errno.h>
@@ -104,15 +106,19 @@ void copy_move_to_disk(struct copy *copy)
 	/* All items count as new, so the checkpoint that starts now stores them. */
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		log_set_pager(copy->logs[space], &store->qs->memory, &store->cache.pager);
-		blocks_on_insert(copy, space, 0, copy->logs[space]->bytes);
+		blocks_on_insert(copy, space, /* id= */ 0, copy->logs[space]->bytes);
 	}
+	/* The entries of the engine's jobs count as part of the index from now on. */
 	if (copy_borrower(copy))
 		backlog_on_pager(copy_borrower(copy));
 	store->checkpoint.due_ns = store->qs->now_ns;
 	copy_describe(copy);
 }
 
-/* Moves a copy to store.deleted. Only the copy's blocks still refer to the copy. */
+/*
+ * Takes a copy out of use: cancels its reads, has the next checkpoint delete its files, and moves
+ * the copy to store.deleted, where copy_free_deleted() frees its items in slices.
+ */
 static void copy_retire(struct copy *copy)
 {
 	struct store *store = copy->store;
@@ -191,8 +197,8 @@ void copy_log(struct copy *copy, enum change_type type, struct rp_span fixed, st
 
 	if (!is_logged(copy))
 		return;
-	change = change_append(&copy->store->io_memory, group, copy_header(copy, type, 0),
-		fixed.length + rest.length);
+	change = change_append(&copy->store->io_memory, group,
+		copy_header(copy, type, /* space= */ 0), fixed.length + rest.length);
 	out = rp_span_write(change->body, fixed);
 	rp_span_write(out, rest);
 	changes_sign(group, offset);
@@ -432,6 +438,7 @@ void copy_remove(struct copy *copy, enum space space, uint64_t id, uint64_t end_
 			break;
 		id = remove_run(copy, copy->logs[space], &ref, id, end_id);
 	}
+	/* Removed items leave holes in their segments, which a later sweep compacts. */
 	copy->sweep_ns = RP_MIN(copy->sweep_ns, copy->store->qs->now_ns + SWEEP_NS);
 }
 
@@ -524,6 +531,7 @@ static void repair_items(
 		log_page_in(log, memory, ref.position);
 		rp_span_write(log->segments[ref.position]->data, items);
 	}
+	/* Without its damaged block, the segment counts as unstored. */
 	block_detach(log->segments[ref.position]);
 	copy->store->stats.messages_repaired += count;
 }
@@ -664,6 +672,7 @@ void copy_store_batch(struct copy *copy, const struct change_list *batch)
 	if (is_logged(copy))
 		changes_add_list(&copy->store->io_memory, &copy->store->disk.filling, batch);
 	foreach_change (change, changes) {
+		/* The engine does not use the log of the keys, and does not keep the position. */
 		if (change->space == SPACE_KEYS || change->type == CHANGE_POSITION)
 			copy_apply(copy, change);
 	}

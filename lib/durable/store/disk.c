@@ -187,6 +187,7 @@ uint64_t disk_flush(struct store *store, bool is_paused)
 	if (!has_changes && !is_head_due)
 		return disk->head_ns;
 	disk->busy_ns = RP_MIN(disk->busy_ns, now_ns);
+	/* The checkpoint is behind, and new changes wait until it has caught up. */
 	if (is_paused)
 		return RP_NEVER;
 
@@ -200,8 +201,13 @@ uint64_t disk_flush(struct store *store, bool is_paused)
 			add_group(store);
 		add_head(store);
 		disk->head_ns = RP_NEVER;
+		/* This head carries out all cuts so far. */
 		disk->written_cuts = disk->cuts;
 	} else {
+		/*
+		 * The usual write has only a group. The head follows later, for many groups at
+		 * once.
+		 */
 		add_group(store);
 		if (disk->head_ns == RP_NEVER)
 			disk->head_ns = now_ns + HEAD_DELAY_NS;
@@ -280,6 +286,7 @@ void disk_written(struct store *store)
 	if (disk->writing.bytes.capacity > VECTOR_KEEP_BYTES)
 		changes_free(&store->io_memory, &disk->writing);
 
+	/* The copies with changes in this group can now report them as stored. */
 	while (!rp_list_empty(&disk->syncing)) {
 		struct copy *copy = rp_list_entry(disk->syncing.next, struct copy, syncing);
 

@@ -118,7 +118,9 @@ static void perform(struct recovery *r, struct rp_durable_io *io)
 		r->error = r->store->ops->perform(r->store->ctx, io, 1);
 }
 
-/* Reads the first `bytes` bytes of a file, or as many as possible. The next read ends the result.
+/*
+ * Reads the first `bytes` bytes of a file, or as many as are readable. The result lies in
+ * recovery.bytes, and is valid until the next read.
  */
 static struct rp_span read_start(struct recovery *r, const struct found *found, uint64_t bytes)
 {
@@ -150,7 +152,10 @@ static void set_aside(struct recovery *r, const struct found *found)
 	r->store->stats.files_set_aside++;
 }
 
-/* Gives a file to a copy, or with NULL to the next checkpoint, unless the file has been taken. */
+/*
+ * Creates the store's description of a found file, and gives the file to `copy`. With NULL, the
+ * next checkpoint deletes the file. A file that has been taken before stays where it is.
+ */
 static struct file *take(struct recovery *r, struct found *found, struct copy *copy)
 {
 	struct rp_list *list = copy ? &copy->files : &r->store->checkpoint.unused;
@@ -172,7 +177,9 @@ static void retire(struct recovery *r, struct found *found, bool is_damaged)
 	file->is_damaged = is_damaged;
 }
 
-/* Returns true if the bytes at the start of a queue's file show that this node has begun the file.
+/*
+ * Returns true if `start`, the first bytes of a queue's file, show that the file was created in
+ * this data directory. The file may end within its header.
  */
 static bool is_own(const struct recovery *r, const struct found *found, struct rp_span start)
 {
@@ -229,7 +236,10 @@ static bool inspect_leftover(struct recovery *r, const struct found *found)
 
 /* ---- Indexes ---- */
 
-/* Adds a segment that is paged out, in place of any items in the segment's range of ids. */
+/*
+ * Adds the segment that the index entry `index` describes, in place of any items in its range of
+ * ids. The items stay on the disk, at `offset` of `file`, or are damaged if `file` is NULL.
+ */
 static struct segment *insert_index(struct copy *copy, enum space space, struct rp_span index,
 	struct file *file, uint32_t offset)
 {
@@ -333,6 +343,10 @@ static void load_any_index(struct recovery *r, struct found *found)
 	file->is_damaged = !is_readable || !is_own(r, found, bytes);
 }
 
+/*
+ * Loads the items of all copies from their index files: from those that the log names or, if the
+ * log is damaged, from all that exist.
+ */
 static void load_indexes(struct recovery *r)
 {
 	struct rp_list *node;
@@ -382,7 +396,10 @@ static void remove_unfinished(struct recovery *r)
 
 /* ---- The log ---- */
 
-/* Handles a change in the first pass, which keeps the last index that is named for each copy. */
+/*
+ * Handles a change in the first pass over the log. Keeps the last index that is named for each
+ * copy, and forgets the copies that were deleted.
+ */
 static void note_index(void *ctx, const struct change *change)
 {
 	struct recovery *r = ctx;
@@ -398,7 +415,10 @@ static void note_index(void *ctx, const struct change *change)
 	}
 }
 
-/* Applies a CHANGE_LOST, which adds a damaged item unless the index has supplied the item. */
+/*
+ * Applies a CHANGE_LOST, which stands for an item that is damaged in the log. Adds the item without
+ * its bytes, so that a repair can fetch them, unless the index has supplied the item.
+ */
 static void replay_lost(struct copy *copy, const struct change *change)
 {
 	const struct change_items *item = (const void *)change->body;
@@ -428,7 +448,7 @@ static void replay_description(struct copy *copy, const struct change *change)
 	vector_add_span(&copy->store->qs->memory, &copy->name, name);
 }
 
-/* Handles a change in the second pass. */
+/* Applies a change to its copy in the second pass over the log, on top of the loaded indexes. */
 static void replay(void *ctx, const struct change *change)
 {
 	struct recovery *r = ctx;
@@ -505,7 +525,10 @@ static void keep_log_file(struct recovery *r, const struct scanned_file *scanned
 		retire(r, found, scanned->is_damaged || is_foreign);
 }
 
-/* Starts a new file, whose first group records the present length of every unsealed file. */
+/*
+ * Prepares the write-ahead log for new writes, which go to a new file. The first group of that file
+ * seals every old file whose valid length is not recorded yet.
+ */
 static void continue_log(struct recovery *r)
 {
 	const struct rp_span files = vector_span(&r->scan.files);
@@ -611,6 +634,7 @@ static bool has_lost_head(const struct recovery *r)
 	return r->found[r->count - 1].entry.file.kind != RP_DURABLE_HEAD;
 }
 
+/* Runs the steps that the top of this file describes. A failure is left in recovery.error. */
 static void recover(struct recovery *r)
 {
 	struct store *store = r->store;
@@ -636,6 +660,10 @@ static void recover(struct recovery *r)
 	}
 	rp_list_foreach (node, &store->copies)
 		review_copy(r, rp_list_entry(node, struct copy, link));
+	/*
+	 * New incarnations must be on the disk before the node serves. Files that are merely unused
+	 * can wait.
+	 */
 	if (r->needs_checkpoint && !r->error)
 		r->error = checkpoint_now(store);
 	else if (!rp_list_empty(&store->checkpoint.unused))
@@ -654,6 +682,7 @@ static void remove_new_files(struct recovery *r)
 			const struct file *file = rp_list_entry(file_node, struct file, link);
 			struct rp_durable_io io = {RP_DURABLE_REMOVE, file->id};
 
+			/* The file did not exist at the start. */
 			if (!find(r, file->id))
 				r->store->ops->perform(r->store->ctx, &io, 1);
 		}
