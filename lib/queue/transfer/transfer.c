@@ -22,6 +22,7 @@
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
+#include <queue/relay/removal.h>
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/rate.h>
 #include <queue/schedule/requeue.h>
@@ -535,12 +536,63 @@ static void on_merged(
 	queue_wake(qs, q);
 }
 
+/* Receives the result of the empty command that opens a merge. */
+static void on_merge_opened(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	struct transfer *t =
+		RP_CONTAINER_OF(rp_hmap_find(&qs->transfers, token), struct transfer, by_id);
+
+	/* A winner with an earlier version finds the command invalid. */
+	t->has_heard_winner = result->status == RP_Q_OK || result->status == RP_Q_INVALID;
+	if (!t->has_heard_winner)
+		t->progress_ns = qs->now_ns + RETRY_NS;
+	t->merging.length = 0;
+	queue_wake(qs, q);
+}
+
 static void submit_merge(struct rp_queues *qs, struct transfer *t)
 {
-	void *body = publisher_submit(
-		qs, t->queue, RP_QUEUE_MERGE, (uint32_t)t->merging.length, 0, on_merged, t->to.id);
+	void *body = publisher_submit(qs, t->queue, RP_QUEUE_MERGE, (uint32_t)t->merging.length, 0,
+		t->has_heard_winner ? on_merged : on_merge_opened, t->to.id);
 
 	memcpy(body, t->merging.data, t->merging.length);
+}
+
+/* Sends an empty command, whose result follows the removals that this node has missed. */
+static void merge_open(struct rp_queues *qs, struct transfer *t)
+{
+	struct frame_records *head = vector_append(&qs->memory, &t->merging, sizeof(*head));
+
+	head->count = 0;
+	submit_merge(qs, t);
+}
+
+/*
+ * Drops the messages from before a removal of the queue. The winner cannot recognize all of them,
+ * because their ages omit the time in transit. Returns false if the work budget has run out.
+ */
+static bool merge_drop_removed(struct rp_queues *qs, struct state *s)
+{
+	uint64_t removal_ns = removal_age_ns(qs, queue_name(s->queue));
+	uint64_t next_id = 0;
+	struct log_ref r;
+
+	if (removal_ns == RP_NEVER)
+		return true;
+	work_allow(qs);
+	while (log_seek(&s->backlog.log, next_id, &r)) {
+		if (qs->now_ns - log_desc(&r)->born_ns <= removal_ns)
+			break;
+		next_id = log_id(&r) + 1;
+		if (!message_is_stored(&r))
+			continue;
+		if (!work_is_left(qs))
+			return false;
+		backlog_remove(s, &r, RP_QUEUE_PURGED);
+		work_spend(qs, 1);
+	}
+	return true;
 }
 
 /* The keys follow the messages, so that a key never confirms a message that the winner lacks. */
@@ -563,12 +615,18 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	 */
 	if (t->merging.length > 0)
 		return;
+	if (!merge_drop_removed(qs, s)) {
+		queue_wake(qs, t->queue);
+		return;
+	}
 	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
 		/* All messages have left, and the winner has all keys. */
 		transfer_free(qs, t);
 	} else if (qs->now_ns < t->progress_ns) {
 		/* The merge pauses after a refusal. */
 		queue_wake_by(qs, t->queue, t->progress_ns);
+	} else if (!t->has_heard_winner) {
+		merge_open(qs, t);
 	} else if (s->backlog.log.live == 0) {
 		merge_keys(qs, t);
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {

@@ -39,6 +39,7 @@ struct transfer {
 	 * command. */
 	uint64_t progress_ns;
 	struct frame_grant grant;
+	bool has_heard_winner; /**< The merge's opening command has been answered. */
 	struct vector merging; /**< The messages of the merge command that is open, if any. */
 	uint32_t merge_count;  /**< The most messages in the next merge command. */
 	/** The last key of the window that has been merged, and the last key of the open command.

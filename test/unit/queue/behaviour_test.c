@@ -1070,6 +1070,29 @@ static void test_a_returning_node_delivers_nothing_from_a_removed_queue(void **s
 	assert_int_equal(cluster_totals(c, 0).messages, 0);
 }
 
+static void test_a_slow_merge_brings_nothing_from_a_removed_queue(void **state)
+{
+	const struct rp_span empty = {0};
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	c->cut[0][1] = c->cut[1][0] = true;
+	cluster_run(c, 5 * SEC);
+	subscribe(1, "q", 1, "");
+	cluster_publish(c, 0, "q", &(struct rp_message){.key = text("b")}, NULL, NULL);
+	cluster_run(c, MS);
+	cluster_submit(c, 1, "q", RP_QUEUE_REMOVE, empty, empty, NULL, NULL);
+	cluster_run(c, SEC);
+	cluster_publish(c, 0, "q", &(struct rp_message){.key = text("c")}, NULL, NULL);
+	cluster_run(c, SEC);
+
+	/* The merge travels for longer than "b" had existed before the removal. */
+	c->latency_ns = 100 * MS;
+	c->cut[0][1] = c->cut[1][0] = false;
+	cluster_run(c, 3 * SEC);
+	RECEIVED(1, "c");
+}
+
 static void test_commands_keep_their_order_behind_an_interrupted_scan(void **state)
 {
 	struct rp_queue_purge all = {0, UINT64_MAX};
@@ -1513,6 +1536,8 @@ int main(void)
 			test_a_zone_rule_splits_a_queue_and_its_removal_merges_it, stop),
 		cmocka_unit_test_teardown(
 			test_a_returning_node_delivers_nothing_from_a_removed_queue, stop),
+		cmocka_unit_test_teardown(
+			test_a_slow_merge_brings_nothing_from_a_removed_queue, stop),
 		cmocka_unit_test_teardown(
 			test_a_drain_does_not_wait_for_a_queue_that_cannot_leave, stop),
 		cmocka_unit_test_teardown(
