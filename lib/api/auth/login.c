@@ -159,7 +159,7 @@ static void refuse(struct rp_login *l, const char *why, const char *reason)
 }
 
 /* Completes a login whose credentials prove the user `name`, which is NULL without auth. */
-static void admit_login(struct rp_login *l, const char *name)
+static void admit(struct rp_login *l, const char *name)
 {
 	if (name && !auth_user_find(l->auth, name)) {
 		refuse(l, "the user does not exist", AUTH_TEXT_FAILED);
@@ -186,7 +186,7 @@ static void on_hashed(void *ctx, const char *hash, bool matches)
 		refuse(l, fault,
 			auth_user_has_no_password(u) ? AUTH_TEXT_NO_PASSWORD : AUTH_TEXT_FAILED);
 	else
-		admit_login(l, l->request.user);
+		admit(l, l->request.user);
 }
 
 static void check_password(struct rp_login *l)
@@ -204,7 +204,7 @@ static void check_token(struct rp_login *l)
 	if (t && t->jwt)
 		l->expiry_ns = t->expiry_ns;
 	if (t && t->revision >= l->auth->revision)
-		admit_login(l, t->user);
+		admit(l, t->user);
 	else
 		refuse(l, "the token is invalid", t ? AUTH_TEXT_OLD_REVISION : AUTH_TEXT_BAD_TOKEN);
 }
@@ -218,13 +218,13 @@ static void on_begin(struct rp_login *l)
 	if (b->synced && !b->synced(b->ctx))
 		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_NOT_READY);
 	else if (!auth->enabled)
-		admit_login(l, NULL);
+		admit(l, NULL);
 	else if (l->request.token[0])
 		check_token(l);
 	else if (l->request.user[0])
 		check_password(l);
 	else if (l->request.certificate_cn[0] && auth->rpc->config.client_cert_auth)
-		admit_login(l, l->request.certificate_cn);
+		admit(l, l->request.certificate_cn);
 	else
 		fail(l, RP_LOGIN_DENIED, TEXT_NO_CREDENTIALS);
 }
