@@ -410,12 +410,20 @@ void repair_give_up(struct durable_queue *dq)
 {
 	struct copy *copy = dq->copy;
 
-	COPY_LOG(copy, RP_LOG_ERROR,
-		"%ju damaged messages have no intact copy on any reachable node, so this node's copy is incomplete; unless another copy takes over, the queue is offline until `ringpostctl recover`",
-		(uintmax_t)copy->missing);
-	/* The new incarnation goes first, so that no crash leaves a complete copy without the
-	 * items. */
-	copy_reincarnate(copy);
+	if (rp_durable_record_is_memory(&dq->record)) {
+		/* A memory queue never goes offline, so an incomplete copy would lose everything.
+		 */
+		COPY_LOG(copy, RP_LOG_ERROR,
+			"%ju messages were damaged during the conversion of this memory queue, and are lost; the queue continues with its other messages; check the disk",
+			(uintmax_t)copy->missing);
+	} else {
+		COPY_LOG(copy, RP_LOG_ERROR,
+			"%ju damaged messages have no intact copy on any reachable node, so this node's copy is incomplete; unless another copy takes over, the queue is offline until `ringpostctl recover`",
+			(uintmax_t)copy->missing);
+		/* The new incarnation goes first, so that no crash leaves a complete copy without
+		 * the items. */
+		copy_reincarnate(copy);
+	}
 	copy_remove_damaged(copy);
 	store_of(dq)->stats.copies_damaged++;
 	copy_wake(copy);

@@ -18,7 +18,10 @@
 /** Asks and answers other nodes. Returns true if the dispatcher must call repair_give_up(). */
 bool repair_step(struct durable_queue *dq);
 
-/** Drops the damaged items, and gives the copy a new incarnation. The queue must have no leader. */
+/**
+ * Drops the damaged items. Gives the copy a new incarnation, unless the queue is still a memory
+ * queue, which may lose messages. The queue must have no leader.
+ */
 void repair_give_up(struct durable_queue *dq);
 
 /** Returns true if this node's copy is incomplete, and has yet to ask a reachable copy for items.

@@ -1169,6 +1169,25 @@ static void a_consumer_gets_a_damaged_message_from_another_copy(void **state)
 		assert_int_equal(stats_of(i).copies_damaged, 0);
 }
 
+static void damage_during_a_conversion_keeps_the_other_messages(void **state)
+{
+	prepare(3, RP_QUEUE_MEMORY);
+	start_all();
+	put_many(0, 100);
+
+	/* No other node gets a copy, so the conversion stays at its first step. */
+	for (unsigned i = 1; i < 3; i++)
+		c->cut[0][i] = c->cut[i][0] = true;
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	cluster_run(c, CHECKPOINT_NS);
+	assert_true(rp_durable_record_is_memory(persist_record("q")));
+
+	damage_message(0, last.first_id);
+	cluster_crash(c, 0);
+	start_all();
+	assert_int_equal(consume(0), 99);
+}
+
 static void the_scrub_repairs_every_copy(void **state)
 {
 	uint64_t first_id = prepare_files(3, 100);
@@ -1910,6 +1929,7 @@ int main(int argc, char **argv)
 		TEST(a_refusal_names_what_a_follower_lacks),
 		TEST(a_start_reads_no_message),
 		TEST(a_consumer_gets_a_damaged_message_from_another_copy),
+		TEST(damage_during_a_conversion_keeps_the_other_messages),
 		TEST(the_scrub_repairs_every_copy),
 		TEST(the_scrub_rewrites_a_damaged_index),
 		TEST(a_damaged_index_affects_only_its_queue),
