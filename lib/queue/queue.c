@@ -518,7 +518,7 @@ static bool queue_is_in_use(const struct queue *q)
 
 	if (r->state || r->publisher || !rp_list_empty(&r->subscriptions))
 		return true;
-	if (r->follower || !rp_list_empty(&r->transfers))
+	if (r->incoming || !rp_list_empty(&r->transfers))
 		return true;
 	if (!rp_list_empty(&r->work) || !rp_list_empty(&r->deferred))
 		return true;
@@ -528,7 +528,7 @@ static bool queue_is_in_use(const struct queue *q)
 /* Returns true if a queue is being transferred, or may have to be. */
 static bool needs_transfer_step(const struct rp_queues *qs, const struct queue *q)
 {
-	if (q->roles->follower || !rp_list_empty(&q->roles->transfers))
+	if (q->roles->incoming || !rp_list_empty(&q->roles->transfers))
 		return true;
 	return q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q);
 }

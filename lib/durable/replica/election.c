@@ -75,7 +75,7 @@ uint8_t election_memory_flag(const struct queue *q)
 	if (has_memory_state(q))
 		return FLAG_IN_MEMORY;
 	/* The state is on its way to this node, or from this node. */
-	if (q->roles->follower || !rp_list_empty(&q->roles->transfers))
+	if (q->roles->incoming || !rp_list_empty(&q->roles->transfers))
 		return FLAG_IN_MEMORY;
 	return 0;
 }
@@ -314,7 +314,7 @@ static void step_without_record(struct durable_queue *dq)
 		wake_at(dq, timeout_ns);
 		probe(dq);
 		/* The state may also be arriving on this node. */
-		if (dq->q->roles->follower || other_node_may_have_state(dq))
+		if (dq->q->roles->incoming || other_node_may_have_state(dq))
 			return;
 	}
 	create_record(dq);

@@ -123,7 +123,7 @@ struct roles {
 	/** The missed removals that this node is now executing. Deliveries wait for them. */
 	uint32_t missed_removals;
 
-	struct follower *follower; /**< An incoming transfer, or NULL. */
+	struct follower *incoming; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
 	struct tree_node *by_uuid;  /**< The subscriptions, sorted by the uuid of the consumer. */
 	struct rp_list transfers;   /**< Outgoing transfers and merges. */

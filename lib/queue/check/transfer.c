@@ -45,6 +45,6 @@ void check_transfers(struct check *c, const struct roles *r)
 {
 	foreach_checked (t, c, &r->transfers, struct transfer, link)
 		check_transfer(c, r, t);
-	if (r->follower)
-		check_follower(c, r->follower);
+	if (r->incoming)
+		check_follower(c, r->incoming);
 }

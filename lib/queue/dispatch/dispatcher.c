@@ -360,7 +360,7 @@ static enum redirect_reason redirect_reason(
 		return REDIRECT_MOVED;
 	/* An election, a conversion to a durable queue or an incoming transfer is in progress. */
 	if (q->ownership == OWNERSHIP_ACQUIRING || q->ownership == OWNERSHIP_LOCAL ||
-		q->roles->follower)
+		q->roles->incoming)
 		return REDIRECT_BUSY;
 	return REDIRECT_VACANT;
 }

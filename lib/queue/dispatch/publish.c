@@ -452,7 +452,10 @@ static bool has_oversized_value(const struct state *s, const struct rp_queue_pub
 	if (summary->value_bytes_max <= limit_bytes)
 		return false;
 	/* Only the body of an encoded job counts, and check_new_message() has checked the body. */
-	return !(summary->flags & RP_MESSAGE_ENCODED) || head->count > 1;
+	if ((summary->flags & RP_MESSAGE_ENCODED) && head->count <= 1)
+		return false;
+	/* An encoded job comes alone, so a larger batch may have another oversized message. */
+	return true;
 }
 
 /*

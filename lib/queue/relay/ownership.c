@@ -303,7 +303,7 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	if (q->ownership == OWNERSHIP_ACQUIRING)
 		return ROUTE_WAIT;
 	/* The queue has been granted to this node, and its state is still arriving. */
-	if (q->owner == qs->config.node && q->roles->follower)
+	if (q->owner == qs->config.node && q->roles->incoming)
 		return ROUTE_WAIT;
 
 	/*
@@ -324,7 +324,7 @@ static bool is_lost_inbox(const struct rp_queues *qs, const struct queue *q)
 {
 	if (!q->is_inbox || q->owner != qs->config.node)
 		return false;
-	return q->ownership == OWNERSHIP_UNKNOWN && !q->roles->follower;
+	return q->ownership == OWNERSHIP_UNKNOWN && !q->roles->incoming;
 }
 
 /*

@@ -95,13 +95,13 @@ static void follower_unreserve(struct rp_queues *qs, struct follower *follower, 
 /* Frees a queue's follower, and returns the follower's state. */
 static struct state *follower_take(struct rp_queues *qs, struct queue *q)
 {
-	struct follower *follower = q->roles->follower;
+	struct follower *follower = q->roles->incoming;
 	struct state *s = follower->state;
 
 	follower_unreserve(qs, follower, UINT64_MAX);
 	rp_hmap_remove(&qs->followers, &follower->by_id);
 	memory_free(&qs->memory, follower, sizeof(*follower));
-	q->roles->follower = NULL;
+	q->roles->incoming = NULL;
 	queue_wake(qs, q);
 	return s;
 }
@@ -111,7 +111,7 @@ static void follower_drop(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s;
 
-	if (!q->roles->follower)
+	if (!q->roles->incoming)
 		return;
 	s = follower_take(qs, q);
 	state_free(s, RP_QUEUE_TRANSFERRED);
@@ -134,7 +134,7 @@ static bool is_regrant(const struct frame_offer *offer)
 /* Returns true if nothing but a lack of memory can keep this node from accepting an offer. */
 static bool may_follow(const struct rp_queues *qs, const struct queue *q, const struct frame *f)
 {
-	const struct follower *follower = q->roles->follower;
+	const struct follower *follower = q->roles->incoming;
 	const struct frame_offer *offer = f->fixed;
 
 	if (!may_inherit(q, offer->epoch) || queue_isolated(qs, q, f->node))
@@ -171,7 +171,7 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 	follower = memory_alloc(&qs->memory, sizeof(*follower));
 	*follower = (struct follower){
 		.node = f->node, .received_ns = qs->now_ns, .reserved_bytes = reserved_bytes};
-	q->roles->follower = follower;
+	q->roles->incoming = follower;
 	follower->state = state_new(qs, q, PHASE_FROZEN);
 	/* The reservation counts as used memory, so that nothing else takes the space. */
 	memory_charge(&qs->memory, (int64_t)reserved_bytes);
@@ -184,7 +184,7 @@ static bool grant_fits(const struct queue *q, const struct frame_grant *grant)
 {
 	if (!may_inherit(q, grant->epoch))
 		return false;
-	return grant->next_id > q->roles->follower->state->last_id &&
+	return grant->next_id > q->roles->incoming->state->last_id &&
 	       id_fits_epoch(grant->next_id, grant->epoch);
 }
 
@@ -260,7 +260,7 @@ static void follower_on_frame(
 static void follower_step(struct rp_queues *qs, struct queue *q)
 {
 	/* The source gives up after dead_after_ns. The follower must outlast the source. */
-	uint64_t timeout_ns = q->roles->follower->received_ns + 2 * qs->config.dead_after_ns;
+	uint64_t timeout_ns = q->roles->incoming->received_ns + 2 * qs->config.dead_after_ns;
 
 	if (qs->now_ns >= timeout_ns)
 		follower_drop(qs, q);
@@ -1033,7 +1033,7 @@ RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 	struct rp_list *n, *next;
 
-	if (r->follower)
+	if (r->incoming)
 		follower_step(qs, q);
 	/* This node still dispatches, although it has learned of a dispatcher that outranks it. */
 	if (q->ownership == OWNERSHIP_LOCAL && q->owner != qs->config.node)
@@ -1135,8 +1135,8 @@ void transfer_set_policy(struct queue *q)
 		else
 			state_set_policy(s);
 	}
-	if (q->roles->follower)
-		state_set_policy(q->roles->follower->state);
+	if (q->roles->incoming)
+		state_set_policy(q->roles->incoming->state);
 }
 
 void transfer_free_all(struct rp_queues *qs, struct queue *q)

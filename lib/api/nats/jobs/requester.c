@@ -424,8 +424,8 @@ int job_requester_open(
 
 /*
  * Fills in `request` from a job or a plain message for the escaped name `queue`, which is decoded
- * into `name`. Returns false with an error if the message is invalid or forbidden, or if the node
- * is stopping.
+ * into `name`. Returns false with an error if the message is invalid or forbidden, if a drain
+ * refuses new work, or if it is a job and the only node that serves is stopping.
  */
 static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 	const struct nats_message *m, bool is_job, uint8_t name[RP_NAME_BYTES_MAX],
