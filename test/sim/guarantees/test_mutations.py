@@ -221,4 +221,7 @@ def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
     need_library("raft")
     mutant = build_mutant(SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
     # A run of a single seed would print that seed's history.
-    assert first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or first_violation(mutant, guarantee, 0, SEEDS)
+    report = first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or first_violation(mutant, guarantee, 0, SEEDS)
+    assert report
+    # `pytest -rP` shows the seed for LIKELY_SEEDS.
+    print(report)
