@@ -19,18 +19,24 @@ SIMULATOR = "test/sim/guarantees/sim_guarantees"
 SEEDS = 30000
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
-    "a drain is approved without a recorded intent": 109,
-    "the bridge reports a failed write as a success": 67,
     "a follower reports changes before their sync": 991,
-    "a commit ignores the new set while a swap is open": 5843,
-    "a replaced dispatcher answers an ack without a commit": 763,
-    "a copy outside the set takes over": 910,
-    "a stopping dispatcher exits before it has passed on the delivery state": 2953,
-    "a checkpoint deletes files before its commit is synced": 892,
-    "a replicated queue shrinks to one copy before it is on disk": 897,
-    "a node that was cut off ignores a removal": 6720,
+    "a commit ignores the new set while a swap is open": 1007,
+    "a replaced dispatcher answers an ack without a commit": 1648,
+    "a copy outside the set takes over": 183,
+    "a damaged copy keeps its incarnation": 183,
+    "a failover forgets the deduplication window": 73,
+    "a stopping dispatcher exits before it has passed on the delivery state": 1109,
+    "a checkpoint deletes files before its commit is synced": 319,
+    "a dispatcher drops a damaged message without asking the other copies": 382,
+    "a put does not wait for a conversion": 432,
+    "a replicated queue shrinks to one copy before it is on disk": 11331,
+    "a node that was cut off ignores a removal": 147,
+    "a queue in use keeps its old definition": 240,
+    "a queue ignores deliveries_max": 99,
     "a late retry after a failover does not hold back its message group": 211,
-    "a late retry after a failover is pending for no consumer group": 184,
+    "a new dispatcher ignores the attributes of plain messages": 131,
+    "the bridge reports a failed write as a success": 67,
+    "a drain is approved without a recorded intent": 109,
 }
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
