@@ -150,12 +150,15 @@ uint64_t rp_bridge_run(struct rp_bridge *b, uint64_t now_ns)
 static void tick_on_intent(void *ctx, int64_t revision, const struct rp_kv_event *events,
 	uint32_t count, uint64_t origin)
 {
+	/* The key begins with a zero byte, so it is no C string. */
+	const struct rp_span key = {
+		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
 	struct rp_bridge *b = ctx;
 
 	/* An intent is the only change of its transaction. */
 	if (!b->was_ready || count != 1)
 		return;
-	if (!rp_span_equal(rp_kv_version_key(events[0].kv), rp_span_of(RP_STOP_INTENTS_KEY)))
+	if (!rp_span_equal(rp_kv_version_key(events[0].kv), key))
 		return;
 	tick_soon(b);
 }

@@ -130,7 +130,6 @@ def test_racks(start):
     wait_slowly("the finding is gone", lambda: "shared_rack" not in findings())
 
 
-@pytest.mark.long
 def test_planned_stop(start):
     """The queues wait for a node that exits at once after SIGTERM, although a spare node could take the copies."""
     def waits_for_a_follower():
