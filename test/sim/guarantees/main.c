@@ -36,11 +36,15 @@
 
 /* A run of at least this many seeds must have exercised every kind of event. */
 #define COVERING_SEEDS 400
+/* This event occurs in about one of 300 seeds, so only a longer run must have exercised it. */
+#define RARE_EVENT "stops that were unsafe when the wait ended"
+#define RARE_COVERING_SEEDS 5000
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
 
-static bool event_is_missing, invariant_is_violated;
+/* A run of this many seeds fails, because an event has not occurred. */
+static uint64_t missing_after_seeds = UINT64_MAX, invariant_is_violated;
 
 static const char *find_problem(void)
 {
@@ -190,8 +194,11 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 
 static void report(const char *event, uint64_t count)
 {
+	uint64_t seeds = strcmp(event, RARE_EVENT) == 0 ? RARE_COVERING_SEEDS : COVERING_SEEDS;
+
 	printf("%10" PRIu64 " %s\n", count, event);
-	event_is_missing |= count == 0;
+	if (count == 0)
+		missing_after_seeds = RP_MIN(missing_after_seeds, seeds);
 }
 
 static void report_events(void)
@@ -260,7 +267,7 @@ int main(int argc, char **argv)
 	if (count > 1 && !corrupt)
 		report_events();
 	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", count - failed, failed);
-	if (event_is_missing && count >= COVERING_SEEDS) {
+	if (count >= missing_after_seeds) {
 		printf("the seeds have not exercised the events that have the count 0\n");
 		return 1;
 	}
