@@ -22,7 +22,8 @@
  * - view: the dispatcher and the epoch of a queue, as far as this node knows.
  * - loopback: the frames that this shard sends to itself.
  * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
- * - idle, dormant: an unused queue that still has its roles, and a local one that has lost them.
+ * - idle, dormant: an unused queue that still has its roles, and a local queue that has lost its
+ * roles.
  * - sweep: the shard's timer for cleaning up and for driving a drain.
  */
 
@@ -149,7 +150,8 @@ void rp_queues_destroy(struct rp_queues *qs)
 {
 	if (!qs)
 		return;
-	/* The owner of the policies may have freed them, so no queue may use its cached policy. */
+	/* The owner of the policies may have freed the policies, so no queue may use its cached
+	 * policy. */
 	next_policy_version(qs);
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);
@@ -248,7 +250,7 @@ static void on_missed_removal_result(
 	queue_wake(qs, q);
 }
 
-/* Drops the messages that this node has kept because it has missed the removal of their queue. */
+/* Drops the messages of a queue whose removal this node has missed. */
 static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = frame_find(qs, f);
@@ -270,7 +272,7 @@ static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
-/* Returns true if a command needs a step of its queue, whatever the dispatcher does with it. */
+/* Returns true if a command needs a step of its queue, regardless of the command's result. */
 static bool command_needs_step(const struct rp_queues *qs, const struct queue *q, uint8_t type)
 {
 	if (type != RP_QUEUE_ACK || !state_if_local(q))
@@ -582,7 +584,8 @@ static void forget_queue(struct rp_queues *qs, struct queue *q)
 		rp_list_unlink(&q->link);
 }
 
-/* Gives a queue on the work list its step, and lets the queue rest if it is then unused. */
+/* Gives a queue on the work list its step, and lets the queue rest if nothing uses the queue
+ * afterwards. */
 static void queue_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;

@@ -24,7 +24,8 @@
 #define KEEP_NS (5 * RP_NS_PER_S)
 /* Each shard may cache this much however full the node is. */
 #define CACHE_BYTES_MIN (256u << 10)
-/* A block is in use during the step of its queue that has touched it, and during the next step. */
+/* A block is in use during the queue's step that has touched the block, and during the next step.
+ */
 #define IN_USE_STEPS 2u
 #define READ_AHEAD_SEGMENTS 8u
 #define READ_AHEAD_BYTES (256u << 10)
@@ -825,7 +826,8 @@ uint64_t cache_flush(struct store *store)
 	return RP_MIN(RP_MIN(evict_ns, scrub_ns), RP_MIN(retry_ns, check_ns));
 }
 
-/* The requests of a deleted copy stay in their places, because the reader may be using them. */
+/* The requests of a deleted copy stay in their places, because the reader may be using those
+ * requests. */
 static void reads_forget(const struct vector *reads, const struct copy *copy)
 {
 	for (size_t i = 0; i < read_count(reads); i++) {

@@ -446,9 +446,8 @@ static void count_for_groups(struct check *c, const struct entry *e)
 }
 
 /*
- * Checks that a message and its entry refer to each other, and that the entry is on a ready list
- * exactly if it is ready, and in a run exactly if it is unacked. Counts the entry for
- * check_backlog().
+ * Checks that a message and its entry refer to each other. Exactly the ready entries must be on a
+ * ready list, and exactly the unacked entries in a run. Counts the entry for check_backlog().
  */
 static void check_entry(struct check *c, const struct state *s, const struct log_ref *r,
 	struct message_counts *counts)
@@ -488,7 +487,7 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 }
 
 /*
- * Checks that a message is where its state says, and counts it for the comparison with the
+ * Checks that a message is where its state says, and counts the message for the comparison with the
  * backlog's totals. Searches start at `head_id`, `delayed_id` and `parked_id`, and the search for
  * parked messages skips unmarked segments, so a message outside those bounds would never be found.
  */
@@ -747,7 +746,8 @@ static void check_pools(struct check *c, const struct state *s, uint64_t consume
 		counts.with_credit);
 }
 
-/* Checks all consumers, compares the state's counters with them, and then checks their pools. */
+/* Checks all consumers, compares the state's counters with the consumers, and then checks the
+ * pools. */
 static void check_consumers(struct check *c, const struct state *s)
 {
 	const char *invariant = "a state counts its consumers";
@@ -796,7 +796,7 @@ static void check_edges(struct check *c, const struct ready_list *l, const struc
 	}
 }
 
-/* Checks a ready list, and adds its messages to the tallies of its filters and of its group. */
+/* Checks a ready list, and adds its messages to the tallies of the list's filters and group. */
 static void check_ready_list(struct check *c, const struct state *s, const struct ready_list *l)
 {
 	const struct ranks *ranks = l->starved ? &s->ready.starved : &s->ready.due;
@@ -923,7 +923,7 @@ static bool deliveries_may_wait(const struct state *s)
 		return true;
 	if (policy->paused || policy->rate_limit)
 		return true;
-	/* The next message may be on its way from the disk, and no other may overtake it. */
+	/* The next message may be on its way from the disk, and must not be overtaken. */
 	if (s->backlog.log.pager)
 		return true;
 	/* A timer retries whatever has lacked memory. */

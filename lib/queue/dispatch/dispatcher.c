@@ -468,7 +468,7 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 
 	qs->found.length = 0;
 	result.status = (uint8_t)execute(s, f, &result);
-	/* An interrupted command keeps its number, because it will be executed again. */
+	/* An interrupted command keeps its number, because the command will be executed again. */
 	if (s->progress)
 		return false;
 	session->next_sequence++;
@@ -505,8 +505,8 @@ static int64_t deferred_shared_bytes(const struct rp_queues *qs, const struct de
 }
 
 /*
- * Appends a command to roles.deferred. The frame is valid only during this call, so its body is
- * copied, or kept by a reference if it lies in a shared buffer.
+ * Appends a command to roles.deferred. The frame is valid only during this call, so the body is
+ * copied. A body in a shared buffer is kept by a reference instead.
  */
 static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {

@@ -376,8 +376,8 @@ static struct consumer *requester_of(struct state *s, struct rp_span key)
 }
 
 /*
- * Passes a job's next chunks to their requester, and stores them unless they are written at once.
- * `batch` has `count` encoded chunks, and `ends_job` says that the last one is final.
+ * Passes a job's next chunks to their requester, and stores the chunks that are not written at
+ * once. `batch` has `count` encoded chunks, and `ends_job` says that the last one is final.
  */
 static void add_chunks(
 	struct reply_stream *reply, struct rp_span batch, uint32_t count, bool ends_job)
@@ -552,7 +552,8 @@ static struct reply_stream *departure_peek(const struct state *s, const struct d
 	return rp_span_has_prefix(reply_key(reply), prefix) ? reply : NULL;
 }
 
-/* Moves a departure past a reply stream, and cancels its job unless another consumer wants it. */
+/* Moves a departure past a reply stream, and cancels its job unless another consumer wants the
+ * responses. */
 static void departure_visit(struct departure *departure, struct reply_stream *reply)
 {
 	struct state *s = reply->owner;
@@ -733,8 +734,8 @@ static enum rp_qstatus report_chunk_count(
 
 /*
  * Adds those chunks of a valid RP_QUEUE_RESPOND that the reply stream does not have yet. A worker
- * numbers its chunks, so that it can resend them. Repeated chunks are skipped, and a batch that
- * begins beyond the next number is refused with RP_Q_GAP.
+ * numbers its chunks, so that a resent chunk can be recognized. Repeated chunks are skipped, and a
+ * batch that begins beyond the next number is refused with RP_Q_GAP.
  */
 static enum rp_qstatus add_numbered(struct reply_stream *reply, const struct rp_queue_respond *in,
 	struct rp_span batch, const struct rp_batch_summary *summary, struct frame_result *result)

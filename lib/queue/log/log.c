@@ -10,7 +10,7 @@
  * - block: the place of a segment's messages in a file.
  * - pager: accounts for the memory of a queue on disk, whose segments can be *paged out*. Such a
  *   segment keeps its descriptors and summaries, and its messages are only in the file.
- * - summary: a message without its value and its headers.
+ * - summary: a message without the value and the headers.
  * - schedule: the delay, priority and message group of a message.
  * - position: the index of a segment in log.segments, whose elements are called *places*.
  * - unready flag: says that a segment has no ready message, so that a search can skip it.
@@ -35,7 +35,7 @@
 #define NO_SUMMARY UINT16_MAX
 /* The array of segments doubles, and gains this many further places. */
 #define PLACES_EXTRA 7
-/* A segment is compacted if its live messages need at most this share of it. */
+/* A segment is compacted if its live messages need at most this share of the segment. */
 #define COMPACT_SHARE 4
 /* The bytes that count as one unit of work when they are freed or copied, and the descriptors. */
 #define FREE_BYTES_PER_WORK 512
@@ -724,7 +724,7 @@ static void schedule_append(struct memory *m, struct vector *out, const struct l
 	};
 }
 
-/* Appends a message of `message_bytes` without its value and its headers. */
+/* Appends a message of `message_bytes` without the value and the headers. */
 static void summary_append(
 	struct memory *m, struct vector *out, struct rp_message summary, uint32_t message_bytes)
 {
@@ -843,7 +843,8 @@ static bool summaries_try(
 	return true;
 }
 
-/* Encodes the summaries of two parts: all of them if they are small, and else the required ones. */
+/* Encodes the summaries of two parts: all summaries if those are small, and otherwise only the
+ * required summaries. */
 static void summaries_append(struct memory *m, struct vector *out, const struct part parts[2])
 {
 	size_t length = out->length;

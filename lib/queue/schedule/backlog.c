@@ -594,7 +594,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	struct entry *e;
 
 	/*
-	 * A descriptor's `owner` is its entry, its run or its ready list, depending on the state.
+	 * A descriptor's `owner` is the message's entry, run or ready list, depending on the state.
 	 */
 	if (desc->state == DESC_ENTRY)
 		return desc->owner;
@@ -708,7 +708,8 @@ static bool find_delayed(struct state *s, uint64_t id, struct log_ref *r)
 	return log_find(&s->backlog.log, id, r) && log_desc(r)->state == DESC_DELAYED;
 }
 
-/* Returns the time at which a delay ends. A message becomes ready at its TTL, so that it expires.
+/* Returns the time at which a delay ends. A message must be ready in order to expire, so the delay
+ * ends at the TTL.
  */
 static uint64_t delay_end_ns(const struct state *s, const struct log_desc *desc)
 {

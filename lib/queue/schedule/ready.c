@@ -263,7 +263,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 		list_filters(list)[i]->references++;
 	s->ready.reference_count += filter_count;
 	list_move(list, &s->ready.unlinked);
-	/* The list counts as empty until list_occupy() gives it its first message. */
+	/* The list counts as empty until list_occupy() adds the first message. */
 	s->ready.empty_count++;
 	return list;
 }
@@ -863,7 +863,8 @@ static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
  */
 static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 {
-	/* The first step retires the pool: it leaves the indexes, so that it gets no new edge. */
+	/* The first step retires the pool. A retired pool is in no index, and so gets no new edge.
+	 */
 	bool is_retired = rp_list_empty(&p->sibling);
 
 	if (!is_retired)
@@ -930,9 +931,9 @@ static struct pool *pool_of_work(const struct rp_list *n)
 }
 
 /*
- * Does one piece of work for a woken pool. The pool stays on pools.woken until the last piece. A
- * pool is woken when it is new and needs its edges, when it is empty and must be freed, or when it
- * has gained credit.
+ * Does one piece of work for a woken pool. The pool stays on pools.woken until the last piece.
+ * Three kinds of pools are woken: new pools, which need edges; empty pools, which must be freed;
+ * and pools that have gained credit.
  */
 static void pool_step(struct state *s, struct pool *p)
 {

@@ -596,8 +596,8 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 /* ---- The fan-out ---- */
 
 /*
- * Serves an interest outside of queue groups: starts the visit of its inboxes if it is this
- * shard's, and otherwise forwards the message to its shard.
+ * Serves an interest outside of queue groups: starts the visit of the inboxes for an interest of
+ * this shard, and otherwise forwards the message to the interest's shard.
  */
 static void visit_interest(
 	struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *interest)

@@ -375,7 +375,7 @@ static struct nats_puller *puller_open(struct rp_nats_conn *conn, struct nats_de
 		.key = {puller->text, key.length},
 	};
 	rp_span_write(puller->text, key);
-	/* Each puller is a consumer of its own to the queue, so its UUID gets a random end. */
+	/* The queue treats each puller as a separate consumer, so the UUID gets a random suffix. */
 	memcpy(puller->subscriber.uuid, conn->client.uuid, RP_UUID_BYTES);
 	memcpy(puller->subscriber.uuid + RP_UUID_BYTES - sizeof(random), &random, sizeof(random));
 	rp_list_init(&puller->work);
@@ -1104,8 +1104,8 @@ static void pull_on_sent(struct nats_pull *pull)
 		rp_list_push_back(&puller->pulls, &pull->link);
 	}
 	/*
-	 * A client that limits the bytes must learn that its request has ended with some of them
-	 * left.
+	 * A client that limits the bytes must learn that its request has ended before the limit was
+	 * reached.
 	 */
 	if (pull->push)
 		push_on_sent(pull);
