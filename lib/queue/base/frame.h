@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The frames that the roles of the queue engine exchange: version 3 of the peer protocol.
+ * The frames that the roles of the queue engine exchange: version 4 of the peer protocol.
  *
  * A frame consists of struct frame_header, the queue's name if `name_bytes` is not 0, a fixed part
  * whose struct depends on the type, and for some types a variable part. Integers are little-endian.
