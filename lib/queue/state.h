@@ -29,6 +29,7 @@
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/reply.h>
+#include <queue/schedule/run_time.h>
 
 /** How long written chunks stay resendable, and how long an ended job's chunks are refused. */
 #define JOB_MEMORY_NS (60 * RP_NS_PER_S)
@@ -69,6 +70,7 @@ struct state {
 	struct message_groups *message_groups; /**< NULL while there is no named group. */
 	struct affinity *affinity;	       /**< NULL while affinity.c knows no key. */
 	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
+	struct run_times run_times;
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

@@ -164,6 +164,8 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 
 		if (by_worker)
 			e->run->consumer->acks++;
+		if (ref->outcome == RP_QUEUE_COMPLETED)
+			run_time_record(s, s->qs->now_ns - e->run->since_ns);
 		consumer_release(e, !by_worker);
 	}
 	/* In this command, `ttl_us` is the time to the job's first chunk. */
