@@ -53,6 +53,15 @@ static bool is_word_list(struct rp_span list)
 	return list.length == 0 || words_in_item == 1;
 }
 
+static bool is_consumer_name(struct rp_span name)
+{
+	for (size_t i = 0; i < name.length; i++) {
+		if (name.data[i] <= ' ' || name.data[i] > '~')
+			return false;
+	}
+	return is_field_value(name, RP_CONSUMER_NAME_BYTES_MAX);
+}
+
 static bool has_valid_backoff(const struct rp_consumer_settings *settings)
 {
 	if (settings->backoff.length % sizeof(uint32_t) != 0)
@@ -73,6 +82,8 @@ const char *rp_consumer_settings_fault(const struct rp_consumer_settings *settin
 	if (!is_field_value(settings->match, RP_MESSAGE_KEY_BYTES_MAX) ||
 		contains_byte(settings->match, '/'))
 		return "must be a prefix of a message key: at most 255 bytes, without '/'";
+	if (!is_consumer_name(settings->name))
+		return "must be at most 63 visible ASCII characters, without ';'";
 	if (settings->stopped && settings->prefetch > 0)
 		return "must be 0 for a consumer that is stopped";
 	if (!is_field_value(settings->filter, RP_QUEUE_FILTER_BYTES_MAX))
@@ -99,8 +110,11 @@ bool rp_consumer_settings_equal(
 	bool same_selection = rp_span_equal(a->cap, b->cap) && rp_span_equal(a->match, b->match) &&
 			      rp_span_equal(a->filter, b->filter) &&
 			      rp_span_equal(a->group, b->group);
+	bool same_report = a->exact_slots == b->exact_slots && a->silent == b->silent &&
+			   a->busy == b->busy && a->busy_event == b->busy_event;
 
-	return same_flags && same_limits && same_timeouts && same_selection;
+	return same_flags && same_limits && same_timeouts && same_selection && same_report &&
+	       rp_span_equal(a->name, b->name);
 }
 
 bool rp_consumer_settings_are_default(const struct rp_consumer_settings *settings)
@@ -111,7 +125,7 @@ bool rp_consumer_settings_are_default(const struct rp_consumer_settings *setting
 size_t rp_consumer_settings_data_bytes(const struct rp_consumer_settings *settings)
 {
 	return settings->cap.length + settings->match.length + settings->filter.length +
-	       settings->group.length + settings->backoff.length;
+	       settings->group.length + settings->backoff.length + settings->name.length;
 }
 
 struct rp_consumer_settings rp_consumer_settings_copy(
@@ -119,7 +133,7 @@ struct rp_consumer_settings rp_consumer_settings_copy(
 {
 	struct rp_consumer_settings copy = *settings;
 	struct rp_span *spans[] = {
-		&copy.cap, &copy.match, &copy.filter, &copy.group, &copy.backoff};
+		&copy.cap, &copy.match, &copy.filter, &copy.group, &copy.backoff, &copy.name};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(spans); i++) {
 		struct rp_span source = *spans[i];

@@ -17,6 +17,8 @@
 
 /** The longest `cap` list of a consumer. */
 #define RP_CAP_BYTES_MAX 255
+/** The longest `name` of a consumer. */
+#define RP_CONSUMER_NAME_BYTES_MAX 63
 /** The longest `filter`. */
 #define RP_QUEUE_FILTER_BYTES_MAX 1024
 /** The most timeouts in `backoff`. */
@@ -29,6 +31,8 @@ struct rp_consumer_settings {
 	struct rp_span match; /**< The consumer receives only message keys with this prefix. */
 	uint32_t prefetch;    /**< The limit on unacked messages, or 0 for the queue's default. */
 	bool stopped;	      /**< The consumer gets no further messages. `prefetch` is then 0. */
+	/** A label for operators, of visible ASCII characters without ';'. May be empty. */
+	struct rp_span name;
 
 	/* Only a subscription can have the settings below. A consumer's record cannot. */
 
@@ -39,6 +43,17 @@ struct rp_consumer_settings {
 	 * started on delivery, and keep their slots until its reply or their deadlines.
 	 */
 	bool basic;
+	/**
+	 * The worker reports `busy` and `busy_event`. A revoked delivery keeps its slot until a
+	 * report has taken the revocation into account.
+	 */
+	bool exact_slots;
+	/** The consumer's node has not heard from the client, which gets no new deliveries. */
+	bool silent;
+	/** The handlers that still run for deliveries that the worker no longer has. */
+	uint32_t busy;
+	/** The highest event number that the worker had received when it counted `busy`. */
+	uint64_t busy_event;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */
 	/**
 	 * If not 0, limits the failed deliveries of this consumer's messages as the policy of the

@@ -149,7 +149,8 @@ int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text
 static bool consumer_known(struct rp_span name)
 {
 	return rp_span_is(name, "cap") || rp_span_is(name, "max_bytes") ||
-	       rp_span_is(name, "prefetch") || rp_span_is(name, "match");
+	       rp_span_is(name, "prefetch") || rp_span_is(name, "match") ||
+	       rp_span_is(name, "name");
 }
 
 /* Parses a number of 32 bits into *out. Leaves *out unchanged if the text is not such a number. */
@@ -159,6 +160,12 @@ static void field_u32(struct rp_span text, uint32_t *out)
 
 	if (record_u64(text, UINT32_MAX, &value) == 0)
 		*out = (uint32_t)value;
+}
+
+/* Returns why a text cannot be the name of a consumer, or NULL. */
+static const char *name_fault(struct rp_span name)
+{
+	return rp_consumer_settings_fault(&(struct rp_consumer_settings){.name = name});
 }
 
 /* Applies a field that a record can have. A value that does not parse changes nothing. */
@@ -171,6 +178,9 @@ static void consumer_field(struct rp_consumer_settings *s, const struct record_f
 	} else if (rp_span_is(f->name, "match")) {
 		if (f->value.length <= RP_MESSAGE_KEY_BYTES_MAX)
 			s->match = f->value;
+	} else if (rp_span_is(f->name, "name")) {
+		if (!name_fault(f->value))
+			s->name = f->value;
 	} else if (rp_span_is(f->name, "max_bytes")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
 			s->max_bytes = value;
@@ -222,6 +232,14 @@ static void subscription_field(struct rp_decoded_settings *out, const struct rec
 		s->pull = true;
 	} else if (rp_span_is(f->name, "basic")) {
 		s->basic = true;
+	} else if (rp_span_is(f->name, "exact_slots")) {
+		s->exact_slots = true;
+	} else if (rp_span_is(f->name, "silent")) {
+		s->silent = true;
+	} else if (rp_span_is(f->name, "busy")) {
+		field_u32(f->value, &s->busy);
+	} else if (rp_span_is(f->name, "busy_event")) {
+		record_u64(f->value, UINT64_MAX, &s->busy_event);
 	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
 		field_u32(f->value, &s->ack_timeout_ms);
 	} else if (rp_span_is(f->name, "deliveries_max")) {
@@ -285,7 +303,7 @@ static bool number_is_valid(struct rp_span text, uint64_t max)
 static const char *consumer_field_fault(const struct record_field *f)
 {
 	if (!consumer_known(f->name))
-		return "is unknown; the settings are cap, match, max_bytes and prefetch";
+		return "is unknown; the settings are cap, match, max_bytes, prefetch and name";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
 	if (rp_span_is(f->name, "cap"))
@@ -293,6 +311,8 @@ static const char *consumer_field_fault(const struct record_field *f)
 	if (rp_span_is(f->name, "match"))
 		return rp_consumer_settings_fault(
 			&(struct rp_consumer_settings){.match = f->value});
+	if (rp_span_is(f->name, "name"))
+		return name_fault(f->value);
 	if (rp_span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
 		return "must be a positive number of bytes, or empty for no limit";
 	if (rp_span_is(f->name, "prefetch") && !rp_span_is(f->value, "0") &&
@@ -462,12 +482,19 @@ static void write_settings(struct text_writer *w, const struct rp_consumer_setti
 	else
 		write_number_field(w, ";prefetch=", s->prefetch);
 	write_field(w, ";match=", s->match);
+	write_field(w, ";name=", s->name);
 	if (s->fixed)
 		write_text(w, ";fixed");
 	if (s->pull)
 		write_text(w, ";pull");
 	if (s->basic)
 		write_text(w, ";basic");
+	if (s->exact_slots)
+		write_text(w, ";exact_slots");
+	if (s->silent)
+		write_text(w, ";silent");
+	write_number_field(w, ";busy=", s->busy);
+	write_number_field(w, ";busy_event=", s->busy_event);
 	write_number_field(w, ";ack_timeout_ms=", s->ack_timeout_ms);
 	write_number_field(w, ";deliveries_max=", s->deliveries_max);
 	write_number_field(w, ";pending_max=", s->pending_max);

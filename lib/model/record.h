@@ -58,7 +58,7 @@ struct rp_consumer_record {
 	 * settings.
 	 */
 	uint64_t node;
-	struct rp_consumer_settings settings; /**< Only cap, match, max_bytes and the prefetch. */
+	struct rp_consumer_settings settings; /**< Only the settings that a record can have. */
 	struct rp_span texts[2];	      /**< As in struct rp_dispatcher_record. */
 };
 

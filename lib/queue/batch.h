@@ -43,6 +43,11 @@
 #define RP_MESSAGE_ATTRIBUTES 0x20
 /** The fields end with a list of headers. */
 #define RP_MESSAGE_HEADERS 0x40
+/**
+ * The worker marks this final chunk as its own fault. Only the dispatcher of the job's queue learns
+ * of the mark, and the requester does not.
+ */
+#define RP_MESSAGE_FAULT 0x80
 
 struct RP_PACKED rp_message_header {
 	uint32_t value_bytes;

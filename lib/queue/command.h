@@ -184,7 +184,10 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_ANY_CONSUMER 0x01
 /** The result of an ack includes the messages. */
 #define RP_QUEUE_WANT_MESSAGE 0x02
-/** For RP_QUEUE_RETRY: the client never saw the message, so the delivery is not counted. */
+/**
+ * For RP_QUEUE_RETRY: no handler has begun the message, so the delivery is not counted. In place of
+ * a reason, the body has nothing or a struct rp_queue_unseen.
+ */
 #define RP_QUEUE_UNSEEN 0x08
 /** For RP_QUEUE_GET: the result has the message's key and fields, but an empty value. */
 #define RP_QUEUE_WITHOUT_VALUE 0x10
@@ -192,6 +195,8 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_RESPONSE_LOST 0x20
 /** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
 #define RP_QUEUE_MAY_PARK 0x40
+/** For RP_QUEUE_ACK, _RETRY and _DISCARD: the worker marks the result as its own fault. */
+#define RP_QUEUE_FAULT 0x40
 /**
  * For RP_QUEUE_RETRY, _EXTEND and _DISCARD: the command also applies to a plain message that waits
  * for its redelivery, and then counts no further failure. A discard also applies to a parked
@@ -234,6 +239,14 @@ struct RP_PACKED rp_queue_message_ref {
 	uint64_t id;
 	uint32_t delay_ms; /**< For RP_QUEUE_RETRY. */
 	uint8_t flags;
+};
+
+/**
+ * Names the delivery that RP_QUEUE_UNSEEN returns. The command fails with RP_Q_NOT_FOUND if the
+ * consumer has the message from another delivery, so a client may repeat the command.
+ */
+struct RP_PACKED rp_queue_unseen {
+	uint64_t event;
 };
 
 /**
