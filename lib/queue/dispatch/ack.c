@@ -183,6 +183,8 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
 	struct entry *e = entry_if_any(r);
 
 	if (e && e->run) {
+		if (e->kind == ENTRY_JOB)
+			health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
 		e->run->consumer->acks++;
 		consumer_release(e, /* revoke= */ false);
 	}

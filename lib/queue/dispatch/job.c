@@ -118,6 +118,25 @@ static void mark_cancelled(struct entry *e)
 	queue_timer_set(e->owner->qs, &e->timer, entry_expiry(e));
 }
 
+/*
+ * Returns what the outcome of a job means for the worker that has the job. `code` is the worker's
+ * error code, and may be empty.
+ */
+static enum delivery_result delivery_result_of(enum rp_queue_outcome outcome, struct rp_span code)
+{
+	static const char uncaught[] = "WORKER_ERROR";
+
+	if (outcome == RP_QUEUE_COMPLETED)
+		return DELIVERY_SUCCEEDED;
+	if (outcome == RP_QUEUE_DEADLINE)
+		return DELIVERY_TIMED_OUT;
+	if (outcome != RP_QUEUE_FAILED)
+		return DELIVERY_ABANDONED;
+	if (rp_span_equal(code, (struct rp_span){(const uint8_t *)uncaught, sizeof(uncaught) - 1}))
+		return DELIVERY_FAULT;
+	return DELIVERY_FAILED;
+}
+
 void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 {
 	struct log_ref r = entry_ref(e);
@@ -130,6 +149,9 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 			call_reply_queue(e, RP_QUEUE_JOB_END);
 		return;
 	}
+	if (e->run)
+		health_record(
+			e->run->consumer, e->run, delivery_result_of(outcome, (struct rp_span){0}));
 	/*
 	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
 	 * stands.
@@ -162,6 +184,7 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		bool by_worker =
 			ref->outcome == RP_QUEUE_COMPLETED || ref->outcome == RP_QUEUE_FAILED;
 
+		health_record(e->run->consumer, e->run, delivery_result_of(ref->outcome, code));
 		if (by_worker)
 			e->run->consumer->acks++;
 		if (ref->outcome == RP_QUEUE_COMPLETED)

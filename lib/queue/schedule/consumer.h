@@ -19,6 +19,7 @@
  */
 
 #include <queue/schedule/backlog.h>
+#include <queue/schedule/health.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/run.h>
 
@@ -99,6 +100,7 @@ struct consumer {
 	uint32_t recalls;	   /**< The length of the series that the last recall belongs to. */
 	struct rp_list in_pool;	   /**< A place on pool.members. */
 	struct rp_list paused;	   /**< A place on consumers.congested, .isolated or .resuming. */
+	struct health health;
 };
 
 struct consumers {

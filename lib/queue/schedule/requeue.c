@@ -356,9 +356,18 @@ static void requeue_failed(
 	decide_after_failure(c, e, why, counts);
 }
 
+/* Returns what the failed delivery of a job means for the health of its worker. */
+static enum delivery_result failure_result(enum failure why)
+{
+	if (failure_is_refusal(why))
+		return DELIVERY_REJECTED;
+	/* A discard blames the job, as a handler's own error code does. */
+	return why == FAILURE_DISCARD ? DELIVERY_FAILED : DELIVERY_ABANDONED;
+}
+
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 {
-	const struct consumer *c = e->run->consumer;
+	struct consumer *c = e->run->consumer;
 	struct rp_queues *qs = e->owner->qs;
 	bool is_job_retry = why == FAILURE_RETRY && e->kind == ENTRY_JOB;
 
@@ -370,6 +379,8 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 		memcpy(rejector, c->uuid, RP_UUID_BYTES);
 	}
 	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
+	if (e->kind == ENTRY_JOB)
+		health_record(c, e->run, failure_result(why));
 	consumer_release(e, /* revoke= */ false);
 	/*
 	 * The client has named this very message, so the blame is as certain as for an only
@@ -404,6 +415,8 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		id = e->id + 1;
 		TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
 			.deliveries = e->deliveries);
+		if (e->kind == ENTRY_JOB)
+			health_record(run->consumer, run, DELIVERY_ABANDONED);
 		consumer_release(e, revoke);
 		requeue_failed(c, e, why, was_only_message);
 		work_spend(s->qs, REQUEUE_WORK);
