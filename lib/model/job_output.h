@@ -27,6 +27,9 @@
 	X(OVERLOADED, "the job was dropped because its queue was full")         \
 	X(INTERNAL, "the job can no longer be completed")
 
+/** The code with which a worker reports an uncaught exception. Such a job is the worker's fault. */
+#define RP_CODE_WORKER_ERROR "WORKER_ERROR"
+
 enum rp_process_code {
 #define X(name, text) RP_PROCESS_##name,
 	RP_PROCESS_CODES(X)

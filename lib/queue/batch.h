@@ -17,7 +17,9 @@
 #include <stdint.h>
 #include <string.h>
 
+#include <base/util/span.h>
 #include <base/util/units.h>
+#include <model/job_output.h>
 
 #define RP_PACKED __attribute__((packed))
 
@@ -188,6 +190,14 @@ static inline bool rp_chunk_take(struct rp_span *batch, struct rp_message *m)
 	if (m->flags & RP_MESSAGE_FAILED)
 		return m->key.length > 0 && (m->flags & RP_MESSAGE_FINAL);
 	return m->key.length == 0;
+}
+
+/** Returns true if a final chunk with these flags and this error code is its worker's fault. */
+static inline bool rp_chunk_is_fault(uint8_t flags, struct rp_span code)
+{
+	if (flags & RP_MESSAGE_FAULT)
+		return true;
+	return (flags & RP_MESSAGE_FAILED) && rp_span_is(code, RP_CODE_WORKER_ERROR);
 }
 
 /**

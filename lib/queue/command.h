@@ -242,7 +242,7 @@ struct RP_PACKED rp_queue_message_ref {
 };
 
 /**
- * Names the delivery that RP_QUEUE_UNSEEN returns. The command fails with RP_Q_NOT_FOUND if the
+ * Names the delivery that RP_QUEUE_UNSEEN returns. The command fails with RP_Q_EXISTS if the
  * consumer has the message from another delivery, so a client may repeat the command.
  */
 struct RP_PACKED rp_queue_unseen {

@@ -113,17 +113,18 @@ static void settle_command(const struct holder *holder, const struct rp_response
 	union command_head *head, struct step *out)
 {
 	const struct rp_message last = last_chunk(response);
+	const uint8_t flags = rp_chunk_is_fault(last.flags, last.key) ? RP_QUEUE_FAULT : 0;
 
 	out->request = (struct rp_queue_request){.name = holder->name, .hash = holder->hash};
 	if (last.flags & RP_MESSAGE_FAILED) {
-		head->ref = message_ref(holder, response->message_id, 0);
+		head->ref = message_ref(holder, response->message_id, flags);
 		out->request.type = RP_QUEUE_DISCARD;
 		out->head = SPAN_OF(head->ref);
 		out->rest = rp_message_body(&last);
 		out->rest.length = RP_MIN(out->rest.length, RP_QUEUE_REASON_BYTES_MAX);
 	} else {
 		memcpy(head->ack.fixed.consumer, holder->uuid, RP_UUID_BYTES);
-		head->ack.fixed.flags = 0;
+		head->ack.fixed.flags = flags;
 		head->ack.range = (struct rp_queue_range){response->message_id, 1};
 		out->request.type = RP_QUEUE_ACK;
 		out->head = SPAN_OF(head->ack);

@@ -46,6 +46,9 @@ enum open_member {
 	OPEN_SLOTS,
 	OPEN_CAPABILITIES,
 	OPEN_REVISION,
+	OPEN_NAME,
+	OPEN_ABILITIES,
+	OPEN_BUSY,
 	OPEN_MEMBER_COUNT,
 };
 
@@ -55,8 +58,8 @@ enum open_member {
 static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	struct job_open *open, struct rp_span *role)
 {
-	static const char *const names[OPEN_MEMBER_COUNT] = {
-		"role", "token", "inbox", "jobs", "queue", "slots", "capabilities", "revision"};
+	static const char *const names[OPEN_MEMBER_COUNT] = {"role", "token", "inbox", "jobs",
+		"queue", "slots", "capabilities", "revision", "name", "abilities", "busy"};
 	struct rp_span values[OPEN_MEMBER_COUNT];
 	uint8_t text[JOB_TOKEN_BYTES + 1];
 	struct rp_json_summary summary;
@@ -71,6 +74,9 @@ static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 	open->slots = values[OPEN_SLOTS];
 	open->capabilities = values[OPEN_CAPABILITIES];
 	open->revision = values[OPEN_REVISION];
+	open->name = values[OPEN_NAME];
+	open->abilities = values[OPEN_ABILITIES];
+	open->busy = values[OPEN_BUSY];
 	token = job_string_read(text, sizeof(text), values[OPEN_TOKEN]);
 	return job_uuid_of(conn, token, open->uuid);
 }

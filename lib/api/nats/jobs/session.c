@@ -24,7 +24,8 @@
 #define EVENT_ADDRESS_BYTES 256
 
 /* The space for the JSON of the event `open`, without the inbox's name. */
-#define OPEN_JSON_BYTES 64
+#define OPEN_JSON_BYTES 96
+#define ABILITIES_MEMBER "\"abilities\":[\"" JOB_EXACT_SLOTS "\"]"
 
 /* ---- Events ---- */
 
@@ -70,7 +71,8 @@ void job_send_open(const struct job_session *s, struct rp_span inbox)
 		snprintf(text, sizeof(text), "{\"message_bytes\":%u,\"inbox\":\"%.*s\"}", bytes_max,
 			SPAN_ARGS(inbox));
 	else
-		snprintf(text, sizeof(text), "{\"message_bytes\":%u}", bytes_max);
+		snprintf(text, sizeof(text), "{\"message_bytes\":%u," ABILITIES_MEMBER "}",
+			bytes_max);
 	job_event_send(s, &(struct job_event){.verb = SPAN("open")}, nats_span(text));
 }
 

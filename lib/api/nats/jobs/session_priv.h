@@ -23,12 +23,15 @@
 /** The cost of a command, in the units of rp_nats.budget. */
 #define JOB_COMMAND_COST 384
 
+/** The ability of a worker that reports its slots, and of a node that takes such reports. */
+#define JOB_EXACT_SLOTS "exact_slots"
+
 /** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
 struct job_open {
 	uint64_t session;
 	uint8_t uuid[RP_UUID_BYTES];
 	struct rp_span inbox, jobs;
-	struct rp_span queue, slots, capabilities, revision;
+	struct rp_span queue, slots, capabilities, revision, name, abilities, busy;
 };
 
 /**
@@ -129,7 +132,7 @@ void job_sessions_unblock(struct rp_nats_conn *conn);
 struct job_event {
 	struct rp_span verb;
 	unsigned count; /**< The number of `numbers`, which follow the verb. */
-	uint64_t numbers[4];
+	uint64_t numbers[6];
 	struct rp_span key; /**< Follows the numbers with escapes, unless empty. */
 	struct rp_span headers;
 	struct rp_buffer *buffer; /**< Contains the payload of job_event_send(), or is NULL. */

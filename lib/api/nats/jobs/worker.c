@@ -10,6 +10,8 @@
  * - confirmation: tells a worker how many chunks of a job are stored, or that the job has ended.
  * - revision, event: the queue numbers the events of a subscription, and a worker resumes from such
  *   a number.
+ * - report: the slots of a worker and those that abandoned handlers still take. A report reaches
+ *   the queue as a part of the subscription's settings.
  * - tick: the run of a session's timer, outside the callbacks of the service.
  * - open batch: consecutive chunks of one job that the parser has read and not submitted yet.
  */
@@ -21,6 +23,7 @@
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/jobs/worker_priv.h>
 #include <base/util/alloc.h>
+#include <model/job_output.h>
 #include <model/record.h>
 
 #define SLOTS_MAX 1000000
@@ -49,10 +52,18 @@ struct worker {
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
 	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
-	int64_t slots;			 /* 0 after a stop, or SLOTS_DEFAULT. */
-	bool must_configure;		 /* The subscription does not have `slots` yet. */
+	int64_t slots;			 /* 0 if not ready or stopped, or SLOTS_DEFAULT. */
+	bool has_stopped;		 /* `slots` stays 0. */
+	bool must_configure;		 /* The subscription has outdated settings. */
 	uint64_t last_deadline_ns;	 /* No delivered job has a later deadline. */
+	uint64_t fault_id; /* The message whose next result is the worker's fault, or 0. */
 	char capabilities[RP_CAP_BYTES_MAX + 1];
+	char name[RP_CONSUMER_NAME_BYTES_MAX + 1];
+
+	/* See the fields of the same names in struct rp_consumer_settings. */
+	bool exact_slots;
+	uint32_t busy;
+	uint64_t busy_event;
 
 	/* For a basic worker. */
 	bool unsubscribed;
@@ -64,7 +75,7 @@ struct worker {
 	uint8_t text[]; /* The queue's name, and the address. */
 };
 
-/* Chunks, an ack or a retry that wait for their result. */
+/* Chunks, or a command that settles a message, that wait for their result. */
 struct command {
 	struct rp_operation op;
 	struct rp_list link;
@@ -198,6 +209,25 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 	command_free(c);
 }
 
+/*
+ * Handles the result of the command `return`. The message may come again at once with the same id
+ * and attempt, and no answer must seem to concern that delivery.
+ */
+static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+
+	if (result->status == RP_Q_OK || is_permanent(result->status)) {
+		/* In either case, the worker no longer has the delivery. */
+		confirm(c->worker, c->id, COUNT_END);
+		confirmations_flush(c->worker);
+	} else if (result->status != RP_Q_EXISTS) {
+		/* RP_Q_EXISTS needs no answer, because a later delivery replaces this one. */
+		report_result(c, result);
+	}
+	command_free(c);
+}
+
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
 static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
@@ -243,17 +273,18 @@ static int submit_ack(struct rp_service *service, struct rp_operation *op, struc
 {
 	struct rp_queue_request request = queue_request(RP_QUEUE_ACK, queue);
 	const struct rp_queue_range range = {ref->id, /* count= */ 1};
-	struct rp_queue_ack ack = {0};
+	struct rp_queue_ack ack = {.flags = ref->flags};
 
 	memcpy(ack.consumer, ref->consumer, RP_UUID_BYTES);
 	return rp_service_submit(service, op, &request, SPAN_OF(ack), SPAN_OF(range));
 }
 
-/* Returns a message to its queue for another attempt. Returns 0 or -EAGAIN. */
-static int submit_retry(struct rp_service *service, struct rp_operation *op, struct rp_span queue,
-	const struct rp_queue_message_ref *ref, struct rp_span reason)
+/* Submits RP_QUEUE_RETRY or RP_QUEUE_REJECT. Returns 0 or -EAGAIN. */
+static int submit_requeue(struct rp_service *service, struct rp_operation *op,
+	enum rp_queue_command type, struct rp_span queue, const struct rp_queue_message_ref *ref,
+	struct rp_span reason)
 {
-	struct rp_queue_request request = queue_request(RP_QUEUE_RETRY, queue);
+	struct rp_queue_request request = queue_request(type, queue);
 
 	reason.length = RP_MIN(reason.length, RP_QUEUE_REASON_BYTES_MAX);
 	return rp_service_submit(service, op, &request, SPAN_OF(*ref), reason);
@@ -291,11 +322,12 @@ static struct rp_span chunk_finish(
 }
 
 /* Adds the final chunk of a job that has failed. The key of that chunk is the error code. */
-static void failure_append(struct rp_bytebuf *batch, struct rp_span code, struct rp_span reason)
+static void failure_append(
+	struct rp_bytebuf *batch, struct rp_span code, struct rp_span reason, uint8_t flags)
 {
 	code.length = RP_MIN(code.length, (size_t)UINT8_MAX);
 	reason.length = RP_MIN(reason.length, (size_t)RP_CHUNK_REASON_BYTES_MAX);
-	chunk_append(batch, code, reason, RP_MESSAGE_FINAL | RP_MESSAGE_FAILED);
+	chunk_append(batch, code, reason, flags | RP_MESSAGE_FINAL | RP_MESSAGE_FAILED);
 }
 
 /* ---- Deliveries ---- */
@@ -411,7 +443,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		has_fields = rp_fields_read(&fields, m);
 	if (has_fields && (fields.headers.length > 0 || fields.legacy_headers.length > 0))
 		e.headers = nats_headers_format(&nats->jobs.delivery_block, m);
-	/* The event for a job has the time that is left in place of the key. */
+	/* The event for a job has its times and its id in place of the key. */
 	if (has_fields && fields.job_id) {
 		uint64_t left_us = rp_job_left_us(&fields, d->age_ns);
 
@@ -420,6 +452,8 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		e.verb = SPAN("job");
 		e.key.length = 0;
 		e.numbers[e.count++] = left_ms;
+		e.numbers[e.count++] = d->age_ns / RP_NS_PER_MS;
+		e.numbers[e.count++] = fields.job_id;
 		/* has_jobs() stops waiting for replies after this time. */
 		w->last_deadline_ns =
 			RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
@@ -505,7 +539,11 @@ static int subscribe(struct worker *w)
 		.cap = nats_span(w->capabilities),
 		.prefetch = w->slots > 0 ? (uint32_t)w->slots : 0,
 		.stopped = w->slots == 0,
+		.name = nats_span(w->name),
 		.fixed = true,
+		.exact_slots = w->exact_slots,
+		.busy = w->busy,
+		.busy_event = w->busy_event,
 		.basic = job_session_is_basic(&w->session),
 	};
 	if (is_subscribed(w))
@@ -618,6 +656,7 @@ void job_worker_stop(struct job_session *s)
 	if (w->slots != 0)
 		w->must_configure = true;
 	w->slots = 0;
+	w->has_stopped = true;
 	job_session_tick_in(s, 0);
 }
 
@@ -654,9 +693,49 @@ static bool capabilities_read(char out[RP_CAP_BYTES_MAX + 1], struct rp_span lis
 	return true;
 }
 
+/* Reads the worker's name, which may be absent or null. subscribe() checks the characters. */
+static bool name_read(struct worker *w, struct rp_span value)
+{
+	struct rp_span name;
+
+	if (value.length == 0 || rp_json_is(value, 'n'))
+		return true;
+	name = job_string_read((uint8_t *)w->name, sizeof(w->name), value);
+	w->name[name.length] = '\0';
+	return name.length > 0 && strlen(w->name) == name.length;
+}
+
+/* Reads the worker's abilities, and ignores unknown ones. Returns false for a malformed list. */
+static bool abilities_read(struct worker *w, struct rp_span list)
+{
+	uint8_t text[sizeof(JOB_EXACT_SLOTS)];
+
+	/* The list may be absent or null. */
+	if (!rp_json_is(list, '['))
+		return list.length == 0 || rp_json_is(list, 'n');
+	for (struct rp_span item = rp_json_next(&list); item.length > 0;
+		item = rp_json_next(&list)) {
+		const struct rp_span ability = job_string_read(text, sizeof(text), item);
+
+		if (rp_span_equal(ability, SPAN(JOB_EXACT_SLOTS)))
+			w->exact_slots = true;
+	}
+	return true;
+}
+
+/* Stores the number of abandoned handlers that the worker has counted at the event `event`. */
+static void set_busy(struct worker *w, uint64_t busy, uint64_t event)
+{
+	/* A higher number could take no further slot. */
+	w->busy = (uint32_t)RP_MIN(busy, (uint64_t)SLOTS_MAX);
+	w->busy_event = event;
+}
+
 /* Applies the optional members of the command `open`. Returns false if one of them is invalid. */
 static bool options_read(struct worker *w, const struct job_open *open)
 {
+	uint64_t busy = 0;
+
 	if (open->slots.length > 0) {
 		uint64_t slots;
 
@@ -670,6 +749,17 @@ static bool options_read(struct worker *w, const struct job_open *open)
 		if (!rp_json_unsigned(open->revision, &w->subscriber.next_event))
 			return false;
 	}
+	if (open->busy.length > 0) {
+		if (!rp_json_unsigned(open->busy, &busy))
+			return false;
+	}
+	if (!name_read(w, open->name))
+		return false;
+	if (!abilities_read(w, open->abilities))
+		return false;
+	/* The revision is the event after the last that the worker has received, or 0. */
+	if (w->exact_slots)
+		set_busy(w, busy, RP_MAX(w->subscriber.next_event, (uint64_t)1) - 1);
 	return capabilities_read(w->capabilities, open->capabilities);
 }
 
@@ -698,9 +788,10 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 	/* This text applies to -EINVAL. After -EAGAIN, the caller repeats the command. */
 	job_session_free(&w->session, RP_QUEUE_CLOSE_LOST);
 	job_fail_with(error, "INVALID_ARGUMENT",
-		"open: revision must be a number, slots from 0 to %d, and capabilities a list of names without spaces, "
+		"open: revision and busy must be numbers, slots from 0 to %d, name 1 to %d visible ASCII "
+		"characters without ';', abilities a list, and capabilities a list of names without spaces, "
 		"commas or semicolons, with %d bytes in total",
-		SLOTS_MAX, RP_CAP_BYTES_MAX);
+		SLOTS_MAX, RP_CONSUMER_NAME_BYTES_MAX, RP_CAP_BYTES_MAX);
 	return rc;
 }
 
@@ -709,7 +800,16 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 /* Ends a command that the service cannot take now, so that the worker sends it again. */
 static void refuse_for_now(struct command *c)
 {
-	on_result(&c->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
+	c->op.done(&c->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
+}
+
+/* Returns true if the command `fault` has marked the result for `id`, and removes the mark. */
+static bool take_fault(struct worker *w, uint64_t id)
+{
+	if (w->fault_id != id)
+		return false;
+	w->fault_id = 0;
+	return true;
 }
 
 void job_chunks_flush(struct rp_nats *nats)
@@ -822,10 +922,11 @@ static bool take_chunk(struct rp_span *payload, struct rp_span *chunk)
 }
 
 /*
- * Adds the chunks of a message to a batch. Returns false, without a change, for malformed chunks.
+ * Adds the chunks of a message to a batch, the last with `last_flags`. Returns false, without a
+ * change, for malformed chunks.
  */
 static bool chunks_append(
-	struct nats_chunks *b, const struct nats_message *m, uint32_t count, bool is_final)
+	struct nats_chunks *b, const struct nats_message *m, uint32_t count, uint8_t last_flags)
 {
 	struct rp_bytebuf *batch = &b->batch;
 	struct rp_span payload = m->payload;
@@ -844,8 +945,7 @@ static bool chunks_append(
 	}
 	/* The last chunk is the rest of the payload. */
 	b->response.buffer = m->buffer;
-	b->response.batch =
-		chunk_finish(batch, &b->response.buffer, payload, is_final ? RP_MESSAGE_FINAL : 0);
+	b->response.batch = chunk_finish(batch, &b->response.buffer, payload, last_flags);
 	return true;
 }
 
@@ -861,6 +961,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	struct chunks_command c = {.id = id};
 	struct rp_span reason = m->payload;
 	struct rp_span code = {0};
+	uint8_t last_flags = 0;
 	struct nats_chunks *b;
 	bool may_grow;
 
@@ -872,14 +973,19 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 		if (code.length == 0)
 			return -EINVAL;
 	}
+	if (c.is_final) {
+		bool is_fault = take_fault(w, id);
+
+		last_flags = RP_MESSAGE_FINAL | (is_fault ? RP_MESSAGE_FAULT : 0);
+	}
 	nats->budget -= CHUNK_COST * (int64_t)c.count;
 	/* A buffer has no headroom for the chunks of earlier messages. */
 	if (m->buffer)
 		job_chunks_flush(nats);
 	b = chunks_open(w, &c);
 	if (c.is_error) {
-		failure_append(&b->batch, code, reason);
-	} else if (!chunks_append(b, m, c.count, c.is_final)) {
+		failure_append(&b->batch, code, reason, last_flags);
+	} else if (!chunks_append(b, m, c.count, last_flags)) {
 		job_chunks_flush(nats);
 		return -EINVAL;
 	}
@@ -894,27 +1000,80 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	return 0;
 }
 
-/* Executes ack, or retry with a delay and a reason, for the message `id`. */
-static void execute_settle(
-	struct worker *w, uint64_t id, bool is_ack, uint64_t delay_ms, struct rp_span reason)
+/* Executes ack, retry or reject for the message `id`. `type` is the queue's command. */
+static void execute_settle(struct worker *w, uint64_t id, enum rp_queue_command type,
+	uint64_t delay_ms, struct rp_span reason)
 {
 	struct rp_queue_message_ref ref = {
 		.id = id, .delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX)};
 	struct rp_nats *nats = w->session.conn->nats;
+	bool is_fault = take_fault(w, id);
 	struct command *c;
 	int rc;
 
 	job_chunks_flush(nats);
 	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	/* A rejection counts against its worker without a mark. */
+	if (is_fault && type != RP_QUEUE_REJECT)
+		ref.flags = RP_QUEUE_FAULT;
 	/* If the message is a job, the service may now forget its reply address. */
 	rp_subscriber_release(&w->subscriber, id, 1);
 	c = command_new(w, id, COUNT_END, 0);
-	if (is_ack)
+	if (type == RP_QUEUE_ACK)
 		rc = submit_ack(nats->config.service, &c->op, w->subscriber.name, &ref);
 	else
-		rc = submit_retry(nats->config.service, &c->op, w->subscriber.name, &ref, reason);
+		rc = submit_requeue(
+			nats->config.service, &c->op, type, w->subscriber.name, &ref, reason);
 	if (rc != 0)
 		refuse_for_now(c);
+}
+
+/* Executes "return.ID.EVENT". Returns 0, or -EINVAL for a malformed command. */
+static RP_COLD int execute_return(struct worker *w, uint64_t id, struct rp_span arguments)
+{
+	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+	struct rp_nats *nats = w->session.conn->nats;
+	struct rp_queue_unseen unseen;
+	struct command *c;
+	uint64_t event;
+	int rc;
+
+	if (!job_take_number(&arguments, &event))
+		return -EINVAL;
+	unseen.event = event;
+	job_chunks_flush(nats);
+	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	/* If the command is a late repetition, the service looks the reply address up again. */
+	rp_subscriber_release(&w->subscriber, id, 1);
+	c = command_new(w, id, COUNT_END, 0);
+	c->op.done = on_returned;
+	rc = submit_requeue(nats->config.service, &c->op, RP_QUEUE_RETRY, w->subscriber.name, &ref,
+		SPAN_OF(unseen));
+	if (rc != 0)
+		refuse_for_now(c);
+	return 0;
+}
+
+/* Executes "slots.SLOTS.BUSY.EVENT". Returns 0, or -EINVAL for a malformed command. */
+static RP_NOINLINE int execute_slots(struct worker *w, struct rp_span arguments)
+{
+	uint64_t slots, busy, event;
+	bool has_slots = job_take_number(&arguments, &slots);
+	bool has_busy = job_take_number(&arguments, &busy);
+	bool has_event = job_take_number(&arguments, &event);
+
+	if (!has_slots || !has_busy || !has_event)
+		return -EINVAL;
+	if (!w->exact_slots || slots > SLOTS_MAX)
+		return -EINVAL;
+	w->session.conn->nats->budget -= JOB_COMMAND_COST;
+	if (!w->has_stopped)
+		w->slots = (int64_t)slots;
+	set_busy(w, busy, event);
+	/* The report must not wait for a tick, because the worker's next commands free slots. */
+	w->must_configure = true;
+	on_tick(&w->session);
+	return 0;
 }
 
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
@@ -927,16 +1086,28 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 		job_worker_stop(s);
 		return 0;
 	}
+	if (rp_span_equal(verb, SPAN("slots")))
+		return execute_slots(w, arguments);
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("ack"))) {
-		execute_settle(w, id, /* is_ack= */ true, 0, SPAN(""));
+		execute_settle(w, id, RP_QUEUE_ACK, 0, SPAN(""));
 		return 0;
 	}
 	if (rp_span_equal(verb, SPAN("retry"))) {
 		if (!job_take_number(&arguments, &delay_ms))
 			return -EINVAL;
-		execute_settle(w, id, /* is_ack= */ false, delay_ms, m->payload);
+		execute_settle(w, id, RP_QUEUE_RETRY, delay_ms, m->payload);
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("reject"))) {
+		execute_settle(w, id, RP_QUEUE_REJECT, 0, m->payload);
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("return")))
+		return execute_return(w, id, arguments);
+	if (rp_span_equal(verb, SPAN("fault"))) {
+		w->fault_id = id;
 		return 0;
 	}
 	return execute_chunks(w, id, verb, arguments, m);
@@ -1012,7 +1183,7 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	/* No batch is open, so its array can serve as scratch space. */
 	RP_ASSERT(!nats->jobs.chunks.session);
 	if (reply->has_failed) {
-		failure_append(batch, reply->error.code, reply->error.reason);
+		failure_append(batch, reply->error.code, reply->error.reason, 0);
 		response.batch = rp_bytebuf_span(batch);
 	} else {
 		response.buffer = reply->message->buffer;
@@ -1051,7 +1222,8 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 	if (is_job)
 		rc = submit_response(conn->nats, reply, c, op);
 	else if (reply->has_failed)
-		rc = submit_retry(service, op, reply->queue, &reply->ref, reply->error.reason);
+		rc = submit_requeue(service, op, RP_QUEUE_RETRY, reply->queue, &reply->ref,
+			reply->error.reason);
 	else
 		rc = submit_ack(service, op, reply->queue, &reply->ref);
 	if (rc != 0) {
@@ -1107,5 +1279,8 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is
 	/* The subscriber may belong to another protocol. */
 	reply.worker = sub && sub->ops == &subscriber_ops ? worker_of(sub) : NULL;
 	reply.has_failed = job_reply_read_error(nats, m->headers, &reply.error);
+	/* The reply queue of a job reads this code from the final chunk. */
+	if (reply.has_failed && rp_span_equal(reply.error.code, SPAN(RP_CODE_WORKER_ERROR)))
+		reply.ref.flags = RP_QUEUE_FAULT;
 	return submit_reply(conn, &reply, is_job);
 }
