@@ -552,8 +552,8 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 		return "detached";
 	if (c->state == CONSUMER_BLOCKED || c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
 		return "backpressure";
-	/* An isolating consumer has a message that must be delivered alone. */
-	return c->unacked >= prefetch || c->isolating ? "full" : "ready";
+	/* A consumer that runs a trial, or is being emptied for one, takes no further message. */
+	return c->unacked >= prefetch || c->trial_role >= TRIAL_EMPTYING ? "full" : "ready";
 }
 
 /* Fills the settings of a consumer, with the prefetch that applies to plain messages. */

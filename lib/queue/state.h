@@ -66,6 +66,7 @@ struct state {
 	struct pools pools;
 	struct pass *pass; /**< The pass of match.c that is in progress, or NULL. */
 	struct ready ready;
+	struct trials trials;
 	struct rp_list groups;
 	struct message_groups *message_groups; /**< NULL while there is no named group. */
 	struct affinity *affinity;	       /**< NULL while affinity.c knows no key. */

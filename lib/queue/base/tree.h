@@ -16,6 +16,21 @@ struct tree_node {
 /** Returns true if a node comes before `key`. The function defines the order of a tree. */
 typedef bool tree_before_fn(const struct tree_node *n, const void *key);
 
+/** Returns the node that follows `n` in the order of the tree, or NULL. */
+static inline struct tree_node *tree_next(const struct tree_node *n)
+{
+	struct tree_node *next = n->child[1];
+
+	if (next) {
+		while (next->child[0])
+			next = next->child[0];
+		return next;
+	}
+	while (n->parent && n == n->parent->child[1])
+		n = n->parent;
+	return n->parent;
+}
+
 /** Restores the balance after tree_insert() has added a leaf. */
 void tree_balance(struct tree_node **root, struct tree_node *n);
 

@@ -465,6 +465,8 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 	counts->entries[e->state]++;
 	if (e->list) {
 		check_listed(c, r, e->list);
+		CHECK(c, e->list->has_suspects == entry_is_suspect(e),
+			"suspects have lists of their own: message %" PRIu64, id);
 		CHECK(c, check_is_in_tree(s->backlog.by_id, &e->by_id),
 			"a ready entry is in the tree of ids: message %" PRIu64, id);
 	}
@@ -581,7 +583,7 @@ static void check_backlog(struct check *c, const struct state *s, uint64_t resto
 
 /* The consumers of a state, by the lists and counters that must have them. */
 struct consumer_counts {
-	uint64_t open, local, workers, active, with_credit, paused;
+	uint64_t open, local, workers, active, with_credit, paused, in_trials;
 	uint64_t unwritten_chunk_bytes;
 };
 
@@ -665,6 +667,8 @@ static void check_consumer(struct check *c, const struct state *s, const struct 
 		counts->with_credit++;
 	if (consumer->pause != PAUSE_NONE)
 		counts->paused++;
+	if (consumer->trial_role != TRIAL_NONE)
+		counts->in_trials++;
 	check_runs(c, consumer, counts);
 }
 
@@ -746,6 +750,27 @@ static void check_pools(struct check *c, const struct state *s, uint64_t consume
 		counts.with_credit);
 }
 
+/* Checks the lists of the consumers that have a role in the trials, of which there are `count`. */
+static void check_trials(struct check *c, const struct state *s, uint64_t count)
+{
+	const char *invariant = "a consumer is on the list for its role in the trials";
+	uint64_t emptying = check_list(c, &s->trials.consumers[TRIAL_EMPTYING], "emptying");
+	uint64_t listed = 0;
+
+	for (unsigned role = 0; role < TRIAL_ROLE_COUNT; role++) {
+		foreach_checked (
+			member, c, &s->trials.consumers[role], struct consumer, in_trials) {
+			CHECK_EQUAL(c, invariant, member->trial_role, role);
+			if (role == TRIAL_RUNNING)
+				CHECK(c, member->unacked > 0, "a trial ends with its suspect");
+			listed++;
+		}
+	}
+	CHECK_EQUAL(c, invariant, count, listed);
+	CHECK(c, emptying <= 1, "at most one consumer is emptied for a trial");
+	CHECK(c, emptying == 0 || s->trials.patience_ns > 0, "an emptying is reviewed");
+}
+
 /* Checks all consumers, compares the state's counters with the consumers, and then checks the
  * pools. */
 static void check_consumers(struct check *c, const struct state *s)
@@ -771,11 +796,11 @@ static void check_consumers(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, invariant, cs->active, counts.active);
 	CHECK_EQUAL(c, "a paused consumer is on a list that resumes it", counts.paused,
 		check_list(c, &cs->congested, "congested") +
-			check_list(c, &cs->isolated, "isolated") +
 			check_list(c, &cs->resuming, "resuming"));
 	CHECK_EQUAL(c, "a state counts its unwritten chunks", s->replies.unwritten_bytes,
 		counts.unwritten_chunk_bytes);
 	check_pools(c, s, counts.with_credit);
+	check_trials(c, s, counts.in_trials);
 }
 
 /* ---- Ready lists and groups ---- */
@@ -803,9 +828,13 @@ static void check_ready_list(struct check *c, const struct state *s, const struc
 
 	CHECK_EQUAL(c, "a ready list counts its messages", l->count,
 		tally_of(c, l, TALLY_LIST)->messages);
+	if (l->awaits_trial) {
+		CHECK(c, l->has_suspects && l->count > 0, "only suspects await a trial");
+		ranks = &s->ready.suspects;
+	}
 	if (l->rank.inserted)
 		CHECK(c, check_is_in_tree(ranks->root, &l->rank.node),
-			"a due or starved list is in its tree");
+			"a ranked list is in its tree");
 	check_edges(c, l, &l->active);
 	check_edges(c, l, &l->inactive);
 	if (l->group)
@@ -853,8 +882,9 @@ static void check_ready(struct check *c, const struct state *s)
 	CHECK_EQUAL(c, invariant, ready->non_plain_count, non_plain);
 	CHECK_EQUAL(c, invariant, ready->empty_count, empty);
 	CHECK_EQUAL(c, invariant, check_list(c, &ready->empty, "empty lists"), empty);
-	CHECK_EQUAL(c, "the trees of ranks have exactly the due and starved lists", ranked,
+	CHECK_EQUAL(c, "the trees of ranks have exactly the ranked lists", ranked,
 		check_tree(c, ready->due.root, /* before= */ NULL, "due") +
+			check_tree(c, ready->suspects.root, /* before= */ NULL, "suspects") +
 			check_tree(c, ready->starved.root, /* before= */ NULL, "starved"));
 }
 
@@ -935,8 +965,9 @@ static bool list_is_deliverable(const struct state *s, const struct ready_list *
 {
 	struct rp_meta needs;
 
-	/* The list is starved of memory, is not linked yet, or waits for a delay or a review. */
-	if (l->starved || !rp_list_empty(&l->work))
+	/* The list is starved of memory, is not linked yet, or waits for a delay, a review or a
+	 * trial. */
+	if (l->starved || l->awaits_trial || !rp_list_empty(&l->work))
 		return false;
 	if (l == &s->ready.log) {
 		/* Expired messages stay in the log while the dead-letter queue is behind. */

@@ -46,8 +46,8 @@ static const char *undelivered_advice(const struct entry *e, const struct rp_fie
 
 /*
  * Returns the explanation of a job's failure for its requester. The result may lie in `text`. The
- * explanation is the worker's own reason, or advice for a job that no worker took before its
- * deadline. It is empty in other cases.
+ * explanation is the worker's own reason, a note on a poison job, or advice for a job that no
+ * worker took before its deadline. It is empty in other cases.
  */
 static struct rp_span explain_failure(
 	const struct entry *e, const struct rp_fields *fields, char text[RP_QUEUE_REASON_BYTES_MAX])
@@ -59,6 +59,12 @@ static struct rp_span explain_failure(
 	/* The stored reason ends with a terminator, which is not sent. */
 	if (is_workers_failure && e->reason.length > 0)
 		return (struct rp_span){e->reason.data, e->reason.length - 1};
+	if (e->outcome == RP_QUEUE_EXHAUSTED && e->crashes > 0) {
+		snprintf(text, RP_QUEUE_REASON_BYTES_MAX,
+			"the job seems to crash its workers, and was given up after delivery %u",
+			e->deliveries);
+		return (struct rp_span){(const uint8_t *)text, strlen(text)};
+	}
 	if (e->outcome != RP_QUEUE_DEADLINE || e->deliveries > 0)
 		return (struct rp_span){0};
 	snprintf(text, RP_QUEUE_REASON_BYTES_MAX, "no worker of queue \"%.*s\" took it; %s",

@@ -388,12 +388,6 @@ static void entry_leave_state(struct entry *e)
 	if (e->list) {
 		tree_remove(&b->by_id, &e->by_id);
 		ready_remove_entry(e);
-		if (e->isolate)
-			/*
-			 * dispatch_once() then resumes the consumers that have paused for this
-			 * message.
-			 */
-			b->isolation_ended = true;
 	} else {
 		rp_list_remove(&e->link);
 	}
@@ -925,7 +919,7 @@ static bool entry_fits_delayed_desc(const struct entry *e)
 {
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN)
 		return false;
-	if (e->isolate || e->rejectors.length > 0)
+	if (entry_is_suspect(e) || e->rejectors.length > 0)
 		return false;
 	if (e->deliveries == 0 || e->deliveries > DESC_DELIVERIES_MAX)
 		return false;

@@ -40,6 +40,10 @@ enum entry_state {
 
 /** The limit of entry.backoffs. */
 #define BACKOFFS_MAX 7u
+/** A message that has been in this many crashes is a suspect. See trial.h. */
+#define CRASHES_OF_SUSPECT 2u
+/** The limit of entry.crashes, at which a job fails unless deliveries_max sets another limit. */
+#define CRASHES_MAX 3u
 
 /** The side entry of a message that needs more state than a descriptor has. */
 struct entry {
@@ -64,11 +68,12 @@ struct entry {
 	uint8_t state : 3; /**< An enum entry_state. */
 	/** How often every consumer has rejected the message, up to BACKOFFS_MAX. */
 	uint8_t backoffs : 3;
+	/** The crashes of consumers that had the message, up to CRASHES_MAX. See trial.h. */
+	uint8_t crashes : 2;
 	uint8_t outcome;  /**< In ENTRY_DISCARDING, and in ENTRY_FENCING for the case of a refusal.
 			   */
 	uint8_t priority; /**< May be RP_PRIORITY_DEFAULT for a plain message. */
 	uint8_t kind : 1; /**< An enum entry_kind. */
-	bool isolate : 1; /**< The message must be delivered alone. */
 	bool has_reply : 1;   /**< The job has a reply queue. */
 	bool is_indexed : 1;  /**< `by_key` is linked. */
 	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
@@ -111,11 +116,10 @@ struct backlog {
 	uint64_t matched_id;	   /**< The plain messages below this id have met the filters. */
 	/** Every message in state DESC_READY below this id has expired, or has its own schedule. */
 	uint64_t cursor_id;
-	bool match_paused;	   /**< The matching waits for memory or for a read. */
-	bool isolation_ended;	   /**< An entry with `isolate` has left the state ENTRY_READY. */
-	struct rp_list entry_list; /**< All entries, in the order of their creation. */
-	struct tree_node *by_id;   /**< The ready entries. */
-	struct rp_list calls_due;  /**< The entries that need a call to another queue. */
+	bool match_paused;	      /**< The matching waits for memory or for a read. */
+	struct rp_list entry_list;    /**< All entries, in the order of their creation. */
+	struct tree_node *by_id;      /**< The ready entries. */
+	struct rp_list calls_due;     /**< The entries that need a call to another queue. */
 	struct rp_list seeking_group; /**< The delayed entries with `seeks_group`. */
 	struct rp_hmap jobs_by_key;
 	uint32_t job_count;
@@ -233,6 +237,12 @@ static inline uint32_t message_deliveries(const struct log_ref *r)
 	if (desc->state == DESC_ENTRY)
 		return ((const struct entry *)desc->owner)->deliveries;
 	return desc->state == DESC_ASSIGNED ? 1 : desc->deliveries;
+}
+
+/** Returns true if a message may only be delivered to a consumer that has no other message. */
+static inline bool entry_is_suspect(const struct entry *e)
+{
+	return e->crashes >= CRASHES_OF_SUSPECT;
 }
 
 /** Returns the position of an entry's message. */

@@ -11,7 +11,7 @@
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
  * - greeting: an event that only tells the client the present event number.
  * - window: the bytes that a consumer's node may be sent before it reports them as written.
- * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
  * - inbox: the private reply queue of one requester.
  * - drain: moving all consumers off a node. The drain waits for the jobs of a client that cannot
@@ -66,19 +66,21 @@ uint32_t consumer_prefetch(const struct consumer *c)
 	return prefetch ? prefetch : PREFETCH_DEFAULT;
 }
 
+bool consumer_wants_messages(const struct consumer *c)
+{
+	/* The client wants no further messages, or its node is being drained. */
+	return !c->settings.stopped && c->drain < DRAIN_WAITING;
+}
+
 /* Returns what the settings and the unacked messages of a consumer allow it to take. */
 static enum credit credit_of(const struct consumer *c)
 {
 	if (consumer_pull_is_used_up(c) || c->unacked >= consumer_prefetch(c))
 		return CREDIT_NONE;
-	/* The consumer has a message that must stay alone. */
-	if (c->isolating)
+	/* The consumer runs a trial, or is being emptied for one. */
+	if (c->trial_role >= TRIAL_EMPTYING && c->unacked > 0)
 		return CREDIT_NONE;
-	/* The consumer must finish its messages before it can take such a message. */
-	if (c->pause == PAUSE_ISOLATION && c->unacked > 0)
-		return CREDIT_NONE;
-	/* The client wants no further messages, or its node is being drained. */
-	if (c->settings.stopped || c->drain >= DRAIN_WAITING)
+	if (!consumer_wants_messages(c))
 		return CREDIT_NONE;
 	/* A consumer that pulls cannot run jobs. */
 	if (c->settings.pull)
@@ -136,6 +138,9 @@ void consumer_update_credit(struct consumer *c)
 	if (c->credit == CREDIT_NONE)
 		return;
 	rp_list_push_back(&pool->with_credit[c->credit], &c->in_line);
+	/* A waiting suspect gets the first chance at a consumer without messages. */
+	if (c->owner->ready.suspects.root && c->unacked == 0)
+		consumer_set_trial_role(c, TRIAL_IDLE);
 
 	/* A lower value of enum credit allows more. */
 	has_gained = c->credit < before;
@@ -158,10 +163,16 @@ RP_NOINLINE void consumer_set_pause(struct consumer *c, enum consumer_pause paus
 			 */
 			consumers->unblocks = c->owner->qs->unblocks;
 		rp_list_push_back(&consumers->congested, &c->paused);
-	} else if (pause == PAUSE_ISOLATION) {
-		rp_list_push_back(&consumers->isolated, &c->paused);
 	}
 	consumer_update_credit(c);
+}
+
+RP_COLD void consumer_set_trial_role(struct consumer *c, enum trial_role role)
+{
+	rp_list_unlink(&c->in_trials);
+	c->trial_role = (uint8_t)role;
+	if (role != TRIAL_NONE)
+		rp_list_push_back(&c->owner->trials.consumers[role], &c->in_trials);
 }
 
 void consumer_count_unacked(struct consumer *c, int64_t delta)
@@ -181,8 +192,8 @@ void consumer_assign(struct consumer *c, struct entry *e)
 	consumer_count_unacked(c, 1);
 	if (e->kind == ENTRY_JOB)
 		c->jobs++;
-	if (e->isolate)
-		c->isolating = true;
+	if (entry_is_suspect(e))
+		consumer_set_trial_role(c, TRIAL_RUNNING);
 	entry_set_state(e, ENTRY_ASSIGNED);
 }
 
@@ -411,8 +422,9 @@ void consumers_init(struct state *s)
 	rp_list_init(&s->consumers.resending);
 	rp_list_init(&s->consumers.leaving);
 	rp_list_init(&s->consumers.congested);
-	rp_list_init(&s->consumers.isolated);
 	rp_list_init(&s->consumers.resuming);
+	for (unsigned role = 0; role < TRIAL_ROLE_COUNT; role++)
+		rp_list_init(&s->trials.consumers[role]);
 }
 
 static uint64_t consumer_hash(const struct state *s, const uint8_t uuid[RP_UUID_BYTES])
@@ -455,6 +467,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	memcpy(c->uuid, uuid, RP_UUID_BYTES);
 	rp_list_init(&c->in_line);
 	rp_list_init(&c->paused);
+	rp_list_init(&c->in_trials);
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
 	queue_timer_init(&c->timer, TIMER_CONSUMER);
@@ -479,6 +492,7 @@ void consumer_forget(struct consumer *c)
 		rp_hmap_free(&s->consumers.by_uuid);
 	s->qs->consumer_count--;
 	pool_leave(c);
+	consumer_set_trial_role(c, TRIAL_NONE);
 	rp_list_push_back(&s->consumers.leaving, &c->in_line);
 }
 

@@ -22,6 +22,7 @@
 #include <queue/schedule/health.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/run.h>
+#include <queue/schedule/trial.h>
 
 struct state;
 
@@ -50,7 +51,6 @@ enum consumer_state {
 enum consumer_pause {
 	PAUSE_NONE,
 	PAUSE_CONGESTED, /**< The stream to the consumer's node has a backlog. */
-	PAUSE_ISOLATION, /**< The consumer finishes its messages, to take one that must be alone. */
 };
 
 struct consumer {
@@ -62,6 +62,7 @@ struct consumer {
 	uint8_t credit;		      /**< An enum credit. */
 	uint8_t pause;		      /**< An enum consumer_pause. */
 	uint8_t drain;		      /**< An enum drain_state. */
+	uint8_t trial_role;	      /**< An enum trial_role. */
 	struct rp_hmap_node by_uuid;
 	struct rp_hmap_node by_attach; /**< Linked while the consumer is active or blocked. */
 	struct timer timer;	       /**< The ack timeout, or the end of the wait for a resume. */
@@ -93,13 +94,13 @@ struct consumer {
 	uint64_t lost_event; /**< The last chunk that can no longer be resent, or 0. */
 	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
 	uint32_t jobs;	     /**< The jobs among them. */
-	bool isolating;	     /**< The consumer has a message that must be delivered alone. */
 	uint64_t unwritten_bytes;  /**< The used part of CONSUMER_WINDOW_BYTES. */
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 	uint64_t recalled_ns;	   /**< The time of the last recall. */
 	uint32_t recalls;	   /**< The length of the series that the last recall belongs to. */
 	struct rp_list in_pool;	   /**< A place on pool.members. */
-	struct rp_list paused;	   /**< A place on consumers.congested, .isolated or .resuming. */
+	struct rp_list paused;	   /**< A place on consumers.congested or .resuming. */
+	struct rp_list in_trials;  /**< A place on trials.consumers, or on none. */
 	struct health health;
 };
 
@@ -108,7 +109,6 @@ struct consumers {
 	struct rp_list resending; /**< The consumers that can be sent their runs again. */
 	struct rp_list leaving;	  /**< The closed or blocked consumers with runs to requeue. */
 	struct rp_list congested; /**< The consumers with PAUSE_CONGESTED. */
-	struct rp_list isolated;  /**< The consumers with PAUSE_ISOLATION. */
 	struct rp_list resuming;  /**< The consumers whose pause is over. */
 	struct rp_hmap by_uuid;
 	uint32_t local;	      /**< The number of consumers on this node. */
@@ -228,6 +228,9 @@ static inline bool consumer_window_is_full(const struct consumer *c)
 	return c->unwritten_bytes >= CONSUMER_WINDOW_BYTES;
 }
 
+/** Returns true if a consumer would be given messages once it has finished its present ones. */
+bool consumer_wants_messages(const struct consumer *c);
+
 /** Returns the number of further messages that a consumer could take now. */
 uint32_t consumer_free_slots(const struct consumer *c);
 
@@ -239,6 +242,9 @@ void consumer_leave_line(struct consumer *c);
 
 /** Starts or ends a pause, and updates the credit. */
 void consumer_set_pause(struct consumer *c, enum consumer_pause pause);
+
+/** Changes a consumer's role in the trials. The caller updates the credit. */
+void consumer_set_trial_role(struct consumer *c, enum trial_role role);
 
 /** Adds to the unacked messages of a consumer, of its group and of the shard. */
 void consumer_count_unacked(struct consumer *c, int64_t delta);

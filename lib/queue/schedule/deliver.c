@@ -18,7 +18,7 @@
  *   attributes.
  * - matching: finding the filters that accept a message, and putting it on the list for those
  *   filters.
- * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
  * - parked: kept in the queue, but not delivered until an operator requeues the message.
  */
 
@@ -34,6 +34,7 @@
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
 #include <queue/schedule/trace.h>
+#include <queue/schedule/trial.h>
 #include <queue/state.h>
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
@@ -128,8 +129,11 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
 	struct log_ref r = entry_ref(e);
 	bool is_redelivery = e->deliveries > 0;
 
-	if (is_redelivery)
+	if (is_redelivery) {
 		STATE_COUNT(s, redeliveries, 1);
+		if (entry_is_suspect(e))
+			STATE_COUNT(s, trials, 1);
+	}
 	e->deliveries++;
 	/* A durable queue does not record the first delivery of a plain message. */
 	if (s->journal && (e->kind == ENTRY_JOB || e->deliveries > 1))
@@ -384,24 +388,13 @@ static bool request_space(const struct consumer *c, const struct log_ref *r)
 	return false;
 }
 
-/* Returns true if a message must be delivered alone, and the consumer still has other messages. */
-static bool breaks_isolation(const struct consumer *c, const struct log_desc *desc)
-{
-	const struct entry *e = desc_entry(desc);
-
-	return e && e->isolate && c->unacked > 0;
-}
-
 /* Tries `c` in place of the chosen consumer. Returns true if `c` can take the message `r` now. */
 static bool try_other_consumer(
 	struct ready_list *list, const struct log_ref *r, const struct consumer *c)
 {
-	bool may_send;
-
 	if (!ready_accepts(c->owner, list, c))
 		return false;
-	may_send = request_space(c, r);
-	return may_send && !breaks_isolation(c, log_desc(r));
+	return request_space(c, r);
 }
 
 /*
@@ -459,8 +452,9 @@ static void deliver_from_list(
 
 	/*
 	 * Only a message with attributes can have an affinity key, which may change the consumer.
+	 * A suspect must stay with the consumer that has no other message.
 	 */
-	if (desc->is_scheduled)
+	if (desc->is_scheduled && !list->has_suspects)
 		c = apply_affinity(list, r, c);
 	if (s->message_groups)
 		ready_end_turn(s, list, c->pool);
@@ -513,30 +507,20 @@ static bool set_aside_undeliverable(
 }
 
 /*
- * Delivers the first message of a due list, or removes an obstacle to the next attempt. Returns
- * false while the message is being read. No other list is served meanwhile, which keeps the order.
+ * Delivers the first message `r` of a list to a consumer with credit, or removes an obstacle to the
+ * next attempt. Returns false while the message is being read.
  */
-static bool serve_list(struct state *s, struct ready_list *list, const struct log_ref *r)
+static bool serve_consumer(struct consumer *c, struct ready_list *list, const struct log_ref *r)
 {
 	const struct log_desc *desc = log_desc(r);
-	struct consumer *c;
+	struct state *s = c->owner;
 	uint32_t limit = 1;
 	bool may_send;
-
-	if (set_aside_undeliverable(s, list, r))
-		return true;
-	c = ready_choose(s, list);
-	if (!c)
-		return true;
 
 	/* A paused consumer has no credit, so the next attempt chooses another consumer. */
 	may_send = request_space(c, r);
 	if (!may_send) {
 		consumer_set_pause(c, PAUSE_CONGESTED);
-		return true;
-	}
-	if (breaks_isolation(c, desc)) {
-		consumer_set_pause(c, PAUSE_ISOLATION);
 		return true;
 	}
 	/* A message that has its entry needs no further memory if it comes back. */
@@ -550,6 +534,26 @@ static bool serve_list(struct state *s, struct ready_list *list, const struct lo
 		return false;
 	deliver_from_list(c, list, r, limit);
 	return true;
+}
+
+/*
+ * Delivers the first message of a due list, or removes an obstacle to the next attempt. Returns
+ * false while the message is being read. No other list is served meanwhile, which keeps the order.
+ */
+static bool serve_list(struct state *s, struct ready_list *list, const struct log_ref *r)
+{
+	struct consumer *c;
+
+	if (set_aside_undeliverable(s, list, r))
+		return true;
+	c = ready_choose(s, list);
+	if (!c)
+		return true;
+	if (list->has_suspects) {
+		trials_enlist(list, c);
+		return true;
+	}
+	return serve_consumer(c, list, r);
 }
 
 /* ---- Consumers that are paused or behind ---- */
@@ -725,6 +729,40 @@ static enum dispatch_result dispatch_best_list(struct state *s, uint64_t matched
 }
 
 /*
+ * Makes one attempt to start a trial. Returns DISPATCH_DONE if there is nothing to do for the
+ * suspects, so that the other lists may be served.
+ */
+static RP_COLD enum dispatch_result dispatch_trial(struct state *s)
+{
+	struct ready_list *list;
+	struct consumer *c = trials_advance(s, &list);
+	struct log_ref r;
+	bool may_serve;
+
+	/* A consumer that has been released may have woken its pool, which ready_prepare() serves.
+	 */
+	if (!c)
+		return rp_list_empty(&s->pools.woken) ? DISPATCH_DONE : DISPATCH_CONTINUE;
+	if (!ready_head(s, list, &r))
+		return DISPATCH_CONTINUE;
+	ready_confirm(s, list, &r);
+	/* A new rank has made the list due, but the list has had its turn already. */
+	ready_await_trial(s, list);
+	may_serve = ready_enforce_limit(s, list);
+	if (!may_serve)
+		return DISPATCH_CONTINUE;
+	return serve_consumer(c, list, &r) ? DISPATCH_CONTINUE : DISPATCH_WAITING;
+}
+
+/* Returns true if a consumer may still be held up for a trial that is no longer needed. */
+static bool has_needless_emptying(const struct state *s)
+{
+	if (s->trials.patience_ns == 0)
+		return false;
+	return !s->ready.suspects.root || s->policy->paused;
+}
+
+/*
  * Does the most urgent piece of work. New deliveries come last. Before them come resends, and the
  * review of rejected messages that may have lost their last consumer. `matched_id` is the result of
  * match_step().
@@ -734,10 +772,9 @@ static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 	struct consumers *consumers = &s->consumers;
 	struct ready_list *reviewed;
 
-	/* The message for which consumers have paused may be gone. */
-	if (s->backlog.isolation_ended) {
-		s->backlog.isolation_ended = false;
-		rp_list_splice_back(&consumers->resuming, &consumers->isolated);
+	if (has_needless_emptying(s)) {
+		trials_stop_emptying(s);
+		return DISPATCH_CONTINUE;
 	}
 	if (has_consumer_work(consumers)) {
 		bool is_done = do_consumer_work(s);
@@ -756,6 +793,12 @@ static enum dispatch_result dispatch_once(struct state *s, uint64_t matched_id)
 	if (s->rate_ns > s->qs->now_ns) {
 		queue_wake_by(s->qs, s->queue, s->rate_ns);
 		return DISPATCH_DONE;
+	}
+	if (s->ready.suspects.root) {
+		enum dispatch_result result = dispatch_trial(s);
+
+		if (result != DISPATCH_DONE)
+			return result;
 	}
 	if (retry_starved_list(s)) {
 		/* That list had no active edge, so the next starved list gets a chance. */

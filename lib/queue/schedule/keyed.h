@@ -32,7 +32,8 @@ enum keyed_type {
 struct key_head {
 	const struct state *owner;
 	uint8_t type; /**< An enum keyed_type. */
-	uint8_t level;
+	uint8_t level : 7;
+	uint8_t has_suspects : 1;
 	uint16_t text_bytes;
 	uint32_t filter_count;
 };

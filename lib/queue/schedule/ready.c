@@ -251,12 +251,15 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	 * first delivery, for which memory may be lacking.
 	 */
 	head->level = (uint8_t)(e ? level : LEVEL_COUNT + level);
+	/* No other message must wait behind a suspect, which needs a consumer of its own. */
+	head->has_suspects = e && entry_is_suspect(e);
 
 	list = keyed_open(s, sizeof(*list), &created);
 	if (!created)
 		return list;
 	list_init(s, list, level);
 	list->rank.is_grouped = g != NULL;
+	list->has_suspects = list_key(list)->has_suspects;
 	/* The key holds pointers to the filters, so the list keeps a reference to each. */
 	list->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
 	for (uint32_t i = 0; i < filter_count; i++)
@@ -349,8 +352,18 @@ void ready_deactivate(struct state *s, struct ready_list *list)
 {
 	struct ranks *tree = list->starved ? &s->ready.starved : &s->ready.due;
 
+	if (list->awaits_trial)
+		tree = &s->ready.suspects;
 	ranks_remove(tree, &list->rank);
 	list->starved = false;
+	list->awaits_trial = false;
+}
+
+void ready_await_trial(struct state *s, struct ready_list *list)
+{
+	ready_deactivate(s, list);
+	ranks_insert(&s->ready.suspects, &list->rank);
+	list->awaits_trial = true;
 }
 
 void ready_starve(struct state *s, struct ready_list *list)
@@ -1131,6 +1144,13 @@ static RP_NOINLINE bool list_enforce_limit(struct state *s, struct ready_list *l
 	return true;
 }
 
+bool ready_enforce_limit(struct state *s, struct ready_list *list)
+{
+	if (!list->group || !s->policy->group_limit)
+		return true;
+	return list_enforce_limit(s, list);
+}
+
 /*
  * Returns a list of the same group that may have an older message for the pool `p`, but a later
  * turn than `list`, or NULL. Turns differ after a delivery to a pool that takes only some of the
@@ -1338,14 +1358,11 @@ static bool yield_to_better_list(struct state *s, struct ready_list *list, const
  */
 struct consumer *ready_choose(struct state *s, struct ready_list *list)
 {
+	bool may_serve = ready_enforce_limit(s, list);
 	struct choice choice;
 
-	if (list->group && s->policy->group_limit) {
-		bool may_serve = list_enforce_limit(s, list);
-
-		if (!may_serve)
-			return NULL;
-	}
+	if (!may_serve)
+		return NULL;
 	choice = list_compare_consumers(s, list);
 	if (!choice.consumer) {
 		/* If active edges remain, the work budget has run out, and the list stays due. */
@@ -1361,12 +1378,22 @@ struct consumer *ready_choose(struct state *s, struct ready_list *list)
 	return choice.consumer;
 }
 
+bool ready_has_credit(const struct ready_list *list, const struct consumer *c)
+{
+	return c->credit <= list_least_credit(list) && pool_level(c->pool) <= list->rank.level;
+}
+
+bool ready_suits(struct state *s, const struct ready_list *list, const struct consumer *c)
+{
+	/* A consumer that pulls cannot run jobs. */
+	if (c->pool->pulls && list->rank.level < LEVEL_PLAIN)
+		return false;
+	return pool_takes(s, c->pool, list) && !list_is_rejected_by(list, c);
+}
+
 bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c)
 {
-	/* The consumer and its group must have credit. */
-	if (c->credit > list_least_credit(list) || pool_level(c->pool) > list->rank.level)
-		return false;
-	if (!pool_takes(s, c->pool, list) || list_is_rejected_by(list, c))
+	if (!ready_has_credit(list, c) || !ready_suits(s, list, c))
 		return false;
 	/* The message must not overtake one that the consumer's pool has to get first. */
 	if (pool_better_edge(s, c->pool, list))

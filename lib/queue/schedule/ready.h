@@ -5,9 +5,10 @@
  * The ready lists, and the choice of the next message and of its consumer.
  *
  * A ready message is on one list, together with the messages that have the same level, the same
- * message group, the same filters, the same needs and the same rejectors. An *edge* connects a list
- * to each pool that may take the list's messages. The lists that have a message and an active edge
- * are *due*, and the due list with the best rank is served first.
+ * message group, the same filters, the same needs and the same rejectors. Suspects (trial.h) have
+ * lists of their own. An *edge* connects a list to each pool that may take the list's messages. The
+ * lists that have a message and an active edge are *due*, and the due list with the best rank is
+ * served first.
  *
  * A list that finds a pool without credit makes the edge wait at the pool, and does not look at the
  * pool again. A pool that gains credit reactivates only its best waiting edge. Before a delivery,
@@ -41,7 +42,7 @@ struct state;
 /** Ready messages of one level and one message group that the same consumers may take. */
 struct ready_list {
 	struct keyed keyed;
-	struct rank rank;	 /**< A place in ready.due or ready.starved, or in neither. */
+	struct rank rank;	 /**< A place in ready.due, .starved or .suspects, or in none. */
 	struct rp_list active;	 /**< The edges to the pools that may have credit. */
 	struct rp_list inactive; /**< The other edges. */
 	uint32_t rejector_bytes; /**< The size of the rejectors' uuids, which end the key. */
@@ -58,6 +59,8 @@ struct ready_list {
 	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
 	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
 	bool starved;		     /**< `rank` is in ready.starved. */
+	bool has_suspects;	     /**< The messages are suspects. */
+	bool awaits_trial;	     /**< `rank` is in ready.suspects. */
 	bool counts_as_index;	     /**< The list counts in rp_queues.group_index_bytes. */
 	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
@@ -96,6 +99,7 @@ struct ready {
 	struct rp_list reviews;	  /**< The lists that may have lost their last consumer. */
 	struct rp_list postponed; /**< The lists that wait for the policy's delay. */
 	struct ranks starved;	  /**< The lists whose first deliveries wait for memory, by rank. */
+	struct ranks suspects;	  /**< The lists of suspects that have had their turn, by rank. */
 	struct ready_list log;	  /**< Stands for the plain messages of a queue without filters. */
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
@@ -159,7 +163,7 @@ void ready_announce(struct state *s, struct ready_list *list, uint64_t id, uint6
 /** Makes a list due if the list has an active edge. */
 void ready_activate(struct state *s, struct ready_list *list);
 
-/** Makes sure that a list is neither due nor starved. */
+/** Makes sure that a list is not due, is not starved, and awaits no trial. */
 void ready_deactivate(struct state *s, struct ready_list *list);
 
 /** Keeps a list of plain messages from being due until ready_resume(). */
@@ -167,6 +171,9 @@ void ready_postpone(struct state *s, struct ready_list *list);
 
 /** Keeps a list of first deliveries from being due, because the node lacks memory. */
 void ready_starve(struct state *s, struct ready_list *list);
+
+/** Keeps a list of suspects from being due, until trial.c has found a consumer for the list. */
+void ready_await_trial(struct state *s, struct ready_list *list);
 
 /** Makes the best of the starved lists due again. There must be such a list. */
 void ready_retry_starved(struct state *s);
@@ -213,6 +220,18 @@ bool ready_confirm(struct state *s, struct ready_list *list, const struct log_re
  *   must go first. The caller then asks ready_next() again.
  */
 struct consumer *ready_choose(struct state *s, struct ready_list *list);
+
+/**
+ * Applies group_limit to a list whose rank is confirmed. Returns true if the list may be served
+ * now. Otherwise the list is stopped, or keeps its place if only the work budget has run out.
+ */
+bool ready_enforce_limit(struct state *s, struct ready_list *list);
+
+/** Returns true if a consumer and its consumer group have credit for the messages of a list. */
+bool ready_has_credit(const struct ready_list *list, const struct consumer *c);
+
+/** Returns true if a consumer's settings accept a list's messages, and it has not rejected them. */
+bool ready_suits(struct state *s, const struct ready_list *list, const struct consumer *c);
 
 /** Returns true if `c` may take the place of the consumer that ready_choose() has returned. */
 bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c);

@@ -11,7 +11,7 @@
  * - written: taken by the client's connection.
  * - rejectors: the consumers that have rejected a message, and must not get it again.
  * - review: the check whether the rejected messages of a list still have a possible consumer.
- * - isolation: delivering a message alone, so that a crash of the consumer can be blamed on it.
+ * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
  * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
  *   redelivery.
  * - folding: freeing an entry, after its state has been saved in the descriptor.
@@ -77,9 +77,8 @@ void consumer_release(struct entry *e, bool revoke)
 	if (run->unacked == 0)
 		run_free(run);
 	consumer_count_unacked(c, -1);
-	/* A message that had to be alone is gone, so the consumer may take others again. */
-	if (c->unacked == 0)
-		c->isolating = false;
+	if (entry_is_suspect(e))
+		consumer_set_trial_role(c, TRIAL_NONE);
 	if (revoke)
 		consumer_revoke(c, e);
 	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
@@ -205,17 +204,6 @@ static bool failure_is_refusal(enum failure why)
 	return why == FAILURE_REJECT || why == FAILURE_RETRY;
 }
 
-/* Returns true if a failed delivery counts against the message's deliveries_max. */
-static bool failure_counts(const struct consumer *c, enum failure why, bool was_only_message)
-{
-	if (failure_is_refusal(why))
-		return true;
-	if (!failure_is_crash(why))
-		return false;
-	/* A consumer whose own limit is 1 wants no redelivery, whichever message is to blame. */
-	return was_only_message || c->settings.deliveries_max == 1;
-}
-
 /* Returns the lower of the policy's and the consumer's limit on failed deliveries, or 0. */
 static uint32_t failure_limit(const struct consumer *c)
 {
@@ -229,26 +217,54 @@ static uint32_t failure_limit(const struct consumer *c)
 	return RP_MIN(of_policy, of_consumer);
 }
 
-/*
- * Returns true if a message's next delivery must be alone. A crash during such a delivery can be
- * blamed on the message, so that a poison message reaches its limit and the others do not.
- */
-static bool needs_isolation(
-	const struct consumer *c, const struct entry *e, enum failure why, bool counts)
+/* Returns true if a failed delivery counts against the message's deliveries_max. */
+static bool failure_counts(const struct consumer *c, enum failure why, bool was_only_message)
 {
-	/* Without a limit on failures, there is no use in finding the message to blame. */
-	if (failure_limit(c) == 0)
-		return false;
-	/* The consumer has survived the message. */
 	if (failure_is_refusal(why))
-		return false;
-	if (e->isolate)
 		return true;
 	if (!failure_is_crash(why))
 		return false;
-	/* Under a consumer's own limit, only a crash that could not be counted starts an isolation.
+	/* A limit of 1 allows no redelivery, whichever message is to blame. */
+	return was_only_message || failure_limit(c) == 1;
+}
+
+/* Notes that a message has been in a crash. `counts` says that the message is to blame. */
+static void record_crash(const struct consumer *c, struct entry *e, bool counts)
+{
+	bool is_job = e->kind == ENTRY_JOB;
+
+	/* Without a limit, there is no use in finding the message to blame. */
+	if (is_job || failure_limit(c) > 0)
+		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
+	else
+		e->crashes = 0;
+	/* The message has probably also caused the crashes in which it was not alone. */
+	if (counts)
+		e->failures = RP_MAX(e->failures + 1, (uint32_t)e->crashes);
+	/* The requester must not get the reason of an earlier reject as the cause of the failure.
 	 */
-	return !counts || c->owner->policy->deliveries_max > 0;
+	if (is_job)
+		vector_free(&e->owner->qs->memory, &e->reason);
+}
+
+/* Notes that a consumer has survived a message, but has not accepted the message. */
+static void record_refusal(struct entry *e)
+{
+	e->failures++;
+	/* A worker may reject a job without running it, which proves nothing about the job. */
+	if (e->kind == ENTRY_PLAIN)
+		e->crashes = 0;
+}
+
+/* Returns true if a message for which a failure has just been counted gets no further delivery. */
+static bool has_reached_limit(const struct consumer *c, const struct entry *e, enum failure why)
+{
+	uint32_t limit = failure_limit(c);
+
+	if (limit > 0)
+		return e->failures >= limit;
+	/* By default, only crashes are limited, and record_crash() counts only those of jobs. */
+	return failure_is_crash(why) && e->crashes == CRASHES_MAX;
 }
 
 /* Returns true if a job may have had effects at its worker, and must therefore not run again. */
@@ -298,8 +314,7 @@ static void entry_exhaust(const struct consumer *c, struct entry *e)
 static void decide_after_failure(
 	const struct consumer *c, struct entry *e, enum failure why, bool counts)
 {
-	uint32_t limit = failure_limit(c);
-	bool is_exhausted = counts && limit > 0 && e->failures >= limit;
+	bool is_exhausted = counts && has_reached_limit(c, e, why);
 	bool is_job = e->kind == ENTRY_JOB;
 
 	if (is_job && job_may_have_run(c, why)) {
@@ -348,9 +363,10 @@ static void requeue_failed(
 		consumers_requeue(e);
 		return;
 	}
-	if (counts)
-		e->failures++;
-	e->isolate = needs_isolation(c, e, why, counts);
+	if (failure_is_crash(why))
+		record_crash(c, e, counts);
+	else if (failure_is_refusal(why))
+		record_refusal(e);
 	/* This outcome applies if the reply queue refuses the redelivery. */
 	e->outcome = failure_is_refusal(why) ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
 	decide_after_failure(c, e, why, counts);

@@ -290,7 +290,7 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		.rejector_count = (uint32_t)(e->rejectors.length / RP_UUID_BYTES),
 		.state = e->state,
 		.outcome = e->outcome,
-		.isolate = e->isolate,
+		.crashes = e->crashes,
 		.group_bytes = (uint8_t)group.length,
 	};
 	rest = rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors));
@@ -621,7 +621,7 @@ static void restore_history(struct entry *e, const struct frame_entry *in, struc
 	e->failures = in->failures;
 	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 	e->outcome = in->outcome;
-	e->isolate = in->isolate;
+	e->crashes = RP_MIN(in->crashes, CRASHES_MAX);
 	e->rejectors.length = 0;
 	if (rejectors.length > 0)
 		append_span(memory, &e->rejectors, rejectors);

@@ -99,7 +99,7 @@ def poison(node, client):
     good = [str(i) for i in range(20)]
     dead = Consumer("poison-dead").start(node)
     client.put_batch(batch("poison", ["poison", *good]))
-    for received in (["poison", *good], ["poison"], ["poison"]):
+    for received in (["poison", *good], ["poison", *good], ["poison"]):
         consumer = Consumer("poison").start(node)
         assert values(consumer, len(received)) == received
         consumer.disconnect()
@@ -108,7 +108,7 @@ def poison(node, client):
     consumer = Consumer("poison").start(node)
     for value in good:
         kv = consumer.take()
-        assert (kv.value.decode(), kv.version) == (value, 2) and client.delete(kv.key) == 1
+        assert (kv.value.decode(), kv.version) == (value, 3) and client.delete(kv.key) == 1
 
 
 def prefetch(node, client):

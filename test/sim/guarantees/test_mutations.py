@@ -160,7 +160,7 @@ MUTATIONS = [
      "snapshot->unapplied = config->shard_count;",
      "config = &(struct rp_catalog_feed_config){config->broker, config->catalog, 1}; snapshot->unapplied = 1;"),
     ("parked", "a queue ignores deliveries_max", "queue/schedule/requeue.c",
-     "counts && limit > 0 && e->failures >= limit", "false"),
+     "return e->failures >= limit;", "return false;"),
     ("G4", "a delayed retry does not hold back its group", "queue/schedule/backlog.c",
      "if (is_delayed_retry || e->state == ENTRY_FENCING) {", "if (false) {"),
     ("its group", "a late retry after a failover does not hold back its message group", "queue/dispatch/ack.c",

@@ -242,7 +242,7 @@ static void test_a_poison_message_takes_no_others_with_it(void **state)
 	for (uint64_t life = 0; life < 3; life++) {
 		cluster_subscribe(c, 0, "q", 1, 1 + CLIENTS * life, 0, "");
 		status();
-		RECEIVED(1, life == 0 ? "X a b" : "X");
+		RECEIVED(1, life < 2 ? "X a b" : "X");
 		cluster_unsubscribe(c, 0, "q", 1 + CLIENTS * life, RP_QUEUE_CLOSE_LOST);
 		cluster_run(c, RESUME_NS + SEC);
 	}

@@ -362,17 +362,16 @@ static void a_crash_counts_only_against_a_message_that_the_worker_had_alone(void
 
 	say(c, "SUB " ADVISORIES " advisories\r\n");
 	crash_with(100);
-	for (unsigned i = 0; i < 3; i++) {
-		assert_int_equal(count_parked(), 0);
-		crash_with(1);
-	}
+	crash_with(100);
+	assert_int_equal(count_parked(), 0);
+	crash_with(1);
 	assert_int_equal(count_parked(), 1);
-	assert_json(take(c, "advisories"), "{'stream':'s','consumer':'w','deliveries':4}");
+	assert_json(take(c, "advisories"), "{'stream':'s','consumer':'w','deliveries':3}");
 
 	for (unsigned i = 1; i < 100; i++) {
 		const struct message *m = fetch(c, "s.w", text("%u", i));
 
-		assert_int_equal(m->deliveries, 2);
+		assert_int_equal(m->deliveries, 3);
 		ack(c, m, "+ACK");
 	}
 }

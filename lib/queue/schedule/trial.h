@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Trials, which find the message that crashes its consumers.
+ *
+ * A crash does not tell which of a consumer's messages has caused it. After a first crash, the
+ * messages are redelivered as usual. A message that has been in a second crash is a *suspect*. Each
+ * further delivery of a suspect is a *trial*: the consumer has no other message, so that a crash
+ * can be blamed on the suspect. requeue.c counts the crashes, and this module finds the consumers.
+ *
+ * Suspects have ready lists of their own. When such a list has its turn, the list moves to
+ * ready.suspects, where it holds up no other list. The first consumer without messages gets a
+ * suspect. Meanwhile one busy consumer is *emptied*: that consumer gets no new messages.
+ *
+ * Invariants:
+ * - At most one consumer is being emptied. No trial starts, and no consumer is emptied, while a
+ *   consumer that can be heard runs a trial. The suspects thus hold up one consumer at a time.
+ * - A consumer is on trials.consumers[role] for its role, unless the role is TRIAL_NONE.
+ * - A consumer that has a suspect has the role TRIAL_RUNNING, and no credit.
+ *
+ * A transfer moves only the crash counts, from which the new dispatcher derives the rest.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <base/util/list.h>
+#include <stdint.h>
+
+struct consumer;
+struct ready_list;
+struct state;
+
+/** The part that a consumer has in the trials. consumer_set_trial_role() is the only setter. */
+enum trial_role {
+	TRIAL_NONE,
+	TRIAL_IDLE,	/**< The consumer has become idle, and may be able to take a suspect. */
+	TRIAL_EMPTYING, /**< The consumer gets no message until it has finished its messages. */
+	TRIAL_RUNNING,	/**< The consumer has a suspect. */
+	TRIAL_ROLE_COUNT,
+};
+
+struct trials {
+	/** The consumers by their role. The list for TRIAL_NONE stays empty. */
+	struct rp_list consumers[TRIAL_ROLE_COUNT];
+	/** How long a consumer is emptied before the choice is reviewed, or 0 if no trial waits. */
+	uint64_t patience_ns;
+	uint64_t review_ns; /**< The time of that review. */
+};
+
+/** Sets a due list of suspects aside for a trial. `c` is the result of ready_choose(). */
+void trials_enlist(struct ready_list *list, struct consumer *c);
+
+/**
+ * Looks for a consumer that can start a trial now, and otherwise makes sure that the right consumer
+ * is being emptied. ready.suspects must have a list. The call may make lists due again.
+ *
+ * @param list Receives the list whose first message the consumer can take.
+ * @return The consumer, or NULL.
+ */
+struct consumer *trials_advance(struct state *s, struct ready_list **list);
+
+/** Releases the consumer that is being emptied, if there is one, because no trial can start. */
+void trials_stop_emptying(struct state *s);
