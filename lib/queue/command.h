@@ -362,6 +362,7 @@ struct RP_PACKED rp_queue_job_ref {
 	uint32_t attempt;
 	uint8_t outcome; /**< For RP_QUEUE_JOB_ABORT, _END and _SETTLE: an enum rp_queue_outcome. */
 	uint8_t key_bytes;
+	uint8_t is_fault; /**< For RP_QUEUE_JOB_SETTLE: 1 if the result is the worker's fault. */
 };
 
 /** The value of rp_queue_respond.number for chunks that follow whatever the job has sent. */

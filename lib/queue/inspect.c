@@ -553,7 +553,8 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 	if (c->state == CONSUMER_BLOCKED || c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
 		return "backpressure";
 	/* A consumer that runs a trial, or is being emptied for one, takes no further message. */
-	return c->unacked >= prefetch || c->trial_role >= TRIAL_EMPTYING ? "full" : "ready";
+	return consumer_used_slots(c) >= prefetch || c->trial_role >= TRIAL_EMPTYING ? "full"
+										     : "ready";
 }
 
 /* Fills the settings of a consumer, with the prefetch that applies to plain messages. */

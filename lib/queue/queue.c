@@ -185,6 +185,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_ENDED] = sizeof(struct frame_ended),
 	[FRAME_MOVED] = sizeof(struct frame_owner),
 	[FRAME_LEFT] = sizeof(struct frame_owner),
+	[FRAME_SLOTS] = sizeof(struct frame_slots),
 	[FRAME_WRITTEN] = sizeof(struct frame_written),
 	[FRAME_ACCEPT... FRAME_GRANTED] = sizeof(struct frame_accept),
 	[FRAME_OFFER] = sizeof(struct frame_offer),
@@ -384,6 +385,9 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		return subscriber_on_frame(qs, f);
 	case FRAME_WRITTEN:
 		dispatcher_on_written(qs, f);
+		return true;
+	case FRAME_SLOTS:
+		dispatcher_on_slots(qs, f);
 		return true;
 	case FRAME_LEFT:
 		dispatcher_on_left(qs, f);

@@ -469,7 +469,8 @@ void rp_queue_unsubscribe(
 void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns);
 
 /**
- * Answers rp_queue_ops.recall().
+ * Answers rp_queue_ops.recall(). The owner may also call this function directly before it closes a
+ * subscription, so that the dropped deliveries do not count as attempts.
  *
  * @param first_dropped The owner has dropped this event and all later ones. 0 means none.
  */

@@ -216,6 +216,18 @@ static void report_written(struct rp_subscriber *sub)
 	channel->written(channel, sub->hash, sub->by_handle.key, event);
 }
 
+/* Drops the backlog of a client that does not read or has gone, and tells the queue. */
+static void drop_backlog(struct rp_subscriber *sub)
+{
+	struct rp_channel *channel = sub->service->channel;
+	uint64_t first_dropped =
+		rp_list_empty(&sub->backlog) ? 0 : event_of(sub->backlog.next)->rest.first_event;
+
+	events_free(&sub->backlog);
+	sub->recalled = false;
+	channel->recalled(channel, sub->hash, sub->by_handle.key, first_dropped);
+}
+
 void rp_subscriber_close(struct rp_subscriber *sub, enum rp_queue_close how)
 {
 	struct rp_service *service = sub->service;
@@ -227,6 +239,9 @@ void rp_subscriber_close(struct rp_subscriber *sub, enum rp_queue_close how)
 	tells_queue = subscriber_is_open(sub) && service->channel;
 	if (tells_queue)
 		report_written(sub);
+	/* The client has not seen the backlog, so those deliveries must not count as attempts. */
+	if (tells_queue && !rp_list_empty(&sub->backlog))
+		drop_backlog(sub);
 	forget_handle(sub);
 	worker_release_all(sub);
 	rp_hmap_remove(&service->identities, &sub->by_identity);
@@ -476,18 +491,6 @@ void subscriber_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 
 /* ---- Reports ---- */
 
-/* Drops the backlog of a client that does not read, so that the queue takes the messages back. */
-static void answer_recall(struct rp_subscriber *sub)
-{
-	struct rp_channel *channel = sub->service->channel;
-	uint64_t first_dropped =
-		rp_list_empty(&sub->backlog) ? 0 : event_of(sub->backlog.next)->rest.first_event;
-
-	events_free(&sub->backlog);
-	sub->recalled = false;
-	channel->recalled(channel, sub->hash, sub->by_handle.key, first_dropped);
-}
-
 void subscribers_flush(struct rp_service *service)
 {
 	while (!rp_list_empty(&service->due_subscribers)) {
@@ -500,6 +503,6 @@ void subscribers_flush(struct rp_service *service)
 			continue;
 		report_written(sub);
 		if (sub->recalled)
-			answer_recall(sub);
+			drop_backlog(sub);
 	}
 }

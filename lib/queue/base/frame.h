@@ -78,6 +78,7 @@ enum frame_type {
 	FRAME_EXHAUSTED,
 	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */
 	FRAME_REMOVED, /**< struct frame_removed, addressed by name. See removal.h. */
+	FRAME_SLOTS,   /**< To a dispatcher: struct frame_slots, addressed by attach id. */
 	FRAME_TYPE_END
 };
 
@@ -167,6 +168,8 @@ struct RP_PACKED frame_detach {
 	uint64_t event; /**< For a detach, the last event written; for a return, the first dropped.
 			 */
 	uint8_t how;	/**< For a detach, an enum rp_queue_close. */
+	/** For a detach: the client cannot have got this event or a later one. */
+	uint64_t unseen_event;
 };
 
 struct RP_PACKED frame_deliver {
@@ -206,6 +209,13 @@ struct RP_PACKED frame_ended {
 struct RP_PACKED frame_written {
 	uint64_t event;
 	uint32_t credit_bytes;
+};
+
+/** The settings that a worker's report changes; see struct rp_consumer_settings. */
+struct RP_PACKED frame_slots {
+	uint64_t busy_event;
+	uint32_t busy, prefetch;
+	uint8_t stopped, silent;
 };
 
 struct RP_PACKED frame_offer {
@@ -268,6 +278,9 @@ struct RP_PACKED frame_consumer {
 	uint64_t subscription_age_ns;
 	uint64_t left_ns; /**< The time until a consumer that does not attach expires. */
 	uint8_t gone;	  /**< The consumer's client is known to have disconnected. */
+	/** The revocations that still keep their slots, and the event of the last one. */
+	uint32_t revoked;
+	uint64_t revoked_event;
 };
 
 struct RP_PACKED frame_run {

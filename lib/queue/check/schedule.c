@@ -636,6 +636,23 @@ static void check_runs(
 	}
 }
 
+/* Checks that a consumer's kept slots add up, and that something will free them. */
+static void check_kept_slots(struct check *c, const struct consumer *consumer)
+{
+	const struct kept_slots *kept = &consumer->kept;
+
+	CHECK_EQUAL(c, "the kept slots add up", kept->count,
+		(uint64_t)kept->busy + kept->revoked + kept->returned);
+	CHECK(c, consumer->settings.exact_slots || kept->count == 0,
+		"only a worker that reports has kept slots");
+	CHECK(c, kept->marked <= kept->revoked && (kept->marked > 0) == (kept->revoked > 0),
+		"the oldest unreported revocations are marked");
+	CHECK(c, kept->revoked == 0 || kept->last_event < consumer->next_event,
+		"a revocation that keeps a slot is an event of its consumer");
+	CHECK(c, kept->returned == 0 || rp_wheel_armed(&consumer->timer.node),
+		"a timer frees the slots of returned deliveries");
+}
+
 /*
  * Checks that a consumer that is not closed can be found, and will time out if it is disconnected.
  * Counts the consumer for its pool, and in `counts` for check_consumers().
@@ -669,6 +686,7 @@ static void check_consumer(struct check *c, const struct state *s, const struct 
 		counts->paused++;
 	if (consumer->trial_role != TRIAL_NONE)
 		counts->in_trials++;
+	check_kept_slots(c, consumer);
 	check_runs(c, consumer, counts);
 }
 

@@ -176,14 +176,14 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 
 /*
  * Acks a message that has an entry, or that no consumer has any more. consumer_ack_plain() handles
- * the others.
+ * the others. With `is_fault`, the caller has recorded the delivery's result.
  */
-static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
+static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool is_fault)
 {
 	struct entry *e = entry_if_any(r);
 
 	if (e && e->run) {
-		if (e->kind == ENTRY_JOB)
+		if (e->kind == ENTRY_JOB && !is_fault)
 			health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
 		e->run->consumer->acks++;
 		consumer_release(e, /* revoke= */ false);
@@ -202,6 +202,7 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
 static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_id, uint32_t limit)
 {
 	uint64_t id = resolve_id(s, given_id, ack->flags);
+	bool is_fault = ack->flags & RP_QUEUE_FAULT;
 	uint32_t count = 1;
 	struct log_ref r;
 
@@ -217,10 +218,12 @@ static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_
 		report_found(s, &r, ack->flags & RP_QUEUE_WANT_MESSAGE);
 	else
 		count = assigned_stretch(&r, limit);
+	if (is_fault && message_run(&r))
+		health_record(message_run(&r)->consumer, message_run(&r), DELIVERY_FAULT);
 	if (log_desc(&r)->state == DESC_ASSIGNED)
 		consumer_ack_plain(s, &r, count);
 	else
-		ack_one(s, &r);
+		ack_one(s, &r, is_fault);
 	return count;
 }
 
@@ -399,7 +402,9 @@ static bool is_usual_ack(
 
 	if (s->progress || body.length != sizeof(*range))
 		return false;
-	if ((head->flags & RP_QUEUE_WANT_MESSAGE) || range->count > RP_QUEUE_ACK_COUNT_MAX)
+	if (head->flags & (RP_QUEUE_WANT_MESSAGE | RP_QUEUE_FAULT))
+		return false;
+	if (range->count > RP_QUEUE_ACK_COUNT_MAX)
 		return false;
 	if (!log_find(&s->backlog.log, range->first_id, r) || log_desc(r)->state != DESC_ASSIGNED)
 		return false;
@@ -540,14 +545,10 @@ static void nack(struct entry *e, enum rp_queue_command type,
 	const struct rp_queue_message_ref *ref, struct rp_span reason)
 {
 	struct state *s = e->owner;
+	/* In a reject, the bit of RP_QUEUE_FAULT has another meaning. */
+	bool is_fault = type != RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_FAULT);
 	bool must_park;
 
-	/* The client never saw the message, so the delivery does not count. */
-	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN)) {
-		STATE_COUNT(s, returns, 1);
-		consumer_fail(e, FAILURE_UNDELIVERED, 0);
-		return;
-	}
 	entry_keep_reason(e, reason);
 	/* A part of the job's response is lost, so the job fails instead of being rejected. */
 	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
@@ -558,18 +559,37 @@ static void nack(struct entry *e, enum rp_queue_command type,
 		(const char *)e->reason.data, e->run->consumer, e->deliveries, 0);
 	if (type == RP_QUEUE_RETRY) {
 		STATE_COUNT(s, retries, 1);
-		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS);
+		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS, is_fault);
 		return;
 	}
 	STATE_COUNT(s, rejects, 1);
 	if (type == RP_QUEUE_DISCARD) {
-		consumer_fail(e, FAILURE_DISCARD, 0);
+		consumer_fail(e, FAILURE_DISCARD, 0, is_fault);
 		return;
 	}
 	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
 	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
 		    !has_dead_letter_queue(s);
-	consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0);
+	consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0, is_fault);
+}
+
+/*
+ * Executes RP_QUEUE_RETRY with RP_QUEUE_UNSEEN, which undoes a delivery that no handler has begun.
+ * The next delivery of a job gets the same attempt number, and needs no fence, because this worker
+ * has no chunks to send.
+ */
+static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, struct rp_span body)
+{
+	const struct rp_queue_unseen *unseen = span_take(&body, sizeof(*unseen));
+	const struct run *run = message_run(r);
+
+	/* The command is a repetition, and a handler may be running for the present delivery. */
+	if (unseen && unseen->event != run_event(run, log_id(r) - run->first_id))
+		return RP_Q_EXISTS;
+	STATE_COUNT(s, returns, 1);
+	consumer_keep_returned_slot(run->consumer);
+	consumer_fail(backlog_entry(s, r), FAILURE_UNDELIVERED, 0, /* is_fault= */ false);
+	return RP_Q_OK;
 }
 
 /* Executes a command for a message that a consumer has, if the sender may act for that consumer. */
@@ -591,6 +611,8 @@ static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
 		consumer_extend(run);
 		return RP_Q_OK;
 	}
+	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN))
+		return undo_delivery(s, r, reason);
 	e = backlog_entry(s, r);
 	nack(e, type, ref, reason);
 	return RP_Q_OK;

@@ -158,6 +158,8 @@ static RP_COLD enum rp_qstatus detach_or_return(
 		return RP_Q_OK;
 	}
 	consumer_written(c, in->event, 0);
+	/* The client may have got the older events through an earlier attach. */
+	c->unseen_event = RP_MAX(in->unseen_event, c->attach_event);
 	/* Only a client that may come back keeps its messages for a while. */
 	if (in->how == RP_QUEUE_CLOSE_LEFT)
 		close_consumer(c, FAILURE_LEFT);
@@ -200,6 +202,18 @@ RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const st
 		consumers_expire_replay(qs);
 }
 
+/* Handles a worker's report. Unlike an attach, a report does not interrupt the events. */
+RP_NOINLINE void dispatcher_on_slots(struct rp_queues *qs, const struct frame *f)
+{
+	struct consumer *c = consumer_of_frame(qs, f);
+
+	/* In either case the subscription attaches again, and brings its settings along. */
+	if (!c || !state_is_served(c->owner))
+		return;
+	queue_wake(qs, c->owner->queue);
+	consumer_set_slots(c, f->fixed);
+}
+
 void dispatcher_on_left(struct rp_queues *qs, const struct frame *f)
 {
 	struct consumer *c = consumer_of_frame(qs, f);
@@ -230,12 +244,14 @@ void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_
 
 void dispatcher_on_consumer_timer(struct consumer *c)
 {
-	if (c->state == CONSUMER_DETACHED)
+	if (c->state == CONSUMER_DETACHED) {
 		close_consumer(c, FAILURE_CRASHED); /* The client has not resumed in time. */
-	else if (c->state == CONSUMER_SUSPECT)
+	} else if (c->state == CONSUMER_SUSPECT) {
 		close_consumer(c, FAILURE_LOST); /* The consumer's node has not attached again. */
-	else
+	} else {
+		consumer_free_returned_slots(c);
 		consumer_check_ack_timeout(c);
+	}
 }
 
 /* ---- Commands in sessions ---- */

@@ -33,6 +33,9 @@ void dispatcher_drop_deferred(struct rp_queues *qs, struct queue *q, uint64_t no
 /** Handles FRAME_CLOSE. */
 void dispatcher_on_close(struct queue *q, const struct frame *f);
 
+/** Handles FRAME_SLOTS. */
+void dispatcher_on_slots(struct rp_queues *qs, const struct frame *f);
+
 /** Handles FRAME_WRITTEN. */
 void dispatcher_on_written(struct rp_queues *qs, const struct frame *f);
 

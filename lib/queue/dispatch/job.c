@@ -124,23 +124,16 @@ static void mark_cancelled(struct entry *e)
 	queue_timer_set(e->owner->qs, &e->timer, entry_expiry(e));
 }
 
-/*
- * Returns what the outcome of a job means for the worker that has the job. `code` is the worker's
- * error code, and may be empty.
- */
-static enum delivery_result delivery_result_of(enum rp_queue_outcome outcome, struct rp_span code)
+/* Returns what the outcome of a job means for the worker that has the job. */
+static enum delivery_result delivery_result_of(enum rp_queue_outcome outcome, bool is_fault)
 {
-	static const char uncaught[] = "WORKER_ERROR";
-
+	if (is_fault)
+		return DELIVERY_FAULT;
 	if (outcome == RP_QUEUE_COMPLETED)
 		return DELIVERY_SUCCEEDED;
 	if (outcome == RP_QUEUE_DEADLINE)
 		return DELIVERY_TIMED_OUT;
-	if (outcome != RP_QUEUE_FAILED)
-		return DELIVERY_ABANDONED;
-	if (rp_span_equal(code, (struct rp_span){(const uint8_t *)uncaught, sizeof(uncaught) - 1}))
-		return DELIVERY_FAULT;
-	return DELIVERY_FAILED;
+	return outcome == RP_QUEUE_FAILED ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
 void job_fail(struct entry *e, enum rp_queue_outcome outcome)
@@ -156,8 +149,8 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 		return;
 	}
 	if (e->run)
-		health_record(
-			e->run->consumer, e->run, delivery_result_of(outcome, (struct rp_span){0}));
+		health_record(e->run->consumer, e->run,
+			delivery_result_of(outcome, /* is_fault= */ false));
 	/*
 	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
 	 * stands.
@@ -190,7 +183,8 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		bool by_worker =
 			ref->outcome == RP_QUEUE_COMPLETED || ref->outcome == RP_QUEUE_FAILED;
 
-		health_record(e->run->consumer, e->run, delivery_result_of(ref->outcome, code));
+		health_record(
+			e->run->consumer, e->run, delivery_result_of(ref->outcome, ref->is_fault));
 		if (by_worker)
 			e->run->consumer->acks++;
 		if (ref->outcome == RP_QUEUE_COMPLETED)

@@ -225,7 +225,8 @@ bool replies_are_running(const struct state *s)
  */
 static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 {
-	struct rp_queue_job_ref ref = {.job_id = reply->job_id, .outcome = reply->outcome};
+	struct rp_queue_job_ref ref = {
+		.job_id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
 	struct state *s = reply->owner;
 	struct call *call;
 
@@ -685,6 +686,7 @@ static void reply_advance(
 	reply_set_state(reply, REPLY_STREAMING);
 	if (last_flags & RP_MESSAGE_FINAL) {
 		reply->outcome = fails_job ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
+		reply->is_fault = rp_chunk_is_fault(last_flags, code);
 		reply_settle_with(reply, code);
 	}
 	STATE_COUNT(reply->owner, outputs, count);

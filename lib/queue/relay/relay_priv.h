@@ -111,11 +111,12 @@ struct subscription {
 	uint8_t uuid[RP_UUID_BYTES];
 	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
 	struct vector settings_data;
-	bool recorded;	   /**< The consumer's record has been seen to name this node. */
-	bool unrecorded;   /**< The consumer has no record at all. */
-	bool was_attached; /**< Some attach has succeeded. */
-	bool disconnected; /**< The client, and not this node, has closed the subscription. */
-	uint8_t drain;	   /**< An enum drain_state. */
+	bool recorded;	      /**< The consumer's record has been seen to name this node. */
+	bool unrecorded;      /**< The consumer has no record at all. */
+	bool was_attached;    /**< Some attach has succeeded. */
+	bool disconnected;    /**< The client, and not this node, has closed the subscription. */
+	bool must_send_slots; /**< The present attach lacks the worker's last report. */
+	uint8_t drain;	      /**< An enum drain_state. */
 	uint64_t opened_ns;
 	uint64_t attach_id; /**< by_id.key, and a serial number that each attach increments. */
 	uint64_t node; /**< The dispatcher of the present attach, or 0 while that is unknown. */
@@ -126,7 +127,9 @@ struct subscription {
 	uint64_t
 		next_event; /**< The revision to resume from: the last event passed on, plus one. */
 	uint64_t passed_event, written_event;
-	uint64_t report_event; /**< The dispatcher must be notified when this event is written. */
+	uint64_t dropped_event; /**< The first event that the owner has dropped at the close, or 0.
+				 */
+	uint64_t report_event;	/**< The dispatcher must be notified when this event is written. */
 	/**
 	 * The size of the passed events becomes credit when the events are written. Two sums
 	 * replace a size for each event: `mark_bytes` for the events up to `mark_event`, and

@@ -10,6 +10,8 @@
  * - passed, written: the owner has taken an event, and the owner has sent it to the client.
  * - attach: the command that asks the dispatcher for a consumer's events. Each has a new id.
  * - credit: the size of written events, which the dispatcher may then send in further events.
+ * - report: a change of a worker's slots (queue/schedule/kept_slots.h). Reports can be frequent,
+ *   and therefore travel in a frame of their own, whereas other settings need a new attach.
  * - accept timeout: the time (accept_ns) for which a client may leave events unread. The events are
  *   then *recalled* from the owner, and returned to the dispatcher for other consumers.
  * - view: the dispatcher and the epoch of a queue, as far as this node knows.
@@ -25,6 +27,8 @@
 #include <queue/relay/subscriber.h>
 
 #define ATTACH_RETRY_NS (100 * RP_NS_PER_MS)
+/* A congested stream gets one report of a subscription in this time. */
+#define SLOTS_CONGESTED_NS (10 * RP_NS_PER_MS)
 /* Credit is sent to the dispatcher once this much has accumulated. */
 #define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
 /* A blocked subscription is checked this many times within dead_after_ns. */
@@ -169,8 +173,10 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 	struct frame_detach *out =
 		publisher_submit(qs, sub->queue, type, sizeof(*out), 0, /* done= */ NULL, 0);
 
-	*out = (struct frame_detach){
-		.attach_id = sub->attach_id, .event = event, .how = (uint8_t)how};
+	*out = (struct frame_detach){.attach_id = sub->attach_id,
+		.event = event,
+		.how = (uint8_t)how,
+		.unseen_event = sub->dropped_event ? sub->dropped_event : sub->next_event};
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
 }
 
@@ -255,6 +261,54 @@ static void return_credit(struct rp_queues *qs, struct subscription *sub, bool m
 	sub->credit_bytes = 0;
 }
 
+/* ---- Reports ---- */
+
+/* Returns true if new settings are a report, which leaves all but the slots as they are. */
+static bool is_report(const struct subscription *sub, const struct rp_consumer_settings *settings)
+{
+	struct rp_consumer_settings reported = sub->settings;
+
+	reported.prefetch = settings->prefetch;
+	reported.stopped = settings->stopped;
+	reported.silent = settings->silent;
+	reported.busy = settings->busy;
+	reported.busy_event = settings->busy_event;
+	return settings->exact_slots && rp_consumer_settings_equal(&reported, settings);
+}
+
+/*
+ * Sends the last report if the dispatcher lacks it. The frame needs no answer: whatever loses the
+ * frame also causes a new attach, which has the settings.
+ */
+static void send_slots(struct rp_queues *qs, struct subscription *sub)
+{
+	struct frame_slots *out;
+
+	if (!sub->must_send_slots || sub->state != SUBSCRIPTION_ATTACHED)
+		return;
+	sub->must_send_slots = false;
+	out = frame_send(qs, sub->queue, sub->node, FRAME_SLOTS, sub->attach_id, sizeof(*out));
+	*out = (struct frame_slots){.busy_event = sub->settings.busy_event,
+		.busy = sub->settings.busy,
+		.prefetch = sub->settings.prefetch,
+		.stopped = sub->settings.stopped,
+		.silent = sub->settings.silent};
+}
+
+/* Sends the report in a subscription's settings now, or as soon as that is possible. */
+static void report_slots(struct rp_queues *qs, struct subscription *sub)
+{
+	sub->must_send_slots = true;
+	/* The report follows the result of the present attach, or is a part of the next attach. */
+	if (sub->state != SUBSCRIPTION_ATTACHED)
+		return;
+	/* Each report replaces the earlier ones, so a client cannot fill a stream with them. */
+	if (queue_is_congested(qs, sub->queue, sub->node))
+		queue_timer_by(qs, &sub->timer, qs->now_ns + SLOTS_CONGESTED_NS);
+	else
+		send_slots(qs, sub);
+}
+
 /* ---- Attaching ---- */
 
 /*
@@ -287,6 +341,7 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 	/* The dispatcher of an inbox keeps every chunk until it gets a report. */
 	if (q->is_inbox && sub->written_event > 0)
 		return_credit(qs, sub, /* must_report= */ true);
+	send_slots(qs, sub);
 	/* The view may have changed while the command was on its way. */
 	if (node != queue_dispatcher(qs, q))
 		q->roles->recheck = true;
@@ -330,6 +385,7 @@ static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 	subscription_set_state(sub, SUBSCRIPTION_ATTACHING);
 	sub->attach_id = sub->by_id.key | ((sub->attach_id + 1) & ATTACH_SERIAL_MASK);
 	sub->node = 0;
+	sub->must_send_slots = false;
 	/* Each attach starts with a full window. */
 	sub->mark_bytes = 0;
 	sub->later_bytes = 0;
@@ -435,15 +491,22 @@ void subscriber_configure(
 	struct rp_queues *qs, uint64_t handle, const struct rp_consumer_settings *settings)
 {
 	struct subscription *sub = find_by_handle(qs, handle);
-	bool has_changed;
+	bool has_changed, has_new_prefetch, only_reports;
 
 	if (!sub)
 		return;
+	only_reports = is_report(sub, settings);
+	has_new_prefetch = settings->prefetch != sub->settings.prefetch;
 	has_changed = set_settings(qs, sub, settings);
 	if (!has_changed)
 		return;
-	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
-	attach_again(qs, sub);
+	/* A consumer's record has no other part of a report than the prefetch. */
+	if (!only_reports || has_new_prefetch)
+		set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
+	if (only_reports)
+		report_slots(qs, sub);
+	else
+		attach_again(qs, sub);
 }
 
 void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close how)
@@ -862,8 +925,13 @@ void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_d
 {
 	struct subscription *sub = find_by_handle(qs, handle);
 
-	if (!sub || sub->state != SUBSCRIPTION_RECALLING)
+	if (!sub)
 		return;
+	/* The owner is about to close the subscription. */
+	if (sub->state != SUBSCRIPTION_RECALLING) {
+		sub->dropped_event = first_dropped;
+		return;
+	}
 	/* Any other value does not name a passed event, so nothing was dropped. */
 	if (first_dropped >= RP_QUEUE_EVENT_STRIDE && first_dropped <= sub->passed_event) {
 		/* The client resumes just after the event that precedes the dropped events. */
@@ -903,6 +971,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 			attach(qs, sub);
 		break;
 	case SUBSCRIPTION_ATTACHED:
+		send_slots(qs, sub);
 		check_accept_timeout(qs, sub);
 		break;
 	/* Only the owner's call of rp_queue_recalled() ends a recall. */

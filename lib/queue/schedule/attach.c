@@ -61,6 +61,19 @@ static void consumer_greet(struct consumer *c)
 	run_new(c, RUN_REVOKE, 0, 1, (struct rp_span){0});
 }
 
+/* Returns true if a consumer that attaches must get an event even if no message is ready. */
+static bool needs_greeting(const struct consumer *c, bool is_same_subscription)
+{
+	/* A client that pulls needs the event numbers before it can send its credit. */
+	if (c->settings.pull)
+		return true;
+	/*
+	 * A revocation may have been lost with the old connection, and may have expired here. The
+	 * worker answers the greeting with the report that frees the slot.
+	 */
+	return !is_same_subscription && c->kept.revoked > 0;
+}
+
 /*
  * Requeues the messages of a consumer that cannot resume at `from`, and starts a new range of event
  * numbers. Returns the consumer as consumer_restart() does.
@@ -78,6 +91,8 @@ static struct consumer *attach_afresh(struct consumer *c, uint64_t from)
 
 	c = consumer_restart(c, has_crashed ? FAILURE_CRASHED : FAILURE_LOST);
 	c->next_event = event_after_gap(s->qs, RP_MAX(from, c->next_event));
+	/* The revocations have gone with the runs, so no report would free their slots. */
+	c->kept = (struct kept_slots){0};
 	/* A consumer that pulls is greeted at every attach. */
 	if (c->settings.pull)
 		return c;
@@ -170,9 +185,11 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	/* A number beyond the consumer's events comes from another dispatcher. */
 	if (from == 0 || from > c->next_event)
 		c = attach_afresh(c, from);
-	/* A client that pulls needs the event numbers before it can send its credit. */
-	if (c->settings.pull)
+	kept_slots_apply_report(&c->kept, &c->settings);
+	if (needs_greeting(c, is_same))
 		consumer_greet(c);
+	c->attach_event = c->next_event;
+	c->unseen_event = UINT64_MAX;
 
 	/* An attached consumer is indexed by its attach id, so it is detached while that changes.
 	 */

@@ -68,14 +68,23 @@ uint32_t consumer_prefetch(const struct consumer *c)
 
 bool consumer_wants_messages(const struct consumer *c)
 {
+	/* The client may be frozen, and would then keep a delivery from the other consumers. */
+	if (c->settings.silent)
+		return false;
 	/* The client wants no further messages, or its node is being drained. */
 	return !c->settings.stopped && c->drain < DRAIN_WAITING;
+}
+
+/* Returns true if a consumer has a job, or a handler that may still run for a job. */
+static bool may_run_job(const struct consumer *c)
+{
+	return c->jobs > 0 || c->kept.count > 0;
 }
 
 /* Returns what the settings and the unacked messages of a consumer allow it to take. */
 static enum credit credit_of(const struct consumer *c)
 {
-	if (consumer_pull_is_used_up(c) || c->unacked >= consumer_prefetch(c))
+	if (consumer_pull_is_used_up(c) || consumer_used_slots(c) >= consumer_prefetch(c))
 		return CREDIT_NONE;
 	/* The consumer runs a trial, or is being emptied for one. */
 	if (c->trial_role >= TRIAL_EMPTYING && c->unacked > 0)
@@ -86,7 +95,7 @@ static enum credit credit_of(const struct consumer *c)
 	if (c->settings.pull)
 		return CREDIT_PLAIN;
 	/* Without a configured prefetch, a worker gets one job at a time. */
-	if (c->jobs > 0 && configured_prefetch(c) == 0)
+	if (configured_prefetch(c) == 0 && may_run_job(c))
 		return CREDIT_PLAIN;
 	return CREDIT_ANY;
 }
@@ -99,12 +108,12 @@ uint32_t consumer_free_slots(const struct consumer *c)
 
 	if (c->state != CONSUMER_ACTIVE || credit_of(c) == CREDIT_NONE)
 		return 0;
-	slots = consumer_prefetch(c) - c->unacked;
+	slots = consumer_prefetch(c) - (uint32_t)consumer_used_slots(c);
 	if (c->settings.pull)
 		return (uint32_t)RP_MIN(slots, events_between(c->next_event, c->end_event));
 	/* Without a configured prefetch, a worker gets one job at a time. */
 	if (is_worker && configured_prefetch(c) == 0)
-		return c->jobs == 0 ? 1 : 0;
+		return may_run_job(c) ? 0 : 1;
 	return slots;
 }
 
@@ -173,6 +182,36 @@ RP_COLD void consumer_set_trial_role(struct consumer *c, enum trial_role role)
 	c->trial_role = (uint8_t)role;
 	if (role != TRIAL_NONE)
 		rp_list_push_back(&c->owner->trials.consumers[role], &c->in_trials);
+}
+
+void consumer_set_slots(struct consumer *c, const struct frame_slots *report)
+{
+	c->settings.stopped = report->stopped != 0;
+	c->settings.prefetch = report->stopped ? 0 : report->prefetch;
+	c->settings.silent = report->silent != 0;
+	c->settings.busy = report->busy;
+	c->settings.busy_event = report->busy_event;
+	kept_slots_apply_report(&c->kept, &c->settings);
+	consumer_update_credit(c);
+}
+
+void consumer_keep_returned_slot(struct consumer *c)
+{
+	struct rp_queues *qs = c->owner->qs;
+
+	/* A consumer in another state gets no delivery before its next attach. */
+	if (!c->settings.exact_slots || c->state != CONSUMER_ACTIVE)
+		return;
+	kept_slots_add_returned(&c->kept);
+	queue_timer_by(qs, &c->timer, qs->now_ns + KEPT_RETURN_NS);
+}
+
+void consumer_free_returned_slots(struct consumer *c)
+{
+	if (c->kept.returned == 0)
+		return;
+	kept_slots_free_returned(&c->kept);
+	consumer_update_credit(c);
 }
 
 void consumer_count_unacked(struct consumer *c, int64_t delta)
@@ -463,7 +502,11 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 		return NULL;
 	s->qs->consumer_count++;
 	c = memory_alloc(&s->qs->memory, sizeof(*c));
-	*c = (struct consumer){.owner = s, .state = CONSUMER_SUSPECT, .credit = CREDIT_NONE};
+	*c = (struct consumer){.owner = s,
+		.state = CONSUMER_SUSPECT,
+		.credit = CREDIT_NONE,
+		.attach_event = UINT64_MAX,
+		.unseen_event = UINT64_MAX};
 	memcpy(c->uuid, uuid, RP_UUID_BYTES);
 	rp_list_init(&c->in_line);
 	rp_list_init(&c->paused);

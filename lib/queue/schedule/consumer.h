@@ -20,6 +20,7 @@
 
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/health.h>
+#include <queue/schedule/kept_slots.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/run.h>
 #include <queue/schedule/trial.h>
@@ -102,6 +103,11 @@ struct consumer {
 	struct rp_list paused;	   /**< A place on consumers.congested or .resuming. */
 	struct rp_list in_trials;  /**< A place on trials.consumers, or on none. */
 	struct health health;
+	struct kept_slots kept;
+	/** The next event at the last attach, or UINT64_MAX before an attach at this dispatcher. */
+	uint64_t attach_event;
+	/** The first event that a departed client cannot have got, or UINT64_MAX. */
+	uint64_t unseen_event;
 };
 
 struct consumers {
@@ -215,6 +221,21 @@ void consumer_check_drain(struct consumer *c);
 
 /** Returns the most unacked plain messages that a consumer may have. */
 uint32_t consumer_prefetch(const struct consumer *c);
+
+/** Returns the slots that a consumer's unacked messages and abandoned handlers take. */
+static inline uint64_t consumer_used_slots(const struct consumer *c)
+{
+	return c->unacked + c->kept.count;
+}
+
+/** Applies a worker's report, which changes neither the worker's pool nor its events. */
+void consumer_set_slots(struct consumer *c, const struct frame_slots *report);
+
+/** Keeps the slot of a delivery that a worker is returning. The release updates the credit. */
+void consumer_keep_returned_slot(struct consumer *c);
+
+/** Frees the slots that returned deliveries have kept. The consumer's timer calls this function. */
+void consumer_free_returned_slots(struct consumer *c);
 
 /** Returns true if a consumer pulls, and has got all the events that it has asked for. */
 static inline bool consumer_pull_is_used_up(const struct consumer *c)

@@ -283,7 +283,7 @@ static RP_NOINLINE uint32_t group_run_limit(
 static uint32_t admit_run(struct consumer *c, const struct log_ref *r)
 {
 	struct state *s = c->owner;
-	uint32_t free_slots = consumer_prefetch(c) - c->unacked;
+	uint32_t free_slots = consumer_prefetch(c) - (uint32_t)consumer_used_slots(c);
 	uint32_t count = admit_deliveries(s, RP_MIN(free_slots, run_count_max(s)));
 
 	if (count > 1) {

@@ -1248,12 +1248,12 @@ static enum credit list_least_credit(const struct ready_list *list)
 	return list->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
 }
 
-/* Prefers the consumer with the fewest unacked messages, and then a local consumer. */
+/* Prefers the consumer with the fewest used slots, and then a local consumer. */
 static bool consumer_is_preferred(
 	const struct state *s, const struct consumer *c, const struct consumer *other)
 {
-	if (c->unacked != other->unacked)
-		return c->unacked < other->unacked;
+	if (consumer_used_slots(c) != consumer_used_slots(other))
+		return consumer_used_slots(c) < consumer_used_slots(other);
 	return c->node == s->qs->config.node && other->node != s->qs->config.node;
 }
 

@@ -30,10 +30,11 @@ struct reply_stream {
 	struct state *owner;
 	enum reply_state state;
 	enum rp_queue_outcome outcome;
-	bool superseded;	 /**< A newer job has reused the key. */
-	bool paused;		 /**< See RP_QUEUE_JOB_PAUSE. */
-	bool progressed;	 /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
-	uint64_t opened_ns;	 /**< The time of the submission, or 0 after a transfer. */
+	bool superseded;    /**< A newer job has reused the key. */
+	bool paused;	    /**< See RP_QUEUE_JOB_PAUSE. */
+	bool progressed;    /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
+	bool is_fault;	    /**< The final chunk is the worker's fault. A transfer forgets this. */
+	uint64_t opened_ns; /**< The time of the submission, or 0 after a transfer. */
 	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
 	uint64_t job_id;
 	/** The job's deadline, or the time at which a finished reply stream expires. */

@@ -381,7 +381,7 @@ static enum delivery_result failure_result(enum failure why)
 	return why == FAILURE_DISCARD ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
-void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
 {
 	struct consumer *c = e->run->consumer;
 	struct rp_queues *qs = e->owner->qs;
@@ -395,7 +395,9 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 		memcpy(rejector, c->uuid, RP_UUID_BYTES);
 	}
 	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
-	if (e->kind == ENTRY_JOB)
+	if (is_fault)
+		health_record(c, e->run, DELIVERY_FAULT);
+	else if (e->kind == ENTRY_JOB)
 		health_record(c, e->run, failure_result(why));
 	consumer_release(e, /* revoke= */ false);
 	/*
@@ -555,6 +557,15 @@ static void consumer_note_failure(struct consumer *c, enum failure why)
 	c->had_one_message = c->unacked == 1;
 }
 
+/* Returns why a consumer that is losing all its runs loses this one. */
+static enum failure failure_of_run(const struct consumer *c, const struct run *run)
+{
+	/* The delivery was still on its way when the client went, so no handler has begun it. */
+	if (run->first_event >= c->unseen_event)
+		return FAILURE_UNDELIVERED;
+	return c->failure;
+}
+
 /*
  * Takes all runs from a consumer. Returns false if the work budget has run out first. Messages are
  * requeued, unwritten chunks look for another requester, and the other events are dropped.
@@ -569,7 +580,7 @@ static bool fail_all_runs(struct consumer *c)
 		if (!work_is_left(c->owner->qs))
 			return false;
 		if (run_has_messages(run))
-			run_fail(run, run->first_id, c->failure, c->had_one_message);
+			run_fail(run, run->first_id, failure_of_run(c, run), c->had_one_message);
 		else if (run->kind == RUN_CHUNKS && !is_written)
 			chunks_reroute(run, c->failure);
 		else

@@ -30,8 +30,9 @@ void consumer_release(struct entry *e, bool revoke);
  * Takes an assigned entry from its consumer, and requeues or discards the message.
  *
  * @param delay_ns For FAILURE_RETRY, the time for which the message is not delivered.
+ * @param is_fault The worker has marked the failure as its own fault.
  */
-void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns);
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault);
 
 /**
  * Makes a message that no consumer has ready at its `until_ns`. A message that has expired is

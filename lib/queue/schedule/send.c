@@ -118,6 +118,7 @@ void consumer_revoke(struct consumer *c, const struct entry *e)
 	const struct run *run = run_new(c, RUN_REVOKE, e->id, 1, log_summary(&r).key);
 
 	STATE_COUNT(e->owner, revocations, 1);
+	kept_slots_add_revoked(&c->kept, &c->settings, 1, run->first_event);
 	if (consumer_is_caught_up(c))
 		send_revoke(run);
 }

@@ -381,6 +381,8 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 		.subscription_age_ns = s->qs->now_ns - c->subscribed_ns,
 		.left_ns = time_left(s, c->timer.node.deadline_ns),
 		.gone = c->state == CONSUMER_DETACHED,
+		.revoked = c->kept.revoked,
+		.revoked_event = c->kept.last_event,
 	};
 	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
 	rp_consumer_settings_encode(&c->settings, out + 1, settings_bytes);
@@ -679,6 +681,8 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 
 	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX)
 		return false;
+	if (in->revoked > 0 && in->revoked_event >= in->next_event)
+		return false;
 	if (rest.length > RP_RECORD_BYTES_MAX || consumer_find(s, in->uuid))
 		return false;
 	c = consumer_new(s, in->uuid, in->node);
@@ -689,6 +693,7 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 	c->attach_id = in->attach_id;
 	c->next_event = in->next_event;
 	c->lost_event = in->lost_event;
+	kept_slots_add_revoked(&c->kept, &c->settings, in->revoked, in->revoked_event);
 	c->subscribed_ns = s->qs->now_ns - in->subscription_age_ns;
 	/* The consumer gets no deliveries until its node attaches here. */
 	consumer_detach(c, in->gone ? CONSUMER_DETACHED : CONSUMER_SUSPECT, in->left_ns);

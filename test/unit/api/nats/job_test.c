@@ -369,6 +369,10 @@ static void an_invalid_open_is_refused(void **state)
 		"'role':'nobody'",
 		"'role':'worker','queue':'q','slots':-1",
 		"'role':'worker','queue':'q','capabilities':['a;b']",
+		"'role':'worker','queue':'q','name':'a b'",
+		"'role':'worker','queue':'q','name':''",
+		"'role':'worker','queue':'q','abilities':'exact_slots'",
+		"'role':'worker','queue':'q','busy':-1",
 		"'role':'requester','jobs':[[1,0]]",
 	};
 	struct session s = send_open("x", "'role':'worker','queue':'q'");
@@ -557,6 +561,115 @@ static void a_resume_of_an_inbox_that_is_gone_starts_no_job(void **state)
 	expect_nothing(w.client);
 }
 
+/* ---- Exact slots ---- */
+
+static struct session open_exact_worker(unsigned slots)
+{
+	struct session w = send_open(
+		new_token(), text("'role':'worker','queue':'q','slots':%u,'name':'gpu3:4711',"
+				  "'abilities':['unknown',7,'exact_slots']",
+				     slots));
+
+	expect_event(&w, "open", "*abilities*exact_slots*");
+	return w;
+}
+
+static void report_slots(struct session *w, unsigned slots, unsigned busy)
+{
+	command(w, text("slots.%u.%u.%" PRIu64, slots, busy, w->revision - 1), "");
+}
+
+static void a_job_event_has_the_waiting_time_and_the_id_of_the_job(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(0);
+
+	submit(&r, 1);
+	pass_ms(2500);
+	expect_nothing(w.client);
+	command(&w, "slots.1.0.0", "");
+	expect_event(&w, "job.*.*.1.57500.2500.*", "1");
+}
+
+static void a_cancelled_job_keeps_its_slot_until_the_report(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(1);
+	const char *id;
+
+	submit(&r, 1);
+	submit(&r, 2);
+	id = expect_job(&w, "1");
+	command(&r, "cancel.1", "");
+	w.revision += RP_QUEUE_EVENT_STRIDE;
+	expect_event(&w, text("revoked.%s.%" PRIu64, id, w.revision - 1), "");
+	report_slots(&w, 1, 1);
+	pass_ms(1000);
+	expect_nothing(w.client);
+	report_slots(&w, 1, 0);
+	expect_job(&w, "2");
+}
+
+static void no_answer_to_a_return_concerns_the_next_delivery(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(2);
+	const char *id, *give_back;
+
+	submit(&r, 1);
+	id = expect_job(&w, "1");
+	give_back = text("return.%s.%" PRIu64, id, w.revision - 1);
+	command(&w, give_back, "");
+	expect_event(&w, "confirmed", text("%s end", id));
+	expect_event(&w, text("job.%s.*.1.*.*.*", id), "1");
+
+	command(&w, give_back, "");
+	pass_ms(LINGER_MS);
+	expect_nothing(w.client);
+	command(&w, text("final.%s.0.1", id), "done");
+	expect_event(&r, "final.1.0.1", "done");
+}
+
+static void a_job_that_its_only_worker_rejects_fails_with_the_reason(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(1);
+
+	submit(&r, 1);
+	command(&w, text("reject.%s", expect_job(&w, "1")), "no backend");
+	expect_event(&w, "confirmed", "* end");
+	expect_event(&r, "error.1", "REJECTED\n*no backend");
+}
+
+static void a_report_does_not_undo_a_stop(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(1);
+
+	command(&w, "stop", "");
+	command(&w, "slots.4.0.0", "");
+	pass_ms(LINGER_MS);
+	submit(&r, 1);
+	pass_ms(LINGER_MS);
+	expect_nothing(w.client);
+}
+
+static void a_malformed_report_or_return_closes_the_session(void **state)
+{
+	static const char *const cases[] = {
+		"slots.1.0", "slots.1000001.0.0", "slots.1.x.0", "return.5"};
+	struct session w = open_worker();
+
+	/* This worker has not announced the ability. */
+	command(&w, "slots.1.0.0", "");
+	expect_event(&w, "closed.INVALID_ARGUMENT.0", "*");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		w = open_exact_worker(1);
+		command(&w, cases[i], "");
+		expect_event(&w, "closed.INVALID_ARGUMENT.0", "*");
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -583,6 +696,12 @@ int main(void)
 		DIALOGUE(the_disconnect_of_a_requester_revokes_its_request),
 		DIALOGUE(a_resent_submission_starts_no_second_job_after_a_resume),
 		DIALOGUE(a_resume_of_an_inbox_that_is_gone_starts_no_job),
+		DIALOGUE(a_job_event_has_the_waiting_time_and_the_id_of_the_job),
+		DIALOGUE(a_cancelled_job_keeps_its_slot_until_the_report),
+		DIALOGUE(no_answer_to_a_return_concerns_the_next_delivery),
+		DIALOGUE(a_job_that_its_only_worker_rejects_fails_with_the_reason),
+		DIALOGUE(a_report_does_not_undo_a_stop),
+		DIALOGUE(a_malformed_report_or_return_closes_the_session),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
