@@ -575,8 +575,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 
 /*
  * Executes RP_QUEUE_RETRY with RP_QUEUE_UNSEEN, which undoes a delivery that no handler has begun.
- * The next delivery of a job gets the same attempt number, and needs no fence, because this worker
- * has no chunks to send.
+ * The next delivery of a job gets the same attempt number.
  */
 static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, struct rp_span body)
 {
@@ -588,7 +587,7 @@ static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, s
 		return RP_Q_EXISTS;
 	STATE_COUNT(s, returns, 1);
 	consumer_keep_returned_slot(run->consumer);
-	consumer_fail(backlog_entry(s, r), FAILURE_UNDELIVERED, 0, /* is_fault= */ false);
+	consumer_fail(backlog_entry(s, r), FAILURE_RETURNED, 0, /* is_fault= */ false);
 	return RP_Q_OK;
 }
 

@@ -33,6 +33,7 @@ struct state;
 /** The reasons for which a consumer loses a message without an ack. */
 enum failure {
 	FAILURE_UNDELIVERED, /**< The delivery never reached the client. */
+	FAILURE_RETURNED,    /**< The client says that no handler has begun the delivery. */
 	FAILURE_LEFT,	     /**< The client has left on purpose. */
 	FAILURE_CRASHED,     /**< The client has disconnected and has not come back. */
 	FAILURE_LOST,	     /**< The client may still be working on the message. */

@@ -344,14 +344,15 @@ static void requeue_failed(
 	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
 {
 	bool counts = failure_counts(c, why, was_only_message);
+	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
 
 	/* The job has already ended for its requester, and has only occupied the worker's slot. */
 	if (e->cancelled) {
 		entry_discard(e, RP_QUEUE_CANCELLED);
 		return;
 	}
-	/* A delivery that never reached the client is undone. */
-	if (why == FAILURE_UNDELIVERED && e->deliveries > 0)
+	/* A delivery that no handler has begun does not count. */
+	if (is_undone && e->deliveries > 0)
 		e->deliveries--;
 	/*
 	 * The message stays pending for the consumer group, unless the member has left on purpose,
@@ -359,7 +360,16 @@ static void requeue_failed(
 	 */
 	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
 		entry_join_group(e, c->group);
-	if (why == FAILURE_UNDELIVERED) {
+	/*
+	 * A faulty worker may have sent a chunk nevertheless, so the reply queue is asked. The call
+	 * names the attempt before this one, and thus does not fence the next delivery.
+	 */
+	if (why == FAILURE_RETURNED && e->has_reply) {
+		e->outcome = RP_QUEUE_REJECTED;
+		entry_set_state(e, ENTRY_FENCING);
+		return;
+	}
+	if (is_undone) {
 		consumers_requeue(e);
 		return;
 	}

@@ -641,6 +641,22 @@ static void a_job_that_its_only_worker_rejects_fails_with_the_reason(void **stat
 	expect_event(&r, "error.1", "REJECTED\n*no backend");
 }
 
+static void a_job_that_is_returned_after_a_chunk_does_not_run_again(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_exact_worker(2);
+	const char *id;
+
+	submit(&r, 1);
+	id = expect_job(&w, "1");
+	command(&w, text("chunks.%s.0.1", id), "a");
+	command(&w, text("return.%s.%" PRIu64, id, w.revision - 1), "");
+	expect_event(&r, "chunks.1.0.1", "a");
+	expect_event(&r, "error.1", "REJECTED\n*");
+	expect_event(&w, "confirmed", text("%s end", id));
+	expect_nothing(w.client);
+}
+
 static void a_report_does_not_undo_a_stop(void **state)
 {
 	struct session r = open_requester();
@@ -700,6 +716,7 @@ int main(void)
 		DIALOGUE(a_cancelled_job_keeps_its_slot_until_the_report),
 		DIALOGUE(no_answer_to_a_return_concerns_the_next_delivery),
 		DIALOGUE(a_job_that_its_only_worker_rejects_fails_with_the_reason),
+		DIALOGUE(a_job_that_is_returned_after_a_chunk_does_not_run_again),
 		DIALOGUE(a_report_does_not_undo_a_stop),
 		DIALOGUE(a_malformed_report_or_return_closes_the_session),
 	};
