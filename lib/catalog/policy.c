@@ -117,6 +117,12 @@ bool rp_queue_field_check(const struct rp_queue_field *f, const struct rp_queue_
 	if (field == RP_FIELD_delay_ms && p->ttl_ns && p->delay_ns >= p->ttl_ns)
 		return refuse_field(error,
 			"every message would expire during its delay; lower delay_ms, or raise ttl_ms");
+	if (field == RP_FIELD_job_ttl_max_ms && p->job_ttl_ms > p->job_ttl_max_ms)
+		return refuse_field(error,
+			"the default deadline would exceed the limit; lower job_ttl_ms, or raise job_ttl_max_ms");
+	if (field == RP_FIELD_job_ttl_max_ms && p->delay_ns >= p->job_ttl_max_ms * RP_NS_PER_MS)
+		return refuse_field(error,
+			"every job would reach its deadline during its delay; lower delay_ms, or raise job_ttl_max_ms");
 	if (field == RP_FIELD_reply_to && p->envelope == RP_QUEUE_ENVELOPE_NEVER)
 		return refuse_field(error,
 			"no value is a job while envelope is never; remove reply_to or envelope");

@@ -24,7 +24,7 @@
 	X(REJECTED, "every worker that could run the job rejected it")          \
 	X(WORKER_LOST, "the worker was lost and may have started the job")      \
 	X(TOO_LARGE, "a response chunk exceeded max_bytes or the node's limit") \
-	X(OVERLOADED, "the job was dropped because its queue was full")         \
+	X(OVERLOADED, "the job was dropped because its queue is overloaded")    \
 	X(INTERNAL, "the job can no longer be completed")
 
 /** The code with which a worker reports an uncaught exception. Such a job is the worker's fault. */

@@ -50,7 +50,9 @@
 	X(CONVERTING,                                                                                                                                        \
 		"the queue's backlog does not have the new durability or copies yet; see `ringpostctl copies`, and try again")                               \
 	X(CHUNK_ATTRIBUTES,                                                                                                                                  \
-		"the message is a response chunk of a running job, and chunks are not scheduled; omit the priority, the delay, the group and the affinity")
+		"the message is a response chunk of a running job, and chunks are not scheduled; omit the priority, the delay, the group and the affinity")  \
+	X(GROUP_DEPTH,                                                                                                                                       \
+		"message group is full: the policy's group_depth_max; wait until the group's messages are done, or raise the limit")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

@@ -355,7 +355,10 @@ struct RP_PACKED rp_queue_once {
 
 struct RP_PACKED rp_queue_job_ref {
 	uint64_t job_id; /**< For RP_QUEUE_CANCEL, 0 selects every job with the key. */
-	/** For RP_QUEUE_JOB_OPEN. For _SETTLE: the time to the first chunk, rounded up, or 0. */
+	/**
+	 * For RP_QUEUE_JOB_OPEN. For _SETTLE: the time to the first chunk, rounded up, or 0. For
+	 * _CHECK: the time left until a deadline that the job's queue has brought forward, or 0.
+	 */
 	uint64_t ttl_us;
 	uint32_t max_bytes; /**< For RP_QUEUE_JOB_OPEN: the largest chunk, or 0 for no limit. */
 	/** For RP_QUEUE_JOB_REDELIVER: the delivery that has failed. For _OPEN: 1 if resent. */
@@ -409,7 +412,8 @@ struct RP_PACKED rp_queue_found {
 	X(TOO_LARGE, "too large")     \
 	X(TRANSFERRED, "transferred") \
 	X(MERGED, "merged")           \
-	X(ABANDONED, "abandoned")
+	X(ABANDONED, "abandoned")     \
+	X(SHED, "shed")
 
 enum rp_queue_outcome {
 #define X(name, word) RP_QUEUE_##name,

@@ -195,6 +195,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_DEDUP] = sizeof(struct frame_dedup),
 	[FRAME_ENTRY] = sizeof(struct frame_entry),
 	[FRAME_GROUP] = sizeof(struct frame_group),
+	[FRAME_RUN_TIMES] = sizeof(struct frame_records),
 	[FRAME_CONSUMER] = sizeof(struct frame_consumer),
 	[FRAME_RUN] = sizeof(struct frame_run),
 	[FRAME_REPLY_STREAM] = sizeof(struct frame_reply_stream),

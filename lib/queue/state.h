@@ -30,6 +30,7 @@
 #include <queue/schedule/ready.h>
 #include <queue/schedule/reply.h>
 #include <queue/schedule/run_time.h>
+#include <queue/schedule/shed.h>
 
 /** How long written chunks stay resendable, and how long an ended job's chunks are refused. */
 #define JOB_MEMORY_NS (60 * RP_NS_PER_S)
@@ -71,7 +72,8 @@ struct state {
 	struct message_groups *message_groups; /**< NULL while there is no named group. */
 	struct affinity *affinity;	       /**< NULL while affinity.c knows no key. */
 	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
-	struct run_times run_times;
+	struct shedding shedding;
+	struct group_depths *group_depths; /**< NULL until group_depth_max has applied. */
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

@@ -9,7 +9,7 @@
 
 static const uint8_t types[] = {FRAME_RUN, FRAME_ENTRY, FRAME_CONSUMER, FRAME_APPEND, FRAME_SETTLE,
 	FRAME_GRANT, FRAME_REPLY_STREAM, FRAME_GROUP, FRAME_DEDUP, FRAME_SESSION, FRAME_OUTCOME,
-	FRAME_OFFER};
+	FRAME_OFFER, FRAME_RUN_TIMES};
 
 static unsigned kind_of(const struct frame_header *h, const uint8_t *body)
 {

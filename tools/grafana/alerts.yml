@@ -34,6 +34,7 @@ groups:
             - ringpost_queue_jobs_failed_total
             - ringpost_queue_jobs_worker_lost_total
             - ringpost_queue_jobs_response_too_large_total
+            - ringpost_queue_jobs_shed_total
             - ringpost_queue_abandoned_total
             - ringpost_queue_messages)) > 0
         labels: {severity: critical}

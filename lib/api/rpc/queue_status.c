@@ -18,6 +18,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_CHUNK_ATTRIBUTES:
 		return RP_GRPC_INVALID_ARGUMENT;
 	case RP_Q_QUEUE_DEPTH:
+	case RP_Q_GROUP_DEPTH:
 	case RP_Q_QUEUE_BYTES:
 	case RP_Q_QUEUE_BUFFERS:
 	case RP_Q_LIMIT:

@@ -27,6 +27,7 @@ enum rp_client_status shm_status_of(enum rp_qstatus status)
 	static const uint8_t statuses[RP_QSTATUS_COUNT] = {
 		[RP_Q_TOO_LARGE] = RP_CLIENT_TOO_LARGE,
 		[RP_Q_QUEUE_DEPTH] = RP_CLIENT_FULL,
+		[RP_Q_GROUP_DEPTH] = RP_CLIENT_FULL,
 		[RP_Q_QUEUE_BYTES] = RP_CLIENT_FULL,
 		[RP_Q_QUEUE_BUFFERS] = RP_CLIENT_FULL,
 		[RP_Q_LIMIT] = RP_CLIENT_FULL,

@@ -79,6 +79,8 @@ enum frame_type {
 	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */
 	FRAME_REMOVED, /**< struct frame_removed, addressed by name. See removal.h. */
 	FRAME_SLOTS,   /**< To a dispatcher: struct frame_slots, addressed by attach id. */
+	/** Part of a transfer: struct frame_records, and struct frame_run_time[]. */
+	FRAME_RUN_TIMES,
 	FRAME_TYPE_END
 };
 
@@ -294,6 +296,12 @@ struct RP_PACKED frame_reply_stream {
 	uint64_t job_id, left_ns, unwritten_bytes;
 	uint32_t max_bytes, chunk_count, fenced_attempt;
 	uint8_t state, outcome, key_bytes;
+};
+
+/** A struct run_estimate. */
+struct RP_PACKED frame_run_time {
+	uint64_t key, mean_ns;
+	uint8_t runs, cut_score;
 };
 
 struct RP_PACKED frame_session {

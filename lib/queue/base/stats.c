@@ -16,6 +16,7 @@ enum rp_process_code outcome_code(enum rp_queue_outcome outcome)
 		[RP_QUEUE_EXPIRED] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
 		[RP_QUEUE_DEADLINE] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
 		[RP_QUEUE_OVERFLOWED] = 1 + RP_PROCESS_OVERLOADED,
+		[RP_QUEUE_SHED] = 1 + RP_PROCESS_OVERLOADED,
 		[RP_QUEUE_EXHAUSTED] = 1 + RP_PROCESS_WORKER_LOST,
 		[RP_QUEUE_WORKER_LOST] = 1 + RP_PROCESS_WORKER_LOST,
 		[RP_QUEUE_REJECTED] = 1 + RP_PROCESS_REJECTED,
@@ -40,6 +41,7 @@ void job_stats_free(struct memory *m, struct job_stats *stats)
 	if (!stats)
 		return;
 	vector_free(m, &stats->own_codes);
+	vector_free(m, &stats->estimates);
 	memory_free(m, stats, sizeof(*stats));
 }
 

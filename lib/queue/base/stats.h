@@ -50,6 +50,7 @@ struct job_stats {
 	struct rp_queue_times first_chunk, run;
 	uint64_t counts[JOB_CODE_FIRST_OWN];
 	struct vector own_codes; /**< An array of struct rp_queue_tally. */
+	struct vector estimates; /**< An array of struct run_estimate, which run_time.c sets. */
 	uint64_t minute; /**< The minute, on the shard's clock, in which a job last ended. */
 	struct rp_queue_recent minutes[RP_QUEUE_RECENT_MINUTES]; /**< Indexed modulo the size. */
 	uint8_t last_failure;					 /**< An enum job_code. */

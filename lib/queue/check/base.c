@@ -106,7 +106,9 @@ void check_roles(struct check *c, const struct roles *r)
 	check_add_block(c, r, sizeof(*r));
 	check_add_block(c, r->merged, sizeof(*r->merged));
 	check_add_block(c, r->jobs, sizeof(*r->jobs));
-	if (r->jobs)
+	if (r->jobs) {
 		check_add_vector(c, &r->jobs->own_codes);
+		check_add_vector(c, &r->jobs->estimates);
+	}
 	check_add_timer(c, &r->timer);
 }

@@ -22,6 +22,7 @@
 
 #include <queue/check/check_priv.h>
 #include <queue/schedule/affinity.h>
+#include <queue/schedule/group_depth.h>
 #include <queue/schedule/match.h>
 
 #define ONE_PLACE "every message is in exactly one place"
@@ -285,6 +286,16 @@ static void add_backlog(struct check *c, const struct backlog *b)
 	c->found.message_bytes += b->log.bytes;
 }
 
+static void add_group_depths(struct check *c, const struct group_depths *depths)
+{
+	check_add_block(c, depths, sizeof(*depths));
+	foreach_checked (depth, c, &depths->all, struct group_depth, link) {
+		CHECK(c, check_is_in_map(&depths->by_digest, &depth->by_digest),
+			"a group's depth can be found by its digest");
+		check_add_block(c, depth, sizeof(*depth));
+	}
+}
+
 void schedule_inventory(struct check *c, const struct state *s)
 {
 	add_backlog(c, &s->backlog);
@@ -292,6 +303,8 @@ void schedule_inventory(struct check *c, const struct state *s)
 	add_pools(c, s);
 	add_lists(c, s);
 	add_groups(c, s);
+	if (s->group_depths)
+		add_group_depths(c, s->group_depths);
 	if (s->affinity)
 		add_affinity(c, s->affinity);
 }
@@ -946,6 +959,46 @@ static void check_groups(struct check *c, const struct state *s)
 	}
 }
 
+/* Compares the depth of each message group with the messages that the cursor has passed. */
+static void check_group_depths(struct check *c, const struct state *s)
+{
+	const char *invariant = "a group's depth counts its live messages";
+	const struct group_depths *depths = s->group_depths;
+	struct log log = s->backlog.log;
+	struct log_ref r;
+
+	foreach_checked (depth, c, &depths->all, struct group_depth, link)
+		tally_add(c, depth, TALLY_GROUP_DEPTH);
+	for (bool more = log_seek(&log, 0, &r); more; more = log_next(&log, &r)) {
+		struct rp_schedule schedule;
+		const struct rp_hmap_node *n;
+
+		if (log_id(&r) >= depths->counted_id || log_desc(&r)->state == DESC_SETTLED)
+			continue;
+		log_schedule(&r, &schedule);
+		if (!schedule.group_digest)
+			continue;
+		n = rp_hmap_find(&depths->by_digest, schedule.group_digest);
+		CHECK(c, n, "%s: message %" PRIu64 " is not counted", invariant, log_id(&r));
+		tally_of(c, RP_CONTAINER_OF(n, struct group_depth, by_digest), TALLY_GROUP_DEPTH)
+			->messages++;
+	}
+	foreach_checked (depth, c, &depths->all, struct group_depth, link) {
+		CHECK(c, depth->count > 0, "a group's depth ends with its last message");
+		CHECK_EQUAL(c, invariant, depth->count,
+			tally_of(c, depth, TALLY_GROUP_DEPTH)->messages);
+	}
+}
+
+static void check_run_times(struct check *c, const struct state *s)
+{
+	uint32_t count = run_time_count(s);
+
+	CHECK(c, count == 0 || count == RUN_ESTIMATES_UNGROUPED || count == RUN_ESTIMATES_MAX,
+		"the estimates of run times have one of their sizes");
+	CHECK(c, run_time_mean_ns(s) <= RUN_MEAN_NS_MAX, "the mean run time is bounded");
+}
+
 /* Each step fills the tallies that the later steps compare. */
 void check_schedule(struct check *c, const struct state *s, uint64_t restored_id)
 {
@@ -956,6 +1009,9 @@ void check_schedule(struct check *c, const struct state *s, uint64_t restored_id
 	check_consumers(c, s);
 	check_ready(c, s);
 	check_groups(c, s);
+	if (s->group_depths)
+		check_group_depths(c, s);
+	check_run_times(c, s);
 }
 
 /* ---- Progress ---- */

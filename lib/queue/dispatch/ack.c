@@ -183,8 +183,10 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool i
 	struct entry *e = entry_if_any(r);
 
 	if (e && e->run) {
-		if (e->kind == ENTRY_JOB && !is_fault)
+		if (e->kind == ENTRY_JOB && !is_fault) {
 			health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
+			run_time_record(e, DELIVERY_SUCCEEDED);
+		}
 		e->run->consumer->acks++;
 		consumer_release(e, /* revoke= */ false);
 	}

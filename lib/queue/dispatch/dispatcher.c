@@ -851,9 +851,7 @@ void dispatcher_on_entry_timer(struct entry *e)
 	if (s->phase == PHASE_MERGING)
 		return;
 	if (entry_expiry(e) <= now_ns) {
-		bool is_overdue_job = e->kind == ENTRY_JOB && e->deadline_ns <= now_ns;
-
-		job_fail(e, is_overdue_job ? RP_QUEUE_DEADLINE : RP_QUEUE_EXPIRED);
+		job_fail(e, entry_expiry_outcome(e));
 	} else if (e->state == ENTRY_ASSIGNED && e->has_reply) {
 		job_check(e);
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {

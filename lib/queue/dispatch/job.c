@@ -27,14 +27,11 @@
 
 /* ---- Calls to the reply queue ---- */
 
-/* Explains why a job has never been delivered, as the end of a sentence. */
-static const char *undelivered_advice(const struct entry *e, const struct rp_fields *fields)
+/* Says what would let a queue deliver a ready job sooner, as the end of a sentence. */
+static const char *capacity_advice(const struct entry *e, const struct rp_fields *fields)
 {
 	const struct rp_queue_policy *policy = e->owner->policy;
-	uint64_t delay_ns = RP_MAX(policy->delay_ns, fields->attributes.delay_ms * RP_NS_PER_MS);
 
-	if (delay_ns / RP_NS_PER_US >= fields->ttl_us)
-		return "the deadline must be later than the end of the delay";
 	if (policy->paused)
 		return "the queue is paused";
 	if (policy->rate_limit)
@@ -44,15 +41,40 @@ static const char *undelivered_advice(const struct entry *e, const struct rp_fie
 	return "start more workers";
 }
 
+/* Explains why a job has never been delivered, as the end of a sentence. */
+static const char *undelivered_advice(const struct entry *e, const struct rp_fields *fields)
+{
+	uint64_t delay_ns =
+		RP_MAX(e->owner->policy->delay_ns, fields->attributes.delay_ms * RP_NS_PER_MS);
+
+	if (delay_ns / RP_NS_PER_US >= fields->ttl_us)
+		return "the deadline must be later than the end of the delay";
+	return capacity_advice(e, fields);
+}
+
+/* Returns why a job fails with OVERLOADED, as words that follow the queue's name, or else NULL. */
+static const char *overload_cause(const struct entry *e)
+{
+	if (e->outcome == RP_QUEUE_OVERFLOWED)
+		return "was full, and has overflow: drop-oldest";
+	if (e->outcome != RP_QUEUE_SHED)
+		return NULL;
+	if (entry_wait_end_ns(e) <= e->owner->qs->now_ns)
+		return "had no worker for it within wait_max_ms";
+	return "had no worker for it while it could still finish";
+}
+
 /*
  * Returns the explanation of a job's failure for its requester. The result may lie in `text`. The
- * explanation is the worker's own reason, a note on a poison job, or advice for a job that no
- * worker took before its deadline. It is empty in other cases.
+ * explanation is the worker's own reason, a note on a poison job, or advice for a job that the
+ * queue has dropped or that no worker took before its deadline. It is empty in other cases.
  */
 static struct rp_span explain_failure(
 	const struct entry *e, const struct rp_fields *fields, char text[RP_QUEUE_REASON_BYTES_MAX])
 {
 	const struct rp_span name = queue_name(e->owner->queue);
+	int name_bytes = (int)RP_MIN(name.length, QUOTED_NAME_BYTES_MAX);
+	const char *cause = overload_cause(e);
 	bool is_workers_failure = e->outcome == RP_QUEUE_REJECTED ||
 				  e->outcome == RP_QUEUE_EXHAUSTED || e->outcome == RP_QUEUE_FAILED;
 
@@ -65,11 +87,14 @@ static struct rp_span explain_failure(
 			e->deliveries);
 		return (struct rp_span){(const uint8_t *)text, strlen(text)};
 	}
-	if (e->outcome != RP_QUEUE_DEADLINE || e->deliveries > 0)
+	if (cause)
+		snprintf(text, RP_QUEUE_REASON_BYTES_MAX, "queue \"%.*s\" %s; %s", name_bytes,
+			name.data, cause, capacity_advice(e, fields));
+	else if (e->outcome == RP_QUEUE_DEADLINE && e->deliveries == 0)
+		snprintf(text, RP_QUEUE_REASON_BYTES_MAX, "no worker of queue \"%.*s\" took it; %s",
+			name_bytes, name.data, undelivered_advice(e, fields));
+	else
 		return (struct rp_span){0};
-	snprintf(text, RP_QUEUE_REASON_BYTES_MAX, "no worker of queue \"%.*s\" took it; %s",
-		(int)RP_MIN(name.length, QUOTED_NAME_BYTES_MAX), name.data,
-		undelivered_advice(e, fields));
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
@@ -92,6 +117,24 @@ static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type
 	if (type == RP_QUEUE_JOB_END)
 		reason = explain_failure(e, &fields, text);
 	return call_about_job(e->owner, type, fields.meta.reply_to, ref, job.key, reason);
+}
+
+void job_announce_deadline(struct entry *e)
+{
+	struct state *s = e->owner;
+	uint64_t left_us = (e->deadline_ns - s->qs->now_ns) / RP_NS_PER_US;
+	/* The added 1 keeps a short time from being 0, which means that nothing has changed. */
+	const struct rp_queue_job_ref ref = {.job_id = e->job_id, .ttl_us = left_us + 1};
+	struct log_ref r = entry_ref(e);
+	struct rp_message job = log_summary(&r);
+	struct rp_fields fields;
+
+	/* No call starts shortly before a transfer. */
+	if (!e->has_reply || s->phase != PHASE_SERVING)
+		return;
+	rp_fields_read(&fields, &job);
+	call_about_job(
+		s, RP_QUEUE_JOB_CHECK, fields.meta.reply_to, ref, job.key, (struct rp_span){0});
 }
 
 void job_start_call(struct entry *e)
@@ -148,9 +191,13 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 			call_reply_queue(e, RP_QUEUE_JOB_END);
 		return;
 	}
-	if (e->run)
-		health_record(e->run->consumer, e->run,
-			delivery_result_of(outcome, /* is_fault= */ false));
+	if (e->run) {
+		enum delivery_result result = delivery_result_of(outcome, /* is_fault= */ false);
+
+		health_record(e->run->consumer, e->run, result);
+		if (e->kind == ENTRY_JOB)
+			run_time_record(e, result);
+	}
 	/*
 	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
 	 * stands.
@@ -182,13 +229,12 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		/* A worker that has sent the final chunk needs no revocation. */
 		bool by_worker =
 			ref->outcome == RP_QUEUE_COMPLETED || ref->outcome == RP_QUEUE_FAILED;
+		enum delivery_result result = delivery_result_of(ref->outcome, ref->is_fault);
 
-		health_record(
-			e->run->consumer, e->run, delivery_result_of(ref->outcome, ref->is_fault));
+		health_record(e->run->consumer, e->run, result);
+		run_time_record(e, result);
 		if (by_worker)
 			e->run->consumer->acks++;
-		if (ref->outcome == RP_QUEUE_COMPLETED)
-			run_time_record(s, s->qs->now_ns - e->run->since_ns);
 		consumer_release(e, !by_worker);
 	}
 	/* In this command, `ttl_us` is the time to the job's first chunk. */

@@ -40,6 +40,12 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome);
  */
 void job_check(struct entry *e);
 
+/**
+ * Tells the reply queue of a new job that job_ttl_max_ms has brought the deadline forward. The job
+ * does not wait for the call. The reply queue needs that deadline only if the job gets lost.
+ */
+void job_announce_deadline(struct entry *e);
+
 /** Starts the call for which a job with a reply queue waits in ENTRY_FENCING or _DISCARDING. */
 void job_start_call(struct entry *e);
 

@@ -18,6 +18,7 @@
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
+#include <queue/schedule/group_depth.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/requeue.h>
 
@@ -59,6 +60,7 @@ void state_set_policy(struct state *s)
 		s->special_flags |= RP_QUEUE_PUBLISH_STREAM;
 	backlog_on_policy(s);
 	consumers_on_policy(s);
+	shed_on_policy(s);
 	if (s->asks_journal)
 		s->qs->journal->on_policy(s);
 }
@@ -109,6 +111,8 @@ bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 		is_done = backlog_fini(s, outcome);
 	if (is_done)
 		is_done = groups_fini(s);
+	if (is_done)
+		is_done = group_depths_fini(s);
 	if (is_done)
 		is_done = ready_fini(s);
 	if (is_done)

@@ -15,6 +15,7 @@
 #include <model/dead_letter.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dead_letter.h>
+#include <queue/dispatch/job.h>
 #include <queue/dispatch/lifecycle.h>
 #include <queue/dispatch/progress.h>
 #include <queue/dispatch/publish.h>
@@ -22,6 +23,7 @@
 #include <queue/dispatch/reply_stream.h>
 #include <queue/journal.h>
 #include <queue/relay/removal.h>
+#include <queue/schedule/group_depth.h>
 #include <queue/schedule/trace.h>
 
 /* A queue below this size may use the node's reserve of memory. */
@@ -35,6 +37,7 @@
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
 /* The work of enqueueing one message on the slow path. */
 #define ENQUEUE_WORK 16
+#define GROUP_CHECK_WORK 8
 
 /* ---- The limits of the queue and of the node ---- */
 
@@ -186,7 +189,7 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_TOO_LARGE)
 		STATE_COUNT(s, refused_too_large, 1);
-	else if (status == RP_Q_QUEUE_DEPTH)
+	else if (status == RP_Q_QUEUE_DEPTH || status == RP_Q_GROUP_DEPTH)
 		STATE_COUNT(s, refused_depth, 1);
 	else if (status == RP_Q_QUEUE_BYTES)
 		STATE_COUNT(s, refused_bytes, 1);
@@ -259,6 +262,8 @@ static enum rp_qstatus check_new_job(
 	if (!rp_fields_read(&fields, job))
 		return RP_Q_INVALID;
 	if (fields.ttl_us * RP_NS_PER_US <= age_ns)
+		return RP_Q_DEADLINE;
+	if (s->policy->job_ttl_max_ms && s->policy->job_ttl_max_ms * RP_NS_PER_MS <= age_ns)
 		return RP_Q_DEADLINE;
 	if (fails_fast && !has_worker)
 		return RP_Q_NO_CONSUMER;
@@ -339,6 +344,55 @@ static RP_NOINLINE enum rp_qstatus admit_each(
 	return RP_Q_OK;
 }
 
+/* Returns the digest of the group whose depth a checked message would raise, or 0. */
+static uint64_t group_entered(const struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	bool is_duplicate = is_deduplicated(s, m, flags) && dedup_find(s, m->key);
+
+	return is_duplicate ? 0 : rp_schedule_of(m).group_digest;
+}
+
+/* Returns true if no group would exceed group_depth_max with the messages of a checked batch. */
+static bool groups_have_space(struct state *s, struct rp_span batch, uint8_t flags)
+{
+	bool has_space = true;
+
+	/* A batch can have several messages of one group, so all are counted on trial. */
+	for (struct rp_span rest = batch; rest.length > 0;) {
+		struct rp_message m = rp_batch_take(&rest);
+		uint64_t digest = group_entered(s, &m, flags);
+		uint32_t depth = digest ? group_depth_add(s, digest) : 0;
+
+		if (depth > s->policy->group_depth_max)
+			has_space = false;
+	}
+	for (struct rp_span rest = batch; rest.length > 0;) {
+		struct rp_message m = rp_batch_take(&rest);
+		uint64_t digest = group_entered(s, &m, flags);
+
+		if (digest)
+			group_depth_subtract(s, digest);
+		work_spend(s->qs, GROUP_CHECK_WORK);
+	}
+	return has_space;
+}
+
+/*
+ * Applies group_depth_max to a checked batch. RP_Q_STALL means an interrupted command, which has
+ * freed `dropped_bytes` of memory so far.
+ */
+static RP_COLD enum rp_qstatus admit_groups(
+	struct state *s, struct rp_span batch, uint8_t flags, uint64_t dropped_bytes)
+{
+	enum rp_qstatus status = group_depths_catch_up(s);
+
+	if (status == RP_Q_STALL)
+		progress_save(s, &(struct command_progress){.dropped_bytes = dropped_bytes});
+	if (status != RP_Q_OK)
+		return status;
+	return groups_have_space(s, batch, flags) ? RP_Q_OK : RP_Q_GROUP_DEPTH;
+}
+
 /* Parks a new message for RP_QUEUE_PUBLISH_PARKED. The value of its first header is the reason. */
 static void park_on_arrival(struct state *s, const struct log_ref *r, const struct rp_message *m)
 {
@@ -372,6 +426,37 @@ static void enqueue_message(struct state *s, const struct rp_message *m, struct 
 		backlog_schedule(s, &r);
 	if (is_parked && log_find(&s->backlog.log, id, &r))
 		park_on_arrival(s, &r, m);
+}
+
+/* Returns true if a checked message is a job whose timeout exceeds job_ttl_max_ms. */
+static bool exceeds_ttl_max(const struct state *s, const struct rp_message *m)
+{
+	const struct rp_job_header *job = (const void *)m->fields.data;
+
+	if (!s->policy->job_ttl_max_ms || !(m->flags & RP_MESSAGE_JOB))
+		return false;
+	return job->ttl_us > s->policy->job_ttl_max_ms * 1000;
+}
+
+/*
+ * Works as enqueue_message() for a job that gets job_ttl_max_ms as its timeout. The stored job has
+ * that timeout, so the job's worker and every later dispatcher compute the same deadline.
+ */
+static RP_COLD void enqueue_capped(struct state *s, const struct rp_message *m,
+	struct rp_span bytes, uint8_t flags, uint64_t born_ns)
+{
+	/* Other threads may be reading the command's bytes. */
+	uint8_t *copy = memory_alloc(&s->qs->memory, bytes.length);
+	struct rp_job_header *job = (void *)(copy + (m->fields.data - bytes.data));
+	uint64_t id = s->queue->next_id;
+	struct log_ref r;
+
+	rp_span_write(copy, bytes);
+	job->ttl_us = s->policy->job_ttl_max_ms * 1000;
+	enqueue_message(s, m, (struct rp_span){copy, bytes.length}, flags, born_ns);
+	memory_free(&s->qs->memory, copy, bytes.length);
+	if (log_find(&s->backlog.log, id, &r))
+		job_announce_deadline(backlog_entry(s, &r));
 }
 
 /* Adds a new message's key to the window. Returns the original if the message is a duplicate. */
@@ -413,6 +498,8 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 					original->id, /* duplicate= */ true};
 				STATE_COUNT(s, deduplicated, 1);
 				result->count++;
+			} else if (exceeds_ttl_max(s, &m)) {
+				enqueue_capped(s, &m, bytes, flags, born_ns);
 			} else {
 				enqueue_message(s, &m, bytes, flags, born_ns);
 			}
@@ -478,6 +565,12 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 			return RP_Q_STALL;
 		}
 		status = admit_each(s, batch, head->flags, age_ns, &new_count);
+		if (status != RP_Q_OK)
+			return status;
+		/* This check comes before any drop, so a full group never displaces other groups.
+		 */
+		if (s->policy->group_depth_max && (summary->flags & RP_MESSAGE_ATTRIBUTES))
+			status = admit_groups(s, batch, head->flags, dropped_bytes);
 		if (status != RP_Q_OK)
 			return status;
 	}

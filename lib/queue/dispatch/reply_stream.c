@@ -910,6 +910,16 @@ static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
 	return has_progressed ? RP_Q_EXISTS : RP_Q_OK;
 }
 
+/* Brings the deadline of a live job forward to `left_us` from now, unless it is earlier. */
+static RP_COLD void reply_shorten(struct reply_stream *reply, uint64_t left_us)
+{
+	struct rp_queues *qs = reply->owner->qs;
+	uint64_t left_ns = RP_MIN(left_us, (uint64_t)RP_PROCESS_LEFT_US_MAX) * RP_NS_PER_US;
+
+	reply->until_ns = RP_MIN(reply->until_ns, qs->now_ns + left_ns);
+	queue_timer_set(qs, &reply->timer, reply->until_ns + DEADLINE_GRACE_NS);
+}
+
 /*
  * Executes RP_QUEUE_JOB_REDELIVER after the failure of delivery `attempt`. Returns RP_Q_OK if the
  * job may go to another worker. is_fenced() then refuses the earlier worker's chunks. `reply` may
@@ -938,8 +948,11 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
 
 	if (s->replies.by_key.count > 0)
 		reply = reply_find(s, key, ref->job_id);
-	if (type == RP_QUEUE_JOB_CHECK)
+	if (type == RP_QUEUE_JOB_CHECK) {
+		if (ref->ttl_us && reply_is_live(reply))
+			reply_shorten(reply, ref->ttl_us);
 		return reply_report_progress(reply);
+	}
 	if (type == RP_QUEUE_JOB_REDELIVER)
 		return reply_fence(reply, ref->attempt);
 	/* The remaining commands succeed without effect once the job has ended. */

@@ -25,6 +25,7 @@
 #include <queue/schedule/backlog.h>
 #include <queue/state.h>
 #include <queue/schedule/group.h>
+#include <queue/schedule/group_depth.h>
 #include <queue/journal.h>
 #include <queue/schedule/message_group.h>
 #include <queue/schedule/pool.h>
@@ -186,6 +187,15 @@ struct entry *backlog_next_entry(const struct state *s, uint64_t id)
 	return n ? RP_CONTAINER_OF(n, struct entry, by_id) : NULL;
 }
 
+uint64_t entry_wait_end_ns(const struct entry *e)
+{
+	uint64_t wait_max_ns = e->owner->policy->wait_max_ns;
+
+	if (wait_max_ns == 0 || e->kind != ENTRY_JOB || e->deliveries > 0)
+		return RP_NEVER;
+	return e->until_ns + wait_max_ns;
+}
+
 uint64_t entry_expiry(const struct entry *e)
 {
 	const struct state *s = e->owner;
@@ -196,7 +206,18 @@ uint64_t entry_expiry(const struct entry *e)
 	/* The TTL does not take a message from its consumer, but a job's deadline does. */
 	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
 		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
+	if (s->policy->wait_max_ns)
+		at_ns = RP_MIN(at_ns, entry_wait_end_ns(e));
 	return e->kind == ENTRY_JOB ? RP_MIN(at_ns, e->deadline_ns) : at_ns;
+}
+
+enum rp_queue_outcome entry_expiry_outcome(const struct entry *e)
+{
+	uint64_t now_ns = e->owner->qs->now_ns;
+
+	if (e->kind == ENTRY_JOB && e->deadline_ns <= now_ns)
+		return RP_QUEUE_DEADLINE;
+	return entry_wait_end_ns(e) <= now_ns ? RP_QUEUE_SHED : RP_QUEUE_EXPIRED;
 }
 
 /* ---- Jobs by key ---- */
@@ -760,6 +781,17 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	delays_add(s, r, until_ns);
 }
 
+/*
+ * Returns the end of a job's delay, at which the job's wait begins. That time can be long past for
+ * a job that comes from another dispatcher, but cannot be before the start of this node's clock.
+ */
+static uint64_t job_ready_ns(const struct entry *e, uint64_t delay_ns)
+{
+	int64_t ready_ns = (int64_t)(e->born_ns + delay_ns);
+
+	return (uint64_t)RP_MAX(ready_ns, 0);
+}
+
 void backlog_schedule(struct state *s, const struct log_ref *r)
 {
 	struct log_desc *desc = log_desc(r);
@@ -773,7 +805,7 @@ void backlog_schedule(struct state *s, const struct log_ref *r)
 	if (flags & RP_MESSAGE_JOB) {
 		struct entry *e = backlog_entry(s, r);
 
-		entry_ready_at(e, at_ns);
+		entry_ready_at(e, job_ready_ns(e, delay_ns));
 		return;
 	}
 	/* The cursor serves a message without attributes, and the caller parks a marked one. */
@@ -1087,6 +1119,8 @@ static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t co
 	uint64_t bytes_before = b->log.bytes;
 	uint64_t id = log_id(r);
 
+	if (s->group_depths)
+		group_depths_on_settle(s, r, count);
 	if (s->journal)
 		s->qs->journal->settle(s, r, count);
 	/*
@@ -1262,10 +1296,13 @@ void backlog_on_policy(struct state *s)
 	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
 
-	if (s->backlog.delays_ttl_ns == s->policy->ttl_ns)
+	/* Under a new TTL or wait_max_ms, delays and the timers of entries may have to end earlier.
+	 */
+	if (s->backlog.delays_ttl_ns != s->policy->ttl_ns)
+		delays_apply_ttl(s);
+	else if (s->backlog.wait_max_ns == s->policy->wait_max_ns)
 		return;
-	/* The TTL has changed, so delays and the timers of entries may have to end earlier. */
-	delays_apply_ttl(s);
+	s->backlog.wait_max_ns = s->policy->wait_max_ns;
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 

@@ -128,6 +128,7 @@ struct backlog {
 	uint64_t copied_id;
 	struct vector delays;	/**< A heap with the times of the messages in state DESC_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
+	uint64_t wait_max_ns;	/**< The wait_max_ms that the timers of the entries enforce. */
 	uint64_t delayed_id;	/**< No message below this id is delayed. */
 	uint64_t parked_id;	/**< No message below this id is parked. */
 	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
@@ -303,11 +304,17 @@ void backlog_end_delays(struct state *s);
 /** Makes an entry ready at `at_ns`, which may have passed. */
 void entry_ready_at(struct entry *e, uint64_t at_ns);
 
+/** Returns the time at which an undelivered job has waited for wait_max_ms, or RP_NEVER. */
+uint64_t entry_wait_end_ns(const struct entry *e);
+
 /**
- * Returns the time at which an entry's TTL or deadline passes in the entry's present state, or
- * RP_NEVER.
+ * Returns the time at which an entry's TTL, deadline or longest wait passes in the entry's present
+ * state, or RP_NEVER.
  */
 uint64_t entry_expiry(const struct entry *e);
+
+/** Returns the outcome of an entry whose entry_expiry() has passed. */
+enum rp_queue_outcome entry_expiry_outcome(const struct entry *e);
 
 /** Moves a ready entry to the ready list that fits the present filters. */
 void entry_match(struct entry *e);

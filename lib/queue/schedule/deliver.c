@@ -33,6 +33,7 @@
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
+#include <queue/schedule/shed.h>
 #include <queue/schedule/trace.h>
 #include <queue/schedule/trial.h>
 #include <queue/state.h>
@@ -522,6 +523,13 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 	if (!may_send) {
 		consumer_set_pause(c, PAUSE_CONGESTED);
 		return true;
+	}
+	/* A job that waits alone is never shed. */
+	if (desc->state == DESC_ENTRY && s->backlog.entries[ENTRY_READY] > 1) {
+		bool is_shed = shed_if_too_late(desc->owner, c);
+
+		if (is_shed)
+			return true;
 	}
 	/* A message that has its entry needs no further memory if it comes back. */
 	if (desc->state != DESC_ENTRY)

@@ -138,7 +138,7 @@ void consumers_requeue(struct entry *e)
 		/* The TTL does not apply while a consumer has the message, so it may have passed.
 		 */
 		if (entry_expiry(e) <= s->qs->now_ns) {
-			entry_discard(e, is_job ? RP_QUEUE_DEADLINE : RP_QUEUE_EXPIRED);
+			entry_discard(e, entry_expiry_outcome(e));
 			return;
 		}
 	}

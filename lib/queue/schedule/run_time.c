@@ -1,21 +1,286 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The recent mean run time of a queue's jobs. See run_time.h. */
+/*
+ * The estimates of run times. See run_time.h.
+ *
+ * The array begins with the queue's estimate and those of the timeout classes. The estimates of the
+ * groups follow as a set-associative cache. Each set is sorted by last use, newest first.
+ */
 
+#include <queue/base/stats.h>
 #include <queue/schedule/run_time.h>
 #include <queue/state.h>
 
-/* A new run has this share of the mean. */
-#define MEAN_RUNS 16
+#define QUEUE_INDEX 0u
+/* The first class has the timeouts up to 2 to this power nanoseconds, which is 134 ms. */
+#define FIRST_CLASS_BITS 27u
+#define LAST_CLASS (RUN_ESTIMATES_UNGROUPED - 1)
+#define CLASS_KEY_BITS 4
+#define SET_WAYS 4u
+#define SET_COUNT ((RUN_ESTIMATES_MAX - RUN_ESTIMATES_UNGROUPED) / SET_WAYS)
+
+/* A new run has the weight of one in this many. */
+#define WINDOW_RUNS 16u
+/* A mean of fewer runs may be far off. */
+#define SETTLED_RUNS 4u
+/* A run counts as at most this many means. */
+#define OUTLIER_MEANS 4u
+/* A run that was cut short counts as this many times its duration. */
+#define CUT_FACTOR 2u
+/* A group's unsettled mean is believed if it differs from that of its class by this factor. */
+#define DISTINCT_FACTOR 3u
+/* A client may give up a job just before the node does, within this part of the timeout. */
+#define DEADLINE_SLACK_DIVISOR 32
+
+/* A success takes one point off the score, so the score rises if over a fifth of runs are cut. */
+#define CUT_POINTS 4u
+#define CUT_SCORE_OFTEN (3 * CUT_POINTS)
+#define CUT_SCORE_MAX (6 * CUT_POINTS)
+
+/* ---- Finding estimates ---- */
+
+static struct run_estimate *estimates_of(const struct state *s)
+{
+	return (struct run_estimate *)s->queue->roles->jobs->estimates.data;
+}
+
+uint32_t run_time_count(const struct state *s)
+{
+	const struct job_stats *stats = s->queue->roles->jobs;
+
+	return stats ? (uint32_t)(stats->estimates.length / sizeof(struct run_estimate)) : 0;
+}
+
+/* Extends the array to `count` estimates. The new ones are unknown. */
+static RP_COLD void estimates_grow(struct state *s, uint32_t count)
+{
+	struct vector *estimates = &s->queue->roles->jobs->estimates;
+	size_t added_bytes = count * sizeof(struct run_estimate) - estimates->length;
+	void *added = vector_append(&s->qs->memory, estimates, added_bytes);
+
+	memset(added, 0, added_bytes);
+}
+
+/* Returns a job's timeout class, which is also the index of that class's estimate. */
+static unsigned timeout_class(const struct entry *e)
+{
+	uint64_t units = (e->deadline_ns - e->born_ns) >> FIRST_CLASS_BITS;
+	/* This is the bit length of `units` plus one, which is also defined for 0. */
+	unsigned bits = 64u - (unsigned)__builtin_clzll(2 * units + 1);
+
+	return RP_MIN(bits, LAST_CLASS);
+}
+
+/* Returns the key of a job's group, which is never 0. The jobs without a group form one group. */
+static uint64_t group_key(const struct entry *e)
+{
+	uint64_t digest = e->message_group ? e->message_group->by_digest.key : 0;
+
+	return digest << CLASS_KEY_BITS | timeout_class(e);
+}
+
+static struct run_estimate *set_of(const struct state *s, uint64_t key)
+{
+	/* The sum spreads both the groups of a class and the classes of a group. */
+	uint64_t set = (key + (key >> CLASS_KEY_BITS)) % SET_COUNT;
+
+	return estimates_of(s) + RUN_ESTIMATES_UNGROUPED + set * SET_WAYS;
+}
+
+/* Returns the position of a key in its set, or else the last position. */
+static unsigned set_seek(const struct run_estimate *set, uint64_t key)
+{
+	unsigned way = 0;
+
+	while (way < SET_WAYS - 1 && set[way].key != key)
+		way++;
+	return way;
+}
+
+/* Returns the estimate of a job's group, which displaces the oldest of its set if it is new. */
+static RP_NOINLINE struct run_estimate *group_estimate_open(const struct entry *e)
+{
+	uint64_t key = group_key(e);
+	struct run_estimate *set = set_of(e->owner, key);
+	unsigned way = set_seek(set, key);
+	struct run_estimate found = set[way];
+
+	if (found.key != key)
+		found = (struct run_estimate){.key = key};
+	memmove(set + 1, set, way * sizeof(*set));
+	set[0] = found;
+	return set;
+}
+
+struct run_estimate *run_time_open(const struct entry *e)
+{
+	struct state *s = e->owner;
+	uint32_t needed = e->message_group ? RUN_ESTIMATES_MAX : RUN_ESTIMATES_UNGROUPED;
+
+	if (run_time_count(s) < needed)
+		estimates_grow(s, needed);
+	if (run_time_count(s) == RUN_ESTIMATES_MAX)
+		return group_estimate_open(e);
+	return &estimates_of(s)[timeout_class(e)];
+}
+
+/* ---- Predicting ---- */
 
 uint64_t run_time_mean_ns(const struct state *s)
 {
-	return s->run_times.mean_ns;
+	return run_time_count(s) > 0 ? estimates_of(s)[QUEUE_INDEX].mean_ns : 0;
 }
 
-void run_time_record(struct state *s, uint64_t run_ns)
+/* Returns true if a group's estimate predicts better than the estimate of its whole class. */
+static bool group_knows_better(const struct run_estimate *group, const struct run_estimate *class)
 {
-	uint64_t mean_ns = s->run_times.mean_ns ? s->run_times.mean_ns : run_ns;
+	if (group->mean_ns == 0)
+		return false;
+	if (group->runs >= SETTLED_RUNS)
+		return true;
+	/* Among many similar groups, the class has far more runs than any of the groups. */
+	return group->mean_ns > DISTINCT_FACTOR * class->mean_ns ||
+	       class->mean_ns > DISTINCT_FACTOR * group->mean_ns;
+}
 
-	s->run_times.mean_ns = mean_ns - mean_ns / MEAN_RUNS + run_ns / MEAN_RUNS;
+/* Returns the estimate of a job's group if that is better than `class`, and otherwise `class`. */
+static RP_NOINLINE const struct run_estimate *predict_by_group(
+	const struct entry *e, const struct run_estimate *class)
+{
+	uint64_t key = group_key(e);
+	const struct run_estimate *set = set_of(e->owner, key);
+	const struct run_estimate *group = &set[set_seek(set, key)];
+
+	return group->key == key && group_knows_better(group, class) ? group : class;
+}
+
+const struct run_estimate *run_time_predict(const struct entry *e)
+{
+	uint32_t count = run_time_count(e->owner);
+	const struct run_estimate *estimate;
+
+	if (count == 0)
+		return NULL;
+	estimate = &estimates_of(e->owner)[timeout_class(e)];
+	if (count == RUN_ESTIMATES_MAX)
+		estimate = predict_by_group(e, estimate);
+	return estimate->mean_ns > 0 ? estimate : NULL;
+}
+
+bool run_time_is_often_cut(const struct run_estimate *estimate)
+{
+	return estimate->cut_score >= CUT_SCORE_OFTEN;
+}
+
+/* ---- Learning ---- */
+
+void run_time_distrust(struct run_estimate *estimate)
+{
+	estimate->runs = 0;
+}
+
+static void add_success(struct run_estimate *estimate, uint64_t run_ns)
+{
+	uint64_t mean_ns = estimate->mean_ns;
+
+	if (estimate->runs >= SETTLED_RUNS)
+		run_ns = RP_MIN(run_ns, OUTLIER_MEANS * mean_ns);
+	if (estimate->runs < WINDOW_RUNS)
+		estimate->runs++;
+	estimate->mean_ns = (mean_ns * (estimate->runs - 1u) + run_ns) / estimate->runs;
+	if (estimate->cut_score > 0)
+		estimate->cut_score--;
+	estimate->shedding_since_ns = 0;
+}
+
+/* Adds a run that was cut short, and is taken to have needed `run_ns`. */
+static RP_COLD void add_cut(struct run_estimate *estimate, uint64_t run_ns)
+{
+	if (estimate->mean_ns > 0)
+		run_ns = RP_MIN(run_ns, OUTLIER_MEANS * estimate->mean_ns);
+	/* `runs` stays, so the first success replaces a mean that consists only of guesses. */
+	if (run_ns > estimate->mean_ns)
+		estimate->mean_ns += (run_ns - estimate->mean_ns) / (estimate->runs + 1u);
+	estimate->cut_score = (uint8_t)RP_MIN(estimate->cut_score + CUT_POINTS, CUT_SCORE_MAX);
+	estimate->shedding_since_ns = 0;
+}
+
+/* Adds a run to each estimate that covers a job. */
+static RP_INLINE void add_run(
+	const struct entry *e, void (*add)(struct run_estimate *, uint64_t), uint64_t run_ns)
+{
+	struct run_estimate *narrowest = run_time_open(e);
+	struct run_estimate *all = estimates_of(e->owner);
+
+	/* A mean of 0 would stand for an unknown mean. */
+	run_ns = RP_MIN(run_ns + 1, RUN_MEAN_NS_MAX);
+	add(narrowest, run_ns);
+	if (narrowest->key != 0)
+		add(&all[timeout_class(e)], run_ns);
+	add(&all[QUEUE_INDEX], run_ns);
+}
+
+/*
+ * Returns true if a job has reached its deadline, or nearly so. The requester and the worker know
+ * the deadline too, so a cancellation or a failure at that time has the same cause.
+ */
+static bool is_at_deadline(const struct entry *e)
+{
+	uint64_t slack_ns = (e->deadline_ns - e->born_ns) / DEADLINE_SLACK_DIVISOR;
+
+	return e->owner->qs->now_ns + slack_ns >= e->deadline_ns;
+}
+
+void run_time_record(const struct entry *e, enum delivery_result result)
+{
+	uint64_t run_ns = e->owner->qs->now_ns - e->run->since_ns;
+
+	if (result == DELIVERY_SUCCEEDED)
+		add_run(e, add_success, run_ns);
+	else if (is_at_deadline(e))
+		add_run(e, add_cut, CUT_FACTOR * run_ns);
+}
+
+/* ---- Transfers ---- */
+
+void run_time_encode(const struct state *s, struct frame_run_time *out)
+{
+	for (uint32_t i = 0; i < run_time_count(s); i++) {
+		const struct run_estimate *estimate = &estimates_of(s)[i];
+
+		out[i] = (struct frame_run_time){.key = estimate->key,
+			.mean_ns = estimate->mean_ns,
+			.runs = estimate->runs,
+			.cut_score = estimate->cut_score};
+	}
+}
+
+static bool estimates_are_valid(const struct frame_run_time *in, uint32_t count)
+{
+	if (count != RUN_ESTIMATES_UNGROUPED && count != RUN_ESTIMATES_MAX)
+		return false;
+	for (uint32_t i = 0; i < count; i++) {
+		if (in[i].mean_ns > RUN_MEAN_NS_MAX || in[i].runs > WINDOW_RUNS)
+			return false;
+	}
+	return true;
+}
+
+bool run_time_restore(struct state *s, const struct frame_run_time *in, uint32_t count)
+{
+	struct roles *roles = s->queue->roles;
+
+	if (!estimates_are_valid(in, count))
+		return false;
+	if (!roles->jobs)
+		roles->jobs = job_stats_new(&s->qs->memory);
+	vector_free(&s->qs->memory, &roles->jobs->estimates);
+	estimates_grow(s, count);
+	for (uint32_t i = 0; i < count; i++) {
+		estimates_of(s)[i] = (struct run_estimate){.key = in[i].key,
+			.mean_ns = in[i].mean_ns,
+			.runs = in[i].runs,
+			.cut_score = in[i].cut_score};
+	}
+	return true;
 }

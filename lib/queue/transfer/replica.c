@@ -426,6 +426,20 @@ static void send_session(struct state *s, const struct replica *to, const struct
 	}
 }
 
+/* Sends the estimates of the jobs' run times, if the queue has any. */
+static void send_run_times(struct state *s, const struct replica *to)
+{
+	uint32_t count = run_time_count(s);
+	struct frame_records *out;
+
+	if (count == 0)
+		return;
+	out = replica_frame(
+		s, to, FRAME_RUN_TIMES, sizeof(*out) + count * sizeof(struct frame_run_time));
+	out->count = count;
+	run_time_encode(s, (struct frame_run_time *)(out + 1));
+}
+
 /* Sends a consumer or its next run. Returns true if the consumer has no further run. */
 static bool send_consumer_part(struct state *s, struct replica *to, const struct consumer *c)
 {
@@ -501,6 +515,7 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 		queue_wake(s->qs, s->queue);
 		return false;
 	}
+	send_run_times(s, to);
 	s->is_being_sent = false;
 	return true;
 }
@@ -641,6 +656,17 @@ static void restore_group(struct entry *e, struct rp_span name)
 		entry_seek_group(e);
 }
 
+/* Returns the time at which a restored entry becomes ready, or has become ready. */
+static uint64_t restored_ready_ns(const struct entry *e, const struct frame_entry *in)
+{
+	uint64_t ready_ns = e->owner->qs->now_ns + in->delay_ns;
+
+	/* A job's wait for its first delivery has begun at the source, and continues. */
+	if (e->kind == ENTRY_JOB && in->deliveries == 0 && in->delay_ns == 0)
+		return RP_MIN(e->until_ns, ready_ns);
+	return ready_ns;
+}
+
 /*
  * Restores the delivery state of a message from FRAME_ENTRY. `rest` has the uuids of the consumers
  * that have rejected the message, the name of its consumer group, and the reason.
@@ -662,7 +688,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	restore_history(e, in, rejectors, rest);
 	restore_group(e, group);
 	/* An entry starts as ready or delayed. An assigned entry gets its state from its run. */
-	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
+	entry_ready_at(e, restored_ready_ns(e, in));
 	if (in->state == ENTRY_DISCARDING || in->state == ENTRY_FENCING ||
 		in->state == ENTRY_PARKED)
 		entry_set_state(e, in->state);
@@ -761,6 +787,15 @@ static bool apply_outcome(struct state *s, const struct frame_result *in, struct
 	return true;
 }
 
+static bool apply_run_times(struct state *s, const struct frame_records *head, struct rp_span rest)
+{
+	const struct frame_run_time *in = span_take(&rest, (uint64_t)head->count * sizeof(*in));
+
+	if (!in)
+		return false;
+	return run_time_restore(s, in, head->count);
+}
+
 bool replica_apply(struct state *s, const struct frame *f)
 {
 	const struct frame_session *session = f->fixed;
@@ -780,6 +815,8 @@ bool replica_apply(struct state *s, const struct frame *f)
 		return apply_reply_stream(s, f->fixed, f->rest);
 	case FRAME_RUN:
 		return apply_run(s, f->fixed, f->rest);
+	case FRAME_RUN_TIMES:
+		return apply_run_times(s, f->fixed, f->rest);
 	case FRAME_DEDUP:
 		return apply_dedup(s, f->fixed, f->rest);
 	case FRAME_SESSION:

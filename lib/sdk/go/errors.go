@@ -17,7 +17,7 @@ const (
 	CodeInvalidArgument  = "INVALID_ARGUMENT"  // The queue's name or an option is invalid.
 	CodeNoWorker         = "NO_WORKER"         // No worker has the needed capabilities, or WithFailFast found no worker.
 	CodeOutcomeUnknown   = "OUTCOME_UNKNOWN"   // A node has failed. The job may have run, or the message may be enqueued.
-	CodeOverloaded       = "OVERLOADED"        // The queue is full, or the node has reached a limit.
+	CodeOverloaded       = "OVERLOADED"        // The queue has shed the job or is full, or the node has reached a limit.
 	CodePermissionDenied = "PERMISSION_DENIED" // The user lacks the permission for the queue, or the login is refused.
 	CodeRejected         = "REJECTED"          // Every capable worker rejected the job.
 	CodeTooLarge         = "TOO_LARGE"         // The data or a chunk exceeds the size limit.

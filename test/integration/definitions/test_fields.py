@@ -211,6 +211,15 @@ def group_limit(t):
     t.consume(b"2", consumer=consumer)
 
 
+@field(group_depth_max=1)
+def group_depth_max(t):
+    t.put(b"1", "/;group=g")
+    with pytest.raises(Exception, match="group_depth_max"):
+        t.put(b"2", "/;group=g")
+    t.put(b"other", "/;group=h")
+    t.consume(b"1", b"other")
+
+
 @field(rate_limit=5)
 def rate_limit(t):
     t.publish(b"1", b"2")
@@ -276,6 +285,23 @@ def job_ttl_ms(t):
     request = t.nats.start(f"$RP.JOB.{t.queue}", "job")
     job, = t.consume(b"job", consumer=t.worker())
     assert HOUR_MS / 2 < job.left_ms <= HOUR_MS and t.nats.take(request).data == b"done"
+
+
+@field(job_ttl_max_ms=HOUR_MS // 4)
+def job_ttl_max_ms(t):
+    replies = t.replies()
+    t.submit(reply_to="replies")
+    job, = t.consume(b"job", consumer=t.worker())
+    assert json.loads(replies.consumer.take().value)["data"] == "done"
+    assert HOUR_MS / 8 < job.left_ms <= HOUR_MS / 4
+
+
+@field(wait_max_ms=50)
+def wait_max_ms(t):
+    replies = t.replies()
+    t.submit(reply_to="replies")
+    error = json.loads(replies.consumer.take().value)["error"]
+    assert error["code"] == "OVERLOADED" and "wait_max_ms" in error["reason"]
 
 
 @field(reply_to="replies")

@@ -121,7 +121,7 @@ static void describe_refusal(
 		nats_fail(error, 400, 10002,
 			"resource limits exceeded for the prefix \"%.128s\": %s", quota->prefix,
 			rp_qstatus_text(status));
-	else if (status == RP_Q_QUEUE_DEPTH)
+	else if (status == RP_Q_QUEUE_DEPTH || status == RP_Q_GROUP_DEPTH)
 		nats_fail(error, ERROR_FULL, "maximum messages exceeded: %s",
 			rp_qstatus_text(status));
 	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)

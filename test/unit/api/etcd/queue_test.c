@@ -39,6 +39,8 @@ static const struct status_row status_rows[] = {
 	{RP_Q_TOO_LARGE, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large"},
 	{RP_Q_QUEUE_DEPTH, RP_GRPC_RESOURCE_EXHAUSTED,
 		"queue \"jobs\": queue is full: limits.queue_depth or the policy's depth_max"},
+	{RP_Q_GROUP_DEPTH, RP_GRPC_RESOURCE_EXHAUSTED,
+		"queue \"jobs\": message group is full: the policy's group_depth_max; wait until the group's messages are done, or raise the limit"},
 	{RP_Q_QUEUE_BYTES, RP_GRPC_RESOURCE_EXHAUSTED,
 		"queue \"jobs\": queue is full: limits.queue_bytes or the policy's bytes_max"},
 	{RP_Q_QUEUE_BUFFERS, RP_GRPC_RESOURCE_EXHAUSTED,
