@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Draws the charts of `tools/bench` as SVG. The values span several powers of ten, so a chart has dots on
-logarithmic axes instead of bars."""
+"""Draws the charts of `tools/bench` as SVG. Most values span several powers of ten, so most charts have dots
+on logarithmic axes instead of bars."""
 import math
 from xml.sax.saxutils import escape
 
@@ -75,3 +75,24 @@ def draw_sections(sections, caption):
             out += [f'<g transform="translate(0 {top})">', *labels(rows), *dots, '</g>']
             top += TOP + ROW * (len(rows) + 1)
     return document(top + BOTTOM - ROW, out, caption)
+
+
+def draw_bars(sections, caption):
+    """Works as draw_sections() with bars on linear axes, for shares and counts that can be 0. A row with None is left out."""
+    out, top = [], 0
+    for title, all_rows in sections:
+        rows = [row for row in all_rows if row[2] is not None]
+        if not rows:
+            continue
+        largest = max(row[2] for row in rows)
+        # The axis of a ratio ends at 1, and that of a percentage at 100.
+        scale = 2 * PANEL / max(largest, 100 if '%' in title else 1)
+        out += [f'<g transform="translate(0 {top})">', text(LABELS, TOP - 8, title, weight='bold'), *labels(rows)]
+        for i, (_, highlighted, value) in enumerate(rows):
+            y, width = TOP + ROW * (i + 0.5), max(1, scale * value)
+            colour = OURS if highlighted else OTHERS
+            out += [f'<rect x="{LABELS}" y="{y - 8:.0f}" width="{width:.1f}" height="16" fill="{colour}"/>',
+                    text(LABELS + width + 8, y + 4.5, number(value))]
+        out.append('</g>')
+        top += TOP + ROW * len(rows)
+    return document(top + BOTTOM, out, caption)

@@ -55,6 +55,13 @@ def test_scheduling(tmp_path):
 
 
 @pytest.mark.long
+def test_pool(tmp_path):
+    need("haproxy")
+    need("nats-server")
+    assert "not measured" not in bench("pool", "--chart", tmp_path / "pool.svg")
+
+
+@pytest.mark.long
 def test_goodput_on_the_virtual_clock():
     bench("goodput", "--only", "cubic")
 
