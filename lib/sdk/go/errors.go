@@ -19,7 +19,7 @@ const (
 	CodeOutcomeUnknown   = "OUTCOME_UNKNOWN"   // A node has failed. The job may have run, or the message may be enqueued.
 	CodeOverloaded       = "OVERLOADED"        // The queue has shed the job or is full, or the node has reached a limit.
 	CodePermissionDenied = "PERMISSION_DENIED" // The user lacks the permission for the queue, or the login is refused.
-	CodeRejected         = "REJECTED"          // Every capable worker rejected the job.
+	CodeRejected         = "REJECTED"          // Every capable worker rejected the job, or its worker did so after a chunk.
 	CodeTooLarge         = "TOO_LARGE"         // The data or a chunk exceeds the size limit.
 	CodeUnavailable      = "UNAVAILABLE"       // No node could take the request. Nothing was enqueued.
 	CodeWorkerError      = "WORKER_ERROR"      // The handler returned an error or panicked.
@@ -47,6 +47,11 @@ func (e *JobError) Is(target error) bool {
 	return target == context.DeadlineExceeded && e.Code == CodeDeadlineExceeded ||
 		target == context.Canceled && e.Code == CodeCancelled
 }
+
+// Reject returns an error with which a [Handler] passes its job or message to another worker. The error is a [*JobError]
+// with [CodeRejected]. The job fails with that code instead if the handler has sent a chunk, or if every capable worker
+// has rejected the job.
+func Reject(reason string) error { return &JobError{Code: CodeRejected, Reason: reason} }
 
 func errorf(code, format string, args ...any) error {
 	return clientError(code, fmt.Sprintf(format, args...))

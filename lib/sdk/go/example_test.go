@@ -11,7 +11,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"log"
+	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
@@ -73,6 +75,56 @@ func ExampleClient_Work() {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// This worker is ready only while its backend is healthy.
+func ExampleSlots() {
+	client := connect()
+	defer client.Close()
+
+	var slots ringpost.Slots
+	go func() {
+		for range time.Tick(time.Second) {
+			count := 0
+			if isBackendHealthy() {
+				count = 4
+			}
+			if err := slots.Set(count); err != nil {
+				log.Fatal(err)
+			}
+		}
+	}()
+	log.Fatal(client.Work(context.Background(), "llm", relay, ringpost.WithSlotsFrom(&slots), ringpost.WithName("gpu3")))
+}
+
+func isBackendHealthy() bool {
+	response, err := http.Get("http://localhost:8000/health")
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+	return response.StatusCode == http.StatusOK
+}
+
+// relay passes a job to a backend, or to another worker if the backend is down.
+func relay(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+	log.Printf("job %d has waited %v", job.ID, job.Waited)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://localhost:8000/", bytes.NewReader(job.Data))
+	if err != nil {
+		return nil, err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, ringpost.Reject("my backend is down")
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode >= http.StatusInternalServerError {
+		job.MarkFault() // The requester still gets the backend's response.
+	}
+	return io.ReadAll(response.Body)
 }
 
 func ExampleClient_Stream() {

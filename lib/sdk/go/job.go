@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 )
@@ -70,14 +71,23 @@ type Job struct {
 	IsMessage bool   // true for a plain message, which has no response and no deadline
 	Key       string // the key of a plain message
 
+	// ID is the id that `ringpostctl job list` shows. A plain message has its message id.
+	ID uint64
+	// Waited is the time from the job's submission until this delivery. A plain message has 0. A job from a node of
+	// version 0.3 has 0 as its ID and Waited.
+	Waited time.Duration
+
 	recording recording
 
-	worker *worker // nil for a test's job
-	id     uint64
-	ctx    jobContext
+	worker    *worker // nil for a test's job
+	id, event uint64  // of the delivery
+	ctx       jobContext
 
-	state  jobState
-	reason []byte // the payload of `error` or `retry`
+	state   jobState
+	reason  []byte // the payload of `error`, `retry` or `reject`
+	isFault atomic.Bool
+	slot    slotUse
+	stall   uint64 // the stall during which the job may have ended, or 0 after a confirmation
 
 	// buffer has the chunks from `confirmed` up to `count`, each preceded by its length. The first sentBytes of the buffer,
 	// which are the chunks before `sent`, have gone to the outbox.
@@ -102,8 +112,10 @@ type jobState int
 
 const (
 	running   jobState = iota
-	succeeded          // The outcome awaits its confirmation, as in the next state.
+	succeeded          // The outcome awaits its confirmation, as in the next three states.
 	failed
+	rejected
+	returned // No handler has begun the delivery.
 	released
 )
 
@@ -122,6 +134,14 @@ func (job *Job) Send(chunk []byte) error {
 	return job.add(chunk)
 }
 
+// MarkFault marks the handler's coming result, whether an error or a success, as the fault of this worker. The requester
+// sees no difference, but the dispatcher ejects a worker after several faults in a row. A panic or an ordinary error is a
+// fault without this call, whereas the handler's own [*JobError] is not.
+func (job *Job) MarkFault() { job.isFault.Store(true) }
+
+// IsFault reports whether the result is marked as by [Job.MarkFault].
+func (job *Job) IsFault() bool { return job.isFault.Load() }
+
 // Sent returns the chunks that [Job.Send] has taken for a Job that a test has created. A job from [Client.Work] keeps no
 // chunks, so the result is then nil.
 func (job *Job) Sent() [][]byte {
@@ -138,6 +158,30 @@ func (job *Job) record(chunk []byte) {
 	defer job.recording.mu.Unlock()
 	job.recording.chunks = append(job.recording.chunks, bytes.Clone(chunk))
 }
+
+// isReplacedBy reports whether a delivery with the same id is a new one, and not a repetition after a resume.
+func (job *Job) isReplacedBy(later *Job) bool {
+	if job.state == returned {
+		return later.event > job.event
+	}
+	return later.Attempt > job.Attempt
+}
+
+// giveBack returns a delivery that no handler has begun.
+func (job *Job) giveBack() {
+	job.state = returned
+	job.schedule()
+}
+
+// verify asks the node whether the job still runs. The node answers with a confirmation, or revokes the job.
+func (job *Job) verify() {
+	if job.worker.state == open {
+		job.worker.command("sync").number(job.id).number(0).number(0).send()
+	}
+}
+
+// isUnverified reports whether the job has a slot, but awaits the answer to verify.
+func (job *Job) isUnverified() bool { return job.stall != 0 && job.slot == slotTaken }
 
 // check returns an error if the job has ended.
 func (job *Job) check() error {
@@ -169,6 +213,7 @@ func (job *Job) add(chunk []byte) error {
 		return err
 	}
 	if err := checkSize("a chunk", len(chunk), job.worker.messageBytes); err != nil {
+		job.worker.orphan(job)
 		job.end(err)
 		return err
 	}
@@ -195,9 +240,10 @@ func (job *Job) addResult(result []byte) error {
 	return job.add(result)
 }
 
-// run calls the handler with the lock released, and ends the job.
+// run calls the handler with the lock released, ends the job, and frees its slot.
 func (job *Job) run() {
 	w := job.worker
+	defer w.freeSlot(job)
 	if err := job.check(); err != nil {
 		job.end(err)
 		return
@@ -212,7 +258,7 @@ func (job *Job) run() {
 			failure = job.reportAbort(cause)
 		}
 		w.client.mu.Lock()
-		if cause == nil && !hasReturned { // The handler has called runtime.Goexit, which also ends the slot's goroutine.
+		if cause == nil && !hasReturned { // The handler has called runtime.Goexit, which also ends the runner.
 			w.live, w.busy = w.live-1, w.busy-1
 			w.wakeRunner()
 		}
@@ -281,20 +327,29 @@ func (job *Job) end(err error) {
 	if job.state != running {
 		return
 	}
-	job.state = succeeded
-	if err != nil {
-		if job.ctx.expiresWithin(0) {
-			err = errDeadline()
-		}
-		failure := err.(*JobError)
-		job.state, job.reason = failed, []byte(truncate(failure.Reason, reasonBytesMax))
-		if !job.IsMessage {
-			job.reason = append([]byte(failure.Code+"\n"), job.reason...)
-		}
-		job.reason = job.reason[:min(len(job.reason), job.worker.messageBytes)]
+	switch {
+	case err == nil:
+		job.state = succeeded
+	case job.ctx.expiresWithin(0):
+		job.recordFailure(errDeadline().(*JobError))
+	default:
+		job.recordFailure(err.(*JobError))
 	}
 	job.ctx.end(job.worker.cancelled)
 	job.schedule()
+}
+
+func (job *Job) recordFailure(failure *JobError) {
+	job.state, job.reason = failed, []byte(truncate(failure.Reason, reasonBytesMax))
+	switch {
+	case failure.Code == CodeRejected && job.count == 0:
+		job.state = rejected
+	case !job.IsMessage:
+		job.reason = append([]byte(failure.Code+"\n"), job.reason...)
+	case failure.Code == CodeWorkerError:
+		job.MarkFault() // `retry` has no code from which the node could tell a fault.
+	}
+	job.reason = job.reason[:min(len(job.reason), job.worker.messageBytes)]
 }
 
 func truncate(text string, size int) string {
@@ -321,13 +376,46 @@ func (job *Job) flush() {
 		job.sendBatch()
 	}
 	switch {
+	case job.state == returned || job.state == rejected:
+		job.sendRefusal()
 	case job.state == failed && job.IsMessage:
-		delay := min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax)
-		w.command("retry").number(job.id).number(uint64(delay.Milliseconds())).send(job.reason)
+		job.sendFaultMark()
+		job.sendRetry(job.backoff())
 	case job.state == failed:
+		job.sendFaultMark()
 		w.command("error").number(job.id).number(job.count).send(job.reason)
 	case job.state == succeeded && job.IsMessage:
+		job.sendFaultMark()
 		w.command("ack").number(job.id).send()
+	}
+}
+
+// sendRefusal returns or rejects the delivery. A node of version 0.3 has only `retry`, which rejects a job.
+func (job *Job) sendRefusal() {
+	switch w := job.worker; {
+	case w.hasExactSlots && job.state == returned:
+		w.command("return").number(job.id).number(job.event).send()
+	case w.hasExactSlots:
+		w.command("reject").number(job.id).send(job.reason)
+	case job.IsMessage && job.state == rejected:
+		job.sendRetry(job.backoff()) // The message may come back to this worker.
+	default:
+		job.sendRetry(0)
+	}
+}
+
+func (job *Job) sendRetry(delay time.Duration) {
+	job.worker.command("retry").number(job.id).number(uint64(delay.Milliseconds())).send(job.reason)
+}
+
+// backoff returns the delay before the next attempt at a plain message.
+func (job *Job) backoff() time.Duration {
+	return min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax)
+}
+
+func (job *Job) sendFaultMark() {
+	if job.IsFault() && job.worker.hasExactSlots {
+		job.worker.command("fault").number(job.id).send()
 	}
 }
 
@@ -349,6 +437,7 @@ func (job *Job) sendBatch() {
 	verb := "chunks"
 	if job.state == succeeded && job.sent+count == job.count {
 		verb = "final"
+		job.sendFaultMark()
 	} else if job.unsyncedBytes >= batchBytes || job.unsyncedChunks >= batchChunks {
 		verb, job.unsyncedBytes, job.unsyncedChunks = "sync", 0, 0
 	}
@@ -361,6 +450,11 @@ func (job *Job) confirm(what string) {
 	if what == "end" && job.state != running {
 		job.worker.forget(job)
 		return
+	}
+	if what != "end" && job.isUnverified() {
+		job.worker.stalls.clear(job.stall)
+		job.stall = 0
+		job.worker.makeReady(job)
 	}
 	count, _ := strconv.ParseUint(what, 10, 64)
 	count = min(count, job.count)
@@ -388,6 +482,9 @@ func (job *Job) resend() {
 	job.flush()
 	if job.state == running && job.unsyncedChunks > 0 && job.worker.state == open {
 		job.worker.command("sync").number(job.id).number(job.count).number(0).send()
+	}
+	if job.isUnverified() {
+		job.verify()
 	}
 }
 

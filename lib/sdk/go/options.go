@@ -6,6 +6,7 @@ package ringpost
 
 import (
 	"cmp"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -15,13 +16,14 @@ import (
 )
 
 const (
-	nameBytesMax    = 255 // of a queue's name, a message key, an attribute, an error code or a list of capabilities
-	needsMax        = 16
-	headerBytesMax  = 60000
-	slotsMax        = 65535
-	delayMax        = (1<<32 - 1) * time.Millisecond
-	attributePrefix = "Ringpost-"
-	delayAttribute  = "Delay-Ms"
+	nameBytesMax       = 255 // of a queue's name, a message key, an attribute, an error code or a list of capabilities
+	workerNameBytesMax = 63
+	needsMax           = 16
+	headerBytesMax     = 60000
+	slotsMax           = 65535
+	delayMax           = (1<<32 - 1) * time.Millisecond
+	attributePrefix    = "Ringpost-"
+	delayAttribute     = "Delay-Ms"
 	// nats.go does not send a header whose name has one of these characters.
 	headerDelimiters = `"(),/:;<=>?@[\]{}`
 )
@@ -143,12 +145,53 @@ func WithKey(key string) PublishOption {
 	return attribute("Key", key, cmp.Or(checkName("message key", key), checkAttribute("message key", key)))
 }
 
-// WithSlots sets how many jobs and messages the worker handles at the same time. The default is 1.
+// WithSlots sets how many jobs and messages the worker handles at the same time. The default is 1. The handler of a
+// cancelled job keeps its slot until the handler returns. For a number that changes, or that starts at 0, use
+// [WithSlotsFrom].
 func WithSlots(slots int) WorkOption {
 	return func(w *worker) error {
-		w.slots = slots
+		w.wantedSlots = &Slots{count: slots}
 		return checkRange("the number of slots", slots, 1, slotsMax)
 	}
+}
+
+// WithSlotsFrom replaces [WithSlots] by a number that can change while the worker runs.
+func WithSlotsFrom(slots *Slots) WorkOption {
+	return func(w *worker) error {
+		if slots == nil {
+			return errorf(CodeInvalidArgument, "the slots of WithSlotsFrom must not be nil")
+		}
+		w.wantedSlots = slots
+		return nil
+	}
+}
+
+// WithName sets the name by which operators see the worker. The name has 1 to 63 visible ASCII characters and no
+// semicolon. The default is HOST:PID.
+func WithName(name string) WorkOption {
+	return func(w *worker) error {
+		if name == "" || len(name) > workerNameBytesMax || strings.ContainsFunc(name, isInvalidInWorkerName) {
+			return errorf(CodeInvalidArgument, "worker name %q must have 1 to %d visible ASCII characters and no semicolon",
+				name, workerNameBytesMax)
+		}
+		w.name = name
+		return nil
+	}
+}
+
+func isInvalidInWorkerName(r rune) bool { return r <= ' ' || r > '~' || r == ';' }
+
+// defaultWorkerName returns HOST:PID as a valid name.
+func defaultWorkerName() string {
+	host, _ := os.Hostname() // Without a host name, the pid still helps.
+	host = strings.Map(func(r rune) rune {
+		if isInvalidInWorkerName(r) {
+			return '_'
+		}
+		return r
+	}, host)
+	suffix := ":" + strconv.Itoa(os.Getpid())
+	return truncate(host, workerNameBytesMax-len(suffix)) + suffix
 }
 
 // WithCapabilities lets the worker run the jobs that need these capabilities.

@@ -25,6 +25,8 @@ type outbox struct {
 	// These queues have the jobs that wait for the writer. The chunks that a job gains meanwhile share one message.
 	requests  fifo[*request]
 	responses fifo[*Job]
+	// reports has the workers whose slots may have changed.
+	reports fifo[*worker]
 }
 
 // A fifo is a queue that reuses its memory.
@@ -96,6 +98,9 @@ func (o *outbox) send(parts ...[]byte) *outgoing {
 // collect fills the next batch, and leaves the signal set only if jobs still wait.
 func (c *Client) collect() {
 	o := &c.outbox
+	for o.reports.len() > 0 {
+		o.reports.pop().report()
+	}
 	for o.requests.len()+o.responses.len() > 0 {
 		if len(o.next.bytes) >= roundBytes {
 			signal(o.wake)

@@ -157,8 +157,8 @@ func (c *Client) add(job *request) (*requester, error) {
 	}
 	r := c.requester
 	if r == nil || r.state >= leaving {
-		r = &requester{jobs: map[uint64]*request{}}
-		r.init(c, r)
+		r = &requester{session: session{client: c}, jobs: map[uint64]*request{}}
+		r.init(r)
 		c.requester = r
 	}
 	job.number = c.nextNumber()

@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"time"
 
@@ -52,13 +53,16 @@ type session struct {
 	prefix       string // of the subjects of commands
 	token        string
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
-	openedAt     time.Time
-	watchdog     *time.Timer
-	ended        chan struct{}
+	// hasExactSlots tells that the node of the latest open session has the ability exactSlots.
+	hasExactSlots bool
+	openedAt      time.Time
+	watchdog      *time.Timer
+	ended         chan struct{}
 }
 
-func (s *session) init(c *Client, r role) {
-	*s = session{client: c, role: r, token: newToken(), ended: make(chan struct{})}
+// init starts a session whose client is set.
+func (s *session) init(r role) {
+	s.role, s.token, s.ended = r, newToken(), make(chan struct{})
 	s.watchdog = time.AfterFunc(watchInterval, s.watch)
 	s.start()
 }
@@ -157,8 +161,9 @@ func (c *Client) onEvent(m *nats.Msg) {
 		s.onClosed(args.word(), string(m.Data), args.number())
 	case verb == "open" && s.state == opening:
 		var reply struct {
-			Inbox        string `json:"inbox"`
-			MessageBytes int    `json:"message_bytes"`
+			Inbox        string   `json:"inbox"`
+			MessageBytes int      `json:"message_bytes"`
+			Abilities    []string `json:"abilities"`
 		}
 		if err := json.Unmarshal(m.Data, &reply); err != nil {
 			s.role.fail(errorf(CodeInternal, "the node's answer to `open` is malformed: %v", err))
@@ -166,6 +171,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 			return
 		}
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
+		s.hasExactSlots = slices.Contains(reply.Abilities, exactSlots)
 		s.setState(open)
 		s.role.opened(reply.Inbox)
 	case s.state == open:

@@ -24,10 +24,13 @@ const stopPatience = 10 * time.Second
 // For a job, ctx has the job's deadline, and ends when the job is cancelled. The response consists of the chunks of
 // [Job.Send], followed by the returned bytes if there are any. Returned bytes above the size limit of a chunk arrive as
 // several chunks. An error or a panic fails the job with [CodeWorkerError] and the error's text. A [*JobError] that the
-// handler has created fails the job with its own code and reason.
+// handler has created fails the job with its own code and reason. Before the first chunk, an error from [Reject] passes
+// the job or message to another worker.
 //
 // For a plain message, a nil error acks the message. An error or a panic returns the message to the queue, for another
 // attempt after a delay that starts at one second and doubles up to one minute.
+//
+// A panic and any error but the handler's own JobError count as faults of the worker. See [Job.MarkFault].
 //
 // The default logger of log/slog gets each panic with its stack, and the errors that no requester receives.
 type Handler func(ctx context.Context, job *Job) ([]byte, error)
@@ -38,7 +41,8 @@ type Handler func(ctx context.Context, job *Job) ([]byte, error)
 // Work survives the loss of any node. It returns a [*JobError] if an argument is wrong, if the nodes refuse the worker or its
 // login, if the client is closed, or if no node confirms the last outcomes. No handler runs after Work has returned.
 func (c *Client) Work(ctx context.Context, queue string, handler Handler, options ...WorkOption) error {
-	w := &worker{queue: queue, handler: handler, slots: 1, jobs: map[uint64]*Job{}, done: make(chan struct{})}
+	w := &worker{session: session{client: c}, queue: queue, name: defaultWorkerName(), handler: handler,
+		wantedSlots: &Slots{count: 1}, jobs: map[uint64]*Job{}, done: make(chan struct{})}
 	if ctx == nil {
 		return errNilContext()
 	}
@@ -60,17 +64,20 @@ func (c *Client) Work(ctx context.Context, queue string, handler Handler, option
 	cancelled, cancel := context.WithCancel(w.base)
 	cancel()
 	w.cancelled = cancelled
+	w.stalls.awakeAt = time.Now()
+	w.wantedSlots.attach(w)
+	defer w.wantedSlots.detach(w)
 
 	c.mu.Lock()
 	if c.state == closed {
 		c.mu.Unlock()
 		return errClosed()
 	}
-	w.init(c, w)
+	w.init(w)
 	c.mu.Unlock()
 
 	defer context.AfterFunc(ctx, w.stop)()
-	<-w.done
+	w.watchStalls()
 	w.runners.Wait()
 	awaitEnd(&w.session)
 	return w.err
@@ -87,8 +94,9 @@ const (
 type worker struct {
 	session
 	queue        string
+	name         string
 	handler      Handler
-	slots        int
+	wantedSlots  *Slots
 	capabilities []string
 	base         context.Context // the parent of the handlers' contexts
 	cancelled    context.Context // a child of base that has ended
@@ -100,7 +108,15 @@ type worker struct {
 	waited   time.Duration   // how long a stopping worker has had no session
 	jobs     map[uint64]*Job // from their delivery until the node confirms or revokes them
 
-	// Up to `slots` goroutines run the handlers. A cancelled job thus keeps its slot until its handler returns.
+	stalls stalls
+
+	slots, taken, orphans   int        // See slotUse. `taken` includes the orphans.
+	backlog                 fifo[*Job] // the deliveries of a node of version 0.3 that wait for a slot
+	reported                slotReport // what the node knows
+	hasUnreportedRevocation bool
+	isReportDue             bool // in outbox.reports
+
+	// Goroutines, called runners, take the deliveries that have a slot from `ready` and run their handlers.
 	ready      fifo[*Job]
 	hasWork    sync.Cond
 	runners    sync.WaitGroup
@@ -122,7 +138,16 @@ func (w *worker) stop() {
 }
 
 func (w *worker) leaveIfIdle() {
-	if w.phase == stopping && len(w.jobs) == 0 {
+	if w.phase != stopping {
+		return
+	}
+	if w.slots == 0 {
+		// No slot will become free. `close` returns these deliveries to the queue.
+		for w.backlog.len() > 0 {
+			w.forget(w.backlog.pop())
+		}
+	}
+	if len(w.jobs) == 0 {
 		w.fail(nil)
 		w.leave()
 	}
@@ -140,20 +165,29 @@ func (w *worker) fail(err error) {
 
 // forget cancels a job's handler, and sends nothing more for the job.
 func (w *worker) forget(job *Job) {
-	if job != nil {
-		delete(w.jobs, job.id)
-		job.release()
+	if job == nil || job.state == released {
+		return
+	}
+	delete(w.jobs, job.id)
+	job.release()
+	if job.isUnverified() {
+		w.freeSlot(job) // No runner has the job.
+	} else {
+		w.orphan(job)
 	}
 }
 
 func (w *worker) forgetAll() {
+	w.backlog = fifo[*Job]{} // A freed slot must not start another job.
 	for _, job := range w.jobs {
 		w.forget(job)
 	}
 }
 
 func (w *worker) hello() map[string]any {
-	hello := map[string]any{"role": "worker", "queue": w.queue, "slots": w.slots, "revision": w.revision}
+	w.reported, w.hasUnreportedRevocation = slotReport{w.slots, w.orphans}, false
+	hello := map[string]any{"role": "worker", "queue": w.queue, "name": w.name, "abilities": []string{exactSlots},
+		"slots": w.slots, "busy": w.orphans, "revision": w.revision}
 	if w.phase == stopping {
 		hello["slots"] = 0
 	}
@@ -172,6 +206,12 @@ func (w *worker) opened(string) {
 	for _, job := range w.jobs {
 		job.resend()
 	}
+	w.reportSoon()
+	if w.hasExactSlots {
+		for job := w.popBacklog(); job != nil; job = w.popBacklog() {
+			job.giveBack()
+		}
+	}
 }
 
 func (w *worker) event(verb string, args tokens, m *nats.Msg) {
@@ -181,6 +221,8 @@ func (w *worker) event(verb string, args tokens, m *nats.Msg) {
 	case "revoked":
 		w.forget(w.jobs[args.number()])
 		w.revision = max(w.revision, args.number()+1)
+		w.hasUnreportedRevocation = true
+		w.reportSoon()
 	case "confirmed":
 		for rest := string(m.Data); rest != ""; {
 			var id, count string
@@ -201,27 +243,39 @@ func (w *worker) event(verb string, args tokens, m *nats.Msg) {
 
 func (w *worker) deliver(isMessage bool, args tokens, m *nats.Msg) {
 	job := &Job{Data: m.Data, Header: m.Header, IsMessage: isMessage, worker: w, id: args.number(), ctx: jobContext{parent: w.base}}
-	w.revision = max(w.revision, args.number()+1)
+	job.event = args.number()
 	job.Attempt = int(args.number())
+	w.revision = max(w.revision, job.event+1)
 	if earlier := w.jobs[job.id]; earlier != nil {
-		if earlier.Attempt >= job.Attempt {
+		if !earlier.isReplacedBy(job) {
 			return
 		}
 		w.forget(earlier)
 	}
 	if isMessage {
+		job.ID = job.id
 		job.Key, _ = url.PathUnescape(string(args))
 	} else {
-		job.ctx.deadline = time.Now().Add(time.Duration(args.number()) * time.Millisecond)
+		now := time.Now()
+		job.ctx.deadline = now.Add(time.Duration(args.number()) * time.Millisecond)
+		job.Waited = time.Duration(args.number()) * time.Millisecond
+		job.ID = args.number()
+		w.stalls.noteAwake(now)
+		job.stall = w.stalls.pending()
 	}
 	w.jobs[job.id] = job
+	w.admit(job)
+}
+
+// makeReady passes a delivery that has a slot to the runners.
+func (w *worker) makeReady(job *Job) {
 	w.ready.push(job)
 	w.wakeRunner()
 }
 
 // wakeRunner wakes one runner at a time, which then wakes the next one. A single runner thus takes a burst of short jobs.
 func (w *worker) wakeRunner() {
-	if w.isWaking || w.ready.len() == 0 || w.busy == w.slots {
+	if w.isWaking || w.ready.len() == 0 {
 		return
 	}
 	w.isWaking = true
@@ -233,7 +287,7 @@ func (w *worker) wakeRunner() {
 	}
 }
 
-// runHandlers is the goroutine of one slot.
+// runHandlers is the goroutine of one runner.
 func (w *worker) runHandlers() {
 	w.client.mu.Lock()
 	defer w.client.mu.Unlock()
@@ -247,6 +301,11 @@ func (w *worker) runHandlers() {
 			w.busy--
 		}
 		if w.phase == stopped {
+			return
+		}
+		// The slots may have been lowered since this runner began.
+		if w.live > w.slots {
+			w.live--
 			return
 		}
 		w.hasWork.Wait()

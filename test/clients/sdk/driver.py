@@ -1,14 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """The driver of the Python SDK. drivers.py describes the arguments, the input and the output."""
 import asyncio
+import contextlib
 import logging
 import math
 import os
 import pathlib
+import signal
 import sys
 import zlib
 
 import ringpost
+
+WORKER_NAME = os.environ.get("RP_NAME")
+SLOTS = ringpost.Slots(0)
 
 
 def say(*words):
@@ -38,6 +43,18 @@ async def handle(job):
                         await asyncio.sleep(pause_ms / 1000)
             elif step == "await":
                 await await_file(arguments[0])
+            elif step == "hang":
+                while not os.path.exists(arguments[0]):
+                    with contextlib.suppress(asyncio.CancelledError):
+                        await await_file(arguments[0])
+            elif step == "slots":
+                SLOTS.set(int(arguments[0]))
+            elif step == "about":
+                say("about", name, job.id, round(job.waited * 1000))
+            elif step == "fault":
+                job.mark_fault()
+            elif step == "reject" and arguments[0] == WORKER_NAME:
+                raise ringpost.Reject("not-here")
             elif step == "fail":
                 raise ringpost.JobError(*arguments)
             elif step == "raise":
@@ -107,7 +124,10 @@ async def main(role, urls, queue="", slots="", capabilities=""):
         async with ringpost.connect(urls.split(","), **login) as rp:
             asyncio.get_running_loop().call_soon(say, "ready")  # work() handles SIGTERM by then.
             if role == "work":
-                await rp.work(queue, handle, slots=int(slots), capabilities=capabilities.split(",") if capabilities else ())
+                SLOTS.set(int(slots))
+                signal.signal(signal.SIGUSR1, lambda *_: SLOTS.set(SLOTS.count + 1))
+                await rp.work(queue, handle, slots=SLOTS, capabilities=capabilities.split(",") if capabilities else (),
+                              name=WORKER_NAME)
             else:
                 await request(rp)
     except (ConnectionError, ringpost.JobError) as error:

@@ -8,13 +8,19 @@ Lists are separated by commas. The SDKs take a login and TLS files from RP_USER,
 RP_KEY. They read the token for each login from the file RP_TOKEN_FILE, and wait for a node if RP_WAIT is set.
 A driver prints `ready` when it is connected, or prints `fatal TEXT` and exits with 1. CRC is a CRC-32.
 
-A worker runs until SIGTERM. The first line of a job or message is `NAME STEP...`, and empty data means `- echo`.
+A worker runs until SIGTERM. Its name is RP_NAME, if that is set. SLOTS may be 0, and SIGUSR1 adds a slot.
+The first line of a job or message is `NAME STEP...`, and empty data means `- echo`.
 The worker prints `start NAME ATTEMPT LEFT_MS SIZE CRC HEADERS`, runs the steps, and prints `end NAME` or
 `cancelled NAME`. LEFT_MS is 0 for a plain message, and HEADERS is a sorted list of NAME:VALUE, or `-`.
 
     chunks:N:SIZE:PAUSE_MS  sends N chunks, as chunk() makes them, and prints `sent NAME NUMBER` if SIZE >= 4096
     echo                    sends the whole data as the last chunk
     await:PATH              waits until the file exists
+    hang:PATH               does the same, but ignores a cancellation
+    slots:N                 sets the worker's slots
+    about                   prints `about NAME ID WAITED_MS`
+    fault                   marks the result as the worker's fault
+    reject:WORKER           rejects with the reason `not-here`, if the worker has that name
     fail:CODE:REASON        fails with a code
     raise:TEXT              fails with an ordinary error of the language
     flaky:N                 fails in the first N attempts
@@ -77,6 +83,7 @@ class Gate:
     def __init__(self):
         self.path = os.path.join(tempfile.gettempdir(), unique("gate"))
         self.step = f"await:{self.path}"
+        self.hang = f"hang:{self.path}"
 
     def open(self):
         pathlib.Path(self.path).touch()
@@ -136,6 +143,10 @@ class Worker(Driver):
     def terminate(self):
         self.wait("ready")
         self.process.send_signal(signal.SIGTERM)
+
+    def add_slot(self):
+        self.wait("ready")
+        self.process.send_signal(signal.SIGUSR1)
 
     def runs(self, name):
         return len(self.events["start", name])

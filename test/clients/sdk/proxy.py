@@ -9,7 +9,7 @@ WAIT_S = 60
 
 
 class Proxy:
-    """Forwards the connections to `url` to the address `target`."""
+    """Forwards the connections to `url` to the address `target`. `seen` has the bytes of each direction."""
 
     def __init__(self, target, port=0):
         host, target_port = target.split(":")
@@ -20,6 +20,10 @@ class Proxy:
         self.sockets = []
         self.budgets = []
         self.trap = None
+        self.seen = {UP: bytearray(), DOWN: bytearray()}
+        self.valves = {UP: threading.Lock(), DOWN: threading.Lock()}
+        # A word that neither side receives, because the proxy turns it into upper case.
+        self.hidden = b""
         threading.Thread(target=self._accept, daemon=True).start()
 
     def __enter__(self):
@@ -41,10 +45,21 @@ class Proxy:
         yield
         assert sprung.wait(WAIT_S), f"no {text} went {direction}"
 
+    @contextlib.contextmanager
+    def holding(self, direction):
+        """Forwards nothing in one direction until the end of the block."""
+        with self.valves[direction]:
+            yield
+
     def cut_after(self, budgets):
         """Cuts the connections once for each number, after that many further bytes in either direction."""
         with self.lock:
             self.budgets = list(budgets)
+
+    def cut(self):
+        """Cuts the connections now."""
+        with self.lock:
+            self._cut()
 
     def _cut(self):
         for sock in self.sockets:
@@ -65,6 +80,9 @@ class Proxy:
         tail = b""
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
+                self.seen[direction] += data
+                with self.valves[direction]:
+                    pass
                 with self.lock:
                     if self.trap and self.trap[0] == direction and self.trap[1] in tail + data:
                         sprung, self.trap = self.trap[2], None
@@ -75,7 +93,7 @@ class Proxy:
                         self._cut()
                     elif self.budgets:
                         self.budgets[0] -= len(data)
-                sink.sendall(data)
+                sink.sendall(data.replace(self.hidden, self.hidden.upper()))
                 tail = data[-3:]
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

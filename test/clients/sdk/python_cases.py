@@ -212,6 +212,96 @@ async def test_blocking_handlers_have_a_thread_for_each_slot(rp, queue):
     assert set(results) == {b"inherited"}
 
 
+async def test_the_threads_follow_the_slots(rp, queue):
+    slots, barrier = ringpost.Slots(0), threading.Barrier(5)
+
+    def handle(job):
+        if job.data:
+            slots.set(int(job.data))
+        else:
+            barrier.wait(WAIT_S)
+        return b"%d" % threading.get_ident()
+
+    async with working(rp, queue, handle, slots=slots):
+        await asyncio.to_thread(slots.set, 1)
+        await rp.call(queue, b"5")
+        assert len(set(await asyncio.gather(*(rp.call(queue) for _ in range(5))))) == 5
+        await rp.call(queue, b"1")
+        assert len(set(await asyncio.gather(*(rp.call(queue, b"1") for _ in range(5))))) == 1
+    with pytest.raises(ValueError, match="slots"):
+        slots.set(-1)
+
+
+async def test_a_thread_keeps_its_slot_after_a_cancellation(rp, queue):
+    started, release = threading.Event(), threading.Event()
+
+    def function(job):
+        if job.data:
+            started.set()
+            release.wait(WAIT_S)
+        return b"first"
+
+    def generator(job):
+        try:
+            yield from itertools.repeat(b"x") if job.data else [b"first"]
+        finally:
+            function(job)
+
+    for handler in (function, generator):
+        started.clear()
+        release.clear()
+        async with working(rp, queue, handler, capabilities="first"):
+            stream = rp.stream(queue, b"hang", timeout=500)
+            await (until(started) if handler is function else anext(stream))
+            await stream.aclose()
+            await until(started)
+            other = asyncio.create_task(rp.work(queue, lambda _: b"second"))
+            assert [await rp.call(queue) for _ in range(4)] == [b"second"] * 4
+            release.set()
+            assert await rp.call(queue, need="first") == b"first"
+        await other
+
+
+async def test_a_computing_handler_lets_the_client_answer_pings(rp, queue):
+    started, answered = threading.Event(), threading.Event()
+
+    def compute(_):
+        started.set()
+        while not answered.is_set():
+            pass
+
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as worker, working(worker, queue, compute):
+            call = asyncio.create_task(rp.call(queue, timeout=500))
+            try:
+                await until(started)
+                proxy.seen[UP].clear()
+                proxy.sockets[0].sendall(b"PING\r\n")
+                async with asyncio.timeout(WAIT_S):
+                    while b"PONG" not in proxy.seen[UP]:
+                        await asyncio.sleep(0.01)
+            finally:
+                answered.set()
+            await call
+
+
+async def test_a_nested_rejection_is_an_error(rp, queue):
+    async def handle(job):
+        if job.data:
+            raise ringpost.Reject("full")
+        await rp.call(queue, b"inner")
+
+    async with working(rp, queue, handle, slots=2):
+        with pytest.raises(ringpost.JobError, match="^WORKER_ERROR: .*REJECTED.*full"):
+            await rp.call(queue)
+
+
+def test_the_default_name_is_valid():
+    with unittest.mock.patch("socket.gethostname", return_value="caf\u00e9 1;" + "x" * 64):
+        name = ringpost._protocol.check_worker_name(None)
+    assert len(name) == 63 and re.fullmatch(f"caf__1_x+:{os.getpid()}", name)
+
+
 async def test_cancellation_reaches_blocking_handlers(rp, queue):
     started, ended = threading.Event(), threading.Event()
 
@@ -323,7 +413,8 @@ async def test_wrong_arguments_send_nothing():
                                       *itertools.product([rp.publish], [*wrong, {"key": ""}, {"key": "a\nb"}])]:
                 with pytest.raises((TypeError, ValueError), match=next(iter(arguments)).rstrip("s")):
                     await method(**{"queue": "q", **arguments})
-            for arguments in ({"handler": None}, {"handler": lambda: 0}, {"slots": 0}, {"capabilities": [""]}):
+            for arguments in ({"handler": None}, {"handler": lambda: 0}, {"slots": 0}, {"capabilities": [""]},
+                              {"slots": -1}, {"name": ""}, {"name": "a;b"}, {"name": "\u00e9"}, {"name": "n" * 64}):
                 with pytest.raises((TypeError, ValueError), match=next(iter(arguments))):
                     await rp.work(**{"queue": "q", "handler": print, **arguments})
         assert not sent.is_set()

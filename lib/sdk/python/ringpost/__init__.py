@@ -9,9 +9,10 @@ connect() returns a client for asyncio, and connect_blocking() returns one for o
 """
 from ._blocking import BlockingClient, BlockingStream, connect_blocking
 from ._client import Client, connect
-from ._protocol import JobError
+from ._protocol import JobError, Reject
 from ._requester import Stream
+from ._slots import Slots
 from ._worker import Handler, Job
 
-__all__ = ["BlockingClient", "BlockingStream", "Client", "Handler", "Job", "JobError", "Stream", "connect",
-           "connect_blocking"]
+__all__ = ["BlockingClient", "BlockingStream", "Client", "Handler", "Job", "JobError", "Reject", "Slots", "Stream",
+           "connect", "connect_blocking"]

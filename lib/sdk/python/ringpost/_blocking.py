@@ -14,6 +14,7 @@ from ._loop_thread import LoopThread
 from ._protocol import Bytes
 from ._requester import Stream
 from ._signals import stop_on_signal
+from ._slots import Slots
 from ._worker import Handler, Worker
 
 T = TypeVar("T")
@@ -98,10 +99,11 @@ class BlockingClient:
         self._run(self._client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
                                        group=group, affinity=affinity, timeout=timeout))
 
-    def work(self, queue: str, handler: Handler, *, slots: int = 1, capabilities: str | Iterable[str] = ()) -> None:
+    def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1, capabilities: str | Iterable[str] = (),
+             name: str | None = None) -> None:
         """Runs `handler` for each job and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
         async def add() -> Worker:
-            return self._client._add_worker(queue, handler, slots, capabilities)
+            return self._client._add_worker(queue, handler, slots, capabilities, name)
 
         # The worker exists before the signals are handled, so that no signal finds nothing to stop.
         worker = self._run(add())

@@ -13,9 +13,9 @@ from ._dialer import DEFAULT_SERVER, Dialer, Path, Token
 from ._protocol import Bytes
 from ._requester import Call, Requester, Stream
 from ._signals import stop_on_signal
+from ._slots import Slots, check_slots
 from ._worker import Handler, Worker
 
-_SLOTS_MAX = 65535
 _PUBLISH_RETRY_S = 0.1
 
 
@@ -157,8 +157,8 @@ class Client:
                 raise _protocol.client_error(code, reason)
             await asyncio.sleep(_PUBLISH_RETRY_S)
 
-    async def work(self, queue: str, handler: Handler, *, slots: int = 1,
-                   capabilities: str | Iterable[str] = ()) -> None:
+    async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
+                   capabilities: str | Iterable[str] = (), name: str | None = None) -> None:
         """Runs `handler` for each job and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
@@ -167,16 +167,19 @@ class Client:
             queue: The name of the queue.
             handler: Takes a Job, and yields chunks or returns one, as bytes. Blocking functions and generators
                 run in threads. A JobError fails the job with its code, and any other exception with WORKER_ERROR.
+                Reject, before the first chunk, passes the job to another worker.
                 For a plain message, returning acks the message and an exception retries it with a backoff.
-            slots: The number of handlers that run at a time.
+            slots: The number of handlers that run at a time, or a Slots object with which the number can change.
+                The handler of a cancelled job keeps its slot until the handler has ended.
             capabilities: What this worker offers to jobs with `need`.
+            name: What operators see, in 1 to 63 visible ASCII characters without a semicolon. The default is HOST:PID.
 
         Raises:
             JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.
             SystemExit: A handler has called sys.exit(). The worker has finished its other jobs.
             RuntimeError: Python cannot start a thread for a blocking handler.
         """
-        worker = self._add_worker(queue, handler, slots, capabilities)
+        worker = self._add_worker(queue, handler, slots, capabilities, name)
         with stop_on_signal(self.stop):
             await self._run_worker(worker)
 
@@ -185,11 +188,11 @@ class Client:
         if requester := self._requester:
             requester.connection.loop.call_soon_threadsafe(self._stop_workers)
 
-    def _add_worker(self, queue: str, handler: Handler, slots: int, capabilities: str | Iterable[str]) -> Worker:
+    def _add_worker(self, queue: str, handler: Handler, slots: int | Slots, capabilities: str | Iterable[str],
+                    name: str | None) -> Worker:
         _check_handler(handler)
-        worker = Worker(self._connected().connection, _protocol.check_name("queue", queue), handler,
-                        _protocol.check_integer("slots", slots, 1, _SLOTS_MAX),
-                        _protocol.check_capabilities("capabilities", capabilities))
+        worker = Worker(self._connected().connection, _protocol.check_name("queue", queue), handler, check_slots(slots),
+                        _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name))
         self._workers.add(worker)
         return worker
 

@@ -2,7 +2,9 @@
 """Encodes the values of docs/reference/nats-jobs.md, and checks the application's arguments."""
 import functools
 import math
+import os
 import re
+import socket
 from collections.abc import Iterable, Mapping
 
 Bytes = bytes | bytearray | memoryview
@@ -12,6 +14,7 @@ WINDOW_BYTES = 256 << 10
 WINDOW_CHUNKS = 1024
 
 _NAME_BYTES = 255
+_WORKER_NAME_BYTES = 63
 _HEADER_BYTES = 60000
 _NEEDS = 16
 _TIMEOUT_S = (1 << 40) // 1000
@@ -19,6 +22,7 @@ _DELAY_S = (1 << 32) // 1000
 _ESCAPED = re.compile(rb"[^A-Za-z0-9_:-]")
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _CAPABILITY = re.compile(r"[^,;/\x00-\x20\x7f]+")
+_NOT_IN_WORKER_NAME = re.compile(r"[^!-~]|;")
 
 
 class JobError(Exception):
@@ -43,6 +47,17 @@ class JobError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.reason}" if self.reason else str(self.code)
+
+
+class Reject(JobError):
+    """Passes a handler's job or message to another worker. This exception is short for JobError("REJECTED", reason).
+
+    The job fails with REJECTED instead if the handler has yielded a chunk, or if every capable worker has rejected it.
+    """
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__("REJECTED", reason)
+        self.args = (reason,)  # copy and pickle pass these to the constructor.
 
 
 def client_error(code: str, reason: str) -> JobError:
@@ -88,6 +103,20 @@ def check_name(what: str, name: str) -> str:
         raise TypeError(f"{what} must be a str, not {type(name).__name__}")
     if not name or len(name.encode()) > _NAME_BYTES or "/" in name or "\0" in name:
         raise ValueError(f"{what} must have 1 to {_NAME_BYTES} bytes and no slash or zero byte, but is {name!r}")
+    return name
+
+
+def check_worker_name(name: str | None) -> str:
+    """Returns a valid name for a worker. The default is HOST:PID."""
+    if name is None:
+        suffix = f":{os.getpid()}"
+        host = _NOT_IN_WORKER_NAME.sub("_", socket.gethostname())
+        return host[:_WORKER_NAME_BYTES - len(suffix)] + suffix
+    if not isinstance(name, str):
+        raise TypeError(f"name must be a str, not {type(name).__name__}")
+    if not 0 < len(name) <= _WORKER_NAME_BYTES or _NOT_IN_WORKER_NAME.search(name):
+        raise ValueError(f"name must have 1 to {_WORKER_NAME_BYTES} visible ASCII characters and no semicolon, "
+                         f"but is {name!r}")
     return name
 
 

@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import contextvars
 import enum
+import functools
 import inspect
 import math
 import os
@@ -17,14 +18,18 @@ import traceback
 import urllib.parse
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, NoReturn, TypeGuard
+from typing import Any, NamedTuple, NoReturn, TypeGuard
 
 from nats.aio.msg import Msg
 
 from ._connection import Connection, Session
 from ._dialer import log
 from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, Bytes, JobError, check_bytes, client_error, join_chunks
+from ._slots import Slots
+from ._stalls import Stalls
 
+# The ability that stands for the commands `slots`, `return`, `reject` and `fault`.
+_EXACT_SLOTS = "exact_slots"
 # The limits of one message, which are also the distance between two requests for a confirmation.
 _BATCH_BYTES = 64 << 10
 _BATCH_CHUNKS = 256
@@ -42,7 +47,6 @@ _LEAVE_S = 5
 _RETRY_MIN_MS = 1000
 _RETRY_MAX_MS = 60000
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
-_NO_RESULT = object()
 
 
 class Job:
@@ -54,15 +58,23 @@ class Job:
         attempt: 1 for the first delivery, 2 for the second, and so on.
         key: The message key of a plain message, and None for a job.
         cancelled: True when the result is no longer wanted. A blocking function can poll this attribute.
+        id: The id that `ringpostctl job list` shows. A plain message has its message id.
+        waited: The seconds from the job's submission until this delivery. A plain message has 0.
+        is_fault: True after mark_fault().
+
+    A job from a node of version 0.3 has 0 as its `id` and `waited`.
     """
 
     def __init__(self, data: bytes, headers: dict[str, str] | None = None, attempt: int = 1,
-                 time_left: float = math.inf, key: str | None = None) -> None:
+                 time_left: float = math.inf, key: str | None = None, id: int = 0, waited: float = 0) -> None:
         self.data = data
         self.headers = headers or {}
         self.attempt = attempt
         self.key = key
         self.cancelled = False
+        self.id = id
+        self.waited = waited
+        self.is_fault = False
         self._deadline = time.monotonic() + time_left
 
     @property
@@ -70,12 +82,33 @@ class Job:
         """The seconds from now until the deadline, and at least 0. A plain message has math.inf."""
         return max(0.0, self._deadline - time.monotonic())
 
+    def mark_fault(self) -> None:
+        """Marks the handler's coming result, whether an error or a success, as the fault of this worker.
+
+        The requester sees no difference, but the dispatcher ejects a worker after several faults in a row. An uncaught
+        exception is a fault without this call, whereas a handler's own JobError is not.
+        """
+        self.is_fault = True
+
 
 Handler = Callable[[Job], AsyncIterable[Bytes] | Awaitable[Bytes | None] | Iterator[Bytes] | Bytes | None]
 
 
 class ChunkTooLarge(JobError):
     """Fails a job with its code like a handler's own JobError, but is logged as a fault of the handler."""
+
+
+class Raised(NamedTuple):
+    """The exception of a blocking handler. An asyncio future cannot carry every exception, so this is a result."""
+
+    error: BaseException
+
+
+class Command(NamedTuple):
+    """A command's verb with its arguments, and its payload."""
+
+    verb: str
+    payload: bytes = b""
 
 
 class Response:
@@ -90,18 +123,38 @@ class Response:
     unsynced_chunks = 0
     # The last element of `chunks` is the final chunk.
     final = False
-    # The command `error`, `ack` or `retry` that follows the chunks, with its payload.
-    outcome: tuple[str, bytes] | None = None
+    # The command `error`, `ack` or `retry` that follows the chunks.
+    outcome: Command | None = None
+    # The command `reject` or `return`, which replaces `outcome` at a node that has exact slots.
+    refusal: Command | None = None
+    is_returned = False
     flush_due = False
     resend_due = False
+    # The handler waits for this future, which the next confirmation resolves.
     credit: asyncio.Future[None] | None = None
-    task: asyncio.Task[None]
+    # The stall during which the job may have ended, or 0. The handler starts only after a confirmation.
+    stall = 0
+    task: asyncio.Task[None] | None = None
+    # The call of a blocking handler, until the task has taken the result.
+    thread: concurrent.futures.Future[Any] | None = None
 
-    def __init__(self, session: Session, delivery: str, job: Job) -> None:
+    def __init__(self, session: "Worker", delivery: str, event: int, job: Job) -> None:
         self.session = session
         self.id = delivery
+        self.event = event
         self.job = job
         self.chunks: list[bytes] = []
+
+    @property
+    def has_ended(self) -> bool:
+        """True if the response only waits for its confirmation."""
+        return self.final or self.outcome is not None
+
+    def is_replaced_by(self, later: "Response") -> bool:
+        """Returns true if a delivery with the same id is a new one, and not a repetition after a resume."""
+        if self.is_returned:
+            return later.event > self.event
+        return later.job.attempt > self.job.attempt
 
     def add(self, value: object) -> bool:
         """Appends a chunk, and returns true if the handler must then wait for credit."""
@@ -122,13 +175,17 @@ class Response:
     async def wait_for_credit(self) -> None:
         """Waits until the unconfirmed chunks fit into the window."""
         while self.unconfirmed_bytes > WINDOW_BYTES or len(self.chunks) > WINDOW_CHUNKS:
-            self.credit = self.session.connection.loop.create_future()
-            await self.credit
+            await self._wait_for_confirmation()
+
+    async def verify(self) -> None:
+        """Waits until the node has confirmed that the job still runs. Otherwise the node revokes the job."""
+        self.session.command(f"sync.{self.id}.0.0")
+        await self._wait_for_confirmation()
 
     async def succeed(self, result: object) -> None:
         """Ends the job with the handler's result, or acks the message."""
         if self.job.key is not None:
-            self._end(f"ack.{self.id}", b"")
+            self._end(Command(f"ack.{self.id}"))
             return
         data = b"" if result is None else check_bytes("a chunk or result of the handler", result)
         start = 0
@@ -141,16 +198,32 @@ class Response:
         self.final = True
 
     def fail(self, error: BaseException) -> None:
-        """Fails the job, or returns the message for a later attempt."""
+        """Fails or rejects the job, or returns the message for a later attempt."""
         code, text = "WORKER_ERROR", _text_of(error)
         if _has_own_code(error):
             code, text = error.code, str(error.reason)
-        reason = text.encode(errors="replace")[:_REASON_BYTES].decode(errors="ignore").encode()
-        if self.job.key is None:
-            self._end(f"error.{self.id}.{self.confirmed + len(self.chunks)}", code.encode() + b"\n" + reason)
-        else:
+        limit = self.session.message_bytes
+        reason = text.encode(errors="replace")[:min(_REASON_BYTES, limit)].decode(errors="ignore").encode()
+        count = self.confirmed + len(self.chunks)
+        if code == "REJECTED" and count == 0:
+            self.refusal = Command(f"reject.{self.id}", reason)
+        if self.job.key is not None:
+            # `retry` has no code from which the node could tell a fault.
+            if code == "WORKER_ERROR":
+                self.job.mark_fault()
             delay_ms = min(_RETRY_MIN_MS << min(self.job.attempt - 1, 16), _RETRY_MAX_MS)
-            self._end(f"retry.{self.id}.{delay_ms}", reason)
+            self._end(Command(f"retry.{self.id}.{delay_ms}", reason))
+        elif self.refusal:
+            # A node of version 0.3 takes the retry of a job as a rejection.
+            self._end(Command(f"retry.{self.id}.0", reason))
+        else:
+            self._end(Command(f"error.{self.id}.{count}", (code.encode() + b"\n" + reason)[:limit]))
+
+    def give_back(self) -> None:
+        """Returns a delivery that no handler has begun."""
+        self.is_returned = True
+        self.refusal = Command(f"return.{self.id}.{self.event}")
+        self._end(Command(f"retry.{self.id}.0"))
 
     def confirm(self, count: int) -> None:
         """Drops the chunks before the number `count`."""
@@ -161,19 +234,23 @@ class Response:
             del self.chunks[:newly]
             self.confirmed += newly
             self.sent = max(self.sent, self.confirmed)
-            if self.credit and not self.credit.done():
-                self.credit.set_result(None)
+        if self.credit and not self.credit.done():
+            self.credit.set_result(None)
 
     def resend(self) -> None:
         """Sends everything unconfirmed again, and asks for a confirmation."""
         self.resend_due = False
         self.sent = self.confirmed
         self._flush()
-        if self.job.key is None and not (self.final or self.outcome or self.job.cancelled):
+        if self.job.key is None and not (self.has_ended or self.job.cancelled):
             self.session.command(f"sync.{self.id}.{self.sent}.0")
 
-    def _end(self, verb: str, payload: bytes) -> None:
-        self.outcome = (verb, payload[:self.session.message_bytes])
+    async def _wait_for_confirmation(self) -> None:
+        self.credit = self.session.connection.loop.create_future()
+        await self.credit
+
+    def _end(self, outcome: Command) -> None:
+        self.outcome = outcome
         if not self.flush_due:
             self._flush_soon()
 
@@ -200,6 +277,7 @@ class Response:
             verb = "chunks"
             if self.final and end == len(chunks):
                 verb = "final"
+                self._send_fault_mark()
             elif self.unsynced_bytes >= _BATCH_BYTES or self.unsynced_chunks >= _BATCH_CHUNKS:
                 verb = "sync"
                 self.unsynced_bytes = self.unsynced_chunks = 0
@@ -207,8 +285,15 @@ class Response:
             self.session.command(f"{verb}.{self.id}.{self.sent}.{end - start}", payload)
             self.sent += end - start
             start = end
-        if self.outcome:
+        if self.refusal and self.session.has_exact_slots:
+            self.session.command(*self.refusal)
+        elif self.outcome:
+            self._send_fault_mark()
             self.session.command(*self.outcome)
+
+    def _send_fault_mark(self) -> None:
+        if self.job.is_fault and self.session.has_exact_slots:
+            self.session.command(f"fault.{self.id}")
 
 
 class State(enum.Enum):
@@ -220,20 +305,40 @@ class State(enum.Enum):
 
 
 class Worker(Session):
-    """One call of Client.work()."""
+    """One call of Client.work().
 
-    def __init__(self, connection: Connection, queue: str, handler: Handler, slots: int,
-                 capabilities: list[str]) -> None:
+    A delivery takes a slot from its arrival until its task and its thread have both ended, even if the node has revoked
+    the delivery long before. A delivery that finds no free slot is returned. A node of version 0.3 cannot take a
+    delivery back, so the delivery then waits here.
+    """
+
+    def __init__(self, connection: Connection, queue: str, handler: Handler, slots: Slots, capabilities: list[str],
+                 name: str) -> None:
         super().__init__(connection)
+        # The node of the latest session has the ability _EXACT_SLOTS.
+        self.has_exact_slots = False
         self._queue = queue
         self._handler = handler
-        self._slots = slots
         self._capabilities = capabilities
+        self._name = name
         self._blocking = not any(inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
                                  for function in (handler, type(handler).__call__))
-        self._threads = ThreadPoolExecutor(slots, "ringpost-handler")
-        # The node reuses the slot of a cancelled job at once, although the handler may still be cleaning up.
-        self._free_slots = asyncio.Semaphore(slots)
+        self._wanted_slots = slots
+        # The number that the event loop has last read from `_wanted_slots`.
+        self._slots = slots.count
+        self._thread_count = max(self._slots, 1)
+        self._threads = ThreadPoolExecutor(self._thread_count, "ringpost-handler")
+        # The deliveries that take a slot, and those among them that the worker no longer has.
+        self._running: set[Response] = set()
+        self._orphans: set[Response] = set()
+        # The deliveries that wait for a slot, in their order.
+        self._waiting: dict[str, Response] = {}
+        # What the node knows from the last `open` or `slots`.
+        self._reported_slots = 0
+        self._reported_busy = 0
+        self._has_unreported_revocation = False
+        self._report_due = False
+        self._stalls = Stalls()
         self._context = contextvars.copy_context()
         self._state = State.WORKING
         self._revision = 0
@@ -247,9 +352,11 @@ class Worker(Session):
 
     async def run(self) -> None:
         """Works until stop() has taken effect. Raises the exceptions of Client.work()."""
-        self.connection.attach(self)
         try:
-            await self._done
+            with self._wanted_slots._watched_by(functools.partial(self._call_on_loop, self._follow_slots)):
+                self._follow_slots()
+                self.connection.attach(self)
+                await self._done
         finally:
             self.abort()
             if self._tasks:
@@ -268,36 +375,46 @@ class Worker(Session):
 
     def describe(self) -> dict[str, object]:
         revision, self._revision = self._revision, self._revision or 1
+        self._reported_slots = self._slots if self._state is State.WORKING or not revision else 0
+        self._reported_busy = len(self._orphans)
+        self._has_unreported_revocation = False
         return {"role": "worker", "token": self.token, "queue": self._queue, "capabilities": self._capabilities,
-                "slots": self._slots if self._state is State.WORKING or not revision else 0, "revision": revision}
+                "name": self._name, "abilities": [_EXACT_SLOTS], "slots": self._reported_slots,
+                "busy": self._reported_busy, "revision": revision}
 
     def on_open(self, details: dict[str, object]) -> None:
+        abilities = details.get("abilities")
+        self.has_exact_slots = isinstance(abilities, list) and _EXACT_SLOTS in abilities
         if self._state is not State.WORKING:
             self.command("close" if self._state is State.LEAVING else "stop")
+        self._report_soon()
         for response in self._responses.values():
             response.resend()
+        if self.has_exact_slots:
+            for response in self._waiting.values():
+                response.give_back()
+            self._waiting.clear()
 
     def on_event(self, words: list[str], message: Msg) -> None:
         verb = words[3]
         if verb == "job" or verb == "message":
-            self._revision = max(self._revision, int(words[5]) + 1)
-            if verb == "job":
-                job = Job(message.data, message.headers, int(words[6]), int(words[7]) / 1000)
-            else:
-                job = Job(message.data, message.headers, int(words[6]), key=urllib.parse.unquote(".".join(words[7:])))
-            self._start(words[4], job)
+            event = int(words[5])
+            self._revision = max(self._revision, event + 1)
+            self._accept(Response(self, words[4], event, _job_of(words, message)))
         elif verb == "confirmed":
             pairs = message.data.decode().split()
             for delivery, count in zip(pairs[::2], pairs[1::2]):
                 if response := self._responses.get(delivery):
                     if count != "end":
                         response.confirm(int(count))
-                    elif response.final or response.outcome:
+                    elif response.has_ended:
                         del self._responses[delivery]
             self._leave_if_idle()
         elif verb == "revoked":
             self._revision = max(self._revision, int(words[5]) + 1)
             self._drop(words[4])
+            self._has_unreported_revocation = True
+            self._report_soon()
             self._leave_if_idle()
         elif verb == "resend" and (response := self._responses.get(words[4])) and not response.resend_due:
             response.resend_due = True
@@ -315,11 +432,12 @@ class Worker(Session):
             self.abort()
 
     def tick(self, now: float) -> None:
+        self._stalls.note_awake()
         for response in list(self._responses.values()):
             if now > response.job._deadline + _LATE_S:
                 self._drop(response.id)
         self._leave_if_idle()
-        if self._state is State.WORKING or any(not r.task.done() for r in self._responses.values()):
+        if self._state is State.WORKING or any(not r.has_ended for r in self._responses.values()):
             self._busy_at = now
         # A slow requester can delay a job's confirmation until the job's deadline.
         elif now - self._busy_at > _LEAVE_S and not (self.is_open and any(r.chunks for r in self._responses.values())):
@@ -341,44 +459,147 @@ class Worker(Session):
         self.stop()
 
     def _leave_if_idle(self) -> None:
-        if self._state is State.STOPPING and not self._responses:
+        if self._state is not State.STOPPING:
+            return
+        if self._slots == 0:
+            # No slot will become free. `close` returns these deliveries to the queue.
+            for delivery in list(self._waiting):
+                self._drop(delivery)
+        if not self._responses:
             self._state = State.LEAVING
             self.command("close")
 
-    def _start(self, delivery: str, job: Job) -> None:
-        earlier = self._responses.get(delivery)
-        if self._state is State.LEAVING or (earlier and earlier.job.attempt >= job.attempt):
+    def _call_on_loop(self, callback: Callable[..., None], *arguments: object) -> None:
+        """Schedules a call from any thread, unless the event loop is closed."""
+        with contextlib.suppress(RuntimeError):
+            self.connection.loop.call_soon_threadsafe(callback, *arguments)
+
+    def _follow_slots(self) -> None:
+        """Applies the number of slots that the application has last set."""
+        count = self._wanted_slots.count
+        if count == self._slots:
             return
-        if earlier:
-            self._drop(delivery)
-        response = self._responses[delivery] = Response(self, delivery, job)
-        response.task = self._context.run(self.connection.loop.create_task, self._handle(response))
-        self._tasks.add(response.task)
-        response.task.add_done_callback(self._tasks.discard)
+        self._slots = count
+        # A pool has a fixed size. A worker that is only not ready for a while keeps its threads and their local data.
+        if count not in (0, self._thread_count):
+            self._threads.shutdown(wait=False)
+            self._thread_count = count
+            self._threads = ThreadPoolExecutor(count, "ringpost-handler")
+        self._report_soon()
+        self._start_waiting()
+
+    def _report_soon(self) -> None:
+        if not self._report_due:
+            self._report_due = True
+            self.connection.defer(self._report)
+
+    def _report(self) -> None:
+        """Sends the state of the slots, if the node lacks a part of that state."""
+        self._report_due = False
+        if not self.is_open or self._state is not State.WORKING:
+            return
+        if not self.has_exact_slots:
+            # A node of version 0.3 reads the slots only from `open`.
+            if self._slots != self._reported_slots:
+                self.connection.resume(self)
+            return
+        busy = len(self._orphans)
+        has_changed = (self._slots, busy) != (self._reported_slots, self._reported_busy)
+        if has_changed or self._has_unreported_revocation:
+            self.command(f"slots.{self._slots}.{busy}.{self._revision - 1}")
+            self._reported_slots, self._reported_busy = self._slots, busy
+            self._has_unreported_revocation = False
+
+    def _accept(self, response: Response) -> None:
+        """Starts a delivery, returns it, or lets it wait."""
+        if self._state is State.LEAVING:
+            return
+        if earlier := self._responses.get(response.id):
+            if not earlier.is_replaced_by(response):
+                return
+            self._drop(response.id)
+        self._responses[response.id] = response
+        if response.job.key is None:
+            response.stall = self._stalls.pending()
+        self._follow_slots()
+        if not self.has_exact_slots:
+            self._waiting[response.id] = response
+            self._start_waiting()
+        elif self._state is State.WORKING and len(self._running) < self._slots:
+            self._start(response)
+        else:
+            response.give_back()
+
+    def _start_waiting(self) -> None:
+        while self._waiting and len(self._running) < self._slots:
+            oldest = next(iter(self._waiting))
+            self._start(self._waiting.pop(oldest))
+
+    def _start(self, response: Response) -> None:
+        self._running.add(response)
+        task = response.task = self._context.run(self.connection.loop.create_task, self._handle(response))
+        self._tasks.add(task)
+        task.add_done_callback(functools.partial(self._on_task_end, response))
 
     def _drop(self, delivery: str) -> None:
-        if response := self._responses.pop(delivery, None):
-            response.job.cancelled = True
+        """Cancels a delivery's handler, and sends nothing more for the delivery."""
+        response = self._responses.pop(delivery, None)
+        if not response:
+            return
+        self._waiting.pop(delivery, None)
+        response.job.cancelled = True
+        if response.task:
             response.task.cancel()
-            if response.credit:
-                response.credit.cancel()  # A blocking generator waits outside of the task.
+        if response.credit:
+            response.credit.cancel()  # A blocking generator waits outside of the task.
+        if response in self._running:
+            self._orphans.add(response)
+            self._report_soon()
+
+    def _on_task_end(self, response: Response, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if response.thread:
+            # A cancellation ends the task, but cannot end a thread.
+            response.thread.add_done_callback(functools.partial(self._call_on_loop, self._on_thread_end, response))
+        else:
+            self._free_slot(response)
+
+    def _on_thread_end(self, response: Response, thread: concurrent.futures.Future[Any]) -> None:
+        result = None if thread.cancelled() else thread.result()
+        if isinstance(result, Raised):
+            self._on_failure(response, result.error)
+        self._free_slot(response)
+
+    def _free_slot(self, response: Response) -> None:
+        self._running.remove(response)
+        if response in self._orphans:
+            self._orphans.remove(response)
+            self._report_soon()
+        self._start_waiting()
 
     async def _handle(self, response: Response) -> None:
         try:
-            async with self._free_slots:
-                if self._blocking:
-                    result = await self._start_thread(response)
-                else:
-                    result = self._handler(response.job)
-                if result is _NO_RESULT:
-                    return
-                if inspect.isawaitable(result):
-                    result = await result
-                if hasattr(result, "__aiter__"):
-                    await self._stream(response, aiter(result))
-                    result = None
-                self._exit_if_forked(None)
-                await response.succeed(result)
+            if response.stall:
+                await response.verify()
+                self._stalls.clear(response.stall)
+            if response.job.time_left == 0:
+                raise JobError("DEADLINE_EXCEEDED", "the deadline passed before the handler could start")
+            if self._blocking:
+                result = await self._call_in_thread(response)
+            else:
+                result = self._handler(response.job)
+            if isinstance(result, Raised):
+                self._on_failure(response, result.error)
+                return
+            if inspect.isawaitable(result):
+                result = await result
+            if hasattr(result, "__aiter__"):
+                await self._stream(response, aiter(result))
+                result = None
+            self._exit_if_forked(None)
+            # If the handler has lowered the slots, the node must know that before the result frees a slot.
+            self._follow_slots()
+            await response.succeed(result)
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -399,6 +620,7 @@ class Worker(Session):
         elif not is_cancellation and not is_answer:
             log.warning("the handler of queue %s has failed", self._queue, exc_info=error)
         if not response.job.cancelled:
+            self._follow_slots()
             response.fail(cause)
 
     def _exit_if_forked(self, error: BaseException | None) -> None:
@@ -422,28 +644,28 @@ class Worker(Session):
             if hasattr(chunks, "aclose"):
                 await chunks.aclose()
 
-    def _start_thread(self, response: Response) -> asyncio.Future[Any]:
+    async def _call_in_thread(self, response: Response) -> Any:
         try:
-            return self.connection.loop.run_in_executor(
-                self._threads, contextvars.copy_context().run, self._run_thread, response)
+            response.thread = self._threads.submit(contextvars.copy_context().run, self._run_thread, response)
         except RuntimeError as error:
             # Every further job would fail too. This job has not started, and returns to the queue when the worker leaves.
             self._drop(response.id)
             self._stop_with(RuntimeError(f"cannot start a thread for the handler of queue {self._queue}: {error}; "
                                          "keep the main thread alive while work() runs, or use fewer slots"))
             raise asyncio.CancelledError from error
+        result = await asyncio.wrap_future(response.thread)
+        response.thread = None
+        return result
 
     def _run_thread(self, response: Response) -> Any:
-        """Returns the handler's result, or _NO_RESULT. Runs in a thread of the pool."""
+        """Returns the handler's result, or Raised. Runs in a thread of the pool."""
         if response.job.cancelled:
-            return _NO_RESULT
+            return None
         try:
             result = self._call_blocking(response)
         except BaseException as error:
             self._exit_if_forked(error)
-            # The exception bypasses the job's task, which a cancellation may have ended.
-            self.connection.loop.call_soon_threadsafe(self._on_failure, response, error)
-            return _NO_RESULT
+            return Raised(error)
         self._exit_if_forked(None)
         return result
 
@@ -469,6 +691,18 @@ class Worker(Session):
         finally:
             if inspect.isgenerator(result):
                 result.close()
+
+
+def _job_of(words: list[str], message: Msg) -> Job:
+    """Returns what the event `job` or `message` delivers."""
+    verb, delivery, _, attempt, *rest = words[3:]
+    if verb == "message":
+        key = urllib.parse.unquote(".".join(rest))
+        return Job(message.data, message.headers, int(attempt), key=key, id=int(delivery))
+    # A node of version 0.3 sends only the time that is left.
+    left_ms, waited_ms, job_id = rest[:3] if len(rest) >= 3 else (rest[0], "0", "0")
+    return Job(message.data, message.headers, int(attempt), int(left_ms) / 1000, id=int(job_id),
+               waited=int(waited_ms) / 1000)
 
 
 def _only_cause(error: BaseException) -> BaseException:

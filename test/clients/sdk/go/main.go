@@ -25,6 +25,11 @@ import (
 	"ringpost"
 )
 
+var (
+	workerName = os.Getenv("RP_NAME")
+	slots      ringpost.Slots
+)
+
 func check(err error) {
 	if err != nil {
 		fmt.Println("fatal", err)
@@ -101,6 +106,18 @@ func handle(ctx context.Context, job *ringpost.Job) ([]byte, error) {
 			response = job.Data
 		case "await":
 			err = awaitFile(ctx, argument)
+		case "hang":
+			err = awaitFile(context.Background(), argument)
+		case "slots":
+			check(slots.Set(number(argument)))
+		case "about":
+			fmt.Println("about", name, job.ID, job.Waited.Milliseconds())
+		case "fault":
+			job.MarkFault()
+		case "reject":
+			if argument == workerName {
+				return nil, ringpost.Reject("not-here")
+			}
 		case "fail":
 			code, reason, _ := strings.Cut(argument, ":")
 			return nil, &ringpost.JobError{Code: code, Reason: reason}
@@ -283,8 +300,24 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
+	check(slots.Set(number(os.Args[4])))
+	addSlotOnSignal()
+	settings := []ringpost.WorkOption{ringpost.WithSlotsFrom(&slots), ringpost.WithCapabilities(list(os.Args[5])...)}
+	if workerName != "" {
+		settings = append(settings, ringpost.WithName(workerName))
+	}
 	fmt.Println("ready")
-	check(client.Work(ctx, os.Args[3], handle, ringpost.WithSlots(number(os.Args[4])), ringpost.WithCapabilities(list(os.Args[5])...)))
+	check(client.Work(ctx, os.Args[3], handle, settings...))
+}
+
+func addSlotOnSignal() {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGUSR1)
+	go func() {
+		for range signals {
+			check(slots.Set(slots.Count() + 1))
+		}
+	}()
 }
 
 func tlsConfig(authority, certificate, key string) *tls.Config {

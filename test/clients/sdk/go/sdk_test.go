@@ -176,7 +176,10 @@ func TestWrongArgumentsSendNothing(t *testing.T) {
 		_, err := client.Call(ctx, "q", nil, option)
 		expect(t, err, ringpost.CodeInvalidArgument, "")
 	}
-	for _, option := range []ringpost.WorkOption{nil, ringpost.WithSlots(0), ringpost.WithCapabilities("a b")} {
+	for _, option := range []ringpost.WorkOption{
+		nil, ringpost.WithSlots(0), ringpost.WithSlotsFrom(nil), ringpost.WithCapabilities("a b"), ringpost.WithName(""),
+		ringpost.WithName("a;b"), ringpost.WithName("é"), ringpost.WithName(strings.Repeat("n", 64)),
+	} {
 		expect(t, client.Work(ctx, "q", echo, option), ringpost.CodeInvalidArgument, "")
 	}
 	expect(t, client.Work(ctx, "q", nil), ringpost.CodeInvalidArgument, "handler")
@@ -369,6 +372,64 @@ func TestCancelledJobKeepsItsSlot(t *testing.T) {
 		break
 	}
 	expectEcho(t, client, t.Name())
+}
+
+// The node frees the slot of a job that has failed with an oversized chunk, unless the worker reports its handler.
+func TestFailedJobKeepsItsSlotUntilItsHandlerReturns(t *testing.T) {
+	client, release := connect(t, os.Getenv("RP_NATS")), make(chan struct{})
+	defer close(release)
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		_ = job.Send(make([]byte, 2<<20))
+		<-release
+		return nil, nil
+	})
+	_, err := client.Call(t.Context(), t.Name(), nil)
+	expect(t, err, ringpost.CodeTooLarge, "")
+	serve(t, client, t.Name(), echo)
+	for range 4 {
+		expectEcho(t, client, t.Name())
+	}
+}
+
+func TestSlotsChangeUnderLoad(t *testing.T) {
+	const jobs, most = 400, 3
+	client := connect(t, os.Getenv("RP_NATS"))
+	var slots ringpost.Slots
+	var started, running atomic.Int32
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		defer running.Add(-1)
+		if running.Add(1) > most || job.Attempt != 1 {
+			t.Errorf("attempt %d runs among %d handlers", job.Attempt, running.Load())
+		}
+		count := int(started.Add(1)) % (most + 1)
+		if count == 0 {
+			time.AfterFunc(time.Millisecond, func() { _ = slots.Set(most) })
+			return job.Data, nil
+		}
+		return job.Data, errors.Join(slots.Set(0), slots.Set(count))
+	}, ringpost.WithSlotsFrom(&slots))
+	var requesters sync.WaitGroup
+	for range jobs {
+		requesters.Go(func() { expectEcho(t, client, t.Name()) })
+	}
+	must(t, slots.Set(1))
+	requesters.Wait()
+	if started.Load() != jobs {
+		t.Errorf("%d handlers have run for %d jobs", started.Load(), jobs)
+	}
+	expect(t, slots.Set(-1), ringpost.CodeInvalidArgument, "slots")
+}
+
+func TestNestedRejectionIsAnError(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	serve(t, client, t.Name(), func(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+		if len(job.Data) > 0 {
+			return nil, fmt.Errorf("backend: %w", ringpost.Reject("full"))
+		}
+		return client.Call(ctx, t.Name(), []byte("inner"))
+	}, ringpost.WithSlots(2))
+	_, err := client.Call(t.Context(), t.Name(), nil)
+	expect(t, err, ringpost.CodeWorkerError, "backend: full")
 }
 
 func TestHandlerContext(t *testing.T) {

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file counts a worker's slots, and reports them to the node.
+//
+// A delivery takes a slot from its arrival until its handler has returned, even if the node has revoked the delivery long
+// before. A delivery that finds no free slot is returned. A node of version 0.3 cannot take a delivery back, so the
+// delivery then waits in the worker.
+
+package ringpost
+
+import (
+	"slices"
+	"sync"
+)
+
+// exactSlots is the ability that stands for the commands `slots`, `return`, `reject` and `fault`.
+const exactSlots = "exact_slots"
+
+// Slots is a number of slots that can change while [Client.Work] runs. Each worker that has got the Slots from
+// [WithSlotsFrom] has that many slots.
+//
+// The zero value has 0 slots, which means "not ready". Such a worker gets no jobs, but still counts as a worker with its
+// capabilities. Any goroutine, including a handler, may call the methods. A Slots must not be copied after its first use.
+type Slots struct {
+	mu      sync.Mutex // locked before Client.mu
+	count   int
+	workers []*worker
+}
+
+// Set changes the number of slots, without waiting for a node. A lower number interrupts no running handler. Set returns
+// a [*JobError], and changes nothing, unless count is from 0 to 65,535.
+func (s *Slots) Set(count int) error {
+	if err := checkRange("the number of slots", count, 0, slotsMax); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.count = count
+	for _, w := range s.workers {
+		w.setSlots(count)
+	}
+	return nil
+}
+
+// Count returns the number that was last set.
+func (s *Slots) Count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.count
+}
+
+// attach gives a worker the current number and every later one.
+func (s *Slots) attach(w *worker) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.workers = append(s.workers, w)
+	w.setSlots(s.count)
+}
+
+func (s *Slots) detach(w *worker) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.workers = slices.DeleteFunc(s.workers, func(other *worker) bool { return other == w })
+}
+
+// A slotUse tells how a delivery counts against its worker's slots.
+type slotUse int
+
+const (
+	slotNone     slotUse = iota
+	slotTaken            // The node counts the slot as taken too.
+	slotOrphaned         // The handler still runs, but the node learns that only from a report.
+)
+
+// A slotReport is what the command `open` or `slots` says about a worker.
+type slotReport struct {
+	slots, orphans int
+}
+
+func (w *worker) setSlots(count int) {
+	w.client.mu.Lock()
+	defer w.client.mu.Unlock()
+	w.slots = count
+	w.reportSoon()
+	w.admitBacklog()
+	w.leaveIfIdle()
+}
+
+// admit gives a new delivery a slot, returns the delivery, or lets it wait.
+func (w *worker) admit(job *Job) {
+	switch {
+	case !w.hasExactSlots:
+		w.backlog.push(job)
+		w.admitBacklog()
+	case w.phase == serving && w.taken < w.slots:
+		w.takeSlot(job)
+	default:
+		job.giveBack()
+	}
+}
+
+func (w *worker) admitBacklog() {
+	for w.taken < w.slots {
+		job := w.popBacklog()
+		if job == nil {
+			return
+		}
+		w.takeSlot(job)
+	}
+}
+
+// popBacklog returns the oldest delivery that still waits for a slot, or nil.
+func (w *worker) popBacklog() *Job {
+	for w.backlog.len() > 0 {
+		job := w.backlog.pop()
+		if job.state == running {
+			return job
+		}
+	}
+	return nil
+}
+
+func (w *worker) takeSlot(job *Job) {
+	job.slot = slotTaken
+	w.taken++
+	if job.stall != 0 {
+		job.verify()
+	} else {
+		w.makeReady(job)
+	}
+}
+
+// orphan notes that a delivery has ended for the node, which may be before the handler's return.
+func (w *worker) orphan(job *Job) {
+	if job.slot == slotTaken {
+		job.slot = slotOrphaned
+		w.orphans++
+		w.reportSoon()
+	}
+}
+
+// freeSlot ends a delivery's use of its slot.
+func (w *worker) freeSlot(job *Job) {
+	if job.slot == slotOrphaned {
+		w.orphans--
+		w.reportSoon()
+	}
+	job.slot = slotNone
+	w.taken--
+	w.admitBacklog()
+}
+
+// reportSoon makes the writer call report, ahead of the outcomes that wait.
+func (w *worker) reportSoon() {
+	if o := &w.client.outbox; !w.isReportDue {
+		w.isReportDue = true
+		o.reports.push(w)
+		signal(o.wake)
+	}
+}
+
+// report sends the state of the slots, if the node lacks a part of that state.
+func (w *worker) report() {
+	w.isReportDue = false
+	if w.state != open || w.phase != serving {
+		return
+	}
+	if !w.hasExactSlots {
+		// A node of version 0.3 reads the slots only from `open`, so the session resumes.
+		if w.slots != w.reported.slots {
+			w.start()
+		}
+		return
+	}
+	current := slotReport{w.slots, w.orphans}
+	if current != w.reported || w.hasUnreportedRevocation {
+		w.command("slots").number(uint64(w.slots)).number(uint64(w.orphans)).number(w.revision - 1).send()
+		w.reported, w.hasUnreportedRevocation = current, false
+	}
+}
