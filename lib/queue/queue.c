@@ -788,6 +788,11 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 		if (admit_state_timer(c->owner, t))
 			dispatcher_on_consumer_timer(c);
 		break;
+	case TIMER_HEALTH:
+		c = RP_CONTAINER_OF(t, struct consumer, health.timer);
+		if (admit_state_timer(c->owner, t))
+			health_on_timer(c);
+		break;
 	case TIMER_REPLY:
 		reply = RP_CONTAINER_OF(t, struct reply_stream, timer);
 		if (admit_state_timer(reply->owner, t))

@@ -700,7 +700,39 @@ static void check_consumer(struct check *c, const struct state *s, const struct 
 	if (consumer->trial_role != TRIAL_NONE)
 		counts->in_trials++;
 	check_kept_slots(c, consumer);
+	if (health_is_excluded(&consumer->health)) {
+		CHECK(c, consumer->credit == CREDIT_NONE, "an excluded worker has no credit");
+		CHECK(c, rp_wheel_armed(&consumer->health.timer.node), "an excluded worker has a timer");
+	}
 	check_runs(c, consumer, counts);
+}
+
+/* Checks that a pool counts its members by their health, and has not excluded too many for good. */
+static void check_pool_health(struct check *c, const struct pool *p)
+{
+	const char *invariant = "a pool counts its members by their health";
+	struct pool_health counted = {0};
+	bool recalls_member = false;
+
+	foreach_checked (member, c, &p->members, struct consumer, in_pool) {
+		const struct health *h = &member->health;
+
+		CHECK_EQUAL(c, invariant, h->role, pool_role_of(member));
+		counted.members[h->role]++;
+		counted.mean_sum_ns += h->times.mean_ns;
+		if (h->times.count > 0)
+			counted.mean_count++;
+		if (health_is_excluded(h) && h->timer.node.deadline_ns <= c->qs->now_ns + RP_NS_PER_S)
+			recalls_member = true;
+	}
+	for (unsigned role = 0; role < ROLE_COUNT; role++)
+		CHECK_EQUAL(c, invariant, p->health.members[role], counted.members[role]);
+	CHECK_EQUAL(c, invariant, counted.members[ROLE_EXCLUDED],
+		check_list(c, &p->health.held, "held") + check_list(c, &p->health.ejected, "ejected"));
+	CHECK_EQUAL(c, invariant, p->health.mean_count, counted.mean_count);
+	CHECK_EQUAL(c, invariant, p->health.mean_sum_ns, counted.mean_sum_ns);
+	if (pool_health_is_overdrawn(&p->health))
+		CHECK(c, recalls_member, "an overdrawn pool is about to get a member back");
 }
 
 /* The pools of a state. */
@@ -730,6 +762,7 @@ static void check_pool(struct check *c, const struct pool *p, struct pool_counts
 	}
 	if (rp_list_empty(&p->members) && !p->is_kept)
 		CHECK(c, !rp_list_empty(&p->work), "a pool without members is about to be freed");
+	check_pool_health(c, p);
 	check_tree(c, p->waiting.root, /* before= */ NULL, "waiting edges");
 	counts->edges +=
 		check_list(c, &p->edges, "edges") + check_list(c, &p->rejected, "rejected");

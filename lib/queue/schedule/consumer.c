@@ -81,6 +81,15 @@ static bool may_run_job(const struct consumer *c)
 	return c->jobs > 0 || c->kept.count > 0;
 }
 
+/* Returns true if a worker that is not healthy may have a delivery now, as its probe. */
+static bool awaits_probe(const struct consumer *c)
+{
+	if (c->health.state != HEALTH_PROBING)
+		return false;
+	/* A probe that has ended without a verdict, as by a cancellation, is repeated. */
+	return c->deliveries == c->health.deliveries_before_probe || c->unacked == 0;
+}
+
 /* Returns what the settings and the unacked messages of a consumer allow it to take. */
 static enum credit credit_of(const struct consumer *c)
 {
@@ -90,6 +99,8 @@ static enum credit credit_of(const struct consumer *c)
 	if (c->trial_role >= TRIAL_EMPTYING && c->unacked > 0)
 		return CREDIT_NONE;
 	if (!consumer_wants_messages(c))
+		return CREDIT_NONE;
+	if (c->health.state != HEALTH_HEALTHY && !awaits_probe(c))
 		return CREDIT_NONE;
 	/* A consumer that pulls cannot run jobs. */
 	if (c->settings.pull)
@@ -108,6 +119,8 @@ uint32_t consumer_free_slots(const struct consumer *c)
 
 	if (c->state != CONSUMER_ACTIVE || credit_of(c) == CREDIT_NONE)
 		return 0;
+	if (c->health.state == HEALTH_PROBING)
+		return 1;
 	slots = consumer_prefetch(c) - (uint32_t)consumer_used_slots(c);
 	if (c->settings.pull)
 		return (uint32_t)RP_MIN(slots, events_between(c->next_event, c->end_event));
@@ -302,6 +315,7 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 		s->consumers.active++;
 	consumer_leave_line(c);
 	consumer_place_in_pool(c);
+	pool_health_update(c);
 	c->resend = NULL;
 	c->timeout_cursor = NULL;
 	consumer_set_pause(c, PAUSE_NONE);
@@ -514,6 +528,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
 	queue_timer_init(&c->timer, TIMER_CONSUMER);
+	health_init(&c->health);
 	rp_list_push_back(&s->consumers.all, &c->link);
 	rp_hmap_add(&s->consumers.by_uuid, &c->by_uuid, consumer_hash(s, uuid));
 	consumer_set_node(c, node);
@@ -536,6 +551,7 @@ void consumer_forget(struct consumer *c)
 	s->qs->consumer_count--;
 	pool_leave(c);
 	consumer_set_trial_role(c, TRIAL_NONE);
+	queue_timer_set(s->qs, &c->health.timer, RP_NEVER);
 	rp_list_push_back(&s->consumers.leaving, &c->in_line);
 }
 

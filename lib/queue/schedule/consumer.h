@@ -122,6 +122,7 @@ struct consumers {
 	uint32_t workers;     /**< The number of consumers that do not pull. */
 	uint32_t active;      /**< The number of consumers in state CONSUMER_ACTIVE. */
 	uint32_t unblocks;    /**< rp_queues.unblocks when `congested` got its first consumer. */
+	bool has_faults; /**< A consumer has had a fault, so the acks of plain messages matter. */
 	bool waits_for_large; /**< The last message that was offered to a stream is large. */
 };
 

@@ -292,6 +292,8 @@ static uint32_t admit_run(struct consumer *c, const struct log_ref *r)
 		uint32_t fair_share = RP_MAX(s->backlog.ready / s->consumers.active, 1u);
 
 		count = RP_MIN(count, fair_share);
+		if (c->health.state == HEALTH_PROBING)
+			count = 1;
 	}
 	/* A consumer that pulls gets no more events than it has asked for. */
 	if (count > 1 && c->settings.pull)

@@ -2,9 +2,31 @@
 #pragma once
 
 /*
- * The health of a queue's workers: what has become of the deliveries that each worker got.
+ * The health of a queue's workers, and the ejection of outliers. docs/reference/scheduling.md
+ * states the rules for users.
  *
- * Only the shard's thread may call these functions.
+ * A worker is *failing* if too many of its recent deliveries have ended in a fault, a rejection or
+ * a timeout. The cause may lie in the jobs or in a service that all workers share, so the failures
+ * alone do not justify an ejection. The dispatcher cannot wait for proof either, because a worker
+ * that fails at once empties a whole backlog before another worker has finished one job. A failing
+ * worker is therefore *held*, and the pool's next success decides:
+ *
+ *   HEALTHY --fails--> HELD --another worker succeeds, and fails far less often--> EJECTED
+ *      ^               ^  |                                                           |
+ *      |         fails |  | the hold ends, or that worker fails about as often        |
+ *      |               |  v                                                           |
+ *      +--succeeds-- PROBING <------------------ the ejection time ends --------------+
+ *
+ * Held and ejected workers are *excluded*: they keep their deliveries, and get no new ones. The
+ * limits in pool_health.h decide whether a worker may be excluded, and return it to HEALTHY early.
+ *
+ * Invariants:
+ * - An excluded worker has no credit, and its timer is armed.
+ * - A consumer that pulls, or that has never marked a plain message as a fault and has never had a
+ *   job, stays HEALTHY.
+ *
+ * A transfer or a failover forgets all health, and the new dispatcher learns it again. Only the
+ * shard's thread may call these functions.
  */
 
 #include <queue/base/directory.h>
@@ -22,10 +44,53 @@ enum delivery_result {
 	DELIVERY_ABANDONED, /**< The job was cancelled or returned, or the worker was lost. */
 };
 
-/** The health of one consumer. A transfer forgets it. */
-struct health {
-	uint64_t failures; /**< The faults, rejections and timeouts at this dispatcher. */
+enum health_state {
+	HEALTH_HEALTHY,
+	HEALTH_PROBING, /**< The worker gets one delivery, whose result decides. */
+	HEALTH_HELD,	/**< The worker is failing, and waits for the results of the others. */
+	HEALTH_EJECTED,
+	HEALTH_STATE_COUNT
 };
+
+/** The times for which the completed jobs of one worker have run. */
+struct worker_times {
+	uint64_t count;
+	uint64_t mean_ns; /**< Recent runs have the most weight. */
+	/** The longest run of the present block of runs, and that of the block before. */
+	uint64_t longest_ns, earlier_longest_ns;
+	uint8_t slow_runs; /**< A bit for each recent run that was slow, the latest lowest. */
+};
+
+/** The health of one consumer. */
+struct health {
+	uint8_t state;	    /**< An enum health_state. */
+	uint8_t role;	    /**< An enum pool_role, which pool_health.c keeps. */
+	uint8_t holds;	    /**< The holds since the last success or ejection. */
+	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
+	bool is_failing;
+	uint64_t history; /**< A bit for each recent result that was a failure, the latest lowest. */
+	struct worker_times times;
+	uint64_t failures;  /**< The failures at this dispatcher. */
+	uint64_t ejections; /**< The ejections at this dispatcher. */
+	uint64_t until_ns;  /**< The time at which the present hold or ejection ends. */
+	uint64_t returned_ns; /**< The time at which the last ejection has ended. */
+	uint64_t deliveries_before_probe; /**< consumer.deliveries when PROBING began. */
+	struct rp_list link; /**< A place on pool_health.held or .ejected, or on none. */
+	struct timer timer;
+};
+
+/** Prepares a zeroed health. */
+static inline void health_init(struct health *h)
+{
+	rp_list_init(&h->link);
+	queue_timer_init(&h->timer, TIMER_HEALTH);
+}
+
+/** Returns true if a worker is held or ejected. */
+static inline bool health_is_excluded(const struct health *h)
+{
+	return h->state >= HEALTH_HELD;
+}
 
 /**
  * Records the end of the delivery of a job, or of a plain message that is marked as a fault. The
@@ -34,3 +99,18 @@ struct health {
  * @param run The run of the delivery, which belongs to `c`.
  */
 void health_record(struct consumer *c, const struct run *run, enum delivery_result result);
+
+/**
+ * Records that a consumer has acked `count` plain messages without a fault. The call is needed only
+ * in a queue with consumers.has_faults.
+ */
+void health_record_acks(struct consumer *c, uint32_t count);
+
+/** Ends a hold or an ejection if its time has passed, or if the pool needs the worker. */
+void health_on_timer(struct consumer *c);
+
+/** Returns the mean run time of the other workers of a worker's pool, or 0 if it is unknown. */
+uint64_t health_peers_mean_ns(const struct consumer *c);
+
+/** Returns true if most recent jobs of a worker have run far longer than those of its peers. */
+bool health_is_slow(const struct consumer *c);

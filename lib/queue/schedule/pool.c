@@ -228,6 +228,7 @@ static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_
 	rp_list_init(&p->work);
 	rp_list_init(&p->with_credit[CREDIT_ANY]);
 	rp_list_init(&p->with_credit[CREDIT_PLAIN]);
+	pool_health_init(&p->health);
 	p->filter = f;
 	p->group = g;
 	p->pulls = settings->pull;
@@ -276,6 +277,7 @@ void pool_join(struct consumer *c)
 	if (!p->pulls)
 		s->consumers.workers++;
 	rp_list_push_back(&p->members, &c->in_pool);
+	pool_health_add(c);
 }
 
 void pool_leave(struct consumer *c)
@@ -283,6 +285,7 @@ void pool_leave(struct consumer *c)
 	if (!c->pool)
 		return;
 	rp_list_remove(&c->in_pool);
+	pool_health_remove(c);
 	if (!c->pool->pulls)
 		c->owner->consumers.workers--;
 	if (rp_list_empty(&c->pool->members))
@@ -444,6 +447,8 @@ struct member_search {
 static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 {
 	const struct member_search *search = ctx;
+	/* A job that the other workers have rejected does not wait for the end of an ejection. */
+	bool skips_ejected = search->is_job && search->rejectors.length > 0;
 	const struct rp_list *n;
 
 	if (p->pulls && search->is_job)
@@ -451,6 +456,8 @@ static bool has_willing_member(struct state *s, struct pool *p, void *ctx)
 	rp_list_foreach (n, &p->members) {
 		const struct consumer *c = rp_list_entry(n, struct consumer, in_pool);
 
+		if (skips_ejected && c->health.state == HEALTH_EJECTED)
+			continue;
 		if (!consumer_is_among(c, search->rejectors))
 			return true;
 	}

@@ -19,6 +19,7 @@
 
 #include <queue/base/directory.h>
 #include <queue/schedule/keyed.h>
+#include <queue/schedule/pool_health.h>
 #include <queue/schedule/rank.h>
 #include <queue/base/trie.h>
 
@@ -74,6 +75,7 @@ struct pool {
 	struct consumer_group *group;
 	/** For each priority, the pool's last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
+	struct pool_health health;
 };
 
 struct pools {
