@@ -99,6 +99,7 @@ static void row_merge(struct listing_row *row, struct listing_row *other)
 	} else if (other->consumer->node == row->consumer->node) {
 		text_exchange(&row->consumer->client, &other->consumer->client);
 		text_exchange(&row->consumer->user, &other->consumer->user);
+		text_exchange(&row->consumer->name, &other->consumer->name);
 		row->consumer->unwritten_bytes = other->consumer->unwritten_bytes;
 	}
 }

@@ -155,33 +155,36 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_ro
 	const Ringpost__V1__ConsumerView *x = row->consumer;
 
 	text_name(cells[0], x->queue);
-	snprintf(cells[1], TABLE_CELL_SIZE, "%s", x->uuid);
+	text_name(cells[1], x->name[0] ? x->name : "-");
 	text_place(cells[2], x->node);
-	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
-	if (x->dispatched)
-		text_count(cells[4], x->unacked);
-	else
-		text_name(cells[4], "?");
-	text_count(cells[5], x->prefetch);
-	if (x->dispatched)
-		text_age(cells[6], x->oldest_ns);
-	else
-		text_name(cells[6], "?");
-	text_name(cells[7], x->client[0] ? x->client : "-");
-	text_name(cells[8], x->user[0] ? x->user : "-");
-	text_name(cells[9], x->match);
+	text_name(cells[3], x->state);
+	text_count(cells[4], x->prefetch);
+	text_count(cells[5], x->unacked);
+	text_count(cells[6], x->busy);
+	text_age(cells[7], x->run_mean_ns);
+	text_age(cells[8], x->run_longest_ns);
+	text_count(cells[9], x->failures);
+	text_age(cells[10], x->oldest_ns);
+	/* Only the dispatcher has the figures. */
+	for (unsigned i = 5; !x->dispatched && i <= 10; i++)
+		text_name(cells[i], "?");
+	text_name(cells[11], x->uuid);
+	text_name(cells[12], x->client[0] ? x->client : "-");
+	text_name(cells[13], x->user[0] ? x->user : "-");
+	text_name(cells[14], x->match);
 }
 
 int consumers(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"QUEUE", "CONSUMER", "NODE", "STATE", "UNACKED",
-		"PREFETCH", "OLDEST UNACKED", "CLIENT", "USER", "MATCH", NULL};
+	static const char *const heads[] = {"QUEUE", "NAME", "NODE", "STATE", "PREFETCH", "UNACKED",
+		"BUSY", "MEAN RUN", "LONGEST RUN", "FAILURES", "OLDEST UNACKED", "CONSUMER", "CLIENT",
+		"USER", "MATCH", NULL};
 	static const struct list l = {
 		.kind = LISTING_CONSUMERS,
 		.json_kind = "ringpost.consumers",
 		.rows = "consumers",
 		.heads = heads,
-		.right = 0x70,
+		.right = 0x7f0,
 		.row = consumer_row,
 	};
 

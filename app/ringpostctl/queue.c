@@ -653,7 +653,10 @@ static void job_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMes
 	snprintf(cells[5], TABLE_CELL_SIZE, "%u", m->priority);
 	snprintf(cells[6], TABLE_CELL_SIZE, "%u", m->attempt);
 	text_bytes(cells[7], m->size);
-	text_cell(cells[8], m->consumer[0] ? m->consumer : "-");
+	if (m->consumer_name[0])
+		text_cell(cells[8], m->consumer_name);
+	else
+		text_cell(cells[8], m->consumer[0] ? m->consumer : "-");
 }
 
 int job_list(struct client *c, const struct options *o)

@@ -38,6 +38,11 @@
 /* A queue is failing if this many of its recent jobs, and one in FAILING_SHARE, have failed. */
 #define FAILING_COUNT 3
 #define FAILING_SHARE 10
+/* After this many runs, a job is unusual if it is silent for this many times the longest run. */
+#define USUAL_RUNS_MIN 20
+#define UNUSUAL_RUN_FACTOR 4
+/* A worker that waits for its probe is reported as ejected for this long after its ejection. */
+#define EJECTED_LATELY_NS (60 * RP_NS_PER_S)
 #define TRACE_NS_MAX (3600 * RP_NS_PER_S)
 
 void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns)
@@ -204,6 +209,31 @@ struct unacked_times {
 };
 
 /*
+ * Returns true if a job has been silent for far longer than any job of its queue has run. Any other
+ * job may simply be long, and its deadline limits the wait.
+ */
+static bool is_unusual_silence(const struct state *s, uint64_t silent_ns)
+{
+	const struct job_stats *stats = s->queue->roles->jobs;
+
+	if (stats->counts[JOB_CODE_OK] < USUAL_RUNS_MIN)
+		return false;
+	return silent_ns / UNUSUAL_RUN_FACTOR > stats->run.max_ns;
+}
+
+/* Returns the time for which a run of messages has shown no progress, or 0 if that is no concern. */
+static uint64_t run_silent_ns(const struct state *s, const struct run *run, bool is_job)
+{
+	uint64_t silent_ns = s->qs->now_ns - run->since_ns;
+
+	if (run->reports_progress)
+		silent_ns = run->silent_ms * RP_NS_PER_MS;
+	if (is_job && !is_unusual_silence(s, silent_ns))
+		return 0;
+	return silent_ns;
+}
+
+/*
  * Returns the age of a consumer's oldest unacked delivery, and the longest time for which such a
  * delivery has shown no progress. Only the first RUNS_SCAN_MAX runs are examined.
  */
@@ -217,18 +247,19 @@ static struct unacked_times unacked_times(const struct consumer *c)
 	for (unsigned i = 0; n != &c->runs && i < RUNS_SCAN_MAX; i++, n = n->next) {
 		const struct run *run = rp_list_entry(n, struct run, link);
 		uint64_t age_ns = c->owner->qs->now_ns - run->since_ns;
+		bool is_job;
 
 		/* Chunks and revocations, which need no ack, are on a second list. */
 		if (!rp_list_empty(&run->replay))
 			continue;
 		t.oldest_ns = RP_MAX(t.oldest_ns, age_ns);
-		t.silent_ns = RP_MAX(t.silent_ns,
-			run->reports_progress ? run->silent_ms * RP_NS_PER_MS : age_ns);
+		is_job = run->kind == RUN_ENTRY && run_entry(run)->kind == ENTRY_JOB;
+		t.silent_ns = RP_MAX(t.silent_ns, run_silent_ns(c->owner, run, is_job));
 		/*
 		 * The runs are in the order of delivery. If nothing has refreshed the times of this
 		 * run, no later run can have larger ones.
 		 */
-		if (!run->reports_progress && !run->extended)
+		if (!is_job && !run->extended)
 			break;
 	}
 	return t;
@@ -552,9 +583,34 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 		return "detached";
 	if (c->state == CONSUMER_BLOCKED || c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
 		return "backpressure";
+	if (c->settings.silent)
+		return "silent";
+	if (c->settings.stopped)
+		return "not ready";
+	if (c->health.state == HEALTH_EJECTED)
+		return "ejected";
+	if (c->health.state == HEALTH_HELD)
+		return "held";
+	if (c->settings.busy >= prefetch)
+		return "busy";
+	if (c->health.state == HEALTH_PROBING)
+		return "probing";
 	/* A consumer that runs a trial, or is being emptied for one, takes no further message. */
-	return consumer_used_slots(c) >= prefetch || c->trial_role >= TRIAL_EMPTYING ? "full"
-										     : "ready";
+	if (c->trial_role >= TRIAL_EMPTYING)
+		return "full";
+	return consumer_used_slots(c) >= prefetch ? "full" : "ready";
+}
+
+/* Writes rp_queue_consumer_info.label. `client` is empty unless the client is on this node. */
+static void write_label(char label[RP_CONSUMER_NAME_BYTES_MAX + 1],
+	const struct rp_consumer_settings *settings, const struct rp_client_info *client)
+{
+	struct rp_span text = settings->name;
+
+	if (text.length == 0)
+		text = (struct rp_span){(const uint8_t *)client->address, strlen(client->address)};
+	text.length = RP_MIN(text.length, (size_t)RP_CONSUMER_NAME_BYTES_MAX);
+	*rp_span_write((uint8_t *)label, text) = '\0';
 }
 
 /* Fills the settings of a consumer, with the prefetch that applies to plain messages. */
@@ -569,19 +625,60 @@ static void describe_settings(const struct rp_queue_policy *policy,
 		info->prefetch = PREFETCH_DEFAULT;
 	info->max_bytes = settings->max_bytes;
 	info->match = settings->match;
+	write_label(info->label, settings, &info->client);
+}
+
+/* Returns true if a worker is ejected, or has not recovered from a recent ejection. */
+static bool is_ejected_lately(const struct consumer *c)
+{
+	const struct health *h = &c->health;
+
+	if (h->state == HEALTH_EJECTED)
+		return true;
+	if (h->state == HEALTH_HEALTHY || h->ejections == 0)
+		return false;
+	return c->owner->qs->now_ns - h->returned_ns < EJECTED_LATELY_NS;
+}
+
+static struct rp_queue_worker_info describe_worker(const struct consumer *c)
+{
+	const struct health *h = &c->health;
+	bool is_hung = c->settings.busy >= consumer_prefetch(c) && !c->settings.stopped;
+
+	return (struct rp_queue_worker_info){
+		.jobs = c->jobs,
+		.busy = c->settings.busy,
+		.hung_ns = is_hung ? c->owner->qs->now_ns - c->busy_since_ns : 0,
+		.run_mean_ns = h->times.mean_ns,
+		.run_longest_ns = RP_MAX(h->times.longest_ns, h->times.earlier_longest_ns),
+		.peers_run_mean_ns = health_peers_mean_ns(c),
+		.failures = h->failures,
+		.ejections = h->ejections,
+		.is_ejected = is_ejected_lately(c),
+		.is_silent = c->settings.silent,
+		.is_slow = health_is_slow(c),
+	};
+}
+
+/* Overwrites `info` with a consumer's client, which only the consumer's own node knows. */
+static void describe_client(const struct consumer *c, struct rp_queue_consumer_info *info)
+{
+	const struct rp_queues *qs = c->owner->qs;
+	const struct rp_list *subscription =
+		c->node == qs->config.node ? subscriber_by_attach(qs, c->attach_id) : NULL;
+	bool is_known = subscription && subscriber_describe(subscription, info);
+
+	if (!is_known)
+		*info = (struct rp_queue_consumer_info){0};
 }
 
 /* Overwrites `info` with the dispatcher's knowledge of a consumer, apart from the queue's name. */
 static void describe_consumer(const struct consumer *c, struct rp_queue_consumer_info *info)
 {
 	const struct state *s = c->owner;
-	const struct rp_list *subscription =
-		c->node == s->qs->config.node ? subscriber_by_attach(s->qs, c->attach_id) : NULL;
 	struct unacked_times times = unacked_times(c);
 
-	/* Only the consumer's own node knows the client. */
-	if (!subscription || !subscriber_describe(subscription, info))
-		*info = (struct rp_queue_consumer_info){0};
+	describe_client(c, info);
 	memcpy(info->uuid, c->uuid, RP_UUID_BYTES);
 	describe_settings(s->policy, &c->settings, info);
 	info->node = c->node;
@@ -593,6 +690,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	info->acks = c->acks;
 	info->oldest_ns = times.oldest_ns;
 	info->silent_ns = times.silent_ns;
+	info->worker = describe_worker(c);
 }
 
 /* Describes a consumer at a node that does not dispatch. Returns false if the client has gone. */
@@ -692,6 +790,10 @@ static void describe_message(
 		.ready_in_ns = delay_left_ns(s, r),
 	};
 	if (run) {
+		struct rp_queue_consumer_info holder;
+
+		describe_client(run->consumer, &holder);
+		write_label(info->consumer_label, &run->consumer->settings, &holder.client);
 		info->node = run->consumer->node;
 		memcpy(info->consumer, run->consumer->uuid, RP_UUID_BYTES);
 	}

@@ -79,6 +79,21 @@ struct rp_queue_details {
 void rp_queue_describe(
 	const struct rp_queues *qs, struct rp_span name, struct rp_queue_details *details);
 
+/** What the dispatcher knows of a consumer as a worker. The counts are those of this dispatcher. */
+struct rp_queue_worker_info {
+	uint32_t jobs; /**< The jobs among the unacked messages. */
+	uint32_t busy; /**< The slots of handlers that still run for revoked deliveries. */
+	/** The time for which such handlers have taken all slots, or 0. */
+	uint64_t hung_ns;
+	/** Of the recently completed jobs. Both are 0 before the first such job. */
+	uint64_t run_mean_ns, run_longest_ns;
+	uint64_t peers_run_mean_ns; /**< Of the other workers that accept the same jobs, or 0. */
+	uint64_t failures, ejections;
+	bool is_ejected; /**< The worker is ejected, or was lately and has not yet recovered. */
+	bool is_silent;	 /**< The worker's node has not heard from the worker. */
+	bool is_slow;	 /**< Most recent jobs have run far longer than at the other workers. */
+};
+
 /** A consumer that is connected to this node, or whose queue this node dispatches. */
 struct rp_queue_consumer_info {
 	struct rp_span name; /**< The queue. */
@@ -89,6 +104,8 @@ struct rp_queue_consumer_info {
 	uint64_t max_bytes;
 	struct rp_span match;
 	uint64_t deliveries;
+	/** The setting `name`, or else the client's address if this node knows it. May be empty. */
+	char label[RP_CONSUMER_NAME_BYTES_MAX + 1];
 
 	bool subscribed; /**< The client is connected to this node, and the next two are set. */
 	struct rp_client_info client;
@@ -99,8 +116,12 @@ struct rp_queue_consumer_info {
 	uint32_t recalls; /**< Recent recalls in a row, or 0 if the consumer has caught up. */
 	uint64_t acks;
 	uint64_t oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
-	/** The longest time for which an unacked delivery has had no chunk or extension. */
+	/**
+	 * The longest time for which an unacked delivery has had no chunk or extension. A job counts
+	 * only once that time is far beyond the longest run that the queue has seen.
+	 */
 	uint64_t silent_ns;
+	struct rp_queue_worker_info worker;
 };
 
 typedef void rp_queue_consumer_fn(void *ctx, const struct rp_queue_consumer_info *info);
@@ -120,6 +141,7 @@ struct rp_queue_message_info {
 	uint32_t deliveries;
 	uint64_t node; /**< The node of the consumer that has the message, or 0. */
 	uint8_t consumer[RP_UUID_BYTES];
+	char consumer_label[RP_CONSUMER_NAME_BYTES_MAX + 1]; /**< See rp_queue_consumer_info. */
 	uint64_t job_id;  /**< 0 unless the message is a job. */
 	uint64_t left_ns; /**< For a job, the time until the deadline. */
 	uint8_t priority;

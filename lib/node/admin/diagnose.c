@@ -319,43 +319,159 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 	x->f.queue = row->row.name;
 }
 
-static void name_consumer(struct finding *x, struct rp_ranking_row *row, const char *uuid)
+/** A consumer with a problem, and the texts that its findings share. */
+struct suspect {
+	struct rp_ranking_row *row;
+	const struct rp_queue_consumer_info *info;
+	const char *queue_word; /**< See shell_word(). */
+	char uuid[RP_UUID_TEXT_BYTES + 1];
+	/** Such as `gpu3:4711 (UUID) of queue "llm", on node n2,`. */
+	char title[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX) + 256];
+};
+
+static void suspect_init(struct suspect *who, struct rp_ranking_row *row)
 {
-	x->f.queue = row->row.name;
-	x->f.consumer = strcpy(x->uuid, uuid);
+	const struct rp_queue_consumer_info *c = &row->row.consumer;
+	bool has_label = c->label[0] != '\0';
+
+	*who = (struct suspect){.row = row, .info = c, .queue_word = shell_word(row->row.name)};
+	rp_uuid_format(c->uuid, who->uuid);
+	snprintf(who->title, sizeof(who->title), "%s%s%s%s of queue \"%s\", on node %s,", c->label,
+		has_label ? " (" : "", who->uuid, has_label ? ")" : "", ESCAPED(row->row.name),
+		RP_NODE_NAME(c->node));
+}
+
+static void name_consumer(struct finding *x, const struct suspect *who)
+{
+	x->f.queue = who->row->row.name;
+	x->f.consumer = strcpy(x->uuid, who->uuid);
+}
+
+static void report_recalled(struct findings *all, const struct suspect *who)
+{
+	struct finding *x = report(all, false, "consumer_recalled",
+		"consumer %s does not read its deliveries in time; they have been recalled %u times "
+		"in a row",
+		who->title, who->info->recalls);
+
+	REMEDY(x,
+		"find the client with `ringpostctl consumers %s -x`, and restart the client "
+		"if it hangs; give a slow client a smaller prefetch",
+		who->queue_word);
+	name_consumer(x, who);
+}
+
+static struct finding *report_silent(struct findings *all, const struct suspect *who)
+{
+	struct finding *x = report(all, false, "worker_silent",
+		"worker %s is connected but silent, and gets no jobs until it speaks; it has %u "
+		"unacked",
+		who->title, who->info->unacked);
+
+	REMEDY(x, "restart the worker if it is frozen, and otherwise check its network and whether "
+		  "a handler blocks its event loop");
+	return x;
+}
+
+static struct finding *report_hung(struct findings *all, const struct suspect *who)
+{
+	struct finding *x = report(all, false, "worker_busy",
+		"worker %s has had no free slot for %" PRIu64
+		" s, because its handlers still run for jobs that were cancelled or have timed out",
+		who->title, (uint64_t)(who->info->worker.hung_ns / RP_NS_PER_S));
+
+	REMEDY(x, "restart the worker, and make its handler end when a job is cancelled, for "
+		  "example by giving each blocking call a timeout");
+	return x;
+}
+
+static struct finding *report_ejected(struct findings *all, const struct suspect *who)
+{
+	const struct rp_queue_worker_info *w = &who->info->worker;
+	struct finding *x = report(all, false, "worker_ejected",
+		"worker %s has been ejected, because its jobs fail while other workers succeed "
+		"(failures: %" PRIu64 ", ejections: %" PRIu64 ")",
+		who->title, w->failures, w->ejections);
+
+	REMEDY(x, "look for the cause in the worker's log, and repair or restart the worker; the "
+		  "worker returns by itself when a probe job succeeds");
+	return x;
+}
+
+static struct finding *report_slow(struct findings *all, const struct suspect *who)
+{
+	const struct rp_queue_worker_info *w = &who->info->worker;
+	struct finding *x = report(all, false, "worker_slow",
+		"worker %s is slow: its jobs run for %" PRIu64 " ms on average, and those of the "
+		"other workers for %" PRIu64 " ms",
+		who->title, (uint64_t)(w->run_mean_ns / RP_NS_PER_MS),
+		(uint64_t)(w->peers_run_mean_ns / RP_NS_PER_MS));
+
+	REMEDY(x, "check the load of the worker's host and of the services that the worker uses, "
+		  "or give the worker fewer slots");
+	return x;
+}
+
+static struct finding *report_unusual_job(struct findings *all, const struct suspect *who)
+{
+	struct finding *x = report(all, false, "worker_slow",
+		"worker %s has sent no response chunk for a job in %" PRIu64
+		" s, which is far longer than any other job of the queue has run",
+		who->title, (uint64_t)(who->info->silent_ns / RP_NS_PER_S));
+
+	REMEDY(x,
+		"find the job with `ringpostctl job list %s`, and cancel the job or restart the "
+		"worker unless the job is meant to be that long",
+		who->queue_word);
+	return x;
+}
+
+static struct finding *report_stuck(struct findings *all, const struct suspect *who)
+{
+	struct finding *x = report(all, false, "consumer_stuck",
+		"consumer %s has sent neither an ack nor an extension for one of its messages in "
+		"%" PRIu64 " s; it has %u unacked",
+		who->title, (uint64_t)(who->info->silent_ns / RP_NS_PER_S), who->info->unacked);
+
+	REMEDY(x,
+		"restart the client, or return its messages to the queue with `ringpostctl consumer "
+		"remove %s %s`",
+		who->queue_word, who->uuid);
+	return x;
+}
+
+/* Reports the first of a consumer's ailments, which explains the later ones. May return NULL. */
+static struct finding *report_ailment(
+	struct findings *all, const struct suspect *who, uint64_t stuck_ns)
+{
+	const struct rp_queue_worker_info *w = &who->info->worker;
+
+	if (w->is_silent)
+		return report_silent(all, who);
+	if (rp_ranking_is_hung(w, stuck_ns))
+		return report_hung(all, who);
+	if (w->is_ejected)
+		return report_ejected(all, who);
+	if (w->is_slow)
+		return report_slow(all, who);
+	if (who->info->silent_ns < stuck_ns)
+		return NULL;
+	if (w->jobs == who->info->unacked)
+		return report_unusual_job(all, who);
+	return report_stuck(all, who);
 }
 
 static void report_consumer(struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)
 {
-	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
-	const struct rp_queue_consumer_info *c = &row->row.consumer;
-	char uuid[RP_UUID_TEXT_BYTES + 1] = "";
+	struct suspect who;
 	struct finding *x;
 
-	rp_uuid_format(c->uuid, uuid);
-	if (c->recalls >= RP_RANKING_RECALLS) {
-		x = report(all, false, "consumer_recalled",
-			"consumer %s of queue \"%s\", on node %s, does not read its deliveries in "
-			"time; they have been recalled %u times in a row",
-			uuid, name, RP_NODE_NAME(c->node), c->recalls);
-		REMEDY(x,
-			"find the client with `ringpostctl consumers %s -x`, and restart the client "
-			"if it hangs; give a slow client a smaller prefetch",
-			word);
-		name_consumer(x, row, uuid);
-	}
-	if (c->silent_ns < stuck_ns)
-		return;
-	x = report(all, false, "consumer_stuck",
-		"consumer %s of queue \"%s\", on node %s, has sent neither an ack nor a response "
-		"chunk for one of its messages in %" PRIu64 " s; it has %u unacked",
-		uuid, name, RP_NODE_NAME(c->node), (uint64_t)(c->silent_ns / RP_NS_PER_S),
-		c->unacked);
-	REMEDY(x,
-		"restart the client, or return its messages to the queue with `ringpostctl consumer "
-		"remove %s %s`",
-		word, uuid);
-	name_consumer(x, row, uuid);
+	suspect_init(&who, row);
+	if (who.info->recalls >= RP_RANKING_RECALLS)
+		report_recalled(all, &who);
+	x = report_ailment(all, &who, stuck_ns);
+	if (x)
+		name_consumer(x, &who);
 }
 
 static void diagnose_reply(

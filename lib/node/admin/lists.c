@@ -221,6 +221,12 @@ void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
 	x->c.user = row->consumer.client.user;
 	x->c.oldest_ns = c->oldest_ns;
 	x->c.silent_ns = c->silent_ns;
+	x->c.name = row->consumer.label;
+	x->c.busy = c->worker.busy;
+	x->c.run_mean_ns = c->worker.run_mean_ns;
+	x->c.run_longest_ns = c->worker.run_longest_ns;
+	x->c.failures = c->worker.failures;
+	x->c.ejections = c->worker.ejections;
 }
 
 static void consumers_reply(struct rp_admin *admin, struct admin_request *a)

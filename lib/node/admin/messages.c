@@ -63,6 +63,7 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	x->m.attempt = i->deliveries;
 	x->m.consumer_node = i->node;
 	x->m.consumer = x->uuid;
+	x->m.consumer_name = v->info.consumer_label;
 	x->m.size = length + v->omitted_bytes;
 	x->m.job = i->job_id;
 	x->m.left_us = i->left_ns / RP_NS_PER_US;

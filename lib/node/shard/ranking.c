@@ -157,6 +157,15 @@ static void on_queue(void *ctx, const struct rp_queue_info *info)
 	rp_queue_describe(s->queues, info->name, &row->details);
 }
 
+static bool consumer_has_problem(const struct rp_queue_consumer_info *c, uint64_t stuck_ns)
+{
+	const struct rp_queue_worker_info *w = &c->worker;
+
+	if (c->silent_ns >= stuck_ns || c->recalls >= RP_RANKING_RECALLS)
+		return true;
+	return w->is_ejected || w->is_silent || w->is_slow || rp_ranking_is_hung(w, stuck_ns);
+}
+
 static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 {
 	const struct step *s = ctx;
@@ -164,9 +173,9 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 	struct rp_span match = info->match;
 	struct rp_engine_view_row *row;
 
-	if (!info->dispatched || !name_selected(s, info->name) ||
-		(order == RP_RANKING_PROBLEMS && info->silent_ns < s->r->query.stuck_ns &&
-			info->recalls < RP_RANKING_RECALLS))
+	if (!info->dispatched || !name_selected(s, info->name))
+		return;
+	if (order == RP_RANKING_PROBLEMS && !consumer_has_problem(info, s->r->query.stuck_ns))
 		return;
 	row = offer(s,
 		order == RP_RANKING_NAME      ? 0

@@ -54,6 +54,15 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_FULL,
 };
 
+/** A handler may take this long to notice that its job was revoked. */
+#define RP_RANKING_HUNG_NS (5 * RP_NS_PER_S)
+
+/** Returns true if the handlers of revoked jobs have taken all slots of a worker for too long. */
+static inline bool rp_ranking_is_hung(const struct rp_queue_worker_info *w, uint64_t stuck_ns)
+{
+	return w->hung_ns > RP_MIN(stuck_ns, RP_RANKING_HUNG_NS);
+}
+
 /** The rows that a ranking selects, and their order. */
 struct rp_ranking_query {
 	bool consumers; /**< Ranks consumers instead of queues. */

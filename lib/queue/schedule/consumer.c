@@ -440,6 +440,8 @@ void consumer_configure(struct consumer *c, const struct rp_consumer_settings *s
 
 	if (c->pool && rp_consumer_settings_equal(&c->settings, settings))
 		return;
+	if (settings->busy > c->settings.busy)
+		c->busy_since_ns = c->owner->qs->now_ns;
 	c->settings = settings_keep(&c->owner->qs->memory, &c->settings_data, settings);
 	consumer_leave_line(c);
 	group = consumers_configure_group(c->owner, settings);

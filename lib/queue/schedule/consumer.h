@@ -103,6 +103,7 @@ struct consumer {
 	struct rp_list in_pool;	   /**< A place on pool.members. */
 	struct rp_list paused;	   /**< A place on consumers.congested or .resuming. */
 	struct rp_list in_trials;  /**< A place on trials.consumers, or on none. */
+	uint64_t busy_since_ns; /**< The time at which settings.busy has last risen. */
 	struct health health;
 	struct kept_slots kept;
 	/** The next event at the last attach, or UINT64_MAX before an attach at this dispatcher. */

@@ -88,11 +88,15 @@ function queueTable(cluster, rows, empty, sort = () => null) {
 }
 
 const consumerColumns = (cluster, sort = () => null) => [
-	["Consumer", "mono", c => c.uuid],
+	["Consumer", "clip", c => el("span", {title: c.uuid}, c.name || c.uuid)],
 	["Node", "", c => cluster.label(c.node)],
 	["State", "", c => pill(c.state)],
 	["Unacked", "number", c => count(c.unacked), sort("unacked")],
+	["Busy", "number.minor", c => count(c.busy)],
 	["Prefetch", "number", c => count(c.prefetch)],
+	["Mean run", "number", c => age(c.run_mean_ns)],
+	["Longest run", "number.minor", c => age(c.run_longest_ns)],
+	["Failures", "number", c => count(c.failures)],
 	["Oldest unacked", "number", c => age(c.oldest_ns), sort("oldest")],
 	["Silent for", "number", c => age(c.silent_ns), sort("silent")],
 	["Deliveries/s", "number", c => latest(c, "delivered")],
