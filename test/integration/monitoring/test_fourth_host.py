@@ -79,7 +79,7 @@ def poison_message(c, b):
 def stuck_consumer(c, b):
     remove, = remedies(c, b, "consumer_stuck")
     look(b, "Queues", "queues", "orders ack overdue")
-    assert re.search(r"n2 +full +2 +2 +[\d.]+[sm] +10\.98\.0\.3:\d+ +root", c.run("consumers", "orders").stdout)
+    assert re.search(r"n2 +full +2 +2 +0 +- +- +0 +[\d.]+[sm] +\S+ +10\.98\.0\.3:\d+ +root", c.run("consumers", "orders").stdout)
     c.run(*remove)
     assert c.run("consume", "orders", "-n", "3").stdout == "pizza\n" * 3
 

@@ -359,6 +359,11 @@ static void test_a_streaming_job_is_not_silent(void **state)
 	struct rp_queue_details d;
 
 	start_jobs();
+	/* The silence of a job counts only once the queue knows how long its jobs run. */
+	for (uint64_t id = 2; id < 22; id++) {
+		submit_job(id, 600 * SEC);
+		respond(id, RP_MESSAGE_FINAL, "");
+	}
 	submit_job(1, 600 * SEC);
 	cluster_run(c, 10 * SEC);
 	assert_in_range(info(0).silent_ns, 7 * SEC, 11 * SEC);
@@ -372,8 +377,8 @@ static void test_a_streaming_job_is_not_silent(void **state)
 	assert_in_range(info(0).silent_ns, 35 * SEC, 41 * SEC);
 	respond(1, RP_MESSAGE_FINAL, "");
 	d = details();
-	assert_in_range(d.first_chunk.sum_ns, 10 * SEC, 10200 * MS);
-	assert_in_range(d.run.sum_ns, 90 * SEC, 92 * SEC);
+	assert_in_range(d.first_chunk.sum_ns, 12 * SEC, 12400 * MS);
+	assert_in_range(d.run.sum_ns, 92 * SEC, 94 * SEC);
 }
 
 static void test_free_slots_and_saturation(void **state)

@@ -93,7 +93,8 @@ const STATE_COLOURS = {
 	green: ["ready", "online", "up", "open", "active", "acknowledged", "completed", "ok", "dispatcher", "in sync"],
 	blue: ["unacked", "delivered", "full", "replayed", "transferred", "merged"],
 	muted: ["idle", "delayed", "put", "enqueued", "waiting"],
-	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "parked", "dead-lettering", "offline", "too few copies", "failing"],
+	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "parked", "dead-lettering", "offline", "too few copies", "failing",
+		"ejected", "silent"],
 };
 
 // Returns the colour of a state. A state that the table above lacks is a warning.
