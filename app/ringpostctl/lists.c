@@ -177,8 +177,8 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_ro
 int consumers(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"QUEUE", "NAME", "NODE", "STATE", "PREFETCH", "UNACKED",
-		"BUSY", "MEAN RUN", "LONGEST RUN", "FAILURES", "OLDEST UNACKED", "CONSUMER", "CLIENT",
-		"USER", "MATCH", NULL};
+		"BUSY", "MEAN RUN", "LONGEST RUN", "FAILURES", "OLDEST UNACKED", "CONSUMER",
+		"CLIENT", "USER", "MATCH", NULL};
 	static const struct list l = {
 		.kind = LISTING_CONSUMERS,
 		.json_kind = "ringpost.consumers",

@@ -79,6 +79,8 @@ enum rp_queue_command {
 	/**
 	 * Makes a job's requester count as behind, whatever it has confirmed, or ends that state. A
 	 * transfer of the reply queue also ends the state. Body: as for RP_QUEUE_CANCEL.
+	 * A reply queue also sends RP_QUEUE_JOB_PAUSE to the job's queue when the worker first has
+	 * to wait, so that a timeout does not count against the worker.
 	 */
 	RP_QUEUE_JOB_PAUSE = 19,
 	RP_QUEUE_JOB_CONTINUE = 20,

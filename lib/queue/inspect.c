@@ -221,7 +221,8 @@ static bool is_unusual_silence(const struct state *s, uint64_t silent_ns)
 	return silent_ns / UNUSUAL_RUN_FACTOR > stats->run.max_ns;
 }
 
-/* Returns the time for which a run of messages has shown no progress, or 0 if that is no concern. */
+/* Returns the time for which a run of messages has shown no progress, or 0 if that is no concern.
+ */
 static uint64_t run_silent_ns(const struct state *s, const struct run *run, bool is_job)
 {
 	uint64_t silent_ns = s->qs->now_ns - run->since_ns;

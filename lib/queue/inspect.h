@@ -117,8 +117,8 @@ struct rp_queue_consumer_info {
 	uint64_t acks;
 	uint64_t oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
 	/**
-	 * The longest time for which an unacked delivery has had no chunk or extension. A job counts
-	 * only once that time is far beyond the longest run that the queue has seen.
+	 * The longest time for which an unacked delivery has had no chunk or extension. A job
+	 * counts only once that time is far beyond the longest run that the queue has seen.
 	 */
 	uint64_t silent_ns;
 	struct rp_queue_worker_info worker;
@@ -142,7 +142,7 @@ struct rp_queue_message_info {
 	uint64_t node; /**< The node of the consumer that has the message, or 0. */
 	uint8_t consumer[RP_UUID_BYTES];
 	char consumer_label[RP_CONSUMER_NAME_BYTES_MAX + 1]; /**< See rp_queue_consumer_info. */
-	uint64_t job_id;  /**< 0 unless the message is a job. */
+	uint64_t job_id;				     /**< 0 unless the message is a job. */
 	uint64_t left_ns; /**< For a job, the time until the deadline. */
 	uint8_t priority;
 	/**

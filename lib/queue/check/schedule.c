@@ -232,6 +232,7 @@ static void add_consumer(struct check *c, const struct consumer *consumer)
 	check_add_block(c, consumer, sizeof(*consumer));
 	check_add_vector(c, &consumer->settings_data);
 	check_add_timer(c, &consumer->timer);
+	check_add_timer(c, &consumer->health.timer);
 	c->found.unacked += consumer->unacked;
 	if (consumer->state != CONSUMER_CLOSED)
 		c->found.consumers++;
@@ -702,7 +703,8 @@ static void check_consumer(struct check *c, const struct state *s, const struct 
 	check_kept_slots(c, consumer);
 	if (health_is_excluded(&consumer->health)) {
 		CHECK(c, consumer->credit == CREDIT_NONE, "an excluded worker has no credit");
-		CHECK(c, rp_wheel_armed(&consumer->health.timer.node), "an excluded worker has a timer");
+		CHECK(c, rp_wheel_armed(&consumer->health.timer.node),
+			"an excluded worker has a timer");
 	}
 	check_runs(c, consumer, counts);
 }
@@ -722,13 +724,15 @@ static void check_pool_health(struct check *c, const struct pool *p)
 		counted.mean_sum_ns += h->times.mean_ns;
 		if (h->times.count > 0)
 			counted.mean_count++;
-		if (health_is_excluded(h) && h->timer.node.deadline_ns <= c->qs->now_ns + RP_NS_PER_S)
+		if (health_is_excluded(h) &&
+			h->timer.node.deadline_ns <= c->qs->now_ns + RP_NS_PER_S)
 			recalls_member = true;
 	}
 	for (unsigned role = 0; role < ROLE_COUNT; role++)
 		CHECK_EQUAL(c, invariant, p->health.members[role], counted.members[role]);
 	CHECK_EQUAL(c, invariant, counted.members[ROLE_EXCLUDED],
-		check_list(c, &p->health.held, "held") + check_list(c, &p->health.ejected, "ejected"));
+		check_list(c, &p->health.held, "held") +
+			check_list(c, &p->health.ejected, "ejected"));
 	CHECK_EQUAL(c, invariant, p->health.mean_count, counted.mean_count);
 	CHECK_EQUAL(c, invariant, p->health.mean_sum_ns, counted.mean_sum_ns);
 	if (pool_health_is_overdrawn(&p->health))

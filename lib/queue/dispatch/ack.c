@@ -198,6 +198,23 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool i
 }
 
 /*
+ * Records for the health of their consumer that `count` messages from `r` on are about to be acked.
+ * ack_one() records the success of a job.
+ */
+static RP_COLD void record_ack(const struct log_ref *r, uint32_t count, bool is_fault)
+{
+	const struct run *run = message_run(r);
+	const struct entry *e = entry_if_any(r);
+
+	if (!run)
+		return;
+	if (is_fault)
+		health_record(run->consumer, run, DELIVERY_FAULT);
+	else if (!e || e->kind == ENTRY_PLAIN)
+		health_record_acks(run->consumer, count);
+}
+
+/*
  * Acks the message with an id of the command, and perhaps some that follow, up to `limit` in all.
  * Returns the number of acked messages, which is 0 if the message counts as not found.
  */
@@ -220,8 +237,8 @@ static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_
 		report_found(s, &r, ack->flags & RP_QUEUE_WANT_MESSAGE);
 	else
 		count = assigned_stretch(&r, limit);
-	if (is_fault && message_run(&r))
-		health_record(message_run(&r)->consumer, message_run(&r), DELIVERY_FAULT);
+	if (is_fault || s->consumers.has_faults)
+		record_ack(&r, count, is_fault);
 	if (log_desc(&r)->state == DESC_ASSIGNED)
 		consumer_ack_plain(s, &r, count);
 	else
@@ -439,12 +456,17 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 
 	if (!head)
 		return RP_Q_INVALID;
-	if (is_usual_ack(s, head, ranges, &r))
-		consumer_ack_plain(s, &r, ((const struct rp_queue_range *)ranges.data)->count);
-	else if (has_session || ack_count(ranges) <= FEW_MESSAGES)
+	if (is_usual_ack(s, head, ranges, &r)) {
+		uint32_t count = ((const struct rp_queue_range *)ranges.data)->count;
+
+		if (s->consumers.has_faults)
+			health_record_acks(message_run(&r)->consumer, count);
+		consumer_ack_plain(s, &r, count);
+	} else if (has_session || ack_count(ranges) <= FEW_MESSAGES) {
 		status = ack_ranges(s, node, head, ranges, result);
-	else
+	} else {
 		status = RP_Q_STALL;
+	}
 	if (status == RP_Q_OK && ack_needs_step(s))
 		queue_wake(s->qs, s->queue);
 	return status;

@@ -22,6 +22,9 @@
 #include <queue/state.h>
 
 #define JOB_CHECK_WORK 8
+/* A client's own timer may fire this long before a job's deadline, plus a part of the timeout. */
+#define EARLY_TIMER_NS (2 * RP_NS_PER_MS)
+#define EARLY_TIMER_DIVISOR 32
 /* An explanation quotes this much of a queue's name, which leaves space for the advice. */
 #define QUOTED_NAME_BYTES_MAX 128u
 
@@ -167,15 +170,27 @@ static void mark_cancelled(struct entry *e)
 	queue_timer_set(e->owner->qs, &e->timer, entry_expiry(e));
 }
 
-/* Returns what the outcome of a job means for the worker that has the job. */
-static enum delivery_result delivery_result_of(enum rp_queue_outcome outcome, bool is_fault)
+/*
+ * Returns true if a job has reached its deadline, or nearly so. The requester and the worker know
+ * the deadline too, so a cancellation or an error at that time has the same cause.
+ */
+static bool ends_at_deadline(const struct entry *e)
 {
+	uint64_t early_ns = EARLY_TIMER_NS + (e->deadline_ns - e->born_ns) / EARLY_TIMER_DIVISOR;
+
+	return e->owner->qs->now_ns + early_ns >= e->deadline_ns;
+}
+
+/* Returns what the outcome of a job means for the worker that has the job. */
+static enum delivery_result delivery_result_of(
+	const struct entry *e, enum rp_queue_outcome outcome, bool is_fault)
+{
+	if (outcome == RP_QUEUE_COMPLETED)
+		return is_fault ? DELIVERY_FAULT : DELIVERY_SUCCEEDED;
+	if (outcome == RP_QUEUE_DEADLINE || ends_at_deadline(e))
+		return DELIVERY_TIMED_OUT;
 	if (is_fault)
 		return DELIVERY_FAULT;
-	if (outcome == RP_QUEUE_COMPLETED)
-		return DELIVERY_SUCCEEDED;
-	if (outcome == RP_QUEUE_DEADLINE)
-		return DELIVERY_TIMED_OUT;
 	return outcome == RP_QUEUE_FAILED ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
@@ -191,12 +206,11 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 			call_reply_queue(e, RP_QUEUE_JOB_END);
 		return;
 	}
-	if (e->run) {
-		enum delivery_result result = delivery_result_of(outcome, /* is_fault= */ false);
+	if (e->run && e->kind == ENTRY_JOB) {
+		enum delivery_result result = delivery_result_of(e, outcome, /* is_fault= */ false);
 
 		health_record(e->run->consumer, e->run, result);
-		if (e->kind == ENTRY_JOB)
-			run_time_record(e, result);
+		run_time_record(e, result);
 	}
 	/*
 	 * The job was cancelled earlier and has only kept its worker's slot, so that outcome
@@ -229,7 +243,7 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		/* A worker that has sent the final chunk needs no revocation. */
 		bool by_worker =
 			ref->outcome == RP_QUEUE_COMPLETED || ref->outcome == RP_QUEUE_FAILED;
-		enum delivery_result result = delivery_result_of(ref->outcome, ref->is_fault);
+		enum delivery_result result = delivery_result_of(e, ref->outcome, ref->is_fault);
 
 		health_record(e->run->consumer, e->run, result);
 		run_time_record(e, result);
@@ -242,6 +256,19 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		times_record(&s->queue->roles->jobs->first_chunk, ref->ttl_us * RP_NS_PER_US);
 	r = entry_ref(e);
 	backlog_remove_entry(e, &r, ref->outcome, code);
+}
+
+/*
+ * Executes RP_QUEUE_JOB_PAUSE for a job of this queue, whose worker then is not to blame for a
+ * timeout. Returns false if the queue has no such job, and is therefore the job's reply queue.
+ */
+static RP_COLD bool note_throttled(struct state *s, struct rp_span key, uint64_t job_id)
+{
+	struct entry *e = job_id ? backlog_find_job(s, key, job_id) : NULL;
+
+	if (e && e->run)
+		e->run->was_throttled = true;
+	return e != NULL;
 }
 
 const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key)
@@ -270,6 +297,12 @@ RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command t
 	if (type == RP_QUEUE_JOB_SETTLE) {
 		settle_job(s, key, ref, body);
 		return RP_Q_OK;
+	}
+	if (type == RP_QUEUE_JOB_PAUSE) {
+		bool is_own_job = note_throttled(s, key, ref->job_id);
+
+		if (is_own_job)
+			return RP_Q_OK;
 	}
 	/* The other commands are addressed to the reply queue. */
 	if (type == RP_QUEUE_JOB_OPEN)

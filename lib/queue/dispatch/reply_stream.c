@@ -667,6 +667,21 @@ static struct rp_span failure_code(struct rp_span batch)
 	return last.key;
 }
 
+/* Counts that a worker has to wait for its requester, and tells the job's queue the first time. */
+static RP_COLD void reply_report_throttled(struct reply_stream *reply)
+{
+	struct rp_queue_job_ref ref = {.job_id = reply->job_id};
+	struct state *s = reply->owner;
+
+	STATE_COUNT(s, outputs_throttled, 1);
+	/* No call starts shortly before a transfer. */
+	if (reply->was_throttled || s->phase != PHASE_SERVING)
+		return;
+	reply->was_throttled = true;
+	call_about_job(s, RP_QUEUE_JOB_PAUSE, job_queue_name(reply), ref, reply_key(reply),
+		(struct rp_span){0});
+}
+
 /*
  * Notes that `count` chunks of the worker have been added, and settles the job after a final chunk.
  * `last_flags` are the flags of the last chunk, and `code` is its code if that chunk fails the job.
@@ -691,7 +706,7 @@ static void reply_advance(
 	}
 	STATE_COUNT(reply->owner, outputs, count);
 	if (reply_is_throttled(reply))
-		STATE_COUNT(reply->owner, outputs_throttled, 1);
+		reply_report_throttled(reply);
 }
 
 bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)

@@ -66,15 +66,6 @@ uint32_t consumer_prefetch(const struct consumer *c)
 	return prefetch ? prefetch : PREFETCH_DEFAULT;
 }
 
-bool consumer_wants_messages(const struct consumer *c)
-{
-	/* The client may be frozen, and would then keep a delivery from the other consumers. */
-	if (c->settings.silent)
-		return false;
-	/* The client wants no further messages, or its node is being drained. */
-	return !c->settings.stopped && c->drain < DRAIN_WAITING;
-}
-
 /* Returns true if a consumer has a job, or a handler that may still run for a job. */
 static bool may_run_job(const struct consumer *c)
 {
@@ -197,13 +188,22 @@ RP_COLD void consumer_set_trial_role(struct consumer *c, enum trial_role role)
 		rp_list_push_back(&c->owner->trials.consumers[role], &c->in_trials);
 }
 
+/* Notes the time if a worker is about to have more handlers of revoked deliveries. */
+static void note_busy(struct consumer *c, uint32_t busy)
+{
+	if (busy > c->settings.busy)
+		c->busy_since_ns = c->owner->qs->now_ns;
+}
+
 void consumer_set_slots(struct consumer *c, const struct frame_slots *report)
 {
+	note_busy(c, report->busy);
 	c->settings.stopped = report->stopped != 0;
 	c->settings.prefetch = report->stopped ? 0 : report->prefetch;
 	c->settings.silent = report->silent != 0;
 	c->settings.busy = report->busy;
 	c->settings.busy_event = report->busy_event;
+	pool_health_update(c);
 	kept_slots_apply_report(&c->kept, &c->settings);
 	consumer_update_credit(c);
 }
@@ -440,8 +440,7 @@ void consumer_configure(struct consumer *c, const struct rp_consumer_settings *s
 
 	if (c->pool && rp_consumer_settings_equal(&c->settings, settings))
 		return;
-	if (settings->busy > c->settings.busy)
-		c->busy_since_ns = c->owner->qs->now_ns;
+	note_busy(c, settings->busy);
 	c->settings = settings_keep(&c->owner->qs->memory, &c->settings_data, settings);
 	consumer_leave_line(c);
 	group = consumers_configure_group(c->owner, settings);

@@ -103,7 +103,7 @@ struct consumer {
 	struct rp_list in_pool;	   /**< A place on pool.members. */
 	struct rp_list paused;	   /**< A place on consumers.congested or .resuming. */
 	struct rp_list in_trials;  /**< A place on trials.consumers, or on none. */
-	uint64_t busy_since_ns; /**< The time at which settings.busy has last risen. */
+	uint64_t busy_since_ns;	   /**< The time at which settings.busy has last risen. */
 	struct health health;
 	struct kept_slots kept;
 	/** The next event at the last attach, or UINT64_MAX before an attach at this dispatcher. */
@@ -119,11 +119,11 @@ struct consumers {
 	struct rp_list congested; /**< The consumers with PAUSE_CONGESTED. */
 	struct rp_list resuming;  /**< The consumers whose pause is over. */
 	struct rp_hmap by_uuid;
-	uint32_t local;	      /**< The number of consumers on this node. */
-	uint32_t workers;     /**< The number of consumers that do not pull. */
-	uint32_t active;      /**< The number of consumers in state CONSUMER_ACTIVE. */
-	uint32_t unblocks;    /**< rp_queues.unblocks when `congested` got its first consumer. */
-	bool has_faults; /**< A consumer has had a fault, so the acks of plain messages matter. */
+	uint32_t local;	   /**< The number of consumers on this node. */
+	uint32_t workers;  /**< The number of consumers that do not pull. */
+	uint32_t active;   /**< The number of consumers in state CONSUMER_ACTIVE. */
+	uint32_t unblocks; /**< rp_queues.unblocks when `congested` got its first consumer. */
+	bool has_faults;   /**< A consumer has had a fault, so the acks of plain messages matter. */
 	bool waits_for_large; /**< The last message that was offered to a stream is large. */
 };
 
@@ -252,8 +252,15 @@ static inline bool consumer_window_is_full(const struct consumer *c)
 	return c->unwritten_bytes >= CONSUMER_WINDOW_BYTES;
 }
 
-/** Returns true if a consumer would be given messages once it has finished its present ones. */
-bool consumer_wants_messages(const struct consumer *c);
+/** Returns true if a healthy consumer would be given messages once it has a free slot. */
+static inline bool consumer_wants_messages(const struct consumer *c)
+{
+	/* The client may be frozen, and would then keep a delivery from the other consumers. */
+	if (c->settings.silent)
+		return false;
+	/* The client wants no further messages, or its node is being drained. */
+	return !c->settings.stopped && c->drain < DRAIN_WAITING;
+}
 
 /** Returns the number of further messages that a consumer could take now. */
 uint32_t consumer_free_slots(const struct consumer *c);

@@ -40,7 +40,7 @@
 #define TIMEOUT_NS_MIN (100 * RP_NS_PER_MS)
 
 /* A new run has this share of a worker's mean. */
-#define MEAN_RUNS 16u
+#define WORKER_MEAN_RUNS 16u
 #define BLOCK_RUNS 64
 /* A run is slow if it exceeds this many mean run times of the peers, plus the margin. */
 #define SLOW_FACTOR 2
@@ -82,7 +82,7 @@ static void record_run_time(struct consumer *c, uint64_t run_ns)
 	struct pool_health *p = &c->pool->health;
 	struct worker_times *t = &c->health.times;
 	/* The first runs have equal weights, so that a slow start is soon forgotten. */
-	uint64_t runs = RP_MIN(t->count + 1, (uint64_t)MEAN_RUNS);
+	uint64_t runs = RP_MIN(t->count + 1, (uint64_t)WORKER_MEAN_RUNS);
 	uint64_t mean_ns = (t->mean_ns * (runs - 1) + run_ns) / runs;
 
 	t->slow_runs = (uint8_t)(t->slow_runs << 1 | is_slow_run(c, run_ns));
@@ -268,11 +268,14 @@ static void record_successes(struct consumer *c, uint32_t count)
 }
 
 /* Returns true if a healthy worker would have finished a job that has timed out. */
-static bool is_timeout_of_worker(const struct state *s, const struct run *run)
+static bool is_timeout_of_worker(const struct consumer *c, const struct run *run)
 {
-	uint64_t run_ns = s->qs->now_ns - run->since_ns;
-	uint64_t mean_ns = run_time_mean_ns(s);
+	uint64_t run_ns = c->owner->qs->now_ns - run->since_ns;
+	/* The queue's mean would not do, because the timeouts of a hung worker raise that mean. */
+	uint64_t mean_ns = health_peers_mean_ns(c);
 
+	if (mean_ns == 0)
+		mean_ns = c->health.times.mean_ns;
 	/* The requester has made the worker wait, or no job has shown yet how long jobs take. */
 	if (run->was_throttled || mean_ns == 0)
 		return false;
@@ -303,7 +306,7 @@ static RP_COLD void record_unsuccessful(
 		record_failure(c);
 		break;
 	case DELIVERY_TIMED_OUT:
-		if (is_timeout_of_worker(c->owner, run))
+		if (is_timeout_of_worker(c, run))
 			record_failure(c);
 		break;
 	case DELIVERY_SUCCEEDED:

@@ -40,7 +40,7 @@ enum delivery_result {
 	DELIVERY_FAILED,    /**< The job has ended with a code that its handler chose. */
 	DELIVERY_FAULT,	    /**< The result is marked as a fault, or is WORKER_ERROR. */
 	DELIVERY_REJECTED,  /**< The worker has passed the job to another worker. */
-	DELIVERY_TIMED_OUT, /**< The job's deadline has passed at the worker. */
+	DELIVERY_TIMED_OUT, /**< The job has ended at its deadline, or just before. */
 	DELIVERY_ABANDONED, /**< The job was cancelled or returned, or the worker was lost. */
 };
 
@@ -68,11 +68,12 @@ struct health {
 	uint8_t holds;	    /**< The holds since the last success or ejection. */
 	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
 	bool is_failing;
-	uint64_t history; /**< A bit for each recent result that was a failure, the latest lowest. */
+	uint64_t
+		history; /**< A bit for each recent result that was a failure, the latest lowest. */
 	struct worker_times times;
-	uint64_t failures;  /**< The failures at this dispatcher. */
-	uint64_t ejections; /**< The ejections at this dispatcher. */
-	uint64_t until_ns;  /**< The time at which the present hold or ejection ends. */
+	uint64_t failures;    /**< The failures at this dispatcher. */
+	uint64_t ejections;   /**< The ejections at this dispatcher. */
+	uint64_t until_ns;    /**< The time at which the present hold or ejection ends. */
 	uint64_t returned_ns; /**< The time at which the last ejection has ended. */
 	uint64_t deliveries_before_probe; /**< consumer.deliveries when PROBING began. */
 	struct rp_list link; /**< A place on pool_health.held or .ejected, or on none. */

@@ -21,9 +21,7 @@ enum pool_role pool_role_of(const struct consumer *c)
 {
 	if (health_is_excluded(&c->health))
 		return ROLE_EXCLUDED;
-	if (c->state != CONSUMER_ACTIVE || c->drain >= DRAIN_WAITING)
-		return ROLE_ABSENT;
-	if (c->settings.stopped || c->settings.silent)
+	if (c->state != CONSUMER_ACTIVE || !consumer_wants_messages(c))
 		return ROLE_ABSENT;
 	return c->health.is_failing ? ROLE_FAILING : ROLE_SOUND;
 }

@@ -33,6 +33,7 @@ struct reply_stream {
 	bool superseded;    /**< A newer job has reused the key. */
 	bool paused;	    /**< See RP_QUEUE_JOB_PAUSE. */
 	bool progressed;    /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
+	bool was_throttled; /**< The job's queue has been told that the worker had to wait. */
 	bool is_fault;	    /**< The final chunk is the worker's fault. A transfer forgets this. */
 	uint64_t opened_ns; /**< The time of the submission, or 0 after a transfer. */
 	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */

@@ -29,8 +29,6 @@
 #define CUT_FACTOR 2u
 /* A group's unsettled mean is believed if it differs from that of its class by this factor. */
 #define DISTINCT_FACTOR 3u
-/* A client may give up a job just before the node does, within this part of the timeout. */
-#define DEADLINE_SLACK_DIVISOR 32
 
 /* A success takes one point off the score, so the score rises if over a fifth of runs are cut. */
 #define CUT_POINTS 4u
@@ -220,24 +218,13 @@ static RP_INLINE void add_run(
 	add(&all[QUEUE_INDEX], run_ns);
 }
 
-/*
- * Returns true if a job has reached its deadline, or nearly so. The requester and the worker know
- * the deadline too, so a cancellation or a failure at that time has the same cause.
- */
-static bool is_at_deadline(const struct entry *e)
-{
-	uint64_t slack_ns = (e->deadline_ns - e->born_ns) / DEADLINE_SLACK_DIVISOR;
-
-	return e->owner->qs->now_ns + slack_ns >= e->deadline_ns;
-}
-
 void run_time_record(const struct entry *e, enum delivery_result result)
 {
 	uint64_t run_ns = e->owner->qs->now_ns - e->run->since_ns;
 
 	if (result == DELIVERY_SUCCEEDED)
 		add_run(e, add_success, run_ns);
-	else if (is_at_deadline(e))
+	else if (result == DELIVERY_TIMED_OUT)
 		add_run(e, add_cut, CUT_FACTOR * run_ns);
 }
 
