@@ -33,6 +33,15 @@ struct rp_consumer_settings {
 	bool stopped;	      /**< The consumer gets no further messages. `prefetch` is then 0. */
 	/** A label for operators, of visible ASCII characters without ';'. May be empty. */
 	struct rp_span name;
+	/**
+	 * The worker reports `busy` and `busy_event`. A revoked delivery keeps its slot until a
+	 * report has taken the revocation into account.
+	 */
+	bool exact_slots;
+	/** The handlers that still run for deliveries that the worker no longer has. */
+	uint32_t busy;
+	/** The highest event number that the worker had received when it counted `busy`. */
+	uint64_t busy_event;
 
 	/* Only a subscription can have the settings below. A consumer's record cannot. */
 
@@ -43,17 +52,8 @@ struct rp_consumer_settings {
 	 * started on delivery, and keep their slots until its reply or their deadlines.
 	 */
 	bool basic;
-	/**
-	 * The worker reports `busy` and `busy_event`. A revoked delivery keeps its slot until a
-	 * report has taken the revocation into account.
-	 */
-	bool exact_slots;
 	/** The consumer's node has not heard from the client, which gets no new deliveries. */
 	bool silent;
-	/** The handlers that still run for deliveries that the worker no longer has. */
-	uint32_t busy;
-	/** The highest event number that the worker had received when it counted `busy`. */
-	uint64_t busy_event;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */
 	/**
 	 * If not 0, limits the failed deliveries of this consumer's messages as the policy of the

@@ -40,8 +40,8 @@ struct rp_data_member rp_data_member_of(struct rp_span data, struct rp_span base
 
 void rp_output_read(struct rp_output *out, struct rp_span value)
 {
-	enum { V, IS_FINAL, ERROR, DATA, BASE64 };
-	static const char *const names[] = {"v", "final", "error", "data", "data_base64"};
+	enum { V, IS_FINAL, ERROR, FAULT, DATA, BASE64 };
+	static const char *const names[] = {"v", "final", "error", "fault", "data", "data_base64"};
 	static const char *const error_names[] = {"code", "reason"};
 	struct rp_span m[RP_ARRAY_SIZE(names)], error[RP_ARRAY_SIZE(error_names)];
 	struct rp_json_summary summary;
@@ -51,6 +51,7 @@ void rp_output_read(struct rp_output *out, struct rp_span value)
 	if (!rp_json_scan(value, names, RP_ARRAY_SIZE(m), m, &summary))
 		return;
 	out->final = rp_json_is(m[IS_FINAL], 't');
+	out->fault = out->final && rp_json_is(m[FAULT], 't');
 	if (rp_json_unsigned(m[V], &version) && version >= 1)
 		out->data = rp_data_member_of(m[DATA], m[BASE64]);
 	if (out->final &&

@@ -58,6 +58,7 @@ struct rp_data_member rp_data_member_of(struct rp_span data, struct rp_span base
 struct rp_output {
 	bool final;
 	bool failed; /**< The chunk is final and has an error, with `code` and `reason`. */
+	bool fault;  /**< The chunk is final, and the worker marks the result as its own fault. */
 	struct rp_span code, reason;
 	struct rp_data_member data; /**< Only an object with a "v" of 1 or more has data. */
 };

@@ -150,7 +150,8 @@ static bool consumer_known(struct rp_span name)
 {
 	return rp_span_is(name, "cap") || rp_span_is(name, "max_bytes") ||
 	       rp_span_is(name, "prefetch") || rp_span_is(name, "match") ||
-	       rp_span_is(name, "name");
+	       rp_span_is(name, "name") || rp_span_is(name, "exact_slots") ||
+	       rp_span_is(name, "busy") || rp_span_is(name, "busy_event");
 }
 
 /* Parses a number of 32 bits into *out. Leaves *out unchanged if the text is not such a number. */
@@ -189,6 +190,14 @@ static void consumer_field(struct rp_consumer_settings *s, const struct record_f
 			s->prefetch = (uint32_t)value;
 			s->stopped = f->value.length > 0 && value == 0;
 		}
+	} else if (rp_span_is(f->name, "exact_slots")) {
+		s->exact_slots = !f->has_value;
+	} else if (rp_span_is(f->name, "busy")) {
+		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0)
+			s->busy = (uint32_t)value;
+	} else if (rp_span_is(f->name, "busy_event")) {
+		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
+			s->busy_event = value;
 	}
 }
 
@@ -232,14 +241,8 @@ static void subscription_field(struct rp_decoded_settings *out, const struct rec
 		s->pull = true;
 	} else if (rp_span_is(f->name, "basic")) {
 		s->basic = true;
-	} else if (rp_span_is(f->name, "exact_slots")) {
-		s->exact_slots = true;
 	} else if (rp_span_is(f->name, "silent")) {
 		s->silent = true;
-	} else if (rp_span_is(f->name, "busy")) {
-		field_u32(f->value, &s->busy);
-	} else if (rp_span_is(f->name, "busy_event")) {
-		record_u64(f->value, UINT64_MAX, &s->busy_event);
 	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
 		field_u32(f->value, &s->ack_timeout_ms);
 	} else if (rp_span_is(f->name, "deliveries_max")) {
@@ -303,7 +306,9 @@ static bool number_is_valid(struct rp_span text, uint64_t max)
 static const char *consumer_field_fault(const struct record_field *f)
 {
 	if (!consumer_known(f->name))
-		return "is unknown; the settings are cap, match, max_bytes, prefetch and name";
+		return "is unknown; the settings are cap, match, max_bytes, prefetch, name, exact_slots, busy and busy_event";
+	if (rp_span_is(f->name, "exact_slots"))
+		return f->value.length == 0 ? NULL : "must stand alone, or be empty to clear it";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
 	if (rp_span_is(f->name, "cap"))
@@ -315,9 +320,14 @@ static const char *consumer_field_fault(const struct record_field *f)
 		return name_fault(f->value);
 	if (rp_span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
 		return "must be a positive number of bytes, or empty for no limit";
-	if (rp_span_is(f->name, "prefetch") && !rp_span_is(f->value, "0") &&
-		!number_is_valid(f->value, UINT32_MAX))
+	if (rp_span_is(f->value, "0"))
+		return NULL;
+	if (rp_span_is(f->name, "prefetch") && !number_is_valid(f->value, UINT32_MAX))
 		return "must be a number from 0 to 4294967295, or empty for the default";
+	if (rp_span_is(f->name, "busy") && !number_is_valid(f->value, UINT32_MAX))
+		return "must be a number from 0 to 4294967295";
+	if (rp_span_is(f->name, "busy_event") && !number_is_valid(f->value, UINT64_MAX))
+		return "must be the revision of an event";
 	return NULL;
 }
 

@@ -9,6 +9,7 @@
  *
  *   dispatcher  <node>[;reply_to=<queue>][;pinned][;epoch=<n>]
  *   consumer    <node>[;cap=<a,b,...>][;max_bytes=<n>][;prefetch=<n>][;match=<key prefix>]
+ *               [;name=<text>][;exact_slots][;busy=<n>][;busy_event=<n>]
  *
  * To apply a client's put, parse the stored value, merge the put into the result, and format the
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.

@@ -8,6 +8,8 @@
  * revision does not change.
  */
 #include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -30,13 +32,16 @@
 #define RESPONSE_BYTES_MAX 16384
 /* An upper bound for the encoding of an event, apart from its key and value. */
 #define EVENT_OVERHEAD_BYTES 58
+/* An upper bound for the value of a job's prev_kv, and for the rest of its encoding. */
+#define WAITED_BYTES 48
 /* The most consumer watches on one node. */
 #define CONSUMERS_MAX 65536
 
 struct etcd_consumer {
 	struct rp_subscriber subscriber;
 	struct etcd_watch *watch;
-	uint64_t user; /* If not 0, other users cannot settle this consumer's messages. */
+	uint64_t user;	    /* If not 0, other users cannot settle this consumer's messages. */
+	bool wants_prev_kv; /* The event of a job has the job's waiting time in its prev_kv. */
 };
 
 static const struct rp_subscriber_ops consumer_ops;
@@ -116,9 +121,10 @@ static const char *temporary_refusal(const struct rp_api_backend *b)
 }
 
 /* Opens the consumer of a new watch. Returns NULL, or the reason for a refusal. */
-static const char *consumer_open(
-	struct etcd_watch *w, const struct rp_route_key *key, int64_t start_revision)
+static const char *consumer_open(struct etcd_watch *w, const struct rp_route_key *key,
+	const Etcdserverpb__WatchCreateRequest *r)
 {
+	const int64_t start_revision = r->start_revision;
 	struct rp_etcd_service *e = w->stream->e;
 	struct rp_grpc_call *call = w->stream->call;
 	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
@@ -134,7 +140,8 @@ static const char *consumer_open(
 					    .next_event = (uint64_t)RP_MAX(start_revision, 0),
 					    .collects = true},
 		.watch = w,
-		.user = rp_auth_user_hash(&caller)};
+		.user = rp_auth_user_hash(&caller),
+		.wants_prev_kv = r->prev_kv};
 	memcpy(k->subscriber.uuid, key->uuid, RP_UUID_BYTES);
 	w->kind = ETCD_WATCH_CONSUMER;
 	w->consumer = k;
@@ -167,7 +174,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		return;
 	}
 	w = etcd_watch_new(s, id, key->name, key->consumer);
-	if ((reason = consumer_open(w, key, r->start_revision))) {
+	if ((reason = consumer_open(w, key, r))) {
 		consumer_mark_ended(w);
 		etcd_watch_free(w);
 		etcd_stream_refuse(s, reason);
@@ -217,12 +224,19 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 	}
 }
 
+/* The prev_kv of a job's event. */
+struct waited {
+	Mvccpb__KeyValue kv;
+	char text[WAITED_BYTES];
+};
+
 /* The storage for a WatchResponse with the events of a consumer. */
 struct consumer_response {
 	uint8_t keys[RESPONSE_BYTES_MAX + RP_DELIVERED_KEY_BYTES_MAX];
 	size_t keys_length;
 	Mvccpb__KeyValue kvs[RESPONSE_EVENTS_MAX];
 	Mvccpb__Event events[RESPONSE_EVENTS_MAX], *pointers[RESPONSE_EVENTS_MAX];
+	struct waited waited[RESPONSE_EVENTS_MAX];
 	void *blocks[RESPONSE_EVENTS_MAX]; /* The JSON of jobs and chunks. */
 	size_t block_count;
 	Etcdserverpb__ResponseHeader header;
@@ -263,6 +277,19 @@ static Mvccpb__Event *response_add(struct consumer_response *r, const struct etc
 	return r->pointers[r->message.n_events++] = &r->events[i];
 }
 
+/* Gives the last event of a response a prev_kv with the waiting time of its job. */
+static void response_add_waited(struct consumer_response *r, uint64_t age_ns)
+{
+	size_t last = r->message.n_events - 1;
+	struct waited *waited = &r->waited[last];
+
+	snprintf(waited->text, sizeof(waited->text), "{\"waited_ms\":%" PRIu64 "}",
+		(uint64_t)(age_ns / RP_NS_PER_MS));
+	mvccpb__key_value__init(&waited->kv);
+	waited->kv.value = rp_rpc_bytes(rp_span_of(waited->text));
+	r->events[last].prev_kv = &waited->kv;
+}
+
 /* Adds as many messages as fit. Returns false if a revision does not increase or a key is too long.
  */
 static bool response_fill(struct consumer_response *r, const struct etcd_watch *w,
@@ -276,13 +303,16 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 			struct rp_message m = rp_message_read(d.batch.data);
 			Mvccpb__Event *event;
 			uint64_t job_id;
+			bool has_waited;
 
 			/* The first test saves the conversion of a large job that cannot fit. */
 			if (bytes > 0 && (m.value.length > RESPONSE_BYTES_MAX ||
 						 r->block_count == RESPONSE_EVENTS_MAX))
 				return true;
 			r->blocks[r->block_count++] = rp_delivery_to_json(&m, &job_id, &d);
-			bytes += m.value.length + EVENT_OVERHEAD_BYTES;
+			has_waited = job_id != 0 && w->consumer->wants_prev_kv;
+			bytes += m.value.length + EVENT_OVERHEAD_BYTES +
+				 (has_waited ? WAITED_BYTES : 0);
 			if (r->message.n_events > 0 && bytes + r->keys_length > RESPONSE_BYTES_MAX)
 				return true;
 			event = response_add(r, w, d.first_id, m.key, (int64_t)d.first_event);
@@ -292,6 +322,8 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 			event->kv->create_revision = (int64_t)d.first_event;
 			event->kv->version = d.deliveries;
 			event->kv->lease = (int64_t)job_id;
+			if (has_waited)
+				response_add_waited(r, d.age_ns);
 			if (bytes > RESPONSE_BYTES_MAX)
 				return true;
 		}

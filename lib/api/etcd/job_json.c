@@ -209,6 +209,8 @@ uint8_t *rp_chunk_from_json(struct rp_span text, size_t *batch_bytes)
 	h.value_bytes = (uint32_t)(end - value);
 	h.flags = (length < 0 ? 0 : RP_MESSAGE_RAW | RP_MESSAGE_ENCODED) |
 		  (o.final ? RP_MESSAGE_FINAL : 0) | (o.failed ? RP_MESSAGE_FAILED : 0);
+	if (o.fault)
+		h.flags |= RP_MESSAGE_FAULT;
 	memcpy(batch, &h, sizeof(h));
 	*batch_bytes = (size_t)(end - batch);
 	return batch;

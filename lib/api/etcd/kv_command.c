@@ -292,13 +292,15 @@ static void cancel(struct etcd_call *c)
 static void refer_to_message(struct etcd_call *c)
 {
 	const struct etcd_queue_op *op = c->ops;
-	struct rp_queue_message_ref ref = {
-		.id = op->key.message_id, .delay_ms = op->delay_ms, .flags = flags_of(op)};
+	struct rp_queue_message_ref ref = {.id = op->key.message_id,
+		.delay_ms = op->delay_ms,
+		.flags = flags_of(op) | op->retry_flags};
+	struct rp_span rest = {op->value.data, RP_MIN(op->value.length, RP_QUEUE_REASON_BYTES_MAX)};
 
+	if (op->retry_flags & RP_QUEUE_UNSEEN)
+		rest = span_of(&op->returned, &op->returned + 1);
 	memcpy(ref.consumer, op->key.uuid, RP_UUID_BYTES);
-	submit(c, op->command, span_of(&ref, &ref + 1),
-		(struct rp_span){
-			op->value.data, RP_MIN(op->value.length, RP_QUEUE_REASON_BYTES_MAX)});
+	submit(c, op->command, span_of(&ref, &ref + 1), rest);
 }
 
 /* Returns true if the call acts on a message for a local consumer of a different user. */

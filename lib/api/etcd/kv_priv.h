@@ -42,7 +42,9 @@ struct etcd_queue_op {
 	struct rp_span client_key; /**< The key as the client spelled it, for the response. */
 	struct rp_span value; /**< A message, a chunk, or the reason for a reject or a retry. */
 	uint32_t delay_ms;
-	bool wants_message; /**< The response includes the message. */
+	uint8_t retry_flags;		 /**< RP_QUEUE_UNSEEN for a return, or RP_QUEUE_FAULT. */
+	struct rp_queue_unseen returned; /**< The delivery that a return names. */
+	bool wants_message;		 /**< The response includes the message. */
 };
 
 /** A KV call that waits for a write, a queue operation or a compaction. */

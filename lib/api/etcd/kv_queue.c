@@ -19,6 +19,7 @@
 
 #include <api/etcd/job_json.h>
 #include <etcdserverpb/rpc.pb-c.h>
+#include <model/json.h>
 #include <model/record.h>
 
 #include "kv_priv.h"
@@ -55,6 +56,21 @@ static bool take_delay(struct etcd_queue_op *out)
 	return delay_ms <= UINT32_MAX;
 }
 
+/* Completes the operation for `return:REVISION`, whose word has been removed from the value. */
+static int return_op_of(struct etcd_queue_op *out, const char **message)
+{
+	uint64_t revision = 0;
+
+	if (!rp_json_unsigned(out->value, &revision) || revision == 0) {
+		*message =
+			"queue key: a return must name the mod_revision of the delivery, as in `return:1234`";
+		return RP_GRPC_INVALID_ARGUMENT;
+	}
+	out->retry_flags = RP_QUEUE_UNSEEN;
+	out->returned.event = revision;
+	return RP_GRPC_OK;
+}
+
 /* Completes the operation for a Put: an enqueue, a chunk, or a word on a delivered key. */
 static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const char **message)
 {
@@ -81,9 +97,13 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 	if (take_word(&out->value, "reject", strlen("reject")))
 		return RP_GRPC_OK;
 	out->command = RP_QUEUE_RETRY;
+	if (take_word(&out->value, "return", strlen("return")))
+		return return_op_of(out, message);
+	if (take_word(&out->value, "fault", strlen("fault")))
+		out->retry_flags = RP_QUEUE_FAULT;
 	if (!take_word(&out->value, "retry", strlen("retry")))
 		*message =
-			"queue key: only `reject[:<reason>]`, `retry[:<ms>][:<reason>]` or `extend` can be put on a delivered message";
+			"queue key: only `reject[:<reason>]`, `[fault:]retry[:<ms>][:<reason>]`, `return:<revision>` or `extend` can be put on a delivered message";
 	else if (!take_delay(out))
 		*message = "queue key: the delay of a retry must be below 2^32 milliseconds";
 	else

@@ -322,3 +322,27 @@ def test_jobs(cluster):
     deserted(a, cluster.nodes, jobs)
     answers.none()
     jobs.none()
+
+
+def test_a_worker_says_what_it_can_take(node):
+    """A worker with exact slots reports the end of a withdrawn job, and can return a job without using an attempt."""
+    client = connect(node)
+    answers = Watch(node, "exact-replies")
+    jobs = Watch(node, "exact", ";prefetch=1;exact_slots", prev_kv=True)
+    for name in ("first", "second"):
+        client.put(f"/q/exact/p/{name}", envelope(reply_to="exact-replies"))
+    jobs.next()
+    client.delete("/q/exact/p/first")
+    failed(answers, "CANCELLED")
+    _, _, withdrawn = jobs.next()
+    jobs.none()
+    client.put(jobs.key, f";busy=0;busy_event={withdrawn.mod_revision}")
+    key, _, event = jobs.next()
+    assert json.loads(event.prev_value)["waited_ms"] >= 300
+
+    assert "INVALID_ARGUMENT" in error_of(client.put, key, "return")
+    client.put(key, f"return:{event.mod_revision}")
+    assert jobs.next()[2].version == 1
+    assert "ALREADY_EXISTS" in error_of(client.put, key, f"return:{event.mod_revision}")
+    client.put(f"{key}/0", '{"v":1,"final":true,"fault":true,"data":"degraded"}')
+    assert json.loads(answers.next()[1])["data"] == "degraded"

@@ -132,6 +132,28 @@ static void test_chunk_of_an_etcd_worker_is_unchanged(void **state)
 	}
 }
 
+static void test_only_a_final_chunk_marks_a_fault(void **state)
+{
+	static const struct {
+		const char *text;
+		bool is_fault;
+	} rows[] = {
+		{"{\"final\":true,\"fault\":true}", true},
+		{"{\"final\":true,\"fault\":true,\"error\":{\"code\":\"NO_GPU\"}}", true},
+		{"{\"final\":true,\"fault\":1}", false},
+		{"{\"v\":1,\"fault\":true}", false},
+	};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++) {
+		size_t bytes;
+		uint8_t *batch = rp_chunk_from_json(span(rows[i].text), &bytes);
+
+		assert_int_equal(rp_message_read(batch).flags & RP_MESSAGE_FAULT,
+			rows[i].is_fault ? RP_MESSAGE_FAULT : 0);
+		free(batch);
+	}
+}
+
 static void test_raw_chunk_is_wrapped(void **state)
 {
 	static const struct {
@@ -205,6 +227,7 @@ int main(void)
 		cmocka_unit_test(test_envelope_keeps_its_members),
 		cmocka_unit_test(test_raw_job_with_headers),
 		cmocka_unit_test(test_chunk_of_an_etcd_worker_is_unchanged),
+		cmocka_unit_test(test_only_a_final_chunk_marks_a_fault),
 		cmocka_unit_test(test_raw_chunk_is_wrapped),
 		cmocka_unit_test(test_strings_at_every_offset),
 	};
