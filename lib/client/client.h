@@ -126,11 +126,15 @@ enum rp_client_event_type {
 	/** The `count` publishes or responses from number `id` on have ended with `status`. */
 	RP_CLIENT_CONFIRMED,
 	/**
-	 * The node has processed `count` acks, retries or rejects. With RP_CLIENT_NOT_FOUND, the
-	 * consumer no longer had some of those messages, and the others are settled.
+	 * The node has processed `count` acks, retries, rejects or returns. With
+	 * RP_CLIENT_NOT_FOUND, the consumer no longer had some of those messages, and the others
+	 * are settled.
 	 */
 	RP_CLIENT_SETTLED,
-	/** The node has taken message `id` from `consumer`. A worker stops working on that job. */
+	/**
+	 * The node has taken message `id` from `consumer`. A worker stops working on that job, and
+	 * with `exact_slots` then calls rp_client_release().
+	 */
 	RP_CLIENT_REVOKED,
 	/** The node has refused or ended the subscription. The program must still unsubscribe. */
 	RP_CLIENT_ENDED,
@@ -165,6 +169,9 @@ struct rp_client_event {
 	const char *code;
 	const void *headers; /**< The headers of a message or a job; see rp_client_header_next(). */
 	size_t headers_bytes;
+	/** For a message that is a job, the id that `ringpostctl job list` shows. Otherwise 0. */
+	uint64_t job_id;
+	uint64_t waited_us; /**< For a job, the time from the submission to this delivery. */
 };
 
 /**
@@ -279,6 +286,18 @@ struct rp_client_subscription {
 	const char *capabilities; /**< A worker's capabilities, separated by commas. */
 	const uint8_t *uuid;	  /**< The consumer's identity, 16 bytes. The default is random. */
 	void *ctx;		  /**< The value of rp_client_consumer_ctx(). */
+	/**
+	 * A delivery keeps its slot until the program has ended the delivery, even after
+	 * RP_CLIENT_REVOKED or RP_CLIENT_DISCONNECTED; see rp_client_release(). Otherwise those
+	 * events free the slot at once.
+	 */
+	bool exact_slots;
+	bool not_ready; /**< The consumer starts with 0 slots; see rp_client_set_slots(). */
+	/**
+	 * The consumer's name for operators: up to 63 visible ASCII characters other than the
+	 * semicolon. The default is HOST:PID.
+	 */
+	const char *name;
 };
 
 /** Implements rp_client_subscribe(). */
@@ -299,11 +318,20 @@ static inline struct rp_client_consumer *rp_client_subscribe(
 }
 
 /**
+ * Changes a consumer's prefetch, which is the number of a worker's slots. With 0 the consumer is
+ * not ready, but keeps its messages and jobs, and still counts as a capable worker. Deliveries that
+ * are already on their way still arrive; see rp_client_return(). The number survives a reconnect.
+ *
+ * @return 0, -EINVAL after rp_client_stop(), or -ENOTCONN if the node has ended the subscription.
+ */
+int rp_client_set_slots(struct rp_client_consumer *consumer, uint32_t slots);
+
+/**
  * Stops the deliveries to a consumer for good, by setting its prefetch to 0. The consumer keeps its
  * messages and jobs, and still counts as a capable worker. Deliveries that are already on their way
  * still arrive. The consumer stays stopped after a reconnect.
  *
- * @return 0, -EAGAIN, or -ENOTCONN if the node has ended the subscription.
+ * @return 0, or -ENOTCONN if the node has ended the subscription.
  */
 int rp_client_stop(struct rp_client_consumer *consumer);
 
@@ -336,9 +364,36 @@ int rp_client_retry(
 
 /**
  * Returns the message `id` to its queue, for other consumers only. See rp_client_retry(). If every
- * worker rejects a job, the requester gets the last reason.
+ * worker rejects a job, the requester gets the last reason. A job that has had a chunk fails.
  */
 int rp_client_reject(struct rp_client_consumer *consumer, uint64_t id, const char *reason);
+
+/**
+ * Returns the message `id`, which the program has not begun, to its queue. The delivery counts
+ * neither as an attempt nor as a failure. The message can come back at once while the consumer has
+ * a free slot, so call rp_client_set_slots() first.
+ *
+ * @return As for rp_client_ack(), or -ENOENT if the consumer no longer has the message. -EINVAL for
+ *   a consumer without `exact_slots`, or for a job that has had a chunk.
+ */
+int rp_client_return(struct rp_client_consumer *consumer, uint64_t id);
+
+/**
+ * Ends the delivery of the message `id` without a result, when the work has stopped after
+ * RP_CLIENT_REVOKED or RP_CLIENT_DISCONNECTED. For a consumer with `exact_slots`, the call frees
+ * the slot at the next flush. An ack, a retry, a reject, a return, a last chunk or a failure ends a
+ * delivery too, also if the request fails with -ENOTCONN. An unknown id is ignored.
+ */
+void rp_client_release(struct rp_client_consumer *consumer, uint64_t id);
+
+/**
+ * Marks the coming result of the message `id` as the worker's own fault, which counts towards the
+ * worker's ejection. The result is an ack, a retry, a last chunk or a failure. A requester sees no
+ * difference. A failure with the code "WORKER_ERROR" needs no mark.
+ *
+ * @return 0, -ENOMEM, or -ENOTCONN as for rp_client_ack().
+ */
+int rp_client_fault(struct rp_client_consumer *consumer, uint64_t id);
 
 /* ---- Jobs ---- */
 

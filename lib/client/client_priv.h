@@ -6,6 +6,7 @@
  *
  *   layout.c      maps the shared memory
  *   connection.c  the socket, the handshake and the timer for reconnecting
+ *   delivery.c    the deliveries that the program has not ended
  *   request.c     writes the request ring
  *   event.c       reads the event ring, and waits
  *   client.c      creates and frees a client
@@ -43,6 +44,15 @@ struct client_pending {
 struct client_job {
 	struct rp_hmap_node by_id;
 	uint64_t unconfirmed_bytes;
+	bool has_chunks;
+};
+
+/** A delivery that the program has not ended; see delivery.c. */
+struct client_delivery {
+	struct rp_hmap_node by_id;
+	uint64_t event;
+	bool is_lost;
+	bool is_fault; /**< The program has called rp_client_fault(). */
 };
 
 struct rp_client_queue {
@@ -71,11 +81,19 @@ struct rp_client_consumer {
 	struct shm_range ranges[SHM_ACK_RANGES_MAX];
 	/** In rp_client.unsent while the consumer has something to send, or in rp_client.gone. */
 	struct rp_list link;
-	struct rp_hmap jobs; /**< struct client_job, by message id. */
-	bool stopped;
+	struct rp_hmap jobs;	   /**< struct client_job, by message id. */
+	struct rp_hmap deliveries; /**< struct client_delivery, by message id. */
+	/** The prefetch. Without `has_slots`, the queue's default applies. */
+	uint32_t slots;
+	/** The lost deliveries, as of the event `busy_event`. */
+	uint32_t busy;
+	uint64_t busy_event;
+	bool has_slots, exact_slots;
+	bool slots_are_unsent, busy_is_unsent;
+	bool stopped; /**< The slots stay 0 for good. */
 	void *ctx;
 	uint32_t name_bytes, body_bytes;
-	uint8_t body[]; /**< The body of SHM_SUBSCRIBE. */
+	uint8_t body[]; /**< The body of SHM_SUBSCRIBE, without the settings that can change. */
 };
 
 /** The batch of messages or chunks that the next publish or response may extend. */
@@ -158,6 +176,13 @@ static inline bool client_struct_read(void *out, size_t out_size, const void *gi
 	return true;
 }
 
+/** Makes the next flush visit an active consumer. */
+static inline void client_consumer_has_news(struct rp_client_consumer *k)
+{
+	if (rp_list_empty(&k->link))
+		rp_list_push_back(&k->client->unsent, &k->link);
+}
+
 /** Returns the monotonic time, which may be a few milliseconds old if `coarse` is set. */
 uint64_t client_now_ns(bool coarse);
 
@@ -176,6 +201,26 @@ void client_connection_close(struct rp_client *c);
 
 /** Wakes the shard if the shard sleeps and waits for what `moved` says has changed. */
 void client_wake_node(struct rp_client *c, uint32_t moved);
+
+/** Adds the held delivery of the message `id`. Returns NULL if memory runs out. */
+struct client_delivery *client_delivery_add(
+	struct rp_client_consumer *consumer, uint64_t id, uint64_t event);
+
+/** Returns the held delivery of the message `id`, or NULL. */
+struct client_delivery *client_delivery_held(
+	const struct rp_client_consumer *consumer, uint64_t id);
+
+/** Handles the revocation of the message `id`, which is the consumer's event `event`. */
+void client_delivery_revoke(struct rp_client_consumer *consumer, uint64_t id, uint64_t event);
+
+/** Notes that the consumer holds no message as of its event `event`, which may be 0. */
+void client_deliveries_lose(struct rp_client_consumer *consumer, uint64_t event);
+
+/** Forgets a delivery of the message `id`, for which the program has given a result. */
+void client_delivery_end(struct rp_client_consumer *consumer, uint64_t id);
+
+/** Frees the deliveries of a consumer that is no longer active. */
+void client_deliveries_free(struct rp_client_consumer *consumer);
 
 /** Forgets what the node of a lost connection knew. The tags stay in use. */
 void client_requests_reset(struct rp_client *c);

@@ -125,6 +125,25 @@ static unsigned read_chunks(struct rp_client *c, struct rp_client_event *events,
 	return count;
 }
 
+/* Notes the next `count` messages of a record as deliveries. Returns false if memory runs out. */
+static RP_NOINLINE bool track_deliveries(
+	struct rp_client_consumer *k, const struct shm_event *head, unsigned count)
+{
+	for (unsigned i = 0; i < count; i++) {
+		if (!client_delivery_add(k, head->id + i, head->event + SHM_EVENT_STRIDE * i))
+			return false;
+	}
+	return true;
+}
+
+/* Remembers what the library needs in order to end messages. Returns false if memory runs out. */
+static bool remember(struct rp_client_consumer *k, const struct shm_event *head, unsigned count)
+{
+	if (head->left_us && !client_job_add(k, head->id))
+		return false;
+	return !k->exact_slots || track_deliveries(k, head, count);
+}
+
 /* Returns up to `max` messages from the cursor. */
 static unsigned read_messages(struct rp_client *c, struct rp_client_event *events, unsigned max)
 {
@@ -134,7 +153,7 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 	unsigned count = k ? RP_MIN(max, cursor->left) : 0;
 	const uint8_t *at = cursor->at;
 
-	if (k && head.left_us && !client_job_add(k, head.id)) {
+	if (k && !remember(k, &cursor->event, count)) {
 		on_out_of_memory(c);
 		cursor->left = 0;
 		return 0;
@@ -155,12 +174,15 @@ static unsigned read_messages(struct rp_client *c, struct rp_client_event *event
 			.reason = "",
 			.code = "",
 			.headers = key + m.key_bytes,
-			.headers_bytes = m.flags & SHM_MESSAGE_HEADERS ? m.headers_bytes : 0};
+			.headers_bytes = m.flags & SHM_MESSAGE_HEADERS ? m.headers_bytes : 0,
+			.job_id = head.job_id,
+			.waited_us = head.waited_us};
 		at = value + m.value_bytes;
 	}
 	cursor->at = at;
 	cursor->left = k ? cursor->left - count : 0;
 	cursor->event.id += count;
+	cursor->event.event += SHM_EVENT_STRIDE * count;
 	return count;
 }
 
@@ -213,12 +235,18 @@ static bool read_record(struct rp_client *c, const struct shm_event *r, struct r
 	e->consumer = consumer_of(c, r->consumer);
 	if (!e->consumer)
 		return false;
+	/* A new dispatcher does not know the deliveries. Their results will be NOT_FOUND. */
+	if (r->type == SHM_REVOKED && r->id == 0) {
+		client_deliveries_lose(e->consumer, r->event);
+		return false;
+	}
 	if (r->type == SHM_REVOKED) {
 		e->type = RP_CLIENT_REVOKED;
 		e->id = r->id;
 		e->key = body;
 		e->key_bytes = (uint32_t)bytes;
 		client_job_forget(e->consumer, r->id);
+		client_delivery_revoke(e->consumer, r->id, r->event);
 	} else {
 		e->type = RP_CLIENT_ENDED;
 		client_consumer_end(e->consumer);
@@ -274,6 +302,8 @@ static unsigned read_ring(struct rp_client *c, struct rp_client_event *events, u
 			r = reassemble(c, r);
 		count += r && read_record(c, r, events + count);
 	}
+	/* The node takes an unread delivery as a sign of a frozen client. */
+	atomic_store_explicit(&c->map.shared->event_read, c->event_tail, memory_order_relaxed);
 	return count;
 }
 

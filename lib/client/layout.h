@@ -14,7 +14,7 @@
 #include <base/util/units.h>
 
 #define SHM_MAGIC 0x6d687372u
-#define SHM_VERSION 2
+#define SHM_VERSION 3
 
 /* ---- The handshake ---- */
 
@@ -66,6 +66,8 @@ struct shm_shared {
 	_Alignas(128) _Atomic uint64_t request_tail; /**< Written by the node. */
 	_Alignas(128) _Atomic uint64_t event_head;   /**< Written by the node. */
 	_Alignas(128) _Atomic uint64_t event_tail;   /**< Written by the client. */
+	/** The events that the program has got, which may still use their space. By the client. */
+	_Atomic uint64_t event_read;
 	_Alignas(128) _Atomic uint32_t
 		node_sleeping; /**< SHM_WAKE_ flags; the client clears them. */
 	_Alignas(128) _Atomic uint32_t client_sleeping;
@@ -128,7 +130,7 @@ static inline bool shm_must_wake(_Atomic uint32_t *sleeping, uint32_t moved)
 #define SHM_ACK_RANGES_MAX 32u
 #define SHM_ACK_MESSAGES_MAX 1024u
 #define SHM_REJECT_REASON_BYTES_MAX 256u
-#define SHM_SETTINGS_BYTES_MAX 600u
+#define SHM_SETTINGS_BYTES_MAX 700u
 #define SHM_HEADERS_BYTES_MAX 60000u
 #define SHM_FAILURE_REASON_BYTES_MAX 4096u
 
@@ -155,8 +157,7 @@ static inline uint32_t shm_queue_numbers(size_t name_bytes)
 enum shm_request_type {
 	SHM_NAME_QUEUE = 1, /**< Gives the queue `target` the name in the body. */
 	SHM_PUBLISH,	    /**< `arg` messages in the format of struct shm_message. */
-	/** A uuid, a queue name of `arg` bytes, and the settings as text. `id` 1 adds SHM_STOP. */
-	SHM_SUBSCRIBE,
+	SHM_SUBSCRIBE,	    /**< A uuid, a queue name of `arg` bytes, and the settings as text. */
 	SHM_UNSUBSCRIBE,
 	SHM_ACK,     /**< An array of struct shm_range. */
 	SHM_RETRY,   /**< Message `id`, after `arg` milliseconds. The body is the reason. */
@@ -164,12 +165,16 @@ enum shm_request_type {
 	SHM_RESPOND, /**< `arg` chunks, as struct shm_message, for the job in message `id`. */
 	SHM_SUBMIT,  /**< struct shm_job, the queue name, the needs, the headers and the data. */
 	SHM_CANCEL,  /**< Cancels the job that was submitted with `tag`. */
-	SHM_STOP,    /**< Sets the consumer's prefetch to 0. */
+	SHM_SLOTS,   /**< Sets the consumer's prefetch to `arg`, where 0 stops the deliveries. */
+	SHM_BUSY,    /**< Reports `arg` busy handlers, as of the consumer's event `id`. */
+	SHM_RETURN,  /**< Message `id`. The body is the event number of the delivery. */
 };
+
+#define SHM_REQUEST_FAULT 0x01 /**< The worker marks an SHM_ACK or SHM_RETRY as its own fault. */
 
 struct shm_request {
 	uint32_t bytes; /**< The size of this header and the body, without padding. */
-	uint16_t type;
+	uint8_t type, flags;
 	uint16_t tag; /**< Chosen by the client, and repeated in the result. */
 	uint32_t target, arg;
 	uint64_t id;
@@ -181,6 +186,7 @@ struct shm_request {
 #define SHM_MESSAGE_RAW 0x08	    /**< Every chunk in a request has this flag. */
 #define SHM_MESSAGE_ATTRIBUTES 0x20 /**< Only in a request: attributes precede the headers. */
 #define SHM_MESSAGE_HEADERS 0x40    /**< The message has headers. */
+#define SHM_MESSAGE_FAULT 0x80	    /**< The worker marks the final chunk as its own fault. */
 
 #define SHM_PRIORITY_DEFAULT 0xff
 
@@ -239,11 +245,15 @@ enum shm_event_type {
 	 */
 	SHM_RESULT = 1,
 	SHM_MESSAGES, /**< `count` messages with consecutive ids from `id` on. */
-	SHM_REVOKED,  /**< Message `id`. The body is the key. */
+	/** Message `id`, with its key. The id 0 says that the consumer has no message any more. */
+	SHM_REVOKED,
 	SHM_ENDED,    /**< The node no longer has the consumer. */
 	SHM_OUTPUT,   /**< `count` chunks of the job `tag`, none of which is final. */
 	SHM_FRAGMENT, /**< The next part of a record of `id` bytes, which exceeds the ring. */
 };
+
+/** The difference between the event numbers of consecutive messages in a record. */
+#define SHM_EVENT_STRIDE 2
 
 struct shm_event {
 	uint32_t bytes; /**< The size of this header and the body, without padding. */
@@ -252,5 +262,7 @@ struct shm_event {
 	uint32_t consumer;
 	uint32_t count, deliveries;
 	uint64_t id;
-	uint64_t left_us; /**< Not 0 if the one message is a job. */
+	uint64_t left_us;	    /**< Not 0 if the one message is a job. */
+	uint64_t job_id, waited_us; /**< Only for a job. */
+	uint64_t event; /**< The consumer's event number for a revocation or the first message. */
 };

@@ -12,6 +12,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include <base/util/process_name.h>
 #include <model/attributes.h>
 #include <model/job_meta.h>
 #include <model/key.h>
@@ -22,6 +23,8 @@
 /* A job may have this many bytes of unconfirmed chunks. Each batch counts with an extra amount. */
 #define JOB_CREDIT_BYTES (256u << 10)
 #define CHUNK_BATCH_COST (JOB_CREDIT_BYTES / 128)
+/* The space for the text of the settings that can change. */
+#define SLOTS_TEXT_BYTES sizeof(";prefetch=4294967295;busy=4294967295")
 
 static struct rp_span span_of(const char *text)
 {
@@ -114,7 +117,7 @@ bool client_job_add(struct rp_client_consumer *k, uint64_t id)
 	job = malloc(sizeof(*job));
 	if (!job)
 		return false;
-	job->unconfirmed_bytes = 0;
+	*job = (struct client_job){0};
 	rp_hmap_add(&k->jobs, &job->by_id, id);
 	return true;
 }
@@ -405,6 +408,11 @@ static void consumer_set_state(struct rp_client_consumer *k, enum consumer_state
 		rp_hmap_each(&k->jobs, job_free, &k->jobs);
 		rp_hmap_free(&k->jobs);
 	}
+	/* The program's handlers outlast a connection. */
+	if (state == CONSUMER_UNSENT)
+		client_deliveries_lose(k, 0);
+	else if (state != CONSUMER_ACTIVE)
+		client_deliveries_free(k);
 	if (state == CONSUMER_GONE) {
 		c->consumers[k->id % SHM_CONSUMERS_MAX] = NULL;
 		rp_list_push_back(&c->gone, &k->link);
@@ -430,27 +438,70 @@ static bool send_acks(struct rp_client_consumer *k)
 	return true;
 }
 
+/* Writes a request that has no body and no result. Returns false if the ring has no room. */
+static bool send_notice(struct rp_client_consumer *k, struct shm_request request)
+{
+	if (!ring_has_room(k->client, sizeof(request), false))
+		return false;
+	request.target = k->id;
+	ring_append(k->client, request, 0);
+	return true;
+}
+
+/* Writes an active consumer's unsent slots and busy handlers. Returns false if some must wait. */
+static bool send_reports(struct rp_client_consumer *k)
+{
+	if (k->slots_are_unsent) {
+		if (!send_notice(k, (struct shm_request){.type = SHM_SLOTS, .arg = k->slots}))
+			return false;
+		k->slots_are_unsent = false;
+	}
+	if (k->busy_is_unsent) {
+		const struct shm_request busy = {
+			.type = SHM_BUSY, .arg = k->busy, .id = k->busy_event};
+
+		if (!send_notice(k, busy))
+			return false;
+		k->busy_is_unsent = false;
+	}
+	return true;
+}
+
+/* Writes the subscription with its present slots. Returns false if the ring has no room. */
+static RP_COLD bool send_subscription(struct rp_client_consumer *k)
+{
+	const struct shm_request request = {
+		.type = SHM_SUBSCRIBE, .target = k->id, .arg = k->name_bytes};
+	char text[SLOTS_TEXT_BYTES];
+	size_t text_bytes = 0;
+	uint8_t *at;
+
+	if (k->has_slots)
+		text_bytes += (size_t)sprintf(text, ";prefetch=%u", k->slots);
+	if (k->busy > 0)
+		text_bytes += (size_t)sprintf(text + text_bytes, ";busy=%u", k->busy);
+	if (!ring_has_room(k->client, sizeof(request) + k->body_bytes + text_bytes, false))
+		return false;
+	at = ring_append(k->client, request, k->body_bytes + text_bytes);
+	append(append(at, k->body, k->body_bytes), text, text_bytes);
+	k->slots_are_unsent = false;
+	k->busy_is_unsent = false;
+	return true;
+}
+
 /* Writes whatever a consumer has to send. Returns false if the ring has no room. */
 static bool consumer_flush(struct rp_client_consumer *k)
 {
-	struct shm_request request = {.target = k->id, .arg = k->name_bytes};
-	struct rp_client *c = k->client;
+	bool is_leaving = k->state == CONSUMER_LEAVING;
 
-	if (!send_acks(k))
+	if (k->state == CONSUMER_UNSENT && !send_subscription(k))
 		return false;
-	if (k->state == CONSUMER_UNSENT) {
-		if (!ring_has_room(c, sizeof(request) + k->body_bytes, false))
-			return false;
-		request.type = SHM_SUBSCRIBE;
-		request.id = k->stopped;
-		memcpy(ring_append(c, request, k->body_bytes), k->body, k->body_bytes);
-	} else if (k->state == CONSUMER_LEAVING) {
-		if (!ring_has_room(c, sizeof(request), false))
-			return false;
-		request.type = SHM_UNSUBSCRIBE;
-		ring_append(c, request, 0);
-	}
-	consumer_set_state(k, k->state == CONSUMER_LEAVING ? CONSUMER_GONE : CONSUMER_ACTIVE);
+	/* The reports go first, because an ack lets the dispatcher use a slot again. */
+	if (!send_reports(k) || !send_acks(k))
+		return false;
+	if (is_leaving && !send_notice(k, (struct shm_request){.type = SHM_UNSUBSCRIBE}))
+		return false;
+	consumer_set_state(k, is_leaving ? CONSUMER_GONE : CONSUMER_ACTIVE);
 	return true;
 }
 
@@ -475,21 +526,28 @@ int rp_client_flush(struct rp_client *c)
 	return done ? 0 : -EAGAIN;
 }
 
-/* Writes settings as in a consumer's record. Returns the length, or 0 if a setting is invalid. */
+/*
+ * Writes the settings that never change, as in a consumer's record. Returns the length, or 0 if a
+ * setting is invalid.
+ */
 static size_t settings_write(
 	const struct rp_client_subscription *s, char text[SHM_SETTINGS_BYTES_MAX])
 {
 	const char *match = s->match ? s->match : "", *cap = s->capabilities ? s->capabilities : "";
+	char default_name[RP_CONSUMER_NAME_BYTES_MAX + 1];
+	const char *name = s->name && s->name[0] ? s->name : default_name;
 	struct rp_consumer_record record, none = {0};
 	struct rp_record_fault fault;
-	/* A precision of 0 prints nothing for the value 0, and an empty value is the default. */
-	size_t length = (size_t)snprintf(text, SHM_SETTINGS_BYTES_MAX,
-		";prefetch=%.0u;match=%s;cap=%s", s->prefetch, match, cap);
+	size_t length;
 
-	if (length >= SHM_SETTINGS_BYTES_MAX || strchr(match, ';') || strchr(cap, ';') ||
-		rp_route_consumer_merge(&record, &none, text, length, &fault) != 0)
+	rp_process_name(default_name, sizeof(default_name));
+	if (strchr(match, ';') || strchr(cap, ';') || strchr(name, ';'))
 		return 0;
-	return length;
+	length = (size_t)snprintf(text, SHM_SETTINGS_BYTES_MAX, ";match=%s;cap=%s;name=%s%s", match,
+		cap, name, s->exact_slots ? ";exact_slots" : "");
+	if (length + SLOTS_TEXT_BYTES > SHM_SETTINGS_BYTES_MAX)
+		return 0;
+	return rp_route_consumer_merge(&record, &none, text, length, &fault) == 0 ? length : 0;
 }
 
 static bool uuid_write(const uint8_t *given, uint8_t uuid[RP_UUID_BYTES])
@@ -532,6 +590,9 @@ struct rp_client_consumer *rp_client_subscribe_sized(struct rp_client *c, const 
 		return NULL;
 	*k = (struct rp_client_consumer){.client = c,
 		.id = c->consumer_serial,
+		.slots = s.not_ready ? 0 : s.prefetch,
+		.has_slots = s.not_ready || s.prefetch > 0,
+		.exact_slots = s.exact_slots,
 		.ctx = s.ctx,
 		.name_bytes = (uint32_t)queue.length,
 		.body_bytes = (uint32_t)body_bytes};
@@ -551,19 +612,29 @@ void rp_client_unsubscribe(struct rp_client_consumer *k)
 	consumers_flush(k->client);
 }
 
-int rp_client_stop(struct rp_client_consumer *k)
+int rp_client_set_slots(struct rp_client_consumer *k, uint32_t slots)
 {
-	const struct shm_request request = {.type = SHM_STOP, .target = k->id};
-
 	if (k->state == CONSUMER_ENDED)
 		return -ENOTCONN;
-	if (k->state == CONSUMER_ACTIVE && k->client->state == CLIENT_CONNECTED) {
-		if (!ring_has_room(k->client, sizeof(request), false))
-			return block(k->client);
-		ring_append(k->client, request, 0);
-	}
-	k->stopped = true;
+	if (k->has_slots && k->slots == slots)
+		return 0;
+	if (k->stopped)
+		return -EINVAL;
+	k->slots = slots;
+	k->has_slots = true;
+	k->slots_are_unsent = true;
+	client_consumer_has_news(k);
+	/* The change precedes the program's next result, which would free a slot. */
+	consumers_flush(k->client);
 	return 0;
+}
+
+int rp_client_stop(struct rp_client_consumer *k)
+{
+	int rc = rp_client_set_slots(k, 0);
+
+	k->stopped = true;
+	return rc;
 }
 
 void *rp_client_consumer_ctx(const struct rp_client_consumer *k)
@@ -596,22 +667,69 @@ void client_requests_reset(struct rp_client *c)
 
 /* ---- Settling messages ---- */
 
-/* Acks a job with an empty last chunk. An ack would take another route, and overtake chunks. */
-static RP_NOINLINE int ack_job(struct rp_client_consumer *k, uint64_t id)
+static bool is_fault(const struct rp_client_consumer *k, uint64_t id)
 {
-	struct shm_request request = {.type = SHM_RESPOND, .target = k->id, .arg = 1, .id = id};
-	const struct shm_message chunk = {.flags = SHM_MESSAGE_RAW | SHM_MESSAGE_FINAL};
-	struct rp_client *c = k->client;
+	const struct client_delivery *d =
+		k->deliveries.count > 0 ? client_delivery_held(k, id) : NULL;
 
-	if (!ring_has_room(c, sizeof(request) + sizeof(chunk), true))
-		return block(c);
-	request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
-	memcpy(ring_append(c, request, sizeof(chunk)), &chunk, sizeof(chunk));
-	client_job_forget(k, id);
+	return d && d->is_fault;
+}
+
+static uint8_t last_chunk_flags(const struct rp_client_consumer *k, uint64_t id)
+{
+	return SHM_MESSAGE_FINAL | (is_fault(k, id) ? SHM_MESSAGE_FAULT : 0);
+}
+
+/* Ends the delivery for which a request has returned `rc`, unless the program must repeat it. */
+static void delivery_settled(struct rp_client_consumer *k, uint64_t id, int64_t rc)
+{
+	if (k->deliveries.count > 0 && rc != -EAGAIN)
+		client_delivery_end(k, id);
+}
+
+int rp_client_fault(struct rp_client_consumer *k, uint64_t id)
+{
+	struct client_delivery *d = client_delivery_held(k, id);
+
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	/* The message has been revoked, so its result will not count. */
+	if (!d && k->exact_slots)
+		return 0;
+	if (!d)
+		d = client_delivery_add(k, id, 0);
+	if (!d)
+		return -ENOMEM;
+	d->is_fault = true;
 	return 0;
 }
 
-int rp_client_ack(struct rp_client_consumer *k, uint64_t id)
+/* Writes a request that settles the message `request.id`, and gets RP_CLIENT_SETTLED. */
+static int settle(struct rp_client_consumer *k, struct shm_request request, struct rp_span body)
+{
+	struct rp_client *c = k->client;
+
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	if (!ring_has_room(c, sizeof(request) + body.length, true))
+		return block(c);
+	request.target = k->id;
+	request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
+	append(ring_append(c, request, body.length), body.data, body.length);
+	client_job_forget(k, request.id);
+	return 0;
+}
+
+/* Acks a job with an empty last chunk. An ack would take another route, and overtake chunks. */
+static RP_NOINLINE int ack_job(struct rp_client_consumer *k, uint64_t id)
+{
+	const struct shm_request request = {.type = SHM_RESPOND, .arg = 1, .id = id};
+	const struct shm_message chunk = {.flags = SHM_MESSAGE_RAW | last_chunk_flags(k, id)};
+
+	return settle(k, request, (struct rp_span){(const uint8_t *)&chunk, sizeof(chunk)});
+}
+
+static RP_INLINE int ack(struct rp_client_consumer *k, uint64_t id)
 {
 	if (k->state != CONSUMER_ACTIVE)
 		return -ENOTCONN;
@@ -625,40 +743,88 @@ int rp_client_ack(struct rp_client_consumer *k, uint64_t id)
 			!send_acks(k))
 			return block(k->client);
 		k->ranges[k->range_count++] = (struct shm_range){id, 1};
-		if (rp_list_empty(&k->link))
-			rp_list_push_back(&k->client->unsent, &k->link);
+		client_consumer_has_news(k);
 	}
 	k->next_id = id + 1;
 	k->ack_count++;
 	return 0;
 }
 
+/* Acks a message for a consumer that has entries for deliveries. */
+static RP_NOINLINE int ack_delivery(struct rp_client_consumer *k, uint64_t id)
+{
+	const struct shm_request marked = {.type = SHM_ACK, .flags = SHM_REQUEST_FAULT, .id = id};
+	const struct shm_range range = {id, 1};
+	int rc;
+
+	/* The mark applies to a whole record, so the ack cannot join the consumer's other acks. */
+	if (is_fault(k, id) && !job_find(k, id))
+		rc = settle(k, marked, (struct rp_span){(const uint8_t *)&range, sizeof(range)});
+	else
+		rc = ack(k, id);
+	delivery_settled(k, id, rc);
+	return rc;
+}
+
+int rp_client_ack(struct rp_client_consumer *k, uint64_t id)
+{
+	return k->deliveries.count > 0 ? ack_delivery(k, id) : ack(k, id);
+}
+
 static int requeue(struct rp_client_consumer *k, struct shm_request request, const char *reason)
 {
 	size_t bytes = reason ? strnlen(reason, SHM_REJECT_REASON_BYTES_MAX) : 0;
-	struct rp_client *c = k->client;
+	int rc = settle(k, request, (struct rp_span){(const uint8_t *)reason, bytes});
 
-	if (k->state != CONSUMER_ACTIVE)
-		return -ENOTCONN;
-	if (!ring_has_room(c, sizeof(request) + bytes, true))
-		return block(c);
-	request.target = k->id;
-	request.tag = tag_take(c, RP_CLIENT_SETTLED, 1);
-	append(ring_append(c, request, bytes), reason, bytes);
-	client_job_forget(k, request.id);
-	return 0;
+	delivery_settled(k, request.id, rc);
+	return rc;
 }
 
 int rp_client_retry(
 	struct rp_client_consumer *k, uint64_t id, uint32_t delay_ms, const char *reason)
 {
-	return requeue(
-		k, (struct shm_request){.type = SHM_RETRY, .arg = delay_ms, .id = id}, reason);
+	const struct shm_request request = {.type = SHM_RETRY,
+		.flags = is_fault(k, id) ? SHM_REQUEST_FAULT : 0,
+		.arg = delay_ms,
+		.id = id};
+
+	return requeue(k, request, reason);
 }
 
 int rp_client_reject(struct rp_client_consumer *k, uint64_t id, const char *reason)
 {
 	return requeue(k, (struct shm_request){.type = SHM_REJECT, .id = id}, reason);
+}
+
+/* Writes the request that returns a delivery. Returns as rp_client_return() does. */
+static int send_return(struct rp_client_consumer *k, uint64_t id)
+{
+	const struct shm_request request = {.type = SHM_RETURN, .id = id};
+	const struct client_delivery *d = client_delivery_held(k, id);
+
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	if (!d)
+		return -ENOENT;
+	/* Without the latest report, the dispatcher could deliver the message again at once. */
+	if (!send_reports(k))
+		return block(k->client);
+	return settle(k, request, (struct rp_span){(const uint8_t *)&d->event, sizeof(d->event)});
+}
+
+int rp_client_return(struct rp_client_consumer *k, uint64_t id)
+{
+	const struct client_job *job = job_find(k, id);
+	int rc;
+
+	if (!k->exact_slots)
+		return -EINVAL;
+	/* The requester would get the start of one response, and the rest of another. */
+	if (job && job->has_chunks)
+		return -EINVAL;
+	rc = send_return(k, id);
+	delivery_settled(k, id, rc);
+	return rc;
 }
 
 /* ---- Jobs ---- */
@@ -783,18 +949,31 @@ static int64_t send_chunk(struct rp_client_consumer *k, uint64_t id, uint8_t fla
 	} else if (job) {
 		bytes += fits ? 0 : CHUNK_BATCH_COST;
 		job->unconfirmed_bytes += bytes;
+		job->has_chunks = true;
 		c->by_tag[b->request->tag].credit_bytes += (uint32_t)bytes;
 	}
 	return (int64_t)c->next_number++;
 }
 
+static int64_t send_last_chunk(struct rp_client_consumer *k, uint64_t id, uint8_t flags,
+	struct rp_span code, struct rp_span data)
+{
+	int64_t rc = send_chunk(k, id, flags | last_chunk_flags(k, id), code, data);
+
+	delivery_settled(k, id, rc);
+	return rc;
+}
+
 int64_t rp_client_respond(
 	struct rp_client_consumer *k, uint64_t id, const void *data, size_t data_bytes, bool last)
 {
+	const struct rp_span bytes = {data, data_bytes};
+
 	if (data_bytes > k->client->value_bytes_max)
 		return -EMSGSIZE;
-	return send_chunk(k, id, last ? SHM_MESSAGE_FINAL : 0, (struct rp_span){0},
-		(struct rp_span){data, data_bytes});
+	if (last)
+		return send_last_chunk(k, id, 0, (struct rp_span){0}, bytes);
+	return send_chunk(k, id, 0, (struct rp_span){0}, bytes);
 }
 
 int64_t rp_client_fail(
@@ -810,5 +989,5 @@ int64_t rp_client_fail(
 		while (text.length > 0 && (text.data[text.length] & 0xc0) == 0x80)
 			text.length--;
 	}
-	return send_chunk(k, id, SHM_MESSAGE_FINAL | SHM_MESSAGE_FAILED, span_of(code), text);
+	return send_last_chunk(k, id, SHM_MESSAGE_FAILED, span_of(code), text);
 }

@@ -82,7 +82,7 @@ static void step(struct rig_connection *c, struct rp_reader *r)
 		*(argument & 64 ? &shared->event_tail : &shared->request_head) ^= 1ull
 										  << argument % 64;
 	else if (action == READ)
-		shared->event_tail = shared->event_head;
+		shared->event_tail = shared->event_read = shared->event_head;
 	else if (action == JOB)
 		enqueue_job((size_t)argument * 16);
 	else if (action == PUBLISH)

@@ -8,10 +8,10 @@ import struct
 
 from harness.common import WAIT_S
 
-MAGIC = struct.pack("=II", 0x6D687372, 2)
+MAGIC = struct.pack("=II", 0x6D687372, 3)
 SHARED_BYTES, EVENT_RING_BYTES = 65536, 2 << 20
 REQUEST_HEAD, REQUEST_TAIL, EVENT_HEAD, EVENT_TAIL, NODE_SLEEPING, CLIENT_SLEEPING, GOODBYE = range(0, 7 * 128, 128)
-NAME_QUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE, ACK, RETRY, REJECT, RESPOND, SUBMIT, CANCEL, STOP = range(1, 12)
+NAME_QUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE, ACK, RETRY, REJECT, RESPOND, SUBMIT, CANCEL, SLOTS, BUSY, RETURN = range(1, 14)
 
 
 def dial(path):
@@ -43,9 +43,11 @@ def subscribe(queue, target=0, settings=b";prefetch=100000", uuid=None):
 
 def valid_records(queue):
     job = struct.pack("=QIHHBBBBB", 50, 0, 0, 0, len(queue), 0, 0, 0, 0) + queue + b"data"
-    return [record(NAME_QUEUE, queue), subscribe(queue), record(PUBLISH, message(b"a") + message(b"b" * 100), arg=2),
+    return [record(NAME_QUEUE, queue), subscribe(queue, settings=b";prefetch=100000;exact_slots"),
+            record(PUBLISH, message(b"a") + message(b"b" * 100), arg=2),
             record(ACK, struct.pack("=QI", 1, 100)), record(RETRY, b"why", arg=1), record(REJECT), record(SUBMIT, job),
-            record(RESPOND, message(b"chunk", key=b"", flags=8), arg=1), record(STOP), record(CANCEL), record(UNSUBSCRIBE)]
+            record(RESPOND, message(b"chunk", key=b"", flags=8), arg=1), record(BUSY, arg=1, message_id=2),
+            record(RETURN, bytes(8)), record(SLOTS), record(CANCEL), record(UNSUBSCRIBE)]
 
 
 class Raw:

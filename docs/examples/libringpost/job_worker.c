@@ -8,7 +8,7 @@
 
 #include <ringpost/client.h>
 
-/* The job in progress. A worker gets one job at a time unless it sets a prefetch. */
+/* The job in progress. With one exact slot, no other job arrives before this one has ended. */
 static char *text, *rest;
 static uint64_t id;
 
@@ -47,7 +47,8 @@ int main(int argc, char **argv)
 	struct rp_client *client = rp_client_connect(NULL, error, sizeof(error));
 	if (!client)
 		errx(1, "%s", error);
-	struct rp_client_consumer *worker = rp_client_subscribe(client, argv[1], NULL);
+	struct rp_client_subscription settings = {.prefetch = 1, .exact_slots = true};
+	struct rp_client_consumer *worker = rp_client_subscribe(client, argv[1], &settings);
 	if (!worker)
 		err(1, "queue %s", argv[1]);
 
@@ -60,6 +61,7 @@ int main(int argc, char **argv)
 		} else if ((e.type == RP_CLIENT_REVOKED && e.id == id) ||
 			   e.type == RP_CLIENT_DISCONNECTED) {
 			set_job(NULL);
+			rp_client_release(worker, id); /* The slot is free again. */
 		} else if (e.type == RP_CLIENT_ENDED) {
 			errx(1, "%s", e.reason);
 		}

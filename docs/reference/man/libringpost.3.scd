@@ -68,7 +68,11 @@ the structs, so zero a struct before setting its fields.
 ## Consuming
 
 *rp_client_subscribe*(_client_, _name_, _settings_), *rp_client_unsubscribe*(_consumer_)
-	Start and end a consumer.
+	Start and end a consumer. The default _name_ is HOST:PID. With _exact_slots_,
+	a delivery keeps its slot until the program has ended the delivery.
+
+*rp_client_set_slots*(_consumer_, _slots_)
+	Changes the prefetch. With 0, the consumer is not ready.
 
 *rp_client_stop*(_consumer_)
 	Stops the deliveries to a consumer, which keeps its messages and jobs.
@@ -86,6 +90,17 @@ the structs, so zero a struct before setting its fields.
 *rp_client_reject*(_consumer_, _id_, _reason_)
 	Returns a message to its queue, for other consumers only.
 
+*rp_client_return*(_consumer_, _id_)
+	Returns a message that the program has not begun, and counts no attempt.
+	Needs _exact_slots_.
+
+*rp_client_release*(_consumer_, _id_)
+	Frees the exact slot of a delivery whose work has stopped after a revocation
+	or a disconnect.
+
+*rp_client_fault*(_consumer_, _id_)
+	Marks the coming result of a delivery as the worker's own fault.
+
 ## Jobs
 
 *rp_client_submit*(_client_, _job_), *rp_client_cancel*(_client_, _number_)
@@ -100,14 +115,15 @@ the structs, so zero a struct before setting its fields.
 # EVENTS
 
 *RP_CLIENT_MESSAGE*
-	A consumer has received a message, or a job if _left_us_ is not 0.
+	A consumer has received a message, or a job if _left_us_ is not 0. A job
+	also has a _job_id_, and its waiting time in _waited_us_.
 
 *RP_CLIENT_CONFIRMED*
 	The _count_ publishes or responses from number _id_ on have ended with
 	_status_.
 
 *RP_CLIENT_SETTLED*
-	The node has processed _count_ acks, retries or rejects.
+	The node has processed _count_ acks, retries, rejects or returns.
 
 *RP_CLIENT_REVOKED*
 	The node has taken a message back, for example a cancelled job.
@@ -137,11 +153,14 @@ Requests return a negative error number.
 *-EINVAL*
 	A queue name or a message key does not have 1 to 255 bytes without a slash, a
 	failure code is invalid, or a struct has a field that the library does not
-	know.
+	know. The consumer has stopped for good, or lacks _exact_slots_.
 
 *-EMSGSIZE*
 	The value exceeds the node's _limits.message_bytes_, or the headers exceed
 	60,000 bytes.
+
+*-ENOENT*
+	The consumer no longer has the message that it wants to return.
 
 *-ENOTCONN*
 	The consumer has lost its connection or subscription. The node redelivers

@@ -35,7 +35,11 @@ static RP_FLATTEN RP_NOINLINE bool offer_stripped(
 
 	if (rp_fields_read(&fields, &m)) {
 		parts[2] = fields.headers;
-		event.left_us = fields.job_id ? rp_job_left_us(&fields, d->age_ns) : 0;
+		event.job_id = fields.job_id;
+	}
+	if (event.job_id) {
+		event.left_us = rp_job_left_us(&fields, d->age_ns);
+		event.waited_us = d->age_ns / RP_NS_PER_US;
 	}
 	head = (struct shm_message){.value_bytes = (uint32_t)parts[3].length,
 		.headers_bytes = (uint16_t)parts[2].length,
@@ -53,7 +57,9 @@ static RP_FLATTEN uint32_t on_deliver(
 		.consumer = c->id,
 		.count = d->count,
 		.deliveries = d->deliveries,
-		.id = d->first_id};
+		.id = d->first_id,
+		.event = d->first_event};
+	const uint64_t position = c->session->event_head;
 	/* Such a message is always delivered alone. */
 	bool has_fields =
 		rp_message_read(d->batch.data).flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
@@ -62,6 +68,7 @@ static RP_FLATTEN uint32_t on_deliver(
 			 : shm_outbox_offer(
 				   c->session, &c->waiter, event, &d->batch, 1, d->buffer)))
 		return 0;
+	c->session->silence.delivery_end = position + 1;
 	shm_count(&c->session->poller->delivered, d->count);
 	shm_outbox_written(c->session, &c->waiter, rp_queue_last_event(d));
 	return d->count;
@@ -70,12 +77,13 @@ static RP_FLATTEN uint32_t on_deliver(
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct shm_consumer *c = consumer_of(sub);
+	const struct shm_event revoked = {
+		.type = SHM_REVOKED, .consumer = c->id, .id = id, .event = event};
 
-	/* An id of 0 only advances the event number, which the client does not see. */
-	return id == 0 ||
-	       shm_outbox_offer(c->session, &c->waiter,
-		       (struct shm_event){.type = SHM_REVOKED, .consumer = c->id, .id = id}, &key,
-		       1, NULL);
+	/* An id of 0 comes from a new dispatcher, which matters only for the count of handlers. */
+	if (id == 0 && !c->settings.exact_slots)
+		return true;
+	return shm_outbox_offer(c->session, &c->waiter, revoked, &key, 1, NULL);
 }
 
 /* ---- Subscribing ---- */
@@ -179,6 +187,7 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 		.id = id,
 		.hash = rp_queue_hash(name.data, name.length)};
 	c->settings = rp_consumer_settings_copy(settings, c->text + name.length);
+	c->settings.silent = s->silence.is_silent;
 	memcpy(c->subscriber.uuid, uuid, RP_UUID_BYTES);
 	rp_span_write(c->text, name);
 	rp_list_init(&c->link);
@@ -187,19 +196,36 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 	subscribe(c);
 }
 
-RP_NOINLINE int shm_consumer_stop(struct shm_consumer *c)
+RP_NOINLINE int shm_consumer_configure(
+	struct shm_consumer *c, const struct rp_consumer_settings *settings)
 {
 	const struct rp_consumer_settings before = c->settings;
 	int rc;
 
-	/* Each change makes the cluster write a record, so a repetition does nothing. */
-	if (before.stopped)
+	if (rp_consumer_settings_equal(settings, &before))
 		return 0;
-	c->settings.prefetch = 0;
-	c->settings.stopped = true;
+	c->settings = *settings;
 	rc = rp_subscriber_configure(&c->subscriber, &c->settings);
 	if (rc != 0)
 		c->settings = before;
+	return rc;
+}
+
+int shm_consumers_set_silent(struct shm_session *s, bool silent)
+{
+	int rc = 0;
+
+	for (unsigned i = 0; i < SHM_CONSUMERS_MAX; i++) {
+		struct shm_consumer *c = s->consumers[i];
+		struct rp_consumer_settings settings;
+
+		if (!c)
+			continue;
+		settings = c->settings;
+		settings.silent = silent;
+		if (shm_consumer_configure(c, &settings) != 0)
+			rc = -EAGAIN;
+	}
 	return rc;
 }
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The commands that wait for a result. An ack, a retry or a reject that finds no dispatcher is
+ * The commands that wait for a result. An ack, retry, reject or return that finds no dispatcher is
  * repeated for as long as its consumer exists. The message would otherwise stay assigned to a
  * consumer that considers the message settled.
  */
@@ -186,6 +186,9 @@ static RP_FLATTEN RP_NOINLINE void on_result(
 		return;
 	}
 	if (op->type == RP_QUEUE_ACK && status == RP_Q_OK && result->count > 0)
+		status = RP_Q_NOT_FOUND;
+	/* The delivery that a return names has ended, and the consumer has a later one. */
+	if (op->request.type == SHM_RETURN && status == RP_Q_EXISTS)
 		status = RP_Q_NOT_FOUND;
 	finish(op, status);
 }

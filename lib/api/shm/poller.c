@@ -90,6 +90,7 @@ static void on_attach(struct shm_session *s)
 	rp_list_init(&s->backlog);
 	rp_list_init(&s->operations);
 	rp_list_init(&s->waiters);
+	s->silence.due_ns = RP_NEVER;
 	shm_requester_init(s);
 	rp_list_push_back(&s->poller->sessions, &s->link);
 	if (epoll_ctl(s->poller->epoll, EPOLL_CTL_ADD, s->doorbell, &event) != 0)
@@ -161,6 +162,9 @@ static uint64_t session_receive(struct shm_session *s, uint64_t now_ns)
 {
 	int64_t work = 0;
 
+	/* A client that has woken up does not wait for the next regular check. */
+	if (s->silence.is_silent)
+		shm_silence_check(s, now_ns);
 	if (shm_requests_wait(s) && now_ns >= s->retry_ns)
 		work = shm_requests_run(s, SESSION_BUDGET);
 	if (work < 0) {
@@ -185,6 +189,8 @@ static bool receive(void *ctx, uint64_t now_ns)
 	uint64_t work = 0;
 
 	p->now_ns = now_ns;
+	if (now_ns >= p->silence_check_ns)
+		shm_silence_check_all(p);
 	rp_list_foreach_safe (n, next, &p->sessions) {
 		if (work >= ITERATION_BUDGET) {
 			/* The next iteration starts with this session. */
@@ -261,7 +267,7 @@ static bool flush(void *ctx, uint64_t now_ns)
 /* Returns the time at which a session has work. The session's client can now wake the shard. */
 static uint64_t session_next_ns(struct shm_session *s)
 {
-	uint64_t at_ns = s->state == SHM_SESSION_HUNG_UP ? s->close_ns : RP_NEVER;
+	uint64_t at_ns = s->state == SHM_SESSION_HUNG_UP ? s->close_ns : shm_silence_next_ns(s);
 
 	if (s->moved || shm_outbox_can_advance(s))
 		return 0;
@@ -279,9 +285,10 @@ static uint64_t sleep_begin(void *ctx, uint64_t now_ns)
 
 	rp_list_foreach (n, &p->sessions) {
 		struct shm_session *s = session_of(n);
+		bool awaits_read = shm_outbox_waits(s) || s->silence.is_silent;
 
 		atomic_store_explicit(&s->map.shared->node_sleeping,
-			SHM_WAKE_RECORDS | (shm_outbox_waits(s) ? SHM_WAKE_SPACE : 0),
+			SHM_WAKE_RECORDS | (awaits_read ? SHM_WAKE_SPACE : 0),
 			memory_order_relaxed);
 	}
 	atomic_thread_fence(memory_order_seq_cst);

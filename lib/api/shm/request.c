@@ -15,7 +15,8 @@
 /* The work of a request, and of each acked message, in the units of shm_requests_run(). */
 #define RECORD_COST 512
 #define ACK_COST 16
-/* Each subscription makes the cluster write a record, so a session's rate is limited. */
+#define REPORT_COST 4096
+/* A subscription or a new prefetch makes the cluster write a record, so their rate is limited. */
 #define SUBSCRIBE_INTERVAL_NS RP_NS_PER_MS
 
 _Static_assert(sizeof(struct shm_message) == sizeof(struct rp_message_header) &&
@@ -23,11 +24,13 @@ _Static_assert(sizeof(struct shm_message) == sizeof(struct rp_message_header) &&
 		       sizeof(struct shm_range) == sizeof(struct rp_queue_range),
 	"the client writes the engine's formats");
 _Static_assert(SHM_MESSAGE_FINAL == RP_MESSAGE_FINAL && SHM_MESSAGE_FAILED == RP_MESSAGE_FAILED &&
-		       SHM_MESSAGE_RAW == RP_MESSAGE_RAW &&
+		       SHM_MESSAGE_RAW == RP_MESSAGE_RAW && SHM_MESSAGE_FAULT == RP_MESSAGE_FAULT &&
 		       SHM_MESSAGE_ATTRIBUTES == RP_MESSAGE_ATTRIBUTES &&
 		       SHM_PRIORITY_DEFAULT == RP_PRIORITY_DEFAULT &&
 		       SHM_MESSAGE_HEADERS == RP_MESSAGE_HEADERS,
 	"the client writes the engine's flags");
+_Static_assert(
+	SHM_EVENT_STRIDE == RP_QUEUE_EVENT_STRIDE, "the client numbers events as the engine does");
 _Static_assert(SHM_BATCH_MESSAGES_MAX <= RP_CHUNKS_MAX &&
 		       SHM_HEADERS_BYTES_MAX <= RP_JOB_HEADERS_BYTES_MAX &&
 		       SHM_FAILURE_REASON_BYTES_MAX <= RP_CHUNK_REASON_BYTES_MAX,
@@ -167,13 +170,27 @@ static int on_publish(struct shm_session *s, const struct shm_request *r, struct
 
 /* ---- Consumers ---- */
 
+/* Charges a session for the write of a record. Returns 0, or -EAGAIN if the session must wait. */
+static int charge_record_write(struct shm_session *s)
+{
+	uint64_t now_ns = s->poller->now_ns;
+
+	/* A session may restore all its consumers at once. */
+	if (!s->trusted && s->subscribe_ns > now_ns + SHM_CONSUMERS_MAX * SUBSCRIBE_INTERVAL_NS) {
+		s->retry_ns = now_ns + SUBSCRIBE_INTERVAL_NS;
+		return -EAGAIN;
+	}
+	s->subscribe_ns = RP_MAX(s->subscribe_ns, now_ns) + SUBSCRIBE_INTERVAL_NS;
+	return 0;
+}
+
 static RP_NOINLINE int on_subscribe(
 	struct shm_session *s, const struct shm_request *r, struct rp_span body)
 {
 	struct rp_consumer_record record, none = {0};
-	uint64_t now_ns = s->poller->now_ns;
 	struct rp_record_fault fault;
 	struct rp_span name, settings;
+	int rc;
 
 	if (r->arg > RP_NAME_BYTES_MAX || body.length < RP_UUID_BYTES + r->arg ||
 		s->consumers[r->target % SHM_CONSUMERS_MAX])
@@ -183,20 +200,45 @@ static RP_NOINLINE int on_subscribe(
 	if (settings.length > SHM_SETTINGS_BYTES_MAX ||
 		rp_route_consumer_merge(&record, &none, settings.data, settings.length, &fault))
 		return -EPROTO;
-	/* A session may restore all its consumers at once. */
-	if (!s->trusted && s->subscribe_ns > now_ns + SHM_CONSUMERS_MAX * SUBSCRIBE_INTERVAL_NS) {
-		s->retry_ns = now_ns + SUBSCRIBE_INTERVAL_NS;
-		return -EAGAIN;
-	}
-	s->subscribe_ns = RP_MAX(s->subscribe_ns, now_ns) + SUBSCRIBE_INTERVAL_NS;
+	rc = charge_record_write(s);
+	if (rc != 0)
+		return rc;
 	record.settings.fixed = true;
-	/* The library restores a consumer that its program had stopped. */
-	if (r->id != 0) {
-		record.settings.prefetch = 0;
-		record.settings.stopped = true;
-	}
 	shm_consumer_open(s, r->target, body.data, name, &record.settings);
 	return 0;
+}
+
+static RP_NOINLINE int on_slots(struct shm_consumer *c, const struct shm_request *r)
+{
+	struct rp_consumer_settings settings = c->settings;
+	int rc;
+
+	settings.prefetch = r->arg;
+	settings.stopped = r->arg == 0;
+	if (rp_consumer_settings_equal(&settings, &c->settings))
+		return 0;
+	rc = charge_record_write(c->session);
+	if (rc != 0)
+		return rc;
+	return shm_consumer_configure(c, &settings);
+}
+
+static RP_NOINLINE int on_busy(struct shm_consumer *c, const struct shm_request *r, uint64_t *work)
+{
+	struct rp_consumer_settings settings = c->settings;
+
+	if (!settings.exact_slots)
+		return -EPROTO;
+	*work += REPORT_COST;
+	settings.busy = r->arg;
+	settings.busy_event = r->id;
+	return shm_consumer_configure(c, &settings);
+}
+
+/* Returns the engine's flag for a request that the worker has marked as its own fault, or 0. */
+static uint8_t fault_flag(const struct shm_request *r)
+{
+	return r->flags & SHM_REQUEST_FAULT ? RP_QUEUE_FAULT : 0;
 }
 
 static int submit_for(struct shm_consumer *c, const struct shm_request *r,
@@ -215,7 +257,7 @@ static int on_ack(
 {
 	const struct shm_range *ranges = (const void *)body.data;
 	size_t count = body.length / sizeof(*ranges);
-	struct rp_queue_ack head = {.flags = RP_QUEUE_ACK_EACH};
+	struct rp_queue_ack head = {.flags = RP_QUEUE_ACK_EACH | fault_flag(r)};
 	uint64_t total = 0;
 
 	if (body.length % sizeof(*ranges) != 0 || count > SHM_ACK_RANGES_MAX)
@@ -231,20 +273,33 @@ static int on_ack(
 	return submit_for(c, r, RP_QUEUE_ACK, shm_span(&head, sizeof(head)), body);
 }
 
+/* Handles a retry or a reject with its reason, or a return with the number of its event. */
 static RP_NOINLINE int on_requeue(
-	struct shm_consumer *c, const struct shm_request *r, struct rp_span reason)
+	struct shm_consumer *c, const struct shm_request *r, struct rp_span body)
 {
 	struct rp_queue_message_ref head = {.id = r->id, .delay_ms = r->arg};
 
-	if (reason.length > SHM_REJECT_REASON_BYTES_MAX)
+	if (body.length > SHM_REJECT_REASON_BYTES_MAX)
 		return -EPROTO;
+	if (r->type == SHM_RETURN && body.length != sizeof(struct rp_queue_unseen))
+		return -EPROTO;
+	if (r->type == SHM_RETURN)
+		head.flags = RP_QUEUE_UNSEEN;
+	else if (r->type == SHM_RETRY)
+		head.flags = fault_flag(r);
 	memcpy(head.consumer, c->subscriber.uuid, RP_UUID_BYTES);
 	rp_subscriber_release(&c->subscriber, r->id, 1);
-	return submit_for(c, r, r->type == SHM_RETRY ? RP_QUEUE_RETRY : RP_QUEUE_REJECT,
-		shm_span(&head, sizeof(head)), reason);
+	return submit_for(c, r, r->type == SHM_REJECT ? RP_QUEUE_REJECT : RP_QUEUE_RETRY,
+		shm_span(&head, sizeof(head)), body);
 }
 
 /* ---- Response chunks ---- */
+
+static bool is_raw_and_final(uint8_t flags)
+{
+	return (flags & ~(RP_MESSAGE_FAILED | RP_MESSAGE_FAULT)) ==
+	       (RP_MESSAGE_RAW | RP_MESSAGE_FINAL);
+}
 
 /* Returns true if a batch has exactly `count` chunks, all of which consist of raw bytes. */
 static bool chunks_are_raw(struct rp_span batch, uint32_t count)
@@ -252,8 +307,9 @@ static bool chunks_are_raw(struct rp_span batch, uint32_t count)
 	struct rp_message m = {0};
 
 	for (; count > 0; count--) {
-		if ((m.flags & RP_MESSAGE_FINAL) || !rp_chunk_take(&batch, &m) ||
-			(m.flags & ~(RP_MESSAGE_FINAL | RP_MESSAGE_FAILED)) != RP_MESSAGE_RAW)
+		if ((m.flags & RP_MESSAGE_FINAL) || !rp_chunk_take(&batch, &m))
+			return false;
+		if (m.flags != RP_MESSAGE_RAW && !is_raw_and_final(m.flags))
 			return false;
 	}
 	return batch.length == 0 &&
@@ -322,8 +378,10 @@ static int execute(
 		if (c)
 			shm_consumer_close(c, RP_QUEUE_CLOSE_LEFT);
 		return 0;
-	case SHM_STOP:
-		return c ? shm_consumer_stop(c) : 0;
+	case SHM_SLOTS:
+		return c ? on_slots(c, r) : 0;
+	case SHM_BUSY:
+		return c ? on_busy(c, r, work) : 0;
 	case SHM_SUBMIT:
 		return shm_requester_submit(s, r->tag, body);
 	case SHM_CANCEL:
@@ -332,6 +390,7 @@ static int execute(
 	case SHM_ACK:
 	case SHM_RETRY:
 	case SHM_REJECT:
+	case SHM_RETURN:
 	case SHM_RESPOND:
 		/* The client may not have seen the end of the subscription yet. */
 		if (!c)

@@ -7,6 +7,7 @@
  *
  *   outbox.c     writes events to the ring, or to the backlog while the ring is full
  *   consumer.c   the client's subscriptions
+ *   silence.c    notices a client that does not read its deliveries
  *   requester.c  the jobs that the client has submitted
  *   operation.c  the commands that wait for a result from the queues
  *   request.c    reads and checks the client's requests
@@ -54,6 +55,7 @@ struct shm_poller {
 	struct rp_shm_path path;
 	int epoll; /**< The doorbells. The shard never reads a doorbell, which the client shares. */
 	uint64_t now_ns;
+	uint64_t silence_check_ns; /**< The time of the next shm_silence_check_all(). */
 	bool draining;
 	struct rp_slab slab; /**< Holds each struct shm_queue and shm_submitted. */
 
@@ -126,6 +128,21 @@ struct shm_consumer {
 	uint8_t text[];
 };
 
+/** The positions in the shared memory that a running client moves. */
+struct shm_positions {
+	uint64_t event_read, request_head;
+};
+
+/** What the shard knows about the activity of a client; see silence.c. */
+struct shm_silence {
+	struct shm_positions seen; /**< The positions at the last check. */
+	uint64_t delivery_end; /**< The position after the first byte of the last delivery, or 0. */
+	/** The time at which the session becomes silent unless the client moves, or RP_NEVER. */
+	uint64_t due_ns;
+	bool is_silent;
+	bool is_unsent; /**< The service has refused the new settings of some consumer for now. */
+};
+
 enum shm_session_state {
 	SHM_SESSION_OPEN,
 	SHM_SESSION_HUNG_UP, /**< The client has gone, and the shard reads its last requests. */
@@ -161,6 +178,7 @@ struct shm_session {
 	struct rp_list backlog, waiters, operations;
 	uint64_t backlog_bytes; /**< The parcels, and the events that the service keeps. */
 	uint64_t window_bytes, response_bytes;
+	struct shm_silence silence;
 
 	struct rp_inbox inbox;
 	struct shm_waiter inbox_waiter;
@@ -241,8 +259,16 @@ static inline struct shm_consumer *shm_consumer_find(const struct shm_session *s
 void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP_UUID_BYTES],
 	struct rp_span name, const struct rp_consumer_settings *settings);
 
-/** Sets a consumer's prefetch to 0, also for later subscriptions. Returns 0 or -EAGAIN. */
-int shm_consumer_stop(struct shm_consumer *c);
+/**
+ * Replaces a consumer's settings, also for later subscriptions.
+ *
+ * @param settings A copy of the consumer's settings, in which only numbers and flags have changed.
+ * @return 0 or -EAGAIN.
+ */
+int shm_consumer_configure(struct shm_consumer *c, const struct rp_consumer_settings *settings);
+
+/** Changes the setting `silent` of a session's consumers. Returns 0, or -EAGAIN if some remain. */
+int shm_consumers_set_silent(struct shm_session *s, bool silent);
 
 /** Unsubscribes and frees a consumer. */
 void shm_consumer_close(struct shm_consumer *c, enum rp_queue_close how);
@@ -255,6 +281,17 @@ bool shm_consumers_resume(struct shm_poller *p);
 
 /** Returns the time at which a paused consumer subscribes again, or RP_NEVER. */
 uint64_t shm_consumers_next_ns(const struct shm_poller *p);
+
+/* ---- silence.c ---- */
+
+/** Samples the positions of a session's client, and begins or ends the session's silence. */
+void shm_silence_check(struct shm_session *s, uint64_t now_ns);
+
+/** Calls shm_silence_check() for every session, and sets the poller's `silence_check_ns`. */
+void shm_silence_check_all(struct shm_poller *p);
+
+/** Returns the time at which a session needs its next check, or RP_NEVER. */
+uint64_t shm_silence_next_ns(const struct shm_session *s);
 
 /* ---- requester.c ---- */
 

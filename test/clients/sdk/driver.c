@@ -33,7 +33,8 @@ struct task {
 
 	/* The worker's fields. */
 	char *data, *step, *later_steps;
-	bool is_job, ended;
+	bool is_job, ended, revoked;
+	uint64_t job_id, waited_us;
 	unsigned attempt, chunks_of_step;
 	uint64_t resume_ms;
 
@@ -47,12 +48,13 @@ struct task {
 static struct rp_client *client;
 static struct rp_client_consumer *consumer;
 static struct task tasks[TASKS_MAX];
-static volatile sig_atomic_t stopping;
+static volatile sig_atomic_t stopping, slot_signals;
+static unsigned slots;
 
 static struct task *task_find(uint64_t id)
 {
 	for (struct task *t = tasks; t < tasks + TASKS_MAX; t++)
-		if (t->id == id)
+		if (t->id == id && !t->revoked)
 			return t;
 	if (id == 0)
 		errx(1, "more than %d tasks are running", TASKS_MAX);
@@ -94,6 +96,8 @@ static void worker_start(const struct rp_client_event *e)
 
 	*t = (struct task){.id = e->id, .bytes = e->value_bytes, .attempt = e->count};
 	t->is_job = e->left_us > 0;
+	t->job_id = e->job_id;
+	t->waited_us = e->waited_us;
 	t->data = calloc(1, t->bytes + 1);
 	if (t->bytes)
 		memcpy(t->data, e->value, t->bytes);
@@ -139,6 +143,42 @@ static void worker_fail(struct task *t, const char *code, const char *reason)
 		task_free(t);
 }
 
+static void worker_set_slots(unsigned count)
+{
+	slots = count;
+	rp_client_set_slots(consumer, slots);
+}
+
+static unsigned worker_task_count(void)
+{
+	unsigned count = 0;
+
+	for (const struct task *t = tasks; t < tasks + TASKS_MAX; t++)
+		count += t->id != 0;
+	return count;
+}
+
+/* Starts a delivery, or returns the delivery if no slot is free. */
+static void worker_receive(const struct rp_client_event *e)
+{
+	bool has_slot = !stopping && worker_task_count() < slots;
+
+	if (has_slot || rp_client_return(consumer, e->id) == -EAGAIN)
+		worker_start(e);
+}
+
+/* Ends a revoked task, unless its step still ignores the cancellation. */
+static void worker_cancel(struct task *t)
+{
+	char path[LINE_BYTES];
+
+	if (t->step && sscanf(t->step, "hang:%1000s", path) == 1 && access(path, F_OK))
+		return;
+	printf("cancelled %s\n", t->name);
+	rp_client_release(consumer, t->id);
+	task_free(t);
+}
+
 /* Runs steps until the task ends or has to wait. */
 static void worker_advance(struct task *t)
 {
@@ -153,9 +193,22 @@ static void worker_advance(struct task *t)
 				t->resume_ms = now_ms() + pause_ms;
 			}
 			t->chunks_of_step = 0;
-		} else if (sscanf(t->step, "await:%1000s", text) == 1) {
+		} else if (sscanf(t->step, "await:%1000s", text) == 1 ||
+			   sscanf(t->step, "hang:%1000s", text) == 1) {
 			if (access(text, F_OK))
 				return;
+		} else if (sscanf(t->step, "slots:%u", &count) == 1) {
+			worker_set_slots(count);
+		} else if (!strcmp(t->step, "about")) {
+			printf("about %s %" PRIu64 " %" PRIu64 "\n", t->name, t->job_id,
+				t->waited_us / 1000);
+		} else if (!strcmp(t->step, "fault")) {
+			rp_client_fault(consumer, t->id);
+		} else if (sscanf(t->step, "reject:%1000s", text) == 1 &&
+			   !strcmp(text, getenv("RP_NAME") ?: "")) {
+			if (rp_client_reject(consumer, t->id, "not-here") != -EAGAIN)
+				task_free(t);
+			return;
 		} else if (sscanf(t->step, "fail:%63[^:]:%1000s", code, text) == 2) {
 			return worker_fail(t, code, text);
 		} else if (sscanf(t->step, "raise:%1000s", text) == 1) {
@@ -174,30 +227,41 @@ static void worker_advance(struct task *t)
 
 static void on_signal(int number)
 {
-	stopping = number;
+	if (number == SIGUSR1)
+		slot_signals++;
+	else
+		stopping = number;
 }
 
-static int work(const char *queue, const char *slots, const char *capabilities)
+static int work(const char *queue, const char *slots_text, const char *capabilities)
 {
-	struct rp_client_subscription settings = {
-		.prefetch = (uint32_t)atoi(slots), .capabilities = capabilities};
+	struct rp_client_subscription settings = {.capabilities = capabilities,
+		.exact_slots = true,
+		.not_ready = true,
+		.name = getenv("RP_NAME")};
 	struct rp_client_event e;
-	bool stopped = false, busy = false;
+	bool stopped = false;
+	int added_slots = 0;
 
+	signal(SIGUSR1, on_signal);
 	signal(SIGTERM, on_signal);
 	consumer = rp_client_subscribe(client, queue, &settings);
 	if (!consumer)
 		err(1, "queue %s", queue);
+	worker_set_slots((unsigned)atoi(slots_text));
 	puts("ready");
-	while (!stopped || busy || rp_client_pending(client)) {
+	while (!stopped || worker_task_count() > 0 || rp_client_pending(client)) {
 		for (int wait_ms = 10; rp_client_poll(client, &e, 1, wait_ms) == 1; wait_ms = 0) {
 			struct task *t = e.type == RP_CLIENT_REVOKED ? task_find(e.id) : NULL;
 
 			if (e.type == RP_CLIENT_MESSAGE) {
-				worker_start(&e);
+				worker_receive(&e);
 			} else if (t) {
-				printf("cancelled %s\n", t->name);
-				task_free(t);
+				t->revoked = true;
+				worker_cancel(t);
+			} else if (e.type == RP_CLIENT_DISCONNECTED) {
+				for (t = tasks; t < tasks + TASKS_MAX; t++)
+					t->revoked = t->id != 0;
 			} else if (e.type == RP_CLIENT_ENDED) {
 				printf("fatal %s\n", e.reason);
 				return 1;
@@ -205,11 +269,13 @@ static int work(const char *queue, const char *slots, const char *capabilities)
 		}
 		if (stopping && !stopped)
 			stopped = rp_client_stop(consumer) == 0;
-		busy = false;
+		for (; added_slots < slot_signals; added_slots++)
+			worker_set_slots(slots + 1);
 		for (struct task *t = tasks; t < tasks + TASKS_MAX; t++) {
-			if (t->id)
+			if (t->revoked)
+				worker_cancel(t);
+			else if (t->id)
 				worker_advance(t);
-			busy |= t->id != 0;
 		}
 	}
 	return 0;

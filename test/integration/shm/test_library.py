@@ -361,6 +361,26 @@ def test_stop_waits_for_job(nodes, index, begin_stop):
     assert [p.wait(WAIT_S) for p in processes] == [0, 0]
 
 
+def test_exact_slots_outlast_a_connection(nodes):
+    """A handler that still runs after a restart of the node keeps its slot."""
+    node, = nodes()
+    client = Client(node.socket)
+    worker = client.subscribe("q", prefetch=1, exact_slots=True)
+    client.submit("q", "first")
+    first = client.take("MESSAGE", value=b"first")
+    node.kill()
+    node.start()
+    client.take("JOB_DONE", "UNKNOWN")
+    client.take("CONNECTED")
+    api.flush(client.handle)
+    wait_consumers(node, "q")
+    client.take("JOB_DONE", "DEADLINE_EXCEEDED", id=client.submit("q", "early", ttl_ms=300))
+    client.submit("q", "second")
+    api.release(worker, first.id)
+    second = client.take("MESSAGE", value=b"second", count=1)
+    assert second.job_id == int(node.ctl_json("job", "list", "q")["jobs"][0]["job"])
+
+
 def test_restart(nodes):
     """After a restart of the node, the library reports the unknown outcomes, reconnects and subscribes again."""
     node, = nodes()

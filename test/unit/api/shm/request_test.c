@@ -130,6 +130,19 @@ static void a_batch_has_its_stated_size(void **state)
 	assert_true(is_corrupt_batch(SHM_PUBLISH, plain, SHM_BATCH_MESSAGES_MAX + 1));
 }
 
+static void the_requests_about_slots_are_checked(void **state)
+{
+	const struct message early_fault = {"", SHM_MESSAGE_RAW | SHM_MESSAGE_FAULT};
+
+	assert_false(
+		is_corrupt((struct shm_request){.type = SHM_SLOTS, .arg = UINT32_MAX}, SPAN("")));
+	assert_false(is_corrupt((struct shm_request){.type = SHM_RETURN}, SPAN("12345678")));
+	assert_true(is_corrupt((struct shm_request){.type = SHM_RETURN}, SPAN("")));
+	/* The attacker's consumer has no exact slots. */
+	assert_true(is_corrupt((struct shm_request){.type = SHM_BUSY}, SPAN("")));
+	assert_true(is_corrupt_batch(SHM_RESPOND, early_fault, 1));
+}
+
 static void a_queue_needs_a_name(void **state)
 {
 	struct shm_request r = {.type = SHM_PUBLISH, .arg = 1, .target = 1};
@@ -245,6 +258,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		rig_test(only_plain_messages_are_published),
 		rig_test(a_batch_has_its_stated_size),
+		rig_test(the_requests_about_slots_are_checked),
 		rig_test(a_queue_needs_a_name),
 		rig_test(only_raw_chunks_are_accepted),
 		rig_test(a_subscription_needs_valid_settings_and_a_free_place),

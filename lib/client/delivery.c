@@ -1,0 +1,134 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The deliveries that a program has not ended yet.
+ *
+ * A consumer with exact slots has an entry for each such delivery. Any other consumer has entries
+ * only for the deliveries that are marked as faults.
+ *
+ * A delivery is *held* while the node counts the delivery against the consumer's prefetch. A
+ * revocation or a disconnect makes the delivery *lost*. The handler of a lost delivery may still
+ * run, so the library reports the number of lost entries as `busy`. A message id has at most one
+ * held entry, but can also have lost entries, because a message can return to the same consumer.
+ */
+
+#include <stdlib.h>
+
+#include "client_priv.h"
+
+static struct client_delivery *delivery_of(struct rp_hmap_node *n)
+{
+	return RP_CONTAINER_OF(n, struct client_delivery, by_id);
+}
+
+static struct client_delivery *find(const struct rp_client_consumer *k, uint64_t id, bool is_lost)
+{
+	for (struct rp_hmap_node *n = rp_hmap_find(&k->deliveries, id); n; n = n->next) {
+		if (n->key == id && delivery_of(n)->is_lost == is_lost)
+			return delivery_of(n);
+	}
+	return NULL;
+}
+
+struct client_delivery *client_delivery_held(const struct rp_client_consumer *k, uint64_t id)
+{
+	return find(k, id, /* is_lost= */ false);
+}
+
+/* Makes the next flush report `busy`. A subscription that is unsent brings the number along. */
+static void report_busy(struct rp_client_consumer *k)
+{
+	if (!k->exact_slots || k->state != CONSUMER_ACTIVE)
+		return;
+	k->busy_is_unsent = true;
+	client_consumer_has_news(k);
+}
+
+static void delivery_free(struct rp_hmap_node *n, void *consumer)
+{
+	struct rp_client_consumer *k = consumer;
+
+	if (delivery_of(n)->is_lost) {
+		k->busy--;
+		report_busy(k);
+	}
+	rp_hmap_remove(&k->deliveries, n);
+	free(delivery_of(n));
+}
+
+static void delivery_lose(struct rp_hmap_node *n, void *consumer)
+{
+	struct rp_client_consumer *k = consumer;
+	struct client_delivery *d = delivery_of(n);
+
+	if (!k->exact_slots) {
+		delivery_free(n, k);
+		return;
+	}
+	if (d->is_lost)
+		return;
+	d->is_lost = true;
+	k->busy++;
+	report_busy(k);
+}
+
+struct client_delivery *client_delivery_add(
+	struct rp_client_consumer *k, uint64_t id, uint64_t event)
+{
+	struct client_delivery *earlier = client_delivery_held(k, id);
+	struct client_delivery *d = malloc(sizeof(*d));
+
+	if (!d)
+		return NULL;
+	if (earlier)
+		delivery_lose(&earlier->by_id, k);
+	*d = (struct client_delivery){.event = event};
+	rp_hmap_add(&k->deliveries, &d->by_id, id);
+	return d;
+}
+
+void client_delivery_revoke(struct rp_client_consumer *k, uint64_t id, uint64_t event)
+{
+	struct client_delivery *d = client_delivery_held(k, id);
+
+	if (d)
+		delivery_lose(&d->by_id, k);
+	/* The dispatcher waits for a report even if the program has already ended the delivery. */
+	k->busy_event = event;
+	report_busy(k);
+}
+
+void client_deliveries_lose(struct rp_client_consumer *k, uint64_t event)
+{
+	rp_hmap_each(&k->deliveries, delivery_lose, k);
+	k->busy_event = event;
+	report_busy(k);
+}
+
+void client_delivery_end(struct rp_client_consumer *k, uint64_t id)
+{
+	/* The node applies a result to the delivery that the consumer holds. */
+	struct client_delivery *d = client_delivery_held(k, id);
+
+	if (!d)
+		d = find(k, id, /* is_lost= */ true);
+	if (d)
+		delivery_free(&d->by_id, k);
+}
+
+void rp_client_release(struct rp_client_consumer *k, uint64_t id)
+{
+	/* A held delivery with the same id is newer, and has a handler of its own. */
+	struct client_delivery *d = find(k, id, /* is_lost= */ true);
+
+	if (!d)
+		d = client_delivery_held(k, id);
+	if (d)
+		delivery_free(&d->by_id, k);
+}
+
+void client_deliveries_free(struct rp_client_consumer *k)
+{
+	rp_hmap_each(&k->deliveries, delivery_free, k);
+	rp_hmap_free(&k->deliveries);
+}
