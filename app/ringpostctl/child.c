@@ -99,7 +99,7 @@ static void execute(char *const *argv, const char *const *variables, const int f
 		setenv(variables[0], variables[1], 1);
 	execvp(argv[0], argv);
 	fprintf(stderr, "ringpostctl: cannot run %s: %s\n", argv[0], strerror(errno));
-	_exit(127);
+	_exit(CHILD_NOT_FOUND);
 }
 
 int child_start(struct child *p, struct rp_loop *loop, char *const *argv,
@@ -164,7 +164,8 @@ bool child_has_ended(struct child *p, char *failure, size_t size)
 		tail++;
 	for (length = strlen(tail); length > 0 && tail[length - 1] == '\n'; length--)
 		;
-	if (info.si_code == CLD_EXITED && info.si_status == 0)
+	p->status = info.si_code == CLD_EXITED ? info.si_status : CHILD_KILLED;
+	if (p->status == 0)
 		failure[0] = '\0';
 	else
 		snprintf(failure, size, "the command %s %d%s%.*s",

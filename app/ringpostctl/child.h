@@ -13,6 +13,12 @@
 /** How much of the end of standard error a failure reports. */
 #define CHILD_TAIL_BYTES 1024
 
+/** The `status` of a child that a signal has killed. */
+#define CHILD_KILLED (-1)
+/** The exit statuses with which a shell, or child_start(), reports that a command cannot run. */
+#define CHILD_NOT_EXECUTABLE 126
+#define CHILD_NOT_FOUND 127
+
 /** A child process. Zero the struct before use. */
 struct child {
 	pid_t pid; /**< 0 before the start. The process is not reaped before child_free(). */
@@ -21,6 +27,8 @@ struct child {
 	int output_fd, errors_fd;
 	struct rp_loop_fd output_watch, errors_watch;
 	uint64_t kill_ns; /**< The time for SIGKILL, or 0 unless the child is being stopped. */
+	/** Set by child_has_ended(): the exit status, or CHILD_KILLED after a signal. */
+	int status;
 	char tail[CHILD_TAIL_BYTES + 1];
 };
 

@@ -107,6 +107,7 @@ static void watch_start(struct consumer *x)
 		return;
 	create.key = bytes_of(x->key);
 	create.start_revision = x->resume_revision;
+	create.prev_kv = x->wants_prev_kv;
 	q.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
 	q.create_request = &create;
 	token.value = x->client->token;
@@ -165,6 +166,11 @@ const Mvccpb__Event *consumer_next(struct consumer *x)
 	if (x->watch)
 		rp_grpc_client_call_resume_reading(x->watch);
 	return NULL;
+}
+
+int64_t consumer_last_revision(const struct consumer *x)
+{
+	return RP_MAX(x->resume_revision - 1, (int64_t)0);
 }
 
 int consumer_close(struct consumer *x)

@@ -24,7 +24,9 @@ struct consumer {
 	enum consumer_state state;
 	char key[KEY_BYTES], uuid[RP_UUID_TEXT_BYTES + 1];
 	/** The consumer's settings, or "". The command fills this field before consumer_open(). */
-	char settings[320];
+	char settings[512];
+	bool wants_prev_kv; /**< The event of a job has the job's waiting time. Set like `settings`.
+			     */
 	/** The number of SIGINT, SIGTERM and SIGHUP signals received, and the last of them. */
 	int signal_count, last_signal;
 	/**
@@ -47,7 +49,7 @@ struct consumer {
  * Starts to consume a queue, and blocks the signals that the consumer counts. SIGCHLD also ends a
  * wait, and SIGPIPE is blocked.
  *
- * @param x Zeroed, except for `settings`.
+ * @param x Zeroed, except for `settings` and `wants_prev_kv`.
  */
 void consumer_open(struct consumer *x, struct client *c, const char *queue);
 
@@ -62,6 +64,9 @@ const Mvccpb__Event *consumer_next(struct consumer *x);
 
 /** Puts the consumer's `settings`. A failure detaches the consumer or ends it. */
 void consumer_configure(struct consumer *x);
+
+/** Returns the revision up to which events have arrived, or 0 before the first event. */
+int64_t consumer_last_revision(const struct consumer *x);
 
 /** Leaves the queue, which releases the unacked messages. Returns 1 if the consumer has failed. */
 int consumer_close(struct consumer *x);

@@ -246,6 +246,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--fail-fast", &o->fail_fast},
 		{"--need", NULL, &o->need},
 		{"--capabilities", NULL, &o->capabilities},
+		{"--name", NULL, &o->worker_name},
+		{"--ready", NULL, &o->ready_check},
 		{"--password", NULL, &o->password},
 		{"--node", NULL, &o->node},
 		{"--message-key", NULL, &o->message_key},

@@ -7,29 +7,46 @@
  * Callbacks only record what has happened. After each iteration of the event loop, task_step()
  * advances every task. A task has at most one call in progress, and reads no output in the
  * meantime, so a slow requester slows only the command of its own job.
+ *
+ * A command takes a slot from its start until its exit, even if its job has ended earlier. The
+ * worker returns a delivery for which no slot is free.
  */
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sysexits.h>
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/process_name.h>
+#include <base/util/span.h>
+#include <model/consumer_settings.h>
 #include <model/envelope.h>
 #include <model/json.h>
 
 #include "child.h"
 #include "commands.h"
 #include "consumer.h"
+#include "readiness.h"
+#include "slot_report.h"
 
 #define CHUNK_BYTES_MAX 65536
 /** The delay before a failed plain message is retried doubles from 1 s up to this limit. */
 #define BACKOFF_MS_MAX 60000
 
 enum task_state {
-	TASK_WAITING,	/**< The command of a withdrawn task may still have the slot. */
+	TASK_NEW,	/**< The next step starts the command, or returns the delivery. */
 	TASK_RUNNING,	/**< The command's output is being sent. */
-	TASK_REPORTING, /**< The command has ended, and its outcome is being sent. */
+	TASK_REPORTING, /**< No command runs, and the outcome or the return is being sent. */
 	TASK_STOPPING,	/**< The task is over, and ends as soon as its command has stopped. */
+};
+
+/** What the end of a command means. */
+enum verdict {
+	VERDICT_SUCCEEDED,
+	VERDICT_FAILED,	  /**< The command has chosen to fail, for example because of its input. */
+	VERDICT_REJECTED, /**< Another worker should get the job. */
+	VERDICT_FAULT,	  /**< The failure is the worker's, and counts towards its ejection. */
 };
 
 /** One delivery of a job or a plain message. */
@@ -38,9 +55,11 @@ struct task {
 	struct worker *worker;
 	enum task_state state;
 	char *key; /**< The delivered key. */
-	int64_t attempt;
+	int64_t attempt, revision;
+	uint64_t job_id, waited_ms;
 	bool is_job;
 	bool has_reply_queue;
+	bool has_output;
 	uint64_t deadline_ns;
 	size_t chunk_bytes_max;
 	char *headers; /**< A JSON object. */
@@ -49,6 +68,7 @@ struct task {
 	uint64_t chunk_count; /**< The chunks that the node has confirmed. */
 	/** The value to put until the node confirms it, or NULL. An ack is the empty string. */
 	char *pending;
+	bool pending_is_chunk; /**< Otherwise the value is for the delivered key itself. */
 	struct rp_grpc_client_call *call;
 	uint64_t retry_ns;
 };
@@ -57,12 +77,35 @@ struct worker {
 	struct consumer consumer;
 	const struct options *options;
 	struct rp_list tasks;
-	uint32_t free_slots;
+	struct readiness readiness;
+	struct slot_report report;
+	uint32_t command_count; /**< The commands that have not exited. */
+	bool is_stopping;
 };
 
 static const char *message_key(const struct task *t)
 {
 	return strrchr(t->key, '/') + 1;
+}
+
+static uint32_t worker_slots(const struct worker *w)
+{
+	return w->is_stopping ? 0 : w->readiness.slots;
+}
+
+/* Counts the commands that still run for tasks that are over. */
+static uint32_t worker_busy_count(const struct worker *w)
+{
+	const struct rp_list *node;
+	uint32_t count = 0;
+
+	rp_list_foreach (node, &w->tasks) {
+		const struct task *t = rp_list_entry(node, struct task, node);
+
+		if (t->state == TASK_STOPPING && t->child.pid != 0)
+			count++;
+	}
+	return count;
 }
 
 static void task_stop(struct task *t)
@@ -86,6 +129,21 @@ static void tasks_stop(struct worker *w, const char *key)
 	}
 }
 
+/* Returns the waiting time of the job in an event, or 0. */
+static uint64_t waited_ms_of(const Mvccpb__Event *event)
+{
+	static const char *const names[] = {"waited_ms"};
+	struct rp_json_summary summary;
+	struct rp_span member;
+	uint64_t waited_ms;
+
+	if (!event->prev_kv)
+		return 0;
+	if (!rp_json_scan(span_of(event->prev_kv->value), names, 1, &member, &summary))
+		return 0;
+	return rp_json_unsigned(member, &waited_ms) ? waited_ms : 0;
+}
+
 static void event_handle(struct worker *w, const Mvccpb__Event *event)
 {
 	char *key = strndup((const char *)event->kv->key.data, event->kv->key.len);
@@ -98,6 +156,7 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	/* A new delivery of a message replaces the earlier one. */
 	tasks_stop(w, key);
 	if (event->type != MVCCPB__EVENT__EVENT_TYPE__PUT) {
+		slot_report_on_revocation(&w->report);
 		free(key);
 		return;
 	}
@@ -105,6 +164,9 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	t->worker = w;
 	t->key = key;
 	t->attempt = RP_MAX(event->kv->version, (int64_t)1);
+	t->revision = event->kv->mod_revision;
+	t->job_id = (uint64_t)event->kv->lease;
+	t->waited_ms = waited_ms_of(event);
 	t->is_job = t->has_reply_queue = event->kv->lease != 0;
 	if (!t->is_job || rp_envelope_parse(&e, value, &why) != RP_ENVELOPE_OK)
 		e = (struct rp_envelope){0};
@@ -117,23 +179,68 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	rp_list_push_back(&w->tasks, &t->node);
 }
 
-/* Prepares the final chunk, the ack or the retry. `failure` is "" after a success. */
-static void task_report(struct task *t, const char *failure)
+/* Interprets the status of a command that has ended. docs/reference/cli.md lists the statuses. */
+static enum verdict verdict_of(const struct task *t)
+{
+	switch (t->child.status) {
+	case 0:
+		return VERDICT_SUCCEEDED;
+	case EX_TEMPFAIL:
+		/* After its first output, a job cannot go to another worker. */
+		return t->has_output ? VERDICT_FAULT : VERDICT_REJECTED;
+	case EX_UNAVAILABLE:
+	case CHILD_NOT_EXECUTABLE:
+	case CHILD_NOT_FOUND:
+	case CHILD_KILLED:
+		return VERDICT_FAULT;
+	default:
+		return VERDICT_FAILED;
+	}
+}
+
+/* Prepares the final chunk of a job, or the reject. Returns as asprintf() does. */
+static int job_report(struct task *t, enum verdict verdict, const char *failure)
 {
 	uint8_t reason[RP_JSON_STRING_BYTES_MAX(2 * CHILD_TAIL_BYTES) + 1];
-	int64_t delay_ms = (int64_t)1000 << RP_MIN(t->attempt - 1, (int64_t)6);
-	int rc;
+	/* The code WORKER_ERROR marks a fault by itself. */
+	const char *code = verdict == VERDICT_FAULT ? "WORKER_ERROR" : "COMMAND_FAILED";
 
+	t->pending_is_chunk = verdict != VERDICT_REJECTED;
+	if (verdict == VERDICT_SUCCEEDED)
+		return asprintf(&t->pending, "{\"v\":1,\"final\":true}");
+	if (verdict == VERDICT_REJECTED)
+		return asprintf(&t->pending, "reject:%s", failure);
 	*rp_json_string_write(reason, span_of(bytes_of(failure))) = '\0';
-	if (failure[0] == '\0')
-		rc = asprintf(&t->pending, "%s", t->is_job ? "{\"v\":1,\"final\":true}" : "");
-	else if (t->is_job)
-		rc = asprintf(&t->pending,
-			"{\"v\":1,\"final\":true,\"error\":{\"code\":\"WORKER_ERROR\",\"reason\":%s}}",
-			reason);
-	else
-		rc = asprintf(&t->pending, "retry:%" PRId64 ":%s",
-			RP_MIN(delay_ms, (int64_t)BACKOFF_MS_MAX), failure);
+	return asprintf(&t->pending,
+		"{\"v\":1,\"final\":true,\"error\":{\"code\":\"%s\",\"reason\":%s}}", code, reason);
+}
+
+/* Prepares the ack or the retry of a plain message. Returns as asprintf() does. */
+static int message_report(struct task *t, enum verdict verdict, const char *failure)
+{
+	int64_t delay_ms = (int64_t)1000 << RP_MIN(t->attempt - 1, (int64_t)6);
+
+	if (verdict == VERDICT_SUCCEEDED)
+		return asprintf(&t->pending, "%s", "");
+	return asprintf(&t->pending, "%sretry:%" PRId64 ":%s",
+		verdict == VERDICT_FAULT ? "fault:" : "", RP_MIN(delay_ms, (int64_t)BACKOFF_MS_MAX),
+		failure);
+}
+
+/* Prepares the outcome of a task. `failure` explains a verdict other than a success. */
+static void task_report(struct task *t, enum verdict verdict, const char *failure)
+{
+	int rc = t->is_job ? job_report(t, verdict, failure) : message_report(t, verdict, failure);
+
+	RP_ASSERT(rc >= 0);
+	t->state = TASK_REPORTING;
+}
+
+/* Prepares the return of a delivery for which no slot is free. */
+static void task_return(struct task *t)
+{
+	int rc = asprintf(&t->pending, "return:%" PRId64, t->revision);
+
 	RP_ASSERT(rc >= 0);
 	t->state = TASK_REPORTING;
 }
@@ -141,25 +248,38 @@ static void task_report(struct task *t, const char *failure)
 static void task_start(struct task *t, uint64_t now_ns)
 {
 	struct worker *w = t->worker;
-	char attempt[24], left_ms[24] = "", failure[128];
+	char attempt[24], left_ms[24] = "", job_id[24] = "", waited_ms[24] = "", failure[128];
 	const char *variables[] = {"RINGPOST_QUEUE", w->options->argv[0], "RINGPOST_MESSAGE_KEY",
 		message_key(t), "RINGPOST_ATTEMPT", attempt, "RINGPOST_TIMEOUT_MS", left_ms,
-		"RINGPOST_HEADERS", t->headers, NULL};
+		"RINGPOST_JOB_ID", job_id, "RINGPOST_WAITED_MS", waited_ms, "RINGPOST_HEADERS",
+		t->headers, NULL};
 	int rc;
 
 	snprintf(attempt, sizeof(attempt), "%" PRId64, t->attempt);
-	if (t->is_job)
+	if (t->is_job) {
 		snprintf(left_ms, sizeof(left_ms), "%" PRIu64,
 			(uint64_t)((t->deadline_ns - now_ns) / RP_NS_PER_MS));
+		snprintf(job_id, sizeof(job_id), "%" PRIu64, t->job_id);
+		snprintf(waited_ms, sizeof(waited_ms), "%" PRIu64, t->waited_ms);
+	}
 	rc = child_start(&t->child, w->consumer.client->loop, w->options->argv + 1, variables,
 		span_of(t->input), t->is_job);
 	if (rc == 0) {
-		w->free_slots--;
+		w->command_count++;
 		t->state = TASK_RUNNING;
 	} else {
 		snprintf(failure, sizeof(failure), "cannot start the command: %s", strerror(-rc));
-		task_report(t, failure);
+		task_report(t, VERDICT_FAULT, failure);
 	}
+}
+
+/* Frees the slot of a task whose command has exited, unless the task has no slot. */
+static void task_reap(struct task *t)
+{
+	if (t->child.pid == 0)
+		return;
+	t->worker->command_count--;
+	child_free(&t->child);
 }
 
 /* Turns the next output into a chunk, or reports the outcome after the last output. */
@@ -169,17 +289,29 @@ static void task_read(struct task *t)
 	size_t length = child_read(&t->child, output, t->chunk_bytes_max);
 	char failure[2 * CHILD_TAIL_BYTES];
 
+	if (length > 0)
+		t->has_output = true;
 	if (length > 0 && t->has_reply_queue) {
 		char *member = data_encode((struct rp_span){output, length});
 
 		RP_ASSERT(asprintf(&t->pending, "{\"v\":1,%s}", member) >= 0);
+		t->pending_is_chunk = true;
 		free(member);
 	} else if (length > 0) {
 		/* Nothing else would wake the loop for the next read. */
 		rp_loop_wake(t->worker->consumer.client->loop);
 	} else if (child_has_ended(&t->child, failure, sizeof(failure))) {
-		task_report(t, failure);
+		/* The next job can arrive before the node has confirmed the outcome. */
+		task_reap(t);
+		task_report(t, verdict_of(t), failure);
 	}
+}
+
+/* Returns true if a call has failed because the job has ended, or has been delivered again. */
+static bool says_delivery_is_over(enum rp_grpc_code code)
+{
+	return code == RP_GRPC_FAILED_PRECONDITION || code == RP_GRPC_NOT_FOUND ||
+	       code == RP_GRPC_ALREADY_EXISTS;
 }
 
 static void on_sent(
@@ -202,9 +334,7 @@ static void on_sent(
 	} else if (t->state == TASK_RUNNING && strstr(message, "not a job with a reply queue")) {
 		t->has_reply_queue = false;
 	} else {
-		/* With these two codes, the job has ended or another consumer has the message. */
-		if (code != RP_GRPC_OK && code != RP_GRPC_FAILED_PRECONDITION &&
-			code != RP_GRPC_NOT_FOUND)
+		if (code != RP_GRPC_OK && !says_delivery_is_over(code))
 			fprintf(stderr, "ringpostctl: cannot respond to %s: %s: %s\n",
 				ESCAPED(message_key(t)), rp_grpc_code_name(code), ESCAPED(message));
 		task_stop(t);
@@ -219,7 +349,7 @@ static void task_send(struct task *t)
 	char chunk_key[KEY_BYTES];
 
 	snprintf(chunk_key, sizeof(chunk_key), "%s/%" PRIu64, t->key, t->chunk_count);
-	ack.key = put.key = bytes_of(t->is_job ? chunk_key : t->key);
+	ack.key = put.key = bytes_of(t->pending_is_chunk ? chunk_key : t->key);
 	put.value = bytes_of(t->pending);
 	/* The call has no deadline, because a put waits while the requester is behind. */
 	t->call = call_start(t->worker->consumer.client, is_ack ? KV_DELETE : KV_PUT,
@@ -228,8 +358,7 @@ static void task_send(struct task *t)
 
 static void task_free(struct task *t)
 {
-	t->worker->free_slots += t->child.pid != 0;
-	child_free(&t->child);
+	task_reap(t);
 	rp_list_remove(&t->node);
 	free(t->input.data);
 	free(t->pending);
@@ -248,7 +377,9 @@ static void task_step(struct task *t)
 	/* The node withdraws an expired job, but the node may be unreachable. */
 	if (now_ns >= t->deadline_ns)
 		task_stop(t);
-	if (t->state == TASK_WAITING && w->free_slots > 0)
+	if (t->state == TASK_NEW && w->command_count >= worker_slots(w))
+		task_return(t);
+	if (t->state == TASK_NEW)
 		task_start(t, now_ns);
 	if (t->state == TASK_RUNNING && !t->pending)
 		task_read(t);
@@ -264,31 +395,22 @@ static void task_step(struct task *t)
 	}
 }
 
-static void settings_write(struct worker *w, uint32_t slots)
-{
-	snprintf(w->consumer.settings, sizeof(w->consumer.settings), ";prefetch=%u;cap=%s", slots,
-		w->options->capabilities ?: "");
-}
-
 /* Works until a signal has arrived and all tasks have ended. Returns 1 if it had to give up. */
 static int worker_run(struct worker *w)
 {
 	struct consumer *x = &w->consumer;
-	bool stopping = false;
 
 	for (;;) {
 		const Mvccpb__Event *event;
 		struct rp_list *node, *next;
-		bool giving_up;
+		bool giving_up, needs_timeout;
 
-		if (x->signal_count > 0 && !stopping) {
-			stopping = true;
-			settings_write(w, 0);
-			if (x->state == CONSUMER_STARTING || x->state == CONSUMER_WATCHING)
-				consumer_configure(x);
-		}
-		if (x->forgotten)
+		w->is_stopping = x->signal_count > 0;
+		readiness_step(&w->readiness);
+		if (x->forgotten) {
 			tasks_stop(w, NULL);
+			slot_report_repeat(&w->report);
+		}
 		x->forgotten = false;
 		while ((event = consumer_next(x)))
 			event_handle(w, event);
@@ -297,16 +419,22 @@ static int worker_run(struct worker *w)
 			tasks_stop(w, NULL);
 		rp_list_foreach_safe (node, next, &w->tasks)
 			task_step(rp_list_entry(node, struct task, node));
-		if (rp_list_empty(&w->tasks) && (stopping || giving_up))
+		if (rp_list_empty(&w->tasks) && (w->is_stopping || giving_up))
 			return giving_up;
-		/* The timeout serves the deadlines, retries and grace periods of the tasks. */
-		consumer_wait(x, rp_list_empty(&w->tasks) ? RP_NEVER : RETRY_NS);
+		slot_report_update(&w->report, worker_slots(w), worker_busy_count(w));
+		/* The timeout serves deadlines, retries, grace periods and readiness checks. */
+		needs_timeout =
+			!rp_list_empty(&w->tasks) || w->report.is_due || w->readiness.command;
+		consumer_wait(x, needs_timeout ? RETRY_NS : RP_NEVER);
 	}
 }
 
 int work(struct client *c, const struct options *o)
 {
-	struct worker w = {.options = o, .free_slots = o->slots ?: 1};
+	struct worker w = {.options = o, .consumer.wants_prev_kv = true};
+	char default_name[RP_CONSUMER_NAME_BYTES_MAX + 1];
+	const char *name = o->worker_name ?: default_name;
+	const char *name_fault;
 	int rc;
 
 	if (queue_name_check(o->argv[0]) != 0)
@@ -315,6 +443,11 @@ int work(struct client *c, const struct options *o)
 				       strchr(o->capabilities, ';')))
 		return bad_usage(
 			"--capabilities: the list must have at most 255 bytes and no semicolon");
+	rp_process_name(default_name, sizeof(default_name));
+	name_fault = rp_consumer_settings_fault(
+		&(struct rp_consumer_settings){.name = rp_span_of(name)});
+	if (name_fault)
+		return bad_usage("--name: the name %s", name_fault);
 	if (!child_is_runnable(o->argv[1]))
 		return bad_usage(
 			"\"%s\" is not a program in PATH or an executable file", o->argv[1]);
@@ -323,8 +456,11 @@ int work(struct client *c, const struct options *o)
 	/* If SIGCHLD were ignored, the kernel would discard the exit status of each command. */
 	signal(SIGCHLD, SIG_DFL);
 	rp_list_init(&w.tasks);
-	settings_write(&w, w.free_slots);
+	readiness_init(&w.readiness, c->loop, o->ready_check, o->slots ?: 1);
+	slot_report_init(&w.report, &w.consumer, name, o->capabilities ?: "", worker_slots(&w));
 	consumer_open(&w.consumer, c, o->argv[0]);
 	rc = worker_run(&w);
+	slot_report_cancel(&w.report);
+	readiness_close(&w.readiness);
 	return consumer_close(&w.consumer) || rc;
 }

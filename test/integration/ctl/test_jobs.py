@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests `ringpostctl run` and `work`, and the commands and options for scheduling, against real nodes."""
+import base64
 import json
 import os
 import pathlib
@@ -102,7 +103,8 @@ def test_data(sh):
 
     for words, text in ((["run", "a/b", "x"], "no slash"), (["run", "q", "x", "-H", "x"], "NAME:VALUE"),
                         (["run", "q", "x", "--priority", "10"], "from 0 to 9"), (["work", "q"], "COMMAND is missing"),
-                        (["work", "q", "--", "no-such-program"], "not a program")):
+                        (["work", "q", "--", "no-such-program"], "not a program"),
+                        (["work", "q", "--name", "a;b", "--", "cat"], "--name")):
         assert text in sh.ctl(*words, status=2)
 
 
@@ -110,8 +112,11 @@ def test_failures(sh):
     """A failed command fails its job or retries its message, and an ended job stops its command."""
     worker = sh.work("sh", "--slots", "2", "--", "sh")
     errors = sh.run("sh", "seq 1000 >&2; echo out of pizza >&2; exit 3", status=1)
-    assert "WORKER_ERROR: the command exited with status 3" in errors and errors.endswith("1000\nout of pizza\n"), errors
-    assert "killed by signal 9" in sh.run("sh", "kill -9 $$", status=1)
+    assert "COMMAND_FAILED: the command exited with status 3" in errors and errors.endswith("1000\nout of pizza\n"), errors
+    assert "WORKER_ERROR: the command was killed by signal 9" in sh.run("sh", "kill -9 $$", status=1)
+    for script, code in (("exit 69", "WORKER_ERROR"), ("no-such-program", "WORKER_ERROR"), ("exit 75", "REJECTED"),
+                         ("echo begun; exit 75", "WORKER_ERROR")):
+        assert code in sh.run("sh", script, status=1)
 
     stubborn = "trap '' TERM; sleep 600 & echo $!; wait"
     p = sh.start("run", "sh", "-t", "10m", stubborn)
@@ -150,6 +155,74 @@ def test_failures(sh):
     worker.send_signal(signal.SIGINT)
     worker.terminate()
     assert (worker.wait(WAIT_S), held.wait(WAIT_S)) == (1, 1)
+
+
+def record_of(sh, queue):
+    """Returns the record of a queue's only consumer."""
+    [record] = json.loads(sh.cluster.nodes[0].etcdctl("get", "--prefix", f"/q/{queue}/c/", "-w", "json").stdout)["kvs"]
+    return record
+
+
+def test_a_slot_is_free_when_its_command_has_exited(sh):
+    """A healthy job writes no record, and the job after a cancellation waits in the queue for the old command."""
+    sh.work("sh", "--name", "only", "--", "sh")
+    before = record_of(sh, "sh")
+    assert b";name=only" in base64.b64decode(before["value"])
+    sh.run("sh", "true")
+    assert record_of(sh, "sh") == before
+
+    first = sh.start("run", "sh", "-t", "10m", "trap '' TERM; echo $$; sleep 600")
+    pid = int(first.stdout.readline())
+    second = sh.start("run", "sh", "-t", "10m",
+                      f"[ ! -e /proc/{pid} ] && echo $RINGPOST_ATTEMPT $RINGPOST_JOB_ID $RINGPOST_WAITED_MS")
+    jobs = wait_until("the second job waits", lambda: [job for job in sh.cluster.nodes[0].ctl_json("job", "list", "sh")["jobs"]
+                                                       if job["state"] == "ready"])
+    first.send_signal(signal.SIGINT)
+    attempt, job_id, waited_ms = map(int, second.stdout.readline().split())
+    # The old command gets SIGKILL after 2 s.
+    assert (attempt, job_id) == (1, int(jobs[0]["job"])) and waited_ms >= 2000
+
+
+def test_a_frozen_worker_gets_no_more_jobs_than_it_has_slots(sh):
+    frozen = sh.work("q", "--", "echo", "frozen")
+    frozen.send_signal(signal.SIGSTOP)
+    lost = sh.start("run", "q", "x", "-t", "10m")
+    node = sh.cluster.nodes[0]
+    wait_until("the worker has the job", lambda: node.ctl_json("job", "list", "q")["jobs"][0]["state"] != "ready")
+    lost.send_signal(signal.SIGINT)
+    lost.wait(WAIT_S)
+    waiting = sh.start("run", "q", "x", "-t", "10m")
+    healthy = sh.start("work", "q", "--", "echo", "healthy")
+    assert waiting.stdout.read() == b"healthy\n"
+    healthy.terminate()
+    assert healthy.wait(WAIT_S) == 0
+    frozen.send_signal(signal.SIGCONT)
+    assert sh.run("q", "x") == b"frozen\n"
+
+
+def test_a_rejected_job_goes_to_another_worker(sh):
+    sh.work("q", "--", "sh", "-c", "touch rejected; exit 75")
+    sh.start("work", "q", "--", "echo", "taken")
+    wait_until("both workers are ready", lambda: len(sh.consumers("q")) == 2)
+    wait_until("a job has met both workers",
+               lambda: sh.run("q", "x") == b"taken\n" and (sh.folder / "rejected").exists())
+
+
+def test_the_readiness_check_decides_the_slots(sh):
+    worker = sh.start("work", "sh", "--ready", "cat ready 2>/dev/null", "--", "sh", stderr=subprocess.PIPE)
+    assert b"not ready" in worker.stderr.readline()
+    assert "DEADLINE_EXCEEDED" in sh.run("sh", "true", "-t", "300ms", status=1)
+    (sh.folder / "next").write_text("slots=2\n")
+    (sh.folder / "next").rename(sh.folder / "ready")
+    held = [sh.hold("sh", "go") for _ in range(2)]
+    assert b"slots: 2" in worker.stderr.readline()
+    (sh.folder / "ready").unlink()
+    assert b"not ready" in worker.stderr.readline()
+    sh.release("go", *held)
+    waiting = sh.start("run", "sh", "-t", "10m", "[ -e ready ] && echo $RINGPOST_ATTEMPT")
+    assert "DEADLINE_EXCEEDED" in sh.run("sh", "true", "-t", "300ms", status=1)
+    (sh.folder / "ready").touch()
+    assert waiting.stdout.read() == b"1\n"
 
 
 @pytest.mark.parametrize("sh", [2], indirect=True)

@@ -95,7 +95,7 @@ def start_pools(site):
     for _ in range(3):
         site.hold("busy", step="echo token")
     assert site.submit("healthy", "echo done").wait(WAIT_S) == 0
-    assert [site.submit("broken", script).wait(WAIT_S) for script in ["exit 1"] * 5 + ["echo done"]] == [1] * 5 + [0]
+    assert [site.submit("broken", script).wait(WAIT_S) for script in ["exit 69"] * 5 + ["echo done"]] == [1] * 5 + [0]
     site.wait_queue("broken", recent_jobs=6, recent_failures=5, failing=True)
     site.wait_queue("busy", ready=2, saturated=True)
 
