@@ -24,7 +24,7 @@ import ringpost
 WORKERS = 8
 MEAN_S = 0.2
 WARM_UP_S = 5
-# The time for a worker's subscription or a proxy's listener to take effect.
+# The time for a worker to subscribe or listen, and for a response to arrive.
 SETTLE_S = 1
 START_S = 60
 HAPROXY = """
@@ -168,6 +168,11 @@ class Pool(contextlib.AsyncExitStack):
                 raise RuntimeError("a worker has not started")
         await asyncio.sleep(SETTLE_S)
         await self.connect()
+        await asyncio.wait_for(self.until_served(), START_S)
+
+    async def until_served(self):
+        while not isinstance(await self.call(MEAN_S), Run):
+            await asyncio.sleep(MEAN_S)
 
     async def call(self, job, **attributes):
         """Runs a job, and returns its Run, or the exception with which the job has failed."""
@@ -214,10 +219,7 @@ class Haproxy(Pool):
                                 balance="hdr(key)" if self.by_key else "leastconn")
         with open(f"{self.folder}/config", "w", encoding="ascii") as f:
             f.write(config + "".join(f"    server w{n} unix@{self.folder}/{n}\n" for n in range(self.workers)))
-        proxy = await self.spawn(self.address, "-db", "-f", f.name)
-        await asyncio.sleep(SETTLE_S)
-        if proxy.returncode is not None:
-            raise RuntimeError("HAProxy has not started")
+        await self.spawn(self.address, "-db", "-f", f.name)
 
     async def exchange(self, job, affinity):
         reader, writer = await asyncio.open_unix_connection(f"{self.folder}/front")
