@@ -265,6 +265,22 @@ int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	return 0;
 }
 
+int sim_return(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], int64_t revision, uint64_t token)
+{
+	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+	const struct rp_queue_unseen unseen = {(uint64_t)revision};
+	struct request *r = request_new(
+		&s->nodes[node], RP_QUEUE_RETRY, queue, sizeof(ref) + sizeof(unseen), token);
+
+	if (!r)
+		return -ENOTCONN;
+	memcpy(ref.consumer, uuid, RP_UUID_BYTES);
+	memcpy(r->bytes, &ref, sizeof(ref));
+	memcpy(r->bytes + sizeof(ref), &unseen, sizeof(unseen));
+	return 0;
+}
+
 int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
 {
@@ -333,17 +349,27 @@ struct sim_response *sim_response_begin(uint64_t id, uint32_t first_number)
 	return &r;
 }
 
-void sim_response_add(struct sim_response *r, struct rp_span body, bool final, const char *code)
+static void response_add(
+	struct sim_response *r, struct rp_span body, const char *code, uint8_t flags)
 {
-	const struct rp_message m = {.key = text(code ?: ""),
-		.value = body,
-		.flags = RP_MESSAGE_RAW | (final ? RP_MESSAGE_FINAL : 0) |
-			 (code ? RP_MESSAGE_FAILED : 0)};
+	const struct rp_message m = {
+		.key = text(code ?: ""), .value = body, .flags = RP_MESSAGE_RAW | flags};
 
 	RP_ASSERT(r->response.batch.length + rp_message_size(&m) <= sizeof(r->bytes));
 	rp_message_write(r->bytes + r->response.batch.length, &m);
 	r->response.batch.length += rp_message_size(&m);
 	r->response.count++;
+}
+
+void sim_response_add(struct sim_response *r, struct rp_span body, bool final, const char *code)
+{
+	response_add(
+		r, body, code, (final ? RP_MESSAGE_FINAL : 0) | (code ? RP_MESSAGE_FAILED : 0));
+}
+
+void sim_response_add_fault(struct sim_response *r, struct rp_span body, const char *code)
+{
+	response_add(r, body, code, RP_MESSAGE_FINAL | RP_MESSAGE_FAILED | RP_MESSAGE_FAULT);
 }
 
 int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t uuid[RP_UUID_BYTES],

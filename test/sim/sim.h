@@ -251,6 +251,10 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint32_t delay_ms, uint64_t token);
 
+/** Returns the delivery `revision` of the message `id`, which no handler has begun. */
+int sim_return(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], int64_t revision, uint64_t token);
+
 /**
  * Settles the message `id` as a NATS client does, whichever consumer has the message now, if any.
  *
@@ -282,6 +286,9 @@ struct sim_response *sim_response_begin(uint64_t id, uint32_t first_number);
 
 /** Adds a chunk. With a `code`, the chunk must be final and fails the job. */
 void sim_response_add(struct sim_response *r, struct rp_span body, bool final, const char *code);
+
+/** Adds a final chunk that fails the job with `code`, and is marked as the worker's fault. */
+void sim_response_add_fault(struct sim_response *r, struct rp_span body, const char *code);
 
 /** Sends a batch of chunks as the consumer `uuid`. */
 int sim_respond(struct sim *s, unsigned node, const char *queue, const uint8_t uuid[RP_UUID_BYTES],

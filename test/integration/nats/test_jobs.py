@@ -159,6 +159,25 @@ def test_jobs_cross_nodes(start):
         check(a, b)
 
 
+def test_a_poison_job_kills_three_workers_and_spares_its_neighbour(start):
+    """A worker that restarts gets both jobs twice. The third worker gets only the poison job, which then fails."""
+    node, = start(make_cluster(1)).nodes
+    c = Client(node.nats)
+    w = worker(node.nats, "q", slots=4)
+    poison, innocent = (c.start("$RP.JOB.q", data, {"Ringpost-Timeout-Ms": "600000"}) for data in (b"poison", b"innocent"))
+    for expected in ([b"poison", b"innocent"], [b"poison", b"innocent"], [b"poison"]):
+        assert [w.job()[1] for _ in expected] == expected
+        w.close()
+        w = worker(node.nats, "q", slots=4)
+
+    id_, data = w.job()
+    assert data == b"innocent"
+    w.command(f"final.{id_}.0.1", b"done")
+    assert outcome(c, innocent) == b"done"
+    failure = outcome(c, poison)
+    assert failure.startswith("WORKER_LOST") and "crash its workers" in failure
+
+
 def test_a_stopping_node_waits_for_the_jobs_that_cannot_resume(start):
     a, b = start(make_cluster(2, stop={"grace_ms": 60000})).nodes
     c, w, s = Client(a.nats), Worker(a.nats, "q"), requester(a.nats)

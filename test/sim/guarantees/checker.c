@@ -22,6 +22,9 @@
 #define ANTI_ENTROPY_NS (35 * SEC)
 #define REPORTS_MAX 4
 #define GROUPS 5
+/* By default, and under the limits that the definitions set. */
+#define POISON_CRASHES_MAX 3
+#define SUSPECT_CRASHES 2
 
 #define EXPECT(condition, ...) ((condition) ? (void)0 : checker_fail(__VA_ARGS__))
 
@@ -90,6 +93,11 @@ static bool is_durable(const struct message *m)
 static bool is_job(const struct message *m)
 {
 	return m->queue->content == CONTENT_JOBS;
+}
+
+static bool is_sick_pool(const struct queue *q)
+{
+	return scenario.has_sick_workers && q == scenario.jobs;
 }
 
 static bool is_undisturbed(const struct message *m)
@@ -538,15 +546,21 @@ static void choose_attributes(struct message *m)
 		.affinity = span_of(one_in(2) ? "" : names[random_below(GROUPS)])};
 }
 
+bool checker_has_space(unsigned count)
+{
+	return checker.message_count + count < MESSAGES_MAX;
+}
+
 struct message *checker_new_message(const struct queue *q, uint32_t length, unsigned reserve)
 {
 	unsigned number = checker.message_count;
 
-	if (number + reserve >= MESSAGES_MAX)
+	if (!checker_has_space(reserve))
 		return NULL;
 	checker.message_count++;
 	messages[number] = (struct message){.number = number, .queue = q, .length = length};
-	if (q->has_attributes)
+	/* A probe must be able to take any free slot, whatever the limits of the groups are. */
+	if (q->has_attributes && !(is_sick_pool(q) && number >= checker.first_probe))
 		choose_attributes(&messages[number]);
 	return &messages[number];
 }
@@ -851,6 +865,7 @@ void checker_on_consumer_ended(unsigned consumer, enum sim_end reason)
 void checker_on_job(struct message *m, unsigned node, const struct job_history *job)
 {
 	m->job = *job;
+	m->meets_limit |= m->group && scenario.job_policy.group_depth_max;
 	checker_on_put(m, node);
 	/* An inbox reports only a refusal. */
 	m->put_open = !job->has_inbox;
@@ -865,6 +880,27 @@ struct rp_span checker_chunk(const struct message *m, uint32_t attempt, uint32_t
 	chunk[0] = (uint8_t)attempt;
 	chunk[1] = (uint8_t)number;
 	return (struct rp_span){chunk, m->job.chunk_bytes};
+}
+
+void checker_on_return(struct message *m)
+{
+	NOTE("message %u: consumer %u has no free slot", m->number, m->consumer);
+	counts.jobs_returned++;
+	/* The next delivery may have the same count. */
+	m->attempt--;
+	m->released = true;
+}
+
+void checker_on_worker_crash(struct message *m)
+{
+	m->job.crashes++;
+	EXPECT(!m->job.is_poison || m->job.crashes <= POISON_CRASHES_MAX || !is_strict(m),
+		"poison: job %u has killed %u workers", m->number, m->job.crashes);
+}
+
+bool checker_is_suspect(const struct message *m)
+{
+	return m->job.crashes >= SUSPECT_CRASHES && is_strict(m);
 }
 
 void checker_on_worker_error(struct message *m)
@@ -889,9 +925,24 @@ static bool is_same(struct rp_span a, struct rp_span b)
 	return a.length == b.length && memcmp(a.data, b.data, a.length) == 0;
 }
 
+/* Returns true if the policy's limits on time may have ended a job by now. */
+static bool may_be_out_of_time(const struct message *m)
+{
+	const struct rp_queue_policy *p = &scenario.job_policy;
+	uint64_t age_ns = now_ns() - m->put_ns + IN_FLIGHT_NS;
+
+	if (p->wait_max_ns && age_ns >= p->wait_max_ns && !m->job.started)
+		return true;
+	/* A job whose deadline is near may also be shed before that deadline. */
+	return p->job_ttl_max_ms && m->number < checker.first_probe &&
+	       (!m->job.started || age_ns >= p->job_ttl_max_ms * MS);
+}
+
 /* Returns true if the cluster has a reason to fail a job. */
 static bool may_fail(const struct message *m)
 {
+	if (may_be_out_of_time(m))
+		return true;
 	/* A requester that has resumed elsewhere learns of a refusal as a cancellation. */
 	if (m->meets_limit && m->job.resumed && m->attempt == 0)
 		return true;
@@ -903,10 +954,15 @@ static bool may_fail(const struct message *m)
 static void on_job_failed(struct message *m, const struct sim_delivery *d)
 {
 	bool by_worker = is_same(d->code, span_of(WORKER_CODE));
+	bool is_shed = is_same(d->code, span_of("OVERLOADED"));
 
 	m->job.state = JOB_FAILED;
 	counts.jobs_failed += by_worker;
 	counts.jobs_ended += !by_worker;
+	counts.jobs_shed += is_shed;
+	counts.jobs_poison += m->job.is_poison && m->job.crashes == POISON_CRASHES_MAX;
+	EXPECT(!is_shed || !m->job.started || !is_strict(m), "job %u was shed after its start",
+		m->number);
 	EXPECT(!by_worker || (m->job.worker_failed && is_same(d->value, span_of(m->queue->name))),
 		"G7: job %u has an error that its worker has not sent", m->number);
 	EXPECT(by_worker || may_fail(m), "G3: job %u has failed with %.*s without a failure",

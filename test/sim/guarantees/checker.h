@@ -27,6 +27,8 @@ struct job_history {
 	uint32_t chunk_count, chunk_bytes; /**< The response that every worker would send. */
 	/** A client has given the job a reason to fail, such as a cancel or a short deadline. */
 	bool may_fail;
+	bool is_poison;	    /**< The job crashes every worker that begins it. */
+	unsigned crashes;   /**< The workers that have crashed while they ran the job. */
 	bool resumed;	    /**< The requester has reconnected, and may have missed a refusal. */
 	bool started;	    /**< A worker has been told that a chunk has arrived. */
 	bool worker_failed; /**< A worker has sent a chunk that fails the job. */
@@ -143,6 +145,9 @@ void checker_on_record_changed(const char *queue, const struct rp_durable_record
 /** Adds a message to the history. Returns NULL if fewer than `reserve` messages would be left. */
 struct message *checker_new_message(const struct queue *q, uint32_t length, unsigned reserve);
 
+/** Returns true if the history has space for `count` more messages. */
+bool checker_has_space(unsigned count);
+
 /** Returns the value of a message, which is valid until the next call. */
 const uint8_t *checker_value(const struct message *m);
 
@@ -197,6 +202,15 @@ void checker_on_job(struct message *m, unsigned node, const struct job_history *
  * @param attempt The delivery count with which the worker has received the job.
  */
 struct rp_span checker_chunk(const struct message *m, uint32_t attempt, uint32_t number);
+
+/** Reports that a worker returns a delivery that it has not begun. */
+void checker_on_return(struct message *m);
+
+/** Reports that a worker has crashed while it ran a job. */
+void checker_on_worker_crash(struct message *m);
+
+/** Returns true if the dispatcher must know that a job has been in two crashes. */
+bool checker_is_suspect(const struct message *m);
 
 /** Reports that a worker is about to fail a job. */
 void checker_on_worker_error(struct message *m);

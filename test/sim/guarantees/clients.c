@@ -7,6 +7,7 @@
 #include "checker.h"
 #include "clients.h"
 #include "definitions.h"
+#include "workers.h"
 #include "world.h"
 
 #define TASKS_MAX (4 * MESSAGES_MAX)
@@ -15,6 +16,9 @@
 /* The longest time from a failure to a late request. */
 #define LATE_NS (30 * SEC)
 #define LATE_POLL_NS (100 * MS)
+#define STUCK_POLL_NS (100 * MS)
+/* The further jobs that a scenario with sick workers submits. */
+#define POOL_JOBS_MAX 300
 
 /* A client that consumes from one queue. The client resumes whenever the connection ends. */
 struct consumer {
@@ -38,6 +42,7 @@ struct task {
 		TASK_PUT,
 		TASK_ACK,
 		TASK_REQUEUE,
+		TASK_RETURN,
 		TASK_PARK,
 		TASK_RESPOND,
 		TASK_REMOVE,
@@ -61,11 +66,15 @@ struct task {
 	uint32_t sent_max;  /* The stream cannot have more chunks than this. */
 	bool gap;	    /* The open request skips a chunk. */
 	uint32_t fails_at;  /* The chunk in whose place the worker reports an error. */
+	bool is_fault;	    /* The worker marks that error as its own fault. */
+	int64_t revision;   /* The event of the delivery. */
+	struct handler handler;
 };
 
 static struct clients {
 	struct consumer consumers[CONSUMERS_MAX];
 	unsigned consumer_count, task_count;
+	unsigned pool_jobs;
 	uint64_t last_handle;
 	bool loaded, divided, stopped;
 	/* The removal that is in progress, if `queue` is not NULL. */
@@ -139,6 +148,14 @@ static void submit_job(struct task *t, unsigned node)
 		job.ttl_ns = MS + random_below(SEC);
 		history.may_fail = true;
 	}
+	if (scenario.has_sick_workers && clients.loaded) {
+		history.is_poison = one_in(60);
+		/* These deadlines reveal a hung worker, and make the dispatcher shed jobs. */
+		if (one_in(4)) {
+			job.ttl_ns = 50 * MS + random_below(3 * SEC);
+			history.may_fail = true;
+		}
+	}
 	snprintf(job.key, sizeof(job.key), "%u", m->number);
 	if (history.has_inbox) {
 		requesters_submit(m, &job, &history, clients.loaded && one_in(20));
@@ -206,10 +223,39 @@ static void produce(void *unused)
 	after(random_below(one_in(2) ? 4 * MS : scenario.pause_ns), produce, NULL);
 }
 
+/* Keeps the sick workers busy, with bursts that exceed their slots. */
+static void produce_jobs(void *unused)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (!clients.loaded || clients.pool_jobs >= POOL_JOBS_MAX)
+		return;
+	for (uint64_t i = 1 + random_below(one_in(4) ? 16 : 3); i > 0 && node >= 0; i--) {
+		clients.pool_jobs++;
+		put_new(scenario.jobs, (unsigned)node, QUEUES_MAX * NODES_MAX);
+	}
+	after(random_below(SEC), produce_jobs, NULL);
+}
+
+bool clients_fill_slots(void)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (!checker_has_space(workers_slots()))
+		return false;
+	for (unsigned i = 0; i < workers_slots() && node >= 0; i++)
+		put_new(scenario.jobs, (unsigned)node, 0);
+	return true;
+}
+
 void clients_set_load(bool on)
 {
 	clients.loaded = on;
 	produce(NULL);
+	if (!scenario.has_sick_workers)
+		return;
+	workers_set_load(on);
+	produce_jobs(NULL);
 }
 
 void clients_burst(void)
@@ -234,6 +280,8 @@ static const char *const group_settings[] = {
 
 static const char *settings_of(const struct consumer *k)
 {
+	if (workers_settings(k->number))
+		return workers_settings(k->number);
 	return k->stopped ? ";prefetch=0" : k->settings;
 }
 
@@ -258,6 +306,7 @@ static void connect_consumer(void *ctx)
 	if (k->closed_ns != 0 && !checker_is_calm_since(k->closed_ns))
 		checker_on_consumer_lost(k->number);
 	k->closed_ns = 0;
+	workers_on_delay(k->number, now_ns());
 	/* A consumer resumes even before the first event has arrived. */
 	k->revision = RP_MAX(k->revision, 1);
 }
@@ -282,6 +331,13 @@ void clients_connect(void)
 		q++) {
 		bool has_group = q->content == CONTENT_MESSAGES && one_in(4);
 
+		if (q == scenario.jobs && scenario.has_sick_workers) {
+			for (unsigned i = 0; i < q->consumers; i++) {
+				workers_add(clients.consumer_count);
+				consumer_add(q, "");
+			}
+			continue;
+		}
 		if (q->is_ordered) {
 			for (unsigned i = 0; i < q->consumers; i++)
 				consumer_add(q, ";group=g;pending_max=1");
@@ -325,6 +381,43 @@ static void disconnect(void *ctx)
 	reconnect_soon(k);
 }
 
+static void configure_consumer(unsigned number)
+{
+	const struct consumer *k = &clients.consumers[number];
+
+	if (k->handle != 0)
+		sim_consumer_configure(scenario.sim, k->node, k->handle, settings_of(k));
+}
+
+static void stall_consumer(unsigned number, uint64_t until_ns)
+{
+	const struct consumer *k = &clients.consumers[number];
+
+	if (k->handle == 0)
+		return;
+	checker_on_consumer_stalled(number, until_ns);
+	workers_on_delay(number, until_ns);
+	sim_consumer_stall(scenario.sim, k->node, k->handle, until_ns);
+}
+
+static void break_connection(struct consumer *k)
+{
+	if (k->handle == 0 || k->deaf)
+		return;
+	k->deaf = true;
+	after(random_below(10 * MS), disconnect, k);
+}
+
+static void crash_consumer(struct consumer *k)
+{
+	NOTE("consumer %u crashes", k->number);
+	checker_on_consumer_lost(k->number);
+	workers_on_crash(k->number);
+	k->generation++;
+	k->revision = 0;
+	break_connection(k);
+}
+
 void clients_disturb(enum client_fault fault)
 {
 	struct consumer *k = &clients.consumers[random_below(clients.consumer_count)];
@@ -335,21 +428,12 @@ void clients_disturb(enum client_fault fault)
 	}
 	if (k->handle == 0 || k->deaf)
 		return;
-	if (fault == CLIENT_STALLS) {
-		uint64_t until_ns = now_ns() + random_below(8 * SEC);
-
-		checker_on_consumer_stalled(k->number, until_ns);
-		sim_consumer_stall(scenario.sim, k->node, k->handle, until_ns);
-		return;
-	}
-	if (fault == CLIENT_CRASHES && k->queue != scenario.replies) {
-		NOTE("consumer %u crashes", k->number);
-		checker_on_consumer_lost(k->number);
-		k->generation++;
-		k->revision = 0;
-	}
-	k->deaf = true;
-	after(random_below(10 * MS), disconnect, k);
+	if (fault == CLIENT_STALLS)
+		stall_consumer(k->number, now_ns() + random_below(8 * SEC));
+	else if (fault == CLIENT_CRASHES && k->queue != scenario.replies)
+		crash_consumer(k);
+	else
+		break_connection(k);
 }
 
 static void set_stopped(struct consumer *k, bool stopped)
@@ -513,12 +597,20 @@ static void respond(struct task *t, unsigned node)
 	for (uint32_t i = first; i < t->sent; i++) {
 		if (i == t->fails_at) {
 			checker_on_worker_error(m);
-			sim_response_add(response, span_of(m->queue->name), true, WORKER_CODE);
+			if (t->is_fault)
+				sim_response_add_fault(
+					response, span_of(m->queue->name), WORKER_CODE);
+			else
+				sim_response_add(
+					response, span_of(m->queue->name), true, WORKER_CODE);
 		} else {
 			sim_response_add(
 				response, checker_chunk(m, t->attempt, i), i + 1 == end, NULL);
 		}
 	}
+	/* The handler has returned by the time at which its last chunk is sent. */
+	if (t->sent == end)
+		handler_end(&t->handler);
 	sim_respond(scenario.sim, node, m->queue->name, t->consumer->uuid, response, (uintptr_t)t);
 }
 
@@ -534,8 +626,10 @@ static void on_chunks_result(struct task *t, const struct sim_result *result)
 	else if (status == RP_Q_GAP)
 		t->confirmed = t->sent_max = result->count;
 	if (t->confirmed >= RP_MIN(t->message->job.chunk_count, t->fails_at + 1) ||
-		status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND)
+		status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND) {
+		handler_end(&t->handler);
 		return;
+	}
 	if (status == RP_Q_OK && clients.loaded && one_in(100))
 		t->step = TASK_REQUEUE;
 	after(status == RP_Q_OK || status == RP_Q_GAP
@@ -590,6 +684,13 @@ static void work(void *ctx)
 		return;
 	if (node < 0) {
 		after(100 * MS, work, t);
+	} else if (t->step == TASK_RETURN) {
+		sim_return(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid,
+			t->revision, (uintptr_t)t);
+	} else if (workers_is_stuck(k->number)) {
+		after(STUCK_POLL_NS, work, t);
+	} else if (t->message->job.is_poison) {
+		crash_consumer(t->consumer);
 	} else if (t->step == TASK_SETTLE_LATE) {
 		settle_late(t, (unsigned)node);
 	} else if (t->step == TASK_RESPOND) {
@@ -606,6 +707,7 @@ static void work(void *ctx)
 		sim_park(
 			scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid, (uintptr_t)t);
 	} else {
+		handler_end(&t->handler);
 		checker_on_requeue(t->message, k->number);
 		sim_requeue(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid,
 			one_in(3) ? 0
@@ -739,7 +841,9 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 		checker_on_parked(t->message);
 		after(random_below(60 * SEC), unpark, t);
 	}
-	if (status == RP_Q_OK || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND)
+	/* With RP_Q_EXISTS, a return has found a later delivery. */
+	if (status == RP_Q_OK || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND ||
+		status == RP_Q_EXISTS)
 		t->step = TASK_DONE;
 	else
 		after(10 * MS + random_below(SEC), work, t);
@@ -757,6 +861,32 @@ static struct consumer *on_event(uint64_t handle, int64_t revision)
 			k->number, revision, k->revision - 1);
 	k->revision = revision + 1;
 	return k;
+}
+
+/* Begins a job at a worker of workers.h, whose slots and sickness decide what the task does. */
+static void begin_pool_job(struct task *t, const struct sim_delivery *d)
+{
+	unsigned number = t->consumer->number;
+	enum sickness sickness = workers_sickness(number);
+	uint64_t run_ns = random_below(clients.loaded ? 100 * MS : 5 * MS);
+	bool has_begun;
+
+	workers_on_event(number, d->revision, /* is_revocation= */ false);
+	has_begun = handler_begin(&t->handler, number, t->message, d);
+	if (!has_begun) {
+		checker_on_return(t->message);
+		t->step = TASK_RETURN;
+		t->revision = d->revision;
+		run_ns = 0;
+	} else if (sickness == SICKNESS_FAILING) {
+		t->step = one_in(3) ? TASK_REQUEUE : TASK_RESPOND;
+		t->fails_at = 0;
+		t->is_fault = true;
+		run_ns = 0;
+	} else if (sickness == SICKNESS_SLOW) {
+		run_ns *= 30;
+	}
+	after(run_ns, work, t);
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct sim_delivery *d)
@@ -781,6 +911,10 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 		.fails_at = clients.loaded && one_in(10) ? (uint32_t)random_below(4) : CHUNKS_MAX});
 	if (!t)
 		return;
+	if (workers_settings(k->number)) {
+		begin_pool_job(t, d);
+		return;
+	}
 	if (scenario.settles_late && clients.loaded && k->queue->content == CONTENT_MESSAGES &&
 		one_in(2)) {
 		t->epoch = epoch_of(k->queue);
@@ -799,8 +933,15 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id,
 {
 	const struct consumer *k = on_event(handle, revision);
 
-	for (struct task *t = tasks; k && id != 0 && t < tasks + clients.task_count; t++)
-		t->revoked |= t->consumer == k && t->id == id;
+	if (!k)
+		return;
+	for (struct task *t = tasks; id != 0 && t < tasks + clients.task_count; t++) {
+		if (t->consumer != k || t->id != id)
+			continue;
+		t->revoked = true;
+		handler_revoke(&t->handler);
+	}
+	workers_on_event(k->number, revision, /* is_revocation= */ true);
 }
 
 struct sim_hooks clients_init(void)
@@ -813,5 +954,6 @@ struct sim_hooks clients_init(void)
 
 	clients = (struct clients){0};
 	requesters_init(&hooks);
+	workers_init(&(struct worker_ops){configure_consumer, stall_consumer});
 	return hooks;
 }

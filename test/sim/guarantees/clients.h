@@ -24,6 +24,9 @@ void clients_burst(void);
 /** Puts one message on each queue through each node. */
 void clients_probe(void);
 
+/** Submits one job for each slot of the sick workers. Returns false if the history is full. */
+bool clients_fill_slots(void);
+
 /** Disconnects all clients for good. */
 void clients_stop(void);
 

@@ -15,6 +15,7 @@
  *   checker.c     keeps the history, and checks the guarantees
  *   definitions.c changes the definitions, and passes them to the nodes
  *   requesters.c  plays the requesters that have an inbox
+ *   workers.c     keeps the slots and the sicknesses of workers
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   faults.c      injects the faults
  *   main.c        runs the phases of each seed
@@ -32,6 +33,7 @@
 #include "clients.h"
 #include "definitions.h"
 #include "faults.h"
+#include "workers.h"
 #include "world.h"
 
 /* A run of at least this many seeds must have exercised every kind of event. */
@@ -42,6 +44,10 @@
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
+/* The longest ejection ends within this time. */
+#define EJECTION_NS (330 * SEC)
+/* Without any other fault, a sick pool runs for up to this time before each round. */
+#define SICK_NS (20 * SEC)
 
 /* A run of this many seeds fails, because an event has not occurred. */
 static uint64_t missing_after_seeds = UINT64_MAX, invariant_is_violated;
@@ -107,6 +113,33 @@ static bool await_quiet(void)
 	return true;
 }
 
+/*
+ * Checks that every slot takes a job again, so that no slot has leaked and no worker is ejected for
+ * good. The jobs of an attempt are also the probes of the workers whose ejections have ended.
+ */
+static void check_slots_return(void)
+{
+	uint64_t end_ns = now_ns() + EJECTION_NS;
+
+	for (uint64_t pause_ns = SEC; clients_fill_slots();
+		pause_ns = RP_MIN(2 * pause_ns, 20 * SEC)) {
+		unsigned handlers;
+
+		workers_set_hung(true);
+		run_for(SEC);
+		handlers = workers_handlers();
+		workers_set_hung(false);
+		if (!await_quiet() || handlers == workers_slots())
+			return;
+		if (now_ns() >= end_ns) {
+			checker_fail("slots: only %u of %u slots take a job after the faults",
+				handlers, workers_slots());
+			return;
+		}
+		run_for(pause_ns);
+	}
+}
+
 static void run_phases(void)
 {
 	clients_connect();
@@ -114,7 +147,7 @@ static void run_phases(void)
 		return;
 	clients_set_load(true);
 	for (unsigned i = 0; i < scenario.rounds; i++) {
-		run_for(random_below(SEC / 2));
+		run_for(random_below(scenario.has_sick_workers ? SICK_NS : SEC / 2));
 		faults_run_round();
 		if (!await_health())
 			return;
@@ -126,7 +159,8 @@ static void run_phases(void)
 		run_for(has_raft() ? SEC + POLL_NS : 0);
 		checker_on_probes();
 		clients_probe();
-		await_quiet();
+		if (await_quiet() && scenario.has_sick_workers)
+			check_slots_return();
 	}
 	checker_check_end();
 	if (checker_has_failed() || scenario.corrupt)

@@ -93,6 +93,27 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	return q;
 }
 
+/* Gives the queue of the jobs a pool of workers, and some of the fields that act on a backlog. */
+static void draw_sick_pool(struct scenario *s)
+{
+	struct queue *q = &s->queues[s->jobs - s->queues];
+	struct rp_queue_policy *p = &s->policies[s->options.policy_count];
+
+	s->has_sick_workers = true;
+	q->consumers = one_in(5) ? 1 + (unsigned)random_below(2) : 3;
+	/* The queue is the last one so far, so its policy is the last too, if it has one. */
+	if (s->options.policy_count > 0 && p[-1].match == q->name)
+		p--;
+	else
+		s->options.policy_count++;
+	p->match = q->name;
+	p->wait_max_ns = one_in(4) ? 3 * SEC + random_below(5000) * MS : 0;
+	p->job_ttl_max_ms = one_in(4) ? 5000 + random_below(15000) : 0;
+	p->group_depth_max = one_in(3) ? 1 + (uint32_t)random_below(8) : 0;
+	p->affinity_wait_ns = one_in(2) ? (1 + random_below(1000)) * MS : 0;
+	s->job_policy = *p;
+}
+
 static void draw_queues(struct scenario *s)
 {
 	bool has_jobs = one_in(2);
@@ -101,6 +122,8 @@ static void draw_queues(struct scenario *s)
 		add_queue(s, CONTENT_MESSAGES);
 	if (has_jobs)
 		s->jobs = add_queue(s, CONTENT_JOBS);
+	if (has_jobs && s->seed % 4 == 2)
+		draw_sick_pool(s);
 	if (has_jobs && one_in(3))
 		s->replies = add_queue(s, CONTENT_REPLIES);
 }

@@ -65,6 +65,10 @@ extern struct scenario {
 	bool aims_at_changes;
 	/** Some consumers keep a message until a failure, and settle the message afterwards. */
 	bool settles_late;
+	/** The queue of the jobs has a heavier load, poison jobs, and the workers of workers.h. */
+	bool has_sick_workers;
+	/** With sick workers, the policy's fields for overload and affinity. Each may be 0. */
+	struct rp_queue_policy job_policy;
 	enum level level;
 	unsigned rounds;
 	/** The queues on disk get bursts of large messages, which their consumers retry or leave
@@ -76,66 +80,79 @@ extern struct scenario {
 } scenario;
 
 /** The events that a large run must have exercised: X(name, description). */
-#define EVENTS(X)                                                             \
-	X(seeds_single, "seeds with one node")                                \
-	X(seeds_five, "seeds with five nodes")                                \
-	X(seeds_memory, "seeds without Raft")                                 \
-	X(seeds_replicated, "seeds with replicated queues")                   \
-	X(seeds_disk, "seeds with queues on disk")                            \
-	X(puts, "confirmed puts")                                             \
-	X(puts_strict, "messages whose delivery followed no failure")         \
-	X(puts_unknown, "puts with an unknown outcome")                       \
-	X(puts_disk_full, "puts refused by a full disk")                      \
-	X(acks, "confirmed acks")                                             \
-	X(group_limits, "deliveries that brought a group to its limit")       \
-	X(group_failures, "deliveries in a group's order after a failure")    \
-	X(ordered_failures, "deliveries under pending_max 1 after a failure") \
-	X(late_acks, "late acks and discards that removed a message")         \
-	X(late_retries, "late retries")                                       \
-	X(late_extensions, "late extensions of an ack timeout")               \
-	X(parkings, "confirmed parkings")                                     \
-	X(jobs_succeeded, "jobs that succeeded")                              \
-	X(jobs_failed, "jobs that their worker failed")                       \
-	X(jobs_ended, "jobs that the cluster failed")                         \
-	X(jobs_lost, "jobs whose inbox reported their loss")                  \
-	X(jobs_redelivered, "jobs that went to a second worker")              \
-	X(jobs_resumed, "jobs that their requester resumed")                  \
-	X(chunks, "chunks received")                                          \
-	X(gaps, "chunks refused because of a gap")                            \
-	X(transfers, "transfers of memory queues")                            \
-	X(split_brains, "merges after a split brain")                         \
-	X(resends, "events sent again after a resume")                        \
-	X(returns, "deliveries recalled from slow readers")                   \
-	X(commands_duplicate, "resent commands that had been executed")       \
-	X(partitions_one_way, "one-way partitions")                           \
-	X(bit_flips, "bit flips in message logs")                             \
-	X(queue_bit_flips, "bit flips in data files and indexes")             \
-	X(deleted_files, "deleted data files and indexes")                    \
-	X(checkpoints, "checkpoints")                                         \
-	X(read_bytes, "bytes of messages read back from files")               \
-	X(scrubbed_bytes, "bytes scrubbed")                                   \
-	X(repairs, "messages repaired from another copy")                     \
-	X(zeroed_tails, "zeroed tails of message logs")                       \
-	X(old_images, "old images of message logs")                           \
-	X(deleted_logs, "deleted message logs")                               \
-	X(drains_approved, "drains that the stop guard approved")             \
-	X(drains_refused, "drains that the stop guard refused")               \
-	X(stops_unsafe, "stops that were unsafe when the wait ended")         \
-	X(members_added, "members added")                                     \
-	X(learners_added, "learners added")                                   \
-	X(members_removed, "members removed")                                 \
-	X(backlog_converted, "waiting messages that became durable")          \
-	X(backlog_moved, "waiting messages that moved to disk")               \
-	X(conversions_lost, "conversions that a crash ended")                 \
-	X(downgrades, "empty queues that lost durability")                    \
-	X(definitions_deleted, "definitions that a node deleted")             \
-	X(puts_over_limit, "puts refused by a definition's limit")            \
-	X(exhausted, "messages that reached deliveries_max")                  \
-	X(group_changes, "changes of a consumer group")                       \
-	X(removals, "removals of a queue")                                    \
-	X(removals_with_node_down, "removals while a copy's node was down")   \
-	X(messages_removed, "waiting messages that were removed")             \
-	X(set_changes, "changes of a set of copies")                          \
+#define EVENTS(X)                                                               \
+	X(seeds_single, "seeds with one node")                                  \
+	X(seeds_five, "seeds with five nodes")                                  \
+	X(seeds_memory, "seeds without Raft")                                   \
+	X(seeds_replicated, "seeds with replicated queues")                     \
+	X(seeds_disk, "seeds with queues on disk")                              \
+	X(puts, "confirmed puts")                                               \
+	X(puts_strict, "messages whose delivery followed no failure")           \
+	X(puts_unknown, "puts with an unknown outcome")                         \
+	X(puts_disk_full, "puts refused by a full disk")                        \
+	X(acks, "confirmed acks")                                               \
+	X(group_limits, "deliveries that brought a group to its limit")         \
+	X(group_failures, "deliveries in a group's order after a failure")      \
+	X(ordered_failures, "deliveries under pending_max 1 after a failure")   \
+	X(late_acks, "late acks and discards that removed a message")           \
+	X(late_retries, "late retries")                                         \
+	X(late_extensions, "late extensions of an ack timeout")                 \
+	X(parkings, "confirmed parkings")                                       \
+	X(jobs_succeeded, "jobs that succeeded")                                \
+	X(jobs_failed, "jobs that their worker failed")                         \
+	X(jobs_ended, "jobs that the cluster failed")                           \
+	X(jobs_lost, "jobs whose inbox reported their loss")                    \
+	X(jobs_redelivered, "jobs that went to a second worker")                \
+	X(jobs_resumed, "jobs that their requester resumed")                    \
+	X(jobs_shed, "jobs that failed with OVERLOADED")                        \
+	X(jobs_returned, "jobs that a worker without a free slot returned")     \
+	X(jobs_poison, "poison jobs that were given up")                        \
+	X(trials, "trials of suspected messages")                               \
+	X(workers_hung, "workers that hung")                                    \
+	X(workers_frozen, "workers that froze")                                 \
+	X(workers_failing, "workers that failed every job")                     \
+	X(workers_slow, "workers that became slow")                             \
+	X(workers_silent, "workers that were reported as silent")               \
+	X(ejections, "ejections of workers")                                    \
+	X(probes, "probes of failing workers")                                  \
+	X(slot_changes, "changes of a worker's slots")                          \
+	X(busy_handlers, "handlers that kept an exact slot after a revocation") \
+	X(chunks, "chunks received")                                            \
+	X(gaps, "chunks refused because of a gap")                              \
+	X(transfers, "transfers of memory queues")                              \
+	X(split_brains, "merges after a split brain")                           \
+	X(resends, "events sent again after a resume")                          \
+	X(returns, "deliveries recalled from slow readers")                     \
+	X(commands_duplicate, "resent commands that had been executed")         \
+	X(partitions_one_way, "one-way partitions")                             \
+	X(bit_flips, "bit flips in message logs")                               \
+	X(queue_bit_flips, "bit flips in data files and indexes")               \
+	X(deleted_files, "deleted data files and indexes")                      \
+	X(checkpoints, "checkpoints")                                           \
+	X(read_bytes, "bytes of messages read back from files")                 \
+	X(scrubbed_bytes, "bytes scrubbed")                                     \
+	X(repairs, "messages repaired from another copy")                       \
+	X(zeroed_tails, "zeroed tails of message logs")                         \
+	X(old_images, "old images of message logs")                             \
+	X(deleted_logs, "deleted message logs")                                 \
+	X(drains_approved, "drains that the stop guard approved")               \
+	X(drains_refused, "drains that the stop guard refused")                 \
+	X(stops_unsafe, "stops that were unsafe when the wait ended")           \
+	X(members_added, "members added")                                       \
+	X(learners_added, "learners added")                                     \
+	X(members_removed, "members removed")                                   \
+	X(backlog_converted, "waiting messages that became durable")            \
+	X(backlog_moved, "waiting messages that moved to disk")                 \
+	X(conversions_lost, "conversions that a crash ended")                   \
+	X(downgrades, "empty queues that lost durability")                      \
+	X(definitions_deleted, "definitions that a node deleted")               \
+	X(puts_over_limit, "puts refused by a definition's limit")              \
+	X(exhausted, "messages that reached deliveries_max")                    \
+	X(group_changes, "changes of a consumer group")                         \
+	X(removals, "removals of a queue")                                      \
+	X(removals_with_node_down, "removals while a copy's node was down")     \
+	X(messages_removed, "waiting messages that were removed")               \
+	X(set_changes, "changes of a set of copies")                            \
 	X(failovers, "failovers of durable queues")
 
 /** The counts of events, summed over all seeds. */

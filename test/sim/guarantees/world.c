@@ -281,6 +281,8 @@ static void count_events(unsigned node)
 		counts.split_brains += c.ownership_lost;
 		counts.resends += c.resends;
 		counts.returns += c.returns;
+		counts.trials += c.trials;
+		counts.ejections += c.ejections;
 		counts.commands_duplicate += c.commands_duplicate;
 	}
 }
