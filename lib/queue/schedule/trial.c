@@ -128,7 +128,9 @@ static bool is_candidate(const struct ready_list *list, const struct consumer *c
 	if (health_is_excluded(&c->health))
 		return false;
 	/* Emptying helps only if the consumer's messages are what keeps the suspect away. */
-	return c->state == CONSUMER_ACTIVE && c->unacked > 0 && consumer_wants_messages(c);
+	if (c->state != CONSUMER_ACTIVE || c->unacked == 0)
+		return false;
+	return consumer_wants_messages(c) && !health_is_excluded(&c->health);
 }
 
 static bool is_candidate_of_any(const struct suspect_lists *lists, const struct consumer *c)
