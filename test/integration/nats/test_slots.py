@@ -2,7 +2,11 @@
 """Workers with exact slots on real nodes. test/unit/queue/slots_test.c has the rules."""
 import json
 
+import pytest
+
+from harness.durable import dispatcher, fill, wait_state
 from harness.nats_wire import make_cluster
+from integration.durable.clusters import make_cluster as make_durable_cluster
 from integration.nats.job_clients import requester, worker
 
 
@@ -96,3 +100,31 @@ def test_a_worker_says_what_it_can_take(start):
     check_busy_slot(a, b)
     check_return_and_reject(a, b)
     check_many_cancellations(a, b)
+
+
+@pytest.mark.long
+def test_a_busy_slot_survives_the_failover_of_a_durable_queue(start):
+    c = start(make_durable_cluster(3))
+    fill(c.nodes[0], "disk", 2)
+    wait_state(c, "disk")
+    old = dispatcher(c, "disk")
+    node = next(n for n in c.nodes if n is not old)
+    w = worker(node.nats, "disk", abilities=["exact_slots"], slots=1)
+    (verb, id_, event, *_), _ = w.event()
+    assert verb == "message"
+    w.command(f"slots.1.1.{event}")
+    w.command(f"ack.{id_}")
+    assert w.event(()) == (["confirmed"], f"{id_} end".encode())
+
+    with c.crashed(old):
+        tokens, _ = w.event()
+        while tokens[0] == "closed":
+            w = worker(node.nats, "disk", token=w.token, abilities=["exact_slots"], slots=1, busy=1, revision=int(event) + 1)
+            tokens, _ = w.event()
+        verb, greeting, event = tokens
+        assert (verb, greeting) == ("revoked", "0")
+        # The new dispatcher confirms this command after any delivery that it had credit for.
+        w.command(f"return.{id_}.0")
+        assert w.event(()) == (["confirmed"], f"{id_} end".encode())
+        w.command(f"slots.1.0.{event}")
+        assert w.event()[0][0] == "message"

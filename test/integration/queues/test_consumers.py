@@ -144,6 +144,7 @@ def test_invalid_settings(node):
             (key, ";prefetch=-1", 'setting "prefetch" must be'),
             (key, ";prefetch", 'setting "prefetch" has no value'),
             (key, ";max_bytes=1k", 'setting "max_bytes" must be'),
+            (key, ";name=a b", 'setting "name" must be'),
             (key, ";match=a/b", 'setting "match" must be'),
             (key, ";cap=" + "x" * 256, 'setting "cap" must be'),
             (key, "prefetch=1", "begin the settings with ';'"),

@@ -62,7 +62,7 @@ static void test_valid_settings_survive_the_round_trip(void **state)
 	for (unsigned round = 0; round < 100000; round++) {
 		struct rp_consumer_settings s = {0};
 		uint32_t backoff_ms[3];
-		uint8_t texts[4][4];
+		uint8_t texts[5][4];
 
 		for (size_t i = 0; i < RP_ARRAY_SIZE(backoff_ms); i++)
 			backoff_ms[i] = random_number();
@@ -71,6 +71,12 @@ static void test_valid_settings_survive_the_round_trip(void **state)
 		s.match = random_text(texts[1]);
 		s.filter = random_text(texts[2]);
 		s.group = random_text(texts[3]);
+		if (below(2))
+			s.name = random_text(texts[4]);
+		s.busy = random_number();
+		s.busy_event = random_number();
+		s.exact_slots = below(2);
+		s.silent = below(2);
 		s.max_bytes = random_number();
 		s.prefetch = random_number();
 		s.ack_timeout_ms = random_number();
@@ -85,7 +91,7 @@ static void test_valid_settings_survive_the_round_trip(void **state)
 		assert_round_trip(&s);
 		valid_count++;
 	}
-	assert_true(valid_count > 5000);
+	assert_true(valid_count > 3000);
 }
 
 static void test_the_largest_settings_fit_into_a_frame(void **state)
@@ -98,13 +104,18 @@ static void test_the_largest_settings_fit_into_a_frame(void **state)
 		.fixed = true,
 		.pull = true,
 		.basic = true,
+		.name = {word, RP_CONSUMER_NAME_BYTES_MAX},
+		.exact_slots = true,
+		.silent = true,
+		.busy = UINT32_MAX,
+		.busy_event = UINT64_MAX,
 		.ack_timeout_ms = UINT32_MAX,
 		.deliveries_max = UINT32_MAX,
 		.pending_max = UINT32_MAX,
 		.filter = {word, RP_QUEUE_FILTER_BYTES_MAX},
 		.group = {word, RP_NAME_BYTES_MAX},
 		.backoff = {backoff, 4 * RP_BACKOFF_COUNT_MAX}};
-	struct rp_span *spans[] = {&s.cap, &s.match, &s.filter, &s.group, &s.backoff};
+	struct rp_span *spans[] = {&s.cap, &s.match, &s.filter, &s.group, &s.backoff, &s.name};
 
 	memset(word, 'a', sizeof(word));
 	memset(backoff, 0xff, sizeof(backoff));
