@@ -55,11 +55,14 @@ class Pairing(contextlib.ExitStack):
     def check(self, steps, response, *outcome):
         self.requester.expect(self.start(steps), response, *outcome)
 
-    def queued_jobs(self):
+    def jobs(self):
         for node in self.cluster.nodes:
             with contextlib.suppress(AssertionError):  # Only the dispatcher lists the jobs.
-                return len(node.ctl_json("job", "list", self.queue)["jobs"])
-        return 0
+                return node.ctl_json("job", "list", self.queue)["jobs"]
+        return []
+
+    def queued_jobs(self):
+        return len(self.jobs())
 
 
 def streaming(p):
@@ -148,6 +151,23 @@ def slots(p):
     p.requester.expect(running[1], [])
 
 
+def exact_slots(p):
+    """A handler lowers the slots to the one that a cancelled job's handler still takes. test_pool.py has more cases."""
+    gate = Gate()
+    hung = p.start(gate.hang, "timeout=500000")
+    p.worker.wait("start", hung)
+    p.check("slots:1", [])
+    p.requester.write(f"cancel {hung}")
+    wait_until("the job has ended", lambda: p.queued_jobs() == 0)
+    waiting = p.start("about slots:2 fault", "timeout=500000")
+    wait_until("the queue has the next job", lambda: p.queued_jobs() == 1)
+    listed, = p.jobs()
+    assert not p.worker.runs(waiting)
+    gate.open()
+    p.requester.expect(waiting, [])
+    assert p.worker.wait("start", waiting)[0] == "1" and p.worker.wait("about", waiting)[0] == listed["job"]
+
+
 def capabilities(p):
     p.requester.expect(p.start("chunks:1:1:0", "need=large,gpu"), chunks(1))
     p.requester.expect(p.start("echo", "need=gpu,tpu"), [], "error", "NO_WORKER")
@@ -192,8 +212,8 @@ def backpressure(p):
     p.requester.expect(slow, chunks(*[size] * count))
 
 
-CASES = [streaming, sizes, headers, errors, deadlines, cancellation, slots, capabilities, graceful_stop, backpressure,
-         plain_messages]
+CASES = [streaming, sizes, headers, errors, deadlines, cancellation, slots, exact_slots, capabilities, graceful_stop,
+         backpressure, plain_messages]
 
 
 @pytest.mark.parametrize("requester", DRIVERS)
