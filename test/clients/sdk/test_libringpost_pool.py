@@ -24,7 +24,7 @@ def test_a_hung_handler_keeps_its_slot(enter, start, command):
     other = enter(Worker(command, near.socket, "q", slots=0))
     near.wait_dispatcher("q")
     hung = enter(Worker(command, far.socket, "q", name="picky"))
-    first = requester.start("q", f"hang:{gate.path}", LONG)
+    first = requester.start("q", gate.hang, LONG)
     hung.wait("start", first)
     requester.write(f"cancel {first}")
     requester.expect(requester.start("q", "", "timeout=500"), [], "error", "DEADLINE_EXCEEDED")
@@ -32,10 +32,22 @@ def test_a_hung_handler_keeps_its_slot(enter, start, command):
     second = requester.start("q", "about reject:picky fault", LONG)
     gate.open()
     assert hung.wait("start", second)[0] == "1"
-    other.process.send_signal(signal.SIGUSR1)
+    other.add_slot()
     requester.expect(second, [])
     other.wait("about", second)
     assert other.events["about", second][0][0] == hung.events["about", second][0][0]
+
+
+def test_only_marked_results_count_against_a_worker(enter, start, command):
+    node, = start(with_sockets(Cluster(nodes=1))).nodes
+    requester, worker = enter(Requester(command, node.socket)), enter(Worker(command, node.socket, "q", name="gpu3"))
+    for steps in ("fault", "fault echo", "fault fail:NO_GPU:gone", "fail:BAD_INPUT:empty"):
+        requester.outcome(requester.start("q", steps, LONG))
+    # The first attempt ends with a marked retry, and the second with a marked ack.
+    worker.wait("end", requester.start("q", "fault flaky:1", verb="publish"))
+    requester.expect(requester.start("q", "", LONG), [])
+    listed, = node.ctl_json("consumers", "q", "-x")["consumers"]
+    assert (listed["name"], int(listed["failures"])) == ("gpu3", 5)
 
 
 def test_a_frozen_worker_keeps_its_job_and_gets_no_other(enter, start, command):

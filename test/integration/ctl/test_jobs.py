@@ -208,6 +208,19 @@ def test_a_rejected_job_goes_to_another_worker(sh):
                lambda: sh.run("q", "x") == b"taken\n" and (sh.folder / "rejected").exists())
 
 
+def test_only_faults_count_against_a_worker(sh):
+    def failures():
+        return int(sh.cluster.nodes[0].ctl_json("consumers", "sh", "-x")["consumers"][0]["failures"])
+
+    sh.work("sh", "--", "sh")
+    for script in ("exit 1", "exit 69", "exit 2"):
+        sh.run("sh", script, status=1)
+    sh.run("sh", "true")
+    assert failures() == 1
+    sh.ctl("publish", "sh", "[ $RINGPOST_ATTEMPT = 2 ] || kill -9 $$")
+    wait_until("the plain message counts too", lambda: failures() == 2)
+
+
 def test_the_readiness_check_decides_the_slots(sh):
     worker = sh.start("work", "sh", "--ready", "cat ready 2>/dev/null", "--", "sh", stderr=subprocess.PIPE)
     assert b"not ready" in worker.stderr.readline()
