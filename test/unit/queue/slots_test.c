@@ -422,6 +422,51 @@ static void a_rejected_job_waits_for_a_worker_that_is_not_ready(void **state)
 	assert_int_equal(clients[REQUESTER].count, 1);
 }
 
+static void add_failures(void *ctx, const struct rp_queue_consumer_info *info)
+{
+	if (info->dispatched && info->uuid[0] == WORKER)
+		*(uint64_t *)ctx += info->worker.failures;
+}
+
+static uint64_t failures(void)
+{
+	const struct rp_queue_page page = {.rows_max = CLIENT_END};
+	uint64_t count = 0;
+
+	rp_queue_list_consumers(cluster_engine(c, DISPATCHER, "q"), &page, add_failures, &count);
+	return count;
+}
+
+static void a_fault_reaches_the_dispatcher_of_the_job(void **state)
+{
+	subscribe(WORKER, 0, ";prefetch=5");
+	submit_jobs(5);
+	finish(1, 1, "", 0);
+	finish(2, 1, "BAD_INPUT", 0);
+	assert_int_equal(failures(), 0);
+	finish(3, 1, "WORKER_ERROR", 0);
+	finish(4, 1, "NO_BACKEND", RP_MESSAGE_FAULT);
+	finish(5, 1, "", RP_MESSAGE_FAULT);
+	assert_int_equal(failures(), 3);
+}
+
+static void an_ack_and_a_retry_can_be_marked_as_faults(void **state)
+{
+	const struct rp_queue_ack ack = {{WORKER}, RP_QUEUE_FAULT};
+	struct rp_queue_message_ref ref = {{WORKER}, .flags = RP_QUEUE_FAULT};
+	struct rp_queue_range range = {.count = 1};
+
+	subscribe(WORKER, 0, "");
+	put(2);
+	range.first_id = worker->events[0].id;
+	ref.id = worker->events[1].id;
+	assert_int_equal(
+		execute(WORKER_NODE, "q", RP_QUEUE_ACK, BYTES_OF(ack), BYTES_OF(range)), RP_Q_OK);
+	assert_int_equal(
+		execute(WORKER_NODE, "q", RP_QUEUE_RETRY, BYTES_OF(ref), text("")), RP_Q_OK);
+	assert_int_equal(failures(), 2);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -442,6 +487,8 @@ int main(void)
 		TEST(a_returned_job_is_no_attempt_and_a_repetition_is_harmless),
 		TEST(a_job_that_was_on_its_way_to_a_lost_worker_is_no_attempt),
 		TEST(a_rejected_job_waits_for_a_worker_that_is_not_ready),
+		TEST(a_fault_reaches_the_dispatcher_of_the_job),
+		TEST(an_ack_and_a_retry_can_be_marked_as_faults),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
