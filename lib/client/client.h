@@ -255,7 +255,7 @@ struct rp_client_message {
 	bool has_priority;
 	uint8_t priority;  /**< From 0 to 9, higher first. */
 	uint32_t delay_ms; /**< The message is not delivered earlier. */
-	const char *group; /**< The message group, of up to 255 bytes. Groups take turns. */
+	const char *group; /**< The message group, of up to 255 bytes. */
 	/** A key of up to 255 bytes. The consumer that last had the key is preferred. */
 	const char *affinity;
 };

@@ -71,6 +71,9 @@ struct state {
 	struct rp_list groups;
 	struct message_groups *message_groups; /**< NULL while there is no named group. */
 	struct affinity *affinity;	       /**< NULL while affinity.c knows no key. */
+	struct affinity_index *affinity_index; /**< NULL until affinity_wait_ms has applied. */
+	struct overtaken *overtaken;	       /**< NULL while no line has an overtaken job. */
+	struct shares *shares;		       /**< NULL while no job has met a named group. */
 	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
 	struct shedding shedding;
 	struct group_depths *group_depths; /**< NULL until group_depth_max has applied. */

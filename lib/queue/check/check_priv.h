@@ -25,6 +25,7 @@ enum tally_kind {
 	TALLY_CONSUMER_GROUP,
 	TALLY_MESSAGE_GROUP,
 	TALLY_GROUP_DEPTH,
+	TALLY_ACCOUNT,
 	TALLY_LISTED_DESC, /**< A descriptor whose id is in the heap of the message's ready list. */
 	TALLY_DELAYED_DESC, /**< A descriptor whose id is in backlog.delays. */
 };

@@ -23,7 +23,10 @@
 #include <queue/check/check_priv.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/group_depth.h>
+#include <queue/schedule/affinity_index.h>
 #include <queue/schedule/match.h>
+#include <queue/schedule/overtaken.h>
+#include <queue/schedule/share.h>
 
 #define ONE_PLACE "every message is in exactly one place"
 
@@ -268,6 +271,57 @@ static void add_affinity(struct check *c, const struct affinity *a)
 	c->found.affinity_keys += count;
 }
 
+/* Adds the accounts of a state, and compares their number with the counters. */
+static void add_shares(struct check *c, const struct shares *shares)
+{
+	const char *invariant = "a state counts its accounts";
+	const struct rp_list *lists[] = {&shares->busy, &shares->idle};
+	uint64_t count = 0, named = 0;
+
+	check_add_block(c, shares, sizeof(*shares));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
+		foreach_checked (account, c, lists[i], struct share_account, link) {
+			CHECK(c, check_is_in_map(&shares->by_list, &account->by_list),
+				"an account can be found by its list");
+			tally_add(c, account, TALLY_ACCOUNT);
+			check_add_block(c, account, sizeof(*account));
+			count++;
+			if (account->is_named)
+				named++;
+		}
+	}
+	CHECK_EQUAL(c, invariant, shares->by_list.count, count);
+	CHECK_EQUAL(c, invariant, shares->named_count, named);
+	CHECK_EQUAL(
+		c, invariant, shares->idle_count, check_list(c, &shares->idle, "idle accounts"));
+}
+
+static void add_affinity_index(struct check *c, const struct affinity_index *index)
+{
+	check_add_block(c, index, sizeof(*index));
+	c->memory_bytes += index->by_id.count * memory_block_bytes(sizeof(struct affinity_job));
+}
+
+/* Adds the lines that have overtaken jobs, and checks the order of their marks. */
+static void add_overtaken(struct check *c, const struct overtaken *overtaken)
+{
+	check_add_block(c, overtaken, sizeof(*overtaken));
+	CHECK_EQUAL(c, "the table of overtaken lines has the listed lines",
+		overtaken->by_line.count, check_list(c, &overtaken->lines, "overtaken lines"));
+	foreach_checked (line, c, &overtaken->lines, struct overtaken_line, link) {
+		check_add_block(c, line, sizeof(*line));
+		for (uint32_t i = 1; i < line->mark_count; i++) {
+			const struct overtaken_mark *earlier = &line->marks[i - 1];
+			const struct overtaken_mark *later = &line->marks[i];
+
+			CHECK(c,
+				earlier->at_ns <= later->at_ns &&
+					turn_before(earlier->end, later->end),
+				"the marks of a line are sorted");
+		}
+	}
+}
+
 /* Adds the entries of a backlog, and counts its messages in the shard's totals. */
 static void add_backlog(struct check *c, const struct backlog *b)
 {
@@ -308,6 +362,12 @@ void schedule_inventory(struct check *c, const struct state *s)
 		add_group_depths(c, s->group_depths);
 	if (s->affinity)
 		add_affinity(c, s->affinity);
+	if (s->affinity_index)
+		add_affinity_index(c, s->affinity_index);
+	if (s->overtaken)
+		add_overtaken(c, s->overtaken);
+	if (s->shares)
+		add_shares(c, s->shares);
 }
 
 /* ---- Heaps ---- */
@@ -619,6 +679,8 @@ static void check_runs(
 			" is below %" PRIu64,
 			run->first_event, next_event);
 		next_event = run_last_event(run) + 1;
+		if (run->account)
+			tally_of(c, run->account, TALLY_ACCOUNT)->unacked++;
 		if (run_has_messages(run)) {
 			CHECK_EQUAL(
 				c, ONE_PLACE, run->unacked, tally_of(c, run, TALLY_RUN)->messages);
@@ -903,6 +965,11 @@ static void check_ready_list(struct check *c, const struct state *s, const struc
 	if (l->rank.inserted)
 		CHECK(c, check_is_in_tree(ranks->root, &l->rank.node),
 			"a ranked list is in its tree");
+	if (l->account) {
+		CHECK(c, l->count > 0 && l->rank.level < LEVEL_PLAIN,
+			"only a list with a job has an account");
+		tally_of(c, l->account, TALLY_ACCOUNT)->references++;
+	}
 	check_edges(c, l, &l->active);
 	check_edges(c, l, &l->inactive);
 	if (l->group)
@@ -1036,6 +1103,57 @@ static void check_run_times(struct check *c, const struct state *s)
 	CHECK(c, run_time_mean_ns(s) <= RUN_MEAN_NS_MAX, "the mean run time is bounded");
 }
 
+/* Compares the accounts with the lists and the runs that were found to refer to them. */
+static void check_shares(struct check *c, const struct shares *shares)
+{
+	const char *invariant = "an account counts its list and its running jobs";
+	uint64_t waiting = 0;
+
+	foreach_checked (account, c, &shares->busy, struct share_account, link) {
+		const struct tally *t = tally_of(c, account, TALLY_ACCOUNT);
+
+		CHECK_EQUAL(c, invariant, account->is_waiting, t->references);
+		CHECK_EQUAL(c, invariant, account->running, t->unacked);
+		CHECK(c, t->references + t->unacked > 0, "a busy account has a list or a job");
+		CHECK(c, account->running > 0 || account->deposits_ns == 0,
+			"only a running job binds a deposit");
+		waiting += t->references;
+	}
+	foreach_checked (account, c, &shares->idle, struct share_account, link) {
+		const struct tally *t = tally_of(c, account, TALLY_ACCOUNT);
+
+		CHECK(c, t->references + t->unacked == 0, "an idle account has no list and no job");
+	}
+	CHECK_EQUAL(c, "a state counts its accounts", shares->waiting_count, waiting);
+}
+
+/* Checks that the affinity index has only ready jobs, and that its trees agree. */
+static void check_affinity_index(struct check *c, const struct state *s)
+{
+	const char *invariant = "the affinity index has only ready jobs, on their lists";
+	const struct affinity_index *index = s->affinity_index;
+	uint64_t jobs = 0, strands = 0;
+
+	foreach_checked (e, c, &s->backlog.entry_list, struct entry, all) {
+		const struct rp_hmap_node *n = rp_hmap_find(&index->by_id, e->id);
+		const struct affinity_job *job;
+
+		if (!n)
+			continue;
+		job = RP_CONTAINER_OF(n, struct affinity_job, by_id);
+		CHECK(c, job->list == e->list, "%s: message %" PRIu64, invariant, e->id);
+		jobs++;
+		if (job->is_first)
+			strands++;
+	}
+	CHECK_EQUAL(c, invariant, index->by_id.count, jobs);
+	CHECK_EQUAL(c, invariant, check_tree(c, index->by_key, /* before= */ NULL, "keys"), jobs);
+	CHECK_EQUAL(c, invariant, check_tree(c, index->by_list, /* before= */ NULL, "strands"),
+		strands);
+	CHECK_EQUAL(
+		c, invariant, check_tree(c, index->by_age, /* before= */ NULL, "strands"), strands);
+}
+
 /* Each step fills the tallies that the later steps compare. */
 void check_schedule(struct check *c, const struct state *s, uint64_t restored_id)
 {
@@ -1049,6 +1167,10 @@ void check_schedule(struct check *c, const struct state *s, uint64_t restored_id
 	if (s->group_depths)
 		check_group_depths(c, s);
 	check_run_times(c, s);
+	if (s->shares)
+		check_shares(c, s->shares);
+	if (s->affinity_index)
+		check_affinity_index(c, s);
 }
 
 /* ---- Progress ---- */

@@ -29,6 +29,8 @@
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
+#include <queue/schedule/affinity_index.h>
+#include <queue/schedule/share.h>
 #include <queue/schedule/attach.h>
 #include <queue/schedule/deliver.h>
 #include <queue/schedule/requeue.h>
@@ -870,6 +872,8 @@ static bool sweep_large_parts(struct state *s)
 	if (is_done)
 		is_done = affinity_expire(s);
 	if (is_done)
+		is_done = shares_expire(s);
+	if (is_done)
 		is_done = log_compact(&s->backlog.log, &s->qs->memory, &s->qs->work_left);
 	return is_done;
 }
@@ -885,6 +889,7 @@ static RP_COLD bool sweep_state(struct state *s)
 		queue_wake(s->qs, s->queue);
 		return true;
 	}
+	affinity_index_expire(s);
 	sessions_expire(s);
 	replies_expire_chunks(s);
 	s->sweep_ns = s->qs->now_ns + STATE_SWEEP_NS;
@@ -893,6 +898,8 @@ static RP_COLD bool sweep_state(struct state *s)
 	if (has_expiring_groups || s->backlog.log.shrinkable)
 		return true;
 	if (s->dedup.oldest || s->affinity)
+		return true;
+	if (s->affinity_index || s->shares)
 		return true;
 	return !rp_list_empty(&s->sessions) || !rp_list_empty(&s->replies.unrouted);
 }

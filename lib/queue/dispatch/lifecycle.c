@@ -19,6 +19,8 @@
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/group_depth.h>
+#include <queue/schedule/affinity_index.h>
+#include <queue/schedule/share.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/requeue.h>
 
@@ -119,6 +121,10 @@ bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 		is_done = dedup_fini(s);
 	if (is_done)
 		is_done = affinity_expire(s);
+	if (is_done)
+		is_done = shares_fini(s);
+	if (is_done)
+		affinity_index_expire(s);
 	return is_done;
 }
 

@@ -58,20 +58,24 @@ static struct affinity *affinity_new(struct memory *memory)
 	return table;
 }
 
+struct affinity_key *affinity_find(const struct state *s, uint64_t hash)
+{
+	struct rp_hmap_node *n = s->affinity ? rp_hmap_find(&s->affinity->by_hash, hash) : NULL;
+
+	return n ? RP_CONTAINER_OF(n, struct affinity_key, by_hash) : NULL;
+}
+
 /* Finds or creates the record of a key, and makes it the last one to be forgotten. */
 struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 {
 	struct memory *memory = &s->qs->memory;
 	/* The key itself is not stored. Two keys with one hash merely share their consumer. */
 	uint64_t hash = state_hash(s, key);
-	struct affinity_key *record;
-	struct rp_hmap_node *n;
+	struct affinity_key *record = affinity_find(s, hash);
 
 	if (!s->affinity)
 		s->affinity = affinity_new(memory);
-	n = rp_hmap_find(&s->affinity->by_hash, hash);
-	if (n) {
-		record = RP_CONTAINER_OF(n, struct affinity_key, by_hash);
+	if (record) {
 		rp_list_remove(&record->link);
 	} else {
 		if (affinity_is_full(s))

@@ -22,6 +22,9 @@ struct affinity {
 	struct rp_list keys; /**< The key that was used least recently comes first. */
 };
 
+/** Returns the record of the key whose state_hash() is `hash`, or NULL. */
+struct affinity_key *affinity_find(const struct state *s, uint64_t hash);
+
 /** Returns the record of a key, and creates the record if necessary. The caller sets `consumer`. */
 struct affinity_key *affinity_open(struct state *s, struct rp_span key);
 

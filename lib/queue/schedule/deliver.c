@@ -26,14 +26,17 @@
 #include <queue/base/stats.h>
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
+#include <queue/schedule/affinity_index.h>
 #include <queue/schedule/deliver.h>
 #include <queue/schedule/group.h>
 #include <queue/schedule/match.h>
+#include <queue/schedule/preference.h>
 #include <queue/schedule/rate.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
 #include <queue/schedule/shed.h>
+#include <queue/schedule/share.h>
 #include <queue/schedule/trace.h>
 #include <queue/schedule/trial.h>
 #include <queue/state.h>
@@ -428,6 +431,8 @@ static RP_NOINLINE struct consumer *apply_affinity(
 	}
 	STATE_COUNT(s, affinity_misses, 1);
 	memcpy(key->consumer, chosen->uuid, RP_UUID_BYTES);
+	if (s->affinity_index)
+		affinity_index_move(s, key->by_hash.key, chosen);
 	return chosen;
 }
 
@@ -445,6 +450,20 @@ static uint32_t scheduled_run_limit(const struct state *s, uint32_t limit)
 	return limit;
 }
 
+/* Delivers a job of a list that has an account, and charges the account from now on. */
+static RP_NOINLINE void deliver_charged(
+	struct consumer *c, struct ready_list *list, struct entry *e)
+{
+	/* The list loses its account together with its last job. */
+	struct share_account *account = list->account;
+	bool ends_turn = share_start_job(c->owner, list);
+
+	if (ends_turn)
+		ready_end_turn(c->owner, list, c->pool);
+	deliver_entry(c, e);
+	e->run->account = account;
+}
+
 /* Delivers the message `r` of a list, in a run of at most `limit` messages if there is no entry. */
 static void deliver_from_list(
 	struct consumer *c, struct ready_list *list, const struct log_ref *r, uint32_t limit)
@@ -459,12 +478,14 @@ static void deliver_from_list(
 	 */
 	if (desc->is_scheduled && !list->has_suspects)
 		c = apply_affinity(list, r, c);
-	if (s->message_groups)
+	if (s->message_groups && !list->account)
 		ready_end_turn(s, list, c->pool);
 	if (desc_fits_plain_run(desc)) {
 		count = deliver_plain(c, list, r, scheduled_run_limit(s, limit));
 		if (s->backlog.ready == 0)
 			ready_deactivate(s, list);
+	} else if (list->account) {
+		deliver_charged(c, list, desc_entry(desc));
 	} else {
 		deliver_entry(c, backlog_entry(s, r));
 	}
@@ -510,8 +531,8 @@ static bool set_aside_undeliverable(
 }
 
 /*
- * Delivers the first message `r` of a list to a consumer with credit, or removes an obstacle to the
- * next attempt. Returns false while the message is being read.
+ * Delivers the message `r` of a list to a consumer with credit, or removes an obstacle to the next
+ * attempt. Returns false while the message is being read.
  */
 static bool serve_consumer(struct consumer *c, struct ready_list *list, const struct log_ref *r)
 {
@@ -546,6 +567,23 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 	return true;
 }
 
+/* Returns true if a worker may prefer another job to the first message of a list. */
+static bool allows_preference(const struct state *s, const struct ready_list *list)
+{
+	if (!s->policy->affinity_wait_ns || !s->affinity)
+		return false;
+	return list->rank.level < LEVEL_PLAIN && s->backlog.entries[ENTRY_READY] > 1;
+}
+
+/* Works as serve_consumer() for the job `next`, or for a job that the worker prefers to it. */
+static RP_NOINLINE bool serve_preferred(struct consumer *c, struct entry *next)
+{
+	struct entry *e = preference_choose(c, next);
+	struct log_ref r = entry_ref(e);
+
+	return serve_consumer(c, e->list, &r);
+}
+
 /*
  * Delivers the first message of a due list, or removes an obstacle to the next attempt. Returns
  * false while the message is being read. No other list is served meanwhile, which keeps the order.
@@ -563,6 +601,8 @@ static bool serve_list(struct state *s, struct ready_list *list, const struct lo
 		trials_enlist(list, c);
 		return true;
 	}
+	if (allows_preference(s, list))
+		return serve_preferred(c, desc_entry(log_desc(r)));
 	return serve_consumer(c, list, r);
 }
 

@@ -73,7 +73,7 @@ struct pool {
 	uint16_t cap_bytes; /**< The size of the list of capabilities, which ends the key. */
 	/** The group of the members, or NULL. Stale in an abandoned pool. */
 	struct consumer_group *group;
-	/** For each priority, the pool's last delivery of a message without a group. */
+	/** For each priority, the last turn of the messages without a group at this pool. */
 	struct turn ungrouped[PRIORITY_LEVELS];
 	struct pool_health health;
 };

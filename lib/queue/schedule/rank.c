@@ -7,7 +7,7 @@
  * - ready list: ready messages of one priority and message group that the same pools may take.
  * - rank: the place of a list's oldest message in the order of delivery.
  * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
- * - turn: the time of a message group's last delivery. The group with the earliest turn is next.
+ * - turn: the time at which a message group was last served. The earliest group is next.
  */
 
 #include <base/util/assert.h>
@@ -91,6 +91,14 @@ unsigned rank_priority(const struct state *s, const struct rank *rank)
 		priority -= LEVEL_PLAIN;
 	/* The extra level of a kind stands for the policy's priority, which a reload can change. */
 	return priority < PRIORITY_LEVELS ? priority : s->policy->priority;
+}
+
+struct turn rank_place(
+	const struct state *s, const struct turn *ungrouped, const struct rank *rank, uint64_t id)
+{
+	struct turn turn = rank->is_grouped ? rank->turn : ungrouped[rank_priority(s, rank)];
+
+	return id > turn.id ? (struct turn){.id = id} : turn;
 }
 
 /* Returns true if rank `a` is ahead of rank `b`, which has the same priority and any class. */

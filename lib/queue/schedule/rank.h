@@ -5,8 +5,9 @@
  * The order of delivery: the levels of messages, the turns of message groups, and their ranks.
  *
  * A higher priority goes first, unless ageing has raised a lower one. Within a priority, messages
- * form a line. A message joins the line when it arrives, or at the last delivery from its message
- * group if that is later. The groups of one priority thus take turns.
+ * form a line. A message joins the line when it arrives, or at the end of its message group's last
+ * turn if that is later. The groups of one priority thus take turns. share.h decides how many jobs
+ * a turn starts.
  *
  * Only the shard's thread may call these functions.
  */
@@ -19,10 +20,10 @@ struct state;
 
 #define PRIORITY_LEVELS (RP_PROCESS_PRIORITY_MAX + 1)
 
-/** The time of a group's last delivery, by which the groups of one priority take turns. */
+/** The end of a group's last turn, by which the groups of one priority take turns. */
 struct RP_PACKED turn {
 	uint64_t id;	 /**< The queue's newest message at that time. */
-	uint32_t serial; /**< Orders the deliveries with the same `id`. May have wrapped. */
+	uint32_t serial; /**< Orders the turns with the same `id`. May have wrapped. */
 };
 
 /** A tree of struct rank. A zeroed struct is an empty tree. */
@@ -63,6 +64,15 @@ bool turn_before(struct turn a, struct turn b);
 
 /** Returns the priority of a rank under the present policy. */
 unsigned rank_priority(const struct state *s, const struct rank *rank);
+
+/**
+ * Returns the place that the message `id` of a rank's list has in the line of its priority.
+ * turn_before() compares places.
+ *
+ * @param ungrouped As for ranks_best().
+ */
+struct turn rank_place(
+	const struct state *s, const struct turn *ungrouped, const struct rank *rank, uint64_t id);
 
 /** Returns true if an inserted rank is the only one in its tree. */
 static inline bool rank_is_alone(const struct rank *rank)

@@ -15,7 +15,7 @@
  * - starved list: a ready list that waits until the node has the memory for first deliveries.
  * - rank: the place of a list's oldest message in the order of delivery.
  * - level: a kind of message (job, plain, or returned to a consumer group) with a priority.
- * - turn: the time of a message group's last delivery. The group with the earliest turn is next.
+ * - turn: the time at which a message group was last served. The earliest group is next.
  * - needs: the capabilities that a job requires of its worker.
  * - rejectors: the consumers that have rejected a message, and must not get it again.
  * - review: the check whether the rejected messages of a list still have a possible consumer.
@@ -28,10 +28,13 @@
  */
 
 #include <base/util/assert.h>
+#include <queue/schedule/affinity_index.h>
 #include <queue/schedule/group.h>
 #include <queue/schedule/message_group.h>
+#include <queue/schedule/overtaken.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
+#include <queue/schedule/share.h>
 #include <queue/state.h>
 
 /* The number of consumers that are compared for each delivery. */
@@ -322,6 +325,7 @@ static void list_count_as_index(struct state *s, struct ready_list *list, bool c
 static void list_free(struct state *s, struct ready_list *list)
 {
 	list_count_as_index(s, list, /* counts= */ false);
+	overtaken_forget(s, line_of_list(list));
 	list_free_edges(s, list);
 	rp_list_remove(&list->link);
 	rp_list_remove(&list->work);
@@ -606,6 +610,10 @@ static void list_vacate(struct state *s, struct ready_list *list)
 		vector_free(&s->qs->memory, &list->ids);
 	ready_deactivate(s, list);
 	list_count_as_index(s, list, /* counts= */ false);
+	if (list->account)
+		share_leave(s, list);
+	if (s->overtaken)
+		overtaken_forget(s, line_of_list(list));
 	list->group = NULL;
 	rp_list_remove(&list->place);
 	rp_list_push_back(&s->ready.empty, &list->place);
@@ -617,6 +625,8 @@ static void list_occupy(struct state *s, struct ready_list *list, struct message
 {
 	rp_list_unlink(&list->place);
 	s->ready.empty_count--;
+	if (s->shares && s->ready.listed_count == 0)
+		s->shares->backlog_since_ns = s->qs->now_ns;
 	/* Consumers may have left while the list was empty. list_link() covers a new list. */
 	if (list->rejector_bytes > 0 && list_is_linked(list))
 		list_move(list, &s->ready.reviews);
@@ -672,6 +682,8 @@ RP_NOINLINE void ready_unlist_desc(struct state *s, struct log_desc *desc)
 
 void ready_remove_entry(struct entry *e)
 {
+	if (e->owner->affinity_index)
+		affinity_index_remove(e);
 	list_shrink(e->owner, e->list);
 	e->list = NULL;
 }
@@ -712,13 +724,17 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 	/* The new list is counted first, since the group would be freed without any message. */
 	if (g)
 		message_group_count_ready(s, g, 1);
-	if (old)
+	if (old && e)
+		ready_remove_entry(e);
+	else if (old)
 		list_shrink(s, old);
 	if (e)
 		e->list = list;
 	else
 		desc->owner = list;
 	list_grow(s, list, r, g);
+	if (e && s->affinity_index)
+		affinity_index_add(e);
 }
 
 /* ---- Edges ---- */
@@ -886,10 +902,13 @@ static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 	if (!s->pools.filters)
 		ready_activate(s, &s->ready.log);
 	rp_list_splice_back(&p->edges, &p->rejected);
-	if (rp_list_empty(&p->edges))
-		pool_free(s, p);
-	else
+	if (!rp_list_empty(&p->edges)) {
 		edge_free(s, edge_at_pool(p->edges.next));
+		return;
+	}
+	for (unsigned priority = 0; s->overtaken && priority < PRIORITY_LEVELS; priority++)
+		overtaken_forget(s, line_of_pool(p, priority));
+	pool_free(s, p);
 }
 
 /*
@@ -1106,6 +1125,9 @@ static void list_stop_for_limit(struct state *s, struct ready_list *list)
 {
 	list->group->is_limited = true;
 	ready_deactivate(s, list);
+	/* A stopped list has no turns, and pays off its debt as an idle one does. */
+	if (list->account)
+		share_leave(s, list);
 }
 
 /*
@@ -1352,6 +1374,19 @@ static bool yield_to_better_list(struct state *s, struct ready_list *list, const
 	return true;
 }
 
+/* Ends the turn of a list whose jobs have used more than their share of time, and returns true. */
+static RP_NOINLINE bool yield_if_in_debt(struct state *s, struct ready_list *list, struct pool *p)
+{
+	bool may_start;
+
+	if (list->rank.level >= LEVEL_PLAIN)
+		return false;
+	may_start = share_claim_turn(s, list);
+	if (!may_start)
+		ready_end_turn(s, list, p);
+	return !may_start;
+}
+
 /*
  * Chooses the consumer for a list's oldest message. Returns NULL if the list has to wait, or if the
  * chosen pool must get a message of another list first.
@@ -1372,6 +1407,12 @@ struct consumer *ready_choose(struct state *s, struct ready_list *list)
 	}
 	if (yield_to_better_list(s, list, choice.edge->pool))
 		return NULL;
+	if (s->message_groups || s->shares) {
+		bool has_yielded = yield_if_in_debt(s, list, choice.edge->pool);
+
+		if (has_yielded)
+			return NULL;
+	}
 	/* The next choice begins with the other pools. */
 	rp_list_remove(&choice.edge->at_list);
 	rp_list_push_back(&list->active, &choice.edge->at_list);
@@ -1389,6 +1430,23 @@ bool ready_suits(struct state *s, const struct ready_list *list, const struct co
 	if (c->pool->pulls && list->rank.level < LEVEL_PLAIN)
 		return false;
 	return pool_takes(s, c->pool, list) && !list_is_rejected_by(list, c);
+}
+
+bool ready_is_outranked(
+	struct state *s, const struct ready_list *list, const struct pool *p, uint64_t born_ns)
+{
+	struct rank younger = list->rank;
+	unsigned priority = rank_priority(s, &younger);
+	const struct rank *best;
+
+	younger.born_ns = born_ns;
+	best = ranks_search(s, s->ready.ungrouped, &s->ready.due, LEVEL_JOB, &younger);
+	if (rank_priority(s, best) != priority)
+		return true;
+	if (!p->waiting.root)
+		return false;
+	best = ranks_search(s, p->ungrouped, &p->waiting, pool_level(p), &younger);
+	return rank_priority(s, best) != priority;
 }
 
 bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c)

@@ -14,8 +14,9 @@
  * pool again. A pool that gains credit reactivates only its best waiting edge. Before a delivery,
  * the pool's waiting edges are checked for a better message, which keeps each consumer's order.
  *
- * A delivery from a message group sends the group's lists to the back of their priority. The lists
- * of a group that is at its group_limit are not due.
+ * The end of a message group's turn sends the group's lists to the back of their priority. A turn
+ * is one plain message, or as many jobs as share.h allows. The lists of a group that is at its
+ * group_limit are not due.
  *
  * A delivery takes logarithmic time, apart from these cases. A new list visits each capable pool. A
  * message that comes back to the front makes its list try each pool again. A delivery from a
@@ -57,11 +58,13 @@ struct ready_list {
 	struct rp_list link;  /**< A place on ready.all. */
 	struct rp_list place; /**< A place on ready.empty or message_group.lists, or on none. */
 	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
-	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
-	bool starved;		     /**< `rank` is in ready.starved. */
-	bool has_suspects;	     /**< The messages are suspects. */
-	bool awaits_trial;	     /**< `rank` is in ready.suspects. */
-	bool counts_as_index;	     /**< The list counts in rp_queues.group_index_bytes. */
+	struct share_account
+		*account;	 /**< Set while the list's jobs compete for time; see share.h. */
+	uint64_t serial;	 /**< 0 while the list is on ready.unlinked. */
+	bool starved;		 /**< `rank` is in ready.starved. */
+	bool has_suspects;	 /**< The messages are suspects. */
+	bool awaits_trial;	 /**< `rank` is in ready.suspects. */
+	bool counts_as_index;	 /**< The list counts in rp_queues.group_index_bytes. */
 	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
 
@@ -107,7 +110,7 @@ struct ready {
 	struct rp_list *next_limit_check; /**< The next of `all` to check for a new limit. */
 	uint32_t group_limit;		  /**< The limit that the groups were last checked for. */
 	uint32_t turn_serial;
-	/** For each priority, the last delivery of a message without a group. */
+	/** For each priority, the last turn of the messages without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
 };
 
@@ -216,8 +219,8 @@ bool ready_confirm(struct state *s, struct ready_list *list, const struct log_re
 /**
  * Chooses the consumer for the oldest message of the best due list, whose rank is confirmed.
  *
- * @return NULL if no consumer has credit, if the list's group is at its limit, or if another list
- *   must go first. The caller then asks ready_next() again.
+ * @return NULL if no consumer has credit, if the list's group is at its limit or in debt, or if
+ *   another list must go first. The caller then asks ready_next() again.
  */
 struct consumer *ready_choose(struct state *s, struct ready_list *list);
 
@@ -237,7 +240,14 @@ bool ready_suits(struct state *s, const struct ready_list *list, const struct co
 bool ready_accepts(struct state *s, struct ready_list *list, const struct consumer *c);
 
 /**
- * Sends a list's group to the back of its priority, before a delivery to a member of the pool `p`.
+ * Returns true if a message of another priority would go to the pool `p` before the best due list,
+ * had the first message of that list been put at `born_ns`. Only ageing can cause that.
+ */
+bool ready_is_outranked(
+	struct state *s, const struct ready_list *list, const struct pool *p, uint64_t born_ns);
+
+/**
+ * Sends a list's group to the back of its priority, because its turn at the pool `p` ends.
  * The call is needed only while the queue has a named group.
  */
 void ready_end_turn(struct state *s, struct ready_list *list, struct pool *p);

@@ -27,6 +27,7 @@
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
+#include <queue/schedule/share.h>
 #include <queue/schedule/trace.h>
 #include <queue/state.h>
 
@@ -72,6 +73,8 @@ void consumer_release(struct entry *e, bool revoke)
 		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
 		c->jobs--;
 	}
+	if (run->account)
+		share_end_job(s, run);
 	e->run = NULL;
 	run->unacked--;
 	if (run->unacked == 0)

@@ -41,7 +41,8 @@ struct run {
 	struct rp_list link; /**< A place on consumer.runs, replies.unrouted or replies.returned. */
 	/** For chunks or a revocation: a place on consumer.unwritten or rp_queues.replay. */
 	struct rp_list replay;
-	struct consumer *consumer; /**< NULL for chunks that wait for a consumer. */
+	struct consumer *consumer;     /**< NULL for chunks that wait for a consumer. */
+	struct share_account *account; /**< Pays for the run's job, or is NULL. See share.h. */
 	uint64_t first_event, first_id;
 	/** The time of the delivery, or the time at which the delivery was written. */
 	uint64_t since_ns;

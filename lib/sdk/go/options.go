@@ -104,8 +104,8 @@ func WithDelay(delay time.Duration) HeaderOption {
 	return attribute(delayAttribute, strconv.FormatInt((delay-1).Milliseconds()+1, 10), err)
 }
 
-// WithGroup puts a job or a message into a message group, such as a tenant. Groups take turns, and each group keeps its
-// order. The name has 1 to 255 bytes.
+// WithGroup puts a job or a message into a message group, such as a tenant. Groups share the workers' time, and each
+// group keeps its order. The name has 1 to 255 bytes.
 func WithGroup(name string) HeaderOption {
 	return attribute("Group", name, checkAttribute("group", name))
 }

@@ -2,6 +2,7 @@
 """Tests the rules of docs/reference/scheduling.md against the daemon, with every kind of producer."""
 import itertools
 import json
+import random
 import time
 
 import pytest
@@ -188,6 +189,39 @@ def test_protocols(node):
     nats_job(node, waiting, [(b"urgent", {"priority": 9, "group": "g"})])
     envelope = json.loads(queue_client.Consumer(waiting, ";prefetch=1").start(node).take().value)
     assert (envelope["data"], envelope["priority"], envelope["group"]) == ("urgent", 9, "g")
+
+
+def test_groups_share_time(node):
+    """One group's jobs take twenty times as long. The test measures the time, so a slow machine only changes that ratio."""
+    queue, run_s = new_queue(node), {"slow": 0.1, "quick": 0.005}
+    define(node, queue, "envelope=always")
+    assert not nats_job(node, queue, [(b"slow", {"group": "slow"})] * 100 + [(b"quick", {"group": "quick"})] * 1000)
+    worker, held_s = Library(node, queue, prefetch=1), {"slow": 0, "quick": 0}
+    began = time.monotonic()
+    while sum(held_s.values()) < 5:
+        delivery, = worker.take()
+        group = delivery.value.decode()
+        time.sleep(run_s[group])
+        ended = time.monotonic()
+        worker.finish([delivery])
+        held_s[group] += ended - began
+        began = ended
+    assert 0.4 < held_s["slow"] / sum(held_s.values()) < 0.6
+
+
+@pytest.mark.parametrize("storage", ["memory", "file"])
+def test_affinity_under_a_backlog(node, storage):
+    """Eight workers with four slots finish one job each in turn, so only one slot is free at a time."""
+    queue, keys = new_queue(node, storage), random.Random(1).choices(range(100), k=1000)
+    define(node, queue, "envelope=always", f"affinity_wait_ms={HOUR_MS}")
+    assert not nats_job(node, queue, [(b"%d" % key, {"affinity": key}) for key in keys])
+    workers = [Library(node, queue, prefetch=4) for _ in range(8)]
+    last_worker, hits, count = {}, 0, 600
+    for worker in itertools.islice(itertools.cycle(workers), count):
+        key, = work(worker, 1)
+        hits += last_worker.get(key) is worker
+        last_worker[key] = worker
+    assert hits > 0.7 * count
 
 
 def padded(word, size=SIZE):

@@ -69,6 +69,7 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 {
 	static const uint32_t group_limits[] = {1, 0, 1, 2};
 	struct queue *q = &s->queues[s->queue_count++];
+	uint64_t affinity_wait_ns = content == CONTENT_JOBS && s->seed % 5 == 1 ? 200 * MS : 0;
 
 	/* The name decides the shard of a queue, and the arbiter of its elections. */
 	snprintf(q->name, sizeof(q->name), "q%u-%u", s->queue_count, (unsigned)random_below(100));
@@ -83,11 +84,13 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
 			.group_limit = q->group_limit,
+			.affinity_wait_ns = affinity_wait_ns,
 			.durability = s->has_changes ? RP_QUEUE_MEMORY : q->durability,
 			.copies = s->has_changes ? 0 : (uint8_t)s->copies};
-	else if (q->group_limit)
-		s->policies[s->options.policy_count++] =
-			(struct rp_queue_policy){.match = q->name, .group_limit = q->group_limit};
+	else if (q->group_limit || affinity_wait_ns)
+		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
+			.group_limit = q->group_limit,
+			.affinity_wait_ns = affinity_wait_ns};
 	if (s->has_changes)
 		q->changing = &s->defined[s->queue_count - 1];
 	return q;

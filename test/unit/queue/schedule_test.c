@@ -25,6 +25,7 @@
 #define SEEDS 200
 #define STEPS 400
 #define CONSUMERS 4
+#define REJECTED_JOBS_MAX 4
 #define GROUPS 5 /* Group 0 has the messages without a group. */
 #define KEYS 4	 /* Key 0 stands for no affinity. */
 #define PRIORITIES 10
@@ -59,7 +60,7 @@ static struct consumer {
 	uint16_t uuid; /* 0 if the place is vacant. */
 	char match;    /* The only key that the consumer accepts, or 0. */
 	bool has_gpu;
-	unsigned prefetch, unacked;
+	unsigned prefetch, unacked, rejected_jobs;
 	/* [priority][a][b]: the consumer's messages of group b since group a has been waiting. */
 	uint8_t passed[PRIORITIES][GROUPS][GROUPS];
 } consumers[CONSUMERS + 1];
@@ -172,6 +173,14 @@ static void review_turns(void)
 	}
 }
 
+/* Returns true if affinity_wait_ms lets a message go before the older ones of its group. */
+static bool may_overtake(const struct message *m)
+{
+	if (m->group && policy.group_limit)
+		return false;
+	return policy.affinity_wait_ns && m->job && m->affinity;
+}
+
 static void check_order(unsigned k, const struct message *m)
 {
 	bool waits[GROUPS] = {0};
@@ -179,6 +188,8 @@ static void check_order(unsigned k, const struct message *m)
 	EACH_MESSAGE(o)
 	{
 		if (o == m || !is_waiting_for(k, o))
+			continue;
+		if (o->priority == m->priority && may_overtake(m))
 			continue;
 		REQUIRE(!outranks(o, m), "a higher priority goes first");
 		if (o->priority != m->priority)
@@ -190,10 +201,12 @@ static void check_order(unsigned k, const struct message *m)
 		uint8_t *passed = &consumers[k].passed[m->priority][g][m->group];
 
 		*passed = waits[g] ? *passed + 1 : 0;
+		/* Groups with jobs share time instead of turns, which share_test.c covers. */
+		if (features & USES_JOBS)
+			continue;
 		/* A group can use its turn at one kind of consumer for a message to another kind.
 		 */
-		REQUIRE(*passed <= (features & (USES_JOBS | USES_FILTERS) ? 2 : 1),
-			"groups take turns");
+		REQUIRE(*passed <= (features & USES_FILTERS ? 2 : 1), "groups take turns");
 	}
 	for (unsigned i = 0; i < CONSUMERS * PRIORITIES; i++)
 		memset(consumers[1 + i % CONSUMERS].passed[i / CONSUMERS][m->group], 0, GROUPS);
@@ -359,6 +372,12 @@ static void finish(struct message *m, enum rp_queue_command how)
 	uint16_t uuid = consumers[m->holder].uuid;
 	struct rp_queue_message_ref ref = {{(uint8_t)uuid, (uint8_t)(uuid >> 8)}, m->id};
 
+	/* The model knows no ejection, so no worker rejects enough jobs to count as failing. */
+	if (m->job && how != RP_QUEUE_ACK) {
+		if (consumers[m->holder].rejected_jobs >= REJECTED_JOBS_MAX)
+			how = RP_QUEUE_ACK;
+		consumers[m->holder].rejected_jobs++;
+	}
 	/* The retry of a job counts as a reject. The model does not delay a rejected message. */
 	if (how == RP_QUEUE_REJECT || (how == RP_QUEUE_RETRY && m->job))
 		m->rejectors |= 1u << m->holder;
@@ -471,6 +490,7 @@ static void test_scheduling_agrees_with_the_model(void **state)
 			.priority = (uint8_t)(3 * below(2)),
 			.delay_ns = below(8) == 0 ? 25 * MS : 0,
 			.priority_aging_ns = features & USES_AGING && below(2) ? 100 * MS : 0};
+		policy.affinity_wait_ns = seed % 2 * 200 * MS;
 		c->work_max = seed % 3 * 20;
 		start();
 		set_policy(false, below(3), 0);

@@ -96,7 +96,7 @@ class Client:
             headers: Names and values for the worker.
             priority: From 0 to 9, higher first. The default is the queue's priority.
             delay: The seconds before which no worker gets the job. `timeout` includes the delay.
-            group: The message group, such as a tenant. Groups take turns, and each group keeps its order.
+            group: The message group, such as a tenant. Groups share the workers' time.
             affinity: A key, such as a conversation. The worker that last had the key is preferred if it has a free slot.
             need: The capabilities that the worker must have.
             wait: Accept the job even if no worker has those capabilities yet.
