@@ -125,8 +125,6 @@ static bool is_candidate(const struct ready_list *list, const struct consumer *c
 		return false;
 	if (ready_has_credit(list, c))
 		return true;
-	if (health_is_excluded(&c->health))
-		return false;
 	/* Emptying helps only if the consumer's messages are what keeps the suspect away. */
 	if (c->state != CONSUMER_ACTIVE || c->unacked == 0)
 		return false;

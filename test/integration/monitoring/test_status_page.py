@@ -151,7 +151,8 @@ def visit_queues(c, b):
 
 def visit_consumers(c, b, who, watch):
     b.click("Consumers")
-    b.wait_text(f"orders {who} n2 full 1 1")
+    b.wait_text("n2 full 1 1")
+    assert b.evaluate("document.querySelector('td span[title]').title") == who
     b.screenshot("consumers")
     b.click("orders")
     b.wait_text("root at 127.0.0.1:", "order-1 unacked")

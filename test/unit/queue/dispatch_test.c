@@ -21,6 +21,7 @@
 #include "cluster.h"
 
 #define SEEDS 60
+#define REJECTED_JOBS_MAX 4
 #define STEPS 300
 #define CONSUMERS 10
 #define MESSAGES_MAX (STEPS * 16)
@@ -39,7 +40,7 @@ static struct consumer {
 	uint16_t uuid; /* 0 if the place is vacant. */
 	char text[128];
 	struct rp_decoded_settings decoded;
-	uint32_t unacked;
+	uint32_t unacked, rejected_jobs;
 	uint64_t last_first_id;
 } consumers[CONSUMERS + 1];
 
@@ -183,6 +184,11 @@ static void finish(struct message *m, bool reject)
 	uint16_t uuid = consumers[m->holder].uuid;
 	struct rp_queue_message_ref ref = {{(uint8_t)uuid, (uint8_t)(uuid >> 8)}, m->id};
 
+	/* The model knows no ejection, so no worker rejects enough jobs to count as failing. */
+	if (reject && m->job) {
+		reject = consumers[m->holder].rejected_jobs < REJECTED_JOBS_MAX;
+		consumers[m->holder].rejected_jobs++;
+	}
 	consumers[m->holder].unacked--;
 	m->rejectors |= 1ull << m->holder;
 	m->holder = 0;
