@@ -52,6 +52,8 @@ struct rp_nats_node {
 		subscriptions; /**< The subscriptions that the connections have to subjects. */
 	_Atomic uint64_t subscription_bytes;
 	_Atomic uint32_t loads[RP_NATS_LOADS];
+	/** With the index of `loads`: the good answers that a member owes after an error. */
+	_Atomic uint8_t probations[RP_NATS_LOADS];
 	_Atomic uint64_t backlog_bytes[RP_SHARDS_MAX]; /**< The blocks that wait for each shard. */
 	_Atomic uint64_t api_requests, api_errors;
 	/** The owner updates the sizes of the node's message memory and message logs. */
@@ -69,8 +71,10 @@ struct rp_nats_settings {
 	char local_urls[RP_NATS_URLS_BYTES];
 	/** The same list for other clients, without loopback addresses. */
 	char remote_urls[RP_NATS_URLS_BYTES];
-	int64_t wall_offset_ns; /**< The wall clock minus the shard's clock. */
-	uint64_t memory_bytes;	/**< The memory for all connections of this shard. */
+	int64_t wall_offset_ns;	   /**< The wall clock minus the shard's clock. */
+	uint64_t memory_bytes;	   /**< The memory for all connections of this shard. */
+	uint64_t ping_interval_ns; /**< The silence after which a client gets a PING. 0 means never.
+				    */
 	uint32_t payload_bytes_max;
 	uint32_t connections_max, connections_per_address_max; /**< Both apply to the node. */
 	uint32_t definitions_max;
@@ -132,6 +136,7 @@ struct rp_nats_config {
 struct rp_nats_io {
 	/**
 	 * Returns the number of bytes read, 0 at the end of the input, -EAGAIN or another error.
+	 * The end, -ECONNRESET and -EPIPE mean that the client's host has closed the connection.
 	 */
 	ssize_t (*read)(void *io, uint8_t *out, size_t size);
 	/**

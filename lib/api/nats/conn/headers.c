@@ -213,6 +213,33 @@ struct rp_span nats_headers_screen(struct rp_bytebuf *scratch, struct rp_span bl
 	return nats_span_between(start, p);
 }
 
+/* Returns true if a line starts with a lower-case text, in any case. */
+static bool starts_in_any_case(struct rp_span line, struct rp_span start)
+{
+	if (line.length < start.length)
+		return false;
+	for (size_t i = 0; i < start.length; i++) {
+		if (lower_case(line.data[i]) != start.data[i])
+			return false;
+	}
+	return true;
+}
+
+bool nats_headers_report_error(struct rp_span block)
+{
+	if (rp_span_has_prefix(block, SPAN("NATS/1.0 4")) ||
+		rp_span_has_prefix(block, SPAN("NATS/1.0 5")))
+		return true;
+	while (block.length > 0) {
+		struct rp_span line = take_line(&block);
+
+		if (starts_in_any_case(line, SPAN("nats-service-error:")) ||
+			starts_in_any_case(line, SPAN("nats-service-error-code:")))
+			return true;
+	}
+	return false;
+}
+
 struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_message *m)
 {
 	struct rp_fields fields;

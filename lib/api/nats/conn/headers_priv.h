@@ -30,6 +30,12 @@ enum rp_attribute nats_attribute_of(struct rp_span name);
 struct rp_span nats_headers_screen(struct rp_bytebuf *scratch, struct rp_span block);
 
 /**
+ * Returns true if the header block of a reply reports an error: the block has a status from 400 on,
+ * or a header Nats-Service-Error or Nats-Service-Error-Code. The block may be malformed.
+ */
+bool nats_headers_report_error(struct rp_span block);
+
+/**
  * Builds the header block of a stored message.
  *
  * @param scratch Holds the block until its next use.

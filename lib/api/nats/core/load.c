@@ -9,6 +9,7 @@
  *   load.
  */
 
+#include <api/nats/conn/headers_priv.h>
 #include <api/nats/core/load_priv.h>
 #include <base/util/alloc.h>
 
@@ -16,6 +17,8 @@
 #define REQUESTS_MAX 65536
 /* The most requests that an answer or the timer looks at. */
 #define SCAN_MAX 1024
+/* The good answers in a row that end a probation. */
+#define PROBATION_ANSWERS 8
 
 /* A cost in the units of rp_nats.budget. */
 #define SCAN_STEP_COST 8
@@ -29,7 +32,7 @@ struct reply_subject {
 struct unanswered {
 	struct rp_list link, by_subject;
 	struct reply_subject *subject;
-	_Atomic uint32_t *load;
+	size_t index;  /* The member's nats_load_index(). */
 	uint64_t conn; /* The member's connection. */
 	uint64_t expires_ns;
 };
@@ -42,7 +45,7 @@ static struct unanswered *oldest(const struct rp_nats *nats)
 /* Frees a request that was answered or given up, which lowers the load of its member. */
 static void forget(struct rp_nats *nats, struct unanswered *request)
 {
-	*request->load -= 1;
+	nats->config.node->loads[request->index] -= 1;
 	nats->core.load.count--;
 	rp_list_remove(&request->link);
 	rp_list_remove(&request->by_subject);
@@ -95,13 +98,13 @@ void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, str
 	}
 	*request = (struct unanswered){
 		.subject = subject,
-		.load = nats_load_of(nats, member),
+		.index = nats_load_index(member),
 		.conn = member->conn,
 		.expires_ns = nats->now_ns + UNANSWERED_NS,
 	};
 	rp_list_push_back(&subject->requests, &request->by_subject);
 	rp_list_push_back(&nats->core.load.requests, &request->link);
-	*request->load += 1;
+	nats->config.node->loads[request->index] += 1;
 	nats->core.load.count++;
 	if (!nats_timer_is_armed(&nats->core.load.timer))
 		nats_timer_set(nats, &nats->core.load.timer, request->expires_ns);
@@ -135,15 +138,42 @@ static struct unanswered *request_find(
 	return rp_list_entry(subject->requests.next, struct unanswered, by_subject);
 }
 
-void nats_load_answer(struct rp_nats *nats, struct rp_span subject, uint64_t conn)
+/* Starts, renews or shortens the probation of the member that has answered a request. */
+static void judge_answer(
+	struct rp_nats *nats, const struct unanswered *request, struct rp_span headers)
+{
+	_Atomic uint8_t *probation = &nats->config.node->probations[request->index];
+	uint8_t owed = *probation;
+
+	/* If two shards write at once, one answer is not counted, which does no harm. */
+	if (headers.length > 0 && nats_headers_report_error(headers))
+		*probation = PROBATION_ANSWERS;
+	else if (owed > 0)
+		*probation = owed - 1;
+}
+
+void nats_load_answer(struct rp_nats *nats, const struct nats_message *m, uint64_t conn)
 {
 	struct reply_subject *awaited;
+	struct unanswered *request;
 
 	if (nats->core.load.count == 0)
 		return;
-	awaited = subject_find(nats, hash_of(nats, subject));
+	awaited = subject_find(nats, hash_of(nats, m->subject));
+	if (!awaited)
+		return;
+	request = request_find(nats, awaited, conn);
+	nats->budget -= (int64_t)m->headers.length;
+	judge_answer(nats, request, m->headers);
+	forget(nats, request);
+}
+
+void nats_load_withdraw(struct rp_nats *nats, struct rp_span reply)
+{
+	struct reply_subject *awaited = subject_find(nats, hash_of(nats, reply));
+
 	if (awaited)
-		forget(nats, request_find(nats, awaited, conn));
+		forget(nats, request_find(nats, awaited, /* conn= */ 0));
 }
 
 void nats_load_init(struct rp_nats *nats)

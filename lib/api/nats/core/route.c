@@ -42,6 +42,8 @@
 /* Only peers that disagree about their interests can pass a message on this often. */
 #define PASSES_MAX UINT8_MAX
 #define RANK_LEAVING UINT64_MAX
+/* Added to the load of a member on probation that has had its share. Exceeds every load. */
+#define RANK_OUT_OF_TURN (1ull << 32)
 /* The most messages of the listener itself that wait for their fan-out. */
 #define POSTED_MAX 8192
 /* A fan-out with fewer steps and at most one copy is completed even beyond the budget. */
@@ -426,7 +428,11 @@ static uint64_t rank_of(
 	 */
 	if (f->from.passes >= FAIR_PASSES_MAX)
 		return nats_is_own(nats, interest->shard) ? 0 : interest->age_serial;
-	return f->message.reply.length > 0 ? *nats_load_of(nats, interest) : 0;
+	if (f->message.reply.length == 0)
+		return 0;
+	if (interest->set->turns < interest->next_turn && nats_is_on_probation(nats, interest))
+		return RANK_OUT_OF_TURN + *nats_load_of(nats, interest);
+	return *nats_load_of(nats, interest);
 }
 
 /*
@@ -553,9 +559,23 @@ static void send_back(struct rp_nats *nats, struct nats_fanout *f, const struct 
 	nats->counters.core_forwarded++;
 }
 
-/* Passes the message to the chosen member of a group. */
-static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *member)
+/* Counts a request for a group's choice, whose next turn comes after one for each other member. */
+static void count_turn(struct nats_set *group)
 {
+	struct nats_interest *member = group->fanout.choice;
+	uint64_t member_count = 0;
+
+	for (struct nats_set *set = group; set; set = set->fanout.next_set) {
+		set->turns++;
+		member_count += set->interest_count;
+	}
+	member->next_turn = member->set->turns + member_count - 1;
+}
+
+/* Passes the message to the chosen member of a group. */
+static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *group)
+{
+	struct nats_interest *member = group->fanout.choice;
 	bool is_here = nats_is_own(nats, member->shard);
 	bool has_missed = f->scope == FANOUT_GROUP;
 
@@ -566,8 +586,10 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	if (has_missed && !is_here && return_address(nats, f))
 		return;
 	nats_interest_choose(member, f->serial);
-	if (is_own_request(nats, f))
+	if (is_own_request(nats, f)) {
 		nats_load_add(nats, member, f->message.reply);
+		count_turn(group);
+	}
 	if (is_here)
 		deliver(inbox_of(member), f);
 	else
@@ -590,7 +612,7 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 	f->groups = group->fanout.next_group;
 	rp_hmap_remove(&f->groups_by_name, &group->fanout.by_name);
 	if (group->fanout.choice)
-		serve_member(nats, f, group->fanout.choice);
+		serve_member(nats, f, group);
 }
 
 /* ---- The fan-out ---- */
@@ -905,7 +927,7 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 	if (!captured)
 		nats->counters.core_publishes++;
 	/* If the message is the reply to a request, the load of the member falls. */
-	nats_load_answer(nats, m.subject, from.conn);
+	nats_load_answer(nats, &m, from.conn);
 	fanout_prepare(nats, &from, &m);
 	f->publisher = conn;
 	f->captured = captured;
@@ -962,7 +984,7 @@ static void pass_on(struct rp_nats *nats, struct nats_fanout *f)
 {
 	/* The request no longer counts for the member that it has missed. */
 	if (is_own_request(nats, f))
-		nats_load_answer(nats, f->message.reply, 0);
+		nats_load_withdraw(nats, f->message.reply);
 	fanout_start(nats, FANOUT_GROUP);
 }
 
@@ -1019,7 +1041,7 @@ static void on_message(
 
 	/* Without a queue group, the message is for this shard's ordinary subscriptions. */
 	if (m->queue.length == 0) {
-		nats_load_answer(nats, m->subject, f->from.conn);
+		nats_load_answer(nats, m, f->from.conn);
 		fanout_start(nats, FANOUT_SHARD);
 		return;
 	}

@@ -205,6 +205,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	rp_list_init(&interest->inboxes);
 	/* A set lists the members of a queue group by the time at which each was last chosen. */
 	rp_list_push_front(&set->interests, &interest->by_set);
+	set->interest_count++;
 	rp_list_push_back(&shard->interests, &interest->link);
 	rp_hmap_add(&table->by_id, &interest->by_id, shard->salt + interest->id);
 	shard->interest_count++;
@@ -226,6 +227,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 		nats->mesh.interests.peer_bytes -= interest->bytes;
 	rp_list_remove(&interest->link);
 	rp_list_remove(&interest->by_set);
+	interest->set->interest_count--;
 	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
 	free(interest);
 	shard->interest_count--;

@@ -105,6 +105,8 @@ struct nats_set {
 	struct rp_hmap_node by_subject; /**< See nats_set_key(). */
 	struct nats_branch *branch;
 	struct rp_span pattern, queue; /**< `queue` is empty outside of queue groups. */
+	uint32_t interest_count;
+	uint64_t turns; /**< The requests that this shard has given to the set's queue group. */
 	/** The choice of the present fan-out for the queue group. */
 	struct {
 		struct rp_hmap_node by_name; /**< The key is always the hash of `queue`. */
@@ -126,8 +128,9 @@ struct nats_interest {
 	struct nats_origin *shard;
 	uint64_t id, user, conn; /**< As in struct record_interest. */
 	uint64_t chosen_serial;	 /**< See nats_interest_choose(). */
-	uint64_t age_serial;	 /**< Lower for an interest that this shard has known for longer. */
-	uint32_t bytes;		 /**< The result of nats_interest_bytes(). */
+	uint64_t next_turn;  /**< With an equal share, the next request is due at these `turns`. */
+	uint64_t age_serial; /**< Lower for an interest that this shard has known for longer. */
+	uint32_t bytes;	     /**< The result of nats_interest_bytes(). */
 };
 
 /** Notes when the sets with one result of nats_set_key() have last existed. */

@@ -228,6 +228,33 @@ static void a_connection_can_have_100000_subscriptions(void **state)
 	expect_no_responders(publisher, "one.49999");
 }
 
+/* Sends requests to a member that never answers and to one that answers at once. */
+static unsigned count_quick_answers(const char *subject, const char *headers, unsigned requests)
+{
+	struct client *requester = connect_client();
+	struct client *busy = connect_client();
+	struct client *quick = connect_client();
+	unsigned answers = 0;
+
+	say(busy, "SUB %s g 1\r\n", subject);
+	say(quick, "SUB %s g 1\r\n", subject);
+	for (unsigned i = 0; i < requests; i++) {
+		start_request(requester, subject);
+		if (count_mail(quick, "1") == 0)
+			continue;
+		publish(quick, take(quick, "1")->reply, "", headers);
+		answers++;
+	}
+	return answers;
+}
+
+static void errors_earn_a_member_no_more_than_an_equal_share(void **state)
+{
+	assert_int_equal(count_quick_answers("good", "Colour: red\r\n", 40), 39);
+	assert_int_equal(count_quick_answers("code", "Nats-Service-Error-Code: 500\r\n", 40), 20);
+	assert_int_equal(count_quick_answers("text", "a: b\r\nnats-service-error: no\r\n", 40), 20);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -242,6 +269,7 @@ int main(void)
 		DIALOGUE(a_request_goes_to_the_member_that_owes_no_answer),
 		DIALOGUE(a_slow_consumer_is_closed_at_64_mib),
 		DIALOGUE(a_connection_can_have_100000_subscriptions),
+		DIALOGUE(errors_earn_a_member_no_more_than_an_equal_share),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
