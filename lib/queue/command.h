@@ -70,15 +70,16 @@ enum rp_queue_command {
 	/**
 	 * Asks a reply queue whether it still has a job's reply stream. The result is RP_Q_EXISTS
 	 * instead of RP_Q_OK if the job has had a chunk since the last check, or waits for its
-	 * requester. Body: as for RP_QUEUE_CANCEL.
+	 * requester. The reply queue cancels a job that its requester has blocked for too long;
+	 * see rp_queue_job_ref. Body: as for RP_QUEUE_CANCEL.
 	 */
 	RP_QUEUE_JOB_CHECK = 18,
 
 	/* Clients submit the commands below. */
 
 	/**
-	 * Makes a job's requester count as behind, whatever it has confirmed, or ends that state. A
-	 * transfer of the reply queue also ends the state. Body: as for RP_QUEUE_CANCEL.
+	 * Makes a job's requester count as behind, whatever it has confirmed, or ends that state.
+	 * Body: as for RP_QUEUE_CANCEL.
 	 * A reply queue also sends RP_QUEUE_JOB_PAUSE to the job's queue when the worker first has
 	 * to wait, so that a timeout does not count against the worker.
 	 */
@@ -362,7 +363,11 @@ struct RP_PACKED rp_queue_job_ref {
 	 * _CHECK: the time left until a deadline that the job's queue has brought forward, or 0.
 	 */
 	uint64_t ttl_us;
-	uint32_t max_bytes; /**< For RP_QUEUE_JOB_OPEN: the largest chunk, or 0 for no limit. */
+	/**
+	 * For RP_QUEUE_JOB_OPEN: the largest chunk. For _CHECK: the milliseconds for which the
+	 * requester may block the job. 0 means no limit.
+	 */
+	uint32_t max_bytes;
 	/** For RP_QUEUE_JOB_REDELIVER: the delivery that has failed. For _OPEN: 1 if resent. */
 	uint32_t attempt;
 	uint8_t outcome; /**< For RP_QUEUE_JOB_ABORT, _END and _SETTLE: an enum rp_queue_outcome. */
@@ -378,12 +383,19 @@ struct RP_PACKED rp_queue_job_ref {
 /** The result of RP_QUEUE_RESPOND waits while the requester lacks more than this of a job. */
 #define RP_CHUNK_CREDIT_BYTES (256u << 10)
 
+/**
+ * The worker limits its unconfirmed chunks by itself. The result of its chunks then never waits for
+ * the requester, and the result of a command without chunks waits instead.
+ */
+#define RP_RESPOND_WINDOWED 0x01
+
 struct RP_PACKED rp_queue_respond {
 	uint64_t job_id;  /**< 0 selects the newest job with the key. */
 	uint32_t attempt; /**< The delivery by which the worker got the job, or 0 if unknown. */
 	uint32_t number;  /**< The first chunk's number. A job's chunks are numbered from 0. */
 	uint32_t count;
 	uint8_t key_bytes;
+	uint8_t flags; /**< 0 or RP_RESPOND_WINDOWED. */
 };
 
 /** One item of a result's data. `bytes` bytes of an encoded message follow each item. */

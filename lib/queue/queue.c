@@ -801,6 +801,9 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 	case TIMER_SUBSCRIPTION:
 		subscriber_on_timer(qs, t);
 		break;
+	case TIMER_PROBE:
+		publisher_on_probe_timer(qs, t);
+		break;
 	case TIMER_SWEEP:
 		sweep(qs);
 		break;
@@ -1236,7 +1239,9 @@ bool rp_queues_is_handing_over(const struct rp_queues *qs)
 	/* A queue that is being transferred to this node has to be passed on in turn. */
 	if (qs->transfers.count > 0 || qs->followers.count > 0)
 		return true;
-	if (qs->pending_count > 0 || transfer_has_movable(qs, /* willing= */ true))
+	/* The probe of a paused job stays pending for as long as the requester likes. */
+	if (qs->pending_count > qs->throttled_count ||
+		transfer_has_movable(qs, /* willing= */ true))
 		return true;
 	return qs->mode != RP_QUEUES_SERVING && has_awaited_client(qs);
 }

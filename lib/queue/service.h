@@ -225,6 +225,7 @@ struct rp_response {
 	uint32_t number;     /**< The first chunk's number, from 0. */
 	/** Up to RP_CHUNKS_MAX. With 0, the result's `count` says how many chunks have arrived. */
 	uint32_t count;
+	uint8_t flags;	      /**< See rp_queue_respond.flags. */
 	struct rp_span batch; /**< The chunks, which must pass rp_chunks_check(). Copied. */
 	/** For rp_subscriber_respond(): NULL, or as request->result of rp_service_submit(). */
 	struct rp_queue_result *result;

@@ -147,7 +147,8 @@ static void response_command(const struct holder *holder, const struct address *
 		.attempt = to->attempt,
 		.number = response->number,
 		.count = response->count,
-		.key_bytes = (uint8_t)to->key.length};
+		.key_bytes = (uint8_t)to->key.length,
+		.flags = response->flags};
 	rp_span_write(head->respond.key, to->key);
 	out->request = (struct rp_queue_request){.type = RP_QUEUE_RESPOND,
 		.name = to->reply_to,

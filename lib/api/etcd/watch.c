@@ -649,10 +649,12 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	struct etcd_stream *s = rp_grpc_call_user(call);
+	/* The node has ended the stream, so a worker may still be running its jobs. */
+	bool is_evicted = why == RP_GRPC_CANCEL_STOPPED || why == RP_GRPC_CANCEL_DROPPED ||
+			  why == RP_GRPC_CANCEL_REFUSED;
 
 	if (s)
-		stream_destroy(s, why == RP_GRPC_CANCEL_STOPPED ? RP_QUEUE_CLOSE_EVICTED
-								: RP_QUEUE_CLOSE_LOST);
+		stream_destroy(s, is_evicted ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LOST);
 }
 
 static void on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)

@@ -60,6 +60,7 @@ enum rp_grpc_cancel {
 	RP_GRPC_CANCEL_DEADLINE, /* The deadline passed. The client has received the error. */
 	/* The request broke a limit or the framing. The client has received the error. */
 	RP_GRPC_CANCEL_REFUSED,
+	RP_GRPC_CANCEL_DROPPED, /* The server has given up the client, which may be alive. */
 	RP_GRPC_CANCEL_STOPPED, /* The server is shutting down. */
 };
 

@@ -100,6 +100,8 @@ static inline enum rp_grpc_cancel grpc_call_cancel_reason(const struct rp_grpc_c
 
 	if (reason == HTTP_NOT_CLOSED)
 		return RP_GRPC_CANCEL_RESET;
+	if (reason == HTTP_CLOSED_DROPPED)
+		return RP_GRPC_CANCEL_DROPPED;
 	return reason == HTTP_CLOSED_LOST ? RP_GRPC_CANCEL_LOST : RP_GRPC_CANCEL_STOPPED;
 }
 

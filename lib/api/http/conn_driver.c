@@ -160,6 +160,13 @@ static void conn_linger(struct http_io *io)
 	rp_loop_timer_in(io->loop, &http_conn_of(io)->timer, CONN_LINGER_NS);
 }
 
+/* Returns true if an error says only that the client has not answered. */
+static bool is_timeout(int error)
+{
+	return error == -ETIMEDOUT || error == -EHOSTDOWN || error == -EHOSTUNREACH ||
+	       error == -ENETUNREACH;
+}
+
 /* Counts the cause of the close, and schedules the connection's destruction. */
 static void conn_lost(struct http_io *io, int error, const char *reason)
 {
@@ -180,6 +187,7 @@ static void conn_lost(struct http_io *io, int error, const char *reason)
 		st->conns_closed_local++;
 	else
 		st->conns_closed_peer++;
+	conn->is_dropped = conn->finishing || is_timeout(error);
 	RP_LOG(RP_LOG_GRPC, RP_LOG_DEBUG, "connection from client %s closed: %s", conn->peer,
 		reason);
 	rp_loop_task_post(io->loop, &conn->close_task);
@@ -275,7 +283,9 @@ static void conn_start_liveness(struct rp_http_conn *conn, int fd)
 
 static void conn_on_close(void *ctx)
 {
-	http_conn_destroy(ctx, HTTP_CLOSED_LOST);
+	struct rp_http_conn *conn = ctx;
+
+	http_conn_destroy(conn, conn->is_dropped ? HTTP_CLOSED_DROPPED : HTTP_CLOSED_LOST);
 }
 
 /*

@@ -150,6 +150,7 @@ enum http_conn_mode {
 enum http_close_reason {
 	HTTP_NOT_CLOSED,
 	HTTP_CLOSED_LOST,    /**< Either side closed the connection, or the connection failed. */
+	HTTP_CLOSED_DROPPED, /**< The server has given up a client that may be alive. */
 	HTTP_CLOSED_STOPPED, /**< The server is shutting down. */
 };
 
@@ -164,6 +165,7 @@ struct rp_http_conn {
 	bool local, is_unix;
 	bool final_goaway_sent; /**< The second GOAWAY of a drain has been submitted. */
 	bool finishing;		/**< The server, not the client, decided to close. */
+	bool is_dropped;	/**< See HTTP_CLOSED_DROPPED. */
 	bool output_full;	/**< A response was refused at `limits.conn_out_bytes`. */
 	bool too_many_pings; /**< The connection is closing because the client pinged too often. */
 	char peer[HTTP_PEER_BYTES];	   /**< The client's address as text. */

@@ -17,6 +17,7 @@ struct tcp_client {
 	struct rp_conn *socket;	    /* NULL after the connection has ended. */
 	struct rp_bytebuf received; /* The receive window limits this array. */
 	bool ended;
+	bool timed_out; /* The connection has ended without a FIN or a RST from the client. */
 };
 
 /* Implements rp_nats_io.read() with the bytes that on_data() has collected. */
@@ -25,6 +26,8 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 	struct tcp_client *client = io;
 	struct rp_span bytes = rp_bytebuf_span(&client->received);
 
+	if (bytes.length == 0 && client->timed_out)
+		return -ETIMEDOUT;
 	if (bytes.length == 0)
 		return client->ended ? 0 : -EAGAIN;
 	bytes.length = RP_MIN(bytes.length, size);
@@ -173,6 +176,7 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 	struct tcp_client *client = ctx;
 
 	client->socket = NULL;
+	client->timed_out = !client->ended && why != RP_CLOSE_FIN && why != RP_CLOSE_RESET;
 	client->ended = true;
 	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ true);
 }

@@ -44,6 +44,7 @@ enum timer_type {
 	TIMER_HEALTH,
 	TIMER_REPLY,
 	TIMER_SUBSCRIPTION,
+	TIMER_PROBE,
 	TIMER_SWEEP,
 };
 
@@ -205,6 +206,7 @@ struct rp_queues {
 	struct rp_list finished;      /**< The settled reply streams, oldest first. */
 	struct rp_list backpressured; /**< The subscriptions whose events the owner has refused. */
 	uint32_t consumer_count, finished_count, pending_count;
+	uint32_t throttled_count; /**< The pending commands that only probe a throttled job. */
 	uint64_t replay_bytes, pending_bytes;
 	/** These follow the logs and not the counters, so that the two can be checked for balance.
 	 */

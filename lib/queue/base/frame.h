@@ -293,9 +293,9 @@ struct RP_PACKED frame_run {
 };
 
 struct RP_PACKED frame_reply_stream {
-	uint64_t job_id, left_ns, unwritten_bytes;
+	uint64_t job_id, left_ns, unwritten_bytes, blocked_ns;
 	uint32_t max_bytes, chunk_count, fenced_attempt;
-	uint8_t state, outcome, key_bytes;
+	uint8_t state, outcome, paused, key_bytes;
 };
 
 /** A struct run_estimate. */

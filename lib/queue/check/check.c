@@ -22,6 +22,7 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, counted, qs->replay_bytes, found->replay_bytes);
 	CHECK_EQUAL(c, counted, qs->finished_count, found->finished_replies);
 	CHECK_EQUAL(c, counted, qs->pending_count, found->commands);
+	CHECK_EQUAL(c, counted, qs->throttled_count, found->probes);
 	CHECK_EQUAL(c, counted, qs->pending_bytes, found->command_bytes);
 
 	CHECK_EQUAL(c, listed, qs->consumers.count, found->attached_consumers);

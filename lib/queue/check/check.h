@@ -21,7 +21,7 @@ struct check_totals {
 	uint64_t messages, message_bytes, unacked;
 	uint64_t consumers, attached_consumers, keyed, affinity_keys, grouped_lists;
 	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
-	uint64_t commands, command_bytes, subscriptions, open_subscriptions;
+	uint64_t commands, command_bytes, probes, subscriptions, open_subscriptions;
 	uint64_t backpressured_subscriptions, transfers, followers, timers;
 };
 

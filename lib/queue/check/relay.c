@@ -26,6 +26,8 @@ static void add_command(struct check *c, const struct publisher *p, const struct
 	CHECK(c, check_is_in_map(&p->throttled_jobs, &command->job->by_key),
 		"a probe asks about a throttled job");
 	check_add_block(c, command->job, sizeof(*command->job));
+	check_add_timer(c, &command->job->timer);
+	c->found.probes++;
 	foreach_checked (waiter, c, &command->job->waiters, struct waiter, link)
 		check_add_block(c, waiter, sizeof(*waiter));
 }
@@ -53,6 +55,7 @@ static void check_publisher(struct check *c, const struct publisher *p)
 	}
 	foreach_checked (probe, c, &p->throttled, struct command, link) {
 		probes++;
+		CHECK(c, rp_wheel_armed(&probe->job->timer.node), "a waiting probe has a timer");
 		add_command(c, p, probe);
 	}
 	CHECK_EQUAL(c, invariant, p->count, count);

@@ -25,6 +25,8 @@
 /* A client's own timer may fire this long before a job's deadline, plus a part of the timeout. */
 #define EARLY_TIMER_NS (2 * RP_NS_PER_MS)
 #define EARLY_TIMER_DIVISOR 32
+/* How long a requester may block a job in a queue without ack_timeout_ms. */
+#define BLOCKED_NS_DEFAULT (60 * RP_NS_PER_S)
 /* An explanation quotes this much of a queue's name, which leaves space for the advice. */
 #define QUOTED_NAME_BYTES_MAX 128u
 
@@ -101,13 +103,39 @@ static struct rp_span explain_failure(
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
+/* Returns true if the end of a running job may let a waiting one start. */
+static bool keeps_others_waiting(const struct entry *e)
+{
+	const struct state *s = e->owner;
+
+	if (backlog_ready(s) == 0 || s->policy->paused)
+		return false;
+	/* The job also takes a place in its group's limit. */
+	if (s->policy->group_limit && e->message_group)
+		return true;
+	/* If the worker has a free slot, the others wait for something else. */
+	return e->run->consumer->credit != CREDIT_ANY;
+}
+
+/* Returns how long the requester of a running job may block the worker, or 0 for no limit. */
+static RP_COLD uint32_t blocked_ms_max(const struct entry *e)
+{
+	uint64_t timeout_ns = e->owner->policy->ack_timeout_ns;
+
+	if (!keeps_others_waiting(e))
+		return 0;
+	if (timeout_ns == 0)
+		timeout_ns = BLOCKED_NS_DEFAULT;
+	return (uint32_t)RP_MIN(timeout_ns / RP_NS_PER_MS, UINT32_MAX);
+}
+
 /*
  * Opens a call to the reply queue that a job names in its fields. The caller uses call_bind() if
  * the entry has to wait for the result.
  */
 static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type)
 {
-	const struct rp_queue_job_ref ref = {
+	struct rp_queue_job_ref ref = {
 		.job_id = e->job_id, .attempt = e->deliveries, .outcome = e->outcome};
 	struct log_ref r = entry_ref(e);
 	struct rp_message job = log_summary(&r);
@@ -119,6 +147,8 @@ static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type
 	rp_fields_read(&fields, &job);
 	if (type == RP_QUEUE_JOB_END)
 		reason = explain_failure(e, &fields, text);
+	else if (type == RP_QUEUE_JOB_CHECK)
+		ref.max_bytes = blocked_ms_max(e);
 	return call_about_job(e->owner, type, fields.meta.reply_to, ref, job.key, reason);
 }
 

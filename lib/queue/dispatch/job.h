@@ -7,7 +7,8 @@
  * The reply queue's dispatcher alone decides how a job ends, and then calls the job's queue to
  * settle the job. The job's queue makes three kinds of calls in the other direction:
  *
- * - In ENTRY_ASSIGNED, RP_QUEUE_JOB_CHECK asks regularly whether the job is still wanted.
+ * - In ENTRY_ASSIGNED, RP_QUEUE_JOB_CHECK asks regularly whether the job is still wanted. While
+ *   other jobs wait, the call also limits the time for which the requester may block the job.
  * - In ENTRY_FENCING, RP_QUEUE_JOB_REDELIVER asks whether a second worker may get the job.
  * - In ENTRY_DISCARDING, RP_QUEUE_JOB_END reports that the job has failed.
  *

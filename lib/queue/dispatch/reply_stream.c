@@ -23,6 +23,7 @@
  * - finished reply stream: one whose job is settled. It is kept only to refuse late chunks.
  */
 
+#include <inttypes.h>
 #include <stdio.h>
 
 #include <base/util/assert.h>
@@ -45,6 +46,8 @@
 #define REPLY_FREE_WORK 3
 #define REPLY_EXPIRE_WORK 2
 #define CHUNK_ROUTE_WORK 2
+/* A worker that keeps to its window leaves less than this unwritten, besides one chunk. */
+#define WINDOWED_BYTES_MAX (4 * RP_CHUNK_CREDIT_BYTES)
 
 /* The states that may follow each state. A new reply stream is open. */
 static const bool reply_transitions[REPLY_STATE_COUNT][REPLY_STATE_COUNT] = {
@@ -76,6 +79,15 @@ static bool reply_is_throttled(const struct reply_stream *reply)
 	if (!reply_is_live(reply))
 		return false;
 	return reply->paused || reply->unwritten_bytes > RP_CHUNK_CREDIT_BYTES;
+}
+
+/* Decides whether the worker's present result has to wait, and times the wait. */
+static bool reply_throttle(struct reply_stream *reply)
+{
+	bool is_throttled = reply_is_throttled(reply);
+
+	blockage_update(&reply->blockage, is_throttled, reply->owner->qs->now_ns);
+	return is_throttled;
 }
 
 /* Returns the name of the job's queue. */
@@ -401,6 +413,7 @@ static void add_chunks(
 	/* If the chunks lie in the command's buffer, the receiver can share that buffer. */
 	if (rp_buffer_contains(s->qs->memory.input, batch))
 		chunks.buffer = s->qs->memory.input;
+	blockage_count_chunks(&reply->blockage, count, batch.length, s->qs->now_ns);
 	/* Chunks never enter the log, but take their ids from the same sequence as messages. */
 	s->queue->next_id += count;
 	if (!requester) {
@@ -734,19 +747,33 @@ bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
 			code.length = rp_json_string_read(text, sizeof(text), output.code);
 	}
 	reply_advance(reply, 1, flags, code);
-	return reply_is_throttled(reply);
+	return reply_throttle(reply);
 }
 
 /* Answers a command that has no chunk that could follow, with the number of the next chunk. */
 static enum rp_qstatus report_chunk_count(
-	struct reply_stream *reply, uint32_t offered, struct frame_result *result)
+	struct reply_stream *reply, const struct rp_queue_respond *in, struct frame_result *result)
 {
 	result->count = reply->chunk_count;
-	if (offered > 0)
+	if (in->count > 0)
 		STATE_COUNT(reply->owner, outputs_refused, 1);
 	if (!reply_is_live(reply))
 		return RP_Q_NOT_LIVE;
-	return offered > 0 ? RP_Q_GAP : RP_Q_OK;
+	if (in->count > 0)
+		return RP_Q_GAP;
+	/* The answer is the credit of a worker with a window. */
+	if (in->flags & RP_RESPOND_WINDOWED)
+		result->flags = reply_throttle(reply) ? FRAME_RESULT_THROTTLED : 0;
+	return RP_Q_OK;
+}
+
+/* Returns true if a worker that should keep to a window has sent far more than its credit. */
+static bool has_overrun_window(const struct reply_stream *reply)
+{
+	uint64_t chunk_bytes_max = reply->owner->qs->config.limits.value_bytes_max;
+
+	return reply_is_live(reply) &&
+	       reply->unwritten_bytes > WINDOWED_BYTES_MAX + chunk_bytes_max;
 }
 
 /*
@@ -762,6 +789,8 @@ static enum rp_qstatus add_numbered(struct reply_stream *reply, const struct rp_
 	/* The number of chunks at the start of the batch that are of no use. */
 	uint32_t skip = has_gap ? in->count : RP_MIN(in->count, reply->chunk_count - number);
 	bool fails_job = summary->flags & RP_MESSAGE_FAILED;
+	bool ends_job = summary->flags & RP_MESSAGE_FINAL;
+	bool is_windowed = in->flags & RP_RESPOND_WINDOWED;
 	struct rp_span code = {0};
 	enum rp_qstatus status;
 
@@ -769,22 +798,25 @@ static enum rp_qstatus add_numbered(struct reply_stream *reply, const struct rp_
 	if (skip == in->count && fails_job && reply_is_live(reply))
 		skip--;
 	else if (has_gap || in->count == 0)
-		return report_chunk_count(reply, in->count, result);
+		return report_chunk_count(reply, in, result);
 	STATE_COUNT(reply->owner, outputs_repeated, skip);
 
 	if (skip < in->count) {
+		/* No waiting result holds such a worker back, so a refusal has to. */
+		if (is_windowed && !ends_job && has_overrun_window(reply))
+			return RP_Q_QUEUE_BUFFERS;
 		for (uint32_t i = 0; i < skip; i++)
 			rp_batch_take(&batch);
 		status = reply_admit(reply, summary->value_bytes_max, batch.length);
 		if (status != RP_Q_OK)
 			return status;
-		add_chunks(reply, batch, in->count - skip, summary->flags & RP_MESSAGE_FINAL);
+		add_chunks(reply, batch, in->count - skip, ends_job);
 		if (fails_job)
 			code = failure_code(batch);
 		reply_advance(reply, in->count - skip, summary->flags, code);
 	}
-	if (reply_is_throttled(reply))
-		result->flags = FRAME_RESULT_THROTTLED;
+	if (!is_windowed)
+		result->flags = reply_throttle(reply) ? FRAME_RESULT_THROTTLED : 0;
 	return RP_Q_OK;
 }
 
@@ -909,11 +941,32 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 }
 
 /*
+ * Cancels a job whose worker waits for the requester, if the requester has blocked the job for
+ * `limit_ms`. With a limit of 0, the job stays.
+ */
+static RP_COLD void reply_check_blockage(struct reply_stream *reply, uint32_t limit_ms)
+{
+	char why[RP_QUEUE_REASON_BYTES_MAX];
+
+	/* This also stops the clock for a worker that no longer asks. */
+	reply_throttle(reply);
+	if (limit_ms == 0 || reply->blockage.total_ns / RP_NS_PER_MS < limit_ms)
+		return;
+	snprintf(why, sizeof(why),
+		"the requester did not read the response for %" PRIu64
+		" ms while other jobs waited; "
+		"read faster, or raise the queue's ack_timeout_ms",
+		(uint64_t)(reply->blockage.total_ns / RP_NS_PER_MS));
+	add_final_chunk(reply, RP_QUEUE_CANCELLED, rp_span_of(why));
+	reply_settle(reply);
+}
+
+/*
  * Executes RP_QUEUE_JOB_CHECK. Returns RP_Q_EXISTS if the job has made progress since the last
  * check, RP_Q_OK if its worker has been silent, and RP_Q_NOT_LIVE if the job is no longer wanted.
  * `reply` may be NULL.
  */
-static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
+static enum rp_qstatus reply_report_progress(struct reply_stream *reply, uint32_t blocked_ms_max)
 {
 	bool has_progressed;
 
@@ -922,6 +975,8 @@ static enum rp_qstatus reply_report_progress(struct reply_stream *reply)
 	/* A worker that waits for its requester is not at fault for its silence. */
 	has_progressed = reply->progressed || reply_is_throttled(reply);
 	reply->progressed = false;
+	if (reply_is_live(reply) && blockage_is_running(&reply->blockage))
+		reply_check_blockage(reply, blocked_ms_max);
 	return has_progressed ? RP_Q_EXISTS : RP_Q_OK;
 }
 
@@ -966,7 +1021,7 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
 	if (type == RP_QUEUE_JOB_CHECK) {
 		if (ref->ttl_us && reply_is_live(reply))
 			reply_shorten(reply, ref->ttl_us);
-		return reply_report_progress(reply);
+		return reply_report_progress(reply, ref->max_bytes);
 	}
 	if (type == RP_QUEUE_JOB_REDELIVER)
 		return reply_fence(reply, ref->attempt);
@@ -975,8 +1030,7 @@ enum rp_qstatus reply_execute(struct state *s, enum rp_queue_command type,
 		return RP_Q_OK;
 
 	if (type == RP_QUEUE_JOB_PROBE) {
-		if (reply_is_throttled(reply))
-			result->flags = FRAME_RESULT_THROTTLED;
+		result->flags = reply_throttle(reply) ? FRAME_RESULT_THROTTLED : 0;
 	} else if (type == RP_QUEUE_JOB_PAUSE || type == RP_QUEUE_JOB_CONTINUE) {
 		reply->paused = type == RP_QUEUE_JOB_PAUSE;
 	} else if (type == RP_QUEUE_JOB_END) {

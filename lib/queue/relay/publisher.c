@@ -29,6 +29,9 @@
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
 #define RELEASE_WORK 2
+/* A job that has long been throttled is probed after this share of that time, up to a limit. */
+#define PROBE_DELAY_SHARE 16
+#define PROBE_DELAY_NS_MAX (500 * RP_NS_PER_MS)
 
 _Static_assert(offsetof(struct command, body) % _Alignof(struct shared_body) == 0, "aligned");
 
@@ -195,7 +198,7 @@ RP_NOINLINE void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 void publisher_warm(const struct publisher *p)
 {
 	if (p)
-		memory_prefetch(p, offsetof(struct publisher, probe_backoff_ns));
+		memory_prefetch(p, offsetof(struct publisher, throttled_jobs));
 }
 
 uint32_t publisher_pending(const struct queue *q)
@@ -217,7 +220,8 @@ static void release_waiter(
 
 	/* The chunks have been accepted, regardless of the probe's result. */
 	if (report && w->done)
-		w->done(qs, q, w->token, &(struct rp_queue_result){.status = RP_Q_OK});
+		w->done(qs, q, w->token,
+			&(struct rp_queue_result){.status = RP_Q_OK, .count = w->count});
 	memory_free(&qs->memory, w, sizeof(*w));
 	work_spend(qs, RELEASE_WORK);
 }
@@ -228,6 +232,8 @@ static RP_COLD void throttled_job_free(
 	while (!rp_list_empty(&job->waiters))
 		release_waiter(qs, q, job, report);
 	rp_hmap_remove(&q->roles->publisher->throttled_jobs, &job->by_key);
+	qs->throttled_count--;
+	queue_timer_set(qs, &job->timer, RP_NEVER);
 	memory_free(&qs->memory, job, sizeof(*job));
 }
 
@@ -358,21 +364,34 @@ static RP_COLD struct rp_span chunk_key(const struct command *c)
 	return (struct rp_span){0};
 }
 
-/* Adds a probe to the next round of probes. The rounds back off until a new job is throttled. */
-static void probe_later(struct rp_queues *qs, struct publisher *p, struct command *c)
+/*
+ * Schedules a job's next probe. The requester may catch up at once, so the delays start short and
+ * double. Each job has its own delay, so that paused jobs add nothing to the cost of a slow one.
+ */
+static void probe_later(struct rp_queues *qs, struct throttled_job *job)
 {
-	if (rp_list_empty(&p->throttled) || p->probe_backoff_ns == 0) {
-		p->probe_backoff_ns = backoff_after(p->probe_backoff_ns);
-		p->probe_ns = qs->now_ns + p->probe_backoff_ns;
-	}
-	rp_list_push_back(&p->throttled, &c->link);
-	p->check_ns = RP_MIN(p->check_ns, p->probe_ns);
+	uint64_t waited_ns = qs->now_ns - job->since_ns;
+	uint64_t early_ns = RP_MIN(RP_MAX(waited_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+	uint64_t late_ns = RP_MIN(waited_ns / PROBE_DELAY_SHARE, PROBE_DELAY_NS_MAX);
+
+	rp_list_push_back(&job->queue->roles->publisher->throttled, &job->probe->link);
+	queue_timer_set(qs, &job->timer, qs->now_ns + RP_MAX(early_ns, late_ns));
+}
+
+RP_COLD void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t)
+{
+	struct throttled_job *job = RP_CONTAINER_OF(t, struct throttled_job, timer);
+
+	rp_list_remove(&job->probe->link);
+	command_push(qs, job->queue->roles->publisher, job->probe);
+	queue_wake(qs, job->queue);
 }
 
 /* Returns the throttled job with a key. A new job gets its probe. */
 static struct throttled_job *throttled_job_get(
-	struct rp_queues *qs, struct publisher *p, struct rp_span key)
+	struct rp_queues *qs, struct queue *q, struct rp_span key)
 {
+	struct publisher *p = q->roles->publisher;
 	const struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)key.length};
 	uint64_t hash = rp_hash(&qs->config.hash_key, key.data, key.length);
 	struct rp_hmap_node *n = rp_hmap_find(&p->throttled_jobs, hash);
@@ -382,7 +401,10 @@ static struct throttled_job *throttled_job_get(
 	if (n)
 		return RP_CONTAINER_OF(n, struct throttled_job, by_key);
 	job = memory_alloc(&qs->memory, sizeof(*job));
+	*job = (struct throttled_job){.queue = q, .since_ns = qs->now_ns};
+	queue_timer_init(&job->timer, TIMER_PROBE);
 	rp_list_init(&job->waiters);
+	qs->throttled_count++;
 	rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
 
 	probe = command_new(
@@ -390,19 +412,19 @@ static struct throttled_job *throttled_job_get(
 	probe->job = job;
 	memcpy(probe->body, &ref, sizeof(ref));
 	rp_span_write(probe->body + sizeof(ref), key);
-	/* The requester may catch up at once, so the first probe gets the shortest delay. */
-	p->probe_backoff_ns = 0;
-	probe_later(qs, p, probe);
+	job->probe = probe;
+	probe_later(qs, job);
 	return job;
 }
 
 /* Frees a command whose chunks were accepted, and postpones its result as a waiter. */
-static RP_COLD void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
+static RP_COLD void throttle(
+	struct rp_queues *qs, struct queue *q, struct command *c, uint32_t count)
 {
 	struct waiter *w = memory_alloc(&qs->memory, sizeof(*w));
-	struct throttled_job *job = throttled_job_get(qs, p, chunk_key(c));
+	struct throttled_job *job = throttled_job_get(qs, q, chunk_key(c));
 
-	*w = (struct waiter){.done = c->done, .token = c->token};
+	*w = (struct waiter){.done = c->done, .token = c->token, .count = count};
 	rp_list_push_back(&job->waiters, &w->link);
 	command_free(qs, c);
 }
@@ -413,7 +435,7 @@ static RP_COLD void on_probed(struct rp_queues *qs, struct queue *q, struct comm
 	const struct rp_list *waiters = &c->job->waiters;
 
 	if (behind) {
-		probe_later(qs, q->roles->publisher, c);
+		probe_later(qs, c->job);
 		return;
 	}
 	for (unsigned released = 0; !rp_list_empty(waiters); released++) {
@@ -462,11 +484,11 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 	if (c->job)
 		on_probed(qs, q, c, requester_is_behind);
 	else if (requester_is_behind && chunk_key(c).length > 0)
-		throttle(qs, p, c);
+		throttle(qs, q, c, result.count);
 	else
 		command_complete(qs, q, c, &result);
 	/* The step of a durable queue depends on the number of pending commands. */
-	if (p->count > p->sent || !rp_list_empty(&p->throttled) || q->durable)
+	if (p->count > p->sent || q->durable)
 		queue_wake(qs, q);
 }
 
@@ -699,27 +721,20 @@ static void close_idle(struct rp_queues *qs, struct queue *q)
 }
 
 /*
- * Submits the probes that are due, fails the commands that have timed out, and sets `check_ns` to
- * the next time at which there can be such work. A publisher that has long been idle is freed.
+ * Fails the commands that have timed out, and sets `check_ns` to the next time at which there can
+ * be such work. A publisher that has long been idle is freed.
  */
 static RP_COLD void run_deadlines(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
 
-	while (qs->now_ns >= p->probe_ns && !rp_list_empty(&p->throttled)) {
-		struct rp_list *probe = rp_list_pop_front(&p->throttled);
-
-		command_push(qs, p, command_of(probe));
-	}
 	while (p->count > 0 &&
 		qs->now_ns - command_of(p->commands.next)->submitted_ns >= timeout_ns)
 		fail_commands(qs, q, 1, RP_Q_NO_DISPATCHER);
 
 	/* This bound covers the commands that are submitted or answered before the next check. */
 	p->check_ns = qs->now_ns + RP_MIN(timeout_ns, IDLE_NS);
-	if (!rp_list_empty(&p->throttled))
-		p->check_ns = RP_MIN(p->check_ns, p->probe_ns);
 	if (p->count > 0) {
 		p->check_ns = RP_MIN(
 			p->check_ns, command_of(p->commands.next)->submitted_ns + timeout_ns);

@@ -60,3 +60,6 @@ void publisher_free(struct rp_queues *qs, struct queue *q);
 
 /** Prefetches a queue's publisher, which may be NULL. */
 void publisher_warm(const struct publisher *p);
+
+/** Handles a timer of type TIMER_PROBE: asks whether the requester of a job has caught up. */
+void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t);

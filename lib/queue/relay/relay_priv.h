@@ -13,6 +13,7 @@ struct waiter {
 	struct rp_list link;
 	publisher_done *done;
 	uint64_t token;
+	uint32_t count; /**< See rp_queue_result.count. */
 };
 
 /**
@@ -22,6 +23,10 @@ struct waiter {
 struct throttled_job {
 	struct rp_hmap_node by_key;
 	struct rp_list waiters;
+	struct timer timer; /**< Armed exactly while the probe is on publisher.throttled. */
+	struct queue *queue;
+	struct command *probe;
+	uint64_t since_ns;
 };
 
 /** A command without a result. The command is on publisher.commands, or on .throttled. */
@@ -64,10 +69,9 @@ struct publisher {
 	uint32_t session_epoch;		    /**< See frame_command.session_epoch. */
 	uint64_t backoff_ns, send_after_ns; /**< These delay the resend after repeated redirects. */
 	uint64_t used_ns;		    /**< The time of the last result. */
-	uint64_t check_ns; /**< No probe, timeout or idle close is due before this time. */
-	/** The probes that wait for `probe_ns`. */
+	uint64_t check_ns; /**< No timeout or idle close is due before this time. */
+	/** The probes that wait for the timers of their jobs. */
 	struct rp_list throttled;
-	uint64_t probe_backoff_ns, probe_ns;
 	struct rp_hmap throttled_jobs; /**< The table's key is a hash of the job's key. */
 };
 

@@ -7,6 +7,7 @@
  */
 
 #include <queue/base/directory.h>
+#include <queue/schedule/blockage.h>
 
 struct state;
 
@@ -41,6 +42,7 @@ struct reply_stream {
 	/** The job's deadline, or the time at which a finished reply stream expires. */
 	uint64_t until_ns;
 	uint64_t unwritten_bytes;
+	struct blockage blockage;
 	uint32_t max_bytes;
 	uint32_t chunk_count; /**< The number of the worker's chunks that have been accepted. */
 	/** The workers of the deliveries up to this one have lost the job. */

@@ -400,6 +400,8 @@ static void send_reply_stream(
 	*out = (struct frame_reply_stream){.job_id = reply->job_id,
 		.left_ns = time_left(s, reply->until_ns),
 		.unwritten_bytes = reply->unwritten_bytes,
+		.blocked_ns = reply->blockage.total_ns,
+		.paused = reply->paused,
 		.max_bytes = reply->max_bytes,
 		.chunk_count = reply->chunk_count,
 		.fenced_attempt = reply->fenced_attempt,
@@ -770,6 +772,8 @@ static bool apply_reply_stream(
 		return false;
 	reply = reply_new(s, in->job_id, key, rest, in->left_ns);
 	reply->unwritten_bytes = in->unwritten_bytes;
+	reply->blockage.total_ns = RP_MIN(in->blocked_ns, DURATION_NS_MAX);
+	reply->paused = in->paused != 0;
 	reply->max_bytes = in->max_bytes;
 	reply->chunk_count = in->chunk_count;
 	reply->fenced_attempt = in->fenced_attempt;

@@ -562,7 +562,7 @@ static void test_a_requester_that_leaves_cancels_its_jobs(void **state)
 /* Sends a chunk for each character of `chunks`. A '.' is final, and a '!' fails the job. */
 static enum rp_qstatus respond(uint32_t attempt, uint32_t number, const char *chunks)
 {
-	struct rp_queue_respond head = {1, attempt, number, (uint32_t)strlen(chunks), 1};
+	struct rp_queue_respond head = {1, attempt, number, (uint32_t)strlen(chunks), 1, 0};
 	uint8_t rest[256] = "j", *end = rest + 1;
 
 	for (; *chunks; chunks++)

@@ -277,7 +277,7 @@ static void test_totals_follow_a_transfer_and_outlive_the_queue(void **state)
 /* Sends a chunk of job `id`, whose key is "j". A `code` fails the job. */
 static void respond(uint64_t id, uint8_t flags, const char *code)
 {
-	struct rp_queue_respond head = {id, 0, RP_CHUNK_NEXT, 1, 1};
+	struct rp_queue_respond head = {id, 0, RP_CHUNK_NEXT, 1, 1, 0};
 	const struct rp_message m = {.key = text(code),
 		.value = text("x"),
 		.flags = flags | RP_MESSAGE_RAW | (code[0] ? RP_MESSAGE_FAILED : 0)};

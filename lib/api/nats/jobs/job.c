@@ -314,6 +314,20 @@ void nats_jobs_leave(struct rp_nats_conn *conn)
 	}
 }
 
+RP_COLD void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent)
+{
+	struct rp_list *n;
+
+	if (conn->jobs.is_silent == is_silent)
+		return;
+	conn->jobs.is_silent = is_silent;
+	conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
+	rp_list_foreach (n, &conn->jobs.all) {
+		if (session_of(n)->role->is_worker)
+			job_worker_reconfigure(session_of(n));
+	}
+}
+
 bool nats_jobs_are_running(const struct rp_nats_conn *conn)
 {
 	const struct rp_list *n;

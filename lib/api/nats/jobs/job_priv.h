@@ -41,6 +41,9 @@ void nats_jobs_free(struct rp_nats_conn *conn);
  */
 void nats_jobs_leave(struct rp_nats_conn *conn);
 
+/** Stops or restarts the deliveries to the workers of a client, which keep their jobs. */
+void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent);
+
 /** Returns true if closing the connection would fail a job. */
 bool nats_jobs_are_running(const struct rp_nats_conn *conn);
 

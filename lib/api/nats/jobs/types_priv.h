@@ -25,6 +25,9 @@ struct nats_shard_jobs {
 struct nats_conn_jobs {
 	struct rp_hmap by_key;
 	struct rp_list all, blocked;
+	uint64_t command_bytes; /**< The chunks of the workers' commands that have no result. */
+	uint32_t worker_count;
+	bool is_silent;	   /**< The workers get no new jobs; see nats_jobs_set_silent(). */
 	bool must_move;	   /**< A session has to resume at another node. */
 	bool subscribed;   /**< The client has the subscription for events. */
 	uint8_t sid_bytes; /**< The sid of that subscription, which the last events still need. */

@@ -82,9 +82,8 @@ struct command {
 	struct worker *worker;
 	uint64_t id;
 	uint64_t count; /* The job's number of chunks after the command, or COUNT_END. */
-	size_t bytes;
-	bool is_sync;  /* The worker waits for the confirmation of these chunks. */
-	bool is_query; /* The command has no chunks, and asks how many the job has. */
+	uint32_t body_bytes;
+	bool is_query; /* The command has no chunks, and waits until the job has credit. */
 };
 
 static const struct rp_subscriber_ops subscriber_ops;
@@ -150,8 +149,14 @@ static void send_revoked(struct worker *w, uint64_t id, uint64_t event, const ch
 
 static void command_free(struct command *c)
 {
+	struct rp_nats_conn *conn = c->worker->session.conn;
+
 	rp_list_remove(&c->link);
-	nats_charge(c->worker->session.conn, -(int64_t)c->bytes);
+	nats_charge(conn, -(int64_t)(sizeof(*c) + c->body_bytes));
+	conn->jobs.command_bytes -= c->body_bytes;
+	/* The parser may wait for these bytes; see job_workers_must_wait(). */
+	if (conn->work.is_paused)
+		nats_wake_input(conn);
 	free(c);
 }
 
@@ -179,7 +184,7 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 	if (status == RP_Q_OK || status == RP_Q_NOT_A_JOB) {
 		bool has_answer = c->is_query && status == RP_Q_OK;
 
-		if (c->is_sync || c->count == COUNT_END)
+		if (c->is_query || c->count == COUNT_END)
 			/* The result counts the chunks that the reply stream has. */
 			confirm(w, c->id, has_answer ? result->count : c->count);
 	} else if (is_permanent(status)) {
@@ -237,9 +242,10 @@ static struct command *command_new(struct worker *w, uint64_t id, uint64_t count
 		.worker = w,
 		.id = id,
 		.count = count,
-		.bytes = sizeof(*c) + body_bytes};
+		.body_bytes = (uint32_t)body_bytes};
 	rp_list_push_back(&w->commands, &c->link);
-	nats_charge(w->session.conn, (int64_t)c->bytes);
+	nats_charge(w->session.conn, (int64_t)(sizeof(*c) + body_bytes));
+	w->session.conn->jobs.command_bytes += body_bytes;
 	w->session.conn->nats->budget -= JOB_COMMAND_COST;
 	return c;
 }
@@ -540,6 +546,7 @@ static int subscribe(struct worker *w)
 		.prefetch = w->slots > 0 ? (uint32_t)w->slots : 0,
 		.stopped = w->slots == 0,
 		.name = nats_span(w->name),
+		.silent = conn->jobs.is_silent,
 		.fixed = true,
 		.exact_slots = w->exact_slots,
 		.busy = w->busy,
@@ -618,6 +625,7 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	}
 	rp_subscriber_close(&w->subscriber, how);
 	nats_bytebuf_free(s->conn, &w->confirmations);
+	s->conn->jobs.worker_count--;
 }
 
 /* Returns a worker without a subscription, or NULL with an error. The caller writes the address. */
@@ -646,7 +654,15 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	w->address = (struct rp_span){w->text + queue.length, address_bytes};
 	w->slots = SLOTS_DEFAULT;
 	rp_list_init(&w->commands);
+	conn->jobs.worker_count++;
+	nats_conn_check_in(conn, JOB_WORKER_PING_NS);
 	return w;
+}
+
+void job_worker_reconfigure(struct job_session *s)
+{
+	((struct worker *)s)->must_configure = true;
+	job_session_tick_in(s, 0);
 }
 
 void job_worker_stop(struct job_session *s)
@@ -812,13 +828,28 @@ static bool take_fault(struct worker *w, uint64_t id)
 	return true;
 }
 
+/*
+ * Asks how many chunks a job has, of which the worker has sent `count`. The result waits while the
+ * requester is behind. The chunks have commands of their own, whose results never wait, so a paused
+ * job costs the connection only its queries.
+ */
+static RP_NOINLINE void submit_query(struct worker *w, uint64_t id, uint64_t count)
+{
+	const struct rp_response query = {
+		.message_id = id, .number = (uint32_t)count, .flags = RP_RESPOND_WINDOWED};
+	struct command *c = command_new(w, id, count, 0);
+
+	c->is_query = true;
+	if (submit_chunks(c, &query) != 0)
+		refuse_for_now(c);
+}
+
 void job_chunks_flush(struct rp_nats *nats)
 {
 	struct nats_chunks *b = &nats->jobs.chunks;
 	struct worker *w = (struct worker *)b->session;
 	/* The number of chunks that the job has after this batch. */
 	uint64_t count = (uint64_t)b->response.number + b->response.count;
-	struct command *c;
 
 	if (!w)
 		return;
@@ -826,12 +857,16 @@ void job_chunks_flush(struct rp_nats *nats)
 	/* With a buffer, chunk_finish() has moved the batch there. */
 	if (!b->response.buffer)
 		b->response.batch = rp_bytebuf_span(&b->batch);
-	c = command_new(w, b->response.message_id, b->is_final ? COUNT_END : count,
-		b->response.batch.length);
-	c->is_sync = b->is_sync;
-	c->is_query = b->response.count == 0;
-	if (submit_chunks(c, &b->response) != 0)
-		refuse_for_now(c);
+	if (b->response.count > 0) {
+		struct command *c = command_new(w, b->response.message_id,
+			b->is_final ? COUNT_END : count, b->response.batch.length);
+
+		if (submit_chunks(c, &b->response) != 0)
+			refuse_for_now(c);
+	}
+	/* The confirmation of a job's end covers all its chunks. */
+	if (b->is_sync && !b->is_final)
+		submit_query(w, b->response.message_id, count);
 	b->batch.length = 0;
 }
 
@@ -899,7 +934,8 @@ static struct nats_chunks *chunks_open(struct worker *w, const struct chunks_com
 		return b;
 	job_chunks_flush(nats);
 	b->session = &w->session;
-	b->response = (struct rp_response){.message_id = c->id, .number = c->number};
+	b->response = (struct rp_response){
+		.message_id = c->id, .number = c->number, .flags = RP_RESPOND_WINDOWED};
 	b->is_sync = false;
 	b->is_final = false;
 	return b;

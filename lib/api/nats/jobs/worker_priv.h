@@ -5,6 +5,11 @@
 
 #include <api/nats/jobs/session_priv.h>
 
+/** A client with workers gets a PING after this silence; see protocol/liveness_priv.h. */
+#define JOB_WORKER_PING_NS (3 * RP_NS_PER_S)
+/** The chunks without a result that a connection may have while memory is scarce. */
+#define JOB_SCARCE_COMMAND_BYTES_MAX (64u << 10)
+
 /** Opens the session of a worker. The parameters and the result are as for job_requester_open(). */
 int job_worker_open(
 	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error);
@@ -19,6 +24,18 @@ int job_worker_open(
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
 	const struct nats_message *m);
 
+/**
+ * Returns true if a connection's parser must wait for the results of its workers' chunks, because
+ * the listener's memory is scarce. Those results do not depend on any requester. Without the wait,
+ * a worker that resumes many jobs would be closed for its memory.
+ */
+static inline bool job_workers_must_wait(const struct rp_nats_conn *conn)
+{
+	if (conn->jobs.command_bytes <= JOB_SCARCE_COMMAND_BYTES_MAX)
+		return false;
+	return conn->nats->memory_bytes > conn->nats->settings.memory_bytes / 2;
+}
+
 /** Submits the collected chunks. Must be called before the parser returns. */
 void job_chunks_flush(struct rp_nats *nats);
 
@@ -32,6 +49,9 @@ void job_worker_subscribe(struct rp_nats_conn *conn, struct rp_span subject, str
  * @return False if there is no such worker.
  */
 bool job_worker_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count);
+
+/** Lets the session's timer send the worker's present settings to the queue. */
+void job_worker_reconfigure(struct job_session *s);
 
 /** Asks for no further deliveries to a worker's session. */
 void job_worker_stop(struct job_session *s);

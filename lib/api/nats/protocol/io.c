@@ -25,6 +25,7 @@
 #include <api/nats/mesh/relay_priv.h>
 #include <api/nats/protocol/io_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
+#include <api/nats/protocol/liveness_priv.h>
 #include <api/nats/protocol/parser_priv.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
@@ -283,12 +284,28 @@ void rp_nats_handshake_done(struct rp_nats *nats, int rc)
 
 /* ---- Input ---- */
 
+/*
+ * Notes whether the client's host has ended the connection. `rc` is 0 or the socket's error, which
+ * a kernel reports only once, to a read or to a write.
+ */
+static RP_COLD void note_socket_end(struct rp_nats_conn *conn, ssize_t rc)
+{
+	bool has_hung_up = rc == 0 || rc == -ECONNRESET || rc == -EPIPE;
+
+	if (!has_hung_up)
+		conn->protocol.has_timed_out = true;
+}
+
 static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
 	ssize_t n = conn->protocol.ops->read(conn->protocol.io, out, size);
 
-	if (n > 0)
+	if (n > 0) {
 		conn->nats->counters.received_bytes += (uint64_t)n;
+		nats_liveness_heard(conn);
+	} else if (n != -EAGAIN) {
+		note_socket_end(conn, n);
+	}
 	return n;
 }
 
@@ -482,7 +499,8 @@ static bool send_output(struct rp_nats_conn *conn)
 		}
 		nats_output_set_stalled(conn, /* is_stalled= */ false);
 		if (n < 0) {
-			/* The input may still hold acks. Reading finds the same error later. */
+			note_socket_end(conn, n);
+			/* The input may still hold acks. Reading finds the end later. */
 			nats_output_end(conn);
 			rp_nats_conn_ready(conn, /* readable= */ true, /* writable= */ false);
 			break;

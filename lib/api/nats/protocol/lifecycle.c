@@ -19,6 +19,7 @@
 #include <api/nats/jobs/job_priv.h>
 #include <api/nats/protocol/large_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
+#include <api/nats/protocol/liveness_priv.h>
 #include <base/tls/tls.h>
 
 /* The time for the TLS handshake, CONNECT and the password check together. */
@@ -88,7 +89,8 @@ static void anonymous_remove(struct rp_nats_conn *conn)
 static void log_out(struct rp_nats_conn *conn)
 {
 	nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
-	nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
+	/* The node drops the client, whose workers may still be running their jobs. */
+	nats_jobs_end(conn, RP_QUEUE_CLOSE_EVICTED);
 	nats_api_queue_clear(conn);
 	nats_lanes_leave(conn);
 	rp_login_end(conn->protocol.login);
@@ -167,7 +169,9 @@ void nats_conn_part(struct rp_nats_conn *conn)
 		 * commands.
 		 */
 		nats_pullers_close(conn, RP_QUEUE_CLOSE_CRASHED);
-		nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
+		/* A client behind a broken network may still be running its jobs. */
+		nats_jobs_end(conn, conn->protocol.has_timed_out ? RP_QUEUE_CLOSE_EVICTED
+								 : RP_QUEUE_CLOSE_LOST);
 		enter(conn, CONN_PARTING, CLOSING_NS);
 	}
 }
@@ -296,7 +300,13 @@ void nats_conn_check(struct rp_nats_conn *conn)
 {
 	uint64_t deadline_ns = conn->protocol.deadline_ns;
 	uint64_t now_ns = conn->nats->now_ns;
+	bool is_alive = nats_liveness_check(conn);
 
+	if (!is_alive) {
+		/* Clients look for this text, and reconnect. */
+		nats_conn_fail(conn, &conn->nats->counters.stale_clients, "Stale Connection");
+		return;
+	}
 	/* This node cannot serve a job session, so the connection leaves as in lame-duck mode. */
 	if (conn->state == CONN_OPEN && conn->jobs.must_move) {
 		start_leaving(conn);
@@ -354,6 +364,9 @@ static void on_logged_in(struct rp_nats_conn *conn)
 	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
 	anonymous_remove(conn);
 	enter(conn, CONN_OPEN, 0);
+	/* The time of the login is not the client's silence. The timer starts the checks. */
+	nats_liveness_heard(conn);
+	nats_conn_check_in(conn, RP_NS_PER_S);
 	if (conn->client.verbose)
 		nats_send(conn, SPAN("+OK\r\n"));
 }

@@ -344,7 +344,7 @@ static bool has_too_many_responses(const struct rp_nats_conn *conn)
 /* Returns true if further operations must wait for the login, for results or for the client. */
 static bool must_pause(const struct rp_nats_conn *conn)
 {
-	if (conn->state == CONN_LOGGING_IN)
+	if (conn->state == CONN_LOGGING_IN || job_workers_must_wait(conn))
 		return true;
 	return conn->commands.bytes > REQUEST_BYTES_MAX || has_too_many_responses(conn);
 }

@@ -17,6 +17,13 @@ struct nats_shard_protocol {
 	uint64_t memory_check_ns; /**< No connection is closed for its memory before this time. */
 };
 
+/** How long a client has sent nothing; see liveness_priv.h. */
+struct nats_silence {
+	uint64_t total_ns;
+	uint64_t counted_ns; /**< The time up to which `total_ns` has been counted. */
+	uint64_t pinged_ns; /**< The value of `total_ns` at the last PING, or 0 before the first. */
+};
+
 struct nats_conn_protocol {
 	/* io.c */
 	struct rp_list link; /**< A place on nats_shard_protocol.conns. */
@@ -25,6 +32,10 @@ struct nats_conn_protocol {
 	struct rp_tls_session *tls;
 	size_t greeting_bytes; /**< The bytes at the start of the output that TLS does not cover. */
 	bool readable, writable, input_ended;
+	bool has_timed_out; /**< The socket has failed without a FIN or a RST from the client. */
+
+	/* liveness.c */
+	struct nats_silence silence;
 
 	/* parser.c and large.c */
 	struct rp_bytebuf input;

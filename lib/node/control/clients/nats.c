@@ -465,6 +465,16 @@ static void describe_node(const struct control_nats *n, struct rp_nats_settings 
 	s->verifies_certificates = conf->tls.client_cert_auth || conf->tls.ca_file[0] != '\0';
 }
 
+static uint32_t ping_interval_s(const struct rp_conf *conf)
+{
+	/* The default of nats-server's ping_interval. */
+	static const uint32_t default_s = 120;
+
+	if (conf->keepalive.ping_interval_s == RP_CONF_AUTO_U32)
+		return default_s;
+	return conf->keepalive.ping_interval_s;
+}
+
 /* Sends the settings to the shards if the settings have changed. */
 static void update(void *ctx)
 {
@@ -485,6 +495,7 @@ static void update(void *ctx)
 	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
 	/* The largest message must fit, even while the buffers double. */
 	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
+	s.ping_interval_ns = ping_interval_s(conf) * RP_NS_PER_S;
 	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
 	s.connections_max = control_limits_nats_connections(conf);
 	s.connections_per_address_max = conf->nats.connections_per_address;

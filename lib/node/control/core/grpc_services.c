@@ -60,7 +60,9 @@ static int services_init(void *ctx, struct control_error *error)
 	server.http.client_ping_min_ns = 0;
 	server.http.keepalive_idle_ns = services->env->conf->keepalive.idle_s * RP_NS_PER_S;
 	server.http.keepalive_timeout_ns = services->env->conf->keepalive.timeout_s * RP_NS_PER_S;
-	server.http.ping_interval_ns = services->env->conf->keepalive.ping_interval_s * RP_NS_PER_S;
+	if (services->env->conf->keepalive.ping_interval_s != RP_CONF_AUTO_U32)
+		server.http.ping_interval_ns =
+			services->env->conf->keepalive.ping_interval_s * RP_NS_PER_S;
 	server.http.ping_timeout_ns = services->env->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
 	server.accept_gzip = true;
 	server.http.limits = control_limits_of(services->env->conf);

@@ -312,6 +312,49 @@ static void a_lame_duck_closes_the_remaining_connections_after_three_seconds(voi
 	assert_true(is_closed(worker));
 }
 
+/* ---- Liveness ---- */
+
+static void a_client_is_closed_in_place_of_its_third_ping(void **state)
+{
+	struct client *frozen, *healthy;
+
+	node_options.settings.ping_interval_ns = 120 * RP_NS_PER_S;
+	reconfigure();
+	frozen = connect_client();
+	healthy = connect_client();
+	frozen->is_frozen = true;
+	pass_ms(119000);
+	expect_nothing(frozen);
+	pass_ms(2000);
+	expect_line(frozen, "PING");
+	pass_ms(238000);
+	expect_line(frozen, "PING");
+	expect_nothing(frozen);
+	pass_ms(3000);
+	expect_line(frozen, "-ERR 'Stale Connection'");
+	assert_true(is_closed(frozen));
+	assert_false(is_closed(healthy));
+	assert_int_equal(counters()->stale_clients, 1);
+}
+
+static void a_stall_of_the_node_is_not_the_silence_of_a_client(void **state)
+{
+	struct client *c;
+
+	node_options.settings.ping_interval_ns = 2 * RP_NS_PER_S;
+	reconfigure();
+	c = connect_client();
+	c->is_frozen = true;
+	/* The first stall precedes the PING, and the second follows it. */
+	for (unsigned i = 0; i < 2; i++) {
+		rig.now_ns += 100 * RP_NS_PER_S;
+		pass_ms(1);
+	}
+	expect_line(c, "PING");
+	expect_nothing(c);
+	assert_false(is_closed(c));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -329,6 +372,8 @@ int main(void)
 		DIALOGUE(the_input_of_a_client_that_does_not_read_stays_unread),
 		DIALOGUE(a_lame_duck_closes_a_connection_when_its_messages_are_acked),
 		DIALOGUE(a_lame_duck_closes_the_remaining_connections_after_three_seconds),
+		DIALOGUE(a_client_is_closed_in_place_of_its_third_ping),
+		DIALOGUE(a_stall_of_the_node_is_not_the_silence_of_a_client),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -254,8 +254,13 @@ static void read_message(struct message *m, struct rp_span data)
 static void on_operation(struct rig_client *socket, struct rp_span line, struct rp_span data)
 {
 	struct client *c = RP_CONTAINER_OF(socket, struct client, socket);
-	struct message *m = keep(rp_zalloc(sizeof(*m)));
+	struct message *m;
 
+	if (!c->is_frozen && rp_span_equal(line, rp_span_of("PING"))) {
+		rig_send(socket, "PONG\r\n", strlen("PONG\r\n"));
+		return;
+	}
+	m = keep(rp_zalloc(sizeof(*m)));
 	m->line = string_of(line.data, line.length);
 	if (matches(m->line, "MSG *") || matches(m->line, "HMSG *"))
 		read_message(m, data);

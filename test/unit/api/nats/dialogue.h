@@ -37,6 +37,7 @@
 struct client {
 	struct rig_client socket;
 	struct rp_list mail;	    /**< The operations that no expectation has taken. */
+	bool is_frozen;		    /**< The client collects each PING, instead of answering it. */
 	const struct message *info; /**< The greeting, if the client has logged in. */
 };
 

@@ -686,6 +686,232 @@ static void a_malformed_report_or_return_closes_the_session(void **state)
 	}
 }
 
+/* ---- Liveness ---- */
+
+/* Takes the PINGs that a frozen client has collected, and answers. */
+static void thaw(struct client *c)
+{
+	expect_line(c, "PING");
+	c->is_frozen = false;
+	say(c, "PONG\r\n");
+}
+
+static void a_silent_worker_gets_no_job_until_it_speaks(void **state)
+{
+	struct client *c = connect_client();
+	struct session w = open_worker();
+	struct client *basic = subscribe_worker("basic");
+
+	/* An idle worker that answers is never silent. */
+	pass_ms(60000);
+	start_request(c, "$RP.JOB.q", "first");
+	expect_job(&w, "first");
+
+	w.client->is_frozen = true;
+	basic->is_frozen = true;
+	pass_ms(11000);
+	start_request(c, "$RP.JOB.q", "second");
+	start_request(c, "$RP.JOB.basic", "third");
+	pass_ms(1000);
+	assert_int_equal(count_mail(w.client, "e"), 0);
+	assert_int_equal(count_mail(basic, "w"), 0);
+
+	thaw(w.client);
+	thaw(basic);
+	expect_job(&w, "second");
+	expect(basic, "w", "third");
+}
+
+/* Checks that a worker's job fails, and does not go to another worker, after `drop`. */
+static void check_dropped_worker(void (*drop)(struct client *worker))
+{
+	struct client *c = connect_client();
+	struct session w = open_worker();
+	const char *inbox = start_request(c, "$RP.JOB.q", "once", TIMEOUT ": 100000\r\n");
+	struct session spare;
+
+	expect_job(&w, "once");
+	spare = open_worker();
+	drop(w.client);
+	pass_ms(40000);
+	assert_true(is_closed(w.client));
+	expect_error(c, inbox, "WORKER_LOST", "*");
+	expect_nothing(spare.client);
+	hang_up(spare.client);
+	pass_ms(6000);
+}
+
+static void freeze(struct client *worker)
+{
+	worker->is_frozen = true;
+}
+
+static void stop_reading(struct client *worker)
+{
+	worker->socket.is_deaf = true;
+}
+
+static void cut_network(struct client *worker)
+{
+	worker->socket.has_timed_out = true;
+	hang_up(worker);
+}
+
+static void the_job_of_a_dropped_worker_does_not_run_again(void **state)
+{
+	check_dropped_worker(stop_reading);
+	check_dropped_worker(cut_network);
+	node_options.settings.ping_interval_ns = 5 * RP_NS_PER_S;
+	reconfigure();
+	check_dropped_worker(freeze);
+}
+
+/* ---- Backpressure ---- */
+
+/* Confirms all chunks that a requester has been sent. */
+static void answer_marks(struct session *r)
+{
+	pass_ms(LINGER_MS);
+	command(r, text("mark.%" PRIu64, UINT64_MAX), "");
+}
+
+/* Submits the job `number` and pauses it. Returns the id, once the worker waits for credit. */
+static const char *start_blocked_job(struct session *r, struct session *w, unsigned number)
+{
+	const char *id;
+
+	command(r, text("submit.%u.600000.q", number), "blocked");
+	id = expect_job(w, "blocked");
+	command(r, text("pause.%u", number), "");
+	command(w, text("sync.%s.0.1", id), "x");
+	expect_event(r, text("chunks.%u.0.1", number), "x");
+	answer_marks(r);
+	return id;
+}
+
+static struct session open_worker_with_slots(unsigned slots)
+{
+	struct session w =
+		send_open(new_token(), text("'role':'worker','queue':'q','slots':%u", slots));
+
+	expect_event(&w, "open", "*");
+	return w;
+}
+
+static void a_pause_survives_the_resume_of_the_worker(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *id = start_blocked_job(&r, &w, 1);
+
+	hang_up(w.client);
+	w = open_worker_as(w.token, w.revision);
+	command(&w, text("chunks.%s.0.1", id), "x");
+	command(&w, text("sync.%s.1.0", id), "");
+	pass_ms(30000);
+	expect_nothing(w.client);
+
+	command(&r, "continue.1", "");
+	pass_ms(500);
+	expect_event(&w, "confirmed", text("%s 1", id));
+}
+
+static void paused_jobs_do_not_use_up_the_memory_of_the_listener(void **state)
+{
+	struct rp_span chunk = random_bytes(64 * KIB);
+	struct session r = open_requester();
+	struct session w = open_worker_with_slots(100);
+
+	node_options.settings.memory_bytes = 2 * MIB;
+	reconfigure();
+	for (unsigned number = 1; number <= 50; number++) {
+		const char *id = start_blocked_job(&r, &w, number);
+
+		command(&w, text("sync.%s.1.1", id), .raw_payload = chunk);
+		expect_event(&r, text("chunks.%u.1.1", number), "*");
+	}
+	expect_nothing(w.client);
+	assert_false(is_closed(w.client));
+}
+
+static void chunks_far_beyond_the_window_are_refused(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *id = start_blocked_job(&r, &w, 1);
+
+	for (unsigned number = 1; number <= 4; number++)
+		command(&w, text("chunks.%s.%u.1", id, number), .raw_payload = random_bytes(MIB));
+	expect_event(&w, text("resend.%s", id), "*");
+}
+
+static void a_blocked_job_fails_only_while_others_wait(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker_with_slots(1);
+	const char *id = start_blocked_job(&r, &w, 1);
+
+	pass_ms(100000);
+	expect_nothing(w.client);
+	submit(&r, 2);
+	pass_ms(2000);
+	expect_event(&r, "error.1", "CANCELLED\n*the requester did not read*ack_timeout_ms");
+	expect_event(&w, text("revoked.%s.*", id), "*");
+	expect_job(&w, "2");
+}
+
+static const struct rp_queue_policy brief_blockage = {
+	.match = "q", .ack_timeout_ns = 5 * RP_NS_PER_S};
+
+/*
+ * Lets a requester read a chunk of `bytes` bytes after every pause of 2 s, while another job waits.
+ * Returns true if the job has survived 20 s.
+ */
+static bool survives_reading(size_t bytes)
+{
+	struct session r = open_requester();
+	struct session w = open_worker_with_slots(1);
+	const char *id = start_blocked_job(&r, &w, 1);
+
+	rig_set_policy(&brief_blockage);
+	submit(&r, 2);
+	for (unsigned number = 1; number <= 10; number++) {
+		pass_ms(2000);
+		if (count_mail(w.client, "e") > 0)
+			return false;
+		command(&r, "continue.1", "");
+		pass_ms(200);
+		if (strcmp(expect_event(&w, "*", "*")->subject, "$RP.E.1.confirmed") != 0)
+			return false;
+		command(&r, "pause.1", "");
+		command(&w, text("sync.%s.%u.1", id, number), .raw_payload = random_bytes(bytes));
+		answer_marks(&r);
+	}
+	return true;
+}
+
+static void a_trickle_does_not_save_a_blocked_job(void **state)
+{
+	assert_false(survives_reading(100));
+}
+
+static void steady_reading_saves_a_blocked_job(void **state)
+{
+	assert_true(survives_reading(200 * KIB));
+}
+
+static void an_unread_final_chunk_holds_no_slot(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker_with_slots(1);
+	const char *id = start_blocked_job(&r, &w, 1);
+
+	submit(&r, 2);
+	command(&w, text("final.%s.1.1", id), "y");
+	expect_job(&w, "2");
+	expect_event(&r, "final.1.1.1", "y");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -719,6 +945,15 @@ int main(void)
 		DIALOGUE(a_job_that_is_returned_after_a_chunk_does_not_run_again),
 		DIALOGUE(a_report_does_not_undo_a_stop),
 		DIALOGUE(a_malformed_report_or_return_closes_the_session),
+		DIALOGUE(a_silent_worker_gets_no_job_until_it_speaks),
+		DIALOGUE(the_job_of_a_dropped_worker_does_not_run_again),
+		DIALOGUE(a_pause_survives_the_resume_of_the_worker),
+		DIALOGUE(paused_jobs_do_not_use_up_the_memory_of_the_listener),
+		DIALOGUE(chunks_far_beyond_the_window_are_refused),
+		DIALOGUE(a_blocked_job_fails_only_while_others_wait),
+		DIALOGUE(a_trickle_does_not_save_a_blocked_job),
+		DIALOGUE(steady_reading_saves_a_blocked_job),
+		DIALOGUE(an_unread_final_chunk_holds_no_slot),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

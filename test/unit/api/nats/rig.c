@@ -265,7 +265,8 @@ static bool starts_with(struct rp_span line, const char *text)
 static bool is_control_line(struct rp_span line)
 {
 	return starts_with(line, "INFO {") || starts_with(line, "-ERR '") ||
-	       rp_span_equal(line, rp_span_of("PONG")) || rp_span_equal(line, rp_span_of("+OK"));
+	       rp_span_equal(line, rp_span_of("PING")) || rp_span_equal(line, rp_span_of("PONG")) ||
+	       rp_span_equal(line, rp_span_of("+OK"));
 }
 
 /* Checks and removes the first operation of a client's output, unless it is incomplete. */
@@ -306,6 +307,8 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 	struct rig_client *client = io;
 	struct rp_span input = rp_bytebuf_span(&client->input);
 
+	if (input.length == 0 && client->has_timed_out)
+		return -ETIMEDOUT;
 	if (input.length == 0)
 		return client->has_hung_up ? 0 : -EAGAIN;
 	size = RP_MIN(size, input.length);

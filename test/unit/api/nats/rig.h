@@ -20,7 +20,8 @@ struct rig_client {
 	struct rp_nats_conn *conn; /**< NULL after the listener has closed the connection. */
 	bool is_shut_down;	   /**< The listener has ended its output. */
 	bool is_deaf;		   /**< The owner sets this field to refuse all output. */
-	struct rp_bytebuf input;   /**< The bytes that the listener has yet to read. */
+	bool has_timed_out;	 /**< With this field, rig_hang_up() is a failure of the network. */
+	struct rp_bytebuf input; /**< The bytes that the listener has yet to read. */
 
 	/* Only the rig uses the fields below. */
 	struct rp_list link;
