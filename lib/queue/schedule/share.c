@@ -21,7 +21,7 @@
 /* A turn starts jobs for at most this many quanta, which bounds the wait of the other groups. */
 #define TURN_QUANTA_MAX 2
 /* The quantum stays for this many decisions, and for two more for each waiting list. */
-#define PERIOD_DECISIONS_MIN 32u
+#define PERIOD_DECISIONS_MIN 8u
 #define QUANTUM_MIN_NS ((int64_t)RP_NS_PER_US)
 /* These limits, of about 20 minutes and of decades, keep the sums from overflowing. */
 #define RUN_MAX_NS (INT64_C(1) << 40)
@@ -263,10 +263,16 @@ static int64_t next_quantum_ns(const struct state *s)
 	int64_t mean_ns = (int64_t)RP_MIN(run_time_mean_ns(s), (uint64_t)RUN_MAX_NS);
 	int64_t doubled_ns = RP_MIN(2 * shares->quantum_ns, DEBT_MAX_NS / 2);
 	int64_t halved_ns = RP_MAX(shares->quantum_ns / 2, QUANTUM_MIN_NS);
-	bool mostly_passes = shares->passes > shares->decisions / 4 * 3;
+	int64_t quartered_ns = RP_MAX(shares->quantum_ns / 4, QUANTUM_MIN_NS);
 
-	if (mostly_passes)
+	/* The first quantum, or one that has bought no job at all, may be far too small. */
+	if (shares->quantum_ns == QUANTUM_MIN_NS || shares->passes == shares->decisions)
+		return RP_MAX(mean_ns, doubled_ns);
+	if (shares->passes > shares->decisions / 4 * 3)
 		return doubled_ns;
+	/* No list is in debt, so the quantum is too large to tell the lists apart. */
+	if (shares->has_unspent && shares->passes == 0)
+		return quartered_ns;
 	/* While hardly a turn is passed on, a smaller quantum would not make the rounds shorter. */
 	if (shares->has_unspent && shares->passes > shares->decisions / 8)
 		return halved_ns;
@@ -287,6 +293,7 @@ static void shares_count_decision(struct state *s, bool is_pass)
 	if (shares->decisions < PERIOD_DECISIONS_MIN + 2 * shares->waiting_count)
 		return;
 	shares->quantum_ns = next_quantum_ns(s);
+	shares->has_debtors = shares->passes > 0;
 	shares->decisions = 0;
 	shares->passes = 0;
 	shares->has_unspent = false;
@@ -337,6 +344,12 @@ RP_NOINLINE bool share_claim_turn(struct state *s, struct ready_list *list)
 		account->balance_ns = RP_MAX(account->balance_ns, INT64_C(0));
 		account->balance_ns = RP_MIN(account->balance_ns, account->deposits_ns);
 		return true;
+	}
+	/* A surplus that all lists have says nothing, and would only put off their first debts. */
+	if (!shares->has_debtors && shares->passes == 0) {
+		int64_t kept_ns = TURN_QUANTA_MAX * shares->quantum_ns + account->run_ns;
+
+		account->balance_ns = RP_MIN(account->balance_ns, account->deposits_ns + kept_ns);
 	}
 	account_begin_turn(shares, account, shares->quantum_ns);
 	is_in_debt = -account_surplus_ns(account) > RP_MAX(TOLERATED_DEBT_NS, shares->quantum_ns);

@@ -18,8 +18,8 @@
  * free, so all debts end when the queue has no ready message.
  *
  * The quantum tends to the queue's mean run time. It doubles while most turns are passed on, so a
- * delivery costs a few turns on average, however many groups are in debt. Otherwise it halves while
- * a list has too few waiting jobs to spend its turns, which then come more often.
+ * delivery costs a few turns on average, however many groups are in debt. Otherwise it shrinks
+ * while a list has too few waiting jobs to spend its turns, which then come more often.
  *
  * Invariants:
  * - An account has `is_waiting` exactly while ready_list.account points to the account. Such a list
@@ -62,6 +62,7 @@ struct shares {
 	/** The decisions since the quantum was last set, and the passed turns among them. */
 	uint32_t decisions, passes;
 	bool has_unspent; /**< One of those decisions has ended a turn with a large surplus. */
+	bool has_debtors; /**< A turn was passed on before the quantum was last set. */
 	int64_t quantum_ns;
 	uint64_t clock_ns;	   /**< The time that a list would have earned by always waiting. */
 	uint64_t backlog_since_ns; /**< The last time at which the queue had no ready message. */

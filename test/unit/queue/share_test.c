@@ -317,6 +317,22 @@ static void test_time_that_nobody_waited_for_is_free(void **state)
 	cluster_fini(c);
 }
 
+static void test_shares_follow_a_change_of_the_run_times(void **state)
+{
+	struct tenant *a, *b;
+
+	start((struct rp_queue_policy){0});
+	a = add_tenant((struct tenant){"a", .run_ns = 10 * SEC, .varies = true}, 20);
+	b = add_tenant((struct tenant){"b", .run_ns = 10 * SEC, .varies = true}, 20);
+	add_workers(2, 4, "any");
+	run_for(100 * SEC);
+	a->run_ns = LONG_NS;
+	b->run_ns = SHORT_NS;
+	run_for(30 * SEC);
+	expect_halves(a, b, 8);
+	cluster_fini(c);
+}
+
 /* The group has no message between two jobs. */
 static void test_a_group_keeps_its_debt_between_jobs(void **state)
 {
@@ -521,6 +537,7 @@ int main(int argc, char **argv)
 		cmocka_unit_test(test_a_new_group_of_long_jobs_does_not_take_every_slot),
 		cmocka_unit_test(test_an_idle_group_saves_nothing),
 		cmocka_unit_test(test_time_that_nobody_waited_for_is_free),
+		cmocka_unit_test(test_shares_follow_a_change_of_the_run_times),
 		cmocka_unit_test(test_a_group_keeps_its_debt_between_jobs),
 		cmocka_unit_test(test_a_group_below_its_share_hardly_waits),
 		cmocka_unit_test(test_groups_with_equal_run_times_alternate),
