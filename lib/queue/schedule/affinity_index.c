@@ -151,7 +151,7 @@ void affinity_index_move(struct state *s, uint64_t key_hash, const struct consum
 
 /* ---- Adding and removing jobs ---- */
 
-static bool index_is_full(const struct state *s)
+bool affinity_index_is_full(const struct state *s)
 {
 	const struct memory *memory = &s->qs->memory;
 	uint64_t limit_bytes = __atomic_load_n(&memory->budget->limit_bytes, __ATOMIC_RELAXED);
@@ -167,18 +167,18 @@ static bool index_is_full(const struct state *s)
 }
 
 /* Returns the affinity key of a job, which even a queue on disk has in memory. May be empty. */
-static struct rp_span entry_affinity_key(const struct entry *e)
+static struct rp_span job_affinity_key(const struct log_ref *r)
 {
-	struct log_ref r = entry_ref(e);
-	struct rp_message m = log_summary(&r);
+	struct rp_message m = log_summary(r);
 	struct rp_fields fields;
 
 	return rp_fields_read(&fields, &m) ? fields.attributes.affinity : (struct rp_span){0};
 }
 
 /* Adds a ready entry to the index, if the entry is a job with an affinity key. */
-static void index_insert(struct state *s, const struct entry *e)
+static void index_insert(const struct entry *e, const struct log_ref *r)
 {
+	struct state *s = e->owner;
 	struct affinity_index *index = s->affinity_index;
 	struct affinity_job *job, *first;
 	struct index_place place;
@@ -187,7 +187,7 @@ static void index_insert(struct state *s, const struct entry *e)
 	work_spend(s->qs, INDEX_JOB_WORK);
 	if (e->kind != ENTRY_JOB)
 		return;
-	key = entry_affinity_key(e);
+	key = job_affinity_key(r);
 	if (key.length == 0)
 		return;
 	job = memory_alloc(&s->qs->memory, sizeof(*job));
@@ -204,31 +204,29 @@ static void index_insert(struct state *s, const struct entry *e)
 	strand_file(index, job, owner_of_key(s, job->key_hash));
 }
 
-void affinity_index_fill(struct state *s)
+void affinity_index_open(struct state *s)
 {
-	if (!s->affinity_index) {
-		s->affinity_index = memory_alloc(&s->qs->memory, sizeof(*s->affinity_index));
-		*s->affinity_index = (struct affinity_index){0};
-	}
-	while (work_is_left(s->qs) && !index_is_full(s)) {
-		const struct entry *e = backlog_next_entry(s, s->affinity_index->end_id);
-
-		if (!e)
-			return;
-		index_insert(s, e);
-		s->affinity_index->end_id = e->id + 1;
-	}
+	if (s->affinity_index)
+		return;
+	s->affinity_index = memory_alloc(&s->qs->memory, sizeof(*s->affinity_index));
+	*s->affinity_index = (struct affinity_index){0};
 }
 
-RP_NOINLINE void affinity_index_add(struct entry *e)
+void affinity_index_append(const struct entry *e, const struct log_ref *r)
+{
+	index_insert(e, r);
+	e->owner->affinity_index->end_id = e->id + 1;
+}
+
+RP_NOINLINE void affinity_index_add(const struct entry *e, const struct log_ref *r)
 {
 	struct state *s = e->owner;
 
-	/* affinity_index_fill() will find a newer entry. */
+	/* A newer entry is left to affinity_index_append(). */
 	if (e->id >= s->affinity_index->end_id)
 		return;
-	if (s->policy->affinity_wait_ns && !index_is_full(s))
-		index_insert(s, e);
+	if (s->policy->affinity_wait_ns && !affinity_index_is_full(s))
+		index_insert(e, r);
 }
 
 RP_NOINLINE void affinity_index_remove(struct entry *e)

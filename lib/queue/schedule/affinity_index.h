@@ -47,11 +47,17 @@ static inline uint64_t affinity_job_id(const struct affinity_job *job)
 	return job->by_id.key;
 }
 
-/** Creates the index if necessary, and adds the new ready jobs within the work budget. */
-void affinity_index_fill(struct state *s);
+/** Gives a state an empty index, unless the state has an index. */
+void affinity_index_open(struct state *s);
+
+/** Returns true if a state's index may take no further job. */
+bool affinity_index_is_full(const struct state *s);
+
+/** Offers the index the oldest ready entry from `end_id` on, whose message is `r`. */
+void affinity_index_append(const struct entry *e, const struct log_ref *r);
 
 /** Notes that an entry has joined a ready list. The state must have an index. */
-void affinity_index_add(struct entry *e);
+void affinity_index_add(const struct entry *e, const struct log_ref *r);
 
 /** Notes that an entry leaves its ready list. The state must have an index. */
 void affinity_index_remove(struct entry *e);

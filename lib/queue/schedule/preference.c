@@ -115,6 +115,21 @@ static bool may_pass_own_group(const struct consumer *c, const struct entry *e)
 
 /* ---- Candidates ---- */
 
+/* Adds the jobs that have arrived since the last choice to the index, within the work budget. */
+static void fill_index(struct state *s)
+{
+	affinity_index_open(s);
+	while (work_is_left(s->qs) && !affinity_index_is_full(s)) {
+		const struct entry *e = backlog_next_entry(s, s->affinity_index->end_id);
+		struct log_ref r;
+
+		if (!e)
+			return;
+		r = entry_ref(e);
+		affinity_index_append(e, &r);
+	}
+}
+
 static struct entry *candidate_entry(struct state *s, const struct affinity_job *job)
 {
 	work_spend(s->qs, CANDIDATE_WORK);
@@ -204,7 +219,7 @@ RP_NOINLINE struct entry *preference_choose(struct consumer *c, struct entry *ne
 
 	if (must_go_now(c, next))
 		return next;
-	affinity_index_fill(c->owner);
+	fill_index(c->owner);
 	e = find_candidate(c, next);
 	if (!e || e == next)
 		return next;

@@ -734,7 +734,7 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 		desc->owner = list;
 	list_grow(s, list, r, g);
 	if (e && s->affinity_index)
-		affinity_index_add(e);
+		affinity_index_add(e, r);
 }
 
 /* ---- Edges ---- */
