@@ -112,6 +112,7 @@ extern struct scenario {
 	X(workers_frozen, "workers that froze")                                 \
 	X(workers_failing, "workers that failed every job")                     \
 	X(workers_slow, "workers that became slow")                             \
+	X(workers_unheard, "workers that went on unheard")                      \
 	X(workers_silent, "workers that were reported as silent")               \
 	X(ejections, "ejections of workers")                                    \
 	X(probes, "probes of failing workers")                                  \

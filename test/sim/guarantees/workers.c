@@ -13,8 +13,10 @@
  */
 #define REPORT_NS (2 * SEC)
 #define SICKNESS_NS_MAX (15 * SEC)
-/* The listener waits longer, but the dispatcher does not depend on that time. */
-#define SILENT_AFTER_NS SEC
+/* Without a failure, the dispatcher learns of a silence within this time. */
+#define SILENCE_NS SEC
+/* The listener waits much longer, but by then the worker's slots would mostly be taken. */
+#define TICKS_PER_SILENCE 2
 #define TICK_NS (200 * MS)
 /* A worker falls sick, and changes its slots, in one of this many ticks. */
 #define TICKS_PER_SICKNESS 25
@@ -33,7 +35,7 @@ struct worker {
 	uint64_t unsettled_until_ns;
 
 	enum sickness sickness;
-	uint64_t sick_since_ns, sick_until_ns;
+	uint64_t sick_until_ns;
 	/* The last time in which the worker was reported as silent. The end may be RP_NEVER. */
 	uint64_t silent_since_ns, silent_until_ns;
 	bool is_probed; /* The dispatcher was probing the worker at the last tick. */
@@ -149,14 +151,16 @@ static struct handler *handler_of(const struct rp_list *n)
 	return rp_list_entry(n, struct handler, link);
 }
 
-/* Returns true if no failure can have hidden one of a worker's handlers from the dispatcher. */
+/* Returns true if no failure or removal can have hidden a worker's handler from the dispatcher. */
 static bool has_only_known_handlers(const struct worker *w)
 {
-	uint64_t since_ns = now_ns();
+	for (const struct rp_list *n = w->handlers.next; n != &w->handlers; n = n->next) {
+		const struct message *m = handler_of(n)->message;
 
-	for (const struct rp_list *n = w->handlers.next; n != &w->handlers; n = n->next)
-		since_ns = RP_MIN(since_ns, handler_of(n)->message->put_ns);
-	return checker_is_calm_since(since_ns);
+		if (m->meets_removal || !checker_is_calm_since(m->put_ns))
+			return false;
+	}
+	return true;
 }
 
 static void check_slots(const struct worker *w, const struct message *m)
@@ -172,7 +176,7 @@ static void check_slots(const struct worker *w, const struct message *m)
 static void check_silence(
 	const struct worker *w, const struct message *m, const struct sim_delivery *d)
 {
-	bool was_put_in_silence = m->put_ns > w->silent_since_ns + REPORT_NS;
+	bool was_put_in_silence = m->put_ns > w->silent_since_ns + SILENCE_NS;
 
 	if (was_put_in_silence && d->arrived_ns < w->silent_until_ns &&
 		checker_is_calm_since(w->silent_since_ns))
@@ -285,12 +289,12 @@ bool workers_is_stuck(unsigned number)
 
 static void fall_sick(struct worker *w)
 {
-	static const char *const names[SICKNESS_COUNT] = {"", "hung", "frozen", "failing", "slow"};
+	static const char *const names[SICKNESS_COUNT] = {
+		"", "hung", "frozen", "failing", "slow", "unheard"};
 	uint64_t *const uses[SICKNESS_COUNT] = {NULL, &counts.workers_hung, &counts.workers_frozen,
-		&counts.workers_failing, &counts.workers_slow};
+		&counts.workers_failing, &counts.workers_slow, &counts.workers_unheard};
 
 	w->sickness = (enum sickness)(1 + random_below(SICKNESS_COUNT - 1));
-	w->sick_since_ns = now_ns();
 	w->sick_until_ns = now_ns() + random_below(SICKNESS_NS_MAX);
 	NOTE("consumer %u is %s", number_of(w), names[w->sickness]);
 	++*uses[w->sickness];
@@ -326,8 +330,8 @@ static void step_worker(struct worker *w)
 	else if (w->sickness != SICKNESS_NONE && now_ns() >= w->sick_until_ns)
 		recover(w);
 
-	if (w->sickness == SICKNESS_FROZEN) {
-		if (!is_silent(w) && now_ns() >= w->sick_since_ns + SILENT_AFTER_NS)
+	if (w->sickness == SICKNESS_FROZEN || w->sickness == SICKNESS_UNHEARD) {
+		if (!is_silent(w) && one_in(TICKS_PER_SILENCE))
 			fall_silent(w);
 	} else if (w->is_exact && one_in(TICKS_PER_CHANGE)) {
 		set_slots(w, (unsigned)random_below(SLOTS_MAX + 1));

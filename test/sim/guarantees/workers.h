@@ -21,6 +21,7 @@ enum sickness {
 	SICKNESS_FROZEN,  /**< The process is stopped, and its node soon reports it as silent. */
 	SICKNESS_FAILING, /**< Each job ends at once, with a fault or a reject. */
 	SICKNESS_SLOW,
+	SICKNESS_UNHEARD, /**< The node reports the worker as silent, but its handlers go on. */
 	SICKNESS_COUNT
 };
 
