@@ -93,7 +93,8 @@ PARTS = {
 }
 
 PEERS = ("HAProxy has `balance leastconn`, a worker's slots as `maxconn`, `option abortonclose` and `option redispatch`. Its "
-         '`timeout queue` is the timeout less 300 ms, the longest run time, which Ringpost is not told. Its servers have '
+         '`timeout queue` is the timeout less 300 ms, the longest run time, which Ringpost is not told. Its '
+         '`timeout server` is the timeout less 100 ms. Its servers have '
          '`check inter 2s fall 3 rise 30 observe layer7 error-limit 10 on-error mark-down`, and only a frozen or dead worker '
          'fails a check. It has no `retry-on`, because a job that has started must not run twice.',
          'A member of the NATS queue group runs as many requests at a time as it has slots, and keeps the others in its '

@@ -214,12 +214,19 @@ class Haproxy(Pool):
 
     async def connect(self):
         # A request that leaves the queue in time can still run for the longest run time.
-        config = HAPROXY.format(folder=self.folder, slots=self.slots, timeout_ms=round(1000 * self.timeout_s),
+        # The proxy counts a timeout against a worker only if the requester has not given up first.
+        config = HAPROXY.format(folder=self.folder, slots=self.slots, timeout_ms=round(1000 * self.timeout_s) - 100,
                                 queue_ms=round(1000 * (self.timeout_s - 1.5 * MEAN_S)),
                                 balance="hdr(key)" if self.by_key else "leastconn")
         with open(f"{self.folder}/config", "w", encoding="ascii") as f:
             f.write(config + "".join(f"    server w{n} unix@{self.folder}/{n}\n" for n in range(self.workers)))
+        # A server that fails its first check would stay down for a minute.
+        await asyncio.wait_for(self.until_workers_listen(), START_S)
         await self.spawn(self.address, "-db", "-f", f.name)
+
+    async def until_workers_listen(self):
+        while not all(os.path.exists(f"{self.folder}/{n}") for n in range(self.workers)):
+            await asyncio.sleep(MEAN_S)
 
     async def exchange(self, job, affinity):
         reader, writer = await asyncio.open_unix_connection(f"{self.folder}/front")
