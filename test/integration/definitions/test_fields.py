@@ -220,6 +220,17 @@ def group_depth_max(t):
     t.consume(b"1", b"other")
 
 
+@field(affinity_wait_ms=HOUR_MS, envelope="always")
+def affinity_wait_ms(t):
+    worker = t.worker()
+    t.submit(data="first", affinity="a")
+    first = worker.take()
+    t.submit(data="other", affinity="b")
+    t.submit(data="preferred", affinity="a")
+    worker.finish(first)
+    t.consume(b"preferred", b"other", consumer=worker)
+
+
 @field(rate_limit=5)
 def rate_limit(t):
     t.publish(b"1", b"2")
