@@ -90,10 +90,13 @@ static const char *const statuses[] = {
 /* Prints text for scdoc, escaping the characters that scdoc treats as markup. */
 static void man_text(const char *text)
 {
-	for (; *text; text++) {
-		if (strchr("_*\\<>#[]|~", *text))
+	for (const char *p = text; *p; p++) {
+		/* A hyphen at the start of a line would begin a list. */
+		bool begins_list = *p == '-' && p > text && p[-1] == '\n';
+
+		if (begins_list || strchr("_*\\<>#[]|~", *p))
 			putchar('\\');
-		putchar(*text);
+		putchar(*p);
 	}
 }
 
