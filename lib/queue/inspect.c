@@ -618,7 +618,9 @@ static void write_label(char label[RP_CONSUMER_NAME_BYTES_MAX + 1],
 static void describe_settings(const struct rp_queue_policy *policy,
 	const struct rp_consumer_settings *settings, struct rp_queue_consumer_info *info)
 {
-	if (settings->prefetch)
+	if (settings->stopped)
+		info->prefetch = 0;
+	else if (settings->prefetch)
 		info->prefetch = settings->prefetch;
 	else if (policy->prefetch)
 		info->prefetch = policy->prefetch;
