@@ -85,7 +85,7 @@ static void test_connection_lost(void **state)
 	got.finished = 0;
 	rp_http_conn_close(rp_grpc_call_conn(seen.call));
 	run_until(is_lost);
-	assert_int_equal(seen.why, RP_GRPC_CANCEL_LOST);
+	assert_int_equal(seen.why, RP_GRPC_CANCEL_DROPPED);
 	assert_int_equal(seen.conns_closed, 1);
 	assert_int_equal(got.finished, 1);
 	assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);

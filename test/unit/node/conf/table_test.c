@@ -195,8 +195,9 @@ static void random_items(struct rp_rand *r, struct args *a, const struct conf_en
 			if (strstr(e->name, "copies") || strcmp(e->name, "members") == 0 ||
 				strcmp(e->name, "bond_mode") == 0)
 				continue;
-			/* A random ttl_ms or envelope could contradict these options. */
-			if (strcmp(e->name, "delay_ms") == 0 || strcmp(e->name, "reply_to") == 0)
+			/* A random ttl_ms, envelope or job_ttl_ms could contradict these. */
+			if (strcmp(e->name, "delay_ms") == 0 || strcmp(e->name, "reply_to") == 0 ||
+				strcmp(e->name, "job_ttl_max_ms") == 0)
 				continue;
 			if (crossed(e))
 				snprintf(value, sizeof(value),
