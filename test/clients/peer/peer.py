@@ -19,7 +19,7 @@ from concurrent import futures
 
 import grpc
 
-VERSION, WINDOW = 3, 1 << 20
+VERSION, WINDOW = 4, 1 << 20
 OPEN, OPENED, DATA = 3, 4, 5
 # The types of the queue frames.
 PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
