@@ -8,7 +8,7 @@ endforeach
 if get_option('b_sanitize') != 'none'
 	test_programs += shared_library('ringpost-plain', client_sources,
 		files('../../../lib/base/util/assert.c', '../../../lib/base/util/hash.c', '../../../lib/base/util/hmap.c',
-			'../../../lib/model/consumer_settings.c', '../../../lib/model/key.c',
+			'../../../lib/base/util/process_name.c', '../../../lib/model/consumer_settings.c', '../../../lib/model/key.c',
 			'../../../lib/model/record.c', '../../../lib/model/uuid.c'),
 		include_directories: inc_lib, dependencies: [dep_mbedtls], override_options: ['b_sanitize=none'])
 endif
