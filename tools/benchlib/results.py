@@ -61,9 +61,11 @@ class Results:
     def finish(self, command, title, lines, targets, facts=()):
         """Prints and saves the page, and returns the exit status."""
         facts = [*common.facts_of(self.args, command, set(), self.quiet.busy_runs, self.timed_runs), *facts]
-        page = [f'# {title}', '',
-                f'`tools/bench {command}` wrote this page. Each figure is the median of the runs, followed by the '
-                'minimum and the maximum.', '', *lines, '', '## Targets', '', '| | measured | target | |', '|---|---|---|---|']
+        method = 'Each figure is the median of the runs, followed by the minimum and the maximum.'
+        if self.args.runs == 1:
+            method = 'Each figure comes from a single run, unless the text says otherwise.'
+        page = [f'# {title}', '', f'`tools/bench {command}` wrote this page. {method}', '', *lines, '',
+                '## Targets', '', '| | measured | target | |', '|---|---|---|---|']
         for t in targets:
             value, reached = self.judge(t)
             verdict = 'not measured' if value is None else 'reached' if reached else '**not reached**'
