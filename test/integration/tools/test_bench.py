@@ -55,6 +55,7 @@ def test_scheduling(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.downloads
 def test_pool(tmp_path):
     need("haproxy")
     need("nats-server")
