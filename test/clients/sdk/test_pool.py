@@ -189,14 +189,19 @@ def faults_are_marked(p):
     p.check("fail:BAD_INPUT:empty", "error", "BAD_INPUT")
     p.check("raise:broken", "error", "WORKER_ERROR")
     assert verbs(worker) == ["fault", "final", "fault", "error", "error", "error"]
-    with worker.proxy.losing(UP, ".final"):
-        job = p.start("fault")
-    p.requester.expect(job, [])
-    assert verbs(worker)[-2:] == ["fault", "final"]
     for steps, expected in (("fault", ["fault", "ack"]), ("flaky:1", ["fault", "retry", "ack"]), ("fail:BAD:x", ["retry"])):
         before = len(verbs(worker))
         p.start(steps, verb="publish")
         wait_until(f"the worker has sent {expected}", lambda: verbs(worker)[before:][:len(expected)] == expected)
+
+
+def a_repeated_result_keeps_its_fault_mark(p):
+    """The worker runs no other job, because a resume repeats all unconfirmed results in any order."""
+    worker = p.add_worker()
+    with worker.proxy.losing(UP, ".final"):
+        job = p.start("fault")
+    p.requester.expect(job, [])
+    assert verbs(worker) == ["fault", "final", "fault", "final"]
 
 
 def workers_have_names_and_jobs_have_ids(p):
@@ -243,7 +248,7 @@ def a_delivery_waits_in_the_worker(p):
 CASES = [healthy_jobs_send_only_their_results, a_hung_handler_keeps_its_slot, slots_start_at_zero_and_change,
          a_delivery_without_a_slot_is_returned, a_stopping_worker_returns_deliveries,
          a_rejected_job_goes_to_another_worker, a_rejected_message_goes_to_another_worker, faults_are_marked,
-         workers_have_names_and_jobs_have_ids, a_woken_worker_skips_jobs_that_have_ended]
+         a_repeated_result_keeps_its_fault_mark, workers_have_names_and_jobs_have_ids, a_woken_worker_skips_jobs_that_have_ended]
 CASES_WITHOUT_EXACT_SLOTS = [a_delivery_waits_in_the_worker, slots_start_at_zero_and_change,
                              a_rejected_job_goes_to_another_worker, a_woken_worker_skips_jobs_that_have_ended]
 
