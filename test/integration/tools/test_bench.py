@@ -71,3 +71,13 @@ def test_goodput_beside_the_kernel():
     need_root()
     need("ip")
     assert "| 10 ms | 100 | 0.1 % | 0 % |" in bench("goodput", "--only", "kernel", "--cells", "rtt=10ms loss=0.1%")
+
+
+@pytest.mark.long
+def test_appliance_keeps_the_recorded_groups(tmp_path):
+    page = tmp_path / "appliance.md"
+    bench("appliance", "--only", "regression", "--baseline", build.folder(), "--output", page)
+    recorded = page.read_text()
+    assert "## Throughput against an earlier version" in recorded
+    bench("appliance", "--page-only", "--output", page)
+    assert page.read_text() == recorded
