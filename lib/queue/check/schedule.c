@@ -24,6 +24,7 @@
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/group_depth.h>
 #include <queue/schedule/affinity_index.h>
+#include <queue/schedule/lingering.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/overtaken.h>
 #include <queue/schedule/share.h>
@@ -234,6 +235,7 @@ static void add_consumer(struct check *c, const struct consumer *consumer)
 	tally_add(c, consumer, TALLY_CONSUMER);
 	check_add_block(c, consumer, sizeof(*consumer));
 	check_add_vector(c, &consumer->settings_data);
+	check_add_vector(c, &consumer->lingering);
 	check_add_timer(c, &consumer->timer);
 	check_add_timer(c, &consumer->health.timer);
 	c->found.unacked += consumer->unacked;
@@ -727,6 +729,8 @@ static void check_kept_slots(struct check *c, const struct consumer *consumer)
 		"a revocation that keeps a slot is an event of its consumer");
 	CHECK(c, kept->returned == 0 || rp_wheel_armed(&consumer->timer.node),
 		"a timer frees the slots of returned deliveries");
+	CHECK(c, consumer->lingering.length <= LINGERING_MAX * sizeof(struct lingering_handler),
+		"a worker's lingering handlers are bounded");
 }
 
 /*

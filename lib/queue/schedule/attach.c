@@ -14,6 +14,7 @@
  */
 
 #include <queue/schedule/attach.h>
+#include <queue/schedule/lingering.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
 #include <queue/state.h>
@@ -186,6 +187,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	if (from == 0 || from > c->next_event)
 		c = attach_afresh(c, from);
 	kept_slots_apply_report(&c->kept, &c->settings);
+	lingering_settle(c);
 	if (needs_greeting(c, is_same))
 		consumer_greet(c);
 	c->attach_event = c->next_event;

@@ -24,6 +24,7 @@
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
 #include <queue/schedule/group.h>
+#include <queue/schedule/lingering.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/rate.h>
 #include <queue/schedule/ready.h>
@@ -205,6 +206,7 @@ void consumer_set_slots(struct consumer *c, const struct frame_slots *report)
 	c->settings.busy_event = report->busy_event;
 	pool_health_update(c);
 	kept_slots_apply_report(&c->kept, &c->settings);
+	lingering_settle(c);
 	consumer_update_credit(c);
 }
 
@@ -567,5 +569,6 @@ void consumer_free(struct consumer *c)
 	consumer_set_group(c, NULL);
 	rp_list_remove(&c->in_line);
 	vector_free(memory, &c->settings_data);
+	vector_free(memory, &c->lingering);
 	memory_free(memory, c, sizeof(*c));
 }

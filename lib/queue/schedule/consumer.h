@@ -106,6 +106,7 @@ struct consumer {
 	uint64_t busy_since_ns;	   /**< The time at which settings.busy has last risen. */
 	struct health health;
 	struct kept_slots kept;
+	struct vector lingering; /**< Has a struct lingering_handler for each revoked job. */
 	/** The next event at the last attach, or UINT64_MAX before an attach at this dispatcher. */
 	uint64_t attach_event;
 	/** The first event that a departed client cannot have got, or UINT64_MAX. */

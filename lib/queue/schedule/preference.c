@@ -44,12 +44,24 @@ static struct turn place_at_pool(const struct consumer *c, const struct entry *e
 	return rank_place(c->owner, c->pool->ungrouped, &e->list->rank, e->id);
 }
 
+/* Returns true if overtaking could make a job miss a deadline, and so cost the queue a success. */
+static bool is_urgent(const struct entry *e)
+{
+	const struct state *s = e->owner;
+	uint64_t margin_ns = URGENT_MEANS * run_time_mean_ns(s);
+
+	/* In an overloaded queue every next job is near its deadline, and some must fail anyway. */
+	if (s->qs->now_ns < s->shedding.shed_ns + margin_ns)
+		return false;
+	return e->deadline_ns < s->qs->now_ns + margin_ns;
+}
+
 /* Returns true if the next job must go now, to whichever worker is free. */
 static bool must_go_now(const struct consumer *c, const struct entry *next)
 {
 	const struct state *s = c->owner;
 
-	if (next->deadline_ns < s->qs->now_ns + URGENT_MEANS * run_time_mean_ns(s))
+	if (is_urgent(next))
 		return true;
 	if (overtaken_is_overdue(s, line_of_list(next->list), place_on_list(next->id)))
 		return true;
@@ -91,6 +103,21 @@ static struct ready_list *next_passed_list(
 	return NULL;
 }
 
+/*
+ * Returns about how many jobs the workers start within affinity_wait_ms. A candidate from further
+ * back would overtake more jobs than can start in time. All those jobs would become overdue, and
+ * would go to any worker.
+ */
+static uint64_t reach_of(const struct state *s)
+{
+	uint64_t slots = s->backlog.entries[ENTRY_ASSIGNED] + 1ull;
+	uint64_t mean_ns = run_time_mean_ns(s);
+
+	if (mean_ns == 0)
+		return slots;
+	return slots * RP_MIN(s->policy->affinity_wait_ns / mean_ns + 1, UINT32_MAX);
+}
+
 /* Returns true if a candidate may go before the older messages of its group. */
 static bool may_pass_own_group(const struct consumer *c, const struct entry *e)
 {
@@ -105,7 +132,7 @@ static bool may_pass_own_group(const struct consumer *c, const struct entry *e)
 			return false;
 		if (log_id(&head) >= e->id)
 			continue;
-		if (is_limited)
+		if (is_limited || e->id - log_id(&head) > reach_of(s))
 			return false;
 		if (overtaken_is_overdue(s, line_of_list(list), place_on_list(log_id(&head))))
 			return false;

@@ -10,8 +10,9 @@
  * priority, as an advance on that group's turns (share.h). A worker without such a job takes the
  * next job and its key, so no slot idles, and keys move from busy workers to free ones.
  *
- * An overdue job (overtaken.h) is not overtaken. Neither is a job whose deadline is near, nor a job
- * by a later job of its group while group_limit applies.
+ * An overdue job (overtaken.h) is not overtaken. Neither is a job whose deadline is near, unless
+ * the queue sheds jobs anyway, nor a job by a later job of its group while group_limit applies. A
+ * worker looks only as far into a list as the workers get within affinity_wait_ms.
  *
  * Only the shard's thread may call this function.
  */

@@ -24,6 +24,7 @@
 #include <queue/base/stats.h>
 #include <queue/journal.h>
 #include <queue/schedule/group.h>
+#include <queue/schedule/lingering.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
@@ -73,8 +74,11 @@ void consumer_release(struct entry *e, bool revoke)
 		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
 		c->jobs--;
 	}
-	if (run->account)
+	if (run->account) {
+		if (revoke)
+			lingering_add(c, run->account);
 		share_end_job(s, run);
+	}
 	e->run = NULL;
 	run->unacked--;
 	if (run->unacked == 0)

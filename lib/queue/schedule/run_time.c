@@ -4,9 +4,11 @@
  * The estimates of run times. See run_time.h.
  *
  * The array begins with the queue's estimate and those of the timeout classes. The estimates of the
- * groups follow as a set-associative cache. Each set is sorted by last use, newest first.
+ * kinds follow as a set-associative cache. Each set is sorted by last use, newest first.
  */
 
+#include <base/util/assert.h>
+#include <base/util/hash.h>
 #include <queue/base/stats.h>
 #include <queue/schedule/run_time.h>
 #include <queue/state.h>
@@ -27,7 +29,7 @@
 #define OUTLIER_MEANS 4u
 /* A run that was cut short counts as this many times its duration. */
 #define CUT_FACTOR 2u
-/* A group's unsettled mean is believed if it differs from that of its class by this factor. */
+/* A kind's unsettled mean is believed if it differs from that of its class by this factor. */
 #define DISTINCT_FACTOR 3u
 
 /* A success takes one point off the score, so the score rises if over a fifth of runs are cut. */
@@ -69,17 +71,45 @@ static unsigned timeout_class(const struct entry *e)
 	return RP_MIN(bits, LAST_CLASS);
 }
 
-/* Returns the key of a job's group, which is never 0. The jobs without a group form one group. */
-static uint64_t group_key(const struct entry *e)
+/* Returns a hash of the capabilities that a job needs. Every node computes the same hash. */
+static RP_COLD uint64_t needs_digest(const struct entry *e)
 {
-	uint64_t digest = e->message_group ? e->message_group->by_digest.key : 0;
+	static const struct rp_hash_key key;
+	struct rp_fields fields;
+	struct rp_message job;
+	uint64_t digest = 0;
+	struct log_ref r;
+	bool is_found = log_find(&e->owner->backlog.log, e->id, &r);
 
+	RP_ASSERT(is_found);
+	job = log_summary(&r);
+	rp_fields_read(&fields, &job);
+	for (uint32_t i = 0; i < fields.meta.need_count; i++)
+		digest += rp_hash(&key, fields.meta.need[i].data, fields.meta.need[i].length);
+	return digest;
+}
+
+/* Returns the key of a job's kind, which is never 0. The jobs without a group form one group. */
+static uint64_t kind_key(const struct entry *e)
+{
+	uint64_t digest = e->priority;
+
+	if (e->message_group)
+		digest += e->message_group->by_digest.key;
+	if (e->has_needs)
+		digest += needs_digest(e);
 	return digest << CLASS_KEY_BITS | timeout_class(e);
+}
+
+/* Returns true if only its timeout can tell a job from the other jobs of its queue. */
+static bool is_ordinary(const struct entry *e)
+{
+	return !e->message_group && !e->has_needs && e->priority == e->owner->policy->priority;
 }
 
 static struct run_estimate *set_of(const struct state *s, uint64_t key)
 {
-	/* The sum spreads both the groups of a class and the classes of a group. */
+	/* The sum spreads both the kinds of a class and the classes of one digest. */
 	uint64_t set = (key + (key >> CLASS_KEY_BITS)) % SET_COUNT;
 
 	return estimates_of(s) + RUN_ESTIMATES_UNGROUPED + set * SET_WAYS;
@@ -95,10 +125,10 @@ static unsigned set_seek(const struct run_estimate *set, uint64_t key)
 	return way;
 }
 
-/* Returns the estimate of a job's group, which displaces the oldest of its set if it is new. */
-static RP_NOINLINE struct run_estimate *group_estimate_open(const struct entry *e)
+/* Returns the estimate of a job's kind, which displaces the oldest of its set if it is new. */
+static RP_NOINLINE struct run_estimate *kind_estimate_open(const struct entry *e)
 {
-	uint64_t key = group_key(e);
+	uint64_t key = kind_key(e);
 	struct run_estimate *set = set_of(e->owner, key);
 	unsigned way = set_seek(set, key);
 	struct run_estimate found = set[way];
@@ -113,12 +143,12 @@ static RP_NOINLINE struct run_estimate *group_estimate_open(const struct entry *
 struct run_estimate *run_time_open(const struct entry *e)
 {
 	struct state *s = e->owner;
-	uint32_t needed = e->message_group ? RUN_ESTIMATES_MAX : RUN_ESTIMATES_UNGROUPED;
+	uint32_t needed = is_ordinary(e) ? RUN_ESTIMATES_UNGROUPED : RUN_ESTIMATES_MAX;
 
 	if (run_time_count(s) < needed)
 		estimates_grow(s, needed);
 	if (run_time_count(s) == RUN_ESTIMATES_MAX)
-		return group_estimate_open(e);
+		return kind_estimate_open(e);
 	return &estimates_of(s)[timeout_class(e)];
 }
 
@@ -129,27 +159,27 @@ uint64_t run_time_mean_ns(const struct state *s)
 	return run_time_count(s) > 0 ? estimates_of(s)[QUEUE_INDEX].mean_ns : 0;
 }
 
-/* Returns true if a group's estimate predicts better than the estimate of its whole class. */
-static bool group_knows_better(const struct run_estimate *group, const struct run_estimate *class)
+/* Returns true if a kind's estimate predicts better than the estimate of its whole class. */
+static bool kind_knows_better(const struct run_estimate *kind, const struct run_estimate *class)
 {
-	if (group->mean_ns == 0)
+	if (kind->mean_ns == 0)
 		return false;
-	if (group->runs >= SETTLED_RUNS)
+	if (kind->runs >= SETTLED_RUNS)
 		return true;
-	/* Among many similar groups, the class has far more runs than any of the groups. */
-	return group->mean_ns > DISTINCT_FACTOR * class->mean_ns ||
-	       class->mean_ns > DISTINCT_FACTOR * group->mean_ns;
+	/* Among many similar kinds, the class has far more runs than any of the kinds. */
+	return kind->mean_ns > DISTINCT_FACTOR * class->mean_ns ||
+	       class->mean_ns > DISTINCT_FACTOR * kind->mean_ns;
 }
 
-/* Returns the estimate of a job's group if that is better than `class`, and otherwise `class`. */
-static RP_NOINLINE const struct run_estimate *predict_by_group(
+/* Returns the estimate of a job's kind if that is better than `class`, and otherwise `class`. */
+static RP_NOINLINE const struct run_estimate *predict_by_kind(
 	const struct entry *e, const struct run_estimate *class)
 {
-	uint64_t key = group_key(e);
+	uint64_t key = kind_key(e);
 	const struct run_estimate *set = set_of(e->owner, key);
-	const struct run_estimate *group = &set[set_seek(set, key)];
+	const struct run_estimate *kind = &set[set_seek(set, key)];
 
-	return group->key == key && group_knows_better(group, class) ? group : class;
+	return kind->key == key && kind_knows_better(kind, class) ? kind : class;
 }
 
 const struct run_estimate *run_time_predict(const struct entry *e)
@@ -161,7 +191,7 @@ const struct run_estimate *run_time_predict(const struct entry *e)
 		return NULL;
 	estimate = &estimates_of(e->owner)[timeout_class(e)];
 	if (count == RUN_ESTIMATES_MAX)
-		estimate = predict_by_group(e, estimate);
+		estimate = predict_by_kind(e, estimate);
 	return estimate->mean_ns > 0 ? estimate : NULL;
 }
 

@@ -5,8 +5,9 @@
  * Estimates of how long a queue's jobs run, from the delivery to the final chunk.
  *
  * A queue can mix short and long jobs, so each run updates up to three moving averages: that of the
- * queue, that of the job's *timeout class*, and that of the job's message group within that class.
- * The timeouts of one class differ by at most a factor of two.
+ * queue, that of the job's *timeout class*, and that of the job's *kind*. The timeouts of one class
+ * differ by at most a factor of two. The jobs of one kind have the same class, message group,
+ * priority and needs.
  *
  * - A successful run counts with its duration. One long run can raise a mean only by a fraction.
  * - A run that the deadline has *cut short* would have taken longer. Such a run counts twice its
@@ -14,7 +15,7 @@
  * - Failures, rejections and cancellations say nothing about the work, and do not count.
  *
  * The estimates are part of the queue's job statistics, which outlive an idle state, and they move
- * in a transfer. Their number is bounded: a new group displaces one whose jobs have not run lately.
+ * in a transfer. Their number is bounded: a new kind displaces one whose jobs have not run lately.
  *
  * Invariants:
  * - job_stats.estimates is empty, or has RUN_ESTIMATES_UNGROUPED or RUN_ESTIMATES_MAX elements.
@@ -29,7 +30,7 @@
 struct entry;
 struct state;
 
-/** The estimates of a queue without named groups: the queue's own, and one for each class. */
+/** The estimates of a queue with one kind in a class: the queue's own, and one for each class. */
 #define RUN_ESTIMATES_UNGROUPED 16u
 #define RUN_ESTIMATES_MAX 128u
 /** A few times this mean, which is over two years, still fit into a time. */
@@ -37,7 +38,7 @@ struct state;
 
 /** What is known about the run times of one kind of job. */
 struct run_estimate {
-	uint64_t key;	  /**< For a group's estimate: the digest and the timeout class. */
+	uint64_t key;	  /**< For a kind's estimate: a digest and the timeout class. */
 	uint64_t mean_ns; /**< 0 while unknown. */
 	/** The time of the first shed job since a run last counted, or 0. shed.c sets this. */
 	uint64_t shedding_since_ns;

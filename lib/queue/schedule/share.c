@@ -419,3 +419,17 @@ RP_NOINLINE void share_end_job(struct state *s, struct run *run)
 	run->account = NULL;
 	account_retire_if_idle(s, account);
 }
+
+void share_charge(struct state *s, uint64_t key, uint64_t used_ns)
+{
+	struct rp_hmap_node *n = s->shares ? rp_hmap_find(&s->shares->by_list, key) : NULL;
+	struct share_account *account;
+	uint64_t backlog_ns;
+
+	if (!n)
+		return;
+	account = RP_CONTAINER_OF(n, struct share_account, by_list);
+	backlog_ns = s->qs->now_ns - s->shares->backlog_since_ns;
+	account_update(s, account);
+	account->balance_ns -= (int64_t)RP_MIN(used_ns, backlog_ns);
+}

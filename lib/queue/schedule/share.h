@@ -93,6 +93,9 @@ bool share_start_job(struct state *s, struct ready_list *list);
 /** Stops charging for the job of a run that has an account. */
 void share_end_job(struct state *s, struct run *run);
 
+/** Draws the last `used_ns` of one slot from the account with a key, if that account exists. */
+void share_charge(struct state *s, uint64_t key, uint64_t used_ns);
+
 /** Takes the account from a list that has one, because the list has no job to start for now. */
 void share_leave(struct state *s, struct ready_list *list);
 

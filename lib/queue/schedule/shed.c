@@ -90,6 +90,7 @@ static RP_COLD bool shed_unless_exempt(
 	is_probe = try_probe(e, estimate->mean_ns);
 	if (is_probe)
 		return false;
+	e->owner->shedding.shed_ns = e->owner->qs->now_ns;
 	r = entry_ref(e);
 	backlog_discard(e->owner, &r, RP_QUEUE_SHED);
 	return true;

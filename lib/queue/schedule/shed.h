@@ -29,6 +29,7 @@ struct state;
 struct shedding {
 	uint64_t resumed_ns; /**< The end of the queue's last pause, or RP_NEVER during a pause. */
 	uint64_t probe_ns;   /**< No probe starts before this time. */
+	uint64_t shed_ns;    /**< The time at which a job was last shed, or 0. */
 	uint64_t spared_id;  /**< The last job that was examined and may start. */
 };
 

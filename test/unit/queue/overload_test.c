@@ -25,6 +25,7 @@
 struct work {
 	uint64_t run_ns;
 	unsigned kind;
+	const char *need;
 };
 
 /* The worker with the handle N, which has one slot. */
@@ -39,6 +40,9 @@ struct load {
 	uint64_t gap_ns, mean_ns, timeout_ns;
 	const char *group;
 	unsigned kind;
+	uint8_t priority;
+	const char *need;
+	unsigned key_count; /* The number of affinity keys. */
 	uint64_t next_ns;
 };
 
@@ -169,6 +173,7 @@ static uint64_t outcomes(enum rp_queue_outcome outcome)
 static void submit_with(struct work work, uint64_t timeout_ns, struct rp_attributes attributes)
 {
 	const struct rp_fields fields = {.job_id = ++last_job_id,
+		.meta = {.need_count = work.need ? 1 : 0, .need = {text(work.need ?: "")}},
 		.ttl_us = timeout_ns / RP_NS_PER_US,
 		.attributes = attributes};
 	uint8_t encoded[128];
@@ -185,19 +190,27 @@ static void submit(uint64_t run_ns, uint64_t timeout_ns)
 	submit_with((struct work){run_ns}, timeout_ns, (struct rp_attributes){0});
 }
 
+static void submit_from(const struct load *l)
+{
+	uint64_t run_ns = l->mean_ns / 2 + cluster_random(c, l->mean_ns);
+	struct rp_attributes attributes = {
+		.group = text(l->group ?: ""), .has_priority = true, .priority = l->priority};
+	uint8_t key;
+
+	if (l->key_count > 0) {
+		key = (uint8_t)('A' + cluster_random(c, l->key_count));
+		attributes.affinity = (struct rp_span){&key, 1};
+	}
+	submit_with((struct work){run_ns, l->kind, l->need}, l->timeout_ns, attributes);
+}
+
 static void run_loads(struct load *loads, unsigned count, uint64_t for_ns)
 {
 	for (uint64_t end_ns = c->now_ns + for_ns; c->now_ns < end_ns; cluster_run(c, 5 * MS)) {
 		for (struct load *l = loads; l < loads + count; l++) {
-			const struct rp_attributes attributes = {.group = text(l->group ?: "")};
-
 			l->next_ns = l->next_ns ?: c->now_ns;
-			for (; l->next_ns <= c->now_ns; l->next_ns += l->gap_ns) {
-				uint64_t run_ns = l->mean_ns / 2 + cluster_random(c, l->mean_ns);
-
-				submit_with(
-					(struct work){run_ns, l->kind}, l->timeout_ns, attributes);
-			}
+			for (; l->next_ns <= c->now_ns; l->next_ns += l->gap_ns)
+				submit_from(l);
 		}
 	}
 }
@@ -306,6 +319,52 @@ static void test_each_group_is_shed_by_its_own_run_time(void **state)
 		assert_true(started[kind] > 20);
 		assert_true(finished[kind] * 100 >= started[kind] * 85);
 	}
+}
+
+/* Requires that the jobs of an overload finish, although far more short jobs run beside them. */
+static void expect_long_jobs_to_finish(struct load short_jobs)
+{
+	struct load loads[] = {{MEAN_NS / 4, MEAN_NS, 4 * MEAN_NS}, short_jobs};
+
+	loads[0].need = short_jobs.need ? "slow" : NULL;
+	run_loads(loads, 2, 20 * MEAN_NS);
+	forget_counts();
+	run_loads(loads, 2, 30 * MEAN_NS);
+	assert_true(started[0] > 20);
+	assert_true(finished[0] * 100 >= started[0] * 85);
+}
+
+static void test_each_priority_is_shed_by_its_own_run_time(void **state)
+{
+	start(1, (struct rp_queue_policy){0});
+	add_workers(2);
+	expect_long_jobs_to_finish(
+		(struct load){MEAN_NS / 8, MEAN_NS / 20, 4 * MEAN_NS, .kind = 1, .priority = 9});
+}
+
+static void test_each_need_is_shed_by_its_own_run_time(void **state)
+{
+	start(1, (struct rp_queue_policy){0});
+	cluster_subscribe(c, 0, "q", 1, 1, 0, ";prefetch=1;cap=slow");
+	cluster_subscribe(c, 0, "q", 2, 2, 0, ";prefetch=1;cap=quick");
+	expect_long_jobs_to_finish(
+		(struct load){MEAN_NS / 8, MEAN_NS / 20, 4 * MEAN_NS, .kind = 1, .need = "quick"});
+}
+
+static void test_affinity_holds_while_jobs_are_shed(void **state)
+{
+	struct load load = {MEAN_NS / 8, MEAN_NS, 8 * MEAN_NS, .key_count = 20};
+	uint64_t earlier_hits, hits;
+
+	start(1, (struct rp_queue_policy){.affinity_wait_ns = 10 * MEAN_NS});
+	add_workers(4);
+	run_loads(&load, 1, 30 * MEAN_NS);
+	forget_counts();
+	earlier_hits = cluster_totals(c, 0).counters.affinity_hits;
+	run_loads(&load, 1, 25 * MEAN_NS);
+	hits = cluster_totals(c, 0).counters.affinity_hits - earlier_hits;
+	assert_in_range(finished[0], 85, 110);
+	assert_true(hits * 100 >= started[0] * 70ull);
 }
 
 static void test_a_probe_corrects_the_estimate_of_a_shed_class(void **state)
@@ -525,6 +584,9 @@ int main(void)
 		TEST(test_one_hung_job_does_not_cause_shedding),
 		TEST(test_short_jobs_with_their_own_timeout_are_not_shed),
 		TEST(test_each_group_is_shed_by_its_own_run_time),
+		TEST(test_each_priority_is_shed_by_its_own_run_time),
+		TEST(test_each_need_is_shed_by_its_own_run_time),
+		TEST(test_affinity_holds_while_jobs_are_shed),
 		TEST(test_a_probe_corrects_the_estimate_of_a_shed_class),
 		TEST(test_a_delay_and_a_pause_are_no_wait),
 		TEST(test_the_estimate_and_the_wait_survive_a_transfer),

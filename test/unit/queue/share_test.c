@@ -37,6 +37,7 @@ static struct tenant {
 	unsigned first_key, key_count;
 	uint64_t pause_ns; /* The time between the end of a job and the next submission. */
 	bool has_stopped;
+	bool cancels; /* Each job is cancelled at its start, and its handler runs on. */
 } tenants[TENANTS_MAX];
 
 static struct job {
@@ -45,6 +46,9 @@ static struct job {
 	uint16_t worker;
 	uint64_t id, put_ns, start_ns, end_ns;
 } jobs[JOBS_MAX], *started[JOBS_MAX];
+
+/* What the worker with the handle N reports, if a tenant cancels. Such a worker has one slot. */
+static struct rp_consumer_settings reports[9];
 
 static struct cluster cluster, *const c = &cluster;
 static struct rp_queue_policy policy;
@@ -85,11 +89,41 @@ static void submit(void *tenant)
 		expect_ok, NULL);
 }
 
+static void report(uint16_t worker, uint32_t busy)
+{
+	struct rp_queue_subscription request = {
+		.handle = worker, .name = text("q"), .reconfigure = true};
+
+	reports[worker].exact_slots = true;
+	reports[worker].prefetch = 1;
+	reports[worker].busy = busy;
+	request.settings = reports[worker];
+	rp_queue_subscribe(cluster_engine(c, 0, "q"), &request, c->now_ns);
+}
+
+static void report_busy(void *job)
+{
+	report(((struct job *)job)->worker, 1);
+}
+
+static void cancel(void *ctx)
+{
+	struct job *job = ctx;
+	const struct rp_queue_job_ref ref = {.job_id = (uint64_t)(job - jobs) + 1, .key_bytes = 1};
+
+	cluster_submit(c, 0, "q", RP_QUEUE_CANCEL,
+		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text("k"), expect_ok, NULL);
+	cluster_after(c, LATE_NS, report_busy, job);
+}
+
 static void finish(void *ctx)
 {
 	struct job *job = ctx;
 
-	cluster_ack(c, 0, "q", job->worker, job->id, 1, expect_ok, NULL);
+	if (job->tenant->cancels)
+		report(job->worker, 0);
+	else
+		cluster_ack(c, 0, "q", job->worker, job->id, 1, expect_ok, NULL);
 	if (!job->tenant->has_stopped)
 		cluster_after(c, job->tenant->pause_ns, submit, job->tenant);
 }
@@ -103,6 +137,10 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 
 	if (id == 0)
 		return;
+	if (deliveries == 0) {
+		reports[handle].busy_event = event;
+		return;
+	}
 	memcpy(&index, m->value.data, sizeof(index));
 	job = &jobs[index];
 	run_ns = job->tenant->run_ns;
@@ -114,6 +152,8 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 	job->end_ns = c->now_ns + run_ns;
 	started[started_count++] = job;
 	cluster_after(c, run_ns, finish, job);
+	if (job->tenant->cancels)
+		cluster_after(c, LATE_NS, cancel, job);
 }
 
 static void start(struct rp_queue_policy settings)
@@ -421,6 +461,21 @@ static void test_many_groups_get_equal_time(void **state)
 	cluster_fini(c);
 }
 
+static void test_a_group_pays_for_the_handlers_of_its_cancelled_jobs(void **state)
+{
+	const struct tenant *slow;
+
+	start((struct rp_queue_policy){0});
+	add_workers(8, 1, "any");
+	run_for(LATE_NS);
+	for (uint16_t worker = 1; worker <= worker_count; worker++)
+		report(worker, 0);
+	add_tenant((struct tenant){"quick", .run_ns = 2 * SHORT_NS, .varies = true}, 20);
+	slow = add_tenant((struct tenant){"slow", .run_ns = LONG_NS, .cancels = true}, 20);
+	assert_in_range(percent_held(slow, 8, run_for(60 * SEC)), 25, 55);
+	cluster_fini(c);
+}
+
 /* ---- Affinity ---- */
 
 #define AFFINITY_SLOTS 32
@@ -441,6 +496,17 @@ static void test_affinity_holds_under_load(void **state)
 		assert_true(longest_overtaking_ns() <= wait_ns);
 		cluster_fini(c);
 	}
+}
+
+/* The backlog takes three times affinity_wait_ms to run. */
+static void test_affinity_holds_in_a_deep_backlog(void **state)
+{
+	start((struct rp_queue_policy){.affinity_wait_ns = AFFINITY_WAIT_NS});
+	add_tenant(keyed, 30 * AFFINITY_SLOTS);
+	add_workers(8, 4, "any");
+	run_for(5 * SEC);
+	assert_in_range(percent_hits(), 80, 100);
+	cluster_fini(c);
 }
 
 /* The jobs have waited far longer than affinity_wait_ms before the first one is overtaken. */
@@ -544,7 +610,9 @@ int main(int argc, char **argv)
 		cmocka_unit_test(test_each_kind_of_worker_is_shared_by_itself),
 		cmocka_unit_test(test_workers_of_different_kinds_share_the_same_jobs),
 		cmocka_unit_test(test_many_groups_get_equal_time),
+		cmocka_unit_test(test_a_group_pays_for_the_handlers_of_its_cancelled_jobs),
 		cmocka_unit_test(test_affinity_holds_under_load),
+		cmocka_unit_test(test_affinity_holds_in_a_deep_backlog),
 		cmocka_unit_test(test_a_job_is_overtaken_for_a_limited_time),
 		cmocka_unit_test(test_affinity_keeps_the_order_of_limited_groups),
 		cmocka_unit_test(test_affinity_does_not_cross_priorities),
