@@ -412,20 +412,6 @@ static struct finding *report_slow(struct findings *all, const struct suspect *w
 	return x;
 }
 
-static struct finding *report_unusual_job(struct findings *all, const struct suspect *who)
-{
-	struct finding *x = report(all, false, "worker_slow",
-		"worker %s has sent no response chunk for a job in %" PRIu64
-		" s, which is far longer than any other job of the queue has run",
-		who->title, (uint64_t)(who->info->silent_ns / RP_NS_PER_S));
-
-	REMEDY(x,
-		"find the job with `ringpostctl job list %s`, and cancel the job or restart the "
-		"worker unless the job is meant to be that long",
-		who->queue_word);
-	return x;
-}
-
 static struct finding *report_stuck(struct findings *all, const struct suspect *who)
 {
 	struct finding *x = report(all, false, "consumer_stuck",
@@ -454,11 +440,9 @@ static struct finding *report_ailment(
 		return report_ejected(all, who);
 	if (w->is_slow)
 		return report_slow(all, who);
-	if (who->info->silent_ns < stuck_ns)
-		return NULL;
-	if (w->jobs == who->info->unacked)
-		return report_unusual_job(all, who);
-	return report_stuck(all, who);
+	if (rp_ranking_is_stuck(who->info, stuck_ns))
+		return report_stuck(all, who);
+	return NULL;
 }
 
 static void report_consumer(struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)

@@ -161,7 +161,7 @@ static bool consumer_has_problem(const struct rp_queue_consumer_info *c, uint64_
 {
 	const struct rp_queue_worker_info *w = &c->worker;
 
-	if (c->silent_ns >= stuck_ns || c->recalls >= RP_RANKING_RECALLS)
+	if (rp_ranking_is_stuck(c, stuck_ns) || c->recalls >= RP_RANKING_RECALLS)
 		return true;
 	return w->is_ejected || w->is_silent || w->is_slow || rp_ranking_is_hung(w, stuck_ns);
 }

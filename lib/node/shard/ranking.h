@@ -63,6 +63,15 @@ static inline bool rp_ranking_is_hung(const struct rp_queue_worker_info *w, uint
 	return w->hung_ns > RP_MIN(stuck_ns, RP_RANKING_HUNG_NS);
 }
 
+/**
+ * Returns true if a consumer has left a plain message unacked for too long. A job is never stuck,
+ * because its requester has allowed the time until the deadline.
+ */
+static inline bool rp_ranking_is_stuck(const struct rp_queue_consumer_info *c, uint64_t stuck_ns)
+{
+	return c->silent_ns >= stuck_ns && c->unacked > c->worker.jobs;
+}
+
 /** The rows that a ranking selects, and their order. */
 struct rp_ranking_query {
 	bool consumers; /**< Ranks consumers instead of queues. */

@@ -53,6 +53,19 @@ def test_a_failing_worker_is_ejected(start):
     assert "gpu3:<b>" in a.run_ctl("job", "list", "llm", endpoints=a.client).stdout
 
 
+def test_the_doctor_accepts_a_long_job_after_many_short_ones(start):
+    node, = start(make_cluster()).nodes
+    healthy, requester = Worker(node.nats, "llm"), Client(node.nats)
+    for _ in range(20):
+        sid = requester.start("$RP.JOB.llm")
+        healthy.reply(healthy.job(), b"done")
+        assert outcome(requester, sid) == b"done"
+    requester.start("$RP.JOB.llm")
+    healthy.job()
+    wait_until("the job has run far longer than the others", lambda: any(row["silent_ns"] for row in rows(node).values()))
+    assert not findings(node, "worker_slow") + findings(node, "consumer_stuck")
+
+
 def test_the_doctor_names_a_worker_whose_handlers_hang(start):
     node, = start(make_cluster()).nodes
     hung = worker(node.nats, "llm", slots=2, name="gpu4", abilities=["exact_slots"])

@@ -56,7 +56,8 @@ function queueState(q) {
 		return pill("nearly full");
 	if (q.paused)
 		return pill("paused");
-	if (q.silent_ns >= STUCK_NS)
+	// In a worker pool, the silence may be that of a long job.
+	if (q.silent_ns >= STUCK_NS && !q.recent_jobs)
 		return pill("ack overdue");
 	if (QUEUE_SCORES.consumers(q) > 0 && (q.missing_capabilities.length > 0 || q.waits_for === "no capable consumer"))
 		return pill("no capable consumer");

@@ -168,7 +168,8 @@ export class Cluster {
 		const results = await this.askAll("Rank", request);
 		const rows = results.flatMap(({reply}) => request.consumers ? trackConsumers(reply) : trackQueues(reply));
 		const score = (request.consumers ? CONSUMER_SCORES : QUEUE_SCORES)[request.order];
-		rows.sort((a, b) => score(b) - score(a) || compareNames(a.name ?? a.queue, b.name ?? b.queue));
+		const queueOf = row => request.consumers ? row.queue : row.name;
+		rows.sort((a, b) => score(b) - score(a) || compareNames(queueOf(a), queueOf(b)));
 		return {rows: rows.slice(0, request.limit), matched: results.reduce((sum, r) => sum + r.reply.matched, 0)};
 	}
 
