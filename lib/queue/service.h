@@ -178,7 +178,8 @@ int rp_subscriber_open(struct rp_service *service, struct rp_subscriber *sub,
 	struct rp_queue_subscription *request);
 
 /**
- * Replaces the fixed settings of an open subscription. The consumer keeps its messages.
+ * Replaces the settings of an open subscription. The consumer keeps its messages. Unless the
+ * settings are fixed, the next change of the consumer's record replaces all of them but `silent`.
  *
  * @return 0, -EAGAIN for backpressure, or -EINVAL if rp_consumer_settings_fault() objects.
  */

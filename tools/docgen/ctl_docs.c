@@ -59,7 +59,7 @@ static const char jobs[] =
 	"RINGPOST_HEADERS (a JSON object). The two times and the id are empty for a plain message. Output is sent as\n"
 	"soon as COMMAND flushes it, and standard error is copied to that of the worker. After a cancellation or a\n"
 	"deadline, the process group gets SIGTERM, and SIGKILL at most 2 s later. The slot is free only when\n"
-	"COMMAND has exited, so a worker that is frozen gets no more jobs than it has slots.\n\n"
+	"COMMAND has exited, so a worker that is frozen gets no more jobs than it has slots, and none after 10 s.\n\n"
 	"A non-zero exit status fails the job with the code COMMAND_FAILED and the last 1,024 bytes of standard\n"
 	"error, and does not count against the worker. The status 75 (EX_TEMPFAIL) before any output rejects the\n"
 	"job, which goes to another worker. The code is WORKER_ERROR if the failure is the worker's own fault:\n"

@@ -20,6 +20,7 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include "silence_priv.h"
 #include "watch_priv.h"
 
 /*
@@ -40,6 +41,7 @@
 struct etcd_consumer {
 	struct rp_subscriber subscriber;
 	struct etcd_watch *watch;
+	struct etcd_silence silence;
 	uint64_t user;	    /* If not 0, other users cannot settle this consumer's messages. */
 	bool wants_prev_kv; /* The event of a job has the job's waiting time in its prev_kv. */
 };
@@ -71,6 +73,7 @@ uint64_t etcd_consumer_user(struct rp_etcd_service *e, const struct rp_route_key
 
 void etcd_consumer_close(struct etcd_watch *w, enum rp_queue_close how)
 {
+	etcd_silence_close(&w->consumer->silence);
 	rp_subscriber_close(&w->consumer->subscriber, how);
 	free(w->consumer);
 	w->consumer = NULL;
@@ -143,6 +146,7 @@ static const char *consumer_open(struct etcd_watch *w, const struct rp_route_key
 		.user = rp_auth_user_hash(&caller),
 		.wants_prev_kv = r->prev_kv};
 	memcpy(k->subscriber.uuid, key->uuid, RP_UUID_BYTES);
+	etcd_silence_open(e, &k->silence, &k->subscriber, rp_grpc_call_conn(call));
 	w->kind = ETCD_WATCH_CONSUMER;
 	w->consumer = k;
 	w->stream->consumer_count++;

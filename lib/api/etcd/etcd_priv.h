@@ -11,6 +11,7 @@
  *   sliced.c        the turns of the responses that are produced in slices (sliced_priv.h)
  *   reply.c         responses that list keys (reply_priv.h), with outline.c for their encoding
  *   watch*.c        the Watch service, with consumer.c for queue consumers (watch_priv.h)
+ *   silence.c       the detection of frozen workers (silence_priv.h)
  *   lease.c         the Lease service, with keepalive.c for LeaseKeepAlive
  *   mutex.c         the algorithm behind lock.c and election.c (mutex_priv.h)
  *   cluster.c       the Cluster service
@@ -111,6 +112,9 @@ struct rp_etcd_service {
 		retry_streams;
 	/** The time of the latest periodic progress notification. */
 	uint64_t progress_last_ns;
+	/** The observed workers (struct etcd_silence), and the time of their last check. */
+	struct rp_list silences;
+	uint64_t silences_checked_ns;
 
 	/** The time at which blocked streams were last retried. */
 	uint64_t retried_ns;

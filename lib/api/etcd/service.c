@@ -7,6 +7,7 @@
 #include <base/util/assert.h>
 
 #include "kv_priv.h"
+#include "silence_priv.h"
 #include "sliced_priv.h"
 #include "watch_priv.h"
 
@@ -97,6 +98,7 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	rp_list_init(&e->observers);
 	rp_list_init(&e->observers_stale);
 	rp_list_init(&e->retry_streams);
+	rp_list_init(&e->silences);
 	return e;
 }
 
@@ -139,6 +141,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 		etcd_keepalives_leader_lost(e);
 	}
 	etcd_streams_end_due(e);
+	etcd_silences_run(e);
 	etcd_calls_run(e);
 	etcd_compactions_run(e);
 	etcd_mutexes_run(e);
@@ -152,6 +155,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 				       ? RP_NEVER
 				       : e->progress_last_ns + e->rpc->config.progress_interval_ns;
 	uint64_t end_ns = e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
+	uint64_t timers_ns = RP_MIN(etcd_keepalives_next_ns(e), etcd_silences_next_ns(e));
 
 	if (etcd_sliced_busy(e) || !rp_list_empty(&e->sliced_ended))
 		return e->rpc->now_ns;
@@ -160,7 +164,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 		e->waiting_count > 0 || !rp_list_empty(&e->retry_streams) ||
 		!rp_list_empty(&e->compactions) || !rp_list_empty(&e->observers_stale))
 		return e->rpc->now_ns + RP_NS_PER_MS;
-	return RP_MIN(RP_MIN(progress_ns, end_ns), etcd_keepalives_next_ns(e));
+	return RP_MIN(RP_MIN(progress_ns, end_ns), timers_ns);
 }
 
 void rp_etcd_service_recheck(struct rp_etcd_service *e)

@@ -63,6 +63,22 @@ int rp_http_conn_listener(const struct rp_http_conn *conn)
 	return conn->listener;
 }
 
+uint64_t rp_http_conn_heard_ns(const struct rp_http_conn *conn)
+{
+	return conn->io.last_input_ns;
+}
+
+void rp_http_conn_ping(struct rp_http_conn *conn)
+{
+	if (conn->mode != HTTP_CONN_HTTP2 || conn->io.dead)
+		return;
+	if (conn->service_ping_ns > conn->io.last_input_ns)
+		return;
+	conn->service_ping_ns = rp_loop_now_ns(conn->io.loop);
+	(void)nghttp2_submit_ping(conn->io.session, NGHTTP2_FLAG_NONE, NULL);
+	http_io_post_flush(&conn->io);
+}
+
 int rp_http_conn_dup_socket(struct rp_http_conn *conn)
 {
 	int fd = fcntl(conn->io.socket.watch.fd, F_DUPFD_CLOEXEC, 0);

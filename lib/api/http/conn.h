@@ -10,6 +10,7 @@
  */
 
 #include <stdbool.h>
+#include <stdint.h>
 
 struct rp_http_conn;
 
@@ -63,6 +64,16 @@ int rp_http_conn_listener(const struct rp_http_conn *conn);
 
 /** Returns true if the connection came from a listener that serves only other nodes. */
 bool rp_http_conn_is_on_peer_port(const struct rp_http_conn *conn);
+
+/** Returns the loop time at which the last bytes from the client were read. */
+uint64_t rp_http_conn_heard_ns(const struct rp_http_conn *conn);
+
+/**
+ * Asks the client for a sign of life, which rp_http_conn_heard_ns() then shows. A missing answer
+ * does not close the connection. The function does nothing if the client has not spoken since the
+ * last such PING, or if the connection does not use HTTP/2.
+ */
+void rp_http_conn_ping(struct rp_http_conn *conn);
 
 /**
  * Closes the connection without sending the queued output. The open calls and requests are

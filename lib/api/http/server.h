@@ -179,9 +179,10 @@ struct rp_http_conn {
 	struct rp_loop_timer timer;
 	struct rp_loop_timer liveness_timer; /**< Checks that the client's host is still alive. */
 	struct rp_loop_task close_task;	     /**< Destroys the connection outside its callbacks. */
-	uint64_t ping_sent_ns;	 /**< When the unacknowledged keepalive PING was sent, or 0. */
-	uint64_t client_ping_ns; /**< When the client's last PING arrived. */
-	unsigned ping_strikes;	 /**< Early client PINGs since the server last sent a response. */
+	uint64_t ping_sent_ns;	  /**< When the unacknowledged keepalive PING was sent, or 0. */
+	uint64_t service_ping_ns; /**< When rp_http_conn_ping() last sent a PING, or 0. */
+	uint64_t client_ping_ns;  /**< When the client's last PING arrived. */
+	unsigned ping_strikes;	  /**< Early client PINGs since the server last sent a response. */
 	/** The amounts that this connection has already added to the server's statistics. */
 	uint64_t in_reported, out_reported, bytes_in, bytes_out, writes, messages_in, messages_out;
 	void *user; /**< See rp_http_conn_set_user(). */

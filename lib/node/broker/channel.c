@@ -137,7 +137,8 @@ static int channel_subscribe(
 		own.settings = broker_recorded_settings(b, own.name, own.uuid);
 	rp_ring_msg_subscribe(&m, &own);
 	send_by_hash(channel, rp_queue_hash(own.name.data, own.name.length), &m);
-	b->counters.consumers_opened++;
+	if (!own.reconfigure)
+		b->counters.consumers_opened++;
 	return 0;
 }
 

@@ -545,6 +545,7 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 	const struct rp_consumer_record *record)
 {
 	struct subscription *sub = find_by_uuid(q, uuid);
+	struct rp_consumer_settings settings;
 	bool has_changed;
 
 	if (!sub)
@@ -560,7 +561,10 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 	/* A record that precedes the subscription's own record may have outdated settings. */
 	if (!sub->recorded || sub->settings.fixed)
 		return;
-	has_changed = set_settings(qs, sub, &record->settings);
+	/* Only the client's listener can end a silence. */
+	settings = record->settings;
+	settings.silent = sub->settings.silent;
+	has_changed = set_settings(qs, sub, &settings);
 	/* Only an attach takes the settings to the dispatcher. */
 	if (has_changed)
 		attach_again(qs, sub);

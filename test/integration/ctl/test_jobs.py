@@ -200,6 +200,27 @@ def test_a_frozen_worker_gets_no_more_jobs_than_it_has_slots(sh):
     assert sh.run("q", "x") == b"frozen\n"
 
 
+def test_a_frozen_worker_is_silent_until_it_wakes_up(sh):
+    node = sh.cluster.nodes[0]
+    sh.work("idle", "--name", "idle", "--", "true")
+    frozen = sh.work("q", "--name", "frozen", "--slots", "4", "--", "echo", "awake")
+    frozen.send_signal(signal.SIGSTOP)
+
+    def silent():
+        return [x for x in node.ctl_json("consumers")["consumers"] if x["state"] == "silent"]
+    wait_until("a worker is silent", silent)
+    node.etcdctl("put", f"/q/q/c/{silent()[0]['uuid']}", ";prefetch=3")
+    wait_until("the worker has its new settings, and stays silent", lambda: [x for x in silent() if x["prefetch"] == 3])
+    job = sh.start("run", "q", "x", "-t", "10m")
+    waiting, = wait_until("the queue has the job", lambda: node.ctl_json("job", "list", "q")["jobs"])
+    assert waiting["state"] == "ready"
+    assert [x["name"] for x in silent()] == ["frozen"]
+    assert "worker frozen" in node.run_ctl("doctor", endpoints=node.client, status=None).stdout
+
+    frozen.send_signal(signal.SIGCONT)
+    assert job.stdout.read() == b"awake\n"
+
+
 def test_a_rejected_job_goes_to_another_worker(sh):
     sh.work("q", "--", "sh", "-c", "touch rejected; exit 75")
     sh.start("work", "q", "--", "echo", "taken")

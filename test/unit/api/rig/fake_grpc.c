@@ -341,6 +341,15 @@ const char *rp_http_conn_peer(const struct rp_http_conn *c)
 	return "127.0.0.1:4711";
 }
 
+uint64_t rp_http_conn_heard_ns(const struct rp_http_conn *c)
+{
+	return 0;
+}
+
+void rp_http_conn_ping(struct rp_http_conn *c)
+{
+}
+
 bool rp_http_conn_is_on_peer_port(const struct rp_http_conn *c)
 {
 	return false;
