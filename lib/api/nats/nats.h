@@ -60,6 +60,13 @@ struct rp_nats_node {
 	_Atomic uint64_t memory_bytes, storage_bytes;
 };
 
+/** What determines the number of connections that may log in. */
+enum rp_nats_bound {
+	RP_NATS_BOUND_OPTION, /**< nats.connections */
+	RP_NATS_BOUND_MEMORY, /**< nats.memory_bytes */
+	RP_NATS_BOUND_FILES,  /**< The limit of the process on open files. */
+};
+
 /** The settings that can change while the node runs. */
 struct rp_nats_settings {
 	uint64_t node;
@@ -77,6 +84,7 @@ struct rp_nats_settings {
 				    */
 	uint32_t payload_bytes_max;
 	uint32_t connections_max, connections_per_address_max; /**< Both apply to the node. */
+	enum rp_nats_bound connections_bound; /**< The cause of `connections_max`. */
 	uint32_t definitions_max;
 	uint32_t replicas_max; /**< The most copies of a stream, or 0 without durable queues. */
 	uint32_t ack_wait_ms;  /**< The ack_wait of a new consumer that sets none, or 0. */

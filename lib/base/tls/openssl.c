@@ -32,6 +32,17 @@
  */
 #define READ_FETCHES_MAX 32
 
+/*
+ * The memory that OpenSSL 3.0 allocates for a session, as its allocator hooks report. A session
+ * has OPEN_BYTES at rest. A handshake message or a record that is under way adds its buffers.
+ */
+#define OPEN_BYTES (18u << 10)
+#define HANDSHAKE_BYTES (30u << 10)
+#define RECORD_BUFFER_BYTES (17u << 10)
+/* A decoded certificate of the peer takes this much, and a multiple of its encoded size. */
+#define CERTIFICATE_BYTES (4u << 10)
+#define CERTIFICATE_SIZE_FACTOR 3
+
 struct ossl_crl {
 	X509_CRL *crl;
 	EVP_PKEY *signer; /* The key that has been found to have signed the list, or NULL. */
@@ -47,9 +58,11 @@ struct ossl_config {
 
 struct ossl_session {
 	struct rp_tls_session base;
-	SSL *ssl;	  /* NULL until the first step of a server's handshake. */
-	bool starved;	  /* The current call of OpenSSL has run out of ciphertext. */
-	unsigned fetches; /* The calls of bio_read() during the current read. */
+	SSL *ssl;	    /* NULL until the first step of a server's handshake. */
+	bool starved;	    /* The current call of OpenSSL has run out of ciphertext. */
+	unsigned fetches;   /* The calls of bio_read() during the current read. */
+	int missing_bytes;  /* With `starved`: the size of the fetch that has found nothing. */
+	size_t chain_bytes; /* The memory of the peer's certificates. */
 };
 
 static struct ossl_config *config_of(const struct rp_tls_config *config)
@@ -92,6 +105,7 @@ static int bio_read(BIO *bio, char *out, int size)
 	if (n > 0)
 		return (int)n;
 	s->starved = true;
+	s->missing_bytes = size;
 	BIO_set_retry_read(bio);
 	return -1;
 }
@@ -381,6 +395,9 @@ static bool config_set_options(struct ossl_config *c)
 	SSL_CTX_set_num_tickets(ctx, 0);
 	/* The peer gets the chain of the certificate file, without additions from the CA file. */
 	SSL_CTX_set_mode(ctx, SSL_MODE_NO_AUTO_CHAIN);
+	/* Most of the many clients are idle, and need no record buffers. A link is always busy. */
+	if (!c->base.between_nodes)
+		SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS);
 	SSL_CTX_set_max_cert_list(ctx, CHAIN_BYTES_MAX);
 	if (c->base.verify) {
 		SSL_CTX_set_verify(
@@ -558,15 +575,62 @@ static void session_read_cn(struct ossl_session *s, const X509 *cert)
 	tls_session_set_cn(&s->base, ASN1_STRING_get0_data(cn), (size_t)ASN1_STRING_length(cn));
 }
 
+static size_t certificate_bytes(const X509 *cert)
+{
+	int encoded_bytes = cert ? i2d_X509(cert, NULL) : 0;
+
+	if (encoded_bytes <= 0)
+		return 0;
+	return CERTIFICATE_BYTES + CERTIFICATE_SIZE_FACTOR * (size_t)encoded_bytes;
+}
+
+/* Returns the memory of the certificates that the peer has sent. */
+static size_t session_chain_bytes(const struct ossl_session *s)
+{
+	STACK_OF(X509) *chain = SSL_get_peer_cert_chain(s->ssl);
+	size_t bytes = certificate_bytes(SSL_get0_peer_certificate(s->ssl));
+
+	for (int i = 0; i < sk_X509_num(chain); i++)
+		bytes += certificate_bytes(sk_X509_value(chain, i));
+	return bytes;
+}
+
+/* Returns true if the last call of OpenSSL has left a part of a received record in its buffer. */
+static bool session_has_record(const struct ossl_session *s)
+{
+	if (!s->starved)
+		return SSL_pending(s->ssl) > 0;
+	if (s->missing_bytes != SSL3_RT_HEADER_LENGTH)
+		return true;
+	/* What is missing is either a whole header, or the end of a body. */
+	return strcmp(SSL_rstate_string(s->ssl), "RB") == 0;
+}
+
+/* Updates `library_bytes` after OpenSSL has taken input. */
+static void session_count_memory(struct ossl_session *s)
+{
+	size_t bytes = OPEN_BYTES + s->chain_bytes;
+
+	if (SSL_in_init(s->ssl))
+		bytes += HANDSHAKE_BYTES;
+	if (session_has_record(s))
+		bytes += RECORD_BUFFER_BYTES;
+	s->base.library_bytes = bytes;
+}
+
 static int session_handshake(struct rp_tls_session *base)
 {
 	struct ossl_session *s = session_of(base);
+	int rc;
 
 	if (!s->ssl && !session_start(s))
 		return tls_session_fail(base, -ENOMEM, take_error("no memory is left"));
 	ERR_clear_error();
 	s->starved = false;
-	if (SSL_do_handshake(s->ssl) == 1) {
+	rc = SSL_do_handshake(s->ssl);
+	s->chain_bytes = session_chain_bytes(s);
+	session_count_memory(s);
+	if (rc == 1) {
 		if (base->config->verify)
 			session_read_cn(s, SSL_get0_peer_certificate(s->ssl));
 		return 0;
@@ -592,6 +656,7 @@ static ssize_t session_read(struct rp_tls_session *base, void *out, size_t size)
 	s->starved = false;
 	s->fetches = 0;
 	n = SSL_read(s->ssl, out, (int)size);
+	session_count_memory(s);
 	if (n > 0)
 		return n;
 	if (s->starved && !base->failure)

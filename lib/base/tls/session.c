@@ -88,7 +88,22 @@ void rp_tls_sent(struct rp_tls_session *s, size_t length)
 		rp_bytebuf_free(out);
 }
 
+void rp_tls_shrink(struct rp_tls_session *s)
+{
+	if (rp_bytebuf_used(&s->in) == 0)
+		rp_bytebuf_free(&s->in);
+	if (rp_bytebuf_used(&s->out) == 0)
+		rp_bytebuf_free(&s->out);
+}
+
 /* ---- The session ---- */
+
+size_t rp_tls_memory_bytes(const struct rp_tls_session *s)
+{
+	size_t buffer_bytes = s->in.capacity + s->out.capacity;
+
+	return s->config->library->session_bytes + s->library_bytes + buffer_bytes;
+}
 
 struct rp_tls_session *rp_tls_session_new(
 	struct rp_tls_config *config, const char *server_name, struct rp_span server_address)

@@ -174,6 +174,15 @@ struct rp_span rp_tls_pending(const struct rp_tls_session *session);
 /** Removes the first `length` bytes from the pending output, after the caller has sent them. */
 void rp_tls_sent(struct rp_tls_session *session, size_t length);
 
+/**
+ * Returns the memory that a session takes now, including its buffers. The library's part is
+ * derived from measurements of each state. Only rp_tls_openssl supports this function.
+ */
+size_t rp_tls_memory_bytes(const struct rp_tls_session *session);
+
+/** Frees the session's buffers for ciphertext if they are empty. They return on demand. */
+void rp_tls_shrink(struct rp_tls_session *session);
+
 /** Returns whether the handshake has completed. */
 bool rp_tls_open(const struct rp_tls_session *session);
 

@@ -60,6 +60,7 @@ struct rp_tls_session {
 	uint8_t address[16];
 	/* The size of the IP address that the peer's certificate must contain, or 0. */
 	size_t address_length;
+	size_t library_bytes; /* The memory that the library has allocated for the session. */
 	char cn[TLS_CN_BYTES];
 	char error[160];
 };

@@ -620,6 +620,37 @@ void conf_derive_defaults(struct rp_conf *conf, bool embedded)
 		conf->nats.tls = conf->nats.listen[0] != '\0' && rp_conf_has_https_client_url(conf);
 }
 
+static bool is_set(const struct checker *c, struct conf_at at)
+{
+	return conf_origin(c->conf, at)->kind != CONF_FROM_DEFAULT;
+}
+
+uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf)
+{
+	/* An idle client with a requester and a worker takes a little less than this. */
+	const uint64_t plain_bytes = 6 << 10, tls_bytes = 25 << 10;
+
+	return conf->nats.memory_bytes / 2 / (conf->nats.tls ? tls_bytes : plain_bytes);
+}
+
+/* Reports a limit on NATS connections that is set but cannot be reached. */
+static void check_nats_limits(const struct checker *c)
+{
+	const struct rp_conf_nats *nats = &c->conf->nats;
+	struct conf_at all = at_option("nats", "connections");
+	struct conf_at per_address = at_option("nats", "connections_per_address");
+	uint64_t in_memory = rp_conf_nats_clients_in_memory(c->conf);
+
+	if (is_set(c, all) && nats->connections > in_memory)
+		report_option(c, RP_CONF_WARNING, all,
+			"only %u clients can log in, because idle clients may take only half of nats.memory_bytes; raise nats.memory_bytes",
+			(unsigned)in_memory);
+	if (is_set(c, per_address) && nats->connections_per_address > nats->connections)
+		report_option(c, RP_CONF_WARNING, per_address,
+			"has no effect, because nats.connections admits only %u clients in all; raise nats.connections",
+			nats->connections);
+}
+
 static void check_nats(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
@@ -633,6 +664,7 @@ static void check_nats(const struct checker *c)
 		report_option(c, RP_CONF_ERROR, at_option("nats", "as_workqueue"),
 			"the patterns must have less than %d bytes in all; use wildcards",
 			RP_CONF_NATS_PATTERNS_BYTES);
+	check_nats_limits(c);
 	if (conf_origin(conf, at_option("nats", "listen"))->withdrawn)
 		return;
 	if (nats->listen[0] == '\0' && (nats->tls || nats->advertise[0] != '\0'))
@@ -663,11 +695,6 @@ static void check_nats(const struct checker *c)
 	if (nats->listen[0] != '\0' && !nats->tls && rp_conf_has_https_client_url(conf))
 		report_option(c, RP_CONF_WARNING, at_option("nats", "tls"),
 			"a client URL is https, but NATS clients send passwords and messages in plaintext and need no certificate; remove the option to require TLS");
-}
-
-static bool is_set(const struct checker *c, struct conf_at at)
-{
-	return conf_origin(c->conf, at)->kind != CONF_FROM_DEFAULT;
 }
 
 /* Reports the options of Raft mode that a node without data_dir would ignore. */

@@ -399,6 +399,9 @@ bool rp_conf_has_https_client_url(const struct rp_conf *conf);
 /** Returns the index of the port that has the address in nats.listen, or -1 if no port has it. */
 int rp_conf_nats_port(const struct rp_conf *conf);
 
+/** Returns the number of idle NATS clients that fit into half of nats.memory_bytes. */
+uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf);
+
 /** Returns true if neither the file nor a flag has set nats.listen. */
 bool rp_conf_nats_is_default(const struct rp_conf *conf);
 

@@ -109,8 +109,8 @@ void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t b
 	if (!conn || capacity == before)
 		return;
 	nats_charge(conn, (int64_t)(capacity - before));
-	/* The connection's timer frees a large array once the array is idle. */
-	if (conn->state != CONN_CLOSED && capacity > BYTEBUF_BYTES_MIN)
+	/* The connection's timer frees the array once the array is idle. */
+	if (conn->state != CONN_CLOSED)
 		nats_conn_check_in(conn, RP_NS_PER_S);
 }
 
@@ -123,7 +123,7 @@ void nats_bytebuf_free(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 
 void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 {
-	if (b->capacity <= BYTEBUF_BYTES_MIN)
+	if (b->capacity == 0)
 		return;
 	if (rp_bytebuf_used(b) == 0)
 		nats_bytebuf_free(conn, b);

@@ -10,7 +10,7 @@
 
 /** A connection gets no further credit while it has this much unsent output. */
 #define OUTPUT_CONGESTED_BYTES (256u << 10)
-/** The smallest byte array. A connection's larger arrays are freed when they are idle. */
+/** The smallest byte array. A connection's arrays are freed when they are idle. */
 #define BYTEBUF_BYTES_MIN 4096
 /** The room for a verb, two sizes and the separators. */
 #define FRAMING_BYTES 64
@@ -76,9 +76,7 @@ void nats_bytebuf_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t b
 /** Frees the memory of a byte array, and leaves the array empty. */
 void nats_bytebuf_free(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
-/**
- * Frees a connection's large byte array if that is empty. Otherwise arms the connection's timer.
- */
+/** Frees a connection's byte array if that is empty. Otherwise arms the connection's timer. */
 void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
 /** Returns the address of room for `bytes` bytes. The caller then advances `length`. */

@@ -45,11 +45,41 @@
 #define IPV6_PREFIX_BYTES 8
 /* A client that accepts no output for this long is closed, as by nats-server's write_deadline. */
 #define STALL_NS (10 * RP_NS_PER_S)
-/* The approximate size of a TLS session with its buffers. */
-#define TLS_SESSION_BYTES (128u << 10)
 
 /* Reading this many bytes costs one unit of rp_nats.budget. */
 #define READ_BYTES_PER_COST 8
+
+/* Returns true if the connection has a TLS session that the shard may use now. */
+static bool tls_is_here(const struct rp_nats_conn *conn)
+{
+	return conn->protocol.tls && conn != conn->nats->protocol.lender;
+}
+
+/* Charges a connection the present size of its TLS session, if the shard may use the session. */
+static void charge_tls(struct rp_nats_conn *conn)
+{
+	size_t charged_bytes = conn->protocol.tls_bytes;
+	size_t bytes;
+
+	if (!tls_is_here(conn))
+		return;
+	bytes = rp_tls_memory_bytes(conn->protocol.tls);
+	conn->protocol.tls_bytes = bytes;
+	nats_charge(conn, (int64_t)bytes - (int64_t)charged_bytes);
+	/* The connection's timer frees the buffers once they are idle. */
+	if (bytes > charged_bytes)
+		nats_conn_check_in(conn, RP_NS_PER_S);
+}
+
+/* Frees the buffers that a connection does not use now. */
+static void shrink(struct rp_nats_conn *conn)
+{
+	nats_bytebuf_shrink(conn, &conn->protocol.input);
+	nats_output_shrink(conn);
+	if (tls_is_here(conn))
+		rp_tls_shrink(conn->protocol.tls);
+	charge_tls(conn);
+}
 
 /* ---- Creation ---- */
 
@@ -71,8 +101,7 @@ static void on_timer(struct nats_timer *timer)
 		rp_nats_conn_ready(conn, /* readable= */ false, /* writable= */ true);
 		nats_conn_check_in(conn, RP_NS_PER_S);
 	}
-	nats_bytebuf_shrink(conn, &conn->protocol.input);
-	nats_output_shrink(conn);
+	shrink(conn);
 	nats_conn_check(conn);
 }
 
@@ -132,7 +161,7 @@ static struct rp_nats_conn *conn_new(
 	nats_jetstream_conn_init(conn);
 	nats_jobs_conn_init(conn);
 	rp_list_push_back(&nats->protocol.conns, &conn->protocol.link);
-	nats_charge(conn, (int64_t)sizeof(*conn) + (tls ? TLS_SESSION_BYTES : 0));
+	nats_charge(conn, (int64_t)sizeof(*conn));
 	return conn;
 }
 
@@ -206,12 +235,6 @@ void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable)
 }
 
 /* ---- TLS ---- */
-
-/* Returns true if the connection has a TLS session that the shard may use now. */
-static bool tls_is_here(const struct rp_nats_conn *conn)
-{
-	return conn->protocol.tls && conn != conn->nats->protocol.lender;
-}
 
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls)
 {
@@ -410,6 +433,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 			return;
 		}
 		read_input(conn);
+		charge_tls(conn);
 		result = nats_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
@@ -596,6 +620,7 @@ void nats_conn_write(struct rp_nats_conn *conn)
 		nats_wake_output(conn);
 	conn->nats->budget -= WRITE_COST;
 	has_sent_all = send_output(conn);
+	charge_tls(conn);
 	/* Deliveries that have waited for space in the output may continue. */
 	nats_pullers_written(conn);
 	job_sessions_unblock(conn);
@@ -628,7 +653,7 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 	}
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */
 	if (victim && anonymous_bytes > victim->memory_bytes) {
-		nats_displace_anonymous(nats);
+		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
 		return;
 	}
 	/* A closed connection returns its memory when its commands have their results. */

@@ -114,6 +114,7 @@ static void close_socket(struct rp_nats_conn *conn)
 		nats->protocol.lender = NULL;
 	nats->config.release(nats->config.ctx, protocol->tls);
 	protocol->tls = NULL;
+	nats_charge(conn, -(int64_t)protocol->tls_bytes);
 }
 
 void nats_conn_close(struct rp_nats_conn *conn)
@@ -335,6 +336,12 @@ void nats_conn_check(struct rp_nats_conn *conn)
  */
 static const char *admit(struct rp_nats_conn *conn)
 {
+	static const char *const full[] = {
+		[RP_NATS_BOUND_OPTION] = "maximum connections exceeded; raise nats.connections",
+		[RP_NATS_BOUND_MEMORY] = "maximum connections exceeded; raise nats.memory_bytes",
+		[RP_NATS_BOUND_FILES] =
+			"maximum connections exceeded; raise the limit of the node on open files",
+	};
 	const struct rp_nats_settings *s = &conn->nats->settings;
 	struct rp_nats_node *node = conn->nats->config.node;
 	/* Counting comes first, because other shards admit connections at the same time. */
@@ -348,7 +355,7 @@ static const char *admit(struct rp_nats_conn *conn)
 	node->connections--;
 	node->by_source[conn->client.source]--;
 	if (all >= s->connections_max)
-		return "maximum connections exceeded; raise nats.connections";
+		return full[s->connections_bound];
 	return "maximum connections exceeded for this address; raise nats.connections_per_address";
 }
 
@@ -451,7 +458,7 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
  * Makes space for a new connection by closing the oldest anonymous one of the address that has the
  * most. A flood from one address thus displaces only its own connections.
  */
-void nats_displace_anonymous(struct rp_nats *nats)
+void nats_displace_anonymous(struct rp_nats *nats, const char *cause)
 {
 	const uint16_t *counts = nats->protocol.anonymous_by_source;
 	struct rp_nats_conn *victim = NULL;
@@ -466,7 +473,7 @@ void nats_displace_anonymous(struct rp_nats *nats)
 	}
 	RP_ASSERT(victim != NULL);
 	nats->counters.refusals++;
-	NATS_WARN(nats, "too many connections have not logged in; closing the one from %s",
+	NATS_WARN(nats, "%s; closing the connection from %s, which has not logged in", cause,
 		victim->client.address);
 	nats_conn_close(victim);
 }
@@ -477,7 +484,7 @@ void nats_conn_start(struct rp_nats_conn *conn)
 	uint64_t random[2] = {rp_rand_u64(&nats->rand), rp_rand_u64(&nats->rand)};
 
 	if (nats->protocol.anonymous_count == RP_NATS_ANONYMOUS_MAX)
-		nats_displace_anonymous(nats);
+		nats_displace_anonymous(nats, "too many connections have not logged in");
 	rp_list_push_back(&nats->protocol.anonymous, &conn->protocol.anonymous);
 	nats->protocol.anonymous_count++;
 	nats->protocol.anonymous_by_source[conn->client.source]++;

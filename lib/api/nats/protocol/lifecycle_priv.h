@@ -8,8 +8,12 @@
 /** Sets up the state of a new connection, and greets the client. May close another connection. */
 void nats_conn_start(struct rp_nats_conn *conn);
 
-/** Closes the oldest anonymous connection of the address that has the most. One must exist. */
-void nats_displace_anonymous(struct rp_nats *nats);
+/**
+ * Closes the oldest anonymous connection of the address that has the most. One must exist.
+ *
+ * @param cause The limit that has been reached, for the log.
+ */
+void nats_displace_anonymous(struct rp_nats *nats, const char *cause);
 
 /** Executes CONNECT, whose argument is `options`. */
 void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span options);

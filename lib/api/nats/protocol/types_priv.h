@@ -30,6 +30,7 @@ struct nats_conn_protocol {
 	const struct rp_nats_io *ops;
 	void *io;
 	struct rp_tls_session *tls;
+	size_t tls_bytes;      /**< The memory that the connection is charged for `tls`. */
 	size_t greeting_bytes; /**< The bytes at the start of the output that TLS does not cover. */
 	bool readable, writable, input_ended;
 	bool has_timed_out; /**< The socket has failed without a FIN or a RST from the client. */

@@ -480,6 +480,7 @@ static void update(void *ctx)
 {
 	struct control_nats *n = ctx;
 	const struct rp_conf *conf = n->env->conf;
+	struct control_nats_limit limit = control_limits_nats_connections(conf);
 	struct rp_nats_settings s;
 	char error[256];
 	bool has_successor;
@@ -497,7 +498,8 @@ static void update(void *ctx)
 	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
 	s.ping_interval_ns = ping_interval_s(conf) * RP_NS_PER_S;
 	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
-	s.connections_max = control_limits_nats_connections(conf);
+	s.connections_max = limit.connections;
+	s.connections_bound = limit.bound;
 	s.connections_per_address_max = conf->nats.connections_per_address;
 	s.definitions_max = conf->nats.definitions;
 	s.ack_wait_ms = conf->nats.ack_wait_ms;
@@ -715,11 +717,7 @@ int control_nats_listen(struct control_nats *n, char *error, size_t error_size)
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", conf->nats.listen,
 		port < 0 ? "kernel sockets" : "the userspace TCP stack",
 		conf->nats.tls ? " with TLS" : "");
-	if (control_limits_nats_connections(conf) < conf->nats.connections)
-		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
-			"nats.connections is lowered to %u, a quarter of the files that the process may "
-			"open; raise the limit with 'ulimit -n' or LimitNOFILE",
-			control_limits_nats_connections(conf));
+	control_limits_log_nats(conf);
 	return 0;
 }
 

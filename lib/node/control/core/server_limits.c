@@ -18,43 +18,86 @@
 /** A gRPC message may exceed max_request_bytes by this much, as in etcd. */
 #define MESSAGE_OVERHEAD_BYTES (512u << 10)
 
-uint32_t control_limits_nats_connections(const struct rp_conf *conf)
+/* Returns the most files that the process may open. */
+static uint64_t files_max(void)
 {
 	struct rlimit files = {.rlim_cur = RLIM_INFINITY};
 
-	if (rp_conf_nats_port(conf) < 0)
-		getrlimit(RLIMIT_NOFILE, &files);
-	return (uint32_t)RP_MIN(conf->nats.connections, files.rlim_cur / 4);
+	getrlimit(RLIMIT_NOFILE, &files);
+	return RP_MIN(files.rlim_cur, UINT32_MAX);
 }
 
-/* Returns the number of file descriptors that NATS connections may use. */
-static uint64_t nats_descriptors(const struct rp_conf *conf)
+static bool nats_uses_files(const struct rp_conf *conf)
 {
-	return conf->nats.listen[0] && rp_conf_nats_port(conf) < 0
-		       ? control_limits_nats_connections(conf) + RP_NATS_ANONYMOUS_MAX +
-				 CONTROL_NATS_DEALT_MAX
-		       : 0;
+	return conf->nats.listen[0] != '\0' && rp_conf_nats_port(conf) < 0;
+}
+
+/* Returns the descriptors that limits.connections and nats.connections share. */
+static uint64_t client_files(const struct rp_conf *conf)
+{
+	uint64_t files = files_max();
+	uint64_t reserved = RESERVED_DESCRIPTORS + conf->limits.handshakes;
+
+	if (nats_uses_files(conf))
+		reserved += RP_NATS_ANONYMOUS_MAX + CONTROL_NATS_DEALT_MAX;
+	return files - RP_MIN(reserved, files / 2);
+}
+
+struct control_nats_limit control_limits_nats_connections(const struct rp_conf *conf)
+{
+	struct control_nats_limit limit = {conf->nats.connections, RP_NATS_BOUND_OPTION};
+	uint64_t in_memory = rp_conf_nats_clients_in_memory(conf);
+	uint64_t shared = client_files(conf);
+	/* NATS gets half of the descriptors, and those that gRPC does not want. */
+	uint64_t files = shared - RP_MIN(conf->limits.connections, shared / 2);
+
+	if (in_memory < limit.connections)
+		limit = (struct control_nats_limit){(uint32_t)in_memory, RP_NATS_BOUND_MEMORY};
+	if (nats_uses_files(conf) && files < limit.connections)
+		limit = (struct control_nats_limit){(uint32_t)files, RP_NATS_BOUND_FILES};
+	return limit;
+}
+
+/* Returns the level at which a lowered limit is logged. Losing up to a quarter is no warning. */
+static enum rp_log_level lowering_level(uint64_t wanted, uint64_t granted)
+{
+	return granted < wanted - wanted / 4 ? RP_LOG_WARNING : RP_LOG_INFO;
+}
+
+static void log_lack_of_files(const char *option, uint64_t wanted, uint64_t granted)
+{
+	RP_LOG(RP_LOG_NODE, lowering_level(wanted, granted),
+		"%s is lowered to %u because the process may open only %u files; "
+		"raise the limit with 'ulimit -n' or LimitNOFILE",
+		option, (unsigned)granted, (unsigned)files_max());
+}
+
+void control_limits_log_nats(const struct rp_conf *conf)
+{
+	struct control_nats_limit limit = control_limits_nats_connections(conf);
+
+	if (limit.bound == RP_NATS_BOUND_FILES)
+		log_lack_of_files("nats.connections", conf->nats.connections, limit.connections);
+	if (limit.bound == RP_NATS_BOUND_MEMORY)
+		RP_LOG(RP_LOG_NODE, lowering_level(conf->nats.connections, limit.connections),
+			"nats.connections is lowered to %u because idle clients may take only half "
+			"of nats.memory_bytes; raise nats.memory_bytes",
+			limit.connections);
 }
 
 /* Returns limits.connections, lowered to what the limit on open files allows. */
 static uint32_t connections_max(const struct rp_conf *conf)
 {
-	uint64_t wanted = conf->limits.connections, available;
-	struct rlimit files;
+	uint64_t wanted = conf->limits.connections;
+	uint64_t available = client_files(conf);
 
-	if (getrlimit(RLIMIT_NOFILE, &files) != 0 || files.rlim_cur == RLIM_INFINITY)
-		return (uint32_t)wanted;
-	available = files.rlim_cur -
-		    RP_MIN(files.rlim_cur / 4 * 3, RESERVED_DESCRIPTORS + conf->limits.handshakes +
-							   nats_descriptors(conf));
+	if (nats_uses_files(conf))
+		available -= control_limits_nats_connections(conf).connections;
 	/* Anonymous connections may exceed the limit by a sixty-fourth. */
 	available -= available / 64;
 	if (available >= wanted)
 		return (uint32_t)wanted;
-	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
-		"limits.connections is lowered to %u because the process may open only %llu files; "
-		"raise the limit with 'ulimit -n' or LimitNOFILE",
-		(unsigned)available, (unsigned long long)files.rlim_cur);
+	log_lack_of_files("limits.connections", wanted, available);
 	return (uint32_t)available;
 }
 
