@@ -187,6 +187,8 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	if (from == 0 || from > c->next_event)
 		c = attach_afresh(c, from);
 	kept_slots_apply_report(&c->kept, &c->settings);
+	/* The attach replaces the timer that would have freed these slots. */
+	kept_slots_free_returned(&c->kept);
 	lingering_settle(c);
 	if (needs_greeting(c, is_same))
 		consumer_greet(c);

@@ -57,5 +57,5 @@ void kept_slots_apply_report(struct kept_slots *kept, const struct rp_consumer_s
 		kept_slots_mark(kept);
 	}
 	kept->busy = settings->busy;
-	kept_slots_free_returned(kept);
+	kept_slots_sum(kept);
 }

@@ -9,9 +9,9 @@
  *
  * - for each handler in the last report;
  * - for each revocation after the event of that report, because the handler may still run;
- * - for each returned delivery, until the next report or a short time has passed. The worker has
- *   had no free slot, perhaps because of the deliveries of an earlier dispatcher. Without the wait,
- *   the message would travel to that worker and back in a loop.
+ * - for each returned delivery, until a short time has passed. The worker has had no free slot,
+ *   whatever its reports say, perhaps because of the deliveries of an earlier dispatcher. Without
+ *   the wait, the message would travel to that worker and back in a loop.
  *
  * No slot is kept for good, because a worker answers every revocation with a report, and every
  * attach is a report. The counts are estimates that err towards a taken slot. A delivery that finds

@@ -374,7 +374,12 @@ static void a_returned_job_is_no_attempt_and_a_repetition_is_harmless(void **sta
 	first = *last_event(worker);
 	assert_int_equal(give_back(first), RP_Q_OK);
 
-	/* The job does not travel back and forth at full speed. */
+	/* The job does not travel back and forth at full speed, whatever the worker reports. */
+	configure(&(struct rp_consumer_settings){.exact_slots = true,
+		.prefetch = 1,
+		.deliveries_max = 1,
+		.busy_event = first.number});
+	settle();
 	assert_int_equal(worker->deliveries, 1);
 	cluster_run(c, 100 * MS);
 	assert_int_equal(worker->deliveries, 2);
