@@ -767,42 +767,57 @@ static void check_consumer(struct check *c, const struct state *s, const struct 
 	if (consumer->trial_role != TRIAL_NONE)
 		counts->in_trials++;
 	check_kept_slots(c, consumer);
-	if (health_is_excluded(&consumer->health)) {
-		CHECK(c, consumer->credit == CREDIT_NONE, "an excluded worker has no credit");
+	if (health_is_excluded(&consumer->health))
 		CHECK(c, rp_wheel_armed(&consumer->health.timer.node),
 			"an excluded worker has a timer");
-	}
 	check_runs(c, consumer, counts);
 }
 
-/* Checks that a pool counts its members by their health, and has not excluded too many for good. */
-static void check_pool_health(struct check *c, const struct pool *p)
+/* What the pools of a team add up to. */
+struct team_counts {
+	uint32_t members[ROLE_COUNT];
+	struct mean_sum means;
+};
+
+/* Checks that a pool counts its members by their health, and adds them to `team`. */
+static void check_pool_health(struct check *c, const struct pool *p, struct team_counts *team)
 {
 	const char *invariant = "a pool counts its members by their health";
 	struct pool_health counted = {0};
-	bool recalls_member = false;
 
 	foreach_checked (member, c, &p->members, struct consumer, in_pool) {
 		const struct health *h = &member->health;
 
 		CHECK_EQUAL(c, invariant, h->role, pool_role_of(member));
-		counted.members[h->role]++;
-		counted.mean_sum_ns += h->times.mean_ns;
+		team->members[h->role]++;
+		if (h->role == ROLE_SOUND)
+			counted.sound_count++;
+		counted.means.sum_ns += h->times.mean_ns;
 		if (h->times.count > 0)
-			counted.mean_count++;
-		if (health_is_excluded(h) &&
-			h->timer.node.deadline_ns <= c->qs->now_ns + RP_NS_PER_S)
-			recalls_member = true;
+			counted.means.count++;
 	}
+	CHECK_EQUAL(c, invariant, p->health.sound_count, counted.sound_count);
+	CHECK_EQUAL(c, invariant, p->health.means.count, counted.means.count);
+	CHECK_EQUAL(c, invariant, p->health.means.sum_ns, counted.means.sum_ns);
+	team->means.count += counted.means.count;
+	team->means.sum_ns += counted.means.sum_ns;
+}
+
+/* Checks that a team counts its members by their health. */
+static void check_team(struct check *c, const struct pool_set *set)
+{
+	const char *invariant = "a team counts its members by their health";
+	const struct team *team = &set->team;
+	struct team_counts counted = {0};
+
+	foreach_checked (p, c, &set->all, struct pool, sibling)
+		check_pool_health(c, p, &counted);
 	for (unsigned role = 0; role < ROLE_COUNT; role++)
-		CHECK_EQUAL(c, invariant, p->health.members[role], counted.members[role]);
+		CHECK_EQUAL(c, invariant, team->members[role], counted.members[role]);
 	CHECK_EQUAL(c, invariant, counted.members[ROLE_EXCLUDED],
-		check_list(c, &p->health.held, "held") +
-			check_list(c, &p->health.ejected, "ejected"));
-	CHECK_EQUAL(c, invariant, p->health.mean_count, counted.mean_count);
-	CHECK_EQUAL(c, invariant, p->health.mean_sum_ns, counted.mean_sum_ns);
-	if (pool_health_is_overdrawn(&p->health))
-		CHECK(c, recalls_member, "an overdrawn pool is about to get a member back");
+		check_list(c, &team->held, "held") + check_list(c, &team->ejected, "ejected"));
+	CHECK_EQUAL(c, invariant, team->means.count, counted.means.count);
+	CHECK_EQUAL(c, invariant, team->means.sum_ns, counted.means.sum_ns);
 }
 
 /* The pools of a state. */
@@ -832,7 +847,6 @@ static void check_pool(struct check *c, const struct pool *p, struct pool_counts
 	}
 	if (rp_list_empty(&p->members) && !p->is_kept)
 		CHECK(c, !rp_list_empty(&p->work), "a pool without members is about to be freed");
-	check_pool_health(c, p);
 	check_tree(c, p->waiting.root, /* before= */ NULL, "waiting edges");
 	counts->edges +=
 		check_list(c, &p->edges, "edges") + check_list(c, &p->rejected, "rejected");
@@ -854,6 +868,7 @@ static void check_filtered_pools(struct check *c, const struct trie *t, struct p
 				continue;
 			foreach_checked (p, c, &f->pools.all, struct pool, sibling)
 				check_pool(c, p, counts);
+			check_team(c, &f->pools);
 		}
 	}
 	if (t->star)
@@ -872,6 +887,7 @@ static void check_pools(struct check *c, const struct state *s, uint64_t consume
 
 	foreach_checked (p, c, &s->pools.unfiltered.all, struct pool, sibling)
 		check_pool(c, p, &counts);
+	check_team(c, &s->pools.unfiltered);
 	if (s->pools.filters)
 		check_filtered_pools(c, s->pools.filters, &counts);
 	foreach_checked (p, c, &s->pools.woken, struct pool, work) {
@@ -1217,6 +1233,16 @@ static bool list_is_deliverable(const struct state *s, const struct ready_list *
 	return l->count > 0 && l->rejector_bytes == 0 && !ready_needs(l, &needs);
 }
 
+/* Returns true if a pool has a member with some credit that is not just a last resort. */
+static bool has_serving_member(struct check *c, const struct pool *p, enum credit credit)
+{
+	foreach_checked (member, c, &p->with_credit[credit], struct consumer, in_line) {
+		if (!health_is_excluded(&member->health))
+			return true;
+	}
+	return false;
+}
+
 /*
  * Checks that no pool of a set has an idle consumer that could take a message of the deliverable
  * list `l`. Such a consumer would mean that the engine has missed a wakeup.
@@ -1225,9 +1251,9 @@ static void check_pools_are_busy(
 	struct check *c, const struct pool_set *set, const struct ready_list *l)
 {
 	foreach_checked (p, c, &set->all, struct pool, sibling) {
-		bool has_credit = !rp_list_empty(&p->with_credit[CREDIT_ANY]);
+		bool has_credit = has_serving_member(c, p, CREDIT_ANY);
 
-		if (l->rank.level >= LEVEL_PLAIN && !rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
+		if (l->rank.level >= LEVEL_PLAIN && has_serving_member(c, p, CREDIT_PLAIN))
 			has_credit = true;
 		/* A consumer group may be restricted to the higher levels. */
 		if (p->group && group_level(p->group) > l->rank.level)

@@ -85,8 +85,6 @@ static void revoke_if_unacked(struct state *s, const struct log_ref *r)
 	if (!message_run(r))
 		return;
 	e = backlog_entry(s, r);
-	if (e->kind == ENTRY_JOB)
-		health_record(e->run->consumer, e->run, DELIVERY_ABANDONED);
 	consumer_release(e, /* revoke= */ true);
 }
 

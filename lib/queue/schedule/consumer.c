@@ -73,11 +73,18 @@ static bool may_run_job(const struct consumer *c)
 	return c->jobs > 0 || c->kept.count > 0;
 }
 
-/* Returns true if a worker that is not healthy may have a delivery now, as its probe. */
-static bool awaits_probe(const struct consumer *c)
+/* Returns true if an excluded worker may be the only one for some jobs. */
+static bool is_last_resort(const struct consumer *c)
 {
-	if (c->health.state != HEALTH_PROBING)
-		return false;
+	return c->pool->cap_bytes > 0 && c->pool->health.sound_count == 0;
+}
+
+/* Returns true if a worker that is not healthy may have a delivery now. */
+static bool health_allows_delivery(const struct consumer *c)
+{
+	/* ready_suits() decides which messages such a worker gets. */
+	if (health_is_excluded(&c->health))
+		return is_last_resort(c);
 	/* A probe that has ended without a verdict, as by a cancellation, is repeated. */
 	return c->deliveries == c->health.deliveries_before_probe || c->unacked == 0;
 }
@@ -92,7 +99,7 @@ static enum credit credit_of(const struct consumer *c)
 		return CREDIT_NONE;
 	if (!consumer_wants_messages(c))
 		return CREDIT_NONE;
-	if (c->health.state != HEALTH_HEALTHY && !awaits_probe(c))
+	if (c->health.state != HEALTH_HEALTHY && !health_allows_delivery(c))
 		return CREDIT_NONE;
 	/* A consumer that pulls cannot run jobs. */
 	if (c->settings.pull)
@@ -110,6 +117,8 @@ uint32_t consumer_free_slots(const struct consumer *c)
 	uint32_t slots;
 
 	if (c->state != CONSUMER_ACTIVE || credit_of(c) == CREDIT_NONE)
+		return 0;
+	if (health_is_excluded(&c->health))
 		return 0;
 	if (c->health.state == HEALTH_PROBING)
 		return 1;

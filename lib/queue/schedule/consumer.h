@@ -263,6 +263,13 @@ static inline bool consumer_wants_messages(const struct consumer *c)
 	return !c->settings.stopped && c->drain < DRAIN_WAITING;
 }
 
+/** Returns true if the dispatcher keeps track of a consumer's health. */
+static inline bool consumer_is_judged(const struct consumer *c)
+{
+	/* A consumer that pulls decides itself when it gets messages. */
+	return c->state != CONSUMER_CLOSED && !c->settings.pull;
+}
+
 /** Returns the number of further messages that a consumer could take now. */
 uint32_t consumer_free_slots(const struct consumer *c);
 

@@ -5,7 +5,8 @@
  *
  * Terms (lib/queue/state.h defines the general ones):
  * - pool: the consumers with the same filter, capabilities and consumer group.
- * - peers: the other members of a worker's pool.
+ * - team: the workers with the same filter; see pool_health.h.
+ * - peers: the other members of a worker's pool, whose jobs are most like the worker's own.
  * - failure: a fault, a rejection, or a timeout for which the worker is to blame.
  * - history: a worker's last 64 results that say something about the worker.
  */
@@ -34,6 +35,8 @@
 #define BASE_EJECTION_NS (10 * RP_NS_PER_S)
 #define MULTIPLIER_MAX 30u
 #define DECAY_NS (30 * RP_NS_PER_S)
+/* An excluded worker finds out within this time that it has become a last resort. */
+#define REVIEW_NS RP_NS_PER_S
 
 /* A timeout is a failure if the worker had the job for this many mean run times, and this long. */
 #define TIMEOUT_MEANS 2
@@ -50,13 +53,22 @@
 
 /* ---- Run times ---- */
 
+/* Returns the mean of a sum of run times without the worker `c`, or 0 if it is unknown. */
+static uint64_t mean_of_others_ns(const struct mean_sum *means, const struct consumer *c)
+{
+	const struct worker_times *own = &c->health.times;
+	uint32_t count = means->count;
+
+	if (own->count > 0)
+		count--;
+	if (count == 0)
+		return 0;
+	return (means->sum_ns - own->mean_ns) / count;
+}
+
 uint64_t health_peers_mean_ns(const struct consumer *c)
 {
-	const struct pool_health *p = &c->pool->health;
-	const struct worker_times *own = &c->health.times;
-	uint32_t count = p->mean_count - (own->count > 0 ? 1 : 0);
-
-	return count > 0 ? (p->mean_sum_ns - own->mean_ns) / count : 0;
+	return mean_of_others_ns(&c->pool->health.means, c);
 }
 
 static bool is_slow_run(const struct consumer *c, uint64_t run_ns)
@@ -76,7 +88,7 @@ bool health_is_slow(const struct consumer *c)
 	return __builtin_popcount(t->slow_runs) >= SLOW_RUNS && is_slow_run(c, t->mean_ns);
 }
 
-/* Adds the run time of a completed job to the figures of its worker and of the worker's pool. */
+/* Adds the run time of a completed job to the figures of its worker, its pool and its team. */
 static void record_run_time(struct consumer *c, uint64_t run_ns)
 {
 	struct pool_health *p = &c->pool->health;
@@ -85,15 +97,22 @@ static void record_run_time(struct consumer *c, uint64_t run_ns)
 	uint64_t runs = RP_MIN(t->count + 1, (uint64_t)WORKER_MEAN_RUNS);
 	uint64_t mean_ns = (t->mean_ns * (runs - 1) + run_ns) / runs;
 
-	t->slow_runs = (uint8_t)(t->slow_runs << 1 | is_slow_run(c, run_ns));
+	t->slow_runs <<= 1;
+	if (is_slow_run(c, run_ns))
+		t->slow_runs |= 1;
+
 	if (t->count % BLOCK_RUNS == 0) {
 		t->earlier_longest_ns = t->longest_ns;
 		t->longest_ns = 0;
-		if (t->count == 0)
-			p->mean_count++;
 	}
 	t->longest_ns = RP_MAX(t->longest_ns, run_ns);
-	p->mean_sum_ns += mean_ns - t->mean_ns;
+
+	if (t->count == 0) {
+		p->means.count++;
+		p->team->means.count++;
+	}
+	p->means.sum_ns += mean_ns - t->mean_ns;
+	p->team->means.sum_ns += mean_ns - t->mean_ns;
 	t->mean_ns = mean_ns;
 	t->count++;
 }
@@ -105,28 +124,42 @@ static const bool health_transitions[HEALTH_STATE_COUNT][HEALTH_STATE_COUNT] = {
 	[HEALTH_HEALTHY][HEALTH_HELD] = true,
 	[HEALTH_PROBING][HEALTH_HEALTHY] = true,
 	[HEALTH_PROBING][HEALTH_HELD] = true,
-	[HEALTH_HELD][HEALTH_HEALTHY] = true, /* The pool needs the worker. */
+	[HEALTH_HELD][HEALTH_HEALTHY] = true, /* The team needs the worker. */
 	[HEALTH_HELD][HEALTH_PROBING] = true,
 	[HEALTH_HELD][HEALTH_EJECTED] = true,
-	[HEALTH_EJECTED][HEALTH_HEALTHY] = true, /* The pool needs the worker. */
+	[HEALTH_EJECTED][HEALTH_HEALTHY] = true, /* The team needs the worker. */
 	[HEALTH_EJECTED][HEALTH_PROBING] = true,
 };
+
+/* Sets a worker's timer and credit, and lets the lists that have avoided the worker try again. */
+static void review(struct consumer *c)
+{
+	struct health *h = &c->health;
+	struct state *s = c->owner;
+	uint64_t next_ns = RP_NEVER;
+
+	if (health_is_excluded(h))
+		next_ns = RP_MIN(h->until_ns, s->qs->now_ns + REVIEW_NS);
+	queue_timer_set(s->qs, &h->timer, next_ns);
+	/* Only a gain of credit wakes the worker's pool. */
+	if (c->credit != CREDIT_NONE)
+		consumer_leave_line(c);
+	consumer_update_credit(c);
+	queue_wake(s->qs, s->queue);
+}
 
 /* Changes a worker's state, timer and credit. An excluded state lasts until health.until_ns. */
 static void health_set_state(struct consumer *c, enum health_state state)
 {
 	struct health *h = &c->health;
-	struct state *s = c->owner;
 
 	RP_ASSERT(health_transitions[h->state][state]);
 	if (h->state == HEALTH_EJECTED)
-		h->returned_ns = s->qs->now_ns;
+		h->returned_ns = c->owner->qs->now_ns;
 	h->state = state;
 	h->deliveries_before_probe = c->deliveries;
-	queue_timer_set(s->qs, &h->timer, health_is_excluded(h) ? h->until_ns : RP_NEVER);
 	pool_health_update(c);
-	consumer_update_credit(c);
-	queue_wake(s->qs, s->queue);
+	review(c);
 }
 
 static void hold(struct consumer *c)
@@ -141,28 +174,41 @@ static void hold(struct consumer *c)
 static void log_ejection(const struct consumer *c, uint64_t for_ns)
 {
 	struct rp_span name = queue_name(c->owner->queue);
+	struct rp_span worker = c->settings.name;
+	const char *before_uuid = " with the UUID ";
+	uint64_t seconds = for_ns / RP_NS_PER_S;
 	char queue[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
 	char uuid[RP_UUID_TEXT_BYTES + 1] = "";
 
+	if (worker.length == 0) {
+		worker.data = (const uint8_t *)"";
+		before_uuid = "";
+	}
 	rp_escape(queue, sizeof(queue), (const char *)name.data, name.length);
 	rp_uuid_format(c->uuid, uuid);
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 		"queue %s: ejected worker %.*s%s%s for %" PRIu64
 		" s, because its jobs fail while other workers succeed; see the worker's log",
-		queue, (int)c->settings.name.length,
-		c->settings.name.length > 0 ? (const char *)c->settings.name.data : "",
-		c->settings.name.length > 0 ? " with the UUID " : "", uuid,
-		(uint64_t)(for_ns / RP_NS_PER_S));
+		queue, (int)worker.length, (const char *)worker.data, before_uuid, uuid, seconds);
+}
+
+/* Returns what is left of a worker's multiplier after the time since its last ejection. */
+static unsigned decayed_multiplier(const struct health *h, uint64_t now_ns)
+{
+	uint64_t decay = (now_ns - h->returned_ns) / DECAY_NS;
+
+	if (decay >= h->multiplier)
+		return 0;
+	return h->multiplier - (unsigned)decay;
 }
 
 static void eject(struct consumer *c)
 {
 	struct health *h = &c->health;
 	uint64_t now_ns = c->owner->qs->now_ns;
-	uint64_t decay = RP_MIN((now_ns - h->returned_ns) / DECAY_NS, (uint64_t)h->multiplier);
 	uint64_t for_ns;
 
-	h->multiplier = RP_MIN(h->multiplier - (unsigned)decay + 1, MULTIPLIER_MAX);
+	h->multiplier = RP_MIN(decayed_multiplier(h, now_ns) + 1, MULTIPLIER_MAX);
 	for_ns = h->multiplier * BASE_EJECTION_NS;
 	h->until_ns = now_ns + for_ns;
 	h->holds = 0;
@@ -174,15 +220,12 @@ static void eject(struct consumer *c)
 
 void health_on_timer(struct consumer *c)
 {
-	struct health *h = &c->health;
-	struct rp_queues *qs = c->owner->qs;
-
-	if (pool_health_is_overdrawn(&c->pool->health))
+	if (team_is_overdrawn(c->pool->health.team))
 		health_set_state(c, HEALTH_HEALTHY);
-	else if (qs->now_ns >= h->until_ns)
+	else if (c->owner->qs->now_ns >= c->health.until_ns)
 		health_set_state(c, HEALTH_PROBING);
 	else
-		queue_timer_set(qs, &h->timer, h->until_ns); /* The pool has recovered meanwhile. */
+		review(c);
 }
 
 /* ---- Results ---- */
@@ -190,12 +233,13 @@ void health_on_timer(struct consumer *c)
 /* Returns true if a history that ends with a failure makes its worker failing. */
 static bool has_many_failures(uint64_t history)
 {
-	uint64_t consecutive = (1ull << CONSECUTIVE_FAILURES) - 1;
-	uint64_t recent = (1ull << RECENT_RESULTS) - 1;
+	uint64_t consecutive_mask = (1ull << CONSECUTIVE_FAILURES) - 1;
+	uint64_t recent_mask = (1ull << RECENT_RESULTS) - 1;
+	unsigned recent_failures = (unsigned)__builtin_popcountll(history & recent_mask);
 
-	if ((history & consecutive) == consecutive)
+	if ((history & consecutive_mask) == consecutive_mask)
 		return true;
-	return (unsigned)__builtin_popcountll(history & recent) > RECENT_RESULTS / 2;
+	return recent_failures > RECENT_RESULTS / 2;
 }
 
 static RP_COLD void record_failure(struct consumer *c)
@@ -207,10 +251,12 @@ static RP_COLD void record_failure(struct consumer *c)
 	h->history = h->history << 1 | 1;
 	h->is_failing = h->state == HEALTH_PROBING || has_many_failures(h->history);
 	pool_health_update(c);
-	/* The deliveries that an excluded worker still had do not prolong its exclusion. */
-	if (!h->is_failing || health_is_excluded(h))
+	if (!h->is_failing)
 		return;
-	if (pool_health_can_spare(c))
+	/* The deliveries of an excluded worker do not prolong its exclusion. */
+	if (health_is_excluded(h))
+		return;
+	if (team_can_spare(c))
 		hold(c);
 	else if (h->state == HEALTH_PROBING)
 		health_set_state(c, HEALTH_HEALTHY);
@@ -242,11 +288,11 @@ static void record_proper_results(struct consumer *c, uint32_t count)
 		recover(c);
 }
 
-/* Decides on the first held worker of a pool, whose member `peer` has just succeeded. */
+/* Decides on the first held worker of a team, whose member `peer` has just succeeded. */
 static RP_COLD void judge_held(const struct consumer *peer)
 {
-	struct consumer *c =
-		rp_list_entry(peer->pool->health.held.next, struct consumer, health.link);
+	const struct team *team = peer->pool->health.team;
+	struct consumer *c = rp_list_entry(team->held.next, struct consumer, health.link);
 	int own_failures = __builtin_popcountll(c->health.history);
 	int peer_failures = __builtin_popcountll(peer->health.history);
 
@@ -263,31 +309,38 @@ static RP_COLD void judge_held(const struct consumer *peer)
 static void record_successes(struct consumer *c, uint32_t count)
 {
 	record_proper_results(c, count);
-	if (!rp_list_empty(&c->pool->health.held))
+	if (!rp_list_empty(&c->pool->health.team->held))
 		judge_held(c);
+}
+
+/*
+ * Returns the time that a worker's jobs should take, or 0 if no job has shown that yet. The queue's
+ * mean would not do, because the timeouts of a hung worker raise that mean.
+ */
+static uint64_t usual_run_ns(const struct consumer *c)
+{
+	uint64_t peers_ns = health_peers_mean_ns(c);
+
+	if (peers_ns > 0)
+		return peers_ns;
+	if (c->health.times.count > 0)
+		return c->health.times.mean_ns;
+	return mean_of_others_ns(&c->pool->health.team->means, c);
 }
 
 /* Returns true if a healthy worker would have finished a job that has timed out. */
 static bool is_timeout_of_worker(const struct consumer *c, const struct run *run)
 {
 	uint64_t run_ns = c->owner->qs->now_ns - run->since_ns;
-	/* The queue's mean would not do, because the timeouts of a hung worker raise that mean. */
-	uint64_t mean_ns = health_peers_mean_ns(c);
+	uint64_t mean_ns = usual_run_ns(c);
 
 	if (mean_ns == 0)
-		mean_ns = c->health.times.mean_ns;
-	/* The requester has made the worker wait, or no job has shown yet how long jobs take. */
-	if (run->was_throttled || mean_ns == 0)
+		return false;
+	/* The requester has made the worker wait. */
+	if (run->was_throttled)
 		return false;
 	/* The requester may have chosen a short deadline, or the job may have started late. */
 	return run_ns >= TIMEOUT_MEANS * mean_ns && run_ns >= TIMEOUT_NS_MIN;
-}
-
-/* Returns true if the dispatcher keeps track of a consumer's health. */
-static bool is_judged(const struct consumer *c)
-{
-	/* A consumer that pulls decides itself when it gets messages. */
-	return c->state != CONSUMER_CLOSED && !c->settings.pull;
 }
 
 static RP_COLD void record_unsuccessful(
@@ -295,7 +348,7 @@ static RP_COLD void record_unsuccessful(
 {
 	switch (result) {
 	case DELIVERY_FAILED:
-		/* The worker works, but only a success shows that the pool's jobs can succeed. */
+		/* The worker works, but only a success shows that the queue's jobs can succeed. */
 		record_proper_results(c, 1);
 		break;
 	case DELIVERY_FAULT:
@@ -317,7 +370,7 @@ static RP_COLD void record_unsuccessful(
 
 void health_record(struct consumer *c, const struct run *run, enum delivery_result result)
 {
-	if (!is_judged(c))
+	if (!consumer_is_judged(c))
 		return;
 	if (result != DELIVERY_SUCCEEDED) {
 		record_unsuccessful(c, run, result);
@@ -329,6 +382,6 @@ void health_record(struct consumer *c, const struct run *run, enum delivery_resu
 
 RP_COLD void health_record_acks(struct consumer *c, uint32_t count)
 {
-	if (is_judged(c))
+	if (consumer_is_judged(c))
 		record_successes(c, count);
 }

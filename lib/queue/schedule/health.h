@@ -9,7 +9,7 @@
  * a timeout. The cause may lie in the jobs or in a service that all workers share, so the failures
  * alone do not justify an ejection. The dispatcher cannot wait for proof either, because a worker
  * that fails at once empties a whole backlog before another worker has finished one job. A failing
- * worker is therefore *held*, and the pool's next success decides:
+ * worker is therefore *held*, and its team's next success decides:
  *
  *   HEALTHY --fails--> HELD --another worker succeeds, and fails far less often--> EJECTED
  *      ^               ^  |                                                           |
@@ -17,11 +17,13 @@
  *      |               |  v                                                           |
  *      +--succeeds-- PROBING <------------------ the ejection time ends --------------+
  *
- * Held and ejected workers are *excluded*: they keep their deliveries, and get no new ones. The
- * limits in pool_health.h decide whether a worker may be excluded, and return it to HEALTHY early.
+ * Held and ejected workers are *excluded*: they keep their deliveries, and get no message that a
+ * sound worker could take. The limits in pool_health.h decide whether a worker may be excluded, and
+ * return it to HEALTHY early. An excluded worker whose pool has no sound member is a *last resort*
+ * for the jobs that need its capabilities, so no job loses its last worker by an exclusion.
  *
  * Invariants:
- * - An excluded worker has no credit, and its timer is armed.
+ * - An excluded worker's timer is armed. The worker gains credit only as a last resort.
  * - A consumer that pulls, or that has never marked a plain message as a fault and has never had a
  *   job, stays HEALTHY.
  *
@@ -68,15 +70,15 @@ struct health {
 	uint8_t holds;	    /**< The holds since the last success or ejection. */
 	uint8_t multiplier; /**< The last ejection time, in units of the base ejection time. */
 	bool is_failing;
-	uint64_t
-		history; /**< A bit for each recent result that was a failure, the latest lowest. */
+	/** A bit for each recent result that was a failure, the latest lowest. */
+	uint64_t history;
 	struct worker_times times;
 	uint64_t failures;    /**< The failures at this dispatcher. */
 	uint64_t ejections;   /**< The ejections at this dispatcher. */
 	uint64_t until_ns;    /**< The time at which the present hold or ejection ends. */
 	uint64_t returned_ns; /**< The time at which the last ejection has ended. */
 	uint64_t deliveries_before_probe; /**< consumer.deliveries when PROBING began. */
-	struct rp_list link; /**< A place on pool_health.held or .ejected, or on none. */
+	struct rp_list link;		  /**< A place on team.held or .ejected, or on none. */
 	struct timer timer;
 };
 
@@ -107,7 +109,7 @@ void health_record(struct consumer *c, const struct run *run, enum delivery_resu
  */
 void health_record_acks(struct consumer *c, uint32_t count);
 
-/** Ends a hold or an ejection if its time has passed, or if the pool needs the worker. */
+/** Ends a hold or an ejection if its time has passed, or if the team needs the worker. */
 void health_on_timer(struct consumer *c);
 
 /** Returns the mean run time of the other workers of a worker's pool, or 0 if it is unknown. */

@@ -93,6 +93,7 @@ static void hooks_remove(struct state *s, struct vector *hooks, struct trie **ro
 void pools_init(struct state *s)
 {
 	rp_list_init(&s->pools.unfiltered.all);
+	team_init(&s->pools.unfiltered.team);
 	rp_list_init(&s->pools.new_filters);
 	rp_list_init(&s->pools.woken);
 	rp_list_init(&s->pools.with_spare_credit);
@@ -124,6 +125,7 @@ static struct filter *filter_open(struct state *s, const struct rp_consumer_sett
 	/* All pools of the filter share this reference, and pool_retire() drops it. */
 	f->references = 1;
 	rp_list_init(&f->pools.all);
+	team_init(&f->pools.team);
 	rp_list_push_back(&s->pools.new_filters, &f->pending);
 	if (settings->filter.length > 0) {
 		/* The trie finds the patterns, and filter_accepts_rest() checks the prefix. */
@@ -228,7 +230,7 @@ static void pool_init(struct state *s, struct pool *p, const struct rp_consumer_
 	rp_list_init(&p->work);
 	rp_list_init(&p->with_credit[CREDIT_ANY]);
 	rp_list_init(&p->with_credit[CREDIT_PLAIN]);
-	pool_health_init(&p->health);
+	p->health.team = &set->team;
 	p->filter = f;
 	p->group = g;
 	p->pulls = settings->pull;

@@ -30,6 +30,7 @@ struct state;
 struct pool_set {
 	struct rp_list all;
 	struct trie *caps; /**< Leads from a capability to the pools that have the capability. */
+	struct team team;  /**< The members of all these pools. */
 };
 
 struct filter {

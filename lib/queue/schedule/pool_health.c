@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The counts of a pool's members by their health. See pool_health.h.
+ * The counts of the members of pools and teams by their health. See pool_health.h.
  *
  * Terms (lib/queue/state.h defines the general ones):
  * - pool: the consumers with the same filter, capabilities and consumer group.
@@ -11,70 +11,87 @@
 #include <queue/schedule/pool_health.h>
 #include <queue/state.h>
 
-void pool_health_init(struct pool_health *p)
+void team_init(struct team *t)
 {
-	rp_list_init(&p->held);
-	rp_list_init(&p->ejected);
+	rp_list_init(&t->held);
+	rp_list_init(&t->ejected);
 }
 
 enum pool_role pool_role_of(const struct consumer *c)
 {
 	if (health_is_excluded(&c->health))
 		return ROLE_EXCLUDED;
+	if (!consumer_is_judged(c))
+		return ROLE_ABSENT;
 	if (c->state != CONSUMER_ACTIVE || !consumer_wants_messages(c))
 		return ROLE_ABSENT;
 	return c->health.is_failing ? ROLE_FAILING : ROLE_SOUND;
 }
 
-bool pool_health_is_overdrawn(const struct pool_health *p)
+bool team_is_overdrawn(const struct team *t)
 {
-	uint32_t serving = p->members[ROLE_SOUND] + p->members[ROLE_FAILING];
-
-	if (p->members[ROLE_EXCLUDED] == 0)
+	if (t->members[ROLE_EXCLUDED] == 0)
 		return false;
-	return p->members[ROLE_SOUND] == 0 || p->members[ROLE_EXCLUDED] > serving;
+	return t->members[ROLE_SOUND] == 0 || t->members[ROLE_EXCLUDED] > team_serving(t);
 }
 
-bool pool_health_can_spare(const struct consumer *c)
+bool team_can_spare(const struct consumer *c)
 {
-	struct pool_health after = c->pool->health;
+	struct team after = *c->pool->health.team;
 
 	after.members[c->health.role]--;
 	after.members[ROLE_EXCLUDED]++;
-	return !pool_health_is_overdrawn(&after);
+	return !team_is_overdrawn(&after);
 }
 
 /*
- * Makes the timer of one excluded member fire if a pool is overdrawn. That member's return calls
+ * Makes the timer of one excluded member fire if a team is overdrawn. That member's return calls
  * this function again. A held member goes first, because less is known against it.
  */
-static void recall_if_overdrawn(struct rp_queues *qs, struct pool_health *p)
+static void recall_if_overdrawn(struct rp_queues *qs, struct team *t)
 {
-	const struct rp_list *list = rp_list_empty(&p->held) ? &p->ejected : &p->held;
+	const struct rp_list *list = rp_list_empty(&t->held) ? &t->ejected : &t->held;
 	struct health *first;
 
-	if (!pool_health_is_overdrawn(p))
+	if (!team_is_overdrawn(t))
 		return;
 	first = rp_list_entry(list->next, struct health, link);
 	queue_timer_by(qs, &first->timer, qs->now_ns);
+}
+
+static void means_add(struct mean_sum *means, const struct worker_times *times)
+{
+	if (times->count == 0)
+		return;
+	means->count++;
+	means->sum_ns += times->mean_ns;
+}
+
+static void means_remove(struct mean_sum *means, const struct worker_times *times)
+{
+	if (times->count == 0)
+		return;
+	means->count--;
+	means->sum_ns -= times->mean_ns;
 }
 
 void pool_health_add(struct consumer *c)
 {
 	struct pool_health *p = &c->pool->health;
 	struct health *h = &c->health;
+	struct team *team = p->team;
 
 	h->role = pool_role_of(c);
-	p->members[h->role]++;
+	team->members[h->role]++;
+	if (h->role == ROLE_SOUND)
+		p->sound_count++;
 	if (h->state == HEALTH_HELD)
-		rp_list_push_back(&p->held, &h->link);
+		rp_list_push_back(&team->held, &h->link);
 	else if (h->state == HEALTH_EJECTED)
-		rp_list_push_back(&p->ejected, &h->link);
-	if (h->times.count > 0) {
-		p->mean_count++;
-		p->mean_sum_ns += h->times.mean_ns;
-	}
-	recall_if_overdrawn(c->owner->qs, p);
+		rp_list_push_back(&team->ejected, &h->link);
+	means_add(&p->means, &h->times);
+	means_add(&team->means, &h->times);
+	recall_if_overdrawn(c->owner->qs, team);
 }
 
 /* Undoes pool_health_add(). */
@@ -83,18 +100,18 @@ static void uncount(struct consumer *c)
 	struct pool_health *p = &c->pool->health;
 	struct health *h = &c->health;
 
-	p->members[h->role]--;
+	p->team->members[h->role]--;
+	if (h->role == ROLE_SOUND)
+		p->sound_count--;
 	rp_list_unlink(&h->link);
-	if (h->times.count > 0) {
-		p->mean_count--;
-		p->mean_sum_ns -= h->times.mean_ns;
-	}
+	means_remove(&p->means, &h->times);
+	means_remove(&p->team->means, &h->times);
 }
 
 void pool_health_remove(struct consumer *c)
 {
 	uncount(c);
-	recall_if_overdrawn(c->owner->qs, &c->pool->health);
+	recall_if_overdrawn(c->owner->qs, c->pool->health.team);
 }
 
 RP_NOINLINE void pool_health_update(struct consumer *c)

@@ -9,7 +9,7 @@
  * - ready list: ready messages of one priority and message group that the same pools may take.
  * - edge: the link from a ready list to a pool that may take the list's messages.
  * - active, waiting, rejected edge: the pool may have credit, has none, or has it only at
- *   rejectors.
+ *   rejectors and excluded workers.
  * - linked: said of a ready list that has got its edges.
  * - due list: a ready list that has a message, and an edge to a pool that may have credit.
  * - starved list: a ready list that waits until the node has the memory for first deliveries.
@@ -805,7 +805,7 @@ static void edge_move(struct edge *edge, struct rp_list *to)
 	rp_list_push_back(to, &edge->at_pool);
 }
 
-/* Sets an edge aside because all members with credit have rejected the messages of its list. */
+/* Sets an edge aside because its list avoids all members with credit. */
 static void edge_reject(struct edge *edge)
 {
 	edge_hide(edge);
@@ -1270,6 +1270,32 @@ static enum credit list_least_credit(const struct ready_list *list)
 	return list->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
 }
 
+/* Returns true if one of `edges`, which belong to a list, leads to a worker that is not failing. */
+static RP_COLD bool edges_reach_sound_worker(struct state *s, const struct rp_list *edges)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, edges) {
+		work_spend(s->qs, 1);
+		if (edge_at_list(n)->pool->health.sound_count > 0)
+			return true;
+	}
+	return false;
+}
+
+/* Returns true if a list's messages must not go to a consumer, although its pool takes them. */
+static inline bool list_avoids(
+	struct state *s, const struct ready_list *list, const struct consumer *c)
+{
+	if (list_is_rejected_by(list, c))
+		return true;
+	if (!health_is_excluded(&c->health))
+		return false;
+	/* An excluded worker is only the last resort; see health.h. */
+	return edges_reach_sound_worker(s, &list->active) ||
+	       edges_reach_sound_worker(s, &list->inactive);
+}
+
 /* Prefers the consumer with the fewest used slots, and then a local consumer. */
 static bool consumer_is_preferred(
 	const struct state *s, const struct consumer *c, const struct consumer *other)
@@ -1281,7 +1307,7 @@ static bool consumer_is_preferred(
 
 /*
  * Compares the members of an edge's pool that have credit, until CHOICE_WIDTH are compared.
- * `choice` keeps the preferred one. The members that have rejected the list's messages are skipped.
+ * `choice` keeps the preferred one. The members that the list avoids are skipped.
  */
 static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
 {
@@ -1293,7 +1319,7 @@ static void choice_compare(struct state *s, struct choice *choice, struct edge *
 		rp_list_foreach (n, &edge->pool->with_credit[credit]) {
 			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
 
-			if (list_is_rejected_by(list, c)) {
+			if (list_avoids(s, list, c)) {
 				work_spend(
 					s->qs, 1 + list->rejector_bytes / REJECTOR_BYTES_PER_WORK);
 				continue;
@@ -1322,7 +1348,7 @@ static struct choice list_compare_consumers(struct state *s, struct ready_list *
 
 		if (has_credit) {
 			choice_compare(s, &choice, edge);
-			/* Every member with credit was skipped as a rejector. */
+			/* Every member with credit was skipped. */
 			if (choice.count == count_before)
 				edge_reject(edge);
 		} else {
@@ -1429,7 +1455,7 @@ bool ready_suits(struct state *s, const struct ready_list *list, const struct co
 	/* A consumer that pulls cannot run jobs. */
 	if (c->pool->pulls && list->rank.level < LEVEL_PLAIN)
 		return false;
-	return pool_takes(s, c->pool, list) && !list_is_rejected_by(list, c);
+	return pool_takes(s, c->pool, list) && !list_avoids(s, list, c);
 }
 
 bool ready_is_outranked(

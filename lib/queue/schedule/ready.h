@@ -233,7 +233,10 @@ bool ready_enforce_limit(struct state *s, struct ready_list *list);
 /** Returns true if a consumer and its consumer group have credit for the messages of a list. */
 bool ready_has_credit(const struct ready_list *list, const struct consumer *c);
 
-/** Returns true if a consumer's settings accept a list's messages, and it has not rejected them. */
+/**
+ * Returns true if a consumer's settings accept a list's messages, and it has not rejected them. An
+ * excluded worker suits only the lists that have no sound worker.
+ */
 bool ready_suits(struct state *s, const struct ready_list *list, const struct consumer *c);
 
 /** Returns true if `c` may take the place of the consumer that ready_choose() has returned. */

@@ -450,8 +450,6 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		id = e->id + 1;
 		TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
 			.deliveries = e->deliveries);
-		if (e->kind == ENTRY_JOB)
-			health_record(run->consumer, run, DELIVERY_ABANDONED);
 		consumer_release(e, revoke);
 		requeue_failed(c, e, why, was_only_message);
 		work_spend(s->qs, REQUEUE_WORK);

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <cmocka.h>
 
+#include <model/job_meta.h>
 #include <queue/inspect.h>
 
 #include "cluster.h"
@@ -326,12 +327,56 @@ static void test_at_most_half_of_a_pool_is_ejected(void **state)
 	assert_int_equal(ejected, 2);
 }
 
-static void test_the_only_worker_with_a_capability_stays(void **state)
+static void test_workers_with_different_capabilities_are_compared(void **state)
 {
-	add_worker(0, "e", 10 * MS, ";prefetch=4;cap=gpu");
-	add_worker(1, "s", 10 * MS, ";prefetch=4");
+	static const char *const scripts[] = {"e", "h"};
+
+	for (unsigned s = 0; s < RP_ARRAY_SIZE(scripts); s++) {
+		start(state);
+		add_worker(0, scripts[s], 10 * MS, ";prefetch=4;cap=gpu,host0");
+		add_worker(1, "s", 10 * MS, ";prefetch=4;cap=gpu,host1");
+		submit(40, 200 * MS, 150 * MS);
+		assert_string_equal(row(0).state, "ejected");
+		assert_in_range(failed, 5, 6);
+		stop(state);
+	}
+}
+
+/* Submits a job that needs a capability. The job has no reply queue. */
+static void submit_needing(const char *need)
+{
+	uint8_t fields[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
+	struct rp_job_header job = {++submitted, 2 * SEC / RP_NS_PER_US};
+	const struct rp_meta meta = {.need_count = 1, .need = {text(need)}};
+	struct rp_message m = {.key = text(job_key(submitted)), .flags = RP_MESSAGE_JOB};
+
+	job.meta_bytes = (uint16_t)rp_meta_write(&meta, fields + sizeof(job));
+	memcpy(fields, &job, sizeof(job));
+	m.fields = (struct rp_span){fields, sizeof(job) + job.meta_bytes};
+	cluster_publish(c, 0, "q", &m, NULL, NULL);
+	cluster_run(c, 10 * MS);
+}
+
+static void test_an_ejected_worker_gets_only_the_jobs_that_no_other_can_run(void **state)
+{
+	add_worker(0, "e", 10 * MS, ";prefetch=4;cap=gpu,tpu");
+	add_worker(1, "s", 10 * MS, ";prefetch=1;cap=gpu");
+	add_worker(2, "s", 10 * MS, ";prefetch=4");
 	submit(40, 50 * MS, SEC);
-	assert_string_equal(row(0).state, "ready");
+	assert_string_equal(row(0).state, "ejected");
+
+	workers[0] = (struct worker){"h"};
+	workers[1].script = "h";
+	submit_needing("tpu");
+	assert_int_equal(workers[0].deliveries, 1);
+	/* The second job waits for the busy worker, until that worker stops. */
+	submit_needing("gpu");
+	submit_needing("gpu");
+	assert_int_equal(workers[0].deliveries, 1);
+	cluster_subscribe(c, 0, "q", 2, 2, 1, ";prefetch=0;cap=gpu");
+	cluster_run(c, 1100 * MS);
+	assert_int_equal(workers[0].deliveries, 2);
+	assert_string_equal(row(0).state, "ejected");
 }
 
 static void test_an_ejected_worker_returns_when_the_healthy_one_leaves(void **state)
@@ -466,7 +511,8 @@ int main(void)
 		TEST(test_the_ejection_time_grows_and_decays),
 		TEST(test_the_probe_is_one_job),
 		TEST(test_at_most_half_of_a_pool_is_ejected),
-		TEST(test_the_only_worker_with_a_capability_stays),
+		cmocka_unit_test(test_workers_with_different_capabilities_are_compared),
+		TEST(test_an_ejected_worker_gets_only_the_jobs_that_no_other_can_run),
 		TEST(test_an_ejected_worker_returns_when_the_healthy_one_leaves),
 		TEST(test_nobody_is_ejected_when_everybody_fails),
 		TEST(test_a_series_of_failures_by_chance_ejects_nobody),
