@@ -21,6 +21,8 @@
 #define CANDIDATES_MAX 64
 /* The most runs that are visited in search of a consumer's oldest delivery. */
 #define RUNS_VISITED_MAX 16
+/* A trial delays the next one for at most this time, if there are enough workers for both. */
+#define TRIAL_GAP_NS RP_NS_PER_S
 /* The patience doubles with each review, so that it outlasts jobs of any length in the end. */
 #define PATIENCE_NS_MIN RP_NS_PER_S
 #define PATIENCE_NS_MAX (24 * 3600 * RP_NS_PER_S)
@@ -55,29 +57,51 @@ static void collect_lists(const struct state *s, struct suspect_lists *lists)
 {
 	struct tree_node *n = s->ready.suspects.ends[0];
 
-	for (lists->count = 0; n && lists->count < TRIAL_LISTS_MAX; lists->count++) {
+	lists->count = 0;
+	while (n && lists->count < TRIAL_LISTS_MAX) {
 		lists->at[lists->count] = RP_CONTAINER_OF(n, struct ready_list, rank.node);
+		lists->count++;
 		n = tree_next(n);
 	}
 }
 
+/* Returns the age of the oldest delivery that a consumer still has, or 0 if none is found. */
+static uint64_t busy_ns(const struct consumer *c)
+{
+	const struct rp_list *n = c->runs.next;
+
+	for (unsigned i = 0; i < RUNS_VISITED_MAX && n != &c->runs; i++) {
+		const struct run *run = run_of(n);
+
+		if (run_has_messages(run))
+			return c->owner->qs->now_ns - run->since_ns;
+		n = n->next;
+	}
+	return 0;
+}
+
 /* ---- Starting a trial ---- */
 
-/*
- * Returns true if the next trial has to wait for an earlier one. A consumer that has disconnected
- * or is silent gets no messages anyway, and the other suspects need not wait for its verdict.
- */
-static bool has_running_trial(struct state *s)
+/* Returns the time from which the running trials allow a further one, or RP_NEVER. */
+static uint64_t next_trial_ns(const struct state *s)
 {
+	uint32_t running_max = team_serving(&s->pools.unfiltered.team) / 2;
+	uint64_t youngest_ns = TRIAL_GAP_NS;
+	uint32_t running = 0;
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &s->trials.consumers[TRIAL_RUNNING]) {
 		const struct consumer *c = consumer_in_role(n);
 
-		if (c->state != CONSUMER_DETACHED && !c->settings.silent)
-			return true;
+		/* Such a consumer gets no messages anyway, so its trial holds up nobody. */
+		if (c->state == CONSUMER_DETACHED || c->settings.silent)
+			continue;
+		running++;
+		if (running >= running_max)
+			return RP_NEVER;
+		youngest_ns = RP_MIN(youngest_ns, busy_ns(c));
 	}
-	return false;
+	return s->qs->now_ns + (TRIAL_GAP_NS - youngest_ns);
 }
 
 static bool can_start_trial(const struct ready_list *list, const struct consumer *c)
@@ -121,14 +145,16 @@ static struct consumer *match_idle_consumer(
 
 static bool is_candidate(const struct ready_list *list, const struct consumer *c)
 {
-	if (c->trial_role == TRIAL_RUNNING || !ready_suits(c->owner, list, c))
+	if (c->trial_role == TRIAL_RUNNING)
+		return false;
+	if (!ready_suits(c->owner, list, c))
 		return false;
 	if (ready_has_credit(list, c))
 		return true;
 	/* Emptying helps only if the consumer's messages are what keeps the suspect away. */
 	if (c->state != CONSUMER_ACTIVE || c->unacked == 0)
 		return false;
-	return consumer_wants_messages(c) && !health_is_excluded(&c->health);
+	return consumer_wants_messages(c);
 }
 
 static bool is_candidate_of_any(const struct suspect_lists *lists, const struct consumer *c)
@@ -140,36 +166,26 @@ static bool is_candidate_of_any(const struct suspect_lists *lists, const struct 
 	return false;
 }
 
-/* Returns the age of the oldest delivery that a consumer still has, or 0 if none is found. */
-static uint64_t busy_ns(const struct consumer *c)
+/*
+ * Returns true if a consumer whose oldest delivery has the age `age_ns` will probably be empty
+ * before the best candidate. A delivery that has lasted long is likely to last much longer.
+ */
+static bool is_better_candidate(
+	const struct candidates *found, const struct consumer *c, uint64_t age_ns)
 {
-	const struct rp_list *n = c->runs.next;
-
-	for (unsigned i = 0; i < RUNS_VISITED_MAX && n != &c->runs; i++) {
-		if (run_has_messages(run_of(n)))
-			return c->owner->qs->now_ns - run_of(n)->since_ns;
-		n = n->next;
-	}
-	return 0;
+	if (!found->best)
+		return true;
+	if (age_ns != found->best_busy_ns)
+		return age_ns < found->best_busy_ns;
+	return c->unacked < found->best->unacked;
 }
 
-/*
- * Keeps the candidate that will probably be empty first. A delivery that has lasted long is likely
- * to last much longer, so the youngest oldest delivery wins, and then the fewest messages.
- */
 static void candidates_add(struct candidates *found, struct consumer *c)
 {
 	uint64_t age_ns = busy_ns(c);
-	bool is_better;
 
-	if (!found->best)
-		is_better = true;
-	else if (age_ns != found->best_busy_ns)
-		is_better = age_ns < found->best_busy_ns;
-	else
-		is_better = c->unacked < found->best->unacked;
 	found->count++;
-	if (!is_better)
+	if (!is_better_candidate(found, c, age_ns))
 		return;
 	found->best = c;
 	found->best_busy_ns = age_ns;
@@ -226,23 +242,31 @@ static void release_emptying(struct state *s)
 	consumer_update_credit(c);
 }
 
+/* Sets the time at which the choice of the consumer is reviewed. A review doubles the patience. */
+static void plan_review(struct trials *trials, uint64_t now_ns)
+{
+	if (trials->patience_ns == 0)
+		trials->patience_ns = PATIENCE_NS_MIN;
+	else if (now_ns >= trials->review_ns)
+		trials->patience_ns = RP_MIN(2 * trials->patience_ns, PATIENCE_NS_MAX);
+	trials->review_ns = now_ns + trials->patience_ns;
+}
+
 /* Chooses the consumer to empty, which may be the same again, or may turn out to be idle. */
 static void start_emptying(struct state *s, const struct suspect_lists *lists)
 {
-	struct trials *trials = &s->trials;
 	struct consumer *c;
 
 	release_emptying(s);
 	c = choose_candidate(s, lists);
 	if (!c)
 		return;
-	consumer_set_trial_role(c, c->unacked == 0 ? TRIAL_IDLE : TRIAL_EMPTYING);
+	if (c->unacked == 0)
+		consumer_set_trial_role(c, TRIAL_IDLE);
+	else
+		consumer_set_trial_role(c, TRIAL_EMPTYING);
 	consumer_update_credit(c);
-	if (trials->patience_ns == 0)
-		trials->patience_ns = PATIENCE_NS_MIN;
-	else if (s->qs->now_ns >= trials->review_ns)
-		trials->patience_ns = RP_MIN(2 * trials->patience_ns, PATIENCE_NS_MAX);
-	trials->review_ns = s->qs->now_ns + trials->patience_ns;
+	plan_review(&s->trials, s->qs->now_ns);
 }
 
 /* Returns true if a consumer is being emptied, and is still a reasonable choice. */
@@ -272,10 +296,13 @@ RP_COLD void trials_enlist(struct ready_list *list, struct consumer *c)
 
 RP_COLD struct consumer *trials_advance(struct state *s, struct ready_list **list)
 {
+	uint64_t start_ns = next_trial_ns(s);
 	struct suspect_lists lists;
 
-	if (has_running_trial(s)) {
+	if (start_ns > s->qs->now_ns) {
 		trials_stop_emptying(s);
+		if (start_ns != RP_NEVER)
+			queue_wake_by(s->qs, s->queue, start_ns);
 		return NULL;
 	}
 	/* Each further round has found an idle consumer, or has sent all its lists back. */

@@ -13,9 +13,12 @@
  * ready.suspects, where it holds up no other list. The first consumer without messages gets a
  * suspect. Meanwhile one busy consumer is *emptied*: that consumer gets no new messages.
  *
+ * Short trials run one after another, and so hold up one consumer. A long trial must not make the
+ * other suspects miss their deadlines, so the next one follows after a second, while at most half
+ * of the workers are held up.
+ *
  * Invariants:
- * - At most one consumer is being emptied. No trial starts, and no consumer is emptied, while a
- *   consumer that can be heard runs a trial. The suspects thus hold up one consumer at a time.
+ * - At most one consumer is being emptied.
  * - A consumer is on trials.consumers[role] for its role, unless the role is TRIAL_NONE.
  * - A consumer that has a suspect has the role TRIAL_RUNNING, and no credit.
  *

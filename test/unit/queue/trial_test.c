@@ -396,6 +396,23 @@ static void test_suspects_are_tried_in_turn(void **state)
 	assert_int_equal(run.finished['m'], 3);
 }
 
+static void test_a_long_trial_does_not_hold_up_the_other_suspects(void **state)
+{
+	start(1, (struct rp_queue_policy){.prefetch = 8});
+	put("LssLs");
+	crash_twice("");
+	for (unsigned i = 0; i < 4; i++)
+		add_worker("");
+	cluster_run(c, GONE_NS);
+	assert_int_equal(info(0).unacked, 1);
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(run.finished['s'], 2);
+	/* Half of the workers are left to the other jobs. */
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(info(0).unacked, 2);
+	assert_int_equal(run.finished['s'], 2);
+}
+
 static void test_the_other_jobs_keep_their_rate(void **state)
 {
 	const unsigned survivors = 5, slots = 4, jobs_per_s = 10, seconds = 6;
@@ -449,6 +466,8 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_suspects_that_need_different_workers_do_not_wait_for_each_other, stop),
 		cmocka_unit_test_teardown(test_suspects_are_tried_in_turn, stop),
+		cmocka_unit_test_teardown(
+			test_a_long_trial_does_not_hold_up_the_other_suspects, stop),
 		cmocka_unit_test_teardown(test_the_other_jobs_keep_their_rate, stop),
 		cmocka_unit_test_teardown(test_the_crashes_move_with_the_queue, stop),
 	};
