@@ -148,9 +148,28 @@ static const char *check_timers(const struct tcp_conn *c)
 	return NULL;
 }
 
+/* Checks the counts of a guest's buffers, and adds them to `sums`. */
+static const char *check_guest(const struct tcp_conn *c, struct tcp_guests *sums)
+{
+	uint32_t mbufs = 0;
+
+	for (const struct rp_list *l = c->segs.next; l != &c->segs; l = l->next) {
+		const struct tseg *t = tseg_of_link(l);
+
+		mbufs += t->payload ? t->payload->nb_segs : 0;
+	}
+	CHECK(mbufs == c->guest.send_mbufs);
+	CHECK(rp_list_empty(&c->guest.borrower) == (mbufs <= 1));
+	CHECK(rp_list_empty(&c->guest.hole) == (c->ooo_mbufs == 0));
+	sums->borrowed_mbufs += mbufs > 0 ? mbufs - 1 : 0;
+	sums->ooo_mbufs += c->ooo_mbufs;
+	return NULL;
+}
+
 const char *rp_tcp_check(const struct rp_tcp_stack *s)
 {
 	uint32_t conns = 0, table = 0, ranges = 0, half_open = 0, mbufs = 0;
+	struct tcp_guests guests = {0};
 	const char *fault;
 
 	for (uint32_t i = 0; i < s->conn_top; i++) {
@@ -172,6 +191,8 @@ const char *rp_tcp_check(const struct rp_tcp_stack *s)
 			fault = check_timers(c);
 		if (!fault)
 			fault = check_markers(c);
+		if (!fault && c->is_guest)
+			fault = check_guest(c, &guests);
 		if (fault)
 			return fault;
 	}
@@ -179,5 +200,7 @@ const char *rp_tcp_check(const struct rp_tcp_stack *s)
 	CHECK(table + s->tw_count == s->flows.count);
 	CHECK(half_open == s->half_open);
 	CHECK(ranges == s->ooo_count && mbufs == s->ooo_mbufs);
+	CHECK(guests.borrowed_mbufs == s->guests.borrowed_mbufs);
+	CHECK(guests.ooo_mbufs == s->guests.ooo_mbufs);
 	return NULL;
 }

@@ -160,6 +160,8 @@ struct rp_nats_io {
 	 * Returns true while close() would discard accepted bytes. NULL means that it never does.
 	 */
 	bool (*is_sending)(void *io);
+	/** Frees the buffers that the socket does not use now. May be NULL. */
+	void (*shrink)(void *io);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
 	bool remote;
 };

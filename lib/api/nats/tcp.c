@@ -6,9 +6,12 @@
 #include <api/nats/tcp.h>
 #include <base/util/alloc.h>
 #include <base/util/mbuf.h>
-#include <net/tcp/tcp.h>
+#include <net/tcp/guest.h>
 
 #define SEND_BYTES_MAX 65536
+/* A receive buffer grows to this part of the shard's memory for connections, within a limit. */
+#define RECEIVE_BUFFER_PART 64
+#define RECEIVE_BUFFER_BYTES_MAX (4u << 20)
 
 /* Joins a connection of the TCP stack to a connection of the listener. */
 struct tcp_client {
@@ -16,9 +19,43 @@ struct tcp_client {
 	struct rp_nats_conn *conn;
 	struct rp_conn *socket;	    /* NULL after the connection has ended. */
 	struct rp_bytebuf received; /* The receive window limits this array. */
+	uint32_t receive_buffer_bytes;
+	uint32_t consumed_bytes; /* The bytes read since the receive buffer was last sized. */
 	bool ended;
 	bool timed_out; /* The connection has ended without a FIN or a RST from the client. */
 };
+
+/*
+ * Returns the size that a client's receive buffer should have next. What a client sends while the
+ * listener does not read waits in the listener's memory. A client therefore earns a large window
+ * by sending data that the listener takes, and loses the window while that memory is scarce.
+ */
+static uint32_t next_receive_buffer_bytes(const struct tcp_client *client)
+{
+	const struct rp_nats *nats = client->tcp->nats;
+	uint64_t bytes_max = nats->settings.memory_bytes / RECEIVE_BUFFER_PART;
+	bool is_scarce = nats->memory_bytes > nats->settings.memory_bytes / 4 * 3;
+	uint64_t bytes = client->receive_buffer_bytes;
+
+	if (is_scarce)
+		return RP_TCP_GUEST_RECEIVE_BYTES;
+	bytes = RP_MIN(2 * bytes, RP_MIN(bytes_max, RECEIVE_BUFFER_BYTES_MAX));
+	return (uint32_t)RP_MAX(bytes, RP_TCP_GUEST_RECEIVE_BYTES);
+}
+
+/* Opens the receive window by bytes that the listener has taken. */
+static void client_consume(struct tcp_client *client, uint32_t bytes)
+{
+	if (!client->socket)
+		return;
+	client->consumed_bytes += bytes;
+	if (client->consumed_bytes >= client->receive_buffer_bytes / 2) {
+		client->consumed_bytes = 0;
+		client->receive_buffer_bytes = next_receive_buffer_bytes(client);
+		rp_tcp_guest_set_receive_buffer(client->socket, client->receive_buffer_bytes);
+	}
+	client->socket->transport->ops->consume(client->socket, bytes, client->tcp->nats->now_ns);
+}
 
 /* Implements rp_nats_io.read() with the bytes that on_data() has collected. */
 static ssize_t client_read(void *io, uint8_t *out, size_t size)
@@ -36,27 +73,33 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 	if (client->received.length == 0 && client->received.capacity > BYTEBUF_BYTES_MIN)
 		nats_bytebuf_free(client->conn, &client->received);
 	/* Only now does the receive window open again, which gives the client backpressure. */
-	if (client->socket)
-		client->socket->transport->ops->consume(
-			client->socket, (uint32_t)bytes.length, client->tcp->nats->now_ns);
+	client_consume(client, (uint32_t)bytes.length);
 	return (ssize_t)bytes.length;
 }
 
 /*
- * Copies as much as the pool allows into mbufs of the size of a segment. Returns NULL for none.
+ * Copies as much as `space` and the pool allow into mbufs, none of which crosses the end of a
+ * segment. Returns NULL for none.
  */
-static struct rte_mbuf *chain_from(struct rte_mempool *pool, struct rp_span bytes, uint32_t segment)
+static struct rte_mbuf *chain_from(
+	struct rte_mempool *pool, const uint8_t *data, struct rp_tcp_guest_space space)
 {
+	struct rp_span bytes = {data, space.bytes};
+	uint32_t segment_left = space.first_segment_bytes;
 	struct rte_mbuf *first = NULL, *last = NULL;
 
-	while (bytes.length > 0) {
+	for (uint32_t i = 0; i < space.mbufs && bytes.length > 0; i++) {
 		struct rte_mbuf *m = rte_pktmbuf_alloc(pool);
 
 		if (!m)
 			break;
-		m->data_len = (uint16_t)RP_MIN(bytes.length, segment);
+		m->data_len =
+			(uint16_t)RP_MIN(bytes.length, RP_MIN(segment_left, RP_NATS_TCP_ROOM));
 		memcpy(rte_pktmbuf_mtod(m, void *), bytes.data, m->data_len);
 		bytes = nats_span_after(bytes, m->data_len);
+		segment_left -= m->data_len;
+		if (segment_left == 0)
+			segment_left = space.segment_bytes;
 		if (last) {
 			last->next = m;
 			first->nb_segs++;
@@ -69,46 +112,27 @@ static struct rte_mbuf *chain_from(struct rte_mempool *pool, struct rp_span byte
 	return first;
 }
 
-/* Copies as many bytes into mbufs as the TCP stack and the pool allow, and sends them. */
+/* Copies as many bytes into mbufs as the client's share allows, and sends them. */
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 {
 	struct tcp_client *client = io;
-	struct rte_mempool *pool = client->tcp->pool;
-	const struct rp_transport_ops *ops;
+	uint64_t now_ns = client->tcp->nats->now_ns;
+	struct rp_tcp_guest_space space;
 	struct rte_mbuf *chain;
-	uint32_t segment, space;
 	int rc;
 
 	if (!client->socket || length == 0)
 		return -EPIPE;
-	ops = client->socket->transport->ops;
-	segment = ops->segment_bytes(client->socket);
-	/*
-	 * A client that announces a tiny segment size must not get a whole mbuf for each segment.
-	 */
-	if (segment < RP_NATS_TCP_ROOM / 2 || segment > RP_NATS_TCP_ROOM)
-		segment = RP_NATS_TCP_ROOM;
-	/*
-	 * Without space, the send of one byte fails, and makes the stack report when there is some.
-	 */
-	space = RP_MIN(RP_MAX(ops->send_space(client->socket), 1u), SEND_BYTES_MAX);
-	/*
-	 * Clients that do not read can hold half of the pool. Beyond that, a client gets two
-	 * segments at a time, and only when its earlier data is acknowledged.
-	 */
-	if (rte_mempool_avail_count(pool) < pool->size / 2) {
-		struct rp_tcp_info info;
-
-		rp_tcp_conn_info(client->socket, &info);
-		if (info.unsent + info.unacked > 0)
-			return -ENOBUFS;
-		space = RP_MIN(space, 2 * segment);
+	space = rp_tcp_guest_space(client->socket, RP_MIN(length, SEND_BYTES_MAX));
+	if (space.bytes == 0) {
+		rp_tcp_guest_wait(client->socket, now_ns);
+		return -EAGAIN;
 	}
-	chain = chain_from(pool, (struct rp_span){data, RP_MIN(length, space)}, segment);
+	chain = chain_from(client->tcp->pool, data, space);
 	if (!chain)
 		return -ENOBUFS;
 	length = chain->pkt_len;
-	rc = ops->send(client->socket, chain, client->tcp->nats->now_ns);
+	rc = client->socket->transport->ops->send(client->socket, chain, now_ns);
 	if (rc == 0)
 		return (ssize_t)length;
 	rte_pktmbuf_free(chain);
@@ -133,6 +157,13 @@ static void client_close(void *io)
 	free(client);
 }
 
+static void client_shrink(void *io)
+{
+	struct tcp_client *client = io;
+
+	nats_bytebuf_shrink(client->conn, &client->received);
+}
+
 static bool client_is_sending(void *io)
 {
 	return ((struct tcp_client *)io)->socket != NULL;
@@ -144,6 +175,7 @@ static const struct rp_nats_io client_io = {
 	.shutdown = client_shutdown,
 	.close = client_close,
 	.is_sending = client_is_sending,
+	.shrink = client_shrink,
 	.remote = true,
 };
 
@@ -175,6 +207,13 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 {
 	struct tcp_client *client = ctx;
 
+	if (why == RP_CLOSE_ABORTED) {
+		client->tcp->nats->counters.slow_clients++;
+		NATS_WARN(client->tcp->nats,
+			"the port lacks send buffers; closing the connection from %s, whose host has "
+			"not acknowledged its data for 2 s",
+			client->conn->client.address);
+	}
 	client->socket = NULL;
 	client->timed_out = !client->ended && why != RP_CLOSE_FIN && why != RP_CLOSE_RESET;
 	client->ended = true;
@@ -205,7 +244,8 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 		memcmp(local.addr, tcp->address.addr, local.family == 4 ? 4 : 16) != 0)
 		return -EADDRNOTAVAIL;
 	client = rp_malloc(sizeof(*client));
-	*client = (struct tcp_client){.tcp = tcp, .socket = c};
+	*client = (struct tcp_client){
+		.tcp = tcp, .socket = c, .receive_buffer_bytes = RP_TCP_GUEST_RECEIVE_BYTES};
 	client->conn = rp_nats_accept(tcp->nats, peer, &client_io, client);
 	if (!client->conn) {
 		free(client);
@@ -220,6 +260,9 @@ int rp_nats_tcp_listen(
 	struct rp_nats_tcp *tcp, struct rp_tcp_stack *stack, const struct rp_conn_options *options)
 {
 	struct rp_transport *t = rp_tcp_transport(stack);
+	struct rp_conn_options guest_options = *options;
 
-	return t->ops->listen(t, tcp->address.port, options, on_accept, tcp);
+	guest_options.is_guest = true;
+	tcp->pool = rp_tcp_guest_pool(stack);
+	return t->ops->listen(t, tcp->address.port, &guest_options, on_accept, tcp);
 }

@@ -5,7 +5,8 @@
  * Connects a shard's NATS listener to the userspace TCP stack of a DPDK port.
  *
  * Links share the stack, so clients must not be able to use up its buffers. Received data is copied
- * out of the port's buffers at once, and sent data comes from a pool of its own.
+ * out of the port's buffers at once, and sent data comes from the stack's pool for guests. Clients
+ * share that pool by the rules of net/tcp/guest.h.
  */
 
 #include <api/nats/nats.h>
@@ -13,15 +14,14 @@
 struct rp_tcp_stack;
 struct rte_mempool;
 
-/** The number and the data room of the buffers that a node's send pool needs. */
-#define RP_NATS_TCP_MBUFS 8191
+/** The data room of the buffers in rp_tcp_config.guest_pool. */
 #define RP_NATS_TCP_ROOM 2048
 
 /** A listening port. The owner fills in the struct, which must exist while the stack runs. */
 struct rp_nats_tcp {
 	struct rp_nats *nats;
-	struct rte_mempool *pool; /**< Supplies the buffers for sending. */
 	struct rp_endpoint address;
+	struct rte_mempool *pool; /**< Supplies the send buffers. rp_nats_tcp_listen() sets this. */
 };
 
 /**

@@ -147,6 +147,8 @@ struct rp_conn_options {
 	 * transport chooses source ports that a bond's hash assigns to different members.
 	 */
 	uint8_t parallel;
+	/** The peer is a client, which shares buffers by the rules of net/tcp/guest.h. */
+	bool is_guest;
 };
 
 /** The operations that a transport implements. */

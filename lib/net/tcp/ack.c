@@ -139,7 +139,7 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	struct rp_list *first = c->segs.next, *l;
-	uint32_t end = c->snd_una, n = 0;
+	uint32_t end = c->snd_una, n = 0, mbufs = 0;
 	struct ack_freed freed;
 
 	freed.count = 0;
@@ -154,6 +154,7 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 		if (c->sack_hint == t)
 			c->sack_hint = NULL;
 		rp_list_remove(&t->xmit);
+		mbufs += t->payload->nb_segs;
 		ack_free(&freed, t->payload);
 		n++;
 	}
@@ -161,6 +162,8 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 		return end;
 	rp_list_move_front(&s->tseg_free, first, l->prev);
 	s->tseg_count -= n;
+	if (c->is_guest)
+		tcp_guest_released(c, mbufs);
 	if (freed.count == 1)
 		rte_mbuf_raw_free(freed.mbufs[0]);
 	else if (freed.count > 0)
@@ -362,6 +365,8 @@ static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_
 	rp_list_remove(&t->link);
 	rp_list_push_front(&s->tseg_free, &t->link);
 	s->tseg_count--;
+	if (c->is_guest)
+		tcp_guest_released(c, t->payload->nb_segs);
 	c->sack_hint = NULL;
 	c->pipe = 0;
 	tcp_rack_newest(c, c->snd_nxt, t->xmit_ns, now_ns - t->xmit_ns);

@@ -102,22 +102,11 @@ static inline bool send_has_space(const struct tcp_conn *c, uint32_t bytes)
 	return (int64_t)RP_MIN(space, unsent) >= (int64_t)bytes;
 }
 
-/* Returns the bytes that fit within both the send buffer and the limit on unsent data. */
-static inline uint32_t send_space(const struct tcp_conn *c)
-{
-	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
-	uint32_t used = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
-
-	if (used >= config->send_buffer_bytes || unsent >= config->unsent_bytes_max)
-		return 0;
-	return RP_MIN(config->send_buffer_bytes - used, config->unsent_bytes_max - unsent);
-}
-
 static uint32_t api_send_space(const struct rp_conn *conn)
 {
 	const struct tcp_conn *c = tcp_conn_of(conn);
 
-	return c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED ? 0 : send_space(c);
+	return c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED ? 0 : tcp_send_space(c);
 }
 
 static uint32_t api_segment_bytes(const struct rp_conn *conn)
@@ -146,7 +135,7 @@ bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 
 	if (bytes > 1u << 30)
 		return false;
-	return bytes <= send_space(c) || queued == 0 ||
+	return bytes <= tcp_send_space(c) || queued == 0 ||
 	       (unsent == 0 && queued + bytes <= tcp_stack_of(c)->config.send_buffer_bytes);
 }
 

@@ -105,6 +105,8 @@ struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key
 	rp_list_init(&c->lost);
 	rp_list_init(&c->ooo);
 	rp_list_init(&c->ooo_recent);
+	rp_list_init(&c->guest.borrower);
+	rp_list_init(&c->guest.hole);
 	rp_wheel_node_init(&c->wheel);
 	flow_insert(&s->flows, c->hash, index);
 	c->flags = TCPF_IN_TABLE | TCPF_SACK | TCPF_TS | TCPF_SHIFT;

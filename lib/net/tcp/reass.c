@@ -12,10 +12,17 @@
 #define ooo_of(l) rp_list_entry(l, struct tcp_ooo, link)
 #define DATA_GAP_ACKS 16u
 
+static void ooo_count_mbufs(struct tcp_conn *c, int32_t change)
+{
+	c->ooo_mbufs += (uint32_t)change;
+	tcp_stack_of(c)->ooo_mbufs += (uint32_t)change;
+	if (c->is_guest)
+		tcp_guest_count_ooo(c, change);
+}
+
 static void ooo_mbufs_gone(struct tcp_conn *c, uint32_t n)
 {
-	c->ooo_mbufs -= n;
-	tcp_stack_of(c)->ooo_mbufs -= n;
+	ooo_count_mbufs(c, -(int32_t)n);
 }
 
 /*
@@ -37,7 +44,10 @@ static bool ooo_make_space(struct tcp_conn *c, uint32_t n)
 			ooo_mbufs_gone(c, mbufs - chain->mbufs);
 		}
 	}
-	return c->ooo_mbufs + n <= tcp_ooo_limit(c);
+	if (c->ooo_mbufs + n > tcp_ooo_limit(c))
+		return false;
+	tcp_guests_yield_ooo(c, n);
+	return true;
 }
 
 static void ooo_drop(struct tcp_conn *c, struct tcp_ooo *o)
@@ -137,8 +147,7 @@ static struct tcp_ooo *ooo_insert(
 	}
 	mbufs = o->chain.mbufs;
 	tcp_chain_append(&o->chain, m);
-	c->ooo_mbufs += o->chain.mbufs - mbufs;
-	tcp_stack_of(c)->ooo_mbufs += o->chain.mbufs - mbufs;
+	ooo_count_mbufs(c, (int32_t)(o->chain.mbufs - mbufs));
 	c->ooo_bytes += bytes;
 	c->ooo_unpacked++;
 	o->end += bytes;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include <net/tcp/guest.h>
 #include <net/tcp/tcp_priv.h>
 
 /*
@@ -65,6 +66,11 @@ void tcp_conn_options(struct tcp_conn *c, const struct rp_conn_options *options)
 		c->flags |= TCPF_OPTION_TIMEOUT;
 	tcp_keepalive_set(
 		c, PICK(keepalive_idle_ns), PICK(keepalive_interval_ns), PICK(keepalive_probes));
+	c->is_guest = o->is_guest;
+	c->receive_buffer_bytes = config->receive_buffer_bytes;
+	if (c->is_guest)
+		c->receive_buffer_bytes =
+			RP_MIN(c->receive_buffer_bytes, RP_TCP_GUEST_RECEIVE_BYTES);
 	c->cc_wanted = PICK(congestion);
 	c->ecn = 0;
 	if (ecn != RP_ECN_OFF)

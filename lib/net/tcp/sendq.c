@@ -50,7 +50,7 @@ static bool tseg_partial(const struct tseg *t)
 }
 
 /* Returns the last segment if more data may be added to it, or NULL. */
-static struct tseg *sendq_open_tail(struct tcp_conn *c)
+static struct tseg *sendq_open_tail(const struct tcp_conn *c)
 {
 	struct tseg *t;
 
@@ -61,6 +61,19 @@ static struct tseg *sendq_open_tail(struct tcp_conn *c)
 		tseg_partial(t))
 		return NULL;
 	return t;
+}
+
+uint32_t tcp_sendq_segment_space(const struct tcp_conn *c)
+{
+	const struct tseg *t = c->next_unsent ? sendq_open_tail(c) : NULL;
+
+	return t ? c->mss - t->length : c->mss;
+}
+
+static inline void sendq_count_mbufs(struct tcp_conn *c, uint32_t mbufs)
+{
+	if (c->is_guest)
+		tcp_guest_queued(c, mbufs);
 }
 
 static RP_INLINE struct tseg *sendq_new_tail(struct tcp_conn *c)
@@ -106,6 +119,7 @@ static void sendq_link(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 		sendq_fetch_headroom(m);
 	sendq_grow(c, t, m->data_len);
 	rp_mbuf_append(&t->payload, m);
+	sendq_count_mbufs(c, 1);
 	if (t->length >= c->mss)
 		sendq_sum_full(c, t);
 }
@@ -153,6 +167,7 @@ static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool 
 	struct tseg *t = sendq_new_tail(c);
 
 	t->payload = m;
+	sendq_count_mbufs(c, 1);
 	sendq_grow(c, t, m->data_len);
 	sendq_fetch_headroom(m);
 	if (!sums)
@@ -249,6 +264,7 @@ static RP_INLINE bool sendq_push_plain(struct tcp_conn *c, struct rte_mbuf *m)
 	m->ol_flags &= RTE_MBUF_F_INDIRECT | RTE_MBUF_F_EXTERNAL;
 	t = sendq_new_tail(c);
 	t->payload = m;
+	sendq_count_mbufs(c, 1);
 	sendq_grow(c, t, m->data_len);
 	if (t->length > TCP_COPY_MAX)
 		sendq_fetch_headroom(m);
@@ -338,6 +354,7 @@ bool tcp_sendq_split(struct tcp_conn *c, struct tseg *t, uint32_t length)
 	}
 	rest->payload = t->payload;
 	tcp_mbuf_ref(t->payload);
+	sendq_count_mbufs(c, t->payload->nb_segs);
 	rest->xmit_ns = t->xmit_ns;
 	rest->seq = t->seq + length;
 	rest->length = t->length - length;
@@ -385,6 +402,8 @@ void tcp_sendq_drop(struct tcp_conn *c, struct tseg *t)
 		c->sack_hint = NULL;
 	rp_list_unlink(&t->link);
 	rp_list_unlink(&t->xmit);
+	if (c->is_guest && t->payload)
+		tcp_guest_released(c, t->payload->nb_segs);
 	tseg_free(tcp_stack_of(c), t);
 }
 

@@ -190,6 +190,8 @@ struct rp_tcp_stack *rp_tcp_create(const struct rp_tcp_config *config, uint64_t 
 	rp_list_init(&s->blocked);
 	rp_list_init(&s->tseg_free);
 	rp_list_init(&s->ooo_free);
+	rp_list_init(&s->guests.borrowers);
+	rp_list_init(&s->guests.holes);
 	rp_wheel_init(&s->wheel, now_ns);
 	while ((s->config.receive_buffer_bytes >> s->rcv_shift) > UINT16_MAX)
 		s->rcv_shift++;
@@ -405,8 +407,11 @@ static bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
 
 static bool is_writable(const struct tcp_conn *c)
 {
-	return c->flags & TCPF_WANT_WRITE && !tcp_stack_of(c)->starved &&
-	       !(c->flags & (TCPF_FIN_QUEUED | TCPF_EV_CLOSE)) && tcp_send_fits(c, c->want_bytes);
+	if (!(c->flags & TCPF_WANT_WRITE) || tcp_stack_of(c)->starved)
+		return false;
+	if (c->flags & (TCPF_FIN_QUEUED | TCPF_EV_CLOSE))
+		return false;
+	return c->is_guest ? tcp_guest_has_space(c) : tcp_send_fits(c, c->want_bytes);
 }
 
 static void serve_writable(struct tcp_conn *c, uint64_t now_ns)

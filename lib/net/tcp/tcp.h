@@ -125,6 +125,10 @@ struct rp_tcp_config {
 	 * the receive pool. A connection may use seven eighths of what the others leave.
 	 */
 	uint32_t ooo_mbufs_total;
+	/** Supplies the send buffers of guests (guest.h), or is NULL. Only their owner allocates.
+	 */
+	struct rte_mempool *guest_pool;
+	uint32_t guest_shared_mbufs;	/**< what guests may queue besides one mbuf each */
 	uint16_t port_first, port_last; /**< ephemeral port range; 0 = 32768..60999 */
 
 	struct rp_tcp_route routes[RP_TCP_ROUTES_MAX];

@@ -177,6 +177,22 @@ struct tcp_listener {
  * A connection. The fields that an in-order segment touches come first, so that tcp_conn_prefetch()
  * can load them together when many connections compete for the cache.
  */
+/** The buffers of a guest; see guest.h. */
+struct tcp_guest {
+	uint32_t send_mbufs; /* sum over the queued segments, so a shared mbuf counts repeatedly */
+	uint32_t owed_mbufs; /* those among them that were queued at loan_ns */
+	uint64_t loan_ns;
+	uint64_t answers_until_ns; /* until this time, the guest counts as getting ACKs */
+	struct rp_list borrower;   /* linked while send_mbufs exceeds 1 */
+	struct rp_list hole;	   /* linked while the guest has out-of-order data */
+};
+
+/** The buffers of all guests of a stack. Both lists begin with the oldest entry. */
+struct tcp_guests {
+	struct rp_list borrowers, holes;
+	uint32_t borrowed_mbufs, ooo_mbufs;
+};
+
 struct tcp_conn {
 	/* Identity. The key must be first, because the flow table reads it there. */
 	struct flow_key key;
@@ -206,6 +222,7 @@ struct tcp_conn {
 	uint32_t unconsumed; /* bytes delivered to the application and not yet consumed */
 	uint32_t ooo_count;
 	uint8_t timer; /* enum tcp_timer */
+	bool is_guest;
 	uint64_t ts_recent_ns, ack_deadline_ns;
 	struct tcp_chain rx; /* in-order data that waits for delivery */
 
@@ -293,6 +310,9 @@ struct tcp_conn {
 	/* the last D-SACK block received, and the ACK number of its segment */
 	struct tcp_range dsack_seen;
 	uint32_t dsack_seen_ack;
+
+	struct tcp_guest guest;
+	uint32_t receive_buffer_bytes;
 
 	/* Rarely used fields. */
 	uint32_t iss, irs, fin_seq;
@@ -410,6 +430,7 @@ struct rp_tcp_stack {
 	struct tcp_ooo *ooos;
 	struct rp_list ooo_free;
 	uint32_t ooo_count, ooo_mbufs;
+	struct tcp_guests guests;
 	uint32_t mbuf_payload_bytes; /* payload per receive mbuf when segments are full-sized */
 	struct tcp_tw *tws;
 	uint32_t tw_free, tw_count, tw_first, tw_last;
@@ -523,13 +544,25 @@ static inline uint32_t tcp_ooo_share(uint32_t free_mbufs)
 	return free_mbufs - free_mbufs / 8;
 }
 
+/** Returns how many mbufs all guests together may hold out of order. */
+static inline uint32_t tcp_guests_ooo_max(const struct rp_tcp_stack *s)
+{
+	return s->config.ooo_mbufs_total / 2;
+}
+
 /** Returns how many mbufs the connection may hold out of order, given what the others hold. */
 static inline uint32_t tcp_ooo_limit(const struct tcp_conn *c)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
-	uint32_t total = s->config.ooo_mbufs_total, others = s->ooo_mbufs - c->ooo_mbufs;
+	uint32_t total = s->config.ooo_mbufs_total, most = s->config.ooo_mbufs_max;
+	/* Guests give way, so their mbufs do not count. */
+	uint32_t others = s->ooo_mbufs - s->guests.ooo_mbufs;
 
-	return RP_MIN(s->config.ooo_mbufs_max, tcp_ooo_share(total - RP_MIN(others, total)));
+	if (c->is_guest)
+		most = RP_MIN(most, tcp_guests_ooo_max(s));
+	else
+		others -= c->ooo_mbufs;
+	return RP_MIN(most, tcp_ooo_share(total - RP_MIN(others, total)));
 }
 
 /** Returns the bytes in the send queue, whether sent or not. */
@@ -537,6 +570,35 @@ static inline uint32_t tcp_queued(const struct tcp_conn *c)
 {
 	return c->queue_end - c->snd_una;
 }
+
+/** Returns the bytes that fit within both the send buffer and the limit on unsent data. */
+static inline uint32_t tcp_send_space(const struct tcp_conn *c)
+{
+	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
+	uint32_t used = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
+
+	if (used >= config->send_buffer_bytes || unsent >= config->unsent_bytes_max)
+		return 0;
+	return RP_MIN(config->send_buffer_bytes - used, config->unsent_bytes_max - unsent);
+}
+
+/** Counts mbufs that have joined the send queue of a guest. */
+void tcp_guest_queued(struct tcp_conn *c, uint32_t mbufs);
+
+/** Counts mbufs that have left the send queue of a guest. */
+void tcp_guest_released(struct tcp_conn *c, uint32_t mbufs);
+
+/** Returns true if a guest may queue a full segment. */
+bool tcp_guest_has_space(const struct tcp_conn *c);
+
+/** Follows a change of a guest's ooo_mbufs by `mbufs`. */
+void tcp_guest_count_ooo(struct tcp_conn *c, int32_t mbufs);
+
+/** Discards out-of-order data of other guests until the budgets have `mbufs` mbufs for `c`. */
+void tcp_guests_yield_ooo(struct tcp_conn *c, uint32_t mbufs);
+
+/** Returns the bytes that the segment takes to which the next queued byte goes. */
+uint32_t tcp_sendq_segment_space(const struct tcp_conn *c);
 
 /**
  * Takes a token from a bucket that holds `burst` tokens and gains a token every `gap_ns`.

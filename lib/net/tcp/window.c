@@ -14,7 +14,7 @@
 static uint32_t window_free(const struct tcp_conn *c)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
-	uint32_t size = s->config.receive_buffer_bytes >> 2 * s->pressure;
+	uint32_t size = c->receive_buffer_bytes >> 2 * s->pressure;
 	uint32_t used = c->unconsumed + c->rx.bytes;
 
 	return size > used ? size - used : 0;
@@ -55,15 +55,14 @@ static inline uint32_t window_offer(const struct tcp_conn *c)
 
 static uint32_t window_most(const struct tcp_conn *c)
 {
-	return RP_MIN(
-		tcp_stack_of(c)->config.receive_buffer_bytes, (uint32_t)UINT16_MAX << c->rcv_shift);
+	return RP_MIN(c->receive_buffer_bytes, (uint32_t)UINT16_MAX << c->rcv_shift);
 }
 
 void tcp_window_init(struct tcp_conn *c)
 {
 	uint32_t most = window_most(c);
 
-	c->window_full = window_offer_of(c, tcp_stack_of(c)->config.receive_buffer_bytes);
+	c->window_full = window_offer_of(c, c->receive_buffer_bytes);
 	/* The receiver's silly window threshold (RFC 9293 section 3.8.6.2.2). */
 	c->window_step = RP_MIN((uint32_t)c->mss_full, most / 2);
 	c->window_plenty = RP_MAX(most - most / 4 + 1, 2u * c->mss_full);

@@ -64,7 +64,9 @@ struct rp_node {
 	 */
 	struct rp_control_link_tls tls;
 	bool eal_started;
-	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool, *nats_pool;
+	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
+	/* The send buffers of NATS clients, for each TCP stack that serves such clients. */
+	struct rte_mempool *guest_pools[RP_SHARDS_MAX][RP_CONF_PORTS_MAX];
 	struct rte_mempool *record_pool; /**< for large TLS records, or NULL */
 	struct rp_buffer_region regions[RP_SHARDS_MAX];
 	struct rp_buffer_pool *buffers[RP_SHARDS_MAX]; /**< for large messages */
@@ -257,6 +259,26 @@ static int start_eal(struct rp_node *n, const struct failure *f)
 	return 0;
 }
 
+/* Gives each TCP stack on a port its own send buffers for NATS clients, if the port has any. */
+static int create_guest_pools(struct rp_node *n, uint32_t port, const struct failure *f)
+{
+	uint32_t mbufs = node_guest_mbufs(n->conf, port, n->shards).all;
+	uint64_t stacks = node_stack_shards(n->conf, n->shards);
+
+	for (uint32_t s = 0; s < n->shards && mbufs > 0; s++) {
+		char name[RTE_MEMPOOL_NAMESIZE];
+
+		if (!(stacks >> s & 1))
+			continue;
+		snprintf(name, sizeof(name), "nats%u.%u", port, s);
+		n->guest_pools[s][port] = rp_pool_create(name, mbufs, RP_NATS_TCP_ROOM, 0,
+			n->plan.home_node, f->error, f->error_size);
+		if (!n->guest_pools[s][port])
+			return fail(f, RP_EXIT_HOST, NULL);
+	}
+	return 0;
+}
+
 static int create_pools(struct rp_node *n, const struct failure *f)
 {
 	struct node_sizes s = node_sizes(n->conf, &n->plan);
@@ -281,10 +303,9 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 		!(n->record_pool = rp_pool_create("record", s.record_mbufs, RP_LINK_RECORD_ROOM, 0,
 			  socket, f->error, f->error_size)))
 		return fail(f, RP_EXIT_HOST, NULL);
-	if (rp_conf_nats_port(n->conf) >= 0 &&
-		!(n->nats_pool = rp_pool_create("nats", RP_NATS_TCP_MBUFS, RP_NATS_TCP_ROOM, 0,
-			  socket, f->error, f->error_size)))
-		return fail(f, RP_EXIT_HOST, NULL);
+	for (uint32_t p = 0; p < n->conf->ports_count; p++)
+		if (create_guest_pools(n, p, f) != 0)
+			return -1;
 	if (n->conf->ports_count == 0)
 		return 0;
 	n->control_pool = rp_pool_create(
@@ -518,6 +539,8 @@ static void fill_ports(struct rp_node *n, uint32_t shard, struct rp_shard_config
 		c->engine.queue_shard[p] = (uint8_t)__builtin_ctzll(left);
 		c->engine.place[p] = n->place[p];
 		tcp_config(n, p, &c->engine.tcp[p]);
+		node_tcp_add_guests(&c->engine.tcp[p], n->guest_pools[shard][p],
+			node_guest_mbufs(n->conf, p, n->shards));
 		if (c->ports[p])
 			c->engine.tcp[p].rx_pool = rp_port_queue_pool(c->ports[p]);
 	}
@@ -647,7 +670,6 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.pool = n->queue_pool,
 		.frame_pool = n->frame_pool,
 		.tap_pool = n->tap_pool,
-		.nats_pool = n->nats_pool,
 		.ports = n->ports,
 		.port_count = n->port_count,
 		.port_shards = port_shards(n),
@@ -830,7 +852,9 @@ void rp_node_destroy(struct rp_node *n)
 	rte_mempool_free(n->frame_pool);
 	rte_mempool_free(n->control_pool);
 	rte_mempool_free(n->tap_pool);
-	rte_mempool_free(n->nats_pool);
+	for (uint32_t s = 0; s < n->shards; s++)
+		for (uint32_t p = 0; p < RP_CONF_PORTS_MAX; p++)
+			rte_mempool_free(n->guest_pools[s][p]);
 	rte_mempool_free(n->record_pool);
 	if (n->eal_started)
 		rp_eal_stop();

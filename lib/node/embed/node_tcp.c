@@ -12,6 +12,15 @@
 #define BACKLOG_MIN 128u
 /* Connection slots for NATS clients that have been refused or are closing. */
 #define NATS_CLOSING_MAX 512
+/* The send buffers that NATS clients share have this part of the size of nats.memory_bytes. */
+#define GUEST_MEMORY_PART 32
+/* One client may have half of a stack's shared buffers, which is 2.8 MiB with the minimum. */
+#define GUEST_SHARED_MBUFS_MIN 4096
+#define GUEST_SHARED_MBUFS_MAX 65536
+/* Acknowledged buffers can still be in a transmit ring, or in the cache of another lcore. */
+#define GUEST_SPARE_MBUFS 2048
+/* A send buffer has at most one segment, which a smaller path MTU can cut into this many. */
+#define GUEST_SEGMENTS_PER_MBUF 4
 
 union rp_ip node_ip_of(const uint8_t *bytes, bool six)
 {
@@ -128,25 +137,48 @@ uint32_t node_link_connections(const struct rp_conf *conf)
 		conf->limits.peers, conf->links.per_peer, conf->limits.handshakes);
 }
 
+/* Returns the most connections that NATS clients can have on a port. */
+static uint32_t nats_connections(const struct rp_conf *conf)
+{
+	return RP_NATS_ANONYMOUS_MAX + conf->nats.connections + NATS_CLOSING_MAX;
+}
+
 /*
  * Sizes the tables of a stack so that links and NATS clients can both reach their limits. The
  * stack derives its other tables from the number of connections.
  */
 static void tcp_tables(const struct rp_conf *conf, bool nats, struct rp_tcp_config *t)
 {
-	/*
-	 * The smallest MSS, less 12 bytes of timestamps, splits a buffer into this many segments.
-	 */
-	const uint32_t segments_per_mbuf = RP_NATS_TCP_ROOM / (RP_TCP_MSS_MIN - 12) + 2;
 	const uint32_t listeners = nats ? 2 : 1;
 
 	t->backlog = RP_MAX(conf->limits.handshakes, nats ? RP_NATS_ANONYMOUS_MAX : BACKLOG_MIN);
 	t->connections_max = listeners * t->backlog + node_link_connections(conf);
 	t->segments_max = RP_TCP_SEGMENTS_DEFAULT;
-	if (!nats)
-		return;
-	t->connections_max += RP_NATS_ANONYMOUS_MAX + conf->nats.connections + NATS_CLOSING_MAX;
-	t->segments_max += RP_NATS_TCP_MBUFS * segments_per_mbuf;
+	if (nats)
+		t->connections_max += nats_connections(conf);
+}
+
+struct node_guest_mbufs node_guest_mbufs(const struct rp_conf *conf, uint32_t port, uint32_t shards)
+{
+	uint32_t stacks = (uint32_t)__builtin_popcountll(node_stack_shards(conf, shards));
+	uint64_t shared = conf->nats.memory_bytes / GUEST_MEMORY_PART / RP_NATS_TCP_ROOM / stacks;
+	uint32_t own = nats_connections(conf) / stacks;
+
+	if (rp_conf_nats_port(conf) != (int)port)
+		return (struct node_guest_mbufs){0};
+	shared = RP_MIN(RP_MAX(shared, GUEST_SHARED_MBUFS_MIN), GUEST_SHARED_MBUFS_MAX);
+	return (struct node_guest_mbufs){
+		.shared = (uint32_t)shared,
+		.all = (uint32_t)shared + own + GUEST_SPARE_MBUFS,
+	};
+}
+
+void node_tcp_add_guests(
+	struct rp_tcp_config *t, struct rte_mempool *pool, struct node_guest_mbufs mbufs)
+{
+	t->guest_pool = pool;
+	t->guest_shared_mbufs = mbufs.shared;
+	t->segments_max += mbufs.all * GUEST_SEGMENTS_PER_MBUF;
 }
 
 void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_config *t)

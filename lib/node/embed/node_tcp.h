@@ -20,3 +20,17 @@ void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_co
 
 /** Returns the number of connections that the links of one shard can have, on any transport. */
 uint32_t node_link_connections(const struct rp_conf *conf);
+
+/** The send buffers that one TCP stack has for NATS clients (net/tcp/guest.h). */
+struct node_guest_mbufs {
+	uint32_t shared; /**< what the clients can borrow */
+	uint32_t all;	 /**< the size of the pool; 0 if the port serves no clients */
+};
+
+/** Returns the send buffers of each TCP stack on `port`, for a node with `shards` shards. */
+struct node_guest_mbufs node_guest_mbufs(
+	const struct rp_conf *conf, uint32_t port, uint32_t shards);
+
+/** Adds a pool of the size `mbufs`, or NULL, to the settings from node_tcp_config(). */
+void node_tcp_add_guests(
+	struct rp_tcp_config *t, struct rte_mempool *pool, struct node_guest_mbufs mbufs);

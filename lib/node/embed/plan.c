@@ -65,6 +65,15 @@ static uint64_t mbuf_bytes(uint16_t room)
 	return bytes / 10000 * 10 / QUEUE_TENTHS;
 }
 
+/* Returns the memory for the send buffers of NATS clients on a port. */
+static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, unsigned shards)
+{
+	uint32_t mbufs = node_guest_mbufs(conf, port, shards).all;
+	uint64_t stacks = (uint64_t)__builtin_popcountll(node_stack_shards(conf, shards));
+
+	return mbufs > 0 ? stacks * rp_pool_bytes(mbufs, RP_NATS_TCP_ROOM, 0) : 0;
+}
+
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need)
 {
 	need->node_bytes = RESERVED_BYTES + rp_ring_memory_bytes(shards) +
@@ -73,8 +82,8 @@ void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need 
 	if (conf->ports_count > 0)
 		need->node_bytes += rp_pool_bytes(outgoing_mbufs(conf, shards), FRAME_ROOM, 0) +
 				    rp_pool_bytes(TAP_MBUFS, RP_TAP_BLOCK_ROOM, 0);
-	if (rp_conf_nats_port(conf) >= 0)
-		need->node_bytes += rp_pool_bytes(RP_NATS_TCP_MBUFS, RP_NATS_TCP_ROOM, 0);
+	for (unsigned i = 0; i < conf->ports_count; i++)
+		need->node_bytes += guest_pools_bytes(conf, i, shards);
 	need->message_bytes_min = QUEUE_MBUFS_MIN * mbuf_bytes(QUEUE_ROOM);
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->port_bytes[i] = node_port_bytes(conf, i, shards);

@@ -136,7 +136,7 @@ def test_limits_hit_only_the_client_that_reaches_them(start):
     exchange(c, c, "s", [64] * 100)
 
 
-def test_userspace_tcp_serves_while_deaf_clients_hold_buffers(netns, enter):
+def test_userspace_tcp_serves_beside_deaf_clients(netns, enter):
     if not os.path.exists("/dev/net/tun"):
         skip("a tap port needs /dev/net/tun")
     config = {"shards": THREE_SHARDS, "nats": '{listen: "10.79.0.1:4222"}', "keepalive": "{timeout_s: 0}",
@@ -167,8 +167,10 @@ def test_userspace_tcp_serves_while_deaf_clients_hold_buffers(netns, enter):
         deaf[-1].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         deaf[-1].connect(("10.79.0.1", 4222))
         deaf[-1].sendall(hello() + b"SUB %s 1\r\n" % (b"x" * 256) * 700)
-    wait_until("the deaf clients hold send buffers", lambda: node.stat("nats_sent_bytes") > 3 * sum(SIZES) + 5 * MIB)
-    exchange(producer, producer, "t", SIZES[:6])
+    wait_until("the deaf clients have closed their windows", lambda: node.stat("tcp_probes") >= len(deaf))
+    # A deaf client gets its small window and one more segment, and leaves the buffers to the others.
+    assert node.stat("nats_sent_bytes") - node.stat("tcp_tx_bytes") <= len(deaf) * 2 * 1460
+    exchange(producer, producer, "t", SIZES)
     for sock in deaf:
         sock.close()
     node.wait_stat("nats_connections", 1)

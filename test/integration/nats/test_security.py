@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from harness.common import MIB, b64, wait_until, write_private
-from harness.nats_wire import API, THREE_SHARDS, Client, Closed, connect, exchange, frame, with_listeners
+from harness.nats_wire import API, THREE_SHARDS, Client, Closed, connect, exchange, frame, with_listeners, make_cluster
 from harness.ports import free_port
 from harness.users import DENIED, PASSWORD, AuthCluster, User, Watch, nats_login
 from integration.nats.core_clients import ask, catch_up, has_responders, publish, received, subscribe
@@ -337,6 +337,23 @@ def test_tls_is_mandatory_and_a_certificate_names_a_user(start, ca):
     wait_until("the new certificate is in use", lambda: "second" in str(
         Client(node.nats, tls=ca.context("root")).sock.getpeercert()["subject"]))
     assert c.depth("s") == 0
+
+
+def test_tls_clients_fill_a_limit_that_fits_the_memory(start, ca):
+    """The memory lowers nats.connections, and the clients that it admits leave space for large messages."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    options = f"tls: true, memory_bytes: {16 * MIB}"
+    node, = start(make_cluster(1, options, tls=ca.server_options(), shards="{idle: adaptive}")).nodes
+    context = ca.context()
+    c = connect(node.nats, tls=context)
+    limit = int(re.search(r"nats.connections is lowered to (\d+) .* raise nats.memory_bytes", node.log_text())[1])
+    assert limit >= 300
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        others = list(pool.map(lambda _: Client(node.nats, tls=context), range(limit - 1)))
+    assert "raise nats.memory_bytes" in login_error(node.nats, tls=context)
+    c.add_queue("s")
+    exchange(c, others[0], "s", [MIB])
+    assert node.stat("nats_slow_clients") == 0
 
 
 def test_a_node_stops_cleanly_amid_a_crowd_of_handshakes_and_logins(start, ca):

@@ -10,6 +10,8 @@
 
 /** A connection gets no further credit while it has this much unsent output. */
 #define OUTPUT_CONGESTED_BYTES (256u << 10)
+/** See nats_output_is_stuck(). */
+#define OUTPUT_STUCK_NS (100 * RP_NS_PER_MS)
 /** The smallest byte array. A connection's arrays are freed when they are idle. */
 #define BYTEBUF_BYTES_MIN 4096
 /** The room for a verb, two sizes and the separators. */
@@ -155,6 +157,14 @@ static inline void nats_output_set_stalled(struct rp_nats_conn *conn, bool is_st
 		conn->output.stalled_ns = 0;
 	else if (!conn->output.stalled_ns)
 		conn->output.stalled_ns = conn->nats->now_ns;
+}
+
+/** Returns true if the socket has accepted nothing for so long that the client is not reading. */
+static inline bool nats_output_is_stuck(const struct rp_nats_conn *conn)
+{
+	uint64_t stalled_ns = conn->output.stalled_ns;
+
+	return stalled_ns && conn->nats->now_ns - stalled_ns >= OUTPUT_STUCK_NS;
 }
 
 /** Notes that the last `bytes` of the output are a published message, and not a response. */

@@ -30,7 +30,6 @@
 /* A subscriber that is far behind but still reads pauses its publishers once in this many bytes. */
 #define SLOW_STEP_BYTES 65536
 #define SLOW_PAUSE_NS (10 * RP_NS_PER_MS)
-#define READING_NS (100 * RP_NS_PER_MS)
 /* The interval at which a waiting publisher looks at a backlog again. */
 #define RECHECK_NS (200 * RP_NS_PER_US)
 /* A larger message waits while any destination is jammed. */
@@ -283,7 +282,6 @@ static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 	struct rp_nats *nats = conn->nats;
 	const struct record_message *from = &nats->core.router.fanout.from;
 	uint64_t bytes_max = RP_MIN(nats_backlog_bytes_max(nats), nats->settings.memory_bytes);
-	uint64_t stalled_ns = conn->output.stalled_ns;
 	size_t bytes = nats_output_bytes(conn);
 	const struct nats_origin *shard;
 
@@ -293,7 +291,7 @@ static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 	if (bytes / SLOW_STEP_BYTES == earlier_bytes / SLOW_STEP_BYTES)
 		return;
 	/* A subscriber that has stopped reading must not hold up its publishers. */
-	if (stalled_ns && nats->now_ns - stalled_ns >= READING_NS)
+	if (nats_output_is_stuck(conn))
 		return;
 	shard = nats_origin_find(nats, from->shard);
 	if (shard)

@@ -76,6 +76,8 @@ static void shrink(struct rp_nats_conn *conn)
 {
 	nats_bytebuf_shrink(conn, &conn->protocol.input);
 	nats_output_shrink(conn);
+	if (conn->protocol.ops->shrink)
+		conn->protocol.ops->shrink(conn->protocol.io);
 	if (tls_is_here(conn))
 		rp_tls_shrink(conn->protocol.tls);
 	charge_tls(conn);
@@ -633,10 +635,17 @@ void nats_conn_write(struct rp_nats_conn *conn)
 
 /* ---- Memory ---- */
 
+/* Returns the connection with more memory. `a` may be NULL. */
+static struct rp_nats_conn *larger_of(struct rp_nats_conn *a, struct rp_nats_conn *b)
+{
+	return a && a->memory_bytes >= b->memory_bytes ? a : b;
+}
+
 void nats_conns_enforce_memory(struct rp_nats *nats)
 {
-	struct rp_nats_conn *victim = NULL;
-	uint64_t anonymous_bytes = 0;
+	struct rp_nats_conn *victim = NULL, *largest_stuck = NULL;
+	uint64_t anonymous_bytes = 0, stuck_bytes = 0;
+	const char *why = "uses the most";
 	struct rp_list *n;
 
 	if (nats->memory_bytes <= nats->settings.memory_bytes)
@@ -646,15 +655,23 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 	rp_list_foreach (n, &nats->protocol.conns) {
 		struct rp_nats_conn *conn = nats_conn_of(n);
 
-		if (!victim || conn->memory_bytes > victim->memory_bytes)
-			victim = conn;
+		victim = larger_of(victim, conn);
+		if (nats_output_is_stuck(conn)) {
+			largest_stuck = larger_of(largest_stuck, conn);
+			stuck_bytes += conn->memory_bytes;
+		}
 		if (!rp_list_empty(&conn->protocol.anonymous))
 			anonymous_bytes += conn->memory_bytes;
 	}
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */
-	if (victim && anonymous_bytes > victim->memory_bytes) {
+	if (victim && anonymous_bytes > RP_MAX(victim->memory_bytes, stuck_bytes)) {
 		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
 		return;
+	}
+	/* The clients that do not read count as one too, and cannot push out a healthy client. */
+	if (largest_stuck && stuck_bytes > victim->memory_bytes) {
+		victim = largest_stuck;
+		why = "does not read its messages";
 	}
 	/* A closed connection returns its memory when its commands have their results. */
 	if (!victim || victim->state == CONN_CLOSED) {
@@ -663,8 +680,8 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 	}
 	nats->counters.slow_clients++;
 	NATS_WARN(nats,
-		"nats.memory_bytes is exhausted; closing the connection from %s, which uses the most "
+		"nats.memory_bytes is exhausted; closing the connection from %s, which %s "
 		"(%" PRIu64 " KiB)",
-		victim->client.address, victim->memory_bytes >> 10);
+		victim->client.address, why, victim->memory_bytes >> 10);
 	nats_conn_close(victim);
 }

@@ -692,7 +692,7 @@ static int listen_on_port(struct control_nats *n, uint32_t port)
 			rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), port);
 		struct nats_shard *s = &n->shards[i];
 
-		s->tcp = (struct rp_nats_tcp){s->nats, n->env->config.nats_pool, address};
+		s->tcp = (struct rp_nats_tcp){.nats = s->nats, .address = address};
 		rc = stack ? rp_nats_tcp_listen(&s->tcp, stack, &options) : 0;
 	}
 	return rc;

@@ -78,7 +78,6 @@ struct rp_control_config {
 	struct rte_mempool *pool;	/**< mbufs for ring messages */
 	struct rte_mempool *frame_pool; /**< mbufs for frames; used only for metrics */
 	struct rte_mempool *tap_pool;	/**< blocks of captured packets; NULL without ports */
-	struct rte_mempool *nats_pool;	/**< mbufs for NATS clients on a port, or NULL */
 	struct rp_port *const *ports;
 	uint32_t port_count;
 	uint64_t port_shards; /**< bit mask of the shards that poll a port */

@@ -247,6 +247,36 @@ static void unfinished_messages_close_the_connection_with_the_most_memory(void *
 	assert_false(is_closed(last));
 }
 
+static void clients_that_do_not_read_give_way_to_a_larger_one(void **state)
+{
+	struct client *healthy = connect_client();
+
+	limit_memory(3 * MIB);
+	for (unsigned i = 0; i < 5; i++) {
+		struct client *deaf = connect_client();
+
+		say(deaf, "SUB news 1\r\n");
+		deaf->socket.is_deaf = true;
+	}
+	publish(healthy, "news", .raw_payload = random_bytes(400 * KIB));
+	pass_ms(200);
+	assert_int_equal(counters()->slow_clients, 0);
+	publish(healthy, "other", .raw_payload = random_bytes(MIB + 200 * KIB));
+	assert_false(is_closed(healthy));
+	assert_true(count_logged("*nats.memory_bytes is exhausted*does not read*") > 0);
+}
+
+static void a_refusal_names_the_limit_that_lowers_the_connections(void **state)
+{
+	node_options.settings.connections_max = 0;
+	node_options.settings.connections_bound = RP_NATS_BOUND_MEMORY;
+	reconfigure();
+	expect_login_error(2, "-ERR '*raise nats.memory_bytes'");
+	node_options.settings.connections_bound = RP_NATS_BOUND_FILES;
+	reconfigure();
+	expect_login_error(2, "-ERR '*open files'");
+}
+
 static void the_input_of_a_client_that_does_not_read_stays_unread(void **state)
 {
 	/* Each of these operations has a response of about its own size. */
@@ -369,6 +399,8 @@ int main(void)
 		DIALOGUE(silent_connections_displace_only_those_of_their_own_address),
 		DIALOGUE(the_subscriptions_of_a_connection_are_limited),
 		DIALOGUE(unfinished_messages_close_the_connection_with_the_most_memory),
+		DIALOGUE(clients_that_do_not_read_give_way_to_a_larger_one),
+		DIALOGUE(a_refusal_names_the_limit_that_lowers_the_connections),
 		DIALOGUE(the_input_of_a_client_that_does_not_read_stays_unread),
 		DIALOGUE(a_lame_duck_closes_a_connection_when_its_messages_are_acked),
 		DIALOGUE(a_lame_duck_closes_the_remaining_connections_after_three_seconds),

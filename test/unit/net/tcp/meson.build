@@ -5,7 +5,7 @@ dep_tcp_sim = declare_dependency(
 	include_directories: include_directories('.'),
 	dependencies: [dep_util, dep_tcp_support, dep_dpdk],
 )
-foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'identity', 'liveness', 'options', 'place', 'pmtu', 'recovery', 'route', 'segment', 'socket', 'transfer', 'tso', 'undo', 'window']
+foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'guest', 'identity', 'liveness', 'options', 'place', 'pmtu', 'recovery', 'route', 'segment', 'socket', 'transfer', 'tso', 'undo', 'window']
 	tcp_test = executable('tcp_' + t + '_test', t + '_test.c', dependencies: [dep_tcp_sim, dep_cmocka])
 	test('unit/net/tcp/' + t, tcp_test, kwargs: unit_test)
 	# Tests that depend on addresses also run over IPv6.

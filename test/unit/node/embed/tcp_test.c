@@ -100,7 +100,9 @@ static void tables_follow_the_limits(void **state)
 	node_tcp_config(&conf, 1, &links);
 	assert_true(links.connections_max >= links.backlog + 20000 + conf.limits.peers);
 	assert_true(nats.connections_max >= links.connections_max + 60000);
-	assert_true(nats.segments_max > links.segments_max);
+	assert_true(
+		node_guest_mbufs(&conf, 0, 1).all > node_guest_mbufs(&conf, 0, 1).shared + 60000);
+	assert_int_equal(node_guest_mbufs(&conf, 1, 1).all, 0);
 	rp_conf_free(&conf);
 }
 

@@ -1,0 +1,210 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Shares the stack's buffers among guests. See guest.h. */
+
+#include <net/tcp/guest.h>
+#include <net/tcp/hot_priv.h>
+
+/* A guest counts as getting ACKs for this long after an ACK has freed one of its mbufs. */
+#define GUEST_ANSWER_NS (200 * RP_NS_PER_MS)
+/* A queue holds less than two round trips of data, so this leaves time for retransmissions. */
+#define GUEST_LOAN_NS (2 * RP_NS_PER_S)
+/* The most guests that one call resets. */
+#define GUEST_RESETS_MAX 16
+
+/* ---- Sending ---- */
+
+/* Returns the borrowed ones among the `mbufs` of a guest. */
+static uint32_t guest_borrowed(uint32_t mbufs)
+{
+	return mbufs > 0 ? mbufs - 1 : 0;
+}
+
+/* Starts the time in which a borrower has to return the mbufs that it holds now. */
+static void guest_begin_loan(struct tcp_conn *c)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	c->guest.owed_mbufs = c->guest.send_mbufs;
+	c->guest.loan_ns = s->now_ns;
+	rp_list_unlink(&c->guest.borrower);
+	rp_list_push_back(&s->guests.borrowers, &c->guest.borrower);
+}
+
+static void guest_set_send_mbufs(struct tcp_conn *c, uint32_t mbufs)
+{
+	struct tcp_guests *guests = &tcp_stack_of(c)->guests;
+
+	guests->borrowed_mbufs -= guest_borrowed(c->guest.send_mbufs);
+	guests->borrowed_mbufs += guest_borrowed(mbufs);
+	c->guest.send_mbufs = mbufs;
+}
+
+void tcp_guest_queued(struct tcp_conn *c, uint32_t mbufs)
+{
+	guest_set_send_mbufs(c, c->guest.send_mbufs + mbufs);
+	if (c->guest.send_mbufs > 1 && rp_list_empty(&c->guest.borrower))
+		guest_begin_loan(c);
+}
+
+void tcp_guest_released(struct tcp_conn *c, uint32_t mbufs)
+{
+	RP_ASSERT(mbufs <= c->guest.send_mbufs);
+	guest_set_send_mbufs(c, c->guest.send_mbufs - mbufs);
+	c->guest.answers_until_ns = tcp_stack_of(c)->now_ns + GUEST_ANSWER_NS;
+	if (c->guest.send_mbufs <= 1)
+		rp_list_unlink(&c->guest.borrower);
+	else if (mbufs >= c->guest.owed_mbufs)
+		guest_begin_loan(c);
+	else
+		c->guest.owed_mbufs -= mbufs;
+}
+
+static bool guest_gets_acks(const struct tcp_conn *c)
+{
+	return tcp_stack_of(c)->now_ns < c->guest.answers_until_ns;
+}
+
+/* Returns how many further mbufs a guest may queue. */
+static uint32_t guest_mbufs_allowed(const struct tcp_conn *c)
+{
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+	uint32_t shared = s->config.guest_shared_mbufs;
+	uint32_t own = c->guest.send_mbufs == 0 ? 1 : 0;
+	/* The guest's loan counts twice, because the loan must not exceed what remains free. */
+	uint32_t taken = s->guests.borrowed_mbufs + guest_borrowed(c->guest.send_mbufs);
+
+	/* A message to many hosts that have vanished thus leaves mbufs for the live ones. */
+	if (!guest_gets_acks(c))
+		shared -= shared / 4;
+	return own + (shared - RP_MIN(taken, shared)) / 2;
+}
+
+/* Returns how many further bytes a guest may queue. An empty queue always takes a segment. */
+static uint32_t guest_bytes_allowed(const struct tcp_conn *c)
+{
+	uint32_t queued = tcp_queued(c);
+	uint32_t unsent = c->queue_end - c->snd_nxt;
+	/* cwnd grows only while data waits for it, so the queue exceeds cwnd. */
+	uint32_t flight_max = c->cwnd + RP_MAX(c->cwnd / 2, 2u * c->mss);
+	uint32_t for_network = flight_max - RP_MIN(c->pipe + unsent, flight_max);
+	uint32_t for_peer = c->snd_wnd - RP_MIN(queued, c->snd_wnd);
+	uint32_t bytes = RP_MIN(RP_MIN(for_network, for_peer), tcp_send_space(c));
+
+	return queued == 0 ? RP_MAX(bytes, (uint32_t)c->mss) : bytes;
+}
+
+struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t wanted_bytes)
+{
+	const struct tcp_conn *c = tcp_conn_of(conn);
+	uint32_t bytes = guest_bytes_allowed(c);
+	struct rp_tcp_guest_space space = {
+		.mbufs = guest_mbufs_allowed(c),
+		.first_segment_bytes = tcp_sendq_segment_space(c),
+		.segment_bytes = c->mss,
+	};
+
+	if (space.mbufs == 0)
+		return space;
+	/* Data that has to be split ends with a full segment, which avoids silly windows. */
+	if (wanted_bytes <= bytes)
+		space.bytes = (uint32_t)wanted_bytes;
+	else if (bytes >= space.first_segment_bytes)
+		space.bytes = bytes - (bytes - space.first_segment_bytes) % c->mss;
+	return space;
+}
+
+bool tcp_guest_has_space(const struct tcp_conn *c)
+{
+	return guest_bytes_allowed(c) >= c->mss && guest_mbufs_allowed(c) > 0;
+}
+
+/* Returns the guest with the oldest loan if that loan is overdue, or NULL. */
+static struct tcp_conn *guest_overdue(const struct rp_tcp_stack *s, uint64_t now_ns)
+{
+	struct tcp_conn *oldest;
+
+	if (rp_list_empty(&s->guests.borrowers))
+		return NULL;
+	oldest = rp_list_entry(s->guests.borrowers.next, struct tcp_conn, guest.borrower);
+	return now_ns >= oldest->guest.loan_ns + GUEST_LOAN_NS ? oldest : NULL;
+}
+
+void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
+{
+	struct tcp_conn *c = tcp_conn_of(conn);
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	c->flags |= TCPF_WANT_WRITE;
+	/* During an outage no guest gets ACKs, and none is reset. */
+	if (guest_mbufs_allowed(c) > 0 || !guest_gets_acks(c))
+		return;
+	for (unsigned i = 0; i < GUEST_RESETS_MAX; i++) {
+		struct tcp_conn *debtor = guest_overdue(s, now_ns);
+
+		if (!debtor)
+			return;
+		tcp_send_control(debtor, debtor->snd_nxt, TCP_RST | TCP_ACK, now_ns);
+		tcp_conn_close(debtor, RP_CLOSE_ABORTED);
+		tcp_mark_dirty(c);
+	}
+}
+
+struct rte_mempool *rp_tcp_guest_pool(const struct rp_tcp_stack *stack)
+{
+	return stack->config.guest_pool;
+}
+
+/* ---- Receiving ---- */
+
+void rp_tcp_guest_set_receive_buffer(struct rp_conn *conn, uint32_t bytes)
+{
+	struct tcp_conn *c = tcp_conn_of(conn);
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+	/* The stack offers no more than it can keep behind a hole. */
+	uint32_t kept_bytes = tcp_guests_ooo_max(s) * s->mbuf_payload_bytes;
+
+	bytes = RP_MIN(bytes, RP_MAX(kept_bytes, RP_TCP_GUEST_RECEIVE_BYTES));
+	c->receive_buffer_bytes = RP_MIN(bytes, s->config.receive_buffer_bytes);
+	tcp_window_init(c);
+}
+
+void tcp_guest_count_ooo(struct tcp_conn *c, int32_t mbufs)
+{
+	struct tcp_guests *guests = &tcp_stack_of(c)->guests;
+
+	guests->ooo_mbufs += (uint32_t)mbufs;
+	if (c->ooo_mbufs == 0)
+		rp_list_unlink(&c->guest.hole);
+	else if (rp_list_empty(&c->guest.hole))
+		rp_list_push_back(&guests->holes, &c->guest.hole);
+}
+
+/* Returns true if `mbufs` further out-of-order mbufs of `c` would exceed a shared budget. */
+static bool guests_are_in_the_way(const struct tcp_conn *c, uint32_t mbufs)
+{
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	if (s->ooo_mbufs + mbufs > s->config.ooo_mbufs_total)
+		return true;
+	return c->is_guest && s->guests.ooo_mbufs + mbufs > tcp_guests_ooo_max(s);
+}
+
+void tcp_guests_yield_ooo(struct tcp_conn *c, uint32_t mbufs)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+	struct rp_list *l, *next;
+
+	rp_list_foreach_safe (l, next, &s->guests.holes) {
+		struct tcp_conn *guest = rp_list_entry(l, struct tcp_conn, guest.hole);
+
+		if (!guests_are_in_the_way(c, mbufs))
+			return;
+		if (guest == c)
+			continue;
+		s->counters->ooo_ranges_pruned += guest->ooo_count;
+		tcp_ooo_free(guest);
+		/* A pending ACK may have been waiting to report the ranges. */
+		tcp_mark_dirty(guest);
+	}
+}

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Guests are the connections of clients (rp_conn_options.is_guest). There are thousands of them,
+ * and any number may be slow or frozen. These rules keep such guests from harming the others:
+ *
+ * - A guest queues only what its peer's window and its congestion window let it send soon. A guest
+ *   whose peer does not read therefore holds one mbuf, which probes the closed window.
+ * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs.
+ *   A guest may borrow as many as remain free. The last quarter is for guests that are getting
+ * ACKs.
+ * - When such a guest lacks mbufs, the borrowers whose data has been unacknowledged for two seconds
+ *   are reset, with RP_CLOSE_ABORTED.
+ * - The out-of-order data of guests takes at most half of its budget, and limits no other
+ *   connection. When space is needed, the guest with the oldest hole loses its data.
+ *
+ * The owner of a guest asks rp_tcp_guest_space() before each send(), and stays within the result.
+ */
+
+#include <stddef.h>
+
+#include <net/tcp/tcp.h>
+
+/** The receive buffer with which a guest begins. */
+#define RP_TCP_GUEST_RECEIVE_BYTES (128u << 10)
+
+/** What a guest may pass to send() now. If `bytes` is 0, the guest calls rp_tcp_guest_wait(). */
+struct rp_tcp_guest_space {
+	uint32_t bytes;
+	uint32_t mbufs;
+	/** An mbuf that crosses the end of a segment must be cut, which takes a further mbuf. */
+	uint32_t first_segment_bytes, segment_bytes;
+};
+
+/** Returns the space for a guest that has `wanted_bytes` to send, which must not be 0. */
+struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t wanted_bytes);
+
+/** Requests on_writable() for a guest without space. May reset other guests, as described above. */
+void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns);
+
+/**
+ * Resizes the receive buffer of a guest. A window that has been offered stays open.
+ *
+ * @param bytes At least RP_TCP_GUEST_RECEIVE_BYTES. The stack lowers the size to its own limits.
+ */
+void rp_tcp_guest_set_receive_buffer(struct rp_conn *conn, uint32_t bytes);
+
+/** Returns rp_tcp_config.guest_pool. */
+struct rte_mempool *rp_tcp_guest_pool(const struct rp_tcp_stack *stack);
