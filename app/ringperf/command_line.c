@@ -336,6 +336,8 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		return usage_error("the shell cannot run the mode %s", o->mode->name);
 	if (o->interactive && o->node_config)
 		return usage_error("the shell cannot embed a node; use --socket");
+	if (o->interactive && perf_is_sweep(o))
+		return usage_error("the shell cannot sweep over --load");
 	if (eal > 1 && !o->interactive && o->mode->needs == PERF_NEEDS_SOCKETS)
 		return usage_error("the mode %s takes no EAL arguments", o->mode->name);
 	if (check_given(o, given) != 0)

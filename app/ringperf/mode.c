@@ -31,6 +31,7 @@ struct perf_pace_config perf_run_schedule(const struct perf_run *run)
 
 	return (struct perf_pace_config){
 		.rate = run->rate,
+		.is_poisson = perf_is_sweep(o),
 		.count = o->count,
 		.fan_out = run->mode->fan_out ? o->watchers : 1,
 		.warmup_ns = o->warmup_ns,

@@ -72,13 +72,14 @@ struct perf_run {
 	const struct perf_mode *mode;
 	const struct perf_options *options;
 	struct perf_worker *worker;
-	/** Target operations per second: --rate, or the rate that a search is trying. */
+	/** Target operations per second: --rate, or the rate that a search or a sweep is trying. */
 	double rate;
 	bool tx_first;
 	uint32_t id; /**< A random number that marks the frames of this run. */
 	/* The remaining fields are written by the lcore. `state` is private to the mode. */
 	void *state;
 	struct perf_pace pace;
+	struct perf_workload workload; /**< Only in a sweep. */
 	struct perf_frames frames;
 	struct perf_sums sums; /**< Of connections. The sums of frames are in `streams`. */
 	uint64_t begun_ns, ended_ns;

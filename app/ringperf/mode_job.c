@@ -6,6 +6,9 @@
  * A job says how the worker must respond, so the worker needs no options for the load. A job and
  * each of its response chunks consist of a head and of a fixed binary pattern, and have the same
  * size. Both ends compare every byte.
+ *
+ * In a sweep, each job also names its service time (workload.h). The worker simulates that time by
+ * withholding the response, so one thread can be many workers.
  */
 
 #include <errno.h>
@@ -15,6 +18,8 @@
 #include "queues.h"
 
 #define WORKER_WINDOW_DEFAULT 1024u
+/** The requester's window in a sweep, which keeps the most simulated workers busy. */
+#define SWEEP_WINDOW_DEFAULT (4u * PERF_WORKERS_MAX)
 /** A power of two above the largest --window, because jobs may overtake each other. */
 #define JOBS_MAX 32768u
 /** The most jobs in one loop iteration, so that the node can work on the previous ones. */
@@ -24,7 +29,8 @@
 
 /** The start of a job and of a chunk, in host byte order. */
 struct head {
-	uint64_t job;	     /**< The requester's number for the job. */
+	uint32_t job;	     /**< The low bits of the requester's number for the job. */
+	uint32_t service_ns; /**< The time for which the worker withholds the response. */
 	uint16_t chunks;     /**< The number of chunks in the whole response. */
 	uint16_t interleave; /**< 1 if the worker must turn to its next job after each chunk. */
 	uint32_t chunk;	     /**< The number of this chunk, from 1. A job has 0. */
@@ -36,12 +42,14 @@ _Static_assert(sizeof(struct head) <= PERF_MESSAGE_MIN, "the smallest job has a 
 struct submitted {
 	uint64_t planned_ns, begun_ns; /**< `begun_ns` is 0 in a free entry. */
 	uint32_t received;	       /**< The number of chunks so far. */
+	uint32_t service_ns;
 };
 
 /** A job that the worker has received. */
 struct running {
 	struct rp_client_consumer *consumer;
 	uint64_t id;
+	uint64_t served_ns; /**< The end of the service time. */
 	uint32_t bytes;
 	struct head next; /**< The head of the next chunk. */
 };
@@ -69,9 +77,30 @@ static bool has_pattern(const struct state *s, const struct rp_client_event *e)
 
 /* ---- The requester ---- */
 
-static struct head head_of(const struct perf_options *o, uint64_t job, uint32_t chunk)
+static struct head head_of(
+	const struct perf_options *o, uint64_t job, uint32_t service_ns, uint32_t chunk)
 {
-	return (struct head){job, (uint16_t)o->chunks, o->interleave, chunk};
+	return (struct head){(uint32_t)job, service_ns, (uint16_t)o->chunks, o->interleave, chunk};
+}
+
+static bool has_schedule(const struct perf_run *r)
+{
+	return r->pace.begin_ns > 0;
+}
+
+static void start_schedule(struct perf_run *r, uint64_t now_ns)
+{
+	perf_run_pace(r, now_ns);
+	/* The arrivals have the time as their seed, and the service times need another seed. */
+	if (perf_is_sweep(r->options))
+		perf_workload_begin(&r->workload, &r->options->workload, ~now_ns);
+}
+
+static void record_done(struct perf_run *r, const struct submitted *job, uint64_t now_ns)
+{
+	perf_pace_done(&r->pace, job->planned_ns, job->begun_ns, r->options->chunks, now_ns);
+	if (perf_is_sweep(r->options) && perf_pace_in_window(&r->pace, job->planned_ns))
+		perf_workload_done(&r->workload, now_ns - job->planned_ns, job->service_ns);
 }
 
 static void on_response(struct perf_run *r, const struct rp_client_event *e, uint64_t now_ns)
@@ -79,7 +108,7 @@ static void on_response(struct perf_run *r, const struct rp_client_event *e, uin
 	const struct perf_options *o = r->options;
 	struct state *s = r->state;
 	struct submitted *job = &s->submitted[e->id % JOBS_MAX];
-	const struct head expected = head_of(o, e->id, ++job->received);
+	const struct head expected = head_of(o, e->id, job->service_ns, ++job->received);
 	bool last = e->type == RP_CLIENT_JOB_DONE;
 
 	if (e->status != RP_CLIENT_OK) {
@@ -93,14 +122,18 @@ static void on_response(struct perf_run *r, const struct rp_client_event *e, uin
 		perf_run_fail(r, "chunk %u of a job is wrong; does queue %s have another worker?",
 			job->received, o->queue);
 	} else if (last) {
-		perf_pace_done(&r->pace, job->planned_ns, job->begun_ns, o->chunks, now_ns);
+		if (has_schedule(r))
+			record_done(r, job, now_ns);
+		else
+			start_schedule(r, now_ns);
 		job->begun_ns = 0;
 		s->open--;
 	}
 }
 
-/* Submits the jobs that are due. Returns false if the window or the client is full. */
-static bool submit(struct perf_run *r, struct state *s, uint64_t now_ns)
+/* Submits one job. Returns its entry, or NULL if the window or the client is full. */
+static struct submitted *submit_one(
+	struct perf_run *r, struct state *s, uint32_t service_ns, uint64_t now_ns)
 {
 	const struct perf_options *o = r->options;
 	const struct rp_client_job job = {
@@ -109,39 +142,73 @@ static bool submit(struct perf_run *r, struct state *s, uint64_t now_ns)
 		.data_bytes = o->size,
 		.ttl_ms = o->connect_ns / RP_NS_PER_MS,
 	};
+	const struct head head = head_of(o, s->last_job + 1, service_ns, 0);
+	struct submitted *entry = &s->submitted[head.job % JOBS_MAX];
+	int64_t rc;
 
+	if (s->open >= s->window || entry->begun_ns != 0)
+		return NULL;
+	memcpy(s->data, &head, sizeof(head));
+	rc = rp_client_submit(s->queues.clients[0], &job);
+	if (rc < 0) {
+		if (rc != -EAGAIN)
+			perf_run_fail(r, "cannot submit a job: %s", strerror((int)-rc));
+		return NULL;
+	}
+	*entry = (struct submitted){.begun_ns = now_ns, .service_ns = service_ns};
+	s->last_job++;
+	s->open++;
+	return entry;
+}
+
+/* Submits the jobs that are due. Returns false if the window or the client is full. */
+static bool submit_due(struct perf_run *r, struct state *s, uint64_t now_ns)
+{
 	for (unsigned n = 0; n < BATCH_MAX && perf_pace_due(&r->pace, now_ns); n++) {
-		const struct head head = head_of(o, s->last_job + 1, 0);
-		struct submitted *entry = &s->submitted[head.job % JOBS_MAX];
-		int64_t rc;
+		struct submitted *entry = submit_one(r, s, r->workload.next_service_ns, now_ns);
 
-		if (s->open >= s->window || entry->begun_ns != 0)
+		if (!entry)
 			return false;
-		memcpy(s->data, &head, sizeof(head));
-		rc = rp_client_submit(s->queues.clients[0], &job);
-		if (rc < 0) {
-			if (rc != -EAGAIN)
-				perf_run_fail(r, "cannot submit a job: %s", strerror((int)-rc));
-			return false;
-		}
-		*entry = (struct submitted){perf_pace_take(&r->pace, now_ns), now_ns, 0};
-		s->last_job++;
-		s->open++;
+		entry->planned_ns = perf_pace_take(&r->pace, now_ns);
+		if (perf_is_sweep(r->options))
+			perf_workload_arrive(&r->workload, entry->planned_ns,
+				perf_pace_in_window(&r->pace, entry->planned_ns));
 	}
 	return true;
+}
+
+/*
+ * Submits one unmeasured job, whose response starts the schedule. A timed run would otherwise
+ * measure the start of the worker and of the queue. A run with --count measures every job.
+ */
+static bool await_worker(struct perf_run *r, struct state *s, uint64_t now_ns)
+{
+	bool worked;
+
+	if (r->options->count > 0) {
+		start_schedule(r, now_ns);
+		return true;
+	}
+	if (s->last_job == 0)
+		(void)submit_one(r, s, 0, now_ns);
+	worked = queues_poll(&s->queues);
+	if (!worked)
+		queues_sleep(&s->queues, RP_NEVER, now_ns);
+	return worked;
 }
 
 /* The deadlines of the jobs limit the wait for the last responses. */
 static bool requester_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 {
 	uint64_t last_job = s->last_job;
-	bool worked = queues_poll(&s->queues), has_space;
+	bool worked, has_space;
 
-	if (r->pace.begin_ns == 0)
-		perf_run_pace(r, now_ns);
+	if (!has_schedule(r))
+		return await_worker(r, s, now_ns);
+	worked = queues_poll(&s->queues);
 	if (worked)
 		now_ns = perf_now_ns();
-	has_space = submit(r, s, now_ns);
+	has_space = submit_due(r, s, now_ns);
 	if (worked || s->last_job > last_job) {
 		queues_flush(&s->queues);
 		return true;
@@ -171,9 +238,11 @@ static void on_job(struct perf_run *r, const struct rp_client_event *e, uint64_t
 	} else if (s->open == JOBS_MAX) {
 		perf_run_fail(r, "the node has delivered more jobs than --window allows");
 	} else {
-		*job = (struct running){e->consumer, e->id, (uint32_t)e->value_bytes, {0}};
+		*job = (struct running){
+			.consumer = e->consumer, .id = e->id, .bytes = (uint32_t)e->value_bytes};
 		memcpy(&job->next, e->value, sizeof(job->next));
 		job->next.chunk = 1;
+		job->served_ns = now_ns + job->next.service_ns;
 		s->open++;
 		r->pace.ended_in_window++;
 	}
@@ -203,14 +272,19 @@ static bool respond(struct perf_run *r, struct state *s, struct running *job)
 	return rc >= 0;
 }
 
-/* Gives each job a turn, and removes the jobs that have ended. Returns true if a chunk was sent. */
-static bool take_turns(struct perf_run *r, struct state *s)
+/*
+ * Gives a turn to each job whose service time is over, and removes the jobs that have ended.
+ * Returns true if a chunk was sent.
+ */
+static bool take_turns(struct perf_run *r, struct state *s, uint64_t now_ns)
 {
 	uint32_t kept = 0;
 	bool sent = false;
 
 	for (struct running *job = s->running; job < s->running + s->open; job++) {
-		while (has_chunks_left(job) && respond(r, s, job)) {
+		bool is_served = job->served_ns <= now_ns;
+
+		while (is_served && has_chunks_left(job) && respond(r, s, job)) {
 			sent = true;
 			if (job->next.interleave)
 				break;
@@ -222,20 +296,42 @@ static bool take_turns(struct perf_run *r, struct state *s)
 	return sent;
 }
 
+/* Returns the next end of a service time after `now_ns`, or RP_NEVER. */
+static uint64_t next_served_ns(const struct state *s, uint64_t now_ns)
+{
+	uint64_t next_ns = RP_NEVER;
+
+	for (const struct running *job = s->running; job < s->running + s->open; job++)
+		if (job->served_ns > now_ns)
+			next_ns = RP_MIN(next_ns, job->served_ns);
+	return next_ns;
+}
+
 static bool worker_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 {
 	bool worked = queues_poll(&s->queues);
 
-	for (unsigned n = 0; n < TURNS_MAX && take_turns(r, s); n++)
+	if (worked)
+		now_ns = perf_now_ns();
+	for (unsigned n = 0; n < TURNS_MAX && take_turns(r, s, now_ns); n++)
 		worked = true;
 	if (worked)
 		queues_flush(&s->queues);
 	else
-		queues_sleep(&s->queues, RP_NEVER, now_ns);
+		queues_sleep(&s->queues, next_served_ns(s, now_ns), now_ns);
 	return worked;
 }
 
 /* ---- The mode ---- */
+
+static uint32_t window_of(const struct perf_options *o)
+{
+	if (o->window > 0)
+		return o->window;
+	if (o->server)
+		return o->workload.workers > 0 ? 1 : WORKER_WINDOW_DEFAULT;
+	return perf_is_sweep(o) ? SWEEP_WINDOW_DEFAULT : 1;
+}
 
 static int job_begin(struct perf_run *r, uint64_t now_ns)
 {
@@ -251,7 +347,9 @@ static int job_begin(struct perf_run *r, uint64_t now_ns)
 	for (uint32_t i = 0; i < sizeof(s->data); i++)
 		s->data[i] = (uint8_t)(i * 2654435761u >> 24);
 	s->queues = (struct queues){.run = r, .ops = o->server ? &worker : &requester};
-	s->window = o->window > 0 ? o->window : o->server ? WORKER_WINDOW_DEFAULT : 1;
+	if (o->workload.workers > 0)
+		s->queues.further_consumers = o->workload.workers - 1;
+	s->window = window_of(o);
 	return queues_open(&s->queues, o->server ? NULL : "", o->server ? "" : NULL, s->window)
 		       ? 0
 		       : -EIO;
@@ -280,7 +378,10 @@ const struct perf_mode perf_mode_job = {
 		"The mode uses libringpost, and needs a node with shm.socket. A job and each of "
 		"its response chunks have --size bytes, and --connect-s is a job's deadline. The "
 		"first failed job or wrong chunk ends the run. The default window is 1. The worker "
-		"responds as each job requests. Its --window is its prefetch, by default 1024.",
+		"responds as each job requests. Its --window is its prefetch, by default 1024. "
+		"With --load, the requester makes one run with Poisson arrivals for each load, until "
+		"the system is saturated, and compares the latency with that of an ideal central "
+		"queue. Give both ends the same --workers.",
 	.needs = PERF_NEEDS_SOCKETS,
 	.uses_libringpost = true,
 	.measures = "round trip from job submission to the last chunk",

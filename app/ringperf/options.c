@@ -186,6 +186,31 @@ static bool parse_segments(
 	return true;
 }
 
+/* The loads must rise, because a sweep ends at the first load that saturates the system. */
+static bool parse_loads(const struct perf_option *option, const char *text, struct perf_options *o)
+{
+	double percents[PERF_LOADS_MAX];
+	char copy[256], *rest = copy;
+	unsigned count = 0;
+
+	if (strlen(text) >= sizeof(copy))
+		return false;
+	strcpy(copy, text);
+	for (; rest; count++) {
+		const char *word = strsep(&rest, ",");
+
+		if (count == PERF_LOADS_MAX)
+			return false;
+		if (!read_number(word, option->min, option->max, &percents[count]))
+			return false;
+		if (count > 0 && percents[count] <= percents[count - 1])
+			return false;
+	}
+	memcpy(o->load_percents, percents, count * sizeof(percents[0]));
+	o->load_count = count;
+	return true;
+}
+
 static bool parse_port_mask(
 	const struct perf_option *option, const char *text, struct perf_options *o)
 {
@@ -300,6 +325,10 @@ static const struct perf_option table[] = {
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},
 	{"chunks", "NUMBER", " job ", "Response chunks for each job, including the last (default 1)", NUMBER(chunks, 1, UINT16_MAX)},
 	{"interleave", NULL, " job ", "Make the worker turn to its next job after each chunk", FLAG(interleave)},
+	{"workers", "NUMBER", " job ", "Simulated workers, each of which runs one job at a time", NUMBER(workload.workers, 1, PERF_WORKERS_MAX)},
+	{"service-us", "NUMBER", " job ", "Mean time for which a simulated worker runs a job", TIME(workload.service_ns, 1, PERF_SERVICE_US_MAX, RP_NS_PER_US)},
+	{"distribution", "exponential|fixed|bimodal", " job ", "Distribution of the service times (default exponential)", CHOICE(workload.distribution)},
+	{"load", "PERCENT[,HIGHER]", " job ", "Sweep over these loads of the simulated workers", parse_loads, 0, 0, 0.1, 99},
 	{"near", "CPU", " cache-line ", "Measure the distance to this CPU", NUMBER(near_cpu, 0, CPU_SETSIZE - 1)},
 	{"txpkts", "BYTES[,BYTES]", GENERATED, "Segment lengths of a generated frame, without the FCS (default 64)", parse_segments, 0, 0, 1, PERF_FRAME_BYTES_MAX},
 	{"eth-peer", "PORT,MAC", GENERATED, "Destination of a port's generated frames (default 02:00:00:00:00:PORT)", parse_eth_peer},
@@ -328,6 +357,7 @@ static const struct perf_option table[] = {
 	{"impair", "FAULT=NUMBER,...", DPDK PORT_ONLY, "Faults for received frames: drop, dup, reorder, reorder_us, delay_us, jitter_us", parse_impair},
 	{"checksum", "auto|hw|sw", STACK, "Compute checksums in hardware or software (default auto)", CHOICE(checksum)},
 	{"tso", "auto|on|off", STACK, "TCP segmentation offload; on emulates a missing offload", CHOICE(tso)},
+	{"lro", "auto|on|off", STACK, "Whether the device may merge received TCP segments (default auto)", CHOICE(lro)},
 	{"burst", "NUMBER", FRAMES TCP NATS, "Maximum frames in a burst (default 32)", NUMBER(burst, 1, RP_PORT_BURST_MAX)},
 	{"hugepages", "auto|on|off", DPDK, "Whether to use hugepages (default auto)", CHOICE(hugepages)},
 	{"cpu", "NUMBER", DPDK " cache-line ", "CPU of the first lcore (default 1; with --serve 0; adaptive: any)", NUMBER(cpu, 0, CPU_SETSIZE - 1)},
@@ -424,6 +454,28 @@ static const char *check_frames(const struct perf_options *o)
 	return NULL;
 }
 
+static const char *check_workload(const struct perf_options *o)
+{
+	const struct perf_workload_config *w = &o->workload;
+	bool describes_jobs = w->service_ns > 0 || w->distribution != PERF_EXPONENTIAL;
+
+	if (o->server && (describes_jobs || perf_is_sweep(o)))
+		return "--load, --service-us and --distribution cannot be used with --serve; give them to the requester";
+	if (o->server && w->workers > 0 && o->window > 0)
+		return "--window cannot be used with --workers, because a simulated worker runs one job at a time";
+	if (o->server)
+		return NULL;
+	if (!perf_is_sweep(o) && (describes_jobs || w->workers > 0))
+		return "--workers, --service-us and --distribution require --load";
+	if (!perf_is_sweep(o))
+		return NULL;
+	if (w->workers == 0 || w->service_ns == 0)
+		return "--load requires --workers and --service-us";
+	if (o->rate > 0 || o->search > 0 || o->count > 0)
+		return "--load sets the rate, and cannot be used with --rate, --search or --count";
+	return NULL;
+}
+
 const char *perf_options_check(const struct perf_options *o)
 {
 	if (o->mode->main)
@@ -440,5 +492,5 @@ const char *perf_options_check(const struct perf_options *o)
 		return "--ipv4 is required";
 	if (o->mode->needs == PERF_NEEDS_TRANSPORT && !o->server && !o->has_peer)
 		return "--peer is required";
-	return NULL;
+	return check_workload(o);
 }

@@ -12,6 +12,8 @@
 #include <base/util/transport.h>
 #include <net/port/port.h>
 
+#include "workload.h"
+
 struct perf_mode;
 
 /** The exit statuses, besides 0. */
@@ -30,6 +32,7 @@ enum perf_exit {
 #define PERF_LCORES_MAX RP_SHARDS_MAX
 #define PERF_SEGMENTS_MAX 16
 #define PERF_FLOWS_MAX 65536
+#define PERF_LOADS_MAX 32
 #define PERF_ETHER_BYTES 14
 #define PERF_VLAN_TAG_BYTES 4
 /** The bytes of the IPv4 and UDP headers of a generated frame. */
@@ -65,6 +68,11 @@ struct perf_options {
 	bool interleave; /**< The worker alternates between its jobs. */
 	uint64_t count;	 /**< The number of operations, or 0 for a run that --seconds limits. */
 
+	/* The simulated workers of the mode job, and the loads of a sweep. */
+	struct perf_workload_config workload;
+	double load_percents[PERF_LOADS_MAX];
+	unsigned load_count;
+
 	/* Addresses. */
 	uint8_t addr[4];       /**< The local IPv4 address. */
 	uint8_t prefix_length; /**< Prefix length of the local subnet. */
@@ -89,7 +97,7 @@ struct perf_options {
 	const char *file_prefix;
 	char eal_args[512]; /**< Further EAL arguments, separated by spaces. */
 	enum rp_port_checksum checksum;
-	enum rp_port_choice tso;
+	enum rp_port_choice tso, lro;
 	uint16_t mtu, vlan;
 	uint32_t port_mask;			 /**< The forwarding ports; 0 means all. */
 	uint16_t rx_queues, tx_queues;		 /**< For each port. */
@@ -157,6 +165,12 @@ const char *perf_option_set(struct perf_options *o, const char *name, const char
 static inline bool perf_port_forwards(const struct perf_options *o, unsigned port)
 {
 	return o->port_mask == 0 || (o->port_mask >> port & 1) != 0;
+}
+
+/** Returns true if the options describe a sweep over the load (sweep.h). */
+static inline bool perf_is_sweep(const struct perf_options *o)
+{
+	return o->load_count > 0;
 }
 
 /** Returns the number of streams (ports.h) that the options describe. */

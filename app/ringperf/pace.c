@@ -4,6 +4,7 @@
  * Schedules the operations of a run and records their latencies. pace.h explains the method.
  */
 
+#include <math.h>
 #include <string.h>
 
 #include "pace.h"
@@ -36,22 +37,29 @@ void perf_pace_begin(struct perf_pace *p, const struct perf_pace_config *config,
 	memset(p, 0, sizeof(*p));
 	p->config = *config;
 	p->begin_ns = now_ns;
+	p->rand.state = now_ns;
 	p->interval_ns = RP_MAX(config->run_ns / PERF_SERIES_MAX + 1, RP_NS_PER_MS);
 	rp_hist_init(&p->corrected);
 	rp_hist_init(&p->raw);
 }
 
-uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t now_ns)
+/* Returns the time of operation `number`, or RP_NEVER if the run ends before that operation. */
+static uint64_t unless_over(const struct perf_pace *p, uint64_t number, uint64_t at_ns)
 {
-	uint64_t at_ns = p->config.rate > 0 ? perf_pace_time_of(p, number) : now_ns;
-
 	if (at_ns >= end_ns(p) || (p->config.count > 0 && number >= p->config.count))
 		return RP_NEVER;
 	return at_ns;
 }
 
+uint64_t perf_pace_next_of(const struct perf_pace *p, uint64_t number, uint64_t now_ns)
+{
+	return unless_over(p, number, p->config.rate > 0 ? perf_pace_time_of(p, number) : now_ns);
+}
+
 uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns)
 {
+	if (p->config.is_poisson)
+		return unless_over(p, p->taken, p->begin_ns + (uint64_t)p->next_offset_ns);
 	return perf_pace_next_of(p, p->taken, now_ns);
 }
 
@@ -61,11 +69,20 @@ void perf_pace_started(struct perf_pace *p, uint64_t planned_ns)
 	p->planned += counts(p, planned_ns);
 }
 
+static double draw_gap_ns(struct perf_pace *p)
+{
+	double mean_ns = (double)RP_NS_PER_S / p->config.rate;
+
+	return -log(1 - rp_rand_unit(&p->rand)) * mean_ns;
+}
+
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
 {
 	uint64_t planned_ns = perf_pace_next(p, now_ns);
 
 	perf_pace_started(p, planned_ns);
+	if (p->config.is_poisson)
+		p->next_offset_ns += draw_gap_ns(p);
 	return planned_ns;
 }
 
@@ -190,17 +207,19 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 	 */
 	unsigned fan_out = RP_MAX(p->config.fan_out, 1u);
 	uint64_t planned = p->planned * fan_out;
+	/* A Poisson process has the target rate only on average, so its own arrivals are the
+	 * measure. */
+	double rate = p->config.is_poisson ? (double)p->planned / seconds : p->config.rate;
 	/* Round down: a window that is scheduled for 7.5 operations may contain only 7. */
-	double whole = (double)(uint64_t)(p->config.rate * seconds) / seconds;
+	double whole = (double)(uint64_t)(rate * seconds) / seconds;
 
-	if (p->config.rate > 0)
-		planned =
-			RP_MAX(planned, (uint64_t)(p->config.rate * seconds * MET_SHARE) * fan_out);
+	if (rate > 0)
+		planned = RP_MAX(planned, (uint64_t)(rate * seconds * MET_SHARE) * fan_out);
 	*v = (struct perf_verdict){
-		.wanted = p->config.rate,
+		.wanted = rate,
 		.achieved = (double)p->ended_in_window / seconds / fan_out,
 		.open = planned > p->done + p->lost ? planned - p->done - p->lost : 0,
 	};
-	v->met = v->achieved >= RP_MIN(MET_SHARE * p->config.rate, whole) && v->open == 0 &&
-		 p->lost == 0 && p->done > 0;
+	v->met = v->achieved >= RP_MIN(MET_SHARE * rate, whole) && v->open == 0 && p->lost == 0 &&
+		 p->done > 0;
 }

@@ -10,6 +10,8 @@
  * stall. Only the corrected latency shows that delay; the raw latency suffers from coordinated
  * omission. With rate 0, the run is a closed loop and the two latencies are equal.
  *
+ * The scheduled times of an open loop are evenly spaced, or form a Poisson process.
+ *
  * A mode calls perf_pace_take() while perf_pace_due() is true, and reports each outcome with
  * perf_pace_done() or perf_pace_lost(). This module reads no clock and allocates nothing.
  */
@@ -17,6 +19,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/rand.h>
 #include <base/util/units.h>
 #include <base/stats/hist.h>
 
@@ -24,7 +27,9 @@
 #define PERF_SERIES_MAX 600
 
 struct perf_pace_config {
-	double rate;	  /**< Operations per second; 0 selects a closed loop. */
+	double rate; /**< Operations per second; 0 selects a closed loop. */
+	/** The gaps between the operations are exponential. Such a run has only one sender. */
+	bool is_poisson;
 	uint64_t count;	  /**< The run is over after this many operations; 0 means no limit. */
 	unsigned fan_out; /**< Completions expected for each operation; 0 means 1. */
 	/** The three phases of a run. Only the middle phase, the measured window, counts. */
@@ -39,6 +44,9 @@ struct perf_pace_interval {
 struct perf_pace {
 	struct perf_pace_config config;
 	uint64_t begin_ns, interval_ns;
+	/** For a Poisson process, the source of the gaps, and the next time after `begin_ns`. */
+	struct rp_rand rand;
+	double next_offset_ns;
 	uint64_t taken; /**< Operations started in all phases. */
 	/** Operations scheduled in the window that were started, and that succeeded. */
 	uint64_t planned, done;
@@ -61,7 +69,7 @@ struct perf_verdict {
 /** Clears the statistics and starts the warm-up at `now_ns`. */
 void perf_pace_begin(struct perf_pace *p, const struct perf_pace_config *config, uint64_t now_ns);
 
-/** Returns the scheduled time of operation `number`, counted from 0, in a run with a rate. */
+/** Returns the scheduled time of operation `number`, counted from 0, at an even rate. */
 static inline uint64_t perf_pace_time_of(const struct perf_pace *p, uint64_t number)
 {
 	return p->begin_ns + (uint64_t)((double)number * (double)RP_NS_PER_S / p->config.rate);
@@ -98,7 +106,7 @@ uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns);
 
 /**
  * Undoes the last perf_pace_take() because the operation could not be sent. The operation is due
- * again.
+ * again. A Poisson process cannot go back.
  */
 void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns);
 

@@ -95,6 +95,7 @@ int perf_ports_configure(struct perf_ports *p, const struct perf_options *o, cha
 			.mtu = o->mtu,
 			.checksum = o->checksum,
 			.tso = o->tso,
+			.lro = o->lro,
 			.rss_key = rss_key,
 			.rss_udp = true,
 			.impair_rx = o->impair,

@@ -57,10 +57,24 @@ static bool open_targets(struct queues *q, const char *suffix)
 	return !q->run->finished;
 }
 
+/* Starts the consumers of one queue on the newest client. */
+static bool add_consumers(struct queues *q, const char *name, uint32_t prefetch)
+{
+	const struct rp_client_subscription settings = {.prefetch = prefetch};
+
+	for (uint32_t i = 0; i <= q->further_consumers; i++) {
+		if (!rp_client_subscribe(q->clients[q->client_count - 1], name, &settings)) {
+			perf_run_fail(
+				q->run, "cannot consume from queue %s: %s", name, strerror(errno));
+			return false;
+		}
+	}
+	return true;
+}
+
 static bool subscribe(struct queues *q, const char *suffix, uint32_t prefetch)
 {
 	const struct perf_options *o = q->run->options;
-	const struct rp_client_subscription settings = {.prefetch = prefetch};
 	char name[NAME_BYTES];
 
 	for (uint32_t n = 0; n < o->queues; n++) {
@@ -70,12 +84,8 @@ static bool subscribe(struct queues *q, const char *suffix, uint32_t prefetch)
 		if (needs_client &&
 			!add_client(q, o->consumer_socket ? o->consumer_socket : o->socket, suffix))
 			return false;
-		if (!rp_client_subscribe(q->clients[q->client_count - 1],
-			    name_of(o, suffix, n, name), &settings)) {
-			perf_run_fail(
-				q->run, "cannot consume from queue %s: %s", name, strerror(errno));
+		if (!add_consumers(q, name_of(o, suffix, n, name), prefetch))
 			return false;
-		}
 	}
 	return true;
 }

@@ -30,6 +30,7 @@ struct queues_ops {
 struct queues {
 	struct perf_run *run;
 	const struct queues_ops *ops;
+	uint32_t further_consumers; /**< The consumers of each queue besides the first. */
 	struct rp_client *clients[QUEUES_CLIENTS_MAX]; /**< The first client publishes. */
 	unsigned client_count;
 	struct rp_client_queue **targets; /**< The queues that get the messages, in rotation. */
@@ -40,7 +41,8 @@ struct queues {
  * Connects to the node at --socket. Call queues_close() even after a failure. The names of the
  * queues consist of --queue, a suffix, and a number if there are several --queues.
  *
- * @param q A zeroed object, of which the caller has set `run` and `ops`.
+ * @param q A zeroed object, of which the caller has set `run`, `ops` and perhaps
+ * `further_consumers`.
  * @param publish_suffix Selects the queues to publish to, or NULL for none.
  * @param consume_suffix Selects the queues to consume from, or NULL for none.
  * @param prefetch The most unacked messages of each consumer.

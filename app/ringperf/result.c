@@ -263,6 +263,9 @@ bool perf_result_good_set(const struct perf_result_set *s)
 
 	if (r->why || r->faults > 0 || (s->trial_count > 0 && !s->found))
 		return false;
+	/* The load that saturates the system is a result of a sweep, and not a failure. */
+	if (perf_is_sweep(r->options))
+		return s->sweep.count > 0;
 	if (!perf_result_has_rate(r))
 		return true;
 	perf_pace_verdict(&r->pace, &v);
@@ -281,6 +284,8 @@ bool perf_result_report(const struct perf_result_set *s)
 	}
 	if (o->json)
 		good &= perf_json_write(stdout, s);
+	else if (perf_is_sweep(o))
+		perf_sweep_text(&s->sweep, o);
 	else
 		perf_result_text(s->run);
 	if (o->json_file)

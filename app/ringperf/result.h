@@ -4,6 +4,7 @@
 /* Reports the results of modes as text, JSON, CSV or HdrHistogram's .hgrm format. */
 
 #include "host.h"
+#include "sweep.h"
 
 /** The percentiles that a report shows if the run has enough samples. */
 #define PERF_PERCENTS 9
@@ -28,6 +29,7 @@ struct perf_result_set {
 	bool found;		  /**< At least one run of the search passed. */
 	struct perf_trial trials[PERF_TRIALS_MAX];
 	unsigned trial_count;
+	struct perf_sweep sweep; /**< After a sweep, `run` is the run of the last point. */
 };
 
 /** Prints one line of a search's progress on stdout. */

@@ -260,6 +260,8 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 		json_object_set_new(root, "sums", sums_json(r));
 	if (s->trial_count > 0)
 		json_object_set_new(root, "search", trials_json(s));
+	if (perf_is_sweep(r->options))
+		json_object_set_new(root, "sweep", perf_sweep_json(&s->sweep, r->options));
 	good = json_dumpf(root, f, JSON_INDENT(1)) == 0 && fputc('\n', f) != EOF;
 	json_decref(root);
 	return good;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Executes a mode once, serves a mode, or searches for the highest rate
+ * Executes a mode once, serves a mode, sweeps over the load, or searches for the highest rate
  * without loss. A mode is one kind of traffic to measure; see mode.h.
  */
 
@@ -101,6 +101,24 @@ static void search(struct perf_host *h, struct perf_result_set *s)
 	}
 }
 
+/* Runs the mode for each load until the system is saturated. Returns false if a run has failed. */
+static bool sweep(struct perf_host *h, struct perf_result_set *s)
+{
+	const struct perf_options *o = h->options;
+
+	for (unsigned i = 0; i < o->load_count; i++) {
+		double percent = o->load_percents[i];
+		const struct perf_point *point;
+
+		if (!run_once(h, s->run, perf_workload_rate(&o->workload, percent)))
+			return false;
+		point = perf_sweep_add(&s->sweep, percent, s->run);
+		if (point->is_saturated)
+			break;
+	}
+	return true;
+}
+
 static int measure(struct perf_host *h)
 {
 	const struct perf_options *o = h->options;
@@ -117,7 +135,7 @@ static int measure(struct perf_host *h)
 		search(h, &s);
 		good = s.found;
 	} else {
-		good = run_once(h, s.run, o->rate);
+		good = perf_is_sweep(o) ? sweep(h, &s) : run_once(h, s.run, o->rate);
 		if (s.run->why)
 			fprintf(stderr, "ringperf: %s\n", s.run->why);
 	}
