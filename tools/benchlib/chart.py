@@ -9,6 +9,9 @@ from .results import number
 WIDTH, LABELS, PANEL, GAP = 940, 300, 290, 35
 TOP, ROW, BOTTOM = 42, 26, 58
 OURS, OTHERS, INK, FAINT, GRID = '#0b62c4', '#7b838c', '#1f2328', '#59636e', '#dfe3e8'
+CURVE_WIDTH, CURVE_HEIGHT = 245, 190
+# The colour and the dashes of Ringpost's curve, of another system's curve, and of a bound.
+CURVE_STYLES = ((OURS, 'none'), (OTHERS, 'none'), (INK, '4 4'))
 
 
 def text(x, y, content, colour=INK, anchor='start', weight='normal'):
@@ -96,3 +99,38 @@ def draw_bars(sections, caption):
         out.append('</g>')
         top += TOP + ROW * len(rows)
     return document(top + BOTTOM, out, caption)
+
+
+def curve_panel(title, curves):
+    """Returns the elements of one diagram with a percentage on the x axis and a logarithmic y axis that starts at 1."""
+    largest = max((value for curve in curves for value in curve.values()), default=1)
+    decades = max(1, math.ceil(math.log10(largest)))
+
+    def place(percent, value):
+        return CURVE_WIDTH * percent / 100, CURVE_HEIGHT * (1 - math.log10(value) / decades)
+
+    out = [text(0, -12, title, weight='bold')]
+    for power in range(decades + 1):
+        _, y = place(0, 10 ** power)
+        out += [f'<path d="M0 {y:.0f}H{CURVE_WIDTH}" stroke="{GRID}"/>', text(-8, y + 4.5, tick_label(power), FAINT, 'end')]
+    out += [text(place(percent, 1)[0], CURVE_HEIGHT + 18, str(percent), FAINT, 'middle') for percent in range(0, 101, 20)]
+    for curve, (colour, dashes) in zip(curves, CURVE_STYLES):
+        dots = [place(*point) for point in curve.items()]
+        corners = ' '.join(f'{x:.1f},{y:.1f}' for x, y in dots)
+        out.append(f'<polyline points="{corners}" fill="none" stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}"/>')
+        out += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{colour}"/>' for x, y in dots]
+    return out
+
+
+def draw_curves(rows, names, caption):
+    """Returns the SVG for rows of up to three (title, curves) pairs. A curve is {percent: value}, in the order of `names`."""
+    out, left, step = [], 60, CURVE_WIDTH + 60
+    for i, (name, (colour, dashes)) in enumerate(zip(names, CURVE_STYLES)):
+        out += [f'<path d="M{left + i * step} 20h30" stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}"/>',
+                text(left + i * step + 38, 24.5, name)]
+    top = TOP + ROW
+    for panels in rows:
+        for i, (title, curves) in enumerate(panels):
+            out += [f'<g transform="translate({left + i * step} {top})">', *curve_panel(title, curves), '</g>']
+        top += CURVE_HEIGHT + TOP + ROW
+    return document(top, out, caption)

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures large messages through a queue between two nodes: rates, CPU time, copies, and the cost of TLS.
 
-Two nodes with one shard each are connected by vhost/virtio-user, with an MTU of 1500 and the port's default options. The
-producer uses libringpost at the virtio-user end. The consumer and the queue's dispatcher are at the vhost end. The gRPC
-fallback is off, and the nodes' counters must show that the link carried every message.
+Two nodes with one shard each are connected by vhost/virtio-user, with the port's default options. **TSO and LRO then pass
+frames of up to 64 KiB whole, so nothing is cut to the MTU of 1500.** [The appliance](appliance.md) has the rates without those
+offloads, and the cores for 100 Gbit/s. The producer uses libringpost at the virtio-user end. The consumer and the
+queue's dispatcher are at the vhost end. The gRPC fallback is off, and the nodes' counters must show that the link carried
+every message.
 
 * **Rates.** The two shards take two CPUs, so **the clients run on the shards' lcores**: each of two ringperf processes
   embeds a node. Bare TCP is `ringperf tcp-stream` of version 0.2.1, with the same port, MTU, direction and CPUs. That
@@ -24,7 +26,6 @@ fallback is off, and the nodes' counters must show that the link carried every m
 import collections
 import contextlib
 import math
-import os
 import shutil
 import subprocess
 import tempfile
@@ -34,15 +35,15 @@ from harness import instructions
 from harness.certificates import Authority, secure_links
 from harness.common import wait_until
 
-from . import ROOT, common, copies, engine, pauses, results, small_delay, systems, tls_logins
+from . import ROOT, common, copies, embedded, engine, pauses, results, small_delay, systems, tls_logins
 from .common import Failed
+from .embedded import PATIENCE_S, cpu_of
 from .results import Target
 
 KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
 IN_FLIGHT_BYTES = 4 * MIB
 WARMUP_MS = 500
-PATIENCE_S = 300
 # The commit of version 0.2.1.
 BASELINE = '0501d7cc'
 # The instructions of a batched message before bodies were passed by reference, with gcc 12.2.
@@ -50,6 +51,8 @@ BATCHED_BEFORE = 404.6
 COPIED_MESSAGES = 400
 COPY_SHARE_MIN = 0.02
 LINE_RATES = (25, 100)
+# With these port options, every segment is a frame of its own.
+SINGLE_FRAMES = {'tso': 'off', 'lro': 'off'}
 
 # {measurement: (the size of a message, whether the link uses TLS)}
 QUEUES = {'64k': (64 * KIB, False), '1m': (MIB, False), 'tls': (64 * KIB, True)}
@@ -92,19 +95,14 @@ def build_baseline():
     return source / common.BUILD
 
 
-def cpu_of(index):
-    cpus = sorted(os.sched_getaffinity(0))
-    return cpus[index % len(cpus)]
-
-
 def gbit(messages, size):
     return messages * size * 8 / 1e9
 
 
-def bare_rate(args):
+def bare_rate(args, ringperf, port_options=None):
     """Returns the Gbit/s of one TCP connection from the virtio-user end to the vhost end."""
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
-        words = [Path(args.baseline) / 'app/ringperf/ringperf', 'tcp-stream']
+        words = [ringperf, 'tcp-stream', *(f'--{name}={value}' for name, value in (port_options or {}).items())]
         server = ['--serve', '--device', f'net_vhost0,iface={folder}/s', '--ipv4', common.SERVER_ADDRESS + '/24',
                   '--cpu', cpu_of(0)]
         client = ['--device', f'net_virtio_user0,path={folder}/s', '--ipv4', common.CLIENT_ADDRESS + '/24', '--cpu', cpu_of(1),
@@ -126,32 +124,25 @@ def check_path(producer, messages, size, dpdk=True):
 
 
 def load(size):
-    return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--connect-s', PATIENCE_S, '--json']
+    return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
 
 
-def queue_rate(args, size, tls):
+def queue_rate(args, size, tls, port_options=None):
     """Returns the Gbit/s of bodies that reach the consumer."""
-    cluster = systems.configure(2, 'vhost', {'log_level': 'critical'})
-    consumer, producer = cluster.nodes
-
-    def embed(node, *words):
-        node.extra['shards'] = '{idle: poll, cpus: "%d"}' % cpu_of(node.index)
-        node.write_config()
-        return stack.enter_context(engine.reporting([args.ringperf, *words,
-                                                     '--node-config', os.path.join(node.dir, 'config.yml')]))
-
-    with contextlib.ExitStack() as stack:
-        stack.push(cluster)
+    with embedded.pair(args, 'vhost') as (cluster, start):
+        consumer, producer = cluster.nodes
+        consumer.port_options = producer.port_options = port_options or {}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
-        process = embed(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
-                        '--connect-s', PATIENCE_S, '--json')
+        process = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
         consumer.wait_dispatcher(QUEUE)
-        embed(producer, 'publish', *load(size), '--seconds', 3600)
+        start(producer, 'publish', *load(size), '--seconds', 3600)
         report = engine.read_report(process)
         if not report['good']:
             raise Failed('the consumer failed: %s' % report['rate'])
         check_path(producer, report['rate']['done'], size)
+        if port_options == SINGLE_FRAMES and producer.stat('port_tx_tso') > 0:
+            raise Failed('the link has carried frames above the MTU')
         return gbit(report['rate']['achieved'], size)
 
 
@@ -159,7 +150,7 @@ def measure_rates(args, found):
     args.baseline = args.baseline or build_baseline()
     for _ in range(args.runs):
         found.wait_until_quiet()
-        found.add('bare', {'value': bare_rate(args)})
+        found.add('bare', {'value': bare_rate(args, Path(args.baseline) / 'app/ringperf/ringperf')})
         for name, (size, tls) in QUEUES.items():
             found.wait_until_quiet()
             found.add(name, {'value': queue_rate(args, size, tls)})
@@ -174,7 +165,7 @@ def daemons(args, port, prepare=engine.open_socket, config=None):
         wait_until('the queue exists', lambda: consumer.etcdctl('put', f'/q/{QUEUE}/producer/first', 'x'))
         producer.wait_dispatcher(QUEUE)
         yield consumer, producer, [args.ringperf, 'deliver', '--socket', producer.socket, '--consumer-socket', consumer.socket,
-                                   '--idle', 'adaptive', *load(64 * KIB)]
+                                   '--idle', 'adaptive', '--connect-s', PATIENCE_S, *load(64 * KIB)]
 
 
 def cpu_seconds(*nodes):
@@ -243,16 +234,14 @@ PARTS = {'rates': measure_rates, 'cpu': measure_cpu, 'delay': small_delay.measur
 
 
 def describe_cores(found):
-    """Returns the section that extrapolates from one shard to the speeds of NICs."""
-    lines = ['', '## Cores for 25 and 100 Gbit/s', '',
-             'Each node used one core, for its shard and its client together. **No physical NIC was measured.** The numbers of '
-             'cores are the speed of the NIC divided by the measured rate, for each node. They assume that the traffic is spread '
-             'evenly over as many queues and links as there are shards, and that the memory keeps up.', '',
+    """Returns the lines that extrapolate from the rates of QUEUES on one shard to the speeds of NICs."""
+    lines = ['The numbers of cores are the speed of a NIC divided by the measured rate, for each node. They assume that the '
+             'traffic is spread evenly over as many queues and links as there are shards, and that the memory keeps up.', '',
              '| | Gbit/s for each core | ' + ' | '.join(f'cores for {rate} Gbit/s' for rate in LINE_RATES) + ' |',
              '|---|---|---|---|']
     for name in QUEUES:
         rate = found.median(name, 'value')
-        lines.append(f'| {ROWS[name][0]} | {results.number(rate)} | '
+        lines.append(f'| {ROWS[name][0]} | {found.cell(name, "value")} | '
                      + ' | '.join(str(math.ceil(r / rate)) for r in LINE_RATES) + ' |')
     return lines
 
@@ -271,8 +260,6 @@ def run(args):
         PARTS[name](args, found)
     lines = [__doc__.split('\n\n', 1)[1].strip(), '', '| | measured | |', '|---|---|---|']
     lines += [f'| {text} | {found.cell(name, "value")} | {unit} |' for name, (text, unit) in ROWS.items() if name in found.values]
-    if '64k' in found.values:
-        lines += describe_cores(found)
     if 'copies' in found.values:
         lines += ['', '## Copies', '', '| process | function | bytes copied for each byte of a body |', '|---|---|---|']
         lines += [f'| {where} | `{function}` | {share:.2f} |' for (where, function), share in args.copies.items()]
