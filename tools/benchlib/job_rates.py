@@ -4,7 +4,8 @@
 A requester and a worker are two processes, which share the machine's CPUs with one server. Both servers have their default
 configuration. The requester checks every response, and the server's counters must show that the server has carried the jobs.
 64 jobs are in flight, and a job and each of its chunks have 64 bytes, unless a row says otherwise. The SDKs put chunks that
-are ready at the same time into one message, whereas each chunk of the peer is a message.
+are ready at the same time into one message, whereas each chunk of the peer is a message. The rows with 100 chunks therefore
+compare merged chunks with single messages. For chunks that travel alone, see [the tokens](appliance.md).
 """
 import concurrent.futures
 import contextlib
@@ -49,13 +50,14 @@ class Load(typing.NamedTuple):
 
 LOADS = {
     'small': Load('64 bytes each way', ('shm', 'sdk', 'core', 'peer'), {}),
-    'chunks': Load('100 chunks each', ('sdk', 'peer'), {'chunks': 100}),
+    'chunks': Load('100 chunks each, ready together', ('sdk', 'peer'), {'chunks': 100}),
+    'tokens': Load('100 tokens each, 10 ms apart', ('sdk', 'peer'), {'chunks': 100, 'pause': '10ms', 'window': 256}),
     'large': Load('64 KiB each way', ('shm', 'sdk', 'peer'), {'size': 65536}),
     'beside': Load('2,000 jobs a second, beside two of 1 MB', ('sdk', 'peer'), {'rate': 2000, 'large': 2}),
     'pool': Load('the busy pool', ('sdk', 'core', 'peer'),
                  {'workers': POOL_WORKERS, 'window': 1, 'rate': POOL_RATE, 'service': f'{POOL_SERVICE_MS}ms'}),
     'python': Load('Python, 64 bytes each way', ('sdk', 'peer'), {}, python=True),
-    'python-chunks': Load('Python, 100 chunks each', ('sdk', 'peer'), {'chunks': 100}, python=True),
+    'python-chunks': Load('Python, 100 chunks each, ready together', ('sdk', 'peer'), {'chunks': 100}, python=True),
 }
 FIGURES = {'rate': 'jobs per second', 'cpu': "the server's CPU time for a job, µs", 'p50': 'median latency, µs',
            'p99': 'p99 latency, µs'}
@@ -70,13 +72,13 @@ TARGETS = [
     against_peer('server CPU time for such a request', 'small', 'core', 'cpu', '≤', 0.6),
     against_peer('rate of 64-byte jobs, Go SDK', 'small', 'sdk', 'rate', '≥', 0.9),
     against_peer('server CPU time for such a job', 'small', 'sdk', 'cpu', '≤', 0.8),
-    against_peer('rate of jobs with 100 chunks each', 'chunks', 'sdk', 'rate', '≥', 0.9),
+    against_peer('rate of jobs with 100 chunks each, merged by the SDK', 'chunks', 'sdk', 'rate', '≥', 0.9),
     against_peer('rate of jobs with 64 KiB each way', 'large', 'sdk', 'rate', '≥', 1),
     against_peer('median latency at 2,000 jobs a second, beside two 1 MB jobs a second', 'beside', 'sdk', 'p50', '≤', 1.2),
     against_peer('p99 latency of jobs on the busy pool', 'pool', 'sdk', 'p99', '≤', 0.3),
     against_peer('the same for an unchanged queue group', 'pool', 'core', 'p99', '≤', 0.4),
     against_peer('rate of jobs, Python SDK', 'python', 'sdk', 'rate', '≥', 0.7),
-    against_peer('rate of chunks, Python SDK', 'python-chunks', 'sdk', 'rate', '≥', 0.7),
+    against_peer('rate of chunks, merged by the Python SDK', 'python-chunks', 'sdk', 'rate', '≥', 0.7),
     against_peer('rate of 64-byte jobs, libringpost', 'small', 'shm', 'rate', '≥', 3),
 ]
 
@@ -141,7 +143,11 @@ def one_run(args, load, way, server, seconds, seed=1):
         raise Failed(f'{way.text}: the requester reports {report["jobs"]} jobs, but the server has counted {carried}')
     if 'p50' in report:
         return {figure: report[figure] for figure in ('p50', 'p99')}
-    return {'rate': report['jobs'] / report['seconds'], 'cpu': 1e6 * cpu / report['jobs']}
+    figures = {'cpu': 1e6 * cpu / report['jobs']}
+    # The rate of a worker that pauses says nothing about the server.
+    if 'pause' not in load.options:
+        figures['rate'] = report['jobs'] / report['seconds']
+    return figures
 
 
 def measure_pool(args, found):

@@ -5,7 +5,8 @@ A requester and a worker, which are two ringperf processes, use one ringpostd th
 A job and each of its response chunks have 64 bytes unless a row says otherwise. callgrind counts the instructions of each
 of the daemon's threads in a long and in a short run of equal duration, and the figure is their difference for one
 operation. The shard sleeps without spinning, so idle time is not counted. The rows marked "engine only" run the queue
-engine without the daemon.
+engine without the daemon. libringpost is the cheapest way in. A job or a token of the SDKs costs the daemon far more, as
+[the appliance](appliance.md) shows.
 """
 import contextlib
 import re
@@ -55,7 +56,7 @@ BATCHED = {'deliver': ('a batched plain message on two nodes', 515),
 
 TARGETS = [
     *job_rates.TARGETS,
-    Target('daemon instructions for a job and its response', 'job', 'daemon', '≤', 12000),
+    Target('daemon instructions for a job and its response, libringpost', 'job', 'daemon', '≤', 12000),
     Target('the same for each further chunk, consecutive', 'consecutive', 'chunk', '≤', 1500),
     Target('the same for each further chunk, interleaved', 'interleaved', 'chunk', '≤', 1500),
     Target('daemon instructions for 64 KiB each way / two plain messages of that size', 'large-job', 'ratio', '≤', 1.5),

@@ -15,6 +15,8 @@ ringperf-plot - draw the latencies that ringperf has measured
 ringperf-plot draws the latency percentiles of each _RESULT_, and the latency over time. A _RESULT_ is a file from
 ringperf's *--json-file* or *--hgrm*. Only a JSON result has a time series. Each run has one colour in both diagrams.
 
+Results of *ringperf job --load* are drawn as the p50 and p99 slowdown over the load, beside the ideal central queue.
+
 The program requires matplotlib.
 
 # OPTIONS

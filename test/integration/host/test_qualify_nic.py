@@ -41,13 +41,15 @@ def having(rows, result):
 
 
 @pytest.mark.timeout(900)
-def test_vhost(qualify):
+def test_vhost(qualify, tmp_path):
     status, rows = qualify(VHOST)
     assert status == 0 and not having(rows, "failed")
     assert {("RSS", "A"), ("RSS", "B")} <= having(rows, "not supported")
     assert having(rows, "passed") >= {
         ("link", "both"), ("VLAN 100", "both"), ("queue", "both"), ("TCP", "from A"), ("TCP", "from B"), ("frames", "both"),
+        ("jobs", "both"),
         *((check, host) for check in ("transmit checksum", "receive checksum", "LRO", "TSO", "reset") for host in "AB")}
+    assert "| 200 | 10 % |" in (tmp_path / "0.md").read_text()
 
 
 @pytest.mark.long
@@ -59,8 +61,8 @@ def test_slow_host(qualify, tmp_path):
         case "$*" in *--serve*|macswap*) sleep 2; esac
         exec {build.program("ringperf")} "$@"\n""")
     (tmp_path / "ringperf").chmod(0o755)
-    status, rows = qualify(VHOST, "--programs", tmp_path, "--only", "queue,tcp,frames")
-    assert status == 0 and len(having(rows, "passed")) == 5
+    status, rows = qualify(VHOST, "--programs", tmp_path, "--only", "queue,jobs,tcp,frames")
+    assert status == 0 and len(having(rows, "passed")) == 6
 
 
 @pytest.mark.long

@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-test('unit/ringperf/pace', executable('ringperf_pace_test', 'pace_test.c', '../../../app/ringperf/pace.c',
-	include_directories: include_directories('../../../app/ringperf'),
-	dependencies: [dep_util, dep_stats, dep_cmocka]), kwargs: unit_test)
+foreach name : ['pace', 'workload']
+	test('unit/ringperf/' + name, executable('ringperf_@0@_test'.format(name), name + '_test.c',
+		'../../../app/ringperf/pace.c', '../../../app/ringperf/workload.c',
+		include_directories: include_directories('../../../app/ringperf'),
+		dependencies: [dep_util, dep_stats, dep_cmocka, cc.find_library('m')]), kwargs: unit_test)
+endforeach
 
 # The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The modes that are clients of a node, or of another server."""
+import re
 import socket
 import subprocess
+import sys
 
 import pytest
 
+from harness.build import ROOT
 from harness.cluster import Cluster
-from harness.common import need, wait_until
+from harness.common import need, run, wait_until
 from harness.libringpost import with_sockets
 from harness.ports import free_port
 from integration.ringperf.programs import ADAPTIVE, PATIENT, SHARED, command, report, result, ringperf, server
@@ -83,6 +86,36 @@ def test_jobs_cross_two_nodes(pair):
             assert value["rate"]["done"] == value["latency_us"]["samples"] == count
             assert value["units"]["of"] == "chunks"
             assert round(value["units"]["per_s"] / value["rate"]["achieved"]) == chunks
+
+
+def test_a_sweep_compares_each_load_with_the_ideal_queue(pair, tmp_path):
+    a, b = (node.socket for node in pair)
+    result_file, picture = tmp_path / "sweep.json", tmp_path / "sweep.svg"
+    words = ["job", "--socket", a, "--workers", 8, "--service-us", 10000, "--seconds", 0.5, *CLIENT]
+    with server("job", "--serve", "--socket", b, "--workers", 8, *CLIENT):
+        value = report(*words, "--load", "50,60", "--json-file", result_file)
+        assert re.search(r"^ +10 % +\d+ +\d+ +\d+ +- +- ", ringperf(*words, "--load", 10).stdout, re.M)
+    assert value["good"]
+    first = value["sweep"]["points"][0]
+    assert first["load_percent"] == 50
+    assert 120 < first["samples"] == round(0.5 * first["offered"]) < 280
+    assert first["latency_us"]["p50"] >= first["ideal_latency_us"]["p50"] > 3000
+    assert first["slowdown"]["p50"] >= first["ideal_slowdown"]["p50"] >= 1
+    pytest.importorskip("matplotlib")
+    run(sys.executable, ROOT / "tools/plot", result_file, "-o", picture)
+    assert "p99 slowdown" in picture.read_text()
+
+
+def test_a_sweep_counts_the_wait_before_a_submission_and_ends_at_saturation(pair):
+    """The requester expects eight workers, but only one exists. A window of 1 keeps the whole backlog in the requester."""
+    a = pair[0].socket
+    with server("job", "--serve", "--socket", a, "--workers", 1, *CLIENT):
+        value = report("job", "--socket", a, "--workers", 8, "--service-us", 5000, "--distribution", "fixed", "--load", "50,90",
+                       "--window", 1, "--seconds", 0.25, "--warmup-ms", 0, "--cool-ms", 0, *CLIENT)
+    point, = value["sweep"]["points"]
+    assert point["saturated"]
+    assert point["ideal_latency_us"]["p50"] < 6000
+    assert point["latency_us"]["p50"] > 200000
 
 
 def test_job_reports_a_failure_and_a_wrong_response(pair):

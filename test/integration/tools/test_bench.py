@@ -27,7 +27,8 @@ def need_instruction_counts():
     ("clients", "shm,nats-ringperf,redelivery,jetstream-ringperf"),
     ("durable", "few-subjects,unique-keys,memory-queue,replicated-queue,interleaved,idle-backlog"),
     ("tcp", "tcp-memif,raw-vhost,ktcp-veth"),
-], ids=["keys", "engine", "clients", "durable", "tcp"])
+    ("appliance", "latency,queueing,segments"),
+], ids=["keys", "engine", "clients", "durable", "tcp", "appliance"])
 def test_parts(command, parts):
     bench(command, "--only", parts)
 
@@ -71,6 +72,13 @@ def test_goodput_beside_the_kernel():
     need_root()
     need("ip")
     assert "| 10 ms | 100 | 0.1 % | 0 % |" in bench("goodput", "--only", "kernel", "--cells", "rtt=10ms loss=0.1%")
+
+
+@pytest.mark.long
+@pytest.mark.downloads
+def test_appliance_tokens():
+    need("go", "nats-server")
+    assert "100 tokens each" in bench("appliance", "--only", "tokens")
 
 
 @pytest.mark.long

@@ -23,8 +23,10 @@ func (c sdkClient) serve(perform func([]byte)) {
 	handler := func(_ context.Context, job *ringpost.Job) ([]byte, error) {
 		perform(job.Data)
 		for range *chunks - 1 {
+			awaitChunk()
 			check("send a chunk", job.Send(job.Data))
 		}
+		awaitChunk()
 		return job.Data, nil
 	}
 	go func() { check("work", c.Work(context.Background(), queue, handler, ringpost.WithSlots(*window))) }()
@@ -56,12 +58,19 @@ func connectNATS() client {
 }
 
 func (c natsClient) serve(perform func([]byte)) {
-	_, err := c.QueueSubscribe(queue, "workers", func(m *nats.Msg) {
+	respond := func(m *nats.Msg) {
 		perform(m.Data)
 		for range *chunks {
+			awaitChunk()
 			check("reply", m.Respond(m.Data))
 		}
-	})
+	}
+	handler := respond
+	if *pause > 0 {
+		// A subscription runs one handler at a time, but the jobs must pause side by side.
+		handler = func(m *nats.Msg) { go respond(m) }
+	}
+	_, err := c.QueueSubscribe(queue, "workers", handler)
 	check("subscribe", err)
 	check("subscribe", c.Flush())
 }
