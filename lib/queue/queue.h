@@ -143,6 +143,8 @@ struct rp_queue_delivery {
 	uint64_t job_id;
 	struct rp_span job_key;
 	bool ends_job; /**< The last chunk is final. */
+	/** The node is short of space for unwritten chunks, so their report should not linger. */
+	bool is_urgent;
 
 	/** The buffer that contains `batch`, or NULL. A receiver may take a reference. */
 	struct rp_buffer *buffer;

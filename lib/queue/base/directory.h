@@ -426,6 +426,22 @@ static inline void sweep_soon(struct rp_queues *qs)
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_S);
 }
 
+/** The number of finished reply streams that a shard remembers. */
+#define FINISHED_MAX 65536
+
+/**
+ * Returns true if requesters should report their chunks soon. An inbox keeps its chunks and its
+ * finished reply streams until that report, and neither may push the node to a limit.
+ */
+static inline bool chunks_are_urgent(const struct rp_queues *qs)
+{
+	uint64_t limit_bytes = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+
+	if (qs->finished_count > FINISHED_MAX / 4)
+		return true;
+	return !memory_fits(&qs->memory, limit_bytes / 4, /* use_reserve= */ true);
+}
+
 /** Returns the peer with this id, or NULL. */
 struct peer *peer_find(const struct rp_queues *qs, uint64_t node);
 

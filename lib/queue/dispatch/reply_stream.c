@@ -34,8 +34,6 @@
 #include <queue/schedule/send.h>
 #include <queue/state.h>
 
-/* The number of finished reply streams that a shard remembers. */
-#define FINISHED_MAX 65536
 /* A reply queue with fewer reply streams may use the node's reserve of memory for another. */
 #define FEW_REPLIES 256
 /* An empty inbox keeps a table of up to 2 to this power chains for its next job. */

@@ -28,6 +28,11 @@
  */
 #define MARK_BYTES (64u << 10)
 #define EVENT_BYTES 256
+/*
+ * Fewer bytes wait this long for their mark, so that the tokens of a language model share one. The
+ * answer must still arrive well within the engine's accept timeout of 5 s.
+ */
+#define MARK_LINGER_NS RP_NS_PER_S
 
 struct requester {
 	struct job_session session;
@@ -211,14 +216,17 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 		send_failure(submitted_of(job), &last);
 	/*
 	 * The inbox keeps the chunks for a resume until the client confirms them. A mark asks for
-	 * that now after many bytes, and otherwise from the timer.
+	 * that now after many bytes, and otherwise from the timer. MARK_BYTES is far below the
+	 * credit of a job, so no worker waits for the timer.
 	 */
 	r->taken_event = rp_queue_last_event(d);
 	r->unmarked_bytes += d->batch.length + EVENT_BYTES;
 	if (r->unmarked_bytes >= MARK_BYTES)
 		send_mark(r);
-	else
+	else if (d->is_urgent)
 		job_session_tick_in(&r->session, JOB_LINGER_NS);
+	else
+		job_session_tick_in(&r->session, MARK_LINGER_NS);
 	return d->count;
 }
 

@@ -16,7 +16,7 @@
 #include <api/nats/jobs/format_priv.h>
 #include <model/json.h>
 
-/** A session's lazy notifications, such as the confirmation of a job's end, wait this long. */
+/** A notification that is due soon waits this long, so that one event can carry several. */
 #define JOB_LINGER_NS (5 * RP_NS_PER_MS)
 /** The table keys of basic sessions have this bit, which the number of a session must not have. */
 #define JOB_BASIC_KEY (1ull << 63)
