@@ -29,6 +29,9 @@
 #define SLOTS_MAX 1000000
 #define BATCH_BYTES_MAX 32768
 #define CONFIRMATIONS_BYTES_MAX 2048
+/* The end of a job waits this long for its confirmation, unless the responses have this size. */
+#define END_LINGER_NS (100 * RP_NS_PER_MS)
+#define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
 #define BASIC_RETRY_MS 1000
 /* The `count` of a command that ends a job or settles a message. */
@@ -52,6 +55,7 @@ struct worker {
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
 	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
+	uint64_t lingering_bytes;	 /* The size of the final chunks that the event confirms. */
 	int64_t slots;			 /* 0 if not ready or stopped, or SLOTS_DEFAULT. */
 	bool has_stopped;		 /* `slots` stays 0. */
 	bool must_configure;		 /* The subscription has outdated settings. */
@@ -111,18 +115,40 @@ static void confirmations_flush(struct worker *w)
 	text.length--;
 	job_event_send(&w->session, &(struct job_event){.verb = SPAN("confirmed")}, text);
 	w->confirmations.length = 0;
+	w->lingering_bytes = 0;
+}
+
+/* Returns how long the confirmation of a command with this `count` may wait for further ones. */
+static uint64_t confirmation_delay_ns(const struct command *c, uint64_t count)
+{
+	const struct worker *w = c->worker;
+
+	/* A worker waits for credit, and for the end of its last jobs when it stops. */
+	if (count != COUNT_END || w->slots == 0)
+		return 0;
+	/* The worker keeps a copy of each response until the confirmation. */
+	if (w->confirmations.length >= CONFIRMATIONS_BYTES_MAX ||
+		w->lingering_bytes >= LINGERING_BYTES_MAX)
+		return 0;
+	/*
+	 * A resume repeats what is unconfirmed. That is harmless for the final chunk of a job, but
+	 * a repeated `retry` could fail the message's next delivery.
+	 */
+	return c->body_bytes > 0 ? END_LINGER_NS : JOB_LINGER_NS;
 }
 
 /*
  * Adds "ID COUNT" or "ID end" to the next event `confirmed`, which tells the worker that it need
  * not send those chunks again. The ends of jobs are collected for a moment, to save events.
  */
-static void confirm(struct worker *w, uint64_t id, uint64_t count)
+static void confirm(const struct command *c, uint64_t count)
 {
+	struct worker *w = c->worker;
 	struct rp_bytebuf *b = &w->confirmations;
 	uint8_t *p = nats_bytebuf_reserve(w->session.conn, b, CONFIRMATION_BYTES_MAX);
+	uint64_t delay_ns;
 
-	p = nats_put_number(p, id);
+	p = nats_put_number(p, c->id);
 	*p++ = ' ';
 	if (count == COUNT_END)
 		p = rp_span_write(p, SPAN("end"));
@@ -130,11 +156,12 @@ static void confirm(struct worker *w, uint64_t id, uint64_t count)
 		p = nats_put_number(p, count);
 	*p++ = ' ';
 	b->length = (size_t)(p - b->data);
-	/* A worker waits for credit, and for the end of its last jobs when it stops. */
-	if (count != COUNT_END || w->slots == 0 || b->length >= CONFIRMATIONS_BYTES_MAX)
+	w->lingering_bytes += c->body_bytes;
+	delay_ns = confirmation_delay_ns(c, count);
+	if (delay_ns == 0)
 		confirmations_flush(w);
 	else
-		job_session_tick_in(&w->session, JOB_LINGER_NS);
+		job_session_tick_in(&w->session, delay_ns);
 }
 
 static void send_revoked(struct worker *w, uint64_t id, uint64_t event, const char *reason)
@@ -186,7 +213,7 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 
 		if (c->is_query || c->count == COUNT_END)
 			/* The result counts the chunks that the reply stream has. */
-			confirm(w, c->id, has_answer ? result->count : c->count);
+			confirm(c, has_answer ? result->count : c->count);
 	} else if (is_permanent(status)) {
 		/*
 		 * The worker must give the job up. No event of the queue stands behind this, hence
@@ -224,7 +251,7 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 
 	if (result->status == RP_Q_OK || is_permanent(result->status)) {
 		/* In either case, the worker no longer has the delivery. */
-		confirm(c->worker, c->id, COUNT_END);
+		confirm(c, COUNT_END);
 		confirmations_flush(c->worker);
 	} else if (result->status != RP_Q_EXISTS) {
 		/* RP_Q_EXISTS needs no answer, because a later delivery replaces this one. */
