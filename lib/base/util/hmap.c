@@ -7,8 +7,6 @@
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 
-/* A growing table starts with 1 << HMAP_FIRST_BITS chains. */
-#define HMAP_FIRST_BITS 3
 /* The number of chains that one insertion moves while the table grows. */
 #define HMAP_SPLITS 4
 
@@ -39,15 +37,40 @@ static void grow(struct rp_hmap *h)
 {
 	h->old_chains = h->chains;
 	h->unmoved = 2 * chain_count(h);
-	h->bits = h->chains ? h->bits + 1 : HMAP_FIRST_BITS;
+	h->bits = h->chains ? h->bits + 1 : RP_HMAP_FIRST_BITS;
 	h->chains = h->chains ? malloc(sizeof(h->chains[0]) << h->bits)
 			      : calloc((size_t)1 << h->bits, sizeof(h->chains[0]));
 	RP_ASSERT(h->chains != NULL);
 }
 
+/* Grows a table that begins to use its secret. Any item may change its chain, so all move now. */
+static void grow_into_secret(struct rp_hmap *h)
+{
+	struct rp_hmap_node **old_chains = h->chains;
+	size_t old_count = chain_count(h);
+
+	h->bits++;
+	h->chains = calloc(2 * old_count, sizeof(h->chains[0]));
+	RP_ASSERT(h->chains != NULL);
+	h->count = 0;
+	for (size_t i = 0; i < old_count; i++) {
+		struct rp_hmap_node *n, *next;
+
+		for (n = old_chains[i]; n; n = next) {
+			next = n->next;
+			rp_hmap_insert(h, n, n->key);
+		}
+	}
+	free(old_chains);
+}
+
 static void add_slowly(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
-	if (h->count >= chain_count(h) && !h->unmoved)
+	bool is_full = h->count >= chain_count(h) && !h->unmoved;
+
+	if (is_full && h->secret && h->bits == RP_HMAP_FIRST_BITS)
+		grow_into_secret(h);
+	else if (is_full)
 		grow(h);
 	for (unsigned i = 0; i < HMAP_SPLITS && h->unmoved; i++)
 		split_chain(h);

@@ -15,7 +15,8 @@
  *   rp_hmap_free().
  *
  * Clients must not be able to predict a key's chain. A string from a client is therefore hashed
- * with rp_hash(), and a table whose keys are numbers from a client sets `secret`.
+ * with rp_hash(), and a table whose keys are numbers from a client sets `secret`. A table of the
+ * first size does not use the secret, because even one chain with all its items is short.
  *
  * A table is not thread-safe.
  */
@@ -24,6 +25,9 @@
 
 #include <base/util/hash.h>
 #include <base/util/units.h>
+
+/** A growing table starts with 1 << RP_HMAP_FIRST_BITS chains. */
+#define RP_HMAP_FIRST_BITS 3
 
 /** The part of an item that links the item into one table. */
 struct rp_hmap_node {
@@ -50,7 +54,7 @@ static inline struct rp_hmap_node **rp_hmap_chain(const struct rp_hmap *h, uint6
 {
 	size_t i;
 
-	if (__builtin_expect(h->secret != NULL, 0))
+	if (__builtin_expect(h->secret != NULL, 0) && h->bits > RP_HMAP_FIRST_BITS)
 		key = rp_hash_u64(h->secret, key);
 	i = (key * 0x9e3779b97f4a7c15ull) >> 1 >> (63 - h->bits);
 	return __builtin_expect(i < h->unmoved, 0) ? &h->old_chains[i / 2] : &h->chains[i];
