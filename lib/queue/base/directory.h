@@ -199,6 +199,7 @@ struct rp_queues {
 	struct rp_hmap followers;     /**< By transfer id. */
 	struct rp_hmap calls;	      /**< By token. */
 	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
+	struct keyed *last_keyed;     /**< The item of `keyed` that was opened last, or NULL. */
 	struct rp_hmap removals_by_name;
 	struct rp_list removals;      /**< The recent removals of queues, oldest first. */
 	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */

@@ -48,9 +48,9 @@ void *keyed_find(struct state *s)
 	return keyed_lookup(s, key, state_hash(s, key));
 }
 
-void *keyed_open(struct state *s, size_t size, bool *created)
+static struct keyed *keyed_find_or_create(
+	struct state *s, struct rp_span key, size_t size, bool *created)
 {
-	struct rp_span key = {s->qs->key.data, s->qs->key.length};
 	uint64_t hash = state_hash(s, key);
 	struct keyed *object = keyed_lookup(s, key, hash);
 	uint8_t *stored_key;
@@ -67,8 +67,24 @@ void *keyed_open(struct state *s, size_t size, bool *created)
 	return object;
 }
 
+void *keyed_open(struct state *s, size_t size, bool *created)
+{
+	struct rp_span key = {s->qs->key.data, s->qs->key.length};
+	struct keyed *last = s->qs->last_keyed;
+
+	/* Consecutive jobs mostly join the same ready list, which is then found without a hash. */
+	if (last && rp_span_equal(last->key, key)) {
+		*created = false;
+		return last;
+	}
+	s->qs->last_keyed = keyed_find_or_create(s, key, size, created);
+	return s->qs->last_keyed;
+}
+
 void keyed_hide(struct state *s, struct keyed *object)
 {
+	if (s->qs->last_keyed == object)
+		s->qs->last_keyed = NULL;
 	rp_hmap_remove(&s->qs->keyed, &object->by_key);
 	if (s->qs->keyed.count == 0)
 		rp_hmap_free(&s->qs->keyed);
