@@ -1684,9 +1684,11 @@ static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 		is_done = reply_respond_at_once(q->roles->state, head, rest, &out);
 	if (!is_done)
 		return submit_shared(qs, request, head, rest, result);
-	/* Only the end of a job leaves a call for the next poll to submit. */
-	if (!rp_list_empty(&qs->calls_due) || !transfer_is_settled(qs, q))
+	if (!transfer_is_settled(qs, q))
 		queue_wake(qs, q);
+	/* The end of a job leaves a call, which needs a poll but no step of the queue's roles. */
+	if (!rp_list_empty(&qs->calls_due))
+		queue_schedule(qs, q);
 	*result = (struct rp_queue_result){
 		.status = out.status, .count = out.count, .node = qs->config.node};
 	return true;

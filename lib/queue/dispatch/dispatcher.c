@@ -685,12 +685,28 @@ static bool is_direct_job_command(enum rp_queue_command type)
 	       type == RP_QUEUE_JOB_CHECK;
 }
 
+/* Returns true if a step may have work after a reply stream of the state has opened or finished. */
+static bool reply_needs_step(const struct state *s)
+{
+	const struct consumer *requester;
+
+	if (!s->queue->is_inbox)
+		return true;
+	/* A transfer waits for the open calls. */
+	if (s->phase != PHASE_SERVING || !rp_list_empty(&s->queue->roles->transfers))
+		return true;
+	requester = inbox_requester(s);
+	/* The last job ends an inbox without a requester, and the wait of a drain. */
+	return !requester || requester->drain == DRAIN_WAITING;
+}
+
 static RP_NOINLINE enum rp_qstatus execute_for_job(struct state *s, enum rp_queue_command type,
 	struct rp_span head, struct rp_span rest, uint64_t age_ns, struct frame_result *result)
 {
 	struct rp_span body;
 
-	queue_wake(s->qs, s->queue);
+	if (type != RP_QUEUE_JOB_OPEN || reply_needs_step(s))
+		queue_wake(s->qs, s->queue);
 	body = join_body(s->qs, head, rest);
 	return job_execute(s, type, body, age_ns, result);
 }
@@ -828,7 +844,8 @@ void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstat
 			reply_on_call_done(call->reply, status);
 		else
 			on_entry_call_done(s, call, status);
-		queue_wake(qs, s->queue);
+		if (!call->reply || reply_needs_step(s))
+			queue_wake(qs, s->queue);
 	}
 	call_free(qs, call);
 }
