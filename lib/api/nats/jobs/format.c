@@ -105,22 +105,60 @@ bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct jo
 
 /* ---- Subjects ---- */
 
+/* Reads eight decimal digits as one word. Returns false if any of the bytes is no digit. */
+static bool eight_digits_read(const uint8_t *text, uint64_t *out)
+{
+	const uint64_t each_byte = 0x0101010101010101;
+	uint64_t digits, pairs, fours;
+
+	memcpy(&digits, text, sizeof(digits));
+	digits = le64toh(digits) ^ ('0' * each_byte);
+	/* A byte above 9 has one of its upper four bits set, at the latest after an addition of 6.
+	 */
+	if ((digits | (digits + 6 * each_byte)) & (0xf0 * each_byte))
+		return false;
+	/* Each step joins neighbours, of which the one in the lower bits is more significant. */
+	pairs = (digits * 10 + (digits >> 8)) & 0x00ff00ff00ff00ff;
+	fours = (pairs * 100 + (pairs >> 16)) & 0x0000ffff0000ffff;
+	*out = (fours * 10000 + (fours >> 32)) & 0xffffffff;
+	return true;
+}
+
+/* Returns true if a further digit makes a number exceed 64 bits. */
+static bool would_overflow(uint64_t value, unsigned digit)
+{
+	if (value < UINT64_MAX / 10)
+		return false;
+	return value > UINT64_MAX / 10 || digit > UINT64_MAX % 10;
+}
+
 bool job_take_number(struct rp_span *subject, uint64_t *out)
 {
-	const struct rp_span token = rp_subject_cut(subject, '.');
+	const struct rp_span text = *subject;
 	uint64_t value = 0;
+	size_t length = 0;
 
-	for (size_t i = 0; i < token.length; i++) {
-		unsigned digit = token.data[i] - (unsigned)'0';
+	/* The id of a message has 13 to 19 digits, of which the first 16 cannot overflow. */
+	while (length < 16 && length + 8 <= text.length) {
+		uint64_t part;
+
+		if (!eight_digits_read(text.data + length, &part))
+			break;
+		value = value * 100000000 + part;
+		length += 8;
+	}
+	for (; length < text.length && text.data[length] != '.'; length++) {
+		unsigned digit = text.data[length] - (unsigned)'0';
 
 		if (digit > 9)
 			return false;
-		if (value > (UINT64_MAX - digit) / 10)
+		if (would_overflow(value, digit))
 			return false;
 		value = value * 10 + digit;
 	}
+	*subject = length < text.length ? nats_span_after(text, length + 1) : (struct rp_span){0};
 	*out = value;
-	return token.length > 0;
+	return length > 0;
 }
 
 /* Returns true if the byte at `index` of a name cannot appear in a subject as it is. */

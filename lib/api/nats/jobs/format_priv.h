@@ -30,7 +30,7 @@ bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_q
 /** Returns true if the client may be a worker of a queue. Otherwise counts a denial. */
 bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error);
 
-/** Removes the first token from a subject. Returns false unless the token is a 64-bit number. */
+/** Removes the first token from a subject if the token is a 64-bit number, or returns false. */
 bool job_take_number(struct rp_span *subject, uint64_t *out);
 
 /** Writes a name as subject tokens, and returns the address after them. */
