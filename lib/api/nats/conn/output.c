@@ -308,27 +308,39 @@ void nats_output_free(struct rp_nats_conn *conn)
 static const char digit_pairs[] = PAIRS_OF("0") PAIRS_OF("1") PAIRS_OF("2") PAIRS_OF("3")
 	PAIRS_OF("4") PAIRS_OF("5") PAIRS_OF("6") PAIRS_OF("7") PAIRS_OF("8") PAIRS_OF("9");
 
+/* Returns the number of decimal digits of a value that is not 0. */
+static unsigned digit_count(uint64_t value)
+{
+	static const uint64_t powers_of_ten[] = {1, 10, 100, 1000, 10000, 100000, 1000000, 10000000,
+		100000000, 1000000000, 10000000000, 100000000000, 1000000000000, 10000000000000,
+		100000000000000, 1000000000000000, 10000000000000000, 100000000000000000,
+		1000000000000000000, 10000000000000000000u};
+	unsigned bits = 64 - (unsigned)__builtin_clzll(value);
+	/* 1233 / 4096 is the decimal logarithm of 2. The result is right, or too low by one. */
+	unsigned estimate = bits * 1233 / 4096;
+
+	return value >= powers_of_ten[estimate] ? estimate + 1 : estimate;
+}
+
 uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 {
-	uint8_t digits[20];
-	uint8_t *end = digits + sizeof(digits);
-	uint8_t *p = end;
+	uint8_t *end, *p;
 
 	if (value < 10) {
 		*out = (uint8_t)('0' + value);
 		return out + 1;
 	}
+	end = out + digit_count(value);
 	/* The subject of a delivery has over 50 digits, so one division yields two of them. */
-	for (; value >= 100; value /= 100) {
+	for (p = end; value >= 100; value /= 100) {
 		p -= 2;
 		memcpy(p, digit_pairs + 2 * (value % 100), 2);
 	}
-	p -= 2;
-	memcpy(p, digit_pairs + 2 * value, 2);
-	/* The first pair may start with a zero. */
 	if (value < 10)
-		p++;
-	return rp_span_write(out, nats_span_between(p, end));
+		*out = (uint8_t)('0' + value);
+	else
+		memcpy(out, digit_pairs + 2 * value, 2);
+	return end;
 }
 
 void nats_send(struct rp_nats_conn *conn, struct rp_span bytes)

@@ -482,9 +482,7 @@ uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
 	uint8_t *p = nats_output_reserve(
 		conn, address.length + headers.length + copied_bytes + FRAMING_BYTES);
 
-	/* A client that has not enabled headers in CONNECT cannot parse HMSG. */
-	if (!conn->client.wants_headers)
-		headers.length = 0;
+	headers = job_headers_for(conn, headers);
 	p = nats_put_verb(p, headers.length);
 	p = rp_span_write(p, address);
 	p = nats_put_sizes(p, headers.length, payload_bytes);

@@ -8,8 +8,10 @@
 #define JOB_PREFIX "$RP."
 #define JOB_TIMEOUT_HEADER "Ringpost-Timeout-Ms"
 #define JOB_TOKEN_BYTES 32
+/** The size of an escaped byte. */
+#define JOB_ESCAPE_BYTES 3
 /** The size of the longest queue name or message key with escapes. */
-#define JOB_ESCAPED_BYTES_MAX (3 * 255)
+#define JOB_ESCAPED_BYTES_MAX (JOB_ESCAPE_BYTES * 255)
 
 /** A refusal or a failure, as the client gets it. */
 struct job_error {
@@ -71,6 +73,13 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 
 /** Returns true if the headers of a reply report an error, to which `error` then points. */
 bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
+
+/** Returns a header block, or nothing for a client that cannot parse HMSG. */
+static inline struct rp_span job_headers_for(
+	const struct rp_nats_conn *conn, struct rp_span headers)
+{
+	return conn->client.wants_headers ? headers : SPAN("");
+}
 
 /**
  * Starts a message. The caller writes `payload_bytes` bytes at the returned address, and then calls

@@ -32,10 +32,13 @@
 uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
 	size_t payload_bytes, size_t copied_bytes)
 {
-	uint8_t address[EVENT_ADDRESS_BYTES + JOB_ESCAPED_BYTES_MAX];
-	uint8_t *p;
+	const struct rp_span headers = job_headers_for(conn, e->headers);
+	size_t address_bytes = EVENT_ADDRESS_BYTES + JOB_ESCAPE_BYTES * e->key.length;
+	uint8_t *p = nats_output_reserve(
+		conn, address_bytes + headers.length + copied_bytes + FRAMING_BYTES);
 
-	p = rp_span_write(address, SPAN(JOB_PREFIX "E."));
+	p = nats_put_verb(p, headers.length);
+	p = rp_span_write(p, SPAN(JOB_PREFIX "E."));
 	p = nats_put_number(p, session);
 	*p++ = '.';
 	p = rp_span_write(p, e->verb);
@@ -49,8 +52,8 @@ uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const stru
 	}
 	*p++ = ' ';
 	p = rp_span_write(p, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes});
-	return job_message_begin(
-		conn, nats_span_between(address, p), e->headers, payload_bytes, copied_bytes);
+	p = nats_put_sizes(p, headers.length, payload_bytes);
+	return rp_span_write(p, headers);
 }
 
 void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload)
