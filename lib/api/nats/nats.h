@@ -162,6 +162,11 @@ struct rp_nats_io {
 	bool (*is_sending)(void *io);
 	/** Frees the buffers that the socket does not use now. May be NULL. */
 	void (*shrink)(void *io);
+	/**
+	 * Returns true if read() would return -EAGAIN, and rp_nats_conn_ready() will report further
+	 * input. May be NULL.
+	 */
+	bool (*is_drained)(void *io);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
 	bool remote;
 };

@@ -33,6 +33,13 @@ static ssize_t socket_read(void *io, uint8_t *out, size_t size)
 	return n < 0 ? -errno : n;
 }
 
+static bool socket_is_drained(void *io)
+{
+	const struct nats_socket *s = io;
+
+	return s->drained;
+}
+
 static ssize_t socket_write(void *io, const uint8_t *data, size_t length)
 {
 	const struct nats_socket *s = io;
@@ -61,6 +68,7 @@ static const struct rp_nats_io socket_io = {
 	.write = socket_write,
 	.shutdown = socket_shutdown,
 	.close = socket_close,
+	.is_drained = socket_is_drained,
 };
 
 /* Stores the address and port of a socket's other end. Returns false if the socket has none. */

@@ -169,6 +169,15 @@ static bool client_is_sending(void *io)
 	return ((struct tcp_client *)io)->socket != NULL;
 }
 
+static bool client_is_drained(void *io)
+{
+	const struct tcp_client *client = io;
+
+	if (client->ended || client->timed_out)
+		return false;
+	return rp_bytebuf_used(&client->received) == 0;
+}
+
 static const struct rp_nats_io client_io = {
 	.read = client_read,
 	.write = client_write,
@@ -176,6 +185,7 @@ static const struct rp_nats_io client_io = {
 	.close = client_close,
 	.is_sending = client_is_sending,
 	.shrink = client_shrink,
+	.is_drained = client_is_drained,
 	.remote = true,
 };
 

@@ -374,6 +374,14 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 	return fail_tls(conn);
 }
 
+/* Returns true if a further read is known to find nothing. A TLS session may hold further input. */
+static bool has_read_everything(const struct nats_conn_protocol *protocol)
+{
+	if (protocol->tls || !protocol->ops->is_drained)
+		return false;
+	return protocol->ops->is_drained(protocol->io);
+}
+
 /* Reads once, into the input or into the large payload that is being received. */
 static void read_input(struct rp_nats_conn *conn)
 {
@@ -403,6 +411,9 @@ static void read_input(struct rp_nats_conn *conn)
 	}
 	b->length += (size_t)n;
 	conn->nats->budget -= n / READ_BYTES_PER_COST;
+	/* This saves the connection a turn in the next loop iteration. */
+	if (has_read_everything(protocol))
+		protocol->readable = false;
 	/* A client that fills the input gets a larger one, so that its batches grow. */
 	if ((size_t)n == size && b->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
 		nats_bytebuf_grow(conn, b, b->capacity);

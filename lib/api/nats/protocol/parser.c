@@ -392,8 +392,12 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 
 enum parse_result nats_parse(struct rp_nats_conn *conn)
 {
+	bool is_idle = rp_bytebuf_used(&conn->protocol.input) == 0 && conn->commands.queued == 0;
 	enum parse_result result;
 
+	/* This is the usual case before a read. */
+	if (is_idle && !must_pause(conn))
+		return PARSE_STARVED;
 	/* API requests from earlier input may have got their turn. */
 	if (conn->commands.queued > 0 && !has_too_many_responses(conn))
 		nats_api_queue_step(conn);
