@@ -42,6 +42,7 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	nats_catalog_init(nats);
 	nats_route_init(nats);
 	nats_jetstream_init(nats);
+	nats_jobs_shard_init(nats);
 	nats_conns_init(nats);
 	return nats;
 }

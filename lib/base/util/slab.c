@@ -23,13 +23,14 @@
 #define USES_BLOCKS true
 #endif
 
-/* A block of equally sized items. The block is freed with its last item. */
+/* A block of equally sized items. The block is freed with its last item; see is_kept(). */
 struct block {
 	struct rp_list link;
 	/** the size class's list, with full blocks last; NULL after rp_slab_destroy() */
 	struct rp_list *class;
 	union head *free;
 	uint32_t used, capacity;
+	size_t bytes;
 	uint8_t items[];
 };
 
@@ -50,8 +51,9 @@ static struct block *block_with_space(struct rp_list *class, size_t item_size)
 	if (b)
 		bytes = class->next == class->prev ? 2 * BLOCK_BYTES_MIN : BLOCK_BYTES_MAX;
 	b = rp_malloc(bytes);
-	*b = (struct block){
-		.class = class, .capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
+	*b = (struct block){.class = class,
+		.bytes = bytes,
+		.capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
 	rp_list_push_front(class, &b->link);
 	return b;
 }
@@ -82,6 +84,17 @@ void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
 	return h + 1;
 }
 
+/*
+ * Returns true if an empty block stays, because it is small and the only one of its class. A
+ * short-lived item would otherwise allocate and free a whole block each time.
+ */
+static bool is_kept(const struct block *b)
+{
+	if (!b->class || b->bytes > BLOCK_BYTES_MIN)
+		return false;
+	return b->class->next == b->class->prev;
+}
+
 void rp_slab_free(void *item)
 {
 	union head *h = (union head *)item - 1;
@@ -93,7 +106,8 @@ void rp_slab_free(void *item)
 	}
 	h->next = b->free;
 	b->free = h;
-	if (--b->used == 0) {
+	b->used--;
+	if (b->used == 0 && !is_kept(b)) {
 		rp_list_unlink(&b->link);
 		free(b);
 	} else if (b->used == b->capacity - 1 && b->class) {
@@ -110,9 +124,14 @@ void rp_slab_init(struct rp_slab *slab)
 
 void rp_slab_destroy(struct rp_slab *slab)
 {
-	struct rp_list *n;
+	for (unsigned i = 0; i < RP_SLAB_CLASSES; i++) {
+		while (!rp_list_empty(&slab->classes[i])) {
+			struct rp_list *n = rp_list_pop_front(&slab->classes[i]);
+			struct block *b = rp_list_entry(n, struct block, link);
 
-	for (unsigned i = 0; i < RP_SLAB_CLASSES; i++)
-		while ((n = rp_list_pop_front(&slab->classes[i])))
-			rp_list_entry(n, struct block, link)->class = NULL;
+			b->class = NULL;
+			if (b->used == 0)
+				free(b);
+		}
+	}
 }

@@ -25,7 +25,7 @@ struct rp_slab {
 /** Initializes a slab without blocks. The struct must not move afterwards. */
 void rp_slab_init(struct rp_slab *slab);
 
-/** Detaches the remaining blocks from the slab. rp_slab_free() can still free their objects. */
+/** Frees the empty blocks, and detaches the others. rp_slab_free() can still free their objects. */
 void rp_slab_destroy(struct rp_slab *slab);
 
 /**

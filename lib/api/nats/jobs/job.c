@@ -360,8 +360,14 @@ void nats_jobs_check_rights(struct rp_nats_conn *conn)
 	}
 }
 
+void nats_jobs_shard_init(struct rp_nats *nats)
+{
+	rp_slab_init(&nats->jobs.slab);
+}
+
 void nats_jobs_shard_free(struct rp_nats *nats)
 {
+	rp_slab_destroy(&nats->jobs.slab);
 	rp_bytebuf_free(&nats->jobs.chunks.batch);
 	rp_bytebuf_free(&nats->jobs.header_list);
 	rp_bytebuf_free(&nats->jobs.publish_head);

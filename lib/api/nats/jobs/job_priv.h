@@ -20,6 +20,9 @@ void nats_jobs_shard_free(struct rp_nats *nats);
 /** Prepares the module's part of a new connection. */
 void nats_jobs_conn_init(struct rp_nats_conn *conn);
 
+/** Prepares the module's part of a new listener. */
+void nats_jobs_shard_init(struct rp_nats *nats);
+
 /** Executes PUB or HPUB. Returns false if the message has to wait, and has been scheduled again. */
 bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m);
 

@@ -18,7 +18,6 @@
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/jobs/requester_priv.h>
-#include <base/util/alloc.h>
 
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. A resume or a close handles all jobs in the same iteration. */
@@ -74,7 +73,7 @@ static struct submitted *submitted_new(
 	struct requester *r, uint64_t number, struct rp_span queue, struct rp_span reply)
 {
 	size_t bytes = sizeof(struct submitted) + reply.length + queue.length;
-	struct submitted *j = rp_malloc(bytes);
+	struct submitted *j = rp_slab_alloc(&r->session.conn->nats->jobs.slab, bytes);
 
 	*j = (struct submitted){.number = number,
 		.queue_bytes = (uint8_t)queue.length,
@@ -93,7 +92,7 @@ static void submitted_free(struct requester *r, struct submitted *j)
 		nats_parts_free(r->session.conn, &j->response);
 	nats_charge(r->session.conn, -(int64_t)(sizeof(*j) + j->reply_bytes + j->queue_bytes));
 	r->job_count--;
-	free(j);
+	rp_slab_free(j);
 }
 
 /* Returns the id of a job, which has 63 bits and is never 0. */

@@ -4,6 +4,7 @@
 /* The state of the module jobs. */
 
 #include <api/nats/conn/types_priv.h>
+#include <base/util/slab.h>
 
 /** Consecutive chunks of one job that a worker has sent. */
 struct nats_chunks {
@@ -19,6 +20,7 @@ struct nats_shard_jobs {
 	struct rp_bytebuf publish_head; /**< The start of the command for a plain message. */
 	/** The headers of a job that is being delivered, without and with the time that is left. */
 	struct rp_bytebuf delivery_block, delivery_headers;
+	struct rp_slab slab; /**< Holds the jobs of requesters and the commands of workers. */
 };
 
 /** The requesters and workers of a connection; see jobs/session_priv.h. */

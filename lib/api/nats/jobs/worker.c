@@ -22,7 +22,6 @@
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/jobs/worker_priv.h>
-#include <base/util/alloc.h>
 #include <model/job_output.h>
 #include <model/record.h>
 
@@ -184,7 +183,7 @@ static void command_free(struct command *c)
 	/* The parser may wait for these bytes; see job_workers_must_wait(). */
 	if (conn->work.is_paused)
 		nats_wake_input(conn);
-	free(c);
+	rp_slab_free(c);
 }
 
 /* Returns true if repeating a command cannot help, so that the worker should give the job up. */
@@ -263,7 +262,7 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
 static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
-	struct command *c = rp_malloc(sizeof(*c));
+	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
 
 	*c = (struct command){.op.done = on_result,
 		.worker = w,
