@@ -276,7 +276,7 @@ static struct command *command_new(struct worker *w, uint64_t id, uint64_t count
 	return c;
 }
 
-/* Submits chunks. Returns 0 or -EAGAIN. */
+/* Submits chunks. Returns 0, -EAGAIN, or RP_SERVICE_DONE if response->result has been filled. */
 static int submit_chunks(struct command *c, const struct rp_response *response)
 {
 	struct rp_service *service = c->worker->session.conn->nats->config.service;
@@ -870,6 +870,24 @@ static RP_NOINLINE void submit_query(struct worker *w, uint64_t id, uint64_t cou
 		refuse_for_now(c);
 }
 
+/* Submits a batch of chunks. `count` is as in struct command. */
+static void submit_batch(struct worker *w, struct rp_response *response, uint64_t count)
+{
+	struct command *c = command_new(w, response->message_id, count, response->batch.length);
+	struct rp_queue_result result;
+	int rc;
+
+	/* A reply queue on this shard answers at once, so the service need not track the command.
+	 */
+	response->result = &result;
+	rc = submit_chunks(c, response);
+	response->result = NULL;
+	if (rc == RP_SERVICE_DONE)
+		on_result(&c->op, &result);
+	else if (rc != 0)
+		refuse_for_now(c);
+}
+
 void job_chunks_flush(struct rp_nats *nats)
 {
 	struct nats_chunks *b = &nats->jobs.chunks;
@@ -883,13 +901,8 @@ void job_chunks_flush(struct rp_nats *nats)
 	/* With a buffer, chunk_finish() has moved the batch there. */
 	if (!b->response.buffer)
 		b->response.batch = rp_bytebuf_span(&b->batch);
-	if (b->response.count > 0) {
-		struct command *c = command_new(w, b->response.message_id,
-			b->is_final ? COUNT_END : count, b->response.batch.length);
-
-		if (submit_chunks(c, &b->response) != 0)
-			refuse_for_now(c);
-	}
+	if (b->response.count > 0)
+		submit_batch(w, &b->response, b->is_final ? COUNT_END : count);
 	/* The confirmation of a job's end covers all its chunks. */
 	if (b->is_sync && !b->is_final)
 		submit_query(w, b->response.message_id, count);
