@@ -56,9 +56,9 @@ BATCHED = {'deliver': ('a batched plain message on two nodes', 515),
 
 TARGETS = [
     *job_rates.TARGETS,
-    Target('daemon instructions for a job and its response, libringpost', 'job', 'daemon', '≤', 12000),
+    Target('daemon instructions for a batched job and its response, libringpost', 'job', 'daemon', '≤', 12000),
     Target('the same for each further chunk, consecutive', 'consecutive', 'chunk', '≤', 1500),
-    Target('the same for each further chunk, interleaved', 'interleaved', 'chunk', '≤', 1500),
+    Target('the same for each further chunk of a batch, interleaved', 'interleaved', 'chunk', '≤', 1500),
     Target('daemon instructions for 64 KiB each way / two plain messages of that size', 'large-job', 'ratio', '≤', 1.5),
     Target("control-thread instructions for a job: none, within the noise of the thread's timers", 'job', 'control', '≤',
            CONTROL_NOISE),
@@ -189,7 +189,7 @@ def run(args):
     if any(name in MEASUREMENTS for name in names):
         lines += ['## Instructions', '', __doc__.split('\n\n')[1].strip()]
     if 'job' in found.values:
-        lines += ['', '| instructions for | daemon | shard | control thread |', '|---|---|---|---|']
+        lines += ['', '| instructions through libringpost, in full batches, for | daemon | shard | control thread |', '|---|---|---|---|']
         lines += ['| %s | %s |' % (text, ' | '.join(found.cell(name, f) for f in ('daemon', 'shard', 'control')))
                   for name, (text, _, _) in LOADS.items()]
     return found.finish('jobs', 'Jobs', lines, TARGETS, facts)

@@ -89,3 +89,10 @@ def test_appliance_keeps_the_recorded_groups(tmp_path):
     assert "## Throughput against an earlier version" in recorded
     bench("appliance", "--page-only", "--output", page)
     assert page.read_text() == recorded
+
+
+@pytest.mark.long
+def test_appliance_counts_instructions():
+    need_root()
+    need("valgrind", "go", "ethtool")
+    assert "instructions for a token, on the port" in bench("appliance", "--only", "instructions")
