@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import signal
+import time
 
 import pytest
 
@@ -203,3 +204,23 @@ def test_a_stopping_node_waits_for_the_jobs_that_cannot_resume(start):
     w.command(f"final.{id_}.0.1", b"late")
     assert r.event() == (["final", "1", "0", "1"], b"late")
     assert b.stop(0) == 0
+
+
+def test_tokens_share_a_mark_and_survive_a_resume(start):
+    node, = start(make_cluster(1)).nodes
+    r, w = requester(node.nats), worker(node.nats, "llm")
+    r.command("submit.1.60000.llm")
+    id_, _ = w.job()
+    began, marks = time.monotonic(), 0
+    for number in range(20):
+        w.command(f"chunks.{id_}.{number}.1", b"token")
+        while r.event(skip=())[0][0] == "mark":
+            marks += 1
+        time.sleep(0.01)
+    assert marks <= time.monotonic() - began
+
+    # The requester has confirmed nothing, and claims to have only the first 19 tokens.
+    r.close()
+    r = requester(node.nats, token=r.token, inbox=r.inbox_name, jobs=[[1, 19]])
+    assert r.event() == (["chunks", "1", "19", "1"], b"token")
+    assert r.event(skip=())[0][0] == "mark"

@@ -11,8 +11,10 @@
 #define NEEDS_GPU "Ringpost-Need: gpu\r\n"
 #define WAITS "Ringpost-Wait: true\r\n"
 #define FAILS_FAST "Ringpost-Fail-Fast: true\r\n"
-/* The listener collects marks and confirmations for a few milliseconds. */
+/* The listener collects confirmations for a few milliseconds, and those of jobs for longer. */
 #define LINGER_MS 10
+#define END_LINGER_MS 100
+#define MARK_LINGER_MS 1000
 
 static const struct rp_queue_policy two_at_a_time = {.match = "q", .prefetch = 2};
 
@@ -283,6 +285,8 @@ static const struct message *expect_event(struct session *s, const char *name, c
 	const struct message *m;
 
 	pass_ms(LINGER_MS);
+	if (strcmp(name, "confirmed") == 0 && count_mail(s->client, "e") == 0)
+		pass_ms(END_LINGER_MS);
 	do
 		m = take(s->client, "e");
 	while (rp_span_has_prefix(rp_span_of(m->subject), rp_span_of("$RP.E.1.mark.")));
@@ -771,7 +775,7 @@ static void the_job_of_a_dropped_worker_does_not_run_again(void **state)
 /* Confirms all chunks that a requester has been sent. */
 static void answer_marks(struct session *r)
 {
-	pass_ms(LINGER_MS);
+	pass_ms(MARK_LINGER_MS + LINGER_MS);
 	command(r, text("mark.%" PRIu64, UINT64_MAX), "");
 }
 
@@ -912,6 +916,115 @@ static void an_unread_final_chunk_holds_no_slot(void **state)
 	expect_event(&r, "final.1.1.1", "y");
 }
 
+/* ---- The cost of a job ---- */
+
+/* Takes a requester's events, answers the marks among them, and returns the number of marks. */
+static unsigned count_marks(struct session *r)
+{
+	unsigned marks = 0;
+
+	while (count_mail(r->client, "e") > 0) {
+		const char *verb = take(r->client, "e")->subject + strlen("$RP.E.1.");
+
+		if (rp_span_starts_with(rp_span_of(verb), "mark.")) {
+			command(r, verb, "");
+			marks++;
+		}
+	}
+	return marks;
+}
+
+static void tokens_share_a_mark(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	unsigned marks = 0;
+	const char *id;
+
+	submit(&r, 1);
+	id = expect_job(&w, "1");
+	for (unsigned number = 0; number < 100; number++) {
+		command(&w, text("chunks.%s.%u.1", id, number), "token");
+		expect_event(&r, text("chunks.1.%u.1", number), "token");
+		pass_ms(20);
+		marks += count_marks(&r);
+	}
+	assert_in_range(marks, 2, 3);
+	pass_ms(MARK_LINGER_MS);
+	assert_int_equal(count_marks(&r), 1);
+}
+
+static void a_node_that_is_short_of_memory_asks_for_a_mark_at_once(void **state)
+{
+	struct client *producer;
+	struct session r, w;
+	const char *id;
+
+	node_options.queue_memory_bytes = 8 * MIB;
+	restart();
+	r = open_requester();
+	w = open_worker();
+	producer = connect_client();
+	submit(&r, 1);
+	id = expect_job(&w, "1");
+	/* The backlog takes more than three quarters of the memory. */
+	for (unsigned i = 0; i < 100; i++)
+		publish(producer, "$RP.PUB.backlog", .raw_payload = random_bytes(64 * KIB));
+	command(&w, text("chunks.%s.0.1", id), "token");
+	expect_event(&r, "chunks.1.0.1", "token");
+	assert_int_equal(count_marks(&r), 1);
+}
+
+static void small_responses_share_a_confirmation_and_a_large_one_does_not_wait(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *ids[3];
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(ids); i++) {
+		submit(&r, i + 1);
+		ids[i] = expect_job(&w, "*");
+	}
+	command(&w, text("final.%s.0.1", ids[0]), "small");
+	pass_ms(END_LINGER_MS / 2);
+	command(&w, text("final.%s.0.1", ids[1]), "small");
+	expect_event(&w, "confirmed", text("%s end %s end", ids[0], ids[1]));
+
+	command(&w, text("final.%s.0.1", ids[2]), .raw_payload = random_bytes(64 * KIB));
+	assert_int_equal(count_mail(w.client, "e"), 1);
+}
+
+/* The error of a cancelled job repeats the job's number, which the listener has read and written.
+ */
+static void check_job_number(struct session *r, uint64_t number)
+{
+	command(r, text("submit.%" PRIu64 ".60000.q", number), "");
+	command(r, text("cancel.%" PRIu64, number), "");
+	expect_event(r, text("error.%" PRIu64, number), "CANCELLED*");
+	count_marks(r);
+}
+
+static void numbers_of_every_length_are_read_and_written(void **state)
+{
+	static const char *const malformed[] = {"18446744073709551616", "99999999999999999999",
+		"184467440737095516150", "1234567:9", "/23456789", "123456789012345x7"};
+	struct session r = open_requester();
+	uint64_t power = 1;
+
+	for (unsigned digits = 1; digits < 20; digits++) {
+		power *= 10;
+		check_job_number(&r, power - 1);
+		check_job_number(&r, power);
+	}
+	check_job_number(&r, 12345678901234567890u);
+	check_job_number(&r, UINT64_MAX);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(malformed); i++) {
+		r = open_requester();
+		command(&r, text("cancel.%s", malformed[i]), "");
+		expect_event(&r, "closed.INVALID_ARGUMENT.0", "*");
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -954,6 +1067,10 @@ int main(void)
 		DIALOGUE(a_trickle_does_not_save_a_blocked_job),
 		DIALOGUE(steady_reading_saves_a_blocked_job),
 		DIALOGUE(an_unread_final_chunk_holds_no_slot),
+		DIALOGUE(tokens_share_a_mark),
+		DIALOGUE(a_node_that_is_short_of_memory_asks_for_a_mark_at_once),
+		DIALOGUE(small_responses_share_a_confirmation_and_a_large_one_does_not_wait),
+		DIALOGUE(numbers_of_every_length_are_read_and_written),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

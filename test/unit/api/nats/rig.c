@@ -240,7 +240,7 @@ static void start_queues(void)
 		.queues_max = options.queues_max,
 		.consumers_max = options.consumers_max,
 		.dead_after_ns = RP_NS_PER_S,
-		.accept_ns = RP_NS_PER_S,
+		.accept_ns = 5 * RP_NS_PER_S,
 		.limits = options.limits,
 		.budget = &budget};
 
