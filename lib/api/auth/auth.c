@@ -65,7 +65,8 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	rp_list_init(&auth->by_use);
 	rp_list_init(&auth->logins);
 	auth->logins_expiry_ns = RP_NEVER;
-	auth->hasher = auth_hasher_new();
+	auth->hasher = auth_hasher_new(&rpc->stats.auth_hashes);
+	auth->passwords = auth_passwords_new(auth);
 	auth_store_init(auth, auth_tokens_clear);
 	if (rpc->config.token == RP_API_TOKEN_SIMPLE)
 		return auth;
@@ -111,7 +112,8 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 
 bool rp_auth_run(struct rp_auth *auth)
 {
-	bool busy = auth_hasher_run(auth->hasher);
+	bool has_checks = auth_passwords_run(auth->passwords);
+	bool has_hashes = auth_hasher_run(auth->hasher);
 
 	auth_tokens_expire(auth);
 	auth_logins_expire(auth);
@@ -120,13 +122,14 @@ bool rp_auth_run(struct rp_auth *auth)
 		auth->recheck(auth->recheck_ctx);
 		auth_logins_refresh(auth);
 	}
-	return auth_log_run(auth) || busy;
+	return auth_log_run(auth) || has_checks || has_hashes;
 }
 
 void rp_auth_destroy(struct rp_auth *auth)
 {
 	if (!auth)
 		return;
+	auth_passwords_free(auth->passwords);
 	auth_hasher_free(auth->hasher);
 	auth_tokens_clear(auth);
 	rp_hmap_free(&auth->tokens);

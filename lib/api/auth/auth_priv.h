@@ -12,6 +12,7 @@
  *
  *   store.c        the in-memory copy of the users and roles
  *   permission.c   the key ranges that a user may read and write
+ *   hasher.c       running bcrypt on other threads
  *   password.c     checking the password of a login
  *   token.c        the token table
  *   jwt.c          signing and verifying JWTs
@@ -31,6 +32,8 @@
 #include <base/util/span.h>
 #include <api/auth/auth.h>
 #include <api/rpc/call.h>
+
+#include "password_priv.h"
 
 typedef struct Authpb__Role Authpb__Role;
 typedef struct Authpb__User Authpb__User;
@@ -60,6 +63,8 @@ struct auth_user {
 	 * password invalidates them.
 	 */
 	uint64_t password_id;
+	/** The digest of the password that bcrypt has last verified, or zeros. */
+	struct auth_digest verified;
 	/**
 	 * The value of rp_auth.changes when the cache was built; 0 if the cache was never built.
 	 */
@@ -93,7 +98,6 @@ struct auth_token {
 };
 
 struct auth_jwt;
-struct auth_hasher;
 
 /** The state of the auth module. */
 struct rp_auth {
@@ -129,6 +133,7 @@ struct rp_auth {
 	uint64_t token_last;
 	struct auth_jwt *jwt; /**< The JWT keys; NULL if the node issues simple tokens. */
 	struct auth_hasher *hasher;
+	struct auth_passwords *passwords;
 	/** The requests that wait for a current store, by the address of their gRPC call. */
 	struct rp_hmap held;
 	struct rp_hash_key hash_key; /**< for the tables of tokens and of lease ids */
@@ -158,21 +163,6 @@ bool auth_user_has_role(const struct auth_user *u, const char *role);
 
 /** Returns true if the user was added with the option no_password. `u` may be NULL. */
 bool auth_user_has_no_password(const struct auth_user *u);
-
-/**
- * Returns the bcrypt hash with which to compare the password of a login. For a name that has no
- * password, the result is the hash of another user, or empty if no user has a password. The span
- * is valid until the next commit to the store.
- */
-struct rp_span auth_password_hash(const struct rp_auth *auth, const char *name);
-
-/**
- * Decides a login after the bcrypt thread has compared the password with `hash`.
- *
- * @param u The user whom the login names, or NULL if there is no such user.
- * @return NULL if the password proves the user. Otherwise a static text for the log.
- */
-const char *auth_password_fault(const struct auth_user *u, const char *hash, bool matches);
 
 /** Rebuilds a user's cached intervals if a user or a role has changed since the last build. */
 void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u);

@@ -17,6 +17,9 @@
 
 #include "service_priv.h"
 
+/* The approximate memory of a password check and of its task, without the password. */
+#define HASHING_BYTES 1024
+
 #define CHANGE_TEXT_BYTES 640
 
 /*
@@ -136,8 +139,25 @@ void auth_refuse(struct auth_call *c, const char *text)
 /* Drops the queued password of a cancelled call, which saves the bcrypt work. */
 static bool call_withdraw(struct rp_call *base)
 {
-	return auth_hasher_cancel(
-		RP_CONTAINER_OF(base, struct auth_call, base)->auth->hasher, base);
+	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
+
+	if (c->hashing)
+		auth_hasher_cancel(c->auth->hasher, c->hashing);
+	else if (c->check)
+		auth_password_cancel(c->check);
+	else
+		return false;
+	return true;
+}
+
+struct auth_requester auth_call_requester(struct auth_call *c, const char *password)
+{
+	rp_grpc_call_charge(c->base.call, (ssize_t)(HASHING_BYTES + strlen(password)));
+	return (struct auth_requester){
+		.owner = (uintptr_t)c->base.hold.caller,
+		.line = (uintptr_t)rp_grpc_call_conn(c->base.call),
+		.ctx = c,
+	};
 }
 
 static const struct rp_call_type call_type = {

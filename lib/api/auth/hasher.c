@@ -1,61 +1,66 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
 /*
- * The bcrypt thread; see hasher_priv.h. The thread shares only the two task lists and the fields
- * marked below with the control thread, under one mutex.
+ * The requests for bcrypt, and the tasks that they share; see hasher_priv.h.
  *
- * Unauthenticated clients can fill the queue with login attempts, so the queue is fair. Callers are
- * served round-robin, and so are the connections of one caller. When the queue is full, the newest
- * task of the busiest connection of the busiest caller is dropped.
+ * The requests of a waiting task are all in `unhashed`, those of a finished task are all in
+ * `unreported`, and those of a running task are in neither queue. A task that is not running ends
+ * with its last request.
  */
 #include <crypt.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
 
+#include <base/loop/loop.h>
+#include <base/loop/pool.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/turns.h>
 
 #include "hasher_priv.h"
 
 #define SALT_BYTES 16
+/* A request waits this long for its hash, so that a client's close can catch up with the login. */
+#define START_DELAY_NS (3 * RP_NS_PER_MS)
+/* The time for callbacks in one loop iteration. A callback may sign a token. */
+#define REPORTING_NS (2 * RP_NS_PER_MS)
 
-/* The position of a task among the queued tasks of one owner, which is a caller or a connection. */
-struct hasher_share {
-	const void *owner; /* Identifies the owner; never dereferenced. */
-	/* The value of the hasher's clock when the owner was last served or began to wait. */
-	uint64_t served;
-	/* The number of the owner's tasks that were queued when this task was added. */
-	uint32_t ahead;
-};
+enum task_state { TASK_WAITING, TASK_RUNNING, TASK_FINISHED };
 
 /* One password to hash or to check. */
 struct hash_task {
-	struct rp_list link;
-	struct hasher_share caller, conn;
-	/* The pending call; the bcrypt thread never dereferences this pointer. */
-	struct rp_call *call;
-	auth_hashed_fn done;
-	/* A login has these two fields instead of a call. `login_done` is NULL once detached. */
-	void *login;
-	auth_login_hashed_fn login_done;
-	struct rp_list started; /* A login's place in auth_hasher.logins. */
-	uint32_t cost;		/* The bcrypt cost, or 0 to check the password against `hash`. */
+	enum task_state state;
+	struct rp_list requests;
+	bool has_digest; /* The task is in auth_hasher.by_digest. */
+	struct rp_hmap_node by_digest;
+	struct auth_digest digest;
+
+	/* While the task is running, the fields below belong to the pool. */
+	struct rp_pool_task work;
+	uint32_t cost; /* The bcrypt cost, or 0 to check the password against `hash`. */
 	bool matches;
 	char hash[CRYPT_OUTPUT_SIZE];
 	char password[];
 };
 
-struct auth_hasher {
-	pthread_t thread;
-	bool started;
-	uint32_t count; /* The tasks that are queued, running or finished. Control thread only. */
-	struct rp_list logins; /* The tasks of logins, in any state. Control thread only. */
-	pthread_mutex_t mutex;
-	pthread_cond_t wake;
-	struct rp_list todo, done; /* Protected by the mutex. */
-	uint64_t clock;		   /* A logical clock for fairness. Protected by the mutex. */
-	bool stopping;		   /* Protected by the mutex. */
+struct auth_hash_request {
+	struct hash_task *task;
+	struct rp_list link; /* In the task's `requests`. */
+	struct rp_turn turn;
+	struct auth_requester requester;
+	uint64_t start_ns; /* The earliest time at which this request starts its task. */
 };
+
+struct auth_hasher {
+	struct rp_pool *pool;
+	struct rp_turns unhashed, unreported;
+	struct rp_hmap by_digest;
+	uint32_t task_count;
+	uint64_t *hashes;
+};
+
+/* ---- Tasks ---- */
 
 /* Runs bcrypt for one task, and stores the result in `hash` or `matches`. */
 static void task_hash(struct hash_task *j)
@@ -87,309 +92,282 @@ static void task_hash(struct hash_task *j)
 	free(data);
 }
 
-static struct hash_task *task_of(struct rp_list *n)
+static void task_run(struct rp_pool_task *work)
 {
-	return rp_list_entry(n, struct hash_task, link);
+	task_hash(RP_CONTAINER_OF(work, struct hash_task, work));
 }
 
-/*
- * Removes and returns the task of the owner that has waited longest. The mutex must be held, and
- * the queue must not be empty.
- */
-static struct hash_task *queue_pop(struct auth_hasher *h)
+static struct hash_task *task_new(const char *password, struct rp_span hash, uint32_t cost)
 {
-	struct hash_task *next = task_of(h->todo.next);
-	struct rp_list *n;
+	size_t length = strlen(password);
+	struct hash_task *task = rp_zalloc(sizeof(*task) + length + 1);
 
-	rp_list_foreach (n, &h->todo) {
-		struct hash_task *j = task_of(n);
-
-		if (j->caller.served < next->caller.served ||
-			(j->caller.served == next->caller.served &&
-				j->conn.served < next->conn.served))
-			next = j;
-	}
-	rp_list_unlink(&next->link);
-	h->clock++;
-	rp_list_foreach (n, &h->todo) {
-		if (task_of(n)->caller.owner == next->caller.owner)
-			task_of(n)->caller.served = h->clock;
-		if (task_of(n)->conn.owner == next->conn.owner)
-			task_of(n)->conn.served = h->clock;
-	}
-	return next;
+	rp_list_init(&task->requests);
+	task->cost = cost;
+	if (hash.length > 0)
+		memcpy(task->hash, hash.data, RP_MIN(hash.length, sizeof(task->hash) - 1));
+	memcpy(task->password, password, length + 1);
+	return task;
 }
 
-/* Places a new task behind an earlier task, if both tasks have the same owner. */
-static void share_follow(struct hasher_share *share, const struct hasher_share *earlier)
+static void task_free(struct hash_task *task)
 {
-	if (share->owner != earlier->owner)
+	explicit_bzero(task->password, strlen(task->password));
+	free(task);
+}
+
+static void task_end_if_unused(struct auth_hasher *h, struct hash_task *task)
+{
+	if (task->state == TASK_RUNNING || !rp_list_empty(&task->requests))
 		return;
-	share->served = earlier->served;
-	share->ahead++;
+	if (task->has_digest)
+		rp_hmap_remove(&h->by_digest, &task->by_digest);
+	h->task_count--;
+	task_free(task);
 }
 
-/* Appends a task to the queue. The mutex must be held. */
-static void queue_add(struct auth_hasher *h, struct hash_task *j)
+static uint64_t digest_key(const struct auth_digest *digest)
+{
+	uint64_t key;
+
+	memcpy(&key, digest->bytes, sizeof(key));
+	return key;
+}
+
+/* ---- Requests ---- */
+
+/* Returns the queue that has the requests of a task, or NULL. */
+static struct rp_turns *queue_of(struct auth_hasher *h, const struct hash_task *task)
+{
+	if (task->state == TASK_RUNNING)
+		return NULL;
+	return task->state == TASK_WAITING ? &h->unhashed : &h->unreported;
+}
+
+static void request_enqueue(struct auth_hasher *h, struct auth_hash_request *r)
+{
+	struct rp_turns *queue = queue_of(h, r->task);
+
+	if (queue)
+		rp_turns_add(queue, &r->turn, r->requester.owner, r->requester.line);
+}
+
+static void request_dequeue(struct auth_hasher *h, struct auth_hash_request *r)
+{
+	struct rp_turns *queue = queue_of(h, r->task);
+
+	if (queue)
+		rp_turns_remove(queue, &r->turn);
+}
+
+static void task_set_state(struct auth_hasher *h, struct hash_task *task, enum task_state state)
 {
 	struct rp_list *n;
 
-	j->caller.served = j->conn.served = ++h->clock;
-	rp_list_foreach (n, &h->todo) {
-		share_follow(&j->caller, &task_of(n)->caller);
-		share_follow(&j->conn, &task_of(n)->conn);
-	}
-	rp_list_push_back(&h->todo, &j->link);
+	RP_ASSERT(state == task->state + 1);
+	rp_list_foreach (n, &task->requests)
+		request_dequeue(h, rp_list_entry(n, struct auth_hash_request, link));
+	task->state = state;
+	rp_list_foreach (n, &task->requests)
+		request_enqueue(h, rp_list_entry(n, struct auth_hash_request, link));
 }
 
-/* Removes and returns the task that a full queue drops. The mutex must be held. */
-static struct hash_task *queue_drop(struct auth_hasher *h)
+static struct auth_hash_request *request_new(
+	struct auth_hasher *h, struct hash_task *task, const struct auth_requester *requester)
 {
-	struct hash_task *worst = task_of(h->todo.next);
-	struct rp_list *n;
+	struct auth_hash_request *r = rp_zalloc(sizeof(*r));
 
-	rp_list_foreach (n, &h->todo)
-		if (task_of(n)->caller.ahead >= worst->caller.ahead)
-			worst = task_of(n);
-	rp_list_foreach (n, &h->todo)
-		if (task_of(n)->caller.owner == worst->caller.owner &&
-			task_of(n)->conn.ahead >= worst->conn.ahead)
-			worst = task_of(n);
-	rp_list_unlink(&worst->link);
-	return worst;
+	r->task = task;
+	r->requester = *requester;
+	r->start_ns = rp_loop_clock_ns() + START_DELAY_NS;
+	rp_list_push_back(&task->requests, &r->link);
+	request_enqueue(h, r);
+	return r;
 }
 
-/* The main function of the bcrypt thread. */
-static void *hasher_main(void *arg)
+/* Takes over a new task, and returns its first request. */
+static struct auth_hash_request *task_add(
+	struct auth_hasher *h, struct hash_task *task, const struct auth_requester *requester)
 {
-	struct auth_hasher *h = arg;
+	h->task_count++;
+	return request_new(h, task, requester);
+}
 
-	pthread_setname_np(pthread_self(), "rp-bcrypt");
-	pthread_mutex_lock(&h->mutex);
-	for (;;) {
-		struct hash_task *j;
+/* Returns the request whose turn it is, or NULL, and ends that turn. The request stays queued. */
+static struct auth_hash_request *take_turn(struct rp_turns *queue)
+{
+	struct rp_turn *turn = rp_turns_first(queue);
 
-		while (!h->stopping && rp_list_empty(&h->todo))
-			pthread_cond_wait(&h->wake, &h->mutex);
-		if (h->stopping)
-			break;
-		j = queue_pop(h);
-		pthread_mutex_unlock(&h->mutex);
-		task_hash(j);
-		pthread_mutex_lock(&h->mutex);
-		rp_list_push_back(&h->done, &j->link);
+	if (!turn)
+		return NULL;
+	rp_turns_pass(queue);
+	return RP_CONTAINER_OF(turn, struct auth_hash_request, turn);
+}
+
+struct auth_hash_request *auth_hasher_make(struct auth_hasher *h, const char *password,
+	uint32_t cost, const struct auth_requester *requester)
+{
+	return task_add(h, task_new(password, (struct rp_span){0}, cost), requester);
+}
+
+struct auth_hash_request *auth_hasher_check(struct auth_hasher *h, const char *password,
+	struct rp_span hash, const struct auth_digest *digest,
+	const struct auth_requester *requester)
+{
+	struct hash_task *task = task_new(password, hash, /* cost= */ 0);
+
+	if (digest) {
+		task->has_digest = true;
+		task->digest = *digest;
+		rp_hmap_add(&h->by_digest, &task->by_digest, digest_key(digest));
 	}
-	pthread_mutex_unlock(&h->mutex);
+	return task_add(h, task, requester);
+}
+
+struct auth_hash_request *auth_hasher_join(struct auth_hasher *h, const struct auth_digest *digest,
+	const struct auth_requester *requester)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&h->by_digest, digest_key(digest));
+
+	for (; n; n = n->next) {
+		struct hash_task *task = RP_CONTAINER_OF(n, struct hash_task, by_digest);
+
+		if (memcmp(&task->digest, digest, sizeof(*digest)) == 0)
+			return request_new(h, task, requester);
+	}
 	return NULL;
 }
 
-struct auth_hasher *auth_hasher_new(void)
+struct auth_hash_request *auth_hasher_confirm(
+	struct auth_hasher *h, struct rp_span hash, const struct auth_requester *requester)
 {
-	struct auth_hasher *h = calloc(1, sizeof(*h));
+	struct hash_task *task = task_new("", hash, /* cost= */ 0);
 
-	RP_ASSERT(h != NULL);
-	pthread_mutex_init(&h->mutex, NULL);
-	pthread_cond_init(&h->wake, NULL);
-	rp_list_init(&h->logins);
-	rp_list_init(&h->todo);
-	rp_list_init(&h->done);
-	return h;
+	task->state = TASK_FINISHED;
+	task->matches = true;
+	return task_add(h, task, requester);
 }
 
-/* Erases the password and frees the task. */
-static void task_free(struct hash_task *j)
+void auth_hasher_cancel(struct auth_hasher *h, struct auth_hash_request *r)
 {
-	rp_list_remove(&j->started);
-	explicit_bzero(j->password, strlen(j->password));
-	free(j);
+	request_dequeue(h, r);
+	rp_list_remove(&r->link);
+	task_end_if_unused(h, r->task);
+	free(r);
 }
 
-void auth_hasher_free(struct auth_hasher *h)
-{
-	struct rp_list *n;
+/* ---- The hasher ---- */
 
-	if (!h)
-		return;
-	if (h->started) {
-		pthread_mutex_lock(&h->mutex);
-		h->stopping = true;
-		pthread_cond_signal(&h->wake);
-		pthread_mutex_unlock(&h->mutex);
-		pthread_join(h->thread, NULL);
+static void collect_tasks(struct auth_hasher *h)
+{
+	for (struct rp_pool_task *w = rp_pool_take(h->pool); w; w = rp_pool_take(h->pool)) {
+		struct hash_task *task = RP_CONTAINER_OF(w, struct hash_task, work);
+
+		task_set_state(h, task, TASK_FINISHED);
+		task_end_if_unused(h, task);
 	}
-	while ((n = rp_list_pop_front(&h->todo)) || (n = rp_list_pop_front(&h->done)))
-		task_free(rp_list_entry(n, struct hash_task, link));
-	pthread_cond_destroy(&h->wake);
-	pthread_mutex_destroy(&h->mutex);
-	free(h);
 }
 
-/* Queues a task, and takes ownership of the task. Returns false if the task was dropped. */
-static bool hasher_add(struct auth_hasher *h, struct hash_task *j)
+static void start_tasks(struct auth_hasher *h)
 {
-	struct rp_call *c = j->call;
-	struct hash_task *dropped = NULL;
-	bool queued;
+	while (rp_pool_has_space(h->pool)) {
+		struct auth_hash_request *r = take_turn(&h->unhashed);
 
-	if (!h->started && pthread_create(&h->thread, NULL, hasher_main, h) != 0) {
-		task_free(j);
-		return false;
+		/* A request that is too new loses its turn, so that it cannot block the others. */
+		if (!r || rp_loop_clock_ns() < r->start_ns)
+			return;
+		task_set_state(h, r->task, TASK_RUNNING);
+		*h->hashes += 1;
+		rp_pool_submit(h->pool, &r->task->work);
 	}
-	h->started = true;
-	if (c) {
-		j->caller.owner = c->hold.caller;
-		j->conn.owner = rp_grpc_call_conn(c->call);
-		rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
-	}
-	pthread_mutex_lock(&h->mutex);
-	queue_add(h, j);
-	if (h->count < AUTH_HASHER_QUEUE_MAX)
-		h->count++;
-	else
-		dropped = queue_drop(h);
-	pthread_cond_signal(&h->wake);
-	pthread_mutex_unlock(&h->mutex);
-	if (!dropped)
-		return true;
-	queued = dropped != j;
-	if (queued && dropped->login)
-		dropped->login_done(dropped->login, NULL, false);
-	else if (queued)
-		rp_call_fail(dropped->call, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
-	task_free(dropped);
-	return queued;
 }
 
-/* Removes the queued task of a call or of a login. Returns false if the queue has no such task. */
-static bool cancel(struct auth_hasher *h, const void *owner)
+static void report(struct auth_hasher *h, struct auth_hash_request *r)
 {
-	struct hash_task *found = NULL;
-	struct rp_list *n;
+	struct auth_requester requester = r->requester;
+	bool matches = r->task->matches;
+	char hash[CRYPT_OUTPUT_SIZE];
 
-	pthread_mutex_lock(&h->mutex);
-	rp_list_foreach (n, &h->todo) {
-		if (task_of(n)->call == owner || task_of(n)->login == owner) {
-			found = task_of(n);
-			rp_list_unlink(n);
-			break;
-		}
-	}
-	pthread_mutex_unlock(&h->mutex);
-	if (!found)
-		return false;
-	h->count--;
-	task_free(found);
-	return true;
+	/* The task may end with the request. */
+	memcpy(hash, r->task->hash, sizeof(hash));
+	auth_hasher_cancel(h, r);
+	requester.done(requester.ctx, hash, matches);
 }
 
-bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
+static void report_results(struct auth_hasher *h)
 {
-	return cancel(h, c);
-}
+	uint64_t end_ns = rp_loop_clock_ns() + REPORTING_NS;
 
-void auth_hasher_detach_login(struct auth_hasher *h, const void *login)
-{
-	struct rp_list *n;
+	do {
+		struct auth_hash_request *r = take_turn(&h->unreported);
 
-	if (cancel(h, login))
-		return;
-	rp_list_foreach (n, &h->logins)
-		if (rp_list_entry(n, struct hash_task, started)->login == login)
-			rp_list_entry(n, struct hash_task, started)->login_done = NULL;
-}
-
-static struct hash_task *task_new(const char *password, struct rp_call *c, auth_hashed_fn done)
-{
-	size_t length = strlen(password);
-	struct hash_task *j = calloc(1, sizeof(*j) + length + 1);
-
-	RP_ASSERT(j != NULL);
-	rp_list_init(&j->link);
-	rp_list_init(&j->started);
-	j->call = c;
-	j->done = done;
-	memcpy(j->password, password, length + 1);
-	return j;
-}
-
-bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, struct rp_call *c,
-	auth_hashed_fn done)
-{
-	struct hash_task *j = task_new(password, c, done);
-
-	j->cost = cost;
-	return hasher_add(h, j);
-}
-
-bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
-	struct rp_call *c, auth_hashed_fn done)
-{
-	struct hash_task *j = task_new(password, c, done);
-	size_t length = strlen(hash);
-
-	memcpy(j->hash, hash, RP_MIN(length, sizeof(j->hash) - 1));
-	return hasher_add(h, j);
-}
-
-void auth_hasher_check_login(struct auth_hasher *h, const char *password, struct rp_span hash,
-	uint64_t source, auth_login_hashed_fn done, void *login)
-{
-	struct hash_task *j = task_new(password, NULL, NULL);
-
-	if (hash.length > 0)
-		memcpy(j->hash, hash.data, RP_MIN(hash.length, sizeof(j->hash) - 1));
-	/* An odd number differs from the address of every caller of the etcd API. */
-	j->caller.owner = (const void *)(uintptr_t)(source << 1 | 1);
-	j->conn.owner = j->login = login;
-	j->login_done = done;
-	rp_list_push_back(&h->logins, &j->started);
-	if (!hasher_add(h, j))
-		done(login, NULL, false);
+		if (!r)
+			return;
+		report(h, r);
+	} while (rp_loop_clock_ns() < end_ns);
 }
 
 bool auth_hasher_run(struct auth_hasher *h)
 {
-	struct rp_list done, *n;
-
-	if (h->count == 0)
+	if (h->task_count == 0)
 		return false;
-	rp_list_init(&done);
-	pthread_mutex_lock(&h->mutex);
-	rp_list_splice_back(&done, &h->done);
-	pthread_mutex_unlock(&h->mutex);
-	while ((n = rp_list_pop_front(&done))) {
-		struct hash_task *j = rp_list_entry(n, struct hash_task, link);
-
-		h->count--;
-		if (j->call)
-			j->done(j->call, j->hash, j->matches);
-		else if (j->login_done)
-			j->login_done(j->login, j->hash, j->matches);
-		task_free(j);
-	}
-	return h->count > 0;
+	collect_tasks(h);
+	start_tasks(h);
+	report_results(h);
+	return h->task_count > 0;
 }
+
+struct auth_hasher *auth_hasher_new(uint64_t *hashes)
+{
+	const struct rp_pool_config config = {
+		.name = "rp-bcrypt", .run = task_run, .tasks_per_thread = 1, .event_fd = -1};
+	struct auth_hasher *h = rp_zalloc(sizeof(*h));
+
+	h->pool = rp_pool_new(&config);
+	h->hashes = hashes;
+	rp_turns_init(&h->unhashed);
+	rp_turns_init(&h->unreported);
+	return h;
+}
+
+static void queue_free(struct auth_hasher *h, struct rp_turns *queue)
+{
+	for (struct auth_hash_request *r = take_turn(queue); r; r = take_turn(queue))
+		auth_hasher_cancel(h, r);
+	rp_turns_free(queue);
+}
+
+void auth_hasher_free(struct auth_hasher *h)
+{
+	rp_pool_stop(h->pool);
+	collect_tasks(h);
+	rp_pool_destroy(h->pool);
+	queue_free(h, &h->unhashed);
+	queue_free(h, &h->unreported);
+	rp_hmap_free(&h->by_digest);
+	free(h);
+}
+
+/* ---- Hashing on the calling thread ---- */
 
 char *auth_hash_make(const char *password, uint32_t cost)
 {
-	struct hash_task *j = task_new(password, NULL, NULL);
+	struct hash_task *task = task_new(password, (struct rp_span){0}, cost);
 	char *hash;
 
-	j->cost = cost;
-	task_hash(j);
-	hash = j->hash[0] != '\0' ? strdup(j->hash) : NULL;
-	task_free(j);
+	task_hash(task);
+	hash = task->hash[0] != '\0' ? strdup(task->hash) : NULL;
+	task_free(task);
 	return hash;
 }
 
 bool auth_hash_matches(const char *password, const char *hash)
 {
-	struct hash_task *j = task_new(password, NULL, NULL);
+	struct hash_task *task = task_new(password, rp_span_of(hash), /* cost= */ 0);
 	bool matches;
 
-	memcpy(j->hash, hash, RP_MIN(strlen(hash), sizeof(j->hash) - 1));
-	task_hash(j);
-	matches = j->matches;
-	task_free(j);
+	task_hash(task);
+	matches = task->matches;
+	task_free(task);
 	return matches;
 }

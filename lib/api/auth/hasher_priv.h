@@ -2,85 +2,93 @@
 #pragma once
 
 /*
- * Password hashing with bcrypt on a background thread.
+ * Password hashing with bcrypt on background threads.
  *
  * One hash takes about 50 ms at the default cost, which would stall every client of the control
- * thread. The control thread therefore queues a task for a pending call, and later collects the
- * result with auth_hasher_run(). Call all functions from the control thread.
+ * thread. The control thread therefore makes a request, and auth_hasher_run() reports the result.
+ *
+ * - Requests with the same digest share one hash.
+ * - Requesters take turns, both for the threads and for the reporting of the results.
+ * - No hash starts unless a request still waits for it.
+ *
+ * Each request belongs to a connection or a call, whose limits therefore bound the requests.
+ * Call all functions from the control thread.
  */
 
-#include <api/rpc/call.h>
+#include <stdbool.h>
+#include <stdint.h>
 
-/** The most tasks that may be outstanding at once. */
-#define AUTH_HASHER_QUEUE_MAX 1024u
-#define AUTH_TEXT_TOO_MANY "etcdserver: too many requests"
+#include <base/util/span.h>
 
 struct auth_hasher;
+struct auth_hash_request;
+
+/** A keyed hash of a user name, a stored hash and a password, which no client can predict. */
+struct auth_digest {
+	uint8_t bytes[32];
+};
 
 /**
- * Receives the result of a task, on the control thread.
+ * Receives the result of a request, which has ended with this call.
  *
- * @param c The pending call of the task. The client of the call may have gone.
  * @param hash The new hash, or the hash that was checked. An empty string means that hashing
- * failed.
- * @param matches For auth_hasher_check(): the password is correct.
+ *   failed.
+ * @param matches For a check: the password is correct.
  */
-typedef void (*auth_hashed_fn)(struct rp_call *c, const char *hash, bool matches);
+typedef void (*auth_hashed_fn)(void *ctx, const char *hash, bool matches);
 
-/** Creates a hasher; never returns NULL. The thread starts with the first task. */
-struct auth_hasher *auth_hasher_new(void);
+/** Says whose turn a request takes (base/util/turns.h), and who gets the result. */
+struct auth_requester {
+	uint64_t owner, line;
+	auth_hashed_fn done;
+	void *ctx;
+};
 
 /**
- * Waits for the running task, drops all other tasks without a callback, and frees `h`, which may be
- * NULL.
+ * Creates a hasher; never returns NULL. The threads start with the first requests.
+ *
+ * @param hashes A counter of the hashes that have started.
  */
+struct auth_hasher *auth_hasher_new(uint64_t *hashes);
+
+/** Waits for the running hashes, drops all requests without a callback, and frees `h`. */
 void auth_hasher_free(struct auth_hasher *h);
 
 /**
- * Queues a task that hashes a password with a random salt. A full queue drops a task of the busiest
- * caller, and fails that task's call with RESOURCE_EXHAUSTED.
+ * Requests the hash of a password with a random salt.
  *
  * @param password Copied.
  * @param cost The bcrypt cost, from 4 to 31.
- * @param c A pending call, which must exist until `done` runs or auth_hasher_cancel() succeeds.
- * @return false if this task was not queued. The caller must then fail `c`.
+ * @return The request, which is valid until its callback begins or until auth_hasher_cancel().
  */
-bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, struct rp_call *c,
-	auth_hashed_fn done);
+struct auth_hash_request *auth_hasher_make(struct auth_hasher *h, const char *password,
+	uint32_t cost, const struct auth_requester *requester);
 
 /**
- * Queues a task that compares a password with `hash`, which is copied. Otherwise works like
- * auth_hasher_make().
- */
-bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
-	struct rp_call *c, auth_hashed_fn done);
-
-/**
- * Removes the task of a call from the queue.
+ * Requests the comparison of a password with `hash`, which is copied. Returns as auth_hasher_make()
+ * does.
  *
- * @return false if the call has no queued task. A task that has started still delivers its result.
+ * @param digest Lets auth_hasher_join() find the comparison. May be NULL.
  */
-bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c);
+struct auth_hash_request *auth_hasher_check(struct auth_hasher *h, const char *password,
+	struct rp_span hash, const struct auth_digest *digest,
+	const struct auth_requester *requester);
 
-/** Receives the result of a login's task like auth_hashed_fn. `hash` is NULL for a dropped task. */
-typedef void (*auth_login_hashed_fn)(void *login, const char *hash, bool matches);
+/** Requests the result of an earlier comparison with this digest. Returns NULL if none is left. */
+struct auth_hash_request *auth_hasher_join(struct auth_hasher *h, const struct auth_digest *digest,
+	const struct auth_requester *requester);
+
+/** Requests a report that a password matches `hash`, for a password that is known to match. */
+struct auth_hash_request *auth_hasher_confirm(
+	struct auth_hasher *h, struct rp_span hash, const struct auth_requester *requester);
+
+/** Ends a request without a callback. */
+void auth_hasher_cancel(struct auth_hasher *h, struct auth_hash_request *request);
 
 /**
- * Queues a task that compares a password with `hash` for a login (login.h). If the queue drops this
- * task at once, `done` runs before the function returns.
+ * Starts hashes, and reports results for a bounded time.
  *
- * @param source Takes the place of the caller when callers take turns.
- */
-void auth_hasher_check_login(struct auth_hasher *h, const char *password, struct rp_span hash,
-	uint64_t source, auth_login_hashed_fn done, void *login);
-
-/** Withdraws the task of a login, or discards the result if the task has started. */
-void auth_hasher_detach_login(struct auth_hasher *h, const void *login);
-
-/**
- * Runs the callbacks of the finished tasks.
- *
- * @return true if tasks are still outstanding.
+ * @return true if requests or hashes are still outstanding.
  */
 bool auth_hasher_run(struct auth_hasher *h);
 

@@ -43,7 +43,7 @@ struct rp_login {
 	uint64_t expiry_ns; /* The expiry of the client's JWT, or RP_NEVER. */
 	enum rp_login_status failure;
 	const char *failure_reason;
-	bool hashing;
+	struct auth_password_check *check; /* NULL unless the password is being checked. */
 	size_t text_bytes;
 	char texts[];
 };
@@ -173,27 +173,33 @@ static void admit(struct rp_login *l, const char *name)
 	send_rights(l);
 }
 
-static void on_hashed(void *ctx, const char *hash, bool matches)
+static void on_checked(void *ctx, const char *fault)
 {
 	struct rp_login *l = ctx;
 	const struct auth_user *u = auth_user_find(l->auth, l->request.user);
-	const char *fault;
 
-	l->hashing = false;
-	if (!hash)
-		fail(l, RP_LOGIN_UNAVAILABLE, AUTH_TEXT_TOO_MANY);
-	else if ((fault = auth_password_fault(u, hash, matches)))
-		refuse(l, fault,
-			auth_user_has_no_password(u) ? AUTH_TEXT_NO_PASSWORD : AUTH_TEXT_FAILED);
-	else
+	l->check = NULL;
+	if (!fault)
 		admit(l, l->request.user);
+	else if (auth_user_has_no_password(u))
+		refuse(l, fault, AUTH_TEXT_NO_PASSWORD);
+	else
+		refuse(l, fault, AUTH_TEXT_FAILED);
 }
 
 static void check_password(struct rp_login *l)
 {
-	l->hashing = true;
-	auth_hasher_check_login(l->auth->hasher, l->request.password,
-		auth_password_hash(l->auth, l->request.user), l->request.source, on_hashed, l);
+	const char *name = l->request.user;
+	const struct auth_credentials credentials = {
+		.name = name,
+		.password = l->request.password,
+		/* An odd number differs from the address of every caller of the etcd API. */
+		.owner = l->request.source << 1 | 1,
+		/* A connection has only one login, so the user names of a source take turns. */
+		.line = rp_hash(&l->auth->hash_key, name, strlen(name)),
+	};
+
+	l->check = auth_password_check(l->auth->passwords, &credentials, on_checked, l);
 }
 
 static void check_token(struct rp_login *l)
@@ -232,8 +238,8 @@ static void on_begin(struct rp_login *l)
 static void on_end(struct rp_login *l)
 {
 	rp_list_unlink(&l->link);
-	if (l->hashing)
-		auth_hasher_detach_login(l->auth->hasher, l);
+	if (l->check)
+		auth_password_cancel(l->check);
 	send_to_home(l, RP_LOGIN_EVENT_RELEASED);
 }
 

@@ -1,14 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The password check that Authenticate and the logins of the shards' protocols share. Every login
- * costs one bcrypt hash, so the time of a failure does not show whether the user exists.
- */
+/* Checks the passwords of logins, and remembers the right ones; see password_priv.h. */
+
+#include <stdlib.h>
+
+#include <mbedtls/md.h>
 
 #include <authpb/auth.pb-c.h>
+#include <base/loop/loop.h>
+#include <base/util/alloc.h>
+#include <base/util/assert.h>
 #include <base/util/fnv.h>
+#include <base/util/turns.h>
 
 #include "auth_priv.h"
+
+/* The pace of guesses, which is about that of bcrypt on five CPUs at the default cost. */
+#define GUESS_NS (10 * RP_NS_PER_MS)
+#define GUESS_BURST 64
+/* The most checks that one loop iteration compares. */
+#define COMPARISONS_MAX 256
+
+/* A check is in `uncompared` until it has a request. */
+struct auth_password_check {
+	struct auth_passwords *passwords;
+	struct rp_list link;
+	struct rp_turn turn;
+	struct auth_hash_request *request;
+	struct auth_credentials credentials;
+	struct auth_digest digest;
+	auth_checked_fn done;
+	void *ctx;
+};
+
+struct auth_passwords {
+	struct rp_auth *auth;
+	struct rp_hash_key secret[2]; /* The key of the digests, which never leaves the process. */
+	struct rp_list checks;
+	struct rp_turns uncompared;
+	uint64_t paid_ns; /* The time by which the past guesses fit the pace. */
+};
 
 bool auth_user_has_no_password(const struct auth_user *u)
 {
@@ -20,7 +51,11 @@ static bool has_hash(const struct auth_user *u)
 	return u && !auth_user_has_no_password(u) && u->m->password.len > 0;
 }
 
-struct rp_span auth_password_hash(const struct rp_auth *auth, const char *name)
+/*
+ * Returns the bcrypt hash with which to compare the password of a login. For a name that has no
+ * password, the result is the hash of another user, or empty if no user has a password.
+ */
+static struct rp_span hash_for(const struct rp_auth *auth, const char *name)
 {
 	const struct auth_user *u = auth_user_find(auth, name);
 	uint64_t first = rp_fnv1a(RP_FNV1A_BASIS, name, strlen(name)) >> 8;
@@ -31,15 +66,151 @@ struct rp_span auth_password_hash(const struct rp_auth *auth, const char *name)
 	return has_hash(u) ? rp_rpc_span(u->m->password) : (struct rp_span){0};
 }
 
-const char *auth_password_fault(const struct auth_user *u, const char *hash, bool matches)
+/* Returns NULL if the comparison with `hash` proves the user `u`, or else the reason. */
+static const char *fault_of(const struct auth_user *u, const char *hash, bool matches)
 {
 	if (!u)
 		return "the user does not exist";
 	if (!has_hash(u))
 		return "the user has no password";
-	/* The password may have changed while the bcrypt thread worked. */
+	/* The password may have changed while the check waited. */
 	if (!matches || u->m->password.len != strlen(hash) ||
 		memcmp(u->m->password.data, hash, u->m->password.len) != 0)
 		return "the password is wrong";
 	return NULL;
+}
+
+/* Computes the HMAC-SHA-256 of the credentials and of the hash that they must match. */
+static struct auth_digest digest_of(
+	const struct auth_passwords *p, const struct auth_credentials *c, struct rp_span hash)
+{
+	struct auth_digest digest;
+	mbedtls_md_context_t md;
+	int rc;
+
+	mbedtls_md_init(&md);
+	rc = mbedtls_md_setup(&md, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), /* hmac= */ 1);
+	RP_ASSERT(rc == 0);
+	rc |= mbedtls_md_hmac_starts(&md, (const uint8_t *)p->secret, sizeof(p->secret));
+	/* The terminators separate the fields. */
+	rc |= mbedtls_md_hmac_update(&md, (const uint8_t *)c->name, strlen(c->name) + 1);
+	rc |= mbedtls_md_hmac_update(&md, (const uint8_t *)c->password, strlen(c->password) + 1);
+	rc |= mbedtls_md_hmac_update(&md, hash.data, hash.length);
+	rc |= mbedtls_md_hmac_finish(&md, digest.bytes);
+	RP_ASSERT(rc == 0);
+	mbedtls_md_free(&md);
+	return digest;
+}
+
+/* The comparison need not take constant time, because no client can compute a digest. */
+static bool is_remembered(const struct auth_user *u, const struct auth_digest *digest)
+{
+	return u && memcmp(&u->verified, digest, sizeof(*digest)) == 0;
+}
+
+static void check_free(struct auth_password_check *check)
+{
+	rp_list_remove(&check->link);
+	free(check);
+}
+
+static void on_hashed(void *ctx, const char *hash, bool matches)
+{
+	struct auth_password_check *check = ctx;
+	struct auth_passwords *p = check->passwords;
+	struct auth_user *u = auth_user_find(p->auth, check->credentials.name);
+	const char *fault = fault_of(u, hash, matches);
+
+	if (!fault && !is_remembered(u, &check->digest)) {
+		u->verified = check->digest;
+		/* A guess that was right does not count against the pace. */
+		p->paid_ns -= RP_MIN(p->paid_ns, GUESS_NS);
+	}
+	check->done(check->ctx, fault);
+	check_free(check);
+}
+
+/* Gives a check its request. Returns true if the check is a guess. */
+static bool request_result(struct auth_passwords *p, struct auth_password_check *check)
+{
+	const struct auth_credentials *c = &check->credentials;
+	const struct auth_requester requester = {c->owner, c->line, on_hashed, check};
+	struct auth_hasher *hasher = p->auth->hasher;
+	struct rp_span hash = hash_for(p->auth, c->name);
+
+	check->digest = digest_of(p, c, hash);
+	if (is_remembered(auth_user_find(p->auth, c->name), &check->digest))
+		check->request = auth_hasher_confirm(hasher, hash, &requester);
+	else
+		check->request = auth_hasher_join(hasher, &check->digest, &requester);
+	if (check->request)
+		return false;
+	check->request = auth_hasher_check(hasher, c->password, hash, &check->digest, &requester);
+	return true;
+}
+
+bool auth_passwords_run(struct auth_passwords *p)
+{
+	for (unsigned i = 0; i < COMPARISONS_MAX; i++) {
+		struct rp_turn *turn = rp_turns_first(&p->uncompared);
+		uint64_t now_ns;
+		bool is_guess;
+
+		if (!turn)
+			return false;
+		now_ns = rp_loop_clock_ns();
+		if (p->paid_ns >= now_ns + GUESS_BURST * GUESS_NS)
+			return true;
+		is_guess = request_result(p, RP_CONTAINER_OF(turn, struct auth_password_check, turn));
+		if (is_guess) {
+			p->paid_ns = RP_MAX(p->paid_ns, now_ns) + GUESS_NS;
+			rp_turns_pass(&p->uncompared);
+		}
+		rp_turns_remove(&p->uncompared, turn);
+	}
+	return true;
+}
+
+struct auth_password_check *auth_password_check(struct auth_passwords *p,
+	const struct auth_credentials *credentials, auth_checked_fn done, void *ctx)
+{
+	struct auth_password_check *check = rp_malloc(sizeof(*check));
+
+	*check = (struct auth_password_check){
+		.passwords = p, .credentials = *credentials, .done = done, .ctx = ctx};
+	rp_list_push_back(&p->checks, &check->link);
+	rp_turns_add(&p->uncompared, &check->turn, credentials->owner, credentials->line);
+	return check;
+}
+
+void auth_password_cancel(struct auth_password_check *check)
+{
+	struct auth_passwords *p = check->passwords;
+
+	if (check->request)
+		auth_hasher_cancel(p->auth->hasher, check->request);
+	else
+		rp_turns_remove(&p->uncompared, &check->turn);
+	check_free(check);
+}
+
+struct auth_passwords *auth_passwords_new(struct rp_auth *auth)
+{
+	struct auth_passwords *p = rp_zalloc(sizeof(*p));
+
+	p->auth = auth;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(p->secret); i++)
+		p->secret[i] = rp_hash_key_random();
+	rp_list_init(&p->checks);
+	rp_turns_init(&p->uncompared);
+	return p;
+}
+
+void auth_passwords_free(struct auth_passwords *p)
+{
+	while (!rp_list_empty(&p->checks))
+		auth_password_cancel(rp_list_entry(p->checks.next, struct auth_password_check, link));
+	rp_turns_free(&p->uncompared);
+	explicit_bzero(p->secret, sizeof(p->secret));
+	free(p);
 }

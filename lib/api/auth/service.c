@@ -71,20 +71,19 @@ AUTH_HANDLER(status, AuthStatusRequest, auth_status_request, false)
 
 /* ---- Authenticate ---- */
 
-/* Continues Authenticate after the bcrypt thread has checked the password against `hash`. */
-static void authenticate_checked(struct rp_call *base, const char *hash, bool matches)
+/* Continues Authenticate after the check of the password. */
+static void authenticate_checked(void *ctx, const char *fault)
 {
 	Etcdserverpb__AuthenticateResponse m = ETCDSERVERPB__AUTHENTICATE_RESPONSE__INIT;
-	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
+	struct auth_call *c = ctx;
 	struct rp_auth *auth = c->auth;
 	const Etcdserverpb__AuthenticateRequest *request;
 	struct auth_user *u;
-	const char *fault;
 	char *text;
 
+	c->check = NULL;
 	request = (const void *)c->base.request;
 	u = auth_user_find(auth, request->name);
-	fault = auth_password_fault(u, hash, matches);
 	if (fault) {
 		auth->rpc->stats.auth_failed++;
 		auth_log_refusal(auth, "login failed", c->actor, fault);
@@ -112,13 +111,16 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 
 AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 {
-	const char *hash =
-		auth_name_copy(&c->base.arena, rp_rpc_bytes(auth_password_hash(auth, r->name)));
+	struct auth_requester requester;
+	struct auth_credentials credentials;
 
 	c->actor = auth_log_actor(&c->base.arena, c->base.call, r->name);
-	if (!auth->enabled)
+	if (!auth->enabled) {
 		auth_refuse(c, AUTH_TEXT_OFF);
-	else if (!auth_hasher_check(
-			 auth->hasher, r->password, hash, &c->base, authenticate_checked))
-		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
+		return;
+	}
+	requester = auth_call_requester(c, r->password);
+	credentials =
+		(struct auth_credentials){r->name, r->password, requester.owner, requester.line};
+	c->check = auth_password_check(auth->passwords, &credentials, authenticate_checked, c);
 }

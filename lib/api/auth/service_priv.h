@@ -15,7 +15,6 @@
 #include <string.h>
 
 #include "auth_priv.h"
-#include "hasher_priv.h"
 
 /** Error texts. The texts without the prefix "ringpost:" are etcd's and must not change. */
 #define AUTH_TEXT_ROLE_EMPTY "etcdserver: role name is empty"
@@ -56,7 +55,13 @@ struct auth_call {
 	const char *actor;
 	/** A description of the change, for the log. */
 	const char *change;
+	/** What the call waits for before its change or its response. Both may be NULL. */
+	struct auth_hash_request *hashing;
+	struct auth_password_check *check;
 };
+
+/** Charges a call for waiting with a password, and returns whose turn the call takes. */
+struct auth_requester auth_call_requester(struct auth_call *c, const char *password);
 
 /** The writes of one change, which the store applies atomically. */
 struct auth_change {

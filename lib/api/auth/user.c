@@ -43,33 +43,42 @@ static void hash_password(
 	struct rp_auth *auth = c->auth;
 	uint32_t cost =
 		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST;
-	const char *hash = NULL;
+	struct auth_requester requester = auth_call_requester(c, password);
+	const char *hash;
 
-	if (password[0] == '\0' && given[0] == '\0')
+	requester.done = hashed;
+	if (password[0] != '\0') {
+		c->hashing = auth_hasher_make(auth->hasher, password, cost, &requester);
+		return;
+	}
+	if (given[0] == '\0') {
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_PASSWORD_EMPTY);
-	else if (password[0] == '\0' && !(hash = decode_client_hash(c, given)))
+		return;
+	}
+	hash = decode_client_hash(c, given);
+	if (!hash) {
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
 			"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
-	else if (hash ? !auth_hasher_check(auth->hasher, "", hash, &c->base, hashed)
-		      : !auth_hasher_make(auth->hasher, password, cost, &c->base, hashed))
-		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
+		return;
+	}
+	c->hashing =
+		auth_hasher_check(auth->hasher, "", rp_span_of(hash), /* digest= */ NULL, &requester);
 }
 
 /*
  * Stores a result of the bcrypt thread in c->hash. Fails the call and returns NULL if hashing
  * failed, if the hash is that of the empty password, or if the caller no longer has the role root.
  */
-static struct auth_call *store_hash(struct rp_call *base, const char *hash, bool empty)
+static struct auth_call *store_hash(struct auth_call *c, const char *hash, bool empty)
 {
-	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
+	struct rp_call *base = &c->base;
 	const char *message = AUTH_TEXT_DENIED;
-	struct rp_api_caller caller = {0};
+	struct rp_api_caller caller;
 	char *copy;
 	int code;
 
-	/* A caller that has gone counts as anonymous. */
-	if (base->call)
-		caller = rp_auth_identify(c->auth, base->call);
+	c->hashing = NULL;
+	caller = rp_auth_identify(c->auth, base->call);
 	code = rp_auth_check_user(c->auth, &caller, true, &message);
 	if (code != RP_GRPC_OK) {
 		rp_call_fail(base, code, message);
@@ -111,9 +120,9 @@ static void user_add(struct auth_call *c)
 	auth_change_propose(&d, true, "added the user \"%s\"", r->name);
 }
 
-static void user_add_hashed(struct rp_call *base, const char *hash, bool matches)
+static void user_add_hashed(void *ctx, const char *hash, bool matches)
 {
-	struct auth_call *c = store_hash(base, hash, matches);
+	struct auth_call *c = store_hash(ctx, hash, matches);
 
 	if (c)
 		user_add(c);
@@ -152,9 +161,9 @@ static void user_change_password(struct auth_call *c)
 	auth_change_propose(&d, true, "changed the password of the user \"%s\"", r->name);
 }
 
-static void password_hashed(struct rp_call *base, const char *hash, bool matches)
+static void password_hashed(void *ctx, const char *hash, bool matches)
 {
-	struct auth_call *c = store_hash(base, hash, matches);
+	struct auth_call *c = store_hash(ctx, hash, matches);
 
 	if (c)
 		user_change_password(c);

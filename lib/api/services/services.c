@@ -96,7 +96,7 @@ uint64_t rp_api_run(struct rp_api *api, uint64_t now_ns)
 	rp_etcd_service_run(api->etcd);
 	busy = rp_auth_run(api->auth);
 	next_ns = RP_MIN(rp_etcd_service_next_ns(api->etcd), rp_auth_next_ns(api->auth));
-	/* The hashing thread does not wake the loop, so the loop polls for its results. */
+	/* The hashing threads do not wake the loop, so the loop polls for their results. */
 	return RP_MIN(busy ? now_ns + RP_NS_PER_MS : RP_NEVER, next_ns);
 }
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_loop = static_library('rp_loop',
-	'loop.c',
-	dependencies: [dep_util],
+	'loop.c', 'pool.c',
+	dependencies: [dep_util, dep_threads],
 )
 dep_loop = declare_dependency(link_with: lib_loop,
-	dependencies: [dep_util])
+	dependencies: [dep_util, dep_threads])

@@ -142,6 +142,7 @@ static void metrics_mvcc(struct control_metrics *metrics, struct rp_metrics *m)
 	ADD(auth_tokens, e.auth_tokens);
 	ADD(auth_authenticated, e.authenticated);
 	ADD(auth_failed, e.auth_failed);
+	ADD(auth_hashes, e.auth_hashes);
 	ADD(auth_denied, e.auth_denied);
 	ADD(auth_bad_tokens, e.auth_bad_tokens);
 }
