@@ -196,12 +196,9 @@ static struct auth_hash_request *task_add(
 /* Returns the request whose turn it is, or NULL, and ends that turn. The request stays queued. */
 static struct auth_hash_request *take_turn(struct rp_turns *queue)
 {
-	struct rp_turn *turn = rp_turns_first(queue);
+	struct rp_turn *turn = rp_turns_take(queue);
 
-	if (!turn)
-		return NULL;
-	rp_turns_pass(queue);
-	return RP_CONTAINER_OF(turn, struct auth_hash_request, turn);
+	return turn ? RP_CONTAINER_OF(turn, struct auth_hash_request, turn) : NULL;
 }
 
 struct auth_hash_request *auth_hasher_make(struct auth_hasher *h, const char *password,

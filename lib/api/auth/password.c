@@ -161,7 +161,8 @@ bool auth_passwords_run(struct auth_passwords *p)
 		now_ns = rp_loop_clock_ns();
 		if (p->paid_ns >= now_ns + GUESS_BURST * GUESS_NS)
 			return true;
-		is_guess = request_result(p, RP_CONTAINER_OF(turn, struct auth_password_check, turn));
+		is_guess =
+			request_result(p, RP_CONTAINER_OF(turn, struct auth_password_check, turn));
 		if (is_guess) {
 			p->paid_ns = RP_MAX(p->paid_ns, now_ns) + GUESS_NS;
 			rp_turns_pass(&p->uncompared);
@@ -209,7 +210,8 @@ struct auth_passwords *auth_passwords_new(struct rp_auth *auth)
 void auth_passwords_free(struct auth_passwords *p)
 {
 	while (!rp_list_empty(&p->checks))
-		auth_password_cancel(rp_list_entry(p->checks.next, struct auth_password_check, link));
+		auth_password_cancel(
+			rp_list_entry(p->checks.next, struct auth_password_check, link));
 	rp_turns_free(&p->uncompared);
 	explicit_bzero(p->secret, sizeof(p->secret));
 	free(p);

@@ -61,8 +61,8 @@ static void hash_password(
 			"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
 		return;
 	}
-	c->hashing =
-		auth_hasher_check(auth->hasher, "", rp_span_of(hash), /* digest= */ NULL, &requester);
+	c->hashing = auth_hasher_check(
+		auth->hasher, "", rp_span_of(hash), /* digest= */ NULL, &requester);
 }
 
 /*

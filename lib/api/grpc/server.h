@@ -131,6 +131,7 @@ struct rp_grpc_server_config {
 	X(conns_closed_timeout, "Client connections closed because the HTTP/2 preface or the response to a PING did not arrive in time") \
 	X(conns_closed_host_lost, "Client connections closed because the client's host did not respond for keepalive.timeout_s") \
 	X(conns_closed_pings, "Client connections closed because the client sent too many PINGs")                    \
+	X(tls_handshakes, "TLS handshakes that the node began on its client and peer URLs") \
 	X(calls_started, "gRPC calls started")                                              \
 	X(calls_finished, "gRPC calls that the server completed")                                  \
 	X(calls_cancelled, "gRPC calls cancelled by the client or lost with their connection") \

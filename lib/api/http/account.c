@@ -16,6 +16,7 @@
 #include <base/util/hash.h>
 #include <base/util/hmap.h>
 #include <base/util/log.h>
+#include "handshake_priv.h"
 #include "http_priv.h"
 
 #define ACCOUNT_HASH_BITS 10
@@ -408,8 +409,9 @@ void http_account_update(struct rp_http_conn *conn)
 
 	if (!account->caller)
 		return;
-	bytes += socket->tls ? ACCOUNT_TLS_BYTES + rp_tls_pending(socket->tls).length
-			     : socket->unsent_tail;
+	bytes += socket->tls ? rp_tls_pending(socket->tls).length : socket->unsent_tail;
+	if (http_handshake_has_session(conn))
+		bytes += ACCOUNT_TLS_BYTES;
 	caller_charge(account->caller, account->bytes, bytes);
 	account->bytes = bytes;
 	if (accounts_exceed(a, a->bytes_max))

@@ -39,7 +39,7 @@ const char *rp_http_conn_peer(const struct rp_http_conn *conn)
 
 bool rp_http_conn_is_tls(const struct rp_http_conn *conn)
 {
-	return conn->io.socket.tls != NULL;
+	return conn->io.socket.tls || conn->handshake;
 }
 
 bool rp_http_conn_is_local(const struct rp_http_conn *conn)

@@ -20,6 +20,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include "handshake_priv.h"
 #include "liveness_priv.h"
 #include "http_priv.h"
 
@@ -119,7 +120,14 @@ static void conn_update_stats(struct rp_http_conn *conn)
 
 static bool conn_may_work(struct http_io *io)
 {
-	return http_account_may_work(http_conn_of(io));
+	struct rp_http_conn *conn = http_conn_of(io);
+
+	/* A closing connection only discards its input. */
+	if (conn->handshake && !io->closing) {
+		http_handshake_continue(conn);
+		return false;
+	}
+	return http_account_may_work(conn);
 }
 
 static void conn_resume(struct http_io *io)
@@ -306,12 +314,11 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	bool trusted, struct rp_tls_config *tls)
 {
 	struct rp_http_conn *conn = calloc(1, sizeof(*conn));
-	struct rp_tls_session *session =
-		tls ? rp_tls_session_new(tls, NULL, (struct rp_span){0}) : NULL;
 	int error, one = 1;
 
-	if (!conn || (tls && !session)) {
-		rp_tls_session_destroy(session);
+	if (tls && !server->handshakes)
+		server->handshakes = http_handshakes_new(server);
+	if (!conn || (tls && !server->handshakes)) {
 		free(conn);
 		close(fd);
 		return -ENOMEM;
@@ -333,11 +340,13 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	 */
 	(void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
 	error = http_socket_open(
-		&conn->io.socket, server->loop, fd, EPOLLIN, session, http_io_on_events, &conn->io);
+		&conn->io.socket, server->loop, fd, EPOLLIN, NULL, http_io_on_events, &conn->io);
 	if (error < 0) {
 		free(conn);
 		return error;
 	}
+	if (tls)
+		http_handshake_open(conn, tls);
 	conn_start_liveness(conn, fd);
 	rp_list_push_back(&server->conns, &conn->node);
 	server->stats.conns_accepted++;
@@ -365,6 +374,7 @@ void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why)
 	conn->close_reason = why;
 	conn->io.dead = true;
 	http_account_close(conn);
+	http_handshake_close(conn);
 	http_io_close_streams(&conn->io, NGHTTP2_CANCEL);
 	http1_close(conn);
 	conn_update_stats(conn);

@@ -19,9 +19,10 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/log_limit.h>
+#include "handshake_priv.h"
 #include "http_priv.h"
 
-#define LISTENER_BACKLOG 1024
+#define LISTENER_BACKLOG 4096
 #define LISTENER_ACCEPTS_MAX 64
 /* The time that one listener may spend accepting in one loop iteration. */
 #define LISTENER_ACCEPT_NS (2 * RP_NS_PER_MS)
@@ -309,8 +310,11 @@ void http_server_set_tls(struct http_server *server, int listener, struct rp_tls
 		struct rp_http_conn *conn = rp_list_entry(n, struct rp_http_conn, node);
 		struct rp_tls_session *session = conn->io.socket.tls;
 
-		if (!tls || conn->listener != listener || conn->io.dead || !session ||
-			rp_tls_session_recheck(session, tls))
+		if (!tls || conn->listener != listener || conn->io.dead)
+			continue;
+		if (conn->handshake)
+			http_handshake_set_tls(conn, tls);
+		if (!session || rp_tls_session_recheck(session, tls))
 			continue;
 		RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING, "closing the connection from %s: %s",
 			conn->peer, rp_tls_error(session));

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "handshake_priv.h"
 #include "http_priv.h"
 
 /* After the grace period of a drain, connections have this long to write their last output. */
@@ -110,6 +111,7 @@ void http_server_destroy(struct http_server *server)
 	while (!rp_list_empty(&server->conns))
 		http_conn_destroy(rp_list_entry(server->conns.next, struct rp_http_conn, node),
 			HTTP_CLOSED_STOPPED);
+	http_handshakes_destroy(server->handshakes);
 	rp_loop_timer_cancel(&server->drain_timer);
 	rp_loop_task_cancel(&server->drained_task);
 	for (int i = 0; i < server->listener_count; i++)

@@ -40,7 +40,7 @@
 	X(conns_accepted) X(conns_refused_limit) X(conns_evicted_limit)                     \
 	X(conns_evicted_memory) X(conns_closed_local) X(conns_closed_peer)                   \
 	X(conns_closed_protocol) X(conns_closed_tls) X(conns_closed_timeout)                \
-	X(conns_closed_host_lost) X(conns_closed_pings) X(conns_open)                       \
+	X(conns_closed_host_lost) X(conns_closed_pings) X(conns_open) X(tls_handshakes)     \
 	X(http_requests) X(http_refused_origin) X(http_refused_host)                        \
 	X(messages_in) X(messages_out) X(received_bytes) X(sent_bytes) X(socket_writes)            \
 	X(request_buffer_bytes) X(response_buffer_bytes)
@@ -126,8 +126,9 @@ struct http_server {
 	uint64_t peer_listeners; /**< Bit mask of the listeners that serve only other nodes. */
 	struct rp_list conns;
 	struct http_accounts *accounts;
-	bool shares_limits;		  /**< Another server sets the limits of `accounts`. */
-	struct http_names origins, hosts; /**< See http_server_allow_browsers(). */
+	struct http_handshakes *handshakes; /**< NULL until the first connection with TLS. */
+	bool shares_limits;		    /**< Another server sets the limits of `accounts`. */
+	struct http_names origins, hosts;   /**< See http_server_allow_browsers(). */
 	struct http_stats stats;
 	bool draining;	  /**< A drain has begun. */
 	bool stopped;	  /**< The grace period of the drain is over. */
@@ -159,6 +160,7 @@ struct rp_http_conn {
 	struct rp_list node; /**< In the server's `conns`. */
 	struct http_server *server;
 	struct http_account account;
+	struct http_handshake *handshake; /**< NULL unless a TLS handshake is incomplete. */
 	int listener; /**< The listener's number, or -1 for an attached socket. */
 	enum http_conn_mode mode;
 	enum http_close_reason close_reason;

@@ -8,6 +8,7 @@
 /* clang-format off */
 #define RP_NATS_COUNTERS(X) \
 	X(accepts,           "NATS connections accepted") \
+	X(handshakes,        "TLS handshakes that the node began with NATS clients") \
 	X(refusals,          "NATS connections closed because of a connection limit, a login timeout or lame-duck mode") \
 	X(protocol_errors,   "NATS connections closed because of a protocol or TLS error") \
 	X(slow_clients,      "NATS connections closed because the client did not read or acknowledge its data, or held the most memory when nats.memory_bytes ran out") \

@@ -7,7 +7,7 @@ lib_nats = static_library('rp_nats',
 	'core/access.c', 'core/inbox.c', 'core/load.c', 'core/route.c',
 	'jetstream/api.c', 'jetstream/api_queue.c', 'jetstream/jetstream.c', 'jetstream/message.c', 'jetstream/publish.c', 'jetstream/pull.c', 'jetstream/push.c', 'jetstream/report.c',
 	'jobs/format.c', 'jobs/job.c', 'jobs/requester.c', 'jobs/session.c', 'jobs/worker.c',
-	'protocol/io.c', 'protocol/large.c', 'protocol/lifecycle.c', 'protocol/liveness.c', 'protocol/parser.c',
+	'protocol/anonymous.c', 'protocol/io.c', 'protocol/large.c', 'protocol/lifecycle.c', 'protocol/liveness.c', 'protocol/parser.c',
 	'server.c', 'socket.c', 'tcp.c',
 	dependencies: nats_deps,
 )

@@ -29,8 +29,8 @@ struct rp_nats_conn;
 struct rp_tls_config;
 struct rp_tls_session;
 
-/** The connections of one shard that have not logged in. A further one displaces one of these. */
-#define RP_NATS_ANONYMOUS_MAX 512
+/** A shard has this many places for connections without a login, beyond nats.connections. */
+#define RP_NATS_ANONYMOUS_MIN 512
 /** Connections are counted by a hash of their address, in this many counters. */
 #define RP_NATS_SOURCES 16384
 /** The size of a list of the addresses at which clients can reconnect. */
@@ -126,13 +126,13 @@ struct rp_nats_config {
 	void (*write)(void *ctx, struct rp_nats_write *write);
 	/**
 	 * Lends a session to the owner, who calls rp_tls_handshake() on another thread, and then
-	 * rp_nats_handshake_done(). A listener lends one session at a time. May be NULL without
-	 * TLS.
+	 * rp_nats_handshake_done() with `conn`. May be NULL without TLS.
 	 */
-	void (*handshake)(void *ctx, struct rp_tls_session *session);
+	void (*handshake)(void *ctx, struct rp_nats_conn *conn, struct rp_tls_session *session);
+	uint32_t lent_max; /**< The most sessions that the listener lends at a time. */
 	/**
-	 * Makes the owner destroy a session, after the step that may be running. The thread of
-	 * handshake() has allocated the session's memory, and freeing can take a millisecond.
+	 * Makes the owner destroy a session that is not lent. The threads of handshake() have
+	 * allocated the session's memory, and freeing can take a millisecond.
 	 */
 	void (*release)(void *ctx, struct rp_tls_session *session);
 	/** Returns the settings in force for a queue; see rp_queues_policy(). */
@@ -167,6 +167,8 @@ struct rp_nats_io {
 	 * input. May be NULL.
 	 */
 	bool (*is_drained)(void *io);
+	/** Returns true if the end of the input follows the unread bytes. May be NULL. */
+	bool (*has_ended)(void *io);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
 	bool remote;
 };
@@ -195,7 +197,7 @@ void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *sett
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
 
 /** Completes rp_nats_config.handshake(). `rc` is the result of rp_tls_handshake(). */
-void rp_nats_handshake_done(struct rp_nats *nats, int rc);
+void rp_nats_handshake_done(struct rp_nats_conn *conn, int rc);
 
 /**
  * Replaces the definitions. A stream or a consumer with invalid options counts as deleted.

@@ -169,8 +169,10 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	/*
 	 * The connections that wait for a turn at slow work are woken before the input is served.
 	 */
-	nats_lanes_step(nats, nats->protocol.anonymous_by_source);
+	nats_lanes_step(nats);
 	has_read = serve_input(nats);
+	if (nats_handshakes_are_due(nats))
+		nats_handshakes_step(nats);
 	has_submitted = serve_queues(nats);
 	return has_routed || has_read || has_submitted;
 }
@@ -195,7 +197,7 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 /* Returns true if a module has work that waits for no timer, no lane and no connection. */
 static bool has_module_work(const struct rp_nats *nats)
 {
-	if (nats->must_announce || nats_route_has_work(nats))
+	if (nats->must_announce || nats_route_has_work(nats) || nats_handshakes_are_due(nats))
 		return true;
 	if (!rp_list_empty(&nats->commands.deferred) ||
 		!rp_list_empty(&nats->jetstream.puller_work))

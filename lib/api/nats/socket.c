@@ -63,12 +63,18 @@ static void socket_close(void *io)
 	free(s);
 }
 
+static bool socket_has_ended(void *io)
+{
+	return ((const struct nats_socket *)io)->ending;
+}
+
 static const struct rp_nats_io socket_io = {
 	.read = socket_read,
 	.write = socket_write,
 	.shutdown = socket_shutdown,
 	.close = socket_close,
 	.is_drained = socket_is_drained,
+	.has_ended = socket_has_ended,
 };
 
 /* Stores the address and port of a socket's other end. Returns false if the socket has none. */

@@ -178,6 +178,11 @@ static bool client_is_drained(void *io)
 	return rp_bytebuf_used(&client->received) == 0;
 }
 
+static bool client_has_ended(void *io)
+{
+	return ((const struct tcp_client *)io)->ended;
+}
+
 static const struct rp_nats_io client_io = {
 	.read = client_read,
 	.write = client_write,
@@ -186,6 +191,7 @@ static const struct rp_nats_io client_io = {
 	.is_sending = client_is_sending,
 	.shrink = client_shrink,
 	.is_drained = client_is_drained,
+	.has_ended = client_has_ended,
 	.remote = true,
 };
 

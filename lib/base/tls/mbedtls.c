@@ -15,13 +15,17 @@
 #include <base/tls/compat.h>
 #include "tls_priv.h"
 
+#ifndef MBEDTLS_THREADING_C
+#error "Handshakes run on several threads, so mbedtls must be built with MBEDTLS_THREADING_C"
+#endif
+
 /*
  * TLS 1.3 keeps its keys in the process-wide PSA key store. Several threads of a process may
  * perform handshakes, so the store must have locks and must grow on demand. The channel binding
  * needs the exporter.
  */
-#if defined(MBEDTLS_SSL_PROTO_TLS1_3) && defined(MBEDTLS_THREADING_C) && \
-	defined(MBEDTLS_PSA_KEY_STORE_DYNAMIC) && defined(MBEDTLS_SSL_KEYING_MATERIAL_EXPORT)
+#if defined(MBEDTLS_SSL_PROTO_TLS1_3) && defined(MBEDTLS_PSA_KEY_STORE_DYNAMIC) && \
+	defined(MBEDTLS_SSL_KEYING_MATERIAL_EXPORT)
 #define MBED_HAS_1_3 1
 #include <psa/crypto.h>
 #else
@@ -34,6 +38,10 @@
 struct mbed_session {
 	struct rp_tls_session base;
 	mbedtls_ssl_context ssl;
+#if MBEDTLS_VERSION_MAJOR < 3
+	/* A shallow copy of the configuration, because the key callback gets its context there. */
+	mbedtls_ssl_config own_config;
+#endif
 	bool bound; /* `binding` is valid. */
 	uint8_t binding[RP_TLS_BINDING_BYTES];
 };
@@ -47,11 +55,9 @@ struct mbed_config {
 	mbedtls_entropy_context entropy;
 	mbedtls_ctr_drbg_context drbg;
 	int suites[TLS_SUITES_MAX + 1];
-	/*
-	 * The session whose handshake is running. The key callback of mbedtls 2.28 does not
-	 * identify the session.
-	 */
-	struct mbed_session *handshaking;
+#if MBEDTLS_VERSION_MAJOR < 3
+	mbedtls_ecp_group_id curves[MBEDTLS_ECP_DP_MAX + 1];
+#endif
 };
 
 static struct mbed_config *config_of(const struct rp_tls_config *config)
@@ -99,15 +105,12 @@ static void session_keys(void *session, mbedtls_ssl_key_export_type type,
 		session_bind_1_2(session, secret, client_random, server_random, prf);
 }
 #else
-static int session_keys(void *config, const unsigned char *master, const unsigned char *keys,
+static int session_keys(void *session, const unsigned char *master, const unsigned char *keys,
 	size_t mac_length, size_t key_length, size_t iv_length,
 	const unsigned char client_random[32], const unsigned char server_random[32],
 	mbedtls_tls_prf_types prf)
 {
-	struct mbed_session *s = ((struct mbed_config *)config)->handshaking;
-
-	if (s)
-		session_bind_1_2(s, master, client_random, server_random, prf);
+	session_bind_1_2(session, master, client_random, server_random, prf);
 	return 0;
 }
 #endif
@@ -226,6 +229,18 @@ static mbedtls_ssl_protocol_version config_version(const struct tls_suite *suite
 {
 	return tls_suite_is_1_3(suite) ? MBEDTLS_SSL_VERSION_TLS1_3 : MBEDTLS_SSL_VERSION_TLS1_2;
 }
+#else
+/* The default order begins with P-521, whose key exchange takes several times as long. */
+static void config_prefer_p256(struct mbed_config *c)
+{
+	unsigned count = 0;
+
+	c->curves[count++] = MBEDTLS_ECP_DP_SECP256R1;
+	for (const mbedtls_ecp_group_id *id = c->ssl.curve_list; *id != MBEDTLS_ECP_DP_NONE; id++)
+		if (*id != MBEDTLS_ECP_DP_SECP256R1)
+			c->curves[count++] = *id;
+	mbedtls_ssl_conf_curves(&c->ssl, c->curves);
+}
 #endif
 
 /* Enables the chosen suites, and the protocol versions of those suites. */
@@ -273,7 +288,7 @@ static int config_setup(struct mbed_config *c, const struct rp_tls_params *p, co
 	mbedtls_ssl_conf_rng(&c->ssl, mbedtls_ctr_drbg_random, &c->drbg);
 	config_set_suites(c);
 #if MBEDTLS_VERSION_MAJOR < 3
-	mbedtls_ssl_conf_export_keys_ext_cb(&c->ssl, session_keys, c);
+	config_prefer_p256(c);
 #endif
 	mbedtls_ssl_conf_renegotiation(&c->ssl, MBEDTLS_SSL_RENEGOTIATION_DISABLED);
 	mbedtls_ssl_conf_authmode(
@@ -361,9 +376,15 @@ static int session_receive(void *ctx, unsigned char *out, size_t size)
 static bool session_init(struct rp_tls_session *s, const char *server_name)
 {
 	mbedtls_ssl_context *ssl = &session_of(s)->ssl;
+	mbedtls_ssl_config *config = &config_of(s->config)->ssl;
 
+#if MBEDTLS_VERSION_MAJOR < 3
+	session_of(s)->own_config = *config;
+	config = &session_of(s)->own_config;
+	mbedtls_ssl_conf_export_keys_ext_cb(config, session_keys, s);
+#endif
 	mbedtls_ssl_init(ssl);
-	if (mbedtls_ssl_setup(ssl, &config_of(s->config)->ssl) != 0)
+	if (mbedtls_ssl_setup(ssl, config) != 0)
 		return false;
 	mbedtls_ssl_set_bio(ssl, s, session_send, session_receive, NULL);
 #if MBEDTLS_VERSION_MAJOR >= 3
@@ -442,9 +463,7 @@ static int session_handshake(struct rp_tls_session *s)
 	const mbedtls_x509_crt *crt;
 	int ret;
 
-	config_of(s->config)->handshaking = session_of(s);
 	ret = mbedtls_ssl_handshake(ssl);
-	config_of(s->config)->handshaking = NULL;
 	if (ret != 0)
 		return session_result(s, ret);
 	/* mbedtls has verified the server's name, but does not verify an IP address. */

@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -45,7 +46,8 @@
 
 struct ossl_crl {
 	X509_CRL *crl;
-	EVP_PKEY *signer; /* The key that has been found to have signed the list, or NULL. */
+	/* The key that has been found to have signed the list, or NULL. Any thread sets it once. */
+	EVP_PKEY *_Atomic signer;
 };
 
 struct ossl_config {
@@ -128,20 +130,29 @@ static bool crl_names(const struct ossl_crl *list, const X509 *cert)
 }
 
 /* Checks the signature of a list. The signer is remembered, because a list can have megabytes. */
+static bool crl_verify(struct ossl_crl *list, EVP_PKEY *key)
+{
+	EVP_PKEY *none = NULL;
+
+	if (X509_CRL_verify(list->crl, key) != 1 || !EVP_PKEY_up_ref(key))
+		return false;
+	/* The handshake of another thread may have been first. */
+	if (!atomic_compare_exchange_strong(&list->signer, &none, key))
+		EVP_PKEY_free(key);
+	return true;
+}
+
+/* Returns true if `authority` has signed a list. */
 static bool crl_is_from(struct ossl_crl *list, X509 *authority)
 {
 	EVP_PKEY *key = X509_get0_pubkey(authority);
+	EVP_PKEY *signer = list->signer;
 	bool valid;
 
 	if (!key || !(X509_get_key_usage(authority) & KU_CRL_SIGN))
 		return false;
 	ERR_set_mark();
-	if (list->signer) {
-		valid = EVP_PKEY_eq(list->signer, key) == 1;
-	} else {
-		valid = X509_CRL_verify(list->crl, key) == 1 && EVP_PKEY_up_ref(key);
-		list->signer = valid ? key : NULL;
-	}
+	valid = signer ? EVP_PKEY_eq(signer, key) == 1 : crl_verify(list, key);
 	ERR_pop_to_mark();
 	return valid;
 }

@@ -142,9 +142,9 @@ size_t rp_tls_feed(struct rp_tls_session *session, const void *data, size_t leng
 /**
  * Advances the handshake as far as the input allows, like rp_tls_read(), but decrypts no data.
  *
- * With rp_tls_openssl, one second thread may call this function and rp_tls_session_destroy() for
- * the sessions of a configuration. The first thread may meanwhile use everything except the session
- * of that call, but must not advance a handshake itself.
+ * Any number of other threads may call this function and rp_tls_session_destroy() for different
+ * sessions of a server's configuration. The first thread may meanwhile use everything except the
+ * sessions of those calls.
  * @return 0 if the handshake is complete, or an error of rp_tls_read().
  */
 int rp_tls_handshake(struct rp_tls_session *session);

@@ -108,13 +108,11 @@ void rp_turns_remove(struct rp_turns *turns, struct rp_turn *item)
 	}
 }
 
-struct rp_turn *rp_turns_pop(struct rp_turns *turns)
+struct rp_turn *rp_turns_take(struct rp_turns *turns)
 {
 	struct rp_turn *item = rp_turns_first(turns);
 
-	if (!item)
-		return NULL;
-	rp_turns_pass(turns);
-	rp_turns_remove(turns, item);
+	if (item)
+		rp_turns_pass(turns);
 	return item;
 }

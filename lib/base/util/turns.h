@@ -51,8 +51,8 @@ void rp_turns_pass(struct rp_turns *turns);
 /** Removes an item without ending a turn. The item must be in this queue. */
 void rp_turns_remove(struct rp_turns *turns, struct rp_turn *item);
 
-/** Removes and returns the first item, and ends its turn. Returns NULL if the queue is empty. */
-struct rp_turn *rp_turns_pop(struct rp_turns *turns);
+/** Returns the first item, which stays queued, and ends its turn. Returns NULL without an item. */
+struct rp_turn *rp_turns_take(struct rp_turns *turns);
 
 /** Returns true if an item is in a queue. */
 static inline bool rp_turn_is_queued(const struct rp_turn *item)

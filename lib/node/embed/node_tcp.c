@@ -140,7 +140,7 @@ uint32_t node_link_connections(const struct rp_conf *conf)
 /* Returns the most connections that NATS clients can have on a port. */
 static uint32_t nats_connections(const struct rp_conf *conf)
 {
-	return RP_NATS_ANONYMOUS_MAX + conf->nats.connections + NATS_CLOSING_MAX;
+	return RP_NATS_ANONYMOUS_MIN + conf->nats.connections + NATS_CLOSING_MAX;
 }
 
 /*
@@ -151,7 +151,7 @@ static void tcp_tables(const struct rp_conf *conf, bool nats, struct rp_tcp_conf
 {
 	const uint32_t listeners = nats ? 2 : 1;
 
-	t->backlog = RP_MAX(conf->limits.handshakes, nats ? RP_NATS_ANONYMOUS_MAX : BACKLOG_MIN);
+	t->backlog = RP_MAX(conf->limits.handshakes, nats ? RP_NATS_ANONYMOUS_MIN : BACKLOG_MIN);
 	t->connections_max = listeners * t->backlog + node_link_connections(conf);
 	t->segments_max = RP_TCP_SEGMENTS_DEFAULT;
 	if (nats)

@@ -46,6 +46,7 @@ struct rp_catalog;
 struct rp_engine_snapshot;
 struct rp_impair_spec;
 struct rp_nats_block;
+struct rp_nats_conn;
 struct rp_nats_write;
 struct rp_tap_config;
 struct rp_tls_config;
@@ -402,8 +403,9 @@ struct rp_ring_nats_write {
 	int rc;
 };
 
-/** TLS_STEP_DONE returns a lent TLS session from the handshake thread to its shard. */
+/** TLS_STEP_DONE returns a lent TLS session from a handshake thread to its shard. */
 struct rp_ring_tls_step_done {
+	struct rp_nats_conn *conn;
 	int rc; /**< The result of rp_tls_handshake(). */
 };
 
@@ -517,7 +519,7 @@ enum rp_ring_send_flags {
 	X(NATS_TLS)          /* announces a value in a struct rp_latest; one for each shard */     \
 	X(NATS_WRITE)        /* nats_write; one for each shard */                                  \
 	X(NATS_WRITTEN)      /* nats_written; one for each shard */                                \
-	X(TLS_STEP_DONE)     /* tls_step_done; one for each shard, on its helper ring */
+	X(TLS_STEP_DONE)     /* tls_step_done; CONTROL_HANDSHAKER_LENT_MAX, on the helper ring */
 /* clang-format on */
 
 enum rp_ring_msg_type {

@@ -131,7 +131,7 @@ def idle(headers):
 def logins(headers):
     yield HTTP2
     for s in itertools.islice(streams(), 3000):
-        yield call(s, AUTHENTICATE, field(1, b"root") + field(2, b"wrong"), {})
+        yield call(s, AUTHENTICATE, field(1, b"root") + field(2, b"wrong" + os.urandom(8).hex().encode()), {})
 
 
 def nested_txns(headers):

@@ -64,7 +64,6 @@ enum lane_kind {
 	/** API requests that change definitions. The lane is held while a change is under way. */
 	LANE_WRITES,
 	LANE_RESUMES, /**< Job sessions that have many jobs to resume. */
-	LANE_HANDSHAKES,
 	LANE_COUNT,
 };
 

@@ -4,11 +4,9 @@
  * Timers, work lists and lanes. See work_priv.h.
  *
  * Terms:
- * - lane: a line in which connections wait for one kind of slow work, such as TLS handshakes.
+ * - lane: a line in which connections wait for one kind of slow work, such as API requests.
  * - turn: the right of one connection to do that work in one loop iteration. A pause follows a slow
  *   turn.
- * - anonymous connection: one that has not logged in.
- * - source: the index of a client's address.
  */
 
 #include <api/nats/conn/work_priv.h>
@@ -111,12 +109,6 @@ void nats_lane_hold(struct rp_nats *nats, enum lane_kind kind)
 	nats->work.lanes[kind].held = true;
 }
 
-void nats_lane_lend(struct rp_nats *nats, enum lane_kind kind)
-{
-	nats_lane_hold(nats, kind);
-	nats->work.lanes[kind].used_ns = 0;
-}
-
 void nats_lane_release(struct rp_nats *nats, enum lane_kind kind)
 {
 	nats->work.lanes[kind].held = false;
@@ -144,40 +136,8 @@ static void lane_end_turn(const struct rp_nats *nats, struct nats_lane *lane)
 	lane->used_ns = 0;
 }
 
-static struct rp_nats_conn *conn_at(const struct rp_list *link)
-{
-	return rp_list_entry(link, struct nats_place, link)->conn;
-}
-
-/*
- * Returns the connection that gets the next turn of a lane, or NULL. That is the one that has
- * waited longest, except that a flood of handshakes from one address must not delay the other
- * addresses.
- */
-static struct rp_nats_conn *lane_choose(
-	const struct nats_lane *lane, enum lane_kind kind, const uint16_t *anonymous_by_source)
-{
-	struct rp_nats_conn *best;
-	const struct rp_list *n;
-
-	if (rp_list_empty(&lane->waiting))
-		return NULL;
-	best = conn_at(lane->waiting.next);
-	if (kind != LANE_HANDSHAKES)
-		return best;
-	rp_list_foreach (n, &lane->waiting) {
-		struct rp_nats_conn *conn = conn_at(n);
-
-		if (anonymous_by_source[conn->client.source] <
-			anonymous_by_source[best->client.source])
-			best = conn;
-	}
-	return best;
-}
-
 /* Ends the lane's last turn, and wakes the connection that gets the next one. */
-static void lane_step(
-	struct rp_nats *nats, enum lane_kind kind, const uint16_t *anonymous_by_source)
+static void lane_step(struct rp_nats *nats, enum lane_kind kind)
 {
 	struct nats_lane *lane = &nats->work.lanes[kind];
 
@@ -190,18 +150,19 @@ static void lane_step(
 		rp_list_unlink(&lane->turn->work.places[kind].link);
 		nats_wake_input(lane->turn);
 	}
-	lane->turn = lane_choose(lane, kind, anonymous_by_source);
-	if (!lane->turn)
+	lane->turn = NULL;
+	if (rp_list_empty(&lane->waiting))
 		return;
+	lane->turn = rp_list_entry(lane->waiting.next, struct nats_place, link)->conn;
 	/* The connection reads first, before others can use up the budget of this iteration. */
 	rp_list_unlink(&lane->turn->work.input);
 	rp_list_push_front(&nats->work.input, &lane->turn->work.input);
 }
 
-void nats_lanes_step(struct rp_nats *nats, const uint16_t *anonymous_by_source)
+void nats_lanes_step(struct rp_nats *nats)
 {
 	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
-		lane_step(nats, kind, anonymous_by_source);
+		lane_step(nats, kind);
 }
 
 static uint64_t lane_deadline(const struct nats_lane *lane)

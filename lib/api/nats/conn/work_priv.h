@@ -124,18 +124,11 @@ bool nats_lane_enter(struct rp_nats_conn *conn, enum lane_kind kind);
 /** Closes a lane until nats_lane_release(). */
 void nats_lane_hold(struct rp_nats *nats, enum lane_kind kind);
 
-/** Works as nats_lane_hold() for a turn that another thread takes, so that no pause follows. */
-void nats_lane_lend(struct rp_nats *nats, enum lane_kind kind);
-
 /** Lets a lane give turns again. */
 void nats_lane_release(struct rp_nats *nats, enum lane_kind kind);
 
 /** Takes a connection out of all lanes. */
 void nats_lanes_leave(struct rp_nats_conn *conn);
 
-/**
- * Gives the next turn of each open lane. Call this function once in each loop iteration.
- *
- * @param anonymous_by_source The number of connections without a login, by nats_client.source.
- */
-void nats_lanes_step(struct rp_nats *nats, const uint16_t *anonymous_by_source);
+/** Gives the next turn of each open lane. Call this function once in each loop iteration. */
+void nats_lanes_step(struct rp_nats *nats);

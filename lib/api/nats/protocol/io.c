@@ -5,7 +5,7 @@
  *
  * Terms:
  * - budget: the work that the shard may still do in this loop iteration.
- * - lender: the connection whose TLS session another thread is using for a step of the handshake.
+ * - lent: said of a TLS session that another thread is using for a step of the handshake.
  * - greeting: the first INFO line, which is sent in the clear before TLS begins.
  * - stall: the socket accepts no output.
  * - parting: the orderly end of a connection, which first sends its remaining output.
@@ -23,6 +23,7 @@
 #include <api/nats/jetstream/pull_priv.h>
 #include <api/nats/jobs/job_priv.h>
 #include <api/nats/mesh/relay_priv.h>
+#include <api/nats/protocol/anonymous_priv.h>
 #include <api/nats/protocol/io_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <api/nats/protocol/liveness_priv.h>
@@ -38,6 +39,8 @@
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
 #define WRITE_COST 3072
 #define READ_COST 1024
+/* The most connections that one loop iteration takes from the backlog of handshakes. */
+#define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
 #define TLS_PENDING_BYTES_MAX (4 * WRITE_BYTES_MAX)
 #define IPV4_BYTES 4
@@ -52,7 +55,7 @@
 /* Returns true if the connection has a TLS session that the shard may use now. */
 static bool tls_is_here(const struct rp_nats_conn *conn)
 {
-	return conn->protocol.tls && conn != conn->nats->protocol.lender;
+	return conn->protocol.tls && !conn->protocol.is_lent;
 }
 
 /* Charges a connection the present size of its TLS session, if the shard may use the session. */
@@ -198,7 +201,7 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 /* Frees a closed connection. rp_nats.budget must suffice for its subscriptions and its output. */
 static void conn_free(struct rp_nats_conn *conn)
 {
-	RP_ASSERT(conn->state == CONN_CLOSED);
+	RP_ASSERT(conn->state == CONN_CLOSED && !conn->protocol.is_lent);
 	RP_ASSERT(conn->jetstream.puller_count == 0);
 	RP_ASSERT(rp_list_empty(&conn->jobs.all));
 	nats_api_free(conn);
@@ -213,13 +216,16 @@ static void conn_free(struct rp_nats_conn *conn)
 void nats_conns_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->protocol.conns);
-	rp_list_init(&nats->protocol.anonymous);
+	nats_anonymous_init(nats);
+	rp_tls_backlog_init(&nats->protocol.handshakes);
 }
 
 void nats_conns_free(struct rp_nats *nats)
 {
 	while (!rp_list_empty(&nats->protocol.conns))
 		conn_free(nats_conn_of(nats->protocol.conns.next));
+	nats_anonymous_free(nats);
+	rp_tls_backlog_free(&nats->protocol.handshakes);
 	rp_tls_config_unref(nats->protocol.tls);
 }
 
@@ -227,7 +233,8 @@ void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable)
 {
 	if (readable) {
 		conn->protocol.readable = true;
-		if (!conn->work.is_paused)
+		/* A client that waits for its admission may have left. */
+		if (!conn->work.is_paused || conn->state < CONN_OPEN)
 			nats_wake_input(conn);
 	}
 	if (writable && !conn->protocol.writable) {
@@ -272,26 +279,20 @@ static int fail_tls(struct rp_nats_conn *conn)
 	return -EPROTO;
 }
 
-/* A step of a handshake takes a millisecond, or many with RSA, so another thread takes the step. */
-static void lend_tls(struct rp_nats_conn *conn)
+void rp_nats_handshake_done(struct rp_nats_conn *conn, int rc)
 {
 	struct rp_nats *nats = conn->nats;
-
-	nats_lane_lend(nats, LANE_HANDSHAKES);
-	nats->protocol.lender = conn;
-	nats->config.handshake(nats->config.ctx, conn->protocol.tls);
-}
-
-void rp_nats_handshake_done(struct rp_nats *nats, int rc)
-{
-	struct rp_nats_conn *conn = nats->protocol.lender;
 	bool has_failed = rc < 0 && rc != -EAGAIN;
 
-	nats_lane_release(nats, LANE_HANDSHAKES);
-	nats->protocol.lender = NULL;
-	/* The connection has been closed during the step. */
-	if (!conn)
+	RP_ASSERT(conn->protocol.is_lent);
+	conn->protocol.is_lent = false;
+	nats->protocol.lent_count--;
+	/* The struct of a connection that was closed during the step can be freed now. */
+	if (conn->state == CONN_CLOSED) {
+		nats_conn_release_tls(conn);
+		nats_wake_output(conn);
 		return;
+	}
 	/* The revocation lists may have changed during the step. */
 	if (!has_failed)
 		has_failed = !rp_tls_session_recheck(conn->protocol.tls, nats->protocol.tls);
@@ -334,6 +335,21 @@ static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 	return n;
 }
 
+/* Moves ciphertext from the socket to a TLS session. Returns as rp_nats_io.read() does. */
+static ssize_t feed_tls(struct rp_nats_conn *conn)
+{
+	/* rp_tls_feed() takes all of this, because the session has run out of ciphertext. */
+	uint8_t ciphertext[RP_TLS_IN_BYTES / 2];
+	ssize_t n = read_socket(conn, ciphertext, sizeof(ciphertext));
+
+	if (n <= 0)
+		return n;
+	conn->nats->budget -= n;
+	if (rp_tls_feed(conn->protocol.tls, ciphertext, (size_t)n) != (size_t)n)
+		return fail_tls(conn);
+	return n;
+}
+
 /*
  * Reads decrypted bytes, and refills the TLS session from the socket at most once. Returns as
  * rp_nats_io.read() does, or -EINPROGRESS if there is no plaintext yet although the socket may have
@@ -342,25 +358,13 @@ static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 {
 	struct rp_tls_session *tls = conn->protocol.tls;
-	/* rp_tls_feed() takes all of this, because the session has run out of ciphertext. */
-	uint8_t ciphertext[RP_TLS_IN_BYTES / 2];
-	ssize_t n = -EAGAIN;
+	ssize_t n = rp_tls_read(tls, out, size);
 	size_t pending_bytes;
 
-	if (rp_tls_open(tls))
-		n = rp_tls_read(tls, out, size);
 	if (n == -EAGAIN) {
-		n = read_socket(conn, ciphertext, sizeof(ciphertext));
+		n = feed_tls(conn);
 		if (n <= 0)
 			return n;
-		conn->nats->budget -= n;
-		if (rp_tls_feed(tls, ciphertext, (size_t)n) != (size_t)n)
-			return fail_tls(conn);
-		/* The bytes belong to the handshake, which another thread continues. */
-		if (!rp_tls_open(tls)) {
-			lend_tls(conn);
-			return -EINPROGRESS;
-		}
 		n = rp_tls_read(tls, out, size);
 	}
 	/* Reading can make the session answer, for example a key update. */
@@ -419,39 +423,127 @@ static void read_input(struct rp_nats_conn *conn)
 		nats_bytebuf_grow(conn, b, b->capacity);
 }
 
-/* Returns true if the connection may read now. Otherwise its handshake wakes it later. */
-static bool take_read_turn(struct rp_nats_conn *conn)
-{
-	struct rp_tls_session *tls = conn->protocol.tls;
-	bool is_in_handshake;
+/* ---- Input before the login ---- */
 
-	if (conn == conn->nats->protocol.lender)
+static bool is_in_handshake(const struct rp_nats_conn *conn)
+{
+	const struct nats_conn_protocol *protocol = &conn->protocol;
+
+	if (conn->state != CONN_GREETED || !protocol->tls)
 		return false;
-	is_in_handshake = tls && !rp_tls_open(tls) && conn->state == CONN_GREETED;
-	if (!is_in_handshake)
-		return true;
-	return nats_lane_enter(conn, LANE_HANDSHAKES);
+	return protocol->is_lent || !rp_tls_open(protocol->tls);
+}
+
+/* At a later step of the handshake, operations may precede the end of the input. */
+static bool has_left_before_handshake(const struct rp_nats_conn *conn)
+{
+	const struct nats_conn_protocol *protocol = &conn->protocol;
+
+	if (protocol->handshake.steps > 0 || !protocol->ops->has_ended)
+		return false;
+	return protocol->ops->has_ended(protocol->io);
+}
+
+/* Makes a handshake that has input wait for its next step. */
+static void queue_handshake(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	struct rp_nats *nats = conn->nats;
+
+	/* The end of a step wakes the connection. */
+	if (protocol->is_lent || !protocol->readable)
+		return;
+	if (has_left_before_handshake(conn)) {
+		nats_conn_close(conn);
+		return;
+	}
+	nats->budget -= READ_COST;
+	rp_tls_backlog_add(&nats->protocol.handshakes, &protocol->handshake, conn->client.source,
+		nats->now_ns);
+}
+
+/* A step of a handshake takes up to a millisecond, or many with RSA, so another thread takes it. */
+static void start_handshake_step(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	struct rp_nats *nats = conn->nats;
+	ssize_t n = has_left_before_handshake(conn) ? 0 : feed_tls(conn);
+
+	if (n == -EAGAIN) {
+		protocol->readable = false;
+		return;
+	}
+	if (n <= 0) {
+		nats_conn_close(conn);
+		return;
+	}
+	if (protocol->handshake.steps == 0) {
+		nats->counters.handshakes++;
+		nats_anonymous_begin(conn);
+	}
+	protocol->handshake.steps++;
+	protocol->is_lent = true;
+	nats->protocol.lent_count++;
+	nats->config.handshake(nats->config.ctx, conn, protocol->tls);
+}
+
+void nats_handshakes_step(struct rp_nats *nats)
+{
+	for (unsigned i = 0; i < HANDSHAKE_TURNS_MAX && nats_handshakes_are_due(nats); i++) {
+		struct rp_tls_waiter *next =
+			rp_tls_backlog_next(&nats->protocol.handshakes, nats->now_ns);
+
+		start_handshake_step(
+			RP_CONTAINER_OF(next, struct rp_nats_conn, protocol.handshake));
+	}
+}
+
+/*
+ * Returns true if a client wants nothing but the result of its password check. A client that has
+ * sent further operations may hang up, and still expects their execution.
+ */
+static bool awaits_only_login(const struct rp_nats_conn *conn)
+{
+	if (conn->state != CONN_LOGGING_IN || !conn->nats->settings.auth_required)
+		return false;
+	return rp_bytebuf_used(&conn->protocol.input) <= strlen("PING\r\n");
+}
+
+/* Reads on behind a paused login, and abandons the login if its client has left. */
+static void watch_login(struct rp_nats_conn *conn)
+{
+	conn->nats->budget -= READ_COST;
+	read_input(conn);
+	charge_tls(conn);
+	if (conn->protocol.input_ended)
+		nats_conn_close(conn);
+	else if (conn->protocol.readable)
+		nats_wake_input(conn);
 }
 
 void nats_conn_read(struct rp_nats_conn *conn)
 {
 	const struct nats_conn_protocol *protocol = &conn->protocol;
-	/* The input may have operations that had to wait, and these go first. */
-	enum parse_result result = nats_parse(conn);
+	enum parse_result result;
 
+	if (is_in_handshake(conn)) {
+		queue_handshake(conn);
+		return;
+	}
+	/* The input may have operations that had to wait, and these go first. */
+	result = nats_parse(conn);
 	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
 		conn->nats->budget -= READ_COST;
-		if (!take_read_turn(conn)) {
-			nats_set_paused(conn, /* is_paused= */ true);
-			return;
-		}
 		read_input(conn);
 		charge_tls(conn);
 		result = nats_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
-	if (result == PARSE_PAUSED)
+	if (result == PARSE_PAUSED) {
+		if (protocol->readable && awaits_only_login(conn))
+			watch_login(conn);
 		return;
+	}
 	/*
 	 * The connection ends after its last operation, or continues in the next iteration if it
 	 * has more.
@@ -559,6 +651,12 @@ static bool awaits_results(const struct rp_nats_conn *conn)
 	return conn->commands.count > 0 || conn->jetstream.call || conn->jobs.by_key.count > 0;
 }
 
+/* Returns true while something refers to the struct of a closed connection. */
+static bool is_in_use(const struct rp_nats_conn *conn)
+{
+	return awaits_results(conn) || conn->jetstream.puller_count > 0 || conn->protocol.is_lent;
+}
+
 /* Frees a closed connection in steps. Whatever the connection waits for wakes it again. */
 static void continue_freeing(struct rp_nats_conn *conn)
 {
@@ -568,7 +666,7 @@ static void continue_freeing(struct rp_nats_conn *conn)
 		is_empty = nats_inboxes_free(conn);
 	if (!is_empty)
 		nats_wake_output(conn);
-	else if (!awaits_results(conn) && conn->jetstream.puller_count == 0)
+	else if (!is_in_use(conn))
 		conn_free(conn);
 }
 
@@ -671,7 +769,7 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 			largest_stuck = larger_of(largest_stuck, conn);
 			stuck_bytes += conn->memory_bytes;
 		}
-		if (!rp_list_empty(&conn->protocol.anonymous))
+		if (nats_is_anonymous(conn))
 			anonymous_bytes += conn->memory_bytes;
 	}
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */

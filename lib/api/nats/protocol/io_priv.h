@@ -14,6 +14,16 @@ void nats_conns_free(struct rp_nats *nats);
 /** Reads from the connection's socket at most once, and executes the input. */
 void nats_conn_read(struct rp_nats_conn *conn);
 
+/** Returns true if a TLS handshake waits for a step that can start now. */
+static inline bool nats_handshakes_are_due(const struct rp_nats *nats)
+{
+	return nats->protocol.handshakes.count > 0 &&
+	       nats->protocol.lent_count < nats->config.lent_max;
+}
+
+/** Lends the sessions of a bounded number of waiting handshakes to the owner. */
+void nats_handshakes_step(struct rp_nats *nats);
+
 /** Writes the connection's output, and continues its closing. The connection may be freed. */
 void nats_conn_write(struct rp_nats_conn *conn);
 

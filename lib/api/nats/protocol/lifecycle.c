@@ -17,6 +17,7 @@
 #include <api/nats/jetstream/api_queue_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
 #include <api/nats/jobs/job_priv.h>
+#include <api/nats/protocol/anonymous_priv.h>
 #include <api/nats/protocol/large_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <api/nats/protocol/liveness_priv.h>
@@ -74,15 +75,6 @@ static void enter(struct rp_nats_conn *conn, enum conn_state state, uint64_t dur
 	nats_resume(conn);
 }
 
-static void anonymous_remove(struct rp_nats_conn *conn)
-{
-	if (rp_list_empty(&conn->protocol.anonymous))
-		return;
-	rp_list_unlink(&conn->protocol.anonymous);
-	conn->nats->protocol.anonymous_count--;
-	conn->nats->protocol.anonymous_by_source[conn->client.source]--;
-}
-
 /* ---- Closing ---- */
 
 /* Ends everything that needs the client's rights, and then the login. */
@@ -93,28 +85,33 @@ static void log_out(struct rp_nats_conn *conn)
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_EVICTED);
 	nats_api_queue_clear(conn);
 	nats_lanes_leave(conn);
+	rp_tls_backlog_remove(&conn->nats->protocol.handshakes, &conn->protocol.handshake);
 	rp_login_end(conn->protocol.login);
 	conn->protocol.login = NULL;
 	conn->client.rights = NULL;
 }
 
-/* Closes the socket, and releases the TLS session. */
-static void close_socket(struct rp_nats_conn *conn)
+void nats_conn_release_tls(struct rp_nats_conn *conn)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
 	struct rp_nats *nats = conn->nats;
 
-	protocol->ops->close(protocol->io);
-	nats->config.node->sockets--;
-	nats->budget -= CLOSE_COST;
-	if (!protocol->tls)
-		return;
 	nats->budget -= TLS_CLOSE_COST;
-	if (conn == nats->protocol.lender)
-		nats->protocol.lender = NULL;
 	nats->config.release(nats->config.ctx, protocol->tls);
 	protocol->tls = NULL;
 	nats_charge(conn, -(int64_t)protocol->tls_bytes);
+}
+
+/* Closes the socket. The TLS session follows, unless the session is lent. */
+static void close_socket(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+
+	protocol->ops->close(protocol->io);
+	conn->nats->config.node->sockets--;
+	conn->nats->budget -= CLOSE_COST;
+	if (protocol->tls && !protocol->is_lent)
+		nats_conn_release_tls(conn);
 }
 
 void nats_conn_close(struct rp_nats_conn *conn)
@@ -126,7 +123,7 @@ void nats_conn_close(struct rp_nats_conn *conn)
 	nats_output_end(conn);
 	log_out(conn);
 	nats_route_conn_stop(conn);
-	anonymous_remove(conn);
+	nats_anonymous_remove(conn);
 	if (conn->protocol.admitted) {
 		node->connections--;
 		node->by_source[conn->client.source]--;
@@ -369,7 +366,7 @@ static void on_logged_in(struct rp_nats_conn *conn)
 		return;
 	}
 	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
-	anonymous_remove(conn);
+	nats_anonymous_remove(conn);
 	enter(conn, CONN_OPEN, 0);
 	/* The time of the login is not the client's silence. The timer starts the checks. */
 	nats_liveness_heard(conn);
@@ -431,6 +428,7 @@ static void begin_login(struct rp_nats_conn *conn, const json_t *options)
 		.loopback = conn->client.loopback,
 	};
 
+	nats_anonymous_begin(conn);
 	conn->protocol.login = rp_login_begin(
 		nats->config.auth, &request, nats->config.login_home, on_login, conn);
 	if (conn->protocol.login)
@@ -454,24 +452,10 @@ void nats_conn_log_in(struct rp_nats_conn *conn, struct rp_span text)
 	json_decref(options);
 }
 
-/*
- * Makes space for a new connection by closing the oldest anonymous one of the address that has the
- * most. A flood from one address thus displaces only its own connections.
- */
 void nats_displace_anonymous(struct rp_nats *nats, const char *cause)
 {
-	const uint16_t *counts = nats->protocol.anonymous_by_source;
-	struct rp_nats_conn *victim = NULL;
-	struct rp_list *n;
+	struct rp_nats_conn *victim = nats_anonymous_victim(nats);
 
-	rp_list_foreach (n, &nats->protocol.anonymous) {
-		struct rp_nats_conn *conn =
-			rp_list_entry(n, struct rp_nats_conn, protocol.anonymous);
-
-		if (!victim || counts[conn->client.source] > counts[victim->client.source])
-			victim = conn;
-	}
-	RP_ASSERT(victim != NULL);
 	nats->counters.refusals++;
 	NATS_WARN(nats, "%s; closing the connection from %s, which has not logged in", cause,
 		victim->client.address);
@@ -483,11 +467,9 @@ void nats_conn_start(struct rp_nats_conn *conn)
 	struct rp_nats *nats = conn->nats;
 	uint64_t random[2] = {rp_rand_u64(&nats->rand), rp_rand_u64(&nats->rand)};
 
-	if (nats->protocol.anonymous_count == RP_NATS_ANONYMOUS_MAX)
+	if (nats_anonymous_is_full(nats))
 		nats_displace_anonymous(nats, "too many connections have not logged in");
-	rp_list_push_back(&nats->protocol.anonymous, &conn->protocol.anonymous);
-	nats->protocol.anonymous_count++;
-	nats->protocol.anonymous_by_source[conn->client.source]++;
+	nats_anonymous_add(conn);
 	nats->config.node->sockets++;
 	/* The UUIDs under which the client consumes from queues are derived from this one. */
 	memcpy(conn->client.uuid, random, RP_UUID_BYTES);

@@ -9,7 +9,7 @@
 void nats_conn_start(struct rp_nats_conn *conn);
 
 /**
- * Closes the oldest anonymous connection of the address that has the most. One must exist.
+ * Closes the anonymous connection that is needed least (anonymous_priv.h). One must exist.
  *
  * @param cause The limit that has been reached, for the log.
  */
@@ -40,3 +40,6 @@ void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *er
 
 /** Closes the connection's socket at once. The struct stays valid until the next flush. */
 void nats_conn_close(struct rp_nats_conn *conn);
+
+/** Gives up the TLS session of a connection that is being closed. The session must not be lent. */
+void nats_conn_release_tls(struct rp_nats_conn *conn);

@@ -4,16 +4,33 @@
 /* The state of the module protocol: sockets, TLS sessions, input and logins. */
 
 #include <api/nats/conn/types_priv.h>
+#include <base/tls/backlog.h>
+
+/** One size for each bit of a count. */
+#define NATS_SOURCE_SIZES 32
+
+/** The connections that have not logged in; see anonymous_priv.h. */
+struct nats_shard_anonymous {
+	uint32_t count;
+	struct rp_hmap sources; /**< Of type struct nats_source, by nats_client.source. */
+	/** The sources, by the binary logarithm of the number of their connections. */
+	struct rp_list by_size[NATS_SOURCE_SIZES];
+};
+
+struct nats_conn_anonymous {
+	struct nats_source *source; /**< NULL unless the connection is anonymous. */
+	struct rp_list link;
+	uint64_t stalled_ns; /**< The time from which a login that has begun counts as stalled. */
+};
 
 struct nats_shard_protocol {
 	struct rp_list
 		conns; /**< All connections, including the closed ones that are not yet freed. */
 	uint64_t last_conn_id;
-	struct rp_list anonymous; /**< The connections that have not logged in, oldest first. */
-	uint32_t anonymous_count;
-	uint16_t anonymous_by_source[RP_NATS_SOURCES];
+	struct nats_shard_anonymous anonymous;
 	struct rp_tls_config *tls;
-	struct rp_nats_conn *lender; /**< Another thread uses the TLS session of this connection. */
+	struct rp_tls_backlog handshakes; /**< The handshakes that have input for a step. */
+	uint32_t lent_count;
 	uint64_t memory_check_ns; /**< No connection is closed for its memory before this time. */
 };
 
@@ -32,6 +49,8 @@ struct nats_conn_protocol {
 	struct rp_tls_session *tls;
 	size_t tls_bytes;      /**< The memory that the connection is charged for `tls`. */
 	size_t greeting_bytes; /**< The bytes at the start of the output that TLS does not cover. */
+	struct rp_tls_waiter handshake;
+	bool is_lent; /**< Another thread uses `tls` for a step of the handshake. */
 	bool readable, writable, input_ended;
 	bool has_timed_out; /**< The socket has failed without a FIN or a RST from the client. */
 
@@ -49,7 +68,7 @@ struct nats_conn_protocol {
 
 	/* lifecycle.c */
 	uint64_t deadline_ns; /**< The time at which the state ends at the latest, or RP_NEVER. */
-	struct rp_list anonymous; /**< A place on nats_shard_protocol.anonymous. */
+	struct nats_conn_anonymous anonymous;
 	struct rp_login *login;
 	bool admitted;	    /**< The connection is counted in struct rp_nats_node. */
 	bool pong_sent;	    /**< The client's first PING has been answered. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The thread for TLS handshakes; see handshaker.h. */
+/* The threads for TLS handshakes; see handshaker.h. */
 
 /* The thread sanitizer understands DPDK's C11 memory model. */
 #ifndef RTE_USE_C11_MEM_MODEL
@@ -21,9 +21,6 @@
 #include <base/util/assert.h>
 #include <node/control/clients/handshaker.h>
 
-/* The slots that releases leave free for the shard's next step. */
-#define STEP_SLOTS 1
-
 enum request_kind {
 	REQUEST_STEP,
 	REQUEST_RELEASE,
@@ -32,26 +29,20 @@ enum request_kind {
 struct handshaker_request {
 	enum request_kind kind;
 	struct rp_tls_session *session;
-};
-
-struct handshaker_shard {
-	struct rte_ring *requests;
-	/* Only the shard uses these two fields. */
-	struct rp_tls_session *lent; /* The session whose step is not done, or NULL. */
-	bool is_lent_released;	     /* The shard has released `lent` during the step. */
+	struct rp_nats_conn *conn;
 };
 
 struct control_handshaker {
 	struct rp_ring_set *rings;
-	pthread_t thread;
-	sem_t has_work;
-	atomic_bool
-		is_stopping; /* The control thread sets the flag after the shards have stopped. */
-	uint32_t shard_count;
-	struct handshaker_shard shards[RP_SHARDS_MAX];
+	sem_t has_work; /* Posted once for each request, and once for each thread at the stop. */
+	/* The control thread sets the flag after the shards have stopped. */
+	atomic_bool is_stopping;
+	uint32_t shard_count, thread_count;
+	struct rte_ring *requests[RP_SHARDS_MAX];
+	pthread_t threads[];
 };
 
-/* ---- On the handshaker's thread ---- */
+/* ---- On the handshaker's threads ---- */
 
 static void execute(struct control_handshaker *h, uint32_t shard, struct handshaker_request request)
 {
@@ -61,6 +52,7 @@ static void execute(struct control_handshaker *h, uint32_t shard, struct handsha
 		rp_tls_session_destroy(request.session);
 		return;
 	}
+	done.tls_step_done.conn = request.conn;
 	done.tls_step_done.rc = rp_tls_handshake(request.session);
 	rp_ring_helper_send(h->rings, shard, &done);
 }
@@ -72,8 +64,7 @@ static bool serve_round(struct control_handshaker *h)
 
 	for (uint32_t shard = 0; shard < h->shard_count; shard++) {
 		struct handshaker_request request;
-		int rc = rte_ring_sc_dequeue_elem(
-			h->shards[shard].requests, &request, sizeof(request));
+		int rc = rte_ring_mc_dequeue_elem(h->requests[shard], &request, sizeof(request));
 
 		if (rc != 0)
 			continue;
@@ -103,45 +94,26 @@ static void *handshaker_main(void *ctx)
 /* Sends a request for which the ring has space. */
 static void submit(struct control_handshaker *h, uint32_t shard, struct handshaker_request request)
 {
-	int rc = rte_ring_sp_enqueue_elem(h->shards[shard].requests, &request, sizeof(request));
+	int rc = rte_ring_sp_enqueue_elem(h->requests[shard], &request, sizeof(request));
 
 	RP_ASSERT(rc == 0);
 	sem_post(&h->has_work);
 }
 
-void control_handshaker_step(
-	struct control_handshaker *h, uint32_t shard, struct rp_tls_session *session)
+void control_handshaker_step(struct control_handshaker *h, uint32_t shard,
+	struct rp_nats_conn *conn, struct rp_tls_session *session)
 {
-	struct handshaker_shard *s = &h->shards[shard];
-
-	RP_ASSERT(s->lent == NULL && !h->is_stopping);
-	s->lent = session;
-	submit(h, shard, (struct handshaker_request){REQUEST_STEP, session});
-}
-
-void control_handshaker_step_done(struct control_handshaker *h, uint32_t shard)
-{
-	struct handshaker_shard *s = &h->shards[shard];
-	struct rp_tls_session *session = s->lent;
-
-	RP_ASSERT(session != NULL);
-	s->lent = NULL;
-	if (!s->is_lent_released)
-		return;
-	s->is_lent_released = false;
-	control_handshaker_release(h, shard, session);
+	RP_ASSERT(!h->is_stopping);
+	submit(h, shard, (struct handshaker_request){REQUEST_STEP, session, conn});
 }
 
 void control_handshaker_release(
 	struct control_handshaker *h, uint32_t shard, struct rp_tls_session *session)
 {
-	struct handshaker_shard *s = &h->shards[shard];
-	bool has_space = rte_ring_free_count(s->requests) > STEP_SLOTS;
+	bool has_space = rte_ring_free_count(h->requests[shard]) > CONTROL_HANDSHAKER_LENT_MAX;
 
-	if (session == s->lent)
-		s->is_lent_released = true;
-	else if (has_space && !h->is_stopping)
-		submit(h, shard, (struct handshaker_request){REQUEST_RELEASE, session});
+	if (has_space && !h->is_stopping)
+		submit(h, shard, (struct handshaker_request){REQUEST_RELEASE, session, NULL});
 	else
 		rp_tls_session_destroy(session);
 }
@@ -159,49 +131,51 @@ static struct rte_ring *requests_create(uint32_t slots)
 	RP_ASSERT(bytes > 0);
 	ring = aligned_alloc(RTE_CACHE_LINE_SIZE, (size_t)bytes);
 	RP_ASSERT(ring != NULL);
-	rc = rte_ring_init(
-		ring, "handshakes", slots, RING_F_SP_ENQ | RING_F_SC_DEQ | RING_F_EXACT_SZ);
+	rc = rte_ring_init(ring, "handshakes", slots, RING_F_SP_ENQ | RING_F_EXACT_SZ);
 	RP_ASSERT(rc == 0);
 	return ring;
 }
 
 struct control_handshaker *control_handshaker_create(
-	struct rp_ring_set *rings, uint32_t shards, uint32_t slots)
+	struct rp_ring_set *rings, uint32_t shards, uint32_t threads, uint32_t slots)
 {
-	struct control_handshaker *h = rp_zalloc(sizeof(*h));
-	int rc;
+	struct control_handshaker *h = rp_zalloc(sizeof(*h) + threads * sizeof(h->threads[0]));
 
-	RP_ASSERT(shards <= RP_SHARDS_MAX && slots >= STEP_SLOTS);
+	RP_ASSERT(shards <= RP_SHARDS_MAX && threads > 0 && slots >= CONTROL_HANDSHAKER_LENT_MAX);
 	h->rings = rings;
 	h->shard_count = shards;
 	for (uint32_t i = 0; i < shards; i++)
-		h->shards[i].requests = requests_create(slots);
+		h->requests[i] = requests_create(slots);
 	sem_init(&h->has_work, 0, 0);
-	rc = pthread_create(&h->thread, NULL, handshaker_main, h);
-	if (rc != 0) {
-		control_handshaker_destroy(h);
-		errno = rc;
-		return NULL;
+	for (; h->thread_count < threads; h->thread_count++) {
+		int rc = pthread_create(&h->threads[h->thread_count], NULL, handshaker_main, h);
+
+		if (rc != 0) {
+			control_handshaker_stop(h);
+			control_handshaker_destroy(h);
+			errno = rc;
+			return NULL;
+		}
+		pthread_setname_np(h->threads[h->thread_count], "ringpost-tls");
 	}
-	pthread_setname_np(h->thread, "ringpost-tls");
 	return h;
 }
 
 void control_handshaker_stop(struct control_handshaker *h)
 {
 	atomic_store(&h->is_stopping, true);
-	sem_post(&h->has_work);
-	pthread_join(h->thread, NULL);
+	for (uint32_t i = 0; i < h->thread_count; i++)
+		sem_post(&h->has_work);
+	for (uint32_t i = 0; i < h->thread_count; i++)
+		pthread_join(h->threads[i], NULL);
 }
 
 void control_handshaker_destroy(struct control_handshaker *h)
 {
 	if (!h)
 		return;
-	for (uint32_t i = 0; i < h->shard_count; i++) {
-		RP_ASSERT(h->shards[i].lent == NULL);
-		free(h->shards[i].requests);
-	}
+	for (uint32_t i = 0; i < h->shard_count; i++)
+		free(h->requests[i]);
 	sem_destroy(&h->has_work);
 	free(h);
 }

@@ -14,6 +14,7 @@
 #include <api/http/addr.h>
 #include <api/nats/socket.h>
 #include <api/nats/tcp.h>
+#include <base/loop/pool.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
 #include <base/util/latest.h>
@@ -33,8 +34,10 @@
 /* A shard greets this many new clients in a loop iteration, each with three system calls. */
 #define GREETINGS_MAX 4
 #define ACCEPT_PAUSE_NS (2 * RP_NS_PER_MS)
-/* The requests of one shard that can wait for the handshake thread. */
+/* The requests of one shard that can wait for the handshake threads. */
 #define HANDSHAKER_SLOTS 4095
+/* A shard lends enough sessions that a thread finds its next step without waiting. */
+#define LENT_PER_THREAD 4
 
 /* The listener of one shard. After the start, only the shard uses `engine` and the later fields. */
 struct nats_shard {
@@ -193,20 +196,17 @@ static void shard_on_written(void *ctx, unsigned from, const struct rp_ring_msg 
 	rp_ring_msg_free(m);
 }
 
-static void shard_handshake(void *ctx, struct rp_tls_session *session)
+static void shard_handshake(void *ctx, struct rp_nats_conn *conn, struct rp_tls_session *session)
 {
 	struct nats_shard *s = ctx;
 
-	control_handshaker_step(s->owner->handshaker, s->index, session);
+	control_handshaker_step(s->owner->handshaker, s->index, conn, session);
 }
 
 static void shard_on_step_done(
 	void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct nats_shard *s = ctx;
-
-	control_handshaker_step_done(s->owner->handshaker, s->index);
-	rp_nats_handshake_done(s->nats, m->tls_step_done.rc);
+	rp_nats_handshake_done(m->tls_step_done.conn, m->tls_step_done.rc);
 }
 
 static void shard_release(void *ctx, struct rp_tls_session *session)
@@ -754,6 +754,8 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.uuid_seed = random_u64(),
 		.write = shard_write,
 		.handshake = shard_handshake,
+		.lent_max = RP_MIN(
+			LENT_PER_THREAD * rp_pool_threads_max(), CONTROL_HANDSHAKER_LENT_MAX),
 		.release = shard_release,
 		.policy = shard_policy,
 		.ctx = s,
@@ -785,16 +787,16 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 					    });
 }
 
-/* Starts the handshake thread and gives the listeners their certificates. Returns 0 or -errno. */
+/* Starts the handshake threads and gives the listeners their certificates. Returns 0 or -errno. */
 static int start_tls(struct control_nats *n, struct control_error *error)
 {
-	n->handshaker =
-		control_handshaker_create(n->env->config.rings, n->shard_count, HANDSHAKER_SLOTS);
+	n->handshaker = control_handshaker_create(
+		n->env->config.rings, n->shard_count, rp_pool_threads_max(), HANDSHAKER_SLOTS);
 	if (!n->handshaker) {
 		int rc = -errno;
 
 		snprintf(error->text, error->size,
-			"nats.tls: cannot start the thread for handshakes: %s; raise the limit on tasks",
+			"nats.tls: cannot start the threads for handshakes: %s; raise the limit on tasks",
 			strerror(-rc));
 		return rc;
 	}

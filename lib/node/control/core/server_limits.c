@@ -39,7 +39,7 @@ static uint64_t client_files(const struct rp_conf *conf)
 	uint64_t reserved = RESERVED_DESCRIPTORS + conf->limits.handshakes;
 
 	if (nats_uses_files(conf))
-		reserved += RP_NATS_ANONYMOUS_MAX + CONTROL_NATS_DEALT_MAX;
+		reserved += RP_NATS_ANONYMOUS_MIN + CONTROL_NATS_DEALT_MAX;
 	return files - RP_MIN(reserved, files / 2);
 }
 

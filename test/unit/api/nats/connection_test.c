@@ -195,7 +195,10 @@ static void silent_connections_displace_only_those_of_their_own_address(void **s
 	struct client *patient = dial(4);
 	struct client *oldest = dial(5);
 
-	for (unsigned i = 2; i < RP_NATS_ANONYMOUS_MAX; i++)
+	/* Connections without a login may also use the free places of nats.connections. */
+	node_options.settings.connections_max = 8;
+	reconfigure();
+	for (unsigned i = 2; i < RP_NATS_ANONYMOUS_MIN + 8; i++)
 		dial(5);
 	assert_false(is_closed(oldest));
 	dial(5);

@@ -26,7 +26,7 @@ static struct rp_nats *nats;
 static uint64_t now_ns;
 static unsigned closes; /* The connections that the last iteration has closed. */
 static struct rp_tls_session *lent;
-static bool lent_is_released;
+static struct rp_nats_conn *lender;
 static struct test_cert ca, own;
 static struct rp_tls_config *client_config;
 
@@ -64,19 +64,23 @@ static void client_close(void *io)
 	closes++;
 }
 
-static void lend(void *ctx, struct rp_tls_session *session)
+static bool client_has_ended(void *io)
+{
+	return ((struct client *)io)->ended;
+}
+
+static void lend(void *ctx, struct rp_nats_conn *conn, struct rp_tls_session *session)
 {
 	assert_null(lent);
 	assert_false(rp_tls_open(session));
 	lent = session;
+	lender = conn;
 }
 
 static void release(void *ctx, struct rp_tls_session *session)
 {
-	if (session == lent)
-		lent_is_released = true;
-	else
-		rp_tls_session_destroy(session);
+	assert_ptr_not_equal(session, lent);
+	rp_tls_session_destroy(session);
 }
 
 static void iterate(void)
@@ -101,10 +105,7 @@ static void take_step(void)
 	struct rp_tls_session *session = lent;
 
 	lent = NULL;
-	rp_nats_handshake_done(nats, rp_tls_handshake(session));
-	if (lent_is_released)
-		rp_tls_session_destroy(session);
-	lent_is_released = false;
+	rp_nats_handshake_done(lender, rp_tls_handshake(session));
 	settle();
 }
 
@@ -128,8 +129,11 @@ static struct rp_tls_config *make_config(bool server, struct rp_span crl)
 
 static int setup(void **state)
 {
-	static const struct rp_nats_io io = {
-		client_read, client_write, client_shutdown, client_close};
+	static const struct rp_nats_io io = {.read = client_read,
+		.write = client_write,
+		.shutdown = client_shutdown,
+		.close = client_close,
+		.has_ended = client_has_ended};
 	static const struct rp_nats_settings settings = {.memory_bytes = 256u << 20,
 		.payload_bytes_max = 1u << 20,
 		.connections_max = CLIENTS,
@@ -137,9 +141,11 @@ static int setup(void **state)
 	static struct rp_nats_node node;
 
 	client_config = make_config(false, (struct rp_span){0});
-	nats = rp_nats_create(
-		&(struct rp_nats_config){
-			.node_id = 1, .node = &node, .handshake = lend, .release = release},
+	nats = rp_nats_create(&(struct rp_nats_config){.node_id = 1,
+				      .node = &node,
+				      .handshake = lend,
+				      .lent_max = 1,
+				      .release = release},
 		now_ns);
 	rp_nats_configure(nats, &settings);
 	rp_nats_set_tls(nats, make_config(true, (struct rp_span){0}));
@@ -187,6 +193,20 @@ static void a_crowd_takes_turns(void **state)
 	}
 }
 
+static void a_client_that_has_left_gets_no_handshake(void **state)
+{
+	for (struct client *c = clients; c < clients + CLIENTS; c++)
+		send_flight(c);
+	for (struct client *c = clients + 1; c < clients + CLIENTS; c++) {
+		c->ended = true;
+		rp_nats_conn_ready(c->conn, true, false);
+	}
+	take_step();
+	assert_null(lent);
+	assert_true(clients[CLIENTS - 1].closed);
+	assert_int_equal(rp_nats_counters(nats)->handshakes, 1);
+}
+
 /* The login times out and the connection closes, but the session stays valid for the owner. */
 static void a_connection_ends_during_a_step(void **state)
 {
@@ -195,7 +215,7 @@ static void a_connection_ends_during_a_step(void **state)
 		now_ns += 20 * RP_NS_PER_S;
 		settle();
 	}
-	assert_true(clients->closed && lent_is_released);
+	assert_true(clients->closed);
 	take_step();
 }
 
@@ -220,6 +240,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(a_crowd_takes_turns),
+		TEST(a_client_that_has_left_gets_no_handshake),
 		TEST(a_connection_ends_during_a_step),
 		TEST(a_reload_during_the_last_step_revokes),
 	};

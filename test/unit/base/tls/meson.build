@@ -5,3 +5,5 @@ foreach t : ['checks', 'limits', 'session']
 		executable('tls_' + t + '_test', t + '_test.c', link_with: test_certs,
 			dependencies: [dep_tls, dep_cmocka]), kwargs: unit_test)
 endforeach
+test('unit/base/tls/backlog', executable('tls_backlog_test', 'backlog_test.c', dependencies: [dep_tls, dep_cmocka]),
+	kwargs: unit_test)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests the handshake thread with a ring of three slots. The test plays the shard, and replaces the
+ * Tests the handshake threads with a small ring. The test plays the shard, and replaces the
  * TLS library with sessions whose step lasts until the test ends the step.
  */
 
@@ -21,10 +21,17 @@
 
 #include "../../../eal.h"
 
-#define SLOTS 3
+#define RELEASE_SLOTS 2
+#define SLOTS (CONTROL_HANDSHAKER_LENT_MAX + RELEASE_SLOTS)
+#define THREADS 2
 #define DEADLINE_MS 60000
 
+struct rp_nats_conn {
+	bool is_back;
+};
+
 struct rp_tls_session {
+	struct rp_nats_conn conn;
 	_Atomic unsigned destroyed;
 	bool is_destroyed_by_shard;
 };
@@ -49,71 +56,62 @@ void rp_tls_session_destroy(struct rp_tls_session *session)
 
 static void begin_step(struct rp_tls_session *session)
 {
-	control_handshaker_step(handshaker, 0, session);
+	control_handshaker_step(handshaker, 0, &session->conn, session);
 	sem_wait(&step_began);
 }
 
-/* Sleeps as a shard does until TLS_STEP_DONE arrives, and ends the loan. */
+/* Sleeps as a shard does until TLS_STEP_DONE arrives. */
 static void receive_step_done(void)
 {
 	struct rp_ring_endpoint *shard = rp_ring_endpoint(rings, 0);
 	struct pollfd wakeup = {.fd = rp_ring_fd(shard), .events = POLLIN};
 	struct rp_ring_msg m;
 
-	assert_int_equal(poll(&wakeup, 1, DEADLINE_MS), 1);
-	rp_ring_sleep_end(shard);
-	assert_true(rp_ring_helper_recv(shard, &m));
+	while (!rp_ring_helper_recv(shard, &m)) {
+		assert_int_equal(poll(&wakeup, 1, DEADLINE_MS), 1);
+		rp_ring_sleep_end(shard);
+	}
 	assert_int_equal(m.type, RP_RING_MSG_TLS_STEP_DONE);
 	assert_int_equal(m.tls_step_done.rc, -EAGAIN);
-	control_handshaker_step_done(handshaker, 0);
+	m.tls_step_done.conn->is_back = true;
 }
 
 static void shard_destroys_the_sessions_that_do_not_fit(void **state)
 {
-	struct rp_tls_session lent = {0}, closed[SLOTS + 1] = {0};
+	struct rp_tls_session lent[THREADS] = {0}, closed[RELEASE_SLOTS + 2] = {0};
 
-	begin_step(&lent);
+	/* Each call returns only when its step is running, so the steps run at the same time. */
+	for (unsigned i = 0; i < THREADS; i++)
+		begin_step(&lent[i]);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(closed); i++)
 		control_handshaker_release(handshaker, 0, &closed[i]);
-	sem_post(&step_may_end);
-	receive_step_done();
-	/* The next step fits, whether or not the thread has executed the releases. */
-	begin_step(&lent);
-	sem_post(&step_may_end);
-	receive_step_done();
+	for (unsigned i = 0; i < THREADS; i++) {
+		sem_post(&step_may_end);
+		receive_step_done();
+	}
 	control_handshaker_stop(handshaker);
 
+	for (unsigned i = 0; i < THREADS; i++)
+		assert_true(lent[i].conn.is_back);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(closed); i++) {
 		assert_int_equal(closed[i].destroyed, 1);
-		assert_int_equal(closed[i].is_destroyed_by_shard, i >= SLOTS - 1);
+		assert_int_equal(closed[i].is_destroyed_by_shard, i >= RELEASE_SLOTS);
 	}
 }
 
-static void lent_session_outlives_its_step(void **state)
+static void stop_finishes_the_last_steps(void **state)
 {
-	struct rp_tls_session lent = {0}, closed[SLOTS] = {0};
+	struct rp_tls_session lent[CONTROL_HANDSHAKER_LENT_MAX] = {0};
 
-	begin_step(&lent);
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(closed); i++)
-		control_handshaker_release(handshaker, 0, &closed[i]);
-	control_handshaker_release(handshaker, 0, &lent);
-	assert_int_equal(lent.destroyed, 0);
-	sem_post(&step_may_end);
-	receive_step_done();
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++) {
+		sem_post(&step_may_end);
+		control_handshaker_step(handshaker, 0, &lent[i].conn, &lent[i]);
+	}
 	control_handshaker_stop(handshaker);
-	assert_int_equal(lent.destroyed, 1);
-}
-
-static void stop_finishes_the_last_step(void **state)
-{
-	struct rp_tls_session lent = {0};
-
-	sem_post(&step_may_end);
-	control_handshaker_step(handshaker, 0, &lent);
-	control_handshaker_release(handshaker, 0, &lent);
-	control_handshaker_stop(handshaker);
-	receive_step_done();
-	assert_int_equal(lent.destroyed, 1);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++)
+		receive_step_done();
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lent); i++)
+		assert_true(lent[i].conn.is_back);
 }
 
 static int setup(void **state)
@@ -124,7 +122,7 @@ static int setup(void **state)
 	shard_thread = pthread_self();
 	sem_init(&step_began, 0, 0);
 	sem_init(&step_may_end, 0, 0);
-	handshaker = control_handshaker_create(rings, 1, SLOTS);
+	handshaker = control_handshaker_create(rings, 1, THREADS, SLOTS);
 	assert_non_null(handshaker);
 	return 0;
 }
@@ -142,8 +140,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		T(shard_destroys_the_sessions_that_do_not_fit),
-		T(lent_session_outlives_its_step),
-		T(stop_finishes_the_last_step),
+		T(stop_finishes_the_last_steps),
 	};
 
 	if (test_eal_init(64) < 0)

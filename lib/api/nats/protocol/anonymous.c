@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Keeps the connections that have not logged in, by their source. See anonymous_priv.h. */
+
+#include <api/nats/protocol/anonymous_priv.h>
+#include <base/util/alloc.h>
+
+/* A login that has taken this long has probably lost its client, or comes from an attacker. */
+#define STALLED_NS (2 * RP_NS_PER_S)
+
+/* The anonymous connections of one source. The struct exists while `count` is above 0. */
+struct nats_source {
+	struct rp_hmap_node node;
+	struct rp_list by_size;
+	uint32_t count;
+	struct rp_list waiting, begun; /* Oldest first. Each connection is on one of the lists. */
+};
+
+void nats_anonymous_init(struct rp_nats *nats)
+{
+	for (unsigned i = 0; i < NATS_SOURCE_SIZES; i++)
+		rp_list_init(&nats->protocol.anonymous.by_size[i]);
+}
+
+void nats_anonymous_free(struct rp_nats *nats)
+{
+	RP_ASSERT(nats->protocol.anonymous.count == 0);
+	rp_hmap_free(&nats->protocol.anonymous.sources);
+}
+
+bool nats_anonymous_is_full(const struct rp_nats *nats)
+{
+	if (nats->protocol.anonymous.count < RP_NATS_ANONYMOUS_MIN)
+		return false;
+	return nats->config.node->sockets >= nats->settings.connections_max + RP_NATS_ANONYMOUS_MIN;
+}
+
+static struct nats_source *source_open(struct nats_shard_anonymous *all, uint32_t index)
+{
+	struct rp_hmap_node *node = rp_hmap_find(&all->sources, index);
+	struct nats_source *source;
+
+	if (node)
+		return RP_CONTAINER_OF(node, struct nats_source, node);
+	source = rp_zalloc(sizeof(*source));
+	rp_list_init(&source->by_size);
+	rp_list_init(&source->waiting);
+	rp_list_init(&source->begun);
+	rp_hmap_add(&all->sources, &source->node, index);
+	return source;
+}
+
+/* Files a source under its new count, or frees a source without connections. */
+static void source_resize(
+	struct nats_shard_anonymous *all, struct nats_source *source, uint32_t count)
+{
+	unsigned size;
+
+	source->count = count;
+	rp_list_remove(&source->by_size);
+	if (count == 0) {
+		rp_hmap_remove(&all->sources, &source->node);
+		free(source);
+		return;
+	}
+	size = NATS_SOURCE_SIZES - 1 - (unsigned)__builtin_clz(count);
+	rp_list_push_back(&all->by_size[size], &source->by_size);
+}
+
+void nats_anonymous_add(struct rp_nats_conn *conn)
+{
+	struct nats_shard_anonymous *all = &conn->nats->protocol.anonymous;
+	struct nats_source *source = source_open(all, conn->client.source);
+
+	conn->protocol.anonymous.source = source;
+	rp_list_push_back(&source->waiting, &conn->protocol.anonymous.link);
+	source_resize(all, source, source->count + 1);
+	all->count++;
+}
+
+void nats_anonymous_begin(struct rp_nats_conn *conn)
+{
+	struct nats_conn_anonymous *own = &conn->protocol.anonymous;
+
+	own->stalled_ns = conn->nats->now_ns + STALLED_NS;
+	rp_list_remove(&own->link);
+	rp_list_push_back(&own->source->begun, &own->link);
+}
+
+void nats_anonymous_remove(struct rp_nats_conn *conn)
+{
+	struct nats_shard_anonymous *all = &conn->nats->protocol.anonymous;
+	struct nats_conn_anonymous *own = &conn->protocol.anonymous;
+
+	if (!nats_is_anonymous(conn))
+		return;
+	rp_list_remove(&own->link);
+	source_resize(all, own->source, own->source->count - 1);
+	own->source = NULL;
+	all->count--;
+}
+
+static const struct nats_source *largest_source(const struct nats_shard_anonymous *all)
+{
+	unsigned size = NATS_SOURCE_SIZES - 1;
+
+	RP_ASSERT(all->count > 0);
+	while (rp_list_empty(&all->by_size[size]))
+		size--;
+	return rp_list_entry(all->by_size[size].next, struct nats_source, by_size);
+}
+
+static struct rp_nats_conn *oldest_of(const struct rp_list *list)
+{
+	if (rp_list_empty(list))
+		return NULL;
+	return rp_list_entry(list->next, struct rp_nats_conn, protocol.anonymous.link);
+}
+
+struct rp_nats_conn *nats_anonymous_victim(const struct rp_nats *nats)
+{
+	const struct nats_source *source = largest_source(&nats->protocol.anonymous);
+	struct rp_nats_conn *waiting = oldest_of(&source->waiting);
+	struct rp_nats_conn *begun = oldest_of(&source->begun);
+
+	if (begun && nats->now_ns >= begun->protocol.anonymous.stalled_ns)
+		return begun;
+	return waiting ? waiting : begun;
+}

@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The connections that have not logged in, and the choice of the one to close at a limit.
+ *
+ * An anonymous connection may use any place of nats.connections that is free, so a crowd that the
+ * node can hold never loses a member. RP_NATS_ANONYMOUS_MIN further places are always there.
+ *
+ * At a limit, the source with the most anonymous connections pays, so a flood from one address
+ * displaces only its own connections. Sources count as equal within a factor of two. The source
+ * keeps a connection on which the node has recently begun to work, if the source has another one.
+ */
+
+#include <api/nats/listener_priv.h>
+
+/** Prepares the state of a new listener. */
+void nats_anonymous_init(struct rp_nats *nats);
+
+/** Frees that state. No connection may be anonymous. */
+void nats_anonymous_free(struct rp_nats *nats);
+
+/** Returns true if a new connection must displace an anonymous one. */
+bool nats_anonymous_is_full(const struct rp_nats *nats);
+
+/** Counts a new connection as anonymous. */
+void nats_anonymous_add(struct rp_nats_conn *conn);
+
+/** Notes that the handshake or the login of an anonymous connection begins. */
+void nats_anonymous_begin(struct rp_nats_conn *conn);
+
+/** Stops counting a connection, if the connection is anonymous. */
+void nats_anonymous_remove(struct rp_nats_conn *conn);
+
+/** Returns the anonymous connection that is needed least. One must exist. */
+struct rp_nats_conn *nats_anonymous_victim(const struct rp_nats *nats);
+
+/** Returns true if a connection has neither logged in nor been closed. */
+static inline bool nats_is_anonymous(const struct rp_nats_conn *conn)
+{
+	return conn->protocol.anonymous.source != NULL;
+}
