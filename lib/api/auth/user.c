@@ -3,7 +3,7 @@
  * The methods of the etcd Auth service that manage users. The interceptor has already required the
  * role root, except for UserGet, where users may read their own record.
  *
- * UserAdd and UserChangePassword wait for the bcrypt thread. The state can change meanwhile, so
+ * UserAdd and UserChangePassword wait for a bcrypt thread. The state can change meanwhile, so
  * both methods check the caller and look up the user again before they propose the change.
  */
 #include <stdlib.h>

@@ -5,6 +5,7 @@ An attack is a generator of the bytes for one connection. It takes the headers t
 """
 import gzip
 import itertools
+import os
 import resource
 import socket
 import struct
@@ -131,7 +132,7 @@ def idle(headers):
 def logins(headers):
     yield HTTP2
     for s in itertools.islice(streams(), 3000):
-        yield call(s, AUTHENTICATE, field(1, b"root") + field(2, b"wrong" + os.urandom(8).hex().encode()), {})
+        yield call(s, AUTHENTICATE, field(1, b"root") + field(2, os.urandom(8).hex().encode()), {})
 
 
 def nested_txns(headers):

@@ -325,9 +325,12 @@ def test_tls_is_mandatory_and_a_certificate_names_a_user(start, ca):
     for client in (c, *others):
         client.send(b"PUB s.k 100000\r\n" + bytes(50000))
     with contextlib.ExitStack() as stack:
-        silent = [stack.enter_context(dial(node, "127.0.0.5")) for _ in range(600)]
+        silent = [stack.enter_context(dial(node, "127.0.0.5")) for _ in range(1000)]
         for sock in silent:
-            sock.recv(1)
+            # The header of a record makes the node begin a handshake.
+            with contextlib.suppress(ConnectionError):
+                sock.recv(1)
+                sock.sendall(b"\x16\x03\x01\x10\x00")
         rest_of(silent[0])
     for client in (c, *others):
         client.send(bytes(50000) + b"\r\n")
