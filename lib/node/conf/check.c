@@ -627,7 +627,7 @@ static bool is_set(const struct checker *c, struct conf_at at)
 
 uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf)
 {
-	/* An idle client with a requester and a worker takes a little less than this. */
+	/* An idle client with a requester and a worker takes less than this. */
 	const uint64_t plain_bytes = 6 << 10, tls_bytes = 25 << 10;
 
 	return conf->nats.memory_bytes / 2 / (conf->nats.tls ? tls_bytes : plain_bytes);

@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from harness.common import MIB, b64, wait_until, write_private
-from harness.nats_wire import API, THREE_SHARDS, Client, Closed, connect, exchange, frame, with_listeners, make_cluster
+from harness.nats_wire import API, THREE_SHARDS, Client, Closed, connect, exchange, frame, make_cluster, with_listeners
 from harness.ports import free_port
 from harness.users import DENIED, PASSWORD, AuthCluster, User, Watch, nats_login
 from integration.nats.core_clients import ask, catch_up, has_responders, publish, received, subscribe
