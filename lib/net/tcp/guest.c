@@ -5,60 +5,12 @@
 #include <net/tcp/guest.h>
 #include <net/tcp/hot_priv.h>
 
-/* A guest counts as getting ACKs for this long after an ACK has freed one of its mbufs. */
-#define GUEST_ANSWER_NS (200 * RP_NS_PER_MS)
 /* A queue holds less than two round trips of data, so this leaves time for retransmissions. */
 #define GUEST_LOAN_NS (2 * RP_NS_PER_S)
 /* The most guests that one call resets. */
 #define GUEST_RESETS_MAX 16
 
 /* ---- Sending ---- */
-
-/* Returns the borrowed ones among the `mbufs` of a guest. */
-static uint32_t guest_borrowed(uint32_t mbufs)
-{
-	return mbufs > 0 ? mbufs - 1 : 0;
-}
-
-/* Starts the time in which a borrower has to return the mbufs that it holds now. */
-static void guest_begin_loan(struct tcp_conn *c)
-{
-	struct rp_tcp_stack *s = tcp_stack_of(c);
-
-	c->guest.owed_mbufs = c->guest.send_mbufs;
-	c->guest.loan_ns = s->now_ns;
-	rp_list_unlink(&c->guest.borrower);
-	rp_list_push_back(&s->guests.borrowers, &c->guest.borrower);
-}
-
-static void guest_set_send_mbufs(struct tcp_conn *c, uint32_t mbufs)
-{
-	struct tcp_guests *guests = &tcp_stack_of(c)->guests;
-
-	guests->borrowed_mbufs -= guest_borrowed(c->guest.send_mbufs);
-	guests->borrowed_mbufs += guest_borrowed(mbufs);
-	c->guest.send_mbufs = mbufs;
-}
-
-void tcp_guest_queued(struct tcp_conn *c, uint32_t mbufs)
-{
-	guest_set_send_mbufs(c, c->guest.send_mbufs + mbufs);
-	if (c->guest.send_mbufs > 1 && rp_list_empty(&c->guest.borrower))
-		guest_begin_loan(c);
-}
-
-void tcp_guest_released(struct tcp_conn *c, uint32_t mbufs)
-{
-	RP_ASSERT(mbufs <= c->guest.send_mbufs);
-	guest_set_send_mbufs(c, c->guest.send_mbufs - mbufs);
-	c->guest.answers_until_ns = tcp_stack_of(c)->now_ns + GUEST_ANSWER_NS;
-	if (c->guest.send_mbufs <= 1)
-		rp_list_unlink(&c->guest.borrower);
-	else if (mbufs >= c->guest.owed_mbufs)
-		guest_begin_loan(c);
-	else
-		c->guest.owed_mbufs -= mbufs;
-}
 
 static bool guest_gets_acks(const struct tcp_conn *c)
 {
@@ -72,7 +24,7 @@ static uint32_t guest_mbufs_allowed(const struct tcp_conn *c)
 	uint32_t shared = s->config.guest_shared_mbufs;
 	uint32_t own = c->guest.send_mbufs == 0 ? 1 : 0;
 	/* The guest's loan counts twice, because the loan must not exceed what remains free. */
-	uint32_t taken = s->guests.borrowed_mbufs + guest_borrowed(c->guest.send_mbufs);
+	uint32_t taken = s->guests.borrowed_mbufs + tcp_guest_borrowed(c);
 
 	/* A message to many hosts that have vanished thus leaves mbufs for the live ones. */
 	if (!guest_gets_acks(c))
@@ -167,44 +119,4 @@ void rp_tcp_guest_set_receive_buffer(struct rp_conn *conn, uint32_t bytes)
 	bytes = RP_MIN(bytes, RP_MAX(kept_bytes, RP_TCP_GUEST_RECEIVE_BYTES));
 	c->receive_buffer_bytes = RP_MIN(bytes, s->config.receive_buffer_bytes);
 	tcp_window_init(c);
-}
-
-void tcp_guest_count_ooo(struct tcp_conn *c, int32_t mbufs)
-{
-	struct tcp_guests *guests = &tcp_stack_of(c)->guests;
-
-	guests->ooo_mbufs += (uint32_t)mbufs;
-	if (c->ooo_mbufs == 0)
-		rp_list_unlink(&c->guest.hole);
-	else if (rp_list_empty(&c->guest.hole))
-		rp_list_push_back(&guests->holes, &c->guest.hole);
-}
-
-/* Returns true if `mbufs` further out-of-order mbufs of `c` would exceed a shared budget. */
-static bool guests_are_in_the_way(const struct tcp_conn *c, uint32_t mbufs)
-{
-	const struct rp_tcp_stack *s = tcp_stack_of(c);
-
-	if (s->ooo_mbufs + mbufs > s->config.ooo_mbufs_total)
-		return true;
-	return c->is_guest && s->guests.ooo_mbufs + mbufs > tcp_guests_ooo_max(s);
-}
-
-void tcp_guests_yield_ooo(struct tcp_conn *c, uint32_t mbufs)
-{
-	struct rp_tcp_stack *s = tcp_stack_of(c);
-	struct rp_list *l, *next;
-
-	rp_list_foreach_safe (l, next, &s->guests.holes) {
-		struct tcp_conn *guest = rp_list_entry(l, struct tcp_conn, guest.hole);
-
-		if (!guests_are_in_the_way(c, mbufs))
-			return;
-		if (guest == c)
-			continue;
-		s->counters->ooo_ranges_pruned += guest->ooo_count;
-		tcp_ooo_free(guest);
-		/* A pending ACK may have been waiting to report the ranges. */
-		tcp_mark_dirty(guest);
-	}
 }

@@ -2,7 +2,7 @@
 # A unity build with hidden symbols lets the compiler inline along the whole path of a segment.
 lib_tcp = static_library('rp_tcp',
 	'accessors.c', 'ack.c', 'api.c', 'cc.c', 'cc_cubic.c', 'cc_dctcp.c', 'cc_reno.c', 'chain.c', 'conn.c',
-	'cookie.c', 'control.c', 'ecn.c', 'ephemeral.c', 'flow.c', 'guest.c', 'headers.c', 'info.c', 'input.c', 'listen.c',
+	'cookie.c', 'control.c', 'ecn.c', 'ephemeral.c', 'flow.c', 'guest.c', 'guest_count.c', 'headers.c', 'info.c', 'input.c', 'listen.c',
 	'loss.c', 'options.c', 'output.c', 'pmtu.c', 'pressure.c', 'reass.c', 'route.c', 'sendq.c', 'stack.c',
 	'timer.c', 'timewait.c', 'undo.c', 'window.c',
 	include_directories: inc_lib,

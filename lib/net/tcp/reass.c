@@ -25,6 +25,36 @@ static void ooo_mbufs_gone(struct tcp_conn *c, uint32_t n)
 	ooo_count_mbufs(c, -(int32_t)n);
 }
 
+/* Returns true if `mbufs` further out-of-order mbufs of `c` would exceed a shared budget. */
+static bool ooo_exceeds_budget(const struct tcp_conn *c, uint32_t mbufs)
+{
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	if (s->ooo_mbufs + mbufs > s->config.ooo_mbufs_total)
+		return true;
+	return c->is_guest && s->guests.ooo_mbufs + mbufs > tcp_guests_ooo_max(s);
+}
+
+/* Discards out-of-order data of other guests until the budgets have `mbufs` mbufs for `c`. */
+static void ooo_displace_guests(struct tcp_conn *c, uint32_t mbufs)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+	struct rp_list *l, *next;
+
+	rp_list_foreach_safe (l, next, &s->guests.holes) {
+		struct tcp_conn *guest = rp_list_entry(l, struct tcp_conn, guest.hole);
+
+		if (!ooo_exceeds_budget(c, mbufs))
+			return;
+		if (guest == c)
+			continue;
+		s->counters->ooo_ranges_pruned += guest->ooo_count;
+		tcp_ooo_free(guest);
+		/* A pending ACK may have been waiting to report the ranges. */
+		tcp_mark_dirty(guest);
+	}
+}
+
 /*
  * Returns true if the connection may store `n` more mbufs. The window is sized for full segments,
  * so shorter ones can reach the limit early; they are then packed into fewer mbufs. Packing copies
@@ -46,7 +76,7 @@ static bool ooo_make_space(struct tcp_conn *c, uint32_t n)
 	}
 	if (c->ooo_mbufs + n > tcp_ooo_limit(c))
 		return false;
-	tcp_guests_yield_ooo(c, n);
+	ooo_displace_guests(c, n);
 	return true;
 }
 

@@ -582,6 +582,12 @@ static inline uint32_t tcp_send_space(const struct tcp_conn *c)
 	return RP_MIN(config->send_buffer_bytes - used, config->unsent_bytes_max - unsent);
 }
 
+/** Returns the mbufs that a guest has queued besides its own one. */
+static inline uint32_t tcp_guest_borrowed(const struct tcp_conn *c)
+{
+	return c->guest.send_mbufs > 0 ? c->guest.send_mbufs - 1 : 0;
+}
+
 /** Counts mbufs that have joined the send queue of a guest. */
 void tcp_guest_queued(struct tcp_conn *c, uint32_t mbufs);
 
@@ -593,9 +599,6 @@ bool tcp_guest_has_space(const struct tcp_conn *c);
 
 /** Follows a change of a guest's ooo_mbufs by `mbufs`. */
 void tcp_guest_count_ooo(struct tcp_conn *c, int32_t mbufs);
-
-/** Discards out-of-order data of other guests until the budgets have `mbufs` mbufs for `c`. */
-void tcp_guests_yield_ooo(struct tcp_conn *c, uint32_t mbufs);
 
 /** Returns the bytes that the segment takes to which the next queued byte goes. */
 uint32_t tcp_sendq_segment_space(const struct tcp_conn *c);
