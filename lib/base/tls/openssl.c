@@ -9,7 +9,6 @@
 
 #include <errno.h>
 #include <limits.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -47,7 +46,7 @@
 struct ossl_crl {
 	X509_CRL *crl;
 	/* The key that has been found to have signed the list, or NULL. Any thread sets it once. */
-	EVP_PKEY *_Atomic signer;
+	EVP_PKEY *signer;
 };
 
 struct ossl_config {
@@ -133,11 +132,14 @@ static bool crl_names(const struct ossl_crl *list, const X509 *cert)
 static bool crl_verify(struct ossl_crl *list, EVP_PKEY *key)
 {
 	EVP_PKEY *none = NULL;
+	bool is_first;
 
 	if (X509_CRL_verify(list->crl, key) != 1 || !EVP_PKEY_up_ref(key))
 		return false;
 	/* The handshake of another thread may have been first. */
-	if (!atomic_compare_exchange_strong(&list->signer, &none, key))
+	is_first = __atomic_compare_exchange_n(
+		&list->signer, &none, key, /* weak= */ false, __ATOMIC_RELEASE, __ATOMIC_RELAXED);
+	if (!is_first)
 		EVP_PKEY_free(key);
 	return true;
 }
@@ -146,7 +148,7 @@ static bool crl_verify(struct ossl_crl *list, EVP_PKEY *key)
 static bool crl_is_from(struct ossl_crl *list, X509 *authority)
 {
 	EVP_PKEY *key = X509_get0_pubkey(authority);
-	EVP_PKEY *signer = list->signer;
+	EVP_PKEY *signer = __atomic_load_n(&list->signer, __ATOMIC_ACQUIRE);
 	bool valid;
 
 	if (!key || !(X509_get_key_usage(authority) & KU_CRL_SIGN))
