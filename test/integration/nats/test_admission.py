@@ -2,6 +2,7 @@
 """Crowds of new clients at the NATS listener and the etcd API (docs/reference/limits.md, "Admission")."""
 import concurrent.futures
 import contextlib
+import pathlib
 import resource
 import signal
 import socket
@@ -37,7 +38,9 @@ def greeted(node):
 @contextlib.contextmanager
 def frozen(node):
     node.process.send_signal(signal.SIGSTOP)
+    threads = pathlib.Path(f"/proc/{node.process.pid}/task")
     try:
+        wait_until("all threads have stopped", lambda: all("(stopped)" in path.read_text() for path in threads.glob("*/status")))
         yield
     finally:
         node.process.send_signal(signal.SIGCONT)
