@@ -1746,6 +1746,21 @@ void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *reques
 		submit_with_callback(qs, request, head, rest);
 }
 
+void rp_queue_note_response(
+	struct rp_queues *qs, const struct rp_queue_responded *job, uint64_t now_ns)
+{
+	struct queue *q = directory_find(qs, job->name, job->hash);
+	struct state *s = state_if_local(q);
+	bool is_noted;
+
+	if (!s)
+		return;
+	qs->now_ns = now_ns;
+	is_noted = job_note_response(s, job->id, job->attempt);
+	if (is_noted)
+		queue_wake(qs, q);
+}
+
 void rp_queues_prefetch(const struct rp_queues *qs, const struct rp_span *names, unsigned count)
 {
 	if (warm_pays(qs))

@@ -411,6 +411,21 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
 void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, uint64_t now_ns);
 
+/** A delivery of a job, whose worker has submitted the final chunk. */
+struct rp_queue_responded {
+	struct rp_span name; /**< The job's queue. */
+	uint32_t hash;	     /**< rp_queue_hash() of the name. */
+	uint32_t attempt;
+	uint64_t id;
+};
+
+/**
+ * Frees a worker's slot before the reply queue has ended the job. The call is only a hint, which
+ * has no effect unless this shard dispatches the job's queue.
+ */
+void rp_queue_note_response(
+	struct rp_queues *qs, const struct rp_queue_responded *job, uint64_t now_ns);
+
 /** The most names that one call of rp_queues_prefetch() uses. */
 #define RP_QUEUES_PREFETCH_MAX 32
 

@@ -66,6 +66,11 @@ static struct rp_operation *operation_find(const struct rp_service *service, uin
 	return node ? RP_CONTAINER_OF(node, struct rp_operation, by_token) : NULL;
 }
 
+bool operation_is_pending(struct rp_service *service, uint64_t token)
+{
+	return operation_find(service, token) != NULL;
+}
+
 struct rp_operation *operation_take(struct rp_service *service, uint64_t token)
 {
 	struct rp_operation *op = operation_find(service, token);

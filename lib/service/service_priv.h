@@ -95,6 +95,9 @@ uint64_t operation_add(struct rp_service *service, struct rp_operation *op);
 int operation_submit(struct rp_service *service, struct rp_operation *op,
 	struct rp_queue_request *request, struct rp_span head, struct rp_span rest);
 
+/** Returns true if the operation with a token still waits for its result. */
+bool operation_is_pending(struct rp_service *service, uint64_t token);
+
 /** Removes the operation with a token from the table, and returns the operation or NULL. */
 struct rp_operation *operation_take(struct rp_service *service, uint64_t token);
 

@@ -332,6 +332,20 @@ static int refuse_response(
 	return 0;
 }
 
+/* Lets the worker start its next job while the final chunk travels to a distant reply queue. */
+static RP_NOINLINE void note_response(const struct held_job *job)
+{
+	const struct rp_subscriber *sub = job->sub;
+	struct rp_channel *channel = sub->service->channel;
+	const struct rp_queue_responded responded = {.name = sub->name,
+		.hash = sub->hash,
+		.attempt = job->address.attempt,
+		.id = job->by_id.key};
+
+	if (channel->note_response)
+		channel->note_response(channel, &responded);
+}
+
 RP_FLATTEN int rp_subscriber_respond(
 	struct rp_subscriber *sub, struct rp_operation *op, const struct rp_response *response)
 {
@@ -367,8 +381,11 @@ RP_FLATTEN int rp_subscriber_respond(
 			return rc;
 	}
 	job->next_number += response->count;
-	if (ends_job(response))
-		held_free(sub, job);
+	if (!ends_job(response))
+		return rc;
+	if (operation_is_pending(service, command.request.token))
+		note_response(job);
+	held_free(sub, job);
 	return rc;
 }
 

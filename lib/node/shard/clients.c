@@ -190,6 +190,15 @@ static void service_prefetch(
 	rp_queues_prefetch(engine_of(channel)->queues, names, count);
 }
 
+/* The hint is not worth a message to another shard. */
+static void service_note_response(struct rp_channel *channel, const struct rp_queue_responded *job)
+{
+	struct rp_engine *e = engine_of(channel);
+
+	if (rp_hash_pick(job->hash, e->shards) == e->shard)
+		rp_queue_note_response(e->queues, job, e->now_ns);
+}
+
 /* Passes a message about a subscription to the queue's shard, which may be this shard. */
 static void service_send(struct rp_engine *e, uint32_t hash, const struct rp_ring_msg *m)
 {
@@ -262,6 +271,7 @@ void engine_service_create(struct rp_engine *e, const struct rp_queues_config *q
 	e->channel = (struct rp_channel){.submit = service_submit,
 		.follow_up = service_follow_up,
 		.prefetch = service_prefetch,
+		.note_response = service_note_response,
 		.subscribe = service_subscribe,
 		.unsubscribe = service_unsubscribe,
 		.written = service_written,

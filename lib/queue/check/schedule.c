@@ -672,7 +672,7 @@ static void check_runs(
 {
 	const char *invariant = "a consumer counts its runs";
 	const struct run *cursors[] = {consumer->resend, consumer->timeout_cursor};
-	uint64_t unacked = 0, unwritten = 0, next_event = 0;
+	uint64_t unacked = 0, responded = 0, unwritten = 0, next_event = 0;
 
 	foreach_checked (run, c, &consumer->runs, struct run, link) {
 		CHECK(c, run->consumer == consumer, "a run belongs to its consumer");
@@ -681,6 +681,7 @@ static void check_runs(
 			" is below %" PRIu64,
 			run->first_event, next_event);
 		next_event = run_last_event(run) + 1;
+		responded += run->has_responded;
 		if (run->account)
 			tally_of(c, run->account, TALLY_ACCOUNT)->unacked++;
 		if (run_has_messages(run)) {
@@ -700,6 +701,7 @@ static void check_runs(
 	CHECK(c, next_event <= consumer->next_event,
 		"the runs of a consumer end before its next event");
 	CHECK_EQUAL(c, invariant, consumer->unacked, unacked);
+	CHECK_EQUAL(c, invariant, consumer->responded, responded);
 	CHECK_EQUAL(c, invariant, consumer->jobs, tally_of(c, consumer, TALLY_CONSUMER)->messages);
 	CHECK_EQUAL(c, invariant, check_list(c, &consumer->unwritten, "unwritten"), unwritten);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cursors); i++) {

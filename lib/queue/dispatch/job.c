@@ -301,6 +301,25 @@ static RP_COLD bool note_throttled(struct state *s, struct rp_span key, uint64_t
 	return e != NULL;
 }
 
+bool job_note_response(struct state *s, uint64_t id, uint32_t attempt)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	if (s->phase != PHASE_SERVING)
+		return false;
+	if (!log_find(&s->backlog.log, id, &r) || log_desc(&r)->state != DESC_ENTRY)
+		return false;
+	e = log_desc(&r)->owner;
+	if (e->kind != ENTRY_JOB || e->state != ENTRY_ASSIGNED)
+		return false;
+	/* The job may have gone to another worker meanwhile. */
+	if (e->deliveries != attempt)
+		return false;
+	consumer_free_responded_slot(e->run);
+	return true;
+}
+
 const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key)
 {
 	const struct rp_queue_job_ref *ref = span_take(body, sizeof(*ref));

@@ -12,6 +12,10 @@
  * - In ENTRY_FENCING, RP_QUEUE_JOB_REDELIVER asks whether a second worker may get the job.
  * - In ENTRY_DISCARDING, RP_QUEUE_JOB_END reports that the job has failed.
  *
+ * If the reply queue is on another node, settling takes a round trip, during which the worker would
+ * be idle. A worker on the dispatcher's shard therefore gets its slot back when it sends the final
+ * chunk. Nothing else about the job changes, so a transfer may forget that the slot was free.
+ *
  * Only the shard's thread may call these functions.
  */
 
@@ -31,6 +35,9 @@ const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span
  */
 enum rp_qstatus job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result);
+
+/** Implements rp_queue_note_response(). Returns true if the state has that delivery of the job. */
+bool job_note_response(struct state *s, uint64_t id, uint32_t attempt);
 
 /** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);

@@ -70,7 +70,7 @@ uint32_t consumer_prefetch(const struct consumer *c)
 /* Returns true if a consumer has a job, or a handler that may still run for a job. */
 static bool may_run_job(const struct consumer *c)
 {
-	return c->jobs > 0 || c->kept.count > 0;
+	return c->jobs > c->responded || c->kept.count > 0;
 }
 
 /* Returns true if an excluded worker may be the only one for some jobs. */
@@ -170,6 +170,19 @@ void consumer_update_credit(struct consumer *c)
 	/* A ready list that has found no credit in this pool does not ask again by itself. */
 	if (has_gained && pool_has_inactive_edges(pool))
 		pool_wake(c->owner, pool);
+}
+
+void consumer_free_responded_slot(struct run *run)
+{
+	struct consumer *c = run->consumer;
+	/* Without a configured prefetch, a worker has one slot for jobs. */
+	uint32_t slots = RP_MAX(configured_prefetch(c), 1u);
+
+	if (run->has_responded || c->responded >= slots)
+		return;
+	run->has_responded = true;
+	c->responded++;
+	consumer_update_credit(c);
 }
 
 RP_NOINLINE void consumer_set_pause(struct consumer *c, enum consumer_pause pause)

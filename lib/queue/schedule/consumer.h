@@ -14,6 +14,7 @@
  *   active consumer with nothing to resend is on such a list. Whoever changes an input of the
  * credit calls consumer_update_credit().
  * - `unacked` is the sum of run.unacked over the consumer's runs of messages.
+ * - `responded` is the number of the consumer's runs with `has_responded`.
  *
  * Only the shard's thread may call these functions.
  */
@@ -96,6 +97,7 @@ struct consumer {
 	uint64_t lost_event; /**< The last chunk that can no longer be resent, or 0. */
 	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
 	uint32_t jobs;	     /**< The jobs among them. */
+	uint32_t responded;  /**< The jobs among those that no longer take a slot. */
 	uint64_t unwritten_bytes;  /**< The used part of CONSUMER_WINDOW_BYTES. */
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 	uint64_t recalled_ns;	   /**< The time of the last recall. */
@@ -229,8 +231,15 @@ uint32_t consumer_prefetch(const struct consumer *c);
 /** Returns the slots that a consumer's unacked messages and abandoned handlers take. */
 static inline uint64_t consumer_used_slots(const struct consumer *c)
 {
-	return c->unacked + c->kept.count;
+	return c->unacked - c->responded + c->kept.count;
 }
+
+/**
+ * Frees the slot of a job whose final chunk is on its way, while the job stays assigned. A worker
+ * has at most one such job for each of its slots, so a reply queue that does not answer still stops
+ * the worker.
+ */
+void consumer_free_responded_slot(struct run *run);
 
 /** Applies a worker's report, which changes neither the worker's pool nor its events. */
 void consumer_set_slots(struct consumer *c, const struct frame_slots *report);

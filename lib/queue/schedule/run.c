@@ -99,6 +99,8 @@ void run_free(struct run *run)
 {
 	struct rp_queues *qs = run->consumer->owner->qs;
 
+	if (run->has_responded)
+		run->consumer->responded--;
 	run_unlink(run);
 	qs->replay_bytes -= run->replay_bytes;
 	run_memory_free(&qs->memory, run);

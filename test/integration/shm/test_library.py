@@ -361,6 +361,27 @@ def test_stop_waits_for_job(nodes, index, begin_stop):
     assert [p.wait(WAIT_S) for p in processes] == [0, 0]
 
 
+def test_a_worker_does_not_wait_for_the_requesters_node(nodes):
+    """The final chunk frees the worker's only slot, although the frozen node of the requester cannot end the job."""
+    near, far = nodes(2, links={"dead_after_ms": 60000})
+    worker, requester = Client(near.socket, main_queue="q"), Client(far.socket)
+    worker.subscribe("q", prefetch=1)
+    wait_consumers(far, "q")
+    jobs = [requester.submit("q", data) for data in ("first", "second")]
+    first = worker.take("MESSAGE", value=b"first")
+    near.wait_stat("queue_messages", 2)
+    far.process.send_signal(signal.SIGSTOP)
+    try:
+        api.respond(first.consumer, first.id, b"one", 3, True)
+        second = worker.take("MESSAGE", value=b"second")
+        api.respond(second.consumer, second.id, b"two", 3, True)
+        api.flush(worker.handle)
+    finally:
+        far.process.send_signal(signal.SIGCONT)
+    requester.take("JOB_DONE", id=jobs[0], value=b"one")
+    requester.take("JOB_DONE", id=jobs[1], value=b"two")
+
+
 def test_exact_slots_outlast_a_connection(nodes):
     """A handler that still runs after a restart of the node keeps its slot."""
     node, = nodes()

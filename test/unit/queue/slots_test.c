@@ -472,6 +472,56 @@ static void an_ack_and_a_retry_can_be_marked_as_faults(void **state)
 	assert_int_equal(failures(), 2);
 }
 
+static void note_response(const struct event *delivery)
+{
+	const struct rp_queue_responded job = {.name = text("q"),
+		.hash = rp_queue_hash("q", 1),
+		.attempt = delivery->attempt,
+		.id = delivery->id};
+
+	rp_queue_note_response(cluster_engine(c, DISPATCHER, "q"), &job, c->now_ns);
+	settle();
+}
+
+static void check_that_a_response_frees_one_slot(const char *settings)
+{
+	subscribe(WORKER, 0, settings);
+	submit_jobs(4);
+	note_response(&worker->events[0]);
+	assert_int_equal(worker->deliveries, 2);
+
+	/* The reply queue has not answered, so neither a repetition nor the next job frees a slot.
+	 */
+	note_response(&worker->events[0]);
+	note_response(&worker->events[1]);
+	assert_int_equal(worker->deliveries, 2);
+
+	/* The end of the first job does not free its slot a second time. */
+	assert_int_equal(finish(1, 1, "", 0), RP_Q_OK);
+	assert_int_equal(worker->deliveries, 2);
+	assert_int_equal(finish(2, 1, "", 0), RP_Q_OK);
+	assert_int_equal(worker->deliveries, 3);
+}
+
+static void a_response_frees_the_slot_before_the_job_ends(void **state)
+{
+	check_that_a_response_frees_one_slot(";exact_slots;prefetch=1");
+}
+
+static void a_response_frees_the_slot_of_a_worker_without_a_prefetch(void **state)
+{
+	check_that_a_response_frees_one_slot("");
+}
+
+static void the_response_to_an_earlier_delivery_frees_no_slot(void **state)
+{
+	subscribe(WORKER, 0, ";prefetch=1");
+	submit_jobs(2);
+	note_response(&(struct event){.id = worker->events[0].id, .attempt = 2});
+	note_response(&(struct event){.id = worker->events[0].id + 1, .attempt = 0});
+	assert_int_equal(worker->deliveries, 1);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -492,6 +542,9 @@ int main(void)
 		TEST(a_returned_job_is_no_attempt_and_a_repetition_is_harmless),
 		TEST(a_job_that_was_on_its_way_to_a_lost_worker_is_no_attempt),
 		TEST(a_rejected_job_waits_for_a_worker_that_is_not_ready),
+		TEST(a_response_frees_the_slot_before_the_job_ends),
+		TEST(a_response_frees_the_slot_of_a_worker_without_a_prefetch),
+		TEST(the_response_to_an_earlier_delivery_frees_no_slot),
 		TEST(a_fault_reaches_the_dispatcher_of_the_job),
 		TEST(an_ack_and_a_retry_can_be_marked_as_faults),
 	};

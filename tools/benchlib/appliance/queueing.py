@@ -2,8 +2,8 @@
 """Compares the latency of jobs under load with an ideal central queue, across a DPDK link and across kernel sockets.
 
 `ringperf job --load` sends Poisson arrivals to 16 simulated workers, which run one job at a time with exponential service
-times. The requester is across the link. A queue follows its consumers, so the workers' node dispatches the jobs, and a free
-worker gets its next job without crossing the link. Two CPUs force **the clients onto the shards' lcores**. The DPDK link is
+times. The requester is across the link. A queue follows its consumers, so the workers' node dispatches the jobs, and a
+worker gets its next job without waiting for the link. Two CPUs force **the clients onto the shards' lcores**. The DPDK link is
 vhost/virtio-user, and the kernel sockets use the loopback interface.
 
 A job's latency counts from its scheduled arrival, and its slowdown is that latency divided by its own service time. The ideal
