@@ -99,10 +99,10 @@ def gbit(messages, size):
     return messages * size * 8 / 1e9
 
 
-def bare_rate(args, ringperf, port_options=None):
+def bare_rate(args, ringperf, *options):
     """Returns the Gbit/s of one TCP connection from the virtio-user end to the vhost end."""
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
-        words = [ringperf, 'tcp-stream', *(f'--{name}={value}' for name, value in (port_options or {}).items())]
+        words = [ringperf, 'tcp-stream', *options]
         server = ['--serve', '--device', f'net_vhost0,iface={folder}/s', '--ipv4', common.SERVER_ADDRESS + '/24',
                   '--cpu', cpu_of(0)]
         client = ['--device', f'net_virtio_user0,path={folder}/s', '--ipv4', common.CLIENT_ADDRESS + '/24', '--cpu', cpu_of(1),
