@@ -275,7 +275,11 @@ def test_tls(ca):
     for version, shown in (("--http1.1", b"1.1"), ("--http2", b"2")):
         response = curl(version, "--cacert", ca.cert, "-w", " %{http_version}", f"https://{server.target}/health")
         assert response == b'{"health":"true"} ' + shown
-    server.send_raw(b"GET / HTTP/1.1\r\n\r\n")
+    # The client stays, because the server does not read the handshake of a client that has left.
+    with socket.create_connection(("127.0.0.1", server.port), WAIT_S) as sock, contextlib.suppress(ConnectionResetError):
+        sock.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        while sock.recv(4096):
+            pass
     assert server.stop()["conns_closed_tls"] == 1
 
 
