@@ -129,6 +129,7 @@ func connect(servers string, options []ConnectOption, awaitRetry func(error) boo
 		sessions:     map[uint64]*session{},
 		publications: map[uint64]chan<- error{},
 	}
+	c.spare.mu = &c.mu
 	settings, err := c.settingsOf(servers, options)
 	if err != nil {
 		return nil, err

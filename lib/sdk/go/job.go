@@ -37,30 +37,6 @@ const (
 	backoffMin, backoffMax = time.Second, time.Minute
 )
 
-// spareBuffers keeps up to idleBytesMax of buffers for later jobs. A sync.Pool would lose its buffers all the time, because
-// large jobs cause frequent garbage collections.
-type spareBuffers struct {
-	buffers []*bytes.Buffer
-	bytes   int
-}
-
-func (s *spareBuffers) get() *bytes.Buffer {
-	last := len(s.buffers) - 1
-	if last < 0 {
-		return new(bytes.Buffer)
-	}
-	b := s.buffers[last]
-	s.buffers, s.bytes = slices.Delete(s.buffers, last, last+1), s.bytes-b.Cap()
-	return b
-}
-
-func (s *spareBuffers) put(b *bytes.Buffer) {
-	if b != nil && s.bytes+b.Cap() <= idleBytesMax {
-		b.Reset()
-		s.buffers, s.bytes = append(s.buffers, b), s.bytes+b.Cap()
-	}
-}
-
 // A Job is a job or a plain message that a [Handler] receives. The handler may keep and change Data and Header.
 //
 // A test needs no node to run a handler: it passes a Job of its own, and then reads the chunks with [Job.Sent].
@@ -91,7 +67,7 @@ type Job struct {
 
 	// buffer has the chunks from `confirmed` up to `count`, each preceded by its length. The first sentBytes of the buffer,
 	// which are the chunks before `sent`, have gone to the outbox.
-	buffer                 *bytes.Buffer
+	buffer                 *chunkBuffer
 	confirmed, sent, count uint64
 	sentBytes              int
 	// These fields tell what was sent since the last request for a confirmation.
@@ -441,7 +417,13 @@ func (job *Job) sendBatch() {
 	} else if job.unsyncedBytes >= batchBytes || job.unsyncedChunks >= batchChunks {
 		verb, job.unsyncedBytes, job.unsyncedChunks = "sync", 0, 0
 	}
-	job.worker.command(verb).number(job.id).number(job.sent).number(count).send(unsent[:size-lengthBytes-len(last)], last)
+	message := job.worker.command(verb).number(job.id).number(job.sent).number(count)
+	// The buffer of a job that has ended gains no chunks, so its bytes stay where they are.
+	if count == 1 && len(last) >= batchBytes && job.state != running {
+		message.lend(job.buffer, last)
+	} else {
+		message.send(unsent[:size-lengthBytes-len(last)], last)
+	}
 	job.sent, job.sentBytes = job.sent+count, job.sentBytes+size
 }
 

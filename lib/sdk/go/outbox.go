@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// idleBytesMax is how much memory a batch, or the spare buffers together, keep for reuse.
+	// idleBytesMax is how much memory a batch, or the spare buffers together, keep for reuse while the client is idle.
 	idleBytesMax = 4 << 20
 	// roundBytes is how much the writer collects at a time. A small batch stays in the CPU's cache.
 	roundBytes = 32 << 10
@@ -51,16 +51,22 @@ func (f *fifo[T]) pop() T {
 type batch struct {
 	bytes    []byte
 	messages []outgoing
+	// A large payload can instead stay in the buffer of its job. The batch is then a user of that buffer.
+	borrowed      []*chunkBuffer
+	borrowedBytes int
 }
 
 type outgoing struct {
-	subjectEnd, end int // offsets in batch.bytes
+	subjectEnd, end int    // offsets in batch.bytes
+	payload         []byte // replaces the payload in batch.bytes, unless nil
 	header          Header
 	publication     uint64 // the number of a publication, or 0 for a command
 }
 
 func (b *batch) reset() {
 	clear(b.messages)
+	clear(b.borrowed)
+	b.borrowed, b.borrowedBytes = b.borrowed[:0], 0
 	b.bytes, b.messages = b.bytes[:0], b.messages[:0]
 	if cap(b.bytes) > idleBytesMax {
 		b.bytes = nil
@@ -95,6 +101,14 @@ func (o *outbox) send(parts ...[]byte) *outgoing {
 	return &b.messages[len(b.messages)-1]
 }
 
+// lend completes a message without a copy. The payload lies in the buffer, and must not change while the buffer has users.
+func (o *outbox) lend(buffer *chunkBuffer, payload []byte) {
+	o.send().payload = payload
+	buffer.users++
+	o.next.borrowed = append(o.next.borrowed, buffer)
+	o.next.borrowedBytes += len(payload)
+}
+
 // collect fills the next batch, and leaves the signal set only if jobs still wait.
 func (c *Client) collect() {
 	o := &c.outbox
@@ -102,7 +116,7 @@ func (c *Client) collect() {
 		o.reports.pop().report()
 	}
 	for o.requests.len()+o.responses.len() > 0 {
-		if len(o.next.bytes) >= roundBytes {
+		if len(o.next.bytes)+o.next.borrowedBytes >= roundBytes {
 			signal(o.wake)
 			return
 		}
@@ -140,6 +154,9 @@ func (c *Client) write() {
 		for _, m := range b.messages {
 			msg := nats.Msg{Subject: string(b.bytes[start:m.subjectEnd]), Header: m.header, Data: b.bytes[m.subjectEnd:m.end]}
 			start = m.end
+			if m.payload != nil {
+				msg.Data = m.payload
+			}
 			if m.publication != 0 {
 				msg.Reply = c.replyPrefix + strconv.FormatUint(m.publication, 10)
 			}
@@ -150,6 +167,19 @@ func (c *Client) write() {
 				c.mu.Unlock()
 			}
 		}
+		c.returnBuffers(b.borrowed)
 		b.reset()
+	}
+}
+
+// returnBuffers ends a batch's use of buffers, whose bytes nats.go has copied.
+func (c *Client) returnBuffers(buffers []*chunkBuffer) {
+	if len(buffers) == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, buffer := range buffers {
+		c.spare.put(buffer)
 	}
 }

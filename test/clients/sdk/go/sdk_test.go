@@ -342,6 +342,29 @@ func TestAResultHasNoSizeLimit(t *testing.T) {
 	}
 }
 
+// The writer sends a large result from the job's buffer, which later jobs reuse, and the handler reuses its own bytes.
+func TestLargeResultsStayIntact(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	var result []byte
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		result = append(result[:0], job.Data...)
+		return result, nil
+	})
+	var callers sync.WaitGroup
+	for caller := range 8 {
+		callers.Go(func() {
+			for i := range 8 {
+				data := bytes.Repeat([]byte{byte(8*caller + i)}, 30_000*(i+1))
+				response, err := client.Call(t.Context(), t.Name(), data)
+				if err != nil || !bytes.Equal(response, data) {
+					t.Errorf("the response to %d bytes differs, or has the error %v", len(data), err)
+				}
+			}
+		})
+	}
+	callers.Wait()
+}
+
 func TestAJobOfATestRecordsItsChunks(t *testing.T) {
 	job, buffer := &ringpost.Job{}, []byte("a")
 	must(t, job.Send(buffer))
