@@ -8,7 +8,7 @@ lib_nats = static_library('rp_nats',
 	'jetstream/api.c', 'jetstream/api_queue.c', 'jetstream/jetstream.c', 'jetstream/message.c', 'jetstream/publish.c', 'jetstream/pull.c', 'jetstream/push.c', 'jetstream/report.c',
 	'jobs/format.c', 'jobs/job.c', 'jobs/requester.c', 'jobs/session.c', 'jobs/worker.c',
 	'protocol/anonymous.c', 'protocol/io.c', 'protocol/large.c', 'protocol/lifecycle.c', 'protocol/liveness.c', 'protocol/parser.c',
-	'server.c', 'socket.c', 'tcp.c',
+	'server.c', 'socket.c', 'tcp.c', 'tcp_input.c', 'tcp_loans.c',
 	dependencies: nats_deps,
 )
 dep_nats = declare_dependency(link_with: lib_nats, dependencies: nats_deps)

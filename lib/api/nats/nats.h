@@ -39,6 +39,8 @@ struct rp_tls_session;
 #define RP_NATS_PATTERNS_BYTES 4096
 /** The unanswered requests of the members of queue groups are counted in this many counters. */
 #define RP_NATS_LOADS (1u << 18)
+/** The most parts in one call of rp_nats_io.write_parts(). */
+#define RP_NATS_PARTS_MAX 16
 
 /** The counts that all shards of a node share. The owner zeroes the struct and sets `hash_key`. */
 struct rp_nats_node {
@@ -140,6 +142,14 @@ struct rp_nats_config {
 	void *ctx;
 };
 
+/** A piece of a connection's output. */
+struct rp_nats_part {
+	struct rp_span bytes;
+	/** Contains `bytes`, or is NULL. A socket may take a reference. */
+	struct rp_buffer *buffer;
+	bool is_cut; /**< The output has further bytes of the same piece. */
+};
+
 /** The socket of a connection. These functions must not call the listener. */
 struct rp_nats_io {
 	/**
@@ -160,8 +170,6 @@ struct rp_nats_io {
 	 * Returns true while close() would discard accepted bytes. NULL means that it never does.
 	 */
 	bool (*is_sending)(void *io);
-	/** Frees the buffers that the socket does not use now. May be NULL. */
-	void (*shrink)(void *io);
 	/**
 	 * Returns true if read() would return -EAGAIN, and rp_nats_conn_ready() will report further
 	 * input. May be NULL.
@@ -169,6 +177,11 @@ struct rp_nats_io {
 	bool (*is_drained)(void *io);
 	/** Returns true if the end of the input follows the unread bytes. May be NULL. */
 	bool (*has_ended)(void *io);
+	/**
+	 * Works as write() for 1 to RP_NATS_PARTS_MAX consecutive parts, none of which is empty. If
+	 * this function is NULL, each part goes to write().
+	 */
+	ssize_t (*write_parts)(void *io, const struct rp_nats_part *parts, unsigned count);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
 	bool remote;
 };

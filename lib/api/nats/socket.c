@@ -48,6 +48,22 @@ static ssize_t socket_write(void *io, const uint8_t *data, size_t length)
 	return n < 0 ? -errno : n;
 }
 
+/* Sends a large payload and the lines around the payload with one system call. */
+static ssize_t socket_write_parts(void *io, const struct rp_nats_part *parts, unsigned count)
+{
+	const struct nats_socket *s = io;
+	struct iovec vector[RP_NATS_PARTS_MAX];
+	const struct msghdr message = {.msg_iov = vector, .msg_iovlen = count};
+	ssize_t n;
+
+	for (unsigned i = 0; i < count; i++) {
+		vector[i].iov_base = (void *)(uintptr_t)parts[i].bytes.data;
+		vector[i].iov_len = parts[i].bytes.length;
+	}
+	n = sendmsg(s->fd, &message, MSG_NOSIGNAL);
+	return n < 0 ? -errno : n;
+}
+
 static void socket_shutdown(void *io)
 {
 	const struct nats_socket *s = io;
@@ -71,6 +87,7 @@ static bool socket_has_ended(void *io)
 static const struct rp_nats_io socket_io = {
 	.read = socket_read,
 	.write = socket_write,
+	.write_parts = socket_write_parts,
 	.shutdown = socket_shutdown,
 	.close = socket_close,
 	.is_drained = socket_is_drained,

@@ -4,8 +4,10 @@
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/tcp.h>
+#include <api/nats/tcp_loans.h>
 #include <base/util/alloc.h>
 #include <base/util/mbuf.h>
+#include <net/tcp/anchor.h>
 #include <net/tcp/guest.h>
 
 #define SEND_BYTES_MAX 65536
@@ -17,8 +19,9 @@
 struct tcp_client {
 	const struct rp_nats_tcp *tcp;
 	struct rp_nats_conn *conn;
-	struct rp_conn *socket;	    /* NULL after the connection has ended. */
-	struct rp_bytebuf received; /* The receive window limits this array. */
+	struct rp_conn *socket; /* NULL after the connection has ended. */
+	struct nats_tcp_input input;
+	struct nats_tcp_loans loans;
 	uint32_t receive_buffer_bytes;
 	uint32_t consumed_bytes; /* The bytes read since the receive buffer was last sized. */
 	bool ended;
@@ -61,41 +64,60 @@ static void client_consume(struct tcp_client *client, uint32_t bytes)
 static ssize_t client_read(void *io, uint8_t *out, size_t size)
 {
 	struct tcp_client *client = io;
-	struct rp_span bytes = rp_bytebuf_span(&client->received);
+	size_t bytes = nats_tcp_input_read(&client->input, out, size);
 
-	if (bytes.length == 0 && client->timed_out)
+	if (bytes == 0 && client->timed_out)
 		return -ETIMEDOUT;
-	if (bytes.length == 0)
+	if (bytes == 0)
 		return client->ended ? 0 : -EAGAIN;
-	bytes.length = RP_MIN(bytes.length, size);
-	rp_span_write(out, bytes);
-	rp_bytebuf_consume(&client->received, bytes.length);
-	if (client->received.length == 0 && client->received.capacity > BYTEBUF_BYTES_MIN)
-		nats_bytebuf_free(client->conn, &client->received);
 	/* Only now does the receive window open again, which gives the client backpressure. */
-	client_consume(client, (uint32_t)bytes.length);
-	return (ssize_t)bytes.length;
+	client_consume(client, (uint32_t)bytes);
+	return (ssize_t)bytes;
+}
+
+/* Copies as much of `bytes` into the new mbuf `m` as fits. */
+static void mbuf_copy(struct rte_mbuf *m, struct rp_span bytes)
+{
+	m->data_len = (uint16_t)RP_MIN(bytes.length, RP_NATS_TCP_ROOM);
+	memcpy(rte_pktmbuf_mtod(m, void *), bytes.data, m->data_len);
+}
+
+/* Makes the new mbuf `m` refer to as much of `bytes` as is contiguous for the device. */
+static void mbuf_lend(struct rte_mbuf *m, struct rp_anchor *anchor, struct rp_span bytes)
+{
+	uint64_t iova;
+	bool is_in_region = rp_buffer_device_address(anchor->buffer, &bytes, &iova);
+
+	RP_ASSERT(is_in_region);
+	rp_anchor_attach(anchor, m, bytes, iova);
 }
 
 /*
- * Copies as much as `space` and the pool allow into mbufs, none of which crosses the end of a
- * segment. Returns NULL for none.
+ * Puts as much as `space` and the pool allow into mbufs, none of which crosses the end of a
+ * segment. The mbufs refer to `lent`, which contains the data, or have a copy if `lent` is NULL.
+ * Returns NULL for none.
  */
-static struct rte_mbuf *chain_from(
-	struct rte_mempool *pool, const uint8_t *data, struct rp_tcp_guest_space space)
+static struct rte_mbuf *chain_from(struct rte_mempool *pool, const uint8_t *data,
+	struct rp_buffer *lent, struct rp_tcp_guest_space space)
 {
 	struct rp_span bytes = {data, space.bytes};
 	uint32_t segment_left = space.first_segment_bytes;
 	struct rte_mbuf *first = NULL, *last = NULL;
+	struct rp_anchor *anchor = NULL;
 
 	for (uint32_t i = 0; i < space.mbufs && bytes.length > 0; i++) {
+		struct rp_span piece = {bytes.data, RP_MIN(bytes.length, segment_left)};
 		struct rte_mbuf *m = rte_pktmbuf_alloc(pool);
 
 		if (!m)
 			break;
-		m->data_len =
-			(uint16_t)RP_MIN(bytes.length, RP_MIN(segment_left, RP_NATS_TCP_ROOM));
-		memcpy(rte_pktmbuf_mtod(m, void *), bytes.data, m->data_len);
+		/* The client's share of the pool has no mbuf for an anchor. */
+		if (lent && !anchor)
+			anchor = rp_anchor_new(/* home= */ NULL, lent);
+		if (anchor)
+			mbuf_lend(m, anchor, piece);
+		else
+			mbuf_copy(m, piece);
 		bytes = nats_span_after(bytes, m->data_len);
 		segment_left -= m->data_len;
 		if (segment_left == 0)
@@ -106,16 +128,23 @@ static struct rte_mbuf *chain_from(
 		} else {
 			first = m;
 		}
-		first->pkt_len += m->data_len;
+		first->pkt_len = space.bytes - (uint32_t)bytes.length;
 		last = m;
 	}
 	return first;
 }
 
-/* Copies as many bytes into mbufs as the client's share allows, and sends them. */
-static ssize_t client_write(void *io, const uint8_t *data, size_t length)
+/* Ends the charge for the lent buffers that the client's host has acknowledged. */
+static void settle_loans(struct tcp_client *client)
 {
-	struct tcp_client *client = io;
+	if (nats_tcp_has_loans(&client->loans))
+		nats_tcp_loans_settle(&client->loans, client->conn, client->socket);
+}
+
+/* Sends as many bytes as the client's share allows. See chain_from() for `lent`. */
+static ssize_t send_bytes(
+	struct tcp_client *client, const uint8_t *data, size_t length, struct rp_buffer *lent)
+{
 	uint64_t now_ns = client->tcp->nats->now_ns;
 	struct rp_tcp_guest_space space;
 	struct rte_mbuf *chain;
@@ -123,12 +152,13 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 
 	if (!client->socket || length == 0)
 		return -EPIPE;
+	settle_loans(client);
 	space = rp_tcp_guest_space(client->socket, RP_MIN(length, SEND_BYTES_MAX));
 	if (space.bytes == 0) {
 		rp_tcp_guest_wait(client->socket, now_ns);
 		return -EAGAIN;
 	}
-	chain = chain_from(client->tcp->pool, data, space);
+	chain = chain_from(client->tcp->pool, data, lent, space);
 	if (!chain)
 		return -ENOBUFS;
 	length = chain->pkt_len;
@@ -137,6 +167,27 @@ static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 		return (ssize_t)length;
 	rte_pktmbuf_free(chain);
 	return rc;
+}
+
+static ssize_t client_write(void *io, const uint8_t *data, size_t length)
+{
+	return send_bytes(io, data, length, /* lent= */ NULL);
+}
+
+/* Sends only the first part, because a further call costs no system call. */
+static ssize_t client_write_parts(void *io, const struct rp_nats_part *parts, unsigned count)
+{
+	const struct rp_nats_part *part = &parts[0];
+	struct tcp_client *client = io;
+	ssize_t n;
+
+	/* A device cannot read a buffer on the heap. */
+	if (!part->buffer || !part->buffer->in_region)
+		return client_write(io, part->bytes.data, part->bytes.length);
+	n = send_bytes(client, part->bytes.data, part->bytes.length, part->buffer);
+	if (n == (ssize_t)part->bytes.length && !part->is_cut)
+		nats_tcp_loans_add(&client->loans, client->conn, client->socket, part->buffer);
+	return n;
 }
 
 static void client_shutdown(void *io)
@@ -153,15 +204,9 @@ static void client_close(void *io)
 
 	if (client->socket)
 		client->socket->transport->ops->abort(client->socket, client->tcp->nats->now_ns);
-	nats_bytebuf_free(client->conn, &client->received);
+	nats_tcp_input_free(&client->input);
+	nats_tcp_loans_settle(&client->loans, client->conn, /* socket= */ NULL);
 	free(client);
-}
-
-static void client_shrink(void *io)
-{
-	struct tcp_client *client = io;
-
-	nats_bytebuf_shrink(client->conn, &client->received);
 }
 
 static bool client_is_sending(void *io)
@@ -175,7 +220,7 @@ static bool client_is_drained(void *io)
 
 	if (client->ended || client->timed_out)
 		return false;
-	return rp_bytebuf_used(&client->received) == 0;
+	return nats_tcp_input_is_empty(&client->input);
 }
 
 static bool client_has_ended(void *io)
@@ -189,26 +234,26 @@ static const struct rp_nats_io client_io = {
 	.shutdown = client_shutdown,
 	.close = client_close,
 	.is_sending = client_is_sending,
-	.shrink = client_shrink,
 	.is_drained = client_is_drained,
 	.has_ended = client_has_ended,
+	.write_parts = client_write_parts,
 	.remote = true,
 };
 
 static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns)
 {
 	struct tcp_client *client = ctx;
-	uint8_t *out = nats_bytebuf_append(client->conn, &client->received, chain->pkt_len);
 
-	rp_mbuf_copy_out(chain, 0, out, chain->pkt_len);
-	rte_pktmbuf_free(chain);
+	nats_tcp_input_add(&client->input, chain);
 	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ false);
 }
 
 static void on_writable(void *ctx, struct rp_conn *c, uint64_t now_ns)
 {
-	rp_nats_conn_ready(
-		((struct tcp_client *)ctx)->conn, /* readable= */ false, /* writable= */ true);
+	struct tcp_client *client = ctx;
+
+	settle_loans(client);
+	rp_nats_conn_ready(client->conn, /* readable= */ false, /* writable= */ true);
 }
 
 static void on_peer_fin(void *ctx, struct rp_conn *c, uint64_t now_ns)
@@ -231,6 +276,7 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 			client->conn->client.address);
 	}
 	client->socket = NULL;
+	settle_loans(client);
 	client->timed_out = !client->ended && why != RP_CLOSE_FIN && why != RP_CLOSE_RESET;
 	client->ended = true;
 	rp_nats_conn_ready(client->conn, /* readable= */ true, /* writable= */ true);
@@ -250,7 +296,7 @@ static const struct rp_conn_events client_events = {
 static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **conn_ctx, uint64_t now_ns)
 {
-	const struct rp_nats_tcp *tcp = ctx;
+	struct rp_nats_tcp *tcp = ctx;
 	struct rp_endpoint local, remote;
 	struct tcp_client *client;
 
@@ -267,6 +313,7 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 		free(client);
 		return -ECONNREFUSED;
 	}
+	nats_tcp_input_init(&client->input, &tcp->inputs, client->conn);
 	*events = &client_events;
 	*conn_ctx = client;
 	return 0;
@@ -280,5 +327,6 @@ int rp_nats_tcp_listen(
 
 	guest_options.is_guest = true;
 	tcp->pool = rp_tcp_guest_pool(stack);
+	nats_tcp_inputs_init(&tcp->inputs);
 	return t->ops->listen(t, tcp->address.port, &guest_options, on_accept, tcp);
 }

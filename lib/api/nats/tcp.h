@@ -4,12 +4,14 @@
 /*
  * Connects a shard's NATS listener to the userspace TCP stack of a DPDK port.
  *
- * Links share the stack, so clients must not be able to use up its buffers. Received data is copied
- * out of the port's buffers at once, and sent data comes from the stack's pool for guests. Clients
- * share that pool by the rules of net/tcp/guest.h.
+ * Links share the stack, so clients must not be able to use up its buffers. Received data keeps
+ * only a few of the port's buffers (tcp_input.h), and sent data comes from the stack's pool for
+ * guests. Clients share that pool by the rules of net/tcp/guest.h. A large payload is sent by
+ * reference (tcp_loans.h), and takes no more mbufs than a copy would.
  */
 
 #include <api/nats/nats.h>
+#include <api/nats/tcp_input.h>
 
 struct rp_tcp_stack;
 struct rte_mempool;
@@ -22,6 +24,7 @@ struct rp_nats_tcp {
 	struct rp_nats *nats;
 	struct rp_endpoint address;
 	struct rte_mempool *pool; /**< Supplies the send buffers. rp_nats_tcp_listen() sets this. */
+	struct nats_tcp_inputs inputs; /**< rp_nats_tcp_listen() prepares this member. */
 };
 
 /**

@@ -30,6 +30,7 @@
 #include <base/util/rand.h>
 #include <cluster/stream/stream.h>
 #include <model/name_hash.h>
+#include <net/tcp/anchor.h>
 
 /* The size of the fields that follow the header. Every stream frame has this many. */
 #define FIELDS_BYTES 20
@@ -698,44 +699,16 @@ struct payload {
 	struct rp_buffer *buffer;
 };
 
-/*
- * Keeps a buffer while mbufs refer to a part of the buffer. TCP's slices of an mbuf outlive that
- * mbuf, so the anchor lies in an mbuf of its own.
- */
-struct anchor {
-	struct rte_mbuf_ext_shared_info info;
-	struct rp_buffer *buffer;
-};
-
-/* Runs on the thread that frees the last mbuf, which may be another shard. */
-static void anchor_free(void *address, void *mbuf)
-{
-	const struct anchor *anchor = ((struct rte_mbuf *)mbuf)->buf_addr;
-
-	rp_buffer_put(anchor->buffer);
-	rte_pktmbuf_free(mbuf);
-}
-
 /* Returns an mbuf that refers to `bytes` in a buffer, or NULL without mbufs. */
 static struct rte_mbuf *mbuf_sharing(
 	struct rte_mempool *pool, struct rp_buffer *buffer, struct rp_span bytes, rte_iova_t iova)
 {
-	struct rte_mbuf *mbufs[2], *m;
-	struct anchor *anchor;
+	struct rte_mbuf *pair[2];
 
-	if (rte_pktmbuf_alloc_bulk(pool, mbufs, 2) != 0)
+	if (rte_pktmbuf_alloc_bulk(pool, pair, 2) != 0)
 		return NULL;
-	m = mbufs[0];
-	anchor = mbufs[1]->buf_addr;
-	anchor->buffer = rp_buffer_get(buffer);
-	anchor->info.free_cb = anchor_free;
-	anchor->info.fcb_opaque = mbufs[1];
-	rte_mbuf_ext_refcnt_set(&anchor->info, 1);
-	rte_pktmbuf_attach_extbuf(
-		m, (void *)(uintptr_t)bytes.data, iova, (uint16_t)bytes.length, &anchor->info);
-	m->data_len = (uint16_t)bytes.length;
-	m->pkt_len = m->data_len;
-	return m;
+	rp_anchor_attach(rp_anchor_new(pair[1], buffer), pair[0], bytes, iova);
+	return pair[0];
 }
 
 /* Appends a copy of `bytes` to a frame of one mbuf. Returns false without mbufs. */

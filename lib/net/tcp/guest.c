@@ -9,6 +9,8 @@
 #define GUEST_LOAN_NS (2 * RP_NS_PER_S)
 /* The most guests that one call resets. */
 #define GUEST_RESETS_MAX 16
+/* The tcp_conn.want_bytes of a guest that waits until all its data is acknowledged. */
+#define GUEST_WANTS_DRAIN UINT32_MAX
 
 /* ---- Sending ---- */
 
@@ -68,6 +70,8 @@ struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t 
 
 bool tcp_guest_has_space(const struct tcp_conn *c)
 {
+	if (c->want_bytes == GUEST_WANTS_DRAIN)
+		return tcp_queued(c) == 0;
 	return guest_bytes_allowed(c) >= c->mss && guest_mbufs_allowed(c) > 0;
 }
 
@@ -88,6 +92,7 @@ void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 
 	c->flags |= TCPF_WANT_WRITE;
+	c->want_bytes = c->mss;
 	/* During an outage no guest gets ACKs, and none is reset. */
 	if (guest_mbufs_allowed(c) > 0 || !guest_gets_acks(c))
 		return;
@@ -100,6 +105,27 @@ void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 		tcp_conn_close(debtor, RP_CLOSE_ABORTED);
 		tcp_mark_dirty(c);
 	}
+}
+
+void rp_tcp_guest_report_drained(struct rp_conn *conn)
+{
+	struct tcp_conn *c = tcp_conn_of(conn);
+
+	if (c->flags & TCPF_WANT_WRITE)
+		return;
+	c->flags |= TCPF_WANT_WRITE;
+	c->want_bytes = GUEST_WANTS_DRAIN;
+	tcp_mark_dirty(c);
+}
+
+uint32_t rp_tcp_guest_position(const struct rp_conn *conn)
+{
+	return tcp_conn_of(conn)->queue_end;
+}
+
+bool rp_tcp_guest_is_acked(const struct rp_conn *conn, uint32_t position)
+{
+	return rp_seq_geq(tcp_conn_of(conn)->snd_una, position);
 }
 
 struct rte_mempool *rp_tcp_guest_pool(const struct rp_tcp_stack *stack)

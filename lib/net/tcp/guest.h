@@ -40,6 +40,22 @@ struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t 
 void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns);
 
 /**
+ * Requests on_writable() for the time when the peer has acknowledged all data. If the guest waits
+ * for space, before or after this call, that one event comes as soon as there is space. No such
+ * event follows close().
+ */
+void rp_tcp_guest_report_drained(struct rp_conn *conn);
+
+/** Returns the position in the outgoing stream after the last byte that send() has accepted. */
+uint32_t rp_tcp_guest_position(const struct rp_conn *conn);
+
+/**
+ * Returns true if the peer has acknowledged all bytes before a position. Positions wrap around, so
+ * less than 2 GiB may have been sent since rp_tcp_guest_position() has returned `position`.
+ */
+bool rp_tcp_guest_is_acked(const struct rp_conn *conn, uint32_t position);
+
+/**
  * Resizes the receive buffer of a guest. A window that has been offered stays open.
  *
  * @param bytes At least RP_TCP_GUEST_RECEIVE_BYTES. The stack lowers the size to its own limits.

@@ -27,7 +27,7 @@ struct node_sizes {
 	uint32_t frame_mbufs;	/**< for headers and frames */
 	uint32_t control_mbufs; /**< for frames without data, such as ACKs; 0 without ports */
 	uint32_t tap_blocks;	/**< for packet captures; 0 without ports */
-	/** each shard's memory for large messages that devices read; 0 if no link uses a port */
+	/** each shard's memory for large messages that devices read; 0 if devices read none */
 	uint32_t region_bytes;
 	uint32_t record_mbufs; /**< for large TLS records, instead of the regions; 0 without TLS */
 };

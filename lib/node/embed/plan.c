@@ -24,6 +24,8 @@
 #define QUEUE_TENTHS 9
 /** The regions for large messages take an eighth of the messages' share, up to this size each. */
 #define REGION_BYTES_MAX (64 * MIB)
+/** For NATS clients on a port, all regions together get this much more. */
+#define CLIENT_REGIONS_BYTES (64 * MIB)
 
 /*
  * Returns the size of a pool that the TCP stacks cannot empty with frames on their way out, even if
@@ -74,6 +76,17 @@ static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, uns
 	return mbufs > 0 ? stacks * rp_pool_bytes(mbufs, RP_NATS_TCP_ROOM, 0) : 0;
 }
 
+/*
+ * Returns the memory from which a port should send large payloads to NATS clients. With TLS, a
+ * device reads the ciphertext and never a payload.
+ */
+static uint64_t client_regions_bytes(const struct rp_conf *conf)
+{
+	if (rp_conf_nats_port(conf) < 0 || conf->nats.tls)
+		return 0;
+	return RP_MIN(conf->nats.memory_bytes / 8, CLIENT_REGIONS_BYTES);
+}
+
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need)
 {
 	need->node_bytes = RESERVED_BYTES + rp_ring_memory_bytes(shards) +
@@ -84,6 +97,9 @@ void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need 
 				    rp_pool_bytes(TAP_MBUFS, RP_TAP_BLOCK_ROOM, 0);
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->node_bytes += guest_pools_bytes(conf, i, shards);
+	/* The node also works without these regions, so a given size need not include them. */
+	if (conf->dpdk.memory_mib == RP_CONF_AUTO_U32)
+		need->node_bytes += client_regions_bytes(conf);
 	need->message_bytes_min = QUEUE_MBUFS_MIN * mbuf_bytes(QUEUE_ROOM);
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->port_bytes[i] = node_port_bytes(conf, i, shards);
@@ -102,7 +118,7 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 	uint64_t total = MIB * (plan->home_node == RP_NUMA_ANY ? plan->memory_mib
 							       : plan->numa_mib[plan->home_node]);
 	struct rp_conf_need need;
-	uint64_t used, share, region_bytes = 0, record_mbufs = 0;
+	uint64_t used, share, client_bytes, region_bytes = 0, record_mbufs = 0;
 
 	node_need(conf, plan->shards_count, &need);
 	used = need.node_bytes;
@@ -110,6 +126,10 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 		if (plan->port_node[i] == plan->home_node)
 			used += need.port_bytes[i];
 	share = total - RP_MIN(used, total);
+	client_bytes = RP_MIN(client_regions_bytes(conf), share / 2);
+	client_bytes = RP_MIN(client_bytes, share - RP_MIN(share, need.message_bytes_min));
+	client_bytes = client_bytes / plan->shards_count / MIB * MIB;
+	share -= client_bytes * plan->shards_count;
 	if (plan->over_tcp && share * 7 / 8 >= need.message_bytes_min)
 		region_bytes = RP_MIN(share / 8 / plan->shards_count, REGION_BYTES_MAX) / MIB * MIB;
 	share -= region_bytes * plan->shards_count;
@@ -120,7 +140,7 @@ struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_pl
 	}
 	return (struct node_sizes){
 		.queue_mbufs = (uint32_t)(share / mbuf_bytes(QUEUE_ROOM)),
-		.region_bytes = (uint32_t)region_bytes,
+		.region_bytes = (uint32_t)(region_bytes + client_bytes),
 		.record_mbufs = (uint32_t)record_mbufs,
 		.frame_mbufs = frame_mbufs(conf, plan->shards_count),
 		.control_mbufs = outgoing_mbufs(conf, plan->shards_count),

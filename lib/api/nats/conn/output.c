@@ -251,21 +251,55 @@ struct rp_span nats_output_front(const struct rp_nats_conn *conn)
 	return rp_bytebuf_span(&conn->output.newest);
 }
 
+unsigned nats_output_gather(const struct rp_nats_conn *conn,
+	struct rp_nats_part parts[RP_NATS_PARTS_MAX], size_t bytes_max)
+{
+	const struct rp_list *backlog = &conn->output.backlog;
+	size_t left = RP_MIN(bytes_max, nats_output_bytes(conn));
+	unsigned count = 0;
+
+	for (struct rp_list *n = backlog->next; left > 0 && count < RP_NATS_PARTS_MAX;
+		n = n->next) {
+		struct rp_nats_part part = {.bytes = rp_bytebuf_span(&conn->output.newest)};
+
+		/* The newest bytes follow the last chunk, and leave nothing of the output. */
+		if (n != backlog) {
+			const struct nats_chunk *chunk = rp_list_entry(n, struct nats_chunk, link);
+
+			part = (struct rp_nats_part){rp_bytebuf_span(&chunk->bytes), chunk->shared};
+		}
+		part.is_cut = part.bytes.length > left;
+		part.bytes.length = RP_MIN(part.bytes.length, left);
+		left -= part.bytes.length;
+		parts[count++] = part;
+	}
+	return count;
+}
+
+/* Removes up to `bytes` bytes from the backlog. Returns how many of them the backlog has lacked. */
+static size_t backlog_consume(struct rp_nats_conn *conn, size_t bytes)
+{
+	while (bytes > 0 && conn->output.backlog_bytes > 0) {
+		struct nats_chunk *chunk = oldest_chunk(conn);
+		size_t taken = RP_MIN(bytes, rp_bytebuf_used(&chunk->bytes));
+
+		rp_bytebuf_consume(&chunk->bytes, taken);
+		conn->output.backlog_bytes -= taken;
+		bytes -= taken;
+		if (rp_bytebuf_used(&chunk->bytes) == 0)
+			chunk_free(conn, chunk);
+	}
+	return bytes;
+}
+
 void nats_output_consume(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_conn_output *output = &conn->output;
+	size_t newest_bytes;
 
-	RP_ASSERT(bytes <= nats_output_front(conn).length);
-	if (output->backlog_bytes > 0) {
-		struct nats_chunk *chunk = oldest_chunk(conn);
-
-		rp_bytebuf_consume(&chunk->bytes, bytes);
-		output->backlog_bytes -= bytes;
-		if (rp_bytebuf_used(&chunk->bytes) == 0)
-			chunk_free(conn, chunk);
-	} else {
-		rp_bytebuf_consume(&output->newest, bytes);
-	}
+	RP_ASSERT(bytes <= nats_output_bytes(conn));
+	newest_bytes = backlog_consume(conn, bytes);
+	rp_bytebuf_consume(&output->newest, newest_bytes);
 	output->sent_bytes += bytes;
 	/* The published messages are a part of the unsent output, and so cannot exceed it. */
 	output->routed_bytes = RP_MIN(output->routed_bytes, nats_output_bytes(conn));

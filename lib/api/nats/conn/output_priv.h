@@ -182,7 +182,15 @@ static inline size_t nats_output_bytes(const struct rp_nats_conn *conn)
 /** Returns the oldest contiguous part of the unsent output. */
 struct rp_span nats_output_front(const struct rp_nats_conn *conn);
 
-/** Removes the first bytes of that part. */
+/**
+ * Describes the start of the unsent output, up to `bytes_max` bytes. The output must not be empty.
+ *
+ * @return The number of parts, which are valid until the output changes.
+ */
+unsigned nats_output_gather(const struct rp_nats_conn *conn,
+	struct rp_nats_part parts[RP_NATS_PARTS_MAX], size_t bytes_max);
+
+/** Removes the first bytes of the unsent output. */
 void nats_output_consume(struct rp_nats_conn *conn, size_t bytes);
 
 /** Removes the unsent output, within rp_nats.budget. Returns true if none is left. */

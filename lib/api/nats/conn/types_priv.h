@@ -39,10 +39,13 @@ struct nats_message {
 	struct rp_buffer *buffer; /**< Contains a large payload, or is NULL; see nats_shares(). */
 };
 
+/** A payload of at least this size is received into a buffer of its own, and is never copied. */
+#define LARGE_PAYLOAD_BYTES_MIN (32u << 10)
+
 /** Returns true if a payload travels as a reference to `buffer`, which contains it or is NULL. */
 static inline bool nats_shares(const struct rp_buffer *buffer, struct rp_span payload)
 {
-	return buffer && payload.length > RP_BUFFER_COPY_BYTES_MAX;
+	return buffer && payload.length >= LARGE_PAYLOAD_BYTES_MIN;
 }
 
 /** Returns the number of bytes of a payload that have to be copied. */

@@ -36,6 +36,10 @@
 /* The most that one read takes, and that one call of nats_conn_write() sends. */
 #define READ_BYTES_MAX 65536
 #define WRITE_BYTES_MAX (256u << 10)
+/* The most that one read of a large payload takes. A turn ends after this much. */
+#define LARGE_READ_BYTES_MAX (256u << 10)
+/* The size of a read that is expected to find the line of a large payload. */
+#define LINE_READ_BYTES 1024
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
 #define WRITE_COST 3072
 #define READ_COST 1024
@@ -79,8 +83,6 @@ static void shrink(struct rp_nats_conn *conn)
 {
 	nats_bytebuf_shrink(conn, &conn->protocol.input);
 	nats_output_shrink(conn);
-	if (conn->protocol.ops->shrink)
-		conn->protocol.ops->shrink(conn->protocol.io);
 	if (tls_is_here(conn))
 		rp_tls_shrink(conn->protocol.tls);
 	charge_tls(conn);
@@ -386,15 +388,14 @@ static bool has_read_everything(const struct nats_conn_protocol *protocol)
 	return protocol->ops->is_drained(protocol->io);
 }
 
-/* Reads once, into the input or into the large payload that is being received. */
-static void read_input(struct rp_nats_conn *conn)
+/*
+ * Reads at most `size` bytes to the end of `b`, which must have that much room. Returns the number
+ * of bytes, which is 0 if the connection has none now or has ended.
+ */
+static size_t read_into(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t size)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
-	bool is_large = protocol->large.buffer != NULL;
-	struct rp_bytebuf *b = is_large ? &protocol->large.bytes : &protocol->input;
-	/* The buffer of a large payload has its final size, and must not grow. */
-	uint8_t *out = nats_bytebuf_reserve(conn, b, is_large ? 0 : BYTEBUF_BYTES_MIN / 2);
-	size_t size = RP_MIN(rp_bytebuf_spare(b), READ_BYTES_MAX);
+	uint8_t *out = b->data + b->length;
 	ssize_t n;
 
 	/* The input of a failing connection is discarded without being decrypted. */
@@ -403,24 +404,72 @@ static void read_input(struct rp_nats_conn *conn)
 	else
 		n = read_socket(conn, out, size);
 	if (n == -EINPROGRESS)
-		return;
+		return 0;
 	if (n == -EAGAIN) {
 		protocol->readable = false;
-		return;
+		return 0;
 	}
 	/* An error ends the input in the same way as the client's close. */
 	if (n <= 0) {
 		protocol->input_ended = true;
-		return;
+		return 0;
 	}
 	b->length += (size_t)n;
 	conn->nats->budget -= n / READ_BYTES_PER_COST;
 	/* This saves the connection a turn in the next loop iteration. */
 	if (has_read_everything(protocol))
 		protocol->readable = false;
+	return (size_t)n;
+}
+
+/* Reads once, into the input or into the large payload. Returns as read_into() does. */
+static size_t read_input(struct rp_nats_conn *conn)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	struct rp_bytebuf *input = &protocol->input, *large = &protocol->large.bytes;
+	/* The part of a large payload that arrives with its line must be copied again. */
+	size_t size = protocol->expects_large ? LINE_READ_BYTES : READ_BYTES_MAX;
+	size_t n;
+
+	if (protocol->large.buffer)
+		return read_into(
+			conn, large, RP_MIN(rp_bytebuf_spare(large), LARGE_READ_BYTES_MAX));
+	nats_bytebuf_reserve(conn, input, BYTEBUF_BYTES_MIN / 2);
+	size = RP_MIN(size, rp_bytebuf_spare(input));
+	n = read_into(conn, input, size);
+	if (n < size)
+		return n;
+	/* The parser renews the expectation if these bytes begin a large payload. */
+	if (protocol->expects_large)
+		protocol->expects_large = false;
 	/* A client that fills the input gets a larger one, so that its batches grow. */
-	if ((size_t)n == size && b->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
-		nats_bytebuf_grow(conn, b, b->capacity);
+	else if (input->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
+		nats_bytebuf_grow(conn, input, input->capacity);
+	return n;
+}
+
+/*
+ * Reads and executes the input of one turn. That is one read, unless the client sends large
+ * payloads: those cost little for each byte, and must not fall behind what a port delivers.
+ */
+static enum parse_result read_and_parse(struct rp_nats_conn *conn)
+{
+	size_t total = 0;
+
+	for (;;) {
+		size_t n = read_input(conn);
+		enum parse_result result;
+
+		charge_tls(conn);
+		result = nats_parse(conn);
+		total += n;
+		if (!conn->protocol.expects_large || result != PARSE_STARVED)
+			return result;
+		if (n == 0 || !conn->protocol.readable || conn->state >= CONN_FAILING)
+			return result;
+		if (total >= LARGE_READ_BYTES_MAX || conn->nats->budget <= 0)
+			return result;
+	}
 }
 
 /* ---- Input before the login ---- */
@@ -534,9 +583,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 	result = nats_parse(conn);
 	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
 		conn->nats->budget -= READ_COST;
-		read_input(conn);
-		charge_tls(conn);
-		result = nats_parse(conn);
+		result = read_and_parse(conn);
 	}
 	nats_set_paused(conn, result == PARSE_PAUSED);
 	if (result == PARSE_PAUSED) {
@@ -582,7 +629,24 @@ static struct rp_span next_bytes(struct rp_nats_conn *conn)
 	return rp_tls_pending(tls);
 }
 
-/* Removes the first `bytes` of what next_bytes() has returned. */
+/*
+ * Writes `bytes`, which next_bytes() has returned, and perhaps the output that follows them.
+ * Returns as rp_nats_io.write() does.
+ */
+static ssize_t write_socket(struct rp_nats_conn *conn, struct rp_span bytes)
+{
+	const struct nats_conn_protocol *protocol = &conn->protocol;
+	bool has_parts = conn->output.backlog_bytes > 0 && !protocol->tls;
+	struct rp_nats_part parts[RP_NATS_PARTS_MAX];
+	unsigned count;
+
+	if (!has_parts || !protocol->ops->write_parts)
+		return protocol->ops->write(protocol->io, bytes.data, bytes.length);
+	count = nats_output_gather(conn, parts, WRITE_BYTES_MAX);
+	return protocol->ops->write_parts(protocol->io, parts, count);
+}
+
+/* Removes the `bytes` that write_socket() has written. */
 static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
@@ -621,7 +685,7 @@ static bool send_output(struct rp_nats_conn *conn)
 			nats_wake_output(conn);
 			return false;
 		}
-		n = conn->protocol.ops->write(conn->protocol.io, bytes.data, bytes.length);
+		n = write_socket(conn, bytes);
 		if (n == -EAGAIN || n == -ENOBUFS) {
 			on_stall(conn, n == -ENOBUFS);
 			return false;

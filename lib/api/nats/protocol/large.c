@@ -14,6 +14,7 @@ RP_NOINLINE void nats_large_begin(
 		rp_buffer_new(rp_service_buffers(conn->nats->config.service), headroom + bytes);
 
 	RP_ASSERT(first.length < bytes);
+	protocol->expects_large = true;
 	protocol->large.buffer = buffer;
 	protocol->large.bytes = (struct rp_bytebuf){
 		.data = buffer->data + headroom, .length = first.length, .capacity = bytes};

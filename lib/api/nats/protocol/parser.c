@@ -184,7 +184,7 @@ static void expect_rest(
 	size_t rest_bytes = m->payload.length + LINE_BREAK_BYTES;
 
 	/* A small payload stays in the input. parse_next() waits until that has enough bytes. */
-	if (m->payload.length <= RP_BUFFER_COPY_BYTES_MAX) {
+	if (m->payload.length < LARGE_PAYLOAD_BYTES_MIN) {
 		conn->protocol.needed_bytes = at + rest_bytes;
 		return;
 	}

@@ -65,6 +65,8 @@ struct nats_conn_protocol {
 		struct rp_buffer *buffer;
 		struct rp_bytebuf bytes; /**< The part of the buffer after its headroom. */
 	} large;
+	/** Few bytes have followed the last large payload, so another one is likely to follow. */
+	bool expects_large;
 
 	/* lifecycle.c */
 	uint64_t deadline_ns; /**< The time at which the state ends at the latest, or RP_NEVER. */
