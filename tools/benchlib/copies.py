@@ -16,7 +16,7 @@ CALLGRIND = ['valgrind', '-q', '--tool=callgrind', '--fair-sched=try', '--dump-i
 STORE = re.compile(r'^ *([0-9a-f]+):\t(?:v?mov(?:dq[au]|[au]p[sd]|ntdq|ntp[sd]) +%([xy])mm\d+,.*\(|rep movs([bq]))', re.M)
 STORE_BYTES = {'x': 16, 'y': 32, 'b': 1, 'q': 8}
 # The libraries that are the device.
-DEVICE = re.compile(r'/librte_(vhost|net_vhost|net_virtio)\.so')
+DEVICE = re.compile(r'/librte_(vhost|net_vhost|net_virtio|net_af_packet)\.so')
 
 
 @functools.cache
@@ -26,8 +26,8 @@ def stores_of(program):
     return {int(m[1], 16): STORE_BYTES[m[2] or m[3]] for m in STORE.finditer(text)}
 
 
-def copied_bytes(profile):
-    """Returns {function: bytes} for one profile, without the copies of the device."""
+def split_copies(profile):
+    """Returns {function: bytes} for the program's own copies, and the same for the device's calls of memcpy."""
     counts, program, function, is_call = collections.defaultdict(list), '', '', False
     for line in profile.read_text(errors='replace').splitlines():
         if line.startswith('ob='):
@@ -39,8 +39,17 @@ def copied_bytes(profile):
             counts[program].append((int(address, 16), int(count), function))
         # The line after a call holds the cost of the called function.
         is_call = line.startswith('calls=')
-    found = collections.Counter()
+    # A driver also copies by calling the C library.
+    drivers = {name for program, instructions in counts.items() if DEVICE.search(program) for _, _, name in instructions}
+    own, device = collections.Counter(), collections.Counter()
     for program, instructions in counts.items():
         for address, count, function in instructions if not DEVICE.search(program) else ():
-            found[re.sub(r"^.*mem(?:cpy|move).*?'", 'memcpy in ', function)] += count * stores_of(program).get(address, 0)
-    return found
+            name = re.sub(r"^.*mem(?:cpy|move).*?'", 'memcpy in ', function)
+            found = device if name != function and name.removeprefix('memcpy in ') in drivers else own
+            found[name] += count * stores_of(program).get(address, 0)
+    return own, device
+
+
+def copied_bytes(profile):
+    """Returns {function: bytes} for one profile, without the copies of the device."""
+    return split_copies(profile)[0]

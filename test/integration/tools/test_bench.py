@@ -96,3 +96,12 @@ def test_appliance_counts_instructions():
     need_root()
     need("valgrind", "go", "ethtool")
     assert "instructions for a token, on the port" in bench("appliance", "--only", "instructions")
+
+
+@pytest.mark.long
+@pytest.mark.downloads
+def test_appliance_copies_a_body_once():
+    need_root()
+    need("nats-server", "ethtool")
+    need_instruction_counts()
+    assert "between two clients on the port | ≤ 1 | 1 | reached |" in bench("appliance", "--only", "bodies")

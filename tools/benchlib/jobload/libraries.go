@@ -14,7 +14,7 @@ import (
 type sdkClient struct{ *ringpost.Client }
 
 func connectSDK() client {
-	c, err := ringpost.Connect(*server)
+	c, err := ringpost.Connect(*server, nats.Timeout(jobTimeout)) // A node under callgrind answers slowly.
 	check("connect", err)
 	return sdkClient{c}
 }
