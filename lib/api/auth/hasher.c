@@ -245,6 +245,13 @@ struct auth_hash_request *auth_hasher_confirm(
 	return task_add(h, task, requester);
 }
 
+bool auth_hasher_runs_only_for(const struct auth_hash_request *r)
+{
+	const struct rp_list *requests = &r->task->requests;
+
+	return r->task->state == TASK_RUNNING && requests->next == requests->prev;
+}
+
 void auth_hasher_cancel(struct auth_hasher *h, struct auth_hash_request *r)
 {
 	request_dequeue(h, r);
@@ -323,6 +330,7 @@ struct auth_hasher *auth_hasher_new(uint64_t *hashes)
 	h->pool = rp_pool_new(&config);
 	h->hashes = hashes;
 	rp_turns_init(&h->unhashed);
+	h->unhashed.favours_newcomers = true;
 	rp_turns_init(&h->unreported);
 	return h;
 }

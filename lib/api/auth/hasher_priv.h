@@ -82,6 +82,9 @@ struct auth_hash_request *auth_hasher_join(struct auth_hasher *h, const struct a
 struct auth_hash_request *auth_hasher_confirm(
 	struct auth_hasher *h, struct rp_span hash, const struct auth_requester *requester);
 
+/** Returns true if the hash of a request is being computed, and no other request waits for it. */
+bool auth_hasher_runs_only_for(const struct auth_hash_request *request);
+
 /** Ends a request without a callback. */
 void auth_hasher_cancel(struct auth_hasher *h, struct auth_hash_request *request);
 

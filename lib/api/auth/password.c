@@ -29,8 +29,9 @@ struct auth_password_check {
 	struct auth_hash_request *request;
 	struct auth_credentials credentials;
 	struct auth_digest digest;
-	auth_checked_fn done;
+	auth_checked_fn done; /* NULL after the client has left. */
 	void *ctx;
+	char name[]; /* The copy of the user's name, which outlives the client. */
 };
 
 struct auth_passwords {
@@ -126,7 +127,8 @@ static void on_hashed(void *ctx, const char *hash, bool matches)
 		/* A guess that was right does not count against the pace. */
 		p->paid_ns -= RP_MIN(p->paid_ns, GUESS_NS);
 	}
-	check->done(check->ctx, fault);
+	if (check->done)
+		check->done(check->ctx, fault);
 	check_free(check);
 }
 
@@ -175,16 +177,18 @@ bool auth_passwords_run(struct auth_passwords *p)
 struct auth_password_check *auth_password_check(struct auth_passwords *p,
 	const struct auth_credentials *credentials, auth_checked_fn done, void *ctx)
 {
-	struct auth_password_check *check = rp_malloc(sizeof(*check));
+	size_t name_bytes = strlen(credentials->name) + 1;
+	struct auth_password_check *check = rp_malloc(sizeof(*check) + name_bytes);
 
 	*check = (struct auth_password_check){
 		.passwords = p, .credentials = *credentials, .done = done, .ctx = ctx};
+	check->credentials.name = memcpy(check->name, credentials->name, name_bytes);
 	rp_list_push_back(&p->checks, &check->link);
 	rp_turns_add(&p->uncompared, &check->turn, credentials->owner, credentials->line);
 	return check;
 }
 
-void auth_password_cancel(struct auth_password_check *check)
+static void check_drop(struct auth_password_check *check)
 {
 	struct auth_passwords *p = check->passwords;
 
@@ -193,6 +197,15 @@ void auth_password_cancel(struct auth_password_check *check)
 	else
 		rp_turns_remove(&p->uncompared, &check->turn);
 	check_free(check);
+}
+
+void auth_password_cancel(struct auth_password_check *check)
+{
+	/* The hash cannot be stopped, and its result spares the client's next attempt a hash. */
+	if (check->request && auth_hasher_runs_only_for(check->request))
+		check->done = NULL;
+	else
+		check_drop(check);
 }
 
 struct auth_passwords *auth_passwords_new(struct rp_auth *auth)
@@ -204,14 +217,14 @@ struct auth_passwords *auth_passwords_new(struct rp_auth *auth)
 		p->secret[i] = rp_hash_key_random();
 	rp_list_init(&p->checks);
 	rp_turns_init(&p->uncompared);
+	p->uncompared.favours_newcomers = true;
 	return p;
 }
 
 void auth_passwords_free(struct auth_passwords *p)
 {
 	while (!rp_list_empty(&p->checks))
-		auth_password_cancel(
-			rp_list_entry(p->checks.next, struct auth_password_check, link));
+		check_drop(rp_list_entry(p->checks.next, struct auth_password_check, link));
 	rp_turns_free(&p->uncompared);
 	explicit_bzero(p->secret, sizeof(p->secret));
 	free(p);

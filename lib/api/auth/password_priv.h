@@ -6,7 +6,7 @@
  *
  * A password that bcrypt has verified is remembered as a keyed digest, until the user's record
  * changes. A further login with that password needs no hash. Checks of the same credentials that
- * overlap share one hash.
+ * overlap share one hash. A hash that has begun is remembered even if its client leaves.
  *
  * Any other check is a *guess*, and costs one hash, so the time of a failure does not show whether
  * the user exists. However, the mere absence of a quick success shows that a guess is wrong, and

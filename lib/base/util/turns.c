@@ -13,6 +13,7 @@ struct rp_turn_group {
 	struct rp_turn place; /* `place.group` is NULL for an owner. */
 	struct rp_hmap_node node;
 	struct rp_list members;
+	struct rp_list newcomer; /* A place on rp_turns.newcomers. */
 };
 
 static struct rp_turn_group *first_group(const struct rp_list *members)
@@ -40,6 +41,9 @@ static struct rp_turn_group *group_open(
 	group = rp_malloc(sizeof(*group));
 	group->place.group = parent;
 	rp_list_init(&group->members);
+	rp_list_init(&group->newcomer);
+	if (parent && turns->favours_newcomers)
+		rp_list_push_back(&turns->newcomers, &group->newcomer);
 	rp_list_push_back(members_of(turns, parent), &group->place.link);
 	rp_hmap_add(&turns->groups, &group->node, key);
 	return group;
@@ -47,8 +51,9 @@ static struct rp_turn_group *group_open(
 
 void rp_turns_init(struct rp_turns *turns)
 {
-	turns->groups = (struct rp_hmap){0};
+	*turns = (struct rp_turns){0};
 	rp_list_init(&turns->owners);
+	rp_list_init(&turns->newcomers);
 }
 
 void rp_turns_free(struct rp_turns *turns)
@@ -66,15 +71,24 @@ void rp_turns_add(struct rp_turns *turns, struct rp_turn *item, uint64_t owner, 
 	rp_list_push_back(&item->group->members, &item->link);
 }
 
+static bool serves_newcomer(const struct rp_turns *turns)
+{
+	return turns->is_newcomers_turn && !rp_list_empty(&turns->newcomers);
+}
+
+/* Returns the line whose turn it is. The queue must not be empty. */
+static struct rp_turn_group *first_line(const struct rp_turns *turns)
+{
+	if (serves_newcomer(turns))
+		return rp_list_entry(turns->newcomers.prev, struct rp_turn_group, newcomer);
+	return first_group(&first_group(&turns->owners)->members);
+}
+
 struct rp_turn *rp_turns_first(const struct rp_turns *turns)
 {
-	struct rp_turn_group *owner, *line;
-
 	if (rp_list_empty(&turns->owners))
 		return NULL;
-	owner = first_group(&turns->owners);
-	line = first_group(&owner->members);
-	return rp_list_entry(line->members.next, struct rp_turn, link);
+	return rp_list_entry(first_line(turns)->members.next, struct rp_turn, link);
 }
 
 static void rotate(struct rp_list *list)
@@ -87,6 +101,12 @@ static void rotate(struct rp_list *list)
 
 void rp_turns_pass(struct rp_turns *turns)
 {
+	bool was_newcomer = serves_newcomer(turns);
+
+	rp_list_unlink(&first_line(turns)->newcomer);
+	turns->is_newcomers_turn = !was_newcomer;
+	if (was_newcomer)
+		return;
 	rotate(&first_group(&turns->owners)->members);
 	rotate(&turns->owners);
 }
@@ -102,6 +122,7 @@ void rp_turns_remove(struct rp_turns *turns, struct rp_turn *item)
 		struct rp_turn_group *parent = group->place.group;
 
 		rp_list_remove(&group->place.link);
+		rp_list_remove(&group->newcomer);
 		rp_hmap_remove(&turns->groups, &group->node);
 		free(group);
 		group = parent;

@@ -9,6 +9,10 @@
  * The owners are served round-robin, and so are the lines of one owner. The items of a line are
  * served in their order of arrival. An owner or a line exists only while it has an item.
  *
+ * Round-robin alone fails if more lines arrive than can be served and their clients give up after
+ * a while: each line then gets its turn just before its client leaves. A queue that favours
+ * newcomers therefore gives every second turn to the newest line that has not had a turn.
+ *
  * Every operation takes constant time. A queue is not thread-safe.
  */
 
@@ -24,8 +28,11 @@ struct rp_turn {
 };
 
 struct rp_turns {
-	struct rp_list owners; /**< In the order of their turns. */
-	struct rp_hmap groups; /**< The owners and their lines. */
+	struct rp_list owners;	  /**< In the order of their turns. */
+	struct rp_hmap groups;	  /**< The owners and their lines. */
+	bool favours_newcomers;	  /**< May be set before the first item is added. */
+	struct rp_list newcomers; /**< The favoured lines that have not had a turn, oldest first. */
+	bool is_newcomers_turn;
 };
 
 /** Prepares an empty queue. */

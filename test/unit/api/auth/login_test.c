@@ -7,6 +7,7 @@
 #include "auth_rig.h"
 
 #define BEGINNING_MAX 4096
+#define WAITS_MAX 200000
 #define QUEUE_SLOTS (4 * BEGINNING_MAX)
 
 /* The messages in flight in one direction. */
@@ -71,6 +72,20 @@ static struct rp_login *begin(struct rig *r, struct client *client)
 	return rp_login_begin(rp_api_auth(r->e), &request, &home, on_login, client);
 }
 
+static uint64_t hash_count(struct rig *r)
+{
+	struct rp_api_stats stats;
+
+	rp_api_stats_get(r->e, &stats);
+	return stats.auth_hashes;
+}
+
+static void wait_and_run(struct rig *r)
+{
+	usleep(500);
+	rp_api_run(r->e, r->now_ns);
+}
+
 static bool may_read(const struct client *client, const char *key)
 {
 	return rp_rights_check(client->rights, false, rp_span_of(key), (struct rp_span){0}) == NULL;
@@ -100,6 +115,33 @@ static void stalled_home_gets_only_the_latest_rights(void **state)
 
 	rp_login_end(login);
 	deliver_round_trip();
+}
+
+static void a_hash_that_has_begun_serves_the_next_attempt(void **state)
+{
+	static const struct rp_login_home home = {send_to_control, send_to_home};
+	const struct rp_login_request request = {.user = "dora", .password = "dorapw"};
+	struct rig *r = *state;
+	struct client client = {0};
+	struct rp_login *login;
+	uint64_t before;
+
+	add_standard_users(r);
+	fake_token = authenticate(r, "root", "rootpw");
+	user_add(r, "dora", "dorapw");
+	before = hash_count(r);
+	login = rp_login_begin(rp_api_auth(r->e), &request, &home, on_login, &client);
+	deliver(&to_control);
+	for (int i = 0; hash_count(r) == before && i < WAITS_MAX; i++)
+		wait_and_run(r);
+	rp_login_end(login);
+	deliver_round_trip();
+	for (int i = 0; rp_auth_run(rp_api_auth(r->e)) && i < WAITS_MAX; i++)
+		wait_and_run(r);
+
+	assert_non_null(authenticate(r, "dora", "dorapw"));
+	assert_int_equal(hash_count(r), before + 1);
+	assert_int_equal(client.calls, 0);
 }
 
 static void failure_follows_the_unread_rights(void **state)
@@ -148,6 +190,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		T(stalled_home_gets_only_the_latest_rights),
+		T(a_hash_that_has_begun_serves_the_next_attempt),
 		T(failure_follows_the_unread_rights),
 		T(stalled_control_thread_limits_the_logins),
 	};
