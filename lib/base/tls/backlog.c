@@ -29,6 +29,7 @@ void rp_tls_backlog_init(struct rp_tls_backlog *backlog)
 	rp_list_init(&backlog->recent_by_age);
 	rp_list_init(&backlog->overdue);
 	backlog->count = 0;
+	backlog->begun_streak = 0;
 }
 
 void rp_tls_backlog_free(struct rp_tls_backlog *backlog)
@@ -90,18 +91,33 @@ static struct rp_tls_waiter *take_turn(struct rp_turns *turns)
 	return turn ? RP_CONTAINER_OF(turn, struct rp_tls_waiter, turn) : NULL;
 }
 
+/* Returns the new handshake that is next, or NULL, and ends its turn. */
+static struct rp_tls_waiter *take_new(struct rp_tls_backlog *backlog)
+{
+	struct rp_tls_waiter *recent = take_turn(&backlog->recent);
+
+	if (recent || rp_list_empty(&backlog->overdue))
+		return recent;
+	return waiter_at(backlog->overdue.prev);
+}
+
 struct rp_tls_waiter *rp_tls_backlog_next(struct rp_tls_backlog *backlog, uint64_t now_ns)
 {
-	struct rp_tls_waiter *waiter;
+	struct rp_tls_waiter *waiter = NULL;
 
 	if (backlog->count == 0)
 		return NULL;
 	move_overdue(backlog, now_ns);
-	waiter = take_turn(&backlog->begun);
+	if (backlog->begun_streak >= PREFERRED_STEPS_MAX)
+		waiter = take_new(backlog);
 	if (!waiter)
-		waiter = take_turn(&backlog->recent);
+		waiter = take_turn(&backlog->begun);
 	if (!waiter)
-		waiter = waiter_at(backlog->overdue.prev);
+		waiter = take_new(backlog);
+	if (has_precedence(waiter))
+		backlog->begun_streak++;
+	else
+		backlog->begun_streak = 0;
 	rp_tls_backlog_remove(backlog, waiter);
 	return waiter;
 }

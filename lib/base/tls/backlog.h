@@ -15,6 +15,10 @@
  * In the first two classes, the sources of the clients take turns. A handshake is in the backlog
  * only while it has input, so a silent client delays nobody.
  *
+ * A hostile client can begin thousands of handshakes with one byte each, and continue them all at
+ * once. After eight steps in a row for the first class, a new handshake therefore gets a step. That
+ * handshake adds fewer than eight steps to the first class, so the class still shrinks.
+ *
  * No operation depends on the length of the backlog. A backlog is not thread-safe.
  */
 
@@ -34,6 +38,7 @@ struct rp_tls_backlog {
 	struct rp_turns begun, recent;
 	struct rp_list recent_by_age, overdue; /**< Oldest first. */
 	uint32_t count;
+	uint32_t begun_streak; /**< The steps of begun handshakes since the last other step. */
 };
 
 /** Prepares an empty backlog. */

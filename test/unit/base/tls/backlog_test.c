@@ -48,6 +48,16 @@ static void a_handshake_that_has_begun_goes_first_unless_it_comes_in_crumbs(void
 	expect_order("201");
 }
 
+static void begun_handshakes_cannot_shut_out_a_new_one(void **state)
+{
+	for (unsigned i = 0; i < 9; i++) {
+		waiters[i].steps = 1;
+		add(i, 1);
+	}
+	add(9, 2);
+	expect_order("0123456798");
+}
+
 static void overdue_handshakes_go_last_and_the_newest_first(void **state)
 {
 	for (unsigned i = 0; i < 3; i++)
@@ -95,6 +105,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(sources_take_turns),
 		TEST(a_handshake_that_has_begun_goes_first_unless_it_comes_in_crumbs),
+		TEST(begun_handshakes_cannot_shut_out_a_new_one),
 		TEST(overdue_handshakes_go_last_and_the_newest_first),
 		TEST(a_handshake_can_leave_any_class),
 	};
