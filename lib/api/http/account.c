@@ -22,8 +22,8 @@
 #define ACCOUNT_HASH_BITS 10
 /* Keeps the hash of a user name apart from that of an address with the same bytes. */
 #define USER_KEYS 1
-/* A TLS session holds its own input buffer, mbedtls's two record buffers, and handshake state. */
-#define ACCOUNT_TLS_BYTES (RP_TLS_IN_BYTES + 2 * RP_TLS_RECORD_BYTES + (16u << 10))
+/* The most that a session holds during its handshake, when another thread may be using it. */
+#define ACCOUNT_HANDSHAKE_BYTES (RP_TLS_IN_BYTES + 2 * RP_TLS_RECORD_BYTES + (16u << 10))
 /* Eviction treats all connections below this size as equal, and chooses among them by age. */
 #define ACCOUNT_SMALL_CONN_BYTES (256u << 10)
 /* A stream message up to this size never waits for memory. */
@@ -409,9 +409,9 @@ void http_account_update(struct rp_http_conn *conn)
 
 	if (!account->caller)
 		return;
-	bytes += socket->tls ? rp_tls_pending(socket->tls).length : socket->unsent_tail;
+	bytes += socket->tls ? rp_tls_memory_bytes(socket->tls) : socket->unsent_tail;
 	if (http_handshake_has_session(conn))
-		bytes += ACCOUNT_TLS_BYTES;
+		bytes += ACCOUNT_HANDSHAKE_BYTES;
 	caller_charge(account->caller, account->bytes, bytes);
 	account->bytes = bytes;
 	if (accounts_exceed(a, a->bytes_max))

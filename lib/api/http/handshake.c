@@ -231,9 +231,7 @@ void http_handshake_set_tls(struct rp_http_conn *conn, struct rp_tls_config *tls
 
 bool http_handshake_has_session(const struct rp_http_conn *conn)
 {
-	if (conn->handshake)
-		return conn->handshake->waiter.steps > 0;
-	return conn->io.socket.tls != NULL;
+	return conn->handshake && conn->handshake->waiter.steps > 0;
 }
 
 /* ---- The server ---- */

@@ -40,5 +40,5 @@ void http_handshake_continue(struct rp_http_conn *conn);
 /** Makes the handshake follow newer certificates and revocation lists. */
 void http_handshake_set_tls(struct rp_http_conn *conn, struct rp_tls_config *tls);
 
-/** Returns true if a connection has a TLS session, whether or not the handshake has ended. */
+/** Returns true if a connection has a handshake that has begun and not ended. */
 bool http_handshake_has_session(const struct rp_http_conn *conn);

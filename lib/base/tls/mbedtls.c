@@ -35,6 +35,11 @@
 /* The verification flag for a certificate with several common names. mbedtls never sets it. */
 #define MBED_BADCERT_NAMES MBEDTLS_X509_BADCERT_OTHER
 
+/* An open session keeps two record buffers, and its keys. */
+#define MBED_OPEN_BYTES (2 * RP_TLS_RECORD_BYTES + (4u << 10))
+/* A decoded certificate of the peer takes this much, and twice its encoded size. */
+#define MBED_CERTIFICATE_BYTES (2u << 10)
+
 struct mbed_session {
 	struct rp_tls_session base;
 	mbedtls_ssl_context ssl;
@@ -386,6 +391,7 @@ static bool session_init(struct rp_tls_session *s, const char *server_name)
 	mbedtls_ssl_init(ssl);
 	if (mbedtls_ssl_setup(ssl, config) != 0)
 		return false;
+	s->library_bytes = MBED_OPEN_BYTES;
 	mbedtls_ssl_set_bio(ssl, s, session_send, session_receive, NULL);
 #if MBEDTLS_VERSION_MAJOR >= 3
 	mbedtls_ssl_set_export_keys_cb(ssl, session_keys, s);
@@ -476,6 +482,8 @@ static int session_handshake(struct rp_tls_session *s)
 	crt = mbedtls_ssl_get_peer_cert(ssl);
 	if (s->config->verify && crt)
 		session_read_cn(s, crt);
+	for (; crt; crt = crt->next)
+		s->library_bytes += MBED_CERTIFICATE_BYTES + 2 * crt->raw.len;
 	session_bind_1_3(session_of(s));
 	return 0;
 }

@@ -176,7 +176,7 @@ void rp_tls_sent(struct rp_tls_session *session, size_t length);
 
 /**
  * Returns the memory that a session takes now, including its buffers. The library's part is
- * derived from measurements of each state. Only rp_tls_openssl supports this function.
+ * derived from measurements of each state.
  */
 size_t rp_tls_memory_bytes(const struct rp_tls_session *session);
 
