@@ -86,6 +86,15 @@ static struct tcp_conn *guest_overdue(const struct rp_tcp_stack *s, uint64_t now
 	return now_ns >= oldest->guest.loan_ns + GUEST_LOAN_NS ? oldest : NULL;
 }
 
+/* Returns true if the other guests have borrowed enough to be the cause of a guest's shortage. */
+static bool guest_is_crowded_out(const struct tcp_conn *c)
+{
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+	uint32_t others = s->guests.borrowed_mbufs - tcp_guest_borrowed(c);
+
+	return guest_mbufs_allowed(c) == 0 && others >= s->config.guest_shared_mbufs / 4;
+}
+
 void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 {
 	struct tcp_conn *c = tcp_conn_of(conn);
@@ -94,7 +103,7 @@ void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 	c->flags |= TCPF_WANT_WRITE;
 	c->want_bytes = c->mss;
 	/* During an outage no guest gets ACKs, and none is reset. */
-	if (guest_mbufs_allowed(c) > 0 || !guest_gets_acks(c))
+	if (!guest_is_crowded_out(c) || !guest_gets_acks(c))
 		return;
 	for (unsigned i = 0; i < GUEST_RESETS_MAX; i++) {
 		struct tcp_conn *debtor = guest_overdue(s, now_ns);

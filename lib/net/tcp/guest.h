@@ -8,10 +8,10 @@
  * - A guest queues only what its peer's window and its congestion window let it send soon. A guest
  *   whose peer does not read therefore holds one mbuf, which probes the closed window.
  * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs.
- *   A guest may borrow as many as remain free. The last quarter is for guests that are getting
- * ACKs.
- * - When such a guest lacks mbufs, the borrowers whose data has been unacknowledged for two seconds
- *   are reset, with RP_CLOSE_ABORTED.
+ *   A guest may borrow as many as remain free.
+ * - The last quarter of the shared mbufs is for guests that are getting ACKs.
+ * - When such a guest lacks mbufs while the others hold a quarter or more, the stack resets the
+ *   borrowers whose data has been unacknowledged for two seconds, with RP_CLOSE_ABORTED.
  * - The out-of-order data of guests takes at most half of its budget, and limits no other
  *   connection. When space is needed, the guest with the oldest hole loses its data.
  *

@@ -196,6 +196,18 @@ static void silent_hosts_give_way_to_a_live_one(void **state)
 	assert_non_null(peers[PEERS_MAX - 1].conn);
 }
 
+static void a_guest_at_its_own_limit_resets_nobody(void **state)
+{
+	struct peer *live = join(UINT16_MAX);
+	struct peer *silent = join(2 * MSS);
+
+	assert_int_equal(fill(silent), 2);
+	wire_wait(w, 2100 * RP_NS_PER_MS);
+	for (unsigned round = 0; round < 6; round++)
+		drain(live, fill(live));
+	assert_non_null(silent->conn);
+}
+
 static void old_holes_give_way_to_a_new_one(void **state)
 {
 	const uint32_t segments = OOO_MBUFS / 4;
@@ -219,6 +231,8 @@ int main(void)
 		cmocka_unit_test_setup_teardown(closed_windows_borrow_nothing, setup, teardown),
 		cmocka_unit_test_setup_teardown(
 			silent_hosts_give_way_to_a_live_one, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			a_guest_at_its_own_limit_resets_nobody, setup, teardown),
 		cmocka_unit_test_setup_teardown(old_holes_give_way_to_a_new_one, setup, teardown),
 	};
 
