@@ -16,9 +16,9 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include <base/util/accept_log.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <base/util/log_limit.h>
 #include "handshake_priv.h"
 #include "http_priv.h"
 
@@ -78,11 +78,7 @@ static void listener_retry(void *ctx)
  */
 static void listener_pause(struct http_listener *l, int error)
 {
-	if (rp_log_limit_allow(&l->pause_log, RP_LOG_GRPC, "failures to accept a connection",
-		    rp_loop_now_ns(l->server->loop)))
-		RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING,
-			"cannot accept a client connection: %s; raise the limit on open files or lower limits.connections",
-			strerror(error));
+	rp_accept_log(&l->pause_log, RP_LOG_GRPC, "client", error, rp_loop_now_ns(l->server->loop));
 	for (unsigned i = 0; i < l->socket_count; i++)
 		rp_loop_fd_modify(&l->sockets[i], 0);
 	rp_loop_timer_in(l->server->loop, &l->retry, LISTENER_RETRY_NS);
@@ -99,8 +95,7 @@ static void listener_accept(struct http_listener *l, int listen_fd)
 			SOCK_CLOEXEC | SOCK_NONBLOCK);
 
 		if (fd < 0) {
-			if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS ||
-				errno == ENOMEM)
+			if (rp_accept_remedy(errno))
 				listener_pause(l, errno);
 			if (errno == ECONNABORTED || errno == EINTR)
 				continue;

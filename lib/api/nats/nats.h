@@ -29,7 +29,7 @@ struct rp_nats_conn;
 struct rp_tls_config;
 struct rp_tls_session;
 
-/** A shard has this many places for connections without a login, beyond nats.connections. */
+/** The node has this many places for connections without a login, beyond nats.connections. */
 #define RP_NATS_ANONYMOUS_MIN 512
 /** Connections are counted by a hash of their address, in this many counters. */
 #define RP_NATS_SOURCES 16384
@@ -117,6 +117,7 @@ struct rp_nats_write {
 struct rp_nats_config {
 	uint64_t node_id;
 	uint32_t shard, shards; /**< The listener's shard, and the number of shards. 0 means 1. */
+	uint32_t stacks;	/**< The number of shards that serve DPDK ports, or 0. */
 	const struct rp_nats_mesh *mesh; /**< May be NULL with one shard and no peers. */
 	void *mesh_ctx;
 	struct rp_nats_node *node;  /**< Must outlive the listener, as must the pointers below. */

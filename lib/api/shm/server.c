@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <base/util/accept_log.h>
 #include <base/util/assert.h>
 #include <base/util/log_limit.h>
 
@@ -66,7 +67,7 @@ struct rp_shm {
 	int listener;
 	struct rp_loop_fd watch;
 	struct rp_loop_timer accept_timer;
-	struct rp_log_limit log_limit;
+	struct rp_log_limit log_limit, accept_log;
 	uint64_t accepted, refused;
 };
 
@@ -426,13 +427,17 @@ static void on_listener(void *ctx, uint32_t events)
 		bool has_room = shm_quota_used(shm->refusing) < REFUSING_MAX;
 		int fd = has_room ? accept4(shm->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)
 				  : -1;
+		int error = errno;
 
 		if (fd >= 0) {
 			greet(shm, fd);
 			continue;
 		}
+		if (has_room)
+			rp_accept_log(&shm->accept_log, RP_LOG_QUEUE, "shared-memory", error,
+				rp_loop_now_ns(shm->config.loop));
 		/* Without a free descriptor, the listener would stay readable and the loop spin. */
-		if (!has_room || errno != EAGAIN) {
+		if (!has_room || error != EAGAIN) {
 			rp_loop_fd_modify(&shm->watch, 0);
 			rp_loop_timer_in(shm->config.loop, &shm->accept_timer, RETRY_NS);
 		}

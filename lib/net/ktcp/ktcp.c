@@ -15,6 +15,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <base/util/accept_log.h>
 #include <base/util/assert.h>
 
 #include "ktcp_priv.h"
@@ -309,8 +310,10 @@ static void listener_poll(struct rp_ktcp *k, struct ktcp_listener *l, uint64_t n
 		int fd = accept4(
 			l->fd, (struct sockaddr *)&address, &length, SOCK_NONBLOCK | SOCK_CLOEXEC);
 
-		if (fd < 0)
+		if (fd < 0) {
+			rp_accept_log(&k->accept_log, RP_LOG_NODE, "link", errno, now_ns);
 			return;
+		}
 		endpoint_of(&address, &peer);
 		accept_one(k, l, fd, &peer, now_ns);
 	}

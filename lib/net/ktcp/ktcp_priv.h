@@ -9,6 +9,7 @@
 #include <stdbool.h>
 
 #include <base/util/list.h>
+#include <base/util/log_limit.h>
 #include <net/ktcp/ktcp.h>
 
 struct rte_mbuf;
@@ -65,6 +66,7 @@ struct rp_ktcp {
 	uint32_t conn_count, listener_count;
 	struct ktcp_listener listeners[KTCP_LISTENERS];
 	struct rp_ktcp_counters counters;
+	struct rp_log_limit accept_log;
 };
 
 /** Updates the connection's epoll registration to the events that it can currently act on. */

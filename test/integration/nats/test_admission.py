@@ -101,6 +101,18 @@ def test_a_client_that_hangs_up_behind_a_publish_is_served(node):
     assert subscriber.read() == "MSG"
 
 
+def test_a_lack_of_descriptors_is_logged_and_the_client_waits(node):
+    limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+    resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+    with dial(node) as sock:
+        try:
+            wait_until("the node names the cause",
+                       lambda: "cannot accept a NATS connection: Too many open files; raise" in node.log_text())
+        finally:
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+        assert sock.recv(65536).startswith(b"INFO ")
+
+
 def test_clients_that_have_left_cost_no_handshake(tls_node, ca):
     node, flight = tls_node, client_hello(ca.context())
     gone = [greeted(node) for _ in range(20)] + [socket.create_connection(node.https, WAIT_S) for _ in range(20)]

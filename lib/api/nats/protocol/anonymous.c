@@ -30,9 +30,15 @@ void nats_anonymous_free(struct rp_nats *nats)
 
 bool nats_anonymous_is_full(const struct rp_nats *nats)
 {
-	if (nats->protocol.anonymous.count < RP_NATS_ANONYMOUS_MIN)
+	uint32_t count = nats->protocol.anonymous.count;
+	uint32_t connections_max = nats->settings.connections_max;
+	uint32_t stack_share = connections_max / RP_MAX(nats->config.stacks, 1u);
+
+	if (count < RP_NATS_ANONYMOUS_MIN / nats->config.shards)
 		return false;
-	return nats->config.node->sockets >= nats->settings.connections_max + RP_NATS_ANONYMOUS_MIN;
+	if (count >= stack_share + RP_NATS_ANONYMOUS_MIN)
+		return true;
+	return nats->config.node->sockets >= connections_max + RP_NATS_ANONYMOUS_MIN;
 }
 
 static struct nats_source *source_open(struct nats_shard_anonymous *all, uint32_t index)

@@ -5,7 +5,11 @@
  * The connections that have not logged in, and the choice of the one to close at a limit.
  *
  * An anonymous connection may use any place of nats.connections that is free, so a crowd that the
- * node can hold never loses a member. RP_NATS_ANONYMOUS_MIN further places are always there.
+ * node can hold never loses a member. The node has RP_NATS_ANONYMOUS_MIN further places, of which
+ * each shard is sure of an equal part.
+ *
+ * On a DPDK port, a client can choose its shard by its port number. The anonymous connections of a
+ * shard are therefore limited to the number for which the shard has send buffers.
  *
  * At a limit, the source with the most anonymous connections pays, so a flood from one address
  * displaces only its own connections. Sources count as equal within a factor of two. The source

@@ -16,6 +16,7 @@
 #include <api/nats/tcp.h>
 #include <base/loop/pool.h>
 #include <base/tls/tls.h>
+#include <base/util/accept_log.h>
 #include <base/util/alloc.h>
 #include <base/util/latest.h>
 #include <base/util/log.h>
@@ -84,6 +85,7 @@ struct control_nats {
 	struct nats_acceptor acceptors[HTTP_ADDR_MAX];
 	uint32_t acceptor_count;
 	struct rp_loop_timer accept_timer;
+	struct rp_log_limit accept_log;
 	_Atomic uint32_t dealt;
 	struct control_handshaker *handshaker; /* NULL without TLS. */
 
@@ -573,6 +575,12 @@ static void on_accept_timer(void *ctx)
 	acceptors_watch(ctx, EPOLLIN);
 }
 
+static void acceptors_pause(struct control_nats *n)
+{
+	acceptors_watch(n, 0);
+	rp_loop_timer_in(n->env->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
+}
+
 static void on_acceptable(void *ctx, uint32_t events)
 {
 	struct nats_acceptor *a = ctx;
@@ -580,15 +588,20 @@ static void on_acceptable(void *ctx, uint32_t events)
 
 	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
 		struct nats_shard *s = &n->shards[n->next_shard];
-		bool room = n->dealt < CONTROL_NATS_DEALT_MAX;
-		int fd = room ? accept4(a->watch.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
+		bool shards_are_behind = n->dealt >= CONTROL_NATS_DEALT_MAX;
+		int fd;
 
-		if (fd < 0 && room && (errno == EAGAIN || errno == ECONNABORTED))
+		if (shards_are_behind) {
+			acceptors_pause(n);
 			return;
-		/* The shards are behind, or the process has no descriptor left. */
+		}
+		fd = accept4(a->watch.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+		if (fd < 0 && (errno == EAGAIN || errno == ECONNABORTED))
+			return;
 		if (fd < 0) {
-			acceptors_watch(n, 0);
-			rp_loop_timer_in(n->env->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
+			rp_accept_log(&n->accept_log, RP_LOG_NODE, "NATS", errno,
+				rp_loop_now_ns(n->env->loop));
+			acceptors_pause(n);
 			return;
 		}
 		n->next_shard = (n->next_shard + 1) % n->shard_count;
@@ -738,6 +751,18 @@ static struct rp_queue_policy shard_policy(void *ctx, struct rp_span queue)
 	return rp_queues_policy(((const struct nats_shard *)ctx)->queues, queue);
 }
 
+/* Returns the number of shards that have TCP stacks. Such a shard has a stack on every port. */
+static uint32_t count_stacks(const struct control_nats *n)
+{
+	uint32_t count = 0;
+
+	if (n->env->conf->ports_count == 0)
+		return 0;
+	for (uint32_t i = 0; i < n->env->config.self.shards; i++)
+		count += rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), 0) != NULL;
+	return count;
+}
+
 static int shard_open(struct control_nats *n, struct rp_shard *shard)
 {
 	struct nats_shard *s = &n->shards[n->shard_count++];
@@ -752,6 +777,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.auth = rp_api_auth(control_api(n->services)),
 		.login_home = control_logins_shard_home(n->logins, n->shard_count - 1),
 		.uuid_seed = random_u64(),
+		.stacks = count_stacks(n),
 		.write = shard_write,
 		.handshake = shard_handshake,
 		.lent_max = RP_MIN(
