@@ -611,6 +611,9 @@ static void respond(struct task *t, unsigned node)
 	/* The handler has returned by the time at which its last chunk is sent. */
 	if (t->sent == end)
 		handler_end(&t->handler);
+	/* Only the worker's own node knows the delivery. */
+	if (t->sent == end && node == t->consumer->node)
+		sim_response_free_slot(response, t->attempt);
 	sim_respond(scenario.sim, node, m->queue->name, t->consumer->uuid, response, (uintptr_t)t);
 }
 
