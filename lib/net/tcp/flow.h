@@ -94,8 +94,8 @@ static inline void flow_prefetch(const struct flow_table *f, uint32_t hash)
 }
 
 /**
- * Returns the connection that probably matches a hash, or NULL. The key is not compared, so use the
- * result only for prefetching.
+ * Returns the connection that probably matches a hash, or NULL. The key is not compared, so the
+ * result is only a hint.
  */
 static inline void *flow_guess(const struct flow_table *f, uint32_t hash)
 {

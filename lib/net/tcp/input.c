@@ -445,13 +445,29 @@ static void input_unknown_flow(struct rp_tcp_stack *s, const struct flow_key *ke
 }
 
 /*
+ * Returns true if an established connection has nothing to send and nothing to report, as after the
+ * ACK of its last segment. Serving that connection would only update its timer.
+ */
+static inline bool input_leaves_idle(const struct tcp_conn *c)
+{
+	const uint32_t work = TCPF_WORK_BEFORE_DATA | TCPF_WORK_AFTER_DATA | TCPF_ACK_NOW;
+
+	if (c->rx.bytes > 0 || !rp_list_empty(&c->segs))
+		return false;
+	return c->state == TCPS_ESTABLISHED && !(c->flags & work) && tcp_window_plenty(c);
+}
+
+/*
  * Processes a parsed segment of an existing connection, and frees the mbuf unless a queue took it.
  */
 static RP_INLINE void input_known(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	if (!input_fast(c, in, now_ns))
 		input_conn(c, in, now_ns);
-	tcp_mark_dirty(c);
+	if (input_leaves_idle(c))
+		tcp_arm(c, now_ns);
+	else
+		tcp_mark_dirty(c);
 	if (unlikely(in->m))
 		rp_mbuf_free(in->m);
 }
@@ -468,12 +484,10 @@ static RP_INLINE bool input_begin(
 }
 
 /* Looks up the flow of a segment that does not belong to s->recent. */
-static void input_look_up(
-	struct rp_tcp_stack *s, struct rp_net_packet *p, const uint32_t *hash, uint64_t now_ns)
+static void input_look_up(struct rp_tcp_stack *s, struct rp_net_packet *p, uint64_t now_ns)
 {
 	struct flow_key key = tcp_key_of(p);
-	uint32_t h = hash ? *hash : flow_hash(&s->flows, &key);
-	uint32_t index = flow_find(&s->flows, &key, h);
+	uint32_t index = flow_find(&s->flows, &key, flow_hash(&s->flows, &key));
 	struct tcp_segment_in in;
 
 	if (index == FLOW_NONE && s->config.place && tcp_redirect(s, p, &key))
@@ -504,13 +518,12 @@ static inline bool input_is_of(const struct tcp_conn *c, const struct rp_net_pac
 		      rp_ip_equal(&c->key.remote, &p->remote) && c->key.local == p->local);
 }
 
-void tcp_input(
-	struct rp_tcp_stack *s, struct rp_net_packet *p, const uint32_t *hash, uint64_t now_ns)
+void tcp_input(struct rp_tcp_stack *s, struct rp_net_packet *p, uint64_t now_ns)
 {
 	struct tcp_segment_in in;
 
 	if (unlikely(!s->recent || !input_is_of(s->recent, p)))
-		input_look_up(s, p, hash, now_ns);
+		input_look_up(s, p, now_ns);
 	else if (input_begin(s, p, &in))
 		input_known(s->recent, &in, now_ns);
 }

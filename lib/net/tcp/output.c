@@ -41,7 +41,8 @@ static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t, 
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 
-	if (likely(t->length <= TCP_COPY_MAX))
+	/* A guest's bytes have just been copied into an mbuf of their own, so one copy suffices. */
+	if (t->length <= TCP_COPY_MAX && !c->is_guest)
 		return NULL;
 	return out_in_place_by(s, t, (uint16_t)(TCP_OUT_HEADERS + options),
 		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
@@ -593,9 +594,6 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 
 	run.count = run.bytes = 0;
 	run.never = false;
-	if (c->next_unsent && c->snd_una == c->snd_nxt &&
-		now_ns - c->sent_ns >= RP_MAX(c->rto_ns, c->rto_min_ns) && c->snd_wnd > 0)
-		tcp_cwnd_restart(c, now_ns - c->sent_ns);
 	while ((t = c->next_unsent)) {
 		uint32_t flight = tcp_flight(c), first, span;
 		bool sent;
@@ -683,27 +681,56 @@ static void out_all(struct tcp_conn *c, uint64_t now_ns)
  * Returns true if t is the only segment to send and no limit is close, as for a small request or
  * response.
  */
-static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
+static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t)
 {
-	return likely(t && t->link.next == &c->segs && c->state == TCPS_ESTABLISHED &&
+	return likely(t->link.next == &c->segs && c->state == TCPS_ESTABLISHED &&
 		      rp_list_empty(&c->lost) && !(c->flags & TCPF_STALLED) &&
 		      t->length <= c->mss && c->pipe + t->length <= c->cwnd / 2 &&
 		      rp_seq_leq(c->snd_nxt + t->length, c->snd_una + c->snd_wnd) &&
-		      now_ns - c->sent_ns < c->rto_min_ns && out_is_plain(c, t));
+		      out_is_plain(c, t));
 }
 
-/* Returns true if out_all() would send nothing, as is usual after data has been received. */
-static inline bool out_is_quiet(const struct tcp_conn *c)
+/* Returns true if new data follows an idle period, which restarts cwnd (RFC 5681 section 4.1). */
+static inline bool out_ends_idle_period(const struct tcp_conn *c, uint64_t now_ns)
 {
-	return c->state == TCPS_ESTABLISHED && rp_list_empty(&c->lost) &&
-	       !(c->flags & TCPF_ACK_NOW) && tcp_window_plenty(c);
+	uint64_t idle_ns = now_ns - c->sent_ns;
+
+	if (likely(idle_ns < c->rto_min_ns))
+		return false;
+	return idle_ns >= c->rto_ns && c->snd_una == c->snd_nxt && c->snd_wnd > 0;
+}
+
+/* Sends the unsent segment t if nothing else is due. Returns false if out_all() is needed. */
+static RP_INLINE bool out_short_data(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
+{
+	if (out_ends_idle_period(c, now_ns))
+		tcp_cwnd_restart(c, now_ns - c->sent_ns);
+	if (!out_is_only(c, t))
+		return false;
+	return out_plain(c, t, now_ns);
+}
+
+/*
+ * Sends the ACK, if one is due, of a connection without unsent data. Returns false if out_all() is
+ * needed.
+ */
+static inline bool out_short_ack(struct tcp_conn *c, uint64_t now_ns)
+{
+	if (c->state != TCPS_ESTABLISHED || !rp_list_empty(&c->lost) || !tcp_window_plenty(c))
+		return false;
+	if (!(c->flags & TCPF_ACK_NOW))
+		return true;
+	if (!tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns))
+		tcp_block(c);
+	return true;
 }
 
 RP_INLINE void tcp_output(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tseg *t = c->next_unsent;
+	bool is_done = t ? out_short_data(c, t, now_ns) : out_short_ack(c, now_ns);
 
-	if (unlikely(t ? !out_is_only(c, t, now_ns) || !out_plain(c, t, now_ns) : !out_is_quiet(c)))
+	if (unlikely(!is_done))
 		out_all(c, now_ns);
 	else if (!tcp_timer_stays(c, now_ns))
 		tcp_arm(c, now_ns);

@@ -280,7 +280,7 @@ static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
 static void stack_input_many(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
-	struct tcp_conn *conns[RP_NET_BURST];
+	struct tcp_conn *conns[RP_NET_BURST], *guesses[RP_NET_BURST];
 	uint32_t hashes[RP_NET_BURST];
 	unsigned count = 0;
 
@@ -299,6 +299,7 @@ static void stack_input_many(
 
 		if (packets[i].kind == RP_NET_TCP && (i == 0 || hashes[i] != hashes[i - 1]))
 			c = flow_guess(&s->flows, hashes[i]);
+		guesses[i] = c;
 		if (!c)
 			continue;
 		tcp_conn_prefetch(c);
@@ -306,8 +307,14 @@ static void stack_input_many(
 	}
 	stack_fetch_acked(conns, count);
 	for (unsigned i = 0; i < k; i++) {
+		/*
+		 * tcp_input() compares the key of s->recent, and then needs no second lookup. An
+		 * earlier packet of the burst may have taken the connection out of the flow table.
+		 */
+		if (guesses[i] && guesses[i]->state == TCPS_ESTABLISHED)
+			s->recent = guesses[i];
 		if (likely(packets[i].kind == RP_NET_TCP))
-			tcp_input(s, &packets[i], &hashes[i], now_ns);
+			tcp_input(s, &packets[i], now_ns);
 		else
 			tcp_icmp(s, &packets[i], now_ns);
 	}
@@ -323,7 +330,7 @@ static void stack_input(
 	}
 	for (unsigned i = 0; i < k; i++) {
 		if (likely(packets[i].kind == RP_NET_TCP))
-			tcp_input(s, &packets[i], NULL, now_ns);
+			tcp_input(s, &packets[i], now_ns);
 		else
 			tcp_icmp(s, &packets[i], now_ns);
 	}
@@ -563,13 +570,9 @@ unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 		stack_unblock(s, now_ns);
 	while (served < STACK_DIRTY_BUDGET && (l = rp_list_pop_front(&s->dirty))) {
 		served++;
-		if (unlikely(!rp_list_empty(&s->dirty))) {
-			const struct tcp_conn *next =
-				rp_list_entry(s->dirty.next, struct tcp_conn, dirty);
-
-			tcp_conn_prefetch(next);
-			stack_prefetch_owner(next);
-		}
+		/* The connection itself is in the cache, because it has just been marked dirty. */
+		if (unlikely(!rp_list_empty(&s->dirty)))
+			stack_prefetch_owner(rp_list_entry(s->dirty.next, struct tcp_conn, dirty));
 		serve(rp_list_entry(l, struct tcp_conn, dirty), now_ns);
 	}
 	if (unlikely(s->dead_count > 0))

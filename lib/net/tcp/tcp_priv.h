@@ -997,13 +997,8 @@ static inline struct flow_key tcp_key_of(const struct rp_net_packet *p)
 	};
 }
 
-/**
- * Processes a received TCP segment and takes ownership of p->m.
- *
- * @param hash The flow hash of the packet if already computed, or NULL.
- */
-void tcp_input(
-	struct rp_tcp_stack *s, struct rp_net_packet *p, const uint32_t *hash, uint64_t now_ns);
+/** Processes a received TCP segment and takes ownership of p->m. */
+void tcp_input(struct rp_tcp_stack *s, struct rp_net_packet *p, uint64_t now_ns);
 
 /** Validates an ICMP error and applies it to the connection that it quotes (RFC 5927). */
 void tcp_icmp(struct rp_tcp_stack *s, const struct rp_net_packet *p, uint64_t now_ns);
