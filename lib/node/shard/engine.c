@@ -175,13 +175,20 @@ static void stop_check(struct rp_engine *e)
 	e->stop_phase = RP_RING_STOP_NONE;
 }
 
-bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
+bool rp_engine_poll_tcp(struct rp_engine *e, uint64_t now_ns)
 {
 	bool busy = false;
 
 	e->now_ns = now_ns;
 	for (uint32_t i = 0; i < e->port_count; i++)
 		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
+	return busy;
+}
+
+bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
+{
+	bool busy = rp_engine_poll_tcp(e, now_ns);
+
 	if (e->links)
 		rp_links_poll(e->links, now_ns);
 	if (now_ns >= e->trim_ns)
@@ -203,8 +210,7 @@ bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
 	busy |= rp_streams_poll(e->streams, now_ns);
 	if (e->links)
 		rp_links_flush(e->links, now_ns);
-	for (uint32_t i = 0; i < e->port_count; i++)
-		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
+	busy |= rp_engine_poll_tcp(e, now_ns);
 	busy |= engine_ports_send(e);
 	stop_check(e);
 	return busy;

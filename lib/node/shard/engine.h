@@ -204,6 +204,14 @@ void rp_engine_rx(
 bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns);
 
 /**
+ * Runs only the TCP stacks of the ports, which deliver their events and build their segments.
+ * rp_engine_poll() includes this work.
+ *
+ * @return True if a stack did work.
+ */
+bool rp_engine_poll_tcp(struct rp_engine *e, uint64_t now_ns);
+
+/**
  * Runs the first half of rp_engine_poll(): TCP events, link input, and the queues. A caller that
  * runs the halves separately can react to deliveries in between, so that its replies leave in the
  * same iteration.

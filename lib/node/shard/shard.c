@@ -360,18 +360,27 @@ static void check_invariants(struct rp_shard *s)
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
 	const struct rp_protocol *end = s->protocols + s->protocol_count;
-	bool busy;
+	bool busy, has_flushed = false;
 
 	rp_engine_set_now(s->engine, now_ns);
 	busy = poll_rings(s, now_ns);
 	busy |= poll_helpers(s, now_ns);
 	busy |= poll_ports(s, now_ns);
+	/*
+	 * The protocols read in this iteration what a port's clients have sent, and their responses
+	 * leave in this iteration too. A response then also carries the ACK of its request.
+	 */
+	if (busy)
+		rp_engine_poll_tcp(s->engine, now_ns);
 	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)
 		busy |= p->receive(p->ctx, now_ns);
 	busy |= rp_engine_poll(s->engine, now_ns);
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)
-		busy |= p->flush && p->flush(p->ctx, now_ns);
+		has_flushed |= p->flush && p->flush(p->ctx, now_ns);
+	if (has_flushed)
+		rp_engine_poll_tcp(s->engine, now_ns);
+	busy |= has_flushed;
 	busy |= poll_transmit(s, now_ns);
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
