@@ -100,7 +100,7 @@ static void channel_follow_up(struct rp_channel *channel, const struct rp_queue_
 	struct rp_broker *b = broker_of(channel);
 	struct rp_ring_msg m;
 
-	rp_ring_msg_command(&m, request, head, rest);
+	rp_ring_msg_command(&m, /* spares= */ NULL, request, head, rest);
 	count_command(&b->counters, request->type, rp_ring_msg_body(&m));
 	if (m.type == RP_RING_MSG_PUBLISH && request->token)
 		charge_add(b, request);

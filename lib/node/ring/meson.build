@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_ring = static_library('rp_ring',
-	'clock.c', 'message.c', 'ring.c',
+	'bytes.c', 'clock.c', 'message.c', 'ring.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_ip, dep_link, dep_queue, dep_service, dep_durable, dep_dpdk],
 )

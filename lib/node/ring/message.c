@@ -52,48 +52,6 @@ void rp_ring_handlers_call(const struct rp_ring_handlers *handlers, unsigned fro
 	handlers->of[m->type].fn(handlers->of[m->type].ctx, from, m, now_ns);
 }
 
-struct rp_ring_bytes *rp_ring_bytes_new(size_t length)
-{
-	struct rp_ring_bytes *bytes = malloc(sizeof(*bytes) + length);
-
-	RP_ASSERT(bytes != NULL);
-	bytes->length = length;
-	bytes->buffer = NULL;
-	return bytes;
-}
-
-struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count)
-{
-	struct rp_ring_bytes *bytes;
-	size_t length = 0;
-	uint8_t *at;
-
-	for (unsigned i = 0; i < count; i++)
-		length += parts[i].length;
-	bytes = rp_ring_bytes_new(length);
-	at = bytes->data;
-	for (unsigned i = 0; i < count; i++)
-		at = rp_span_write(at, parts[i]);
-	return bytes;
-}
-
-struct rp_ring_bytes *rp_ring_bytes_share(
-	struct rp_span name, struct rp_buffer *buffer, struct rp_span body)
-{
-	struct rp_ring_bytes *bytes = rp_ring_bytes_join(&name, 1);
-
-	bytes->buffer = rp_buffer_get(buffer);
-	bytes->shared = body;
-	return bytes;
-}
-
-void rp_ring_bytes_free(struct rp_ring_bytes *bytes)
-{
-	if (bytes && bytes->buffer)
-		rp_buffer_put(bytes->buffer);
-	free(bytes);
-}
-
 static struct rp_ring_bytes *large_command_bytes(
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
@@ -104,23 +62,26 @@ static struct rp_ring_bytes *large_command_bytes(
 	return bytes;
 }
 
-void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest)
+void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
+	const struct rp_span parts[] = {request->name, head, rest};
+	bool adds_data = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND;
+
 	*m = (struct rp_ring_msg){
-		.type = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND
-				? RP_RING_MSG_PUBLISH
-				: RP_RING_MSG_COMMAND,
+		.type = adds_data ? RP_RING_MSG_PUBLISH : RP_RING_MSG_COMMAND,
 		.name_length = (uint16_t)request->name.length,
 		.hash = request->hash,
-		.bytes = request->buffer || head.length + rest.length > RP_BUFFER_COPY_BYTES_MAX
-				 ? large_command_bytes(request, head, rest)
-				 : rp_ring_bytes_join(
-					   (struct rp_span[]){request->name, head, rest}, 3),
 		.command = {.token = request->token,
 			.age_ns = request->age_ns,
 			.type = request->type},
 	};
+	if (request->buffer || head.length + rest.length > RP_BUFFER_COPY_BYTES_MAX) {
+		m->bytes = large_command_bytes(request, head, rest);
+		return;
+	}
+	m->bytes = rp_ring_spares_join(spares, parts, RP_ARRAY_SIZE(parts));
+	m->command.rest_bytes = (uint32_t)rest.length;
 }
 
 /* The block holds the name, the struct, the bytes of the struct's spans, and the tail. */

@@ -37,6 +37,7 @@
 #include <model/record.h>
 #include <model/shm_msg.h>
 #include <net/ip/net.h>
+#include <node/ring/bytes.h>
 #include <queue/service.h>
 #include <service/channel.h>
 
@@ -57,15 +58,6 @@ struct rte_mbuf;
 /** Maximum length of a link secret. */
 #define RP_RING_SECRET_BYTES_MAX 256
 
-/** Data of variable length, in one heap block. */
-struct rp_ring_bytes {
-	size_t length;
-	/** If not NULL, the block has a reference to this buffer, and the body is `shared`. */
-	struct rp_buffer *buffer;
-	struct rp_span shared;
-	uint8_t data[];
-};
-
 /* ---- A client to the shard of a queue ---- */
 
 /**
@@ -76,6 +68,11 @@ struct rp_ring_command {
 	uint64_t token;
 	uint64_t age_ns;
 	enum rp_queue_command type;
+	/**
+	 * The size of the body's second part (see rp_queue_submit()), which may be 0. The queues
+	 * take their shortcut for chunks only if the parts arrive as the client has divided them.
+	 */
+	uint32_t rest_bytes;
 };
 
 /** CLEAR purges or replays the messages of a queue, and RESULT responds. bytes: name. */
@@ -632,25 +629,9 @@ void rp_ring_handlers_set(struct rp_ring_handlers *handlers, enum rp_ring_msg_ty
 void rp_ring_handlers_call(const struct rp_ring_handlers *handlers, unsigned from,
 	const struct rp_ring_msg *m, uint64_t now_ns);
 
-/**
- * Allocates a block of `length` bytes for the caller to fill. The process aborts if no memory is
- * left. A block holds a whole batch, so the cost of the allocation is shared by its messages.
- */
-struct rp_ring_bytes *rp_ring_bytes_new(size_t length);
-
-/** Allocates a block that holds copies of `count` spans, as rp_ring_bytes_new() does. */
-struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count);
-
-/** Allocates a block with a copy of `name`, and with a new reference to the buffer of `body`. */
-struct rp_ring_bytes *rp_ring_bytes_share(
-	struct rp_span name, struct rp_buffer *buffer, struct rp_span body);
-
 /** Allocates a block with copies of `name`, of a consumer's settings and of `tail`. */
 struct rp_ring_bytes *rp_ring_bytes_with_settings(
 	struct rp_span name, const struct rp_consumer_settings *settings, struct rp_span tail);
-
-/** Frees a block, which may be NULL. */
-void rp_ring_bytes_free(struct rp_ring_bytes *bytes);
 
 /** Returns the queue name at the start of a message's bytes. */
 static inline struct rp_span rp_ring_msg_name(const struct rp_ring_msg *m)
@@ -675,10 +656,11 @@ struct rp_consumer_settings rp_ring_msg_settings(const struct rp_ring_msg *m);
  * Builds the PUBLISH or COMMAND for a request.
  *
  * @param m Receives the message, which owns new bytes.
+ * @param spares The calling thread's spare blocks, or NULL.
  * @param head, rest The two parts of the body; see rp_queue_submit().
  */
-void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest);
+void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest);
 
 /** Builds the SUBSCRIBE for a subscription in `m`, which then owns new bytes. */
 void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request);

@@ -22,6 +22,7 @@
 #include <rte_errno.h>
 #include <rte_ring.h>
 #include <rte_ring_elem.h>
+#include <rte_ring_peek_zc.h>
 
 #include <base/util/assert.h>
 #include <node/ring/ring.h>
@@ -95,7 +96,7 @@ struct rp_ring_endpoint {
 	uint64_t taken_from;
 	uint64_t backlog_to;
 	unsigned next_from;
-	uint64_t connected; /* The endpoints that have a ring to this endpoint. */
+	uint64_t connected; /* The endpoints that have rings to and from this endpoint. */
 
 	/* Written by the owner and read by any thread. */
 	struct rp_ring_stats stats;
@@ -417,16 +418,22 @@ uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned flags)
 
 /* ---- sending ---- */
 
+/* Writes to the slot itself, because DPDK would copy a message four bytes at a time. */
 static void ring_enqueue(
 	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
+	struct rte_ring_zc_data slots;
+	unsigned reserved;
 
 	if (p->flags) {
 		p->flags[p->ring->prod.head & p->ring->mask] = (uint8_t)flags;
 		p->in_ring[flags & RP_RING_CLASS_MASK]++;
 	}
-	RP_ASSERT(rte_ring_sp_enqueue_bulk_elem(p->ring, m, sizeof(*m), 1, NULL) == 1);
+	reserved = rte_ring_enqueue_zc_bulk_elem_start(p->ring, sizeof(*m), 1, &slots, NULL);
+	RP_ASSERT(reserved == 1);
+	memcpy(slots.ptr1, m, sizeof(*m));
+	rte_ring_enqueue_zc_elem_finish(p->ring, 1);
 	e->sent_to |= RING_BIT(to);
 	ring_count(&e->stats.sent, 1);
 }
@@ -470,10 +477,22 @@ static bool ring_backlog_push(
 	return true;
 }
 
+/* Updates the free slots of a ring, and gives them to the backlog first. */
+static void ring_catch_up(struct rp_ring_endpoint *e, unsigned to)
+{
+	struct ring_pair *p = e->out[to];
+
+	if (p->backlog.length > 0)
+		ring_backlog_move(e, to);
+	else
+		ring_reclaim(p);
+}
+
 static int ring_send_shard(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	struct ring_pair *p = e->out[to];
 
+	ring_catch_up(e, to);
 	if (p->backlog.length == 0 && ring_slots(p, RP_RING_NORMAL) > 0) {
 		ring_enqueue(e, to, m, RP_RING_NORMAL);
 		return 0;
@@ -491,14 +510,11 @@ int rp_ring_send(
 	unsigned class = flags & RP_RING_CLASS_MASK;
 
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && p && class <= RP_RING_RESPONSE);
-	if (p->backlog.length > 0)
-		ring_backlog_move(e, to);
-	else
-		ring_reclaim(p);
 	if (!p->flags) {
 		RP_ASSERT(flags == RP_RING_NORMAL);
 		return ring_send_shard(e, to, m);
 	}
+	ring_catch_up(e, to);
 	if (class == RP_RING_RESPONSE) {
 		RP_ASSERT(!(flags & RP_RING_REQUEST) && p->responses_owed > 0);
 		p->responses_owed--;
@@ -536,7 +552,7 @@ static int post_packets_out(struct rp_ring_endpoint *e, unsigned to, const struc
 		ring_wait_for(p);
 		return -EAGAIN;
 	}
-	rc = rp_ring_send(e, to, m, RP_RING_NORMAL);
+	rc = ring_send_shard(e, to, m);
 	if (rc == 0) {
 		*oldest_end = position + 1;
 		p->packets_out_oldest = (p->packets_out_oldest + 1) % RP_RING_PACKETS_OUT_MAX;
@@ -546,11 +562,12 @@ static int post_packets_out(struct rp_ring_endpoint *e, unsigned to, const struc
 
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
-	bool control = e->id == RP_RING_CONTROL || to == RP_RING_CONTROL;
-
-	if (m->type == RP_RING_MSG_PACKETS_OUT && !control)
+	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && e->out[to]);
+	if (e->id == RP_RING_CONTROL || to == RP_RING_CONTROL)
+		return rp_ring_send(e, to, m, rp_ring_msg_send_flags(m->type));
+	if (m->type == RP_RING_MSG_PACKETS_OUT)
 		return post_packets_out(e, to, m);
-	return rp_ring_send(e, to, m, control ? rp_ring_msg_send_flags(m->type) : RP_RING_NORMAL);
+	return ring_send_shard(e, to, m);
 }
 
 /* ---- receiving ---- */
@@ -558,6 +575,21 @@ int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_m
 static uint32_t ring_unread(const struct ring_pair *p)
 {
 	return __atomic_load_n(&p->ring->prod.tail, __ATOMIC_ACQUIRE) - p->ring->cons.head;
+}
+
+/* Takes `n` unread messages. Reads the slots themselves, for the reason at ring_enqueue(). */
+static void ring_dequeue(struct ring_pair *p, struct rp_ring_msg *out, uint32_t n)
+{
+	struct rte_ring_zc_data slots;
+	unsigned taken =
+		rte_ring_dequeue_zc_bulk_elem_start(p->ring, sizeof(*out), n, &slots, NULL);
+
+	RP_ASSERT(taken == n);
+	memcpy(out, slots.ptr1, slots.n1 * sizeof(*out));
+	/* The other messages are at the start of the ring's array. */
+	if (slots.n1 < n)
+		memcpy(out + slots.n1, slots.ptr2, (n - slots.n1) * sizeof(*out));
+	rte_ring_dequeue_zc_elem_finish(p->ring, n);
 }
 
 unsigned rp_ring_recv(
@@ -585,7 +617,7 @@ unsigned rp_ring_recv(
 		if (flags & RP_RING_REQUEST)
 			back->responses_owed++;
 	}
-	RP_ASSERT(rte_ring_sc_dequeue_bulk_elem(p->ring, out, sizeof(*out), n, NULL) == n);
+	ring_dequeue(p, out, n);
 	e->taken_from |= RING_BIT(from);
 	ring_count(&e->stats.received, n);
 	return n;
@@ -602,6 +634,8 @@ unsigned rp_ring_recv_any(
 
 		left &= ~(1ull << id);
 		e->next_from = (id + 1) % RP_RING_ENDPOINTS_MAX;
+		if (ring_unread(e->in[id]) == 0)
+			continue;
 		n = rp_ring_recv(e, id, out + done, max - done);
 		if (from)
 			memset(from + done, (int)id, n);
@@ -687,11 +721,10 @@ bool rp_ring_pending(struct rp_ring_endpoint *e)
 {
 	bool found = false;
 
-	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++) {
+	for (uint64_t left = e->connected; left != 0; left &= left - 1) {
+		unsigned id = (unsigned)__builtin_ctzll(left);
 		struct ring_pair *p = e->out[id];
 
-		if (!p)
-			continue;
 		if (ring_unread(e->in[id]) > 0)
 			found = true;
 		if (p->waits && ring_consumer_tail(p) != p->waits_tail) {
@@ -716,9 +749,12 @@ int rp_ring_fd(const struct rp_ring_endpoint *e)
  */
 static void rearm_space_wakeups(struct rp_ring_endpoint *e)
 {
-	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++)
-		if (e->out[id] && e->out[id]->waits)
-			__atomic_store_n(&e->out[id]->wants_space, 1, __ATOMIC_SEQ_CST);
+	for (uint64_t left = e->connected; left != 0; left &= left - 1) {
+		struct ring_pair *p = e->out[__builtin_ctzll(left)];
+
+		if (p->waits)
+			__atomic_store_n(&p->wants_space, 1, __ATOMIC_SEQ_CST);
+	}
 }
 
 bool rp_ring_sleep_begin(struct rp_ring_endpoint *e)

@@ -58,16 +58,16 @@ static void post_result(struct rp_engine *e, uint64_t token, const struct rp_que
 static int post_delivery(
 	struct rp_engine *e, uint64_t handle, const struct rp_queue_delivery *delivery)
 {
-	return offer(e, thread_of(handle),
-		&(struct rp_ring_msg){.type = RP_RING_MSG_DELIVERY,
-			.name_length = (uint16_t)delivery->job_key.length,
-			.bytes = delivery->buffer
-					 ? rp_ring_bytes_share(delivery->job_key, delivery->buffer,
-						   delivery->batch)
-					 : rp_ring_bytes_join((struct rp_span[]){delivery->job_key,
-								      delivery->batch},
-						   2),
-			.delivery = {without_thread(handle), *delivery}});
+	const struct rp_span parts[] = {delivery->job_key, delivery->batch};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_DELIVERY,
+		.name_length = (uint16_t)delivery->job_key.length,
+		.delivery = {without_thread(handle), *delivery}};
+
+	if (delivery->buffer)
+		m.bytes = rp_ring_bytes_share(delivery->job_key, delivery->buffer, delivery->batch);
+	else
+		m.bytes = rp_ring_spares_join(&e->spares, parts, RP_ARRAY_SIZE(parts));
+	return offer(e, thread_of(handle), &m);
 }
 
 void engine_client_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
@@ -136,8 +136,8 @@ int engine_client_call(void *ctx, const struct rp_queue_request *request, const 
 	struct rp_engine *e = ctx;
 	struct rp_ring_msg m;
 
-	rp_ring_msg_command(
-		&m, request, (struct rp_span){0}, (struct rp_span){body, request->body_bytes});
+	rp_ring_msg_command(&m, &e->spares, request, (struct rp_span){0},
+		(struct rp_span){body, request->body_bytes});
 	return offer(e, rp_hash_pick(request->hash, e->shards), &m);
 }
 
@@ -151,7 +151,7 @@ static int post_command(struct rp_engine *e, unsigned shard, const struct rp_que
 {
 	struct rp_ring_msg m;
 
-	rp_ring_msg_command(&m, request, head, rest);
+	rp_ring_msg_command(&m, &e->spares, request, head, rest);
 	m.command.token = without_thread(request->token);
 	return offer(e, shard, &m);
 }
@@ -179,7 +179,7 @@ static void service_follow_up(struct rp_channel *channel, const struct rp_queue_
 		service_submit(channel, request, head, rest);
 		return;
 	}
-	rp_ring_msg_command(&m, request, head, rest);
+	rp_ring_msg_command(&m, &e->spares, request, head, rest);
 	m.command.token = without_thread(request->token);
 	engine_send(e, shard, &m);
 }
@@ -298,7 +298,9 @@ uint64_t rp_engine_now(const struct rp_engine *e)
 
 static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_ring_msg *m)
 {
-	struct rp_span body = rp_ring_msg_body(m);
+	const struct rp_span body = rp_ring_msg_body(m);
+	const struct rp_span head = {body.data, body.length - m->command.rest_bytes};
+	const struct rp_span rest = {body.data + head.length, m->command.rest_bytes};
 	const struct rp_queue_request request = {
 		.type = m->command.type,
 		.token = sender | m->command.token,
@@ -310,7 +312,7 @@ static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_rin
 	};
 
 	rp_buffer_adopt(e->buffers, request.buffer);
-	rp_queue_submit(e->queues, &request, body, (struct rp_span){0}, e->now_ns);
+	rp_queue_submit(e->queues, &request, head, rest, e->now_ns);
 }
 
 static void on_subscribe(struct rp_engine *e, uint64_t sender, const struct rp_ring_msg *m)
@@ -396,5 +398,5 @@ void engine_on_client_message(struct rp_engine *e, unsigned from, const struct r
 		engine_client_ended(e, self | m->ended.handle, m->ended.reason);
 		break;
 	}
-	rp_ring_bytes_free(m->bytes);
+	rp_ring_spares_put(&e->spares, m->bytes);
 }

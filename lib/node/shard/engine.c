@@ -121,6 +121,7 @@ void rp_engine_destroy(struct rp_engine *e)
 	rp_queues_destroy(e->queues);
 	rp_service_destroy(e->service);
 	engine_outbox_free(e);
+	rp_ring_spares_free(&e->spares);
 	engine_ports_destroy(e);
 	free(e->peer_places);
 	free(e);

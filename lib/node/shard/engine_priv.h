@@ -82,7 +82,8 @@ struct rp_engine {
 	/** The messages that wait for space in the ring to each thread, oldest first. */
 	struct rp_list outbox[ENGINE_THREAD_CONTROL + 1];
 	uint32_t outbox_count[ENGINE_THREAD_CONTROL + 1];
-	uint64_t outbox_threads; /**< Bit mask of the threads whose outbox is not empty. */
+	uint64_t outbox_threads;      /**< Bit mask of the threads whose outbox is not empty. */
+	struct rp_ring_spares spares; /**< Received blocks, for the next commands and deliveries. */
 	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
 	struct rp_ring_handlers
 		handlers; /**< The components that receive messages on this shard. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the names of the ring message types, and the freeing of a message's mbufs. */
+/* Tests the building and the freeing of ring messages, and the reuse of their blocks. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -32,10 +32,68 @@ static void free_releases_every_mbuf(void **state)
 	rte_mempool_free(pool);
 }
 
+static const uint8_t zeros[RP_RING_SPARE_BYTES + 1];
+
+static struct rp_ring_bytes *block_of(struct rp_ring_spares *spares, size_t length)
+{
+	return rp_ring_spares_join(spares, &(struct rp_span){zeros, length}, 1);
+}
+
+static void a_received_block_serves_a_longer_message(void **state)
+{
+	struct rp_ring_spares sender = {0}, receiver = {0};
+	struct rp_ring_bytes *received = block_of(&sender, 1), *reused;
+
+	rp_ring_spares_put(&receiver, received);
+	reused = block_of(&receiver, RP_RING_SPARE_BYTES);
+	assert_ptr_equal(reused, received);
+	assert_int_equal(reused->length, RP_RING_SPARE_BYTES);
+	assert_int_equal(receiver.count, 0);
+	rp_ring_bytes_free(reused);
+}
+
+static void blocks_of_other_sizes_are_not_kept(void **state)
+{
+	struct rp_ring_spares spares = {0};
+
+	rp_ring_spares_put(&spares, NULL);
+	rp_ring_spares_put(&spares, block_of(NULL, 1));
+	rp_ring_spares_put(&spares, block_of(&spares, RP_RING_SPARE_BYTES + 1));
+	assert_int_equal(spares.count, 0);
+}
+
+static void a_thread_that_only_receives_keeps_few_blocks(void **state)
+{
+	struct rp_ring_spares sender = {0}, receiver = {0};
+
+	for (unsigned i = 0; i < 2 * RP_RING_SPARES_MAX; i++)
+		rp_ring_spares_put(&receiver, block_of(&sender, 1));
+	assert_int_equal(receiver.count, RP_RING_SPARES_MAX);
+	rp_ring_spares_free(&receiver);
+	assert_int_equal(receiver.count, 0);
+}
+
+static void a_command_keeps_the_division_of_its_body(void **state)
+{
+	const struct rp_queue_request request = {
+		.type = RP_QUEUE_RESPOND, .name = {zeros, 5}, .body_bytes = 50};
+	struct rp_ring_msg m;
+
+	rp_ring_msg_command(
+		&m, NULL, &request, (struct rp_span){zeros, 20}, (struct rp_span){zeros, 30});
+	assert_int_equal(rp_ring_msg_body(&m).length, 50);
+	assert_int_equal(m.command.rest_bytes, 30);
+	rp_ring_msg_free(&m);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(free_releases_every_mbuf),
+		cmocka_unit_test(a_received_block_serves_a_longer_message),
+		cmocka_unit_test(blocks_of_other_sizes_are_not_kept),
+		cmocka_unit_test(a_thread_that_only_receives_keeps_few_blocks),
+		cmocka_unit_test(a_command_keeps_the_division_of_its_body),
 	};
 
 	if (test_eal_init(64) < 0)

@@ -119,7 +119,7 @@ static inline enum rp_qstatus harness_put(const char *queue, const char *value)
 	const struct rp_queue_request request = harness_publish(queue, value, body);
 	struct rp_ring_msg m;
 
-	rp_ring_msg_command(&m, &request, (struct rp_span){0},
+	rp_ring_msg_command(&m, NULL, &request, (struct rp_span){0},
 		(struct rp_span){(const uint8_t *)body, request.body_bytes});
 	harness_send(m);
 	assert_int_equal(harness_last(RP_RING_MSG_RESULT)->result.token, request.token);
