@@ -382,6 +382,7 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 	*totals = (struct rp_queues_totals){
 		.queues = qs->by_name.count,
 		.local_queues = qs->local_count,
+		.local_inboxes = qs->local_inbox_count,
 		.consumers = qs->consumer_count,
 		.subscriptions = qs->handles.count,
 		.pending = qs->pending_count,
@@ -466,8 +467,8 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 	return scan_cursor(&scan);
 }
 
-void rp_queues_list_recent(
-	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx)
+void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool inboxes,
+	rp_queue_info_fn *fn, void *ctx)
 {
 	const struct rp_list *lists[] = {&qs->active, &qs->idle};
 	struct rp_queue_info info;
@@ -475,8 +476,15 @@ void rp_queues_list_recent(
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++) {
 		for (const struct rp_list *n = lists[i]->prev; n != lists[i] && count_max > 0;
 			n = n->prev, count_max--) {
-			describe_queue(qs, rp_list_entry(n, struct queue, link), &info);
-			fn(ctx, &info);
+			const struct queue *q = rp_list_entry(n, struct queue, link);
+
+			if (inboxes || !q->is_inbox) {
+				describe_queue(qs, q, &info);
+				fn(ctx, &info);
+			} else if (lists[i] == &qs->active) {
+				/* Only inboxes precede an active inbox. */
+				break;
+			}
 		}
 	}
 }

@@ -30,9 +30,13 @@ typedef void rp_queue_info_fn(void *ctx, const struct rp_queue_info *info);
 uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *page,
 	rp_queue_info_fn *fn, void *ctx);
 
-/** Calls `fn` for at most `count_max` queues: first those in use, then those used most recently. */
-void rp_queues_list_recent(
-	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx);
+/**
+ * Calls `fn` for at most `count_max` queues: first those in use, then those used most recently.
+ *
+ * @param inboxes Includes the inboxes, of which a shard has one for each requester.
+ */
+void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool inboxes,
+	rp_queue_info_fn *fn, void *ctx);
 
 /** The longest name in a struct rp_queue_tally. Longer names of groups and needs are cut. */
 #define RP_QUEUE_TALLY_NAME_BYTES 63

@@ -57,6 +57,8 @@
 #define TIMER_WORK 4
 /* The most queues that one sweep forgets or wakes. */
 #define SWEEP_QUEUES 1024
+/* The queues that one poll visits for an event that concerns all queues. */
+#define WALK_QUEUES 64
 /* A shard refuses messages while the commands that wait for a result have this size. */
 #define PENDING_BYTES_MAX (64u << 20)
 /* Other commands are accepted for longer, because an ack frees memory. */
@@ -605,6 +607,9 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 	/* No requester comes back to an inbox that has lost its consumer. */
 	if (q->is_inbox && q->ownership == OWNERSHIP_LOCAL)
 		forget_queue(qs, q);
+	/* The inbox of a requester on another node must not stay while that requester is idle. */
+	else if (q->is_inbox && !q->recorded)
+		directory_deactivate(qs, q);
 	else
 		directory_rest(qs, q);
 }
@@ -641,56 +646,50 @@ static bool has_no_work(const struct queue *q)
 }
 
 /*
- * Evicts the consumers of a draining node whose queues have left. A queue that the zone policy
- * keeps on the node serves its consumers until the queue is empty, and then ends. A node without
- * peers keeps serving.
+ * Evicts the consumers of a draining node whose queue has left. A queue that the zone policy keeps
+ * on the node serves its consumers until the queue is empty, and then ends. A node without peers
+ * keeps serving.
  */
-static void drain_finish(struct rp_queues *qs)
+static void drain_finish_queue(struct rp_queues *qs, struct queue *q)
 {
-	bool has_peer = transfer_has_peer(qs);
-	struct rp_list *n;
+	bool is_local_memory_queue = q->ownership == OWNERSHIP_LOCAL && !q->durable;
 
-	rp_list_foreach (n, &qs->active) {
-		struct queue *q = queue_of(n);
-		bool is_local_memory_queue = q->ownership == OWNERSHIP_LOCAL && !q->durable;
-
-		if (has_peer && is_local_memory_queue && has_no_work(q)) {
-			if (q->roles->state)
-				state_free(q->roles->state, RP_QUEUE_ABANDONED);
-			q->roles->state = NULL;
-			ownership_release(qs, q);
-		}
-		if (q->ownership != OWNERSHIP_LOCAL)
-			subscriber_evict(qs, q, /* all= */ true);
+	if (is_local_memory_queue && has_no_work(q) && transfer_has_peer(qs)) {
+		if (q->roles->state)
+			state_free(q->roles->state, RP_QUEUE_ABANDONED);
+		q->roles->state = NULL;
+		ownership_release(qs, q);
 	}
-	/* The unused queues end at once, without their usual idle time. */
-	if (has_peer && qs->local_count > 0) {
-		expire_list(qs, &qs->dormant, 0);
-		expire_list(qs, &qs->idle, 0);
+	if (q->ownership != OWNERSHIP_LOCAL)
+		subscriber_evict(qs, q, /* all= */ true);
+}
+
+static void drain_visit(struct rp_queues *qs, struct queue *q)
+{
+	if (qs->drain.is_final) {
+		drain_finish_queue(qs, q);
+	} else if (q->ownership == OWNERSHIP_LOCAL) {
+		/* The step of a local queue starts its transfer. */
+		qs->drain.local_count++;
+		queue_wake(qs, q);
+	} else {
+		subscriber_evict(qs, q, /* all= */ false);
 	}
 }
 
-/* Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. */
-static void drain_step(struct rp_queues *qs)
+/* Deals with the unused queues of a draining node, after a pass over the active ones. */
+static void drain_unused(struct rp_queues *qs)
 {
+	unsigned local_count = qs->drain.local_count;
 	struct rp_list *n, *next;
-	unsigned local_count = 0;
 
-	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
-	if (!transfer_has_movable(qs, /* willing= */ false)) {
-		drain_finish(qs);
-		return;
-	}
-	/* The step of a local queue starts its transfer. */
-	rp_list_foreach (n, &qs->active) {
-		struct queue *q = queue_of(n);
-
-		if (q->ownership == OWNERSHIP_LOCAL) {
-			local_count++;
-			queue_wake(qs, q);
-		} else {
-			subscriber_evict(qs, q, /* all= */ false);
+	if (qs->drain.is_final) {
+		/* The unused queues end at once, without their usual idle time. */
+		if (transfer_has_peer(qs) && qs->local_count > 0) {
+			expire_list(qs, &qs->dormant, 0);
+			expire_list(qs, &qs->idle, 0);
 		}
+		return;
 	}
 	/* Unused local queues have to move too, but only while few others are awake. */
 	rp_list_foreach_safe (n, next, &qs->idle) {
@@ -705,6 +704,40 @@ static void drain_step(struct rp_queues *qs)
 	/* Further queues may be waiting. */
 	if (local_count >= SWEEP_QUEUES)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
+}
+
+/* Begins a pass that wakes the local queues of a draining node, or finally evicts its consumers. */
+static void drain_step(struct rp_queues *qs)
+{
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
+	if (qs->drain.is_open)
+		return;
+	qs->drain.is_open = true;
+	qs->drain.is_final = !transfer_has_movable(qs, /* willing= */ false);
+	qs->drain.local_count = 0;
+	rp_list_walk_start(&qs->drain.walk, &qs->active);
+}
+
+static bool has_walks(const struct rp_queues *qs)
+{
+	return qs->drain.is_open || rp_list_walk_has_next(&qs->waking);
+}
+
+/* Continues the passes over all active queues, each by at most WALK_QUEUES. */
+static RP_NOINLINE void run_walks(struct rp_queues *qs)
+{
+	for (unsigned i = 0; i < WALK_QUEUES && rp_list_walk_has_next(&qs->waking); i++)
+		queue_wake(qs, queue_of(rp_list_walk_next(&qs->waking)));
+	if (qs->mode == RP_QUEUES_SERVING)
+		qs->drain.is_open = false;
+	if (!qs->drain.is_open)
+		return;
+	for (unsigned i = 0; i < WALK_QUEUES && rp_list_walk_has_next(&qs->drain.walk); i++)
+		drain_visit(qs, queue_of(rp_list_walk_next(&qs->drain.walk)));
+	if (rp_list_walk_has_next(&qs->drain.walk))
+		return;
+	qs->drain.is_open = false;
+	drain_unused(qs);
 }
 
 /*
@@ -928,6 +961,8 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	qs->work_left = qs->config.work_max;
 	qs->work_allowed = 0;
 	run_timers(qs);
+	if (has_walks(qs))
+		run_walks(qs);
 	if (!rp_list_empty(&qs->backpressured))
 		subscribers_retry(qs);
 	/* Several rounds let a local command, its delivery and its result fit into one poll. */
@@ -947,7 +982,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 
 bool rp_queues_has_work(const struct rp_queues *qs)
 {
-	return !rp_list_empty(&qs->work) || qs->loopback.length > 0;
+	return !rp_list_empty(&qs->work) || qs->loopback.length > 0 || has_walks(qs);
 }
 
 uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
@@ -964,12 +999,20 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 
 /* ---- Configuration and cluster state ---- */
 
+/* Makes the next polls give every active queue a step. */
 static void wake_active(struct rp_queues *qs)
 {
-	struct rp_list *n;
+	rp_list_walk_start(&qs->waking, &qs->active);
+}
 
-	rp_list_foreach (n, &qs->active)
-		queue_wake(qs, queue_of(n));
+/* Returns the place on rp_queues.active that follows the inboxes, to which no policy applies. */
+static struct rp_list *after_inboxes(struct rp_queues *qs)
+{
+	struct rp_list *n = &qs->active;
+
+	while (n->prev != &qs->active && !queue_of(n->prev)->is_inbox)
+		n = n->prev;
+	return n;
 }
 
 void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns)
@@ -1000,7 +1043,7 @@ static void renew_all_policies(struct rp_queues *qs)
 	struct rp_list *n;
 
 	next_policy_version(qs);
-	rp_list_foreach (n, &qs->active)
+	for (n = after_inboxes(qs); n != &qs->active; n = n->next)
 		queue_on_policy(qs, queue_of(n));
 }
 
@@ -1029,7 +1072,7 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 	if (key->kind == RP_DEFINITION_PATTERN) {
 		/* Idle queues may match too, and notice the new version when they are next used. */
 		next_policy_version(qs);
-		rp_list_foreach (n, &qs->active) {
+		for (n = after_inboxes(qs); n != &qs->active; n = n->next) {
 			q = queue_of(n);
 			if (rp_glob_match((const char *)key->path.data, q->name, q->name_bytes))
 				queue_on_policy(qs, q);
@@ -1097,6 +1140,7 @@ static void visit_heirs(
 	struct rp_queues *qs, const struct rp_catalog *catalog, queue_visitor *visit)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle};
+	struct rp_list *firsts[RP_ARRAY_SIZE(lists)];
 	bool is_complete;
 	struct rp_list *n;
 
@@ -1105,9 +1149,11 @@ static void visit_heirs(
 	is_complete = visit_chains(qs, catalog, visit);
 	if (is_complete)
 		return;
+	firsts[0] = after_inboxes(qs);
+	firsts[1] = qs->idle.next;
 	/* The affected queues are unknown, so visit every dead-letter queue that has roles. */
 	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
-		rp_list_foreach (n, lists[i]) {
+		for (n = firsts[i]; n != lists[i]; n = n->next) {
 			if (rp_catalog_is_dead_letter_queue(catalog, queue_name(queue_of(n))))
 				visit(qs, queue_of(n));
 		}
@@ -1380,6 +1426,21 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 		rp_queues_peer_reset(qs, node, 0, UINT32_MAX, now_ns);
 }
 
+/*
+ * Returns true for the inbox of a local requester that a reset cannot affect, because no frame of
+ * the inbox awaits a response. The nodes of workers repeat their own commands.
+ */
+static bool is_private_inbox(const struct queue *q)
+{
+	const struct roles *r = q->roles;
+
+	if (!q->is_inbox || q->ownership != OWNERSHIP_LOCAL || q->recorded || !r->state)
+		return false;
+	if (r->publisher || r->incoming || !rp_list_empty(&r->transfers))
+		return false;
+	return rp_list_empty(&r->deferred) && r->state->consumers.local > 0;
+}
+
 void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
 	uint32_t last_hash, uint64_t now_ns)
 {
@@ -1394,7 +1455,7 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 		struct queue *q = queue_of(n);
 		bool is_in_range = queue_hash(q) - first_hash <= last_hash - first_hash;
 
-		if (is_in_range)
+		if (is_in_range && !is_private_inbox(q))
 			queue_reset(qs, q, node);
 	}
 }

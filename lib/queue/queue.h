@@ -565,11 +565,12 @@ bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_qu
 /** The state of the whole shard. */
 struct rp_queues_totals {
 	uint32_t queues, local_queues, consumers, subscriptions;
-	uint32_t pending;   /**< The commands that wait for a result. */
-	uint32_t transfers; /**< The transfers and merges in progress from this shard. */
-	uint64_t messages;  /**< The stored messages, including those of transfers and merges. */
-	uint64_t unacked;   /**< The messages among those that a consumer has. */
-	uint64_t bytes;	    /**< The encoded size of the messages in the logs. */
+	uint32_t local_inboxes; /**< The inboxes among `local_queues`. */
+	uint32_t pending;	/**< The commands that wait for a result. */
+	uint32_t transfers;	/**< The transfers and merges in progress from this shard. */
+	uint64_t messages; /**< The stored messages, including those of transfers and merges. */
+	uint64_t unacked;  /**< The messages among those that a consumer has. */
+	uint64_t bytes;	   /**< The encoded size of the messages in the logs. */
 
 	uint64_t memory_bytes;	       /**< This shard's part of the node's message memory. */
 	struct rp_queue_budget budget; /**< The whole node's message memory. */

@@ -29,7 +29,6 @@
 struct rp_nats {
 	struct rp_nats_config config;
 	struct rp_nats_settings settings;
-	bool must_announce; /**< The clients have not been sent the last change of `settings`. */
 	uint64_t now_ns;
 	uint64_t first_conn_id; /**< Random; see nats_conn_id(). */
 	struct rp_rand rand;

@@ -25,6 +25,8 @@
 /* The work of one loop iteration, in the units of rp_nats.budget. */
 #define INPUT_BUDGET (192 << 10)
 #define ROUTE_BUDGET (128 << 10)
+#define WALK_BUDGET (64 << 10)
+#define TIMER_BUDGET (128 << 10)
 #define OUTPUT_BUDGET (256 << 10)
 
 struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now_ns)
@@ -84,7 +86,7 @@ static bool changes_info(const struct rp_nats_settings *old, const struct rp_nat
 void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *settings)
 {
 	if (changes_info(&nats->settings, settings))
-		nats->must_announce = true;
+		nats_conns_walk(nats, WALK_SETTINGS);
 	nats->settings = *settings;
 }
 
@@ -96,15 +98,6 @@ const struct rp_nats_counters *rp_nats_counters(const struct rp_nats *nats)
 void rp_nats_set_time(struct rp_nats *nats, uint64_t now_ns)
 {
 	nats->now_ns = RP_MAX(nats->now_ns, now_ns);
-}
-
-static void announce_settings(struct rp_nats *nats)
-{
-	struct rp_list *n;
-
-	nats->must_announce = false;
-	rp_list_foreach (n, &nats->protocol.conns)
-		nats_conn_announce(nats_conn_of(n));
 }
 
 /* Lets the woken connections read, within the budget. Returns true if there were any. */
@@ -149,7 +142,7 @@ static bool serve_queues(struct rp_nats *nats)
 
 bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 {
-	bool has_routed, has_read, has_submitted;
+	bool has_routed, has_walked, has_read, has_submitted;
 
 	rp_nats_set_time(nats, now_ns);
 	/*
@@ -157,10 +150,12 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	 */
 	nats->budget = ROUTE_BUDGET;
 	has_routed = nats_route_step(nats);
-	nats->budget = INPUT_BUDGET;
-	if (nats->must_announce)
-		announce_settings(nats);
+	/* So have the events that concern all clients, which in turn cannot starve the input. */
+	nats->budget = WALK_BUDGET;
+	has_walked = nats_conns_step_walks(nats);
+	nats->budget = TIMER_BUDGET;
 	nats_timers_run(nats);
+	nats->budget = INPUT_BUDGET;
 	/* New push consumers find their subscribers, and inactive consumers are deleted. */
 	if (!rp_list_empty(&nats->definitions.unbound))
 		nats_push_step(nats);
@@ -174,7 +169,7 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	if (nats_handshakes_are_due(nats))
 		nats_handshakes_step(nats);
 	has_submitted = serve_queues(nats);
-	return has_routed || has_read || has_submitted;
+	return has_routed || has_walked || has_read || has_submitted;
 }
 
 bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
@@ -197,7 +192,8 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 /* Returns true if a module has work that waits for no timer, no lane and no connection. */
 static bool has_module_work(const struct rp_nats *nats)
 {
-	if (nats->must_announce || nats_route_has_work(nats) || nats_handshakes_are_due(nats))
+	if (nats_conns_are_walked(nats) || nats_route_has_work(nats) ||
+		nats_handshakes_are_due(nats))
 		return true;
 	if (!rp_list_empty(&nats->commands.deferred) ||
 		!rp_list_empty(&nats->jetstream.puller_work))

@@ -289,6 +289,20 @@ static const struct rp_conn_events client_events = {
 	.on_close = on_close,
 };
 
+/* Returns true if a local address and port are among the listener's. */
+static bool is_served(const struct rp_nats_tcp *tcp, const struct rp_endpoint *local)
+{
+	for (uint32_t i = 0; i < tcp->address_count; i++) {
+		const struct rp_endpoint *own = &tcp->addresses[i];
+
+		if (own->family != local->family || own->port != local->port)
+			continue;
+		if (memcmp(own->addr, local->addr, own->family == 4 ? 4 : 16) == 0)
+			return true;
+	}
+	return false;
+}
+
 /*
  * Makes a new connection of the TCP stack a client of the listener. Returns 0, or -errno to refuse
  * the connection.
@@ -302,8 +316,7 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 
 	/* The stack listens on all addresses of the port. */
 	c->transport->ops->endpoints(c, &local, &remote);
-	if (local.family != tcp->address.family ||
-		memcmp(local.addr, tcp->address.addr, local.family == 4 ? 4 : 16) != 0)
+	if (!is_served(tcp, &local))
 		return -EADDRNOTAVAIL;
 	client = rp_malloc(sizeof(*client));
 	*client = (struct tcp_client){
@@ -319,6 +332,16 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 	return 0;
 }
 
+/* Returns true if an address has the TCP port of an earlier one, whose listener serves both. */
+static bool shares_listener(const struct rp_nats_tcp *tcp, uint32_t index)
+{
+	for (uint32_t i = 0; i < index; i++) {
+		if (tcp->addresses[i].port == tcp->addresses[index].port)
+			return true;
+	}
+	return false;
+}
+
 int rp_nats_tcp_listen(
 	struct rp_nats_tcp *tcp, struct rp_tcp_stack *stack, const struct rp_conn_options *options)
 {
@@ -328,5 +351,14 @@ int rp_nats_tcp_listen(
 	guest_options.is_guest = true;
 	tcp->pool = rp_tcp_guest_pool(stack);
 	nats_tcp_inputs_init(&tcp->inputs);
-	return t->ops->listen(t, tcp->address.port, &guest_options, on_accept, tcp);
+	for (uint32_t i = 0; i < tcp->address_count; i++) {
+		int rc;
+
+		if (shares_listener(tcp, i))
+			continue;
+		rc = t->ops->listen(t, tcp->addresses[i].port, &guest_options, on_accept, tcp);
+		if (rc != 0)
+			return rc;
+	}
+	return 0;
 }

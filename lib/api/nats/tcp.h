@@ -19,10 +19,15 @@ struct rte_mempool;
 /** The data room of the buffers in rp_tcp_config.guest_pool. */
 #define RP_NATS_TCP_ROOM 2048
 
-/** A listening port. The owner fills in the struct, which must exist while the stack runs. */
+/** The most addresses at which the listener serves one stack. */
+#define RP_NATS_TCP_ADDRESSES_MAX 8
+
+/** The listener on one stack. The owner fills in the struct, which must exist while the stack runs.
+ */
 struct rp_nats_tcp {
 	struct rp_nats *nats;
-	struct rp_endpoint address;
+	struct rp_endpoint addresses[RP_NATS_TCP_ADDRESSES_MAX];
+	uint32_t address_count;
 	struct rte_mempool *pool; /**< Supplies the send buffers. rp_nats_tcp_listen() sets this. */
 	struct nats_tcp_inputs inputs; /**< rp_nats_tcp_listen() prepares this member. */
 };

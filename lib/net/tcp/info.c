@@ -90,15 +90,19 @@ void rp_tcp_conn_info(const struct rp_conn *conn, struct rp_tcp_info *info)
 	info_sizes(c, info);
 }
 
-void rp_tcp_foreach(const struct rp_tcp_stack *s,
+uint32_t rp_tcp_foreach(const struct rp_tcp_stack *s, uint32_t count_max,
 	void (*cb)(void *ctx, const struct rp_tcp_info *info), void *ctx)
 {
-	for (uint32_t i = 0; i < s->conn_top; i++) {
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < s->conn_top && count < count_max; i++) {
 		struct rp_tcp_info info;
 
 		if (!tcp_conn_live(&s->conns[i]))
 			continue;
 		rp_tcp_conn_info(&s->conns[i].base, &info);
 		cb(ctx, &info);
+		count++;
 	}
+	return count;
 }

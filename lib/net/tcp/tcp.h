@@ -308,6 +308,11 @@ struct rp_tcp_info {
 /** Fills *info with the current state of a connection. The strings in *info are static. */
 void rp_tcp_conn_info(const struct rp_conn *c, struct rp_tcp_info *info);
 
-/** Calls `cb` with a snapshot of each connection. The callback must not call the transport. */
-void rp_tcp_foreach(const struct rp_tcp_stack *stack,
+/**
+ * Calls `cb` with a snapshot of each of the first `count_max` connections. The callback must not
+ * call the transport.
+ *
+ * @return The number of calls.
+ */
+uint32_t rp_tcp_foreach(const struct rp_tcp_stack *stack, uint32_t count_max,
 	void (*cb)(void *ctx, const struct rp_tcp_info *info), void *ctx);

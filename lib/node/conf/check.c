@@ -561,20 +561,31 @@ static bool has_address(const struct rp_conf_list *networks, const uint8_t addre
 	return false;
 }
 
-int rp_conf_nats_port(const struct rp_conf *conf)
+int rp_conf_endpoint_port(const struct rp_conf *conf, const struct rp_conf_endpoint *e)
 {
-	struct rp_conf_endpoint e;
 	uint8_t address[16];
 	bool six;
 
-	if (conf->ports_count == 0 || rp_conf_endpoint_parse(conf->nats.listen, 0, &e) != 0 ||
-		rp_conf_ip_parse(e.host, address, &six) != 0)
-		return -1;
+	if (rp_conf_ip_parse(e->host, address, &six) != 0)
+		return RP_CONF_KERNEL;
 	for (unsigned i = 0; i < conf->ports_count; i++) {
 		if (has_address(six ? &conf->ports[i].ipv6 : &conf->ports[i].ipv4, address, six))
 			return (int)i;
 	}
-	return -1;
+	return RP_CONF_KERNEL;
+}
+
+unsigned rp_conf_nats_addresses_on(const struct rp_conf *conf, int port)
+{
+	struct rp_conf_endpoints all;
+	unsigned count = 0;
+
+	rp_conf_endpoints_parse(conf->nats.listen, &all);
+	for (unsigned i = 0; i < all.count; i++) {
+		if (rp_conf_endpoint_port(conf, &all.items[i]) == port)
+			count++;
+	}
+	return count;
 }
 
 bool rp_conf_has_https_client_url(const struct rp_conf *conf)
@@ -651,6 +662,39 @@ static void check_nats_limits(const struct checker *c)
 			nats->connections);
 }
 
+/* Returns true if an address of a list equals an earlier one. */
+static bool is_repeated(const struct rp_conf_endpoints *all, const struct rp_conf_endpoint *e)
+{
+	for (const struct rp_conf_endpoint *earlier = all->items; earlier < e; earlier++) {
+		if (earlier->port == e->port && strcmp(earlier->host, e->host) == 0)
+			return true;
+	}
+	return false;
+}
+
+static void check_nats_addresses(const struct checker *c)
+{
+	const struct rp_conf *conf = c->conf;
+	struct conf_at at = at_option("nats", "listen");
+	struct rp_conf_endpoints all;
+
+	rp_conf_endpoints_parse(conf->nats.listen, &all);
+	for (const struct rp_conf_endpoint *e = all.items; e < all.items + all.count; e++) {
+		bool is_on_port = rp_conf_endpoint_port(conf, e) != RP_CONF_KERNEL;
+
+		if (e->is_unix || e->tls)
+			report_option(c, RP_CONF_ERROR, at,
+				"%s, expected host:port; for TLS, set nats.tls", conf->nats.listen);
+		if (is_on_port && e->port == conf->links.listen)
+			report_option(c, RP_CONF_ERROR, at,
+				"links use port %u on the same address; choose another port",
+				e->port);
+		if (is_repeated(&all, e))
+			report_option(c, RP_CONF_ERROR, at,
+				"port %u of %s is listed twice; remove one", e->port, e->host);
+	}
+}
+
 static void check_nats(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
@@ -673,15 +717,7 @@ static void check_nats(const struct checker *c)
 	else if (nats->advertise[0] != '\0' && rp_conf_nats_is_default(conf))
 		report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
 			"the default serves only this host, but nats.advertise is set; set the address to listen on");
-	if (nats->listen[0] != '\0' && rp_conf_endpoint_parse(nats->listen, 0, &e) == 0) {
-		if (e.is_unix || e.tls)
-			report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
-				"%s, expected host:port; for TLS, set nats.tls", nats->listen);
-		if (rp_conf_nats_port(conf) >= 0 && e.port == conf->links.listen)
-			report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
-				"links use port %u on the same address; choose another port",
-				e.port);
-	}
+	check_nats_addresses(c);
 	if (nats->advertise[0] != '\0' && rp_conf_endpoint_parse(nats->advertise, 0, &e) == 0 &&
 		(e.is_unix || rp_conf_endpoint_is_wildcard(&e) ||
 			strlen(e.host) > RP_CONF_NATS_HOST_BYTES_MAX))

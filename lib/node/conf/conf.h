@@ -396,8 +396,11 @@ bool rp_conf_has_https_client_url(const struct rp_conf *conf);
 /** The longest host in nats.advertise, which has to fit into the node's record. */
 #define RP_CONF_NATS_HOST_BYTES_MAX 118
 
-/** Returns the index of the port that has the address in nats.listen, or -1 if no port has it. */
-int rp_conf_nats_port(const struct rp_conf *conf);
+/** Stands for kernel sockets in place of the index of a DPDK port. */
+#define RP_CONF_KERNEL (-1)
+
+/** Counts the addresses in nats.listen that belong to a port, or to RP_CONF_KERNEL. */
+unsigned rp_conf_nats_addresses_on(const struct rp_conf *conf, int port);
 
 /** Returns the number of idle NATS clients that fit into half of nats.memory_bytes. */
 uint64_t rp_conf_nats_clients_in_memory(const struct rp_conf *conf);
@@ -421,6 +424,24 @@ struct rp_conf_endpoint {
 	bool tls;
 	bool is_unix;
 };
+
+#define RP_CONF_ENDPOINTS_MAX 8
+
+/** The addresses of an option that takes several. */
+struct rp_conf_endpoints {
+	unsigned count;
+	struct rp_conf_endpoint items[RP_CONF_ENDPOINTS_MAX];
+};
+
+/**
+ * Parses addresses that are separated by commas. An empty text has none.
+ *
+ * @return 0, or -EINVAL if an address is invalid or lacks its port, or if there are too many.
+ */
+int rp_conf_endpoints_parse(const char *text, struct rp_conf_endpoints *out);
+
+/** Returns the index of the DPDK port that has the address of `e`, or RP_CONF_KERNEL. */
+int rp_conf_endpoint_port(const struct rp_conf *conf, const struct rp_conf_endpoint *e);
 
 /**
  * Parses [http://|https://]host[:port], [IPv6 address]:port or unix:///path.

@@ -7,12 +7,14 @@
 #include "conf_priv.h"
 
 #include <ctype.h>
+#include <errno.h>
 #include <string.h>
 #include <strings.h>
 
 #include <base/util/assert.h>
 #include <base/util/impair.h>
 #include <base/util/size.h>
+#include <model/subject.h>
 
 #define AUTO "auto"
 #define DIGITS "0123456789"
@@ -194,12 +196,34 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 	return text[0] != '\0';
 }
 
+int rp_conf_endpoints_parse(const char *text, struct rp_conf_endpoints *out)
+{
+	struct rp_span rest = {text[0] ? (const uint8_t *)text : NULL, strlen(text)};
+
+	for (out->count = 0; rest.data; out->count++) {
+		struct rp_span item = rp_subject_cut(&rest, ',');
+		struct rp_conf_endpoint *e = &out->items[out->count];
+		char copy[300];
+
+		if (out->count == RP_CONF_ENDPOINTS_MAX || item.length >= sizeof(copy))
+			return -EINVAL;
+		memcpy(copy, item.data, item.length);
+		copy[item.length] = '\0';
+		if (rp_conf_endpoint_parse(copy + strspn(copy, " "), 0, e) != 0)
+			return -EINVAL;
+		if (e->port == 0 && !e->is_unix)
+			return -EINVAL;
+	}
+	return 0;
+}
+
 /* Validates the value of an option that is stored as a string. */
 static bool text_ok(const struct conf_entry *e, const char *text, char *why, size_t why_size)
 {
 	uint8_t address[16];
 	unsigned cpus[RP_SHARDS_MAX];
 	struct rp_conf_endpoint endpoint;
+	struct rp_conf_endpoints endpoints;
 	struct rp_impair_spec spec;
 
 	if (!conf_utf8_ok(text)) {
@@ -215,6 +239,8 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 	if (e->type == CONF_T_ENDPOINT)
 		return rp_conf_endpoint_parse(text, 0, &endpoint) == 0 &&
 		       (endpoint.port != 0 || endpoint.is_unix);
+	if (e->type == CONF_T_ENDPOINTS)
+		return rp_conf_endpoints_parse(text, &endpoints) == 0;
 	RP_ASSERT(e->type == CONF_T_IMPAIR);
 	return rp_impair_parse(text, &spec, why, why_size) == 0;
 }

@@ -277,15 +277,27 @@ static void url_append(char list[RP_CONF_ADVERTISE_BYTES_MAX], const struct rp_c
 		list[used] = '\0';
 }
 
+/* Returns the first address that is not a loopback address, or else the first address. */
+static const struct rp_conf_endpoint *first_for_other_hosts(const struct rp_conf_endpoints *all)
+{
+	for (unsigned i = 0; i < all->count; i++) {
+		if (!rp_conf_endpoint_is_loopback(&all->items[i]))
+			return &all->items[i];
+	}
+	return &all->items[0];
+}
+
 /* Chooses the address for NATS clients. `own` replaces a wildcard. */
 static void choose_nats(
 	const struct rp_conf *conf, const struct rp_endpoint *own, struct node_advertise *out)
 {
 	const char *text = conf->nats.advertise[0] ? conf->nats.advertise : conf->nats.listen;
+	struct rp_conf_endpoints all;
 	struct rp_conf_endpoint e;
 
-	if (text[0] == '\0' || rp_conf_endpoint_parse(text, 0, &e) != 0)
+	if (rp_conf_endpoints_parse(text, &all) != 0 || all.count == 0)
 		return;
+	e = *first_for_other_hosts(&all);
 	if (rp_conf_endpoint_is_wildcard(&e))
 		inet_ntop(own->family == 4 ? AF_INET : AF_INET6, own->addr, e.host, sizeof(e.host));
 	if (rp_conf_endpoint_format(&e, out->nats, sizeof(out->nats)) >= (int)sizeof(out->nats))
@@ -395,6 +407,7 @@ static void warn_if_alias(struct names *names, const char *option, const struct 
 static void warn_about_aliases(
 	const struct rp_conf *conf, struct names *names, const struct node_advertise *chosen)
 {
+	struct rp_conf_endpoints nats;
 	struct rp_conf_endpoint e;
 
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
@@ -403,8 +416,9 @@ static void warn_about_aliases(
 	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++)
 		if (strcmp(e.host, chosen->wildcard_host) != 0)
 			warn_if_alias(names, "listen_peer_urls", &e);
-	if (rp_conf_endpoint_parse(conf->nats.listen, 0, &e) == 0)
-		warn_if_alias(names, "nats.listen", &e);
+	rp_conf_endpoints_parse(conf->nats.listen, &nats);
+	for (unsigned i = 0; i < nats.count; i++)
+		warn_if_alias(names, "nats.listen", &nats.items[i]);
 	if (rp_conf_endpoint_parse(conf->metrics.listen, 0, &e) == 0)
 		warn_if_alias(names, "metrics.listen", &e);
 }

@@ -354,11 +354,22 @@ static void claim_default_nats(struct checker *c)
 		claim_add(c, "nats.listen", &addresses[i]);
 }
 
+/* Checks the addresses in nats.listen that need kernel sockets. */
+static void check_nats(struct checker *c)
+{
+	struct rp_conf_endpoints all;
+
+	rp_conf_endpoints_parse(c->conf->nats.listen, &all);
+	for (unsigned i = 0; i < all.count; i++) {
+		if (rp_conf_endpoint_port(c->conf, &all.items[i]) == RP_CONF_KERNEL)
+			check_endpoint(c, "nats.listen", &all.items[i]);
+	}
+}
+
 void node_check_listeners(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 	bool is_running, struct rp_conf_report *report)
 {
 	struct checker c = {.conf = conf, .report = report, .is_running = is_running};
-	bool needs_nats_socket = !rp_conf_nats_is_default(conf) && rp_conf_nats_port(conf) < 0;
 	struct node_advertise advertise;
 	struct rp_conf_endpoint e;
 
@@ -378,8 +389,8 @@ void node_check_listeners(const struct rp_conf *conf, const struct rp_conf_plan 
 			e.host[0] = '\0';
 		check_endpoint(&c, "listen_peer_urls", &e);
 	}
-	if (needs_nats_socket && rp_conf_endpoint_parse(conf->nats.listen, 0, &e) == 0)
-		check_endpoint(&c, "nats.listen", &e);
+	if (!rp_conf_nats_is_default(conf))
+		check_nats(&c);
 	if (conf->metrics.listen[0] != '\0')
 		check_address(&c, "metrics.listen", conf->metrics.listen, RP_EXIT_LISTEN);
 	free(c.claims);

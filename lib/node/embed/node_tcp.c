@@ -147,9 +147,11 @@ static uint32_t nats_connections(const struct rp_conf *conf)
  * Sizes the tables of a stack so that links and NATS clients can both reach their limits. The
  * stack derives its other tables from the number of connections.
  */
-static void tcp_tables(const struct rp_conf *conf, bool nats, struct rp_tcp_config *t)
+static void tcp_tables(const struct rp_conf *conf, uint32_t port, struct rp_tcp_config *t)
 {
-	const uint32_t listeners = nats ? 2 : 1;
+	const uint32_t nats_addresses = rp_conf_nats_addresses_on(conf, (int)port);
+	const uint32_t listeners = 1 + nats_addresses;
+	const bool nats = nats_addresses > 0;
 
 	t->backlog = RP_MAX(conf->limits.handshakes, nats ? RP_NATS_ANONYMOUS_MIN : BACKLOG_MIN);
 	t->connections_max = listeners * t->backlog + node_link_connections(conf);
@@ -164,7 +166,7 @@ struct node_guest_mbufs node_guest_mbufs(const struct rp_conf *conf, uint32_t po
 	uint64_t shared = conf->nats.memory_bytes / GUEST_MEMORY_PART / RP_NATS_TCP_ROOM / stacks;
 	uint32_t own = nats_connections(conf) / stacks;
 
-	if (rp_conf_nats_port(conf) != (int)port)
+	if (rp_conf_nats_addresses_on(conf, (int)port) == 0)
 		return (struct node_guest_mbufs){0};
 	shared = RP_MIN(RP_MAX(shared, GUEST_SHARED_MBUFS_MIN), GUEST_SHARED_MBUFS_MAX);
 	return (struct node_guest_mbufs){
@@ -194,7 +196,7 @@ void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_co
 	t->send_buffer_bytes = t->receive_buffer_bytes = 4u << 20;
 	/* Out-of-order data stays in the mbufs that the port received it in. */
 	t->ooo_mbufs_total = RP_PORT_RX_MBUFS_EXTRA;
-	tcp_tables(conf, rp_conf_nats_port(conf) == (int)port, t);
+	tcp_tables(conf, port, t);
 	t->syn_cookies = cookies[conf->tcp.syn_cookies];
 	t->pmtu_blackhole = conf->tcp.pmtu_blackhole;
 	tcp_routes(conf, t);

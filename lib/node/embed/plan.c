@@ -82,7 +82,11 @@ static uint64_t guest_pools_bytes(const struct rp_conf *conf, unsigned port, uns
  */
 static uint64_t client_regions_bytes(const struct rp_conf *conf)
 {
-	if (rp_conf_nats_port(conf) < 0 || conf->nats.tls)
+	unsigned port_addresses = 0;
+
+	for (unsigned i = 0; i < conf->ports_count; i++)
+		port_addresses += rp_conf_nats_addresses_on(conf, (int)i);
+	if (port_addresses == 0 || conf->nats.tls)
 		return 0;
 	return RP_MIN(conf->nats.memory_bytes / 8, CLIENT_REGIONS_BYTES);
 }

@@ -4,7 +4,6 @@
 
 #include <string.h>
 
-#include <model/inbox.h>
 #include <node/shard/engine_priv.h>
 #include <node/shard/ranking.h>
 
@@ -30,11 +29,8 @@ static void add_connection(void *ctx, const struct rp_tcp_info *info)
 	struct view_filler *f = ctx;
 	struct rp_engine_snapshot *s = f->s;
 
-	if (s->connection_count < s->connections_max)
-		s->connections[s->connection_count++] =
-			(struct rp_engine_connection_view){.port = f->port, .info = *info};
-	else
-		s->connections_omitted++;
+	s->connections[s->connection_count++] =
+		(struct rp_engine_connection_view){.port = f->port, .info = *info};
 }
 
 static void add_neighbour(void *ctx, const struct rp_neigh_info *info)
@@ -79,8 +75,13 @@ static void snapshot_tcp(struct rp_engine *e, struct rp_engine_snapshot *s)
 		s->tcp_usage.segments += u.segments;
 		s->tcp_usage.ranges += u.ranges;
 		s->tcp_usage.timers += u.timers;
-		if (s->connections_max > 0)
-			rp_tcp_foreach(e->tcp[i], add_connection, &f);
+		if (s->connections_max > 0) {
+			uint32_t places = s->connections_max - s->connection_count;
+			uint32_t shown = rp_tcp_foreach(e->tcp[i], places, add_connection, &f);
+
+			if (shown == places && u.connections > shown)
+				s->connections_omitted += u.connections - shown;
+		}
 		if (s->neighbours_max > 0)
 			rp_net_neigh_foreach(net, add_neighbour, &f);
 		rp_net_address_foreach(net, add_address, &f);
@@ -141,8 +142,7 @@ static void add_queue(void *ctx, const struct rp_queue_info *info)
  */
 static bool is_reply_queue(const struct rp_engine_queue_view *v)
 {
-	return strncmp(v->name, RP_INBOX_PREFIX, strlen(RP_INBOX_PREFIX)) == 0 ||
-	       (v->info.counters.reply_streams > 0 && v->info.counters.enqueued == 0);
+	return v->info.counters.reply_streams > 0 && v->info.counters.enqueued == 0;
 }
 
 /* Ranks a queue for details. The classes are coarse, so that the choice rarely changes. */
@@ -156,7 +156,7 @@ static void snapshot_details(struct rp_engine *e, struct rp_engine_snapshot *s)
 {
 	uint32_t places[DETAIL_CLASSES] = {0}, left = s->details_max;
 
-	s->details_omitted = s->queue.local_queues;
+	s->details_omitted = s->queue.local_queues - s->queue.local_inboxes;
 	for (uint32_t i = 0; i < s->queue_count; i++) {
 		const struct rp_engine_queue_view *v = &s->queues[i];
 
@@ -186,7 +186,7 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	s->queue_count = s->connection_count = s->neighbour_count = s->address_count = 0;
 	s->connections_omitted = s->neighbours_omitted = 0;
 	rp_queues_set_time(e->queues, now_ns);
-	rp_queues_list_recent(e->queues, s->queues_max, add_queue, s);
+	rp_queues_list_recent(e->queues, s->queues_max, /* inboxes= */ false, add_queue, s);
 	s->engine = e->counters;
 	rp_queues_totals(e->queues, &s->queue);
 	snapshot_details(e, s);

@@ -267,7 +267,19 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 		qs->idle_count--;
 	r->idle = false;
 	rp_list_remove(&q->link);
-	rp_list_push_back(&qs->active, &q->link);
+	/* Each requester has an inbox, so the scans that concern no inbox must not meet them. */
+	if (q->is_inbox)
+		rp_list_push_front(&qs->active, &q->link);
+	else
+		rp_list_push_back(&qs->active, &q->link);
+}
+
+/* Takes a queue off its list, which may be that of the active queues. */
+static void leave_list(struct rp_queues *qs, struct queue *q)
+{
+	rp_list_walk_skip(&qs->waking, &q->link);
+	rp_list_walk_skip(&qs->drain.walk, &q->link);
+	rp_list_unlink(&q->link);
 }
 
 void directory_deactivate(struct rp_queues *qs, struct queue *q)
@@ -295,7 +307,7 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	q->roles = NULL;
 	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
 	 * does. */
-	rp_list_unlink(&q->link);
+	leave_list(qs, q);
 	if (q->ownership == OWNERSHIP_LOCAL)
 		rp_list_push_back(&qs->dormant, &q->link);
 	else if (!q->recorded)
@@ -310,7 +322,7 @@ RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
 	rp_list_unlink(&q->roles->work);
 	q->roles->scheduled = false;
-	rp_list_remove(&q->link);
+	leave_list(qs, q);
 	rp_list_push_back(&qs->idle, &q->link);
 	qs->idle_count++;
 	if (qs->idle_count > IDLE_MAX)

@@ -19,7 +19,7 @@
  */
 
 #include <base/util/hmap.h>
-#include <base/util/list.h>
+#include <base/util/list_walk.h>
 #include <base/util/rand.h>
 #include <base/util/slab.h>
 #include <base/util/wheel.h>
@@ -174,14 +174,23 @@ struct rp_queues {
 	struct rp_hmap by_name;
 	struct vector by_index;	    /**< An array of struct queue *. An unused index has NULL. */
 	struct vector free_indexes; /**< A stack with the unused indexes, as uint32_t. */
-	struct rp_list active;	    /**< The queues that are in use. */
-	struct rp_list idle;	    /**< Unused queues that keep their counters, oldest first. */
-	struct rp_list dormant;	    /**< Local queues without roles, oldest first. */
-	struct rp_list unrecorded;  /**< Other queues without roles or a record, oldest first. */
-	struct rp_list work;	    /**< The roles that need a step. */
-	struct rp_list blocked;	    /**< The roles that wait for a congested stream. */
-	uint32_t round;		    /**< Counts the passes over `work`. */
-	uint32_t unblocks;	    /**< Counts the calls of rp_queues_unblock(). */
+	struct rp_list active;	    /**< The queues that are in use, with all inboxes first. */
+	struct rp_list_walk waking; /**< Gives every queue of `active` a step. */
+	uint32_t local_inbox_count; /**< The inboxes among `local_count`. */
+	/** The pass of a draining node over `active`. */
+	struct {
+		struct rp_list_walk walk;
+		bool is_open;	      /**< The pass has begun, and has not been concluded. */
+		bool is_final;	      /**< No queue can move any more. */
+		uint32_t local_count; /**< The local queues that the pass has woken. */
+	} drain;
+	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
+	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
+	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
+	struct rp_list work;	   /**< The roles that need a step. */
+	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
+	uint32_t round;		   /**< Counts the passes over `work`. */
+	uint32_t unblocks;	   /**< Counts the calls of rp_queues_unblock(). */
 	uint32_t idle_count, local_count;
 	struct vector loopback;	      /**< The frames that this shard has sent to itself. */
 	struct vector scratch;	      /**< Receives the frames for unreachable nodes. */

@@ -7,7 +7,7 @@
 
 /* The queues of the table, by the list that each belongs on. */
 struct queue_counts {
-	uint64_t all, local, active, idle, with_work, scheduled;
+	uint64_t all, local, local_inboxes, active, idle, with_work, scheduled;
 };
 
 /* Checks that the queue at `index` can be found, and counts it for check_queue_lists(). */
@@ -21,6 +21,8 @@ static void check_queue(
 	counts->all++;
 	if (q->ownership == OWNERSHIP_LOCAL)
 		counts->local++;
+	if (q->ownership == OWNERSHIP_LOCAL && q->is_inbox)
+		counts->local_inboxes++;
 	if (!r) {
 		CHECK(c, !q->durable, "a durable queue has roles");
 		return;
@@ -44,10 +46,15 @@ static void check_queue_lists(struct check *c, const struct queue_counts *counts
 {
 	const char *invariant = "a queue is on the list that fits its use";
 	const struct rp_queues *qs = c->qs;
+	bool has_seen_other = false;
 	uint64_t scheduled = 0;
 
 	foreach_checked (q, c, &qs->active, struct queue, link)
 		CHECK(c, q->roles && !q->roles->idle, "%s: the active queues", invariant);
+	foreach_checked (q, c, &qs->active, struct queue, link) {
+		CHECK(c, !q->is_inbox || !has_seen_other, "the active inboxes come first");
+		has_seen_other = !q->is_inbox;
+	}
 	foreach_checked (q, c, &qs->idle, struct queue, link)
 		CHECK(c, q->roles && q->roles->idle, "%s: the idle queues", invariant);
 	foreach_checked (q, c, &qs->dormant, struct queue, link)
@@ -84,6 +91,7 @@ void check_directory(struct check *c)
 	c->queue = NULL;
 	CHECK_EQUAL(c, invariant, qs->by_name.count, counts.all);
 	CHECK_EQUAL(c, invariant, qs->local_count, counts.local);
+	CHECK_EQUAL(c, invariant, qs->local_inbox_count, counts.local_inboxes);
 	CHECK_EQUAL(c, invariant, qs->idle_count, counts.idle);
 	CHECK_EQUAL(c, "every index is either in use or free",
 		qs->free_indexes.length / sizeof(uint32_t), directory_index_count(qs) - counts.all);

@@ -46,10 +46,14 @@ static const bool ownership_transitions[OWNERSHIP_LOCAL + 1][OWNERSHIP_LOCAL + 1
 static void set_ownership(struct rp_queues *qs, struct queue *q, enum ownership_state state)
 {
 	RP_ASSERT(ownership_transitions[q->ownership][state]);
-	if (q->ownership == OWNERSHIP_LOCAL)
+	if (q->ownership == OWNERSHIP_LOCAL) {
 		qs->local_count--;
-	if (state == OWNERSHIP_LOCAL)
+		qs->local_inbox_count -= q->is_inbox;
+	}
+	if (state == OWNERSHIP_LOCAL) {
 		qs->local_count++;
+		qs->local_inbox_count += q->is_inbox;
+	}
 	q->ownership = (uint8_t)state;
 	if (q->roles) {
 		/*

@@ -372,7 +372,7 @@ static int serve(void *arg)
 		turn_ns_max = RP_MAX(turn_ns_max, now_ns - begin_ns);
 		if (opt.report_ms && now_ns - reported_ns >= opt.report_ms * RP_NS_PER_MS) {
 			reported_ns = now_ns;
-			rp_tcp_foreach(stack, print_conn, NULL);
+			rp_tcp_foreach(stack, UINT32_MAX, print_conn, NULL);
 			print_stat();
 		}
 		if (dial_done() && !told) {
@@ -555,7 +555,7 @@ static void check_end(void)
 	if (u.connections > 0 || u.segments > 0 || u.ranges > 0) {
 		fprintf(stderr, "left: %u connections, %u segments, %u ranges\n", u.connections,
 			u.segments, u.ranges);
-		rp_tcp_foreach(stack, print_conn, NULL);
+		rp_tcp_foreach(stack, UINT32_MAX, print_conn, NULL);
 		failed = true;
 	}
 	failed |= wrong != NULL;

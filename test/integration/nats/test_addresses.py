@@ -9,7 +9,8 @@ import pytest
 from harness.cluster import Cluster
 from harness.common import WAIT_S, wait_until
 from harness.namespaces import ip
-from harness.nats_wire import THREE_SHARDS, connect
+from harness.nats_wire import THREE_SHARDS, connect, frame
+from harness.wiring import cable, play_host
 
 EXIT_LISTEN = 10
 DEFAULT = "{}"
@@ -112,3 +113,42 @@ def test_the_loopback_address_of_a_peer_on_another_host_is_told_to_nobody(start)
     for host in ("127.0.0.1", "192.0.2.1"):
         wait_for_urls(connect(f"{host}:4300"), "192.0.2.1:4300", "192.0.2.2:4301")
     wait_for_urls(connect("127.0.0.1:4222"), "192.0.2.1:4300", "192.0.2.2:4301", "localhost:4222")
+
+
+def test_two_ports_and_localhost_at_once(start):
+    for i in (1, 2):
+        cable(f"nic{i}", f"host{i}")
+        play_host(f"host{i}", f"10.9{i}.0.9/24")
+    ports = [{"device": "net_af_packet1,iface=nic1", "ipv4": ["10.91.0.1/24", "10.91.0.2/24", "10.91.0.3/24"]},
+             {"device": "net_af_packet2,iface=nic2", "ipv4": "10.92.0.1/24"}]
+    addresses = ["localhost:4222", "10.91.0.1:4222", "10.91.0.2:4222", "10.91.0.1:4223", "10.92.0.1:4222", "192.0.2.1:4222"]
+    node, = start(Cluster(nodes=1, config={"ports": ports, "nats": {"listen": addresses}})).nodes
+    clients = [connect(address) for address in addresses]
+    for client in clients:
+        client.subscribe("news")
+    for client in clients:
+        client.send(frame("news", "hello"))
+    assert all(client.take("sub").data == b"hello" for client in clients for _ in clients)
+    with pytest.raises(ConnectionError):
+        with socket.create_connection(("10.91.0.3", 4222), WAIT_S) as unlisted:
+            unlisted.recv(1)
+    reloaded = json.loads(node.ctl("reload", "-j"))
+    assert reloaded["done"] and not reloaded["kept"] and not reloaded["changed"], reloaded
+
+
+def test_a_node_with_several_addresses_is_reached_from_other_nodes(start):
+    cluster = Cluster(nodes=2)
+    for node in cluster.nodes:
+        node.extra["nats"] = {"listen": [f"127.0.0.1:430{node.index}", f"192.0.2.1:430{node.index}"]}
+    start(cluster)
+    requester, responder = connect("192.0.2.1:4300"), connect("127.0.0.1:4301")
+    wait_for_urls(requester, "192.0.2.1:4300", "192.0.2.1:4301")
+    # The other node has no interest for a reply subscription, and still routes to it.
+    requester.subscribe("_INBOX.idle.*")
+
+    def has_arrived():
+        responder.send(frame("_INBOX.idle.1", "reply"))
+        requester.flush()
+        return requester.mail["sub"]
+
+    wait_until("the reply has arrived", has_arrived)

@@ -679,7 +679,7 @@ void world_describe(void)
 	for (unsigned node = 0; node < NODES_MAX; node++) {
 		for (unsigned i = 0; world_is_up(node) && i < sim_shards(scenario.sim, node); i++)
 			rp_queues_list_recent(rp_engine_queues(sim_engine(scenario.sim, node, i)),
-				16, describe_inbox, &node);
+				16, /* inboxes= */ true, describe_inbox, &node);
 	}
 	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
 		const struct queue *q = &scenario.queues[i / NODES_MAX];

@@ -183,7 +183,7 @@ static void test_pages_list_each_queue_once(void **state)
 	assert_int_equal(count, 12);
 	assert_int_equal(pages, 3);
 	count = 0;
-	rp_queues_list_recent(engine(0), 5, count_queue, &count);
+	rp_queues_list_recent(engine(0), 5, /* inboxes= */ false, count_queue, &count);
 	assert_int_equal(count, 5);
 }
 

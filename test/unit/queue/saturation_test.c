@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
+#include <queue/base/directory.h>
 #include <queue/base/frame.h>
 #include <queue/queue.h>
 
@@ -131,6 +132,31 @@ static void test_no_queue_starves_and_deliveries_form_batches(void **state)
 	assert_in_range(batches, QUEUES, QUEUES * ROUNDS / 4);
 }
 
+/* Counts the queues that have had a step since the round `first`, or that wait for one. */
+static unsigned count_woken(uint64_t first)
+{
+	unsigned count = 0;
+
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		const struct roles *r = directory_at(qs, i)->roles;
+
+		count += r->scheduled || r->round >= first;
+	}
+	return count;
+}
+
+static void test_a_new_peer_wakes_the_queues_gradually(void **state)
+{
+	uint64_t first = qs->round + 1;
+
+	rp_queues_set_node(qs, 2, RP_NODE_ONLINE, now_ns);
+	for (unsigned before = 0; before < QUEUES; before = count_woken(first)) {
+		assert_int_equal(rp_queues_next_deadline(qs), 0);
+		rp_queues_poll(qs, now_ns);
+		assert_in_range(count_woken(first) - before, 0, 64);
+	}
+}
+
 /* The engine looks ahead in its input, at frames that nobody has checked yet. */
 static void test_malformed_frames_behind_a_valid_frame_are_refused(void **state)
 {
@@ -158,6 +184,8 @@ static void test_malformed_frames_behind_a_valid_frame_are_refused(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(
+			test_a_new_peer_wakes_the_queues_gradually, start, stop),
 		cmocka_unit_test_setup_teardown(
 			test_no_queue_starves_and_deliveries_form_batches, start, stop),
 		cmocka_unit_test_setup_teardown(

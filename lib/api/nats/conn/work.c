@@ -11,8 +11,8 @@
 
 #include <api/nats/conn/work_priv.h>
 
-/* The most timers that one loop iteration runs. */
-#define TIMERS_MAX 256
+/* The least cost of a timer, in the units of rp_nats.budget. */
+#define TIMER_COST 1024
 /* After a turn, a lane pauses for this multiple of the iteration's duration, up to a limit. */
 #define LANE_PAUSE_FACTOR 3
 #define LANE_PAUSE_NS_MAX (30 * RP_NS_PER_MS)
@@ -54,13 +54,14 @@ void nats_work_conn_free(struct rp_nats_conn *conn)
 void nats_timers_run(struct rp_nats *nats)
 {
 	rp_wheel_advance(&nats->work.wheel, nats->now_ns);
-	for (unsigned i = 0; i < TIMERS_MAX; i++) {
+	while (nats->budget > 0) {
 		struct rp_wheel_node *node = rp_wheel_pop(&nats->work.wheel);
 		struct nats_timer *timer;
 
 		if (!node)
 			return;
 		timer = RP_CONTAINER_OF(node, struct nats_timer, node);
+		nats->budget -= TIMER_COST;
 		timer->fn(timer);
 	}
 }

@@ -59,7 +59,7 @@ static inline void nats_conn_check_in(struct rp_nats_conn *conn, uint64_t delay_
 	nats_timer_within(conn->nats, &conn->work.timer, delay_ns);
 }
 
-/** Runs a bounded number of the timers that are due. */
+/** Runs the timers that are due, within rp_nats.budget. */
 void nats_timers_run(struct rp_nats *nats);
 
 /* ---- Work lists ---- */

@@ -25,6 +25,7 @@
 #include <api/nats/definitions/position_priv.h>
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/relay_priv.h>
+#include <api/nats/mesh/reply_filter_priv.h>
 #include <base/util/alloc.h>
 
 /* A subscriber that is far behind but still reads pauses its publishers once in this many bytes. */
@@ -57,6 +58,7 @@
 #define MEMBER_SCAN_COST 16 /* For each member that a choice examines. */
 #define GROUP_COST 64
 #define FANOUT_STEP_COST 32
+#define FILTER_COST 16
 #define RECORD_COST 64
 
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
@@ -339,29 +341,24 @@ static void announce_reply_inbox(struct rp_nats *nats, const struct nats_fanout 
 }
 
 /* Sends the message to another shard, either for one member or for the other subscriptions. */
-static void forward(
-	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
+static void forward(struct rp_nats *nats, struct nats_fanout *f, const struct nats_origin *shard,
+	const struct nats_interest *member)
 {
 	struct nats_record r = {.type = RECORD_MESSAGE, .message = f->from};
 	struct nats_message m = f->message;
 
-	announce_reply_inbox(nats, f, interest->shard->address.node);
-	m.queue = interest->set->queue;
-	r.message.member = interest->id;
+	announce_reply_inbox(nats, f, shard->address.node);
+	m.queue = member ? member->set->queue : SPAN("");
+	r.message.member = member ? member->id : 0;
 	r.message.header_bytes = (uint32_t)m.headers.length;
-	nats_relay_send(nats, interest->shard->address, &r, &m);
+	nats_relay_send(nats, shard->address, &r, &m);
 	nats->counters.core_forwarded++;
 	f->wanted = true;
 }
 
-/* Returns true if the message may go to the subscriptions of an interest. */
-static bool is_eligible(
-	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
+/* Returns true if the message may go to a shard. */
+static bool may_reach(struct rp_nats *nats, struct nats_fanout *f, struct nats_origin *shard)
 {
-	struct nats_origin *shard = interest->shard;
-
-	if (f->from.audience && f->from.audience != interest->user)
-		return false;
 	if (nats_is_own(nats, shard))
 		return true;
 	/* The zone policy is asked only once for each message and shard. */
@@ -372,6 +369,42 @@ static bool is_eligible(
 	}
 	/* The interests of a forgotten shard only wait to be freed. */
 	return !shard->forgotten && !shard->fanout.isolated;
+}
+
+/* Returns true if the message may go to the subscriptions of an interest. */
+static bool is_eligible(
+	struct rp_nats *nats, struct nats_fanout *f, const struct nats_interest *interest)
+{
+	if (f->from.audience && f->from.audience != interest->user)
+		return false;
+	return may_reach(nats, f, interest->shard);
+}
+
+/* Sends a copy for the subscriptions outside of queue groups, unless the shard has got one. */
+static void serve_shard(struct rp_nats *nats, struct nats_fanout *f, struct nats_origin *shard)
+{
+	if (shard->fanout.served_serial == f->serial)
+		return;
+	shard->fanout.served_serial = f->serial;
+	forward(nats, f, shard, /* member= */ NULL);
+}
+
+/* Sends a reply to the shards of peers whose filters match (mesh/reply_filter_priv.h). */
+static void serve_reply_filters(struct rp_nats *nats, struct nats_fanout *f)
+{
+	struct nats_reply_bits bits;
+	struct rp_list *n;
+
+	if (rp_list_empty(&nats->mesh.relay.peers) || !nats_is_reply_subject(f->message.subject))
+		return;
+	bits = nats_reply_bits(f->message.subject, f->from.audience);
+	rp_list_foreach (n, &nats->mesh.interests.shards) {
+		struct nats_origin *shard = rp_list_entry(n, struct nats_origin, link);
+
+		nats->budget -= FILTER_COST;
+		if (nats_reply_filter_matches(shard, bits) && may_reach(nats, f, shard))
+			serve_shard(nats, f, shard);
+	}
 }
 
 /* ---- Queue groups ---- */
@@ -591,7 +624,7 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	if (is_here)
 		deliver(inbox_of(member), f);
 	else
-		forward(nats, f, member);
+		forward(nats, f, member->shard, member);
 }
 
 /* Serves the first of the groups that have yet to get the message, or searches on for a member. */
@@ -628,12 +661,8 @@ static void visit_interest(
 		return;
 	}
 	/* Only the publisher's shard forwards, and one copy serves all interests of a shard. */
-	if (f->scope != FANOUT_ALL || interest->shard->fanout.served_serial == f->serial)
-		return;
-	if (!is_eligible(nats, f, interest))
-		return;
-	interest->shard->fanout.served_serial = f->serial;
-	forward(nats, f, interest);
+	if (f->scope == FANOUT_ALL && is_eligible(nats, f, interest))
+		serve_shard(nats, f, interest->shard);
 }
 
 /* Starts to serve a set whose pattern matches the message, if the scope includes the set. */
@@ -929,6 +958,7 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 	fanout_prepare(nats, &from, &m);
 	f->publisher = conn;
 	f->captured = captured;
+	serve_reply_filters(nats, f);
 	fanout_start(nats, FANOUT_ALL);
 }
 

@@ -17,7 +17,7 @@
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
 #define SESSIONS_PER_NODE_MAX 65536
-/* The cost of opening a session, in the units of rp_nats.budget. */
+/* The cost of opening or closing a session, in the units of rp_nats.budget. */
 #define SESSION_COST (8 * JOB_COMMAND_COST)
 
 /* The space for an event's subject and sid, without the key. */
@@ -143,6 +143,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 {
 	struct rp_nats_conn *conn = s->conn;
 
+	conn->nats->budget -= SESSION_COST;
 	s->role->close(s, how);
 	rp_hmap_remove(&conn->jobs.by_key, &s->by_key);
 	if (conn->jobs.by_key.count == 0)

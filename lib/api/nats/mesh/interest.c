@@ -16,6 +16,7 @@
 
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/keyring_priv.h>
+#include <api/nats/mesh/reply_filter_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
 
@@ -79,6 +80,8 @@ static void shard_forget(struct rp_nats *nats, struct nats_origin *shard)
 	rp_hmap_remove(&nats->mesh.interests.shards_by_id, &shard->by_id);
 	rp_list_splice_back(&nats->mesh.interests.retired, &shard->interests);
 	shard->forgotten = true;
+	free(shard->reply_filter);
+	shard->reply_filter = NULL;
 	if (shard->interest_count == 0)
 		free(shard);
 }
@@ -239,6 +242,34 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 
 /* ---- The interests of this shard ---- */
 
+static bool is_for_replies(const struct nats_interest *interest)
+{
+	return nats_is_reply_pattern(interest->set->pattern, interest->set->queue);
+}
+
+static struct nats_reply_bits reply_bits_of(const struct nats_interest *interest)
+{
+	return nats_reply_bits(interest->set->pattern, interest->user);
+}
+
+/* Tells all other shards that an interest has begun, with a `change` of 1, or ended, with -1. */
+static void announce_change(struct rp_nats *nats, const struct nats_interest *interest, int change,
+	struct nats_record *r, const struct nats_message *m)
+{
+	struct nats_reply_bits bits;
+	struct nats_record word;
+
+	if (!is_for_replies(interest)) {
+		nats_relay_announce(nats, r, m);
+		return;
+	}
+	bits = reply_bits_of(interest);
+	nats_reply_filter_count(nats, bits, change);
+	word = nats_reply_filter_record(nats, bits.index);
+	nats_relay_announce_here(nats, r, m);
+	nats_relay_announce_to_peers(nats, &word, NULL);
+}
+
 void nats_interest_announce(
 	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *interest)
 {
@@ -246,10 +277,14 @@ void nats_interest_announce(
 		.type = RECORD_ADD, .interest = {interest->id, interest->user, interest->conn}};
 	struct nats_message m = {.subject = interest->set->pattern, .queue = interest->set->queue};
 
-	if (peer)
+	if (!peer) {
+		announce_change(nats, interest, /* change= */ 1, &r, &m);
+	} else if (is_for_replies(interest)) {
+		r = nats_reply_filter_record(nats, reply_bits_of(interest).index);
+		nats_relay_to_peer(nats, peer, &r, NULL);
+	} else {
 		nats_relay_to_peer(nats, peer, &r, &m);
-	else
-		nats_relay_announce(nats, &r, &m);
+	}
 }
 
 /* Returns the id for the subscriptions of a user at a branch that are in no queue group. */
@@ -332,7 +367,7 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 	}
 	rp_list_remove(&interest->link);
 	rp_list_push_back(&nats->mesh.interests.retired, &interest->link);
-	nats_relay_announce(nats, &r, NULL);
+	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
 bool nats_interest_leave(struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link)
@@ -456,6 +491,10 @@ void nats_interests_apply(
 		on_hello(nats, shard, r, m);
 		return;
 	}
+	if (r->type == RECORD_REPLY_FILTER) {
+		nats_reply_filter_apply(shard, r);
+		return;
+	}
 	/* An announcement may be repeated, and a withdrawal may concern an ignored interest. */
 	interest = nats_interest_find(nats, shard, r->id);
 	if (r->type == RECORD_ADD && !interest)
@@ -483,6 +522,7 @@ void nats_interests_free(struct rp_nats *nats)
 		shard_forget(nats, rp_list_entry(table->shards.next, struct nats_origin, link));
 	while (!rp_list_empty(&table->retired))
 		interest_free(nats, rp_list_entry(table->retired.next, struct nats_interest, link));
+	free(table->reply_counts);
 	rp_hmap_free(&table->tree.literals);
 	rp_hmap_free(&table->sets);
 	rp_hmap_free(&table->sets_by_subject);

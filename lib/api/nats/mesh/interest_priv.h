@@ -7,7 +7,8 @@
  * An interest stands for one member of a queue group, or for all other subscriptions that one user
  * has to one pattern on one shard. The interests with the same pattern and queue group form a set,
  * and the sets are the entries of a subject tree. Each shard announces its own interests to all
- * other shards, and announces them again to a peer whose stream has been reset.
+ * other shards, and announces them again to a peer whose stream has been reset. Peers learn of a
+ * reply subscription only through a filter (reply_filter_priv.h).
  */
 
 #include <api/nats/mesh/relay_priv.h>
@@ -84,7 +85,7 @@ void nats_watch_restart(const struct rp_nats *nats, struct nats_watch *watch);
 /** Ends a watch. */
 void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch);
 
-/** Announces an interest of this shard to one peer, or to all other shards if `peer` is NULL. */
+/** Announces an interest of this shard to a peer, or a new one to all shards for NULL. */
 void nats_interest_announce(
 	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *interest);
 
@@ -99,7 +100,7 @@ struct nats_interest *nats_interest_at(
 /** Returns a shard by the result of nats_address_id(), or NULL. */
 struct nats_origin *nats_origin_find(const struct rp_nats *nats, uint64_t id);
 
-/** Executes RECORD_HELLO, RECORD_ADD, RECORD_REMOVE or RECORD_FORGET. No fan-out may be open. */
+/** Executes a record about a shard, its interests or its filter. No fan-out may be open. */
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m);
 

@@ -18,6 +18,7 @@ enum record_type {
 	/** `message`, the subject, the reply subject, the queue group, headers and payload. */
 	RECORD_MESSAGE,
 	RECORD_SLOW, /**< `id`, which is that of a publisher whom a subscriber cannot follow. */
+	RECORD_REPLY_FILTER, /**< `filter`: a word of the sender's filter of reply subscriptions. */
 
 	/* These records stay within a node. */
 	RECORD_FORGET, /**< `hashes`: the records of those shards of `node` may have been lost. */
@@ -76,6 +77,10 @@ struct RP_PACKED nats_record {
 		struct RP_PACKED {
 			uint32_t first, last;
 		} hashes;
+		struct RP_PACKED {
+			uint64_t word;
+			uint32_t index;
+		} filter;
 	};
 };
 

@@ -329,10 +329,10 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 		relay->jammed = relay->congested;
 }
 
-void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
+void nats_relay_announce_here(
+	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
 {
 	struct nats_relay *relay = &nats->mesh.relay;
-	struct rp_list *n;
 
 	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
 		if (shard == nats->config.shard)
@@ -347,6 +347,14 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 			relay->congested = (struct nats_congestion){/* is_set= */ true,
 				{r->node, first_hash(shard, nats->config.shards)}};
 	}
+}
+
+void nats_relay_announce_to_peers(
+	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
+{
+	struct nats_relay *relay = &nats->mesh.relay;
+	struct rp_list *n;
+
 	rp_list_foreach (n, &relay->peers) {
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
@@ -355,6 +363,12 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 			relay->congested =
 				(struct nats_congestion){/* is_set= */ true, {peer->node.key}};
 	}
+}
+
+void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m)
+{
+	nats_relay_announce_here(nats, r, m);
+	nats_relay_announce_to_peers(nats, r, m);
 }
 
 bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to)

@@ -33,6 +33,14 @@ void nats_relay_free(struct rp_nats *nats);
  */
 void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m);
 
+/** Works as nats_relay_announce() for the other shards of this node only. */
+void nats_relay_announce_here(
+	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m);
+
+/** Works as nats_relay_announce() for the peers only. */
+void nats_relay_announce_to_peers(
+	struct rp_nats *nats, struct nats_record *r, const struct nats_message *m);
+
 /** Sends a record to all shards of one peer. `m` supplies the variable parts, and may be NULL. */
 void nats_relay_to_peer(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
 	const struct nats_message *m);

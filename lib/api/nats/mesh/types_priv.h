@@ -88,6 +88,7 @@ struct nats_origin {
 	struct nats_address address;
 	struct rp_hash_key key;	 /**< Signs the grants for the requests from that shard. */
 	uint64_t salt;		 /**< Makes the ids of the interests unique in the table. */
+	uint64_t *reply_filter;	 /**< NULL, or a peer's filter; see reply_filter_priv.h. */
 	uint32_t first_load;	 /**< The members use the counters from this one onwards. */
 	uint32_t interest_count; /**< Includes the retired interests. */
 	bool forgotten; /**< The stream from the shard was reset, so all interests are retired. */
@@ -154,8 +155,9 @@ struct nats_interests {
 	 * `members` is the id of this shard's latest member of a queue group.
 	 */
 	uint64_t serial, members;
-	uint64_t age_serial; /**< Counts the known interests. */
-	uint64_t peer_bytes; /**< The memory for the interests of other nodes. */
+	uint64_t age_serial;	/**< Counts the known interests. */
+	uint32_t *reply_counts; /**< NULL, or the subscriptions of each bit of the own filter. */
+	uint64_t peer_bytes;	/**< The memory for the interests of other nodes. */
 };
 
 struct nats_shard_mesh {

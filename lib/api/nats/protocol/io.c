@@ -41,8 +41,13 @@
 /* The size of a read that is expected to find the line of a large payload. */
 #define LINE_READ_BYTES 1024
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
-#define WRITE_COST 3072
+#define WRITE_COST 6144
 #define READ_COST 1024
+#define SHUTDOWN_COST 8192
+#define TLS_RECHECK_COST 8192
+/* The least cost of a connection in a walk, which is a few cache misses. */
+#define VISIT_COST 128
+#define SURVEY_BUDGET (1024 * VISIT_COST)
 /* The most connections that one loop iteration takes from the backlog of handshakes. */
 #define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
@@ -200,6 +205,20 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 	return conn;
 }
 
+/* Keeps the walks from a connection that is being freed. */
+static void leave_walks(struct rp_nats_conn *conn)
+{
+	struct nats_shard_protocol *all = &conn->nats->protocol;
+
+	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++)
+		rp_list_walk_skip(&all->walks[kind], &conn->protocol.link);
+	/* The next largest connection is unknown, so the survey has to be repeated. */
+	if (all->survey.largest == conn || all->survey.largest_stuck == conn) {
+		all->survey = (struct nats_memory_survey){0};
+		all->walks[WALK_MEMORY] = (struct rp_list_walk){0};
+	}
+}
+
 /* Frees a closed connection. rp_nats.budget must suffice for its subscriptions and its output. */
 static void conn_free(struct rp_nats_conn *conn)
 {
@@ -210,6 +229,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	nats_inboxes_free(conn);
 	nats_output_free(conn);
 	nats_work_conn_free(conn);
+	leave_walks(conn);
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
 	free(conn);
@@ -249,23 +269,26 @@ void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable)
 
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls)
 {
-	struct rp_list *n, *next;
-
 	rp_tls_config_unref(nats->protocol.tls);
 	nats->protocol.tls = tls;
-	rp_list_foreach_safe (n, next, &nats->protocol.conns) {
-		struct rp_nats_conn *conn = nats_conn_of(n);
+	nats_conns_walk(nats, WALK_TLS);
+}
 
-		/* rp_nats_handshake_done() checks a session that is lent. */
-		if (!tls_is_here(conn))
-			continue;
-		if (rp_tls_session_recheck(conn->protocol.tls, tls))
-			continue;
-		nats->counters.protocol_errors++;
-		NATS_WARN(nats, "closing the connection from %s: %s", conn->client.address,
-			rp_tls_error(conn->protocol.tls));
-		nats_conn_close(conn);
-	}
+/* Closes a connection whose certificate has been revoked. */
+static void recheck_tls(struct rp_nats_conn *conn)
+{
+	struct rp_nats *nats = conn->nats;
+
+	/* rp_nats_handshake_done() checks a session that is lent. */
+	if (!tls_is_here(conn))
+		return;
+	nats->budget -= TLS_RECHECK_COST;
+	if (rp_tls_session_recheck(conn->protocol.tls, nats->protocol.tls))
+		return;
+	nats->counters.protocol_errors++;
+	NATS_WARN(nats, "closing the connection from %s: %s", conn->client.address,
+		rp_tls_error(conn->protocol.tls));
+	nats_conn_close(conn);
 }
 
 /* Reports the failure of the TLS session, and returns -EPROTO. */
@@ -757,6 +780,7 @@ static void continue_parting(struct rp_nats_conn *conn)
 			rp_tls_close(protocol->tls);
 			send_output(conn);
 		}
+		conn->nats->budget -= SHUTDOWN_COST;
 		protocol->ops->shutdown(protocol->io);
 		nats_output_end(conn);
 	}
@@ -814,30 +838,33 @@ static struct rp_nats_conn *larger_of(struct rp_nats_conn *a, struct rp_nats_con
 	return a && a->memory_bytes >= b->memory_bytes ? a : b;
 }
 
-void nats_conns_enforce_memory(struct rp_nats *nats)
+/* Adds a connection to the survey that finds the victim. */
+static void survey_memory(struct rp_nats_conn *conn)
 {
-	struct rp_nats_conn *victim = NULL, *largest_stuck = NULL;
-	uint64_t anonymous_bytes = 0, stuck_bytes = 0;
-	const char *why = "uses the most";
-	struct rp_list *n;
+	struct nats_memory_survey *survey = &conn->nats->protocol.survey;
 
-	if (nats->memory_bytes <= nats->settings.memory_bytes)
-		return;
-	if (nats->now_ns < nats->protocol.memory_check_ns)
-		return;
-	rp_list_foreach (n, &nats->protocol.conns) {
-		struct rp_nats_conn *conn = nats_conn_of(n);
-
-		victim = larger_of(victim, conn);
-		if (nats_output_is_stuck(conn)) {
-			largest_stuck = larger_of(largest_stuck, conn);
-			stuck_bytes += conn->memory_bytes;
-		}
-		if (nats_is_anonymous(conn))
-			anonymous_bytes += conn->memory_bytes;
+	survey->largest = larger_of(survey->largest, conn);
+	if (nats_output_is_stuck(conn)) {
+		survey->largest_stuck = larger_of(survey->largest_stuck, conn);
+		survey->stuck_bytes += conn->memory_bytes;
 	}
+	if (nats_is_anonymous(conn))
+		survey->anonymous_bytes += conn->memory_bytes;
+}
+
+/* Closes the connection that a complete survey blames. */
+static void close_largest(struct rp_nats *nats, const struct nats_memory_survey *survey)
+{
+	struct rp_nats_conn *victim = survey->largest, *largest_stuck = survey->largest_stuck;
+	uint64_t stuck_bytes = survey->stuck_bytes;
+	/* The anonymous connections may have gone since the survey began. */
+	uint64_t anonymous_bytes = nats->protocol.anonymous.count > 0 ? survey->anonymous_bytes : 0;
+	const char *why = "uses the most";
+
+	if (!victim)
+		return;
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */
-	if (victim && anonymous_bytes > RP_MAX(victim->memory_bytes, stuck_bytes)) {
+	if (anonymous_bytes > RP_MAX(victim->memory_bytes, stuck_bytes)) {
 		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
 		return;
 	}
@@ -847,7 +874,7 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 		why = "does not read its messages";
 	}
 	/* A closed connection returns its memory when its commands have their results. */
-	if (!victim || victim->state == CONN_CLOSED) {
+	if (victim->state == CONN_CLOSED) {
 		nats->protocol.memory_check_ns = nats->now_ns + RP_NS_PER_MS;
 		return;
 	}
@@ -857,4 +884,59 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 		"(%" PRIu64 " KiB)",
 		victim->client.address, why, victim->memory_bytes >> 10);
 	nats_conn_close(victim);
+}
+
+/* ---- Walks over all connections ---- */
+
+void nats_conns_walk(struct rp_nats *nats, enum conn_walk kind)
+{
+	rp_list_walk_start(&nats->protocol.walks[kind], &nats->protocol.conns);
+}
+
+/* Continues a walk within rp_nats.budget. */
+static void step_walk(struct rp_nats *nats, enum conn_walk kind)
+{
+	static void (*const visit[])(struct rp_nats_conn * conn) = {
+		[WALK_TLS] = recheck_tls,
+		[WALK_SETTINGS] = nats_conn_announce,
+		[WALK_MEMORY] = survey_memory,
+	};
+	struct rp_list_walk *walk = &nats->protocol.walks[kind];
+
+	while (nats->budget > 0 && rp_list_walk_has_next(walk)) {
+		nats->budget -= VISIT_COST;
+		visit[kind](nats_conn_of(rp_list_walk_next(walk)));
+	}
+}
+
+bool nats_conns_step_walks(struct rp_nats *nats)
+{
+	if (!nats_conns_are_walked(nats))
+		return false;
+	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++)
+		step_walk(nats, kind);
+	return true;
+}
+
+void nats_conns_enforce_memory(struct rp_nats *nats)
+{
+	struct nats_memory_survey *survey = &nats->protocol.survey;
+
+	if (nats->memory_bytes <= nats->settings.memory_bytes) {
+		survey->is_open = false;
+		return;
+	}
+	if (nats->now_ns < nats->protocol.memory_check_ns)
+		return;
+	if (!survey->is_open) {
+		*survey = (struct nats_memory_survey){.is_open = true};
+		nats_conns_walk(nats, WALK_MEMORY);
+	}
+	/* A shard with few connections finds its victim at once. */
+	nats->budget = SURVEY_BUDGET;
+	step_walk(nats, WALK_MEMORY);
+	if (rp_list_walk_has_next(&nats->protocol.walks[WALK_MEMORY]))
+		return;
+	survey->is_open = false;
+	close_largest(nats, survey);
 }

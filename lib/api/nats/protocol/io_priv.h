@@ -35,3 +35,19 @@ static inline struct rp_nats_conn *nats_conn_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct rp_nats_conn, protocol.link);
 }
+
+/** Starts to visit all connections for a reason. A walk that is under way starts again. */
+void nats_conns_walk(struct rp_nats *nats, enum conn_walk kind);
+
+/** Continues the walks within rp_nats.budget. Returns true if there was work. */
+bool nats_conns_step_walks(struct rp_nats *nats);
+
+/** Returns true while a walk has connections left. */
+static inline bool nats_conns_are_walked(const struct rp_nats *nats)
+{
+	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++) {
+		if (rp_list_walk_has_next(&nats->protocol.walks[kind]))
+			return true;
+	}
+	return false;
+}

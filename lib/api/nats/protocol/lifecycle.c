@@ -36,6 +36,7 @@
 #define TLS_CLOSE_COST 32768
 
 /* Costs in the units of rp_nats.budget. */
+#define INFO_COST 8192
 #define LOGIN_COST 4096
 #define LOGIN_BYTE_COST 16 /* For each byte of JSON in CONNECT. */
 
@@ -109,6 +110,8 @@ static void close_socket(struct rp_nats_conn *conn)
 
 	protocol->ops->close(protocol->io);
 	conn->nats->config.node->sockets--;
+	if (!protocol->ops->remote)
+		conn->nats->config.node->kernel_sockets--;
 	conn->nats->budget -= CLOSE_COST;
 	if (protocol->tls && !protocol->is_lent)
 		nats_conn_release_tls(conn);
@@ -181,6 +184,7 @@ static void update_info(struct rp_nats_conn *conn)
 {
 	if (conn->protocol.info_outdated && conn->protocol.pong_sent && conn->client.wants_info) {
 		conn->protocol.info_outdated = false;
+		conn->nats->budget -= INFO_COST;
 		nats_send_info(conn);
 	}
 }
@@ -471,6 +475,8 @@ void nats_conn_start(struct rp_nats_conn *conn)
 		nats_displace_anonymous(nats, "too many connections have not logged in");
 	nats_anonymous_add(conn);
 	nats->config.node->sockets++;
+	if (!conn->protocol.ops->remote)
+		nats->config.node->kernel_sockets++;
 	/* The UUIDs under which the client consumes from queues are derived from this one. */
 	memcpy(conn->client.uuid, random, RP_UUID_BYTES);
 	RP_ASSERT(conn->state == CONN_GREETED);

@@ -5,6 +5,7 @@
 
 #include <api/nats/conn/types_priv.h>
 #include <base/tls/backlog.h>
+#include <base/util/list_walk.h>
 
 /** One size for each bit of a count. */
 #define NATS_SOURCE_SIZES 32
@@ -23,7 +24,24 @@ struct nats_conn_anonymous {
 	uint64_t stalled_ns; /**< The time from which a login that has begun counts as stalled. */
 };
 
+/** The reasons to visit all connections of a shard. */
+enum conn_walk {
+	WALK_TLS,      /**< New revocation lists may exclude a client. */
+	WALK_SETTINGS, /**< The clients need a new INFO, or have to leave. */
+	WALK_MEMORY,   /**< The memory is exhausted; see struct nats_memory_survey. */
+	WALK_COUNT,
+};
+
+/** What WALK_MEMORY has found so far. */
+struct nats_memory_survey {
+	bool is_open; /**< The walk has begun, and its result has not been used. */
+	struct rp_nats_conn *largest, *largest_stuck;
+	uint64_t anonymous_bytes, stuck_bytes;
+};
+
 struct nats_shard_protocol {
+	struct rp_list_walk walks[WALK_COUNT]; /**< Each one passes over `conns`. */
+	struct nats_memory_survey survey;
 	struct rp_list
 		conns; /**< All connections, including the closed ones that are not yet freed. */
 	uint64_t last_conn_id;

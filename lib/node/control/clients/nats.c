@@ -48,8 +48,8 @@ struct nats_shard {
 	struct rp_latest next_settings, next_tls; /* From the control thread to the shard. */
 	struct rp_engine *engine;
 	struct rp_nats *nats;
-	struct rp_nats_tcp tcp;
-	int epoll_fd; /* -1 unless the listener uses kernel sockets. */
+	struct rp_nats_tcp *tcp; /* One for each DPDK port. */
+	int epoll_fd;		 /* -1 unless the listener uses kernel sockets. */
 	/* The sockets that wait for their greeting. The two counters only grow. */
 	int arrivals[CONTROL_NATS_DEALT_MAX];
 	uint32_t arrived, greeted;
@@ -79,10 +79,11 @@ struct control_nats {
 	 * listeners directly. A client of a DPDK port could arrive before a message.
 	 */
 	bool has_started;
+	struct rp_conf_endpoints addresses; /* Those of nats.listen. */
 	struct rp_nats_node node;
 	struct nats_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count, next_shard;
-	struct nats_acceptor acceptors[HTTP_ADDR_MAX];
+	struct nats_acceptor acceptors[RP_CONF_ENDPOINTS_MAX * HTTP_ADDR_MAX];
 	uint32_t acceptor_count;
 	struct rp_loop_timer accept_timer;
 	struct rp_log_limit accept_log;
@@ -130,8 +131,8 @@ static bool shard_receive(void *ctx, uint64_t now_ns)
 			s->nats, s->epoll_fd, s->arrivals[s->greeted++ % CONTROL_NATS_DEALT_MAX]);
 		atomic_fetch_sub(&s->owner->dealt, 1);
 	}
-	/* A shard without connections makes no system call. */
-	if (s->epoll_fd >= 0 && atomic_load_explicit(&s->owner->node.sockets, memory_order_relaxed))
+	/* A shard makes no system call while the node has no connection on a kernel socket. */
+	if (atomic_load_explicit(&s->owner->node.kernel_sockets, memory_order_relaxed))
 		rp_nats_socket_poll(s->epoll_fd);
 	return rp_nats_receive(s->nats, now_ns);
 }
@@ -455,15 +456,13 @@ static void list_patterns(char *out, const struct rp_conf_list *patterns)
 static void describe_node(const struct control_nats *n, struct rp_nats_settings *s)
 {
 	const struct rp_conf *conf = n->env->conf;
-	struct rp_conf_endpoint e;
+	const struct rp_conf_endpoint *first = &n->addresses.items[0];
 
 	snprintf(s->name, sizeof(s->name), "%s", conf->name);
 	if (n->env->config.has_cluster || n->raft->kv)
 		s->cluster = n->env->cluster_id;
-	if (rp_conf_endpoint_parse(conf->nats.listen, 0, &e) == 0) {
-		snprintf(s->host, sizeof(s->host), "%s", e.host);
-		s->port = e.port;
-	}
+	snprintf(s->host, sizeof(s->host), "%s", first->host);
+	s->port = first->port;
 	s->verifies_certificates = conf->tls.client_cert_auth || conf->tls.ca_file[0] != '\0';
 }
 
@@ -666,16 +665,15 @@ static int acceptor_open(struct control_nats *n, const struct http_addr *address
 	return rc;
 }
 
-static int listen_on_kernel(struct control_nats *n)
+static int listen_on_kernel(struct control_nats *n, const struct rp_conf_endpoint *e)
 {
 	struct http_addr addresses[HTTP_ADDR_MAX];
-	struct rp_conf_endpoint e;
+	uint32_t earlier_count = n->acceptor_count;
 	struct http_target target;
 	char text[300];
 	int count, rc = -EADDRNOTAVAIL;
 
-	rp_conf_endpoint_parse(n->env->conf->nats.listen, 0, &e);
-	rp_conf_endpoint_format(&e, text, sizeof(text));
+	rp_conf_endpoint_format(e, text, sizeof(text));
 	if (http_target_parse(&target, text) != 0)
 		return -EINVAL;
 	count = http_target_lookup(&target, addresses);
@@ -685,52 +683,86 @@ static int listen_on_kernel(struct control_nats *n)
 		if (rc != 0 && rc != -EAFNOSUPPORT && rc != -EADDRNOTAVAIL)
 			return rc;
 	}
-	return n->acceptor_count > 0 ? 0 : rc;
+	return n->acceptor_count > earlier_count ? 0 : rc;
 }
 
+_Static_assert(RP_CONF_ENDPOINTS_MAX <= RP_NATS_TCP_ADDRESSES_MAX, "all addresses must fit");
+
+/* Returns a listener with those addresses of nats.listen that a DPDK port has. */
+static struct rp_nats_tcp addresses_on_port(const struct control_nats *n, uint32_t port)
+{
+	struct rp_nats_tcp tcp = {0};
+
+	for (unsigned i = 0; i < n->addresses.count; i++) {
+		const struct rp_conf_endpoint *e = &n->addresses.items[i];
+		struct rp_endpoint *address = &tcp.addresses[tcp.address_count];
+		bool six;
+
+		if (rp_conf_endpoint_port(n->env->conf, e) != (int)port)
+			continue;
+		rp_conf_ip_parse(e->host, address->addr, &six);
+		address->port = e->port;
+		address->family = six ? 6 : 4;
+		tcp.address_count++;
+	}
+	return tcp;
+}
+
+/* Listens on all addresses that a DPDK port has in nats.listen, unless that has been done. */
 static int listen_on_port(struct control_nats *n, uint32_t port)
 {
 	struct rp_conn_options options = client_options(n->env->conf);
-	struct rp_endpoint address = {0};
-	struct rp_conf_endpoint e;
-	bool six;
 	int rc = 0;
 
-	rp_conf_endpoint_parse(n->env->conf->nats.listen, 0, &e);
-	rp_conf_ip_parse(e.host, address.addr, &six);
-	address.port = e.port;
-	address.family = six ? 6 : 4;
 	for (uint32_t i = 0; i < n->shard_count && rc == 0; i++) {
 		struct rp_tcp_stack *stack =
 			rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), port);
-		struct nats_shard *s = &n->shards[i];
+		struct rp_nats_tcp *tcp = &n->shards[i].tcp[port];
 
-		s->tcp = (struct rp_nats_tcp){.nats = s->nats, .address = address};
-		rc = stack ? rp_nats_tcp_listen(&s->tcp, stack, &options) : 0;
+		if (!stack || tcp->nats)
+			continue;
+		*tcp = addresses_on_port(n, port);
+		tcp->nats = n->shards[i].nats;
+		rc = rp_nats_tcp_listen(tcp, stack, &options);
 	}
 	return rc;
 }
 
-int control_nats_listen(struct control_nats *n, char *error, size_t error_size)
+static int listen_on(
+	struct control_nats *n, const struct rp_conf_endpoint *e, char *error, size_t error_size)
 {
 	const struct rp_conf *conf = n->env->conf;
-	int port = rp_conf_nats_port(conf), rc = 0;
+	int port = rp_conf_endpoint_port(conf, e), rc = 0;
+	char text[300];
 
-	if (!n->is_enabled)
-		return 0;
-	if (port >= 0)
+	rp_conf_endpoint_format(e, text, sizeof(text));
+	/* default_init() has bound the default address. */
+	if (port != RP_CONF_KERNEL)
 		rc = listen_on_port(n, (uint32_t)port);
 	else if (!rp_conf_nats_is_default(conf))
-		rc = listen_on_kernel(n);
+		rc = listen_on_kernel(n, e);
 	if (rc != 0) {
-		snprintf(error, error_size, "nats.listen: cannot listen on %s: %s",
-			conf->nats.listen, strerror(-rc));
+		snprintf(error, error_size, "nats.listen: cannot listen on %s: %s", text,
+			strerror(-rc));
 		return rc;
 	}
-	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", conf->nats.listen,
-		port < 0 ? "kernel sockets" : "the userspace TCP stack",
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", text,
+		port == RP_CONF_KERNEL ? "kernel sockets" : "the userspace TCP stack",
 		conf->nats.tls ? " with TLS" : "");
-	control_limits_log_nats(conf);
+	return 0;
+}
+
+int control_nats_listen(struct control_nats *n, char *error, size_t error_size)
+{
+	if (!n->is_enabled)
+		return 0;
+	for (unsigned i = 0; i < n->addresses.count; i++) {
+		int rc = listen_on(n, &n->addresses.items[i], error, error_size);
+
+		if (rc != 0)
+			return rc;
+	}
+	control_limits_log_nats(n->env->conf);
 	return 0;
 }
 
@@ -793,6 +825,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.index = config.shard,
 		.engine = rp_shard_engine(shard),
 		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
+		.tcp = rp_zalloc(RP_MAX(n->env->conf->ports_count, 1u) * sizeof(*s->tcp)),
 		.epoll_fd = -1,
 	};
 	rp_engine_set_nats(s->engine, &engine_ops, s->nats);
@@ -801,8 +834,11 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_TLS, shard_on_tls, s);
 	rp_engine_set_handler(s->engine, RP_RING_MSG_NATS_WRITTEN, shard_on_written, s);
 	rp_engine_set_handler(s->engine, RP_RING_MSG_TLS_STEP_DONE, shard_on_step_done, s);
-	if (rp_conf_nats_port(n->env->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
-		return -errno;
+	if (rp_conf_nats_addresses_on(n->env->conf, RP_CONF_KERNEL) > 0) {
+		s->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+		if (s->epoll_fd < 0)
+			return -errno;
+	}
 	return rp_shard_add_protocol(shard, &(struct rp_protocol){
 						    .receive = shard_receive,
 						    .flush = shard_flush,
@@ -908,6 +944,7 @@ static void nats_fini(void *ctx)
 		rp_service_disconnect(rp_engine_service(rp_shard_engine(n->env->config.shards[i])));
 		rp_engine_set_nats(rp_shard_engine(n->env->config.shards[i]), NULL, NULL);
 		rp_nats_destroy(n->shards[i].nats);
+		free(n->shards[i].tcp);
 		while (n->shards[i].greeted != n->shards[i].arrived)
 			close(n->shards[i]
 					.arrivals[n->shards[i].greeted++ % CONTROL_NATS_DEALT_MAX]);
@@ -926,12 +963,16 @@ static int default_init(void *ctx, struct control_error *error)
 	if (n->env->conf->nats.listen[0] == '\0' || !n->env->config.shards)
 		return 0;
 	n->is_enabled = true;
+	rp_conf_endpoints_parse(n->env->conf->nats.listen, &n->addresses);
 	n->node.hash_key = rp_hash_key_random();
 	rp_list_init(&n->writes);
 	rp_list_init(&n->deferred);
 	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
 	rp_loop_timer_setup(&n->update_timer, update, n);
-	if (!rp_conf_nats_is_default(n->env->conf) || (rc = listen_on_kernel(n)) == 0)
+	if (!rp_conf_nats_is_default(n->env->conf))
+		return 0;
+	rc = listen_on_kernel(n, &n->addresses.items[0]);
+	if (rc == 0)
 		return 0;
 	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 		"nats.listen: cannot listen on the default address %s: %s; continuing without the "

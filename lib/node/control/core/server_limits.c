@@ -29,7 +29,7 @@ static uint64_t files_max(void)
 
 static bool nats_uses_files(const struct rp_conf *conf)
 {
-	return conf->nats.listen[0] != '\0' && rp_conf_nats_port(conf) < 0;
+	return rp_conf_nats_addresses_on(conf, RP_CONF_KERNEL) > 0;
 }
 
 /* Returns the descriptors that limits.connections and nats.connections share. */

@@ -20,6 +20,7 @@
 #define NODES 3
 #define SHARDS 6
 #define CLIENTS 80
+#define CROWD 3000
 
 static struct shard {
 	struct rp_nats *nats;
@@ -33,7 +34,7 @@ static struct client {
 	struct rp_nats_conn *conn;
 	struct rp_bytebuf in, out;
 	bool ended;
-} clients[CLIENTS];
+} clients[CROWD];
 
 struct rp_login {
 	rp_login_fn fn;
@@ -166,8 +167,8 @@ static void start_shard(unsigned i, unsigned node)
 		mesh_post, mesh_send, mesh_congested, mesh_isolated};
 	static const struct rp_nats_settings settings = {.memory_bytes = 256u << 20,
 		.payload_bytes_max = 1u << 20,
-		.connections_max = CLIENTS,
-		.connections_per_address_max = CLIENTS,
+		.connections_max = CROWD,
+		.connections_per_address_max = CROWD,
 		.definitions_max = 10};
 
 	shards[i] = (struct shard){.node = node};
@@ -810,6 +811,112 @@ static uint64_t interests(unsigned shard)
 	return shards[shard].nats->mesh.interests.by_id.count;
 }
 
+static void reply_subscriptions_cost_peers_no_interests(void **state)
+{
+	struct client *idle = connect_to(2), *twin = connect_to(4), *responder = connect_to(0);
+	struct client *stranger = connect_as(0, other_rights);
+
+	for (unsigned i = 0; i < 1000; i++)
+		say(idle, "SUB _INBOX.c%u.* %u\r\n", i, i);
+	say(twin, "SUB _INBOX.c7.* 1\r\n");
+	run(1000);
+	assert_int_equal(interests(0), 0);
+
+	/* A reply goes to exactly the shards that want it, also after a lost link. */
+	set_reachable(0, 1, false);
+	settle();
+	set_reachable(0, 1, true);
+	run(1000);
+	say(responder, "PUB _INBOX.c7.x 0\r\n\r\nPUB _INBOX.c8.x 0\r\n\r\n");
+	say(responder, "PUB _INBOX.c8.x.y 0\r\n\r\nPUB _INBOX.c8 0\r\n\r\n");
+	say(stranger, "PUB _INBOX.c8.x 0\r\n\r\n");
+	settle();
+	assert_int_equal(heard(idle, "MSG _INBOX"), 2);
+	assert_int_equal(heard(twin, "MSG _INBOX"), 1);
+	assert_int_equal(counters(0)->core_forwarded, 3);
+
+	/* The end of a subscription clears its bits, and leaves those of the others. */
+	for (unsigned i = 0; i < 1000; i += 2)
+		say(idle, "UNSUB %u\r\n", i);
+	run(1000);
+	say(responder, "SUB _r 1\r\nPUB _INBOX.c8.x _r 0\r\n\r\n");
+	await(responder, "503");
+	for (unsigned i = 0; i < 1000; i++)
+		say(responder, "PUB _INBOX.c%u.x 0\r\n\r\n", i);
+	run(1000);
+	assert_int_equal(heard(idle, "MSG _INBOX"), 500);
+}
+
+/* Counts the clients for which the listener has produced output. */
+static unsigned count_touched(void)
+{
+	unsigned count = 0;
+
+	for (struct client *c = clients; c < clients + client_count; c++)
+		count += c->out.length + nats_output_bytes(c->conn) > 0;
+	return count;
+}
+
+/* Checks that an event reaches all clients of shard 0, and only a few in each iteration. */
+static void check_reaches_crowd_gradually(void)
+{
+	for (unsigned before = 0; before < CROWD;) {
+		unsigned after;
+
+		assert_int_equal(rp_nats_next_deadline(shards[0].nats), 0);
+		iterate(&shards[0]);
+		after = count_touched();
+		assert_in_range(after - before, 1, 16);
+		before = after;
+	}
+}
+
+static void an_event_for_all_clients_is_spread_over_iterations(void **state)
+{
+	struct rp_nats *nats = shards[0].nats;
+	struct rp_nats_settings settings = nats->settings;
+
+	for (unsigned i = 0; i < CROWD; i++) {
+		struct client *c = connect_to(0);
+
+		c->conn->client.wants_info = true;
+		say(c, "PING\r\n");
+	}
+	run(1000);
+	for (unsigned i = 0; i < CROWD; i++)
+		assert_int_equal(heard(&clients[i], "PONG"), 1);
+
+	strcpy(settings.local_urls, "peer:4222");
+	rp_nats_configure(nats, &settings);
+	check_reaches_crowd_gradually();
+	for (unsigned i = 0; i < CROWD; i++)
+		assert_int_equal(heard(&clients[i], "INFO "), 1);
+
+	/* The search for the largest connection takes several iterations, and finds the last. */
+	say(&clients[CROWD - 1], "PUB s 20000\r\n");
+	memset(nats_bytebuf_append(NULL, &clients[CROWD - 1].in, 10000), 'x', 10000);
+	settle();
+	settings.memory_bytes = nats->memory_bytes - 1;
+	rp_nats_configure(nats, &settings);
+	iterate(&shards[0]);
+	assert_int_equal(nodes[0].connections, CROWD);
+	settle();
+	assert_int_equal(nodes[0].connections, CROWD - 1);
+	assert_true(nats->memory_bytes <= settings.memory_bytes);
+
+	/* All timers of a drain expire at once, while the walk still passes over the list. */
+	settings.memory_bytes *= 2;
+	settings.lame_duck = true;
+	rp_nats_configure(nats, &settings);
+	for (unsigned i = 0, before = CROWD - 1; before > 0; i++) {
+		assert_true(i < 10 * CROWD);
+		now_ns += i % 200 == 199 ? 5 * RP_NS_PER_S : 0;
+		iterate(&shards[0]);
+		assert_in_range(before - nodes[0].connections, 0, 64);
+		before = nodes[0].connections;
+	}
+}
+
 static void large_work_is_spread_over_iterations(void **state)
 {
 	struct client *crowd = connect_to(0), *publisher = connect_to(0);
@@ -883,6 +990,8 @@ int main(void)
 		TEST(a_group_avoids_the_members_on_all_shards_of_a_leaving_node),
 		TEST(a_backlog_pauses_the_publisher_and_loses_nothing),
 		TEST(many_publishers_of_large_messages_lose_nothing),
+		TEST(reply_subscriptions_cost_peers_no_interests),
+		TEST(an_event_for_all_clients_is_spread_over_iterations),
 		TEST(large_work_is_spread_over_iterations),
 		TEST(a_malformed_record_is_refused),
 	};

@@ -277,6 +277,12 @@ static void test_nats_default(void **state)
 	assert_int_equal(LOAD((char *)"--nats-listen="), 0);
 	assert_string_equal(conf.nats.listen, "");
 	assert_int_equal(LOAD((char *)"--nats-advertise=a:1"), -EINVAL);
+	assert_int_equal(LOAD((char *)"--nats-listen=a:1,[::1]:1"), 0);
+	assert_int_equal(rp_conf_nats_addresses_on(&conf, RP_CONF_KERNEL), 2);
+	assert_int_equal(LOAD((char *)"--nats-listen=a:1,a:1"), -EINVAL);
+	assert_int_equal(LOAD((char *)"--nats-listen=a:1,b"), -EINVAL);
+	assert_int_equal(
+		LOAD((char *)"--nats-listen=a:1,a:2,a:3,a:4,a:5,a:6,a:7,a:8,a:9"), -EINVAL);
 	/* An embedded node has the listener only on request. */
 	for (int argc = 1; argc <= 2; argc++) {
 		const struct rp_conf_source source = {.argc = argc, .argv = argv, .embedded = true};
