@@ -356,6 +356,17 @@ static unsigned digit_count(uint64_t value)
 	return value >= powers_of_ten[estimate] ? estimate + 1 : estimate;
 }
 
+static void put_two_digits(uint8_t *out, uint32_t value)
+{
+	memcpy(out, digit_pairs + 2 * value, 2);
+}
+
+static void put_four_digits(uint8_t *out, uint32_t value)
+{
+	put_two_digits(out, value / 100);
+	put_two_digits(out + 2, value % 100);
+}
+
 uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 {
 	uint8_t *end, *p;
@@ -365,15 +376,20 @@ uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 		return out + 1;
 	}
 	end = out + digit_count(value);
-	/* The subject of a delivery has over 50 digits, so one division yields two of them. */
-	for (p = end; value >= 100; value /= 100) {
-		p -= 2;
-		memcpy(p, digit_pairs + 2 * (value % 100), 2);
+	/* The subject of a delivery has over 50 digits, so one long division yields four of them.
+	 */
+	for (p = end; value >= 10000; value /= 10000) {
+		p -= 4;
+		put_four_digits(p, (uint32_t)(value % 10000));
 	}
-	if (value < 10)
-		*out = (uint8_t)('0' + value);
+	if (value >= 100) {
+		put_two_digits(p - 2, (uint32_t)value % 100);
+		value = (uint32_t)value / 100;
+	}
+	if (value >= 10)
+		put_two_digits(out, (uint32_t)value);
 	else
-		memcpy(out, digit_pairs + 2 * value, 2);
+		*out = (uint8_t)('0' + value);
 	return end;
 }
 
