@@ -52,6 +52,27 @@ static enum parse_result fail(struct rp_nats_conn *conn, const char *error)
 	return PARSE_DONE;
 }
 
+/* Returns the address of the first blank or control character from `p` on. `end` has one. */
+static const uint8_t *word_end(const uint8_t *p, const uint8_t *end)
+{
+	const uint64_t each_byte = 0x0101010101010101;
+
+	/* Subjects are long, so the search takes eight bytes at a time. */
+	for (; end - p >= 8; p += 8) {
+		uint64_t bytes, blanks;
+
+		memcpy(&bytes, p, sizeof(bytes));
+		bytes = le64toh(bytes);
+		/* The subtraction sets the top bit of the first byte that is at most a space. */
+		blanks = (bytes - (' ' + 1) * each_byte) & ~bytes & (0x80 * each_byte);
+		if (blanks)
+			return p + __builtin_ctzll(blanks) / 8;
+	}
+	while (*p > ' ')
+		p++;
+	return p;
+}
+
 /* Finds the words of a line. */
 static void split(struct line *line)
 {
@@ -66,9 +87,7 @@ static void split(struct line *line)
 		if (p == end)
 			return;
 		start = p;
-		/* The line break stops this loop. */
-		while (*p > ' ')
-			p++;
+		p = word_end(p, end);
 		if (line->count < WORDS_MAX)
 			line->words[line->count] = nats_span_between(start, p);
 	}
