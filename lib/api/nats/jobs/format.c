@@ -242,17 +242,31 @@ const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name
 bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 	uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error)
 {
+	struct nats_shard_jobs *jobs = &conn->nats->jobs;
+	const struct rp_span last = {jobs->last_queue, jobs->last_queue_bytes};
 	const char *why;
 
+	/* Consecutive jobs mostly name the same queue, and a name is valid for all clients or none.
+	 */
+	if (last.length > 0 && rp_span_equal(tokens, last)) {
+		*name = tokens;
+		return true;
+	}
 	if (unescape(tokens, storage, name))
 		why = job_queue_fault(conn, *name);
 	else
 		why = "a queue's name has 1 to 255 bytes, in which a wildcard, a percent sign and a "
 		      "dot next to an empty token must be written as %2A, %3E, %25 and %2E";
-	if (!why)
-		return true;
-	return job_fail_with(error, "INVALID_ARGUMENT", "queue \"%.*s\": %s",
-		(int)RP_MIN(tokens.length, 64u), tokens.data ? (const char *)tokens.data : "", why);
+	if (why)
+		return job_fail_with(error, "INVALID_ARGUMENT", "queue \"%.*s\": %s",
+			(int)RP_MIN(tokens.length, 64u),
+			tokens.data ? (const char *)tokens.data : "", why);
+	/* An escape would have made the name shorter than its tokens. */
+	if (name->length == tokens.length) {
+		rp_span_write(jobs->last_queue, tokens);
+		jobs->last_queue_bytes = (uint8_t)tokens.length;
+	}
+	return true;
 }
 
 bool job_uuid_of(const struct rp_nats_conn *conn, struct rp_span token, uint8_t uuid[RP_UUID_BYTES])

@@ -44,7 +44,7 @@ const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name
 /**
  * Decodes the name of a queue from subject tokens, and checks the name.
  *
- * @param name Receives the name, which points into `storage`.
+ * @param name Receives the name, which points into `storage` or into `tokens`.
  */
 bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 	uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error);

@@ -20,6 +20,9 @@ struct nats_shard_jobs {
 	struct rp_bytebuf publish_head; /**< The start of the command for a plain message. */
 	/** The headers of a job that is being delivered, without and with the time that is left. */
 	struct rp_bytebuf delivery_block, delivery_headers;
+	/** The last valid name of a queue that needed no escapes; see job_queue_read(). */
+	uint8_t last_queue[RP_NAME_BYTES_MAX];
+	uint8_t last_queue_bytes;
 	struct rp_slab slab; /**< Holds the jobs of requesters and the commands of workers. */
 };
 
