@@ -76,12 +76,27 @@ static uint64_t group_digest(struct rp_span name)
 	return digest ? digest : 1;
 }
 
+/* Returns the priority byte in the header of a job, or RP_PRIORITY_DEFAULT without a valid one. */
+static uint8_t job_priority(const struct rp_message *m)
+{
+	const struct rp_job_header *job = (const void *)m->fields.data;
+
+	if (!(m->flags & RP_MESSAGE_JOB) || m->fields.length < sizeof(*job))
+		return RP_PRIORITY_DEFAULT;
+	return job->priority <= RP_PROCESS_PRIORITY_MAX ? job->priority : RP_PRIORITY_DEFAULT;
+}
+
 struct rp_schedule rp_schedule_of(const struct rp_message *m)
 {
 	struct rp_schedule out = {.priority = RP_PRIORITY_DEFAULT};
 	struct rp_fields f;
 
-	if (!(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || !rp_fields_read(&f, m))
+	/* Such a message has at most the priority of a job, which needs no decoding. */
+	if (!(m->flags & RP_MESSAGE_ATTRIBUTES)) {
+		out.priority = job_priority(m);
+		return out;
+	}
+	if (!rp_fields_read(&f, m))
 		return out;
 	out.delay_ms = f.attributes.delay_ms;
 	if (f.attributes.has_priority)

@@ -292,12 +292,29 @@ static bool job_is_sought(const struct entry *e, uint64_t job_id)
 	return e->state != ENTRY_DISCARDING && !e->cancelled;
 }
 
+/* Returns the job with an id if it is the first of the jobs whose key has this hash, or NULL. */
+static struct entry *first_job_with_id(const struct state *s, uint64_t hash, uint64_t job_id)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&s->backlog.jobs_by_key, hash);
+	struct entry *e;
+
+	if (!n)
+		return NULL;
+	e = RP_CONTAINER_OF(n, struct entry, by_key);
+	return e->job_id == job_id ? e : NULL;
+}
+
 struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id)
 {
 	uint64_t hash = state_hash(s, key);
-	struct entry *first = first_job(s, key, hash);
-	struct entry *e = first;
+	struct entry *e = first_job_with_id(s, hash, job_id);
+	struct entry *first;
 
+	/* No other live job has the same id, so the key need not be read from the log. */
+	if (e)
+		return e;
+	first = first_job(s, key, hash);
+	e = first;
 	if (!first)
 		return NULL;
 	while (!job_is_sought(e, job_id)) {

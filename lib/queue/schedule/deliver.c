@@ -126,11 +126,13 @@ static void deliver_run(struct consumer *c, uint64_t first_event, const struct l
 
 /* ---- One delivery ---- */
 
-/* Delivers a job or a message with a history, in a run of its own, and counts the attempt. */
-static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
+/*
+ * Delivers a job or a message with a history, in a run of its own, and counts the attempt. `r` is
+ * the entry's message.
+ */
+static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e, const struct log_ref *r)
 {
 	struct state *s = c->owner;
-	struct log_ref r = entry_ref(e);
 	bool is_redelivery = e->deliveries > 0;
 
 	if (is_redelivery) {
@@ -141,9 +143,9 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
 	e->deliveries++;
 	/* A durable queue does not record the first delivery of a plain message. */
 	if (s->journal && (e->kind == ENTRY_JOB || e->deliveries > 1))
-		s->qs->journal->mark(s, &r, e->deliveries);
+		s->qs->journal->mark(s, r, e->deliveries);
 	consumer_assign(c, e);
-	deliver_run(c, e->run->first_event, &r, 1, e->deliveries);
+	deliver_run(c, e->run->first_event, r, 1, e->deliveries);
 }
 
 /*
@@ -452,7 +454,7 @@ static uint32_t scheduled_run_limit(const struct state *s, uint32_t limit)
 
 /* Delivers a job of a list that has an account, and charges the account from now on. */
 static RP_NOINLINE void deliver_charged(
-	struct consumer *c, struct ready_list *list, struct entry *e)
+	struct consumer *c, struct ready_list *list, struct entry *e, const struct log_ref *r)
 {
 	/* The list loses its account together with its last job. */
 	struct share_account *account = list->account;
@@ -460,7 +462,7 @@ static RP_NOINLINE void deliver_charged(
 
 	if (ends_turn)
 		ready_end_turn(c->owner, list, c->pool);
-	deliver_entry(c, e);
+	deliver_entry(c, e, r);
 	e->run->account = account;
 }
 
@@ -485,9 +487,9 @@ static void deliver_from_list(
 		if (s->backlog.ready == 0)
 			ready_deactivate(s, list);
 	} else if (list->account) {
-		deliver_charged(c, list, desc_entry(desc));
+		deliver_charged(c, list, desc_entry(desc), r);
 	} else {
-		deliver_entry(c, backlog_entry(s, r));
+		deliver_entry(c, backlog_entry(s, r), r);
 	}
 	if (s->policy->rate_limit)
 		rate_spend(s, count);
