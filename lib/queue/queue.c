@@ -1728,6 +1728,19 @@ static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *r
 	return is_done;
 }
 
+/* Settles a completed job. A job's queue on this shard usually needs no call. */
+static void settle_completed(struct rp_queues *qs, struct reply_stream *reply)
+{
+	struct queue *q = find_by_name(qs, reply_job_queue(reply));
+	/* The settlement must not overtake a call, or happen shortly before a transfer. */
+	bool may_skip_call = rp_list_empty(&qs->calls_due) && reply->owner->phase == PHASE_SERVING;
+
+	if (q && may_skip_call && may_execute_at_once(qs, q))
+		dispatcher_settle(q->roles->state, reply);
+	else
+		reply_settle(reply);
+}
+
 /*
  * Submits the response chunks of a job (RP_QUEUE_RESPOND). If this node dispatches the reply queue,
  * the chunks usually go straight to their requester. Otherwise the function works as
@@ -1738,16 +1751,20 @@ static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	struct rp_queue_result *result)
 {
 	struct queue *q = directory_find(qs, request->name, request->hash);
+	struct reply_stream *completed = NULL;
 	struct frame_result out = {0};
 	bool is_done = false;
 
 	if (q && may_execute_at_once(qs, q))
-		is_done = reply_respond_at_once(q->roles->state, head, rest, &out);
+		is_done = reply_respond_at_once(q->roles->state, head, rest, &out, &completed);
 	if (!is_done)
 		return submit_shared(qs, request, head, rest, result);
+	if (completed)
+		settle_completed(qs, completed);
 	if (!transfer_is_settled(qs, q))
 		queue_wake(qs, q);
-	/* The end of a job leaves a call, which needs a poll but no step of the queue's roles. */
+	/* The end of a job may leave a call, which needs a poll but no step of the queue's roles.
+	 */
 	if (!rp_list_empty(&qs->calls_due))
 		queue_schedule(qs, q);
 	*result = (struct rp_queue_result){

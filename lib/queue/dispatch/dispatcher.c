@@ -711,6 +711,18 @@ static RP_NOINLINE enum rp_qstatus execute_for_job(struct state *s, enum rp_queu
 	return job_execute(s, type, body, age_ns, result);
 }
 
+void dispatcher_settle(struct state *s, struct reply_stream *reply)
+{
+	const struct rp_queue_job_ref ref = reply_settlement(reply);
+	struct state *reply_state = reply->owner;
+
+	queue_wake(s->qs, s->queue);
+	job_settle(s, reply_key(reply), &ref, (struct rp_span){0});
+	reply_on_call_done(reply, RP_Q_OK);
+	if (reply_needs_step(reply_state))
+		queue_wake(s->qs, reply_state->queue);
+}
+
 /* Returns true if a new message needs nothing from a step but its delivery. */
 static bool may_skip_step(const struct state *s)
 {

@@ -57,6 +57,12 @@ void dispatcher_on_consumer_timer(struct consumer *c);
 /** Starts the calls that entries are waiting for, up to the limits on open calls. */
 void dispatcher_start_calls(struct state *s);
 
+/**
+ * Settles a completed job without a call. `s` is the state of the job's queue, which must be able
+ * to execute a command at once. The reply stream may be freed.
+ */
+void dispatcher_settle(struct state *s, struct reply_stream *reply);
+
 /** Completes a call. An unknown token is ignored. */
 void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);
 

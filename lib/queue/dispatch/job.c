@@ -253,11 +253,7 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-/*
- * Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. `code` is the
- * worker's error code, for the statistics. A job that is already gone is ignored.
- */
-static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
+void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
 	struct rp_span code)
 {
 	struct entry *e = ref->job_id ? backlog_find_job(s, key, ref->job_id) : NULL;
@@ -344,7 +340,7 @@ RP_NOINLINE enum rp_qstatus job_execute(struct state *s, enum rp_queue_command t
 	if (!ref)
 		return RP_Q_INVALID;
 	if (type == RP_QUEUE_JOB_SETTLE) {
-		settle_job(s, key, ref, body);
+		job_settle(s, key, ref, body);
 		return RP_Q_OK;
 	}
 	if (type == RP_QUEUE_JOB_PAUSE) {

@@ -28,6 +28,15 @@ struct entry;
 const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key);
 
 /**
+ * Executes RP_QUEUE_JOB_SETTLE: removes a job that has ended at its reply queue. A job that is
+ * already gone is ignored.
+ *
+ * @param code The worker's error code, for the statistics.
+ */
+void job_settle(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
+	struct rp_span code);
+
+/**
  * Executes one of the RP_QUEUE_JOB_ commands, and returns its status.
  *
  * @param age_ns The age of the command.

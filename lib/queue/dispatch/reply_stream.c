@@ -88,8 +88,7 @@ static bool reply_throttle(struct reply_stream *reply)
 	return is_throttled;
 }
 
-/* Returns the name of the job's queue. */
-static struct rp_span job_queue_name(const struct reply_stream *reply)
+struct rp_span reply_job_queue(const struct reply_stream *reply)
 {
 	return (struct rp_span){reply->text + reply->key_bytes, reply->queue_bytes};
 }
@@ -229,14 +228,26 @@ bool replies_are_running(const struct state *s)
 
 /* ---- Settling and finishing ---- */
 
+struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply)
+{
+	struct rp_queue_job_ref ref = {
+		.job_id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
+
+	/*
+	 * In this command, `ttl_us` has the time to the first chunk, which the job's queue records.
+	 * The added 1 keeps a short time from being 0, which means unknown.
+	 */
+	if (reply->opened_ns && reply->first_chunk_ns)
+		ref.ttl_us = (reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
+	return ref;
+}
+
 /*
  * Calls the job's queue to settle a job whose outcome is set. `code` is the worker's code for a
  * failure. A repeated call lacks the code, which is only counted.
  */
 static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_span code)
 {
-	struct rp_queue_job_ref ref = {
-		.job_id = reply->job_id, .outcome = reply->outcome, .is_fault = reply->is_fault};
 	struct state *s = reply->owner;
 	struct call *call;
 
@@ -248,19 +259,13 @@ static RP_NOINLINE void reply_settle_with(struct reply_stream *reply, struct rp_
 		return;
 	}
 	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
-	/*
-	 * In this command, `ttl_us` has the time to the first chunk, which the job's queue records.
-	 * The added 1 keeps a short time from being 0, which means unknown.
-	 */
-	if (reply->opened_ns && reply->first_chunk_ns)
-		ref.ttl_us = (reply->first_chunk_ns - reply->opened_ns) / RP_NS_PER_US + 1;
-	call = call_about_job(
-		s, RP_QUEUE_JOB_SETTLE, job_queue_name(reply), ref, reply_key(reply), code);
+	call = call_about_job(s, RP_QUEUE_JOB_SETTLE, reply_job_queue(reply),
+		reply_settlement(reply), reply_key(reply), code);
 	/* dispatcher_on_call_done() then passes the result to reply_on_call_done(). */
 	call->reply = reply;
 }
 
-static void reply_settle(struct reply_stream *reply)
+void reply_settle(struct reply_stream *reply)
 {
 	reply_settle_with(reply, (struct rp_span){0});
 }
@@ -689,13 +694,14 @@ static RP_COLD void reply_report_throttled(struct reply_stream *reply)
 	if (reply->was_throttled || s->phase != PHASE_SERVING)
 		return;
 	reply->was_throttled = true;
-	call_about_job(s, RP_QUEUE_JOB_PAUSE, job_queue_name(reply), ref, reply_key(reply),
+	call_about_job(s, RP_QUEUE_JOB_PAUSE, reply_job_queue(reply), ref, reply_key(reply),
 		(struct rp_span){0});
 }
 
 /*
- * Notes that `count` chunks of the worker have been added, and settles the job after a final chunk.
- * `last_flags` are the flags of the last chunk, and `code` is its code if that chunk fails the job.
+ * Notes that `count` chunks of the worker have been added. `last_flags` are the flags of the last
+ * chunk, and `code` is its code if that chunk fails the job. A failed job is settled here, and the
+ * caller must settle a completed one.
  */
 static void reply_advance(
 	struct reply_stream *reply, uint32_t count, uint8_t last_flags, struct rp_span code)
@@ -713,11 +719,19 @@ static void reply_advance(
 	if (last_flags & RP_MESSAGE_FINAL) {
 		reply->outcome = fails_job ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
 		reply->is_fault = rp_chunk_is_fault(last_flags, code);
-		reply_settle_with(reply, code);
+		reply_set_state(reply, REPLY_SETTLING);
+		if (fails_job)
+			reply_settle_with(reply, code);
 	}
 	STATE_COUNT(reply->owner, outputs, count);
 	if (reply_is_throttled(reply))
 		reply_report_throttled(reply);
+}
+
+/* Returns true if a reply stream that was live before a command now has its successful end. */
+static bool has_completed(const struct reply_stream *reply)
+{
+	return reply->state == REPLY_SETTLING && reply->outcome == RP_QUEUE_COMPLETED;
 }
 
 bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
@@ -745,6 +759,8 @@ bool reply_add_message(struct reply_stream *reply, const struct rp_message *m)
 			code.length = rp_json_string_read(text, sizeof(text), output.code);
 	}
 	reply_advance(reply, 1, flags, code);
+	if (has_completed(reply))
+		reply_settle(reply);
 	return reply_throttle(reply);
 }
 
@@ -866,25 +882,35 @@ RP_NOINLINE enum rp_qstatus reply_respond(
 {
 	struct reply_stream *reply;
 	const struct rp_queue_respond *in = respond_read(s, &body, &reply);
+	enum rp_qstatus status;
+	bool was_live;
 
 	if (!in)
 		return RP_Q_INVALID;
-	return respond(s, reply, in, body, result);
+	was_live = reply_is_live(reply);
+	status = respond(s, reply, in, body, result);
+	if (was_live && has_completed(reply))
+		reply_settle(reply);
+	return status;
 }
 
-bool reply_respond_at_once(
-	struct state *s, struct rp_span head, struct rp_span batch, struct frame_result *result)
+bool reply_respond_at_once(struct state *s, struct rp_span head, struct rp_span batch,
+	struct frame_result *result, struct reply_stream **completed)
 {
 	size_t bytes = head.length + batch.length;
 	struct reply_stream *reply;
 	const struct rp_queue_respond *in = respond_read(s, &head, &reply);
+	bool was_live;
 
 	if (!in || head.length > 0)
 		return false;
 	/* Only the publisher can keep a result waiting while the job is throttled. */
 	if (reply && (reply->paused || reply->unwritten_bytes + bytes > RP_CHUNK_CREDIT_BYTES))
 		return false;
+	was_live = reply_is_live(reply);
 	result->status = (uint8_t)respond(s, reply, in, batch, result);
+	if (was_live && has_completed(reply))
+		*completed = reply;
 	return true;
 }
 

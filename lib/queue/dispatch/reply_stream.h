@@ -87,6 +87,15 @@ bool reply_add_message(struct reply_stream *reply, const struct rp_message *m);
 /** Handles a reply stream's timer, which may free the reply stream. */
 void reply_on_timer(struct reply_stream *reply);
 
+/** Returns the name of the job's queue. */
+struct rp_span reply_job_queue(const struct reply_stream *reply);
+
+/** Returns what RP_QUEUE_JOB_SETTLE tells the job's queue about a job that has ended. */
+struct rp_queue_job_ref reply_settlement(const struct reply_stream *reply);
+
+/** Calls the job's queue to settle a job that has ended. */
+void reply_settle(struct reply_stream *reply);
+
 /** Handles the result of the call that settles the job. The reply stream may be freed. */
 void reply_on_call_done(struct reply_stream *reply, enum rp_qstatus status);
 
@@ -113,6 +122,9 @@ enum rp_qstatus reply_respond(struct state *s, struct rp_span body, struct frame
  * Works as reply_respond() for a command whose `head` ends with the key, and also stores the status
  * in `result`. Returns false, and changes nothing, for another command or if the result might have
  * to wait for the requester.
+ *
+ * @param completed Receives the reply stream if the chunks complete its job. The caller must then
+ *   settle the job at once, with reply_settle() or dispatcher_settle().
  */
-bool reply_respond_at_once(
-	struct state *s, struct rp_span head, struct rp_span batch, struct frame_result *result);
+bool reply_respond_at_once(struct state *s, struct rp_span head, struct rp_span batch,
+	struct frame_result *result, struct reply_stream **completed);
