@@ -83,11 +83,24 @@ static void charge_tls(struct rp_nats_conn *conn)
 		nats_conn_check_in(conn, RP_NS_PER_S);
 }
 
+static bool has_small_arrays(const struct rp_nats_conn *conn)
+{
+	return conn->protocol.input.capacity <= BYTEBUF_BYTES_MIN &&
+	       conn->output.newest.capacity <= BYTEBUF_BYTES_MIN;
+}
+
 /* Frees the buffers that a connection does not use now. */
 static void shrink(struct rp_nats_conn *conn)
 {
-	nats_bytebuf_shrink(conn, &conn->protocol.input);
-	nats_output_shrink(conn);
+	uint64_t unused_ns = conn->nats->now_ns - conn->protocol.used_ns;
+
+	/* A connection with traffic would allocate its small arrays again at once. */
+	if (unused_ns < RP_NS_PER_S && has_small_arrays(conn)) {
+		nats_conn_check_in(conn, RP_NS_PER_S - unused_ns);
+	} else {
+		nats_bytebuf_shrink(conn, &conn->protocol.input);
+		nats_output_shrink(conn);
+	}
 	if (tls_is_here(conn))
 		rp_tls_shrink(conn->protocol.tls);
 	charge_tls(conn);
@@ -353,6 +366,7 @@ static ssize_t read_socket(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 
 	if (n > 0) {
 		conn->nats->counters.received_bytes += (uint64_t)n;
+		conn->protocol.used_ns = conn->nats->now_ns;
 		nats_liveness_heard(conn);
 	} else if (n != -EAGAIN) {
 		note_socket_end(conn, n);
@@ -676,6 +690,7 @@ static void on_sent(struct rp_nats_conn *conn, size_t bytes)
 
 	conn->nats->budget -= (int64_t)bytes / COPIED_BYTES_PER_COST;
 	conn->nats->counters.sent_bytes += bytes;
+	protocol->used_ns = conn->nats->now_ns;
 	if (protocol->tls && protocol->greeting_bytes == 0)
 		rp_tls_sent(protocol->tls, bytes);
 	else

@@ -74,6 +74,7 @@ struct nats_conn_protocol {
 
 	/* liveness.c */
 	struct nats_silence silence;
+	uint64_t used_ns; /**< The time of the last read or write. */
 
 	/* parser.c and large.c */
 	struct rp_bytebuf input;
