@@ -443,20 +443,23 @@ void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mb
 
 /**
  * Prebuilt Ethernet and IPv4 headers for a run of TCP segments of equal length. The checksum of
- * each segment is computed from `pseudo`, the TCP header and the payload.
+ * each segment is computed from `pseudo`, the TCP header and the payload. If the port computes that
+ * checksum, the field holds the folded `pseudo`.
  */
 struct rp_net_template {
 	uint8_t headers[RP_NET_HEADROOM];
 	uint64_t pseudo; /**< unfolded sum of the pseudo-header */
+	/** The mbuf fields that request the port's checksums, or zeros. */
+	uint64_t ol_flags, tx_offload;
 };
 
 /**
  * Builds a header template for a run of equal segments.
  *
- * @param segment The addresses and ECN value; the sum is ignored.
+ * @param segment The addresses, the ECN value and the TCP header's length; the sum is ignored.
  * @param length Bytes of TCP header and payload in each segment.
  * @return False if the segments must go through rp_net_output_tcp(). Templates require untagged
- *   IPv4, software checksums and a reachable neighbour.
+ *   IPv4 and a reachable neighbour.
  */
 bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *segment, uint16_t length, struct rp_net_template *t);

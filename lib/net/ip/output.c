@@ -2,8 +2,8 @@
 
 /*
  * Output of TCP segments: writes the IP and Ethernet headers, and computes the checksums or
- * requests the offloads. A fast path and header templates serve untagged IPv4 with software
- * checksums.
+ * requests the offloads. Header templates serve untagged IPv4, and so does a fast path for single
+ * segments with software checksums.
  */
 
 #include <errno.h>
@@ -98,15 +98,19 @@ static void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh, struct r
 	neigh_output(net, neigh, m, true, now_ns);
 }
 
-/*
- * Returns true if the fast path applies: untagged IPv4, software checksums and a reachable
- * neighbour.
- */
+/* Returns true if net_fast_headers() applies: untagged IPv4 and a reachable neighbour. */
+static inline bool net_tx_is_plain(
+	const struct rp_net *net, const struct rp_neigh *neigh, const struct rp_net_segment *s)
+{
+	return likely(neigh->state == NEIGH_REACHABLE && !net->iface.vlan && rp_ip_is4(s->remote));
+}
+
+/* Returns true if the fast path for a single segment applies, which requests no offloads. */
 static inline bool net_tx_is_fast(
 	const struct rp_net *net, const struct rp_neigh *neigh, const struct rp_net_segment *s)
 {
-	return likely(neigh->state == NEIGH_REACHABLE && !net->iface.vlan &&
-		      !net->iface.tx_csum_ip && !net->iface.tx_csum_tcp && rp_ip_is4(s->remote));
+	return likely(!net->iface.tx_csum_ip && !net->iface.tx_csum_tcp &&
+		      net_tx_is_plain(net, neigh, s));
 }
 
 /*
@@ -127,9 +131,17 @@ static inline uint64_t net_fast_headers(const struct rp_net *net, const struct r
 bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *s, uint16_t length, struct rp_net_template *t)
 {
-	if (!net_tx_is_fast(net, neigh, s))
+	if (!net_tx_is_plain(net, neigh, s))
 		return false;
 	t->pseudo = net_fast_headers(net, neigh, s, length, t->headers);
+	t->ol_flags = t->tx_offload = 0;
+	if (net->iface.tx_csum_ip)
+		t->ol_flags |= RTE_MBUF_F_TX_IPV4 | RTE_MBUF_F_TX_IP_CKSUM;
+	if (net->iface.tx_csum_tcp)
+		t->ol_flags |= RTE_MBUF_F_TX_IPV4 | RTE_MBUF_F_TX_TCP_CKSUM;
+	if (t->ol_flags != 0)
+		t->tx_offload = rte_mbuf_tx_offload(
+			NET_ETH_BYTES, sizeof(struct net_ip4), s->tcp_length, 0, 0, 0, 0);
 	return true;
 }
 
@@ -144,7 +156,8 @@ void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_m
 	}
 	net->counters->tx_packets += count;
 	net->counters->tx_bytes += bytes;
-	net->counters->csum_sw_tx += count;
+	if (!net->iface.tx_csum_tcp)
+		net->counters->csum_sw_tx += count;
 }
 
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,

@@ -263,7 +263,12 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 struct out_run {
 	unsigned count, bytes; /* segments seen so far; size of the headers, or 0 if not built */
 	bool never;	       /* the network layer cannot provide a template */
-	uint16_t sum;	       /* sum of everything except the sequence number and the payload */
+	/*
+	 * The sum of everything except the sequence number and the payload, or only of the
+	 * pseudo-header if the port computes the checksum.
+	 */
+	uint16_t sum;
+	uint64_t ol_flags, tx_offload; /* see struct rp_net_template */
 	uint8_t headers[TCP_OUT_HEADERS + TCP_TS_BYTES];
 };
 
@@ -275,6 +280,7 @@ static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_n
 	struct rp_net_segment segment = {
 		.remote = &c->key.remote,
 		.local = c->key.local,
+		.tcp_length = (uint16_t)(TCP_HEADER_BYTES + options),
 		.ecn = c->ecn & TCP_ECN_ECT ? RP_NET_ECN_ECT0 : RP_NET_ECN_NONE,
 	};
 	struct rp_net_template t;
@@ -289,7 +295,11 @@ static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_n
 	tcp_options_build_plain(c, run->headers + TCP_OUT_HEADERS, &sum, now_ns);
 	sum += out_header_at(run->headers + RP_NET_HEADROOM, &c->key, 0, c->rcv_nxt, flags,
 		tcp_window_select(c), options);
+	if (t.ol_flags & RTE_MBUF_F_TX_TCP_CKSUM)
+		sum = 0; /* the port sums the TCP header */
 	run->sum = rp_csum_fold(rp_csum_add(sum, t.pseudo));
+	run->ol_flags = t.ol_flags;
+	run->tx_offload = t.tx_offload;
 	run->bytes = TCP_OUT_HEADERS + options;
 }
 
@@ -308,17 +318,25 @@ static struct rte_mbuf *out_header_and_payload(struct tcp_conn *c, struct tseg *
 	return NULL;
 }
 
-/* Copies the run's headers to p and fills in the sequence number and the checksum. */
-static inline void out_run_stamp(const struct out_run *run, const struct tseg *t, uint8_t *p)
+/* Copies the run's headers to m, and sets the sequence number, checksum and offloads. */
+static inline void out_run_stamp(
+	const struct out_run *run, const struct tseg *t, struct rte_mbuf *m)
 {
-	uint32_t sum = run->sum + t->sum;
-	uint16_t checksum;
+	uint8_t *p = rte_pktmbuf_mtod(m, uint8_t *);
+	uint16_t checksum = run->sum;
+	uint64_t seq_sum;
 
 	memcpy(p, run->headers, TCP_OUT_HEADERS);
 	if (run->bytes > TCP_OUT_HEADERS)
 		memcpy(p + TCP_OUT_HEADERS, run->headers + TCP_OUT_HEADERS, TCP_TS_BYTES);
-	checksum = (uint16_t)~rp_csum_fold(sum + tcp_store32(p + RP_NET_HEADROOM + 4, t->seq));
+	seq_sum = tcp_store32(p + RP_NET_HEADROOM + 4, t->seq);
+	if (!(run->ol_flags & RTE_MBUF_F_TX_TCP_CKSUM))
+		checksum = (uint16_t)~rp_csum_fold(seq_sum + run->sum + t->sum);
 	memcpy(p + RP_NET_HEADROOM + 16, &checksum, sizeof(checksum));
+	if (run->ol_flags == 0)
+		return;
+	m->ol_flags |= run->ol_flags;
+	m->tx_offload = run->tx_offload;
 }
 
 /* Sends t and the full segments after it, up to `space` bytes, and accounts for them together. */
@@ -339,7 +357,7 @@ static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct t
 		tcp_tseg_fetch_next(c, t);
 		if (!m && !(m = out_header_and_payload(c, t, run->bytes)))
 			break;
-		out_run_stamp(run, t, rte_pktmbuf_mtod(m, uint8_t *));
+		out_run_stamp(run, t, m);
 		made[n++] = m;
 		t->flags |= TSEG_SENT;
 		t->xmit_ns = now_ns;

@@ -17,6 +17,8 @@
  * From this many MSS-sized mbufs on, leaving a short segment is cheaper than re-slicing them all.
  */
 #define SENDQ_WHOLE_MIN 5
+/* The most segments that sendq_push_slices() makes in one call. */
+#define SENDQ_SLICES_MAX 16u
 
 /* Allocates an unlinked segment record, or returns NULL. */
 static inline struct tseg *tseg_new(struct rp_tcp_stack *s)
@@ -191,16 +193,62 @@ static uint32_t sendq_new_bytes(const struct tcp_conn *c, const struct rte_mbuf 
 	return bytes - bytes % c->mss;
 }
 
+/*
+ * Queues full segments from the front of an mbuf with an external buffer, and leaves at least one
+ * byte in that mbuf. The slices take their references together, because each atomic update waits
+ * for all earlier stores. Returns false, without a change, if mbufs ran out.
+ */
+static bool sendq_push_slices(struct tcp_conn *c, struct rte_mbuf *m)
+{
+	struct rte_mempool *pool = tcp_stack_of(c)->net_config.payload_pool;
+	unsigned count = RP_MIN((m->data_len - 1u) / c->mss, SENDQ_SLICES_MAX);
+	struct rte_mbuf *slices[SENDQ_SLICES_MAX];
+
+	if (rte_pktmbuf_alloc_bulk(pool, slices, count) != 0)
+		return false;
+	rte_mbuf_ext_refcnt_update(m->shinfo, (int16_t)count);
+	for (unsigned i = 0; i < count; i++) {
+		struct tseg *t = sendq_new_tail(c);
+		struct rte_mbuf *slice = slices[i];
+
+		rte_pktmbuf_attach_extbuf(slice, m->buf_addr, m->buf_iova, m->buf_len, m->shinfo);
+		slice->data_off = (uint16_t)(m->data_off + i * c->mss);
+		slice->data_len = c->mss;
+		slice->pkt_len = c->mss;
+		t->payload = slice;
+		sendq_grow(c, t, c->mss);
+		sendq_sum_full(c, t);
+	}
+	sendq_count_mbufs(c, count);
+	rte_pktmbuf_adj(m, (uint16_t)(count * c->mss));
+	return true;
+}
+
+/* Returns true if m starts a new segment, and sendq_push_slices() can take a part of m. */
+static bool sendq_needs_slices(const struct tcp_conn *c, const struct rte_mbuf *m)
+{
+	if (!RTE_MBUF_HAS_EXTBUF(m) || m->data_len <= c->mss)
+		return false;
+	return !sendq_open_tail(c) && sendq_new_bytes(c, m) == c->mss;
+}
+
 /* Queues a single mbuf, cutting it at segment boundaries. */
 static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 
 	for (;;) {
-		struct tseg *t = sendq_open_tail(c);
 		struct rte_mbuf *front;
+		struct tseg *t;
 		uint32_t space, n;
 
+		if (sendq_needs_slices(c, m)) {
+			bool is_sliced = sendq_push_slices(c, m);
+
+			if (is_sliced)
+				continue;
+		}
+		t = sendq_open_tail(c);
 		if (t && t->payload->nb_segs >= TCP_CHAIN_MAX && m->data_len > SENDQ_COPY_MAX)
 			t = NULL;
 		if (!t)

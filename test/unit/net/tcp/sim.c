@@ -397,6 +397,18 @@ static void super_out(struct sim *s, unsigned from, struct rte_mbuf *m)
 	rte_pktmbuf_free(m);
 }
 
+/* Completes the checksums that the flat copy `f` of a frame requests, as a NIC does. */
+static void frame_offload(const struct rte_mbuf *m, uint8_t *f)
+{
+	uint8_t *ip = f + m->l2_len, *tcp = ip + m->l3_len;
+	uint32_t l4 = m->pkt_len - m->l2_len - m->l3_len;
+
+	if (m->ol_flags & RTE_MBUF_F_TX_IP_CKSUM)
+		store16(ip + 10, ~slow_sum(ip, m->l3_len, 0));
+	if (m->ol_flags & RTE_MBUF_F_TX_TCP_CKSUM)
+		store16(tcp + 16, ~slow_sum(tcp, l4, 0));
+}
+
 static void frame_out(struct sim *s, unsigned from, struct rte_mbuf *m)
 {
 	static uint8_t data[70000];
@@ -413,6 +425,8 @@ static void frame_out(struct sim *s, unsigned from, struct rte_mbuf *m)
 	for (struct rte_mbuf *x = m; x; x = x->next)
 		SIM_CHECK(s, x->data_len > 0);
 	SIM_CHECK(s, rp_mbuf_copy_out(m, 0, data, m->pkt_len) == m->pkt_len);
+	if (m->ol_flags & (RTE_MBUF_F_TX_IP_CKSUM | RTE_MBUF_F_TX_TCP_CKSUM))
+		frame_offload(m, data);
 	frame_parse(s, &f);
 	s->frames[from]++;
 	s->payload_sent[from] += f.payload;

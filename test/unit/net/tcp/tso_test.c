@@ -158,6 +158,24 @@ static void merged_frames(void **state)
 	}
 }
 
+/* A port that computes one or both checksums, but does not segment, sends the same frames. */
+static void the_same_bytes_with_checksum_offloads(void **state)
+{
+	for (unsigned external = 0; external < 2; external++) {
+		struct sim_config c = {.external = external, .rtt_ns = MS, .seed = seed};
+		struct record plain[2], offloaded[2];
+		uint64_t supers;
+
+		transfer(&c, false, plain, &supers);
+		for (unsigned offloads = 1; offloads < 4; offloads++) {
+			c.tcp[0].net.iface.tx_csum_ip = offloads & 1;
+			c.tcp[0].net.iface.tx_csum_tcp = offloads & 2;
+			transfer(&c, false, offloaded, &supers);
+			assert_memory_equal(plain, offloaded, sizeof(plain));
+		}
+	}
+}
+
 /* With a pool so small that allocations fail, the transfer still completes. */
 static void tso_without_mbufs(void **state)
 {
@@ -178,6 +196,7 @@ int main(void)
 		cmocka_unit_test(large_segments_without_losses),
 		cmocka_unit_test(large_segments_with_losses),
 		cmocka_unit_test(merged_frames),
+		cmocka_unit_test(the_same_bytes_with_checksum_offloads),
 		cmocka_unit_test(tso_without_mbufs),
 	};
 
