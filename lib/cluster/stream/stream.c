@@ -840,6 +840,17 @@ static bool credit_is_due(const struct stream *s)
 	       s->received.frames - s->reported.frames >= CREDIT_FRAMES;
 }
 
+/* Returns true if less than a quarter of a pool is free. */
+static bool pool_is_short(const struct rte_mempool *pool)
+{
+	uint32_t least = pool->size / 4;
+
+	/* The full count visits the cache of every possible lcore, so it comes second. */
+	if (rte_mempool_get_ops(pool->ops_index)->get_count(pool) >= least)
+		return false;
+	return rte_mempool_avail_count(pool) < least;
+}
+
 /* Returns how many of `wanted` bytes the next frame may carry. */
 static uint32_t payload_bytes(struct stream *s, size_t wanted)
 {
@@ -860,7 +871,7 @@ static uint32_t payload_bytes(struct stream *s, size_t wanted)
 	if (credit > 0 &&
 		(s->sent.bytes - s->acked.bytes >= CREDIT_BYTES ||
 			s->sent.frames - s->acked.frames >= CREDIT_FRAMES) &&
-		rte_mempool_avail_count(pool) < pool->size / 4) {
+		pool_is_short(pool)) {
 		ss->counters.no_buffers++;
 		return 0;
 	}
