@@ -285,6 +285,8 @@ bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns)
 			break;
 		m->data_len = (uint16_t)RP_MIN(left, piece);
 		left -= m->data_len;
+		if (c->conns->run->options->fill)
+			memset(rte_pktmbuf_mtod(m, void *), 'v', m->data_len);
 		if (first) {
 			last->next = m;
 			first->nb_segs++;

@@ -320,6 +320,7 @@ static const struct perf_option table[] = {
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
 	{"window", "NUMBER", SENDS NATS CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
 	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
+	{"fill", NULL, " tcp-stream ", "Write every byte before it is sent, as the queue modes do", FLAG(fill)},
 	{"sum", NULL, TCP FRAMES, "Read every byte that is sent or received, and report the checksums", FLAG(sum)},
 	{"keys", "NUMBER", " etcd-put etcd-range ", "Number of keys (default 10000)", NUMBER(keys, 1, 10000000)},
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},

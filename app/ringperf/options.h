@@ -52,6 +52,7 @@ struct perf_options {
 	double rate;	 /**< Operations per second; 0 selects a closed loop. */
 	uint32_t window; /**< Operations in flight; 0 selects the mode's default. */
 	uint32_t connections;
+	bool fill; /**< Write every byte of a stream. */
 	bool sum; /**< Read every byte into a checksum (sum.h). */
 	uint64_t warmup_ns, run_ns, cool_ns, connect_ns;
 	bool run_set;  /**< --seconds was given. */
