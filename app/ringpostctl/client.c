@@ -19,6 +19,8 @@
 #include "client.h"
 
 #define TIMEOUT_NS (5 * RP_NS_PER_S)
+/* This exceeds the 10 s for which a busy node keeps a connection that waits for its handshake. */
+#define PATIENT_TIMEOUT_NS (12 * RP_NS_PER_S)
 #define PING_INTERVAL_NS (2 * RP_NS_PER_S)
 #define PING_TIMEOUT_NS (10 * RP_NS_PER_S)
 
@@ -95,11 +97,26 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 	return rpc;
 }
 
-/* Makes a call and waits for the response, without printing anything. */
-static void call_once(
-	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
+static uint32_t endpoint_count(const struct client *c)
 {
-	uint64_t timeout_ns = c->options->command_timeout_ns ?: c->timeout_ns ?: TIMEOUT_NS;
+	uint32_t count = 1;
+
+	for (const char *p = c->options->endpoints; p && *p; p++)
+		count += *p == ',';
+	return count;
+}
+
+/* Returns the default time for connecting to an endpoint, and that for logging in. */
+static uint64_t admission_timeout_ns(const struct client *c)
+{
+	return outage_is_patient(&c->outage, endpoint_count(c)) ? PATIENT_TIMEOUT_NS : TIMEOUT_NS;
+}
+
+/* Makes a call and waits for the response, without printing anything. */
+static void call_once(struct client *c, const char *path, const ProtobufCMessage *request,
+	uint64_t default_timeout_ns, struct response *a)
+{
+	uint64_t timeout_ns = c->options->command_timeout_ns ?: c->timeout_ns ?: default_timeout_ns;
 
 	*a = (struct response){0};
 	/* The loop time is stale if the command has waited for standard input. */
@@ -117,7 +134,7 @@ void client_login(struct client *c, struct response *a)
 	c->token = NULL;
 	request.name = c->user;
 	request.password = c->password;
-	call_once(c, "/etcdserverpb.Auth/Authenticate", &request.base, a);
+	call_once(c, "/etcdserverpb.Auth/Authenticate", &request.base, admission_timeout_ns(c), a);
 	if (!a->failed)
 		response = etcdserverpb__authenticate_response__unpack(NULL, a->length, a->data);
 	free(a->data);
@@ -201,8 +218,7 @@ static int endpoint_next(struct client *c)
 	config.ctx = c;
 	/* The largest request, or a delivery of the largest job in base64, must fit. */
 	config.message_bytes_max = config.out_bytes_max = 256u << 20;
-	if (o->dial_timeout_ns)
-		config.connect_timeout_ns = o->dial_timeout_ns;
+	config.connect_timeout_ns = o->dial_timeout_ns ?: admission_timeout_ns(c);
 	if (c->fails_over) {
 		config.ping_interval_ns = PING_INTERVAL_NS;
 		config.ping_timeout_ns = PING_TIMEOUT_NS;
@@ -242,9 +258,9 @@ int client_connect(struct client *c)
 void call_silently(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
 {
-	call_once(c, path, request, a);
+	call_once(c, path, request, TIMEOUT_NS, a);
 	if (c->token && needs_login(a->text) && login(c) == 0)
-		call_once(c, path, request, a);
+		call_once(c, path, request, TIMEOUT_NS, a);
 }
 
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
@@ -334,19 +350,41 @@ static void endpoints_rewind(struct client *c)
 		abort();
 }
 
-void client_fail_over(struct client *c, struct response *a)
+/* Ends the pause of a failover, and starts to connect. */
+static void failover_connect(struct client *c)
 {
-	pause_for(c, RETRY_NS, NULL);
 	if (!c->endpoints_left)
 		endpoints_rewind(c);
 	/* A malformed endpoint leaves no channel to continue with. */
 	if (endpoint_next(c) != 0)
 		exit(2);
-	while (!c->ready && !c->lost && rp_loop_run_once(c->loop, TIMEOUT_NS) >= 0)
-		;
+	c->failover = FAILOVER_CONNECTING;
+}
+
+bool client_fail_over(struct client *c, uint64_t timeout_ns, struct response *a)
+{
+	uint64_t now_ns = rp_loop_clock_ns();
+
+	if (c->failover == FAILOVER_IDLE) {
+		c->pause_end_ns = outage_plan_attempt(&c->outage, endpoint_count(c), now_ns);
+		c->failover = FAILOVER_PAUSING;
+	}
+	if (c->failover == FAILOVER_PAUSING) {
+		if (now_ns < c->pause_end_ns) {
+			rp_loop_run_once(c->loop, RP_MIN(timeout_ns, c->pause_end_ns - now_ns));
+			return false;
+		}
+		failover_connect(c);
+	}
+	if (!c->ready && !c->lost) {
+		rp_loop_run_once(c->loop, timeout_ns);
+		return false;
+	}
+	c->failover = FAILOVER_IDLE;
 	*a = (struct response){.failed = !c->ready, .code = RP_GRPC_UNAVAILABLE};
 	if (c->ready && c->user)
 		client_login(c, a);
+	return true;
 }
 
 int client_open(struct client *c, const struct options *o, bool fails_over)

@@ -20,9 +20,17 @@
 #include <base/loop/loop.h>
 
 #include "options.h"
+#include "outage.h"
 
-/** The delay before the commands that fail over repeat a call or try another endpoint. */
+/** The delay before the commands that fail over repeat a call. */
 #define RETRY_NS (100 * RP_NS_PER_MS)
+
+/** The progress of one attempt of client_fail_over(). */
+enum failover_state {
+	FAILOVER_IDLE,
+	FAILOVER_PAUSING,
+	FAILOVER_CONNECTING,
+};
 
 /** A connection to a node. */
 struct client {
@@ -46,6 +54,10 @@ struct client {
 	bool logged_in;
 	/** The command continues at another endpoint after it has lost its node. */
 	bool fails_over;
+	enum failover_state failover;
+	uint64_t pause_end_ns; /**< In FAILOVER_PAUSING. */
+	/** The caller of client_fail_over() clears the outage when its work has resumed. */
+	struct outage outage;
 	/** The txns write back saved keys, which the node then stores without judging them again.
 	 */
 	bool restores;
@@ -105,12 +117,14 @@ int client_connect(struct client *c);
 void client_login(struct client *c, struct response *a);
 
 /**
- * Waits for RETRY_NS, connects to the next endpoint or again to the first, and logs in. The calls
- * in progress fail with a temporary error.
+ * Continues an attempt to pause, connect to the next endpoint or again to the first, and log in.
+ * The calls in progress fail with a temporary error. Only the login blocks.
  *
- * @param a Receives the result, without data.
+ * @param timeout_ns The longest wait for an event, or RP_NEVER.
+ * @param a Receives the result of an attempt that has ended, without data.
+ * @return True if the attempt has ended. The next call then begins another attempt.
  */
-void client_fail_over(struct client *c, struct response *a);
+bool client_fail_over(struct client *c, uint64_t timeout_ns, struct response *a);
 
 /** Returns true if a call has failed because of its node or its connection, and can be repeated. */
 bool is_temporary(enum rp_grpc_code code);

@@ -49,6 +49,7 @@ static void on_watch_message(
 		if (x->outage_reported)
 			fprintf(stderr, "ringpostctl: reconnected to %s\n", x->client->endpoint);
 		x->outage_reported = false;
+		x->client->outage = (struct outage){0};
 	} else if (r->header) {
 		/* The watch has not asked for progress notifications, so there is no other cause.
 		 */
@@ -138,21 +139,32 @@ void consumer_open(struct consumer *x, struct client *c, const char *queue)
 	watch_start(x);
 }
 
+/* Continues the failover, and starts a new watch when the client has a node again. */
+static void watch_resume(struct consumer *x, uint64_t timeout_ns)
+{
+	struct response a;
+	bool has_ended = client_fail_over(x->client, timeout_ns, &a);
+
+	if (!has_ended)
+		return;
+	if (a.failed)
+		watch_end(x, is_temporary(a.code), a.text);
+	else
+		watch_start(x);
+}
+
 void consumer_wait(struct consumer *x, uint64_t timeout_ns)
 {
-	bool was_detached = x->state == CONSUMER_DETACHED;
 	struct response a = {0};
 
-	if (was_detached)
-		client_fail_over(x->client, &a);
+	if (x->state == CONSUMER_DETACHED)
+		watch_resume(x, timeout_ns);
 	else if (x->state == CONSUMER_WATCHING && x->client->user && !x->client->logged_in)
 		client_login(x->client, &a);
 	else
 		rp_loop_run_once(x->client->loop, timeout_ns);
 	if (a.failed)
 		watch_end(x, is_temporary(a.code), a.text);
-	else if (was_detached)
-		watch_start(x);
 }
 
 const Mvccpb__Event *consumer_next(struct consumer *x)

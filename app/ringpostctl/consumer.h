@@ -54,8 +54,8 @@ struct consumer {
 void consumer_open(struct consumer *x, struct client *c, const char *queue);
 
 /**
- * Runs one iteration of the event loop. If necessary, makes one attempt to resume the consumer or
- * to log in again instead.
+ * Runs one iteration of the event loop. If necessary, continues an attempt to resume the consumer,
+ * or logs in again instead.
  */
 void consumer_wait(struct consumer *x, uint64_t timeout_ns);
 

@@ -12,6 +12,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <base/util/rand.h>
+
 #include "client_priv.h"
 
 #define BACKOFF_MS_MIN 5u
@@ -33,9 +35,19 @@ void client_wake_node(struct rp_client *c, uint32_t moved)
 		eventfd_write(c->doorbell, 1);
 }
 
+/* Shortens a pause by up to half, so that the clients of a restarted node do not return in waves.
+ */
+static uint64_t with_jitter(const struct rp_client *c, uint64_t pause_ns)
+{
+	struct rp_rand rand = {client_now_ns(/* coarse= */ false) ^ (uintptr_t)c};
+
+	return pause_ns - rp_rand_below(&rand, pause_ns / 2);
+}
+
 void client_connection_close(struct rp_client *c)
 {
 	struct itimerspec timer = {0};
+	uint64_t pause_ns;
 
 	/* The node reclaims the memory when the socket closes, so the mapping goes first. */
 	shm_map_close(&c->map);
@@ -50,8 +62,9 @@ void client_connection_close(struct rp_client *c)
 	c->backoff_ms = c->status == RP_CLIENT_DENIED || c->status == RP_CLIENT_INVALID
 				? BACKOFF_MS_DENIED
 				: RP_MIN(RP_MAX(2 * c->backoff_ms, BACKOFF_MS_MIN), BACKOFF_MS_MAX);
-	timer.it_value.tv_sec = c->backoff_ms / 1000;
-	timer.it_value.tv_nsec = (long)(c->backoff_ms % 1000 * RP_NS_PER_MS);
+	pause_ns = with_jitter(c, c->backoff_ms * RP_NS_PER_MS);
+	timer.it_value.tv_sec = (time_t)(pause_ns / RP_NS_PER_S);
+	timer.it_value.tv_nsec = (long)(pause_ns % RP_NS_PER_S);
 	if (c->address.sun_path[0] != '\0')
 		timerfd_settime(c->timer, 0, &timer, NULL);
 }

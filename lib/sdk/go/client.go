@@ -34,8 +34,9 @@ const (
 
 // A Client is a connection to a cluster. Any number of goroutines can use a Client at the same time.
 type Client struct {
-	replyPrefix string        // of the subjects on which publications are confirmed
-	done        chan struct{} // closed by Close
+	replyPrefix string          // of the subjects on which publications are confirmed
+	done        <-chan struct{} // closed by stop
+	stop        func()          // ends the client's goroutines
 
 	// mu guards the remaining fields, and all sessions and jobs. Nothing blocks on the network while mu is locked.
 	mu           sync.Mutex
@@ -78,7 +79,7 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 
 	awaitEnd(sessions...)
-	close(c.done)
+	c.stop()
 	conn.Close()
 	return nil
 }
@@ -98,59 +99,74 @@ func awaitEnd(sessions ...*session) {
 // adopt makes a new connection the client's own.
 func (c *Client) adopt(conn *nats.Conn) {
 	for subject, handler := range map[string]nats.MsgHandler{eventPrefix + ">": c.onEvent, c.replyPrefix + "*": c.onReply} {
-		// These calls fail only on a closed connection, which redial replaces.
+		// These calls fail only on a closed connection, which stayConnected replaces.
 		if subscription, err := conn.Subscribe(subject, handler); err == nil {
 			_ = subscription.SetPendingLimits(-1, -1)
 		}
 	}
 	maxPayload := int(conn.MaxPayload())
 	c.mu.Lock()
-	isClosed := c.state == closed
+	defer c.mu.Unlock()
 	c.conn, c.maxPayload = conn, maxPayload
 	c.setState(online)
-	c.mu.Unlock()
-	if isClosed {
+}
+
+// stayConnected replaces each connection that ends, until the client is closed, which ends ctx.
+func (c *Client) stayConnected(ctx context.Context, d *dialer, conn *connection) {
+	// A node that accepts connections and closes them at once must not make the client spin.
+	var flapping backoff
+	for {
+		connectedAt := time.Now()
+		c.awaitLoss(conn)
+		d.learn(conn)
 		conn.Close()
+		if time.Since(connectedAt) > resumePauseMax {
+			flapping = backoff{}
+		} else {
+			sleep(ctx, flapping.next(0))
+		}
+		successor, err := d.dial(ctx, func(err error, _ bool) bool {
+			if handler := d.options.ReconnectErrCB; handler != nil {
+				handler(conn.Conn, err)
+			}
+			c.onDialError(err)
+			return true
+		})
+		if err != nil {
+			return
+		}
+		conn = successor
+		c.adopt(conn.Conn)
 	}
 }
 
-// redial replaces a closed connection. nats.go closes a connection after an error that it does not know, and the client
-// does so when its login is refused for good.
-func (c *Client) redial(old *nats.Conn) {
-	c.notice(old, offline)
-	options := old.Opts
-	options.Servers = slices.Concat(options.Servers, old.DiscoveredServers())
-	for delay := retryDelay; ; {
+// awaitLoss follows the state of a connection, until the connection ends or the client is closed.
+func (c *Client) awaitLoss(conn *connection) {
+	for {
 		select {
+		case <-conn.draining:
+			c.notice(conn.Conn, draining)
+		case <-conn.lost:
+			c.notice(conn.Conn, offline)
+			return
 		case <-c.done:
 			return
-		case <-time.After(delay):
-		}
-		conn, err := options.Connect()
-		if err == nil {
-			c.adopt(conn)
-			return
-		}
-		if c.onDialError(err) {
-			delay = refusedDelay
 		}
 	}
 }
 
-// notice sets the state of a connection, after the client has handled the messages that have arrived already.
+// notice waits until the client has handled the messages that have arrived already, and then sets the state.
 func (c *Client) notice(conn *nats.Conn, state connectionState) {
-	maxPayload := int(conn.MaxPayload())
-	apply := func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if conn == c.conn {
-			c.maxPayload = maxPayload
-			c.setState(state)
+	handled := make(chan struct{})
+	if conn.Barrier(func() { close(handled) }) == nil {
+		select {
+		case <-handled:
+		case <-c.done:
 		}
 	}
-	if conn.Barrier(apply) != nil {
-		apply()
-	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.setState(state)
 }
 
 func (c *Client) setState(state connectionState) {
@@ -187,5 +203,15 @@ func signal(wake chan<- struct{}) {
 	select {
 	case wake <- struct{}{}:
 	default:
+	}
+}
+
+// sleep waits for some time, and returns false if ctx ends first.
+func sleep(ctx context.Context, pause time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(pause):
+		return true
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,8 +26,6 @@ import (
 const (
 	// refusalPatience is how long the nodes may refuse the login before the refusal counts as final.
 	refusalPatience = 10 * time.Second
-	// refusedDelay is the pause between attempts after that, because each refusal costs a node a password hash.
-	refusedDelay = 2 * time.Second
 	// renewTimeout is half of the time that a node allows for a login.
 	renewTimeout = 5 * time.Second
 	// noToken stands in for a token that is missing. Without any token, the client would log in with its certificate.
@@ -36,8 +35,8 @@ const (
 var urlLogin = regexp.MustCompile(`[^/,]*@`)
 
 // A ConnectOption configures [Connect]. The options of nats.go also work, except that Connect refuses
-// nats.RetryOnFailedConnect, the limits on reconnecting, and the handlers of a disconnect, a reconnect, lame-duck mode and
-// a close.
+// nats.RetryOnFailedConnect, nats.ReconnectToServer, the limits on reconnecting, and the handlers of a disconnect, a
+// reconnect, lame-duck mode and a close. nats.Timeout limits the wait for a node's greeting.
 type ConnectOption = nats.Option
 
 // WithLogin logs in with the name and the password of an etcd user.
@@ -87,27 +86,23 @@ func WithTLS(config *tls.Config) ConnectOption {
 // If the nodes later refuse the login for 10 s, the client's workers and calls fail with [CodePermissionDenied], until a
 // node accepts the login again.
 func Connect(servers string, options ...ConnectOption) (*Client, error) {
-	return connect(servers, options, func(error) bool { return false })
+	return connect(context.Background(), servers, options, func(error, bool) bool { return false })
 }
 
 // ConnectWhenReady connects like [Connect], but waits for a node until ctx ends. A refused login or certificate ends the
-// wait at once. An attempt that is under way is completed, and ctx has no effect on the returned client.
+// wait at once. ctx has no effect on the returned client.
 func ConnectWhenReady(ctx context.Context, servers string, options ...ConnectOption) (*Client, error) {
 	if ctx == nil {
 		return nil, errNilContext()
 	}
 	var warning sync.Once
-	client, err := connect(servers, options, func(err error) bool {
-		if isRefusal(err) || isMisconfiguration(err) {
-			return false
+	isFutile := false
+	client, err := connect(ctx, servers, options, func(err error, haveAllFailed bool) bool {
+		isFutile = isFutile || isPermanent(err)
+		if haveAllFailed && !isFutile {
+			warning.Do(func() { slog.Warn("ringpost: cannot connect; still trying", "error", err) })
 		}
-		warning.Do(func() { slog.Warn("ringpost: cannot connect; still trying", "error", err) })
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(retryDelay):
-			return true
-		}
+		return !isFutile
 	})
 	if err != nil && ctx.Err() != nil {
 		return nil, fmt.Errorf("%w (%w)", err, ctx.Err())
@@ -115,67 +110,71 @@ func ConnectWhenReady(ctx context.Context, servers string, options ...ConnectOpt
 	return client, err
 }
 
-// connect calls awaitRetry after each failed attempt, and tries again if the result is true.
-func connect(servers string, options []ConnectOption, awaitRetry func(error) bool) (*Client, error) {
+// connect makes a client and its first connection.
+func connect(ctx context.Context, servers string, options []ConnectOption, retries retryPolicy) (*Client, error) {
 	servers = cmp.Or(servers, DefaultServer)
-	withoutLogins := urlLogin.ReplaceAllString(servers, "")
-	if err := checkServers(withoutLogins); err != nil {
+	nodes, err := parseServers(servers)
+	if err != nil {
 		return nil, err
 	}
+	settings, err := settingsOf(options)
+	if err != nil {
+		return nil, err
+	}
+	d := newDialer(nodes, settings)
+	conn, err := d.dial(ctx, retries)
+	if err != nil {
+		return nil, fmt.Errorf("ringpost: cannot connect to %s: %w; check that ringpostd listens there (nats.listen), "+
+			"and check the login and TLS options", urlLogin.ReplaceAllString(servers, ""), err)
+	}
+
+	lifetime, stop := context.WithCancel(context.Background())
 	c := &Client{
 		replyPrefix:  nats.NewInbox() + ".",
-		done:         make(chan struct{}),
+		done:         lifetime.Done(),
+		stop:         stop,
 		outbox:       outbox{wake: make(chan struct{}, 1)},
 		sessions:     map[uint64]*session{},
 		publications: map[uint64]chan<- error{},
 	}
 	c.spare.mu = &c.mu
-	settings, err := c.settingsOf(servers, options)
-	if err != nil {
-		return nil, err
-	}
-	for {
-		conn, err := settings.Connect()
-		if err == nil {
-			c.adopt(conn)
-			go c.write()
-			return c, nil
-		}
-		if !awaitRetry(err) {
-			return nil, fmt.Errorf("ringpost: cannot connect to %s: %w; check that ringpostd listens there (nats.listen), "+
-				"and check the login and TLS options", withoutLogins, err)
-		}
-	}
+	c.adopt(conn.Conn)
+	go c.write()
+	go c.stayConnected(lifetime, d, conn)
+	return c, nil
 }
 
-func checkServers(servers string) error {
-	for _, server := range splitServers(servers) {
+// parseServers converts URLs that are separated by commas.
+func parseServers(servers string) ([]node, error) {
+	var nodes []node
+	for server := range strings.SplitSeq(servers, ",") {
+		server = strings.TrimSuffix(strings.TrimSpace(server), "/")
+		if server == "" {
+			continue
+		}
 		complete := server
 		if !strings.Contains(server, "://") {
 			complete = "nats://" + server
 		}
 		parsed, err := url.Parse(complete)
 		if err != nil || parsed.Hostname() == "" || parsed.Scheme != "nats" && parsed.Scheme != "tls" {
-			return errorf(CodeInvalidArgument, "server URL %q is invalid; use nats://HOST:PORT or tls://HOST:PORT", server)
+			return nil, errorf(CodeInvalidArgument, "server URL %q is invalid; use nats://HOST:PORT or tls://HOST:PORT",
+				urlLogin.ReplaceAllString(server, ""))
 		}
+		parsed.Host = net.JoinHostPort(parsed.Hostname(), cmp.Or(parsed.Port(), strconv.Itoa(nats.DefaultPort)))
+		nodes = append(nodes, node{url: *parsed})
 	}
-	return nil
-}
-
-func splitServers(servers string) []string {
-	var urls []string
-	for server := range strings.SplitSeq(servers, ",") {
-		if server = strings.TrimSuffix(strings.TrimSpace(server), "/"); server != "" {
-			urls = append(urls, server)
-		}
+	if len(nodes) == 0 {
+		return parseServers(DefaultServer)
 	}
-	return urls
+	return nodes, nil
 }
 
 // settingsOf combines the client's defaults, the application's options, and the settings on which the client depends.
-func (c *Client) settingsOf(servers string, options []ConnectOption) (*nats.Options, error) {
+func settingsOf(options []ConnectOption) (*nats.Options, error) {
 	defaults := []nats.Option{
-		nats.MaxReconnects(-1), nats.ReconnectWait(retryDelay), nats.ReconnectJitter(retryDelay, retryDelay),
+		// Without a ReconnectWait of the application, the client backs off.
+		nats.MaxReconnects(-1), nats.ReconnectWait(0),
 		// These options detect a node that is frozen or cut off.
 		nats.PingInterval(time.Second), nats.MaxPingsOutstanding(3),
 		nats.FlusherTimeout(10 * time.Second), nats.ReconnectOnFlusherError(),
@@ -183,7 +182,6 @@ func (c *Client) settingsOf(servers string, options []ConnectOption) (*nats.Opti
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}),
 	}
 	s := nats.GetDefaultOptions()
-	s.Servers = splitServers(servers)
 	for _, option := range slices.Concat(defaults, options) {
 		if option == nil {
 			continue
@@ -200,19 +198,6 @@ func (c *Client) settingsOf(servers string, options []ConnectOption) (*nats.Opti
 	// A session sends again what a disconnect has lost, so nats.go need not buffer anything.
 	s.ReconnectBufSize = -1
 	s.NoCallbacksAfterClientClose = false
-	s.DisconnectedErrCB = func(conn *nats.Conn, _ error) { c.notice(conn, offline) }
-	s.ReconnectedCB = func(conn *nats.Conn) { c.notice(conn, online) }
-	s.LameDuckModeHandler = func(conn *nats.Conn) { c.notice(conn, draining) }
-	s.ClosedCB = func(conn *nats.Conn) { go c.redial(conn) }
-	applicationHandler := s.ReconnectErrCB
-	s.ReconnectErrCB = func(conn *nats.Conn, err error) {
-		if applicationHandler != nil {
-			applicationHandler(conn, err)
-		}
-		if c.onDialError(err) {
-			conn.Close() // redial continues at a slower pace.
-		}
-	}
 	return &s, nil
 }
 
@@ -226,6 +211,8 @@ func checkSettings(s *nats.Options) error {
 		return errorf(CodeInvalidArgument, "nats.RetryOnFailedConnect is not supported; use ConnectWhenReady to wait for a node")
 	case !s.AllowReconnect || s.MaxReconnect >= 0:
 		return errorf(CodeInvalidArgument, "a client reconnects until it is closed; remove nats.NoReconnect and nats.MaxReconnects")
+	case s.ReconnectToServerCB != nil:
+		return errorf(CodeInvalidArgument, "a client chooses its nodes itself; remove nats.ReconnectToServer")
 	case hasHandler:
 		return errorf(CodeInvalidArgument,
 			"a client handles disconnects, reconnects, lame-duck mode and closes itself; remove the handlers of nats.go")
@@ -249,6 +236,9 @@ func isMisconfiguration(err error) bool {
 	return isUntrusted || errors.Is(err, nats.ErrSecureConnWanted) || errors.Is(err, nats.ErrTokenAlreadySet)
 }
 
+// isPermanent reports whether an attempt has failed for a cause that waiting does not remove.
+func isPermanent(err error) bool { return isRefusal(err) || isMisconfiguration(err) }
+
 // An outage is what the client knows about the time since its last connection.
 type outage struct {
 	isLogged bool
@@ -258,20 +248,18 @@ type outage struct {
 	err error
 }
 
-// onDialError records a failed attempt to reconnect, and reports whether the login is refused for good.
-func (c *Client) onDialError(err error) bool {
+// onDialError records a failed attempt to reconnect.
+func (c *Client) onDialError(err error) {
 	c.mu.Lock()
 	wasLogged := c.outage.isLogged
 	c.outage.isLogged = true
 	if isRefusal(err) {
 		c.outage.addRefusal(err, time.Now())
 	}
-	isFinal := c.outage.err != nil
 	c.mu.Unlock()
 	if !wasLogged {
 		slog.Warn("ringpost: cannot reconnect; still trying", "error", err)
 	}
-	return isFinal
 }
 
 func (o *outage) addRefusal(cause error, now time.Time) {

@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from nats.aio.msg import Msg
 
+from ._backoff import PAUSE_MAX_S, RESUME_PAUSE_MAX_S, Backoff
 from ._dialer import Dialer, DialError, Socket, log
 from ._protocol import JobError, client_error, header_bytes
 
@@ -22,12 +23,8 @@ TICK_S = 0.2
 _FLUSH_S = 2
 # How long a node that has sent a session away may take to confirm the open requests and close the connection.
 _MOVE_S = 1
-_BACKOFF_MIN_S = 0.02
-_BACKOFF_MAX_S = 0.5
 # How long the nodes may refuse the login before the refusal counts as final.
 _REFUSED_S = 10
-# The pause between attempts after that, because each refusal costs a node a password hash and a log line.
-_REFUSED_BACKOFF_S = 2
 # How long a server may take to answer the first `open` of a session.
 _UNANSWERED_S = 30
 _HEADER_FRAME_BYTES = len(b"NATS/1.0\r\n\r\n")
@@ -103,7 +100,6 @@ class Connection:
         self._closed = False
         # The code and the reason with which all work fails until the next connection, if waiting is futile.
         self._failure: tuple[str, str] | None = None
-        self._backoff_s = 0.0
         self._discarding: set[asyncio.Task[None]] = set()
         self._timer = self.loop.call_later(TICK_S, self._tick)
         self._task = self.loop.create_task(self._run(socket))
@@ -199,14 +195,19 @@ class Connection:
         await socket.flush()
 
     async def _run(self, socket: Socket) -> None:
+        # A node that accepts connections and closes them at once must not make the client spin.
+        flapping = Backoff()
         while True:
+            connected_at = time.monotonic()
             await self._serve(socket)
             if self._closed:
                 return
             log.info("the connection to %s:%d has ended; reconnecting", *socket.address)
             self._dialer.learn(socket)
-            if time.monotonic() - socket.created_at > _BACKOFF_MAX_S:
-                self._backoff_s = 0.0
+            if time.monotonic() - connected_at > RESUME_PAUSE_MAX_S:
+                flapping = Backoff()
+            else:
+                await asyncio.sleep(flapping.next(0))
             successor = await self._redial()
             if successor is None:
                 return
@@ -216,24 +217,29 @@ class Connection:
         """Returns the next connection, or None after close(). A final failure does not end the attempts."""
         level = logging.WARNING
         refused_since = math.inf
+
+        def retries(error: DialError) -> float:
+            nonlocal level, refused_since
+            if error.is_complete:
+                log.log(level, "%s; still trying", error)
+                level = logging.DEBUG
+            now = time.monotonic()
+            refused_since = min(refused_since, now) if error.is_refusal else math.inf
+            if now - refused_since >= _REFUSED_S:
+                self._failure = ("PERMISSION_DENIED", f"the login has been refused for {_REFUSED_S} s: {error}")
+            return math.inf
+
         while not self._closed:
-            await asyncio.sleep(_REFUSED_BACKOFF_S if self._failure else self._backoff_s)
-            self._backoff_s = min(2 * self._backoff_s or _BACKOFF_MIN_S, _BACKOFF_MAX_S)
             try:
-                socket = await self._dialer.dial()
+                socket = await self._dialer.dial(retries)
                 if not self._closed:  # asyncio.wait_for() can swallow the cancellation by close().
                     return socket
                 await socket.discard()
-            except DialError as error:
-                log.log(level, "%s; still trying", error)
-                now = time.monotonic()
-                refused_since = min(refused_since, now) if error.is_refusal else math.inf
-                if now - refused_since >= _REFUSED_S:
-                    self._failure = ("PERMISSION_DENIED", f"the login has been refused for {_REFUSED_S} s: {error}")
             except Exception as error:
                 log.log(level, "the client cannot reconnect", exc_info=error)
+                level = logging.DEBUG
                 self._failure = ("INTERNAL", f"the client cannot reconnect: {error!r}")
-            level = logging.DEBUG
+                await asyncio.sleep(PAUSE_MAX_S)
         return None
 
     async def _serve(self, socket: Socket) -> None:

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds a node that accepts a NATS connection."""
+"""Finds a node that accepts a NATS connection. docs/reference/nats-jobs.md, "Reconnecting", has the rules.
+
+A client cannot tell a busy node from one that has frozen. So the dialer does not choose between waiting and leaving:
+the dialer keeps a slow attempt, and tries the next node beside it. Each node has one task with its own backoff, and the
+first login wins.
+"""
 import asyncio
 import contextlib
 import inspect
@@ -19,6 +24,8 @@ from typing import Any
 from nats.aio.client import Client as Nats
 from nats.errors import SecureConnWantedError, StaleConnectionError
 
+from ._backoff import Backoff
+
 log = logging.getLogger("ringpost")
 
 Path = str | os.PathLike[str]
@@ -26,16 +33,20 @@ Address = tuple[str, int]
 Token = str | Callable[[], str | Awaitable[str]]
 
 DEFAULT_SERVER = "nats://localhost:4222"
+# The time for a node's greeting, which even a busy node sends at once.
 _CONNECT_S = 5
-# The next node is tried after this time, so that a silent node does not use up the time for resuming.
-_STAGGER_S = 0.25
+# This exceeds the 10 s that a node allows for a login, so a live node is the side that ends a slow attempt.
+_LOGIN_S = 12
+# The next node is tried when an attempt has failed, or after one of these times. The second time is longer, because a
+# second login adds to the load of a busy cluster.
+_STAGGER_BEFORE_GREETING_S = 0.25
+_STAGGER_AFTER_GREETING_S = 2
 _CLOSE_S = 1
 # A connection ends after this many unanswered pings, which are a second apart. On a slow network a ping can wait
 # longer behind one large message, so the limit doubles whenever a young connection ends in that way.
 _PINGS_MIN = 3
 _PINGS_MAX = 48
 _YOUNG_S = 60
-_WAIT_RETRY_S = 0.2
 
 _sockets: weakref.WeakSet["Socket"] = weakref.WeakSet()
 
@@ -46,17 +57,28 @@ class DialError(ConnectionError):
     Attributes:
         is_refusal: A node has refused the password, the token or the client certificate.
         is_misconfigured: The client has refused a node, because of its certificate or its lack of TLS.
+        is_complete: Every node has failed at least once.
     """
 
     is_refusal = False
     is_misconfigured = False
+    is_complete = False
+
+
+# Learns of each failed attempt, and returns the seconds within which that node may be tried again.
+RetryPolicy = Callable[[DialError], float]
+
+
+class _TokenError(Exception):
+    """Reports that the application's function has not returned a first token."""
 
 
 class Socket(Nats):
     """One NATS connection, which never reconnects. The future `lost` tells that the connection has ended."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, on_greeting: Callable[[], None]) -> None:
         super().__init__()
+        self._on_greeting = on_greeting
         self.address = address
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.draining = False
@@ -93,6 +115,13 @@ class Socket(Nats):
         self._pending_data_size = 0
         self.abandon()
         await super()._close(status, do_cbs)
+
+    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+        # A busy node queues the TLS handshake and the login. A client that left meanwhile would waste the node's work.
+        if initial_connection:
+            self.options["connect_timeout"] = _LOGIN_S
+            self._on_greeting()
+        await super()._process_info(info, initial_connection)
 
     async def _on_error(self, error: Exception) -> None:
         if not self.is_connected and not self.is_closed:
@@ -141,6 +170,10 @@ class Dialer:
         self._options = {"user": user, "password": password, "tls": tls}
         self._token = None if callable(token) else token
         self._token_function = token if callable(token) else None
+        self._renewing = asyncio.Lock()
+        self._renewed_at = -math.inf
+        # Why the latest call of the token function has failed.
+        self.token_failure: Exception | None = None
         self._configured = [(url.hostname or "", url.port or 4222) for url in urls]
         # The nodes that the cluster has announced, each with the name that its certificate must have.
         self._announced: dict[Address, str] = {}
@@ -161,82 +194,58 @@ class Dialer:
         """Makes the first connection, and waits for a node as long as the application allows. Raises DialError."""
         deadline = time.monotonic() + self._wait_s
         level = logging.WARNING
-        while True:
-            try:
-                return await self.dial()
-            except DialError as error:
-                if error.is_refusal or error.is_misconfigured or time.monotonic() >= deadline:
-                    raise
+
+        def retries(error: DialError) -> float:
+            nonlocal deadline, level
+            if error.is_refusal or error.is_misconfigured:
+                deadline = -math.inf
+            left_s = deadline - time.monotonic()
+            if left_s > 0 and error.is_complete:
                 log.log(level, "%s; still trying", error)
                 level = logging.DEBUG
-            await asyncio.sleep(_WAIT_RETRY_S)
+            return left_s
 
-    async def dial(self) -> Socket:
-        """Tries each node once, and the node of the previous connection last. Raises DialError."""
-        failures = []
-        errors: list[BaseException] = []
-        try:
-            await self._renew_token()
-        except Exception as failure:
-            # The earlier token may still be valid. If it is not, the nodes refuse it.
-            failures.append(f"the token function has failed: {failure!r}")
-            if self._token is None:
-                raise DialError(f"cannot connect to Ringpost, because {failures[0]}") from failure
-            log.info("%s; using the previous token", failures[0])
-        addresses = [*self._configured, *self._announced]
+        return await self.dial(retries)
+
+    async def dial(self, retries: RetryPolicy) -> Socket:
+        """Returns the first connection that logs in. Raises DialError when `retries` has given up every node."""
+        addresses = list(dict.fromkeys([*self._configured, *self._announced]))
         random.shuffle(addresses)
         addresses.sort(key=lambda address: address == self._previous)
-        attempts: dict[asyncio.Task[Socket], Address] = {}
-        try:
-            while addresses or attempts:
-                if addresses:
-                    attempts[asyncio.create_task(self._open(addresses[0]))] = addresses[0]
-                    del addresses[0]
-                done, _ = await asyncio.wait(attempts, timeout=_STAGGER_S, return_when=asyncio.FIRST_COMPLETED)
-                for attempt in done:
-                    host, port = attempts.pop(attempt)
-                    error = attempt.exception()
-                    if error is None:
-                        return attempt.result()
-                    if isinstance(error, RuntimeError):
-                        raise error  # The process cannot start the thread that looks up a name.
-                    errors.append(error)
-                    failures.append(f"{host}:{port}: {str(error) or f'no response within {_CONNECT_S} s'}")
-        finally:
-            for attempt in attempts:
-                attempt.cancel()
-            for result in await asyncio.gather(*attempts, return_exceptions=True):
-                if isinstance(result, Socket):
-                    await result.discard()
-        summary = DialError(f"cannot connect to Ringpost ({'; '.join(failures)}); check that ringpostd listens "
-                            "there (nats.listen), and check the login and TLS options")
-        summary.is_refusal = any(map(_is_refusal, errors))
-        summary.is_misconfigured = any(isinstance(e, (ssl.SSLCertVerificationError, SecureConnWantedError)) for e in errors)
-        raise summary
+        return await _Search(self, addresses, retries).run()
 
-    async def _renew_token(self) -> None:
+    async def renew_token(self, stale_at: float) -> None:
+        """Calls the token function, unless the attempt at another node has done so since `stale_at`."""
         if not self._token_function:
             return
-        token = await asyncio.wait_for(_call_function(self._token_function), _CONNECT_S)
-        if not isinstance(token, str) or not token:
-            raise TypeError(f"the token must be a string that is not empty, but has the type {type(token).__name__}")
-        self._token = token
+        async with self._renewing:
+            if self._renewed_at <= stale_at:
+                try:
+                    self._token = await _fetch_token(self._token_function)
+                except Exception as failure:
+                    # The earlier token may still be valid. If it is not, the nodes refuse it.
+                    log.info("the token function has failed: %r", failure)
+                    self.token_failure = failure
+                else:
+                    self.token_failure = None
+                self._renewed_at = time.monotonic()
+        if self._token is None:
+            raise _TokenError from self.token_failure
 
-    async def _open(self, address: Address) -> Socket:
+    async def open(self, address: Address, on_greeting: Callable[[], None]) -> Socket:
         """Connects to a node. Each IP address of the node has its own timeout, which begins after the lookup."""
         *others, last = await _look_up(address)
         for ip in others:
             try:
-                return await self._open_ip(address, ip)
+                return await self._open_ip(Socket(address, on_greeting), ip)
             except (OSError, asyncio.TimeoutError) as error:
                 if isinstance(error, ssl.SSLError):
                     raise  # The node has answered.
-        return await self._open_ip(address, last)
+        return await self._open_ip(Socket(address, on_greeting), last)
 
-    async def _open_ip(self, address: Address, ip: str) -> Socket:
-        socket = Socket(address)
+    async def _open_ip(self, socket: Socket, ip: str) -> Socket:
         try:
-            await socket.open(ip, tls_hostname=self._announced.get(address, address[0]),
+            await socket.open(ip, tls_hostname=self._announced.get(socket.address, socket.address[0]),
                               max_outstanding_pings=self._pings, token=self._token, **self._options)
             if not socket.is_connected:
                 raise ConnectionError("the node closed the connection during the login")
@@ -244,6 +253,92 @@ class Dialer:
             await socket.discard()
             raise
         return socket
+
+
+class _Search:
+    """One call of Dialer.dial()."""
+
+    def __init__(self, dialer: Dialer, addresses: list[Address], retries: RetryPolicy) -> None:
+        self._dialer = dialer
+        self._addresses = addresses
+        self._retries = retries
+        self._started_at = time.monotonic()
+        # The task of a node starts at its event. The last event has no task.
+        self._turns = [asyncio.Event() for _ in range(len(addresses) + 1)]
+        self._errors: dict[Address, Exception] = {}
+        # asyncio.wait_for() can swallow the cancellation of a task, so the tasks also check this flag.
+        self._is_over = False
+
+    async def run(self) -> Socket:
+        self._turns[0].set()
+        tasks = {asyncio.create_task(self._try_node(index)) for index in range(len(self._addresses))}
+        try:
+            while tasks:
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                task = done.pop()
+                tasks.remove(task)
+                if socket := task.result():
+                    return socket
+        finally:
+            self._is_over = True
+            for task in tasks:
+                task.cancel()
+            for result in await asyncio.gather(*tasks, return_exceptions=True):
+                if isinstance(result, Socket):
+                    await result.discard()
+        raise self._summary() from self._dialer.token_failure
+
+    async def _try_node(self, index: int) -> Socket | None:
+        """Makes the attempts at one node, and gives the next node its turn. Returns None after giving up."""
+        address, next_turn = self._addresses[index], self._turns[index + 1]
+        await self._turns[index].wait()
+        backoff = Backoff()
+        token_stale_at = self._started_at
+        while not self._is_over:
+            try:
+                await self._dialer.renew_token(token_stale_at)
+                return await self._attempt(address, next_turn)
+            except RuntimeError:
+                raise  # The process cannot start the thread that looks up a name.
+            except Exception as error:
+                self._errors[address] = error
+            next_turn.set()
+            token_stale_at = time.monotonic()
+            left_s = 0 if self._is_over else self._retries(self._summary())
+            if left_s <= 0:
+                break
+            await asyncio.sleep(min(backoff.next(time.monotonic() - self._started_at), left_s))
+        return None
+
+    async def _attempt(self, address: Address, next_turn: asyncio.Event) -> Socket:
+        loop = asyncio.get_running_loop()
+        stagger = loop.call_later(_STAGGER_BEFORE_GREETING_S, next_turn.set)
+
+        def on_greeting() -> None:
+            nonlocal stagger
+            stagger.cancel()
+            stagger = loop.call_later(_STAGGER_AFTER_GREETING_S, next_turn.set)
+
+        try:
+            return await self._dialer.open(address, on_greeting)
+        finally:
+            stagger.cancel()
+
+    def _summary(self) -> DialError:
+        """Describes the latest failure of each node."""
+        errors = self._errors.values()
+        failures = [f"{host}:{port}: {str(error) or 'no response in time'}" for (host, port), error in self._errors.items()]
+        if self._dialer.token_failure:
+            failures.insert(0, f"the token function has failed: {self._dialer.token_failure!r}")
+        if self._dialer.token_failure and any(isinstance(error, _TokenError) for error in errors):
+            summary = DialError(f"cannot connect to Ringpost, because {failures[0]}")
+        else:
+            summary = DialError(f"cannot connect to Ringpost ({'; '.join(failures)}); check that ringpostd listens "
+                                "there (nats.listen), and check the login and TLS options")
+        summary.is_refusal = any(map(_is_refusal, errors))
+        summary.is_misconfigured = any(isinstance(e, (ssl.SSLCertVerificationError, SecureConnWantedError)) for e in errors)
+        summary.is_complete = len(errors) == len(self._addresses)
+        return summary
 
 
 async def _look_up(address: Address) -> list[str]:
@@ -257,6 +352,13 @@ async def _look_up(address: Address) -> list[str]:
         return [host]
     found = await asyncio.get_running_loop().getaddrinfo(host, port, type=SOCK_STREAM)
     return [str(target[0]) for *_, target in found]
+
+
+async def _fetch_token(function: Callable[[], object]) -> str:
+    token = await asyncio.wait_for(_call_function(function), _CONNECT_S)
+    if not isinstance(token, str) or not token:
+        raise TypeError(f"the token must be a string that is not empty, but has the type {type(token).__name__}")
+    return token
 
 
 async def _call_function(function: Callable[[], object]) -> object:

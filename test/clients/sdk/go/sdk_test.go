@@ -223,6 +223,7 @@ func TestConnectErrorsHaveRemedies(t *testing.T) {
 func TestConnectRefusesOptionsThatCannotWork(t *testing.T) {
 	for _, options := range [][]nats.Option{
 		{nats.RetryOnFailedConnect(true)}, {nats.NoReconnect()}, {nats.MaxReconnects(5)}, {nats.ClosedHandler(func(*nats.Conn) {})},
+		{nats.ReconnectToServer(func([]nats.Server, nats.ServerInfo) (*nats.Server, time.Duration) { return nil, 0 })},
 		{ringpost.WithTokenFunc(nil)}, {ringpost.WithLogin("u", "p"), ringpost.WithToken("t")},
 	} {
 		_, err := ringpost.Connect(os.Getenv("RP_NATS"), options...)

@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The pauses between attempts to connect. docs/reference/nats-jobs.md, "Reconnecting", has the rule."""
+import random
+
+_FIRST_PAUSE_S = 0.02
+# The default of queues.resume_ms. For this long, a pause is at most RESUME_PAUSE_MAX_S.
+_RESUME_S = 5
+RESUME_PAUSE_MAX_S = 0.5
+PAUSE_MAX_S = 2
+
+# The processes of an application may share a seed, or the state that a fork has copied.
+_random = random.SystemRandom()
+
+
+class Backoff:
+    """Doubles the pause after each failure."""
+
+    def __init__(self) -> None:
+        self._ceiling_s = 0.0
+
+    def next(self, outage_s: float) -> float:
+        """Returns the next pause of an outage that has lasted for some time.
+
+        The pause is random, so that the clients of a restarted node do not return in waves.
+        """
+        limit_s = RESUME_PAUSE_MAX_S if outage_s < _RESUME_S else PAUSE_MAX_S
+        self._ceiling_s = min(max(2 * self._ceiling_s, _FIRST_PAUSE_S), limit_s)
+        return _random.uniform(self._ceiling_s / 2, self._ceiling_s)
