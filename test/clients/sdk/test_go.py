@@ -14,7 +14,7 @@ TESTS = "test/clients/sdk/go"
 
 def test_vet():
     # Vetting the SDK's own folder also compiles the examples.
-    for folder in ("lib/sdk/go", TESTS, "tools/benchlib/jobload"):
+    for folder in ("lib/sdk/go", TESTS, "tools/benchlib/jobload", "tools/benchlib/storm"):
         toolchains.go(folder, "vet", ".")
 
 

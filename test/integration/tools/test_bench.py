@@ -82,6 +82,14 @@ def test_appliance_tokens():
 
 
 @pytest.mark.long
+@pytest.mark.downloads
+def test_appliance_restart():
+    need_root()
+    need("go", "nats-server", "ethtool")
+    assert "not measured" not in bench("appliance", "--only", "restart")
+
+
+@pytest.mark.long
 def test_appliance_keeps_the_recorded_groups(tmp_path):
     page = tmp_path / "appliance.md"
     bench("appliance", "--only", "regression", "--baseline", build.folder(), "--output", page)

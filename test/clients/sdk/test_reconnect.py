@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: Apache-2.0
+"""How our clients find a node again (docs/reference/nats-jobs.md, "Reconnecting")."""
+import select
+import socket
+import subprocess
+import time
+
+import pytest
+
+from clients.programs import DOWNLOADS
+from clients.sdk.drivers import DRIVERS, Requester, Worker, chunks
+from clients.sdk.proxy import UP, Proxy
+from harness import toolchains
+from harness.cluster import Cluster
+from harness.common import WAIT_S, wait_until
+from harness.nats_wire import connect, with_listeners
+from harness.users import PASSWORD, AuthCluster, User
+
+pytestmark = DOWNLOADS
+
+# This is longer than the clients wait for a greeting, and shorter than a node waits for a login.
+BUSY_S = 5.5
+GREETING = b'INFO {"max_payload":1048576,"headers":true,"proto":1}\r\n'
+
+
+@pytest.fixture(params=["python", "go"])
+def sdk(request):
+    return DRIVERS[request.param]()
+
+
+@pytest.fixture
+def node(start):
+    node, = start(with_listeners(Cluster(nodes=1))).nodes
+    connect(node.nats).close()
+    return node
+
+
+@pytest.fixture
+def listen(enter):
+    """Returns a function that opens a listening socket, and returns the socket with its address."""
+    def make(port=0):
+        server = enter(socket.create_server(("127.0.0.1", port)))
+        server.settimeout(WAIT_S)
+        return server, f"127.0.0.1:{server.getsockname()[1]}"
+    return make
+
+
+def is_open(sock):
+    """Discards the input that has arrived, and returns whether more can follow."""
+    try:
+        while sock.recv(65536, socket.MSG_DONTWAIT):
+            pass
+    except BlockingIOError:
+        return True
+    except ConnectionResetError:
+        pass
+    return False
+
+
+def assert_backs_off(server):
+    """Hangs up on a client. Its pauses are at least 10, 20, 40, 80 and 160 ms, and then 250 ms each."""
+    server.accept()[0].close()
+    began = time.monotonic()
+    for _ in range(14):
+        server.accept()[0].close()
+    assert time.monotonic() - began > 2.5
+
+
+def test_the_pauses_grow(enter, listen, sdk):
+    server, address = listen()
+    enter(Requester(sdk, address, wait="1"))
+    assert_backs_off(server)
+
+
+def test_a_slow_login_is_awaited(enter, node, sdk):
+    proxy = enter(Proxy(node.nats))
+    proxy.hidden = b"connect_urls"
+    requester = enter(Requester(sdk, proxy.url))
+    requester.wait("ready")
+    with proxy.holding(UP):
+        proxy.cut()
+        time.sleep(BUSY_S)
+    enter(Worker(sdk, node.nats, "slow"))
+    requester.expect(requester.start("slow", "chunks:1:1:0"), chunks(1))
+    assert proxy.seen[UP].count(b"CONNECT {") == 2
+
+
+def test_another_node_is_tried_beside_a_slow_login(enter, listen, sdk):
+    (first, first_address), (second, second_address) = listen(), listen()
+    enter(Requester(sdk, f"{first_address},{second_address}", wait="1"))
+    waiting, attempts = [first, second], []
+    while waiting:
+        server, *_ = select.select(waiting, [], [], WAIT_S)[0]
+        waiting.remove(server)
+        attempts.append(enter(server.accept()[0]))
+        attempts[-1].sendall(GREETING)
+    earlier, later = attempts
+    assert later.recv(65536).startswith(b"CONNECT ")
+    assert is_open(earlier)
+    later.sendall(b"PONG\r\n")
+    wait_until("the client has left the slower node", lambda: not is_open(earlier))
+
+
+def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze, sdk):
+    cluster = start(with_listeners(Cluster(nodes=2)))
+    own, other = cluster.nodes
+    watcher = connect(own.nats)
+    wait_until("the node announces its peer", lambda: watcher.flush() or len(watcher.infos[-1]["connect_urls"]) == 2)
+    enter(Requester(sdk, own.nats)).wait("ready")
+    with freeze(own):
+        wait_until("the client has moved", lambda: other.stat("nats_connections") == 1)
+
+
+def test_ringpostctl_work_backs_off_and_returns(enter, listen, node):
+    worker = enter(subprocess.Popen(node.ctl_command("work", "jobs", "--", "cat", endpoints=node.client)))
+    try:
+        node.wait_registered("jobs")
+        node.kill()
+        server, _ = listen(node.port)
+        assert_backs_off(server)
+        server.close()
+        node.start()
+        node.wait_registered("jobs")
+    finally:
+        worker.kill()
+
+
+def test_a_crowd_returns_after_a_restart(enter, start, ca):
+    clients, users = 200, 4
+    program = toolchains.go_build("tools/benchlib/storm")
+    node, = start(with_listeners(AuthCluster(tls=ca.server_options(), data_dir="data"), "tls: true")).nodes
+    root = User(node, "root")
+    for name in (f"user{i}" for i in range(users)):
+        root.add_user(name, readwrite=[f"/q/{name}/"])
+    crowd = enter(subprocess.Popen(
+        [program, f"-server={node.nats}", f"-ca={ca.cert}", f"-clients={clients}", f"-users={users}", f"-password={PASSWORD}"],
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+    assert crowd.stdout.readline() == "ready\n"
+
+    node.kill()
+    print(file=crowd.stdin, flush=True)
+    node.start()
+    assert int(crowd.stdout.readline()) == clients
+    assert node.stat("nats_handshakes") <= 1.5 * clients
+    assert node.stat("auth_hashes") <= 3 * users
+    wait_until("all workers are back", lambda: node.stat("queue_consumers") == clients)
