@@ -226,7 +226,7 @@ static void leave_walks(struct rp_nats_conn *conn)
 	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++)
 		rp_list_walk_skip(&all->walks[kind], &conn->protocol.link);
 	/* The next largest connection is unknown, so the survey has to be repeated. */
-	if (all->survey.largest == conn || all->survey.largest_stuck == conn) {
+	if (all->survey.largest == conn || all->survey.worst_stalled == conn) {
 		all->survey = (struct nats_memory_survey){0};
 		all->walks[WALK_MEMORY] = (struct rp_list_walk){0};
 	}
@@ -853,15 +853,31 @@ static struct rp_nats_conn *larger_of(struct rp_nats_conn *a, struct rp_nats_con
 	return a && a->memory_bytes >= b->memory_bytes ? a : b;
 }
 
+/*
+ * Returns a stalled connection's memory, multiplied by the duration of the stall. A healthy reader
+ * stalls too, but only for a round trip. The survey cannot wait until a stall is long, because a
+ * publisher can fill the memory within milliseconds.
+ */
+static uint64_t stall_weight(const struct rp_nats_conn *conn)
+{
+	uint64_t stall_ms = (conn->nats->now_ns - conn->output.stalled_ns) / RP_NS_PER_MS;
+
+	return conn->memory_bytes * (stall_ms + 1);
+}
+
 /* Adds a connection to the survey that finds the victim. */
 static void survey_memory(struct rp_nats_conn *conn)
 {
 	struct nats_memory_survey *survey = &conn->nats->protocol.survey;
 
 	survey->largest = larger_of(survey->largest, conn);
-	if (nats_output_is_stuck(conn)) {
-		survey->largest_stuck = larger_of(survey->largest_stuck, conn);
-		survey->stuck_bytes += conn->memory_bytes;
+	/* A closed connection keeps the time of its stall after its output has been discarded. */
+	if (conn->output.stalled_ns && nats_output_bytes(conn) > 0) {
+		const struct rp_nats_conn *worst = survey->worst_stalled;
+
+		if (!worst || stall_weight(conn) > stall_weight(worst))
+			survey->worst_stalled = conn;
+		survey->stalled_bytes += conn->memory_bytes;
 	}
 	if (nats_is_anonymous(conn))
 		survey->anonymous_bytes += conn->memory_bytes;
@@ -870,8 +886,8 @@ static void survey_memory(struct rp_nats_conn *conn)
 /* Closes the connection that a complete survey blames. */
 static void close_largest(struct rp_nats *nats, const struct nats_memory_survey *survey)
 {
-	struct rp_nats_conn *victim = survey->largest, *largest_stuck = survey->largest_stuck;
-	uint64_t stuck_bytes = survey->stuck_bytes;
+	struct rp_nats_conn *victim = survey->largest;
+	uint64_t stalled_bytes = survey->stalled_bytes;
 	/* The anonymous connections may have gone since the survey began. */
 	uint64_t anonymous_bytes = nats->protocol.anonymous.count > 0 ? survey->anonymous_bytes : 0;
 	const char *why = "uses the most";
@@ -879,13 +895,13 @@ static void close_largest(struct rp_nats *nats, const struct nats_memory_survey 
 	if (!victim)
 		return;
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */
-	if (anonymous_bytes > RP_MAX(victim->memory_bytes, stuck_bytes)) {
+	if (anonymous_bytes > RP_MAX(victim->memory_bytes, stalled_bytes)) {
 		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
 		return;
 	}
 	/* The clients that do not read count as one too, and cannot push out a healthy client. */
-	if (largest_stuck && stuck_bytes > victim->memory_bytes) {
-		victim = largest_stuck;
+	if (stalled_bytes > victim->memory_bytes) {
+		victim = survey->worst_stalled;
 		why = "does not read its messages";
 	}
 	/* A closed connection returns its memory when its commands have their results. */

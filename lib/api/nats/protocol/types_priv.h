@@ -35,8 +35,10 @@ enum conn_walk {
 /** What WALK_MEMORY has found so far. */
 struct nats_memory_survey {
 	bool is_open; /**< The walk has begun, and its result has not been used. */
-	struct rp_nats_conn *largest, *largest_stuck;
-	uint64_t anonymous_bytes, stuck_bytes;
+	struct rp_nats_conn *largest;
+	/** Of the stalled connections, the one that has held the most memory for the longest. */
+	struct rp_nats_conn *worst_stalled;
+	uint64_t anonymous_bytes, stalled_bytes;
 };
 
 struct nats_shard_protocol {

@@ -262,11 +262,28 @@ static void clients_that_do_not_read_give_way_to_a_larger_one(void **state)
 		deaf->socket.is_deaf = true;
 	}
 	publish(healthy, "news", .raw_payload = random_bytes(400 * KIB));
-	pass_ms(200);
 	assert_int_equal(counters()->slow_clients, 0);
 	publish(healthy, "other", .raw_payload = random_bytes(MIB + 200 * KIB));
 	assert_false(is_closed(healthy));
 	assert_true(count_logged("*nats.memory_bytes is exhausted*does not read*") > 0);
+}
+
+static void a_frozen_reader_gives_way_to_a_larger_one_that_has_just_stalled(void **state)
+{
+	struct client *publisher = connect_client();
+	struct client *frozen = connect_client(), *busy = connect_client();
+
+	limit_memory(3 * MIB);
+	say(frozen, "SUB old 1\r\n");
+	say(busy, "SUB new 1\r\n");
+	frozen->socket.is_deaf = true;
+	busy->socket.is_deaf = true;
+	publish(publisher, "old", .raw_payload = random_bytes(900 * KIB));
+	pass_ms(50);
+	publish(publisher, "new", .raw_payload = random_bytes(MIB + 200 * KIB));
+	publish(publisher, "other", .raw_payload = random_bytes(MIB + 200 * KIB));
+	assert_int_equal(counters()->slow_clients, 1);
+	assert_true(is_closed(frozen));
 }
 
 static void a_refusal_names_the_limit_that_lowers_the_connections(void **state)
@@ -403,6 +420,7 @@ int main(void)
 		DIALOGUE(the_subscriptions_of_a_connection_are_limited),
 		DIALOGUE(unfinished_messages_close_the_connection_with_the_most_memory),
 		DIALOGUE(clients_that_do_not_read_give_way_to_a_larger_one),
+		DIALOGUE(a_frozen_reader_gives_way_to_a_larger_one_that_has_just_stalled),
 		DIALOGUE(a_refusal_names_the_limit_that_lowers_the_connections),
 		DIALOGUE(the_input_of_a_client_that_does_not_read_stays_unread),
 		DIALOGUE(a_lame_duck_closes_a_connection_when_its_messages_are_acked),
