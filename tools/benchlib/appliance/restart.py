@@ -10,8 +10,7 @@ all of its hashes. The port is `net_af_packet` on a veth pair.
 
 A stock client is nats.go with its defaults and without a login, and is back when it reports the reconnect. nats.go first
 waits for 2 to 3 s, which is part of the time of both servers. nats-server gets 10 s for a handshake, as Ringpost has.
-Each server chooses its default key exchange, which is X25519 for Ringpost on OpenSSL 3.0, and the costlier X25519MLKEM768
-for a current nats-server.
+Both servers use the key exchange X25519, in place of the costlier default of a current nats-server.
 """
 import contextlib
 import subprocess
@@ -109,7 +108,8 @@ class NatsServer:
     def __init__(self, stack, space, ca, way, program):
         config = ca.dir / 'nats.conf'
         config.write_text(f'listen: "{way.address}"\n'
-                          f'tls {{cert_file: "{ca.path("node.pem")}", key_file: "{ca.path("node.key")}", timeout: 10}}\n')
+                          f'tls {{cert_file: "{ca.path("node.pem")}", key_file: "{ca.path("node.key")}", timeout: 10,\n'
+                          '     curve_preferences: ["X25519"]}\n')
         self.stack, self.words = stack, [*space.prefix, program, '--config', config]
         self.start()
         with space.inside():
