@@ -3,8 +3,9 @@
 
 `ringperf job --load` sends Poisson arrivals to 16 simulated workers, which run one job at a time with exponential service
 times. The requester is across the link. A queue follows its consumers, so the workers' node dispatches the jobs, and a
-worker gets its next job without waiting for the link. Two CPUs force **the clients onto the shards' lcores**. The DPDK link is
-vhost/virtio-user, and the kernel sockets use the loopback interface.
+worker gets its next job without waiting for the link. That holds only on the queue's own shard, and each node has one shard
+here. Two CPUs force **the clients onto the shards' lcores**. The DPDK link is vhost/virtio-user, and the kernel sockets use
+the loopback interface.
 
 A job's latency counts from its scheduled arrival, and its slowdown is that latency divided by its own service time. The ideal
 queue (M/M/16) gets the same arrivals and service times, and takes no time to dispatch. The p99 slowdown belongs to the
