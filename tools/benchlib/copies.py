@@ -12,6 +12,10 @@ from . import common
 
 CALLGRIND = ['valgrind', '-q', '--tool=callgrind', '--fair-sched=try', '--dump-instr=yes', '--dump-line=no', '--compress-pos=no',
              '--compress-strings=no', '--separate-callers1=*memcpy*', '--separate-callers1=*memmove*']
+# The vector loop of glibc's memcpy stores 8 % of a frame twice. This launcher makes memcpy use a string move instead.
+EXACT_MEMCPY = ['env', 'GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold=1024']
+# The calls of memcpy are named by this prefix and their caller.
+MEMCPY_IN = 'memcpy in '
 # callgrind counts each round of a string move as one instruction.
 STORE = re.compile(r'^ *([0-9a-f]+):\t(?:v?mov(?:dq[au]|[au]p[sd]|ntdq|ntp[sd]) +%([xy])mm\d+,.*\(|rep movs([bq]))', re.M)
 STORE_BYTES = {'x': 16, 'y': 32, 'b': 1, 'q': 8}
@@ -26,8 +30,8 @@ def stores_of(program):
     return {int(m[1], 16): STORE_BYTES[m[2] or m[3]] for m in STORE.finditer(text)}
 
 
-def split_copies(profile):
-    """Returns {function: bytes} for the program's own copies, and the same for the device's calls of memcpy."""
+def copied_bytes(profile):
+    """Returns {function: bytes} for one profile, without the copies of the device."""
     counts, program, function, is_call = collections.defaultdict(list), '', '', False
     for line in profile.read_text(errors='replace').splitlines():
         if line.startswith('ob='):
@@ -41,15 +45,11 @@ def split_copies(profile):
         is_call = line.startswith('calls=')
     # A driver also copies by calling the C library.
     drivers = {name for program, instructions in counts.items() if DEVICE.search(program) for _, _, name in instructions}
-    own, device = collections.Counter(), collections.Counter()
+    found = collections.Counter()
     for program, instructions in counts.items():
         for address, count, function in instructions if not DEVICE.search(program) else ():
-            name = re.sub(r"^.*mem(?:cpy|move).*?'", 'memcpy in ', function)
-            found = device if name != function and name.removeprefix('memcpy in ') in drivers else own
-            found[name] += count * stores_of(program).get(address, 0)
-    return own, device
-
-
-def copied_bytes(profile):
-    """Returns {function: bytes} for one profile, without the copies of the device."""
-    return split_copies(profile)[0]
+            name = re.sub(r"^.*mem(?:cpy|move).*?'", MEMCPY_IN, function)
+            is_by_driver = name.startswith(MEMCPY_IN) and name.removeprefix(MEMCPY_IN) in drivers
+            if not is_by_driver:
+                found[name] += count * stores_of(program).get(address, 0)
+    return found

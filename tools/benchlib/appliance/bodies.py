@@ -5,14 +5,15 @@ A requester and a worker are two Go processes, which share the machine's CPUs wi
 and the requester checks every response. 64 jobs of 64 KiB are in flight, or 16 jobs of 1 MB. Ringpost's clients use the
 SDK, and those of nats-server use nats.go.
 
-The port is `net_af_packet` on a veth pair, without TSO and LRO. The kernel copies and forwards each of its frames, and the
-clients' TCP handles each frame singly, so **the port's rate is that of the emulated cable**. For a fair comparison,
-kernel sockets are also measured across the same kind of cable.
+The port is `net_af_packet` on a veth pair, without TSO and LRO. When the node sends a frame, the kernel copies that frame and
+runs the client's TCP on the node's thread. The port's rate therefore does not predict the rate with a NIC. Kernel sockets
+are also measured across the same kind of cable.
 
-callgrind counts the bytes that the node copies while both clients are on the port, without the copies of the port's
-driver. The figure is for one body, which is a job or its response. memcpy stores some bytes of each frame twice, so the
-unit is the driver's own copy of the same frames. A function with less than 5 % of that unit, such as one that writes the
-headers of segments, is not counted. The conditions list the sum with all functions.
+callgrind counts the bytes that the node copies while both clients are on the port. The figure divides these bytes by the
+size of all bodies, and a job and its response are two bodies. Every call of memcpy counts, except those of the port's
+driver. The vector stores of any other function count if they reach 5 % of the bodies, because smaller amounts fill
+structs and headers. The figure has one decimal, because memcpy stores a few bytes twice. The conditions list the exact
+sum with all functions.
 """
 import contextlib
 import tempfile
@@ -28,9 +29,11 @@ SECONDS = 1.5
 MB = 1_000_000
 SERVER_ADDRESS, CLIENT_ADDRESS, LOOPBACK = '10.77.0.1', '10.77.0.9', '127.0.0.1'
 NATS_PORT = 4222
-# A function that copies less than this share of the bodies is listed, but not counted.
-COPY_SHARE_MIN = 0.05
+# A function other than memcpy that stores less than this share of the bodies is listed, but not counted.
+INLINE_SHARE_MIN = 0.05
 LISTED_SHARE_MIN = 0.005
+# The node must copy each body once, so a lower count is a fault of the measurement.
+SEEN_COPIES_MIN = 0.95
 
 # {load: (description, bytes, jobs in flight)}
 LOADS = {'64k': ('64 KiB', 65536, 64), '1m': ('1 MB', MB, 16)}
@@ -110,9 +113,14 @@ def measure_rate(args, found, load, way):
     found.add(f'{load}-{way}', {'rate': report['jobs'] / report['seconds']})
 
 
+def is_copy(function, share):
+    """Returns true if the stores of a function, which amount to this share of the bodies, count as copies."""
+    return function.startswith(copies.MEMCPY_IN) or share >= INLINE_SHARE_MIN
+
+
 def count_copies(args, found):
     """Returns {function: its copies of a body} for the last run."""
-    launcher = [*copies.CALLGRIND, '--instr-atstart=no', '--callgrind-out-file=profile']
+    launcher = [*copies.EXACT_MEMCPY, *copies.CALLGRIND, '--instr-atstart=no', '--callgrind-out-file=profile']
     _, size, window = LOADS['1m']
 
     def tell_callgrind(*command):
@@ -122,15 +130,16 @@ def count_copies(args, found):
         tell_callgrind('instrumentation', 'on')
         for run in range(args.runs):
             tell_callgrind('zero')
-            run_jobs(args, clients, address, 'ringpost', size, window)
+            report = run_jobs(args, clients, address, 'ringpost', size, window)
             tell_callgrind('dump')
-            own, device = copies.split_copies(Path(node.dir) / f'profile.{run + 1}')
-            if len(device) < 2:
-                raise common.Failed("callgrind has not seen the driver's copies; this measurement needs x86-64")
-            # The driver copies each body once in each direction. The smaller count is the stricter unit.
-            _, unit_bytes = device.most_common(2)[1]
-            shares = {function: count / unit_bytes for function, count in own.items()}
-            found.add('copies', {'value': round(sum(share for share in shares.values() if share >= COPY_SHARE_MIN), 1)})
+            # The report leaves out the requester's first job.
+            body_bytes = 2 * size * (report['jobs'] + 1)
+            copied = copies.copied_bytes(Path(node.dir) / f'profile.{run + 1}')
+            shares = {function: count / body_bytes for function, count in copied.items()}
+            counted = sum(share for function, share in shares.items() if is_copy(function, share))
+            if counted < SEEN_COPIES_MIN:
+                raise common.Failed('callgrind has not seen even one copy of the bodies; this measurement needs x86-64')
+            found.add('copies', {'value': round(counted, 1)})
         # The node clears its memory when it stops, which takes minutes with instrumentation.
         tell_callgrind('instrumentation', 'off')
     return shares
