@@ -387,13 +387,18 @@ static void shrink_indexes(struct rp_queues *qs)
 
 void directory_trim(struct rp_queues *qs, bool removed)
 {
+	bool has_more_to_trim;
+
 	qs->untrimmed_bytes = RP_MAX(qs->untrimmed_bytes, qs->memory.used_bytes);
-	if (!removed && qs->untrimmed_bytes - qs->memory.used_bytes < TRIM_BYTES)
-		return;
-	shrink_names(qs);
-	shrink_indexes(qs);
-	memory_trim(&qs->memory);
-	qs->untrimmed_bytes = qs->memory.used_bytes;
+	if (removed || qs->untrimmed_bytes - qs->memory.used_bytes >= TRIM_BYTES) {
+		shrink_names(qs);
+		shrink_indexes(qs);
+		memory_trim_start(&qs->memory);
+		qs->untrimmed_bytes = qs->memory.used_bytes;
+	}
+	has_more_to_trim = memory_trim_step(&qs->memory);
+	if (has_more_to_trim)
+		queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_MS);
 }
 
 void queue_timer_init(struct timer *t, enum timer_type type)

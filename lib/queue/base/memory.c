@@ -12,6 +12,8 @@
 #define SMALL_BYTES_MIN 64
 #define SMALL_BYTES_MAX 4096
 #define CACHE_BYTES_MAX (1u << 20)
+/* Full caches have 32,000 blocks, and freeing them all at once takes milliseconds. */
+#define TRIM_STEP_BLOCKS 512
 /* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
 #define RELEASE_BYTES_MIN 16384
 #define FREE_RESIDENT_BYTES (16u << 20)
@@ -161,20 +163,48 @@ bool memory_is_overdrawn(const struct memory *m)
 	       __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
 }
 
-void memory_trim(struct memory *m)
+void memory_trim_start(struct memory *m)
 {
+	/* With this limit, a trim ends even if traffic keeps refilling the caches. */
+	m->trim_bytes = 0;
+	for (unsigned i = 0; i < MEMORY_CLASSES; i++)
+		m->trim_bytes += m->cache[i].bytes;
+}
+
+/* Frees the first block of a cache, whose blocks have `bytes` bytes. */
+static void trim_block(struct memory *m, struct memory_cache *cache, uint32_t bytes)
+{
+	void *block = cache->head;
+
+	cache->head = *(void **)block;
+	cache->bytes -= bytes;
+	m->trim_bytes -= RP_MIN(m->trim_bytes, bytes);
+	free(block);
+}
+
+bool memory_trim_step(struct memory *m)
+{
+	unsigned blocks = 0;
+
 	for (unsigned i = 0; i < MEMORY_CLASSES; i++) {
-		for (void *block = m->cache[i].head, *next; block; block = next) {
-			next = *(void **)block;
-			free(block);
+		bool has_segments = i == MEMORY_CLASSES - 1;
+		uint32_t bytes = has_segments ? MEMORY_SEGMENT_BYTES : SMALL_BYTES_MIN << i;
+
+		for (; m->cache[i].head && m->trim_bytes > 0; blocks++) {
+			if (blocks == TRIM_STEP_BLOCKS)
+				return true;
+			trim_block(m, &m->cache[i], bytes);
 		}
-		m->cache[i] = (struct memory_cache){0};
 	}
+	m->trim_bytes = 0;
+	return false;
 }
 
 void memory_fini(struct memory *m)
 {
-	memory_trim(m);
+	memory_trim_start(m);
+	while (m->trim_bytes > 0)
+		memory_trim_step(m);
 	m->used_bytes = 0;
 	report(m);
 }

@@ -26,6 +26,7 @@ struct memory {
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
 	/** An estimate of the live and the freed memory whose pages are resident. */
 	uint64_t resident_bytes;
+	uint32_t trim_bytes; /**< The cached bytes that the present trim may still free. */
 	struct memory_cache {
 		void *head; /**< The first word of a free block points to the next free block. */
 		uint32_t bytes;
@@ -75,8 +76,11 @@ bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve);
  */
 bool memory_is_overdrawn(const struct memory *m);
 
-/** Frees the cached blocks, which would keep scattered pages of the heap resident. */
-void memory_trim(struct memory *m);
+/** Begins to free the cached blocks, which would keep scattered pages of the heap resident. */
+void memory_trim_start(struct memory *m);
+
+/** Frees a bounded number of blocks for a trim. Returns true if the trim needs another step. */
+bool memory_trim_step(struct memory *m);
 
 /** Frees the cached blocks and returns the shard's share of the budget. */
 void memory_fini(struct memory *m);

@@ -17,8 +17,8 @@
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
 #define SESSIONS_PER_NODE_MAX 65536
-/* The cost of opening or closing a session, in the units of rp_nats.budget. */
-#define SESSION_COST (8 * JOB_COMMAND_COST)
+/* The cost of opening or closing a session and its queue state, in the units of rp_nats.budget. */
+#define SESSION_COST (48 * JOB_COMMAND_COST)
 
 /* The space for an event's subject and sid, without the key. */
 #define EVENT_ADDRESS_BYTES 256

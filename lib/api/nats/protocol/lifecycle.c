@@ -32,7 +32,7 @@
 #define REFUSING_NS (100 * RP_NS_PER_MS)
 #define CLOSING_NS (1 * RP_NS_PER_S)
 /* The cost of closing a socket and of releasing a TLS session, in the units of rp_nats.budget. */
-#define CLOSE_COST 8192
+#define CLOSE_COST 16384
 #define TLS_CLOSE_COST 32768
 
 /* Costs in the units of rp_nats.budget. */
