@@ -20,6 +20,7 @@
 #include <api/gateway/json.h>
 
 #define GATEWAY_TYPE "application/json"
+#define LOGIN_PATH "auth/authenticate"
 /* A request body may have this many values. The parser needs up to 250 bytes for each value. */
 #define GATEWAY_VALUES_MAX 65536
 
@@ -58,7 +59,7 @@ static const struct {
 	{"auth/enable", "etcdserverpb.Auth/AuthEnable"},
 	{"auth/disable", "etcdserverpb.Auth/AuthDisable"},
 	{"auth/status", "etcdserverpb.Auth/AuthStatus"},
-	{"auth/authenticate", "etcdserverpb.Auth/Authenticate"},
+	{LOGIN_PATH, "etcdserverpb.Auth/Authenticate"},
 	{"auth/user/add", "etcdserverpb.Auth/UserAdd"},
 	{"auth/user/get", "etcdserverpb.Auth/UserGet"},
 	{"auth/user/list", "etcdserverpb.Auth/UserList"},
@@ -464,7 +465,8 @@ static void call_open(struct rp_http_request *request, const struct gateway_rout
 		route->method->kind == RP_GRPC_SERVER_STREAM || route->method->kind == RP_GRPC_BIDI;
 	g->body = (const char *)rp_http_body(request, &g->body_left);
 	rp_http_set_user(request, g);
-	if (g->streams)
+	/* A login has no use without its response, so a client that has hung up costs no hash. */
+	if (g->streams || strcmp(route->path, LOGIN_PATH) == 0)
 		rp_http_set_endless(request);
 	call_begin(g);
 }

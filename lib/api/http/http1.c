@@ -685,6 +685,11 @@ void http1_resume(struct rp_http_conn *conn)
 		http_heap_free_buffer(&conn->io.heap_bytes, &h->in);
 	if (io->dead || io->closing)
 		return;
+	/* A pipelined request can begin after http1_input_ended(). */
+	if (h->ended && h->request && h->request->endless) {
+		http_io_lost(io, 0, "closed by peer");
+		return;
+	}
 	/* A stalled parser waits for something other than input, so the socket need not be read. */
 	stalled = h->state == HTTP1_RESPONDING || h->backlogged || io->out_of_time;
 	http_socket_pause_input(

@@ -101,6 +101,23 @@ def test_a_client_that_hangs_up_behind_a_publish_is_served(node):
     assert subscriber.read() == "MSG"
 
 
+@pytest.mark.parametrize("earlier", [b"", b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n"], ids=["alone", "pipelined"])
+def test_http_logins_of_clients_that_have_left_cost_no_hash(node, earlier):
+    hashes = node.stat("auth_hashes")
+    gone = [socket.create_connection(("127.0.0.1", node.port), WAIT_S) for _ in range(20)]
+    with frozen(node):
+        for i, sock in enumerate(gone):
+            body = b'{"name": "ann", "password": "guess %d"}' % i
+            head = b"POST /v3/auth/authenticate HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(body)
+            sock.sendall(earlier + head + body)
+            sock.shutdown(socket.SHUT_WR)
+    for sock in gone:
+        with sock:
+            rest_of(sock)
+    # A busy node may begin a hash before it reads the end of the connection.
+    assert node.stat("auth_hashes") - hashes < len(gone) / 2
+
+
 def test_a_lack_of_descriptors_is_logged_and_the_client_waits(node):
     limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
     resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
