@@ -185,7 +185,7 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 	has_relayed = nats_relay_flush(nats);
 	nats->budget = OUTPUT_BUDGET;
 	serve_output(nats);
-	nats_conns_enforce_memory(nats);
+	nats->core.router.is_held = nats_conns_enforce_memory(nats);
 	return has_woken_conns || has_submitted || has_relayed;
 }
 

@@ -136,6 +136,23 @@ def test_two_ports_and_localhost_at_once(start):
     assert reloaded["done"] and not reloaded["kept"] and not reloaded["changed"], reloaded
 
 
+def test_the_only_shard_of_a_port_has_all_memory(start):
+    cable("nic", "host")
+    play_host("host", "10.91.0.9/24")
+    addresses = ["10.91.0.1:4222", "localhost:4222"]
+    start(Cluster(nodes=1, config={"ports": [{"device": "net_af_packet1,iface=nic", "ipv4": "10.91.0.1/24"}],
+                                   "shards": THREE_SHARDS, "limits": {"message_bytes": "1 MiB"},
+                                   "nats": {"listen": addresses, "memory_bytes": "48 MiB"}}))
+    # The unfinished messages need more than a third of the memory.
+    clients = [connect(addresses[0]) for _ in range(22)] + [connect(addresses[1]) for _ in range(3)]
+    message = frame("news", b"x" * 1_000_000)
+    for client in clients:
+        client.send(message[:-2])
+    for client in clients:
+        client.send(message[-2:])
+        client.flush()
+
+
 def test_a_node_with_several_addresses_is_reached_from_other_nodes(start):
     cluster = Cluster(nodes=2)
     for node in cluster.nodes:

@@ -128,6 +128,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct rp_nats *nats = conn->nats;
 	struct nats_router *router = &nats->core.router;
+	bool is_paused = nats->now_ns < *pause_of(nats, nats_conn_id(conn));
 
 	/* A shard has only one fan-out at a time. */
 	if (router->fanout.open) {
@@ -135,7 +136,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 		return false;
 	}
 	update_congestion(conn, bytes);
-	if (conn->core.congested.is_set || nats->now_ns < *pause_of(nats, nats_conn_id(conn))) {
+	if (conn->core.congested.is_set || is_paused || router->is_held) {
 		/* No event reports the end of a backlog or of a pause. */
 		if (!nats_timer_is_armed(&router->recheck))
 			nats_timer_set(nats, &router->recheck, nats->now_ns + RECHECK_NS);
@@ -918,6 +919,13 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 	return why == NULL;
 }
 
+/* Returns false if a subject certainly has no subscriber. The tree lacks the peers' filters. */
+static bool may_have_subscribers(const struct rp_nats *nats, struct rp_span subject)
+{
+	return nats_tree_may_match(&nats->mesh.interests.tree, subject) ||
+	       nats_is_reply_subject(subject);
+}
+
 void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *sent, bool captured)
 {
 	struct rp_nats *nats = conn->nats;
@@ -926,7 +934,7 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 	struct nats_message m;
 
 	/* Most messages for streams end here. */
-	if (captured && !nats_tree_may_match(&nats->mesh.interests.tree, sent->subject))
+	if (captured && !may_have_subscribers(nats, sent->subject))
 		return;
 	m = *sent;
 	from = (struct record_message){
@@ -1154,6 +1162,8 @@ bool nats_route_step(struct rp_nats *nats)
 
 	if (!nats_route_has_work(nats))
 		return false;
+	if (nats->core.router.is_held)
+		return true;
 	if (f->open) {
 		nats_relay_reset_congestion(nats);
 		fanout_run(nats);

@@ -75,6 +75,8 @@ struct nats_router {
 	struct nats_fanout fanout;
 	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */
 	uint32_t posted_count;
+	/** Messages wait, because they could fill the memory faster than the listener frees it. */
+	bool is_held;
 	/** The pauses that slow subscribers have asked for, by the publisher's id. */
 	uint64_t pause_until_ns[1024];
 };

@@ -21,7 +21,9 @@
 /** Returns the memory that the subscriptions of the whole node may need on each shard. */
 static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
 {
-	return nats->settings.memory_bytes * nats->config.shards;
+	uint32_t serving_shards = nats->config.stacks ? nats->config.stacks : nats->config.shards;
+
+	return nats->settings.memory_bytes * serving_shards;
 }
 
 /** Prepares the table of a new listener, after nats_relay_init(). */

@@ -43,7 +43,8 @@
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
 #define WRITE_COST 6144
 #define READ_COST 1024
-#define SHUTDOWN_COST 8192
+#define SHUTDOWN_COST 16384
+#define FREE_COST 8192
 #define TLS_RECHECK_COST 8192
 /* The least cost of a connection in a walk, which is a few cache misses. */
 #define VISIT_COST 128
@@ -242,6 +243,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	nats_inboxes_free(conn);
 	nats_output_free(conn);
 	nats_work_conn_free(conn);
+	conn->nats->budget -= FREE_COST;
 	leave_walks(conn);
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
@@ -616,6 +618,12 @@ void nats_conn_read(struct rp_nats_conn *conn)
 		queue_handshake(conn);
 		return;
 	}
+	/* A revoked client must not act until the walk reaches its connection. */
+	if (rp_list_walk_has_next(&conn->nats->protocol.walks[WALK_TLS])) {
+		recheck_tls(conn);
+		if (conn->state == CONN_CLOSED)
+			return;
+	}
 	/* The input may have operations that had to wait, and these go first. */
 	result = nats_parse(conn);
 	if (result == PARSE_STARVED && protocol->readable && !protocol->input_ended) {
@@ -883,8 +891,8 @@ static void survey_memory(struct rp_nats_conn *conn)
 		survey->anonymous_bytes += conn->memory_bytes;
 }
 
-/* Closes the connection that a complete survey blames. */
-static void close_largest(struct rp_nats *nats, const struct nats_memory_survey *survey)
+/* Closes the connection that a complete survey blames. Returns false if memory cannot be freed. */
+static bool close_largest(struct rp_nats *nats, const struct nats_memory_survey *survey)
 {
 	struct rp_nats_conn *victim = survey->largest;
 	uint64_t stalled_bytes = survey->stalled_bytes;
@@ -893,21 +901,24 @@ static void close_largest(struct rp_nats *nats, const struct nats_memory_survey 
 	const char *why = "uses the most";
 
 	if (!victim)
-		return;
+		return false;
 	/* The anonymous connections count as one, so strangers cannot push out a known client. */
 	if (anonymous_bytes > RP_MAX(victim->memory_bytes, stalled_bytes)) {
 		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
-		return;
+		return true;
 	}
 	/* The clients that do not read count as one too, and cannot push out a healthy client. */
 	if (stalled_bytes > victim->memory_bytes) {
 		victim = survey->worst_stalled;
 		why = "does not read its messages";
 	}
-	/* A closed connection returns its memory when its commands have their results. */
+	/* A closed connection discards its output in its next turns to write. */
+	if (victim->state == CONN_CLOSED && nats_output_bytes(victim) > 0)
+		return true;
+	/* The rest of its memory returns when its commands have their results. */
 	if (victim->state == CONN_CLOSED) {
 		nats->protocol.memory_check_ns = nats->now_ns + RP_NS_PER_MS;
-		return;
+		return false;
 	}
 	nats->counters.slow_clients++;
 	NATS_WARN(nats,
@@ -915,6 +926,7 @@ static void close_largest(struct rp_nats *nats, const struct nats_memory_survey 
 		"(%" PRIu64 " KiB)",
 		victim->client.address, why, victim->memory_bytes >> 10);
 	nats_conn_close(victim);
+	return true;
 }
 
 /* ---- Walks over all connections ---- */
@@ -949,16 +961,16 @@ bool nats_conns_step_walks(struct rp_nats *nats)
 	return true;
 }
 
-void nats_conns_enforce_memory(struct rp_nats *nats)
+bool nats_conns_enforce_memory(struct rp_nats *nats)
 {
 	struct nats_memory_survey *survey = &nats->protocol.survey;
 
 	if (nats->memory_bytes <= nats->settings.memory_bytes) {
 		survey->is_open = false;
-		return;
+		return false;
 	}
 	if (nats->now_ns < nats->protocol.memory_check_ns)
-		return;
+		return false;
 	if (!survey->is_open) {
 		*survey = (struct nats_memory_survey){.is_open = true};
 		nats_conns_walk(nats, WALK_MEMORY);
@@ -967,7 +979,7 @@ void nats_conns_enforce_memory(struct rp_nats *nats)
 	nats->budget = SURVEY_BUDGET;
 	step_walk(nats, WALK_MEMORY);
 	if (rp_list_walk_has_next(&nats->protocol.walks[WALK_MEMORY]))
-		return;
+		return true;
 	survey->is_open = false;
-	close_largest(nats, survey);
+	return close_largest(nats, survey);
 }

@@ -82,7 +82,10 @@ struct control_nats {
 	struct rp_conf_endpoints addresses; /* Those of nats.listen. */
 	struct rp_nats_node node;
 	struct nats_shard shards[RP_SHARDS_MAX];
-	uint32_t shard_count, next_shard;
+	uint32_t shard_count;
+	/* The indexes of the shards that serve clients, which divide nats.memory_bytes. */
+	uint32_t serving[RP_SHARDS_MAX];
+	uint32_t serving_count, next_serving;
 	struct nats_acceptor acceptors[RP_CONF_ENDPOINTS_MAX * HTTP_ADDR_MAX];
 	uint32_t acceptor_count;
 	struct rp_loop_timer accept_timer;
@@ -494,7 +497,7 @@ static void update(void *ctx)
 	describe_node(n, &s);
 	has_successor = list_peers(n, &s);
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
-	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
+	s.memory_bytes = conf->nats.memory_bytes / n->serving_count;
 	/* The largest message must fit, even while the buffers double. */
 	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
 	s.ping_interval_ns = ping_interval_s(conf) * RP_NS_PER_S;
@@ -586,7 +589,7 @@ static void on_acceptable(void *ctx, uint32_t events)
 	struct control_nats *n = a->owner;
 
 	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
-		struct nats_shard *s = &n->shards[n->next_shard];
+		struct nats_shard *s = &n->shards[n->serving[n->next_serving]];
 		bool shards_are_behind = n->dealt >= CONTROL_NATS_DEALT_MAX;
 		int fd;
 
@@ -603,7 +606,7 @@ static void on_acceptable(void *ctx, uint32_t events)
 			acceptors_pause(n);
 			return;
 		}
-		n->next_shard = (n->next_shard + 1) % n->shard_count;
+		n->next_serving = (n->next_serving + 1) % n->serving_count;
 		atomic_fetch_add(&n->dealt, 1);
 		send_to_shard(s, &(struct rp_ring_msg){
 					 .type = RP_RING_MSG_NATS_SOCKET, .nats_socket.fd = fd});
@@ -783,16 +786,26 @@ static struct rp_queue_policy shard_policy(void *ctx, struct rp_span queue)
 	return rp_queues_policy(((const struct nats_shard *)ctx)->queues, queue);
 }
 
-/* Returns the number of shards that have TCP stacks. Such a shard has a stack on every port. */
-static uint32_t count_stacks(const struct control_nats *n)
+static bool listens_on_a_port(const struct control_nats *n)
 {
-	uint32_t count = 0;
+	return rp_conf_nats_addresses_on(n->env->conf, RP_CONF_KERNEL) < n->addresses.count;
+}
 
-	if (n->env->conf->ports_count == 0)
-		return 0;
-	for (uint32_t i = 0; i < n->env->config.self.shards; i++)
-		count += rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), 0) != NULL;
-	return count;
+/*
+ * Only a shard with a TCP stack can serve the clients of a DPDK port. Those shards then get all of
+ * the memory, and therefore the kernel sockets too. Such a shard has a stack on every port.
+ */
+static void choose_serving_shards(struct control_nats *n)
+{
+	bool needs_stack = listens_on_a_port(n);
+
+	for (uint32_t i = 0; i < n->env->config.self.shards; i++) {
+		if (needs_stack && !rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), 0))
+			continue;
+		n->serving[n->serving_count] = i;
+		n->serving_count++;
+	}
+	RP_ASSERT(n->serving_count > 0);
 }
 
 static int shard_open(struct control_nats *n, struct rp_shard *shard)
@@ -809,7 +822,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.auth = rp_api_auth(control_api(n->services)),
 		.login_home = control_logins_shard_home(n->logins, n->shard_count - 1),
 		.uuid_seed = random_u64(),
-		.stacks = count_stacks(n),
+		.stacks = listens_on_a_port(n) ? n->serving_count : 0,
 		.write = shard_write,
 		.handshake = shard_handshake,
 		.lent_max = RP_MIN(
@@ -875,6 +888,7 @@ static int nats_init(void *ctx, struct control_error *error)
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
 	rp_kv_hook_add(rp_broker_kv(control_broker(n->host)), &n->hook);
 	rp_broker_set_handler(control_broker(n->host), RP_RING_MSG_NATS_WRITE, on_write, n);
+	choose_serving_shards(n);
 	for (uint32_t i = 0; i < n->env->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, n->env->config.shards[i]);
 	if (rc == 0 && n->raft->kv) {

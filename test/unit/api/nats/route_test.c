@@ -12,6 +12,7 @@
 #include <stdio.h>
 
 #include <api/nats/conn/output_priv.h>
+#include <api/nats/core/route_priv.h>
 #include <base/util/log.h>
 #include <service/channel.h>
 
@@ -33,7 +34,7 @@ static struct shard {
 static struct client {
 	struct rp_nats_conn *conn;
 	struct rp_bytebuf in, out;
-	bool ended;
+	bool ended, is_frozen;
 } clients[CROWD];
 
 struct rp_login {
@@ -250,6 +251,8 @@ static ssize_t client_read(void *io, uint8_t *out, size_t size)
 
 static ssize_t client_write(void *io, const uint8_t *data, size_t length)
 {
+	if (((struct client *)io)->is_frozen)
+		return -EAGAIN;
 	memcpy(nats_bytebuf_append(NULL, &((struct client *)io)->out, length), data, length);
 	return (ssize_t)length;
 }
@@ -917,6 +920,48 @@ static void an_event_for_all_clients_is_spread_over_iterations(void **state)
 	}
 }
 
+static void a_frozen_crowd_cannot_overrun_the_memory(void **state)
+{
+	struct rp_nats *nats = shards[0].nats;
+	struct rp_nats_settings settings = nats->settings;
+	struct client *publisher = connect_to(0);
+
+	while (client_count < CROWD) {
+		struct client *c = connect_to(0);
+
+		say(c, "SUB news 1\r\n");
+		c->is_frozen = true;
+	}
+	run(1000);
+	settings.memory_bytes = 32u << 20;
+	rp_nats_configure(nats, &settings);
+	for (unsigned i = 0; i < 40; i++) {
+		say(publisher, "PUB news 1000\r\n");
+		memset(nats_bytebuf_append(NULL, &publisher->in, 1000), 'x', 1000);
+		say(publisher, "\r\n");
+	}
+	say(publisher, "PING\r\n");
+	for (unsigned i = 0; heard(publisher, "PONG") == 0; i++) {
+		assert_in_range(i, 0, 100 * CROWD);
+		now_ns += 50 * RP_NS_PER_US;
+		iterate(&shards[0]);
+		/* One iteration can double the buffers of many clients. */
+		assert_in_range(nats->memory_bytes, 0, 3 * settings.memory_bytes);
+	}
+	assert_true(counters(0)->slow_clients > 0);
+}
+
+static void a_reply_that_a_stream_captures_reaches_a_peer(void **state)
+{
+	struct client *requester = connect_to(2), *responder = connect_to(0);
+	const struct nats_message m = {.subject = SPAN("_INBOX.c.x")};
+
+	say(requester, "SUB _INBOX.c.* 1\r\n");
+	settle();
+	nats_route_publish(responder->conn, &m, /* captured= */ true);
+	await(requester, "MSG _INBOX.c.x");
+}
+
 static void large_work_is_spread_over_iterations(void **state)
 {
 	struct client *crowd = connect_to(0), *publisher = connect_to(0);
@@ -992,6 +1037,8 @@ int main(void)
 		TEST(many_publishers_of_large_messages_lose_nothing),
 		TEST(reply_subscriptions_cost_peers_no_interests),
 		TEST(an_event_for_all_clients_is_spread_over_iterations),
+		TEST(a_frozen_crowd_cannot_overrun_the_memory),
+		TEST(a_reply_that_a_stream_captures_reaches_a_peer),
 		TEST(large_work_is_spread_over_iterations),
 		TEST(a_malformed_record_is_refused),
 	};

@@ -234,6 +234,22 @@ static void a_reload_during_the_last_step_revokes(void **state)
 	assert_int_equal(rp_nats_counters(nats)->protocol_errors, 1);
 }
 
+static void a_revoked_client_is_not_read_while_others_are_checked(void **state)
+{
+	static struct test_crl list;
+	struct client *last = &clients[CLIENTS - 1];
+
+	for (int flight = 0; flight < 2; flight++) {
+		send_flight(last);
+		take_step();
+	}
+	test_crl_make(&list, &ca, &own, 0);
+	rp_nats_set_tls(nats, make_config(true, test_span(list.pem)));
+	rp_nats_conn_ready(last->conn, true, false);
+	iterate();
+	assert_true(last->closed);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -243,6 +259,7 @@ int main(void)
 		TEST(a_client_that_has_left_gets_no_handshake),
 		TEST(a_connection_ends_during_a_step),
 		TEST(a_reload_during_the_last_step_revokes),
+		TEST(a_revoked_client_is_not_read_while_others_are_checked),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);
