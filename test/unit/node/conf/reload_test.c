@@ -246,6 +246,7 @@ static const char *value_for(const struct conf_entry *e)
 		[CONF_T_NEIGHS] = {"[\"10.0.0.9=02:00:00:00:00:09\"]", ""},
 		[CONF_T_IMPAIR] = {"\"drop=0.5\"", ""},
 		[CONF_T_ENDPOINT] = {"\"localhost:1\"", ""},
+		[CONF_T_ENDPOINTS] = {"[\"localhost:1\", \"localhost:2\"]", ""},
 		[CONF_T_LIST] = {"[/a]", "[/b]"},
 		[CONF_T_URLS] = {"[\"h:1\"]", "[\"h:2\"]"},
 		[CONF_T_ZONES] = {"[a=b]", ""},

@@ -37,6 +37,7 @@ static void make_value(struct rp_rand *r, const struct conf_entry *e, char *text
 			"10.0.0.8=02:00:00:00:00:08"},
 		[CONF_T_IMPAIR] = {"", "drop=0.5", "delay_us=3,cut=1"},
 		[CONF_T_ENDPOINT] = {"", "localhost:1", "[::1]:9"},
+		[CONF_T_ENDPOINTS] = {"", "localhost:1", "localhost:1,[::1]:9"},
 		[CONF_T_LIST] = {"", "/a", "/a, /b/c"},
 		[CONF_T_URLS] = {"a:1", "http://b:2,[::1]:3", "unix:///x"},
 		[CONF_T_ZONES] = {"", "a=b", "a:1=b,c=d"},

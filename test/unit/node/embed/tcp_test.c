@@ -95,6 +95,7 @@ static void tables_follow_the_limits(void **state)
 		  "  - {device: net_ring0, ipv4: 10.0.0.1/8}\n"
 		  "  - {device: net_ring1, ipv4: 11.0.0.1/8}\n"
 		  "nats: {listen: '10.0.0.1:4222', connections: 60000}\n"
+		  "links: {per_peer: 1}\n"
 		  "limits: {handshakes: 20000}\n");
 	node_tcp_config(&conf, 0, &nats);
 	node_tcp_config(&conf, 1, &links);
