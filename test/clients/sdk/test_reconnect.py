@@ -143,4 +143,5 @@ def test_a_crowd_returns_after_a_restart(enter, start, ca):
     assert int(crowd.stdout.readline()) == clients
     assert node.stat("nats_handshakes") <= 1.5 * clients
     assert node.stat("auth_hashes") <= 3 * users
-    wait_until("all workers are back", lambda: node.stat("queue_consumers") == clients)
+    list_consumers = ("--user", f"root:{PASSWORD}", "consumers")
+    wait_until("all workers are back", lambda: len(node.ctl_json(*list_consumers)["consumers"]) == clients)

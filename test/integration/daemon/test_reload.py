@@ -103,7 +103,8 @@ def fixed(a):
 # A valid non-default value for each option type for which another() cannot compute one.
 SAMPLES = {"STR": "other", "UUID": "00000000-0000-0000-0000-0000000000aa", "CPUS": '"0,1"', "LIST": "[/zz/]",
            "ZONES": "[h=z]", "LEVELS": "[tcp=error]", "LOGLEVEL": "warning", "ARGS": "[--single-file-segments]",
-           "URLS": '["127.0.0.1:1"]', "ENDPOINT": '"127.0.0.1:1"', "SECRET": '"http://h:1"', "E_TRI": "auto",
+           "URLS": '["127.0.0.1:1"]', "ENDPOINT": '"127.0.0.1:1"',
+           "ENDPOINTS": '["127.0.0.1:1", "127.0.0.1:2"]', "SECRET": '"http://h:1"', "E_TRI": "auto",
            "E_IDLE": "poll", "E_CONGESTION": "reno", "E_COOKIES": "always", "E_LOG_FORMAT": "json",
            "ORIGINS": '["https://app.example"]', "HOSTS": "[api.example]", "DURATION": "5s"}
 # Options that need files or a second node, with the place where they are tested instead.
