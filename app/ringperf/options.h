@@ -53,7 +53,7 @@ struct perf_options {
 	uint32_t window; /**< Operations in flight; 0 selects the mode's default. */
 	uint32_t connections;
 	bool fill; /**< Write every byte of a stream. */
-	bool sum; /**< Read every byte into a checksum (sum.h). */
+	bool sum;  /**< Read every byte into a checksum (sum.h). */
 	uint64_t warmup_ns, run_ns, cool_ns, connect_ns;
 	bool run_set;  /**< --seconds was given. */
 	double search; /**< Upper bound of the rate search; 0 disables the search. */

@@ -189,7 +189,8 @@ def run(args):
     if any(name in MEASUREMENTS for name in names):
         lines += ['## Instructions', '', __doc__.split('\n\n')[1].strip()]
     if 'job' in found.values:
-        lines += ['', '| instructions through libringpost, in full batches, for | daemon | shard | control thread |', '|---|---|---|---|']
+        lines += ['', '| instructions through libringpost, in full batches, for | daemon | shard | control thread |',
+                  '|---|---|---|---|']
         lines += ['| %s | %s |' % (text, ' | '.join(found.cell(name, f) for f in ('daemon', 'shard', 'control')))
                   for name, (text, _, _) in LOADS.items()]
     return found.finish('jobs', 'Jobs', lines, TARGETS, facts)

@@ -56,7 +56,7 @@ struct rp_api_stats {
 	uint64_t lease_streams; /**< Gauge: the open LeaseKeepAlive streams. */
 	uint64_t auth_tokens;	/**< Gauge: the tokens in the token table. */
 	uint64_t authenticated, auth_failed, auth_denied, auth_bad_tokens;
-	uint64_t auth_hashes; /**< The bcrypt hashes that have started. */
+	uint64_t auth_hashes;	     /**< The bcrypt hashes that have started. */
 	uint64_t mutexes;	     /**< Gauge: the Lock and Campaign calls in progress. */
 	uint64_t jobs, jobs_refused; /**< Submissions that were accepted and refused. */
 	uint64_t queue_refused;	     /**< Queue operations that failed. */
