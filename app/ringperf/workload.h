@@ -49,7 +49,7 @@ struct perf_workload {
 	struct rp_hist slowdown, ideal_slowdown, ideal_latency;
 };
 
-/** Returns the static name of a distribution, as --distribution spells it. */
+/** Returns the static name of a distribution, as the option --distribution takes the name. */
 const char *perf_distribution_name(enum perf_distribution distribution);
 
 /** Returns the jobs per second that keep the workers busy for `load_percent` of the time. */
@@ -60,7 +60,7 @@ void perf_workload_begin(
 	struct perf_workload *w, const struct perf_workload_config *config, uint64_t seed);
 
 /**
- * Passes the next job through the ideal queue, and draws the service time of the job after it.
+ * Passes the next job through the ideal queue, and draws the following job's service time.
  *
  * @param planned_ns The job's scheduled arrival, which is not earlier than that of the last job.
  * @param is_measured The job counts in the statistics.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The requests for bcrypt, and the tasks that they share; see hasher_priv.h.
+ * Runs bcrypt for requests, of which several can share one task; see hasher_priv.h.
  *
  * The requests of a waiting task are all in `unhashed`, those of a finished task are all in
  * `unreported`, and those of a running task are in neither queue. A task that is not running ends
@@ -193,7 +193,7 @@ static struct auth_hash_request *task_add(
 	return request_new(h, task, requester);
 }
 
-/* Returns the request whose turn it is, or NULL, and ends that turn. The request stays queued. */
+/* Returns the next request, or NULL, and ends that request's turn. The request stays queued. */
 static struct auth_hash_request *take_turn(struct rp_turns *queue)
 {
 	struct rp_turn *turn = rp_turns_take(queue);
@@ -277,7 +277,7 @@ static void start_tasks(struct auth_hasher *h)
 	while (rp_pool_has_space(h->pool)) {
 		struct auth_hash_request *r = take_turn(&h->unhashed);
 
-		/* A request that is too new loses its turn, so that it cannot block the others. */
+		/* A request that is too new loses the turn, so that older requests go on. */
 		if (!r || rp_loop_clock_ns() < r->start_ns)
 			return;
 		task_set_state(h, r->task, TASK_RUNNING);

@@ -4,12 +4,12 @@
 /*
  * The heap blocks in which ring messages carry data of variable length.
  *
- * The sender allocates a block, and the receiver frees it. malloc() is slow at that, because the
+ * The receiver frees a block that the sender has allocated. malloc() is slow at that, because the
  * block has to return to the sender's arena. Shards send about as many blocks as they receive, so a
  * shard keeps a few small blocks as *spares* for its own next messages.
  *
  * - Every reusable block has space for RP_RING_SPARE_BYTES, whatever its length.
- * - A spare is an ordinary heap block, so any thread may free it with rp_ring_bytes_free().
+ * - A spare is an ordinary heap block, so any thread may free a spare with rp_ring_bytes_free().
  *
  * Any thread may call these functions. A struct rp_ring_spares belongs to one thread.
  */
@@ -66,7 +66,7 @@ void rp_ring_bytes_free(struct rp_ring_bytes *bytes);
 struct rp_ring_bytes *rp_ring_spares_join(
 	struct rp_ring_spares *spares, const struct rp_span *parts, unsigned count);
 
-/** Takes ownership of a block, which may be NULL, and either keeps the block or frees it. */
+/** Takes ownership of a block, which may be NULL, and either keeps or frees the block. */
 void rp_ring_spares_put(struct rp_ring_spares *spares, struct rp_ring_bytes *bytes);
 
 /** Frees all spares. */

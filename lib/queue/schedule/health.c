@@ -21,7 +21,7 @@
 #include <queue/state.h>
 
 #define HISTORY_LENGTH 64u
-/* A worker is failing after this many failures in a row, or after more than half of its recent. */
+/* A worker is failing after this many failures in a row, or if most recent results are failures. */
 #define CONSECUTIVE_FAILURES 5u
 #define RECENT_RESULTS 16u
 /* An outlier's history has this many times the failures of a peer's history, plus the margin. */
@@ -35,7 +35,7 @@
 #define BASE_EJECTION_NS (10 * RP_NS_PER_S)
 #define MULTIPLIER_MAX 30u
 #define DECAY_NS (30 * RP_NS_PER_S)
-/* An excluded worker finds out within this time that it has become a last resort. */
+/* The dispatcher notices within this time that only an excluded worker can run some jobs. */
 #define REVIEW_NS RP_NS_PER_S
 
 /* A timeout is a failure if the worker had the job for this many mean run times, and this long. */
@@ -48,12 +48,12 @@
 /* A run is slow if it exceeds this many mean run times of the peers, plus the margin. */
 #define SLOW_FACTOR 2
 #define SLOW_MARGIN_NS (20 * RP_NS_PER_MS)
-/* A worker is slow if this many of its last eight runs were. */
+/* A worker is slow if this many of the last eight runs were slow. */
 #define SLOW_RUNS 5
 
 /* ---- Run times ---- */
 
-/* Returns the mean of a sum of run times without the worker `c`, or 0 if it is unknown. */
+/* Returns the mean of a sum of run times without the worker `c`, or 0 if the mean is unknown. */
 static uint64_t mean_of_others_ns(const struct mean_sum *means, const struct consumer *c)
 {
 	const struct worker_times *own = &c->health.times;

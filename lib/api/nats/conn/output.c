@@ -131,7 +131,7 @@ void nats_bytebuf_shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 		nats_conn_check_in(conn, RP_NS_PER_S);
 }
 
-/* Moves the contents of an array to a new chunk at the end of a list. Returns their size. */
+/* Moves the contents of an array to a new chunk at the end of a list. Returns the chunk's size. */
 static size_t chunk_add(struct rp_list *list, struct rp_bytebuf *b, struct rp_buffer *shared)
 {
 	struct nats_chunk *chunk;
@@ -276,7 +276,7 @@ unsigned nats_output_gather(const struct rp_nats_conn *conn,
 	return count;
 }
 
-/* Removes up to `bytes` bytes from the backlog. Returns how many of them the backlog has lacked. */
+/* Removes up to `bytes` bytes from the backlog. Returns the rest of `bytes`. */
 static size_t backlog_consume(struct rp_nats_conn *conn, size_t bytes)
 {
 	while (bytes > 0 && conn->output.backlog_bytes > 0) {
@@ -457,7 +457,7 @@ static void describe_server(json_t *info, const struct rp_nats *nats)
 		json_object_set_new(info, "cluster", nats_cluster_name_json(nats));
 }
 
-/* Returns a new array with the addresses of a list in which commas separate them. */
+/* Returns a new array with the addresses of a comma-separated list. */
 static json_t *urls_json(const char *list)
 {
 	struct rp_span rest = nats_span(list);

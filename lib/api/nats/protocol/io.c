@@ -79,7 +79,7 @@ static void charge_tls(struct rp_nats_conn *conn)
 	bytes = rp_tls_memory_bytes(conn->protocol.tls);
 	conn->protocol.tls_bytes = bytes;
 	nats_charge(conn, (int64_t)bytes - (int64_t)charged_bytes);
-	/* The connection's timer frees the buffers once they are idle. */
+	/* The connection's timer frees the buffers that have become idle. */
 	if (bytes > charged_bytes)
 		nats_conn_check_in(conn, RP_NS_PER_S);
 }
@@ -481,7 +481,7 @@ static size_t read_input(struct rp_nats_conn *conn)
 	/* The parser renews the expectation if these bytes begin a large payload. */
 	if (protocol->expects_large)
 		protocol->expects_large = false;
-	/* A client that fills the input gets a larger one, so that its batches grow. */
+	/* A client that fills the input gets a larger buffer, so that the batches grow. */
 	else if (input->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)
 		nats_bytebuf_grow(conn, input, input->capacity);
 	return n;
@@ -550,7 +550,7 @@ static void queue_handshake(struct rp_nats_conn *conn)
 		nats->now_ns);
 }
 
-/* A step of a handshake takes up to a millisecond, or many with RSA, so another thread takes it. */
+/* A handshake step needs up to a millisecond, or many with RSA, so another thread runs the step. */
 static void start_handshake_step(struct rp_nats_conn *conn)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
@@ -597,7 +597,7 @@ static bool awaits_only_login(const struct rp_nats_conn *conn)
 	return rp_bytebuf_used(&conn->protocol.input) <= strlen("PING\r\n");
 }
 
-/* Reads on behind a paused login, and abandons the login if its client has left. */
+/* Reads further input while a login waits, and abandons the login if the client has left. */
 static void watch_login(struct rp_nats_conn *conn)
 {
 	conn->nats->budget -= READ_COST;
