@@ -52,6 +52,8 @@ struct rp_consumer_settings {
 	 * started on delivery, and keep their slots until its reply or their deadlines.
 	 */
 	bool basic;
+	/** The worker's jobs count as started on delivery, unless the worker gives them back. */
+	bool at_most_once;
 	/** The consumer's node has not heard from the client, which gets no new deliveries. */
 	bool silent;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */

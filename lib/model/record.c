@@ -241,6 +241,8 @@ static void subscription_field(struct rp_decoded_settings *out, const struct rec
 		s->pull = true;
 	} else if (rp_span_is(f->name, "basic")) {
 		s->basic = true;
+	} else if (rp_span_is(f->name, "at_most_once")) {
+		s->at_most_once = true;
 	} else if (rp_span_is(f->name, "silent")) {
 		s->silent = true;
 	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
@@ -499,6 +501,8 @@ static void write_settings(struct text_writer *w, const struct rp_consumer_setti
 		write_text(w, ";pull");
 	if (s->basic)
 		write_text(w, ";basic");
+	if (s->at_most_once)
+		write_text(w, ";at_most_once");
 	if (s->exact_slots)
 		write_text(w, ";exact_slots");
 	if (s->silent)

@@ -279,8 +279,10 @@ static bool job_may_have_run(const struct consumer *c, enum failure why)
 {
 	if (why == FAILURE_LOST)
 		return true;
-	/* A basic worker sends no chunks, so its jobs count as started on delivery. */
-	return why == FAILURE_CRASHED && c->settings.basic;
+	if (why != FAILURE_CRASHED)
+		return false;
+	/* The absence of chunks proves nothing about the jobs of these workers. */
+	return c->settings.basic || c->settings.at_most_once;
 }
 
 /*

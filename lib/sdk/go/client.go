@@ -62,7 +62,8 @@ const (
 )
 
 // Close cancels the client's jobs and disconnects. The handlers of [Client.Work] are cancelled too, and their jobs return
-// to the queue. To stop a worker gracefully, cancel its context and wait for Work to return before you call Close.
+// to the queue, except with [WithAtMostOnce]. To stop a worker gracefully, cancel its context and wait for Work to return
+// before you call Close.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.state == closed {
@@ -82,6 +83,21 @@ func (c *Client) Close() error {
 	c.stop()
 	conn.Close()
 	return nil
+}
+
+// IsConnected reports whether the client is logged in at a node. A client that is not connected keeps trying until it is
+// closed, and its calls wait meanwhile.
+func (c *Client) IsConnected() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.state == online || c.state == draining
+}
+
+// MaxBytes returns the size limit of a job or a message, including its headers, at the node of the latest connection.
+func (c *Client) MaxBytes() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.maxPayload
 }
 
 // awaitEnd waits a limited time until the node has confirmed that the sessions have left.

@@ -166,6 +166,16 @@ func WithSlotsFrom(slots *Slots) WorkOption {
 	}
 }
 
+// WithAtMostOnce keeps a job from running again after a crash of this worker. The job fails with [CodeWorkerLost] instead,
+// even if it has had no chunk. [Reject] still passes a job on, and plain messages are still redelivered. [Client.Work]
+// fails at a node of version 0.3, which cannot honour the option.
+func WithAtMostOnce() WorkOption {
+	return func(w *worker) error {
+		w.isAtMostOnce = true
+		return nil
+	}
+}
+
 // WithName sets the name by which operators see the worker. The name has 1 to 63 visible ASCII characters and no
 // semicolon. The default is HOST:PID.
 func WithName(name string) WorkOption {

@@ -18,6 +18,9 @@ import (
 // watchInterval is the period of the timer that runs while a session is not open.
 const watchInterval = 250 * time.Millisecond
 
+// atMostOnce is the ability that stands for [WithAtMostOnce].
+const atMostOnce = "at_most_once"
+
 // A role is a requester or a worker. The session calls these methods with Client.mu locked.
 type role interface {
 	// hello returns the members of the command `open`, apart from the token.
@@ -55,9 +58,12 @@ type session struct {
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
 	// hasExactSlots tells that the node of the latest open session has the ability exactSlots.
 	hasExactSlots bool
-	openedAt      time.Time
-	watchdog      *time.Timer
-	ended         chan struct{}
+	isAtMostOnce  bool
+	// mustVanish forbids `close`, which would pass on jobs that have begun and must not run again.
+	mustVanish bool
+	openedAt   time.Time
+	watchdog   *time.Timer
+	ended      chan struct{}
 }
 
 // init starts a session whose client is set.
@@ -115,12 +121,13 @@ func (s *session) suspend() {
 
 // leave ends the session for good.
 func (s *session) leave() {
-	switch s.state {
-	case opening, open:
+	switch {
+	case s.state >= leaving:
+	case s.state == suspended || s.mustVanish:
+		s.setState(ended)
+	default:
 		s.command("close").send()
 		s.setState(leaving)
-	case suspended:
-		s.setState(ended)
 	}
 }
 
@@ -167,6 +174,11 @@ func (c *Client) onEvent(m *nats.Msg) {
 		}
 		if err := json.Unmarshal(m.Data, &reply); err != nil {
 			s.role.fail(errorf(CodeInternal, "the node's answer to `open` is malformed: %v", err))
+			s.leave()
+			return
+		}
+		if s.isAtMostOnce && !slices.Contains(reply.Abilities, atMostOnce) {
+			s.role.fail(errorf(CodeInvalidArgument, "the node cannot keep jobs from running twice; upgrade the node to version 0.4"))
 			s.leave()
 			return
 		}

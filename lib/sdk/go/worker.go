@@ -158,6 +158,7 @@ func (w *worker) fail(err error) {
 		return
 	}
 	w.phase, w.err = stopped, err
+	w.mustVanish = w.isAtMostOnce && len(w.jobs) > 0
 	w.forgetAll()
 	w.hasWork.Broadcast()
 	close(w.done)
@@ -186,7 +187,11 @@ func (w *worker) forgetAll() {
 
 func (w *worker) hello() map[string]any {
 	w.reported, w.hasUnreportedRevocation = slotReport{w.slots, w.orphans}, false
-	hello := map[string]any{"role": "worker", "queue": w.queue, "name": w.name, "abilities": []string{exactSlots},
+	abilities := []string{exactSlots}
+	if w.isAtMostOnce {
+		abilities = append(abilities, atMostOnce)
+	}
+	hello := map[string]any{"role": "worker", "queue": w.queue, "name": w.name, "abilities": abilities,
 		"slots": w.slots, "busy": w.orphans, "revision": w.revision}
 	if w.phase == stopping {
 		hello["slots"] = 0

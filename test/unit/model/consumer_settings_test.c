@@ -86,6 +86,7 @@ static void test_valid_settings_survive_the_round_trip(void **state)
 		s.fixed = below(2);
 		s.pull = below(2);
 		s.basic = below(2);
+		s.at_most_once = below(2);
 		if (rp_consumer_settings_fault(&s))
 			continue;
 		assert_round_trip(&s);
@@ -104,6 +105,7 @@ static void test_the_largest_settings_fit_into_a_frame(void **state)
 		.fixed = true,
 		.pull = true,
 		.basic = true,
+		.at_most_once = true,
 		.name = {word, RP_CONSUMER_NAME_BYTES_MAX},
 		.exact_slots = true,
 		.silent = true,

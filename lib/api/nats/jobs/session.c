@@ -25,7 +25,7 @@
 
 /* The space for the JSON of the event `open`, without the inbox's name. */
 #define OPEN_JSON_BYTES 96
-#define ABILITIES_MEMBER "\"abilities\":[\"" JOB_EXACT_SLOTS "\"]"
+#define ABILITIES_MEMBER "\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\"]"
 
 /* ---- Events ---- */
 

@@ -25,6 +25,8 @@
 
 /** The ability of a worker that reports its slots, and of a node that takes such reports. */
 #define JOB_EXACT_SLOTS "exact_slots"
+/** The ability of a worker whose jobs must not run again after its crash. */
+#define JOB_AT_MOST_ONCE "at_most_once"
 
 /** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
 struct job_open {

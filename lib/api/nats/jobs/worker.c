@@ -33,6 +33,8 @@
 #define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
 #define BASIC_RETRY_MS 1000
+/* No ability that the node knows has a longer name. */
+#define ABILITY_BYTES_MAX 32
 /* The `count` of a command that ends a job or settles a message. */
 #define COUNT_END UINT64_MAX
 /* The `slots` of a worker that leaves its prefetch to the queue. */
@@ -64,7 +66,7 @@ struct worker {
 	char name[RP_CONSUMER_NAME_BYTES_MAX + 1];
 
 	/* See the fields of the same names in struct rp_consumer_settings. */
-	bool exact_slots;
+	bool exact_slots, at_most_once;
 	uint32_t busy;
 	uint64_t busy_event;
 
@@ -575,6 +577,7 @@ static int subscribe(struct worker *w)
 		.silent = conn->jobs.is_silent,
 		.fixed = true,
 		.exact_slots = w->exact_slots,
+		.at_most_once = w->at_most_once,
 		.busy = w->busy,
 		.busy_event = w->busy_event,
 		.basic = job_session_is_basic(&w->session),
@@ -750,7 +753,7 @@ static bool name_read(struct worker *w, struct rp_span value)
 /* Reads the worker's abilities, and ignores unknown ones. Returns false for a malformed list. */
 static bool abilities_read(struct worker *w, struct rp_span list)
 {
-	uint8_t text[sizeof(JOB_EXACT_SLOTS)];
+	uint8_t text[ABILITY_BYTES_MAX];
 
 	/* The list may be absent or null. */
 	if (!rp_json_is(list, '['))
@@ -761,6 +764,8 @@ static bool abilities_read(struct worker *w, struct rp_span list)
 
 		if (rp_span_equal(ability, SPAN(JOB_EXACT_SLOTS)))
 			w->exact_slots = true;
+		else if (rp_span_equal(ability, SPAN(JOB_AT_MOST_ONCE)))
+			w->at_most_once = true;
 	}
 	return true;
 }
