@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file has the options with which both commands reach the nodes.
+
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/pflag"
+	"ringpost"
+)
+
+// passwordVariable keeps the password out of the process list.
+const passwordVariable = "RINGPOST_PASSWORD"
+
+type clusterOptions struct {
+	servers                   string
+	user                      string
+	caFile, certFile, keyFile string
+}
+
+func (o *clusterOptions) addFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&o.servers, "servers", ringpost.DefaultServer, "the nodes' NATS `URLs`, separated by commas")
+	flags.StringVar(&o.user, "user", "", "log in at the nodes as this `USER`, with the password in $"+passwordVariable)
+	flags.StringVar(&o.caFile, "cacert", "", "use TLS, and verify the nodes with the CA certificates in this `FILE`")
+	flags.StringVar(&o.certFile, "cert", "", "present the client certificate in this `FILE` to the nodes")
+	flags.StringVar(&o.keyFile, "key", "", "the `FILE` with the private key of --cert")
+}
+
+func (o *clusterOptions) check() error {
+	if (o.certFile == "") != (o.keyFile == "") {
+		return errors.New("--cert and --key need each other")
+	}
+	if o.user != "" && os.Getenv(passwordVariable) == "" {
+		return fmt.Errorf("--user needs a password; set the environment variable %s", passwordVariable)
+	}
+	return nil
+}
+
+// connect waits until a node accepts the login, or until ctx ends.
+func (o *clusterOptions) connect(ctx context.Context) (*ringpost.Client, error) {
+	var options []ringpost.ConnectOption
+	if o.user != "" {
+		options = append(options, ringpost.WithLogin(o.user, os.Getenv(passwordVariable)))
+	}
+	if o.caFile != "" || o.certFile != "" {
+		config, err := o.tlsConfig(ctx)
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, ringpost.WithTLS(config))
+	}
+	return ringpost.ConnectWhenReady(ctx, o.servers, options...)
+}
+
+func (o *clusterOptions) tlsConfig(ctx context.Context) (*tls.Config, error) {
+	config := &tls.Config{}
+	if o.caFile != "" {
+		pem, err := os.ReadFile(o.caFile)
+		if err != nil {
+			return nil, fmt.Errorf("--cacert: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("--cacert: %s has no certificate in PEM format", o.caFile)
+		}
+	}
+	if o.certFile != "" {
+		certificate, err := watchCertificate(ctx, o.certFile, o.keyFile)
+		if err != nil {
+			return nil, err
+		}
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return certificate.Load(), nil
+		}
+	}
+	return config, nil
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file turns the failures of requests and jobs into HTTP responses.
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"ringpost"
+)
+
+// The front door has these codes besides those of jobs.
+const (
+	codeUnauthenticated = "UNAUTHENTICATED"
+	codeNotFound        = "NOT_FOUND"
+	codeTooSlow         = "TOO_SLOW"
+	codeClientGone      = "CLIENT_GONE"
+	// codeOfWorker stands for a worker's own code in the metrics, whose labels must be bounded.
+	codeOfWorker = "OTHER"
+)
+
+// statusClientGone appears only in the log and the metrics. The number is that of nginx.
+const statusClientGone = 499
+
+// A failure is a response that the front door itself gives.
+type failure struct {
+	status        int
+	code, message string
+}
+
+func (f *failure) Error() string { return f.message }
+
+func refuse(status int, code, format string, arguments ...any) error {
+	return &failure{status, code, fmt.Sprintf(format, arguments...)}
+}
+
+var errClientGone = &failure{statusClientGone, codeClientGone, "the client has left, or does not read"}
+
+// statusOfCode gives 429 or 503 only to jobs that have not run, so a client can repeat those safely.
+var statusOfCode = map[string]int{
+	ringpost.CodeInvalidArgument:  http.StatusBadRequest,
+	ringpost.CodeOverloaded:       http.StatusTooManyRequests,
+	ringpost.CodeNoWorker:         http.StatusServiceUnavailable,
+	ringpost.CodeRejected:         http.StatusServiceUnavailable,
+	ringpost.CodeUnavailable:      http.StatusServiceUnavailable,
+	ringpost.CodeDeadlineExceeded: http.StatusGatewayTimeout,
+	ringpost.CodeWorkerLost:       http.StatusBadGateway,
+	ringpost.CodeWorkerError:      http.StatusBadGateway,
+	ringpost.CodeOutcomeUnknown:   http.StatusBadGateway,
+	ringpost.CodeCancelled:        http.StatusBadGateway,
+	ringpost.CodeInternal:         http.StatusBadGateway,
+	// The front door has checked the size of the request, so the response is too large.
+	ringpost.CodeTooLarge: http.StatusBadGateway,
+	// The node has refused the front door's user, and not the client.
+	ringpost.CodePermissionDenied: http.StatusBadGateway,
+}
+
+func failureOf(err error) *failure {
+	if own, ok := errors.AsType[*failure](err); ok {
+		return own
+	}
+	job, ok := errors.AsType[*ringpost.JobError](err)
+	if !ok {
+		return &failure{http.StatusBadGateway, ringpost.CodeInternal, err.Error()}
+	}
+	status, isStandard := statusOfCode[job.Code]
+	if !isStandard {
+		// A worker has refused the job with a code of its own.
+		status = http.StatusUnprocessableEntity
+	}
+	return &failure{status, job.Code, job.Reason}
+}
+
+// label returns the code for the metrics.
+func (f *failure) label() string {
+	if f.status == http.StatusUnprocessableEntity {
+		return codeOfWorker
+	}
+	return f.code
+}
+
+// fail answers with an error in the format of OpenAI's API.
+func (x *exchange) fail(f *failure) {
+	header := x.writer.Header()
+	header.Set("Ringpost-Error", f.label())
+	switch f.status {
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		header.Set("Retry-After", "1")
+	case http.StatusUnauthorized:
+		header.Set("WWW-Authenticate", "Bearer")
+	}
+	x.writeJSON(f.status, map[string]any{
+		"error": map[string]string{"message": f.message, "type": "ringpost_error", "code": f.code},
+	})
+}

@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file writes the response to one request, and records how the request has ended.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// writeTimeout is how long a client may take to read one piece of a response.
+	writeTimeout = 30 * time.Second
+	// deadlineSlack saves most changes of a connection's timer during a stream.
+	deadlineSlack = time.Second
+)
+
+// An exchange is one request with its response. Only the request's goroutine uses an exchange.
+type exchange struct {
+	door       *frontDoor
+	writer     http.ResponseWriter
+	controller *http.ResponseController
+	request    *http.Request
+	startedAt  time.Time
+
+	origin      string // that the response must allow, or empty
+	key         *apiKey
+	queue       string
+	charged     int64 // bytes of the front door's memory
+	hasReadBody bool
+
+	deadlineSetAt time.Time
+	status        int   // 0 until the head has been written
+	bodyBytes     int64 // of the response
+	relayed       *responseHead
+}
+
+func (x *exchange) isHTTP2() bool { return x.request.ProtoMajor == 2 }
+
+// beginWrite limits the time of the next write. The calls fail only on a closed connection, which the write reports.
+func (x *exchange) beginWrite() {
+	now := time.Now()
+	if now.Sub(x.deadlineSetAt) > deadlineSlack {
+		x.deadlineSetAt = now
+		_ = x.controller.SetWriteDeadline(now.Add(writeTimeout))
+	}
+}
+
+// beginWait precedes a wait for the worker. In HTTP/2, a write deadline would end the stream even while nothing is written.
+func (x *exchange) beginWait() {
+	if x.isHTTP2() {
+		x.deadlineSetAt = time.Time{}
+		_ = x.controller.SetWriteDeadline(time.Time{})
+	}
+}
+
+// writeHead buffers the status and the fields of the writer.
+func (x *exchange) writeHead(status int) {
+	if x.origin != "" {
+		allowOrigin(x.writer.Header(), x.origin)
+	}
+	// net/http would otherwise wait for the rest of the body before it answers.
+	if x.request.ContentLength != 0 && !x.hasReadBody && !x.isHTTP2() {
+		x.writer.Header().Set("Connection", "close")
+	}
+	x.beginWrite()
+	x.writer.WriteHeader(status)
+	x.status = status
+}
+
+// write buffers or sends a part of the body.
+func (x *exchange) write(data []byte) error {
+	for piece := range slices.Chunk(data, pieceBytes) {
+		x.beginWrite()
+		n, err := x.writer.Write(piece)
+		x.bodyBytes += int64(n)
+		if err == http.ErrContentLength || err == http.ErrBodyNotAllowed {
+			return errMalformedResponse(x.queue)
+		}
+		if err != nil {
+			return errClientGone
+		}
+	}
+	return nil
+}
+
+func (x *exchange) flush() error {
+	x.beginWrite()
+	if x.controller.Flush() != nil {
+		return errClientGone
+	}
+	return nil
+}
+
+// writeJSON gives a whole response.
+func (x *exchange) writeJSON(status int, value any) {
+	body, _ := json.Marshal(value) // The callers pass only maps, lists, strings and numbers.
+	x.writer.Header().Set("Content-Type", "application/json")
+	x.writeHead(status)
+	// The status describes the request better than the loss of a client would.
+	_ = x.write(append(body, '\n'))
+}
+
+// end completes the response, or aborts the response with a panic.
+func (x *exchange) end(err error) {
+	if err == nil {
+		x.beginWrite() // for the bytes that net/http writes after the handler
+		x.record(nil)
+		return
+	}
+	f := failureOf(err)
+	if x.status == 0 && f != errClientGone {
+		x.fail(f)
+		x.record(f)
+		return
+	}
+	if x.status == 0 {
+		x.status = f.status
+	}
+	x.record(f)
+	// HTTP/1.0 has no chunks, so an orderly close would mark the end of the body.
+	if !x.request.ProtoAtLeast(1, 1) {
+		connectionOf(x.request).reset()
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// record updates the metrics and the access log. f is nil if a worker's response was passed on completely.
+func (x *exchange) record(f *failure) {
+	var keyName, code string
+	if x.key != nil {
+		keyName = x.key.Name
+	}
+	if f != nil {
+		code = f.label()
+	}
+	seconds := time.Since(x.startedAt).Seconds()
+	requestsEnded.WithLabelValues(x.queue, keyName, strconv.Itoa(x.status), code).Inc()
+	if x.queue != "" {
+		requestSeconds.WithLabelValues(x.queue).Observe(seconds)
+	}
+	if x.relayed != nil {
+		queueSeconds.WithLabelValues(x.queue).Observe(x.relayed.waited.Seconds())
+	}
+	if x.door.accessLog != nil {
+		x.log(keyName, seconds, f)
+	}
+}
+
+func (x *exchange) log(keyName string, seconds float64, f *failure) {
+	// A query can contain secrets.
+	path, _, _ := strings.Cut(targetOf(x.request), "?")
+	attributes := []slog.Attr{
+		slog.String("client", x.request.RemoteAddr),
+		slog.String("key", keyName),
+		slog.String("method", shorten(x.request.Method)),
+		slog.String("path", shorten(path)),
+		slog.String("queue", x.queue),
+		slog.Int("status", x.status),
+		slog.Int64("bytes", x.bodyBytes),
+		slog.Float64("seconds", seconds),
+	}
+	if x.relayed != nil {
+		attributes = append(attributes, slog.Float64("queue_seconds", x.relayed.waited.Seconds()), slog.String("worker", x.relayed.worker))
+	}
+	if trace := x.request.Header.Get("Traceparent"); trace != "" {
+		attributes = append(attributes, slog.String("traceparent", shorten(trace)))
+	}
+	if f != nil {
+		attributes = append(attributes, slog.String("error", f.code), slog.String("reason", shorten(f.message)))
+	}
+	x.door.accessLog.LogAttrs(context.Background(), slog.LevelInfo, "request", attributes...)
+}
+
+// shorten keeps a client from filling the log.
+func shorten(text string) string {
+	const bytesMax = 300
+	return text[:min(len(text), bytesMax)]
+}

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file admits a request, and routes it by its path.
+//
+// http.ServeMux is not used, because it redirects a path with "//" or "..", which must reach the server unchanged.
+
+package main
+
+import (
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"ringpost"
+)
+
+// A frontDoor is the handler of `serve`. Its fields do not change while it serves.
+type frontDoor struct {
+	queues           map[string]bool
+	models           []model
+	keys             *watched[keyring] // nil if anybody may send requests
+	origins          *origins
+	timeout, waitMax time.Duration // The timeout is 0 by default.
+	memory           *memory
+	monitor          *monitor
+	accessLog        *slog.Logger // nil if the log is off
+}
+
+func (d *frontDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch r.URL.Path {
+	case "/healthz":
+		d.monitor.serveLiveness(w, r)
+	case "/readyz":
+		d.monitor.serveReadiness(w, r)
+	default:
+		x := &exchange{door: d, writer: w, controller: http.NewResponseController(w), request: r, startedAt: time.Now()}
+		x.end(x.serve())
+	}
+}
+
+func (x *exchange) serve() error {
+	var err error
+	x.origin, err = x.door.origins.check(x.request)
+	if err != nil {
+		return err
+	}
+	if x.origin != "" && isPreflight(x.request) {
+		x.answerPreflight()
+		return nil
+	}
+	x.key, err = x.door.authenticate(x.request)
+	if err != nil {
+		return err
+	}
+
+	defer func() { x.door.memory.give(x.key.Name, x.charged) }()
+	if err := x.charge(x.door.memory.requestCost); err != nil {
+		return err
+	}
+	conn := connectionOf(x.request)
+	conn.protect()
+	defer conn.unprotect()
+	return x.route(targetOf(x.request))
+}
+
+func (d *frontDoor) authenticate(r *http.Request) (*apiKey, error) {
+	if d.keys == nil {
+		return anonymous, d.origins.checkHost(r)
+	}
+	return d.keys.Load().authenticate(r.Header)
+}
+
+// targetOf returns the path and the query with the client's own escapes. The host of an absolute URL is ignored.
+func targetOf(r *http.Request) string {
+	if strings.HasPrefix(r.RequestURI, "/") {
+		return r.RequestURI
+	}
+	return r.URL.RequestURI()
+}
+
+func (x *exchange) route(target string) error {
+	if rest, ok := strings.CutPrefix(target, "/q/"); ok {
+		return x.routeToServer(rest)
+	}
+	if rest, ok := strings.CutPrefix(target, "/jobs/"); ok {
+		return x.routeToWorker(rest)
+	}
+	if strings.HasPrefix(target, "/v1/") {
+		return x.routeByModel(target)
+	}
+	if target == "/metrics" {
+		return refuse(http.StatusNotFound, codeNotFound, "the metrics have their own address; set one with --metrics")
+	}
+	return refuse(http.StatusNotFound, codeNotFound, "the path is unknown; use /q/QUEUE/PATH, /jobs/QUEUE or /v1/")
+}
+
+// routeToServer handles /q/QUEUE/PATH.
+func (x *exchange) routeToServer(rest string) error {
+	segment, target := cutSegment(rest)
+	if err := x.selectNamedQueue(segment); err != nil {
+		return err
+	}
+	if !strings.HasPrefix(target, "/") {
+		target = "/" + target
+	}
+	job, err := x.readRelayed(target, "/q/"+segment)
+	if err != nil {
+		return err
+	}
+	return x.relay(job)
+}
+
+// routeToWorker handles /jobs/QUEUE.
+func (x *exchange) routeToWorker(rest string) error {
+	segment, more := cutSegment(rest)
+	if err := x.selectNamedQueue(segment); err != nil {
+		return err
+	}
+	if more != "" {
+		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
+			"a plain job has no path or query; post its data to /jobs/QUEUE, or reach an HTTP server at /q/QUEUE/PATH")
+	}
+	if x.request.Method != http.MethodPost {
+		return x.refuseMethod(http.MethodPost)
+	}
+	job, err := x.readPlain()
+	if err != nil {
+		return err
+	}
+	return x.runPlain(job)
+}
+
+// cutSegment splits a target before its first slash or question mark.
+func cutSegment(target string) (segment, rest string) {
+	end := strings.IndexAny(target, "/?")
+	if end < 0 {
+		return target, ""
+	}
+	return target[:end], target[end:]
+}
+
+func (x *exchange) selectNamedQueue(segment string) error {
+	queue, err := url.PathUnescape(segment)
+	if err != nil || !x.door.queues[queue] {
+		return refuse(http.StatusNotFound, codeNotFound,
+			"this front door does not serve the queue %.100q; check the name, or add the queue with --queue", segment)
+	}
+	return x.selectQueue(queue)
+}
+
+func (x *exchange) selectQueue(queue string) error {
+	x.queue = queue
+	if !x.key.mayUse(queue) {
+		return refuse(http.StatusForbidden, ringpost.CodePermissionDenied,
+			"the API key %q may not use the queue %q; ask for a key that lists the queue", x.key.Name, queue)
+	}
+	return nil
+}
+
+func (x *exchange) refuseMethod(allowed string) error {
+	x.writer.Header().Set("Allow", allowed)
+	return refuse(http.StatusMethodNotAllowed, ringpost.CodeInvalidArgument, "this path needs the method %s", allowed)
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file offers the slots of `work` while its server is healthy.
+//
+// A server is healthy from a successful check until a check fails or is late, or until a request loses its connection. A
+// late check is not given up, because a server with one thread answers as soon as its current request has ended.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"ringpost"
+)
+
+const (
+	healthyInterval   = time.Second
+	unhealthyInterval = 200 * time.Millisecond
+	checkLateAfter    = 2 * time.Second
+	checkTimeout      = 30 * time.Second
+	// A dying server closes its sockets one by one, so a check directly after a failed request could still connect.
+	pauseAfterFailure = 20 * time.Millisecond
+)
+
+var errNotChecked = errors.New("the server has not been checked yet")
+
+// health is the state of a server. Any goroutine may call the methods.
+type health struct {
+	server    *server
+	path      string // empty if a connection is enough
+	queue     string
+	slotCount int
+	slots     ringpost.Slots
+	hasFailed chan struct{} // asks for an early check
+
+	mu       sync.Mutex
+	cause    error  // nil while the server is healthy
+	failures uint64 // of requests; a check that began before the latest failure proves nothing
+}
+
+func newHealth(s *server, path, queue string, slotCount int) *health {
+	serverHealthy.WithLabelValues(queue).Set(0)
+	return &health{server: s, path: path, queue: queue, slotCount: slotCount, hasFailed: make(chan struct{}, 1), cause: errNotChecked}
+}
+
+// problem returns why the server is not healthy, or nil.
+func (h *health) problem() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.cause
+}
+
+// noteFailure withdraws the slots until the next successful check. The call must precede the end of the failed job, so
+// that the job's slot gets no further job.
+func (h *health) noteFailure(cause error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.failures++
+	h.set(cause)
+	notify(h.hasFailed)
+}
+
+// set needs the lock.
+func (h *health) set(cause error) {
+	previous := h.cause
+	h.cause = cause
+	hasChanged := (cause == nil) != (previous == nil) || previous == errNotChecked
+	if !hasChanged {
+		return
+	}
+	serverHealthy.WithLabelValues(h.queue).Set(numberOf(cause == nil))
+	// Set fails only for a number that the options have refused.
+	if cause == nil {
+		_ = h.slots.Set(h.slotCount)
+		slog.Info("the server is healthy; offering its slots")
+	} else {
+		_ = h.slots.Set(0)
+		slog.Warn("the server is not healthy; taking no jobs until a check succeeds", "cause", cause)
+	}
+}
+
+// run checks the server until ctx ends.
+func (h *health) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		h.check(ctx)
+		interval := healthyInterval
+		if h.problem() != nil {
+			interval = unhealthyInterval
+		}
+		select {
+		case <-time.After(interval):
+		case <-h.hasFailed:
+			time.Sleep(pauseAfterFailure)
+		}
+	}
+}
+
+func (h *health) check(ctx context.Context) {
+	h.mu.Lock()
+	failuresBefore := h.failures
+	h.mu.Unlock()
+
+	result := make(chan error, 1)
+	go func() { result <- h.probe(ctx) }()
+	var cause error
+	select {
+	case cause = <-result:
+	case <-time.After(checkLateAfter):
+		h.noteFailure(fmt.Errorf("the health check has had no answer for %v", checkLateAfter))
+		failuresBefore++
+		cause = <-result
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if ctx.Err() == nil && h.failures == failuresBefore {
+		h.set(cause)
+	}
+}
+
+// probe uses a new connection, which also shows that the server still listens.
+func (h *health) probe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	conn, err := h.server.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if h.path == "" {
+		return nil
+	}
+	head := &requestHead{method: http.MethodGet, target: h.path, header: http.Header{"User-Agent": {"ringpost-http"}}}
+	request, err := h.server.newRequest(ctx, head, nil)
+	if err != nil {
+		return err
+	}
+	request.Close = true
+	response, err := conn.RoundTrip(request)
+	if err != nil {
+		return fmt.Errorf("GET %s: %w", h.path, err)
+	}
+	defer response.Body.Close()
+	// Some servers log an error if a client leaves before the end of the response.
+	_, _ = io.CopyN(io.Discard, response.Body, pieceBytes)
+	if response.StatusCode < http.StatusOK || response.StatusCode >= http.StatusMultipleChoices {
+		return fmt.Errorf("GET %s has the status %d", h.path, response.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file reads the file of API keys, and finds the key of a request.
+
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+const (
+	secretBytesMin = 16
+	priorityMax    = 9
+	allQueues      = "*"
+)
+
+// keyFields are the fields in which clients send a key. With --keys, no worker gets any of them.
+var keyFields = []string{"Authorization", "X-Api-Key", "Api-Key"}
+
+// quotedValue matches the part of a YAML error that quotes the file, and so may quote a secret.
+var quotedValue = regexp.MustCompile(" `.*`")
+
+// An apiKey is an entry of the file.
+type apiKey struct {
+	Name   string   `yaml:"name"` // for logs and metrics. Two entries share a name while a key is being replaced.
+	Secret string   `yaml:"key"`
+	Group  string   `yaml:"group"`
+	Queues []string `yaml:"queues"`
+	// Priorities are those that a request may choose, and the first is the default. Without any, the queue's applies.
+	Priorities []int `yaml:"priorities"`
+}
+
+// anonymous stands for every client of a front door without keys. Such a client chooses its own group and priority.
+var anonymous = &apiKey{Queues: []string{allQueues}}
+
+// A keyring finds keys by the hashes of their secrets, so the time of a lookup reveals nothing about a secret.
+type keyring map[[sha256.Size]byte]*apiKey
+
+// parseKeys converts the content of one file.
+func parseKeys(contents [][]byte) (*keyring, error) {
+	decoder := yaml.NewDecoder(bytes.NewReader(contents[0]))
+	decoder.KnownFields(true)
+	var keys []*apiKey
+	err := decoder.Decode(&keys)
+	if err == io.EOF {
+		return nil, errors.New("the file is empty; write [] to refuse all clients")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s; the file must be a list of entries with name, key, queues, and optionally group and priorities",
+			quotedValue.ReplaceAllString(err.Error(), ""))
+	}
+	if decoder.Decode(new(yaml.Node)) != io.EOF {
+		return nil, errors.New("the file has several YAML documents; put all entries into one list")
+	}
+
+	ring := keyring{}
+	for i, key := range keys {
+		if err := key.complete(); err != nil {
+			return nil, fmt.Errorf("entry %d: %w", i+1, err)
+		}
+		hash := sha256.Sum256([]byte(key.Secret))
+		if earlier := ring[hash]; earlier != nil {
+			return nil, fmt.Errorf("entry %d has the same key as %q; give each entry its own key", i+1, earlier.Name)
+		}
+		ring[hash] = key
+	}
+	return &ring, nil
+}
+
+// complete validates an entry, and fills in its default.
+func (k *apiKey) complete() error {
+	if k == nil || k.Name == "" {
+		return errors.New("name is missing")
+	}
+	k.Group = cmp.Or(k.Group, k.Name)
+	isInvalidPriority := func(priority int) bool { return priority < 0 || priority > priorityMax }
+	switch {
+	case !isLabel(k.Name) || !isLabel(k.Group):
+		return fmt.Errorf("name and group must have at most %d visible ASCII characters", nameBytesMax)
+	case len(k.Secret) < secretBytesMin || !isLabel(k.Secret):
+		return fmt.Errorf("key must have %d to %d visible ASCII characters; make one with 'openssl rand -hex 24'",
+			secretBytesMin, nameBytesMax)
+	case len(k.Queues) == 0:
+		return fmt.Errorf("queues is missing; list the queues that the key may use, or write [%q] for all", allQueues)
+	case slices.ContainsFunc(k.Priorities, isInvalidPriority):
+		return fmt.Errorf("priorities must be from 0 to %d", priorityMax)
+	}
+	return nil
+}
+
+func isLabel(text string) bool {
+	return len(text) <= nameBytesMax && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+func (k *apiKey) mayUse(queue string) bool {
+	return slices.Contains(k.Queues, queue) || slices.Contains(k.Queues, allQueues)
+}
+
+// authenticate returns the key of a request, and removes the fields that can have a key.
+func (ring keyring) authenticate(header http.Header) (*apiKey, error) {
+	var key *apiKey
+	for _, name := range keyFields {
+		secret := header.Get(name)
+		delete(header, name)
+		if scheme, token, ok := strings.Cut(secret, " "); ok && strings.EqualFold(scheme, "Bearer") {
+			secret = strings.TrimSpace(token)
+		}
+		if key == nil && secret != "" {
+			key = ring[sha256.Sum256([]byte(secret))]
+		}
+	}
+	if key == nil {
+		return nil, refuse(http.StatusUnauthorized, codeUnauthenticated,
+			"the API key is missing or unknown; send the header 'Authorization: Bearer KEY'")
+	}
+	return key, nil
+}

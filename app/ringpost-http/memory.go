@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file bounds the memory of requests, and the time that a client may take for a body.
+//
+// A job's data is one message, so the front door reads a whole body before it submits the job. Memory is charged as the
+// bytes arrive. An API key may grow only while it has less than what is still free, so one key gets at most half of the
+// memory, and a key that has little always finds some.
+
+package main
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"ringpost"
+)
+
+const (
+	// requestBytes covers the goroutines, the buffers and the header of a request.
+	requestBytes = 64 << 10
+	// firstBodyBytes is the first size of a body's buffer, which then doubles.
+	firstBodyBytes = 16 << 10
+	// A body has headerTimeout, and one further second for each of these amounts that has arrived.
+	bodyBytesPerSecondMin = 8 << 10
+)
+
+// memory is the account of all requests. Any goroutine may call the methods.
+type memory struct {
+	// requestCost is above requestBytes if descriptors are scarcer than memory, so that the keys share those as well.
+	requestCost int64
+	isShared    bool // by several keys
+
+	mu   sync.Mutex
+	free int64
+	used map[string]int64 // by the name of the key
+}
+
+func newMemory(bytes int64, connectionLimit int, isShared bool) *memory {
+	return &memory{requestCost: bytes / int64(connectionLimit), isShared: isShared, free: bytes, used: map[string]int64{}}
+}
+
+// take charges an owner, and reports whether the bytes fit.
+func (m *memory) take(owner string, bytes int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if bytes > m.free {
+		return false
+	}
+	if m.isShared && m.used[owner] >= m.free {
+		return false
+	}
+	m.free -= bytes
+	m.used[owner] += bytes
+	return true
+}
+
+func (m *memory) give(owner string, bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.free += bytes
+	m.used[owner] -= bytes
+	if m.used[owner] == 0 {
+		delete(m.used, owner)
+	}
+}
+
+// charge takes memory until the end of the exchange.
+func (x *exchange) charge(bytes int64) error {
+	if !x.door.memory.take(x.key.Name, bytes) {
+		return refuse(http.StatusTooManyRequests, ringpost.CodeOverloaded,
+			"the front door has too many requests of this client; try again later, or raise its --memory-mib")
+	}
+	x.charged += bytes
+	return nil
+}
+
+// readBody returns the prefix, followed by the request's body. The body may have up to `limit` bytes.
+func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
+	declared := x.request.ContentLength // -1 if unknown
+	if limit < 0 || declared > int64(limit) {
+		return nil, errBodyTooLarge(limit)
+	}
+	if declared == 0 {
+		return prefix, nil
+	}
+	// The further byte leaves space for the read that finds the end or an excess.
+	capacityMax := len(prefix) + limit + 1
+	if declared > 0 {
+		capacityMax = len(prefix) + int(declared) + 1
+	}
+
+	data, startedAt := prefix, time.Now()
+	for {
+		if len(data) == cap(data) {
+			capacity := min(max(2*len(data), len(data)+firstBodyBytes), capacityMax)
+			if err := x.charge(int64(capacity - len(data))); err != nil {
+				return nil, err
+			}
+			data = append(make([]byte, 0, capacity), data...)
+		}
+		earned := time.Duration(len(data)-len(prefix)) * time.Second / bodyBytesPerSecondMin
+		// A failure means that the connection is closed, which the read reports.
+		_ = x.controller.SetReadDeadline(startedAt.Add(headerTimeout + earned))
+		n, err := x.request.Body.Read(data[len(data):cap(data)])
+		data = data[:len(data)+n]
+		switch {
+		case len(data)-len(prefix) > limit:
+			return nil, errBodyTooLarge(limit)
+		case err == io.EOF:
+			x.hasReadBody = true
+			return data, nil
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return nil, refuse(http.StatusRequestTimeout, codeTooSlow,
+				"the body has arrived too slowly; send at least %d bytes a second", bodyBytesPerSecondMin)
+		case err != nil:
+			return nil, refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "the body is incomplete or malformed")
+		}
+	}
+}
+
+func errBodyTooLarge(limit int) error {
+	return refuse(http.StatusRequestEntityTooLarge, ringpost.CodeTooLarge,
+		"the body of this request may have at most %d bytes; send less, or raise limits.message_bytes on the nodes", max(limit, 0))
+}

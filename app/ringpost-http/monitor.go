@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file has the metrics and the health endpoints.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/spf13/pflag"
+	"ringpost"
+)
+
+const monitorTimeout = 10 * time.Second
+
+// The buckets reach from 1 ms to about 9 minutes.
+var secondsBuckets = prometheus.ExponentialBuckets(0.001, 2, 20)
+
+// These metrics belong to `serve`.
+var (
+	requestsEnded = counter("requests_total", "Requests that have ended, by queue, name of the API key, status and error code",
+		"queue", "key", "status", "error")
+	requestsActive = gauge("requests_active", "Requests that wait in a queue or run", "queue")
+	requestSeconds = histogram("request_seconds", "Time from the header of a request to the end of its response", "queue")
+	queueSeconds   = histogram("queue_wait_seconds", "Time that a request has waited for a slot of an HTTP server", "queue")
+)
+
+// These metrics belong to `work`.
+var (
+	jobsEnded     = counter("relay_jobs_total", "Jobs that have ended, by the server's status or the error code", "queue", "result")
+	jobsActive    = gauge("relay_jobs_active", "Requests that the server runs", "queue")
+	serverHealthy = gauge("relay_server_healthy", "1 while the server is healthy and its slots are offered", "queue")
+)
+
+// These metrics belong to both commands.
+var (
+	reloadFailed    = gauge("reload_failed", "1 while a file of keys or a certificate cannot be reloaded", "file")
+	logLinesDropped = counter("log_lines_dropped_total", "Log lines that were dropped because their reader was slow").WithLabelValues()
+)
+
+const metricPrefix = "ringpost_http_"
+
+func counter(name, help string, labels ...string) *prometheus.CounterVec {
+	return promauto.NewCounterVec(prometheus.CounterOpts{Name: metricPrefix + name, Help: help}, labels)
+}
+
+func gauge(name, help string, labels ...string) *prometheus.GaugeVec {
+	return promauto.NewGaugeVec(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help}, labels)
+}
+
+func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
+	return promauto.NewHistogramVec(prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: secondsBuckets}, labels)
+}
+
+// A monitor answers the health checks of the process, and serves its metrics.
+type monitor struct {
+	address string
+	running context.Context                 // ends when the process begins to stop
+	client  atomic.Pointer[ringpost.Client] // nil until the first connection
+	// checkServer returns why the HTTP server of `work` is not healthy. The field is nil for `serve`.
+	checkServer func() error
+}
+
+func (m *monitor) addFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&m.address, "metrics", "", "serve /metrics, /healthz and /readyz at this `ADDRESS`, such as localhost:9100")
+}
+
+// start serves the endpoints, if they have an address, for as long as the process lives.
+func (m *monitor) start(running context.Context) error {
+	m.running = running
+	if m.address == "" {
+		return nil
+	}
+	listener, err := net.Listen("tcp", m.address)
+	if err != nil {
+		return fmt.Errorf("--metrics: %w; choose another address", err)
+	}
+	promauto.NewGaugeFunc(prometheus.GaugeOpts{Name: metricPrefix + "connected", Help: "1 while the process is connected to a node"},
+		func() float64 { return numberOf(m.isConnected()) })
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.Handler())
+	mux.HandleFunc("GET /healthz", m.serveLiveness)
+	mux.HandleFunc("GET /readyz", m.serveReadiness)
+	server := &http.Server{Handler: mux, ReadTimeout: monitorTimeout, WriteTimeout: monitorTimeout, MaxHeaderBytes: headerBytesMax}
+	go func() { slog.Error("the listener for metrics has failed", "error", server.Serve(listener)) }()
+	slog.Info("serving metrics", "address", listener.Addr().String())
+	return nil
+}
+
+func (m *monitor) isConnected() bool {
+	client := m.client.Load()
+	return client != nil && client.IsConnected()
+}
+
+// readiness returns why the process cannot take requests, or nil.
+func (m *monitor) readiness() error {
+	switch {
+	case m.running.Err() != nil:
+		return errors.New("the process is stopping")
+	case !m.isConnected():
+		return errors.New("no Ringpost node is reachable")
+	case m.checkServer != nil:
+		return m.checkServer()
+	default:
+		return nil
+	}
+}
+
+func (m *monitor) serveLiveness(w http.ResponseWriter, _ *http.Request) {
+	fmt.Fprintln(w, "ok")
+}
+
+func (m *monitor) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	if err := m.readiness(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
+}
+
+func numberOf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}

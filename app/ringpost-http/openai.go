@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file routes the requests of OpenAI's API by their model. The body is only read, and reaches the server unchanged.
+
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"ringpost"
+)
+
+const (
+	modelsPath  = "/v1/models"
+	modelMember = "model"
+)
+
+type model struct {
+	name, queue string
+}
+
+// parseModels converts the values of --model.
+func parseModels(texts []string) ([]model, error) {
+	var models []model
+	for _, text := range texts {
+		name, queue, hasQueue := strings.Cut(text, "=")
+		if !hasQueue {
+			queue = name
+		}
+		if name == "" || len(name) > nameBytesMax {
+			return nil, fmt.Errorf("--model %q must begin with a name of 1 to %d bytes", text, nameBytesMax)
+		}
+		if err := checkName("queue name", queue); err != nil {
+			return nil, fmt.Errorf("%w; write --model %s=QUEUE", err, name)
+		}
+		if _, exists := findModel(models, name); exists {
+			return nil, fmt.Errorf("--model names %q twice; give each model one queue", name)
+		}
+		models = append(models, model{name, queue})
+	}
+	return models, nil
+}
+
+func findModel(models []model, name string) (model, bool) {
+	i := slices.IndexFunc(models, func(m model) bool { return m.name == name })
+	if i < 0 {
+		return model{}, false
+	}
+	return models[i], true
+}
+
+func (m model) describe() map[string]any {
+	return map[string]any{"id": m.name, "object": "model", "created": 0, "owned_by": "ringpost"}
+}
+
+func errUnknownModel(name string) error {
+	return refuse(http.StatusNotFound, codeNotFound, "the model %.100q is unknown; GET %s lists the models, which --model sets", name, modelsPath)
+}
+
+// routeByModel handles the paths under /v1/.
+func (x *exchange) routeByModel(target string) error {
+	path := x.request.URL.Path
+	if path == modelsPath || strings.HasPrefix(path, modelsPath+"/") {
+		return x.serveModels(strings.TrimPrefix(path[len(modelsPath):], "/"))
+	}
+	if mayLeavePrefix(path) {
+		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "a path under /v1/ must not contain two dots in a row")
+	}
+	job, err := x.readRelayed(target, "")
+	if err != nil {
+		return err
+	}
+	name, err := modelOf(x.request.Header, job.body)
+	if err != nil {
+		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "%v; a request under /v1/ needs one model, in JSON or in a form", err)
+	}
+	selected, exists := findModel(x.door.models, name)
+	if !exists {
+		return errUnknownModel(name)
+	}
+	if err := x.selectQueue(selected.queue); err != nil {
+		return err
+	}
+	return x.relay(job)
+}
+
+// mayLeavePrefix reports whether a server could resolve a decoded path to one outside /v1/. Some servers decode twice.
+func mayLeavePrefix(path string) bool {
+	again, _ := url.PathUnescape(path)
+	return strings.Contains(path, "..") || strings.Contains(again, "..")
+}
+
+// serveModels describes one model, or lists the models that the key may use if the name is empty.
+func (x *exchange) serveModels(name string) error {
+	if x.request.Method != http.MethodGet && x.request.Method != http.MethodHead {
+		return x.refuseMethod(http.MethodGet)
+	}
+	if name != "" {
+		selected, exists := findModel(x.door.models, name)
+		if !exists || !x.key.mayUse(selected.queue) {
+			return errUnknownModel(name)
+		}
+		x.writeJSON(http.StatusOK, selected.describe())
+		return nil
+	}
+	list := []any{}
+	for _, m := range x.door.models {
+		if x.key.mayUse(m.queue) {
+			list = append(list, m.describe())
+		}
+	}
+	x.writeJSON(http.StatusOK, map[string]any{"object": "list", "data": list})
+	return nil
+}
+
+// modelOf returns the model that a body names. Servers differ in which of two models they take, and in whether they
+// ignore the case of a name, so a body with several candidates is refused.
+func modelOf(header http.Header, body []byte) (string, error) {
+	if encoding := header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
+		return "", errors.New("the body is compressed")
+	}
+	if len(header["Content-Type"]) > 1 {
+		return "", errors.New("the request has several content types")
+	}
+	// Any other type counts as JSON, because curl sends JSON as a form by default.
+	mediaType, parameters, _ := mime.ParseMediaType(header.Get("Content-Type"))
+	var names []string
+	var err error
+	if mediaType == "multipart/form-data" {
+		names, err = modelsInForm(body, parameters["boundary"])
+	} else {
+		names, err = modelsInJSON(body)
+	}
+	if err != nil {
+		return "", err
+	}
+	if len(names) != 1 {
+		return "", fmt.Errorf("the body names %d models", len(names))
+	}
+	return names[0], nil
+}
+
+// ignored is a JSON value that is checked, but not stored.
+type ignored struct{}
+
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
+
+func modelsInJSON(body []byte) ([]string, error) {
+	errSyntax := errors.New("the body is not a JSON object")
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	if token, _ := decoder.Token(); token != json.Delim('{') {
+		return nil, errSyntax
+	}
+	var names []string
+	for decoder.More() {
+		token, err := decoder.Token()
+		if err != nil {
+			return nil, errSyntax
+		}
+		if member, _ := token.(string); !strings.EqualFold(member, modelMember) {
+			if decoder.Decode(&ignored{}) != nil {
+				return nil, errSyntax
+			}
+			continue
+		}
+		var name string
+		if decoder.Decode(&name) != nil {
+			return nil, errors.New("the model is not a string")
+		}
+		names = append(names, name)
+	}
+	return names, nil
+}
+
+func modelsInForm(body []byte, boundary string) ([]string, error) {
+	errSyntax := errors.New("the multipart form is malformed")
+	reader := multipart.NewReader(bytes.NewReader(body), boundary)
+	var names []string
+	for {
+		part, err := reader.NextRawPart()
+		if err == io.EOF {
+			return names, nil
+		}
+		if err != nil {
+			return nil, errSyntax
+		}
+		if !strings.EqualFold(part.FormName(), modelMember) {
+			continue
+		}
+		// The further byte keeps a longer name from matching a model.
+		name, err := io.ReadAll(io.LimitReader(part, nameBytesMax+1))
+		if err != nil {
+			return nil, errSyntax
+		}
+		names = append(names, string(name))
+	}
+}

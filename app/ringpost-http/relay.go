@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file relays one job to the HTTP server, and streams the response back.
+//
+// A job is rejected, and so goes to another worker, only before it has a connection. From then on the request may have
+// reached the server, and every failure ends the job. ringpost.WithAtMostOnce extends that rule to a crash of this process.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"ringpost"
+)
+
+const (
+	// pieceBytes is the largest chunk of a body.
+	pieceBytes = 32 << 10
+	// startedAfter is how long the front door may not know that a request has left the queue.
+	startedAfter = 500 * time.Millisecond
+)
+
+var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+
+type relay struct {
+	queue, name string
+	client      *ringpost.Client
+	server      *server
+	health      *health
+}
+
+// handle is the ringpost.Handler of `work`.
+func (r *relay) handle(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+	active := jobsActive.WithLabelValues(r.queue)
+	active.Inc()
+	defer active.Dec()
+	status, last, err := r.run(ctx, job)
+	jobsEnded.WithLabelValues(r.queue, resultOf(status, err)).Inc()
+	return last, err
+}
+
+// resultOf returns the label of a job's result.
+func resultOf(status int, err error) string {
+	if err == nil {
+		return strconv.Itoa(status)
+	}
+	if failure, ok := errors.AsType[*ringpost.JobError](err); ok {
+		return failure.Code
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return ringpost.CodeDeadlineExceeded
+	}
+	return ringpost.CodeCancelled
+}
+
+// run returns the server's status and the last chunk of the response. The reasons of its errors reach the client, so
+// they do not name the server's address.
+func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []byte, err error) {
+	deliveredAt := time.Now()
+	if job.IsMessage {
+		return 0, nil, ringpost.Reject("ringpost-http relays only jobs, and this is a plain message")
+	}
+	head, body, err := decodeRequest(job.Data)
+	if err != nil {
+		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument,
+			Reason: fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue)}
+	}
+	request, err := r.server.newRequest(ctx, head, body)
+	if err != nil {
+		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument, Reason: err.Error()}
+	}
+
+	conn, err := r.server.connect(ctx)
+	if err != nil {
+		return 0, nil, r.notConnected(ctx, err)
+	}
+	// The front door is about to give up such a request, which would waste the server's work.
+	if job.Waited+time.Since(deliveredAt) > head.waitMax {
+		conn.Release()
+		r.server.keep(conn)
+		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
+			Reason: fmt.Sprintf("queue %q has had no free slot for %v; try again later", r.queue, head.waitMax)}
+	}
+
+	status, last, err = r.exchange(ctx, job, conn, request)
+	// A late health check may be waiting for the server's only thread, which an open connection would occupy.
+	if err == nil && r.health.problem() == nil {
+		r.server.keep(conn)
+	} else {
+		conn.Close()
+	}
+	return status, last, err
+}
+
+// notConnected returns the error of a job whose request has not been sent. A rejection counts towards the ejection.
+func (r *relay) notConnected(ctx context.Context, cause error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	r.health.noteFailure(cause)
+	return ringpost.Reject("the HTTP server accepts no connection")
+}
+
+// broken returns the error of a job whose request may have reached the server.
+func (r *relay) broken(ctx context.Context, job *ringpost.Job, cause error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	slog.Warn("a request has failed at the server", "job", job.ID, "cause", cause)
+	r.health.noteFailure(cause)
+	job.MarkFault()
+	return &ringpost.JobError{Code: ringpost.CodeWorkerLost, Reason: "the HTTP server has not sent a complete response"}
+}
+
+// exchange sends the request, and streams the response. The end of ctx closes the connection.
+func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.ClientConn, request *http.Request) (int, []byte, error) {
+	// An error means that the job has ended, which also ends ctx.
+	announcement := time.AfterFunc(startedAfter, func() { _ = job.Send([]byte{chunkStarted}) })
+	response, err := conn.RoundTrip(request)
+	announcement.Stop()
+	if err != nil {
+		return 0, nil, r.broken(ctx, job, err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode < http.StatusOK {
+		return 0, nil, r.broken(ctx, job, fmt.Errorf("the final status is %d", response.StatusCode))
+	}
+	if response.StatusCode >= http.StatusInternalServerError {
+		job.MarkFault()
+	}
+
+	head := r.headOf(job, response).encode()
+	if response.Body == http.NoBody {
+		return response.StatusCode, head, nil
+	}
+	if err := job.Send(head); err != nil {
+		return 0, nil, err
+	}
+	last, err := r.streamBody(ctx, job, response)
+	return response.StatusCode, last, err
+}
+
+func (r *relay) headOf(job *ringpost.Job, response *http.Response) *responseHead {
+	removeHopByHop(response.Header)
+	// net/http has moved the announced names from the header to the trailers.
+	if len(response.Trailer) > 0 {
+		response.Header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(response.Trailer)), ", "))
+	}
+	return &responseHead{status: response.StatusCode, waited: job.Waited, worker: r.name, header: response.Header}
+}
+
+// streamBody sends each piece of the body as soon as it arrives. The last chunk is returned instead, so that it also
+// ends the job.
+func (r *relay) streamBody(ctx context.Context, job *ringpost.Job, response *http.Response) ([]byte, error) {
+	piece := pieces.Get().(*[pieceBytes]byte)
+	defer pieces.Put(piece)
+	buffer := piece[:min(pieceBytes, r.client.MaxBytes())]
+	buffer[0] = chunkBody
+	for {
+		n, readErr := response.Body.Read(buffer[1:])
+		chunk := buffer[:1+n]
+		if readErr == io.EOF && len(response.Trailer) == 0 {
+			return slices.Clone(chunk), nil
+		}
+		if n > 0 {
+			if err := job.Send(chunk); err != nil {
+				return nil, err
+			}
+		}
+		if readErr == io.EOF {
+			return appendFields([]byte{chunkTrailers}, response.Trailer), nil
+		}
+		if readErr != nil {
+			return nil, r.broken(ctx, job, readErr)
+		}
+	}
+}

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file has the options and the life cycle of the command `serve`.
+
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+)
+
+const (
+	headerBytesMax = 32 << 10
+	// headerTimeout also limits a TLS handshake, and the body of a request that is refused.
+	headerTimeout     = 10 * time.Second
+	clientIdleTimeout = 2 * time.Minute
+
+	// relayTimeout is the default deadline of a request to an HTTP server. OpenAI's clients wait as long.
+	relayTimeout = 10 * time.Minute
+	waitLimit    = 24 * time.Hour
+	memoryMiBMin = 16
+	memoryMiBMax = 1 << 20
+	nameBytesMax = 255
+)
+
+type serveCommand struct {
+	listen            string
+	queues, models    []string
+	keysFile          string
+	certFile, keyFile string
+	origins           []string
+	timeout, waitMax  time.Duration
+	memoryMiB         int64
+	hasAccessLog      bool
+	monitor           monitor
+	cluster           clusterOptions
+
+	door frontDoor
+}
+
+func (*serveCommand) synopsis() string {
+	return `Usage: ringpost-http serve [--queue QUEUE]... [--model MODEL[=QUEUE]]... [OPTION...]
+
+Accepts HTTP requests, and submits them as jobs. Any number of these front doors can run.
+
+  /q/QUEUE/PATH      reaches an HTTP server behind 'ringpost-http work QUEUE'
+  POST /jobs/QUEUE   runs a plain job on an SDK worker
+  /v1/...            reaches an OpenAI server, in the queue of the request's model
+  /healthz, /readyz  tell whether this process lives, and whether it reaches a node
+`
+}
+
+func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&c.listen, "listen", "localhost:8000", "the `ADDRESS` for clients; :8000 means all interfaces")
+	flags.StringArrayVar(&c.queues, "queue", nil, "serve this `QUEUE` under /q/ and /jobs/; can be repeated")
+	flags.StringArrayVar(&c.models, "model", nil,
+		"serve this `MODEL` under /v1/, from the queue of the same name or as MODEL=QUEUE; can be repeated")
+	flags.StringVar(&c.keysFile, "keys", "", "require an API key from this `FILE`, which is reloaded when it changes")
+	flags.StringVar(&c.certFile, "tls-cert", "", "serve HTTPS with the certificate in this `FILE`, which is reloaded too")
+	flags.StringVar(&c.keyFile, "tls-key", "", "the `FILE` with the private key of --tls-cert")
+	flags.StringArrayVar(&c.origins, "origin", nil,
+		"let the web pages of this `ORIGIN` send requests, such as https://app.example.com; can be repeated")
+	flags.DurationVar(&c.timeout, "timeout", 0,
+		"the longest `TIME` for a request with its response (default 10m, and the queue's job_ttl_ms under /jobs/)")
+	flags.DurationVar(&c.waitMax, "wait", 30*time.Second, "the longest `TIME` that a request waits for a slot of an HTTP server")
+	flags.Int64Var(&c.memoryMiB, "memory-mib", 1024, "the `MiB` for requests, each of which takes 64 KiB and its body")
+	flags.BoolVar(&c.hasAccessLog, "access-log", true, "write a line of JSON for each request to standard output")
+	c.monitor.addFlags(flags)
+	c.cluster.addFlags(flags)
+}
+
+func (c *serveCommand) check(arguments []string) error {
+	switch {
+	case len(arguments) > 0:
+		return fmt.Errorf("serve takes no argument; name a queue with --queue %s", arguments[0])
+	case len(c.queues) == 0 && len(c.models) == 0:
+		return errors.New("serve needs at least one --queue or --model")
+	case (c.certFile == "") != (c.keyFile == ""):
+		return errors.New("--tls-cert and --tls-key need each other")
+	case c.timeout < 0:
+		return fmt.Errorf("--timeout is %v, but must be positive", c.timeout)
+	case c.waitMax < time.Millisecond || c.waitMax > waitLimit:
+		return fmt.Errorf("--wait is %v, but must be from 1ms to %v", c.waitMax, waitLimit)
+	case c.memoryMiB < memoryMiBMin || c.memoryMiB > memoryMiBMax:
+		return fmt.Errorf("--memory-mib is %d, but must be from %d to %d", c.memoryMiB, memoryMiBMin, memoryMiBMax)
+	}
+	c.door = frontDoor{queues: map[string]bool{}, timeout: c.timeout, waitMax: c.waitMax, monitor: &c.monitor}
+	for _, queue := range c.queues {
+		if err := checkName("queue name", queue); err != nil {
+			return err
+		}
+		c.door.queues[queue] = true
+	}
+	var err error
+	if c.door.models, err = parseModels(c.models); err != nil {
+		return err
+	}
+	if c.door.origins, err = parseOrigins(c.origins); err != nil {
+		return err
+	}
+	return c.cluster.check()
+}
+
+// checkName refuses a text that cannot name a queue.
+func checkName(what, name string) error {
+	if name == "" || len(name) > nameBytesMax || strings.ContainsAny(name, "/\x00") || !utf8.ValidString(name) {
+		return fmt.Errorf("the %s %q must have 1 to %d bytes of UTF-8, without a slash", what, name, nameBytesMax)
+	}
+	return nil
+}
+
+func (c *serveCommand) run(ctx context.Context) error {
+	server, err := c.newServer(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.monitor.start(ctx); err != nil {
+		return err
+	}
+	listener, err := net.Listen("tcp", c.listen)
+	if err != nil {
+		return fmt.Errorf("--listen: %w; choose another address, such as localhost:8001", err)
+	}
+	defer listener.Close()
+	if c.door.keys == nil && !isLoopback(listener.Addr()) {
+		slog.Warn("anybody who reaches the address can use the queues; require API keys with --keys", "address", c.listen)
+	}
+	if c.hasAccessLog {
+		log := newLogWriter(os.Stdout)
+		defer log.close()
+		c.door.accessLog = slog.New(slog.NewJSONHandler(log, nil))
+	}
+
+	// The front door answers from the start, so that clients and probes learn that no node is reachable.
+	failed := make(chan error, 1)
+	go func() { failed <- serveOn(server, listener) }()
+	slog.Info("listening", "address", listener.Addr().String(), "tls", c.certFile != "")
+	client, err := c.cluster.connect(ctx)
+	if err != nil {
+		return unlessStopped(ctx, err)
+	}
+	defer client.Close()
+	c.monitor.client.Store(client)
+	slog.Info("ready")
+
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+		// Every request has a deadline, which bounds this wait.
+		return server.Shutdown(context.Background())
+	}
+}
+
+// newServer loads the files that the options name, and completes the front door.
+func (c *serveCommand) newServer(ctx context.Context) (*http.Server, error) {
+	if c.keysFile != "" {
+		keys, err := watch(ctx, parseKeys, c.keysFile)
+		if err != nil {
+			return nil, err
+		}
+		c.door.keys = keys
+	}
+	memoryBytes := c.memoryMiB << 20
+	connections := newConnections(connectionLimit(memoryBytes))
+	c.door.memory = newMemory(memoryBytes, connections.limit, c.door.keys != nil)
+	server := &http.Server{
+		Handler:        &c.door,
+		MaxHeaderBytes: headerBytesMax,
+		ReadTimeout:    headerTimeout,
+		WriteTimeout:   writeTimeout,
+		IdleTimeout:    clientIdleTimeout,
+		ConnContext:    connections.add,
+		ConnState:      connections.onState,
+		HTTP2:          &http.HTTP2Config{WriteByteTimeout: writeTimeout},
+		ErrorLog:       slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
+	}
+	if c.certFile != "" {
+		certificate, err := watchCertificate(ctx, c.certFile, c.keyFile)
+		if err != nil {
+			return nil, err
+		}
+		server.TLSConfig = &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return certificate.Load(), nil
+		}}
+	}
+	return server, nil
+}
+
+func serveOn(server *http.Server, listener net.Listener) error {
+	if server.TLSConfig != nil {
+		return server.ServeTLS(listener, "", "")
+	}
+	return server.Serve(listener)
+}
+
+func isLoopback(address net.Addr) bool {
+	tcp, ok := address.(*net.TCPAddr)
+	return ok && tcp.IP.IsLoopback()
+}

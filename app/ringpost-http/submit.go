@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file submits a request as a job, and passes the job's chunks to the client.
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"ringpost"
+)
+
+const (
+	// A request waits this long for a connection to a node, which covers the restart of a node.
+	nodePatience     = 5 * time.Second
+	nodePollInterval = 20 * time.Millisecond
+	// waitMargin lets the news of a request that started just in time reach the front door. It exceeds startedAfter.
+	waitMargin = 2 * time.Second
+)
+
+// plainFields are the fields that become headers of a plain job. The names are in lower case there, as W3C trace context
+// has them, because the headers of a job are case-sensitive.
+var plainFields = []string{"content-type", "content-encoding", "traceparent", "tracestate", "baggage", "x-request-id",
+	"b3", "x-b3-traceid", "x-b3-spanid", "x-b3-parentspanid", "x-b3-sampled", "x-b3-flags"}
+
+var errNotStarted = errors.New("no worker has started the request")
+
+// awaitNode returns the client once it is connected.
+func (x *exchange) awaitNode() (*ringpost.Client, error) {
+	for !x.door.monitor.isConnected() {
+		if time.Since(x.startedAt) > nodePatience {
+			return nil, refuse(http.StatusServiceUnavailable, ringpost.CodeUnavailable,
+				"the front door reaches no Ringpost node; try again later")
+		}
+		if !sleep(x.request.Context(), nodePollInterval) {
+			return nil, errClientGone
+		}
+	}
+	return x.door.monitor.client.Load(), nil
+}
+
+// readData completes a job with the request's body. headerBytes is the size of the job's headers, besides its attributes.
+func (x *exchange) readData(job *submission, prefix []byte, headerBytes int) error {
+	client, err := x.awaitNode()
+	if err != nil {
+		return err
+	}
+	limit := client.MaxBytes() - attributeBytesMax - headerBytes - len(prefix)
+	job.data, err = x.readBody(prefix, limit)
+	if err != nil {
+		return err
+	}
+	job.body = job.data[len(prefix):]
+	return nil
+}
+
+// stream runs a job, and passes each chunk to `deliver`. The job is cancelled when ctx ends or `deliver` fails.
+func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chunk []byte) error) error {
+	if job.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, job.timeout)
+		defer cancel()
+	}
+	active := requestsActive.WithLabelValues(x.queue)
+	active.Inc()
+	defer active.Dec()
+
+	x.beginWait()
+	for chunk, err := range x.door.monitor.client.Load().Stream(ctx, x.queue, job.data, job.options...) {
+		if err != nil && x.request.Context().Err() != nil {
+			return errClientGone
+		}
+		if err != nil {
+			return err
+		}
+		if err := deliver(chunk); err != nil {
+			return err
+		}
+		x.beginWait()
+	}
+	return nil
+}
+
+// readPlain makes a job for an SDK worker.
+func (x *exchange) readPlain() (*submission, error) {
+	job, err := x.takeAttributes(x.door.timeout)
+	if err != nil {
+		return nil, err
+	}
+	header := http.Header{}
+	for _, name := range plainFields {
+		if values := x.request.Header.Values(name); len(values) > 0 {
+			header[name] = values
+		}
+	}
+	job.options = append(job.options, ringpost.WithHeaders(header))
+	return job, x.readData(job, nil, len(appendFields(nil, header)))
+}
+
+// runPlain answers with the job's chunks, joined.
+func (x *exchange) runPlain(job *submission) error {
+	submittedAt := time.Now()
+	begin := func() {
+		header := x.writer.Header()
+		header.Set("Content-Type", "application/octet-stream")
+		header.Set("X-Content-Type-Options", "nosniff")
+		// Only a worker learns how long a job has waited, and an SDK worker does not report that time.
+		header.Set("Server-Timing", fmt.Sprintf("first-chunk;dur=%d", time.Since(submittedAt).Milliseconds()))
+		x.writeHead(http.StatusOK)
+	}
+	err := x.stream(x.request.Context(), job, func(chunk []byte) error {
+		if x.status == 0 {
+			begin()
+		}
+		if err := x.write(chunk); err != nil {
+			return err
+		}
+		return x.flush()
+	})
+	if err == nil && x.status == 0 {
+		begin()
+	}
+	return err
+}
+
+// readRelayed makes a job for an HTTP server. pathPrefix is the part of the client's path that the target lacks.
+func (x *exchange) readRelayed(target, pathPrefix string) (*submission, error) {
+	job, err := x.takeAttributes(cmp.Or(x.door.timeout, relayTimeout))
+	if err != nil {
+		return nil, err
+	}
+	// net/http still reads the fields of the request.
+	header := maps.Clone(x.request.Header)
+	removeHopByHop(header)
+	setForwarded(header, x.request, pathPrefix)
+	head := requestHead{waitMax: x.door.waitMax, method: x.request.Method, target: target, header: header}
+	return job, x.readData(job, head.encode(), 0)
+}
+
+// setForwarded tells the server how the client has reached the front door.
+func setForwarded(header http.Header, r *http.Request, pathPrefix string) {
+	client, _, _ := net.SplitHostPort(r.RemoteAddr)
+	if earlier := header["X-Forwarded-For"]; len(earlier) > 0 {
+		client = strings.Join(earlier, ", ") + ", " + client
+	}
+	header.Set("X-Forwarded-For", client)
+	header.Set("X-Forwarded-Host", r.Host)
+	header.Set("X-Forwarded-Proto", "http")
+	if r.TLS != nil {
+		header.Set("X-Forwarded-Proto", "https")
+	}
+	header.Del("X-Forwarded-Prefix")
+	if pathPrefix != "" {
+		header.Set("X-Forwarded-Prefix", pathPrefix)
+	}
+}
+
+// relay answers with the response of an HTTP server.
+//
+// `work` refuses a request that has waited too long, but only when a slot is free. The timer here ends the wait if the
+// queue has no healthy server, or if all servers are busy for a long time.
+func (x *exchange) relay(job *submission) error {
+	ctx, cancel := context.WithCancelCause(x.request.Context())
+	defer cancel(nil)
+	waitTimer := time.AfterFunc(x.door.waitMax+waitMargin, func() { cancel(errNotStarted) })
+	defer waitTimer.Stop()
+
+	hasStarted := false
+	response := relayedResponse{exchange: x}
+	err := x.stream(ctx, job, func(chunk []byte) error {
+		if !hasStarted {
+			hasStarted = true
+			waitTimer.Stop()
+		}
+		return response.add(chunk)
+	})
+	if err == nil {
+		return response.checkComplete()
+	}
+	if !hasStarted && context.Cause(ctx) == errNotStarted {
+		return x.notStarted()
+	}
+	return err
+}
+
+func (x *exchange) notStarted() error {
+	if !x.door.monitor.isConnected() {
+		return refuse(http.StatusBadGateway, ringpost.CodeOutcomeUnknown,
+			"the front door has lost its Ringpost node, and the request may have run")
+	}
+	return refuse(http.StatusServiceUnavailable, ringpost.CodeNoWorker,
+		"queue %q has had no free slot for %v; try again later, and check that 'ringpost-http work' has healthy servers",
+		x.queue, x.door.waitMax)
+}
+
+// A relayedResponse turns the chunks of wire.go into the client's response.
+type relayedResponse struct {
+	*exchange
+	length int64 // of the body, or -1 if unknown
+}
+
+func (r *relayedResponse) add(chunk []byte) error {
+	if len(chunk) == 0 {
+		return errMalformedResponse(r.queue)
+	}
+	kind, content := chunk[0], chunk[1:]
+	hasHead := r.relayed != nil
+	switch {
+	case kind == chunkStarted && len(content) == 0:
+		return nil
+	case kind == chunkHead && !hasHead:
+		return r.addHead(content)
+	case kind == chunkBody && hasHead:
+		return r.addBody(content)
+	case kind == chunkTrailers && hasHead:
+		return r.addTrailers(content)
+	default:
+		return errMalformedResponse(r.queue)
+	}
+}
+
+func (r *relayedResponse) addHead(content []byte) error {
+	head, err := decodeResponseHead(content)
+	if err != nil {
+		return errMalformedResponse(r.queue)
+	}
+	r.relayed = head
+	removeHopByHop(head.header)
+	header := r.writer.Header()
+	header["Content-Type"] = nil // net/http would guess a missing type.
+	maps.Copy(header, head.header)
+	header.Add("Server-Timing", "queue;dur="+strconv.FormatInt(head.waited.Milliseconds(), 10))
+
+	r.length, err = strconv.ParseInt(header.Get("Content-Length"), 10, 64)
+	if err != nil {
+		r.length = -1
+	}
+	hasNoBody := r.request.Method == http.MethodHead || head.status == http.StatusNoContent || head.status == http.StatusNotModified
+	if hasNoBody {
+		r.length = 0
+	}
+	r.writeHead(head.status)
+	// A body of known length is usually ready, and then shares one write with the head. A stream may begin much later.
+	if r.length < 0 {
+		return r.flush()
+	}
+	return nil
+}
+
+func (r *relayedResponse) addBody(content []byte) error {
+	if err := r.write(content); err != nil {
+		return err
+	}
+	// The end of the job follows the last piece at once, and net/http flushes then.
+	if len(content) == 0 || r.bodyBytes == r.length {
+		return nil
+	}
+	return r.flush()
+}
+
+func (r *relayedResponse) addTrailers(content []byte) error {
+	trailers, _, err := decodeFields(content)
+	if err != nil {
+		return errMalformedResponse(r.queue)
+	}
+	for name, values := range trailers {
+		r.writer.Header()[http.TrailerPrefix+name] = values
+	}
+	return nil
+}
+
+// checkComplete checks the response of a job that has succeeded.
+func (r *relayedResponse) checkComplete() error {
+	if r.relayed == nil || r.bodyBytes < r.length {
+		return errMalformedResponse(r.queue)
+	}
+	return nil
+}
+
+func errMalformedResponse(queue string) error {
+	return refuse(http.StatusBadGateway, ringpost.CodeWorkerError,
+		"a worker of queue %q has not given an HTTP response; use POST /jobs/QUEUE for SDK workers", queue)
+}
