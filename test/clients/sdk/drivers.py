@@ -35,13 +35,17 @@ and exits at the end of the input. The line `cancel NAME` cancels an operation. 
     timeout=MS, priority=N, need=LIST, wait=1, fail_fast=1, header=NAME:VALUE
 """
 import collections
+import contextlib
+import fcntl
 import itertools
 import os
 import pathlib
+import select
 import signal
 import subprocess
 import tempfile
 import threading
+import time
 import zlib
 
 from clients.programs import HERE, sdk_python
@@ -90,16 +94,24 @@ class Gate:
 
 
 class Driver:
-    """A running driver. `lines` has the words of its output, and `events[KIND, NAME]` the further words of each line."""
+    """A running driver. `lines` has the words of its output, and `events[KIND, NAME]` the further words of each line.
+
+    Both include every line that the driver has printed so far. A driver prints a line before the action that the line
+    describes, so a test that has seen the action's effect in another process may check the line without waiting.
+    """
 
     def __init__(self, argv, **login):
         env = dict(os.environ, **{f"RP_{name.upper()}": value for name, value in login.items()})
         self.process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
-        self.lines = []
-        self.events = collections.defaultdict(list)
         self.changed = threading.Condition()
         self.exited = False
-        threading.Thread(target=self._read, daemon=True).start()
+        self._lines = []
+        self._events = collections.defaultdict(list)
+        self._partial_line = b""
+        self._pipe = self.process.stdout.fileno()
+        self._pipe_bytes = fcntl.fcntl(self._pipe, fcntl.F_GETPIPE_SZ)
+        os.set_blocking(self._pipe, False)
+        threading.Thread(target=self._follow, daemon=True).start()
 
     def __enter__(self):
         return self
@@ -108,21 +120,43 @@ class Driver:
         self.process.kill()
         self.process.wait()
 
-    def _read(self):
-        for line in self.process.stdout:
-            words = line.split()
-            with self.changed:
-                self.lines.append(words)
-                self.events[tuple(words[:2])].append(words[2:])
-                self.changed.notify_all()
-        with self.changed:
-            self.exited = True
+    @property
+    def lines(self):
+        self._empty_pipe()
+        return self._lines
+
+    @property
+    def events(self):
+        self._empty_pipe()
+        return self._events
+
+    def _follow(self):
+        while not self.exited:
+            select.select([self._pipe], [], [])
+            self._empty_pipe()
+
+    def _empty_pipe(self):
+        with self.changed, contextlib.suppress(BlockingIOError):
+            data = os.read(self._pipe, self._pipe_bytes)
+            *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+            for line in lines:
+                words = line.decode().split()
+                self._lines.append(words)
+                self._events[tuple(words[:2])].append(words[2:])
+            self.exited = not data
             self.changed.notify_all()
 
     def wait_until(self, what, condition, seconds=WAIT_S):
+        end = time.monotonic() + seconds
         with self.changed:
-            self.changed.wait_for(lambda: condition() or self.exited, seconds)
-            assert condition(), f"{self.process.args} has not printed {what}; the output ends with {self.lines[-8:]}"
+            while True:
+                # The condition can itself read further lines, and nothing would notify this thread of those.
+                count = len(self._lines)
+                is_last_try = self.exited or time.monotonic() >= end
+                if condition():
+                    return
+                assert not is_last_try, f"{self.process.args} has not printed {what}; the output ends with {self._lines[-8:]}"
+                self.changed.wait_for(lambda: len(self._lines) > count or self.exited, end - time.monotonic())
 
     def wait(self, *key, count=1):
         """Waits for `count` lines that start with a kind and a name, and returns the further words of the last one."""
@@ -168,7 +202,7 @@ class Requester(Driver):
 
     def ended(self, name):
         """Returns the operation's last line without the name, or None."""
-        return next(([kind, *self.events[kind, name][0]] for kind in OUTCOMES if self.events[kind, name]), None)
+        return next(([kind, *self._events[kind, name][0]] for kind in OUTCOMES if self._events[kind, name]), None)
 
     def outcome(self, name, seconds=WAIT_S):
         self.wait_until(f"the outcome of {name}", lambda: self.ended(name), seconds)
