@@ -23,6 +23,8 @@ from harness.ports import free_port
 
 EXIT_MESSAGES_LOST = 16
 WAITS_TO_STOP = "waiting for a safe stop"
+# The values of queues.resume_ms for a test that waits until a client is given up, and for one whose clients resume.
+SHORT_RESUME_MS, LONG_RESUME_MS = 1000, WAIT_S * 1000
 
 
 def consumer_key(queue):
@@ -263,7 +265,7 @@ class Cluster:
     less; None keeps the default.
     """
 
-    def __init__(self, nodes=2, port=None, impair="", config=None, resume_ms=1000, ipv6=False):
+    def __init__(self, nodes=2, port=None, impair="", config=None, resume_ms=SHORT_RESUME_MS, ipv6=False):
         need("etcdctl")
         self.port, self.impair, self.resume_ms, self.ipv6 = port, impair, resume_ms, ipv6
         self.dir = tempfile.mkdtemp(prefix="ringpost-")

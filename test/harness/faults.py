@@ -2,6 +2,8 @@
 """Faults of running nodes: frozen processes, lost packets, and slow or full disks."""
 import contextlib
 import os
+import pathlib
+import re
 import signal
 
 from harness import build
@@ -10,12 +12,23 @@ from harness.common import MIB, run, skip, wait_until
 RESERVE_BYTES = 8 * MIB
 
 
-@contextlib.contextmanager
-def frozen(*processes):
-    """Stops processes with SIGSTOP until the block ends."""
+def _has_stopped(process):
+    threads = pathlib.Path(f"/proc/{process.pid}/task").glob("*/status")
+    return all(re.search(r"^State:\s+[TtZX]", path.read_text(), re.M) for path in threads)
+
+
+def suspend(*processes):
+    """Stops processes with SIGSTOP, and waits for that. All threads keep running until one of them takes the signal."""
     for process in processes:
         process.send_signal(signal.SIGSTOP)
+    wait_until("all threads have stopped", lambda: all(map(_has_stopped, processes)))
+
+
+@contextlib.contextmanager
+def frozen(*processes):
+    """Is suspend() until the block ends."""
     try:
+        suspend(*processes)
         yield
     finally:
         for process in processes:

@@ -6,7 +6,7 @@ import json
 import os
 import socket
 
-from harness.cluster import Cluster
+from harness.cluster import SHORT_RESUME_MS, Cluster
 from harness.common import WAIT_S, wait_until, write_private
 from harness.ports import free_port
 
@@ -193,9 +193,9 @@ def with_listeners(cluster, options=""):
     return cluster
 
 
-def make_cluster(nodes=1, options="", **config):
+def make_cluster(nodes=1, options="", resume_ms=SHORT_RESUME_MS, **config):
     """Returns a cluster whose nodes have three shards, so that most queues are not on their client's shard."""
-    return with_listeners(Cluster(nodes=nodes, config={"shards": THREE_SHARDS, **config}), options)
+    return with_listeners(Cluster(nodes=nodes, config={"shards": THREE_SHARDS, **config}, resume_ms=resume_ms), options)
 
 
 def with_auth(cluster):

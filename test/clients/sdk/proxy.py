@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """A TCP proxy on loopback that loses data and cuts connections."""
+import collections
 import contextlib
+import select
 import socket
 import threading
 
 UP, DOWN = "to the node", "to the client"
 WAIT_S = 60
+POLL_S = 0.01
 
 
 class Proxy:
@@ -21,7 +24,7 @@ class Proxy:
         self.budgets = []
         self.trap = None
         self.seen = {UP: bytearray(), DOWN: bytearray()}
-        self.valves = {UP: threading.Lock(), DOWN: threading.Lock()}
+        self.held = set()
         # A word that neither side receives, because the proxy turns it into upper case.
         self.hidden = b""
         threading.Thread(target=self._accept, daemon=True).start()
@@ -47,9 +50,10 @@ class Proxy:
 
     @contextlib.contextmanager
     def holding(self, direction):
-        """Forwards nothing in one direction until the end of the block."""
-        with self.valves[direction]:
-            yield
+        """Forwards nothing in one direction until the end of the block. `seen` still grows."""
+        self.held.add(direction)
+        yield
+        self.held.remove(direction)
 
     def cut_after(self, budgets):
         """Cuts the connections once for each number, after that many further bytes in either direction."""
@@ -76,13 +80,23 @@ class Proxy:
                     sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     threading.Thread(target=self._forward, args=(source, sink, direction), daemon=True).start()
 
+    def _receive(self, source, direction):
+        """Records the pieces of the input as they arrive, and yields them while their direction is not held."""
+        backlog = collections.deque()
+        while True:
+            if backlog and direction not in self.held:
+                yield backlog.popleft()
+            elif not backlog or select.select([source], [], [], POLL_S)[0]:
+                data = source.recv(65536)
+                if not data:
+                    return
+                self.seen[direction] += data
+                backlog.append(data)
+
     def _forward(self, source, sink, direction):
         tail = b""
         with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                self.seen[direction] += data
-                with self.valves[direction]:
-                    pass
+            for data in self._receive(source, direction):
                 with self.lock:
                     if self.trap and self.trap[0] == direction and self.trap[1] in tail + data:
                         sprung, self.trap = self.trap[2], None

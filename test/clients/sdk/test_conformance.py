@@ -17,16 +17,13 @@ import pytest
 from clients.programs import DOWNLOADS, available
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, body, chunks, digest, unique
 from clients.sdk.proxy import DOWN, UP, Proxy
-from harness.cluster import Cluster
+from harness.cluster import LONG_RESUME_MS, Cluster
 from harness.common import MIB, WAIT_S, wait_until, write_private
 from harness.libringpost import with_sockets
 from harness.nats_wire import PASSWORD, THREE_SHARDS, as_user, connect, with_auth, with_listeners
 from harness.ports import free_port
 
 pytestmark = DOWNLOADS
-
-# A slow machine must not make a client miss its time for resuming.
-RESUME_MS = 60000
 
 
 class Pairing(contextlib.ExitStack):
@@ -219,7 +216,7 @@ CASES = [streaming, sizes, headers, errors, deadlines, cancellation, slots, exac
 @pytest.mark.parametrize("requester", DRIVERS)
 def test_pairings(start, requester):
     commands = {requester: DRIVERS[requester](), **available(DRIVERS)}
-    cluster = start(with_sockets(with_listeners(Cluster(config={"shards": THREE_SHARDS}, resume_ms=RESUME_MS))))
+    cluster = start(with_sockets(with_listeners(Cluster(config={"shards": THREE_SHARDS}, resume_ms=LONG_RESUME_MS))))
     near, far = cluster.nodes
     for worker_side in [*((worker, far) for worker in commands), (requester, near)]:
         print(f"the worker is {worker_side[0]}, at node {worker_side[1].index}")
@@ -237,7 +234,7 @@ def sdk(request):
 
 
 def test_jobs_run_once_through_cut_connections(enter, start, sdk):
-    cluster = Cluster(nodes=1, resume_ms=RESUME_MS)
+    cluster = Cluster(nodes=1, resume_ms=LONG_RESUME_MS)
     # The node announces a closed port, so that the clients cannot bypass their proxies.
     node, = start(with_listeners(cluster, f'advertise: "127.0.0.1:{free_port()}"')).nodes
     front, back = enter(Proxy(node.nats)), enter(Proxy(node.nats))
@@ -370,7 +367,7 @@ def test_expiring_tokens(enter, tmp_path, sdk):
     key, renewed, stale = "k" * 32, tmp_path / "renewed", tmp_path / "stale"
     auth = {"required": True, "root_password_file": write_private(tmp_path / "password", PASSWORD), "bcrypt_cost": 4,
             "token": "jwt-hs256", "jwt_private_key": write_private(tmp_path / "jwt", key)}
-    node, = enter(with_listeners(Cluster(nodes=1, config={"auth": auth}, resume_ms=RESUME_MS))).nodes
+    node, = enter(with_listeners(Cluster(nodes=1, config={"auth": auth}, resume_ms=LONG_RESUME_MS))).nodes
     connect(node.nats, **as_user("root")).close()
     credentials = json.dumps({"name": "root", "password": PASSWORD}).encode()
     lasting = json.load(urllib.request.urlopen(f"http://{node.client}/v3/auth/authenticate", credentials, WAIT_S))["token"]

@@ -7,6 +7,7 @@ import pytest
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker
 from harness.cluster import Cluster
 from harness.common import wait_until
+from harness.faults import suspend
 from harness.libringpost import with_sockets
 
 LONG = "timeout=500000"
@@ -54,7 +55,7 @@ def test_a_frozen_worker_keeps_its_job_and_gets_no_other(enter, start, command):
     node, = start(with_sockets(Cluster(nodes=1))).nodes
     requester, frozen = enter(Requester(command, node.socket)), enter(Worker(command, node.socket, "q", slots=4))
     requester.expect(requester.start("q", "", LONG), [])
-    frozen.process.send_signal(signal.SIGSTOP)
+    suspend(frozen.process)
     held = requester.start("q", "", LONG)
     wait_until("the worker is silent", lambda: node.ctl_json("queue", "show", "q", "-d", "0")["queue"]["slots_free"] == 0,
                pause_max_s=1)

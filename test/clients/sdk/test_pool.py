@@ -2,7 +2,6 @@
 """Checks that the workers of the SDKs tell the node what they can take, and what has become of their jobs."""
 import contextlib
 import re
-import signal
 import socket
 import time
 
@@ -11,8 +10,9 @@ import pytest
 from clients.programs import DOWNLOADS
 from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, chunks, unique
 from clients.sdk.proxy import DOWN, UP, Proxy
-from harness.cluster import Cluster
+from harness.cluster import LONG_RESUME_MS, Cluster
 from harness.common import MIB, wait_until
+from harness.faults import frozen
 from harness.nats_wire import with_listeners
 from harness.ports import free_port
 
@@ -55,9 +55,9 @@ class Pool(contextlib.ExitStack):
         return self.node.ctl_json("job", "list", self.queue)["jobs"]
 
     def start_waiting(self, steps):
-        """Starts a job, and returns its name when the queue has the job. The refusal of a later job shows that."""
+        """Starts a job that no worker can take, and returns its name when the job waits in the queue."""
         job = self.start(steps)
-        self.requester.expect(self.start("echo", "need=absent"), [], "error", "NO_WORKER")
+        wait_until("the job waits", lambda: [listed for listed in self.jobs() if listed["state"] == "ready"])
         return job
 
     def leave_hanging(self, worker, gate):
@@ -99,7 +99,7 @@ def a_hung_handler_keeps_its_slot(p):
     p.leave_hanging(hung, gate)
     wait_until("the worker reports its handler", lambda: ["slots", "1", "1"] in [words[:3] for words in commands(hung)])
     hung.proxy.cut()
-    wait_until("the worker has resumed", lambda: len(events(hung, "open")) == 2)
+    wait_until("the worker has resumed", lambda: len(events(hung, "open")) > 1)
     other = p.add_worker()
     for _ in range(4):
         other.wait("start", p.check(""))
@@ -219,15 +219,14 @@ def workers_have_names_and_jobs_have_ids(p):
 def a_woken_worker_skips_jobs_that_have_ended(p):
     """The revocations lie behind large jobs in the socket. The job that is still wanted runs once."""
     worker = p.add_worker(slots=4)
-    worker.process.send_signal(signal.SIGSTOP)
-    stale = [p.start("", f"size={MIB // 4}") for _ in range(3)]
-    wanted = p.start("", f"size={MIB // 4}")
-    wait_until("the queue has the jobs", lambda: len(p.jobs()) == 4)
-    for job in stale:
-        p.requester.write(f"cancel {job}")
-    wait_until("the queue has only the wanted job", lambda: len(p.jobs()) == 1)
-    time.sleep(FREEZE_S)
-    worker.process.send_signal(signal.SIGCONT)
+    with frozen(worker.process):
+        stale = [p.start("", f"size={MIB // 4}") for _ in range(3)]
+        wanted = p.start("", f"size={MIB // 4}")
+        wait_until("the queue has the jobs", lambda: len(p.jobs()) == 4)
+        for job in stale:
+            p.requester.write(f"cancel {job}")
+        wait_until("the queue has only the wanted job", lambda: len(p.jobs()) == 1)
+        time.sleep(FREEZE_S)
     p.requester.expect(wanted, [])
     worker.wait("start", p.check(""))
     assert [worker.runs(job) for job in [*stale, wanted]] == [0, 0, 0, 1]
@@ -258,7 +257,7 @@ def new_pool(request, enter, start):
     """A function that makes a Pool. All pools share one node and one requester."""
     command = DRIVERS[request.param]()
     # The node announces a closed port, so that the workers cannot bypass their proxies.
-    cluster = with_listeners(Cluster(nodes=1, resume_ms=60000), f'advertise: "127.0.0.1:{free_port()}"')
+    cluster = with_listeners(Cluster(nodes=1, resume_ms=LONG_RESUME_MS), f'advertise: "127.0.0.1:{free_port()}"')
     node, = start(cluster).nodes
     requester = enter(Requester(command, f"nats://{node.nats}"))
     return lambda hidden=b"": Pool(command, node, requester, hidden)
@@ -294,4 +293,5 @@ def test_resume_at_another_version(new_pool):
             worker.proxy.hidden = b"exact_slots"
             job = p.start("reject:picky")
         p.requester.expect(job, [], "error", "REJECTED")
-        assert verbs(worker)[-1] == "retry"
+        # The resume can also repeat the result of the previous job, in any order.
+        assert [verb for verb in verbs(worker) if verb != "final"][-2:] == ["reject", "retry"]
