@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-# Shell functions that the tools share: installing packages, reserving and restoring hugepages, and building.
+# Shell functions that the tools share: installing packages and Go, reserving and restoring hugepages, and building.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 state_dir=${RP_STATE_DIR:-${XDG_STATE_HOME:-$HOME/.local/state}/ringpost}
+
+ringpost_version() { sed -n "s/^\tversion: '\(.*\)',$/\1/p" "$root/meson.build"; }
 
 say() { printf '== %s\n' "$*"; }
 die() {
@@ -135,6 +137,91 @@ conda_install() {
 			say "$2 could not be installed; the tests that need $1 will be skipped"
 	fi
 	PATH=$PATH:$prefix/bin
+}
+
+# The Go toolchain for hosts without a recent one, with the SHA-256 of its archive for each architecture.
+go_version=1.26.8
+declare -A go_sha256=(
+	[amd64]=30c2b1bf7dcc88d3eb0a1364e47ddd9128edb3110a30e8a0ef61cd5856b31de7
+	[arm64]=02b36b6787b3ac767668f630e2998df45a3b1f9ffee08d1bf3ef6487cd658d99
+)
+go_folder=$state_dir/go-$go_version
+
+go_version_min() { sed -n 's/^go //p' "$root/app/ringpost-http/go.mod"; }
+
+# host_go_env NAME: prints a setting of the Go on the PATH, and nothing if there is no Go.
+host_go_env() { (cd / && GOTOOLCHAIN=local go env "$1" 2>/dev/null) || true; }
+
+host_go_is_recent() {
+	[[ $(host_go_env GOVERSION) =~ ^go([0-9]+\.[0-9]+\.[0-9]+) ]] || return 1
+	printf '%s\n' "$(go_version_min)" "${BASH_REMATCH[1]}" | sort --check=quiet --version-sort
+}
+
+go_can_download() { command -v curl >/dev/null && command -v unzip >/dev/null; }
+
+# go_packages_install: installs the packages that go_require needs, if it has to download the toolchain.
+go_packages_install() {
+	host_go_is_recent || [ -d "$go_folder" ] || go_can_download || packages_install go
+}
+
+# go_require: puts a recent Go on the PATH, or exits with the remedy. That Go is the host's own, or else the pinned one.
+go_require() {
+	export GOTOOLCHAIN=local
+	! host_go_is_recent || return 0
+	[ -d "$go_folder" ] || (go_install) || exit 1
+	unset GOROOT
+	PATH=$go_folder/bin:$PATH
+}
+
+# go_install: creates $go_folder, which appears only when it is complete. The function needs a subshell for its trap.
+go_install() {
+	local arch module work file alternative
+	alternative="Alternatively, put Go $(go_version_min) or later on the PATH."
+	case $(uname -m) in
+	x86_64) arch=amd64 ;;
+	aarch64) arch=arm64 ;;
+	*) die "no Go toolchain is pinned for $(uname -m); put Go $(go_version_min) or later on the PATH" ;;
+	esac
+	go_can_download || die "downloading Go needs curl and unzip." \
+		"Install them as root: apt-get install -y $(packages_of go | xargs). $alternative"
+	say "the host has no Go $(go_version_min) or later; installing Go $go_version in $go_folder (250 MB)"
+	mkdir -p "$state_dir" && work=$(mktemp -d "$go_folder.XXXXXX") ||
+		die "cannot write to $state_dir; name another folder in RP_STATE_DIR"
+	# shellcheck disable=SC2064
+	trap "rm -rf ${work@Q}" EXIT
+
+	module=v0.0.1-go$go_version.linux-$arch
+	go_proxy_fetch "golang.org/toolchain/@v/$module.zip" "$work/go.zip" ||
+		die "cannot download Go; name a Go module proxy that this host reaches in GOPROXY. $alternative"
+	[ "$(sha256sum <"$work/go.zip")" = "${go_sha256[$arch]}  -" ] ||
+		die "the downloaded Go has the wrong checksum, and was deleted; name another proxy in GOPROXY. $alternative"
+	unzip -q "$work/go.zip" -d "$work" || die "cannot unpack Go in $state_dir; check the free space"
+
+	# A module has neither executable files nor go.mod files below its top.
+	cd "$work/golang.org/toolchain@$module" || exit 1
+	chmod -R a+x bin pkg/tool || exit 1
+	while IFS= read -r file; do
+		cp "$file" "${file%_go.mod}go.mod" || exit 1
+	done < <(find . -name _go.mod)
+	# A concurrent caller may have finished first.
+	mv -T "$PWD" "$go_folder" 2>/dev/null || [ -d "$go_folder" ] || die "cannot create $go_folder"
+}
+
+# go_proxy_fetch PATH FILE: downloads a file from the first Go module proxy that has it. The default proxy is Go's own.
+go_proxy_fetch() {
+	local list proxies proxy
+	list=${GOPROXY:-$(host_go_env GOPROXY)}
+	IFS=',|' read -r -a proxies <<<"${list:-https://proxy.golang.org}"
+	for proxy in "${proxies[@]}"; do
+		case $proxy in
+		off | direct) return 1 ;;
+		*://*) ;;
+		*) proxy=https://$proxy ;;
+		esac
+		curl --fail --silent --show-error --location --netrc-optional --retry 2 --connect-timeout 30 \
+			--speed-limit 1000 --speed-time 120 --output "$2" --url "${proxy%/}/$1" && return 0
+	done
+	return 1
 }
 
 debian_mirror() {

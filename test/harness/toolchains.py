@@ -17,6 +17,7 @@ from harness import build
 from harness.common import need, run, skip
 
 FETCH_S, BUILD_S = 600, 1800
+GO = build.ROOT / "tools/go"
 # What a reader or a tool may have left in a folder of the source tree.
 GENERATED = ("venv", "node_modules", "bin", "target", "__pycache__", ".mypy_cache")
 
@@ -77,7 +78,7 @@ def _go_environment(**variables):
     Debug information and the compiler's own garbage collection would take a third of the time of a build.
     """
     return {**os.environ, "GOMODCACHE": str(build.cache("go-modules")), "GOCACHE": str(build.cache("go-objects")),
-            "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOGC": "400",
+            "CGO_ENABLED": "0", "GOGC": "400",
             "GOFLAGS": "-modcacherw -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-s", **variables}
 
 
@@ -87,9 +88,9 @@ def go(source, command, *arguments, modfile="go.mod", **variables):
     The commands run one at a time, because concurrent commands would each compile the packages that they share.
     """
     options = {"cwd": build.ROOT / source, "env": _go_environment(**variables)}
-    download("the Go modules", "go", "mod", "download", f"-modfile={modfile}", **options)
+    download("the Go modules", GO, "mod", "download", f"-modfile={modfile}", **options)
     with locked_cache("go"):
-        return run("go", command, f"-modfile={modfile}", *arguments, timeout=BUILD_S, **options)
+        return run(GO, command, f"-modfile={modfile}", *arguments, timeout=BUILD_S, **options)
 
 
 def go_build(source, *arguments, name=None, **options):

@@ -53,7 +53,7 @@ def cluster(program):
 
 
 def run(args):
-    common.require_programs({'etcd': 'etcd-server', 'etcdctl': 'etcd-client', 'go': 'golang-go'})
+    common.require_programs({'etcd': 'etcd-server', 'etcdctl': 'etcd-client'})
     programs = {'Ringpost': args.ringpostd or str(common.build() / 'app/ringpostd/ringpostd'), 'etcd': 'etcd'}
     names, rates, quiet = args.only or list(MEASUREMENTS), {}, common.Quiet()
     client = toolchains.go_build('test/integration/raft/client')

@@ -77,7 +77,7 @@ def test_goodput_beside_the_kernel():
 @pytest.mark.long
 @pytest.mark.downloads
 def test_appliance_tokens():
-    need("go", "nats-server")
+    need("nats-server")
     assert "100 tokens each" in bench("appliance", "--only", "tokens")
 
 
@@ -85,7 +85,7 @@ def test_appliance_tokens():
 @pytest.mark.downloads
 def test_appliance_restart():
     need_root()
-    need("go", "nats-server", "ethtool")
+    need("nats-server", "ethtool")
     assert "not measured" not in bench("appliance", "--only", "restart")
 
 
@@ -102,7 +102,7 @@ def test_appliance_keeps_the_recorded_groups(tmp_path):
 @pytest.mark.long
 def test_appliance_counts_instructions():
     need_root()
-    need("valgrind", "go", "ethtool")
+    need("valgrind", "ethtool")
     assert "instructions for a token, on the port" in bench("appliance", "--only", "instructions")
 
 
