@@ -107,6 +107,9 @@ func (job *Job) Send(chunk []byte) error {
 	}
 	job.worker.client.mu.Lock()
 	defer job.worker.client.mu.Unlock()
+	if job.worker.busy > 1 {
+		job.worker.client.outbox.expectsChunks = true
+	}
 	return job.add(chunk)
 }
 

@@ -6,6 +6,7 @@
 package ringpost
 
 import (
+	"runtime"
 	"slices"
 	"strconv"
 
@@ -27,6 +28,8 @@ type outbox struct {
 	responses fifo[*Job]
 	// reports has the workers whose slots may have changed.
 	reports fifo[*worker]
+	// expectsChunks is set if a job has gained a chunk while other handlers of its worker run.
+	expectsChunks bool
 }
 
 // A fifo is a queue that reuses its memory.
@@ -135,6 +138,19 @@ func (c *Client) collect() {
 	}
 }
 
+// yieldToHandlers lets the handlers that are ready to run add their chunks to the next batch. The chunks of many jobs often
+// become ready together, as the tokens of a language model do. Go would run the writer directly after the first handler, and
+// each chunk would cost a system call. The lock is released meanwhile.
+func (c *Client) yieldToHandlers() {
+	if !c.outbox.expectsChunks {
+		return
+	}
+	c.mu.Unlock()
+	runtime.Gosched()
+	c.mu.Lock()
+	c.outbox.expectsChunks = false
+}
+
 // write runs until the client is closed.
 func (c *Client) write() {
 	var b batch
@@ -145,6 +161,7 @@ func (c *Client) write() {
 			return
 		}
 		c.mu.Lock()
+		c.yieldToHandlers()
 		c.collect()
 		b, c.outbox.next = c.outbox.next, b
 		conn := c.conn
