@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/nats-io/nats.go"
 	"github.com/spf13/pflag"
 	"ringpost"
 )
@@ -45,7 +46,7 @@ func (o *clusterOptions) check() error {
 
 // connect waits until a node accepts the login, or until ctx ends.
 func (o *clusterOptions) connect(ctx context.Context) (*ringpost.Client, error) {
-	var options []ringpost.ConnectOption
+	options := []ringpost.ConnectOption{nats.SetCustomDialer(nodeDialer{})}
 	if o.user != "" {
 		options = append(options, ringpost.WithLogin(o.user, os.Getenv(passwordVariable)))
 	}

@@ -113,18 +113,15 @@ func (c *connection) unprotect() {
 }
 
 // socket returns the TCP connection. Closing the socket never blocks, and does not look like an orderly end of TLS.
-func (c *connection) socket() net.Conn {
+func (c *connection) socket() *socket {
 	if secure, ok := c.conn.(*tls.Conn); ok {
-		return secure.NetConn()
+		return secure.NetConn().(*socket)
 	}
-	return c.conn
+	return c.conn.(*socket)
 }
 
 // reset ends the connection with a TCP reset.
 func (c *connection) reset() {
-	socket := c.socket()
-	if tcp, ok := socket.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // The call fails only if the socket is closed already.
-	}
-	socket.Close()
+	_ = c.socket().SetLinger(0) // The call fails only if the socket is closed already.
+	c.socket().Close()
 }

@@ -144,7 +144,7 @@ func (c *serveCommand) run(ctx context.Context) error {
 
 	// The front door answers from the start, so that clients and probes learn that no node is reachable.
 	failed := make(chan error, 1)
-	go func() { failed <- serveOn(server, listener) }()
+	go func() { failed <- serveOn(server, socketListener{listener}) }()
 	slog.Info("listening", "address", listener.Addr().String(), "tls", c.certFile != "")
 	client, err := c.cluster.connect(ctx)
 	if err != nil {

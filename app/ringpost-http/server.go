@@ -24,7 +24,6 @@ import (
 )
 
 const (
-	dialTimeout = 3 * time.Second
 	// idleTimeout is below the keep-alive times of common servers, which begin at 2 s. A server therefore does not close a
 	// connection just as a request is written.
 	idleTimeout            = time.Second
@@ -63,8 +62,7 @@ func newServer(address *url.URL) *server {
 }
 
 func dialServer(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialTimeout}
-	conn, err := dialer.DialContext(ctx, network, address)
+	conn, err := dialSocket(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
