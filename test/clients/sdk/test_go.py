@@ -15,7 +15,7 @@ TESTS = "test/clients/sdk/go"
 
 def test_vet():
     # Vetting the SDK's own folder also compiles the examples.
-    for folder in ("lib/sdk/go", TESTS, "tools/benchlib/jobload", "tools/benchlib/storm"):
+    for folder in ("lib/sdk/go", TESTS, "tools/benchlib/httpload", "tools/benchlib/jobload", "tools/benchlib/storm"):
         toolchains.go(folder, "vet", ".")
 
 

@@ -2,7 +2,7 @@
 """Checks that the commands of tools/bench work. The tests do not judge the results."""
 import pytest
 
-from harness import build
+from harness import build, http_proxy
 from harness.common import need, need_root, skip
 from integration.tools.commands import run_tool
 
@@ -61,6 +61,14 @@ def test_pool(tmp_path):
     need("haproxy")
     need("nats-server")
     assert "not measured" not in bench("pool", "--chart", tmp_path / "pool.svg")
+
+
+@pytest.mark.long
+@pytest.mark.downloads
+def test_http():
+    need("haproxy", "go")
+    page = bench("http", "--only", "pool,lone-streams", "--program", http_proxy.program())
+    assert "| most requests at one server, through four front ends | 1 | ≤ 1 | reached |" in page
 
 
 @pytest.mark.long

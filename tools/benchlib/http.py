@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures HTTP servers behind ringpost-http, against the same servers behind HAProxy.
+
+The pool has 16 HTTP servers. Ringpost consists of one node with the default settings and kernel sockets, four `serve`
+processes, and a `work` process for each server. Each request goes to a random front end, over a connection that is kept alive.
+The clients and the servers are two Go programs, which share the machine's CPUs with the measured processes.
+"""
+import contextlib
+import tempfile
+import typing
+import urllib.request
+from pathlib import Path
+
+from harness.common import wait_until
+from harness.ports import free_port
+
+from . import ROOT, common, results, systems
+from .results import Target
+
+SERVERS, FRONTS = 16, 4
+SERVICE_S, UTILIZATION = 0.02, 0.8
+QUEUE = 'pool'
+SMOKE_S = 0.5
+SYSTEMS = {'ringpost': 'Ringpost, four front doors', 'haproxy': 'one HAProxy', 'haproxies': 'four HAProxies'}
+PROCESSES = {'node': 'the node', 'serve': '`serve`', 'work': '`work`'}
+
+HAPROXY = """
+global
+    nbthread 1
+    maxconn 2000
+    log stdout format raw local0
+defaults
+    mode http
+    log global
+    option httplog
+    option forwardfor
+    option http-keep-alive
+    option http-no-delay
+    option abortonclose
+    timeout connect 3s
+    timeout queue 30s
+    timeout client 10m
+    timeout server 10m
+listen pool
+    bind 127.0.0.1:{port}
+    balance leastconn
+    http-reuse always
+    option httpchk GET /health
+    default-server maxconn {slots} check inter 1s
+"""
+PEER = ("Each HAProxy has `balance leastconn`, a server's slots as `maxconn`, `http-reuse always` and `option http-no-delay`. "
+        'It has one thread, with which it needs the least CPU time. Both systems check the health of each server once a second, '
+        'add `X-Forwarded-For`, and write a line for each request to an access log, which is discarded.')
+
+
+class Load(typing.NamedTuple):
+    """A mode of httpload with its options. `share` is the load's part of --seconds, and `slots` are those of each server."""
+    text: str
+    words: tuple
+    share: float
+    slots: int = 1
+    systems: tuple = ('ringpost', 'haproxy')
+
+
+LOADS = {
+    'pool': Load('a small request, in the pool above',
+                 ('requests', f'--rate={UTILIZATION * SERVERS / SERVICE_S}', f'--service={SERVICE_S}s'), 1, systems=tuple(SYSTEMS)),
+    'streams': Load('an event, with 16 streams at each server', ('streams', f'--streams={16 * SERVERS}'), 0.2, slots=16),
+    'lone-streams': Load('an event, with one stream at each server', ('streams', f'--streams={SERVERS}'), 0.2),
+}
+
+POOL = ('Each server has one slot. Service times are exponential with a mean of 20 ms, and Poisson arrivals give 80 % load. All '
+        'systems get the same arrivals and service times, and a latency counts from the scheduled arrival. A server that has '
+        'several requests runs them one after another. One HAProxy has a single queue, and so is the ideal. Four HAProxies do not '
+        "know of each other's requests.")
+POOL_ROWS = {'most': 'most requests at one server', 'p50': 'median latency, ms', 'p99': 'p99 latency, ms'}
+
+CPU = ("The CPU time is that of all threads of all of a system's processes, from the kernel's `schedstat`, and includes their idle "
+       'work. Ringpost is compared with one HAProxy at the same offered load. A small request and its response have about 100 bytes '
+       'of JSON each. An event has about 200 bytes, and a stream has 100 to 300 events. As a language model does, a server makes '
+       'a step every 10 to 20 ms, which gives each of its streams one event. The servers are not in step with each other.',
+       'A process pays for each wake-up, so an operation costs less if others arrive with it. With one stream at each server, '
+       'every event wakes three of our processes, against one HAProxy.')
+
+TARGETS = {
+    'pool': [Target('most requests at one server, through four front ends', 'pool-ringpost', 'most', '≤', 1),
+             Target('p99 latency through four front ends, against four HAProxies', 'pool-ringpost', 'p99', '≤', 0.7,
+                    'pool-haproxies'),
+             Target('the same, against a single HAProxy, which is the ideal', 'pool-ringpost', 'p99', '≤', 1.1, 'pool-haproxy'),
+             Target('CPU time of all our processes for a small request in the pool, against HAProxy', 'pool-ringpost', 'cpu', '≤', 6,
+                    'pool-haproxy')],
+    'streams': [Target('the same for a streamed event, with 16 streams at each server', 'streams-ringpost', 'cpu', '≤', 3,
+                       'streams-haproxy')],
+}
+
+
+def wait_for_url(url):
+    wait_until(f'{url} answers', lambda: urllib.request.urlopen(url, timeout=5).status == 200, systems.START_S)
+
+
+@contextlib.contextmanager
+def ringpost(args, server_ports, slots):
+    """Yields the URLs of the front ends, and the (group, pid) pairs of the system's processes."""
+    def listen(node):
+        node.nats_port = free_port()
+        node.extra.update(nats=f'{{listen: "127.0.0.1:{node.nats_port}"}}')
+
+    def has_all_slots():
+        return sum(worker['prefetch'] for worker in node.ctl_json('consumers', QUEUE, '-x')['consumers']) == SERVERS * slots
+
+    def start(command, *words):
+        words = [args.program, command, *words, '--servers', f'nats://127.0.0.1:{node.nats_port}']
+        return command, stack.enter_context(systems.process(words)).pid
+
+    with contextlib.ExitStack() as stack:
+        node, = stack.enter_context(systems.ringpost(prepare=listen)).nodes
+        fronts = [f'127.0.0.1:{free_port()}' for _ in range(FRONTS)]
+        pids = [('node', node.process.pid)]
+        pids += [start('serve', '--queue', QUEUE, '--listen', front) for front in fronts]
+        pids += [start('work', QUEUE, '--to', f'http://127.0.0.1:{port}', '--slots', str(slots), '--health', '/health')
+                 for port in server_ports]
+        wait_until('all slots are offered', has_all_slots, systems.START_S)
+        for front in fronts:
+            wait_for_url(f'http://{front}/readyz')
+        yield [f'http://{front}/q/{QUEUE}' for front in fronts], pids
+
+
+@contextlib.contextmanager
+def haproxies(args, server_ports, slots, count):
+    """Yields the same as ringpost()."""
+    servers = ''.join(f'    server s{port} 127.0.0.1:{port}\n' for port in server_ports)
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix='rpbench-')))
+        urls, pids = [], []
+        for port in [free_port() for _ in range(count)]:
+            config = folder / f'{port}.cfg'
+            config.write_text(HAPROXY.format(port=port, slots=slots) + servers, encoding='ascii')
+            pids.append(('haproxy', stack.enter_context(systems.process([args.haproxy, '-db', '-f', config])).pid))
+            urls.append(f'http://127.0.0.1:{port}')
+            wait_for_url(urls[-1] + '/health')
+        yield urls, pids
+
+
+def start_system(args, system, server_ports, slots):
+    if system == 'ringpost':
+        return ringpost(args, server_ports, slots)
+    return haproxies(args, server_ports, slots, FRONTS if system == 'haproxies' else 1)
+
+
+def measure(args, found, loads):
+    """Runs each of the named loads on each system, with the number of the run as the seed."""
+    ports = [free_port() for _ in range(SERVERS)]
+    with systems.process([args.httpload, 'servers', *map(str, ports)]):
+        for port in ports:
+            wait_for_url(f'http://127.0.0.1:{port}/health')
+        for seed, name in [(seed, name) for seed in range(args.runs) for name in loads]:
+            load = LOADS[name]
+            seconds = SMOKE_S if args.smoke else args.seconds * load.share
+            for system in load.systems:
+                with start_system(args, system, ports, load.slots) as (urls, pids):
+                    found.wait_until_quiet()
+                    words = [args.httpload, *load.words, f'--seed={seed}', f'--duration={seconds}s',
+                             '--pids=' + ','.join(f'{group}={pid}' for group, pid in pids), *urls]
+                    found.add(f'{name}-{system}', results.json_of(words, seconds + 300))
+
+
+def describe_pool(found):
+    return ['', '## The pool', '', POOL, '', f'| | {" | ".join(SYSTEMS.values())} |', '|---' * (1 + len(SYSTEMS)) + '|',
+            *(f'| {text} | {" | ".join(found.cell(f"pool-{system}", figure) for system in SYSTEMS)} |'
+              for figure, text in POOL_ROWS.items())]
+
+
+def describe_cpu(found, loads):
+    def table(heading, columns, cells_of):
+        return ['', f'| {heading} | {" | ".join(columns)} |', '|---' * (1 + len(columns)) + '|',
+                *(f'| {LOADS[name].text} | {" | ".join(cells_of(f"{name}-ringpost", f"{name}-haproxy"))} |' for name in loads)]
+
+    def times(ours, peer):
+        ratio = found.median(ours, 'cpu') / found.median(peer, 'cpu')
+        return [results.number(found.median(ours, 'rate')), found.cell(ours, 'cpu'), found.cell(peer, 'cpu'), results.number(ratio),
+                *(results.number(found.median(ours, f'cpu-{group}')) for group in PROCESSES)]
+
+    def latencies(ours, peer):
+        return [found.cell(system, figure) for figure in ('p50', 'p99') for system in (ours, peer)]
+
+    return ['', '## CPU time', '', CPU[0], '', CPU[1],
+            *table('CPU time in µs for', ['in a second', 'Ringpost', 'HAProxy', 'ratio', *PROCESSES.values()], times),
+            '', "The latency of an event counts from the server's write.",
+            *table('latency in ms of', ['Ringpost, median', 'HAProxy, median', 'Ringpost, p99', 'HAProxy, p99'], latencies)]
+
+
+def build_program(folder):
+    common.sh(str(ROOT / 'tools/build-http'), '--output', str(folder), '--no-install')
+    return folder / 'ringpost-http'
+
+
+def add_arguments(parser):
+    results.add_arguments(parser, list(LOADS), seconds=15)
+    parser.add_argument('--haproxy', metavar='PROGRAM', default='haproxy', help='the HAProxy to compare with')
+    parser.add_argument('--program', metavar='FILE', help='use this ringpost-http instead of building one')
+
+
+def run(args):
+    common.require_programs({'etcdctl': 'etcd-client', args.haproxy: 'haproxy'})
+    found = results.prepare(args)
+    args.program = args.program or build_program(args.build / 'bench-http')
+    args.httpload = common.build_go('httpload', args.build)
+    loads = [name for name in LOADS if name in (args.only or LOADS)]
+    measure(args, found, loads)
+
+    lines = [__doc__.split('\n\n')[1].strip(), '', PEER]
+    if 'pool' in loads:
+        lines += describe_pool(found)
+    lines += describe_cpu(found, loads)
+    targets = [target for name in loads for target in TARGETS.get(name, ())]
+    version = common.output_of(args.haproxy, '-v').splitlines()[0].split(' - ')[0]
+    return found.finish('http', 'HTTP servers behind Ringpost', lines, targets, [('haproxy', version)])
