@@ -16,12 +16,26 @@ const (
 	awakeInterval = 200 * time.Millisecond
 	// A longer gap than stallMin between two signs of life is a stall.
 	stallMin = awakeInterval + 300*time.Millisecond
+	// postponeInterval keeps a flood of jobs from changing the ticker each time.
+	postponeInterval = 10 * time.Millisecond
 )
 
 // stalls numbers the stalls of a worker from 1 on.
 type stalls struct {
 	awakeAt         time.Time
 	latest, cleared uint64
+
+	ticker      *time.Ticker
+	postponedAt time.Time
+}
+
+// noteJob records a job as a sign of life. A tick costs as much as a job, so a worker that gets jobs postpones its ticks.
+func (s *stalls) noteJob(now time.Time) {
+	s.noteAwake(now)
+	if now.Sub(s.postponedAt) > postponeInterval {
+		s.postponedAt = now
+		s.ticker.Reset(awakeInterval)
+	}
 }
 
 // noteAwake records a sign of life.
@@ -45,13 +59,11 @@ func (s *stalls) clear(number uint64) { s.cleared = max(s.cleared, number) }
 
 // watchStalls records signs of life until the worker has stopped.
 func (w *worker) watchStalls() {
-	ticker := time.NewTicker(awakeInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-w.done:
 			return
-		case <-ticker.C:
+		case <-w.stalls.ticker.C:
 		}
 		w.client.mu.Lock()
 		w.stalls.noteAwake(time.Now())

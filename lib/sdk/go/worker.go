@@ -64,7 +64,8 @@ func (c *Client) Work(ctx context.Context, queue string, handler Handler, option
 	cancelled, cancel := context.WithCancel(w.base)
 	cancel()
 	w.cancelled = cancelled
-	w.stalls.awakeAt = time.Now()
+	w.stalls = stalls{awakeAt: time.Now(), ticker: time.NewTicker(awakeInterval)}
+	defer w.stalls.ticker.Stop()
 	w.wantedSlots.attach(w)
 	defer w.wantedSlots.detach(w)
 
@@ -265,7 +266,7 @@ func (w *worker) deliver(isMessage bool, args tokens, m *nats.Msg) {
 		job.ctx.deadline = now.Add(time.Duration(args.number()) * time.Millisecond)
 		job.Waited = time.Duration(args.number()) * time.Millisecond
 		job.ID = args.number()
-		w.stalls.noteAwake(now)
+		w.stalls.noteJob(now)
 		job.stall = w.stalls.pending()
 	}
 	w.jobs[job.id] = job
