@@ -176,7 +176,10 @@ func (x *exchange) log(keyName string, seconds float64, f *failure) {
 	if f != nil {
 		attributes = append(attributes, slog.String("error", f.code), slog.String("reason", shorten(f.message)))
 	}
-	x.door.accessLog.LogAttrs(context.Background(), slog.LevelInfo, "request", attributes...)
+	// A slog.Logger would walk the stack for each line. A logWriter never fails.
+	line := slog.NewRecord(time.Now(), slog.LevelInfo, "request", 0)
+	line.AddAttrs(attributes...)
+	_ = x.door.accessLog.Handle(context.Background(), line)
 }
 
 // shorten keeps a client from filling the log.

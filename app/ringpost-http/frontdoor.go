@@ -25,7 +25,7 @@ type frontDoor struct {
 	timeout, waitMax time.Duration // The timeout is 0 by default.
 	memory           *memory
 	monitor          *monitor
-	accessLog        *slog.Logger // nil if the log is off
+	accessLog        slog.Handler // nil if the log is off
 }
 
 func (d *frontDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {

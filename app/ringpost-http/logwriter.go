@@ -12,8 +12,8 @@ import (
 
 const (
 	logBacklogBytesMax = 4 << 20
-	// logPause lets the lines of a busy process share one system call.
-	logPause        = 50 * time.Millisecond
+	// logPause lets the lines of a busy process share one system call and one timer.
+	logPause        = 200 * time.Millisecond
 	logCloseTimeout = time.Second
 )
 

@@ -139,7 +139,7 @@ func (c *serveCommand) run(ctx context.Context) error {
 	if c.hasAccessLog {
 		log := newLogWriter(os.Stdout)
 		defer log.close()
-		c.door.accessLog = slog.New(slog.NewJSONHandler(log, nil))
+		c.door.accessLog = slog.NewJSONHandler(log, nil)
 	}
 
 	// The front door answers from the start, so that clients and probes learn that no node is reachable.
