@@ -20,7 +20,7 @@ from .results import Target
 SERVERS, FRONTS = 16, 4
 SERVICE_S, UTILIZATION = 0.02, 0.8
 QUEUE = 'pool'
-SMOKE_S = 0.5
+WARM_UP_S, SMOKE_S = 1.5, 0.5
 SYSTEMS = {'ringpost': 'Ringpost, four front doors', 'haproxy': 'one HAProxy', 'haproxies': 'four HAProxies'}
 PROCESSES = {'node': 'the node', 'serve': '`serve`', 'work': '`work`'}
 
@@ -58,37 +58,38 @@ class Load(typing.NamedTuple):
     text: str
     words: tuple
     share: float
-    slots: int = 1
+    slots: int
     systems: tuple = ('ringpost', 'haproxy')
 
 
 LOADS = {
     'pool': Load('a small request, in the pool above',
-                 ('requests', f'--rate={UTILIZATION * SERVERS / SERVICE_S}', f'--service={SERVICE_S}s'), 1, systems=tuple(SYSTEMS)),
-    'streams': Load('an event, with 16 streams at each server', ('streams', f'--streams={16 * SERVERS}'), 0.2, slots=16),
-    'lone-streams': Load('an event, with one stream at each server', ('streams', f'--streams={SERVERS}'), 0.2),
+                 ('requests', f'--rate={UTILIZATION * SERVERS / SERVICE_S}', f'--service={SERVICE_S}s'), 1, 1, tuple(SYSTEMS)),
+    'streams': Load('an event, with 16 streams at each server', ('streams', f'--streams={16 * SERVERS}'), 0.2, 16),
+    'lone-streams': Load('an event, with one stream at each server', ('streams', f'--streams={SERVERS}'), 0.2, 1),
 }
 
 POOL = ('Each server has one slot. Service times are exponential with a mean of 20 ms, and Poisson arrivals give 80 % load. All '
         'systems get the same arrivals and service times, and a latency counts from the scheduled arrival. A server that has '
-        'several requests runs them one after another. One HAProxy has a single queue, and so is the ideal. Four HAProxies do not '
-        "know of each other's requests.")
+        'several requests runs them one after another. One HAProxy has a single queue, and so is the ideal. Four HAProxies '
+        "do not know of each other's requests.")
 POOL_ROWS = {'most': 'most requests at one server', 'p50': 'median latency, ms', 'p99': 'p99 latency, ms'}
 
-CPU = ("The CPU time is that of all threads of all of a system's processes, from the kernel's `schedstat`, and includes their idle "
-       'work. Ringpost is compared with one HAProxy at the same offered load. A small request and its response have about 100 bytes '
-       'of JSON each. An event has about 200 bytes, and a stream has 100 to 300 events. As a language model does, a server makes '
-       'a step every 10 to 20 ms, which gives each of its streams one event. The servers are not in step with each other.',
+CPU = ("The CPU time is that of all threads of all of a system's processes, from the kernel's `schedstat`, and includes their "
+       'idle work. Ringpost is compared with one HAProxy at the same offered load. A small request and its response have about '
+       '100 bytes of JSON each. An event has about 200 bytes, and a stream has 100 to 300 events. As a language model does, a '
+       'server makes a step every 10 to 20 ms, which gives each of its streams one event.',
        'A process pays for each wake-up, so an operation costs less if others arrive with it. With one stream at each server, '
-       'every event wakes three of our processes, against one HAProxy.')
+       'every event wakes three of our processes, against one HAProxy. The target for events therefore applies only to '
+       'servers that run many streams.')
 
 TARGETS = {
     'pool': [Target('most requests at one server, through four front ends', 'pool-ringpost', 'most', '≤', 1),
              Target('p99 latency through four front ends, against four HAProxies', 'pool-ringpost', 'p99', '≤', 0.7,
                     'pool-haproxies'),
              Target('the same, against a single HAProxy, which is the ideal', 'pool-ringpost', 'p99', '≤', 1.1, 'pool-haproxy'),
-             Target('CPU time of all our processes for a small request in the pool, against HAProxy', 'pool-ringpost', 'cpu', '≤', 6,
-                    'pool-haproxy')],
+             Target('CPU time of all our processes for a small request in the pool, against HAProxy', 'pool-ringpost', 'cpu',
+                    '≤', 6, 'pool-haproxy')],
     'streams': [Target('the same for a streamed event, with 16 streams at each server', 'streams-ringpost', 'cpu', '≤', 3,
                        'streams-haproxy')],
 }
@@ -155,11 +156,11 @@ def measure(args, found, loads):
             wait_for_url(f'http://127.0.0.1:{port}/health')
         for seed, name in [(seed, name) for seed in range(args.runs) for name in loads]:
             load = LOADS[name]
-            seconds = SMOKE_S if args.smoke else args.seconds * load.share
+            warm_up_s, seconds = (0, SMOKE_S) if args.smoke else (WARM_UP_S, args.seconds * load.share)
             for system in load.systems:
                 with start_system(args, system, ports, load.slots) as (urls, pids):
                     found.wait_until_quiet()
-                    words = [args.httpload, *load.words, f'--seed={seed}', f'--duration={seconds}s',
+                    words = [args.httpload, *load.words, f'--seed={seed}', f'--warm-up={warm_up_s}s', f'--duration={seconds}s',
                              '--pids=' + ','.join(f'{group}={pid}' for group, pid in pids), *urls]
                     found.add(f'{name}-{system}', results.json_of(words, seconds + 300))
 
@@ -177,14 +178,15 @@ def describe_cpu(found, loads):
 
     def times(ours, peer):
         ratio = found.median(ours, 'cpu') / found.median(peer, 'cpu')
-        return [results.number(found.median(ours, 'rate')), found.cell(ours, 'cpu'), found.cell(peer, 'cpu'), results.number(ratio),
-                *(results.number(found.median(ours, f'cpu-{group}')) for group in PROCESSES)]
+        parts = [results.number(found.median(ours, f'cpu-{group}')) for group in PROCESSES]
+        rate = results.number(found.median(ours, 'rate'))
+        return [rate, found.cell(ours, 'cpu'), found.cell(peer, 'cpu'), results.number(ratio), *parts]
 
     def latencies(ours, peer):
         return [found.cell(system, figure) for figure in ('p50', 'p99') for system in (ours, peer)]
 
     return ['', '## CPU time', '', CPU[0], '', CPU[1],
-            *table('CPU time in µs for', ['in a second', 'Ringpost', 'HAProxy', 'ratio', *PROCESSES.values()], times),
+            *table('CPU time in µs for', ['operations in a second', 'Ringpost', 'HAProxy', 'ratio', *PROCESSES.values()], times),
             '', "The latency of an event counts from the server's write.",
             *table('latency in ms of', ['Ringpost, median', 'HAProxy, median', 'Ringpost, p99', 'HAProxy, p99'], latencies)]
 
