@@ -95,6 +95,26 @@ static bool guest_is_crowded_out(const struct tcp_conn *c)
 	return guest_mbufs_allowed(c) == 0 && others >= s->config.guest_shared_mbufs / 4;
 }
 
+static void guest_reset(struct tcp_conn *c, enum rp_close_reason why, uint64_t now_ns)
+{
+	tcp_send_control(c, c->snd_nxt, TCP_RST | TCP_ACK, now_ns);
+	tcp_conn_close(c, why);
+}
+
+bool rp_tcp_guest_reset_all(struct rp_tcp_stack *s, uint64_t now_ns)
+{
+	uint32_t end = RP_MIN(s->guests.reset_cursor + GUEST_RESETS_MAX, s->conn_top);
+
+	while (s->guests.reset_cursor < end) {
+		struct tcp_conn *c = &s->conns[s->guests.reset_cursor++];
+		bool is_open = c->base.transport && !(c->flags & (TCPF_DEAD | TCPF_EV_CLOSE));
+
+		if (is_open && c->is_guest)
+			guest_reset(c, RP_CLOSE_TIMEOUT, now_ns);
+	}
+	return end == s->conn_top;
+}
+
 void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 {
 	struct tcp_conn *c = tcp_conn_of(conn);
@@ -110,8 +130,7 @@ void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 
 		if (!debtor)
 			return;
-		tcp_send_control(debtor, debtor->snd_nxt, TCP_RST | TCP_ACK, now_ns);
-		tcp_conn_close(debtor, RP_CLOSE_ABORTED);
+		guest_reset(debtor, RP_CLOSE_ABORTED, now_ns);
 		tcp_mark_dirty(c);
 	}
 }

@@ -62,5 +62,14 @@ bool rp_tcp_guest_is_acked(const struct rp_conn *conn, uint32_t position);
  */
 void rp_tcp_guest_set_receive_buffer(struct rp_conn *conn, uint32_t bytes);
 
+/**
+ * Resets some of the stack's guests, as the kernel closes the sockets of a process that exits. The
+ * guests get on_close() with RP_CLOSE_TIMEOUT, because their peers may still be at work. The caller
+ * repeats the call whenever the port has taken the stack's output.
+ *
+ * @return True if all guests have been reset. A guest that connects afterwards is not reset.
+ */
+bool rp_tcp_guest_reset_all(struct rp_tcp_stack *stack, uint64_t now_ns);
+
 /** Returns rp_tcp_config.guest_pool. */
 struct rte_mempool *rp_tcp_guest_pool(const struct rp_tcp_stack *stack);

@@ -191,6 +191,8 @@ struct tcp_guest {
 struct tcp_guests {
 	struct rp_list borrowers, holes;
 	uint32_t borrowed_mbufs, ooo_mbufs;
+	uint32_t
+		reset_cursor; /* the index in `conns` at which rp_tcp_guest_reset_all() continues */
 };
 
 struct tcp_conn {

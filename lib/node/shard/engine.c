@@ -22,6 +22,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <net/tcp/guest.h>
 #include <node/shard/engine_priv.h>
 
 /* ---- creation ---- */
@@ -159,6 +160,24 @@ static bool has_handed_over(struct rp_engine *e)
 }
 
 /*
+ * Resets the next clients of the ports in the last stop phase. No kernel does that at the exit, and
+ * an idle client would miss the stop until its next keep-alive. Returns true while work remains.
+ */
+static bool reset_clients(struct rp_engine *e)
+{
+	bool is_done = true;
+
+	if (e->stop_phase != RP_RING_STOP_LINKS)
+		return false;
+	/* A burst of resets would overflow the port, and a lost reset is not repeated. */
+	if (engine_ports_waiting(e))
+		return true;
+	for (uint32_t i = 0; i < e->port_count; i++)
+		is_done &= rp_tcp_guest_reset_all(e->tcp[i], e->now_ns);
+	return !is_done || engine_ports_waiting(e);
+}
+
+/*
  * Sends STOPPED when the current stop phase has finished. The first phase ends when the queues have
  * been handed over. The second phase ends when no bundle is up.
  */
@@ -213,6 +232,8 @@ bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
 		rp_links_flush(e->links, now_ns);
 	busy |= rp_engine_poll_tcp(e, now_ns);
 	busy |= engine_ports_send(e);
+	if (reset_clients(e))
+		return true;
 	stop_check(e);
 	return busy;
 }

@@ -136,6 +136,19 @@ def test_two_ports_and_localhost_at_once(start):
     assert reloaded["done"] and not reloaded["kept"] and not reloaded["changed"], reloaded
 
 
+@pytest.mark.parametrize("stop", [DEFAULT, "{grace_ms: 0}"])
+def test_every_client_of_a_port_learns_of_a_stop(start, stop):
+    """No kernel closes these connections when the node exits."""
+    cable("nic", "host")
+    play_host("host", "10.91.0.9/24")
+    node, = start(Cluster(nodes=1, config={"ports": [{"device": "net_af_packet1,iface=nic", "ipv4": "10.91.0.1/24"}],
+                                           "nats": {"listen": "10.91.0.1:4222"}, "stop": stop})).nodes
+    clients = [connect("10.91.0.1:4222") for _ in range(200)]
+    assert node.stop() == 0
+    for client in clients:
+        client.wait_closed()
+
+
 def test_the_only_shard_of_a_port_has_all_memory(start):
     cable("nic", "host")
     play_host("host", "10.91.0.9/24")

@@ -32,6 +32,8 @@ TITLE = 'Clients return after a restart'
 CLIENTS, USERS = 5000, 20
 SMOKE_CLIENTS, SMOKE_USERS = 40, 2
 NATS_PORT = 4222
+# Other benchmarks stop their nodes without a grace period.
+DEFAULT_OPTIONS = '{}'
 
 
 class Way(typing.NamedTuple):
@@ -57,7 +59,8 @@ TARGETS = [
       for text, figure, sign, bound in (('% that are back after a restart', 'back', '≥', 100),
                                         ('handshakes for each client', 'handshakes', '≤', 1.5),
                                         ('password hashes for each user', 'hashes', '≤', 3))),
-    Target(f'time until {CLIENTS:,} stock TLS clients are back / nats-server', 'stock', 'seconds', '≤', 1, 'peer'),
+    *(Target(f'time until {CLIENTS:,} stock TLS clients are back {place} / nats-server', name, 'seconds', '≤', 1, 'peer')
+      for name, place in (('stock', 'on kernel sockets'), ('stock-port', 'on the port'))),
 ]
 FIGURES = {
     **{(name, 'seconds'): f'seconds until all are back: {way.text}' for name, way in WAYS.items()},
@@ -70,7 +73,8 @@ class Ringpost:
 
     def __init__(self, stack, space, ca, way, users):
         self.users = users if way.library == 'ringpost' else 0
-        config = {'nats': {'listen': way.address, 'tls': True}, 'tls': ca.server_options(), 'data_dir': 'data'}
+        config = {'nats': {'listen': way.address, 'tls': True}, 'tls': ca.server_options(), 'data_dir': 'data',
+                  'stop': DEFAULT_OPTIONS}
         if way.has_port:
             add_cable(space)
             config['ports'] = [{'device': 'net_af_packet0,iface=port,framecnt=8192', 'ipv4': f'{PORT_ADDRESS}/24'}]
