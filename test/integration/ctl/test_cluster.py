@@ -8,13 +8,13 @@ import glob
 import json
 import re
 import shlex
-import signal
 import subprocess
 import uuid
 
 from harness import schemas
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, skip, wait_until
+from harness.faults import suspend
 from harness.ports import free_port
 from harness.secure_cluster import PASSWORD, SecureCluster
 
@@ -229,7 +229,7 @@ def test_silent_node(start):
     publish_at(c, third, "hidden", "x", "-n", "7")
     assert [n["messages"] for n in ask(c, "status")["other_nodes"]] in ([1, 7], [7, 1])
 
-    third.process.send_signal(signal.SIGSTOP)
+    suspend(third.process)
     r = c.run("queues")
     assert re.search(r"^hidden +n2 +\? +\? +\? ", r.stdout, re.M) and re.search(r"^seen +n1 +1 ", r.stdout, re.M), r
     assert f"node n2 ({third.hex_id}) did not answer" in r.stderr

@@ -13,6 +13,7 @@ import pytest
 from harness import build
 from harness.cluster import Cluster, consumer_key
 from harness.common import WAIT_S, wait_until
+from harness.faults import suspend
 
 
 class Shell:
@@ -185,7 +186,7 @@ def test_a_slot_is_free_when_its_command_has_exited(sh):
 
 def test_a_frozen_worker_gets_no_more_jobs_than_it_has_slots(sh):
     frozen = sh.work("q", "--", "echo", "frozen")
-    frozen.send_signal(signal.SIGSTOP)
+    suspend(frozen)
     lost = sh.start("run", "q", "x", "-t", "10m")
     node = sh.cluster.nodes[0]
     wait_until("the worker has the job", lambda: node.ctl_json("job", "list", "q")["jobs"][0]["state"] != "ready")
@@ -204,7 +205,7 @@ def test_a_frozen_worker_is_silent_until_it_wakes_up(sh):
     node = sh.cluster.nodes[0]
     sh.work("idle", "--name", "idle", "--", "true")
     frozen = sh.work("q", "--name", "frozen", "--slots", "4", "--", "echo", "awake")
-    frozen.send_signal(signal.SIGSTOP)
+    suspend(frozen)
 
     def silent():
         return [x for x in node.ctl_json("consumers")["consumers"] if x["state"] == "silent"]
@@ -279,8 +280,7 @@ def test_restarts(sh):
     # A crash of all nodes fails the job and stops its command. The worker then serves the new cluster.
     p = sh.start("run", "sh", "-t", "10m", "echo $$; exec sleep 600", stderr=subprocess.PIPE)
     pid = p.stdout.readline()
-    for node in sh.cluster.nodes:
-        node.process.send_signal(signal.SIGSTOP)
+    suspend(*(node.process for node in sh.cluster.nodes))
     for node in sh.cluster.nodes:
         node.kill()
     for node in sh.cluster.nodes:

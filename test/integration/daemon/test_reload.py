@@ -42,7 +42,8 @@ def simple_values(a, b):
     assert a.ctl("reload").startswith("0 changed, 0 require a restart")
     report = a.reload(term=None, log_level=None, log_levels=None, log_format="json")
     assert "term: 7 -> 1" in report and "log_format: text -> json" in report
-    last = a.log_text().strip().split("\n")[-1]
+    # Another component may log a line at any time.
+    last = [line for line in a.log_text().splitlines() if "configuration reload" in line][-1]
     assert json.loads(last)["component"] == "conf"
     a.reload(log_format=None)
 

@@ -177,14 +177,15 @@ def test_retries(start, protocol, size):
     stuck.publish([count])
     assert [numbers for _, numbers in stuck.receive(consumer, 1)] == [[count]]
 
-    consumer, not_before, acked = due.consumer(), {}, []
+    now, consumer, not_before, acked = time.monotonic(), due.consumer(), {}, []
     for deliveries, numbers in due.receive(consumer, 2 * count):
-        now = time.monotonic()
+        # A shard reads its clock once for each loop iteration. That reading follows the start of the last round trip.
+        earlier, now = now, time.monotonic()
         for d, i in zip(deliveries, numbers):
             assert d.count == 1 + (i in not_before) and now >= not_before.get(i, 0), i
         delay_ms = max(1, int((due_at - now) * 1000))
         acked += [i for i in numbers if i in not_before]
-        not_before.update(dict.fromkeys(numbers, now + (delay_ms - 1) / 1000))
+        not_before.update(dict.fromkeys(numbers, earlier + (delay_ms - 1) / 1000))
         if first := [d for d in deliveries if d.count == 1]:
             consumer.retry(first, delay_ms)
         if second := [d for d in deliveries if d.count == 2]:

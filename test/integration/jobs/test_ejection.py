@@ -8,6 +8,9 @@ from harness.common import wait_until
 from harness.nats_wire import Client, make_cluster
 from integration.nats.job_clients import Worker, outcome, worker
 
+# A job must outlast several runs of ringpostctl.
+LONG_JOBS = {"policies": [{"match": "llm", "job_ttl_ms": 600000}]}
+
 
 def ask(node, schema, *words):
     return schemas.validate(schema, json.loads(node.run_ctl(*words, "-j", endpoints=node.client, status=None).stdout))
@@ -22,7 +25,7 @@ def findings(node, check):
 
 
 def test_a_failing_worker_is_ejected(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, queues=LONG_JOBS)).nodes
     healthy, requester = Worker(b.nats, "llm"), Client(a.nats)
     wait_until("the healthy worker has attached", lambda: rows(a))
     first = requester.start("$RP.JOB.llm")
@@ -54,7 +57,7 @@ def test_a_failing_worker_is_ejected(start):
 
 
 def test_the_doctor_accepts_a_long_job_after_many_short_ones(start):
-    node, = start(make_cluster()).nodes
+    node, = start(make_cluster(queues=LONG_JOBS)).nodes
     healthy, requester = Worker(node.nats, "llm"), Client(node.nats)
     for _ in range(20):
         sid = requester.start("$RP.JOB.llm")

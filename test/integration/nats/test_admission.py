@@ -2,9 +2,7 @@
 """Crowds of new clients at the NATS listener and the etcd API (docs/reference/limits.md, "Admission")."""
 import concurrent.futures
 import contextlib
-import pathlib
 import resource
-import signal
 import socket
 import ssl
 import time
@@ -12,6 +10,7 @@ import time
 import pytest
 
 from harness.common import WAIT_S, wait_until
+from harness.faults import frozen
 from harness.nats_wire import Client, hello, with_listeners
 from harness.ports import free_port
 from harness.users import PASSWORD, AuthCluster, User
@@ -33,17 +32,6 @@ def greeted(node):
     sock = dial(node)
     assert sock.recv(65536).startswith(b"INFO ")
     return sock
-
-
-@contextlib.contextmanager
-def frozen(node):
-    node.process.send_signal(signal.SIGSTOP)
-    threads = pathlib.Path(f"/proc/{node.process.pid}/task")
-    try:
-        wait_until("all threads have stopped", lambda: all("(stopped)" in path.read_text() for path in threads.glob("*/status")))
-        yield
-    finally:
-        node.process.send_signal(signal.SIGCONT)
 
 
 @pytest.fixture
@@ -105,7 +93,7 @@ def test_a_client_that_hangs_up_behind_a_publish_is_served(node):
 def test_http_logins_of_clients_that_have_left_cost_no_hash(node, earlier):
     hashes = node.stat("auth_hashes")
     gone = [socket.create_connection(("127.0.0.1", node.port), WAIT_S) for _ in range(20)]
-    with frozen(node):
+    with frozen(node.process):
         for i, sock in enumerate(gone):
             body = b'{"name": "ann", "password": "guess %d"}' % i
             head = b"POST /v3/auth/authenticate HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(body)
@@ -133,7 +121,7 @@ def test_a_lack_of_descriptors_is_logged_and_the_client_waits(node):
 def test_clients_that_have_left_cost_no_handshake(tls_node, ca):
     node, flight = tls_node, client_hello(ca.context())
     gone = [greeted(node) for _ in range(20)] + [socket.create_connection(node.https, WAIT_S) for _ in range(20)]
-    with frozen(node):
+    with frozen(node.process):
         for sock in gone:
             sock.sendall(flight)
             sock.shutdown(socket.SHUT_WR)

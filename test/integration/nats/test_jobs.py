@@ -9,6 +9,7 @@ import time
 import pytest
 
 from harness import queue_client
+from harness.cluster import LONG_RESUME_MS
 from harness.common import MIB, wait_until
 from harness.faults import frozen
 from harness.nats_wire import Client, frame, make_cluster
@@ -153,8 +154,8 @@ def check_etcd(a, b):
 
 def test_jobs_cross_nodes(start):
     policies = [{"match": "brief", "job_ttl_ms": 50}, {"match": "lost", "resume_ms": 100}]
-    cluster = make_cluster(2, links={"dead_after_ms": 60000}, queues={"policies": policies}, stop={"grace_ms": 100})
-    cluster.resume_ms = 60000
+    cluster = make_cluster(2, resume_ms=LONG_RESUME_MS, links={"dead_after_ms": 60000}, queues={"policies": policies},
+                           stop={"grace_ms": 100})
     a, b = start(cluster).nodes
     for check in (check_requests, check_resume, check_etcd, check_backpressure):
         check(a, b)
@@ -207,7 +208,7 @@ def test_a_stopping_node_waits_for_the_jobs_that_cannot_resume(start):
 
 
 def test_tokens_share_a_mark_and_survive_a_resume(start):
-    node, = start(make_cluster(1)).nodes
+    node, = start(make_cluster(resume_ms=LONG_RESUME_MS)).nodes
     r, w = requester(node.nats), worker(node.nats, "llm")
     r.command("submit.1.60000.llm")
     id_, _ = w.job()

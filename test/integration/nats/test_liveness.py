@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from harness.cluster import LONG_RESUME_MS
 from harness.common import wait_until
 from harness.faults import frozen
 from harness.nats_wire import Client, frame, header_block, make_cluster
@@ -16,6 +17,7 @@ CHILD = """
 import sys
 from integration.nats.job_clients import worker
 w = worker(sys.argv[1], "q", slots=100)
+print("ready", flush=True)
 while True:
     (_, id_, *_), data = w.event(skip=("confirmed", "revoked"))
     print(data.decode(), flush=True)
@@ -30,8 +32,10 @@ def start_child():
     children = []
 
     def start(node):
+        """Returns a worker whose session is open. A client that waited for a slow start would miss its PINGs."""
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
         children.append(subprocess.Popen([sys.executable, "-c", CHILD, node.nats], stdout=subprocess.PIPE, env=environment))
+        assert children[-1].stdout.readline() == b"ready\n"
         return children[-1]
     yield start
     for child in children:
@@ -66,7 +70,7 @@ def test_the_job_of_a_stale_worker_goes_to_no_other_worker(start, start_child):
 
 def test_a_pause_moves_with_the_inbox_and_ends_a_job_that_keeps_others_waiting(start):
     policies = [{"match": "q", "ack_timeout_ms": 500}]
-    a, b = start(make_cluster(2, queues={"policies": policies})).nodes
+    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS, queues={"policies": policies})).nodes
     r, w = requester(a.nats), worker(b.nats, "q", slots=1)
     r.command("submit.1.600000.q")
     id_, _ = w.job()

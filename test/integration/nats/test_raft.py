@@ -191,14 +191,6 @@ def break_links(node, ports):
     os.close(process)
 
 
-@contextlib.contextmanager
-def stopped(node):
-    """Freezes a node, and waits until all its threads have stopped."""
-    with frozen(node.process):
-        os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
-        yield
-
-
 def publish(client, keys):
     """Sends one message for each key to each stream, and returns the inboxes. The key "named" has a Nats-Msg-Id."""
     inboxes = {name: client.inbox() for name in STREAMS}
@@ -232,11 +224,11 @@ def test_the_puback_of_a_resent_publish_has_the_original_sequence(start):
 
     # The dispatcher executes the publishes, but its results are lost, so the other node resends the commands.
     with contextlib.ExitStack() as first, contextlib.ExitStack() as second:
-        first.enter_context(stopped(dispatcher))
+        first.enter_context(frozen(dispatcher.process))
         inboxes = publish(far, ["c", "a", "d", "named", "e"])
         for _ in range(10):
             far.flush()
-        second.enter_context(stopped(other))
+        second.enter_context(frozen(other.process))
         first.close()
         wait_until("the dispatcher has the messages", lambda: dispatcher.stat("queue_messages") == 26)
         break_links(other, {n.link_port for n in cluster.nodes})

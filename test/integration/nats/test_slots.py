@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from harness.cluster import LONG_RESUME_MS
 from harness.durable import dispatcher, fill, wait_state
 from harness.nats_wire import make_cluster
 from integration.durable.clusters import make_cluster as make_durable_cluster
@@ -96,7 +97,7 @@ def check_many_cancellations(a, b):
 
 
 def test_a_worker_says_what_it_can_take(start):
-    a, b = start(make_cluster(2)).nodes
+    a, b = start(make_cluster(2, resume_ms=LONG_RESUME_MS)).nodes
     check_busy_slot(a, b)
     check_return_and_reject(a, b)
     check_many_cancellations(a, b)

@@ -73,6 +73,8 @@ def retries(node, client):
     kv = consumer.take()
     for count, (text, delay_s) in enumerate((("retry", 1), ("retry:0", 0), ("retry:300", 0.3), ("reject:not now", 1)), 2):
         started = time.monotonic()
+        # A shard reads its clock once for each loop iteration. After this round trip, that reading follows `started`.
+        client.get(kv.key)
         client.put(kv.key, text)
         kv = consumer.take()
         assert kv.version == count and time.monotonic() - started >= delay_s, (text, kv)
@@ -119,8 +121,8 @@ def prefetch(node, client):
 
 
 def ack_timeout(node, client):
-    consumer = Consumer("slow").start(node)
     started = time.monotonic()
+    consumer = Consumer("slow").start(node)
     client.put("/q/slow/p/a", "a")
     first = consumer.take()
     assert consumer.take(DELETE).key == first.key and time.monotonic() - started >= 0.2

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from harness.cluster import EXIT_MESSAGES_LOST, Cluster, consumer_key
+from harness.cluster import EXIT_MESSAGES_LOST, LONG_RESUME_MS, Cluster, consumer_key
 from harness.common import WAIT_S, b64, need, run, wait_until
 
 TCP_RTO_MAX_MS = 44
@@ -156,6 +156,7 @@ def test_invalid_settings(node):
     assert node.value(key) == "0;prefetch=2"
 
 
+@pytest.mark.cluster(config={"queues": {"policies": [{"match": "roams", "resume_ms": LONG_RESUME_MS}]}})
 def test_drain(cluster):
     """An unmodified client fails over by itself. The messages of a consumer that does not reconnect are redelivered."""
     a, b = cluster.nodes
@@ -205,7 +206,7 @@ def test_drain_exit(cluster):
 
 
 @pytest.mark.cluster(config={"queues": "{policies: [{match: late, delay_ms: 600000}]}"})
-def test_stop_status(node):
+def test_stop_status(node, freeze):
     """Only a stop that loses messages exits with a status other than 0."""
     w = node.watch(consumer_key("jobs"))
     node.etcdctl("put", "/q/jobs/p/1", "acked")
@@ -226,8 +227,9 @@ def test_stop_status(node):
     node.start()
     node.cluster.join()
     node.etcdctl("put", "/q/ready/p/1", "lost")
-    for sig in (signal.SIGSTOP, signal.SIGTERM, signal.SIGINT, signal.SIGCONT):
-        node.process.send_signal(sig)
+    with freeze(node):
+        node.process.send_signal(signal.SIGTERM)
+        node.process.send_signal(signal.SIGINT)
     node.process.wait(timeout=WAIT_S)
     assert node.stop() == EXIT_MESSAGES_LOST and "1 messages are lost" in node.log_text()
 

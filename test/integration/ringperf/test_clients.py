@@ -59,13 +59,17 @@ def test_the_queue_modes(pair):
 
     assert result("publish", "--socket", a, "--count", 500, "--size", 3000, *CLIENT)["rate"]["done"] == 500
     assert total("queue_messages") == 500
-    value = report("consume", "--socket", b, "--warmup-ms", 0, "--seconds", 0.3, *CLIENT)
+    # On a slow machine, a short run can end before the queue's first message has crossed the link.
+    for seconds in (0.3, 3, 30):
+        value = report("consume", "--socket", b, "--warmup-ms", 0, "--seconds", seconds, *CLIENT)
+        if value["rate"]["done"] > 0:
+            break
     assert value["good"]
     assert value["rate"]["done"] > 0
     assert total("queue_messages") < 500
 
     with server("rr", "--serve", "--socket", b, "--queue", "requests", *CLIENT):
-        assert result("rr", "--socket", a, "--queue", "requests", "--warmup-ms", 0, "--seconds", 0.3, *CLIENT)["rate"]["done"] > 0
+        assert result("rr", "--socket", a, "--queue", "requests", "--count", 100, *CLIENT)["rate"]["done"] == 100
     assert result("redeliver", "--socket", a, "--queue", "killed", "--count", 3, *PATIENT)["latency_us"]["samples"] == 3
     refused = ringperf("publish", "--socket", a, "--queue", "full", "--count", 100000, *CLIENT, status=1)
     assert "refused a message with FULL" in refused.stderr

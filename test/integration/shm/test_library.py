@@ -17,6 +17,7 @@ import pytest
 from harness import build
 from harness.cluster import consumer_key
 from harness.common import MIB, WAIT_S, b64, run, wait_until
+from harness.faults import suspend
 from harness.libringpost import Client, api
 from harness.nats_wire import frame
 from harness.shm_wire import EVENT_RING_BYTES
@@ -361,7 +362,7 @@ def test_stop_waits_for_job(nodes, index, begin_stop):
     assert [p.wait(WAIT_S) for p in processes] == [0, 0]
 
 
-def test_a_worker_does_not_wait_for_the_requesters_node(nodes):
+def test_a_worker_does_not_wait_for_the_requesters_node(nodes, freeze):
     """The final chunk frees the worker's only slot, although the frozen node of the requester cannot end the job."""
     near, far = nodes(2, links={"dead_after_ms": 60000})
     worker, requester = Client(near.socket, main_queue="q"), Client(far.socket)
@@ -370,14 +371,11 @@ def test_a_worker_does_not_wait_for_the_requesters_node(nodes):
     jobs = [requester.submit("q", data) for data in ("first", "second")]
     first = worker.take("MESSAGE", value=b"first")
     near.wait_stat("queue_messages", 2)
-    far.process.send_signal(signal.SIGSTOP)
-    try:
+    with freeze(far):
         api.respond(first.consumer, first.id, b"one", 3, True)
         second = worker.take("MESSAGE", value=b"second")
         api.respond(second.consumer, second.id, b"two", 3, True)
         api.flush(worker.handle)
-    finally:
-        far.process.send_signal(signal.SIGCONT)
     requester.take("JOB_DONE", id=jobs[0], value=b"one")
     requester.take("JOB_DONE", id=jobs[1], value=b"two")
 
@@ -411,8 +409,7 @@ def test_restart(nodes):
     consumer = client.subscribe("q")
     client.put("q", "before")
     before = client.take("MESSAGE", value=b"before")
-    node.process.send_signal(signal.SIGSTOP)
-    os.waitpid(node.process.pid, os.WUNTRACED)
+    suspend(node.process)
     first = client.publish("q", "1")
     client.publish("q", "2")
     second = client.publish("other", "3")
