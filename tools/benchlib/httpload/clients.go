@@ -27,7 +27,7 @@ const (
 	idleConnectionsMax   = 1024
 )
 
-var client = http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: idleConnectionsMax}}
+var client = http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: idleConnectionsMax}}
 
 func post(url string) *http.Response {
 	response, err := client.Post(url, "application/json", strings.NewReader(requestBody))
@@ -111,9 +111,9 @@ func runStreams(fronts []string) figures {
 	var completed atomic.Int64
 	start := time.Now()
 	onEvent := func(latency time.Duration) {
-		completed.Add(1)
 		mu.Lock()
 		defer mu.Unlock()
+		completed.Add(1)
 		if time.Since(start) >= *warmUp {
 			latencies = append(latencies, latency)
 		}
