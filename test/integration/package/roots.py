@@ -13,7 +13,8 @@ from harness.common import need, need_root, skip
 
 ENV = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UTF-8",
        "DEBIAN_FRONTEND": "noninteractive",
-       **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy")}}
+       **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy") or k == "GOPROXY"}}
+LOCAL_AUTHORITIES = "/usr/local/share/ca-certificates"
 
 # Runs the image's own command, without the chart.
 SERVE = r"""
@@ -62,7 +63,7 @@ class Root:
     def copy_in(self, files, directory):
         target = self.path / directory.lstrip("/")
         shutil.rmtree(target, ignore_errors=True)
-        target.mkdir()
+        target.mkdir(parents=True)
         for file in files:
             shutil.copy(file, target)
 
@@ -76,6 +77,9 @@ class Release:
 
     def __init__(self, suite, work):
         self.suite, self.work = suite, work
+        # This driver and this isolation also work inside a container.
+        self.buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", work / "store", "--runroot", work / "run",
+                        "--storage-driver=vfs"]
         self.source = work / "source.tar"
         run("tar", "-C", build.ROOT, "-cf", self.source, "--sort=name", "--mtime=@1700000000", "--exclude=__pycache__",
             *(p.name for p in sorted(build.ROOT.iterdir()) if not p.name.startswith((".", "build", "test"))))
@@ -113,6 +117,8 @@ class Release:
         if not output.exists():
             builder = self.root("builder")
             builder.copy_in([self.source], "/source")
+            # The Go module proxy may have a certificate of a local authority.
+            builder.copy_in(pathlib.Path(LOCAL_AUTHORITIES).glob("*.crt"), LOCAL_AUTHORITIES)
             builder.run("cd /source; tar -xf source.tar; tools/package")
             builder.install("lintian")
             builder.run("lintian --allow-root --fail-on error /source/build-packages/*.changes")
@@ -131,21 +137,22 @@ class Release:
         run("tar", "-C", self.work / "image", "--numeric-owner", "-xf", archive)
         return self.work / "image"
 
-    def build_image(self):
-        # This driver and this isolation also work inside a container.
-        buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", self.work / "store", "--runroot", self.work / "run",
-                   "--storage-driver=vfs"]
+    def build_container(self, containerfile, name):
+        """Builds the image of a file in tools/packaging on a minimal root, and creates a container of that image."""
         context = self.packages()[0].parent
-        run(*buildah, "from", "--name=base", "scratch")
-        run(*buildah, "add", "base", self.root("base").path, "/")
-        run(*buildah, "commit", "--rm", "base", "base")
-        run(*buildah, "build", "--pull-never", "--build-arg=BASE=base", "--tag=ringpost",
-            "--file", build.ROOT / "tools/packaging/Containerfile", context)
-        run(*buildah, "from", "--pull-never", "--name=node", "ringpost")
-        config = json.loads(common.run(*buildah, "inspect", "node").stdout)["OCIv1"]["config"]
+        run(*self.buildah, "from", "--name=base", "scratch")
+        run(*self.buildah, "add", "base", self.root("base").path, "/")
+        run(*self.buildah, "commit", "--rm", "base", "base")
+        run(*self.buildah, "build", "--pull-never", "--build-arg=BASE=base", "--tag=ringpost",
+            "--file", build.ROOT / "tools/packaging" / containerfile, context)
+        run(*self.buildah, "from", "--pull-never", f"--name={name}", "ringpost")
+
+    def build_image(self):
+        self.build_container("Containerfile", "node")
+        config = json.loads(common.run(*self.buildah, "inspect", "node").stdout)["OCIv1"]["config"]
         run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", 'ip link set lo up; exec "$@"',
-            "sh", *buildah, "run", "node", "--", "sh", "-ec", SERVE, "sh", *config["Entrypoint"], *config["Cmd"])
-        return common.run(*buildah, "mount", "node").stdout.strip()
+            "sh", *self.buildah, "run", "node", "--", "sh", "-ec", SERVE, "sh", *config["Entrypoint"], *config["Cmd"])
+        return common.run(*self.buildah, "mount", "node").stdout.strip()
 
 
 @contextlib.contextmanager
