@@ -64,7 +64,8 @@ def comment_faults(path):
 
 def test_pages():
     defined = functions()
-    listed = re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference/metrics.md").read_text())
+    listed = [name for page in ("metrics.md", "http.md")
+              for name in re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference" / page).read_text())]
     metrics = {name.removesuffix("_total") for name in listed}
     faults = [f"{tree.name(path)}:{number}: {fault}" for path in tree.pages()
               for number, fault in page_faults(path, defined, metrics)]

@@ -15,7 +15,7 @@ def scripts():
 
 
 def test_text():
-    sources = tree.files("*.c", "*.h", "*.def", "*.py", "*.sh", "*.proto", "meson.build") + list(scripts())
+    sources = tree.files("*.c", "*.h", "*.def", "*.go", "*.py", "*.sh", "*.proto", "meson.build") + list(scripts())
     faults = []
     for path in [tree.ROOT / "meson.build", *sorted(set(sources))]:
         text = path.read_text()

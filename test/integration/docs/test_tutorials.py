@@ -16,11 +16,12 @@ import time
 import pytest
 
 from clients.programs import DOWNLOADS, sdk_python
-from harness import build
+from harness import build, http_proxy
 from harness.common import WAIT_S, need, skip, wait_until
 from harness.namespaces import enter_new_network
 
-READ_ONLY = re.compile(r"(cat|tail|grep) |etcdctl .*\b(get|endpoint) |ringpostctl (?!.*\b(drain|publish|consume|run|work)\b)")
+READ_ONLY = re.compile(r"(cat|curl|tail|grep) |etcdctl .*\b(get|endpoint) |"
+                       r"ringpostctl (?!.*\b(drain|publish|consume|run|work)\b)")
 # Durations, decimal ids and epochs, and hexadecimal node ids.
 VARIABLE = re.compile(r"\b(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+\b|\b\d{5,}\b|\b[0-9a-f]{12,16}\b")
 
@@ -78,7 +79,8 @@ def follow(shell, folder, page):
 @pytest.mark.parametrize("path", [
     *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "cluster", "etcd-job")),
     "docs/how-to/worker-pool.md",
-    *(pytest.param(path, marks=DOWNLOADS) for path in ("docs/tutorial/first-job.md", "README.md"))], ids=os.path.basename)
+    *(pytest.param(path, marks=DOWNLOADS)
+      for path in ("docs/tutorial/first-job.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)
 def test_page(tmp_path, path):
     need("etcdctl")
     if os.path.exists("/run/ringpost/admin.sock"):
@@ -88,8 +90,12 @@ def test_page(tmp_path, path):
     for name, text in scripts:
         (tmp_path / name).write_text(text)
     programs = [build.program(name) for name in ("ringpostd", "ringpostctl", "ringperf")] + ([sdk_python()] if scripts else [])
+    if "$ ringpost-http " in page:
+        need("curl", "openssl")
+        programs.append(http_proxy.program())
     env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
     env["PATH"] = ":".join([*map(os.path.dirname, programs), env["PATH"]])
+    env["no_proxy"] = "*"
     # The tutorial's node ids are the same in every run, so parallel runs need separate DPDK runtime directories.
     env["RUNTIME_DIRECTORY"] = str(tmp_path)
     enter_new_network()
