@@ -81,10 +81,14 @@ class Echo:
 def server():
     """A server that must have released all calls and buffers when the test ends."""
     server = Server()
+    process = psutil.Process(server.process.pid)
+    idle_fds = process.num_fds()
     yield server
+    # grpcio closes its connections in a thread of its own.
+    wait_until("the clients have left", lambda: process.num_fds() == idle_fds)
     counters = server.stop()
     assert counters["request_buffer_bytes"] == counters["response_buffer_bytes"] == counters["calls_open"] == 0
-    assert counters["conns_open"] <= 1
+    assert counters["conns_open"] == 0
 
 
 @pytest.fixture
