@@ -156,8 +156,7 @@ static void peer_bytebuf_free(struct stream_peer *p, struct rp_bytebuf *b)
 	rp_bytebuf_free(b);
 }
 
-/* Makes space for `bytes` more bytes. Returns false if the peer's memory has reached the limit.
- */
+/* Makes space for `bytes` more bytes. Returns false at the limit of the peer's memory. */
 static RP_COLD bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
 	struct rp_streams *ss = p->ss;
@@ -167,7 +166,9 @@ static RP_COLD bool peer_bytebuf_grow(struct stream_peer *p, struct rp_bytebuf *
 	/* The spare eighth keeps a nearly full bytebuf from being moved for every append. */
 	if (wanted + wanted / 8 <= b->capacity)
 		return rp_bytebuf_resize(b, b->capacity);
-	if (others_bytes + capacity > ss->config.peer_bytes_max || !rp_bytebuf_resize(b, capacity))
+	if (others_bytes + capacity > ss->config.peer_bytes_max)
+		return false;
+	if (!rp_bytebuf_resize(b, capacity))
 		return false;
 	p->memory_bytes = others_bytes + capacity;
 	if (capacity > BYTEBUF_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
@@ -200,8 +201,7 @@ static size_t unsent_bytes(const struct stream *s)
 	return rp_bytebuf_used(&s->out) + s->large.bytes;
 }
 
-/* Counts the memory of a large record. Returns false if the peer's memory would exceed the limit.
- */
+/* Counts the memory of a large record. Returns false at the limit of the peer's memory. */
 static bool large_charge(struct stream_peer *p, uint64_t bytes)
 {
 	if (p->memory_bytes + bytes > p->ss->config.peer_bytes_max)
@@ -269,7 +269,8 @@ static inline struct stream *stream_lookup(struct rp_streams *ss, uint64_t node,
 
 	if (likely(s && node_of(s) == node && hash >= s->first_hash && hash <= s->last_hash))
 		return s;
-	return ss->recent = stream_find(peer_find(ss, node), hash);
+	ss->recent = stream_find(peer_find(ss, node), hash);
+	return ss->recent;
 }
 
 static inline void stream_wake(struct stream *s)
@@ -288,9 +289,12 @@ static void stream_retry_in(struct stream *s, uint64_t delay_ns)
 
 static void stream_unblock(struct stream *s)
 {
-	if (likely(!s->blocked && !s->large.blocked) ||
-		rp_bytebuf_used(&s->out) > BACKLOG_BYTES / 2 ||
-		(!s->blocked && s->large.bytes > BACKLOG_BYTES / 2))
+	if (likely(!s->blocked && !s->large.blocked))
+		return;
+	if (rp_bytebuf_used(&s->out) > BACKLOG_BYTES / 2)
+		return;
+	/* A user that waits only for the large lane also needs space in that lane. */
+	if (!s->blocked && s->large.bytes > BACKLOG_BYTES / 2)
 		return;
 	s->blocked = s->large.blocked = false;
 	s->peer->ss->ops->unblock(s->peer->ss->ctx);
@@ -480,17 +484,28 @@ static void peer_free(struct stream_peer *p)
 	free(p);
 }
 
+static bool config_is_valid(const struct rp_streams_config *config)
+{
+	const uint32_t first_mbuf_bytes =
+		RTE_PKTMBUF_HEADROOM + HEAD_BYTES + SIZE_BYTES + RP_STREAM_HEAD_BYTES_MAX;
+
+	if (config->shard >= config->shards)
+		return false;
+	if (config->shards > RP_SHARDS_MAX || config->links > RP_SHARDS_MAX)
+		return false;
+	if (config->window_bytes < RP_STREAM_WINDOW_BYTES_MIN)
+		return false;
+	if (config->peer_bytes_max == 0 || config->dead_after_ns == 0)
+		return false;
+	return config->pool && rte_pktmbuf_data_room_size(config->pool) >= first_mbuf_bytes;
+}
+
 struct rp_streams *rp_streams_create(
 	const struct rp_streams_config *config, const struct rp_streams_ops *ops, void *ctx)
 {
 	struct rp_streams *ss;
 
-	if (config->shard >= config->shards || config->shards > RP_SHARDS_MAX ||
-		config->links > RP_SHARDS_MAX ||
-		config->window_bytes < RP_STREAM_WINDOW_BYTES_MIN || !config->peer_bytes_max ||
-		!config->dead_after_ns || !config->pool ||
-		rte_pktmbuf_data_room_size(config->pool) <
-			RTE_PKTMBUF_HEADROOM + HEAD_BYTES + SIZE_BYTES + RP_STREAM_HEAD_BYTES_MAX) {
+	if (!config_is_valid(config)) {
 		errno = EINVAL;
 		return NULL;
 	}
@@ -656,20 +671,25 @@ uint8_t *rp_stream_send_shared(struct rp_streams *ss, uint64_t node, uint32_t ha
 	return s ? large_add(s, hash, head_bytes, buffer, rest) : NULL;
 }
 
-/* Notes that the user waits for unblock(), and returns true. */
-static bool block(struct stream *s, bool *blocked)
+/* Notes that the user waits for unblock(). `blocked` is the flag of the lane that is full. */
+static void block(struct stream *s, bool *blocked)
 {
-	s->peer->ss->counters.backpressure_events += !*blocked;
-	return *blocked = true;
+	if (!*blocked)
+		s->peer->ss->counters.backpressure_events++;
+	*blocked = true;
 }
 
-/* Each hash may add a large record without asking, so all hashes wait long before an overflow. */
-static RP_NOINLINE bool is_behind_large(struct stream *s, uint32_t hash)
+/* Returns true if the records of a hash must wait for the large lane. */
+static RP_NOINLINE bool is_behind_large(const struct stream *s, uint32_t hash)
 {
 	const struct stream_peer *p = s->peer;
 
-	return (p->memory_bytes > p->ss->config.peer_bytes_max / 2 || large_find(s, hash)) &&
-	       block(s, &s->large.blocked);
+	if (s->large.bytes < BACKLOG_BYTES)
+		return false;
+	/* Each hash may add a large record unasked, so all hashes wait long before an overflow. */
+	if (p->memory_bytes > p->ss->config.peer_bytes_max / 2)
+		return true;
+	return large_find(s, hash) != NULL;
 }
 
 bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
@@ -678,17 +698,24 @@ bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
 
 	if (likely(!s || unsent_bytes(s) < BACKLOG_BYTES))
 		return false;
-	if (rp_bytebuf_used(&s->out) >= BACKLOG_BYTES)
-		return block(s, &s->blocked);
-	return s->large.bytes >= BACKLOG_BYTES && is_behind_large(s, hash);
+	if (rp_bytebuf_used(&s->out) >= BACKLOG_BYTES) {
+		block(s, &s->blocked);
+		return true;
+	}
+	if (!is_behind_large(s, hash))
+		return false;
+	block(s, &s->large.blocked);
+	return true;
 }
 
 bool rp_stream_congested_large(struct rp_streams *ss, uint64_t node, uint32_t hash)
 {
 	struct stream *s = stream_lookup(ss, node, hash);
 
-	return s && s->large.bytes >= BACKLOG_BYTES ? block(s, &s->large.blocked)
-						    : rp_stream_congested(ss, node, hash);
+	if (!s || s->large.bytes < BACKLOG_BYTES)
+		return rp_stream_congested(ss, node, hash);
+	block(s, &s->large.blocked);
+	return true;
 }
 
 /* ---- Frames ---- */
@@ -739,9 +766,14 @@ static RP_NOINLINE bool frame_share(
 	uint64_t iova = RTE_BAD_IOVA;
 	struct rp_span part = bytes;
 
-	if (s->peer->path != RP_STREAM_PATH_LINK || bytes.length < SHARED_BYTES_MIN ||
-		(!config->without_devices && !rp_buffer_device_address(buffer, &part, &iova)))
+	if (s->peer->path != RP_STREAM_PATH_LINK || bytes.length < SHARED_BYTES_MIN)
 		return frame_copy(config->pool, frame, bytes);
+	if (!config->without_devices) {
+		bool is_readable = rp_buffer_device_address(buffer, &part, &iova);
+
+		if (!is_readable)
+			return frame_copy(config->pool, frame, bytes);
+	}
 	for (;;) {
 		struct rte_mbuf *m = mbuf_sharing(config->pool, buffer, part, iova);
 
@@ -762,13 +794,16 @@ static RP_INLINE struct rte_mbuf *frame_build(
 {
 	struct rte_mempool *pool = s->peer->ss->config.pool;
 	struct rte_mbuf *frame = rte_pktmbuf_alloc(pool);
+	bool is_built;
 
 	if (unlikely(!frame))
 		return NULL;
 	memcpy(rte_pktmbuf_mtod(frame, uint8_t *), head, HEAD_BYTES);
 	frame->data_len = HEAD_BYTES;
-	if (likely(frame_copy(pool, frame, p.copied)) &&
-		(!p.buffer || frame_share(s, frame, p.buffer, p.shared)))
+	is_built = frame_copy(pool, frame, p.copied);
+	if (likely(is_built) && p.buffer)
+		is_built = frame_share(s, frame, p.buffer, p.shared);
+	if (likely(is_built))
 		return frame;
 	rte_pktmbuf_free(frame);
 	return NULL;
@@ -800,15 +835,22 @@ static RP_INLINE bool frame_send(
 		return false;
 	}
 	ss->counters.frames_sent++;
-	ss->counters.shared_bytes += is_shared ? p.shared.length : 0;
-	*(link ? &ss->counters.link_sent_bytes : &ss->counters.fallback_sent_bytes) += bytes;
-	s->call = link ? 0 : s->id;
+	if (is_shared)
+		ss->counters.shared_bytes += p.shared.length;
+	if (link) {
+		ss->counters.link_sent_bytes += bytes;
+		s->call = 0;
+	} else {
+		ss->counters.fallback_sent_bytes += bytes;
+		s->call = s->id;
+	}
 	return true;
 }
 
 static RP_COLD bool send_handshake(struct stream *s)
 {
 	const struct rp_streams_config *config = &s->peer->ss->config;
+	enum rp_frame_type type = s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN;
 	uint8_t head[HEAD_BYTES];
 	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
 
@@ -820,8 +862,7 @@ static RP_COLD bool send_handshake(struct stream *s)
 	rp_write_u8(&w, (uint8_t)config->links);
 	rp_write_le32(&w, s->last_hash);
 	rp_write_le32(&w, config->window_bytes);
-	if (!frame_send(s, s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN, head,
-		    (struct payload){0}))
+	if (!frame_send(s, type, head, (struct payload){0}))
 		return false;
 	s->handshake_due = false;
 	return true;
@@ -840,6 +881,13 @@ static bool credit_is_due(const struct stream *s)
 	       s->received.frames - s->reported.frames >= CREDIT_FRAMES;
 }
 
+/* Returns true if the stream has sent enough for the receiver to return credit. */
+static bool expects_credit(const struct stream *s)
+{
+	return s->sent.bytes - s->acked.bytes >= CREDIT_BYTES ||
+	       s->sent.frames - s->acked.frames >= CREDIT_FRAMES;
+}
+
 /* Returns true if less than a quarter of a pool is free. */
 static bool pool_is_short(const struct rte_mempool *pool)
 {
@@ -855,7 +903,6 @@ static bool pool_is_short(const struct rte_mempool *pool)
 static uint32_t payload_bytes(struct stream *s, size_t wanted)
 {
 	struct rp_streams *ss = s->peer->ss;
-	const struct rte_mempool *pool = ss->config.pool;
 	uint32_t credit = credit_bytes(s);
 	uint32_t chunk = s->peer->path == RP_STREAM_PATH_LINK
 				 ? RP_FRAME_CHUNK_BYTES
@@ -863,15 +910,15 @@ static uint32_t payload_bytes(struct stream *s, size_t wanted)
 
 	if (wanted == 0)
 		return 0;
-	ss->counters.credit_waits += credit == 0;
+	if (credit == 0) {
+		ss->counters.credit_waits++;
+		return 0;
+	}
 	/*
 	 * Frames for a silent peer keep their mbufs, so streams leave a quarter of the pool to
-	 * others. A stream waits only if it has sent enough for the receiver to return credit.
+	 * others. A stream waits only if returning credit will end the wait.
 	 */
-	if (credit > 0 &&
-		(s->sent.bytes - s->acked.bytes >= CREDIT_BYTES ||
-			s->sent.frames - s->acked.frames >= CREDIT_FRAMES) &&
-		pool_is_short(pool)) {
+	if (expects_credit(s) && pool_is_short(ss->config.pool)) {
 		ss->counters.no_buffers++;
 		return 0;
 	}
@@ -903,11 +950,13 @@ static RP_INLINE bool send_payload(struct stream *s, enum rp_frame_type type, st
 static uint32_t send_data(struct stream *s)
 {
 	uint32_t bytes = payload_bytes(s, rp_bytebuf_used(&s->out));
+	struct payload payload = {0};
 
-	if ((bytes == 0 && !credit_is_due(s)) ||
-		!send_payload(s, RP_FRAME_DATA,
-			(struct payload){
-				.copied = {bytes ? s->out.data + s->out.consumed : NULL, bytes}}))
+	if (bytes == 0 && !credit_is_due(s))
+		return 0;
+	if (bytes > 0)
+		payload.copied = (struct rp_span){s->out.data + s->out.consumed, bytes};
+	if (!send_payload(s, RP_FRAME_DATA, payload))
 		return 0;
 	rp_bytebuf_consume(&s->out, bytes);
 	return bytes;
@@ -937,11 +986,16 @@ static bool send_large(struct stream *s)
 	size_t wanted = r->head_bytes + (is_head_alone ? 0 : r->rest.length);
 	uint32_t bytes = payload_bytes(s, wanted);
 	uint32_t head_bytes = RP_MIN(bytes, r->head_bytes), rest_bytes = bytes - head_bytes;
+	const struct payload payload = {
+		.copied = {r->head + r->head_offset, head_bytes},
+		.shared = {r->rest.data, rest_bytes},
+		.buffer = is_head_alone ? NULL : r->buffer,
+	};
 
-	if (bytes < RP_MIN(wanted, (size_t)RP_FRAME_CHUNK_BYTES) ||
-		!send_payload(s, RP_FRAME_LARGE,
-			(struct payload){{r->head + r->head_offset, head_bytes},
-				{r->rest.data, rest_bytes}, is_head_alone ? NULL : r->buffer}))
+	/* The record waits for the credit for a full frame. */
+	if (bytes < RP_MIN(wanted, (size_t)RP_FRAME_CHUNK_BYTES))
+		return false;
+	if (!send_payload(s, RP_FRAME_LARGE, payload))
 		return false;
 	s->large.bytes -= bytes;
 	r->head_bytes -= head_bytes;
@@ -952,48 +1006,86 @@ static bool send_large(struct stream *s)
 	return true;
 }
 
+/* A single gRPC call at a time keeps the fallback in order. */
+static bool can_send(const struct stream *s)
+{
+	return s->state == STREAM_OPEN && !s->call;
+}
+
+/* Returns true if the next frame carries bytes of stream.out, although a large record waits. */
+static bool is_turn_of_data(const struct stream *s)
+{
+	if (rp_bytebuf_used(&s->out) == 0)
+		return false;
+	return s->large.ahead_bytes > 0 || !s->large.has_turn;
+}
+
 /*
- * Sends frames while the stream has large records. The lanes take turns while both have bytes.
- * Otherwise the large lane uses only half of the window, so that new bytes of other hashes find
- * credit, and little data ahead of them. Returns true if no large record is left.
+ * Alone, the large lane uses only half of the window, so that new bytes of other hashes find
+ * credit, and little data ahead of them.
  */
-static RP_NOINLINE bool send_both_lanes(struct stream *s)
+static bool large_may_send(const struct stream *s)
+{
+	return rp_bytebuf_used(&s->out) > 0 || credit_bytes(s) > s->window_bytes / 2;
+}
+
+/* Sends the next frame of the lane that has the turn. Returns false if the stream must wait. */
+static bool send_turn(struct stream *s)
 {
 	struct large_lane *lane = &s->large;
 
-	while (s->state == STREAM_OPEN && !s->call && has_large(s)) {
-		if (rp_bytebuf_used(&s->out) > 0 && (lane->ahead_bytes > 0 || !lane->has_turn)) {
-			uint32_t bytes = send_data(s);
+	if (is_turn_of_data(s)) {
+		uint32_t bytes = send_data(s);
 
-			if (bytes == 0)
-				break;
-			lane->ahead_bytes -= RP_MIN(lane->ahead_bytes, (size_t)bytes);
-			lane->has_turn = true;
-		} else if ((rp_bytebuf_used(&s->out) > 0 ||
-				   credit_bytes(s) > s->window_bytes / 2) &&
-			   send_large(s)) {
+		if (bytes == 0)
+			return false;
+		lane->ahead_bytes -= RP_MIN(lane->ahead_bytes, (size_t)bytes);
+		lane->has_turn = true;
+		return true;
+	}
+	if (large_may_send(s)) {
+		bool is_sent = send_large(s);
+
+		if (is_sent) {
 			lane->has_turn = false;
-		} else {
-			lane->has_turn &= rp_bytebuf_used(&s->out) > 0;
-			if (credit_is_due(s))
-				send_payload(s, RP_FRAME_DATA, (struct payload){0});
-			break;
+			return true;
 		}
 	}
-	return !has_large(s);
+	/* Bytes that arrive while the large lane waits alone need not wait for that lane. */
+	if (rp_bytebuf_used(&s->out) == 0)
+		lane->has_turn = false;
+	if (credit_is_due(s))
+		send_payload(s, RP_FRAME_DATA, (struct payload){0});
+	return false;
 }
 
-/* Sends what a stream can send. A single gRPC call at a time keeps the fallback in order. */
+/* Sends frames while the stream has large records. The lanes take turns while both have bytes. */
+static RP_NOINLINE void send_both_lanes(struct stream *s)
+{
+	while (can_send(s) && has_large(s)) {
+		if (!send_turn(s))
+			return;
+	}
+}
+
+/* Sends what a stream can send. */
 static void stream_flush(struct stream *s)
 {
 	if (unlikely(s->state == STREAM_BROKEN))
 		stream_reset(s, false);
-	if (unlikely(s->handshake_due) && (s->call || !send_handshake(s)))
-		return;
-	if (likely(s->large.bytes == 0) || send_both_lanes(s)) {
-		while (s->state == STREAM_OPEN && !s->call && send_data(s) &&
-			rp_bytebuf_used(&s->out) > 0)
-			continue;
+	if (unlikely(s->handshake_due)) {
+		if (s->call)
+			return;
+		if (!send_handshake(s))
+			return;
+	}
+	if (unlikely(has_large(s)))
+		send_both_lanes(s);
+	while (can_send(s) && !has_large(s)) {
+		uint32_t bytes = send_data(s);
+
+		if (bytes == 0 || rp_bytebuf_used(&s->out) == 0)
+			break;
 	}
 	stream_unblock(s);
 }
@@ -1030,6 +1122,15 @@ static bool versions_agree(struct stream_peer *p, const struct handshake *k)
 	return false;
 }
 
+static bool handshake_is_valid(const struct handshake *k)
+{
+	if (k->shards == 0 || k->shards > RP_SHARDS_MAX)
+		return false;
+	if (k->links == 0 || k->links > RP_SHARDS_MAX)
+		return false;
+	return k->from != 0 && k->window_bytes >= RP_STREAM_WINDOW_BYTES_MIN;
+}
+
 static void stream_open(struct stream *s, const struct handshake *k)
 {
 	struct stream_peer *p = s->peer;
@@ -1064,8 +1165,7 @@ static RP_COLD void on_handshake(
 	k.window_bytes = rp_read_le32(r);
 	if (!versions_agree(p, &k))
 		return;
-	if (k.from == 0 || k.shards == 0 || k.shards > RP_SHARDS_MAX || k.links == 0 ||
-		k.links > RP_SHARDS_MAX || k.window_bytes < RP_STREAM_WINDOW_BYTES_MIN) {
+	if (!handshake_is_valid(&k)) {
 		violation(p->ss, p->by_node.key, NULL, "a stream handshake has an invalid field");
 		return;
 	}
@@ -1073,8 +1173,10 @@ static RP_COLD void on_handshake(
 		p->ss->counters.frames_stale++;
 		return;
 	}
-	if ((k.shards != p->shards || k.links != p->links) && !peer_divide(p, k.shards, k.links))
-		return;
+	if (k.shards != p->shards || k.links != p->links) {
+		if (!peer_divide(p, k.shards, k.links))
+			return;
+	}
 	s = stream_find(p, h->hash);
 	if (s->state == STREAM_OPEN && k.from != s->remote_id)
 		stream_reset(s, true);
@@ -1146,29 +1248,39 @@ static bool large_begin(struct stream *s, const struct rte_mbuf *frame, uint32_t
 	return true;
 }
 
+static RP_COLD void large_refuse(struct stream *s)
+{
+	large_drop_received(s);
+	violation(s->peer->ss, node_of(s), s, "a large record is malformed; resetting the stream");
+}
+
 /* Copies the payload of a LARGE frame to its buffer, and passes a complete record to the user. */
 static RP_NOINLINE void deliver_large(struct stream *s, const struct rte_mbuf *frame)
 {
 	struct rp_streams *ss = s->peer->ss;
 	struct large_lane *lane = &s->large;
 	uint32_t offset = HEAD_BYTES + (lane->in ? 0 : SIZE_BYTES), bytes = frame->pkt_len - offset;
-	bool is_valid;
+	struct rp_span record;
+	int64_t taken;
 
-	if (!lane->in && !large_begin(s, frame, HEAD_BYTES))
-		return;
-	is_valid = bytes <= lane->in_bytes - lane->in_received_bytes;
-	if (is_valid) {
-		rp_mbuf_copy_out(frame, offset, lane->in->data + lane->in_received_bytes, bytes);
-		lane->in_received_bytes += bytes;
-		if (lane->in_received_bytes < lane->in_bytes)
+	if (!lane->in) {
+		if (!large_begin(s, frame, HEAD_BYTES))
 			return;
-		is_valid = ss->ops->receive(ss->ctx, node_of(s),
-				   (struct rp_span){lane->in->data, lane->in_bytes}, lane->in,
-				   ss->now_ns) == lane->in_bytes;
 	}
-	large_drop_received(s);
-	if (!is_valid)
-		violation(ss, node_of(s), s, "a large record is malformed; resetting the stream");
+	if (bytes > lane->in_bytes - lane->in_received_bytes) {
+		large_refuse(s);
+		return;
+	}
+	rp_mbuf_copy_out(frame, offset, lane->in->data + lane->in_received_bytes, bytes);
+	lane->in_received_bytes += bytes;
+	if (lane->in_received_bytes < lane->in_bytes)
+		return;
+	record = (struct rp_span){lane->in->data, lane->in_bytes};
+	taken = ss->ops->receive(ss->ctx, node_of(s), record, lane->in, ss->now_ns);
+	if (taken == (int64_t)record.length)
+		large_drop_received(s);
+	else
+		large_refuse(s);
 }
 
 static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool is_large,
@@ -1199,8 +1311,10 @@ static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool i
 	s->received.frames += bytes > 0;
 	s->received.bytes += bytes;
 	s->received_bytes += bytes;
-	*(path == RP_STREAM_PATH_LINK ? &ss->counters.link_received_bytes
-				      : &ss->counters.fallback_received_bytes) += bytes;
+	if (path == RP_STREAM_PATH_LINK)
+		ss->counters.link_received_bytes += bytes;
+	else
+		ss->counters.fallback_received_bytes += bytes;
 	if (unsent_bytes(s) > 0 || credit_is_due(s))
 		stream_wake(s);
 	if (unlikely(is_large))
