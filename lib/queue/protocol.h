@@ -33,5 +33,10 @@ struct rp_protocol {
 	void (*sleep_end)(void *ctx, bool readable);
 	/** A descriptor, such as an epoll set, that wakes the shard while readable. -1 for none. */
 	int fd;
+	/**
+	 * The protocol's input comes from this host's memory. Its receive() precedes the data from
+	 * the network, and the receive() of the local protocols that were added earlier.
+	 */
+	bool is_local;
 	void *ctx;
 };

@@ -340,6 +340,7 @@ struct shm_poller *shm_poller_create(
 		.sleep_begin = sleep_begin,
 		.sleep_end = sleep_end,
 		.fd = p->epoll,
+		.is_local = true,
 		.ctx = p};
 	return p;
 }

@@ -657,11 +657,13 @@ int rp_ringpost_on_shard(
 	struct rp_ringpost *rp, const char *main_queue, bool (*poll)(void *ctx), void *ctx)
 {
 	struct shard_hook *hook = rp_zalloc(sizeof(*hook));
+	const struct rp_protocol protocol = {
+		.receive = run_hook, .fd = -1, .is_local = true, .ctx = hook};
 
 	*hook = (struct shard_hook){.poll = poll, .ctx = ctx};
 	rp_list_push_back(&rp->hooks, &hook->node);
-	return rp_node_add_protocol(rp->node, rp_queue_hash(main_queue, strlen(main_queue)),
-		&(struct rp_protocol){.receive = run_hook, .fd = -1, .ctx = hook});
+	return rp_node_add_protocol(
+		rp->node, rp_queue_hash(main_queue, strlen(main_queue)), &protocol);
 }
 
 int rp_ringpost_queue_link(

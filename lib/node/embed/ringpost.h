@@ -315,8 +315,8 @@ struct rp_client *rp_ringpost_connect(struct rp_ringpost *rp, const char *main_q
  * before rp_ringpost_run().
  *
  * `poll` typically calls rp_client_poll() with a timeout of 0, for a client with the same
- * `main_queue`. That client's messages then never leave the core. `poll` must not block, and must
- * not call the other functions of this header.
+ * `main_queue`. That client's messages then never leave the core, and the shard reads them in the
+ * same iteration. `poll` must not block, and must not call the other functions of this header.
  *
  * @param main_queue Selects the shard that has this queue.
  * @param poll Returns true if the function did work or has more to do. After false, the shard may

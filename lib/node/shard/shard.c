@@ -356,25 +356,50 @@ static void check_invariants(struct rp_shard *s)
 #endif
 }
 
+/*
+ * Reads the input of the local protocols, and returns true if there was any. The newest protocol
+ * comes first, because that may be a client on this lcore, whose requests an older protocol reads.
+ */
+static bool receive_local(struct rp_shard *s, uint64_t now_ns)
+{
+	bool busy = false;
+
+	for (uint32_t i = s->protocol_count; i > 0; i--) {
+		const struct rp_protocol *p = &s->protocols[i - 1];
+
+		if (p->is_local)
+			busy |= p->receive(p->ctx, now_ns);
+	}
+	return busy;
+}
+
 /* Runs one iteration. Returns true if the iteration did work or left work for the next. */
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
 	const struct rp_protocol *end = s->protocols + s->protocol_count;
-	bool busy, has_flushed = false;
+	bool busy, has_local_input, has_flushed = false;
 
 	rp_engine_set_now(s->engine, now_ns);
 	busy = poll_rings(s, now_ns);
 	busy |= poll_helpers(s, now_ns);
 	busy |= poll_ports(s, now_ns);
 	/*
+	 * The acks of local consumers free buffers that are still in the CPU's cache, so the acks
+	 * precede the messages of the links, which take those buffers.
+	 */
+	has_local_input = receive_local(s, now_ns);
+	/*
 	 * The protocols read in this iteration what a port's clients have sent, and their responses
 	 * leave in this iteration too. A response then also carries the ACK of its request.
 	 */
 	if (busy)
 		rp_engine_poll_tcp(s->engine, now_ns);
+	busy |= has_local_input;
 	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
-	for (const struct rp_protocol *p = s->protocols; p < end; p++)
-		busy |= p->receive(p->ctx, now_ns);
+	for (const struct rp_protocol *p = s->protocols; p < end; p++) {
+		if (!p->is_local)
+			busy |= p->receive(p->ctx, now_ns);
+	}
 	busy |= rp_engine_poll(s->engine, now_ns);
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)
 		has_flushed |= p->flush && p->flush(p->ctx, now_ns);
