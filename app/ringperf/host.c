@@ -41,6 +41,8 @@
 
 /** How often the main thread checks for completion, and how often it supervises the ports. */
 #define WATCH_NS (5 * RP_NS_PER_MS)
+/** Each wakeup may take the CPU of an embedded node's shard, and then shows in the latency. */
+#define EMBEDDED_WATCH_NS (200 * RP_NS_PER_MS)
 #define SUPERVISE_NS (100 * RP_NS_PER_MS)
 
 atomic_bool perf_stop_requested;
@@ -300,14 +302,18 @@ void perf_host_tick(struct perf_host *h)
 
 bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(void *ctx), void *ctx)
 {
+	const uint64_t pause_ns = h->options->node_config ? EMBEDDED_WATCH_NS : WATCH_NS;
+
 	while (!atomic_load(&perf_stop_requested)) {
-		struct timespec ts = {.tv_nsec = WATCH_NS};
+		uint64_t now_ns = perf_now_ns();
+		struct timespec ts = {0};
 
 		if (done(ctx))
 			return true;
-		if (perf_now_ns() >= deadline_ns)
+		if (now_ns >= deadline_ns)
 			return false;
 		perf_host_tick(h);
+		ts.tv_nsec = (long)RP_MIN(pause_ns, deadline_ns - now_ns);
 		nanosleep(&ts, NULL);
 	}
 	return false;

@@ -272,6 +272,21 @@ static bool respond(struct perf_run *r, struct state *s, struct running *job)
 	return rc >= 0;
 }
 
+/* Sends the chunks of one turn of a job. Returns true if a chunk was sent. */
+static bool take_turn(struct perf_run *r, struct state *s, struct running *job)
+{
+	bool sent = false;
+
+	while (has_chunks_left(job)) {
+		if (!respond(r, s, job))
+			break;
+		sent = true;
+		if (job->next.interleave)
+			break;
+	}
+	return sent;
+}
+
 /*
  * Gives a turn to each job whose service time is over, and removes the jobs that have ended.
  * Returns true if a chunk was sent.
@@ -282,13 +297,8 @@ static bool take_turns(struct perf_run *r, struct state *s, uint64_t now_ns)
 	bool sent = false;
 
 	for (struct running *job = s->running; job < s->running + s->open; job++) {
-		bool is_served = job->served_ns <= now_ns;
-
-		while (is_served && has_chunks_left(job) && respond(r, s, job)) {
-			sent = true;
-			if (job->next.interleave)
-				break;
-		}
+		if (job->served_ns <= now_ns)
+			sent |= take_turn(r, s, job);
 		if (has_chunks_left(job))
 			s->running[kept++] = *job;
 	}
@@ -313,11 +323,14 @@ static bool worker_poll(struct perf_run *r, struct state *s, uint64_t now_ns)
 
 	if (worked)
 		now_ns = perf_now_ns();
-	for (unsigned n = 0; n < TURNS_MAX && take_turns(r, s, now_ns); n++)
+	for (unsigned n = 0; n < TURNS_MAX; n++) {
+		if (!take_turns(r, s, now_ns))
+			break;
 		worked = true;
+	}
 	if (worked)
 		queues_flush(&s->queues);
-	else
+	else if (r->options->adaptive)
 		queues_sleep(&s->queues, next_served_ns(s, now_ns), now_ns);
 	return worked;
 }

@@ -207,8 +207,7 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 	 */
 	unsigned fan_out = RP_MAX(p->config.fan_out, 1u);
 	uint64_t planned = p->planned * fan_out;
-	/* A Poisson process has the target rate only on average, so its own arrivals are the
-	 * measure. */
+	/* A Poisson process has the target rate only on average, so its own arrivals count. */
 	double rate = p->config.is_poisson ? (double)p->planned / seconds : p->config.rate;
 	/* Round down: a window that is scheduled for 7.5 operations may contain only 7. */
 	double whole = (double)(uint64_t)(rate * seconds) / seconds;
