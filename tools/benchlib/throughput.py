@@ -127,23 +127,43 @@ def load(size):
     return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
 
 
-def queue_rate(args, size, tls, port_options=None):
-    """Returns the Gbit/s of bodies that reach the consumer."""
-    with embedded.pair(args, 'vhost') as (cluster, start):
-        consumer, producer = cluster.nodes
-        consumer.port_options = producer.port_options = port_options or {}
+class Flow:
+    """Messages of `size` bytes through a queue between two embedded nodes. The consumer starts at once."""
+
+    def __init__(self, stack, args, size, tls, port_options=None):
+        """`stack` is a contextlib.ExitStack, which kills the processes."""
+        cluster, self.start = stack.enter_context(embedded.pair(args, 'vhost'))
+        consumer, self.producer = cluster.nodes
+        self.size = size
+        consumer.port_options = self.producer.port_options = port_options or {}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
-        process = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
+        self.consumer_process = self.start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds,
+                                           '--warmup-ms', WARMUP_MS, '--json')
+        self.producer_process = None
         consumer.wait_dispatcher(QUEUE)
-        start(producer, 'publish', *load(size), '--seconds', 3600)
-        report = engine.read_report(process)
+
+    def start_producer(self):
+        """Starts the messages. The first message begins the consumer's warm-up."""
+        self.producer_process = self.start(self.producer, 'publish', *load(self.size), '--seconds', 3600)
+
+    def read_rate(self):
+        """Waits for the end of the run, and returns the Gbit/s of bodies that have reached the consumer."""
+        report = engine.read_report(self.consumer_process)
         if not report['good']:
             raise Failed('the consumer failed: %s' % report['rate'])
-        check_path(producer, report['rate']['done'], size)
-        if port_options == SINGLE_FRAMES and producer.stat('port_tx_tso') > 0:
+        check_path(self.producer, report['rate']['done'], self.size)
+        if self.producer.port_options == SINGLE_FRAMES and self.producer.stat('port_tx_tso') > 0:
             raise Failed('the link has carried frames above the MTU')
-        return gbit(report['rate']['achieved'], size)
+        return gbit(report['rate']['achieved'], self.size)
+
+
+def queue_rate(args, size, tls, port_options=None):
+    """Returns the Gbit/s of bodies that reach the consumer."""
+    with contextlib.ExitStack() as stack:
+        flow = Flow(stack, args, size, tls, port_options)
+        flow.start_producer()
+        return flow.read_rate()
 
 
 def measure_rates(args, found):
