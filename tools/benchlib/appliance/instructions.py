@@ -5,15 +5,19 @@
 response have 64 bytes. A *token* is a chunk of 16 bytes that is sent alone: the worker waits until the requester has the
 previous one. The figure for a token includes a fiftieth of a job, because each job has 50 tokens.
 
-callgrind counts the user-space instructions of all of the daemon's threads, from the first job until the last lazy
-confirmation has been answered. The kernel's TCP is therefore not counted, whereas the port's TCP and its driver,
-`net_af_packet`, are. The shards sleep without spinning. The runs of a row share one daemon.
+callgrind counts the user-space instructions of all of the daemon's threads, from the first job until the last response.
+A run has 2,500 jobs, or 128 jobs with tokens, and directly follows a warm-up of 300 jobs. Clients confirm their chunks up
+to a second late. The count therefore lacks the run's last confirmations, and can include those of the warm-up. The kernel's
+TCP is not counted, whereas the port's TCP and its driver, `net_af_packet`, are. The runs of a row share one daemon.
+
+The shards sleep without spinning, but `net_af_packet` has no interrupt, so its shard polls every 20 to 250 µs. Polls and
+timers cost instructions for each second and not for each job, and callgrind slows the daemon down. A slower or busier machine
+therefore gives higher counts, above all with four shards, of which callgrind runs only one at a time.
 """
 import contextlib
 import re
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 from harness.namespaces import Namespace
@@ -23,9 +27,8 @@ from ..results import Target
 
 TITLE = 'Instructions for a job and for a token'
 REQUESTERS, WORKERS, WINDOW = 256, 64, 128
-JOBS, TOKENS = 5000, 50
-# A requester is asked for its last confirmation a second after its last chunk.
-SETTLE_S = 1.1
+JOBS, TOKENS = 2500, 50
+WARM_UP_JOBS = 300
 PORT_ADDRESS, CLIENT_ADDRESS = '10.77.0.1', '10.77.0.9'
 
 # {measurement: (description, whether the clients are on a port, the number of shards)}
@@ -97,9 +100,10 @@ def tell_callgrind(node, *command):
 
 def count(node, run, jobs, tokens):
     """Returns the daemon's instructions for run(jobs, tokens)."""
+    # An idle connection gives its buffers back, and the warm-up makes each connection allocate them again.
+    run(WARM_UP_JOBS, 1)
     tell_callgrind(node, 'zero')
     run(jobs, tokens)
-    time.sleep(SETTLE_S)
     tell_callgrind(node, 'dump')
     profile, = Path(node.dir).glob('profile.*')
     total = int(re.search(r'^totals: (\d+)', profile.read_text(errors='replace'), re.M)[1])
@@ -113,7 +117,6 @@ def measure_setup(args, found, program, name):
     with counted_node(has_port, shards) as (node, url), crowd(program, node, url) as run:
         # The first jobs open the sessions, and make the daemon allocate its memory.
         run(2 * REQUESTERS, 1)
-        time.sleep(SETTLE_S)
         tell_callgrind(node, 'instrumentation', 'on')
         for _ in range(args.runs):
             found.wait_until_quiet()
