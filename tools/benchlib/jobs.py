@@ -5,8 +5,11 @@ A requester and a worker, which are two ringperf processes, use one ringpostd th
 A job and each of its response chunks have 64 bytes unless a row says otherwise. callgrind counts the instructions of each
 of the daemon's threads in a long and in a short run of equal duration, and the figure is their difference for one
 operation. The shard sleeps without spinning, so idle time is not counted. The rows marked "engine only" run the queue
-engine without the daemon. libringpost is the cheapest way in. A job or a token of the SDKs costs the daemon far more, as
-[the appliance](appliance.md) shows.
+engine without the daemon.
+
+**These counts are not the cost of a job or of a token.** They are the best case: one requester and one worker pass full
+batches through shared memory. For clients of the SDKs, and for tokens that travel alone, see
+[the appliance's counts](appliance.md#instructions-for-a-job-and-for-a-token).
 """
 import contextlib
 import re
@@ -56,7 +59,7 @@ BATCHED = {'deliver': ('a batched plain message on two nodes', 515),
 
 TARGETS = [
     *job_rates.TARGETS,
-    Target('daemon instructions for a batched job and its response, libringpost', 'job', 'daemon', '≤', 12000),
+    Target('best case: daemon instructions for a job in a full batch, through libringpost', 'job', 'daemon', '≤', 12000),
     Target('the same for each further chunk, consecutive', 'consecutive', 'chunk', '≤', 1500),
     Target('the same for each further chunk of a batch, interleaved', 'interleaved', 'chunk', '≤', 1500),
     Target('daemon instructions for 64 KiB each way / two plain messages of that size', 'large-job', 'ratio', '≤', 1.5),
@@ -187,7 +190,7 @@ def run(args):
         if name in names:
             function(args, found)
     if any(name in MEASUREMENTS for name in names):
-        lines += ['## Instructions', '', __doc__.split('\n\n')[1].strip()]
+        lines += ['## Instructions', '', __doc__.split('\n\n', 1)[1].strip()]
     if 'job' in found.values:
         lines += ['', '| instructions through libringpost, in full batches, for | daemon | shard | control thread |',
                   '|---|---|---|---|']
