@@ -6,23 +6,36 @@
  * Replies to unacceptable segments are rate-limited.
  */
 
+/* Writes the options of a segment without data, adds them to *sum, and returns their length. */
+static unsigned control_options(struct tcp_conn *c, uint8_t *p, uint64_t *sum, uint64_t now_ns)
+{
+	unsigned length, sacks;
+
+	if (!tcp_sack_owed(c)) {
+		out_ack_sent(c);
+		return tcp_options_build_plain(c, p, sum, now_ns);
+	}
+	length = tcp_options_build(c, p, TCP_OPTIONS_MAX, &sacks, now_ns);
+	*sum += rp_csum_header(p, length);
+	out_acked(c, sacks);
+	return length;
+}
+
 bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	struct rte_mbuf *m = out_alloc_control(s);
-	unsigned options, sacks;
-	uint64_t sum;
+	unsigned options;
+	uint64_t sum = 0;
 
 	if (!m)
 		return false;
 	if (c->ecn & TCP_ECN_ECHO && !(flags & TCP_RST))
 		flags |= TCP_ECE;
-	options = tcp_options_build(c, out_options(m), TCP_OPTIONS_MAX, &sacks, now_ns);
+	options = control_options(c, out_options(m), &sum, now_ns);
 	m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
 	m->pkt_len = m->data_len;
-	sum = rp_csum_header(out_options(m), options);
 	sum += out_header(m, &c->key, seq, c->rcv_nxt, flags, tcp_window_select(c), options);
-	out_acked(c, sacks);
 	if (flags & TCP_RST)
 		s->counters->rst_sent++;
 	else

@@ -48,9 +48,9 @@ static uint32_t guest_bytes_allowed(const struct tcp_conn *c)
 	return queued == 0 ? RP_MAX(bytes, (uint32_t)c->mss) : bytes;
 }
 
-struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t wanted_bytes)
+/* Works as rp_tcp_guest_space(), and applies all limits. */
+static struct rp_tcp_guest_space guest_limited_space(const struct tcp_conn *c, size_t wanted_bytes)
 {
-	const struct tcp_conn *c = tcp_conn_of(conn);
 	uint32_t bytes = guest_bytes_allowed(c);
 	struct rp_tcp_guest_space space = {
 		.mbufs = guest_mbufs_allowed(c),
@@ -66,6 +66,21 @@ struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t 
 	else if (bytes >= space.first_segment_bytes)
 		space.bytes = bytes - (bytes - space.first_segment_bytes) % c->mss;
 	return space;
+}
+
+struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t wanted_bytes)
+{
+	const struct tcp_conn *c = tcp_conn_of(conn);
+
+	if (tcp_queued(c) > 0 || wanted_bytes > c->mss)
+		return guest_limited_space(c, wanted_bytes);
+	/* An empty queue takes a segment in the guest's own mbuf, whatever the limits are. */
+	return (struct rp_tcp_guest_space){
+		.bytes = (uint32_t)wanted_bytes,
+		.mbufs = 1,
+		.first_segment_bytes = c->mss,
+		.segment_bytes = c->mss,
+	};
 }
 
 bool tcp_guest_has_space(const struct tcp_conn *c)

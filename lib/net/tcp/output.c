@@ -13,6 +13,39 @@
 
 #include <net/tcp/output_priv.h>
 
+/* Returns the length of the options of a segment that has no SYN and no SACK blocks. */
+static inline unsigned out_plain_options(const struct tcp_conn *c)
+{
+	return c->flags & TCPF_TS ? TCP_TS_BYTES : 0;
+}
+
+/* Returns true if t is the last segment of the send queue. */
+static inline bool out_is_last(const struct tcp_conn *c, const struct tseg *t)
+{
+	return t->link.next == &c->segs;
+}
+
+/* Returns true if t has no SYN or FIN, and has never been sent. */
+static inline bool out_is_new_data(const struct tseg *t)
+{
+	return !(t->flags & ~TSEG_SUM);
+}
+
+/* Returns true if `bytes` of headers can be written in front of t, into the payload's own mbuf. */
+static inline bool out_has_headroom(const struct tseg *t, unsigned bytes)
+{
+	const struct rte_mbuf *p = t->payload;
+
+	/* The segment must be the whole mbuf. */
+	if (t->offset != 0 || p->next || p->data_len != t->length)
+		return false;
+	/* Another user of the buffer could be reading the headroom. */
+	if (!RTE_MBUF_DIRECT(p) || rte_mbuf_refcnt_read(p) != 1)
+		return false;
+	/* The headers need an even address. */
+	return p->data_off % 2 == 0 && rte_pktmbuf_headroom(p) >= bytes;
+}
+
 /*
  * Reserves space for the headers in the headroom of the payload mbuf, which saves an mbuf and a
  * descriptor. This works for the first transmission of a single unshared mbuf at an even address. A
@@ -24,9 +57,7 @@ static inline struct rte_mbuf *out_in_place_by(
 {
 	struct rte_mbuf *p = t->payload;
 
-	if (t->offset != 0 || p->next || p->data_len != t->length || p->data_off & 1 ||
-		!RTE_MBUF_DIRECT(p) || rte_mbuf_refcnt_read(p) != 1 ||
-		rte_pktmbuf_headroom(p) < headers + more)
+	if (!out_has_headroom(t, headers + more))
 		return NULL;
 	tcp_tseg_sum(s, t);
 	p->data_off = (uint16_t)(p->data_off - headers);
@@ -48,6 +79,12 @@ static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t, 
 		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
 }
 
+/* Returns true if the payload of t is small enough for a copy into the header mbuf m. */
+static inline bool out_is_copied(const struct tseg *t, const struct rte_mbuf *m)
+{
+	return t->length <= TCP_COPY_MAX && t->length <= rte_pktmbuf_tailroom(m);
+}
+
 /*
  * Copies a small contiguous payload into the header mbuf. Returns false if the payload does not
  * qualify.
@@ -57,8 +94,9 @@ static inline bool out_copy(struct tseg *t, struct rte_mbuf *m)
 	const struct rte_mbuf *p = t->payload;
 	uint64_t sum;
 
-	if (unlikely(t->length > TCP_COPY_MAX || t->offset + t->length > p->data_len ||
-		     t->length > rte_pktmbuf_tailroom(m)))
+	if (unlikely(!out_is_copied(t, m)))
+		return false;
+	if (unlikely(t->offset + t->length > p->data_len))
 		return false;
 	sum = rp_csum_copy(rte_pktmbuf_mtod_offset(m, uint8_t *, m->data_len),
 		rte_pktmbuf_mtod_offset(p, uint8_t *, t->offset), t->length);
@@ -79,7 +117,7 @@ static bool out_payload(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 	struct rte_mbuf *p = t->payload;
 
 	tcp_tseg_sum(s, t);
-	if (t->length <= TCP_COPY_MAX && t->length <= rte_pktmbuf_tailroom(m)) {
+	if (out_is_copied(t, m)) {
 		rp_mbuf_copy_out(p, t->offset, rte_pktmbuf_mtod_offset(m, uint8_t *, m->data_len),
 			t->length);
 		m->data_len = (uint16_t)(m->data_len + t->length);
@@ -90,13 +128,46 @@ static bool out_payload(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 		tcp_mbuf_ref(p);
 	} else {
 		p = tcp_mbuf_slice(s->net_config.header_pool, p, t->offset, t->length);
-		if (!p)
-			return out_starved(s) != NULL;
+		if (!p) {
+			out_starved(s);
+			return false;
+		}
 	}
 	m->next = p;
 	m->nb_segs = (uint16_t)(1 + p->nb_segs);
 	m->pkt_len += t->length;
 	return true;
+}
+
+/*
+ * Completes a header mbuf, which has `bytes` of headers, with the payload of t. Returns false, and
+ * frees m, if mbufs ran out.
+ */
+static inline bool out_fill(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m, unsigned bytes)
+{
+	bool has_payload;
+
+	m->data_len = (uint16_t)bytes;
+	m->pkt_len = bytes;
+	if (unlikely(t->length == 0))
+		return true;
+	has_payload = out_copy(t, m);
+	if (!has_payload)
+		has_payload = out_payload(c, t, m);
+	if (!has_payload)
+		rte_pktmbuf_free(m);
+	return has_payload;
+}
+
+/* Returns a header mbuf of `bytes` unwritten bytes with the payload of t, or NULL. */
+static inline struct rte_mbuf *out_header_and_payload(
+	struct tcp_conn *c, struct tseg *t, unsigned bytes)
+{
+	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
+
+	if (unlikely(!m))
+		return out_starved(tcp_stack_of(c));
+	return out_fill(c, t, m, bytes) ? m : NULL;
 }
 
 static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
@@ -108,7 +179,7 @@ static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
 	if (t->flags & TSEG_FIN)
 		flags |= TCP_FIN;
 	/* Set PSH on the last queued segment (RFC 9293 MUST-61) and at the end of a burst. */
-	if (t->length > 0 && (t->link.next == &c->segs || c->burst_ends))
+	if (t->length > 0 && (out_is_last(c, t) || c->burst_ends))
 		flags |= TCP_PSH;
 	return flags;
 }
@@ -162,53 +233,67 @@ static inline void out_account(struct tcp_conn *c, struct tseg *t, uint32_t span
 	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
 		c->prr_out += span;
 	if (likely(!(t->flags & TSEG_SENT))) {
+		struct tseg *next = out_is_last(c, t) ? NULL : tseg_of_link(t->link.next);
+
 		t->flags |= TSEG_SENT;
 		c->snd_nxt = t->seq;
 		c->tlp_start_ns = now_ns;
-		out_account_new(c, t->link.next == &c->segs ? NULL : tseg_of_link(t->link.next),
-			span, t->length);
+		out_account_new(c, next, span, t->length);
 	} else {
 		out_account_again(c, t, now_ns);
 	}
 	rp_list_push_back(&c->xmit, &t->xmit);
-	t->xmit_ns = c->sent_ns = now_ns;
+	t->xmit_ns = now_ns;
+	c->sent_ns = now_ns;
+}
+
+/* Splits t if it has more than `length` bytes. Returns false if segment records ran out. */
+static inline bool out_cut(struct tcp_conn *c, struct tseg *t, uint32_t length)
+{
+	if (t->length <= length)
+		return true;
+	return tcp_sendq_split(c, t, length);
+}
+
+/* Writes the options of any segment, and returns their length. *sacks gets the SACK blocks. */
+static unsigned out_any_options(
+	struct tcp_conn *c, struct tseg *t, uint8_t *p, unsigned *sacks, uint64_t now_ns)
+{
+	unsigned sack_space = RP_MIN((unsigned)(c->mss - t->length), TCP_OPTIONS_MAX);
+	uint64_t stamp_ns = now_ns;
+
+	if (t->flags & TSEG_SENT)
+		stamp_ns = tcp_rtx_stamp(c, t, now_ns);
+	if (t->flags & TSEG_SYN)
+		return tcp_options_build_syn(c, p, now_ns);
+	return tcp_options_build(c, p, sack_space, sacks, stamp_ns);
 }
 
 bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
+	const uint32_t ack = c->state == TCPS_SYN_SENT ? 0 : c->rcv_nxt;
+	uint8_t flags, ecn = RP_NET_ECN_NONE;
 	unsigned options, sacks = 0;
 	struct rte_mbuf *m;
-	bool syn = t->flags & TSEG_SYN;
-	uint8_t flags, ecn = RP_NET_ECN_NONE;
-	uint64_t sum = 0, stamp_ns;
+	uint16_t window;
+	uint64_t sum;
 
-	if (t->length > c->mss && !tcp_sendq_split(c, t, c->mss))
+	if (!out_cut(c, t, c->mss))
 		return false;
 	m = t->length > 0 ? out_alloc(s) : out_alloc_control(s);
 	if (!m)
 		return false;
-	stamp_ns = t->flags & TSEG_SENT ? tcp_rtx_stamp(c, t, now_ns) : now_ns;
-	if (syn)
-		options = tcp_options_build_syn(c, out_options(m), now_ns);
-	else
-		options = tcp_options_build(c, out_options(m),
-			RP_MIN((unsigned)(c->mss - t->length), TCP_OPTIONS_MAX), &sacks, stamp_ns);
-	m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
-	m->pkt_len = m->data_len;
-	if (t->length > 0) {
-		if (!out_copy(t, m) && !out_payload(c, t, m)) {
-			rte_pktmbuf_free(m);
-			return false;
-		}
-		sum = t->sum;
-	}
+	options = out_any_options(c, t, out_options(m), &sacks, now_ns);
+	if (!out_fill(c, t, m, TCP_OUT_HEADERS + options))
+		return false;
+	sum = t->length > 0 ? t->sum : 0;
 	flags = out_flags(c, t);
 	if (c->ecn)
 		ecn = tcp_ecn_output(c, t, &flags);
 	sum += rp_csum_header(out_options(m), options);
-	sum += out_header(m, &c->key, t->seq, c->state == TCPS_SYN_SENT ? 0 : c->rcv_nxt, flags,
-		tcp_window_select_any(c, syn), options);
+	window = tcp_window_select_any(c, t->flags & TSEG_SYN);
+	sum += out_header(m, &c->key, t->seq, ack, flags, window, options);
 	out_account(c, t, tseg_span(t), now_ns);
 	out_acked(c, sacks);
 	out_segment(s, c->neigh, &c->key, m, options, sum, ecn, now_ns);
@@ -222,24 +307,17 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
-	const unsigned options = (c->flags & TCPF_TS) / TCPF_TS * TCP_TS_BYTES;
+	const unsigned options = out_plain_options(c);
 	struct rte_mbuf *m = out_in_place(c, t, options);
 	uint8_t flags = TCP_ACK, ecn = RP_NET_ECN_NONE, *frame;
 	uint16_t window;
 	uint64_t sum;
 
-	if (!m) {
-		m = tcp_header_mbuf(s);
-		if (unlikely(!m))
-			return out_starved(s) != NULL;
-		m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
-		m->pkt_len = m->data_len;
-		if (!out_copy(t, m) && !out_payload(c, t, m)) {
-			rte_pktmbuf_free(m);
-			return false;
-		}
-	}
-	if (likely(t->link.next == &c->segs) || c->burst_ends)
+	if (!m)
+		m = out_header_and_payload(c, t, TCP_OUT_HEADERS + options);
+	if (unlikely(!m))
+		return false;
+	if (likely(out_is_last(c, t)) || c->burst_ends)
 		flags |= TCP_PSH;
 	if (c->ecn)
 		ecn = tcp_ecn_output(c, t, &flags);
@@ -261,8 +339,9 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
  */
 #define OUT_RUN_MAX 48
 struct out_run {
-	unsigned count, bytes; /* segments seen so far; size of the headers, or 0 if not built */
-	bool never;	       /* the network layer cannot provide a template */
+	bool has_begun; /* the first segment has been sent */
+	bool never;	/* the network layer cannot provide a template */
+	unsigned bytes; /* size of the headers, or 0 if not built */
 	/*
 	 * The sum of everything except the sequence number and the payload, or only of the
 	 * pseudo-header if the port computes the checksum.
@@ -275,7 +354,7 @@ struct out_run {
 static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
-	unsigned options = c->flags & TCPF_TS ? TCP_TS_BYTES : 0;
+	const unsigned options = out_plain_options(c);
 	uint8_t flags = TCP_ACK | (c->ecn & TCP_ECN_ECHO ? TCP_ECE : 0);
 	struct rp_net_segment segment = {
 		.remote = &c->key.remote,
@@ -283,14 +362,13 @@ static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_n
 		.tcp_length = (uint16_t)(TCP_HEADER_BYTES + options),
 		.ecn = c->ecn & TCP_ECN_ECT ? RP_NET_ECN_ECT0 : RP_NET_ECN_NONE,
 	};
+	const uint16_t length = (uint16_t)(segment.tcp_length + c->mss);
 	struct rp_net_template t;
 	uint64_t sum = 0;
 
-	if (!rp_net_template_make(s->net, c->neigh, &segment,
-		    (uint16_t)(TCP_HEADER_BYTES + options + c->mss), &t)) {
-		run->never = true;
+	run->never = !rp_net_template_make(s->net, c->neigh, &segment, length, &t);
+	if (run->never)
 		return;
-	}
 	memcpy(run->headers, t.headers, RP_NET_HEADROOM);
 	tcp_options_build_plain(c, run->headers + TCP_OUT_HEADERS, &sum, now_ns);
 	sum += out_header_at(run->headers + RP_NET_HEADROOM, &c->key, 0, c->rcv_nxt, flags,
@@ -303,40 +381,44 @@ static void out_run_make(struct tcp_conn *c, struct out_run *run, uint64_t now_n
 	run->bytes = TCP_OUT_HEADERS + options;
 }
 
-/* Returns a header mbuf of `bytes` unwritten bytes with the payload attached, or NULL. */
-static struct rte_mbuf *out_header_and_payload(struct tcp_conn *c, struct tseg *t, unsigned bytes)
-{
-	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
-
-	if (!m)
-		return out_starved(tcp_stack_of(c));
-	m->data_len = (uint16_t)bytes;
-	m->pkt_len = bytes;
-	if (out_payload(c, t, m))
-		return m;
-	rte_pktmbuf_free(m);
-	return NULL;
-}
-
 /* Copies the run's headers to m, and sets the sequence number, checksum and offloads. */
 static inline void out_run_stamp(
 	const struct out_run *run, const struct tseg *t, struct rte_mbuf *m)
 {
 	uint8_t *p = rte_pktmbuf_mtod(m, uint8_t *);
+	uint8_t *tcp = p + RP_NET_HEADROOM;
 	uint16_t checksum = run->sum;
 	uint64_t seq_sum;
 
 	memcpy(p, run->headers, TCP_OUT_HEADERS);
 	if (run->bytes > TCP_OUT_HEADERS)
 		memcpy(p + TCP_OUT_HEADERS, run->headers + TCP_OUT_HEADERS, TCP_TS_BYTES);
-	seq_sum = tcp_store32(p + RP_NET_HEADROOM + 4, t->seq);
+	seq_sum = tcp_store32(tcp + offsetof(struct tcp_header, seq), t->seq);
 	if (!(run->ol_flags & RTE_MBUF_F_TX_TCP_CKSUM))
 		checksum = (uint16_t)~rp_csum_fold(seq_sum + run->sum + t->sum);
-	memcpy(p + RP_NET_HEADROOM + 16, &checksum, sizeof(checksum));
+	memcpy(tcp + offsetof(struct tcp_header, checksum), &checksum, sizeof(checksum));
 	if (run->ol_flags == 0)
 		return;
 	m->ol_flags |= run->ol_flags;
 	m->tx_offload = run->tx_offload;
+}
+
+/* Returns how many full segments fit `space` bytes, the windows and the transmit queue. */
+static inline uint32_t out_run_limit(const struct tcp_conn *c, uint32_t space)
+{
+	uint32_t for_network = c->cwnd - tcp_flight(c);
+	uint32_t for_peer = c->snd_una + c->snd_wnd - c->snd_nxt;
+	uint32_t bytes = RP_MIN(space, RP_MIN(for_network, for_peer));
+	uint32_t frames = rp_net_tx_space(tcp_stack_of(c)->net, false);
+
+	frames = RP_MIN(frames, (uint32_t)OUT_RUN_MAX);
+	return RP_MIN(frames, bytes / c->mss);
+}
+
+/* Returns true if t is a full segment of new data, which another segment follows. */
+static inline bool out_continues_run(const struct tcp_conn *c, const struct tseg *t)
+{
+	return t->length == c->mss && out_is_new_data(t) && !out_is_last(c, t);
 }
 
 /* Sends t and the full segments after it, up to `space` bytes, and accounts for them together. */
@@ -344,18 +426,17 @@ static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct t
 	uint32_t space, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
-	const uint32_t mss = c->mss;
-	uint32_t most = RP_MIN(rp_net_tx_space(s->net, false), (uint32_t)OUT_RUN_MAX), n = 0;
+	const uint32_t mss = c->mss, most = out_run_limit(c, space);
 	struct rte_mbuf *made[OUT_RUN_MAX];
+	uint32_t n = 0;
 
-	space = RP_MIN(
-		space, RP_MIN(c->cwnd - tcp_flight(c), c->snd_una + c->snd_wnd - c->snd_nxt));
-	most = RP_MIN(most, space / mss);
 	do {
 		struct rte_mbuf *m = out_in_place_by(s, t, (uint16_t)run->bytes, 0);
 
 		tcp_tseg_fetch_next(c, t);
-		if (!m && !(m = out_header_and_payload(c, t, run->bytes)))
+		if (!m)
+			m = out_header_and_payload(c, t, run->bytes);
+		if (!m)
 			break;
 		out_run_stamp(run, t, m);
 		made[n++] = m;
@@ -364,8 +445,7 @@ static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct t
 		rp_list_push_back(&c->xmit, &t->xmit);
 		t = tseg_of_link(t->link.next);
 		/* Leave the last segment that fits to out_plain(), which may set PSH. */
-	} while (n + 1 < most && t->length == mss && !(t->flags & ~TSEG_SUM) &&
-		 t->link.next != &c->segs);
+	} while (n + 1 < most && out_continues_run(c, t));
 	/* The first segment of the run has already updated the connection's timers. */
 	out_account_new(c, t, n * mss, n * mss);
 	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
@@ -378,24 +458,36 @@ static bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct t
 /* Returns true if t can be part of a run: a full segment that needs neither PSH nor CWR. */
 static inline bool out_in_run(const struct tcp_conn *c, const struct tseg *t)
 {
-	return t->length == c->mss && !c->burst_ends && t->link.next != &c->segs &&
-	       !(c->ecn & TCP_ECN_CWR) && t->length > TCP_COPY_MAX;
+	if (t->length != c->mss || t->length <= TCP_COPY_MAX)
+		return false;
+	if (c->burst_ends || out_is_last(c, t))
+		return false;
+	return !(c->ecn & TCP_ECN_CWR);
 }
 
+/* Sends t, for which out_is_plain() holds, either alone or as the start of up to `space` bytes. */
 static inline bool out_next(
 	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint32_t space, uint64_t now_ns)
 {
-	if (run->never || !out_in_run(c, t) || run->count++ == 0)
+	if (run->never || !out_in_run(c, t))
 		return out_plain(c, t, now_ns);
+	if (!run->has_begun) {
+		run->has_begun = true;
+		return out_plain(c, t, now_ns);
+	}
 	if (run->bytes == 0)
 		out_run_make(c, run, now_ns);
-	return run->never ? out_plain(c, t, now_ns) : out_run_send(c, run, t, space, now_ns);
+	if (run->never)
+		return out_plain(c, t, now_ns);
+	return out_run_send(c, run, t, space, now_ns);
 }
 
+/* Returns true if t, which must fit the MSS, meets the other conditions of out_plain(). */
 static inline bool out_is_plain(const struct tcp_conn *c, const struct tseg *t)
 {
-	return likely(!(t->flags & ~TSEG_SUM) && !tcp_sack_owed(c) &&
-		      rp_net_tx_space(tcp_stack_of(c)->net, false) > 0);
+	if (unlikely(!out_is_new_data(t) || tcp_sack_owed(c)))
+		return false;
+	return likely(rp_net_tx_space(tcp_stack_of(c)->net, false) > 0);
 }
 
 enum out_result { OUT_DONE, OUT_BLOCKED, OUT_MORE };
@@ -431,7 +523,9 @@ static bool out_fit_window(struct tcp_conn *c, struct tseg *t)
 		return false;
 	if (want <= (uint32_t)space)
 		return true;
-	return (uint32_t)space >= c->snd_wnd_max / 2 && tcp_sendq_split(c, t, (uint32_t)space);
+	if ((uint32_t)space < c->snd_wnd_max / 2)
+		return false;
+	return tcp_sendq_split(c, t, (uint32_t)space);
 }
 
 /*
@@ -443,12 +537,13 @@ static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint3
 	const struct tseg *next;
 	uint32_t want;
 
-	if (t->link.next == &c->segs)
+	if (out_is_last(c, t))
 		return false;
 	next = tseg_of_link(t->link.next);
 	want = RP_MIN(next->length, (uint32_t)c->mss);
-	return flight + tseg_span(t) + want > c->cwnd ||
-	       rp_seq_gt(tseg_end(t) + want, c->snd_una + c->snd_wnd);
+	if (flight + tseg_span(t) + want > c->cwnd)
+		return true;
+	return rp_seq_gt(tseg_end(t) + want, c->snd_una + c->snd_wnd);
 }
 
 /* Limits on the segments and mbufs of a TSO packet, whose length must fit the 16-bit IP field. */
@@ -463,24 +558,32 @@ static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint3
 static unsigned out_super_count(
 	struct tcp_conn *c, struct tseg *t, uint32_t flight, uint32_t quantum)
 {
-	uint32_t bytes = 0, most = RP_MIN(quantum, (uint32_t)OUT_SUPER_SEGMENTS * c->mss),
-		 mbufs = 0;
+	uint32_t bytes = 0, mbufs = 0, most;
 	unsigned n = 0;
 
-	if (tcp_sack_owed(c) || c->ecn & TCP_ECN_CWR || flight >= c->cwnd)
+	/* SACK blocks and CWR belong to a single segment. */
+	if (tcp_sack_owed(c) || c->ecn & TCP_ECN_CWR)
 		return 0;
-	most = RP_MIN(most, 65535u - rp_net_overhead(&c->key.remote) - TCP_OPTIONS_MAX);
-	most = RP_MIN(most, RP_MIN(c->cwnd - flight, c->snd_una + c->snd_wnd - t->seq));
+	if (flight >= c->cwnd)
+		return 0;
+	most = RP_MIN(quantum, (uint32_t)OUT_SUPER_SEGMENTS * c->mss);
+	most = RP_MIN(
+		most, (uint32_t)UINT16_MAX - rp_net_overhead(&c->key.remote) - TCP_OPTIONS_MAX);
+	most = RP_MIN(most, c->cwnd - flight);
+	most = RP_MIN(most, c->snd_una + c->snd_wnd - t->seq);
 	while (t->length > 0) {
-		if (t->length > c->mss && (bytes + t->length > most || t->flags & TSEG_FIN))
+		bool qualifies_in_part = bytes + t->length > most || t->flags & TSEG_FIN;
+
+		if (t->length > c->mss && qualifies_in_part)
 			tcp_sendq_split_at(c, t, t->seq + RP_MIN(most - bytes, t->length - 1));
 		mbufs += t->payload->nb_segs;
-		if (bytes + t->length > most || mbufs > OUT_SUPER_MBUFS ||
-			t->flags & ~(TSEG_SUM | TSEG_OWNED))
+		if (bytes + t->length > most || mbufs > OUT_SUPER_MBUFS)
+			break;
+		if (t->flags & ~(TSEG_SUM | TSEG_OWNED))
 			break;
 		bytes += t->length;
 		n++;
-		if (t->length % c->mss != 0 || t->link.next == &c->segs)
+		if (t->length % c->mss != 0 || out_is_last(c, t))
 			break;
 		t = tseg_of_link(t->link.next);
 	}
@@ -500,8 +603,10 @@ static bool out_super_payload(struct tcp_conn *c, struct tseg *t, unsigned n, st
 		struct rte_mbuf *p =
 			tcp_mbuf_slice(s->net_config.header_pool, t->payload, t->offset, t->length);
 
-		if (!p)
-			return out_starved(s) != NULL;
+		if (!p) {
+			out_starved(s);
+			return false;
+		}
 		tail->next = p;
 		m->nb_segs = (uint16_t)(m->nb_segs + p->nb_segs);
 		m->pkt_len += t->length;
@@ -595,25 +700,55 @@ static inline uint32_t out_quantum(const struct tcp_conn *c)
 {
 	uint32_t packet_bytes = (uint32_t)OUT_SUPER_SEGMENTS * c->mss;
 
-	return packet_bytes > TCP_QUANTUM_BYTES / 2
-		       ? RP_MIN(packet_bytes, (uint32_t)TCP_QUANTUM_BYTES)
-		       : TCP_QUANTUM_BYTES;
+	if (packet_bytes <= TCP_QUANTUM_BYTES / 2)
+		return TCP_QUANTUM_BYTES;
+	return RP_MIN(packet_bytes, (uint32_t)TCP_QUANTUM_BYTES);
+}
+
+/* Returns how many segments from t on go into a TSO packet of at most `space` bytes, or 0. */
+static inline unsigned out_super_segments(
+	struct tcp_conn *c, struct tseg *t, uint32_t flight, uint32_t space)
+{
+	if (!tcp_stack_of(c)->net_config.iface.tx_tso || t->length < c->mss)
+		return 0;
+	return out_super_count(c, t, flight, space);
+}
+
+/*
+ * Sends the first MSS of t, and perhaps further full segments, up to `space` bytes in all. Returns
+ * false if a resource ran out.
+ *
+ * @param in_burst The connection has already sent a segment in this turn.
+ */
+static inline bool out_some(struct tcp_conn *c, struct out_run *run, struct tseg *t, uint32_t space,
+	bool in_burst, uint64_t now_ns)
+{
+	const uint32_t flight = tcp_flight(c);
+	const unsigned super = out_super_segments(c, t, flight, space);
+
+	if (super > 0)
+		return out_super(c, t, super, flight, now_ns);
+	if (!out_cut(c, t, c->mss))
+		return false;
+	c->burst_ends = in_burst && out_burst_ends(c, t, flight);
+	if (!out_is_plain(c, t))
+		return tcp_xmit(c, t, now_ns);
+	return out_next(c, run, t, space, now_ns);
 }
 
 /* Sends new data until a window, the connection's quantum or a resource runs out. */
 static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 {
-	const bool tso = tcp_stack_of(c)->net_config.iface.tx_tso;
-	struct out_run run;
 	const uint32_t whole = out_quantum(c);
-	uint32_t quantum = whole, space;
-	unsigned super;
-	struct tseg *t;
+	uint32_t quantum = whole;
+	struct out_run run;
 
-	run.count = run.bytes = 0;
+	run.has_begun = false;
 	run.never = false;
-	while ((t = c->next_unsent)) {
-		uint32_t flight = tcp_flight(c), first, span;
+	run.bytes = 0;
+	while (c->next_unsent) {
+		struct tseg *t = c->next_unsent;
+		uint32_t flight = tcp_flight(c), first, space, span;
 		bool sent;
 
 		if (!(t->flags & TSEG_SYN) && !tcp_synchronized(c))
@@ -631,17 +766,7 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 		space = out_refill(c, first, flight);
 		if (first > space)
 			return OUT_DONE;
-		if (tso && first == c->mss &&
-			(super = out_super_count(c, t, flight, RP_MIN(quantum, space))) > 0) {
-			sent = out_super(c, t, super, flight, now_ns);
-		} else if (t->length > first && !tcp_sendq_split(c, t, first)) {
-			sent = false;
-		} else {
-			c->burst_ends = quantum < whole && out_burst_ends(c, t, flight);
-			sent = out_is_plain(c, t)
-				       ? out_next(c, &run, t, RP_MIN(quantum, space), now_ns)
-				       : tcp_xmit(c, t, now_ns);
-		}
+		sent = out_some(c, &run, t, RP_MIN(quantum, space), quantum < whole, now_ns);
 		c->burst_ends = false;
 		if (!sent)
 			return OUT_BLOCKED;
@@ -684,7 +809,9 @@ static void out_all(struct tcp_conn *c, uint64_t now_ns)
 		c->flags |= TCPF_ACK_NOW;
 	}
 	if (c->flags & TCPF_ACK_NOW && c->state != TCPS_SYN_SENT) {
-		if (!tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns))
+		bool sent = tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns);
+
+		if (!sent)
 			result = OUT_BLOCKED;
 	}
 	if (result == OUT_BLOCKED)
@@ -695,17 +822,28 @@ static void out_all(struct tcp_conn *c, uint64_t now_ns)
 		tcp_arm(c, now_ns);
 }
 
+/* Returns true if the connection is established and has nothing to retransmit. */
+static inline bool out_is_steady(const struct tcp_conn *c)
+{
+	return c->state == TCPS_ESTABLISHED && rp_list_empty(&c->lost);
+}
+
 /*
  * Returns true if t is the only segment to send and no limit is close, as for a small request or
  * response.
  */
 static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t)
 {
-	return likely(t->link.next == &c->segs && c->state == TCPS_ESTABLISHED &&
-		      rp_list_empty(&c->lost) && !(c->flags & TCPF_STALLED) &&
-		      t->length <= c->mss && c->pipe + t->length <= c->cwnd / 2 &&
-		      rp_seq_leq(c->snd_nxt + t->length, c->snd_una + c->snd_wnd) &&
-		      out_is_plain(c, t));
+	if (unlikely(!out_is_last(c, t) || t->length > c->mss))
+		return false;
+	if (unlikely(!out_is_steady(c) || c->flags & TCPF_STALLED))
+		return false;
+	/* From half of cwnd on, out_new() has to note that cwnd limits the sender. */
+	if (unlikely(c->pipe + t->length > c->cwnd / 2))
+		return false;
+	if (unlikely(rp_seq_gt(c->snd_nxt + t->length, c->snd_una + c->snd_wnd)))
+		return false;
+	return out_is_plain(c, t);
 }
 
 /* Returns true if new data follows an idle period, which restarts cwnd (RFC 5681 section 4.1). */
@@ -734,7 +872,7 @@ static RP_INLINE bool out_short_data(struct tcp_conn *c, struct tseg *t, uint64_
  */
 static inline bool out_short_ack(struct tcp_conn *c, uint64_t now_ns)
 {
-	if (c->state != TCPS_ESTABLISHED || !rp_list_empty(&c->lost) || !tcp_window_plenty(c))
+	if (!out_is_steady(c) || !tcp_window_plenty(c))
 		return false;
 	if (!(c->flags & TCPF_ACK_NOW))
 		return true;

@@ -173,10 +173,6 @@ struct tcp_listener {
 	struct rp_conn_options options;
 };
 
-/*
- * A connection. The fields that an in-order segment touches come first, so that tcp_conn_prefetch()
- * can load them together when many connections compete for the cache.
- */
 /** The buffers of a guest; see guest.h. */
 struct tcp_guest {
 	uint32_t send_mbufs; /* sum over the queued segments, so a shared mbuf counts repeatedly */
@@ -195,6 +191,10 @@ struct tcp_guests {
 		reset_cursor; /* the index in `conns` at which rp_tcp_guest_reset_all() continues */
 };
 
+/*
+ * A connection. The fields that an in-order segment touches come first, so that tcp_conn_prefetch()
+ * can load them together when many connections compete for the cache.
+ */
 struct tcp_conn {
 	/* Identity. The key must be first, because the flow table reads it there. */
 	struct flow_key key;
