@@ -54,11 +54,15 @@ static int wheel_scan(const struct rp_wheel *w, unsigned base, unsigned slots, u
 /* Returns the next tick at which a slot expires or cascades, or UINT64_MAX. */
 static uint64_t wheel_find_next(const struct rp_wheel *w)
 {
+	const uint64_t first_cascade = ((w->tick >> SLOT_BITS) + 1) << SLOT_BITS;
 	uint64_t next = UINT64_MAX;
 	int d = wheel_scan(w, 0, RP_WHEEL_SLOTS, w->tick & (RP_WHEEL_SLOTS - 1));
 
 	if (d >= 0)
 		next = w->tick + (unsigned)d;
+	/* No slot of a coarser level can be earlier, so those levels need no scan. */
+	if (next <= first_cascade)
+		return next;
 	d = wheel_scan(
 		w, LEVEL1, RP_WHEEL_SLOTS, ((w->tick >> SLOT_BITS) + 1) & (RP_WHEEL_SLOTS - 1));
 	if (d >= 0)
