@@ -19,11 +19,12 @@ struct rp_ring_bytes *rp_ring_bytes_new(size_t length)
 	return bytes;
 }
 
-/* Returns a reusable block of `length` bytes, which is a spare if there is one. */
-static struct rp_ring_bytes *spares_take(struct rp_ring_spares *spares, size_t length)
+struct rp_ring_bytes *rp_ring_spares_take(struct rp_ring_spares *spares, size_t length)
 {
 	struct rp_ring_bytes *bytes;
 
+	if (!spares || length > RP_RING_SPARE_BYTES)
+		return rp_ring_bytes_new(length);
 	if (spares->count > 0) {
 		spares->count--;
 		bytes = spares->blocks[spares->count];
@@ -35,8 +36,14 @@ static struct rp_ring_bytes *spares_take(struct rp_ring_spares *spares, size_t l
 	return bytes;
 }
 
-struct rp_ring_bytes *rp_ring_spares_join(
-	struct rp_ring_spares *spares, const struct rp_span *parts, unsigned count)
+struct rp_ring_bytes *rp_ring_spares_take_surplus(struct rp_ring_spares *spares)
+{
+	if (spares->count <= RP_RING_SPARES_MAX / 2)
+		return NULL;
+	return rp_ring_spares_take(spares, 0);
+}
+
+struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count)
 {
 	struct rp_ring_bytes *bytes;
 	size_t length = 0;
@@ -44,19 +51,11 @@ struct rp_ring_bytes *rp_ring_spares_join(
 
 	for (unsigned i = 0; i < count; i++)
 		length += parts[i].length;
-	if (spares && length <= RP_RING_SPARE_BYTES)
-		bytes = spares_take(spares, length);
-	else
-		bytes = rp_ring_bytes_new(length);
+	bytes = rp_ring_bytes_new(length);
 	at = bytes->data;
 	for (unsigned i = 0; i < count; i++)
 		at = rp_span_write(at, parts[i]);
 	return bytes;
-}
-
-struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count)
-{
-	return rp_ring_spares_join(/* spares= */ NULL, parts, count);
 }
 
 struct rp_ring_bytes *rp_ring_bytes_share(

@@ -5,8 +5,9 @@
  * The heap blocks in which ring messages carry data of variable length.
  *
  * The receiver frees a block that the sender has allocated. malloc() is slow at that, because the
- * block has to return to the sender's arena. Shards send about as many blocks as they receive, so a
- * shard keeps a few small blocks as *spares* for its own next messages.
+ * block has to return to the sender's arena. A shard therefore keeps a few small blocks as *spares*
+ * for its own next messages. A shard that executes commands receives more blocks than it sends, and
+ * returns the surplus with the results.
  *
  * - Every reusable block has space for RP_RING_SPARE_BYTES, whatever its length.
  * - A spare is an ordinary heap block, so any thread may free a spare with rp_ring_bytes_free().
@@ -59,12 +60,14 @@ struct rp_ring_bytes *rp_ring_bytes_share(
 void rp_ring_bytes_free(struct rp_ring_bytes *bytes);
 
 /**
- * Works as rp_ring_bytes_join(), but puts short data into a reusable block.
+ * Works as rp_ring_bytes_new(), but returns a reusable block for short data.
  *
  * @param spares Provides the block if there is one. With NULL, the block is not reusable.
  */
-struct rp_ring_bytes *rp_ring_spares_join(
-	struct rp_ring_spares *spares, const struct rp_span *parts, unsigned count);
+struct rp_ring_bytes *rp_ring_spares_take(struct rp_ring_spares *spares, size_t length);
+
+/** Returns an empty block for another shard, or NULL unless more than half of `spares` is full. */
+struct rp_ring_bytes *rp_ring_spares_take_surplus(struct rp_ring_spares *spares);
 
 /** Takes ownership of a block, which may be NULL, and either keeps or frees the block. */
 void rp_ring_spares_put(struct rp_ring_spares *spares, struct rp_ring_bytes *bytes);

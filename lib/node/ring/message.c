@@ -65,8 +65,8 @@ static struct rp_ring_bytes *large_command_bytes(
 void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
-	const struct rp_span parts[] = {request->name, head, rest};
 	bool adds_data = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND;
+	uint8_t *at;
 
 	*m = (struct rp_ring_msg){
 		.type = adds_data ? RP_RING_MSG_PUBLISH : RP_RING_MSG_COMMAND,
@@ -80,7 +80,10 @@ void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
 		m->bytes = large_command_bytes(request, head, rest);
 		return;
 	}
-	m->bytes = rp_ring_spares_join(spares, parts, RP_ARRAY_SIZE(parts));
+	m->bytes = rp_ring_spares_take(spares, request->name.length + head.length + rest.length);
+	at = rp_span_write(m->bytes->data, request->name);
+	at = rp_span_write(at, head);
+	rp_span_write(at, rest);
 	m->command.rest_bytes = (uint32_t)rest.length;
 }
 

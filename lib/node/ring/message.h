@@ -111,7 +111,7 @@ struct rp_ring_progress {
 
 /* ---- The shard of a queue to a client ---- */
 
-/** RESULT completes a request. bytes: the result's data, or NULL. */
+/** RESULT completes a request. bytes: the result's data, an empty spare, or NULL. */
 struct rp_ring_result {
 	uint64_t token;
 	struct rp_queue_result result; /**< The receiver points `data` to the bytes. */

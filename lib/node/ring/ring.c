@@ -354,13 +354,19 @@ static void ring_reclaim(struct ring_pair *p)
 	}
 }
 
+/** Returns the free slots of all classes together, as of the last ring_reclaim(). */
+static uint32_t ring_free_slots(const struct ring_pair *p)
+{
+	return p->ring->capacity - (p->ring->prod.head - p->seen_tail);
+}
+
 /** Returns the free slots for a class, as of the last ring_reclaim(). */
 static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
 {
 	uint32_t both, left;
 
 	if (!p->flags)
-		return p->ring->capacity - (p->ring->prod.head - p->seen_tail);
+		return ring_free_slots(p);
 	both = p->in_ring[RP_RING_NORMAL] + p->in_ring[RP_RING_RESERVE];
 	left = p->normal_slots + p->reserve_slots - both;
 	if (class == RP_RING_NORMAL)
@@ -418,24 +424,36 @@ uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned flags)
 
 /* ---- sending ---- */
 
-/* Writes to the slot itself, because DPDK would copy a message four bytes at a time. */
+/*
+ * Appends a message to a ring in which the caller has found space. DPDK's enqueue would check that
+ * space again, by reading the receiver's cache line, and would copy four bytes at a time.
+ */
+static void ring_write(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+{
+	struct rte_ring *ring = e->out[to]->ring;
+	/* The slots of an rte_ring follow its header. */
+	struct rp_ring_msg *slots = (struct rp_ring_msg *)(ring + 1);
+	uint32_t head = ring->prod.head;
+
+	slots[head & ring->mask] = *m;
+	ring->prod.head = head + 1;
+	__atomic_store_n(&ring->prod.tail, head + 1, __ATOMIC_RELEASE);
+	e->sent_to |= RING_BIT(to);
+	ring_count(&e->stats.sent, 1);
+}
+
+/* Works as ring_write(), and counts the message for its class if the ring has classes. */
 static void ring_enqueue(
 	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
-	struct rte_ring_zc_data slots;
-	unsigned reserved;
 
+	RP_ASSERT(ring_free_slots(p) > 0);
 	if (p->flags) {
 		p->flags[p->ring->prod.head & p->ring->mask] = (uint8_t)flags;
 		p->in_ring[flags & RP_RING_CLASS_MASK]++;
 	}
-	reserved = rte_ring_enqueue_zc_bulk_elem_start(p->ring, sizeof(*m), 1, &slots, NULL);
-	RP_ASSERT(reserved == 1);
-	memcpy(slots.ptr1, m, sizeof(*m));
-	rte_ring_enqueue_zc_elem_finish(p->ring, 1);
-	e->sent_to |= RING_BIT(to);
-	ring_count(&e->stats.sent, 1);
+	ring_write(e, to, m);
 }
 
 /** Moves as many backlogged messages into the ring as fit. */
@@ -488,13 +506,17 @@ static void ring_catch_up(struct rp_ring_endpoint *e, unsigned to)
 		ring_reclaim(p);
 }
 
+/* Returns true if a ring between shards takes a message now, as of the last ring_reclaim(). */
+static bool ring_is_open(const struct ring_pair *p)
+{
+	return p->backlog.length == 0 && ring_free_slots(p) > 0;
+}
+
 static int ring_send_shard(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
-	struct ring_pair *p = e->out[to];
-
 	ring_catch_up(e, to);
-	if (p->backlog.length == 0 && ring_slots(p, RP_RING_NORMAL) > 0) {
-		ring_enqueue(e, to, m, RP_RING_NORMAL);
+	if (ring_is_open(e->out[to])) {
+		ring_write(e, to, m);
 		return 0;
 	}
 	if (ring_backlog_push(e, to, m, RP_RING_NORMAL))
@@ -560,9 +582,20 @@ static int post_packets_out(struct rp_ring_endpoint *e, unsigned to, const struc
 	return rc;
 }
 
+/* Returns true if only the space in the ring limits a message, as is usual between shards. */
+static bool needs_only_space(const struct ring_pair *p, const struct rp_ring_msg *m)
+{
+	return !p->flags && m->type != RP_RING_MSG_PACKETS_OUT;
+}
+
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && e->out[to]);
+	/* The sender reads the receiver's position only after it has used up the known space. */
+	if (needs_only_space(e->out[to], m) && ring_is_open(e->out[to])) {
+		ring_write(e, to, m);
+		return 0;
+	}
 	if (e->id == RP_RING_CONTROL || to == RP_RING_CONTROL)
 		return rp_ring_send(e, to, m, rp_ring_msg_send_flags(m->type));
 	if (m->type == RP_RING_MSG_PACKETS_OUT)
@@ -577,7 +610,7 @@ static uint32_t ring_unread(const struct ring_pair *p)
 	return __atomic_load_n(&p->ring->prod.tail, __ATOMIC_ACQUIRE) - p->ring->cons.head;
 }
 
-/* Takes `n` unread messages. Reads the slots themselves, for the reason at ring_enqueue(). */
+/* Takes `n` unread messages. Reads the slots, because DPDK would copy four bytes at a time. */
 static void ring_dequeue(struct ring_pair *p, struct rp_ring_msg *out, uint32_t n)
 {
 	struct rte_ring_zc_data slots;
@@ -623,20 +656,34 @@ unsigned rp_ring_recv(
 	return n;
 }
 
+/* Returns the bit mask of the endpoints whose messages wait. */
+static uint64_t senders_with_unread(const struct rp_ring_endpoint *e)
+{
+	uint64_t senders = 0;
+
+	for (uint64_t left = e->connected; left != 0; left &= left - 1) {
+		unsigned id = (unsigned)__builtin_ctzll(left);
+
+		if (ring_unread(e->in[id]) > 0)
+			senders |= RING_BIT(id);
+	}
+	return senders;
+}
+
 unsigned rp_ring_recv_any(
 	struct rp_ring_endpoint *e, struct rp_ring_msg *out, uint8_t *from, unsigned max)
 {
+	uint64_t left = senders_with_unread(e);
 	unsigned done = 0;
 
-	for (uint64_t left = e->connected; left != 0 && done < max;) {
+	while (left != 0 && done < max) {
+		/* The senders take turns, beginning after the one that was served last. */
 		uint64_t later = left >> e->next_from << e->next_from;
-		unsigned id = (unsigned)__builtin_ctzll(later ? later : left), n;
+		unsigned id = (unsigned)__builtin_ctzll(later ? later : left);
+		unsigned n = rp_ring_recv(e, id, out + done, max - done);
 
-		left &= ~(1ull << id);
+		left &= ~RING_BIT(id);
 		e->next_from = (id + 1) % RP_RING_ENDPOINTS_MAX;
-		if (ring_unread(e->in[id]) == 0)
-			continue;
-		n = rp_ring_recv(e, id, out + done, max - done);
 		if (from)
 			memset(from + done, (int)id, n);
 		done += n;

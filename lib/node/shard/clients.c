@@ -47,26 +47,49 @@ static int offer(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 
 /* ---- From the queues to a client ---- */
 
+/* Returns the bytes of the RESULT for the thread `to`, or NULL. */
+static struct rp_ring_bytes *result_bytes(struct rp_engine *e, unsigned to, struct rp_span data)
+{
+	if (data.length > 0)
+		return rp_ring_bytes_join(&data, 1);
+	/* The control thread keeps no spares. */
+	if (to == ENGINE_THREAD_CONTROL)
+		return NULL;
+	return rp_ring_spares_take_surplus(&e->spares);
+}
+
 static void post_result(struct rp_engine *e, uint64_t token, const struct rp_queue_result *result)
 {
-	engine_send(e, thread_of(token),
-		&(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
-			.bytes = result->data.length ? rp_ring_bytes_join(&result->data, 1) : NULL,
-			.result = {without_thread(token), *result}});
+	const unsigned to = thread_of(token);
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_RESULT,
+		.bytes = result_bytes(e, to, result->data),
+		.result = {without_thread(token), *result}};
+
+	engine_send(e, to, &m);
+}
+
+/* Returns the bytes of a DELIVERY, which share the batch if the batch lies in a buffer. */
+static struct rp_ring_bytes *delivery_bytes(struct rp_engine *e, const struct rp_queue_delivery *d)
+{
+	struct rp_ring_bytes *bytes;
+	uint8_t *at;
+
+	if (d->buffer)
+		return rp_ring_bytes_share(d->job_key, d->buffer, d->batch);
+	bytes = rp_ring_spares_take(&e->spares, d->job_key.length + d->batch.length);
+	at = rp_span_write(bytes->data, d->job_key);
+	rp_span_write(at, d->batch);
+	return bytes;
 }
 
 static int post_delivery(
 	struct rp_engine *e, uint64_t handle, const struct rp_queue_delivery *delivery)
 {
-	const struct rp_span parts[] = {delivery->job_key, delivery->batch};
-	struct rp_ring_msg m = {.type = RP_RING_MSG_DELIVERY,
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_DELIVERY,
 		.name_length = (uint16_t)delivery->job_key.length,
+		.bytes = delivery_bytes(e, delivery),
 		.delivery = {without_thread(handle), *delivery}};
 
-	if (delivery->buffer)
-		m.bytes = rp_ring_bytes_share(delivery->job_key, delivery->buffer, delivery->batch);
-	else
-		m.bytes = rp_ring_spares_join(&e->spares, parts, RP_ARRAY_SIZE(parts));
 	return offer(e, thread_of(handle), &m);
 }
 

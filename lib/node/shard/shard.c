@@ -241,9 +241,27 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 }
 
 /*
- * Processes a batch of ring messages, and returns true if there were any. The loop handles the
- * messages that concern devices or the loop itself, and the engine handles the rest.
+ * Processes a message of the control thread. The loop handles the messages that concern devices or
+ * the loop itself, and the engine handles the rest.
  */
+static void on_control_message(struct rp_shard *s, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	if (m->type == RP_RING_MSG_IMPAIR) {
+		on_impair(s, m);
+		return;
+	}
+	if (m->type == RP_RING_MSG_TAP) {
+		on_tap(s, m);
+		return;
+	}
+	if (m->type == RP_RING_MSG_SNAPSHOT)
+		fill_snapshot(s, m->snapshot.out);
+	if (m->type == RP_RING_MSG_SET_LIMITS)
+		s->idle_spin_ns = m->set_limits.idle_spin_ns;
+	rp_engine_on_message(s->engine, RP_ENGINE_CONTROL, m, now_ns);
+}
+
+/* Processes a batch of ring messages, and returns true if there were any. */
 static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rp_ring_msg m[RING_BUDGET];
@@ -253,20 +271,10 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 	if (n > 0)
 		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
 	for (unsigned i = 0; i < n; i++) {
-		if (m[i].type == RP_RING_MSG_IMPAIR) {
-			on_impair(s, &m[i]);
-			continue;
-		}
-		if (m[i].type == RP_RING_MSG_TAP) {
-			on_tap(s, &m[i]);
-			continue;
-		}
-		if (m[i].type == RP_RING_MSG_SNAPSHOT)
-			fill_snapshot(s, m[i].snapshot.out);
-		if (m[i].type == RP_RING_MSG_SET_LIMITS)
-			s->idle_spin_ns = m[i].set_limits.idle_spin_ns;
-		rp_engine_on_message(s->engine,
-			from[i] == RP_RING_CONTROL ? RP_ENGINE_CONTROL : from[i], &m[i], now_ns);
+		if (from[i] == RP_RING_CONTROL)
+			on_control_message(s, &m[i], now_ns);
+		else
+			rp_engine_on_message(s->engine, from[i], &m[i], now_ns);
 	}
 	return n > 0;
 }

@@ -32,20 +32,15 @@ static void free_releases_every_mbuf(void **state)
 	rte_mempool_free(pool);
 }
 
-static const uint8_t zeros[RP_RING_SPARE_BYTES + 1];
-
-static struct rp_ring_bytes *block_of(struct rp_ring_spares *spares, size_t length)
-{
-	return rp_ring_spares_join(spares, &(struct rp_span){zeros, length}, 1);
-}
+static const uint8_t zeros[32];
 
 static void a_received_block_serves_a_longer_message(void **state)
 {
 	struct rp_ring_spares sender = {0}, receiver = {0};
-	struct rp_ring_bytes *received = block_of(&sender, 1), *reused;
+	struct rp_ring_bytes *received = rp_ring_spares_take(&sender, 1), *reused;
 
 	rp_ring_spares_put(&receiver, received);
-	reused = block_of(&receiver, RP_RING_SPARE_BYTES);
+	reused = rp_ring_spares_take(&receiver, RP_RING_SPARE_BYTES);
 	assert_ptr_equal(reused, received);
 	assert_int_equal(reused->length, RP_RING_SPARE_BYTES);
 	assert_int_equal(receiver.count, 0);
@@ -57,8 +52,8 @@ static void blocks_of_other_sizes_are_not_kept(void **state)
 	struct rp_ring_spares spares = {0};
 
 	rp_ring_spares_put(&spares, NULL);
-	rp_ring_spares_put(&spares, block_of(NULL, 1));
-	rp_ring_spares_put(&spares, block_of(&spares, RP_RING_SPARE_BYTES + 1));
+	rp_ring_spares_put(&spares, rp_ring_spares_take(NULL, 1));
+	rp_ring_spares_put(&spares, rp_ring_spares_take(&spares, RP_RING_SPARE_BYTES + 1));
 	assert_int_equal(spares.count, 0);
 }
 
@@ -67,10 +62,27 @@ static void a_thread_that_only_receives_keeps_few_blocks(void **state)
 	struct rp_ring_spares sender = {0}, receiver = {0};
 
 	for (unsigned i = 0; i < 2 * RP_RING_SPARES_MAX; i++)
-		rp_ring_spares_put(&receiver, block_of(&sender, 1));
+		rp_ring_spares_put(&receiver, rp_ring_spares_take(&sender, 1));
 	assert_int_equal(receiver.count, RP_RING_SPARES_MAX);
 	rp_ring_spares_free(&receiver);
 	assert_int_equal(receiver.count, 0);
+}
+
+static void a_thread_gives_away_only_its_surplus(void **state)
+{
+	struct rp_ring_spares sender = {0}, receiver = {0};
+	struct rp_ring_bytes *surplus;
+
+	for (unsigned i = 0; i < RP_RING_SPARES_MAX / 2 + 1; i++)
+		rp_ring_spares_put(&receiver, rp_ring_spares_take(&sender, 1));
+	surplus = rp_ring_spares_take_surplus(&receiver);
+	assert_non_null(surplus);
+	assert_int_equal(surplus->length, 0);
+	assert_null(rp_ring_spares_take_surplus(&receiver));
+	rp_ring_spares_put(&sender, surplus);
+	assert_int_equal(sender.count, 1);
+	rp_ring_spares_free(&sender);
+	rp_ring_spares_free(&receiver);
 }
 
 static void a_command_keeps_the_division_of_its_body(void **state)
@@ -93,6 +105,7 @@ int main(void)
 		cmocka_unit_test(a_received_block_serves_a_longer_message),
 		cmocka_unit_test(blocks_of_other_sizes_are_not_kept),
 		cmocka_unit_test(a_thread_that_only_receives_keeps_few_blocks),
+		cmocka_unit_test(a_thread_gives_away_only_its_surplus),
 		cmocka_unit_test(a_command_keeps_the_division_of_its_body),
 	};
 
