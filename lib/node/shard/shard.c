@@ -52,7 +52,8 @@ struct rp_shard {
 	struct rp_clock_reader clock;
 	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX]; /* NULL where another shard transmits. */
 	uint32_t port_count;
-	bool polls; /* The shard has at least one device queue. */
+	bool polls;	       /* The shard has at least one device queue. */
+	bool has_early_frames; /* The engine has received frames since the last iteration. */
 	struct rp_ktcp *ktcp;
 	struct rp_protocol protocols[RP_SHARD_PROTOCOLS_MAX];
 	uint32_t protocol_count;
@@ -391,6 +392,8 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 	busy = poll_rings(s, now_ns);
 	busy |= poll_helpers(s, now_ns);
 	busy |= poll_ports(s, now_ns);
+	busy |= s->has_early_frames;
+	s->has_early_frames = false;
 	/*
 	 * The acks of local consumers free buffers that are still in the CPU's cache, so the acks
 	 * precede the messages of the links, which take those buffers.
@@ -478,23 +481,58 @@ static bool is_full(const struct rp_shard *s)
 	return false;
 }
 
-/* Sleeps for `sleep_ns`, or until a ring or one of the descriptors wakes the shard. */
-static void sleep_for(struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t sleep_ns)
+/* Waits for `sleep_ns`. Returns true if one of the descriptors or a signal has ended the wait. */
+static bool wait_for(struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t sleep_ns)
 {
-	struct timespec ts;
+	const struct timespec ts = {.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
+		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
+	int ready;
+
+	s->load.loop.sleeps++;
+	if (s->quiesce)
+		rp_quiesce_rest_begin(s->quiesce);
+	ready = ppoll(fds, count, &ts, NULL);
+	if (s->quiesce)
+		rp_quiesce_rest_end(s->quiesce);
+	return ready != 0;
+}
+
+/*
+ * Alternates short sleeps with polls of the ports, until there is work or the deadline `at_ns` has
+ * come. All other work wakes a descriptor, so a sleep that has timed out needs no whole iteration.
+ */
+static void doze(
+	struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t at_ns, uint64_t now_ns)
+{
+	const uint64_t end_ns = RP_MIN(at_ns, now_ns + SHARD_DOZE_NS_MAX);
+
+	while (now_ns < end_ns && !s->has_early_frames) {
+		uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns,
+			/* polls= */ true, /* full= */ false);
+		bool is_woken = wait_for(s, fds, count, sleep_ns);
+
+		if (is_woken)
+			return;
+		now_ns = rp_clock_now(&s->clock);
+		s->has_early_frames = poll_ports(s, now_ns);
+	}
+}
+
+/* Sleeps until `at_ns` at most, or until a port, a ring or one of the descriptors has work. */
+static void sleep_until(struct rp_shard *s, struct pollfd *fds, unsigned count, bool polls,
+	uint64_t at_ns, uint64_t now_ns)
+{
+	const bool full = is_full(s);
+	uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns, polls, full);
 
 	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
 		return;
 	if (!rp_ring_sleep_begin(s->endpoint))
 		return;
-	ts = (struct timespec){.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
-		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
-	s->load.loop.sleeps++;
-	if (s->quiesce)
-		rp_quiesce_rest_begin(s->quiesce);
-	ppoll(fds, count, &ts, NULL);
-	if (s->quiesce)
-		rp_quiesce_rest_end(s->quiesce);
+	if (polls && !full)
+		doze(s, fds, count, at_ns, now_ns);
+	else
+		wait_for(s, fds, count, sleep_ns);
 	rp_ring_sleep_end(s->endpoint);
 }
 
@@ -530,8 +568,7 @@ static void sleep_with_protocols(
 		own[i] = (struct pollfd){.fd = p->fd, .events = POLLIN};
 	}
 	at_ns = RP_MIN(at_ns, wake_at(s));
-	sleep_for(s, fds, count + s->protocol_count,
-		shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns, polls, is_full(s)));
+	sleep_until(s, fds, count + s->protocol_count, polls, at_ns, now_ns);
 	for (unsigned i = 0; i < s->protocol_count; i++)
 		if (s->protocols[i].sleep_end)
 			s->protocols[i].sleep_end(s->protocols[i].ctx, own[i].revents != 0);
@@ -548,9 +585,9 @@ static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 	if (s->ktcp)
 		fds[count++] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
 	/* A frame that arrived before the interrupts were enabled would not wake the shard. */
-	if (!polls && poll_ports(s, now_ns))
-		s->idle_since_ns = now_ns;
-	else
+	if (!polls)
+		s->has_early_frames = poll_ports(s, now_ns);
+	if (!s->has_early_frames)
 		sleep_with_protocols(s, fds, count, polls, now_ns);
 	for (uint32_t p = 0; p < s->port_count; p++)
 		if (fds[p].fd >= 0)

@@ -15,6 +15,12 @@
 #define SHARD_SLEEP_NS_POLLING_MAX (250 * RP_NS_PER_US)
 /** Within that range, a sleep lasts this fraction of the time for which the shard has been idle. */
 #define SHARD_SLEEP_IDLE_PART 16
+/**
+ * Between those sleeps, the shard polls only its ports for at most this time. A whole iteration
+ * then follows, because a port can have output that no deadline announces, such as the frames of
+ * LACP.
+ */
+#define SHARD_DOZE_NS_MAX (4 * RP_NS_PER_MS)
 /** The longest sleep of other shards, which rings, sockets and interrupts do wake. */
 #define SHARD_SLEEP_NS_MAX (100 * RP_NS_PER_MS)
 
