@@ -28,6 +28,8 @@ pytestmark = DOWNLOADS
 
 EXAMPLE = build.ROOT / "docs/examples/inference"
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+# Debian 12's torch is too old for the server, and PyPI's needs gigabytes of CUDA libraries.
+TORCH = ["python=3.11", "pytorch[version='>=2.6',build='cpu_generic*']"]
 SLOW_S = 900
 SHORT_TOKENS, ENDLESS_TOKENS = 16, 8000
 
@@ -132,6 +134,18 @@ def test_imitated_server(enter, start):
     assert pool.check_bodies(first) == 2 * ['{"dish":  "crème brûlée", "n": 1.0e0}']
 
 
+def install_server():
+    """Returns an interpreter that has the example's packages and has downloaded the model from Hugging Face."""
+    def install_torch(folder):
+        toolchains.download("torch", "micromamba", "create", "-y", "-q", "--no-pyc", "-p", folder, "-c", "conda-forge", *TORCH)
+    base = toolchains.cached("conda-torch", TORCH, install_torch) / "bin/python"
+    python = toolchains.virtualenv("inference-model", "-r", EXAMPLE / "requirements.txt", "transformers==5.27.1",
+                                   python=str(base), system_packages=True)
+    toolchains.download(MODEL, python, "-c",
+                        f"import huggingface_hub as hub; hub.hf_hub_download({MODEL!r}, 'model.safetensors')")
+    return python
+
+
 def cpu_seconds(program):
     parent = psutil.Process(program.pid)
     return sum(sum(process.cpu_times()[:2]) for process in [parent, *parent.children(recursive=True)])
@@ -146,10 +160,7 @@ def is_idle(program):
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_transformers_serve(enter, start):
-    python = toolchains.virtualenv("inference-model", "-r", EXAMPLE / "requirements.txt", "transformers==5.27.1")
-    toolchains.download(MODEL, python, "-c",
-                        f"import huggingface_hub as hub; hub.hf_hub_download({MODEL!r}, 'model.safetensors')")
-    port = free_port()
+    python, port = install_server(), free_port()
     server = start_server(enter, port, os.path.join(os.path.dirname(python), "transformers"), "serve", MODEL,
                           "--host=127.0.0.1", f"--port={port}", "--dtype=float32", env={**os.environ, "OMP_NUM_THREADS": "1"})
     pool = Pool(enter, start, python, port)
