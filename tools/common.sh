@@ -157,11 +157,10 @@ host_go_is_recent() {
 	printf '%s\n' "$(go_version_min)" "${BASH_REMATCH[1]}" | sort --check=quiet --version-sort
 }
 
-go_can_download() { command -v curl >/dev/null && command -v unzip >/dev/null; }
-
 # go_packages_install: installs the packages that go_require needs, if it has to download the toolchain.
 go_packages_install() {
-	host_go_is_recent || [ -d "$go_folder" ] || go_can_download || packages_install go
+	command -v dpkg-query >/dev/null || return 0
+	host_go_is_recent || [ -d "$go_folder" ] || packages_install go
 }
 
 # go_require: puts a recent Go on the PATH, or exits with the remedy. That Go is the host's own, or else the pinned one.
@@ -182,7 +181,7 @@ go_install() {
 	aarch64) arch=arm64 ;;
 	*) die "no Go toolchain is pinned for $(uname -m); put Go $(go_version_min) or later on the PATH" ;;
 	esac
-	go_can_download || die "downloading Go needs curl and unzip." \
+	command -v curl >/dev/null && command -v unzip >/dev/null || die "downloading Go needs curl and unzip." \
 		"Install them as root: apt-get install -y $(packages_of go | xargs). $alternative"
 	say "the host has no Go $(go_version_min) or later; installing Go $go_version in $go_folder (250 MB)"
 	mkdir -p "$state_dir" && work=$(mktemp -d "$go_folder.XXXXXX") ||
