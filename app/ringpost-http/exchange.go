@@ -7,6 +7,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -44,6 +45,11 @@ type exchange struct {
 
 func (x *exchange) isHTTP2() bool { return x.request.ProtoMajor == 2 }
 
+// isUploadPending reports whether the connection still carries a part of the request's body.
+func (x *exchange) isUploadPending() bool {
+	return x.request.ContentLength != 0 && !x.hasReadBody && !x.isHTTP2()
+}
+
 // beginWrite limits the time of the next write. The calls fail only on a closed connection, which the write reports.
 func (x *exchange) beginWrite() {
 	now := time.Now()
@@ -67,7 +73,7 @@ func (x *exchange) writeHead(status int) {
 		allowOrigin(x.writer.Header(), x.origin)
 	}
 	// net/http would otherwise wait for the rest of the body before it answers.
-	if x.request.ContentLength != 0 && !x.hasReadBody && !x.isHTTP2() {
+	if x.isUploadPending() {
 		x.writer.Header().Set("Connection", "close")
 	}
 	x.beginWrite()
@@ -103,6 +109,7 @@ func (x *exchange) flush() error {
 func (x *exchange) writeJSON(status int, value any) {
 	body, _ := json.Marshal(value) // The callers pass only maps, lists, strings and numbers.
 	x.writer.Header().Set("Content-Type", "application/json")
+	x.writer.Header().Set("Content-Length", strconv.Itoa(len(body)+1))
 	x.writeHead(status)
 	// The status describes the request better than the loss of a client would.
 	_ = x.write(append(body, '\n'))
@@ -119,6 +126,10 @@ func (x *exchange) end(err error) {
 	if x.status == 0 && f != errClientGone {
 		x.fail(f)
 		x.record(f)
+		// Many clients read only after their upload, and a close would make them miss the error. The read deadline applies.
+		if x.isUploadPending() && x.flush() == nil {
+			_, _ = io.Copy(io.Discard, x.request.Body)
+		}
 		return
 	}
 	if x.status == 0 {

@@ -28,8 +28,8 @@ const (
 // keyFields are the fields in which clients send a key. With --keys, no worker gets any of them.
 var keyFields = []string{"Authorization", "X-Api-Key", "Api-Key"}
 
-// quotedValue matches the part of a YAML error that quotes the file, and so may quote a secret.
-var quotedValue = regexp.MustCompile(" `.*`")
+// lineOfError matches the only part of a YAML error that cannot quote a secret.
+var lineOfError = regexp.MustCompile(`line \d+`)
 
 // An apiKey is an entry of the file.
 type apiKey struct {
@@ -57,8 +57,8 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 		return nil, errors.New("the file is empty; write [] to refuse all clients")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s; the file must be a list of entries with name, key, queues, and optionally group and priorities",
-			quotedValue.ReplaceAllString(err.Error(), ""))
+		return nil, fmt.Errorf("%s is invalid; the file must be a list of entries with name, key, queues, and optionally group and priorities",
+			cmp.Or(lineOfError.FindString(err.Error()), "the YAML"))
 	}
 	if decoder.Decode(new(yaml.Node)) != io.EOF {
 		return nil, errors.New("the file has several YAML documents; put all entries into one list")

@@ -13,7 +13,6 @@ import (
 	"mime"
 	"mime/multipart"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -96,8 +95,7 @@ func (x *exchange) routeByModel(target string) error {
 
 // mayLeavePrefix reports whether a server could resolve a decoded path to one outside /v1/. Some servers decode twice.
 func mayLeavePrefix(path string) bool {
-	again, _ := url.PathUnescape(path)
-	return strings.Contains(path, "..") || strings.Contains(again, "..")
+	return strings.Contains(strings.ReplaceAll(strings.ToLower(path), "%2e", "."), "..")
 }
 
 // serveModels describes one model, or lists the models that the key may use if the name is empty.
