@@ -103,6 +103,34 @@ def test_a_worker_says_what_it_can_take(start):
     check_many_cancellations(a, b)
 
 
+def test_a_job_of_an_at_most_once_worker_does_not_survive_its_crash(start):
+    a, b = start(make_cluster(2)).nodes
+    r, other = requester(a.nats), exact_worker(a, slots=0)
+    b.wait_dispatcher("q")
+    w = worker(b.nats, "q", slots=3, abilities=["exact_slots", "at_most_once"])
+    for number, data in enumerate(["rejected", "returned", "lost"], 1):
+        r.command(f"submit.{number}.600000.q", data)
+    rejected, returned, _ = (take_job(w) for _ in range(3))
+    w.command(f"slots.0.0.{returned[1]}")
+    w.command(f"reject.{rejected[0]}")
+    w.command(f"return.{returned[0]}.{returned[1]}")
+    w.flush()
+    other.command("slots.3.0.0")
+    assert {take_job(other)[3] for _ in range(2)} == {b"rejected", b"returned"}
+
+    w.close()
+    tokens, error = r.event()
+    assert tokens == ["error", "3"] and error.startswith(b"WORKER_LOST")
+
+    # Without the ability, a job that has no chunk goes to another worker. With the ability, `close` still passes a job on.
+    other.close()
+    w = worker(b.nats, "q", slots=2, abilities=["at_most_once"])
+    assert {take_job(w)[3] for _ in range(2)} == {b"rejected", b"returned"}
+    w.command("close")
+    last = exact_worker(b, slots=2)
+    assert {take_job(last)[3] for _ in range(2)} == {b"rejected", b"returned"}
+
+
 @pytest.mark.long
 def test_a_busy_slot_survives_the_failover_of_a_durable_queue(start):
     c = start(make_durable_cluster(3))

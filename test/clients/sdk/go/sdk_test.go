@@ -31,15 +31,18 @@ type proxy struct {
 	hasPublished atomic.Bool
 	frozen       sync.RWMutex // locked while the proxy takes nothing from the client
 
-	mu      sync.Mutex
-	clients []net.Conn
+	isOld atomic.Bool // hides the node's ability at_most_once
+
+	listener net.Listener
+	mu       sync.Mutex
+	clients  []net.Conn
 }
 
 func newProxy(t *testing.T) *proxy {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { listener.Close() })
-	p := &proxy{url: listener.Addr().String()}
+	p := &proxy{url: listener.Addr().String(), listener: listener}
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -52,7 +55,7 @@ func newProxy(t *testing.T) *proxy {
 			p.clients = append(p.clients, client)
 			p.mu.Unlock()
 			go func() { io.Copy(node, io.TeeReader(client, p)); node.Close() }()
-			go func() { io.Copy(client, node); client.Close() }()
+			go func() { p.copyToClient(client, node); client.Close() }()
 		}
 	}()
 	return p
@@ -66,6 +69,21 @@ func (p *proxy) Write(data []byte) (int, error) {
 		p.hasPublished.Store(true)
 	}
 	return len(data), nil
+}
+
+// copyToClient passes on what the node sends. The node writes the event `open` in one piece.
+func (p *proxy) copyToClient(client, node net.Conn) {
+	buffer := make([]byte, 32<<10)
+	for {
+		n, err := node.Read(buffer)
+		data := buffer[:n]
+		if p.isOld.Load() {
+			data = bytes.ReplaceAll(data, []byte("at_most_once"), []byte("unknown_word"))
+		}
+		if _, writeErr := client.Write(data); err != nil || writeErr != nil {
+			return
+		}
+	}
 }
 
 // cut sends a last line to the clients, and disconnects them.
@@ -541,6 +559,84 @@ func TestDeadlinesHoldWhileTheNodeIsFrozen(t *testing.T) {
 		_, err := client.Call(ctx, t.Name(), make([]byte, 1<<20))
 		expect(t, err, ringpost.CodeDeadlineExceeded, "")
 		cancel()
+	}
+}
+
+// A worker that is closed during a job passes the job on, unless the job may run at most once.
+func TestAtMostOnceAfterClose(t *testing.T) {
+	requester := connect(t, os.Getenv("RP_NATS"))
+	interruptJob := func(queue string, options ...ringpost.WorkOption) error {
+		client, started, outcome := connect(t, os.Getenv("RP_NATS")), make(chan struct{}), make(chan error)
+		go client.Work(t.Context(), queue, func(ctx context.Context, _ *ringpost.Job) ([]byte, error) {
+			close(started)
+			<-ctx.Done()
+			return nil, nil
+		}, options...)
+		go func() {
+			_, err := requester.Call(t.Context(), queue, nil)
+			outcome <- err
+		}()
+		<-started
+		serve(t, requester, queue, echo)
+		client.Close()
+		return <-outcome
+	}
+	must(t, interruptJob("repeated"))
+	expect(t, interruptJob("at-most-once", ringpost.WithAtMostOnce()), ringpost.CodeWorkerLost, "")
+}
+
+func TestAtMostOnceSurvivesADisconnectAndCanReject(t *testing.T) {
+	p, requester := newProxy(t), connect(t, os.Getenv("RP_NATS"))
+	var runs atomic.Int32
+	serve(t, connect(t, p.url), t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		runs.Add(1)
+		if len(job.Data) == 0 {
+			return nil, ringpost.Reject("not here")
+		}
+		p.cut("")
+		return job.Data, nil
+	}, ringpost.WithAtMostOnce())
+	expectEcho(t, requester, t.Name())
+	_, err := requester.Call(t.Context(), t.Name(), nil)
+	expect(t, err, ringpost.CodeRejected, "not here")
+	if runs.Load() != 2 {
+		t.Errorf("%d handlers have run for 2 jobs", runs.Load())
+	}
+}
+
+func TestAtMostOnceNeedsTheNodesAbility(t *testing.T) {
+	p, requester := newProxy(t), connect(t, os.Getenv("RP_NATS"))
+	p.isOld.Store(true)
+	client := connect(t, p.url)
+	must(t, requester.Publish(t.Context(), t.Name(), nil))
+	err := client.Work(t.Context(), t.Name(), func(context.Context, *ringpost.Job) ([]byte, error) {
+		t.Error("the worker has run a handler")
+		return nil, nil
+	}, ringpost.WithAtMostOnce())
+	expect(t, err, ringpost.CodeInvalidArgument, "upgrade the node")
+	serve(t, client, t.Name(), echo)
+	expectEcho(t, requester, t.Name())
+}
+
+func TestIsConnectedAndMaxBytes(t *testing.T) {
+	p := newProxy(t)
+	client, closed := connect(t, p.url), connect(t, p.url)
+	closed.Close()
+	if !client.IsConnected() || closed.IsConnected() {
+		t.Errorf("IsConnected is %v after Connect, and %v after Close", client.IsConnected(), closed.IsConnected())
+	}
+	limit := client.MaxBytes()
+	must(t, client.Publish(t.Context(), t.Name(), make([]byte, limit)))
+	expect(t, client.Publish(t.Context(), t.Name(), make([]byte, limit+1)), ringpost.CodeTooLarge, "")
+
+	p.listener.Close()
+	p.cut("")
+	// The test's timeout reports a client that stays connected.
+	for client.IsConnected() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if client.MaxBytes() != limit {
+		t.Errorf("MaxBytes is %d instead of %d without a connection", client.MaxBytes(), limit)
 	}
 }
 
