@@ -7,6 +7,7 @@
 Entering the block waits until the command is ready. Leaving the block kills the command, and fails after a report of
 the race detector or a panic.
 """
+import contextlib
 import json
 import os
 import pathlib
@@ -26,7 +27,7 @@ METRIC_PREFIX = "ringpost_http_"
 FAULT_REPORT = re.compile(r"WARNING: DATA RACE|^panic: |^fatal error: |http2?: panic serving", re.M)
 
 
-def go(command, *arguments):
+def go_with_race(command, *arguments):
     """Runs a Go command in the program's module. A missing toolchain or a failed download fails the test."""
     try:
         return toolchains.go(SOURCE, command, "-race", *arguments, CGO_ENABLED="1")
@@ -37,8 +38,9 @@ def go(command, *arguments):
 def program():
     """Returns the path of the program, which has the race detector. A test that calls this needs the marker `downloads`."""
     def make(folder):
-        go("build", "-o", folder / "ringpost-http")
-    return str(toolchains.cached("ringpost-http", [SOURCE, build.ROOT / "lib/sdk/go"], make) / "ringpost-http")
+        go_with_race("build", "-o", folder / "ringpost-http")
+    sources = [path for path in sorted(SOURCE.iterdir()) if not path.name.endswith("_test.go")]
+    return str(toolchains.cached("ringpost-http", [*sources, build.ROOT / "lib/sdk/go"], make) / "ringpost-http")
 
 
 class Command:
@@ -60,6 +62,15 @@ class Command:
     def __exit__(self, *exception):
         self.kill()
         assert not FAULT_REPORT.search(self.log_text()), self.log_text()
+
+    @contextlib.contextmanager
+    def unready(self):
+        """Is `with self:` for a command that cannot become ready yet."""
+        self.start()
+        try:
+            yield self
+        finally:
+            self.__exit__()
 
     def start(self):
         with open(self.dir / "output", "ab") as output, open(self.dir / "log", "ab") as log:

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"io"
+	"testing"
+	"testing/synctest"
+)
+
+func TestTheBacklogOfALogIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reader, file := io.Pipe()
+		w, line := newLogWriter(file), make([]byte, logBacklogBytesMax/4+1)
+		for range 9 {
+			_, err := w.Write(line)
+			must(t, err)
+			synctest.Wait()
+		}
+		go func() {
+			w.close()
+			file.Close()
+		}()
+		written, err := io.Copy(io.Discard, reader)
+		must(t, err)
+		expectEqual(t, "the first line and the backlog", int(written), (1+4)*len(line))
+	})
+}

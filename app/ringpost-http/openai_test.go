@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// modelsOfJSON maps bodies to their models. An empty model means that the body is refused.
+var modelsOfJSON = map[string]string{
+	`{"model":"a"}`: "a",
+	` {"x":{"model":"b"},"y":["model",1e999],"mod\u0065l" : "a\/b"} `: "a/b",
+	`{"model":"a","model":"b"}`:                                       "",
+	`{"model":"a","MODEL":"b"}`:                                       "",
+	`{"model":["a"]}`:                                                 "",
+	`{"model":"a","x":}`:                                              "",
+	`{"x":"a"}`:                                                       "",
+	`["model","a"]`:                                                   "",
+	``:                                                                "",
+}
+
+func TestTheModelInJSON(t *testing.T) {
+	for body, want := range modelsOfJSON {
+		got, err := modelOf(http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, []byte(body))
+		expectEqual(t, body, []any{got, err != nil}, []any{want, want == ""})
+	}
+	for _, header := range []http.Header{{"Content-Encoding": {"gzip"}}, {"Content-Type": {"application/json", "text/plain"}}} {
+		if _, err := modelOf(header, []byte(`{"model":"a"}`)); err == nil {
+			t.Errorf("the header %v is accepted", header)
+		}
+	}
+}
+
+func TestTheModelInAForm(t *testing.T) {
+	part := func(name, value string) string {
+		return "--b\r\nContent-Disposition: form-data; name=\"" + name + "\"\r\n\r\n" + value + "\r\n"
+	}
+	for body, want := range map[string]string{
+		part("file", `{"model":"b"}`) + part("model", "a") + "--b--": "a",
+		part("model", "a") + part("Model", "b") + "--b--":            "",
+		part("file", "a") + "--b--":                                  "",
+		part("model", "a"):                                           "",
+	} {
+		got, err := modelOf(http.Header{"Content-Type": {"Multipart/Form-Data; boundary=b"}}, []byte(body))
+		expectEqual(t, body, []any{got, err != nil}, []any{want, want == ""})
+	}
+}
+
+func TestModelsAreParsed(t *testing.T) {
+	models, err := parseModels([]string{"a", "org/b:7b=q"})
+	must(t, err)
+	expectEqual(t, "the models", models, []model{{"a", "a"}, {"org/b:7b", "q"}})
+	for _, texts := range []string{"=q", "a=", "org/b", "a a=q"} {
+		if _, err := parseModels(strings.Fields(texts)); err == nil {
+			t.Errorf("the models %q are accepted", texts)
+		}
+	}
+}
+
+func TestAPathCannotLeaveItsPrefix(t *testing.T) {
+	for path, want := range map[string]bool{"/v1/a.b/c": false, "/v1/100%": false, "/v1/../a": true, "/v1/%2e%2E/a": true,
+		"/v1/.%2e/a/%zz": true} {
+		expectEqual(t, path, mayLeavePrefix(path), want)
+	}
+}
+
+// FuzzModel checks that a server which decodes the whole body finds the model that has selected the queue.
+func FuzzModel(f *testing.F) {
+	for body := range modelsOfJSON {
+		f.Add([]byte(body))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		var decoded struct{ Model string }
+		if name, err := modelOf(http.Header{}, body); err == nil && json.Unmarshal(body, &decoded) == nil {
+			expectEqual(t, "the model", name, decoded.Model)
+		}
+	})
+}

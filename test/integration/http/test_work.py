@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The command `work`: its slots, its server's health, cancellations, and the one host that it calls."""
+import concurrent.futures
+import socket
+
+from clients.programs import DOWNLOADS
+from harness.common import WAIT_S, wait_until
+from harness.http_proxy import Relay
+from harness.nats_wire import Client
+from harness.ports import free_port
+from integration.http.rig import (GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
+                                  start_curl, tls_options, whole)
+from integration.nats.job_clients import call
+
+pytestmark = DOWNLOADS
+
+
+def test_slots_are_exact_through_several_front_doors(rig):
+    server, doors = rig.server("--slots=2"), [rig.door() for _ in range(3)]
+    held = Script(GATE, whole())
+    calls = [Call(door, "/q/q/", held.fields) for door in doors * 2]
+    jobs = rig.wait_jobs(6)
+    wait_until("two requests run", lambda: len(server.requests()) >= 2)
+    assert sum(job["state"] == "unacked" for job in jobs) == 2
+    held.open()
+    assert [c.reply().result for c in calls] == [OK] * 6
+
+    short = Script(0.002, whole())
+    with concurrent.futures.ThreadPoolExecutor(9) as pool:
+        assert set(pool.map(lambda door: fetch(door, "/q/q/", short.fields).result, doors * 30)) == {OK}
+    assert len(server.requests()) == 96
+    assert max(request.running for request in server.requests()) == 2
+
+
+def test_slots_are_offered_only_while_the_server_is_healthy(rig, freeze):
+    def check_request_waits_for_recovery(target):
+        rig.wait_state(server, "not ready")
+        assert not server.relay.is_ready() and server.relay.metric("relay_server_healthy") == 0
+        waiting = Call(door, f"/q/q{target}")
+        job, = rig.wait_jobs(1)
+        assert job["attempt"] == 0
+        return waiting
+
+    server, door = rig.server("--health=/health"), rig.door()
+    held = Script(GATE, whole())
+    running = Call(door, "/q/q/running", held.fields)
+    server.wait_request("/running")
+    (server.dir / "sick").touch()
+    wait_until("the check fails", lambda: "503" in server.relay.probe("/readyz")[1])
+    held.open()
+    assert running.reply().result == OK
+    waiting = check_request_waits_for_recovery("/sick")
+    (server.dir / "sick").unlink()
+    assert waiting.reply().result == OK
+
+    with freeze(server):
+        waiting = check_request_waits_for_recovery("/frozen")
+    assert waiting.reply().result == OK
+
+    server.kill()
+    waiting = check_request_waits_for_recovery("/dead")
+    assert server.relay.probe("/healthz")[0] == 200
+    server.start()
+    assert waiting.reply().result == OK
+    assert server.targets() == ["/running", "/sick", "/frozen", "/dead"]
+
+
+def test_a_server_with_one_thread(rig):
+    """Such a server answers no health check during a request, or while an idle connection occupies its thread."""
+    server, door = rig.server("--health=/health", kind="single"), rig.door()
+    held = Script(GATE, whole())
+    first = Call(door, "/q/q/first", held.fields)
+    server.wait_request("/first")
+    later = [Call(door, "/q/q/later") for _ in range(3)]
+    wait_until("the health check is late", lambda: not server.relay.is_ready())
+    held.open()
+    assert [c.reply().result for c in (first, *later)] == [OK] * 4
+    # The relay must give up its idle connection, or nobody else would reach the server.
+    assert fetch(server, "/direct").result == OK
+    assert fetch(door, "/q/q/").result == OK
+
+
+def test_5xx_counts_towards_ejection_and_4xx_does_not(rig):
+    def load_both_servers():
+        calls = [Call(door, "/q/q/", slow.fields) for _ in range(2)]
+        return {c.reply().status for c in calls}
+
+    good, bad, door = rig.server(), rig.server(), rig.door()
+    slow = Script(0.02, whole())
+    for status in (400, 401, 404, 408, 413, 422, 429, 499):
+        bad.answer_all(Script(whole(status)))
+        wait_until(f"a client gets {status}", lambda: status in load_both_servers())
+    assert rig.worker(bad.name)["failures"] == 0
+
+    # A response without a body ends its job with the first chunk.
+    harmless = len(bad.requests())
+    for status, body in [(500, b""), (503, b"busy")]:
+        bad.answer_all(Script(whole(status, body)))
+        wait_until(f"a client gets {status}", lambda: status in load_both_servers())
+        wait_until("each 5xx counts", lambda: rig.worker(bad.name)["failures"] == len(bad.requests()) - harmless)
+    wait_until("the worker is ejected", lambda: load_both_servers() and rig.worker(bad.name)["ejections"])
+    assert rig.worker(good.name)["failures"] == 0
+
+
+def pass_one_health_check(port):
+    """Plays a server that has stopped listening by the time that it answers a health check."""
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        listener.settimeout(WAIT_S)
+        connection, _ = listener.accept()
+    with connection, connection.makefile("rb") as stream:
+        read_until(stream, b"\r\n\r\n")
+        connection.sendall(whole())
+
+
+def test_a_refused_connection_passes_the_job_on_and_counts_towards_ejection(rig):
+    good, door, port = rig.server(), rig.door(), free_port()
+    relay = Relay(rig.program, rig.node.nats, "q", f"http://127.0.0.1:{port}", "--health=/health", "--name=refusing")
+    rig.enter(relay.unready())
+    wait_until("the queue knows the worker", lambda: rig.worker("refusing"))
+    for turn in range(30):
+        relay.wait_log("is not healthy", turn + 1)
+        held = Script(GATE, whole())
+        busy = Call(door, f"/q/q/busy-{turn}", held.fields)
+        good.wait_request(f"/busy-{turn}")
+        refused = Call(door, "/q/q/refused")
+        rig.wait_jobs(2)
+        pass_one_health_check(port)
+        relay.wait_log("is not healthy", turn + 2)
+        held.open()
+        assert [busy.reply().result, refused.reply().result] == [OK, OK]
+        if rig.worker("refusing")["ejections"]:
+            break
+    assert rig.worker("refusing")["ejections"] == 1
+    assert rig.worker("refusing")["failures"] == relay.metric("relay_jobs_total", result="REJECTED")
+
+
+def test_a_client_that_leaves_cancels_its_request(rig, ca):
+    server, door = rig.server(), rig.door()
+    silent = Call(door, "/q/q/silent", Script(GATE, whole()).fields, b"body")
+    server.wait_request("/silent")
+    queued = Call(door, "/q/q/queued")
+    rig.wait_jobs(2)
+    queued.close()
+    rig.wait_jobs(1)
+    silent.close()
+    server.wait_left("/silent")
+
+    secure = rig.door(*tls_options(ca))
+    stream = Script(STREAM, chunk(b"first"), GATE, LAST_CHUNK)
+    for target, url in (("/http1", door.url), ("/http2", secure.url)):
+        with start_curl(*stream.curl, "--cacert", ca.cert, f"{url}/q/q{target}") as client:
+            read_until(client.stdout, b"first")
+            client.terminate()
+        server.wait_left(target)
+
+    # An operator can cancel a request too.
+    cancelled = Call(door, "/q/q/operator", Script(GATE, whole()).fields)
+    server.wait_request("/operator")
+    job, = rig.wait_jobs(1)
+    rig.ask("job", "cancel", "q", job["key"])
+    assert cancelled.reply().error == (502, "CANCELLED")
+    server.wait_left("/operator")
+
+    assert fetch(door, "/q/q/next").result == OK
+    assert server.targets() == ["/silent", "/http1", "/http2", "/operator", "/next"]
+    assert rig.worker(server.name)["failures"] == 0
+    door.wait_metric("requests_total", 3, error="CLIENT_GONE")
+
+
+def check_forged_jobs(rig, server, other):
+    """Any client of the queue can write the data of a job, without the checks of a front door."""
+    def submit(method, target, *fields):
+        lines = (f"RPHTTP/1 60000 {method} {target}", *fields, "")
+        return call(client, "$RP.JOB.q", "".join(f"{line}\r\n" for line in lines))
+
+    client = Client(rig.node.nats)
+    for method, target, *fields in [("GET", f"{other.url}/"), ("GET", f"@{other.address}/"), ("GET", "*"), ("GET", ""),
+                                    ("CONNECT", other.address), ("CONNECT", "/"), ("GET", "/ HTTP/1.1\nHost: a\n\nGET /"),
+                                    ("GET", "/\nHost:a"), ("GET", "/?\nHost:a"), ("GET\n", "/"), ("GET", "/", "A: b\nHost: a")]:
+        assert submit(method, target, *fields).startswith("INVALID_ARGUMENT"), (method, target)
+    assert not server.requests()
+
+    assert submit("POST", f"//{other.address}/", f"Host: {other.address}", "Content-Length: 5", "Transfer-Encoding: chunked",
+                  "Connection: Upgrade", "Upgrade: h2c").startswith(b"HRPHTTP/1 200 ")
+    assert server.requests()[0].fields == [["Host", server.address], ["Content-Length", "0"]]
+
+
+def test_no_request_reaches_another_host(rig):
+    other = rig.enter(Backend())
+    proxies = {name: other.url for name in ("HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "ALL_PROXY")}
+    # Go never uses a proxy for a loopback address, but does so for 0.0.0.0, which reaches the same server.
+    server = rig.enter(Backend())
+    server.address = f"0.0.0.0:{server.port}"
+    rig.relay(f"http://{server.address}", env={**proxies, "NO_PROXY": "", "no_proxy": ""})
+    door = rig.door()
+    check_forged_jobs(rig, server, other)
+
+    for target, expected in [(f"{other.url}/q/q/a", "/a"), (f"/q/q//{other.address}/a", f"//{other.address}/a"),
+                             (f"/q/q/{other.url}/a", f"/{other.url}/a"), (f"/q/q?@{other.address}", f"/?@{other.address}"),
+                             (f"/q/q/\\{other.address}", f"/\\{other.address}")]:
+        assert fetch(door, target, {"Host": other.address, "X-Forwarded-Host": other.address}).result == OK
+        assert (server.targets()[-1], server.requests()[-1].field("Host")) == (expected, server.address)
+    for method, target in [("GET", f"{other.url}/"), ("CONNECT", other.address), ("GET", f"/q/q@{other.address}/")]:
+        assert fetch(door, target, method=method).error == (404, "NOT_FOUND")
+    assert fetch(door, "/q/q/", method="CONNECT").error == (400, "INVALID_ARGUMENT")
+    for status in (301, 302, 303, 307, 308):
+        reply = fetch(door, "/q/q/", Script(whole(status, b"", f"Location: {other.url}/")).fields)
+        assert (reply.status, reply.fields["Location"]) == (status, f"{other.url}/")
+    assert not other.requests()
+
+
+def test_a_server_with_tls_is_verified(rig, ca):
+    server = rig.enter(Backend(tls_files=ca.issue("server")))
+    doubting = rig.enter(Relay(rig.program, rig.node.nats, "q", server.url).unready())
+    wait_until("the relay refuses the certificate", lambda: "unknown authority" in doubting.probe("/readyz")[1])
+    rig.relay(server.url, env={"SSL_CERT_FILE": ca.cert})
+    assert fetch(rig.door(), "/q/q/").result == OK
