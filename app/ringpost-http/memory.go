@@ -124,5 +124,6 @@ func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
 
 func errBodyTooLarge(limit int) error {
 	return refuse(http.StatusRequestEntityTooLarge, ringpost.CodeTooLarge,
-		"the body of this request may have at most %d bytes; send less, or raise limits.message_bytes on the nodes", max(limit, 0))
+		"the body of this request may have at most %d bytes; send less, or raise limits.message_bytes and max_request_bytes on the nodes",
+		max(limit, 0))
 }

@@ -29,6 +29,8 @@ const (
 	pieceBytes = 32 << 10
 	// startedAfter is how long the front door may not know that a request has left the queue.
 	startedAfter = 500 * time.Millisecond
+	// crashReportedWithin is twice the time that a node needs by default to report the death of this process.
+	crashReportedWithin = 10 * time.Second
 )
 
 var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
@@ -91,6 +93,11 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		r.server.keep(conn)
 		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
 			Reason: fmt.Sprintf("queue %q has had no free slot for %v; try again later", r.queue, head.waitMax)}
+	}
+
+	// After a crash of this process, the front door's timer could end first, and tell the client that nothing has run.
+	if job.Waited+crashReportedWithin > head.waitMax {
+		_ = job.Send([]byte{chunkStarted}) // An error means that the job has ended, which also ends ctx.
 	}
 
 	status, last, err = r.exchange(ctx, job, conn, request)

@@ -8,7 +8,7 @@
 //
 // Each chunk of the job's response begins with a byte that tells its kind:
 //
-//	S                                              The request has been sent. Only a slow response has this chunk.
+//	S                                              The request has left the queue. Most quick responses lack this chunk.
 //	H RPHTTP/1 STATUS WAITED_MS WORKER CRLF FIELDS The head of the response.
 //	B BYTES                                        A piece of the body.
 //	T FIELDS                                       The trailers.
