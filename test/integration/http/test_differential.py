@@ -2,8 +2,10 @@
 """Sends the same requests with curl to a server directly and through Ringpost, and compares what both ends see."""
 import collections
 import gzip
+import pathlib
 import random
 import re
+import tempfile
 
 from clients.programs import DOWNLOADS
 from integration.http.rig import (CLOSE, GATE, LAST_CHUNK, OK, STREAM, UNREAD, Script, chunk, curl, fetch, head,
@@ -18,6 +20,7 @@ OWN_IN_RESPONSE = FRAMING | {"date", "server-timing"}
 CURL_BOUNDARY = r"-{20,}\w+"
 ODD_TARGETS = ["/", "/a%2Fb%2f%41", "//twice//", "/a/../b/./", "/%2e%2E/x", "/caf%C3%A9%ff", "/a;v=1,2", '/{a}|b^"`', "/x?",
                "/?a=1&a=2&b=%zz+c;d", "/q/q/x", "/healthz", "//a%2fb"]
+NEED_CHUNKS = ("upload of unknown length", "trailers", "unannounced trailers")
 EVENTS = [b"data: one\n\n", b"event: two\ndata: 2\n\n", b": comment\n\n"]
 
 
@@ -27,7 +30,7 @@ def cases(folder):
         (folder / name).write_bytes(content)
         return f"@{folder / name}"
 
-    noise, ok = random.Random(1).randbytes(1_200_000), Script(whole())
+    noise, ok = random.Random(1).randbytes(1_100_000), Script(whole())
     upload, small, packed = file("upload", noise), file("small", noise[:70_000]), gzip.compress(noise[:99] * 999)
     chunked = "Transfer-Encoding: chunked"
     return {
@@ -72,28 +75,35 @@ def by_name(fields, ignored):
     return {name: texts for name, texts in values.items() if name not in ignored}
 
 
-def observe(server, folder, url, target, script, *options):
+def describe(request, dump, body):
     """Returns what the server has received, and what curl has received."""
-    before = len(server.requests())
-    body = curl("--path-as-is", "--globoff", "-D", folder / "head", *script.curl, *options, url + target)
-    request, = server.requests()[before:]
-    text = re.sub(r"^HTTP/\S+ 100 .*\r\n\r\n", "", (folder / "head").read_bytes().decode("latin-1"))
+    text = re.sub(r"^HTTP/\S+ 100 .*\r\n\r\n", "", dump.decode("latin-1"))
     (status_line, *lines), trailers = (part.split("\r\n") for part in text.split("\r\n\r\n", 1))
     return {"method": request.method, "target": request.target, "request fields": by_name(request.fields, OWN_IN_REQUEST),
             "request body": re.sub(CURL_BOUNDARY.encode(), b"", request.body), "status": status_line.split()[1],
             "fields": by_name((line.split(":", 1) for line in lines), OWN_IN_RESPONSE),
             "trailers": by_name((line.split(":", 1) for line in trailers if line), ()),
-            "body": b"" if "--head" in options else body}
+            "body": b"" if request.method == "HEAD" else body}
 
 
-def check_cases(server, folder, routes):
-    for name, case in cases(folder).items():
-        direct = observe(server, folder, server.url, *case)
-        for url, version, *options in routes:
-            lacks_chunks = version == "--http1.0"
-            if lacks_chunks and name in ("upload of unknown length", "trailers", "unannounced trailers"):
-                continue
-            assert observe(server, folder, url, *case, version, *options) == direct, (name, version)
+def observe(server, selected, url, *route_options):
+    """Runs the cases in one process of curl, which reuses its connection, and returns their descriptions."""
+    folder, before, arguments = pathlib.Path(tempfile.mkdtemp()), len(server.requests()), []
+    for i, (target, script, *options) in enumerate(selected.values()):
+        (folder / f"body-{i}").touch()
+        arguments += ["--next", "--noproxy", "*", "--path-as-is", "--globoff", "-D", folder / f"head-{i}",
+                      "-o", folder / f"body-{i}", *script.curl, *options, *route_options, url + target]
+    curl("--fail-early", *arguments[1:])
+    return {name: describe(request, (folder / f"head-{i}").read_bytes(), (folder / f"body-{i}").read_bytes())
+            for i, (name, request) in enumerate(zip(selected, server.requests()[before:], strict=True))}
+
+
+def check_cases(server, all_cases, routes):
+    direct = observe(server, all_cases, server.url)
+    for route in routes:
+        selected = {name: case for name, case in all_cases.items() if "--http1.0" not in route or name not in NEED_CHUNKS}
+        for name, description in observe(server, selected, *route).items():
+            assert description == direct[name], (name, route)
 
 
 def check_each_event_arrives_at_once(url, *options):
@@ -137,7 +147,7 @@ def test_ringpost_changes_nothing(rig, ca, tmp_path):
     assert curl("-w", " %{http_version}", *routes[-1]) == b"ok 2"
     assert server.requests()[-1].field("X-Forwarded-Proto") == "https"
 
-    check_cases(server, tmp_path, routes)
+    check_cases(server, cases(tmp_path), routes)
     for route in routes:
         check_each_event_arrives_at_once(*route)
     check_an_early_refusal_arrives(door)

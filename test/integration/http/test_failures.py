@@ -13,10 +13,10 @@ from clients.programs import DOWNLOADS
 from clients.sdk.test_restart import restart, wait_announced
 from harness.cluster import Cluster
 from harness.common import WAIT_S, wait_until
-from harness.members import RaftCluster
 from harness.nats_wire import with_listeners
 from integration.http.rig import (CLOSE, GATE, LAST_CHUNK, OK, STREAM, Call, Rig, Script, chunk, fetch, head,
                                   read_until, start_curl, tls_options, whole)
+from integration.nats.test_raft import make_raft_cluster
 
 pytestmark = DOWNLOADS
 
@@ -69,9 +69,9 @@ def wait_requests(servers, targets):
 
 @pytest.mark.parametrize("mode", ["broadcast", pytest.param("raft", marks=pytest.mark.long)])
 def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, start, mode):
-    cluster = RaftCluster() if mode == "raft" else Cluster(nodes=3)
+    cluster = make_raft_cluster(3) if mode == "raft" else with_listeners(Cluster(nodes=3))
     cluster.resume_ms = None
-    rig = Rig(enter, program, start(with_listeners(cluster)))
+    rig = Rig(enter, program, start(cluster))
     wait_announced(cluster)
     servers = [rig.server("--slots=3", node=node) for node in cluster.nodes]
     doors = [rig.door(node=node) for node in cluster.nodes]
@@ -119,22 +119,25 @@ def test_killing_a_server_fails_only_its_running_requests(rig):
 
 
 def test_killing_a_relay_repeats_no_request(rig):
-    victim, door = rig.server("--slots=4"), rig.door()
+    # The second front door gives up waiting for a slot before the node reports the relay's death.
+    victim, door, impatient = rig.server("--slots=5"), rig.door(), rig.door("--wait=2500ms")
     held = Script(GATE, whole())
     begun = Call(door, "/q/q/begun", streaming(GATE).fields).getresponse()
     survivor = rig.server("--health=/health")
     (survivor.dir / "sick").touch()
     rig.wait_state(survivor, "not ready")
-    # The relay dies so soon that these jobs have no chunk yet, which would let a node repeat an ordinary job.
+    # The relay dies so soon that the first jobs have no chunk yet, which would let a node repeat an ordinary job.
     calls = [Call(door, "/q/q/get", held.fields), Call(door, "/q/q/post", held.fields, b"body"),
-             Call(door, "/q/q/keyed", {"Idempotency-Key": "1", **held.fields}, b"body")]
-    wait_requests([victim], ["/get", "/post", "/keyed"])
+             Call(door, "/q/q/keyed", {"Idempotency-Key": "1", **held.fields}, b"body"),
+             Call(impatient, "/q/q/impatient", held.fields)]
+    wait_requests([victim], ["/get", "/post", "/keyed", "/impatient"])
+    assert victim.relay.is_ready()
     victim.relay.kill()
     (survivor.dir / "sick").unlink()
     held.open()
 
     assert fetch(door, "/q/q/later").result == OK
-    assert [call.reply().error for call in calls] == [(502, "WORKER_LOST")] * 3
+    assert [call.reply().error for call in calls] == [(502, "WORKER_LOST")] * 4
     with pytest.raises(http.client.IncompleteRead):
         begun.read()
     assert survivor.targets() == ["/later"]

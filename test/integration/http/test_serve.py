@@ -223,7 +223,7 @@ def test_a_body_above_the_limit_gets_413(rig, tmp_path):
     (tmp_path / "large").write_bytes(bytes(MESSAGE_BYTES + 1))
     for target, *options in [("/q/q/",), ("/jobs/q",), ("/v1/completions",), ("/q/q/", "-H", "Transfer-Encoding: chunked")]:
         output = curl("-w", "%{http_code}", "--data-binary", f"@{tmp_path}/large", *options, door.url + target)
-        assert output.endswith(b"413") and b"raise limits.message_bytes" in output, output
+        assert output.endswith(b"413") and b"raise limits.message_bytes and max_request_bytes" in output, output
 
     # This client reads only after it has sent everything.
     reply = fetch(door, "/q/q/", body=bytes(8 * MESSAGE_BYTES))
@@ -235,7 +235,7 @@ def test_a_body_above_the_limit_gets_413(rig, tmp_path):
 
     # The remedy works.
     rig.node.stop()
-    rig.node.extra["limits"] = {"message_bytes": 2 * MESSAGE_BYTES}
+    rig.node.extra.update(limits={"message_bytes": 2 * MESSAGE_BYTES}, max_request_bytes=2 * MESSAGE_BYTES)
     rig.node.start()
     wait_until("the large body passes", lambda: curl("--data-binary", f"@{tmp_path}/large", f"{door.url}/q/q/") == b"ok")
     assert len(server.requests()[-1].body) == MESSAGE_BYTES + 1
