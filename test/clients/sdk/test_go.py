@@ -4,7 +4,7 @@ import pytest
 
 from clients.programs import DOWNLOADS
 from harness import toolchains
-from harness.cluster import LONG_RESUME_MS
+from harness.cluster import LONG_RESUME_MS, SHORT_RESUME_MS
 from harness.common import run
 from harness.nats_wire import make_cluster
 
@@ -24,5 +24,6 @@ def test_vet():
 def test_cases(start, tmp_path, race):
     program = tmp_path / "cases"
     toolchains.go(TESTS, "test", f"-race={race}", "-vet=off", "-c", "-o", program, CGO_ENABLED="1" if race else "0")
-    node, = start(make_cluster(resume_ms=LONG_RESUME_MS)).nodes
+    policies = [{"match": "impatient-*", "resume_ms": SHORT_RESUME_MS}]
+    node, = start(make_cluster(resume_ms=LONG_RESUME_MS, queues={"policies": policies})).nodes
     run(program, "-test.timeout=5m", env={"RP_NATS": node.nats}, timeout=400)

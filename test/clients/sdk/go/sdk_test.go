@@ -562,7 +562,8 @@ func TestDeadlinesHoldWhileTheNodeIsFrozen(t *testing.T) {
 	}
 }
 
-// A worker that is closed during a job passes the job on, unless the job may run at most once.
+// A worker that is closed during a job passes the job on, unless the job may run at most once. The queues'
+// policy makes the node give up a worker soon.
 func TestAtMostOnceAfterClose(t *testing.T) {
 	requester := connect(t, os.Getenv("RP_NATS"))
 	interruptJob := func(queue string, options ...ringpost.WorkOption) error {
@@ -581,8 +582,8 @@ func TestAtMostOnceAfterClose(t *testing.T) {
 		client.Close()
 		return <-outcome
 	}
-	must(t, interruptJob("repeated"))
-	expect(t, interruptJob("at-most-once", ringpost.WithAtMostOnce()), ringpost.CodeWorkerLost, "")
+	must(t, interruptJob("impatient-repeated"))
+	expect(t, interruptJob("impatient-once", ringpost.WithAtMostOnce()), ringpost.CodeWorkerLost, "")
 }
 
 func TestAtMostOnceSurvivesADisconnectAndCanReject(t *testing.T) {
