@@ -130,10 +130,17 @@ def test_overload_gives_429_or_503(rig):
     rig.wait_jobs(1)
     rig.node.run_ctl("queue", "set", "q", "depth_max=2")
     rig.node.run_ctl("queue", "set", "nobody", "fail_fast=true")
-    too_late = Call(door, "/q/q/too-late")
+    patient = rig.door("--wait=1h", "--queue=nobody")
+    queued = Call(patient, "/q/q/queued")
     rig.wait_jobs(2)
-    expect_retry(fetch(door, "/q/q/full"), 429, "OVERLOADED")
-    expect_retry(fetch(door, "/q/nobody/"), 503, "NO_WORKER")
+    expect_retry(fetch(patient, "/q/q/full"), 429, "OVERLOADED")
+    expect_retry(fetch(patient, "/q/nobody/"), 503, "NO_WORKER")
+    queued.close()
+    rig.wait_jobs(1)
+
+    too_late = Call(door, "/q/q/too-late")
+    wait_until("the request is queued or has given up",
+               lambda: len(rig.ask("job", "list", "q")["jobs"]) == 2 or len(door.access_log()) == 3)
 
     # The relay refuses a request that has waited too long, unless the front door's own timer is first.
     time.sleep(2)
