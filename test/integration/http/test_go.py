@@ -9,7 +9,8 @@ pytestmark = DOWNLOADS
 
 def test_vet():
     toolchains.go(http_proxy.SOURCE, "vet", ".")
-    assert run("gofmt", "-l", http_proxy.SOURCE).stdout == ""
+    go_root = run(toolchains.GO, "env", "GOROOT", timeout=toolchains.FETCH_S).stdout.strip()
+    assert run(f"{go_root}/bin/gofmt", "-l", http_proxy.SOURCE).stdout == ""
 
 
 def test_units():
