@@ -3,12 +3,11 @@
 package main
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strconv"
 	"testing"
-	"testing/synctest"
-	"time"
 )
 
 func TestOnlyAStableAndValidChangeIsLoaded(t *testing.T) {
@@ -16,28 +15,28 @@ func TestOnlyAStableAndValidChangeIsLoaded(t *testing.T) {
 		number, err := strconv.Atoi(string(contents[0]))
 		return &number, err
 	}
-	synctest.Test(t, func(t *testing.T) {
-		path := filepath.Join(t.TempDir(), "number")
-		if _, err := watch(t.Context(), parse, path); err == nil {
-			t.Error("a missing file is accepted at the start")
+	// With a context that has ended, only the test polls.
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	path := filepath.Join(t.TempDir(), "number")
+	if _, err := watch(ctx, parse, path); err == nil {
+		t.Error("a missing file is accepted at the start")
+	}
+	must(t, os.WriteFile(path, []byte("1"), 0o600))
+	w, err := watch(ctx, parse, path)
+	must(t, err)
+	// Each step is followed by one poll. An empty content stands for a missing file.
+	for i, step := range []struct {
+		content   string
+		value     int
+		hasFailed bool
+	}{{"2", 1, false}, {"23", 1, false}, {"23", 23, false}, {"x", 23, false}, {"x", 23, true}, {"23", 23, true},
+		{"23", 23, false}, {"", 23, true}, {"4", 23, true}, {"4", 4, false}} {
+		must(t, os.WriteFile(path, []byte(step.content), 0o600))
+		if step.content == "" {
+			must(t, os.Remove(path))
 		}
-		must(t, os.WriteFile(path, []byte("1"), 0o600))
-		w, err := watch(t.Context(), parse, path)
-		must(t, err)
-		// Each step is followed by one poll. An empty content stands for a missing file.
-		for i, step := range []struct {
-			content   string
-			value     int
-			hasFailed bool
-		}{{"2", 1, false}, {"23", 1, false}, {"23", 23, false}, {"x", 23, false}, {"x", 23, true}, {"23", 23, true},
-			{"23", 23, false}, {"", 23, true}, {"4", 23, true}, {"4", 4, false}} {
-			must(t, os.WriteFile(path, []byte(step.content), 0o600))
-			if step.content == "" {
-				must(t, os.Remove(path))
-			}
-			time.Sleep(reloadInterval)
-			synctest.Wait()
-			expectEqual(t, "step "+strconv.Itoa(i), []any{*w.Load(), w.failure != ""}, []any{step.value, step.hasFailed})
-		}
-	})
+		w.poll()
+		expectEqual(t, "step "+strconv.Itoa(i), []any{*w.Load(), w.failure != ""}, []any{step.value, step.hasFailed})
+	}
 }
