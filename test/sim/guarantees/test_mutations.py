@@ -15,13 +15,18 @@ from harness.common import need_library, run
 from sim.guarantees.mutant import build_mutant
 
 SIMULATOR = "test/sim/guarantees/sim_guarantees"
+UNIT_TEST = "test/unit/durable/durable_behaviour_test"
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
+# The simulator needs many minutes to find the rarest faults, so one case of UNIT_TEST must fail instead.
+UNIT_CASES = {
+    "a replaced dispatcher answers an ack without a commit": "a_replaced_dispatcher_confirms_no_ack",
+    "a replicated queue shrinks to one copy before it is on disk": "a_replicated_queue_keeps_two_copies_until_it_is_on_disk",
+}
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
     "a follower reports changes before their sync": 991,
     "a commit ignores the new set while a swap is open": 1007,
-    "a replaced dispatcher answers an ack without a commit": 1648,
     "a copy outside the set takes over": 183,
     "a damaged copy keeps its incarnation": 183,
     "a failover forgets the deduplication window": 73,
@@ -29,7 +34,6 @@ LIKELY_SEEDS = {
     "a checkpoint deletes files before its commit is synced": 319,
     "a dispatcher drops a damaged message without asking the other copies": 382,
     "a put does not wait for a conversion": 432,
-    "a replicated queue shrinks to one copy before it is on disk": 11331,
     "a node that was cut off ignores a removal": 147,
     "a queue in use keeps its old definition": 240,
     "a queue ignores deliveries_max": 99,
@@ -242,7 +246,11 @@ def first_violation(mutant, guarantee, first, count):
                          ids=[re.sub(r"\W+", "_", mutation[1]) for mutation in MUTATIONS])
 def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
     need_library("raft")
-    mutant = build_mutant(SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
+    case = UNIT_CASES.get(fault)
+    mutant = build_mutant(UNIT_TEST if case else SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
+    if case:
+        assert f"[  FAILED  ] {case}" in run(mutant, case, status=1).stdout
+        return
     # A run of a single seed would print that seed's history.
     report = first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or first_violation(mutant, guarantee, 0, SEEDS)
     assert report

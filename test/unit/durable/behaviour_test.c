@@ -583,6 +583,19 @@ static void a_replicated_queue_moves_its_backlog_to_disk(void **state)
 	convert_to_disk(3, RP_QUEUE_REPLICATED);
 }
 
+static void a_replicated_queue_keeps_two_copies_until_it_is_on_disk(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 300);
+	persist.nodes[0].disk_latency_ns = 10 * SEC;
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK, 1});
+	cluster_run(c, 2 * SEC);
+	cluster_crash(c, 0);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(consume(1), 300);
+}
+
 static void a_put_after_a_change_waits_for_the_new_copies(void **state)
 {
 	prepare(3, RP_QUEUE_MEMORY);
@@ -1504,11 +1517,15 @@ static unsigned put_tiny(const char *queue, unsigned count)
 	return stored;
 }
 
-/* Gives neighbours different delays of about an hour. */
+/* No retry becomes due while retry_all() runs. */
+#define RETRY_DELAY_S 300
+
+/* Gives neighbours different delays of about RETRY_DELAY_S. */
 static void on_event_with_retry(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
-	const struct rp_queue_message_ref ref = {{1}, id, 3600000 + 1000 * (uint32_t)(id % 7)};
+	const struct rp_queue_message_ref ref = {
+		{1}, id, 1000 * (RETRY_DELAY_S + (uint32_t)(id % 7))};
 
 	if (deliveries == 0)
 		return;
@@ -1589,7 +1606,7 @@ static void a_full_disk_has_space_for_the_next_index(void **state)
 	for (unsigned round = 0; round < 3; round++) {
 		assert_int_equal(retry_all(";prefetch=200"), count);
 		cluster_unsubscribe(c, 0, "q", last_handle, RP_QUEUE_CLOSE_LEFT);
-		cluster_run(c, 3700 * SEC);
+		cluster_run(c, (RETRY_DELAY_S + 100) * SEC);
 	}
 }
 
@@ -1622,7 +1639,7 @@ static void a_handover_sends_every_delay_in_small_parts(void **state)
 	cluster_run(c, 20 * SEC);
 	assert_true(handover_frames > 5000 / 2 / c->work_max && handover_bytes_max < 4096);
 	assert_int_equal(received, 5000);
-	cluster_run(c, 3620 * SEC);
+	cluster_run(c, (RETRY_DELAY_S + 20) * SEC);
 	assert_int_equal(received, 2 * 5000);
 }
 
@@ -1903,6 +1920,7 @@ int main(int argc, char **argv)
 		TEST(a_memory_queue_moves_its_backlog_to_one_disk),
 		TEST(a_memory_queue_moves_its_backlog_to_three_disks),
 		TEST(a_replicated_queue_moves_its_backlog_to_disk),
+		TEST(a_replicated_queue_keeps_two_copies_until_it_is_on_disk),
 		TEST(a_put_after_a_change_waits_for_the_new_copies),
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
