@@ -55,7 +55,8 @@ def isolate(markers):
         return
     namespaces.enter_new_network()
     # Nodes start sooner without the drivers of physical devices. The fast tier starts them with all of the host's drivers.
-    if not markers & {"core", "all_drivers"} and glob.glob("/usr/lib/*/dpdk/pmds-*"):
+    has_all_drivers = markers & {"core", "all_drivers"} and "few_drivers" not in markers
+    if not has_all_drivers and glob.glob("/usr/lib/*/dpdk/pmds-*"):
         namespaces.sh(namespaces.only_drivers(*VIRTUAL_DRIVERS))
 
 

@@ -5,11 +5,12 @@ import pytest
 from clients import matrix
 from clients.programs import DOWNLOADS
 
-# The Rust library takes minutes to compile.
-MARKS = {"etcdctl": [], "python-etcd3": [], "python-etcd3gw": [], "rust": [*DOWNLOADS, pytest.mark.long]}
+# The full tier has etcdctl, the current Go library and one other library. The other clients are in the long tier.
+MARKS = {"etcdctl": [], "go-3.6": DOWNLOADS, "python-etcd3": [], "python-etcd3gw": [pytest.mark.long]}
+LONG = [*DOWNLOADS, pytest.mark.long]
 
 
-@pytest.mark.parametrize("client", [pytest.param(c, marks=MARKS.get(c, DOWNLOADS)) for c in matrix.CLIENTS])
+@pytest.mark.parametrize("client", [pytest.param(c, marks=MARKS.get(c, LONG)) for c in matrix.CLIENTS])
 def test_results_agree_with_etcd_and_with_the_page(client):
     column = matrix.run_client(client)
     assert matrix.faults(column) == []

@@ -5,13 +5,15 @@ Each language is installed with the commands of its README. Each requester submi
 language, and each etcd program processes messages. The SDK workers and the etcd programs that can resume must continue
 through the restarts.
 """
+import pytest
+
 from clients.programs import DOWNLOADS, Program, available, c_flags, sdk_python
 from harness import build, toolchains
 from harness.cluster import Cluster
 from harness.common import run, wait_until
 from harness.nats_wire import with_listeners
 
-pytestmark = DOWNLOADS
+pytestmark = [*DOWNLOADS, pytest.mark.long]
 
 EXAMPLES = build.ROOT / "docs/examples"
 WITH_JOBS, WITH_SDK, ETCD_RESUMES = {"python", "go", "node"}, {"python", "go"}, {"go", "node"}

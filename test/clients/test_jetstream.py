@@ -101,7 +101,8 @@ def through_failures(cluster, commands, enter):
         program.kill()
 
 
-@pytest.mark.parametrize("library", ["go", "python", "python-core", "node", pytest.param("rust", marks=pytest.mark.long)])
+@pytest.mark.parametrize("library", ["go", "python", "node",
+                                     *(pytest.param(name, marks=pytest.mark.long) for name in ("python-core", "rust"))])
 def test_library(start, library):
     command = LIBRARIES[library]()
     node, = start(make_cluster()).nodes
@@ -109,6 +110,7 @@ def test_library(start, library):
     assert node.stat("nats_protocol_errors") == 0
 
 
+@pytest.mark.long
 def test_cli(start):
     cli = nats_tool("nats")
     node, = start(make_cluster()).nodes

@@ -6,12 +6,14 @@ import json
 import random
 import time
 
+import pytest
+
 from clients.differences import SEED, differs, documented, nats_server, tolerated
 from clients.programs import DOWNLOADS
 from harness.common import wait_until
 from harness.nats_wire import API, MS, connect, make_cluster
 
-pytestmark = DOWNLOADS
+pytestmark = [*DOWNLOADS, pytest.mark.long]
 
 RANDOM_OPERATIONS = 3000
 STREAMS, CONSUMERS = ["A", "B"], ["v", "w"]

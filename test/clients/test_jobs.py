@@ -2,6 +2,8 @@
 """Runs a job through etcd keys between every requester and every worker of the folder jobs."""
 import itertools
 
+import pytest
+
 from clients.programs import DOWNLOADS, HERE, Program, available, c_flags, debian_python
 from harness import toolchains
 from harness.common import WAIT_S, run
@@ -27,6 +29,7 @@ def python(_):
     return debian_python("etcd3", "jobs/job.py")
 
 
+@pytest.mark.long
 def test_every_pair_of_languages(enter, tmp_path):
     programs = available({"c": c, "go": go, "node": node, "python": python}, tmp_path)
     server = enter(Ringpostd("--nats-listen="))

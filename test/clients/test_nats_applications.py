@@ -93,6 +93,7 @@ def wait_for_lines(workers, prefix, expected):
         line for worker in workers for line in worker.lines() if line.startswith(prefix)))
 
 
+@pytest.mark.long
 def test_cli(ends, spawn):
     near, far = ends
     program = nats_tool("nats")

@@ -9,12 +9,14 @@ import contextlib
 import itertools
 import random
 
+import pytest
+
 from clients.differences import SEED, differs, documented, nats_server, tolerated
 from clients.programs import DOWNLOADS
 from harness.common import wait_until
 from harness.nats_wire import Client, Closed, connect, frame, header_block, make_cluster
 
-pytestmark = DOWNLOADS
+pytestmark = [*DOWNLOADS, pytest.mark.long]
 
 RANDOM_OPERATIONS = 400
 PAYLOAD_BYTES = 1 << 20

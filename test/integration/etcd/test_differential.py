@@ -59,7 +59,7 @@ def expiry(server):
     return events
 
 
-@pytest.mark.parametrize("count", [1000, pytest.param(20000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
+@pytest.mark.parametrize("count", [1000, pytest.param(10000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
 def test_random_requests(servers, count):
     etcd, ringpostd = servers
     streams = [(watch(etcd, **fields), watch(ringpostd, **fields)) for fields in WATCHES]

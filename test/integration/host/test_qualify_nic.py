@@ -40,6 +40,7 @@ def having(rows, result):
     return {check for check, verdict in rows.items() if verdict[0] == result}
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_vhost(qualify, tmp_path):
     status, rows = qualify(VHOST)

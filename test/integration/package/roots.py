@@ -16,6 +16,9 @@ ENV = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UT
        **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy") or k == "GOPROXY"}}
 LOCAL_AUTHORITIES = "/usr/local/share/ca-certificates"
 
+# An optimized build takes three times as long, so only one release gets one.
+BUILD_SETTINGS = {"bookworm": "DPKG_DEB_COMPRESSOR_LEVEL=1 DEB_BUILD_OPTIONS=noopt", "trixie": "DPKG_DEB_COMPRESSOR_LEVEL=1"}
+
 # Runs the image's own command, without the chart.
 SERVE = r"""
 "$@" &
@@ -119,7 +122,7 @@ class Release:
             builder.copy_in([self.source], "/source")
             # The Go module proxy may have a certificate of a local authority.
             builder.copy_in(pathlib.Path(LOCAL_AUTHORITIES).glob("*.crt"), LOCAL_AUTHORITIES)
-            builder.run("cd /source; tar -xf source.tar; tools/package")
+            builder.run(f"cd /source; tar -xf source.tar; {BUILD_SETTINGS[self.suite]} tools/package")
             builder.install("lintian")
             builder.run("lintian --allow-root --fail-on error /source/build-packages/*.changes")
             shutil.copytree(builder.path / "source/build-packages", f"{output}.new", dirs_exist_ok=True)

@@ -14,6 +14,7 @@ PROGRAMS = {"tcp": "tcp_cost", "messages": "message_cost"}
 
 
 @pytest.mark.core
+@pytest.mark.few_drivers
 @pytest.mark.parametrize("program, what, mode, n", [
     pytest.param(program, what, mode, n, id=f"{layer}-{mode}")
     for layer, program in PROGRAMS.items() for what, (mode, n) in instructions.MODES[layer].items()])

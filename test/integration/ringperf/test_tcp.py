@@ -20,7 +20,8 @@ def ends(path, folder):
             ["--device", dialer, "--ipv4", "10.9.0.2/24", "--peer", "10.9.0.1", *options])
 
 
-@pytest.mark.parametrize("path", ["memif", "vhost", "kernel", pytest.param("vhost-offloads", marks=pytest.mark.long)])
+@pytest.mark.parametrize("path", ["vhost", "kernel",
+                                  *(pytest.param(name, marks=pytest.mark.long) for name in ("memif", "vhost-offloads"))])
 @pytest.mark.parametrize("mode, loads", [
     ("tcp-stream", [(64, 1), (16384, 1), (16384, 200)]),
     ("tcp-rr", [(64, 1), (5000, 4)]),
