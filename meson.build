@@ -45,16 +45,18 @@ add_project_arguments(cc.get_supported_arguments([
 	'-fstack-clash-protection',
 ]), '-Wformat', '-Werror=format-security', language: 'c')
 add_project_link_arguments(cc.get_supported_link_arguments(['-Wl,-z,relro', '-Wl,-z,now']), language: 'c')
+is_sanitized = get_option('b_sanitize') != 'none'
 # _FORTIFY_SOURCE requires optimization and hides calls from the sanitizers. A level from CFLAGS, CPPFLAGS or
 # the compiler's own defaults takes precedence.
-fortify = get_option('optimization') not in ['plain', '0'] and get_option('b_sanitize') == 'none'
+fortify = get_option('optimization') not in ['plain', '0'] and not is_sanitized
 if fortify and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
 	add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
-# A precompiled header loses the pragmas with which DPDK hides false warnings. Those warnings are in dead code, so
-# only an optimized build precompiles DPDK's headers.
 is_optimized = get_option('optimization') in ['2', '3']
+# A precompiled header loses the pragmas with which DPDK hides false warnings. Those warnings are in dead code, so
+# only an optimized build precompiles DPDK's headers, or a sanitizer build, which has false warnings anyway.
+precompiles_dpdk = is_optimized or is_sanitized
 # The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
 # less than the data plane, and compiles faster.
 control_plane_options = is_optimized ? ['optimization=1'] : []
@@ -133,6 +135,9 @@ endif
 dep_cmocka = declare_dependency(dependencies: [dependency('cmocka'), dep_test])
 # The time limit only ends a test that hangs, so it is far above the time of any test on a busy machine.
 unit_test = {'suite': 'unit', 'timeout': 600}
+# These tests move much data through mbufs, which the sanitizers slow down and cannot check. Only `tools/check --long`
+# runs them in the sanitizer build.
+bulk_test = unit_test + {'suite': ['unit', 'bulk']}
 # The programs and libraries that the Python tests need.
 test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, embed_library, client_library]
 dep_steady_clock = declare_dependency(dependencies: dep_threads,

@@ -8,7 +8,7 @@ ringperf_dependencies = [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_r
 ringperf_packets = static_library('ringperf_packets',
 	'conns.c', 'generator.c', 'host.c', 'mode_frames.c', 'mode_udp.c', 'nats.c', 'sum.c',
 	dependencies: ringperf_dependencies,
-	c_pch: is_optimized ? 'pch/dpdk.h' : [],
+	c_pch: precompiles_dpdk ? 'pch/dpdk.h' : [],
 )
 # The other code that runs during a measurement.
 ringperf_modes = static_library('ringperf_modes',

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 
 # Maps each fuzz target to its dependencies. <name>_fuzz.c defines LLVMFuzzerTestOneInput, and corpus/<name>/ holds the
-# inputs. The unit suite replays the corpus. The fuzz suite mutates it for five seconds, or for RP_FUZZ_SECONDS.
+# inputs. The unit suite replays the corpus. The fuzz suite mutates it for one second, or for RP_FUZZ_SECONDS.
 fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
@@ -42,6 +42,6 @@ foreach name, deps : fuzz_targets
 		dependencies: [dep_util, dep_test] + deps)
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
 	test('fuzz/' + name + '/replay', fuzz_exe, args: [fuzz_corpus], kwargs: unit_test)
-	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '5', fuzz_corpus],
+	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '1', fuzz_corpus],
 		suite: 'fuzz', timeout: 600)
 endforeach

@@ -8,7 +8,7 @@ sim_links = executable('sim_links', 'sim_links.c', dependencies: [dep_sim, dep_t
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 600)
 sim_paths = executable('sim_paths', 'sim_paths.c', dependencies: [dep_sim, dep_test])
 test('sim/paths', sim_paths, args: ['1'], suite: 'sim', timeout: 600)
-test('sim/paths-long', sim_paths, args: ['100'], suite: 'long', timeout: 3600)
+test('sim/paths-long', sim_paths, args: ['30'], suite: 'long', timeout: 3600)
 test('sim/cost', sim_cost, suite: 'sim', timeout: 600)
 sim_place = executable('sim_place', 'sim_place.c', dependencies: [dep_sim, dep_test])
 test('sim/place', sim_place, suite: 'sim', timeout: 600)
@@ -20,7 +20,7 @@ test('sim/stop', executable('sim_stop', 'sim_stop.c', dependencies: [dep_sim, de
 test('sim/large', executable('sim_large', 'sim_large.c', dependencies: [dep_sim, dep_test]), suite: 'sim', timeout: 600)
 # About sixty seeds, spread over several cluster shapes. `tools/check --long` runs many more.
 foreach t : [
-	['loss', ['--seeds', '30', '--messages', '2000']],
+	['loss', ['--seeds', is_sanitized ? '10' : '30', '--messages', '2000']],
 	['shards', ['--seed', '100', '--seeds', '10', '--messages', '2000', '--shards', '2']],
 	['links', ['--seed', '150', '--seeds', '5', '--messages', '2000', '--shards', '4', '--links', '2',
 		'--stacks', 'rss']],

@@ -38,7 +38,7 @@ lib_port = static_library('rp_port',
 		get_option('prefix') / get_option('datadir') / 'ringpost' / 'drivers-config'),
 	include_directories: [inc_lib, include_directories('.')],
 	dependencies: [dep_util, dep_dpdk, dep_yaml, dep_threads],
-	c_pch: is_optimized ? 'pch/dpdk.h' : [],
+	c_pch: precompiles_dpdk ? 'pch/dpdk.h' : [],
 )
 # Drivers are plugins, which find the interposed functions only in the dynamic symbol table of the
 # executable.

@@ -14,5 +14,6 @@ foreach folder : [
 	'rfc6191', 'rfc6298', 'rfc6528', 'rfc6582', 'rfc6675', 'rfc6928', 'rfc6937', 'rfc7323', 'rfc7661',
 	'rfc8257', 'rfc8985', 'rfc9293', 'rfc9406', 'rfc9438', 'wrap',
 ]
-	test('script/' + folder, script_runner, args: [meson.current_source_dir() / folder], kwargs: unit_test)
+	test('script/' + folder, script_runner, args: [meson.current_source_dir() / folder],
+		kwargs: folder == 'wrap' ? bulk_test : unit_test)
 endforeach

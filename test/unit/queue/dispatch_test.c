@@ -18,9 +18,10 @@
 #include <model/job_meta.h>
 #include <model/subject.h>
 
+#include "../../seeds.h"
 #include "cluster.h"
 
-#define SEEDS 60
+#define SEEDS SEEDS_OF_BUILD(60)
 #define REJECTED_JOBS_MAX 4
 #define STEPS 300
 #define CONSUMERS 10

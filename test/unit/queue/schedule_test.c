@@ -19,10 +19,11 @@
 #include <base/util/log.h>
 #include <queue/inspect.h>
 
+#include "../../seeds.h"
 #include "cluster.h"
 
 /* The environment variable SCHEDULE_SEEDS overrides this number. */
-#define SEEDS 200
+#define SEEDS SEEDS_OF_BUILD(200)
 #define STEPS 400
 #define CONSUMERS 4
 #define REJECTED_JOBS_MAX 4

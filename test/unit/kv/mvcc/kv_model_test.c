@@ -14,10 +14,11 @@
 #include <kv/mvcc/lease.h>
 #include <kv/mvcc/watch.h>
 
+#include "../../../seeds.h"
 #include "kv_model.h"
 
 #define WATCHERS 24
-#define SEEDS 12
+#define SEEDS SEEDS_OF_BUILD(12)
 #define STEPS 1500
 
 struct watcher {
