@@ -36,7 +36,7 @@ func (o *clusterOptions) addFlags(flags *pflag.FlagSet) {
 
 func (o *clusterOptions) check() error {
 	if (o.certFile == "") != (o.keyFile == "") {
-		return errors.New("--cert and --key need each other")
+		return errors.New("--cert and --key need each other, and are for the nodes; the options for clients are --keys and --tls-cert")
 	}
 	if o.user != "" && os.Getenv(passwordVariable) == "" {
 		return fmt.Errorf("--user needs a password; set the environment variable %s", passwordVariable)
@@ -57,7 +57,18 @@ func (o *clusterOptions) connect(ctx context.Context) (*ringpost.Client, error) 
 		}
 		options = append(options, ringpost.WithTLS(config))
 	}
-	return ringpost.ConnectWhenReady(ctx, o.servers, options...)
+	client, err := ringpost.ConnectWhenReady(ctx, o.servers, options...)
+	if errors.Is(err, nats.ErrAuthorization) {
+		return nil, o.errLogin()
+	}
+	return client, err
+}
+
+func (o *clusterOptions) errLogin() error {
+	if o.user == "" {
+		return fmt.Errorf("the nodes require the login of a user; give --user, and set the password in %s", passwordVariable)
+	}
+	return fmt.Errorf("the nodes refuse the login of the user %q; check --user, and the password in %s", o.user, passwordVariable)
 }
 
 func (o *clusterOptions) tlsConfig(ctx context.Context) (*tls.Config, error) {
@@ -75,7 +86,7 @@ func (o *clusterOptions) tlsConfig(ctx context.Context) (*tls.Config, error) {
 	if o.certFile != "" {
 		certificate, err := watchCertificate(ctx, o.certFile, o.keyFile)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("--cert and --key: %w", err)
 		}
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return certificate.Load(), nil

@@ -12,7 +12,7 @@ import (
 	"ringpost"
 )
 
-// The front door has these codes besides those of jobs.
+// The front door adds these codes to the codes of jobs.
 const (
 	codeUnauthenticated = "UNAUTHENTICATED"
 	codeNotFound        = "NOT_FOUND"
@@ -39,7 +39,7 @@ func refuse(status int, code, format string, arguments ...any) error {
 
 var errClientGone = &failure{statusClientGone, codeClientGone, "the client has left, or does not read"}
 
-// statusOfCode gives 429 or 503 only to jobs that have not run, so a client can repeat those safely.
+// statusOfCode gives 429 or 503 only to jobs that have not run, so a client can repeat such a request safely.
 var statusOfCode = map[string]int{
 	ringpost.CodeInvalidArgument:  http.StatusBadRequest,
 	ringpost.CodeOverloaded:       http.StatusTooManyRequests,

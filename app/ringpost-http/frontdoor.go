@@ -8,15 +8,17 @@ package main
 
 import (
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"ringpost"
 )
 
-// A frontDoor is the handler of `serve`. Its fields do not change while it serves.
+// A frontDoor is the handler of `serve`. No field changes after the first request.
 type frontDoor struct {
 	queues           map[string]bool
 	models           []model
@@ -93,7 +95,8 @@ func (x *exchange) route(target string) error {
 	if target == "/metrics" {
 		return refuse(http.StatusNotFound, codeNotFound, "the metrics have their own address; set one with --metrics")
 	}
-	return refuse(http.StatusNotFound, codeNotFound, "the path is unknown; use /q/QUEUE/PATH, /jobs/QUEUE or /v1/")
+	return refuse(http.StatusNotFound, codeNotFound,
+		"the path %.100q is unknown; use /q/QUEUE/PATH, /jobs/QUEUE, /v1/PATH or /healthz", x.request.URL.Path)
 }
 
 // routeToServer handles /q/QUEUE/PATH.
@@ -145,9 +148,17 @@ func (x *exchange) selectNamedQueue(segment string) error {
 	queue, err := url.PathUnescape(segment)
 	if err != nil || !x.door.queues[queue] {
 		return refuse(http.StatusNotFound, codeNotFound,
-			"this front door does not serve the queue %.100q; check the name, or add the queue with --queue", segment)
+			"this front door does not serve the queue %.100q; use one of %q, or add the queue with --queue", segment, x.someQueues())
 	}
 	return x.selectQueue(queue)
+}
+
+// someQueues returns the first few queues that the request's key may use.
+func (x *exchange) someQueues() []string {
+	const countMax = 10
+	queues := slices.Sorted(maps.Keys(x.door.queues))
+	queues = slices.DeleteFunc(queues, func(queue string) bool { return !x.key.mayUse(queue) })
+	return queues[:min(len(queues), countMax)]
 }
 
 func (x *exchange) selectQueue(queue string) error {

@@ -27,6 +27,8 @@ const (
 	checkTimeout      = 30 * time.Second
 	// A dying server closes its sockets one by one, so a check directly after a failed request could still connect.
 	pauseAfterFailure = 20 * time.Millisecond
+	// warningPause bounds the log, because the text of a cause can differ in every check.
+	warningPause = 3 * time.Second
 )
 
 var errNotChecked = errors.New("the server has not been checked yet")
@@ -43,6 +45,8 @@ type health struct {
 	mu       sync.Mutex
 	cause    error  // nil while the server is healthy
 	failures uint64 // of requests; a check that began before the latest failure proves nothing
+	warning  string // the cause that was logged last
+	warnedAt time.Time
 }
 
 func newHealth(s *server, path, queue string, slotCount int) *health {
@@ -72,7 +76,7 @@ func (h *health) set(cause error) {
 	previous := h.cause
 	h.cause = cause
 	hasChanged := (cause == nil) != (previous == nil) || previous == errNotChecked
-	if !hasChanged {
+	if !hasChanged && !h.isNewCause(cause) {
 		return
 	}
 	serverHealthy.WithLabelValues(h.queue).Set(numberOf(cause == nil))
@@ -82,8 +86,16 @@ func (h *health) set(cause error) {
 		slog.Info("the server is healthy; offering its slots")
 	} else {
 		_ = h.slots.Set(0)
-		slog.Warn("the server is not healthy; taking no jobs until a check succeeds", "cause", cause)
+		h.warning, h.warnedAt = cause.Error(), time.Now()
+		slog.Warn("the server is not healthy; taking no jobs until a check succeeds; if the server runs, check --to and --health",
+			"server", h.server.url, "cause", cause)
 	}
+}
+
+// isNewCause reports whether a server that stays unhealthy needs a further warning. A server that starts refuses
+// connections at first, and only a later cause shows that --health is wrong.
+func (h *health) isNewCause(cause error) bool {
+	return cause != nil && cause.Error() != h.warning && time.Since(h.warnedAt) > warningPause
 }
 
 // run checks the server until ctx ends.

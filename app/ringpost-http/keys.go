@@ -23,6 +23,7 @@ const (
 	secretBytesMin = 16
 	priorityMax    = 9
 	allQueues      = "*"
+	exampleEntry   = `- {name: acme, key: KEY, queues: ["*"], group: acme, priorities: [0]}`
 )
 
 // keyFields are the fields in which clients send a key. With --keys, no worker gets any of them.
@@ -37,7 +38,7 @@ type apiKey struct {
 	Secret string   `yaml:"key"`
 	Group  string   `yaml:"group"`
 	Queues []string `yaml:"queues"`
-	// Priorities are those that a request may choose, and the first is the default. Without any, the queue's applies.
+	// A request may choose one of these priorities, and the first is the default. An empty list leaves the queue's default.
 	Priorities []int `yaml:"priorities"`
 }
 
@@ -57,8 +58,8 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 		return nil, errors.New("the file is empty; write [] to refuse all clients")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s is invalid; the file must be a list of entries with name, key, queues, and optionally group and priorities",
-			cmp.Or(lineOfError.FindString(err.Error()), "the YAML"))
+		return nil, fmt.Errorf("%s is invalid; the file must be a list of entries such as: %s",
+			cmp.Or(lineOfError.FindString(err.Error()), "the YAML"), exampleEntry)
 	}
 	if decoder.Decode(new(yaml.Node)) != io.EOF {
 		return nil, errors.New("the file has several YAML documents; put all entries into one list")
@@ -81,7 +82,7 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 // complete validates an entry, and fills in its default.
 func (k *apiKey) complete() error {
 	if k == nil || k.Name == "" {
-		return errors.New("name is missing")
+		return fmt.Errorf("name is missing; write an entry such as: %s", exampleEntry)
 	}
 	k.Group = cmp.Or(k.Group, k.Name)
 	isInvalidPriority := func(priority int) bool { return priority < 0 || priority > priorityMax }

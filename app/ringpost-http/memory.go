@@ -3,8 +3,8 @@
 // This file bounds the memory of requests, and the time that a client may take for a body.
 //
 // A job's data is one message, so the front door reads a whole body before it submits the job. Memory is charged as the
-// bytes arrive. An API key may grow only while it has less than what is still free, so one key gets at most half of the
-// memory, and a key that has little always finds some.
+// bytes arrive. The share of an API key may grow only while that share is below the free memory. One key therefore gets
+// at most half of the memory, and a key with a small share always finds space.
 
 package main
 

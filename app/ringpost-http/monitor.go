@@ -83,7 +83,7 @@ func (m *monitor) start(running context.Context) error {
 	}
 	listener, err := net.Listen("tcp", m.address)
 	if err != nil {
-		return fmt.Errorf("--metrics: %w; choose another address", err)
+		return fmt.Errorf("--metrics: %w; choose another address, such as localhost:9101", err)
 	}
 	promauto.NewGaugeFunc(prometheus.GaugeOpts{Name: metricPrefix + "connected", Help: "1 while the process is connected to a node"},
 		func() float64 { return numberOf(m.isConnected()) })

@@ -83,7 +83,8 @@ func (c *serveCommand) addFlags(flags *pflag.FlagSet) {
 func (c *serveCommand) check(arguments []string) error {
 	switch {
 	case len(arguments) > 0:
-		return fmt.Errorf("serve takes no argument; name a queue with --queue %s", arguments[0])
+		return fmt.Errorf("serve takes no argument; if %[1]q is a queue, write --queue %[1]s; --access-log takes only =true or =false",
+			arguments[0])
 	case len(c.queues) == 0 && len(c.models) == 0:
 		return errors.New("serve needs at least one --queue or --model")
 	case (c.certFile == "") != (c.keyFile == ""):
@@ -168,7 +169,7 @@ func (c *serveCommand) newServer(ctx context.Context) (*http.Server, error) {
 	if c.keysFile != "" {
 		keys, err := watch(ctx, parseKeys, c.keysFile)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("--keys: %w", err)
 		}
 		c.door.keys = keys
 	}
@@ -189,7 +190,7 @@ func (c *serveCommand) newServer(ctx context.Context) (*http.Server, error) {
 	if c.certFile != "" {
 		certificate, err := watchCertificate(ctx, c.certFile, c.keyFile)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
 		}
 		server.TLSConfig = &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return certificate.Load(), nil

@@ -26,7 +26,7 @@ type socket struct {
 	in, out *direction
 }
 
-// A direction makes one kind of system call. The arguments and results are fields, because a closure would be allocated.
+// A direction makes either the reads or the writes of a socket. The arguments and results are fields, because a closure would be allocated.
 type direction struct {
 	name  string
 	call  uintptr

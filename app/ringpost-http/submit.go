@@ -39,7 +39,7 @@ func (x *exchange) awaitNode() (*ringpost.Client, error) {
 	for !x.door.monitor.isConnected() {
 		if time.Since(x.startedAt) > nodePatience {
 			return nil, refuse(http.StatusServiceUnavailable, ringpost.CodeUnavailable,
-				"the front door reaches no Ringpost node; try again later")
+				"the front door reaches no Ringpost node; try again later, and check that ringpostd runs at the address of --servers")
 		}
 		if !sleep(x.request.Context(), nodePollInterval) {
 			return nil, errClientGone
@@ -80,7 +80,7 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 			return errClientGone
 		}
 		if err != nil {
-			return err
+			return x.explain(err)
 		}
 		if err := deliver(chunk); err != nil {
 			return err
@@ -88,6 +88,15 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		x.beginWait()
 	}
 	return nil
+}
+
+// explain adds the queue and a remedy to a missed deadline, which is all that a client learns of a queue without workers.
+func (x *exchange) explain(err error) error {
+	f := failureOf(err)
+	if f.code != ringpost.CodeDeadlineExceeded {
+		return err
+	}
+	return refuse(f.status, f.code, "%s; check that queue %q has enough workers, or raise Ringpost-Timeout-Ms or --timeout", f.message, x.queue)
 }
 
 // readPlain makes a job for an SDK worker.

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/url"
 	"os"
 
@@ -54,7 +55,7 @@ func (c *workCommand) addFlags(flags *pflag.FlagSet) {
 
 func (c *workCommand) check(arguments []string) error {
 	if len(arguments) != 1 {
-		return errors.New("work needs the name of one queue")
+		return fmt.Errorf("work needs the name of one queue as its only argument, but has %q", arguments)
 	}
 	c.queue = arguments[0]
 	if err := checkName("queue name", c.queue); err != nil {
@@ -89,8 +90,12 @@ func parseServerURL(text string) (*url.URL, error) {
 	if err != nil || address.Hostname() == "" || defaultPorts[address.Scheme] == "" {
 		return nil, errors.New("--to must be a URL such as http://127.0.0.1:7860 or https://HOST:PORT")
 	}
+	if _, err := net.LookupPort("tcp", address.Port()); err != nil {
+		return nil, fmt.Errorf("--to has the port %s, but a port is at most 65535", address.Port())
+	}
 	hasPath := address.Path != "" && address.Path != "/"
-	if hasPath || address.User != nil || address.RawQuery != "" || address.Fragment != "" {
+	hasSuffix := address.RawQuery != "" || address.Fragment != ""
+	if hasPath || hasSuffix || address.User != nil {
 		return nil, fmt.Errorf("--to takes no path, query or login, because each request has its own; use %s://%s",
 			address.Scheme, address.Host)
 	}

@@ -100,7 +100,10 @@ func ConnectWhenReady(ctx context.Context, servers string, options ...ConnectOpt
 	client, err := connect(ctx, servers, options, func(err error, haveAllFailed bool) bool {
 		isFutile = isFutile || isPermanent(err)
 		if haveAllFailed && !isFutile {
-			warning.Do(func() { slog.Warn("ringpost: cannot connect; still trying", "error", err) })
+			warning.Do(func() {
+				slog.Warn("ringpost: cannot connect; still trying; check that ringpostd listens there (nats.listen)",
+					"servers", urlLogin.ReplaceAllString(cmp.Or(servers, DefaultServer), ""), "error", err)
+			})
 		}
 		return !isFutile
 	})

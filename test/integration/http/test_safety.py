@@ -13,7 +13,7 @@ import pytest
 
 from clients.programs import DOWNLOADS
 from harness.cluster import Cluster
-from harness.common import WAIT_S, wait_until
+from harness.common import WAIT_S, run, wait_until
 from harness.nats_wire import PASSWORD, with_auth, with_listeners
 from integration.http.rig import (FLOOD, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Rig, Script, chunk, curl, fetch,
                                   read_until, replace_file, start_curl, tls_options, whole)
@@ -49,7 +49,9 @@ def check_keys_are_required(door):
 def check_permissions(door):
     for target in ("/q/private/", "/q/%70rivate/", "/jobs/private", "/v1/completions"):
         assert fetch(door, target, key("alice"), '{"model": "large"}').error == (403, "PERMISSION_DENIED")
-    assert fetch(door, "/q/unserved/", key("bob")).error == (404, "NOT_FOUND")
+    for name, queues in [("alice", '["q"]'), ("bob", '["private" "q"]')]:
+        reply = fetch(door, "/q/unserved/", key(name))
+        assert reply.error == (404, "NOT_FOUND") and f"use one of {queues}" in reply.message
     for name, models in [("alice", ["q"]), ("bob", ["q", "large"])]:
         assert [model["id"] for model in json.loads(fetch(door, "/v1/models", key(name)).body)["data"]] == models
     assert fetch(door, "/v1/models/large", key("alice")).status == 404
@@ -135,6 +137,9 @@ def test_tls_and_logins(enter, program, start, ca):
     assert curl("--cacert", ca.cert, f"{door.url}/q/q/") == b"ok"
     assert fetch(door, "/q/q/plain").status == 400
     assert len(server.requests()) == 1
+    refused = run(program, "work", "q", f"--to={server.url}", f"--servers={rig.node.nats}", *login, status=1,
+                  env={"RINGPOST_PASSWORD": "wrong", "GORACE": "atexit_sleep_ms=0"})
+    assert 'refuse the login of the user "root"' in refused.stderr
 
     ca.sign("door", certificate, "DNS:renewed")
     renewed = ["--cacert", ca.cert, "--connect-to", f"::{door.address}", "https://renewed/healthz"]

@@ -46,6 +46,8 @@ def test_mistakes_on_the_command_line_have_a_remedy(program, tmp_path):
             (["serve", "--model=org/name"], 2, "--model org/name=QUEUE"), (["serve", "--queue=q", "--origin=*"], 2, "one scheme"),
             (["serve", "--queue=q", "--tls-cert=a"], 2, "--tls-key"), (["serve", "--queue=q", "--user=a"], 2, "PASSWORD"),
             (["serve", "--queue=q", f"--keys={tmp_path}/none"], 1, "no such file"), (["work", "q"], 2, "--to http://"),
+            (["serve", "--queue=q", "--access-log", "a.log"], 2, "only =true or"), (["work", "q", f"{to}00000"], 2, "65535"),
+            (["work", "--queue=q", to], 2, "work QUEUE --to URL"), (["serve", "--queue=q", "--key=a"], 2, "--keys"),
             (["work", "q", f"{to}/v1"], 2, "takes no path"), (["work", "q", to, "--slots=0"], 2, "from 1 to"),
             (["work", "q", to, "--health=http://a/"], 2, "begin with a slash"), (["work", "q", to, "--servers=a:b"], 1, "URL")]:
         assert text in run(program, *arguments, status=status, env={"GORACE": "atexit_sleep_ms=0"}).stderr, arguments
@@ -185,7 +187,8 @@ def test_each_outcome_of_a_job_has_a_status(rig):
                          "NO_WORKER": 503, "UNAVAILABLE": 503, "DEADLINE_EXCEEDED": 504}.items():
         for target in ("/q/q/", "/jobs/q"):
             reply = answer("error.ID.0", f"{code}\nthe reason", target)
-            assert (reply.error, reply.message) == ((status, code), "the reason")
+            assert reply.error == (status, code) and reply.message.startswith("the reason")
+            assert ('queue "q" has enough workers' in reply.message) == (status == 504)
             assert ("Retry-After" in reply.fields) == (status in (429, 503))
     expect_retry(answer("reject.ID", "not here"), 503, "REJECTED")
 
@@ -206,6 +209,7 @@ def test_a_front_door_without_a_node(rig):
     server, door = rig.server(), rig.door()
     orphan = rig.enter(FrontDoor(rig.program, f"127.0.0.1:{free_port()}", "--queue=q").unready())
     orphan.wait_log("listening")
+    orphan.wait_log("check that ringpostd listens there")
     refused = Call(orphan, "/q/q/")
     assert (fetch(orphan, "/healthz").status, fetch(orphan, "/readyz").status) == (200, 503)
 

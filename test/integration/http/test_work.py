@@ -60,7 +60,11 @@ def test_slots_are_offered_only_while_the_server_is_healthy(rig, freeze):
     server.kill()
     waiting = check_request_waits_for_recovery("/dead")
     assert server.relay.probe("/healthz")[0] == 200
+    # The log shows a new cause, although the server has not been healthy in between.
+    (server.dir / "sick").touch()
     server.start()
+    wait_until("the log has the new cause", lambda: server.relay.log_text().count("status 503") > 1)
+    (server.dir / "sick").unlink()
     assert waiting.reply().result == OK
     assert server.targets() == ["/running", "/sick", "/frozen", "/dead"]
 
