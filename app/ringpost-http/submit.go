@@ -79,8 +79,14 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		if err != nil && x.request.Context().Err() != nil {
 			return errClientGone
 		}
+		// The SDK's reason for its own deadline names neither the queue nor a remedy.
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
+			return refuse(http.StatusGatewayTimeout, ringpost.CodeDeadlineExceeded,
+				"queue %q has not completed the request within %v; check its workers, or raise Ringpost-Timeout-Ms or --timeout",
+				x.queue, job.timeout)
+		}
 		if err != nil {
-			return x.explain(err)
+			return err
 		}
 		if err := deliver(chunk); err != nil {
 			return err
@@ -88,15 +94,6 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		x.beginWait()
 	}
 	return nil
-}
-
-// explain adds the queue and a remedy to a missed deadline, which is all that a client learns of a queue without workers.
-func (x *exchange) explain(err error) error {
-	f := failureOf(err)
-	if f.code != ringpost.CodeDeadlineExceeded {
-		return err
-	}
-	return refuse(f.status, f.code, "%s; check that queue %q has enough workers, or raise Ringpost-Timeout-Ms or --timeout", f.message, x.queue)
 }
 
 // readPlain makes a job for an SDK worker.

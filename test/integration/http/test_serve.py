@@ -169,7 +169,8 @@ def test_a_deadline_gives_504(rig):
     with pytest.raises(http.client.IncompleteRead):
         check_deadline(server, door, "begun", STREAM, GATE, LAST_CHUNK).read()
     for target in ("/q/nobody/", "/jobs/nobody"):
-        assert fetch(hasty, target, body=b"").error == (504, "DEADLINE_EXCEEDED")
+        reply = fetch(hasty, target, body=b"")
+        assert reply.error == (504, "DEADLINE_EXCEEDED") and re.search('queue "nobody"|passed before it completed', reply.message)
         assert fetch(hasty, target, {"Ringpost-Timeout-Ms": "101"}, b"").error == (400, "INVALID_ARGUMENT")
     rig.node.run_ctl("queue", "set", "q", "job_ttl_ms=100", "paused=true")
     assert fetch(door, "/jobs/q", body=b"").error == (504, "DEADLINE_EXCEEDED")
@@ -187,8 +188,7 @@ def test_each_outcome_of_a_job_has_a_status(rig):
                          "NO_WORKER": 503, "UNAVAILABLE": 503, "DEADLINE_EXCEEDED": 504}.items():
         for target in ("/q/q/", "/jobs/q"):
             reply = answer("error.ID.0", f"{code}\nthe reason", target)
-            assert reply.error == (status, code) and reply.message.startswith("the reason")
-            assert ('queue "q" has enough workers' in reply.message) == (status == 504)
+            assert (reply.error, reply.message) == ((status, code), "the reason")
             assert ("Retry-After" in reply.fields) == (status in (429, 503))
     expect_retry(answer("reject.ID", "not here"), 503, "REJECTED")
 
