@@ -63,8 +63,7 @@ func (job *submission) set(attribute, value string, key *apiKey) error {
 	case "Timeout-Ms":
 		return job.setTimeout(value)
 	case "Affinity":
-		job.options = append(job.options, ringpost.WithAffinity(value))
-		return nil
+		return job.setAffinity(value, key)
 	default:
 		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
 			"the header %s%.100s is unknown; use Ringpost-Priority, -Group, -Affinity or -Timeout-Ms", attributePrefix, attribute)
@@ -89,6 +88,15 @@ func (job *submission) setGroup(group string, key *apiKey) error {
 		return refuse(http.StatusForbidden, ringpost.CodePermissionDenied, "the API key decides the group; remove Ringpost-Group")
 	}
 	job.options = append(job.options, ringpost.WithGroup(group))
+	return nil
+}
+
+func (job *submission) setAffinity(value string, key *apiKey) error {
+	if !key.MayUseAffinity {
+		return refuse(http.StatusForbidden, ringpost.CodePermissionDenied,
+			"the API key %q may not choose a server; remove Ringpost-Affinity, or ask for a key with 'affinity: true'", key.Name)
+	}
+	job.options = append(job.options, ringpost.WithAffinity(value))
 	return nil
 }
 

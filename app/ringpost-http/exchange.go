@@ -43,11 +43,9 @@ type exchange struct {
 	relayed       *responseHead
 }
 
-func (x *exchange) isHTTP2() bool { return x.request.ProtoMajor == 2 }
-
 // isUploadPending reports whether the connection still carries a part of the request's body.
 func (x *exchange) isUploadPending() bool {
-	return x.request.ContentLength != 0 && !x.hasReadBody && !x.isHTTP2()
+	return x.request.ContentLength != 0 && !x.hasReadBody
 }
 
 // beginWrite limits the time of the next write. The calls fail only on a closed connection, which the write reports.
@@ -56,14 +54,6 @@ func (x *exchange) beginWrite() {
 	if now.Sub(x.deadlineSetAt) > deadlineSlack {
 		x.deadlineSetAt = now
 		_ = x.controller.SetWriteDeadline(now.Add(writeTimeout))
-	}
-}
-
-// beginWait precedes a wait for the worker. In HTTP/2, a write deadline would end the stream even while nothing is written.
-func (x *exchange) beginWait() {
-	if x.isHTTP2() {
-		x.deadlineSetAt = time.Time{}
-		_ = x.controller.SetWriteDeadline(time.Time{})
 	}
 }
 

@@ -25,12 +25,13 @@ type frontDoor struct {
 	keys             *watched[keyring] // nil if anybody may send requests
 	origins          *origins
 	timeout, waitMax time.Duration // The timeout is 0 by default.
-	memory           *memory
+	memory, backlogs *memory       // for requests, and for the responses that clients have not read
 	monitor          *monitor
 	accessLog        slog.Handler // nil if the log is off
 }
 
 func (d *frontDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r.Trailer = nil // One field can announce thousands of trailers, which would stay in memory.
 	switch r.URL.Path {
 	case "/healthz":
 		d.monitor.serveLiveness(w, r)
@@ -43,6 +44,9 @@ func (d *frontDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (x *exchange) serve() error {
+	if len(x.request.Header) > fieldsMax {
+		return errTooManyFields
+	}
 	var err error
 	x.origin, err = x.door.origins.check(x.request)
 	if err != nil {
@@ -57,11 +61,13 @@ func (x *exchange) serve() error {
 		return err
 	}
 
+	conn := connectionOf(x.request)
 	defer func() { x.door.memory.give(x.key.Name, x.charged) }()
-	if err := x.charge(x.door.memory.requestCost); err != nil {
+	if err := x.charge(max(x.door.memory.requestCost, int64(headCopies*conn.headBytes)), shareOfKey); err != nil {
 		return err
 	}
-	conn := connectionOf(x.request)
+	endBacklog := x.chargeBacklog(conn.socket)
+	defer endBacklog()
 	conn.protect()
 	defer conn.unprotect()
 	return x.route(targetOf(x.request))

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"regexp"
 	"slices"
@@ -40,10 +41,12 @@ type apiKey struct {
 	Queues []string `yaml:"queues"`
 	// A request may choose one of these priorities, and the first is the default. An empty list leaves the queue's default.
 	Priorities []int `yaml:"priorities"`
+	// With affinity, a client could aim failing requests at one healthy server after the other, and so have them ejected.
+	MayUseAffinity bool `yaml:"affinity"`
 }
 
 // anonymous stands for every client of a front door without keys. Such a client chooses its own group and priority.
-var anonymous = &apiKey{Queues: []string{allQueues}}
+var anonymous = &apiKey{Queues: []string{allQueues}, MayUseAffinity: true}
 
 // A keyring finds keys by the hashes of their secrets, so the time of a lookup reveals nothing about a secret.
 type keyring map[[sha256.Size]byte]*apiKey
@@ -125,5 +128,8 @@ func (ring keyring) authenticate(header http.Header) (*apiKey, error) {
 		return nil, refuse(http.StatusUnauthorized, codeUnauthenticated,
 			"the API key is missing or unknown; send the header 'Authorization: Bearer KEY'")
 	}
+	// Some clients repeat their key in the field of another vendor.
+	hasSecret := func(value string) bool { return strings.Contains(value, key.Secret) }
+	maps.DeleteFunc(header, func(_ string, values []string) bool { return slices.ContainsFunc(values, hasSecret) })
 	return key, nil
 }

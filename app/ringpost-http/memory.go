@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file bounds the memory of requests, and the time that a client may take for a body.
+// This file bounds the memory of requests and unread responses, and the time that a client may take for a body.
 //
 // A job's data is one message, so the front door reads a whole body before it submits the job. Memory is charged as the
 // bytes arrive. The share of an API key may grow only while that share is below the free memory. One key therefore gets
@@ -22,6 +22,15 @@ import (
 const (
 	// requestBytes covers the goroutines, the buffers and the header of a request.
 	requestBytes = 64 << 10
+	// headCopies is the memory for each byte of a large header, which is parsed, copied and encoded.
+	headCopies = 4
+	// backlogBytes is about what the SDK keeps of a response before the worker has paused.
+	backlogBytes = 1 << 20
+	// A key can get one part in shareOfKey of the memory.
+	shareOfKey = 2
+	// Large bodies get less, because they also wait in a queue, which takes 256 MiB from all keys together by default.
+	shareOfLargeBodies = 8
+	largeBodyBytes     = 32 << 10
 	// firstBodyBytes is the first size of a body's buffer, which then doubles.
 	firstBodyBytes = 16 << 10
 	// A body has headerTimeout, and one further second for each of these amounts that has arrived.
@@ -44,13 +53,13 @@ func newMemory(bytes int64, connectionLimit int, isShared bool) *memory {
 }
 
 // take charges an owner, and reports whether the bytes fit.
-func (m *memory) take(owner string, bytes int64) bool {
+func (m *memory) take(owner string, bytes, share int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if bytes > m.free {
 		return false
 	}
-	if m.isShared && m.used[owner] >= m.free {
+	if m.isShared && m.used[owner]*(share-1) >= m.free {
 		return false
 	}
 	m.free -= bytes
@@ -69,13 +78,31 @@ func (m *memory) give(owner string, bytes int64) {
 }
 
 // charge takes memory until the end of the exchange.
-func (x *exchange) charge(bytes int64) error {
-	if !x.door.memory.take(x.key.Name, bytes) {
+func (x *exchange) charge(bytes, share int64) error {
+	if !x.door.memory.take(x.key.Name, bytes, share) {
 		return refuse(http.StatusTooManyRequests, ringpost.CodeOverloaded,
 			"the front door has too many requests of this client; try again later, or raise its --memory-mib")
 	}
 	x.charged += bytes
 	return nil
+}
+
+// chargeBacklog charges the response from the first write that must wait for the client, until `end` is called. That
+// write fails if the memory is used up. The account is not that of requests, so an overload aborts no response.
+func (x *exchange) chargeBacklog(s *socket) (end func()) {
+	isCharged := false
+	s.setMayWait(func() bool {
+		if !isCharged {
+			isCharged = x.door.backlogs.take(x.key.Name, backlogBytes, shareOfKey)
+		}
+		return isCharged
+	})
+	return func() {
+		s.setMayWait(nil)
+		if isCharged {
+			x.door.backlogs.give(x.key.Name, backlogBytes)
+		}
+	}
 }
 
 // readBody returns the prefix, followed by the request's body. The body may have up to `limit` bytes.
@@ -97,7 +124,11 @@ func (x *exchange) readBody(prefix []byte, limit int) ([]byte, error) {
 	for {
 		if len(data) == cap(data) {
 			capacity := min(max(2*len(data), len(data)+firstBodyBytes), capacityMax)
-			if err := x.charge(int64(capacity - len(data))); err != nil {
+			share := int64(shareOfKey)
+			if len(data)-len(prefix) >= largeBodyBytes {
+				share = shareOfLargeBodies
+			}
+			if err := x.charge(int64(capacity-len(data)), share); err != nil {
 				return nil, err
 			}
 			data = append(make([]byte, 0, capacity), data...)

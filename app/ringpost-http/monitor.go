@@ -21,7 +21,11 @@ import (
 	"ringpost"
 )
 
-const monitorTimeout = 10 * time.Second
+const (
+	monitorTimeout = 10 * time.Second
+	// monitorConnectionsMax keeps the clients of the metrics from taking the descriptors of requests.
+	monitorConnectionsMax = filesReserved / 4
+)
 
 // The buckets reach from 1 ms to about 9 minutes.
 var secondsBuckets = prometheus.ExponentialBuckets(0.001, 2, 20)
@@ -92,7 +96,8 @@ func (m *monitor) start(running context.Context) error {
 	mux.HandleFunc("GET /healthz", m.serveLiveness)
 	mux.HandleFunc("GET /readyz", m.serveReadiness)
 	server := &http.Server{Handler: mux, ReadTimeout: monitorTimeout, WriteTimeout: monitorTimeout, MaxHeaderBytes: headerBytesMax}
-	go func() { slog.Error("the listener for metrics has failed", "error", server.Serve(listener)) }()
+	all := &connections{Listener: listener, limit: monitorConnectionsMax}
+	go func() { slog.Error("the listener for metrics has failed", "error", all.serve(server)) }()
 	slog.Info("serving metrics", "address", listener.Addr().String())
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"mime"
 	"mime/multipart"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -83,6 +84,9 @@ func (x *exchange) routeByModel(target string) error {
 	if err != nil {
 		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "%v; a request under /v1/ needs one model, in JSON or in a form", err)
 	}
+	if namesOtherModel(x.request.URL.RawQuery, name) {
+		return refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument, "the query and the body name different models")
+	}
 	selected, exists := findModel(x.door.models, name)
 	if !exists {
 		return errUnknownModel(name)
@@ -122,13 +126,16 @@ func (x *exchange) serveModels(name string) error {
 }
 
 // modelOf returns the model that a body names. Servers differ in which of two models they take, and in whether they
-// ignore the case of a name, so a body with several candidates is refused.
+// ignore the case of a name or the content type, so a body with several candidates or readings is refused.
 func modelOf(header http.Header, body []byte) (string, error) {
 	if encoding := header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return "", errors.New("the body is compressed")
 	}
 	if len(header["Content-Type"]) > 1 {
 		return "", errors.New("the request has several content types")
+	}
+	if strings.Contains(strings.ToLower(header.Get("Content-Type")), "boundary*") {
+		return "", errors.New("the form's boundary is encoded")
 	}
 	// Any other type counts as JSON, because curl sends JSON as a form by default.
 	mediaType, parameters, _ := mime.ParseMediaType(header.Get("Content-Type"))
@@ -145,7 +152,26 @@ func modelOf(header http.Header, body []byte) (string, error) {
 	if len(names) != 1 {
 		return "", fmt.Errorf("the body names %d models", len(names))
 	}
+	isQuery := strings.Contains(strings.ToLower(header.Get("Content-Type")), "urlencoded")
+	if isQuery && namesOtherModel(string(body), names[0]) {
+		return "", errors.New("the body names another model if it is read as a form")
+	}
 	return names[0], nil
+}
+
+// namesOtherModel reports whether a query, or a form in the same syntax, has a model besides the given one.
+func namesOtherModel(query, name string) bool {
+	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' || r == ';' }) {
+		member, value, hasValue := strings.Cut(pair, "=")
+		member, _ = url.QueryUnescape(member)
+		if !hasValue || !strings.EqualFold(member, modelMember) {
+			continue
+		}
+		if value, _ = url.QueryUnescape(value); value != name {
+			return true
+		}
+	}
+	return false
 }
 
 // ignored is a JSON value that is checked, but not stored.
@@ -177,11 +203,19 @@ func modelsInJSON(body []byte) ([]string, error) {
 		}
 		names = append(names, name)
 	}
+	// A form could follow the object.
+	if string(bytes.TrimSpace(body[decoder.InputOffset():])) != "}" {
+		return nil, errSyntax
+	}
 	return names, nil
 }
 
 func modelsInForm(body []byte, boundary string) ([]string, error) {
 	errSyntax := errors.New("the multipart form is malformed")
+	// A JSON object could precede the first part.
+	if !bytes.HasPrefix(bytes.TrimSpace(body), []byte("--"+boundary)) {
+		return nil, errSyntax
+	}
 	reader := multipart.NewReader(bytes.NewReader(body), boundary)
 	var names []string
 	for {
@@ -190,6 +224,9 @@ func modelsInForm(body []byte, boundary string) ([]string, error) {
 			return names, nil
 		}
 		if err != nil {
+			return nil, errSyntax
+		}
+		if !hasOneName(part) {
 			return nil, errSyntax
 		}
 		if !strings.EqualFold(part.FormName(), modelMember) {
@@ -202,4 +239,14 @@ func modelsInForm(body []byte, boundary string) ([]string, error) {
 		}
 		names = append(names, string(name))
 	}
+}
+
+// hasOneName reports whether all servers find the same name for a part. Only some know the syntax name*=.
+func hasOneName(part *multipart.Part) bool {
+	dispositions := part.Header["Content-Disposition"]
+	if len(dispositions) != 1 || part.FormName() == "" {
+		return false
+	}
+	text := strings.ToLower(dispositions[0])
+	return strings.Count(text, "name*") == strings.Count(text, "filename*")
 }

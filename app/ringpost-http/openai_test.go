@@ -15,6 +15,8 @@ var modelsOfJSON = map[string]string{
 	` {"x":{"model":"b"},"y":["model",1e999],"mod\u0065l" : "a\/b"} `: "a/b",
 	`{"model":"a","model":"b"}`:                                       "",
 	`{"model":"a","MODEL":"b"}`:                                       "",
+	`{"model":"a"} --b`:                                               "",
+	`{"model":"a","x":"&m%6fdel=b&"}`:                                 "",
 	`{"model":["a"]}`:                                                 "",
 	`{"model":"a","x":}`:                                              "",
 	`{"x":"a"}`:                                                       "",
@@ -39,10 +41,13 @@ func TestTheModelInAForm(t *testing.T) {
 		return "--b\r\nContent-Disposition: form-data; name=\"" + name + "\"\r\n\r\n" + value + "\r\n"
 	}
 	for body, want := range map[string]string{
-		part("file", `{"model":"b"}`) + part("model", "a") + "--b--": "a",
-		part("model", "a") + part("Model", "b") + "--b--":            "",
-		part("file", "a") + "--b--":                                  "",
-		part("model", "a"):                                           "",
+		part("file", `{"model":"b"}`) + part("model", "a") + "--b--":        "a",
+		part("model", "a") + part("Model", "b") + "--b--":                   "",
+		`{"model":"b"}` + "\r\n" + part("model", "a") + "--b--":             "",
+		part("model", "a") + part(`model"; name*="UTF-8''x`, "b") + "--b--": "",
+		part("model", "a") + part(`model"; name="x`, "b") + "--b--":         "",
+		part("file", "a") + "--b--":                                         "",
+		part("model", "a"):                                                  "",
 	} {
 		got, err := modelOf(http.Header{"Content-Type": {"Multipart/Form-Data; boundary=b"}}, []byte(body))
 		expectEqual(t, body, []any{got, err != nil}, []any{want, want == ""})

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"os"
 	"strings"
@@ -71,11 +72,22 @@ func (o *origins) check(r *http.Request) (string, error) {
 // name sends GET requests without any mark of a browser.
 func (o *origins) checkHost(r *http.Request) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if !isLoopback(local) || o.isOwnHost(r.Host) {
+	if !isLoopback(local) {
+		return nil
+	}
+	if o.isOwnHost(r.Host) && !isUnmarkedBrowser(r) {
 		return nil
 	}
 	return refuse(http.StatusForbidden, ringpost.CodePermissionDenied,
 		"the host name %.100q may be foreign; use localhost, or start the front door with --keys or with --origin http://NAME", r.Host)
+}
+
+// isUnmarkedBrowser reports whether a browser has used an address that reaches localhost, but for which browsers send no
+// Sec-Fetch-Site. Any page could embed such an address.
+func isUnmarkedBrowser(r *http.Request) bool {
+	address, _ := netip.ParseAddr((&url.URL{Host: r.Host}).Hostname())
+	isAlias := address.IsUnspecified() || address.Is4In6()
+	return isAlias && strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
 
 func isPreflight(r *http.Request) bool {

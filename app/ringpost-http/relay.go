@@ -101,8 +101,11 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 	}
 
 	status, last, err = r.exchange(ctx, job, conn, request)
+	// A server that refuses a request may have left the body unread.
+	mayBeUnread := len(body) > 0 && status >= http.StatusMultipleChoices
+	isReusable := err == nil && !request.Close && !mayBeUnread
 	// A late health check may be waiting for the server's only thread, which an open connection would occupy.
-	if err == nil && r.health.problem() == nil {
+	if isReusable && r.health.problem() == nil {
 		r.server.keep(conn)
 	} else {
 		conn.Close()

@@ -122,7 +122,7 @@ func checkName(what, name string) error {
 }
 
 func (c *serveCommand) run(ctx context.Context) error {
-	server, err := c.newServer(ctx)
+	connections, err := c.prepare(ctx)
 	if err != nil {
 		return err
 	}
@@ -143,9 +143,18 @@ func (c *serveCommand) run(ctx context.Context) error {
 		c.door.accessLog = slog.NewJSONHandler(log, nil)
 	}
 
+	connections.Listener = listener
+	server := &http.Server{
+		Handler:        &c.door,
+		MaxHeaderBytes: headerBytesMax,
+		ReadTimeout:    headerTimeout,
+		WriteTimeout:   writeTimeout,
+		IdleTimeout:    clientIdleTimeout,
+		ErrorLog:       slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
+	}
 	// The front door answers from the start, so that clients and probes learn that no node is reachable.
 	failed := make(chan error, 1)
-	go func() { failed <- serveOn(server, socketListener{listener}) }()
+	go func() { failed <- connections.serve(server) }()
 	slog.Info("listening", "address", listener.Addr().String(), "tls", c.certFile != "")
 	client, err := c.cluster.connect(ctx)
 	if err != nil {
@@ -164,8 +173,8 @@ func (c *serveCommand) run(ctx context.Context) error {
 	}
 }
 
-// newServer loads the files that the options name, and completes the front door.
-func (c *serveCommand) newServer(ctx context.Context) (*http.Server, error) {
+// prepare loads the files that the options name, and completes the front door.
+func (c *serveCommand) prepare(ctx context.Context) (*connections, error) {
 	if c.keysFile != "" {
 		keys, err := watch(ctx, parseKeys, c.keysFile)
 		if err != nil {
@@ -174,36 +183,18 @@ func (c *serveCommand) newServer(ctx context.Context) (*http.Server, error) {
 		c.door.keys = keys
 	}
 	memoryBytes := c.memoryMiB << 20
-	connections := newConnections(connectionLimit(memoryBytes))
+	connections := &connections{limit: connectionLimit(memoryBytes)}
 	c.door.memory = newMemory(memoryBytes, connections.limit, c.door.keys != nil)
-	server := &http.Server{
-		Handler:        &c.door,
-		MaxHeaderBytes: headerBytesMax,
-		ReadTimeout:    headerTimeout,
-		WriteTimeout:   writeTimeout,
-		IdleTimeout:    clientIdleTimeout,
-		ConnContext:    connections.add,
-		ConnState:      connections.onState,
-		HTTP2:          &http.HTTP2Config{WriteByteTimeout: writeTimeout},
-		ErrorLog:       slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
-	}
+	c.door.backlogs = newMemory(memoryBytes, connections.limit, c.door.keys != nil)
 	if c.certFile != "" {
 		certificate, err := watchCertificate(ctx, c.certFile, c.keyFile)
 		if err != nil {
 			return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
 		}
-		server.TLSConfig = &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return certificate.Load(), nil
-		}}
+		current := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate.Load(), nil }
+		connections.tls = &tls.Config{GetCertificate: current, NextProtos: []string{"http/1.1", "http/1.0"}}
 	}
-	return server, nil
-}
-
-func serveOn(server *http.Server, listener net.Listener) error {
-	if server.TLSConfig != nil {
-		return server.ServeTLS(listener, "", "")
-	}
-	return server.Serve(listener)
+	return connections, nil
 }
 
 func isLoopback(address net.Addr) bool {

@@ -113,7 +113,21 @@ func (s *server) newRequest(ctx context.Context, head *requestHead, body []byte)
 	if len(body) > 0 {
 		request.Body = io.NopCloser(bytes.NewReader(body))
 	}
+	request.Close = mayConfuse(head.method, body)
 	return request.WithContext(ctx), nil
+}
+
+// mayConfuse reports whether a request must be the last on its connection, which other clients would use next. A server
+// that ignores a body reads that body as a further request, and some servers answer HEAD with a body.
+func mayConfuse(method string, body []byte) bool {
+	switch method {
+	case http.MethodHead:
+		return true
+	case http.MethodPost, http.MethodPut, http.MethodPatch:
+		return bytes.Contains(body, []byte("HTTP/"))
+	default:
+		return len(body) > 0
+	}
 }
 
 // dial returns a new connection, which is reserved for one request.

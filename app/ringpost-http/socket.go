@@ -32,10 +32,11 @@ type direction struct {
 	call  uintptr
 	await func() error // calls `try` whenever the socket is ready, until `try` returns true
 
-	mu    sync.Mutex
-	data  []byte
-	count uintptr
-	errno syscall.Errno
+	mu      sync.Mutex
+	mayWait func() bool // nil means yes
+	data    []byte
+	count   uintptr
+	errno   syscall.Errno
 }
 
 // socketOf wraps the result of a dial or an accept.
@@ -57,7 +58,10 @@ func newDirection(name string, call uintptr, whenReady func(func(fd uintptr) boo
 
 func (d *direction) try(fd uintptr) bool {
 	d.count, _, d.errno = syscall.RawSyscall6(d.call, fd, uintptr(unsafe.Pointer(&d.data[0])), uintptr(len(d.data)), 0, 0, 0)
-	return d.errno != syscall.EAGAIN
+	if d.errno != syscall.EAGAIN {
+		return true
+	}
+	return d.mayWait != nil && !d.mayWait()
 }
 
 // transfer moves some of the bytes, of which there must be at least one. The caller has the lock.
@@ -98,9 +102,12 @@ func (s *socket) Write(data []byte) (written int, err error) {
 	return written, err
 }
 
-type socketListener struct{ net.Listener }
-
-func (l socketListener) Accept() (net.Conn, error) { return socketOf(l.Listener.Accept()) }
+// setMayWait sets the function that decides whether a write may wait for the peer. With nil, every write may.
+func (s *socket) setMayWait(mayWait func() bool) {
+	s.out.mu.Lock()
+	defer s.out.mu.Unlock()
+	s.out.mayWait = mayWait
+}
 
 func dialSocket(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}

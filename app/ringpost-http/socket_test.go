@@ -35,7 +35,7 @@ func socketPair(t *testing.T) (dialed, accepted *socket) {
 	}
 	defer listener.Close()
 	dialed = asSocket(dialSocket(t.Context(), "tcp", listener.Addr().String()))
-	return dialed, asSocket(socketListener{listener}.Accept())
+	return dialed, asSocket(socketOf(listener.Accept()))
 }
 
 func TestSocketCarriesMoreThanItsBuffersAndThenEnds(t *testing.T) {

@@ -25,6 +25,8 @@ const (
 	nodePollInterval = 20 * time.Millisecond
 	// waitMargin lets the news of a request that started just in time reach the front door. It exceeds startedAfter.
 	waitMargin = 2 * time.Second
+	// fieldBytesMax bounds the chunk of a head or of trailers. A server's fields can grow when `work` encodes them.
+	fieldBytesMax = 2 * responseHeaderBytesMax
 )
 
 // plainFields are the fields that become headers of a plain job. The names are in lower case there, as W3C trace context
@@ -74,7 +76,6 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 	active.Inc()
 	defer active.Dec()
 
-	x.beginWait()
 	for chunk, err := range x.door.monitor.client.Load().Stream(ctx, x.queue, job.data, job.options...) {
 		if err != nil && x.request.Context().Err() != nil {
 			return errClientGone
@@ -91,7 +92,6 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		if err := deliver(chunk); err != nil {
 			return err
 		}
-		x.beginWait()
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func setForwarded(header http.Header, r *http.Request, pathPrefix string) {
 	header.Set("X-Forwarded-For", client)
 	header.Set("X-Forwarded-Host", r.Host)
 	header.Set("X-Forwarded-Proto", "http")
-	if r.TLS != nil {
+	if connectionOf(r).all.tls != nil {
 		header.Set("X-Forwarded-Proto", "https")
 	}
 	header.Del("X-Forwarded-Prefix")
@@ -211,7 +211,8 @@ func (x *exchange) notStarted() error {
 // A relayedResponse turns the chunks of wire.go into the client's response.
 type relayedResponse struct {
 	*exchange
-	length int64 // of the body, or -1 if unknown
+	length      int64 // of the body, or -1 if unknown
+	hasTrailers bool
 }
 
 func (r *relayedResponse) add(chunk []byte) error {
@@ -221,6 +222,8 @@ func (r *relayedResponse) add(chunk []byte) error {
 	kind, content := chunk[0], chunk[1:]
 	hasHead := r.relayed != nil
 	switch {
+	case r.hasTrailers, kind != chunkBody && len(content) > fieldBytesMax:
+		return errMalformedResponse(r.queue)
 	case kind == chunkStarted && len(content) == 0:
 		return nil
 	case kind == chunkHead && !hasHead:
@@ -246,9 +249,13 @@ func (r *relayedResponse) addHead(content []byte) error {
 	maps.Copy(header, head.header)
 	header.Add("Server-Timing", "queue;dur="+strconv.FormatInt(head.waited.Milliseconds(), 10))
 
-	r.length, err = strconv.ParseInt(header.Get("Content-Length"), 10, 64)
-	if err != nil {
-		r.length = -1
+	// A proxy in front of this one must find the same length as net/http.
+	length, err := strconv.ParseUint(header.Get("Content-Length"), 10, 63)
+	header.Del("Content-Length")
+	r.length = -1
+	if err == nil {
+		r.length = int64(length)
+		header.Set("Content-Length", strconv.FormatUint(length, 10))
 	}
 	hasNoBody := r.request.Method == http.MethodHead || head.status == http.StatusNoContent || head.status == http.StatusNotModified
 	if hasNoBody {
@@ -278,6 +285,7 @@ func (r *relayedResponse) addTrailers(content []byte) error {
 	if err != nil {
 		return errMalformedResponse(r.queue)
 	}
+	r.hasTrailers = true
 	for name, values := range trailers {
 		r.writer.Header()[http.TrailerPrefix+name] = values
 	}

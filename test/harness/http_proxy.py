@@ -24,7 +24,7 @@ from harness.ports import free_port
 
 SOURCE = build.ROOT / "app/ringpost-http"
 METRIC_PREFIX = "ringpost_http_"
-FAULT_REPORT = re.compile(r"WARNING: DATA RACE|^panic: |^fatal error: |http2?: panic serving", re.M)
+FAULT_REPORT = re.compile(r"WARNING: DATA RACE|^panic: |^fatal error: |http: panic serving", re.M)
 
 
 def go_with_race(command, *arguments):

@@ -144,7 +144,7 @@ def test_ringpost_changes_nothing(rig, ca, tmp_path):
     secure = rig.door(*tls_options(ca))
     routes = [(f"{door.url}/q/q", "--http1.1"), (f"{door.url}/q/q", "--http1.0"),
               (f"{secure.url}/q/q", "--http2", "--cacert", ca.cert)]
-    assert curl("-w", " %{http_version}", *routes[-1]) == b"ok 2"
+    assert curl("-w", " %{http_version}", *routes[-1]) == b"ok 1.1"
     assert server.requests()[-1].field("X-Forwarded-Proto") == "https"
 
     check_cases(server, cases(tmp_path), routes)

@@ -174,7 +174,6 @@ def test_a_server_that_breaks_its_response(rig, ca):
         fetch(door, "/q/q/", Script(head(200, "Content-Length: 1"), CLOSE).fields)
     routes = [(f"{d.url}/q/q/", version, "--no-alpn", "--cacert", ca.cert)
               for d in (door, secure) for version in ("--http1.0", "--http1.1")]
-    routes.append((f"{secure.url}/q/q/", "--http2", "--cacert", ca.cert))
     check_a_broken_stream_is_aborted(routes)
     assert fetch(door, "/q/q/").result == OK
 

@@ -15,13 +15,14 @@ from clients.programs import DOWNLOADS
 from harness.cluster import Cluster
 from harness.common import WAIT_S, run, wait_until
 from harness.nats_wire import PASSWORD, with_auth, with_listeners
-from integration.http.rig import (FLOOD, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Rig, Script, chunk, curl, fetch,
-                                  read_until, replace_file, start_curl, tls_options, whole)
+from integration.http.rig import (FLOOD, GATE, LAST_CHUNK, OK, STREAM, UNREAD, Backend, Call, Rig, Script, chunk, curl,
+                                  fetch, read_until, replace_file, start_curl, tls_options, whole)
 from integration.nats.job_clients import worker
 
 pytestmark = DOWNLOADS
 
-KEYS = [{"name": "alice", "queues": ["q"], "priorities": [3, 7]}, {"name": "bob", "group": "team", "queues": ["*"]}]
+KEYS = [{"name": "alice", "queues": ["q"], "priorities": [3, 7], "affinity": True},
+        {"name": "bob", "group": "team", "queues": ["*"]}]
 
 
 def secret(name):
@@ -55,13 +56,15 @@ def check_permissions(door):
     for name, models in [("alice", ["q"]), ("bob", ["q", "large"])]:
         assert [model["id"] for model in json.loads(fetch(door, "/v1/models", key(name)).body)["data"]] == models
     assert fetch(door, "/v1/models/large", key("alice")).status == 404
-    for name, field, value in [("alice", "Priority", "9"), ("bob", "Priority", "3"), ("alice", "Group", "team")]:
+    for name, field, value in [("alice", "Priority", "9"), ("bob", "Priority", "3"), ("alice", "Group", "team"),
+                               ("bob", "Affinity", "a")]:
         assert fetch(door, "/q/q/", {f"ringpost-{field}": value, **key(name)}).error == (403, "PERMISSION_DENIED")
 
 
 def check_the_key_reaches_no_worker(rig, door):
     w = worker(rig.node.nats, "private", slots=1)
-    everywhere = {**key("bob"), "X-Api-Key": secret("alice"), "Api-Key": secret("nobody"), "Proxy-Authorization": secret("bob")}
+    everywhere = {**key("bob"), "X-Api-Key": secret("alice"), "Api-Key": secret("nobody"), "Proxy-Authorization": secret("bob"),
+                  "X-Goog-Api-Key": secret("bob"), "Baggage": f"key={secret('bob')}"}
     for target in ("/q/private/", "/jobs/private", "/v1/completions"):
         for fields in (everywhere, {"x-api-key": secret("bob")}, {"api-key": secret("bob")}):
             call = Call(door, target, fields, '{"model": "large"}')
@@ -75,7 +78,7 @@ def check_groups_and_priorities(rig, server, door):
     held = Script(GATE, whole())
     calls = [Call(door, "/q/q/busy", {**key("bob"), **held.fields})]
     server.wait_request("/busy")
-    urgent = {"Ringpost-Priority": "7", **key("alice")}
+    urgent = {"Ringpost-Priority": "7", "Ringpost-Affinity": "a", **key("alice")}
     for target, fields in [("/bob", key("bob")), ("/alice", key("alice")), ("/urgent", urgent)]:
         calls.append(Call(door, f"/q/q{target}", fields))
         jobs = rig.wait_jobs(len(calls))
@@ -152,7 +155,9 @@ def test_foreign_origins_are_refused(rig, tmp_path):
     for fields in [{"Origin": "https://evil.example"}, {"Origin": "null"}, {"Origin": f"{friend}.evil.example"},
                    {"Origin": "http://localhost:1"}, {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"},
                    # The page has pointed its own name at localhost.
-                   {"Host": "evil.example"}, {"Host": "evil.example", "Origin": "http://evil.example"}]:
+                   {"Host": "evil.example"}, {"Host": "evil.example", "Origin": "http://evil.example"},
+                   # A browser does not mark the image of a foreign page at this address.
+                   {"Host": "0.0.0.0", "User-Agent": "Mozilla/5.0"}]:
         for method, target in [("POST", "/q/q/"), ("POST", "/jobs/q"), ("GET", "/v1/models"), ("OPTIONS", "/q/q/")]:
             reply = fetch(door, target, {"Access-Control-Request-Method": "POST", **fields}, method=method)
             assert reply.error == (403, "PERMISSION_DENIED") and not reply.fields["Access-Control-Allow-Origin"], fields
@@ -170,6 +175,17 @@ def test_foreign_origins_are_refused(rig, tmp_path):
     assert all(reply.fields.get_all("Access-Control-Allow-Origin") == [friend] for reply in replies)
     assert fetch(keyed, "/q/q/", {"Origin": "https://evil.example", **key("bob")}).status == 403
     assert len(server.requests()) == 2
+
+
+def test_a_request_hides_no_other_request_or_model(rig):
+    server, door = rig.server(), rig.door("--model=q")
+    hidden = b"GET /hidden HTTP/1.1\r\nHost: a\r\n\r\n"
+    # The last two bodies would become the beginning of the next client's request.
+    for method, body, status in [("POST", hidden, 200), ("GET", hidden, 200), ("GET", b"junk ", 200), ("POST", b"junk ", 404)]:
+        assert fetch(door, "/q/q/ignored", Script(UNREAD, whole(status)).fields, body, method).status == status
+        assert fetch(door, "/q/q/next").result == OK
+    assert server.targets() == ["/ignored", "/next"] * 4
+    assert [fetch(door, f"/v1/a?model={name}", body='{"model": "q"}').status for name in ("q", "other")] == [200, 400]
 
 
 def dial(door, data=b"", seconds=WAIT_S):
@@ -212,6 +228,8 @@ def test_large_headers_and_slow_clients_are_cut_off(rig, ca):
     uploads = [dial(door, upload), trickle(dial(door, upload))]
     refused = trickle(dial(door, upload.replace(b"/q/q/", b"/unknown")))
     assert fetch(door, "/q/q/", {"X-Long": "v" * 40_000}).status == 431
+    assert fetch(door, "/q/q/", {f"X-{n}": "" for n in range(201)}).status == 431
+    assert rest_of(dial(door, b"GET /q/q/ HTTP/1.1\r\n" + b"A:\r\n" * 201)).startswith(b"HTTP/1.1 431 ")
     assert fetch(door, f"/q/q/{'p' * 40_000}").status == 431
     assert fetch(door, "/q/q/").result == OK
 

@@ -151,7 +151,7 @@ def test_a_client_that_leaves_cancels_its_request(rig, ca):
 
     secure = rig.door(*tls_options(ca))
     stream = Script(STREAM, chunk(b"first"), GATE, LAST_CHUNK)
-    for target, url in (("/http1", door.url), ("/http2", secure.url)):
+    for target, url in (("/plain", door.url), ("/tls", secure.url)):
         with start_curl(*stream.curl, "--cacert", ca.cert, f"{url}/q/q{target}") as client:
             read_until(client.stdout, b"first")
             client.terminate()
@@ -166,7 +166,7 @@ def test_a_client_that_leaves_cancels_its_request(rig, ca):
     server.wait_left("/operator")
 
     assert fetch(door, "/q/q/next").result == OK
-    assert server.targets() == ["/silent", "/http1", "/http2", "/operator", "/next"]
+    assert server.targets() == ["/silent", "/plain", "/tls", "/operator", "/next"]
     assert rig.worker(server.name)["failures"] == 0
     door.wait_metric("requests_total", 3, error="CLIENT_GONE")
 
