@@ -19,8 +19,7 @@
 /* The largest number of NICs in one bond. */
 #define BOND_MEMBERS_MAX 4u
 /*
- * The limit for one port. The IP layer has one more slot for the link-local address that it
- * derives.
+ * The limit for one port. The IP layer has a further slot for the derived link-local address.
  */
 #define RP_CONF_ADDRESSES_MAX 15u
 #define RP_CONF_NEIGHBOURS_MAX 64u
@@ -134,7 +133,7 @@ static bool is_link_local(const struct address *a)
 	return a->six && a->bytes[0] == 0xfe && (a->bytes[1] & 0xc0) == 0x80;
 }
 
-/* Returns true if the address is one that a host can be configured with. */
+/* Returns true if a host can be configured with the address. */
 static bool is_unicast(const struct address *a)
 {
 	static const uint8_t zeros[8];
@@ -145,7 +144,7 @@ static bool is_unicast(const struct address *a)
 	return first != 0 && first != 127 && first < 224;
 }
 
-/* Returns true if the address belongs to another host in one of the port's networks. */
+/* Returns true if the address belongs to another host in a network of the port. */
 static bool on_link(const struct rp_conf_port *p, const struct address *a)
 {
 	struct address own[RP_CONF_ADDRESSES_MAX];
@@ -662,7 +661,7 @@ static void check_nats_limits(const struct checker *c)
 			nats->connections);
 }
 
-/* Returns true if an address of a list equals an earlier one. */
+/* Returns true if an address of a list equals an earlier address. */
 static bool is_repeated(const struct rp_conf_endpoints *all, const struct rp_conf_endpoint *e)
 {
 	for (const struct rp_conf_endpoint *earlier = all->items; earlier < e; earlier++) {
@@ -768,7 +767,7 @@ static void check_peer_listeners(const struct checker *c)
 		if (fault)
 			report_option(
 				c, RP_CONF_ERROR, at_option("", "listen_peer_urls"), "%s", fault);
-		/* Members on one host then need no option beyond those of etcd. */
+		/* Members on one host then need no option beyond etcd's options. */
 		if (i == 0 && !is_set(c, at_option("links", "listen")) &&
 			e.port + LINK_PORT_OFFSET <= UINT16_MAX)
 			conf->links.listen = (uint16_t)(e.port + LINK_PORT_OFFSET);

@@ -18,15 +18,26 @@
 
 #define AUTO "auto"
 #define DIGITS "0123456789"
+/* The longest origin or host. */
+#define HOST_BYTES_MAX 300
 
 bool conf_bool_parse(const char *text, bool *value)
 {
-	static const char *const yes[] = {"true", "yes", "on"}, *const no[] = {
-									"false", "no", "off"};
+	static const struct {
+		const char *text;
+		bool value;
+	} spellings[] = {
+		{"true", true},
+		{"yes", true},
+		{"on", true},
+		{"false", false},
+		{"no", false},
+		{"off", false},
+	};
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(yes); i++) {
-		if (strcasecmp(text, yes[i]) == 0 || strcasecmp(text, no[i]) == 0) {
-			*value = strcasecmp(text, yes[i]) == 0;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(spellings); i++) {
+		if (strcasecmp(text, spellings[i].text) == 0) {
+			*value = spellings[i].value;
 			return true;
 		}
 	}
@@ -48,40 +59,95 @@ static const struct {
 	{"ns", 1},
 };
 
-/* Parses one number with its unit, such as "1.5h", and adds the nanoseconds to `*sum`. */
-static bool duration_term_parse(const char **text, uint64_t *sum)
+/* Returns the nanoseconds of the unit with this name, or 0 for an unknown name. */
+static uint64_t duration_unit_ns(const char *name, size_t length)
 {
-	const char *whole = *text, *dot = whole + strspn(whole, DIGITS);
-	const char *fraction = dot + (*dot == '.'), *unit = fraction + strspn(fraction, DIGITS);
-	size_t length = strcspn(unit, DIGITS ".");
-	uint64_t unit_ns = 0, ns = 0, fraction_ns = 0;
+	const struct rp_span wanted = {(const uint8_t *)name, length};
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(duration_units); i++)
-		if (strlen(duration_units[i].name) == length &&
-			memcmp(duration_units[i].name, unit, length) == 0)
-			unit_ns = duration_units[i].ns;
-	if (unit_ns == 0 || (dot == whole && unit == fraction))
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(duration_units); i++) {
+		if (rp_span_is(wanted, duration_units[i].name))
+			return duration_units[i].ns;
+	}
+	return 0;
+}
+
+/* Adds `count` times `unit` to `*sum`. Returns false after an overflow. */
+static bool add_product(uint64_t *sum, uint64_t count, uint64_t unit)
+{
+	if (count > (UINT64_MAX - *sum) / unit)
 		return false;
-	for (const char *c = whole; c < dot; c++)
-		if (__builtin_mul_overflow(ns, 10, &ns) ||
-			__builtin_add_overflow(ns, (uint64_t)(*c - '0') * unit_ns, &ns))
+	*sum += count * unit;
+	return true;
+}
+
+/* Converts the digits before a decimal point. Returns false after an overflow. */
+static bool whole_parse(const char *digits, size_t count, uint64_t *value)
+{
+	*value = 0;
+	for (size_t i = 0; i < count; i++) {
+		uint64_t next = (uint64_t)(digits[i] - '0');
+		bool fits = add_product(&next, *value, 10);
+
+		if (!fits)
 			return false;
-	for (const char *c = unit; c > fraction; c--)
-		fraction_ns = (fraction_ns + (uint64_t)(c[-1] - '0') * unit_ns) / 10;
-	*text = unit + length;
-	return !__builtin_add_overflow(ns, fraction_ns, &ns) &&
-	       !__builtin_add_overflow(*sum, ns, sum);
+		*value = next;
+	}
+	return true;
+}
+
+/* Returns the part of a unit that the digits after a decimal point stand for, rounded down. */
+static uint64_t fraction_ns(const char *digits, size_t count, uint64_t unit_ns)
+{
+	uint64_t ns = 0;
+
+	/* The last digit comes first, so that no number of digits can cause an overflow. */
+	for (size_t i = count; i > 0; i--) {
+		uint64_t digit = (uint64_t)(digits[i - 1] - '0');
+
+		ns = (ns + digit * unit_ns) / 10;
+	}
+	return ns;
+}
+
+/*
+ * Parses one number with its unit, such as "1.5h", and adds the nanoseconds to `*sum`. Returns the
+ * text that follows, or NULL for an invalid term or an overflow.
+ */
+static const char *duration_term_parse(const char *text, uint64_t *sum)
+{
+	size_t whole_digits = strspn(text, DIGITS);
+	const char *dot = text + whole_digits;
+	const char *fraction = *dot == '.' ? dot + 1 : dot;
+	size_t fraction_digits = strspn(fraction, DIGITS);
+	const char *unit = fraction + fraction_digits;
+	size_t unit_length = strcspn(unit, DIGITS ".");
+	uint64_t unit_ns = duration_unit_ns(unit, unit_length);
+	uint64_t whole;
+	bool fits;
+
+	if (unit_ns == 0 || whole_digits + fraction_digits == 0)
+		return NULL;
+	fits = whole_parse(text, whole_digits, &whole);
+	if (fits)
+		fits = add_product(sum, whole, unit_ns);
+	if (fits)
+		fits = add_product(sum, fraction_ns(fraction, fraction_digits, unit_ns), 1);
+	return fits ? unit + unit_length : NULL;
 }
 
 /* Parses a duration such as "1m30s". A plain number counts nanoseconds, as in etcd's file. */
 static bool duration_parse(const char *text, uint64_t *ns)
 {
-	text += *text == '+';
-	if (text[strspn(text, DIGITS)] == '\0')
+	if (*text == '+')
+		text++;
+	if (strspn(text, DIGITS) == strlen(text))
 		return conf_u64_parse(text, ns);
-	for (*ns = 0; *text;)
-		if (!duration_term_parse(&text, ns))
+	*ns = 0;
+	while (*text) {
+		text = duration_term_parse(text, ns);
+		if (!text)
 			return false;
+	}
 	return true;
 }
 
@@ -96,28 +162,52 @@ static void duration_print(uint64_t ns, FILE *out)
 		ns > 0 ? duration_units[i].name : "");
 }
 
+/* Returns the length of the UTF-8 character that begins with a byte, or 0 if none can. */
+static unsigned utf8_length(unsigned char first)
+{
+	if (first < 0x80)
+		return 1;
+	if ((first & 0xe0) == 0xc0)
+		return 2;
+	if ((first & 0xf0) == 0xe0)
+		return 3;
+	if ((first & 0xf8) == 0xf0)
+		return 4;
+	return 0;
+}
+
+/* Returns true for a code point that may be encoded. The surrogates of UTF-16 may not. */
+static bool is_scalar_value(uint32_t code)
+{
+	if (code >= 0xd800 && code <= 0xdfff)
+		return false;
+	return code <= 0x10ffff;
+}
+
 /*
  * Decodes the UTF-8 character at `s` into `code`. Returns the character's length, or 0 if it is
  * malformed.
  */
 static unsigned utf8_next(const unsigned char *s, uint32_t *code)
 {
+	/* The lowest code point that needs each length. */
 	static const uint32_t least[] = {0, 0, 0x80, 0x800, 0x10000};
-	unsigned length = *s < 0x80	  ? 1
-			  : *s >> 5 == 6  ? 2
-			  : *s >> 4 == 14 ? 3
-			  : *s >> 3 == 30 ? 4
-					  : 0;
+	unsigned length = utf8_length(*s);
 
 	if (length == 0)
 		return 0;
-	*code = length == 1 ? *s : *s & (0x7fu >> length);
+	*code = *s;
+	/* The high bits of the first byte only give the length. */
+	if (length > 1)
+		*code &= 0x7fu >> length;
 	for (unsigned i = 1; i < length; i++) {
-		if (s[i] >> 6 != 2)
+		bool is_continuation = (s[i] & 0xc0) == 0x80;
+
+		if (!is_continuation)
 			return 0;
 		*code = *code << 6 | (s[i] & 0x3f);
 	}
-	if (*code < least[length] || *code > 0x10ffff || (*code >= 0xd800 && *code <= 0xdfff))
+	if (*code < least[length] || !is_scalar_value(*code))
 		return 0;
 	return length;
 }
@@ -139,30 +229,43 @@ bool conf_utf8_ok(const char *text)
 
 static bool origin_ok(const char *text)
 {
-	const char *host = strstr(text, "://");
+	const char *separator = strstr(text, "://");
+	const char *host;
 
-	return host && host[3] != '\0' && !strpbrk(host + 3, "/* ") && strlen(text) <= 300;
+	if (!separator || strlen(text) > HOST_BYTES_MAX)
+		return false;
+	host = separator + strlen("://");
+	return host[0] != '\0' && !strpbrk(host, "/* ");
 }
 
 static bool host_name_ok(const char *text)
 {
 	const char *colon = strchr(text, ':');
 
-	/* An IPv6 address has several colons, and a name with a port has one. */
-	return text[0] != '\0' && !strpbrk(text, "/* ") && (!colon || strchr(colon + 1, ':'));
+	if (text[0] == '\0' || strpbrk(text, "/* "))
+		return false;
+	/* An IPv6 address has several colons, and a name with a port has a single colon. */
+	return !colon || strchr(colon + 1, ':');
 }
 
+/* Validates ADDRESS=ZONE. */
 static bool zone_ok(const char *text)
 {
 	const char *equal = strrchr(text, '=');
 	struct rp_conf_endpoint e;
-	char host[300];
+	char host[HOST_BYTES_MAX];
+	size_t length;
+	int rc;
 
-	if (!equal || !equal[1] || (size_t)(equal - text) >= sizeof(host))
+	if (!equal || equal[1] == '\0')
 		return false;
-	memcpy(host, text, (size_t)(equal - text));
-	host[equal - text] = '\0';
-	return rp_conf_endpoint_parse(host, 1, &e) == 0 && !e.is_unix;
+	length = (size_t)(equal - text);
+	if (length >= sizeof(host))
+		return false;
+	memcpy(host, text, length);
+	host[length] = '\0';
+	rc = rp_conf_endpoint_parse(host, 1, &e);
+	return rc == 0 && !e.is_unix;
 }
 
 bool conf_value_item_ok(const struct conf_entry *e, const char *text)
@@ -196,23 +299,36 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 	return text[0] != '\0';
 }
 
+/* Parses an address that has a port or is a unix socket. */
+static bool full_address_parse(const char *text, struct rp_conf_endpoint *e)
+{
+	int rc = rp_conf_endpoint_parse(text, 0, e);
+
+	if (rc != 0)
+		return false;
+	return e->port != 0 || e->is_unix;
+}
+
 int rp_conf_endpoints_parse(const char *text, struct rp_conf_endpoints *out)
 {
-	struct rp_span rest = {text[0] ? (const uint8_t *)text : NULL, strlen(text)};
+	struct rp_span rest = {(const uint8_t *)text, strlen(text)};
 
-	for (out->count = 0; rest.data; out->count++) {
+	out->count = 0;
+	if (rest.length == 0)
+		return 0;
+	while (rest.data) {
 		struct rp_span item = rp_subject_cut(&rest, ',');
-		struct rp_conf_endpoint *e = &out->items[out->count];
-		char copy[300];
+		char copy[HOST_BYTES_MAX];
+		bool is_valid;
 
 		if (out->count == RP_CONF_ENDPOINTS_MAX || item.length >= sizeof(copy))
 			return -EINVAL;
 		memcpy(copy, item.data, item.length);
 		copy[item.length] = '\0';
-		if (rp_conf_endpoint_parse(copy + strspn(copy, " "), 0, e) != 0)
+		is_valid = full_address_parse(copy + strspn(copy, " "), &out->items[out->count]);
+		if (!is_valid)
 			return -EINVAL;
-		if (e->port == 0 && !e->is_unix)
-			return -EINVAL;
+		out->count++;
 	}
 	return 0;
 }
@@ -237,8 +353,7 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 	if (e->type == CONF_T_UUID)
 		return rp_conf_uuid_parse(text, address) == 0;
 	if (e->type == CONF_T_ENDPOINT)
-		return rp_conf_endpoint_parse(text, 0, &endpoint) == 0 &&
-		       (endpoint.port != 0 || endpoint.is_unix);
+		return full_address_parse(text, &endpoint);
 	if (e->type == CONF_T_ENDPOINTS)
 		return rp_conf_endpoints_parse(text, &endpoints) == 0;
 	RP_ASSERT(e->type == CONF_T_IMPAIR);
@@ -247,11 +362,17 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 
 static bool number_parse(const struct conf_entry *e, const char *text, uint64_t *value)
 {
-	bool ok = e->type == CONF_T_BYTES      ? rp_size_parse(text, value)
-		  : e->type == CONF_T_DURATION ? duration_parse(text, value)
-					       : conf_u64_parse(text, value);
+	bool is_valid;
 
-	return ok && *value >= e->min && *value <= e->max;
+	if (e->type == CONF_T_BYTES)
+		is_valid = rp_size_parse(text, value);
+	else if (e->type == CONF_T_DURATION)
+		is_valid = duration_parse(text, value);
+	else
+		is_valid = conf_u64_parse(text, value);
+	if (!is_valid)
+		return false;
+	return *value >= e->min && *value <= e->max;
 }
 
 static void number_store(const struct conf_entry *e, uint64_t value, void *field)
@@ -278,16 +399,17 @@ static uint64_t number_load(const struct conf_entry *e, const void *field)
 	return *(const uint64_t *)field;
 }
 
-static bool is_number(enum conf_type type)
-{
-	return type == CONF_T_U16 || type == CONF_T_U32 || type == CONF_T_U64 ||
-	       type == CONF_T_BYTES || type == CONF_T_DURATION || type == CONF_T_U32_AUTO ||
-	       type == CONF_T_U64_AUTO;
-}
-
 static bool may_be_auto(enum conf_type type)
 {
 	return type == CONF_T_U32_AUTO || type == CONF_T_U64_AUTO;
+}
+
+static bool is_number(enum conf_type type)
+{
+	bool is_plain = type == CONF_T_U16 || type == CONF_T_U32 || type == CONF_T_U64;
+	bool has_unit = type == CONF_T_BYTES || type == CONF_T_DURATION;
+
+	return is_plain || has_unit || may_be_auto(type);
 }
 
 static bool level_parse(const char *text, enum rp_log_level *level)
@@ -356,10 +478,14 @@ bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 /* Returns true if a code point may appear unescaped in a quoted YAML scalar. */
 static bool yaml_printable(uint32_t code)
 {
-	return (code >= 0x20 && code <= 0x7e) ||
-	       (code >= 0xa0 && code <= 0xfffd && code != 0xfeff && code != 0x2028 &&
-		       code != 0x2029) ||
-	       code >= 0x10000;
+	/* These are the control characters of ASCII and of Latin-1. */
+	if (code < 0x20 || (code >= 0x7f && code < 0xa0))
+		return false;
+	/* YAML takes these as line breaks. */
+	if (code == 0x2028 || code == 0x2029)
+		return false;
+	/* These are the byte order mark and two noncharacters. */
+	return code != 0xfeff && code != 0xfffe && code != 0xffff;
 }
 
 static bool yaml_plain_ok(const char *text)
@@ -510,8 +636,12 @@ static void choices_print(const struct conf_type_info *info, char *text, size_t 
 	size_t at = 0;
 
 	for (unsigned i = 0; i < info->choices_count && at < size; i++) {
-		const char *before = i == 0 ? "" : i + 1 == info->choices_count ? " or " : ", ";
+		const char *before = ", ";
 
+		if (i == 0)
+			before = "";
+		else if (i + 1 == info->choices_count)
+			before = " or ";
 		at += (size_t)snprintf(text + at, size - at, "%s%s", before, info->choices[i]);
 	}
 }
