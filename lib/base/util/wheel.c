@@ -123,31 +123,56 @@ static void wheel_empty_slot(struct rp_wheel *w, unsigned slot, struct rp_list *
 	w->bits[slot / 64] &= ~(1ull << (slot % 64));
 }
 
-/* Redistributes the nodes of a coarse slot according to their deadlines. */
-static void wheel_cascade(struct rp_wheel *w, unsigned slot)
+/*
+ * Redistributes the nodes of the coarse slot that time has reached. No node enters that slot again.
+ * Returns false if nodes remain for the next call.
+ */
+static bool wheel_cascade(struct rp_wheel *w, unsigned slot)
 {
-	struct rp_list moved, *l;
+	for (unsigned i = 0; !rp_list_empty(&w->slots[slot]); i++) {
+		struct rp_list *l;
 
-	wheel_empty_slot(w, slot, &moved);
-	while ((l = rp_list_pop_front(&moved)))
+		if (i == RP_WHEEL_CASCADE_MAX)
+			return false;
+		l = rp_list_pop_front(&w->slots[slot]);
 		wheel_place(w, rp_list_entry(l, struct rp_wheel_node, link));
+	}
+	w->bits[slot / 64] &= ~(1ull << (slot % 64));
+	return true;
+}
+
+/* Empties the coarse slots that begin at the current tick. Returns false if nodes remain. */
+static bool wheel_cascade_tick(struct rp_wheel *w)
+{
+	unsigned top = LEVEL2 + ((w->tick >> TOP_SHIFT) & (RP_WHEEL_TOP_SLOTS - 1));
+	unsigned middle = LEVEL1 + ((w->tick >> SLOT_BITS) & (RP_WHEEL_SLOTS - 1));
+	bool is_done = true;
+
+	if ((w->tick & (RP_WHEEL_SLOTS - 1)) != 0)
+		return true;
+	if ((w->tick & ((1u << TOP_SHIFT) - 1)) == 0)
+		is_done = wheel_cascade(w, top);
+	if (is_done)
+		is_done = wheel_cascade(w, middle);
+	return is_done;
 }
 
 void rp_wheel_expire(struct rp_wheel *w, uint64_t target)
 {
 	while (w->next_tick <= target) {
 		struct rp_list fired;
+		bool is_cascaded;
 
 		w->tick = RP_MAX(w->tick, w->next_tick);
-		if ((w->tick & ((1u << TOP_SHIFT) - 1)) == 0)
-			wheel_cascade(
-				w, LEVEL2 + ((w->tick >> TOP_SHIFT) & (RP_WHEEL_TOP_SLOTS - 1)));
-		if ((w->tick & (RP_WHEEL_SLOTS - 1)) == 0)
-			wheel_cascade(w, LEVEL1 + ((w->tick >> SLOT_BITS) & (RP_WHEEL_SLOTS - 1)));
+		is_cascaded = wheel_cascade_tick(w);
+		/* `next_tick` stays due, so the next call continues at the same tick. */
+		if (!is_cascaded)
+			return;
 		wheel_empty_slot(w, w->tick & (RP_WHEEL_SLOTS - 1), &fired);
 		rp_list_splice_back(&w->due, &fired);
 		w->next_tick = wheel_find_next(w);
 	}
+	w->tick = RP_MAX(w->tick, target);
 }
 
 uint64_t rp_wheel_next(const struct rp_wheel *w)

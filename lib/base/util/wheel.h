@@ -10,6 +10,10 @@
  *
  * The owner calls rp_wheel_advance() with the current time, and then rp_wheel_pop() until NULL. A
  * wheel belongs to one thread and never allocates.
+ *
+ * Thousands of timers can share a slot of a coarse level. One call moves only a part of such a
+ * crowd to the finer levels. The wheel then stays behind the time, which delays all timers by a few
+ * calls, and rp_wheel_next() asks for the next call at once.
  */
 
 #include <stdbool.h>
@@ -21,6 +25,8 @@
 #define RP_WHEEL_TICK_NS (1ull << RP_WHEEL_SHIFT)
 #define RP_WHEEL_SLOTS 1024
 #define RP_WHEEL_TOP_SLOTS 64
+/** The most timers that one call moves out of one coarse slot. */
+#define RP_WHEEL_CASCADE_MAX 512
 
 /** One timer, embedded in the object that the timer belongs to. */
 struct rp_wheel_node {
@@ -55,7 +61,7 @@ void rp_wheel_node_init(struct rp_wheel_node *n);
 /** Arms a node for the absolute time `deadline_ns`. The node must not be armed already. */
 void rp_wheel_add(struct rp_wheel *w, struct rp_wheel_node *n, uint64_t deadline_ns);
 
-/** Expires all timers up to the tick `target`. This is the slow path of rp_wheel_advance(). */
+/** Expires the timers up to the tick `target`. This is the slow path of rp_wheel_advance(). */
 void rp_wheel_expire(struct rp_wheel *w, uint64_t target);
 
 /** Advances the wheel to `now_ns`, and makes the expired nodes available to rp_wheel_pop(). */
@@ -65,7 +71,8 @@ static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
 
 	if (w->next_tick <= target)
 		rp_wheel_expire(w, target);
-	w->tick = RP_MAX(w->tick, target);
+	else
+		w->tick = RP_MAX(w->tick, target);
 }
 /** Returns the next expired node, which is now unarmed, or NULL if there is none. */
 static inline struct rp_wheel_node *rp_wheel_pop(struct rp_wheel *w)

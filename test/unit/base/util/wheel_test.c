@@ -105,12 +105,57 @@ static void matches_a_linear_search(void **state)
 	assert_int_equal(w.count, 0);
 }
 
+/* Counts the nodes that are still in the slot `slot`. */
+static unsigned count_in_slot(const struct rp_wheel_node *nodes, unsigned count, unsigned slot)
+{
+	unsigned found = 0;
+
+	for (unsigned i = 0; i < count; i++)
+		found += nodes[i].slot == slot;
+	return found;
+}
+
+static void a_crowd_leaves_a_coarse_slot_over_several_calls(void **state)
+{
+	static struct rp_wheel_node crowd[10 * RP_WHEEL_CASCADE_MAX];
+	const unsigned count = RP_ARRAY_SIZE(crowd);
+	const uint64_t now = 20 * S;
+	struct rp_wheel_node late;
+	unsigned slot, fired = 0;
+
+	rp_wheel_init(&w, 0);
+	for (unsigned i = 0; i < count; i++) {
+		rp_wheel_node_init(&crowd[i]);
+		/* Every second timer is due by `now`. */
+		rp_wheel_add(&w, &crowd[i], i % 2 ? 18 * S : 21 * S);
+	}
+	slot = crowd[0].slot;
+	rp_wheel_advance(&w, now);
+	assert_int_equal(count_in_slot(crowd, count, slot), count - RP_WHEEL_CASCADE_MAX);
+
+	/* Timers may come and go while the wheel is behind. */
+	rp_wheel_del(&w, &crowd[count - 1]);
+	rp_wheel_node_init(&late);
+	rp_wheel_add(&w, &late, now + S / 2);
+	for (unsigned calls = 0; rp_wheel_next(&w) <= now; calls++) {
+		assert_in_range(calls, 0, 20);
+		rp_wheel_advance(&w, now);
+		for (; rp_wheel_pop(&w); fired++)
+			continue;
+	}
+	assert_int_equal(fired, count / 2 - 1);
+	rp_wheel_advance(&w, now + S / 2 + RP_WHEEL_TICK_NS);
+	assert_ptr_equal(rp_wheel_pop(&w), &late);
+	assert_int_equal(w.count, count / 2);
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(fires_once_and_not_early),
 		cmocka_unit_test(deleted_timer_does_not_fire),
 		cmocka_unit_test(matches_a_linear_search),
+		cmocka_unit_test(a_crowd_leaves_a_coarse_slot_over_several_calls),
 	};
 
 	if (argc > 1)
