@@ -144,6 +144,8 @@ type requester struct {
 	session
 	inbox string
 	jobs  map[uint64]*request
+	// hasResumed tells that the inbox is from an earlier session, and may have moved between nodes.
+	hasResumed bool
 }
 
 func (c *Client) add(job *request) (*requester, error) {
@@ -232,6 +234,10 @@ func (r *requester) finish(job *request, err error) {
 	delete(r.jobs, job.number)
 	job.state, job.err = finished, err
 	signal(job.wake)
+	// An inbox that has moved takes memory on every node. The next job gets a new requester.
+	if r.hasResumed && len(r.jobs) == 0 {
+		r.leave()
+	}
 }
 
 func (r *requester) hello() map[string]any {
@@ -241,6 +247,7 @@ func (r *requester) hello() map[string]any {
 			sent = append(sent, [2]uint64{number, job.received})
 		}
 	}
+	r.hasResumed = sent != nil
 	if sent == nil {
 		r.token = newToken()
 		return map[string]any{"role": "requester"}

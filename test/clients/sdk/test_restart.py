@@ -77,6 +77,13 @@ def restart(cluster, node, how):
     wait_announced(cluster)
 
 
+def count_requesters_of_moved_inboxes(node):
+    """Only an inbox that has moved has a record."""
+    keys = node.etcdctl("get", "/q/inbox:", "--prefix", "--keys-only").stdout.split()
+    rows = [row for key in keys for row in node.ctl_json("queues", key.removeprefix("/q/"), "-x")["queues"]]
+    return sum(row["consumers_local"] for row in rows)
+
+
 def judge(load, workers, how):
     expected = [digest(data) for data in chunks(*[CHUNK_BYTES] * CHUNKS)]
     for name, requester in load.jobs.items():
@@ -123,6 +130,9 @@ def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
     load.close()
     for name, requester in load.jobs.items():
         requester.outcome(name, load.timeout_s + WAIT_S)
+    if how != "kill":
+        wait_until("the idle requesters have given up the inboxes that have moved",
+                   lambda: not any(count_requesters_of_moved_inboxes(node) for node in cluster.nodes))
     for worker in workers[len(cluster.nodes):]:
         worker.terminate()
         assert worker.finish() == 0

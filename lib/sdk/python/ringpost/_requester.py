@@ -145,6 +145,8 @@ class Requester(Session):
         super().__init__(connection)
         self._attached = False
         self._inbox: object = None
+        # The inbox is from an earlier session, and may have moved between nodes.
+        self._has_resumed = False
         self._last_job = 0
         # The number of the latest session, which remains after that session has closed.
         self._session = ""
@@ -173,6 +175,7 @@ class Requester(Session):
     def describe(self) -> dict[str, object]:
         self._session = self.number
         jobs = [[call.number, call.received] for call in self._calls.values() if call.first_session]
+        self._has_resumed = bool(jobs)
         if jobs:
             return {"role": "requester", "token": self.token, "inbox": self._inbox, "jobs": jobs}
         self.token = secrets.token_hex(16)
@@ -217,6 +220,10 @@ class Requester(Session):
             self.abort()
 
     def tick(self, now: float) -> None:
+        # An inbox that has moved takes memory on every node. The next job opens a new session.
+        if self._has_resumed and not self._calls:
+            self._has_resumed = False
+            self.abort()
         unreachable = not self.is_open and now - self.closed_at > _UNREACHABLE_S
         for call in list(self._calls.values()):
             if call.overdue:
