@@ -153,6 +153,15 @@ static void report_copies(const struct state *s)
 	}
 }
 
+/* Implements journal_ops.each_queue. */
+static void each_queue(struct rp_queues *qs, void (*visit)(struct rp_queues *qs, struct queue *q))
+{
+	struct rp_list *node;
+
+	rp_list_foreach (node, &qs->durable->queues)
+		visit(qs, durable_queue_of(node)->q);
+}
+
 const struct journal_ops durable_journal_ops = {
 	.route = route,
 	.redirect_reason = redirect_reason,
@@ -160,6 +169,7 @@ const struct journal_ops durable_journal_ops = {
 	.remove = lifecycle_remove,
 	.step = lifecycle_step,
 	.on_frame = inbox_on_frame,
+	.each_queue = each_queue,
 	.on_reset = inbox_on_reset,
 	.is_movable = is_movable,
 	.report_copies = report_copies,

@@ -363,7 +363,7 @@ static void describe_queue(
 		describe_state(q->roles->state, info);
 		return;
 	}
-	info->consumers_local = subscriber_count_open(q);
+	info->consumers_local = q->roles->open_count;
 }
 
 bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info)

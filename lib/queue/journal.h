@@ -47,6 +47,9 @@ struct journal_ops {
 	void (*step)(struct queue *q);
 	/** Handles FRAME_DURABLE. `q` may be NULL. Returns false for a malformed frame. */
 	bool (*on_frame)(struct rp_queues *qs, struct queue *q, const struct frame *f);
+	/** Calls `visit` for every durable queue. The call may not end a queue. */
+	void (*each_queue)(
+		struct rp_queues *qs, void (*visit)(struct rp_queues *qs, struct queue *q));
 	/** Reports that frames to or from `node` may have been lost. */
 	void (*on_reset)(struct queue *q, uint64_t node);
 	/** Returns true if a draining node can still pass the queue to another node. */

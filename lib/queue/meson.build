@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # A unity build lets the compiler inline along the whole path of a command.
 lib_queue = static_library('rp_queue',
-	'base/directory.c', 'base/memory.c', 'base/stats.c', 'base/tree.c', 'base/trie.c',
+	'base/directory.c', 'base/memory.c', 'base/reset.c', 'base/stats.c', 'base/tree.c', 'base/trie.c',
 	'log/dedup.c', 'log/log.c',
 	'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c',
 	'schedule/affinity.c', 'schedule/attach.c', 'schedule/backlog.c', 'schedule/consumer.c', 'schedule/deliver.c', 'schedule/group.c',

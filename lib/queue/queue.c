@@ -24,6 +24,7 @@
  * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
  * - idle, dormant: an unused queue that still has its roles, and a local queue that has lost its
  * roles.
+ * - census: the count of the queues that a lost peer has dispatched.
  * - sweep: the shard's timer for cleaning up and for driving a drain.
  */
 
@@ -33,6 +34,7 @@
 
 #include <base/util/log.h>
 #include <base/util/glob.h>
+#include <queue/base/reset.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
 #include <queue/dispatch/dispatcher.h>
@@ -49,16 +51,20 @@
 /*
  * The amount of work in one call of rp_queues_poll(). With few steps, the state that the steps have
  * loaded is still in the cache when the client takes the messages. On a saturated shard, a queue
- * then waits longer for its step, and that step delivers a larger batch.
+ * then waits longer for a step, and that step delivers a larger batch.
  */
 #define POLL_STEPS WARM_GROUP
 #define POLL_ROUNDS 4
-/* The work that a timer counts as, besides the work that its handler reports. */
+/* The work that a timer counts as, besides the work that the handler reports. */
 #define TIMER_WORK 4
 /* The most queues that one sweep forgets or wakes. */
 #define SWEEP_QUEUES 1024
 /* The queues that one poll visits for an event that concerns all queues. */
 #define WALK_QUEUES 64
+/* The queues that one poll examines for the census of a lost peer. */
+#define CENSUS_QUEUES 1024
+/* The clients that one call of rp_queues_is_handing_over() examines. */
+#define AWAITED_CLIENTS 256
 /* A shard refuses messages while the commands that wait for a result have this size. */
 #define PENDING_BYTES_MAX (64u << 20)
 /* Other commands are accepted for longer, because an ack frees memory. */
@@ -68,9 +74,9 @@
 #define PENDING_BYTES_FEW (64u << 10)
 /* The largest body of a command, which leaves ample space in a frame for the headers. */
 #define COMMAND_BODY_BYTES_MAX (RP_QUEUE_FRAME_BYTES_MAX / 2)
-/* A view without a record is kept this long, since the record may be on its way. */
+/* A view without a record is kept this long, since the record may still arrive. */
 #define UNRECORDED_NS (10 * RP_NS_PER_S)
-/* How often the engine repeats an offer that its owner has refused with -EAGAIN. */
+/* How often the engine repeats an offer that the owner has refused with -EAGAIN. */
 #define OWNER_RETRY_NS (50 * RP_NS_PER_US)
 #define DRAIN_RETRY_NS (100 * RP_NS_PER_MS)
 #define FROZEN_RETRY_NS (100 * RP_NS_PER_MS)
@@ -136,7 +142,7 @@ struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
 	return qs;
 }
 
-/* Frees all roles of a queue, whatever they still hold. */
+/* Frees all roles of a queue, including their messages and commands. */
 static void abandon_roles(struct rp_queues *qs, struct queue *q)
 {
 	dispatcher_drop_deferred(qs, q, 0);
@@ -152,8 +158,8 @@ void rp_queues_destroy(struct rp_queues *qs)
 {
 	if (!qs)
 		return;
-	/* The owner of the policies may have freed the policies, so no queue may use its cached
-	 * policy. */
+	/* The owner of the policies may have freed the policies, so no cached policy may be used.
+	 */
 	next_policy_version(qs);
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);
@@ -164,12 +170,59 @@ void rp_queues_destroy(struct rp_queues *qs)
 			abandon_roles(qs, q);
 		directory_remove(qs, q);
 	}
-	/* The calls of a freed state stay in the table until they get a result. */
+	/* The calls of a freed state stay in the table until the results arrive. */
 	while (qs->calls.count > 0)
 		dispatcher_on_call_done(qs, rp_hmap_any(&qs->calls)->key, RP_Q_STOPPING);
 	removals_fini(qs);
 	directory_fini(qs);
 	free(qs);
+}
+
+/* ---- Resets ---- */
+
+/* Tells the roles of a queue that frames to and from a node may have been lost. */
+static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	dispatcher_drop_deferred(qs, q, node);
+	publisher_on_reset(qs, q, node);
+	transfer_on_reset(qs, q, node);
+	if (q->durable)
+		qs->journal->on_reset(q, node);
+	/* An open election is repeated at once. */
+	if (q->roles->arbiter == node)
+		q->roles->election_ns = 0;
+	queue_wake(qs, q);
+}
+
+/* Brings an active queue up to date with the resets of its streams; see base/reset.h. */
+static RP_COLD void queue_apply_resets(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	uint32_t stamp = r->reset_stamp;
+	bool is_affected = false;
+
+	r->reset_stamp = qs->last_reset;
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (!reset_of_peer_follows(p, q, stamp))
+			continue;
+		queue_reset(qs, q, p->node);
+		is_affected = true;
+	}
+	if (!is_affected)
+		return;
+	r->recheck = true;
+	if (r->state)
+		consumers_on_reset(r->state);
+}
+
+/* Prepares a queue, which may be NULL, for a step or a frame. */
+static void queue_catch_up(struct rp_queues *qs, struct queue *q)
+{
+	/* The walk has brought all active queues up to date. */
+	if (!rp_list_walk_has_next(&qs->resetting))
+		return;
+	if (q && q->roles && !q->roles->idle)
+		queue_apply_resets(qs, q);
 }
 
 /* ---- Frames ---- */
@@ -209,12 +262,17 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
 };
 
-/* Finds the queue that a frame names or addresses. */
+/* Finds the queue that a frame names or addresses, and prepares that queue for the frame. */
 static struct queue *frame_find(struct rp_queues *qs, const struct frame *f)
 {
+	struct queue *q;
+
 	if (__builtin_expect(f->name.length > 0, 0))
-		return find_by_name(qs, f->name);
-	return directory_by_id(qs, f->to);
+		q = find_by_name(qs, f->name);
+	else
+		q = directory_by_id(qs, f->to);
+	queue_catch_up(qs, q);
+	return q;
 }
 
 /* Finds and wakes the queue that a frame names or addresses. */
@@ -276,7 +334,7 @@ static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
-/* Returns true if a command needs a step of its queue, regardless of the command's result. */
+/* Returns true if a command needs a step of the queue, regardless of the command's result. */
 static bool command_needs_step(const struct rp_queues *qs, const struct queue *q, uint8_t type)
 {
 	if (type != RP_QUEUE_ACK || !state_if_local(q))
@@ -299,12 +357,13 @@ static void on_result_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct queue *q = directory_by_id(qs, f->to);
 
+	queue_catch_up(qs, q);
 	if (q && q->roles)
 		publisher_on_frame(qs, q, f);
 }
 
 /*
- * Handles the frames that interrupt a publisher's session, which is its numbered series of
+ * Handles the frames that interrupt a publisher's session, which is a numbered series of
  * commands: the dispatcher's FRAME_REDIRECT, and the FRAME_CLOSE of an idle publisher.
  */
 static void on_session_frame(struct rp_queues *qs, const struct frame *f)
@@ -326,7 +385,7 @@ static bool on_ownership_frame(struct rp_queues *qs, const struct frame *f)
 
 	if (f->name.length == 0)
 		return false;
-	/* An arbiter must remember whom it has elected, so only an election creates the queue. */
+	/* An arbiter must remember the elected node, so only an election creates the queue. */
 	if (f->type == FRAME_ELECT)
 		q = directory_open(qs, f->name, hash_of(f->name));
 	else
@@ -359,7 +418,7 @@ static bool on_nats_frame(struct rp_queues *qs, const struct frame *f)
 	return qs->ops->nats_frame(qs->ctx, f->node, record, qs->memory.input);
 }
 
-/* Passes a frame of a known type to the role that receives it. */
+/* Passes a frame of a known type to the receiving role. */
 static bool on_frame(struct rp_queues *qs, const struct frame *f)
 {
 	/* The types below FRAME_RESULT are commands. */
@@ -426,7 +485,7 @@ RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
 			return -EPROTO;
 		if (h->bytes < head_bytes || h->bytes > RP_QUEUE_FRAME_BYTES_MAX)
 			return -EPROTO;
-		/* The caller passes an incomplete frame again, together with its rest. */
+		/* The caller passes an incomplete frame again, together with the rest. */
 		if (h->bytes > bytes.length)
 			break;
 		/* The prefetched frames are used up, so prefetch the queues of the next group. */
@@ -455,7 +514,7 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
 	return taken;
 }
 
-/* Empties a reusable vector, and frees its memory if it has grown large. */
+/* Empties a reusable vector, and frees the memory of a large vector. */
 static void recycle_vector(struct rp_queues *qs, struct vector *vector)
 {
 	vector->length = 0;
@@ -464,7 +523,7 @@ static void recycle_vector(struct rp_queues *qs, struct vector *vector)
 }
 
 /*
- * Processes the loopback up to its last frame whose variable part (its *rest*) was not copied, but
+ * Processes the loopback up to the last frame whose variable part (the *rest*) was not copied, but
  * has stayed in a shared buffer. rp_queues_receive() cannot decode such a frame, and gets only the
  * ordinary frames in between. Returns the frames that follow.
  */
@@ -559,26 +618,23 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		transfer_step(qs, q);
 	if (q->ownership == OWNERSHIP_ACQUIRING)
 		ownership_step(qs, q);
-	/* The view has changed, so subscriptions may be attached to the wrong node. */
-	if (r->recheck) {
-		r->recheck = false;
-		subscriber_recheck(qs, q);
-	}
+	if (subscriber_needs_step(r))
+		subscriber_step(qs, q);
 	if (r->publisher)
 		publisher_step(qs, q);
 	/* The arbiter's answer that the queue has no dispatcher is good for one step only. */
 	r->found_vacant = false;
-	/* An idle queue costs no memory for a state. The next command creates one again. */
+	/* An idle queue costs no memory for a state. The next command creates a new state. */
 	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
-	/* The step may have changed the size of the queue, which its quota has to count. */
+	/* The step may have changed the size of the queue, which the quota has to count. */
 	if (r->merged && r->merged->quota)
 		quota_charge_messages(qs, q);
 }
 
-/* Gives up an unused queue. Its entry in the directory stays while the queue has a record. */
+/* Gives up an unused queue. The directory keeps the entry while the queue has a record. */
 static void forget_queue(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles)
@@ -591,8 +647,7 @@ static void forget_queue(struct rp_queues *qs, struct queue *q)
 		rp_list_unlink(&q->link);
 }
 
-/* Gives a queue on the work list its step, and lets the queue rest if nothing uses the queue
- * afterwards. */
+/* Gives a step to a queue on the work list. A queue that is unused afterwards rests. */
 static void queue_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -623,7 +678,7 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 	for (unsigned i = 0; !rp_list_empty(list); i++) {
 		uint64_t at_ns = queue_of(list->next)->idle_ns + idle_ns;
 
-		/* Forgetting a queue deletes its record, so the control thread must keep up. */
+		/* Forgetting a queue deletes a record, so the control thread must keep up. */
 		if (at_ns > qs->now_ns || i == SWEEP_QUEUES ||
 			qs->ops->records_congested(qs->ctx)) {
 			queue_timer_by(qs, &qs->sweep, RP_MAX(at_ns, qs->now_ns + RP_NS_PER_MS));
@@ -633,7 +688,7 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 	}
 }
 
-/* Returns true if a local queue has nothing that would be lost with its state. */
+/* Returns true if a local queue has nothing that would be lost with the state. */
 static bool has_no_work(const struct queue *q)
 {
 	const struct state *s = q->roles->state;
@@ -669,7 +724,7 @@ static void drain_visit(struct rp_queues *qs, struct queue *q)
 	if (qs->drain.is_final) {
 		drain_finish_queue(qs, q);
 	} else if (q->ownership == OWNERSHIP_LOCAL) {
-		/* The step of a local queue starts its transfer. */
+		/* The step of a local queue starts the transfer. */
 		qs->drain.local_count++;
 		queue_wake(qs, q);
 	} else {
@@ -706,7 +761,7 @@ static void drain_unused(struct rp_queues *qs)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
 
-/* Begins a pass that wakes the local queues of a draining node, or finally evicts its consumers. */
+/* Begins a pass that wakes the local queues of a draining node, or finally evicts the consumers. */
 static void drain_step(struct rp_queues *qs)
 {
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
@@ -718,14 +773,70 @@ static void drain_step(struct rp_queues *qs)
 	rp_list_walk_start(&qs->drain.walk, &qs->active);
 }
 
-static bool has_walks(const struct rp_queues *qs)
+/* Returns true if the only copy of a recorded queue is in the memory of a peer. */
+static bool lives_only_at(const struct queue *q, uint64_t node)
 {
-	return qs->drain.is_open || rp_list_walk_has_next(&qs->waking);
+	if (q->ownership != OWNERSHIP_REMOTE || q->owner != node)
+		return false;
+	return q->recorded && !q->durable;
 }
 
-/* Continues the passes over all active queues, each by at most WALK_QUEUES. */
+/*
+ * Continues to count the queues whose messages are unavailable with a peer, and lost if the peer
+ * has crashed. The last step logs the result.
+ */
+static void census_step(struct rp_queues *qs, struct peer *p)
+{
+	uint32_t end = RP_MIN(p->census.next_index + CENSUS_QUEUES, directory_index_count(qs));
+
+	for (; p->census.next_index < end; p->census.next_index++) {
+		const struct queue *q = directory_at(qs, p->census.next_index);
+
+		if (q && lives_only_at(q, p->node))
+			p->census.count++;
+	}
+	if (end < directory_index_count(qs))
+		return;
+	p->census.is_open = false;
+	qs->census_count--;
+	qs->counters.dispatchers_lost += p->census.count;
+	if (p->census.count > 0)
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"node %" PRIx64
+			" is unreachable and was the dispatcher of %u queues of shard "
+			"%u; their messages are lost if that node has crashed",
+			p->node, p->census.count, qs->config.shard);
+}
+
+/* Starts the census for a peer that has been lost. With few queues, the census ends at once. */
+static void census_start(struct rp_queues *qs, struct peer *p)
+{
+	if (p->census.is_open)
+		return;
+	p->census.is_open = true;
+	p->census.next_index = 0;
+	p->census.count = 0;
+	qs->census_count++;
+	census_step(qs, p);
+}
+
+static bool has_walks(const struct rp_queues *qs)
+{
+	if (rp_list_walk_has_next(&qs->waking) || rp_list_walk_has_next(&qs->resetting))
+		return true;
+	return qs->drain.is_open || qs->census_count > 0 || qs->awaited.wants_poll;
+}
+
+/* Continues the passes over all queues, each by a bounded number of queues. */
 static RP_NOINLINE void run_walks(struct rp_queues *qs)
 {
+	qs->awaited.wants_poll = false;
+	for (struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (p->census.is_open)
+			census_step(qs, p);
+	}
+	for (unsigned i = 0; i < WALK_QUEUES && rp_list_walk_has_next(&qs->resetting); i++)
+		queue_apply_resets(qs, queue_of(rp_list_walk_next(&qs->resetting)));
 	for (unsigned i = 0; i < WALK_QUEUES && rp_list_walk_has_next(&qs->waking); i++)
 		queue_wake(qs, queue_of(rp_list_walk_next(&qs->waking)));
 	if (qs->mode == RP_QUEUES_SERVING)
@@ -765,7 +876,7 @@ static void split_count_down(struct rp_queues *qs)
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
 }
 
-/* Does the shard's periodic work. Each part arms the timer again if it has more to do. */
+/* Does the shard's periodic work. A part with more to do arms the timer again. */
 static void sweep(struct rp_queues *qs)
 {
 	size_t count_before = qs->by_name.count;
@@ -788,7 +899,7 @@ static void sweep(struct rp_queues *qs)
 
 /*
  * Prepares for the handler of a state's timer, and returns true if the handler may run. A frozen
- * state must not change, so its timers are postponed until the state is served, merged or freed.
+ * state must not change, so the timers are postponed until the state is served, merged or freed.
  */
 static bool admit_state_timer(struct state *s, struct timer *t)
 {
@@ -928,6 +1039,7 @@ static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 
 		if (r->round == qs->round)
 			break;
+		queue_catch_up(qs, r->queue);
 		r->round = qs->round;
 		r->scheduled = false;
 		rp_list_unlink(&r->work);
@@ -965,7 +1077,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 		run_walks(qs);
 	if (!rp_list_empty(&qs->backpressured))
 		subscribers_retry(qs);
-	/* Several rounds let a local command, its delivery and its result fit into one poll. */
+	/* Several rounds let a local command, the delivery and the result fit into one poll. */
 	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
 		if (!rp_list_empty(&qs->work))
 			budget = run_steps(qs, budget);
@@ -991,7 +1103,7 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 
 	if (rp_queues_has_work(qs))
 		return 0;
-	/* No event says when the owner accepts what it has refused. */
+	/* No event says when the owner accepts a refused event or call. */
 	if (!rp_list_empty(&qs->backpressured) || !rp_list_empty(&qs->calls_due))
 		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
 	return at_ns;
@@ -1037,7 +1149,7 @@ static void queue_on_policy(struct rp_queues *qs, struct queue *q)
 	queue_wake(qs, q);
 }
 
-/* Makes every queue resolve its settings again. An idle queue does so when it is next used. */
+/* Makes every queue resolve the settings again. An idle queue does so at the next use. */
 static void renew_all_policies(struct rp_queues *qs)
 {
 	struct rp_list *n;
@@ -1063,14 +1175,14 @@ static void renew_policy(struct rp_queues *qs, struct queue *q)
 		queue_on_policy(qs, q);
 }
 
-/* Applies one changed definition to the queues in use that it names or matches. */
+/* Applies one changed definition to the named or matching queues that are in use. */
 static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
 {
 	struct rp_list *n;
 	struct queue *q;
 
 	if (key->kind == RP_DEFINITION_PATTERN) {
-		/* Idle queues may match too, and notice the new version when they are next used. */
+		/* Idle queues may match too, and notice the new version at the next use. */
 		next_policy_version(qs);
 		for (n = after_inboxes(qs); n != &qs->active; n = n->next) {
 			q = queue_of(n);
@@ -1195,25 +1307,22 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		on_definition(qs, &catalog->changed[i]->key);
-	/* A dead-letter queue may inherit its durability from a queue that has changed. */
+	/* A dead-letter queue may inherit the durability from a queue that has changed. */
 	renew_heirs(qs, old);
 }
 
-/* Tells every role of a queue that frames to and from a node may have been lost. */
-static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+/* Treats the peers that are now outside a queue's zone like peers whose streams have broken. */
+static void queue_apply_zones(struct rp_queues *qs, struct queue *q)
 {
-	dispatcher_drop_deferred(qs, q, node);
-	publisher_on_reset(qs, q, node);
-	subscriber_on_reset(qs, q, node);
-	transfer_on_reset(qs, q, node);
-	if (q->durable)
-		qs->journal->on_reset(q, node);
-	if (q->roles->state)
-		dispatcher_on_reset(q->roles->state, node);
-	/* An open election is repeated at once. */
-	if (q->roles->arbiter == node)
-		q->roles->election_ns = 0;
-	queue_wake(qs, q);
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (!queue_isolated(qs, q, p->node))
+			continue;
+		/* No walk may delay this, because no further message may leave the zone. */
+		queue_reset(qs, q, p->node);
+		subscriber_on_isolation(qs, q, p->node);
+		if (q->roles->state)
+			dispatcher_on_isolation(q->roles->state, p->node);
+	}
 }
 
 void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
@@ -1225,12 +1334,9 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	if (qs->zones && qs->split_left_ns != RP_NEVER)
 		split_start_countdown(qs);
 	qs->zones = any;
-	/* For a queue, a peer that is now outside its zone is like a peer whose stream broke. */
-	rp_list_foreach (n, &qs->active) {
-		for (uint32_t i = 0; i < qs->peer_count; i++) {
-			if (queue_isolated(qs, queue_of(n), qs->peers[i].node))
-				queue_reset(qs, queue_of(n), qs->peers[i].node);
-		}
+	if (any) {
+		rp_list_foreach (n, &qs->active)
+			queue_apply_zones(qs, queue_of(n));
 	}
 	wake_active(qs);
 }
@@ -1244,6 +1350,7 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 			qs->peers[i].refusing_ns = 0;
 	}
 	qs->mode = mode;
+	qs->awaited.idle_streak = 0;
 	/* The sweep starts the transfers of a drain, and lib/durable sees the mode in a step. */
 	if (qs->journal)
 		wake_active(qs);
@@ -1260,36 +1367,77 @@ static bool consumer_delays_drain(const struct rp_queues *qs, const struct consu
 	return consumer_has_jobs(c);
 }
 
-/* Returns true if a client that cannot fail over has a job, or has yet to be told of the drain. */
-static bool has_awaited_client(const struct rp_queues *qs)
+/*
+ * Returns true if the client at a place on rp_queues.awaited.all has a job, or has yet to be sent
+ * away by another node.
+ */
+static bool client_delays_drain(const struct rp_queues *qs, const struct rp_list *link)
 {
-	const struct rp_list *n, *m;
+	const uint8_t *uuid;
+	const struct queue *q = subscriber_awaited(link, &uuid);
+	const struct consumer *c;
 
-	rp_list_foreach (n, &qs->active) {
-		const struct queue *q = queue_of(n);
-
-		if (q->ownership != OWNERSHIP_LOCAL && subscriber_delays_drain(q))
-			return true;
-		if (!q->roles->state)
-			continue;
-		rp_list_foreach (m, &q->roles->state->consumers.all) {
-			if (consumer_delays_drain(qs, rp_list_entry(m, struct consumer, link)))
-				return true;
-		}
-	}
-	return false;
+	if (q->ownership != OWNERSHIP_LOCAL)
+		return true;
+	if (!q->roles->state)
+		return false;
+	c = consumer_find(q->roles->state, uuid);
+	return c && consumer_delays_drain(qs, c);
 }
 
-bool rp_queues_is_handing_over(const struct rp_queues *qs)
+/*
+ * Examines some of the clients that cannot fail over. Returns true until all such clients in a row
+ * have been found not to delay the drain.
+ */
+static bool may_await_client(struct rp_queues *qs)
+{
+	for (unsigned i = 0; i < AWAITED_CLIENTS && i < qs->awaited.count; i++) {
+		struct rp_list *first = qs->awaited.all.next;
+
+		if (client_delays_drain(qs, first)) {
+			qs->awaited.idle_streak = 0;
+			return true;
+		}
+		rp_list_remove(first);
+		rp_list_push_back(&qs->awaited.all, first);
+		if (qs->awaited.idle_streak < qs->awaited.count)
+			qs->awaited.idle_streak++;
+	}
+	qs->awaited.wants_poll = qs->awaited.idle_streak < qs->awaited.count;
+	return qs->awaited.wants_poll;
+}
+
+/* Returns true if a queue or a command has yet to reach another node. */
+static bool has_work_to_pass_on(const struct rp_queues *qs)
 {
 	/* A queue that is being transferred to this node has to be passed on in turn. */
 	if (qs->transfers.count > 0 || qs->followers.count > 0)
 		return true;
 	/* The probe of a paused job stays pending for as long as the requester likes. */
-	if (qs->pending_count > qs->throttled_count ||
-		transfer_has_movable(qs, /* willing= */ true))
+	if (qs->pending_count > qs->throttled_count)
 		return true;
-	return qs->mode != RP_QUEUES_SERVING && has_awaited_client(qs);
+	return transfer_has_movable(qs, /* willing= */ true);
+}
+
+bool rp_queues_is_handing_over(struct rp_queues *qs)
+{
+	if (has_work_to_pass_on(qs)) {
+		/* That work may affect the clients that have been examined. */
+		qs->awaited.idle_streak = 0;
+		return true;
+	}
+	if (qs->mode == RP_QUEUES_SERVING)
+		return false;
+	return may_await_client(qs);
+}
+
+/* Returns true if a new peer may take a place in the table of peers. */
+static bool peer_is_vacant(const struct rp_queues *qs, const struct peer *p)
+{
+	if (p->state != RP_NODE_GONE || p->reachable || p->census.is_open)
+		return false;
+	/* Some queues may have yet to learn of the peer's resets. */
+	return p->reset_count == 0 || !rp_list_walk_has_next(&qs->resetting);
 }
 
 /*
@@ -1304,41 +1452,14 @@ static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
 		return p;
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		p = &qs->peers[i];
-		if (p->state != RP_NODE_GONE || p->reachable)
+		if (!peer_is_vacant(qs, p))
 			continue;
+		free(p->resets);
 		*p = (struct peer){.node = node};
 		qs->peer_count = RP_MAX(qs->peer_count, i + 1);
 		return p;
 	}
 	return NULL;
-}
-
-/* Returns true if the only copy of a recorded queue is in the memory of a peer. */
-static bool lives_only_at(const struct queue *q, uint64_t node)
-{
-	if (q->ownership != OWNERSHIP_REMOTE || q->owner != node)
-		return false;
-	return q->recorded && !q->durable;
-}
-
-/* Counts and logs the queues whose messages are unavailable, and lost if the node has crashed. */
-static void report_lost_node(struct rp_queues *qs, uint64_t node)
-{
-	uint32_t count = 0;
-
-	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
-		const struct queue *q = directory_at(qs, i);
-
-		if (q && lives_only_at(q, node))
-			count++;
-	}
-	qs->counters.dispatchers_lost += count;
-	if (count > 0)
-		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-			"node %" PRIx64
-			" is unreachable and was the dispatcher of %u queues of shard "
-			"%u; their messages are lost if that node has crashed",
-			node, count, qs->config.shard);
 }
 
 /* Returns true if a member may be running queues of which this node cannot learn. */
@@ -1367,7 +1488,7 @@ static void split_update(struct rp_queues *qs)
 
 /*
  * Stores a peer's replication state and whether frames can reach the peer. Every queue in use gets
- * a step, because its route or its placement may depend on the peer.
+ * a step, because the queue's route or placement may depend on the peer.
  */
 static void peer_update(
 	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
@@ -1376,8 +1497,8 @@ static void peer_update(
 	bool is_in_contact = reachable || state == RP_NODE_ONLINE;
 
 	if (was_in_contact && !is_in_contact)
-		report_lost_node(qs, p->node);
-	/* A node that is removed while it runs keeps its queues, as in a partition. */
+		census_start(qs, p);
+	/* A running node that is removed keeps its queues, as in a partition. */
 	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE)
 		split_start_countdown(qs);
 	p->state = state;
@@ -1417,7 +1538,7 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 		return;
 	peer_update(qs, p, p->state, reachable);
 	/*
-	 * A returning peer is told the removals that it has missed. A lost peer loses the streams
+	 * A returning peer is told the missed removals. A lost peer loses the streams
 	 * of all queue hashes.
 	 */
 	if (reachable)
@@ -1426,38 +1547,22 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 		rp_queues_peer_reset(qs, node, 0, UINT32_MAX, now_ns);
 }
 
-/*
- * Returns true for the inbox of a local requester that a reset cannot affect, because no frame of
- * the inbox awaits a response. The nodes of workers repeat their own commands.
- */
-static bool is_private_inbox(const struct queue *q)
-{
-	const struct roles *r = q->roles;
-
-	if (!q->is_inbox || q->ownership != OWNERSHIP_LOCAL || q->recorded || !r->state)
-		return false;
-	if (r->publisher || r->incoming || !rp_list_empty(&r->transfers))
-		return false;
-	return rp_list_empty(&r->deferred) && r->state->consumers.local > 0;
-}
-
 void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
 	uint32_t last_hash, uint64_t now_ns)
 {
-	struct peer *p = peer_find(qs, node);
-	struct rp_list *n;
+	struct peer *p = peer_open(qs, node);
 
 	qs->now_ns = now_ns;
+	/* No queue reaches a node for which the table has no place. */
+	if (!p)
+		return;
 	/* A FRAME_REMOVED may be among the lost frames, so the removals are sent again. */
-	if (p)
-		p->knows_removals = false;
-	rp_list_foreach (n, &qs->active) {
-		struct queue *q = queue_of(n);
-		bool is_in_range = queue_hash(q) - first_hash <= last_hash - first_hash;
-
-		if (is_in_range && !is_private_inbox(q))
-			queue_reset(qs, q, node);
-	}
+	p->knows_removals = false;
+	reset_add(qs, p, first_hash, last_hash);
+	rp_list_walk_start(&qs->resetting, &qs->active);
+	/* A durable queue also sends frames outside its steps, and so cannot wait for the walk. */
+	if (qs->journal)
+		qs->journal->each_queue(qs, queue_catch_up);
 }
 
 void rp_queues_unblock(struct rp_queues *qs)
@@ -1471,7 +1576,7 @@ void rp_queues_unblock(struct rp_queues *qs)
 	rp_list_splice_back(&qs->work, &qs->blocked);
 }
 
-/* Returns true if an ownership record repeats what this node has recorded of a queue. */
+/* Returns true if an ownership record repeats this node's recorded view of a queue. */
 static bool record_is_known(const struct queue *q, const struct rp_dispatcher_record *record)
 {
 	return q->recorded && record->epoch == q->epoch && record->node == q->owner;
@@ -1482,7 +1587,7 @@ void rp_queue_set_record(
 {
 	struct rp_dispatcher_record record;
 	int rc = rp_route_dispatcher_parse(&record, text.data, text.length);
-	/* An invalid record counts as a deleted one. */
+	/* An invalid record counts as a deleted record. */
 	bool exists = rc == 0 && record.epoch <= RP_EPOCH_MAX;
 	struct queue *q = find_by_name(qs, name);
 	bool had_roles = q && q->roles;
@@ -1499,7 +1604,7 @@ void rp_queue_set_record(
 	}
 	queue_wake(qs, q);
 	ownership_on_record(qs, q, exists ? &record : NULL);
-	/* Every node gets every record, but only the nodes that use a queue keep its roles. */
+	/* Every node gets every record, but only the nodes that use a queue keep the roles. */
 	if (!had_roles && q->ownership != OWNERSHIP_LOCAL)
 		directory_deactivate(qs, q);
 }
@@ -1544,7 +1649,7 @@ static void on_removal_result(
 	qs->ops->result(qs->ctx, token, result);
 }
 
-/* The command removes whatever memory queue or new queue remains once the record is deleted. */
+/* The command removes any memory queue or new queue that remains once the record is deleted. */
 static RP_COLD void submit_removal(struct rp_queues *qs, struct queue *q, uint64_t token)
 {
 	publisher_submit(qs, q, RP_QUEUE_REMOVE, 0, 0, on_removal_result, token);
@@ -1618,7 +1723,7 @@ static struct queue *create_for(
 	return NULL;
 }
 
-/* Admits a command, and returns its queue. Returns NULL after storing the reason in `status`. */
+/* Admits a command, and returns the queue. Returns NULL after storing the reason in `status`. */
 static struct queue *admit_request(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
 {
@@ -1684,8 +1789,8 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 }
 
 /*
- * Returns true if a command should travel in a shared buffer: it has one large message, or is too
- * long to be copied. `start` is the beginning of the body.
+ * Returns true if a command should travel in a shared buffer: the command has one large message,
+ * or is too long to be copied. `start` is the beginning of the body.
  */
 static bool needs_shared_buffer(const struct rp_queue_request *request, struct rp_span start)
 {
@@ -1709,7 +1814,7 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 
 /*
  * Works as submit_command(), but first puts a large command into a reference-counted buffer. While
- * memory.input names that buffer, whoever keeps the body takes a reference instead of a copy.
+ * memory.input names that buffer, a module that keeps the body takes a reference instead of a copy.
  */
 static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
@@ -1873,7 +1978,8 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	if (!s) {
 		send_status(qs, token, status_without_state(q));
 	} else if (s->clearing || transfer_is_copying(q)) {
-		/* Another purge or replay is running, or a transfer would interrupt this one. */
+		/* Another purge or replay is running, or a transfer would interrupt the new
+		 * request. */
 		send_status(qs, token, RP_Q_STALL);
 	} else {
 		clearing_start(s, token, outcome, count_max);

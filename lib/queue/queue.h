@@ -346,10 +346,10 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 /**
  * Returns true if a draining shard has unfinished work that another node could still take. A queue
  * that the zone policy keeps on this node does not count, and neither does a queue that the peers
- * have been refusing for a second. The jobs of clients that cannot fail over count too. The call
- * may scan the shard's queues and consumers.
+ * have been refusing for a second. The jobs of clients that cannot fail over count too. One call
+ * examines only some of these clients, so call the function in each loop iteration.
  */
-bool rp_queues_is_handing_over(const struct rp_queues *qs);
+bool rp_queues_is_handing_over(struct rp_queues *qs);
 
 /**
  * Sets the membership state of a node. This node claims no queue until it is online itself. Node 0

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/freed.h>
 #include <base/util/glob.h>
 #include <model/inbox.h>
 #include <queue/base/directory.h>
@@ -25,7 +26,7 @@ void directory_init(struct rp_queues *qs)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded, &qs->work,
 		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->backpressured,
-		&qs->removals};
+		&qs->removals, &qs->awaited.all};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
@@ -57,6 +58,8 @@ void directory_fini(struct rp_queues *qs)
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(vectors); i++)
 		vector_free(&qs->memory, vectors[i]);
 	loopback_rests_free(qs, &qs->loopback_rests);
+	for (uint32_t i = 0; i < qs->peer_count; i++)
+		free(qs->peers[i].resets);
 	free(qs->traces);
 	rp_slab_destroy(&qs->slab);
 	RP_ASSERT(qs->memory.used_bytes == 0);
@@ -266,6 +269,8 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 	if (r->idle)
 		qs->idle_count--;
 	r->idle = false;
+	/* An unused queue has had no frames to lose. */
+	r->reset_stamp = qs->last_reset;
 	rp_list_remove(&q->link);
 	/* Each requester has an inbox, so the scans that concern no inbox must not meet them. */
 	if (q->is_inbox)
@@ -278,6 +283,7 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 static void leave_list(struct rp_queues *qs, struct queue *q)
 {
 	rp_list_walk_skip(&qs->waking, &q->link);
+	rp_list_walk_skip(&qs->resetting, &q->link);
 	rp_list_walk_skip(&qs->drain.walk, &q->link);
 	rp_list_unlink(&q->link);
 }
@@ -397,8 +403,10 @@ void directory_trim(struct rp_queues *qs, bool removed)
 		qs->untrimmed_bytes = qs->memory.used_bytes;
 	}
 	has_more_to_trim = memory_trim_step(&qs->memory);
-	if (has_more_to_trim)
-		queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_MS);
+	if (!has_more_to_trim)
+		return;
+	rp_freed_sort(qs->now_ns / RP_NS_PER_MS);
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_MS);
 }
 
 void queue_timer_init(struct timer *t, enum timer_type type)

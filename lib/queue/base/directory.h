@@ -96,10 +96,11 @@ struct roles {
 	uint32_t trace_count;	 /**< This many messages are traced if they arrive in time. */
 	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
 	uint32_t round;		 /**< The rp_queues.round of the last step. */
+	uint32_t reset_stamp;	 /**< See reset.h. */
 	bool idle;		 /**< The queue is on rp_queues.idle. */
 	bool scheduled;		 /**< The queue is on rp_queues.work, and was not just blocked. */
 	bool woken;		 /**< A role other than the publisher may need the next step. */
-	bool recheck; /**< The subscriptions must check whether the dispatcher has changed. */
+	bool recheck; /**< The subscriptions must check whether their attaches are still valid. */
 	struct timer timer;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
@@ -127,6 +128,9 @@ struct roles {
 
 	struct follower *incoming; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
+	struct rp_list_walk rechecking, evicting; /**< Passes over `subscriptions`. */
+	bool evicts_all;	    /**< The argument of the last subscriber_evict(). */
+	uint32_t open_count;	    /**< The subscriptions whose clients are connected. */
 	struct tree_node *by_uuid;  /**< The subscriptions, sorted by the uuid of the consumer. */
 	struct rp_list transfers;   /**< Outgoing transfers and merges. */
 	uint64_t transfer_after_ns; /**< No transfer starts before this time. */
@@ -141,6 +145,13 @@ struct peer {
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	uint64_t
 		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
+	struct reset *resets; /**< See reset.h. */
+	uint32_t reset_count;
+	/** The count of the queues that were lost with the peer, which takes several polls. */
+	struct {
+		bool is_open;
+		uint32_t next_index, count;
+	} census;
 };
 
 /** The end of a frame in the loopback, which stays in its buffer. */
@@ -172,11 +183,14 @@ struct rp_queues {
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
 	struct rp_hmap by_name;
-	struct vector by_index;	    /**< An array of struct queue *. An unused index has NULL. */
-	struct vector free_indexes; /**< A stack with the unused indexes, as uint32_t. */
-	struct rp_list active;	    /**< The queues that are in use, with all inboxes first. */
-	struct rp_list_walk waking; /**< Gives every queue of `active` a step. */
-	uint32_t local_inbox_count; /**< The inboxes among `local_count`. */
+	struct vector by_index;	       /**< An array of struct queue *. An unused index has NULL. */
+	struct vector free_indexes;    /**< A stack with the unused indexes, as uint32_t. */
+	struct rp_list active;	       /**< The queues that are in use, with all inboxes first. */
+	struct rp_list_walk waking;    /**< Gives every queue of `active` a step. */
+	struct rp_list_walk resetting; /**< Applies the resets to every queue of `active`. */
+	uint32_t last_reset;	       /**< See reset.h. */
+	uint32_t census_count;	       /**< The peers with an open census. */
+	uint32_t local_inbox_count;    /**< The inboxes among `local_count`. */
 	/** The pass of a draining node over `active`. */
 	struct {
 		struct rp_list_walk walk;
@@ -184,6 +198,13 @@ struct rp_queues {
 		bool is_final;	      /**< No queue can move any more. */
 		uint32_t local_count; /**< The local queues that the pass has woken. */
 	} drain;
+	/** The open subscriptions whose clients cannot fail over, and for which a stop waits. */
+	struct {
+		struct rp_list all; /**< The subscription that is examined next comes first. */
+		uint32_t count;
+		uint32_t idle_streak; /**< So many in a row have been found to delay nothing. */
+		bool wants_poll;      /**< The examination continues in the next loop iteration. */
+	} awaited;
 	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
 	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
 	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */

@@ -110,6 +110,9 @@ void check_roles(struct check *c, const struct roles *r)
 
 		CHECK(c, !has_source && !has_client, "an idle queue has only empty roles");
 	}
+	if (!r->idle && r->reset_stamp != c->qs->last_reset)
+		CHECK(c, rp_list_walk_has_next(&c->qs->resetting),
+			"a walk follows for a queue that has missed a reset");
 	/* Add the memory and the timer to the sums that check_totals() compares. */
 	check_add_block(c, r, sizeof(*r));
 	check_add_block(c, r->merged, sizeof(*r->merged));

@@ -36,6 +36,9 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, listed, check_list(c, &qs->finished, "finished"), found->finished_replies);
 	CHECK_EQUAL(c, listed, check_list(c, &qs->backpressured, "backpressured"),
 		found->backpressured_subscriptions);
+	CHECK_EQUAL(c, listed, check_list(c, &qs->awaited.all, "awaited"),
+		found->awaited_subscriptions);
+	CHECK_EQUAL(c, listed, qs->awaited.count, found->awaited_subscriptions);
 
 	CHECK_EQUAL(c, "the accounted memory equals the memory of the reachable objects",
 		qs->memory.used_bytes, c->memory_bytes);

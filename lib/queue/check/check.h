@@ -22,7 +22,7 @@ struct check_totals {
 	uint64_t consumers, attached_consumers, keyed, affinity_keys, grouped_lists;
 	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
 	uint64_t commands, command_bytes, probes, subscriptions, open_subscriptions;
-	uint64_t backpressured_subscriptions, transfers, followers, timers;
+	uint64_t backpressured_subscriptions, awaited_subscriptions, transfers, followers, timers;
 };
 
 /** One run of the checker. The sums are those of the objects that the run has visited so far. */

@@ -89,6 +89,10 @@ static void check_subscription(
 			invariant);
 		c->found.open_subscriptions++;
 	}
+	if (sub->state != SUBSCRIPTION_CLOSED && sub->drain != DRAIN_EVICTS) {
+		CHECK(c, !rp_list_empty(&sub->awaited), "%s: the awaited clients", invariant);
+		c->found.awaited_subscriptions++;
+	}
 	if (!rp_list_empty(&sub->backpressured)) {
 		CHECK(c, !rp_list_empty(&sub->queued),
 			"a subscription under backpressure has an event");
@@ -112,14 +116,17 @@ static bool subscription_before(const struct tree_node *a, const struct tree_nod
 
 void check_relay(struct check *c, const struct roles *r)
 {
-	uint64_t subscriptions = 0;
+	uint64_t subscriptions = 0, open = 0;
 
 	if (r->publisher)
 		check_publisher(c, r->publisher);
 	foreach_checked (sub, c, &r->subscriptions, struct subscription, link) {
 		check_subscription(c, r, sub);
 		subscriptions++;
+		if (sub->state != SUBSCRIPTION_CLOSED)
+			open++;
 	}
+	CHECK_EQUAL(c, "a queue counts its open subscriptions", r->open_count, open);
 	CHECK_EQUAL(c, "the tree of uuids has exactly the subscriptions",
 		check_tree(c, r->by_uuid, subscription_before, "by_uuid"), subscriptions);
 }

@@ -224,7 +224,7 @@ void dispatcher_on_left(struct rp_queues *qs, const struct frame *f)
 		consumer_suspect(c);
 }
 
-void dispatcher_on_reset(struct state *s, uint64_t node)
+void dispatcher_on_isolation(struct state *s, uint64_t node)
 {
 	struct rp_list *n;
 

@@ -42,8 +42,8 @@ void dispatcher_on_written(struct rp_queues *qs, const struct frame *f);
 /** Handles FRAME_LEFT. */
 void dispatcher_on_left(struct rp_queues *qs, const struct frame *f);
 
-/** Suspects the consumers on a node, whose events may have been lost. */
-void dispatcher_on_reset(struct state *s, uint64_t node);
+/** Suspects the consumers on a node that is now outside the queue's zone. */
+void dispatcher_on_isolation(struct state *s, uint64_t node);
 
 /** Ends a consumer whose record has been deleted while the consumer was not connected. */
 void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_BYTES]);

@@ -78,7 +78,7 @@ static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, str
 {
 	const struct rp_quota *from = rp_catalog_quota(old, queue_name(q));
 	const struct rp_quota *to = quota_of(qs, queue_name(q));
-	int64_t subscriptions = q->roles ? subscriber_count_open(q) : 0;
+	int64_t subscriptions = q->roles ? q->roles->open_count : 0;
 
 	rp_quota_add(from, RP_QUOTA_queues, -1);
 	rp_quota_add(to, RP_QUOTA_queues, 1);

@@ -101,6 +101,7 @@ struct queued_event {
  * An event is first *passed* to the engine's owner, and later *written* to the client's socket.
  *
  * - A subscription has a handle, and counts against its quota, unless it is closed.
+ * - A subscription is on rp_queues.awaited.all if it is open and its client cannot fail over.
  * - `queued` is empty unless the subscription is attached. The subscription is on
  *   rp_queues.backpressured exactly while `queued` is not empty.
  * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.
@@ -115,12 +116,14 @@ struct subscription {
 	uint8_t uuid[RP_UUID_BYTES];
 	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
 	struct vector settings_data;
-	bool recorded;	      /**< The consumer's record has been seen to name this node. */
-	bool unrecorded;      /**< The consumer has no record at all. */
-	bool was_attached;    /**< Some attach has succeeded. */
-	bool disconnected;    /**< The client, and not this node, has closed the subscription. */
-	bool must_send_slots; /**< The present attach lacks the worker's last report. */
-	uint8_t drain;	      /**< An enum drain_state. */
+	bool recorded;		/**< The consumer's record has been seen to name this node. */
+	bool unrecorded;	/**< The consumer has no record at all. */
+	bool was_attached;	/**< Some attach has succeeded. */
+	bool disconnected;	/**< The client, and not this node, has closed the subscription. */
+	bool must_send_slots;	/**< The present attach lacks the worker's last report. */
+	uint8_t drain;		/**< An enum drain_state. */
+	uint32_t reset_stamp;	/**< The attach has survived the resets up to this number. */
+	struct rp_list awaited; /**< A place on rp_queues.awaited.all, or on no list. */
 	uint64_t opened_ns;
 	uint64_t attach_id; /**< by_id.key, and a serial number that each attach increments. */
 	uint64_t node; /**< The dispatcher of the present attach, or 0 while that is unknown. */

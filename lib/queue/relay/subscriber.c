@@ -20,6 +20,7 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
+#include <queue/base/reset.h>
 #include <queue/base/settings.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
@@ -33,6 +34,9 @@
 #define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
 /* A blocked subscription is checked this many times within dead_after_ns. */
 #define BLOCKED_CHECKS 4
+/* The work of looking at a subscription in a walk, and of ending a subscription. */
+#define SUBSCRIPTION_VISIT_WORK 4
+#define SUBSCRIPTION_END_WORK 32
 
 /* The states that may follow each state. A new subscription is attaching. */
 static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTION_STATE_COUNT] = {
@@ -131,23 +135,16 @@ static void drop_queued_events(struct rp_queues *qs, struct subscription *sub)
 	rp_list_unlink(&sub->backpressured);
 }
 
-/* A subscription counts against its quota while the subscription has a handle. */
+/* Stops counting a subscription as open, which includes its quota. */
 static void handle_remove(struct rp_queues *qs, struct subscription *sub)
 {
 	rp_hmap_remove(&qs->handles, &sub->by_handle);
 	rp_quota_add(quota_of(qs, queue_name(sub->queue)), RP_QUOTA_consumers, -1);
-}
-
-uint32_t subscriber_count_open(const struct queue *q)
-{
-	const struct rp_list *n;
-	uint32_t count = 0;
-
-	rp_list_foreach (n, &q->roles->subscriptions) {
-		if (subscription_of(n)->state != SUBSCRIPTION_CLOSED)
-			count++;
-	}
-	return count;
+	sub->queue->roles->open_count--;
+	if (sub->drain == DRAIN_EVICTS)
+		return;
+	rp_list_unlink(&sub->awaited);
+	qs->awaited.count--;
 }
 
 /* Frees a subscription in any state, without notifying the dispatcher or the owner. */
@@ -157,6 +154,8 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 		handle_remove(qs, sub);
 	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
 	drop_queued_events(qs, sub);
+	rp_list_walk_skip(&sub->queue->roles->rechecking, &sub->link);
+	rp_list_walk_skip(&sub->queue->roles->evicting, &sub->link);
 	rp_list_remove(&sub->link);
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
@@ -348,6 +347,8 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 	queue_wake(qs, q);
 }
 
+static void attach(struct rp_queues *qs, struct subscription *sub);
+
 /* Receives the result of RP_QUEUE_ATTACH. */
 static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_id,
 	const struct rp_queue_result *result)
@@ -359,6 +360,10 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
 	if (!is_awaited) {
 		/* The subscription has closed or attached again, so this attach is not wanted. */
 		leave_dispatcher(qs, q, result->node, attach_id);
+	} else if (result->status == RP_Q_OK && sub->reset_stamp != qs->last_reset) {
+		/* The attach may have run before the dispatcher saw a reset. */
+		leave_dispatcher(qs, q, result->node, attach_id);
+		attach(qs, sub);
 	} else if (result->status == RP_Q_OK) {
 		complete_attach(qs, sub, result->node);
 	} else if (result->status == RP_Q_LIMIT || result->status == RP_Q_INVALID) {
@@ -385,6 +390,7 @@ static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 	subscription_set_state(sub, SUBSCRIPTION_ATTACHING);
 	sub->attach_id = sub->by_id.key | ((sub->attach_id + 1) & ATTACH_SERIAL_MASK);
 	sub->node = 0;
+	sub->reset_stamp = qs->last_reset;
 	sub->must_send_slots = false;
 	/* Each attach starts with a full window. */
 	sub->mark_bytes = 0;
@@ -417,6 +423,20 @@ static void attach_again(struct rp_queues *qs, struct subscription *sub)
 		sub->node = 0;
 }
 
+/* Replaces an attach whose stream has been reset, and which may therefore have lost events. */
+static RP_COLD void subscription_apply_resets(struct rp_queues *qs, struct subscription *sub)
+{
+	/* on_attached() deals with an attach that has no result yet. */
+	if (!sub->node)
+		return;
+	if (reset_follows(qs, sub->queue, sub->node, sub->reset_stamp)) {
+		work_spend(qs, REATTACH_WORK);
+		attach_again(qs, sub);
+	} else {
+		sub->reset_stamp = qs->last_reset;
+	}
+}
+
 /* Replaces the settings of a subscription. Returns true if they have changed. */
 static bool set_settings(
 	struct rp_queues *qs, struct subscription *sub, const struct rp_consumer_settings *settings)
@@ -445,11 +465,17 @@ static struct subscription *subscription_new(
 	memcpy(sub->uuid, request->uuid, RP_UUID_BYTES);
 	rp_list_init(&sub->backpressured);
 	rp_list_init(&sub->queued);
+	rp_list_init(&sub->awaited);
 	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
 	rp_list_push_back(&q->roles->subscriptions, &sub->link);
 	tree_insert(&q->roles->by_uuid, &sub->by_uuid, uuid_before, sub->uuid);
 	rp_hmap_add(&qs->subscriptions, &sub->by_id, id);
 	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
+	q->roles->open_count++;
+	if (request->cannot_fail_over) {
+		rp_list_push_back(&qs->awaited.all, &sub->awaited);
+		qs->awaited.count++;
+	}
 	return sub;
 }
 
@@ -570,45 +596,96 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 		attach_again(qs, sub);
 }
 
-void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+void subscriber_on_isolation(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	struct rp_list *n;
 
 	rp_list_foreach (n, &q->roles->subscriptions) {
 		struct subscription *sub = subscription_of(n);
 
-		/* An attach without a result may have run before the dispatcher saw the reset. */
+		/* An attach without a result may have run on that node. */
 		if (sub->node == node || sub->node == 0)
 			attach_again(qs, sub);
 	}
 }
 
-RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
+/* ---- Walks over the subscriptions of a queue ---- */
+
+/* Attaches a subscription again if a reset or a change of the view requires that. */
+static void recheck_subscription(struct rp_queues *qs, struct subscription *sub)
 {
-	struct rp_list *n;
+	const struct queue *q = sub->queue;
 
-	work_allow(qs);
-	rp_list_foreach (n, &q->roles->subscriptions) {
-		struct subscription *sub = subscription_of(n);
-		bool has_moved = sub->node && sub->node != queue_dispatcher(qs, q);
-		/* An inbox must not take jobs while its requester still waits to attach. */
-		bool retries_now =
-			sub->state == SUBSCRIPTION_WAITING && q->ownership == OWNERSHIP_LOCAL;
-
-		if (!has_moved && !retries_now)
-			continue;
-		/* The next step starts again, and skips the subscriptions that are done. */
-		if (!work_is_left(qs)) {
-			q->roles->recheck = true;
-			queue_wake(qs, q);
-			return;
-		}
+	subscription_apply_resets(qs, sub);
+	if (sub->node && sub->node != queue_dispatcher(qs, q)) {
 		work_spend(qs, REATTACH_WORK);
-		if (has_moved)
-			attach_again(qs, sub);
-		else
-			attach(qs, sub);
+		attach_again(qs, sub);
+		return;
 	}
+	/* An inbox must not take jobs while its requester still waits to attach. */
+	if (sub->state == SUBSCRIPTION_WAITING && q->ownership == OWNERSHIP_LOCAL) {
+		work_spend(qs, REATTACH_WORK);
+		attach(qs, sub);
+	}
+}
+
+/* Does the work of subscriber_evict() for one subscription. */
+static void evict_subscription(struct rp_queues *qs, struct subscription *sub)
+{
+	/* An attach that is on its way could replace the client's next subscription. */
+	if (sub->state == SUBSCRIPTION_CLOSED || sub->state == SUBSCRIPTION_ATTACHING)
+		return;
+	if (sub->drain == DRAIN_EVICTS && sub->queue->roles->evicts_all) {
+		work_spend(qs, SUBSCRIPTION_END_WORK);
+		subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
+	} else if (sub->drain == DRAIN_WAITS) {
+		/* The new attach carries the request to the dispatcher. */
+		sub->drain = DRAIN_WAITING;
+		work_spend(qs, REATTACH_WORK);
+		attach_again(qs, sub);
+	}
+}
+
+/* Continues a walk over subscriptions within the work budget. */
+static void walk_subscriptions(struct rp_queues *qs, struct rp_list_walk *walk,
+	void (*visit)(struct rp_queues *qs, struct subscription *sub))
+{
+	if (rp_list_walk_has_next(walk))
+		work_allow(qs);
+	while (rp_list_walk_has_next(walk) && work_is_left(qs)) {
+		work_spend(qs, SUBSCRIPTION_VISIT_WORK);
+		visit(qs, subscription_of(rp_list_walk_next(walk)));
+	}
+}
+
+void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all)
+{
+	struct roles *r = q->roles;
+
+	/* A walk that always started again might never reach the last subscriptions. */
+	if (rp_list_walk_has_next(&r->evicting) && r->evicts_all == all)
+		return;
+	r->evicts_all = all;
+	rp_list_walk_start(&r->evicting, &r->subscriptions);
+	subscriber_step(qs, q);
+}
+
+RP_COLD void subscriber_step(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	/* The drain has been called off, or the queue has come back. */
+	if (qs->mode == RP_QUEUES_SERVING || q->ownership == OWNERSHIP_LOCAL)
+		r->evicting = (struct rp_list_walk){0};
+	walk_subscriptions(qs, &r->evicting, evict_subscription);
+	/* A reason that arises during a walk causes another walk afterwards. */
+	if (r->recheck && !rp_list_walk_has_next(&r->rechecking)) {
+		r->recheck = false;
+		rp_list_walk_start(&r->rechecking, &r->subscriptions);
+	}
+	walk_subscriptions(qs, &r->rechecking, recheck_subscription);
+	if (subscriber_needs_step(r))
+		queue_wake(qs, q);
 }
 
 /* ---- Events ---- */
@@ -872,6 +949,8 @@ bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 
 	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
 		return true;
+	if (sub->reset_stamp != qs->last_reset)
+		subscription_apply_resets(qs, sub);
 	/* A frame of a replaced attach is checked, but does not affect the subscription. */
 	is_for_latest_attach = sub->attach_id == f->to;
 	if (f->type == FRAME_ENDED) {
@@ -1001,37 +1080,12 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 	}
 }
 
-void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all)
+const struct queue *subscriber_awaited(const struct rp_list *link, const uint8_t **uuid)
 {
-	struct rp_list *n, *next;
+	const struct subscription *sub = rp_list_entry(link, struct subscription, awaited);
 
-	rp_list_foreach_safe (n, next, &q->roles->subscriptions) {
-		struct subscription *sub = subscription_of(n);
-
-		/* An attach that is on its way could replace the client's next subscription. */
-		if (sub->state == SUBSCRIPTION_CLOSED || sub->state == SUBSCRIPTION_ATTACHING)
-			continue;
-		if (sub->drain == DRAIN_EVICTS && all) {
-			subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
-		} else if (sub->drain == DRAIN_WAITS) {
-			/* The new attach carries the request to the dispatcher. */
-			sub->drain = DRAIN_WAITING;
-			attach_again(qs, sub);
-		}
-	}
-}
-
-bool subscriber_delays_drain(const struct queue *q)
-{
-	const struct rp_list *n;
-
-	rp_list_foreach (n, &q->roles->subscriptions) {
-		const struct subscription *sub = subscription_of(n);
-
-		if (sub->state != SUBSCRIPTION_CLOSED && sub->drain != DRAIN_EVICTS)
-			return true;
-	}
-	return false;
+	*uuid = sub->uuid;
+	return sub->queue;
 }
 
 const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t attach_id)

@@ -41,26 +41,37 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
  */
 bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f);
 
-/** Attaches the subscriptions again whose events came from `node`. */
-void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+/** Attaches the subscriptions again whose events came from a node that is now outside the zone. */
+void subscriber_on_isolation(struct rp_queues *qs, struct queue *q, uint64_t node);
 
 /** Handles a timer of type TIMER_SUBSCRIPTION. */
 void subscriber_on_timer(struct rp_queues *qs, struct timer *timer);
 
-/** Attaches the subscriptions again whose dispatcher is no longer the one in the view. */
-void subscriber_recheck(struct rp_queues *qs, struct queue *q);
+/** Returns true if subscriber_step() has work. */
+static inline bool subscriber_needs_step(const struct roles *r)
+{
+	return r->recheck || rp_list_walk_has_next(&r->rechecking) ||
+	       rp_list_walk_has_next(&r->evicting);
+}
+
+/**
+ * Continues an eviction, and attaches the subscriptions again whose stream has been reset or whose
+ * dispatcher has changed. The function wakes the queue if the work budget does not suffice.
+ */
+void subscriber_step(struct rp_queues *qs, struct queue *q);
 
 /** Offers the owner the previously refused events again. */
 void subscribers_retry(struct rp_queues *qs);
 
 /**
  * Asks a queue's dispatcher to end the subscriptions that cannot fail over, once their jobs have
- * ended. With `all`, the other subscriptions end at once with RP_QUEUE_END_DRAINING.
+ * ended. With `all`, the other subscriptions end with RP_QUEUE_END_DRAINING. The queue's steps
+ * do the work that exceeds the budget.
  */
 void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all);
 
-/** Returns true if a queue has an open subscription that cannot fail over. */
-bool subscriber_delays_drain(const struct queue *q);
+/** Returns the queue of the subscription at a place on rp_queues.awaited.all, and its uuid. */
+const struct queue *subscriber_awaited(const struct rp_list *link, const uint8_t **uuid);
 
 /** Replaces the settings of a subscription. See rp_queue_subscription.reconfigure. */
 void subscriber_configure(
@@ -113,6 +124,3 @@ static inline size_t chunks_bytes(const struct rp_queue_delivery *d)
  */
 int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 	const struct rp_queue_delivery *d, bool may_forget);
-
-/** Returns the number of subscriptions whose clients are connected. The queue must have roles. */
-uint32_t subscriber_count_open(const struct queue *q);

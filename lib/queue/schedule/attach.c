@@ -202,6 +202,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	if (!is_same)
 		c->subscribed_ns = s->qs->now_ns - age_ns;
 	c->attach_id = attach->attach_id;
+	c->reset_stamp = s->qs->last_reset;
 	c->drain = RP_MIN(attach->drain, (uint8_t)DRAIN_WAITING);
 	consumer_set_state(c, CONSUMER_ACTIVE);
 

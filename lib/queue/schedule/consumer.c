@@ -13,12 +13,14 @@
  * - window: the bytes that a consumer's node may be sent before it reports them as written.
  * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - review: a walk that applies a new policy, or the resets of streams, to all consumers.
  * - inbox: the private reply queue of one requester.
  * - drain: moving all consumers off a node. The drain waits for the jobs of a client that cannot
  *   move.
  */
 
 #include <base/util/assert.h>
+#include <queue/base/reset.h>
 #include <queue/base/settings.h>
 #include <queue/journal.h>
 #include <queue/schedule/backlog.h>
@@ -29,6 +31,9 @@
 #include <queue/schedule/rate.h>
 #include <queue/schedule/ready.h>
 #include <queue/state.h>
+
+/* The work of reviewing one consumer. */
+#define CONSUMER_REVIEW_WORK 8
 
 /* ---- Timeouts ---- */
 
@@ -476,20 +481,59 @@ void consumer_configure(struct consumer *c, const struct rp_consumer_settings *s
 	ready_review_rejected(c->owner);
 }
 
+/* ---- Reviews ---- */
+
+static void consumer_review(struct consumer *c)
+{
+	struct state *s = c->owner;
+
+	if (consumer_is_attached(c) && reset_follows(s->qs, s->queue, c->node, c->reset_stamp))
+		consumer_suspect(c);
+	if (!s->consumers.has_new_policy)
+		return;
+	consumer_update_credit(c);
+	/* The ack timeout may have changed, so the search for timeouts starts again. */
+	c->timeout_cursor = NULL;
+	if (consumer_is_attached(c) && consumer_ack_timeout_ns(c))
+		queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
+}
+
+RP_COLD bool consumers_review(struct state *s)
+{
+	struct rp_list_walk *walk = &s->consumers.review;
+
+	while (rp_list_walk_has_next(walk)) {
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return false;
+		}
+		work_spend(s->qs, CONSUMER_REVIEW_WORK);
+		consumer_review(rp_list_entry(rp_list_walk_next(walk), struct consumer, link));
+	}
+	s->consumers.has_new_policy = false;
+	return true;
+}
+
+/* Starts a review, or starts it again. The review of a few consumers ends at once. */
+static void review_start(struct state *s)
+{
+	rp_list_walk_start(&s->consumers.review, &s->consumers.all);
+	if (!rp_list_empty(&s->consumers.all))
+		work_allow(s->qs);
+	consumers_review(s);
+}
+
 void consumers_on_policy(struct state *s)
 {
-	struct rp_list *n;
-
 	rate_on_policy(s);
-	rp_list_foreach (n, &s->consumers.all) {
-		struct consumer *c = rp_list_entry(n, struct consumer, link);
+	s->consumers.has_new_policy = true;
+	review_start(s);
+}
 
-		consumer_update_credit(c);
-		/* The ack timeout may have changed, so the search for timeouts starts again. */
-		c->timeout_cursor = NULL;
-		if (consumer_is_attached(c) && consumer_ack_timeout_ns(c))
-			queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
-	}
+void consumers_on_reset(struct state *s)
+{
+	if (s->consumers.local < s->consumers.by_uuid.count)
+		review_start(s);
 }
 
 /* ---- The table ---- */
@@ -569,6 +613,8 @@ void consumer_forget(struct consumer *c)
 	c->last_node = c->node;
 	consumer_set_node(c, 0);
 	queue_timer_set(s->qs, &c->timer, RP_NEVER);
+	rp_list_walk_skip(&s->consumers.review, &c->link);
+	rp_list_walk_skip(&s->consumers.redirect, &c->link);
 	rp_list_remove(&c->link);
 	rp_hmap_remove(&s->consumers.by_uuid, &c->by_uuid);
 	if (s->consumers.by_uuid.count == 0)

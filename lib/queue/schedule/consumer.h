@@ -12,7 +12,7 @@
  *   consumer joins its pool in consumer_configure().
  * - `credit` is CREDIT_NONE unless the consumer is on the list pool.with_credit[credit]. Only an
  *   active consumer with nothing to resend is on such a list. Whoever changes an input of the
- * credit calls consumer_update_credit().
+ * credit calls consumer_update_credit(), except that a new policy only starts a review.
  * - `unacked` is the sum of run.unacked over the consumer's runs of messages.
  * - `responded` is the number of the consumer's runs with `has_responded`.
  *
@@ -71,6 +71,7 @@ struct consumer {
 	struct timer timer;	       /**< The ack timeout, or the end of the wait for a resume. */
 	struct state *owner;
 	enum consumer_state state;
+	uint32_t reset_stamp; /**< The number of the last reset before the attach; see reset.h. */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint64_t node, attach_id;
 	uint64_t attached_ns;	/**< The time since which the consumer has been on this node. */
@@ -117,16 +118,19 @@ struct consumer {
 
 struct consumers {
 	struct rp_list all;
-	struct rp_list resending; /**< The consumers that can be sent their runs again. */
-	struct rp_list leaving;	  /**< The closed or blocked consumers with runs to requeue. */
-	struct rp_list congested; /**< The consumers with PAUSE_CONGESTED. */
-	struct rp_list resuming;  /**< The consumers whose pause is over. */
+	struct rp_list resending;     /**< The consumers that can be sent their runs again. */
+	struct rp_list leaving;	      /**< The closed or blocked consumers with runs to requeue. */
+	struct rp_list congested;     /**< The consumers with PAUSE_CONGESTED. */
+	struct rp_list resuming;      /**< The consumers whose pause is over. */
+	struct rp_list_walk review;   /**< Applies resets and a new policy to the consumers. */
+	struct rp_list_walk redirect; /**< Sends the consumers of a frozen state elsewhere. */
 	struct rp_hmap by_uuid;
 	uint32_t local;	   /**< The number of consumers on this node. */
 	uint32_t workers;  /**< The number of consumers that do not pull. */
 	uint32_t active;   /**< The number of consumers in state CONSUMER_ACTIVE. */
 	uint32_t unblocks; /**< rp_queues.unblocks when `congested` got its first consumer. */
 	bool has_faults;   /**< A consumer has had a fault, so the acks of plain messages matter. */
+	bool has_new_policy;  /**< `review` has yet to apply the policy to some consumers. */
 	bool waits_for_large; /**< The last message that was offered to a stream is large. */
 };
 
@@ -135,8 +139,18 @@ struct consumers {
 /** Prepares the consumer lists of a zeroed state. */
 void consumers_init(struct state *s);
 
-/** Applies a new policy to the consumers. */
+/** Starts a review that applies a new policy to the consumers. */
 void consumers_on_policy(struct state *s);
+
+/** Starts a review that suspects the consumers whose streams have been reset. */
+void consumers_on_reset(struct state *s);
+
+/**
+ * Continues a review within the work budget. Nothing may be delivered until the review has ended.
+ *
+ * @return True if the review has ended. Otherwise the function has woken the queue.
+ */
+bool consumers_review(struct state *s);
 
 /** Returns the consumer with this uuid, or NULL. */
 struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID_BYTES]);

@@ -719,7 +719,7 @@ bool consumers_serve_idle(struct state *s)
 {
 	const struct consumer *c;
 
-	if (s->consumers.by_uuid.count != 1)
+	if (s->consumers.by_uuid.count != 1 || rp_list_walk_has_next(&s->consumers.review))
 		return false;
 	c = consumers_first(s);
 	if (c->unacked > 0 || c->settings.pull)
@@ -870,6 +870,13 @@ bool consumers_dispatch(struct state *s)
 		bool are_back = consumers_requeue_leaving(s);
 
 		if (!are_back)
+			return false;
+	}
+	/* Some consumers may have credit that a new policy or a lost stream has ended. */
+	if (rp_list_walk_has_next(&s->consumers.review)) {
+		bool is_reviewed = consumers_review(s);
+
+		if (!is_reviewed)
 			return false;
 	}
 	/* The queue may still have messages that an operator has removed. */

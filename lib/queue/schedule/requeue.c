@@ -43,8 +43,8 @@
 /* Work in the units of work_spend(). */
 #define REVIEW_WORK 4
 #define RUN_FAIL_WORK 2
-#define CONSUMER_FORGET_WORK 4
-#define CONSUMER_FREE_WORK 2
+#define CONSUMER_FORGET_WORK 16
+#define CONSUMER_FREE_WORK 4
 
 /* ---- Taking a message from its consumer ---- */
 

@@ -16,6 +16,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <queue/base/reset.h>
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
@@ -38,6 +39,8 @@
 #define RETRY_SOON_NS (RETRY_NS / 10)
 /* A peer that has refused every transfer for this long no longer delays a drain. */
 #define REFUSED_NS RP_NS_PER_S
+/* Only this many of a queue's oldest consumers can attract the queue to their node. */
+#define ATTRACTING_CONSUMERS_MAX 256
 
 /* The stages that may follow each stage. A new transfer is offered. An abort frees the transfer. */
 static const bool transfer_transitions[TRANSFER_STAGE_COUNT][TRANSFER_STAGE_COUNT] = {
@@ -362,22 +365,22 @@ static void send_offer(struct rp_queues *qs, struct transfer *t)
  */
 static bool redirect_consumers(struct state *s, bool all)
 {
+	struct rp_list_walk *walk = &s->consumers.redirect;
 	struct queue *q = s->queue;
-	const struct rp_list *n;
 
 	work_allow(s->qs);
-	rp_list_foreach (n, &s->consumers.all) {
-		struct consumer *c = rp_list_entry(n, struct consumer, link);
+	while (rp_list_walk_has_next(walk)) {
 		struct frame_owner *out;
+		struct consumer *c;
 
-		/* This also skips the consumers that an interrupted call has redirected. */
-		if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
-			continue;
 		if (!all) {
 			if (!work_is_left(s->qs))
 				return false;
 			work_spend(s->qs, REATTACH_WORK);
 		}
+		c = rp_list_entry(rp_list_walk_next(walk), struct consumer, link);
+		if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
+			continue;
 		/* The consumer keeps its unacked messages, and its node attaches anew. */
 		consumer_suspect(c);
 		out = frame_send(s->qs, q, c->node, FRAME_MOVED, c->attach_id, sizeof(*out));
@@ -430,6 +433,7 @@ static void retire(struct rp_queues *qs, struct queue *q)
 	if (s->clearing)
 		clearing_end(s, RP_Q_NOT_HOLDER);
 	state_set_phase(s, PHASE_FROZEN);
+	rp_list_walk_start(&s->consumers.redirect, &s->consumers.all);
 	q->roles->state = NULL;
 	ownership_yield(qs, q);
 }
@@ -719,13 +723,16 @@ static bool is_movable_to(const struct rp_queues *qs, const struct queue *q, uin
 	return q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node);
 }
 
-/* Returns true if a list of queues has one that could move to `node`. */
+/* Returns true if a list of queues has a queue that could move to `node`. */
 static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list, uint64_t node)
 {
-	const struct rp_list *n;
+	for (const struct rp_list *n = list->prev; n != list; n = n->prev) {
+		const struct queue *q = rp_list_entry(n, struct queue, link);
 
-	rp_list_foreach (n, list) {
-		if (is_movable_to(qs, rp_list_entry(n, struct queue, link), node))
+		/* Only further inboxes precede an active inbox, and there may be thousands. */
+		if (list == &qs->active && q->is_inbox && qs->local_inbox_count == 0)
+			return false;
+		if (is_movable_to(qs, q, node))
 			return true;
 	}
 	return false;
@@ -750,6 +757,8 @@ bool transfer_has_movable(const struct rp_queues *qs, bool willing)
 
 		if (!peer_is_available(p) || (willing && peer_keeps_refusing(qs, p)))
 			continue;
+		if (qs->local_inbox_count > 0 && !qs->zones)
+			return true;
 		if (has_queue_for(qs, &qs->dormant, p->node) ||
 			has_queue_for(qs, &qs->idle, p->node) ||
 			has_queue_for(qs, &qs->active, p->node))
@@ -761,9 +770,10 @@ bool transfer_has_movable(const struct rp_queues *qs, bool willing)
 /* Returns the first active consumer on a node that could take the queue, or NULL. */
 static const struct consumer *remote_consumer(const struct state *s)
 {
-	const struct rp_list *n;
+	const struct rp_list *all = &s->consumers.all;
+	const struct rp_list *n = all->next;
 
-	rp_list_foreach (n, &s->consumers.all) {
+	for (unsigned i = 0; i < ATTRACTING_CONSUMERS_MAX && n != all; i++, n = n->next) {
 		const struct consumer *c = rp_list_entry(n, struct consumer, link);
 
 		if (c->state == CONSUMER_ACTIVE && may_receive(s->qs, s->queue, c->node))
@@ -1054,6 +1064,9 @@ static void on_target_frame(struct rp_queues *qs, const struct frame *f)
 	if (!n)
 		return;
 	t = RP_CONTAINER_OF(n, struct transfer, by_id);
+	/* The frame counts as lost in a reset that the queue has yet to learn of. */
+	if (reset_follows(qs, t->queue, f->node, t->queue->roles->reset_stamp))
+		return;
 	if (t->to.node == f->node && involves_target(t))
 		source_on_frame(qs, t, f);
 }

@@ -215,7 +215,7 @@ static void run_loads(struct load *loads, unsigned count, uint64_t for_ns)
 	}
 }
 
-/* Offers two workers `factor` times their capacity. Returns the percentage that they achieve. */
+/* Offers two workers `factor` times their capacity. Returns the achieved percentage. */
 static unsigned goodput(unsigned factor, uint64_t timeout_ns)
 {
 	struct load load = {MEAN_NS / 2 / factor, MEAN_NS, timeout_ns};
@@ -226,7 +226,7 @@ static unsigned goodput(unsigned factor, uint64_t timeout_ns)
 	return finished[0];
 }
 
-/* Lets the only worker run jobs of `run_ns`, one after the other. */
+/* Lets the only worker run jobs of `run_ns` in a row. */
 static void teach(uint64_t run_ns, uint64_t timeout_ns)
 {
 	for (unsigned i = 0; i < 16; i++) {
@@ -292,7 +292,8 @@ static void test_one_hung_job_does_not_cause_shedding(void **state)
 
 static void test_short_jobs_with_their_own_timeout_are_not_shed(void **state)
 {
-	/* A short job waits for up to five long ones, and then has less than one of those left. */
+	/* A short job waits for up to five long jobs, and then has less than a long job's time
+	 * left. */
 	start(1, (struct rp_queue_policy){0});
 	add_workers(1);
 	teach(MEAN_NS / 20, 5 * MEAN_NS);
@@ -321,7 +322,8 @@ static void test_each_group_is_shed_by_its_own_run_time(void **state)
 	}
 }
 
-/* Requires that the jobs of an overload finish, although far more short jobs run beside them. */
+/* Requires that the jobs of an overload finish, although the worker also gets far more short jobs.
+ */
 static void expect_long_jobs_to_finish(struct load short_jobs)
 {
 	struct load loads[] = {{MEAN_NS / 4, MEAN_NS, 4 * MEAN_NS}, short_jobs};
@@ -375,7 +377,8 @@ static void test_a_probe_corrects_the_estimate_of_a_shed_class(void **state)
 	start(1, (struct rp_queue_policy){0});
 	add_workers(1);
 	teach(4 * MEAN_NS, 10 * MEAN_NS);
-	/* A standing backlog keeps the second class waiting, whose jobs have become short. */
+	/* A standing backlog keeps the second class waiting, although that class has become short.
+	 */
 	for (unsigned i = 0; i < 7; i++)
 		submit(MEAN_NS, 100 * MEAN_NS);
 	run_loads(loads, 2, 50 * MEAN_NS);
@@ -446,7 +449,7 @@ static void test_wait_max_fails_a_job_before_its_first_delivery(void **state)
 	cluster_run(c, SEC);
 	assert_int_equal(outcomes(RP_QUEUE_SHED), 2);
 
-	/* The job that comes back from its worker waits until its deadline. */
+	/* The job that comes back from the worker waits until the deadline. */
 	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LOST);
 	cluster_run(c, 20 * SEC);
 	assert_int_equal(outcomes(RP_QUEUE_SHED), 2);

@@ -37,7 +37,7 @@ static struct tenant {
 	unsigned first_key, key_count;
 	uint64_t pause_ns; /* The time between the end of a job and the next submission. */
 	bool has_stopped;
-	bool cancels; /* Each job is cancelled at its start, and its handler runs on. */
+	bool cancels; /* Each job is cancelled at the start, and the handler runs on. */
 } tenants[TENANTS_MAX];
 
 static struct job {
@@ -47,7 +47,7 @@ static struct job {
 	uint64_t id, put_ns, start_ns, end_ns;
 } jobs[JOBS_MAX], *started[JOBS_MAX];
 
-/* What the worker with the handle N reports, if a tenant cancels. Such a worker has one slot. */
+/* The report of the worker with the handle N, if a tenant cancels. The worker has one slot. */
 static struct rp_consumer_settings reports[9];
 
 static struct cluster cluster, *const c = &cluster;
@@ -227,7 +227,7 @@ static unsigned percent_held(const struct tenant *t, unsigned slots, uint64_t fr
 /* Requires that two tenants get equal parts of all slots, in each of a few windows. */
 static void expect_halves(const struct tenant *a, const struct tenant *b, unsigned slots)
 {
-	/* Each window has the time for two dozen long jobs of one tenant. */
+	/* Each window has the time for two dozen long jobs of a tenant. */
 	uint64_t window_ns = 2 * 24 * LONG_NS / slots;
 
 	for (unsigned i = 0; i < 4; i++) {
@@ -253,7 +253,7 @@ static unsigned percent_hits(void)
 	return 100 * hits / started_count;
 }
 
-/* Returns the longest time for which later jobs of its tenant kept starting before one job. */
+/* Returns the longest time for which later jobs of the same tenant kept overtaking a job. */
 static uint64_t longest_overtaking_ns(void)
 {
 	uint64_t longest_ns = 0;
@@ -282,7 +282,7 @@ static void test_groups_get_equal_time(void **state)
 		struct tenant quick = {"quick", .run_ns = SHORT_NS, .varies = variant & 2};
 		const struct tenant *a, *b;
 
-		/* The jobs without a group are one group. */
+		/* The jobs without a group count as a single group. */
 		if (variant & 4)
 			slow.group[0] = '\0';
 		start((struct rp_queue_policy){0});
@@ -509,7 +509,7 @@ static void test_affinity_holds_in_a_deep_backlog(void **state)
 	cluster_fini(c);
 }
 
-/* The jobs have waited far longer than affinity_wait_ms before the first one is overtaken. */
+/* The jobs have waited far longer than affinity_wait_ms before the first is overtaken. */
 static void test_a_job_is_overtaken_for_a_limited_time(void **state)
 {
 	struct tenant two_keys = {.run_ns = SHORT_NS, .key_count = 2};
@@ -559,7 +559,7 @@ static void test_affinity_does_not_cross_priorities(void **state)
 	cluster_fini(c);
 }
 
-/* Each job of one group is a hit, and the other group has no keys. */
+/* Each job of the first group is a hit, and the other group has no keys. */
 static void test_affinity_does_not_defeat_fair_sharing(void **state)
 {
 	const struct tenant *slow, *quick;

@@ -10,6 +10,7 @@
 
 #include <cmocka.h>
 
+#include <queue/base/directory.h>
 #include <queue/check/check.h>
 #include <queue/service.h>
 #include <service/channel.h>
@@ -309,6 +310,40 @@ static void test_a_job_carries_headers_and_streams_chunks(void **state)
 	assert_int_equal(respond(0, "d", 1), -ENOENT);
 }
 
+static void test_a_final_chunk_settles_a_job_of_the_same_shard_without_a_call(void **state)
+{
+	submit_job(0, "", 0);
+	assert_int_equal(respond(0, "a", 1), 0);
+	rp_service_flush(service);
+	assert_int_equal(qs->message_count, 1);
+
+	/* No poll runs here, so no call can have been submitted. */
+	assert_int_equal(respond(0, ".", 1), 0);
+	rp_service_flush(service);
+	assert_int_equal(qs->calls.count, 0);
+	assert_int_equal(qs->message_count, 0);
+	assert_int_equal(qs->unacked_count, 0);
+	run(1);
+	assert_string_equal(jobs[0].chunks, "a.");
+	assert_int_equal(qs->counters.outcomes[RP_QUEUE_COMPLETED], 1);
+}
+
+static void test_a_settlement_does_not_overtake_a_command_for_the_queue(void **state)
+{
+	const struct rp_consumer_settings settings = {.prefetch = 3, .fixed = true};
+
+	submit_job(0, "", 0);
+	/* The new settings cause an attach, which waits for the next poll. */
+	assert_int_equal(rp_subscriber_configure(&worker.sub, &settings), 0);
+	assert_int_equal(respond(0, ".", 1), 0);
+	rp_service_flush(service);
+	assert_int_equal(qs->calls.count, 1);
+	assert_int_equal(qs->message_count, 1);
+	run(1);
+	assert_int_equal(qs->calls.count, 0);
+	assert_int_equal(qs->counters.outcomes[RP_QUEUE_COMPLETED], 1);
+}
+
 static void test_an_inbox_has_no_record_and_ends_with_its_requester(void **state)
 {
 	struct rp_queues_totals totals;
@@ -522,6 +557,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(test_a_job_carries_headers_and_streams_chunks),
+		TEST(test_a_final_chunk_settles_a_job_of_the_same_shard_without_a_call),
+		TEST(test_a_settlement_does_not_overtake_a_command_for_the_queue),
 		TEST(test_an_inbox_has_no_record_and_ends_with_its_requester),
 		TEST(test_a_job_that_no_worker_can_run_is_refused_unless_it_waits),
 		TEST(test_a_cancelled_job_ends_for_both_sides),

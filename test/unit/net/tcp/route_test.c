@@ -7,12 +7,12 @@
 
 #include "wire.h"
 
-/* Tests how a connection gets its options from the route to its peer and from the caller. */
+/* Tests how a connection gets options from the route to the peer and from the caller. */
 
 #define MS RP_NS_PER_MS
 #define MSS 1460
 
-/* Configures three routes: 10.0.0.0/8, the peer's 10.0.0.0/30 within it, and a default route. */
+/* Configures three routes: 10.0.0.0/8, the peer's subnet 10.0.0.0/30, and a default route. */
 static struct sim_config config_of(void)
 {
 	struct sim_config c = {.seed = 4, .rtt_ns = 1000};
