@@ -383,7 +383,7 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 		return;
 	/* A connection that waits for a slice must ask again under its new caller. */
 	if (!rp_list_empty(&account->wait_node)) {
-		http_socket_set_waiting(&conn->io.socket, false);
+		http_conn_set_waiting(conn, false);
 		http_io_post_work(&conn->io);
 	}
 	caller_remove(account);
@@ -527,7 +527,7 @@ bool http_account_may_work(struct rp_http_conn *conn)
 	 * The socket leaves the poll set, so that many waiting connections cannot delay other
 	 * events.
 	 */
-	http_socket_set_waiting(&conn->io.socket, true);
+	http_conn_set_waiting(conn, true);
 	rp_list_push_back(&c->waiting[account->busy], &account->wait_node);
 	if (rp_list_empty(&c->wait_node))
 		rp_list_push_back(&class_of(c)->round, &c->wait_node);
@@ -592,7 +592,7 @@ static void accounts_on_round_timer(void *ctx)
 		if (a->classes[i].used_ns < ACCOUNT_PAUSED)
 			a->classes[i].used_ns = 0;
 		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {
-			http_socket_set_waiting(&conn->io.socket, false);
+			http_conn_set_waiting(conn, false);
 			http_io_work(&conn->io);
 		}
 		if (!rp_list_empty(&a->classes[i].round))

@@ -57,7 +57,7 @@ struct rp_http_config {
 	uint64_t client_ping_min_ns;
 	/** Raises that minimum to two hours while the client has no open stream, as etcd does. */
 	bool client_ping_needs_call;
-	/** The time that a new connection has for the TLS handshake and its first bytes. */
+	/** A new client's own time for the TLS handshake and its first bytes; see login_clock.h. */
 	uint64_t handshake_timeout_ns;
 };
 

@@ -21,6 +21,21 @@ void http_conn_finish(struct rp_http_conn *conn)
 	http_io_post_flush(&conn->io);
 }
 
+void http_conn_set_waiting(struct rp_http_conn *conn, bool is_waiting)
+{
+	struct rp_loop *loop = conn->io.loop;
+
+	http_socket_set_waiting(&conn->io.socket, is_waiting);
+	/* The timer has another purpose by now. */
+	if (conn->mode != HTTP_CONN_SNIFF || conn->io.closing || conn->io.dead)
+		return;
+	if (is_waiting)
+		rp_login_clock_stop(&conn->login_clock, rp_loop_now_ns(loop));
+	else
+		rp_login_clock_resume(&conn->login_clock, rp_loop_now_ns(loop));
+	rp_loop_timer_at(loop, &conn->timer, rp_login_clock_deadline(&conn->login_clock));
+}
+
 void rp_http_conn_set_user(struct rp_http_conn *conn, void *user, void (*on_close)(void *user))
 {
 	conn->user = user;

@@ -351,7 +351,9 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	rp_list_push_back(&server->conns, &conn->node);
 	server->stats.conns_accepted++;
 	server->stats.conns_open++;
-	rp_loop_timer_in(server->loop, &conn->timer, server->config.handshake_timeout_ns);
+	rp_login_clock_start(&conn->login_clock, server->config.handshake_timeout_ns,
+		rp_loop_now_ns(server->loop));
+	rp_loop_timer_at(server->loop, &conn->timer, rp_login_clock_deadline(&conn->login_clock));
 	if (http_account_open(conn, peer, trusted) < 0)
 		http_io_lost(&conn->io, -ENOMEM, "out of memory");
 	return 0;

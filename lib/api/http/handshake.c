@@ -94,7 +94,7 @@ static void handshake_start_step(struct http_handshakes *all, struct http_handsh
 	ssize_t n = is_ending ? -EAGAIN : handshake_feed(h);
 
 	if (n == -EAGAIN) {
-		http_socket_set_waiting(&conn->io.socket, false);
+		http_conn_set_waiting(conn, false);
 		return;
 	}
 	if (n <= 0) {
@@ -160,7 +160,7 @@ static void handshake_end_step(struct http_handshake *h)
 		handshake_free(h);
 		return;
 	}
-	http_socket_set_waiting(&h->conn->io.socket, false);
+	http_conn_set_waiting(h->conn, false);
 	if (h->conn->io.dead || h->conn->io.closing)
 		return;
 	if (h->rc == -EAGAIN)
@@ -214,7 +214,7 @@ void http_handshake_continue(struct rp_http_conn *conn)
 
 	if (conn->handshake->is_running)
 		return;
-	http_socket_set_waiting(&conn->io.socket, true);
+	http_conn_set_waiting(conn, true);
 	rp_tls_backlog_add(&all->backlog, &conn->handshake->waiter, conn->account.address_key,
 		rp_loop_now_ns(loop));
 	if (!rp_loop_timer_armed(&all->timer))

@@ -15,6 +15,12 @@
 /** Closes the connection once the queued output has been written, or after a timeout. */
 void http_conn_finish(struct rp_http_conn *conn);
 
+/**
+ * Notes whether a connection waits for the server. The socket is not polled meanwhile, and the time
+ * of a new client does not run.
+ */
+void http_conn_set_waiting(struct rp_http_conn *conn, bool is_waiting);
+
 /* ---- conn_driver.c ---- */
 
 /**

@@ -23,6 +23,7 @@
 
 #include <base/util/bytebuf.h>
 #include <base/util/list.h>
+#include <base/util/login_clock.h>
 #include <api/http/account.h>
 #include <api/http/addr.h>
 #include <api/http/config.h>
@@ -179,6 +180,7 @@ struct rp_http_conn {
 	/** Times the handshake, then keepalive pings or HTTP/1.1 idleness, and finally the close.
 	 */
 	struct rp_loop_timer timer;
+	struct rp_login_clock login_clock;   /**< Sets `timer` in mode HTTP_CONN_SNIFF. */
 	struct rp_loop_timer liveness_timer; /**< Checks that the client's host is still alive. */
 	struct rp_loop_task close_task;	     /**< Destroys the connection outside its callbacks. */
 	uint64_t ping_sent_ns;	  /**< When the unacknowledged keepalive PING was sent, or 0. */

@@ -12,6 +12,7 @@
 
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/route_priv.h>
+#include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/jetstream/api_priv.h>
 #include <api/nats/jetstream/jetstream_priv.h>
@@ -26,7 +27,7 @@
 #define INPUT_BUDGET (192 << 10)
 #define ROUTE_BUDGET (128 << 10)
 #define WALK_BUDGET (64 << 10)
-#define TIMER_BUDGET (128 << 10)
+#define TIMER_BUDGET (64 << 10)
 #define OUTPUT_BUDGET (256 << 10)
 
 struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now_ns)
@@ -153,12 +154,16 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	/* So have the events that concern all clients, which in turn cannot starve the input. */
 	nats->budget = WALK_BUDGET;
 	has_walked = nats_conns_step_walks(nats);
+	/* The receivers of a changed consumer wake up, and push consumers find their subscribers.
+	 */
+	if (!rp_list_empty(&nats->definitions.changed))
+		nats_bindings_step(nats);
+	if (nats_push_has_work(nats))
+		nats_push_step(nats);
 	nats->budget = TIMER_BUDGET;
 	nats_timers_run(nats);
 	nats->budget = INPUT_BUDGET;
-	/* New push consumers find their subscribers, and inactive consumers are deleted. */
-	if (!rp_list_empty(&nats->definitions.unbound))
-		nats_push_step(nats);
+	/* Inactive consumers are deleted. */
 	if (nats_api_may_expire(nats))
 		nats_api_expire(nats);
 	/*
@@ -198,7 +203,9 @@ static bool has_module_work(const struct rp_nats *nats)
 	if (!rp_list_empty(&nats->commands.deferred) ||
 		!rp_list_empty(&nats->jetstream.puller_work))
 		return true;
-	return !rp_list_empty(&nats->definitions.unbound) || nats_api_may_expire(nats);
+	if (!rp_list_empty(&nats->definitions.changed))
+		return true;
+	return nats_push_has_work(nats) || nats_api_may_expire(nats);
 }
 
 uint64_t rp_nats_next_deadline(const struct rp_nats *nats)

@@ -13,6 +13,7 @@
 #include <base/util/accept_log.h>
 #include <base/util/assert.h>
 #include <base/util/log_limit.h>
+#include <base/util/login_clock.h>
 
 #include <api/shm/session.h>
 #include <api/shm/socket.h>
@@ -324,6 +325,8 @@ static void read_hello(struct shm_connection *c)
 	choose_shard(c, texts[3]);
 	c->state = SHM_CONNECTION_LOGIN;
 	rp_loop_fd_modify(&c->watch, EPOLLRDHUP);
+	/* From here on, the client waits for the node. */
+	rp_loop_timer_in(c->shm->config.loop, &c->timer, RP_LOGIN_WAIT_FACTOR * GREETING_NS);
 	c->login = rp_login_begin(c->shm->config.auth,
 		&(struct rp_login_request){.user = texts[0],
 			.password = texts[1],
@@ -359,7 +362,7 @@ static void on_timer(void *ctx)
 	if (c->state == SHM_CONNECTION_DONE)
 		connection_finish(c);
 	else
-		refuse(c, RP_CLIENT_UNAVAILABLE, "the login took longer than 10 seconds");
+		refuse(c, RP_CLIENT_UNAVAILABLE, "the login has timed out; try again");
 }
 
 static struct shm_connection *connection_new(struct rp_shm *shm, int socket)

@@ -22,7 +22,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// loginTimeout exceeds the 10 s that a node allows for a login, so a live node is the side that ends a slow attempt.
+// loginTimeout is how long an attempt lasts after the greeting. An overloaded node prefers a new attempt to an older attempt.
 const loginTimeout = 12 * time.Second
 
 // A connection is one connection of nats.go, which never reconnects.

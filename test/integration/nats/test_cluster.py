@@ -245,9 +245,9 @@ def test_a_consumer_expires_only_when_no_node_uses_it(start):
     worker.add_consumer("pull")
     worker.add_consumer("work", ack_wait=HOUR)
     unacked, = worker.fetch("work")
-    pull, push = worker.pull("pull"), worker.subscribe("to")
+    pull, push = worker.pull("pull"), worker.subscribe("_INBOX.to")
     worker.add_consumer("pull", inactive_threshold=2000 * MS)
-    worker.add_consumer("push", inactive_threshold=2000 * MS, deliver_subject="to")
+    worker.add_consumer("push", inactive_threshold=2000 * MS, deliver_subject="_INBOX.to")
     worker.add_consumer("work", inactive_threshold=2000 * MS, ack_wait=HOUR)
 
     # The deletion of an unused consumer shows that the threshold of the others has passed too.

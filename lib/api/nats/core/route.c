@@ -50,6 +50,8 @@
 #define SMALL_FANOUT_STEPS 32
 /* The least budget for each kind of work in nats_route_step(). */
 #define SHARE_MIN 4096
+/* The most waiting connections that are woken at a time. */
+#define WAKES_MAX 256
 
 /* Costs in the units of rp_nats.budget. */
 #define SUSPEND_COST 128
@@ -87,15 +89,27 @@ static void suspend(struct rp_nats_conn *conn)
 		rp_list_push_back(&conn->nats->core.router.waiting, &conn->core.waiting);
 }
 
-static void wake_all(struct rp_nats *nats)
+/* Wakes the first few of the connections whose wait has ended. */
+static void wake_released(struct rp_nats *nats)
 {
-	struct rp_list *waiting = &nats->core.router.waiting;
+	struct rp_list *released = &nats->core.router.released;
 
-	while (!rp_list_empty(waiting)) {
-		struct rp_list *n = rp_list_pop_front(waiting);
+	for (unsigned i = 0; i < WAKES_MAX && !rp_list_empty(released); i++) {
+		struct rp_list *n = rp_list_pop_front(released);
 
 		nats_wake_input(rp_list_entry(n, struct rp_nats_conn, core.waiting));
 	}
+}
+
+/* Ends the wait of all connections. The next call of nats_route_step() continues with a crowd. */
+static void wake_all(struct rp_nats *nats)
+{
+	struct nats_router *router = &nats->core.router;
+	bool is_waking = !rp_list_empty(&router->released);
+
+	rp_list_splice_back(&router->released, &router->waiting);
+	if (!is_waking)
+		wake_released(nats);
 }
 
 static void on_recheck(struct nats_timer *timer)
@@ -393,17 +407,20 @@ static void serve_shard(struct rp_nats *nats, struct nats_fanout *f, struct nats
 /* Sends a reply to the shards of peers whose filters match (mesh/reply_filter_priv.h). */
 static void serve_reply_filters(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct nats_reply_bits bits;
+	struct nats_reply_bits literal, wildcard;
 	struct rp_list *n;
 
 	if (rp_list_empty(&nats->mesh.relay.peers) || !nats_is_reply_subject(f->message.subject))
 		return;
-	bits = nats_reply_bits(f->message.subject, f->from.audience);
+	literal = nats_reply_bits_literal(f->message.subject, f->from.audience);
+	wildcard = nats_reply_bits_wildcard(f->message.subject, f->from.audience);
 	rp_list_foreach (n, &nats->mesh.interests.shards) {
 		struct nats_origin *shard = rp_list_entry(n, struct nats_origin, link);
+		bool matches = nats_reply_filter_matches(shard, wildcard) ||
+			       nats_reply_filter_matches(shard, literal);
 
 		nats->budget -= FILTER_COST;
-		if (nats_reply_filter_matches(shard, bits) && may_reach(nats, f, shard))
+		if (matches && may_reach(nats, f, shard))
 			serve_shard(nats, f, shard);
 	}
 }
@@ -1135,7 +1152,7 @@ bool nats_route_has_work(const struct rp_nats *nats)
 	const struct nats_router *router = &nats->core.router;
 	const struct nats_relay *relay = &nats->mesh.relay;
 
-	if (router->fanout.open || router->posted_count > 0)
+	if (router->fanout.open || router->posted_count > 0 || !rp_list_empty(&router->released))
 		return true;
 	if (relay->open_shards || !rp_list_empty(&relay->arrived))
 		return true;
@@ -1162,6 +1179,7 @@ bool nats_route_step(struct rp_nats *nats)
 
 	if (!nats_route_has_work(nats))
 		return false;
+	wake_released(nats);
 	if (nats->core.router.is_held)
 		return true;
 	if (f->open) {
@@ -1190,6 +1208,7 @@ bool nats_route_step(struct rp_nats *nats)
 void nats_route_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->core.router.waiting);
+	rp_list_init(&nats->core.router.released);
 	rp_list_init(&nats->core.router.posted);
 	nats_timer_init(&nats->core.router.recheck, on_recheck);
 	nats_relay_init(nats);

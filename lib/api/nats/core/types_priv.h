@@ -70,6 +70,8 @@ struct nats_fanout {
 
 struct nats_router {
 	struct rp_list waiting; /**< The connections whose parser waits for the routing. */
+	struct rp_list
+		released; /**< The connections whose wait has ended, and that are not woken. */
 	struct nats_timer recheck;
 	uint64_t admitted_serial; /**< nats_relay.serial before the present operation. */
 	struct nats_fanout fanout;
@@ -96,7 +98,7 @@ struct nats_conn_core {
 	uint32_t unchecked_inboxes; /**< The first inboxes, which new rights may forbid. */
 
 	/* route.c */
-	struct rp_list waiting; /**< A place on nats_router.waiting. */
+	struct rp_list waiting; /**< A place on nats_router.waiting or .released. */
 	struct nats_congestion congested;
 	/** PONG waits until the node's shards have confirmed this value of nats_relay.serial. */
 	uint64_t relay_serial;

@@ -13,6 +13,7 @@
 
 #include <stdio.h>
 
+#include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>
 #include <api/nats/definitions/stream_priv.h>
@@ -175,7 +176,6 @@ static struct nats_definition *definition_new(
 	struct nats_error error;
 
 	*d = (struct nats_definition){0};
-	rp_list_init(&d->bindings);
 	strcpy(d->key, key);
 	d->consumer = nats_span(d->key);
 	d->stream = rp_subject_cut(&d->consumer, '.');
@@ -215,7 +215,7 @@ void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
 {
 	if (!d)
 		return;
-	RP_ASSERT(rp_list_empty(&d->bindings));
+	RP_ASSERT(d->bindings == NULL);
 	for (uint32_t i = 0; i < d->subject_count; i++) {
 		if (!d->subjects[i].branch)
 			continue;
@@ -226,36 +226,6 @@ void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
 	free(d->settings_data);
 	json_decref(d->record);
 	free(d);
-}
-
-void nats_bind(struct nats_binding *binding, struct nats_definition *consumer,
-	const struct nats_binding_ops *ops)
-{
-	binding->definition = consumer;
-	binding->ops = ops;
-	rp_list_push_back(&consumer->bindings, &binding->link);
-}
-
-void nats_unbind(struct nats_binding *binding)
-{
-	rp_list_unlink(&binding->link);
-	binding->definition = NULL;
-}
-
-/* Passes the bindings of a consumer to its new definition, which is NULL after a deletion. */
-static void move_bindings(struct nats_definition *from, struct nats_definition *to)
-{
-	while (!rp_list_empty(&from->bindings)) {
-		struct nats_binding *binding =
-			rp_list_entry(from->bindings.next, struct nats_binding, link);
-		bool has_new_settings =
-			to && !rp_consumer_settings_equal(&from->settings, &to->settings);
-
-		nats_unbind(binding);
-		if (to)
-			nats_bind(binding, to, binding->ops);
-		binding->ops->on_redefined(binding, has_new_settings);
-	}
 }
 
 /* Returns false if the object was deleted and created again between two definitions. */
@@ -327,7 +297,7 @@ static void update_definition(struct rp_nats *nats, const struct rp_definition_k
 	/* A changed consumer continues its sequence, whereas a recreated one starts again. */
 	if (d && is_same_object(old, d))
 		d->position = old->position;
-	move_bindings(old, d);
+	nats_bindings_move(nats, old, d);
 	nats_definition_free(nats, old);
 	if (d)
 		all->sorted[at] = d;
@@ -350,6 +320,7 @@ void nats_catalog_init(struct rp_nats *nats)
 	nats->definitions.catalog = &empty;
 	nats_tree_init(&nats->definitions.routes, &nats->config.node->hash_key);
 	rp_list_init(&nats->definitions.unbound);
+	rp_list_init(&nats->definitions.changed);
 	rp_list_init(&nats->definitions.expired);
 }
 

@@ -37,13 +37,6 @@ uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span strea
 /** Returns a stream's pattern that matches a subject, or NULL. Charges rp_nats.budget. */
 const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_span subject);
 
-/** Ties a connection's binding to a consumer. */
-void nats_bind(struct nats_binding *binding, struct nats_definition *consumer,
-	const struct nats_binding_ops *ops);
-
-/** Ends a binding, unless the binding has ended already. */
-void nats_unbind(struct nats_binding *binding);
-
 /** Prepares the catalog of a new listener. */
 void nats_catalog_init(struct rp_nats *nats);
 

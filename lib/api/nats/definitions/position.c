@@ -6,9 +6,6 @@
 #include <api/nats/definitions/position_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 
-/* A cost in the units of rp_nats.budget. */
-#define BINDING_UPDATE_COST 4
-
 /* Tells a consumer from an earlier consumer with the same name. */
 static uint64_t creation_hash(const struct nats_definition *d)
 {
@@ -16,18 +13,12 @@ static uint64_t creation_hash(const struct nats_definition *d)
 }
 
 /* Makes `position` the one from which the consumer's new subscriptions on this shard continue. */
-static void adopt(struct rp_nats *nats, struct nats_definition *d, struct nats_position position)
+static void adopt(struct nats_definition *d, struct nats_position position)
 {
-	struct rp_list *n;
-
 	d->position = position;
 	/* The client may have subscribed again before the end of its old connection was noticed. */
-	rp_list_foreach (n, &d->bindings) {
-		struct nats_binding *binding = rp_list_entry(n, struct nats_binding, link);
-
-		nats->budget -= BINDING_UPDATE_COST;
-		binding->ops->on_position(binding, position);
-	}
+	if (d->bindings)
+		d->bindings->position_serial++;
 }
 
 void nats_position_announce(
@@ -43,7 +34,7 @@ void nats_position_announce(
 		.message_id = position.id,
 	};
 	nats_relay_announce(nats, &r, &names);
-	adopt(nats, d, position);
+	adopt(d, position);
 }
 
 void nats_position_apply(
@@ -59,5 +50,5 @@ void nats_position_apply(
 	/* The announcement may concern an earlier consumer with the same name. */
 	if (!d || !nats_is_push(d) || creation_hash(d) != r->position.created)
 		return;
-	adopt(nats, d, (struct nats_position){r->position.sequence, r->position.message_id});
+	adopt(d, (struct nats_position){r->position.sequence, r->position.message_id});
 }

@@ -14,6 +14,7 @@
 
 #include <stdio.h>
 
+#include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/presence_priv.h>
 #include <api/nats/mesh/interest_priv.h>
 
@@ -89,37 +90,13 @@ static void marker_retire(struct rp_nats *nats, struct nats_presence *p)
 	p->unacked = 0;
 }
 
-static const struct nats_binding *binding_of(const struct rp_list *n)
-{
-	return rp_list_entry(n, struct nats_binding, link);
-}
-
-static bool has_open_pulls(const struct nats_definition *d)
-{
-	const struct rp_list *n;
-
-	rp_list_foreach (n, &d->bindings) {
-		if (binding_of(n)->ops->pull_count(binding_of(n)) > 0)
-			return true;
-	}
-	return false;
-}
-
 /*
  * Returns true if a client of this shard probably owes an ack for a consumer. Both counts of
  * unacked messages are estimates that err upwards, so both must agree.
  */
 static bool has_unacked_messages(const struct nats_definition *d)
 {
-	const struct rp_list *n;
-
-	if (d->presence.unacked == 0)
-		return false;
-	rp_list_foreach (n, &d->bindings) {
-		if (binding_of(n)->ops->owes_acks(binding_of(n)))
-			return true;
-	}
-	return false;
+	return d->presence.unacked > 0 && nats_bindings_may_owe_acks(d);
 }
 
 /*
@@ -198,7 +175,7 @@ static void on_timer(struct nats_timer *timer)
 	bool has_expired;
 
 	if (p->marker) {
-		if (has_open_pulls(d))
+		if (nats_pull_count(d) > 0)
 			p->used_ns = nats->now_ns;
 		if (is_served(nats, d)) {
 			nats_timer_set(nats, timer, nats->now_ns + check_interval_ns(p));
@@ -297,7 +274,7 @@ void nats_presence_replace(
 
 		presence_open(nats, d, is_unchanged ? old->presence.watch.absent_ns : nats->now_ns);
 		/* The consumer may have had open pull requests before it got a threshold. */
-		if (old && !rp_list_empty(&old->bindings)) {
+		if (old && old->bindings) {
 			nats_presence_touch(nats, d);
 			d->presence.unacked = old->presence.unacked;
 		}

@@ -18,7 +18,8 @@ struct nats_presence {
 	struct rp_nats *nats;
 	struct nats_watch watch; /**< Watches the sets that make the consumer present. */
 	struct rp_list unbound,
-		expired; /**< Places on the lists of struct nats_shard_definitions. */
+		expired;	/**< Places on the lists of struct nats_shard_definitions. */
+	uint64_t search_serial; /**< The last search that has to bind subscriptions; see push.c. */
 	struct nats_timer timer;
 	struct rp_span deliver_subject; /**< Empty for a pull consumer. */
 	uint64_t threshold_ns;		/**< The inactive_threshold, or 0. */
@@ -53,7 +54,7 @@ struct nats_definition {
 	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
 	uint8_t *settings_data;
 	uint64_t waiting_max, batch_max, expires_ns_max, bytes_max;
-	struct rp_list bindings;
+	struct nats_bindings *bindings; /**< NULL while the consumer has no binding. */
 	struct nats_presence presence;
 	struct nats_position position; /**< The last one announced; see position_priv.h. */
 
@@ -72,23 +73,27 @@ static inline bool nats_is_push(const struct nats_definition *d)
 	return d->presence.deliver_subject.length > 0;
 }
 
-/**
- * Ties a connection that receives the messages of a consumer to the consumer's definition. The
- * binding follows when a new definition replaces the old one.
- */
+/** What the bindings of a consumer share; see binding_priv.h. */
+struct nats_bindings {
+	struct rp_list all;
+	struct nats_definition *definition; /**< NULL after a deletion. */
+	struct rp_list changed; /**< A place on nats_shard_definitions.changed, or on no list. */
+	struct rp_list_walk waking; /**< Tells `all` of a new definition. */
+	uint64_t settings_serial;   /**< Counts the changes of nats_definition.settings. */
+	uint64_t position_serial;   /**< Counts the announcements of a position. */
+	uint64_t pull_count;	    /**< The open pull requests, which the bindings count. */
+};
+
+/** Ties a connection that receives the messages of a consumer to the consumer's definition. */
 struct nats_binding {
-	struct rp_list link;		    /**< A place on nats_definition.bindings. */
-	struct nats_definition *definition; /**< NULL after a deletion or nats_unbind(). */
+	struct rp_list link;	      /**< A place on nats_bindings.all. */
+	struct nats_bindings *shared; /**< NULL after nats_unbind(). */
 	const struct nats_binding_ops *ops;
 };
 
 struct nats_binding_ops {
-	/** Reports that `definition` has changed, possibly to NULL. */
-	void (*on_redefined)(struct nats_binding *binding, bool has_new_settings);
-	/** Reports that a connection has announced its position; see position_priv.h. */
-	void (*on_position)(struct nats_binding *binding, struct nats_position position);
-	/** Returns the number of open pull requests. */
-	uint32_t (*pull_count)(const struct nats_binding *binding);
+	/** Reports that the definition has changed or has been deleted. May not end a binding. */
+	void (*on_redefined)(struct nats_binding *binding);
 	/** Returns true if the connection may owe an ack, for this consumer or for another. */
 	bool (*owes_acks)(const struct nats_binding *binding);
 };
@@ -100,5 +105,6 @@ struct nats_shard_definitions {
 	uint32_t count;
 	struct nats_tree routes; /**< The subjects of all streams. */
 	struct rp_list unbound;	 /**< The push consumers that may lack existing subscriptions. */
+	struct rp_list changed;	 /**< The struct nats_bindings that have bindings to wake. */
 	struct rp_list expired;	 /**< The inactive consumers that wait for their deletion. */
 };

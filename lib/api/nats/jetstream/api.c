@@ -20,6 +20,7 @@
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/access_priv.h>
 #include <api/nats/core/route_priv.h>
+#include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/presence_priv.h>
 #include <api/nats/definitions/stream_priv.h>
@@ -264,20 +265,6 @@ static json_t *describe_stream(struct nats_call *call, const json_t *record, con
 	return info;
 }
 
-/* Returns the number of the pull requests that wait for a consumer on this shard. */
-static uint64_t count_waiting(const struct nats_definition *d)
-{
-	const struct rp_list *n;
-	uint64_t waiting = 0;
-
-	rp_list_foreach (n, &d->bindings) {
-		const struct nats_binding *binding = rp_list_entry(n, struct nats_binding, link);
-
-		waiting += binding->ops->pull_count(binding);
-	}
-	return waiting;
-}
-
 /*
  * Returns a new object with the info of the consumer that `record` defines. The counts are filled
  * in later. `d` is the consumer's present definition, or NULL for a new one. find_stream() has
@@ -296,7 +283,7 @@ static json_t *describe_consumer(
 		if (nats_is_present(call->nats, d))
 			json_object_set_new(info, "push_bound", json_true());
 	} else if (d) {
-		waiting = count_waiting(d);
+		waiting = nats_pull_count(d);
 	}
 	json_object_set_new(info, "stream_name", json_string(call->stream));
 	json_object_set(info, "name", json_object_get(config, "name"));

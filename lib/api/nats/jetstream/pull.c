@@ -23,6 +23,7 @@
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>
+#include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/position_priv.h>
 #include <api/nats/definitions/presence_priv.h>
@@ -43,7 +44,7 @@
 #define NO_WAIT_NS (5 * RP_NS_PER_S)
 #define RETRY_NS (50 * RP_NS_PER_MS)
 /* The most pullers that get a step in one call of nats_pullers_step(). */
-#define STEPS_MAX 256
+#define STEPS_MAX 64
 
 #define STATUS_TIMEOUT "408 Request Timeout"
 /* Client libraries ignore an unknown status 409 and keep waiting, but they all report 400. */
@@ -102,7 +103,8 @@ struct nats_puller {
 	struct nats_timer retry;     /* While this timer is armed, the puller sends nothing. */
 	enum puller_state state;
 	enum rp_queue_close close; /* For PULLER_CLOSING. */
-	bool reconfigured;	   /* The definition has changed since the puller subscribed. */
+	/* The serial numbers of struct nats_bindings that the puller has followed. */
+	uint64_t settings_serial, position_serial;
 	bool afresh;	     /* The next subscription requeues the messages that the puller has. */
 	uint64_t last_event; /* The event of the last delivery. */
 	uint64_t end_event;  /* The credit that the dispatcher has, or 0 if that is unknown. */
@@ -139,6 +141,12 @@ static void puller_set_state(struct nats_puller *puller, enum puller_state state
 	puller->state = state;
 }
 
+/* Returns the puller's consumer, or NULL if the consumer is deleted or the puller is closing. */
+static struct nats_definition *definition_of(const struct nats_puller *puller)
+{
+	return nats_bound_definition(&puller->binding);
+}
+
 /* Schedules a step for a puller. */
 static void puller_wake(struct nats_puller *puller)
 {
@@ -154,11 +162,28 @@ static void puller_continue(struct nats_puller *puller, enum puller_state state)
 	puller_wake(puller);
 }
 
+/* Adopts the position that was announced last. A call must precede each use of the position. */
+static void update_position(struct nats_puller *puller)
+{
+	const struct nats_definition *d = definition_of(puller);
+	bool has_delivered = puller->delivered[0].first != 0;
+
+	/* A client that has got a message here expects the sequence to continue from there. */
+	if (has_delivered || !d)
+		return;
+	if (puller->position_serial == d->bindings->position_serial)
+		return;
+	puller->position_serial = d->bindings->position_serial;
+	puller->position = d->position;
+	puller->announced_sequence = d->position.sequence;
+}
+
 /* Sends the position of a push consumer's subscriber to all shards, unless there is none. */
 static void announce_position(struct nats_puller *puller)
 {
-	struct nats_definition *d = puller->binding.definition;
+	struct nats_definition *d = definition_of(puller);
 
+	update_position(puller);
 	if (!d || puller->position.sequence == 0)
 		return;
 	puller->announced_sequence = puller->position.sequence;
@@ -186,6 +211,7 @@ static void pull_free(struct nats_pull *pull)
 	rp_list_remove(&pull->link);
 	nats_inbox_ref_clear(&pull->target);
 	puller->pull_count--;
+	puller->binding.shared->pull_count--;
 	puller->conn->jetstream.pull_count--;
 	nats_charge(puller->conn, -(int64_t)sizeof(*pull));
 	free(pull);
@@ -259,6 +285,7 @@ static void on_pull_timer(struct nats_timer *timer)
 	}
 	if (pull->target.inbox && nats->now_ns >= pull->heartbeat_at_ns) {
 		pull->heartbeat_at_ns = nats->now_ns + pull->heartbeat_ns;
+		update_position(puller);
 		send_heartbeat(pull);
 		/* The client may reconnect without this node noticing, or this node may crash. */
 		if (pull->push && puller->position.sequence != puller->announced_sequence)
@@ -276,30 +303,9 @@ static void on_inbox_ended(struct nats_inbox_ref *ref)
 
 /* ---- What the consumer's definition asks of a puller ---- */
 
-static void on_redefined(struct nats_binding *binding, bool has_new_settings)
+static void on_redefined(struct nats_binding *binding)
 {
-	struct nats_puller *puller = RP_CONTAINER_OF(binding, struct nats_puller, binding);
-
-	if (has_new_settings)
-		puller->reconfigured = true;
-	puller_wake(puller);
-}
-
-static void on_position(struct nats_binding *binding, struct nats_position position)
-{
-	struct nats_puller *puller = RP_CONTAINER_OF(binding, struct nats_puller, binding);
-	bool has_delivered = puller->delivered[0].first != 0;
-
-	/* A client that has got a message here expects the sequence to continue from that one. */
-	if (has_delivered)
-		return;
-	puller->position = position;
-	puller->announced_sequence = position.sequence;
-}
-
-static uint32_t pull_count_of(const struct nats_binding *binding)
-{
-	return RP_CONTAINER_OF(binding, struct nats_puller, binding)->pull_count;
+	puller_wake(RP_CONTAINER_OF(binding, struct nats_puller, binding));
 }
 
 static bool owes_acks(const struct nats_binding *binding)
@@ -309,8 +315,6 @@ static bool owes_acks(const struct nats_binding *binding)
 
 static const struct nats_binding_ops binding_ops = {
 	.on_redefined = on_redefined,
-	.on_position = on_position,
-	.pull_count = pull_count_of,
 	.owes_acks = owes_acks,
 };
 
@@ -347,7 +351,7 @@ static struct nats_puller *puller_find(struct rp_nats_conn *conn, const struct n
 
 	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count;
 	rp_list_foreach (n, &conn->jetstream.pullers) {
-		if (puller_of(n)->binding.definition == d)
+		if (definition_of(puller_of(n)) == d)
 			return puller_of(n);
 	}
 	return NULL;
@@ -384,6 +388,7 @@ static struct nats_puller *puller_open(struct rp_nats_conn *conn, struct nats_de
 	nats_timer_init(&puller->retry, on_retry_timer);
 	rp_list_push_back(&conn->jetstream.pullers, &puller->link);
 	nats_bind(&puller->binding, d, &binding_ops);
+	puller->position_serial = d->bindings->position_serial;
 	conn->jetstream.puller_count++;
 	nats->config.node->consumers++;
 	nats_charge(conn, (int64_t)(sizeof(*puller) + key.length));
@@ -434,7 +439,7 @@ static void puller_close(struct nats_puller *puller, const char *status, enum rp
 static void puller_subscribe(struct nats_puller *puller)
 {
 	struct rp_queue_subscription request = {
-		.settings = puller->binding.definition->settings,
+		.settings = definition_of(puller)->settings,
 		.unrecorded = true,
 		.client = rp_client_info_of(
 			puller->conn->client.address, rp_rights_user(puller->conn->client.rights)),
@@ -450,7 +455,7 @@ static void puller_subscribe(struct nats_puller *puller)
 	if (puller->afresh)
 		puller->subscriber.next_event = 0;
 	puller->afresh = false;
-	puller->reconfigured = false;
+	puller->settings_serial = puller->binding.shared->settings_serial;
 	puller_set_state(puller, PULLER_ATTACHING);
 	rc = rp_subscriber_open(puller->conn->nats->config.service, &puller->subscriber, &request);
 	/* The service is busy, so the next step tries again. */
@@ -468,10 +473,11 @@ static void puller_subscribe(struct nats_puller *puller)
  */
 static void puller_reconfigure(struct nats_puller *puller)
 {
-	int rc =
-		rp_subscriber_configure(&puller->subscriber, &puller->binding.definition->settings);
+	uint64_t serial = puller->binding.shared->settings_serial;
+	int rc = rp_subscriber_configure(&puller->subscriber, &definition_of(puller)->settings);
 
-	puller->reconfigured = rc != 0;
+	if (rc == 0)
+		puller->settings_serial = serial;
 	puller_wake(puller);
 }
 
@@ -502,7 +508,7 @@ static void on_pull_result(const struct nats_request *r, const struct rp_queue_r
 /* Returns false if a request's inbox has ended, or no longer fits the consumer's definition. */
 static bool pull_is_bound(const struct nats_pull *pull)
 {
-	const struct nats_definition *d = pull->puller->binding.definition;
+	const struct nats_definition *d = definition_of(pull->puller);
 	const struct nats_inbox *inbox = pull->target.inbox;
 
 	if (!inbox || pull->push != nats_is_push(d))
@@ -657,7 +663,7 @@ static void puller_step(struct nats_puller *puller)
 	bool changes_subscription, is_open;
 
 	/* The consumer has been deleted. */
-	if (!puller->binding.definition)
+	if (!definition_of(puller))
 		puller_close(puller, "409 Consumer Deleted", RP_QUEUE_CLOSE_LEFT);
 	changes_subscription = puller->state == PULLER_CLOSING || puller->state == PULLER_DETACHED;
 	/* Such a change must not overtake the acks that wait for the service. */
@@ -679,7 +685,7 @@ static void puller_step(struct nats_puller *puller)
 	is_open = conn->state == CONN_OPEN;
 	if (is_open && puller->state == PULLER_DETACHED)
 		puller_subscribe(puller);
-	else if (is_open && puller->reconfigured)
+	else if (is_open && puller->settings_serial != puller->binding.shared->settings_serial)
 		puller_reconfigure(puller);
 	else if (puller->state == PULLER_IDLE)
 		puller_update_credit(puller);
@@ -796,6 +802,7 @@ static void pull_add(struct nats_puller *puller, const struct nats_pull *parsed)
 	rp_list_push_back(&puller->pulls, &pull->link);
 	nats_inbox_ref_set(&pull->target, parsed->target.inbox, on_inbox_ended);
 	puller->pull_count++;
+	puller->binding.shared->pull_count++;
 	puller->conn->jetstream.pull_count++;
 	nats_charge(puller->conn, sizeof(*pull));
 	puller_wake(puller);
@@ -905,8 +912,7 @@ bool nats_inbox_is_bound(const struct nats_inbox *inbox, const struct nats_defin
 
 	/* Only pull requests keep references to inboxes. */
 	rp_list_foreach (n, &inbox->refs) {
-		if (rp_list_entry(n, struct nats_pull, target.link)->puller->binding.definition ==
-			d)
+		if (definition_of(rp_list_entry(n, struct nats_pull, target.link)->puller) == d)
 			return true;
 	}
 	return false;
@@ -1219,7 +1225,7 @@ static uint32_t on_deliver(
 	struct nats_puller *puller = puller_of_subscriber(sub);
 	struct rp_nats *nats = puller->conn->nats;
 	struct rp_span batch = d->batch;
-	uint64_t sequence = puller->position.sequence;
+	uint64_t sequence;
 	struct ack_subject subject;
 	struct outgoing out = {.buffer = d->buffer, .ack = &subject};
 	bool was_in_callback;
@@ -1227,6 +1233,8 @@ static uint32_t on_deliver(
 	/* A detached puller subscribes again, and then gets these messages anew. */
 	if (puller->state == PULLER_DETACHED)
 		return 0;
+	update_position(puller);
+	sequence = puller->position.sequence;
 	/*
 	 * give_back() must not enter the service from its own callback, so commands are deferred.
 	 */
@@ -1243,9 +1251,9 @@ static uint32_t on_deliver(
 	/* The position has advanced by the number of messages that were sent. */
 	if (puller->position.sequence > sequence)
 		remember_ids(puller, d);
-	if (puller->binding.definition)
+	if (definition_of(puller))
 		nats_presence_count_delivered(
-			puller->binding.definition, puller->position.sequence - sequence);
+			definition_of(puller), puller->position.sequence - sequence);
 	/* nats_pullers_written() tells the queue when these messages have reached the socket. */
 	puller->last_event = rp_queue_last_event(d);
 	if (rp_list_empty(&puller->unwritten))

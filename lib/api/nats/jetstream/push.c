@@ -7,6 +7,8 @@
  * - inbox: a client's NATS subscription.
  * - set: the subscriptions of all shards to one subject in one queue group.
  * - unbound consumer: a new or changed one whose existing subscriptions have yet to be bound.
+ * - search: a walk over all subscriptions of the shard, which binds those of the consumers that
+ * have too many subscriptions for one loop iteration.
  */
 
 #include <api/nats/definitions/catalog_priv.h>
@@ -15,8 +17,11 @@
 #include <api/nats/jetstream/push_priv.h>
 #include <api/nats/mesh/interest_priv.h>
 
+/* A consumer with more interests and subscriptions than this needs a search. */
+#define BIND_AT_ONCE_MAX 64
+
 /* Costs in the units of rp_nats.budget. */
-#define BIND_COST 1024
+#define BIND_COST 2048
 #define SET_SEARCH_COST 128
 
 static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
@@ -24,6 +29,8 @@ static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
 	struct rp_nats *nats = inbox->conn->nats;
 
 	nats->budget -= BIND_COST;
+	/* The other nodes must see that the consumer is in use. */
+	nats_interest_reveal(nats, inbox->interest);
 	if (nats_inbox_is_bound(inbox, d) || inbox->conn->state >= CONN_PARTING)
 		return;
 	/* A consumer without its stream serves nobody. */
@@ -31,39 +38,99 @@ static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
 		nats_pull_forever(inbox, d);
 }
 
-void nats_push_subscribed(struct rp_nats_conn *conn)
+/* Binds a subscription to those of its consumers whose search_serial is at least `serial_min`. */
+static void bind_to_watchers(struct nats_inbox *inbox, uint64_t serial_min)
 {
-	struct nats_inbox *inbox = rp_list_entry(conn->core.inboxes.prev, struct nats_inbox, link);
+	const struct rp_hmap *watches = &inbox->conn->nats->mesh.interests.watches;
 	struct rp_hmap_node *n;
 
 	/* Only consumers watch sets. */
-	nats_foreach_key (
-		n, &conn->nats->mesh.interests.watches, inbox->interest->set->by_subject.key)
-		bind_inbox(inbox,
-			RP_CONTAINER_OF(n, struct nats_definition, presence.watch.by_subject));
+	nats_foreach_key (n, watches, inbox->interest->set->by_subject.key) {
+		struct nats_definition *d =
+			RP_CONTAINER_OF(n, struct nats_definition, presence.watch.by_subject);
+
+		if (d->presence.search_serial >= serial_min)
+			bind_inbox(inbox, d);
+	}
 }
 
-static void bind_set(struct nats_set *set, struct nats_definition *d)
+void nats_push_subscribed(struct rp_nats_conn *conn)
+{
+	struct nats_inbox *inbox = rp_list_entry(conn->core.inboxes.prev, struct nats_inbox, link);
+
+	bind_to_watchers(inbox, /* serial_min= */ 0);
+}
+
+/* The subscriptions of a consumer that are bound at once. */
+struct few_inboxes {
+	struct nats_inbox *items[BIND_AT_ONCE_MAX];
+	unsigned count;
+	unsigned steps; /* The interests and the subscriptions that have been visited. */
+};
+
+/* Adds the subscriptions of a set to `few`. Returns false if the set is too large. */
+static bool collect_set(const struct nats_set *set, struct few_inboxes *few)
 {
 	struct rp_list *i, *n;
 
+	few->steps += set->interest_count;
+	if (few->steps > BIND_AT_ONCE_MAX)
+		return false;
 	/* The interests of other shards have no inboxes. */
 	rp_list_foreach (i, &set->interests) {
-		rp_list_foreach (n, &rp_list_entry(i, struct nats_interest, by_set)->inboxes)
-			bind_inbox(rp_list_entry(n, struct nats_inbox, by_interest), d);
+		rp_list_foreach (n, &rp_list_entry(i, struct nats_interest, by_set)->inboxes) {
+			if (few->steps == BIND_AT_ONCE_MAX)
+				return false;
+			few->items[few->count] = rp_list_entry(n, struct nats_inbox, by_interest);
+			few->count++;
+			few->steps++;
+		}
 	}
+	return true;
+}
+
+/* Binds the existing subscriptions of a consumer, or starts a search for them. */
+static void bind_consumer(struct rp_nats *nats, struct nats_definition *d)
+{
+	struct few_inboxes few = {0};
+	struct rp_hmap_node *n;
+
+	nats_foreach_key (n, &nats->mesh.interests.sets_by_subject, nats_presence_key(d)) {
+		bool fits = collect_set(RP_CONTAINER_OF(n, struct nats_set, by_subject), &few);
+
+		if (!fits) {
+			nats->jetstream.begun_search++;
+			d->presence.search_serial = nats->jetstream.begun_search;
+			nats_subscriptions_walk(nats);
+			return;
+		}
+	}
+	for (unsigned i = 0; i < few.count; i++)
+		bind_inbox(few.items[i], d);
+}
+
+/* Visits the next subscription of the search, or ends the search. */
+static void continue_search(struct rp_nats *nats)
+{
+	struct nats_shard_jetstream *all = &nats->jetstream;
+	struct rp_list *link = nats_subscriptions_next(nats);
+
+	if (link)
+		bind_to_watchers(
+			rp_list_entry(link, struct nats_inbox, by_interest), all->ended_search + 1);
+	else
+		all->ended_search = all->begun_search;
 }
 
 void nats_push_step(struct rp_nats *nats)
 {
-	while (nats->budget > 0) {
+	while (nats->budget > 0 && nats_push_has_work(nats)) {
 		struct nats_definition *d = nats_presence_take_unbound(nats);
-		struct rp_hmap_node *n;
 
-		if (!d)
-			return;
 		nats->budget -= SET_SEARCH_COST;
-		nats_foreach_key (n, &nats->mesh.interests.sets_by_subject, nats_presence_key(d))
-			bind_set(RP_CONTAINER_OF(n, struct nats_set, by_subject), d);
+		if (d)
+			bind_consumer(nats, d);
+		else
+			continue_search(nats);
 	}
 }

@@ -14,5 +14,12 @@
 /** Binds the newest subscription of a connection, which must have one, to its push consumers. */
 void nats_push_subscribed(struct rp_nats_conn *conn);
 
+/** Returns true if nats_push_step() has work. */
+static inline bool nats_push_has_work(const struct rp_nats *nats)
+{
+	return !rp_list_empty(&nats->definitions.unbound) ||
+	       nats->jetstream.ended_search != nats->jetstream.begun_search;
+}
+
 /** Binds the existing subscriptions of new and changed consumers, within rp_nats.budget. */
 void nats_push_step(struct rp_nats *nats);

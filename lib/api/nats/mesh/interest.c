@@ -242,49 +242,73 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 
 /* ---- The interests of this shard ---- */
 
-static bool is_for_replies(const struct nats_interest *interest)
-{
-	return nats_is_reply_pattern(interest->set->pattern, interest->set->queue);
-}
-
 static struct nats_reply_bits reply_bits_of(const struct nats_interest *interest)
 {
-	return nats_reply_bits(interest->set->pattern, interest->user);
+	return nats_reply_bits_of_pattern(interest->set->pattern, interest->user);
+}
+
+/* Adds an interest to the filter that the peers have, with a `change` of 1, or removes it. */
+static void change_filter(struct rp_nats *nats, const struct nats_interest *interest, int change)
+{
+	struct nats_reply_bits bits = reply_bits_of(interest);
+	struct nats_record word;
+
+	nats_reply_filter_count(nats, bits, change);
+	word = nats_reply_filter_record(nats, bits.index);
+	nats_relay_announce_to_peers(nats, &word, NULL);
 }
 
 /* Tells all other shards that an interest has begun, with a `change` of 1, or ended, with -1. */
 static void announce_change(struct rp_nats *nats, const struct nats_interest *interest, int change,
 	struct nats_record *r, const struct nats_message *m)
 {
-	struct nats_reply_bits bits;
-	struct nats_record word;
-
-	if (!is_for_replies(interest)) {
+	if (!interest->is_filtered) {
 		nats_relay_announce(nats, r, m);
 		return;
 	}
-	bits = reply_bits_of(interest);
-	nats_reply_filter_count(nats, bits, change);
-	word = nats_reply_filter_record(nats, bits.index);
 	nats_relay_announce_here(nats, r, m);
-	nats_relay_announce_to_peers(nats, &word, NULL);
+	change_filter(nats, interest, change);
+}
+
+static struct nats_record add_record_of(const struct nats_interest *interest)
+{
+	return (struct nats_record){
+		.type = RECORD_ADD, .interest = {interest->id, interest->user, interest->conn}};
+}
+
+static struct nats_message names_of(const struct nats_interest *interest)
+{
+	return (struct nats_message){
+		.subject = interest->set->pattern, .queue = interest->set->queue};
 }
 
 void nats_interest_announce(
 	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *interest)
 {
-	struct nats_record r = {
-		.type = RECORD_ADD, .interest = {interest->id, interest->user, interest->conn}};
-	struct nats_message m = {.subject = interest->set->pattern, .queue = interest->set->queue};
+	struct nats_record r = add_record_of(interest);
+	struct nats_message m = names_of(interest);
 
 	if (!peer) {
 		announce_change(nats, interest, /* change= */ 1, &r, &m);
-	} else if (is_for_replies(interest)) {
+	} else if (interest->is_filtered) {
 		r = nats_reply_filter_record(nats, reply_bits_of(interest).index);
 		nats_relay_to_peer(nats, peer, &r, NULL);
 	} else {
 		nats_relay_to_peer(nats, peer, &r, &m);
 	}
+}
+
+void nats_interest_reveal(struct rp_nats *nats, struct nats_interest *interest)
+{
+	struct nats_record r = add_record_of(interest);
+	struct nats_message m = names_of(interest);
+
+	if (!interest->is_filtered)
+		return;
+	interest->is_filtered = false;
+	/* The interest arrives before the filter changes, so the peers see no gap. */
+	nats_relay_announce_to_peers(nats, &r, &m);
+	change_filter(nats, interest, /* change= */ -1);
 }
 
 /* Returns the id for the subscriptions of a user at a branch that are in no queue group. */
@@ -328,6 +352,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	} else {
 		interest = interest_new(nats, table->own, ids, branch, pattern, queue);
 	}
+	interest->is_filtered = nats_is_reply_pattern(pattern, queue);
 	nats_interest_announce(nats, /* peer= */ NULL, interest);
 	return interest;
 }
@@ -355,6 +380,7 @@ struct nats_interest *nats_interest_mark(
 /* Withdraws an interest of this shard. A fan-out may still point to it, so it is freed later. */
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
+	struct nats_interests *table = &nats->mesh.interests;
 	struct nats_record r = {.type = RECORD_REMOVE, .id = interest->id};
 	struct rp_list *n;
 
@@ -365,19 +391,48 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 		if (peer->unannounced == &interest->link)
 			peer->unannounced = interest->link.next;
 	}
+	rp_list_walk_skip(&table->walked_interests, &interest->link);
+	if (table->walked_inboxes.head == &interest->inboxes)
+		table->walked_inboxes = (struct rp_list_walk){0};
 	rp_list_remove(&interest->link);
-	rp_list_push_back(&nats->mesh.interests.retired, &interest->link);
+	rp_list_push_back(&table->retired, &interest->link);
 	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
 bool nats_interest_leave(struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link)
 {
 	RP_ASSERT(nats_is_own(nats, interest->shard));
+	rp_list_walk_skip(&nats->mesh.interests.walked_inboxes, link);
 	rp_list_remove(link);
 	if (!rp_list_empty(&interest->inboxes))
 		return false;
 	interest_retire(nats, interest);
 	return true;
+}
+
+void nats_subscriptions_walk(struct rp_nats *nats)
+{
+	struct nats_interests *table = &nats->mesh.interests;
+
+	rp_list_walk_start(&table->walked_interests, &table->own->interests);
+	table->walked_inboxes = (struct rp_list_walk){0};
+}
+
+struct rp_list *nats_subscriptions_next(struct rp_nats *nats)
+{
+	struct nats_interests *table = &nats->mesh.interests;
+
+	while (!rp_list_walk_has_next(&table->walked_inboxes)) {
+		struct nats_interest *interest;
+
+		if (!rp_list_walk_has_next(&table->walked_interests))
+			return NULL;
+		interest = rp_list_entry(
+			rp_list_walk_next(&table->walked_interests), struct nats_interest, link);
+		if (interest->user != MARKER_USER)
+			rp_list_walk_start(&table->walked_inboxes, &interest->inboxes);
+	}
+	return rp_list_walk_next(&table->walked_inboxes);
 }
 
 /*

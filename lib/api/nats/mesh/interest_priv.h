@@ -91,6 +91,15 @@ void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch);
 void nats_interest_announce(
 	struct rp_nats *nats, struct nats_peer *peer, const struct nats_interest *interest);
 
+/** Makes the peers know an interest of this shard exactly, and not just through the filter. */
+void nats_interest_reveal(struct rp_nats *nats, struct nats_interest *interest);
+
+/** Starts a walk over all subscriptions of this shard. A walk that is under way starts again. */
+void nats_subscriptions_walk(struct rp_nats *nats);
+
+/** Returns the walk's next subscription as its place in nats_interest.inboxes, or NULL. */
+struct rp_list *nats_subscriptions_next(struct rp_nats *nats);
+
 /** Returns an interest by its shard and its id, or NULL. */
 struct nats_interest *nats_interest_find(
 	const struct rp_nats *nats, const struct nats_origin *shard, uint64_t id);

@@ -11,24 +11,25 @@
 /* A cost in the units of rp_nats.budget. */
 #define WORD_COST 256
 
+static bool ends_with_wildcard(struct rp_span pattern)
+{
+	return pattern.length >= 2 && memcmp(pattern.data + pattern.length - 2, ".*", 2) == 0;
+}
+
 bool nats_is_reply_pattern(struct rp_span pattern, struct rp_span queue)
 {
 	if (queue.length > 0 || !nats_is_reply_subject(pattern))
 		return false;
-	if (memcmp(pattern.data + pattern.length - 2, ".*", 2) != 0)
-		return false;
-	pattern.length -= 2;
+	if (ends_with_wildcard(pattern))
+		pattern.length -= 2;
 	return rp_subject_is_valid(pattern, /* wildcards= */ false);
 }
 
-struct nats_reply_bits nats_reply_bits(struct rp_span subject, uint64_t user)
+struct nats_reply_bits nats_reply_bits_literal(struct rp_span subject, uint64_t user)
 {
+	uint64_t hash = nats_public_hash(subject) ^ user;
 	struct nats_reply_bits bits;
-	uint64_t hash;
 
-	while (subject.length > 0 && subject.data[subject.length - 1] != '.')
-		subject.length--;
-	hash = nats_public_hash(subject) ^ user;
 	bits = (struct nats_reply_bits){.index = hash % REPLY_FILTER_WORDS};
 	hash /= REPLY_FILTER_WORDS;
 	for (unsigned i = 0; i < BITS_PER_SUBSCRIPTION; i++) {
@@ -36,6 +37,21 @@ struct nats_reply_bits nats_reply_bits(struct rp_span subject, uint64_t user)
 		hash /= WORD_BITS;
 	}
 	return bits;
+}
+
+struct nats_reply_bits nats_reply_bits_wildcard(struct rp_span subject, uint64_t user)
+{
+	/* The rest ends with a dot, and so differs from every literal subject. */
+	while (subject.length > 0 && subject.data[subject.length - 1] != '.')
+		subject.length--;
+	return nats_reply_bits_literal(subject, user);
+}
+
+struct nats_reply_bits nats_reply_bits_of_pattern(struct rp_span pattern, uint64_t user)
+{
+	if (ends_with_wildcard(pattern))
+		return nats_reply_bits_wildcard(pattern, user);
+	return nats_reply_bits_literal(pattern, user);
 }
 
 void nats_reply_filter_count(struct rp_nats *nats, struct nats_reply_bits bits, int change)

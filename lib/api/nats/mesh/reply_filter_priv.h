@@ -10,15 +10,18 @@
  * goes to every shard of a peer whose filter matches. A filter may match in error, and the shard
  * then drops the message. A filter never misses a subscription.
  *
+ * A literal subject such as _INBOX.abc is a reply subscription too, until the subscription serves a
+ * push consumer. Other nodes must then know exactly whether the consumer is in use.
+ *
  * All bits of a subscription lie in one word, so a change is one record and a test is one load.
  */
 
 #include <api/nats/mesh/relay_priv.h>
 
-/** With this size, 10,000 subscriptions on a shard match about 1.5 % of the other replies. */
+/** With this size, 10,000 subscriptions on a shard match about 3 % of the other replies. */
 #define REPLY_FILTER_WORDS 2048
 
-/** The bits that stand for the subjects of one user that differ only in the last token. */
+/** The bits that stand for one pattern of one user. */
 struct nats_reply_bits {
 	uint32_t index;
 	uint64_t mask;
@@ -30,11 +33,17 @@ static inline bool nats_is_reply_subject(struct rp_span subject)
 	return rp_span_has_prefix(subject, SPAN("_INBOX"));
 }
 
-/** Returns true for a reply subscription: a reply subject whose only wildcard is a final `*`. */
+/** Returns true for a reply subscription: a reply subject with no wildcard but a final `*`. */
 bool nats_is_reply_pattern(struct rp_span pattern, struct rp_span queue);
 
-/** Returns the bits for a reply subject, or for the pattern of a reply subscription. */
-struct nats_reply_bits nats_reply_bits(struct rp_span subject, uint64_t user);
+/** Returns the bits of a subscription to exactly this subject. */
+struct nats_reply_bits nats_reply_bits_literal(struct rp_span subject, uint64_t user);
+
+/** Returns the bits of a subscription that has `*` in place of the subject's last token. */
+struct nats_reply_bits nats_reply_bits_wildcard(struct rp_span subject, uint64_t user);
+
+/** Returns the bits of a reply subscription. */
+struct nats_reply_bits nats_reply_bits_of_pattern(struct rp_span pattern, uint64_t user);
 
 /** Counts a reply subscription of this shard that begins, with a `change` of 1, or ends, with -1.
  */

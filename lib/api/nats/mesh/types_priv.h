@@ -6,6 +6,7 @@
 #include <api/nats/conn/types_priv.h>
 #include <api/nats/mesh/record_priv.h>
 #include <api/nats/mesh/tree_priv.h>
+#include <base/util/list_walk.h>
 
 /** A shard of any node. `hash` is the first queue hash that belongs to the shard. */
 struct nats_address {
@@ -132,6 +133,7 @@ struct nats_interest {
 	uint64_t next_turn;  /**< With an equal share, the next request is due at these `turns`. */
 	uint64_t age_serial; /**< Lower for an interest that this shard has known for longer. */
 	uint32_t bytes;	     /**< The result of nats_interest_bytes(). */
+	bool is_filtered;    /**< Peers know this shard's interest only through the reply filter. */
 };
 
 /** Notes when the sets with one result of nats_set_key() have last existed. */
@@ -150,6 +152,9 @@ struct nats_interests {
 	struct rp_list shards;
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
 	struct nats_origin *own;
+	/** A walk over the interests of `own`, and over the subscriptions of the present interest.
+	 */
+	struct rp_list_walk walked_interests, walked_inboxes;
 	/**
 	 * Neither number ever falls. `serial` yields the salt of each shard that becomes known, and
 	 * `members` is the id of this shard's latest member of a queue group.

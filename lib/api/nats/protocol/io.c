@@ -30,6 +30,7 @@
 #include <api/nats/protocol/parser_priv.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
+#include <base/util/freed.h>
 #include <base/util/hash.h>
 #include <cluster/membership/node_record.h>
 
@@ -43,7 +44,7 @@
 /* The cost of a system call for a write, in the units of rp_nats.budget. */
 #define WRITE_COST 6144
 #define READ_COST 1024
-#define SHUTDOWN_COST 16384
+#define SHUTDOWN_COST 49152
 #define FREE_COST 8192
 #define TLS_RECHECK_COST 8192
 /* The least cost of a connection in a walk, which is a few cache misses. */
@@ -105,6 +106,7 @@ static void shrink(struct rp_nats_conn *conn)
 	if (tls_is_here(conn))
 		rp_tls_shrink(conn->protocol.tls);
 	charge_tls(conn);
+	rp_freed_sort(conn->id);
 }
 
 /* ---- Creation ---- */
@@ -247,6 +249,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	leave_walks(conn);
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
+	rp_freed_sort(conn->id);
 	free(conn);
 }
 
@@ -341,6 +344,7 @@ void rp_nats_handshake_done(struct rp_nats_conn *conn, int rc)
 		nats_conn_close(conn);
 		return;
 	}
+	nats_conn_set_waiting(conn, /* is_waiting= */ false);
 	/* The session may hold the first records with data. */
 	if (rc == 0)
 		conn->protocol.readable = true;
@@ -546,6 +550,7 @@ static void queue_handshake(struct rp_nats_conn *conn)
 		return;
 	}
 	nats->budget -= READ_COST;
+	nats_conn_set_waiting(conn, /* is_waiting= */ true);
 	rp_tls_backlog_add(&nats->protocol.handshakes, &protocol->handshake, conn->client.source,
 		nats->now_ns);
 }
@@ -559,6 +564,7 @@ static void start_handshake_step(struct rp_nats_conn *conn)
 
 	if (n == -EAGAIN) {
 		protocol->readable = false;
+		nats_conn_set_waiting(conn, /* is_waiting= */ false);
 		return;
 	}
 	if (n <= 0) {
@@ -825,6 +831,7 @@ void nats_conn_write(struct rp_nats_conn *conn)
 	uint64_t sent_before = conn->output.sent_bytes;
 	/* This comes first, because a result within this call would add output after the write. */
 	bool may_get_output = awaits_results(conn);
+	bool was_idle = conn->nats->now_ns - conn->protocol.used_ns >= RP_NS_PER_S;
 	bool has_sent_all;
 
 	/*
@@ -842,6 +849,12 @@ void nats_conn_write(struct rp_nats_conn *conn)
 		nats_wake_output(conn);
 	conn->nats->budget -= WRITE_COST;
 	has_sent_all = send_output(conn);
+	/*
+	 * An INFO for a crowd of idle clients reuses a few buffers in this way. Thousands of
+	 * buffers would return to the kernel in a single long system call.
+	 */
+	if (was_idle && has_sent_all)
+		nats_output_shrink(conn);
 	charge_tls(conn);
 	/* Deliveries that have waited for space in the output may continue. */
 	nats_pullers_written(conn);

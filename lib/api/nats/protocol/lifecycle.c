@@ -23,7 +23,7 @@
 #include <api/nats/protocol/liveness_priv.h>
 #include <base/tls/tls.h>
 
-/* The time for the TLS handshake, CONNECT and the password check together. */
+/* The client's own time for the TLS handshake and CONNECT; see login_clock.h. */
 #define LOGIN_NS (10 * RP_NS_PER_S)
 /* In lame-duck mode, a client has this long to ack its messages and to pause between publishes. */
 #define LEAVING_NS (3 * RP_NS_PER_S)
@@ -32,7 +32,7 @@
 #define REFUSING_NS (100 * RP_NS_PER_MS)
 #define CLOSING_NS (1 * RP_NS_PER_S)
 /* The cost of closing a socket and of releasing a TLS session, in the units of rp_nats.budget. */
-#define CLOSE_COST 16384
+#define CLOSE_COST 32768
 #define TLS_CLOSE_COST 32768
 
 /* Costs in the units of rp_nats.budget. */
@@ -332,6 +332,22 @@ void nats_conn_check(struct rp_nats_conn *conn)
 
 /* ---- The login ---- */
 
+void nats_conn_set_waiting(struct rp_nats_conn *conn, bool is_waiting)
+{
+	struct nats_conn_protocol *protocol = &conn->protocol;
+	uint64_t now_ns = conn->nats->now_ns;
+
+	/* A later state has a deadline of its own. */
+	if (conn->state >= CONN_OPEN)
+		return;
+	if (is_waiting)
+		rp_login_clock_stop(&protocol->login_clock, now_ns);
+	else
+		rp_login_clock_resume(&protocol->login_clock, now_ns);
+	protocol->deadline_ns = rp_login_clock_deadline(&protocol->login_clock);
+	nats_conn_check_in(conn, RP_MAX(protocol->deadline_ns, now_ns) - now_ns);
+}
+
 /*
  * Counts a connection that has logged in. Returns NULL, or the limit that forbids the connection.
  */
@@ -418,7 +434,7 @@ static void read_options(struct nats_client *client, const json_t *options)
 	client->wants_info = nats_positive(options, "protocol") > 0;
 }
 
-/* Asks the control thread to check the credentials. The deadline of the greeting stays in force. */
+/* Asks the control thread to check the credentials. */
 static void begin_login(struct rp_nats_conn *conn, const json_t *options)
 {
 	struct rp_nats *nats = conn->nats;
@@ -433,6 +449,7 @@ static void begin_login(struct rp_nats_conn *conn, const json_t *options)
 	};
 
 	nats_anonymous_begin(conn);
+	nats_conn_set_waiting(conn, /* is_waiting= */ true);
 	conn->protocol.login = rp_login_begin(
 		nats->config.auth, &request, nats->config.login_home, on_login, conn);
 	if (conn->protocol.login)
@@ -480,6 +497,7 @@ void nats_conn_start(struct rp_nats_conn *conn)
 	/* The UUIDs under which the client consumes from queues are derived from this one. */
 	memcpy(conn->client.uuid, random, RP_UUID_BYTES);
 	RP_ASSERT(conn->state == CONN_GREETED);
+	rp_login_clock_start(&conn->protocol.login_clock, LOGIN_NS, nats->now_ns);
 	set_deadline(conn, LOGIN_NS);
 	nats_send_info(conn);
 }

@@ -43,3 +43,6 @@ void nats_conn_close(struct rp_nats_conn *conn);
 
 /** Gives up the TLS session of a connection that is being closed. The session must not be lent. */
 void nats_conn_release_tls(struct rp_nats_conn *conn);
+
+/** Notes whether a login waits for the node, in which case the client's time does not run. */
+void nats_conn_set_waiting(struct rp_nats_conn *conn, bool is_waiting);

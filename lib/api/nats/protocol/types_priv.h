@@ -6,6 +6,7 @@
 #include <api/nats/conn/types_priv.h>
 #include <base/tls/backlog.h>
 #include <base/util/list_walk.h>
+#include <base/util/login_clock.h>
 
 /** One size for each bit of a count. */
 #define NATS_SOURCE_SIZES 32
@@ -91,6 +92,7 @@ struct nats_conn_protocol {
 
 	/* lifecycle.c */
 	uint64_t deadline_ns; /**< The time at which the state ends at the latest, or RP_NEVER. */
+	struct rp_login_clock login_clock; /**< Sets `deadline_ns` until the login. */
 	struct nats_conn_anonymous anonymous;
 	struct rp_login *login;
 	bool admitted;	    /**< The connection is counted in struct rp_nats_node. */

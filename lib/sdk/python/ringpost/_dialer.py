@@ -35,7 +35,7 @@ Token = str | Callable[[], str | Awaitable[str]]
 DEFAULT_SERVER = "nats://localhost:4222"
 # The time for a node's greeting, which even a busy node sends at once.
 _CONNECT_S = 5
-# This exceeds the 10 s that a node allows for a login, so a live node is the side that ends a slow attempt.
+# How long an attempt lasts after the greeting. An overloaded node prefers a new attempt to an older attempt.
 _LOGIN_S = 12
 # The next node is tried when an attempt has failed, or after one of these times. The second time is longer, because a
 # second login adds to the load of a busy cluster.

@@ -135,6 +135,26 @@ static void a_client_has_ten_seconds_to_log_in(void **state)
 	assert_false(is_closed(logged_in));
 }
 
+static void a_login_may_wait_for_the_node_for_a_minute(void **state)
+{
+	struct client *first = dial(1);
+	struct client *second;
+
+	rig.holds_logins = true;
+	say(first, "%sPING\r\n", hello(""));
+	pass_ms(30000);
+	second = dial(1);
+	say(second, "%sPING\r\n", hello(""));
+	pass_ms(30010);
+	expect_line(first, "INFO *");
+	expect_line(first, "-ERR 'Authentication Timeout'");
+
+	rig.holds_logins = false;
+	say(second, "PING\r\n");
+	expect_line(second, "INFO *");
+	expect_line(second, "PONG");
+}
+
 static void a_client_that_reads_nothing_for_ten_seconds_is_closed(void **state)
 {
 	struct client *c = connect_client();
@@ -414,6 +434,7 @@ int main(void)
 		DIALOGUE(a_protocol_error_closes_only_its_own_connection),
 		DIALOGUE(operations_may_arrive_byte_by_byte),
 		DIALOGUE(a_client_has_ten_seconds_to_log_in),
+		DIALOGUE(a_login_may_wait_for_the_node_for_a_minute),
 		DIALOGUE(a_client_that_reads_nothing_for_ten_seconds_is_closed),
 		DIALOGUE(connections_are_limited_for_each_address_and_for_the_node),
 		DIALOGUE(silent_connections_displace_only_those_of_their_own_address),

@@ -428,6 +428,45 @@ static void only_the_deliver_group_gets_the_messages_of_a_push_consumer(void **s
 	expect_nothing(c);
 }
 
+#define CROWD 600
+
+/* Checks that the number of pullers moves to `target` in small steps. */
+static void check_pullers_change_gradually(uint32_t target)
+{
+	for (unsigned i = 0; rig.node.consumers != target; i++) {
+		int64_t before = rig.node.consumers;
+
+		assert_true(i < CROWD);
+		rig_run(1);
+		assert_in_range(labs(rig.node.consumers - before), 0, CROWD / 4);
+	}
+}
+
+static void a_push_consumer_gains_and_loses_a_crowd_over_several_iterations(void **state)
+{
+	struct client *admin = connect_client();
+	struct client *last = NULL;
+	const char *create = frame(API "CONSUMER.DURABLE.CREATE.s.w",
+		"{'stream_name':'s','config':{'durable_name':'w','ack_policy':'explicit'," TO_GROUP
+		"}}",
+		.reply = "_INBOX.r");
+	const char *delete = frame(API "CONSUMER.DELETE.s.w", .reply = "_INBOX.r");
+
+	assert_ok(add_stream(admin, "s", ""));
+	say(admin, "SUB _INBOX.r r\r\n");
+	for (unsigned i = 0; i < CROWD; i++) {
+		last = connect_client();
+		say(last, "SUB to.s g 1\r\n");
+	}
+	pass_ms(100);
+	rig_send(&admin->socket, create, strlen(create));
+	check_pullers_change_gradually(CROWD);
+	pass_ms(100);
+	rig_send(&admin->socket, delete, strlen(delete));
+	check_pullers_change_gradually(0);
+	expect_nothing(last);
+}
+
 static void a_subscription_gets_more_than_its_credit_and_than_max_ack_pending(void **state)
 {
 	struct client *c = start_with(TO_GROUP, 0);
@@ -642,6 +681,7 @@ int main(void)
 		DIALOGUE(with_max_deliver_1_a_crash_counts_against_all_messages),
 		DIALOGUE(the_deletion_of_a_consumer_counts_against_no_message),
 		DIALOGUE(only_the_deliver_group_gets_the_messages_of_a_push_consumer),
+		DIALOGUE(a_push_consumer_gains_and_loses_a_crowd_over_several_iterations),
 		DIALOGUE(a_subscription_gets_more_than_its_credit_and_than_max_ack_pending),
 		DIALOGUE(the_message_of_a_closed_connection_goes_to_another_member),
 		DIALOGUE(subscriptions_follow_the_updates_of_their_consumer_and_outlast_it),

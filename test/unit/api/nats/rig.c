@@ -434,7 +434,8 @@ static bool iterate(void)
 	busy |= rp_service_flush(service);
 	if (options.poll)
 		busy |= options.poll();
-	busy |= answer_logins();
+	if (!rig.holds_logins)
+		busy |= answer_logins();
 	busy |= complete_write();
 	rp_queues_assert(rig.queues, NULL, &check_pace);
 	return busy || rp_queues_has_work(rig.queues) || rig_next_deadline() <= rig.now_ns;

@@ -58,7 +58,8 @@ extern struct rig {
 	struct rp_nats_node node;
 	struct rp_queues *queues;
 	uint64_t now_ns;
-	bool is_blocked; /**< No client reads, and the queue service takes no commands. */
+	bool holds_logins; /**< The control thread answers no login. */
+	bool is_blocked;   /**< No client reads, and the queue service takes no commands. */
 } rig;
 
 /** Creates the listener and the queue engine. `options` is copied. */

@@ -13,6 +13,7 @@
 
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/route_priv.h>
+#include <api/nats/mesh/interest_priv.h>
 #include <base/util/log.h>
 #include <service/channel.h>
 
@@ -395,8 +396,7 @@ static void interest_ends_with_a_path_and_returns_with_it(void **state)
 	assert_int_equal(shards[5].nats->mesh.interests.by_id.count, 1);
 	assert_int_equal(shards[0].nats->mesh.interests.by_id.count, 5002);
 
-	/* The inbox is the last subscription to be announced again, but the request brings it
-	 * along. */
+	/* The inbox is the last subscription to be announced again, but precedes the request. */
 	set_reachable(1, 2, true);
 	while (shards[2].nats->mesh.interests.by_id.count < 5002)
 		run(1);
@@ -476,7 +476,7 @@ static struct client *rejoin(struct client *c, unsigned shard, unsigned sid, enu
 	return c;
 }
 
-/* One member stays on the last shard. Those on the shards from `first` onwards come and go. */
+/* A member stays on the last shard. The members on shards from `first` on come and go. */
 static void check_churn(unsigned first)
 {
 	enum { ROUNDS = 300, BURST = 5 };
@@ -529,7 +529,7 @@ static void a_member_that_leaves_during_a_long_fanout_is_replaced(void **state)
 	run(2000);
 	say(publisher, "PUB work 0\r\n\r\n");
 	settle();
-	/* Whichever member has not got that message is the choice for the next one. */
+	/* The member that has not got that message is the choice for the next message. */
 	if (heard(leaving, "MSG work") > 0) {
 		say(publisher, "PUB work 0\r\n\r\n");
 		settle();
@@ -663,7 +663,7 @@ static void a_write_without_a_result_delays_only_other_writes(void **state)
 	say(reader, "SUB _r 1\r\nPUB $JS.API.STREAM.NAMES _r 0\r\n\r\n");
 	await(reader, "stream_names_response");
 
-	/* The requests of one connection stay in order, and its other input overtakes them. */
+	/* The requests of a connection stay in order, whereas other input may go first. */
 	say(second, "SUB _r 1\r\nSUB news 2\r\n");
 	create_stream(second, "b");
 	say(second, "PUB $JS.API.STREAM.NAMES _r 0\r\n\r\nPUB news 0\r\n\r\n");
@@ -825,7 +825,7 @@ static void reply_subscriptions_cost_peers_no_interests(void **state)
 	run(1000);
 	assert_int_equal(interests(0), 0);
 
-	/* A reply goes to exactly the shards that want it, also after a lost link. */
+	/* A reply goes to exactly the shards with a subscriber, also after a lost link. */
 	set_reachable(0, 1, false);
 	settle();
 	set_reachable(0, 1, true);
@@ -838,7 +838,7 @@ static void reply_subscriptions_cost_peers_no_interests(void **state)
 	assert_int_equal(heard(twin, "MSG _INBOX"), 1);
 	assert_int_equal(counters(0)->core_forwarded, 3);
 
-	/* The end of a subscription clears its bits, and leaves those of the others. */
+	/* The end of a subscription clears only the bits that no other subscription needs. */
 	for (unsigned i = 0; i < 1000; i += 2)
 		say(idle, "UNSUB %u\r\n", i);
 	run(1000);
@@ -848,6 +848,71 @@ static void reply_subscriptions_cost_peers_no_interests(void **state)
 		say(responder, "PUB _INBOX.c%u.x 0\r\n\r\n", i);
 	run(1000);
 	assert_int_equal(heard(idle, "MSG _INBOX"), 500);
+}
+
+static void a_literal_inbox_costs_peers_no_interest_until_it_is_revealed(void **state)
+{
+	struct client *idle = connect_to(2), *responder = connect_to(0);
+	struct nats_inbox *inbox;
+
+	say(idle, "SUB _INBOX.a 1\r\nSUB _INBOX.b.1 2\r\n");
+	settle();
+	assert_int_equal(interests(0), 0);
+	say(responder, "PUB _INBOX.a 0\r\n\r\nPUB _INBOX.b.1 0\r\n\r\n");
+	say(responder, "PUB _INBOX.c 0\r\n\r\nPUB _INBOX.b.2 0\r\n\r\n");
+	settle();
+	assert_int_equal(heard(idle, "MSG _INBOX"), 2);
+	assert_int_equal(counters(0)->core_forwarded, 2);
+
+	inbox = rp_list_entry(idle->conn->core.inboxes.next, struct nats_inbox, link);
+	nats_interest_reveal(shards[2].nats, inbox->interest);
+	settle();
+	assert_int_equal(interests(0), 1);
+	say(responder, "PUB _INBOX.a 0\r\n\r\n");
+	settle();
+	assert_int_equal(heard(idle, "MSG _INBOX"), 1);
+
+	say(idle, "UNSUB 1\r\n");
+	settle();
+	assert_int_equal(interests(0), 0);
+	say(responder, "PUB _INBOX.a 0\r\n\r\n");
+	settle();
+	assert_int_equal(counters(0)->core_forwarded, 3);
+}
+
+/* Counts the clients whose parser is not waiting for the router. */
+static unsigned count_released(void)
+{
+	unsigned count = 0;
+
+	for (struct client *c = clients; c < clients + client_count; c++)
+		count += rp_list_empty(&c->conn->core.waiting);
+	return count;
+}
+
+static void a_waiting_crowd_is_woken_over_several_iterations(void **state)
+{
+	struct rp_nats *nats = shards[0].nats;
+
+	for (unsigned i = 0; i < CROWD; i++)
+		connect_to(0);
+	for (unsigned i = 0; i < CROWD; i++)
+		say(&clients[i], "PUB s 0\r\n\r\nPING\r\n");
+	/* No time passes here, so the timer that ends the wait does not fire. */
+	for (unsigned i = 0; count_released() > 0; i++) {
+		assert_true(i < CROWD);
+		nats->core.router.is_held = true;
+		iterate(&shards[0]);
+	}
+	now_ns += RP_NS_PER_MS;
+	for (unsigned before = 0; before < CROWD; before = count_released()) {
+		assert_true(rp_nats_next_deadline(nats) <= now_ns);
+		iterate(&shards[0]);
+		assert_in_range(count_released() - before, 1, CROWD / 10);
+	}
+	run(1000);
+	for (unsigned i = 0; i < CROWD; i++)
+		assert_int_equal(heard(&clients[i], "PONG"), 1);
 }
 
 /* Counts the clients for which the listener has produced output. */
@@ -945,7 +1010,7 @@ static void a_frozen_crowd_cannot_overrun_the_memory(void **state)
 		assert_in_range(i, 0, 100 * CROWD);
 		now_ns += 50 * RP_NS_PER_US;
 		iterate(&shards[0]);
-		/* One iteration can double the buffers of many clients. */
+		/* A single iteration can double the buffers of many clients. */
 		assert_in_range(nats->memory_bytes, 0, 3 * settings.memory_bytes);
 	}
 	assert_true(counters(0)->slow_clients > 0);
@@ -1036,6 +1101,8 @@ int main(void)
 		TEST(a_backlog_pauses_the_publisher_and_loses_nothing),
 		TEST(many_publishers_of_large_messages_lose_nothing),
 		TEST(reply_subscriptions_cost_peers_no_interests),
+		TEST(a_literal_inbox_costs_peers_no_interest_until_it_is_revealed),
+		TEST(a_waiting_crowd_is_woken_over_several_iterations),
 		TEST(an_event_for_all_clients_is_spread_over_iterations),
 		TEST(a_frozen_crowd_cannot_overrun_the_memory),
 		TEST(a_reply_that_a_stream_captures_reaches_a_peer),

@@ -207,12 +207,41 @@ static void a_client_that_has_left_gets_no_handshake(void **state)
 	assert_int_equal(rp_nats_counters(nats)->handshakes, 1);
 }
 
+static void pass_s(unsigned seconds)
+{
+	for (unsigned i = 0; i < seconds; i++) {
+		now_ns += RP_NS_PER_S;
+		iterate();
+		settle();
+	}
+}
+
+static void only_the_time_of_the_client_counts_for_its_login(void **state)
+{
+	struct client *running = &clients[0], *queued = &clients[1], *silent = &clients[2];
+
+	pass_s(4);
+	send_flight(running);
+	send_flight(queued);
+	pass_s(30);
+	assert_true(silent->closed);
+	take_step();
+	take_step();
+
+	/* Both clients have 6 s left, and a failed connection closes a second later. */
+	pass_s(5);
+	assert_int_equal(rp_nats_counters(nats)->refusals, CLIENTS - 2);
+	pass_s(3);
+	assert_true(running->closed);
+	assert_true(queued->closed);
+}
+
 /* The login times out and the connection closes, but the session stays valid for the owner. */
 static void a_connection_ends_during_a_step(void **state)
 {
 	send_flight(clients);
 	for (int i = 0; i < 2; i++) {
-		now_ns += 20 * RP_NS_PER_S;
+		now_ns += 100 * RP_NS_PER_S;
 		settle();
 	}
 	assert_true(clients->closed);
@@ -257,6 +286,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_crowd_takes_turns),
 		TEST(a_client_that_has_left_gets_no_handshake),
+		TEST(only_the_time_of_the_client_counts_for_its_login),
 		TEST(a_connection_ends_during_a_step),
 		TEST(a_reload_during_the_last_step_revokes),
 		TEST(a_revoked_client_is_not_read_while_others_are_checked),
