@@ -145,6 +145,8 @@ static void handle_remove(struct rp_queues *qs, struct subscription *sub)
 		return;
 	rp_list_unlink(&sub->awaited);
 	qs->awaited.count--;
+	/* An examined client that has left must not stand in for an unexamined client. */
+	qs->awaited.idle_streak = 0;
 }
 
 /* Frees a subscription in any state, without notifying the dispatcher or the owner. */

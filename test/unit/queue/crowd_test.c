@@ -17,6 +17,7 @@
 
 #define CROWD 3000
 #define QUEUES 1500
+#define LEAVERS 200
 /* No poll may do the work for more than this part of the crowd. */
 #define SHARE_MAX (CROWD / 5)
 
@@ -247,6 +248,35 @@ static void test_a_stop_examines_the_clients_that_cannot_fail_over_gradually(voi
 	assert_false(rp_queues_is_handing_over(home));
 }
 
+static void test_a_stop_waits_for_a_job_while_the_examined_clients_leave(void **state)
+{
+	cluster_crash(c, 1);
+	cluster_run(c, 2 * DEAD_AFTER_NS);
+	/* Only the last client can take the job. */
+	for (unsigned i = 0; i <= CROWD; i++) {
+		const struct rp_queue_subscription request = {.handle = i,
+			.name = text("q"),
+			.uuid = {(uint8_t)i, (uint8_t)(i >> 8)},
+			.settings.pull = i < CROWD,
+			.cannot_fail_over = true};
+
+		rp_queue_subscribe(home, &request, c->now_ns);
+	}
+	cluster_subscribe(c, 0, "replies", 1, CROWD + 1, 0, "");
+	cluster_run(c, SEC);
+	cluster_submit_job(c, 0, "q", "replies", 1, "k", 100 * SEC, NULL, NULL);
+	cluster_run(c, SEC);
+	assert_int_equal(delivered, 1);
+
+	cluster_set_mode(c, 0, RP_QUEUES_STOPPING);
+	for (unsigned first = 0; first < CROWD; first += LEAVERS) {
+		assert_true(rp_queues_is_handing_over(home));
+		for (unsigned i = first; i < first + LEAVERS; i++)
+			rp_queue_unsubscribe(home, i, RP_QUEUE_CLOSE_LEFT, c->now_ns);
+		cluster_run(c, MS);
+	}
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, start, stop)
 
 int main(void)
@@ -259,6 +289,7 @@ int main(void)
 		TEST(test_a_drain_evicts_the_subscriptions_gradually),
 		TEST(test_a_reset_reaches_the_queues_gradually),
 		TEST(test_a_stop_examines_the_clients_that_cannot_fail_over_gradually),
+		TEST(test_a_stop_waits_for_a_job_while_the_examined_clients_leave),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);
