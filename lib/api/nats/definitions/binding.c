@@ -84,8 +84,9 @@ void nats_bindings_move(
 			shared->settings_serial++;
 	}
 	rp_list_walk_start(&shared->waking, &shared->all);
-	if (rp_list_empty(&shared->changed))
-		rp_list_push_back(&nats->definitions.changed, &shared->changed);
+	/* A consumer that keeps changing must not keep the other consumers waiting. */
+	rp_list_remove(&shared->changed);
+	rp_list_push_back(&nats->definitions.changed, &shared->changed);
 }
 
 void nats_bindings_step(struct rp_nats *nats)

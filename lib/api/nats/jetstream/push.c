@@ -8,7 +8,8 @@
  * - set: the subscriptions of all shards to one subject in one queue group.
  * - unbound consumer: a new or changed one whose existing subscriptions have yet to be bound.
  * - search: a walk over all subscriptions of the shard, which binds those of the consumers that
- * have too many subscriptions for one loop iteration.
+ *   have too many subscriptions for one loop iteration. A search always runs to its end, because
+ *   frequent changes of any consumer could otherwise keep the last subscriptions unbound.
  */
 
 #include <api/nats/definitions/catalog_priv.h>
@@ -89,7 +90,7 @@ static bool collect_set(const struct nats_set *set, struct few_inboxes *few)
 	return true;
 }
 
-/* Binds the existing subscriptions of a consumer, or starts a search for them. */
+/* Binds the existing subscriptions of a consumer, or asks for a further search for them. */
 static void bind_consumer(struct rp_nats *nats, struct nats_definition *d)
 {
 	struct few_inboxes few = {0};
@@ -99,9 +100,8 @@ static void bind_consumer(struct rp_nats *nats, struct nats_definition *d)
 		bool fits = collect_set(RP_CONTAINER_OF(n, struct nats_set, by_subject), &few);
 
 		if (!fits) {
-			nats->jetstream.begun_search++;
-			d->presence.search_serial = nats->jetstream.begun_search;
-			nats_subscriptions_walk(nats);
+			nats->jetstream.wanted_search = nats->jetstream.begun_search + 1;
+			d->presence.search_serial = nats->jetstream.wanted_search;
 			return;
 		}
 	}
@@ -109,15 +109,20 @@ static void bind_consumer(struct rp_nats *nats, struct nats_definition *d)
 		bind_inbox(few.items[i], d);
 }
 
-/* Visits the next subscription of the search, or ends the search. */
+/* Visits the next subscription of a search, which may begin or end with this call. */
 static void continue_search(struct rp_nats *nats)
 {
 	struct nats_shard_jetstream *all = &nats->jetstream;
-	struct rp_list *link = nats_subscriptions_next(nats);
+	struct rp_list *link;
 
+	if (all->begun_search == all->ended_search) {
+		all->begun_search++;
+		nats_subscriptions_walk(nats);
+	}
+	link = nats_subscriptions_next(nats);
 	if (link)
 		bind_to_watchers(
-			rp_list_entry(link, struct nats_inbox, by_interest), all->ended_search + 1);
+			rp_list_entry(link, struct nats_inbox, by_interest), all->begun_search);
 	else
 		all->ended_search = all->begun_search;
 }

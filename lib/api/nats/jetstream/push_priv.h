@@ -18,7 +18,7 @@ void nats_push_subscribed(struct rp_nats_conn *conn);
 static inline bool nats_push_has_work(const struct rp_nats *nats)
 {
 	return !rp_list_empty(&nats->definitions.unbound) ||
-	       nats->jetstream.ended_search != nats->jetstream.begun_search;
+	       nats->jetstream.ended_search != nats->jetstream.wanted_search;
 }
 
 /** Binds the existing subscriptions of new and changed consumers, within rp_nats.budget. */

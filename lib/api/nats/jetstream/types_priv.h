@@ -44,8 +44,8 @@ struct nats_api_queue {
 /** The batches are open only while the parser runs, so all connections share them. */
 struct nats_shard_jetstream {
 	struct rp_list puller_work; /**< The pullers that need a step. */
-	/** push.c: the numbers of the last search that has begun, and that has ended. */
-	uint64_t begun_search, ended_search;
+	/** push.c: the numbers of the last search that is wanted, has begun, and has ended. */
+	uint64_t wanted_search, begun_search, ended_search;
 	struct nats_batch publishes, acks;
 	/** The converted headers of the message that is being published, and being delivered. */
 	struct rp_bytebuf header_list, header_block;

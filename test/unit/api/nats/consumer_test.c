@@ -467,6 +467,28 @@ static void a_push_consumer_gains_and_loses_a_crowd_over_several_iterations(void
 	expect_nothing(last);
 }
 
+static void a_push_consumer_that_keeps_changing_finds_a_whole_crowd(void **state)
+{
+	struct client *admin = connect_client();
+
+	assert_ok(add_stream(admin, "s", ""));
+	say(admin, "SUB _INBOX.r r\r\n");
+	for (unsigned i = 0; i < CROWD; i++)
+		say(connect_client(), "SUB to.s g 1\r\n");
+	pass_ms(100);
+	for (unsigned i = 0; rig.node.consumers < CROWD; i++) {
+		const char *update = frame(API "CONSUMER.DURABLE.CREATE.s.w",
+			text("{'stream_name':'s','config':{'durable_name':'w','description':'%u',"
+			     "'ack_policy':'explicit'," TO_GROUP "}}",
+				i),
+			.reply = "_INBOX.r");
+
+		assert_true(i < CROWD / 10);
+		rig_send(&admin->socket, update, strlen(update));
+		rig_run(5);
+	}
+}
+
 static void a_subscription_gets_more_than_its_credit_and_than_max_ack_pending(void **state)
 {
 	struct client *c = start_with(TO_GROUP, 0);
@@ -682,6 +704,7 @@ int main(void)
 		DIALOGUE(the_deletion_of_a_consumer_counts_against_no_message),
 		DIALOGUE(only_the_deliver_group_gets_the_messages_of_a_push_consumer),
 		DIALOGUE(a_push_consumer_gains_and_loses_a_crowd_over_several_iterations),
+		DIALOGUE(a_push_consumer_that_keeps_changing_finds_a_whole_crowd),
 		DIALOGUE(a_subscription_gets_more_than_its_credit_and_than_max_ack_pending),
 		DIALOGUE(the_message_of_a_closed_connection_goes_to_another_member),
 		DIALOGUE(subscriptions_follow_the_updates_of_their_consumer_and_outlast_it),
