@@ -534,6 +534,9 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 		r->session.conn, arguments, m, /* is_job= */ true, name, &request, &error);
 	if (is_valid && !resent)
 		is_valid = check_room(r, &error);
+	/* UNAVAILABLE would tell the requester that the earlier submission has not run either. */
+	if (!is_valid && resent && rp_span_equal(error.code, SPAN("UNAVAILABLE")))
+		error.code = SPAN("OUTCOME_UNKNOWN");
 	if (!is_valid)
 		refuse(r, number, resent, &error);
 	else if (resent)
