@@ -36,6 +36,8 @@ uint32_t rp_meta_size(const struct rp_meta *m)
 
 	for (uint32_t i = 0; i < m->need_count; i++)
 		bytes += m->need[i].length;
+	if (m->wait_max_ms)
+		bytes += sizeof(m->wait_max_ms);
 	return (uint32_t)bytes;
 }
 
@@ -52,6 +54,8 @@ uint32_t rp_meta_write(const struct rp_meta *m, uint8_t *out)
 		rp_write_u8(&w, (uint8_t)m->need[i].length);
 		rp_write_bytes(&w, m->need[i].data, m->need[i].length);
 	}
+	if (m->wait_max_ms)
+		rp_write_le32(&w, m->wait_max_ms);
 	RP_ASSERT(!w.bad);
 	return (uint32_t)(w.pos - out);
 }
@@ -72,7 +76,11 @@ bool rp_meta_read(struct rp_meta *out, struct rp_span bytes)
 		if (r.bad || out->need[i].length == 0)
 			return false;
 	}
-	return r.pos == r.end;
+	out->wait_max_ms = 0;
+	if (r.pos == r.end)
+		return true;
+	out->wait_max_ms = rp_read_le32(&r);
+	return !r.bad && out->wait_max_ms > 0 && r.pos == r.end;
 }
 
 bool rp_meta_is_met(const struct rp_meta *m, struct rp_span cap)

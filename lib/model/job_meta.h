@@ -10,6 +10,7 @@
  *   u8   length of reply_to, followed by the bytes
  *   u8   number of required capabilities
  *   u8   length of a capability, followed by the bytes (repeated)
+ *   u32  wait_max_ms, little-endian; absent if 0
  *
  * The functions have no state. Any thread may call them.
  */
@@ -26,7 +27,7 @@
 
 /** The size of the largest encoded metadata. */
 #define RP_META_BYTES_MAX \
-	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX)
+	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX + 4)
 
 /** The longest time until a job's deadline. */
 #define RP_PROCESS_LEFT_US_MAX ((1ull << 40) * 1000)
@@ -35,6 +36,8 @@
 struct rp_meta {
 	/** The size limit of a response chunk, or 0 if the job sets none. */
 	uint32_t max_bytes;
+	/** The age at which the job is shed unless a worker has taken it, or 0 for no limit. */
+	uint32_t wait_max_ms;
 	struct rp_span reply_to; /**< The queue for the responses. Empty if none is expected. */
 	uint32_t need_count;
 	struct rp_span need[RP_PROCESS_NEEDS_MAX]; /**< Required capabilities; none is empty. */

@@ -28,7 +28,7 @@ static void check_meta(const struct rp_meta *m)
 
 	RP_ASSERT(rp_meta_read(&back, (struct rp_span){bytes, n}));
 	RP_ASSERT(back.max_bytes == m->max_bytes && back.need_count == m->need_count &&
-		  back.reply_to.length == m->reply_to.length);
+		  back.reply_to.length == m->reply_to.length && back.wait_max_ms == m->wait_max_ms);
 }
 
 static bool same(struct rp_span a, struct rp_span b)

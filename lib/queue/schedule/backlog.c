@@ -187,13 +187,31 @@ struct entry *backlog_next_entry(const struct state *s, uint64_t id)
 	return n ? RP_CONTAINER_OF(n, struct entry, by_id) : NULL;
 }
 
+/* Returns the time at which a job reaches its own wait_max_ms, or RP_NEVER if it may have run. */
+static uint64_t own_wait_end_ns(const struct entry *e)
+{
+	/* Without a crash, the failures are the rejections. */
+	bool was_only_rejected = e->crashes == 0 && e->failures == e->deliveries;
+	struct rp_fields fields;
+	struct rp_message m;
+	struct log_ref r;
+
+	/* Until the end of the fencing, a worker may have sent a chunk before its rejection. */
+	if (!e->has_wait_max || !was_only_rejected || e->state == ENTRY_FENCING)
+		return RP_NEVER;
+	r = entry_ref(e);
+	m = log_summary(&r);
+	rp_fields_read(&fields, &m);
+	return time_at_age(e->owner->qs, e->born_ns, fields.meta.wait_max_ms * RP_NS_PER_MS);
+}
+
 uint64_t entry_wait_end_ns(const struct entry *e)
 {
 	uint64_t wait_max_ns = e->owner->policy->wait_max_ns;
 
 	if (wait_max_ns == 0 || e->kind != ENTRY_JOB || e->deliveries > 0)
-		return RP_NEVER;
-	return e->until_ns + wait_max_ns;
+		return own_wait_end_ns(e);
+	return RP_MIN(own_wait_end_ns(e), e->until_ns + wait_max_ns);
 }
 
 uint64_t entry_expiry(const struct entry *e)
@@ -206,7 +224,7 @@ uint64_t entry_expiry(const struct entry *e)
 	/* The TTL does not take a message from its consumer, but a job's deadline does. */
 	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
 		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
-	if (s->policy->wait_max_ns)
+	if (s->policy->wait_max_ns || e->has_wait_max)
 		at_ns = RP_MIN(at_ns, entry_wait_end_ns(e));
 	return e->kind == ENTRY_JOB ? RP_MIN(at_ns, e->deadline_ns) : at_ns;
 }
@@ -567,6 +585,7 @@ static void entry_read_job(struct entry *e, const struct rp_message *m)
 	e->deadline_ns = time_at_age(s->qs, e->born_ns, fields.ttl_us * RP_NS_PER_US);
 	e->priority =
 		fields.attributes.has_priority ? fields.attributes.priority : s->policy->priority;
+	e->has_wait_max = fields.meta.wait_max_ms > 0;
 	e->has_reply = fields.meta.reply_to.length > 0;
 	e->has_needs = fields.meta.need_count > 0;
 	job_link(e, m->key);

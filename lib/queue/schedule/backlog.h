@@ -74,12 +74,13 @@ struct entry {
 			   */
 	uint8_t priority; /**< May be RP_PRIORITY_DEFAULT for a plain message. */
 	uint8_t kind : 1; /**< An enum entry_kind. */
-	bool has_reply : 1;   /**< The job has a reply queue. */
-	bool is_indexed : 1;  /**< `by_key` is linked. */
-	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
-	bool has_needs : 1;   /**< The job requires capabilities. */
-	bool is_retrying : 1; /**< message_group.retrying counts the entry. */
-	bool seeks_group : 1; /**< The message is pending for a consumer group that is unknown. */
+	bool has_reply : 1;    /**< The job has a reply queue. */
+	bool is_indexed : 1;   /**< `by_key` is linked. */
+	bool cancelled : 1;    /**< The job only occupies the slot of a worker with `basic`. */
+	bool has_needs : 1;    /**< The job requires capabilities. */
+	bool is_retrying : 1;  /**< message_group.retrying counts the entry. */
+	bool seeks_group : 1;  /**< The message is pending for a consumer group that is unknown. */
+	bool has_wait_max : 1; /**< The job has its own wait_max_ms. */
 	struct message_group *message_group; /**< May be NULL. */
 	struct vector rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct vector reason;	 /**< The text of the last reject or retry, with a terminator. */
@@ -304,7 +305,7 @@ void backlog_end_delays(struct state *s);
 /** Makes an entry ready at `at_ns`, which may have passed. */
 void entry_ready_at(struct entry *e, uint64_t at_ns);
 
-/** Returns the time at which an undelivered job has waited for wait_max_ms, or RP_NEVER. */
+/** Returns when a job that has not run reaches its own or its queue's wait_max_ms, or RP_NEVER. */
 uint64_t entry_wait_end_ns(const struct entry *e);
 
 /**

@@ -140,6 +140,16 @@ func WithMaxBytes(limit int) JobOption {
 	return attribute("Max-Bytes", strconv.Itoa(limit), checkRange("the size limit of a chunk", limit, 1, 1<<30))
 }
 
+// WithWaitMax fails a job with [CodeOverloaded] if no worker has taken the job within this time, which may be up to 49
+// days. Such a job has certainly not run. A node of version 0.3 refuses a job with this option.
+func WithWaitMax(limit time.Duration) JobOption {
+	var err error
+	if limit < time.Millisecond || limit > delayMax {
+		err = errorf(CodeInvalidArgument, "the longest wait is %v, but must be from 1ms to %v", limit, delayMax)
+	}
+	return attribute("Wait-Max-Ms", strconv.FormatInt(limit.Milliseconds(), 10), err)
+}
+
 // WithKey sets the message key, which the consumer finds in [Job.Key]. The default is a unique key.
 func WithKey(key string) PublishOption {
 	return attribute("Key", key, cmp.Or(checkName("message key", key), checkAttribute("message key", key)))

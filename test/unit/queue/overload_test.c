@@ -26,6 +26,7 @@ struct work {
 	uint64_t run_ns;
 	unsigned kind;
 	const char *need;
+	uint32_t wait_max_ms;
 };
 
 /* The worker with the handle N, which has one slot. */
@@ -173,7 +174,9 @@ static uint64_t outcomes(enum rp_queue_outcome outcome)
 static void submit_with(struct work work, uint64_t timeout_ns, struct rp_attributes attributes)
 {
 	const struct rp_fields fields = {.job_id = ++last_job_id,
-		.meta = {.need_count = work.need ? 1 : 0, .need = {text(work.need ?: "")}},
+		.meta = {.need_count = work.need ? 1 : 0,
+			.need = {text(work.need ?: "")},
+			.wait_max_ms = work.wait_max_ms},
 		.ttl_us = timeout_ns / RP_NS_PER_US,
 		.attributes = attributes};
 	uint8_t encoded[128];
@@ -455,6 +458,26 @@ static void test_wait_max_fails_a_job_before_its_first_delivery(void **state)
 	assert_int_equal(outcomes(RP_QUEUE_SHED), 2);
 }
 
+static void test_own_wait_max_spares_only_a_job_that_may_have_run(void **state)
+{
+	const struct work work = {.run_ns = FOREVER_NS, .wait_max_ms = 2000};
+
+	start(2, (struct rp_queue_policy){0});
+	add_workers(1);
+	submit_with(work, 60 * SEC, (struct rp_attributes){0});
+	submit_with(work, 60 * SEC, (struct rp_attributes){0});
+	submit(FOREVER_NS, 60 * SEC);
+	cluster_run(c, 10 * MS);
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LEFT);
+	transfer();
+	cluster_run(c, 1400 * MS);
+	assert_int_equal(outcomes(RP_QUEUE_SHED), 0);
+	cluster_run(c, 200 * MS);
+	assert_int_equal(outcomes(RP_QUEUE_SHED), 1);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(outcomes(RP_QUEUE_SHED), 1);
+}
+
 static void test_wait_max_follows_a_reload_and_a_transfer(void **state)
 {
 	start(2, (struct rp_queue_policy){0});
@@ -594,6 +617,7 @@ int main(void)
 		TEST(test_a_delay_and_a_pause_are_no_wait),
 		TEST(test_the_estimate_and_the_wait_survive_a_transfer),
 		TEST(test_wait_max_fails_a_job_before_its_first_delivery),
+		TEST(test_own_wait_max_spares_only_a_job_that_may_have_run),
 		TEST(test_wait_max_follows_a_reload_and_a_transfer),
 		TEST(test_group_depth_counts_messages_in_every_state),
 		TEST(test_a_full_group_displaces_nothing),

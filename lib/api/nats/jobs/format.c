@@ -344,6 +344,10 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 		if (!read_range(h->value, 1, UINT32_MAX, &number))
 			return "must be a positive number of bytes";
 		r->fields.meta.max_bytes = (uint32_t)number;
+	} else if (is_like(h->name, SPAN("Ringpost-Wait-Max-Ms"))) {
+		if (!read_range(h->value, 1, UINT32_MAX, &number))
+			return "must be a positive number of milliseconds below 2^32";
+		r->fields.meta.wait_max_ms = (uint32_t)number;
 	} else if (is_like(h->name, SPAN("Ringpost-Need"))) {
 		if (!rp_meta_add_needs(&r->fields.meta, h->value))
 			return "must list up to 16 capabilities with 255 bytes in total, without spaces "
