@@ -6,6 +6,7 @@ package main
 
 import (
 	"cmp"
+	"hash/crc32"
 	"net/http"
 	"slices"
 	"strconv"
@@ -26,6 +27,7 @@ type submission struct {
 	data    []byte
 	body    []byte // the request's, which is the end of the data
 	options []ringpost.JobOption
+	group   groupDigest
 	timeout time.Duration // 0 if the queue's policy applies
 }
 
@@ -88,6 +90,7 @@ func (job *submission) setGroup(group string, key *apiKey) error {
 		return refuse(http.StatusForbidden, ringpost.CodePermissionDenied, "the API key decides the group; remove Ringpost-Group")
 	}
 	job.options = append(job.options, ringpost.WithGroup(group))
+	job.group = groupDigest(crc32.ChecksumIEEE([]byte(group)))
 	return nil
 }
 

@@ -29,8 +29,6 @@ const (
 	pieceBytes = 32 << 10
 	// startedAfter is how long the front door may not know that a request has left the queue.
 	startedAfter = 500 * time.Millisecond
-	// crashReportedWithin is twice the time that a node needs by default to report the death of this process.
-	crashReportedWithin = 10 * time.Second
 )
 
 var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
@@ -40,6 +38,8 @@ type relay struct {
 	client      *ringpost.Client
 	server      *server
 	health      *health
+	patience    patience
+	running     context.Context // ends when the process begins to stop
 }
 
 // handle is the ringpost.Handler of `work`.
@@ -78,29 +78,33 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument,
 			Reason: fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue)}
 	}
-	request, err := r.server.newRequest(ctx, head, body)
+	// The end of ctx must not close the connection; see server.abandon.
+	request, err := r.server.newRequest(context.Background(), head, body)
 	if err != nil {
 		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument, Reason: err.Error()}
+	}
+
+	if r.patience.isExhausted(head.group, job.Waited) {
+		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
+			Reason: fmt.Sprintf("queue %q is overloaded, and its clients leave before their responses; try again later", r.queue)}
 	}
 
 	conn, err := r.server.connect(ctx)
 	if err != nil {
 		return 0, nil, r.notConnected(ctx, err)
 	}
-	// The front door is about to give up such a request, which would waste the server's work.
-	if job.Waited+time.Since(deliveredAt) > head.waitMax {
-		conn.Release()
-		r.server.keep(conn)
-		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
-			Reason: fmt.Sprintf("queue %q has had no free slot for %v; try again later", r.queue, head.waitMax)}
-	}
 
-	// After a crash of this process, the front door's timer could end first, and tell the client that nothing has run.
-	if job.Waited+crashReportedWithin > head.waitMax {
-		_ = job.Send([]byte{chunkStarted}) // An error means that the job has ended, which also ends ctx.
+	stopWatching := context.AfterFunc(ctx, func() {
+		r.patience.noteDeparture(head.group, job.Waited, time.Since(deliveredAt))
+		r.server.abandon(r.running, conn)
+	})
+	status, last, err = r.exchange(ctx, job, conn.ClientConn, request)
+	hasStayed := stopWatching()
+	if !hasStayed {
+		conn.Close()
+		return 0, nil, ctx.Err()
 	}
-
-	status, last, err = r.exchange(ctx, job, conn, request)
+	r.patience.noteStay(head.group)
 	// A server that refuses a request may have left the body unread.
 	mayBeUnread := len(body) > 0 && status >= http.StatusMultipleChoices
 	isReusable := err == nil && !request.Close && !mayBeUnread
@@ -133,7 +137,7 @@ func (r *relay) broken(ctx context.Context, job *ringpost.Job, cause error) erro
 	return &ringpost.JobError{Code: ringpost.CodeWorkerLost, Reason: "the HTTP server has not sent a complete response"}
 }
 
-// exchange sends the request, and streams the response. The end of ctx closes the connection.
+// exchange sends the request, and streams the response.
 func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.ClientConn, request *http.Request) (int, []byte, error) {
 	// An error means that the job has ended, which also ends ctx.
 	announcement := time.AfterFunc(startedAfter, func() { _ = job.Send([]byte{chunkStarted}) })

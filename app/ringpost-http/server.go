@@ -14,6 +14,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -28,6 +29,9 @@ const (
 	// connection just as a request is written.
 	idleTimeout            = time.Second
 	responseHeaderBytesMax = 64 << 10
+	// An abandoned request keeps its slot for up to lingerMin. Each time that a server stays silent for so long, the time
+	// doubles, until the server ends a request properly.
+	lingerMin, lingerMax = 10 * time.Second, 80 * time.Second
 )
 
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
@@ -41,10 +45,21 @@ type server struct {
 	mu         sync.Mutex
 	idle       []idleConn // the oldest first
 	isSweepDue bool
+	linger     time.Duration
 }
 
-type idleConn struct {
+// A serverConn is one connection to the server.
+type serverConn struct {
 	*http.ClientConn
+	socket *socket
+	closed chan struct{}
+}
+
+// dialKey is the key under which a dial's context has the serverConn.
+type dialKey struct{}
+
+type idleConn struct {
+	*serverConn
 	expiresAt time.Time
 }
 
@@ -52,7 +67,7 @@ func newServer(address *url.URL) *server {
 	port := cmp.Or(address.Port(), defaultPorts[address.Scheme])
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
-	return &server{url: address, address: net.JoinHostPort(address.Hostname(), port), transport: &http.Transport{
+	return &server{url: address, address: net.JoinHostPort(address.Hostname(), port), linger: lingerMin, transport: &http.Transport{
 		DialContext:            dialServer,
 		Protocols:              &protocols,
 		DisableCompression:     true,
@@ -66,12 +81,22 @@ func dialServer(ctx context.Context, network, address string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	return serverSocket{conn}, nil
+	c := ctx.Value(dialKey{}).(*serverConn)
+	c.socket = conn.(*socket)
+	return serverSocket{conn, sync.OnceFunc(func() { close(c.closed) })}, nil
 }
 
 // A serverSocket hides the errors of writes. A server may refuse an upload and close the connection without reading the
 // body, and its response must not be lost for that. Without a response, the next read fails.
-type serverSocket struct{ net.Conn }
+type serverSocket struct {
+	net.Conn
+	onClose func()
+}
+
+func (s serverSocket) Close() error {
+	s.onClose()
+	return s.Conn.Close()
+}
 
 func (s serverSocket) Write(data []byte) (int, error) {
 	_, _ = s.Conn.Write(data)
@@ -131,8 +156,10 @@ func mayConfuse(method string, body []byte) bool {
 }
 
 // dial returns a new connection, which is reserved for one request.
-func (s *server) dial(ctx context.Context) (*http.ClientConn, error) {
-	conn, err := s.transport.NewClientConn(ctx, s.url.Scheme, s.address)
+func (s *server) dial(ctx context.Context) (*serverConn, error) {
+	conn := &serverConn{closed: make(chan struct{})}
+	var err error
+	conn.ClientConn, err = s.transport.NewClientConn(context.WithValue(ctx, dialKey{}, conn), s.url.Scheme, s.address)
 	if err != nil {
 		return nil, err
 	}
@@ -144,14 +171,14 @@ func (s *server) dial(ctx context.Context) (*http.ClientConn, error) {
 }
 
 // connect returns an idle or a new connection, which is reserved for one request.
-func (s *server) connect(ctx context.Context) (*http.ClientConn, error) {
+func (s *server) connect(ctx context.Context) (*serverConn, error) {
 	for {
 		conn, isIdle := s.takeIdle()
 		if !isIdle {
 			return s.dial(ctx)
 		}
 		if time.Now().Before(conn.expiresAt) && conn.Reserve() == nil {
-			return conn.ClientConn, nil
+			return conn.serverConn, nil
 		}
 		conn.Close()
 	}
@@ -169,10 +196,32 @@ func (s *server) takeIdle() (idleConn, bool) {
 	return conn, true
 }
 
-// keep stores a connection for the next request.
-func (s *server) keep(conn *http.ClientConn) {
+// abandon ends a request that nobody wants any more, and returns when the connection is closed.
+//
+// The server sees the end of its input, as after a close. But the request keeps its slot until the server answers or
+// closes, because many servers finish a request anyway. A server that hangs thus attracts no further requests.
+func (s *server) abandon(ctx context.Context, conn *serverConn) {
+	defer conn.Close()
+	_ = conn.socket.CloseWrite() // The call fails only if the connection has ended.
+	s.mu.Lock()
+	linger := s.linger
+	s.mu.Unlock()
+	select {
+	case <-conn.closed:
+	case <-ctx.Done():
+	case <-time.After(linger):
+		slog.Warn("the server has not ended a cancelled request; freeing the slot", "after", linger)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.linger = min(2*linger, lingerMax)
+	}
+}
+
+// keep stores the connection of a request that has ended properly, for the next request.
+func (s *server) keep(conn *serverConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.linger = lingerMin
 	s.idle = append(s.idle, idleConn{conn, time.Now().Add(idleTimeout)})
 	s.scheduleSweep()
 }

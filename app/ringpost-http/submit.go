@@ -23,8 +23,9 @@ const (
 	// A request waits this long for a connection to a node, which covers the restart of a node.
 	nodePatience     = 5 * time.Second
 	nodePollInterval = 20 * time.Millisecond
-	// waitMargin lets the news of a request that started just in time reach the front door. It exceeds startedAfter.
-	waitMargin = 2 * time.Second
+	// waitMargin lets the news of a request that was started or shed at the end of its wait reach the front door.
+	// It exceeds startedAfter.
+	waitMargin = 5 * time.Second
 	// fieldBytesMax bounds the chunk of a head or of trailers. A server's fields can grow when `work` encodes them.
 	fieldBytesMax = 2 * responseHeaderBytesMax
 )
@@ -34,7 +35,7 @@ const (
 var plainFields = []string{"content-type", "content-encoding", "traceparent", "tracestate", "baggage", "x-request-id",
 	"b3", "x-b3-traceid", "x-b3-spanid", "x-b3-parentspanid", "x-b3-sampled", "x-b3-flags"}
 
-var errNotStarted = errors.New("no worker has started the request")
+var errNoNews = errors.New("neither the queue nor a relay has answered")
 
 // awaitNode returns the client once it is connected.
 func (x *exchange) awaitNode() (*ringpost.Client, error) {
@@ -144,11 +145,12 @@ func (x *exchange) readRelayed(target, pathPrefix string) (*submission, error) {
 	if err != nil {
 		return nil, err
 	}
+	job.options = append(job.options, ringpost.WithWaitMax(x.door.waitMax))
 	// net/http still reads the fields of the request.
 	header := maps.Clone(x.request.Header)
 	removeHopByHop(header)
 	setForwarded(header, x.request, pathPrefix)
-	head := requestHead{waitMax: x.door.waitMax, method: x.request.Method, target: target, header: header}
+	head := requestHead{group: job.group, method: x.request.Method, target: target, header: header}
 	return job, x.readData(job, head.encode(), 0)
 }
 
@@ -172,15 +174,15 @@ func setForwarded(header http.Header, r *http.Request, pathPrefix string) {
 
 // relay answers with the response of an HTTP server.
 //
-// `work` refuses a request that has waited too long, but only when a slot is free. The timer here ends the wait if the
-// queue has no healthy server, or if all servers are busy for a long time.
+// Only the queue knows that a request has not run, so the queue ends a long wait. The timer here ends the silence that
+// follows if the relay has frozen or the queue is lost.
 func (x *exchange) relay(job *submission) error {
 	ctx, cancel := context.WithCancelCause(x.request.Context())
 	defer cancel(nil)
-	waitTimer := time.AfterFunc(x.door.waitMax+waitMargin, func() { cancel(errNotStarted) })
+	waitTimer := time.AfterFunc(x.door.waitMax+waitMargin, func() { cancel(errNoNews) })
 	defer waitTimer.Stop()
 
-	hasStarted := false
+	submittedAt, hasStarted := time.Now(), false
 	response := relayedResponse{exchange: x}
 	err := x.stream(ctx, job, func(chunk []byte) error {
 		if !hasStarted {
@@ -192,20 +194,16 @@ func (x *exchange) relay(job *submission) error {
 	if err == nil {
 		return response.checkComplete()
 	}
-	if !hasStarted && context.Cause(ctx) == errNotStarted {
-		return x.notStarted()
+	if !hasStarted && context.Cause(ctx) == errNoNews {
+		return refuse(http.StatusBadGateway, ringpost.CodeOutcomeUnknown,
+			"the relay or a node does not answer, and the request may have run")
+	}
+	if failureOf(err).code == ringpost.CodeOverloaded && time.Since(submittedAt) >= x.door.waitMax {
+		return refuse(http.StatusServiceUnavailable, ringpost.CodeNoWorker,
+			"queue %q has had no free slot for %v; try again later, and check that 'ringpost-http work' has healthy servers",
+			x.queue, x.door.waitMax)
 	}
 	return err
-}
-
-func (x *exchange) notStarted() error {
-	if !x.door.monitor.isConnected() {
-		return refuse(http.StatusBadGateway, ringpost.CodeOutcomeUnknown,
-			"the front door has lost its Ringpost node, and the request may have run")
-	}
-	return refuse(http.StatusServiceUnavailable, ringpost.CodeNoWorker,
-		"queue %q has had no free slot for %v; try again later, and check that 'ringpost-http work' has healthy servers",
-		x.queue, x.door.waitMax)
 }
 
 // A relayedResponse turns the chunks of wire.go into the client's response.

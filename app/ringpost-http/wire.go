@@ -4,11 +4,11 @@
 //
 // The job's data is the request. Its header fields are lines as in HTTP/1.1, and an empty line ends them:
 //
-//	RPHTTP/1 WAIT_MAX_MS METHOD TARGET CRLF  FIELDS  BODY
+//	RPHTTP/1 GROUP_DIGEST METHOD TARGET CRLF  FIELDS  BODY
 //
 // Each chunk of the job's response begins with a byte that tells its kind:
 //
-//	S                                              The request has left the queue. Most quick responses lack this chunk.
+//	S                                              The request has left the queue. Only a slow response has this chunk.
 //	H RPHTTP/1 STATUS WAITED_MS WORKER CRLF FIELDS The head of the response.
 //	B BYTES                                        A piece of the body.
 //	T FIELDS                                       The trailers.
@@ -65,15 +65,16 @@ func removeHopByHop(header http.Header) {
 }
 
 type requestHead struct {
-	waitMax time.Duration // A request that has waited longer for a slot is refused.
-	method  string
-	target  string // the path and the query, as the client has written them
-	header  http.Header
+	group  groupDigest
+	method string
+	target string // the path and the query, as the client has written them
+	header http.Header
 }
 
-// encode returns the beginning of a job's data. The body follows directly.
+// encode returns the beginning of a job's data. The body follows directly. The digest has a fixed width, so that
+// all groups have the same limit on the body.
 func (h *requestHead) encode() []byte {
-	line := fmt.Appendf(nil, "%s %d %s %s"+lineEnd, formatName, h.waitMax.Milliseconds(), h.method, h.target)
+	line := fmt.Appendf(nil, "%s %03d %s %s"+lineEnd, formatName, h.group, h.method, h.target)
 	return appendFields(line, h.header)
 }
 
@@ -83,11 +84,11 @@ func decodeRequest(data []byte) (*requestHead, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	waitMaxMs, err := strconv.ParseUint(words[0], 10, 32)
+	group, err := strconv.ParseUint(words[0], 10, 8)
 	if err != nil {
 		return nil, nil, errFormat
 	}
-	head := &requestHead{waitMax: time.Duration(waitMaxMs) * time.Millisecond, method: words[1], target: words[2], header: header}
+	head := &requestHead{group: groupDigest(group), method: words[1], target: words[2], header: header}
 	// A method has the same syntax as the name of a field.
 	if !httpguts.ValidHeaderFieldName(head.method) {
 		return nil, nil, errFormat

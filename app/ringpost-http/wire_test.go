@@ -30,7 +30,7 @@ func must(t *testing.T, err error) {
 
 func TestHeadsSurviveTheRoundTrip(t *testing.T) {
 	header := http.Header{"Set-Cookie": {"b=2", "a=1"}, "Empty": {""}, "Odd": {"a: b\t\xff"}}
-	request := &requestHead{waitMax: time.Minute, method: "PROPFIND", target: "//a%2F?b=%zz", header: header}
+	request := &requestHead{group: 255, method: "PROPFIND", target: "//a%2F?b=%zz", header: header}
 	body := []byte("\r\n\r\nA: b\r\n\x00")
 	gotRequest, gotBody, err := decodeRequest(append(request.encode(), body...))
 	must(t, err)
@@ -44,7 +44,7 @@ func TestHeadsSurviveTheRoundTrip(t *testing.T) {
 }
 
 var malformedRequests = []string{"", "{}", "RPHTTP/2 1 GET /\r\n\r\n", "RPHTTP/1 1 GET\r\n\r\n", "RPHTTP/1 -1 GET /\r\n\r\n",
-	"RPHTTP/1 4294967296 GET /\r\n\r\n", "RPHTTP/1 1  /\r\n\r\n", "RPHTTP/1 1 G\nT /\r\n\r\n", "RPHTTP/1 1 GET /\r\n",
+	"RPHTTP/1 256 GET /\r\n\r\n", "RPHTTP/1 1  /\r\n\r\n", "RPHTTP/1 1 G\nT /\r\n\r\n", "RPHTTP/1 1 GET /\r\n",
 	"RPHTTP/1 1 GET /\r\nA:b\r\n\r\n", "RPHTTP/1 1 GET /\r\nA b: c\r\n\r\n", "RPHTTP/1 1 GET /\r\nA: b\nC: d\r\n\r\n"}
 
 func TestMalformedHeadsAreRefused(t *testing.T) {

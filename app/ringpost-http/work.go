@@ -118,7 +118,7 @@ func (c *workCommand) run(ctx context.Context) error {
 	c.monitor.client.Store(client)
 
 	slog.Info("relaying", "queue", c.queue, "to", c.to, "slots", c.slots, "name", c.name)
-	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health}
+	r := &relay{queue: c.queue, name: c.name, client: client, server: c.server, health: health, running: ctx}
 	return client.Work(ctx, c.queue, r.handle,
 		ringpost.WithSlotsFrom(&health.slots), ringpost.WithName(c.name), ringpost.WithAtMostOnce())
 }

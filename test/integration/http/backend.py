@@ -8,6 +8,7 @@ runs the script in FOLDER/script, or else in the file that the field X-Script na
 
     ["send", TEXT]   sends bytes, given as Latin-1
     ["gate"]         waits for the file SCRIPT.N, where N counts the gates, or until the client leaves
+    ["deaf"]         is a gate that ignores the client
     ["sleep", S]     waits for some seconds
     ["flood"]        sends chunks until the client leaves
     ["close"]        closes the connection
@@ -87,6 +88,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(argument.encode("latin-1"))
         elif kind == "gate":
             self.pass_gate(next(gates))
+        elif kind == "deaf":
+            self.pass_gate(next(gates), notices_client=False)
         elif kind == "sleep":
             time.sleep(argument)
         elif kind == "close":
@@ -94,10 +97,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
         while kind == "flood":
             self.wfile.write(FLOOD_CHUNK)
 
-    def pass_gate(self, path):
+    def pass_gate(self, path, notices_client=True):
+        watched = [self.connection] if notices_client else []
         while not os.path.exists(path):
             # No client here sends a second request early, so only the end of the connection makes the socket readable.
-            if select.select([self.connection], [], [], GATE_POLL_S)[0]:
+            if select.select(watched, [], [], GATE_POLL_S)[0]:
                 raise ConnectionError
 
     def handle(self):

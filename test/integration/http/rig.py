@@ -17,7 +17,7 @@ from harness.http_proxy import FrontDoor, Relay
 from harness.ports import free_port
 
 # The steps of a Script besides bytes and seconds. backend.py describes them.
-GATE, FLOOD, CLOSE, UNREAD = ["gate"], ["flood"], ["close"], ["unread"]
+GATE, DEAF, FLOOD, CLOSE, UNREAD = ["gate"], ["deaf"], ["flood"], ["close"], ["unread"]
 LAST_CHUNK = b"0\r\n\r\n"
 # The result of a request without a Script.
 OK = (200, b"ok")

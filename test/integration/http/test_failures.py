@@ -119,8 +119,7 @@ def test_killing_a_server_fails_only_its_running_requests(rig):
 
 
 def test_killing_a_relay_repeats_no_request(rig):
-    # The second front door gives up waiting for a slot before the node reports the relay's death.
-    victim, door, impatient = rig.server("--slots=5"), rig.door(), rig.door("--wait=2500ms")
+    victim, door = rig.server("--slots=4"), rig.door()
     held = Script(GATE, whole())
     begun = Call(door, "/q/q/begun", streaming(GATE).fields).getresponse()
     survivor = rig.server("--health=/health")
@@ -128,19 +127,28 @@ def test_killing_a_relay_repeats_no_request(rig):
     rig.wait_state(survivor, "not ready")
     # The relay dies so soon that the first jobs have no chunk yet, which would let a node repeat an ordinary job.
     calls = [Call(door, "/q/q/get", held.fields), Call(door, "/q/q/post", held.fields, b"body"),
-             Call(door, "/q/q/keyed", {"Idempotency-Key": "1", **held.fields}, b"body"),
-             Call(impatient, "/q/q/impatient", held.fields)]
-    wait_requests([victim], ["/get", "/post", "/keyed", "/impatient"])
+             Call(door, "/q/q/keyed", {"Idempotency-Key": "1", **held.fields}, b"body")]
+    wait_requests([victim], ["/get", "/post", "/keyed"])
     assert victim.relay.is_ready()
     victim.relay.kill()
     (survivor.dir / "sick").unlink()
     held.open()
 
     assert fetch(door, "/q/q/later").result == OK
-    assert [call.reply().error for call in calls] == [(502, "WORKER_LOST")] * 4
+    assert [call.reply().error for call in calls] == [(502, "WORKER_LOST")] * 3
     with pytest.raises(http.client.IncompleteRead):
         begun.read()
     assert survivor.targets() == ["/later"]
+
+
+def test_a_request_at_a_frozen_relay_gets_no_503(rig, freeze):
+    """Nobody can tell whether the relay has sent the request before it froze."""
+    server, door = rig.server(), rig.door("--wait=1s")
+    with freeze(server.relay):
+        taken = Call(door, "/q/q/taken")
+        wait_until("the relay has the job", lambda: rig.wait_jobs(1)[0]["state"] == "unacked")
+        assert fetch(door, "/q/q/waiting").error == (503, "NO_WORKER")
+        assert taken.reply().status == 502
 
 
 def check_a_lost_connection_repeats_no_request(server, door):

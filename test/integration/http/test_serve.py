@@ -3,7 +3,6 @@
 import http.client
 import json
 import re
-import time
 import zlib
 
 import psutil
@@ -144,12 +143,9 @@ def test_overload_gives_429_or_503(rig):
     wait_until("the request is queued or has given up",
                lambda: len(rig.ask("job", "list", "q")["jobs"]) == 2 or len(door.access_log()) == 3)
 
-    # The relay refuses a request that has waited too long, unless the front door's own timer is first.
-    time.sleep(2)
+    expect_retry(too_late.reply(), 503, "NO_WORKER")
     held.open()
     assert busy.reply().result == OK
-    reply = too_late.reply()
-    expect_retry(reply, *((429, "OVERLOADED") if reply.status == 429 else (503, "NO_WORKER")))
     assert server.targets() == ["/busy"]
 
 

@@ -2,13 +2,14 @@
 """The command `work`: its slots, its server's health, cancellations, and the one host that it calls."""
 import concurrent.futures
 import socket
+import time
 
 from clients.programs import DOWNLOADS
 from harness.common import WAIT_S, wait_until
 from harness.http_proxy import Relay
 from harness.nats_wire import Client
 from harness.ports import free_port
-from integration.http.rig import (GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
+from integration.http.rig import (DEAF, GATE, LAST_CHUNK, OK, STREAM, Backend, Call, Script, chunk, fetch, read_until,
                                   start_curl, tls_options, whole)
 from integration.nats.job_clients import call
 
@@ -171,10 +172,43 @@ def test_a_client_that_leaves_cancels_its_request(rig, ca):
     door.wait_metric("requests_total", 3, error="CLIENT_GONE")
 
 
+def test_a_cancelled_request_keeps_its_slot_while_the_server_runs_it(rig):
+    server, door = rig.server(), rig.door()
+    held = Script(DEAF, whole())
+    abandoned = Call(door, "/q/q/abandoned", held.fields)
+    server.wait_request("/abandoned")
+    abandoned.close()
+    rig.wait_jobs(0)
+    later = Call(door, "/q/q/later")
+    job, = rig.wait_jobs(1)
+    assert job["attempt"] == 0
+    held.open()
+    assert later.reply().result == OK
+    assert [request.running for request in server.requests()] == [1, 1]
+
+
+def test_a_relay_refuses_the_requests_whose_clients_would_leave(rig):
+    server, door = rig.server(), rig.door("--wait=5m")
+    held, calls = Script(GATE, whole()), {}
+    for target in ("/first", "/0", "/1", "/2", "/3", "/late"):
+        calls[target] = Call(door, f"/q/q{target}", held.fields)
+        rig.wait_jobs(len(calls))
+    # The relay ignores the clients that leave within a second.
+    time.sleep(2)
+    late = calls.pop("/late")
+    for target, leaving in calls.items():
+        server.wait_request(target)
+        leaving.close()
+    reply = late.reply()
+    assert (reply.error, reply.fields["Retry-After"]) == ((429, "OVERLOADED"), "1")
+    assert fetch(door, "/q/q/fresh").result == OK
+    assert "/late" not in server.targets()
+
+
 def check_forged_jobs(rig, server, other):
     """Any client of the queue can write the data of a job, without the checks of a front door."""
     def submit(method, target, *fields):
-        lines = (f"RPHTTP/1 60000 {method} {target}", *fields, "")
+        lines = (f"RPHTTP/1 0 {method} {target}", *fields, "")
         return call(client, "$RP.JOB.q", "".join(f"{line}\r\n" for line in lines))
 
     client = Client(rig.node.nats)
