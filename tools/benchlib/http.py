@@ -80,8 +80,7 @@ CPU = ("The CPU time is that of all threads of all of a system's processes, from
        '100 bytes of JSON each. An event has about 200 bytes, and a stream has 100 to 300 events. As a language model does, a '
        'server makes a step every 10 to 20 ms, which gives each of its streams one event.',
        'A process pays for each wake-up, so an operation costs less if others arrive with it. With one stream at each server, '
-       'every event wakes three of our processes, against one HAProxy. The target for events therefore applies only to '
-       'servers that run many streams.')
+       'every event wakes three of our processes, against one HAProxy.')
 
 TARGETS = {
     'pool': [Target('most requests at one server, through four front ends', 'pool-ringpost', 'most', '≤', 1),
@@ -92,6 +91,8 @@ TARGETS = {
                     '≤', 6, 'pool-haproxy')],
     'streams': [Target('the same for a streamed event, with 16 streams at each server', 'streams-ringpost', 'cpu', '≤', 3,
                        'streams-haproxy')],
+    'lone-streams': [Target('the same for a streamed event, with one stream at each server', 'lone-streams-ringpost', 'cpu',
+                            '≤', 3, 'lone-streams-haproxy')],
 }
 
 
