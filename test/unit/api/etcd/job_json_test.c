@@ -69,7 +69,10 @@ static void test_raw_job_with_headers(void **state)
 		"{\"\":\"\"}", "{\"a\":\"\\n\"}"};
 	static uint8_t headers[RP_JOB_HEADERS_BYTES_MAX];
 	struct rp_fields f = {.attributes = {.has_priority = true},
-		.meta = {9, span("r"), 2, {span("a"), span("b")}}};
+		.meta = {.max_bytes = 9,
+			.reply_to = span("r"),
+			.need_count = 2,
+			.need = {span("a"), span("b")}}};
 	struct rp_message m = {.value = span("\xff"), .flags = RP_MESSAGE_RAW};
 	struct rp_span out;
 	void *block;
