@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The table of a queue's consumers, their states, settings and credit. See consumer.h.
+ * Keeps the state, the settings and the credit of each consumer of a queue. See consumer.h.
  *
  * Terms (lib/queue/state.h defines the general ones):
  * - pool: the consumers with the same filter, capabilities and consumer group.
@@ -10,8 +10,8 @@
  * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
  * - greeting: an event that only tells the client the present event number.
- * - window: the bytes that a consumer's node may be sent before it reports them as written.
- * - trial: the delivery of a suspect, which must be its consumer's only message. See trial.h.
+ * - window: the limit on the bytes that a consumer's node has not yet reported as written.
+ * - trial: the delivery of a suspect, which must be the consumer's only message. See trial.h.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
  * - review: a walk that applies a new policy, or the resets of streams, to all consumers.
  * - inbox: the private reply queue of one requester.
@@ -94,7 +94,7 @@ static bool health_allows_delivery(const struct consumer *c)
 	return c->deliveries == c->health.deliveries_before_probe || c->unacked == 0;
 }
 
-/* Returns what the settings and the unacked messages of a consumer allow it to take. */
+/* Returns what a consumer may take, given the settings and the unacked messages. */
 static enum credit credit_of(const struct consumer *c)
 {
 	if (consumer_pull_is_used_up(c) || consumer_used_slots(c) >= consumer_prefetch(c))
@@ -143,8 +143,8 @@ void consumer_leave_line(struct consumer *c)
 }
 
 /*
- * Puts a consumer where the dispatch loop will find it: on its pool's list for its credit, on the
- * list of resending consumers, or on no list if it can take nothing.
+ * Puts a consumer on a list of the dispatch loop: the pool's list for the consumer's credit, or the
+ * list of resending consumers. A consumer that can take nothing is on no list.
  */
 void consumer_update_credit(struct consumer *c)
 {
@@ -157,7 +157,7 @@ void consumer_update_credit(struct consumer *c)
 	consumer_leave_line(c);
 	if (consumer_window_is_full(c) || c->pause == PAUSE_CONGESTED)
 		return;
-	/* The client must get its old events before any new one. */
+	/* The client must get the old events before any new event. */
 	if (c->resend) {
 		rp_list_push_back(&c->owner->consumers.resending, &c->in_line);
 		return;
@@ -241,7 +241,7 @@ void consumer_keep_returned_slot(struct consumer *c)
 {
 	struct rp_queues *qs = c->owner->qs;
 
-	/* A consumer in another state gets no delivery before its next attach. */
+	/* A consumer in another state gets no delivery before the next attach. */
 	if (!c->settings.exact_slots || c->state != CONSUMER_ACTIVE)
 		return;
 	kept_slots_add_returned(&c->kept);
@@ -328,8 +328,8 @@ void consumer_set_state(struct consumer *c, enum consumer_state state)
 
 	RP_ASSERT(successors[c->state] & (1u << state));
 	/*
-	 * The consumer leaves the index and the count of its old state, and enters those of the
-	 * new.
+	 * The consumer leaves the index and the count of the old state, and enters the index and
+	 * the count of the new state.
 	 */
 	if (consumer_is_attached(c))
 		rp_hmap_remove(&s->qs->consumers, &c->by_attach);
@@ -404,7 +404,7 @@ bool consumer_has_jobs(const struct consumer *c)
 		return true;
 	if (!s->queue->is_inbox)
 		return false;
-	/* A requester's job lasts until the requester has its last chunk. */
+	/* A requester's job lasts until the requester has the last chunk. */
 	return s->replies.running || s->replies.unwritten_bytes > 0;
 }
 
@@ -449,8 +449,8 @@ struct consumer_group *consumers_configure_group(
 	is_new = !g->pool;
 	has_new_filter = group_configure(g, settings);
 	/*
-	 * The messages that wait for a redelivery to the group must agree with its filter: those
-	 * that no longer match leave, and matching ones without a group join.
+	 * The messages that wait for a redelivery to the group must agree with the group's filter.
+	 * A message that no longer matches leaves, and a matching message without a group joins.
 	 */
 	if (has_new_filter)
 		backlog_review_group(g);
@@ -461,7 +461,7 @@ struct consumer_group *consumers_configure_group(
 
 /*
  * Applies the settings of an attach, and moves the consumer to the consumer group and the pool that
- * they select. Unchanged settings have no effect.
+ * the settings select. Unchanged settings have no effect.
  */
 void consumer_configure(struct consumer *c, const struct rp_consumer_settings *settings)
 {
@@ -514,7 +514,7 @@ RP_COLD bool consumers_review(struct state *s)
 	return true;
 }
 
-/* Starts a review, or starts it again. The review of a few consumers ends at once. */
+/* Starts or restarts a review. The review of a few consumers ends at once. */
 static void review_start(struct state *s)
 {
 	rp_list_walk_start(&s->consumers.review, &s->consumers.all);

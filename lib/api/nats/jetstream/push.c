@@ -6,9 +6,9 @@
  * Terms:
  * - inbox: a client's NATS subscription.
  * - set: the subscriptions of all shards to one subject in one queue group.
- * - unbound consumer: a new or changed one whose existing subscriptions have yet to be bound.
- * - search: a walk over all subscriptions of the shard, which binds those of the consumers that
- *   have too many subscriptions for one loop iteration. A search always runs to its end, because
+ * - unbound consumer: a new or changed consumer whose existing subscriptions have yet to be bound.
+ * - search: a walk over all subscriptions of the shard. A consumer needs a search if the consumer
+ *   has too many subscriptions to bind in one loop iteration. A search is never restarted, because
  *   frequent changes of any consumer could otherwise keep the last subscriptions unbound.
  */
 
@@ -34,12 +34,12 @@ static void bind_inbox(struct nats_inbox *inbox, struct nats_definition *d)
 	nats_interest_reveal(nats, inbox->interest);
 	if (nats_inbox_is_bound(inbox, d) || inbox->conn->state >= CONN_PARTING)
 		return;
-	/* A consumer without its stream serves nobody. */
+	/* A consumer whose stream is missing serves nobody. */
 	if (nats_catalog_consumer(nats, nats_span(d->key)))
 		nats_pull_forever(inbox, d);
 }
 
-/* Binds a subscription to those of its consumers whose search_serial is at least `serial_min`. */
+/* Binds a subscription to each matching consumer whose search_serial is at least `serial_min`. */
 static void bind_to_watchers(struct nats_inbox *inbox, uint64_t serial_min)
 {
 	const struct rp_hmap *watches = &inbox->conn->nats->mesh.interests.watches;
@@ -90,7 +90,7 @@ static bool collect_set(const struct nats_set *set, struct few_inboxes *few)
 	return true;
 }
 
-/* Binds the existing subscriptions of a consumer, or asks for a further search for them. */
+/* Binds the existing subscriptions of a consumer, or asks for a further search. */
 static void bind_consumer(struct rp_nats *nats, struct nats_definition *d)
 {
 	struct few_inboxes few = {0};

@@ -4,12 +4,12 @@
  * Keeps and announces the interests of the shards. See interest_priv.h.
  *
  * Terms:
- * - interest: a shard's announcement that it wants the messages of a subject pattern.
+ * - interest: a shard's request for the messages of a subject pattern.
  * - set: the interests with the same pattern and queue group.
  * - branch: the node of a pattern in the subject tree.
- * - retired interest: one that has ended, and stays in the tree until no fan-out can point to it.
+ * - retired interest: an ended interest, kept in the tree until the current fan-outs have ended.
  * - fan-out: the delivery of one message, which can span loop iterations (core/route_priv.h).
- * - forgotten shard: one whose stream to this node was reset, so that its interests are void.
+ * - forgotten shard: a shard whose interests are void, because the stream to this node was reset.
  * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
  * - watch: notes when a set last existed, for the expiry of inactive consumers.
  */
@@ -57,7 +57,7 @@ static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address 
 	if (table->shards_by_id.count == SHARDS_MAX)
 		return NULL;
 	/*
-	 * A shard that returns gets a new salt, so its ids cannot collide with its retired
+	 * A shard that returns gets a new salt, so new ids cannot collide with the shard's retired
 	 * interests.
 	 */
 	table->serial++;
@@ -73,7 +73,7 @@ static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address 
 	return shard;
 }
 
-/* Retires all interests of a shard at once. The last of them frees the struct. */
+/* Retires all interests of a shard at once. Freeing the last interest frees the struct. */
 static void shard_forget(struct rp_nats *nats, struct nats_origin *shard)
 {
 	rp_list_remove(&shard->link);
@@ -218,7 +218,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	return interest;
 }
 
-/* Frees an interest, and also its set and its forgotten shard if the interest was their last. */
+/* Frees an interest. A set or a forgotten shard that has no other interest is freed too. */
 static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_origin *shard = interest->shard;
@@ -247,7 +247,7 @@ static struct nats_reply_bits reply_bits_of(const struct nats_interest *interest
 	return nats_reply_bits_of_pattern(interest->set->pattern, interest->user);
 }
 
-/* Adds an interest to the filter that the peers have, with a `change` of 1, or removes it. */
+/* Adds an interest to the peers' reply filter if `change` is 1, or else removes the interest. */
 static void change_filter(struct rp_nats *nats, const struct nats_interest *interest, int change)
 {
 	struct nats_reply_bits bits = reply_bits_of(interest);
@@ -333,7 +333,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	struct record_interest ids = {.user = user};
 	struct nats_interest *interest;
 
-	/* Each member of a queue group has its own interest. Other subscriptions share one. */
+	/* Subscriptions share an interest, except for the members of a queue group. */
 	if (queue.length > 0) {
 		table->members++;
 		ids.id = table->members;
@@ -377,7 +377,7 @@ struct nats_interest *nats_interest_mark(
 	return marker;
 }
 
-/* Withdraws an interest of this shard. A fan-out may still point to it, so it is freed later. */
+/* Withdraws an interest of this shard. The struct stays until the current fan-outs end. */
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_interests *table = &nats->mesh.interests;
@@ -436,8 +436,8 @@ struct rp_list *nats_subscriptions_next(struct rp_nats *nats)
 }
 
 /*
- * Sends this shard's interests to the peers that are new or have forgotten them. `unannounced` is
- * each peer's place in the list of interests, so a later call continues when the work budget of
+ * Sends this shard's interests to the peers that are new or have forgotten the shard. `unannounced`
+ * is each peer's place in the list of interests, so a later call continues when the work budget of
  * this loop iteration has run out.
  */
 static void announce_again(struct rp_nats *nats)
@@ -511,7 +511,7 @@ static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct
 	bool is_full = table->peer_bytes >= PEER_MEMORY_FACTOR * nats_subscription_bytes_max(nats);
 	struct nats_branch *branch;
 
-	/* The subscriptions of this node were counted against their limit when they began. */
+	/* The subscriptions of this node were counted against the limit at the time of the SUB. */
 	if (is_full && !nats_is_this_node(nats, r->node)) {
 		nats->counters.core_interest_dropped++;
 		NATS_WARN(nats,
