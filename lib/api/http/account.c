@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Divides connections, memory and CPU time among callers. account.h explains callers and classes.
- *
- * Connections and memory are reclaimed by evicting a connection of the largest caller. CPU time is
- * scheduled: each class has a budget for each loop iteration, and connections that exceed the
- * budget wait in a round-robin queue of callers.
+ * Divides connections and memory among callers. account.h explains callers and classes. Both
+ * resources are reclaimed by evicting a connection of the largest caller.
  */
 
 #include <errno.h>
@@ -31,31 +28,15 @@
 #define ACCOUNT_MEMORY_RETRY_NS (10 * RP_NS_PER_MS)
 /* Connections are evicted when no waiting message could be queued for this long. */
 #define ACCOUNT_MEMORY_WAIT_NS RP_NS_PER_S
-/* A connection counts as busy when its last time slice took longer than this. */
-#define ACCOUNT_BUSY_NS (RP_NS_PER_MS / 4)
-/* A value of `used_ns` that stops a class for the rest of the loop iteration. */
-#define ACCOUNT_PAUSED (UINT64_MAX / 2)
 #define ACCOUNT_LOG_INTERVAL_NS (10 * RP_NS_PER_S)
-
-/* The time that each class may spend on input in one loop iteration. */
-static const uint64_t class_budget_ns[] = {
-	[RP_HTTP_ANONYMOUS] = 4 * RP_NS_PER_MS,
-	[RP_HTTP_CLIENT] = 20 * RP_NS_PER_MS,
-};
 
 /* One source address or one user, with the resources charged to that caller. */
 struct rp_http_caller {
 	struct rp_hmap_node by_key;
 	struct rp_list class_node;
-	/* In the class's `round`, while a connection waits for a slice. */
-	struct rp_list wait_node;
 	struct http_accounts *accounts;
 	enum rp_http_class class;
 	struct rp_list conns;
-	struct rp_list waiting[2]; /* Connections that wait for a slice, indexed by `busy`. */
-	bool busy_next;		   /* The index of the `waiting` queue that is served next. */
-	/* The time used since the caller reached the head of the round. */
-	uint64_t slice_ns;
 	uint32_t conn_count, hold_count;
 	uint64_t bytes;
 };
@@ -65,11 +46,8 @@ struct caller_class {
 	struct rp_hmap by_key;
 	struct rp_hmap_node *chains[1u << ACCOUNT_HASH_BITS];
 	struct rp_list callers; /* All callers of the class, oldest first. */
-	struct rp_list round;	/* The callers that have a connection waiting for a slice. */
 	uint32_t conn_count;
 	uint64_t bytes;
-	uint64_t iteration_ns; /* The start of the loop iteration that `used_ns` belongs to. */
-	uint64_t used_ns;
 };
 
 /* The shared limits and all callers. Several servers on one loop may share this object. */
@@ -81,7 +59,8 @@ struct http_accounts {
 	uint64_t bytes_max;
 	struct rp_hash_key hash_key;
 	struct caller_class classes[RP_HTTP_TRUSTED + 1];
-	struct rp_loop_timer round_timer, memory_timer, trim_timer;
+	struct http_turns *turns;
+	struct rp_loop_timer memory_timer, trim_timer;
 	uint64_t evicted_bytes; /* The memory evicted since the heap was last trimmed. */
 	struct rp_list memory_waiters;
 	size_t memory_wanted;	  /* The size of the last message that had to wait. */
@@ -110,10 +89,7 @@ static struct rp_http_caller *caller_get(
 		return NULL;
 	c->accounts = http_accounts_ref(a);
 	c->class = class;
-	rp_list_init(&c->wait_node);
 	rp_list_init(&c->conns);
-	rp_list_init(&c->waiting[0]);
-	rp_list_init(&c->waiting[1]);
 	rp_hmap_insert(&a->classes[class].by_key, &c->by_key, key);
 	rp_list_push_back(&a->classes[class].callers, &c->class_node);
 	return c;
@@ -132,7 +108,6 @@ static void caller_free_if_unused(struct rp_http_caller *c)
 		return;
 	rp_hmap_remove(&class_of(c)->by_key, &c->by_key);
 	rp_list_unlink(&c->class_node);
-	rp_list_unlink(&c->wait_node);
 	free(c);
 	http_accounts_unref(a);
 }
@@ -159,7 +134,6 @@ static void caller_remove(struct http_account *account)
 
 	account->caller = NULL;
 	rp_list_unlink(&account->caller_node);
-	rp_list_unlink(&account->wait_node);
 	c->conn_count--;
 	class_of(c)->conn_count--;
 	caller_charge(c, account->bytes, 0);
@@ -219,9 +193,7 @@ static struct rp_http_conn *caller_least_needed(struct rp_http_caller *c)
 	if (c->class != RP_HTTP_ANONYMOUS)
 		return conn_in_caller(c->conns.prev);
 	for (uint32_t i = 0; i < c->conn_count / 2; i++, n = n->next) {
-		const struct http_account *account = &conn_in_caller(n)->account;
-
-		if (account->busy || rp_list_empty(&account->wait_node))
+		if (!http_turn_is_quiet_and_waiting(conn_in_caller(n)))
 			return conn_in_caller(n);
 	}
 	return conn_in_caller(c->conns.next);
@@ -288,8 +260,7 @@ static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 		account_evict(conn, &conn->server->stats.conns_evicted_memory,
 			"limits.client_memory_bytes");
 		/* The memory is freed at the end of this iteration. The class waits until then. */
-		class->iteration_ns = rp_loop_now_ns(a->loop);
-		class->used_ns = ACCOUNT_PAUSED;
+		http_turns_pause(a->turns, anonymous ? RP_HTTP_ANONYMOUS : RP_HTTP_CLIENT);
 	}
 }
 
@@ -343,17 +314,18 @@ int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, b
 {
 	struct http_accounts *a = conn->server->accounts;
 	struct http_account *account = &conn->account;
+	enum rp_http_class class = trusted ? RP_HTTP_TRUSTED : RP_HTTP_ANONYMOUS;
 	struct rp_http_caller *c;
 
-	rp_list_init(&account->wait_node);
 	rp_list_init(&account->memory_node);
 	account->address_key = address_key(a, peer);
-	c = caller_get(a, trusted ? RP_HTTP_TRUSTED : RP_HTTP_ANONYMOUS, account->address_key);
-	if (!c)
+	if (http_turn_join(a->turns, conn, class, account->address_key) < 0)
 		return -ENOMEM;
-	/* The first slice is short, so the server learns cheaply whether a connection is busy. */
-	conn->io.slice_ns = ACCOUNT_BUSY_NS;
-	conn->io.read_bytes = HTTP_READ_BYTES_MIN;
+	c = caller_get(a, class, account->address_key);
+	if (!c) {
+		http_turn_leave(conn);
+		return -ENOMEM;
+	}
 	caller_add(c, account);
 	accounts_limit_anonymous(a);
 	http_account_update(conn);
@@ -364,6 +336,7 @@ void http_account_close(struct rp_http_conn *conn)
 {
 	if (!conn->account.caller)
 		return;
+	http_turn_leave(conn);
 	rp_list_unlink(&conn->account.memory_node);
 	caller_remove(&conn->account);
 }
@@ -373,19 +346,17 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 	struct http_accounts *a = conn->server->accounts;
 	struct http_account *account = &conn->account;
 	struct rp_http_caller *c = account->caller;
+	uint64_t key;
 
 	if (!c || class < c->class || (class == c->class && (!user || account->is_user)))
 		return;
-	c = caller_get(a, class,
-		user ? rp_hash_more(&a->hash_key, USER_KEYS, user, strlen(user))
-		     : account->address_key);
+	key = user ? rp_hash_more(&a->hash_key, USER_KEYS, user, strlen(user))
+		   : account->address_key;
+	c = caller_get(a, class, key);
 	if (!c || c == account->caller)
 		return;
-	/* A connection that waits for a slice must ask again under its new caller. */
-	if (!rp_list_empty(&account->wait_node)) {
-		http_conn_set_waiting(conn, false);
-		http_io_post_work(&conn->io);
-	}
+	/* Without memory, the connection keeps the turns of its former caller. */
+	(void)http_turn_join(a->turns, conn, class, key);
 	caller_remove(account);
 	caller_add(c, account);
 	account->is_user = user != NULL;
@@ -498,108 +469,6 @@ uint32_t http_account_holds(const struct rp_http_conn *conn)
 	return c ? c->hold_count : UINT32_MAX;
 }
 
-/* ---- time ---- */
-
-static bool class_has_time(struct http_accounts *a, enum rp_http_class index)
-{
-	struct caller_class *class = &a->classes[index];
-
-	if (class->iteration_ns != rp_loop_now_ns(a->loop)) {
-		class->iteration_ns = rp_loop_now_ns(a->loop);
-		class->used_ns = 0;
-	}
-	return class->used_ns < class_budget_ns[index];
-}
-
-bool http_account_may_work(struct rp_http_conn *conn)
-{
-	struct http_accounts *a = conn->server->accounts;
-	struct http_account *account = &conn->account;
-	struct rp_http_caller *c = account->caller;
-
-	if (!c || !rp_list_empty(&account->wait_node))
-		return false;
-	if (c->class == RP_HTTP_TRUSTED ||
-		(class_has_time(a, c->class) &&
-			(!account->busy || rp_list_empty(&class_of(c)->round))))
-		return true;
-	/*
-	 * The socket leaves the poll set, so that many waiting connections cannot delay other
-	 * events.
-	 */
-	http_conn_set_waiting(conn, true);
-	rp_list_push_back(&c->waiting[account->busy], &account->wait_node);
-	if (rp_list_empty(&c->wait_node))
-		rp_list_push_back(&class_of(c)->round, &c->wait_node);
-	if (!rp_loop_timer_armed(&a->round_timer))
-		rp_loop_timer_in(a->loop, &a->round_timer, 0);
-	return false;
-}
-
-void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns)
-{
-	struct rp_http_caller *c = conn->account.caller;
-
-	if (!c)
-		return;
-	conn->account.busy = cost_ns > ACCOUNT_BUSY_NS;
-	if (conn->account.busy || c->class != RP_HTTP_ANONYMOUS)
-		conn->io.slice_ns = HTTP_SLICE_NS;
-	c->slice_ns += cost_ns;
-	class_of(c)->used_ns += cost_ns;
-	http_account_update(conn);
-}
-
-/*
- * Takes the next connection from a class's round, or returns NULL. All callers get equal time. A
- * caller's slices go to its busy and its quiet connections alternately, so a flood delays a quiet
- * connection from the same address only briefly.
- */
-static struct rp_http_conn *class_next(struct caller_class *class)
-{
-	while (!rp_list_empty(&class->round)) {
-		struct rp_http_caller *c =
-			rp_list_entry(class->round.next, struct rp_http_caller, wait_node);
-		struct rp_list *n;
-
-		if (c->slice_ns >= HTTP_SLICE_NS) {
-			c->slice_ns = 0;
-			c->busy_next = !c->busy_next;
-			rp_list_unlink(&c->wait_node);
-			rp_list_push_back(&class->round, &c->wait_node);
-			continue;
-		}
-		n = rp_list_pop_front(&c->waiting[c->busy_next]);
-		if (!n)
-			n = rp_list_pop_front(&c->waiting[!c->busy_next]);
-		if (rp_list_empty(&c->waiting[0]) && rp_list_empty(&c->waiting[1]))
-			rp_list_unlink(&c->wait_node);
-		if (n)
-			return rp_list_entry(n, struct rp_http_conn, account.wait_node);
-	}
-	return NULL;
-}
-
-/* Runs waiting connections until each class has used up its budget for this loop iteration. */
-static void accounts_on_round_timer(void *ctx)
-{
-	struct http_accounts *a = ctx;
-
-	for (enum rp_http_class i = RP_HTTP_ANONYMOUS; i < RP_HTTP_TRUSTED; i++) {
-		struct rp_http_conn *conn;
-
-		/* The queue gets a fresh budget, because quiet connections may bypass the queue. */
-		if (a->classes[i].used_ns < ACCOUNT_PAUSED)
-			a->classes[i].used_ns = 0;
-		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {
-			http_conn_set_waiting(conn, false);
-			http_io_work(&conn->io);
-		}
-		if (!rp_list_empty(&a->classes[i].round))
-			rp_loop_timer_in(a->loop, &a->round_timer, 0);
-	}
-}
-
 /* ---- life cycle ---- */
 
 struct http_accounts *http_accounts_new(
@@ -609,6 +478,11 @@ struct http_accounts *http_accounts_new(
 
 	if (!a)
 		return NULL;
+	a->turns = http_turns_new(loop);
+	if (!a->turns) {
+		free(a);
+		return NULL;
+	}
 	a->references = 1;
 	a->loop = loop;
 	a->evict = evict;
@@ -619,10 +493,8 @@ struct http_accounts *http_accounts_new(
 		class->by_key =
 			(struct rp_hmap){.chains = class->chains, .bits = ACCOUNT_HASH_BITS};
 		rp_list_init(&class->callers);
-		rp_list_init(&class->round);
 	}
 	rp_list_init(&a->memory_waiters);
-	rp_loop_timer_setup(&a->round_timer, accounts_on_round_timer, a);
 	rp_loop_timer_setup(&a->memory_timer, accounts_on_memory_timer, a);
 	rp_loop_timer_setup(&a->trim_timer, accounts_on_trim_timer, a);
 	return a;
@@ -638,7 +510,7 @@ void http_accounts_unref(struct http_accounts *a)
 {
 	if (--a->references > 0)
 		return;
-	rp_loop_timer_cancel(&a->round_timer);
+	http_turns_free(a->turns);
 	rp_loop_timer_cancel(&a->memory_timer);
 	rp_loop_timer_cancel(&a->trim_timer);
 	free(a);

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * Accounts divide three shared resources among callers: connections, memory, and the time of the
- * loop's thread. docs/reference/limits.md describes the rules for operators.
+ * Accounts divide connections and memory among callers, and turn.h divides the time of the loop's
+ * thread. docs/reference/limits.md describes the rules for operators.
  *
  * Every connection belongs to one caller, and every caller belongs to one class. A caller is a
  * source address until a service identifies the connection, and is a user afterwards. When a
@@ -23,12 +23,10 @@ struct http_accounts;
 struct http_account {
 	struct rp_http_caller *caller; /* NULL after the connection was evicted. */
 	struct rp_list caller_node;    /* In the caller's list of connections, oldest first. */
-	struct rp_list wait_node;      /* In a queue of connections that wait for a time slice. */
 	struct rp_list memory_node;    /* In the list of connections that wait for memory. */
 	uint64_t address_key;	       /* A hash of the source address. */
 	uint64_t bytes;		       /* The memory charged to the caller for this connection. */
 	bool is_user;		       /* The caller is a user rather than an address. */
-	bool busy;		       /* The connection's last time slice was expensive. */
 };
 
 /**
@@ -77,17 +75,6 @@ void http_account_update(struct rp_http_conn *conn);
  * is flushed again shortly, which notifies the streams that wait for space.
  */
 bool http_account_has_memory(struct rp_http_conn *conn, size_t length);
-
-/**
- * Returns whether the connection may process input now. After false, the connection waits in a
- * queue, and the accounts call http_io_work() when the connection's time slice begins.
- */
-bool http_account_may_work(struct rp_http_conn *conn);
-/**
- * Charges `cost_ns` nanoseconds of input processing to the connection's caller and to the caller's
- * class. The function does nothing if the account is closed.
- */
-void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns);
 
 /**
  * Starts a hold, which keeps the connection's caller alive while work outlasts the connection.

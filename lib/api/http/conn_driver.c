@@ -127,7 +127,7 @@ static bool conn_may_work(struct http_io *io)
 		http_handshake_continue(conn);
 		return false;
 	}
-	return http_account_may_work(conn);
+	return http_turn_may_work(conn);
 }
 
 static void conn_resume(struct http_io *io)
@@ -138,7 +138,8 @@ static void conn_resume(struct http_io *io)
 
 static void conn_worked(struct http_io *io, uint64_t cost_ns)
 {
-	http_account_worked(http_conn_of(io), cost_ns);
+	http_turn_worked(http_conn_of(io), cost_ns);
+	http_account_update(http_conn_of(io));
 }
 
 static void conn_before_flush(struct http_io *io)

@@ -15,7 +15,8 @@
  *   http1.c        parses and writes HTTP/1.1
  *   http2.c        turns HTTP/2 streams into exchanges
  *   request.c      dispatches plain requests, using router.c and browser.c
- *   account.c      divides connections, memory and time among callers
+ *   account.c      divides connections and memory among callers
+ *   turn.c         divides the thread's time among callers
  *   io.c           reads and writes a connection, using stream.c and socket.c
  *
  * All functions run on the thread of the event loop.
@@ -30,6 +31,7 @@
 #include <api/http/headers.h>
 #include <api/http/request.h>
 #include <api/http/stream.h>
+#include <api/http/turn.h>
 
 /* The first bytes that an HTTP/2 client sends (RFC 9113, 3.4). */
 #define HTTP_PREFACE "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -161,6 +163,7 @@ struct rp_http_conn {
 	struct rp_list node; /**< In the server's `conns`. */
 	struct http_server *server;
 	struct http_account account;
+	struct http_turn turn;
 	struct http_handshake *handshake; /**< NULL unless a TLS handshake is incomplete. */
 	int listener; /**< The listener's number, or -1 for an attached socket. */
 	enum http_conn_mode mode;
