@@ -39,6 +39,7 @@ struct rp_nats {
 	struct rp_nats_counters counters;
 
 	/* The parts of the module conn. */
+	struct nats_shard_users users;
 	struct nats_shard_work work;
 	struct nats_shard_commands commands;
 
@@ -61,6 +62,7 @@ struct rp_nats_conn {
 	struct nats_client client;
 
 	/* The parts of the module conn. */
+	struct nats_user *user; /**< Never NULL. Changes once, at the login. */
 	struct nats_conn_work work;
 	struct nats_conn_output output;
 	struct nats_conn_commands commands;

@@ -11,6 +11,7 @@
  */
 
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/conn/user_priv.h>
 #include <api/nats/core/route_priv.h>
 #include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
@@ -40,6 +41,7 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	nats->now_ns = now_ns;
 	nats->rand.state = config->uuid_seed;
 	nats->first_conn_id = rp_rand_u64(&nats->rand);
+	nats_users_init(nats);
 	nats_work_init(nats);
 	nats_requests_init(nats);
 	nats_catalog_init(nats);
@@ -73,6 +75,7 @@ void rp_nats_destroy(struct rp_nats *nats)
 	nats_jetstream_free(nats);
 	nats_catalog_free(nats);
 	nats_route_free(nats);
+	nats_users_free(nats);
 	free(nats);
 }
 

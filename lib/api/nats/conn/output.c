@@ -416,19 +416,11 @@ json_t *nats_cluster_name_json(const struct rp_nats *nats)
 	return json_sprintf("%" PRIx64, nats->settings.cluster);
 }
 
-/* Returns the IP address of a client, whose `address` is "HOST:PORT" or "[HOST]:PORT". */
 static json_t *client_ip_json(const struct rp_nats_conn *conn)
 {
-	const char *start = conn->client.address;
-	const char *end = strrchr(start, ':');
+	struct rp_span host = nats_client_host(&conn->client);
 
-	if (!end)
-		return json_string(start);
-	if (start[0] == '[') {
-		start++;
-		end--;
-	}
-	return json_stringn(start, (size_t)(end - start));
+	return json_stringn((const char *)host.data, host.length);
 }
 
 /*

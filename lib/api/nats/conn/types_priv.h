@@ -18,13 +18,29 @@ enum conn_state {
 /** What the listener knows about a client from its address, its CONNECT and its login. */
 struct nats_client {
 	char address[64];
-	uint32_t source; /**< The index of the address in rp_nats_node.by_source. */
+	uint32_t source;    /**< The index of the address in rp_nats_node.by_source. */
+	uint64_t source_id; /**< The keyed hash of the address. */
 	bool loopback, uses_tls;
 	bool verbose, pedantic, echo, wants_headers, wants_no_responders, wants_info;
 	struct rp_rights *rights; /**< NULL before the login, and from CONN_FAILING on. */
 	uint64_t user; /**< A hash of the name of the user, which is the same on all nodes. */
 	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the pullers differ only at the end. */
 };
+
+/** Returns the IP address of a client, whose `address` is "HOST:PORT" or "[HOST]:PORT". */
+static inline struct rp_span nats_client_host(const struct nats_client *client)
+{
+	const char *start = client->address;
+	const char *end = strrchr(start, ':');
+
+	if (!end)
+		return nats_span(start);
+	if (start[0] == '[') {
+		start++;
+		end--;
+	}
+	return (struct rp_span){(const uint8_t *)start, (size_t)(end - start)};
+}
 
 /** The address of a reply, as "SUBJECT SID". A length of 0 means that nobody waits for one. */
 struct nats_reply {
@@ -53,6 +69,22 @@ static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp
 {
 	return nats_shares(buffer, payload) ? 0 : payload.length;
 }
+
+/* ---- user.c ---- */
+
+/** One user on one shard; see user_priv.h. */
+struct nats_user {
+	struct rp_hmap_node by_id;
+	/** The same on all shards of the node. Clients cannot predict it. 0 if anonymous. */
+	uint64_t id;
+	uint32_t references; /**< Each connection has one. */
+	char name[];	     /**< The name of the login, or the source address. "" if anonymous. */
+};
+
+struct nats_shard_users {
+	struct rp_hmap by_id;
+	struct nats_user *anonymous; /**< Has the connections that have not logged in. */
+};
 
 /* ---- work.c ---- */
 

@@ -16,6 +16,7 @@
 #include <stdio.h>
 
 #include <api/nats/conn/output_priv.h>
+#include <api/nats/conn/user_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/core/route_priv.h>
 #include <api/nats/jetstream/api_priv.h>
@@ -161,6 +162,7 @@ static void describe_client(struct rp_nats_conn *conn, const struct rp_endpoint 
 	size_t source_bytes = peer.family == 4 ? IPV4_BYTES : IPV6_PREFIX_BYTES;
 	uint64_t hash = rp_hash(&conn->nats->config.node->hash_key, peer.addr, source_bytes);
 
+	conn->client.source_id = hash;
 	conn->client.source = hash % RP_NATS_SOURCES;
 	conn->client.loopback = !conn->protocol.ops->remote && is_loopback(&peer);
 	rp_endpoint_format(&peer, conn->client.address, sizeof(conn->client.address));
@@ -183,6 +185,7 @@ static struct rp_nats_conn *conn_new(
 		.client.uses_tls = tls != NULL,
 		.protocol = {.ops = ops, .io = io, .tls = tls, .writable = true},
 	};
+	nats_user_conn_init(conn);
 	nats_work_conn_init(conn, on_timer);
 	nats_output_init(conn);
 	nats_route_conn_init(conn);
@@ -249,6 +252,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	leave_walks(conn);
 	rp_list_remove(&conn->protocol.link);
 	nats_charge(conn, -(int64_t)conn->memory_bytes);
+	nats_user_conn_free(conn);
 	rp_freed_sort(conn->id);
 	free(conn);
 }

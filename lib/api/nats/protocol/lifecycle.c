@@ -12,6 +12,7 @@
  */
 
 #include <api/nats/conn/output_priv.h>
+#include <api/nats/conn/user_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/core/route_priv.h>
 #include <api/nats/jetstream/api_queue_priv.h>
@@ -386,6 +387,7 @@ static void on_logged_in(struct rp_nats_conn *conn)
 		return;
 	}
 	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
+	nats_user_log_in(conn);
 	nats_anonymous_remove(conn);
 	enter(conn, CONN_OPEN, 0);
 	/* The time of the login is not the client's silence. The timer starts the checks. */

@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The users of a shard's listener. The rules that divide shared resources compare users and never
+ * connections, of which a user can have any number.
+ *
+ * A user is the name of a login. While authentication is disabled, a user is a source address.
+ * Every connection belongs to exactly one user from its creation until it is freed. All connections
+ * that have not logged in belong to nats_shard_users.anonymous.
+ */
+
+#include <api/nats/listener_priv.h>
+
+/** Prepares the users of a new listener. */
+void nats_users_init(struct rp_nats *nats);
+
+/** Frees the table of a listener, in which only the anonymous user may be left. */
+void nats_users_free(struct rp_nats *nats);
+
+/** Adds a reference, which keeps the record of a user without connections. Returns `user`. */
+static inline struct nats_user *nats_user_ref(struct nats_user *user)
+{
+	user->references++;
+	return user;
+}
+
+/** Releases a reference. The last one frees the record. */
+void nats_user_unref(struct rp_nats *nats, struct nats_user *user);
+
+/** Gives a new connection to the anonymous user. */
+void nats_user_conn_init(struct rp_nats_conn *conn);
+
+/** Moves a connection to the user of nats_client.rights. */
+void nats_user_log_in(struct rp_nats_conn *conn);
+
+/** Takes a connection that is being freed from its user. */
+void nats_user_conn_free(struct rp_nats_conn *conn);
