@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 nats_deps = [dep_util, dep_model, dep_tls, dep_tcp, dep_membership, dep_service, dep_auth, dep_jansson, dep_dpdk]
 lib_nats = static_library('rp_nats',
-	'conn/headers.c', 'conn/output.c', 'conn/request.c', 'conn/work.c',
+	'conn/headers.c', 'conn/output.c', 'conn/request.c', 'conn/user.c', 'conn/work.c',
 	'mesh/interest.c', 'mesh/keyring.c', 'mesh/relay.c', 'mesh/reply_filter.c', 'mesh/tree.c',
 	'definitions/binding.c', 'definitions/catalog.c', 'definitions/position.c', 'definitions/presence.c', 'definitions/schema.c', 'definitions/stream.c',
 	'core/access.c', 'core/inbox.c', 'core/load.c', 'core/route.c',
