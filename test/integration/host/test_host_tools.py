@@ -219,6 +219,11 @@ class TestBindNic:
             refused(f"--restore {NIC}", f"(pid {os.getpid()})")
         bind("--force eth1", 0, "is bound to vfio-pci")
 
+    def test_other_file_with_the_name_of_the_device(self):
+        with open("/dev/vfio/7", encoding="ascii"):
+            sh("mount -t tmpfs other /dev/vfio; touch /dev/vfio/7")
+            bind(f"--restore {NIC}", 0, f"{NIC} is bound to ixgbe")
+
     def test_unsuitable_devices(self):
         refused("0000:99:00.0", "is not a PCI device")
         refused("top", "is not a PCI device")
