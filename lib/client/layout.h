@@ -85,6 +85,16 @@ struct shm_map {
 	uint32_t request_bytes;
 };
 
+/** Returns the size of the request ring on a node whose largest value has `value_bytes_max`. */
+static inline uint32_t shm_request_ring_bytes(uint64_t value_bytes_max)
+{
+	uint32_t bytes = 1u << 20;
+
+	while (bytes < value_bytes_max + SHM_REQUEST_OVERHEAD_BYTES)
+		bytes *= 2;
+	return bytes;
+}
+
 /** Returns the size of the memory whose request ring has `request_bytes` bytes. */
 static inline size_t shm_file_bytes(uint32_t request_bytes)
 {

@@ -26,7 +26,6 @@
 #define REFUSING_MAX 256
 #define ACCEPTS_MAX 16
 #define RETRY_NS (100 * RP_NS_PER_MS)
-#define REQUEST_RING_BYTES_MIN (1u << 20)
 
 enum shm_connection_state {
 	SHM_CONNECTION_HELLO,	/**< The node waits for the hello. */
@@ -197,14 +196,12 @@ static void choose_shard(struct shm_connection *c, const char *main_queue)
 static int serve(struct shm_connection *c)
 {
 	struct rp_shm *shm = c->shm;
-	struct shm_welcome welcome = {.request_bytes = REQUEST_RING_BYTES_MIN,
-		.value_bytes_max = shm->config.limits.value_bytes_max};
+	struct shm_welcome welcome = {.value_bytes_max = shm->config.limits.value_bytes_max};
 	struct shm_session *s = c->session = calloc(1, sizeof(*s));
 	int fds[2], rc;
 
 	RP_ASSERT(s != NULL);
-	while (welcome.request_bytes < welcome.value_bytes_max + SHM_REQUEST_OVERHEAD_BYTES)
-		welcome.request_bytes *= 2;
+	welcome.request_bytes = shm_request_ring_bytes(welcome.value_bytes_max);
 	fds[1] = s->doorbell = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
 	fds[0] = fds[1] < 0 ? -errno : shm_memory_create(&s->map, welcome.request_bytes);
 	if (fds[0] < 0)

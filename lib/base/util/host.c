@@ -17,6 +17,7 @@
 #include <base/util/host.h>
 #include <base/util/units.h>
 
+#define CGROUP_MOUNT "/sys/fs/cgroup"
 #define GLOBAL_POOLS "/sys/kernel/mm/hugepages"
 #define NODE_POOLS "/sys/devices/system/node/node%d/hugepages"
 
@@ -54,6 +55,70 @@ uint64_t rp_host_meminfo_bytes(const char *root, const char *field)
 			kib = strtoull(text + length + 1, NULL, 10);
 	fclose(f);
 	return kib << 10;
+}
+
+/*
+ * Returns the lowest number in the files named `file` of a cgroup and of its ancestors, or
+ * UINT64_MAX. Some containers see their own cgroup at the top of the mount, which is read last.
+ */
+static uint64_t lowest_limit(
+	const char *root, const char *mount, const char *cgroup, const char *file)
+{
+	uint64_t lowest = UINT64_MAX;
+	char path[PATH_MAX], text[32];
+
+	snprintf(path, sizeof(path), "%s/", cgroup);
+	for (char *slash = strrchr(path, '/'); slash; slash = strrchr(path, '/')) {
+		uint64_t limit;
+
+		*slash = '\0';
+		rp_host_read_line(text, sizeof(text), "%s%s%s/%s", root, mount, path, file);
+		/* A missing file and the word "max" yield 0. */
+		limit = strtoull(text, NULL, 10);
+		if (limit > 0)
+			lowest = RP_MIN(lowest, limit);
+	}
+	return lowest;
+}
+
+/* Returns the limit for one line of /proc/self/cgroup, "id:controllers:path", or UINT64_MAX. */
+static uint64_t hierarchy_limit(const char *root, const char *line)
+{
+	static const char unified[] = "0::", memory[] = ":memory:";
+	const char *version_1 = strstr(line, memory);
+	const char *cgroup;
+	uint64_t max, high;
+
+	if (version_1)
+		return lowest_limit(root, CGROUP_MOUNT "/memory", version_1 + strlen(memory),
+			"memory.limit_in_bytes");
+	if (strncmp(line, unified, strlen(unified)) != 0)
+		return UINT64_MAX;
+	cgroup = line + strlen(unified);
+	max = lowest_limit(root, CGROUP_MOUNT, cgroup, "memory.max");
+	high = lowest_limit(root, CGROUP_MOUNT, cgroup, "memory.high");
+	return RP_MIN(max, high);
+}
+
+uint64_t rp_host_cgroup_memory_bytes(const char *root)
+{
+	uint64_t lowest = UINT64_MAX;
+	char line[PATH_MAX];
+	FILE *f;
+
+	snprintf(line, sizeof(line), "%s/proc/self/cgroup", root);
+	f = fopen(line, "re");
+	if (!f)
+		return 0;
+	while (fgets(line, sizeof(line), f)) {
+		uint64_t limit;
+
+		line[strcspn(line, "\n")] = '\0';
+		limit = hierarchy_limit(root, line);
+		lowest = RP_MIN(lowest, limit);
+	}
+	fclose(f);
+	return lowest < rp_host_meminfo_bytes(root, "MemTotal") ? lowest : 0;
 }
 
 /* Reads the counts of `node` from a folder of pools. Returns false if the folder is missing. */

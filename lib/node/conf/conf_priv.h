@@ -27,7 +27,7 @@ enum conf_type {
 /** How a value is written; see types.def. */
 enum conf_shape { CONF_ONE, CONF_JOINED, CONF_SPLIT, CONF_WHOLE };
 
-/** Returns the properties of an option type, as a pointer into a static table. */
+/** The properties of an option type. */
 struct conf_type_info {
 	enum conf_shape shape;
 	/** The phrase that describes a valid value in errors and in the help. */
@@ -129,11 +129,14 @@ void conf_nearest(const char *section, bool is_item, const char *name, char *tex
 
 /** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
-/** Returns the record of where the value of the option `at` came from. `conf` owns the record. */
+
+/** Where the value of an option came from. */
 struct conf_origin {
 	enum conf_origin_kind kind;
 	/** The value was `auto`, and rp_conf_resolve() replaced it. */
 	bool resolved;
+	/** The default was replaced by a value that follows the cgroup's memory limit. */
+	bool derived;
 	/** The node could not use the default value, and runs with an empty value instead. */
 	bool withdrawn;
 	/** An invalid value has been reported, so later checks skip the option. */
@@ -147,6 +150,14 @@ struct conf_block {
 	struct conf_block *next;
 };
 
+/** The facts from the node's start on which its budgets depend; see budget.h. */
+struct conf_fit {
+	uint64_t limit_bytes; /**< The cgroup's memory limit, or 0. */
+	uint64_t fixed_bytes; /**< The terms of the formula that are not budgets. */
+	uint64_t level;	      /**< The level of the derived budgets; see budget.c. */
+	unsigned shards;
+};
+
 /** The storage behind a struct rp_conf. */
 struct rp_conf_memory {
 	/** All strings and string arrays. */
@@ -156,6 +167,7 @@ struct rp_conf_memory {
 	char *file;
 	/** The origin of each value; see conf_origin(). */
 	struct conf_origin *origins;
+	struct conf_fit fit;
 };
 
 /**
@@ -193,6 +205,10 @@ struct conf_at {
  * determines the field's C type.
  */
 void *conf_field(struct rp_conf *conf, struct conf_at at);
+
+/** Returns the same address as conf_field(), for reading. */
+const void *conf_field_to_read(const struct rp_conf *conf, struct conf_at at);
+
 /** Returns the record of where a value came from. */
 struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at);
 
@@ -217,6 +233,12 @@ void conf_visit(struct rp_conf *conf,
  */
 bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	struct rp_conf_memory *m, char *why, size_t why_size);
+
+/** Returns the value in the field of the numeric option `e`, or RP_CONF_AUTO_U64 for `auto`. */
+uint64_t conf_number_load(const struct conf_entry *e, const void *field);
+
+/** Stores a value, which must be in the option's range, in the field of the numeric option `e`. */
+void conf_number_store(const struct conf_entry *e, uint64_t value, void *field);
 
 /** Returns true if `text` is a valid entry for the list option `e`. */
 bool conf_value_item_ok(const struct conf_entry *e, const char *text);

@@ -12,8 +12,14 @@
 static void print_origin(const struct rp_conf *conf, struct conf_at at, FILE *out)
 {
 	const struct conf_origin *o = conf_origin(conf, at);
-	const char *was = o->resolved ? ", was auto" : o->withdrawn ? " was unavailable" : "";
+	const char *was = "";
 
+	if (o->resolved)
+		was = ", was auto";
+	else if (o->withdrawn)
+		was = " was unavailable";
+	else if (o->derived)
+		was = " for the cgroup's memory limit";
 	switch (o->kind) {
 	case CONF_FROM_DEFAULT:
 		fprintf(out, " # default%s\n", was);

@@ -164,6 +164,8 @@ void rp_conf_host_read_tree(struct rp_conf_host *host, const struct rp_conf *con
 	}
 	rp_hugepages_read(&host->hugepages, root);
 	host->memory_free_bytes = rp_host_meminfo_bytes(root, "MemAvailable");
+	host->memory_total_bytes = rp_host_meminfo_bytes(root, "MemTotal");
+	host->memory_limit_bytes = rp_host_cgroup_memory_bytes(root);
 }
 
 void rp_conf_host_read(struct rp_conf_host *host, const struct rp_conf *conf)

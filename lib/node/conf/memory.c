@@ -89,6 +89,11 @@ void *conf_field(struct rp_conf *conf, struct conf_at at)
 	return base + at.entry->offset;
 }
 
+const void *conf_field_to_read(const struct rp_conf *conf, struct conf_at at)
+{
+	return conf_field((struct rp_conf *)(uintptr_t)conf, at);
+}
+
 struct conf_at conf_at_item(
 	const struct conf_entry *list, unsigned index, const struct conf_entry *e)
 {

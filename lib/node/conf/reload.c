@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <node/conf/budget.h>
 
 #define HIDDEN "(hidden)"
 #define LISTS_MAX 8
@@ -27,15 +28,6 @@ struct compare {
 	const struct conf_entry *lists[LISTS_MAX];
 	unsigned seen[LISTS_MAX], list_count;
 };
-
-/*
- * Returns the field of a value for reading. conf_field() itself needs a configuration that is not
- * const.
- */
-static const void *field_of(const struct rp_conf *conf, struct conf_at at)
-{
-	return conf_field((struct rp_conf *)(uintptr_t)conf, at);
-}
 
 static char *value_text(const struct conf_entry *e, const void *field)
 {
@@ -95,7 +87,8 @@ static void report_restart_needed(struct compare *k, struct conf_place place, co
 
 static void set_back(struct compare *k, struct rp_conf *next, struct conf_at at)
 {
-	conf_value_copy(at.entry, conf_field(next, at), field_of(k->running, at), next->memory);
+	conf_value_copy(
+		at.entry, conf_field(next, at), conf_field_to_read(k->running, at), next->memory);
 	*conf_origin(next, at) = *conf_origin(k->running, at);
 }
 
@@ -129,12 +122,13 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	}
 	if (conf_origin(k->running, at)->withdrawn && origin->kind == CONF_FROM_DEFAULT)
 		set_back(k, next, at);
-	if (conf_value_equal(at.entry, field_of(k->running, at), field_of(next, at))) {
+	if (conf_value_equal(
+		    at.entry, conf_field_to_read(k->running, at), conf_field_to_read(next, at))) {
 		same(k);
 		return;
 	}
-	was = value_text(at.entry, field_of(k->running, at));
-	is = value_text(at.entry, field_of(next, at));
+	was = value_text(at.entry, conf_field_to_read(k->running, at));
+	is = value_text(at.entry, conf_field_to_read(next, at));
 	/*
 	 * An `auto` that was resolved at startup is unchanged if the new configuration also says
 	 * `auto`.
@@ -254,6 +248,7 @@ int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *s
 			"no such file; restore the file that this node was started with");
 	if (rc != 0 || report->errors > 0)
 		return rc ? rc : -EINVAL;
+	rp_conf_budgets_refit(running, next, report);
 	rp_conf_keep_fixed(running, next, NULL, changes);
 	check_together(next, report);
 	if (next->memory->out_of_memory)

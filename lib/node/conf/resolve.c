@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <node/conf/budget.h>
 #include <node/conf/plan.h>
 
 #define MIB (1ull << 20)
@@ -412,6 +413,17 @@ static void resolve_hugepages(struct resolver *r)
 			(unsigned long long)(host->memory_free_bytes / MIB));
 }
 
+static void resolve_budgets(struct resolver *r)
+{
+	bool has_earlier_error = r->report->exit_code != RP_EXIT_OK;
+
+	if (rp_conf_budgets_fit(r->conf, r->host, r->plan, r->report))
+		return;
+	r->failed = true;
+	if (!has_earlier_error)
+		r->report->exit_code = RP_EXIT_HOST;
+}
+
 /* ---- ports ---- */
 
 static void resolve_ports(struct resolver *r)
@@ -486,5 +498,6 @@ int rp_conf_resolve(struct rp_conf *conf, const struct rp_conf_host *host, rp_co
 		need_fn(conf, plan->shards_count, &need);
 	resolve_memory(&r, &need);
 	resolve_hugepages(&r);
+	resolve_budgets(&r);
 	return r.failed ? -EINVAL : 0;
 }

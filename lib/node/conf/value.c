@@ -375,7 +375,7 @@ static bool number_parse(const struct conf_entry *e, const char *text, uint64_t 
 	return *value >= e->min && *value <= e->max;
 }
 
-static void number_store(const struct conf_entry *e, uint64_t value, void *field)
+void conf_number_store(const struct conf_entry *e, uint64_t value, void *field)
 {
 	if (e->type == CONF_T_U16)
 		*(uint16_t *)field = (uint16_t)value;
@@ -385,7 +385,7 @@ static void number_store(const struct conf_entry *e, uint64_t value, void *field
 		*(uint64_t *)field = value;
 }
 
-static uint64_t number_load(const struct conf_entry *e, const void *field)
+uint64_t conf_number_load(const struct conf_entry *e, const void *field)
 {
 	if (e->type == CONF_T_U16)
 		return *(const uint16_t *)field;
@@ -460,13 +460,13 @@ bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	if (e->type == CONF_T_LOGLEVEL)
 		return level_parse(text, field);
 	if (may_be_auto(e->type) && strcmp(text, AUTO) == 0) {
-		number_store(e, RP_CONF_AUTO_U64, field);
+		conf_number_store(e, RP_CONF_AUTO_U64, field);
 		return true;
 	}
 	if (is_number(e->type)) {
 		if (!number_parse(e, text, &number))
 			return false;
-		number_store(e, number, field);
+		conf_number_store(e, number, field);
 		return true;
 	}
 	if (!text_ok(e, text, why, why_size))
@@ -563,11 +563,11 @@ void conf_value_print(const struct conf_entry *e, const void *field, FILE *out)
 	} else if (e->type == CONF_T_LOGLEVEL) {
 		fputs(rp_log_level_name(*(const enum rp_log_level *)field), out);
 	} else if (e->type == CONF_T_BYTES) {
-		bytes_print(number_load(e, field), out);
+		bytes_print(conf_number_load(e, field), out);
 	} else if (e->type == CONF_T_DURATION) {
-		duration_print(number_load(e, field), out);
+		duration_print(conf_number_load(e, field), out);
 	} else if (is_number(e->type)) {
-		uint64_t v = number_load(e, field);
+		uint64_t v = conf_number_load(e, field);
 
 		if (may_be_auto(e->type) && v == RP_CONF_AUTO_U64)
 			fputs(AUTO, out);
@@ -600,7 +600,7 @@ bool conf_value_equal(const struct conf_entry *e, const void *a, const void *b)
 	if (e->type == CONF_T_BOOL)
 		return *(const bool *)a == *(const bool *)b;
 	if (is_number(e->type))
-		return number_load(e, a) == number_load(e, b);
+		return conf_number_load(e, a) == conf_number_load(e, b);
 	return strcmp(*(const char *const *)a, *(const char *const *)b) == 0;
 }
 
@@ -622,7 +622,7 @@ void conf_value_copy(
 	} else if (e->type == CONF_T_BOOL) {
 		*(bool *)to = *(const bool *)from;
 	} else if (is_number(e->type)) {
-		number_store(e, number_load(e, from), to);
+		conf_number_store(e, conf_number_load(e, from), to);
 	} else {
 		const char *text = *(const char *const *)from;
 

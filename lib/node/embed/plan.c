@@ -6,6 +6,7 @@
 #include <node/embed/node.h>
 #include <net/port/eal.h>
 #include <net/port/tap.h>
+#include <node/conf/budget.h>
 #include <node/ring/ring.h>
 #include <node/shard/engine.h>
 
@@ -222,4 +223,5 @@ void rp_node_plan_print(const struct rp_conf *conf, const struct rp_conf_plan *p
 		fprintf(out, "capture blocks  %u of 16384 bytes\n", sizes.tap_blocks);
 	fprintf(out, "links           over %s, port %u\n", plan->over_tcp ? "tcp" : "ktcp",
 		conf->links.listen);
+	rp_conf_budgets_print(conf, out);
 }

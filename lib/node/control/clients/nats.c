@@ -21,6 +21,7 @@
 #include <base/util/latest.h>
 #include <base/util/log.h>
 #include <model/subject.h>
+#include <node/conf/budget.h>
 #include <node/control/clients/handshaker.h>
 #include <node/control/clients/logins.h>
 #include <node/control/clients/nats.h>
@@ -497,9 +498,7 @@ static void update(void *ctx)
 	describe_node(n, &s);
 	has_successor = list_peers(n, &s);
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
-	s.memory_bytes = conf->nats.memory_bytes / n->serving_count;
-	/* The largest message must fit, even while the buffers double. */
-	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
+	s.memory_bytes = rp_conf_nats_shard_memory_bytes(conf, n->serving_count);
 	s.ping_interval_ns = ping_interval_s(conf) * RP_NS_PER_S;
 	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
 	s.connections_max = limit.connections;

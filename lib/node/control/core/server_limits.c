@@ -9,14 +9,11 @@
 #include <api/nats/nats.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <node/conf/budget.h>
 #include <node/control/core/server_limits.h>
 
 /* File descriptors that clients never get. Peers, sinks, ports and the admin socket need them. */
 #define RESERVED_DESCRIPTORS 1024
-/* The memory budget holds at least this many of the largest requests. */
-#define BUDGET_REQUESTS_MIN 8
-/** A gRPC message may exceed max_request_bytes by this much, as in etcd. */
-#define MESSAGE_OVERHEAD_BYTES (512u << 10)
 
 /* Returns the most files that the process may open. */
 static uint64_t files_max(void)
@@ -104,15 +101,14 @@ static uint32_t connections_max(const struct rp_conf *conf)
 struct rp_http_limits control_limits_of(const struct rp_conf *conf)
 {
 	struct rp_http_limits limits = rp_http_config_default().limits;
-	uint64_t message_bytes = conf->max_request_bytes + MESSAGE_OVERHEAD_BYTES;
+	uint64_t message_bytes = rp_conf_framed_request_bytes(conf);
 
 	limits.connections = connections_max(conf);
 	limits.streams = conf->limits.streams_per_connection;
 	limits.message_bytes = (uint32_t)message_bytes;
 	/* JSON carries bytes in base64. */
 	limits.http_body_bytes = (uint32_t)RP_MAX(limits.http_body_bytes, 2 * message_bytes);
-	limits.memory_bytes =
-		RP_MAX(conf->limits.client_memory_bytes, BUDGET_REQUESTS_MIN * message_bytes);
+	limits.memory_bytes = rp_conf_client_memory_bytes(conf);
 	limits.conn_in_bytes = limits.memory_bytes / 2;
 	limits.conn_out_bytes = limits.memory_bytes / 4;
 	return limits;

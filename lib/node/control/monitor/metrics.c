@@ -18,6 +18,7 @@
 
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
+#include <node/conf/budget.h>
 #include <node/control/monitor/metrics.h>
 
 struct control_metrics {
@@ -200,6 +201,7 @@ static void metrics_etcd(struct control_metrics *metrics, struct rp_metrics *m)
 	char labels[64];
 
 	metrics_process(m);
+	ADD(memory_bound, rp_conf_memory_bound_bytes(metrics->env->conf));
 	metrics_mvcc(metrics, m);
 	ADD(server_has_leader, raft ? raft->leader != 0 : ready);
 	ADD(server_is_leader, raft ? raft->leader == metrics->env->config.self.node : ready);

@@ -14,6 +14,7 @@
 
 #include <cmocka.h>
 
+#include <node/conf/budget.h>
 #include <node/embed/node.h>
 #include <node/embed/node_priv.h>
 
@@ -140,7 +141,8 @@ static void machine(unsigned nodes, unsigned cores_per_node, unsigned threads)
 	}
 	permitted = affinity;
 	put("", "sys/devices/system/cpu/isolated");
-	put("MemAvailable:   67108864 kB\nHugepagesize:       2048 kB", "proc/meminfo");
+	put("MemTotal:       67108864 kB\nMemAvailable:   67108864 kB\nHugepagesize:       2048 kB",
+		"proc/meminfo");
 	put(nodes > 1 ? "0" : "-1", "sys/bus/pci/devices/" NIC_A "/numa_node");
 	put(number((int)nodes - 1), "sys/bus/pci/devices/" NIC_B "/numa_node");
 }
@@ -454,6 +456,75 @@ static void reload_keeps_resolved_values(void **state)
 	rp_conf_report_free(&r);
 }
 
+/* Puts the process into the cgroup /pods/node of version 2, whose parent has the limit. */
+static void limit_memory(const char *bytes)
+{
+	put("0::/pods/node", "proc/self/cgroup");
+	put("max", "sys/fs/cgroup/pods/node/memory.max");
+	put(bytes, "sys/fs/cgroup/pods/memory.max");
+}
+
+static void finds_the_lowest_limit_of_the_cgroups(void **state)
+{
+	machine(1, 4, 1);
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 0);
+	limit_memory("max");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 0);
+	limit_memory("3000");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 3000);
+	put("2000", "sys/fs/cgroup/pods/node/memory.high");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 2000);
+
+	/* With version 1, a container finds its own cgroup at the top of the mount. */
+	put("5:cpu:/docker/a\n4:memory:/docker/a\n0::/", "proc/self/cgroup");
+	put("9223372036854771712", "sys/fs/cgroup/memory/memory.limit_in_bytes");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 0);
+	put("1000", "sys/fs/cgroup/memory/memory.limit_in_bytes");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 1000);
+}
+
+static void default_budgets_fill_the_limit(void **state)
+{
+	const char *const configurations[] = {"", "data_dir: /d\nshm: {socket: /s}",
+		"nats: {memory_bytes: 64MiB}",
+		"max_request_bytes: 8MiB\nlimits: {message_bytes: 8MiB}"};
+	const uint64_t mib = 1 << 20, rounding_bytes = 32 * mib;
+	char text[32];
+
+	machine(1, 4, 1);
+	for (uint64_t limit = 1024 * mib; limit <= 32768 * mib; limit *= 2) {
+		snprintf(text, sizeof(text), "%llu", (unsigned long long)limit);
+		limit_memory(text);
+		for (size_t i = 0; i < RP_ARRAY_SIZE(configurations); i++) {
+			assert_int_equal(resolve(configurations[i]), 0);
+			assert_in_range(
+				rp_conf_memory_bound_bytes(&conf), limit - rounding_bytes, limit);
+			assert_true(conf.limits.queue_memory_bytes >= limit / 8);
+			assert_true(conf.limits.client_memory_bytes <= 512 * mib);
+		}
+	}
+}
+
+static void refuses_budgets_beyond_the_limit(void **state)
+{
+	machine(1, 4, 1);
+	limit_memory("1073741824");
+	assert_int_equal(resolve("limits: {queue_memory_bytes: 512MiB}"), 0);
+	assert_int_equal(conf.limits.queue_memory_bytes, 512 << 20);
+	assert_int_not_equal(resolve("limits: {queue_memory_bytes: 1GiB}"), 0);
+	assert_true(reported("limits.queue_memory_bytes", "its cgroup is 1024 MiB"));
+	assert_int_equal(report.exit_code, RP_EXIT_HOST);
+	assert_int_not_equal(resolve("quota_backend_bytes: 0"), 0);
+	assert_true(reported("quota_backend_bytes", "remove the option"));
+	limit_memory("134217728");
+	assert_int_not_equal(resolve(""), 0);
+	assert_true(reported("", "even with its smallest budgets"));
+
+	limit_memory("max");
+	assert_int_equal(resolve("limits: {queue_memory_bytes: 100GiB}"), 0);
+	assert_true(reported("limits.queue_memory_bytes", "the host has 65536 MiB"));
+}
+
 static void reading_the_real_host_keeps_the_affinity(void **state)
 {
 	cpu_set_t before, one, after;
@@ -485,6 +556,9 @@ int main(void)
 		cmocka_unit_test(nic_without_iommu_requires_hugepages),
 		cmocka_unit_test(refuses_what_the_host_lacks),
 		cmocka_unit_test(reload_keeps_resolved_values),
+		cmocka_unit_test(finds_the_lowest_limit_of_the_cgroups),
+		cmocka_unit_test(default_budgets_fill_the_limit),
+		cmocka_unit_test(refuses_budgets_beyond_the_limit),
 		cmocka_unit_test(reading_the_real_host_keeps_the_affinity),
 	};
 

@@ -44,7 +44,7 @@ storage:
   # The default is the cluster's default StorageClass.
   className: ""
 
-# A node that exceeds a memory limit is killed, so a limit must allow for the node's own limits.
+# If you add limits.memory, the node derives its memory budgets from that limit.
 resources:
   requests:
     cpu: "1"

@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The memory budgets of a node, and the formula for the memory that the process can take.
+ * docs/reference/host.md states the formula for operators.
+ *
+ * Under a cgroup's memory limit, the budgets that the operator has not set divide what the other
+ * terms of the formula leave, in fixed shares. No budget exceeds its ordinary default, except for
+ * the message memory, which takes the rest. A configuration whose formula exceeds the limit is
+ * refused.
+ *
+ * Any thread may call these functions on a configuration of its own.
+ */
+
+#include <node/conf/plan.h>
+
+/**
+ * Derives the budgets that have their defaults from the host's memory limit, and checks that all
+ * budgets fit. rp_conf_resolve() calls this function.
+ *
+ * @param plan Has the shards and DPDK's memory.
+ * @param report Receives an error if the budgets exceed the cgroup's limit, and a warning if the
+ *   operator's budgets exceed the memory of a host without such a limit.
+ * @return False after an error.
+ */
+bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
+	const struct rp_conf_plan *plan, struct rp_conf_report *report);
+
+/**
+ * Does the work of rp_conf_budgets_fit() for a reload, with the limit that the node found at its
+ * start. rp_conf_reload() calls this function.
+ *
+ * @param next The reloaded configuration, whose budgets that require a restart may still differ
+ *   from those of `running`.
+ * @param report Receives an error if the budgets no longer fit.
+ */
+void rp_conf_budgets_refit(
+	const struct rp_conf *running, struct rp_conf *next, struct rp_conf_report *report);
+
+/**
+ * Returns the most resident memory, in bytes, that the process can take with a configuration that
+ * rp_conf_resolve() or rp_conf_reload() has completed. A key store without a quota is not included.
+ */
+uint64_t rp_conf_memory_bound_bytes(const struct rp_conf *conf);
+
+/** Prints the formula's result, the cgroup's limit and the budgets as lines of --dry-run. */
+void rp_conf_budgets_print(const struct rp_conf *conf, FILE *out);
+
+/** Returns limits.client_memory_bytes, raised so that several of the largest requests fit. */
+uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf);
+
+/** Returns one shard's part of nats.memory_bytes, raised so that the largest message fits. */
+uint64_t rp_conf_nats_shard_memory_bytes(const struct rp_conf *conf, unsigned shards);
+
+/** Returns the size of the largest request of the etcd API, including its framing. */
+uint64_t rp_conf_framed_request_bytes(const struct rp_conf *conf);

@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that a node's budgets follow the memory limit of its cgroup.
+
+A test may not be allowed to create a cgroup, so plain files stand in for the limit.
+"""
+import pytest
+
+from harness import build
+from harness.cluster import Cluster
+from harness.common import run
+from harness.namespaces import enter_new_mounts, sh
+
+MIB = 1 << 20
+LIMIT = 1024 * MIB
+EXIT_HOST = 14
+
+
+@pytest.fixture(autouse=True)
+def memory_limit(netns):
+    """Sets the limit for both versions of cgroups."""
+    assert enter_new_mounts()
+    sh(f"""mount -t tmpfs fake /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory
+           echo {LIMIT} | tee memory.max memory/memory.limit_in_bytes""")
+
+
+def test_defaults_fill_the_limit_and_a_reload_stays_within_it(start):
+    node = start(Cluster(nodes=1)).nodes[0]
+    bound = node.stat("memory_bound_bytes")
+    assert LIMIT - 32 * MIB < bound <= LIMIT
+    assert "_bytes" not in node.reload()
+
+    node.extra = {"limits": {"client_memory_bytes": "512MiB"}}
+    node.write_config()
+    refusal = node.run_ctl("--local", "reload", status=1)
+    assert "limits.client_memory_bytes" in refusal.stdout + refusal.stderr
+    assert node.stat("memory_bound_bytes") == bound
+
+    node.reload(limits={"client_memory_bytes": "96MiB"})
+    assert node.stat("memory_bound_bytes") <= LIMIT
+
+
+def test_budget_beyond_the_limit_is_refused():
+    refusal = run(build.program("ringpostd"), "--limits-queue-memory-bytes=1GiB", "--dry-run", status=EXIT_HOST)
+    assert "limits.queue_memory_bytes" in refusal.stderr
+    assert "the memory limit of its cgroup is 1024 MiB" in refusal.stderr
