@@ -35,7 +35,9 @@ extern const char *const rp_quota_resource_names[RP_QUOTA_RESOURCE_COUNT];
 struct rp_quota_usage {
 	int64_t used[RP_QUOTA_RESOURCE_COUNT];	    /**< Only accessed atomically. */
 	uint64_t refusals[RP_QUOTA_RESOURCE_COUNT]; /**< Only accessed atomically. */
-	uint32_t references;			    /**< The definitions that point here. */
+	/** The part of `memory_bytes` that the queues' clients take. Only accessed atomically. */
+	int64_t client_bytes;
+	uint32_t references; /**< The definitions that point here. */
 };
 
 struct rp_quota {
@@ -60,6 +62,13 @@ static inline int64_t rp_quota_used(const struct rp_quota *quota, enum rp_quota_
 	return used > 0 ? used : 0;
 }
 
+/** Counts a request that was refused for lack of a resource. */
+static inline void rp_quota_count_refusal(
+	const struct rp_quota *quota, enum rp_quota_resource resource)
+{
+	__atomic_fetch_add(&quota->usage->refusals[resource], 1, __ATOMIC_RELAXED);
+}
+
 /** Returns true, and counts a refusal, if `amount` more would exceed a limit. `quota` may be NULL.
  */
 static inline bool rp_quota_refuses(
@@ -68,6 +77,6 @@ static inline bool rp_quota_refuses(
 	if (!quota || amount == 0 ||
 		rp_quota_used(quota, resource) + amount <= quota->limits[resource])
 		return false;
-	__atomic_fetch_add(&quota->usage->refusals[resource], 1, __ATOMIC_RELAXED);
+	rp_quota_count_refusal(quota, resource);
 	return true;
 }

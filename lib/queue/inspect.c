@@ -390,7 +390,7 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 		.messages = qs->message_count,
 		.unacked = qs->unacked_count,
 		.bytes = qs->message_bytes,
-		.memory_bytes = qs->memory.used_bytes,
+		.memory_bytes = qs->allocator.used_bytes,
 		.budget = {__atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED),
 			__atomic_load_n(&budget->used_bytes, __ATOMIC_RELAXED)},
 		.counters = qs->counters,

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # A unity build lets the compiler inline along the whole path of a command.
 lib_queue = static_library('rp_queue',
-	'base/directory.c', 'base/memory.c', 'base/reset.c', 'base/stats.c', 'base/tree.c', 'base/trie.c',
+	'base/admission.c', 'base/directory.c', 'base/memory.c', 'base/reset.c', 'base/stats.c', 'base/tenant.c', 'base/tree.c', 'base/trie.c',
 	'log/dedup.c', 'log/log.c',
 	'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c',
 	'schedule/affinity.c', 'schedule/attach.c', 'schedule/backlog.c', 'schedule/consumer.c', 'schedule/deliver.c', 'schedule/group.c',
@@ -22,7 +22,7 @@ dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, de
 
 # Only tests and the sanitizer build link the invariant checker.
 lib_queue_check = static_library('rp_queue_check',
-	'check/base.c', 'check/check.c', 'check/dispatch.c', 'check/log.c', 'check/relay.c', 'check/schedule.c', 'check/tools.c', 'check/transfer.c',
+	'check/base.c', 'check/check.c', 'check/dispatch.c', 'check/log.c', 'check/memory.c', 'check/relay.c', 'check/schedule.c', 'check/tools.c', 'check/transfer.c',
 	dependencies: dep_queue,
 	gnu_symbol_visibility: 'hidden',
 	build_by_default: false,

@@ -415,7 +415,7 @@ static bool on_nats_frame(struct rp_queues *qs, const struct frame *f)
 
 	if (!qs->ops->nats_frame)
 		return true;
-	return qs->ops->nats_frame(qs->ctx, f->node, record, qs->memory.input);
+	return qs->ops->nats_frame(qs->ctx, f->node, record, qs->allocator.input);
 }
 
 /* Passes a frame of a known type to the receiving role. */
@@ -508,9 +508,9 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
 {
 	int64_t taken;
 
-	qs->memory.input = buffer;
+	qs->allocator.input = buffer;
 	taken = rp_queues_receive(qs, node, bytes, now_ns);
-	qs->memory.input = NULL;
+	qs->allocator.input = NULL;
 	return taken;
 }
 
@@ -550,9 +550,9 @@ static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_
 
 		rp_queues_receive(qs, qs->config.node, earlier, qs->now_ns);
 		/* A handler that keeps the rest can then take a reference instead of a copy. */
-		qs->memory.input = rest->buffer;
+		qs->allocator.input = rest->buffer;
 		on_frame(qs, &f);
-		qs->memory.input = NULL;
+		qs->allocator.input = NULL;
 		done = rest->offset + h->bytes;
 	}
 	loopback_rests_free(qs, &rests);
@@ -1777,7 +1777,7 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		return false;
 	}
 	/* A body in a shared buffer need not be copied. */
-	if (qs->memory.input) {
+	if (qs->allocator.input) {
 		publisher_submit_shared(qs, q, request, rest, on_client_result);
 		return false;
 	}
@@ -1814,7 +1814,8 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 
 /*
  * Works as submit_command(), but first puts a large command into a reference-counted buffer. While
- * memory.input names that buffer, a module that keeps the body takes a reference instead of a copy.
+ * allocator.input names that buffer, a module that keeps the body takes a reference instead of a
+ * copy.
  */
 static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
@@ -1825,10 +1826,10 @@ static bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *r
 	if (!needs_shared_buffer(request, head.length ? head : rest))
 		return submit_command(qs, request, head, rest, result);
 	/* Afterwards `rest` is the whole body, and lies in the buffer. */
-	buffer = rp_buffer_join(qs->memory.pool, request->buffer, head, &rest);
-	qs->memory.input = buffer;
+	buffer = rp_buffer_join(qs->allocator.pool, request->buffer, head, &rest);
+	qs->allocator.input = buffer;
 	is_done = submit_command(qs, request, (struct rp_span){0}, rest, result);
-	qs->memory.input = NULL;
+	qs->allocator.input = NULL;
 	rp_buffer_put(buffer);
 	return is_done;
 }

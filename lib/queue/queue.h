@@ -38,9 +38,7 @@ struct rp_queues;
 struct rp_queue_budget {
 	uint64_t limit_bytes;
 	uint64_t used_bytes;
-	/** The part of `used_bytes` that holds the names of RP_QUEUE_PUBLISH_ONCE. */
-	uint64_t name_bytes;
-	uint64_t name_queues; /**< The number of queues that hold such names. */
+	int64_t user_bytes;   /**< The part of `used_bytes` that the inboxes of all users take. */
 	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
 };
 
@@ -471,7 +469,8 @@ struct rp_queue_subscription {
 	bool cannot_fail_over;
 	/** The request only replaces the settings of the open subscription `handle`, if any. */
 	bool reconfigure;
-	struct rp_client_info client; /**< Shown in listings of consumers. May be left zero. */
+	/** Shown in listings of consumers, and names the user of an inbox. May be left zero. */
+	struct rp_client_info client;
 };
 
 /** Opens a subscription. A refusal is reported through rp_queue_ops.ended(). */

@@ -17,7 +17,7 @@
  * - mark: a message's delivery count and parked flag, in the form that a durable queue stores.
  * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
  * - pager: keeps the bodies of a log's messages in files. Only a queue on disk has a pager.
- * - reserve: the last part of the node's message memory; see memory_fits().
+ * - account, tenant: what pays for an allocation, and whose accounts add up; see base/memory.h.
  */
 
 #include <model/inbox.h>
@@ -35,10 +35,6 @@
 /** How long written chunks stay resendable, and how long an ended job's chunks are refused. */
 #define JOB_MEMORY_NS (60 * RP_NS_PER_S)
 
-/** A queue that is being consumed may use the reserve while it has at most this share of the
- * budget. */
-#define RESERVE_SHARE 64
-
 enum phase {
 	PHASE_SERVING,
 	PHASE_QUIESCING, /**< The state is served, but no call starts, because a grant is near. */
@@ -49,8 +45,9 @@ enum phase {
 struct state {
 	struct rp_queues *qs;
 	struct queue *queue;
-	const struct rp_queue_policy *policy; /**< Never NULL. */
-	struct journal *journal;	      /**< NULL for a memory queue. */
+	struct memory *memory, *client_memory; /**< The accounts in the queue's roles. */
+	const struct rp_queue_policy *policy;  /**< Never NULL. */
+	struct journal *journal;	       /**< NULL for a memory queue. */
 	enum phase phase;
 	bool is_being_sent; /**< The delivery state is on its way, so nothing may expire.
 			     */

@@ -142,7 +142,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	const struct rp_span input = {data, size},
 			     head_bytes = {(const uint8_t *)&head, sizeof(head)};
 	struct rp_queue_budget budget = {0};
-	struct memory memory = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory memory = {.allocator = &allocator};
 	struct vector group = {0};
 	struct host h = {0};
 
@@ -164,6 +165,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	split_log_end(splitter);
 	split_end(splitter);
 	vector_free(&memory, &group);
-	memory_fini(&memory);
+	allocator_fini(&allocator);
 	return 0;
 }

@@ -209,7 +209,9 @@ static void check_durable_queue(
 		check_follower_role(c, dq);
 	add_kept_frames(c, dq, sums);
 	check_add_block(c, dq, sizeof(*dq));
+	check_charge_to(c, &dq->q->roles->memory);
 	check_dedup(c, &dq->downgrade.window);
+	check_charge_to(c, &c->qs->memory);
 	sums->io_bytes += check_vector_bytes(&dq->requests) +
 			  check_vector_bytes(&dq->election.answers) +
 			  check_vector_bytes(&dq->handover.bytes);

@@ -78,8 +78,10 @@ static void check_items(struct check *c, const struct copy *copy, struct store_s
 		const struct log *log = copy->logs[space];
 
 		/* A borrowed log is checked with its state. */
+		check_charge_to(c, copy_memory(copy));
 		if (!copy_is_borrowed(copy, space))
 			check_log(c, log);
+		check_charge_to(c, &c->qs->memory);
 		CHECK(c, copy->on_disk == (log->pager != NULL),
 			"exactly the logs on disk have a pager");
 		for (uint32_t i = 0; i < log->count; i++) {

@@ -14,6 +14,7 @@
 
 struct splitter {
 	struct rp_queue_budget budget;
+	struct allocator allocator;
 	struct memory memory;
 	struct log_scan scan;
 	const struct splitter_ops *ops;
@@ -32,7 +33,8 @@ struct splitter *split_begin(
 	struct splitter *splitter = calloc(1, sizeof(*splitter));
 
 	RP_ASSERT(splitter != NULL);
-	splitter->memory.budget = &splitter->budget;
+	splitter->allocator.budget = &splitter->budget;
+	splitter->memory.allocator = &splitter->allocator;
 	splitter->scan = (struct log_scan){.memory = &splitter->memory, .owner = owner};
 	splitter->ops = ops;
 	splitter->ctx = ctx;
@@ -111,6 +113,6 @@ void split_end(struct splitter *splitter)
 		if (!splitter->has_lost_changes && log->file > 0)
 			splitter->ops->emit(splitter->ctx, shard, /* file= */ 0, BYTES_OF(head));
 	}
-	memory_fini(&splitter->memory);
+	allocator_fini(&splitter->allocator);
 	free(splitter);
 }

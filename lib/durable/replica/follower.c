@@ -223,10 +223,10 @@ void follower_drop_parts(struct durable_queue *dq)
 /* Keeps changes until the rest of their batch arrives. Returns false if the node has no memory. */
 static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 {
-	struct memory *memory = &dq->d->qs->memory;
+	struct allocator *allocator = &dq->d->qs->allocator;
 	struct follower_part part = {.changes = changes};
 
-	part.buffer = rp_buffer_share(memory->pool, memory->input, &part.changes);
+	part.buffer = rp_buffer_share(allocator->pool, allocator->input, &part.changes);
 	vector_add_span(io_memory_of(dq), &dq->follower.parts, BYTES_OF(part));
 	dq->d->kept_bytes += part.buffer->size;
 	return dq->d->kept_bytes <= KEPT_BYTES_MAX;
@@ -236,17 +236,17 @@ static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 static uint64_t store_parts(struct durable_queue *dq)
 {
 	const struct rp_span parts = vector_span(&dq->follower.parts);
-	struct memory *memory = &dq->d->qs->memory;
-	struct rp_buffer *present_input = memory->input;
+	struct allocator *allocator = &dq->d->qs->allocator;
+	struct rp_buffer *present_input = allocator->input;
 	uint64_t bytes = 0;
 
 	foreach_element (struct follower_part, part, parts) {
 		/* A large message is not copied if it lies in the engine's input buffer. */
-		memory->input = part->buffer;
+		allocator->input = part->buffer;
 		copy_store(dq->copy, part->changes);
 		bytes += part->changes.length;
 	}
-	memory->input = present_input;
+	allocator->input = present_input;
 	follower_drop_parts(dq);
 	return bytes;
 }
@@ -283,7 +283,7 @@ static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool ha
 	struct progress applied = copy->applied;
 
 	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
-		const struct change *change = change_check_shared(dq->d->qs->memory.input, rest);
+		const struct change *change = change_check_shared(dq->d->qs->allocator.input, rest);
 
 		if (!change || !change_fits(dq, change))
 			return false;

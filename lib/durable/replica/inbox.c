@@ -186,7 +186,7 @@ static void handle_deferred(struct durable_queue *dq, struct deferred_frame *def
 
 	work_spend(dq->d->qs, FRAME_WORK + checked_bytes / CHECKSUM_BYTES_PER_WORK);
 	rp_list_unlink(&deferred->link);
-	dq->d->qs->memory.input = deferred->buffer;
+	dq->d->qs->allocator.input = deferred->buffer;
 	/* The stream can no longer be reset for this frame, so only the session ends. */
 	if (!handle_frame(dq, deferred->node, deferred->type, deferred->bytes)) {
 		QUEUE_LOG(dq, RP_LOG_WARNING,
@@ -202,7 +202,7 @@ static void handle_deferred(struct durable_queue *dq, struct deferred_frame *def
 void inbox_resume(struct durable_queue *dq)
 {
 	struct rp_queues *qs = dq->d->qs;
-	struct rp_buffer *present_input = qs->memory.input;
+	struct rp_buffer *present_input = qs->allocator.input;
 
 	work_allow(qs);
 	while (!rp_list_empty(&dq->deferred)) {
@@ -215,7 +215,7 @@ void inbox_resume(struct durable_queue *dq)
 		}
 		handle_deferred(dq, first);
 	}
-	qs->memory.input = present_input;
+	qs->allocator.input = present_input;
 }
 
 /* Keeps a received frame for inbox_resume(). */
@@ -226,7 +226,8 @@ static void defer(
 	struct deferred_frame *deferred = memory_alloc(io_memory_of(dq), sizeof(*deferred));
 
 	*deferred = (struct deferred_frame){.node = node, .type = type, .bytes = bytes};
-	deferred->buffer = rp_buffer_share(/* pool= */ NULL, d->qs->memory.input, &deferred->bytes);
+	deferred->buffer =
+		rp_buffer_share(/* pool= */ NULL, d->qs->allocator.input, &deferred->bytes);
 	d->kept_bytes += deferred->buffer->size;
 	rp_list_push_back(&dq->deferred, &deferred->link);
 	if (is_overloaded(d))
@@ -275,7 +276,7 @@ bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *r
 	}
 	/* A frame must not overtake the deferred ones. */
 	if (rp_list_empty(&dq->deferred)) {
-		bool is_ready = advance_checksum(dq, type, qs->memory.input, received->rest);
+		bool is_ready = advance_checksum(dq, type, qs->allocator.input, received->rest);
 
 		if (is_ready)
 			return handle_frame(dq, received->node, type, received->rest);

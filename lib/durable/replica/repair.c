@@ -434,7 +434,7 @@ static bool are_items_of(const struct copy *copy, enum space space, struct rp_sp
 {
 	for (; changes.length > 0; change_next(&changes)) {
 		const struct change *change =
-			change_check_shared(copy->store->qs->memory.input, changes);
+			change_check_shared(copy->store->qs->allocator.input, changes);
 
 		if (!change || !copy_owns_change(copy, change))
 			return false;

@@ -163,7 +163,7 @@ static struct rp_span take_message(struct rp_span *batch)
 
 enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch)
 {
-	struct rp_buffer *input = s->qs->memory.input;
+	struct rp_buffer *input = s->qs->allocator.input;
 	struct rp_span rest = batch;
 
 	/* Only a command with a large message lies in a buffer. */
@@ -198,7 +198,7 @@ static void add_shared(
 		list = open_pending(dq, PENDING_MESSAGES);
 		changes_add_large(io_memory_of(dq), list,
 			copy_header(dq->copy, CHANGE_ITEMS, SPACE_MESSAGES),
-			(struct change_items){id, born_ns}, dq->d->qs->memory.input, message);
+			(struct change_items){id, born_ns}, dq->d->qs->allocator.input, message);
 	}
 }
 
@@ -206,7 +206,7 @@ void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint
 {
 	struct durable_queue *dq = s->queue->durable;
 
-	if (rp_buffer_contains(s->qs->memory.input, batch))
+	if (rp_buffer_contains(s->qs->allocator.input, batch))
 		add_shared(dq, first_id, batch, wall_ns(s->qs, born_ns));
 	else
 		add_items(dq, SPACE_MESSAGES, first_id, batch, wall_ns(s->qs, born_ns));

@@ -283,7 +283,7 @@ static void join_with_next(struct copy *copy, struct log *log, uint32_t position
 	if (!are_adjacent_in_file(log->segments[position], second))
 		return;
 	/* The joined segment keeps the first block. */
-	if (log_join(log, &copy->store->qs->memory, position))
+	if (log_join(log, copy_memory(copy), position))
 		block_free(second_block);
 }
 
@@ -305,7 +305,7 @@ static void remove_if_empty(struct copy *copy, struct log *log, uint32_t positio
 		return;
 	if (segment->block)
 		drop_block(copy, segment);
-	log_remove(log, &copy->store->qs->memory, position);
+	log_remove(log, copy_memory(copy), position);
 }
 
 /* Gives the second part of a divided segment a block like `first`, at `offset` of the same file. */
@@ -341,7 +341,7 @@ void blocks_cut(struct copy *copy, enum space space, uint64_t id)
 	/* The split invalidates `ref`, apart from its position. */
 	block = ref.segment->block;
 	offset = block ? record_offset(&ref) : 0;
-	log_split(log, &copy->store->qs->memory, &ref);
+	log_split(log, copy_memory(copy), &ref);
 	if (block)
 		block_divide(block, log->segments[ref.position + 1], offset);
 	remove_if_empty(copy, log, ref.position + 1);

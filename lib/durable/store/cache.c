@@ -43,7 +43,8 @@
 #define SCRUB_STEP_SEGMENTS 256
 /* The result of scrub_advance() when a copy has been verified completely. */
 #define SCRUB_DONE (-1)
-/* The cache leaves this fraction of the memory alone, which is the reserve of memory_fits(). */
+/* The cache leaves this fraction of the memory alone, which is the reserve of
+ * queue/base/admission.h. */
 #define RESERVE_DIVISOR 8
 /* Blocks that nobody needs yet may fill this fraction of the cache. */
 #define SPECULATIVE_DIVISOR 2
@@ -53,7 +54,7 @@
 /* Returns the size that the cache may have: this shard's share of the node's free memory. */
 static int64_t cache_limit(const struct store *store)
 {
-	const struct rp_queue_budget *budget = store->qs->memory.budget;
+	const struct rp_queue_budget *budget = store->qs->allocator.budget;
 	int64_t limit = (int64_t)__atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
 	int64_t used = (int64_t)__atomic_load_n(&budget->used_bytes, __ATOMIC_RELAXED);
 	int64_t reserve = limit / RESERVE_DIVISOR;
@@ -95,7 +96,7 @@ static void page_out(struct block *block)
 
 	rp_list_unlink(&block->link);
 	block_set_state(block, BLOCK_PAGED_OUT);
-	log_page_out(copy->logs[block->space], &copy->store->qs->memory, position);
+	log_page_out(copy->logs[block->space], copy_memory(copy), position);
 	block_join(copy, block->space, position);
 }
 
@@ -334,7 +335,7 @@ static void submit_reads(struct store *store)
 
 		*io = request->io;
 		if (request->is_large) {
-			request->buffer = rp_buffer_new(store->qs->memory.pool, io->bytes);
+			request->buffer = rp_buffer_new(store->qs->allocator.pool, io->bytes);
 			io->data = request->buffer->data;
 		} else {
 			io->data = vector_append(&store->io_memory, &cache->data, io->bytes);
@@ -437,7 +438,7 @@ static bool read_find(const struct read *request, struct log_ref *ref)
 static void page_in(const struct read *request, const struct rp_durable_io *io, struct log_ref ref)
 {
 	struct log *log = request->copy->logs[request->space];
-	struct memory *memory = &request->copy->store->qs->memory;
+	struct memory *memory = copy_memory(request->copy);
 
 	if (request->buffer && segment_is_large(ref.segment)) {
 		/* The segment keeps the buffer into which the message was read. */
@@ -802,7 +803,7 @@ static void report_index_bytes(struct store *store)
 	if (bytes == cache->index_bytes)
 		return;
 	/* If the share has shrunk, the difference wraps around and subtracts. */
-	__atomic_fetch_add(&store->qs->memory.budget->index_bytes, bytes - cache->index_bytes,
+	__atomic_fetch_add(&store->qs->allocator.budget->index_bytes, bytes - cache->index_bytes,
 		__ATOMIC_RELAXED);
 	cache->index_bytes = bytes;
 }
@@ -854,10 +855,9 @@ void cache_fini(struct store *store)
 	struct cache *cache = &store->cache;
 
 	__atomic_fetch_sub(
-		&store->qs->memory.budget->index_bytes, cache->index_bytes, __ATOMIC_RELAXED);
+		&store->qs->allocator.budget->index_bytes, cache->index_bytes, __ATOMIC_RELAXED);
 	drop_buffers(cache);
 	vector_free(&store->io_memory, &cache->reads);
 	vector_free(&store->io_memory, &cache->failed);
 	vector_free(&store->io_memory, &cache->data);
-	memory_fini(&cache->pager.bodies);
 }

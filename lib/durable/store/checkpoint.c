@@ -61,7 +61,7 @@ static void set_state(struct checkpoint *checkpoint, enum checkpoint_state state
 static uint64_t unstored_limit(const struct store *store)
 {
 	uint64_t limit_bytes =
-		__atomic_load_n(&store->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+		__atomic_load_n(&store->qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
 	uint64_t share = limit_bytes / UNSTORED_DIVISOR / store->qs->config.shards;
 
 	return RP_MIN(RP_MAX(share, UNSTORED_BYTES_MIN), store->config.file_bytes);
@@ -286,7 +286,7 @@ static struct segment *store_segment(struct copy *copy, enum space space, uint32
 
 	/* A message that has been acked is not written again. */
 	if (segment->live < segment->count) {
-		log_shrink(log, &store->qs->memory, position);
+		log_shrink(log, copy_memory(copy), position);
 		segment = log->segments[position];
 	}
 	if (!copy->data_file || copy->data_file->bytes >= store->config.file_bytes)

@@ -75,9 +75,23 @@ void copy_reincarnate(struct copy *copy)
 	copy_describe(copy);
 }
 
+struct memory *copy_memory(const struct copy *copy)
+{
+	return copy->queue ? &copy->queue->roles->memory : &copy->store->qs->memory;
+}
+
+void copy_set_queue(struct copy *copy, struct queue *q)
+{
+	struct memory *from = copy_memory(copy);
+
+	copy->queue = q;
+	for (unsigned space = 0; space < SPACE_COUNT; space++)
+		log_move(copy->logs[space], from, copy_memory(copy));
+}
+
 void copy_assign(struct copy *copy, struct queue *q)
 {
-	copy->queue = q;
+	copy_set_queue(copy, q);
 	copy->hash = queue_hash(q);
 	vector_add_span(&copy->store->qs->memory, &copy->name, queue_name(q));
 	copy_reincarnate(copy);
@@ -106,7 +120,7 @@ void copy_move_to_disk(struct copy *copy)
 	store->unmoved_bytes += bytes;
 	/* All items count as new, so the checkpoint that starts now stores them. */
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		log_set_pager(copy->logs[space], &store->qs->memory, &store->cache.pager);
+		log_set_pager(copy->logs[space], copy_memory(copy), &store->cache.pager);
 		blocks_on_insert(copy, space, /* id= */ 0, copy->logs[space]->bytes);
 	}
 	/* The entries of the engine's jobs count as part of the index from now on. */
@@ -130,7 +144,7 @@ static void copy_retire(struct copy *copy)
 	cache_forget(copy);
 	while (!rp_list_empty(&copy->files))
 		file_retire(store, rp_list_entry(copy->files.next, struct file, link));
-	copy->queue = NULL;
+	copy_set_queue(copy, NULL);
 	if (store->checkpoint.copy == copy)
 		store->checkpoint.copy = NULL;
 	rp_list_remove(&copy->dirty);
@@ -146,7 +160,7 @@ static void copy_retire(struct copy *copy)
 /* Frees a log of a deleted copy from its end. Returns false if the budget has run out first. */
 static bool free_log(struct copy *copy, struct log *log, int64_t *work_left)
 {
-	struct memory *memory = &copy->store->qs->memory;
+	struct memory *memory = copy_memory(copy);
 
 	while (log->count > 0) {
 		struct segment *last = log->segments[log->count - 1];
@@ -255,7 +269,7 @@ void copy_describe(struct copy *copy)
 
 bool copy_index_exceeds(const struct store *store, unsigned eighths)
 {
-	const struct rp_queue_budget *budget = store->qs->memory.budget;
+	const struct rp_queue_budget *budget = store->qs->allocator.budget;
 	uint64_t index_bytes = __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED);
 	uint64_t limit_bytes = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
 
@@ -265,7 +279,7 @@ bool copy_index_exceeds(const struct store *store, unsigned eighths)
 enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t bytes)
 {
 	if (!on_disk)
-		return memory_fits(&store->qs->memory, bytes, /* use_reserve= */ false)
+		return memory_fits_node(&store->qs->memory, bytes, MEMORY_NEW_WORK)
 			       ? RP_Q_OK
 			       : RP_Q_QUEUE_BUFFERS;
 	if (disk_is_full(store, bytes))
@@ -274,7 +288,7 @@ enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t b
 	if (store->disk.failed || changes_size(&store->disk.filling) > UNWRITTEN_BYTES_MAX)
 		return RP_Q_QUEUE_BUFFERS;
 	/* The bodies are outside the budget, so only a node without any reserve refuses them. */
-	if (!memory_fits(&store->qs->memory, 0, /* use_reserve= */ true))
+	if (memory_free_bytes(&store->qs->memory) == 0)
 		return RP_Q_QUEUE_BUFFERS;
 	if (copy_index_exceeds(store, INDEX_EIGHTHS_MAX))
 		return RP_Q_INDEX_FULL;
@@ -408,7 +422,7 @@ static uint32_t live_run(struct log_ref ref, uint64_t end_id)
 static uint64_t remove_run(
 	struct copy *copy, struct log *log, const struct log_ref *ref, uint64_t id, uint64_t end_id)
 {
-	struct memory *memory = &copy->store->qs->memory;
+	struct memory *memory = copy_memory(copy);
 	struct segment *segment = ref->segment;
 	uint64_t next_id = segment_end_id(segment);
 	bool covers_segment = id <= segment->first_id && next_id <= end_id;
@@ -516,7 +530,7 @@ static void repair_items(
 	struct copy *copy, enum space space, uint64_t id, uint32_t count, struct rp_span items)
 {
 	struct log *log = copy->logs[space];
-	struct memory *memory = &copy->store->qs->memory;
+	struct memory *memory = copy_memory(copy);
 	struct log_ref ref;
 
 	/* The items get a segment of their own, because their neighbours may stay damaged. */
@@ -525,7 +539,8 @@ static void repair_items(
 	log_seek(log, id, &ref);
 	RP_ASSERT(ref.segment->data_bytes == items.length);
 	if (segment_is_large(ref.segment)) {
-		struct rp_buffer *buffer = rp_buffer_share(memory->pool, memory->input, &items);
+		struct rp_buffer *buffer =
+			rp_buffer_share(memory->allocator->pool, memory->allocator->input, &items);
 
 		log_page_in_large(log, memory, ref.position, buffer, items.data);
 	} else {
@@ -572,7 +587,7 @@ static void insert_items(
 	blocks_cut(copy, space, items->first_id);
 	blocks_cut(copy, space, items->first_id + items->count);
 	blocks_on_insert(copy, space, items->first_id, batch.length);
-	log_insert(copy->logs[space], &qs->memory, items->first_id, batch, born_ns);
+	log_insert(copy->logs[space], copy_memory(copy), items->first_id, batch, born_ns);
 	if (items->deliveries > 0)
 		mark_range(copy, space,
 			(struct id_range){items->first_id, items->count, items->deliveries});
@@ -658,8 +673,8 @@ void copy_store(struct copy *copy, struct rp_span changes)
 
 	track_progress(copy, changes.length > 0);
 	if (is_logged(copy))
-		changes_add_signed(
-			&store->io_memory, &store->disk.filling, store->qs->memory.input, changes);
+		changes_add_signed(&store->io_memory, &store->disk.filling,
+			store->qs->allocator.input, changes);
 	foreach_change (change, changes) {
 		copy_apply(copy, change);
 	}
@@ -714,7 +729,7 @@ static void sweep(struct copy *copy)
 		if (copy_is_borrowed(copy, space))
 			continue;
 		work_allow(qs);
-		if (!log_compact(copy->logs[space], &qs->memory, &qs->work_left)) {
+		if (!log_compact(copy->logs[space], copy_memory(copy), &qs->work_left)) {
 			/* The sweep stays due, and continues in the next step. */
 			copy_wake(copy);
 			return;

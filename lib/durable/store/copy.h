@@ -219,6 +219,12 @@ struct copy *copy_find(const struct store *store, uint64_t uid);
 /** Makes a copy without a name the copy of a queue, with a new incarnation. */
 void copy_assign(struct copy *copy, struct queue *q);
 
+/** Sets copy.queue, which may be NULL, and moves the copy's logs to the account of that queue. */
+void copy_set_queue(struct copy *copy, struct queue *q);
+
+/** Returns the account that pays for a copy's logs: that of its queue, or else the shard's. */
+struct memory *copy_memory(const struct copy *copy);
+
 /** Gives a copy a new incarnation, which says that the copy may have lost data. */
 void copy_reincarnate(struct copy *copy);
 

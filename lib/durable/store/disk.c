@@ -88,7 +88,7 @@ bool disk_is_full(const struct store *store, uint64_t bytes)
 	/* Acks and retries double an index, and the old index stays until the new one is whole. */
 	uint64_t for_indexes =
 		INDEX_SPACE_FACTOR *
-		__atomic_load_n(&store->qs->memory.budget->index_bytes, __ATOMIC_RELAXED);
+		__atomic_load_n(&store->qs->allocator.budget->index_bytes, __ATOMIC_RELAXED);
 
 	return disk->free_bytes < disk->reserve_bytes + for_indexes + for_shards + bytes;
 }

@@ -252,7 +252,7 @@ static struct segment *insert_index(struct copy *copy, enum space space, struct 
 	copy_remove(copy, space, first_id, end_id);
 	blocks_cut(copy, space, first_id);
 	blocks_cut(copy, space, end_id);
-	position = log_index_insert(log, &qs->memory, index, qs->now_ns, qs->wall_offset_ns);
+	position = log_index_insert(log, copy_memory(copy), index, qs->now_ns, qs->wall_offset_ns);
 	block_attach(copy, space, log->segments[position], file, offset);
 	return log->segments[position];
 }

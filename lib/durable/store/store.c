@@ -15,8 +15,9 @@ void store_init(struct store *store, struct rp_queues *qs, const struct rp_durab
 	const struct rp_durable_ops *ops, void *ctx)
 {
 	*store = (struct store){.qs = qs, .config = *config, .ops = ops, .ctx = ctx};
-	store->io_memory.budget = &store->io_budget;
-	store->cache.pager.bodies.budget = &store->io_budget;
+	store->io_allocator.budget = &store->io_budget;
+	store->io_memory.allocator = &store->io_allocator;
+	store->cache.pager.bodies.allocator = &store->io_allocator;
 	store->disk.free_bytes = UINT64_MAX;
 	store->disk.busy_ns = RP_NEVER;
 	rp_list_init(&store->copies);
@@ -40,7 +41,7 @@ void store_fini(struct store *store)
 	vector_free(&store->io_memory, &store->disk.batch);
 	rp_hmap_free(&store->copies_by_uid);
 	RP_ASSERT(store->io_memory.used_bytes == 0);
-	memory_fini(&store->io_memory);
+	allocator_fini(&store->io_allocator);
 }
 
 uint64_t store_flush(struct store *store)

@@ -48,6 +48,7 @@ struct store {
 	bool is_recovering, is_reading_index;
 	/** The memory for I/O has its own limits, and must not use up the message memory. */
 	struct memory io_memory;
+	struct allocator io_allocator; /**< Has the blocks of `io_memory` and of the cache. */
 	struct rp_queue_budget io_budget;
 	struct rp_durable_stats stats; /**< The counters. The replication adds to them too. */
 };

@@ -33,8 +33,11 @@ void directory_init(struct rp_queues *qs)
 	rp_slab_init(&qs->slab);
 	rp_wheel_init(&qs->wheel, qs->now_ns);
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
-	qs->memory.budget = qs->config.budget;
-	qs->memory.pool = qs->config.buffers;
+	qs->allocator.budget = qs->config.budget;
+	qs->allocator.pool = qs->config.buffers;
+	qs->allocator.shards = qs->config.shards;
+	qs->memory.allocator = &qs->allocator;
+	tenants_init(&qs->tenants, &qs->memory, &qs->config.hash_key);
 	qs->catalog = &empty_catalog;
 	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
@@ -62,8 +65,9 @@ void directory_fini(struct rp_queues *qs)
 		free(qs->peers[i].resets);
 	free(qs->traces);
 	rp_slab_destroy(&qs->slab);
-	RP_ASSERT(qs->memory.used_bytes == 0);
-	memory_fini(&qs->memory);
+	tenants_fini(&qs->tenants);
+	RP_ASSERT(qs->allocator.used_bytes == 0);
+	allocator_fini(&qs->allocator);
 }
 
 static const struct rp_queue_policy no_policy;
@@ -98,7 +102,7 @@ static void resolve_policy(struct rp_queues *qs, const struct queue *q)
 
 	rp_settings_resolve(qs->catalog, queue_name(q), &settings);
 	if (settings.is_defined && !r->merged)
-		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
+		r->merged = memory_alloc(&r->memory, sizeof(*r->merged));
 	if (r->merged) {
 		*r->merged = settings.policy;
 		r->policy = r->merged;
@@ -252,20 +256,72 @@ struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t
 	return q;
 }
 
-RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
+/* Moves a queue's accounts to a tenant that has counted the queue, or to none. */
+static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *tenant)
+{
+	memory_set_sum(&r->memory, tenant_sum(tenant));
+	memory_set_sum(&r->client_memory, tenant_client_sum(tenant));
+	tenant_close(&qs->tenants, r->tenant);
+	r->tenant = tenant;
+	if (tenant)
+		tenant_report(&qs->tenants, tenant);
+}
+
+void queue_renew_quota(struct rp_queues *qs, struct queue *q)
+{
+	if (!q->is_inbox)
+		set_tenant(
+			qs, q->roles, tenant_open_quota(&qs->tenants, quota_of(qs, queue_name(q))));
+}
+
+void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user)
+{
+	RP_ASSERT(q->is_inbox);
+	set_tenant(qs, q->roles, tenant_open_user(&qs->tenants, user));
+}
+
+/* Gives a queue empty roles, which pay for themselves. */
+static void roles_new(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = memory_alloc(&qs->memory, sizeof(*r));
+
+	q->roles = r;
+	*r = (struct roles){.queue = q,
+		.memory.allocator = &qs->allocator,
+		.client_memory.allocator = &qs->allocator};
+	memory_move(&qs->memory, &r->memory, sizeof(*r));
+	rp_list_init(&r->work);
+	rp_list_init(&r->subscriptions);
+	rp_list_init(&r->transfers);
+	rp_list_init(&r->deferred);
+	queue_timer_init(&r->timer, TIMER_QUEUE);
+	if (q->is_inbox)
+		queue_set_user(qs, q, rp_span_of(""));
+	else
+		queue_renew_quota(qs, q);
+}
+
+/* Frees the roles of a queue, whose accounts have nothing but the parts that are freed here. */
+static void roles_free(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
-	if (!r) {
-		r = memory_alloc(&qs->memory, sizeof(*r));
-		q->roles = r;
-		*r = (struct roles){.queue = q};
-		rp_list_init(&r->work);
-		rp_list_init(&r->subscriptions);
-		rp_list_init(&r->transfers);
-		rp_list_init(&r->deferred);
-		queue_timer_init(&r->timer, TIMER_QUEUE);
-	}
+	memory_free(&r->memory, r->merged, sizeof(*r->merged));
+	job_stats_free(&r->memory, r->jobs);
+	memory_move(&r->memory, &qs->memory, sizeof(*r));
+	RP_ASSERT(queue_memory_bytes(q) == 0);
+	set_tenant(qs, r, /* tenant= */ NULL);
+	memory_free(&qs->memory, r, sizeof(*r));
+	q->roles = NULL;
+}
+
+RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r;
+
+	if (!q->roles)
+		roles_new(qs, q);
+	r = q->roles;
 	if (r->idle)
 		qs->idle_count--;
 	r->idle = false;
@@ -300,17 +356,10 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
 	/* Refund what the queue's messages were last charged to their quota. */
-	if (r->charged_memory_bytes) {
-		const struct rp_quota *quota = quota_of(qs, queue_name(q));
-
-		rp_quota_add(quota, RP_QUOTA_memory_bytes, -r->charged_memory_bytes);
-		rp_quota_add(quota, RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
-	}
-	if (r->merged)
-		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
-	job_stats_free(&qs->memory, r->jobs);
-	memory_free(&qs->memory, r, sizeof(*r));
-	q->roles = NULL;
+	if (r->charged_disk_bytes)
+		rp_quota_add(
+			quota_of(qs, queue_name(q)), RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
+	roles_free(qs, q);
 	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
 	 * does. */
 	leave_list(qs, q);
@@ -395,14 +444,14 @@ void directory_trim(struct rp_queues *qs, bool removed)
 {
 	bool has_more_to_trim;
 
-	qs->untrimmed_bytes = RP_MAX(qs->untrimmed_bytes, qs->memory.used_bytes);
-	if (removed || qs->untrimmed_bytes - qs->memory.used_bytes >= TRIM_BYTES) {
+	qs->untrimmed_bytes = RP_MAX(qs->untrimmed_bytes, qs->allocator.used_bytes);
+	if (removed || qs->untrimmed_bytes - qs->allocator.used_bytes >= TRIM_BYTES) {
 		shrink_names(qs);
 		shrink_indexes(qs);
-		memory_trim_start(&qs->memory);
-		qs->untrimmed_bytes = qs->memory.used_bytes;
+		allocator_trim_start(&qs->allocator);
+		qs->untrimmed_bytes = qs->allocator.used_bytes;
 	}
-	has_more_to_trim = memory_trim_step(&qs->memory);
+	has_more_to_trim = allocator_trim_step(&qs->allocator);
 	if (!has_more_to_trim)
 		return;
 	rp_freed_sort(qs->now_ns / RP_NS_PER_MS);

@@ -23,8 +23,9 @@
 #include <base/util/rand.h>
 #include <base/util/slab.h>
 #include <base/util/wheel.h>
+#include <queue/base/admission.h>
 #include <queue/base/frame.h>
-#include <queue/base/memory.h>
+#include <queue/base/tenant.h>
 #include <queue/base/tree.h>
 
 /** The path from a shard to itself is congested when this many bytes wait. */
@@ -101,6 +102,9 @@ struct roles {
 	bool scheduled;		 /**< The queue is on rp_queues.work, and was not just blocked. */
 	bool woken;		 /**< A role other than the publisher may need the next step. */
 	bool recheck; /**< The subscriptions must check whether their attaches are still valid. */
+	/** The queue's two accounts; see memory.h. The first also pays for this struct. */
+	struct memory memory, client_memory;
+	struct tenant *tenant; /**< NULL if the queue is a tenant by itself. */
 	struct timer timer;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
@@ -117,7 +121,7 @@ struct roles {
 	const struct rp_queue_policy *policy;
 	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
 	uint32_t policy_version;
-	int64_t charged_memory_bytes, charged_disk_bytes; /**< See quota.h. */
+	int64_t charged_disk_bytes; /**< See quota.h. */
 
 	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
 	bool awaits_record;
@@ -172,7 +176,8 @@ struct rp_queues {
 	struct rp_rand rand;
 	uint64_t incarnation; /**< A random number that identifies this run of the shard. */
 	uint64_t last_serial; /**< The source of session, attach, transfer and call ids. */
-	struct memory memory;
+	struct allocator allocator;
+	struct memory memory; /**< The account of the shard's own tables and scratch space. */
 	enum rp_queues_mode mode;
 	bool online;			   /**< This node may claim queues. */
 	bool zones;			   /**< The zone policy may keep queues from peers. */
@@ -182,6 +187,7 @@ struct rp_queues {
 	struct rp_durable *durable;
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
+	struct tenants tenants;
 	struct rp_hmap by_name;
 	struct vector by_index;	       /**< An array of struct queue *. An unused index has NULL. */
 	struct vector free_indexes;    /**< A stack with the unused indexes, as uint32_t. */
@@ -249,10 +255,8 @@ struct rp_queues {
 	uint64_t group_index_bytes;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
-	struct trace *traces; /**< NULL until the first trace starts. */
-	uint64_t last_trace;  /**< The source of the traces' serial numbers. */
-	/** The change of this shard's part of budget->name_bytes that is not reported yet. */
-	int64_t name_bytes_delta;
+	struct trace *traces;	  /**< NULL until the first trace starts. */
+	uint64_t last_trace;	  /**< The source of the traces' serial numbers. */
 	uint64_t untrimmed_bytes; /**< The most memory that a sweep has seen since the last trim. */
 
 	struct timer sweep;
@@ -409,6 +413,18 @@ void directory_trim(struct rp_queues *qs, bool removed);
 /** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);
 
+/** Moves the accounts of a queue with roles to the quota that covers the queue now. */
+void queue_renew_quota(struct rp_queues *qs, struct queue *q);
+
+/** Moves the accounts of an inbox with roles to the user of its requester. */
+void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user);
+
+/** Returns the memory of a queue with roles on this node, including that of its clients. */
+static inline uint64_t queue_memory_bytes(const struct queue *q)
+{
+	return q->roles->memory.used_bytes + q->roles->client_memory.used_bytes;
+}
+
 /** Makes sure that a queue has roles, and schedules a step for the publisher. */
 static inline void queue_schedule(struct rp_queues *qs, struct queue *q)
 {
@@ -466,11 +482,12 @@ static inline void sweep_soon(struct rp_queues *qs)
  */
 static inline bool chunks_are_urgent(const struct rp_queues *qs)
 {
-	uint64_t limit_bytes = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t limit_bytes =
+		__atomic_load_n(&qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
 
 	if (qs->finished_count > FINISHED_MAX / 4)
 		return true;
-	return !memory_fits(&qs->memory, limit_bytes / 4, /* use_reserve= */ true);
+	return memory_free_bytes(&qs->memory) < limit_bytes / 4;
 }
 
 /** Returns the peer with this id, or NULL. */

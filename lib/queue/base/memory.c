@@ -19,8 +19,6 @@
 #define FREE_RESIDENT_BYTES (16u << 20)
 /* A shard updates the shared budget only when its usage has changed by this much. */
 #define REPORT_BYTES 65536
-/* The reserve is this fraction of the budget. */
-#define RESERVE_FRACTION 8
 
 /* Returns the class of a small block: 0 for up to 64 bytes, 1 for up to 128 bytes, and so on. */
 static unsigned small_class(size_t bytes)
@@ -39,31 +37,73 @@ size_t memory_block_bytes(size_t bytes)
 }
 
 /* Returns the cache for the blocks of a requested size, or NULL if those are not cached. */
-static struct memory_cache *cache_for(struct memory *m, size_t bytes)
+static struct memory_cache *cache_for(struct allocator *a, size_t bytes)
 {
 	if (__builtin_expect(bytes <= SMALL_BYTES_MAX, 1))
-		return &m->cache[small_class(bytes)];
+		return &a->cache[small_class(bytes)];
 	if (bytes == MEMORY_SEGMENT_BYTES)
-		return &m->cache[MEMORY_CLASSES - 1];
+		return &a->cache[MEMORY_CLASSES - 1];
 	return NULL;
 }
 
 /* Brings this shard's share of the node's budget up to date. */
-static RP_COLD void report(struct memory *m)
+static RP_COLD void report(struct allocator *a)
 {
 	__atomic_fetch_add(
-		&m->budget->used_bytes, m->used_bytes - m->reported_bytes, __ATOMIC_RELAXED);
-	m->reported_bytes = m->used_bytes;
+		&a->budget->used_bytes, a->used_bytes - a->reported_bytes, __ATOMIC_RELAXED);
+	a->reported_bytes = a->used_bytes;
+}
+
+RP_COLD void memory_sum_report(const struct allocator *a, struct memory_sum *sum)
+{
+	int64_t delta = (int64_t)(sum->used_bytes - sum->reported_bytes);
+
+	if (delta == 0)
+		return;
+	sum->reported_bytes = sum->used_bytes;
+	rp_quota_add(sum->quota, RP_QUOTA_memory_bytes, delta);
+	if (sum->kind == MEMORY_SUM_CLIENTS)
+		__atomic_fetch_add(&sum->quota->usage->client_bytes, delta, __ATOMIC_RELAXED);
+	else if (sum->kind == MEMORY_SUM_USER)
+		__atomic_fetch_add(&a->budget->user_bytes, delta, __ATOMIC_RELAXED);
+}
+
+/* Returns true if a total differs from what it has reported by more than `lag_bytes`. */
+static bool is_lagging(uint64_t used_bytes, uint64_t reported_bytes, int64_t lag_bytes)
+{
+	int64_t unreported = (int64_t)(used_bytes - reported_bytes);
+
+	return unreported > lag_bytes || unreported < -lag_bytes;
+}
+
+/* Adds `delta` bytes to the sum of an account, if the account has a sum. */
+static void charge_sum(const struct memory *m, int64_t delta)
+{
+	struct memory_sum *sum = m->sum;
+
+	if (!sum)
+		return;
+	sum->used_bytes += (uint64_t)delta;
+	if (is_lagging(sum->used_bytes, sum->reported_bytes, MEMORY_SUM_LAG_BYTES))
+		memory_sum_report(m->allocator, sum);
 }
 
 void memory_charge(struct memory *m, int64_t delta)
 {
-	int64_t unreported;
+	struct allocator *a = m->allocator;
 
 	m->used_bytes += (uint64_t)delta;
-	unreported = (int64_t)(m->used_bytes - m->reported_bytes);
-	if (unreported > REPORT_BYTES || unreported < -REPORT_BYTES)
-		report(m);
+	a->used_bytes += (uint64_t)delta;
+	if (is_lagging(a->used_bytes, a->reported_bytes, REPORT_BYTES))
+		report(a);
+	charge_sum(m, delta);
+}
+
+void memory_set_sum(struct memory *m, struct memory_sum *sum)
+{
+	charge_sum(m, -(int64_t)m->used_bytes);
+	m->sum = sum;
+	charge_sum(m, (int64_t)m->used_bytes);
 }
 
 void memory_move(struct memory *from, struct memory *to, size_t bytes)
@@ -75,7 +115,7 @@ void memory_move(struct memory *from, struct memory *to, size_t bytes)
 
 void *memory_alloc(struct memory *m, size_t bytes)
 {
-	struct memory_cache *cache = cache_for(m, bytes);
+	struct memory_cache *cache = cache_for(m->allocator, bytes);
 	void *block = cache ? cache->head : NULL;
 
 	bytes = memory_block_bytes(bytes);
@@ -93,12 +133,12 @@ void *memory_alloc(struct memory *m, size_t bytes)
  * Frees a block that is not cached. malloc() would return a drained backlog to the kernel in one
  * call, which takes many milliseconds. A falling usage therefore releases the pages block by block.
  */
-static RP_NOINLINE void release(struct memory *m, void *block, size_t bytes)
+static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
 {
-	m->resident_bytes = RP_MAX(m->resident_bytes, m->used_bytes + bytes);
-	if (bytes >= RELEASE_BYTES_MIN && m->resident_bytes - m->used_bytes > FREE_RESIDENT_BYTES) {
+	a->resident_bytes = RP_MAX(a->resident_bytes, a->used_bytes + bytes);
+	if (bytes >= RELEASE_BYTES_MIN && a->resident_bytes - a->used_bytes > FREE_RESIDENT_BYTES) {
 		rp_pages_release(block, bytes);
-		m->resident_bytes = m->used_bytes + FREE_RESIDENT_BYTES;
+		a->resident_bytes = a->used_bytes + FREE_RESIDENT_BYTES;
 	}
 	free(block);
 }
@@ -109,7 +149,7 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 
 	if (!block)
 		return;
-	cache = cache_for(m, bytes);
+	cache = cache_for(m->allocator, bytes);
 	bytes = memory_block_bytes(bytes);
 	memory_charge(m, -(int64_t)bytes);
 #ifdef __SANITIZE_ADDRESS__
@@ -117,7 +157,7 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 	cache = NULL;
 #endif
 	if (__builtin_expect(!cache || cache->bytes >= CACHE_BYTES_MAX, 0)) {
-		release(m, block, bytes);
+		release(m->allocator, block, bytes);
 		return;
 	}
 	*(void **)block = cache->head;
@@ -127,7 +167,7 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 
 struct rp_buffer *memory_share(struct memory *m, struct rp_span *bytes)
 {
-	struct rp_buffer *b = rp_buffer_share(m->pool, m->input, bytes);
+	struct rp_buffer *b = rp_buffer_share(m->allocator->pool, m->allocator->input, bytes);
 
 	memory_charge(m, b->size);
 	return b;
@@ -145,44 +185,26 @@ void memory_unshare(struct memory *m, struct rp_buffer *b)
 	rp_buffer_put(b);
 }
 
-bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
-{
-	uint64_t limit = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
-	/* The node's total lags behind, so this shard's unreported change is added. */
-	uint64_t used = __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) + m->used_bytes -
-			m->reported_bytes;
-
-	if (!use_reserve)
-		limit -= limit / RESERVE_FRACTION;
-	return bytes <= limit && used <= limit - bytes;
-}
-
-bool memory_is_overdrawn(const struct memory *m)
-{
-	return __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) / 2 >
-	       __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
-}
-
-void memory_trim_start(struct memory *m)
+void allocator_trim_start(struct allocator *a)
 {
 	/* With this limit, a trim ends even if traffic keeps refilling the caches. */
-	m->trim_bytes = 0;
+	a->trim_bytes = 0;
 	for (unsigned i = 0; i < MEMORY_CLASSES; i++)
-		m->trim_bytes += m->cache[i].bytes;
+		a->trim_bytes += a->cache[i].bytes;
 }
 
 /* Frees the first block of a cache, whose blocks have `bytes` bytes. */
-static void trim_block(struct memory *m, struct memory_cache *cache, uint32_t bytes)
+static void trim_block(struct allocator *a, struct memory_cache *cache, uint32_t bytes)
 {
 	void *block = cache->head;
 
 	cache->head = *(void **)block;
 	cache->bytes -= bytes;
-	m->trim_bytes -= RP_MIN(m->trim_bytes, bytes);
+	a->trim_bytes -= RP_MIN(a->trim_bytes, bytes);
 	free(block);
 }
 
-bool memory_trim_step(struct memory *m)
+bool allocator_trim_step(struct allocator *a)
 {
 	unsigned blocks = 0;
 
@@ -190,23 +212,23 @@ bool memory_trim_step(struct memory *m)
 		bool has_segments = i == MEMORY_CLASSES - 1;
 		uint32_t bytes = has_segments ? MEMORY_SEGMENT_BYTES : SMALL_BYTES_MIN << i;
 
-		for (; m->cache[i].head && m->trim_bytes > 0; blocks++) {
+		for (; a->cache[i].head && a->trim_bytes > 0; blocks++) {
 			if (blocks == TRIM_STEP_BLOCKS)
 				return true;
-			trim_block(m, &m->cache[i], bytes);
+			trim_block(a, &a->cache[i], bytes);
 		}
 	}
-	m->trim_bytes = 0;
+	a->trim_bytes = 0;
 	return false;
 }
 
-void memory_fini(struct memory *m)
+void allocator_fini(struct allocator *a)
 {
-	memory_trim_start(m);
-	while (m->trim_bytes > 0)
-		memory_trim_step(m);
-	m->used_bytes = 0;
-	report(m);
+	allocator_trim_start(a);
+	while (a->trim_bytes > 0)
+		allocator_trim_step(a);
+	a->used_bytes = 0;
+	report(a);
 }
 
 RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t capacity)

@@ -2,13 +2,30 @@
 #pragma once
 
 /*
- * The engine's allocator, which counts every block against the node's message budget.
+ * The engine's allocator, in which every block has an owner.
  *
- * An allocation never fails for lack of budget. The engine instead asks memory_fits() at the few
- * places where new work is admitted. Freed blocks of the common sizes are cached, so a steady flow
- * of messages does not reach malloc(). Only the shard's thread may use an allocator.
+ * Each allocation, charge and shared buffer names an *account* (struct memory), and is later freed
+ * with the same account:
+ *
+ * - roles.memory pays for a queue's messages and jobs, and for all that orders or describes them.
+ * - roles.client_memory pays for the queue's clients: consumers, subscriptions, commands that wait,
+ *   and deliveries and response chunks that are not confirmed.
+ * - rp_queues.memory pays for the tables and the scratch space of the shard itself.
+ *
+ * The accounts of one quota or user add up in a *sum* (see tenant.h), and all accounts add up in
+ * the shard's allocator. Both report to counters of the whole node, in batches.
+ *
+ * Invariants, which check/memory.c verifies:
+ * - An account equals the memory that is reachable from its owner.
+ * - A sum equals its accounts, and the allocator's total equals all accounts.
+ * - A sum has at most MEMORY_SUM_LAG_BYTES that it has not reported.
+ *
+ * An allocation never fails for lack of budget. The engine instead asks admission.h wherever a
+ * client makes memory grow. Freed blocks of the common sizes are cached, so a steady flow of
+ * messages does not reach malloc(). Only the shard's thread may use an allocator.
  */
 
+#include <catalog/quota.h>
 #include <queue/queue.h>
 
 /** The size of a full-grown log segment. */
@@ -16,13 +33,17 @@
 /** Blocks of 64 bytes to 4 KiB are rounded up to a power of two. Segments are the last class. */
 #define MEMORY_CLASSES 8
 
-/** `used_bytes` equals the memory of the objects that the shard can reach; see check/check.h. */
-struct memory {
+/** A sum updates the node's counters when it has changed by more than this. */
+#define MEMORY_SUM_LAG_BYTES 16384
+
+/** The blocks of one shard. An allocator is ready when `budget` is set and the rest is zero. */
+struct allocator {
 	struct rp_queue_budget *budget;
 	struct rp_buffer_pool *pool; /**< Supplies the buffers of large messages. May be NULL. */
 	/** The buffer in which the present command or frame lies, or NULL. */
 	struct rp_buffer *input;
-	uint64_t used_bytes;	 /**< The size of this shard's live blocks. */
+	uint32_t shards;     /**< The allocators that share the budget. Needed only with users. */
+	uint64_t used_bytes; /**< The size of this shard's live blocks. */
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
 	/** An estimate of the live and the freed memory whose pages are resident. */
 	uint64_t resident_bytes;
@@ -31,6 +52,27 @@ struct memory {
 		void *head; /**< The first word of a free block points to the next free block. */
 		uint32_t bytes;
 	} cache[MEMORY_CLASSES];
+};
+
+enum memory_sum_kind {
+	MEMORY_SUM_QUOTA,   /**< Reports to the quota's `memory_bytes`. */
+	MEMORY_SUM_CLIENTS, /**< Reports to that counter, and to rp_quota_usage.client_bytes. */
+	MEMORY_SUM_USER,    /**< Reports to rp_queue_budget.user_bytes. */
+};
+
+/** The total of several accounts of one shard. */
+struct memory_sum {
+	uint64_t used_bytes;
+	uint64_t reported_bytes; /**< The part of `used_bytes` that the node's counters have. */
+	const struct rp_quota *quota; /**< NULL for a user. */
+	enum memory_sum_kind kind;
+};
+
+/** The account of one owner. An account is ready when `allocator` is set and the rest is zero. */
+struct memory {
+	struct allocator *allocator;
+	struct memory_sum *sum; /**< NULL if the owner is a tenant by itself. */
+	uint64_t used_bytes;
 };
 
 /** Returns an uninitialised block of `bytes` bytes. Aborts if the process is out of memory. */
@@ -42,15 +84,21 @@ size_t memory_block_bytes(size_t bytes);
 /** Frees a block. `bytes` must be the size that was requested, and `block` may be NULL. */
 void memory_free(struct memory *m, void *block, size_t bytes);
 
-/** Makes the allocator `to` the owner of a block for which `bytes` were requested from `from`. */
+/** Makes the account `to` pay for a block for which `bytes` were requested with `from`. */
 void memory_move(struct memory *from, struct memory *to, size_t bytes);
 
-/** Adds `delta` bytes to the shard's usage without allocating, to reserve or release memory. */
+/** Adds `delta` bytes to an account without allocating, to reserve or release memory. */
 void memory_charge(struct memory *m, int64_t delta);
+
+/** Moves an account with all its memory to another sum, which may be NULL. */
+void memory_set_sum(struct memory *m, struct memory_sum *sum);
+
+/** Brings the node's counters up to date with a sum of the allocator `a`. */
+void memory_sum_report(const struct allocator *a, struct memory_sum *sum);
 
 /**
  * Keeps large bytes in a buffer, which counts against the budget until memory_unshare(). Bytes
- * that lie in memory.input are not copied.
+ * that lie in allocator.input are not copied.
  *
  * @param bytes Updated to the position of the bytes in the returned buffer.
  */
@@ -62,28 +110,14 @@ struct rp_buffer *memory_hold(struct memory *m, struct rp_buffer *b);
 /** Drops a reference from memory_share() or memory_hold(). */
 void memory_unshare(struct memory *m, struct rp_buffer *b);
 
-/**
- * Returns true if the node can store `bytes` more bytes.
- *
- * @param use_reserve Allows the last eighth of the budget, which is kept for work that drains the
- *   node and for small queues.
- */
-bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve);
-
-/**
- * Returns true if the node uses more than twice its limit. Memory that a peer causes without an
- * admission check must then be given up.
- */
-bool memory_is_overdrawn(const struct memory *m);
-
 /** Begins to free the cached blocks, which would keep scattered pages of the heap resident. */
-void memory_trim_start(struct memory *m);
+void allocator_trim_start(struct allocator *a);
 
 /** Frees a bounded number of blocks for a trim. Returns true if the trim needs another step. */
-bool memory_trim_step(struct memory *m);
+bool allocator_trim_step(struct allocator *a);
 
 /** Frees the cached blocks and returns the shard's share of the budget. */
-void memory_fini(struct memory *m);
+void allocator_fini(struct allocator *a);
 
 /** Starts to load `bytes` bytes into the CPU's cache. `start` need not be a valid address. */
 static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
@@ -97,8 +131,8 @@ static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
 }
 
 /**
- * An array that grows on demand. Unlike struct rp_bytebuf, it takes its blocks from a struct
- * memory, which caches them and counts them against the budget. A zeroed struct is an empty vector.
+ * An array that grows on demand. Unlike struct rp_bytebuf, it takes its blocks from an
+ * allocator, and an account pays for them. A zeroed struct is an empty vector.
  */
 struct vector {
 	uint8_t *data;

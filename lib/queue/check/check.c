@@ -39,9 +39,6 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, listed, check_list(c, &qs->awaited.all, "awaited"),
 		found->awaited_subscriptions);
 	CHECK_EQUAL(c, listed, qs->awaited.count, found->awaited_subscriptions);
-
-	CHECK_EQUAL(c, "the accounted memory equals the memory of the reachable objects",
-		qs->memory.used_bytes, c->memory_bytes);
 }
 
 /*
@@ -58,23 +55,27 @@ static void check_shard(struct check *c, check_layer_fn *layer)
 		if (!q || !q->roles)
 			continue;
 		c->queue = q;
-		check_roles(c, q->roles);
+		check_charge_to(c, &q->roles->client_memory);
 		check_relay(c, q->roles);
+		check_charge_to(c, &q->roles->memory);
+		check_roles(c, q->roles);
 		check_dispatch(c, q->roles);
 		check_transfers(c, q->roles);
 	}
 	c->queue = NULL;
+	check_charge_to(c, &c->qs->memory);
 	if (layer)
 		layer(c);
 	c->queue = NULL;
 	check_removals(c);
 	check_calls(c);
 	check_totals(c);
+	check_accounts(c);
 }
 
 const char *rp_queues_check(struct check *c, const struct rp_queues *qs, check_layer_fn *layer)
 {
-	*c = (struct check){.qs = qs};
+	*c = (struct check){.qs = qs, .account = &qs->memory};
 	if (setjmp(c->on_violation) == 0)
 		check_shard(c, layer);
 	free(c->tallies);

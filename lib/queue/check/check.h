@@ -28,10 +28,11 @@ struct check_totals {
 /** One run of the checker. The sums are those of the objects that the run has visited so far. */
 struct check {
 	const struct rp_queues *qs;
-	const struct queue *queue; /**< The queue that a report names, or NULL for the shard. */
-	uint64_t memory_bytes;	   /**< Must come to rp_queues.memory.used_bytes. */
-	uint64_t body_bytes;	   /**< The segments that count against log_pager.bodies. */
-	uint64_t index_bytes;	   /**< What the engine has added to log_pager.index_bytes. */
+	const struct queue *queue;    /**< The queue that a report names, or NULL for the shard. */
+	const struct memory *account; /**< Pays for the objects that are being visited. */
+	uint64_t memory_bytes;	      /**< The memory that was found since check_charge_to(). */
+	uint64_t body_bytes;	      /**< The segments that count against log_pager.bodies. */
+	uint64_t index_bytes;	      /**< What the engine has added to log_pager.index_bytes. */
 	struct check_totals found;
 	uint64_t conditions;   /**< The number of checked conditions, as a measure of the cost. */
 	struct tally *tallies; /**< A hash table of the visited objects; see check_priv.h. */
@@ -42,7 +43,8 @@ struct check {
 
 /**
  * Checks a higher layer that keeps objects in the engine's allocator, and adds those objects to
- * `c->memory_bytes`. The function runs after the engine has visited all its own objects. Those
+ * `c->memory_bytes`. The shard's own account pays for them, unless the layer calls
+ * check_charge_to(). The function runs after the engine has visited all its own objects. Those
  * include roles.state with its log and its deduplication window, but not segment.block. The layer
  * calls check_state() for a state that is not in roles.state yet.
  */
@@ -98,6 +100,13 @@ bool check_is_in_map(const struct rp_hmap *map, const struct rp_hmap_node *node)
 
 /** Returns the memory that a vector counts against its allocator. */
 uint64_t check_vector_bytes(const struct vector *v);
+
+/**
+ * Names the account that pays for what is added to `c->memory_bytes` from now on.
+ *
+ * @return The previous account, which the caller restores afterwards.
+ */
+const struct memory *check_charge_to(struct check *c, const struct memory *account);
 
 /** Adds a block from the shard's memory_alloc() to `c->memory_bytes`. `block` may be NULL. */
 void check_add_block(struct check *c, const void *block, size_t requested_bytes);

@@ -26,6 +26,9 @@ enum tally_kind {
 	TALLY_MESSAGE_GROUP,
 	TALLY_GROUP_DEPTH,
 	TALLY_ACCOUNT,
+	TALLY_MEMORY,
+	TALLY_MEMORY_SUM,
+	TALLY_TENANT,
 	TALLY_LISTED_DESC, /**< A descriptor whose id is in the heap of the message's ready list. */
 	TALLY_DELAYED_DESC, /**< A descriptor whose id is in backlog.delays. */
 };
@@ -39,6 +42,7 @@ struct tally {
 				or the references to a filter. */
 	uint32_t unacked;    /**< The unacked messages of a group. */
 	uint32_t returned;   /**< The messages of a group that wait for a redelivery. */
+	uint64_t bytes;	     /**< The memory of an account or a sum. */
 };
 
 /** Iterates `item` over a list of structs that are linked through `member`, after check_list(). */
@@ -108,3 +112,6 @@ void check_calls(struct check *c);
 
 /** Checks a queue's transfers and its follower, with their states. */
 void check_transfers(struct check *c, const struct roles *r);
+
+/** Checks all accounts and tenants, after everything else has added its memory. */
+void check_accounts(struct check *c);

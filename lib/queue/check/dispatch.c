@@ -87,6 +87,8 @@ static void check_state_calls(struct check *c, const struct state *s)
  */
 void check_dismantled_state(struct check *c, const struct state *s)
 {
+	const struct memory *previous = check_charge_to(c, s->memory);
+
 	CHECK(c, s->qs == c->qs && s->queue == c->queue, "a state belongs to its queue");
 	check_add_block(c, s, sizeof(*s));
 	check_add_block(c, s->clearing, sizeof(*s->clearing));
@@ -96,7 +98,9 @@ void check_dismantled_state(struct check *c, const struct state *s)
 	schedule_inventory(c, s);
 	check_replies(c, s);
 	check_state_calls(c, s);
+	check_charge_to(c, s->client_memory);
 	check_sessions(c, s);
+	check_charge_to(c, previous);
 }
 
 void check_state(struct check *c, const struct state *s, uint64_t restored_id)
@@ -107,6 +111,8 @@ void check_state(struct check *c, const struct state *s, uint64_t restored_id)
 
 void check_dispatch(struct check *c, const struct roles *r)
 {
+	const struct memory *previous = check_charge_to(c, &r->client_memory);
+
 	/* The deferred commands wait behind a long command that was interrupted. */
 	foreach_checked (d, c, &r->deferred, struct deferred, link) {
 		check_add_block(c, d, sizeof(*d) + (d->buffer ? 0 : d->rest.length));
@@ -114,6 +120,7 @@ void check_dispatch(struct check *c, const struct roles *r)
 		if (d->buffer && d->node != c->qs->config.node)
 			c->memory_bytes += d->buffer->size;
 	}
+	check_charge_to(c, previous);
 	if (!r->state)
 		return;
 	CHECK(c, state_is_served(r->state),
@@ -135,6 +142,7 @@ static void add_call(struct rp_hmap_node *n, void *ctx)
 	const struct call *call = RP_CONTAINER_OF(n, struct call, by_token);
 	struct call_walk *walk = ctx;
 
+	check_charge_to(walk->check, call->owner ? call->owner->memory : &walk->check->qs->memory);
 	check_add_block(walk->check, call,
 		sizeof(*call) + call->request.body_bytes + call->request.name.length);
 	if (call->owner)

@@ -63,17 +63,20 @@ static void check_segment(
 
 void check_log(struct check *c, const struct log *log)
 {
-	uint64_t live = 0, bytes = 0, last_id = 0;
+	uint64_t live = 0, bytes = 0, last_id = 0, other_bytes;
 
 	CHECK(c, log->front + log->count <= log->capacity, "the segments fit their array");
 	CHECK(c, log->hint == 0 || log->hint < log->count, "the hint of a log is a segment");
 	check_add_block(c, log->segments, log->capacity * LOG_PLACE_BYTES);
+	other_bytes = c->memory_bytes;
 	for (uint32_t i = 0; i < log->count; i++) {
 		check_segment(c, log, i, &last_id);
 		add_segment_memory(c, log, log->segments[i]);
 		live += log->segments[i]->live;
 		bytes += log->segments[i]->live_bytes;
 	}
+	CHECK_EQUAL(c, "a log counts the memory of its segments", log->memory_bytes,
+		c->memory_bytes - other_bytes);
 	/* log_discard() resets the totals first, and may need several calls for the segments. */
 	if (log->live == 0 && log->bytes == 0)
 		return;

@@ -356,7 +356,9 @@ static void add_group_depths(struct check *c, const struct group_depths *depths)
 void schedule_inventory(struct check *c, const struct state *s)
 {
 	add_backlog(c, &s->backlog);
+	check_charge_to(c, s->client_memory);
 	add_consumers(c, s);
+	check_charge_to(c, s->memory);
 	add_pools(c, s);
 	add_lists(c, s);
 	add_groups(c, s);

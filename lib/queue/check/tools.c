@@ -151,6 +151,7 @@ static const char *const tally_names[] = {
 	[TALLY_LIST] = "ready list",
 	[TALLY_CONSUMER_GROUP] = "consumer group",
 	[TALLY_MESSAGE_GROUP] = "message group",
+	[TALLY_TENANT] = "tenant",
 	[TALLY_LISTED_DESC] = "listed message",
 	[TALLY_DELAYED_DESC] = "delayed message",
 };

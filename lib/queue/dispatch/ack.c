@@ -480,7 +480,7 @@ static bool retry_fits(const struct state *s)
 	const uint32_t *entries = s->backlog.entries;
 
 	return entries[ENTRY_READY] + entries[ENTRY_DELAYED] < FEW_RETRIES ||
-	       memory_fits(&s->qs->memory, sizeof(struct entry), /* use_reserve= */ false);
+	       memory_fits(s->memory, sizeof(struct entry), MEMORY_NEW_WORK);
 }
 
 /*

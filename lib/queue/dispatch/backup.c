@@ -260,9 +260,8 @@ static enum rp_qstatus admit_page(struct state *s, struct rp_span page)
 	/* The queue has held these messages before, so only the node's memory is a limit. */
 	if (s->backlog.log.pager)
 		needed_bytes = (uint64_t)count * sizeof(struct log_desc);
-	return memory_fits(&s->qs->memory, needed_bytes, /* use_reserve= */ true)
-		       ? RP_Q_OK
-		       : RP_Q_QUEUE_BUFFERS;
+	return memory_fits_node(s->memory, needed_bytes, MEMORY_PROGRESS) ? RP_Q_OK
+									  : RP_Q_QUEUE_BUFFERS;
 }
 
 /*

@@ -32,7 +32,7 @@ static bool call_is_counted(const struct call *call)
 /* Opens a call with space for the request's body and name, and gives the call its token. */
 static struct call *call_new(struct state *s, struct rp_queue_request request)
 {
-	struct call *call = memory_alloc(&s->qs->memory, call_bytes(&request));
+	struct call *call = memory_alloc(s->memory, call_bytes(&request));
 	uint64_t serial = next_serial(s->qs);
 
 	*call = (struct call){.owner = s, .request = request};
@@ -98,7 +98,8 @@ struct call *call_find(const struct rp_queues *qs, uint64_t token)
 	return n ? RP_CONTAINER_OF(n, struct call, by_token) : NULL;
 }
 
-void call_orphan(struct call *call)
+/* Takes a call out of its state's list and counts. */
+static void call_unlink(struct call *call)
 {
 	struct state *s = call->owner;
 
@@ -111,13 +112,24 @@ void call_orphan(struct call *call)
 	rp_list_unlink(&call->link);
 }
 
+void call_orphan(struct call *call)
+{
+	struct state *s = call->owner;
+
+	/* The call may outlive its queue's roles. */
+	memory_move(s->memory, &s->qs->memory, call_bytes(&call->request));
+	call_unlink(call);
+}
+
 void call_free(struct rp_queues *qs, struct call *call)
 {
+	struct memory *memory = call->owner ? call->owner->memory : &qs->memory;
+
 	if (call->owner)
-		call_orphan(call);
+		call_unlink(call);
 	rp_list_remove(&call->due);
 	rp_hmap_remove(&qs->calls, &call->by_token);
-	memory_free(&qs->memory, call, call_bytes(&call->request));
+	memory_free(memory, call, call_bytes(&call->request));
 }
 
 bool calls_may_open(const struct state *s)

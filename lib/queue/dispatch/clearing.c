@@ -20,7 +20,7 @@ void clearing_start(
 	struct state *s, uint64_t token, enum rp_queue_outcome outcome, uint32_t count_max)
 {
 	RP_ASSERT(!s->clearing);
-	s->clearing = memory_alloc(&s->qs->memory, sizeof(*s->clearing));
+	s->clearing = memory_alloc(s->memory, sizeof(*s->clearing));
 	*s->clearing = (struct clearing){.token = token,
 		.outcome = outcome,
 		.end_id = s->queue->next_id,
@@ -31,7 +31,7 @@ void clearing_end(struct state *s, enum rp_qstatus status)
 {
 	s->clearing->result.status = status;
 	s->qs->ops->result(s->qs->ctx, s->clearing->token, &s->clearing->result);
-	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
+	memory_free(s->memory, s->clearing, sizeof(*s->clearing));
 	s->clearing = NULL;
 }
 

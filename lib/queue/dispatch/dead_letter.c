@@ -16,7 +16,7 @@
 
 void entry_keep_reason(struct entry *e, struct rp_span text)
 {
-	struct memory *memory = &e->owner->qs->memory;
+	struct memory *memory = e->owner->memory;
 	uint8_t *copy;
 
 	vector_free(memory, &e->reason);

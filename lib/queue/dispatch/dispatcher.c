@@ -528,9 +528,9 @@ static int64_t deferred_shared_bytes(const struct rp_queues *qs, const struct de
  */
 static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
-	bool is_shared = rp_buffer_contains(qs->memory.input, f->rest);
-	struct deferred *d =
-		memory_alloc(&qs->memory, sizeof(*d) + (is_shared ? 0 : f->rest.length));
+	bool is_shared = rp_buffer_contains(qs->allocator.input, f->rest);
+	struct deferred *d = memory_alloc(
+		&q->roles->client_memory, sizeof(*d) + (is_shared ? 0 : f->rest.length));
 
 	*d = (struct deferred){.node = f->node,
 		.since_ns = qs->now_ns,
@@ -538,12 +538,12 @@ static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct fr
 		.type = f->type,
 		.command = *(const struct frame_command *)f->fixed};
 	if (is_shared) {
-		d->buffer = rp_buffer_get(qs->memory.input);
+		d->buffer = rp_buffer_get(qs->allocator.input);
 	} else {
 		rp_span_write(d->bytes, f->rest);
 		d->rest.data = d->bytes;
 	}
-	memory_charge(&qs->memory, deferred_shared_bytes(qs, d));
+	memory_charge(&q->roles->client_memory, deferred_shared_bytes(qs, d));
 	rp_list_push_back(&q->roles->deferred, &d->link);
 	queue_wake(qs, q);
 	/* A command cannot be dropped, so a node without memory ignores the work budget instead. */
@@ -573,9 +573,9 @@ static void deferred_free(struct rp_queues *qs, struct queue *q, struct deferred
 	if (q->roles->state && q->roles->deferred.next == &d->link)
 		progress_forget(q->roles->state);
 	rp_list_remove(&d->link);
-	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
+	memory_charge(&q->roles->client_memory, -deferred_shared_bytes(qs, d));
 	rp_buffer_put(d->buffer);
-	memory_free(&qs->memory, d, sizeof(*d) + (d->buffer ? 0 : d->rest.length));
+	memory_free(&q->roles->client_memory, d, sizeof(*d) + (d->buffer ? 0 : d->rest.length));
 }
 
 /* Works as run_command() for a deferred command. */
@@ -583,19 +583,19 @@ static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct def
 {
 	const struct frame f = {
 		.node = d->node, .type = d->type, .fixed = &d->command, .rest = d->rest};
-	struct rp_buffer *input = qs->memory.input;
+	struct rp_buffer *input = qs->allocator.input;
 	bool is_answered;
 
 	/*
 	 * With its buffer as the present input, the command can keep a reference to a large message
 	 * instead of copying it.
 	 */
-	qs->memory.input = d->buffer;
+	qs->allocator.input = d->buffer;
 	/* A large message must not count against its own admission. */
-	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
+	memory_charge(&q->roles->client_memory, -deferred_shared_bytes(qs, d));
 	is_answered = run_command(qs, q, &f);
-	memory_charge(&qs->memory, deferred_shared_bytes(qs, d));
-	qs->memory.input = input;
+	memory_charge(&q->roles->client_memory, deferred_shared_bytes(qs, d));
+	qs->allocator.input = input;
 	return is_answered;
 }
 
@@ -903,7 +903,7 @@ static bool sweep_large_parts(struct state *s)
 	if (is_done)
 		is_done = shares_expire(s);
 	if (is_done)
-		is_done = log_compact(&s->backlog.log, &s->qs->memory, &s->qs->work_left);
+		is_done = log_compact(&s->backlog.log, s->memory, &s->qs->work_left);
 	return is_done;
 }
 

@@ -82,10 +82,14 @@ uint64_t state_bytes_limit(const struct state *s)
 
 RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 {
-	struct state *s = memory_alloc(&qs->memory, sizeof(*s));
+	struct state *s = memory_alloc(&q->roles->memory, sizeof(*s));
 
-	*s = (struct state){
-		.qs = qs, .queue = q, .phase = phase, .sweep_ns = qs->now_ns + STATE_SWEEP_NS};
+	*s = (struct state){.qs = qs,
+		.queue = q,
+		.memory = &q->roles->memory,
+		.client_memory = &q->roles->client_memory,
+		.phase = phase,
+		.sweep_ns = qs->now_ns + STATE_SWEEP_NS};
 	pools_init(s);
 	ready_init(s);
 	backlog_init(s);
@@ -142,8 +146,8 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
 	match_fini(s);
 	progress_forget(s);
-	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
-	memory_free(&s->qs->memory, s, sizeof(*s));
+	memory_free(s->memory, s->clearing, sizeof(*s->clearing));
+	memory_free(s->memory, s, sizeof(*s));
 }
 
 bool state_is_empty(const struct state *s)

@@ -13,7 +13,7 @@
 
 void progress_forget(struct state *s)
 {
-	memory_free(&s->qs->memory, s->progress, sizeof(*s->progress));
+	memory_free(s->memory, s->progress, sizeof(*s->progress));
 	s->progress = NULL;
 }
 
@@ -31,7 +31,7 @@ RP_NOINLINE struct command_progress progress_resume(struct state *s)
 RP_NOINLINE void progress_save(struct state *s, const struct command_progress *progress)
 {
 	RP_ASSERT(!s->progress);
-	s->progress = memory_alloc(&s->qs->memory, sizeof(*s->progress));
+	s->progress = memory_alloc(s->memory, sizeof(*s->progress));
 	*s->progress = progress ? *progress : (struct command_progress){0};
 }
 

@@ -26,8 +26,6 @@
 #include <queue/schedule/group_depth.h>
 #include <queue/schedule/trace.h>
 
-/* A queue below this size may use the node's reserve of memory. */
-#define SMALL_QUEUE_BYTES 65536
 /* The flags that a client may set on a plain message and on a job. */
 #define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)
 #define JOB_FLAGS                                                                    \
@@ -45,28 +43,10 @@
 struct admission {
 	uint32_t count;
 	uint64_t bytes;
-	bool use_reserve;	/* The messages may always use the node's reserve of memory. */
+	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
-
-/* Returns true if a queue may use the node's reserve of memory for `bytes` more bytes. */
-static bool deserves_reserve(const struct state *s, uint64_t bytes)
-{
-	const struct backlog *b = &s->backlog;
-	uint64_t limit_bytes;
-
-	/* lib/durable has its own limit on the index of the queues on disk. */
-	if (b->log.pager)
-		return true;
-	if (b->log.bytes + bytes <= SMALL_QUEUE_BYTES)
-		return true;
-	/* A consumer that waits will soon free the memory, unless unacked messages pile up. */
-	if (s->consumers.active == 0 || backlog_ready(s) > 0)
-		return false;
-	limit_bytes = __atomic_load_n(&s->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
-	return b->log.bytes - b->discarding_bytes <= limit_bytes / RESERVE_SHARE;
-}
 
 /* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
 static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count, uint64_t bytes)
@@ -122,24 +102,25 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 /*
  * Admits messages to a queue that has a quota or is near a limit. Each round checks the queue's
  * limits and the node's memory, and drops one old message if the policy allows that. The quota is
- * checked last. Returns as admit() does.
+ * checked last, so that no message is dropped for the other queues of the quota.
+ * Returns as admit() does.
  */
 static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 {
-	bool use_reserve = a.use_reserve || deserves_reserve(s, a.bytes);
 	uint64_t needed_bytes = a.count * sizeof(struct log_desc);
+	enum rp_qstatus status;
 
 	/* The bodies of a queue on disk are only a cache, outside the node's budget. */
 	if (!s->backlog.log.pager)
 		needed_bytes += a.bytes;
 	for (uint32_t drops = 0;; drops++) {
-		enum rp_qstatus status = check_queue_limits(s, a.count, a.bytes);
 		uint64_t freed_bytes;
 
+		status = check_queue_limits(s, a.count, a.bytes);
 		/* A queue that has dropped as much as it adds does not grow. */
 		if (a.dropped_bytes >= needed_bytes)
-			use_reserve = true;
-		if (status == RP_Q_OK && !memory_fits(&s->qs->memory, needed_bytes, use_reserve))
+			a.use = MEMORY_PROGRESS;
+		if (status == RP_Q_OK && !memory_fits_node(s->memory, needed_bytes, a.use))
 			status = RP_Q_QUEUE_BUFFERS;
 		if (status == RP_Q_OK)
 			break;
@@ -155,12 +136,13 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 			return status;
 		a.dropped_bytes += freed_bytes;
 	}
-	if (s->policy->quota)
-		return quota_admit(s, a.count, a.bytes);
-	return RP_Q_OK;
+	if (!s->policy->quota)
+		return RP_Q_OK;
+	status = memory_admit(s->memory, needed_bytes, a.use);
+	return status == RP_Q_OK ? quota_admit(s, a.bytes) : status;
 }
 
-/* Returns true if new messages fit without any of the exceptions of admit_near_limit(). */
+/* Returns true if new messages fit a queue without a quota, and nothing has to be dropped. */
 static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 {
 	const struct log *log = &s->backlog.log;
@@ -169,8 +151,8 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 
 	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
 		return false;
-	return memory_fits(
-		&s->qs->memory, bytes + count * sizeof(struct log_desc), /* use_reserve= */ false);
+	return memory_fits_node(
+		s->memory, bytes + count * sizeof(struct log_desc), MEMORY_NEW_WORK);
 }
 
 /*
@@ -446,7 +428,7 @@ static RP_COLD void enqueue_capped(struct state *s, const struct rp_message *m,
 	struct rp_span bytes, uint8_t flags, uint64_t born_ns)
 {
 	/* Other threads may be reading the command's bytes. */
-	uint8_t *copy = memory_alloc(&s->qs->memory, bytes.length);
+	uint8_t *copy = memory_alloc(s->memory, bytes.length);
 	struct rp_job_header *job = (void *)(copy + (m->fields.data - bytes.data));
 	uint64_t id = s->queue->next_id;
 	struct log_ref r;
@@ -454,7 +436,7 @@ static RP_COLD void enqueue_capped(struct state *s, const struct rp_message *m,
 	rp_span_write(copy, bytes);
 	job->ttl_us = s->policy->job_ttl_max_ms * 1000;
 	enqueue_message(s, m, (struct rp_span){copy, bytes.length}, flags, born_ns);
-	memory_free(&s->qs->memory, copy, bytes.length);
+	memory_free(s->memory, copy, bytes.length);
 	if (log_find(&s->backlog.log, id, &r))
 		job_announce_deadline(backlog_entry(s, &r));
 }
@@ -587,10 +569,10 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		return RP_Q_OK;
 	if (s->policy->fail_fast && !is_dead_letter && rp_list_empty(&s->consumers.all))
 		return RP_Q_NO_CONSUMER;
-	/* A dead letter may use the reserve, because it frees its original. */
+	/* A dead letter is progress, because it frees its original. */
 	return admit(s, (struct admission){.count = new_count,
 				.bytes = batch.length,
-				.use_reserve = is_dead_letter,
+				.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
 				.may_interrupt = true,
 				.dropped_bytes = dropped_bytes});
 }
@@ -764,9 +746,9 @@ RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint
 	if (s->journal)
 		status = s->qs->journal->admit(s, body.length);
 	if (status == RP_Q_OK)
-		status = admit(s,
-			(struct admission){
-				.count = head->count, .bytes = body.length, .use_reserve = true});
+		status = admit(s, (struct admission){.count = head->count,
+					  .bytes = body.length,
+					  .use = MEMORY_PROGRESS});
 	if (status != RP_Q_OK)
 		return status;
 	for (uint32_t i = 0; i < head->count; i++) {

@@ -12,19 +12,11 @@
 
 #define RECHARGE_NS RP_NS_PER_S
 
-/* Makes `memory` and `disk` bytes the charge for a queue's messages. `quota` may be NULL. */
-static void charge(const struct rp_quota *quota, struct roles *r, int64_t memory, int64_t disk)
+/* Makes `disk` bytes the charge for a queue's messages. `quota` may be NULL. */
+static void charge(const struct rp_quota *quota, struct roles *r, int64_t disk)
 {
-	rp_quota_add(quota, RP_QUOTA_memory_bytes, memory - r->charged_memory_bytes);
 	rp_quota_add(quota, RP_QUOTA_disk_bytes, disk - r->charged_disk_bytes);
-	r->charged_memory_bytes = memory;
 	r->charged_disk_bytes = disk;
-}
-
-/* Returns the memory for messages. A queue on disk has the bodies in memory only as a cache. */
-static int64_t memory_of(const struct state *s, uint64_t count, uint64_t bytes)
-{
-	return (int64_t)(count * sizeof(struct log_desc) + (s->backlog.log.pager ? 0 : bytes));
 }
 
 static int64_t disk_of(const struct state *s, uint64_t bytes)
@@ -42,33 +34,32 @@ RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
 	const struct state *s = q->roles->state;
 	const struct log *log;
 
+	if (q->roles->tenant)
+		tenant_report(&qs->tenants, q->roles->tenant);
 	if (!quota || !s || s->backlog.log.live == 0) {
-		charge(quota, q->roles, 0, 0);
+		charge(quota, q->roles, 0);
 		return;
 	}
 	log = &s->backlog.log;
-	charge(quota, q->roles, memory_of(s, log->live, log->bytes), disk_of(s, log->bytes));
+	charge(quota, q->roles, disk_of(s, log->bytes));
 	queue_wake_by(qs, q, qs->now_ns + RECHARGE_NS);
 }
 
 /*
- * Checks new messages against the quota, and charges them at once if they fit, so that the quota's
- * other queues see the usage.
+ * Checks new messages against the quota's disk space, and charges them at once if they fit, so that
+ * the quota's other queues see the usage.
  */
-enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
+enum rp_qstatus quota_admit(struct state *s, uint64_t bytes)
 {
 	const struct rp_quota *quota = s->policy->quota;
-	int64_t memory = memory_of(s, count, bytes);
 	int64_t disk = disk_of(s, bytes);
 	struct roles *r = s->queue->roles;
 
 	/* The queue's own acks since its last step must count in its favour. */
 	quota_charge_messages(s->qs, s->queue);
-	if (rp_quota_refuses(quota, RP_QUOTA_memory_bytes, memory))
-		return RP_Q_QUOTA_MEMORY;
 	if (rp_quota_refuses(quota, RP_QUOTA_disk_bytes, disk))
 		return RP_Q_QUOTA_DISK;
-	charge(quota, r, r->charged_memory_bytes + memory, r->charged_disk_bytes + disk);
+	charge(quota, r, r->charged_disk_bytes + disk);
 	queue_wake_by(s->qs, s->queue, s->qs->now_ns + RECHARGE_NS);
 	return RP_Q_OK;
 }
@@ -84,8 +75,10 @@ static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, str
 	rp_quota_add(to, RP_QUOTA_queues, 1);
 	rp_quota_add(from, RP_QUOTA_consumers, -subscriptions);
 	rp_quota_add(to, RP_QUOTA_consumers, subscriptions);
-	if (q->roles)
-		charge(from, q->roles, 0, 0);
+	if (!q->roles)
+		return;
+	charge(from, q->roles, 0);
+	queue_renew_quota(qs, q);
 }
 
 void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)

@@ -4,7 +4,8 @@
 /*
  * Charges a shard's queues, subscriptions and messages to their quotas (catalog/quota.h).
  *
- * A queue's messages are charged at each publish and each step of the queue, and at least once a
+ * Memory is charged where it is allocated (base/memory.h), and a step only reports the rest. Disk
+ * space is charged at each publish and each step of the queue, and at least once a
  * second. An ack therefore costs nothing extra, and may take that long to benefit another queue.
  */
 
@@ -13,8 +14,8 @@
 /** Updates the charge for the messages of a queue that has roles. */
 void quota_charge_messages(struct rp_queues *qs, struct queue *q);
 
-/** Returns RP_Q_OK if the state's quota has room for `count` more messages of `bytes` bytes. */
-enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes);
+/** Returns RP_Q_OK if the state's quota has the disk space for `bytes` more bytes of messages. */
+enum rp_qstatus quota_admit(struct state *s, uint64_t bytes);
 
 /**
  * Moves the charges of all queues from the quotas of the catalog `old`, which may be NULL, to those

@@ -34,8 +34,11 @@
 #include <queue/schedule/send.h>
 #include <queue/state.h>
 
-/* A reply queue with fewer reply streams may use the node's reserve of memory for another. */
+/* A reply queue with fewer reply streams, or with fewer unwritten bytes, is not falling behind. */
 #define FEW_REPLIES 256
+#define FEW_UNWRITTEN_BYTES 65536
+/* A reply queue without unwritten chunks takes this much even from a tenant that is too large. */
+#define SMALL_CHUNKS_BYTES 4096
 /* An empty inbox keeps a table of up to 2 to this power chains for its next job. */
 #define INBOX_TABLE_BITS_MAX 8
 /* The work of ending a job without a worker, which includes the call to the job's queue. */
@@ -131,7 +134,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 {
 	struct reply_stream *old = find_predecessor(s, key, job_id);
 	struct reply_stream *reply =
-		memory_alloc(&s->qs->memory, sizeof(*reply) + key.length + queue.length);
+		memory_alloc(s->memory, sizeof(*reply) + key.length + queue.length);
 
 	if (old) {
 		/*
@@ -178,7 +181,7 @@ static void reply_free(struct reply_stream *reply)
 	if (by_key->count == 0 && !keeps_table)
 		rp_hmap_free(by_key);
 	queue_timer_set(s->qs, &reply->timer, RP_NEVER);
-	memory_free(&s->qs->memory, reply, sizeof(*reply) + reply->key_bytes + reply->queue_bytes);
+	memory_free(s->memory, reply, sizeof(*reply) + reply->key_bytes + reply->queue_bytes);
 }
 
 /* Ends the first of a state's departures. */
@@ -187,7 +190,7 @@ static void departure_free(struct state *s)
 	struct departure *departure = s->replies.departures;
 
 	s->replies.departures = departure->next;
-	memory_free(&s->qs->memory, departure, sizeof(*departure));
+	memory_free(s->memory, departure, sizeof(*departure));
 }
 
 bool replies_free(struct state *s)
@@ -414,8 +417,8 @@ static void add_chunks(
 	int rc;
 
 	/* If the chunks lie in the command's buffer, the receiver can share that buffer. */
-	if (rp_buffer_contains(s->qs->memory.input, batch))
-		chunks.buffer = s->qs->memory.input;
+	if (rp_buffer_contains(s->qs->allocator.input, batch))
+		chunks.buffer = s->qs->allocator.input;
 	blockage_count_chunks(&reply->blockage, count, batch.length, s->qs->now_ns);
 	/* Chunks never enter the log, but take their ids from the same sequence as messages. */
 	s->queue->next_id += count;
@@ -439,7 +442,7 @@ static void add_chunks(
 /* Works as add_chunks() for one chunk that is not encoded yet. */
 static void add_chunk(struct reply_stream *reply, const struct rp_message *chunk)
 {
-	struct memory *memory = &reply->owner->qs->memory;
+	struct memory *memory = reply->owner->memory;
 	size_t bytes = rp_message_size(chunk);
 	uint8_t *batch = memory_alloc(memory, bytes);
 
@@ -616,7 +619,7 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon)
 	/* No job is running, or the prefix is longer than any job's key. */
 	if (!s->replies.running || match.length > RP_MESSAGE_KEY_BYTES_MAX)
 		return;
-	departure = memory_alloc(&s->qs->memory, sizeof(*departure));
+	departure = memory_alloc(s->memory, sizeof(*departure));
 	*departure = (struct departure){.next = s->replies.departures,
 		.abandons = abandon,
 		.prefix_bytes = (uint16_t)match.length,
@@ -639,21 +642,23 @@ RP_NOINLINE void replies_step(struct state *s)
 
 /* ---- The worker's chunks ---- */
 
-/* Returns true if the node has the memory for `bytes` more bytes of chunks. */
+/*
+ * Returns true if a reply queue may store `bytes` more bytes of chunks. Requesters that keep up
+ * make progress, and are therefore refused later than those of the same tenant that do not.
+ */
 static bool chunks_fit(const struct state *s, size_t bytes)
 {
-	const struct memory *memory = &s->qs->memory;
-	uint64_t limit_bytes = __atomic_load_n(&memory->budget->limit_bytes, __ATOMIC_RELAXED);
-	/* Only a reply queue whose requesters keep up may use the node's reserve. */
-	bool use_reserve = s->replies.unwritten_bytes <= limit_bytes / RESERVE_SHARE;
+	uint64_t unwritten_bytes = s->replies.unwritten_bytes;
 
-	if (memory_fits(memory, bytes, use_reserve))
-		return true;
+	if (unwritten_bytes >= FEW_UNWRITTEN_BYTES)
+		return memory_fits(s->client_memory, bytes, MEMORY_NEW_WORK);
+	if (unwritten_bytes > 0)
+		return memory_fits(s->client_memory, bytes, MEMORY_PROGRESS);
 	/*
-	 * Only the end of a job frees the job's memory. A full node therefore still takes chunks
-	 * for a reply queue whose earlier chunks have all been written.
+	 * Only the end of a job frees the job's memory, so no chunk may be too large for ever. A
+	 * small chunk takes no more than the reply queue itself, which has been admitted.
 	 */
-	return s->replies.unwritten_bytes == 0 && !memory_is_overdrawn(memory);
+	return bytes <= SMALL_CHUNKS_BYTES || memory_fits(s->client_memory, 0, MEMORY_PROGRESS);
 }
 
 enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, size_t bytes)
@@ -936,6 +941,8 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 	bool is_resent = ref->attempt != 0;
 	const struct reply_stream *old;
 	struct reply_stream *reply;
+	enum rp_qstatus status;
+	enum memory_use use;
 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
@@ -954,8 +961,11 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 		STATE_COUNT(s, refused_deadline, 1);
 		return RP_Q_DEADLINE;
 	}
-	if (!memory_fits(&s->qs->memory, sizeof(*reply), s->replies.by_key.count < FEW_REPLIES))
-		return RP_Q_QUEUE_BUFFERS;
+	/* A requester with few jobs must not wait for another requester of its tenant. */
+	use = s->replies.by_key.count < FEW_REPLIES ? MEMORY_PROGRESS : MEMORY_NEW_WORK;
+	status = memory_admit(s->memory, sizeof(*reply), use);
+	if (status != RP_Q_OK)
+		return status;
 	reply = reply_new(s, ref->job_id, key, queue, ttl_ns - age_ns);
 	reply->max_bytes = ref->max_bytes;
 	/* reply_settle_with() measures the time to the first chunk from the submission. */

@@ -39,7 +39,7 @@ RP_COLD struct session *session_new(
 
 	if (session)
 		session_free(s, session);
-	session = memory_alloc(&s->qs->memory, sizeof(*session));
+	session = memory_alloc(s->client_memory, sizeof(*session));
 	*session = (struct session){
 		.node = node, .id = id, .next_sequence = next_sequence, .used_ns = s->qs->now_ns};
 	rp_list_init(&session->results);
@@ -51,7 +51,7 @@ RP_COLD void session_free(struct state *s, struct session *session)
 {
 	session_trim(s, session, UINT64_MAX);
 	rp_list_remove(&session->link);
-	memory_free(&s->qs->memory, session, sizeof(*session));
+	memory_free(s->client_memory, session, sizeof(*session));
 }
 
 void session_keep(struct state *s, struct session *session, const struct frame_result *result,
@@ -61,7 +61,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 
 	if (is_plain_success(result, data))
 		return;
-	kept = memory_alloc(&s->qs->memory, sizeof(*kept) + data.length);
+	kept = memory_alloc(s->client_memory, sizeof(*kept) + data.length);
 	session->kept_bytes += sizeof(*kept) + data.length;
 	*kept = (struct kept_result){.data_bytes = (uint32_t)data.length, .result = *result};
 	rp_span_write(kept->data, data);
@@ -101,7 +101,7 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 			session->last_repeated = NULL;
 		rp_list_remove(&kept->link);
 		session->kept_bytes -= sizeof(*kept) + kept->data_bytes;
-		memory_free(&s->qs->memory, kept, sizeof(*kept) + kept->data_bytes);
+		memory_free(s->client_memory, kept, sizeof(*kept) + kept->data_bytes);
 	}
 }
 

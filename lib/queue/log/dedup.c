@@ -6,19 +6,15 @@
  * Terms:
  * - window: the keys of the recent messages of one queue, oldest first. It detects a duplicate.
  * - name: a key that a producer has given a message just for that purpose. It begins with
- *   DEDUP_NAME_PREFIX. The names of all queues share a part of the node's memory budget.
+ *   DEDUP_NAME_PREFIX. Names are forgotten early if their tenant is short of memory.
  */
-
-#include <stdlib.h>
 
 #include <base/util/assert.h>
 #include <queue/log/dedup.h>
 #include <queue/state.h>
 #include <queue/journal.h>
 
-/* A shard updates the node's total only when its names have changed by this much. */
-#define NAMES_REPORT_BYTES 16384
-/* Names of this size may remain in a window however large the node's total is. */
+/* Names of this size may remain in a window however large its tenant is. */
 #define SMALL_WINDOW_BYTES 65536u
 /* The number of keys in one RP_QUEUE_MERGE. */
 #define MERGE_KEYS_MAX 512
@@ -26,9 +22,8 @@
 #define WINDOW_NS_MAX (1ull << 61)
 /* The work of adding or freeing a key. */
 #define KEY_WORK 2
-/* The windows shrink when all names take the first share of the budget; see has_excess(). */
-#define NAMES_SHRINK_SHARE 4
-#define NAMES_LIMIT_SHARE 3
+/* Names stay only while their tenant could still grow by this multiple of their size. */
+#define NAMES_HEADROOM 2
 
 static bool is_name(struct rp_span key)
 {
@@ -40,55 +35,24 @@ static struct rp_span key_text(const struct dedup_key *k)
 	return (struct rp_span){k->key, k->length};
 }
 
-static int64_t key_memory_bytes(const struct dedup_key *k)
+static uint64_t key_memory_bytes(const struct dedup_key *k)
 {
-	return (int64_t)memory_block_bytes(sizeof(*k) + k->length);
-}
-
-/* Counts the memory that a name has taken or released, for its window and for the node. */
-static void count_name(struct rp_queues *qs, struct dedup *d, int64_t delta)
-{
-	int64_t queues = 0; /* The change in the number of windows that have a name. */
-
-	if (d->name_bytes == 0)
-		queues++;
-	d->name_bytes += (uint64_t)delta;
-	qs->name_bytes_delta += delta;
-	if (d->name_bytes == 0)
-		queues--;
-	/* All shards write the node's totals, so small changes are collected first. */
-	if (queues == 0 && llabs(qs->name_bytes_delta) < NAMES_REPORT_BYTES)
-		return;
-	__atomic_fetch_add(&qs->memory.budget->name_queues, queues, __ATOMIC_RELAXED);
-	__atomic_fetch_add(&qs->memory.budget->name_bytes, qs->name_bytes_delta, __ATOMIC_RELAXED);
-	qs->name_bytes_delta = 0;
+	return memory_block_bytes(sizeof(*k) + k->length);
 }
 
 /*
  * Returns true if a window must forget its oldest key.
  *
- * Names outlive their messages, and the limits of their queue do not count them. When all names
- * take a quarter of the budget, the windows with more than an equal share shrink. An idle window
- * shrinks only at its next sweep, so the other windows stop growing at a third of the budget.
- *
- * @param before_bytes The size of the window's names before the latest addition.
+ * Names outlive their messages, so the names alone could have a tenant's publishes refused, however
+ * fast its consumers are. A queue that is full of messages keeps its names.
  */
-static bool has_excess(const struct state *s, uint64_t before_bytes)
+static bool has_excess(const struct state *s)
 {
-	const struct rp_queue_budget *budget = s->qs->memory.budget;
-	uint64_t limit = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
-	uint64_t total = __atomic_load_n(&budget->name_bytes, __ATOMIC_RELAXED) +
-			 (uint64_t)s->qs->name_bytes_delta;
-	uint64_t bytes = s->dedup.name_bytes, windows;
+	uint64_t bytes = s->dedup.name_bytes;
 
-	if (bytes == 0 || total <= limit / NAMES_SHRINK_SHARE)
+	if (bytes <= SMALL_WINDOW_BYTES || bytes <= s->memory->used_bytes / 2)
 		return false;
-	windows = __atomic_load_n(&budget->name_queues, __ATOMIC_RELAXED);
-	if (bytes * windows > limit / NAMES_SHRINK_SHARE)
-		return true;
-	/* The window is within its share, and only must not grow. */
-	return total > limit / NAMES_LIMIT_SHARE &&
-	       bytes > RP_MAX(before_bytes, SMALL_WINDOW_BYTES);
+	return !memory_fits(s->memory, NAMES_HEADROOM * bytes, MEMORY_NEW_WORK);
 }
 
 const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
@@ -112,7 +76,7 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 
 	if (dedup_find(s, key))
 		return false;
-	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
+	k = memory_alloc(s->memory, sizeof(*k) + key.length);
 	*k = (struct dedup_key){
 		.expires_ns = s->qs->now_ns + for_ns, .id = id, .length = (uint8_t)key.length};
 	memcpy(k->key, key.data, key.length);
@@ -123,7 +87,7 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 		d->oldest = k;
 	d->newest = k;
 	if (is_name(key))
-		count_name(s->qs, d, key_memory_bytes(k));
+		d->name_bytes += key_memory_bytes(k);
 	/* A durable queue replicates its window. */
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
@@ -134,7 +98,7 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
  * Removes the oldest key from a window that is not empty, without telling a durable queue's
  * journal.
  */
-static void free_oldest(struct rp_queues *qs, struct dedup *d)
+static void free_oldest(struct memory *m, struct dedup *d)
 {
 	struct dedup_key *k = d->oldest;
 
@@ -146,8 +110,8 @@ static void free_oldest(struct rp_queues *qs, struct dedup *d)
 		d->copied = NULL;
 	rp_hmap_remove(&d->by_key, &k->by_key);
 	if (is_name(key_text(k)))
-		count_name(qs, d, -key_memory_bytes(k));
-	memory_free(&qs->memory, k, sizeof(*k) + k->length);
+		d->name_bytes -= key_memory_bytes(k);
+	memory_free(m, k, sizeof(*k) + k->length);
 }
 
 /* Frees the oldest key, and has a durable queue record that. */
@@ -155,7 +119,7 @@ static void drop_oldest(struct state *s)
 {
 	if (s->journal)
 		s->qs->journal->key_drop(s, s->dedup.oldest);
-	free_oldest(s->qs, &s->dedup);
+	free_oldest(s->memory, &s->dedup);
 }
 
 void dedup_move(struct dedup *to, struct dedup *from)
@@ -166,10 +130,10 @@ void dedup_move(struct dedup *to, struct dedup *from)
 	*from = (struct dedup){0};
 }
 
-void dedup_discard(struct rp_queues *qs, struct dedup *d)
+void dedup_discard(struct memory *m, struct dedup *d)
 {
 	while (d->oldest)
-		free_oldest(qs, d);
+		free_oldest(m, d);
 	rp_hmap_free(&d->by_key);
 	*d = (struct dedup){0};
 }
@@ -180,14 +144,13 @@ void dedup_discard(struct rp_queues *qs, struct dedup *d)
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
 	struct dedup *d = &s->dedup;
-	uint64_t before_bytes = d->name_bytes;
 	bool is_new = dedup_add(s, key, for_ns, id);
 
 	if (!is_new || !is_name(key))
 		return;
 	/* The new name itself always stays. */
 	for (unsigned i = 0; i < DROPS_MAX && d->oldest != d->newest; i++) {
-		if (d->by_key.count <= RP_QUEUE_ONCE_COUNT_MAX && !has_excess(s, before_bytes))
+		if (d->by_key.count <= RP_QUEUE_ONCE_COUNT_MAX && !has_excess(s))
 			return;
 		drop_oldest(s);
 	}
@@ -200,7 +163,7 @@ struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, s
 
 	for (unsigned i = 0; k && i < MERGE_KEYS_MAX; k = k->next, i++) {
 		struct frame_merged_key *head =
-			vector_append(&s->qs->memory, out, sizeof(*head) + k->length);
+			vector_append(s->memory, out, sizeof(*head) + k->length);
 
 		head->left_ns = RP_MAX(k->expires_ns, now_ns) - now_ns;
 		head->id = k->id;
@@ -248,7 +211,7 @@ bool dedup_expire(struct state *s, uint64_t now_ns)
 	struct dedup *d = &s->dedup;
 
 	work_allow(s->qs);
-	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s, d->name_bytes))) {
+	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s))) {
 		if (!work_is_left(s->qs))
 			return false;
 		drop_oldest(s);

@@ -60,7 +60,7 @@ bool dedup_expire(struct state *s, uint64_t now_ns);
 void dedup_move(struct dedup *to, struct dedup *from);
 
 /** Frees a window that belongs to no state, and leaves it empty. */
-void dedup_discard(struct rp_queues *qs, struct dedup *d);
+void dedup_discard(struct memory *m, struct dedup *d);
 
 /**
  * Appends the keys for one RP_QUEUE_MERGE to `out`.

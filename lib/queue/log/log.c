@@ -68,16 +68,24 @@ static uint32_t size_class(uint64_t bytes)
 	return size;
 }
 
-/* Returns the allocator for the segments that have their messages in memory. */
+/* Returns the account for the segments that have their messages in memory. */
 static struct memory *body_memory(const struct log *log, struct memory *m)
 {
 	return log->pager ? &log->pager->bodies : m;
+}
+
+/* Counts the memory of a segment that has its messages, unless the pager pays for that memory. */
+static void count_body(struct log *log, int64_t delta)
+{
+	if (!log->pager)
+		log->memory_bytes += (uint64_t)delta;
 }
 
 static struct segment *segment_new(struct log *log, struct memory *m, uint32_t size, uint64_t id)
 {
 	struct segment *s = memory_alloc(body_memory(log, m), size);
 
+	count_body(log, (int64_t)memory_block_bytes(size));
 	*s = (struct segment){.first_id = id, .data = s->bytes, .size = size};
 	return s;
 }
@@ -89,6 +97,7 @@ static struct segment *segment_new_shared(struct log *log, struct memory *m, uin
 	struct segment *s = segment_new(log, m, size_for(1, sizeof(buffer)), id);
 
 	memory_charge(body_memory(log, m), buffer->size);
+	count_body(log, buffer->size);
 	memcpy(s->bytes, &buffer, sizeof(buffer));
 	s->data = (uint8_t *)data;
 	return s;
@@ -103,13 +112,14 @@ static struct segment *segment_new_paged(
 
 	RP_ASSERT(s != NULL);
 	memory_charge(m, size);
+	log->memory_bytes += size;
 	log->pager->index_bytes += size;
 	*s = (struct segment){.first_id = id, .size = size};
 	rp_span_write(s->bytes, summaries);
 	return s;
 }
 
-/* Frees a segment, and refunds its memory to the allocator that was charged for its kind. */
+/* Frees a segment, and refunds its memory to the account that was charged for its kind. */
 static void segment_free(struct log *log, struct memory *m, struct segment *s)
 {
 	struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
@@ -117,14 +127,17 @@ static void segment_free(struct log *log, struct memory *m, struct segment *s)
 	/* The segment is paged out, and comes from segment_new_paged(). */
 	if (!s->data) {
 		memory_charge(m, -(int64_t)s->size);
+		log->memory_bytes -= s->size;
 		log->pager->index_bytes -= s->size;
 		free(s);
 		return;
 	}
 	if (buffer) {
 		memory_charge(body_memory(log, m), -(int64_t)buffer->size);
+		count_body(log, -(int64_t)buffer->size);
 		rp_buffer_put(buffer);
 	}
+	count_body(log, -(int64_t)memory_block_bytes(s->size));
 	memory_free(body_memory(log, m), s, s->size);
 }
 
@@ -383,7 +396,8 @@ static void log_fill(
 static void log_add_large(struct log *log, struct memory *m, uint32_t position, uint64_t id,
 	struct rp_span message, uint64_t born_ns)
 {
-	struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &message);
+	struct rp_buffer *buffer =
+		rp_buffer_share(m->allocator->pool, m->allocator->input, &message);
 	struct segment *s = segment_new_shared(log, m, id, buffer, message.data);
 
 	segment_add(s, (struct log_desc){.born_ns = born_ns}, id, (uint32_t)message.length);
@@ -899,9 +913,20 @@ void log_split(struct log *log, struct memory *m, const struct log_ref *r)
 		segment_copy(log, m, (struct part){s, /* first= */ 0, r->index}));
 }
 
+void log_move(const struct log *log, struct memory *from, struct memory *to)
+{
+	int64_t bytes = (int64_t)log->memory_bytes;
+
+	memory_charge(from, -bytes);
+	memory_charge(to, bytes);
+	if (log->segments)
+		memory_move(from, to, log->capacity * LOG_PLACE_BYTES);
+}
+
 void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager)
 {
 	log->pager = pager;
+	log->memory_bytes = 0;
 	for (uint32_t i = 0; i < log->count; i++) {
 		const struct rp_buffer *buffer = log_buffer(&(struct log_ref){log->segments[i]});
 

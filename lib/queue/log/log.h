@@ -113,6 +113,7 @@ struct log {
 	uint32_t hint;		 /**< The segment of the last lookup. */
 	uint32_t live;		 /**< The number of messages that are not settled. */
 	uint64_t bytes;		 /**< The encoded size of those messages. */
+	uint64_t memory_bytes;	 /**< What the log's account pays for the segments. */
 	struct log_pager *pager; /**< NULL unless the queue is on disk. */
 	uint32_t front;		 /**< The unused places before `segments`. */
 	uint32_t compacted : 31; /**< The segments that the pass of log_compact() has visited. */
@@ -320,6 +321,9 @@ bool log_discard(struct log *log, struct memory *m, int64_t *work_left);
 
 /** Frees all segments and leaves the log empty. */
 void log_free(struct log *log, struct memory *m);
+
+/** Makes the account `to` pay for a log for which `from` has paid so far. Takes constant time. */
+void log_move(const struct log *log, struct memory *from, struct memory *to);
 
 /* ---- Paging, for a log with a pager ---- */
 

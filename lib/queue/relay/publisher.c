@@ -94,10 +94,10 @@ static uint32_t outstanding_count(const struct publisher *p)
  * Allocates a command with space for its body, and counts it among the shard's pending commands.
  * The caller fills the body, and puts the command on a list.
  */
-static struct command *command_new(struct rp_queues *qs, enum rp_queue_command type,
-	uint32_t body_bytes, publisher_done *done, uint64_t token)
+static struct command *command_new(struct rp_queues *qs, struct queue *q,
+	enum rp_queue_command type, uint32_t body_bytes, publisher_done *done, uint64_t token)
 {
-	struct command *c = memory_alloc(&qs->memory, sizeof(*c) + body_bytes);
+	struct command *c = memory_alloc(&q->roles->client_memory, sizeof(*c) + body_bytes);
 
 	c->done = done;
 	c->token = token;
@@ -114,17 +114,17 @@ static struct command *command_new(struct rp_queues *qs, enum rp_queue_command t
 }
 
 /* Frees a command that is on no list, and releases the buffer of a shared body. */
-static void command_free(struct rp_queues *qs, struct command *c)
+static void command_free(struct rp_queues *qs, struct queue *q, struct command *c)
 {
 	size_t stored_bytes = c->body_bytes;
 
 	qs->pending_count--;
 	qs->pending_bytes -= sizeof(*c) + c->body_bytes;
 	if (__builtin_expect(c->is_shared, 0)) {
-		memory_unshare(&qs->memory, shared_of(c)->buffer);
+		memory_unshare(&q->roles->client_memory, shared_of(c)->buffer);
 		stored_bytes = sizeof(struct shared_body);
 	}
-	memory_free(&qs->memory, c, sizeof(*c) + stored_bytes);
+	memory_free(&q->roles->client_memory, c, sizeof(*c) + stored_bytes);
 }
 
 static void command_push(struct rp_queues *qs, struct publisher *p, struct command *c)
@@ -162,13 +162,14 @@ static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
 	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token)
 {
-	struct command *c = command_new(qs, type, body_bytes, done, token);
 	struct publisher *p;
+	struct command *c;
 
 	queue_schedule(qs, q);
+	c = command_new(qs, q, type, body_bytes, done, token);
 	p = q->roles->publisher;
 	if (!p) {
-		p = memory_alloc(&qs->memory, sizeof(*p));
+		p = memory_alloc(&q->roles->client_memory, sizeof(*p));
 		q->roles->publisher = p;
 		*p = (struct publisher){.unsent = &p->commands};
 		rp_list_init(&p->commands);
@@ -186,7 +187,7 @@ RP_NOINLINE void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 		qs, q, request->type, sizeof(*shared), request->age_ns, done, request->token);
 	struct command *c = RP_CONTAINER_OF(shared, struct command, body);
 
-	shared->buffer = memory_hold(&qs->memory, qs->memory.input);
+	shared->buffer = memory_hold(&q->roles->client_memory, qs->allocator.input);
 	shared->data = body.data;
 	c->is_shared = true;
 	/* The submission has counted only the reference, and the limits apply to the real body. */
@@ -222,7 +223,7 @@ static void release_waiter(
 	if (report && w->done)
 		w->done(qs, q, w->token,
 			&(struct rp_queue_result){.status = RP_Q_OK, .count = w->count});
-	memory_free(&qs->memory, w, sizeof(*w));
+	memory_free(&q->roles->client_memory, w, sizeof(*w));
 	work_spend(qs, RELEASE_WORK);
 }
 
@@ -234,7 +235,7 @@ static RP_COLD void throttled_job_free(
 	rp_hmap_remove(&q->roles->publisher->throttled_jobs, &job->by_key);
 	qs->throttled_count--;
 	queue_timer_set(qs, &job->timer, RP_NEVER);
-	memory_free(&qs->memory, job, sizeof(*job));
+	memory_free(&q->roles->client_memory, job, sizeof(*job));
 }
 
 /* Reports a command's result and frees the command. A probe releases its waiters instead. */
@@ -245,7 +246,7 @@ static void command_complete(struct rp_queues *qs, struct queue *q, struct comma
 		throttled_job_free(qs, q, c->job, /* report= */ true);
 	else if (c->done)
 		c->done(qs, q, c->token, result);
-	command_free(qs, c);
+	command_free(qs, q, c);
 }
 
 /*
@@ -400,15 +401,15 @@ static struct throttled_job *throttled_job_get(
 
 	if (n)
 		return RP_CONTAINER_OF(n, struct throttled_job, by_key);
-	job = memory_alloc(&qs->memory, sizeof(*job));
+	job = memory_alloc(&q->roles->client_memory, sizeof(*job));
 	*job = (struct throttled_job){.queue = q, .since_ns = qs->now_ns};
 	queue_timer_init(&job->timer, TIMER_PROBE);
 	rp_list_init(&job->waiters);
 	qs->throttled_count++;
 	rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
 
-	probe = command_new(
-		qs, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length), /* done= */ NULL, 0);
+	probe = command_new(qs, q, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length),
+		/* done= */ NULL, 0);
 	probe->job = job;
 	memcpy(probe->body, &ref, sizeof(ref));
 	rp_span_write(probe->body + sizeof(ref), key);
@@ -421,12 +422,12 @@ static struct throttled_job *throttled_job_get(
 static RP_COLD void throttle(
 	struct rp_queues *qs, struct queue *q, struct command *c, uint32_t count)
 {
-	struct waiter *w = memory_alloc(&qs->memory, sizeof(*w));
+	struct waiter *w = memory_alloc(&q->roles->client_memory, sizeof(*w));
 	struct throttled_job *job = throttled_job_get(qs, q, chunk_key(c));
 
 	*w = (struct waiter){.done = c->done, .token = c->token, .count = count};
 	rp_list_push_back(&job->waiters, &w->link);
-	command_free(qs, c);
+	command_free(qs, q, c);
 }
 
 /* Handles the result of a probe, which says whether the job's requester is still behind. */
@@ -780,7 +781,7 @@ static void commands_free(struct rp_queues *qs, struct queue *q, struct rp_list 
 
 		if (c->job)
 			throttled_job_free(qs, q, c->job, /* report= */ false);
-		command_free(qs, c);
+		command_free(qs, q, c);
 	}
 }
 
@@ -793,6 +794,6 @@ void publisher_free(struct rp_queues *qs, struct queue *q)
 	commands_free(qs, q, &p->commands);
 	commands_free(qs, q, &p->throttled);
 	rp_hmap_free(&p->throttled_jobs);
-	memory_free(&qs->memory, p, sizeof(*p));
+	memory_free(&q->roles->client_memory, p, sizeof(*p));
 	q->roles->publisher = NULL;
 }

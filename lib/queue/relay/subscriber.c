@@ -84,6 +84,11 @@ static struct subscription *subscription_of(const struct rp_list *n)
 	return rp_list_entry(n, struct subscription, link);
 }
 
+static struct memory *memory_of_subscription(const struct subscription *sub)
+{
+	return &sub->queue->roles->client_memory;
+}
+
 static struct subscription *find_by_handle(const struct rp_queues *qs, uint64_t handle)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&qs->handles, handle);
@@ -117,11 +122,11 @@ static struct subscription *find_by_uuid(const struct queue *q, const uint8_t uu
 	return memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 ? sub : NULL;
 }
 
-static void queued_event_free(struct rp_queues *qs, struct queued_event *e)
+static void queued_event_free(struct subscription *sub, struct queued_event *e)
 {
 	if (e->buffer)
-		memory_unshare(&qs->memory, e->buffer);
-	memory_free(&qs->memory, e, e->size);
+		memory_unshare(memory_of_subscription(sub), e->buffer);
+	memory_free(memory_of_subscription(sub), e, e->size);
 }
 
 /* Drops the events that the owner has not taken. The next attach gets those events again. */
@@ -130,7 +135,7 @@ static void drop_queued_events(struct rp_queues *qs, struct subscription *sub)
 	while (!rp_list_empty(&sub->queued)) {
 		struct rp_list *n = rp_list_pop_front(&sub->queued);
 
-		queued_event_free(qs, rp_list_entry(n, struct queued_event, link));
+		queued_event_free(sub, rp_list_entry(n, struct queued_event, link));
 	}
 	rp_list_unlink(&sub->backpressured);
 }
@@ -161,10 +166,10 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	rp_list_remove(&sub->link);
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
-	vector_free(&qs->memory, &sub->settings_data);
+	vector_free(memory_of_subscription(sub), &sub->settings_data);
 	/* The queue's step finds out whether the queue is still in use. */
 	queue_wake(qs, sub->queue);
-	memory_free(&qs->memory, sub, sizeof(*sub));
+	memory_free(memory_of_subscription(sub), sub, sizeof(*sub));
 }
 
 /* Submits RP_QUEUE_DETACH or RP_QUEUE_RETURN. struct frame_detach explains `event` and `how`. */
@@ -445,7 +450,7 @@ static bool set_settings(
 {
 	if (rp_consumer_settings_equal(settings, &sub->settings))
 		return false;
-	sub->settings = settings_keep(&qs->memory, &sub->settings_data, settings);
+	sub->settings = settings_keep(memory_of_subscription(sub), &sub->settings_data, settings);
 	return true;
 }
 
@@ -453,7 +458,7 @@ static bool set_settings(
 static struct subscription *subscription_new(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
 {
-	struct subscription *sub = memory_alloc(&qs->memory, sizeof(*sub));
+	struct subscription *sub = memory_alloc(&q->roles->client_memory, sizeof(*sub));
 	uint64_t id = next_serial(qs);
 
 	*sub = (struct subscription){.queue = q,
@@ -494,6 +499,8 @@ void subscriber_open(
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_DRAINING);
 		return;
 	}
+	if (q->is_inbox)
+		queue_set_user(qs, q, rp_client_user(&request->client));
 	if (qs->handles.count >= qs->config.consumers_max) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
 		return;
@@ -869,16 +876,16 @@ static size_t chunks_head_bytes(const struct frame *f)
 static RP_COLD void queue_event(
 	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
 {
-	bool is_shared = qs->memory.input && rest.length >= RP_BUFFER_BYTES_MIN;
+	bool is_shared = qs->allocator.input && rest.length >= RP_BUFFER_BYTES_MIN;
 	size_t head_bytes = frame_fixed_bytes[f->type] + chunks_head_bytes(f);
 	size_t size = sizeof(struct queued_event) + head_bytes + (is_shared ? 0 : rest.length);
-	struct queued_event *e = memory_alloc(&qs->memory, size);
+	struct queued_event *e = memory_alloc(memory_of_subscription(sub), size);
 
 	RP_ASSERT(sub->state == SUBSCRIPTION_ATTACHED);
 	*e = (struct queued_event){.rest = rest, .size = (uint32_t)size, .type = f->type};
 	memcpy(e->bytes, f->fixed, head_bytes);
 	if (is_shared) {
-		e->buffer = memory_share(&qs->memory, &e->rest);
+		e->buffer = memory_share(memory_of_subscription(sub), &e->rest);
 	} else {
 		rp_span_write(e->bytes + head_bytes, rest);
 		e->rest.data = e->bytes + head_bytes;
@@ -899,7 +906,7 @@ RP_COLD void subscribers_retry(struct rp_queues *qs)
 		if (!is_passed)
 			return;
 		rp_list_remove(&e->link);
-		queued_event_free(qs, e);
+		queued_event_free(sub, e);
 		/* The subscriptions take turns, with one event each. */
 		rp_list_unlink(&sub->backpressured);
 		if (!rp_list_empty(&sub->queued))
@@ -939,7 +946,7 @@ static void relay_event(struct rp_queues *qs, struct subscription *sub, const st
 		span_take(&rest, chunks_head_bytes(f));
 	/* While any event of the shard is queued, a new event must not overtake it. */
 	if (rp_list_empty(&qs->backpressured))
-		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->memory.input);
+		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->allocator.input);
 	if (!is_passed)
 		queue_event(qs, sub, f, rest);
 }

@@ -29,7 +29,7 @@ static void affinity_forget_oldest(struct state *s)
 
 	rp_hmap_remove(&s->affinity->by_hash, &oldest->by_hash);
 	rp_list_remove(&oldest->link);
-	memory_free(&s->qs->memory, oldest, sizeof(*oldest));
+	memory_free(s->memory, oldest, sizeof(*oldest));
 	s->qs->affinity_key_count--;
 }
 
@@ -37,7 +37,8 @@ static void affinity_forget_oldest(struct state *s)
 static bool affinity_is_full(const struct state *s)
 {
 	const struct rp_queues *qs = s->qs;
-	uint64_t limit_bytes = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t limit_bytes =
+		__atomic_load_n(&qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
 	/* The other shards are assumed to have as many keys as this one. */
 	uint64_t node_bytes = qs->affinity_key_count * AFFINITY_KEY_BYTES * qs->config.shards;
 	size_t count = s->affinity->by_hash.count;
@@ -46,7 +47,7 @@ static bool affinity_is_full(const struct state *s)
 		return false;
 	if (count == AFFINITY_KEYS_MAX || node_bytes >= limit_bytes / AFFINITY_MEMORY_SHARE)
 		return true;
-	return !memory_fits(&qs->memory, 0, /* use_reserve= */ false);
+	return !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
 }
 
 static struct affinity *affinity_new(struct memory *memory)
@@ -68,7 +69,7 @@ struct affinity_key *affinity_find(const struct state *s, uint64_t hash)
 /* Finds or creates the record of a key, and makes it the last one to be forgotten. */
 struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 {
-	struct memory *memory = &s->qs->memory;
+	struct memory *memory = s->memory;
 	/* The key itself is not stored. Two keys with one hash merely share their consumer. */
 	uint64_t hash = state_hash(s, key);
 	struct affinity_key *record = affinity_find(s, hash);
@@ -108,7 +109,7 @@ bool affinity_expire(struct state *s)
 		affinity_forget_oldest(s);
 	}
 	rp_hmap_free(&table->by_hash);
-	memory_free(&s->qs->memory, table, sizeof(*table));
+	memory_free(s->memory, table, sizeof(*table));
 	s->affinity = NULL;
 	return true;
 }

@@ -153,8 +153,9 @@ void affinity_index_move(struct state *s, uint64_t key_hash, const struct consum
 
 bool affinity_index_is_full(const struct state *s)
 {
-	const struct memory *memory = &s->qs->memory;
-	uint64_t limit_bytes = __atomic_load_n(&memory->budget->limit_bytes, __ATOMIC_RELAXED);
+	const struct memory *memory = s->memory;
+	uint64_t limit_bytes =
+		__atomic_load_n(&memory->allocator->budget->limit_bytes, __ATOMIC_RELAXED);
 	uint64_t count = s->affinity_index->by_id.count;
 
 	if (count < INDEX_JOBS_MIN)
@@ -163,7 +164,7 @@ bool affinity_index_is_full(const struct state *s)
 		return true;
 	if (count * sizeof(struct affinity_job) >= limit_bytes / INDEX_MEMORY_SHARE)
 		return true;
-	return !memory_fits(memory, 0, /* use_reserve= */ false);
+	return !memory_fits(memory, 0, MEMORY_NEW_WORK);
 }
 
 /* Returns the affinity key of a job, which even a queue on disk has in memory. May be empty. */
@@ -190,7 +191,7 @@ static void index_insert(const struct entry *e, const struct log_ref *r)
 	key = job_affinity_key(r);
 	if (key.length == 0)
 		return;
-	job = memory_alloc(&s->qs->memory, sizeof(*job));
+	job = memory_alloc(s->memory, sizeof(*job));
 	*job = (struct affinity_job){.list = e->list, .key_hash = state_hash(s, key)};
 	rp_hmap_add(&index->by_id, &job->by_id, e->id);
 	first = strand_first(index, job);
@@ -208,7 +209,7 @@ void affinity_index_open(struct state *s)
 {
 	if (s->affinity_index)
 		return;
-	s->affinity_index = memory_alloc(&s->qs->memory, sizeof(*s->affinity_index));
+	s->affinity_index = memory_alloc(s->memory, sizeof(*s->affinity_index));
 	*s->affinity_index = (struct affinity_index){0};
 }
 
@@ -248,7 +249,7 @@ RP_NOINLINE void affinity_index_remove(struct entry *e)
 		if (next)
 			strand_file(index, next, job->owner);
 	}
-	memory_free(&s->qs->memory, job, sizeof(*job));
+	memory_free(s->memory, job, sizeof(*job));
 	work_spend(s->qs, INDEX_JOB_WORK);
 }
 
@@ -262,7 +263,7 @@ void affinity_index_expire(struct state *s)
 	if (s->policy->affinity_wait_ns && s->backlog.entries[ENTRY_READY] > 0)
 		return;
 	rp_hmap_free(&index->by_id);
-	memory_free(&s->qs->memory, index, sizeof(*index));
+	memory_free(s->memory, index, sizeof(*index));
 	s->affinity_index = NULL;
 }
 

@@ -116,7 +116,7 @@ void backlog_append(
 {
 	if (s->journal)
 		s->qs->journal->append(s, first_id, batch, born_ns);
-	log_append(&s->backlog.log, &s->qs->memory, first_id, batch, born_ns);
+	log_append(&s->backlog.log, s->memory, first_id, batch, born_ns);
 	/* No older message is ready, so the search for a ready message can start here. */
 	if (s->backlog.ready == 0)
 		s->backlog.head_id = first_id;
@@ -591,7 +591,7 @@ static void entry_read_job(struct entry *e, const struct rp_message *m)
 	job_link(e, m->key);
 	s->backlog.job_count++;
 	if (!s->queue->roles->jobs)
-		s->queue->roles->jobs = job_stats_new(&s->qs->memory);
+		s->queue->roles->jobs = job_stats_new(s->memory);
 	/* A waiting job keeps its entry, which is therefore part of the index of a queue on disk.
 	 */
 	if (s->backlog.log.pager)
@@ -634,7 +634,7 @@ static void desc_leave_state(struct state *s, struct log_desc *desc)
 		b->delayed--;
 		/* Only stale elements remain in the heap. */
 		if (b->delayed == 0)
-			vector_free(&s->qs->memory, &b->delays);
+			vector_free(s->memory, &b->delays);
 	}
 }
 
@@ -649,7 +649,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	 */
 	if (desc->state == DESC_ENTRY)
 		return desc->owner;
-	e = memory_alloc(&s->qs->memory, sizeof(*e));
+	e = memory_alloc(s->memory, sizeof(*e));
 	*e = (struct entry){
 		.owner = s,
 		.id = log_id(r),
@@ -701,9 +701,9 @@ static void entry_free(struct entry *e)
 		if (s->backlog.log.pager)
 			s->backlog.log.pager->index_bytes -= ENTRY_BYTES;
 	}
-	vector_free(&s->qs->memory, &e->rejectors);
-	vector_free(&s->qs->memory, &e->reason);
-	memory_free(&s->qs->memory, e, sizeof(*e));
+	vector_free(s->memory, &e->rejectors);
+	vector_free(s->memory, &e->reason);
+	memory_free(s->memory, e, sizeof(*e));
 }
 
 /* ---- Delayed messages without an entry ---- */
@@ -805,9 +805,9 @@ static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_
 	b->delayed_id = RP_MIN(b->delayed_id, element.id);
 
 	element.at_ns = delay_end_ns(s, desc);
-	vector_append(&s->qs->memory, &b->delays, sizeof(element));
+	vector_append(s->memory, &b->delays, sizeof(element));
 	delays_place(delays_of(s), delays_length(s), delays_length(s) - 1, element);
-	vector_trim(&s->qs->memory, &b->delays);
+	vector_trim(s->memory, &b->delays);
 	queue_wake_by(s->qs, s->queue, element.at_ns);
 }
 
@@ -930,7 +930,7 @@ RP_COLD void backlog_end_delays(struct state *s)
 		if (s->backlog.delayed == 0)
 			return;
 		delays_remove(s, 0);
-		vector_trim(&qs->memory, &s->backlog.delays);
+		vector_trim(s->memory, &s->backlog.delays);
 		work_spend(qs, DELAY_END_WORK);
 	}
 }
@@ -963,11 +963,13 @@ static void desc_park(struct state *s, struct log_desc *desc)
 	s->backlog.parked++;
 }
 
-/* Returns true if the node can afford to keep data that is only informative. */
+/* Returns true if the node and the tenant can afford to keep data that is only informative. */
 static bool memory_is_plentiful(const struct memory *memory)
 {
-	return memory_fits(memory, memory->budget->limit_bytes / 4 * PLENTIFUL_FREE_QUARTERS,
-		/* use_reserve= */ true);
+	uint64_t limit_bytes = memory->allocator->budget->limit_bytes;
+
+	return memory_free_bytes(memory) >= limit_bytes / 4 * PLENTIFUL_FREE_QUARTERS &&
+	       memory_fits(memory, 0, MEMORY_NEW_WORK);
 }
 
 /* Returns true if a message group or a consumer group needs the entry of a delayed retry. */
@@ -1007,7 +1009,7 @@ void entry_fold(struct entry *e)
 	uint64_t until_ns = e->until_ns;
 
 	/* The text of the last retry is only informative, and is kept while memory is plentiful. */
-	if (e->reason.length > 0 && memory_is_plentiful(&s->qs->memory))
+	if (e->reason.length > 0 && memory_is_plentiful(s->memory))
 		return;
 	/* The descriptor of a parked message has its mark already. */
 	if (e->state == ENTRY_PARKED) {
@@ -1164,14 +1166,14 @@ static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t co
 	 */
 	if (id < b->copied_id) {
 		struct rp_queue_range *range =
-			vector_append(&s->qs->memory, &b->settled, sizeof(*range));
+			vector_append(s->memory, &b->settled, sizeof(*range));
 
 		*range = (struct rp_queue_range){id, count};
 	}
 	/* Freeing a segment returns pages to the kernel. */
 	if (r->segment->live == count && b->log.count > 1)
 		work_spend(s->qs, r->segment->data_bytes / FREED_BYTES_PER_WORK);
-	log_settle(&b->log, &s->qs->memory, r, count);
+	log_settle(&b->log, s->memory, r, count);
 	s->qs->message_count -= count;
 	s->qs->message_bytes -= bytes_before - b->log.bytes;
 }
@@ -1201,7 +1203,7 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
 	/* A job that moves to another dispatcher has not ended, and stays out of the statistics. */
 	if (e->kind == ENTRY_JOB && !has_moved) {
 		bool has_failed = job_stats_count(
-			s->queue->roles->jobs, &s->qs->memory, outcome, code, s->qs->now_ns);
+			s->queue->roles->jobs, s->memory, outcome, code, s->qs->now_ns);
 
 		if (has_failed)
 			STATE_COUNT(s, jobs_unsuccessful, 1);
@@ -1442,8 +1444,8 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
 	s->qs->message_count -= log->live;
 	s->qs->message_bytes -= log->bytes;
-	vector_free(&s->qs->memory, &b->settled);
-	vector_free(&s->qs->memory, &b->delays);
+	vector_free(s->memory, &b->settled);
+	vector_free(s->memory, &b->delays);
 	rp_hmap_free(&b->jobs_by_key);
 	/*
 	 * A borrowed log goes back to lib/durable with its messages, and nothing is left to
@@ -1454,5 +1456,5 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 		*log = (struct log){0};
 		b->lender = NULL;
 	}
-	return log_discard(log, &s->qs->memory, &s->qs->work_left);
+	return log_discard(log, s->memory, &s->qs->work_left);
 }

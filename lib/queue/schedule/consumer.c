@@ -470,7 +470,7 @@ void consumer_configure(struct consumer *c, const struct rp_consumer_settings *s
 	if (c->pool && rp_consumer_settings_equal(&c->settings, settings))
 		return;
 	note_busy(c, settings->busy);
-	c->settings = settings_keep(&c->owner->qs->memory, &c->settings_data, settings);
+	c->settings = settings_keep(c->owner->client_memory, &c->settings_data, settings);
 	consumer_leave_line(c);
 	group = consumers_configure_group(c->owner, settings);
 	consumer_set_group(c, group);
@@ -584,7 +584,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	if (s->qs->consumer_count >= s->qs->config.consumers_max)
 		return NULL;
 	s->qs->consumer_count++;
-	c = memory_alloc(&s->qs->memory, sizeof(*c));
+	c = memory_alloc(s->client_memory, sizeof(*c));
 	*c = (struct consumer){.owner = s,
 		.state = CONSUMER_SUSPECT,
 		.credit = CREDIT_NONE,
@@ -628,7 +628,7 @@ void consumer_forget(struct consumer *c)
 
 void consumer_free(struct consumer *c)
 {
-	struct memory *memory = &c->owner->qs->memory;
+	struct memory *memory = c->owner->client_memory;
 
 	RP_ASSERT(c->state == CONSUMER_CLOSED);
 	RP_ASSERT(rp_list_empty(&c->runs));

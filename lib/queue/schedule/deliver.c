@@ -232,8 +232,8 @@ static bool has_memory_to_requeue(const struct state *s, uint32_t count)
 
 	/* A queue on disk can have more messages than memory for entries, so it stops earlier. */
 	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
-		bytes += qs->memory.budget->limit_bytes / SPARED_MEMORY_DIVISOR;
-	return memory_fits(&qs->memory, bytes, /* use_reserve= */ true);
+		bytes += qs->allocator.budget->limit_bytes / SPARED_MEMORY_DIVISOR;
+	return bytes <= memory_free_bytes(s->memory);
 }
 
 /*

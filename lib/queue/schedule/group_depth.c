@@ -21,7 +21,7 @@ static void group_depth_free(struct state *s, struct group_depth *depth)
 {
 	rp_hmap_remove(&s->group_depths->by_digest, &depth->by_digest);
 	rp_list_remove(&depth->link);
-	memory_free(&s->qs->memory, depth, sizeof(*depth));
+	memory_free(s->memory, depth, sizeof(*depth));
 }
 
 uint32_t group_depth_add(struct state *s, uint64_t digest)
@@ -29,7 +29,7 @@ uint32_t group_depth_add(struct state *s, uint64_t digest)
 	struct group_depth *depth = group_depth_find(s, digest);
 
 	if (!depth) {
-		depth = memory_alloc(&s->qs->memory, sizeof(*depth));
+		depth = memory_alloc(s->memory, sizeof(*depth));
 		depth->count = 0;
 		rp_hmap_add(&s->group_depths->by_digest, &depth->by_digest, digest);
 		rp_list_push_back(&s->group_depths->all, &depth->link);
@@ -63,7 +63,7 @@ static uint64_t live_digest(const struct log_ref *r)
 
 static struct group_depths *group_depths_new(struct state *s)
 {
-	struct group_depths *depths = memory_alloc(&s->qs->memory, sizeof(*depths));
+	struct group_depths *depths = memory_alloc(s->memory, sizeof(*depths));
 
 	/* Anyone can compute a digest, so the table needs a secret of its own. */
 	*depths = (struct group_depths){.by_digest.secret = &s->qs->config.hash_key};
@@ -76,7 +76,7 @@ static bool can_count(const struct state *s, uint64_t digest)
 {
 	if (s->group_depths->by_digest.count < GROUPS_MIN || group_depth_find(s, digest))
 		return true;
-	return memory_fits(&s->qs->memory, sizeof(struct group_depth), /* use_reserve= */ false);
+	return memory_fits(s->memory, sizeof(struct group_depth), MEMORY_NEW_WORK);
 }
 
 enum rp_qstatus group_depths_catch_up(struct state *s)
@@ -132,7 +132,7 @@ bool group_depths_fini(struct state *s)
 		group_depth_free(s, rp_list_entry(depths->all.next, struct group_depth, link));
 	}
 	rp_hmap_free(&depths->by_digest);
-	memory_free(&s->qs->memory, depths, sizeof(*depths));
+	memory_free(s->memory, depths, sizeof(*depths));
 	s->group_depths = NULL;
 	return true;
 }

@@ -58,7 +58,7 @@ static struct keyed *keyed_find_or_create(
 	*created = !object;
 	if (object)
 		return object;
-	object = memory_alloc(&s->qs->memory, size + key.length);
+	object = memory_alloc(s->memory, size + key.length);
 	memset(object, 0, size);
 	stored_key = (uint8_t *)object + size;
 	memcpy(stored_key, key.data, key.length);
@@ -92,5 +92,5 @@ void keyed_hide(struct state *s, struct keyed *object)
 
 void keyed_free(struct state *s, struct keyed *object, size_t size)
 {
-	memory_free(&s->qs->memory, object, size + object->key.length);
+	memory_free(s->memory, object, size + object->key.length);
 }

@@ -22,7 +22,7 @@ RP_COLD void lingering_add(struct consumer *c, const struct share_account *accou
 
 	if (!c->settings.exact_slots || lingering_count(c) == LINGERING_MAX)
 		return;
-	handler = vector_append(&qs->memory, &c->lingering, sizeof(*handler));
+	handler = vector_append(c->owner->client_memory, &c->lingering, sizeof(*handler));
 	*handler = (struct lingering_handler){account->by_list.key, qs->now_ns};
 }
 
@@ -52,5 +52,5 @@ void lingering_settle(struct consumer *c)
 		work_spend(s->qs, 1);
 	}
 	if (lingering_count(c) == 0)
-		vector_free(&s->qs->memory, &c->lingering);
+		vector_free(s->client_memory, &c->lingering);
 }

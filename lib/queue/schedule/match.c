@@ -87,7 +87,7 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 /* Starts a pass for all the filters that are new. */
 static struct pass *pass_new(struct state *s)
 {
-	struct pass *pass = memory_alloc(&s->qs->memory, sizeof(*pass));
+	struct pass *pass = memory_alloc(s->memory, sizeof(*pass));
 
 	/* Entries and plain messages beyond these two ids meet the new filters without the pass. */
 	*pass = (struct pass){
@@ -157,7 +157,7 @@ static void pass_release_filter(struct state *s, struct pass *pass)
 
 void match_fini(struct state *s)
 {
-	memory_free(&s->qs->memory, s->pass, sizeof(*s->pass));
+	memory_free(s->memory, s->pass, sizeof(*s->pass));
 	s->pass = NULL;
 }
 

@@ -33,7 +33,7 @@ struct message_group *message_group_find(const struct state *s, uint64_t digest)
 
 static struct message_groups *message_groups_new(struct state *s)
 {
-	struct message_groups *all = memory_alloc(&s->qs->memory, sizeof(*all));
+	struct message_groups *all = memory_alloc(s->memory, sizeof(*all));
 
 	/* Anyone can compute a digest, so the table needs a secret of its own. */
 	all->by_digest = (struct rp_hmap){.secret = &s->qs->config.hash_key};
@@ -46,7 +46,7 @@ void message_group_name(struct state *s, struct message_group *g, struct rp_span
 {
 	if (g->name || name.length == 0)
 		return;
-	g->name = memory_alloc(&s->qs->memory, name.length);
+	g->name = memory_alloc(s->memory, name.length);
 	memcpy(g->name, name.data, name.length);
 	g->name_bytes = (uint8_t)name.length;
 }
@@ -57,7 +57,7 @@ static struct message_group *message_group_new(struct state *s, uint64_t digest)
 
 	if (!s->message_groups)
 		s->message_groups = message_groups_new(s);
-	g = memory_alloc(&s->qs->memory, sizeof(*g));
+	g = memory_alloc(s->memory, sizeof(*g));
 	*g = (struct message_group){0};
 	rp_list_init(&g->lists);
 	rp_list_push_back(&s->message_groups->by_size[0], &g->by_size);
@@ -87,12 +87,12 @@ static void message_group_free_if_idle(struct state *s, struct message_group *g)
 		return;
 	rp_hmap_remove(&all->by_digest, &g->by_digest);
 	rp_list_remove(&g->by_size);
-	memory_free(&s->qs->memory, g->name, g->name_bytes);
-	memory_free(&s->qs->memory, g, sizeof(*g));
+	memory_free(s->memory, g->name, g->name_bytes);
+	memory_free(s->memory, g, sizeof(*g));
 	if (all->by_digest.count > 0)
 		return;
 	rp_hmap_free(&all->by_digest);
-	memory_free(&s->qs->memory, all, sizeof(*all));
+	memory_free(s->memory, all, sizeof(*all));
 	s->message_groups = NULL;
 }
 
@@ -138,8 +138,8 @@ bool message_group_is_full(const struct state *s, const struct message_group *g)
 
 bool message_groups_are_scarce(const struct state *s)
 {
-	const struct memory *memory = &s->qs->memory;
-	const struct rp_queue_budget *budget = memory->budget;
+	const struct memory *memory = s->memory;
+	const struct rp_queue_budget *budget = memory->allocator->budget;
 	uint64_t sixteenth = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED) / 16;
 
 	if (!s->message_groups || s->message_groups->by_digest.count < GROUPS_MIN)
@@ -151,8 +151,8 @@ bool message_groups_are_scarce(const struct state *s)
 	if (s->backlog.log.pager && __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) >
 					    GROUPS_INDEX_SIXTEENTHS_MAX * sixteenth)
 		return true;
-	/* Half of the reserve is left, so that the node's small queues keep working. */
-	return !memory_fits(memory, sixteenth, /* use_reserve= */ true);
+	/* The messages of a full queue need their groups to be delivered. */
+	return !memory_fits(memory, 0, MEMORY_PROGRESS);
 }
 
 /*

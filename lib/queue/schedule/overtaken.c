@@ -17,7 +17,7 @@ static struct overtaken_line *line_find(const struct state *s, uint64_t identity
 
 static struct overtaken_line *line_new(struct state *s, uint64_t identity)
 {
-	struct memory *memory = &s->qs->memory;
+	struct memory *memory = s->memory;
 	struct overtaken_line *line = memory_alloc(memory, sizeof(*line));
 
 	if (!s->overtaken) {
@@ -34,7 +34,7 @@ static struct overtaken_line *line_new(struct state *s, uint64_t identity)
 RP_NOINLINE void overtaken_forget(struct state *s, uint64_t identity)
 {
 	struct overtaken_line *line = line_find(s, identity);
-	struct memory *memory = &s->qs->memory;
+	struct memory *memory = s->memory;
 
 	if (!line)
 		return;

@@ -178,8 +178,7 @@ static bool references_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = REFERENCES_MIN + REFERENCES_PER_POOL * s->pools.count;
 
-	return s->ready.reference_count > guaranteed &&
-	       !memory_fits(&s->qs->memory, 0, /* use_reserve= */ false);
+	return s->ready.reference_count > guaranteed && !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
 }
 
 /* Returns true if a message belongs to a message group that does not exist yet. */
@@ -280,7 +279,7 @@ static void edge_free(struct state *s, struct edge *edge)
 	ranks_remove(&edge->pool->waiting, &edge->rank);
 	rp_list_remove(&edge->at_list);
 	rp_list_remove(&edge->at_pool);
-	memory_free(&s->qs->memory, edge, sizeof(*edge));
+	memory_free(s->memory, edge, sizeof(*edge));
 	s->ready.edge_count--;
 	work_spend(s->qs, 1);
 }
@@ -338,7 +337,7 @@ static void list_free(struct state *s, struct ready_list *list)
 		s->ready.empty_count--;
 	if (list->group)
 		message_group_count_ready(s, list->group, -(int)list->count);
-	vector_free(&s->qs->memory, &list->ids);
+	vector_free(s->memory, &list->ids);
 	keyed_hide(s, &list->keyed);
 	s->ready.reference_count -= list_filter_count(list);
 	for (uint32_t i = 0; i < list_filter_count(list); i++)
@@ -515,7 +514,7 @@ static void ids_place(struct ready_list *list, size_t at, uint64_t id)
 /* Adds an id to a list that has a message. The list's rank must not reflect the new id yet. */
 static void ids_push(struct state *s, struct ready_list *list, uint64_t id)
 {
-	struct memory *memory = &s->qs->memory;
+	struct memory *memory = s->memory;
 
 	/* This is the second message, so the first one enters the heap too. */
 	if (ids_length(list) == 0) {
@@ -546,7 +545,7 @@ static void ids_remove(struct state *s, struct ready_list *list, size_t at)
 	list->ids.length -= sizeof(uint64_t);
 	if (at < last)
 		ids_place(list, at, ids_of(list)[last]);
-	vector_trim(&s->qs->memory, &list->ids);
+	vector_trim(s->memory, &list->ids);
 	work_spend(s->qs, 1);
 }
 
@@ -608,7 +607,7 @@ static void list_vacate(struct state *s, struct ready_list *list)
 	/* All remaining ids are stale. A small heap keeps its memory for the next messages. */
 	list->ids.length = 0;
 	if (list->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
-		vector_free(&s->qs->memory, &list->ids);
+		vector_free(s->memory, &list->ids);
 	ready_deactivate(s, list);
 	list_count_as_index(s, list, /* counts= */ false);
 	if (list->account)
@@ -748,14 +747,13 @@ static bool edges_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = EDGES_MIN + EDGES_PER_POOL * s->pools.count;
 
-	return s->ready.edge_count > guaranteed &&
-	       !memory_fits(&s->qs->memory, 0, /* use_reserve= */ false);
+	return s->ready.edge_count > guaranteed && !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
 }
 
 /* Connects a list to a pool with an active edge. */
 static void edge_new(struct state *s, struct pool *p, struct ready_list *list)
 {
-	struct edge *edge = memory_alloc(&s->qs->memory, sizeof(*edge));
+	struct edge *edge = memory_alloc(s->memory, sizeof(*edge));
 
 	*edge = (struct edge){.list = list, .pool = p};
 	rp_list_push_back(&list->active, &edge->at_list);

@@ -251,7 +251,7 @@ static void record_crash(const struct consumer *c, struct entry *e, bool counts)
 	/* The requester must not get the reason of an earlier reject as the cause of the failure.
 	 */
 	if (is_job)
-		vector_free(&e->owner->qs->memory, &e->reason);
+		vector_free(e->owner->memory, &e->reason);
 }
 
 /* Notes that a consumer has survived a message, but has not accepted the message. */
@@ -409,7 +409,7 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 	/* The retry of a plain message may return to the same consumer, but that of a job may not.
 	 */
 	if (why == FAILURE_REJECT || is_job_retry) {
-		void *rejector = vector_append(&qs->memory, &e->rejectors, RP_UUID_BYTES);
+		void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
 
 		memcpy(rejector, c->uuid, RP_UUID_BYTES);
 	}

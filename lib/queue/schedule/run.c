@@ -23,14 +23,14 @@
 #define RUN_FORGET_WORK 2
 
 /* Allocates a run without a consumer. The caller fills the data. */
-static struct run *run_alloc(struct rp_queues *qs, enum run_kind kind, uint64_t first_id,
-	uint32_t count, size_t data_bytes)
+static struct run *run_alloc(
+	struct state *s, enum run_kind kind, uint64_t first_id, uint32_t count, size_t data_bytes)
 {
-	struct run *run = memory_alloc(&qs->memory, sizeof(*run) + data_bytes);
+	struct run *run = memory_alloc(s->client_memory, sizeof(*run) + data_bytes);
 
 	*run = (struct run){
 		.first_id = first_id,
-		.since_ns = qs->now_ns,
+		.since_ns = s->qs->now_ns,
 		.count = count,
 		.unacked = count,
 		.kind = (uint8_t)kind,
@@ -68,7 +68,7 @@ void run_append(struct consumer *c, struct run *run)
 struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id, uint32_t count,
 	struct rp_span data)
 {
-	struct run *run = run_alloc(c->owner->qs, kind, first_id, count, data.length);
+	struct run *run = run_alloc(c->owner, kind, first_id, count, data.length);
 
 	rp_span_write(run->data, data);
 	run_append(c, run);
@@ -103,7 +103,7 @@ void run_free(struct run *run)
 		run->consumer->responded--;
 	run_unlink(run);
 	qs->replay_bytes -= run->replay_bytes;
-	run_memory_free(&qs->memory, run);
+	run_memory_free(run->consumer->owner->client_memory, run);
 }
 
 /* ---- Runs of messages ---- */
@@ -141,12 +141,12 @@ bool run_seek(const struct run *run, uint64_t id, struct log_ref *r)
 struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
 	const struct frame_chunks *head, struct rp_span key, struct rp_span batch)
 {
-	struct memory *memory = &s->qs->memory;
-	bool is_shared =
-		batch.length >= RP_BUFFER_BYTES_MIN && rp_buffer_contains(memory->input, batch);
+	struct memory *memory = s->client_memory;
+	bool is_shared = batch.length >= RP_BUFFER_BYTES_MIN &&
+			 rp_buffer_contains(memory->allocator->input, batch);
 	size_t head_bytes = sizeof(*head) + key.length;
 	size_t stored_bytes = is_shared ? sizeof(struct shared_batch) : batch.length;
-	struct run *run = run_alloc(s->qs, RUN_CHUNKS, first_id, count, head_bytes + stored_bytes);
+	struct run *run = run_alloc(s, RUN_CHUNKS, first_id, count, head_bytes + stored_bytes);
 
 	/* Flow control counts the whole batch, wherever the batch is stored. */
 	run->data_bytes = (uint32_t)(head_bytes + batch.length);
@@ -237,7 +237,7 @@ void chunks_discard(struct state *s, struct run *run)
 {
 	chunks_return_credit(s, run);
 	STATE_COUNT(s, outputs_discarded, run->count);
-	run_memory_free(&s->qs->memory, run);
+	run_memory_free(s->client_memory, run);
 }
 
 /* ---- Written runs ---- */

@@ -158,7 +158,7 @@ static inline struct shared_batch *shared_batch_of(const struct run *run)
 	return (struct shared_batch *)((uintptr_t)(head + 1) + head->key_bytes);
 }
 
-/** Creates a run of `count` chunks that is on no list. A large batch stays in memory.input. */
+/** Creates a run of `count` chunks that is on no list. A large batch stays in allocator.input. */
 struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
 	const struct frame_chunks *head, struct rp_span key, struct rp_span batch);
 

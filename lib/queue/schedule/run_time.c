@@ -56,7 +56,7 @@ static RP_COLD void estimates_grow(struct state *s, uint32_t count)
 {
 	struct vector *estimates = &s->queue->roles->jobs->estimates;
 	size_t added_bytes = count * sizeof(struct run_estimate) - estimates->length;
-	void *added = vector_append(&s->qs->memory, estimates, added_bytes);
+	void *added = vector_append(s->memory, estimates, added_bytes);
 
 	memset(added, 0, added_bytes);
 }
@@ -290,8 +290,8 @@ bool run_time_restore(struct state *s, const struct frame_run_time *in, uint32_t
 	if (!estimates_are_valid(in, count))
 		return false;
 	if (!roles->jobs)
-		roles->jobs = job_stats_new(&s->qs->memory);
-	vector_free(&s->qs->memory, &roles->jobs->estimates);
+		roles->jobs = job_stats_new(s->memory);
+	vector_free(s->memory, &roles->jobs->estimates);
 	estimates_grow(s, count);
 	for (uint32_t i = 0; i < count; i++) {
 		estimates_of(s)[i] = (struct run_estimate){.key = in[i].key,

@@ -41,7 +41,7 @@
 
 static struct shares *shares_new(struct state *s)
 {
-	struct shares *shares = memory_alloc(&s->qs->memory, sizeof(*shares));
+	struct shares *shares = memory_alloc(s->memory, sizeof(*shares));
 
 	*shares = (struct shares){.quantum_ns = QUANTUM_MIN_NS};
 	rp_list_init(&shares->busy);
@@ -52,7 +52,7 @@ static struct shares *shares_new(struct state *s)
 static void shares_free(struct state *s)
 {
 	rp_hmap_free(&s->shares->by_list);
-	memory_free(&s->qs->memory, s->shares, sizeof(*s->shares));
+	memory_free(s->memory, s->shares, sizeof(*s->shares));
 	s->shares = NULL;
 }
 
@@ -76,7 +76,7 @@ static void account_free(struct state *s, struct share_account *account)
 		shares->named_count--;
 	rp_hmap_remove(&shares->by_list, &account->by_list);
 	rp_list_remove(&account->link);
-	memory_free(&s->qs->memory, account, sizeof(*account));
+	memory_free(s->memory, account, sizeof(*account));
 	work_spend(s->qs, 1);
 }
 
@@ -89,7 +89,7 @@ static struct share_account *account_open(struct state *s, const struct ready_li
 
 	if (n)
 		return RP_CONTAINER_OF(n, struct share_account, by_list);
-	account = memory_alloc(&s->qs->memory, sizeof(*account));
+	account = memory_alloc(s->memory, sizeof(*account));
 	*account = (struct share_account){.updated_ns = s->qs->now_ns,
 		.clock_ns = shares->clock_ns,
 		.is_named = list->group != NULL};
@@ -107,8 +107,7 @@ static bool has_too_many_idle_accounts(const struct state *s)
 
 	if (count <= IDLE_ACCOUNTS_MIN)
 		return false;
-	return count > IDLE_ACCOUNTS_MAX ||
-	       !memory_fits(&s->qs->memory, 0, /* use_reserve= */ false);
+	return count > IDLE_ACCOUNTS_MAX || !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
 }
 
 /* Moves an account that has lost its list or a job to shares.idle, if the account is idle now. */

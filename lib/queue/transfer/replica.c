@@ -86,7 +86,7 @@ static struct frame_record record_of(const struct state *s, const struct log_ref
 uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 	bool (*select)(const struct log_ref *r), struct vector *out)
 {
-	struct memory *memory = &s->qs->memory;
+	struct memory *memory = s->memory;
 	/* The messages follow all records, and are therefore collected in this scratch space. */
 	struct vector *batch = &s->qs->found;
 	struct log *log = &s->backlog.log;
@@ -112,7 +112,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 		record = record_of(s, &r);
 		append_span(
 			memory, out, (struct rp_span){(const uint8_t *)&record, sizeof(record)});
-		append_span(memory, batch, log_bytes(&r, 1));
+		append_span(&s->qs->memory, batch, log_bytes(&r, 1));
 		count++;
 		if (desc->state == DESC_ENTRY || desc->is_scheduled)
 			entry_count++;
@@ -126,7 +126,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 void replica_rewind(struct state *s)
 {
 	s->backlog.copied_id = 0;
-	vector_free(&s->qs->memory, &s->backlog.settled);
+	vector_free(s->memory, &s->backlog.settled);
 	s->dedup.copied = NULL;
 	s->is_being_sent = false;
 }
@@ -181,7 +181,7 @@ static bool send_log(struct state *s, const struct replica *to)
 
 		rp_span_write(out, contents(&encoded));
 	}
-	vector_free(&s->qs->memory, &encoded);
+	vector_free(s->memory, &encoded);
 	return has_messages;
 }
 
@@ -634,7 +634,7 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 static void restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
 	struct rp_span reason)
 {
-	struct memory *memory = &e->owner->qs->memory;
+	struct memory *memory = e->owner->memory;
 
 	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
 	e->failures = in->failures;

@@ -92,7 +92,7 @@ static void follower_unreserve(struct rp_queues *qs, struct follower *follower, 
 {
 	bytes = RP_MIN(bytes, follower->reserved_bytes);
 	follower->reserved_bytes -= bytes;
-	memory_charge(&qs->memory, -(int64_t)bytes);
+	memory_charge(follower->state->memory, -(int64_t)bytes);
 }
 
 /* Frees a queue's follower, and returns the follower's state. */
@@ -103,7 +103,7 @@ static struct state *follower_take(struct rp_queues *qs, struct queue *q)
 
 	follower_unreserve(qs, follower, UINT64_MAX);
 	rp_hmap_remove(&qs->followers, &follower->by_id);
-	memory_free(&qs->memory, follower, sizeof(*follower));
+	memory_free(&q->roles->memory, follower, sizeof(*follower));
 	q->roles->incoming = NULL;
 	queue_wake(qs, q);
 	return s;
@@ -165,19 +165,18 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 	/* After a grant, the source can no longer serve the queue, so memory is no reason to
 	 * refuse. */
 	if (!is_regrant(offer)) {
-		bool use_reserve = offer->bytes < MEMORY_SEGMENT_BYTES;
-
-		if (!memory_fits(&qs->memory, offer->bytes, use_reserve))
+		/* A quota has admitted the messages at the source. */
+		if (!memory_fits_node(&q->roles->memory, offer->bytes, MEMORY_NEW_WORK))
 			return FRAME_REFUSE;
 		reserved_bytes = offer->bytes;
 	}
-	follower = memory_alloc(&qs->memory, sizeof(*follower));
+	follower = memory_alloc(&q->roles->memory, sizeof(*follower));
 	*follower = (struct follower){
 		.node = f->node, .received_ns = qs->now_ns, .reserved_bytes = reserved_bytes};
 	q->roles->incoming = follower;
 	follower->state = state_new(qs, q, PHASE_FROZEN);
 	/* The reservation counts as used memory, so that nothing else takes the space. */
-	memory_charge(&qs->memory, (int64_t)reserved_bytes);
+	memory_charge(&q->roles->memory, (int64_t)reserved_bytes);
 	rp_hmap_add(&qs->followers, &follower->by_id, f->to);
 	return FRAME_ACCEPT;
 }
@@ -304,7 +303,7 @@ bool transfer_is_copying(const struct queue *q)
 /* Creates a transfer of a local queue's state, without a target yet. */
 static struct transfer *transfer_new(struct rp_queues *qs, struct queue *q)
 {
-	struct transfer *t = memory_alloc(&qs->memory, sizeof(*t));
+	struct transfer *t = memory_alloc(&q->roles->memory, sizeof(*t));
 
 	RP_ASSERT(!copying_transfer(q));
 	*t = (struct transfer){.queue = q, .stage = TRANSFER_OFFERED, .progress_ns = qs->now_ns};
@@ -322,9 +321,9 @@ static void transfer_free(struct rp_queues *qs, struct transfer *t)
 		state_free(t->state, RP_QUEUE_TRANSFERRED);
 	rp_list_remove(&t->link);
 	rp_hmap_remove(&qs->transfers, &t->by_id);
-	vector_free(&qs->memory, &t->merging);
+	vector_free(&t->queue->roles->memory, &t->merging);
 	queue_wake(qs, t->queue);
-	memory_free(&qs->memory, t, sizeof(*t));
+	memory_free(&t->queue->roles->memory, t, sizeof(*t));
 }
 
 /* Frees a transfer that has not stopped. The source keeps serving, and retries after `wait_ns`. */
@@ -566,7 +565,8 @@ static void submit_merge(struct rp_queues *qs, struct transfer *t)
 /* Sends an empty command, whose result follows the removals that this node has missed. */
 static void merge_open(struct rp_queues *qs, struct transfer *t)
 {
-	struct frame_records *head = vector_append(&qs->memory, &t->merging, sizeof(*head));
+	struct frame_records *head =
+		vector_append(&t->queue->roles->memory, &t->merging, sizeof(*head));
 
 	head->count = 0;
 	submit_merge(qs, t);
@@ -602,7 +602,8 @@ static bool merge_drop_removed(struct rp_queues *qs, struct state *s)
 /* The keys follow the messages, so that a key never confirms a message that the winner lacks. */
 static void merge_keys(struct rp_queues *qs, struct transfer *t)
 {
-	struct frame_records *head = vector_append(&qs->memory, &t->merging, sizeof(*head));
+	struct frame_records *head =
+		vector_append(&t->queue->roles->memory, &t->merging, sizeof(*head));
 
 	head->count = 0;
 	t->merging_key = dedup_encode(t->state, t->merged_key, &t->merging);

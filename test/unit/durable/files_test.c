@@ -111,7 +111,8 @@ static void put_head(const char *path, uint32_t format)
 static void put_log(uint64_t owner, bool is_damaged)
 {
 	struct rp_queue_budget budget = {0};
-	struct memory memory = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory memory = {.allocator = &allocator};
 	struct vector group = {0};
 	struct head_file head;
 
@@ -123,7 +124,7 @@ static void put_log(uint64_t owner, bool is_damaged)
 	put_file("queues/1-of-1/0-000000000001.log", group.data, group.length);
 	put_file("queues/1-of-1/0.range", &head, sizeof(head));
 	vector_free(&memory, &group);
-	memory_fini(&memory);
+	allocator_fini(&allocator);
 }
 
 static int prepare(void **state)

@@ -15,7 +15,8 @@
 #define BURST_BYTES 16
 
 static struct rp_queue_budget budget;
-static struct memory memory = {.budget = &budget};
+static struct allocator allocator = {.budget = &budget};
+static struct memory memory = {.allocator = &allocator};
 static struct vector files[FILES], group; /* File 0 is the head. */
 static uint64_t next_id;
 
@@ -347,6 +348,6 @@ int main(void)
 	};
 	int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-	memory_fini(&memory);
+	allocator_fini(&allocator);
 	return failed;
 }

@@ -585,7 +585,7 @@ static void open_end(struct persist_disk *disk, struct rp_queues *qs)
 static void interrupt_recovery(struct persist_disk *disk, const struct rp_queues *model)
 {
 	static const struct rp_queue_ops ops;
-	struct rp_queue_budget budget = {.limit_bytes = model->memory.budget->limit_bytes};
+	struct rp_queue_budget budget = {.limit_bytes = model->config.budget->limit_bytes};
 	struct rp_queues_config config = model->config;
 	struct rp_queues *qs;
 

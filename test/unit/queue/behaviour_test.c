@@ -1201,9 +1201,9 @@ static uint32_t put_named(const char *queue, uint32_t first, uint32_t count)
 	return (uint32_t)(info(0, queue).counters.deduplicated - before);
 }
 
-static void test_names_share_a_part_of_the_budget_fairly(void **state)
+static void test_names_are_forgotten_before_they_fill_the_budget(void **state)
 {
-	const uint64_t limit = 2u << 20, slack = 128u << 10;
+	const uint64_t limit = 2u << 20;
 	const struct rp_queue_budget *budget = &c->nodes[0].budget;
 
 	start(1, (struct rp_queue_policy){0}, limit);
@@ -1214,17 +1214,14 @@ static void test_names_share_a_part_of_the_budget_fairly(void **state)
 			cluster_clear(c, 0, flooded, RP_QUEUE_PURGED, keep_result, NULL);
 			status();
 		}
-		assert_true(budget->name_bytes < limit / 3 + 10 * limit / 4 / 11);
 	}
 	cluster_run(c, 2 * SEC);
-	assert_true(budget->name_bytes < limit / 4 + slack);
-	assert_true(budget->used_bytes < limit / 2);
+	assert_true(budget->used_bytes < limit / 8 * 7);
 	assert_int_equal(put_named("q", 0, 200), 200);
 	assert_int_equal(put_named("a", 5900, 100), 100);
 	assert_int_equal(put_named("a", 0, 1), 0);
 	cluster_run(c, 700 * SEC);
-	assert_int_equal(budget->name_bytes, 0);
-	assert_int_equal(budget->name_queues, 0);
+	assert_true(budget->used_bytes < limit / 8);
 }
 
 static void test_a_node_delivers_only_what_it_can_requeue(void **state)
@@ -1585,7 +1582,8 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_job_needs_a_capable_worker, stop),
 		cmocka_unit_test_teardown(
 			test_a_worker_finds_its_jobs_among_those_that_it_has_skipped, stop),
-		cmocka_unit_test_teardown(test_names_share_a_part_of_the_budget_fairly, stop),
+		cmocka_unit_test_teardown(
+			test_names_are_forgotten_before_they_fill_the_budget, stop),
 		cmocka_unit_test_teardown(test_a_node_delivers_only_what_it_can_requeue, stop),
 		cmocka_unit_test_teardown(
 			test_a_resume_repeats_only_the_events_that_the_client_lacks, stop),

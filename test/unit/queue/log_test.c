@@ -30,7 +30,8 @@ static void test_random_operations_match_an_array(void **state)
 {
 	static uint64_t ids[COUNT];
 	static bool live[COUNT];
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct rp_rand rand = {1};
 	struct log log = {0};
 	struct log_ref r;
@@ -67,24 +68,26 @@ static void test_random_operations_match_an_array(void **state)
 	while (!log_compact(&log, &m, &(int64_t){1}) || log.shrinkable)
 		continue;
 	assert_int_equal(m.used_bytes, 0);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 static void test_a_message_costs_at_most_48_bytes_more_than_its_contents(void **state)
 {
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct log log = {0};
 
 	for (uint64_t id = 1; id <= COUNT; id++)
 		append(&log, &m, id, 100);
 	assert_in_range(m.used_bytes / COUNT, 108, 108 + 48);
 	log_free(&log, &m);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 static void test_stragglers_do_not_pin_segments(void **state)
 {
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct log log = {0};
 	struct log_ref r;
 
@@ -99,12 +102,13 @@ static void test_stragglers_do_not_pin_segments(void **state)
 	assert_int_equal(log.live, COUNT / 200);
 	assert_in_range(m.used_bytes, 0, log.live * 400);
 	log_free(&log, &m);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 static void test_a_short_log_that_is_never_empty_stays_small(void **state)
 {
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct log log = {0};
 	struct log_ref r;
 
@@ -115,12 +119,13 @@ static void test_a_short_log_that_is_never_empty_stays_small(void **state)
 		assert_in_range(m.used_bytes, 0, 4096);
 	}
 	log_free(&log, &m);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 static void test_ready_messages_are_found_behind_others(void **state)
 {
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct log log = {0};
 	struct log_ref r;
 
@@ -136,7 +141,7 @@ static void test_ready_messages_are_found_behind_others(void **state)
 		assert_int_equal(log_id(&r), id);
 	}
 	log_free(&log, &m);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 /* Appends 1 KiB messages with `keys` distinct keys. */
@@ -157,8 +162,9 @@ static void fill_paged(struct log *log, struct memory *m, uint64_t keys)
 static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 {
 	for (uint64_t keys = 4; keys <= COUNT; keys *= COUNT / 4) {
-		struct log_pager pager = {.bodies.budget = &budget};
-		struct memory m = {.budget = &budget};
+		struct allocator allocator = {.budget = &budget};
+		struct log_pager pager = {.bodies.allocator = &allocator};
+		struct memory m = {.allocator = &allocator};
 		struct log log = {.pager = &pager};
 		struct log_ref r;
 
@@ -182,16 +188,16 @@ static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 		}
 		log_free(&log, &m);
 		assert_int_equal(m.used_bytes + pager.index_bytes, 0);
-		memory_fini(&m);
-		memory_fini(&pager.bodies);
+		allocator_fini(&allocator);
 	}
 }
 
 static void test_an_index_survives_splits_joins_and_a_file(void **state)
 {
-	struct log_pager pager = {.bodies.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct log_pager pager = {.bodies.allocator = &allocator};
 	struct log log = {.pager = &pager}, copy = log;
-	struct memory m = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct log_ref r, k;
 
 	fill_paged(&log, &m, 4);
@@ -225,8 +231,7 @@ static void test_an_index_survives_splits_joins_and_a_file(void **state)
 	}
 	log_free(&log, &m);
 	log_free(&copy, &m);
-	memory_fini(&m);
-	memory_fini(&pager.bodies);
+	allocator_fini(&allocator);
 }
 
 int main(void)

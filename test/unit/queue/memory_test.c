@@ -8,7 +8,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <queue/base/memory.h>
+#include <queue/base/admission.h>
 
 #define MIB (1u << 20)
 
@@ -17,7 +17,8 @@ static void test_blocks_are_charged_at_their_rounded_size(void **state)
 	static const size_t sizes[][2] = {
 		{1, 64}, {64, 64}, {65, 128}, {4096, 4096}, {4097, 4097}, {MIB, MIB}};
 	struct rp_queue_budget budget = {.limit_bytes = 8 * MIB};
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(sizes); i++) {
 		void *block = memory_alloc(&m, sizes[i][0]);
@@ -26,28 +27,90 @@ static void test_blocks_are_charged_at_their_rounded_size(void **state)
 		memory_free(&m, block, sizes[i][0]);
 		assert_int_equal(m.used_bytes, 0);
 	}
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
-static void test_shards_share_the_budget_and_its_reserve(void **state)
+static void test_a_lone_tenant_gets_seven_eighths_of_the_budget_of_all_shards(void **state)
 {
 	struct rp_queue_budget budget = {.limit_bytes = 8 * MIB};
-	struct memory a = {.budget = &budget}, b = {.budget = &budget};
+	struct allocator first = {.budget = &budget}, second = {.budget = &budget};
+	struct memory a = {.allocator = &first}, b = {.allocator = &second};
 
+	assert_true(memory_fits(&a, 7 * MIB, MEMORY_NEW_WORK));
+	assert_false(memory_fits(&a, 7 * MIB + 1, MEMORY_NEW_WORK));
 	memory_charge(&a, 6 * MIB);
-	assert_true(memory_fits(&b, MIB, false));
-	assert_false(memory_fits(&b, MIB + 1, false));
-	assert_true(memory_fits(&b, 2 * MIB, true));
-	assert_false(memory_fits(&b, 2 * MIB + 1, true));
-	assert_false(memory_fits(&b, UINT64_MAX, true));
-	memory_fini(&a);
+	assert_true(memory_fits(&b, MIB, MEMORY_NEW_WORK));
+	assert_false(memory_fits(&b, MIB + 1, MEMORY_NEW_WORK));
+	assert_true(memory_fits(&b, MIB + MIB / 4, MEMORY_PROGRESS));
+	assert_false(memory_fits(&b, MIB + MIB / 4 + 1, MEMORY_PROGRESS));
+	assert_false(memory_fits(&b, UINT64_MAX, MEMORY_PROGRESS));
+	allocator_fini(&first);
 	assert_int_equal(budget.used_bytes, 0);
+}
+
+/* Lets a tenant take memory until the tenant is refused. */
+static void fill(struct memory *m, enum memory_use use)
+{
+	for (uint32_t bytes = MIB; bytes >= 64; bytes /= 2) {
+		while (memory_fits(m, bytes, use))
+			memory_charge(m, bytes);
+	}
+}
+
+static void test_hundreds_of_full_tenants_leave_space_for_a_small_one(void **state)
+{
+	struct rp_queue_budget budget = {.limit_bytes = 512 * MIB};
+	struct allocator allocator = {.budget = &budget};
+	const struct memory small = {.allocator = &allocator};
+
+	for (unsigned count = 1; count <= 500; count++) {
+		struct memory greedy = {.allocator = &allocator};
+
+		fill(&greedy, MEMORY_NEW_WORK);
+		assert_true(memory_fits(&small, 4 * MIB / count, MEMORY_NEW_WORK));
+	}
+}
+
+static void test_the_clients_of_an_overfull_quota_have_a_share(void **state)
+{
+	struct rp_queue_budget budget = {.limit_bytes = 64 * MIB};
+	struct allocator allocator = {.budget = &budget};
+	struct rp_quota_usage usage = {0};
+	const struct rp_quota quota = {.limits[RP_QUOTA_memory_bytes] = 16 * MIB, .usage = &usage};
+	struct memory_sum stored = {.quota = &quota, .kind = MEMORY_SUM_QUOTA};
+	struct memory_sum clients = {.quota = &quota, .kind = MEMORY_SUM_CLIENTS};
+	struct memory queue = {&allocator, &stored}, consumers = {&allocator, &clients};
+
+	fill(&queue, MEMORY_NEW_WORK);
+	assert_int_equal(queue.used_bytes, 16 * MIB);
+	assert_int_equal(memory_admit(&queue, 1, MEMORY_NEW_WORK), RP_Q_QUOTA_MEMORY);
+	assert_int_equal(usage.refusals[RP_QUOTA_memory_bytes], 1);
+	fill(&queue, MEMORY_PROGRESS);
+	assert_int_equal(queue.used_bytes, 20 * MIB);
+	/* A drain brings the queues of two other nodes. */
+	memory_charge(&queue, 32 * MIB);
+	fill(&consumers, MEMORY_NEW_WORK);
+	assert_int_equal(consumers.used_bytes, 4 * MIB);
+}
+
+static void test_a_user_gets_a_quarter_of_the_budget_and_stops_no_other(void **state)
+{
+	struct rp_queue_budget budget = {.limit_bytes = 64 * MIB};
+	struct allocator allocator = {.budget = &budget, .shards = 4};
+	struct memory_sum first = {.kind = MEMORY_SUM_USER}, second = first;
+	struct memory a = {&allocator, &first}, b = {&allocator, &second};
+
+	fill(&a, MEMORY_NEW_WORK);
+	assert_in_range(a.used_bytes, 16 * MIB, 17 * MIB);
+	fill(&b, MEMORY_NEW_WORK);
+	assert_in_range(b.used_bytes, 4 * MIB, 5 * MIB);
 }
 
 static void test_a_buffer_keeps_its_contents_as_it_grows(void **state)
 {
 	struct rp_queue_budget budget = {.limit_bytes = MIB};
-	struct memory m = {.budget = &budget};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
 	struct vector b = {0};
 
 	for (unsigned i = 0; i < 10000; i++)
@@ -56,14 +119,17 @@ static void test_a_buffer_keeps_its_contents_as_it_grows(void **state)
 		assert_int_equal(b.data[i], (uint8_t)i);
 	vector_free(&m, &b);
 	assert_int_equal(m.used_bytes, 0);
-	memory_fini(&m);
+	allocator_fini(&allocator);
 }
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_blocks_are_charged_at_their_rounded_size),
-		cmocka_unit_test(test_shards_share_the_budget_and_its_reserve),
+		cmocka_unit_test(test_a_lone_tenant_gets_seven_eighths_of_the_budget_of_all_shards),
+		cmocka_unit_test(test_hundreds_of_full_tenants_leave_space_for_a_small_one),
+		cmocka_unit_test(test_the_clients_of_an_overfull_quota_have_a_share),
+		cmocka_unit_test(test_a_user_gets_a_quarter_of_the_budget_and_stops_no_other),
 		cmocka_unit_test(test_a_buffer_keeps_its_contents_as_it_grows),
 	};
 

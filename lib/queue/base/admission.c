@@ -1,0 +1,157 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Decides whether an account may grow. See admission.h for the rule. */
+
+#include <queue/base/admission.h>
+
+/* A large tenant leaves this fraction of the budget free. */
+#define RESERVE_DIVISOR 8
+/* A tenant is large if it holds this fraction of the budget. */
+#define LARGE_DIVISOR 16
+/* A tenant that is smaller than a large one by this many halvings may use the last byte. */
+#define RESERVE_STEPS 12
+/* MEMORY_PROGRESS moves each threshold by this fraction. */
+#define PROGRESS_DIVISOR 4
+/* The clients of a quota's queues can always have this fraction of the quota. */
+#define CLIENTS_DIVISOR 4
+/* The limit of a user is this fraction of the budget. */
+#define USER_DIVISOR 4
+
+static uint64_t budget_bytes(const struct memory *m)
+{
+	return __atomic_load_n(&m->allocator->budget->limit_bytes, __ATOMIC_RELAXED);
+}
+
+uint64_t memory_free_bytes(const struct memory *m)
+{
+	const struct allocator *a = m->allocator;
+	uint64_t limit = budget_bytes(m);
+	/* The node's total lags behind, so this shard's unreported change is added. */
+	uint64_t used = __atomic_load_n(&a->budget->used_bytes, __ATOMIC_RELAXED) + a->used_bytes -
+			a->reported_bytes;
+
+	return used < limit ? limit - used : 0;
+}
+
+bool memory_is_overdrawn(const struct memory *m)
+{
+	return __atomic_load_n(&m->allocator->budget->used_bytes, __ATOMIC_RELAXED) / 2 >
+	       budget_bytes(m);
+}
+
+/* Returns a node-wide counter to which `sum` reports, including what `sum` has yet to report. */
+static uint64_t with_unreported(const int64_t *counter, const struct memory_sum *sum)
+{
+	int64_t bytes = __atomic_load_n(counter, __ATOMIC_RELAXED) +
+			(int64_t)(sum->used_bytes - sum->reported_bytes);
+
+	return bytes > 0 ? (uint64_t)bytes : 0;
+}
+
+/* Returns the memory of a quota on the whole node. */
+static uint64_t quota_bytes(const struct memory_sum *sum)
+{
+	return with_unreported(&sum->quota->usage->used[RP_QUOTA_memory_bytes], sum);
+}
+
+/* ---- Rule 1: the tenant's own limit ---- */
+
+/* Returns true if `held` and `bytes` together are within a limit, as it applies to `use`. */
+static bool is_within(uint64_t held, uint64_t bytes, uint64_t limit, enum memory_use use)
+{
+	if (use == MEMORY_PROGRESS)
+		limit += limit / PROGRESS_DIVISOR;
+	return bytes <= limit && held <= limit - bytes;
+}
+
+static bool fits_quota(const struct memory_sum *sum, uint64_t bytes, enum memory_use use)
+{
+	uint64_t limit = (uint64_t)sum->quota->limits[RP_QUOTA_memory_bytes];
+
+	if (is_within(quota_bytes(sum), bytes, limit, use))
+		return true;
+	if (sum->kind != MEMORY_SUM_CLIENTS)
+		return false;
+	return is_within(with_unreported(&sum->quota->usage->client_bytes, sum), bytes,
+		limit / CLIENTS_DIVISOR, use);
+}
+
+/*
+ * Returns true if a user is within its limit. One chunk can be larger than that limit, so only the
+ * present size counts.
+ */
+static bool fits_user(const struct memory *m, enum memory_use use)
+{
+	const struct allocator *a = m->allocator;
+	uint64_t limit = budget_bytes(m) / USER_DIVISOR;
+
+	/* The node adds up only all users together. While that sum is small, each user is small. */
+	if (is_within(with_unreported(&a->budget->user_bytes, m->sum), 0, limit, use))
+		return true;
+	return is_within(m->sum->used_bytes, 0, limit / a->shards, use);
+}
+
+static bool fits_own_limit(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	if (!m->sum)
+		return true;
+	return m->sum->quota ? fits_quota(m->sum, bytes, use) : fits_user(m, use);
+}
+
+/* ---- Rule 2: the node's budget ---- */
+
+/* Returns the size by which the tenant of an account is compared with other tenants. */
+static uint64_t tenant_bytes(const struct memory *m)
+{
+	if (!m->sum)
+		return m->used_bytes;
+	if (m->sum->kind == MEMORY_SUM_USER)
+		return m->sum->used_bytes;
+	if (m->sum->kind == MEMORY_SUM_CLIENTS)
+		return with_unreported(&m->sum->quota->usage->client_bytes, m->sum);
+	return quota_bytes(m->sum);
+}
+
+/* Returns the memory that a tenant which grows by `bytes` bytes must leave free. */
+static RP_NOINLINE uint64_t reserve_for(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	uint64_t budget = budget_bytes(m);
+	uint64_t held = tenant_bytes(m) + bytes;
+	uint64_t smaller = budget / LARGE_DIVISOR / 2;
+	unsigned steps = RESERVE_STEPS;
+	uint64_t reserve;
+
+	for (; steps > 0 && held <= smaller; smaller /= 2)
+		steps--;
+	reserve = budget / RESERVE_DIVISOR * steps / RESERVE_STEPS;
+	return use == MEMORY_PROGRESS ? reserve - reserve / PROGRESS_DIVISOR : reserve;
+}
+
+bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	uint64_t free_bytes = memory_free_bytes(m);
+
+	if (bytes > free_bytes || free_bytes == 0)
+		return false;
+	/* Even the largest tenant may grow. */
+	if (free_bytes - bytes >= budget_bytes(m) / RESERVE_DIVISOR)
+		return true;
+	return free_bytes - bytes >= reserve_for(m, bytes, use);
+}
+
+/* ---- Both rules ---- */
+
+bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	return fits_own_limit(m, bytes, use) && memory_fits_node(m, bytes, use);
+}
+
+enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	if (fits_own_limit(m, bytes, use))
+		return memory_fits_node(m, bytes, use) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
+	if (!m->sum->quota)
+		return RP_Q_QUEUE_BUFFERS;
+	rp_quota_count_refusal(m->sum->quota, RP_QUOTA_memory_bytes);
+	return RP_Q_QUOTA_MEMORY;
+}

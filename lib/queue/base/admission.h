@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The one rule that decides whether an account (memory.h) may grow.
+ *
+ * Stored messages cannot be taken back, so tenants (tenant.h) share the memory by admission:
+ *
+ * 1. A tenant stays within its own limit. The limit of a quota is its `memory_bytes`, and the limit
+ *    of a user is a quarter of the node's budget.
+ * 2. A tenant leaves memory free for smaller tenants. A tenant that would hold a sixteenth of the
+ *    budget or more leaves an eighth of the budget free. Each halving of the tenant's size lowers
+ *    that amount by a twelfth. Large tenants are therefore refused first, and tenants that fill up
+ *    one after the other get less and less.
+ *
+ * Work that frees memory needs memory first, and must not be refused with the work that it frees:
+ *
+ * - Growth of the kind MEMORY_PROGRESS may exceed the limit by a quarter, and leaves a quarter less
+ *   memory free.
+ * - The clients of a tenant (roles.client_memory) count as a tenant of their own in rule 2. They
+ *   can also have a quarter of a quota however much the queues store, because a drain or a failover
+ *   can bring a quota far beyond its limit.
+ *
+ * The node-wide figures lag behind the other shards by a bounded amount; see memory.h.
+ */
+
+#include <queue/base/memory.h>
+
+/** What an account wants memory for. */
+enum memory_use {
+	MEMORY_NEW_WORK, /**< New messages or jobs, or data that is only useful. */
+	MEMORY_PROGRESS, /**< Work that was admitted before, and whose end frees memory. */
+};
+
+/** Returns the part of the node's budget that is not in use. */
+uint64_t memory_free_bytes(const struct memory *m);
+
+/**
+ * Returns true if the tenant of an account may grow by `bytes` bytes. With 0 bytes, the function
+ * returns false only if the tenant is already too large.
+ */
+bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use);
+
+/**
+ * Works as memory_fits() for a client's request, and counts a refusal for the quota.
+ *
+ * @return RP_Q_OK, RP_Q_QUOTA_MEMORY at the quota, or RP_Q_QUEUE_BUFFERS for any other refusal.
+ */
+enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use);
+
+/** Works as memory_fits(), but applies only rule 2, for data that a quota has admitted before. */
+bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use);
+
+/**
+ * Returns true if the node uses more than twice its limit. Memory that a peer causes without an
+ * admission check must then be given up.
+ */
+bool memory_is_overdrawn(const struct memory *m);

@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The tenants of a shard: those whose memory is added up, and whom admission.h compares.
+ *
+ * - The queues that a quota covers belong to that quota.
+ * - An inbox belongs to the user of its requester. The inboxes whose user this node does not know,
+ *   which are those that a worker responds to on another node, share the user with the empty name.
+ * - Any other queue is a tenant by itself, and has no struct tenant.
+ *
+ * Invariants, which check/memory.c verifies:
+ * - A struct tenant exists exactly while a queue with roles belongs to it.
+ * - The sums of a tenant equal the accounts of those queues.
+ *
+ * Only the shard's thread may call the functions.
+ */
+
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <queue/base/memory.h>
+
+/** A quota or a user, as far as this shard has its queues. */
+struct tenant {
+	struct rp_hmap_node by_key; /**< The key is the quota's address, or a hash of the name. */
+	struct rp_list link;	    /**< A place on tenants.quotas or tenants.users. */
+	uint32_t queue_count;
+	/** Adds up roles.memory. For a user, the sum also has roles.client_memory. */
+	struct memory_sum sum;
+	struct memory_sum client_sum; /**< Adds up roles.client_memory for a quota. */
+	char user[RP_CLIENT_USER_BYTES];
+};
+
+struct tenants {
+	struct memory *memory; /**< Pays for the structs. */
+	const struct rp_hash_key *hash_key;
+	struct rp_hmap quotas_by_key, users_by_key;
+	struct rp_list quotas, users;
+};
+
+/** Prepares an empty table. Both arguments must outlive the table. */
+void tenants_init(struct tenants *all, struct memory *memory, const struct rp_hash_key *hash_key);
+
+/** Frees a table that has no tenant left. */
+void tenants_fini(struct tenants *all);
+
+/** Returns the tenant of a quota, and counts one more queue. Returns NULL if `quota` is NULL. */
+struct tenant *tenant_open_quota(struct tenants *all, const struct rp_quota *quota);
+
+/** Returns the tenant of a user, and counts one more queue. A long name is cut. */
+struct tenant *tenant_open_user(struct tenants *all, struct rp_span name);
+
+/** Counts one queue less, whose accounts have left the sums. `t` may be NULL, and may be freed. */
+void tenant_close(struct tenants *all, struct tenant *t);
+
+/** Returns the sum for the roles.memory of a tenant's queues, or NULL if `t` is NULL. */
+static inline struct memory_sum *tenant_sum(struct tenant *t)
+{
+	return t ? &t->sum : NULL;
+}
+
+/** Returns the sum for the roles.client_memory of a tenant's queues, or NULL if `t` is NULL. */
+static inline struct memory_sum *tenant_client_sum(struct tenant *t)
+{
+	return t && t->sum.quota ? &t->client_sum : tenant_sum(t);
+}
+
+/** Brings the node's counters up to date with a tenant's sums. */
+void tenant_report(const struct tenants *all, struct tenant *t);

@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The invariants of the memory accounts: each account equals the memory that is reachable from its
+ * owner, and the accounts add up to the sums of their tenants and to the total of the shard.
+ */
+
+#include <queue/check/check_priv.h>
+
+/* Adds `bytes` to what the check has found for an account or a sum. */
+static void add_found(struct check *c, const void *object, enum tally_kind kind, uint64_t bytes)
+{
+	struct tally *t = tally_find(c, object, kind);
+
+	if (!t)
+		t = tally_add(c, object, kind);
+	t->bytes += bytes;
+}
+
+static uint64_t found_bytes(const struct check *c, const void *object, enum tally_kind kind)
+{
+	const struct tally *t = tally_find(c, object, kind);
+
+	return t ? t->bytes : 0;
+}
+
+const struct memory *check_charge_to(struct check *c, const struct memory *account)
+{
+	const struct memory *previous = c->account;
+
+	if (c->memory_bytes > 0)
+		add_found(c, previous, TALLY_MEMORY, c->memory_bytes);
+	c->memory_bytes = 0;
+	c->account = account;
+	return previous;
+}
+
+/* Checks an account, and returns its size. `sum` is the sum that the account must belong to. */
+static uint64_t check_account(struct check *c, const struct memory *m, const struct memory_sum *sum)
+{
+	CHECK_EQUAL(c, "the accounted memory equals the memory of the reachable objects",
+		m->used_bytes, found_bytes(c, m, TALLY_MEMORY));
+	CHECK(c, m->allocator == &c->qs->allocator, "an account uses the shard's allocator");
+	CHECK(c, m->sum == sum, "an account belongs to the sum of its tenant");
+	if (sum)
+		add_found(c, sum, TALLY_MEMORY_SUM, m->used_bytes);
+	return m->used_bytes;
+}
+
+/* Checks the tenant and the accounts of a queue with roles, and returns the size of the accounts.
+ */
+static uint64_t check_queue_accounts(struct check *c, const struct queue *q)
+{
+	const struct roles *r = q->roles;
+	struct tenant *t = r->tenant;
+
+	if (t)
+		tally_of(c, t, TALLY_TENANT)->references++;
+	if (q->is_inbox)
+		CHECK(c, t && t->sum.kind == MEMORY_SUM_USER, "an inbox belongs to a user");
+	else
+		CHECK(c, (t ? t->sum.quota : NULL) == quota_of(c->qs, queue_name(q)),
+			"a queue belongs to the quota that covers its name");
+	return check_account(c, &r->memory, tenant_sum(t)) +
+	       check_account(c, &r->client_memory, tenant_client_sum(t));
+}
+
+static void add_tenants(struct check *c, const struct rp_list *list, const struct rp_hmap *by_key)
+{
+	CHECK_EQUAL(c, "the table of tenants has exactly the listed ones", by_key->count,
+		check_list(c, list, "tenants"));
+	foreach_checked (t, c, list, struct tenant, link) {
+		tally_add(c, t, TALLY_TENANT);
+		check_add_block(c, t, sizeof(*t));
+	}
+}
+
+static void check_sum(struct check *c, const struct memory_sum *sum)
+{
+	int64_t unreported = (int64_t)(sum->used_bytes - sum->reported_bytes);
+
+	CHECK_EQUAL(c, "the accounts of a tenant's queues add up to the tenant's memory",
+		sum->used_bytes, found_bytes(c, sum, TALLY_MEMORY_SUM));
+	CHECK(c, unreported >= -MEMORY_SUM_LAG_BYTES && unreported <= MEMORY_SUM_LAG_BYTES,
+		"a tenant's memory is reported with a bounded lag");
+}
+
+/*
+ * Checks the node's counters of a quota. Other shards add to those counters too, and may be
+ * running, so only a node with one shard can be checked here.
+ */
+static void check_quota_usage(struct check *c, const struct tenant *t)
+{
+	const char *invariant = "a quota's usage is the sum of its queues";
+	const struct rp_quota_usage *usage = t->sum.quota->usage;
+
+	if (c->qs->config.shards > 1)
+		return;
+	CHECK_EQUAL(c, invariant, usage->used[RP_QUOTA_memory_bytes],
+		t->sum.reported_bytes + t->client_sum.reported_bytes);
+	CHECK_EQUAL(c, invariant, usage->client_bytes, t->client_sum.reported_bytes);
+}
+
+static void check_tenants(struct check *c, const struct rp_list *list)
+{
+	foreach_checked (t, c, list, struct tenant, link) {
+		CHECK(c, t->queue_count > 0, "a tenant has a queue");
+		CHECK_EQUAL(c, "a tenant counts its queues", t->queue_count,
+			tally_of(c, t, TALLY_TENANT)->references);
+		check_sum(c, &t->sum);
+		check_sum(c, &t->client_sum);
+		if (t->sum.quota)
+			check_quota_usage(c, t);
+	}
+}
+
+void check_accounts(struct check *c)
+{
+	const struct rp_queues *qs = c->qs;
+	uint64_t total_bytes;
+
+	check_charge_to(c, &qs->memory);
+	add_tenants(c, &qs->tenants.quotas, &qs->tenants.quotas_by_key);
+	add_tenants(c, &qs->tenants.users, &qs->tenants.users_by_key);
+	check_charge_to(c, &qs->memory);
+
+	total_bytes = 0;
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		c->queue = directory_at(qs, i);
+		if (c->queue && c->queue->roles)
+			total_bytes += check_queue_accounts(c, c->queue);
+	}
+	c->queue = NULL;
+	total_bytes += check_account(c, &qs->memory, /* sum= */ NULL);
+	CHECK_EQUAL(c, "the accounts add up to the shard's memory", qs->allocator.used_bytes,
+		total_bytes);
+	check_tenants(c, &qs->tenants.quotas);
+	check_tenants(c, &qs->tenants.users);
+}
