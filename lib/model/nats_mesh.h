@@ -11,6 +11,7 @@
 #include <base/util/buffer.h>
 
 struct rp_catalog;
+struct rp_client_usage_list;
 struct rp_nats;
 
 /** Consecutive records for one shard of this node. Only the listeners read a block. */
@@ -69,4 +70,5 @@ struct rp_engine_nats_ops {
 		uint64_t id, uint32_t deliveries);
 	void (*reset)(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);
 	void (*reachable)(struct rp_nats *nats, uint64_t node, bool reachable);
+	void (*list_users)(const struct rp_nats *nats, struct rp_client_usage_list *list);
 };

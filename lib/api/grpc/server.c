@@ -58,6 +58,12 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
 	return stats;
 }
 
+void rp_grpc_server_list_users(
+	const struct rp_grpc_server *server, struct rp_client_usage_list *list)
+{
+	http_accounts_list(server->http->accounts, list);
+}
+
 void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn fn, void *ctx)
 {
 	server->trace = fn;

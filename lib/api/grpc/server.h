@@ -304,6 +304,15 @@ void rp_grpc_server_each_method(const struct rp_grpc_server *server,
 /** Returns a snapshot of the server's counters and gauges. */
 struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *server);
 
+struct rp_client_usage_list;
+
+/**
+ * Lists the connections and the memory of the largest users (model/client_usage.h). Servers that
+ * share their limits give the same list.
+ */
+void rp_grpc_server_list_users(
+	const struct rp_grpc_server *server, struct rp_client_usage_list *list);
+
 /* ---- calls ---- */
 
 /**

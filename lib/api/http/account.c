@@ -2,17 +2,19 @@
 
 /*
  * Divides connections and memory among callers. account.h explains callers and classes. Both
- * resources are reclaimed by evicting a connection of the largest caller.
+ * resources are reclaimed by evicting a connection of the largest caller (base/util/share.h).
  */
 
 #include <errno.h>
 #include <netinet/in.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <base/util/hash.h>
 #include <base/util/hmap.h>
 #include <base/util/log.h>
+#include <base/util/share.h>
 #include "handshake_priv.h"
 #include "http_priv.h"
 
@@ -37,8 +39,9 @@ struct rp_http_caller {
 	struct http_accounts *accounts;
 	enum rp_http_class class;
 	struct rp_list conns;
-	uint32_t conn_count, hold_count;
-	uint64_t bytes;
+	struct rp_share connections, bytes;
+	uint32_t hold_count;
+	char name[RP_CLIENT_USAGE_NAME_BYTES]; /* The user, or the address without a port. */
 };
 
 /* The callers of one enum rp_http_class, with their totals. */
@@ -46,8 +49,7 @@ struct caller_class {
 	struct rp_hmap by_key;
 	struct rp_hmap_node *chains[1u << ACCOUNT_HASH_BITS];
 	struct rp_list callers; /* All callers of the class, oldest first. */
-	uint32_t conn_count;
-	uint64_t bytes;
+	struct rp_shares connections, bytes;
 };
 
 /* The shared limits and all callers. Several servers on one loop may share this object. */
@@ -74,6 +76,20 @@ static struct rp_http_conn *conn_in_caller(struct rp_list *n)
 }
 
 /* ---- callers ---- */
+
+/* Names a caller after a user, or else after a client whose address is `peer`. */
+static void caller_set_name(struct rp_http_caller *c, const char *user, const char *peer)
+{
+	const char *port = strrchr(peer, ':');
+	size_t host_bytes = port ? (size_t)(port - peer) : strlen(peer);
+
+	if (user)
+		snprintf(c->name, sizeof(c->name), "%s", user);
+	else if (peer[0] == '[')
+		snprintf(c->name, sizeof(c->name), "%.*s", (int)host_bytes - 2, peer + 1);
+	else
+		snprintf(c->name, sizeof(c->name), "%.*s", (int)host_bytes, peer);
+}
 
 /* Finds or creates a caller. Returns NULL when memory runs out. */
 static struct rp_http_caller *caller_get(
@@ -104,7 +120,7 @@ static void caller_free_if_unused(struct rp_http_caller *c)
 {
 	struct http_accounts *a = c->accounts;
 
-	if (c->conn_count > 0 || c->hold_count > 0)
+	if (c->connections.amount > 0 || c->hold_count > 0)
 		return;
 	rp_hmap_remove(&class_of(c)->by_key, &c->by_key);
 	rp_list_unlink(&c->class_node);
@@ -115,16 +131,14 @@ static void caller_free_if_unused(struct rp_http_caller *c)
 /* Replaces a charge of `before` bytes with one of `after` bytes. */
 static void caller_charge(struct rp_http_caller *c, uint64_t before, uint64_t after)
 {
-	c->bytes += after - before;
-	class_of(c)->bytes += after - before;
+	rp_shares_add(&class_of(c)->bytes, &c->bytes, (int64_t)(after - before));
 }
 
 static void caller_add(struct rp_http_caller *c, struct http_account *account)
 {
 	account->caller = c;
 	rp_list_push_back(&c->conns, &account->caller_node);
-	c->conn_count++;
-	class_of(c)->conn_count++;
+	rp_shares_add(&class_of(c)->connections, &c->connections, 1);
 	caller_charge(c, 0, account->bytes);
 }
 
@@ -134,30 +148,34 @@ static void caller_remove(struct http_account *account)
 
 	account->caller = NULL;
 	rp_list_unlink(&account->caller_node);
-	c->conn_count--;
-	class_of(c)->conn_count--;
+	rp_shares_add(&class_of(c)->connections, &c->connections, -1);
 	caller_charge(c, account->bytes, 0);
 	caller_free_if_unused(c);
 }
 
-/* Returns the caller that has the most bytes or connections, or NULL if no caller is connected. */
-static struct rp_http_caller *class_largest(struct caller_class *class, bool by_bytes)
+static struct rp_http_caller *caller_of_connections(struct rp_share *share)
 {
-	struct rp_http_caller *largest = NULL;
-	uint64_t most = 0;
+	return RP_CONTAINER_OF(share, struct rp_http_caller, connections);
+}
+
+/*
+ * Returns the caller that has the most memory, or the oldest connected caller if all are small.
+ * Returns NULL if no caller is connected.
+ */
+static struct rp_http_caller *class_largest(struct caller_class *class)
+{
+	struct rp_share *large = rp_shares_find_yielder(&class->bytes, ACCOUNT_SMALL_CONN_BYTES);
 	struct rp_list *n;
 
+	if (large)
+		return RP_CONTAINER_OF(large, struct rp_http_caller, bytes);
 	rp_list_foreach (n, &class->callers) {
 		struct rp_http_caller *c = rp_list_entry(n, struct rp_http_caller, class_node);
-		uint64_t amount =
-			by_bytes ? RP_MAX(c->bytes, ACCOUNT_SMALL_CONN_BYTES) : c->conn_count;
 
-		if (amount > most && (c->conn_count > 0 || c->bytes > ACCOUNT_SMALL_CONN_BYTES)) {
-			most = amount;
-			largest = c;
-		}
+		if (c->connections.amount > 0)
+			return c;
 	}
-	return largest;
+	return NULL;
 }
 
 /* ---- eviction ---- */
@@ -192,7 +210,7 @@ static struct rp_http_conn *caller_least_needed(struct rp_http_caller *c)
 
 	if (c->class != RP_HTTP_ANONYMOUS)
 		return conn_in_caller(c->conns.prev);
-	for (uint32_t i = 0; i < c->conn_count / 2; i++, n = n->next) {
+	for (uint32_t i = 0; i < c->connections.amount / 2; i++, n = n->next) {
 		if (!http_turn_is_quiet_and_waiting(conn_in_caller(n)))
 			return conn_in_caller(n);
 	}
@@ -217,7 +235,7 @@ static struct rp_http_conn *caller_largest(struct rp_http_caller *c)
 
 uint64_t http_accounts_bytes(const struct http_accounts *a)
 {
-	return a->classes[RP_HTTP_ANONYMOUS].bytes + a->classes[RP_HTTP_CLIENT].bytes;
+	return a->classes[RP_HTTP_ANONYMOUS].bytes.total + a->classes[RP_HTTP_CLIENT].bytes.total;
 }
 
 /*
@@ -227,7 +245,7 @@ uint64_t http_accounts_bytes(const struct http_accounts *a)
 static bool accounts_exceed(const struct http_accounts *a, uint64_t bytes_max)
 {
 	return http_accounts_bytes(a) > bytes_max ||
-	       a->classes[RP_HTTP_ANONYMOUS].bytes > a->bytes_max / 3;
+	       a->classes[RP_HTTP_ANONYMOUS].bytes.total > a->bytes_max / 3;
 }
 
 /* Returns the memory of evicted connections to the kernel, which free(3) alone does not do. */
@@ -244,14 +262,14 @@ static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 {
 	while (accounts_exceed(a, bytes_max)) {
 		/* Anonymous callers keep a sixteenth, so that clients cannot prevent logins. */
-		bool anonymous = a->classes[RP_HTTP_ANONYMOUS].bytes > a->bytes_max / 16;
+		bool anonymous = a->classes[RP_HTTP_ANONYMOUS].bytes.total > a->bytes_max / 16;
 		struct caller_class *class =
 			&a->classes[anonymous ? RP_HTTP_ANONYMOUS : RP_HTTP_CLIENT];
-		struct rp_http_caller *c = class_largest(class, true);
+		struct rp_http_caller *c = class_largest(class);
 		struct rp_http_conn *conn;
 
 		/* A caller without connections holds only requests that are about to finish. */
-		if (!c || c->conn_count == 0)
+		if (!c || c->connections.amount == 0)
 			return;
 		conn = caller_largest(c);
 		a->evicted_bytes += conn->account.bytes;
@@ -268,28 +286,29 @@ static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 static void accounts_limit_anonymous(struct http_accounts *a)
 {
 	struct caller_class *class = &a->classes[RP_HTTP_ANONYMOUS];
-	uint32_t clients = RP_MIN(a->classes[RP_HTTP_CLIENT].conn_count, a->conns_max);
-	uint32_t allowed = RP_MAX(a->conns_max - clients, a->conns_max / 64 + 2);
-	struct rp_http_caller *c;
+	uint64_t clients =
+		RP_MIN(a->classes[RP_HTTP_CLIENT].connections.total, (uint64_t)a->conns_max);
+	uint64_t allowed = RP_MAX(a->conns_max - clients, (uint64_t)a->conns_max / 64 + 2);
+	struct rp_http_conn *conn;
 
-	if (class->conn_count > allowed && (c = class_largest(class, false)) && c->conn_count > 0) {
-		struct rp_http_conn *conn = caller_least_needed(c);
-
-		account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
-	}
+	if (class->connections.total <= allowed)
+		return;
+	conn = caller_least_needed(caller_of_connections(rp_shares_largest(&class->connections)));
+	account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
 }
 
 /* Applies the connection limit after `conn` has joined the client class. */
 static void accounts_limit_clients(struct http_accounts *a, struct rp_http_conn *conn)
 {
 	struct caller_class *class = &a->classes[RP_HTTP_CLIENT];
-	struct rp_http_caller *c;
+	struct rp_share *larger;
 
-	if (class->conn_count <= a->conns_max)
+	if (class->connections.total <= a->conns_max)
 		return;
-	c = class_largest(class, false);
-	if (c->conn_count > conn->account.caller->conn_count) {
-		conn = caller_least_needed(c);
+	larger = rp_shares_find_yielder(
+		&class->connections, conn->account.caller->connections.amount);
+	if (larger) {
+		conn = caller_least_needed(caller_of_connections(larger));
 		account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
 	} else {
 		account_evict(conn, &conn->server->stats.conns_refused_limit, "limits.connections");
@@ -326,6 +345,7 @@ int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, b
 		http_turn_leave(conn);
 		return -ENOMEM;
 	}
+	caller_set_name(c, /* user= */ NULL, conn->peer);
 	caller_add(c, account);
 	accounts_limit_anonymous(a);
 	http_account_update(conn);
@@ -357,6 +377,7 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 		return;
 	/* Without memory, the connection keeps the turns of its former caller. */
 	(void)http_turn_join(a->turns, conn, class, key);
+	caller_set_name(c, user, conn->peer);
 	caller_remove(account);
 	caller_add(c, account);
 	account->is_user = user != NULL;
@@ -467,6 +488,41 @@ uint32_t http_account_holds(const struct rp_http_conn *conn)
 	const struct rp_http_caller *c = conn->account.caller;
 
 	return c ? c->hold_count : UINT32_MAX;
+}
+
+/* ---- the list for the operator ---- */
+
+static void list_add(struct rp_client_usage_list *list, const struct rp_http_caller *c)
+{
+	struct rp_client_usage *row = &list->rows[list->count];
+
+	for (uint32_t i = 0; i < list->count; i++) {
+		if (strcmp(list->rows[i].name, c->name) == 0)
+			return;
+	}
+	*row = (struct rp_client_usage){
+		.connections = (uint32_t)c->connections.amount, .buffer_bytes = c->bytes.amount};
+	memcpy(row->name, c->name, sizeof(row->name));
+	list->count++;
+}
+
+void http_accounts_list(const struct http_accounts *a, struct rp_client_usage_list *list)
+{
+	const struct caller_class *class = &a->classes[RP_HTTP_CLIENT];
+	struct rp_share *share = rp_shares_next(&class->connections, NULL);
+
+	list->count = 0;
+	for (unsigned i = 0; share && i < RP_CLIENT_USAGE_ROWS / 2; i++) {
+		list_add(list, caller_of_connections(share));
+		share = rp_shares_next(&class->connections, share);
+	}
+	share = rp_shares_next(&class->bytes, NULL);
+	for (unsigned i = 0;
+		share && i < RP_CLIENT_USAGE_ROWS && list->count < RP_CLIENT_USAGE_ROWS; i++) {
+		list_add(list, RP_CONTAINER_OF(share, struct rp_http_caller, bytes));
+		share = rp_shares_next(&class->bytes, share);
+	}
+	list->omitted = class->by_key.count - list->count;
 }
 
 /* ---- life cycle ---- */

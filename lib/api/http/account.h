@@ -16,6 +16,7 @@
 #include <base/loop/loop.h>
 #include <api/http/addr.h>
 #include <api/http/conn.h>
+#include <model/client_usage.h>
 
 struct http_accounts;
 
@@ -54,6 +55,8 @@ void http_accounts_set_limits(struct http_accounts *accounts, uint32_t connectio
  * together. Trusted callers are not included.
  */
 uint64_t http_accounts_bytes(const struct http_accounts *accounts);
+/** Lists the largest callers of the class RP_HTTP_CLIENT, with work that has a fixed bound. */
+void http_accounts_list(const struct http_accounts *accounts, struct rp_client_usage_list *list);
 
 /**
  * Opens the account of a new connection, and evicts another connection if the limit requires it.

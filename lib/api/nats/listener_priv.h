@@ -34,7 +34,7 @@ struct rp_nats {
 	struct rp_rand rand;
 	/** The work left in this iteration. One unit is about the cost of parsing a byte. */
 	int64_t budget;
-	uint64_t memory_bytes; /**< The sum of the connections' `memory_bytes`. */
+	uint64_t memory_bytes; /**< The memory of all connections; see conn/memory_priv.h. */
 	struct rp_log_limit log_limit;
 	struct rp_nats_counters counters;
 
@@ -63,6 +63,8 @@ struct rp_nats_conn {
 
 	/* The parts of the module conn. */
 	struct nats_user *user; /**< Never NULL. Changes once, at the login. */
+	struct rp_list by_user; /**< A place on nats_user.conns. */
+	struct nats_holding holdings[RP_NATS_LIMITS];
 	struct nats_conn_work work;
 	struct nats_conn_output output;
 	struct nats_conn_commands commands;
@@ -81,11 +83,12 @@ struct rp_nats_conn {
 			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "nats: " __VA_ARGS__);             \
 	} while (0)
 
-/** Adds `bytes`, which may be negative, to the memory account of a connection. */
+/** Adds `bytes`, which may be negative, to the memory of a connection and of its user. */
 static inline void nats_charge(struct rp_nats_conn *conn, int64_t bytes)
 {
 	conn->memory_bytes += (uint64_t)bytes;
 	conn->nats->memory_bytes += (uint64_t)bytes;
+	rp_shares_add(&conn->nats->users.memory, &conn->user->memory, bytes);
 }
 
 /** Returns the number by which all nodes know a connection. */

@@ -19,6 +19,7 @@
 #include <api/nats/counters.h>
 #include <base/util/hash.h>
 #include <base/util/transport.h>
+#include <model/client_usage.h>
 #include <model/nats_mesh.h>
 #include <queue/service.h>
 
@@ -33,6 +34,8 @@ struct rp_tls_session;
 #define RP_NATS_ANONYMOUS_MIN 512
 /** Connections are counted by a hash of their address, in this many counters. */
 #define RP_NATS_SOURCES 16384
+/** What the users hold is counted by a hash of the user, in two rows of this many counters. */
+#define RP_NATS_USER_COUNTERS 16384
 /** The size of a list of the addresses at which clients can reconnect. */
 #define RP_NATS_URLS_BYTES 2048
 /** The size of the list of patterns in the settings. */
@@ -42,22 +45,41 @@ struct rp_tls_session;
 /** The most parts in one call of rp_nats_io.write_parts(). */
 #define RP_NATS_PARTS_MAX 16
 
+/** The limits that the users on all shards of a node share; see conn/limit_priv.h. */
+enum rp_nats_limit {
+	RP_NATS_LIMIT_CONNECTIONS, /**< The connections that have logged in. */
+	RP_NATS_LIMIT_SESSIONS,	   /**< The requesters and workers of jobs. */
+	RP_NATS_LIMIT_PULLERS,	   /**< The pairs of a connection and a JetStream consumer. */
+	RP_NATS_LIMIT_SUBSCRIPTION_BYTES,
+	RP_NATS_LIMITS,
+};
+
+struct rp_nats_limit_state {
+	_Atomic uint64_t used;
+	_Atomic int64_t claimed; /**< What the largest user still has to give back. */
+};
+
 /** The counts that all shards of a node share. The owner zeroes the struct and sets `hash_key`. */
 struct rp_nats_node {
 	struct rp_hash_key hash_key;	 /**< Random; for all tables that clients fill. */
 	_Atomic uint32_t sockets;	 /**< All open connections. */
 	_Atomic uint32_t kernel_sockets; /**< Those among them that are not on a DPDK port. */
-	_Atomic uint32_t connections;	 /**< The connections that have logged in. */
 	_Atomic uint32_t consumers; /**< The subscriptions that the connections have on queues. */
-	_Atomic uint32_t job_sessions; /**< The requesters and workers of jobs. */
+	/** The connections that have logged in, by a hash of their address and their user. */
 	_Atomic uint32_t by_source[RP_NATS_SOURCES];
 	_Atomic uint32_t
 		subscriptions; /**< The subscriptions that the connections have to subjects. */
-	_Atomic uint64_t subscription_bytes;
+	struct rp_nats_limit_state limits[RP_NATS_LIMITS];
+	_Atomic uint64_t held[2][RP_NATS_USER_COUNTERS][RP_NATS_LIMITS];
+	/** The id of each shard's largest user, or 0. */
+	_Atomic uint64_t largest[RP_SHARDS_MAX][RP_NATS_LIMITS];
 	_Atomic uint32_t loads[RP_NATS_LOADS];
 	/** With the index of `loads`: the good answers that a member owes after an error. */
 	_Atomic uint8_t probations[RP_NATS_LOADS];
 	_Atomic uint64_t backlog_bytes[RP_SHARDS_MAX]; /**< The blocks that wait for each shard. */
+	/** The messages that have joined a congested backlog, by a hash of the shard and the user.
+	 */
+	_Atomic uint64_t user_backlog_bytes[RP_NATS_USER_COUNTERS];
 	_Atomic uint64_t api_requests, api_errors;
 	/** The owner updates the sizes of the node's message memory and message logs. */
 	_Atomic uint64_t memory_bytes, storage_bytes;
@@ -291,6 +313,9 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns);
 
 /** Returns the time by which rp_nats_receive() must be called again, or RP_NEVER. */
 uint64_t rp_nats_next_deadline(const struct rp_nats *nats);
+
+/** Lists what the largest users hold on this shard. The work does not grow with their number. */
+void rp_nats_list_users(const struct rp_nats *nats, struct rp_client_usage_list *list);
 
 /** Returns the live counters. Any thread may read the fields with relaxed loads. */
 const struct rp_nats_counters *rp_nats_counters(const struct rp_nats *nats);

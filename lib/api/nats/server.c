@@ -10,6 +10,7 @@
  * - puller: the JetStream pull requests of a connection for one consumer.
  */
 
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/conn/user_priv.h>
 #include <api/nats/core/route_priv.h>
@@ -23,12 +24,14 @@
 #include <api/nats/mesh/relay_priv.h>
 #include <api/nats/protocol/io_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
+#include <api/nats/protocol/yield_priv.h>
 
 /* The work of one loop iteration, in the units of rp_nats.budget. */
 #define INPUT_BUDGET (192 << 10)
 #define ROUTE_BUDGET (128 << 10)
 #define WALK_BUDGET (64 << 10)
 #define TIMER_BUDGET (64 << 10)
+#define YIELD_BUDGET (192 << 10)
 #define OUTPUT_BUDGET (256 << 10)
 
 struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now_ns)
@@ -189,11 +192,18 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 	rp_nats_set_time(nats, now_ns);
 	/* A step can end a request with a status, which then leaves together with the messages. */
 	has_submitted = serve_queues(nats);
+	if (nats_limits_need_attention(nats) || nats->protocol.has_claims_left) {
+		nats->budget = YIELD_BUDGET;
+		nats_yield_to_claims(nats);
+	}
 	/* The other shards learn of a subscription before a client can react to a later message. */
 	has_relayed = nats_relay_flush(nats);
 	nats->budget = OUTPUT_BUDGET;
 	serve_output(nats);
-	nats->core.router.is_held = nats_conns_enforce_memory(nats);
+	nats_yield_memory(nats);
+	/* Closing connections and delivering messages may have ended what a user has held. */
+	if (nats->users.changed_limits)
+		nats_limits_publish(nats);
 	return has_woken_conns || has_submitted || has_relayed;
 }
 
@@ -206,7 +216,7 @@ static bool has_module_work(const struct rp_nats *nats)
 	if (!rp_list_empty(&nats->commands.deferred) ||
 		!rp_list_empty(&nats->jetstream.puller_work))
 		return true;
-	if (!rp_list_empty(&nats->definitions.changed))
+	if (!rp_list_empty(&nats->definitions.changed) || nats_yield_has_work(nats))
 		return true;
 	return nats_push_has_work(nats) || nats_api_may_expire(nats);
 }

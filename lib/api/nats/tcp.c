@@ -2,6 +2,7 @@
 
 /* Implements struct rp_nats_io with the userspace TCP stack. See tcp.h. */
 
+#include <api/nats/conn/memory_priv.h>
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/tcp.h>
 #include <api/nats/tcp_loans.h>
@@ -37,7 +38,7 @@ static uint32_t next_receive_buffer_bytes(const struct tcp_client *client)
 {
 	const struct rp_nats *nats = client->tcp->nats;
 	uint64_t bytes_max = nats->settings.memory_bytes / RECEIVE_BUFFER_PART;
-	bool is_scarce = nats->memory_bytes > nats->settings.memory_bytes / 4 * 3;
+	bool is_scarce = nats_memory_is_short(client->conn, nats->settings.memory_bytes / 4 * 3);
 	uint64_t bytes = client->receive_buffer_bytes;
 
 	if (is_scarce)

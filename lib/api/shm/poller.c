@@ -11,6 +11,7 @@
 #include <service/channel.h>
 
 #include <api/shm/session.h>
+#include <base/util/share_table.h>
 
 /* The work in one loop iteration, for one session and for all; see shm_requests_run(). */
 #define SESSION_BUDGET (64u << 10)
@@ -211,13 +212,45 @@ static uint64_t excess_bytes(const struct shm_session *s)
 	       rp_list_entry(s->backlog.next, struct shm_parcel, link)->event.bytes;
 }
 
+/* Returns a number that all sessions of one user have in common. */
+static uint64_t user_of(const struct shm_session *s)
+{
+	return (uintptr_t)s->user_consumers;
+}
+
+/* Returns the slowest session of the user with the most waiting events. Some events must wait. */
+static RP_COLD struct shm_session *find_slowest(const struct shm_poller *p)
+{
+	struct shm_session *slowest = NULL;
+	struct rp_share_table users = {0};
+	uint64_t largest;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->unflushed) {
+		struct shm_session *s = rp_list_entry(n, struct shm_session, unflushed);
+
+		if (excess_bytes(s) > 0)
+			rp_share_table_add(&users, user_of(s), /* item= */ NULL, excess_bytes(s));
+	}
+	largest = rp_holder_of(rp_shares_largest(&users.shares))->by_user.key;
+	rp_share_table_clear(&users);
+	rp_list_foreach (n, &p->unflushed) {
+		struct shm_session *s = rp_list_entry(n, struct shm_session, unflushed);
+
+		if (user_of(s) != largest)
+			continue;
+		if (!slowest || excess_bytes(s) > excess_bytes(slowest))
+			slowest = s;
+	}
+	return slowest;
+}
+
 /*
- * Adds up the waiting events, and closes the session with the most of them if the sum is above the
+ * Adds up the waiting events, and closes a session of the largest user if the sum is above the
  * limit. One parcel may exceed the limit by itself. Returns true if a session was closed.
  */
 static bool limit_backlogs(struct shm_poller *p)
 {
-	struct shm_session *slowest = NULL;
 	uint64_t total = 0, excess = 0;
 	struct rp_list *n;
 
@@ -226,14 +259,12 @@ static bool limit_backlogs(struct shm_poller *p)
 
 		total += s->backlog_bytes;
 		excess += excess_bytes(s);
-		if (!slowest || excess_bytes(s) > excess_bytes(slowest))
-			slowest = s;
 	}
 	atomic_store_explicit(&p->backlog_bytes, total, memory_order_relaxed);
 	if (excess <= atomic_load_explicit(&p->backlog_bytes_max, memory_order_relaxed))
 		return false;
 	shm_count(&p->evicted, 1);
-	session_fail(slowest, RP_QUEUE_CLOSE_EVICTED, TEXT_SLOW);
+	session_fail(find_slowest(p), RP_QUEUE_CLOSE_EVICTED, TEXT_SLOW);
 	return true;
 }
 

@@ -26,6 +26,11 @@
 #define REFUSING_MAX 256
 #define ACCEPTS_MAX 16
 #define RETRY_NS (100 * RP_NS_PER_MS)
+/* A client that has given way to a smaller user has this long to read the reason. */
+#define DISPLACED_NS RP_NS_PER_S
+#define TEXT_DISPLACED \
+	"the node has too many clients, and this user has the most; raise shm.connections"
+#define TEXT_LOGINS "too many clients are logging in; try again"
 
 enum shm_connection_state {
 	SHM_CONNECTION_HELLO,	/**< The node waits for the hello. */
@@ -46,6 +51,8 @@ struct shm_connection {
 	struct rp_loop_fd watch; /**< Removed once the client has closed its socket. */
 	struct rp_loop_timer timer;
 	struct shm_quota *quota;
+	struct rp_shares *shares; /**< Where the quota's share counts the connection, or NULL. */
+	bool is_displaced;	  /**< The connection has given way to a smaller user. */
 	uint32_t uid;
 	char address[48]; /**< Describes the client to operators. */
 	uint32_t shard;
@@ -63,6 +70,7 @@ struct rp_shm {
 	struct rp_list connections;
 	/** The connections before a login, after a login, of this process, and over a limit. */
 	struct shm_quota *greeting, *serving, *local, *refusing;
+	struct rp_shares greeting_shares, serving_shares;
 	char *path;
 	int listener;
 	struct rp_loop_fd watch;
@@ -86,6 +94,16 @@ static void send_to_shard(struct shm_poller *p, enum rp_shm_event event, struct 
 	p->path.send_to_shard(p->path.ctx, (struct rp_shm_msg){.event = event, .session = s});
 }
 
+/* Counts a connection in the share of its quota, as a part of `shares`. NULL ends the counting. */
+static void set_shares(struct shm_connection *c, struct rp_shares *shares)
+{
+	if (c->shares)
+		rp_shares_add(c->shares, &c->quota->share, -1);
+	c->shares = shares;
+	if (shares)
+		rp_shares_add(shares, &c->quota->share, 1);
+}
+
 /* ---- The end of a connection ---- */
 
 static void end_login(struct shm_connection *c)
@@ -101,6 +119,7 @@ static bool connection_free(struct shm_connection *c, bool reclaim)
 {
 	struct shm_remains remains = {.socket = c->socket, .reclaim = reclaim, .quota = c->quota};
 
+	set_shares(c, NULL);
 	end_login(c);
 	rp_loop_fd_remove(&c->watch);
 	rp_loop_timer_cancel(&c->timer);
@@ -168,6 +187,39 @@ static void on_released(struct shm_connection *c)
 	c->state = SHM_CONNECTION_RELEASED;
 	if (!c->watch.loop)
 		connection_finish(c);
+	else if (c->is_displaced)
+		rp_loop_timer_in(c->shm->config.loop, &c->timer, DISPLACED_NS);
+}
+
+/* Takes the newest connection from a user, even if the client never closes its socket. */
+static void displace_served(struct rp_shm *shm, const struct rp_share *user)
+{
+	struct shm_connection *c =
+		rp_list_entry(shm->connections.prev, struct shm_connection, link);
+
+	while (!c->shares || &c->quota->share != user)
+		c = rp_list_entry(c->link.prev, struct shm_connection, link);
+	set_shares(c, NULL);
+	c->is_displaced = true;
+	if (c->state == SHM_CONNECTION_RELEASED)
+		connection_finish(c);
+	else
+		evict(c, TEXT_DISPLACED);
+}
+
+/* Refuses the account's oldest connection that has sent no hello, if there is one. */
+static void displace_silent(struct rp_shm *shm, const struct rp_share *account)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &shm->connections) {
+		struct shm_connection *c = rp_list_entry(n, struct shm_connection, link);
+
+		if (c->state == SHM_CONNECTION_HELLO && c->shares && &c->quota->share == account) {
+			refuse(c, RP_CLIENT_UNAVAILABLE, TEXT_LOGINS);
+			return;
+		}
+	}
 }
 
 void rp_shm_on_control(struct rp_shm_msg msg)
@@ -227,6 +279,29 @@ static int serve(struct shm_connection *c)
 	return 0;
 }
 
+/* Counts a connection for the user `name`, to whom a larger user may give way. Returns NULL if not.
+ */
+static struct shm_quota *take_place(struct rp_shm *shm, const char *name)
+{
+	const struct rp_shm_limits *limits = &shm->config.limits;
+	const struct shm_quota *own = shm_quota_find(shm->serving, name);
+	uint32_t wanted = (own ? shm_quota_used(own) : 0) + 1;
+	const struct rp_share *larger = NULL;
+	struct shm_quota *quota;
+
+	if (shm_quota_used(shm->serving) >= limits->connections)
+		larger = rp_shares_find_yielder(&shm->serving_shares, wanted);
+	if (!larger)
+		return shm_quota_take(
+			shm->serving, name, limits->connections, limits->user_connections);
+	/* A displaced connection counts until its memory has been released. */
+	quota = shm_quota_take(
+		shm->serving, name, 2 * limits->connections, limits->user_connections);
+	if (quota)
+		displace_served(shm, larger);
+	return quota;
+}
+
 /* Counts a client that has logged in against its user, and serves the client. */
 static void admit(struct shm_connection *c)
 {
@@ -240,11 +315,12 @@ static void admit(struct shm_connection *c)
 		snprintf(name, sizeof(name), "user %s", user);
 	else
 		snprintf(name, sizeof(name), "uid %u", c->uid);
-	quota = shm_quota_take(
-		c->shm->serving, name, limits->connections, limits->user_connections);
+	quota = take_place(c->shm, name);
 	if (quota) {
+		set_shares(c, NULL);
 		shm_quota_give(c->quota);
 		c->quota = quota;
+		set_shares(c, &c->shm->serving_shares);
 		rc = serve(c);
 		if (rc == 0)
 			return;
@@ -334,7 +410,7 @@ static void read_hello(struct shm_connection *c)
 		c->shm->config.login_home, on_login, c);
 	explicit_bzero(bytes, (size_t)n);
 	if (!c->login)
-		refuse(c, RP_CLIENT_UNAVAILABLE, "too many clients are logging in; try again");
+		refuse(c, RP_CLIENT_UNAVAILABLE, TEXT_LOGINS);
 }
 
 static void on_socket(void *ctx, uint32_t events)
@@ -356,7 +432,7 @@ static void on_timer(void *ctx)
 {
 	struct shm_connection *c = ctx;
 
-	if (c->state == SHM_CONNECTION_DONE)
+	if (c->state == SHM_CONNECTION_DONE || c->state == SHM_CONNECTION_RELEASED)
 		connection_finish(c);
 	else
 		refuse(c, RP_CLIENT_UNAVAILABLE, "the login has timed out; try again");
@@ -402,21 +478,35 @@ int rp_shm_connect_local(struct rp_shm *shm, const char *main_queue)
 
 /* ---- The listener ---- */
 
+/* Makes room for a login of the account `name`. Several users may share an account. */
+static void make_room_for_greeting(struct rp_shm *shm, const char *name)
+{
+	const struct shm_quota *own = shm_quota_find(shm->greeting, name);
+
+	if (own && shm_quota_used(own) >= ACCOUNT_GREETINGS_MAX)
+		displace_silent(shm, &own->share);
+	else if (shm_quota_used(shm->greeting) >= GREETINGS_MAX)
+		displace_silent(shm, rp_shares_largest(&shm->greeting_shares));
+}
+
 static void greet(struct rp_shm *shm, int socket)
 {
 	struct shm_connection *c = connection_new(shm, socket);
 	char name[16];
 
 	snprintf(name, sizeof(name), "%u", c->uid);
+	make_room_for_greeting(shm, name);
 	c->quota = shm_quota_take(shm->greeting, name, GREETINGS_MAX, ACCOUNT_GREETINGS_MAX);
 	if (!c->quota) {
 		c->quota = shm_quota_take(shm->refusing, "", UINT32_MAX, UINT32_MAX);
-		refuse(c, RP_CLIENT_UNAVAILABLE, "too many clients are logging in; try again");
-	} else if (rp_loop_fd_add(shm->config.loop, &c->watch, socket, EPOLLIN | EPOLLRDHUP) != 0) {
-		refuse(c, RP_CLIENT_UNAVAILABLE, "the node cannot watch another descriptor");
-	} else {
-		rp_loop_timer_in(shm->config.loop, &c->timer, GREETING_NS);
+		refuse(c, RP_CLIENT_UNAVAILABLE, TEXT_LOGINS);
+		return;
 	}
+	set_shares(c, &shm->greeting_shares);
+	if (rp_loop_fd_add(shm->config.loop, &c->watch, socket, EPOLLIN | EPOLLRDHUP) != 0)
+		refuse(c, RP_CLIENT_UNAVAILABLE, "the node cannot watch another descriptor");
+	else
+		rp_loop_timer_in(shm->config.loop, &c->timer, GREETING_NS);
 }
 
 static void on_listener(void *ctx, uint32_t events)

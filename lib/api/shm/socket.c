@@ -86,6 +86,19 @@ struct shm_quota *shm_quota_take(
 	return user;
 }
 
+struct shm_quota *shm_quota_find(const struct shm_quota *total, const char *name)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &total->users) {
+		struct shm_quota *quota = rp_list_entry(n, struct shm_quota, link);
+
+		if (strcmp(quota->name, name) == 0)
+			return quota;
+	}
+	return NULL;
+}
+
 void shm_quota_give(struct shm_quota *user)
 {
 	struct shm_quota *total = user ? user->total : NULL;

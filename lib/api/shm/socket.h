@@ -15,7 +15,7 @@
 
 #include <sys/types.h>
 
-#include <base/util/list.h>
+#include <base/util/share.h>
 #include <client/layout.h>
 
 /** Counts the connections of one user, or of all users. The last reference frees the quota. */
@@ -26,6 +26,7 @@ struct shm_quota {
 	struct shm_quota *total;    /**< A user's connections also count here. NULL for a total. */
 	struct rp_list link;	    /**< A user's place in the total's `users`. */
 	struct rp_list users;
+	struct rp_share share; /**< The connections that can still be made to give way. */
 	char name[];
 };
 
@@ -48,6 +49,9 @@ static inline uint32_t shm_quota_used(const struct shm_quota *quota)
  */
 struct shm_quota *shm_quota_take(
 	struct shm_quota *total, const char *name, uint32_t total_max, uint32_t user_max);
+
+/** Returns the quota of the user `name`, or NULL. */
+struct shm_quota *shm_quota_find(const struct shm_quota *total, const char *name);
 
 /** Undoes shm_quota_take(). Any thread may call this function. `user` may be NULL. */
 void shm_quota_give(struct shm_quota *user);

@@ -180,6 +180,14 @@ static void snapshot_details(struct rp_engine *e, struct rp_engine_snapshot *s)
 	}
 }
 
+static void snapshot_nats_users(const struct rp_engine *e, struct rp_client_usage_list *list)
+{
+	list->count = 0;
+	list->omitted = 0;
+	if (e->nats)
+		e->nats_ops->list_users(e->nats, list);
+}
+
 void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint64_t now_ns)
 {
 	s->now_ns = now_ns;
@@ -203,6 +211,8 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	s->has_tcp = e->port_count > 0;
 	snapshot_tcp(e, s);
 	snapshot_links(e, s);
+	if (s->nats_users)
+		snapshot_nats_users(e, s->nats_users);
 	if (s->view)
 		engine_view_fill(e, s->view, now_ns);
 	if (s->ranking)

@@ -19,6 +19,7 @@
 #include <cluster/link/link.h>
 #include <cluster/stream/stream.h>
 #include <model/attributes.h>
+#include <model/client_usage.h>
 #include <net/tcp/tcp.h>
 #include <queue/inspect.h>
 
@@ -252,6 +253,8 @@ struct rp_engine_snapshot {
 	uint32_t line_count;
 	struct rp_engine_view *view; /**< A page to fill in addition, or NULL. */
 	struct rp_ranking *ranking;  /**< A ranking to take one step further, or NULL. */
+	/** Receives what the users hold in the shard's NATS listener, or is NULL. */
+	struct rp_client_usage_list *nats_users;
 	/* The loop in shard.c fills the remaining fields. */
 	bool has_ktcp;
 	uint64_t ktcp[RP_ENGINE_KTCP_COUNTERS]; /**< A struct rp_ktcp_counters. */

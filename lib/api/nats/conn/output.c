@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include <api/nats/conn/memory_priv.h>
 #include <api/nats/conn/output_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
@@ -153,7 +154,7 @@ static size_t chunk_share(struct rp_nats_conn *conn, struct rp_list *list, struc
 		.length = payload.length,
 		.capacity = payload.length};
 
-	nats_charge(conn, (int64_t)payload.length);
+	nats_memory_pin(conn, payload.data, payload.length);
 	rp_buffer_get(buffer);
 	return chunk_add(list, &part, buffer);
 }
@@ -162,10 +163,12 @@ static void chunk_free(struct rp_nats_conn *conn, struct nats_chunk *chunk)
 {
 	rp_list_remove(&chunk->link);
 	/* The bytes of a shared buffer are not the chunk's to free. */
-	if (chunk->shared)
-		chunk->bytes.data = NULL;
-	rp_buffer_put(chunk->shared);
-	nats_bytebuf_free(conn, &chunk->bytes);
+	if (chunk->shared) {
+		nats_memory_unpin(conn, chunk->bytes.data, chunk->bytes.capacity);
+		rp_buffer_put(chunk->shared);
+	} else {
+		nats_bytebuf_free(conn, &chunk->bytes);
+	}
 	free(chunk);
 }
 

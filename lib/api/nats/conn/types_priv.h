@@ -7,6 +7,7 @@
 #include <base/util/bytebuf.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/share.h>
 #include <base/util/wheel.h>
 
 enum conn_state {
@@ -18,7 +19,7 @@ enum conn_state {
 /** What the listener knows about a client from its address, its CONNECT and its login. */
 struct nats_client {
 	char address[64];
-	uint32_t source;    /**< The index of the address in rp_nats_node.by_source. */
+	uint32_t source;    /**< The address, as a number below RP_NATS_SOURCES. */
 	uint64_t source_id; /**< The keyed hash of the address. */
 	bool loopback, uses_tls;
 	bool verbose, pedantic, echo, wants_headers, wants_no_responders, wants_info;
@@ -41,6 +42,19 @@ static inline struct rp_span nats_client_host(const struct nats_client *client)
 	}
 	return (struct rp_span){(const uint8_t *)start, (size_t)(end - start)};
 }
+
+/** A shard of any node. `hash` is the first queue hash that belongs to the shard. */
+struct nats_address {
+	uint64_t node;
+	uint32_t hash;
+};
+
+/** Names a shard whose backlog a sender has to wait for. */
+struct nats_congestion {
+	bool is_set;
+	struct nats_address shard;
+	bool is_announcement; /**< The cause is an announcement, for which no user is charged. */
+};
 
 /** The address of a reply, as "SUBJECT SID". A length of 0 means that nobody waits for one. */
 struct nats_reply {
@@ -70,19 +84,38 @@ static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp
 	return nats_shares(buffer, payload) ? 0 : payload.length;
 }
 
-/* ---- user.c ---- */
+/* ---- user.c, limit.c and memory.c ---- */
+
+/** What a connection holds of one of the node's limits. */
+struct nats_holding {
+	uint64_t amount;
+	struct rp_list link; /**< A place on nats_user.holdings while `amount` is above 0. */
+};
 
 /** One user on one shard; see user_priv.h. */
 struct nats_user {
 	struct rp_hmap_node by_id;
 	/** The same on all shards of the node. Clients cannot predict it. 0 if anonymous. */
 	uint64_t id;
-	uint32_t references; /**< Each connection has one. */
-	char name[];	     /**< The name of the login, or the source address. "" if anonymous. */
+	uint32_t references;  /**< Each connection has one. */
+	struct rp_list conns; /**< Includes the closed connections that are not yet freed. */
+	struct rp_share shares[RP_NATS_LIMITS];
+	struct rp_list holdings[RP_NATS_LIMITS]; /**< In the order of their last growth. */
+	uint32_t subscription_count;
+	struct rp_share memory;
+	struct rp_hmap pins; /**< See nats_memory_pin(). */
+	/** The last backlog to which the user has added too much for large messages; see route.c.
+	 */
+	struct nats_congestion jammed;
+	uint32_t late_announcements; /**< Those that have joined a very large backlog. */
+	char name[]; /**< The name of the login, or the source address. "" if anonymous. */
 };
 
 struct nats_shard_users {
 	struct rp_hmap by_id;
+	struct rp_shares shares[RP_NATS_LIMITS], memory;
+	uint32_t changed_limits; /**< A bit for each limit whose largest user may have changed. */
+	struct rp_hmap pins;
 	struct nats_user *anonymous; /**< Has the connections that have not logged in. */
 };
 

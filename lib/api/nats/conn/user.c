@@ -2,6 +2,8 @@
 
 /* Keeps a record for each user of a shard. See user_priv.h. */
 
+#include <stdio.h>
+
 #include <api/nats/conn/user_priv.h>
 #include <base/util/alloc.h>
 
@@ -15,6 +17,9 @@ static struct nats_user *user_new(struct rp_nats *nats, uint64_t id, struct rp_s
 
 	user->id = id;
 	user->references = 1;
+	rp_list_init(&user->conns);
+	for (enum rp_nats_limit limit = 0; limit < RP_NATS_LIMITS; limit++)
+		rp_list_init(&user->holdings[limit]);
 	rp_span_write((uint8_t *)user->name, name);
 	rp_hmap_add(&nats->users.by_id, &user->by_id, id);
 	return user;
@@ -36,6 +41,8 @@ void nats_user_unref(struct rp_nats *nats, struct nats_user *user)
 	if (user->references > 0)
 		return;
 	rp_hmap_remove(&nats->users.by_id, &user->by_id);
+	RP_ASSERT(user->memory.amount == 0);
+	rp_hmap_free(&user->pins);
 	free(user);
 }
 
@@ -48,28 +55,98 @@ void nats_users_free(struct rp_nats *nats)
 {
 	nats_user_unref(nats, nats->users.anonymous);
 	rp_hmap_free(&nats->users.by_id);
+	rp_hmap_free(&nats->users.pins);
 }
 
 void nats_user_conn_init(struct rp_nats_conn *conn)
 {
 	conn->user = nats_user_ref(conn->nats->users.anonymous);
+	rp_list_push_back(&conn->user->conns, &conn->by_user);
+	for (enum rp_nats_limit limit = 0; limit < RP_NATS_LIMITS; limit++)
+		rp_list_init(&conn->holdings[limit].link);
 }
 
 void nats_user_log_in(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
 	struct rp_span name = nats_span(rp_rights_user(conn->client.rights));
+	int64_t memory_bytes = (int64_t)conn->memory_bytes;
 	uint64_t id = conn->client.source_id;
 
 	if (name.length > 0)
 		id = rp_hash_more(&nats->config.node->hash_key, NAME_KEYS, name.data, name.length);
 	else
 		name = nats_client_host(&conn->client);
+	nats_charge(conn, -memory_bytes);
+	rp_list_remove(&conn->by_user);
 	nats_user_unref(nats, conn->user);
 	conn->user = user_open(nats, id, name);
+	rp_list_push_back(&conn->user->conns, &conn->by_user);
+	nats_charge(conn, memory_bytes);
 }
 
 void nats_user_conn_free(struct rp_nats_conn *conn)
 {
+	rp_list_remove(&conn->by_user);
 	nats_user_unref(conn->nats, conn->user);
+}
+
+/* ---- The list for the operator ---- */
+
+/* Each resource, which is a limit or the memory, may fill an equal part of the list. */
+#define ROWS_PER_RESOURCE (RP_CLIENT_USAGE_ROWS / (RP_NATS_LIMITS + 1))
+
+/* A list that is being filled. */
+struct listing {
+	struct rp_client_usage_list *list;
+	const struct nats_user *users[RP_CLIENT_USAGE_ROWS]; /* The user of each row. */
+};
+
+/* Adds a row for a user who has logged in, unless the list has one. */
+static void listing_add(struct listing *l, const struct nats_user *user)
+{
+	struct rp_client_usage *row;
+
+	if (user->id == 0)
+		return;
+	for (uint32_t i = 0; i < l->list->count; i++) {
+		if (l->users[i] == user)
+			return;
+	}
+	row = &l->list->rows[l->list->count];
+	*row = (struct rp_client_usage){
+		.connections = (uint32_t)user->shares[RP_NATS_LIMIT_CONNECTIONS].amount,
+		.sessions = (uint32_t)user->shares[RP_NATS_LIMIT_SESSIONS].amount,
+		.consumers = (uint32_t)user->shares[RP_NATS_LIMIT_PULLERS].amount,
+		.subscriptions = user->subscription_count,
+		.subscription_bytes = user->shares[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].amount,
+		.buffer_bytes = user->memory.amount,
+	};
+	snprintf(row->name, sizeof(row->name), "%.*s", (int)sizeof(row->name) - 1, user->name);
+	l->users[l->list->count] = user;
+	l->list->count++;
+}
+
+void rp_nats_list_users(const struct rp_nats *nats, struct rp_client_usage_list *list)
+{
+	const struct nats_shard_users *all = &nats->users;
+	struct listing listing = {.list = list};
+	struct rp_share *share;
+
+	list->count = 0;
+	for (enum rp_nats_limit limit = 0; limit < RP_NATS_LIMITS; limit++) {
+		share = rp_shares_next(&all->shares[limit], NULL);
+		for (unsigned i = 0; share && i < ROWS_PER_RESOURCE; i++) {
+			listing_add(&listing, nats_user_of_share(share, limit));
+			share = rp_shares_next(&all->shares[limit], share);
+		}
+	}
+	/* Every connection has memory, so this order reaches all users. */
+	share = rp_shares_next(&all->memory, NULL);
+	while (share && list->count < RP_CLIENT_USAGE_ROWS) {
+		listing_add(&listing, RP_CONTAINER_OF(share, struct nats_user, memory));
+		share = rp_shares_next(&all->memory, share);
+	}
+	/* The table also has the anonymous user. */
+	list->omitted = all->by_id.count - 1 - list->count;
 }

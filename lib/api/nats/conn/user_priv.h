@@ -28,10 +28,16 @@ static inline struct nats_user *nats_user_ref(struct nats_user *user)
 /** Releases a reference. The last one frees the record. */
 void nats_user_unref(struct rp_nats *nats, struct nats_user *user);
 
+/** Returns the user for a member of nats_user.shares. */
+static inline struct nats_user *nats_user_of_share(struct rp_share *share, enum rp_nats_limit limit)
+{
+	return RP_CONTAINER_OF(share - limit, struct nats_user, shares[0]);
+}
+
 /** Gives a new connection to the anonymous user. */
 void nats_user_conn_init(struct rp_nats_conn *conn);
 
-/** Moves a connection to the user of nats_client.rights. */
+/** Moves a connection, with its memory, to the user of nats_client.rights. */
 void nats_user_log_in(struct rp_nats_conn *conn);
 
 /** Takes a connection that is being freed from its user. */

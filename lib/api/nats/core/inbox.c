@@ -12,6 +12,7 @@
  * - fan-out: the delivery of one message to all matching inboxes, which can span loop iterations.
  */
 
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/access_priv.h>
 #include <api/nats/core/inbox_priv.h>
@@ -21,6 +22,9 @@
 
 /* The most branches and subscriptions that the search for a reply's inbox looks at. */
 #define SEARCH_STEPS_MAX 16384
+
+#define TEXT_TOO_MANY \
+	"ringpost: maximum subscriptions exceeded; unsubscribe, or raise nats.memory_bytes"
 
 /* Costs in the units of rp_nats.budget. */
 #define SUBSCRIPTION_COST 256 /* Beginning or ending a subscription. */
@@ -46,11 +50,11 @@ static struct nats_inbox *find_by_sid(const struct rp_nats_conn *conn, struct rp
 	return NULL;
 }
 
-/* Returns NULL if a subscription that needs `bytes` may begin, or the reason. */
-static const char *check_subscription(
+/* Charges for a subscription that needs `bytes`. Returns NULL, or the reason for a refusal. */
+static const char *admit_subscription(
 	struct rp_nats_conn *conn, struct rp_span subject, struct rp_span queue, size_t bytes)
 {
-	uint64_t bytes_max = nats_subscription_bytes_max(conn->nats);
+	uint64_t held_bytes = conn->holdings[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].amount;
 	const char *why;
 
 	if (subject.length > SUBJECT_BYTES_MAX || queue.length > SUBJECT_BYTES_MAX)
@@ -60,19 +64,19 @@ static const char *check_subscription(
 		conn->nats->counters.denials++;
 		return why;
 	}
-	/* One connection may use half of the node's limit. */
-	if (conn->core.subscription_bytes + bytes > bytes_max / 2 ||
-		conn->nats->config.node->subscription_bytes + bytes > bytes_max)
-		return "ringpost: maximum subscriptions exceeded; unsubscribe, or raise nats.memory_bytes";
+	/* One connection that leaks subscriptions leaves room for the user's other connections. */
+	if (held_bytes + bytes > nats_subscription_bytes_max(conn->nats) / 2)
+		return TEXT_TOO_MANY;
+	if (!nats_limit_take(conn, RP_NATS_LIMIT_SUBSCRIPTION_BYTES, bytes))
+		return TEXT_TOO_MANY;
 	return NULL;
 }
 
-/* Counts a subscription of `bytes` bytes that begins, with a `count` of 1, or ends, with -1. */
-static void charge(struct rp_nats_conn *conn, int count, size_t bytes)
+/* Counts a subscription that begins, with a `change` of 1, or ends, with -1. */
+static void count_subscription(struct rp_nats_conn *conn, int change)
 {
-	conn->core.subscription_bytes += (uint64_t)count * bytes;
-	conn->nats->config.node->subscription_bytes += (uint64_t)count * bytes;
-	conn->nats->config.node->subscriptions += (uint32_t)count;
+	conn->user->subscription_count += (uint32_t)change;
+	conn->nats->config.node->subscriptions += (uint32_t)change;
 	conn->nats->budget -= SUBSCRIPTION_COST;
 }
 
@@ -91,7 +95,7 @@ bool nats_subscribe(
 	/* A sid that is in use keeps its subscription. */
 	if (find_by_sid(conn, sid))
 		return true;
-	why = check_subscription(conn, subject, queue, bytes);
+	why = admit_subscription(conn, subject, queue, bytes);
 	if (why) {
 		conn->nats->budget -= VIOLATION_COST;
 		nats_send_violation(conn, "Subscription", subject, why);
@@ -104,7 +108,7 @@ bool nats_subscribe(
 	inbox->interest = nats_interest_join(conn, subject, queue, &inbox->by_interest);
 	rp_list_push_back(&conn->core.inboxes, &inbox->link);
 	rp_hmap_add(&conn->core.sids, &inbox->by_sid, sid_hash(conn, sid));
-	charge(conn, /* count= */ 1, bytes);
+	count_subscription(conn, /* change= */ 1);
 	/* The new subscription may match the reply subjects better than the cached one. */
 	conn->core.last_inbox = NULL;
 	/* The next PONG waits for the announcement, which may be an earlier subscription's. */
@@ -146,7 +150,9 @@ void nats_inbox_end(struct nats_inbox *inbox)
 		fanout->next = fanout->next->next;
 	rp_list_remove(&inbox->link);
 	rp_hmap_remove(&conn->core.sids, &inbox->by_sid);
-	charge(conn, /* count= */ -1, sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
+	count_subscription(conn, /* change= */ -1);
+	nats_limit_give(conn, RP_NATS_LIMIT_SUBSCRIPTION_BYTES,
+		sizeof(*inbox) + inbox->sid.length + inbox->interest->bytes);
 	was_withdrawn = nats_interest_leave(conn->nats, inbox->interest, &inbox->by_interest);
 	/* The client's next PONG waits until the node's other shards have seen the withdrawal. */
 	if (was_withdrawn)
@@ -295,6 +301,15 @@ bool nats_inboxes_check_rights(struct rp_nats_conn *conn)
 	}
 	conn->core.unchecked_inboxes = 0;
 	return true;
+}
+
+void nats_inboxes_yield(struct rp_nats_conn *conn)
+{
+	struct nats_inbox *inbox = rp_list_entry(conn->core.inboxes.prev, struct nats_inbox, link);
+
+	conn->nats->budget -= VIOLATION_COST;
+	nats_send_violation(conn, "Subscription", inbox->interest->set->pattern, TEXT_TOO_MANY);
+	nats_inbox_end(inbox);
 }
 
 bool nats_inboxes_free(struct rp_nats_conn *conn)

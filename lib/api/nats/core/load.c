@@ -13,7 +13,7 @@
 #include <api/nats/core/load_priv.h>
 #include <base/util/alloc.h>
 
-/* A further request of a shard displaces the oldest one. */
+/* A further request of a shard displaces the oldest one of the user with the most. */
 #define REQUESTS_MAX 65536
 /* The most requests that an answer or the timer looks at. */
 #define SCAN_MAX 1024
@@ -30,12 +30,18 @@ struct reply_subject {
 };
 
 struct unanswered {
-	struct rp_list link, by_subject;
+	struct rp_list link, by_subject, by_user;
 	struct reply_subject *subject;
 	size_t index;  /* The member's nats_load_index(). */
 	uint64_t conn; /* The member's connection. */
+	uint64_t user; /* The requester. */
 	uint64_t expires_ns;
 };
+
+static uint64_t request_count(const struct rp_nats *nats)
+{
+	return nats->core.load.requesters.shares.total;
+}
 
 static struct unanswered *oldest(const struct rp_nats *nats)
 {
@@ -46,7 +52,7 @@ static struct unanswered *oldest(const struct rp_nats *nats)
 static void forget(struct rp_nats *nats, struct unanswered *request)
 {
 	nats->config.node->loads[request->index] -= 1;
-	nats->core.load.count--;
+	rp_share_table_remove(&nats->core.load.requesters, request->user, &request->by_user, 1);
 	rp_list_remove(&request->link);
 	rp_list_remove(&request->by_subject);
 	if (rp_list_empty(&request->subject->requests)) {
@@ -61,7 +67,7 @@ static void on_timer(struct nats_timer *timer)
 {
 	struct rp_nats *nats = RP_CONTAINER_OF(timer, struct rp_nats, core.load.timer);
 
-	for (unsigned i = 0; nats->core.load.count > 0; i++) {
+	for (unsigned i = 0; request_count(nats) > 0; i++) {
 		if (i == SCAN_MAX || oldest(nats)->expires_ns > nats->now_ns) {
 			/* The rest waits for at least a millisecond, so that other work can run. */
 			nats_timer_set(nats, timer,
@@ -85,7 +91,8 @@ static struct reply_subject *subject_find(const struct rp_nats *nats, uint64_t h
 	return n ? RP_CONTAINER_OF(n, struct reply_subject, node) : NULL;
 }
 
-void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, struct rp_span reply)
+void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, struct rp_span reply,
+	uint64_t user)
 {
 	uint64_t hash = hash_of(nats, reply);
 	struct reply_subject *subject = subject_find(nats, hash);
@@ -100,18 +107,21 @@ void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, str
 		.subject = subject,
 		.index = nats_load_index(member),
 		.conn = member->conn,
+		.user = user,
 		.expires_ns = nats->now_ns + UNANSWERED_NS,
 	};
 	rp_list_push_back(&subject->requests, &request->by_subject);
 	rp_list_push_back(&nats->core.load.requests, &request->link);
 	nats->config.node->loads[request->index] += 1;
-	nats->core.load.count++;
+	rp_share_table_add(&nats->core.load.requesters, user, &request->by_user, 1);
 	if (!nats_timer_is_armed(&nats->core.load.timer))
 		nats_timer_set(nats, &nats->core.load.timer, request->expires_ns);
-	/* The oldest request is given up, which bounds the memory. */
-	if (nats->core.load.count > REQUESTS_MAX) {
+	if (request_count(nats) > REQUESTS_MAX) {
+		struct rp_holder *largest =
+			rp_holder_of(rp_shares_largest(&nats->core.load.requesters.shares));
+
 		nats->counters.core_unanswered++;
-		forget(nats, oldest(nats));
+		forget(nats, rp_list_entry(largest->items.next, struct unanswered, by_user));
 	}
 }
 
@@ -157,7 +167,7 @@ void nats_load_answer(struct rp_nats *nats, const struct nats_message *m, uint64
 	struct reply_subject *awaited;
 	struct unanswered *request;
 
-	if (nats->core.load.count == 0)
+	if (request_count(nats) == 0)
 		return;
 	awaited = subject_find(nats, hash_of(nats, m->subject));
 	if (!awaited)
@@ -179,12 +189,14 @@ void nats_load_withdraw(struct rp_nats *nats, struct rp_span reply)
 void nats_load_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->core.load.requests);
+	nats->core.load.requesters.holders.secret = &nats->config.node->hash_key;
 	nats_timer_init(&nats->core.load.timer, on_timer);
 }
 
 void nats_load_free(struct rp_nats *nats)
 {
-	while (nats->core.load.count > 0)
+	while (request_count(nats) > 0)
 		forget(nats, oldest(nats));
 	rp_hmap_free(&nats->core.load.subjects);
+	rp_share_table_clear(&nats->core.load.requesters);
 }

@@ -40,8 +40,9 @@ void nats_load_init(struct rp_nats *nats);
 /** Forgets all requests. */
 void nats_load_free(struct rp_nats *nats);
 
-/** Counts a request with the subject `reply` for a member. */
-void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, struct rp_span reply);
+/** Counts a request with the subject `reply` for a member. `user` has sent the request. */
+void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, struct rp_span reply,
+	uint64_t user);
 
 /** Ends the request, if any, that a message from the connection with the id `conn` answers. */
 void nats_load_answer(struct rp_nats *nats, const struct nats_message *m, uint64_t conn);

@@ -18,6 +18,7 @@
  */
 
 #include <api/nats/conn/headers_priv.h>
+#include <api/nats/conn/memory_priv.h>
 #include <api/nats/core/access_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/core/load_priv.h>
@@ -33,8 +34,12 @@
 #define SLOW_PAUSE_NS (10 * RP_NS_PER_MS)
 /* The interval at which a waiting publisher looks at a backlog again. */
 #define RECHECK_NS (200 * RP_NS_PER_US)
-/* A larger message waits while any destination is jammed. */
+/* A larger message waits while its user has jammed any destination. */
 #define LARGE_BYTES 16384
+/* The announcements that a user may add to a very large backlog before its connections wait. */
+#define LATE_ANNOUNCEMENTS_MAX 256
+/* Deliveries to large users may exceed the shard's memory limit by this part of the limit. */
+#define MEMORY_EXCESS_PART 4
 /* The most members of a set that are compared for one request. */
 #define MEMBERS_SCAN_MAX 4096
 /* A message that has missed this many members goes to the member that is most certain to exist. */
@@ -117,32 +122,42 @@ static void on_recheck(struct nats_timer *timer)
 	wake_all(RP_CONTAINER_OF(timer, struct rp_nats, core.router.recheck));
 }
 
-/*
- * Returns the end of a publisher's pause. Two publishers may share an entry, and then both pause.
- */
-static uint64_t *pause_of(struct rp_nats *nats, uint64_t conn_id)
+/* Pauses the publisher with this id, unless its connection has been closed. */
+static void pause_publisher(struct rp_nats *nats, uint64_t conn_id)
 {
-	return &nats->core.router
-			.pause_until_ns[conn_id % RP_ARRAY_SIZE(nats->core.router.pause_until_ns)];
+	struct rp_hmap_node *n = rp_hmap_find(&nats->core.router.conns, conn_id);
+
+	if (n)
+		RP_CONTAINER_OF(n, struct nats_conn_core, by_id)->pause_until_ns =
+			nats->now_ns + SLOW_PAUSE_NS;
+}
+
+/* Clears a congestion that the connection's user no longer has to wait for. */
+static void recheck_congestion(struct rp_nats_conn *conn, struct nats_congestion *congestion)
+{
+	if (!congestion->is_set)
+		return;
+	congestion->is_set = nats_relay_check_congestion(conn->nats, congestion, conn->client.user);
+	if (!congestion->is_set && congestion->is_announcement)
+		conn->user->late_announcements = 0;
 }
 
 /* Finds out whether a connection must wait for a backlog before it sends `bytes` more bytes. */
 static void update_congestion(struct rp_nats_conn *conn, size_t bytes)
 {
-	struct nats_congestion *congested = &conn->core.congested;
-
-	/* Otherwise each of many connections could add one large message to a backlog. */
-	if (bytes > LARGE_BYTES && !congested->is_set)
-		*congested = nats_relay_check_jam(conn->nats);
-	if (congested->is_set)
-		congested->is_set = nats_relay_check_congestion(conn->nats, congested->shard);
+	/* Otherwise each of a user's many connections could add one large message to a backlog. */
+	if (bytes > LARGE_BYTES && !conn->core.congested.is_set) {
+		recheck_congestion(conn, &conn->user->jammed);
+		conn->core.congested = conn->user->jammed;
+	}
+	recheck_congestion(conn, &conn->core.congested);
 }
 
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct rp_nats *nats = conn->nats;
 	struct nats_router *router = &nats->core.router;
-	bool is_paused = nats->now_ns < *pause_of(nats, nats_conn_id(conn));
+	bool is_paused = nats->now_ns < conn->core.pause_until_ns;
 
 	/* A shard has only one fan-out at a time. */
 	if (router->fanout.open) {
@@ -150,7 +165,7 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 		return false;
 	}
 	update_congestion(conn, bytes);
-	if (conn->core.congested.is_set || is_paused || router->is_held) {
+	if (conn->core.congested.is_set || is_paused) {
 		/* No event reports the end of a backlog or of a pause. */
 		if (!nats_timer_is_armed(&router->recheck))
 			nats_timer_set(nats, &router->recheck, nats->now_ns + RECHECK_NS);
@@ -170,8 +185,17 @@ void nats_route_account(struct rp_nats_conn *conn)
 	/* If the operation has relayed records, the client's next PONG waits for their arrival. */
 	if (relay->serial != conn->nats->core.router.admitted_serial)
 		conn->core.relay_serial = relay->serial;
-	if (relay->congested.is_set)
-		conn->core.congested = relay->congested;
+	if (!relay->congested.is_set)
+		return;
+	/* A user with few subscriptions does not wait for the backlog of another. */
+	if (relay->congested.is_announcement &&
+		conn->user->late_announcements < LATE_ANNOUNCEMENTS_MAX) {
+		conn->user->late_announcements++;
+		return;
+	}
+	conn->core.congested = relay->congested;
+	if (relay->is_jammed)
+		conn->user->jammed = relay->congested;
 }
 
 bool nats_route_settle(struct rp_nats_conn *conn)
@@ -196,12 +220,14 @@ void nats_route_conn_init(struct rp_nats_conn *conn)
 {
 	rp_list_init(&conn->core.inboxes);
 	rp_list_init(&conn->core.waiting);
+	rp_hmap_add(&conn->nats->core.router.conns, &conn->core.by_id, nats_conn_id(conn));
 }
 
 void nats_route_conn_stop(struct rp_nats_conn *conn)
 {
 	struct nats_fanout *f = &conn->nats->core.router.fanout;
 
+	rp_hmap_remove(&conn->nats->core.router.conns, &conn->core.by_id);
 	rp_list_unlink(&conn->core.waiting);
 	if (f->publisher == conn)
 		f->publisher = NULL;
@@ -289,18 +315,26 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	nats_output_count_routed(conn, nats_output_bytes(conn) - earlier_bytes);
 }
 
+/* Asks the shard of a message's publisher to pause that publisher briefly. */
+static void ask_for_pause(struct rp_nats *nats, const struct nats_fanout *f)
+{
+	const struct nats_origin *shard = nats_origin_find(nats, f->from.shard);
+
+	if (shard)
+		nats_relay_send(nats, shard->address,
+			&(struct nats_record){.type = RECORD_SLOW, .id = f->from.conn}, NULL);
+}
+
 /*
- * Asks the shard of the message's publisher to pause that publisher briefly, so that the subscriber
- * `conn` can catch up before it is closed as a slow consumer. `earlier_bytes` is the subscriber's
- * unsent output before the message.
+ * Pauses the message's publisher, so that the subscriber `conn` can catch up before it is closed as
+ * a slow consumer. `earlier_bytes` is the subscriber's unsent output before the message.
  */
-static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
+static void slow_publisher(
+	struct rp_nats_conn *conn, const struct nats_fanout *f, size_t earlier_bytes)
 {
 	struct rp_nats *nats = conn->nats;
-	const struct record_message *from = &nats->core.router.fanout.from;
 	uint64_t bytes_max = RP_MIN(nats_backlog_bytes_max(nats), nats->settings.memory_bytes);
 	size_t bytes = nats_output_bytes(conn);
-	const struct nats_origin *shard;
 
 	if (bytes <= bytes_max / 2)
 		return;
@@ -310,10 +344,22 @@ static void slow_publisher(struct rp_nats_conn *conn, size_t earlier_bytes)
 	/* A subscriber that has stopped reading must not hold up its publishers. */
 	if (nats_output_is_stuck(conn))
 		return;
-	shard = nats_origin_find(nats, from->shard);
-	if (shard)
-		nats_relay_send(nats, shard->address,
-			&(struct nats_record){.type = RECORD_SLOW, .id = from->conn}, NULL);
+	ask_for_pause(nats, f);
+}
+
+/*
+ * Handles a message for a large user while the shard's memory is exhausted. The publisher pauses
+ * while that user gives way. Returns false if the messages under way would overrun the memory.
+ */
+static RP_COLD bool admit_despite_shortage(struct rp_nats *nats, const struct nats_fanout *f)
+{
+	uint64_t bytes_max = nats->settings.memory_bytes;
+
+	if (nats->core.router.slowed_serial != f->serial) {
+		nats->core.router.slowed_serial = f->serial;
+		ask_for_pause(nats, f);
+	}
+	return nats->memory_bytes <= bytes_max + bytes_max / MEMORY_EXCESS_PART;
 }
 
 /* Gives the message to a subscription of this shard, which may end the subscription. */
@@ -321,9 +367,12 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 {
 	struct rp_nats_conn *conn = inbox->conn;
 	size_t pending_bytes = nats_output_bytes(conn);
+	bool has_room = pending_bytes <= nats_backlog_bytes_max(conn->nats);
 
 	f->wanted = true;
-	if (pending_bytes > nats_backlog_bytes_max(conn->nats)) {
+	if (has_room && nats_memory_is_short(conn, conn->nats->settings.memory_bytes))
+		has_room = admit_despite_shortage(conn->nats, f);
+	if (!has_room) {
 		/*
 		 * The client is too slow and must be closed. The message may lie in this
 		 * connection's input, so the closing is left to the next write.
@@ -336,7 +385,7 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 	write_message(inbox, f);
 	count_replies(conn, &f->message);
 	if (pending_bytes > OUTPUT_CONGESTED_BYTES)
-		slow_publisher(conn, pending_bytes);
+		slow_publisher(conn, f, pending_bytes);
 	conn->nats->counters.core_deliveries++;
 	nats_inbox_count(conn, inbox);
 }
@@ -636,7 +685,7 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 		return;
 	nats_interest_choose(member, f->serial);
 	if (is_own_request(nats, f)) {
-		nats_load_add(nats, member, f->message.reply);
+		nats_load_add(nats, member, f->message.reply, f->from.user);
 		count_turn(group);
 	}
 	if (is_here)
@@ -1131,7 +1180,7 @@ static void on_record(
 			nats_interests_apply(nats, r, m);
 		break;
 	case RECORD_SLOW:
-		*pause_of(nats, r->id) = nats->now_ns + SLOW_PAUSE_NS;
+		pause_publisher(nats, r->id);
 		break;
 	case RECORD_SYNC:
 		nats_relay_send(nats, (struct nats_address){r->node, r->from},
@@ -1180,8 +1229,6 @@ bool nats_route_step(struct rp_nats *nats)
 	if (!nats_route_has_work(nats))
 		return false;
 	wake_released(nats);
-	if (nats->core.router.is_held)
-		return true;
 	if (f->open) {
 		nats_relay_reset_congestion(nats);
 		fanout_run(nats);
@@ -1227,6 +1274,7 @@ void nats_route_free(struct rp_nats *nats)
 	while (nats->core.router.posted_count > 0)
 		free(posted_take(nats));
 	rp_bytebuf_free(&nats->core.header_block);
+	rp_hmap_free(&nats->core.router.conns);
 	nats_load_free(nats);
 	nats_interests_free(nats);
 	nats_relay_free(nats);

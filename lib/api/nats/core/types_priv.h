@@ -32,7 +32,7 @@ struct nats_inbox_ref {
 struct nats_load {
 	struct rp_list requests; /**< Oldest first. */
 	struct rp_hmap subjects;
-	uint32_t count;
+	struct rp_share_table requesters; /**< Counts and lists the requests of each user. */
 	struct nats_timer timer;
 };
 
@@ -77,10 +77,8 @@ struct nats_router {
 	struct nats_fanout fanout;
 	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */
 	uint32_t posted_count;
-	/** Messages wait, because they could fill the memory faster than the listener frees it. */
-	bool is_held;
-	/** The pauses that slow subscribers have asked for, by the publisher's id. */
-	uint64_t pause_until_ns[1024];
+	struct rp_hmap conns;	/**< The connections that are not closed, by nats_conn_id(). */
+	uint64_t slowed_serial; /**< The last fan-out whose publisher was paused for memory. */
 };
 
 struct nats_shard_core {
@@ -94,12 +92,13 @@ struct nats_conn_core {
 	struct rp_list inboxes;
 	struct rp_hmap sids;
 	struct nats_inbox *last_inbox; /**< The last result of nats_inbox_find(), or NULL. */
-	uint64_t subscription_bytes;
-	uint32_t unchecked_inboxes; /**< The first inboxes, which new rights may forbid. */
+	uint32_t unchecked_inboxes;    /**< The first inboxes, which new rights may forbid. */
 
 	/* route.c */
 	struct rp_list waiting; /**< A place on nats_router.waiting or .released. */
 	struct nats_congestion congested;
+	struct rp_hmap_node by_id;
+	uint64_t pause_until_ns; /**< The end of a pause that a slow subscriber has asked for. */
 	/** PONG waits until the node's shards have confirmed this value of nats_relay.serial. */
 	uint64_t relay_serial;
 	/** An estimate of the replies that the client owes or awaits, and the last increase. */

@@ -21,6 +21,7 @@
 #include <stdio.h>
 
 #include <api/nats/conn/headers_priv.h>
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/request_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/definitions/binding_priv.h>
@@ -32,7 +33,6 @@
 #include <base/util/alloc.h>
 
 #define PULLERS_PER_CONNECTION_MAX 256
-#define PULLERS_PER_NODE_MAX 32768
 #define PULLS_PER_CONNECTION_MAX 1024
 #define REQUEST_BYTES_MAX 512
 /* The most messages that a puller asks for at a time. */
@@ -49,6 +49,8 @@
 #define STATUS_TIMEOUT "408 Request Timeout"
 /* Client libraries ignore an unknown status 409 and keep waiting, but they all report 400. */
 #define STATUS_LIMIT "400 Bad Request - "
+#define TEXT_TOO_MANY \
+	"the connections of a node can pull from at most 32768 consumers, and this user has the most; use another node"
 #define LIMIT_REMEDY "; raise limits.queues, or close consumers"
 
 /* Costs in the units of rp_nats.budget. */
@@ -367,8 +369,9 @@ static struct nats_puller *puller_open(struct rp_nats_conn *conn, struct nats_de
 
 	if (puller)
 		return puller;
-	if (conn->jetstream.puller_count >= PULLERS_PER_CONNECTION_MAX ||
-		nats->config.node->consumers >= PULLERS_PER_NODE_MAX)
+	if (conn->jetstream.puller_count >= PULLERS_PER_CONNECTION_MAX)
+		return NULL;
+	if (!nats_limit_take(conn, RP_NATS_LIMIT_PULLERS, 1))
 		return NULL;
 	puller = rp_malloc(sizeof(*puller) + key.length);
 	*puller = (struct nats_puller){
@@ -417,6 +420,8 @@ static void puller_free(struct nats_puller *puller)
 	rp_list_remove(&puller->work);
 	conn->jetstream.puller_count--;
 	conn->nats->config.node->consumers--;
+	if (puller->state != PULLER_CLOSING)
+		nats_limit_give(conn, RP_NATS_LIMIT_PULLERS, 1);
 	nats_charge(conn, -(int64_t)(sizeof(*puller) + puller->key.length));
 	free(puller);
 }
@@ -431,6 +436,7 @@ static void puller_close(struct nats_puller *puller, const char *status, enum rp
 	while (!rp_list_empty(&puller->pulls))
 		pull_end(pull_of(puller->pulls.next), status, reports_pending);
 	nats_unbind(&puller->binding);
+	nats_limit_give(puller->conn, RP_NATS_LIMIT_PULLERS, 1);
 	puller->close = how;
 	puller_continue(puller, PULLER_CLOSING);
 }
@@ -813,7 +819,7 @@ static const char *puller_refusal(const struct rp_nats_conn *conn)
 {
 	if (conn->jetstream.puller_count >= PULLERS_PER_CONNECTION_MAX)
 		return "a connection can pull from at most 256 consumers; use another connection";
-	return "the connections of a node can pull from at most 32768 consumers; use another node";
+	return TEXT_TOO_MANY;
 }
 
 /*
@@ -1351,6 +1357,17 @@ void nats_pullers_check_rights(struct rp_nats_conn *conn)
 			puller_close(puller_of(n), "403 the permission to consume was withdrawn",
 				RP_QUEUE_CLOSE_CRASHED);
 	}
+}
+
+void nats_pullers_yield(struct rp_nats_conn *conn)
+{
+	struct rp_list *n = conn->jetstream.pullers.prev;
+
+	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count + VIOLATION_COST;
+	while (puller_of(n)->state == PULLER_CLOSING)
+		n = n->prev;
+	/* The client may still ack the messages that it has. */
+	puller_close(puller_of(n), STATUS_LIMIT TEXT_TOO_MANY, RP_QUEUE_CLOSE_EVICTED);
 }
 
 void nats_pullers_restart(struct rp_nats_conn *conn, struct rp_span queue)

@@ -69,3 +69,6 @@ void nats_pullers_close(struct rp_nats_conn *conn, enum rp_queue_close how);
 
 /** Closes the subscriptions of a connection at once, and frees the pullers. */
 void nats_pullers_free(struct rp_nats_conn *conn);
+
+/** Closes the newest open puller, and tells the client that its user has too many consumers. */
+void nats_pullers_yield(struct rp_nats_conn *conn);

@@ -291,6 +291,11 @@ void nats_jobs_end(struct rp_nats_conn *conn, enum rp_queue_close how)
 	end_sessions(conn, /* basic_too= */ true, how);
 }
 
+void nats_jobs_yield(struct rp_nats_conn *conn)
+{
+	job_session_yield(conn);
+}
+
 void nats_jobs_free(struct rp_nats_conn *conn)
 {
 	while (!rp_list_empty(&conn->jobs.all))

@@ -52,3 +52,9 @@ bool nats_jobs_are_running(const struct rp_nats_conn *conn);
 
 /** Ends the sessions of the workers whose user has lost the permission to consume. */
 void nats_jobs_check_rights(struct rp_nats_conn *conn);
+
+/**
+ * Ends the newest session that counts towards the node's limit, and tells the client that its user
+ * has too many. No callback of the service may call this.
+ */
+void nats_jobs_yield(struct rp_nats_conn *conn);

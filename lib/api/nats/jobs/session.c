@@ -12,13 +12,16 @@
 
 #include <stdio.h>
 
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/jobs/session_priv.h>
 #include <base/util/alloc.h>
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
-#define SESSIONS_PER_NODE_MAX 65536
 /* The cost of opening or closing a session and its queue state, in the units of rp_nats.budget. */
 #define SESSION_COST (48 * JOB_COMMAND_COST)
+
+#define TEXT_TOO_MANY \
+	"the node has its maximum of requesters and workers, and this user has the most; close some"
 
 /* The space for an event's subject and sid, without the key. */
 #define EVENT_ADDRESS_BYTES 256
@@ -96,16 +99,17 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 /* ---- The life of a session ---- */
 
 /*
- * Does the deferred work of a session's role, and completes job_session_end(). The timer runs
- * outside the service's callbacks, and so may close the subscription.
+ * Returns true if a session counts towards the node's limit. The requester for plain requests does
+ * not, because a connection has only one.
  */
-static void on_timer(struct nats_timer *timer)
+static bool is_counted(const struct job_role *role, uint64_t key)
 {
-	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
+	return role->is_worker || key != JOB_BASIC_KEY;
+}
 
-	s->role->tick(s);
-	if (!job_session_is_ending(s))
-		return;
+/* Completes job_session_end(). No callback of the service may call this. */
+static void finish(struct job_session *s)
+{
 	if (!job_session_is_basic(s))
 		job_send_closed(s->conn, s->by_key.key, s->last_job,
 			&(struct job_error){
@@ -113,19 +117,40 @@ static void on_timer(struct nats_timer *timer)
 	job_session_free(s, s->how);
 }
 
+/*
+ * Does the deferred work of a session's role, and finishes an ending session. The timer runs
+ * outside the service's callbacks, and so may close the subscription.
+ */
+static void on_timer(struct nats_timer *timer)
+{
+	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
+
+	s->role->tick(s);
+	if (job_session_is_ending(s))
+		finish(s);
+}
+
+/* Counts a new session. Returns false with an error if a limit forbids the session. */
+static bool count_session(struct rp_nats_conn *conn, struct job_error *error)
+{
+	if (conn->jobs.by_key.count >= SESSIONS_PER_CONNECTION_MAX)
+		return job_fail_with(error, "OVERLOADED",
+			"a connection may have %d requesters and workers; close some",
+			SESSIONS_PER_CONNECTION_MAX);
+	if (!nats_limit_take(conn, RP_NATS_LIMIT_SESSIONS, 1))
+		return job_fail_with(error, "OVERLOADED", TEXT_TOO_MANY);
+	return true;
+}
+
 void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, uint64_t key,
 	size_t bytes, struct job_error *error)
 {
-	struct rp_nats_node *node = conn->nats->config.node;
 	struct job_session *s;
 
 	conn->nats->budget -= SESSION_COST;
-	if (conn->jobs.by_key.count >= SESSIONS_PER_CONNECTION_MAX ||
-		node->job_sessions >= SESSIONS_PER_NODE_MAX) {
-		job_fail_with(error, "OVERLOADED",
-			"a connection may have %d requesters and workers, and a node %d; close some",
-			SESSIONS_PER_CONNECTION_MAX, SESSIONS_PER_NODE_MAX);
-		return NULL;
+	if (is_counted(role, key)) {
+		if (!count_session(conn, error))
+			return NULL;
 	}
 	s = rp_malloc(bytes);
 	memset(s, 0, bytes);
@@ -135,7 +160,6 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 	rp_list_init(&s->blocked);
 	nats_timer_init(&s->timer, on_timer);
 	nats_charge(conn, (int64_t)bytes);
-	node->job_sessions++;
 	return s;
 }
 
@@ -152,10 +176,28 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 	rp_list_remove(&s->blocked);
 	nats_timer_set(conn->nats, &s->timer, RP_NEVER);
 	nats_charge(conn, -(int64_t)s->bytes);
-	conn->nats->config.node->job_sessions--;
+	if (is_counted(s->role, s->by_key.key))
+		nats_limit_give(conn, RP_NATS_LIMIT_SESSIONS, 1);
 	free(s);
 	/* A closed connection waits for its sessions. */
 	nats_resume(conn);
+}
+
+void job_session_yield(struct rp_nats_conn *conn)
+{
+	struct job_session *s = rp_list_entry(conn->jobs.all.prev, struct job_session, link);
+
+	if (!is_counted(s->role, s->by_key.key))
+		s = rp_list_entry(s->link.prev, struct job_session, link);
+	/* A basic session has no event that could carry the reason. */
+	if (job_session_is_basic(s) && !job_session_is_ending(s))
+		nats_send_violation(conn, "Subscription", SPAN(JOB_PREFIX "JOB.>"), TEXT_TOO_MANY);
+	/* A worker may still be running its jobs, and may resume. A requester's inbox goes at once.
+	 */
+	job_session_end(s, "OVERLOADED", TEXT_TOO_MANY,
+		s->role->is_worker ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);
+	s->role->tick(s);
+	finish(s);
 }
 
 void job_session_tick_in(struct job_session *s, uint64_t delay_ns)

@@ -111,6 +111,9 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 /** Closes and frees a session without an event. No callback of the service may call this. */
 void job_session_free(struct job_session *s, enum rp_queue_close how);
 
+/** Does the work of nats_jobs_yield(). */
+void job_session_yield(struct rp_nats_conn *conn);
+
 /** Lets the session's timer send the event `closed` and free the session. The first call counts. */
 void job_session_end(
 	struct job_session *s, const char *code, const char *reason, enum rp_queue_close how);

@@ -3,6 +3,7 @@
 
 /* The workers of jobs over NATS, at both levels. */
 
+#include <api/nats/conn/memory_priv.h>
 #include <api/nats/jobs/session_priv.h>
 
 /** A client with workers gets a PING after this silence; see protocol/liveness_priv.h. */
@@ -33,7 +34,7 @@ static inline bool job_workers_must_wait(const struct rp_nats_conn *conn)
 {
 	if (conn->jobs.command_bytes <= JOB_SCARCE_COMMAND_BYTES_MAX)
 		return false;
-	return conn->nats->memory_bytes > conn->nats->settings.memory_bytes / 2;
+	return nats_memory_is_short(conn, conn->nats->settings.memory_bytes / 2);
 }
 
 /** Submits the collected chunks. Must be called before the parser returns. */

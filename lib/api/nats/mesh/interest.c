@@ -14,6 +14,7 @@
  * - watch: notes when a set last existed, for the expiry of inactive consumers.
  */
 
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/keyring_priv.h>
 #include <api/nats/mesh/reply_filter_priv.h>
@@ -213,7 +214,8 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	rp_hmap_add(&table->by_id, &interest->by_id, shard->salt + interest->id);
 	shard->interest_count++;
 	if (!nats_is_this_node(nats, shard->address.node))
-		table->peer_bytes += interest->bytes;
+		rp_share_table_add(
+			&table->peer_users, ids.user, &interest->by_user, interest->bytes);
 	nats->budget -= INTEREST_BYTE_COST * interest->bytes;
 	return interest;
 }
@@ -227,7 +229,8 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 	RP_ASSERT(shard->interest_count > 0);
 	nats->budget -= interest->bytes;
 	if (!nats_is_this_node(nats, shard->address.node))
-		nats->mesh.interests.peer_bytes -= interest->bytes;
+		rp_share_table_remove(&nats->mesh.interests.peer_users, interest->user,
+			&interest->by_user, interest->bytes);
 	rp_list_remove(&interest->link);
 	rp_list_remove(&interest->by_set);
 	interest->set->interest_count--;
@@ -503,22 +506,58 @@ static void on_hello(struct rp_nats *nats, struct nats_origin *shard, const stru
 	nats_keyring_import(nats, m->payload);
 }
 
-/* Adds an interest that another shard has announced, unless the memory for peers is used up. */
+static void count_ignored(struct rp_nats *nats, uint64_t node)
+{
+	nats->counters.core_interest_dropped++;
+	NATS_WARN(nats,
+		"ignoring a subscription on node %s, because the subscriptions of the peers need too "
+		"much memory and its user has the most; raise nats.memory_bytes",
+		RP_NODE_TEXT(node));
+}
+
+/*
+ * Makes room for a peer's interest of `bytes` bytes, at the expense of a larger user's newest
+ * interests. Returns false if the memory for peers is used up, and no user is larger than `user`.
+ */
+static bool make_room_for_peer(struct rp_nats *nats, uint64_t user, size_t bytes)
+{
+	struct rp_share_table *users = &nats->mesh.interests.peer_users;
+	uint64_t bytes_max = PEER_MEMORY_FACTOR * nats_subscription_bytes_max(nats);
+	size_t freed_bytes = 0;
+
+	while (freed_bytes < bytes && users->shares.total + bytes > bytes_max) {
+		uint64_t wanted = rp_share_table_amount(users, user) + bytes;
+		struct rp_holder *larger =
+			rp_holder_of(rp_shares_find_yielder(&users->shares, wanted));
+		struct nats_interest *newest;
+
+		if (!larger)
+			return false;
+		newest = rp_list_entry(larger->items.prev, struct nats_interest, by_user);
+		freed_bytes += newest->bytes;
+		if (!newest->shard->forgotten)
+			count_ignored(nats, newest->shard->address.node);
+		interest_free(nats, newest);
+	}
+	return true;
+}
+
+/* Adds an interest that another shard has announced, unless its user has too many at the peers. */
 static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
 	struct nats_interests *table = &nats->mesh.interests;
-	bool is_full = table->peer_bytes >= PEER_MEMORY_FACTOR * nats_subscription_bytes_max(nats);
 	struct nats_branch *branch;
 
 	/* The subscriptions of this node were counted against the limit at the time of the SUB. */
-	if (is_full && !nats_is_this_node(nats, r->node)) {
-		nats->counters.core_interest_dropped++;
-		NATS_WARN(nats,
-			"ignoring a subscription on node %s, because the subscriptions of the peers "
-			"need too much memory; raise nats.memory_bytes",
-			RP_NODE_TEXT(r->node));
-		return;
+	if (!nats_is_this_node(nats, r->node)) {
+		size_t bytes = nats_interest_bytes(m->subject, m->queue);
+		bool has_room = make_room_for_peer(nats, r->interest.user, bytes);
+
+		if (!has_room) {
+			count_ignored(nats, r->node);
+			return;
+		}
 	}
 	branch = nats_tree_open(&table->tree, m->subject, r->interest.user);
 	interest_new(nats, shard, r->interest, branch, m->subject, m->queue);
@@ -565,6 +604,7 @@ void nats_interests_init(struct rp_nats *nats)
 	nats_tree_init(&table->tree, key_of(nats));
 	rp_list_init(&table->shards);
 	rp_list_init(&table->retired);
+	table->peer_users.holders.secret = key_of(nats);
 	table->own = shard_open(nats, nats->mesh.relay.self);
 	table->own->key = nats->mesh.relay.key;
 }
@@ -578,6 +618,7 @@ void nats_interests_free(struct rp_nats *nats)
 	while (!rp_list_empty(&table->retired))
 		interest_free(nats, rp_list_entry(table->retired.next, struct nats_interest, link));
 	free(table->reply_counts);
+	rp_share_table_clear(&table->peer_users);
 	rp_hmap_free(&table->tree.literals);
 	rp_hmap_free(&table->sets);
 	rp_hmap_free(&table->sets_by_subject);

@@ -18,14 +18,6 @@
 	for ((n) = rp_hmap_find(table, wanted); (n); (n) = (n)->next) \
 		if ((n)->key == (wanted))
 
-/** Returns the memory that the subscriptions of the whole node may need on each shard. */
-static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
-{
-	uint32_t serving_shards = nats->config.stacks ? nats->config.stacks : nats->config.shards;
-
-	return nats->settings.memory_bytes * serving_shards;
-}
-
 /** Prepares the table of a new listener, after nats_relay_init(). */
 void nats_interests_init(struct rp_nats *nats);
 

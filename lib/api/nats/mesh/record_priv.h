@@ -51,6 +51,8 @@ struct RP_PACKED record_position {
 #define MESSAGE_REDIRECT 2
 /** The sender returns the message because its node is in lame-duck mode. */
 #define MESSAGE_LEAVING 4
+/** Only within a block: the record counts towards rp_nats_node.user_backlog_bytes. */
+#define MESSAGE_CHARGED 0x80
 
 struct RP_PACKED record_message {
 	uint64_t shard, conn, user; /**< The ids of the publisher. */

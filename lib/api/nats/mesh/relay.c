@@ -6,7 +6,8 @@
  * Terms:
  * - block: an array of records for one shard of this node. The open block still takes records.
  * - backlog: the bytes that wait for a shard or a peer.
- * - congested, jammed: a backlog above CONGESTED_BYTES, and above JAMMED_BYTES.
+ * - congested, jammed: a backlog above CONGESTED_BYTES, and a charge above JAMMED_BYTES.
+ * - charge: the bytes of one user's messages that have joined a congested backlog.
  * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
  *   for a backlog.
  * - serial: counts the records to this node's shards, so that a PONG can wait for their execution.
@@ -18,9 +19,13 @@
 
 #define BLOCK_BYTES_MIN 4096
 #define BLOCK_BYTES_MAX 65536
-/* A publisher waits while its destination has this backlog. */
+/* A publisher waits while its destination has this backlog, unless its user's charge is small. */
 #define CONGESTED_BYTES (2u << 20)
-/* At this backlog, which few publishers cannot cause, announcements and large messages wait. */
+#define SMALL_CHARGE_BYTES (64u << 10)
+/*
+ * Few publishers cannot cause this much. At such a charge, all large messages of the user wait. At
+ * such a backlog, a client waits after an announcement.
+ */
 #define JAMMED_BYTES (16u << 20)
 
 /* A cost in the units of rp_nats.budget. */
@@ -40,6 +45,15 @@ static uint32_t first_hash(uint32_t shard, uint32_t shards)
 static _Atomic uint64_t *backlog_of(const struct rp_nats *nats, unsigned shard)
 {
 	return &nats->config.node->backlog_bytes[shard];
+}
+
+/* Returns a user's charge for the backlog of a shard. Two users share a counter very rarely. */
+static _Atomic uint64_t *charge_of(const struct rp_nats *nats, unsigned shard, uint64_t user)
+{
+	struct rp_nats_node *node = nats->config.node;
+	uint64_t hash = rp_hash_u64(&node->hash_key, user) + shard;
+
+	return &node->user_backlog_bytes[hash % RP_NATS_USER_COUNTERS];
 }
 
 static void block_free(struct rp_nats *nats, unsigned shard, struct rp_nats_block *b)
@@ -115,6 +129,13 @@ static uint8_t *block_share(
 	return b->data;
 }
 
+void nats_relay_wake(struct rp_nats *nats, unsigned shard)
+{
+	/* A shard with a backlog runs anyway. */
+	if (*backlog_of(nats, shard) == 0)
+		block_append(nats, shard, /* bytes= */ 0);
+}
+
 bool nats_relay_flush(struct rp_nats *nats)
 {
 	bool any = nats->mesh.relay.open_shards != 0;
@@ -186,11 +207,20 @@ static struct nats_message parts_of(const struct nats_record *r)
 
 /* ---- Sending ---- */
 
-/* Returns true if a record is lost at this backlog. Only messages may be lost. */
-static bool must_drop(
-	const struct rp_nats *nats, const struct nats_record *r, uint64_t backlog_bytes)
+/* Returns true if a record is a message that joins a congested backlog. */
+static bool is_charged(const struct nats_record *r, uint64_t backlog_bytes)
 {
-	return r->type == RECORD_MESSAGE && backlog_bytes > nats_backlog_bytes_max(nats);
+	return backlog_bytes > CONGESTED_BYTES && r->type == RECORD_MESSAGE;
+}
+
+/* Returns true if a message is lost. A full backlog still takes the messages of smaller users. */
+static bool must_drop(const struct rp_nats *nats, uint64_t backlog_bytes, uint64_t charge_bytes)
+{
+	uint64_t bytes_max = nats_backlog_bytes_max(nats);
+
+	if (backlog_bytes <= bytes_max)
+		return false;
+	return charge_bytes > bytes_max / 2 || backlog_bytes > 2 * bytes_max;
 }
 
 /* Counts a record that was not sent. A reset of the stream makes up for the other types. */
@@ -204,12 +234,22 @@ static void count_drop(struct rp_nats *nats, const struct nats_record *r)
 static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
+	uint64_t backlog_bytes = *backlog_of(nats, shard);
 	bool shares = is_shared(m);
+	struct nats_record charged;
 	uint8_t *p;
 
-	if (must_drop(nats, r, *backlog_of(nats, shard))) {
-		count_drop(nats, r);
-		return;
+	if (is_charged(r, backlog_bytes)) {
+		_Atomic uint64_t *charge = charge_of(nats, shard, r->message.user);
+
+		if (must_drop(nats, backlog_bytes, *charge)) {
+			count_drop(nats, r);
+			return;
+		}
+		*charge += r->bytes;
+		charged = *r;
+		charged.message.flags |= MESSAGE_CHARGED;
+		r = &charged;
 	}
 	if (shares)
 		p = block_share(nats, shard, r->bytes, m);
@@ -230,8 +270,11 @@ static void peer_update_backlog(struct rp_nats *nats, struct nats_peer *peer)
 {
 	const struct rp_nats_config *config = &nats->config;
 
-	if (!config->mesh->congested(config->mesh_ctx, peer->node.key, nats->mesh.relay.self.hash))
-		peer->backlog_bytes = 0;
+	if (config->mesh->congested(config->mesh_ctx, peer->node.key, nats->mesh.relay.self.hash))
+		return;
+	peer->backlog_bytes = 0;
+	if (peer->senders.shares.total > 0)
+		rp_share_table_clear(&peer->senders);
 }
 
 /*
@@ -248,9 +291,14 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 
 	record_prepare(nats, r, m);
 	peer_update_backlog(nats, peer);
-	if (must_drop(nats, r, peer->backlog_bytes)) {
-		count_drop(nats, r);
-		return;
+	if (is_charged(r, peer->backlog_bytes)) {
+		uint64_t charge_bytes = rp_share_table_amount(&peer->senders, r->message.user);
+
+		if (must_drop(nats, peer->backlog_bytes, charge_bytes)) {
+			count_drop(nats, r);
+			return;
+		}
+		rp_share_table_add(&peer->senders, r->message.user, /* item= */ NULL, r->bytes);
 	}
 	if (shares)
 		p = mesh->send_shared(ctx, peer->node.key, r->from,
@@ -297,6 +345,31 @@ struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node)
 	return n ? RP_CONTAINER_OF(n, struct nats_peer, node) : NULL;
 }
 
+/* Returns a user's charge for the backlog towards a shard of any node. */
+static uint64_t charge_towards(const struct rp_nats *nats, struct nats_address to, uint64_t user)
+{
+	const struct nats_peer *peer;
+
+	if (nats_is_this_node(nats, to.node))
+		return *charge_of(nats, rp_hash_pick(to.hash, nats->config.shards), user);
+	peer = nats_relay_peer(nats, to.node);
+	return peer ? rp_share_table_amount(&peer->senders, user) : 0;
+}
+
+/* Tells the router if the publisher of a message that has joined a congested backlog has to wait.
+ */
+static RP_COLD void note_congestion(struct rp_nats *nats, struct nats_address to, uint64_t user)
+{
+	struct nats_relay *relay = &nats->mesh.relay;
+	uint64_t charge_bytes = charge_towards(nats, to, user);
+
+	/* A jam matters more than a later congestion of the same operation. */
+	if (charge_bytes <= SMALL_CHARGE_BYTES || relay->is_jammed)
+		return;
+	relay->congested = (struct nats_congestion){/* is_set= */ true, to};
+	relay->is_jammed = charge_bytes > JAMMED_BYTES;
+}
+
 void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_record *r,
 	const struct nats_message *m)
 {
@@ -322,11 +395,8 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 		nats_relay_to_peer(nats, peer, r, m);
 		backlog_bytes = peer->backlog_bytes;
 	}
-	/* The router reads these fields, and makes the publisher wait for the backlog to shrink. */
-	if (backlog_bytes > CONGESTED_BYTES)
-		relay->congested = (struct nats_congestion){/* is_set= */ true, to};
-	if (backlog_bytes > JAMMED_BYTES)
-		relay->jammed = relay->congested;
+	if (is_charged(r, backlog_bytes))
+		note_congestion(nats, to, r->message.user);
 }
 
 void nats_relay_announce_here(
@@ -345,7 +415,8 @@ void nats_relay_announce_here(
 		 */
 		if (*backlog_of(nats, shard) > JAMMED_BYTES)
 			relay->congested = (struct nats_congestion){/* is_set= */ true,
-				{r->node, first_hash(shard, nats->config.shards)}};
+				{r->node, first_hash(shard, nats->config.shards)},
+				/* is_announcement= */ true};
 	}
 }
 
@@ -360,8 +431,8 @@ void nats_relay_announce_to_peers(
 
 		nats_relay_to_peer(nats, peer, r, m);
 		if (peer->backlog_bytes > JAMMED_BYTES)
-			relay->congested =
-				(struct nats_congestion){/* is_set= */ true, {peer->node.key}};
+			relay->congested = (struct nats_congestion){
+				/* is_set= */ true, {peer->node.key}, /* is_announcement= */ true};
 	}
 }
 
@@ -371,28 +442,22 @@ void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const stru
 	nats_relay_announce_to_peers(nats, r, m);
 }
 
-bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to)
+bool nats_relay_check_congestion(
+	struct rp_nats *nats, const struct nats_congestion *c, uint64_t user)
 {
-	struct nats_peer *peer;
+	struct nats_address to = c->shard;
+	struct nats_peer *peer = nats_relay_peer(nats, to.node);
+	uint64_t backlog_bytes = 0;
 
-	if (nats_is_this_node(nats, to.node))
-		return *backlog_of(nats, rp_hash_pick(to.hash, nats->config.shards)) >
-		       CONGESTED_BYTES;
-	peer = nats_relay_peer(nats, to.node);
-	if (!peer)
+	if (peer) {
+		peer_update_backlog(nats, peer);
+		backlog_bytes = peer->backlog_bytes;
+	} else if (nats_is_this_node(nats, to.node)) {
+		backlog_bytes = *backlog_of(nats, rp_hash_pick(to.hash, nats->config.shards));
+	}
+	if (backlog_bytes <= CONGESTED_BYTES)
 		return false;
-	/* The count stays above 0 only while the stream is congested. */
-	peer_update_backlog(nats, peer);
-	return peer->backlog_bytes > 0;
-}
-
-struct nats_congestion nats_relay_check_jam(struct rp_nats *nats)
-{
-	struct nats_congestion *jammed = &nats->mesh.relay.jammed;
-
-	if (jammed->is_set)
-		jammed->is_set = nats_relay_check_congestion(nats, jammed->shard);
-	return *jammed;
+	return c->is_announcement || charge_towards(nats, to, user) > SMALL_CHARGE_BYTES;
 }
 
 bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, uint64_t node)
@@ -430,15 +495,25 @@ bool nats_relay_on_synced(struct rp_nats *nats, uint64_t serial)
 
 /* ---- Receiving ---- */
 
+/* Ends the charge for a record that this shard takes from its backlog. */
+static void end_charge(struct rp_nats *nats, struct nats_record *r)
+{
+	if (r->type != RECORD_MESSAGE || !(r->message.flags & MESSAGE_CHARGED))
+		return;
+	r->message.flags &= ~MESSAGE_CHARGED;
+	*charge_of(nats, nats->config.shard, r->message.user) -= r->bytes;
+}
+
 const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_message *m)
 {
 	while (!rp_list_empty(&nats->mesh.relay.arrived)) {
 		struct rp_nats_block *b =
 			rp_list_entry(nats->mesh.relay.arrived.next, struct rp_nats_block, link);
-		const struct nats_record *r = (const void *)(b->data + b->head);
+		struct nats_record *r = (void *)(b->data + b->head);
 
 		if (b->head < b->tail) {
 			b->head += r->bytes;
+			end_charge(nats, r);
 			*m = parts_of(r);
 			m->buffer = b->buffer;
 			if (b->buffer)
@@ -511,7 +586,9 @@ static void relay_message(
 	}
 	to_shard(nats, shard, r, m);
 	/* The backlog grows in whole blocks, which limits the rate of these records. */
-	if (backlog > 2 * CONGESTED_BYTES && *backlog_of(nats, shard) > backlog)
+	if (backlog <= 2 * CONGESTED_BYTES || *backlog_of(nats, shard) <= backlog)
+		return;
+	if (*charge_of(nats, shard, r->message.user) > SMALL_CHARGE_BYTES)
 		nats_relay_send(nats, (struct nats_address){r->node, r->from},
 			&(struct nats_record){.type = RECORD_SLOW, .id = r->message.conn}, NULL);
 }
@@ -531,6 +608,7 @@ bool rp_nats_on_frame(
 	m = parts_of(received);
 	m.buffer = buffer;
 	if (r.type == RECORD_MESSAGE) {
+		r.message.flags &= ~MESSAGE_CHARGED;
 		relay_message(nats, &r, &m);
 		return true;
 	}
@@ -571,6 +649,7 @@ static void peer_free(struct rp_nats *nats, struct nats_peer *peer)
 {
 	rp_list_remove(&peer->link);
 	rp_hmap_remove(&nats->mesh.relay.peers_by_node, &peer->node);
+	rp_share_table_clear(&peer->senders);
 	free(peer);
 }
 
@@ -588,6 +667,7 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 		 */
 		peer = rp_malloc(sizeof(*peer));
 		*peer = (struct nats_peer){.unannounced = nats->mesh.interests.own->interests.next};
+		peer->senders.holders.secret = &nats->config.node->hash_key;
 		rp_list_push_back(&nats->mesh.relay.peers, &peer->link);
 		rp_hmap_add(&nats->mesh.relay.peers_by_node, &peer->node, node);
 		nats->mesh.relay.announcing = true;

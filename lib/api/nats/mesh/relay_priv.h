@@ -7,6 +7,11 @@
  * A shard's address is its node and the first queue hash that belongs to the shard. A shard sends
  * all its records for a peer on the stream of that hash. The shard at the other end passes each
  * record on within its node. The records from one shard to another therefore stay in order.
+ *
+ * All users share the backlog towards a shard or a peer. Once a backlog is congested, each further
+ * message is charged to its publisher's user. Only a user with such a charge waits, or loses
+ * messages. A charge ends when the shard reads the message, or when the peer's stream has caught
+ * up.
  */
 
 #include <api/nats/conn/work_priv.h>
@@ -52,16 +57,18 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 /** Returns the entry of a reachable node, or NULL. */
 struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node);
 
-/** Returns true if a sender should wait for the backlog towards a shard to shrink. */
-bool nats_relay_check_congestion(struct rp_nats *nats, struct nats_address to);
+/** Returns true if a sender of `user` should wait for the backlog towards a shard to shrink. */
+bool nats_relay_check_congestion(
+	struct rp_nats *nats, const struct nats_congestion *c, uint64_t user);
 
-/** Returns the last shard whose backlog was too large for large messages, if that still holds. */
-struct nats_congestion nats_relay_check_jam(struct rp_nats *nats);
+/** Makes another shard of this node run a loop iteration. */
+void nats_relay_wake(struct rp_nats *nats, unsigned shard);
 
 /** Clears nats_relay.congested, so that the field describes only the records that follow. */
 static inline void nats_relay_reset_congestion(struct rp_nats *nats)
 {
 	nats->mesh.relay.congested.is_set = false;
+	nats->mesh.relay.is_jammed = false;
 }
 
 /** Returns true if the zone policy keeps a subject from a node. */

@@ -7,12 +7,7 @@
 #include <api/nats/mesh/record_priv.h>
 #include <api/nats/mesh/tree_priv.h>
 #include <base/util/list_walk.h>
-
-/** A shard of any node. `hash` is the first queue hash that belongs to the shard. */
-struct nats_address {
-	uint64_t node;
-	uint32_t hash;
-};
+#include <base/util/share_table.h>
 
 /** Returns the number by which all nodes know a shard. */
 static inline uint64_t nats_address_id(struct nats_address address)
@@ -22,12 +17,6 @@ static inline uint64_t nats_address_id(struct nats_address address)
 
 /* ---- relay.c ---- */
 
-/** Names a shard whose backlog a sender has to wait for. */
-struct nats_congestion {
-	bool is_set;
-	struct nats_address shard;
-};
-
 /** A node that this shard can reach. */
 struct nats_peer {
 	struct rp_list link;
@@ -36,8 +25,9 @@ struct nats_peer {
 	 * The first of this shard's interests that the peer may lack, or the head of their list.
 	 */
 	struct rp_list *unannounced;
-	uint64_t backlog_bytes; /**< What this shard has added to the congested stream. */
-	bool greeted;		/**< RECORD_HELLO has been sent since the last reset. */
+	uint64_t backlog_bytes;	       /**< What this shard has added to the congested stream. */
+	struct rp_share_table senders; /**< What each user has added above CONGESTED_BYTES. */
+	bool greeted;		       /**< RECORD_HELLO has been sent since the last reset. */
 };
 
 struct nats_relay {
@@ -54,8 +44,7 @@ struct nats_relay {
 	uint64_t serial, synced_serial;
 	uint32_t unsynced_shards;	  /**< The shards that have yet to answer RECORD_SYNC. */
 	struct nats_congestion congested; /**< Set when a record joins a large backlog. */
-	/** The last backlog that was too large for large messages. */
-	struct nats_congestion jammed;
+	bool is_jammed; /**< With `congested`: the user has added too much for large messages. */
 };
 
 /* ---- keyring.c ---- */
@@ -124,6 +113,7 @@ struct nats_set {
 struct nats_interest {
 	struct rp_list link; /**< A place among its shard's interests, or among the retired ones. */
 	struct rp_list by_set;
+	struct rp_list by_user; /**< A place in nats_interests.peer_users, for a peer's interest. */
 	struct rp_list inboxes; /**< The subscriptions, if the interest is this shard's. */
 	struct rp_hmap_node by_id;
 	struct nats_set *set;
@@ -162,7 +152,7 @@ struct nats_interests {
 	uint64_t serial, members;
 	uint64_t age_serial;	/**< Counts the known interests. */
 	uint32_t *reply_counts; /**< NULL, or the subscriptions of each bit of the own filter. */
-	uint64_t peer_bytes;	/**< The memory for the interests of other nodes. */
+	struct rp_share_table peer_users; /**< The memory for the interests of other nodes. */
 };
 
 struct nats_shard_mesh {

@@ -8,19 +8,12 @@
 /* A login that has taken this long has probably lost its client, or comes from an attacker. */
 #define STALLED_NS (2 * RP_NS_PER_S)
 
-/* The anonymous connections of one source. The struct exists while `count` is above 0. */
+/* The anonymous connections of one source. The struct exists while its share is above 0. */
 struct nats_source {
 	struct rp_hmap_node node;
-	struct rp_list by_size;
-	uint32_t count;
+	struct rp_share share;
 	struct rp_list waiting, begun; /* Oldest first. Each connection is on one of the lists. */
 };
-
-void nats_anonymous_init(struct rp_nats *nats)
-{
-	for (unsigned i = 0; i < NATS_SOURCE_SIZES; i++)
-		rp_list_init(&nats->protocol.anonymous.by_size[i]);
-}
 
 void nats_anonymous_free(struct rp_nats *nats)
 {
@@ -49,28 +42,20 @@ static struct nats_source *source_open(struct nats_shard_anonymous *all, uint32_
 	if (node)
 		return RP_CONTAINER_OF(node, struct nats_source, node);
 	source = rp_zalloc(sizeof(*source));
-	rp_list_init(&source->by_size);
 	rp_list_init(&source->waiting);
 	rp_list_init(&source->begun);
 	rp_hmap_add(&all->sources, &source->node, index);
 	return source;
 }
 
-/* Files a source under its new count, or frees a source without connections. */
-static void source_resize(
-	struct nats_shard_anonymous *all, struct nats_source *source, uint32_t count)
+/* Changes the number of a source's connections, and frees a source that has none left. */
+static void source_count(struct nats_shard_anonymous *all, struct nats_source *source, int change)
 {
-	unsigned size;
-
-	source->count = count;
-	rp_list_remove(&source->by_size);
-	if (count == 0) {
-		rp_hmap_remove(&all->sources, &source->node);
-		free(source);
+	rp_shares_add(&all->shares, &source->share, change);
+	if (source->share.amount > 0)
 		return;
-	}
-	size = NATS_SOURCE_SIZES - 1 - (unsigned)__builtin_clz(count);
-	rp_list_push_back(&all->by_size[size], &source->by_size);
+	rp_hmap_remove(&all->sources, &source->node);
+	free(source);
 }
 
 void nats_anonymous_add(struct rp_nats_conn *conn)
@@ -80,7 +65,7 @@ void nats_anonymous_add(struct rp_nats_conn *conn)
 
 	conn->protocol.anonymous.source = source;
 	rp_list_push_back(&source->waiting, &conn->protocol.anonymous.link);
-	source_resize(all, source, source->count + 1);
+	source_count(all, source, /* change= */ 1);
 	all->count++;
 }
 
@@ -101,19 +86,15 @@ void nats_anonymous_remove(struct rp_nats_conn *conn)
 	if (!nats_is_anonymous(conn))
 		return;
 	rp_list_remove(&own->link);
-	source_resize(all, own->source, own->source->count - 1);
+	source_count(all, own->source, /* change= */ -1);
 	own->source = NULL;
 	all->count--;
 }
 
 static const struct nats_source *largest_source(const struct nats_shard_anonymous *all)
 {
-	unsigned size = NATS_SOURCE_SIZES - 1;
-
 	RP_ASSERT(all->count > 0);
-	while (rp_list_empty(&all->by_size[size]))
-		size--;
-	return rp_list_entry(all->by_size[size].next, struct nats_source, by_size);
+	return RP_CONTAINER_OF(rp_shares_largest(&all->shares), struct nats_source, share);
 }
 
 static struct rp_nats_conn *oldest_of(const struct rp_list *list)

@@ -12,16 +12,13 @@
  * shard are therefore limited to the number for which the shard has send buffers.
  *
  * At a limit, the source with the most anonymous connections pays, so a flood from one address
- * displaces only its own connections. Sources count as equal within a factor of two. The source
- * keeps a connection on which the node has recently begun to work, if the source has another one.
+ * displaces only its own connections. The source keeps a connection on which the node has recently
+ * begun to work, if the source has another one.
  */
 
 #include <api/nats/listener_priv.h>
 
-/** Prepares the state of a new listener. */
-void nats_anonymous_init(struct rp_nats *nats);
-
-/** Frees that state. No connection may be anonymous. */
+/** Frees the state of a listener. No connection may be anonymous. */
 void nats_anonymous_free(struct rp_nats *nats);
 
 /** Returns true if a new connection must displace an anonymous one. */

@@ -29,6 +29,7 @@
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <api/nats/protocol/liveness_priv.h>
 #include <api/nats/protocol/parser_priv.h>
+#include <api/nats/protocol/yield_priv.h>
 #include <base/tls/tls.h>
 #include <base/util/alloc.h>
 #include <base/util/freed.h>
@@ -50,7 +51,6 @@
 #define TLS_RECHECK_COST 8192
 /* The least cost of a connection in a walk, which is a few cache misses. */
 #define VISIT_COST 128
-#define SURVEY_BUDGET (1024 * VISIT_COST)
 /* The most connections that one loop iteration takes from the backlog of handshakes. */
 #define HANDSHAKE_TURNS_MAX 8
 /* A TLS session fails if it owes the client this much, as after a flood of key updates. */
@@ -231,11 +231,7 @@ static void leave_walks(struct rp_nats_conn *conn)
 
 	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++)
 		rp_list_walk_skip(&all->walks[kind], &conn->protocol.link);
-	/* The next largest connection is unknown, so the survey has to be repeated. */
-	if (all->survey.largest == conn || all->survey.worst_stalled == conn) {
-		all->survey = (struct nats_memory_survey){0};
-		all->walks[WALK_MEMORY] = (struct rp_list_walk){0};
-	}
+	nats_yield_forget(conn);
 }
 
 /* Frees a closed connection. rp_nats.budget must suffice for its subscriptions and its output. */
@@ -260,7 +256,6 @@ static void conn_free(struct rp_nats_conn *conn)
 void nats_conns_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->protocol.conns);
-	nats_anonymous_init(nats);
 	rp_tls_backlog_init(&nats->protocol.handshakes);
 }
 
@@ -628,6 +623,11 @@ void nats_conn_read(struct rp_nats_conn *conn)
 		queue_handshake(conn);
 		return;
 	}
+	if (nats_yield_holds_input(conn)) {
+		conn->nats->budget -= READ_COST;
+		nats_wake_input(conn);
+		return;
+	}
 	/* A revoked client must not act until the walk reaches its connection. */
 	if (rp_list_walk_has_next(&conn->nats->protocol.walks[WALK_TLS])) {
 		recheck_tls(conn);
@@ -825,8 +825,8 @@ static void close_slow_consumer(struct rp_nats_conn *conn)
 {
 	conn->nats->counters.slow_clients++;
 	NATS_WARN(conn->nats,
-		"closing the connection from %s, a slow consumer with %u MiB of unread messages",
-		conn->client.address, (unsigned)(nats_backlog_bytes_max(conn->nats) >> 20));
+		"closing the connection from %s, a slow consumer with %zu KiB of unread messages",
+		conn->client.address, nats_output_bytes(conn) >> 10);
 	nats_conn_close(conn);
 }
 
@@ -870,82 +870,6 @@ void nats_conn_write(struct rp_nats_conn *conn)
 		continue_parting(conn);
 }
 
-/* ---- Memory ---- */
-
-/* Returns the connection with more memory. `a` may be NULL. */
-static struct rp_nats_conn *larger_of(struct rp_nats_conn *a, struct rp_nats_conn *b)
-{
-	return a && a->memory_bytes >= b->memory_bytes ? a : b;
-}
-
-/*
- * Returns a stalled connection's memory, multiplied by the duration of the stall. A healthy reader
- * stalls too, but only for a round trip. The survey cannot wait until a stall is long, because a
- * publisher can fill the memory within milliseconds.
- */
-static uint64_t stall_weight(const struct rp_nats_conn *conn)
-{
-	uint64_t stall_ms = (conn->nats->now_ns - conn->output.stalled_ns) / RP_NS_PER_MS;
-
-	return conn->memory_bytes * (stall_ms + 1);
-}
-
-/* Adds a connection to the survey that finds the victim. */
-static void survey_memory(struct rp_nats_conn *conn)
-{
-	struct nats_memory_survey *survey = &conn->nats->protocol.survey;
-
-	survey->largest = larger_of(survey->largest, conn);
-	/* A closed connection keeps the time of its stall after its output has been discarded. */
-	if (conn->output.stalled_ns && nats_output_bytes(conn) > 0) {
-		const struct rp_nats_conn *worst = survey->worst_stalled;
-
-		if (!worst || stall_weight(conn) > stall_weight(worst))
-			survey->worst_stalled = conn;
-		survey->stalled_bytes += conn->memory_bytes;
-	}
-	if (nats_is_anonymous(conn))
-		survey->anonymous_bytes += conn->memory_bytes;
-}
-
-/* Closes the connection that a complete survey blames. Returns false if memory cannot be freed. */
-static bool close_largest(struct rp_nats *nats, const struct nats_memory_survey *survey)
-{
-	struct rp_nats_conn *victim = survey->largest;
-	uint64_t stalled_bytes = survey->stalled_bytes;
-	/* The anonymous connections may have gone since the survey began. */
-	uint64_t anonymous_bytes = nats->protocol.anonymous.count > 0 ? survey->anonymous_bytes : 0;
-	const char *why = "uses the most";
-
-	if (!victim)
-		return false;
-	/* The anonymous connections count as one, so strangers cannot push out a known client. */
-	if (anonymous_bytes > RP_MAX(victim->memory_bytes, stalled_bytes)) {
-		nats_displace_anonymous(nats, "nats.memory_bytes is exhausted");
-		return true;
-	}
-	/* The clients that do not read count as one too, and cannot push out a healthy client. */
-	if (stalled_bytes > victim->memory_bytes) {
-		victim = survey->worst_stalled;
-		why = "does not read its messages";
-	}
-	/* A closed connection discards its output in its next turns to write. */
-	if (victim->state == CONN_CLOSED && nats_output_bytes(victim) > 0)
-		return true;
-	/* The rest of its memory returns when its commands have their results. */
-	if (victim->state == CONN_CLOSED) {
-		nats->protocol.memory_check_ns = nats->now_ns + RP_NS_PER_MS;
-		return false;
-	}
-	nats->counters.slow_clients++;
-	NATS_WARN(nats,
-		"nats.memory_bytes is exhausted; closing the connection from %s, which %s "
-		"(%" PRIu64 " KiB)",
-		victim->client.address, why, victim->memory_bytes >> 10);
-	nats_conn_close(victim);
-	return true;
-}
-
 /* ---- Walks over all connections ---- */
 
 void nats_conns_walk(struct rp_nats *nats, enum conn_walk kind)
@@ -959,7 +883,6 @@ static void step_walk(struct rp_nats *nats, enum conn_walk kind)
 	static void (*const visit[])(struct rp_nats_conn * conn) = {
 		[WALK_TLS] = recheck_tls,
 		[WALK_SETTINGS] = nats_conn_announce,
-		[WALK_MEMORY] = survey_memory,
 	};
 	struct rp_list_walk *walk = &nats->protocol.walks[kind];
 
@@ -976,27 +899,4 @@ bool nats_conns_step_walks(struct rp_nats *nats)
 	for (enum conn_walk kind = 0; kind < WALK_COUNT; kind++)
 		step_walk(nats, kind);
 	return true;
-}
-
-bool nats_conns_enforce_memory(struct rp_nats *nats)
-{
-	struct nats_memory_survey *survey = &nats->protocol.survey;
-
-	if (nats->memory_bytes <= nats->settings.memory_bytes) {
-		survey->is_open = false;
-		return false;
-	}
-	if (nats->now_ns < nats->protocol.memory_check_ns)
-		return false;
-	if (!survey->is_open) {
-		*survey = (struct nats_memory_survey){.is_open = true};
-		nats_conns_walk(nats, WALK_MEMORY);
-	}
-	/* A shard with few connections finds its victim at once. */
-	nats->budget = SURVEY_BUDGET;
-	step_walk(nats, WALK_MEMORY);
-	if (rp_list_walk_has_next(&nats->protocol.walks[WALK_MEMORY]))
-		return true;
-	survey->is_open = false;
-	return close_largest(nats, survey);
 }

@@ -27,13 +27,6 @@ void nats_handshakes_step(struct rp_nats *nats);
 /** Writes the connection's output, and continues its closing. The connection may be freed. */
 void nats_conn_write(struct rp_nats_conn *conn);
 
-/**
- * Closes one connection while all connections together have more than their memory limit.
- *
- * @return True if the limit is exceeded, and the next iterations free memory without outside help.
- */
-bool nats_conns_enforce_memory(struct rp_nats *nats);
-
 /** Returns the connection for a node of nats_shard_protocol.conns. */
 static inline struct rp_nats_conn *nats_conn_of(const struct rp_list *n)
 {

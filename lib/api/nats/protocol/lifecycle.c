@@ -11,6 +11,7 @@
  * - puller: the JetStream pull requests of a connection for one consumer.
  */
 
+#include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/conn/user_priv.h>
 #include <api/nats/core/inbox_priv.h>
@@ -128,9 +129,9 @@ void nats_conn_close(struct rp_nats_conn *conn)
 	log_out(conn);
 	nats_route_conn_stop(conn);
 	nats_anonymous_remove(conn);
-	if (conn->protocol.admitted) {
-		node->connections--;
-		node->by_source[conn->client.source]--;
+	if (conn->holdings[RP_NATS_LIMIT_CONNECTIONS].amount > 0) {
+		nats_limit_give(conn, RP_NATS_LIMIT_CONNECTIONS, 1);
+		node->by_source[conn->protocol.source_index]--;
 	}
 	close_socket(conn);
 	nats_bytebuf_free(conn, &conn->protocol.input);
@@ -362,32 +363,36 @@ static const char *admit(struct rp_nats_conn *conn)
 	};
 	const struct rp_nats_settings *s = &conn->nats->settings;
 	struct rp_nats_node *node = conn->nats->config.node;
+	/* The users behind one address must not use up each other's connections. */
+	uint64_t hash = rp_hash_u64(&node->hash_key, conn->client.source_id + conn->user->id);
+	uint32_t index = hash % RP_NATS_SOURCES;
 	/* Counting comes first, because other shards admit connections at the same time. */
-	uint32_t all = node->connections++;
-	uint32_t same = node->by_source[conn->client.source]++;
+	uint32_t same = node->by_source[index]++;
 
-	if (all < s->connections_max && same < s->connections_per_address_max) {
-		conn->protocol.admitted = true;
-		return NULL;
+	if (same >= s->connections_per_address_max) {
+		node->by_source[index]--;
+		return "maximum connections exceeded for this address; raise nats.connections_per_address";
 	}
-	node->connections--;
-	node->by_source[conn->client.source]--;
-	if (all >= s->connections_max)
+	if (!nats_limit_take(conn, RP_NATS_LIMIT_CONNECTIONS, 1)) {
+		node->by_source[index]--;
 		return full[s->connections_bound];
-	return "maximum connections exceeded for this address; raise nats.connections_per_address";
+	}
+	conn->protocol.source_index = index;
+	return NULL;
 }
 
 /* Opens a connection with valid credentials, unless a connection limit forbids that. */
 static void on_logged_in(struct rp_nats_conn *conn)
 {
-	const char *limit = admit(conn);
+	const char *limit;
 
+	nats_user_log_in(conn);
+	limit = admit(conn);
 	if (limit) {
 		nats_conn_fail(conn, &conn->nats->counters.refusals, limit);
 		return;
 	}
 	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
-	nats_user_log_in(conn);
 	nats_anonymous_remove(conn);
 	enter(conn, CONN_OPEN, 0);
 	/* The time of the login is not the client's silence. The timer starts the checks. */

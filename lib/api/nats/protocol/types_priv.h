@@ -8,15 +8,11 @@
 #include <base/util/list_walk.h>
 #include <base/util/login_clock.h>
 
-/** One size for each bit of a count. */
-#define NATS_SOURCE_SIZES 32
-
 /** The connections that have not logged in; see anonymous_priv.h. */
 struct nats_shard_anonymous {
 	uint32_t count;
-	struct rp_hmap sources; /**< Of type struct nats_source, by nats_client.source. */
-	/** The sources, by the binary logarithm of the number of their connections. */
-	struct rp_list by_size[NATS_SOURCE_SIZES];
+	struct rp_hmap sources;	 /**< Of type struct nats_source, by nats_client.source. */
+	struct rp_shares shares; /**< The number of connections of each source. */
 };
 
 struct nats_conn_anonymous {
@@ -29,17 +25,18 @@ struct nats_conn_anonymous {
 enum conn_walk {
 	WALK_TLS,      /**< New revocation lists may exclude a client. */
 	WALK_SETTINGS, /**< The clients need a new INFO, or have to leave. */
-	WALK_MEMORY,   /**< The memory is exhausted; see struct nats_memory_survey. */
 	WALK_COUNT,
 };
 
-/** What WALK_MEMORY has found so far. */
+/** What a pass over the connections of the user with the most memory has found so far. */
 struct nats_memory_survey {
-	bool is_open; /**< The walk has begun, and its result has not been used. */
+	struct nats_user *user; /**< NULL unless a survey is under way. */
+	struct rp_list_walk walk;
 	struct rp_nats_conn *largest;
 	/** Of the stalled connections, the one that has held the most memory for the longest. */
 	struct rp_nats_conn *worst_stalled;
-	uint64_t anonymous_bytes, stalled_bytes;
+	uint64_t stalled_bytes, closed_bytes;
+	bool is_discarding; /**< A closed connection still has output. */
 };
 
 struct nats_shard_protocol {
@@ -52,6 +49,7 @@ struct nats_shard_protocol {
 	struct rp_tls_config *tls;
 	struct rp_tls_backlog handshakes; /**< The handshakes that have input for a step. */
 	uint32_t lent_count;
+	bool has_claims_left;	  /**< The budget has ended nats_yield_to_claims(). */
 	uint64_t memory_check_ns; /**< No connection is closed for its memory before this time. */
 };
 
@@ -95,7 +93,7 @@ struct nats_conn_protocol {
 	struct rp_login_clock login_clock; /**< Sets `deadline_ns` until the login. */
 	struct nats_conn_anonymous anonymous;
 	struct rp_login *login;
-	bool admitted;	    /**< The connection is counted in struct rp_nats_node. */
-	bool pong_sent;	    /**< The client's first PING has been answered. */
-	bool info_outdated; /**< The settings have changed since the last INFO. */
+	uint32_t source_index; /**< After the admission, the index in rp_nats_node.by_source. */
+	bool pong_sent;	       /**< The client's first PING has been answered. */
+	bool info_outdated;    /**< The settings have changed since the last INFO. */
 };

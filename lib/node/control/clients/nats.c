@@ -536,7 +536,7 @@ bool control_nats_busy(struct control_nats *n)
 	if (!n->is_enabled)
 		return false;
 	update(n);
-	return n->settings.lame_duck && n->node.connections > 0;
+	return n->settings.lame_duck && n->node.limits[RP_NATS_LIMIT_CONNECTIONS].used > 0;
 }
 
 uint32_t control_nats_consumers(const struct control_nats *n)
@@ -548,7 +548,8 @@ void control_nats_metrics(struct control_nats *n, struct rp_metrics *m)
 {
 	if (!n->is_enabled)
 		return;
-	rp_metrics_add(m, RP_METRIC_nats_connections, "", n->node.connections);
+	rp_metrics_add(
+		m, RP_METRIC_nats_connections, "", n->node.limits[RP_NATS_LIMIT_CONNECTIONS].used);
 	rp_metrics_add(m, RP_METRIC_nats_subscriptions, "", n->node.subscriptions);
 	for (uint32_t i = 0; i < n->shard_count; i++) {
 		const struct rp_nats_counters *c = rp_nats_counters(n->shards[i].nats);
@@ -777,6 +778,7 @@ static const struct rp_engine_nats_ops engine_ops = {
 	.exhausted = rp_nats_on_exhausted,
 	.reset = rp_nats_on_reset,
 	.reachable = rp_nats_on_reachable,
+	.list_users = rp_nats_list_users,
 };
 
 /* Runs on the shard. */

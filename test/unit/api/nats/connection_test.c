@@ -278,10 +278,10 @@ static void clients_that_do_not_read_give_way_to_a_larger_one(void **state)
 	for (unsigned i = 0; i < 5; i++) {
 		struct client *deaf = connect_client();
 
-		say(deaf, "SUB news 1\r\n");
+		say(deaf, "SUB news.%u 1\r\n", i);
 		deaf->socket.is_deaf = true;
+		publish(healthy, text("news.%u", i), .raw_payload = random_bytes(400 * KIB));
 	}
-	publish(healthy, "news", .raw_payload = random_bytes(400 * KIB));
 	assert_int_equal(counters()->slow_clients, 0);
 	publish(healthy, "other", .raw_payload = random_bytes(MIB + 200 * KIB));
 	assert_false(is_closed(healthy));

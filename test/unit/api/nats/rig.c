@@ -405,9 +405,10 @@ void rig_disconnect_all(void)
 		rig_disconnect(rp_list_entry(clients.next, struct rig_client, link));
 	for (unsigned i = 0; i < 4; i++)
 		skip_a_second();
-	RP_ASSERT(rig.node.sockets == 0 && rig.node.connections == 0);
-	RP_ASSERT(rig.node.consumers == 0 && rig.node.job_sessions == 0);
-	RP_ASSERT(rig.node.subscriptions == 0 && rig.node.subscription_bytes == 0);
+	RP_ASSERT(rig.node.sockets == 0 && rig.node.limits[RP_NATS_LIMIT_CONNECTIONS].used == 0);
+	RP_ASSERT(rig.node.consumers == 0 && rig.node.limits[RP_NATS_LIMIT_SESSIONS].used == 0);
+	RP_ASSERT(rig.node.subscriptions == 0 &&
+		  rig.node.limits[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].used == 0);
 }
 
 /* ---- The loop ---- */

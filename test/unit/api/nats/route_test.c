@@ -226,7 +226,8 @@ static int teardown(void **state)
 		rp_bytebuf_free(&clients[client_count - 1].out);
 	}
 	for (struct rp_nats_node *n = nodes; n < nodes + NODES; n++) {
-		assert_int_equal(n->subscriptions + n->subscription_bytes, 0);
+		assert_int_equal(
+			n->subscriptions + n->limits[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].used, 0);
 		assert_int_equal(
 			n->backlog_bytes[0] + n->backlog_bytes[1] + n->backlog_bytes[2], 0);
 		assert_memory_equal((void *)n->loads, (const void *)no_loads, sizeof(no_loads));
@@ -789,6 +790,104 @@ static void many_publishers_of_large_messages_lose_nothing(void **state)
 	}
 }
 
+/* ---- The largest user gives way ---- */
+
+static void set_limits(unsigned shard, uint32_t connections, uint64_t memory_bytes)
+{
+	struct rp_nats_settings settings = shards[shard].nats->settings;
+
+	settings.connections_max = connections;
+	settings.connections_per_address_max = connections;
+	settings.memory_bytes = memory_bytes;
+	rp_nats_configure(shards[shard].nats, &settings);
+}
+
+static void the_largest_user_is_found_across_shards(void **state)
+{
+	for (unsigned shard = 3; shard < 6; shard++)
+		set_limits(shard, 11, 256u << 20);
+	/* The larger user has 8 connections, but on each shard no more than the other will have. */
+	for (unsigned i = 0; i < 8; i++)
+		connect_to(3 + i % 2);
+	for (unsigned i = 0; i < 3; i++)
+		connect_as(5, other_rights);
+	settle();
+	for (unsigned i = 0; i < 2; i++) {
+		struct client *c = connect_as(5, other_rights);
+
+		assert_int_equal(c->conn->state, CONN_OPEN);
+		/* The other shards sleep until they are woken. */
+		iterate(&shards[5]);
+		assert_true(nodes[2].backlog_bytes[0] + nodes[2].backlog_bytes[1] > 0);
+		settle();
+		assert_int_equal(nodes[2].limits[RP_NATS_LIMIT_CONNECTIONS].used, 11);
+	}
+	assert_int_equal(counters(3)->refusals + counters(4)->refusals, 2);
+	assert_int_equal(connect_to(5)->conn->state, CONN_FAILING);
+}
+
+static void a_peer_ignores_only_the_subscriptions_of_the_largest_user(void **state)
+{
+	struct client *hog = connect_to(3), *modest = connect_as(1, other_rights);
+	struct client *publisher = connect_to(0);
+
+	set_limits(0, CROWD, 64u << 10);
+	for (unsigned i = 0; i < 1000; i++)
+		say(hog, "SUB many.%u %u\r\n", i, i);
+	run(1000);
+	assert_true(counters(0)->core_interest_dropped > 0);
+	say(modest, "SUB news.of.the.day 1\r\n");
+	settle();
+	say(publisher, "PUB news.of.the.day 0\r\n\r\n");
+	await(modest, "MSG news");
+}
+
+static void the_backlog_of_one_user_neither_pauses_nor_drops_another(void **state)
+{
+	/* The backlog towards shard 3 is in a ring, and in a stream. */
+	static const unsigned senders[] = {4, 0};
+	struct client *subscriber = connect_to(3);
+
+	/* A message counts once for each queue group, so a single one fills the backlog. */
+	for (unsigned i = 0; i < 80; i++)
+		say(subscriber, "SUB flood group%u %u\r\n", i, i);
+	say(subscriber, "SUB news n\r\n");
+	settle();
+	shards[3].stopped = true;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(senders); i++) {
+		const struct rp_nats_counters *sender = counters(senders[i]);
+		struct client *modest = connect_as(senders[i], other_rights);
+		uint64_t dropped, published;
+
+		publish_large(connect_to(senders[i]), "flood");
+		run(1000);
+		dropped = sender->core_dropped;
+		published = sender->core_publishes;
+		assert_true(dropped > 0);
+		for (unsigned count = 0; count < 100; count++)
+			say(modest, "PUB news 0\r\n\r\n");
+		publish_large(modest, "news");
+		run(1000);
+		assert_int_equal(sender->core_publishes, published + 101);
+		assert_int_equal(sender->core_dropped, dropped);
+	}
+}
+
+static void an_exhausted_memory_does_not_hold_up_a_small_user(void **state)
+{
+	struct client *modest = connect_as(0, other_rights);
+
+	say(modest, "SUB news 1\r\n");
+	while (client_count < CROWD)
+		say(connect_to(0), "PUB s 40000\r\n");
+	run(1000);
+	set_limits(0, CROWD, 32u << 20);
+	iterate(&shards[0]);
+	say(modest, "PUB news 0\r\n\r\n");
+	await(modest, "MSG news");
+	assert_true(shards[0].nats->memory_bytes > 64u << 20);
+}
+
 /* Runs a shard until a number is `last`, and checks that no iteration changes the number much. */
 static void check_gradual(unsigned shard, uint64_t (*read)(unsigned shard), uint64_t last)
 {
@@ -896,12 +995,13 @@ static void a_waiting_crowd_is_woken_over_several_iterations(void **state)
 
 	for (unsigned i = 0; i < CROWD; i++)
 		connect_to(0);
-	for (unsigned i = 0; i < CROWD; i++)
+	for (unsigned i = 0; i < CROWD; i++) {
+		clients[i].conn->core.pause_until_ns = now_ns + 1;
 		say(&clients[i], "PUB s 0\r\n\r\nPING\r\n");
+	}
 	/* No time passes here, so the timer that ends the wait does not fire. */
 	for (unsigned i = 0; count_released() > 0; i++) {
 		assert_true(i < CROWD);
-		nats->core.router.is_held = true;
 		iterate(&shards[0]);
 	}
 	now_ns += RP_NS_PER_MS;
@@ -967,9 +1067,9 @@ static void an_event_for_all_clients_is_spread_over_iterations(void **state)
 	settings.memory_bytes = nats->memory_bytes - 1;
 	rp_nats_configure(nats, &settings);
 	iterate(&shards[0]);
-	assert_int_equal(nodes[0].connections, CROWD);
+	assert_int_equal(nodes[0].limits[RP_NATS_LIMIT_CONNECTIONS].used, CROWD);
 	settle();
-	assert_int_equal(nodes[0].connections, CROWD - 1);
+	assert_int_equal(nodes[0].limits[RP_NATS_LIMIT_CONNECTIONS].used, CROWD - 1);
 	assert_true(nats->memory_bytes <= settings.memory_bytes);
 
 	/* All timers of a drain expire at once, while the walk still passes over the list. */
@@ -980,8 +1080,8 @@ static void an_event_for_all_clients_is_spread_over_iterations(void **state)
 		assert_true(i < 10 * CROWD);
 		now_ns += i % 200 == 199 ? 5 * RP_NS_PER_S : 0;
 		iterate(&shards[0]);
-		assert_in_range(before - nodes[0].connections, 0, 64);
-		before = nodes[0].connections;
+		assert_in_range(before - nodes[0].limits[RP_NATS_LIMIT_CONNECTIONS].used, 0, 64);
+		before = nodes[0].limits[RP_NATS_LIMIT_CONNECTIONS].used;
 	}
 }
 
@@ -1099,6 +1199,10 @@ int main(void)
 		TEST(an_outdated_write_of_a_failed_connection_is_not_repeated),
 		TEST(a_group_avoids_the_members_on_all_shards_of_a_leaving_node),
 		TEST(a_backlog_pauses_the_publisher_and_loses_nothing),
+		TEST(the_largest_user_is_found_across_shards),
+		TEST(a_peer_ignores_only_the_subscriptions_of_the_largest_user),
+		TEST(the_backlog_of_one_user_neither_pauses_nor_drops_another),
+		TEST(an_exhausted_memory_does_not_hold_up_a_small_user),
 		TEST(many_publishers_of_large_messages_lose_nothing),
 		TEST(reply_subscriptions_cost_peers_no_interests),
 		TEST(a_literal_inbox_costs_peers_no_interest_until_it_is_revealed),
