@@ -398,6 +398,21 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 	};
 }
 
+void rp_queues_list_users(struct rp_queues *qs, struct rp_queue_users *users)
+{
+	struct tenant *largest[RP_QUEUE_USERS_MAX];
+
+	users->count = tenants_largest_users(&qs->tenants, largest, RP_QUEUE_USERS_MAX);
+	users->omitted = (uint32_t)qs->tenants.users_by_key.count - users->count;
+	for (uint32_t i = 0; i < users->count; i++) {
+		struct rp_queue_user *row = &users->rows[i];
+
+		memcpy(row->name, largest[i]->user, sizeof(row->name));
+		row->inboxes = largest[i]->queue_count;
+		row->memory_bytes = largest[i]->sum.used_bytes;
+	}
+}
+
 /* A walk over the part of the table of queues that a page covers. */
 struct scan {
 	const struct rp_queues *qs;

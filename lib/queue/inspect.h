@@ -38,6 +38,30 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool inboxes,
 	rp_queue_info_fn *fn, void *ctx);
 
+/** The most users in a struct rp_queue_users. */
+#define RP_QUEUE_USERS_MAX 64
+
+/** The memory of one user's inboxes on one shard, with their reply streams and chunks. */
+struct rp_queue_user {
+	/** As rp_client_user() returns it. Empty for the requesters of other nodes together. */
+	char name[RP_CLIENT_USER_BYTES];
+	uint32_t inboxes;
+	uint64_t memory_bytes;
+};
+
+/** The users that hold the most memory on a shard, largest first. */
+struct rp_queue_users {
+	uint32_t count;
+	uint32_t omitted; /**< The number of other users. */
+	struct rp_queue_user rows[RP_QUEUE_USERS_MAX];
+};
+
+/**
+ * Fills `users`. One call compares the users of the last result with a few thousand others, and the
+ * next call continues with further ones.
+ */
+void rp_queues_list_users(struct rp_queues *qs, struct rp_queue_users *users);
+
 /** The longest name in a struct rp_queue_tally. Longer names of groups and needs are cut. */
 #define RP_QUEUE_TALLY_NAME_BYTES 63
 /** The most codes that a queue counts. Workers choose the last eight. */

@@ -1738,6 +1738,27 @@ static struct queue *admit_request(
 	return q;
 }
 
+/* Returns RP_Q_OK if a queue's tenant has the memory for a command that waits in the publisher. */
+static enum rp_qstatus admit_waiting(
+	struct rp_queues *qs, struct queue *q, const struct rp_queue_request *request)
+{
+	bool is_publish = request_is_publish(request);
+	enum rp_qstatus status;
+
+	queue_schedule(qs, q);
+	status = publisher_admit(
+		q, request->body_bytes, is_publish ? MEMORY_NEW_WORK : MEMORY_PROGRESS);
+	if (status == RP_Q_OK)
+		return RP_Q_OK;
+	if (!is_publish)
+		return RP_Q_LIMIT;
+	if (status == RP_Q_QUOTA_MEMORY)
+		COUNT(qs, q, refused_quota, 1);
+	else
+		COUNT(qs, q, refused_memory, 1);
+	return status;
+}
+
 /*
  * Executes or queues a command whose body consists of `head` and `rest`. Returns true if `result`
  * has been filled, and false if a callback will bring the result.
@@ -1766,6 +1787,11 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 	}
 	if (execute_at_once(qs, q, request, head, rest, result)) {
 		count_puts(qs, q, result);
+		return true;
+	}
+	status = admit_waiting(qs, q, request);
+	if (status != RP_Q_OK) {
+		*result = (struct rp_queue_result){.status = status};
 		return true;
 	}
 	/*

@@ -62,7 +62,7 @@ struct rp_queues_config {
 	struct rp_hash_key hash_key; /**< Random, and independent of `seed`. */
 	uint32_t shard, shards; /**< This shard's index, and the number of shards on the node. */
 	uint32_t queues_max;	/**< The number of queues that the shard may know. */
-	uint32_t consumers_max; /**< The limit for consumers, and separately for subscriptions. */
+	uint32_t consumers_max; /**< The limit for attached consumers, and for subscriptions. */
 	uint64_t dead_after_ns; /**< How long a silent node is waited for. */
 	uint64_t accept_ns;	/**< How long a delivery may wait to be written to its client. */
 	uint64_t pin_ns; /**< How long an only consumer must stay to attract a pinned queue. */

@@ -848,13 +848,15 @@ void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
 	static const struct rp_inbox_ops ops = {on_chunks, on_lost, on_released, on_inbox_ended};
 	struct sim_connection *c = allocate(sizeof(*c));
 	struct sim_node *n = &s->nodes[node];
+	struct rp_client_info client;
 	struct rp_list *l;
 
 	socket_init(&c->socket, n, (unsigned)rp_rand_below(&s->rand, n->options.shards),
 		&n->clients.connections);
 	rp_list_init(&c->jobs);
-	rp_inbox_init(
-		&c->inbox, n->clients.services[c->socket.shard], &ops, &(struct rp_client_info){0});
+	/* Some requesters share a user. */
+	client = rp_client_info_of(NULL, node % 2 ? "odd" : "even");
+	rp_inbox_init(&c->inbox, n->clients.services[c->socket.shard], &ops, &client);
 	c->requester = inbox;
 	inbox->connection = c;
 	rp_list_foreach (l, &inbox->jobs) {

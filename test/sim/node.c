@@ -478,6 +478,16 @@ static void shard_new(struct sim_node *n, unsigned shard)
 	sim_wake_shard(n, shard, n->sim->now_ns);
 }
 
+static void add_quota(struct sim_node *n)
+{
+	char error[RP_DEFINITION_ERROR_BYTES];
+	struct rp_definition *d = rp_definition_parse(
+		rp_span_of(n->options.quota_key), rp_span_of(n->options.quota_value), error);
+
+	RP_ASSERT(d != NULL);
+	rp_catalog_put(&n->catalog, d);
+}
+
 void sim_node_new(struct sim *s, unsigned index)
 {
 	struct sim_node *n = &s->nodes[index];
@@ -522,6 +532,8 @@ void sim_node_new(struct sim *s, unsigned index)
 	n->control = rp_broker_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
 	rp_catalog_set_policies(&n->catalog, n->options.policies, n->options.policy_count);
+	if (n->options.quota_key)
+		add_quota(n);
 	rp_catalog_feed_init(&n->feed, &(struct rp_catalog_feed_config){.broker = n->control,
 					       .catalog = &n->catalog,
 					       .shard_count = n->options.shards});

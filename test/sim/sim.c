@@ -122,6 +122,15 @@ void sim_check_always(struct sim *s)
 	s->check_pace.conditions_per_call = 0;
 }
 
+static const char *check_node(const struct sim_node *n)
+{
+	const struct rp_queues *shards[RP_ARRAY_SIZE(n->shards)];
+
+	for (unsigned i = 0; i < n->options.shards; i++)
+		shards[i] = rp_engine_queues(n->shards[i].engine);
+	return rp_queues_check_node(shards, n->options.shards);
+}
+
 static void check_invariants(struct sim_node *n, unsigned shard)
 {
 	const struct rp_queues *qs = rp_engine_queues(n->shards[shard].engine);
@@ -132,6 +141,8 @@ static void check_invariants(struct sim_node *n, unsigned shard)
 	if (s->has_violated_invariant)
 		return;
 	report = rp_queues_check_paced(&c, qs, s->hooks.check_layer, &s->check_pace);
+	if (!report)
+		report = check_node(n);
 	if (!report)
 		return;
 	s->has_violated_invariant = true;

@@ -197,6 +197,8 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	rp_queues_list_recent(e->queues, s->queues_max, /* inboxes= */ false, add_queue, s);
 	s->engine = e->counters;
 	rp_queues_totals(e->queues, &s->queue);
+	if (s->queue_users)
+		rp_queues_list_users(e->queues, s->queue_users);
 	snapshot_details(e, s);
 	s->streams = *rp_streams_counters(e->streams);
 	rp_streams_info(e->streams, 0, &s->streams_info);

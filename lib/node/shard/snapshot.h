@@ -251,6 +251,8 @@ struct rp_engine_snapshot {
 	uint32_t link_count;
 	struct rp_engine_line_view *lines; /**< RP_PEERS_MAX entries, or NULL. */
 	uint32_t line_count;
+	/** Receives the memory of the users' inboxes, or is NULL. */
+	struct rp_queue_users *queue_users;
 	struct rp_engine_view *view; /**< A page to fill in addition, or NULL. */
 	struct rp_ranking *ranking;  /**< A ranking to take one step further, or NULL. */
 	/** Receives what the users hold in the shard's NATS listener, or is NULL. */

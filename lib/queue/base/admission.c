@@ -146,6 +146,11 @@ bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use)
 	return fits_own_limit(m, bytes, use) && memory_fits_node(m, bytes, use);
 }
 
+bool memory_is_ample(const struct memory *m)
+{
+	return memory_fits(m, tenant_bytes(m), MEMORY_NEW_WORK);
+}
+
 enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
 	if (fits_own_limit(m, bytes, use))

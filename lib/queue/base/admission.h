@@ -52,6 +52,12 @@ enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory
 bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use);
 
 /**
+ * Returns true if the tenant of an account could still double its size. Only such a tenant keeps
+ * data that can be taken back, so that the data never causes a refusal by itself.
+ */
+bool memory_is_ample(const struct memory *m);
+
+/**
  * Returns true if the node uses more than twice its limit. Memory that a peer causes without an
  * admission check must then be given up.
  */

@@ -372,6 +372,9 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 
 RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 {
+	/* No step follows that would report the last change. */
+	if (q->roles->tenant)
+		tenant_report(&qs->tenants, q->roles->tenant);
 	q->roles->idle = true;
 	q->idle_ns = qs->now_ns;
 	queue_timer_set(qs, &q->roles->timer, RP_NEVER);

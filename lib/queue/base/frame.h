@@ -50,7 +50,7 @@ enum frame_type {
 	FRAME_GRANTED, /**< struct frame_accept: the target has become the dispatcher. */
 
 	/* From the source to the target, addressed by transfer id. The offer also has the name. */
-	FRAME_OFFER,	/**< struct frame_offer. */
+	FRAME_OFFER,	/**< struct frame_offer, and the user of an inbox. */
 	FRAME_ABORT,	/**< struct frame_accept, unused. */
 	FRAME_SYNC,	/**< struct frame_accept. */
 	FRAME_GRANT,	/**< struct frame_grant. */

@@ -5,6 +5,9 @@
 #include <base/util/assert.h>
 #include <queue/base/tenant.h>
 
+/* The users that one call of tenants_largest_users() examines. */
+#define EXAMINED_USERS_MAX 2048
+
 void tenants_init(struct tenants *all, struct memory *memory, const struct rp_hash_key *hash_key)
 {
 	*all = (struct tenants){.memory = memory, .hash_key = hash_key};
@@ -83,4 +86,39 @@ void tenant_close(struct tenants *all, struct tenant *t)
 	rp_hmap_remove(t->sum.quota ? &all->quotas_by_key : &all->users_by_key, &t->by_key);
 	rp_list_remove(&t->link);
 	memory_free(all->memory, t, sizeof(*t));
+}
+
+/* Inserts a user into a sorted array, which drops its smallest user if full. Returns the count. */
+static uint32_t rank_user(
+	struct tenant **largest, uint32_t count, uint32_t count_max, struct tenant *t)
+{
+	uint32_t at = count;
+
+	for (; at > 0 && largest[at - 1]->sum.used_bytes < t->sum.used_bytes; at--) {
+		if (at < count_max)
+			largest[at] = largest[at - 1];
+	}
+	if (at < count_max)
+		largest[at] = t;
+	return RP_MIN(count + 1, count_max);
+}
+
+uint32_t tenants_largest_users(struct tenants *all, struct tenant **largest, uint32_t count_max)
+{
+	size_t examined = RP_MIN((size_t)all->users_by_key.count, (size_t)EXAMINED_USERS_MAX);
+	uint32_t count = 0;
+
+	for (size_t i = 0; i < examined; i++) {
+		struct rp_list *first = rp_list_pop_front(&all->users);
+
+		rp_list_push_back(&all->users, first);
+		count = rank_user(
+			largest, count, count_max, rp_list_entry(first, struct tenant, link));
+	}
+	/* The next call begins with these users. */
+	for (uint32_t i = count; i > 0; i--) {
+		rp_list_remove(&largest[i - 1]->link);
+		rp_list_push_front(&all->users, &largest[i - 1]->link);
+	}
+	return count;
 }

@@ -67,3 +67,12 @@ static inline struct memory_sum *tenant_client_sum(struct tenant *t)
 
 /** Brings the node's counters up to date with a tenant's sums. */
 void tenant_report(const struct tenants *all, struct tenant *t);
+
+/**
+ * Finds the users with the most memory, among those that the last call has found and a bounded
+ * number of others. The next call examines further users.
+ *
+ * @param largest Receives up to `count_max` users, largest first.
+ * @return The number of those users.
+ */
+uint32_t tenants_largest_users(struct tenants *all, struct tenant **largest, uint32_t count_max);

@@ -70,6 +70,14 @@ const char *rp_queues_check_paced(struct check *c, const struct rp_queues *qs,
  */
 void rp_queues_assert(const struct rp_queues *qs, check_layer_fn *layer, struct check_pace *pace);
 
+/**
+ * Checks that the counters of a node and of its quotas equal what its shards have reported. Only a
+ * thread that runs all the shards may call this function.
+ *
+ * @return NULL, or the violated invariant.
+ */
+const char *rp_queues_check_node(const struct rp_queues *const *shards, unsigned count);
+
 /* ---- For the checkers of the modules and of higher layers ---- */
 
 /** Ends the check with a report unless `cond` holds. A printf format states the invariant. */

@@ -85,22 +85,6 @@ static void check_sum(struct check *c, const struct memory_sum *sum)
 		"a tenant's memory is reported with a bounded lag");
 }
 
-/*
- * Checks the node's counters of a quota. Other shards add to those counters too, and may be
- * running, so only a node with one shard can be checked here.
- */
-static void check_quota_usage(struct check *c, const struct tenant *t)
-{
-	const char *invariant = "a quota's usage is the sum of its queues";
-	const struct rp_quota_usage *usage = t->sum.quota->usage;
-
-	if (c->qs->config.shards > 1)
-		return;
-	CHECK_EQUAL(c, invariant, usage->used[RP_QUOTA_memory_bytes],
-		t->sum.reported_bytes + t->client_sum.reported_bytes);
-	CHECK_EQUAL(c, invariant, usage->client_bytes, t->client_sum.reported_bytes);
-}
-
 static void check_tenants(struct check *c, const struct rp_list *list)
 {
 	foreach_checked (t, c, list, struct tenant, link) {
@@ -109,22 +93,20 @@ static void check_tenants(struct check *c, const struct rp_list *list)
 			tally_of(c, t, TALLY_TENANT)->references);
 		check_sum(c, &t->sum);
 		check_sum(c, &t->client_sum);
-		if (t->sum.quota)
-			check_quota_usage(c, t);
 	}
 }
 
 void check_accounts(struct check *c)
 {
 	const struct rp_queues *qs = c->qs;
-	uint64_t total_bytes;
+	uint64_t total_bytes = 0;
 
 	check_charge_to(c, &qs->memory);
 	add_tenants(c, &qs->tenants.quotas, &qs->tenants.quotas_by_key);
 	add_tenants(c, &qs->tenants.users, &qs->tenants.users_by_key);
+	/* The call books what has been found since the previous one. */
 	check_charge_to(c, &qs->memory);
 
-	total_bytes = 0;
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		c->queue = directory_at(qs, i);
 		if (c->queue && c->queue->roles)
@@ -136,4 +118,49 @@ void check_accounts(struct check *c)
 		total_bytes);
 	check_tenants(c, &qs->tenants.quotas);
 	check_tenants(c, &qs->tenants.users);
+}
+
+/* Returns true if the counters of a quota equal what the tenants of all shards have reported. */
+static bool usage_adds_up(
+	const struct rp_quota_usage *usage, const struct rp_queues *const *shards, unsigned count)
+{
+	int64_t stored_bytes = 0, client_bytes = 0;
+	const struct rp_list *n;
+
+	for (unsigned i = 0; i < count; i++) {
+		rp_list_foreach (n, &shards[i]->tenants.quotas) {
+			const struct tenant *t = rp_list_entry(n, struct tenant, link);
+
+			if (t->sum.quota->usage != usage)
+				continue;
+			stored_bytes += (int64_t)t->sum.reported_bytes;
+			client_bytes += (int64_t)t->client_sum.reported_bytes;
+		}
+	}
+	return usage->used[RP_QUOTA_memory_bytes] == stored_bytes + client_bytes &&
+	       usage->client_bytes == client_bytes;
+}
+
+const char *rp_queues_check_node(const struct rp_queues *const *shards, unsigned count)
+{
+	const struct rp_queue_budget *budget = shards[0]->config.budget;
+	uint64_t used_bytes = 0, user_bytes = 0;
+	const struct rp_list *n;
+
+	for (unsigned i = 0; i < count; i++) {
+		used_bytes += shards[i]->allocator.reported_bytes;
+		rp_list_foreach (n, &shards[i]->tenants.users)
+			user_bytes += rp_list_entry(n, struct tenant, link)->sum.reported_bytes;
+		rp_list_foreach (n, &shards[i]->tenants.quotas) {
+			const struct tenant *t = rp_list_entry(n, struct tenant, link);
+
+			if (!usage_adds_up(t->sum.quota->usage, shards, count))
+				return "a quota's usage is the sum of its queues on all shards";
+		}
+	}
+	if (budget->used_bytes != used_bytes)
+		return "the node's memory is the sum of its shards";
+	if (budget->user_bytes != (int64_t)user_bytes)
+		return "the memory of all users is the sum of the shards' users";
+	return NULL;
 }

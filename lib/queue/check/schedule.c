@@ -121,13 +121,16 @@ static void add_pool_set(struct check *c, const struct pool_set *set, const stru
 static void add_filter(struct check *c, const struct filter *f)
 {
 	bool has_pools = !rp_list_empty(&f->pools.all);
+	const struct memory *previous;
 
 	if (tally_find(c, f, TALLY_FILTER))
 		return;
 	tally_add(c, f, TALLY_FILTER)->references = has_pools ? 1 : 0;
+	previous = check_charge_to(c, &c->queue->roles->client_memory);
 	add_keyed(c, &f->keyed, sizeof(*f), !has_pools);
 	check_add_vector(c, &f->hooks);
 	add_pool_set(c, &f->pools, f);
+	check_charge_to(c, previous);
 }
 
 static void add_hooked_filter(struct check *c, const struct trie_hook *hook)
@@ -144,7 +147,6 @@ static void add_pools(struct check *c, const struct state *s)
 		if (pool_is_retired(p))
 			add_pool(c, p);
 	}
-	check_add_block(c, s->pass, sizeof(*s->pass));
 }
 
 /* Adds the ready lists, their edges and the filters that they refer to, and checks the counts. */
@@ -173,17 +175,21 @@ static void add_lists(struct check *c, const struct state *s)
 	c->memory_bytes += edges * memory_block_bytes(sizeof(struct edge));
 }
 
-/* Adds the consumer groups and the message groups. The latter are listed by their size. */
-static void add_groups(struct check *c, const struct state *s)
+static void add_consumer_groups(struct check *c, const struct state *s)
 {
-	const struct message_groups *all = s->message_groups;
-	uint64_t count = 0;
-
 	foreach_checked (g, c, &s->groups, struct consumer_group, link) {
 		tally_add(c, g, TALLY_CONSUMER_GROUP);
 		add_keyed(c, &g->keyed, sizeof(*g), /* is_hidden= */ false);
 		check_add_vector(c, &g->settings_data);
 	}
+}
+
+/* Adds the message groups, which are listed by their size. */
+static void add_message_groups(struct check *c, const struct state *s)
+{
+	const struct message_groups *all = s->message_groups;
+	uint64_t count = 0;
+
 	if (!all)
 		return;
 	check_add_block(c, all, sizeof(*all));
@@ -358,10 +364,12 @@ void schedule_inventory(struct check *c, const struct state *s)
 	add_backlog(c, &s->backlog);
 	check_charge_to(c, s->client_memory);
 	add_consumers(c, s);
-	check_charge_to(c, s->memory);
 	add_pools(c, s);
+	add_consumer_groups(c, s);
+	check_charge_to(c, s->memory);
+	check_add_block(c, s->pass, sizeof(*s->pass));
 	add_lists(c, s);
-	add_groups(c, s);
+	add_message_groups(c, s);
 	if (s->group_depths)
 		add_group_depths(c, s->group_depths);
 	if (s->affinity)

@@ -553,10 +553,14 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 		progress_await_read(s, NULL);
 		return RP_Q_STALL;
 	}
-	if (flags & RP_QUEUE_WITHOUT_VALUE)
+	if (flags & RP_QUEUE_WITHOUT_VALUE) {
 		report_without_value(s, r);
-	else
-		report_found(s, r, /* with_message= */ true);
+		return RP_Q_OK;
+	}
+	/* The session keeps a copy of the message until the result is confirmed. */
+	if (log_buffer(r) && !memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
+		return RP_Q_LIMIT;
+	report_found(s, r, /* with_message= */ true);
 	return RP_Q_OK;
 }
 

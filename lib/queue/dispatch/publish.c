@@ -43,6 +43,7 @@
 struct admission {
 	uint32_t count;
 	uint64_t bytes;
+	uint64_t state_bytes; /* The memory for the entries and the keys of the messages. */
 	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
@@ -107,7 +108,7 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
  */
 static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 {
-	uint64_t needed_bytes = a.count * sizeof(struct log_desc);
+	uint64_t needed_bytes = a.count * sizeof(struct log_desc) + a.state_bytes;
 	enum rp_qstatus status;
 
 	/* The bodies of a queue on disk are only a cache, outside the node's budget. */
@@ -161,7 +162,7 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
  */
 static enum rp_qstatus admit(struct state *s, struct admission a)
 {
-	if (!s->policy->quota && fits_easily(s, a.count, a.bytes))
+	if (!s->policy->quota && a.state_bytes == 0 && fits_easily(s, a.count, a.bytes))
 		return RP_Q_OK;
 	return admit_near_limit(s, a);
 }
@@ -528,6 +529,25 @@ static bool has_oversized_value(const struct state *s, const struct rp_queue_pub
 }
 
 /*
+ * Returns the most memory that `count` messages of a batch need outside the log. That is far more
+ * than a small message itself, but only a long batch could take its tenant far beyond a limit.
+ */
+static uint64_t state_bytes_of(const struct state *s, const struct rp_batch_summary *summary,
+	uint32_t count, size_t batch_bytes)
+{
+	uint64_t bytes = 0;
+
+	if (count <= FEW_MESSAGES)
+		return 0;
+	if (summary->flags & RP_MESSAGE_JOB)
+		bytes += count * memory_block_bytes(sizeof(struct entry));
+	if (s->policy->dedup_ns)
+		bytes += count * memory_block_bytes(sizeof(struct dedup_key)) +
+			 RP_MIN(batch_bytes, (size_t)count * RP_MESSAGE_KEY_BYTES_MAX);
+	return bytes;
+}
+
+/*
  * Decides whether the queue takes a valid batch. RP_Q_STALL means an interrupted command. `is_slow`
  * is the result of needs_slow_path(). `dropped_bytes` is the memory that the command has freed
  * before an interruption.
@@ -570,11 +590,14 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	if (s->policy->fail_fast && !is_dead_letter && rp_list_empty(&s->consumers.all))
 		return RP_Q_NO_CONSUMER;
 	/* A dead letter is progress, because it frees its original. */
-	return admit(s, (struct admission){.count = new_count,
-				.bytes = batch.length,
-				.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
-				.may_interrupt = true,
-				.dropped_bytes = dropped_bytes});
+	return admit(s,
+		(struct admission){.count = new_count,
+			.bytes = batch.length,
+			.state_bytes =
+				is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
+			.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
+			.may_interrupt = true,
+			.dropped_bytes = dropped_bytes});
 }
 
 /*

@@ -291,19 +291,40 @@ static void reply_remember(struct reply_stream *reply)
 		sweep_soon(qs);
 }
 
+/* Returns true if a reply queue's finished reply streams would have its tenant's new jobs refused.
+ */
+static bool remembers_too_much(const struct state *s)
+{
+	return s->replies.by_key.count > FEW_REPLIES && state_is_served(s) &&
+	       !memory_is_ample(s->memory);
+}
+
+/* Frees the oldest reply stream of a state if that one is finished. */
+static void forget_oldest(struct state *s)
+{
+	struct reply_stream *oldest = rp_list_entry(s->replies.all.next, struct reply_stream, link);
+
+	if (oldest->state == REPLY_FINISHED)
+		reply_free(oldest);
+}
+
 /* Frees or remembers a reply stream once the job's queue knows that the job has ended. */
 static void reply_finish(struct reply_stream *reply)
 {
-	const struct state *s = reply->owner;
+	struct state *s = reply->owner;
 
 	/*
 	 * An inbox refuses every late chunk anyway. The inbox remembers a job only while the
 	 * requester may resend the submission, which is until the final chunk is written.
 	 */
-	if (s->queue->is_inbox && (!inbox_remembers_jobs(s) || reply->unwritten_bytes == 0))
+	if (s->queue->is_inbox && (!inbox_remembers_jobs(s) || reply->unwritten_bytes == 0)) {
 		reply_free(reply);
-	else
-		reply_remember(reply);
+		return;
+	}
+	reply_remember(reply);
+	/* An inbox needs its finished reply streams, so that a resent job does not run twice. */
+	if (!s->queue->is_inbox && remembers_too_much(s))
+		forget_oldest(s);
 }
 
 void reply_restore_state(struct reply_stream *reply, enum reply_state state)

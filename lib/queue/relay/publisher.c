@@ -26,6 +26,9 @@
 #define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
 /* A command that returns messages waits while this many commands are unanswered. */
 #define READ_WINDOW 4
+/* A queue can have so many waiting commands, of this total size, without an admission. */
+#define FREE_COMMANDS 32
+#define FREE_COMMAND_BYTES 8192
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
 #define RELEASE_WORK 2
@@ -210,6 +213,17 @@ uint32_t publisher_pending(const struct queue *q)
 uint64_t publisher_pending_bytes(const struct queue *q)
 {
 	return q->roles->publisher ? q->roles->publisher->bytes : 0;
+}
+
+enum rp_qstatus publisher_admit(const struct queue *q, uint32_t body_bytes, enum memory_use use)
+{
+	uint32_t count = publisher_pending(q);
+
+	/* The acks of a tenant that is too large must still get through. */
+	if (count < FREE_COMMANDS && publisher_pending_bytes(q) + body_bytes <= FREE_COMMAND_BYTES)
+		return RP_Q_OK;
+	/* Whether a single command is too large is for the dispatcher to decide. */
+	return memory_admit(&q->roles->client_memory, count > 0 ? body_bytes : 0, use);
 }
 
 /* Frees the oldest waiter of a job. With `report`, the waiter's chunks get their result. */

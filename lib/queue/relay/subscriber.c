@@ -376,6 +376,8 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
 	} else if (result->status == RP_Q_LIMIT || result->status == RP_Q_INVALID) {
 		/* The dispatcher would refuse a further attempt too. */
 		subscription_end(qs, sub, RP_QUEUE_END_LIMIT);
+	} else if (result->status == RP_Q_QUOTA_MEMORY) {
+		subscription_end(qs, sub, RP_QUEUE_END_QUOTA);
 	} else {
 		subscription_set_state(sub, SUBSCRIPTION_WAITING);
 		queue_timer_by(qs, &sub->timer, qs->now_ns + ATTACH_RETRY_NS);
@@ -486,6 +488,22 @@ static struct subscription *subscription_new(
 	return sub;
 }
 
+/* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
+static enum rp_qstatus admit_subscription(const struct queue *q)
+{
+	/* Only a consumer can empty a queue, so every queue can have one. A user can have any
+	 * number of inboxes. */
+	if (rp_list_empty(&q->roles->subscriptions) && !q->is_inbox)
+		return RP_Q_OK;
+	return memory_admit(&q->roles->client_memory, sizeof(struct subscription), MEMORY_PROGRESS);
+}
+
+/* Returns the reason for which a subscription ends after a refusal of memory_admit(). */
+static enum rp_queue_end end_for_refusal(enum rp_qstatus status)
+{
+	return status == RP_Q_QUOTA_MEMORY ? RP_QUEUE_END_QUOTA : RP_QUEUE_END_LIMIT;
+}
+
 void subscriber_open(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
 {
@@ -493,6 +511,7 @@ void subscriber_open(
 	struct subscription *old = find_by_uuid(q, request->uuid);
 	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
 	struct subscription *sub;
+	enum rp_qstatus status;
 
 	/* A drain would have to wait for such a client. */
 	if (request->cannot_fail_over && qs->mode != RP_QUEUES_SERVING) {
@@ -503,6 +522,12 @@ void subscriber_open(
 		queue_set_user(qs, q, rp_client_user(&request->client));
 	if (qs->handles.count >= qs->config.consumers_max) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
+		return;
+	}
+	/* A client that resumes takes over the memory of its earlier subscription. */
+	status = old ? RP_Q_OK : admit_subscription(q);
+	if (status != RP_Q_OK) {
+		qs->ops->ended(qs->ctx, request->handle, end_for_refusal(status));
 		return;
 	}
 	if (rp_quota_refuses(quota, RP_QUOTA_consumers, replaces_client ? 0 : 1)) {
@@ -527,6 +552,7 @@ void subscriber_configure(
 {
 	struct subscription *sub = find_by_handle(qs, handle);
 	bool has_changed, has_new_prefetch, only_reports;
+	enum rp_qstatus status;
 
 	if (!sub)
 		return;
@@ -538,10 +564,16 @@ void subscriber_configure(
 	/* A consumer's record has no other part of a report than the prefetch. */
 	if (!only_reports || has_new_prefetch)
 		set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
-	if (only_reports)
+	if (only_reports) {
 		report_slots(qs, sub);
-	else
+		return;
+	}
+	/* A client can change its settings faster than a dispatcher answers the attaches. */
+	status = publisher_admit(sub->queue, /* body_bytes= */ 0, MEMORY_PROGRESS);
+	if (status == RP_Q_OK)
 		attach_again(qs, sub);
+	else
+		subscription_end(qs, sub, end_for_refusal(status));
 }
 
 void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close how)

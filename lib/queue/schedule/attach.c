@@ -150,6 +150,33 @@ static void attach_resume(struct consumer *c, uint64_t from, bool is_same_subscr
 	queue_timer_set(s->qs, &c->timer, consumer_ack_timeout_ns(c) ? s->qs->now_ns : RP_NEVER);
 }
 
+/* Returns true if a consumer, which may be NULL, needs more memory for these settings. */
+static bool needs_memory(const struct consumer *c, const struct rp_consumer_settings *settings)
+{
+	const struct rp_consumer_settings *old = c ? &c->settings : NULL;
+
+	if (!old)
+		return true;
+	if (!rp_span_equal(old->filter, settings->filter) ||
+		!rp_span_equal(old->cap, settings->cap))
+		return true;
+	return !rp_span_equal(old->match, settings->match) ||
+	       !rp_span_equal(old->group, settings->group);
+}
+
+/* Returns RP_Q_OK, RP_Q_QUOTA_MEMORY or RP_Q_LIMIT for the memory that an attach needs. */
+static enum rp_qstatus admit_attach(const struct state *s, const struct consumer *c,
+	const struct rp_consumer_settings *settings)
+{
+	enum rp_qstatus status;
+
+	/* Only a consumer can empty a queue, so every queue can have one. */
+	if (rp_list_empty(&s->consumers.all) || !needs_memory(c, settings))
+		return RP_Q_OK;
+	status = memory_admit(s->client_memory, sizeof(*c), MEMORY_PROGRESS);
+	return status == RP_Q_QUEUE_BUFFERS ? RP_Q_LIMIT : status;
+}
+
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
 	const struct rp_consumer_settings *settings, uint64_t age_ns)
 {
@@ -158,6 +185,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	bool replaces = c && !is_same;
 	/* The first event that the client lacks, or 0 if the client starts afresh. */
 	uint64_t from = attach->start_revision;
+	enum rp_qstatus status;
 
 	/*
 	 * A subscription that attaches again resumes, even if it has had no event yet. The number 1
@@ -175,6 +203,9 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		subscription_send_ended(s, node, attach->attach_id, RP_QUEUE_END_OUTPUTS_LOST);
 		return RP_Q_OK;
 	}
+	status = admit_attach(s, c, settings);
+	if (status != RP_Q_OK)
+		return status;
 	if (replaces)
 		consumer_send_ended(c, RP_QUEUE_END_REPLACED);
 	if (!c)

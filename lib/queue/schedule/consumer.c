@@ -581,7 +581,9 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 {
 	struct consumer *c;
 
-	if (s->qs->consumer_count >= s->qs->config.consumers_max)
+	/* Consumers that are away count only with their memory, because any client can leave many.
+	 */
+	if (s->qs->consumers.count >= s->qs->config.consumers_max)
 		return NULL;
 	s->qs->consumer_count++;
 	c = memory_alloc(s->client_memory, sizeof(*c));

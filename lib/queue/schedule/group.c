@@ -64,7 +64,7 @@ bool group_configure(struct consumer_group *g, const struct rp_consumer_settings
 	/* Only a new group has no pool yet. */
 	if (before && rp_consumer_settings_equal(&g->settings, settings))
 		return false;
-	g->settings = settings_keep(g->owner->memory, &g->settings_data, settings);
+	g->settings = settings_keep(g->owner->client_memory, &g->settings_data, settings);
 	g->backoff_count = rp_consumer_backoff_count(settings);
 	/*
 	 * The backoff has an ack timeout for each delivery. The shortest one tells
@@ -159,7 +159,7 @@ static void group_free(struct consumer_group *g)
 
 	release_pool(g);
 	rp_list_remove(&g->link);
-	vector_free(s->memory, &g->settings_data);
+	vector_free(s->client_memory, &g->settings_data);
 	keyed_hide(s, &g->keyed);
 	keyed_free(s, &g->keyed, sizeof(*g));
 }
@@ -173,7 +173,7 @@ static bool group_is_expendable(const struct consumer_group *g)
 	if (g->returned > 0)
 		return false;
 	return qs->now_ns - g->left_ns >= GROUP_IDLE_NS ||
-	       !memory_fits(g->owner->memory, 0, MEMORY_NEW_WORK);
+	       !memory_fits(g->owner->client_memory, 0, MEMORY_NEW_WORK);
 }
 
 bool groups_expire(struct state *s)

@@ -48,6 +48,13 @@ void *keyed_find(struct state *s)
 	return keyed_lookup(s, key, state_hash(s, key));
 }
 
+struct memory *keyed_memory(const struct state *s, struct rp_span key)
+{
+	const struct key_head *head = (const void *)key.data;
+
+	return head->type == KEYED_LIST ? s->memory : s->client_memory;
+}
+
 static struct keyed *keyed_find_or_create(
 	struct state *s, struct rp_span key, size_t size, bool *created)
 {
@@ -58,7 +65,7 @@ static struct keyed *keyed_find_or_create(
 	*created = !object;
 	if (object)
 		return object;
-	object = memory_alloc(s->memory, size + key.length);
+	object = memory_alloc(keyed_memory(s, key), size + key.length);
 	memset(object, 0, size);
 	stored_key = (uint8_t *)object + size;
 	memcpy(stored_key, key.data, key.length);
@@ -92,5 +99,5 @@ void keyed_hide(struct state *s, struct keyed *object)
 
 void keyed_free(struct state *s, struct keyed *object, size_t size)
 {
-	memory_free(s->memory, object, size + object->key.length);
+	memory_free(keyed_memory(s, object->key), object, size + object->key.length);
 }

@@ -38,6 +38,9 @@ struct key_head {
 	uint32_t filter_count;
 };
 
+/** Returns the account for the object with a key. Messages cause lists, and consumers the rest. */
+struct memory *keyed_memory(const struct state *s, struct rp_span key);
+
 /** Starts a key. The result is valid until the next key_append(). */
 struct key_head *key_start(struct state *s, enum keyed_type type);
 

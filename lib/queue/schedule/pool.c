@@ -64,9 +64,9 @@ static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 	size_t count = mode == TRIE_PREFIX ? 1 : count_parts(text, separator);
 
 	/* The trie points to the hooks, so the vector must not move later. */
-	vector_grow(s->memory, hooks, count * sizeof(struct trie_hook));
+	vector_grow(s->client_memory, hooks, count * sizeof(struct trie_hook));
 	for (size_t i = 0; i < count; i++) {
-		struct trie_hook *hook = vector_append(s->memory, hooks, sizeof(*hook));
+		struct trie_hook *hook = vector_append(s->client_memory, hooks, sizeof(*hook));
 		struct rp_span part = text;
 
 		if (mode != TRIE_PREFIX)
@@ -74,7 +74,7 @@ static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 		if (mode == TRIE_NAME)
 			part = without_blanks(part);
 		hook->owner = owner;
-		trie_add(s->memory, root, hook, part, mode);
+		trie_add(s->client_memory, root, hook, part, mode);
 		work_spend(s->qs, HOOK_WORK);
 	}
 }
@@ -82,10 +82,10 @@ static void hooks_add(struct state *s, struct vector *hooks, struct trie **root,
 static void hooks_remove(struct state *s, struct vector *hooks, struct trie **root)
 {
 	for (size_t at = 0; at < hooks->length; at += sizeof(struct trie_hook)) {
-		trie_remove(s->memory, root, (struct trie_hook *)(hooks->data + at));
+		trie_remove(s->client_memory, root, (struct trie_hook *)(hooks->data + at));
 		work_spend(s->qs, HOOK_WORK);
 	}
-	vector_free(s->memory, hooks);
+	vector_free(s->client_memory, hooks);
 }
 
 /* ---- Filters ---- */

@@ -177,8 +177,11 @@ static void list_move(struct ready_list *list, struct rp_list *to)
 static bool references_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = REFERENCES_MIN + REFERENCES_PER_POOL * s->pools.count;
+	uint64_t bytes = (uint64_t)s->ready.reference_count * sizeof(struct filter *);
 
-	return s->ready.reference_count > guaranteed && !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
+	/* The references leave as much again to the tenant's messages. */
+	return s->ready.reference_count > guaranteed &&
+	       !memory_fits(s->memory, bytes, MEMORY_NEW_WORK);
 }
 
 /* Returns true if a message belongs to a message group that does not exist yet. */
@@ -746,8 +749,10 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 static bool edges_are_scarce(const struct state *s)
 {
 	uint64_t guaranteed = EDGES_MIN + EDGES_PER_POOL * s->pools.count;
+	uint64_t bytes = (uint64_t)s->ready.edge_count * sizeof(struct edge);
 
-	return s->ready.edge_count > guaranteed && !memory_fits(s->memory, 0, MEMORY_NEW_WORK);
+	/* The edges leave as much again to the tenant's messages. */
+	return s->ready.edge_count > guaranteed && !memory_fits(s->memory, bytes, MEMORY_NEW_WORK);
 }
 
 /* Connects a list to a pool with an active edge. */

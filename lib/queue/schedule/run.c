@@ -21,6 +21,8 @@
 
 /* Work in the units of work_spend(). */
 #define RUN_FORGET_WORK 2
+/* The most written runs that a new one displaces. */
+#define DISPLACED_RUNS_MAX 8
 
 /* Allocates a run without a consumer. The caller fills the data. */
 static struct run *run_alloc(
@@ -242,6 +244,39 @@ void chunks_discard(struct state *s, struct run *run)
 
 /* ---- Written runs ---- */
 
+/* Frees a written run. A client that resumes from before freed chunks is told of the loss. */
+static void run_forget(struct run *run)
+{
+	struct consumer *c = run->consumer;
+
+	if (run->kind == RUN_CHUNKS)
+		/* consumer_attach() compares the client's position with this number. */
+		c->lost_event = RP_MAX(c->lost_event, run_last_event(run));
+	run_free(run);
+}
+
+/*
+ * Forgets written runs of a consumer whose tenant is short of memory, oldest first, until they make
+ * up for `newest`. Otherwise those runs would have the tenant's next chunks refused.
+ */
+static RP_COLD void make_up_for(struct run *newest)
+{
+	struct consumer *c = newest->consumer;
+	uint64_t freed_bytes = 0;
+
+	for (unsigned i = 0; i < DISPLACED_RUNS_MAX; i++) {
+		struct run *oldest = run_of(c->runs.next);
+
+		if (oldest == newest || oldest->replay_bytes == 0)
+			break;
+		freed_bytes += oldest->replay_bytes;
+		run_forget(oldest);
+		if (freed_bytes > newest->replay_bytes)
+			return;
+	}
+	run_forget(newest);
+}
+
 void run_written(struct run *run)
 {
 	struct state *s = run->consumer->owner;
@@ -266,17 +301,8 @@ void run_written(struct run *run)
 	rp_list_remove(&run->replay);
 	rp_list_push_back(&qs->replay, &run->replay);
 	sweep_soon(qs);
-}
-
-/* Frees a written run. A client that resumes from before freed chunks is told of the loss. */
-static void run_forget(struct run *run)
-{
-	struct consumer *c = run->consumer;
-
-	if (run->kind == RUN_CHUNKS)
-		/* consumer_attach() compares the client's position with this number. */
-		c->lost_event = RP_MAX(c->lost_event, run_last_event(run));
-	run_free(run);
+	if (run->kind == RUN_CHUNKS && state_is_served(s) && !memory_is_ample(s->client_memory))
+		make_up_for(run);
 }
 
 void consumers_expire_replay(struct rp_queues *qs)

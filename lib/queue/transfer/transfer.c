@@ -162,6 +162,8 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 		return FRAME_REFUSE;
 	/* A new offer replaces the copy of any earlier one. */
 	follower_drop(qs, q);
+	if (q->is_inbox)
+		queue_set_user(qs, q, f->rest);
 	/* After a grant, the source can no longer serve the queue, so memory is no reason to
 	 * refuse. */
 	if (!is_regrant(offer)) {
@@ -347,9 +349,11 @@ static void send_offer(struct rp_queues *qs, struct transfer *t)
 {
 	const struct log *log = &t->state->backlog.log;
 	struct queue *q = t->queue;
-	struct frame_offer *out = frame_send_raw(
-		qs, t->to.node, queue_hash(q), FRAME_OFFER, t->to.id, queue_name(q), sizeof(*out));
+	const struct rp_span user = rp_span_of(q->is_inbox ? q->roles->tenant->user : "");
+	struct frame_offer *out = frame_send_raw(qs, t->to.node, queue_hash(q), FRAME_OFFER,
+		t->to.id, queue_name(q), sizeof(*out) + user.length);
 
+	rp_span_write((uint8_t *)(out + 1), user);
 	*out = (struct frame_offer){
 		.bytes = log->bytes + log->live * sizeof(struct log_desc) +
 			 t->state->replies.unwritten_bytes,

@@ -30,6 +30,7 @@ struct view {
 static struct definitions {
 	unsigned version;
 	struct key keys[QUEUES_MAX][SOURCE_COUNT];
+	struct key quota;
 	struct view views[NODES_MAX];
 } definitions;
 
@@ -76,6 +77,7 @@ static void commit_keys(unsigned node)
 	v->learned_version = definitions.version;
 	for (unsigned i = 0; i < scenario.queue_count * SOURCE_COUNT; i++)
 		commit_key(v, &definitions.keys[i / SOURCE_COUNT][i % SOURCE_COUNT]);
+	commit_key(v, &definitions.quota);
 	/* A new version may have the same contents as the previous one. */
 	if (!rp_catalog_feed_publish(v->feed, sim_broker_wake(scenario.sim, node)))
 		on_applied(v);
@@ -141,6 +143,10 @@ static void write_definitions(const struct queue *q)
 	write_limit(keys, "depth_max", p->depth_max);
 	write_limit(keys, "bytes_max", p->bytes_max);
 	write_limit(keys, "deliveries_max", p->deliveries_max);
+	/* The quota comes, changes and goes, and never refuses anything. */
+	definitions.quota.fields[0] = '\0';
+	if (definitions.version % 3 != 2)
+		ADD_FIELD(&definitions.quota, ",\"queues\":%u", 100 + definitions.version);
 	definitions.version++;
 }
 
@@ -200,7 +206,7 @@ void definitions_lift_limits(void)
 
 void definitions_init(void)
 {
-	definitions = (struct definitions){0};
+	definitions = (struct definitions){.quota.name = QUOTA_KEY};
 	for (unsigned i = 0; scenario.has_changes && i < scenario.queue_count; i++) {
 		const struct queue *q = &scenario.queues[i];
 		struct key *keys = definitions.keys[i];

@@ -18,6 +18,7 @@
 #define SEC RP_NS_PER_S
 #define NODES_MAX PERSIST_NODES_MAX
 #define QUEUES_MAX 4
+#define QUOTA_KEY "/ringpost/quotas/q"
 #define CONSUMERS_MAX (4 * QUEUES_MAX)
 
 /** The worst faults that a scenario may have. Each level includes the levels before it. */

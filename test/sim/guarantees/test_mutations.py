@@ -221,6 +221,12 @@ MUTATIONS = [
      "rp_list_push_back(&pool->with_credit[c->credit], &c->in_line);", ""),
     ("the accounted memory equals", "the final chunk of a failed job is never freed", "queue/dispatch/reply_stream.c",
      "memory_free(memory, batch, bytes);", ""),
+    ("the accounted memory equals", "a call that outlives its state stays in the queue's account", "queue/dispatch/call.c",
+     "memory_move(s->memory, &s->qs->memory, call_bytes(&call->request));", ""),
+    ("add up to the tenant's memory", "a queue brings no memory to its new tenant", "queue/base/memory.c",
+     "charge_sum(m, (int64_t)m->used_bytes);", ""),
+    ("belongs to the quota that covers", "a queue in use ignores a new quota", "queue/dispatch/quota.c",
+     "queue_renew_quota(qs, q);", ""),
     ("an idle consumer is due for a step", "new credit does not wake a pool", "queue/schedule/consumer.c",
      "has_gained && pool_has_inactive_edges(pool)", "false"),
 ]

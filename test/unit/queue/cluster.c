@@ -471,7 +471,7 @@ void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint
 	rp_queue_subscribe(cluster_engine(c, node, queue),
 		&(struct rp_queue_subscription){handle, text(queue),
 			{(uint8_t)consumer, (uint8_t)(consumer >> 8)}, start_revision,
-			decoded.settings},
+			decoded.settings, .client = rp_client_info_of(NULL, c->user)},
 		c->now_ns);
 }
 
@@ -752,6 +752,15 @@ static void run_online(void *ctx)
 		rp_queues_set_node(s->qs, n->id, RP_NODE_ONLINE, n->cluster->now_ns);
 }
 
+static void catalog_add_quota(struct rp_catalog *catalog, const char *prefix, uint64_t bytes)
+{
+	char key[RP_DEFINITION_KEY_BYTES], value[64], error[RP_DEFINITION_ERROR_BYTES];
+
+	snprintf(key, sizeof(key), "/ringpost/quotas/%s", prefix);
+	snprintf(value, sizeof(value), "{\"memory_bytes\":%llu}", (unsigned long long)bytes);
+	rp_catalog_put(catalog, rp_definition_parse(text(key), text(value), error));
+}
+
 static struct rp_catalog *catalog_new(const struct rp_queue_policy *policies, uint32_t count)
 {
 	struct rp_catalog *catalog = calloc(1, sizeof(*catalog));
@@ -802,6 +811,9 @@ void cluster_start(struct cluster *c, unsigned node)
 	n->up = true;
 	n->incarnation++;
 	n->budget = (struct rp_queue_budget){.limit_bytes = c->memory_bytes};
+	n->catalog = catalog_new(c->policies, c->policy_count);
+	if (c->quota_prefix)
+		catalog_add_quota(n->catalog, c->quota_prefix, c->quota_bytes);
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
 		const struct rp_queues_config config = {
 			.node = n->id,
@@ -820,8 +832,6 @@ void cluster_start(struct cluster *c, unsigned node)
 
 		s->qs = rp_queues_create(&config, &ops, s, c->now_ns);
 		RP_ASSERT(s->qs != NULL);
-		if (!n->catalog)
-			n->catalog = catalog_new(c->policies, c->policy_count);
 		rp_queues_set_catalog(s->qs, n->catalog);
 		rp_queues_set_zones(s->qs, true, c->now_ns);
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {

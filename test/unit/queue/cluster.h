@@ -107,8 +107,11 @@ struct cluster {
 	bool shares_frames; /**< A large frame arrives in a buffer, as from a real stream. */
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
-	const char *local_queue; /**< A queue that the zone policy keeps on each node, or NULL. */
-	unsigned zone_crossings; /**< The frames with messages that were sent to another zone. */
+	const char *quota_prefix; /**< The prefix of a quota on each node that starts, or NULL. */
+	uint64_t quota_bytes;	  /**< The `memory_bytes` of that quota. */
+	const char *user;	  /**< The user of the next subscriptions, or NULL. */
+	const char *local_queue;  /**< A queue that the zone policy keeps on each node, or NULL. */
+	unsigned zone_crossings;  /**< The frames with messages that were sent to another zone. */
 	struct cluster_hooks hooks;
 	const struct cluster_extension *extension; /**< May be NULL. */
 	struct check_pace check_pace;
