@@ -13,11 +13,11 @@
 #include <stdint.h>
 
 /** X(name, help) for each field of a quota. */
-#define RP_QUOTA_RESOURCES(X)                                                                 \
-	X(queues, "The queues that the node knows")                                           \
-	X(consumers, "The consumers and workers that are connected to the node")              \
-	X(consumer_records, "The records that keep the settings of consumers that are away")  \
-	X(memory_bytes, "The memory for the messages of the queues that the node dispatches") \
+#define RP_QUOTA_RESOURCES(X)                                                                \
+	X(queues, "The queues that the node knows")                                          \
+	X(consumers, "The consumers and workers that are connected to the node")             \
+	X(consumer_records, "The records that keep the settings of consumers that are away") \
+	X(memory_bytes, "The memory of the queues, with their messages, jobs and consumers") \
 	X(disk_bytes, "The size of the messages on disk, in the queues that the node dispatches")
 
 enum rp_quota_resource {

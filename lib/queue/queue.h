@@ -156,10 +156,10 @@ static inline uint64_t rp_queue_last_event(const struct rp_queue_delivery *d)
 
 /** The reasons for which the engine ends a subscription. */
 enum rp_queue_end {
-	RP_QUEUE_END_REPLACED,	   /**< Another client uses the consumer's uuid. */
-	RP_QUEUE_END_REMOVED,	   /**< The consumer's record was deleted. */
-	RP_QUEUE_END_LIMIT,	   /**< The node has too many queues or consumers. */
-	RP_QUEUE_END_QUOTA,	   /**< The queue's quota allows no more queues or consumers. */
+	RP_QUEUE_END_REPLACED, /**< Another client uses the consumer's uuid. */
+	RP_QUEUE_END_REMOVED,  /**< The consumer's record was deleted. */
+	RP_QUEUE_END_LIMIT,    /**< The node has too many queues or consumers, or no memory. */
+	RP_QUEUE_END_QUOTA,    /**< The queue's quota allows no more queues, consumers or memory. */
 	RP_QUEUE_END_OUTPUTS_LOST, /**< The client resumed at outputs that are no longer kept. */
 	/* After the reasons below, the client should reconnect, preferably to another node. */
 	RP_QUEUE_END_DRAINING,

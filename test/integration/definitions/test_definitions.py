@@ -554,14 +554,14 @@ def test_quotas(node):
     node.put("/q/t-1/p/t-1.x", value)
     node.put(consumer_key("t-1"), ";prefetch=1")
     assert len(client.fetch("t-1")) == 1
-    quota(queues=4, consumers=1, consumer_records=2, memory_bytes=100000, disk_bytes=50000)
+    quota(queues=4, consumers=1, consumer_records=2, memory_bytes=1000000, disk_bytes=50000)
     assert "overlaps" in node.refusal("/ringpost/quotas/t-a", {})
     assert "no such field" in node.refusal("/ringpost/quotas/u", {"q": 1})
     wait_until("the quota has the message", lambda: used("memory_bytes") > 10000)
     assert (used("queues"), used("consumers"), used("consumer_records")) == (1, 1, 1)
 
     count, text = fill(["t-1", "t-2", "t-3"])
-    assert count == 8 and 'prefix "t-"' in text and "memory_bytes" in text
+    assert 70 <= count < 100 and 'prefix "t-"' in text and "memory_bytes" in text
     assert 'prefix "t-"' in client.request("t-1.x", value)["error"]["description"]
     assert fill(["other"])[0] == 100
     node.ctl("queue", "purge", "t-2")
@@ -586,7 +586,8 @@ def test_quotas(node):
     quota()
     for queue in ("t-1", "t-3", "t-5", "t-disk"):
         node.ctl("queue", "purge", queue)
-    wait_until("nothing is charged", lambda: (used("queues"), used("memory_bytes"), used("disk_bytes")) == (5, 0, 0))
+    wait_until("no message is charged", lambda: used("memory_bytes") < 50000 and used("disk_bytes") == 0)
+    assert used("queues") == 5
 
 
 @pytest.mark.long

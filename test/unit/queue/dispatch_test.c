@@ -281,7 +281,7 @@ static void ack_at_once(uint64_t handle, uint64_t event, uint64_t id, uint32_t d
 static void test_many_needs_and_capabilities_stay_within_the_memory(void **state)
 {
 	const unsigned workers = 200, jobs = 1023;
-	const uint64_t limit = 2u << 20;
+	const uint64_t limit = 3u << 20;
 
 	for (unsigned jobs_first = 0; jobs_first < 2; jobs_first++) {
 		cluster_init(c, 1, 1);

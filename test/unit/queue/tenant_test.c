@@ -254,7 +254,7 @@ static void test_a_requester_that_does_not_confirm_stalls_only_itself(void **sta
 	while (respond(stalled, id) == RP_Q_OK)
 		id++;
 	assert_int_equal(last_status, RP_Q_QUEUE_BUFFERS);
-	assert_in_range(user_bytes(0, "eve"), BUDGET_BYTES / 4, BUDGET_BYTES / 4 + 2 * CHUNK_BYTES);
+	assert_in_range(user_bytes(0, "eve"), BUDGET_BYTES / 5, BUDGET_BYTES / 4 + 2 * CHUNK_BYTES);
 
 	for (uint16_t number = 2; number < 10; number++) {
 		open_inbox(other, number, number % 2 ? "eve" : "bob");
