@@ -222,8 +222,11 @@ enum rp_qstatus publisher_admit(const struct queue *q, uint32_t body_bytes, enum
 	/* The acks of a tenant that is too large must still get through. */
 	if (count < FREE_COMMANDS && publisher_pending_bytes(q) + body_bytes <= FREE_COMMAND_BYTES)
 		return RP_Q_OK;
-	/* Whether a single command is too large is for the dispatcher to decide. */
-	return memory_admit(&q->roles->client_memory, count > 0 ? body_bytes : 0, use);
+	/* A queue without a backlog of commands makes progress, and its dispatcher checks the size.
+	 */
+	if (count == 0)
+		return memory_admit(&q->roles->client_memory, 0, MEMORY_PROGRESS);
+	return memory_admit(&q->roles->client_memory, body_bytes, use);
 }
 
 /* Frees the oldest waiter of a job. With `report`, the waiter's chunks get their result. */

@@ -590,6 +590,24 @@ def test_quotas(node):
     assert used("queues") == 5
 
 
+@pytest.mark.cluster()
+def test_a_quota_counts_message_groups(node):
+    """Groups take far more memory than their messages, and the quota counts all of it."""
+    def metric(name):
+        return sum(int(line.split()[-1]) for line in node.ctl("stats", name.partition("{")[0]).splitlines() if line.startswith(name))
+
+    limit = 1 << 20
+    node.put("/ringpost/quotas/t-", json.dumps({"memory_bytes": limit}))
+    client = Client(node.nats)
+    for group in range(4000):
+        reply = client.end(client.start("$RP.PUB.t-q", headers={"Ringpost-Group": f"{group}"}))
+        if b"OVERLOADED" in repr(reply).encode():
+            break
+    assert 1000 < group < 3999
+    assert metric("ringpost_queue_memory_bytes") < 1.5 * limit
+    assert not node.refusal("/q/other/p/k", "v" * 100000)
+
+
 @pytest.mark.long
 def test_scale(node):
     """100,000 definitions take at most 100 MB, and a change costs about as much processor time as with ten."""
