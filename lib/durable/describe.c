@@ -45,7 +45,7 @@ static const char *follower_word(const struct durable_queue *dq, const struct re
 {
 	if (!reaches(dq, remote->node))
 		return "unreachable";
-	if (remote->refusal != RP_Q_OK)
+	if (remote->refusals[MEMORY_NEW_WORK] != RP_Q_OK)
 		return "full";
 	if (remote_is_in_sync(dq, remote))
 		return "in sync";
@@ -64,7 +64,7 @@ static enum rp_durable_state state_at_leader(const struct durable_queue *dq, uns
 		return RP_DURABLE_FEW_COPIES;
 	if (dq->leader->service != SERVICE_SERVING)
 		return RP_DURABLE_STARTING;
-	if (dq->leader->refusal == RP_Q_FEW_COPIES)
+	if (dq->leader->refusals[MEMORY_NEW_WORK] == RP_Q_FEW_COPIES)
 		return RP_DURABLE_FEW_COPIES;
 	if (serve_is_converting(dq))
 		return RP_DURABLE_CONVERTING;
@@ -294,7 +294,7 @@ void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_s
 	*stats = store->stats;
 	stats->log_bytes = store->disk.file_bytes + store->disk.last_bytes;
 	stats->index_bytes = store->cache.index_bytes;
-	stats->cache_bytes = store->cache.pager.bodies.used_bytes;
+	stats->cache_bytes = d->qs->allocator.evictable_bytes;
 	stats->disk_full = disk_refuses_puts(store) ? 1 : 0;
 	stats->disk_failed = store->disk.failed ? 1 : 0;
 	rp_list_foreach (node, &d->queues)

@@ -341,7 +341,7 @@ void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop
 	X(lag_bytes, "Bytes that this dispatcher has sent to copies without a confirmation")       \
 	X(log_bytes, "The size of the write-ahead logs and of the files of the queues")            \
 	X(index_bytes, "Memory used by the index entries of queues on disk")                       \
-	X(cache_bytes, "Memory used by the message bodies of queues on disk")                      \
+	X(cache_bytes, "Memory used by the cached message bodies of queues on disk")               \
 	X(messages_missing, "Damaged messages and keys on this node that await a repair")          \
 	X(copies_unreadable, "Copies with a file that this node cannot read at present")           \
 	X(disk_full, "Shards that refuse puts to queues on disk because the disk is full")         \

@@ -96,12 +96,13 @@ static void on_policy(struct state *s)
 		lifecycle_adopt(d, q);
 }
 
-static enum rp_qstatus admit(struct state *s, uint64_t bytes)
+static enum rp_qstatus admit(
+	struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
 {
 	/* The limit on durable queues may have prevented the conversion so far. */
 	if (!s->queue->durable)
 		on_policy(s);
-	return serve_admit(s, bytes);
+	return serve_admit(s, bytes, memory_bytes, use);
 }
 
 static enum redirect_reason redirect_reason(const struct queue *q)

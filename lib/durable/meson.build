@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_durable = static_library('rp_durable',
 	'format/change.c', 'format/checksum.c', 'format/format.c', 'format/split.c',
-	'store/block.c', 'store/cache.c', 'store/checkpoint.c', 'store/copy.c', 'store/disk.c', 'store/recovery.c', 'store/store.c',
+	'store/account.c', 'store/block.c', 'store/cache.c', 'store/checkpoint.c', 'store/copy.c', 'store/disk.c', 'store/recovery.c',
+	'store/store.c', 'store/window.c', 'replica/backpressure.c',
 	'replica/commit.c', 'replica/copy_set.c', 'replica/election.c', 'replica/follower.c', 'replica/frames.c', 'replica/handover.c',
 	'replica/inbox.c', 'replica/leader.c', 'replica/lifecycle.c', 'replica/load.c', 'replica/place.c', 'replica/record.c',
 	'replica/refill.c', 'replica/remote.c', 'replica/repair.c', 'replica/serve.c',
@@ -15,7 +16,7 @@ lib_durable = static_library('rp_durable',
 dep_durable = declare_dependency(link_with: lib_durable, dependencies: [dep_queue, dep_threads])
 
 # Only tests and the sanitizer build link the invariant checker.
-lib_durable_check = static_library('rp_durable_check', 'check/check.c', 'check/replica.c', 'check/store.c',
+lib_durable_check = static_library('rp_durable_check', 'check/account.c', 'check/check.c', 'check/replica.c', 'check/store.c',
 	dependencies: [dep_durable, dep_queue_check],
 	build_by_default: false,
 	override_options: control_plane_options,

@@ -63,10 +63,13 @@ struct journal_ops {
 	struct frame_deliver *(*deliver)(const struct queue *q, uint64_t node, uint64_t to,
 		struct rp_buffer *buffer, struct rp_span batch);
 	/**
-	 * Checks that the copies can take `bytes` more with the policy's durability. RP_Q_STALL
-	 * means that the command should be repeated in the queue's next step.
+	 * Checks that the copies can take messages of `bytes` bytes, which need `memory_bytes`,
+	 * with the policy's durability. RP_Q_STALL means that the command should be repeated in the
+	 * queue's next step. A quota's refusal is returned only if nothing else speaks against the
+	 * messages.
 	 */
-	enum rp_qstatus (*admit)(struct state *s, uint64_t bytes);
+	enum rp_qstatus (*admit)(
+		struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use);
 	/** Works on the checksum of an admitted batch. Returns RP_Q_OK or RP_Q_STALL. */
 	enum rp_qstatus (*prepare)(struct state *s, struct rp_span batch);
 	/** Records new messages, which are about to enter the log. */

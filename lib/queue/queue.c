@@ -630,8 +630,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		r->state = NULL;
 	}
 	/* The step may have changed the size of the queue, which the quota has to count. */
-	if (r->merged && r->merged->quota)
-		quota_charge_messages(qs, q);
+	if (r->tenant && r->tenant->sum.quota)
+		tenant_report(&qs->tenants, r->tenant);
 }
 
 /* Gives up an unused queue. The directory keeps the entry while the queue has a record. */

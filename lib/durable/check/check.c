@@ -15,12 +15,13 @@ void rp_durable_check(struct check *c)
 	if (!c->qs->journal)
 		return;
 	io_bytes = check_store(c, &d->store);
-	io_bytes += check_durable_queues(c, d);
+	check_copy_accounts(c, &d->store);
+	check_durable_queues(c, d);
 	io_bytes += check_vector_bytes(&d->changes) + check_changes_bytes(&d->items);
 
 	c->queue = NULL;
 	CHECK(c, changes_size(&d->items) == 0, "the scratch list is empty between two uses");
 	CHECK_EQUAL(c, accounted, d->store.io_memory.used_bytes, io_bytes);
-	CHECK_EQUAL(c, accounted, d->store.cache.pager.bodies.used_bytes, c->body_bytes);
+	CHECK_EQUAL(c, accounted, c->qs->allocator.evictable_bytes, c->body_bytes);
 	CHECK_EQUAL(c, accounted, d->store.cache.pager.index_bytes, c->index_bytes);
 }

@@ -19,6 +19,8 @@ static inline uint64_t check_changes_bytes(const struct change_list *list)
  */
 uint64_t check_store(struct check *c, const struct store *store);
 
-/** Checks all durable queues with their roles. Returns the part of store.io_memory that they use.
- */
-uint64_t check_durable_queues(struct check *c, const struct rp_durable *d);
+/** Checks the accounts of the copies, and the windows of the store. */
+void check_copy_accounts(struct check *c, const struct store *store);
+
+/** Checks all durable queues with their roles. */
+void check_durable_queues(struct check *c, const struct rp_durable *d);

@@ -19,10 +19,10 @@
 #include <durable/replica/inbox.h>
 #include <durable/replica/serve.h>
 
-/* What the walk has found in all queues. */
+/* What the walk has found. */
 struct queue_sums {
-	uint64_t io_bytes;   /* The memory from store.io_memory. */
-	uint64_t kept_bytes; /* The buffers of the received frames that are kept for later. */
+	uint64_t transit_bytes; /* The memory of transit_memory_of() in the present queue. */
+	uint64_t kept_bytes;	/* The buffers of the received frames that are kept for later. */
 };
 
 /* ---- The leader ---- */
@@ -96,11 +96,11 @@ static void check_remote(struct check *c, const struct durable_queue *dq,
 		CHECK(c, remote->sequence == 0, "only a filled follower has a position");
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		refill_bytes += remote->missing[space].length;
-		sums->io_bytes += check_vector_bytes(&remote->missing[space]);
+		sums->transit_bytes += check_vector_bytes(&remote->missing[space]);
 	}
 	if (remote->state != REMOTE_FILLING)
 		CHECK(c, refill_bytes == 0, "only a follower that is being filled lacks changes");
-	sums->io_bytes += check_changes_bytes(&remote->collected);
+	sums->transit_bytes += check_changes_bytes(&remote->collected);
 }
 
 /* Checks that the state exists, and is with the engine, exactly when the service says so. */
@@ -150,9 +150,9 @@ static void check_leader(struct check *c, const struct durable_queue *dq, struct
 			"a proposed copy set has min_copies");
 	}
 	check_add_block(c, leader, sizeof(*leader));
-	sums->io_bytes += check_vector_bytes(&leader->held);
+	sums->transit_bytes += check_vector_bytes(&leader->held);
 	for (unsigned kind = 0; kind < PENDING_COUNT; kind++)
-		sums->io_bytes += check_changes_bytes(&leader->pending[kind]);
+		sums->transit_bytes += check_changes_bytes(&leader->pending[kind]);
 }
 
 /* ---- The other roles ---- */
@@ -185,12 +185,15 @@ static void add_kept_frames(
 
 	foreach_element (struct follower_part, part, parts) {
 		sums->kept_bytes += part->buffer->size;
+		sums->transit_bytes += part->buffer->size;
 	}
-	sums->io_bytes += check_vector_bytes(&dq->follower.parts);
+	sums->transit_bytes += check_vector_bytes(&dq->follower.parts);
 	check_list(c, &dq->deferred, "deferred frames");
 	rp_list_foreach (node, &dq->deferred) {
-		sums->kept_bytes += rp_list_entry(node, struct deferred_frame, link)->buffer->size;
-		sums->io_bytes += memory_block_bytes(sizeof(struct deferred_frame));
+		uint64_t bytes = rp_list_entry(node, struct deferred_frame, link)->buffer->size;
+
+		sums->kept_bytes += bytes;
+		sums->transit_bytes += bytes + memory_block_bytes(sizeof(struct deferred_frame));
 	}
 }
 
@@ -209,15 +212,13 @@ static void check_durable_queue(
 		check_follower_role(c, dq);
 	add_kept_frames(c, dq, sums);
 	check_add_block(c, dq, sizeof(*dq));
-	check_charge_to(c, &dq->q->roles->memory);
 	check_dedup(c, &dq->downgrade.window);
-	check_charge_to(c, &c->qs->memory);
-	sums->io_bytes += check_vector_bytes(&dq->requests) +
-			  check_vector_bytes(&dq->election.answers) +
-			  check_vector_bytes(&dq->handover.bytes);
+	sums->transit_bytes += check_vector_bytes(&dq->requests) +
+			       check_vector_bytes(&dq->election.answers) +
+			       check_vector_bytes(&dq->handover.bytes);
 }
 
-uint64_t check_durable_queues(struct check *c, const struct rp_durable *d)
+void check_durable_queues(struct check *c, const struct rp_durable *d)
 {
 	struct queue_sums sums = {0};
 	const struct rp_list *node;
@@ -226,9 +227,13 @@ uint64_t check_durable_queues(struct check *c, const struct rp_durable *d)
 		check_list(c, &d->queues, "durable queues"));
 	rp_list_foreach (node, &d->queues) {
 		c->queue = durable_queue_of(node)->q;
+		sums.transit_bytes = 0;
+		check_charge_to(c, memory_of(durable_queue_of(node)));
 		check_durable_queue(c, durable_queue_of(node), &sums);
+		check_charge_to(c, transit_memory_of(durable_queue_of(node)));
+		c->memory_bytes += sums.transit_bytes;
 	}
 	c->queue = NULL;
+	check_charge_to(c, &c->qs->memory);
 	CHECK_EQUAL(c, "the shard counts the frames that it keeps", d->kept_bytes, sums.kept_bytes);
-	return sums.io_bytes;
 }

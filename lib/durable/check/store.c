@@ -25,7 +25,7 @@
 struct store_sums {
 	uint64_t io_bytes;
 	uint64_t file_bytes, sparse_files;
-	uint64_t unstored_bytes, unmoved_bytes;
+	uint64_t unstored_bytes;
 	uint64_t blocks, cached_blocks, writing_blocks;
 	uint64_t changed_copies;
 };
@@ -78,10 +78,8 @@ static void check_items(struct check *c, const struct copy *copy, struct store_s
 		const struct log *log = copy->logs[space];
 
 		/* A borrowed log is checked with its state. */
-		check_charge_to(c, copy_memory(copy));
 		if (!copy_is_borrowed(copy, space))
 			check_log(c, log);
-		check_charge_to(c, &c->qs->memory);
 		CHECK(c, copy->on_disk == (log->pager != NULL),
 			"exactly the logs on disk have a pager");
 		for (uint32_t i = 0; i < log->count; i++) {
@@ -309,11 +307,10 @@ static void check_copy(struct check *c, const struct copy *copy, struct store_su
 		CHECK(c, copy->unmoved_bytes == 0, "only a moving copy has unmoved items");
 	else
 		CHECK(c, copy->on_disk, "a moving copy counts as on disk");
-	sums->unmoved_bytes += copy->unmoved_bytes;
 	if (!rp_list_empty(&copy->changed))
 		sums->changed_copies++;
 	c->memory_bytes += check_vector_bytes(&copy->name);
-	sums->io_bytes += check_changes_bytes(&copy->index_changes);
+	c->memory_bytes += check_changes_bytes(&copy->index_changes);
 }
 
 /* ---- The write-ahead log and the checkpoint ---- */
@@ -378,7 +375,9 @@ uint64_t check_store(struct check *c, const struct store *store)
 		const struct copy *copy = rp_list_entry(node, struct copy, link);
 
 		c->queue = copy->queue;
+		check_charge_to(c, copy_memory(copy));
 		check_copy(c, copy, &sums);
+		check_charge_to(c, &c->qs->memory);
 		if (copy->queue)
 			CHECK(c, copy->queue->durable && copy->queue->durable->copy == copy,
 				"a copy and its queue refer to each other");
@@ -389,7 +388,6 @@ uint64_t check_store(struct check *c, const struct store *store)
 		check_items(c, rp_list_entry(node, struct copy, link), &sums);
 
 	CHECK_EQUAL(c, counted, store->unstored_bytes, sums.unstored_bytes);
-	CHECK_EQUAL(c, counted, store->unmoved_bytes, sums.unmoved_bytes);
 	check_cache(c, &store->cache, &sums);
 	check_checkpoint(c, &store->checkpoint, &sums);
 	check_disk(c, &store->disk, &sums);

@@ -303,14 +303,31 @@ void copy_set_choose_followers(struct durable_queue *dq, struct rp_queue_storage
 
 /* ---- The move to disk ---- */
 
+/* Returns true if a conversion to disk has not begun, and the quota cannot take the backlog. */
+static bool exceeds_disk_quota(const struct durable_queue *dq)
+{
+	const struct copy_size more = {.disk_bytes = copy_message_bytes(dq->copy)};
+
+	if (dq->copy->on_disk || record_is_on_disk(dq) || more.disk_bytes == 0)
+		return false;
+	return account_refusal(store_of(dq), dq->q, /* on_disk= */ true, more, MEMORY_NEW_WORK) ==
+	       RP_Q_QUOTA_DISK;
+}
+
 void copy_set_move_to_disk(struct durable_queue *dq)
 {
+	if (exceeds_disk_quota(dq)) {
+		dq->leader->refusals[MEMORY_NEW_WORK] = RP_Q_QUOTA_DISK;
+		wake_at(dq, now_of(dq) + TO_DISK_NS);
+		return;
+	}
 	copy_move_to_disk(dq->copy);
 	/*
 	 * The own disk is full or has failed, so puts are refused until a later attempt succeeds.
 	 */
 	if (!dq->copy->on_disk) {
-		dq->leader->refusal = RP_Q_DISK_FULL;
+		for (unsigned use = 0; use < MEMORY_USE_COUNT; use++)
+			dq->leader->refusals[use] = RP_Q_DISK_FULL;
 		wake_at(dq, now_of(dq) + TO_DISK_NS);
 		return;
 	}

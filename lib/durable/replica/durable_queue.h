@@ -12,10 +12,11 @@
  *   record.c     evaluates and proposes the record of a queue
  *   place.c      ranks the nodes for a new copy
  *   repair.c     fetches damaged or lost items from other copies
+ *   remote.c     keeps the leader's sessions with its followers
+ *   backpressure.c  admits new messages, makes them wait, or refuses them
  *   serve.c      collects the engine's changes, and holds its frames until the commit
  *   handover.c   passes the delivery state to the next dispatcher
  *   load.c       builds the engine's state from a copy
- *   remote.c     keeps the leader's sessions with its followers
  *   commit.c     stores, sends and commits batches of changes
  *   refill.c     compares a follower's copy with the leader's, and sends what is missing
  *   copy_set.c   chooses the followers, and proposes new copy sets
@@ -121,6 +122,22 @@ static inline struct store *store_of(const struct durable_queue *dq)
 	return &dq->d->store;
 }
 
+/** Returns the account for what a queue keeps on this node. */
+static inline struct memory *memory_of(const struct durable_queue *dq)
+{
+	return &dq->q->roles->memory;
+}
+
+/**
+ * Returns the account for a queue's changes and frames that are on their way. They are no part of
+ * what a takeover needs, and so must stay out of memory_of(); see store/account.h.
+ */
+static inline struct memory *transit_memory_of(const struct durable_queue *dq)
+{
+	return &dq->q->roles->client_memory;
+}
+
+/** Returns the account for the shard's scratch space. */
 static inline struct memory *io_memory_of(const struct durable_queue *dq)
 {
 	return &dq->d->store.io_memory;

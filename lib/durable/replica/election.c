@@ -48,7 +48,7 @@ void election_restart(struct durable_queue *dq)
 	election->refusal = RP_Q_OK;
 	election->search_ns = RP_NEVER;
 	election->probe_ns = 0;
-	vector_free(io_memory_of(dq), &election->answers);
+	vector_free(transit_memory_of(dq), &election->answers);
 }
 
 /* Returns the time at which the present search has lasted for `duration_ns`. */
@@ -176,7 +176,8 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct fr
 	}
 	answer = election_answer(dq, node);
 	if (!answer)
-		answer = vector_append(io_memory_of(dq), &dq->election.answers, sizeof(*answer));
+		answer = vector_append(
+			transit_memory_of(dq), &dq->election.answers, sizeof(*answer));
 	*answer = (struct answer){node, *frame};
 }
 

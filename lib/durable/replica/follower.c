@@ -11,6 +11,7 @@
  * - part: a frame with changes that is kept until the rest of its batch has arrived.
  * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
  * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
+ * - behind: the tenant's messages must wait until a checkpoint of this node has freed memory.
  * - foreign copy: a copy that comes from another cluster's data directory.
  */
 
@@ -20,28 +21,62 @@
 #define FULL_RETRY_NS (100 * RP_NS_PER_MS)
 /* A failed move to disk is reported for this long, which outlasts the pause to the next request. */
 #define MOVE_REFUSAL_NS RP_NS_PER_S
-/* A refill may exceed the limit on index entries a little, since the dispatcher can be at it. */
-#define REFILL_INDEX_EIGHTHS_MAX 5
+/* A follower that is behind checks this often whether its checkpoint has caught up. */
+#define BEHIND_RETRY_NS (2 * RP_NS_PER_MS)
 
 /* ---- Space ---- */
 
-/* Returns why this node takes no new messages for the queue, or RP_Q_OK. */
-static enum rp_qstatus refusal_of(const struct durable_queue *dq)
+/* Returns why this node has no space for new messages of the queue at present, or RP_Q_OK. */
+static enum rp_qstatus shortage_of(const struct durable_queue *dq, enum memory_use use)
 {
 	bool on_disk = dq->copy ? dq->copy->on_disk : record_is_on_disk(dq);
+	struct copy_size more = {0};
 
 	if (!is_due(dq, dq->follower.disk_full_until_ns))
 		return RP_Q_DISK_FULL;
-	return copy_refusal(store_of(dq), on_disk, 0);
+	if (dq->copy && use == MEMORY_NEW_WORK)
+		more.memory_bytes = account_headroom_bytes(dq->copy);
+	return account_refusal(store_of(dq), dq->q, on_disk, more, use);
 }
 
-/* Returns true if this node has no space for a refill. */
+static bool is_about_memory(enum rp_qstatus shortage)
+{
+	return shortage == RP_Q_QUEUE_BUFFERS || shortage == RP_Q_QUOTA_MEMORY;
+}
+
+/* Works as shortage_of(), but leaves out a lack of memory that a checkpoint is about to end. */
+static enum rp_qstatus refusal_of(const struct durable_queue *dq, enum memory_use use)
+{
+	enum rp_qstatus shortage = shortage_of(dq, use);
+	bool is_behind = is_following(dq) && dq->follower.is_behind;
+
+	return is_behind && is_about_memory(shortage) ? RP_Q_OK : shortage;
+}
+
+/* Decides whether the follower is behind, and requests the checkpoint that it then waits for. */
+static void review_checkpoint(struct durable_queue *dq)
+{
+	struct follower_role *follower = &dq->follower;
+
+	follower->is_behind = false;
+	if (!copy_is_on_disk(dq->copy))
+		return;
+	if (window_is_full(dq->copy, WINDOW_UNSTORED, /* extra_percent= */ 0))
+		follower->is_behind = true;
+	else if (is_about_memory(shortage_of(dq, MEMORY_NEW_WORK)))
+		follower->is_behind = account_request_checkpoint(dq->copy);
+}
+
+/*
+ * Returns true if this node has no space for a refill. The dispatcher may have filled its own quota
+ * or budget, so a refill counts as progress.
+ */
 static bool is_full(const struct durable_queue *dq)
 {
-	enum rp_qstatus refusal = refusal_of(dq);
+	enum rp_qstatus refusal = refusal_of(dq, MEMORY_PROGRESS);
 
-	if (refusal == RP_Q_INDEX_FULL)
-		return copy_index_exceeds(store_of(dq), REFILL_INDEX_EIGHTHS_MAX);
+	if (rp_qstatus_is_quota(refusal))
+		return !dq->follower.is_needed;
 	return refusal != RP_Q_OK;
 }
 
@@ -175,6 +210,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 		return;
 	}
 	follower->session = 0;
+	follower->is_needed = frame->flags & FLAG_NEEDED;
 	follower_drop_parts(dq);
 	if (!is_in_set && should_start_afresh(dq, frame->bytes))
 		discard_own_copy(dq, "this node needs the space for a new copy");
@@ -215,19 +251,18 @@ void follower_drop_parts(struct durable_queue *dq)
 
 	foreach_element (struct follower_part, part, parts) {
 		dq->d->kept_bytes -= part->buffer->size;
-		rp_buffer_put(part->buffer);
+		memory_unshare(transit_memory_of(dq), part->buffer);
 	}
-	vector_free(io_memory_of(dq), &dq->follower.parts);
+	vector_free(transit_memory_of(dq), &dq->follower.parts);
 }
 
 /* Keeps changes until the rest of their batch arrives. Returns false if the node has no memory. */
 static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 {
-	struct allocator *allocator = &dq->d->qs->allocator;
 	struct follower_part part = {.changes = changes};
 
-	part.buffer = rp_buffer_share(allocator->pool, allocator->input, &part.changes);
-	vector_add_span(io_memory_of(dq), &dq->follower.parts, BYTES_OF(part));
+	part.buffer = memory_share(transit_memory_of(dq), &part.changes);
+	vector_add_span(transit_memory_of(dq), &dq->follower.parts, BYTES_OF(part));
 	dq->d->kept_bytes += part.buffer->size;
 	return dq->d->kept_bytes <= KEPT_BYTES_MAX;
 }
@@ -350,6 +385,7 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 		return true;
 	if (type == DURABLE_LIST)
 		return on_list(dq, rest);
+	account_set_takeover(dq->copy, frame->bytes);
 	return on_changes(dq, rest, frame->flags & FLAG_MORE);
 }
 
@@ -360,19 +396,23 @@ static bool must_give_up_refill(const struct durable_queue *dq)
 {
 	bool is_filled = dq->copy->applied.sequence > 0;
 
-	if (is_filled || dq->record.count == 0)
+	if (is_filled || dq->record.count == 0 || record_has_own_copy(dq))
 		return false;
-	return is_full(dq) && !record_has_own_copy(dq);
+	/* No publish waits for this follower, so new messages can outrun its checkpoints. */
+	return is_full(dq) || window_is_overrun(dq->copy);
 }
 
 /* Returns the DURABLE_STORED that describes the copy now. */
 static struct frame_durable make_report(const struct durable_queue *dq)
 {
 	const struct copy *copy = dq->copy;
-	struct frame_durable frame = {.session = dq->follower.session,
-		.safe_bytes = copy_safe_bytes(copy),
-		.refusal = (uint8_t)refusal_of(dq)};
+	struct frame_durable frame = {
+		.session = dq->follower.session, .safe_bytes = copy_safe_bytes(copy)};
 
+	for (unsigned use = 0; use < MEMORY_USE_COUNT; use++)
+		frame.refusals[use] = (uint8_t)refusal_of(dq, use);
+	if (dq->follower.is_behind)
+		frame.flags |= FLAG_BEHIND;
 	/* A node that cannot read its copy is no better a successor than one that drains. */
 	if (node_is_leaving(dq) || is_due(dq, copy_unreadable_at(copy)))
 		frame.flags |= FLAG_DRAINING;
@@ -389,9 +429,9 @@ static struct frame_durable make_report(const struct durable_queue *dq)
 /* Returns true if a report tells the dispatcher something that the last report has not. */
 static bool is_news(const struct frame_durable *report, const struct frame_durable *last)
 {
-	if (report->bytes != last->bytes)
+	if (report->bytes != last->bytes || report->flags != last->flags)
 		return true;
-	return report->flags != last->flags || report->refusal != last->refusal;
+	return memcmp(report->refusals, last->refusals, sizeof(report->refusals)) != 0;
 }
 
 void follower_step(struct durable_queue *dq)
@@ -399,6 +439,8 @@ void follower_step(struct durable_queue *dq)
 	struct follower_role *follower = &dq->follower;
 	struct frame_durable report;
 
+	account_update(dq->copy);
+	review_checkpoint(dq);
 	if (has_lost_copy(dq) || must_give_up_refill(dq)) {
 		if (is_full(dq))
 			follower->was_full = true;
@@ -408,11 +450,17 @@ void follower_step(struct durable_queue *dq)
 	}
 	report = make_report(dq);
 	/* No event announces that there is space again, or that the copy has become unreadable. */
-	if (report.refusal != RP_Q_OK)
+	if (report.refusals[MEMORY_NEW_WORK] != RP_Q_OK)
 		wake_at(dq, now_of(dq) + FULL_RETRY_NS);
+	if (follower->is_behind)
+		wake_at(dq, now_of(dq) + BEHIND_RETRY_NS);
 	wake_at(dq, copy_unreadable_at(dq->copy));
 	if (!is_news(&report, &follower->reported))
 		return;
+	/* The dispatchers of the tenant's other queues must learn of the refusal before they send.
+	 */
+	if (report.refusals[MEMORY_NEW_WORK] != follower->reported.refusals[MEMORY_NEW_WORK])
+		window_wake_tenant(dq->copy);
 	follower->reported = report;
 	durable_send(dq, dq->record.dispatcher, DURABLE_STORED, report, 0);
 }

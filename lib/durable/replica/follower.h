@@ -15,6 +15,8 @@ struct follower_role {
 	struct frame_durable reported; /**< The last DURABLE_STORED. */
 	struct vector parts;	       /**< An array of struct follower_part. */
 	uint64_t disk_full_until_ns;   /**< Until then, the follower reports no space for a move. */
+	bool is_needed;		       /**< The last DURABLE_OPEN has had FLAG_NEEDED. */
+	bool is_behind;		       /**< The next report has FLAG_BEHIND. */
 	bool was_full;		       /**< This node has given up a refill for lack of space. */
 };
 

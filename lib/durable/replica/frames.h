@@ -7,6 +7,7 @@
  */
 
 #include <durable/format/format.h>
+#include <queue/base/admission.h>
 
 struct durable_queue;
 
@@ -47,6 +48,11 @@ enum durable_frame_type {
 #define FLAG_MORE 0x40	    /**< The changes count only together with those of the next frame. */
 /** The follower's copy is not on disk. In DURABLE_STATUS, the sender has the memory queue. */
 #define FLAG_IN_MEMORY 0x80
+/** In DURABLE_OPEN: the queue cannot go on without this copy, so the follower's quota is no limit.
+ */
+#define FLAG_NEEDED FLAG_RECOVERED
+/** In DURABLE_STORED: new messages must wait until a checkpoint of the follower has caught up. */
+#define FLAG_BEHIND FLAG_MORE
 
 struct RP_PACKED frame_durable {
 	uint64_t uid, session;
@@ -54,11 +60,13 @@ struct RP_PACKED frame_durable {
 		uint64_t incarnation;
 		uint64_t safe_bytes; /**< In DURABLE_STORED: the result of copy_safe_bytes(). */
 	};
-	uint64_t bytes; /**< In DURABLE_OPEN: the size of the queue's messages. */
+	/** In DURABLE_OPEN: the size of the messages. In DURABLE_CHANGES: what a takeover needs. */
+	uint64_t bytes;
 	struct position position;
 	uint32_t epoch;
 	uint8_t flags;
-	uint8_t refusal; /**< An enum rp_qstatus: why a follower takes no new messages. */
+	/** An enum rp_qstatus for each enum memory_use: why a follower takes no new messages. */
+	uint8_t refusals[MEMORY_USE_COUNT];
 };
 
 /** The value of list_cursor.id for a space that has been listed completely. */

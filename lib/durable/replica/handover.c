@@ -178,14 +178,14 @@ void handover_receive(
 	if (frame->bytes != handover->bytes.length || frame->bytes > RP_QUEUE_FRAME_BYTES_MAX)
 		return;
 	if (part.length > 0)
-		vector_add_span(io_memory_of(dq), &handover->bytes, part);
+		vector_add_span(transit_memory_of(dq), &handover->bytes, part);
 	if (is_last_part)
 		handover->last_frame = *frame;
 }
 
 void handover_discard(struct durable_queue *dq)
 {
-	vector_free(io_memory_of(dq), &dq->handover.bytes);
+	vector_free(transit_memory_of(dq), &dq->handover.bytes);
 	handover_invalidate(&dq->handover);
 }
 
@@ -288,7 +288,8 @@ static void apply_retried(struct durable_queue *dq, const struct retried *retrie
 		struct log_desc *desc = log_desc(&ref);
 
 		work_spend(dq->d->qs, RETRIED_WORK);
-		if (desc->state != DESC_READY)
+		/* A message may be delayed because its group has found no memory. */
+		if (desc->state != DESC_READY && desc->state != DESC_DELAYED)
 			continue;
 		log_mark(&ref, retried->deliveries);
 		desc->forgiven = RP_MIN(retried->forgiven, DESC_FORGIVEN_MAX);

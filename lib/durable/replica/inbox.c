@@ -20,18 +20,18 @@
 /* Beyond this size of kept frames, deferred frames are handled at once. */
 #define OVERLOAD_BYTES (KEPT_BYTES_MAX / 2)
 
-static void deferred_free(struct rp_durable *d, struct deferred_frame *deferred)
+static void deferred_free(struct durable_queue *dq, struct deferred_frame *deferred)
 {
-	d->kept_bytes -= deferred->buffer->size;
+	dq->d->kept_bytes -= deferred->buffer->size;
 	rp_list_remove(&deferred->link);
-	rp_buffer_put(deferred->buffer);
-	memory_free(&d->store.io_memory, deferred, sizeof(*deferred));
+	memory_unshare(transit_memory_of(dq), deferred->buffer);
+	memory_free(transit_memory_of(dq), deferred, sizeof(*deferred));
 }
 
 void inbox_clear(struct durable_queue *dq)
 {
 	while (!rp_list_empty(&dq->deferred))
-		deferred_free(dq->d, rp_list_entry(dq->deferred.next, struct deferred_frame, link));
+		deferred_free(dq, rp_list_entry(dq->deferred.next, struct deferred_frame, link));
 }
 
 /* Ends this node's session with the dispatcher, if any, and starts to look for the dispatcher. */
@@ -50,7 +50,7 @@ void inbox_on_reset(struct queue *q, uint64_t node)
 		struct deferred_frame *deferred = rp_list_entry(link, struct deferred_frame, link);
 
 		if (deferred->node == node)
-			deferred_free(dq->d, deferred);
+			deferred_free(dq, deferred);
 	}
 	if (dq->leader) {
 		leader_on_reset(dq, node);
@@ -196,7 +196,7 @@ static void handle_deferred(struct durable_queue *dq, struct deferred_frame *def
 			(struct frame_durable){.session = frame->session}, 0);
 		inbox_on_reset(dq->q, deferred->node);
 	}
-	deferred_free(dq->d, deferred);
+	deferred_free(dq, deferred);
 }
 
 void inbox_resume(struct durable_queue *dq)
@@ -223,11 +223,12 @@ static void defer(
 	struct durable_queue *dq, uint64_t node, enum durable_frame_type type, struct rp_span bytes)
 {
 	struct rp_durable *d = dq->d;
-	struct deferred_frame *deferred = memory_alloc(io_memory_of(dq), sizeof(*deferred));
+	struct deferred_frame *deferred = memory_alloc(transit_memory_of(dq), sizeof(*deferred));
 
 	*deferred = (struct deferred_frame){.node = node, .type = type, .bytes = bytes};
 	deferred->buffer =
 		rp_buffer_share(/* pool= */ NULL, d->qs->allocator.input, &deferred->bytes);
+	memory_charge(transit_memory_of(dq), deferred->buffer->size);
 	d->kept_bytes += deferred->buffer->size;
 	rp_list_push_back(&dq->deferred, &deferred->link);
 	if (is_overloaded(d))

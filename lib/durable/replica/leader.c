@@ -21,6 +21,7 @@
  * - stalled: a copy has blocked the commits for so long that the queue stops serving.
  */
 
+#include <durable/replica/backpressure.h>
 #include <durable/replica/commit.h>
 #include <durable/replica/copy_set.h>
 #include <durable/replica/leader.h>
@@ -43,7 +44,7 @@
 
 void leader_start(struct durable_queue *dq)
 {
-	struct leader *leader = memory_alloc(&dq->d->qs->memory, sizeof(*leader));
+	struct leader *leader = memory_alloc(memory_of(dq), sizeof(*leader));
 	const struct position handed_over = dq->handover.last_frame.position;
 	struct copy *copy = dq->copy;
 
@@ -57,6 +58,7 @@ void leader_start(struct durable_queue *dq)
 		.incarnation = copy->incarnation,
 		.wanted = record_wanted(dq),
 		.blocked_ns = RP_NEVER,
+		.waiting_ns = RP_NEVER,
 		.used_ns = now_of(dq)};
 	dq->leader = leader;
 	/* A claim starts one leader. Another would use the numbers of the epoch's batches again. */
@@ -83,9 +85,10 @@ void leader_free(struct durable_queue *dq)
 		remote_reset(dq, remote, 0);
 	}
 	for (unsigned kind = 0; kind < PENDING_COUNT; kind++)
-		changes_free(io_memory_of(dq), &leader->pending[kind]);
-	memory_free(&dq->d->qs->memory, leader, sizeof(*leader));
+		changes_free(transit_memory_of(dq), &leader->pending[kind]);
+	memory_free(memory_of(dq), leader, sizeof(*leader));
 	dq->leader = NULL;
+	window_set(dq->copy, WINDOW_UNCOMMITTED, 0);
 	handover_discard(dq);
 }
 
@@ -155,9 +158,10 @@ void leader_on_reset(struct durable_queue *dq, uint64_t node)
 
 /*
  * Returns why the queue must refuse new messages, or RP_Q_OK: too few nodes are reachable, or a
- * follower for which commits wait has no space or lags too far.
+ * follower for which commits wait has no space.
  */
-static enum rp_qstatus refusal_of_copies(const struct durable_queue *dq, unsigned min_copies)
+static enum rp_qstatus refusal_of_copies(
+	const struct durable_queue *dq, unsigned min_copies, enum memory_use use)
 {
 	enum rp_qstatus refusal = RP_Q_OK;
 
@@ -165,12 +169,12 @@ static enum rp_qstatus refusal_of_copies(const struct durable_queue *dq, unsigne
 	if (dq->record.count < min_copies && place_count_reachable(dq) < min_copies)
 		refusal = RP_Q_FEW_COPIES;
 	foreach_remote (remote, dq->leader) {
-		if (!remote_node_is_required(dq, remote))
-			continue;
-		if (remote->refusal != RP_Q_OK)
-			refusal = remote->refusal;
-		else if (remote_lag_bytes(remote) > LAG_BYTES_MAX)
-			refusal = RP_Q_QUEUE_BUFFERS;
+		/* A restore disregards a quota, which therefore must not hide another reason. */
+		bool is_open = refusal == RP_Q_OK || rp_qstatus_is_quota(refusal);
+
+		if (is_open && remote->refusals[use] != RP_Q_OK &&
+			remote_node_is_required(dq, remote))
+			refusal = remote->refusals[use];
 	}
 	return refusal;
 }
@@ -225,7 +229,7 @@ static bool depends_on_proposal(const struct durable_queue *dq)
 {
 	if (leader_is_stalled(dq) || dq->leader->service == SERVICE_FROZEN)
 		return true;
-	return dq->leader->refusal != RP_Q_OK || serve_is_converting(dq);
+	return dq->leader->refusals[MEMORY_NEW_WORK] != RP_Q_OK || serve_is_converting(dq);
 }
 
 /*
@@ -526,6 +530,8 @@ void leader_step(struct durable_queue *dq)
 
 	refresh_policy(dq);
 	target = copy_set_target(dq);
+	if (leader->service == SERVICE_SERVING)
+		account_measure_state(dq->copy);
 	commit_flush(dq);
 
 	copy_set_choose_followers(dq, target);
@@ -533,7 +539,8 @@ void leader_step(struct durable_queue *dq)
 	copy_set_propose(dq, target);
 
 	commit_advance(dq);
-	leader->refusal = refusal_of_copies(dq, target.min_copies);
+	for (unsigned use = 0; use < MEMORY_USE_COUNT; use++)
+		leader->refusals[use] = refusal_of_copies(dq, target.min_copies, use);
 	track_blockage(dq);
 	if (target.durability == RP_QUEUE_DISK || record_is_on_disk(dq))
 		copy_set_move_to_disk(dq);
@@ -546,6 +553,8 @@ void leader_step(struct durable_queue *dq)
 	}
 	load_step(dq);
 
+	remotes_announce_state(dq);
+	backpressure_step(dq);
 	remotes_wake_when_slow(dq);
 	watch_record_changes(dq);
 	review_epoch(dq);

@@ -25,8 +25,9 @@ struct remote_copy {
 	uint64_t node, session;
 	uint64_t incarnation; /**< 0 until the follower has answered for the first time. */
 	enum remote_state state;
-	uint8_t flags;			   /**< Those of the follower's last report. */
-	enum rp_qstatus refusal;	   /**< Why the follower takes no new messages. */
+	uint8_t flags; /**< Those of the follower's last report. */
+	/** Why the follower takes no new messages, for each enum memory_use. */
+	enum rp_qstatus refusals[MEMORY_USE_COUNT];
 	uint64_t sent_bytes, stored_bytes; /**< The sizes of the changes in this session. */
 	uint64_t sequence;		   /**< The last batch that the follower has stored. */
 	uint64_t progress_ns;	/**< The time since which the dispatcher waits for the follower. */
@@ -34,6 +35,8 @@ struct remote_copy {
 	uint64_t ask_after_ns;	/**< No DURABLE_TO_DISK is sent before this time. */
 	uint64_t safe_bytes;	/**< The follower's copy_safe_bytes(). */
 	uint64_t join_after_ns; /**< The copy does not join the set before this time. */
+	uint64_t behind_ns; /**< While the follower reports FLAG_BEHIND: the first such report. */
+	uint64_t announced_bytes; /**< The copy_account.takeover_bytes that was last sent. */
 
 	/* The refill. */
 	struct list_cursor compared;	    /**< The ids below this place have been compared. */
@@ -106,8 +109,13 @@ struct leader {
 	/** The offsets of the first frame that has not been sent, and the first without a sequence.
 	 */
 	size_t held_first, held_stamped;
-	uint64_t held_shared_bytes;	/**< The large messages to which the held frames refer. */
-	enum rp_qstatus refusal;	/**< The reason why the copies take no new messages. */
+	uint64_t held_shared_bytes; /**< The large messages to which the held frames refer. */
+	/** Why the copies take no new messages, for each enum memory_use. */
+	enum rp_qstatus refusals[MEMORY_USE_COUNT];
+	/* backpressure.c sets the next three fields. */
+	uint64_t uncommitted_bytes; /**< What the slowest required copy lacked at the last step. */
+	uint64_t waiting_ns; /**< The time since which publishes wait for space, or RP_NEVER. */
+	bool has_follower_behind;
 	bool is_proposing;		/**< `proposal` may still replace the record. */
 	struct rp_queue_storage wanted; /**< The last result of record_wanted(). */
 	struct rp_durable_record proposal;

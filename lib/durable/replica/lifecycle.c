@@ -32,7 +32,7 @@
 
 struct durable_queue *lifecycle_adopt(struct rp_durable *d, struct queue *q)
 {
-	struct durable_queue *dq = memory_alloc(&d->qs->memory, sizeof(*dq));
+	struct durable_queue *dq = memory_alloc(&q->roles->memory, sizeof(*dq));
 
 	*dq = (struct durable_queue){.d = d,
 		.q = q,
@@ -77,10 +77,10 @@ static void durable_queue_free(struct durable_queue *dq)
 	inbox_clear(dq);
 	follower_drop_parts(dq);
 	handover_discard(dq);
-	dedup_discard(&dq->q->roles->memory, &dq->downgrade.window);
-	vector_free(io_memory_of(dq), &dq->election.answers);
-	vector_free(io_memory_of(dq), &dq->requests);
-	memory_free(&d->qs->memory, dq, sizeof(*dq));
+	dedup_discard(memory_of(dq), &dq->downgrade.window);
+	vector_free(transit_memory_of(dq), &dq->election.answers);
+	vector_free(transit_memory_of(dq), &dq->requests);
+	memory_free(memory_of(dq), dq, sizeof(*dq));
 }
 
 void lifecycle_destroy(struct durable_queue *dq)
@@ -202,7 +202,7 @@ static void replace_copy(struct durable_queue *dq, struct copy *copy)
 	if (dq->copy)
 		copy_set_aside(dq->copy);
 	dq->copy = copy;
-	copy_set_queue(copy, dq->q);
+	account_set_queue(copy, dq->q);
 }
 
 void lifecycle_attach_named_copies(struct rp_durable *d)
@@ -363,7 +363,7 @@ static void enter_epoch(struct durable_queue *dq, const struct rp_durable_record
 
 	leave_memory_queue(dq);
 	if (!continues_downgrade(dq, old))
-		dedup_discard(&dq->q->roles->memory, &dq->downgrade.window);
+		dedup_discard(memory_of(dq), &dq->downgrade.window);
 	/* The copy's queue has ended in this cluster, so even a foreign copy may be deleted now. */
 	if (had_copy && record->uid != old->uid)
 		dq->copy->foreign = false;

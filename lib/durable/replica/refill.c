@@ -99,7 +99,8 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote, enum s
 		} else if (own.first_id < other.first_id) {
 			/* Only the dispatcher has these items. */
 			id = RP_MIN(RP_MIN(own.end_id, other.first_id), end_id);
-			ranges_add(memory, &remote->missing[space], range_between(first_id, id, 0));
+			ranges_add(transit_memory_of(dq), &remote->missing[space],
+				range_between(first_id, id, 0));
 		} else {
 			/* Both have these items, which can differ only in their delivery counts. */
 			id = RP_MIN(RP_MIN(own.end_id, other.end_id), end_id);
@@ -290,7 +291,7 @@ static bool read_missing(
 	if (remote->fill_id >= end_id)
 		remote->missing_done += sizeof(*range);
 	if (remote->missing_done == missing->length) {
-		vector_free(io_memory_of(dq), missing);
+		vector_free(transit_memory_of(dq), missing);
 		remote->missing_done = 0;
 		remote->fill_id = 0;
 	}
@@ -346,8 +347,21 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	changes_clear(out);
 }
 
+/* Keeps a pause of the refill, in which the follower has nothing to confirm, from making it slow.
+ */
+static void excuse_pause(const struct durable_queue *dq, struct remote_copy *remote)
+{
+	if (remote_lag_bytes(remote) == 0)
+		remote->progress_ns = now_of(dq);
+}
+
 void refill_step(struct durable_queue *dq, struct remote_copy *remote)
 {
+	/* The follower's next report wakes the queue. */
+	if (lacks_items(remote) && remote_is_behind(remote)) {
+		excuse_pause(dq, remote);
+		return;
+	}
 	/* A refill for which no commit waits gives way to the limit and to other traffic. */
 	if (lacks_items(remote) && !remote_is_required(dq, remote)) {
 		uint64_t until_ns = throttled_until(dq, remote);
@@ -360,9 +374,7 @@ void refill_step(struct durable_queue *dq, struct remote_copy *remote)
 			must_pause = true;
 		}
 		if (must_pause) {
-			/* The pause is not the follower's fault, and must not make it slow. */
-			if (remote_lag_bytes(remote) == 0)
-				remote->progress_ns = now_of(dq);
+			excuse_pause(dq, remote);
 			return;
 		}
 	}

@@ -26,6 +26,9 @@
 #define OPEN_SOON_NS (2 * RP_NS_PER_MS)
 #define OPEN_RETRY_NS (500 * RP_NS_PER_MS)
 #define COLLECTED_BYTES_MAX (LAG_BYTES_MAX / 2)
+/* A change of the state by this fraction, and by this size, is worth a frame of its own. */
+#define ANNOUNCE_DIVISOR 32
+#define ANNOUNCE_BYTES_MIN 16384
 
 static const unsigned remote_successors[] = {
 	[REMOTE_CLOSED] = MAY_BECOME(REMOTE_OPENING),
@@ -85,9 +88,14 @@ bool remote_is_required(const struct durable_queue *dq, const struct remote_copy
 /* Returns the time from which a follower is slow unless it makes progress, or RP_NEVER. */
 static uint64_t slow_at(const struct durable_queue *dq, const struct remote_copy *remote)
 {
+	uint64_t at_ns = remote_is_awaited(remote) ? remote->progress_ns + SLOW_NS : RP_NEVER;
+
 	if (!reaches(dq, remote->node))
 		return 0;
-	return remote_is_awaited(remote) ? remote->progress_ns + SLOW_NS : RP_NEVER;
+	/* The follower is replaced before the publishes that wait for it are refused. */
+	if (remote_is_behind(remote))
+		at_ns = RP_MIN(at_ns, remote->behind_ns + dead_after_of(dq) / 2);
+	return at_ns;
 }
 
 bool remote_is_slow(const struct durable_queue *dq, const struct remote_copy *remote)
@@ -115,7 +123,7 @@ bool remote_is_in_sync(const struct durable_queue *dq, const struct remote_copy 
 
 bool remote_is_full(const struct durable_queue *dq, const struct remote_copy *remote)
 {
-	return record_is_on_disk(dq) && remote->refusal == RP_Q_DISK_FULL;
+	return record_is_on_disk(dq) && remote->refusals[MEMORY_NEW_WORK] == RP_Q_DISK_FULL;
 }
 
 bool remote_is_impaired(const struct durable_queue *dq, const struct remote_copy *remote)
@@ -133,7 +141,8 @@ bool remote_is_shunned(const struct durable_queue *dq, const struct remote_copy 
 	return dq->leader->shuns_impaired && remote_is_impaired(dq, remote);
 }
 
-bool remotes_are_enough(const struct durable_queue *dq)
+/* Counts the sound copies, including the dispatcher's. */
+static unsigned count_sound(const struct durable_queue *dq)
 {
 	unsigned count = 1;
 
@@ -141,7 +150,12 @@ bool remotes_are_enough(const struct durable_queue *dq)
 		if (remote_is_sound(dq, remote))
 			count++;
 	}
-	return count >= dq->leader->wanted.min_copies;
+	return count;
+}
+
+bool remotes_are_enough(const struct durable_queue *dq)
+{
+	return count_sound(dq) >= dq->leader->wanted.min_copies;
 }
 
 /* How suitable a follower is as the next dispatcher. */
@@ -189,8 +203,8 @@ void remote_reset(struct durable_queue *dq, struct remote_copy *remote, uint64_t
 	if (remote->state != REMOTE_CLOSED)
 		remote_set_state(remote, REMOTE_CLOSED);
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
-		vector_free(io_memory_of(dq), &remote->missing[space]);
-	changes_free(io_memory_of(dq), &remote->collected);
+		vector_free(transit_memory_of(dq), &remote->missing[space]);
+	changes_free(transit_memory_of(dq), &remote->collected);
 	/* Only what the leader knows about the follower itself outlasts a session. */
 	*remote = (struct remote_copy){.node = remote->node,
 		.incarnation = remote->incarnation,
@@ -206,6 +220,15 @@ void remote_close(struct durable_queue *dq, struct remote_copy *remote)
 		durable_send(dq, remote->node, DURABLE_CLOSE,
 			(struct frame_durable){.session = remote->session}, 0);
 	remote_reset(dq, remote, 0);
+}
+
+/* Returns true if the queue could not commit, or could not leave this node, without a further copy.
+ */
+static bool needs_copy(const struct durable_queue *dq)
+{
+	if (node_is_leaving(dq) && !remotes_successor(dq))
+		return true;
+	return count_sound(dq) < dq->record.storage.min_copies;
 }
 
 /*
@@ -224,6 +247,8 @@ static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 	frame.session = remote->session;
 	if (remote_node_is_required(dq, remote))
 		frame.flags = FLAG_IN_SET;
+	if (needs_copy(dq))
+		frame.flags |= FLAG_NEEDED;
 	durable_send(dq, remote->node, DURABLE_OPEN, frame, 0);
 }
 
@@ -276,16 +301,37 @@ static void count_sent(const struct durable_queue *dq, struct remote_copy *remot
 	remote->sent_bytes += bytes;
 }
 
+/* Returns a DURABLE_CHANGES for a follower. Each such frame announces what a takeover needs. */
+static struct frame_durable announce(
+	const struct durable_queue *dq, struct remote_copy *remote, uint8_t flags)
+{
+	remote->announced_bytes = dq->copy->account.takeover_bytes;
+	return (struct frame_durable){
+		.session = remote->session, .bytes = remote->announced_bytes, .flags = flags};
+}
+
+void remotes_announce_state(struct durable_queue *dq)
+{
+	uint64_t bytes = dq->copy->account.takeover_bytes;
+	uint64_t tolerated_bytes = RP_MAX(bytes / ANNOUNCE_DIVISOR, ANNOUNCE_BYTES_MIN);
+
+	foreach_remote (remote, dq->leader) {
+		uint64_t known_bytes = remote->announced_bytes;
+		uint64_t error_bytes = RP_MAX(bytes, known_bytes) - RP_MIN(bytes, known_bytes);
+
+		if (remote->state == REMOTE_FILLED && error_bytes > tolerated_bytes)
+			durable_send(dq, remote->node, DURABLE_CHANGES, announce(dq, remote, 0), 0);
+	}
+}
+
 /* Sends changes that are not large in one frame, if there are any. */
 static void send_small(
 	struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes, uint8_t flags)
 {
-	const struct frame_durable frame = {.session = remote->session, .flags = flags};
-
 	if (changes.length == 0)
 		return;
 	count_sent(dq, remote, changes.length);
-	durable_send_body(dq, remote->node, DURABLE_CHANGES, frame, changes);
+	durable_send_body(dq, remote->node, DURABLE_CHANGES, announce(dq, remote, flags), changes);
 }
 
 /*
@@ -299,7 +345,7 @@ static void send_list(
 	size_t done = 0;
 
 	foreach_large (large, list) {
-		struct frame_durable frame = {.session = remote->session};
+		struct frame_durable frame = announce(dq, remote, 0);
 
 		send_small(dq, remote, changes_between(list, done, large->offset), FLAG_MORE);
 		count_sent(dq, remote, large->head.change.bytes);
@@ -315,12 +361,12 @@ void remote_send(
 	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
 {
 	if (must_collect(dq, remote)) {
-		changes_add_list(io_memory_of(dq), &remote->collected, list);
+		changes_add_list(transit_memory_of(dq), &remote->collected, list);
 	} else if (changes_size(&remote->collected) > 0) {
 		/* The collection ends, and leaves together with the new changes. */
-		changes_add_list(io_memory_of(dq), &remote->collected, list);
+		changes_add_list(transit_memory_of(dq), &remote->collected, list);
 		send_list(dq, remote, &remote->collected);
-		changes_free(io_memory_of(dq), &remote->collected);
+		changes_free(transit_memory_of(dq), &remote->collected);
 	} else {
 		send_list(dq, remote, list);
 	}
@@ -343,10 +389,16 @@ bool remote_on_report(
 {
 	if (!report_fits(dq->leader, remote, frame))
 		return false;
+	if (!remote_is_behind(remote))
+		remote->behind_ns = now_of(dq);
 	remote->flags = frame->flags;
 	remote->safe_bytes = frame->safe_bytes;
 	/* A later version may have reasons that this version does not know. */
-	remote->refusal = frame->refusal < RP_QSTATUS_COUNT ? frame->refusal : RP_Q_QUEUE_BUFFERS;
+	for (unsigned use = 0; use < MEMORY_USE_COUNT; use++) {
+		uint8_t refusal = frame->refusals[use];
+
+		remote->refusals[use] = refusal < RP_QSTATUS_COUNT ? refusal : RP_Q_QUEUE_BUFFERS;
+	}
 	if (frame->bytes > remote->stored_bytes)
 		remote->progress_ns = now_of(dq);
 	remote->stored_bytes = frame->bytes;

@@ -9,7 +9,7 @@
 
 #include <durable/replica/leader_state.h>
 
-/** Beyond this backlog, an in-sync copy causes puts to be refused, and any other is dropped. */
+/** Beyond this backlog, a follower outside the copy set is dropped. */
 #define LAG_BYTES_MAX (64u << 20)
 
 /** Returns the size of the changes that a follower has not confirmed. */
@@ -28,6 +28,12 @@ static inline bool remote_has_position(const struct remote_copy *remote)
 static inline bool remote_is_awaited(const struct remote_copy *remote)
 {
 	return !remote_has_position(remote) || remote_lag_bytes(remote) > 0;
+}
+
+/** Returns true if a follower takes no new messages until its checkpoint has caught up. */
+static inline bool remote_is_behind(const struct remote_copy *remote)
+{
+	return remote->flags & FLAG_BEHIND;
 }
 
 /** Returns the follower on a node, or NULL. */
@@ -89,6 +95,9 @@ void remote_close(struct durable_queue *dq, struct remote_copy *remote);
 /** Sends signed changes, which the follower applies as a whole. */
 void remote_send(
 	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list);
+
+/** Tells the followers what a takeover needs, if that has changed much since their last batch. */
+void remotes_announce_state(struct durable_queue *dq);
 
 /** Handles DURABLE_REFUSE. */
 void remote_on_refusal(

@@ -127,7 +127,7 @@ static void answer_all(struct durable_queue *dq)
 	}
 	dq->requests.length = kept * sizeof(*requests);
 	if (kept == 0)
-		vector_free(io_memory_of(dq), &dq->requests);
+		vector_free(transit_memory_of(dq), &dq->requests);
 }
 
 /* Keeps a request for the next step. A node has one open request, which replaces the earlier one.
@@ -142,7 +142,7 @@ static void on_fetch(struct durable_queue *dq, struct request request)
 			return;
 		}
 	}
-	vector_add_span(io_memory_of(dq), &dq->requests, BYTES_OF(request));
+	vector_add_span(transit_memory_of(dq), &dq->requests, BYTES_OF(request));
 }
 
 /* ---- Asking ---- */
@@ -150,6 +150,8 @@ static void on_fetch(struct durable_queue *dq, struct request request)
 /* Returns true if this node's copy was in the copy set, has lost data, and can take more items. */
 static bool may_salvage(const struct durable_queue *dq)
 {
+	enum rp_qstatus refusal;
+
 	if (!has_copy_of_record(dq) || dq->copy->incarnation == 0)
 		return false;
 	/* A dispatcher refills the copy in the ordinary way. */
@@ -157,7 +159,10 @@ static bool may_salvage(const struct durable_queue *dq)
 		return false;
 	if (!record_has_node(&dq->record, self_of(dq)) || record_has_own_copy(dq))
 		return false;
-	return copy_refusal(store_of(dq), dq->copy->on_disk, 0) == RP_Q_OK;
+	/* The items may be the last ones of confirmed messages, so a quota is no limit. */
+	refusal = account_refusal(
+		store_of(dq), dq->q, dq->copy->on_disk, (struct copy_size){0}, MEMORY_PROGRESS);
+	return refusal == RP_Q_OK || rp_qstatus_is_quota(refusal);
 }
 
 /* Returns the index of the next node of the copy set from which to salvage, or NO_SOURCE. */
@@ -345,7 +350,7 @@ static void note_salvaged(struct durable_queue *dq)
 static bool must_pause(const struct durable_queue *dq)
 {
 	/* The items stay in memory until a checkpoint has stored them. */
-	if (checkpoint_is_behind(store_of(dq)))
+	if (window_is_full(dq->copy, WINDOW_UNSTORED, /* extra_percent= */ 0))
 		return true;
 	/* Only a dispatcher, whose consumers free space, may use the reserve of the disk. */
 	return !dq->leader && disk_is_full(store_of(dq), 0);

@@ -17,16 +17,14 @@
  * - pending changes: those that the engine has made, and that no batch has yet.
  */
 
+#include <durable/replica/backpressure.h>
 #include <durable/replica/serve.h>
 #include <queue/dispatch/dispatcher.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
 
-/* A nearly full disk refuses only large puts, or only until the next checkpoint frees the log. */
-#define DISK_FULL_REPORT_NS (10 * RP_NS_PER_S)
-/* The changes of one step are one batch, which must fit into a stream. */
-#define PENDING_BYTES_MAX (LOOPBACK_BYTES_MAX * 8)
-#define VECTOR_KEEP_BYTES (64u << 10)
+/* An idle queue keeps at most this much memory for its held frames. */
+#define VECTOR_KEEP_BYTES 4096
 
 static const unsigned service_successors[] = {
 	/* The state of a memory queue needs no loading. */
@@ -63,7 +61,7 @@ static void add_items(struct durable_queue *dq, enum space space, uint64_t id, s
 	struct change_list *list =
 		open_pending(dq, space == SPACE_KEYS ? PENDING_KEYS : PENDING_MESSAGES);
 
-	changes_add_items(io_memory_of(dq), list, copy_header(dq->copy, CHANGE_ITEMS, space),
+	changes_add_items(transit_memory_of(dq), list, copy_header(dq->copy, CHANGE_ITEMS, space),
 		(struct change_items){id, born_ns}, batch);
 }
 
@@ -74,7 +72,7 @@ static void add_range(struct durable_queue *dq, enum change_type type, struct id
 		open_pending(dq, type == CHANGE_MARK ? PENDING_MARKS : PENDING_SETTLED);
 
 	changes_add_range(
-		io_memory_of(dq), list, copy_header(dq->copy, type, SPACE_MESSAGES), range);
+		transit_memory_of(dq), list, copy_header(dq->copy, type, SPACE_MESSAGES), range);
 	index_add_range(dq->copy, type, SPACE_MESSAGES, range);
 }
 
@@ -82,7 +80,8 @@ void serve_expire_key(struct durable_queue *dq, uint64_t id)
 {
 	struct change_list *list = open_pending(dq, PENDING_EXPIRED);
 
-	changes_add_range(io_memory_of(dq), list, copy_header(dq->copy, CHANGE_SETTLE, SPACE_KEYS),
+	changes_add_range(transit_memory_of(dq), list,
+		copy_header(dq->copy, CHANGE_SETTLE, SPACE_KEYS),
 		(struct id_range){id, /* count= */ 1, /* deliveries= */ 0});
 }
 
@@ -95,7 +94,7 @@ void serve_take_changes(struct durable_queue *dq, struct change_list *out)
 		if (changes_size(list) == 0)
 			continue;
 		changes_add_list(io_memory_of(dq), out, list);
-		changes_free(io_memory_of(dq), list);
+		changes_free(transit_memory_of(dq), list);
 	}
 }
 
@@ -128,10 +127,11 @@ static enum rp_qstatus await_conversion(struct durable_queue *dq)
 	return RP_Q_STALL;
 }
 
-enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
+enum rp_qstatus serve_admit(
+	struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
 {
 	struct durable_queue *dq = s->queue->durable;
-	enum rp_qstatus status;
+	enum rp_qstatus refusal;
 
 	/* The state is still that of a memory queue, although the policy asks for more. */
 	if (!s->journal) {
@@ -139,17 +139,13 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 			return RP_Q_DURABLE_LIMIT;
 		return await_conversion(dq);
 	}
-	if (dq->leader->refusal != RP_Q_OK)
-		return dq->leader->refusal;
+	refusal = dq->leader->refusals[use];
+	/* Only a restore, which is progress, goes on after the refusal of a quota. */
+	if (refusal != RP_Q_OK && (use == MEMORY_NEW_WORK || !rp_qstatus_is_quota(refusal)))
+		return refusal;
 	if (serve_is_converting(dq))
 		return await_conversion(dq);
-	if (changes_size(&dq->leader->pending[PENDING_MESSAGES]) > PENDING_BYTES_MAX)
-		return RP_Q_QUEUE_BUFFERS;
-	status = copy_refusal(store_of(dq), dq->copy->on_disk, bytes);
-	/* The node reports its disk as full for a while, even if smaller puts still fit. */
-	if (status == RP_Q_DISK_FULL)
-		store_of(dq)->disk.full_until_ns = now_of(dq) + DISK_FULL_REPORT_NS;
-	return status;
+	return backpressure_admit(dq, bytes, memory_bytes, use);
 }
 
 /* Removes the first message from a valid batch, and returns that message. */
@@ -196,7 +192,7 @@ static void add_shared(
 			continue;
 		}
 		list = open_pending(dq, PENDING_MESSAGES);
-		changes_add_large(io_memory_of(dq), list,
+		changes_add_large(transit_memory_of(dq), list,
 			copy_header(dq->copy, CHANGE_ITEMS, SPACE_MESSAGES),
 			(struct change_items){id, born_ns}, dq->d->qs->allocator.input, message);
 	}
@@ -275,7 +271,7 @@ void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to
 	/* The first new frame asks for the step that gives all new frames their sequence. */
 	if (leader->held_stamped == leader->held.length)
 		wake_now(dq);
-	held = vector_append(io_memory_of(dq), &leader->held, sizeof(*held) + bytes);
+	held = vector_append(transit_memory_of(dq), &leader->held, sizeof(*held) + bytes);
 	*held = (struct held){.node = node, .to = to, .bytes = (uint32_t)bytes, .type = type};
 	return held->data;
 }
@@ -338,7 +334,7 @@ static void discard_held(struct durable_queue *dq)
 
 	for (size_t at = leader->held_first; at < leader->held.length; at = held_next(leader, at))
 		held_unshare(leader, held_at(leader, at));
-	vector_free(io_memory_of(dq), &leader->held);
+	vector_free(transit_memory_of(dq), &leader->held);
 	leader->held_first = 0;
 	leader->held_stamped = 0;
 }
@@ -393,7 +389,7 @@ static void compact_held(struct durable_queue *dq)
 	leader->held_first = 0;
 	leader->held_stamped = held->length;
 	if (held->length == 0 && held->capacity > VECTOR_KEEP_BYTES)
-		vector_free(io_memory_of(dq), held);
+		vector_free(transit_memory_of(dq), held);
 }
 
 void serve_release(struct durable_queue *dq)

@@ -24,7 +24,8 @@ struct RP_PACKED held_shared {
 void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to, size_t bytes);
 struct frame_deliver *serve_deliver(const struct queue *q, uint64_t node, uint64_t to,
 	struct rp_buffer *buffer, struct rp_span batch);
-enum rp_qstatus serve_admit(struct state *s, uint64_t bytes);
+enum rp_qstatus serve_admit(
+	struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use);
 enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch);
 void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count);

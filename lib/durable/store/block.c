@@ -21,8 +21,6 @@
 #define CHECKPOINT_SOON_NS RP_NS_PER_S
 /* Unused files are worth an early checkpoint when they reach this fraction of a file's size. */
 #define UNUSED_DIVISOR 4
-/* A compaction must free at least this fraction of a file's size. */
-#define SPARSE_DIVISOR 64
 
 /* A block starts as WRITING in a checkpoint, and as PAGED_OUT or DAMAGED in a recovery. */
 static const unsigned block_successors[] = {
@@ -66,7 +64,7 @@ void file_retire(struct store *store, struct file *file)
 		file->copy->data_file = NULL;
 	if (checkpoint->compacted == file)
 		checkpoint->compacted = NULL;
-	file->copy = NULL;
+	file_set_copy(file, NULL);
 	rp_list_unlink(&file->sparse);
 	rp_list_remove(&file->link);
 	rp_list_push_back(&checkpoint->unused, &file->link);
@@ -84,8 +82,7 @@ static bool is_sparse(const struct store *store, const struct file *file)
 {
 	uint64_t dead_bytes = file->bytes - RP_MIN(file->bytes, file->live_bytes);
 
-	return dead_bytes >= file->live_bytes &&
-	       dead_bytes >= store->config.file_bytes / SPARSE_DIVISOR;
+	return dead_bytes >= file->live_bytes && dead_bytes >= compaction_bytes_min(store);
 }
 
 void file_review(struct store *store, struct file *file)
@@ -97,6 +94,10 @@ void file_review(struct store *store, struct file *file)
 		file_retire(store, file);
 		return;
 	}
+	/* Slow acks must not postpone the compaction for ever while the quota needs the space. */
+	if (!file->is_damaged && !rp_list_empty(&file->sparse) &&
+		account_is_short_of_disk(file->copy))
+		return;
 	rp_list_unlink(&file->sparse);
 	if (file->is_damaged) {
 		rp_list_push_front(&store->checkpoint.sparse, &file->sparse);
@@ -115,6 +116,8 @@ static void count_items(
 {
 	const struct block *block = segment->block;
 
+	if (!block || block->state == BLOCK_WRITING)
+		copy->account.unstored_bytes += (uint64_t)bytes;
 	if (!block) {
 		copy->store->unstored_bytes += (uint64_t)bytes;
 	} else if (!block->file) {
@@ -143,28 +146,31 @@ static void uncount_segment(struct copy *copy, const struct segment *segment)
 static struct block *block_new(struct segment *segment, struct block value)
 {
 	struct store *store = value.copy->store;
-	struct block *block = memory_alloc(&store->qs->memory, sizeof(*block));
+	struct block *block = memory_alloc(copy_memory(value.copy), sizeof(*block));
 
 	*block = value;
 	block->first_id = segment->first_id;
 	rp_list_init(&block->link);
 	segment->block = block;
 	store->cache.block_count++;
+	value.copy->account.block_count++;
 	return block;
 }
 
 static void block_free(struct block *block)
 {
-	struct store *store = block->copy->store;
+	struct copy *copy = block->copy;
 
 	rp_list_remove(&block->link);
-	memory_free(&store->qs->memory, block, sizeof(*block));
-	store->cache.block_count--;
+	memory_free(copy_memory(copy), block, sizeof(*block));
+	copy->store->cache.block_count--;
+	copy->account.block_count--;
 }
 
 /* Takes the block from a segment whose items no longer count for that block. */
 static void drop_block(struct copy *copy, struct segment *segment)
 {
+	log_uncache(copy->logs[segment->block->space], copy_memory(copy), segment);
 	copy->stored_descs -= segment->count;
 	block_free(segment->block);
 	segment->block = NULL;
@@ -182,6 +188,7 @@ void blocks_on_insert(struct copy *copy, enum space space, uint64_t id, uint64_t
 	if (!copy->on_disk)
 		return;
 	copy->store->unstored_bytes += bytes;
+	copy->account.unstored_bytes += bytes;
 	visit_from(copy, space, id);
 }
 
@@ -367,8 +374,8 @@ void index_add_range(
 	/* The change comes from the index itself. */
 	if (copy->store->is_reading_index)
 		return;
-	changes_add_range(&copy->store->io_memory, &copy->index_changes,
-		copy_header(copy, type, space), range);
+	changes_add_range(
+		copy_memory(copy), &copy->index_changes, copy_header(copy, type, space), range);
 	copy->index_entries++;
 	copy_changed(copy);
 }

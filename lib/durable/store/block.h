@@ -14,7 +14,7 @@
 
 /** Each item in a data file follows its checksum. */
 #define RECORD_HEADER_BYTES 4
-/** What a block counts against the limit on index entries. */
+/** The memory that the allocator uses for a block. */
 #define BLOCK_MEMORY_BYTES 64
 
 /** block.c has the table of transitions. */

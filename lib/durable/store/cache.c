@@ -36,7 +36,7 @@
 #define RETRY_NS RP_NS_PER_S
 #define SCRUB_BYTES_PER_S (4u << 20)
 /* A smaller read costs the device as much as a read of this size. */
-#define SCRUB_READ_BYTES_MIN 16384
+#define READ_COST_BYTES_MIN 16384
 /* The pause between two passes is at least this many times the duration of a pass. */
 #define SCRUB_PAUSE_FACTOR 10
 #define SCRUB_INDEX_BYTES (256u << 10)
@@ -60,14 +60,13 @@ static int64_t cache_limit(const struct store *store)
 	int64_t reserve = limit / RESERVE_DIVISOR;
 	int64_t share = (limit - reserve - used) / store->qs->config.shards;
 
-	/* The segments without a block are in the same memory, and cannot be evicted. */
-	return RP_MAX(share, (int64_t)(CACHE_BYTES_MIN + store->unstored_bytes));
+	return RP_MAX(share, (int64_t)CACHE_BYTES_MIN);
 }
 
 /* Returns the size that the cache will have when the requested reads have ended. */
 static int64_t cache_size(const struct store *store)
 {
-	return (int64_t)(store->cache.pager.bodies.used_bytes + store->cache.reading_bytes);
+	return (int64_t)(store->qs->allocator.evictable_bytes + store->cache.reading_bytes);
 }
 
 /* Returns the space for blocks that nobody needs yet. */
@@ -115,10 +114,17 @@ static bool is_needed_soon(const struct block *block)
 
 void cache_on_stored(struct block *block)
 {
-	if (is_needed_soon(block))
+	struct copy *copy = block->copy;
+	struct segment *segment = block_ref(block).segment;
+
+	copy->account.unstored_bytes -= segment->live_bytes;
+	if (is_needed_soon(block)) {
+		log_cache(copy->logs[block->space], copy_memory(copy), segment);
 		touch(block);
-	else
+	} else {
 		page_out(block);
+	}
+	account_update(copy);
 }
 
 /* A queue that waits for several blocks must get a step in which all of them are in memory. */
@@ -164,13 +170,42 @@ static uint64_t evict(struct store *store)
 
 /* ---- Requests ---- */
 
-/* Queues a request for a later batch. */
+static size_t read_count(const struct vector *reads)
+{
+	return reads->length / sizeof(struct read);
+}
+
+static struct read *read_at(const struct vector *reads, size_t index)
+{
+	return (struct read *)reads->data + index;
+}
+
+/* Returns the turn of a copy's new request of `bytes` bytes, and advances the tenant's turn. */
+static uint64_t take_turn(const struct copy *copy, uint32_t bytes)
+{
+	struct window_tenant *tenant = copy->member.tenant;
+	uint64_t turn = copy->store->cache.turn;
+
+	if (!tenant)
+		return turn;
+	turn = RP_MAX(turn, tenant->read_turn);
+	tenant->read_turn = turn + RP_MAX(bytes, READ_COST_BYTES_MIN);
+	return turn;
+}
+
+/* Queues a request for a later batch, behind the requests whose turn is not later. */
 static void read_add(struct copy *copy, struct read request)
 {
 	struct store *store = copy->store;
+	struct vector *reads = &store->cache.reads;
+	size_t at = read_count(reads);
 
 	request.copy = copy;
-	vector_add_span(&store->io_memory, &store->cache.reads, BYTES_OF(request));
+	request.turn = take_turn(copy, request.io.bytes);
+	vector_append(&store->io_memory, reads, sizeof(request));
+	for (; at > store->cache.batch_count && read_at(reads, at - 1)->turn > request.turn; at--)
+		*read_at(reads, at) = *read_at(reads, at - 1);
+	*read_at(reads, at) = request;
 	store->cache.reading_bytes += request.io.bytes;
 	if (request.kind == READ_BLOCK)
 		copy->read_count++;
@@ -301,16 +336,6 @@ void cache_on_step(struct copy *copy)
 	copy->awaits_step = false;
 }
 
-static size_t read_count(const struct vector *reads)
-{
-	return reads->length / sizeof(struct read);
-}
-
-static struct read *read_at(const struct vector *reads, size_t index)
-{
-	return (struct read *)reads->data + index;
-}
-
 /* Makes the first requests the next batch of the reader, and gives each its memory. */
 static void submit_reads(struct store *store)
 {
@@ -321,6 +346,7 @@ static void submit_reads(struct store *store)
 	while (cache->batch_count < count_max && bytes < BATCH_BYTES) {
 		const struct read *request = read_at(&cache->reads, cache->batch_count);
 
+		cache->turn = RP_MAX(cache->turn, request->turn);
 		bytes += request->io.bytes;
 		if (!request->is_large)
 			copied_bytes += request->io.bytes;
@@ -782,7 +808,7 @@ static uint64_t scrub_step(struct store *store)
 
 	/* A pause after each read keeps the rate, and a long pause follows the last copy. */
 	if (scrub->is_reading && !copy->is_scrub_urgent)
-		pause_ns = (uint64_t)RP_MAX(bytes, SCRUB_READ_BYTES_MIN) * RP_NS_PER_S /
+		pause_ns = (uint64_t)RP_MAX(bytes, READ_COST_BYTES_MIN) * RP_NS_PER_S /
 			   SCRUB_BYTES_PER_S;
 	scrub->busy_ns += pause_ns;
 	if (rp_list_empty(&scrub->copies))
@@ -797,8 +823,7 @@ static uint64_t scrub_step(struct store *store)
 static void report_index_bytes(struct store *store)
 {
 	struct cache *cache = &store->cache;
-	uint64_t bytes = cache->pager.index_bytes + store->qs->group_index_bytes +
-			 cache->block_count * BLOCK_MEMORY_BYTES;
+	uint64_t bytes = cache->pager.index_bytes + cache->block_count * BLOCK_MEMORY_BYTES;
 
 	if (bytes == cache->index_bytes)
 		return;

@@ -8,6 +8,9 @@
  * The cache may use the part of the node's message memory that is free. The cache does not count
  * against the budget, so the cache never makes the node refuse a message, and shrinks afterwards.
  * A block leaves after some seconds without use, or at once if only a scan has read the block.
+ *
+ * The tenants take turns at the reader. A *turn* is a number of bytes: a tenant's request comes at
+ * the end of its previous request, or at the present turn if that is later.
  */
 
 #include <durable/store/block.h>
@@ -27,6 +30,7 @@ struct read {
 	struct rp_durable_io io;
 	struct rp_buffer *buffer; /**< Receives a large message while the read is in the batch. */
 	uint64_t first_id;
+	uint64_t turn;
 	uint8_t space, kind;
 	bool has_failed, is_large;
 };
@@ -59,6 +63,7 @@ struct cache {
 	struct vector reads;   /**< An array of struct read, which starts with the open batch. */
 	struct vector failed;  /**< An array of struct read, which are repeated at `retry_ns`. */
 	uint64_t retry_ns;
+	uint64_t turn; /**< The latest turn that the reader has got. */
 	uint64_t reading_bytes;
 	struct rp_durable_io batch[READ_BATCH_MAX];
 	uint32_t batch_count;

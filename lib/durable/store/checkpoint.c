@@ -25,14 +25,8 @@
 #define BATCH_SEGMENTS 4096
 /* Writing the index entries of this many descriptors is as much work as visiting a segment. */
 #define DESCS_PER_VISIT 16
-/* A checkpoint starts when the messages without a block take this fraction of the memory. */
-#define UNSTORED_DIVISOR 8
-/* A small node still collects this much for a checkpoint. */
-#define UNSTORED_BYTES_MIN (128u << 10)
-/* The log pauses while a checkpoint is behind by this many times that amount. */
-#define PAUSE_FACTOR 4
-/* A recovery stores segments when it is behind by this many times that amount. */
-#define SPILL_FACTOR (2 * PAUSE_FACTOR)
+/* A recovery with free memory stores segments at this many times the size for a checkpoint. */
+#define SPILL_FACTOR 8
 /* The log grows by at least this many times the size of a commit before the next checkpoint. */
 #define COMMIT_FACTOR 8
 /* An index may always have one outdated entry for so many bytes of a file's size. */
@@ -55,16 +49,6 @@ static void set_state(struct checkpoint *checkpoint, enum checkpoint_state state
 {
 	ASSERT_TRANSITION(checkpoint_successors, checkpoint->state, state);
 	checkpoint->state = state;
-}
-
-/* Returns the size of the items without a block at which a checkpoint starts. */
-static uint64_t unstored_limit(const struct store *store)
-{
-	uint64_t limit_bytes =
-		__atomic_load_n(&store->qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
-	uint64_t share = limit_bytes / UNSTORED_DIVISOR / store->qs->config.shards;
-
-	return RP_MIN(RP_MAX(share, UNSTORED_BYTES_MIN), store->config.file_bytes);
 }
 
 /* Returns true if the disk has no space for one more file. */
@@ -100,6 +84,7 @@ static bool batch_is_full(const struct checkpoint *checkpoint)
 static void file_grow(struct store *store, struct file *file, size_t bytes)
 {
 	file->bytes += bytes;
+	file->copy->account.file_bytes += bytes;
 	store->disk.file_bytes += bytes;
 	store->stats.log_moved_bytes += bytes;
 }
@@ -227,7 +212,7 @@ static struct file *file_create(struct copy *copy, enum rp_durable_file_kind kin
 
 	store->checkpoint.last_number++;
 	file = file_new(store, copy_file(copy, kind, store->checkpoint.last_number), 0);
-	file->copy = copy;
+	file_set_copy(file, copy);
 	file->crc = checksum_add(0, BYTES_OF(header));
 	rp_list_push_back(&copy->files, &file->link);
 	file_append_span(store, file, BYTES_OF(header));
@@ -237,9 +222,7 @@ static struct file *file_create(struct copy *copy, enum rp_durable_file_kind kin
 /* Reports that a move to disk has written `bytes` more. */
 static void count_moved(struct copy *copy, uint64_t bytes)
 {
-	bytes = RP_MIN(bytes, copy->unmoved_bytes);
-	copy->unmoved_bytes -= bytes;
-	copy->store->unmoved_bytes -= bytes;
+	copy->unmoved_bytes -= RP_MIN(bytes, copy->unmoved_bytes);
 }
 
 /*
@@ -309,11 +292,11 @@ static void index_add_block(struct copy *copy, enum space space, struct segment 
 	struct change *change;
 
 	place = changes_start(
-		&store->io_memory, list, copy_header(copy, CHANGE_BLOCK, space), sizeof(*place));
+		copy_memory(copy), list, copy_header(copy, CHANGE_BLOCK, space), sizeof(*place));
 	place->file = block->file ? block->file->id.number : 0;
 	place->offset = block->offset;
 	/* The log appends its descriptors to the same change, whose size is known only then. */
-	log_index_write(segment, store->qs->wall_offset_ns, &store->io_memory, &list->bytes);
+	log_index_write(segment, store->qs->wall_offset_ns, copy_memory(copy), &list->bytes);
 	change = (struct change *)(list->bytes.data + list->last);
 	change->bytes = (uint32_t)(list->bytes.length - list->last);
 
@@ -334,7 +317,7 @@ static void index_write(struct copy *copy)
 	changes_sign(changes, 0);
 	file_append_span(copy->store, copy->index_file, vector_span(changes));
 	copy->index_file->crc = checksum_add(copy->index_file->crc, vector_span(changes));
-	vector_free(&copy->store->io_memory, changes);
+	vector_free(copy_memory(copy), changes);
 }
 
 /* Returns true if the index is missing or damaged, or consists mostly of items that are gone. */
@@ -359,13 +342,13 @@ static void index_restart(struct copy *copy)
 	struct file *old = copy->index_file;
 
 	if (old) {
-		old->copy = NULL;
+		file_set_copy(old, NULL);
 		rp_list_remove(&old->link);
 		rp_list_push_back(&copy->store->checkpoint.obsolete, &old->link);
 	}
 	copy->index_file = NULL;
 	copy->index_entries = 0;
-	vector_free(&copy->store->io_memory, &copy->index_changes.bytes);
+	vector_free(copy_memory(copy), &copy->index_changes.bytes);
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		copy->indexed_end_id[space] = 0;
 		copy->unstored_id[space] = 0;
@@ -444,6 +427,7 @@ static void visit(struct checkpoint *checkpoint)
 		checkpoint->visited++;
 	}
 	index_write(checkpoint->copy);
+	account_update(checkpoint->copy);
 	if (checkpoint->space == SPACE_COUNT)
 		checkpoint->copy = NULL;
 }
@@ -553,7 +537,7 @@ static uint64_t next_start_ns(const struct store *store)
 
 	if (checkpoint->log_bytes >= log_bytes_max)
 		return 0;
-	if (store->unstored_bytes >= unstored_limit(store))
+	if (store->unstored_bytes >= window_checkpoint_bytes(store))
 		return 0;
 	return checkpoint->due_ns;
 }
@@ -622,6 +606,7 @@ static bool compact_next_segment(struct checkpoint *checkpoint)
 		if (!is_in_memory || block->state == BLOCK_WRITING)
 			return false;
 		block_detach(ref.segment);
+		account_update(copy);
 	}
 	checkpoint->compacted_id = segment_end_id(ref.segment);
 	return true;
@@ -646,7 +631,9 @@ static uint64_t compact(struct store *store)
 	}
 	for (unsigned i = 0; checkpoint->compacted && i < BATCH_OPERATIONS; i++) {
 		/* The items stay in memory until a checkpoint has stored them. */
-		if (store->unstored_bytes >= unstored_limit(store))
+		if (store->unstored_bytes >= window_checkpoint_bytes(store))
+			return RP_NEVER;
+		if (window_needs_checkpoint(checkpoint->compacted->copy))
 			return RP_NEVER;
 		/* A file that cannot be read at present must not block the other files. */
 		if (checkpoint->compacted->copy->unreadable_ns != RP_NEVER)
@@ -727,22 +714,6 @@ void checkpoint_on_written(struct store *store)
 		set_state(&store->checkpoint, CHECKPOINT_SYNCED);
 }
 
-bool checkpoint_is_behind(const struct store *store)
-{
-	/* The items of a copy that moves to disk were in memory before, and do not count. */
-	return store->unstored_bytes > PAUSE_FACTOR * unstored_limit(store) + store->unmoved_bytes;
-}
-
-bool checkpoint_pauses_log(const struct store *store)
-{
-	enum checkpoint_state state = store->checkpoint.state;
-
-	/* In the other states, the checkpoint itself needs the log in order to go on. */
-	if (state != CHECKPOINT_STORING && state != CHECKPOINT_SYNCING)
-		return false;
-	return checkpoint_is_behind(store);
-}
-
 /* Stores the waiting copies at once, during a recovery. Returns 0 or -errno. */
 static int store_now(struct store *store, bool ends_with_sync)
 {
@@ -765,7 +736,9 @@ static int store_now(struct store *store, bool ends_with_sync)
 
 int checkpoint_spill(struct store *store)
 {
-	if (store->unstored_bytes < SPILL_FACTOR * unstored_limit(store))
+	unsigned factor = memory_free_bytes(&store->qs->memory) > 0 ? SPILL_FACTOR : 1;
+
+	if (store->unstored_bytes < factor * window_checkpoint_bytes(store))
 		return 0;
 	/* The log still has these items, so the sync is left to the next checkpoint. */
 	rp_list_splice_back(&store->checkpoint.waiting, &store->checkpoint.changed);

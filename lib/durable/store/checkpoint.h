@@ -79,12 +79,6 @@ void checkpoint_on_written(struct store *store);
 /** Commits a checkpoint in the state CHECKPOINT_SYNCED. No dispatcher may have pending changes. */
 void checkpoint_commit(struct store *store);
 
-/** Returns true if too many messages in memory have no block. */
-bool checkpoint_is_behind(const struct store *store);
-
-/** Returns true if the checkpoint is behind, and can catch up while the log pauses. */
-bool checkpoint_pauses_log(const struct store *store);
-
 /** Stores segments during a recovery if they take too much memory. Returns 0 or -errno. */
 int checkpoint_spill(struct store *store);
 

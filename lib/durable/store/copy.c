@@ -21,12 +21,7 @@
 #include <errno.h>
 
 #include <durable/store/copy.h>
-#include <queue/schedule/backlog.h>
 
-/* The size of the changes that may wait for the disk. */
-#define UNWRITTEN_BYTES_MAX (64u << 20)
-/* Puts are refused when the index entries take this many eighths of the node's memory. */
-#define INDEX_EIGHTHS_MAX 4
 #define SWEEP_NS RP_NS_PER_S
 /* The work of freeing a segment is this constant, and one unit for so many bytes. */
 #define FREE_WORK 2
@@ -75,25 +70,11 @@ void copy_reincarnate(struct copy *copy)
 	copy_describe(copy);
 }
 
-struct memory *copy_memory(const struct copy *copy)
-{
-	return copy->queue ? &copy->queue->roles->memory : &copy->store->qs->memory;
-}
-
-void copy_set_queue(struct copy *copy, struct queue *q)
-{
-	struct memory *from = copy_memory(copy);
-
-	copy->queue = q;
-	for (unsigned space = 0; space < SPACE_COUNT; space++)
-		log_move(copy->logs[space], from, copy_memory(copy));
-}
-
 void copy_assign(struct copy *copy, struct queue *q)
 {
-	copy_set_queue(copy, q);
+	account_set_queue(copy, q);
 	copy->hash = queue_hash(q);
-	vector_add_span(&copy->store->qs->memory, &copy->name, queue_name(q));
+	vector_add_span(copy_memory(copy), &copy->name, queue_name(q));
 	copy_reincarnate(copy);
 }
 
@@ -117,15 +98,11 @@ void copy_move_to_disk(struct copy *copy)
 	copy->on_disk = true;
 	copy_set_move(copy, MOVE_WAITING);
 	copy->unmoved_bytes = bytes;
-	store->unmoved_bytes += bytes;
 	/* All items count as new, so the checkpoint that starts now stores them. */
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		log_set_pager(copy->logs[space], copy_memory(copy), &store->cache.pager);
+		copy->logs[space]->pager = &store->cache.pager;
 		blocks_on_insert(copy, space, /* id= */ 0, copy->logs[space]->bytes);
 	}
-	/* The entries of the engine's jobs count as part of the index from now on. */
-	if (copy_borrower(copy))
-		backlog_on_pager(copy_borrower(copy));
 	store->checkpoint.due_ns = store->qs->now_ns;
 	copy_describe(copy);
 }
@@ -139,12 +116,13 @@ static void copy_retire(struct copy *copy)
 	struct store *store = copy->store;
 
 	RP_ASSERT(!copy_borrower(copy));
-	store->unmoved_bytes -= copy->unmoved_bytes;
 	copy->unmoved_bytes = 0;
 	cache_forget(copy);
 	while (!rp_list_empty(&copy->files))
 		file_retire(store, rp_list_entry(copy->files.next, struct file, link));
-	copy_set_queue(copy, NULL);
+	disk_release(copy, &copy->account.filling_bytes);
+	disk_release(copy, &copy->account.writing_bytes);
+	account_set_queue(copy, NULL);
 	if (store->checkpoint.copy == copy)
 		store->checkpoint.copy = NULL;
 	rp_list_remove(&copy->dirty);
@@ -152,8 +130,8 @@ static void copy_retire(struct copy *copy)
 	rp_list_remove(&copy->changed);
 	rp_list_remove(&copy->link);
 	rp_hmap_remove(&store->copies_by_uid, &copy->by_uid);
-	vector_free(&store->io_memory, &copy->index_changes.bytes);
-	vector_free(&store->qs->memory, &copy->name);
+	vector_free(copy_memory(copy), &copy->index_changes.bytes);
+	vector_free(copy_memory(copy), &copy->name);
 	rp_list_push_front(&store->deleted, &copy->link);
 }
 
@@ -263,36 +241,6 @@ void copy_describe(struct copy *copy)
 	if (is_partly_on_disk(copy))
 		fixed.incarnation = random_id(copy->store->qs);
 	copy_log(copy, CHANGE_COPY, BYTES_OF(fixed), vector_span(&copy->name));
-}
-
-/* ---- Admission ---- */
-
-bool copy_index_exceeds(const struct store *store, unsigned eighths)
-{
-	const struct rp_queue_budget *budget = store->qs->allocator.budget;
-	uint64_t index_bytes = __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED);
-	uint64_t limit_bytes = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
-
-	return index_bytes > limit_bytes / 8 * eighths;
-}
-
-enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t bytes)
-{
-	if (!on_disk)
-		return memory_fits_node(&store->qs->memory, bytes, MEMORY_NEW_WORK)
-			       ? RP_Q_OK
-			       : RP_Q_QUEUE_BUFFERS;
-	if (disk_is_full(store, bytes))
-		return RP_Q_DISK_FULL;
-	/* The disk does not keep up with the producers. */
-	if (store->disk.failed || changes_size(&store->disk.filling) > UNWRITTEN_BYTES_MAX)
-		return RP_Q_QUEUE_BUFFERS;
-	/* The bodies are outside the budget, so only a node without any reserve refuses them. */
-	if (memory_free_bytes(&store->qs->memory) == 0)
-		return RP_Q_QUEUE_BUFFERS;
-	if (copy_index_exceeds(store, INDEX_EIGHTHS_MAX))
-		return RP_Q_INDEX_FULL;
-	return RP_Q_OK;
 }
 
 /* ---- Finding items ---- */
@@ -667,14 +615,27 @@ static void track_progress(struct copy *copy, bool has_changes)
 		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
 }
 
+/* Makes a copy that waits for the next write pay for what it has added to that write's buffer. */
+static void charge_log(struct copy *copy, size_t length_before)
+{
+	size_t bytes = copy->store->disk.filling.bytes.length - length_before;
+
+	if (rp_list_empty(&copy->dirty))
+		return;
+	memory_charge(copy_memory(copy), (int64_t)bytes);
+	copy->account.filling_bytes += bytes;
+}
+
 void copy_store(struct copy *copy, struct rp_span changes)
 {
 	struct store *store = copy->store;
+	size_t length_before = store->disk.filling.bytes.length;
 
 	track_progress(copy, changes.length > 0);
 	if (is_logged(copy))
 		changes_add_signed(&store->io_memory, &store->disk.filling,
 			store->qs->allocator.input, changes);
+	charge_log(copy, length_before);
 	foreach_change (change, changes) {
 		copy_apply(copy, change);
 	}
@@ -683,10 +644,12 @@ void copy_store(struct copy *copy, struct rp_span changes)
 void copy_store_batch(struct copy *copy, const struct change_list *batch)
 {
 	const struct rp_span changes = vector_span(&batch->bytes);
+	size_t length_before = copy->store->disk.filling.bytes.length;
 
 	track_progress(copy, /* has_changes= */ true);
 	if (is_logged(copy))
 		changes_add_list(&copy->store->io_memory, &copy->store->disk.filling, batch);
+	charge_log(copy, length_before);
 	foreach_change (change, changes) {
 		/* The engine does not use the log of the keys, and does not keep the position. */
 		if (change->space == SPACE_KEYS || change->type == CHANGE_POSITION)
@@ -747,6 +710,7 @@ void copy_step(struct copy *copy)
 	cache_on_step(copy);
 	if (qs->now_ns >= copy->sweep_ns)
 		sweep(copy);
+	account_update(copy);
 	if (copy->sweep_ns > qs->now_ns && copy->sweep_ns != RP_NEVER)
 		queue_wake_by(qs, copy->queue, copy->sweep_ns);
 }

@@ -84,6 +84,8 @@ struct copy {
 	bool foreign;		/**< The copy comes from another cluster, whose records are gone. */
 	bool has_damaged_index; /**< Set by the recovery. */
 	struct vector name;
+	struct copy_account account;
+	struct window_member member;
 
 	/* block.c and checkpoint.c */
 	struct rp_list changed; /**< A place on checkpoint.changed or .waiting, or on none. */
@@ -132,6 +134,28 @@ static inline void copy_set_move(struct copy *copy, enum move move)
 
 	ASSERT_TRANSITION(successors, copy->move, move);
 	copy->move = move;
+}
+
+/** Returns the account that pays for a copy: that of its queue, or else the shard's. */
+static inline struct memory *copy_memory(const struct copy *copy)
+{
+	return copy->queue ? &copy->queue->roles->memory : &copy->store->qs->memory;
+}
+
+/** Returns the quota that covers a copy, or NULL. */
+static inline const struct rp_quota *copy_quota(const struct copy *copy)
+{
+	return copy->queue ? queue_quota(copy->queue) : NULL;
+}
+
+/** Makes a file count for a copy, or with NULL for none. The caller moves the file to its list. */
+static inline void file_set_copy(struct file *file, struct copy *copy)
+{
+	if (file->copy)
+		file->copy->account.file_bytes -= file->bytes;
+	file->copy = copy;
+	if (copy)
+		copy->account.file_bytes += file->bytes;
 }
 
 /** Gives the queue of a copy a step, if the copy has a queue. */
@@ -219,12 +243,6 @@ struct copy *copy_find(const struct store *store, uint64_t uid);
 /** Makes a copy without a name the copy of a queue, with a new incarnation. */
 void copy_assign(struct copy *copy, struct queue *q);
 
-/** Sets copy.queue, which may be NULL, and moves the copy's logs to the account of that queue. */
-void copy_set_queue(struct copy *copy, struct queue *q);
-
-/** Returns the account that pays for a copy's logs: that of its queue, or else the shard's. */
-struct memory *copy_memory(const struct copy *copy);
-
 /** Gives a copy a new incarnation, which says that the copy may have lost data. */
 void copy_reincarnate(struct copy *copy);
 
@@ -251,12 +269,6 @@ void copy_describe(struct copy *copy);
 
 /** Writes a change with a body in two parts to the log, if the copy is on disk. */
 void copy_log(struct copy *copy, enum change_type type, struct rp_span fixed, struct rp_span rest);
-
-/** Returns true if the node's index entries take more than so many eighths of its memory. */
-bool copy_index_exceeds(const struct store *store, unsigned eighths);
-
-/** Returns why the node has no space for `bytes` of new messages with this durability, or OK. */
-enum rp_qstatus copy_refusal(const struct store *store, bool on_disk, uint64_t bytes);
 
 /** Finds the first live item whose id is at least `id`. Returns false at the end. */
 bool copy_seek(struct copy *copy, enum space space, uint64_t id, struct log_ref *ref);
@@ -304,5 +316,5 @@ void copy_store_batch(struct copy *copy, const struct change_list *batch);
 /** Removes the damaged items for good. The log must not be borrowed. */
 void copy_remove_damaged(struct copy *copy);
 
-/** Ends a step of a copy's queue, and compacts the copy's memory from time to time. */
+/** Ends a step of a copy's queue: updates the account, and compacts the memory now and then. */
 void copy_step(struct copy *copy);

@@ -125,6 +125,12 @@ static void add_part(struct store *store, struct rp_span bytes)
 	disk->last_bytes += bytes.length;
 }
 
+void disk_release(struct copy *copy, uint64_t *bytes)
+{
+	memory_charge(copy_memory(copy), -(int64_t)*bytes);
+	*bytes = 0;
+}
+
 /* Completes the group that has been filling, and adds its writes and its sync to the batch. */
 static void add_group(struct store *store)
 {
@@ -158,6 +164,8 @@ static void add_group(struct store *store)
 
 		rp_list_unlink(&copy->dirty);
 		copy->writing = copy->applied;
+		copy->account.writing_bytes = copy->account.filling_bytes;
+		copy->account.filling_bytes = 0;
 		rp_list_push_back(&disk->syncing, &copy->syncing);
 	}
 }
@@ -175,7 +183,7 @@ static void add_head(struct store *store)
 	batch_add(store, (struct rp_durable_io){RP_DURABLE_SYNC});
 }
 
-uint64_t disk_flush(struct store *store, bool is_paused)
+uint64_t disk_flush(struct store *store)
 {
 	struct disk *disk = &store->disk;
 	uint64_t now_ns = store->qs->now_ns;
@@ -187,9 +195,6 @@ uint64_t disk_flush(struct store *store, bool is_paused)
 	if (!has_changes && !is_head_due)
 		return disk->head_ns;
 	disk->busy_ns = RP_MIN(disk->busy_ns, now_ns);
-	/* The checkpoint is behind, and new changes wait until it has caught up. */
-	if (is_paused)
-		return RP_NEVER;
 
 	if (disk->is_new) {
 		/* A file without a head means damage, so the first group waits for the next write.
@@ -292,6 +297,7 @@ void disk_written(struct store *store)
 
 		rp_list_unlink(&copy->syncing);
 		copy->stored = copy->writing;
+		disk_release(copy, &copy->account.writing_bytes);
 		/* The first group that a moving copy waits for is the commit of its checkpoint. */
 		if (copy->move != MOVE_NONE)
 			copy_set_move(copy, MOVE_NONE);

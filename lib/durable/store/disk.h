@@ -11,6 +11,7 @@
 #include <durable/durable.h>
 #include <durable/format/change.h>
 
+struct copy;
 struct store;
 
 #define WRITE_SAMPLES 15
@@ -81,7 +82,10 @@ bool disk_refuses_puts(const struct store *store);
 uint64_t disk_stuck_at(const struct store *store);
 
 /** Starts the next write if possible. Returns the time at which the head is due, or RP_NEVER. */
-uint64_t disk_flush(struct store *store, bool is_paused);
+uint64_t disk_flush(struct store *store);
+
+/** Refunds and zeroes a copy's charge for a group, which is a field of the copy's account. */
+void disk_release(struct copy *copy, uint64_t *bytes);
 
 /** Completes the write, and wakes the queues whose changes are now stored. */
 void disk_written(struct store *store);

@@ -164,7 +164,7 @@ static struct file *take(struct recovery *r, struct found *found, struct copy *c
 		return found->file;
 	found->is_taken = true;
 	found->file = file_new(r->store, found->entry.file, found->entry.bytes);
-	found->file->copy = copy;
+	file_set_copy(found->file, copy);
 	rp_list_push_back(list, &found->file->link);
 	return found->file;
 }
@@ -445,7 +445,7 @@ static void replay_description(struct copy *copy, const struct change *change)
 	copy->position = fixed->position;
 	copy->foreign = fixed->foreign;
 	copy->name.length = 0;
-	vector_add_span(&copy->store->qs->memory, &copy->name, name);
+	vector_add_span(copy_memory(copy), &copy->name, name);
 }
 
 /* Applies a change to its copy in the second pass over the log, on top of the loaded indexes. */
@@ -595,6 +595,8 @@ static void review_copy(struct recovery *r, struct copy *copy)
 	/* A copy that has lost its name is counted when the queue's record supplies the name. */
 	if (has_lost_ids && copy->name.length > 0)
 		store->stats.copies_damaged++;
+
+	account_estimate_takeover(copy);
 
 	/* The live bytes of the data files are final only now. */
 	rp_list_foreach_safe (node, next, &copy->files) {

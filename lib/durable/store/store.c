@@ -17,7 +17,6 @@ void store_init(struct store *store, struct rp_queues *qs, const struct rp_durab
 	*store = (struct store){.qs = qs, .config = *config, .ops = ops, .ctx = ctx};
 	store->io_allocator.budget = &store->io_budget;
 	store->io_memory.allocator = &store->io_allocator;
-	store->cache.pager.bodies.allocator = &store->io_allocator;
 	store->disk.free_bytes = UINT64_MAX;
 	store->disk.busy_ns = RP_NEVER;
 	rp_list_init(&store->copies);
@@ -40,6 +39,7 @@ void store_fini(struct store *store)
 	changes_free(&store->io_memory, &store->disk.writing);
 	vector_free(&store->io_memory, &store->disk.batch);
 	rp_hmap_free(&store->copies_by_uid);
+	rp_hmap_free(&store->windows.tenants);
 	RP_ASSERT(store->io_memory.used_bytes == 0);
 	allocator_fini(&store->io_allocator);
 }
@@ -49,7 +49,7 @@ uint64_t store_flush(struct store *store)
 	/* The checkpoint goes first, because it may request reads and add changes to the log. */
 	uint64_t checkpoint_ns = checkpoint_flush(store);
 	uint64_t cache_ns = cache_flush(store);
-	uint64_t disk_ns = disk_flush(store, checkpoint_pauses_log(store));
+	uint64_t disk_ns = disk_flush(store);
 
 	return RP_MIN(RP_MIN(checkpoint_ns, cache_ns), disk_ns);
 }

@@ -9,6 +9,8 @@
  * Each file calls only the files above it:
  *
  *   disk.c        appends to the write-ahead log
+ *   window.c      shares the log and the checkpoints among the tenants
+ *   account.c     charges a copy's memory and disk space to its tenant
  *   block.c       keeps the places of a copy's segments in the copy's files
  *   cache.c       reads and caches blocks, and scrubs the files
  *   copy.c        applies changes to a copy, and lists and reads the copy's items
@@ -26,11 +28,15 @@
  * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
  */
 
+#include <durable/store/account.h>
 #include <durable/store/cache.h>
 #include <durable/store/checkpoint.h>
+#include <durable/store/window.h>
 
 /** A unit of the engine's work budget pays for the checksum of this many bytes. */
 #define CHECKSUM_BYTES_PER_WORK 128
+/** A compaction must free at least this fraction of a file's size. */
+#define SPARSE_DIVISOR 64
 
 struct store {
 	struct rp_queues *qs;
@@ -44,11 +50,12 @@ struct store {
 	struct checkpoint checkpoint;
 	struct cache cache;
 	uint64_t unstored_bytes; /**< The size of the live items on disk that have no block. */
-	uint64_t unmoved_bytes;	 /**< The sum of copy.unmoved_bytes. */
+	struct windows windows;
 	bool is_recovering, is_reading_index;
-	/** The memory for I/O has its own limits, and must not use up the message memory. */
+	/** The buffers that all queues share. The windows bound those, outside the node's budget.
+	 */
 	struct memory io_memory;
-	struct allocator io_allocator; /**< Has the blocks of `io_memory` and of the cache. */
+	struct allocator io_allocator; /**< Has the blocks of `io_memory`. */
 	struct rp_queue_budget io_budget;
 	struct rp_durable_stats stats; /**< The counters. The replication adds to them too. */
 };
@@ -73,6 +80,12 @@ static inline bool store_advance_checksum(
 	work_spend(store->qs, slice_bytes(store) / CHECKSUM_BYTES_PER_WORK);
 	queue_wake(store->qs, q);
 	return false;
+}
+
+/** Returns the size of the dead bytes in a data file from which a compaction is worth its work. */
+static inline uint64_t compaction_bytes_min(const struct store *store)
+{
+	return store->config.file_bytes / SPARSE_DIVISOR;
 }
 
 /** Returns a random number above 1, for a uid, an incarnation, a version or a session. */

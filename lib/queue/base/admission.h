@@ -30,6 +30,7 @@
 enum memory_use {
 	MEMORY_NEW_WORK, /**< New messages or jobs, or data that is only useful. */
 	MEMORY_PROGRESS, /**< Work that was admitted before, and whose end frees memory. */
+	MEMORY_USE_COUNT
 };
 
 /** Returns the part of the node's budget that is not in use. */

@@ -259,10 +259,14 @@ struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t
 /* Moves a queue's accounts to a tenant that has counted the queue, or to none. */
 static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *tenant)
 {
+	uint64_t disk_bytes = r->disk_bytes;
+
+	queue_charge_disk(r->queue, 0);
 	memory_set_sum(&r->memory, tenant_sum(tenant));
 	memory_set_sum(&r->client_memory, tenant_client_sum(tenant));
 	tenant_close(&qs->tenants, r->tenant);
 	r->tenant = tenant;
+	queue_charge_disk(r->queue, disk_bytes);
 	if (tenant)
 		tenant_report(&qs->tenants, tenant);
 }
@@ -356,9 +360,6 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
 	/* Refund what the queue's messages were last charged to their quota. */
-	if (r->charged_disk_bytes)
-		rp_quota_add(
-			quota_of(qs, queue_name(q)), RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
 	roles_free(qs, q);
 	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
 	 * does. */

@@ -121,7 +121,7 @@ struct roles {
 	const struct rp_queue_policy *policy;
 	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
 	uint32_t policy_version;
-	int64_t charged_disk_bytes; /**< See quota.h. */
+	uint64_t disk_bytes; /**< The disk space of this node's copy, which the quota includes. */
 
 	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
 	bool awaits_record;
@@ -250,9 +250,6 @@ struct rp_queues {
 	uint64_t message_count, message_bytes;
 	uint64_t unacked_count;
 	uint64_t affinity_key_count;
-	/** The memory of the message groups of queues on disk, which counts as part of their index.
-	 */
-	uint64_t group_index_bytes;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
 	struct trace *traces;	  /**< NULL until the first trace starts. */
@@ -418,6 +415,19 @@ void queue_renew_quota(struct rp_queues *qs, struct queue *q);
 
 /** Moves the accounts of an inbox with roles to the user of its requester. */
 void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user);
+
+/** Returns the quota of a queue with roles, or NULL. */
+static inline const struct rp_quota *queue_quota(const struct queue *q)
+{
+	return q->roles->tenant ? q->roles->tenant->sum.quota : NULL;
+}
+
+/** Sets the disk space that a queue with roles takes from its quota. */
+static inline void queue_charge_disk(struct queue *q, uint64_t bytes)
+{
+	rp_quota_add(queue_quota(q), RP_QUOTA_disk_bytes, (int64_t)(bytes - q->roles->disk_bytes));
+	q->roles->disk_bytes = bytes;
+}
 
 /** Returns the memory of a queue with roles on this node, including that of its clients. */
 static inline uint64_t queue_memory_bytes(const struct queue *q)

@@ -135,10 +135,12 @@ void *memory_alloc(struct memory *m, size_t bytes)
  */
 static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
 {
-	a->resident_bytes = RP_MAX(a->resident_bytes, a->used_bytes + bytes);
-	if (bytes >= RELEASE_BYTES_MIN && a->resident_bytes - a->used_bytes > FREE_RESIDENT_BYTES) {
+	uint64_t live_bytes = a->used_bytes + a->evictable_bytes;
+
+	a->resident_bytes = RP_MAX(a->resident_bytes, live_bytes + bytes);
+	if (bytes >= RELEASE_BYTES_MIN && a->resident_bytes - live_bytes > FREE_RESIDENT_BYTES) {
 		rp_pages_release(block, bytes);
-		a->resident_bytes = a->used_bytes + FREE_RESIDENT_BYTES;
+		a->resident_bytes = live_bytes + FREE_RESIDENT_BYTES;
 	}
 	free(block);
 }

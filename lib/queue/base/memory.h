@@ -9,7 +9,7 @@
  *
  * - roles.memory pays for a queue's messages and jobs, and for all that orders or describes them.
  * - roles.client_memory pays for the queue's clients: consumers, subscriptions, commands that wait,
- *   and deliveries and response chunks that are not confirmed.
+ *   deliveries and response chunks that are not confirmed, and the frames of the replication.
  * - rp_queues.memory pays for the tables and the scratch space of the shard itself.
  *
  * The accounts of one quota or user add up in a *sum* (see tenant.h), and all accounts add up in
@@ -45,6 +45,8 @@ struct allocator {
 	uint32_t shards;     /**< The allocators that share the budget. Needed only with users. */
 	uint64_t used_bytes; /**< The size of this shard's live blocks. */
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
+	/** The live blocks that are a cache of files, outside `used_bytes` and all accounts. */
+	uint64_t evictable_bytes;
 	/** An estimate of the live and the freed memory whose pages are resident. */
 	uint64_t resident_bytes;
 	uint32_t trim_bytes; /**< The cached bytes that the present trim may still free. */

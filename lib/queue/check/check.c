@@ -18,7 +18,6 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, counted, qs->unacked_count, found->unacked);
 	CHECK_EQUAL(c, counted, qs->consumer_count, found->consumers);
 	CHECK_EQUAL(c, counted, qs->affinity_key_count, found->affinity_keys);
-	CHECK_EQUAL(c, counted, qs->group_index_bytes, found->grouped_lists * GROUPED_LIST_BYTES);
 	CHECK_EQUAL(c, counted, qs->replay_bytes, found->replay_bytes);
 	CHECK_EQUAL(c, counted, qs->finished_count, found->finished_replies);
 	CHECK_EQUAL(c, counted, qs->pending_count, found->commands);

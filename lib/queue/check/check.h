@@ -19,7 +19,7 @@
 /** The objects of a whole shard that the engine counts or keeps in one table. */
 struct check_totals {
 	uint64_t messages, message_bytes, unacked;
-	uint64_t consumers, attached_consumers, keyed, affinity_keys, grouped_lists;
+	uint64_t consumers, attached_consumers, keyed, affinity_keys;
 	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
 	uint64_t commands, command_bytes, probes, subscriptions, open_subscriptions;
 	uint64_t backpressured_subscriptions, awaited_subscriptions, transfers, followers, timers;
@@ -31,7 +31,7 @@ struct check {
 	const struct queue *queue;    /**< The queue that a report names, or NULL for the shard. */
 	const struct memory *account; /**< Pays for the objects that are being visited. */
 	uint64_t memory_bytes;	      /**< The memory that was found since check_charge_to(). */
-	uint64_t body_bytes;	      /**< The segments that count against log_pager.bodies. */
+	uint64_t body_bytes;	      /**< Must come to allocator.evictable_bytes. */
 	uint64_t index_bytes;	      /**< What the engine has added to log_pager.index_bytes. */
 	struct check_totals found;
 	uint64_t conditions;   /**< The number of checked conditions, as a measure of the cost. */

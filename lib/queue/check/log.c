@@ -7,9 +7,8 @@
 #include <queue/check/check.h>
 
 /*
- * Adds a segment's memory to the sums that the engine has charged. A segment that is paged out
- * counts for the shard and for the pager's index. A segment in memory counts for the pager's bodies
- * if the queue is on disk, and otherwise for the shard.
+ * Adds a segment's memory to the sums that the engine has charged. The log's account pays for all
+ * but the cached messages. What stays of a segment in a file also counts for the pager's index.
  */
 static void add_segment_memory(struct check *c, const struct log *log, struct segment *s)
 {
@@ -24,10 +23,12 @@ static void add_segment_memory(struct check *c, const struct log *log, struct se
 		return;
 	}
 	bytes = memory_block_bytes(s->size) + (buffer ? buffer->size : 0);
-	if (log->pager)
-		c->body_bytes += bytes;
-	else
-		c->memory_bytes += bytes;
+	c->memory_bytes += bytes - s->cached_bytes;
+	if (s->cached_bytes == 0)
+		return;
+	CHECK(c, s->block, "only a segment in a file is cached: segment %" PRIu64, s->first_id);
+	c->body_bytes += s->cached_bytes;
+	c->index_bytes += bytes - s->cached_bytes;
 }
 
 /* Checks the segment at `position`. `last_id` is the highest id so far, and is updated. */

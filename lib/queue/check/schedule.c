@@ -166,8 +166,6 @@ static void add_lists(struct check *c, const struct state *s)
 			tally_of(c, filter_at(l, i), TALLY_FILTER)->references++;
 			references++;
 		}
-		if (l->counts_as_index)
-			c->found.grouped_lists++;
 	}
 	CHECK_EQUAL(c, "a state counts its edges", s->ready.edge_count, edges);
 	CHECK_EQUAL(
@@ -342,9 +340,6 @@ static void add_backlog(struct check *c, const struct backlog *b)
 	}
 	check_add_vector(c, &b->settled);
 	check_add_vector(c, &b->delays);
-	/* On disk, the entries of jobs count as part of the index that stays in memory. */
-	if (b->log.pager)
-		c->index_bytes += (uint64_t)b->job_count * ENTRY_BYTES;
 	c->found.messages += b->log.live;
 	c->found.message_bytes += b->log.bytes;
 }

@@ -245,23 +245,21 @@ static void import_message(
 static enum rp_qstatus admit_page(struct state *s, struct rp_span page)
 {
 	int count = page_count(page);
-	uint64_t needed_bytes = page.length;
 
 	if (count < 0)
 		return RP_Q_INVALID;
 	if (s->asks_journal) {
-		enum rp_qstatus status = s->qs->journal->admit(s, page.length);
+		enum rp_qstatus status =
+			s->qs->journal->admit(s, page.length, page.length, MEMORY_PROGRESS);
 
 		if (status == RP_Q_STALL)
 			progress_await_read(s, NULL);
-		if (status != RP_Q_OK)
+		if (status != RP_Q_OK && !rp_qstatus_is_quota(status))
 			return status;
 	}
 	/* The queue has held these messages before, so only the node's memory is a limit. */
-	if (s->backlog.log.pager)
-		needed_bytes = (uint64_t)count * sizeof(struct log_desc);
-	return memory_fits_node(s->memory, needed_bytes, MEMORY_PROGRESS) ? RP_Q_OK
-									  : RP_Q_QUEUE_BUFFERS;
+	return memory_fits_node(s->memory, page.length, MEMORY_PROGRESS) ? RP_Q_OK
+									 : RP_Q_QUEUE_BUFFERS;
 }
 
 /*

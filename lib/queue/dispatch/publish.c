@@ -49,6 +49,12 @@ struct admission {
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
 
+/* Returns all the memory that new messages need at first, even in a queue on disk. */
+static uint64_t admission_memory_bytes(const struct admission *a)
+{
+	return a->bytes + a->count * sizeof(struct log_desc) + a->state_bytes;
+}
+
 /* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
 static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count, uint64_t bytes)
 {
@@ -108,12 +114,9 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
  */
 static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admission a)
 {
-	uint64_t needed_bytes = a.count * sizeof(struct log_desc) + a.state_bytes;
+	uint64_t needed_bytes = admission_memory_bytes(&a);
 	enum rp_qstatus status;
 
-	/* The bodies of a queue on disk are only a cache, outside the node's budget. */
-	if (!s->backlog.log.pager)
-		needed_bytes += a.bytes;
 	for (uint32_t drops = 0;; drops++) {
 		uint64_t freed_bytes;
 
@@ -196,9 +199,12 @@ static void on_journal_refusal(struct state *s, enum rp_qstatus status)
 }
 
 /* Asks lib/durable to admit and prepare a batch. RP_Q_STALL means an interrupted command. */
-static enum rp_qstatus journal_reserve(struct state *s, struct rp_span batch)
+static enum rp_qstatus journal_reserve(
+	struct state *s, struct rp_span batch, const struct admission *a)
 {
-	enum rp_qstatus status = s->qs->journal->admit(s, batch.length);
+	/* Chunks add no message, and belong to a job that was admitted before. */
+	enum memory_use use = a->count > 0 ? a->use : MEMORY_PROGRESS;
+	enum rp_qstatus status = s->qs->journal->admit(s, a->bytes, admission_memory_bytes(a), use);
 
 	if (status == RP_Q_OK)
 		status = s->qs->journal->prepare(s, batch);
@@ -558,6 +564,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 {
 	bool is_dead_letter = head->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	uint32_t new_count = head->count;
+	struct admission admission;
 	enum rp_qstatus status;
 
 	if (is_slow) {
@@ -578,9 +585,16 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
+	/* A dead letter is progress, because it frees its original. */
+	admission = (struct admission){.count = new_count,
+		.bytes = batch.length,
+		.state_bytes = is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
+		.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
+		.may_interrupt = true,
+		.dropped_bytes = dropped_bytes};
 	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
 	if (s->asks_journal) {
-		status = journal_reserve(s, batch);
+		status = journal_reserve(s, batch, &admission);
 		if (status != RP_Q_OK)
 			return status;
 	}
@@ -589,15 +603,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		return RP_Q_OK;
 	if (s->policy->fail_fast && !is_dead_letter && rp_list_empty(&s->consumers.all))
 		return RP_Q_NO_CONSUMER;
-	/* A dead letter is progress, because it frees its original. */
-	return admit(s,
-		(struct admission){.count = new_count,
-			.bytes = batch.length,
-			.state_bytes =
-				is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
-			.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
-			.may_interrupt = true,
-			.dropped_bytes = dropped_bytes});
+	return admit(s, admission);
 }
 
 /*
@@ -649,7 +655,8 @@ static enum rp_qstatus confirm_duplicate(
 
 	/* The result confirms the original, so it waits while the queue is becoming durable. */
 	if (s->asks_journal)
-		status = s->qs->journal->admit(s, 0);
+		status = s->qs->journal->admit(
+			s, /* bytes= */ 0, /* memory_bytes= */ 0, MEMORY_PROGRESS);
 	progress_forget(s);
 	if (status == RP_Q_STALL || status == RP_Q_CONVERTING) {
 		on_journal_refusal(s, status);
@@ -767,7 +774,7 @@ RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint
 	if (!records || !is_plain_batch(body, head->count))
 		return RP_Q_INVALID;
 	if (s->journal)
-		status = s->qs->journal->admit(s, body.length);
+		status = s->qs->journal->admit(s, body.length, body.length, MEMORY_PROGRESS);
 	if (status == RP_Q_OK)
 		status = admit(s, (struct admission){.count = head->count,
 					  .bytes = body.length,

@@ -10,61 +10,18 @@
 #include <queue/dispatch/quota.h>
 #include <queue/relay/subscriber.h>
 
-#define RECHARGE_NS RP_NS_PER_S
-
-/* Makes `disk` bytes the charge for a queue's messages. `quota` may be NULL. */
-static void charge(const struct rp_quota *quota, struct roles *r, int64_t disk)
-{
-	rp_quota_add(quota, RP_QUOTA_disk_bytes, disk - r->charged_disk_bytes);
-	r->charged_disk_bytes = disk;
-}
-
-static int64_t disk_of(const struct state *s, uint64_t bytes)
-{
-	return s->backlog.log.pager ? (int64_t)bytes : 0;
-}
-
-/*
- * Brings the quota's counters up to date with the queue's stored messages. Acks do not update the
- * counters, so the queue is woken to repeat this while it has a charge.
- */
-RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
-{
-	const struct rp_quota *quota = queue_policy(qs, q)->quota;
-	const struct state *s = q->roles->state;
-	const struct log *log;
-
-	if (q->roles->tenant)
-		tenant_report(&qs->tenants, q->roles->tenant);
-	if (!quota || !s || s->backlog.log.live == 0) {
-		charge(quota, q->roles, 0);
-		return;
-	}
-	log = &s->backlog.log;
-	charge(quota, q->roles, disk_of(s, log->bytes));
-	queue_wake_by(qs, q, qs->now_ns + RECHARGE_NS);
-}
-
-/*
- * Checks new messages against the quota's disk space, and charges them at once if they fit, so that
- * the quota's other queues see the usage.
- */
 enum rp_qstatus quota_admit(struct state *s, uint64_t bytes)
 {
-	const struct rp_quota *quota = s->policy->quota;
-	int64_t disk = disk_of(s, bytes);
-	struct roles *r = s->queue->roles;
-
-	/* The queue's own acks since its last step must count in its favour. */
-	quota_charge_messages(s->qs, s->queue);
-	if (rp_quota_refuses(quota, RP_QUOTA_disk_bytes, disk))
+	if (!s->backlog.log.pager)
+		return RP_Q_OK;
+	if (rp_quota_refuses(s->policy->quota, RP_QUOTA_disk_bytes, (int64_t)bytes))
 		return RP_Q_QUOTA_DISK;
-	charge(quota, r, r->charged_disk_bytes + disk);
-	queue_wake_by(s->qs, s->queue, s->qs->now_ns + RECHARGE_NS);
+	/* The quota's other queues must see the usage before this queue's next step. */
+	queue_charge_disk(s->queue, s->queue->roles->disk_bytes + bytes);
 	return RP_Q_OK;
 }
 
-/* Moves a queue and its subscriptions to the new quota, and frees the charge for its messages. */
+/* Moves a queue and its subscriptions to the new quota. */
 static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, struct queue *q)
 {
 	const struct rp_quota *from = rp_catalog_quota(old, queue_name(q));
@@ -75,10 +32,8 @@ static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, str
 	rp_quota_add(to, RP_QUOTA_queues, 1);
 	rp_quota_add(from, RP_QUOTA_consumers, -subscriptions);
 	rp_quota_add(to, RP_QUOTA_consumers, subscriptions);
-	if (!q->roles)
-		return;
-	charge(from, q->roles, 0);
-	queue_renew_quota(qs, q);
+	if (q->roles)
+		queue_renew_quota(qs, q);
 }
 
 void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)

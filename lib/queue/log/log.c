@@ -68,24 +68,11 @@ static uint32_t size_class(uint64_t bytes)
 	return size;
 }
 
-/* Returns the account for the segments that have their messages in memory. */
-static struct memory *body_memory(const struct log *log, struct memory *m)
-{
-	return log->pager ? &log->pager->bodies : m;
-}
-
-/* Counts the memory of a segment that has its messages, unless the pager pays for that memory. */
-static void count_body(struct log *log, int64_t delta)
-{
-	if (!log->pager)
-		log->memory_bytes += (uint64_t)delta;
-}
-
 static struct segment *segment_new(struct log *log, struct memory *m, uint32_t size, uint64_t id)
 {
-	struct segment *s = memory_alloc(body_memory(log, m), size);
+	struct segment *s = memory_alloc(m, size);
 
-	count_body(log, (int64_t)memory_block_bytes(size));
+	log->memory_bytes += memory_block_bytes(size);
 	*s = (struct segment){.first_id = id, .data = s->bytes, .size = size};
 	return s;
 }
@@ -96,8 +83,8 @@ static struct segment *segment_new_shared(struct log *log, struct memory *m, uin
 {
 	struct segment *s = segment_new(log, m, size_for(1, sizeof(buffer)), id);
 
-	memory_charge(body_memory(log, m), buffer->size);
-	count_body(log, buffer->size);
+	memory_charge(m, buffer->size);
+	log->memory_bytes += buffer->size;
 	memcpy(s->bytes, &buffer, sizeof(buffer));
 	s->data = (uint8_t *)data;
 	return s;
@@ -119,7 +106,42 @@ static struct segment *segment_new_paged(
 	return s;
 }
 
-/* Frees a segment, and refunds its memory to the account that was charged for its kind. */
+/* Returns the memory of a segment that has its messages. */
+static uint64_t segment_memory_bytes(struct segment *s)
+{
+	const struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
+
+	return memory_block_bytes(s->size) + (buffer ? buffer->size : 0);
+}
+
+/* Makes the account pay for no more of a segment in memory than `index_bytes`. */
+static void segment_cache(
+	struct log *log, struct memory *m, struct segment *s, uint64_t index_bytes)
+{
+	uint64_t bytes = segment_memory_bytes(s);
+
+	RP_ASSERT(s->cached_bytes == 0);
+	if (bytes <= index_bytes)
+		return;
+	s->cached_bytes = (uint32_t)(bytes - index_bytes);
+	memory_charge(m, -(int64_t)s->cached_bytes);
+	m->allocator->evictable_bytes += s->cached_bytes;
+	log->memory_bytes -= s->cached_bytes;
+	log->pager->index_bytes += index_bytes;
+}
+
+RP_NOINLINE void log_uncache(struct log *log, struct memory *m, struct segment *s)
+{
+	if (s->cached_bytes == 0)
+		return;
+	memory_charge(m, s->cached_bytes);
+	m->allocator->evictable_bytes -= s->cached_bytes;
+	log->memory_bytes += s->cached_bytes;
+	log->pager->index_bytes -= segment_memory_bytes(s) - s->cached_bytes;
+	s->cached_bytes = 0;
+}
+
+/* Frees a segment, and refunds its memory. */
 static void segment_free(struct log *log, struct memory *m, struct segment *s)
 {
 	struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
@@ -132,13 +154,15 @@ static void segment_free(struct log *log, struct memory *m, struct segment *s)
 		free(s);
 		return;
 	}
+	if (s->cached_bytes > 0)
+		log_uncache(log, m, s);
 	if (buffer) {
-		memory_charge(body_memory(log, m), -(int64_t)buffer->size);
-		count_body(log, -(int64_t)buffer->size);
+		memory_charge(m, -(int64_t)buffer->size);
+		log->memory_bytes -= buffer->size;
 		rp_buffer_put(buffer);
 	}
-	count_body(log, -(int64_t)memory_block_bytes(s->size));
-	memory_free(body_memory(log, m), s, s->size);
+	log->memory_bytes -= memory_block_bytes(s->size);
+	memory_free(m, s, s->size);
 }
 
 /* Returns true if messages may be added to a segment, or moved in the segment. */
@@ -913,29 +937,15 @@ void log_split(struct log *log, struct memory *m, const struct log_ref *r)
 		segment_copy(log, m, (struct part){s, /* first= */ 0, r->index}));
 }
 
-void log_move(const struct log *log, struct memory *from, struct memory *to)
+void log_cache(struct log *log, struct memory *m, struct segment *s)
 {
-	int64_t bytes = (int64_t)log->memory_bytes;
+	struct vector summaries = {0};
+	uint32_t index_bytes;
 
-	memory_charge(from, -bytes);
-	memory_charge(to, bytes);
-	if (log->segments)
-		memory_move(from, to, log->capacity * LOG_PLACE_BYTES);
-}
-
-void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager)
-{
-	log->pager = pager;
-	log->memory_bytes = 0;
-	for (uint32_t i = 0; i < log->count; i++) {
-		const struct rp_buffer *buffer = log_buffer(&(struct log_ref){log->segments[i]});
-
-		memory_move(m, &pager->bodies, log->segments[i]->size);
-		if (buffer) {
-			memory_charge(m, -(int64_t)buffer->size);
-			memory_charge(&pager->bodies, buffer->size);
-		}
-	}
+	summaries_append(m, &summaries, (struct part[]){whole(s), {0}});
+	index_bytes = size_for(s->count, summaries.length);
+	vector_free(m, &summaries);
+	segment_cache(log, m, s, index_bytes);
 }
 
 void log_page_out(struct log *log, struct memory *m, uint32_t position)
@@ -955,6 +965,7 @@ void log_page_in(struct log *log, struct memory *m, uint32_t position)
 	s = segment_new(log, m, size, 0);
 	/* The old segment has no messages, so this copies only the descriptors. */
 	segment_add_part(s, whole(old), /* with_settled= */ true);
+	segment_cache(log, m, s, old->size);
 	segment_replace(log, m, position, s);
 }
 
@@ -964,6 +975,7 @@ void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
 	struct segment *s = segment_new_shared(log, m, 0, buffer, message);
 
 	segment_add_part(s, whole(log->segments[position]), /* with_settled= */ true);
+	segment_cache(log, m, s, log->segments[position]->size);
 	segment_replace(log, m, position, s);
 }
 

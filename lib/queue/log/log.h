@@ -95,14 +95,15 @@ struct segment {
 	uint32_t live;	     /**< The number of those messages. */
 	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
 	uint32_t is_marked : 1; /**< A descriptor may have a mark. */
-	uint8_t bytes[];	/**< The messages, the pointer to their buffer, or the summaries. */
+	uint32_t cached_bytes;	/**< The memory for which no account pays; see log_cache(). */
+	/** The messages, the pointer to their buffer, or the summaries. */
+	_Alignas(8) uint8_t bytes[];
 };
 
 /** The memory of a shard's logs that can be paged out. */
 struct log_pager {
-	struct memory
-		bodies; /**< Has the segments that are in memory, outside the node's budget. */
-	/** The size of the other segments and of the entries of jobs, which the budget includes. */
+	/** The size of the segments that are paged out, and what accounts pay for the cached ones.
+	 */
 	uint64_t index_bytes;
 };
 
@@ -322,18 +323,21 @@ bool log_discard(struct log *log, struct memory *m, int64_t *work_left);
 /** Frees all segments and leaves the log empty. */
 void log_free(struct log *log, struct memory *m);
 
-/** Makes the account `to` pay for a log for which `from` has paid so far. Takes constant time. */
-void log_move(const struct log *log, struct memory *from, struct memory *to);
-
 /* ---- Paging, for a log with a pager ---- */
 
-/** Gives a pager to a log that has none. The memory of the messages moves from `m` to the pager. */
-void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager);
+/**
+ * Makes the messages of a segment that a file has part of the node's cache. The account then pays
+ * only for what the segment would keep if it were paged out, so an eviction adds no charge.
+ */
+void log_cache(struct log *log, struct memory *m, struct segment *s);
+
+/** Makes the account pay for a whole segment again. Does nothing unless the segment is cached. */
+void log_uncache(struct log *log, struct memory *m, struct segment *s);
 
 /** Frees the messages of a segment that is in memory, and keeps the descriptors. */
 void log_page_out(struct log *log, struct memory *m, uint32_t position);
 
-/** Gives a segment that is paged out new memory. The caller then writes each live message. */
+/** Gives a segment that is paged out memory of the cache. The caller writes each live message. */
 void log_page_in(struct log *log, struct memory *m, uint32_t position);
 
 /** Returns true if a segment consists of one message that needs a buffer of its own. */

@@ -16,7 +16,6 @@
  * - pending: delivered to a member of a consumer group, and without an outcome so far.
  * - call: a request that this queue sends to another queue. A token identifies the result.
  * - parked: kept in the queue, but not delivered until an operator requeues the message.
- * - index: what a queue on disk keeps in memory about its messages.
  * - borrowed log: a log that lib/durable owns, and lends to the state while this node dispatches.
  */
 
@@ -592,10 +591,6 @@ static void entry_read_job(struct entry *e, const struct rp_message *m)
 	s->backlog.job_count++;
 	if (!s->queue->roles->jobs)
 		s->queue->roles->jobs = job_stats_new(s->memory);
-	/* A waiting job keeps its entry, which is therefore part of the index of a queue on disk.
-	 */
-	if (s->backlog.log.pager)
-		s->backlog.log.pager->index_bytes += ENTRY_BYTES;
 }
 
 /* Gives a new entry the priority and the message group of its message. */
@@ -698,8 +693,6 @@ static void entry_free(struct entry *e)
 	if (e->kind == ENTRY_JOB) {
 		job_unlink(e);
 		s->backlog.job_count--;
-		if (s->backlog.log.pager)
-			s->backlog.log.pager->index_bytes -= ENTRY_BYTES;
 	}
 	vector_free(s->memory, &e->rejectors);
 	vector_free(s->memory, &e->reason);
@@ -1380,9 +1373,34 @@ void backlog_give_log(struct state *s, struct log *lender)
 	}
 }
 
-void backlog_on_pager(struct state *s)
+/*
+ * Delays a restored plain message whose message group finds no memory, and returns true if it has.
+ * The previous dispatcher had no groups for its delayed retries, which are all ready now, so the
+ * copy has reserved nothing for those groups.
+ */
+static bool defer_restored(struct state *s, const struct log_ref *r)
 {
-	s->backlog.log.pager->index_bytes += (uint64_t)s->backlog.job_count * ENTRY_BYTES;
+	struct backlog *b = &s->backlog;
+	struct rp_schedule schedule;
+	uint64_t delay_ns;
+	uint8_t flags;
+
+	if (!b->defers_groups && !message_groups_are_scarce(s))
+		return false;
+	/* Under a strict order, a delayed retry has kept its group. */
+	if (s->policy->group_limit == 1 || log_desc(r)->parked)
+		return false;
+	flags = log_schedule(r, &schedule);
+	if (flags != RP_MESSAGE_ATTRIBUTES || !schedule.group_digest)
+		return false;
+	delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
+	if (time_at_age(s->qs, log_desc(r)->born_ns, delay_ns) > s->qs->now_ns)
+		return false;
+	/* All later messages follow, with ascending times in the past, which keeps their order. */
+	b->defers_groups = true;
+	log_desc(r)->is_scheduled = true;
+	backlog_delay(s, r, b->delayed + 1);
+	return true;
 }
 
 /*
@@ -1392,12 +1410,16 @@ void backlog_on_pager(struct state *s)
 static void restore_message(struct state *s, const struct log_ref *r)
 {
 	struct log_desc *desc = log_desc(r);
+	bool is_deferred;
 
 	log_set_ready(&s->backlog.log, r);
 	desc->keeps_summary = false;
 	desc->backoffs = 0;
 	/* The last delivery may have been cut short by the failover, and is no failure. */
 	desc->forgiven = desc->deliveries > 0 ? 1 : 0;
+	is_deferred = defer_restored(s, r);
+	if (is_deferred)
+		return;
 	backlog_schedule(s, r);
 	/* A job has got its entry. A plain message whose mark says so is parked again. */
 	if (desc->state == DESC_ENTRY) {

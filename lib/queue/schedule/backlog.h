@@ -118,6 +118,7 @@ struct backlog {
 	/** Every message in state DESC_READY below this id has expired, or has its own schedule. */
 	uint64_t cursor_id;
 	bool match_paused;	      /**< The matching waits for memory or for a read. */
+	bool defers_groups;	      /**< backlog_restore() has run out of memory for groups. */
 	struct rp_list entry_list;    /**< All entries, in the order of their creation. */
 	struct tree_node *by_id;      /**< The ready entries. */
 	struct rp_list calls_due;     /**< The entries that need a call to another queue. */
@@ -155,9 +156,6 @@ void backlog_borrow(struct state *s, struct log *log);
  * messages that a durable queue would have marked.
  */
 void backlog_give_log(struct state *s, struct log *lender);
-
-/** Counts the entries of the jobs as part of the index, after the log has got its pager. */
-void backlog_on_pager(struct state *s);
 
 /**
  * Makes the borrowed messages ready, and gives the jobs their entries.

@@ -7,7 +7,6 @@
  * - digest: the hash of a message group's name, which identifies the group.
  * - size class: the number of bits in a group's count of ready messages.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - index: what a queue on disk keeps in memory about its messages.
  */
 
 #include <base/util/assert.h>
@@ -18,8 +17,6 @@
 #define GROUPS_MIN 256
 /* The number of groups that message_groups_largest() compares. */
 #define COMPARED_MAX 256
-/* New groups of a queue on disk wait once the index takes this many sixteenths of the memory. */
-#define GROUPS_INDEX_SIXTEENTHS_MAX 9
 
 struct message_group *message_group_find(const struct state *s, uint64_t digest)
 {
@@ -138,21 +135,10 @@ bool message_group_is_full(const struct state *s, const struct message_group *g)
 
 bool message_groups_are_scarce(const struct state *s)
 {
-	const struct memory *memory = s->memory;
-	const struct rp_queue_budget *budget = memory->allocator->budget;
-	uint64_t sixteenth = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED) / 16;
-
 	if (!s->message_groups || s->message_groups->by_digest.count < GROUPS_MIN)
 		return false;
-	/*
-	 * The groups of a queue on disk count as index. Beyond ten sixteenths of index, the node
-	 * would count as too full for the copies of other queues.
-	 */
-	if (s->backlog.log.pager && __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED) >
-					    GROUPS_INDEX_SIXTEENTHS_MAX * sixteenth)
-		return true;
 	/* The messages of a full queue need their groups to be delivered. */
-	return !memory_fits(memory, 0, MEMORY_PROGRESS);
+	return !memory_fits(s->memory, 0, MEMORY_PROGRESS);
 }
 
 /*

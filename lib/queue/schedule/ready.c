@@ -309,25 +309,9 @@ static void list_free_edges(struct state *s, struct ready_list *list)
 	ready_deactivate(s, list);
 }
 
-/*
- * A queue on disk may use the node's reserve, because lib/durable limits its index. The groups need
- * far more memory than the index entries do, and so must count towards that limit.
- */
-static void list_count_as_index(struct state *s, struct ready_list *list, bool counts)
-{
-	if (counts == list->counts_as_index)
-		return;
-	if (counts)
-		s->qs->group_index_bytes += GROUPED_LIST_BYTES;
-	else
-		s->qs->group_index_bytes -= GROUPED_LIST_BYTES;
-	list->counts_as_index = counts;
-}
-
 /* Frees a list. The list has messages only if the whole state is being freed. */
 static void list_free(struct state *s, struct ready_list *list)
 {
-	list_count_as_index(s, list, /* counts= */ false);
 	overtaken_forget(s, line_of_list(list));
 	list_free_edges(s, list);
 	rp_list_remove(&list->link);
@@ -612,7 +596,6 @@ static void list_vacate(struct state *s, struct ready_list *list)
 	if (list->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
 		vector_free(s->memory, &list->ids);
 	ready_deactivate(s, list);
-	list_count_as_index(s, list, /* counts= */ false);
 	if (list->account)
 		share_leave(s, list);
 	if (s->overtaken)
@@ -635,7 +618,6 @@ static void list_occupy(struct state *s, struct ready_list *list, struct message
 		list_move(list, &s->ready.reviews);
 	if (!g)
 		return;
-	list_count_as_index(s, list, s->backlog.log.pager != NULL);
 	list->group = g;
 	rp_list_push_back(&g->lists, &list->place);
 	/* A message that comes back must not win its group another turn. */

@@ -64,7 +64,6 @@ struct ready_list {
 	bool starved;		 /**< `rank` is in ready.starved. */
 	bool has_suspects;	 /**< The messages are suspects. */
 	bool awaits_trial;	 /**< `rank` is in ready.suspects. */
-	bool counts_as_index;	 /**< The list counts in rp_queues.group_index_bytes. */
 	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
 

@@ -1458,7 +1458,7 @@ static void a_repair_waits_for_a_slow_disk(void **state)
 	cluster_start(c, 2);
 	for (unsigned i = 0; stats_of(2).messages_missing > 0; i++) {
 		assert_true(i < 60000);
-		most_bytes = RP_MAX(most_bytes, stats_of(2).cache_bytes);
+		most_bytes = RP_MAX(most_bytes, c->nodes[2].budget.used_bytes);
 		cluster_run(c, MS);
 	}
 	assert_int_equal(stats_of(2).messages_repaired, 3000);
@@ -1550,7 +1550,7 @@ static unsigned retry_all(const char *settings)
 	return received;
 }
 
-static void a_backlog_of_jobs_takes_only_half_of_the_memory(void **state)
+static void a_backlog_of_jobs_leaves_memory_to_small_queues(void **state)
 {
 	struct RP_PACKED {
 		struct rp_job_header header;
@@ -1570,9 +1570,11 @@ static void a_backlog_of_jobs_takes_only_half_of_the_memory(void **state)
 				text("job"), RP_MESSAGE_JOB},
 			on_done, NULL);
 	} while (await() == RP_Q_OK);
-	assert_int_equal(last.status, RP_Q_INDEX_FULL);
-	for (unsigned i = 0; i < 300; i++)
+	assert_int_equal(last.status, RP_Q_QUEUE_BUFFERS);
+	for (unsigned i = 0; i < 10; i++) {
 		assert_int_equal(put_to(0, "memory"), RP_Q_OK);
+		assert_int_equal(put_to(0, "q-small"), RP_Q_OK);
+	}
 	cluster_clear(c, 0, "q", RP_QUEUE_PURGED, on_done, NULL);
 	assert_int_equal(await(), RP_Q_OK);
 	assert_int_equal(stats_of(0).index_bytes, 0);
@@ -1587,7 +1589,7 @@ static void the_largest_backlog_can_be_delayed(void **state)
 	policy.depth_max = 1000000;
 	start_all();
 	count = put_tiny("q", policy.depth_max);
-	assert_int_equal(last.status, RP_Q_INDEX_FULL);
+	assert_int_equal(last.status, RP_Q_QUEUE_BUFFERS);
 	assert_int_equal(retry_all(";prefetch=200;match=k"), count);
 	assert_in_range(c->nodes[0].budget.used_bytes, 0, c->memory_bytes / 10 * 9);
 }
@@ -1965,7 +1967,7 @@ int main(int argc, char **argv)
 		TEST(a_repair_waits_for_a_slow_disk),
 		TEST(an_unreadable_file_loses_nothing),
 		TEST(a_dispatcher_that_cannot_read_hands_the_queue_over),
-		TEST(a_backlog_of_jobs_takes_only_half_of_the_memory),
+		TEST(a_backlog_of_jobs_leaves_memory_to_small_queues),
 		TEST(the_largest_backlog_can_be_delayed),
 		TEST(a_full_disk_has_space_for_the_next_index),
 		TEST(a_handover_sends_every_delay_in_small_parts),

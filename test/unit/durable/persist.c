@@ -74,8 +74,8 @@ static int on_perform(void *ctx, struct rp_durable_io *batch, uint32_t count)
 	struct persist_disk *disk = ctx;
 
 	if (disk->durable)
-		persist.recovery_bytes_max = RP_MAX(persist.recovery_bytes_max,
-			disk->durable->store.cache.pager.bodies.used_bytes);
+		persist.recovery_bytes_max =
+			RP_MAX(persist.recovery_bytes_max, disk->durable->qs->allocator.used_bytes);
 	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
 		if (io->action != RP_DURABLE_READ && io->action != RP_DURABLE_READ_UNCACHED) {
 			if (disk->recovery_steps == 0)

@@ -163,7 +163,7 @@ static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 {
 	for (uint64_t keys = 4; keys <= COUNT; keys *= COUNT / 4) {
 		struct allocator allocator = {.budget = &budget};
-		struct log_pager pager = {.bodies.allocator = &allocator};
+		struct log_pager pager = {0};
 		struct memory m = {.allocator = &allocator};
 		struct log log = {.pager = &pager};
 		struct log_ref r;
@@ -173,7 +173,6 @@ static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 		log_desc(&r)->state = DESC_ASSIGNED;
 		for (uint32_t i = 0; i < log.count; i++)
 			log_page_out(&log, &m, i);
-		assert_int_equal(pager.bodies.used_bytes, 0);
 		assert_in_range(m.used_bytes / COUNT, 24, 32);
 		for (uint64_t id = 1; id <= COUNT - 100; id++) {
 			struct rp_message summary;
@@ -195,7 +194,7 @@ static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 static void test_an_index_survives_splits_joins_and_a_file(void **state)
 {
 	struct allocator allocator = {.budget = &budget};
-	struct log_pager pager = {.bodies.allocator = &allocator};
+	struct log_pager pager = {0};
 	struct log log = {.pager = &pager}, copy = log;
 	struct memory m = {.allocator = &allocator};
 	struct log_ref r, k;

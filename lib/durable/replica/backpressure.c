@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The admission of new messages by the dispatcher of a durable queue. See backpressure.h.
+ *
+ * Terms (durable_queue.h defines the general ones):
+ * - remote: the leader's view of one follower.
+ * - required follower: one that the record or the open proposal names, so that commits wait for it.
+ * - behind: a follower is behind while it waits for a checkpoint before it takes more messages.
+ * - window: a limit on the messages that are on their way, which the tenants of a shard share.
+ */
+
+#include <durable/replica/backpressure.h>
+#include <durable/replica/remote.h>
+
+/* A nearly full disk refuses only large puts, or only until the next checkpoint frees the log. */
+#define DISK_FULL_REPORT_NS (10 * RP_NS_PER_S)
+/* Other queues free the space too, so a waiting publish tries again after a part of its wait. */
+#define RETRY_DIVISOR 4
+#define RETRY_NS_MIN RP_NS_PER_MS
+#define RETRY_NS_MAX (16 * RP_NS_PER_MS)
+
+/* Returns the time for which the queue's publishes have been waiting. */
+static uint64_t waited_ns(const struct durable_queue *dq)
+{
+	return now_of(dq) - RP_MIN(now_of(dq), dq->leader->waiting_ns);
+}
+
+/* Makes a publish wait. Returns RP_Q_STALL, or a refusal after the timeout. */
+static enum rp_qstatus await_space(struct durable_queue *dq)
+{
+	uint64_t pause_ns = RP_MAX(waited_ns(dq) / RETRY_DIVISOR, RETRY_NS_MIN);
+
+	/* The queue's acks wait behind the publish, and must get through. */
+	if (waited_ns(dq) >= dead_after_of(dq))
+		return RP_Q_QUEUE_BUFFERS;
+	dq->leader->waiting_ns = RP_MIN(dq->leader->waiting_ns, now_of(dq));
+	wake_at(dq, now_of(dq) + RP_MIN(pause_ns, RETRY_NS_MAX));
+	return RP_Q_STALL;
+}
+
+/* Returns true if the tenant has its share of a window, on this node or on a required follower. */
+static bool is_congested(const struct durable_queue *dq)
+{
+	unsigned extra_percent = 0;
+
+	if (dq->leader->waiting_ns != RP_NEVER)
+		extra_percent = (unsigned)RP_MIN(waited_ns(dq) * 100 / dead_after_of(dq), 100u);
+	if (dq->leader->has_follower_behind)
+		return true;
+	if (window_is_full(dq->copy, WINDOW_UNCOMMITTED, extra_percent))
+		return true;
+	return dq->copy->on_disk && window_is_full(dq->copy, WINDOW_UNSTORED, extra_percent);
+}
+
+/*
+ * Checks new messages against this node's disk, and against the memory of a queue on disk. Returns
+ * RP_Q_OK, a refusal, or RP_Q_STALL if a checkpoint is about to free the memory.
+ */
+static enum rp_qstatus check_own_disk(
+	struct durable_queue *dq, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
+{
+	struct memory *memory = memory_of(dq);
+	struct store *store = store_of(dq);
+	uint64_t needed_bytes = memory_bytes;
+
+	if (disk_is_full(store, bytes)) {
+		/* The node reports its disk as full for a while, even if smaller puts still fit. */
+		store->disk.full_until_ns = now_of(dq) + DISK_FULL_REPORT_NS;
+		return RP_Q_DISK_FULL;
+	}
+	if (store->disk.failed)
+		return RP_Q_QUEUE_BUFFERS;
+	if (use == MEMORY_NEW_WORK)
+		needed_bytes += account_headroom_bytes(dq->copy);
+	if (memory_fits(memory, needed_bytes, use))
+		return RP_Q_OK;
+	if (account_request_checkpoint(dq->copy))
+		return RP_Q_STALL;
+	/* The engine has its own rules for the messages that were admitted before. */
+	if (use == MEMORY_PROGRESS)
+		return RP_Q_OK;
+	return memory_admit(memory, needed_bytes, use);
+}
+
+enum rp_qstatus backpressure_admit(
+	struct durable_queue *dq, uint64_t bytes, uint64_t memory_bytes, enum memory_use use)
+{
+	struct leader *leader = dq->leader;
+	enum rp_qstatus status = RP_Q_OK;
+
+	/* The repetition of a confirmed publish adds nothing. */
+	if (bytes == 0)
+		return RP_Q_OK;
+	/* The queue's own publishes and acks since its last step count. */
+	account_update(dq->copy);
+	window_set(dq->copy, WINDOW_UNCOMMITTED,
+		leader->uncommitted_bytes + changes_size(&leader->pending[PENDING_MESSAGES]));
+	if (dq->copy->on_disk)
+		status = check_own_disk(dq, bytes, memory_bytes, use);
+	if (status == RP_Q_STALL || (status == RP_Q_OK && is_congested(dq)))
+		return await_space(dq);
+	leader->waiting_ns = RP_NEVER;
+	/* A follower's quota comes last, so that a restore can disregard it. */
+	return status == RP_Q_OK ? leader->refusals[use] : status;
+}
+
+/* Returns the size of the batches that the leader's own copy has yet to store. */
+static uint64_t own_lag_bytes(const struct durable_queue *dq)
+{
+	const struct progress *stored = &dq->copy->stored;
+
+	return dq->leader->sent_bytes - (stored->session == dq->leader->claim ? stored->bytes : 0);
+}
+
+void backpressure_step(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+	uint64_t lag_bytes = own_lag_bytes(dq);
+	bool has_shrunk;
+
+	leader->has_follower_behind = false;
+	foreach_remote (remote, leader) {
+		if (!remote_node_is_required(dq, remote))
+			continue;
+		lag_bytes = RP_MAX(lag_bytes, remote_lag_bytes(remote));
+		if (remote_is_behind(remote))
+			leader->has_follower_behind = true;
+	}
+	has_shrunk = lag_bytes < leader->uncommitted_bytes;
+	leader->uncommitted_bytes = lag_bytes;
+	window_set(dq->copy, WINDOW_UNCOMMITTED, lag_bytes);
+	/* The waiting publish has had its turn in this step already. */
+	if (has_shrunk && leader->waiting_ns != RP_NEVER)
+		wake_now(dq);
+}

@@ -1,0 +1,284 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Charges a copy to its tenant. See account.h.
+ *
+ * Terms (store.h defines the general ones):
+ * - copy: one node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - state: all that a queue's account pays for, apart from the copy and the reserve.
+ * - unstored item: one that stays in memory until a checkpoint has written it to a data file.
+ */
+
+#include <durable/store/copy.h>
+#include <queue/log/dedup.h>
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/ready.h>
+
+/* The memory of a message in the heap of delays, and on a ready list. */
+#define DELAYED_BYTES 18
+#define LISTED_BYTES 9
+/* The share of an object in the buckets of its hash table. */
+#define BUCKET_BYTES 16
+/* A checkpoint is worth waiting for if it frees this fraction of the tenant's memory. */
+#define WORTHWHILE_DIVISOR 16
+/*
+ * A checkpoint describes all copies in its commit. One that a tenant requests waits this long for
+ * each byte of the last commit, so that such checkpoints take a small part of the shard's time.
+ */
+#define PAUSE_NS_PER_COMMIT_BYTE 100
+/* A copy that is being refilled may exceed `disk_bytes` by this fraction, as it may its memory. */
+#define PROGRESS_DIVISOR 4
+/* A quota is short of disk space when less than this fraction is left. */
+#define SHORT_DIVISOR 4
+
+/* ---- Sizes ---- */
+
+/* Returns the memory of a vector or an array that has `bytes` bytes, or has no block. */
+static uint64_t block_bytes_of(size_t bytes)
+{
+	return bytes > 0 ? memory_block_bytes(bytes) : 0;
+}
+
+/* Returns the memory that keeps a copy's items. */
+static uint64_t item_memory_bytes(const struct copy *copy)
+{
+	uint64_t bytes = copy->account.block_count * BLOCK_MEMORY_BYTES;
+
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		const struct log *log = copy->logs[space];
+
+		bytes += log->memory_bytes + block_bytes_of(log->capacity * LOG_PLACE_BYTES);
+	}
+	return bytes;
+}
+
+/* Returns all that the account of a copy pays for the copy itself. */
+static uint64_t own_bytes(const struct copy *copy)
+{
+	const struct copy_account *account = &copy->account;
+	uint64_t bytes = item_memory_bytes(copy) + memory_block_bytes(sizeof(*copy));
+
+	bytes += block_bytes_of(copy->name.capacity);
+	bytes += block_bytes_of(copy->index_changes.bytes.capacity);
+	return bytes + account->filling_bytes + account->writing_bytes + account->reserved_bytes;
+}
+
+/* Returns the size of the state that the queue of a copy has on this node. */
+static uint64_t state_bytes(const struct copy *copy)
+{
+	return copy_memory(copy)->used_bytes - own_bytes(copy);
+}
+
+/*
+ * Returns the disk space of a copy. Its files include acked messages until a compaction. The dead
+ * bytes that are too few for a compaction do not count, because the tenant could not free them.
+ */
+static uint64_t disk_bytes(const struct copy *copy)
+{
+	uint64_t bytes = copy->account.file_bytes + copy->account.unstored_bytes;
+
+	if (!copy->on_disk)
+		return 0;
+	bytes -= RP_MIN(bytes, compaction_bytes_min(copy->store));
+	return RP_MAX(bytes, copy_message_bytes(copy));
+}
+
+struct copy_size account_size(const struct copy *copy)
+{
+	uint64_t bytes = item_memory_bytes(copy);
+
+	/* The next checkpoint frees the unstored items. */
+	bytes -= RP_MIN(bytes, copy->account.unstored_bytes);
+	bytes += memory_block_bytes(sizeof(*copy)) + copy->account.takeover_bytes;
+	return (struct copy_size){bytes, disk_bytes(copy)};
+}
+
+/* ---- Admission ---- */
+
+static bool fits_disk_quota(const struct rp_quota *quota, uint64_t bytes, enum memory_use use)
+{
+	uint64_t limit_bytes = (uint64_t)quota->limits[RP_QUOTA_disk_bytes];
+	uint64_t used_bytes = (uint64_t)rp_quota_used(quota, RP_QUOTA_disk_bytes);
+
+	if (use == MEMORY_PROGRESS)
+		limit_bytes += limit_bytes / PROGRESS_DIVISOR;
+	return bytes <= limit_bytes && used_bytes <= limit_bytes - bytes;
+}
+
+enum rp_qstatus account_refusal(const struct store *store, const struct queue *q, bool on_disk,
+	struct copy_size more, enum memory_use use)
+{
+	const struct memory *memory = &q->roles->memory;
+	const struct rp_quota *quota = queue_quota(q);
+
+	if (on_disk && disk_is_full(store, more.disk_bytes))
+		return RP_Q_DISK_FULL;
+	if (on_disk && store->disk.failed)
+		return RP_Q_QUEUE_BUFFERS;
+	if (!memory_fits_node(memory, more.memory_bytes, use))
+		return RP_Q_QUEUE_BUFFERS;
+	if (!quota)
+		return RP_Q_OK;
+	if (on_disk && !fits_disk_quota(quota, more.disk_bytes, use))
+		return RP_Q_QUOTA_DISK;
+	return memory_fits(memory, more.memory_bytes, use) ? RP_Q_OK : RP_Q_QUOTA_MEMORY;
+}
+
+uint64_t account_headroom_bytes(const struct copy *copy)
+{
+	if (!copy->on_disk)
+		return 0;
+	return copy->member.tenant->disk_messages * (DELAYED_BYTES + LISTED_BYTES);
+}
+
+bool account_is_short_of_disk(const struct copy *copy)
+{
+	const struct rp_quota *quota = copy_quota(copy);
+
+	if (!quota)
+		return false;
+	return !fits_disk_quota(quota, (uint64_t)quota->limits[RP_QUOTA_disk_bytes] / SHORT_DIVISOR,
+		MEMORY_NEW_WORK);
+}
+
+/* Makes a checkpoint start soon, unless one is under way. */
+static void hurry_checkpoint(struct store *store)
+{
+	struct checkpoint *checkpoint = &store->checkpoint;
+	uint64_t pause_ns = checkpoint->commit_bytes * PAUSE_NS_PER_COMMIT_BYTE;
+
+	if (checkpoint->state == CHECKPOINT_IDLE)
+		checkpoint->due_ns = RP_MIN(checkpoint->due_ns, store->qs->now_ns + pause_ns);
+}
+
+bool account_request_checkpoint(struct copy *copy)
+{
+	const struct memory *memory = copy_memory(copy);
+	uint64_t held_bytes = memory->sum ? memory->sum->used_bytes : memory->used_bytes;
+	uint64_t freed_bytes =
+		copy->member.tenant->bytes[WINDOW_UNSTORED] + copy->index_changes.bytes.length;
+
+	if (copy->store->disk.failed || freed_bytes <= held_bytes / WORTHWHILE_DIVISOR)
+		return false;
+	hurry_checkpoint(copy->store);
+	return true;
+}
+
+/* ---- Charges ---- */
+
+static void set_reserve(struct copy *copy, uint64_t bytes)
+{
+	if (bytes == copy->account.reserved_bytes)
+		return;
+	memory_charge(copy_memory(copy), (int64_t)(bytes - copy->account.reserved_bytes));
+	copy->account.reserved_bytes = bytes;
+}
+
+void account_update(struct copy *copy)
+{
+	const struct copy_account *account = &copy->account;
+	uint64_t present_bytes;
+
+	if (!copy->queue)
+		return;
+	present_bytes = RP_MIN(state_bytes(copy), account->takeover_bytes);
+	set_reserve(copy, account->takeover_bytes - present_bytes);
+	queue_charge_disk(copy->queue, disk_bytes(copy));
+
+	window_join(copy);
+	window_set_disk_messages(copy, copy->on_disk ? copy_message_count(copy) : 0);
+	/* The items of a copy that moves to disk were in memory before, and do not count. */
+	window_set(copy, WINDOW_UNSTORED,
+		account->unstored_bytes - RP_MIN(account->unstored_bytes, copy->unmoved_bytes));
+	if (window_needs_checkpoint(copy))
+		hurry_checkpoint(copy->store);
+}
+
+void account_set_queue(struct copy *copy, struct queue *q)
+{
+	int64_t bytes;
+
+	set_reserve(copy, 0);
+	window_leave(copy);
+	if (copy->queue)
+		queue_charge_disk(copy->queue, 0);
+	bytes = (int64_t)own_bytes(copy);
+	memory_charge(copy_memory(copy), -bytes);
+	copy->queue = q;
+	memory_charge(copy_memory(copy), bytes);
+	account_update(copy);
+}
+
+/* ---- The size of a takeover ---- */
+
+void account_measure_state(struct copy *copy)
+{
+	copy->account.takeover_bytes = state_bytes(copy);
+}
+
+void account_set_takeover(struct copy *copy, uint64_t bytes)
+{
+	const struct rp_queue_budget *budget = copy->store->qs->allocator.budget;
+
+	copy->account.takeover_bytes =
+		RP_MIN(bytes, __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED));
+}
+
+/*
+ * Sets the bit of a message group in a bitmap, and returns true if that bit was clear. With eight
+ * bits for each message, at most one group in sixteen finds its bit taken by another group.
+ */
+static bool note_group(struct vector *bitmap, uint64_t digest)
+{
+	uint8_t *byte = &bitmap->data[digest / 8 % bitmap->length];
+	uint8_t mask = (uint8_t)(1u << digest % 8);
+	bool is_new = !(*byte & mask);
+
+	*byte |= mask;
+	return is_new;
+}
+
+/* Estimates the state that a dispatcher builds for one live message. */
+static uint64_t message_state_bytes(const struct log_ref *ref, struct vector *groups)
+{
+	struct rp_schedule schedule;
+	uint8_t flags = log_schedule(ref, &schedule);
+	bool opens_group;
+	uint64_t bytes;
+
+	if (flags == 0)
+		return 0;
+	bytes = schedule.delay_ms > 0 ? DELAYED_BYTES : LISTED_BYTES;
+	if (flags & RP_MESSAGE_JOB)
+		bytes += ENTRY_BYTES + BUCKET_BYTES;
+	/* A delayed message gets its group only while the memory allows that. */
+	if (!schedule.group_digest || schedule.delay_ms > 0)
+		return bytes;
+	opens_group = note_group(groups, schedule.group_digest);
+	return opens_group ? bytes + GROUPED_LIST_BYTES : bytes;
+}
+
+void account_estimate_takeover(struct copy *copy)
+{
+	const struct log *keys = copy->logs[SPACE_KEYS];
+	struct log *messages = copy->logs[SPACE_MESSAGES];
+	struct memory *scratch = &copy->store->io_memory;
+	size_t bitmap_bytes = (size_t)messages->live + 1;
+	struct vector groups = {0};
+	struct log_ref ref;
+	uint64_t bytes = 0;
+
+	memset(vector_append(scratch, &groups, bitmap_bytes), 0, bitmap_bytes);
+	for (bool more = log_seek(messages, 0, &ref); more; more = log_next(messages, &ref)) {
+		if (log_desc(&ref)->state != DESC_SETTLED)
+			bytes += message_state_bytes(&ref, &groups);
+	}
+	vector_free(scratch, &groups);
+	if (keys->live > 0) {
+		size_t key_bytes = sizeof(struct dedup_key) + keys->bytes / keys->live;
+
+		bytes += keys->live * memory_block_bytes(key_bytes);
+	}
+	copy->account.takeover_bytes = bytes;
+}

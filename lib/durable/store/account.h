@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The memory and the disk space that a copy takes from its tenant, on every node with a copy.
+ *
+ * The queue's account (queue/base/memory.h) pays for the copy's logs and blocks, for the changes
+ * that wait in the write-ahead log, and for a *reserve*. Only the cached bodies are the node's.
+ *
+ * Whatever else that account pays for is the queue's *state*. At the dispatcher, the state includes
+ * the entries of jobs, the message groups, the ready lists and the deduplication window. The
+ * dispatcher measures its state, and announces the size to the other copies. A copy reserves what
+ * its own node's state lacks of that size, so a takeover only turns the reserve into objects.
+ *
+ * Invariants, which check/account.c verifies:
+ * - The queue's account includes `reserved_bytes`, `filling_bytes` and `writing_bytes`.
+ * - `unstored_bytes`, `block_count` and `file_bytes` are sums over the copy's segments and files.
+ */
+
+#include <queue/base/directory.h>
+
+struct copy;
+struct store;
+
+struct copy_account {
+	uint64_t takeover_bytes; /**< The size of the state at the queue's last dispatcher. */
+	uint64_t reserved_bytes;
+	/** The copy's part of disk.filling and of disk.writing, apart from shared buffers. */
+	uint64_t filling_bytes, writing_bytes;
+	/** The live items on disk whose segments have no block, or a block that is being written.
+	 */
+	uint64_t unstored_bytes;
+	uint64_t block_count;
+	uint64_t file_bytes; /**< The size of the files on copy.files. */
+};
+
+/** An amount of both resources. */
+struct copy_size {
+	uint64_t memory_bytes, disk_bytes;
+};
+
+/**
+ * Returns what a copy of this queue takes on any node, in constant time. The memory includes the
+ * state, so the dispatcher and a follower need the same amount, and have the same result.
+ */
+struct copy_size account_size(const struct copy *copy);
+
+/**
+ * Checks whether the copy of a queue may grow on this node. The queue need not have a copy yet, and
+ * no refusal is counted.
+ *
+ * @return RP_Q_OK or a refusal. The node's limits come first, so a status for which
+ *   rp_qstatus_is_quota() is true says that the node itself has the space.
+ */
+enum rp_qstatus account_refusal(const struct store *store, const struct queue *q, bool on_disk,
+	struct copy_size more, enum memory_use use);
+
+/**
+ * Returns the memory that new messages must leave to the tenant of a copy with a queue. The
+ * tenant's messages on disk need that memory if all of them are filtered or delayed.
+ */
+uint64_t account_headroom_bytes(const struct copy *copy);
+
+/**
+ * Starts a checkpoint soon if that frees a good part of the memory of a copy's tenant.
+ *
+ * @return True if the checkpoint is worth waiting for.
+ */
+bool account_request_checkpoint(struct copy *copy);
+
+/** Returns true if the quota of a copy has used most of its disk space. */
+bool account_is_short_of_disk(const struct copy *copy);
+
+/** Updates the reserve, the quota's disk space and the windows. The copy may have no queue. */
+void account_update(struct copy *copy);
+
+/** Takes the present size of the state as `takeover_bytes`, at a dispatcher that serves. */
+void account_measure_state(struct copy *copy);
+
+/** Sets `takeover_bytes` to an untrusted size that the dispatcher has announced. */
+void account_set_takeover(struct copy *copy, uint64_t bytes);
+
+/** Estimates `takeover_bytes` from all items of a copy that has just been read from disk. */
+void account_estimate_takeover(struct copy *copy);
+
+/** Sets copy.queue, which may be NULL, and makes that queue, or else the shard, pay for the copy.
+ */
+void account_set_queue(struct copy *copy, struct queue *q);
