@@ -151,12 +151,21 @@ bool memory_is_ample(const struct memory *m)
 	return memory_fits(m, tenant_bytes(m), MEMORY_NEW_WORK);
 }
 
-enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use)
+enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
 	if (fits_own_limit(m, bytes, use))
-		return memory_fits_node(m, bytes, use) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
+		return RP_Q_OK;
 	if (!m->sum->quota)
 		return RP_Q_QUEUE_BUFFERS;
 	rp_quota_count_refusal(m->sum->quota, RP_QUOTA_memory_bytes);
 	return RP_Q_QUOTA_MEMORY;
+}
+
+enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use)
+{
+	enum rp_qstatus status = memory_admit_own(m, bytes, use);
+
+	if (status != RP_Q_OK)
+		return status;
+	return memory_fits_node(m, bytes, use) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
 }

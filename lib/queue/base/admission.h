@@ -49,6 +49,9 @@ bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use);
  */
 enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use);
 
+/** Works as memory_admit(), but applies only rule 1. */
+enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use);
+
 /** Works as memory_fits(), but applies only rule 2, for data that a quota has admitted before. */
 bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use);
 

@@ -106,6 +106,18 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 	return a->dropped_bytes <= needed_bytes + MEMORY_SEGMENT_BYTES;
 }
 
+/* Returns true if the node has the memory for new messages, whatever their quota says. */
+static bool node_has_space(const struct state *s, const struct admission *a, uint64_t needed_bytes)
+{
+	bool is_awaited = s->backlog.log.live == 0 && s->consumers.active > 0;
+
+	/* A queue that has dropped as much as it adds does not grow. */
+	if (a->dropped_bytes >= needed_bytes)
+		return needed_bytes <= memory_free_bytes(s->memory);
+	/* The messages only pass through an empty queue with a consumer. */
+	return memory_fits_node(s->memory, needed_bytes, is_awaited ? MEMORY_PROGRESS : a->use);
+}
+
 /*
  * Admits messages to a queue that has a quota or is near a limit. Each round checks the queue's
  * limits and the node's memory, and drops one old message if the policy allows that. The quota is
@@ -121,10 +133,7 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 		uint64_t freed_bytes;
 
 		status = check_queue_limits(s, a.count, a.bytes);
-		/* A queue that has dropped as much as it adds does not grow. */
-		if (a.dropped_bytes >= needed_bytes)
-			a.use = MEMORY_PROGRESS;
-		if (status == RP_Q_OK && !memory_fits_node(s->memory, needed_bytes, a.use))
+		if (status == RP_Q_OK && !node_has_space(s, &a, needed_bytes))
 			status = RP_Q_QUEUE_BUFFERS;
 		if (status == RP_Q_OK)
 			break;
@@ -142,7 +151,9 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 	}
 	if (!s->policy->quota)
 		return RP_Q_OK;
-	status = memory_admit(s->memory, needed_bytes, a.use);
+	if (a.dropped_bytes >= needed_bytes)
+		a.use = MEMORY_PROGRESS;
+	status = memory_admit_own(s->memory, needed_bytes, a.use);
 	return status == RP_Q_OK ? quota_admit(s, a.bytes) : status;
 }
 
