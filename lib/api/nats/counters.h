@@ -11,7 +11,7 @@
 	X(handshakes,        "TLS handshakes that the node began with NATS clients") \
 	X(refusals,          "NATS connections closed because of a connection limit, a login timeout or lame-duck mode") \
 	X(protocol_errors,   "NATS connections closed because of a protocol or TLS error") \
-	X(slow_clients,      "NATS connections closed because the client did not read or acknowledge its data, or held the most memory when nats.memory_bytes ran out") \
+	X(slow_clients,      "NATS connections closed because the client did not read or acknowledge its data, or its user held the most memory when nats.memory_bytes ran out") \
 	X(stale_clients,     "NATS connections closed because the client answered no PING for three times keepalive.ping_interval_s") \
 	X(received_bytes,    "Bytes read from NATS connections") \
 	X(sent_bytes,        "Bytes written to NATS connections") \

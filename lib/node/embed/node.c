@@ -38,8 +38,11 @@
 #include "check_priv.h"
 #include "node_priv.h"
 
-/** The number of consumers that one shard serves. */
-#define CONSUMERS_MAX 65536
+/**
+ * The number of consumers that one shard serves. All users share this table, so it is larger than
+ * the listeners' limits on sessions and consumers together, at which the largest user gives way.
+ */
+#define CONSUMERS_MAX 262144
 /** A delivery that cannot be written to its client for this long returns to the queue. */
 #define ACCEPT_NS (5 * RP_NS_PER_S)
 /** A pinned queue moves to the node of its only consumer after this time. */

@@ -123,7 +123,10 @@ def test_limits_hit_only_the_client_that_reaches_them(start):
 
     crowd = [Client(node.nats, source="127.0.0.2") for _ in range(8)]
     assert "connections_per_address" in login_error(node.nats, source="127.0.0.2")
-    crowd += [Client(node.nats, source="127.0.0.3") for _ in range(3)]
+    # The first address gives way until the two have about the same.
+    crowd += [Client(node.nats, source="127.0.0.3") for _ in range(5)]
+    for client in crowd.pop(7), crowd.pop(6):
+        client.wait_closed()
     assert "raise nats.connections'" in login_error(node.nats, source="127.0.0.3")
 
     # Unfinished messages exhaust the memory.

@@ -276,6 +276,18 @@ def test_resources(nodes):
     raw.sock.close()
     wait_until("the node has freed the pages", lambda: os.fstat(raw.memfd).st_blocks == 0)
 
+    # Silent connections give way to a login of the same account.
     silent = [shm_wire.dial(node.socket) for _ in range(40)]
-    assert b"too many clients are logging in" in silent[-1].recv(260)
+    assert b"too many clients are logging in" in silent[0].recv(260)
+    Client(node.socket, user="root", password=PASSWORD).close()
     round_trip(good)
+
+
+def test_the_largest_user_gives_way(nodes):
+    """At shm.connections, the user with the most clients loses one, even if that client keeps its socket."""
+    node, = nodes(required=True, shm={"connections": 3})
+    User(node, "root").add_user("mallory")
+    raws = [shm_wire.Raw(node.socket, "mallory", PASSWORD) for _ in range(3)]
+    round_trip(Client(node.socket, user="root", password=PASSWORD))
+    wait_until("the node has freed the pages", lambda: os.fstat(raws[-1].memfd).st_blocks == 0)
+    assert "this user has the most" in node.log_text()

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The largest user gives way at the listener's limits. unit/api/nats/yield has the rule for each limit."""
+import pytest
+
+from harness.common import MIB, wait_until
+from harness.nats_wire import THREE_SHARDS, frame, with_listeners
+from harness.users import PASSWORD, AuthCluster, User, nats_login
+from integration.nats.core_clients import publish, subscribe
+from integration.nats.job_clients import Worker, outcome, requester
+from integration.nats.sockets import login_error
+
+# The limits on requesters and workers.
+SESSIONS_PER_CONNECTION = 16384
+SESSIONS_PER_NODE = 65536
+
+
+def login(name):
+    return {"user": name, "pass": PASSWORD}
+
+
+def start_node(start, options="", **config):
+    """Starts a node with the users bob and nobody. The latter has no permission."""
+    node, = start(with_listeners(AuthCluster(1, **config), options)).nodes
+    root = User(node, "root")
+    root.add_user("bob", readwrite=["/q/bob-"])
+    root.add_user("nobody")
+    return node
+
+
+def check_bob_is_served(node):
+    worker, client = Worker(node.nats, "bob-work", **login("bob")), nats_login(node, "bob")
+    sid = client.start("$RP.JOB.bob-work", "question")
+    worker.reply(worker.job(), "answer")
+    assert outcome(client, sid) == b"answer"
+    subject = "_" + ".long" * 50
+    sid = subscribe(client, subject)
+    publish(worker, subject, "news")
+    assert client.take(sid).data == b"news"
+    assert not worker.errors and not client.errors
+
+
+def test_a_user_without_permissions_cannot_take_all_connections_or_subscriptions(start):
+    node = start_node(start, f"connections: 9, connections_per_address: 9, memory_bytes: {16 * MIB}", shards=THREE_SHARDS)
+    hogs = [nats_login(node, "nobody") for _ in range(9)]
+    assert "maximum connections exceeded" in login_error(node.nats, **login("nobody"))
+    for k, hog in enumerate(hogs[:3]):
+        for first in range(0, 10000, 100):
+            hog.send("".join(f"SUB _{k}-{i}{'.a' * 120} {i}\r\n" for i in range(first, first + 100)).encode())
+            hog.flush()
+            if hog.errors:
+                break
+        assert "maximum subscriptions exceeded" in hog.errors[0]
+
+    check_bob_is_served(node)
+    wait_until("two connections have given way", lambda: node.stat("nats_refusals") >= 3)
+
+
+@pytest.mark.long
+def test_a_user_without_permissions_cannot_take_all_sessions(start):
+    node = start_node(start)
+    hogs = [nats_login(node, "nobody") for _ in range(SESSIONS_PER_NODE // SESSIONS_PER_CONNECTION)]
+    for k, hog in enumerate(hogs):
+        hog.subscribe("$RP.E.>", sid="e")
+        for first in range(1, SESSIONS_PER_CONNECTION, 512):
+            hog.send(b"".join(frame(f"$RP.C.{i}.open", f'{{"role":"requester","token":"{k:016x}{i:016x}"}}')
+                              for i in range(first, first + 512)))
+            hog.flush()
+
+    check_bob_is_served(node)
+    assert requester(node.nats, login=login("bob"))
