@@ -175,6 +175,15 @@ static void set_reserve(struct copy *copy, uint64_t bytes)
 	copy->account.reserved_bytes = bytes;
 }
 
+/* Returns true if a quota pays for a large index without a live item, which a checkpoint deletes.
+ */
+static bool has_dead_index(const struct copy *copy)
+{
+	if (!copy_quota(copy) || copy->account.block_count > 0 || rp_list_empty(&copy->changed))
+		return false;
+	return copy->account.file_bytes > compaction_bytes_min(copy->store);
+}
+
 void account_update(struct copy *copy)
 {
 	const struct copy_account *account = &copy->account;
@@ -191,7 +200,7 @@ void account_update(struct copy *copy)
 	/* The items of a copy that moves to disk were in memory before, and do not count. */
 	window_set(copy, WINDOW_UNSTORED,
 		account->unstored_bytes - RP_MIN(account->unstored_bytes, copy->unmoved_bytes));
-	if (window_needs_checkpoint(copy))
+	if (window_needs_checkpoint(copy) || has_dead_index(copy))
 		hurry_checkpoint(copy->store);
 }
 
@@ -276,9 +285,11 @@ void account_estimate_takeover(struct copy *copy)
 	}
 	vector_free(scratch, &groups);
 	if (keys->live > 0) {
-		size_t key_bytes = sizeof(struct dedup_key) + keys->bytes / keys->live;
+		size_t item_bytes = keys->bytes / keys->live;
+		size_t fixed_bytes = sizeof(struct rp_message_header) + sizeof(struct key_value);
+		size_t key_bytes = item_bytes - RP_MIN(item_bytes, fixed_bytes);
 
-		bytes += keys->live * memory_block_bytes(key_bytes);
+		bytes += keys->live * memory_block_bytes(sizeof(struct dedup_key) + key_bytes);
 	}
 	copy->account.takeover_bytes = bytes;
 }

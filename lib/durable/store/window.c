@@ -19,6 +19,8 @@
 #define CHECKPOINT_DIVISOR 8
 /* The window of the unstored items has this many times the size at which a checkpoint starts. */
 #define UNSTORED_FACTOR 4
+/* A quota must also have space for the backlog, and for the publishes that wait. */
+#define QUOTA_UNSTORED_FACTOR 2
 /* A small node or quota still collects this much for a write or a checkpoint. */
 #define BATCH_BYTES_MIN (128u << 10)
 #define WAKE_PAUSE_NS (20 * RP_NS_PER_MS)
@@ -156,7 +158,7 @@ static uint64_t share_bytes(const struct copy *copy, enum window window)
 		return bytes;
 	quota_bytes = quota_checkpoint_bytes(store, quota);
 	if (window == WINDOW_UNSTORED)
-		quota_bytes *= UNSTORED_FACTOR;
+		quota_bytes *= QUOTA_UNSTORED_FACTOR;
 	return RP_MIN(bytes, quota_bytes);
 }
 

@@ -127,7 +127,7 @@ class Backlog:
         return count
 
 
-# With 2 KiB, the etcd variant has so many keys that they would exceed the limit on index entries if they stayed in memory.
+# With 2 KiB, the etcd variant has so many keys that they would exceed the memory if they stayed there.
 @variants(full=[(JetStream, SMALL)], long=[(Etcd, 2 * KIB), (Library, SMALL), (JetStream, LARGE)])
 def test_filters(start, protocol, size):
     """Filters, pending counts, a purge with a filter and a peek reach every message."""
@@ -336,21 +336,15 @@ def test_memory(start):
                lambda: n.ctl("queue", "peek", "Q", "--count", count // 8) and n.stat("durable_cache_bytes") > memory // 4)
     assert alone > memory * 2 // 3 and free_bytes() >= alone - 64 * count
 
-    # An index entry counts only after a checkpoint has stored its message and the body has left the cache. A burst of
-    # tiny messages would overshoot the limit by as much as the checkpoints lag, so each batch waits for both.
     client.create("tiny")
     stored, refusals = 0, []
     while not refusals:
-        assert stored < memory // 2 // 16
+        assert stored < memory // 32
         accepted, refusals = client.try_publish(itertools.repeat((b"tiny.x", b"v"), 5000))
         stored += accepted
-        checkpoints = n.stat("durable_checkpoints")
-        wait_until("a checkpoint has ended", lambda: client.try_publish([(b"new.x", bytes(600 * KIB))])[1]
-                   or n.stat("durable_checkpoints") > checkpoints)
-        client.must(f"{API}STREAM.PURGE.new")
-        free_bytes()
-    assert all("index" in text and "limits.queue_memory_bytes" in text for text in refusals)
-    assert stored + count > memory // 2 // 64
+    assert all("limits.queue_memory_bytes" in text for text in refusals)
+    assert stored + count > memory // 80
+    assert client.try_publish([(b"new.x", b"v")])[0], "a full queue has stopped another queue on disk"
     assert free_bytes() > alone - memory * 5 // 8
     queue.consume(range(count // 4, count))
     client.must(f"{API}STREAM.PURGE.tiny")

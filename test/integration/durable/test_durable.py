@@ -4,6 +4,7 @@ import contextlib
 import glob
 import json
 import os
+import re
 import shutil
 import socket
 import time
@@ -84,6 +85,34 @@ def test_refill(start):
         wait_until(f"{n.name} is refilled", lambda: n.stat("durable_messages") == BACKLOG, 120)
     wait_state(c, "disk")
     assert drain(c, "disk", 8000) == list(range(BACKLOG))
+
+
+def test_quota(start):
+    """A backlog of several times the quota's memory counts on every node, up to the quota's disk space."""
+    def used(node, resource):
+        line = rf'^ringpost_quota_used{{prefix="disk-",resource="{resource}"}} (\d+)'
+        found = re.search(line, node.ctl("stats", "ringpost_quota"), re.M)
+        return int(found[1]) if found else 0
+
+    c = start(make_cluster(3))
+    first, value = c.nodes[0], body(0, 100000).decode()
+    first.put("/ringpost/quotas/disk-", json.dumps({"memory_bytes": 2 * MIB, "disk_bytes": 8 * MIB}))
+    fill(first, "disk-a", 1, 100000)
+    wait_state(c, "disk-a")
+    for n in c.nodes:
+        wait_until(f"{n.name} counts its copy", lambda: used(n, "disk_bytes") > 0)
+    stored = 1
+    while not (refusal := first.refusal(f"/q/disk-a/p/{stored}", body(stored, 100000).decode())):
+        stored += 1
+        assert stored < 100
+    assert "disk_bytes" in refusal and stored > 75
+    assert "disk_bytes" in c.nodes[1].refusal("/q/disk-b/p/0", value)
+    assert not first.refusal("/q/disk/p/0", value)
+    for n in c.nodes:
+        wait_until(f"{n.name} counts the backlog", lambda: used(n, "disk_bytes") > 7 * MIB)
+        assert used(n, "memory_bytes") < 2 * MIB
+    assert drain(c, "disk-a", 100000) == list(range(stored))
+    wait_until("puts work again", lambda: not first.refusal("/q/disk-b/p/0", value))
 
 
 def test_first_put(enter):
