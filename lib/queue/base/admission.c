@@ -16,6 +16,8 @@
 #define CLIENTS_DIVISOR 4
 /* The limit of a user is this fraction of the budget. */
 #define USER_DIVISOR 4
+/* A few consumers with their commands take no more than this. */
+#define LITTLE_BYTES 65536
 
 static uint64_t budget_bytes(const struct memory *m)
 {
@@ -144,6 +146,14 @@ bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use us
 bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
 	return fits_own_limit(m, bytes, use) && memory_fits_node(m, bytes, use);
+}
+
+bool memory_is_single_item(const struct memory *m, uint64_t bytes)
+{
+	/* The buffer of a large command can be a quarter larger than the command. */
+	uint64_t command_bytes = bytes + bytes / 4;
+
+	return tenant_bytes(m) <= command_bytes + LITTLE_BYTES && !memory_is_overdrawn(m);
 }
 
 bool memory_is_ample(const struct memory *m)

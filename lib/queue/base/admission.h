@@ -62,6 +62,12 @@ bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use us
 bool memory_is_ample(const struct memory *m);
 
 /**
+ * Returns true if the tenant of an account holds little besides a command of `bytes` bytes, and the
+ * node is not overdrawn. Such a tenant may finish a job with a chunk that no limit would admit.
+ */
+bool memory_is_single_item(const struct memory *m, uint64_t bytes);
+
+/**
  * Returns true if the node uses more than twice its limit. Memory that a peer causes without an
  * admission check must then be given up.
  */

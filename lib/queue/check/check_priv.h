@@ -74,7 +74,7 @@ uint64_t check_tree(
 /** Returns true if `node` is in the tree with this root. */
 bool check_is_in_tree(const struct tree_node *root, const struct tree_node *node);
 
-/** Adds a vector of the shard's allocator to `c->memory_bytes`. */
+/** Adds a vector to `c->memory_bytes`. */
 void check_add_vector(struct check *c, const struct vector *v);
 
 /** Counts a timer if it is armed. */

@@ -679,7 +679,9 @@ static bool chunks_fit(const struct state *s, size_t bytes)
 	 * Only the end of a job frees the job's memory, so no chunk may be too large for ever. A
 	 * small chunk takes no more than the reply queue itself, which has been admitted.
 	 */
-	return bytes <= SMALL_CHUNKS_BYTES || memory_fits(s->client_memory, 0, MEMORY_PROGRESS);
+	if (bytes <= SMALL_CHUNKS_BYTES || memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
+		return true;
+	return memory_is_single_item(s->client_memory, bytes);
 }
 
 enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, size_t bytes)

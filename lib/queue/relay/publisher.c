@@ -26,9 +26,9 @@
 #define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
 /* A command that returns messages waits while this many commands are unanswered. */
 #define READ_WINDOW 4
-/* A queue can have so many waiting commands, of this total size, without an admission. */
+/* A queue can have so many waiting commands, each up to this size, without an admission. */
 #define FREE_COMMANDS 32
-#define FREE_COMMAND_BYTES 8192
+#define FREE_COMMAND_BYTES 512
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
 #define RELEASE_WORK 2
@@ -217,16 +217,19 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 
 enum rp_qstatus publisher_admit(const struct queue *q, uint32_t body_bytes, enum memory_use use)
 {
+	const struct memory *memory = &q->roles->client_memory;
 	uint32_t count = publisher_pending(q);
 
 	/* The acks of a tenant that is too large must still get through. */
-	if (count < FREE_COMMANDS && publisher_pending_bytes(q) + body_bytes <= FREE_COMMAND_BYTES)
+	if (count < FREE_COMMANDS && body_bytes <= FREE_COMMAND_BYTES)
 		return RP_Q_OK;
+	if (count > 0)
+		return memory_admit(memory, body_bytes, use);
 	/* A queue without a backlog of commands makes progress, and its dispatcher checks the size.
 	 */
-	if (count == 0)
-		return memory_admit(&q->roles->client_memory, 0, MEMORY_PROGRESS);
-	return memory_admit(&q->roles->client_memory, body_bytes, use);
+	if (memory_is_single_item(memory, 0))
+		return RP_Q_OK;
+	return memory_admit(memory, 0, MEMORY_PROGRESS);
 }
 
 /* Frees the oldest waiter of a job. With `report`, the waiter's chunks get their result. */

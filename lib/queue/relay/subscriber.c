@@ -491,8 +491,7 @@ static struct subscription *subscription_new(
 /* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
 static enum rp_qstatus admit_subscription(const struct queue *q)
 {
-	/* Only a consumer can empty a queue, so every queue can have one. A user can have any
-	 * number of inboxes. */
+	/* Every queue can have the one consumer that empties it. But nothing bounds the inboxes. */
 	if (rp_list_empty(&q->roles->subscriptions) && !q->is_inbox)
 		return RP_Q_OK;
 	return memory_admit(&q->roles->client_memory, sizeof(struct subscription), MEMORY_PROGRESS);
