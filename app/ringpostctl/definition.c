@@ -387,17 +387,12 @@ static void amount_text(char *cell, const Ringpost__V1__QuotaView *q, uint64_t a
 		snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, amount);
 }
 
-int quotas(struct client *c, const struct options *o)
+static void quotas_print(const Ringpost__V1__QuotasReply *r)
 {
 	static const char *const heads[] = {
 		"PREFIX", "RESOURCE", "USED", "LIMIT", "REFUSALS", NULL};
-	Ringpost__V1__QuotasRequest q = RINGPOST__V1__QUOTAS_REQUEST__INIT;
-	Ringpost__V1__QuotasReply *r = call_unpack(
-		c, "/ringpost.v1.Admin/Quotas", &q.base, &ringpost__v1__quotas_reply__descriptor);
 	struct table t;
 
-	if (!r)
-		return 1;
 	table_init(&t, heads, 0x1c);
 	for (size_t i = 0; i < r->n_quotas; i++) {
 		const Ringpost__V1__QuotaView *x = r->quotas[i];
@@ -413,6 +408,46 @@ int quotas(struct client *c, const struct options *o)
 		snprintf(row[4], TABLE_CELL_SIZE, "%" PRIu64, x->refusals);
 	}
 	table_print(&t);
+}
+
+static void users_print(const Ringpost__V1__QuotasReply *r)
+{
+	static const char *const heads[] = {"USER", "CONNECTIONS", "SESSIONS", "CONSUMERS",
+		"SUBSCRIPTIONS", "CONNECTION MEMORY", "INBOX MEMORY", NULL};
+	const uint32_t all_but_the_name = ~1u;
+	struct table t;
+
+	table_init(&t, heads, all_but_the_name);
+	for (size_t i = 0; i < r->n_users; i++) {
+		const Ringpost__V1__UserView *x = r->users[i];
+		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
+
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->name[0] ? x->name : "(other nodes)");
+		snprintf(row[1], TABLE_CELL_SIZE, "%" PRIu64, x->connections);
+		snprintf(row[2], TABLE_CELL_SIZE, "%" PRIu64, x->sessions);
+		snprintf(row[3], TABLE_CELL_SIZE, "%" PRIu64, x->consumers);
+		snprintf(row[4], TABLE_CELL_SIZE, "%" PRIu64, x->subscriptions);
+		text_bytes(row[5], x->connection_bytes);
+		text_bytes(row[6], x->inbox_bytes);
+	}
+	table_print(&t);
+	if (r->users_omitted)
+		puts("Smaller users are not shown.");
+}
+
+int quotas(struct client *c, const struct options *o)
+{
+	Ringpost__V1__QuotasRequest q = RINGPOST__V1__QUOTAS_REQUEST__INIT;
+	Ringpost__V1__QuotasReply *r = call_unpack(
+		c, "/ringpost.v1.Admin/Quotas", &q.base, &ringpost__v1__quotas_reply__descriptor);
+
+	if (!r)
+		return 1;
+	quotas_print(r);
+	if (r->n_users > 0) {
+		putchar('\n');
+		users_print(r);
+	}
 	ringpost__v1__quotas_reply__free_unpacked(r, NULL);
 	return 0;
 }

@@ -14,6 +14,7 @@
 #include <base/util/assert.h>
 #include <base/util/log_limit.h>
 #include <base/util/login_clock.h>
+#include <model/client_usage.h>
 
 #include <api/shm/session.h>
 #include <api/shm/socket.h>
@@ -26,6 +27,8 @@
 #define REFUSING_MAX 256
 #define ACCEPTS_MAX 16
 #define RETRY_NS (100 * RP_NS_PER_MS)
+/* Keeps the name of a login apart from the name of an account. */
+#define USER_PREFIX "user "
 /* A client that has given way to a smaller user has this long to read the reason. */
 #define DISPLACED_NS RP_NS_PER_S
 #define TEXT_DISPLACED \
@@ -312,9 +315,9 @@ static void admit(struct shm_connection *c)
 	int rc;
 
 	if (user[0])
-		snprintf(name, sizeof(name), "user %s", user);
+		snprintf(name, sizeof(name), USER_PREFIX "%s", user);
 	else
-		snprintf(name, sizeof(name), "uid %u", c->uid);
+		snprintf(name, sizeof(name), "uid=%u", c->uid);
 	quota = take_place(c->shm, name);
 	if (quota) {
 		set_shares(c, NULL);
@@ -648,6 +651,35 @@ void rp_shm_stop(struct rp_shm *shm)
 {
 	close_listener(shm);
 	rp_shm_set_draining(shm, true);
+}
+
+void rp_shm_list_users(const struct rp_shm *shm, struct rp_client_usage_list *list)
+{
+	const struct rp_shares *shares = &shm->serving_shares;
+	uint32_t ring_bytes = shm_request_ring_bytes(shm->config.limits.value_bytes_max);
+
+	list->count = 0;
+	list->omitted = 0;
+	for (const struct rp_share *share = rp_shares_next(shares, NULL); share;
+		share = rp_shares_next(shares, share)) {
+		const struct shm_quota *user = RP_CONTAINER_OF(share, struct shm_quota, share);
+		const char *name = user->name;
+		struct rp_client_usage *row;
+
+		if (list->count == RP_CLIENT_USAGE_ROWS) {
+			list->omitted++;
+			continue;
+		}
+		row = &list->rows[list->count++];
+		*row = (struct rp_client_usage){
+			.connections = (uint32_t)share->amount,
+			.consumers = user->consumers,
+			.buffer_bytes = share->amount * shm_file_bytes(ring_bytes),
+		};
+		if (strncmp(name, USER_PREFIX, strlen(USER_PREFIX)) == 0)
+			name += strlen(USER_PREFIX);
+		snprintf(row->name, sizeof(row->name), "%s", name);
+	}
 }
 
 void rp_shm_get_stats(const struct rp_shm *shm, struct rp_shm_stats *stats)

@@ -100,3 +100,8 @@ void rp_shm_stop(struct rp_shm *shm);
 
 /** Fills `stats` with the sums over all shards. */
 void rp_shm_get_stats(const struct rp_shm *shm, struct rp_shm_stats *stats);
+
+struct rp_client_usage_list;
+
+/** Lists the users with the most connections (model/client_usage.h), with their shared memory. */
+void rp_shm_list_users(const struct rp_shm *shm, struct rp_client_usage_list *list);

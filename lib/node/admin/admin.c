@@ -29,6 +29,7 @@ static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_rank_register,
 	admin_route_register,
 	admin_settings_register,
+	admin_usage_register,
 	admin_stats_register,
 	admin_status_register,
 	admin_trace_register,

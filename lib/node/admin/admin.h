@@ -92,6 +92,8 @@ struct rp_admin_ops {
 	const struct rp_tls_config *(*tls_config)(void *ctx, bool peers);
 	/** Adds all metrics of the node to `m`, using the latest snapshots. */
 	void (*collect_metrics)(void *ctx, struct rp_metrics *m);
+	/** Lists the users of shared memory that have the most connections. */
+	void (*list_shm_users)(void *ctx, struct rp_client_usage_list *list);
 	/** Reloads the configuration. */
 	void (*reload)(void *ctx, struct rp_admin_reload *result);
 	/**

@@ -111,7 +111,7 @@ int admin_messages_register(struct rp_admin *admin);
 int admin_network_register(struct rp_admin *admin);
 /** Registers Admin.Route. Returns 0 or an error of admin_add_methods(). */
 int admin_route_register(struct rp_admin *admin);
-/** Registers Admin.Settings and Admin.Quotas. Returns 0 or an error of admin_add_methods(). */
+/** Registers Admin.Settings. Returns 0 or an error of admin_add_methods(). */
 int admin_settings_register(struct rp_admin *admin);
 /** Registers Admin.Stats. Returns 0 or an error of admin_add_methods(). */
 int admin_stats_register(struct rp_admin *admin);
@@ -124,6 +124,8 @@ int admin_status_register(struct rp_admin *admin);
 int admin_status_page_register(struct rp_admin *admin);
 /** Registers Admin.Trace. Returns 0 or an error of admin_add_methods(). */
 int admin_trace_register(struct rp_admin *admin);
+/** Registers Admin.Quotas. Returns 0 or an error of admin_add_methods(). */
+int admin_usage_register(struct rp_admin *admin);
 
 /** Frees the capture state and any blocks that were not sent. */
 void admin_capture_fini(struct rp_admin *admin);

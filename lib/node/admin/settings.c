@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Admin.Settings gives the value and the source of each setting of a queue. Admin.Quotas gives this
- * node's usage of each quota.
- */
+/* Admin.Settings gives the value and the source of each setting of a queue. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -93,43 +90,10 @@ static void on_settings(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	ringpost__v1__settings_request__free_unpacked(q, NULL);
 }
 
-static void on_quotas(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
-{
-	const struct rp_admin *admin = ctx;
-	const struct rp_catalog *catalog = admin->config.catalog;
-	Ringpost__V1__QuotasReply r = RINGPOST__V1__QUOTAS_REPLY__INIT;
-	const struct rp_definition *d = NULL;
-	struct rp_arena arena = {0};
-
-	r.node = admin->config.self.node;
-	r.quotas = rp_arena_alloc(&arena,
-		catalog->counts[RP_CATALOG_QUOTAS] * RP_QUOTA_RESOURCE_COUNT * sizeof(r.quotas[0]));
-	while ((d = rp_catalog_next(
-			catalog, RP_CATALOG_QUOTAS, d ? d->key.path : rp_span_of("")))) {
-		const struct rp_quota *quota = d->policy.quota;
-
-		for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
-			Ringpost__V1__QuotaView *x = rp_arena_alloc(&arena, sizeof(*x));
-
-			ringpost__v1__quota_view__init(x);
-			x->prefix = (char *)quota->prefix;
-			x->resource = (char *)rp_quota_resource_names[i];
-			x->used = (uint64_t)rp_quota_used(quota, i);
-			x->limited = quota->limits[i] != RP_QUOTA_UNLIMITED;
-			x->limit = x->limited ? (uint64_t)quota->limits[i] : 0;
-			x->refusals = __atomic_load_n(&quota->usage->refusals[i], __ATOMIC_RELAXED);
-			r.quotas[r.n_quotas++] = x;
-		}
-	}
-	admin_reply(call, &r.base);
-	rp_arena_free(&arena);
-}
-
 int admin_settings_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
 		{"Settings", {.on_message = on_settings}},
-		{"Quotas", {.on_message = on_quotas}},
 	};
 
 	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));

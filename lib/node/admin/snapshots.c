@@ -34,9 +34,11 @@ static void round_begin(struct rp_snapshots *s)
 {
 	const struct rp_snapshot_query *query = &first_waiter(&s->next)->query;
 	struct rp_engine_view *v = s->view;
+	bool lists_users = false;
 
 	s->round++;
 	do {
+		lists_users |= first_waiter(&s->next)->query.lists_users;
 		rp_list_push_back(&s->current, rp_list_pop_front(&s->next));
 	} while (!query->wanted && !rp_list_empty(&s->next) &&
 		 !first_waiter(&s->next)->query.wanted);
@@ -50,6 +52,8 @@ static void round_begin(struct rp_snapshots *s)
 	}
 	for (uint32_t i = 0; i < s->shard_count; i++) {
 		s->shards[i].view = query->wanted && query->shard == i ? v : NULL;
+		s->shards[i].nats_users = lists_users ? &s->users[i].nats : NULL;
+		s->shards[i].queue_users = lists_users ? &s->users[i].inboxes : NULL;
 		if (s->request(s->ctx, i, &s->shards[i]) == 0)
 			s->shards_pending++;
 	}
@@ -140,7 +144,8 @@ int rp_snapshots_init(
 			return -ENOMEM;
 	}
 	s->view = calloc(1, sizeof(*s->view));
-	return s->view ? 0 : -ENOMEM;
+	s->users = calloc(shard_count, sizeof(*s->users));
+	return s->view && s->users ? 0 : -ENOMEM;
 }
 
 void rp_snapshots_fini(struct rp_snapshots *s)
@@ -161,4 +166,5 @@ void rp_snapshots_fini(struct rp_snapshots *s)
 		free(s->shards[i].lines);
 	}
 	free(s->view);
+	free(s->users);
 }

@@ -20,7 +20,8 @@
 
 /** Selects one page of a table of one shard. */
 struct rp_snapshot_query {
-	/** false if the caller needs only counters; the other fields are then ignored */
+	bool lists_users; /**< every shard also fills its entry of rp_snapshots.users */
+	/** false if the caller needs no page; the remaining fields are then ignored */
 	bool wanted;
 	enum rp_engine_view_kind kind;
 	bool exact; /**< `name` is a whole queue name, not a prefix */
@@ -37,10 +38,18 @@ typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_engi
 /** A caller that waits for a round. */
 struct rp_snapshot_wait;
 
+/** The largest users of one shard. */
+struct rp_snapshot_users {
+	struct rp_client_usage_list nats;
+	struct rp_queue_users inboxes;
+};
+
 /** The snapshots and the waiting callers. Read the snapshots only from a waiter's callback. */
 struct rp_snapshots {
 	struct rp_engine_snapshot shards[RP_SHARDS_MAX];
 	struct rp_engine_view *view; /**< the page of the current round; see its `filled` flag */
+	/** one entry for each shard, from the last round that has listed the users */
+	struct rp_snapshot_users *users;
 	uint32_t shard_count;
 	uint64_t round;		 /**< the number of rounds started so far */
 	uint32_t shards_pending; /**< shards that have not yet responded in this round */

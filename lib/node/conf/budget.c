@@ -31,6 +31,7 @@
 #define QUEUE_MESSAGES_MIN 2
 /* No derived budget is smaller. */
 #define BUDGET_BYTES_MIN (16 * MIB)
+#define STORE_BYTES_MIN (4 * MIB)
 #define SHM_CONNECTIONS_MIN 4
 
 enum budget_id {
@@ -106,13 +107,15 @@ static struct budget bytes_budget(
 /* Returns the cost of a byte of nats.memory_bytes. */
 static double nats_unit_cost(const struct rp_conf *conf)
 {
-	const double connections = 1.75, own_subscriptions = 1.25, peers_subscriptions = 4;
+	const double connections = 1.75, subscriptions = 1.25, backlog = 0.5;
+	const double peers = 4, peer_subscriptions = 1;
+	double cost = connections + subscriptions + backlog;
 
 	if (conf->nats.listen[0] == '\0')
 		return 0;
-	if (!rp_conf_is_clustered(conf))
-		return connections + own_subscriptions;
-	return connections + own_subscriptions + peers_subscriptions;
+	if (rp_conf_is_clustered(conf))
+		cost += peers * (peer_subscriptions + backlog);
+	return cost;
 }
 
 /* Returns the cost of a byte of quota_backend_bytes. */
@@ -143,6 +146,7 @@ static void list_budgets(const struct rp_conf *conf, struct budget all[BUDGET_CO
 	all[BUDGET_NATS].used_min = conf->memory->fit.shards * nats_shard_memory_bytes_min(conf);
 
 	all[BUDGET_STORE] = bytes_budget("", "quota_backend_bytes", store_unit_cost(conf), 4);
+	all[BUDGET_STORE].value_min = STORE_BYTES_MIN;
 
 	all[BUDGET_SHM_BACKLOG] = bytes_budget("shm", "backlog_bytes", has_shm ? with_waste : 0, 1);
 

@@ -3,7 +3,7 @@ lib_conf = static_library('rp_conf',
 	'budget.c', 'check.c', 'dump.c', 'etcd_options.c', 'flags.c', 'help.c', 'host.c', 'levels.c', 'load.c', 'memory.c',
 	'policies.c', 'prefixes.c', 'raft.c', 'reload.c', 'report.c', 'resolve.c', 'secret.c', 'table.c', 'text.c', 'value.c', 'yaml.c',
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_model, dep_catalog, dep_yaml],
+	dependencies: [dep_util, dep_model, dep_catalog, dep_client, dep_yaml],
 	override_options: control_plane_options,
 )
 dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_util, dep_model, dep_catalog])

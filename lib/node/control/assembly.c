@@ -295,8 +295,8 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		env, ctl->stores, ctl->tls, ctl->members, ctl->policy, ctl->health);
 	ctl->admin_backend = control_admin_backend_create(env, ctl->host, raft, ctl->phase,
 		ctl->services, snapshots, ctl->tls, ctl->members, ctl->peers, ctl->member,
-		ctl->durable, ctl->safety, ctl->catalog, ctl->rmb, ctl->health, ctl->metrics,
-		ctl->drain, ctl->reload);
+		ctl->durable, ctl->safety, ctl->catalog, ctl->rmb, ctl->shm, ctl->health,
+		ctl->metrics, ctl->drain, ctl->reload);
 }
 
 /*

@@ -13,7 +13,8 @@ from harness.browser import Browser
 from harness.common import WAIT_S, b64, wait_until
 from harness.secure_cluster import PASSWORD, SecureCluster
 
-READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History")
+READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
+           "Quotas")
 OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats")
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
 
@@ -179,6 +180,10 @@ def visit_nodes(c, b):
     b.click("Dead letters")
     b.wait_text("late-1 mail expired")
     b.screenshot("dead-letters")
+    c.nodes[0].etcdctl("put", "/ringpost/quotas/order", '{"queues":7}')
+    b.click("Usage")
+    b.wait_text("order queues n0", "root n0")
+    b.screenshot("usage")
     b.click("Nodes")
     b.wait_text("n1 n2 up", "n2 n0 up")
     c.nodes[1].kill()

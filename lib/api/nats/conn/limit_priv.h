@@ -26,7 +26,8 @@ static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
 {
 	uint32_t serving_shards = nats->config.stacks ? nats->config.stacks : nats->config.shards;
 
-	return nats->settings.memory_bytes * serving_shards;
+	/* Every shard has a copy, including the shards that serve no clients. */
+	return nats->settings.memory_bytes * serving_shards / nats->config.shards;
 }
 
 /**

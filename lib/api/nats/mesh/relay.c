@@ -6,7 +6,7 @@
  * Terms:
  * - block: an array of records for one shard of this node. The open block still takes records.
  * - backlog: the bytes that wait for a shard or a peer.
- * - congested, jammed: a backlog above CONGESTED_BYTES, and a charge above JAMMED_BYTES.
+ * - congested, jammed: a backlog above CONGESTED_BYTES, and a charge above jammed_bytes().
  * - charge: the bytes of one user's messages that have joined a congested backlog.
  * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
  *   for a backlog.
@@ -22,11 +22,6 @@
 /* A publisher waits while its destination has this backlog, unless its user's charge is small. */
 #define CONGESTED_BYTES (2u << 20)
 #define SMALL_CHARGE_BYTES (64u << 10)
-/*
- * Few publishers cannot cause this much. At such a charge, all large messages of the user wait. At
- * such a backlog, a client waits after an announcement.
- */
-#define JAMMED_BYTES (16u << 20)
 
 /* A cost in the units of rp_nats.budget. */
 #define RECORD_PREPARE_COST 32
@@ -207,6 +202,24 @@ static struct nats_message parts_of(const struct nats_record *r)
 
 /* ---- Sending ---- */
 
+/* Returns the backlog beyond which large users lose messages. The hard limit is twice as much. */
+static uint64_t backlog_limit_bytes(const struct rp_nats *nats)
+{
+	uint64_t bytes = RP_MIN(nats->settings.memory_bytes / 4, nats_backlog_bytes_max(nats));
+
+	/* A user at a jam can add one more message, and must then be within half of the limit. */
+	return RP_MAX(bytes, 4 * (uint64_t)nats->settings.payload_bytes_max);
+}
+
+/*
+ * Returns the charge at which all large messages of a user wait, and the backlog at which a client
+ * waits after an announcement.
+ */
+static uint64_t jammed_bytes(const struct rp_nats *nats)
+{
+	return backlog_limit_bytes(nats) / 4;
+}
+
 /* Returns true if a record is a message that joins a congested backlog. */
 static bool is_charged(const struct nats_record *r, uint64_t backlog_bytes)
 {
@@ -216,7 +229,7 @@ static bool is_charged(const struct nats_record *r, uint64_t backlog_bytes)
 /* Returns true if a message is lost. A full backlog still takes the messages of smaller users. */
 static bool must_drop(const struct rp_nats *nats, uint64_t backlog_bytes, uint64_t charge_bytes)
 {
-	uint64_t bytes_max = nats_backlog_bytes_max(nats);
+	uint64_t bytes_max = backlog_limit_bytes(nats);
 
 	if (backlog_bytes <= bytes_max)
 		return false;
@@ -367,7 +380,7 @@ static RP_COLD void note_congestion(struct rp_nats *nats, struct nats_address to
 	if (charge_bytes <= SMALL_CHARGE_BYTES || relay->is_jammed)
 		return;
 	relay->congested = (struct nats_congestion){/* is_set= */ true, to};
-	relay->is_jammed = charge_bytes > JAMMED_BYTES;
+	relay->is_jammed = charge_bytes > jammed_bytes(nats);
 }
 
 void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_record *r,
@@ -413,7 +426,7 @@ void nats_relay_announce_here(
 		/*
 		 * An announcement cannot be dropped, so the router makes its client wait instead.
 		 */
-		if (*backlog_of(nats, shard) > JAMMED_BYTES)
+		if (*backlog_of(nats, shard) > jammed_bytes(nats))
 			relay->congested = (struct nats_congestion){/* is_set= */ true,
 				{r->node, first_hash(shard, nats->config.shards)},
 				/* is_announcement= */ true};
@@ -430,7 +443,7 @@ void nats_relay_announce_to_peers(
 		struct nats_peer *peer = rp_list_entry(n, struct nats_peer, link);
 
 		nats_relay_to_peer(nats, peer, r, m);
-		if (peer->backlog_bytes > JAMMED_BYTES)
+		if (peer->backlog_bytes > jammed_bytes(nats))
 			relay->congested = (struct nats_congestion){
 				/* is_set= */ true, {peer->node.key}, /* is_announcement= */ true};
 	}
@@ -564,7 +577,7 @@ static bool record_is_valid(const struct nats_record *r, size_t bytes)
  */
 static bool has_overloaded_shard(const struct rp_nats *nats)
 {
-	uint64_t bytes_max = 2 * (nats_backlog_bytes_max(nats) + nats->settings.payload_bytes_max);
+	uint64_t bytes_max = 2 * (backlog_limit_bytes(nats) + nats->settings.payload_bytes_max);
 
 	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
 		if (*backlog_of(nats, shard) > bytes_max)

@@ -14,6 +14,7 @@ const OVERVIEW_QUEUES = 8;
 const OVERVIEW_FINDINGS = 5;
 const DEAD_LETTER_QUEUES_SHOWN = 5;
 const DURABLE_QUEUES_SHOWN = 100;
+const USAGE_ROWS_SHOWN = 200;
 // The nodes report a delivery without progress as a finding after this time.
 const STUCK_NS = 30e9;
 const TRACE_WAIT_S = 60;
@@ -421,6 +422,43 @@ const nodes = {
 	},
 };
 
+const amount = (q, n) => q.resource.endsWith("_bytes") ? bytes(n) : count(n);
+const usedShare = q => q.limited && q.used > 0 ? q.used / q.limit : 0;
+const memoryOf = u => u.connection_bytes + u.inbox_bytes;
+
+const usage = {
+	tab: "Usage",
+	load: cluster => cluster.askAll("Quotas"),
+	draw(cluster, results) {
+		const rowsOf = list => results.flatMap(({member, reply}) => reply[list].map(row => ({...row, member})));
+		const quotas = rowsOf("quotas").sort((a, b) => usedShare(b) - usedShare(a));
+		const users = rowsOf("users").sort((a, b) => memoryOf(b) - memoryOf(a));
+		const quotasCut = quotas.length > USAGE_ROWS_SHOWN;
+		const usersCut = users.length > USAGE_ROWS_SHOWN || results.some(r => r.reply.users_omitted);
+		return [
+			card("Quotas", el("span.muted", quotasCut ? "Only the fullest are shown" : "Each node applies the limits to itself"), table([
+				["Prefix", "clip", q => el("b", q.prefix || "all queues")],
+				["Resource", "", q => q.resource],
+				["Node", "", q => q.member.label],
+				["Of limit", "minor", q => meter(usedShare(q))],
+				["Used", "number", q => amount(q, q.used)],
+				["Limit", "number", q => q.limited ? amount(q, q.limit) : DASH],
+				["Refusals", "number", q => count(q.refusals)],
+			], quotas.slice(0, USAGE_ROWS_SHOWN), "The cluster has no quotas.")),
+			card("Users", usersCut && el("span.muted", "Only the largest are shown"), table([
+				["User", "clip", u => u.name ? el("b", u.name) : el("span.muted", "requesters of other nodes")],
+				["Node", "", u => u.member.label],
+				["Connections", "number", u => count(u.connections)],
+				["Sessions", "number.minor", u => count(u.sessions)],
+				["Consumers", "number.minor", u => count(u.consumers)],
+				["Subscriptions", "number.minor", u => count(u.subscriptions)],
+				["Connection memory", "number", u => bytes(u.connection_bytes)],
+				["Inbox memory", "number", u => bytes(u.inbox_bytes)],
+			], users.slice(0, USAGE_ROWS_SHOWN), "No user is connected.")),
+		];
+	},
+};
+
 function timeline(cluster, t) {
 	const end_ns = Math.max(t.age_ns, t.steps.at(-1)?.at_ns ?? 0, 1);
 	const steps = t.steps.map((s, i) => ({...s, until_ns: t.steps[i + 1]?.at_ns ?? end_ns, last: i === t.steps.length - 1}));
@@ -465,7 +503,7 @@ const trace = {
 };
 
 const VIEWS = new Map([["", overview], ["queues", queues], ["consumers", consumers], ["dead-letters", deadLetters],
-	["replicas", replicas], ["nodes", nodes], ["queue", queue], ["trace", trace]]);
+	["replicas", replicas], ["usage", usage], ["nodes", nodes], ["queue", queue], ["trace", trace]]);
 
 // ---- the frame ----
 

@@ -175,6 +175,11 @@ void control_shm_metrics(struct control_shm *shm, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_shm_backlog_bytes, "", stats.backlog_bytes);
 }
 
+void control_shm_list_users(struct control_shm *shm, struct rp_client_usage_list *list)
+{
+	rp_shm_list_users(shm->server, list);
+}
+
 int control_shm_connect_local(struct control_shm *shm, const char *main_queue)
 {
 	return rp_shm_connect_local(shm->server, main_queue);

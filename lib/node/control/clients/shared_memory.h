@@ -29,6 +29,9 @@ void control_shm_stop(struct control_shm *shm);
 /** Adds the server's metrics to `m`. */
 void control_shm_metrics(struct control_shm *shm, struct rp_metrics *m);
 
+/** Lists the users of shared memory that have the most connections. */
+void control_shm_list_users(struct control_shm *shm, struct rp_client_usage_list *list);
+
 /**
  * Connects a client of this process, as rp_shm_connect_local() does.
  *

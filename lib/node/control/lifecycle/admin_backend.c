@@ -22,6 +22,7 @@ struct control_admin_backend {
 	struct control_safety *safety;
 	struct control_catalog *catalog;
 	struct control_rmb *rmb;
+	struct control_shm *shm;
 	struct control_health *health;
 	struct control_metrics *metrics;
 	struct control_drain *drain;
@@ -145,6 +146,13 @@ static struct rp_admin_drain_progress drain_report(void *ctx)
 	return control_drain_report(b->drain);
 }
 
+static void list_shm_users(void *ctx, struct rp_client_usage_list *list)
+{
+	struct control_admin_backend *b = ctx;
+
+	control_shm_list_users(b->shm, list);
+}
+
 static const struct rp_admin_ops admin_ops = {
 	.kick = kick,
 	.now = now,
@@ -156,6 +164,7 @@ static const struct rp_admin_ops admin_ops = {
 	.peer_channel = peer_channel,
 	.tls_config = tls_config,
 	.collect_metrics = collect_metrics,
+	.list_shm_users = list_shm_users,
 	.reload = reload_now,
 	.drain_begin = drain_begin,
 	.drain_cancel = drain_cancel,
@@ -227,11 +236,11 @@ struct control_admin_backend *control_admin_backend_create(struct control_env *e
 	struct rp_snapshots *snapshots, struct control_tls *tls, struct control_members *members,
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,
 	struct control_safety *safety, struct control_catalog *catalog, struct control_rmb *rmb,
-	struct control_health *health, struct control_metrics *metrics, struct control_drain *drain,
-	struct control_reload *reload)
+	struct control_shm *shm, struct control_health *health, struct control_metrics *metrics,
+	struct control_drain *drain, struct control_reload *reload)
 {
 	return CONTROL_NEW(struct control_admin_backend, env, host, raft, phase, services,
-		snapshots, tls, members, peers, member, durable, safety, catalog, rmb, health,
+		snapshots, tls, members, peers, member, durable, safety, catalog, rmb, shm, health,
 		metrics, drain, reload);
 }
 

@@ -7,6 +7,7 @@
  */
 
 #include <node/admin/snapshots.h>
+#include <node/control/clients/shared_memory.h>
 #include <node/control/lifecycle/drain.h>
 #include <node/control/lifecycle/reload.h>
 #include <node/control/monitor/metrics.h>
@@ -20,8 +21,8 @@ struct control_admin_backend *control_admin_backend_create(struct control_env *e
 	struct rp_snapshots *snapshots, struct control_tls *tls, struct control_members *members,
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,
 	struct control_safety *safety, struct control_catalog *catalog, struct control_rmb *rmb,
-	struct control_health *health, struct control_metrics *metrics, struct control_drain *drain,
-	struct control_reload *reload);
+	struct control_shm *shm, struct control_health *health, struct control_metrics *metrics,
+	struct control_drain *drain, struct control_reload *reload);
 
 /** Creates and destroys the Admin service. */
 extern const struct control_component control_admin_backend_component;
