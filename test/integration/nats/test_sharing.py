@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The largest user gives way at the listener's limits. unit/api/nats/yield has the rule for each limit."""
+import re
+
 import pytest
 
 from harness.common import MIB, wait_until
@@ -53,6 +55,21 @@ def test_a_user_without_permissions_cannot_take_all_connections_or_subscriptions
 
     check_bob_is_served(node)
     wait_until("two connections have given way", lambda: node.stat("nats_refusals") >= 3)
+
+
+def test_ringpostctl_adds_up_the_usage_of_each_user(start):
+    node = start_node(start, shards=THREE_SHARDS)
+    subscribers = [nats_login(node, "nobody") for _ in range(5)]
+    for i, client in enumerate(subscribers):
+        subscribe(client, f"_news.{i}")
+    session = requester(node.nats, login=login("bob"))
+
+    def has_rows():
+        text = node.ctl("quotas")
+        return re.search(r"^nobody +5 +0 +0 +[1-9]", text, re.M) and re.search(r"^bob +1 +1 .* [1-9]\S*$", text, re.M)
+
+    wait_until("both users are listed", has_rows)
+    assert session
 
 
 @pytest.mark.long
