@@ -17,6 +17,7 @@
 #include <durable/replica/place.h>
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
+#include <durable/replica/space.h>
 #include <queue/schedule/backlog.h>
 
 static void add_copy_info(struct rp_durable_info *info, struct rp_durable_copy_info copy)
@@ -207,6 +208,58 @@ static enum rp_copy_standing standing_elsewhere(
 	return answer || knows_dispatcher(dq) ? RP_COPY_COMPLETE : RP_COPY_UNCONFIRMED;
 }
 
+/* Returns the part of `needed_bytes` that a node has free, which is above 1 if the node has more.
+ */
+static double coverage(uint64_t free_bytes, uint64_t needed_bytes)
+{
+	return ((double)free_bytes + 1) / ((double)needed_bytes + 1);
+}
+
+/* Describes the resource in which a node is the worst off for a copy of `size`. */
+static struct rp_stop_shortage shortage_at(
+	const struct durable_queue *dq, uint64_t node, struct rp_durable_size size)
+{
+	const struct rp_durable_size free = place_space(dq->d, node).free;
+	bool is_disk =
+		record_is_on_disk(dq) && coverage(free.disk_bytes, size.disk_bytes) <
+						 coverage(free.memory_bytes, size.memory_bytes);
+
+	if (is_disk)
+		return (struct rp_stop_shortage){node, is_disk, size.disk_bytes, free.disk_bytes};
+	return (struct rp_stop_shortage){node, is_disk, size.memory_bytes, free.memory_bytes};
+}
+
+/*
+ * Describes the best node for a further copy, if even that node has no space. The record says
+ * whether the nodes have refused a copy. Nobody has been asked to take a queue that has its single
+ * copy, so the reports decide for such a queue.
+ */
+static struct rp_stop_shortage find_shortage(const struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	const struct rp_durable_size size = place_size(dq);
+	bool is_refused = dq->record.shortage != RP_DURABLE_SHORTAGE_NONE;
+	struct rp_stop_shortage best = {0};
+
+	if (!is_refused && dq->record.storage.copies > 1)
+		return best;
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		uint64_t node = settings->nodes[i];
+		struct rp_stop_shortage shortage;
+
+		if (!reaches_peer(dq, node) || record_has_node(&dq->record, node))
+			continue;
+		if (!is_refused && space_fits(&settings->spaces[i], size))
+			return (struct rp_stop_shortage){0};
+		shortage = shortage_at(dq, node, size);
+		if (best.node == 0 || coverage(shortage.free_bytes, shortage.needed_bytes) >
+					      coverage(best.free_bytes, best.needed_bytes))
+			best = shortage;
+	}
+	best.is_quota = dq->record.shortage == RP_DURABLE_SHORTAGE_QUOTA;
+	return best;
+}
+
 /*
  * Fills `out` with what safety.c needs to decide whether a queue survives a stop of this node: the
  * state of the own copy, the number of nodes that the zones allow, and the other copies' standings.
@@ -222,7 +275,8 @@ static void describe_for_stop(const struct durable_queue *dq, struct rp_stop_que
 		.is_on_disk = dq->copy && copy_is_on_disk(dq->copy),
 		.messages = copy_message_count(dq->copy),
 		.is_offline = dq->election.refusal == RP_Q_OFFLINE,
-		.is_candidate = follower_is_candidate(dq)};
+		.is_candidate = follower_is_candidate(dq),
+		.shortage = find_shortage(dq)};
 	for (uint32_t i = 0; i < settings->node_count; i++) {
 		if (!queue_isolated(dq->d->qs, dq->q, settings->nodes[i]))
 			out->node_count++;

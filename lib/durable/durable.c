@@ -14,11 +14,14 @@
 
 #include <durable/hooks.h>
 #include <durable/replica/commit.h>
+#include <durable/replica/copy_set.h>
 #include <durable/replica/lifecycle.h>
 #include <durable/replica/place.h>
 #include <durable/store/recovery.h>
 
 #define SCRATCH_KEEP_BYTES (4u << 20)
+/* The most writes to Raft that the sizes of a shard's queues cause in a second. */
+#define SIZE_UPDATES_MAX 16
 
 /* Gives every durable queue a step, after a change that any of them may be waiting for. */
 static void wake_all(struct rp_durable *d)
@@ -72,7 +75,7 @@ int rp_durable_recover(
 
 void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings *settings)
 {
-	/* No queue waits for a change of the loads, which are the last field. */
+	/* No queue waits for a change of the loads or the spaces, which are the last fields. */
 	if (memcmp(&d->settings, settings, offsetof(struct rp_durable_settings, loads)) != 0)
 		wake_all(d);
 	memcpy(&d->settings, settings, sizeof(*settings));
@@ -88,10 +91,32 @@ void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes)
 		wake_all(d);
 }
 
+/* Lets a bounded number of dispatchers update what their records say about sizes and space. */
+static void review_sizes(struct rp_durable *d)
+{
+	unsigned count = 0;
+	struct rp_list *node;
+
+	/* A single node has nothing to place. */
+	if (!d->settings.has_leader || d->settings.node_count <= 1)
+		return;
+	rp_list_foreach (node, &d->queues) {
+		struct durable_queue *dq = durable_queue_of(node);
+
+		if (!dq->leader || !copy_set_has_outdated_size(dq))
+			continue;
+		copy_set_update_size(dq);
+		count++;
+		if (count == SIZE_UPDATES_MAX)
+			return;
+	}
+}
+
 struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns)
 {
 	struct store *store = &d->store;
 	struct rp_durable_vitals vitals = {0};
+	struct rp_durable_space space;
 
 	d->qs->now_ns = now_ns;
 	/* A slow node has lost its copies, so only a write of the head can show its recovery. */
@@ -99,6 +124,10 @@ struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns
 		store->disk.head_ns = RP_MIN(store->disk.head_ns, now_ns);
 	vitals.write_us = disk_take_write_us(store);
 	vitals.is_full = disk_refuses_puts(store) || store->disk.failed;
+	space = place_own_space(d);
+	vitals.total_memory_bytes = space.total.memory_bytes;
+	vitals.free = space.free;
+	review_sizes(d);
 	return vitals;
 }
 

@@ -34,6 +34,25 @@ struct rp_queue_storage {
 	uint8_t copies, min_copies;
 };
 
+/** What one copy of a queue takes on any node. The memory includes that for a takeover. */
+struct RP_PACKED rp_durable_size {
+	uint64_t memory_bytes, disk_bytes;
+};
+
+/** What a node has for copies. The total of the disk is the free space plus the queues' files. */
+struct RP_PACKED rp_durable_space {
+	struct rp_durable_size total; /**< Zero if the node has not reported. */
+	struct rp_durable_size free;
+};
+
+/** Why the other nodes refuse the copy that a queue lacks. Records hold these numbers. */
+enum rp_durable_shortage {
+	RP_DURABLE_SHORTAGE_NONE,
+	RP_DURABLE_SHORTAGE_SPACE, /**< No node has the memory and the disk space. */
+	RP_DURABLE_SHORTAGE_QUOTA, /**< Some node has the space, but not within the quota. */
+	RP_DURABLE_SHORTAGE_COUNT
+};
+
 /** The agreed facts about a durable queue. Integers are little-endian. */
 struct RP_PACKED rp_durable_record {
 	uint64_t version; /**< A random number for each change, which the swap compares; not 0. */
@@ -42,8 +61,12 @@ struct RP_PACKED rp_durable_record {
 	uint64_t claim; /**< Identifies the takeover, so that a restart cannot resume an epoch. */
 	uint32_t epoch;
 	struct rp_queue_storage storage; /**< The values in force. No field is 0. */
-	uint8_t unused[3];
-	uint8_t count; /**< The size of the copy set. 0 means that the queue has no messages. */
+	/** The rough size of a copy, for the placement; see replica/space.h. */
+	struct RP_PACKED rp_durable_size_code {
+		uint8_t memory, disk;
+	} size;
+	uint8_t shortage; /**< An enum rp_durable_shortage. */
+	uint8_t count;	  /**< The size of the copy set. 0 means that the queue has no messages. */
 	/**
 	 * The in-sync copies, which have every committed change. Further entries up to
 	 * `storage.copies` may name the nodes of former copies, which are expected to return.
@@ -183,6 +206,7 @@ struct rp_durable_settings {
 		uint32_t flags;
 	} places[RP_DURABLE_NODES_MAX];
 	uint32_t loads[RP_DURABLE_NODES_MAX]; /**< The number of copies on each node. */
+	struct rp_durable_space spaces[RP_DURABLE_NODES_MAX];
 };
 
 /**
@@ -222,16 +246,19 @@ void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings
 /** Reports the free space of the disk. */
 void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes);
 
-/** What a shard has found out about its disk. */
+/** What a shard has found out about its disk, and about the node's space. */
 struct rp_durable_vitals {
 	/** The median duration of the latest synced writes; 0 if the shard has been idle. */
 	uint32_t write_us;
-	bool is_full; /**< The disk takes no new messages. */
+	bool is_full;		     /**< The disk takes no new messages. */
+	uint64_t total_memory_bytes; /**< What the node could give to copies if it were empty. */
+	struct rp_durable_size free; /**< What the node could give to further copies. */
 };
 
 /**
  * Describes the disk since the last call, which should be about a second ago. On a node that counts
- * as slow, the call also causes a write, so that an idle node notices its recovery.
+ * as slow, the call also causes a write, so that an idle node notices its recovery. The
+ * dispatchers also bring `size` and `shortage` in a few of their records up to date.
  */
 struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns);
 

@@ -45,6 +45,7 @@
 #include <queue/dispatch/quota.h>
 #include <queue/relay/removal.h>
 #include <queue/relay/subscriber.h>
+#include <queue/transfer/target.h>
 #include <queue/transfer/transfer.h>
 #include <queue/warm.h>
 
@@ -257,6 +258,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_SESSION] = sizeof(struct frame_session),
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
 	[FRAME_REMOVED] = sizeof(struct frame_removed),
+	[FRAME_SPACE] = sizeof(struct frame_space),
 	[FRAME_DURABLE] = 1,
 	[FRAME_NATS] = 1,
 	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
@@ -460,6 +462,9 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		return on_removed(qs, f);
 	case FRAME_EXHAUSTED:
 		return on_exhausted(qs, f);
+	case FRAME_SPACE:
+		target_on_space(qs, f);
+		return true;
 	case FRAME_NATS:
 		return on_nats_frame(qs, f);
 	default:
@@ -719,13 +724,38 @@ static void drain_finish_queue(struct rp_queues *qs, struct queue *q)
 		subscriber_evict(qs, q, /* all= */ true);
 }
 
+/* Counts a local queue of a draining node, which may be one that fits on no peer. */
+static void drain_count(struct rp_queues *qs, const struct queue *q)
+{
+	const struct state *s = q->roles->state;
+
+	/* A queue that stays must not keep the unused queues from being woken. */
+	if (s && s->search.failure.node != 0 && !q->durable)
+		target_note_misfit(
+			&qs->drain.found, q, s->search.failure.node, s->search.failure.free_bytes);
+	else
+		qs->drain.local_count++;
+}
+
+/* Publishes the queues that a whole pass has found to fit on no peer. */
+static void drain_report_misfits(struct rp_queues *qs)
+{
+	char text[RP_QUEUE_MISFIT_TEXT_BYTES];
+
+	if (qs->drain.found.count > 0 && qs->drain.misfit.count == 0) {
+		rp_queue_misfit_text(&qs->drain.found, text);
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "%s", text);
+	}
+	qs->drain.misfit = qs->drain.found;
+}
+
 static void drain_visit(struct rp_queues *qs, struct queue *q)
 {
 	if (qs->drain.is_final) {
 		drain_finish_queue(qs, q);
 	} else if (q->ownership == OWNERSHIP_LOCAL) {
 		/* The step of a local queue starts the transfer. */
-		qs->drain.local_count++;
+		drain_count(qs, q);
 		queue_wake(qs, q);
 	} else {
 		subscriber_evict(qs, q, /* all= */ false);
@@ -770,6 +800,7 @@ static void drain_step(struct rp_queues *qs)
 	qs->drain.is_open = true;
 	qs->drain.is_final = !transfer_has_movable(qs, /* willing= */ false);
 	qs->drain.local_count = 0;
+	qs->drain.found = (struct rp_queue_misfit){0};
 	rp_list_walk_start(&qs->drain.walk, &qs->active);
 }
 
@@ -848,6 +879,7 @@ static RP_NOINLINE void run_walks(struct rp_queues *qs)
 	if (rp_list_walk_has_next(&qs->drain.walk))
 		return;
 	qs->drain.is_open = false;
+	drain_report_misfits(qs);
 	drain_unused(qs);
 }
 
@@ -1348,6 +1380,7 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 	if (mode != qs->mode) {
 		for (uint32_t i = 0; i < qs->peer_count; i++)
 			qs->peers[i].refusing_ns = 0;
+		qs->drain.misfit = (struct rp_queue_misfit){0};
 	}
 	qs->mode = mode;
 	qs->awaited.idle_streak = 0;

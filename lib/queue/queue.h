@@ -40,6 +40,7 @@ struct rp_queue_budget {
 	uint64_t used_bytes;
 	int64_t user_bytes;   /**< The part of `used_bytes` that the inboxes of all users take. */
 	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
+	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 };
 
 /** The limits of a queue that has none. The numbers can be multiplied by 10 in 64 bits. */

@@ -82,6 +82,18 @@ struct state {
 	struct command_progress *progress; /**< NULL unless a command has been interrupted. */
 	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */
 	uint64_t sweep_ns; /**< The next time to compact the log and expire sessions and keys. */
+	/** The search for a node that has the memory for the queue; see transfer/target.h. */
+	struct search {
+		uint8_t refused[RP_PEERS_MAX / 8]; /**< A bit for each index of rp_queues.peers. */
+		uint64_t refused_ns;		   /**< The time of the last refusal. */
+		/** The refusing peer with the most space: in this round, and in the last failed
+		 * one. */
+		struct search_result {
+			uint64_t node, free_bytes;
+		} best, failure;
+		bool is_for_drain;
+		bool is_last_resort; /**< This is the second round. */
+	} search;
 };
 
 /** Adds `n` to a counter of the state's queue. */

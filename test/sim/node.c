@@ -506,6 +506,8 @@ void sim_node_new(struct sim *s, unsigned index)
 	n->stop_phase = RP_RING_STOP_NONE;
 	n->frozen_until_ns = 0;
 	n->budget = (struct rp_queue_budget){.limit_bytes = s->options.memory_bytes ?: 512u << 20};
+	if (s->options.tight_nodes >> index & 1)
+		n->budget.limit_bytes = s->options.tight_memory_bytes;
 	n->control_wake_ns = RP_NEVER;
 	rp_list_init(&n->fallback_calls);
 	n->limits = sim_limits(s);

@@ -63,7 +63,10 @@ struct sim_options {
 	unsigned shard_ring_slots; /**< The capacity of a ring between shards. 0 means no limit. */
 	uint32_t message_bytes_max;
 	uint64_t memory_bytes; /**< The message memory of each node. 0 means 512 MiB. */
-	uint32_t work_max;     /**< See rp_queues_config.work_max. */
+	/** The nodes, as a bit for each index, that have `tight_memory_bytes` instead. */
+	unsigned tight_nodes;
+	uint64_t tight_memory_bytes;
+	uint32_t work_max;			/**< See rp_queues_config.work_max. */
 	const struct rp_queue_policy *policies; /**< Borrowed. */
 	uint32_t policy_count;
 	const char *quota_key, *quota_value; /**< A quota that each node starts with, or NULL. */

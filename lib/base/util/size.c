@@ -3,6 +3,7 @@
 /* Parses sizes. See size.h. */
 
 #include <ctype.h>
+#include <stdio.h>
 #include <strings.h>
 
 #include <base/util/size.h>
@@ -71,4 +72,16 @@ bool rp_size_parse(const char *text, uint64_t *value)
 		return true;
 	}
 	return false;
+}
+
+const char *rp_size_text(char text[RP_SIZE_TEXT_BYTES], uint64_t bytes)
+{
+	static const char *const units[] = {"KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
+	double number = (double)bytes / 1024;
+	unsigned unit = 0;
+
+	for (; number >= 1024; unit++)
+		number /= 1024;
+	snprintf(text, RP_SIZE_TEXT_BYTES, "%.1f %s", number, units[unit]);
+	return text;
 }

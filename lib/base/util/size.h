@@ -14,3 +14,12 @@
  * @return False if the text is malformed, or is no whole number of bytes below 2^64.
  */
 bool rp_size_parse(const char *text, uint64_t *value);
+
+/** The size of a buffer for rp_size_text(). */
+#define RP_SIZE_TEXT_BYTES 16
+
+/** Writes a rounded size such as "12.5 MiB" for a message to an operator, and returns `text`. */
+const char *rp_size_text(char text[RP_SIZE_TEXT_BYTES], uint64_t bytes);
+
+/** Calls rp_size_text() with a buffer that lives until the enclosing block ends. */
+#define RP_SIZE_TEXT(bytes) rp_size_text((char[RP_SIZE_TEXT_BYTES]){0}, bytes)

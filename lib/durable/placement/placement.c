@@ -4,8 +4,8 @@
  * The reports of the nodes, and the placement controller. See placement.h.
  *
  * Terms:
- * - report: a node's rack, zone and disk state, which the node keeps in a hidden key of the Raft
- *   store.
+ * - report: a node's rack, zone, space and disk state, which the node keeps in a hidden key of the
+ * Raft store.
  * - place: a node's rack and RP_PLACE_* flags, as the shards get them.
  * - vitals: a shard's measurements of the disk.
  * - stop intent: a node's announcement that it drains or exits. The copies of such a node are
@@ -25,6 +25,7 @@
 #include <base/util/rand.h>
 #include <durable/placement/intent.h>
 #include <durable/placement/placement.h>
+#include <durable/replica/space.h>
 
 #define REPORT_PREFIX RP_KV_HIDDEN_PREFIX "place/"
 /* The end of the range of the reports' keys: '0' is the character after '/'. */
@@ -39,6 +40,11 @@
 #define FAST_AFTER_NS (30 * RP_NS_PER_S)
 #define SPACE_AFTER_NS (10 * RP_NS_PER_S)
 #define FASTER_AFTER_NS (10 * RP_NS_PER_S)
+
+/* A report follows the free space in steps of this fraction of the total, or in finer ones. */
+#define SPACE_STEP_DIVISOR 16
+/* No sum over the disks of all nodes overflows. */
+#define DISK_BYTES_MAX (1ull << 56)
 
 /* A node that has returned stays awaited for this long, so that its sessions can open. */
 #define RETURN_NS (3 * RP_NS_PER_S)
@@ -105,8 +111,15 @@ static bool report_read(
 	return true;
 }
 
-void rp_placement_add_vitals(struct rp_placement *p, const struct rp_durable_vitals *vitals)
+void rp_placement_add_vitals(
+	struct rp_placement *p, const struct rp_durable_vitals *vitals, uint64_t file_bytes)
 {
+	uint64_t free_disk_bytes = RP_MIN(vitals->free.disk_bytes, (uint64_t)DISK_BYTES_MAX);
+
+	/* The shards share the memory and the disk, so each of them describes the whole node. */
+	p->space = (struct rp_durable_space){
+		.total = {vitals->total_memory_bytes, free_disk_bytes + file_bytes},
+		.free = {vitals->free.memory_bytes, free_disk_bytes}};
 	if (vitals->is_full)
 		p->vitals.is_full = true;
 	/* An idle shard has no measurement. */
@@ -220,6 +233,34 @@ static void update_disk_report(
 	p->vitals = (struct rp_durable_vitals){0};
 }
 
+/* Returns true if a figure of a resource has changed by enough to write a report. */
+static bool has_changed(uint64_t old_bytes, uint64_t new_bytes, uint64_t total_bytes)
+{
+	uint64_t difference = RP_MAX(old_bytes, new_bytes) - RP_MIN(old_bytes, new_bytes);
+
+	if (difference > total_bytes / SPACE_STEP_DIVISOR)
+		return true;
+	return space_differs(old_bytes, new_bytes, space_negligible_bytes(total_bytes));
+}
+
+/* Puts the latest measurement of the space into the report, if the difference matters. */
+static void update_space_report(struct rp_placement *p)
+{
+	const struct rp_durable_space old = p->report.space, now = p->space;
+	uint64_t memory_bytes = now.total.memory_bytes, disk_bytes = now.total.disk_bytes;
+	bool has_memory_changed =
+		old.total.memory_bytes != memory_bytes ||
+		has_changed(old.free.memory_bytes, now.free.memory_bytes, memory_bytes);
+	bool has_disk_changed = has_changed(old.total.disk_bytes, disk_bytes, disk_bytes) ||
+				has_changed(old.free.disk_bytes, now.free.disk_bytes, disk_bytes);
+
+	/* No shard has answered since the start. */
+	if (memory_bytes == 0)
+		return;
+	if (has_memory_changed || has_disk_changed)
+		p->report.space = now;
+}
+
 /* Returns the hash of a rack's or a zone's name. Only the empty name has the hash 0. */
 static uint32_t hash_of(const char *name)
 {
@@ -246,6 +287,7 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 	p->report.rack = hash_of(options->rack);
 	p->report.zone = hash_of(options->zone);
 	update_disk_report(p, settings, now_ns);
+	update_space_report(p);
 	if (!is_stored || memcmp(&stored, &p->report, sizeof(stored)) != 0)
 		rp_durable_registry_write(p->registry,
 			&(struct rp_kv_system_op){.type = RP_KV_SYSTEM_PUT,
@@ -278,7 +320,7 @@ static void delete_reports_of_removed_nodes(struct rp_placement *p)
 	}
 }
 
-/* Fills the nodes and their places, except RP_PLACE_AWAITED. */
+/* Fills the nodes, their spaces and their places, except RP_PLACE_AWAITED. */
 static void read_places(const struct rp_placement *p, struct rp_durable_settings *settings)
 {
 	struct rp_stop_intents intents;
@@ -288,6 +330,7 @@ static void read_places(const struct rp_placement *p, struct rp_durable_settings
 	rp_durable_registry_nodes(p->registry, settings);
 	for (uint32_t i = 0; i < settings->node_count; i++) {
 		report_read(p, settings->nodes[i], &report);
+		settings->spaces[i] = report.space;
 		settings->places[i].rack = report.rack;
 		settings->places[i].flags = report.flags & (RP_PLACE_SLOW | RP_PLACE_FULL);
 		if (rp_stop_intents_find(&intents, settings->nodes[i]))
@@ -383,8 +426,8 @@ static void model_add_nodes(struct rp_placement *p, struct model *model)
 		struct rp_placement_report report;
 		bool has_report = report_read(p, node, &report);
 
-		model->plan.nodes[i] =
-			(struct rp_plan_node){.rack = report.rack, .zone = report.zone};
+		model->plan.nodes[i] = (struct rp_plan_node){
+			.rack = report.rack, .zone = report.zone, .space = report.space};
 		if (!has_report || settings->places[i].flags != 0)
 			continue;
 		if (node == p->node || p->ops->reaches(p->ctx, node)) {
@@ -443,7 +486,8 @@ static void model_add_queue(struct rp_placement *p, struct model *model, struct 
 	*q = (struct rp_plan_queue){.dispatcher = (uint8_t)dispatcher,
 		.members = 1u << dispatcher,
 		.is_zoned = p->ops->is_zoned(p->ctx, source.name),
-		.is_fixed = is_busy(&record)};
+		.is_fixed = is_busy(&record),
+		.size = space_decode(record.size)};
 	for (unsigned i = 0; i < record.count; i++) {
 		uint32_t member = index_of(settings, record.copy_set[i].node);
 

@@ -4,8 +4,8 @@
 /*
  * The placement of durable queues. docs/internals/placement.md describes the design.
  *
- * Every node keeps a *report* in a hidden key of the Raft store: the node's rack and zone, and the
- * state of the node's disk. Every node passes all reports to the local shards, which choose
+ * Every node keeps a *report* in a hidden key of the Raft store: the node's rack, zone and space,
+ * and the state of the node's disk. Every node passes all reports to the local shards, which choose
  * replacements for lost copies. On the Raft leader, the *controller* also asks the planner (plan.h)
  * for moves, and writes a few at a time into the records of the queues.
  *
@@ -39,6 +39,7 @@ struct RP_PACKED rp_placement_report {
 	uint32_t rack, zone; /**< The hashes of the names, or 0. */
 	uint32_t write_us;   /**< The usual duration of a synced write, roughly; 0 if unknown. */
 	uint8_t flags;	     /**< RP_PLACE_SLOW and RP_PLACE_FULL. */
+	struct rp_durable_space space;
 };
 
 /** One node's part in the placement. Other modules only read the fields up to `moves_started`. */
@@ -56,6 +57,7 @@ struct rp_placement {
 	bool has_report;
 	struct rp_durable_vitals vitals; /**< The shards' measurements since the last tick. */
 	uint32_t write_us;		 /**< The latest measurement. */
+	struct rp_durable_space space;	 /**< The latest measurement. */
 	/** The times since which the measurements contradict the parts of the report. */
 	uint64_t faster_ns, slow_ns, full_ns;
 
@@ -85,13 +87,18 @@ struct rp_placement {
 void rp_placement_init(struct rp_placement *p, struct rp_durable_registry *registry, uint64_t node,
 	const struct rp_placement_ops *ops, void *ctx);
 
-/** Takes the result of rp_durable_vitals() of one shard, for the next tick. */
-void rp_placement_add_vitals(struct rp_placement *p, const struct rp_durable_vitals *vitals);
+/**
+ * Takes the result of rp_durable_vitals() of one shard, for the next tick.
+ *
+ * @param file_bytes The size of the files of all shards.
+ */
+void rp_placement_add_vitals(
+	struct rp_placement *p, const struct rp_durable_vitals *vitals, uint64_t file_bytes);
 
 /**
  * Updates this node's report, and runs the controller. Call this function about once a second.
  *
- * @param settings Receives the nodes with their places and loads, and `has_leader`.
+ * @param settings Receives the nodes with their places, loads and spaces, and `has_leader`.
  * @param now_ns The monotonic time.
  */
 void rp_placement_tick(struct rp_placement *p, const struct rp_placement_options *options,

@@ -5,9 +5,14 @@
  * The planner, which finds the moves that spread durable queues over racks and nodes.
  *
  * The planner works on a model of the cluster, and has no other input or output. Every move lowers
- * one of three figures, and raises no earlier one: the pairs of copies that share a rack, the
- * unevenness of the dispatchers, and the unevenness of the copies. A plan therefore ends, and no
- * later plan undoes it.
+ * one of four figures, and raises no earlier one: the pairs of copies that share a rack, the weight
+ * of the overweight nodes, the unevenness of the dispatchers, and the unevenness of the copies. A
+ * plan therefore ends, and no later plan undoes it.
+ *
+ * A node's *allowance* is its fair part of the sizes of all copies, plus a tolerance. The node's
+ * *weight* is the size of its copies divided by that allowance, and a node above 1 is *overweight*.
+ * Weights depend only on the records, so they follow a move at once. The free space follows only
+ * when the old copy has been deleted, and therefore limits the moves without causing any.
  */
 
 #include <durable/durable.h>
@@ -16,7 +21,12 @@
 struct rp_plan_node {
 	uint32_t rack, zone; /**< The hashes of the names, or 0 for a node without that option. */
 	bool is_available;   /**< The node may give up and receive queues. */
-	uint32_t dispatchers, copies; /**< The planner maintains these counts. */
+	struct rp_durable_space space; /**< Each move to the node reduces the free space. */
+
+	/* The planner maintains the other fields. */
+	uint32_t dispatchers, copies;
+	struct rp_durable_size size; /**< The sum over the node's copies. */
+	struct rp_durable_size allowance;
 };
 
 /** A queue of the model. Nodes are indexes of rp_plan.nodes. */
@@ -26,10 +36,11 @@ struct rp_plan_queue {
 	bool is_zoned;	   /**< The copies must stay in the dispatcher's zone. */
 	bool lacks_copies; /**< Only the dispatcher may move. */
 	bool is_fixed;	   /**< Nothing may move. */
+	struct rp_durable_size size;
 };
 
 /** The purposes of a move. */
-enum rp_plan_reason { RP_PLAN_RACKS, RP_PLAN_COPIES, RP_PLAN_DISPATCHERS };
+enum rp_plan_reason { RP_PLAN_RACKS, RP_PLAN_SIZES, RP_PLAN_COPIES, RP_PLAN_DISPATCHERS };
 
 /**
  * A move, with the meaning of struct rp_durable_move. If `from` is the dispatcher, `to` becomes the
@@ -51,9 +62,14 @@ struct rp_plan {
 	/* The state of the search. */
 	uint32_t pass, visited;
 	bool has_moved;
+	struct rp_durable_size mean_size; /**< That of the copies on the available nodes. */
+	/** The move of a copy for which the dispatcher has just made way, if `has_follow_up`. */
+	struct rp_plan_move follow_up;
+	bool has_follow_up;
 };
 
-/** Counts the dispatchers and the copies of each node. Call this function before a search. */
+/** Computes the counts, the sizes and the allowances of the nodes. Call this function before a
+ * search. */
 void rp_plan_start(struct rp_plan *p);
 
 /**

@@ -7,14 +7,17 @@
  * - intent: a node's announcement in Raft that it drains or exits. Of two nodes that want to stop,
  *   the one with the earlier intent goes first.
  * - complete copy: a copy of a queue that has every committed change. A *refill* makes one.
- * - finding: a count of queues, with one example. *Blocking* queues forbid the stop. *Fragile*
- *   queues could not keep working during any stop, and cause only a warning.
+ * - finding: a count of queues, with one example. *Blocking* queues forbid the stop, and so do
+ *   *cramped* queues, whose missing copies fit on no node. *Fragile* queues could not keep working
+ *   during any stop, and cause only a warning. *Immovable* queues are fragile queues with a single
+ *   copy, which a drain could not move for lack of space.
  */
 
 #include <stdio.h>
 #include <string.h>
 
 #include <base/util/node_name.h>
+#include <base/util/size.h>
 #include <durable/placement/safety.h>
 
 /*
@@ -63,13 +66,15 @@ bool rp_stop_has_majority(const struct rp_stop_cluster *cluster)
 }
 
 /* Counts a queue in a finding. Only the first queue is kept as the example. */
-static void note(
-	struct rp_stop_finding *finding, struct rp_span name, uint32_t remaining, uint32_t needed)
+static void note(struct rp_stop_finding *finding, const struct rp_stop_queue *queue,
+	uint32_t remaining, uint32_t needed)
 {
 	finding->count++;
 	if (finding->count > 1)
 		return;
-	memcpy(finding->name, name.data, RP_MIN(name.length, (size_t)RP_NAME_BYTES_MAX));
+	memcpy(finding->name, queue->name.data,
+		RP_MIN(queue->name.length, (size_t)RP_NAME_BYTES_MAX));
+	finding->shortage = queue->shortage;
 	finding->remaining = remaining;
 	finding->needed = needed;
 }
@@ -120,6 +125,8 @@ void rp_stop_check_add(struct rp_stop_check *check, const struct rp_stop_queue *
 {
 	uint32_t possible_copies = RP_MIN((uint32_t)queue->storage.copies, queue->node_count);
 	bool has_messages_in_memory = !queue->is_on_disk && queue->messages > 0;
+	bool lacks_space = queue->shortage.node != 0;
+	struct rp_stop_finding *forbidding = lacks_space ? &check->cramped : &check->blocking;
 	uint32_t needed = queue->storage.min_copies;
 	uint32_t remaining;
 
@@ -137,12 +144,14 @@ void rp_stop_check_add(struct rp_stop_check *check, const struct rp_stop_queue *
 
 	if (possible_copies > needed) {
 		/* With all its copies the queue would keep working, so waiting helps. */
-		note(&check->blocking, queue->name, remaining, needed);
+		note(forbidding, queue, remaining, needed);
 	} else if (possible_copies > 1 && remaining == 0 && has_messages_in_memory) {
 		/* The queue has to stop anyway, but one more copy would save its messages. */
-		note(&check->blocking, queue->name, 0, 1);
+		note(forbidding, queue, 0, 1);
+	} else if (lacks_space && remaining == 0) {
+		note(&check->immovable, queue, remaining, needed);
 	} else {
-		note(&check->fragile, queue->name, remaining, needed);
+		note(&check->fragile, queue, remaining, needed);
 	}
 }
 
@@ -232,6 +241,26 @@ static void explain_blocking(const struct rp_stop_check *check, char *text)
 	explain(text, &check->blocking, remedy);
 }
 
+/* Appends a finding about queues whose further copy fits on no node to `text`. */
+static void explain_shortage(char *text, const struct rp_stop_finding *finding)
+{
+	const struct rp_stop_shortage *shortage = &finding->shortage;
+	char remedy[RP_STOP_TEXT_BYTES / 2];
+
+	if (shortage->is_quota) {
+		explain(text, finding,
+			"no node has space for a further copy within the queue's quota; raise the quota, or use `ringpostctl drain`, which lets the copy exceed the quota");
+		return;
+	}
+	snprintf(remedy, sizeof(remedy),
+		"no node has space for a further copy, which needs %s of %s, and node %.80s has at best %s for it; consume or purge the queue, %s, or add a node",
+		RP_SIZE_TEXT(shortage->needed_bytes), shortage->is_disk ? "disk space" : "memory",
+		RP_NODE_TEXT(shortage->node), RP_SIZE_TEXT(shortage->free_bytes),
+		shortage->is_disk ? "free space on that disk"
+				  : "raise limits.queue_memory_bytes on that node");
+	explain(text, finding, remedy);
+}
+
 bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *reasons)
 {
 	reasons->obstacle[0] = '\0';
@@ -240,7 +269,13 @@ bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *
 	/* The answer names one obstacle, and Raft comes first. */
 	if (check->blocking.count > 0 && !reasons->obstacle[0])
 		explain_blocking(check, reasons->obstacle);
-	if (check->fragile.count > 0)
+	reasons->is_only_space = check->cramped.count > 0 && !reasons->obstacle[0];
+	if (reasons->is_only_space)
+		explain_shortage(reasons->obstacle, &check->cramped);
+	/* The warning names one kind of queue. */
+	if (check->immovable.count > 0)
+		explain_shortage(reasons->warning, &check->immovable);
+	else if (check->fragile.count > 0)
 		explain(reasons->warning, &check->fragile,
 			"a queue keeps working during a stop only with more copies than min_copies");
 	return !reasons->obstacle[0];

@@ -21,7 +21,7 @@
 #include <durable/placement/intent.h>
 
 /** The size of an explanation, including the terminator. */
-#define RP_STOP_TEXT_BYTES (RP_NAME_BYTES_MAX + 385)
+#define RP_STOP_TEXT_BYTES (RP_NAME_BYTES_MAX + 513)
 
 /** This node's view of the cluster. */
 struct rp_stop_cluster {
@@ -45,6 +45,15 @@ enum rp_copy_standing {
 	RP_COPY_COMPLETE,
 };
 
+/** Describes why a queue gets no further copy. */
+struct rp_stop_shortage {
+	/** Of the nodes without a copy, the one that lacks the least; 0 if nothing is short. */
+	uint64_t node;
+	bool is_disk; /**< Otherwise the node lacks memory. */
+	uint64_t needed_bytes, free_bytes;
+	bool is_quota; /**< A node has the space, but not within the queue's quota. */
+};
+
 /** This node's view of a durable queue. */
 struct rp_stop_queue {
 	struct rp_span name;
@@ -57,6 +66,7 @@ struct rp_stop_queue {
 	bool is_offline;
 	/** This node can hold a copy, and is among the nodes that the dispatcher would fill. */
 	bool is_candidate;
+	struct rp_stop_shortage shortage;
 	uint32_t other_count;
 	/** The copy set without this node. */
 	struct rp_stop_copy {
@@ -72,13 +82,14 @@ struct rp_stop_check {
 	uint32_t refills;
 	/** The messages that exist only in this node's memory. */
 	uint64_t messages_lost;
-	/** Private: the queues that forbid the stop, and those that could never survive a stop. */
+	/** Private. safety.c describes the findings. */
 	struct rp_stop_finding {
 		uint32_t count;
 		/* The first of those queues. */
 		char name[RP_NAME_BYTES_MAX + 1];
 		uint32_t remaining, needed;
-	} blocking, fragile;
+		struct rp_stop_shortage shortage;
+	} blocking, cramped, fragile, immovable;
 };
 
 /** The reasons for an answer. Each string is empty if there is nothing to report. */
@@ -86,6 +97,11 @@ struct rp_stop_reasons {
 	char obstacle[RP_STOP_TEXT_BYTES]; /**< Why the stop is not safe, and the remedy. */
 	char warning[RP_STOP_TEXT_BYTES];  /**< Names a cluster or a queue that cannot survive any
 					      stop. */
+	/**
+	 * The only obstacle is that some queues fit on no further node. Waiting would not help, so
+	 * a drain starts to move the other queues, but does not finish.
+	 */
+	bool is_only_space;
 };
 
 /** Adds a queue to a check. `queue` is borrowed for the call. */

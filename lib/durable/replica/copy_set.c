@@ -21,9 +21,12 @@
 #include <durable/replica/copy_set.h>
 #include <durable/replica/place.h>
 #include <durable/replica/remote.h>
+#include <durable/replica/space.h>
 
 /* The pause between two requests to move a copy to disk. */
 #define TO_DISK_NS (200 * RP_NS_PER_MS)
+/* The shortest time between two changes of the size in a record. */
+#define RESIZE_NS (5 * RP_NS_PER_S)
 /* The dispatcher's copy and one other. */
 #define TWO_COPIES ((uint8_t)2)
 
@@ -84,7 +87,9 @@ static bool is_usable_target(const struct durable_queue *dq, uint64_t node)
 	/* The node is no follower yet, and so has reported nothing against the move. */
 	if (!remote)
 		return true;
-	return !remote_is_full(dq, remote) && !(remote->flags & FLAG_DRAINING);
+	if (remote->is_cramped || remote_is_full(dq, remote))
+		return false;
+	return !(remote->flags & FLAG_DRAINING);
 }
 
 /* Returns true if the dispatcher can still carry out the record's move. */
@@ -238,8 +243,10 @@ static uint64_t recruit(
 	}
 	if (least_cost == UINT64_MAX)
 		return 0;
-	/* The next update of the loads comes too late for a burst of new queues. */
+	/* The next update of the settings comes too late for a burst of new copies. */
 	settings->loads[best]++;
+	if (!place_is_former(dq, settings->nodes[best]))
+		space_take(&settings->spaces[best], place_size(dq));
 	remote_add(dq, settings->nodes[best]);
 	return settings->nodes[best];
 }
@@ -254,8 +261,8 @@ static bool may_await_nodes(const struct durable_queue *dq)
 
 /*
  * Adds followers until the queue has `copies` promising copies, which are the dispatcher's and
- * those that are neither slow nor impaired. A place that is kept for an awaited node goes to no
- * other node.
+ * those that are not slow, impaired or short of space. A place that is kept for an awaited node
+ * goes to no other node.
  */
 static void add_followers(struct durable_queue *dq, unsigned copies)
 {
@@ -264,7 +271,8 @@ static void add_followers(struct durable_queue *dq, unsigned copies)
 	bool may_await;
 
 	foreach_remote (remote, dq->leader) {
-		if (remote_is_slow(dq, remote) || remote_is_impaired(dq, remote))
+		if (remote_is_slow(dq, remote) || remote_is_impaired(dq, remote) ||
+			remote->is_cramped)
 			continue;
 		promising[count] = remote->node;
 		count++;
@@ -356,6 +364,50 @@ static bool is_set_on_disk(const struct durable_queue *dq, const struct rp_durab
 	return copy_is_on_disk(dq->copy);
 }
 
+/* ---- The size in the record ---- */
+
+/* Returns why the queue lacks a copy, if the reason is that the nodes refuse one. */
+static enum rp_durable_shortage present_shortage(const struct durable_queue *dq)
+{
+	const uint64_t *refused_until_ns = dq->leader->refused_until_ns;
+
+	if (dq->record.count >= dq->record.storage.copies || remotes_have_recruit(dq))
+		return RP_DURABLE_SHORTAGE_NONE;
+	if (!is_due(dq, refused_until_ns[RP_DURABLE_SHORTAGE_QUOTA]))
+		return RP_DURABLE_SHORTAGE_QUOTA;
+	if (!is_due(dq, refused_until_ns[RP_DURABLE_SHORTAGE_SPACE]))
+		return RP_DURABLE_SHORTAGE_SPACE;
+	return RP_DURABLE_SHORTAGE_NONE;
+}
+
+bool copy_set_has_outdated_size(const struct durable_queue *dq)
+{
+	const struct rp_durable_size total = place_space(dq->d, self_of(dq)).total;
+	const struct rp_durable_size stated = space_decode(dq->leader->size);
+	const struct rp_durable_size size = space_decode(space_encode(place_size(dq)));
+
+	if (dq->leader->shortage != present_shortage(dq))
+		return true;
+	/* The controller would take a changed record for the failure of its move. */
+	if (dq->record.move.to != 0 || !is_due(dq, dq->leader->resize_after_ns))
+		return false;
+	/* This node has yet to report its space. */
+	if (total.memory_bytes == 0)
+		return false;
+	return space_differs(stated.memory_bytes, size.memory_bytes,
+		       space_negligible_bytes(total.memory_bytes)) ||
+	       space_differs(stated.disk_bytes, size.disk_bytes,
+		       space_negligible_bytes(total.disk_bytes));
+}
+
+void copy_set_update_size(struct durable_queue *dq)
+{
+	dq->leader->size = space_encode(place_size(dq));
+	dq->leader->shortage = present_shortage(dq);
+	dq->leader->resize_after_ns = now_of(dq) + RESIZE_NS;
+	wake_now(dq);
+}
+
 /* ---- The next record ---- */
 
 /* Adds a copy to a copy set, unless the set is full or has a copy on that node. */
@@ -440,6 +492,8 @@ static struct rp_durable_record build_record(
 
 	next.move = copy_set_move_of(dq);
 	moves_dispatcher = next.move.from == self_of(dq);
+	next.size = dq->leader->size;
+	next.shortage = (uint8_t)dq->leader->shortage;
 	next.storage.min_copies = target.min_copies;
 	next.storage.copies = RP_MAX(target.copies, (uint8_t)1);
 	/* A single copy moves by way of a second one, whose node then drops the first. */
@@ -473,6 +527,13 @@ static bool is_same_set(const struct rp_durable_record *old, const struct rp_dur
 	return true;
 }
 
+static bool is_same_size(const struct rp_durable_record *old, const struct rp_durable_record *next)
+{
+	if (next->size.memory != old->size.memory || next->size.disk != old->size.disk)
+		return false;
+	return next->shortage == old->shortage;
+}
+
 /* Counts the followers that have not caught up yet, but make progress. */
 static unsigned count_catching_up(const struct durable_queue *dq)
 {
@@ -494,7 +555,7 @@ static bool is_worth_proposing(const struct durable_queue *dq, const struct rp_d
 	bool is_new_queue = dq->record.count == 0 || rp_durable_record_is_memory(&dq->record);
 	bool expects_more = count_catching_up(dq) > 0 && next->count < target.copies;
 
-	if (is_same_set(&dq->record, next))
+	if (is_same_set(&dq->record, next) && is_same_size(&dq->record, next))
 		return false;
 	if (next->count < target.min_copies)
 		return false;
@@ -539,8 +600,10 @@ void copy_set_propose(struct durable_queue *dq, struct rp_queue_storage target)
 	if (!is_worth_proposing(dq, &next, target))
 		return;
 
-	log_proposal(dq, &next, target.copies);
-	store_of(dq)->stats.set_changes++;
+	if (!is_same_set(&dq->record, &next)) {
+		log_proposal(dq, &next, target.copies);
+		store_of(dq)->stats.set_changes++;
+	}
 	place_keep_former(dq, &next);
 	leader->proposal = next;
 	leader->is_proposing = true;

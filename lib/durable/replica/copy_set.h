@@ -26,5 +26,11 @@ void copy_set_choose_followers(struct durable_queue *dq, struct rp_queue_storage
 /** Proposes the sound copies of the set and the copies that have caught up, if there are enough. */
 void copy_set_propose(struct durable_queue *dq, struct rp_queue_storage target);
 
+/** Returns true if the record should state another `size` or `shortage` now. */
+bool copy_set_has_outdated_size(const struct durable_queue *dq);
+
+/** Makes the next proposal state the present `size` and `shortage`, and wakes the queue. */
+void copy_set_update_size(struct durable_queue *dq);
+
 /** Asks for the move of all copies to disk. The answers also report the progress. */
 void copy_set_move_to_disk(struct durable_queue *dq);

@@ -33,10 +33,9 @@
 #define SURPLUS_NS (60 * RP_NS_PER_S)
 /* No copy has this incarnation; see random_id(). */
 #define INCARNATION_LOST 1
-/* The criteria of a rank, above the bits of the tiebreak. */
+/* The criteria of a rank, above the bits of place_rank(). */
 #define RANK_STAYS (1ull << 63)
 #define RANK_WAS_DISPATCHER (1ull << 62)
-#define RANK_CRITERIA_BITS 2
 /* A takeover waits this long for reachable nodes that have not answered. */
 #define SILENT_WAIT_NS (2 * GRACE_NS)
 
@@ -94,7 +93,11 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 {
 	/* In this frame, `session` carries the version of the sender's record. */
 	struct frame_durable frame = {.uid = uid, .session = dq->record.version};
+	const struct rp_durable_space space = place_own_space(dq->d);
 
+	frame.bytes = place_pressure(&space, (struct rp_durable_size){0});
+	frame.refusals[MEMORY_NEW_WORK] = (uint8_t)account_refusal(
+		store_of(dq), dq->q, record_is_on_disk(dq), (struct copy_size){0}, MEMORY_NEW_WORK);
 	if (dq->leader)
 		frame.flags |= FLAG_LEADING;
 	if (dq->copy && copy_uid(dq->copy) == uid) {
@@ -380,7 +383,8 @@ void election_on_request(struct durable_queue *dq, uint64_t node, const struct f
 static uint64_t rank_of(
 	const struct durable_queue *dq, uint64_t node, const struct frame_durable *status)
 {
-	uint64_t rank = place_tiebreak(dq, node) >> RANK_CRITERIA_BITS;
+	uint64_t rank =
+		place_rank(dq, node, status->refusals[MEMORY_NEW_WORK] == RP_Q_OK, status->bytes);
 
 	if (!(status->flags & FLAG_DRAINING))
 		rank |= RANK_STAYS;

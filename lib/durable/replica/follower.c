@@ -67,26 +67,33 @@ static void review_checkpoint(struct durable_queue *dq)
 		follower->is_behind = account_request_checkpoint(dq->copy);
 }
 
-/*
- * Returns true if this node has no space for a refill. The dispatcher may have filled its own quota
- * or budget, so a refill counts as progress.
- */
-static bool is_full(const struct durable_queue *dq)
+/* Leaves out the quota's refusal of a copy that the queue cannot do without. */
+static enum rp_qstatus unless_needed(const struct durable_queue *dq, enum rp_qstatus refusal)
 {
-	enum rp_qstatus refusal = refusal_of(dq, MEMORY_PROGRESS);
-
-	if (rp_qstatus_is_quota(refusal))
-		return !dq->follower.is_needed;
-	return refusal != RP_Q_OK;
+	return rp_qstatus_is_quota(refusal) && dq->follower.is_needed ? RP_Q_OK : refusal;
 }
 
-/* Returns true if the disk has no space for what the copy lacks of `bytes` of messages. */
-static bool lacks_disk_space(const struct durable_queue *dq, uint64_t bytes)
+/*
+ * Returns why this node has no space to go on with a refill, or RP_Q_OK. The dispatcher may have
+ * filled its own quota or budget, so a refill counts as progress.
+ */
+static enum rp_qstatus refill_refusal(const struct durable_queue *dq)
 {
-	/* A new queue gets its copies anyway, and then refuses puts with the right reason. */
-	if (!record_is_on_disk(dq) || dq->record.count == 0)
-		return false;
-	return disk_is_full(store_of(dq), bytes - RP_MIN(bytes, copy_message_bytes(dq->copy)));
+	return unless_needed(dq, refusal_of(dq, MEMORY_PROGRESS));
+}
+
+static bool is_full(const struct durable_queue *dq)
+{
+	return refill_refusal(dq) != RP_Q_OK;
+}
+
+/* Returns why this node has no space for what its copy lacks of `size`, or RP_Q_OK. */
+static enum rp_qstatus refusal_of_size(const struct durable_queue *dq, struct copy_size size)
+{
+	const struct copy_size lack = account_lack(dq->copy, size);
+
+	return unless_needed(dq,
+		account_refusal(store_of(dq), dq->q, record_is_on_disk(dq), lack, MEMORY_PROGRESS));
 }
 
 /* Returns true if the queue needs a disk, and this shard's disk has failed. */
@@ -123,12 +130,31 @@ bool follower_is_candidate(const struct durable_queue *dq)
 	return true;
 }
 
+void follower_review_promise(struct durable_queue *dq)
+{
+	struct copy *copy = dq->copy;
+
+	if (!copy || !account_has_promise(&copy->account))
+		return;
+	if (is_following(dq) && copy->applied.sequence == 0)
+		account_update(copy);
+	else
+		account_promise(copy, (struct copy_size){0});
+}
+
 /* ---- Opening a session ---- */
 
-static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags)
+/* `shortage` is RP_Q_OK unless the reason is a lack of space. */
+static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags,
+	enum rp_qstatus shortage)
 {
-	durable_send(dq, node, DURABLE_REFUSE,
-		(struct frame_durable){.session = session, .flags = flags}, 0);
+	struct frame_durable frame = {.session = session, .flags = flags};
+
+	/* follower_is_candidate() then knows that no refill is to be expected. */
+	if (shortage != RP_Q_OK)
+		dq->follower.was_full = true;
+	frame.refusals[MEMORY_PROGRESS] = (uint8_t)shortage;
+	durable_send(dq, node, DURABLE_REFUSE, frame, 0);
 }
 
 /*
@@ -179,51 +205,70 @@ static bool should_start_afresh(const struct durable_queue *dq, uint64_t bytes)
 	if (!is_full(dq))
 		return false;
 	/* A copy on a full disk is kept while a new copy would not be much smaller. */
-	return !lacks_disk_space(dq, 0) || copy_message_bytes(dq->copy) > 2 * bytes;
+	return refusal_of(dq, MEMORY_PROGRESS) != RP_Q_DISK_FULL ||
+	       copy_message_bytes(dq->copy) > 2 * bytes;
 }
 
-/* Returns true if this node can start a session for a queue with `bytes` of messages. */
-static bool can_follow(const struct durable_queue *dq, bool is_in_set, uint64_t bytes)
+/* Returns true if nothing but a lack of space can keep this node from starting a session. */
+static bool can_follow(const struct durable_queue *dq)
 {
-	/* Commits wait for a copy in the set, so that copy follows even on a full disk. */
-	if (!is_in_set && lacks_disk_space(dq, bytes))
-		return false;
 	/* An existing copy must be of this queue, and not on a failed disk. */
 	if (dq->copy)
 		return has_copy_of_record(dq) && dq->copy->incarnation != 0;
-	/* A full node takes no new copy, except of a new queue, which has no messages yet. */
-	if (dq->record.count > 0 && is_full(dq))
-		return false;
 	return !lacks_working_disk(dq);
 }
 
-/* Handles DURABLE_OPEN, which replaces any earlier session. */
-static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+/* Returns true if this node starts a session whatever its space. */
+static bool must_follow(const struct durable_queue *dq, bool is_in_set)
+{
+	/* A new queue gets its copies anyway, and then refuses puts with the right reason. */
+	if (dq->record.count == 0)
+		return true;
+	/* Commits wait for a copy in the set. */
+	return is_in_set && dq->copy;
+}
+
+/* Handles DURABLE_OPEN, which replaces any earlier session. `size` is that of the dispatcher's
+ * copy. */
+static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
+	struct copy_size size)
 {
 	struct follower_role *follower = &dq->follower;
 	bool matches_record = frame->uid == dq->record.uid && is_from_dispatcher(dq, node, frame);
 	bool is_in_set = frame->flags & FLAG_IN_SET;
+	enum rp_qstatus shortage = RP_Q_OK;
+	bool needs_space;
 
 	/* Either this node or the sender has yet to learn of the present record. */
 	if (!dq->d->ready || !matches_record) {
-		refuse(dq, node, frame->session, FLAG_SOON);
+		refuse(dq, node, frame->session, FLAG_SOON, RP_Q_OK);
 		return;
 	}
 	follower->session = 0;
 	follower->is_needed = frame->flags & FLAG_NEEDED;
 	follower_drop_parts(dq);
+	follower_review_promise(dq);
 	if (!is_in_set && should_start_afresh(dq, frame->bytes))
 		discard_own_copy(dq, "this node needs the space for a new copy");
-	if (!can_follow(dq, is_in_set, frame->bytes)) {
-		/* follower_is_candidate() then knows that no refill is to be expected. */
-		if (lacks_disk_space(dq, frame->bytes))
-			follower->was_full = true;
-		refuse(dq, node, frame->session, 0);
+	if (!can_follow(dq)) {
+		refuse(dq, node, frame->session, 0, RP_Q_OK);
+		return;
+	}
+	/* Only a disk that the record asks for has been checked, and can be promised. */
+	if (!record_is_on_disk(dq))
+		size.disk_bytes = 0;
+	needs_space = !must_follow(dq, is_in_set);
+	if (needs_space)
+		shortage = refusal_of_size(dq, size);
+	if (shortage != RP_Q_OK) {
+		refuse(dq, node, frame->session, 0, shortage);
 		return;
 	}
 
 	if (!dq->copy)
 		create_own_copy(dq);
+	if (needs_space)
+		account_promise(dq->copy, size);
 	follower->session = frame->session;
 	follower->incarnation = dq->copy->incarnation;
 	/* The dispatcher knows nothing in a new session, so the next report counts as news. */
@@ -363,7 +408,11 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 	const struct frame_durable *frame, struct rp_span rest)
 {
 	if (type == DURABLE_OPEN) {
-		on_open(dq, node, frame);
+		const struct rp_durable_size *size = span_take(&rest, sizeof(*size));
+
+		if (!size)
+			return false;
+		on_open(dq, node, frame, (struct copy_size){size->memory_bytes, size->disk_bytes});
 		return true;
 	}
 	/* A frame for an earlier epoch or session is not malformed, but only late. */
@@ -442,9 +491,7 @@ void follower_step(struct durable_queue *dq)
 	account_update(dq->copy);
 	review_checkpoint(dq);
 	if (has_lost_copy(dq) || must_give_up_refill(dq)) {
-		if (is_full(dq))
-			follower->was_full = true;
-		refuse(dq, dq->record.dispatcher, follower->session, 0);
+		refuse(dq, dq->record.dispatcher, follower->session, 0, refill_refusal(dq));
 		follower->session = 0;
 		return;
 	}

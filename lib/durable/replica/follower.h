@@ -17,7 +17,7 @@ struct follower_role {
 	uint64_t disk_full_until_ns;   /**< Until then, the follower reports no space for a move. */
 	bool is_needed;		       /**< The last DURABLE_OPEN has had FLAG_NEEDED. */
 	bool is_behind;		       /**< The next report has FLAG_BEHIND. */
-	bool was_full;		       /**< This node has given up a refill for lack of space. */
+	bool was_full; /**< This node has refused or given up a refill for lack of space. */
 };
 
 /** The checked changes of a frame with FLAG_MORE, which wait for the rest of their batch. */
@@ -35,6 +35,9 @@ void follower_step(struct durable_queue *dq);
 
 /** Returns true if this node can hold a copy, and the dispatcher would choose this node for one. */
 bool follower_is_candidate(const struct durable_queue *dq);
+
+/** Reduces the space that is kept for a refill by what has arrived, or to 0 once it has ended. */
+void follower_review_promise(struct durable_queue *dq);
 
 /** Frees the changes of a batch that has not arrived completely. */
 void follower_drop_parts(struct durable_queue *dq);

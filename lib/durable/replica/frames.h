@@ -12,7 +12,8 @@
 struct durable_queue;
 
 enum durable_frame_type {
-	DURABLE_OPEN, /**< The dispatcher starts a session with a follower. */
+	/** The dispatcher starts a session with a follower. A struct rp_durable_size follows. */
+	DURABLE_OPEN,
 	/** The dispatcher asks for the follower's ids from a struct list_cursor on. */
 	DURABLE_LIST,
 	/** The follower lists ids: the cursor at which the list ends, and a CHANGE_MARK for each
@@ -20,7 +21,7 @@ enum durable_frame_type {
 	DURABLE_CONTENTS,
 	DURABLE_CHANGES, /**< The dispatcher sends changes. */
 	DURABLE_STORED,	 /**< The follower has stored `bytes` of changes, and reached `position`. */
-	DURABLE_REFUSE,	 /**< The follower ends the session. */
+	DURABLE_REFUSE,	 /**< The follower ends the session, and names any lack of space. */
 	DURABLE_CLOSE,	 /**< The dispatcher ends the session, or with session 0 its epoch. */
 	/**
 	 * The dispatcher sends its delivery state from the offset `bytes` on. Only the last part
@@ -60,7 +61,10 @@ struct RP_PACKED frame_durable {
 		uint64_t incarnation;
 		uint64_t safe_bytes; /**< In DURABLE_STORED: the result of copy_safe_bytes(). */
 	};
-	/** In DURABLE_OPEN: the size of the messages. In DURABLE_CHANGES: what a takeover needs. */
+	/**
+	 * In DURABLE_OPEN: the size of the messages. In DURABLE_CHANGES: what a takeover needs. In
+	 * DURABLE_STATUS: the sender's place_pressure().
+	 */
 	uint64_t bytes;
 	struct position position;
 	uint32_t epoch;

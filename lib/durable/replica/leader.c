@@ -57,6 +57,7 @@ void leader_start(struct durable_queue *dq)
 		.claim = dq->claim,
 		.incarnation = copy->incarnation,
 		.wanted = record_wanted(dq),
+		.size = dq->record.size,
 		.blocked_ns = RP_NEVER,
 		.waiting_ns = RP_NEVER,
 		.used_ns = now_of(dq)};

@@ -37,6 +37,7 @@ struct remote_copy {
 	uint64_t join_after_ns; /**< The copy does not join the set before this time. */
 	uint64_t behind_ns; /**< While the follower reports FLAG_BEHIND: the first such report. */
 	uint64_t announced_bytes; /**< The copy_account.takeover_bytes that was last sent. */
+	bool is_cramped; /**< The node has refused or ended the last session for lack of space. */
 
 	/* The refill. */
 	struct list_cursor compared;	    /**< The ids below this place have been compared. */
@@ -129,6 +130,12 @@ struct leader {
 	bool shuns_impaired;
 	uint64_t dropped;	/**< The latest node whose refill has failed. */
 	uint64_t failed_target; /**< The target of the record's move, if its refill has failed. */
+	/** The values for the fields of the same names in the next proposal. */
+	struct rp_durable_size_code size;
+	enum rp_durable_shortage shortage;
+	uint64_t resize_after_ns; /**< `size` does not change before this time. */
+	/** For each kind of shortage: until this time, a node's refusal counts as recent. */
+	uint64_t refused_until_ns[RP_DURABLE_SHORTAGE_COUNT];
 	uint32_t remote_count;
 	struct remote_copy remotes[2 * RP_DURABLE_COPIES_MAX];
 };

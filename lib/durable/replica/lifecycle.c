@@ -527,6 +527,7 @@ void lifecycle_step(struct queue *q)
 		inbox_resume(dq);
 	if (!is_following(dq))
 		follower_drop_parts(dq);
+	follower_review_promise(dq);
 	if (dq->is_suspended)
 		return;
 	follow_record(dq);

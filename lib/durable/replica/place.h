@@ -1,13 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What a shard knows about the nodes' racks, disks and stops, and the choice of a node for a copy.
- */
+/* What a shard knows about the nodes' racks, spaces, disks and stops, and the choice of a node
+ * for a copy. */
 
 #include <durable/replica/record.h>
 
 /** Returns true if a node has one of these RP_PLACE_ flags. */
 bool place_has(const struct rp_durable *d, uint64_t node, uint32_t flags);
+
+/** Returns a node's space, as the node has reported it, less this shard's latest choices. */
+struct rp_durable_space place_space(const struct rp_durable *d, uint64_t node);
+
+/** Returns this node's present space. The total of the disk is that of its last report. */
+struct rp_durable_space place_own_space(const struct rp_durable *d);
+
+/** Returns what a copy of a queue takes, going by this node's copy. */
+struct rp_durable_size place_size(const struct durable_queue *dq);
+
+/** The highest result of place_pressure(). */
+#define PLACE_PRESSURE_MAX 15u
+
+/**
+ * Rates how full a node would be with `size` more, for a choice among nodes. The lowest result is
+ * the best. For a negligible size, all nodes that are at most half full are equally good.
+ */
+unsigned place_pressure(const struct rp_durable_space *space, struct rp_durable_size size);
 
 /** Returns true if a queue is on disk, and a node reports that its disk is slow or full. */
 bool place_is_impaired(const struct durable_queue *dq, uint64_t node);
@@ -41,5 +59,15 @@ bool place_is_reserved(const struct durable_queue *dq);
 uint64_t place_cost(
 	const struct durable_queue *dq, uint32_t index, const uint64_t *nodes, unsigned count);
 
-/** Returns a number that orders the nodes at random for a queue, in the same way on all nodes. */
-uint64_t place_tiebreak(const struct durable_queue *dq, uint64_t node);
+/** The results of place_rank() leave this many of the highest bits to the caller. */
+#define PLACE_RANK_FREE_BITS 2
+
+/**
+ * Rates a copy as the next dispatcher. The highest rank is the best. Every copy has reserved the
+ * memory for the takeover, but the clients of a dispatcher need more.
+ *
+ * @param takes_messages The node and the queue's quota on that node have space.
+ * @param pressure The result of place_pressure() for no further size.
+ */
+uint64_t place_rank(
+	const struct durable_queue *dq, uint64_t node, bool takes_messages, uint64_t pressure);

@@ -41,6 +41,8 @@ void remote_set_state(struct remote_copy *remote, enum remote_state state)
 {
 	ASSERT_TRANSITION(remote_successors, remote->state, state);
 	remote->state = state;
+	if (state == REMOTE_FILLING)
+		remote->is_cramped = false;
 }
 
 struct remote_copy *remote_find(struct leader *leader, uint64_t node)
@@ -158,6 +160,19 @@ bool remotes_are_enough(const struct durable_queue *dq)
 	return count_sound(dq) >= dq->leader->wanted.min_copies;
 }
 
+bool remotes_have_recruit(const struct durable_queue *dq)
+{
+	foreach_remote (remote, dq->leader) {
+		bool has_accepted =
+			remote->state == REMOTE_FILLING || remote->state == REMOTE_FILLED;
+
+		if (has_accepted && !record_has_node(&dq->record, remote->node) &&
+			!remote_is_shunned(dq, remote))
+			return true;
+	}
+	return false;
+}
+
 /* How suitable a follower is as the next dispatcher. */
 enum successor_rank { RANK_NONE, RANK_UNFIT, RANK_FIT, RANK_MOVE_TARGET };
 
@@ -171,6 +186,26 @@ static enum successor_rank rank_as_successor(
 	return remote_is_fit(dq, remote) ? RANK_FIT : RANK_UNFIT;
 }
 
+static uint64_t rank_by_space(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	const struct rp_durable_space space = place_space(dq->d, remote->node);
+
+	return place_rank(dq, remote->node, remote->refusals[MEMORY_NEW_WORK] == RP_Q_OK,
+		place_pressure(&space, (struct rp_durable_size){0}));
+}
+
+/* Returns true if a follower is a better successor than `other`, which has the same rank. */
+static bool is_better_successor(const struct durable_queue *dq, const struct remote_copy *remote,
+	const struct remote_copy *other)
+{
+	uint64_t chosen = dq->leader->successor.node;
+
+	/* Another successor would need the whole handover again. */
+	if (remote->node == chosen || other->node == chosen)
+		return remote->node == chosen;
+	return rank_by_space(dq, remote) > rank_by_space(dq, other);
+}
+
 const struct remote_copy *remotes_successor(const struct durable_queue *dq)
 {
 	const struct remote_copy *best = NULL;
@@ -179,10 +214,12 @@ const struct remote_copy *remotes_successor(const struct durable_queue *dq)
 	foreach_remote (remote, dq->leader) {
 		enum successor_rank rank = rank_as_successor(dq, remote);
 
-		if (rank > best_rank) {
-			best = remote;
-			best_rank = rank;
-		}
+		if (rank == RANK_NONE || rank < best_rank)
+			continue;
+		if (rank == best_rank && !is_better_successor(dq, remote, best))
+			continue;
+		best = remote;
+		best_rank = rank;
 	}
 	return best;
 }
@@ -211,6 +248,7 @@ void remote_reset(struct durable_queue *dq, struct remote_copy *remote, uint64_t
 		.state = remote->state,
 		.progress_ns = remote->progress_ns,
 		.join_after_ns = remote->join_after_ns,
+		.is_cramped = remote->is_cramped,
 		.open_after_ns = now_of(dq) + wait_ns};
 }
 
@@ -222,22 +260,35 @@ void remote_close(struct durable_queue *dq, struct remote_copy *remote)
 	remote_reset(dq, remote, 0);
 }
 
-/* Returns true if the queue could not commit, or could not leave this node, without a further copy.
- */
+/* Counts the sound copies on the nodes that have not announced a stop. */
+static unsigned count_staying(const struct durable_queue *dq)
+{
+	unsigned count = place_has(dq->d, self_of(dq), RP_PLACE_STOPPING) ? 0 : 1;
+
+	foreach_remote (remote, dq->leader) {
+		if (remote_is_sound(dq, remote) &&
+			!place_has(dq->d, remote->node, RP_PLACE_STOPPING))
+			count++;
+	}
+	return count;
+}
+
+/* Returns true if the queue could not commit, or a node could not stop, without a further copy. */
 static bool needs_copy(const struct durable_queue *dq)
 {
 	if (node_is_leaving(dq) && !remotes_successor(dq))
 		return true;
-	return count_sound(dq) < dq->record.storage.min_copies;
+	return count_staying(dq) < dq->record.storage.min_copies;
 }
 
 /*
  * Starts a session. The follower answers with its first list of ids, or with a refusal. The frame
- * has the size of the queue's messages, by which the follower judges its space.
+ * has the size of the copy, by which the follower judges its space.
  */
 static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct frame_durable frame = {.bytes = copy_message_bytes(dq->copy)};
+	const struct rp_durable_size size = place_size(dq);
 
 	remote_set_state(remote, REMOTE_OPENING);
 	remote->session = random_id(dq->d->qs);
@@ -247,9 +298,10 @@ static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 	frame.session = remote->session;
 	if (remote_node_is_required(dq, remote))
 		frame.flags = FLAG_IN_SET;
-	if (needs_copy(dq))
+	/* A node exceeds the quota only when it is asked again, and no other node has accepted. */
+	if (remote->is_cramped && !remotes_have_recruit(dq) && needs_copy(dq))
 		frame.flags |= FLAG_NEEDED;
-	durable_send(dq, remote->node, DURABLE_OPEN, frame, 0);
+	durable_send_body(dq, remote->node, DURABLE_OPEN, frame, BYTES_OF(size));
 }
 
 void remotes_open(struct durable_queue *dq)
@@ -278,7 +330,17 @@ void remote_on_refusal(
 	/* A follower that only lacks the record will have it in a moment, unless it has had time.
 	 */
 	bool is_brief = (frame->flags & FLAG_SOON) && !remote_is_slow(dq, remote);
+	enum rp_qstatus refusal = frame->refusals[MEMORY_PROGRESS];
 
+	remote->is_cramped = refusal != RP_Q_OK;
+	if (remote->is_cramped) {
+		enum rp_durable_shortage shortage = rp_qstatus_is_quota(refusal)
+							    ? RP_DURABLE_SHORTAGE_QUOTA
+							    : RP_DURABLE_SHORTAGE_SPACE;
+
+		dq->leader->refused_until_ns[shortage] =
+			now_of(dq) + OPEN_RETRY_NS + dead_after_of(dq);
+	}
 	remote_reset(dq, remote, is_brief ? OPEN_SOON_NS : OPEN_RETRY_NS);
 }
 

@@ -77,6 +77,9 @@ bool remote_is_shunned(const struct durable_queue *dq, const struct remote_copy 
 /** Returns true if the sound copies, with the dispatcher's, are at least min_copies. */
 bool remotes_are_enough(const struct durable_queue *dq);
 
+/** Returns true if a node outside the copy set has accepted a copy, and is not shunned. */
+bool remotes_have_recruit(const struct durable_queue *dq);
+
 /** Returns the best follower that could take the queue from the dispatcher, or NULL. */
 const struct remote_copy *remotes_successor(const struct durable_queue *dq);
 

@@ -94,6 +94,15 @@ struct copy_size account_size(const struct copy *copy)
 	return (struct copy_size){bytes, disk_bytes(copy)};
 }
 
+struct copy_size account_lack(const struct copy *copy, struct copy_size size)
+{
+	const struct copy_size present = copy ? account_size(copy) : (struct copy_size){0};
+
+	size.memory_bytes -= RP_MIN(size.memory_bytes, present.memory_bytes);
+	size.disk_bytes -= RP_MIN(size.disk_bytes, present.disk_bytes);
+	return size;
+}
+
 /* ---- Admission ---- */
 
 static bool fits_disk_quota(const struct rp_quota *quota, uint64_t bytes, enum memory_use use)
@@ -184,16 +193,31 @@ static bool has_dead_index(const struct copy *copy)
 	return copy->account.file_bytes > compaction_bytes_min(copy->store);
 }
 
+static void set_promised_disk(struct copy *copy, uint64_t bytes)
+{
+	struct rp_queue_budget *budget = copy->store->qs->allocator.budget;
+
+	if (bytes == copy->account.promised_disk_bytes)
+		return;
+	__atomic_fetch_add(&budget->promised_disk_bytes, bytes - copy->account.promised_disk_bytes,
+		__ATOMIC_RELAXED);
+	copy->account.promised_disk_bytes = bytes;
+}
+
 void account_update(struct copy *copy)
 {
 	const struct copy_account *account = &copy->account;
+	struct copy_size lack = {0};
 	uint64_t present_bytes;
 
 	if (!copy->queue)
 		return;
 	present_bytes = RP_MIN(state_bytes(copy), account->takeover_bytes);
-	set_reserve(copy, account->takeover_bytes - present_bytes);
-	queue_charge_disk(copy->queue, disk_bytes(copy));
+	if (account_has_promise(account))
+		lack = account_lack(copy, account->promised);
+	set_reserve(copy, account->takeover_bytes - present_bytes + lack.memory_bytes);
+	set_promised_disk(copy, lack.disk_bytes);
+	queue_charge_disk(copy->queue, disk_bytes(copy) + lack.disk_bytes);
 
 	window_join(copy);
 	window_set_disk_messages(copy, copy->on_disk ? copy_message_count(copy) : 0);
@@ -204,10 +228,18 @@ void account_update(struct copy *copy)
 		hurry_checkpoint(copy->store);
 }
 
+void account_promise(struct copy *copy, struct copy_size size)
+{
+	copy->account.promised = size;
+	account_update(copy);
+}
+
 void account_set_queue(struct copy *copy, struct queue *q)
 {
 	int64_t bytes;
 
+	copy->account.promised = (struct copy_size){0};
+	set_promised_disk(copy, 0);
 	set_reserve(copy, 0);
 	window_leave(copy);
 	if (copy->queue)

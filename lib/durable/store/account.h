@@ -12,6 +12,9 @@
  * dispatcher measures its state, and announces the size to the other copies. A copy reserves what
  * its own node's state lacks of that size, so a takeover only turns the reserve into objects.
  *
+ * A copy that is being refilled has been *promised* its final size. The reserve and the node's disk
+ * space include what the copy lacks of that size, so two refills never count on the same space.
+ *
  * Invariants, which check/account.c verifies:
  * - The queue's account includes `reserved_bytes`, `filling_bytes` and `writing_bytes`.
  * - `unstored_bytes`, `block_count` and `file_bytes` are sums over the copy's segments and files.
@@ -22,8 +25,15 @@
 struct copy;
 struct store;
 
+/** An amount of both resources. */
+struct copy_size {
+	uint64_t memory_bytes, disk_bytes;
+};
+
 struct copy_account {
-	uint64_t takeover_bytes; /**< The size of the state at the queue's last dispatcher. */
+	struct copy_size promised;    /**< Zero unless the copy is being refilled. */
+	uint64_t promised_disk_bytes; /**< The copy's part of the node's counter of that name. */
+	uint64_t takeover_bytes;      /**< The size of the state at the queue's last dispatcher. */
 	uint64_t reserved_bytes;
 	/** The copy's part of disk.filling and of disk.writing, apart from shared buffers. */
 	uint64_t filling_bytes, writing_bytes;
@@ -34,16 +44,24 @@ struct copy_account {
 	uint64_t file_bytes; /**< The size of the files on copy.files. */
 };
 
-/** An amount of both resources. */
-struct copy_size {
-	uint64_t memory_bytes, disk_bytes;
-};
-
 /**
  * Returns what a copy of this queue takes on any node, in constant time. The memory includes the
  * state, so the dispatcher and a follower need the same amount, and have the same result.
  */
 struct copy_size account_size(const struct copy *copy);
+
+/** Returns what a copy, which may be NULL, lacks of a size. */
+struct copy_size account_lack(const struct copy *copy, struct copy_size size);
+
+/** Promises a copy with a queue a size that account_refusal() has allowed. A zero size ends that.
+ */
+void account_promise(struct copy *copy, struct copy_size size);
+
+/** Returns true if a copy has been promised a size. */
+static inline bool account_has_promise(const struct copy_account *account)
+{
+	return account->promised.memory_bytes != 0 || account->promised.disk_bytes != 0;
+}
 
 /**
  * Checks whether the copy of a queue may grow on this node. The queue need not have a copy yet, and

@@ -78,8 +78,10 @@ void disk_cut(struct store *store, uint64_t first_file)
  * Returns true if `bytes` more would leave too little space for the reserve, for what is accepted
  * but not written yet, and for rewriting the indexes.
  */
-bool disk_is_full(const struct store *store, uint64_t bytes)
+/* Returns the part of the disk's free space that no new message may use. */
+static uint64_t claimed_bytes(const struct store *store)
 {
+	const struct rp_queue_budget *budget = store->qs->allocator.budget;
 	const struct disk *disk = &store->disk;
 	uint64_t unwritten =
 		changes_size(&disk->filling) + changes_size(&disk->writing) + store->unstored_bytes;
@@ -87,10 +89,22 @@ bool disk_is_full(const struct store *store, uint64_t bytes)
 	uint64_t for_shards = unwritten * store->qs->config.shards;
 	/* Acks and retries double an index, and the old index stays until the new one is whole. */
 	uint64_t for_indexes =
-		INDEX_SPACE_FACTOR *
-		__atomic_load_n(&store->qs->allocator.budget->index_bytes, __ATOMIC_RELAXED);
+		INDEX_SPACE_FACTOR * __atomic_load_n(&budget->index_bytes, __ATOMIC_RELAXED);
+	uint64_t for_refills = __atomic_load_n(&budget->promised_disk_bytes, __ATOMIC_RELAXED);
 
-	return disk->free_bytes < disk->reserve_bytes + for_indexes + for_shards + bytes;
+	return disk->reserve_bytes + for_indexes + for_shards + for_refills;
+}
+
+uint64_t disk_space_bytes(const struct store *store)
+{
+	return store->disk.free_bytes - RP_MIN(store->disk.free_bytes, claimed_bytes(store));
+}
+
+bool disk_is_full(const struct store *store, uint64_t bytes)
+{
+	uint64_t claimed = claimed_bytes(store);
+
+	return store->disk.free_bytes < claimed || store->disk.free_bytes - claimed < bytes;
 }
 
 bool disk_refuses_puts(const struct store *store)

@@ -75,6 +75,9 @@ void disk_cut(struct store *store, uint64_t first_file);
 /** Returns true if the disk cannot take `bytes` of new messages. */
 bool disk_is_full(const struct store *store, uint64_t bytes);
 
+/** Returns the most bytes for which disk_is_full() is false, or 0. */
+uint64_t disk_space_bytes(const struct store *store);
+
 /** Returns true if the disk is full, or has recently been too full for a put. */
 bool disk_refuses_puts(const struct store *store);
 

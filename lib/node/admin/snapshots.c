@@ -47,6 +47,7 @@ static void round_begin(struct rp_snapshots *s)
 		v->exact = query->exact;
 		v->cursor = query->cursor;
 		v->trace = query->trace;
+		v->forecast = query->forecast;
 		v->filled = false;
 		memcpy(v->name, query->name, sizeof(v->name));
 	}

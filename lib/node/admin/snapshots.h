@@ -28,6 +28,7 @@ struct rp_snapshot_query {
 	uint32_t shard;
 	uint64_t cursor; /**< where the page starts; 0 for the first page */
 	struct rp_engine_view_trace trace;
+	struct rp_queue_forecast *forecast; /**< must stay valid until the round is complete */
 	char name[RP_NAME_BYTES_MAX + 1];
 };
 

@@ -111,7 +111,7 @@ static void on_report(struct rp_bridge *b, unsigned shard, const struct rp_ring_
 	RP_DURABLE_GAUGES(X)
 #undef X
 	view->stats = stats;
-	rp_placement_add_vitals(&b->placement, &m->durable_report);
+	rp_placement_add_vitals(&b->placement, &m->durable_report, b->stats.log_bytes);
 	/* The shard continues with the state from before its stall, which may lack a stop intent.
 	 */
 	if (view->has_missed_tick && view->open_ticks == 0)

@@ -133,8 +133,9 @@ static void publish_verdict(struct rp_stop_guard *g, enum rp_raft_error swap_err
 	struct rp_stop_reasons *reasons = &g->report.reasons;
 	bool is_safe = rp_stop_is_safe(check, reasons);
 
-	if (is_safe && swap_error != RP_RAFT_OK) {
+	if ((is_safe || reasons->is_only_space) && swap_error != RP_RAFT_OK) {
 		is_safe = false;
+		reasons->is_only_space = false;
 		snprintf(reasons->obstacle, sizeof(reasons->obstacle),
 			"the intent to stop cannot be recorded in Raft: %s",
 			rp_raft_error_text(swap_error));
@@ -188,6 +189,7 @@ static enum rp_stop_kind kind_to_record(
 	const struct rp_stop_intent *recorded =
 		rp_stop_intents_find(&cluster->intents, cluster->self);
 	struct rp_stop_reasons reasons;
+	bool is_safe;
 
 	/* A single member has nobody to inform. */
 	if (cluster->member_count == 1)
@@ -197,7 +199,8 @@ static enum rp_stop_kind kind_to_record(
 	/* An intent keeps its place in the list, even if the stop is not safe at the moment. */
 	if (recorded && recorded->process == cluster->process)
 		return g->kind;
-	return rp_stop_is_safe(check, &reasons) ? g->kind : RP_STOP_NONE;
+	is_safe = rp_stop_is_safe(check, &reasons);
+	return is_safe || reasons.is_only_space ? g->kind : RP_STOP_NONE;
 }
 
 static void on_round_surveyed(struct rp_bridge_query *query)

@@ -257,8 +257,8 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		env, ctl->host, raft, ctl->stores, ctl->services, ctl->peers);
 	ctl->durable =
 		control_durable_create(env, ctl->host, raft, ctl->member, ctl->stores, ctl->peers);
-	ctl->safety = control_safety_create(
-		env, ctl->host, ctl->phase, ctl->peers, ctl->catalog, ctl->durable, on_refill, ctl);
+	ctl->safety = control_safety_create(env, ctl->host, ctl->phase, ctl->peers, ctl->catalog,
+		ctl->durable, snapshots, on_refill, ctl);
 	ctl->writer = control_writer_create(env, ctl->host, raft, ctl->stores, ctl->phase,
 		ctl->catalog, raft_ops ?: second, announce, ctl);
 	ctl->peer_service = control_peer_service_create(

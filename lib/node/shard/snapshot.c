@@ -197,6 +197,7 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	rp_queues_list_recent(e->queues, s->queues_max, /* inboxes= */ false, add_queue, s);
 	s->engine = e->counters;
 	rp_queues_totals(e->queues, &s->queue);
+	s->misfit = *rp_queues_misfit(e->queues);
 	if (s->queue_users)
 		rp_queues_list_users(e->queues, s->queue_users);
 	snapshot_details(e, s);

@@ -21,6 +21,7 @@
 #include <model/attributes.h>
 #include <model/client_usage.h>
 #include <net/tcp/tcp.h>
+#include <queue/fit.h>
 #include <queue/inspect.h>
 
 struct rp_engine;
@@ -99,9 +100,10 @@ enum rp_engine_view_kind {
 	RP_ENGINE_VIEW_STREAMS,
 	/** The messages of one queue. */
 	RP_ENGINE_VIEW_MESSAGES,
-	RP_ENGINE_VIEW_JOBS,   /**< The jobs among those messages. */
-	RP_ENGINE_VIEW_PARKED, /**< The parked messages among those messages. */
-	RP_ENGINE_VIEW_TRACES, /**< The traces of one queue, selected by rp_engine_view.trace. */
+	RP_ENGINE_VIEW_JOBS,	 /**< The jobs among those messages. */
+	RP_ENGINE_VIEW_PARKED,	 /**< The parked messages among those messages. */
+	RP_ENGINE_VIEW_TRACES,	 /**< The traces of one queue, selected by rp_engine_view.trace. */
+	RP_ENGINE_VIEW_FORECAST, /**< No table, but a step of rp_engine_view.forecast. */
 };
 
 /** The maximum number of rows in a page. */
@@ -167,7 +169,9 @@ struct rp_engine_view {
 	bool exact;
 	uint64_t cursor; /**< 0 for the first page, then `next` of the previous page. */
 	struct rp_engine_view_trace trace;
+	struct rp_queue_forecast *forecast; /**< Lent to the shard. */
 	/* Set by the shard. */
+	enum rp_queue_forecast_step forecast_step;
 	bool filled;
 	uint64_t now_ns;
 	uint64_t next; /**< The cursor of the next page, or 0 after the last page. */
@@ -232,6 +236,7 @@ struct rp_engine_snapshot {
 	uint64_t now_ns; /**< When the snapshot was taken, on the shard's clock. */
 	struct rp_engine_counters engine;
 	struct rp_queues_totals queue;
+	struct rp_queue_misfit misfit; /**< The result of rp_queues_misfit(). */
 	struct rp_stream_counters streams;
 	struct rp_streams_info streams_info;
 	struct rp_buffer_stats buffers; /**< The shard's pool for large messages. */

@@ -144,5 +144,8 @@ void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t no
 		rp_queues_list(e->queues, &one, add_queue, v);
 		traces_fill(e, v, name);
 		break;
+	case RP_ENGINE_VIEW_FORECAST:
+		v->forecast_step = rp_queues_forecast(e->queues, v->forecast);
+		break;
 	}
 }

@@ -19,7 +19,7 @@
 /* A few consumers with their commands take no more than this. */
 #define LITTLE_BYTES 65536
 
-static uint64_t budget_bytes(const struct memory *m)
+uint64_t memory_budget_bytes(const struct memory *m)
 {
 	return __atomic_load_n(&m->allocator->budget->limit_bytes, __ATOMIC_RELAXED);
 }
@@ -27,7 +27,7 @@ static uint64_t budget_bytes(const struct memory *m)
 uint64_t memory_free_bytes(const struct memory *m)
 {
 	const struct allocator *a = m->allocator;
-	uint64_t limit = budget_bytes(m);
+	uint64_t limit = memory_budget_bytes(m);
 	/* The node's total lags behind, so this shard's unreported change is added. */
 	uint64_t used = __atomic_load_n(&a->budget->used_bytes, __ATOMIC_RELAXED) + a->used_bytes -
 			a->reported_bytes;
@@ -38,7 +38,7 @@ uint64_t memory_free_bytes(const struct memory *m)
 bool memory_is_overdrawn(const struct memory *m)
 {
 	return __atomic_load_n(&m->allocator->budget->used_bytes, __ATOMIC_RELAXED) / 2 >
-	       budget_bytes(m);
+	       memory_budget_bytes(m);
 }
 
 /* Returns a node-wide counter to which `sum` reports, including what `sum` has yet to report. */
@@ -85,7 +85,7 @@ static bool fits_quota(const struct memory_sum *sum, uint64_t bytes, enum memory
 static bool fits_user(const struct memory *m, enum memory_use use)
 {
 	const struct allocator *a = m->allocator;
-	uint64_t limit = budget_bytes(m) / USER_DIVISOR;
+	uint64_t limit = memory_budget_bytes(m) / USER_DIVISOR;
 
 	/* The node adds up only all users together. While that sum is small, each user is small. */
 	if (is_within(with_unreported(&a->budget->user_bytes, m->sum), 0, limit, use))
@@ -114,19 +114,52 @@ static uint64_t tenant_bytes(const struct memory *m)
 	return quota_bytes(m->sum);
 }
 
+static uint64_t reserve_of_steps(uint64_t budget, unsigned steps, enum memory_use use)
+{
+	uint64_t reserve = budget / RESERVE_DIVISOR * steps / RESERVE_STEPS;
+
+	return use == MEMORY_PROGRESS ? reserve - reserve / PROGRESS_DIVISOR : reserve;
+}
+
 /* Returns the memory that a tenant which grows by `bytes` bytes must leave free. */
 static RP_NOINLINE uint64_t reserve_for(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
-	uint64_t budget = budget_bytes(m);
+	uint64_t budget = memory_budget_bytes(m);
 	uint64_t held = tenant_bytes(m) + bytes;
 	uint64_t smaller = budget / LARGE_DIVISOR / 2;
 	unsigned steps = RESERVE_STEPS;
-	uint64_t reserve;
 
 	for (; steps > 0 && held <= smaller; smaller /= 2)
 		steps--;
-	reserve = budget / RESERVE_DIVISOR * steps / RESERVE_STEPS;
-	return use == MEMORY_PROGRESS ? reserve - reserve / PROGRESS_DIVISOR : reserve;
+	return reserve_of_steps(budget, steps, use);
+}
+
+/* Solves rule 2 for the growth of a tenant that holds `held` bytes. */
+static uint64_t space_for(uint64_t budget, uint64_t free_bytes, uint64_t held)
+{
+	uint64_t largest = UINT64_MAX, smaller = budget / LARGE_DIVISOR / 2;
+	uint64_t space = 0;
+
+	/* Each number of steps applies to the tenants up to the size `largest`. */
+	for (int steps = RESERVE_STEPS; steps >= 0 && held < largest; steps--) {
+		uint64_t reserve = reserve_of_steps(budget, (unsigned)steps, MEMORY_PROGRESS);
+		uint64_t bytes = RP_MIN(free_bytes - RP_MIN(free_bytes, reserve), largest - held);
+
+		space = RP_MAX(space, bytes);
+		largest = smaller;
+		smaller /= 2;
+	}
+	return space;
+}
+
+uint64_t memory_space_bytes(const struct memory *m)
+{
+	return space_for(memory_budget_bytes(m), memory_free_bytes(m), tenant_bytes(m));
+}
+
+uint64_t memory_space_at(uint64_t budget_bytes, uint64_t free_bytes)
+{
+	return space_for(budget_bytes, free_bytes, 0);
 }
 
 bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use)
@@ -136,7 +169,7 @@ bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use us
 	if (bytes > free_bytes || free_bytes == 0)
 		return false;
 	/* Even the largest tenant may grow. */
-	if (free_bytes - bytes >= budget_bytes(m) / RESERVE_DIVISOR)
+	if (free_bytes - bytes >= memory_budget_bytes(m) / RESERVE_DIVISOR)
 		return true;
 	return free_bytes - bytes >= reserve_for(m, bytes, use);
 }

@@ -36,6 +36,15 @@ enum memory_use {
 /** Returns the part of the node's budget that is not in use. */
 uint64_t memory_free_bytes(const struct memory *m);
 
+/** Returns the node's budget. */
+uint64_t memory_budget_bytes(const struct memory *m);
+
+/** Returns the most bytes for which memory_fits_node() is true with MEMORY_PROGRESS. */
+uint64_t memory_space_bytes(const struct memory *m);
+
+/** Works as memory_space_bytes() for a tenant that holds nothing, on any node. */
+uint64_t memory_space_at(uint64_t budget_bytes, uint64_t free_bytes);
+
 /**
  * Returns true if the tenant of an account may grow by `bytes` bytes. With 0 bytes, the function
  * returns false only if the tenant is already too large.

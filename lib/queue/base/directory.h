@@ -27,6 +27,7 @@
 #include <queue/base/frame.h>
 #include <queue/base/tenant.h>
 #include <queue/base/tree.h>
+#include <queue/fit.h>
 
 /** The path from a shard to itself is congested when this many bytes wait. */
 #define LOOPBACK_BYTES_MAX (4u << 20)
@@ -149,6 +150,13 @@ struct peer {
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	uint64_t
 		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
+	struct rp_queue_space space; /**< The peer's last answer, plus this shard's later offers. */
+	/** This shard's last question for the peer's space. */
+	struct peer_question {
+		uint64_t at_ns;
+		uint64_t offered_bytes; /**< The later offers, which the answer does not include. */
+		bool is_open;
+	} question;
 	struct reset *resets; /**< See reset.h. */
 	uint32_t reset_count;
 	/** The count of the queues that were lost with the peer, which takes several polls. */
@@ -203,6 +211,9 @@ struct rp_queues {
 		bool is_open;	      /**< The pass has begun, and has not been concluded. */
 		bool is_final;	      /**< No queue can move any more. */
 		uint32_t local_count; /**< The local queues that the pass has woken. */
+		/** The queues that fit on no peer: so far in this pass, and in the last whole pass.
+		 */
+		struct rp_queue_misfit found, misfit;
 	} drain;
 	/** The open subscriptions whose clients cannot fail over, and for which a stop waits. */
 	struct {

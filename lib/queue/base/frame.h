@@ -45,7 +45,7 @@ enum frame_type {
 
 	/* From the target of a transfer to the source, addressed by transfer id. */
 	FRAME_ACCEPT,  /**< struct frame_accept. */
-	FRAME_REFUSE,  /**< struct frame_accept. */
+	FRAME_REFUSE,  /**< struct frame_accept, and perhaps a struct frame_shortage. */
 	FRAME_SYNCED,  /**< struct frame_accept: everything before FRAME_SYNC is applied. */
 	FRAME_GRANTED, /**< struct frame_accept: the target has become the dispatcher. */
 
@@ -81,6 +81,7 @@ enum frame_type {
 	FRAME_SLOTS,   /**< To a dispatcher: struct frame_slots, addressed by attach id. */
 	/** Part of a transfer: struct frame_records, and struct frame_run_time[]. */
 	FRAME_RUN_TIMES,
+	FRAME_SPACE, /**< struct frame_space. The address is the hash for the answer. */
 	FRAME_TYPE_END
 };
 
@@ -224,6 +225,18 @@ struct RP_PACKED frame_offer {
 	uint64_t bytes;	      /**< The memory that the target must reserve. */
 	uint64_t incarnation; /**< In a repeated grant, the target that the grant is for; else 0. */
 	uint32_t epoch;	      /**< The epoch that the target is to get. */
+	uint8_t is_last_resort; /**< Not 0 in the second round of a drain; see target.h. */
+};
+
+/** Says that an offer is refused only for lack of memory. */
+struct RP_PACKED frame_shortage {
+	uint64_t free_bytes; /**< What the target would give to the queue, apart from the quota. */
+};
+
+/** The sender's message memory. */
+struct RP_PACKED frame_space {
+	uint64_t limit_bytes, used_bytes;
+	uint8_t is_question; /**< Not 0 if the receiver should answer with its own figures. */
 };
 
 struct RP_PACKED frame_accept {

@@ -11,6 +11,7 @@
  * - merge: publishing the plain messages of a state that can no longer be served to the queue's
  *   present dispatcher, the *winner*. The jobs of that state fail.
  * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
+ * - search, round: see target.h.
  * - pin: keeps a queue at its dispatcher. state.pin_node is a node that has asked for the pin.
  */
 
@@ -28,6 +29,7 @@
 #include <queue/schedule/rate.h>
 #include <queue/schedule/requeue.h>
 #include <queue/transfer/replica.h>
+#include <queue/transfer/target.h>
 #include <queue/transfer/transfer.h>
 #include <queue/transfer/transfer_priv.h>
 
@@ -37,6 +39,8 @@
 #define RETRY_NS (100 * RP_NS_PER_MS)
 /* The pause after an obstacle that probably passes at once. */
 #define RETRY_SOON_NS (RETRY_NS / 10)
+/* The pause before a queue that fits nowhere is offered again. */
+#define MISFIT_RETRY_NS (250 * RP_NS_PER_MS)
 /* A peer that has refused every transfer for this long no longer delays a drain. */
 #define REFUSED_NS RP_NS_PER_S
 /* Only this many of a queue's oldest consumers can attract the queue to their node. */
@@ -148,18 +152,41 @@ static bool may_follow(const struct rp_queues *qs, const struct queue *q, const 
 	return follower && follower->by_id.key == f->to && offer->incarnation == qs->incarnation;
 }
 
-/* Handles FRAME_OFFER, and returns the type of the answer. An accepted offer has a new follower. */
-static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const struct frame *f)
+/* Returns true if this node has the memory for an offer. */
+static bool offer_fits(const struct queue *q, const struct frame_offer *offer)
+{
+	if (offer->is_last_resort)
+		return memory_fits_node(&q->roles->memory, offer->bytes, MEMORY_PROGRESS);
+	return memory_fits(&q->roles->memory, offer->bytes, MEMORY_NEW_WORK);
+}
+
+/* Sends the FRAME_REFUSE for an offer that does not fit. */
+static void send_shortage(struct rp_queues *qs, const struct queue *q, const struct frame *f)
+{
+	const struct frame_shortage shortage = {memory_space_bytes(&q->roles->memory)};
+	struct frame_accept *out =
+		frame_send(qs, q, f->node, FRAME_REFUSE, f->to, sizeof(*out) + sizeof(shortage));
+
+	out->incarnation = qs->incarnation;
+	memcpy(out + 1, &shortage, sizeof(shortage));
+}
+
+/* Answers FRAME_OFFER. An accepted offer has a new follower. */
+static void answer_offer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_offer *offer = f->fixed;
 	uint64_t reserved_bytes = 0;
 	struct follower *follower;
 
 	/* The grant has arrived, and only its confirmation was lost. */
-	if (q->installed == f->to)
-		return FRAME_GRANTED;
-	if (!may_follow(qs, q, f))
-		return FRAME_REFUSE;
+	if (q->installed == f->to) {
+		send_signal(qs, queue_hash(q), f->node, FRAME_GRANTED, f->to);
+		return;
+	}
+	if (!may_follow(qs, q, f)) {
+		send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
+		return;
+	}
 	/* A new offer replaces the copy of any earlier one. */
 	follower_drop(qs, q);
 	if (q->is_inbox)
@@ -167,9 +194,10 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 	/* After a grant, the source can no longer serve the queue, so memory is no reason to
 	 * refuse. */
 	if (!is_regrant(offer)) {
-		/* A quota has admitted the messages at the source. */
-		if (!memory_fits_node(&q->roles->memory, offer->bytes, MEMORY_NEW_WORK))
-			return FRAME_REFUSE;
+		if (!offer_fits(q, offer)) {
+			send_shortage(qs, q, f);
+			return;
+		}
 		reserved_bytes = offer->bytes;
 	}
 	follower = memory_alloc(&q->roles->memory, sizeof(*follower));
@@ -180,7 +208,7 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 	/* The reservation counts as used memory, so that nothing else takes the space. */
 	memory_charge(&q->roles->memory, (int64_t)reserved_bytes);
 	rp_hmap_add(&qs->followers, &follower->by_id, f->to);
-	return FRAME_ACCEPT;
+	send_signal(qs, queue_hash(q), f->node, FRAME_ACCEPT, f->to);
 }
 
 /* Returns true if this node may serve its follower's state as a grant describes. */
@@ -225,15 +253,31 @@ static void follower_refuse(struct rp_queues *qs, struct queue *q, const struct 
 	send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
 }
 
+/* Adds a frame to the copy, and turns as much of the reservation into use. May free the follower.
+ */
+static void follower_apply(struct rp_queues *qs, struct follower *follower, const struct frame *f)
+{
+	struct queue *q = follower->state->queue;
+	const struct memory *memory = &q->roles->memory;
+	uint64_t before_bytes = memory->used_bytes;
+	bool is_applied = false;
+
+	/* A source may send more than it has offered, but must not exhaust the memory. */
+	if (!memory_is_overdrawn(&qs->memory))
+		is_applied = replica_apply(follower->state, f);
+	if (!is_applied)
+		follower_refuse(qs, q, f);
+	else if (memory->used_bytes > before_bytes)
+		follower_unreserve(qs, follower, memory->used_bytes - before_bytes);
+}
+
 /* Handles a frame from the source, after the offer. The follower may be freed. */
 static void follower_on_frame(
 	struct rp_queues *qs, struct follower *follower, const struct frame *f)
 {
 	struct queue *q = follower->state->queue;
-	bool is_applied = false;
 
 	follower->received_ns = qs->now_ns;
-	follower_unreserve(qs, follower, f->rest.length);
 	switch (f->type) {
 	case FRAME_ABORT:
 		follower_drop(qs, q);
@@ -251,11 +295,7 @@ static void follower_on_frame(
 		send_signal(qs, queue_hash(q), f->node, FRAME_GRANTED, f->to);
 		break;
 	default:
-		/* A source may send more than it has offered, but must not exhaust the memory. */
-		if (!memory_is_overdrawn(&qs->memory))
-			is_applied = replica_apply(follower->state, f);
-		if (!is_applied)
-			follower_refuse(qs, q, f);
+		follower_apply(qs, follower, f);
 		break;
 	}
 }
@@ -347,16 +387,16 @@ static void transfer_abort(struct rp_queues *qs, struct transfer *t, uint64_t wa
  */
 static void send_offer(struct rp_queues *qs, struct transfer *t)
 {
-	const struct log *log = &t->state->backlog.log;
 	struct queue *q = t->queue;
 	const struct rp_span user = rp_span_of(q->is_inbox ? q->roles->tenant->user : "");
 	struct frame_offer *out = frame_send_raw(qs, t->to.node, queue_hash(q), FRAME_OFFER,
 		t->to.id, queue_name(q), sizeof(*out) + user.length);
 
 	rp_span_write((uint8_t *)(out + 1), user);
+	t->offered_bytes = target_needed_bytes(t->state);
 	*out = (struct frame_offer){
-		.bytes = log->bytes + log->live * sizeof(struct log_desc) +
-			 t->state->replies.unwritten_bytes,
+		.bytes = t->offered_bytes,
+		.is_last_resort = t->state->search.is_last_resort,
 		.incarnation = t->incarnation,
 		.epoch = has_stopped(t) ? t->grant.epoch : q->epoch + 1,
 	};
@@ -698,25 +738,10 @@ static void yield_to_winner(struct rp_queues *qs, struct queue *q)
 
 /* ---- Placement ---- */
 
-static bool peer_is_available(const struct peer *p)
-{
-	return p->state == RP_NODE_ONLINE && p->reachable;
-}
-
 /* Returns true if a peer has been refusing every transfer for REFUSED_NS. */
 static bool peer_keeps_refusing(const struct rp_queues *qs, const struct peer *p)
 {
 	return p->refusing_ns && qs->now_ns - p->refusing_ns >= REFUSED_NS;
-}
-
-/* Returns true if a queue may be offered to `node` now. */
-static bool may_receive(const struct rp_queues *qs, const struct queue *q, uint64_t node)
-{
-	const struct peer *p = peer_find(qs, node);
-
-	if (!p || !peer_is_available(p))
-		return false;
-	return qs->now_ns >= p->refuses_until_ns && !queue_isolated(qs, q, node);
 }
 
 /* Returns true if this node has a queue to pass on, which the zone policy allows on `node`. */
@@ -781,7 +806,7 @@ static const struct consumer *remote_consumer(const struct state *s)
 	for (unsigned i = 0; i < ATTRACTING_CONSUMERS_MAX && n != all; i++, n = n->next) {
 		const struct consumer *c = rp_list_entry(n, struct consumer, link);
 
-		if (c->state == CONSUMER_ACTIVE && may_receive(s->qs, s->queue, c->node))
+		if (c->state == CONSUMER_ACTIVE && target_may_receive(s->qs, s->queue, c->node))
 			return c;
 	}
 	return NULL;
@@ -795,16 +820,28 @@ static uint64_t drain_target(const struct rp_queues *qs, const struct queue *q)
 {
 	const struct consumer *c = q->roles->state ? remote_consumer(q->roles->state) : NULL;
 
-	if (c)
-		return c->node;
-	/* The queues without consumers are spread over the peers by their hashes. */
-	for (uint32_t i = 0; i < qs->peer_count; i++) {
-		uint64_t node = qs->peers[(queue_hash(q) + (uint64_t)i) % qs->peer_count].node;
+	return c ? c->node : target_choose(qs, q);
+}
 
-		if (may_receive(qs, q, node))
-			return node;
+/* Chooses the target for a queue of a draining node. Returns 0 if the queue has to wait. */
+static uint64_t search_drain_target(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	uint64_t node;
+	bool fits_nowhere;
+
+	target_ask_peers(qs, q);
+	if (target_awaits_peers(qs, RETRY_NS)) {
+		queue_wake_by(qs, q, qs->now_ns + RETRY_SOON_NS);
+		return 0;
 	}
-	return 0;
+	node = drain_target(qs, q);
+	if (node || !r->state)
+		return node;
+	fits_nowhere = target_next_round(r->state);
+	if (fits_nowhere)
+		r->transfer_after_ns = qs->now_ns + MISFIT_RETRY_NS;
+	return drain_target(qs, q);
 }
 
 /* Fulfils or drops the request in state.pin_node, unless that request needs a transfer. */
@@ -816,7 +853,7 @@ static void review_pin_request(struct rp_queues *qs, struct queue *q, struct sta
 	if (q->pinned)
 		s->pin_node = 0;
 	/* While consumers are connected here, the request waits. */
-	if (s->pin_node && s->consumers.local == 0 && !may_receive(qs, q, s->pin_node))
+	if (s->pin_node && s->consumers.local == 0 && !target_may_receive(qs, q, s->pin_node))
 		s->pin_node = 0;
 }
 
@@ -875,8 +912,10 @@ static void place_queue(struct rp_queues *qs, struct queue *q)
 	uint64_t node = 0;
 	struct transfer *t;
 
+	if (r->state)
+		target_review_search(r->state);
 	if (is_draining)
-		node = drain_target(qs, q);
+		node = search_drain_target(qs, q);
 	else if (r->state && q->owner == qs->config.node)
 		node = choose_better_node(qs, q, r->state);
 	if (!node)
@@ -894,6 +933,7 @@ static void place_queue(struct rp_queues *qs, struct queue *q)
 			COUNT(qs, q, pins, 1);
 	}
 	send_offer(qs, t);
+	target_on_offer(peer_find(qs, node), t->offered_bytes);
 }
 
 /* ---- Driving the source ---- */
@@ -904,6 +944,7 @@ static void source_on_accept(
 {
 	if (t->stage == TRANSFER_OFFERED) {
 		t->incarnation = in->incarnation;
+		t->state->search.failure = (struct search_result){0};
 		transfer_set_stage(t, TRANSFER_COPYING);
 	} else if (t->stage == TRANSFER_GRANTING) {
 		/* The grant was lost, and the target has started a new copy. */
@@ -913,13 +954,22 @@ static void source_on_accept(
 }
 
 /* Handles FRAME_REFUSE from the peer `p`, which may be NULL. The transfer may be freed. */
-static void source_on_refuse(struct rp_queues *qs, struct transfer *t, struct peer *p)
+static void source_on_refuse(
+	struct rp_queues *qs, struct transfer *t, struct peer *p, struct rp_span rest)
 {
+	const struct frame_shortage *shortage = span_take(&rest, sizeof(*shortage));
+
 	if (p && !p->refusing_ns)
 		p->refusing_ns = qs->now_ns;
 	/* After the grant, this node must not serve the state again, and can only merge it. */
 	if (has_stopped(t)) {
 		merge_start(qs, t);
+		return;
+	}
+	/* The peer lacks the memory for this queue, but may well take the others. */
+	if (p && shortage && t->stage == TRANSFER_OFFERED) {
+		target_on_shortage(t->state, p, t->offered_bytes, shortage);
+		transfer_abort(qs, t, 0);
 		return;
 	}
 	/* The queue retries before this peer may be asked again, and so tries another peer first.
@@ -949,7 +999,7 @@ static void source_on_frame(struct rp_queues *qs, struct transfer *t, const stru
 	queue_wake(qs, t->queue);
 	t->progress_ns = qs->now_ns;
 	if (f->type == FRAME_REFUSE) {
-		source_on_refuse(qs, t, p);
+		source_on_refuse(qs, t, p, f->rest);
 		return;
 	}
 	if (p)
@@ -1092,7 +1142,6 @@ static void on_source_frame(struct rp_queues *qs, const struct frame *f)
 /* Answers FRAME_OFFER. Returns false for a malformed frame. */
 static bool on_offer(struct rp_queues *qs, const struct frame *f)
 {
-	enum frame_type answer = FRAME_REFUSE;
 	struct queue *q;
 	uint32_t hash;
 
@@ -1101,8 +1150,9 @@ static bool on_offer(struct rp_queues *qs, const struct frame *f)
 	hash = rp_queue_hash(f->name.data, f->name.length);
 	q = directory_open(qs, f->name, hash);
 	if (q)
-		answer = answer_offer(qs, q, f);
-	send_signal(qs, hash, f->node, answer, f->to);
+		answer_offer(qs, q, f);
+	else
+		send_signal(qs, hash, f->node, FRAME_REFUSE, f->to);
 	return true;
 }
 

@@ -38,6 +38,7 @@ struct transfer {
 	/** The last time at which the transfer has advanced. In a merge, the time of the next
 	 * command. */
 	uint64_t progress_ns;
+	uint64_t offered_bytes; /**< The size in the last offer. */
 	struct frame_grant grant;
 	bool has_heard_winner; /**< The merge's opening command has been answered. */
 	struct vector merging; /**< The messages of the merge command that is open, if any. */

@@ -67,6 +67,11 @@ static void draw_cluster(struct scenario *s)
 		o->quota_key = QUOTA_KEY;
 		o->quota_value = s->seed % 9 == 1 ? "{\"memory_bytes\":400000}" : "{}";
 	}
+	/* The placement has to choose among unequal nodes. */
+	o->tight_nodes = s->seed % 7 < 3 ? (unsigned)(s->seed / 7) : 0;
+	o->tight_memory_bytes = RP_MIN(o->memory_bytes, (uint64_t)(o->shards + 1) << 20);
+	if (o->tight_nodes != 0)
+		o->memory_bytes = RP_MAX(o->memory_bytes, 4 * o->tight_memory_bytes);
 	/* A tiny budget interrupts every scan. */
 	o->work_max = one_in(4) ? 8 : 0;
 }

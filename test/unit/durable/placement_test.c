@@ -11,10 +11,12 @@
 
 #include <base/util/log.h>
 #include <durable/placement/intent.h>
+#include <durable/placement/safety.h>
 
 #include "world.h"
 
 #define VALUE_BYTES 32000
+#define MIB (1u << 20)
 #define NAME(i) name_of((char[16]){0}, i)
 
 static struct cluster *const c = &world;
@@ -224,6 +226,131 @@ static void offline_queues_do_not_hold_up_the_others(void **state)
 		assert_int_equal(dispatchers_on(i), 2 * RP_PLACEMENT_MOVES_MAX);
 }
 
+/* ---- Sizes ---- */
+
+static void start_with(unsigned node, unsigned mib)
+{
+	c->memory_bytes = (uint64_t)mib * MIB;
+	cluster_start(c, node);
+}
+
+static void fill(unsigned queue, unsigned mib)
+{
+	for (unsigned i = 0; i < mib * MIB / VALUE_BYTES; i++)
+		put(0, queue, VALUE_BYTES);
+}
+
+/* Returns the answer of `ringpostctl safe-to-stop` for the queues of a node. */
+static struct rp_stop_reasons reasons_of(unsigned node)
+{
+	struct rp_stop_check check = {.cluster.self = node_id(node)};
+	struct rp_stop_reasons reasons;
+
+	for (unsigned i = 0; i < c->node_count; i++)
+		check.cluster.members[check.cluster.member_count++] =
+			(struct rp_stop_member){node_id(i), true, c->nodes[i].up};
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_durable_check_stop(persist.nodes[node].disks[i].durable, c->now_ns, &check);
+	rp_stop_is_safe(&check, &reasons);
+	return reasons;
+}
+
+static void a_replacement_goes_to_the_node_with_space(void **state)
+{
+	prepare(5, RP_QUEUE_REPLICATED);
+	start(3);
+	create(4);
+	for (unsigned i = 0; i < 4; i++)
+		fill(i, 2);
+	start_with(3, 2);
+	start_with(4, 32);
+	cluster_run(c, 10 * SEC);
+	cluster_crash(c, 2);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(copies_on(4), 4);
+	assert_in_range(c->nodes[3].budget.used_bytes, 0, MIB / 2);
+}
+
+static void simultaneous_refills_do_not_count_on_the_same_space(void **state)
+{
+	struct rp_stop_reasons reasons;
+
+	prepare(5, RP_QUEUE_REPLICATED);
+	persist.refill_bytes_per_s = 2 * MIB;
+	start(3);
+	create(4);
+	for (unsigned i = 0; i < 4; i++)
+		fill(i, 3);
+	start_with(3, 1);
+	start_with(4, 6);
+	cluster_run(c, 10 * SEC);
+	cluster_crash(c, 2);
+	for (unsigned i = 0; i < 200; i++) {
+		cluster_run(c, 100 * MS);
+		assert_in_range(c->nodes[4].budget.used_bytes, 0, 4 * MIB);
+	}
+	assert_int_equal(copies_on(4), 1);
+	/* A follower knows of the shortage too. */
+	reasons = reasons_of(1);
+	assert_true(reasons.is_only_space);
+	assert_non_null(strstr(reasons.obstacle, "(the first of 3 such queues)"));
+	assert_non_null(strstr(reasons.obstacle, "raise limits.queue_memory_bytes"));
+}
+
+static void large_queues_are_spread_and_then_rest(void **state)
+{
+	unsigned large_nodes = 0;
+	uint64_t swaps;
+
+	prepare(3, RP_QUEUE_DISK);
+	policy.copies = 1;
+	persist.capacity_bytes = 32 * MIB;
+	start(3);
+	/* The counts are even, but node 0 has all three large queues. */
+	for (; queue_count < 9; queue_count++)
+		put(queue_count / 3, queue_count, 10);
+	for (unsigned i = 0; i < 3; i++)
+		fill(i, 3);
+	persist.rebalance_ns = 10 * SEC;
+	cluster_run(c, 40 * SEC);
+	for (unsigned i = 0; i < 3; i++)
+		large_nodes |= 1u << persist_dispatcher(NAME(i));
+	assert_int_equal(large_nodes, 0x7);
+	swaps = persist_totals.swaps;
+	cluster_run(c, 90 * SEC);
+	assert_int_equal(persist_totals.swaps, swaps);
+}
+
+static void a_drain_spreads_the_dispatchers_and_spares_a_full_node(void **state)
+{
+	prepare(4, RP_QUEUE_REPLICATED);
+	policy.copies = 4;
+	start_with(3, 16);
+	c->memory_bytes = 64 * MIB;
+	start(4);
+	create(16);
+	fill(0, 10);
+	cluster_run(c, 3 * SEC);
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, 5 * SEC);
+	assert_in_range(dispatchers_on(1), 3, 13);
+	assert_int_equal(dispatchers_on(1) + dispatchers_on(2), 16);
+}
+
+static void a_failover_spares_a_full_node(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_with(2, 16);
+	c->memory_bytes = 64 * MIB;
+	start(3);
+	create(8);
+	fill(0, 10);
+	cluster_run(c, 3 * SEC);
+	cluster_crash(c, 0);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(dispatchers_on(1), 8);
+}
+
 /* ---- Racks ---- */
 
 static void copies_go_to_different_racks(void **state)
@@ -411,6 +538,11 @@ int main(int argc, char **argv)
 		TEST(queues_with_one_copy_move_too),
 		TEST(a_rolling_restart_moves_no_copy_and_ends_even),
 		TEST(offline_queues_do_not_hold_up_the_others),
+		TEST(a_replacement_goes_to_the_node_with_space),
+		TEST(simultaneous_refills_do_not_count_on_the_same_space),
+		TEST(large_queues_are_spread_and_then_rest),
+		TEST(a_drain_spreads_the_dispatchers_and_spares_a_full_node),
+		TEST(a_failover_spares_a_full_node),
 		TEST(copies_go_to_different_racks),
 		TEST(a_planned_stop_is_awaited_for_five_minutes),
 		TEST(a_crash_is_not_awaited),

@@ -11,8 +11,10 @@
 
 #include <base/util/rand.h>
 #include <durable/placement/plan.h>
+#include <durable/replica/space.h>
 
 #define QUEUES_MAX 4096
+#define MIB (1ull << 20)
 
 static struct rp_plan_queue queues[QUEUES_MAX];
 static struct rp_plan plan;
@@ -150,6 +152,123 @@ static void no_copy_moves_while_a_queue_lacks_one(void **state)
 	assert_int_equal(plan.nodes[3].copies + plan.nodes[4].copies, 0);
 }
 
+/* Gives a node a budget and a disk, of which its copies use what they need. */
+static void set_space(uint32_t node, uint64_t memory_mib, uint64_t disk_mib)
+{
+	struct rp_durable_space *space = &plan.nodes[node].space;
+
+	space->total = (struct rp_durable_size){memory_mib * MIB, disk_mib * MIB};
+	space->free = space->total;
+	for (uint32_t i = 0; i < plan.queue_count; i++) {
+		if (queues[i].members >> node & 1)
+			space_take(space, queues[i].size);
+	}
+}
+
+static void add_queue(uint8_t dispatcher, uint32_t members, uint64_t memory_mib, uint64_t disk_mib)
+{
+	queues[plan.queue_count++] = (struct rp_plan_queue){.members = members,
+		.dispatcher = dispatcher,
+		.size = {memory_mib * MIB, disk_mib * MIB}};
+}
+
+static void large_queues_are_spread_although_the_counts_are_even(void **state)
+{
+	prepare(3);
+	for (uint8_t i = 0; i < 18; i++)
+		add_queue(i / 6, 1u << i / 6, 0, i < 6 ? 1000 : 0);
+	for (uint32_t i = 0; i < 3; i++)
+		set_space(i, 512, 100000);
+	run();
+	expect_even();
+	for (uint32_t i = 0; i < 3; i++)
+		assert_int_equal(plan.nodes[i].size.disk_bytes, 2000 * MIB);
+}
+
+static void a_dispatcher_makes_way_for_the_move_of_its_copy(void **state)
+{
+	prepare(4);
+	add_queue(0, 0x3, 100, 0);
+	add_queue(0, 0x5, 100, 0);
+	for (uint32_t i = 0; i < 4; i++)
+		set_space(i, 512, 100000);
+	assert_int_equal(run(), 2);
+	for (uint32_t i = 0; i < 4; i++)
+		assert_int_equal(plan.nodes[i].size.memory_bytes, 100 * MIB);
+}
+
+static void small_queues_even_out_the_counts(void **state)
+{
+	for (unsigned round = 0; round < 50; round++) {
+		prepare(2);
+		add_queue(0, 0x1, 200, 0);
+		for (unsigned i = 0; i < 11; i++)
+			add_queue(0, 0x1, 0, 0);
+		set_space(0, 512, 100000);
+		set_space(1, 512, 100000);
+		run();
+		expect_even();
+		assert_int_equal(queues[0].members, 0x1);
+	}
+}
+
+static void the_moves_do_not_count_on_the_same_free_space(void **state)
+{
+	prepare(2);
+	for (unsigned i = 0; i < 10; i++)
+		add_queue(0, 0x1, 40, 0);
+	set_space(0, 512, 100000);
+	set_space(1, 512, 100000);
+	/* Memory queues use most of the second node. */
+	plan.nodes[1].space.free.memory_bytes = 160 * MIB;
+	assert_int_equal(run(), 2);
+}
+
+static void unequal_nodes_are_not_overfilled_and_then_rest(void **state)
+{
+	for (unsigned round = 0; round < 1000; round++) {
+		uint32_t nodes = 4 + round % 4;
+		uint64_t memory_mib[RP_DURABLE_NODES_MAX], disk_mib[RP_DURABLE_NODES_MAX];
+		unsigned plans = 0, moves;
+
+		prepare(nodes);
+		add_queues(10 + round % 40, 1 + round / 4 % 3, 3, 3);
+		for (uint32_t i = 0; i < plan.queue_count; i++) {
+			uint64_t bytes = MIB / 8 << rp_rand_below(&rand_state, 9);
+
+			queues[i].size = (struct rp_durable_size){bytes, i % 2 ? 0 : 64 * bytes};
+		}
+		for (uint32_t i = 0; i < nodes; i++) {
+			memory_mib[i] = (i < 3 ? 1024 : 16) << rp_rand_below(&rand_state, 5);
+			disk_mib[i] = (i < 3 ? 65536 : 1024) << rp_rand_below(&rand_state, 5);
+		}
+		/* A plan can use the space of the copies that the previous plan has moved away. */
+		do {
+			for (uint32_t i = 0; i < nodes; i++)
+				set_space(i, memory_mib[i], disk_mib[i]);
+			plan.first++;
+			moves = run();
+			plans++;
+			assert_in_range(plans, 1, 5);
+		} while (moves > 0);
+		for (uint32_t i = 3; i < nodes; i++) {
+			assert_in_range(plan.nodes[i].size.memory_bytes, 0, memory_mib[i] * MIB);
+			assert_in_range(plan.nodes[i].size.disk_bytes, 0, disk_mib[i] * MIB);
+		}
+	}
+}
+
+static void a_record_overstates_a_size_by_at_most_an_eighth(void **state)
+{
+	for (uint64_t bytes = 20000; bytes < 1ull << 45; bytes += bytes / 50) {
+		struct rp_durable_size size =
+			space_decode(space_encode((struct rp_durable_size){bytes, 0}));
+
+		assert_in_range(size.memory_bytes, bytes, bytes + bytes / 8);
+		assert_int_equal(size.disk_bytes, 0);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -159,6 +278,12 @@ int main(void)
 		cmocka_unit_test(racks_take_precedence_over_the_balance),
 		cmocka_unit_test(a_zoned_queue_stays_in_its_zone_whatever_the_racks),
 		cmocka_unit_test(no_copy_moves_while_a_queue_lacks_one),
+		cmocka_unit_test(large_queues_are_spread_although_the_counts_are_even),
+		cmocka_unit_test(a_dispatcher_makes_way_for_the_move_of_its_copy),
+		cmocka_unit_test(small_queues_even_out_the_counts),
+		cmocka_unit_test(the_moves_do_not_count_on_the_same_free_space),
+		cmocka_unit_test(unequal_nodes_are_not_overfilled_and_then_rest),
+		cmocka_unit_test(a_record_overstates_a_size_by_at_most_an_eighth),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

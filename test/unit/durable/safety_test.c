@@ -200,6 +200,24 @@ static void readiness_waits_only_for_a_possible_refill(void **state)
 	assert_int_equal(result_for(q).refills, 0);
 }
 
+static void a_lack_of_space_is_named_and_lets_a_drain_start(void **state)
+{
+	struct rp_stop_queue q;
+
+	cluster_of(3);
+	q = queue_with(3, 2);
+	q.other_count = 1;
+	assert_false(is_safe_with(q));
+	assert_false(reasons.is_only_space);
+	q.shortage = (struct rp_stop_shortage){3, true, 3 << 20, 1 << 20};
+	assert_false(is_safe_with(q));
+	assert_true(reasons.is_only_space);
+	assert_non_null(strstr(reasons.obstacle, "needs 3.0 MiB of disk space, and node 3 has"));
+	check.cluster.members[1].is_reachable = false;
+	assert_false(is_safe_with(q));
+	assert_false(reasons.is_only_space);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -213,6 +231,7 @@ int main(void)
 		cmocka_unit_test(a_queue_without_a_spare_copy_blocks_only_to_prevent_a_loss),
 		cmocka_unit_test(only_the_last_copy_in_memory_is_a_loss),
 		cmocka_unit_test(readiness_waits_only_for_a_possible_refill),
+		cmocka_unit_test(a_lack_of_space_is_named_and_lets_a_drain_start),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -33,8 +33,9 @@ struct control_drain {
 	struct control_rmb *rmb;
 	struct control_sinks *sinks;
 
-	unsigned flags;			  /**< a set of enum rp_drain_flag */
-	char refusal[RP_STOP_TEXT_BYTES]; /**< why the last drain has not started, or "" */
+	unsigned flags;				 /**< a set of enum rp_drain_flag */
+	char refusal[RP_STOP_TEXT_BYTES];	 /**< why the last drain has not started, or "" */
+	char misfit[RP_QUEUE_MISFIT_TEXT_BYTES]; /**< the text of the last report */
 	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
 	struct rp_loop_timer timer;
 	/** sockets of `drain --exit`; a circular buffer */
@@ -142,12 +143,14 @@ void control_drain_cancel(struct control_drain *d)
 static void await_answer(struct control_drain *d)
 {
 	enum rp_stop_verdict verdict = control_safety_report(d->safety)->verdict;
+	bool is_blocked = verdict == RP_VERDICT_UNSAFE &&
+			  !control_safety_report(d->safety)->reasons.is_only_space;
 
 	if (verdict == RP_VERDICT_PENDING) {
 		rp_loop_timer_in(d->env->loop, &d->timer, ASKING_POLL_NS);
 		return;
 	}
-	if (verdict == RP_VERDICT_UNSAFE && !(d->flags & RP_DRAIN_FORCE)) {
+	if (is_blocked && !(d->flags & RP_DRAIN_FORCE)) {
 		if (d->flags & RP_DRAIN_WAIT)
 			rp_loop_timer_in(d->env->loop, &d->timer, POLL_NS);
 		else
@@ -156,7 +159,7 @@ static void await_answer(struct control_drain *d)
 			sizeof(d->refusal));
 		return;
 	}
-	if (verdict == RP_VERDICT_UNSAFE)
+	if (is_blocked)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain is forced although %s",
 			control_safety_report(d->safety)->reasons.obstacle);
 	d->refusal[0] = '\0';
@@ -200,15 +203,27 @@ void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd)
 	await_answer(d);
 }
 
+/* Returns what keeps a drain that has started from finishing, or "". */
+static const char *obstacle_of_drain(struct control_drain *d)
+{
+	const char *obstacle = control_safety_report(d->safety)->reasons.obstacle;
+	struct rp_queue_misfit misfit = {0};
+
+	if (obstacle[0])
+		return obstacle;
+	for (uint32_t s = 0; s < d->env->config.self.shards; s++)
+		rp_queue_misfit_add(&misfit, &d->snapshots->shards[s].misfit);
+	rp_queue_misfit_text(&misfit, d->misfit);
+	return d->misfit;
+}
+
 struct rp_admin_drain_progress control_drain_report(struct control_drain *d)
 {
 	struct rp_admin_drain_progress left = count_remaining(d);
 
 	left.is_asking = control_phase_drain(d->phase) == CONTROL_DRAIN_ASKING &&
 			 !((d->flags & RP_DRAIN_WAIT) && d->refusal[0]);
-	left.obstacle = control_is_draining(d->phase)
-				? control_safety_report(d->safety)->reasons.obstacle
-				: d->refusal;
+	left.obstacle = control_is_draining(d->phase) ? obstacle_of_drain(d) : d->refusal;
 	left.warning = control_is_draining(d->phase)
 			       ? control_safety_report(d->safety)->reasons.warning
 			       : "";

@@ -4,7 +4,8 @@
 /*
  * Drain: moves all work off this node, so that the node can stop without losing messages.
  *
- * A drain starts only if a stop is safe (safety.h), or if the operator forces the drain.
+ * A drain starts only if a stop is safe (safety.h), or if the operator forces the drain. A queue
+ * that fits on no other node keeps a drain from finishing, but not from moving the other queues.
  * The node refuses new consumers and reports that it is not ready. The shards transfer their queues
  * to peers and evict their consumers. This component polls the shards until nothing is left, and
  * then stops the node if the operator has asked for that. All functions run on the control thread.

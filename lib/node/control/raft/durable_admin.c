@@ -212,6 +212,7 @@ struct plan_reply {
 static void add_move(void *ctx, const struct rp_placement_move *m)
 {
 	static const char *const reasons[] = {[RP_PLAN_RACKS] = "racks",
+		[RP_PLAN_SIZES] = "sizes",
 		[RP_PLAN_COPIES] = "copies",
 		[RP_PLAN_DISPATCHERS] = "dispatchers"};
 	struct plan_reply *p = ctx;

@@ -13,6 +13,9 @@
 #include <node/bridge/stop_guard.h>
 #include <node/control/raft/safety.h>
 
+/* The pause before a shard is asked again whether its peers have answered. */
+#define FORECAST_POLL_NS (5 * RP_NS_PER_MS)
+
 struct control_safety {
 	struct control_env *env;
 	struct control_broker_host *host;
@@ -20,6 +23,7 @@ struct control_safety {
 	struct control_peers *peers;
 	struct control_catalog *catalog;
 	struct control_durable *durable;
+	struct rp_snapshots *snapshots;
 	void (*on_refill)(void *ctx);
 	void *ctx;
 
@@ -29,12 +33,17 @@ struct control_safety {
 	struct rp_list calls;
 };
 
-/* An open call of Admin.SafeToStop. */
+/* An open call of Admin.SafeToStop, which first asks the guard, and then makes a forecast. */
 struct safety_call {
 	struct rp_list link;
 	struct control_safety *safety;
 	struct rp_grpc_call *call; /* NULL after a cancellation. */
 	struct rp_stop_question question;
+	struct rp_stop_reasons reasons;
+	struct rp_queue_forecast forecast;
+	uint32_t shard;		       /* The shard that the forecast has come to. */
+	struct rp_snapshot_wait *wait; /* NULL unless a shard has the forecast. */
+	struct rp_loop_timer timer;
 };
 
 /* ---- The guard ---- */
@@ -131,45 +140,92 @@ uint64_t control_safety_messages_lost(struct control_safety *s)
 
 /* ---- Admin.SafeToStop ---- */
 
-static void respond(
-	struct control_safety *s, struct rp_grpc_call *call, const struct rp_stop_reasons *reasons)
+static void call_free(struct safety_call *open)
+{
+	if (open->wait)
+		rp_snapshots_cancel(open->wait);
+	rp_loop_timer_cancel(&open->timer);
+	rp_list_unlink(&open->link);
+	free(open);
+}
+
+/* Responds unless the call has been cancelled, and frees the call. */
+static void call_finish(struct safety_call *open)
 {
 	Ringpost__V1__SafeToStopReply reply = RINGPOST__V1__SAFE_TO_STOP_REPLY__INIT;
 
-	reply.node = s->env->config.self.node;
-	reply.safe = reasons->obstacle[0] == '\0';
-	reply.obstacle = (char *)reasons->obstacle;
-	reply.warning = (char *)reasons->warning;
-	rp_grpc_call_set_user(call, NULL);
-	admin_reply(call, &reply.base);
+	reply.node = open->safety->env->config.self.node;
+	reply.safe = open->reasons.obstacle[0] == '\0';
+	reply.obstacle = open->reasons.obstacle;
+	reply.warning = open->reasons.warning;
+	if (open->call) {
+		rp_grpc_call_set_user(open->call, NULL);
+		admin_reply(open->call, &reply.base);
+	}
+	call_free(open);
+}
+
+static void on_forecast_step(void *ctx)
+{
+	struct safety_call *open = ctx;
+	const struct control_safety *s = open->safety;
+	const struct rp_engine_view *view = s->snapshots->view;
+	/* A shard whose ring was full has not filled the view. */
+	bool must_pause = !view->filled || view->forecast_step == RP_QUEUE_FORECAST_WAITING;
+
+	open->wait = NULL;
+	if (view->filled && view->forecast_step == RP_QUEUE_FORECAST_DONE)
+		open->shard++;
+	rp_loop_timer_in(s->env->loop, &open->timer, must_pause ? FORECAST_POLL_NS : 0);
+}
+
+/* Lends the forecast to the next shard, or finishes the call after the last shard. */
+static void continue_forecast(void *ctx)
+{
+	struct safety_call *open = ctx;
+	const struct control_safety *s = open->safety;
+	const struct rp_snapshot_query query = {.wanted = true,
+		.kind = RP_ENGINE_VIEW_FORECAST,
+		.shard = open->shard,
+		.forecast = &open->forecast};
+
+	_Static_assert(RP_QUEUE_MISFIT_TEXT_BYTES <= RP_STOP_TEXT_BYTES, "the text must fit");
+	if (!open->call || open->shard == s->snapshots->shard_count) {
+		rp_queue_misfit_text(&open->forecast.misfit, open->reasons.obstacle);
+		call_finish(open);
+		return;
+	}
+	open->wait = rp_snapshots_add(s->snapshots, &query, on_forecast_step, open);
+	rp_snapshots_start(s->snapshots);
 }
 
 static void on_answer(struct rp_stop_question *question, const struct rp_stop_reasons *reasons)
 {
 	struct safety_call *open = RP_CONTAINER_OF(question, struct safety_call, question);
 
-	if (open->call)
-		respond(open->safety, open->call, reasons);
-	rp_list_unlink(&open->link);
-	free(open);
+	open->reasons = *reasons;
+	/* The answer names one obstacle. */
+	if (reasons->obstacle[0])
+		call_finish(open);
+	else
+		continue_forecast(open);
 }
 
 static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct control_safety *s = ctx;
-	struct safety_call *open;
+	struct safety_call *open = rp_zalloc(sizeof(*open));
 
-	if (!s->is_running) {
-		respond(s, call, &s->guard.report.reasons);
-		return;
-	}
-	open = rp_zalloc(sizeof(*open));
 	open->safety = s;
 	open->call = call;
 	open->question.done = on_answer;
+	rp_loop_timer_setup(&open->timer, continue_forecast, open);
 	rp_list_push_back(&s->calls, &open->link);
 	rp_grpc_call_set_user(call, open);
-	rp_stop_guard_ask(&s->guard, &open->question);
+	if (s->is_running)
+		rp_stop_guard_ask(&s->guard, &open->question);
+	else
+		continue_forecast(open);
 }
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -198,26 +254,26 @@ static int safety_init(void *ctx, struct control_error *error)
 		.bridge = control_durable_bridge(s->durable), .ops = &guard_ops, .ctx = s};
 	ssize_t random_bytes;
 
+	rp_list_init(&s->calls);
 	if (!config.bridge)
 		return 0;
 	random_bytes = getrandom(&config.process, sizeof(config.process), 0);
 	RP_ASSERT(random_bytes == sizeof(config.process));
 	s->is_running = true;
 	rp_stop_guard_init(&s->guard, &config);
-	rp_list_init(&s->calls);
 	rp_loop_timer_setup(&s->timer, run_guard, s);
 	return 0;
 }
 
-/* The member does not run again, so no barrier or swap is completed after this function. */
+/* The member and the shards do not run again, so nothing is completed after this function. */
 static void safety_fini(void *ctx)
 {
 	struct control_safety *s = ctx;
 
+	while (!rp_list_empty(&s->calls))
+		call_free(rp_list_entry(s->calls.next, struct safety_call, link));
 	if (!s->is_running)
 		return;
-	while (!rp_list_empty(&s->calls))
-		free(rp_list_entry(rp_list_pop_front(&s->calls), struct safety_call, link));
 	rp_loop_timer_cancel(&s->timer);
 	s->is_running = false;
 }
@@ -225,10 +281,10 @@ static void safety_fini(void *ctx)
 struct control_safety *control_safety_create(struct control_env *env,
 	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
 	struct control_catalog *catalog, struct control_durable *durable,
-	void (*on_refill)(void *ctx), void *ctx)
+	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx)
 {
-	return CONTROL_NEW(
-		struct control_safety, env, host, phase, peers, catalog, durable, on_refill, ctx);
+	return CONTROL_NEW(struct control_safety, env, host, phase, peers, catalog, durable,
+		snapshots, on_refill, ctx);
 }
 
 const struct control_component control_safety_component = {

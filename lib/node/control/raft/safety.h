@@ -3,9 +3,11 @@
 
 /*
  * Runs the stop guard (node/bridge/stop_guard.h), and implements Admin.SafeToStop. Without
- * data_dir, every stop is safe and nothing is recorded. All functions run on the control thread.
+ * data_dir, the guard finds every stop safe and records nothing. Admin.SafeToStop also checks that
+ * the memory queues fit on the peers. All functions run on the control thread.
  */
 
+#include <node/admin/snapshots.h>
 #include <node/bridge/stop_report.h>
 #include <node/control/catalog/catalog.h>
 #include <node/control/core/phase.h>
@@ -23,7 +25,7 @@ struct control_safety;
 struct control_safety *control_safety_create(struct control_env *env,
 	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
 	struct control_catalog *catalog, struct control_durable *durable,
-	void (*on_refill)(void *ctx), void *ctx);
+	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx);
 
 /** Sets the node's intent; see rp_stop_guard_intend(). */
 void control_safety_intend(struct control_safety *safety, enum rp_stop_kind kind, bool is_firm);
