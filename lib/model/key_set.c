@@ -100,3 +100,22 @@ bool rp_key_set_covers(const struct rp_key_set *s, struct rp_span key, struct rp
 	rp_arena_free(&arena);
 	return permitted;
 }
+
+struct rp_span rp_key_set_next(const struct rp_key_set *s, struct rp_span key)
+{
+	uint32_t low = 0, high = s->count;
+
+	/* The search finds the first interval that ends after the key. */
+	while (low < high) {
+		uint32_t mid = low + (high - low) / 2;
+		struct rp_span end = s->at[mid].end;
+
+		if (end.length > 0 && rp_key_compare(end, key) <= 0)
+			low = mid + 1;
+		else
+			high = mid;
+	}
+	if (low == s->count)
+		return (struct rp_span){0};
+	return rp_key_compare(s->at[low].start, key) > 0 ? s->at[low].start : key;
+}

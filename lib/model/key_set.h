@@ -44,3 +44,9 @@ void rp_key_set_merge(struct rp_key_set *s);
 
 /** Returns true if a merged set contains an entire range, however a queue key is spelled. */
 bool rp_key_set_covers(const struct rp_key_set *s, struct rp_span key, struct rp_span end);
+
+/**
+ * Returns the first key of a merged set that is not below `key`, which must have the spelling /q/.
+ * The result is `key` or lies in the set. Its `data` is NULL if there is no such key.
+ */
+struct rp_span rp_key_set_next(const struct rp_key_set *s, struct rp_span key);

@@ -330,6 +330,7 @@ struct rp_inbox {
 	const struct rp_inbox_ops *ops;
 	struct rp_client_info client;
 	bool greeted;		 /**< The reply queue's first event has arrived. */
+	bool is_closing;	 /**< See rp_inbox_shrink(). */
 	enum rp_qstatus refusal; /**< The status of a job for which the subscription was refused. */
 	struct rp_list jobs;
 	struct rp_hmap jobs_by_id;
@@ -399,6 +400,12 @@ int rp_inbox_resubmit(struct rp_job *job, struct rp_job_request *request);
 /** Adds a job, of which the requester has `chunk_count` chunks, to an inbox that will resume. */
 void rp_inbox_adopt(
 	struct rp_inbox *inbox, struct rp_job *job, uint64_t job_id, uint32_t chunk_count);
+
+/**
+ * Releases at most `count` jobs of an inbox, which then takes no further chunks. A caller with many
+ * jobs can thus spread the work of the rp_inbox_close() that must follow with the same `how`.
+ */
+void rp_inbox_shrink(struct rp_inbox *inbox, enum rp_queue_close how, uint32_t count);
 
 /**
  * Closes an inbox, and releases its jobs without calling ops->lost().

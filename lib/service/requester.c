@@ -395,6 +395,9 @@ static uint32_t on_chunks(
 	struct rp_job *job = rp_inbox_find(inbox, d->job_id);
 	uint32_t taken;
 
+	/* The chunks of a job that rp_inbox_shrink() has released must remain for a resume. */
+	if (inbox->is_closing)
+		return 0;
 	if (!job) {
 		/* The job has been released, and nobody wants its chunks. */
 		sub->skipped = true;
@@ -608,17 +611,24 @@ int rp_inbox_open(struct rp_inbox *inbox, struct rp_span name, const uint8_t uui
 	return inbox_subscribe(inbox, 1);
 }
 
-void rp_inbox_close(struct rp_inbox *inbox, enum rp_queue_close how)
+void rp_inbox_shrink(struct rp_inbox *inbox, enum rp_queue_close how, uint32_t count)
 {
 	bool is_final = how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED;
 
-	while (!rp_list_empty(&inbox->jobs)) {
+	inbox->is_closing = true;
+	for (; count > 0 && !rp_list_empty(&inbox->jobs); count--) {
 		struct rp_job *job = first_job(inbox);
 
 		if (is_final && job->submission)
 			job->submission->cancelled = true;
 		job_release(job);
 	}
+}
+
+void rp_inbox_close(struct rp_inbox *inbox, enum rp_queue_close how)
+{
+	rp_inbox_shrink(inbox, how, UINT32_MAX);
+	inbox->is_closing = false;
 	rp_hmap_free(&inbox->jobs_by_id);
 	/* A publish must not be overtaken by the cancellation that the close causes. */
 	if (inbox->service->channel)

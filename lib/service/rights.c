@@ -191,6 +191,38 @@ const char *rp_rights_check_queue(const struct rp_rights *r, struct rp_span queu
 	return NULL;
 }
 
+/* Returns the first key from `key` on that the client's roles let it read or write. */
+static struct rp_span next_covered_key(const struct rp_rights *r, struct rp_span key)
+{
+	struct rp_span readable = rp_key_set_next(&r->readable, key);
+	struct rp_span writable = rp_key_set_next(&r->writable, key);
+
+	if (!readable.data || !writable.data)
+		return readable.data ? readable : writable;
+	return rp_key_compare(readable, writable) < 0 ? readable : writable;
+}
+
+struct rp_span rp_rights_next_queue(const struct rp_rights *r, struct rp_span queue)
+{
+	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
+	/* All keys of a queue start with the key of its record, /q/QUEUE. */
+	struct rp_span record = {text, (size_t)rp_route_key_dispatcher(queue, text, sizeof(text))};
+	size_t name_at = record.length - queue.length, common = 0;
+	struct rp_span next;
+
+	if (r->root)
+		return queue;
+	next = next_covered_key(r, record);
+	while (common < RP_MIN(record.length, next.length) && next.data[common] == text[common])
+		common++;
+	if (common == record.length)
+		return queue;
+	if (common < name_at)
+		return (struct rp_span){0};
+	/* The name of the queue that has the key may end after any of its further bytes. */
+	return (struct rp_span){next.data + name_at, common + 1 - name_at};
+}
+
 const char *rp_rights_check_durable(const struct rp_rights *r, struct rp_span queue)
 {
 	if (r->placement && !rp_policy_queue_may_leave(r->placement, queue, true))

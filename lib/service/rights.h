@@ -64,6 +64,15 @@ const char *rp_rights_check(
 /** Checks that `queue` is a valid name. */
 const char *rp_rights_check_queue(const struct rp_rights *rights, struct rp_span queue);
 
+/**
+ * Lets a listing skip the queues for which the client's roles cover no key at all.
+ *
+ * @param queue A valid name.
+ * @return `queue` if the roles may cover one of its keys. Otherwise a greater text, below which no
+ *   further name has such a key, or an empty span if no further name has.
+ */
+struct rp_span rp_rights_next_queue(const struct rp_rights *rights, struct rp_span queue);
+
 /** Checks that the client may make a queue durable, which local_prefix rules out. */
 const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_span queue);
 

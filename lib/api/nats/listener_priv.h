@@ -32,7 +32,7 @@ struct rp_nats {
 	uint64_t now_ns;
 	uint64_t first_conn_id; /**< Random; see nats_conn_id(). */
 	struct rp_rand rand;
-	/** The work left in this iteration. One unit is about the cost of parsing a byte. */
+	/** The work left in the present turn. One unit is about the cost of parsing a byte. */
 	int64_t budget;
 	uint64_t memory_bytes; /**< The memory of all connections; see conn/memory_priv.h. */
 	struct rp_log_limit log_limit;

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 nats_deps = [dep_util, dep_model, dep_tls, dep_tcp, dep_membership, dep_service, dep_auth, dep_jansson, dep_dpdk]
 lib_nats = static_library('rp_nats',
-	'conn/headers.c', 'conn/limit.c', 'conn/memory.c', 'conn/output.c', 'conn/request.c', 'conn/user.c', 'conn/work.c',
-	'mesh/interest.c', 'mesh/keyring.c', 'mesh/relay.c', 'mesh/reply_filter.c', 'mesh/tree.c',
+	'conn/headers.c', 'conn/limit.c', 'conn/memory.c', 'conn/output.c', 'conn/request.c', 'conn/turn.c', 'conn/user.c', 'conn/work.c',
+	'mesh/interest.c', 'mesh/keyring.c', 'mesh/relay.c', 'mesh/reply_filter.c', 'mesh/sender.c', 'mesh/tree.c',
 	'definitions/binding.c', 'definitions/catalog.c', 'definitions/position.c', 'definitions/presence.c', 'definitions/schema.c', 'definitions/stream.c',
 	'core/access.c', 'core/inbox.c', 'core/load.c', 'core/route.c',
 	'jetstream/api.c', 'jetstream/api_queue.c', 'jetstream/jetstream.c', 'jetstream/message.c', 'jetstream/publish.c', 'jetstream/pull.c', 'jetstream/push.c', 'jetstream/report.c',

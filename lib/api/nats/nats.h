@@ -42,6 +42,8 @@ struct rp_tls_session;
 #define RP_NATS_PATTERNS_BYTES 4096
 /** The unanswered requests of the members of queue groups are counted in this many counters. */
 #define RP_NATS_LOADS (1u << 18)
+/** The records that wait are counted by a hash of their user, in this many counters. */
+#define RP_NATS_SENDERS 1024
 /** The most parts in one call of rp_nats_io.write_parts(). */
 #define RP_NATS_PARTS_MAX 16
 
@@ -80,6 +82,10 @@ struct rp_nats_node {
 	/** The messages that have joined a congested backlog, by a hash of the shard and the user.
 	 */
 	_Atomic uint64_t user_backlog_bytes[RP_NATS_USER_COUNTERS];
+	/** The part of `backlog_bytes` that each shard has set aside for the turns of its users. */
+	struct rp_nats_parked {
+		_Atomic uint64_t bytes, by_user[RP_NATS_SENDERS];
+	} parked[RP_SHARDS_MAX];
 	_Atomic uint64_t api_requests, api_errors;
 	/** The owner updates the sizes of the node's message memory and message logs. */
 	_Atomic uint64_t memory_bytes, storage_bytes;

@@ -6,12 +6,13 @@
  * Terms:
  * - budget: the work that a phase of the loop iteration may still do. What is left over waits for
  *   the next iteration.
- * - woken connection: one that is on the work list for input or for output.
+ * - woken connection: one that is in its user's line for input or for output.
  * - puller: the JetStream pull requests of a connection for one consumer.
  */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/conn/turn_priv.h>
 #include <api/nats/conn/user_priv.h>
 #include <api/nats/core/route_priv.h>
 #include <api/nats/definitions/binding_priv.h>
@@ -28,7 +29,6 @@
 
 /* The work of one loop iteration, in the units of rp_nats.budget. */
 #define INPUT_BUDGET (192 << 10)
-#define ROUTE_BUDGET (128 << 10)
 #define WALK_BUDGET (64 << 10)
 #define TIMER_BUDGET (64 << 10)
 #define YIELD_BUDGET (192 << 10)
@@ -49,7 +49,6 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	nats_requests_init(nats);
 	nats_catalog_init(nats);
 	nats_route_init(nats);
-	nats_jetstream_init(nats);
 	nats_jobs_shard_init(nats);
 	nats_conns_init(nats);
 	return nats;
@@ -107,35 +106,32 @@ void rp_nats_set_time(struct rp_nats *nats, uint64_t now_ns)
 	nats->now_ns = RP_MAX(nats->now_ns, now_ns);
 }
 
-/* Lets the woken connections read, within the budget. Returns true if there were any. */
-static bool serve_input(struct rp_nats *nats)
+/* Lets the woken connections of a user read, within the budget. */
+static void serve_input(struct rp_nats *nats, struct rp_list *woken)
 {
 	struct rp_list due;
 
-	if (rp_list_empty(&nats->work.input))
-		return false;
-	nats_work_take(&due, &nats->work.input);
+	nats_work_take(&due, woken);
 	while (nats->budget > 0 && !rp_list_empty(&due)) {
 		struct rp_list *n = rp_list_pop_front(&due);
 
 		nats_conn_read(rp_list_entry(n, struct rp_nats_conn, work.input));
 	}
-	nats_work_put_back(&due, &nats->work.input);
-	return true;
+	nats_work_put_back(&due, woken);
 }
 
-/* Lets the woken connections write, within the budget. */
-static void serve_output(struct rp_nats *nats)
+/* Lets the woken connections of a user write, within the budget. */
+static void serve_output(struct rp_nats *nats, struct rp_list *woken)
 {
 	struct rp_list due;
 
-	nats_work_take(&due, &nats->work.output);
+	nats_work_take(&due, woken);
 	while (nats->budget > 0 && !rp_list_empty(&due)) {
 		struct rp_list *n = rp_list_pop_front(&due);
 
 		nats_conn_write(rp_list_entry(n, struct rp_nats_conn, work.output));
 	}
-	nats_work_put_back(&due, &nats->work.output);
+	nats_work_put_back(&due, woken);
 }
 
 /* Sends the deferred commands, and then the pullers' credit. Returns true if there was work. */
@@ -155,7 +151,6 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 	/*
 	 * The messages of other shards have their own budget, so that clients cannot starve them.
 	 */
-	nats->budget = ROUTE_BUDGET;
 	has_routed = nats_route_step(nats);
 	/* So have the events that concern all clients, which in turn cannot starve the input. */
 	nats->budget = WALK_BUDGET;
@@ -166,17 +161,13 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 		nats_bindings_step(nats);
 	if (nats_push_has_work(nats))
 		nats_push_step(nats);
-	nats->budget = TIMER_BUDGET;
-	nats_timers_run(nats);
-	nats->budget = INPUT_BUDGET;
+	nats_timers_run(nats, TIMER_BUDGET);
 	/* Inactive consumers are deleted. */
 	if (nats_api_may_expire(nats))
 		nats_api_expire(nats);
-	/*
-	 * The connections that wait for a turn at slow work are woken before the input is served.
-	 */
-	nats_lanes_step(nats);
-	has_read = serve_input(nats);
+	if (nats_writes_are_due(nats))
+		nats_writes_step(nats);
+	has_read = nats_take_turns(nats, WORK_INPUT, INPUT_BUDGET, serve_input);
 	if (nats_handshakes_are_due(nats))
 		nats_handshakes_step(nats);
 	has_submitted = serve_queues(nats);
@@ -185,8 +176,7 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 
 bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 {
-	bool has_woken_conns =
-		!rp_list_empty(&nats->work.output) || !rp_list_empty(&nats->work.input);
+	bool has_woken_conns = nats_has_work(nats, WORK_OUTPUT) || nats_has_work(nats, WORK_INPUT);
 	bool has_submitted, has_relayed;
 
 	rp_nats_set_time(nats, now_ns);
@@ -198,8 +188,7 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 	}
 	/* The other shards learn of a subscription before a client can react to a later message. */
 	has_relayed = nats_relay_flush(nats);
-	nats->budget = OUTPUT_BUDGET;
-	serve_output(nats);
+	nats_take_turns(nats, WORK_OUTPUT, OUTPUT_BUDGET, serve_output);
 	nats_yield_memory(nats);
 	/* Closing connections and delivering messages may have ended what a user has held. */
 	if (nats->users.changed_limits)
@@ -207,14 +196,11 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 	return has_woken_conns || has_submitted || has_relayed;
 }
 
-/* Returns true if a module has work that waits for no timer, no lane and no connection. */
+/* Returns true if a module has work that waits for no timer, and in no line. */
 static bool has_module_work(const struct rp_nats *nats)
 {
 	if (nats_conns_are_walked(nats) || nats_route_has_work(nats) ||
 		nats_handshakes_are_due(nats))
-		return true;
-	if (!rp_list_empty(&nats->commands.deferred) ||
-		!rp_list_empty(&nats->jetstream.puller_work))
 		return true;
 	if (!rp_list_empty(&nats->definitions.changed) || nats_yield_has_work(nats))
 		return true;

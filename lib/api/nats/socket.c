@@ -11,7 +11,11 @@
 
 #include <api/nats/socket.h>
 
-#define EVENTS_MAX 64
+/*
+ * The kernel reports the sockets in the order of their events, whoever their users are. One call
+ * therefore takes a whole crowd, and leaves the order to the listener.
+ */
+#define EVENTS_MAX 2048
 
 struct nats_socket {
 	struct rp_nats_conn *conn;

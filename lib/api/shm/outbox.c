@@ -17,10 +17,12 @@
 /* The most bytes that are written at once. A flush writes up to twice as many for a session. */
 #define STEP_BYTES RP_BUFFER_COPY_BYTES_MAX
 /*
- * The steps of large deliveries in one loop iteration. A link brings as much in an iteration, and a
- * slower delivery would build up a backlog.
+ * The steps of a user's large deliveries in one loop iteration. A link brings as much in an
+ * iteration, and a slower delivery would build up a backlog.
  */
 #define LARGE_STEPS 4
+/* No session of a user writes further waiting events in a loop iteration after this many bytes. */
+#define USER_SMALL_BYTES (1u << 20)
 
 enum rp_client_status shm_status_of(enum rp_qstatus status)
 {
@@ -263,13 +265,15 @@ static uint32_t advance(struct shm_session *s)
 	return bytes;
 }
 
-bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
+bool shm_outbox_flush(struct shm_session *s)
 {
 	struct shm_shared *shared = s->map.shared;
-	uint64_t written = 0, large_before = *large_bytes;
+	struct shm_user *user = s->user;
+	uint64_t written = 0, large_before = user->large_bytes;
+	uint64_t written_max = user->small_bytes < USER_SMALL_BYTES ? 2 * STEP_BYTES : 0;
 	uint32_t moved;
 
-	while (written < 2 * STEP_BYTES && shm_outbox_can_advance(s)) {
+	while (written < written_max && shm_outbox_can_advance(s)) {
 		uint64_t head = s->event_head;
 
 		if (!rp_list_empty(&s->backlog)) {
@@ -278,8 +282,8 @@ bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
 
 			if (first_parcel(s)->event.bytes <= STEP_BYTES)
 				written += advance(s);
-			else if (*large_bytes < LARGE_STEPS * STEP_BYTES)
-				*large_bytes += weight * advance(s);
+			else if (user->large_bytes < LARGE_STEPS * STEP_BYTES)
+				user->large_bytes += weight * advance(s);
 			else
 				break;
 			continue;
@@ -288,12 +292,13 @@ bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
 			rp_list_entry(rp_list_pop_front(&s->waiters), struct shm_waiter, link));
 		written += s->event_head - head;
 	}
+	user->small_bytes += written;
 	moved = s->moved;
 	s->moved = 0;
 	if (!shm_outbox_waits(s))
 		rp_list_unlink(&s->unflushed);
 	if (!moved)
-		return written > 0 || *large_bytes > large_before;
+		return written > 0 || user->large_bytes > large_before;
 	if (moved & SHM_WAKE_RECORDS)
 		atomic_store_explicit(&shared->event_head, s->event_head, memory_order_release);
 	if (moved & SHM_WAKE_SPACE)

@@ -7,6 +7,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <service/channel.h>
 
@@ -16,6 +17,8 @@
 /* The work in one loop iteration, for one session and for all; see shm_requests_run(). */
 #define SESSION_BUDGET (64u << 10)
 #define ITERATION_BUDGET (256u << 10)
+/* The part of that for one of several users. */
+#define USER_BUDGET (ITERATION_BUDGET / 4)
 /* How long the shard goes on executing the requests of a client that has gone. */
 #define LAST_REQUESTS_NS RP_NS_PER_S
 
@@ -25,6 +28,40 @@
 static struct shm_session *session_of(const struct rp_list *n)
 {
 	return rp_list_entry(n, struct shm_session, link);
+}
+
+/* Returns a number that all sessions of one user have in common. */
+static uint64_t user_of(const struct shm_session *s)
+{
+	return (uintptr_t)s->user_consumers;
+}
+
+static struct shm_user *user_at(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct shm_user, link);
+}
+
+/* Finds or creates a user. receive() frees a user who has no session left. */
+static struct shm_user *user_open(struct shm_poller *p, uint64_t key)
+{
+	struct shm_user *user;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->users) {
+		if (user_at(n)->key == key)
+			return user_at(n);
+	}
+	user = rp_zalloc(sizeof(*user));
+	user->key = key;
+	rp_list_init(&user->sessions);
+	rp_list_push_back(&p->users, &user->link);
+	return user;
+}
+
+static void user_free(struct shm_user *user)
+{
+	rp_list_remove(&user->link);
+	free(user);
 }
 
 /* ---- The life of a session ---- */
@@ -53,6 +90,7 @@ static void session_close(struct shm_session *s, enum rp_queue_close how)
 	rp_buffer_put(s->large);
 	rp_rights_unref(s->rights);
 	rp_list_unlink(&s->link);
+	rp_list_unlink(&s->by_user);
 	rp_list_unlink(&s->unflushed);
 }
 
@@ -94,6 +132,8 @@ static void on_attach(struct shm_session *s)
 	s->silence.due_ns = RP_NEVER;
 	shm_requester_init(s);
 	rp_list_push_back(&s->poller->sessions, &s->link);
+	s->user = user_open(s->poller, user_of(s));
+	rp_list_push_back(&s->user->sessions, &s->by_user);
 	if (epoll_ctl(s->poller->epoll, EPOLL_CTL_ADD, s->doorbell, &event) != 0)
 		session_fail(s, RP_QUEUE_CLOSE_EVICTED, "the node cannot watch another descriptor");
 }
@@ -183,22 +223,43 @@ static uint64_t session_receive(struct shm_session *s, uint64_t now_ns)
 	return (uint64_t)work + 1;
 }
 
+/* Gives a user a turn, and returns the work done, but at most `budget`. The user may be freed. */
+static uint64_t user_receive(struct shm_user *user, uint64_t budget, uint64_t now_ns)
+{
+	struct rp_list *n, *next;
+	uint64_t work = 0;
+
+	rp_list_foreach_safe (n, next, &user->sessions) {
+		if (work >= budget) {
+			/* The user's next turn starts with this session. */
+			rp_list_move_front(&user->sessions, n, user->sessions.prev);
+			break;
+		}
+		work += session_receive(rp_list_entry(n, struct shm_session, by_user), now_ns);
+	}
+	if (rp_list_empty(&user->sessions))
+		user_free(user);
+	return RP_MIN(work, budget);
+}
+
 static bool receive(void *ctx, uint64_t now_ns)
 {
 	struct shm_poller *p = ctx;
+	bool has_one_user = p->users.next == p->users.prev;
+	uint64_t user_budget = has_one_user ? ITERATION_BUDGET : USER_BUDGET;
 	struct rp_list *n, *next;
 	uint64_t work = 0;
 
 	p->now_ns = now_ns;
 	if (now_ns >= p->silence_check_ns)
 		shm_silence_check_all(p);
-	rp_list_foreach_safe (n, next, &p->sessions) {
+	rp_list_foreach_safe (n, next, &p->users) {
 		if (work >= ITERATION_BUDGET) {
-			/* The next iteration starts with this session. */
-			rp_list_move_front(&p->sessions, n, p->sessions.prev);
+			/* The next iteration starts with this user. */
+			rp_list_move_front(&p->users, n, p->users.prev);
 			break;
 		}
-		work += session_receive(session_of(n), now_ns);
+		work += user_receive(user_at(n), user_budget, now_ns);
 	}
 	return (!rp_list_empty(&p->repeats) && shm_operations_repeat(p)) || work > 0;
 }
@@ -210,12 +271,6 @@ static uint64_t excess_bytes(const struct shm_session *s)
 		return s->backlog_bytes;
 	return s->backlog_bytes - sizeof(struct shm_parcel) -
 	       rp_list_entry(s->backlog.next, struct shm_parcel, link)->event.bytes;
-}
-
-/* Returns a number that all sessions of one user have in common. */
-static uint64_t user_of(const struct shm_session *s)
-{
-	return (uintptr_t)s->user_consumers;
 }
 
 /* Returns the slowest session of the user with the most waiting events. Some events must wait. */
@@ -268,29 +323,44 @@ static bool limit_backlogs(struct shm_poller *p)
 	return true;
 }
 
+/* Flushes the sessions with news or a backlog. Returns true if a position has moved. */
+static bool flush_sessions(struct shm_poller *p)
+{
+	struct rp_list *n, *next, served;
+	bool busy = false;
+
+	rp_list_foreach (n, &p->users) {
+		user_at(n)->large_bytes = 0;
+		user_at(n)->small_bytes = 0;
+	}
+	rp_list_init(&served);
+	rp_list_foreach_safe (n, next, &p->unflushed) {
+		struct shm_session *s = rp_list_entry(n, struct shm_session, unflushed);
+		uint64_t earlier_bytes = s->user->large_bytes + s->user->small_bytes;
+
+		busy |= shm_outbox_flush(s);
+		/* A session that has written, and has more to write, lets the others go first. */
+		if (!rp_list_empty(n) &&
+			s->user->large_bytes + s->user->small_bytes > earlier_bytes) {
+			rp_list_remove(n);
+			rp_list_push_back(&served, n);
+		}
+	}
+	rp_list_splice_back(&p->unflushed, &served);
+	return busy;
+}
+
 static bool flush(void *ctx, uint64_t now_ns)
 {
 	struct shm_poller *p = ctx;
-	struct rp_list *n, *next, *served = NULL;
-	uint64_t large_bytes = 0;
 	bool busy = false;
 
 	if (rp_list_empty(&p->sessions)) {
 		atomic_store_explicit(&p->backlog_bytes, 0, memory_order_relaxed);
 		return false;
 	}
-	rp_list_foreach_safe (n, next, &p->unflushed) {
-		uint64_t before = large_bytes;
-
-		busy |= shm_outbox_flush(
-			rp_list_entry(n, struct shm_session, unflushed), &large_bytes);
-		served = large_bytes > before ? n : served;
-	}
-	/* The sessions take turns with their large deliveries. */
-	if (served && !rp_list_empty(served)) {
-		rp_list_remove(served);
-		rp_list_push_back(&p->unflushed, served);
-	}
+	if (!rp_list_empty(&p->unflushed))
+		busy = flush_sessions(p);
 	busy |= shm_consumers_resume(p);
 	return limit_backlogs(p) || busy;
 }
@@ -362,6 +432,7 @@ struct shm_poller *shm_poller_create(
 	p->path = *path;
 	rp_slab_init(&p->slab);
 	rp_list_init(&p->sessions);
+	rp_list_init(&p->users);
 	rp_list_init(&p->unflushed);
 	rp_list_init(&p->paused);
 	rp_list_init(&p->repeats);
@@ -381,6 +452,8 @@ void shm_poller_destroy(struct shm_poller *p)
 	rp_service_disconnect(p->service);
 	while (!rp_list_empty(&p->sessions))
 		session_close(session_of(p->sessions.next), RP_QUEUE_CLOSE_EVICTED);
+	while (!rp_list_empty(&p->users))
+		user_free(user_at(p->users.next));
 	shm_operations_free_spares(p);
 	rp_slab_destroy(&p->slab);
 	close(p->epoll);

@@ -59,8 +59,8 @@ struct shm_poller {
 	bool draining;
 	struct rp_slab slab; /**< Holds each struct shm_queue and shm_submitted. */
 
-	struct rp_list
-		sessions; /**< The sessions that are not closed, in the order of their turns. */
+	struct rp_list sessions; /**< The sessions that are not closed. */
+	struct rp_list users;	 /**< Of type struct shm_user, in the order of their turns. */
 	struct rp_list
 		unflushed;	/**< The sessions with news for their client, or with a backlog. */
 	struct rp_list paused;	/**< The consumers that wait to subscribe again, oldest first. */
@@ -78,6 +78,18 @@ struct shm_poller {
 #define X(name, help) _Atomic uint64_t name;
 	RP_SHM_COUNTERS(X)
 #undef X
+};
+
+/**
+ * The sessions of one user on a shard. Users take turns, so a user's many sessions get no more of a
+ * loop iteration than another user's only one.
+ */
+struct shm_user {
+	struct rp_list link;
+	struct rp_list sessions; /**< In the order of their turns. */
+	uint64_t key;
+	/** What the present flush has written: the steps of large deliveries, and other events. */
+	uint64_t large_bytes, small_bytes;
 };
 
 /** Adds to a counter that only the calling thread writes. */
@@ -164,7 +176,9 @@ struct shm_session {
 	enum shm_session_state state;
 	struct rp_list link;	  /**< In shm_poller.sessions. */
 	struct rp_list unflushed; /**< In shm_poller.unflushed. */
-	uint32_t moved;		  /**< The SHM_WAKE_ flags of the positions that are not stored. */
+	struct shm_user *user;
+	struct rp_list by_user; /**< In shm_user.sessions. */
+	uint32_t moved;		/**< The SHM_WAKE_ flags of the positions that are not stored. */
 	uint32_t rights_serial;
 	uint64_t request_tail, event_head;
 	uint64_t event_tail;   /**< The last plausible value that the client has stored. */
@@ -237,13 +251,11 @@ bool shm_outbox_can_advance(struct shm_session *s);
 
 /**
  * Moves the waiting events to the ring as far as possible, stores the positions, and wakes the
- * client.
+ * client. The sessions of a user together write only a limited amount in a loop iteration.
  *
- * @param large_bytes The bytes of large deliveries that the sessions have written in this loop
- *   iteration. The function adds to the number, and continues no large delivery beyond a limit.
  * @return True if a position has moved.
  */
-bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes);
+bool shm_outbox_flush(struct shm_session *s);
 
 /* ---- consumer.c ---- */
 

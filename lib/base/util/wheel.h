@@ -84,6 +84,30 @@ static inline struct rp_wheel_node *rp_wheel_pop(struct rp_wheel *w)
 	w->count--;
 	return rp_list_entry(l, struct rp_wheel_node, link);
 }
+/** Returns the node that rp_wheel_pop() would return, which stays armed. */
+static inline struct rp_wheel_node *rp_wheel_peek(const struct rp_wheel *w)
+{
+	if (rp_list_empty(&w->due))
+		return NULL;
+	return rp_list_entry(w->due.next, struct rp_wheel_node, link);
+}
+
+/**
+ * Moves an expired node to the end of a list of the owner, who can thus choose the order in which
+ * timers run. The node stays armed, and rp_wheel_del() takes the node off that list.
+ */
+static inline void rp_wheel_set_aside(struct rp_wheel_node *n, struct rp_list *list)
+{
+	rp_list_remove(&n->link);
+	rp_list_push_back(list, &n->link);
+}
+
+/** Returns true if rp_wheel_advance() has left a part of its work to the next call. */
+static inline bool rp_wheel_is_behind(const struct rp_wheel *w, uint64_t now_ns)
+{
+	return w->next_tick <= now_ns >> RP_WHEEL_SHIFT;
+}
+
 /**
  * Returns a time before which no timer expires: 0 if a node is ready to pop, or RP_NEVER if nothing
  * is scheduled.

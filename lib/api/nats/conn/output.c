@@ -539,8 +539,10 @@ void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_spa
 
 void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
 {
+	const int64_t byte_cost = 24;
 	char *text = json_dumps(json, JSON_COMPACT);
 
+	conn->nats->budget -= byte_cost * (int64_t)strlen(text);
 	nats_send_reply(conn, to, nats_span(text));
 	free(text);
 	json_decref(json);

@@ -10,10 +10,12 @@
  */
 
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/conn/turn_priv.h>
 #include <base/util/alloc.h>
 
-/* The most deferred commands that one call submits. A result may add a further command. */
-#define DEFERRED_STEP_MAX 4096
+/* The work of one call of nats_submit_deferred(), and the least cost of a command. */
+#define DEFERRED_BUDGET (256 << 10)
+#define DEFERRED_COST 256
 
 /* Counts an open command, which keeps the connection from being freed. */
 static void account_add(struct rp_nats_conn *conn, size_t bytes)
@@ -167,14 +169,14 @@ static void defer(struct nats_request *r)
 		c->rest = (struct rp_span){0};
 	}
 	r->conn->commands.deferred++;
-	rp_list_push_back(&r->conn->nats->commands.deferred, &r->link);
+	nats_line_add(r->conn, WORK_COMMANDS, &r->link);
 }
 
 void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 {
-	const struct nats_shard_commands *commands = &conn->nats->commands;
+	const struct rp_list *deferred = &conn->work.turns->lines[WORK_COMMANDS].items;
 	struct nats_request *r = request_new(conn, c, c->head.length + c->rest.length);
-	bool must_wait = commands->in_callback || !rp_list_empty(&commands->deferred);
+	bool must_wait = conn->nats->commands.in_callback || !rp_list_empty(deferred);
 
 	if (must_wait) {
 		defer(r);
@@ -184,16 +186,15 @@ void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 		defer(r);
 }
 
-bool nats_submit_deferred(struct rp_nats *nats)
+/* Submits the deferred commands of one user. A result may add a further command. */
+static void serve_deferred(struct rp_nats *nats, struct rp_list *deferred)
 {
-	struct rp_list *deferred = &nats->commands.deferred;
-
-	if (rp_list_empty(deferred))
-		return false;
-	for (unsigned i = 0; i < DEFERRED_STEP_MAX && !rp_list_empty(deferred); i++) {
+	while (nats->budget > 0 && !rp_list_empty(deferred)) {
 		struct nats_request *r = rp_list_entry(deferred->next, struct nats_request, link);
 		struct rp_nats_conn *conn = r->conn;
 
+		nats->budget -= DEFERRED_COST + r->command.result_cost;
+		nats->budget -= (int64_t)r->command.head.length / COPIED_BYTES_PER_COST;
 		rp_list_unlink(&r->link);
 		/*
 		 * The service is still busy. The request keeps its place, so that the order stays.
@@ -204,7 +205,11 @@ bool nats_submit_deferred(struct rp_nats *nats)
 		}
 		conn->commands.deferred--;
 	}
-	return true;
+}
+
+bool nats_submit_deferred(struct rp_nats *nats)
+{
+	return nats_take_turns(nats, WORK_COMMANDS, DEFERRED_BUDGET, serve_deferred);
 }
 
 void nats_request_disown(struct nats_request **handle)
@@ -219,14 +224,15 @@ void nats_request_disown(struct nats_request **handle)
 void nats_requests_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->commands.submitted);
-	rp_list_init(&nats->commands.deferred);
 }
 
 void nats_requests_free(struct rp_nats *nats)
 {
 	struct rp_list *all = &nats->commands.submitted;
+	struct rp_list *n;
 
-	rp_list_splice_back(all, &nats->commands.deferred);
+	rp_list_foreach (n, &nats->work.lines[WORK_COMMANDS])
+		rp_list_splice_back(all, &rp_list_entry(n, struct nats_line, link)->items);
 	while (!rp_list_empty(all)) {
 		struct nats_request *r = rp_list_entry(all->next, struct nats_request, link);
 

@@ -3,7 +3,7 @@
 
 /*
  * Commands for the queues. A command that the service cannot take, or that arises within a callback
- * of the service, waits in a list, so that all commands of a shard stay in order.
+ * of the service, waits in a line, so that the commands of each user stay in order.
  */
 
 #include <api/nats/conn/work_priv.h>
@@ -23,6 +23,8 @@ struct nats_command {
 	nats_done_fn *done;	   /**< May be NULL. */
 	/** If set, `*handle` points to the request until its result or nats_request_disown(). */
 	struct nats_request **handle;
+	uint32_t
+		result_cost; /**< What `done` costs, if much. A deferred command pays in advance. */
 	uint64_t argument;   /**< For `done`. */
 	struct rp_span data; /**< For `done`. */
 };

@@ -84,12 +84,84 @@ static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp
 	return nats_shares(buffer, payload) ? 0 : payload.length;
 }
 
+/* ---- work.c ---- */
+
+struct nats_timer {
+	struct rp_wheel_node node;
+	struct nats_turns *turns; /**< The timer runs in a turn of this owner. */
+	void (*fn)(struct nats_timer *timer);
+};
+
+/** The kinds of work at which users take turns, and the items that wait for each kind. */
+enum work_kind {
+	WORK_INPUT,    /**< nats_conn_work.input */
+	WORK_OUTPUT,   /**< nats_conn_work.output */
+	WORK_TIMERS,   /**< The timers that have expired. */
+	WORK_COMMANDS, /**< The requests that wait for the service, oldest first. */
+	WORK_PULLERS,  /**< The pullers that need a step. */
+	WORK_WRITES,   /**< nats_conn_work.write. This kind also waits for an event, and is last. */
+	WORK_COUNT,
+};
+
+/** One user's items that wait for one kind of work. */
+struct nats_line {
+	struct rp_list link; /**< A line with items is on nats_shard_work.lines. */
+	struct rp_list items;
+	uint64_t round; /**< The last nats_shard_work.round in which the line had a turn. */
+};
+
+/**
+ * A user's operations that may take a millisecond wait in the user's lane. One connection passes in
+ * a loop iteration, and a pause after a slow operation leaves most of the time to other work.
+ */
+struct nats_lane {
+	struct rp_list waiting;	   /**< Items of type nats_conn_work.lane. */
+	struct rp_nats_conn *next; /**< This connection has been woken to pass, or is NULL. */
+	struct nats_timer closed;  /**< Is armed at least while a connection waits. */
+};
+
+/** The waiting work of one user. */
+struct nats_turns {
+	struct nats_user *user;
+	struct nats_line lines[WORK_COUNT];
+	struct nats_lane lane;
+	struct rp_list held; /**< The connections of nats_hold_input(). */
+	struct nats_timer recheck;
+};
+
+struct nats_shard_work {
+	struct rp_list lines[WORK_COUNT]; /**< In the order of their turns. */
+	uint64_t round;			  /**< Counts the calls of nats_serve_lines(). */
+	struct nats_turns own;		  /**< The timers that belong to no connection. */
+	struct nats_turns strays;	  /**< See nats_work_demote(). */
+	struct rp_nats_conn *writer;	  /**< Has been woken to change a definition, or is NULL. */
+	bool is_writing;		  /**< A change of a definition is under way. */
+	struct rp_wheel wheel;
+};
+
+struct nats_conn_work {
+	struct nats_turns *turns; /**< Those of the connection's user, or the strays. */
+	struct rp_list input, output, write, lane; /**< Places on the lists of `turns`. */
+	struct nats_timer timer;
+	bool is_paused; /**< The parser waits for an event other than input. */
+};
+
 /* ---- user.c, limit.c and memory.c ---- */
 
 /** What a connection holds of one of the node's limits. */
 struct nats_holding {
 	uint64_t amount;
 	struct rp_list link; /**< A place on nats_user.holdings while `amount` is above 0. */
+};
+
+/** What core/route.c keeps for a user. */
+struct nats_user_routing {
+	struct nats_fanout *fanout; /**< The fan-out that the user's messages wait for, or NULL. */
+	uint64_t synced_serial;	    /**< The nats_relay.serial that all shards have confirmed. */
+	/** The number of the last RECORD_SYNC, and the nats_relay.serial that the record follows.
+	 */
+	uint64_t sync_id, sync_serial;
+	uint32_t unsynced_shards; /**< The shards that have yet to answer that record. */
 };
 
 /** One user on one shard; see user_priv.h. */
@@ -108,6 +180,8 @@ struct nats_user {
 	 */
 	struct nats_congestion jammed;
 	uint32_t late_announcements; /**< Those that have joined a very large backlog. */
+	struct nats_turns turns;
+	struct nats_user_routing routing;
 	char name[]; /**< The name of the login, or the source address. "" if anonymous. */
 };
 
@@ -117,53 +191,6 @@ struct nats_shard_users {
 	uint32_t changed_limits; /**< A bit for each limit whose largest user may have changed. */
 	struct rp_hmap pins;
 	struct nats_user *anonymous; /**< Has the connections that have not logged in. */
-};
-
-/* ---- work.c ---- */
-
-struct nats_timer {
-	struct rp_wheel_node node;
-	void (*fn)(struct nats_timer *timer);
-};
-
-/** The kinds of work that wait in a struct nats_lane. */
-enum lane_kind {
-	LANE_API,
-	/** API requests that change definitions. The lane is held while a change is under way. */
-	LANE_WRITES,
-	LANE_RESUMES, /**< Job sessions that have many jobs to resume. */
-	LANE_COUNT,
-};
-
-/** A connection's place among those that wait in a lane. */
-struct nats_place {
-	struct rp_list link;
-	struct rp_nats_conn *conn;
-};
-
-/**
- * Work that may take a millisecond waits in a lane. One connection gets a turn in a loop iteration,
- * and a pause after each turn leaves most of the time to the other work of the shard.
- */
-struct nats_lane {
-	struct rp_list waiting;
-	struct rp_nats_conn *turn;
-	uint64_t used_ns; /**< The start of the iteration that used the lane, or 0. */
-	uint64_t open_ns; /**< The end of the pause. */
-	bool held;	  /**< The lane is closed until further notice. */
-};
-
-struct nats_shard_work {
-	struct rp_list input, output; /**< The connections that have to read, and to write. */
-	struct nats_lane lanes[LANE_COUNT];
-	struct rp_wheel wheel;
-};
-
-struct nats_conn_work {
-	struct rp_list input, output; /**< Places on the lists of struct nats_shard_work. */
-	struct nats_place places[LANE_COUNT];
-	struct nats_timer timer;
-	bool is_paused; /**< The parser waits for an event other than input. */
 };
 
 /* ---- output.c ---- */
@@ -182,10 +209,10 @@ struct nats_conn_output {
 
 /* ---- request.c ---- */
 
-/** Between the calls of request.c, each struct nats_request is on exactly one of the lists. */
+/** Between the calls of request.c, a struct nats_request is submitted or waits for WORK_COMMANDS.
+ */
 struct nats_shard_commands {
 	struct rp_list submitted; /**< The service has these requests, and will report results. */
-	struct rp_list deferred;  /**< These requests wait for the service, oldest first. */
 	bool in_callback;	  /**< A callback of the service is running. */
 };
 

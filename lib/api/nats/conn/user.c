@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include <api/nats/conn/user_priv.h>
+#include <api/nats/conn/work_priv.h>
 #include <base/util/alloc.h>
 
 /* Keeps the hash of a user's name apart from that of an address with the same bytes. */
@@ -20,6 +21,7 @@ static struct nats_user *user_new(struct rp_nats *nats, uint64_t id, struct rp_s
 	rp_list_init(&user->conns);
 	for (enum rp_nats_limit limit = 0; limit < RP_NATS_LIMITS; limit++)
 		rp_list_init(&user->holdings[limit]);
+	nats_turns_init(&user->turns, user);
 	rp_span_write((uint8_t *)user->name, name);
 	rp_hmap_add(&nats->users.by_id, &user->by_id, id);
 	return user;
@@ -43,6 +45,7 @@ void nats_user_unref(struct rp_nats *nats, struct nats_user *user)
 	rp_hmap_remove(&nats->users.by_id, &user->by_id);
 	RP_ASSERT(user->memory.amount == 0);
 	rp_hmap_free(&user->pins);
+	nats_turns_free(nats, &user->turns);
 	free(user);
 }
 

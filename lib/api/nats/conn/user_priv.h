@@ -18,6 +18,14 @@ void nats_users_init(struct rp_nats *nats);
 /** Frees the table of a listener, in which only the anonymous user may be left. */
 void nats_users_free(struct rp_nats *nats);
 
+/** Returns the record with a nats_user.id, or NULL. */
+static inline struct nats_user *nats_user_find(const struct rp_nats *nats, uint64_t id)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&nats->users.by_id, id);
+
+	return n ? RP_CONTAINER_OF(n, struct nats_user, by_id) : NULL;
+}
+
 /** Adds a reference, which keeps the record of a user without connections. Returns `user`. */
 static inline struct nats_user *nats_user_ref(struct nats_user *user)
 {

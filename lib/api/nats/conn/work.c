@@ -1,42 +1,228 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Timers, work lists and lanes. See work_priv.h.
+ * The lines and the lanes of the users. See work_priv.h.
  *
  * Terms:
- * - lane: a line in which connections wait for one kind of slow work, such as API requests.
- * - turn: the right of one connection to do that work in one loop iteration. A pause follows a slow
- *   turn.
+ * - line: one user's items that wait for one kind of work, such as connections that have input.
+ * - lane: lets one slow operation of a user pass at a time, such as an API request.
+ * - write: a change of a definition.
  */
 
 #include <api/nats/conn/work_priv.h>
 
-/* The least cost of a timer, in the units of rp_nats.budget. */
-#define TIMER_COST 1024
-/* After a turn, a lane pauses for this multiple of the iteration's duration, up to a limit. */
-#define LANE_PAUSE_FACTOR 3
+/* A lane pauses for this long for each unit of an operation's cost, which takes about 1 ns. */
+#define LANE_PAUSE_NS_PER_COST 3
 #define LANE_PAUSE_NS_MAX (30 * RP_NS_PER_MS)
-/* A turn that was quicker than this needs no pause. */
-#define LANE_QUICK_NS (200 * RP_NS_PER_US)
+/* An operation that costs less than this needs no pause. */
+#define LANE_QUICK_COST (256 << 10)
+
+/* ---- Held connections ---- */
+
+void nats_hold_input(struct rp_nats_conn *conn)
+{
+	rp_list_remove(&conn->work.input);
+	rp_list_push_back(&conn->work.turns->held, &conn->work.input);
+}
+
+void nats_release_inputs(struct rp_nats *nats, struct nats_turns *turns)
+{
+	if (!rp_list_empty(&turns->held))
+		rp_list_splice_back(nats_line_open(nats, turns, WORK_INPUT), &turns->held);
+}
+
+static void on_recheck(struct nats_timer *timer)
+{
+	struct nats_turns *turns = timer->turns;
+
+	if (rp_list_empty(&turns->held))
+		return;
+	nats_release_inputs(
+		rp_list_entry(turns->held.next, struct rp_nats_conn, work.input)->nats, turns);
+}
+
+/* ---- Lanes ---- */
+
+/* Makes a connection read first in this loop iteration, before others use up the budget. */
+static void wake_first(struct rp_nats_conn *conn)
+{
+	struct nats_line *line = &conn->work.turns->lines[WORK_INPUT];
+
+	rp_list_remove(&conn->work.input);
+	rp_list_push_front(&line->items, &conn->work.input);
+	rp_list_remove(&line->link);
+	rp_list_push_front(&conn->nats->work.lines[WORK_INPUT], &line->link);
+}
+
+/* Lets the next connection pass. One that does not use its chance enters the lane again later. */
+static void on_lane_open(struct nats_timer *timer)
+{
+	struct nats_lane *lane = &timer->turns->lane;
+	struct rp_list *first = rp_list_pop_front(&lane->waiting);
+
+	lane->next = NULL;
+	if (!first)
+		return;
+	lane->next = rp_list_entry(first, struct rp_nats_conn, work.lane);
+	wake_first(lane->next);
+	nats_timer_set(lane->next->nats, timer, NEXT_ITERATION_NS);
+}
+
+bool nats_lane_enter(struct rp_nats_conn *conn)
+{
+	struct nats_lane *lane = &conn->work.turns->lane;
+
+	if (lane->next != conn && nats_timer_is_armed(&lane->closed)) {
+		if (rp_list_empty(&conn->work.lane))
+			rp_list_push_back(&lane->waiting, &conn->work.lane);
+		return false;
+	}
+	lane->next = NULL;
+	nats_timer_set(conn->nats, &lane->closed, NEXT_ITERATION_NS);
+	return true;
+}
+
+void nats_lane_leave(struct rp_nats_conn *conn, int64_t cost)
+{
+	uint64_t pause_ns;
+
+	if (cost < LANE_QUICK_COST)
+		return;
+	pause_ns = RP_MIN(LANE_PAUSE_NS_PER_COST * (uint64_t)cost, LANE_PAUSE_NS_MAX);
+	nats_timer_set(conn->nats, &conn->work.turns->lane.closed, conn->nats->now_ns + pause_ns);
+}
+
+void nats_lanes_quit(struct rp_nats_conn *conn)
+{
+	rp_list_unlink(&conn->work.lane);
+	rp_list_unlink(&conn->work.write);
+	if (conn->work.turns->lane.next == conn)
+		conn->work.turns->lane.next = NULL;
+	if (conn->nats->work.writer == conn)
+		conn->nats->work.writer = NULL;
+}
+
+/* ---- Writes ---- */
+
+bool nats_writes_are_free(const struct rp_nats *nats)
+{
+	return !nats->work.is_writing && !nats->work.writer && !nats_has_work(nats, WORK_WRITES);
+}
+
+void nats_writes_join(struct rp_nats_conn *conn)
+{
+	if (rp_list_empty(&conn->work.write))
+		nats_line_add(conn, WORK_WRITES, &conn->work.write);
+}
+
+bool nats_writes_enter(struct rp_nats_conn *conn)
+{
+	struct nats_shard_work *work = &conn->nats->work;
+	bool has_turn = work->writer == conn && !work->is_writing;
+
+	if (!has_turn && !nats_writes_are_free(conn->nats)) {
+		nats_writes_join(conn);
+		return false;
+	}
+	work->writer = NULL;
+	return true;
+}
+
+void nats_writes_step(struct rp_nats *nats)
+{
+	struct rp_list *lines = &nats->work.lines[WORK_WRITES];
+
+	/* A connection that has not used its turn joins the line again when it is ready. */
+	nats->work.writer = NULL;
+	while (!nats->work.writer && !rp_list_empty(lines)) {
+		struct nats_line *line =
+			rp_list_entry(rp_list_pop_front(lines), struct nats_line, link);
+		struct rp_list *first = rp_list_pop_front(&line->items);
+
+		if (!rp_list_empty(&line->items))
+			rp_list_push_back(lines, &line->link);
+		if (first)
+			nats->work.writer = rp_list_entry(first, struct rp_nats_conn, work.write);
+	}
+	if (nats->work.writer)
+		wake_first(nats->work.writer);
+}
+
+/* ---- Users and connections ---- */
+
+void nats_turns_init(struct nats_turns *turns, struct nats_user *user)
+{
+	*turns = (struct nats_turns){.user = user};
+	for (enum work_kind kind = 0; kind < WORK_COUNT; kind++) {
+		rp_list_init(&turns->lines[kind].link);
+		rp_list_init(&turns->lines[kind].items);
+	}
+	rp_list_init(&turns->lane.waiting);
+	rp_list_init(&turns->held);
+	nats_timer_init(&turns->lane.closed, turns, on_lane_open);
+	nats_timer_init(&turns->recheck, turns, on_recheck);
+}
+
+void nats_turns_free(struct rp_nats *nats, struct nats_turns *turns)
+{
+	nats_timer_set(nats, &turns->lane.closed, RP_NEVER);
+	nats_timer_set(nats, &turns->recheck, RP_NEVER);
+	for (enum work_kind kind = 0; kind < WORK_COUNT; kind++) {
+		RP_ASSERT(rp_list_empty(&turns->lines[kind].items));
+		rp_list_remove(&turns->lines[kind].link);
+	}
+}
 
 void nats_work_init(struct rp_nats *nats)
 {
-	rp_list_init(&nats->work.input);
-	rp_list_init(&nats->work.output);
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
-		rp_list_init(&nats->work.lanes[kind].waiting);
+	for (enum work_kind kind = 0; kind < WORK_COUNT; kind++)
+		rp_list_init(&nats->work.lines[kind]);
+	nats_turns_init(&nats->work.own, /* user= */ NULL);
+	nats_turns_init(&nats->work.strays, /* user= */ NULL);
 	rp_wheel_init(&nats->work.wheel, nats->now_ns);
 }
 
 void nats_work_conn_init(struct rp_nats_conn *conn, void (*on_timer)(struct nats_timer *timer))
 {
+	conn->work.turns = &conn->user->turns;
 	rp_list_init(&conn->work.input);
 	rp_list_init(&conn->work.output);
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
-		rp_list_init(&conn->work.places[kind].link);
-		conn->work.places[kind].conn = conn;
-	}
-	nats_timer_init(&conn->work.timer, on_timer);
+	rp_list_init(&conn->work.write);
+	rp_list_init(&conn->work.lane);
+	nats_timer_init(&conn->work.timer, conn->work.turns, on_timer);
+}
+
+/* Takes an item that waits to the same kind of line among the connection's present turns. */
+static void move_item(struct rp_nats_conn *conn, enum work_kind kind, struct rp_list *item)
+{
+	if (rp_list_empty(item))
+		return;
+	rp_list_remove(item);
+	nats_line_add(conn, kind, item);
+}
+
+/* Before its login, a connection has no other work than its input, its output and its timer. */
+static void move_anonymous(struct rp_nats_conn *conn, struct nats_turns *turns)
+{
+	struct nats_timer *timer = &conn->work.timer;
+
+	conn->work.turns = turns;
+	move_item(conn, WORK_INPUT, &conn->work.input);
+	move_item(conn, WORK_OUTPUT, &conn->work.output);
+	timer->turns = turns;
+	if (nats_timer_is_armed(timer))
+		nats_timer_set(conn->nats, timer, timer->node.deadline_ns);
+}
+
+void nats_work_log_in(struct rp_nats_conn *conn)
+{
+	move_anonymous(conn, &conn->user->turns);
+}
+
+void nats_work_demote(struct rp_nats_conn *conn)
+{
+	if (conn->work.turns == &conn->nats->users.anonymous->turns)
+		move_anonymous(conn, &conn->nats->work.strays);
 }
 
 void nats_work_conn_stop(struct rp_nats_conn *conn)
@@ -51,139 +237,13 @@ void nats_work_conn_free(struct rp_nats_conn *conn)
 	rp_list_remove(&conn->work.output);
 }
 
-void nats_timers_run(struct rp_nats *nats)
-{
-	rp_wheel_advance(&nats->work.wheel, nats->now_ns);
-	while (nats->budget > 0) {
-		struct rp_wheel_node *node = rp_wheel_pop(&nats->work.wheel);
-		struct nats_timer *timer;
-
-		if (!node)
-			return;
-		timer = RP_CONTAINER_OF(node, struct nats_timer, node);
-		nats->budget -= TIMER_COST;
-		timer->fn(timer);
-	}
-}
-
-/* ---- Lanes ---- */
-
-/* Returns true if a lane can give a turn now. */
-static bool lane_is_open(const struct rp_nats *nats, const struct nats_lane *lane)
-{
-	return !lane->held && !lane->used_ns && nats->now_ns >= lane->open_ns;
-}
-
-bool nats_lane_is_free(const struct rp_nats *nats, enum lane_kind kind)
-{
-	const struct nats_lane *lane = &nats->work.lanes[kind];
-
-	return lane_is_open(nats, lane) && rp_list_empty(&lane->waiting);
-}
-
-void nats_lane_join(struct rp_nats_conn *conn, enum lane_kind kind)
-{
-	struct nats_place *place = &conn->work.places[kind];
-
-	if (rp_list_empty(&place->link))
-		rp_list_push_back(&conn->nats->work.lanes[kind].waiting, &place->link);
-}
-
-bool nats_lane_enter(struct rp_nats_conn *conn, enum lane_kind kind)
-{
-	struct nats_lane *lane = &conn->nats->work.lanes[kind];
-	bool is_next = lane->turn == conn || rp_list_empty(&lane->waiting);
-
-	if (!is_next || !lane_is_open(conn->nats, lane)) {
-		nats_lane_join(conn, kind);
-		return false;
-	}
-	rp_list_unlink(&conn->work.places[kind].link);
-	lane->turn = NULL;
-	/* This closes the lane until lane_end_turn() has measured the turn. */
-	lane->used_ns = conn->nats->now_ns;
-	return true;
-}
-
-void nats_lane_hold(struct rp_nats *nats, enum lane_kind kind)
-{
-	nats->work.lanes[kind].held = true;
-}
-
-void nats_lane_release(struct rp_nats *nats, enum lane_kind kind)
-{
-	nats->work.lanes[kind].held = false;
-}
-
-void nats_lanes_leave(struct rp_nats_conn *conn)
-{
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
-		struct nats_lane *lane = &conn->nats->work.lanes[kind];
-
-		rp_list_unlink(&conn->work.places[kind].link);
-		if (lane->turn == conn)
-			lane->turn = NULL;
-	}
-}
-
-/* Starts the pause after the turn that the previous loop iteration has taken. */
-static void lane_end_turn(const struct rp_nats *nats, struct nats_lane *lane)
-{
-	uint64_t took_ns = nats->now_ns - lane->used_ns;
-
-	if (took_ns > LANE_QUICK_NS)
-		lane->open_ns =
-			nats->now_ns + RP_MIN(LANE_PAUSE_FACTOR * took_ns, LANE_PAUSE_NS_MAX);
-	lane->used_ns = 0;
-}
-
-/* Ends the lane's last turn, and wakes the connection that gets the next one. */
-static void lane_step(struct rp_nats *nats, enum lane_kind kind)
-{
-	struct nats_lane *lane = &nats->work.lanes[kind];
-
-	if (lane->used_ns)
-		lane_end_turn(nats, lane);
-	if (rp_list_empty(&lane->waiting) || !lane_is_open(nats, lane))
-		return;
-	/* A connection that could not use its turn enters the lane again when it is ready. */
-	if (lane->turn) {
-		rp_list_unlink(&lane->turn->work.places[kind].link);
-		nats_wake_input(lane->turn);
-	}
-	lane->turn = NULL;
-	if (rp_list_empty(&lane->waiting))
-		return;
-	lane->turn = rp_list_entry(lane->waiting.next, struct nats_place, link)->conn;
-	/* The connection reads first, before others can use up the budget of this iteration. */
-	rp_list_unlink(&lane->turn->work.input);
-	rp_list_push_front(&nats->work.input, &lane->turn->work.input);
-}
-
-void nats_lanes_step(struct rp_nats *nats)
-{
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
-		lane_step(nats, kind);
-}
-
-static uint64_t lane_deadline(const struct nats_lane *lane)
-{
-	/* The next iteration measures the duration of the turn, so the shard must not sleep. */
-	if (lane->used_ns)
-		return 0;
-	if (lane->held || rp_list_empty(&lane->waiting))
-		return RP_NEVER;
-	return lane->open_ns;
-}
-
 uint64_t nats_work_deadline(const struct rp_nats *nats)
 {
-	uint64_t at_ns;
-
-	if (!rp_list_empty(&nats->work.input) || !rp_list_empty(&nats->work.output))
+	for (enum work_kind kind = 0; kind < WORK_WRITES; kind++) {
+		if (nats_has_work(nats, kind))
+			return 0;
+	}
+	if (nats_writes_are_due(nats))
 		return 0;
-	at_ns = rp_wheel_next(&nats->work.wheel);
-	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
-		at_ns = RP_MIN(at_ns, lane_deadline(&nats->work.lanes[kind]));
-	return at_ns;
+	return rp_wheel_next(&nats->work.wheel);
 }

@@ -2,17 +2,32 @@
 #pragma once
 
 /*
- * Decides when a connection gets the shard's attention: timers, the work lists that server.c
- * serves in every loop iteration, and the lanes in which slow work waits for its turn.
+ * Keeps the work that waits for the shard. Each user has a line for each kind of work, and a lane
+ * for slow operations. turn_priv.h decides whose line is served.
  */
 
 #include <api/nats/listener_priv.h>
 
-/** Prepares the lists, the lanes and the timers of a new listener. */
+/** Prepares the lists and the timers of a new listener, before its users. */
 void nats_work_init(struct rp_nats *nats);
+
+/** Prepares the empty lines and the lane of a user. */
+void nats_turns_init(struct nats_turns *turns, struct nats_user *user);
+
+/** Forgets the lines and the lane of a user who has no connection left. */
+void nats_turns_free(struct rp_nats *nats, struct nats_turns *turns);
 
 /** Prepares a new connection, whose timer calls `on_timer`. */
 void nats_work_conn_init(struct rp_nats_conn *conn, void (*on_timer)(struct nats_timer *timer));
+
+/** Moves the work of a connection that has logged in to the lines of its user. */
+void nats_work_log_in(struct rp_nats_conn *conn);
+
+/**
+ * Makes an anonymous connection a stray, because its input does not lead to a login. The strays
+ * take their turns as one further user, so they do not delay the clients that want to log in.
+ */
+void nats_work_demote(struct rp_nats_conn *conn);
 
 /** Ends the reading and the timer of a connection that is being closed. */
 void nats_work_conn_stop(struct rp_nats_conn *conn);
@@ -22,10 +37,15 @@ void nats_work_conn_free(struct rp_nats_conn *conn);
 
 /* ---- Timers ---- */
 
-/** Prepares a timer that is not armed. */
-static inline void nats_timer_init(struct nats_timer *timer, void (*fn)(struct nats_timer *timer))
+/** A timer with this deadline fires in the next loop iteration. */
+#define NEXT_ITERATION_NS 0
+
+/** Prepares a timer that is not armed, and that runs in the turns of `turns`. */
+static inline void nats_timer_init(
+	struct nats_timer *timer, struct nats_turns *turns, void (*fn)(struct nats_timer *timer))
 {
 	rp_wheel_node_init(&timer->node);
+	timer->turns = turns;
 	timer->fn = fn;
 }
 
@@ -59,23 +79,56 @@ static inline void nats_conn_check_in(struct rp_nats_conn *conn, uint64_t delay_
 	nats_timer_within(conn->nats, &conn->work.timer, delay_ns);
 }
 
-/** Runs the timers that are due, within rp_nats.budget. */
-void nats_timers_run(struct rp_nats *nats);
+/* ---- Lines ---- */
 
-/* ---- Work lists ---- */
+/** Returns true if a line may have items for a kind of work. */
+static inline bool nats_has_work(const struct rp_nats *nats, enum work_kind kind)
+{
+	return !rp_list_empty(&nats->work.lines[kind]);
+}
+
+/** Makes sure that a user's line gets a turn, and returns the line's items for an addition. */
+static inline struct rp_list *nats_line_open(
+	struct rp_nats *nats, struct nats_turns *turns, enum work_kind kind)
+{
+	struct nats_line *line = &turns->lines[kind];
+
+	if (rp_list_empty(&line->link))
+		rp_list_push_back(&nats->work.lines[kind], &line->link);
+	return &line->items;
+}
+
+/** Appends an item, which is on no list, to a line of a connection's user. */
+static inline void nats_line_add(
+	struct rp_nats_conn *conn, enum work_kind kind, struct rp_list *item)
+{
+	rp_list_push_back(nats_line_open(conn->nats, conn->work.turns, kind), item);
+}
 
 /** Schedules reading and parsing for a connection. */
 static inline void nats_wake_input(struct rp_nats_conn *conn)
 {
 	if (rp_list_empty(&conn->work.input) && conn->state != CONN_CLOSED)
-		rp_list_push_back(&conn->nats->work.input, &conn->work.input);
+		nats_line_add(conn, WORK_INPUT, &conn->work.input);
 }
 
 /** Schedules writing for a connection, which also continues its closing. */
 static inline void nats_wake_output(struct rp_nats_conn *conn)
 {
 	if (rp_list_empty(&conn->work.output))
-		rp_list_push_back(&conn->nats->work.output, &conn->work.output);
+		nats_line_add(conn, WORK_OUTPUT, &conn->work.output);
+}
+
+/** Keeps a connection from reading and parsing until nats_release_inputs() for its user. */
+void nats_hold_input(struct rp_nats_conn *conn);
+
+/** Wakes the held connections of a user, in constant time. */
+void nats_release_inputs(struct rp_nats *nats, struct nats_turns *turns);
+
+/** Calls nats_release_inputs() for a connection's user within `delay_ns`. */
+static inline void nats_release_inputs_in(struct rp_nats_conn *conn, uint64_t delay_ns)
+{
+	nats_timer_within(conn->nats, &conn->work.turns->recheck, delay_ns);
 }
 
 /** Notes whether the parser of a connection waits for nats_resume(). */
@@ -107,28 +160,47 @@ static inline void nats_work_put_back(struct rp_list *due, struct rp_list *list)
 		rp_list_move_front(list, due->next, due->prev);
 }
 
-/** Returns the earliest time at which a timer, a lane or a work list needs the shard. */
+/** Returns the earliest time at which a timer or a line needs the shard. */
 uint64_t nats_work_deadline(const struct rp_nats *nats);
 
-/* ---- Lanes ---- */
+/* ---- Slow operations ---- */
 
-/** Returns true if a lane can give a turn now, and no connection waits for one. */
-bool nats_lane_is_free(const struct rp_nats *nats, enum lane_kind kind);
+/** Passes the lane of the user. Otherwise returns false, and wakes the connection later. */
+bool nats_lane_enter(struct rp_nats_conn *conn);
 
-/** Makes a connection wait in a lane, which wakes the connection's input for its turn. */
-void nats_lane_join(struct rp_nats_conn *conn, enum lane_kind kind);
+/** Pauses the lane of the user after an operation that has cost `cost` units of rp_nats.budget. */
+void nats_lane_leave(struct rp_nats_conn *conn, int64_t cost);
 
-/** Takes a lane's turn. Otherwise returns false, and wakes the connection for a later turn. */
-bool nats_lane_enter(struct rp_nats_conn *conn, enum lane_kind kind);
+/** Takes a connection out of the lane, and out of the line for changes of definitions. */
+void nats_lanes_quit(struct rp_nats_conn *conn);
 
-/** Closes a lane until nats_lane_release(). */
-void nats_lane_hold(struct rp_nats *nats, enum lane_kind kind);
+/*
+ * A shard changes one definition at a time, so that its changes do not make each other out of date.
+ * The users take turns, with one change each.
+ */
 
-/** Lets a lane give turns again. */
-void nats_lane_release(struct rp_nats *nats, enum lane_kind kind);
+/** Returns true if a change of a definition may start now, and no connection waits for that. */
+bool nats_writes_are_free(const struct rp_nats *nats);
 
-/** Takes a connection out of all lanes. */
-void nats_lanes_leave(struct rp_nats_conn *conn);
+/** Makes a connection wait for a change of a definition. The connection is woken at its turn. */
+void nats_writes_join(struct rp_nats_conn *conn);
 
-/** Gives the next turn of each open lane. Call this function once in each loop iteration. */
-void nats_lanes_step(struct rp_nats *nats);
+/** Takes the turn for a change. Otherwise returns false, after nats_writes_join(). */
+bool nats_writes_enter(struct rp_nats_conn *conn);
+
+/** Notes whether a change is under way, which the other changes wait for. */
+static inline void nats_set_writing(struct rp_nats *nats, bool is_writing)
+{
+	nats->work.is_writing = is_writing;
+}
+
+/** Returns true if nats_writes_step() has work. */
+static inline bool nats_writes_are_due(const struct rp_nats *nats)
+{
+	bool has_candidates = nats_has_work(nats, WORK_WRITES) || nats->work.writer;
+
+	return has_candidates && !nats->work.is_writing;
+}
+
+/** Wakes the connection whose turn it is to change a definition. The input must be served next. */
+void nats_writes_step(struct rp_nats *nats);

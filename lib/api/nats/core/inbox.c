@@ -9,7 +9,6 @@
  * - interest: this shard's announcement to the others that it wants the messages of a pattern.
  *   Several inboxes can share one.
  * - branch: a node in the tree of the patterns.
- * - fan-out: the delivery of one message to all matching inboxes, which can span loop iterations.
  */
 
 #include <api/nats/conn/limit_priv.h>
@@ -59,6 +58,8 @@ static const char *admit_subscription(
 
 	if (subject.length > SUBJECT_BYTES_MAX || queue.length > SUBJECT_BYTES_MAX)
 		return "ringpost: a subject and the name of a queue group must have at most 255 bytes";
+	if (nats_tree_is_too_wide(subject))
+		return WIDE_PATTERN_TEXT;
 	why = nats_check_subscribe(conn, subject);
 	if (why) {
 		conn->nats->counters.denials++;
@@ -133,7 +134,6 @@ void nats_inbox_ref_clear(struct nats_inbox_ref *ref)
 void nats_inbox_end(struct nats_inbox *inbox)
 {
 	struct rp_nats_conn *conn = inbox->conn;
-	struct nats_cursor *fanout = &conn->nats->core.router.fanout.inboxes;
 	bool was_withdrawn;
 
 	while (!rp_list_empty(&inbox->refs)) {
@@ -145,9 +145,6 @@ void nats_inbox_end(struct nats_inbox *inbox)
 	}
 	if (conn->core.last_inbox == inbox)
 		conn->core.last_inbox = NULL;
-	/* An open fan-out may be about to visit this subscription. */
-	if (fanout->next == &inbox->by_interest)
-		fanout->next = fanout->next->next;
 	rp_list_remove(&inbox->link);
 	rp_hmap_remove(&conn->core.sids, &inbox->by_sid);
 	count_subscription(conn, /* change= */ -1);

@@ -190,7 +190,7 @@ void nats_load_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->core.load.requests);
 	nats->core.load.requesters.holders.secret = &nats->config.node->hash_key;
-	nats_timer_init(&nats->core.load.timer, on_timer);
+	nats_timer_init(&nats->core.load.timer, &nats->work.own, on_timer);
 }
 
 void nats_load_free(struct rp_nats *nats)

@@ -12,6 +12,7 @@
  * - fan-out: the passing of one message to all receivers. It is open while it waits for the next
  *   loop iteration, because rp_nats.budget, the work allowed in one iteration, has run out.
  * - record: what shards send to each other, such as a message or a change of an interest.
+ * - sender: keeps the records of a user that are parked until the user's turn.
  * - miss, pass: a message misses a member that has gone, and is passed on to a substitute.
  * - captured: a JetStream stream has also taken the message.
  * - audience: the only user who may receive a message to a private subject, which starts with "_".
@@ -19,6 +20,8 @@
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/memory_priv.h>
+#include <api/nats/conn/turn_priv.h>
+#include <api/nats/conn/user_priv.h>
 #include <api/nats/core/access_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/core/load_priv.h>
@@ -27,6 +30,7 @@
 #include <api/nats/mesh/interest_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 #include <api/nats/mesh/reply_filter_priv.h>
+#include <api/nats/mesh/sender_priv.h>
 #include <base/util/alloc.h>
 
 /* A subscriber that is far behind but still reads pauses its publishers once in this many bytes. */
@@ -53,10 +57,16 @@
 #define POSTED_MAX 8192
 /* A fan-out with fewer steps and at most one copy is completed even beyond the budget. */
 #define SMALL_FANOUT_STEPS 32
-/* The least budget for each kind of work in nats_route_step(). */
-#define SHARE_MIN 4096
-/* The most waiting connections that are woken at a time. */
-#define WAKES_MAX 256
+/* The user of the listener's own messages. */
+#define LISTENER_USER 0
+
+/* The work of one loop iteration, in the units of rp_nats.budget. */
+#define FANOUTS_BUDGET (128 << 10)
+#define INTERESTS_BUDGET (64 << 10)
+#define POSTED_BUDGET (32 << 10)
+#define ARRIVALS_BUDGET (64 << 10)
+#define PARKING_BUDGET (256 << 10)
+#define SENDERS_BUDGET (128 << 10)
 
 /* Costs in the units of rp_nats.budget. */
 #define SUSPEND_COST 128
@@ -67,6 +77,7 @@
 #define FANOUT_STEP_COST 32
 #define FILTER_COST 16
 #define RECORD_COST 64
+#define HEADER_BYTE_COST 8
 
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
 {
@@ -86,40 +97,23 @@ static struct rp_list *cursor_next(struct nats_cursor *c)
 
 /* ---- Waiting connections ---- */
 
-/* Makes a connection's parser wait for the next wake_all(). */
+/* Makes a connection's parser wait until the held connections of its user are released. */
 static void suspend(struct rp_nats_conn *conn)
 {
 	conn->nats->budget -= SUSPEND_COST;
-	if (rp_list_empty(&conn->core.waiting))
-		rp_list_push_back(&conn->nats->core.router.waiting, &conn->core.waiting);
+	nats_hold_input(conn);
 }
 
-/* Wakes the first few of the connections whose wait has ended. */
-static void wake_released(struct rp_nats *nats)
+/* Works as suspend() for a backlog or a pause, whose end no event reports. */
+static void suspend_briefly(struct rp_nats_conn *conn)
 {
-	struct rp_list *released = &nats->core.router.released;
-
-	for (unsigned i = 0; i < WAKES_MAX && !rp_list_empty(released); i++) {
-		struct rp_list *n = rp_list_pop_front(released);
-
-		nats_wake_input(rp_list_entry(n, struct rp_nats_conn, core.waiting));
-	}
+	nats_release_inputs_in(conn, RECHECK_NS);
+	suspend(conn);
 }
 
-/* Ends the wait of all connections. The next call of nats_route_step() continues with a crowd. */
-static void wake_all(struct rp_nats *nats)
+static struct nats_pause *pause_of(struct rp_nats *nats, uint64_t user)
 {
-	struct nats_router *router = &nats->core.router;
-	bool is_waking = !rp_list_empty(&router->released);
-
-	rp_list_splice_back(&router->released, &router->waiting);
-	if (!is_waking)
-		wake_released(nats);
-}
-
-static void on_recheck(struct nats_timer *timer)
-{
-	wake_all(RP_CONTAINER_OF(timer, struct rp_nats, core.router.recheck));
+	return &nats->core.router.pauses[user % RP_ARRAY_SIZE(nats->core.router.pauses)];
 }
 
 /* Pauses the publisher with this id, unless its connection has been closed. */
@@ -130,6 +124,16 @@ static void pause_publisher(struct rp_nats *nats, uint64_t conn_id)
 	if (n)
 		RP_CONTAINER_OF(n, struct nats_conn_core, by_id)->pause_until_ns =
 			nats->now_ns + SLOW_PAUSE_NS;
+}
+
+static void on_slow(struct rp_nats *nats, const struct nats_record *r)
+{
+	uint64_t user = r->interest.user;
+
+	if (user == 0)
+		pause_publisher(nats, r->id);
+	else
+		*pause_of(nats, user) = (struct nats_pause){user, nats->now_ns + SLOW_PAUSE_NS};
 }
 
 /* Clears a congestion that the connection's user no longer has to wait for. */
@@ -159,23 +163,31 @@ bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes)
 	struct nats_router *router = &nats->core.router;
 	bool is_paused = nats->now_ns < conn->core.pause_until_ns;
 
-	/* A shard has only one fan-out at a time. */
-	if (router->fanout.open) {
+	/* A user has only one open fan-out, which keeps the user's messages in order. */
+	if (conn->user->routing.fanout) {
 		suspend(conn);
 		return false;
 	}
 	update_congestion(conn, bytes);
 	if (conn->core.congested.is_set || is_paused) {
-		/* No event reports the end of a backlog or of a pause. */
-		if (!nats_timer_is_armed(&router->recheck))
-			nats_timer_set(nats, &router->recheck, nats->now_ns + RECHECK_NS);
-		suspend(conn);
+		suspend_briefly(conn);
 		return false;
 	}
 	/* From this starting point, nats_route_account() sees what the operation has relayed. */
 	nats_relay_reset_congestion(nats);
 	router->admitted_serial = nats->mesh.relay.serial;
 	return true;
+}
+
+bool nats_route_admit_subscription(struct rp_nats_conn *conn)
+{
+	const struct nats_pause *pause = pause_of(conn->nats, conn->client.user);
+
+	if (pause->user == conn->client.user && conn->nats->now_ns < pause->until_ns) {
+		suspend_briefly(conn);
+		return false;
+	}
+	return nats_route_admit(conn, /* bytes= */ 0);
 }
 
 void nats_route_account(struct rp_nats_conn *conn)
@@ -198,18 +210,55 @@ void nats_route_account(struct rp_nats_conn *conn)
 		conn->user->jammed = relay->congested;
 }
 
+/* Asks the node's shards to confirm the records of a connection's user, unless a request is open.
+ */
+static void request_sync(struct rp_nats_conn *conn)
+{
+	struct nats_user_routing *routing = &conn->user->routing;
+	struct rp_nats *nats = conn->nats;
+
+	if (routing->unsynced_shards > 0)
+		return;
+	nats->core.router.sync_count++;
+	routing->sync_id = nats->core.router.sync_count;
+	routing->sync_serial = nats->mesh.relay.serial;
+	routing->unsynced_shards = nats->config.shards;
+	nats_relay_sync(
+		nats, (struct record_sync){routing->sync_id, conn->client.user, conn->user->id});
+}
+
+/* Counts the confirmation of a shard. After the last one, the PONGs that have waited follow. */
+static void on_synced(struct rp_nats *nats, struct record_sync sync)
+{
+	struct nats_user *user = nats_user_find(nats, sync.asker);
+
+	/* The user may have left since the request, and may have returned. */
+	if (!user || user->routing.sync_id != sync.id)
+		return;
+	user->routing.unsynced_shards--;
+	if (user->routing.unsynced_shards > 0)
+		return;
+	user->routing.synced_serial = user->routing.sync_serial;
+	nats_release_inputs(nats, &user->turns);
+}
+
+/* Returns the open fan-out of a connection's last message, or NULL. */
+static struct nats_fanout *open_fanout_of(const struct rp_nats_conn *conn)
+{
+	struct nats_fanout *f = conn->user->routing.fanout;
+
+	return f && f->publisher == conn ? f : NULL;
+}
+
 bool nats_route_settle(struct rp_nats_conn *conn)
 {
-	struct rp_nats *nats = conn->nats;
-	const struct nats_fanout *f = &nats->core.router.fanout;
-
-	if (f->open && f->publisher == conn) {
+	if (open_fanout_of(conn)) {
 		suspend(conn);
 		return false;
 	}
 	/* Some shard has not confirmed the records that this connection has caused. */
-	if (conn->core.relay_serial > nats->mesh.relay.synced_serial) {
-		nats_relay_sync(nats);
+	if (conn->core.relay_serial > conn->user->routing.synced_serial) {
+		request_sync(conn);
 		suspend(conn);
 		return false;
 	}
@@ -219,17 +268,15 @@ bool nats_route_settle(struct rp_nats_conn *conn)
 void nats_route_conn_init(struct rp_nats_conn *conn)
 {
 	rp_list_init(&conn->core.inboxes);
-	rp_list_init(&conn->core.waiting);
 	rp_hmap_add(&conn->nats->core.router.conns, &conn->core.by_id, nats_conn_id(conn));
 }
 
 void nats_route_conn_stop(struct rp_nats_conn *conn)
 {
-	struct nats_fanout *f = &conn->nats->core.router.fanout;
+	struct nats_fanout *f = open_fanout_of(conn);
 
 	rp_hmap_remove(&conn->nats->core.router.conns, &conn->core.by_id);
-	rp_list_unlink(&conn->core.waiting);
-	if (f->publisher == conn)
+	if (f)
 		f->publisher = NULL;
 }
 
@@ -343,6 +390,9 @@ static void slow_publisher(
 		return;
 	/* A subscriber that has stopped reading must not hold up its publishers. */
 	if (nats_output_is_stuck(conn))
+		return;
+	/* Nor must a requester hold up another user who answers. */
+	if (f->from.audience && f->from.audience != f->from.user)
 		return;
 	ask_for_pause(nats, f);
 }
@@ -491,18 +541,17 @@ static bool member_may_receive(
 	if (!is_eligible(nats, f, interest))
 		return false;
 	if (!nats_is_own(nats, interest->shard))
-		return !is_unwanted_echo(f, interest->conn);
-	/* A retired member stays in its set while a fan-out is open. */
+		return !interest->is_withdrawn && !is_unwanted_echo(f, interest->conn);
+	/* A retired member stays in its set until it is freed. */
 	if (rp_list_empty(&interest->inboxes))
 		return false;
 	return may_receive(f, inbox_of(interest)->conn);
 }
 
 /* Returns true for a member that lame-duck mode is about to close, as far as this shard knows. */
-static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *interest)
+static bool is_leaving(const struct rp_nats *nats, const struct nats_fanout *f,
+	const struct nats_interest *interest)
 {
-	const struct nats_fanout *f = &nats->core.router.fanout;
-
 	if (nats_is_own(nats, interest->shard))
 		return inbox_of(interest)->conn->state != CONN_OPEN;
 	if (nats_is_this_node(nats, interest->shard->address.node))
@@ -517,7 +566,7 @@ static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *i
 static uint64_t rank_of(
 	struct rp_nats *nats, const struct nats_fanout *f, const struct nats_interest *interest)
 {
-	if (is_leaving(nats, interest))
+	if (is_leaving(nats, f, interest))
 		return RANK_LEAVING;
 	/*
 	 * The message keeps missing members, perhaps because new ones leave quickly. It now prefers
@@ -537,42 +586,59 @@ static uint64_t rank_of(
  * Adds a matching set to its queue group, and returns the group. Sets with different patterns and
  * the same name are one group, for which the first such set keeps the choice.
  */
-static struct nats_set *group_join(struct nats_fanout *f, struct nats_set *set)
+static struct nats_choice *group_join(struct nats_fanout *f, const struct nats_set *set)
 {
-	struct rp_hmap_node *known = rp_hmap_find(&f->groups_by_name, set->fanout.by_name.key);
+	struct rp_hmap_node *known = rp_hmap_find(&f->groups_by_name, set->queue_hash);
+	struct nats_choice *choice = f->groups ? rp_malloc(sizeof(*choice)) : &f->first_choice;
 
+	*choice = (struct nats_choice){.set_key = set->by_key.key};
 	if (known) {
-		struct nats_set *group = RP_CONTAINER_OF(known, struct nats_set, fanout.by_name);
+		struct nats_choice *group = RP_CONTAINER_OF(known, struct nats_choice, by_name);
 
-		set->fanout.next_set = group->fanout.next_set;
-		group->fanout.next_set = set;
+		choice->next_set = group->next_set;
+		group->next_set = choice;
 		return group;
 	}
-	set->fanout.choice = NULL;
-	set->fanout.next_set = NULL;
-	set->fanout.next_group = f->groups;
-	f->groups = set;
-	rp_hmap_add(&f->groups_by_name, &set->fanout.by_name, set->fanout.by_name.key);
-	return set;
+	choice->next_group = f->groups;
+	f->groups = choice;
+	rp_hmap_add(&f->groups_by_name, &choice->by_name, set->queue_hash);
+	return choice;
+}
+
+/* Forgets the first of the groups that have yet to get the message. */
+static void group_drop(struct rp_nats *nats, struct nats_fanout *f)
+{
+	struct nats_choice *choice = f->groups;
+
+	f->groups = choice->next_group;
+	rp_hmap_remove(&f->groups_by_name, &choice->by_name);
+	while (choice) {
+		struct nats_choice *next = choice->next_set;
+
+		nats->budget -= GROUP_COST;
+		if (choice != &f->first_choice)
+			free(choice);
+		choice = next;
+	}
 }
 
 /*
  * Returns true if a member beats a group's choice. At equal ranks, the one that waited longer wins.
  */
 static bool is_better(
-	const struct nats_set *group, const struct nats_interest *member, uint64_t rank)
+	const struct nats_choice *group, const struct nats_interest *member, uint64_t rank)
 {
-	if (!group->fanout.choice)
+	if (!group->has_member)
 		return true;
-	if (rank != group->fanout.choice_rank)
-		return rank < group->fanout.choice_rank;
-	return member->chosen_serial < group->fanout.choice->chosen_serial;
+	if (rank != group->rank)
+		return rank < group->rank;
+	return member->chosen_serial < group->chosen_serial;
 }
 
 /* Looks in a set for a better member than the best one that the set's group has so far. */
 static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
 {
-	struct nats_set *group = group_join(f, set);
+	struct nats_choice *group = group_join(f, set);
 	unsigned scanned = 0;
 	struct rp_list *n;
 
@@ -589,8 +655,10 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 			continue;
 		rank = rank_of(nats, f, member);
 		if (is_better(group, member, rank)) {
-			group->fanout.choice = member;
-			group->fanout.choice_rank = rank;
+			group->has_member = true;
+			group->member_key = member->by_id.key;
+			group->rank = rank;
+			group->chosen_serial = member->chosen_serial;
 		}
 		/* The later members of the set were chosen more recently, so none can be better. */
 		if (rank == 0)
@@ -598,36 +666,41 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 	}
 }
 
+/* Moves the search for a substitute to a set of its group. NULL ends the search. */
+static void search_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_choice *choice)
+{
+	struct nats_set *set = choice ? nats_set_by_key(nats, choice->set_key) : NULL;
+
+	f->searched = choice;
+	f->visit.members = (struct nats_cursor){0};
+	if (set)
+		cursor_start(&f->visit.members, &set->interests);
+}
+
 /*
- * Takes a step in the search for any member that can receive the message. The group's choice may
- * have gone during a long fan-out, or all the members that were compared may have gone before.
- * Returns true when the search has ended, with a new choice or with NULL.
+ * Takes a step in the search for any member of the first group that can receive the message. The
+ * group's choice may have gone during a long fan-out, or all the members that were compared may
+ * have gone before. Returns the member, or NULL. `searched` is NULL after the last step.
  */
-static bool search_substitute(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *group)
+static struct nats_interest *search_substitute(struct rp_nats *nats, struct nats_fanout *f)
 {
 	struct nats_interest *interest;
 	struct rp_list *n;
 
-	/* This is the first step. `searched` is the set of the group that the cursor is in. */
 	if (!f->searched) {
-		group->fanout.choice = NULL;
-		f->searched = group;
-		cursor_start(&f->members, &group->interests);
+		f->groups->has_member = false;
+		search_set(nats, f, f->groups);
 	}
-	n = cursor_next(&f->members);
+	n = cursor_next(&f->visit.members);
 	if (!n) {
-		f->searched = f->searched->fanout.next_set;
-		if (!f->searched)
-			return true;
-		cursor_start(&f->members, &f->searched->interests);
-		return false;
+		search_set(nats, f, f->searched->next_set);
+		return NULL;
 	}
 	interest = rp_list_entry(n, struct nats_interest, by_set);
 	if (!member_may_receive(nats, f, interest))
-		return false;
-	group->fanout.choice = interest;
-	f->searched = NULL;
-	return true;
+		return NULL;
+	search_set(nats, f, /* choice= */ NULL);
+	return interest;
 }
 
 /*
@@ -658,22 +731,25 @@ static void send_back(struct rp_nats *nats, struct nats_fanout *f, const struct 
 }
 
 /* Counts a request for a group's choice, whose next turn comes after one for each other member. */
-static void count_turn(struct nats_set *group)
+static void count_turn(
+	struct rp_nats *nats, const struct nats_choice *group, struct nats_interest *member)
 {
-	struct nats_interest *member = group->fanout.choice;
 	uint64_t member_count = 0;
 
-	for (struct nats_set *set = group; set; set = set->fanout.next_set) {
+	for (const struct nats_choice *choice = group; choice; choice = choice->next_set) {
+		struct nats_set *set = nats_set_by_key(nats, choice->set_key);
+
+		if (!set)
+			continue;
 		set->turns++;
 		member_count += set->interest_count;
 	}
 	member->next_turn = member->set->turns + member_count - 1;
 }
 
-/* Passes the message to the chosen member of a group. */
-static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *group)
+/* Passes the message to the chosen member of the first group. */
+static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *member)
 {
-	struct nats_interest *member = group->fanout.choice;
 	bool is_here = nats_is_own(nats, member->shard);
 	bool has_missed = f->scope == FANOUT_GROUP;
 
@@ -683,10 +759,10 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	 */
 	if (has_missed && !is_here && return_address(nats, f))
 		return;
-	nats_interest_choose(member, f->serial);
+	nats_interest_choose(nats, member, nats->core.router.fanout_count);
 	if (is_own_request(nats, f)) {
 		nats_load_add(nats, member, f->message.reply, f->from.user);
-		count_turn(group);
+		count_turn(nats, f->groups, member);
 	}
 	if (is_here)
 		deliver(inbox_of(member), f);
@@ -697,20 +773,17 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 /* Serves the first of the groups that have yet to get the message, or searches on for a member. */
 static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct nats_set *group = f->groups;
-	bool has_member = group->fanout.choice && member_may_receive(nats, f, group->fanout.choice);
+	const struct nats_choice *group = f->groups;
+	struct nats_interest *member =
+		group->has_member ? nats_interest_by_key(nats, group->member_key) : NULL;
 
-	if (!has_member) {
-		bool has_ended = search_substitute(nats, f, group);
-
-		if (!has_ended)
-			return;
-	}
-	nats->budget -= GROUP_COST;
-	f->groups = group->fanout.next_group;
-	rp_hmap_remove(&f->groups_by_name, &group->fanout.by_name);
-	if (group->fanout.choice)
-		serve_member(nats, f, group);
+	if (!member || !member_may_receive(nats, f, member))
+		member = search_substitute(nats, f);
+	if (f->searched)
+		return;
+	if (member)
+		serve_member(nats, f, member);
+	group_drop(nats, f);
 }
 
 /* ---- The fan-out ---- */
@@ -724,7 +797,7 @@ static void visit_interest(
 {
 	if (nats_is_own(nats, interest->shard)) {
 		if (is_eligible(nats, f, interest))
-			cursor_start(&f->inboxes, &interest->inboxes);
+			cursor_start(&f->visit.inboxes, &interest->inboxes);
 		return;
 	}
 	/* Only the publisher's shard forwards, and one copy serves all interests of a shard. */
@@ -739,7 +812,7 @@ static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_s
 
 	if (!is_queue_group) {
 		if (f->scope != FANOUT_GROUP)
-			cursor_start(&f->interests, &set->interests);
+			cursor_start(&f->visit.interests, &set->interests);
 		return;
 	}
 	/* A forwarded message concerns no group, unless it has missed a member of this one. */
@@ -754,7 +827,7 @@ static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_s
  */
 static bool fanout_advance(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct rp_list *n = cursor_next(&f->inboxes);
+	struct rp_list *n = cursor_next(&f->visit.inboxes);
 
 	if (n) {
 		struct nats_inbox *inbox = rp_list_entry(n, struct nats_inbox, by_interest);
@@ -763,12 +836,12 @@ static bool fanout_advance(struct rp_nats *nats, struct nats_fanout *f)
 			deliver(inbox, f);
 		return true;
 	}
-	n = cursor_next(&f->interests);
+	n = cursor_next(&f->visit.interests);
 	if (n) {
 		visit_interest(nats, f, rp_list_entry(n, struct nats_interest, by_set));
 		return true;
 	}
-	n = cursor_next(&f->sets);
+	n = cursor_next(&f->visit.sets);
 	if (n) {
 		visit_set(nats, f, rp_list_entry(n, struct nats_set, link));
 		return true;
@@ -777,7 +850,7 @@ static bool fanout_advance(struct rp_nats *nats, struct nats_fanout *f)
 		struct nats_branch *branch = nats_walk_step(&f->walk, &nats->mesh.interests.tree);
 
 		if (branch)
-			cursor_start(&f->sets, &branch->entries);
+			cursor_start(&f->visit.sets, &branch->entries);
 		return true;
 	}
 	/* The choice in a group is final only when the walk has found all sets of the group. */
@@ -810,19 +883,20 @@ static uint8_t *move_part(uint8_t *p, struct rp_span *part)
 }
 
 /*
- * Copies the message of a fan-out that outlasts the publisher's input. A payload in a shared buffer
- * gets a reference instead. fanout_release() undoes both.
+ * Copies the message of a fan-out that outlasts the publisher's input, or a block of records. A
+ * payload in a shared buffer gets a reference instead. fanout_free() undoes both.
  */
 static void fanout_keep(struct nats_fanout *f)
 {
 	struct nats_message *m = &f->message;
+	size_t name_bytes = m->subject.length + m->reply.length + m->queue.length;
 	size_t payload_bytes = m->buffer ? 0 : m->payload.length;
 	uint8_t *p;
 
-	f->copy =
-		rp_malloc(m->subject.length + m->reply.length + m->headers.length + payload_bytes);
+	f->copy = rp_malloc(name_bytes + m->headers.length + payload_bytes);
 	p = move_part(f->copy, &m->subject);
 	p = move_part(p, &m->reply);
+	p = move_part(p, &m->queue);
 	p = move_part(p, &m->headers);
 	if (m->buffer)
 		rp_buffer_get(m->buffer);
@@ -831,13 +905,23 @@ static void fanout_keep(struct nats_fanout *f)
 	f->walk.subject = m->subject;
 }
 
-static void fanout_release(struct nats_fanout *f)
+/* Frees a fan-out that is not paused, and that may be unfinished. */
+static void fanout_free(struct rp_nats *nats, struct nats_fanout *f)
 {
-	if (!f->copy)
-		return;
-	rp_buffer_put(f->message.buffer);
+	while (f->groups)
+		group_drop(nats, f);
+	rp_hmap_free(&f->groups_by_name);
+	if (f->copy)
+		rp_buffer_put(f->message.buffer);
 	free(f->copy);
-	f->copy = NULL;
+	rp_bytebuf_free(&f->served);
+	if (f->user) {
+		rp_list_remove(&f->link);
+		f->user->routing.fanout = NULL;
+		nats_release_inputs(nats, &f->user->turns);
+		nats_user_unref(nats, f->user);
+	}
+	free(f);
 }
 
 /* Handles a message that has missed its member, and that this shard has given to no other. */
@@ -851,17 +935,54 @@ static void on_no_substitute(struct rp_nats *nats, struct nats_fanout *f)
 		nats->counters.core_dropped++;
 }
 
-/* Leaves the rest of a fan-out to the next loop iteration. */
-static void fanout_suspend(struct nats_fanout *f)
+/* Lets other fan-outs run, and the table of interests change, until fanout_resume(). */
+static void fanout_pause(struct rp_nats *nats, struct nats_fanout *f)
 {
-	/*
-	 * The message of another scope lies in a block, which stays until the next record is read.
-	 */
-	if (f->scope == FANOUT_ALL && !f->copy)
-		fanout_keep(f);
+	struct rp_list *n;
+
+	/* The next fan-out overwrites the notes in the shards. */
+	f->served.length = 0;
+	rp_list_foreach (n, &nats->mesh.interests.shards) {
+		const struct nats_origin *shard = rp_list_entry(n, struct nats_origin, link);
+
+		if (shard->fanout.served_serial == f->serial)
+			memcpy(nats_bytebuf_append(/* conn= */ NULL, &f->served, sizeof(uint64_t)),
+				&shard->by_id.key, sizeof(uint64_t));
+	}
+	nats_walk_pause(&f->walk);
+	nats_visit_pause(nats, &f->visit);
 	if (f->publisher)
 		nats_route_account(f->publisher);
-	f->open = true;
+}
+
+static void fanout_resume(struct rp_nats *nats, struct nats_fanout *f)
+{
+	for (size_t at = 0; at < f->served.length; at += sizeof(uint64_t)) {
+		struct nats_origin *shard;
+		uint64_t id;
+
+		memcpy(&id, f->served.data + at, sizeof(id));
+		shard = nats_origin_find(nats, id);
+		if (shard)
+			shard->fanout.served_serial = f->serial;
+	}
+	nats_visit_resume(&f->visit);
+	nats_walk_resume(&f->walk, &nats->mesh.interests.tree);
+}
+
+/* Leaves the rest of a new fan-out to the later turns of its user. */
+static RP_COLD void fanout_open(struct rp_nats *nats, struct nats_fanout *f)
+{
+	nats->core.router.unused = rp_zalloc(sizeof(*f));
+	fanout_keep(f);
+	fanout_pause(nats, f);
+	if (!f->publisher) {
+		nats_sender_open(nats, f->from.user)->fanout = f;
+		return;
+	}
+	f->user = nats_user_ref(f->publisher->user);
+	f->user->routing.fanout = f;
+	rp_list_push_back(&nats->core.router.open, &f->link);
 }
 
 /*
@@ -880,13 +1001,7 @@ static void fanout_finish(struct rp_nats *nats, struct nats_fanout *f)
 	}
 	if (f->publisher)
 		nats_route_account(f->publisher);
-	fanout_release(f);
 	f->publisher = NULL;
-	/* The lists may be freed from now on. */
-	f->inboxes = (struct nats_cursor){0};
-	f->interests = (struct nats_cursor){0};
-	f->sets = (struct nats_cursor){0};
-	f->open = false;
 }
 
 /* Returns the number of all messages that this shard has delivered or forwarded. */
@@ -896,12 +1011,11 @@ static uint64_t copies_made(const struct rp_nats *nats)
 }
 
 /*
- * Continues the fan-out until it ends or the budget is spent. A small fan-out is completed even
- * beyond the budget, because suspending it would cost a copy of the message.
+ * Continues a fan-out until the budget is spent, or returns true at its end. A small fan-out is
+ * completed even beyond the budget, because opening it would cost a copy of the message.
  */
-static void fanout_run(struct rp_nats *nats)
+static bool fanout_run(struct rp_nats *nats, struct nats_fanout *f)
 {
-	struct nats_fanout *f = &nats->core.router.fanout;
 	uint64_t earlier_copies = copies_made(nats);
 
 	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
@@ -911,30 +1025,49 @@ static void fanout_run(struct rp_nats *nats)
 		if (nats->budget > 0)
 			continue;
 		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;
-		if (!is_small) {
-			fanout_suspend(f);
-			return;
-		}
+		if (!is_small)
+			return false;
 	}
 	fanout_finish(nats, f);
+	return true;
 }
 
-static void fanout_start(struct rp_nats *nats, enum fanout_scope scope)
+/* Runs the result of fanout_prepare(). */
+static void fanout_start(struct rp_nats *nats, struct nats_fanout *f, enum fanout_scope scope)
 {
-	struct nats_fanout *f = &nats->core.router.fanout;
+	bool has_ended;
 
 	f->scope = scope;
 	nats_walk_start(&f->walk, &nats->mesh.interests.tree, f->message.subject, f->from.audience);
-	fanout_run(nats);
+	has_ended = fanout_run(nats, f);
+	if (!has_ended)
+		fanout_open(nats, f);
+}
+
+/* Gives an open fan-out a turn. Returns true if the fan-out has ended, and has been freed. */
+static bool fanout_continue(struct rp_nats *nats, struct nats_fanout *f)
+{
+	bool has_ended;
+
+	/* nats_route_account() must see only what this fan-out relays. */
+	nats_relay_reset_congestion(nats);
+	nats->core.router.admitted_serial = nats->mesh.relay.serial;
+	fanout_resume(nats, f);
+	has_ended = fanout_run(nats, f);
+	if (has_ended)
+		fanout_free(nats, f);
+	else
+		fanout_pause(nats, f);
+	return has_ended;
 }
 
 static struct nats_fanout *fanout_prepare(
 	struct rp_nats *nats, const struct record_message *from, const struct nats_message *m)
 {
-	struct nats_fanout *f = &nats->core.router.fanout;
+	struct nats_fanout *f = nats->core.router.unused;
 
-	RP_ASSERT(!f->open);
-	f->serial++;
+	nats->core.router.fanout_count++;
+	f->serial = nats->core.router.fanout_count;
 	f->from = *from;
 	f->message = *m;
 	f->wanted = false;
@@ -969,6 +1102,13 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 			refuse_message(conn, m, "ringpost: a subject must have at most 255 bytes");
 		return false;
 	}
+	/* The headers are searched in one piece. */
+	if (m->headers.length > RP_FIELDS_BYTES_MAX) {
+		if (!captured)
+			refuse_message(
+				conn, m, "ringpost: the headers must have at most 65535 bytes");
+		return false;
+	}
 	if (!rp_subject_is_valid(m->subject, /* wildcards= */ true) || is_refused_request) {
 		if (!captured)
 			report_no_responders(conn, m);
@@ -995,8 +1135,8 @@ static bool may_have_subscribers(const struct rp_nats *nats, struct rp_span subj
 void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *sent, bool captured)
 {
 	struct rp_nats *nats = conn->nats;
-	struct nats_fanout *f = &nats->core.router.fanout;
 	struct record_message from;
+	struct nats_fanout *f;
 	struct nats_message m;
 
 	/* Most messages for streams end here. */
@@ -1022,18 +1162,18 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 		return;
 	/* A client must not forge the header Nats-Request-Info. */
 	if (m.headers.length > 0) {
-		nats->budget -= (int64_t)m.headers.length;
+		nats->budget -= HEADER_BYTE_COST * (int64_t)m.headers.length;
 		m.headers = nats_headers_screen(&nats->core.header_block, m.headers);
 	}
 	if (!captured)
 		nats->counters.core_publishes++;
 	/* If the message is the reply to a request, the load of the member falls. */
 	nats_load_answer(nats, &m, from.conn);
-	fanout_prepare(nats, &from, &m);
+	f = fanout_prepare(nats, &from, &m);
 	f->publisher = conn;
 	f->captured = captured;
 	serve_reply_filters(nats, f);
-	fanout_start(nats, FANOUT_ALL);
+	fanout_start(nats, f, FANOUT_ALL);
 }
 
 /* ---- Messages from the listener ---- */
@@ -1071,11 +1211,12 @@ static struct posted *posted_take(struct rp_nats *nats)
 
 static void publish_posted(struct rp_nats *nats)
 {
-	const struct record_message from = {.shard = nats_own_id(nats), .flags = MESSAGE_ECHO};
+	const struct record_message from = {
+		.shard = nats_own_id(nats), .user = LISTENER_USER, .flags = MESSAGE_ECHO};
 	struct posted *p = posted_take(nats);
+	struct nats_fanout *f = fanout_prepare(nats, &from, &p->message);
 
-	fanout_prepare(nats, &from, &p->message);
-	fanout_start(nats, FANOUT_ALL);
+	fanout_start(nats, f, FANOUT_ALL);
 	free(p);
 }
 
@@ -1087,7 +1228,7 @@ static void pass_on(struct rp_nats *nats, struct nats_fanout *f)
 	/* The request no longer counts for the member that it has missed. */
 	if (is_own_request(nats, f))
 		nats_load_withdraw(nats, f->message.reply);
-	fanout_start(nats, FANOUT_GROUP);
+	fanout_start(nats, f, FANOUT_GROUP);
 }
 
 /* Returns the member of this shard that a message is for, or NULL if that member has gone. */
@@ -1111,7 +1252,7 @@ static bool member_accepts(
 	if (!member_may_receive(nats, f, member))
 		return false;
 	/* A leaving member takes a message only if the search for another has kept failing. */
-	return !is_leaving(nats, member) || f->from.passes >= FAIR_PASSES_MAX;
+	return !is_leaving(nats, f, member) || f->from.passes >= FAIR_PASSES_MAX;
 }
 
 /* Executes a message for which another shard has chosen a member of this shard. */
@@ -1144,7 +1285,7 @@ static void on_message(
 	/* Without a queue group, the message is for this shard's ordinary subscriptions. */
 	if (m->queue.length == 0) {
 		nats_load_answer(nats, m, f->from.conn);
-		fanout_start(nats, FANOUT_SHARD);
+		fanout_start(nats, f, FANOUT_SHARD);
 		return;
 	}
 	/*
@@ -1180,102 +1321,176 @@ static void on_record(
 			nats_interests_apply(nats, r, m);
 		break;
 	case RECORD_SLOW:
-		pause_publisher(nats, r->id);
+		on_slow(nats, r);
 		break;
 	case RECORD_SYNC:
 		nats_relay_send(nats, (struct nats_address){r->node, r->from},
-			&(struct nats_record){.type = RECORD_SYNCED, .id = r->id}, NULL);
+			&(struct nats_record){.type = RECORD_SYNCED, .sync = r->sync}, NULL);
 		break;
 	case RECORD_SYNCED:
-		/* The connections whose PONG has waited for all shards may continue. */
-		if (nats_relay_on_synced(nats, r->id))
-			wake_all(nats);
+		on_synced(nats, r->sync);
 		break;
 	default:
 		nats_interests_apply(nats, r, m);
 	}
 }
 
+/* ---- The turns of the users ---- */
+
 bool nats_route_has_work(const struct rp_nats *nats)
 {
 	const struct nats_router *router = &nats->core.router;
 	const struct nats_relay *relay = &nats->mesh.relay;
 
-	if (router->fanout.open || router->posted_count > 0 || !rp_list_empty(&router->released))
+	if (!rp_list_empty(&router->open) || router->posted_count > 0)
 		return true;
 	if (relay->open_shards || !rp_list_empty(&relay->arrived))
+		return true;
+	if (!rp_list_empty(&nats->mesh.senders.all))
 		return true;
 	return relay->announcing || !rp_list_empty(&nats->mesh.interests.retired);
 }
 
-/* Executes the records that have arrived, until the budget is spent or a fan-out stays open. */
-static void read_records(struct rp_nats *nats)
+/* Gives a turn to the open fan-out of a local user. */
+static void serve_open_fanout(struct rp_nats *nats, struct rp_list *link)
 {
-	while (nats->budget > 0 && !nats->core.router.fanout.open) {
-		struct nats_message m;
-		const struct nats_record *r = nats_relay_next(nats, &m);
+	rp_list_remove(link);
+	rp_list_push_back(&nats->core.router.open, link);
+	fanout_continue(nats, rp_list_entry(link, struct nats_fanout, link));
+}
 
-		if (!r)
+/* Gives a turn to a sender: first to its open fan-out, and then to its parked records. */
+static void serve_sender(struct rp_nats *nats, struct rp_list *link)
+{
+	struct nats_sender *sender = rp_list_entry(link, struct nats_sender, link);
+
+	if (sender->fanout) {
+		bool has_ended = fanout_continue(nats, sender->fanout);
+
+		if (has_ended)
+			sender->fanout = NULL;
+	}
+	while (nats->budget > 0 && !sender->fanout) {
+		struct rp_nats_block *b = nats_sender_first_block(nats, sender);
+		const struct nats_record *r;
+		struct nats_message m;
+
+		if (!b)
+			break;
+		r = nats_block_take(nats, b, &m);
+		if (nats_record_is_void(nats, r, b->epoch))
+			nats->budget -= RECORD_COST;
+		else
+			on_record(nats, r, &m);
+	}
+	nats_sender_end_turn(nats, sender);
+}
+
+/*
+ * Gives at most one turn to each member of a list, by the rule of conn/turn_priv.h. `serve` moves
+ * its member to the end of the list, or frees the member.
+ */
+static void serve_round(struct rp_nats *nats, struct rp_list *members, int64_t budget,
+	void (*serve)(struct rp_nats *nats, struct rp_list *link))
+{
+	int64_t turn_budget = nats_turn_budget(members, budget);
+	const struct rp_list *last = members->prev;
+	bool is_complete = rp_list_empty(members);
+
+	while (budget > 0 && !is_complete) {
+		is_complete = members->next == last;
+		nats->budget = turn_budget;
+		serve(nats, members->next);
+		budget -= nats_turn_used(nats, turn_budget);
+	}
+}
+
+static void publish_all_posted(struct rp_nats *nats)
+{
+	while (nats->budget > 0 && nats->core.router.posted_count > 0) {
+		const struct nats_sender *listener = nats_sender_find(nats, LISTENER_USER);
+
+		if (listener && listener->fanout)
 			return;
+		publish_posted(nats);
+	}
+}
+
+/*
+ * Takes the records that have arrived, within the budget. A record is parked if its user has a
+ * sender already, or with `parks_all`, unless the record has no user.
+ */
+static void read_arrivals(struct rp_nats *nats, bool parks_all)
+{
+	while (nats->budget > 0) {
+		struct rp_nats_block *b = nats_relay_first_block(nats);
+		const struct nats_record *r;
+		struct nats_message m;
+		bool must_wait;
+
+		if (!b)
+			return;
+		r = nats_block_peek(b);
+		must_wait = parks_all || nats_sender_find(nats, nats_record_user(r));
+		if (must_wait && nats_record_has_user(r)) {
+			nats_sender_park(nats, b);
+			continue;
+		}
+		r = nats_block_take(nats, b, &m);
 		on_record(nats, r, &m);
 	}
 }
 
 bool nats_route_step(struct rp_nats *nats)
 {
-	struct nats_fanout *f = &nats->core.router.fanout;
-	int64_t share;
-
 	if (!nats_route_has_work(nats))
 		return false;
-	wake_released(nats);
-	if (f->open) {
-		nats_relay_reset_congestion(nats);
-		fanout_run(nats);
-		if (f->open)
-			return true;
-		wake_all(nats);
-		/* Long fan-outs for other shards and for this shard's clients take turns. */
-		if (f->scope != FANOUT_ALL)
-			return true;
-	}
-	/* The interests and the messages get one share each, so that neither starves the other. */
-	share = RP_MAX(nats->budget / 2, (int64_t)SHARE_MIN);
-	nats->budget = share;
+	serve_round(nats, &nats->core.router.open, FANOUTS_BUDGET, serve_open_fanout);
+	nats->budget = INTERESTS_BUDGET;
 	nats_interests_step(nats);
-	nats->budget += share;
-	/* The listener's own messages leave half a share to the records. */
-	while (nats->budget > share / 2 && !f->open && nats->core.router.posted_count > 0)
-		publish_posted(nats);
+	nats->budget = POSTED_BUDGET;
+	publish_all_posted(nats);
 	nats_relay_flush(nats);
-	read_records(nats);
+	nats->budget = ARRIVALS_BUDGET;
+	read_arrivals(nats, /* parks_all= */ false);
+	/* The shard is behind, so the users of the remaining records have to take turns. */
+	nats->budget = PARKING_BUDGET;
+	read_arrivals(nats, /* parks_all= */ true);
+	serve_round(nats, &nats->mesh.senders.all, SENDERS_BUDGET, serve_sender);
 	return true;
 }
 
 void nats_route_init(struct rp_nats *nats)
 {
-	rp_list_init(&nats->core.router.waiting);
-	rp_list_init(&nats->core.router.released);
+	nats->core.router.unused = rp_zalloc(sizeof(struct nats_fanout));
+	rp_list_init(&nats->core.router.open);
 	rp_list_init(&nats->core.router.posted);
-	nats_timer_init(&nats->core.router.recheck, on_recheck);
 	nats_relay_init(nats);
+	nats_senders_init(nats);
 	nats_interests_init(nats);
 	nats_load_init(nats);
 }
 
 void nats_route_free(struct rp_nats *nats)
 {
-	struct nats_fanout *f = &nats->core.router.fanout;
+	struct rp_list *visits = &nats->mesh.interests.visits;
 
-	for (; f->groups; f->groups = f->groups->fanout.next_group)
-		rp_hmap_remove(&f->groups_by_name, &f->groups->fanout.by_name);
-	rp_hmap_free(&f->groups_by_name);
-	fanout_release(f);
+	/* Each paused visit belongs to an open fan-out. */
+	while (!rp_list_empty(visits)) {
+		struct nats_fanout *f = rp_list_entry(visits->next, struct nats_fanout, visit.link);
+
+		if (!f->user)
+			nats_sender_find(nats, f->from.user)->fanout = NULL;
+		fanout_resume(nats, f);
+		fanout_free(nats, f);
+	}
+	fanout_free(nats, nats->core.router.unused);
 	while (nats->core.router.posted_count > 0)
 		free(posted_take(nats));
 	rp_bytebuf_free(&nats->core.header_block);
 	rp_hmap_free(&nats->core.router.conns);
 	nats_load_free(nats);
+	nats_senders_free(nats);
 	nats_interests_free(nats);
 	nats_relay_free(nats);
 }

@@ -8,8 +8,8 @@
  * The publisher's shard searches its tree of interests. The shard delivers to its own
  * subscriptions, chooses one member of each queue group, and sends one copy to every other shard
  * that has subscriptions outside of queue groups. This work is the message's fan-out. A large
- * fan-out takes several loop iterations, during which the shard starts no other fan-out and frees
- * no interest.
+ * fan-out stays open for several loop iterations. Only the later messages of the same user wait for
+ * it, and the users take turns with their open fan-outs and with their records from other shards.
  */
 
 #include <api/nats/conn/work_priv.h>
@@ -26,10 +26,11 @@ void nats_route_conn_init(struct rp_nats_conn *conn);
 /** Drops the router's pointers to a connection that is being closed. */
 void nats_route_conn_stop(struct rp_nats_conn *conn);
 
-/**
- * Returns true if a connection may subscribe, or publish `bytes`, now. Otherwise wakes it later.
- */
+/** Returns true if a connection may publish `bytes` now. Otherwise wakes it later. */
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes);
+
+/** Works as nats_route_admit() for a subscription. */
+bool nats_route_admit_subscription(struct rp_nats_conn *conn);
 
 /** Notes what the last operation of a connection has sent to other shards. */
 void nats_route_account(struct rp_nats_conn *conn);
@@ -51,8 +52,8 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *m,
 void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload);
 
 /**
- * Continues the fan-out, and executes records, within rp_nats.budget. Returns true if there was
- * work.
+ * Continues the open fan-outs, and executes records, each within a budget. Returns true if there
+ * was work.
  */
 bool nats_route_step(struct rp_nats *nats);
 

@@ -36,49 +36,68 @@ struct nats_load {
 	struct nats_timer timer;
 };
 
-/** The position of a fan-out in a list. A zeroed struct is at its end. */
-struct nats_cursor {
-	struct rp_list *next, *end;
-};
-
 enum fanout_scope {
 	FANOUT_ALL,   /**< The message was published on this shard. */
 	FANOUT_SHARD, /**< The message is for this shard's subscriptions outside of queue groups. */
 	FANOUT_GROUP, /**< The message has missed its member of the group in `message.queue`. */
 };
 
-/** The message that is being passed to its subscriptions. */
+/**
+ * A set of a queue group that matches the message of a fan-out. The group's first set also has the
+ * best member so far. Both are named by keys, because both may be freed while the fan-out is open.
+ */
+struct nats_choice {
+	struct rp_hmap_node by_name;
+	struct nats_choice *next_group, *next_set;
+	uint64_t set_key;
+	bool has_member;
+	uint64_t member_key, rank, chosen_serial;
+};
+
+/** The passing of one message to its subscriptions. */
 struct nats_fanout {
-	bool open;     /**< The fan-out continues in the next loop iteration. */
 	bool wanted;   /**< The message has found a receiver. */
 	bool captured; /**< With `publisher`: a stream has the message, and sends the reply. */
 	enum fanout_scope scope;
 	uint64_t serial;
 	struct record_message from;
 	struct nats_message message;
-	uint8_t *copy;			/**< Holds the message of an open fan-out, or is NULL. */
 	struct rp_nats_conn *publisher; /**< NULL if that connection is elsewhere or has closed. */
 	uint64_t leaving_node; /**< The lame-duck node that has returned the message, or 0. */
-	struct nats_cursor sets, interests, inboxes;
-	/** The position of a search for a substitute in the first of `groups`, or NULL. */
-	struct nats_set *searched;
-	struct nats_cursor members;
-	struct nats_set *groups; /**< The queue groups that have yet to get the message. */
+	struct nats_visit visit;
+	struct nats_choice *groups; /**< The queue groups that have yet to get the message. */
+	/** The set in which the first group is searched for a substitute, or NULL. */
+	struct nats_choice *searched;
 	struct rp_hmap groups_by_name;
+	struct nats_choice first_choice; /**< Saves most messages an allocation. */
+
+	/* For an open fan-out, which continues in a later loop iteration. */
+	uint8_t *copy;		  /**< Holds the message. */
+	struct rp_bytebuf served; /**< The ids of the shards that have got their copy. */
+	struct nats_user *user;	  /**< A reference to the local publisher's user, or NULL. */
+	struct rp_list link;	  /**< With `user`, a place on nats_router.open. */
+
 	struct nats_walk walk;
 };
 
+/** A user may not subscribe until a time, because a peer cannot follow. */
+struct nats_pause {
+	uint64_t user, until_ns;
+};
+
 struct nats_router {
-	struct rp_list waiting; /**< The connections whose parser waits for the routing. */
-	struct rp_list
-		released; /**< The connections whose wait has ended, and that are not woken. */
-	struct nats_timer recheck;
 	uint64_t admitted_serial; /**< nats_relay.serial before the present operation. */
-	struct nats_fanout fanout;
+	uint64_t fanout_count, sync_count;
+	struct nats_fanout
+		*unused; /**< Serves the next message, and is replaced if that stays open. */
+	/** The open fan-outs of this shard's clients, in the order of their turns. */
+	struct rp_list open;
 	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */
 	uint32_t posted_count;
 	struct rp_hmap conns;	/**< The connections that are not closed, by nats_conn_id(). */
 	uint64_t slowed_serial; /**< The last fan-out whose publisher was paused for memory. */
+	/** By a hash of the user. A further pause for the same element ends the earlier one. */
+	struct nats_pause pauses[64];
 };
 
 struct nats_shard_core {
@@ -95,7 +114,6 @@ struct nats_conn_core {
 	uint32_t unchecked_inboxes;    /**< The first inboxes, which new rights may forbid. */
 
 	/* route.c */
-	struct rp_list waiting; /**< A place on nats_router.waiting or .released. */
 	struct nats_congestion congested;
 	struct rp_hmap_node by_id;
 	uint64_t pause_until_ns; /**< The end of a pause that a slow subscriber has asked for. */

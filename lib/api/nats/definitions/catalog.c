@@ -175,7 +175,8 @@ static struct nats_definition *definition_new(
 	struct nats_definition *d = rp_malloc(sizeof(*d) + strlen(key) + 1);
 	struct nats_error error;
 
-	*d = (struct nats_definition){0};
+	*d = (struct nats_definition){.text_bytes = (uint32_t)strlen(source->value)};
+	nats->budget -= nats_definition_cost(d->text_bytes);
 	strcpy(d->key, key);
 	d->consumer = nats_span(d->key);
 	d->stream = rp_subject_cut(&d->consumer, '.');
@@ -261,6 +262,22 @@ static void sorted_remove(struct nats_shard_definitions *all, uint32_t at)
 	memmove(all->sorted + at, all->sorted + at + 1, (all->count - at) * sizeof(all->sorted[0]));
 }
 
+/* Counts a definition, which may be NULL, that begins with a `change` of 1, or ends with -1. */
+static void count_stream(
+	struct nats_shard_definitions *all, const struct nats_definition *d, int64_t change)
+{
+	uint64_t reserved_bytes;
+
+	if (!d || nats_is_consumer(d))
+		return;
+	reserved_bytes = (uint64_t)change * nats_positive(d->config, "max_bytes");
+	all->stream_count += (uint64_t)change;
+	if (nats_string_is(d->config, "storage", "file"))
+		all->reserved_storage_bytes += reserved_bytes;
+	else
+		all->reserved_memory_bytes += reserved_bytes;
+}
+
 /* Returns true if the shard keeps a parsed copy of a definition, which may be NULL. */
 static bool is_kept(const struct rp_definition *source)
 {
@@ -288,6 +305,8 @@ static void update_definition(struct rp_nats *nats, const struct rp_definition_k
 		d = definition_new(nats, source, key);
 	if (d)
 		add_routes(nats, d);
+	count_stream(all, old, /* change= */ -1);
+	count_stream(all, d, /* change= */ 1);
 	nats_presence_replace(nats, old, d);
 	if (!old) {
 		if (d)
@@ -308,7 +327,7 @@ static void update_definition(struct rp_nats *nats, const struct rp_definition_k
 void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
 {
 	nats->definitions.catalog = catalog;
-	nats_lane_release(nats, LANE_WRITES);
+	nats_set_writing(nats, /* is_writing= */ false);
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		update_definition(nats, &catalog->changed[i]->key);
 }

@@ -11,6 +11,14 @@
 
 #include <api/nats/conn/work_priv.h>
 
+/** Returns the cost of parsing and checking a stream or a consumer of `bytes` bytes of JSON. */
+static inline int64_t nats_definition_cost(size_t bytes)
+{
+	const int64_t least_cost = 32768, byte_cost = 32;
+
+	return least_cost + byte_cost * (int64_t)bytes;
+}
+
 /**
  * Returns the position in nats_shard_definitions.sorted of the first key that is not below `key`.
  */

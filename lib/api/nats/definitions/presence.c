@@ -246,7 +246,7 @@ static void presence_open(struct rp_nats *nats, struct nats_definition *d, uint6
 	};
 	rp_list_init(&p->unbound);
 	rp_list_init(&p->expired);
-	nats_timer_init(&p->timer, on_timer);
+	nats_timer_init(&p->timer, &nats->work.own, on_timer);
 	nats_watch_start(nats, &p->watch, watched_key(nats, d), absent_ns);
 	/* nats_push_step() looks for the existing subscriptions to the deliver subject. */
 	if (nats_is_push(d))

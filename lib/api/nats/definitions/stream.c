@@ -393,6 +393,18 @@ static uint32_t count_subjects(const char *list)
 	return count;
 }
 
+/* Returns true if a list has a pattern that is too wide, and that the list `kept` lacks. */
+static bool adds_wide_pattern(const char *list, const char *kept)
+{
+	while (list) {
+		struct rp_span pattern = rp_definition_take_subject(&list);
+
+		if (nats_tree_is_too_wide(pattern) && !rp_definition_lists_subject(kept, pattern))
+			return true;
+	}
+	return false;
+}
+
 bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char *subjects,
 	struct nats_error *error)
 {
@@ -404,6 +416,8 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 			  count_subjects(listed ? listed->subjects : NULL);
 	int rc = find_overlap(c, (struct rp_catalog_subject){.path = name}, subjects, kept);
 
+	if (adds_wide_pattern(subjects, kept))
+		return nats_fail(error, ERROR_STREAM, WIDE_PATTERN_TEXT);
 	if (rc == -EEXIST)
 		return nats_fail(error, 400, 10065, "subjects overlap with an existing stream");
 	if (rc == -E2BIG)

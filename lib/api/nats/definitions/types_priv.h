@@ -40,6 +40,7 @@ struct nats_definition {
 	struct rp_span stream;	 /**< The start of `key`, and the name of the queue. */
 	struct rp_span consumer; /**< The end of `key`. Empty for a stream. */
 	uint32_t hash;		 /**< The queue's hash. */
+	uint32_t text_bytes;	 /**< The size of the stored definition. */
 	json_t *record;
 	json_t *config; /**< A member of `record`. */
 
@@ -103,6 +104,8 @@ struct nats_shard_definitions {
 	struct nats_definition *
 		*sorted; /**< The streams with subjects and the consumers, by key. */
 	uint32_t count;
+	/** The streams among them, and the sums of their max_bytes in memory and on disk. */
+	uint64_t stream_count, reserved_memory_bytes, reserved_storage_bytes;
 	struct nats_tree routes; /**< The subjects of all streams. */
 	struct rp_list unbound;	 /**< The push consumers that may lack existing subscriptions. */
 	struct rp_list changed;	 /**< The struct nats_bindings that have bindings to wake. */

@@ -33,6 +33,8 @@
 #define REQUEST_BYTES_MAX 8192
 #define NAMES_PAGE 1024
 #define LIST_PAGE 64
+/* A page ends early when its names, or its stored definitions, have this size. */
+#define PAGE_BYTES (64u << 10)
 /* How often a request starts again because another shard or node has changed the definitions. */
 #define ATTEMPTS_MAX 64
 
@@ -42,6 +44,11 @@
 
 /* The space for an advisory's subject without the stream and the consumer. */
 #define ADVISORY_PREFIX_BYTES 64
+
+/* Costs in the units of rp_nats.budget. */
+#define RESULT_COST 16384
+#define LIST_STEP_COST 256
+#define SUBJECT_COMPARISON_COST 64
 
 /* What a client must be permitted to do with the queue. */
 enum access {
@@ -89,7 +96,8 @@ struct nats_call {
 	uint64_t purged;
 	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
-	bool starts_queues; /* See start_queue(). */
+	json_t *undescribed; /* The names of the streams that a list has yet to describe. */
+	bool starts_queues;  /* See start_queue(). */
 };
 
 /* ---- Helpers ---- */
@@ -386,6 +394,7 @@ static bool check_subjects(
 	uint8_t list[SUBJECTS_PER_STREAM_MAX * (SUBJECT_BYTES_MAX + 1)];
 	const char *kept = old ? old->subjects : NULL;
 	uint8_t *end = list;
+	bool is_valid;
 
 	for (size_t i = 0; i < json_array_size(subjects); i++) {
 		struct rp_span subject = nats_span(json_string_value(json_array_get(subjects, i)));
@@ -408,8 +417,10 @@ static bool check_subjects(
 	if (end == list)
 		return true;
 	end[-1] = '\0';
-	return nats_check_routes(
+	is_valid = nats_check_routes(
 		&conflicts, nats_span(call->stream), (const char *)list, &call->error);
+	call->nats->budget -= NATS_CONFLICTS_WORK - conflicts.work;
+	return is_valid;
 }
 
 /* Returns true if an update moves a stream between memory and disk. */
@@ -683,73 +694,135 @@ static bool stream_purge(struct nats_call *call)
 	return true;
 }
 
-/*
- * Returns true if a definition is a stream that the client may see, and that has the subject if
- * any.
- */
+/* The part of a list that one response has. */
+struct page {
+	bool describes; /* The items are descriptions, and not only names. */
+	uint64_t offset, limit;
+	uint64_t total; /* Counts the items of all pages. */
+	uint64_t count, bytes;
+	json_t *items;
+};
+
+/* Counts a stream or a consumer for a list, and adds it to the page if it belongs there. */
+static void page_add(struct nats_call *call, struct page *page, const struct nats_definition *d)
+{
+	size_t bytes = page->describes ? d->text_bytes : strlen(d->key);
+	json_t *name;
+
+	page->total++;
+	if (page->total <= page->offset || page->count == page->limit)
+		return;
+	page->count++;
+	page->bytes += bytes;
+	/* Some clients advance their offset by the limit, and not by the items that they have got.
+	 */
+	if (page->bytes >= PAGE_BYTES)
+		page->limit = page->count;
+	name = json_object_get(d->config, "name");
+	if (!page->describes) {
+		json_array_append(page->items, name);
+		return;
+	}
+	call->nats->budget -= nats_definition_cost(bytes);
+	if (nats_is_consumer(d))
+		json_array_append_new(page->items, describe_consumer(call, d->record, d));
+	else
+		json_array_append(call->undescribed, name);
+}
+
+/* Returns true if the client may see a stream, and the stream has the subject if any. */
 static bool is_listed_stream(
 	struct nats_call *call, const struct nats_definition *d, struct rp_span subject)
 {
-	if (nats_is_consumer(d))
+	if (check_access(call->conn, d->stream, ACCESS_SEE) != NULL)
 		return false;
-	if (subject.length > 0 && !has_subject(d, subject))
-		return false;
-	return check_access(call->conn, d->stream, ACCESS_SEE) == NULL;
+	if (subject.length == 0)
+		return true;
+	call->nats->budget -= SUBJECT_COMPARISON_COST * d->subject_count;
+	return has_subject(d, subject);
 }
 
-/* Returns a new item for a list: the name of a stream or a consumer, or its description. */
-static json_t *list_item(struct nats_call *call, const struct nats_definition *d, bool describe)
+/* Lists the streams. Consumers, and the streams outside the client's roles, are skipped in bulk. */
+static void list_streams(struct nats_call *call, struct page *page)
 {
-	struct nats_definition *in_force;
-	json_t *item;
+	struct rp_span subject = nats_span(nats_string(call->request, "subject"));
+	struct rp_nats *nats = call->nats;
+	uint32_t at = 0;
 
-	if (!describe)
-		return json_incref(json_object_get(d->config, "name"));
-	if (nats_is_consumer(d))
-		return describe_consumer(call, d->record, d);
-	/* The stream is parsed anew, because the policy that applies to it may have changed. */
-	in_force = nats_catalog_stream(call->nats, d->stream);
-	item = describe_stream(call, in_force->record, d->key);
-	nats_definition_free(call->nats, in_force);
-	return item;
+	/* The cut bounds the cost of comparing the subject with those of every stream. */
+	subject.length = RP_MIN(subject.length, SUBJECT_BYTES_MAX + 1u);
+	while (at < nats->definitions.count) {
+		const struct nats_definition *d = nats->definitions.sorted[at];
+		struct rp_span next = rp_rights_next_queue(call->conn->client.rights, d->stream);
+		uint32_t count;
+
+		nats->budget -= LIST_STEP_COST;
+		if (next.length == 0)
+			return;
+		if (nats_is_consumer(d)) {
+			at = nats_catalog_consumers(nats, d->stream, &count);
+			at += count;
+		} else if (rp_span_equal(next, d->stream)) {
+			if (is_listed_stream(call, d, subject))
+				page_add(call, page, d);
+			at++;
+		} else {
+			at = nats_catalog_seek(nats, next);
+		}
+	}
+}
+
+static void list_consumers(struct nats_call *call, struct page *page)
+{
+	uint32_t count;
+	uint32_t first = nats_catalog_consumers(call->nats, nats_span(call->stream), &count);
+
+	for (uint32_t i = first; i < first + count; i++)
+		page_add(call, page, call->nats->definitions.sorted[i]);
 }
 
 /* Lists the streams, or the consumers of the call's stream, by name or with their descriptions. */
 static bool list(struct nats_call *call, bool describe)
 {
-	const struct rp_nats *nats = call->nats;
-	struct rp_span subject = nats_span(nats_string(call->request, "subject"));
-	uint64_t offset = nats_positive(call->request, "offset");
-	uint64_t limit = describe ? LIST_PAGE : NAMES_PAGE;
-	uint32_t first = 0, count = nats->definitions.count;
 	bool lists_streams = !call->stream[0];
-	uint64_t total = 0;
-	json_t *items;
+	struct page page = {
+		.describes = describe,
+		.offset = nats_positive(call->request, "offset"),
+		.limit = describe ? LIST_PAGE : NAMES_PAGE,
+	};
 
 	if (!lists_streams) {
 		if (!find_stream(call))
 			return false;
-		first = nats_catalog_consumers(nats, nats_span(call->stream), &count);
 	}
-	/* The cut bounds the cost of comparing the subject with those of every stream. */
-	subject.length = RP_MIN(subject.length, SUBJECT_BYTES_MAX + 1u);
-	items = json_array();
-	for (uint32_t i = first; i < first + count; i++) {
-		const struct nats_definition *d = nats->definitions.sorted[i];
-
-		if (lists_streams && !is_listed_stream(call, d, subject))
-			continue;
-		/* The response has one page of items, but `total` counts all of them. */
-		if (total >= offset && json_array_size(items) < limit)
-			json_array_append_new(items, list_item(call, d, describe));
-		total++;
-	}
+	page.items = json_array();
+	if (lists_streams)
+		list_streams(call, &page);
+	else
+		list_consumers(call, &page);
 	call->response = json_object();
-	nats_set_number(call->response, "total", total);
-	nats_set_number(call->response, "offset", RP_MIN(offset, total));
-	nats_set_number(call->response, "limit", limit);
-	json_object_set_new(call->response, lists_streams ? "streams" : "consumers", items);
+	nats_set_number(call->response, "total", page.total);
+	nats_set_number(call->response, "offset", RP_MIN(page.offset, page.total));
+	nats_set_number(call->response, "limit", page.limit);
+	json_object_set_new(call->response, lists_streams ? "streams" : "consumers", page.items);
 	return true;
+}
+
+/*
+ * Adds the next stream to the page of a list, unless the stream has been deleted meanwhile. The
+ * stream is parsed anew, because the policy that applies to it may have changed. That is too slow
+ * for a whole page at once.
+ */
+static void describe_next_stream(struct nats_call *call)
+{
+	const char *name = json_string_value(json_array_get(call->undescribed, 0));
+	struct nats_definition *d = nats_catalog_stream(call->nats, nats_span(name));
+
+	if (d)
+		json_array_append_new(json_object_get(call->response, "streams"),
+			describe_stream(call, d->record, d->key));
+	nats_definition_free(call->nats, d);
+	json_array_remove(call->undescribed, 0);
 }
 
 static bool list_names(struct nats_call *call)
@@ -789,6 +862,7 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	filter = nats_consumer_filter(config);
 	conflicts.old = rp_catalog_find(nats->definitions.catalog, nats_span(path));
 	is_unique = nats_check_filters(&conflicts, nats_span(path), filter, &call->error);
+	call->nats->budget -= NATS_CONFLICTS_WORK - conflicts.work;
 	free(filter);
 	free(path);
 	if (!is_unique)
@@ -1074,6 +1148,7 @@ void nats_api_free(struct rp_nats_conn *conn)
 	json_decref(call->request);
 	json_decref(call->response);
 	json_decref(call->uncounted);
+	json_decref(call->undescribed);
 	nats_charge(conn, -(int64_t)call->charged_bytes);
 	free(call);
 	conn->jetstream.call = NULL;
@@ -1113,6 +1188,7 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 					.head = head,
 					.rest = nats_span(filter),
 					.done = on_queue_result,
+					.result_cost = RESULT_COST,
 				});
 }
 
@@ -1128,7 +1204,7 @@ static void start_write(struct nats_call *call)
 
 	call->write.version = nats->definitions.catalog->version;
 	/* Other changes wait for this one, so that they do not fail as out of date. */
-	nats_lane_hold(nats, LANE_WRITES);
+	nats_set_writing(nats, /* is_writing= */ true);
 	nats->config.write(nats->config.ctx, &call->write);
 }
 
@@ -1161,6 +1237,9 @@ static void advance(struct nats_call *call)
 			json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
 			(struct rp_span){0},
 			json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
+	} else if (json_array_size(call->undescribed) > 0 && call->conn->state != CONN_CLOSED) {
+		describe_next_stream(call);
+		advance(call);
 	} else {
 		finish(call, /* success= */ true);
 	}
@@ -1387,7 +1466,7 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
 
-	nats_lane_release(call->nats, LANE_WRITES);
+	nats_set_writing(call->nats, /* is_writing= */ false);
 	changes_free(call);
 	/* A failed deletion of an inactive consumer is repeated by nats_presence_next_expired(). */
 	if (!call->conn)
@@ -1476,6 +1555,7 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 	if (body.length == 0 || rp_span_equal(body, SPAN("null")) ||
 		call->method->run == account_info)
 		body = SPAN("{}");
+	call->nats->budget -= nats_definition_cost(body.length);
 	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
 	/* The connection pays for the parsed request until nats_api_free(). */
 	call->charged_bytes += JSON_MEMORY_FACTOR * body.length;
@@ -1505,6 +1585,7 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 		.conn = conn,
 		.reply = request->reply,
 		.uncounted = json_array(),
+		.undescribed = json_array(),
 		.charged_bytes = sizeof(*call)};
 	conn->jetstream.call = call;
 	nats_charge(conn, sizeof(*call));

@@ -6,7 +6,7 @@
  * Terms:
  * - call: a request that api.c executes.
  * - lookup: a request for one stored message, which message.c executes.
- * - lane: a line in which connections wait for a turn at slow work (conn/work_priv.h).
+ * - lane: lets one slow operation of a user pass at a time (conn/work_priv.h).
  */
 
 #include <api/nats/conn/request_priv.h>
@@ -24,8 +24,7 @@ struct queued_request {
 	struct nats_api_request request;
 	struct rp_buffer *buffer; /* Contains a large body, or is NULL. */
 	size_t charged_bytes;
-	/* LANE_API, or LANE_WRITES once the request has turned out to change a definition. */
-	enum lane_kind lane;
+	bool writes; /* The request has turned out to change a definition. */
 	uint8_t text[];
 };
 
@@ -59,7 +58,6 @@ static struct queued_request *queued_new(struct rp_span subject, const struct na
 	*q = (struct queued_request){
 		.request = {.subject = {q->text, subject.length}, .body = m->payload},
 		.charged_bytes = sizeof(*q) + subject.length + m->payload.length,
-		.lane = LANE_API,
 	};
 	body = rp_span_write(q->text, subject);
 	if (nats_shares(m->buffer, m->payload)) {
@@ -93,19 +91,21 @@ void nats_api_queue_add(
 /* Starts a request at its turn. One that turns out to write may have to queue again for that. */
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {
-	bool has_turn = nats_lane_enter(conn, q->lane);
-	bool may_write, started;
+	struct rp_nats *nats = conn->nats;
+	bool has_turn = q->writes ? nats_writes_enter(conn) : nats_lane_enter(conn);
+	int64_t earlier_budget = nats->budget;
+	bool started;
 
 	if (!has_turn)
 		return;
-	may_write = q->lane == LANE_WRITES || nats_lane_is_free(conn->nats, LANE_WRITES);
-	started = nats_api(conn, &q->request, may_write);
+	started = nats_api(conn, &q->request, q->writes || nats_writes_are_free(nats));
+	nats_lane_leave(conn, earlier_budget - nats->budget);
 	if (started) {
 		queued_free(conn, q);
 		return;
 	}
-	q->lane = LANE_WRITES;
-	nats_lane_join(conn, LANE_WRITES);
+	q->writes = true;
+	nats_writes_join(conn);
 }
 
 static void start_lookup(struct rp_nats_conn *conn, struct queued_request *q)

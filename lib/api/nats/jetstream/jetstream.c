@@ -5,11 +5,6 @@
 #include <api/nats/jetstream/api_priv.h>
 #include <api/nats/jetstream/jetstream_priv.h>
 
-void nats_jetstream_init(struct rp_nats *nats)
-{
-	rp_list_init(&nats->jetstream.puller_work);
-}
-
 static void batch_free(struct nats_batch *batch)
 {
 	rp_bytebuf_free(&batch->body);

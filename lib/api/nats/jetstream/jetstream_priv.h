@@ -5,9 +5,6 @@
 
 #include <api/nats/listener_priv.h>
 
-/** Prepares the module in a new listener. */
-void nats_jetstream_init(struct rp_nats *nats);
-
 /** Frees the module's state after all connections have been freed. */
 void nats_jetstream_free(struct rp_nats *nats);
 

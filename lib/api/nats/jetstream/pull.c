@@ -23,6 +23,7 @@
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/conn/turn_priv.h>
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/definitions/binding_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
@@ -43,8 +44,6 @@
 /* A request with no_wait ends after this time if the dispatcher does not answer. */
 #define NO_WAIT_NS (5 * RP_NS_PER_S)
 #define RETRY_NS (50 * RP_NS_PER_MS)
-/* The most pullers that get a step in one call of nats_pullers_step(). */
-#define STEPS_MAX 64
 
 #define STATUS_TIMEOUT "408 Request Timeout"
 /* Client libraries ignore an unknown status 409 and keep waiting, but they all report 400. */
@@ -56,6 +55,11 @@
 /* Costs in the units of rp_nats.budget. */
 #define PULLER_SCAN_COST 4
 #define PULL_REQUEST_COST 1024
+#define PULL_BODY_BYTE_COST 32
+#define PULL_SCAN_COST 16 /* For each request of a puller that takes a step. */
+#define PULL_END_COST 512
+#define STEP_COST 1024
+#define STEPS_BUDGET (64 * STEP_COST) /* For one call of nats_pullers_step(). */
 
 /* The space for an ack subject's prefix, dots and numbers. */
 #define ACK_SUBJECT_EXTRA_BYTES 96
@@ -95,7 +99,7 @@ struct nats_pull {
  */
 struct nats_puller {
 	struct rp_list link, unwritten; /* Places on the lists of struct nats_conn_jetstream. */
-	struct rp_list work;		/* A place on nats_shard_jetstream.puller_work. */
+	struct rp_list work;		/* A place in the user's line for WORK_PULLERS. */
 	struct rp_list pulls;		/* The requests, in the order in which they get messages. */
 	uint32_t pull_count;
 	struct rp_nats_conn *conn;
@@ -153,7 +157,7 @@ static struct nats_definition *definition_of(const struct nats_puller *puller)
 static void puller_wake(struct nats_puller *puller)
 {
 	if (rp_list_empty(&puller->work))
-		rp_list_push_back(&puller->conn->nats->jetstream.puller_work, &puller->work);
+		nats_line_add(puller->conn, WORK_PULLERS, &puller->work);
 }
 
 /* Follows an event of the queue with a new state and a step. A closing puller stays closing. */
@@ -233,6 +237,7 @@ static void pull_end(struct nats_pull *pull, const char *status, bool pending)
 	struct nats_inbox *inbox = pull->target.inbox;
 	struct rp_span to = nats_reply_span(&pull->reply);
 
+	conn->nats->budget -= PULL_END_COST;
 	/* A subscriber of a push consumer expects no status, and must only learn of a refusal. */
 	if (pull->push) {
 		if (inbox && is_refusal(status))
@@ -388,7 +393,7 @@ static struct nats_puller *puller_open(struct rp_nats_conn *conn, struct nats_de
 	rp_list_init(&puller->work);
 	rp_list_init(&puller->unwritten);
 	rp_list_init(&puller->pulls);
-	nats_timer_init(&puller->retry, on_retry_timer);
+	nats_timer_init(&puller->retry, conn->work.turns, on_retry_timer);
 	rp_list_push_back(&conn->jetstream.pullers, &puller->link);
 	nats_bind(&puller->binding, d, &binding_ops);
 	puller->position_serial = d->bindings->position_serial;
@@ -697,21 +702,24 @@ static void puller_step(struct nats_puller *puller)
 		puller_update_credit(puller);
 }
 
-bool nats_pullers_step(struct rp_nats *nats)
+static void serve_pullers(struct rp_nats *nats, struct rp_list *work)
 {
-	struct rp_list *work = &nats->jetstream.puller_work;
 	struct rp_list due;
 
-	if (rp_list_empty(work))
-		return false;
 	nats_work_take(&due, work);
-	for (unsigned i = 0; i < STEPS_MAX && !rp_list_empty(&due); i++) {
-		struct rp_list *n = rp_list_pop_front(&due);
+	while (nats->budget > 0 && !rp_list_empty(&due)) {
+		struct nats_puller *puller =
+			rp_list_entry(rp_list_pop_front(&due), struct nats_puller, work);
 
-		puller_step(rp_list_entry(n, struct nats_puller, work));
+		nats->budget -= STEP_COST + PULL_SCAN_COST * (int64_t)puller->pull_count;
+		puller_step(puller);
 	}
 	nats_work_put_back(&due, work);
-	return true;
+}
+
+bool nats_pullers_step(struct rp_nats *nats)
+{
+	return nats_take_turns(nats, WORK_PULLERS, STEPS_BUDGET, serve_pullers);
 }
 
 /* ---- Requests from the client ---- */
@@ -803,7 +811,7 @@ static void pull_add(struct nats_puller *puller, const struct nats_pull *parsed)
 		pull->heartbeat_ns = RP_MAX(pull->heartbeat_ns, HEARTBEAT_NS_MIN);
 		pull->heartbeat_at_ns = nats->now_ns + pull->heartbeat_ns;
 	}
-	nats_timer_init(&pull->timer, on_pull_timer);
+	nats_timer_init(&pull->timer, puller->conn->work.turns, on_pull_timer);
 	nats_timer_set(nats, &pull->timer, RP_MIN(pull->expires_ns, pull->heartbeat_at_ns));
 	rp_list_push_back(&puller->pulls, &pull->link);
 	nats_inbox_ref_set(&pull->target, parsed->target.inbox, on_inbox_ended);
@@ -872,6 +880,7 @@ static bool pull_admit(
 
 	if (!d)
 		return false;
+	conn->nats->budget -= PULL_BODY_BYTE_COST * (int64_t)RP_MIN(body.length, REQUEST_BYTES_MAX);
 	status = pull_parse(pull, body);
 	if (status) {
 		nats_send_status(conn, to, "%s", status);

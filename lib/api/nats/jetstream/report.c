@@ -31,23 +31,12 @@ static json_t *account_limits(const struct rp_nats_settings *s)
 /* Adds the numbers of streams and consumers, and the sums of the streams' max_bytes. */
 static void count_definitions(json_t *account, const struct rp_nats *nats)
 {
-	uint64_t streams = 0, reserved_memory = 0, reserved_storage = 0;
+	const struct nats_shard_definitions *all = &nats->definitions;
 
-	for (uint32_t i = 0; i < nats->definitions.count; i++) {
-		const struct nats_definition *d = nats->definitions.sorted[i];
-
-		if (nats_is_consumer(d))
-			continue;
-		streams++;
-		if (nats_string_is(d->config, "storage", "file"))
-			reserved_storage += nats_positive(d->config, "max_bytes");
-		else
-			reserved_memory += nats_positive(d->config, "max_bytes");
-	}
-	nats_set_number(account, "streams", streams);
-	nats_set_number(account, "consumers", nats->definitions.count - streams);
-	nats_set_number(account, "reserved_memory", reserved_memory);
-	nats_set_number(account, "reserved_storage", reserved_storage);
+	nats_set_number(account, "streams", all->stream_count);
+	nats_set_number(account, "consumers", all->count - all->stream_count);
+	nats_set_number(account, "reserved_memory", all->reserved_memory_bytes);
+	nats_set_number(account, "reserved_storage", all->reserved_storage_bytes);
 }
 
 json_t *nats_report_account(const struct rp_nats *nats)

@@ -43,7 +43,6 @@ struct nats_api_queue {
 
 /** The batches are open only while the parser runs, so all connections share them. */
 struct nats_shard_jetstream {
-	struct rp_list puller_work; /**< The pullers that need a step. */
 	/** push.c: the numbers of the last search that is wanted, has begun, and has ended. */
 	uint64_t wanted_search, begun_search, ended_search;
 	struct nats_batch publishes, acks;

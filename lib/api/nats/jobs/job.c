@@ -11,7 +11,7 @@
  *   client.
  * - open batch: the chunks that a worker has sent and that are not submitted yet.
  *   job_chunks_flush() submits them, so that a later operation cannot overtake them.
- * - lane: a line in which connections wait for a turn at slow work (conn/work_priv.h).
+ * - lane: lets one slow operation of a user pass at a time (conn/work_priv.h).
  */
 
 #include <errno.h>
@@ -27,7 +27,7 @@
 
 /* Costs in the units of rp_nats.budget. */
 #define OPEN_BYTE_COST 4 /* For each byte of JSON in the command `open`. */
-#define SESSION_SCAN_COST 16
+#define SESSION_SCAN_COST 64
 
 static struct job_session *session_of(const struct rp_list *n)
 {
@@ -88,7 +88,7 @@ static bool open_read(const struct rp_nats_conn *conn, struct rp_span payload,
 static int open_session(
 	struct rp_nats_conn *conn, uint64_t number, struct rp_span payload, struct job_error *error)
 {
-	struct job_open open = {.session = number};
+	struct job_open open = {.session = number, .payload = payload};
 	uint8_t text[ROLE_BYTES_MAX + 1];
 	struct rp_span role;
 
@@ -117,6 +117,7 @@ static int open_session(
 /* Executes `open` for a session that does not exist. Returns false if the command has to wait. */
 static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struct nats_message *m)
 {
+	bool is_slow = m->payload.length > OPEN_QUICK_BYTES;
 	struct job_error error;
 	int rc;
 
@@ -125,9 +126,10 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 		nats_send_violation(conn, "Publish", m->subject, "subscribe to $RP.E.> first");
 		return true;
 	}
-	if (m->payload.length > OPEN_QUICK_BYTES) {
-		if (!nats_lane_enter(conn, LANE_RESUMES))
+	if (is_slow) {
+		if (!nats_lane_enter(conn))
 			return false;
+		nats_lane_leave(conn, OPEN_BYTE_COST * (int64_t)m->payload.length);
 	}
 	rc = open_session(conn, number, m->payload, &error);
 	/* The command stays in the input, and the next loop iteration parses it again. */
@@ -138,6 +140,21 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 	if (rc == -EINVAL)
 		job_send_closed(conn, number, 0, &error);
 	return true;
+}
+
+/* Continues a resume, unless its session `s` has ended. Returns false if the command has to wait.
+ */
+static bool continue_open(
+	struct rp_nats_conn *conn, struct job_session *s, const struct nats_message *m)
+{
+	bool is_done = true;
+
+	if (s && !job_session_is_ending(s))
+		is_done = job_requester_resume(s, m->payload);
+	conn->jobs.is_resuming = !is_done;
+	if (!is_done)
+		nats_wake_input(conn);
+	return is_done;
 }
 
 /* Executes a command of an open session. Returns false if the command has to wait. */
@@ -181,6 +198,8 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 	}
 	verb = rp_subject_cut(&rest, '.');
 	s = job_session_find(conn, number);
+	if (conn->jobs.is_resuming)
+		return continue_open(conn, s, m);
 	if (!s && rp_span_equal(verb, SPAN("open")))
 		return execute_open(conn, number, m);
 	/* The client may have sent the command before it got the event `closed`. */
@@ -254,6 +273,7 @@ static void end_sessions(struct rp_nats_conn *conn, bool basic_too, enum rp_queu
 {
 	struct rp_list *n;
 
+	conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
 	rp_list_foreach (n, &conn->jobs.all) {
 		if (basic_too || !job_session_is_basic(session_of(n)))
 			job_session_end(session_of(n), "retry", TEXT_MOVE, how);
@@ -267,7 +287,6 @@ bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_
 	/* The sessions of the full protocol cannot go on without their events. */
 	if (conn->jobs.subscribed && rp_span_equal(sid, events_sid)) {
 		conn->jobs.subscribed = false;
-		conn->nats->budget -= SESSION_SCAN_COST * (int64_t)conn->jobs.by_key.count;
 		end_sessions(conn, /* basic_too= */ false, RP_QUEUE_CLOSE_LOST);
 		return true;
 	}
@@ -338,6 +357,7 @@ bool nats_jobs_are_running(const struct rp_nats_conn *conn)
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &conn->jobs.all) {
+		conn->nats->budget -= SESSION_SCAN_COST;
 		if (!job_session_is_ending(session_of(n)) &&
 			session_of(n)->role->has_jobs(session_of(n)))
 			return true;

@@ -20,8 +20,10 @@
 #include <api/nats/jobs/requester_priv.h>
 
 #define TTL_MS_DEFAULT 30000
-/* The limit on a requester's jobs. A resume or a close handles all jobs in the same iteration. */
+/* The limit on a requester's jobs. */
 #define JOBS_MAX 32768
+/* The most jobs that an ending requester releases in one loop iteration. */
+#define RELEASES_MAX 1024
 /*
  * A requester is asked to confirm after this many bytes, in which an event counts as EVENT_BYTES.
  */
@@ -33,6 +35,13 @@
  */
 #define MARK_LINGER_NS RP_NS_PER_S
 
+#define TEXT_BAD_RESUME \
+	"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs"
+
+/* Costs in the units of rp_nats.budget. */
+#define ADOPT_COST 256
+#define RELEASE_COST 128
+
 struct requester {
 	struct job_session session;
 	struct rp_inbox inbox;
@@ -42,6 +51,8 @@ struct requester {
 	uint64_t taken_event;  /* The queue's event of the last chunk that has been sent. */
 	uint64_t marked_event; /* The `taken_event` in the last mark. */
 	uint64_t unmarked_bytes;
+	/* During a resume: the part of the payload of `open` that lists the remaining jobs. */
+	size_t list_at, list_bytes;
 };
 
 /* A job whose reply stream has not ended. The service frees the job through on_released(). */
@@ -319,21 +330,33 @@ static bool has_jobs(const struct job_session *s)
 	return ((const struct requester *)s)->job_count > 0;
 }
 
-static void on_close(struct job_session *s, enum rp_queue_close how)
+/* A basic requester cannot resume, so its jobs are cancelled at once. */
+static enum rp_queue_close close_kind(const struct job_session *s, enum rp_queue_close how)
+{
+	return job_session_is_basic(s) ? RP_QUEUE_CLOSE_CRASHED : how;
+}
+
+static bool on_shrink(struct job_session *s)
 {
 	struct requester *r = (struct requester *)s;
 
-	/* A basic requester cannot resume, so its jobs are cancelled at once. */
-	if (job_session_is_basic(s))
-		how = RP_QUEUE_CLOSE_CRASHED;
-	rp_inbox_close(&r->inbox, how);
+	s->conn->nats->budget -= RELEASE_COST * RP_MIN(r->job_count, RELEASES_MAX);
+	if (r->job_count <= RELEASES_MAX)
+		return true;
+	rp_inbox_shrink(&r->inbox, close_kind(s, s->how), RELEASES_MAX);
+	return false;
+}
+
+static void on_close(struct job_session *s, enum rp_queue_close how)
+{
+	rp_inbox_close(&((struct requester *)s)->inbox, close_kind(s, how));
 }
 
 /* Returns a requester whose inbox is not open yet, or NULL with an error. */
 static struct requester *requester_new(
 	struct rp_nats_conn *conn, uint64_t key, struct job_error *error)
 {
-	static const struct job_role role = {on_tick, has_jobs, on_close, false};
+	static const struct job_role role = {on_tick, has_jobs, on_close, false, on_shrink};
 	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
 	static const struct rp_inbox_ops full = {on_chunks, on_lost, on_released, on_ended};
 	const struct rp_client_info client =
@@ -364,66 +387,120 @@ static bool pair_read(struct rp_span pair, uint64_t *number, uint64_t *chunks)
 	return *number > 0 && *chunks <= UINT32_MAX;
 }
 
-/* Adds the jobs that a resuming requester has listed. Returns false if the list is malformed. */
-static bool adopt_jobs(struct requester *r, struct rp_span jobs)
+/* Adds a job that a resuming requester has listed. Returns false if the item is invalid. */
+static bool adopt_job(struct requester *r, struct rp_span pair)
 {
-	/* A new requester sends no list. */
-	if (!rp_json_is(jobs, '['))
-		return jobs.length == 0;
-	for (struct rp_span pair = rp_json_next(&jobs); pair.length > 0;
-		pair = rp_json_next(&jobs)) {
-		uint64_t number, chunks, id;
-		struct submitted *j;
+	uint64_t number, chunks, id;
+	struct submitted *j;
 
-		if (!pair_read(pair, &number, &chunks))
-			return false;
-		id = id_of(r, number);
-		/* The list names a job twice. */
-		if (rp_inbox_find(&r->inbox, id))
-			return false;
-		/* The list also has jobs that have ended, or that have never arrived. */
-		if (r->job_count == 2 * JOBS_MAX)
-			return false;
-		j = submitted_new(r, number, SPAN(""), SPAN(""));
-		rp_inbox_adopt(&r->inbox, &j->job, id, (uint32_t)chunks);
-		/* execute_submit() treats the numbers up to `last_job` as repetitions. */
-		r->session.last_job = RP_MAX(r->session.last_job, number);
-	}
+	if (!pair_read(pair, &number, &chunks))
+		return false;
+	id = id_of(r, number);
+	/* The list names a job twice. */
+	if (rp_inbox_find(&r->inbox, id))
+		return false;
+	/* The list also has jobs that have ended, or that have never arrived. */
+	if (r->job_count == 2 * JOBS_MAX)
+		return false;
+	j = submitted_new(r, number, SPAN(""), SPAN(""));
+	rp_inbox_adopt(&r->inbox, &j->job, id, (uint32_t)chunks);
+	/* execute_submit() treats the numbers up to `last_job` as repetitions. */
+	r->session.last_job = RP_MAX(r->session.last_job, number);
 	return true;
 }
 
-/* Opens a requester's new or earlier inbox. Returns 0, -EAGAIN or -EINVAL. */
-static int inbox_open(struct requester *r, const struct job_open *open)
+/* Adds further listed jobs. Returns 0 after the last, -EAGAIN when the budget is spent, or -EINVAL.
+ */
+static int adopt_jobs(struct requester *r, struct rp_span payload)
 {
-	uint8_t text[2 * RP_INBOX_NAME_BYTES];
-	const struct rp_span name = job_string_read(text, sizeof(text), open->inbox);
+	struct rp_nats *nats = r->session.conn->nats;
 
-	if (!adopt_jobs(r, open->jobs))
-		return -EINVAL;
+	while (r->list_bytes > 0) {
+		struct rp_span list = {payload.data + r->list_at, r->list_bytes};
+		struct rp_span pair = rp_json_next(&list);
+
+		if (pair.length == 0)
+			break;
+		if (!adopt_job(r, pair))
+			return -EINVAL;
+		nats->budget -= ADOPT_COST + (int64_t)(r->list_bytes - list.length);
+		r->list_at = (size_t)(list.data - payload.data);
+		r->list_bytes = list.length;
+		if (nats->budget <= 0)
+			return -EAGAIN;
+	}
+	r->list_bytes = 0;
+	return 0;
+}
+
+bool job_requester_resume(struct job_session *s, struct rp_span payload)
+{
+	struct requester *r = (struct requester *)s;
+	int rc = adopt_jobs(r, payload);
+
+	if (rc == 0)
+		rc = rp_inbox_open(&r->inbox, SPAN_OF(r->inbox.name), (const uint8_t *)&r->id_key);
+	if (rc == -EAGAIN)
+		return false;
+	if (rc == 0) {
+		job_send_open(s, SPAN_OF(r->inbox.name));
+		return true;
+	}
+	/* The event `closed` must not report a job as taken. */
+	s->last_job = 0;
+	job_session_end(s, "INVALID_ARGUMENT", TEXT_BAD_RESUME, RP_QUEUE_CLOSE_LOST);
+	return true;
+}
+
+/* Returns true if the members of `open` fit together. `inbox` is the name of the earlier inbox. */
+static bool is_valid_open(struct rp_span inbox, struct rp_span jobs)
+{
+	if (jobs.length > 0 && !rp_json_is(jobs, '['))
+		return false;
+	if (inbox.length > 0)
+		return rp_inbox_home(inbox) != 0;
 	/* The responses to earlier jobs go to the earlier inbox. */
-	if (r->job_count > 0 && name.length == 0)
-		return -EINVAL;
-	return rp_inbox_open(&r->inbox, name, open->uuid);
+	return jobs.length == 0 || rp_json_next(&jobs).length == 0;
+}
+
+/* Begins to resume the earlier inbox `name`. Returns 0, or -EAGAIN if the command has to wait. */
+static int start_resume(struct requester *r, const struct job_open *open, struct rp_span name)
+{
+	bool is_done;
+
+	memcpy(r->inbox.name, name.data, sizeof(r->inbox.name));
+	r->list_bytes = open->jobs.length;
+	if (r->list_bytes > 0)
+		r->list_at = (size_t)(open->jobs.data - open->payload.data);
+	is_done = job_requester_resume(&r->session, open->payload);
+	r->session.conn->jobs.is_resuming = !is_done;
+	return is_done ? 0 : -EAGAIN;
 }
 
 int job_requester_open(
 	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error)
 {
-	struct requester *r = requester_new(conn, open->session, error);
+	uint8_t text[2 * RP_INBOX_NAME_BYTES];
+	const struct rp_span name = job_string_read(text, sizeof(text), open->inbox);
+	struct requester *r;
 	int rc;
 
+	if (!is_valid_open(name, open->jobs)) {
+		job_fail_with(error, "INVALID_ARGUMENT", TEXT_BAD_RESUME);
+		return -EINVAL;
+	}
+	r = requester_new(conn, open->session, error);
 	if (!r)
 		return -EINVAL;
 	/* The UUID survives a resume, so a job's number yields the same id at every node. */
 	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
-	rc = inbox_open(r, open);
-	if (rc == 0) {
-		job_send_open(&r->session, (struct rp_span){r->inbox.name, sizeof(r->inbox.name)});
-		return 0;
-	}
-	job_session_free(&r->session, RP_QUEUE_CLOSE_LOST);
-	job_fail_with(error, "INVALID_ARGUMENT",
-		"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs");
+	if (name.length > 0)
+		return start_resume(r, open, name);
+	rc = rp_inbox_open(&r->inbox, name, open->uuid);
+	if (rc == 0)
+		job_send_open(&r->session, SPAN_OF(r->inbox.name));
+	else
+		job_session_free(&r->session, RP_QUEUE_CLOSE_LOST);
 	return rc;
 }
 

@@ -12,12 +12,21 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m);
 
 /**
- * Opens the session of a requester.
+ * Opens the session of a requester. A resume that has to wait sets nats_conn_jobs.is_resuming.
  *
  * @return 0, -EAGAIN if the command has to wait, or -EINVAL with an error.
  */
 int job_requester_open(
 	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error);
+
+/**
+ * Continues the command `open` after job_requester_open() has set `is_resuming`, within
+ * rp_nats.budget.
+ *
+ * @param payload That of the command, which may have moved.
+ * @return False if the command has to wait.
+ */
+bool job_requester_resume(struct job_session *s, struct rp_span payload);
 
 /**
  * Executes a command of a requester's session.

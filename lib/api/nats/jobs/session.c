@@ -124,10 +124,17 @@ static void finish(struct job_session *s)
 static void on_timer(struct nats_timer *timer)
 {
 	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
+	bool is_small = true;
 
 	s->role->tick(s);
-	if (job_session_is_ending(s))
+	if (!job_session_is_ending(s))
+		return;
+	if (s->role->shrink)
+		is_small = s->role->shrink(s);
+	if (is_small)
 		finish(s);
+	else
+		nats_timer_set(s->conn->nats, timer, NEXT_ITERATION_NS);
 }
 
 /* Counts a new session. Returns false with an error if a limit forbids the session. */
@@ -158,7 +165,7 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 	rp_hmap_add(&conn->jobs.by_key, &s->by_key, key);
 	rp_list_push_back(&conn->jobs.all, &s->link);
 	rp_list_init(&s->blocked);
-	nats_timer_init(&s->timer, on_timer);
+	nats_timer_init(&s->timer, conn->work.turns, on_timer);
 	nats_charge(conn, (int64_t)bytes);
 	return s;
 }

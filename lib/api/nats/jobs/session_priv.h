@@ -32,6 +32,7 @@
 struct job_open {
 	uint64_t session;
 	uint8_t uuid[RP_UUID_BYTES];
+	struct rp_span payload; /**< Contains the values. */
 	struct rp_span inbox, jobs;
 	struct rp_span queue, slots, capabilities, revision, name, abilities, busy;
 };
@@ -59,6 +60,9 @@ struct job_role {
 	/** Closes the subscription, and frees what the role has allocated. */
 	void (*close)(struct job_session *s, enum rp_queue_close how);
 	bool is_worker;
+	/** Does a part of a long close() in advance. Returns true if little is left. May be NULL.
+	 */
+	bool (*shrink)(struct job_session *s);
 };
 
 /** The start of a requester or a worker. */

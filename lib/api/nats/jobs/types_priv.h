@@ -33,6 +33,7 @@ struct nats_conn_jobs {
 	uint64_t command_bytes; /**< The chunks of the workers' commands that have no result. */
 	uint32_t worker_count;
 	bool is_silent;	   /**< The workers get no new jobs; see nats_jobs_set_silent(). */
+	bool is_resuming;  /**< The first command in the input is a partly executed `open`. */
 	bool must_move;	   /**< A session has to resume at another node. */
 	bool subscribed;   /**< The client has the subscription for events. */
 	uint8_t sid_bytes; /**< The sid of that subscription, which the last events still need. */

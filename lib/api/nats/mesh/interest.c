@@ -7,7 +7,7 @@
  * - interest: a shard's request for the messages of a subject pattern.
  * - set: the interests with the same pattern and queue group.
  * - branch: the node of a pattern in the subject tree.
- * - retired interest: an ended interest, kept in the tree until the current fan-outs have ended.
+ * - retired interest: an ended interest, kept in the tree because a fan-out may be running.
  * - fan-out: the delivery of one message, which can span loop iterations (core/route_priv.h).
  * - forgotten shard: a shard whose interests are void, because the stream to this node was reset.
  * - marker: an interest that matches no message, and only says that a shard serves a pull consumer.
@@ -31,6 +31,7 @@
 #define INTEREST_BYTE_COST 3
 #define REANNOUNCE_COST 1024
 #define SHARD_SCAN_COST 8
+#define VISIT_SCAN_COST 16
 
 static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 {
@@ -65,6 +66,7 @@ static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address 
 	shard = rp_malloc(sizeof(*shard));
 	*shard = (struct nats_origin){
 		.address = address,
+		.epoch = table->serial,
 		.salt = rp_hash_u64(key_of(nats), table->serial),
 		.first_load = (uint32_t)rp_hash_u64(key_of(nats), id),
 	};
@@ -106,7 +108,44 @@ void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch)
 	rp_hmap_remove(&nats->mesh.interests.watches, &watch->by_subject);
 }
 
+/* ---- Visits ---- */
+
+static void cursor_skip(struct nats_cursor *c, const struct rp_list *item)
+{
+	if (c->next == item)
+		c->next = item->next;
+}
+
+/* Keeps the paused visits from an item that is about to leave its place in a list. */
+static void visits_skip(struct rp_nats *nats, const struct rp_list *item)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &nats->mesh.interests.visits) {
+		struct nats_visit *visit = rp_list_entry(n, struct nats_visit, link);
+
+		nats->budget -= VISIT_SCAN_COST;
+		cursor_skip(&visit->sets, item);
+		cursor_skip(&visit->interests, item);
+		cursor_skip(&visit->inboxes, item);
+		cursor_skip(&visit->members, item);
+	}
+}
+
 /* ---- Interests ---- */
+
+void nats_interest_choose(struct rp_nats *nats, struct nats_interest *member, uint64_t serial)
+{
+	struct rp_list *members = &member->set->interests;
+
+	member->chosen_serial = serial;
+	if (members->prev == &member->by_set)
+		return;
+	/* A visit that skips the member here meets the member at the end. */
+	visits_skip(nats, &member->by_set);
+	rp_list_remove(&member->by_set);
+	rp_list_push_back(members, &member->by_set);
+}
 
 size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue)
 {
@@ -141,17 +180,16 @@ static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branc
 	uint64_t name_hash = queue.length ? rp_hash(key_of(nats), queue.data, queue.length) : 0;
 	/* The factor keeps the key from being symmetric in the two hashes. */
 	uint64_t key = branch->node.key + 3 * name_hash;
-	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.sets, key);
-	struct nats_set *set;
+	struct nats_set *set = nats_set_by_key(nats, key);
 
-	if (n)
-		return RP_CONTAINER_OF(n, struct nats_set, by_key);
+	if (set)
+		return set;
 	set = rp_malloc(sizeof(*set) + pattern.length + queue.length);
 	*set = (struct nats_set){
 		.branch = branch,
 		.pattern = {set->text, pattern.length},
 		.queue = {set->text + pattern.length, queue.length},
-		.fanout.by_name.key = name_hash,
+		.queue_hash = name_hash,
 	};
 	rp_span_write(set->text, pattern);
 	rp_span_write(set->text + pattern.length, queue);
@@ -173,6 +211,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	nats_foreach_key (n, &table->watches, set->by_subject.key)
 		nats_watch_restart(nats, RP_CONTAINER_OF(n, struct nats_watch, by_subject));
 	rp_hmap_remove(&table->sets_by_subject, &set->by_subject);
+	visits_skip(nats, &set->link);
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&table->sets, &set->by_key);
 	nats_tree_prune(&table->tree, set->branch);
@@ -182,9 +221,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 struct nats_interest *nats_interest_find(
 	const struct rp_nats *nats, const struct nats_origin *shard, uint64_t id)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.by_id, shard->salt + id);
-
-	return n ? RP_CONTAINER_OF(n, struct nats_interest, by_id) : NULL;
+	return nats_interest_by_key(nats, shard->salt + id);
 }
 
 /* Adds an interest of any shard to the table. `branch` is that of `pattern`. */
@@ -232,6 +269,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 		rp_share_table_remove(&nats->mesh.interests.peer_users, interest->user,
 			&interest->by_user, interest->bytes);
 	rp_list_remove(&interest->link);
+	visits_skip(nats, &interest->by_set);
 	rp_list_remove(&interest->by_set);
 	interest->set->interest_count--;
 	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
@@ -380,11 +418,11 @@ struct nats_interest *nats_interest_mark(
 	return marker;
 }
 
-/* Withdraws an interest of this shard. The struct stays until the current fan-outs end. */
+/* Withdraws an interest of this shard. The struct stays until nats_interests_step(). */
 static void interest_retire(struct rp_nats *nats, struct nats_interest *interest)
 {
 	struct nats_interests *table = &nats->mesh.interests;
-	struct nats_record r = {.type = RECORD_REMOVE, .id = interest->id};
+	struct nats_record r = {.type = RECORD_REMOVE, .interest = {interest->id, interest->user}};
 	struct rp_list *n;
 
 	/* A peer's place in the list of unannounced interests must not point to this one. */
@@ -406,6 +444,7 @@ bool nats_interest_leave(struct rp_nats *nats, struct nats_interest *interest, s
 {
 	RP_ASSERT(nats_is_own(nats, interest->shard));
 	rp_list_walk_skip(&nats->mesh.interests.walked_inboxes, link);
+	visits_skip(nats, link);
 	rp_list_remove(link);
 	if (!rp_list_empty(&interest->inboxes))
 		return false;
@@ -563,6 +602,35 @@ static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct
 	interest_new(nats, shard, r->interest, branch, m->subject, m->queue);
 }
 
+/* Returns the known shard that has sent a record, or NULL. */
+static struct nats_origin *origin_of(const struct rp_nats *nats, const struct nats_record *r)
+{
+	return nats_origin_find(nats, nats_address_id((struct nats_address){r->node, r->from}));
+}
+
+void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_record *r)
+{
+	const struct nats_origin *shard = origin_of(nats, r);
+	struct nats_interest *interest;
+
+	if (!shard || shard->address.node != r->node)
+		return;
+	interest = nats_interest_find(nats, shard, r->id);
+	/* Unlike the id of a member, that of another interest can be announced again. */
+	if (interest && interest->set->queue.length > 0)
+		interest->is_withdrawn = true;
+}
+
+bool nats_record_is_void(const struct rp_nats *nats, const struct nats_record *r, uint64_t epoch)
+{
+	const struct nats_origin *shard;
+
+	if (r->type != RECORD_ADD && r->type != RECORD_REMOVE)
+		return false;
+	shard = origin_of(nats, r);
+	return !shard || shard->epoch > epoch;
+}
+
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
@@ -577,7 +645,7 @@ void nats_interests_apply(
 	if (r->type == RECORD_HELLO)
 		shard = shard_open(nats, from);
 	else
-		shard = nats_origin_find(nats, nats_address_id(from));
+		shard = origin_of(nats, r);
 	/* A peer could choose a hash that gives the id of another node's shard. */
 	if (!shard || shard->address.node != r->node)
 		return;
@@ -605,6 +673,7 @@ void nats_interests_init(struct rp_nats *nats)
 	rp_list_init(&table->shards);
 	rp_list_init(&table->retired);
 	table->peer_users.holders.secret = key_of(nats);
+	rp_list_init(&table->visits);
 	table->own = shard_open(nats, nats->mesh.relay.self);
 	table->own->key = nats->mesh.relay.key;
 }

@@ -59,12 +59,35 @@ uint64_t nats_set_key(
 bool nats_interest_leave(
 	struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link);
 
-/** Notes that the fan-out `serial` has chosen a member, which moves to the end of its set. */
-static inline void nats_interest_choose(struct nats_interest *member, uint64_t serial)
+/** Notes that a member is chosen at the time `serial`, which moves it to the end of its set. */
+void nats_interest_choose(struct rp_nats *nats, struct nats_interest *member, uint64_t serial);
+
+/** Makes the cursors of a visit follow the changes of the table, until nats_visit_resume(). */
+static inline void nats_visit_pause(struct rp_nats *nats, struct nats_visit *visit)
 {
-	member->chosen_serial = serial;
-	rp_list_remove(&member->by_set);
-	rp_list_push_back(&member->set->interests, &member->by_set);
+	rp_list_push_back(&nats->mesh.interests.visits, &visit->link);
+}
+
+/** Undoes nats_visit_pause(). Nothing in the table may be freed while the visit runs. */
+static inline void nats_visit_resume(struct nats_visit *visit)
+{
+	rp_list_remove(&visit->link);
+}
+
+/** Returns the interest with the key of nats_interest.by_id, or NULL if it has been freed. */
+static inline struct nats_interest *nats_interest_by_key(const struct rp_nats *nats, uint64_t key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.by_id, key);
+
+	return n ? RP_CONTAINER_OF(n, struct nats_interest, by_id) : NULL;
+}
+
+/** Returns the set with the key of nats_set.by_key, or NULL. */
+static inline struct nats_set *nats_set_by_key(const struct rp_nats *nats, uint64_t key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&nats->mesh.interests.sets, key);
+
+	return n ? RP_CONTAINER_OF(n, struct nats_set, by_key) : NULL;
 }
 
 /**
@@ -103,12 +126,22 @@ struct nats_interest *nats_interest_at(
 /** Returns a shard by the result of nats_address_id(), or NULL. */
 struct nats_origin *nats_origin_find(const struct rp_nats *nats, uint64_t id);
 
-/** Executes a record about a shard, its interests or its filter. No fan-out may be open. */
+/** Executes a record about a shard, its interests or its filter. No visit may be running. */
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m);
 
 /**
- * Frees retired interests and announces interests to peers, within rp_nats.budget. No fan-out may
- * be open.
+ * Keeps messages from the member that a RECORD_REMOVE withdraws, before the record is parked. A
+ * message of another user that has missed the member may return before the record is executed.
+ */
+void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_record *r);
+
+/** Returns true if a record that was parked at `epoch` announces something for a forgotten shard.
+ */
+bool nats_record_is_void(const struct rp_nats *nats, const struct nats_record *r, uint64_t epoch);
+
+/**
+ * Frees retired interests and announces interests to peers, within rp_nats.budget. No visit may
+ * be running.
  */
 void nats_interests_step(struct rp_nats *nats);

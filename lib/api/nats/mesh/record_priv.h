@@ -12,18 +12,20 @@ enum record_type {
 	RECORD_HELLO = 1, /**< `key`, and record_keys. Precedes the sender's other records. */
 	RECORD_ADD,	  /**< `interest`, the pattern, and the name of the queue group. */
 	/**
-	 * `id`, which is that of an interest. With the id 0: `position`, a stream and a consumer.
+	 * `interest`, without `conn`. With the id 0: `position`, a stream and a consumer.
 	 */
 	RECORD_REMOVE,
 	/** `message`, the subject, the reply subject, the queue group, headers and payload. */
 	RECORD_MESSAGE,
-	RECORD_SLOW, /**< `id`, which is that of a publisher whom a subscriber cannot follow. */
+	/** `id`: a publisher who is too fast. With `interest.user`: a user who subscribes too fast.
+	 */
+	RECORD_SLOW,
 	RECORD_REPLY_FILTER, /**< `filter`: a word of the sender's filter of reply subscriptions. */
 
 	/* These records stay within a node. */
 	RECORD_FORGET, /**< `hashes`: the records of those shards of `node` may have been lost. */
-	RECORD_SYNC,   /**< `id`: asks for RECORD_SYNCED with that number. */
-	RECORD_SYNCED, /**< `id`: the sender has executed the records before that RECORD_SYNC. */
+	RECORD_SYNC,   /**< `sync`: asks for RECORD_SYNCED with the same numbers. */
+	RECORD_SYNCED, /**< `sync`: the sender has executed the user's earlier records. */
 };
 
 /** The key with which a former shard has signed grants; see keyring_priv.h. */
@@ -43,6 +45,11 @@ struct RP_PACKED record_position {
 	uint64_t zero;
 	uint64_t created; /**< A hash of the consumer's time of creation. */
 	uint64_t sequence, message_id;
+};
+
+struct RP_PACKED record_sync {
+	uint64_t id, user;
+	uint64_t asker; /**< The nats_user.id, which is not `user` while auth is off. */
 };
 
 /** The publisher's own subscriptions receive the message too. */
@@ -76,6 +83,7 @@ struct RP_PACKED nats_record {
 		struct record_interest interest;
 		struct record_message message;
 		struct record_position position;
+		struct record_sync sync;
 		struct RP_PACKED {
 			uint32_t first, last;
 		} hashes;
@@ -87,3 +95,24 @@ struct RP_PACKED nats_record {
 };
 
 _Static_assert(sizeof(struct nats_record) == 70, "the size is part of the peer protocol");
+
+/**
+ * Returns true if a record belongs to a user, and has to stay behind that user's earlier records.
+ * The other records are cheap, and may overtake.
+ */
+static inline bool nats_record_has_user(const struct nats_record *r)
+{
+	if (r->type == RECORD_REMOVE)
+		return r->id != 0;
+	return r->type == RECORD_MESSAGE || r->type == RECORD_ADD || r->type == RECORD_SYNC;
+}
+
+/** Returns the nats_client.user of a record, or 0 unless nats_record_has_user(). */
+static inline uint64_t nats_record_user(const struct nats_record *r)
+{
+	if (r->type == RECORD_MESSAGE)
+		return r->message.user;
+	if (r->type == RECORD_SYNC)
+		return r->sync.user;
+	return nats_record_has_user(r) ? r->interest.user : 0;
+}

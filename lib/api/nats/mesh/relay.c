@@ -42,6 +42,18 @@ static _Atomic uint64_t *backlog_of(const struct rp_nats *nats, unsigned shard)
 	return &nats->config.node->backlog_bytes[shard];
 }
 
+/* Returns the part of a shard's backlog that a further record of `user` has to wait for. */
+static uint64_t backlog_ahead(const struct rp_nats *nats, unsigned shard, uint64_t user)
+{
+	const struct rp_nats_parked *parked = &nats->config.node->parked[shard];
+	uint64_t parked_bytes = parked->bytes;
+	uint64_t all_bytes = *backlog_of(nats, shard);
+
+	/* The shard may have freed a block between the two reads. */
+	parked_bytes = RP_MIN(parked_bytes, all_bytes);
+	return all_bytes - parked_bytes + parked->by_user[nats_sender_slot(user)];
+}
+
 /* Returns a user's charge for the backlog of a shard. Two users share a counter very rarely. */
 static _Atomic uint64_t *charge_of(const struct rp_nats *nats, unsigned shard, uint64_t user)
 {
@@ -426,7 +438,7 @@ void nats_relay_announce_here(
 		/*
 		 * An announcement cannot be dropped, so the router makes its client wait instead.
 		 */
-		if (*backlog_of(nats, shard) > jammed_bytes(nats))
+		if (backlog_ahead(nats, shard, nats_record_user(r)) > jammed_bytes(nats))
 			relay->congested = (struct nats_congestion){/* is_set= */ true,
 				{r->node, first_hash(shard, nats->config.shards)},
 				/* is_announcement= */ true};
@@ -466,7 +478,10 @@ bool nats_relay_check_congestion(
 		peer_update_backlog(nats, peer);
 		backlog_bytes = peer->backlog_bytes;
 	} else if (nats_is_this_node(nats, to.node)) {
-		backlog_bytes = *backlog_of(nats, rp_hash_pick(to.hash, nats->config.shards));
+		unsigned shard = rp_hash_pick(to.hash, nats->config.shards);
+
+		backlog_bytes = c->is_announcement ? backlog_ahead(nats, shard, user)
+						   : *backlog_of(nats, shard);
 	}
 	if (backlog_bytes <= CONGESTED_BYTES)
 		return false;
@@ -484,26 +499,12 @@ bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, 
 	return nats->config.mesh->isolated(nats->config.mesh_ctx, key, node);
 }
 
-void nats_relay_sync(struct rp_nats *nats)
+void nats_relay_sync(struct rp_nats *nats, struct record_sync sync)
 {
-	struct nats_record r = {.type = RECORD_SYNC, .id = nats->mesh.relay.serial};
+	struct nats_record r = {.type = RECORD_SYNC, .sync = sync};
 
-	if (nats->mesh.relay.unsynced_shards > 0)
-		return;
 	record_prepare(nats, &r, NULL);
-	nats->mesh.relay.unsynced_shards = nats->config.shards;
 	to_all_shards(nats, &r, NULL);
-}
-
-bool nats_relay_on_synced(struct rp_nats *nats, uint64_t serial)
-{
-	struct nats_relay *relay = &nats->mesh.relay;
-
-	relay->unsynced_shards--;
-	if (relay->unsynced_shards > 0)
-		return false;
-	relay->synced_serial = serial;
-	return true;
 }
 
 /* ---- Receiving ---- */
@@ -517,29 +518,50 @@ static void end_charge(struct rp_nats *nats, struct nats_record *r)
 	*charge_of(nats, nats->config.shard, r->message.user) -= r->bytes;
 }
 
-const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_message *m)
+struct rp_nats_block *nats_block_new(struct rp_nats *nats, size_t bytes)
+{
+	size_t capacity = RP_MAX(bytes, BLOCK_BYTES_MIN);
+	struct rp_nats_block *b = rp_malloc(sizeof(*b) + capacity);
+
+	*b = (struct rp_nats_block){.capacity = capacity};
+	*backlog_of(nats, nats->config.shard) += capacity;
+	return b;
+}
+
+void nats_block_free(struct rp_nats *nats, struct rp_nats_block *b)
+{
+	rp_list_remove(&b->link);
+	block_free(nats, nats->config.shard, b);
+}
+
+struct rp_nats_block *nats_relay_first_block(struct rp_nats *nats)
 {
 	while (!rp_list_empty(&nats->mesh.relay.arrived)) {
 		struct rp_nats_block *b =
 			rp_list_entry(nats->mesh.relay.arrived.next, struct rp_nats_block, link);
-		struct nats_record *r = (void *)(b->data + b->head);
 
-		if (b->head < b->tail) {
-			b->head += r->bytes;
-			end_charge(nats, r);
-			*m = parts_of(r);
-			m->buffer = b->buffer;
-			if (b->buffer)
-				m->payload.data = b->payload;
-			return r;
-		}
+		if (b->head < b->tail)
+			return b;
 		/*
 		 * The block is freed only now, because the caller was still using its last record.
 		 */
-		rp_list_remove(&b->link);
-		block_free(nats, nats->config.shard, b);
+		nats_block_free(nats, b);
 	}
 	return NULL;
+}
+
+const struct nats_record *nats_block_take(
+	struct rp_nats *nats, struct rp_nats_block *b, struct nats_message *m)
+{
+	struct nats_record *r = (void *)(b->data + b->head);
+
+	b->head += r->bytes;
+	end_charge(nats, r);
+	*m = parts_of(r);
+	m->buffer = b->buffer;
+	if (b->buffer)
+		m->payload.data = b->payload;
+	return r;
 }
 
 /* Returns true if a text cannot break a line of the protocol. */
@@ -606,6 +628,30 @@ static void relay_message(
 			&(struct nats_record){.type = RECORD_SLOW, .id = r->message.conn}, NULL);
 }
 
+/*
+ * Passes a peer's announcement to all shards. Every shard has to execute the announcements of the
+ * whole cluster, so a user whose announcements pile up is paused.
+ */
+static void relay_announcement(
+	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
+{
+	uint64_t user = nats_record_user(r);
+	bool is_too_fast = false;
+
+	for (unsigned shard = 0; shard < nats->config.shards; shard++) {
+		uint64_t earlier_bytes = backlog_ahead(nats, shard, user);
+
+		to_shard(nats, shard, r, m);
+		/* As for messages, the growth in whole blocks limits the rate of the requests. */
+		if (earlier_bytes > 2 * CONGESTED_BYTES &&
+			backlog_ahead(nats, shard, user) > earlier_bytes)
+			is_too_fast = true;
+	}
+	if (is_too_fast && user != 0)
+		nats_relay_send(nats, (struct nats_address){r->node, r->from},
+			&(struct nats_record){.type = RECORD_SLOW, .interest.user = user}, NULL);
+}
+
 bool rp_nats_on_frame(
 	struct rp_nats *nats, uint64_t node, struct rp_span frame, struct rp_buffer *buffer)
 {
@@ -634,7 +680,7 @@ bool rp_nats_on_frame(
 	if (r.type == RECORD_SLOW)
 		to_shard(nats, rp_hash_pick(r.to, nats->config.shards), &r, &m);
 	else
-		to_all_shards(nats, &r, &m);
+		relay_announcement(nats, &r, &m);
 	return true;
 }
 

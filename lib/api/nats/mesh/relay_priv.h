@@ -6,7 +6,7 @@
  *
  * A shard's address is its node and the first queue hash that belongs to the shard. A shard sends
  * all its records for a peer on the stream of that hash. The shard at the other end passes each
- * record on within its node. The records from one shard to another therefore stay in order.
+ * record on within its node. The records from one shard to another therefore arrive in order.
  *
  * All users share the backlog towards a shard or a peer. Once a backlog is congested, each further
  * message is charged to its publisher's user. Only a user with such a charge waits, or loses
@@ -21,6 +21,12 @@
 static inline bool nats_is_this_node(const struct rp_nats *nats, uint64_t node)
 {
 	return node == nats->mesh.relay.self.node;
+}
+
+/** Returns the index of a nats_client.user in rp_nats_parked.by_user. */
+static inline size_t nats_sender_slot(uint64_t user)
+{
+	return user % RP_NATS_SENDERS;
 }
 
 /** Prepares the relay of a new listener, and greets the node's shards. */
@@ -74,22 +80,37 @@ static inline void nats_relay_reset_congestion(struct rp_nats *nats)
 /** Returns true if the zone policy keeps a subject from a node. */
 bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, uint64_t node);
 
-/** Asks the node's other shards to confirm the records so far, unless a request is open. */
-void nats_relay_sync(struct rp_nats *nats);
-
-/** Executes RECORD_SYNCED. Returns true if that was the last shard to confirm. */
-bool nats_relay_on_synced(struct rp_nats *nats, uint64_t serial);
+/** Asks every shard of the node to confirm a user's records so far. */
+void nats_relay_sync(struct rp_nats *nats, struct record_sync sync);
 
 /** Passes the records for the node's shards on. Returns true if there were any. */
 bool nats_relay_flush(struct rp_nats *nats);
 
 /**
- * Takes the next record that has arrived.
- *
- * @param m Receives the variable parts. The record and the parts are valid until the next call.
- * @return The record, or NULL.
+ * Returns the first block that has arrived and has unread records, or NULL. The call frees the
+ * blocks whose records have all been taken.
  */
-const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_message *m);
+struct rp_nats_block *nats_relay_first_block(struct rp_nats *nats);
+
+/** Returns an empty block that is on no list, and that counts towards this shard's backlog. */
+struct rp_nats_block *nats_block_new(struct rp_nats *nats, size_t bytes);
+
+/** Takes a block of this shard's backlog off its list, and frees the block. */
+void nats_block_free(struct rp_nats *nats, struct rp_nats_block *b);
+
+/** Returns the first unread record of a block that has one. */
+static inline const struct nats_record *nats_block_peek(const struct rp_nats_block *b)
+{
+	return (const void *)(b->data + b->head);
+}
+
+/**
+ * Takes that record for its execution.
+ *
+ * @param m Receives the variable parts. The record and the parts lie in the block.
+ */
+const struct nats_record *nats_block_take(
+	struct rp_nats *nats, struct rp_nats_block *b, struct nats_message *m);
 
 /**
  * Returns the bytes of core messages that may wait for a shard, a peer or a subscriber, like

@@ -14,6 +14,20 @@ void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key)
 	rp_list_init(&tree->root.entries);
 }
 
+bool nats_tree_is_too_wide(struct rp_span pattern)
+{
+	unsigned tokens = 0, wildcards = 0;
+
+	while (pattern.data) {
+		struct rp_span token = rp_subject_cut(&pattern, '.');
+
+		tokens++;
+		if (rp_span_equal(token, SPAN("*")))
+			wildcards++;
+	}
+	return wildcards > 1 && tokens > WIDE_PATTERN_TOKENS_MAX;
+}
+
 static bool is_root(const struct nats_branch *branch)
 {
 	return !branch->parent;
@@ -87,7 +101,7 @@ static bool is_unused(const struct nats_branch *branch)
 {
 	bool has_children = branch->literals > 0 || branch->any || branch->rest;
 
-	return !has_children && rp_list_empty(&branch->entries);
+	return !has_children && branch->pins == 0 && rp_list_empty(&branch->entries);
 }
 
 void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch)
@@ -143,4 +157,27 @@ struct nats_branch *nats_walk_step(struct nats_walk *walk, const struct nats_tre
 	if (branch->literals > 0)
 		push(walk, literal_find(tree, child_hash(tree, branch, token, walk->user)), at);
 	return NULL;
+}
+
+void nats_walk_pause(struct nats_walk *walk)
+{
+	for (uint32_t i = 0; i < walk->depth; i++)
+		walk->stack[i].branch->pins++;
+}
+
+void nats_walk_resume(struct nats_walk *walk, struct nats_tree *tree)
+{
+	uint32_t planned = walk->depth;
+
+	walk->depth = 0;
+	for (uint32_t i = 0; i < planned; i++) {
+		struct nats_branch *branch = walk->stack[i].branch;
+
+		branch->pins--;
+		/* No planned branch is an ancestor of another, so the pruning spares the others. */
+		if (is_unused(branch))
+			nats_tree_prune(tree, branch);
+		else
+			push(walk, branch, walk->stack[i].at);
+	}
 }

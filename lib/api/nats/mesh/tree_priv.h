@@ -19,13 +19,18 @@
 /** The most tokens that a pattern has. */
 #define SUBJECT_TOKENS_MAX ((SUBJECT_BYTES_MAX + 1) / 2)
 
+/** The most tokens of a new pattern that has several `*`; see nats_tree_is_too_wide(). */
+#define WIDE_PATTERN_TOKENS_MAX 16
+#define WIDE_PATTERN_TEXT "ringpost: a subject with more than one * must have at most 16 tokens"
+
 struct nats_branch {
 	struct rp_hmap_node node; /**< The key is the hash of the path. */
 	struct nats_branch *parent;
 	struct nats_branch *any, *rest; /**< The children for the tokens `*` and `>`. */
 	uint32_t literals;		/**< The number of other children. */
-	uint8_t initial;		/**< The first byte of the token. */
-	struct rp_list entries;		/**< The user's items whose pattern ends here. */
+	uint32_t initial : 8;		/**< The first byte of the token. */
+	uint32_t pins : 24;	/**< The paused searches that have yet to visit the branch. */
+	struct rp_list entries; /**< The user's items whose pattern ends here. */
 };
 
 struct nats_tree {
@@ -49,12 +54,18 @@ struct nats_walk {
 /** Prepares an empty tree. `key` is borrowed. rp_hmap_free() of `literals` frees an empty tree. */
 void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key);
 
+/**
+ * Returns true for a valid pattern that a client may not add to a tree. Each `*` can double the
+ * paths that a subject has to follow, so the rule bounds the cost of a search.
+ */
+bool nats_tree_is_too_wide(struct rp_span pattern);
+
 /** Returns the branch of a valid pattern, and creates the branch if necessary. */
 struct nats_branch *nats_tree_open(struct nats_tree *tree, struct rp_span pattern, uint64_t user);
 
 /**
- * Frees a branch and the branch's ancestors, as far as the branches have neither entries nor
- * children.
+ * Frees a branch and the branch's ancestors, as far as the branches have no entries, no children
+ * and no pins.
  */
 void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch);
 
@@ -64,7 +75,7 @@ static inline bool nats_tree_may_match(const struct nats_tree *tree, struct rp_s
 	return tree->initials[subject.data[0]] > 0 || tree->root.any || tree->root.rest;
 }
 
-/** Starts a search. No branch may be freed until the search has ended or is abandoned. */
+/** Starts a search. No branch may be freed while the search runs. */
 static inline void nats_walk_start(
 	struct nats_walk *walk, struct nats_tree *tree, struct rp_span subject, uint64_t user)
 {
@@ -81,3 +92,9 @@ static inline void nats_walk_start(
  * @return The branch if the branch's pattern matches the subject, and otherwise NULL.
  */
 struct nats_branch *nats_walk_step(struct nats_walk *walk, const struct nats_tree *tree);
+
+/** Pins the branches that a search has yet to visit, so that the tree may change. */
+void nats_walk_pause(struct nats_walk *walk);
+
+/** Undoes nats_walk_pause(), and frees the branches that only their pins have kept. */
+void nats_walk_resume(struct nats_walk *walk, struct nats_tree *tree);

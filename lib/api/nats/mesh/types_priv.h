@@ -40,11 +40,24 @@ struct nats_relay {
 	uint64_t changed_ns; /**< The start, or the last new peer or lost stream. */
 	bool had_peers;
 	bool announcing; /**< A peer may lack some of this shard's interests. */
-	/** Counts the messages and announcements to the node's shards, and the confirmed ones. */
-	uint64_t serial, synced_serial;
-	uint32_t unsynced_shards;	  /**< The shards that have yet to answer RECORD_SYNC. */
+	uint64_t serial; /**< Counts the messages and announcements to the node's shards. */
 	struct nats_congestion congested; /**< Set when a record joins a large backlog. */
 	bool is_jammed; /**< With `congested`: the user has added too much for large messages. */
+};
+
+/* ---- sender.c ---- */
+
+/** A user whose records from other shards wait; see sender_priv.h. */
+struct nats_sender {
+	struct rp_hmap_node by_user;
+	struct rp_list link;
+	struct rp_list blocks;	    /**< The parked records, oldest first. */
+	struct nats_fanout *fanout; /**< For core/route.c: precedes the records, or is NULL. */
+};
+
+struct nats_senders {
+	struct rp_hmap by_user;
+	struct rp_list all; /**< In the order of their turns. */
 };
 
 /* ---- keyring.c ---- */
@@ -66,11 +79,6 @@ struct nats_keyring {
 
 /* ---- interest.c ---- */
 
-/*
- * A fan-out visits shards, sets and interests for every message, so these structs lend it space for
- * its notes. Only core/route.c uses the members named `fanout`.
- */
-
 /** What this listener knows about a shard, which may be its own. */
 struct nats_origin {
 	struct rp_list link, interests;
@@ -82,6 +90,8 @@ struct nats_origin {
 	uint32_t first_load;	 /**< The members use the counters from this one onwards. */
 	uint32_t interest_count; /**< Includes the retired interests. */
 	bool forgotten; /**< The stream from the shard was reset, so all interests are retired. */
+	uint64_t epoch; /**< nats_interests.serial when the shard became known. */
+	/** The notes of the running fan-out. Only core/route.c uses them. */
 	struct {
 		uint64_t served_serial;	 /**< The last fan-out that has sent a copy to the shard. */
 		uint64_t checked_serial; /**< The last fan-out that has set `isolated`. */
@@ -98,14 +108,7 @@ struct nats_set {
 	struct rp_span pattern, queue; /**< `queue` is empty outside of queue groups. */
 	uint32_t interest_count;
 	uint64_t turns; /**< The requests that this shard has given to the set's queue group. */
-	/** The choice of the present fan-out for the queue group. */
-	struct {
-		struct rp_hmap_node by_name; /**< The key is always the hash of `queue`. */
-		struct nats_set *next_group;
-		struct nats_set *next_set; /**< The group's next set that matches the message. */
-		struct nats_interest *choice;
-		uint64_t choice_rank;
-	} fanout;
+	uint64_t queue_hash;
 	uint8_t text[];
 };
 
@@ -124,6 +127,18 @@ struct nats_interest {
 	uint64_t age_serial; /**< Lower for an interest that this shard has known for longer. */
 	uint32_t bytes;	     /**< The result of nats_interest_bytes(). */
 	bool is_filtered;    /**< Peers know this shard's interest only through the reply filter. */
+	bool is_withdrawn;   /**< Another shard's member has gone, and its record is parked. */
+};
+
+/** A position in a list. A zeroed struct is at its end. */
+struct nats_cursor {
+	struct rp_list *next, *end;
+};
+
+/** The positions of a fan-out in the lists of the table. */
+struct nats_visit {
+	struct rp_list link; /**< A place on nats_interests.visits. */
+	struct nats_cursor sets, interests, inboxes, members;
 };
 
 /** Notes when the sets with one result of nats_set_key() have last existed. */
@@ -141,6 +156,7 @@ struct nats_interests {
 	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id, watches;
 	struct rp_list shards;
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
+	struct rp_list visits;	/**< The paused visits, whose cursors skip what is removed. */
 	struct nats_origin *own;
 	/** A walk over the interests of `own`, and over the subscriptions of the present interest.
 	 */
@@ -157,6 +173,7 @@ struct nats_interests {
 
 struct nats_shard_mesh {
 	struct nats_relay relay;
+	struct nats_senders senders;
 	struct nats_interests interests;
 	struct nats_keyring keyring;
 };

@@ -87,7 +87,7 @@ static void log_out(struct rp_nats_conn *conn)
 	/* The node drops the client, whose workers may still be running their jobs. */
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_EVICTED);
 	nats_api_queue_clear(conn);
-	nats_lanes_leave(conn);
+	nats_lanes_quit(conn);
 	rp_tls_backlog_remove(&conn->nats->protocol.handshakes, &conn->protocol.handshake);
 	rp_login_end(conn->protocol.login);
 	conn->protocol.login = NULL;
@@ -152,6 +152,7 @@ void nats_conn_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *er
 			error);
 	}
 	log_out(conn);
+	nats_work_demote(conn);
 	nats_send(conn, SPAN("-ERR '"));
 	nats_send(conn, nats_span(error));
 	nats_send(conn, SPAN("'\r\n"));
@@ -387,6 +388,7 @@ static void on_logged_in(struct rp_nats_conn *conn)
 	const char *limit;
 
 	nats_user_log_in(conn);
+	nats_work_log_in(conn);
 	limit = admit(conn);
 	if (limit) {
 		nats_conn_fail(conn, &conn->nats->counters.refusals, limit);

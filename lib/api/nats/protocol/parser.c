@@ -267,7 +267,7 @@ static enum parse_result parse_sub(struct rp_nats_conn *conn, const struct line 
 	/*
 	 * A subscription is announced to all shards, so it waits for a backlog as a publish does.
 	 */
-	if (!nats_route_admit(conn, 0))
+	if (!nats_route_admit_subscription(conn))
 		return PARSE_PAUSED;
 	/* The subject may be the one to which a JetStream push consumer delivers. */
 	if (nats_subscribe(conn, subject, queue, sid))
@@ -402,6 +402,8 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 	split(&line);
 	if (line.count > 0)
 		result = parse_operation(conn, input, &line);
+	else
+		nats_work_demote(conn);
 	if (result == PARSE_DONE) {
 		conn->nats->budget -= (int64_t)line.bytes + OPERATION_COST;
 		rp_bytebuf_consume(&protocol->input, line.bytes);

@@ -367,6 +367,33 @@ static struct rp_span two_chunks(char first, char second)
 	return (struct rp_span){(const uint8_t *)text("%c%c%c\1%c%c", 0, 0, 0, first, second), 6};
 }
 
+static void a_resume_and_an_end_with_many_jobs_take_several_iterations(void **state)
+{
+	enum { JOBS = 20000 };
+	static char jobs[16 * JOBS];
+	struct session w = open_worker(), r = open_requester();
+	const char *job;
+	char *end = jobs;
+
+	submit(&r, 1);
+	job = expect_job(&w, "*");
+	for (unsigned number = 1; number <= JOBS; number++)
+		end += sprintf(end, "%c[%u,0]", number == 1 ? '[' : ',', number);
+	strcpy(end, "]");
+	hang_up(r.client);
+	resume_requester(&r, jobs);
+
+	/* The chunk arrives while the ending session has released only some of its jobs. */
+	hang_up(r.client);
+	rig.now_ns += 20 * RP_NS_PER_US;
+	rig_run(/* iterations_max= */ 3);
+	assert_int_equal(rig.node.limits[RP_NATS_LIMIT_SESSIONS].used, 2);
+	command(&w, text("final.%s.0.1", job), "result");
+	pass_ms(1);
+	resume_requester(&r, jobs);
+	expect_event(&r, "final.1.0.1", "result");
+}
+
 static void an_invalid_open_is_refused(void **state)
 {
 	static const char *const cases[] = {
@@ -1041,6 +1068,7 @@ int main(void)
 		DIALOGUE(a_worker_may_reply_on_a_new_connection),
 		DIALOGUE(the_job_of_a_lost_worker_fails_and_does_not_run_again),
 		DIALOGUE(an_invalid_open_is_refused),
+		DIALOGUE(a_resume_and_an_end_with_many_jobs_take_several_iterations),
 		DIALOGUE(the_sid_of_the_events_is_free_again_after_unsub),
 		DIALOGUE(a_malformed_command_closes_only_its_session),
 		DIALOGUE(a_worker_session_gets_the_headers_without_the_attributes),

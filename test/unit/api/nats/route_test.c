@@ -517,6 +517,17 @@ static void a_group_loses_nothing_while_members_of_all_nodes_come_and_go(void **
 	check_churn(0);
 }
 
+/* Returns true if the open fan-out of a publisher on shard 0 has chosen a client's member. */
+static bool has_chosen(const struct client *publisher, const struct client *member)
+{
+	const struct nats_choice *group = publisher->conn->user->routing.fanout->groups;
+
+	if (!group)
+		return false;
+	return nats_interest_by_key(shards[0].nats, group->member_key)->conn ==
+	       nats_conn_id(member->conn);
+}
+
 static void a_member_that_leaves_during_a_long_fanout_is_replaced(void **state)
 {
 	struct client *crowd = connect_to(0), *publisher = connect_to(0);
@@ -539,10 +550,8 @@ static void a_member_that_leaves_during_a_long_fanout_is_replaced(void **state)
 	say(publisher, "PUB work 0\r\n\r\n");
 	do {
 		iterate(&shards[0]);
-		assert_true(shards[0].nats->core.router.fanout.open);
-	} while (!shards[0].nats->core.router.fanout.groups ||
-		 shards[0].nats->core.router.fanout.groups->fanout.choice->conn !=
-			 nats_conn_id(leaving->conn));
+		assert_non_null(publisher->conn->user->routing.fanout);
+	} while (!has_chosen(publisher, leaving));
 	say(leaving, "UNSUB 1\r\n");
 	settle();
 	assert_int_equal(heard(leaving, "MSG work"), 0);
@@ -979,20 +988,13 @@ static void a_literal_inbox_costs_peers_no_interest_until_it_is_revealed(void **
 	assert_int_equal(counters(0)->core_forwarded, 3);
 }
 
-/* Counts the clients whose parser is not waiting for the router. */
-static unsigned count_released(void)
+static uint64_t publishes(unsigned shard)
 {
-	unsigned count = 0;
-
-	for (struct client *c = clients; c < clients + client_count; c++)
-		count += rp_list_empty(&c->conn->core.waiting);
-	return count;
+	return counters(shard)->core_publishes;
 }
 
-static void a_waiting_crowd_is_woken_over_several_iterations(void **state)
+static void a_waiting_crowd_continues_over_several_iterations(void **state)
 {
-	struct rp_nats *nats = shards[0].nats;
-
 	for (unsigned i = 0; i < CROWD; i++)
 		connect_to(0);
 	for (unsigned i = 0; i < CROWD; i++) {
@@ -1000,16 +1002,12 @@ static void a_waiting_crowd_is_woken_over_several_iterations(void **state)
 		say(&clients[i], "PUB s 0\r\n\r\nPING\r\n");
 	}
 	/* No time passes here, so the timer that ends the wait does not fire. */
-	for (unsigned i = 0; count_released() > 0; i++) {
-		assert_true(i < CROWD);
+	while (rp_nats_next_deadline(shards[0].nats) <= now_ns)
 		iterate(&shards[0]);
-	}
+	assert_int_equal(publishes(0), 0);
 	now_ns += RP_NS_PER_MS;
-	for (unsigned before = 0; before < CROWD; before = count_released()) {
-		assert_true(rp_nats_next_deadline(nats) <= now_ns);
-		iterate(&shards[0]);
-		assert_in_range(count_released() - before, 1, CROWD / 10);
-	}
+	iterate(&shards[0]);
+	assert_in_range(publishes(0), 1, CROWD / 2);
 	run(1000);
 	for (unsigned i = 0; i < CROWD; i++)
 		assert_int_equal(heard(&clients[i], "PONG"), 1);
@@ -1145,11 +1143,212 @@ static void large_work_is_spread_over_iterations(void **state)
 	/* The subscriptions end while a fan-out is open. */
 	say(publisher, "PUB s 0\r\n\r\n");
 	iterate(&shards[0]);
-	assert_true(shards[0].nats->core.router.fanout.open);
+	assert_non_null(publisher->conn->user->routing.fanout);
 	hang_up(crowd);
 	check_gradual(0, subscriptions, 0);
 	check_gradual(0, interests, 0);
 	assert_int_equal(shards[0].nats->mesh.interests.tree.literals.count, 0);
+}
+
+/* ---- Users take turns ---- */
+
+/* Runs every shard once, and delivers everything that the shards have sent. */
+static void run_in_step(void)
+{
+	for (struct shard *s = shards; s < shards + SHARDS; s++) {
+		iterate(s);
+		for (unsigned to = 0; to < SHARDS + NODES; to++)
+			to < SHARDS ? pass_blocks(s, to) : pass_frames(s, to - SHARDS);
+	}
+	now_ns += 10 * RP_NS_PER_US;
+}
+
+/* Checks that a client gets a text within `steps` iterations of each shard. */
+static void expect_within(struct client *c, const char *text, unsigned steps)
+{
+	for (unsigned i = 0; i < steps; i++)
+		run_in_step();
+	assert_int_equal(heard(c, text), 1);
+}
+
+/* Gives the first user 16,384 patterns on a shard, which SLOW_PUBLISH has to visit in vain. */
+#define SLOW_PUBLISH "PUB _x.a.a.a.a.a.a.a.a.a.a.a.a.a.a.y 0\r\n\r\n"
+static void subscribe_to_maze(unsigned shard)
+{
+	enum { LEVELS = 14 };
+	struct client *c = connect_to(shard);
+
+	for (unsigned path = 0; path < 1u << LEVELS; path++) {
+		say(c, "SUB _x");
+		for (unsigned level = 0; level < LEVELS; level++)
+			say(c, path >> level & 1 ? ".*" : ".a");
+		say(c, ".z %u\r\n", path);
+	}
+	say(c, "PING\r\n");
+	await(c, "PONG");
+}
+
+static void a_crowd_of_one_user_delays_no_other_user(void **state)
+{
+	static const char *const floods[] = {
+		"PING\r\n",
+		SLOW_PUBLISH,
+		"SUB _churn 9\r\nUNSUB 9\r\n",
+		"PUB $JS.API.STREAM.NAMES _r 0\r\n\r\n",
+		"PUB $JS.API.CONSUMER.MSG.NEXT.a.b _r 0\r\n\r\n",
+	};
+	enum { CONNECTIONS = 200, OPERATIONS = 100 };
+	struct client *modest;
+
+	while (client_count < CONNECTIONS * RP_ARRAY_SIZE(floods))
+		say(connect_to(0), "SUB _r 1\r\n");
+	modest = connect_as(0, other_rights);
+	subscribe_to_maze(0);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(floods); i++) {
+		for (unsigned count = 0; count < CONNECTIONS * OPERATIONS; count++)
+			say(&clients[i * CONNECTIONS + count % CONNECTIONS], "%s", floods[i]);
+		run_in_step();
+		say(modest, "SUB _mine 1\r\nUNSUB 1 1\r\nPUB _mine 0\r\n\r\n");
+		expect_within(modest, "MSG _mine", 1);
+		say(modest, "SUB _api 2\r\nUNSUB 2 1\r\nPUB $JS.API.INFO _api 0\r\n\r\n");
+		expect_within(modest, "account_info_response", 1);
+	}
+}
+
+static void a_flood_of_empty_lines_delays_no_login(void **state)
+{
+	static const struct rp_nats_io io = {client_read, client_write, client_end, client_end};
+
+	while (client_count < 100) {
+		struct client *c = &clients[client_count++];
+
+		*c = (struct client){0};
+		c->conn =
+			rp_nats_accept(shards[0].nats, &(struct rp_endpoint){.family = 4}, &io, c);
+		memset(nats_bytebuf_append(NULL, &c->in, 1u << 20), '\n', 1u << 20);
+		say(c, "\n");
+	}
+	run(400);
+	assert_int_equal(connect_as(0, other_rights)->conn->state, CONN_OPEN);
+}
+
+static void the_slow_records_of_one_user_delay_no_other_user(void **state)
+{
+	enum { SUBSCRIPTIONS = 3000, MESSAGES = 50 };
+	/* The records come from another shard of the node, and from a peer. */
+	static const unsigned senders[] = {4, 0};
+	struct client *crowd = connect_to(3), *ordered = connect_to(3);
+	struct client *subscriber = connect_as(3, other_rights);
+
+	for (unsigned i = 0; i < SUBSCRIPTIONS; i++)
+		say(crowd, "SUB _many %u\r\n", i);
+	say(ordered, "SUB _after 1\r\n");
+	run(1000);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(senders); i++) {
+		struct client *hog = connect_to(senders[i]);
+		struct client *modest = connect_as(senders[i], other_rights);
+
+		for (unsigned count = 0; count < MESSAGES; count++)
+			say(hog, "PUB _many 0\r\n\r\n");
+		say(hog, "PUB _after 0\r\n\r\n");
+		run_in_step();
+		say(subscriber, "SUB _news 1\r\nUNSUB 1 1\r\nPING\r\n");
+		expect_within(subscriber, "PONG", 4);
+		say(modest, "PUB _news 0\r\n\r\nPING\r\n");
+		expect_within(subscriber, "MSG _news", 2);
+		expect_within(modest, "PONG", 2);
+		assert_true(deliveries(3) < (i + 1) * SUBSCRIPTIONS * MESSAGES);
+		await(ordered, "MSG _after");
+		assert_int_equal(deliveries(3), (i + 1) * (SUBSCRIPTIONS * MESSAGES + 2));
+	}
+}
+
+static void a_reset_voids_the_parked_announcements(void **state)
+{
+	struct client *crowd = connect_to(0), *hog = connect_to(1);
+
+	for (unsigned i = 0; i < 3000; i++)
+		say(crowd, "SUB _many %u\r\n", i);
+	run(1000);
+	for (unsigned i = 0; i < 20; i++)
+		say(hog, "PUB _many 0\r\n\r\n");
+	say(hog, "SUB short-lived 1\r\nSUB lasting 2\r\n");
+	run_in_step();
+	run_in_step();
+	/* The withdrawal is lost with the stream, while the announcement is still parked. */
+	set_reachable(0, 1, false);
+	say(hog, "UNSUB 1\r\n");
+	run_in_step();
+	set_reachable(0, 1, true);
+	assert_int_equal(interests(0), 1);
+	run(2000);
+	assert_int_equal(interests(0), 2);
+}
+
+static void open_fanouts_of_several_users_survive_changes_of_the_subscriptions(void **state)
+{
+	enum { SIDS = 1500, MESSAGES = 10 };
+	static const char *const patterns[] = {"s.t", "s.*", "*.t", "s.>", "*.*", ">"};
+	struct client *publishers[] = {connect_to(0), connect_as(0, other_rights), connect_to(1)};
+	struct client *churning[] = {connect_to(0), connect_as(2, other_rights)};
+	struct client *staying[] = {connect_to(0), connect_to(4)};
+	const unsigned total = RP_ARRAY_SIZE(publishers) * MESSAGES;
+
+	say(staying[0], "SUB *.t 1\r\nSUB s.> g 2\r\n");
+	say(staying[1], "SUB s.t 1\r\nSUB > 3\r\n");
+	for (unsigned step = 0; step < 12 * SIDS; step++) {
+		struct client *c = churning[step % 2];
+		unsigned sid = 10 + rp_rand_u64(&chance) % SIDS;
+		const char *pattern = patterns[rp_rand_u64(&chance) % RP_ARRAY_SIZE(patterns)];
+
+		if (sid % 3 == 0)
+			say(c, "UNSUB %u\r\nSUB %s %u\r\n", sid, pattern, sid);
+		else
+			say(c, "UNSUB %u\r\nSUB %s other%u %u\r\n", sid, pattern, sid / 4, sid);
+		if (step % 100 == 0)
+			run(2);
+		if (step != 4 * SIDS)
+			continue;
+		for (unsigned i = 0; i < total; i++)
+			say(publishers[i % RP_ARRAY_SIZE(publishers)], "PUB s.t 0\r\n\r\n");
+	}
+	for (size_t i = 0; i < RP_ARRAY_SIZE(publishers); i++) {
+		say(publishers[i], "PING\r\n");
+		await(publishers[i], "PONG");
+	}
+	run(5000);
+	assert_int_equal(heard(staying[0], "MSG s.t"), 2 * total);
+	assert_int_equal(heard(staying[1], "MSG s.t"), 2 * total);
+}
+
+static void users_take_turns_at_changing_definitions(void **state)
+{
+	struct client *modest = connect_as(0, other_rights);
+
+	while (client_count < CLIENTS)
+		create_stream(connect_to(0), "a");
+	run(1000);
+	say(modest, "SUB _r 1\r\n");
+	create_stream(modest, "b");
+	settle();
+	/* One change is under way, and the first user has waited longer for the next one. */
+	for (unsigned i = 0; i < 3; i++)
+		fail_write();
+	assert_int_equal(heard(modest, "no leader"), 1);
+}
+
+static void a_pattern_or_a_header_block_that_is_too_costly_is_refused(void **state)
+{
+	struct client *c = connect_to(0);
+
+	say(c, "SUB *.*.a.a.a.a.a.a.a.a.a.a.a.a.a.a 1\r\nSUB *.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.> 2\r\n");
+	say(c, "SUB *.*.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a 3\r\n");
+	await(c, "at most 16 tokens");
+	assert_int_equal(subscriptions(0), 2);
+	say(c, "HPUB s 65536 65536\r\n");
+	memset(nats_bytebuf_append(NULL, &c->in, 65536), '\n', 65536);
+	say(c, "\r\n");
+	await(c, "at most 65535 bytes");
 }
 
 static void a_malformed_record_is_refused(void **state)
@@ -1206,11 +1405,18 @@ int main(void)
 		TEST(many_publishers_of_large_messages_lose_nothing),
 		TEST(reply_subscriptions_cost_peers_no_interests),
 		TEST(a_literal_inbox_costs_peers_no_interest_until_it_is_revealed),
-		TEST(a_waiting_crowd_is_woken_over_several_iterations),
+		TEST(a_waiting_crowd_continues_over_several_iterations),
 		TEST(an_event_for_all_clients_is_spread_over_iterations),
 		TEST(a_frozen_crowd_cannot_overrun_the_memory),
 		TEST(a_reply_that_a_stream_captures_reaches_a_peer),
 		TEST(large_work_is_spread_over_iterations),
+		TEST(a_crowd_of_one_user_delays_no_other_user),
+		TEST(a_flood_of_empty_lines_delays_no_login),
+		TEST(the_slow_records_of_one_user_delay_no_other_user),
+		TEST(a_reset_voids_the_parked_announcements),
+		TEST(open_fanouts_of_several_users_survive_changes_of_the_subscriptions),
+		TEST(users_take_turns_at_changing_definitions),
+		TEST(a_pattern_or_a_header_block_that_is_too_costly_is_refused),
 		TEST(a_malformed_record_is_refused),
 	};
 

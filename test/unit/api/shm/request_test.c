@@ -253,6 +253,30 @@ static void other_sessions_get_the_messages_of_a_corrupt_one(void **state)
 	assert_null(good->failure);
 }
 
+static void the_many_sessions_of_one_user_do_not_delay_another_user(void **state)
+{
+	const struct shm_request request = {.type = SHM_NAME_QUEUE};
+	struct rig_connection *crowd[16], *modest;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(crowd); i++) {
+		crowd[i] = connect_root();
+		for (unsigned count = 0; count < 1000; count++)
+			send_record(crowd[i], request, SPAN("q"));
+	}
+	rig.user = 1;
+	modest = connect_root();
+	send_record(modest, request, SPAN("q"));
+	rig_iterate();
+	assert_false(shm_requests_wait(&modest->session));
+
+	/* The first user's sessions take turns among themselves. */
+	for (size_t i = 0; i < RP_ARRAY_SIZE(crowd); i++)
+		rig_iterate();
+	for (size_t i = 0; i < RP_ARRAY_SIZE(crowd); i++)
+		assert_true(crowd[i]->session.request_tail > 0);
+	rig_run(200);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -267,6 +291,7 @@ int main(void)
 		rig_test(a_record_needs_a_type_and_a_size),
 		rig_test(the_head_stays_within_the_ring),
 		rig_test(other_sessions_get_the_messages_of_a_corrupt_one),
+		rig_test(the_many_sessions_of_one_user_do_not_delay_another_user),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

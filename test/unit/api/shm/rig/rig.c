@@ -175,7 +175,7 @@ struct rig_connection *rig_attach(struct shm_map map, int doorbell, struct rp_ri
 	c->session.poller = rig.poller;
 	c->session.owner = c;
 	c->session.rights = rights;
-	c->session.user_consumers = &rig.consumers;
+	c->session.user_consumers = &rig.consumers[rig.user];
 	rp_list_push_back(&rig.connections, &c->link);
 	send_event(c, RP_SHM_EVENT_ATTACH);
 	return c;
@@ -299,7 +299,7 @@ void rig_stop(void)
 	/* The shard executes the last requests of a client for up to a second. */
 	for (unsigned i = 0; i < 3; i++, rig.now_ns += RP_NS_PER_S)
 		rig_iterate();
-	RP_ASSERT(rig.consumers == 0 && rig.poller->backlog_bytes == 0);
+	RP_ASSERT(rig.consumers[0] + rig.consumers[1] == 0 && rig.poller->backlog_bytes == 0);
 	rp_queues_destroy(rig.queues);
 	shm_poller_destroy(rig.poller);
 	rp_service_destroy(rig.service);

@@ -29,12 +29,13 @@ struct rig {
 	uint64_t now_ns;
 	uint64_t last_id; /**< The id of the last plain message that the engine has delivered. */
 	bool busy;	  /**< The service refuses commands and subscriptions with -EAGAIN. */
+	unsigned user;	  /**< The user of the next sessions, which is 0 or 1. */
 
 	struct rp_buffer_pool *buffers;
 	struct rp_queue_budget budget;
 	struct rp_protocol protocol;
 	struct rp_list connections;
-	_Atomic uint32_t consumers;
+	_Atomic uint32_t consumers[2]; /**< One for each user. */
 };
 
 extern struct rig rig;
