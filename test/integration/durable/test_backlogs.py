@@ -334,7 +334,8 @@ def test_memory(start):
     queue.consume(range(count // 4))
     wait_until("the cache has messages",
                lambda: n.ctl("queue", "peek", "Q", "--count", count // 8) and n.stat("durable_cache_bytes") > memory // 4)
-    assert alone > memory * 2 // 3 and free_bytes() >= alone - 64 * count
+    # The messages that wait for the next checkpoint take up to an eighth of the memory.
+    assert alone > memory * 2 // 3 and free_bytes() >= alone - 64 * count - memory // 8
 
     client.create("tiny")
     stored, refusals = 0, []
