@@ -17,10 +17,13 @@
 #define UNCOMMITTED_BYTES_MAX (16u << 20)
 /* A checkpoint starts when the unstored items take this fraction of the budget, or of a quota. */
 #define CHECKPOINT_DIVISOR 8
-/* The window of the unstored items has this many times the size at which a checkpoint starts. */
-#define UNSTORED_FACTOR 4
-/* A quota must also have space for the backlog, and for the publishes that wait. */
-#define QUOTA_UNSTORED_FACTOR 2
+/*
+ * The unstored items may take this many times that fraction. The rest must suffice for the backlog
+ * and for the publishes that wait.
+ */
+#define UNSTORED_FACTOR 2
+/* The unstored items of a shard fill at most this many files. */
+#define UNSTORED_FILES_MAX 4
 /* A small node or quota still collects this much for a write or a checkpoint. */
 #define BATCH_BYTES_MIN (128u << 10)
 #define WAKE_PAUSE_NS (20 * RP_NS_PER_MS)
@@ -132,10 +135,14 @@ uint64_t window_checkpoint_bytes(const struct store *store)
 /* Returns the size of a window of the shard. */
 static uint64_t shard_window_bytes(const struct store *store, enum window window)
 {
-	if (window == WINDOW_UNSTORED)
-		return UNSTORED_FACTOR * window_checkpoint_bytes(store);
-	return RP_MIN(
-		part_of(store, budget_bytes(store), UNCOMMITTED_DIVISOR), UNCOMMITTED_BYTES_MAX);
+	uint64_t bytes;
+
+	if (window == WINDOW_UNCOMMITTED) {
+		bytes = part_of(store, budget_bytes(store), UNCOMMITTED_DIVISOR);
+		return RP_MIN(bytes, UNCOMMITTED_BYTES_MAX);
+	}
+	bytes = UNSTORED_FACTOR * part_of(store, budget_bytes(store), CHECKPOINT_DIVISOR);
+	return RP_MIN(bytes, (uint64_t)UNSTORED_FILES_MAX * store->config.file_bytes);
 }
 
 /* Returns the size of a quota's unstored items at which a checkpoint starts. */
@@ -158,7 +165,7 @@ static uint64_t share_bytes(const struct copy *copy, enum window window)
 		return bytes;
 	quota_bytes = quota_checkpoint_bytes(store, quota);
 	if (window == WINDOW_UNSTORED)
-		quota_bytes *= QUOTA_UNSTORED_FACTOR;
+		quota_bytes *= UNSTORED_FACTOR;
 	return RP_MIN(bytes, quota_bytes);
 }
 

@@ -33,6 +33,9 @@ class Rig:
     def __init__(self, start, protocol, size, nodes=1, **policy):
         self.protocol, self.size = protocol, size
         self.memory = 16 * MIB if size == LARGE else 4 * MIB
+        # libringpost keeps a whole MiB of puts in flight, which take up to 4 MiB while they wait for a checkpoint.
+        if protocol is Library:
+            self.memory = max(self.memory, 8 * MIB)
         self.count, self.prefetch = 5 * self.memory // size, max(4, min(128, MIB // size))
         self.cluster = start(bulk.make_cluster(nodes, self.memory, stop={"grace_ms": 0}, queues=self.policies(policy)))
         self.node = self.cluster.nodes[0]

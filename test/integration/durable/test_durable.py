@@ -104,13 +104,14 @@ def test_quota(start):
     stored = 1
     while not (refusal := first.refusal(f"/q/disk-a/p/{stored}", body(stored, 100000).decode())):
         stored += 1
-        assert stored < 100
+        assert stored < 90
     assert "disk_bytes" in refusal and stored > 75
-    assert "disk_bytes" in c.nodes[1].refusal("/q/disk-b/p/0", value)
     assert not first.refusal("/q/disk/p/0", value)
     for n in c.nodes:
         wait_until(f"{n.name} counts the backlog", lambda: used(n, "disk_bytes") > 7 * MIB)
         assert used(n, "memory_bytes") < 2 * MIB
+    # Less than a MiB is left, whichever node dispatches another queue.
+    assert any("disk_bytes" in c.nodes[1].refusal("/q/disk-b/p/0", value) for _ in range(15))
     assert drain(c, "disk-a", 100000) == list(range(stored))
     wait_until("puts work again", lambda: not first.refusal("/q/disk-b/p/0", value))
 
