@@ -47,3 +47,10 @@ uint64_t rp_inbox_home(struct rp_span name)
 		return 0;
 	return rp_inbox_key_read((struct rp_span){name.data + PREFIX_BYTES, RP_INBOX_KEY_BYTES});
 }
+
+uint64_t rp_inbox_number(struct rp_span name)
+{
+	const uint8_t *number = name.data + PREFIX_BYTES + RP_INBOX_KEY_BYTES;
+
+	return rp_inbox_key_read((struct rp_span){number, RP_INBOX_KEY_BYTES});
+}

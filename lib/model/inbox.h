@@ -6,7 +6,10 @@
  *
  * An inbox is the private reply queue of one requester that exchanges raw bytes. Its name consists
  * of RP_INBOX_PREFIX, the id of the node that has created the inbox, and a random number, both in
- * hexadecimal. The name leads other nodes to the inbox, so an inbox needs no record unless a drain
+ * hexadecimal. The number's highest bits are a *user tag*, which derives from the requester's
+ * login. Every node thus knows which inboxes take their turns together.
+ *
+ * The name leads other nodes to the inbox, so an inbox needs no record unless a drain
  * moves it. An inbox stores no messages, and no policy applies to it. The message key of a job that
  * replies to an inbox is the job's id in hexadecimal.
  *
@@ -23,6 +26,9 @@
 
 #define RP_INBOX_PREFIX "inbox:"
 #define RP_INBOX_KEY_BYTES 16
+/** The bits of an inbox's number that are below the user tag. */
+#define RP_INBOX_RANDOM_BITS 48
+#define RP_INBOX_USER_TAG_MAX UINT16_MAX
 #define RP_INBOX_NAME_BYTES (sizeof(RP_INBOX_PREFIX) - 1 + 2 * RP_INBOX_KEY_BYTES)
 
 /** Writes the name of an inbox of `node` to `out`, without a terminator. */
@@ -30,6 +36,15 @@ void rp_inbox_name_write(uint8_t out[RP_INBOX_NAME_BYTES], uint64_t node, uint64
 
 /** Returns the node that has created the inbox `name`, or 0 if the name is not that of an inbox. */
 uint64_t rp_inbox_home(struct rp_span name);
+
+/** Returns the number in a name for which rp_inbox_home() is not 0. */
+uint64_t rp_inbox_number(struct rp_span name);
+
+/** Returns the user tag of such a name, which is 0 for a requester without a login. */
+static inline uint64_t rp_inbox_user_tag(struct rp_span name)
+{
+	return rp_inbox_number(name) >> RP_INBOX_RANDOM_BITS;
+}
 
 /** Writes the message key of the job `job_id` to `out`, without a terminator. */
 void rp_inbox_key_write(uint8_t out[RP_INBOX_KEY_BYTES], uint64_t job_id);

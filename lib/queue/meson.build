@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 # A unity build lets the compiler inline along the whole path of a command.
 lib_queue = static_library('rp_queue',
-	'base/admission.c', 'base/directory.c', 'base/memory.c', 'base/reset.c', 'base/stats.c', 'base/tenant.c', 'base/tree.c', 'base/trie.c',
+	'base/admission.c', 'base/directory.c', 'base/memory.c', 'base/reset.c', 'base/stats.c', 'base/tenant.c', 'base/tree.c', 'base/trie.c', 'base/workload.c',
 	'log/dedup.c', 'log/log.c',
 	'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c',
 	'schedule/affinity.c', 'schedule/attach.c', 'schedule/backlog.c', 'schedule/consumer.c', 'schedule/deliver.c', 'schedule/group.c',
 	'schedule/group_depth.c', 'schedule/health.c', 'schedule/kept_slots.c', 'schedule/keyed.c', 'schedule/match.c', 'schedule/message_group.c', 'schedule/pool.c', 'schedule/pool_health.c', 'schedule/rank.c', 'schedule/ready.c',
-	'schedule/reply.c', 'schedule/requeue.c', 'schedule/run.c', 'schedule/run_time.c', 'schedule/send.c', 'schedule/shed.c', 'schedule/trace.c', 'schedule/trial.c',
+	'schedule/reply.c', 'schedule/requeue.c', 'schedule/reservation.c', 'schedule/run.c', 'schedule/run_time.c', 'schedule/send.c', 'schedule/shed.c', 'schedule/trace.c', 'schedule/trial.c',
 	'schedule/affinity_index.c', 'schedule/lingering.c', 'schedule/overtaken.c', 'schedule/preference.c', 'schedule/share.c',
 	'dispatch/ack.c', 'dispatch/backup.c', 'dispatch/call.c', 'dispatch/clearing.c', 'dispatch/dead_letter.c', 'dispatch/dispatcher.c', 'dispatch/job.c',
 	'dispatch/lifecycle.c', 'dispatch/progress.c', 'dispatch/publish.c', 'dispatch/quota.c', 'dispatch/reply_stream.c', 'dispatch/scan.c', 'dispatch/session.c',

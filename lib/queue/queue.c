@@ -2,7 +2,7 @@
 
 /*
  * The public functions of the queue engine. This file decodes frames, runs timers and gives each
- * queue on the work list a step. The modules that this file calls do the actual work.
+ * woken queue a step. The modules that this file calls do the actual work.
  *
  * Invariants:
  * - Every entry point that can act stores the caller's time in rp_queues.now_ns first.
@@ -19,6 +19,7 @@
  * - roles: what a queue needs while it is in use on this node, such as a publisher or a state.
  * - state: the messages and consumers of a queue, which only its dispatcher has.
  * - step: one visit of a queue by rp_queues_poll(). To *wake* a queue is to ask for a step.
+ * - workload: the waiting work of one tenant. Workloads take turns; see base/workload.h.
  * - view: the dispatcher and the epoch of a queue, as far as this node knows.
  * - loopback: the frames that this shard sends to itself.
  * - call: a command that a dispatcher sends to another queue, for example with a dead letter.
@@ -58,6 +59,8 @@
 #define POLL_ROUNDS 4
 /* The work that a timer counts as, besides the work that the handler reports. */
 #define TIMER_WORK 4
+/* The most due timers that one poll passes to their workloads. */
+#define POLL_TIMERS 4096
 /* The most queues that one sweep forgets or wakes. */
 #define SWEEP_QUEUES 1024
 /* The queues that one poll visits for an event that concerns all queues. */
@@ -73,6 +76,8 @@
 /* A queue whose own waiting commands are smaller than PENDING_BYTES_FEW may go up to this size. */
 #define PENDING_BYTES_RESERVE (3 * PENDING_BYTES_MAX)
 #define PENDING_BYTES_FEW (64u << 10)
+/* The same for the commands of all queues of a quota, or of all inboxes of a user. */
+#define PENDING_BYTES_FEW_OF_TENANT (PENDING_BYTES_MAX / 8)
 /* The largest body of a command, which leaves ample space in a frame for the headers. */
 #define COMMAND_BODY_BYTES_MAX (RP_QUEUE_FRAME_BYTES_MAX / 2)
 /* A view without a record is kept this long, since the record may still arrive. */
@@ -652,7 +657,7 @@ static void forget_queue(struct rp_queues *qs, struct queue *q)
 		rp_list_unlink(&q->link);
 }
 
-/* Gives a step to a queue on the work list. A queue that is unused afterwards rests. */
+/* Gives a step to a woken queue. A queue that is unused afterwards rests. */
 static void queue_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -943,6 +948,30 @@ static bool admit_state_timer(struct state *s, struct timer *t)
 	return true;
 }
 
+/* Returns the queue that a timer belongs to, or NULL for the shard's own timer. */
+static const struct queue *timer_queue(struct timer *t)
+{
+	switch (t->type) {
+	case TIMER_QUEUE:
+		return RP_CONTAINER_OF(t, struct roles, timer)->queue;
+	case TIMER_ENTRY:
+		return RP_CONTAINER_OF(t, struct entry, timer)->owner->queue;
+	case TIMER_CONSUMER:
+		return RP_CONTAINER_OF(t, struct consumer, timer)->owner->queue;
+	case TIMER_HEALTH:
+		return RP_CONTAINER_OF(t, struct consumer, health.timer)->owner->queue;
+	case TIMER_REPLY:
+		return RP_CONTAINER_OF(t, struct reply_stream, timer)->owner->queue;
+	case TIMER_SUBSCRIPTION:
+		return subscriber_timer_queue(t);
+	case TIMER_PROBE:
+		return publisher_timer_queue(t);
+	case TIMER_SWEEP:
+		break;
+	}
+	return NULL;
+}
+
 /* Passes a timer that has fired to the module whose struct contains the timer. */
 static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 {
@@ -999,12 +1028,17 @@ static bool execute_at_once(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
 {
-	if (!may_execute_at_once(qs, q))
+	int64_t balance = work_balance(qs);
+	bool is_done;
+
+	if (!may_execute_at_once(qs, q) || !work_admits_command(qs, q->roles))
 		return false;
 	if (!transfer_is_settled(qs, q))
 		queue_wake(qs, q);
-	return dispatcher_execute(
+	is_done = dispatcher_execute(
 		q->roles->state, request->type, head, rest, request->age_ns, result);
+	work_count_command(qs, q->roles, balance);
+	return is_done;
 }
 
 static void on_call_result(
@@ -1057,42 +1091,96 @@ static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 	}
 }
 
+/* Returns true if some workload may have items in its line of this kind. */
+static bool has_turns(const struct rp_queues *qs, enum line_kind kind)
+{
+	return !rp_list_empty(&qs->turns[kind]);
+}
+
+/* Gives a step to the queue that is first in a line of steps, and ends the line's turn. */
+static void step_first(struct rp_queues *qs, struct line *line)
+{
+	struct roles *r = rp_list_entry(line->items.next, struct roles, work);
+
+	queue_catch_up(qs, r->queue);
+	r->round = qs->round;
+	r->scheduled = false;
+	rp_list_unlink(&r->work);
+	/* The step may free the workload. */
+	line_end_turn(&qs->turns[LINE_STEPS], line);
+	/* Another tenant may have used up the budget. */
+	if (r->workload->stepped_poll != qs->poll) {
+		r->workload->stepped_poll = qs->poll;
+		work_grant(qs, qs->config.work_max / WORK_TURN_SHARE);
+	}
+	queue_step(qs, r->queue);
+}
+
 /*
- * Gives up to `budget` woken queues a step, and returns the unused budget. A queue that wakes
- * itself waits for the next round.
+ * Gives up to `budget` woken queues a step, and returns the unused budget. The workloads take turns
+ * with one step each. A queue that wakes itself waits for the next round.
  */
 static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 {
+	struct rp_list *turns = &qs->turns[LINE_STEPS];
+	struct rp_list next_round;
+
 	qs->round++;
+	rp_list_init(&next_round);
 	if (warm_pays(qs))
 		warm_steps(qs);
-	for (; budget > 0 && !rp_list_empty(&qs->work); budget--) {
-		struct roles *r = rp_list_entry(qs->work.next, struct roles, work);
+	while (budget > 0 && !rp_list_empty(turns)) {
+		struct line *line = line_take_turn(turns);
 
-		if (r->round == qs->round)
-			break;
-		queue_catch_up(qs, r->queue);
-		r->round = qs->round;
-		r->scheduled = false;
-		rp_list_unlink(&r->work);
-		queue_step(qs, r->queue);
-		/* The allowances of the steps have added up to a second work budget. */
-		if (qs->work_allowed > qs->config.work_max)
-			return 0;
+		if (rp_list_empty(&line->items))
+			continue;
+		if (rp_list_entry(line->items.next, struct roles, work)->round == qs->round) {
+			line_await_turn(&next_round, line);
+			continue;
+		}
+		step_first(qs, line);
+		budget = work_is_overdrawn(qs) ? 0 : budget - 1;
+	}
+	/* Those lines have had no step in their turn, and so keep their places at the front. */
+	if (!rp_list_empty(&next_round)) {
+		rp_list_splice_back(&next_round, turns);
+		rp_list_splice_back(turns, &next_round);
 	}
 	return budget;
 }
 
-/* Fires the timers that are due, within the work budget. */
-static void run_timers(struct rp_queues *qs)
+static bool has_due_timers(const struct rp_queues *qs)
 {
-	rp_wheel_advance(&qs->wheel, qs->now_ns);
-	while (work_is_left(qs)) {
-		struct rp_wheel_node *due = rp_wheel_pop(&qs->wheel);
+	return !rp_list_empty(&qs->wheel.due) || has_turns(qs, LINE_TIMERS);
+}
 
-		if (!due)
-			return;
-		on_timer(qs, RP_CONTAINER_OF(due, struct timer, node));
+/* Passes the due timers to their workloads. That costs far less than firing the timers. */
+static void sort_due_timers(struct rp_queues *qs)
+{
+	for (unsigned i = 0; i < POLL_TIMERS && !rp_list_empty(&qs->wheel.due); i++) {
+		struct rp_list *link = rp_list_pop_front(&qs->wheel.due);
+		const struct queue *q = timer_queue(RP_CONTAINER_OF(link, struct timer, node.link));
+
+		workload_add(qs, q ? q->roles->workload : &qs->common, LINE_TIMERS, link);
+	}
+}
+
+/* Fires due timers within the work budget. The workloads take turns with one timer each. */
+static RP_NOINLINE void run_timers(struct rp_queues *qs)
+{
+	struct rp_list *turns = &qs->turns[LINE_TIMERS];
+
+	sort_due_timers(qs);
+	while (work_is_left(qs) && !rp_list_empty(turns)) {
+		struct line *line = line_take_turn(turns);
+		struct timer *t;
+
+		if (rp_list_empty(&line->items))
+			continue;
+		t = RP_CONTAINER_OF(line->items.next, struct timer, node.link);
+		rp_wheel_del(&qs->wheel, &t->node);
+		line_end_turn(turns, line);
+		on_timer(qs, t);
 		work_spend(qs, TIMER_WORK);
 	}
 }
@@ -1104,14 +1192,17 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	qs->now_ns = now_ns;
 	qs->work_left = qs->config.work_max;
 	qs->work_allowed = 0;
-	run_timers(qs);
+	qs->poll++;
+	rp_wheel_advance(&qs->wheel, now_ns);
+	if (has_due_timers(qs))
+		run_timers(qs);
 	if (has_walks(qs))
 		run_walks(qs);
-	if (!rp_list_empty(&qs->backpressured))
+	if (has_turns(qs, LINE_EVENTS))
 		subscribers_retry(qs);
 	/* Several rounds let a local command, the delivery and the result fit into one poll. */
 	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
-		if (!rp_list_empty(&qs->work))
+		if (has_turns(qs, LINE_STEPS))
 			budget = run_steps(qs, budget);
 		if (!rp_list_empty(&qs->calls_due))
 			submit_calls(qs);
@@ -1119,24 +1210,24 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 			receive_loopback(qs);
 		/* Only timers for which the work budget did not suffice can be left. */
 		if (!rp_queues_has_work(qs))
-			return !rp_list_empty(&qs->wheel.due);
+			return has_due_timers(qs);
 	}
 	return true;
 }
 
 bool rp_queues_has_work(const struct rp_queues *qs)
 {
-	return !rp_list_empty(&qs->work) || qs->loopback.length > 0 || has_walks(qs);
+	return has_turns(qs, LINE_STEPS) || qs->loopback.length > 0 || has_walks(qs);
 }
 
 uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 {
 	uint64_t at_ns = rp_wheel_next(&qs->wheel);
 
-	if (rp_queues_has_work(qs))
+	if (rp_queues_has_work(qs) || has_turns(qs, LINE_TIMERS))
 		return 0;
 	/* No event says when the owner accepts a refused event or call. */
-	if (!rp_list_empty(&qs->backpressured) || !rp_list_empty(&qs->calls_due))
+	if (has_turns(qs, LINE_EVENTS) || !rp_list_empty(&qs->calls_due))
 		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
 	return at_ns;
 }
@@ -1600,13 +1691,7 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 
 void rp_queues_unblock(struct rp_queues *qs)
 {
-	struct rp_list *first = rp_list_pop_front(&qs->blocked);
-
-	/* The first queue may use up the space, so the queues take turns at being the first. */
-	if (first)
-		rp_list_push_back(&qs->blocked, first);
-	qs->unblocks++;
-	rp_list_splice_back(&qs->work, &qs->blocked);
+	workloads_unblock(qs);
 }
 
 /* Returns true if an ownership record repeats this node's recorded view of a queue. */
@@ -1700,14 +1785,19 @@ static bool request_is_publish(const struct rp_queue_request *request)
 	return request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
 }
 
-/* A queue with few waiting commands may use a reserve, so that one backlog stops no other queue. */
+/* A tenant with few waiting commands may use a reserve, so that one backlog stops nobody else. */
 static bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_request *r)
 {
 	const struct queue *q = directory_find(qs, r->name, r->hash);
 
 	if (qs->pending_bytes >= PENDING_BYTES_RESERVE)
 		return false;
-	return !q || !q->roles || publisher_pending_bytes(q) < PENDING_BYTES_FEW;
+	if (!q || !q->roles)
+		return true;
+	/* Each queue of the common workload is a tenant of its own. */
+	if (q->roles->workload == &qs->common)
+		return publisher_pending_bytes(q) < PENDING_BYTES_FEW;
+	return q->roles->workload->pending_bytes < PENDING_BYTES_FEW_OF_TENANT;
 }
 
 /* Returns RP_Q_OK if the shard takes a further command, or else the reason for the refusal. */

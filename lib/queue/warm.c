@@ -154,15 +154,16 @@ static void warm_state_parts(const struct rp_queues *qs, const struct state *s)
 
 RP_NOINLINE void warm_steps(const struct rp_queues *qs)
 {
+	const struct line *line = rp_list_entry(qs->turns[LINE_STEPS].next, struct line, turn);
+	const struct rp_list *n = line->items.next;
 	const struct state *states[WARM_GROUP];
-	const struct rp_list *n = qs->work.next;
 	unsigned count = 0;
 
 	/*
 	 * Each loop follows one more pointer: the states, their consumers and subscriptions, and
 	 * finally the segment that was read last and the subscriptions' hash chains.
 	 */
-	for (unsigned i = 0; i < WARM_GROUP && n != &qs->work; i++, n = n->next) {
+	for (unsigned i = 0; i < WARM_GROUP && n != &line->items; i++, n = n->next) {
 		const struct roles *r = rp_list_entry(n, struct roles, work);
 
 		if (!r->woken || !r->state)

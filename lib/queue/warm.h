@@ -35,5 +35,5 @@ size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes);
 /** Prepares for commands to the queues with these names. `count` is at most WARM_GROUP. */
 void warm_publishers(const struct rp_queues *qs, const struct rp_span *names, unsigned count);
 
-/** Prepares for the steps of the first WARM_GROUP queues on the work list. */
+/** Prepares for the steps of the first WARM_GROUP queues of the workload whose turn is next. */
 void warm_steps(const struct rp_queues *qs);

@@ -489,6 +489,19 @@ static int inbox_subscribe(struct rp_inbox *inbox, uint64_t next_event)
 	return -EAGAIN;
 }
 
+/* Names an inbox, with the tag of the requester's user in place of the number's highest bits. */
+static void inbox_set_name(struct rp_inbox *inbox, uint64_t node, uint64_t number)
+{
+	const struct rp_span user = rp_span_of(inbox->client.user);
+	uint64_t random = number & ((1ull << RP_INBOX_RANDOM_BITS) - 1);
+	uint64_t tag = 0;
+
+	/* Every node computes the same tag, so that the requester can resume anywhere. */
+	if (user.length > 0)
+		tag = 1 + rp_queue_hash(user.data, user.length) % RP_INBOX_USER_TAG_MAX;
+	rp_inbox_name_write(inbox->name, node, tag << RP_INBOX_RANDOM_BITS | random);
+}
+
 /* Creates a reply queue whose name selects the service's own shard. Returns 0 or -EAGAIN. */
 static int inbox_create(struct rp_inbox *inbox, const void *uuid)
 {
@@ -497,9 +510,7 @@ static int inbox_create(struct rp_inbox *inbox, const void *uuid)
 
 	/* The expected number of attempts is the number of shards. */
 	do {
-		uint64_t number = random_number(inbox->service);
-
-		rp_inbox_name_write(inbox->name, config->node, number);
+		inbox_set_name(inbox, config->node, random_number(inbox->service));
 		shard = rp_hash_pick(
 			rp_queue_hash(inbox->name, sizeof(inbox->name)), config->shards);
 	} while (shard != config->shard);
@@ -606,6 +617,9 @@ int rp_inbox_open(struct rp_inbox *inbox, struct rp_span name, const uint8_t uui
 	if (!rp_inbox_home(name))
 		return -EINVAL;
 	memmove(inbox->name, name.data, name.length);
+	/* A user must not choose its tag. With a foreign tag, the requester finds no inbox. */
+	if (inbox->client.user[0] != '\0')
+		inbox_set_name(inbox, rp_inbox_home(name), rp_inbox_number(name));
 	memmove(inbox->subscriber.uuid, uuid, RP_UUID_BYTES);
 	/* The revision 1 asks for all unconfirmed events, and on_chunks() drops the repetitions. */
 	return inbox_subscribe(inbox, 1);

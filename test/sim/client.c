@@ -854,8 +854,10 @@ void sim_inbox_connect(struct sim *s, unsigned node, struct sim_inbox *inbox)
 	socket_init(&c->socket, n, (unsigned)rp_rand_below(&s->rand, n->options.shards),
 		&n->clients.connections);
 	rp_list_init(&c->jobs);
-	/* Some requesters share a user. */
-	client = rp_client_info_of(NULL, node % 2 ? "odd" : "even");
+	/* Some requesters share a user. A requester resumes as the same user. */
+	if (!inbox->user)
+		inbox->user = node % 2 ? "odd" : "even";
+	client = rp_client_info_of(NULL, inbox->user);
 	rp_inbox_init(&c->inbox, n->clients.services[c->socket.shard], &ops, &client);
 	c->requester = inbox;
 	inbox->connection = c;

@@ -125,6 +125,7 @@ struct sim_inbox {
 
 	/* The simulator maintains the fields below. */
 	struct sim_connection *connection; /**< NULL while the requester is disconnected. */
+	const char *user;
 	uint8_t name[RP_INBOX_NAME_BYTES], uuid[RP_UUID_BYTES];
 };
 

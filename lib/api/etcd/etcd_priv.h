@@ -64,17 +64,13 @@ struct rp_etcd_service {
 	struct rp_kv *kv;
 	struct rp_http_handler http[4]; /**< The health endpoints; borrowed by the server. */
 
-	/**
-	 * The KV calls (struct etcd_call) whose queue operation waits for space on its shard.
-	 * `waiting_count` is their number.
-	 */
-	struct rp_list waiting;
+	struct rp_hmap backlogs; /**< The struct etcd_backlog of each user; see kv_backlog.c. */
+	struct rp_list waiting;	 /**< The backlogs in which a call waits. */
 	/**
 	 * The physical Compact calls (struct etcd_call) that wait until the store has freed the old
 	 * versions.
 	 */
 	struct rp_list compactions;
-	uint32_t waiting_count;
 	/**
 	 * The large responses (struct etcd_sliced): those that are produced or wait for their turn,
 	 * and those that have ended and still release their versions.

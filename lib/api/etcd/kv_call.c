@@ -2,11 +2,8 @@
 
 /*
  * Pending calls of the KV service. This file passes a call's write to the backend, and builds the
- * response to a write. If a shard has no space for a queue operation, the call waits in a list and
- * is retried in each loop iteration.
+ * response to a write.
  */
-
-#include <errno.h>
 
 #include <base/util/assert.h>
 #include <etcdserverpb/rpc.pb-c.h>
@@ -29,8 +26,7 @@ static void call_release(struct rp_call *base)
 {
 	struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
 
-	if (c->waits)
-		c->e->waiting_count--;
+	etcd_call_leave_backlog(c);
 	rp_service_abandon(c->e->backend->service, &c->operation);
 	rp_list_unlink(&c->link);
 	rp_kv_result_clear(&c->guard);
@@ -86,38 +82,4 @@ void etcd_write_done(void *done_ctx, int status, const char *message, const stru
 void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
 {
 	c->e->backend->propose(c->e->backend->ctx, txn, etcd_write_done, c);
-}
-
-void etcd_call_queue(struct etcd_call *c)
-{
-	struct rp_etcd_service *e = c->e;
-
-	/* A new call must not overtake the calls that already wait. */
-	if (e->waiting_count > 0 || etcd_command_submit(c) == -EAGAIN) {
-		c->waits = true;
-		e->waiting_count++;
-		rp_list_push_back(&e->waiting, &c->link);
-	}
-}
-
-void etcd_calls_run(struct rp_etcd_service *e)
-{
-	uint32_t tries = e->waiting_count;
-
-	/*
-	 * Try every call once, so that a full ring to one shard does not hold up the queues of
-	 * other shards.
-	 */
-	while (tries-- > 0 && !rp_list_empty(&e->waiting)) {
-		struct etcd_call *c = rp_list_entry(e->waiting.next, struct etcd_call, link);
-
-		rp_list_unlink(&c->link);
-		c->waits = false;
-		e->waiting_count--;
-		if (etcd_command_submit(c) == -EAGAIN) {
-			c->waits = true;
-			e->waiting_count++;
-			rp_list_push_back(&e->waiting, &c->link);
-		}
-	}
 }

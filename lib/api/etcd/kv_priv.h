@@ -50,7 +50,7 @@ struct etcd_queue_op {
 /** A KV call that waits for a write, a queue operation or a compaction. */
 struct etcd_call {
 	struct rp_call base;
-	/** In rp_etcd_service.waiting or rp_etcd_service.compactions, or in no list. */
+	/** In its backlog or in rp_etcd_service.compactions, or in no list. */
 	struct rp_list link;
 	struct rp_etcd_service *e;
 	enum etcd_call_kind kind;
@@ -64,10 +64,11 @@ struct etcd_call {
 	uint32_t op_count;
 	struct rp_operation operation; /**< Waits for the result of those operations. */
 	uint64_t user;		       /**< rp_auth_user_hash() of the caller. */
+	struct etcd_backlog *backlog;  /**< Set by etcd_call_queue(). */
 	bool submits_job;
 	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
 	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
-	bool waits;	  /**< The call is in rp_etcd_service.waiting. */
+	bool waits;	  /**< The call waits in its backlog. */
 };
 
 /**
@@ -80,15 +81,6 @@ struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *
 	enum etcd_call_kind kind, ProtobufCMessage *request);
 
 /**
- * Submits the queue operations of a call. If the queue's shard has no space, the call waits
- * for etcd_calls_run(). The call may have been completed and freed on return.
- */
-void etcd_call_queue(struct etcd_call *c);
-
-/** Tries once more to submit the queue operation of every waiting call. */
-void etcd_calls_run(struct rp_etcd_service *e);
-
-/**
  * Completes the Put, DeleteRange or Txn call `done_ctx` with the result of its write. This function
  * is an rp_api_done_fn.
  */
@@ -96,6 +88,20 @@ void etcd_write_done(void *done_ctx, int status, const char *message, const stru
 
 /** Completes the physical Compact calls once the store has finished compacting. */
 void etcd_compactions_run(struct rp_etcd_service *e);
+
+/* ---- kv_backlog.c ---- */
+
+/**
+ * Submits the queue operations of a call, or lets the call wait for etcd_calls_run(). The call may
+ * have been completed and freed on return.
+ */
+void etcd_call_queue(struct etcd_call *c);
+
+/** Takes a call that is being freed out of its backlog, if the call has one. */
+void etcd_call_leave_backlog(struct etcd_call *c);
+
+/** Gives each user with waiting calls a turn to submit their queue operations. */
+void etcd_calls_run(struct rp_etcd_service *e);
 
 /* ---- kv_command.c ---- */
 

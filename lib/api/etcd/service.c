@@ -113,6 +113,7 @@ void rp_etcd_service_destroy(struct rp_etcd_service *e)
 		etcd_sliced_run(e);
 	etcd_keepalives_free(e);
 	etcd_mutexes_free(e);
+	rp_hmap_free(&e->backlogs);
 	free(e->kvs);
 	free(e->events);
 	free(e->event_pointers);
@@ -161,7 +162,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 		return e->rpc->now_ns;
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
 	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
-		e->waiting_count > 0 || !rp_list_empty(&e->retry_streams) ||
+		!rp_list_empty(&e->waiting) || !rp_list_empty(&e->retry_streams) ||
 		!rp_list_empty(&e->compactions) || !rp_list_empty(&e->observers_stale))
 		return e->rpc->now_ns + RP_NS_PER_MS;
 	return RP_MIN(RP_MIN(progress_ns, end_ns), timers_ns);

@@ -74,7 +74,7 @@ uint8_t election_memory_flag(const struct queue *q)
 	if (has_memory_state(q))
 		return FLAG_IN_MEMORY;
 	/* The state is on its way to this node, or from this node. */
-	if (q->roles->incoming || !rp_list_empty(&q->roles->transfers))
+	if (q->roles->incoming || transfer_has_messages(q))
 		return FLAG_IN_MEMORY;
 	return 0;
 }

@@ -22,6 +22,7 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
+#include <queue/transfer/transfer.h>
 
 /* An idle queue keeps at most this much memory for its held frames. */
 #define VECTOR_KEEP_BYTES 4096
@@ -491,7 +492,7 @@ static void free_state(struct durable_queue *dq)
 	if (!s)
 		return;
 	s->journal = NULL;
-	state_free(s, RP_QUEUE_TRANSFERRED);
+	transfer_dismantle(s);
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];
 	/* The copy compacts the log itself again. */
 	dq->copy->sweep_ns = now_of(dq);

@@ -34,12 +34,25 @@
 #define RING_SHARD_BACKLOG 1024u
 #define RING_SLOTS_MAX (1u << 20)
 #define HELPER_RETRY_US 1000
+#define WINDOW_UNITS RP_RING_PACKETS_OUT_MAX
+/* So many bytes of a delivery cost its receiver about as much as one more message. */
+#define DELIVERY_BYTES_PER_MESSAGE 1024
 
 /* A circular buffer, private to the sender, of messages that did not fit into the ring. */
 struct ring_backlog {
 	struct rp_ring_msg *slots;
 	uint8_t *flags;
 	uint32_t size, first, length;
+};
+
+/*
+ * Limits the unread messages of one kind, whose weight is counted in up to WINDOW_UNITS units. Only
+ * the sender uses a window.
+ */
+struct ring_window {
+	/* For each of the latest units, the ring position that follows the unit's message. */
+	uint32_t ends[WINDOW_UNITS];
+	uint32_t oldest;
 };
 
 /** The ring from one endpoint to another. The fields are grouped into cache lines by writer. */
@@ -67,9 +80,9 @@ struct ring_pair {
 	/** The value of `seen_tail` when `waits` was set. */
 	uint32_t waits_tail;
 	struct ring_backlog backlog;
-	/** The ring positions that follow the latest PACKETS_OUT messages, as a circular buffer. */
-	uint32_t packets_out_ends[RP_RING_PACKETS_OUT_MAX];
-	uint32_t packets_out_oldest;
+	/** The delivered messages that do not add up to a unit of `deliveries` yet. */
+	uint32_t delivered_rest;
+	struct ring_window packets_out, deliveries;
 
 	/*
 	 * The sender sets this flag to request a wakeup for new space. The receiver clears the
@@ -561,46 +574,81 @@ refused:
 	return -EAGAIN;
 }
 
-/* Sends a PACKETS_OUT, unless the receiver has yet to read RP_RING_PACKETS_OUT_MAX of them. */
-static int post_packets_out(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+/* Returns the position that the next message will have. */
+static uint32_t ring_position(const struct ring_pair *p)
+{
+	return p->ring->prod.head + p->backlog.length;
+}
+
+/* Returns true if the receiver has yet to read the oldest unit, as of the last ring_reclaim(). */
+static bool window_is_full(const struct ring_pair *p, const struct ring_window *w)
+{
+	return ring_position(p) - w->ends[w->oldest] < ring_position(p) - p->seen_tail;
+}
+
+/* Sends a message with the flags of its type. */
+static int post_with_flags(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	struct ring_pair *p = e->out[to];
-	uint32_t *oldest_end = &p->packets_out_ends[p->packets_out_oldest];
-	uint32_t position = p->ring->prod.head + p->backlog.length;
+
+	if (p->flags)
+		return rp_ring_send(e, to, m, rp_ring_msg_send_flags(m->type));
+	/* The sender reads the receiver's position only after it has used up the known space. */
+	if (!ring_is_open(p))
+		return ring_send_shard(e, to, m);
+	ring_write(e, to, m);
+	return 0;
+}
+
+/* Sends a message that takes `units` of a window, unless the window is full. */
+static int post_in_window(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m,
+	struct ring_window *w, uint32_t units)
+{
+	struct ring_pair *p = e->out[to];
 	int rc;
 
 	ring_reclaim(p);
-	if (position - *oldest_end < position - p->seen_tail) {
+	if (window_is_full(p, w)) {
 		ring_wait_for(p);
 		return -EAGAIN;
 	}
-	rc = ring_send_shard(e, to, m);
-	if (rc == 0) {
-		*oldest_end = position + 1;
-		p->packets_out_oldest = (p->packets_out_oldest + 1) % RP_RING_PACKETS_OUT_MAX;
+	rc = post_with_flags(e, to, m);
+	if (rc != 0)
+		return rc;
+	for (uint32_t i = 0; i < RP_MIN(units, (uint32_t)WINDOW_UNITS); i++) {
+		w->ends[w->oldest] = ring_position(p);
+		w->oldest = (w->oldest + 1) % WINDOW_UNITS;
 	}
-	return rc;
+	return 0;
 }
 
-/* Returns true if only the space in the ring limits a message, as is usual between shards. */
-static bool needs_only_space(const struct ring_pair *p, const struct rp_ring_msg *m)
+/* Sends a DELIVERY, unless the receiver has yet to read RP_RING_DELIVERED_MAX messages. */
+static int post_delivery(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
-	return !p->flags && m->type != RP_RING_MSG_PACKETS_OUT;
+	const uint32_t unit = RP_RING_DELIVERED_MAX / WINDOW_UNITS;
+	const struct rp_queue_delivery *d = &m->delivery.delivery;
+	struct ring_pair *p = e->out[to];
+	uint32_t weight =
+		p->delivered_rest + d->count + d->batch.length / DELIVERY_BYTES_PER_MESSAGE;
+	int rc;
+
+	if (weight < unit)
+		rc = post_with_flags(e, to, m);
+	else
+		rc = post_in_window(e, to, m, &p->deliveries, weight / unit);
+	if (rc == 0)
+		p->delivered_rest = weight % unit;
+	return rc;
 }
 
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && e->out[to]);
-	/* The sender reads the receiver's position only after it has used up the known space. */
-	if (needs_only_space(e->out[to], m) && ring_is_open(e->out[to])) {
-		ring_write(e, to, m);
-		return 0;
-	}
-	if (e->id == RP_RING_CONTROL || to == RP_RING_CONTROL)
-		return rp_ring_send(e, to, m, rp_ring_msg_send_flags(m->type));
+	if (m->type == RP_RING_MSG_DELIVERY)
+		return post_delivery(e, to, m);
 	if (m->type == RP_RING_MSG_PACKETS_OUT)
-		return post_packets_out(e, to, m);
-	return ring_send_shard(e, to, m);
+		return post_in_window(e, to, m, &e->out[to]->packets_out, 1);
+	return post_with_flags(e, to, m);
 }
 
 /* ---- receiving ---- */

@@ -69,6 +69,11 @@
 
 /** Maximum number of unread PACKETS_OUT messages that rp_ring_post() allows on one ring. */
 #define RP_RING_PACKETS_OUT_MAX 128
+/**
+ * rp_ring_post() refuses a DELIVERY while the unread ones on the ring have about this many
+ * messages. Whatever follows on the ring then waits for a bounded amount of work.
+ */
+#define RP_RING_DELIVERED_MAX 4096
 
 struct rp_ring_set;
 struct rp_ring_endpoint;
@@ -178,7 +183,7 @@ int rp_ring_send(
  * Sends a message with the flags that message.h defines for its type.
  *
  * @return The result of rp_ring_send(), whose ownership rules also apply. -EAGAIN for a PACKETS_OUT
- *   beyond RP_RING_PACKETS_OUT_MAX.
+ *   beyond RP_RING_PACKETS_OUT_MAX, and for a DELIVERY beyond RP_RING_DELIVERED_MAX.
  */
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m);
 

@@ -36,8 +36,10 @@
 #define BURST 32
 /* The average cost of the invariant checker, for each busy iteration. */
 #define CONDITIONS_PER_ITERATION 100
-/** Ring messages that are processed in one iteration. */
+/** Ring messages that are received in one call. */
 #define RING_BUDGET 64
+/** An iteration reads further batches from full rings for this long. */
+#define RING_TIME_NS RP_NS_PER_MS
 /** Bursts that are received from one port in one iteration, so that no port starves the others. */
 #define RX_BURSTS_MAX 4
 /** The range of the retransmission timeout's floor. See record_gap(). */
@@ -262,8 +264,8 @@ static void on_control_message(struct rp_shard *s, const struct rp_ring_msg *m, 
 	rp_engine_on_message(s->engine, RP_ENGINE_CONTROL, m, now_ns);
 }
 
-/* Processes a batch of ring messages, and returns true if there were any. */
-static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
+/* Processes a batch of ring messages, and returns their number. */
+static unsigned poll_ring_batch(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rp_ring_msg m[RING_BUDGET];
 	uint8_t from[RING_BUDGET];
@@ -277,7 +279,22 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 		else
 			rp_engine_on_message(s->engine, from[i], &m[i], now_ns);
 	}
-	return n > 0;
+	return n;
+}
+
+/*
+ * Processes ring messages, and returns true if there were any. With one batch in each iteration, a
+ * message behind another tenant's flood would also wait for the other work of many iterations.
+ */
+static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
+{
+	unsigned count = poll_ring_batch(s, now_ns);
+
+	if (count == 0)
+		return false;
+	while (count == RING_BUDGET && rp_clock_now(&s->clock) - now_ns < RING_TIME_NS)
+		count = poll_ring_batch(s, now_ns);
+	return true;
 }
 
 /* Processes the completions of the helper threads. Returns true if there were any. */

@@ -204,6 +204,12 @@ enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum me
 	return RP_Q_QUOTA_MEMORY;
 }
 
+bool memory_fits_within_limit(const struct memory *m, uint64_t bytes)
+{
+	return fits_own_limit(m, bytes, MEMORY_NEW_WORK) &&
+	       memory_fits_node(m, bytes, MEMORY_PROGRESS);
+}
+
 enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
 	enum rp_qstatus status = memory_admit_own(m, bytes, use);

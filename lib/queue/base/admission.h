@@ -61,6 +61,9 @@ enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory
 /** Works as memory_admit(), but applies only rule 1. */
 enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use);
 
+/** Works as memory_fits() for MEMORY_PROGRESS, but keeps the tenant within its own limit. */
+bool memory_fits_within_limit(const struct memory *m, uint64_t bytes);
+
 /** Works as memory_fits(), but applies only rule 2, for data that a quota has admitted before. */
 bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use);
 

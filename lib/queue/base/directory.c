@@ -24,12 +24,12 @@ static const struct rp_catalog empty_catalog;
 
 void directory_init(struct rp_queues *qs)
 {
-	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded, &qs->work,
-		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->backpressured,
-		&qs->removals, &qs->awaited.all};
+	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded,
+		&qs->calls_due, &qs->replay, &qs->finished, &qs->removals, &qs->awaited.all};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
+	workloads_init(qs);
 	rp_slab_init(&qs->slab);
 	rp_wheel_init(&qs->wheel, qs->now_ns);
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
@@ -52,7 +52,7 @@ void directory_init(struct rp_queues *qs)
 void directory_fini(struct rp_queues *qs)
 {
 	struct rp_hmap *maps[] = {&qs->by_name, &qs->consumers, &qs->subscriptions, &qs->handles,
-		&qs->transfers, &qs->followers, &qs->calls, &qs->keyed};
+		&qs->transfers, &qs->followers, &qs->calls, &qs->keyed, &qs->workloads};
 	struct vector *vectors[] = {&qs->by_index, &qs->free_indexes, &qs->loopback, &qs->scratch,
 		&qs->spare, &qs->body, &qs->found, &qs->key};
 
@@ -271,11 +271,27 @@ static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *ten
 		tenant_report(&qs->tenants, tenant);
 }
 
+/* Moves a queue to the workload of its tenant, which may have changed. */
+static void renew_workload(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	struct workload *old = r->workload;
+
+	r->workload = workload_open(qs, q);
+	if (r->workload != old && !rp_list_empty(&r->work)) {
+		/* A blocked queue finds out in its step that it has to wait again. */
+		r->scheduled = false;
+		queue_schedule(qs, q);
+	}
+	workload_release(qs, old);
+}
+
 void queue_renew_quota(struct rp_queues *qs, struct queue *q)
 {
-	if (!q->is_inbox)
-		set_tenant(
-			qs, q->roles, tenant_open_quota(&qs->tenants, quota_of(qs, queue_name(q))));
+	if (q->is_inbox)
+		return;
+	set_tenant(qs, q->roles, tenant_open_quota(&qs->tenants, quota_of(qs, queue_name(q))));
+	renew_workload(qs, q);
 }
 
 void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user)
@@ -291,6 +307,7 @@ static void roles_new(struct rp_queues *qs, struct queue *q)
 
 	q->roles = r;
 	*r = (struct roles){.queue = q,
+		.workload = workload_open(qs, q),
 		.memory.allocator = &qs->allocator,
 		.client_memory.allocator = &qs->allocator};
 	memory_move(&qs->memory, &r->memory, sizeof(*r));
@@ -315,6 +332,7 @@ static void roles_free(struct rp_queues *qs, struct queue *q)
 	memory_move(&r->memory, &qs->memory, sizeof(*r));
 	RP_ASSERT(queue_memory_bytes(q) == 0);
 	set_tenant(qs, r, /* tenant= */ NULL);
+	workload_release(qs, r->workload);
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
 }
@@ -522,7 +540,7 @@ void queue_wait_for_space(struct rp_queues *qs, struct queue *q)
 {
 	q->roles->woken = true;
 	if (rp_list_empty(&q->roles->work))
-		rp_list_push_back(&qs->blocked, &q->roles->work);
+		workload_add(qs, q->roles->workload, LINE_BLOCKED, &q->roles->work);
 }
 
 /* Returns space for a frame to an unreachable node, so that the sender needs no special case. */

@@ -3,7 +3,7 @@
 
 /*
  * The shard's table of queues, and the services that every other module of the engine uses: the
- * work list, timers, the list of peers and the sending of frames.
+ * work budget, timers, the list of peers and the sending of frames.
  *
  * Every node knows every queue, so struct queue is small. Only a queue that is in use on this node
  * also has a struct roles. A module never calls a higher module. It calls queue_wake() instead, and
@@ -13,7 +13,7 @@
  * - Every queue is in rp_queues.by_name, and at its own index of rp_queues.by_index.
  * - A queue with roles is on rp_queues.idle if roles.idle is set, and otherwise on
  * rp_queues.active. An idle queue has no state, publisher, subscription or transfer.
- * - A queue with roles.scheduled is on rp_queues.work.
+ * - A queue with roles.scheduled is in LINE_STEPS of its workload.
  *
  * Only the shard's thread may use any of this.
  */
@@ -27,6 +27,7 @@
 #include <queue/base/frame.h>
 #include <queue/base/tenant.h>
 #include <queue/base/tree.h>
+#include <queue/base/workload.h>
 #include <queue/fit.h>
 
 /** The path from a shard to itself is congested when this many bytes wait. */
@@ -37,6 +38,8 @@
 /** work_allow() grants this share of the budget, plus the minimum. */
 #define WORK_ALLOWANCE_SHARE 64
 #define WORK_ALLOWANCE_MIN 4
+/** The first step of a workload in a poll gets at least this share of the budget. */
+#define WORK_TURN_SHARE 4
 
 /** Tells rp_queues_poll() which struct contains a timer. */
 enum timer_type {
@@ -90,7 +93,8 @@ struct queue {
  */
 struct roles {
 	struct queue *queue;
-	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
+	struct workload *workload;
+	struct rp_list work; /**< A place in the workload's LINE_STEPS or LINE_BLOCKED. */
 	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
 	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
 	/** The commands that wait behind an interrupted command, which is the first of them. */
@@ -100,7 +104,7 @@ struct roles {
 	uint32_t round;		 /**< The rp_queues.round of the last step. */
 	uint32_t reset_stamp;	 /**< See reset.h. */
 	bool idle;		 /**< The queue is on rp_queues.idle. */
-	bool scheduled;		 /**< The queue is on rp_queues.work, and was not just blocked. */
+	bool scheduled;		 /**< The queue is in LINE_STEPS, and was not just blocked. */
 	bool woken;		 /**< A role other than the publisher may need the next step. */
 	bool recheck; /**< The subscriptions must check whether their attaches are still valid. */
 	/** The queue's two accounts; see memory.h. The first also pays for this struct. */
@@ -225,10 +229,13 @@ struct rp_queues {
 	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
 	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
 	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
-	struct rp_list work;	   /**< The roles that need a step. */
-	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
-	uint32_t round;		   /**< Counts the passes over `work`. */
-	uint32_t unblocks;	   /**< Counts the calls of rp_queues_unblock(). */
+	/** For each kind of line, the lines of the workloads in the order of their next turns. */
+	struct rp_list turns[LINE_KINDS];
+	struct workload common;	  /**< The workload of the queues without a tenant. */
+	struct rp_hmap workloads; /**< The other workloads, by tenant. */
+	uint32_t poll;		  /**< Counts the calls of rp_queues_poll(). */
+	uint32_t round;		  /**< Counts the passes over the queues that need a step. */
+	uint32_t unblocks;	  /**< Counts the calls of rp_queues_unblock(). */
 	uint32_t idle_count, local_count;
 	struct vector loopback;	      /**< The frames that this shard has sent to itself. */
 	struct vector scratch;	      /**< Receives the frames for unreachable nodes. */
@@ -248,11 +255,10 @@ struct rp_queues {
 	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
 	struct keyed *last_keyed;     /**< The item of `keyed` that was opened last, or NULL. */
 	struct rp_hmap removals_by_name;
-	struct rp_list removals;      /**< The recent removals of queues, oldest first. */
-	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */
-	struct rp_list replay;	      /**< The written runs that can be resent, oldest first. */
-	struct rp_list finished;      /**< The settled reply streams, oldest first. */
-	struct rp_list backpressured; /**< The subscriptions whose events the owner has refused. */
+	struct rp_list removals;  /**< The recent removals of queues, oldest first. */
+	struct rp_list calls_due; /**< The calls that have not been submitted yet. */
+	struct rp_list replay;	  /**< The written runs that can be resent, oldest first. */
+	struct rp_list finished;  /**< The settled reply streams, oldest first. */
 	uint32_t consumer_count, finished_count, pending_count;
 	uint32_t throttled_count; /**< The pending commands that only probe a throttled job. */
 	uint64_t replay_bytes, pending_bytes;
@@ -299,17 +305,75 @@ static inline bool work_is_left(const struct rp_queues *qs)
 	return qs->work_left > 0;
 }
 
-/** Grants a small allowance, so that a queue makes progress after another has used the budget. */
-static inline void work_allow(struct rp_queues *qs)
+/** Raises the rest of the budget to `units` if it is lower. */
+static inline void work_grant(struct rp_queues *qs, int64_t units)
 {
-	int64_t allowance =
-		(int64_t)qs->config.work_max / WORK_ALLOWANCE_SHARE + WORK_ALLOWANCE_MIN;
-	int64_t lacking = allowance - qs->work_left;
+	int64_t lacking = units - qs->work_left;
 
 	if (lacking > 0) {
 		qs->work_left += lacking;
 		qs->work_allowed += lacking;
 	}
+}
+
+/** Grants a small allowance, so that a queue makes progress after another has used the budget. */
+static inline void work_allow(struct rp_queues *qs)
+{
+	work_grant(qs, (int64_t)qs->config.work_max / WORK_ALLOWANCE_SHARE + WORK_ALLOWANCE_MIN);
+}
+
+/** Returns what would be left of the budget without the allowances. Only spending changes that. */
+static inline int64_t work_balance(const struct rp_queues *qs)
+{
+	return qs->work_left - qs->work_allowed;
+}
+
+/** Returns true if the allowances of this poll have added up to a second budget. */
+static inline bool work_is_overdrawn(const struct rp_queues *qs)
+{
+	return qs->work_allowed > qs->config.work_max;
+}
+
+/**
+ * Returns true if a command that has just arrived may run at once. While the budget lasts, every
+ * command may. Afterwards each workload has a further budget for its own commands, so a tenant's
+ * flood defers only that tenant's commands to its steps.
+ */
+static inline bool work_admits_command(const struct rp_queues *qs, const struct roles *r)
+{
+	if (work_balance(qs) > 0)
+		return true;
+	return r->workload->overdraft_poll != qs->poll ||
+	       r->workload->overdraft < qs->config.work_max;
+}
+
+/** Counts a command for work_admits_command(). `balance` is work_balance() before the command. */
+static inline void work_count_command(struct rp_queues *qs, const struct roles *r, int64_t balance)
+{
+	struct workload *w;
+
+	if (balance > 0)
+		return;
+	w = r->workload;
+	if (w->overdraft_poll != qs->poll)
+		w->overdraft = 0;
+	w->overdraft_poll = qs->poll;
+	w->overdraft += balance - work_balance(qs);
+}
+
+/** Appends an item, which is on no list, to a line of a workload. */
+static inline void workload_add(
+	struct rp_queues *qs, struct workload *w, enum line_kind kind, struct rp_list *item)
+{
+	rp_list_push_back(&w->lines[kind].items, item);
+	line_await_turn(&qs->turns[kind], &w->lines[kind]);
+}
+
+/** Returns true if a workload has `count` of something that is limited to `max` for a tenant. */
+static inline bool workload_is_at_limit(
+	const struct rp_queues *qs, const struct workload *w, uint32_t count, uint32_t max)
+{
+	return count >= max && w != &qs->common;
 }
 
 /** Returns a queue's name. */
@@ -421,7 +485,7 @@ void directory_trim(struct rp_queues *qs, bool removed);
 /** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);
 
-/** Moves the accounts of a queue with roles to the quota that covers the queue now. */
+/** Moves the accounts and the work of a queue with roles to the quota that covers it now. */
 void queue_renew_quota(struct rp_queues *qs, struct queue *q);
 
 /** Moves the accounts of an inbox with roles to the user of its requester. */
@@ -459,7 +523,7 @@ static inline void queue_schedule(struct rp_queues *qs, struct queue *q)
 		return;
 	q->roles->scheduled = true;
 	rp_list_remove(work);
-	rp_list_push_back(&qs->work, work);
+	workload_add(qs, q->roles->workload, LINE_STEPS, work);
 }
 
 /** Makes sure that a queue has roles, and schedules a step for all the roles. */

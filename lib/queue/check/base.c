@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The invariants of the table of queues and of the work list. */
+/* The invariants of the table of queues and of the workloads. */
 
 #include <queue/base/stats.h>
 #include <queue/check/check_priv.h>
@@ -47,7 +47,6 @@ static void check_queue_lists(struct check *c, const struct queue_counts *counts
 	const char *invariant = "a queue is on the list that fits its use";
 	const struct rp_queues *qs = c->qs;
 	bool has_seen_other = false;
-	uint64_t scheduled = 0;
 
 	foreach_checked (q, c, &qs->active, struct queue, link)
 		CHECK(c, q->roles && !q->roles->idle, "%s: the active queues", invariant);
@@ -65,14 +64,66 @@ static void check_queue_lists(struct check *c, const struct queue_counts *counts
 			invariant);
 	CHECK_EQUAL(c, invariant, check_list(c, &qs->active, "active"), counts->active);
 	CHECK_EQUAL(c, invariant, check_list(c, &qs->idle, "idle"), counts->idle);
+}
 
-	foreach_checked (r, c, &qs->work, struct roles, work) {
-		if (r->scheduled)
-			scheduled++;
+/* The queues in the lines of all workloads. */
+struct workload_counts {
+	uint64_t with_work, scheduled;
+};
+
+/* Checks the lines of a workload, and adds the workload's counters to the shard's sums. */
+static void check_workload(
+	struct check *c, const struct workload *w, struct workload_counts *counts)
+{
+	for (unsigned kind = 0; kind < LINE_KINDS; kind++) {
+		const struct line *line = &w->lines[kind];
+		uint64_t count = check_list(c, &line->items, "items");
+
+		CHECK(c, count == 0 || !rp_list_empty(&line->turn),
+			"a line with items gets a turn");
+		if (kind == LINE_STEPS || kind == LINE_BLOCKED)
+			counts->with_work += count;
+		if (kind == LINE_EVENTS)
+			c->workloads.backpressured += count;
 	}
-	CHECK_EQUAL(c, "a scheduled queue is on the work list", counts->scheduled, scheduled);
-	CHECK_EQUAL(c, "a queue with work is on the work list or blocked", counts->with_work,
-		check_list(c, &qs->work, "work") + check_list(c, &qs->blocked, "blocked"));
+	foreach_checked (r, c, &w->lines[LINE_STEPS].items, struct roles, work) {
+		CHECK(c, r->workload == w, "a queue waits in its own workload");
+		if (r->scheduled)
+			counts->scheduled++;
+	}
+	c->workloads.references += w->references;
+	c->workloads.sent += w->sent_count;
+	c->workloads.calls += w->call_count;
+	c->workloads.pending_bytes += w->pending_bytes;
+}
+
+struct workload_walk {
+	struct check *c;
+	struct workload_counts counts;
+};
+
+static void check_tenant_workload(struct rp_hmap_node *n, void *ctx)
+{
+	const struct workload *w = RP_CONTAINER_OF(n, struct workload, by_tenant);
+	struct workload_walk *walk = ctx;
+
+	CHECK(walk->c, w->references > 0, "an unused workload is freed");
+	check_add_block(walk->c, w, sizeof(*w));
+	check_workload(walk->c, w, &walk->counts);
+}
+
+static void check_workloads(struct check *c, const struct queue_counts *counts)
+{
+	struct workload_walk walk = {.c = c};
+
+	for (unsigned kind = 0; kind < LINE_KINDS; kind++)
+		check_list(c, &c->qs->turns[kind], "turns");
+	check_workload(c, &c->qs->common, &walk.counts);
+	rp_hmap_each(&c->qs->workloads, check_tenant_workload, &walk);
+	CHECK_EQUAL(
+		c, "a scheduled queue waits for a step", counts->scheduled, walk.counts.scheduled);
+	CHECK_EQUAL(c, "a queue with work waits for a step or is blocked", counts->with_work,
+		walk.counts.with_work);
 }
 
 void check_directory(struct check *c)
@@ -96,6 +147,7 @@ void check_directory(struct check *c)
 	CHECK_EQUAL(c, "every index is either in use or free",
 		qs->free_indexes.length / sizeof(uint32_t), directory_index_count(qs) - counts.all);
 	check_queue_lists(c, &counts);
+	check_workloads(c, &counts);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(vectors); i++)
 		check_add_vector(c, vectors[i]);
 	check_add_timer(c, &qs->sweep);
@@ -114,6 +166,7 @@ void check_roles(struct check *c, const struct roles *r)
 		CHECK(c, rp_list_walk_has_next(&c->qs->resetting),
 			"a walk follows for a queue that has missed a reset");
 	/* Add the memory and the timer to the sums that check_totals() compares. */
+	c->found.workloads.references++;
 	check_add_block(c, r, sizeof(*r));
 	check_add_block(c, r->merged, sizeof(*r->merged));
 	check_add_block(c, r->jobs, sizeof(*r->jobs));

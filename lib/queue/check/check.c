@@ -10,6 +10,7 @@ static void check_totals(struct check *c)
 {
 	const char *counted = "the shard's totals equal the sums of its queues";
 	const char *listed = "the shard's tables have exactly the objects of its queues";
+	const char *shared = "the workloads count the work of their queues";
 	const struct check_totals *found = &c->found;
 	const struct rp_queues *qs = c->qs;
 
@@ -33,11 +34,15 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, listed, qs->wheel.count, found->timers);
 	CHECK_EQUAL(c, listed, check_list(c, &qs->replay, "replay"), found->replay_runs);
 	CHECK_EQUAL(c, listed, check_list(c, &qs->finished, "finished"), found->finished_replies);
-	CHECK_EQUAL(c, listed, check_list(c, &qs->backpressured, "backpressured"),
-		found->backpressured_subscriptions);
 	CHECK_EQUAL(c, listed, check_list(c, &qs->awaited.all, "awaited"),
 		found->awaited_subscriptions);
 	CHECK_EQUAL(c, listed, qs->awaited.count, found->awaited_subscriptions);
+
+	CHECK_EQUAL(c, shared, c->workloads.references, found->workloads.references);
+	CHECK_EQUAL(c, shared, c->workloads.sent, found->workloads.sent);
+	CHECK_EQUAL(c, shared, c->workloads.calls, found->workloads.calls);
+	CHECK_EQUAL(c, shared, c->workloads.pending_bytes, found->workloads.pending_bytes);
+	CHECK_EQUAL(c, shared, c->workloads.backpressured, found->workloads.backpressured);
 }
 
 /*

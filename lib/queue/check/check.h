@@ -16,13 +16,19 @@
 #include <queue/check/pace.h>
 #include <queue/state.h>
 
+/** The sums of the counters of all workloads; see struct workload. */
+struct check_workloads {
+	uint64_t references, sent, calls, pending_bytes, backpressured;
+};
+
 /** The objects of a whole shard that the engine counts or keeps in one table. */
 struct check_totals {
 	uint64_t messages, message_bytes, unacked;
 	uint64_t consumers, attached_consumers, keyed, affinity_keys;
 	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
 	uint64_t commands, command_bytes, probes, subscriptions, open_subscriptions;
-	uint64_t backpressured_subscriptions, awaited_subscriptions, transfers, followers, timers;
+	uint64_t awaited_subscriptions, transfers, followers, timers;
+	struct check_workloads workloads;
 };
 
 /** One run of the checker. The sums are those of the objects that the run has visited so far. */
@@ -34,6 +40,7 @@ struct check {
 	uint64_t body_bytes;	      /**< Must come to allocator.evictable_bytes. */
 	uint64_t index_bytes;	      /**< What the engine has added to log_pager.index_bytes. */
 	struct check_totals found;
+	struct check_workloads workloads; /**< Must come to `found.workloads`. */
 	uint64_t conditions;   /**< The number of checked conditions, as a measure of the cost. */
 	struct tally *tallies; /**< A hash table of the visited objects; see check_priv.h. */
 	size_t tally_count, tally_capacity;

@@ -147,6 +147,10 @@ static void add_call(struct rp_hmap_node *n, void *ctx)
 		sizeof(*call) + call->request.body_bytes + call->request.name.length);
 	if (call->owner)
 		walk->owned++;
+	if (call->workload) {
+		walk->check->found.workloads.references++;
+		walk->check->found.workloads.calls++;
+	}
 	if (!rp_list_empty(&call->due))
 		walk->due++;
 }

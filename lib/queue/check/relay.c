@@ -60,6 +60,9 @@ static void check_publisher(struct check *c, const struct publisher *p)
 	}
 	CHECK_EQUAL(c, invariant, p->count, count);
 	CHECK_EQUAL(c, invariant, p->bytes, bytes);
+	c->found.workloads.references++;
+	c->found.workloads.sent += p->sent;
+	c->found.workloads.pending_bytes += p->bytes;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(claims); i++)
 		CHECK_EQUAL(c, invariant, p->claims[i], claims[i]);
 	CHECK(c, p->sent <= count && p->doubtful <= count,
@@ -96,7 +99,7 @@ static void check_subscription(
 	if (!rp_list_empty(&sub->backpressured)) {
 		CHECK(c, !rp_list_empty(&sub->queued),
 			"a subscription under backpressure has an event");
-		c->found.backpressured_subscriptions++;
+		c->found.workloads.backpressured++;
 	}
 	check_add_block(c, sub, sizeof(*sub));
 	check_add_vector(c, &sub->settings_data);

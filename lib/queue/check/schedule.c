@@ -27,6 +27,7 @@
 #include <queue/schedule/lingering.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/overtaken.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/share.h>
 
 #define ONE_PLACE "every message is in exactly one place"
@@ -338,8 +339,11 @@ static void add_backlog(struct check *c, const struct backlog *b)
 		check_add_vector(c, &e->reason);
 		check_add_timer(c, &e->timer);
 	}
+	CHECK(c, b->reserved >= b->assigned, "the return of every unacked message is paid for");
+	c->memory_bytes += (uint64_t)b->reserved * RESERVATION_BYTES;
 	check_add_vector(c, &b->settled);
 	check_add_vector(c, &b->delays);
+	check_add_vector(c, &b->old_delays);
 	c->found.messages += b->log.live;
 	c->found.message_bytes += b->log.bytes;
 }
@@ -416,25 +420,35 @@ static void check_id_heap(struct check *c, const struct state *s, const struct r
 	}
 }
 
+/* Notes the messages that a vector of struct delay will wake in time. Items may be stale. */
+static void note_delays(struct check *c, const struct state *s, const struct vector *delays)
+{
+	const struct delay *items = (const struct delay *)delays->data;
+
+	for (size_t i = 0; i < delays->length / sizeof(*items); i++) {
+		const struct log_desc *desc = find_desc(s, items[i].id);
+
+		if (!desc || desc->state != DESC_DELAYED || items[i].at_ns > desc->until_ns)
+			continue;
+		if (!tally_find(c, desc, TALLY_DELAYED_DESC))
+			tally_add(c, desc, TALLY_DELAYED_DESC);
+	}
+}
+
 /*
  * Checks the order of the heap of delays, and notes the messages that the heap will wake in time.
- * check_message() requires that note of every delayed message. Stale items in the heap are allowed.
+ * check_message() requires that note of every delayed message.
  */
 static void check_delay_heap(struct check *c, const struct state *s)
 {
 	const struct delay *heap = (const struct delay *)s->backlog.delays.data;
 	size_t count = s->backlog.delays.length / sizeof(*heap);
 
-	for (size_t i = 0; i < count; i++) {
-		const struct log_desc *desc = find_desc(s, heap[i].id);
-
-		CHECK(c, i == 0 || heap[(i - 1) / 2].at_ns <= heap[i].at_ns,
+	for (size_t i = 1; i < count; i++)
+		CHECK(c, heap[(i - 1) / 2].at_ns <= heap[i].at_ns,
 			"the delays form a heap: position %zu", i);
-		if (!desc || desc->state != DESC_DELAYED || heap[i].at_ns > desc->until_ns)
-			continue;
-		if (!tally_find(c, desc, TALLY_DELAYED_DESC))
-			tally_add(c, desc, TALLY_DELAYED_DESC);
-	}
+	note_delays(c, s, &s->backlog.delays);
+	note_delays(c, s, &s->backlog.old_delays);
 }
 
 /* ---- Messages ---- */
@@ -1217,6 +1231,8 @@ static bool deliveries_may_wait(const struct state *s)
 	if (s->backlog.log.pager)
 		return true;
 	/* A timer retries whatever has lacked memory. */
+	if (s->backlog.entries[ENTRY_ASSIGNED] >= DELIVERIES_MIN && rp_wheel_armed(&r->timer.node))
+		return true;
 	return s->backlog.match_paused || match_is_pending(s);
 }
 

@@ -15,6 +15,15 @@
 #include <queue/state.h>
 
 #define CALLS_MAX 256
+/*
+ * The calls of a tenant must not fill the rings between the threads. Each queue may have a few
+ * more, because the rest may wait for a dead node.
+ */
+#define TENANT_CALLS_MAX 512
+#define QUEUE_CALLS_MIN 4
+/* The work of a call at both of its ends, and the bytes of a dead letter that add one unit. */
+#define CALL_WORK 8
+#define CALL_BYTES_PER_WORK 256
 /* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */
 #define DEAD_LETTER_BYTES_MAX (8u << 20)
 
@@ -41,8 +50,12 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 	call->request.token = serial / (ATTACH_SERIAL_MASK + 1);
 	rp_list_init(&call->due);
 	rp_list_push_back(&s->calls, &call->link);
-	if (call_is_counted(call))
+	if (call_is_counted(call)) {
 		s->call_count++;
+		call->workload = workload_hold(s->queue->roles->workload);
+		call->workload->call_count++;
+	}
+	work_spend(s->qs, CALL_WORK);
 	rp_hmap_add(&s->qs->calls, &call->by_token, call->request.token);
 	return call;
 }
@@ -74,6 +87,7 @@ struct call *call_for_dead_letter(struct state *s, uint32_t bytes)
 
 	call->dead_letter_bytes = bytes;
 	s->dead_letter_bytes += bytes;
+	work_spend(s->qs, RP_MIN(bytes, (uint32_t)RP_BUFFER_BYTES_MIN) / CALL_BYTES_PER_WORK);
 	return call;
 }
 
@@ -106,6 +120,9 @@ static void call_unlink(struct call *call)
 	if (call_is_counted(call)) {
 		RP_ASSERT(s->call_count > 0);
 		s->call_count--;
+		call->workload->call_count--;
+		workload_release(s->qs, call->workload);
+		call->workload = NULL;
 	}
 	s->dead_letter_bytes -= call->dead_letter_bytes;
 	call->owner = NULL;
@@ -134,6 +151,11 @@ void call_free(struct rp_queues *qs, struct call *call)
 
 bool calls_may_open(const struct state *s)
 {
+	const struct workload *w = s->queue->roles->workload;
+
+	if (s->call_count >= QUEUE_CALLS_MIN &&
+		workload_is_at_limit(s->qs, w, w->call_count, TENANT_CALLS_MAX))
+		return false;
 	return s->call_count < CALLS_MAX && s->dead_letter_bytes < DEAD_LETTER_BYTES_MAX;
 }
 

@@ -29,6 +29,7 @@ struct call {
 	struct rp_list link;	    /**< A place on state.calls. */
 	struct rp_list due;	    /**< A place on rp_queues.calls_due, until the submission. */
 	struct state *owner;	    /**< NULL once the state is gone. */
+	struct workload *workload;  /**< Counts the call while state.call_count does, or is NULL. */
 	struct reply_stream *reply; /**< The reply stream that is settling, or NULL. */
 	uint64_t message_id;	    /**< Otherwise, the message that the call is about. */
 	uint32_t dead_letter_bytes; /**< The size of that message if it travels as a dead letter. */

@@ -34,6 +34,7 @@
 #include <queue/schedule/attach.h>
 #include <queue/schedule/deliver.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
 #include <queue/warm.h>
 
@@ -44,11 +45,11 @@
 #define ATTACH_WORK 8
 /* A higher revision could overflow as the consumer's events continue from there. */
 #define START_REVISION_MAX (INT64_MAX / 2)
+/* The work of a command in a frame, besides the work that its execution reports. */
+#define COMMAND_WORK 2
 /* The work of a deferred command, apart from its execution, and the bytes that add one unit. */
 #define DEFERRED_WORK 4
 #define DEFERRED_BYTES_PER_WORK 256
-/* One step executes about one deferred command for this many units of the work budget. */
-#define WORK_PER_DEFERRED 16
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
 {
@@ -554,11 +555,16 @@ static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct fr
 
 void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
+	int64_t balance = work_balance(qs);
 	bool is_answered = false;
 
 	/* A command must not overtake the commands that wait. */
-	if (!q || rp_list_empty(&q->roles->deferred))
+	if (!q || (rp_list_empty(&q->roles->deferred) && work_admits_command(qs, q->roles))) {
 		is_answered = run_command(qs, q, f);
+		work_spend(qs, COMMAND_WORK);
+	}
+	if (q)
+		work_count_command(qs, q->roles, balance);
 	if (!is_answered)
 		defer(qs, q, f);
 }
@@ -601,11 +607,12 @@ static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct def
 
 RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 {
-	/* A command may renew the work allowance, so the number of commands has its own limit. */
-	uint32_t count_max = qs->config.work_max / WORK_PER_DEFERRED + 1;
+	int64_t end_balance;
 
 	work_allow(qs);
-	for (uint32_t count = 0; !rp_list_empty(&q->roles->deferred); count++) {
+	/* A command may renew the allowance, which must not prolong this loop. */
+	end_balance = work_balance(qs) - qs->work_left;
+	while (!rp_list_empty(&q->roles->deferred)) {
 		struct deferred *d = rp_list_entry(q->roles->deferred.next, struct deferred, link);
 		bool is_answered;
 
@@ -615,7 +622,7 @@ RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 		 */
 		d->command.age_ns += qs->now_ns - d->since_ns;
 		d->since_ns = qs->now_ns;
-		if (!work_is_left(qs) || count == count_max) {
+		if (work_balance(qs) <= end_balance) {
 			queue_wake(qs, q);
 			return;
 		}
@@ -802,11 +809,16 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 
 RP_NOINLINE void dispatcher_start_calls(struct state *s)
 {
+	work_allow(s->qs);
 	while (calls_may_open(s) && !rp_list_empty(&s->backlog.calls_due)) {
 		struct entry *e = rp_list_entry(s->backlog.calls_due.next, struct entry, link);
 		struct log_ref r = entry_ref(e);
 		bool is_in_memory;
 
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
 		/*
 		 * A job with a reply queue reports to that queue. Any other message is republished.
 		 */
@@ -918,6 +930,7 @@ static RP_COLD bool sweep_state(struct state *s)
 		queue_wake(s->qs, s->queue);
 		return true;
 	}
+	reservation_set(s, s->backlog.assigned);
 	affinity_index_expire(s);
 	sessions_expire(s);
 	replies_expire_chunks(s);
@@ -937,6 +950,7 @@ void dispatcher_step(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
 	bool needs_sweep = true;
+	bool is_dispatched;
 
 	if (s->clearing) {
 		work_allow(qs);
@@ -948,7 +962,9 @@ void dispatcher_step(struct state *s)
 		work_allow(qs);
 		backlog_expire(s);
 	}
-	consumers_dispatch(s);
+	is_dispatched = consumers_dispatch(s);
+	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && is_dispatched)
+		reservation_set(s, s->backlog.assigned);
 	/* A reply queue may have jobs to cancel, or chunks that need a requester. */
 	if (s->replies.departures || replies_are_routing(s))
 		replies_step(s);

@@ -41,7 +41,8 @@ void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
 		struct queue *q = directory_at(qs, i);
 
-		if (q)
+		/* No quota covers an inbox. */
+		if (q && !q->is_inbox)
 			move_charges(qs, old, q);
 	}
 }

@@ -29,6 +29,19 @@
 /* A queue can have so many waiting commands, each up to this size, without an admission. */
 #define FREE_COMMANDS 32
 #define FREE_COMMAND_BYTES 512
+/*
+ * A tenant has at most this many commands on their way, so that the commands of others find little
+ * ahead of them in a stream. Each queue may send a few more, because the rest may wait for a dead
+ * node.
+ */
+#define TENANT_WINDOW 2048
+#define QUEUE_WINDOW_MIN 8
+/* Work in the units of work_spend(). */
+#define SEND_WORK 2
+#define SENT_BYTES_PER_WORK 512
+#define FAILURE_WORK 4
+/* This many commands fail together even if the work budget is used up. */
+#define FAILURES_MIN 64u
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
 #define RELEASE_WORK 2
@@ -138,6 +151,7 @@ static void command_push(struct rp_queues *qs, struct publisher *p, struct comma
 		p->unsent = &c->link;
 	p->count++;
 	p->bytes += c->body_bytes;
+	p->workload->pending_bytes += c->body_bytes;
 	p->claims[c->claim]++;
 }
 
@@ -152,8 +166,11 @@ static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 	rp_list_remove(&c->link);
 	p->count--;
 	p->bytes -= c->body_bytes;
-	if (p->sent > 0)
+	p->workload->pending_bytes -= c->body_bytes;
+	if (p->sent > 0) {
 		p->sent--;
+		p->workload->sent_count--;
+	}
 	if (p->doubtful > 0)
 		p->doubtful--;
 	p->claims[c->claim]--;
@@ -174,7 +191,8 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	if (!p) {
 		p = memory_alloc(&q->roles->client_memory, sizeof(*p));
 		q->roles->publisher = p;
-		*p = (struct publisher){.unsent = &p->commands};
+		*p = (struct publisher){
+			.workload = workload_hold(q->roles->workload), .unsent = &p->commands};
 		rp_list_init(&p->commands);
 		rp_list_init(&p->throttled);
 	}
@@ -196,6 +214,7 @@ RP_NOINLINE void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 	/* The submission has counted only the reference, and the limits apply to the real body. */
 	c->body_bytes = (uint32_t)body.length;
 	q->roles->publisher->bytes += body.length - sizeof(*shared);
+	q->roles->publisher->workload->pending_bytes += body.length - sizeof(*shared);
 	qs->pending_bytes += body.length - sizeof(*shared);
 }
 
@@ -318,7 +337,8 @@ static enum rp_qstatus vacant_status(const struct rp_queues *qs, const struct co
 
 /*
  * Ends the session, and fails the first `count` commands with `status`. Every outstanding command
- * fails too, with an unknown outcome, because no other session may repeat such a command.
+ * fails too, with an unknown outcome, because no other session may repeat such a command. If the
+ * work budget does not suffice for the others, they stay, and the next step finds the cause again.
  */
 static RP_COLD void fail_commands(
 	struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
@@ -328,9 +348,15 @@ static RP_COLD void fail_commands(
 
 	p->node = 0;
 	for (uint32_t i = 0; i < RP_MAX(count, unknown); i++) {
-		struct command *c = command_pop(qs, p);
 		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
+		struct command *c;
 
+		if (i >= RP_MAX(unknown, FAILURES_MIN) && !work_is_left(qs)) {
+			queue_wake(qs, q);
+			return;
+		}
+		work_spend(qs, FAILURE_WORK);
+		c = command_pop(qs, p);
 		/* The queue has no dispatcher. What that means depends on the command. */
 		if (result.status == RP_Q_NOT_FOUND)
 			result.status = vacant_status(qs, c);
@@ -347,6 +373,7 @@ static void rewind_unsent(struct rp_queues *qs, struct queue *q)
 
 	COUNT(qs, q, commands_resent, p->sent);
 	p->unsent = p->commands.next;
+	p->workload->sent_count -= p->sent;
 	p->sent = 0;
 	p->remote_id = 0;
 }
@@ -397,6 +424,11 @@ static void probe_later(struct rp_queues *qs, struct throttled_job *job)
 
 	rp_list_push_back(&job->queue->roles->publisher->throttled, &job->probe->link);
 	queue_timer_set(qs, &job->timer, qs->now_ns + RP_MAX(early_ns, late_ns));
+}
+
+const struct queue *publisher_timer_queue(struct timer *t)
+{
+	return RP_CONTAINER_OF(t, struct throttled_job, timer)->queue;
 }
 
 RP_COLD void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t)
@@ -636,20 +668,39 @@ static void send_command(struct rp_queues *qs, struct queue *q, struct rp_span n
 	};
 	p->unsent = p->unsent->next;
 	p->sent++;
+	p->workload->sent_count++;
 }
 
-/* Sends the unsent commands in order, until one has to wait for results or for the stream. */
+/* Returns true if the next command has to wait for a result of an earlier command. */
+static bool awaits_results(const struct rp_queues *qs, const struct publisher *p)
+{
+	const struct workload *w = p->workload;
+
+	if (p->sent < READ_WINDOW)
+		return false;
+	if (returns_messages(command_of(p->unsent)))
+		return true;
+	return p->sent >= QUEUE_WINDOW_MIN &&
+	       workload_is_at_limit(qs, w, w->sent_count, TENANT_WINDOW);
+}
+
+/* Sends the unsent commands in order, until one has to wait for results, budget or the stream. */
 static void send_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	struct rp_span name = p->remote_id ? (struct rp_span){0} : queue_name(q);
 
+	work_allow(qs);
 	while (p->unsent != &p->commands) {
 		const struct command *c = command_of(p->unsent);
 		bool is_congested;
 
-		if (p->sent >= READ_WINDOW && returns_messages(c))
+		if (awaits_results(qs, p))
 			return;
+		if (!work_is_left(qs)) {
+			queue_schedule(qs, q);
+			return;
+		}
 		if (c->is_shared)
 			is_congested = queue_is_congested_large(qs, q, p->node);
 		else
@@ -658,6 +709,7 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 			queue_wait_for_space(qs, q);
 			return;
 		}
+		work_spend(qs, SEND_WORK + c->body_bytes / SENT_BYTES_PER_WORK);
 		send_command(qs, q, name);
 	}
 }
@@ -741,6 +793,13 @@ static void close_idle(struct rp_queues *qs, struct queue *q)
 	publisher_free(qs, q);
 }
 
+/* Returns true if a publisher's oldest command has been waiting for `wait_ns`. */
+static bool first_has_waited(
+	const struct rp_queues *qs, const struct publisher *p, uint64_t wait_ns)
+{
+	return p->count > 0 && qs->now_ns - command_of(p->commands.next)->submitted_ns >= wait_ns;
+}
+
 /*
  * Fails the commands that have timed out, and sets `check_ns` to the next time at which there can
  * be such work. A publisher that has long been idle is freed.
@@ -750,8 +809,8 @@ static RP_COLD void run_deadlines(struct rp_queues *qs, struct queue *q)
 	struct publisher *p = q->roles->publisher;
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
 
-	while (p->count > 0 &&
-		qs->now_ns - command_of(p->commands.next)->submitted_ns >= timeout_ns)
+	work_allow(qs);
+	while (first_has_waited(qs, p, timeout_ns) && work_is_left(qs))
 		fail_commands(qs, q, 1, RP_Q_NO_DISPATCHER);
 
 	/* This bound covers the commands that are submitted or answered before the next check. */
@@ -778,7 +837,9 @@ void publisher_step(struct rp_queues *qs, struct queue *q)
 			return;
 	}
 	queue_wake_by(qs, q, p->check_ns);
-	if (p->sent == p->count)
+	/* If the check is still due, commands that have timed out are left, and must not be sent.
+	 */
+	if (p->sent == p->count || qs->now_ns >= p->check_ns)
 		return;
 	/* The publisher backs off after repeated redirects. */
 	if (qs->now_ns < p->send_after_ns) {
@@ -814,6 +875,9 @@ void publisher_free(struct rp_queues *qs, struct queue *q)
 	commands_free(qs, q, &p->commands);
 	commands_free(qs, q, &p->throttled);
 	rp_hmap_free(&p->throttled_jobs);
+	p->workload->sent_count -= p->sent;
+	p->workload->pending_bytes -= p->bytes;
+	workload_release(qs, p->workload);
 	memory_free(&q->roles->client_memory, p, sizeof(*p));
 	q->roles->publisher = NULL;
 }

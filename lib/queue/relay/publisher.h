@@ -67,3 +67,6 @@ void publisher_warm(const struct publisher *p);
 
 /** Handles a timer of type TIMER_PROBE: asks whether the requester of a job has caught up. */
 void publisher_on_probe_timer(struct rp_queues *qs, struct timer *t);
+
+/** Returns the queue of a timer of type TIMER_PROBE. */
+const struct queue *publisher_timer_queue(struct timer *t);

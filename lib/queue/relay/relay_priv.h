@@ -57,6 +57,7 @@ struct shared_body {
  * may have been executed. Neither number exceeds `count`, but either may be the larger.
  */
 struct publisher {
+	struct workload *workload; /**< Counts the commands, even after a change of the tenant. */
 	struct rp_list commands;
 	struct rp_list *unsent; /**< The first command that has to be sent, or the list's head. */
 	uint32_t count, sent, doubtful;
@@ -102,13 +103,13 @@ struct queued_event {
  *
  * - A subscription has a handle, and counts against its quota, unless it is closed.
  * - A subscription is on rp_queues.awaited.all if it is open and its client cannot fail over.
- * - `queued` is empty unless the subscription is attached. The subscription is on
- *   rp_queues.backpressured exactly while `queued` is not empty.
+ * - `queued` is empty unless the subscription is attached. The subscription is in
+ *   LINE_EVENTS of a workload exactly while `queued` is not empty.
  * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.
  */
 struct subscription {
 	struct rp_list link;	      /**< A place on roles.subscriptions. */
-	struct rp_list backpressured; /**< A place on rp_queues.backpressured, or on no list. */
+	struct rp_list backpressured; /**< A place in a workload's LINE_EVENTS, or on no list. */
 	struct rp_hmap_node by_id, by_handle;
 	struct timer timer;
 	struct queue *queue;

@@ -34,9 +34,15 @@
 #define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
 /* A blocked subscription is checked this many times within dead_after_ns. */
 #define BLOCKED_CHECKS 4
+/* A tenant's optional writes of consumer records have this distance, apart from a burst. */
+#define RECORD_INTERVAL_NS RP_NS_PER_MS
+#define RECORD_BURST 1024
 /* The work of looking at a subscription in a walk, and of ending a subscription. */
 #define SUBSCRIPTION_VISIT_WORK 4
 #define SUBSCRIPTION_END_WORK 32
+/* The work of passing on a queued event, and the bytes that add one unit. */
+#define EVENT_WORK 4
+#define EVENT_BYTES_PER_WORK 128
 
 /* The states that may follow each state. A new subscription is attaching. */
 static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTION_STATE_COUNT] = {
@@ -196,6 +202,26 @@ static void set_presence(
 	if (!sub->unrecorded)
 		qs->ops->presence(
 			qs->ctx, queue_name(sub->queue), sub->uuid, presence, &sub->settings);
+}
+
+/*
+ * Decides whether the record of a consumer with these settings is written, and counts the write.
+ * With fixed settings, a record only informs operators. Such a client can come and go far faster
+ * than the control thread writes records, and would fill the ring and the outbox on the way.
+ */
+static bool admit_record_write(
+	struct rp_queues *qs, const struct queue *q, const struct rp_consumer_settings *settings)
+{
+	struct workload *w = q->roles->workload;
+
+	if (!settings->fixed)
+		return true;
+	if (w == &qs->common)
+		return !qs->ops->records_congested(qs->ctx);
+	if (w->records_ns >= qs->now_ns + RECORD_BURST * RECORD_INTERVAL_NS)
+		return false;
+	w->records_ns = RP_MAX(w->records_ns, qs->now_ns) + RECORD_INTERVAL_NS;
+	return true;
 }
 
 /* Notifies the dispatcher that the client has gone. The subscription may be freed. */
@@ -465,7 +491,6 @@ static struct subscription *subscription_new(
 
 	*sub = (struct subscription){.queue = q,
 		.state = SUBSCRIPTION_ATTACHING,
-		.unrecorded = request->unrecorded,
 		.drain = request->cannot_fail_over ? DRAIN_WAITS : DRAIN_EVICTS,
 		.client = request->client,
 		.opened_ns = qs->now_ns,
@@ -509,6 +534,7 @@ void subscriber_open(
 	const struct rp_quota *quota = quota_of(qs, queue_name(q));
 	struct subscription *old = find_by_uuid(q, request->uuid);
 	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
+	bool is_recorded = !request->unrecorded;
 	struct subscription *sub;
 	enum rp_qstatus status;
 
@@ -537,10 +563,16 @@ void subscriber_open(
 	/* A uuid has one subscription on a node, and the newest client wins. */
 	if (replaces_client)
 		subscription_end(qs, old, RP_QUEUE_END_REPLACED);
+	if (is_recorded)
+		is_recorded = admit_record_write(qs, q, &request->settings);
+	/* A subscription without a record would never delete the record of its predecessor. */
+	if (old && !is_recorded)
+		set_presence(qs, old, RP_QUEUE_CONSUMER_LEFT);
 	if (old)
 		subscription_free(qs, old);
 
 	sub = subscription_new(qs, q, request);
+	sub->unrecorded = !is_recorded;
 	set_settings(qs, sub, &request->settings);
 	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
 	attach(qs, sub);
@@ -561,8 +593,12 @@ void subscriber_configure(
 	if (!has_changed)
 		return;
 	/* A consumer's record has no other part of a report than the prefetch. */
-	if (!only_reports || has_new_prefetch)
-		set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
+	if (!sub->unrecorded && (!only_reports || has_new_prefetch)) {
+		bool is_admitted = admit_record_write(qs, sub->queue, settings);
+
+		if (is_admitted)
+			set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
+	}
 	if (only_reports) {
 		report_slots(qs, sub);
 		return;
@@ -841,6 +877,14 @@ static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t t
 	return is_passed;
 }
 
+/* Returns true if a new event would overtake queued events of its subscription or its tenant. */
+static bool must_queue_events(const struct subscription *sub)
+{
+	const struct line *line = &sub->queue->roles->workload->lines[LINE_EVENTS];
+
+	return !rp_list_empty(&sub->queued) || !rp_list_empty(&line->items);
+}
+
 /* Returns the subscription of an attach if an event may reach it without a frame, or else NULL. */
 static struct subscription *find_direct(const struct rp_queues *qs, uint64_t attach_id)
 {
@@ -849,7 +893,7 @@ static struct subscription *find_direct(const struct rp_queues *qs, uint64_t att
 	if (!sub || sub->attach_id != attach_id || sub->state != SUBSCRIPTION_ATTACHED)
 		return NULL;
 	/* The event must not overtake a frame or a queued event. */
-	if (!loopback_is_idle(qs) || !rp_list_empty(&qs->backpressured))
+	if (!loopback_is_idle(qs) || must_queue_events(sub))
 		return NULL;
 	return sub;
 }
@@ -923,26 +967,49 @@ static RP_COLD void queue_event(
 	}
 	rp_list_push_back(&sub->queued, &e->link);
 	if (rp_list_empty(&sub->backpressured))
-		rp_list_push_back(&qs->backpressured, &sub->backpressured);
+		workload_add(qs, sub->queue->roles->workload, LINE_EVENTS, &sub->backpressured);
+}
+
+/* Offers the next event of a workload's LINE_EVENTS again. Returns false after a refusal. */
+static bool retry_first_event(struct rp_queues *qs, struct line *line)
+{
+	struct subscription *sub =
+		rp_list_entry(line->items.next, struct subscription, backpressured);
+	struct queued_event *e = rp_list_entry(sub->queued.next, struct queued_event, link);
+	bool is_passed = pass_event(qs, sub, e->type, e->bytes, e->rest, e->buffer);
+
+	if (!is_passed)
+		return false;
+	work_spend(qs, EVENT_WORK + e->size / EVENT_BYTES_PER_WORK);
+	rp_list_remove(&e->link);
+	queued_event_free(sub, e);
+	/* The subscriptions of a workload take turns too, with one event each. */
+	rp_list_unlink(&sub->backpressured);
+	if (!rp_list_empty(&sub->queued))
+		rp_list_push_back(&line->items, &sub->backpressured);
+	return true;
 }
 
 RP_COLD void subscribers_retry(struct rp_queues *qs)
 {
-	while (!rp_list_empty(&qs->backpressured)) {
-		struct subscription *sub =
-			rp_list_entry(qs->backpressured.next, struct subscription, backpressured);
-		struct queued_event *e = rp_list_entry(sub->queued.next, struct queued_event, link);
-		bool is_passed = pass_event(qs, sub, e->type, e->bytes, e->rest, e->buffer);
+	struct rp_list *turns = &qs->turns[LINE_EVENTS];
+	struct rp_list refused;
 
-		if (!is_passed)
-			return;
-		rp_list_remove(&e->link);
-		queued_event_free(sub, e);
-		/* The subscriptions take turns, with one event each. */
-		rp_list_unlink(&sub->backpressured);
-		if (!rp_list_empty(&sub->queued))
-			rp_list_push_back(&qs->backpressured, &sub->backpressured);
+	rp_list_init(&refused);
+	work_grant(qs, qs->config.work_max / WORK_TURN_SHARE + 1);
+	while (!rp_list_empty(turns) && work_is_left(qs)) {
+		struct line *line = line_take_turn(turns);
+		bool is_passed;
+
+		if (rp_list_empty(&line->items))
+			continue;
+		is_passed = retry_first_event(qs, line);
+		/* The next workload may have its clients on another thread. */
+		line_end_turn(is_passed ? turns : &refused, line);
 	}
+	/* The refused workloads have had nothing from their turns, and so come first next time. */
+	rp_list_splice_back(&refused, turns);
+	rp_list_splice_back(turns, &refused);
 }
 
 /*
@@ -975,8 +1042,7 @@ static void relay_event(struct rp_queues *qs, struct subscription *sub, const st
 
 	if (f->type == FRAME_CHUNKS && !has_separate_batch(f))
 		span_take(&rest, chunks_head_bytes(f));
-	/* While any event of the shard is queued, a new event must not overtake it. */
-	if (rp_list_empty(&qs->backpressured))
+	if (!must_queue_events(sub))
 		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->allocator.input);
 	if (!is_passed)
 		queue_event(qs, sub, f, rest);
@@ -1079,6 +1145,11 @@ static void check_accept_timeout(struct rp_queues *qs, struct subscription *sub)
 	subscription_set_state(sub, SUBSCRIPTION_RECALLING);
 	drop_queued_events(qs, sub);
 	qs->ops->recall(qs->ctx, sub->by_handle.key);
+}
+
+const struct queue *subscriber_timer_queue(struct timer *timer)
+{
+	return RP_CONTAINER_OF(timer, struct subscription, timer)->queue;
 }
 
 void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)

@@ -124,3 +124,6 @@ static inline size_t chunks_bytes(const struct rp_queue_delivery *d)
  */
 int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 	const struct rp_queue_delivery *d, bool may_forget);
+
+/** Returns the queue of a timer of type TIMER_SUBSCRIPTION. */
+const struct queue *subscriber_timer_queue(struct timer *timer);

@@ -343,7 +343,7 @@ static void restore_plain_run(struct consumer *c, const struct frame_run *in)
 		run->unacked++;
 	}
 	consumer_count_unacked(c, run->unacked);
-	backlog_count_assigned(&s->backlog, run->unacked);
+	backlog_count_assigned(s, run->unacked);
 }
 
 bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct rp_span data)

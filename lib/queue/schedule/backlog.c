@@ -29,6 +29,7 @@
 #include <queue/schedule/message_group.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
+#include <queue/schedule/reservation.h>
 #include <queue/base/stats.h>
 #include <queue/schedule/trace.h>
 
@@ -48,6 +49,7 @@
 #define ENTRY_DISCARD_WORK 4
 #define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
 #define ENTRY_FREE_WORK 3
+#define ENTRY_REVIEW_WORK 2
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
@@ -73,6 +75,16 @@ uint32_t backlog_ready(const struct state *s)
 uint32_t backlog_parked(const struct state *s)
 {
 	return s->backlog.parked + s->backlog.entries[ENTRY_PARKED];
+}
+
+void backlog_count_assigned(struct state *s, uint32_t count)
+{
+	struct backlog *b = &s->backlog;
+
+	b->ready -= count;
+	b->assigned += count;
+	if (b->assigned > b->reserved)
+		reservation_set(s, b->assigned);
 }
 
 bool has_dead_letter_queue(const struct state *s)
@@ -373,7 +385,7 @@ void entry_seek_group(struct entry *e)
 
 	if (e->kind != ENTRY_PLAIN || e->group)
 		return;
-	/* If no group accepts the message now, backlog_fill_group() offers it to later groups. */
+	/* If no group accepts the message now, a review offers it to later groups. */
 	e->seeks_group = true;
 	/* The newest group comes first, because the group of a deleted consumer stays for a while.
 	 */
@@ -382,20 +394,6 @@ void entry_seek_group(struct entry *e)
 		work_spend(s->qs, 1);
 		if (e->group)
 			return;
-	}
-}
-
-void backlog_fill_group(struct consumer_group *g)
-{
-	struct rp_list *n, *next;
-
-	rp_list_foreach_safe (n, next, &g->owner->backlog.seeking_group) {
-		struct entry *e = rp_list_entry(n, struct entry, link);
-
-		entry_join_group(e, g);
-		if (!e->seeks_group)
-			rp_list_unlink(&e->link);
-		work_spend(g->owner->qs, 1);
 	}
 }
 
@@ -408,20 +406,60 @@ static void entry_leave_group(struct entry *e)
 	e->group = NULL;
 }
 
-void backlog_review_group(struct consumer_group *g)
+/* ---- Reviews of the entries ---- */
+
+/* Brings an entry up to date with the policy's time limits and with the consumer groups. */
+static void entry_review(struct entry *e)
 {
-	struct rp_list *n;
-
-	rp_list_foreach (n, &g->owner->backlog.entry_list) {
-		struct entry *e = rp_list_entry(n, struct entry, all);
-
-		if (entry_group(e) != g || entry_fits_group(e, g))
-			continue;
+	queue_timer_by(e->owner->qs, &e->timer, entry_expiry(e));
+	if (entry_group(e) && !entry_fits_group(e, e->group)) {
 		entry_leave_group(e);
 		/* Pending messages have ready lists of their own, so the entry has to move. */
 		if (e->state == ENTRY_READY)
 			entry_match(e);
 	}
+	if (e->seeks_group && e->state == ENTRY_DELAYED) {
+		entry_seek_group(e);
+		if (!e->seeks_group)
+			rp_list_unlink(&e->link);
+	}
+}
+
+/* Continues a review within the work budget. Returns true if the review has ended. */
+static bool review_entries(struct state *s)
+{
+	struct rp_list_walk *walk = &s->backlog.review;
+
+	while (rp_list_walk_has_next(walk)) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, ENTRY_REVIEW_WORK);
+		entry_review(rp_list_entry(rp_list_walk_next(walk), struct entry, all));
+	}
+	return true;
+}
+
+/* Starts or restarts a review, which ends at once if the work budget suffices. */
+static void review_entries_start(struct state *s)
+{
+	bool has_ended;
+
+	rp_list_walk_start(&s->backlog.review, &s->backlog.entry_list);
+	has_ended = review_entries(s);
+	if (!has_ended)
+		queue_wake(s->qs, s->queue);
+}
+
+RP_COLD void backlog_review(struct state *s)
+{
+	review_entries(s);
+	queue_wake(s->qs, s->queue);
+}
+
+void backlog_on_group(struct consumer_group *g)
+{
+	if (g->returned > 0 || !rp_list_empty(&g->owner->backlog.seeking_group))
+		review_entries_start(g->owner);
 }
 
 /* ---- The states of an entry ---- */
@@ -455,7 +493,8 @@ static void entry_leave_state(struct entry *e)
 		g->retrying--;
 		e->is_retrying = false;
 	}
-	if (e->state == ENTRY_DISCARDING)
+	/* The entries of a state that is being dismantled can outlive a borrowed log. */
+	if (e->state == ENTRY_DISCARDING && b->log.live > 0)
 		b->discarding_bytes -= entry_message_bytes(e);
 	/* The result of an open call no longer applies. */
 	e->call = 0;
@@ -628,8 +667,10 @@ static void desc_leave_state(struct state *s, struct log_desc *desc)
 		RP_ASSERT(desc->state == DESC_DELAYED);
 		b->delayed--;
 		/* Only stale elements remain in the heap. */
-		if (b->delayed == 0)
+		if (b->delayed == 0) {
 			vector_free(s->memory, &b->delays);
+			vector_free(s->memory, &b->old_delays);
+		}
 	}
 }
 
@@ -663,6 +704,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	/* The entry takes over what the descriptor knows of the message's deliveries. */
 	if (desc->state == DESC_ASSIGNED) {
 		s->backlog.assigned--;
+		reservation_use(s);
 		e->run = desc->owner;
 		e->deliveries = 1;
 	} else {
@@ -688,6 +730,7 @@ static void entry_free(struct entry *e)
 		ready_recheck_limit(s, e->message_group);
 		message_group_drop_entry(s, e->message_group);
 	}
+	rp_list_walk_skip(&s->backlog.review, &e->all);
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB) {
@@ -784,6 +827,15 @@ static void delays_prune(struct state *s, uint64_t seed)
 	}
 }
 
+static void delays_push(struct state *s, struct delay element)
+{
+	struct vector *heap = &s->backlog.delays;
+
+	vector_append(s->memory, heap, sizeof(element));
+	delays_place(delays_of(s), delays_length(s), delays_length(s) - 1, element);
+	vector_trim(s->memory, heap);
+}
+
 /* Puts a message that has left its previous state into the state DESC_DELAYED. */
 static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_ns)
 {
@@ -798,9 +850,7 @@ static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_
 	b->delayed_id = RP_MIN(b->delayed_id, element.id);
 
 	element.at_ns = delay_end_ns(s, desc);
-	vector_append(s->memory, &b->delays, sizeof(element));
-	delays_place(delays_of(s), delays_length(s), delays_length(s) - 1, element);
-	vector_trim(s->memory, &b->delays);
+	delays_push(s, element);
 	queue_wake_by(s->qs, s->queue, element.at_ns);
 }
 
@@ -894,11 +944,56 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 	return true;
 }
 
+/* Moves the last element of backlog.old_delays to the heap with a new time, unless it is stale. */
+static void delays_renew_one(struct state *s)
+{
+	struct vector *old = &s->backlog.old_delays;
+	struct delay element;
+	struct log_ref r;
+
+	old->length -= sizeof(element);
+	memcpy(&element, old->data + old->length, sizeof(element));
+	if (old->length == 0)
+		vector_free(s->memory, old);
+	else
+		vector_trim(s->memory, old);
+	if (!find_delayed(s, element.id, &r))
+		return;
+	element.at_ns = delay_end_ns(s, log_desc(&r));
+	delays_push(s, element);
+}
+
+/* Rebuilds the heap if the TTL has changed. Returns false if the work budget has run out first. */
+static bool delays_apply_ttl(struct state *s)
+{
+	struct backlog *b = &s->backlog;
+
+	while (b->old_delays.length > 0 || b->delays_ttl_ns != b->ttl_ns) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, DELAY_END_WORK);
+		if (b->old_delays.length > 0) {
+			delays_renew_one(s);
+			continue;
+		}
+		b->old_delays = b->delays;
+		b->delays = (struct vector){0};
+		b->delays_ttl_ns = b->ttl_ns;
+	}
+	return true;
+}
+
 RP_COLD void backlog_end_delays(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
+	bool has_applied_ttl;
 
 	work_allow(qs);
+	has_applied_ttl = delays_apply_ttl(s);
+	if (!has_applied_ttl) {
+		queue_wake(qs, s->queue);
+		return;
+	}
 	while (s->backlog.delayed > 0) {
 		struct delay first = delays_of(s)[0];
 		struct log_ref r;
@@ -925,23 +1020,6 @@ RP_COLD void backlog_end_delays(struct state *s)
 		delays_remove(s, 0);
 		vector_trim(s->memory, &s->backlog.delays);
 		work_spend(qs, DELAY_END_WORK);
-	}
-}
-
-/* Recomputes the times in the heap for a new TTL, and sorts the heap again by insertion. */
-static void delays_apply_ttl(struct state *s)
-{
-	struct delay *heap = delays_of(s);
-	struct log_ref r;
-
-	s->backlog.delays_ttl_ns = s->policy->ttl_ns;
-	for (size_t i = 0; i < delays_length(s); i++) {
-		/* A stale element gets the time 0, so that the next step removes it. */
-		struct delay element = {.at_ns = 0, .id = heap[i].id};
-
-		if (find_delayed(s, element.id, &r))
-			element.at_ns = delay_end_ns(s, log_desc(&r));
-		delays_place(heap, i + 1, i, element);
 	}
 }
 
@@ -1318,27 +1396,27 @@ void backlog_expire(struct state *s)
 
 void backlog_on_policy(struct state *s)
 {
-	struct rp_list *n;
+	struct backlog *b = &s->backlog;
+	bool has_new_ttl = b->ttl_ns != s->policy->ttl_ns;
 
 	/* A longer TTL brings back the expired messages that are still stored. */
-	s->backlog.matched_id = 0;
-	s->backlog.cursor_id = 0;
+	if (has_new_ttl) {
+		b->matched_id = 0;
+		b->cursor_id = 0;
+	}
 	/* The log gets the best possible rank, which ready_confirm() corrects before a delivery. */
 	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
 
-	/* Under a new TTL or wait_max_ms, delays and the timers of entries may have to end earlier.
-	 */
-	if (s->backlog.delays_ttl_ns != s->policy->ttl_ns)
-		delays_apply_ttl(s);
-	else if (s->backlog.wait_max_ns == s->policy->wait_max_ns)
+	/* Under a new TTL or wait_max_ms, the timers of entries may have to fire earlier. */
+	if (!has_new_ttl && b->wait_max_ns == s->policy->wait_max_ns)
 		return;
-	s->backlog.wait_max_ns = s->policy->wait_max_ns;
-	rp_list_foreach (n, &s->backlog.entry_list) {
-		struct entry *e = rp_list_entry(n, struct entry, all);
-
-		queue_timer_by(s->qs, &e->timer, entry_expiry(e));
-	}
+	b->ttl_ns = s->policy->ttl_ns;
+	b->wait_max_ns = s->policy->wait_max_ns;
+	/* Otherwise backlog_end_delays() applies the TTL. */
+	if (b->delayed == 0)
+		b->delays_ttl_ns = b->ttl_ns;
+	review_entries_start(s);
 }
 
 /* ---- The log of a durable queue ---- */
@@ -1449,6 +1527,30 @@ bool backlog_restore(struct state *s, uint64_t *id)
 	return true;
 }
 
+/* Ends the accounts of the log's messages, which all leave the state with `outcome`. */
+static void count_end_of_log(struct state *s, enum rp_queue_outcome outcome)
+{
+	struct backlog *b = &s->backlog;
+
+	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
+	s->qs->message_count -= b->log.live;
+	s->qs->message_bytes -= b->log.bytes;
+	b->assigned = 0;
+	reservation_set(s, 0);
+}
+
+void backlog_return_log(struct state *s)
+{
+	struct backlog *b = &s->backlog;
+
+	if (s->traced)
+		trace_end(s, 0, UINT64_MAX, RP_QUEUE_TRANSFERRED);
+	count_end_of_log(s, RP_QUEUE_TRANSFERRED);
+	*b->lender = b->log;
+	b->log = (struct log){0};
+	b->lender = NULL;
+}
+
 bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 {
 	struct backlog *b = &s->backlog;
@@ -1463,20 +1565,11 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
 	}
 	/* If log_discard() needs several calls, the later ones find an empty log here. */
-	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
-	s->qs->message_count -= log->live;
-	s->qs->message_bytes -= log->bytes;
+	count_end_of_log(s, outcome);
 	vector_free(s->memory, &b->settled);
 	vector_free(s->memory, &b->delays);
+	vector_free(s->memory, &b->old_delays);
 	rp_hmap_free(&b->jobs_by_key);
-	/*
-	 * A borrowed log goes back to lib/durable with its messages, and nothing is left to
-	 * discard.
-	 */
-	if (b->lender) {
-		*b->lender = *log;
-		*log = (struct log){0};
-		b->lender = NULL;
-	}
+	RP_ASSERT(!b->lender);
 	return log_discard(log, s->memory, &s->qs->work_left);
 }

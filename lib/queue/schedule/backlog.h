@@ -110,6 +110,7 @@ struct backlog {
 	uint64_t head_id;  /**< No message below this id is in state DESC_READY. */
 	uint32_t ready;	   /**< The number of messages in state DESC_READY. */
 	uint32_t assigned; /**< The number of messages in state DESC_ASSIGNED. */
+	uint32_t reserved; /**< The messages whose return is paid for; see reservation.h. */
 	uint32_t delayed;  /**< The number of messages in state DESC_DELAYED. */
 	uint32_t parked;   /**< The number of messages in state DESC_PARKED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
@@ -130,10 +131,14 @@ struct backlog {
 	uint64_t copied_id;
 	struct vector delays;	/**< A heap with the times of the messages in state DESC_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
-	uint64_t wait_max_ns;	/**< The wait_max_ms that the timers of the entries enforce. */
-	uint64_t delayed_id;	/**< No message below this id is delayed. */
-	uint64_t parked_id;	/**< No message below this id is parked. */
-	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
+	struct vector
+		old_delays; /**< The elements that have yet to get their times for that TTL. */
+	struct rp_list_walk review; /**< Applies new time limits and groups to `entry_list`. */
+	uint64_t ttl_ns;	    /**< The TTL that the timers of the entries enforce. */
+	uint64_t wait_max_ns;	    /**< The wait_max_ms that the timers of the entries enforce. */
+	uint64_t delayed_id;	    /**< No message below this id is delayed. */
+	uint64_t parked_id;	    /**< No message below this id is parked. */
+	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 };
 
 /**
@@ -146,8 +151,8 @@ struct backlog {
 void backlog_init(struct state *s);
 
 /**
- * Takes over the log of a durable queue's copy. backlog_restore() must follow, and backlog_fini()
- * gives the log back.
+ * Takes over the log of a durable queue's copy. backlog_restore() must follow, and
+ * backlog_return_log() gives the log back.
  */
 void backlog_borrow(struct state *s, struct log *log);
 
@@ -158,6 +163,12 @@ void backlog_borrow(struct state *s, struct log *log);
 void backlog_give_log(struct state *s, struct log *lender);
 
 /**
+ * Gives a borrowed log back to lib/durable with its messages, which count as transferred. The state
+ * may only be dismantled afterwards.
+ */
+void backlog_return_log(struct state *s);
+
+/**
  * Makes the borrowed messages ready, and gives the jobs their entries.
  *
  * @param id The next message, which the call advances. Starts at 0.
@@ -165,8 +176,14 @@ void backlog_give_log(struct state *s, struct log *lender);
  */
 bool backlog_restore(struct state *s, uint64_t *id);
 
-/** Applies a new policy to the stored messages. */
+/** Applies a new policy to the stored messages. New time limits start a review. */
 void backlog_on_policy(struct state *s);
+
+/**
+ * Continues a review of the entries within the work budget, and wakes the queue. Nothing may be
+ * delivered in the same step, because the timers of the reviewed entries may be due.
+ */
+void backlog_review(struct state *s);
 
 /**
  * Frees every message, and counts each message with `outcome`. No consumer may have a message.
@@ -183,12 +200,8 @@ uint32_t backlog_ready(const struct state *s);
 /** Returns the number of parked messages. */
 uint32_t backlog_parked(const struct state *s);
 
-/** Moves `count` plain messages from the count of ready ones to the count of assigned ones. */
-static inline void backlog_count_assigned(struct backlog *b, uint32_t count)
-{
-	b->ready -= count;
-	b->assigned += count;
-}
+/** Counts `count` ready plain messages as assigned, and reserves the memory for their return. */
+void backlog_count_assigned(struct state *s, uint32_t count);
 
 /** Returns the entry of a message, or NULL if the message has none. */
 static inline struct entry *desc_entry(const struct log_desc *desc)
@@ -267,11 +280,11 @@ void entry_join_group(struct entry *e, struct consumer_group *g);
  */
 void entry_seek_group(struct entry *e);
 
-/** Gives a group the delayed entries that seek a group and that the group's filter accepts. */
-void backlog_fill_group(struct consumer_group *g);
-
-/** Takes the entries from a group that the group's new filter does not accept. */
-void backlog_review_group(struct consumer_group *g);
+/**
+ * Starts a review if a group is new or has a new filter. The group gets the delayed entries that
+ * seek a group and that the filter accepts, and loses the entries that the filter does not accept.
+ */
+void backlog_on_group(struct consumer_group *g);
 
 /**
  * Moves an entry to a state, and updates the entry's list and timer. The function asserts that
@@ -297,7 +310,10 @@ bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r);
  */
 void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns);
 
-/** Makes the messages in state DESC_DELAYED ready whose time has come, within the work budget. */
+/**
+ * Makes the messages in state DESC_DELAYED ready whose time has come, within the work budget. A new
+ * TTL is first applied to all their times.
+ */
 void backlog_end_delays(struct state *s);
 
 /** Makes an entry ready at `at_ns`, which may have passed. */

@@ -452,10 +452,8 @@ struct consumer_group *consumers_configure_group(
 	 * The messages that wait for a redelivery to the group must agree with the group's filter.
 	 * A message that no longer matches leaves, and a matching message without a group joins.
 	 */
-	if (has_new_filter)
-		backlog_review_group(g);
 	if (is_new || has_new_filter)
-		backlog_fill_group(g);
+		backlog_on_group(g);
 	return g;
 }
 
@@ -514,19 +512,25 @@ RP_COLD bool consumers_review(struct state *s)
 	return true;
 }
 
-/* Starts or restarts a review. The review of a few consumers ends at once. */
+/* Starts or restarts a review, which ends at once if the work budget suffices. */
 static void review_start(struct state *s)
 {
 	rp_list_walk_start(&s->consumers.review, &s->consumers.all);
-	if (!rp_list_empty(&s->consumers.all))
-		work_allow(s->qs);
 	consumers_review(s);
 }
 
 void consumers_on_policy(struct state *s)
 {
+	struct consumers *consumers = &s->consumers;
+
 	rate_on_policy(s);
-	s->consumers.has_new_policy = true;
+	/* A review holds up the deliveries, and most changes of definitions concern no consumer. */
+	if (consumers->prefetch == s->policy->prefetch &&
+		consumers->ack_timeout_ns == s->policy->ack_timeout_ns)
+		return;
+	consumers->prefetch = s->policy->prefetch;
+	consumers->ack_timeout_ns = s->policy->ack_timeout_ns;
+	consumers->has_new_policy = true;
 	review_start(s);
 }
 

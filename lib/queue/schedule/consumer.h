@@ -129,7 +129,10 @@ struct consumers {
 	uint32_t workers;  /**< The number of consumers that do not pull. */
 	uint32_t active;   /**< The number of consumers in state CONSUMER_ACTIVE. */
 	uint32_t unblocks; /**< rp_queues.unblocks when `congested` got its first consumer. */
-	bool has_faults;   /**< A consumer has had a fault, so the acks of plain messages matter. */
+	/** The settings of the policy that the last review has applied, or is applying. */
+	uint32_t prefetch;
+	uint64_t ack_timeout_ns;
+	bool has_faults; /**< A consumer has had a fault, so the acks of plain messages matter. */
 	bool has_new_policy;  /**< `review` has yet to apply the policy to some consumers. */
 	bool waits_for_large; /**< The last message that was offered to a stream is large. */
 };
@@ -139,7 +142,7 @@ struct consumers {
 /** Prepares the consumer lists of a zeroed state. */
 void consumers_init(struct state *s);
 
-/** Starts a review that applies a new policy to the consumers. */
+/** Starts a review if a new policy concerns the consumers. */
 void consumers_on_policy(struct state *s);
 
 /** Starts a review that suspects the consumers whose streams have been reset. */

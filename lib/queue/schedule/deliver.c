@@ -34,6 +34,7 @@
 #include <queue/schedule/rate.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
 #include <queue/schedule/shed.h>
 #include <queue/schedule/share.h>
@@ -43,14 +44,6 @@
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768
-/* The memory that a requeued message needs: an entry, and a run for the next delivery. */
-#define REQUEUE_BYTES 384
-/* A queue may have this many delivered messages even if the node has no memory to requeue them. */
-#define OUTSTANDING_MIN 256u
-#define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
-/* A queue on disk with more entries than this leaves 1/SPARED_MEMORY_DIVISOR of the memory free. */
-#define MANY_ENTRIES 1024u
-#define SPARED_MEMORY_DIVISOR 4
 
 /* Work in the units of work_spend(). */
 #define AFFINITY_WORK 4
@@ -211,7 +204,7 @@ static uint32_t deliver_plain(
 	run->unacked = count;
 	c->next_event += RP_QUEUE_EVENT_STRIDE * count;
 	consumer_count_unacked(c, count);
-	backlog_count_assigned(&s->backlog, count);
+	backlog_count_assigned(s, count);
 	/* The next search for a ready message need not pass this run. */
 	if (s->backlog.head_id == run->first_id)
 		s->backlog.head_id += count;
@@ -220,44 +213,6 @@ static uint32_t deliver_plain(
 }
 
 /* ---- The length of a run ---- */
-
-/* Returns true if the node could requeue all its unacked messages and `count` further ones. */
-static bool has_memory_to_requeue(const struct state *s, uint32_t count)
-{
-	const struct backlog *b = &s->backlog;
-	const struct rp_queues *qs = s->qs;
-	/* The other shards are assumed to have as many unacked messages as this one. */
-	uint64_t bytes = (qs->unacked_count * qs->config.shards + count) * REQUEUE_BYTES;
-	uint32_t waiting_entries = b->entries[ENTRY_READY] + b->entries[ENTRY_DELAYED];
-
-	/* A queue on disk can have more messages than memory for entries, so it stops earlier. */
-	if (b->log.pager && waiting_entries > b->job_count + MANY_ENTRIES)
-		bytes += qs->allocator.budget->limit_bytes / SPARED_MEMORY_DIVISOR;
-	return bytes <= memory_free_bytes(s->memory);
-}
-
-/*
- * Returns how many of `count` plain messages may have their first delivery now, and schedules
- * another attempt if the result is 0. Any delivered message can come back and need an entry, which
- * cannot be refused then. The node therefore delivers only what it has the memory to requeue.
- */
-static uint32_t admit_deliveries(struct state *s, uint32_t count)
-{
-	const struct backlog *b = &s->backlog;
-	/* These messages are unacked or parked, or have an entry. */
-	uint32_t outstanding = b->log.live - b->ready - b->delayed;
-
-	if (outstanding + count <= OUTSTANDING_MIN)
-		return count;
-	if (has_memory_to_requeue(s, count))
-		return count;
-	/* A full node still grants the minimum, which jobs and parked messages must not use up. */
-	outstanding -= b->job_count + backlog_parked(s);
-	if (outstanding < OUTSTANDING_MIN)
-		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
-	queue_wake_by(s->qs, s->queue, s->qs->now_ns + MEMORY_RETRY_NS);
-	return 0;
-}
 
 /* Returns the length of the longest run that the ready plain messages could form. */
 static uint32_t run_count_max(const struct state *s)
@@ -284,13 +239,13 @@ static RP_NOINLINE uint32_t group_run_limit(
 
 /*
  * Returns the number of plain messages from `r` on that a consumer's next run may have. The result
- * is 0 if the node lacks memory; see admit_deliveries().
+ * is 0 for lack of memory; see reservation_admit().
  */
 static uint32_t admit_run(struct consumer *c, const struct log_ref *r)
 {
 	struct state *s = c->owner;
 	uint32_t free_slots = consumer_prefetch(c) - (uint32_t)consumer_used_slots(c);
-	uint32_t count = admit_deliveries(s, RP_MIN(free_slots, run_count_max(s)));
+	uint32_t count = reservation_admit(s, RP_MIN(free_slots, run_count_max(s)));
 
 	if (count > 1) {
 		/* A short backlog is spread over the consumers. */
@@ -489,6 +444,8 @@ static void deliver_from_list(
 	} else if (list->account) {
 		deliver_charged(c, list, desc_entry(desc), r);
 	} else {
+		if (desc->state != DESC_ENTRY)
+			reservation_use(s);
 		deliver_entry(c, backlog_entry(s, r), r);
 	}
 	if (s->policy->rate_limit)
@@ -534,7 +491,7 @@ static bool set_aside_undeliverable(
 
 /*
  * Delivers the message `r` of a list to a consumer with credit, or removes an obstacle to the next
- * attempt. Returns false while the message is being read.
+ * attempt. Returns false while the message is being read, or waits for the memory of its run.
  */
 static bool serve_consumer(struct consumer *c, struct ready_list *list, const struct log_ref *r)
 {
@@ -556,9 +513,15 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 		if (is_shed)
 			return true;
 	}
-	/* A message that has its entry needs no further memory if it comes back. */
-	if (desc->state != DESC_ENTRY)
+	/* A message that has its entry needs only the memory for its run. */
+	if (desc->state == DESC_ENTRY) {
+		bool is_admitted = reservation_admit_entry(desc->owner);
+
+		if (!is_admitted)
+			return false;
+	} else {
 		limit = admit_run(c, r);
+	}
 	if (limit == 0) {
 		ready_starve(s, list);
 		return true;
@@ -738,7 +701,7 @@ bool consumers_serve_idle(struct state *s)
 enum dispatch_result {
 	DISPATCH_CONTINUE,
 	DISPATCH_DONE,	  /* No consumer with credit can take a ready message now. */
-	DISPATCH_WAITING, /* A read from disk or the matching must finish, and wakes the queue. */
+	DISPATCH_WAITING, /* The end of a read, of the matching or of a wait wakes the queue. */
 };
 
 /*
@@ -749,7 +712,7 @@ static bool retry_starved_list(struct state *s)
 {
 	if (!s->ready.starved.root || s->backlog.ready == 0)
 		return false;
-	if (admit_deliveries(s, run_count_max(s)) == 0)
+	if (reservation_admit(s, run_count_max(s)) == 0)
 		return false;
 	ready_retry_starved(s);
 	return true;
@@ -878,6 +841,11 @@ bool consumers_dispatch(struct state *s)
 
 		if (!is_reviewed)
 			return false;
+	}
+	/* Some entries may have expired under a new policy, or may count for the wrong group. */
+	if (rp_list_walk_has_next(&s->backlog.review)) {
+		backlog_review(s);
+		return false;
 	}
 	/* The queue may still have messages that an operator has removed. */
 	if (s->queue->roles->missed_removals > 0)

@@ -27,6 +27,7 @@
 #include <queue/schedule/lingering.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
 #include <queue/schedule/share.h>
 #include <queue/schedule/trace.h>
@@ -61,6 +62,9 @@ void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count
 	if (run->unacked == 0)
 		run_free(run);
 	consumer_update_credit(c);
+	/* With ready messages, a step follows, whose deliveries take the reservations over. */
+	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && s->backlog.ready == 0)
+		reservation_set(s, s->backlog.assigned);
 }
 
 void consumer_release(struct entry *e, bool revoke)
@@ -428,9 +432,10 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 
 /*
  * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
- * lets a crash of the consumer count against the message; see failure_counts().
+ * lets a crash of the consumer count against the message; see failure_counts(). Returns false if
+ * the work budget has run out, so that the run still has some of these messages.
  */
-static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
+static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_only_message)
 {
 	static const char *const causes[] = {
 		[FAILURE_UNDELIVERED] = "the client did not read",
@@ -456,8 +461,12 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		requeue_failed(c, e, why, was_only_message);
 		work_spend(s->qs, REQUEUE_WORK);
 		if (frees_run)
-			return;
+			return true;
+		/* return_runs() relies on whole runs for the order of the messages. */
+		if (c->state != CONSUMER_BLOCKED && !work_is_left(s->qs))
+			return false;
 	}
+	return true;
 }
 
 /* ---- Ack timeouts ---- */
@@ -489,6 +498,17 @@ static uint64_t shortest_timeout_ns(const struct consumer *c)
 	if (!c->group)
 		return timeout_ns;
 	return RP_MIN(timeout_ns, c->group->shortest_ms * RP_NS_PER_MS);
+}
+
+/* Requeues the messages of a run whose ack timeout has passed. Returns as run_fail() does. */
+static bool run_time_out(struct run *run)
+{
+	struct consumer *c = run->consumer;
+	uint32_t unacked_before = c->unacked;
+	bool is_done = run_fail(run, run->first_id, FAILURE_RETRY, /* was_only_message= */ true);
+
+	STATE_COUNT(c->owner, ack_timeouts, unacked_before - c->unacked);
+	return is_done;
 }
 
 /*
@@ -524,8 +544,10 @@ void consumer_check_ack_timeout(struct consumer *c)
 			continue;
 		timeout_ns = consumer_delivery_timeout_ns(c, run_deliveries(run));
 		if (qs->now_ns - run->since_ns >= timeout_ns) {
-			STATE_COUNT(c->owner, ack_timeouts, run->unacked);
-			run_fail(run, run->first_id, FAILURE_RETRY, /* was_only_message= */ true);
+			bool is_done = run_time_out(run);
+
+			if (!is_done)
+				n = &run->link;
 			continue;
 		}
 		c->timeout_ns = RP_MIN(c->timeout_ns, run->since_ns + timeout_ns);

@@ -24,6 +24,8 @@
 /* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
 #define DELIVERY_WORK 4
 #define COPY_BYTES_PER_WORK 256
+/* A protocol encodes each message of a delivery. */
+#define MESSAGES_PER_WORK 4
 
 /* Returns true if the client has been sent all earlier events, so that a new one may follow. */
 static bool consumer_is_caught_up(const struct consumer *c)
@@ -97,7 +99,8 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 		delivery.remaining = group_undelivered(c->group, &is_exact);
 	send_delivery(c, &delivery, batch, log_buffer(r));
 	c->unwritten_bytes += batch.length;
-	work_spend(s->qs, DELIVERY_WORK + batch.length / COPY_BYTES_PER_WORK);
+	work_spend(s->qs,
+		DELIVERY_WORK + count / MESSAGES_PER_WORK + batch.length / COPY_BYTES_PER_WORK);
 }
 
 /* ---- Revocations ---- */

@@ -50,6 +50,7 @@
 static const bool transfer_transitions[TRANSFER_STAGE_COUNT][TRANSFER_STAGE_COUNT] = {
 	[TRANSFER_OFFERED][TRANSFER_COPYING] = true,
 	[TRANSFER_OFFERED][TRANSFER_MERGING] = true, /* The transfer exists only for the merge. */
+	[TRANSFER_OFFERED][TRANSFER_ENDED] = true,   /* The transfer exists only to free a state. */
 	[TRANSFER_COPYING][TRANSFER_SYNCING] = true,
 	[TRANSFER_SYNCING][TRANSFER_SYNCED] = true,
 	[TRANSFER_SYNCED][TRANSFER_STOPPED] = true,
@@ -342,14 +343,26 @@ bool transfer_is_copying(const struct queue *q)
 	return copying_transfer(q) != NULL;
 }
 
-/* Creates a transfer of a local queue's state, without a target yet. */
-static struct transfer *transfer_new(struct rp_queues *qs, struct queue *q)
+bool transfer_has_messages(const struct queue *q)
 {
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &q->roles->transfers) {
+		if (transfer_of(n)->stage != TRANSFER_ENDED)
+			return true;
+	}
+	return false;
+}
+
+/* Creates a transfer of a state, without a target yet. */
+static struct transfer *transfer_new(struct rp_queues *qs, struct state *s)
+{
+	struct queue *q = s->queue;
 	struct transfer *t = memory_alloc(&q->roles->memory, sizeof(*t));
 
 	RP_ASSERT(!copying_transfer(q));
 	*t = (struct transfer){.queue = q, .stage = TRANSFER_OFFERED, .progress_ns = qs->now_ns};
-	t->state = dispatcher_state(qs, q);
+	t->state = s;
 	t->to.id = next_serial(qs);
 	rp_list_push_back(&q->roles->transfers, &t->link);
 	rp_hmap_add(&qs->transfers, &t->by_id, t->to.id);
@@ -709,7 +722,7 @@ void transfer_give_up(struct rp_queues *qs, struct queue *q)
 
 	if (t)
 		transfer_abort(qs, t, 0);
-	t = transfer_new(qs, q);
+	t = transfer_new(qs, dispatcher_state(qs, q));
 	retire(qs, q);
 	merge_start(qs, t);
 }
@@ -924,7 +937,7 @@ static void place_queue(struct rp_queues *qs, struct queue *q)
 		queue_wake_by(qs, q, RP_MAX(r->transfer_after_ns, qs->now_ns + RETRY_SOON_NS));
 		return;
 	}
-	t = transfer_new(qs, q);
+	t = transfer_new(qs, dispatcher_state(qs, q));
 	t->to.node = node;
 	if (!is_draining) {
 		/* The queue is pinned at the target only if the target has asked for that. */
@@ -1051,6 +1064,27 @@ static void dismantle_step(struct rp_queues *qs, struct transfer *t)
 		transfer_free(qs, t);
 	else
 		queue_wake(qs, t->queue);
+}
+
+void transfer_dismantle(struct state *s)
+{
+	struct transfer *t;
+	bool is_done;
+
+	if (s->phase != PHASE_FROZEN)
+		state_set_phase(s, PHASE_FROZEN);
+	calls_fini(s);
+	backlog_return_log(s);
+	/* A loading state may have missed a new catalog. */
+	s->policy = queue_policy(s->qs, s->queue);
+	is_done = state_dismantle(s, RP_QUEUE_TRANSFERRED);
+	if (is_done) {
+		state_free(s, RP_QUEUE_TRANSFERRED);
+		return;
+	}
+	t = transfer_new(s->qs, s);
+	transfer_set_stage(t, TRANSFER_ENDED);
+	queue_wake(s->qs, s->queue);
 }
 
 /* Advances a transfer, which may be freed. */

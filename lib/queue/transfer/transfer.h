@@ -61,3 +61,12 @@ void transfer_give_up(struct rp_queues *qs, struct queue *q);
 
 /** Frees the transfers and the follower of a queue. */
 void transfer_free_all(struct rp_queues *qs, struct queue *q);
+
+/** Returns true if a transfer or a merge of a queue with roles has messages to pass on. */
+bool transfer_has_messages(const struct queue *q);
+
+/**
+ * Gives the log of a durable queue's state back at once, and frees the state within the work
+ * budget. The state must have no journal, and must not be in its queue's roles.
+ */
+void transfer_dismantle(struct state *s);

@@ -12,7 +12,7 @@ import uuid
 import grpc
 import pytest
 
-from harness import build
+from harness import build, queue_client
 from harness.common import MIB, WAIT_S, b64, wait_until
 from harness.protobuf import field
 from harness.queue_client import pb, stubs
@@ -294,6 +294,25 @@ def test_memory(started, is_tenant):
     watch.call.cancel()
     bob.channel.close()
     node.wait_stat("grpc_client_memory_bytes", 0)
+
+
+def test_queue_operations_that_wait_delay_no_other_user(started):
+    """The results of chunks wait for a requester that is behind, and must not take all places of the ring."""
+    node, _ = started()
+    _, alice, bob = enable_auth(node)
+    assert not alice.put("/q/work/p/job", json.dumps({"v": 1, "ttl_ms": 600000, "reply_to": "replies"})).error
+    put = stubs.KVStub(alice.channel).Put
+    for _ in range(3):
+        put.future(pb.PutRequest(key=b"/q/replies/p/job", value=bytes(MIB)), metadata=alice.metadata)
+    chunk = pb.PutRequest(key=b"/q/replies/p/job", value=b"x")
+    channels = [queue_client.connect(node) for _ in range(8)]
+    waiting = [stubs.KVStub(channel).Put.future(chunk, metadata=alice.metadata)
+               for channel in channels for _ in range(500)]
+    wait_until("the node has the calls", lambda: node.stat("grpc_calls_started") >= len(waiting))
+    bob.call(PUT, field(1, b"/q/other/p/a"))
+    assert not all(call.done() for call in waiting)
+    for channel in *channels, alice.channel:
+        channel.close()
 
 
 def hold_connections(node, count, headers, source="127.0.0.1"):

@@ -154,3 +154,20 @@ def test_memory_full(cluster):
         assert client.delete(consumer.take().key) == 1
     wait_until("the memory is free again", lambda: free_share(a) > 0.95)
     assert fill(Client(a), "hog3") >= first - 1
+
+
+@pytest.mark.cluster(config={**SMALL_NODE, "queues": {"resume_ms": 100}})
+def test_mass_redelivery(node, kv):
+    """Puts leave the memory that unacked messages need when they come back."""
+    consumer = Consumer("hog", ";prefetch=100000").start(node)
+    for value in b"", bytes(1000):
+        batch = [(f"/q/hog/p/{i}", value) for i in range(100)]
+        for _ in range(70):
+            status_of(kv.put_batch, batch)
+    assert node.stat("queue_refused_memory") > 0
+    for _ in range(5000):
+        consumer.take()
+    consumer.disconnect()
+    node.wait_stat("queue_unacked", 0)
+    assert node.stat("queue_memory_bytes") <= 4 * MIB
+    kv.put("/q/small/p/a", bytes(30000))

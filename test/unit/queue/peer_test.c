@@ -211,9 +211,10 @@ static void a_session_that_confirms_no_result_is_ended(void **state)
 	rp_queue_submit(qs, &pin, (struct rp_span){0}, (struct rp_span){0}, NOW_NS);
 	rp_queues_poll(qs, NOW_NS);
 	/* The dispatcher keeps the refusal of each empty publish. */
-	do
+	do {
+		rp_queues_poll(qs, NOW_NS);
 		command.sequence++;
-	while (receive(RP_QUEUE_PUBLISH, &command, sizeof(command)) == FRAME_RESULT);
+	} while (receive(RP_QUEUE_PUBLISH, &command, sizeof(command)) == FRAME_RESULT);
 	assert_true(command.sequence > 10000);
 	assert_true(budget.used_bytes < LIMIT_BYTES);
 }

@@ -65,6 +65,25 @@ static void expect(struct rp_ring_endpoint *e, unsigned from, uint64_t token)
 	assert_int_equal(m.command.age_ns, ~token);
 }
 
+static void unread_deliveries_are_limited_by_their_messages(void **state)
+{
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
+	const struct rp_ring_msg half = {
+		.type = RP_RING_MSG_DELIVERY, .delivery.delivery.count = RP_RING_DELIVERED_MAX / 2};
+	const struct rp_ring_msg single = {
+		.type = RP_RING_MSG_DELIVERY, .delivery.delivery.count = 1};
+	struct rp_ring_msg m;
+
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &half), 0);
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &half), 0);
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &half), -EAGAIN);
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &single), 0);
+	assert_int_equal(rp_ring_recv(c, 0, &m, 1), 1);
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &half), 0);
+	assert_int_equal(rp_ring_post(s, RP_RING_CONTROL, &half), -EAGAIN);
+}
+
 static void each_class_is_limited_to_its_slots(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
@@ -331,6 +350,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(
 			each_class_is_limited_to_its_slots, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			unread_deliveries_are_limited_by_their_messages, setup, teardown),
 		cmocka_unit_test_setup_teardown(responses_always_fit, setup, teardown),
 		cmocka_unit_test_setup_teardown(
 			response_returns_the_request_budget, setup, teardown),
