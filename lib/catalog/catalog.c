@@ -92,13 +92,18 @@ static int compare_entry(enum rp_catalog_index index, struct entry e, const stru
 static void census_add(struct rp_catalog_census *sum, const struct rp_definition *d,
 	const struct catalog_node *tree)
 {
-	if (d && d->key.kind == RP_DEFINITION_GROUP)
+	if (d && d->key.kind == RP_DEFINITION_GROUP) {
 		sum->groups++;
-	else if (d && d->key.kind != RP_DEFINITION_QUOTA)
+		sum->filters += d->subject_count;
+	} else if (d && d->key.kind != RP_DEFINITION_QUOTA) {
 		sum->queues++;
+		sum->subjects += d->subject_count;
+	}
 	if (tree) {
 		sum->queues += tree->census.queues;
 		sum->groups += tree->census.groups;
+		sum->subjects += tree->census.subjects;
+		sum->filters += tree->census.filters;
 	}
 }
 
@@ -283,7 +288,8 @@ struct rp_catalog_census rp_catalog_count(const struct rp_catalog *c, struct rp_
 	struct rp_catalog_census first = count_up_to(c, prefix, false);
 	struct rp_catalog_census end = count_up_to(c, prefix, true);
 
-	return (struct rp_catalog_census){end.queues - first.queues, end.groups - first.groups};
+	return (struct rp_catalog_census){end.queues - first.queues, end.groups - first.groups,
+		end.subjects - first.subjects, end.filters - first.filters};
 }
 
 const char *rp_catalog_next_dead_letter_queue(const struct rp_catalog *c, const char *after)
@@ -495,7 +501,6 @@ void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d)
 		quota->usage = old->policy.quota->usage;
 		quota->usage->references++;
 	}
-	d->version = c->version + 1;
 	change(c, old, d);
 	rp_definition_unref(d);
 }

@@ -315,6 +315,15 @@ static size_t string_bytes(struct rp_span value)
 	return bytes;
 }
 
+static uint32_t count_subjects(const char *list)
+{
+	uint32_t count = 0;
+
+	for (; list; count++)
+		rp_definition_take_subject(&list);
+	return count;
+}
+
 struct rp_definition *rp_definition_parse(
 	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
 {
@@ -345,10 +354,12 @@ struct rp_definition *rp_definition_parse(
 	if (k.kind == RP_DEFINITION_QUOTA)
 		d->policy.quota = quota_new((const char *)d->key.name.data);
 	d->value = append(&at, value.length ? value.data : k.path.data, value.length);
-	if (parse_value(d, value, at, error))
-		return d;
-	rp_definition_unref(d);
-	return NULL;
+	if (!parse_value(d, value, at, error)) {
+		rp_definition_unref(d);
+		return NULL;
+	}
+	d->subject_count = count_subjects(d->filters ?: d->subjects);
+	return d;
 }
 
 struct rp_span rp_definition_take_subject(const char **list)

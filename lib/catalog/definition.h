@@ -49,8 +49,7 @@ struct rp_definition_key {
 
 struct rp_definition {
 	uint32_t references;
-	uint32_t set;	  /**< Has bit i if the definition sets field i of rp_queue_fields. */
-	uint64_t version; /**< The version of the first catalog that had the definition. */
+	uint32_t set; /**< Has bit i if the definition sets field i of rp_queue_fields. */
 	struct rp_definition_key key; /**< A NUL follows `key.path`. */
 	const char *value;	      /**< The JSON text. */
 	const char *subjects;	      /**< The NATS subjects, separated by spaces, or NULL. */
@@ -58,6 +57,7 @@ struct rp_definition {
 	const char *filters;
 	const char *deliver_subject;   /**< That of a push consumer, or NULL. */
 	struct rp_queue_policy policy; /**< For a quota, only `quota` is set. */
+	uint32_t subject_count;	       /**< The number of `filters`, or else of `subjects`. */
 	char text[];
 };
 

@@ -37,6 +37,8 @@ struct rp_quota_usage {
 	uint64_t refusals[RP_QUOTA_RESOURCE_COUNT]; /**< Only accessed atomically. */
 	/** The part of `memory_bytes` that the queues' clients take. Only accessed atomically. */
 	int64_t client_bytes;
+	/** The records have used up their share of the key store. Only accessed atomically. */
+	bool has_too_many_records;
 	uint32_t references; /**< The definitions that point here. */
 };
 
@@ -77,6 +79,19 @@ static inline bool rp_quota_refuses(
 	if (!quota || amount == 0 ||
 		rp_quota_used(quota, resource) + amount <= quota->limits[resource])
 		return false;
+	rp_quota_count_refusal(quota, resource);
+	return true;
+}
+
+/**
+ * Returns true, and counts a refusal, if `count` more queues or consumers would exceed a limit.
+ * Each of them needs a record, so the share of the key store is a limit too. `quota` may be NULL.
+ */
+static inline bool rp_quota_refuses_recorded(
+	const struct rp_quota *quota, enum rp_quota_resource resource, int64_t count)
+{
+	if (!quota || !__atomic_load_n(&quota->usage->has_too_many_records, __ATOMIC_RELAXED))
+		return rp_quota_refuses(quota, resource, count);
 	rp_quota_count_refusal(quota, resource);
 	return true;
 }

@@ -40,7 +40,7 @@
 	X(GAP, "an earlier chunk of the job is missing; send the chunks in the order of their numbers")                                                     \
 	X(NOT_A_JOB, "the message is not a job with a reply queue, so it cannot have chunks")                                                               \
 	X(QUOTA_QUEUES,                                                                                                                                     \
-		"a quota in /ringpost/quotas/ allows no more queues with this prefix; use an existing queue or raise `queues`")                             \
+		"a quota in /ringpost/quotas/ allows no more queues with this prefix; use an existing queue, retry later or raise `queues`")                \
 	X(QUOTA_MEMORY,                                                                                                                                     \
 		"a quota in /ringpost/quotas/ allows no more message memory for this prefix; consume messages or raise `memory_bytes`")                     \
 	X(QUOTA_DISK,                                                                                                                                       \

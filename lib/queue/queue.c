@@ -1819,7 +1819,7 @@ static enum rp_qstatus shard_admission(
 /* Returns true if the quota does not allow a client to create the queue. */
 static bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
 {
-	return rp_quota_refuses(quota_of(qs, name), RP_QUOTA_queues, 1);
+	return rp_quota_refuses_recorded(quota_of(qs, name), RP_QUOTA_queues, 1);
 }
 
 /* Creates the queue of a command. Returns NULL after storing the reason in `status`. */

@@ -38,7 +38,7 @@ const char *rp_queue_end_text(enum rp_queue_end reason)
 		[RP_QUEUE_END_LIMIT] =
 			"queue consumer: the node has too many queues or consumers, or no memory for this one",
 		[RP_QUEUE_END_QUOTA] =
-			"queue consumer: a quota in /ringpost/quotas/ allows no more queues or consumers with this prefix, or no more memory for them; stop a consumer or raise the quota",
+			"queue consumer: a quota in /ringpost/quotas/ allows no more queues or consumers with this prefix, or no more memory for them; stop a consumer, retry later or raise the quota",
 		[RP_QUEUE_END_OUTPUTS_LOST] =
 			"queue consumer: response chunks since that revision have been dropped (limits.replay_bytes); watch again for the rest",
 		[RP_QUEUE_END_DRAINING] =

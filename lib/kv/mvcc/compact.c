@@ -22,11 +22,14 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
 void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision)
 {
 	struct kv_log *log = &kv->short_log;
+	/* A watcher that never reads must not make the history use up the shares of others. */
+	int64_t needed =
+		kv_short_history_is_heavy(kv) ? INT64_MAX : kv_watch_short_history_needed(kv);
 	/*
 	 * Stay below the revision that a watcher needs next, because prev_kv reads the revision
 	 * before.
 	 */
-	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, kv_watch_short_history_needed(kv)));
+	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, needed));
 
 	/*
 	 * Compact only up to the last commit that is affected. A client that has seen all

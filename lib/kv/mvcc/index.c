@@ -4,9 +4,12 @@
  * The key index, and the versions of each key.
  *
  * Visible and hidden keys are in two AVL trees. Each node counts the live keys in its subtree, so a
- * range can be counted, and deleted keys skipped, in logarithmic time. This file also does the
- * reference counting and the memory accounting of keys and versions.
+ * range can be counted, and deleted keys skipped, in logarithmic time. Each node also sums the
+ * weights (share.h) of its subtree. This file also does the reference counting and the memory
+ * accounting of keys and versions.
  */
+
+#include <kv/mvcc/share.h>
 
 #include "kv_priv.h"
 
@@ -15,10 +18,23 @@ static void index_augment(struct kv_node *n)
 	struct rp_kv_key *k = kv_key_of(n);
 
 	k->live_below = k->live;
-	if (n->left)
+	k->weight_below = k->weight;
+	if (n->left) {
 		k->live_below += kv_key_of(n->left)->live_below;
-	if (n->right)
+		k->weight_below += kv_key_of(n->left)->weight_below;
+	}
+	if (n->right) {
 		k->live_below += kv_key_of(n->right)->live_below;
+		k->weight_below += kv_key_of(n->right)->weight_below;
+	}
+}
+
+/* Adds `amount`, which may be negative, to the weight of a key that is in a tree. */
+static void key_add_weight(struct rp_kv_key *k, int64_t amount)
+{
+	k->weight += (uint64_t)amount;
+	for (struct kv_node *n = &k->node; n; n = n->parent)
+		kv_key_of(n)->weight_below += (uint64_t)amount;
 }
 
 void kv_index_init(struct rp_kv *kv)
@@ -72,9 +88,14 @@ struct rp_kv_key *kv_any_find(const struct rp_kv *kv, struct rp_span key)
 	return tree_find(rp_kv_is_hidden(key) ? &kv->hidden : &kv->index, key);
 }
 
+/*
+ * The weights do not count. A Raft log of version 0.3 must reach the quota at the same write as it
+ * did when it was first applied.
+ */
 static size_t key_cost(const struct rp_kv_key *k)
 {
-	return sizeof(*k) + k->length + KV_MALLOC_OVERHEAD;
+	return sizeof(*k) - sizeof(k->weight) - sizeof(k->weight_below) + k->length +
+	       KV_MALLOC_OVERHEAD;
 }
 
 static size_t version_cost(const struct rp_kv_version *v)
@@ -113,6 +134,7 @@ static struct rp_kv_key *tree_find_or_add(struct rp_kv *kv, struct kv_tree *t, s
 		memcpy(k->bytes, key.data, key.length);
 	kv_tree_insert(t, &k->node, parent, left);
 	kv->stats.bytes += key_cost(k);
+	key_add_weight(k, (int64_t)key_cost(k));
 	if (k->hidden)
 		kv_lease_quota_key_indexed(kv, k);
 	return k;
@@ -310,6 +332,10 @@ void kv_key_set_tombstone(struct rp_kv *kv, struct rp_kv_key *k, bool on)
 
 void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *v)
 {
+	/* A tombstone is history at once, and so is the version that `v` replaces. */
+	size_t history_count = (size_t)v->deleted + k->live;
+
+	key_add_weight(k, (int64_t)(version_cost(v) + history_count * RP_KV_HISTORY_WEIGHT));
 	if (k->live && !k->hidden)
 		kv->stats.bytes_in_use -= key_in_use(k);
 	if (k->version_count == k->version_size) {
@@ -345,14 +371,20 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 
 void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t count)
 {
+	size_t weight = 0;
+
 	if (count == 0)
 		return;
 	RP_ASSERT(first + count <= k->version_count);
 	for (uint32_t i = first; i < first + count; i++) {
+		bool is_history = !k->live || i + 1 < k->version_count;
+
+		weight += version_cost(k->versions[i]) + (is_history ? RP_KV_HISTORY_WEIGHT : 0);
 		kv->stats.versions--;
 		kv->stats.bytes -= version_cost(k->versions[i]);
 		rp_kv_version_unref(k->versions[i]);
 	}
+	key_add_weight(k, -(int64_t)weight);
 	memmove(k->versions + first, k->versions + first + count,
 		(k->version_count - first - count) * sizeof(struct rp_kv_version *));
 	k->version_count -= count;

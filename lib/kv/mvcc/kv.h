@@ -344,6 +344,11 @@ struct rp_kv_txn {
 	 */
 	bool unchecked;
 	/**
+	 * True if the txn comes from a tenant, and must not hold the thread for long. The limits
+	 * on visited keys and compared bytes are then small, whatever the size of the store.
+	 */
+	bool is_confined;
+	/**
 	 * True if an administrator writes back keys that a cluster has stored before, so that the
 	 * node does not judge the values again. The store ignores this field.
 	 */
@@ -562,7 +567,7 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
 
 /**
  * Compacts only the short-history keys, up to `revision` at most. Events that a watcher has yet to
- * receive are kept.
+ * receive are kept, unless those keys weigh more than a sixty-fourth of the quota (share.h).
  *
  * Below the compacted revision, a read or watch that lies inside the short-history range fails as
  * compacted. A wider read or watch succeeds, but misses the discarded versions.

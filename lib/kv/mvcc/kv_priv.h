@@ -46,11 +46,17 @@
 #define KV_COMPARED_BASE (512ull << 20)
 #define KV_COMPARED_FREE 256
 #define KV_MALLOC_OVERHEAD 16
+/** The limits of a txn with `is_confined`: the keys that it visits, and the bytes that it compares.
+ */
+#define KV_CONFINED_VISITS 32768
+#define KV_CONFINED_COMPARED (8 << 20)
 
 /** A key in the index. A deleted key stays while it has versions or a tombstone. */
 struct rp_kv_key {
 	struct kv_node node;
 	uint64_t live_below; /**< live keys in this subtree, this one included */
+	/** the weight (share.h) of this key, and of this subtree with this key */
+	uint64_t weight, weight_below;
 	uint32_t references;
 	uint32_t length;
 	uint32_t version_count, version_size;
@@ -375,9 +381,6 @@ struct rp_span kv_lease_record_value(
 struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l);
 
 /* lease_quota.c */
-/** Returns true if the leases of `user` (0 for none), and all leases, are within their shares. */
-bool kv_lease_quota_allows(const struct rp_kv *kv, uint64_t user);
-
 /** Counts a newly granted lease against `user`, or against no user if `user` is 0. */
 void kv_lease_quota_charge(struct rp_kv *kv, int64_t id, uint64_t user);
 
@@ -445,6 +448,14 @@ static inline int64_t kv_compare_cost(size_t length)
  */
 void kv_range_measure(
 	const struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_read_budget *budget);
+
+/* share.c */
+/** Returns the part of the quota that is unused, in bytes. */
+uint64_t kv_free_bytes(const struct rp_kv *kv);
+
+/** Returns true if the short-history keys weigh so much that no watcher may delay their compaction.
+ */
+bool kv_short_history_is_heavy(const struct rp_kv *kv);
 
 /* compact.c */
 /**

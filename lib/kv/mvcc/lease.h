@@ -111,6 +111,15 @@ uint64_t rp_kv_lease_next_ns(const struct rp_kv *kv);
  */
 int64_t rp_kv_lease_id_new(struct rp_kv *kv);
 
+/** Returns true if the shares of the quota allow a grant to `user`; see rp_kv_system_op.user. */
+bool rp_kv_lease_quota_allows(const struct rp_kv *kv, uint64_t user);
+
+/** Returns the number of leases that count against `user`, including remembered ended ones. */
+uint64_t rp_kv_lease_count_of(const struct rp_kv *kv, uint64_t user);
+
+/** Returns the user against whom a lease counts, or 0. */
+uint64_t rp_kv_lease_user(const struct rp_kv *kv, int64_t id);
+
 /** Returns the number of remote leases, which are the leases that other nodes own. */
 uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv);
 

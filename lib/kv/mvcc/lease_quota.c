@@ -22,6 +22,8 @@
 /* All leases may take a half of the quota, and the leases of one user a sixteenth. */
 #define TOTAL_DIVISOR 2
 #define USER_DIVISOR 16
+/* Beyond that half, the leases of one user may take this part of the store's free space. */
+#define FREE_DIVISOR 1024
 
 /* A user who has leases. */
 struct lease_user {
@@ -64,13 +66,33 @@ static void charge_release(struct rp_kv *kv, uint64_t id)
 		charge_free(n, kv);
 }
 
-bool kv_lease_quota_allows(const struct rp_kv *kv, uint64_t user)
+uint64_t rp_kv_lease_count_of(const struct rp_kv *kv, uint64_t user)
 {
 	const struct lease_user *u = user_find(kv, user);
+
+	return u ? u->count : 0;
+}
+
+uint64_t rp_kv_lease_user(const struct rp_kv *kv, int64_t id)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&kv->lease_charges, (uint64_t)id);
+
+	return n ? RP_CONTAINER_OF(n, struct lease_charge, node)->user->node.key : 0;
+}
+
+bool rp_kv_lease_quota_allows(const struct rp_kv *kv, uint64_t user)
+{
+	uint64_t own_bytes = rp_kv_lease_count_of(kv, user) * LEASE_BYTES;
 	uint64_t quota = kv->config.quota_bytes;
 
-	return quota == 0 || (kv->lease_records * LEASE_BYTES <= quota / TOTAL_DIVISOR &&
-				     (!u || u->count * LEASE_BYTES <= quota / USER_DIVISOR));
+	if (quota == 0)
+		return true;
+	if (own_bytes > quota / USER_DIVISOR)
+		return false;
+	if (kv->lease_records * LEASE_BYTES <= quota / TOTAL_DIVISOR)
+		return true;
+	/* Large users have taken the half, which must not lock out a user with few leases. */
+	return user != 0 && own_bytes <= kv_free_bytes(kv) / FREE_DIVISOR;
 }
 
 void kv_lease_quota_charge(struct rp_kv *kv, int64_t id, uint64_t user)

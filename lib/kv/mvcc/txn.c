@@ -583,7 +583,7 @@ static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *
 		return RP_KV_NO_SPACE;
 	for (uint32_t i = 0; i < t->system_count; i++)
 		if (t->system[i].type == RP_KV_SYSTEM_GRANT &&
-			!kv_lease_quota_allows(kv, t->system[i].user))
+			!rp_kv_lease_quota_allows(kv, t->system[i].user))
 			return RP_KV_TOO_MANY_LEASES;
 	return RP_KV_OK;
 }
@@ -608,6 +608,10 @@ static enum rp_kv_error apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 			.bytes = (int64_t)txn->result_bytes_max,
 			.compared = kv_compared_max(kv),
 			.written = txn_cost(txn)};
+	if (txn->is_confined) {
+		a.budget.keys = KV_CONFINED_VISITS;
+		a.budget.compared = KV_CONFINED_COMPARED;
+	}
 	apply_choose(&a, txn);
 	out->error = kv_budget_error(&a.budget);
 	if (!out->error)

@@ -17,7 +17,7 @@
 #include "kv_priv.h"
 
 /* Bounds the memory of a commit's hits. Watchers beyond the bound catch up from the log. */
-#define WATCH_HITS_MAX (1u << 18)
+#define WATCH_HITS_MAX (1u << 16)
 
 static struct rp_kv_watcher *watcher_of(struct kv_node *n)
 {

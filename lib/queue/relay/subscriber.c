@@ -555,7 +555,7 @@ void subscriber_open(
 		qs->ops->ended(qs->ctx, request->handle, end_for_refusal(status));
 		return;
 	}
-	if (rp_quota_refuses(quota, RP_QUOTA_consumers, replaces_client ? 0 : 1)) {
+	if (rp_quota_refuses_recorded(quota, RP_QUOTA_consumers, replaces_client ? 0 : 1)) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
 		return;
 	}

@@ -544,7 +544,8 @@ static bool check_group(struct nats_conflicts *c, const struct rp_definition *d,
 bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *old,
 	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES])
 {
-	struct nats_conflicts conflicts = {catalog, old, NATS_CONFLICTS_WORK};
+	const int64_t allowance = RP_MIN(*work, (int64_t)NATS_CONFLICTS_WORK);
+	struct nats_conflicts conflicts = {catalog, old, allowance};
 	json_t *value = json_loads(d->value, 0, NULL);
 	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
 	bool is_stream = d->subjects || json_object_get(value, "stream");
@@ -563,6 +564,6 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 		valid = check_stream(&conflicts, d, value, error);
 	json_decref(value);
 	/* The caller's allowance falls by what the search for conflicts has used. */
-	*work -= NATS_CONFLICTS_WORK - conflicts.work;
+	*work -= allowance - conflicts.work;
 	return valid;
 }

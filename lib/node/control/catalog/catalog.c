@@ -17,6 +17,7 @@
 #define PEER_CALL_NS RP_NS_PER_S
 /* A response to a peer must arrive before that peer's call times out. */
 #define PEER_RESPONSE_NS (PEER_CALL_NS / 2)
+#define QUEUE_VERSION_SLOTS 4096
 
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
 struct control_catalog_peer {
@@ -33,6 +34,8 @@ struct control_catalog {
 	struct control_peers *peers;
 
 	struct rp_catalog current; /**< The policies, and every valid definition in the store. */
+	/** The version of the last change, or deletion, among the queues with each hash. */
+	uint64_t queue_versions[QUEUE_VERSION_SLOTS];
 	struct rp_kv_hook hook;
 	struct rp_catalog_feed feed;
 	struct rp_list waits;
@@ -106,6 +109,16 @@ struct rp_kv_compare control_catalog_unchanged(const struct control_catalog *c, 
 				  : 0};
 }
 
+static size_t version_slot(const struct control_catalog *c, struct rp_span queue)
+{
+	return rp_hash(&c->current.hash_key, queue.data, queue.length) % QUEUE_VERSION_SLOTS;
+}
+
+uint64_t control_catalog_queue_version(const struct control_catalog *c, struct rp_span queue)
+{
+	return c->queue_versions[version_slot(c, queue)];
+}
+
 const struct rp_quota *control_catalog_quota(struct control_catalog *c, struct rp_span queue)
 {
 	return rp_catalog_quota(&c->current, queue);
@@ -144,12 +157,15 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 
 	for (uint32_t i = 0; i < count; i++) {
 		const struct rp_kv_version *v = events[i].kv;
+		struct rp_span key = rp_kv_version_key(v);
 
-		if (rp_catalog_has_key(rp_kv_version_key(v)))
-			rp_catalog_feed_follow(
-				&c->feed, &(struct rp_kv_record){.key = rp_kv_version_key(v),
-						  .value = rp_kv_version_value(v),
-						  .deleted = v->deleted});
+		if (!rp_catalog_has_key(key))
+			continue;
+		rp_catalog_feed_follow(&c->feed, &(struct rp_kv_record){.key = key,
+							 .value = rp_kv_version_value(v),
+							 .deleted = v->deleted});
+		c->queue_versions[version_slot(c, rp_definition_key_parse(key).name)] =
+			c->current.version;
 	}
 	if (c->current.version != c->feed.sent_version || !rp_list_empty(&c->waits))
 		review_soon(c);
@@ -176,6 +192,8 @@ static void on_load(void *ctx)
 			rp_catalog_delete(&c->current, path);
 	}
 	rp_catalog_fini(&before);
+	for (size_t i = 0; i < QUEUE_VERSION_SLOTS; i++)
+		c->queue_versions[i] = c->current.version;
 	review_soon(c);
 }
 

@@ -47,6 +47,12 @@ const struct rp_quota *control_catalog_quota(struct control_catalog *c, struct r
 /** Adds the usage and the limits of the quotas. */
 void control_catalog_metrics(struct control_catalog *c, struct rp_metrics *m);
 
+/**
+ * Returns a version of the catalog since which neither the definition of a queue nor any of its
+ * consumer groups has changed. The result can be higher than necessary, but seldom is.
+ */
+uint64_t control_catalog_queue_version(const struct control_catalog *c, struct rp_span queue);
+
 /** Returns a compare that holds until a key of the catalog changes. The compare borrows `key`. */
 struct rp_kv_compare control_catalog_unchanged(const struct control_catalog *c, struct rp_span key);
 

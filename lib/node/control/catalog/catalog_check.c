@@ -14,15 +14,26 @@
 #include <base/util/glob.h>
 #include <node/conf/prefixes.h>
 #include <node/control/catalog/catalog_check.h>
+#include <node/control/catalog/store_share.h>
 
 #define DEAD_LETTER_HOPS_MAX 64
 /* The work for one txn, in about the cost of comparing a byte. That is less than 0.1 s. */
 #define WORK_MAX (16 << 20)
+/* The same for a txn of a tenant, which is about 2 ms. */
+#define CONFINED_WORK_MAX (384 << 10)
 /* The costs of a step along dead-letter queues, of comparing a name with a pattern, and of a guard.
  */
 #define HOP_COST 256
 #define PATTERN_COST 16
 #define GUARD_COST 1024
+/* What a changed definition adds to control_check.cost_bytes, besides its value. */
+#define CHANGE_BYTES 1024
+/*
+ * The averages over the streams and the consumer groups that a quota allows. All streams share one
+ * table of subjects, and the deletion of a stream removes all its filters in one step.
+ */
+#define QUOTA_SUBJECTS_PER_QUEUE 16
+#define QUOTA_FILTERS_PER_CONSUMER 4
 
 /* The check of one txn. */
 struct run {
@@ -33,7 +44,7 @@ struct run {
 	struct control_check *out;
 	int64_t work;
 	size_t put_bytes;
-	bool is_outdated;
+	bool is_outdated, is_exhausted;
 	char error[RP_DEFINITION_ERROR_BYTES];
 };
 
@@ -147,6 +158,33 @@ bool control_check_applies(const struct control_checker *checker, const struct r
 	return false;
 }
 
+/* Returns the key of the first operation that can change a definition, or an empty span. */
+static struct rp_span first_key(const struct control_checker *node, const struct rp_kv_txn *txn)
+{
+	for (uint32_t i = 0; i < txn->success_count + txn->failure_count; i++) {
+		const struct rp_kv_op *op = i < txn->success_count
+						    ? &txn->success[i]
+						    : &txn->failure[i - txn->success_count];
+
+		if (!op_touches(node, op))
+			continue;
+		if (op->type == RP_KV_OP_TXN)
+			return first_key(node, op->txn);
+		return op->type == RP_KV_OP_PUT ? op->put.key : op->del.key;
+	}
+	return (struct rp_span){0};
+}
+
+const struct rp_quota *control_check_quota_of(
+	const struct control_checker *checker, const struct rp_kv_txn *txn)
+{
+	struct rp_definition_key key = rp_definition_key_parse(first_key(checker, txn));
+
+	if (key.kind == RP_DEFINITION_NONE || key.kind == RP_DEFINITION_QUOTA)
+		return NULL;
+	return control_catalog_quota(checker->catalog, key.name);
+}
+
 /* ---- Applying a branch to the copy ---- */
 
 /* Checks that the configuration of this node can serve a definition. */
@@ -169,6 +207,23 @@ static bool check_durability(struct run *r, const struct rp_definition *d)
 	return true;
 }
 
+/* Checks the share of the store for a put, which leaves a version even if the value stays. */
+static bool check_share(struct run *r, const struct rp_kv_put *put)
+{
+	struct rp_definition_key key = rp_definition_key_parse(put->key);
+	const struct rp_quota *quota;
+
+	if (r->txn->restores || key.kind == RP_DEFINITION_NONE || key.kind == RP_DEFINITION_QUOTA)
+		return true;
+	quota = rp_catalog_quota(r->before, key.name);
+	if (!quota || control_share_allows_definitions(
+			      control_keys(r->node->stores), quota, r->put_bytes))
+		return true;
+	r->is_exhausted = true;
+	return rp_definition_fail(r->error,
+		RP_QUOTA_PREFIX "%.64s: the definitions " CONTROL_SHARE_TEXT, quota->prefix);
+}
+
 /* Checks a put by itself. If the put `runs`, the copy receives the definition. */
 static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
 {
@@ -185,6 +240,8 @@ static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
 		return rp_definition_fail(r->error,
 			"local_prefix or zone_prefix covers the key, but definitions belong to the whole "
 			"cluster; change that option");
+	if (!check_share(r, put))
+		return false;
 	if (put->ignore_value)
 		return true;
 	d = rp_definition_parse(put->key, put->value, r->error);
@@ -419,6 +476,30 @@ static bool check_room(struct run *r, const struct rp_definition *d)
 		       rp_quota_resource_names[resource]);
 }
 
+/* Limits the subjects and the filters under a quota, unless the definition gains none. */
+static bool check_subject_count(
+	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	const struct rp_quota *quota = rp_catalog_quota(&r->after, d->key.name);
+	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
+	enum rp_quota_resource resource = is_group ? RP_QUOTA_consumers : RP_QUOTA_queues;
+	uint32_t average = is_group ? QUOTA_FILTERS_PER_CONSUMER : QUOTA_SUBJECTS_PER_QUEUE;
+	struct rp_catalog_census census;
+	uint32_t count;
+
+	if (!quota || d->subject_count <= (old ? old->subject_count : 0))
+		return true;
+	census = rp_catalog_count(&r->after, rp_span_of(quota->prefix));
+	count = is_group ? census.filters : census.subjects;
+	if ((count + average - 1) / average <= quota->limits[resource])
+		return true;
+	return rp_definition_fail(r->error,
+		RP_QUOTA_PREFIX
+		"%.128s allows %u %s for each of its `%s`; use wildcards or raise the quota",
+		quota->prefix, average, is_group ? "filters" : "subjects",
+		rp_quota_resource_names[resource]);
+}
+
 static bool grows_beyond(const struct run *r, enum rp_catalog_index index, uint32_t max)
 {
 	return r->after.counts[index] > RP_MAX(r->before->counts[index], max);
@@ -469,6 +550,8 @@ static bool check_definition(
 	if (d->key.kind == RP_DEFINITION_QUOTA)
 		return old || check_quota(r, d);
 	if (!old && !check_room(r, d))
+		return false;
+	if (!check_subject_count(r, old, d))
 		return false;
 	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
 		return rp_definition_fail(r->error, "reply_to: name a queue other than this queue");
@@ -560,6 +643,7 @@ static bool check_branch(struct run *r, const struct rp_kv_op *ops, uint32_t cou
 	/* A restore writes what a cluster has stored, in the order of the keys. */
 	if (valid && !r->txn->restores)
 		valid = check_puts(r) && check_removals(r);
+	r->out->cost_bytes += (uint64_t)r->after.changed_count * CHANGE_BYTES;
 	rp_catalog_fini(&r->after);
 	return valid;
 }
@@ -572,12 +656,13 @@ enum rp_stop_verdict control_check_txn(const struct control_checker *checker,
 		.seen = seen,
 		.before = control_catalog_current(checker->catalog),
 		.out = out,
-		.work = WORK_MAX};
+		.work = txn->is_confined ? CONFINED_WORK_MAX : WORK_MAX};
 	bool valid = check_branch(&r, txn->success, txn->success_count) &&
 		     check_branch(&r, txn->failure, txn->failure_count);
 
+	out->cost_bytes += r.put_bytes;
 	if (!valid)
-		return CONTROL_CHECK_REFUSED;
+		return r.is_exhausted ? CONTROL_CHECK_EXHAUSTED : CONTROL_CHECK_REFUSED;
 	if (r.is_outdated)
 		return CONTROL_CHECK_OUTDATED;
 	guard_catalog(&r);

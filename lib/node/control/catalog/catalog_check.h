@@ -27,6 +27,8 @@ struct control_checker {
 enum rp_stop_verdict {
 	CONTROL_CHECK_PASSED,
 	CONTROL_CHECK_REFUSED,
+	/** A quota has used up its share of the store; see store_share.h. */
+	CONTROL_CHECK_EXHAUSTED,
 	/** The check of the client's permissions rests on a definition that has changed since. */
 	CONTROL_CHECK_OUTDATED,
 };
@@ -36,11 +38,17 @@ struct control_check {
 	struct rp_kv_compare *guards;
 	uint32_t guard_count, guard_size;
 	struct rp_arena arena; /**< Has the keys of the guards. */
+	/** The bytes that the txn puts, plus a fixed amount for each changed definition. */
+	uint64_t cost_bytes;
 	char refusal[RP_DEFINITION_ERROR_BYTES + 160];
 };
 
 /** Returns true if any branch of a txn can change a definition. */
 bool control_check_applies(const struct control_checker *checker, const struct rp_kv_txn *txn);
+
+/** Returns the quota of the first queue whose definitions a txn can change, or NULL. */
+const struct rp_quota *control_check_quota_of(
+	const struct control_checker *checker, const struct rp_kv_txn *txn);
 
 /**
  * Checks both branches of a txn. The work is bounded, and a txn that needs more is refused.

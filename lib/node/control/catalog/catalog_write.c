@@ -8,6 +8,9 @@
  * ones. In broadcast mode the store applies a write together with its check. In Raft mode a write
  * of another node can come in between. The guards of the check (catalog_check.h) then fail on every
  * member, and the write is checked again.
+ *
+ * The turns go round the quotas. After each write, a quota rests for a time that grows with the
+ * write. Every node has to apply the write, so the rest leaves time for others on all nodes.
  */
 
 #include <jansson.h>
@@ -17,8 +20,10 @@
 #include <base/util/arena.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <base/util/turns.h>
 #include <node/control/catalog/catalog_check.h>
 #include <node/control/catalog/catalog_write.h>
+#include <node/control/catalog/store_share.h>
 
 #define AUTH_PREFIX RP_KV_HIDDEN_PREFIX "auth/"
 /* How often a write is proposed, if its guards keep failing. */
@@ -27,6 +32,12 @@
 #define CONFIRMATION_TURN_NS RP_NS_PER_S
 /* How often a change of reply_to starts again because somebody else has changed the definition. */
 #define ATTEMPTS_MAX 16
+/* The rest of a quota for each byte of control_check.cost_bytes, and the longest rest. */
+#define REST_NS_PER_BYTE 1000u
+#define REST_NS_MAX (100 * RP_NS_PER_MS)
+
+/* Who takes turns, apart from the quotas. The number of a quota is the address of its usage. */
+enum { PARTY_WITHOUT_QUOTA, PARTY_SHARDS };
 
 struct control_writer {
 	struct control_env *env;
@@ -42,10 +53,14 @@ struct control_writer {
 	struct rp_list
 		waiting;       /**< The writes of clients that wait for their turn, oldest first. */
 	struct rp_list writes; /**< All other writes. */
-	struct write *turn;    /**< The write that the waiting ones wait for, or NULL. */
-	uint64_t proposed_ns;  /**< The time at which the last turn began. */
+	struct rp_turns turns; /**< The order of the waiting writes, except for `repeated`. */
+	struct write *repeated; /**< The waiting write whose guards have failed, or NULL. */
+	struct write *turn;	/**< The write that the waiting ones wait for, or NULL. */
+	uint64_t proposed_ns;	/**< The time at which the last turn began. */
 	struct rp_loop_task turn_task;
-	struct rp_loop_timer turn_timer;
+	struct rp_loop_timer turn_timer, rest_timer;
+	uint64_t resting_party, rest_end_ns;
+	struct control_record_shares record_shares;
 	struct rp_kv_hook hook;
 	uint64_t auth_changes;
 
@@ -56,6 +71,8 @@ struct control_writer {
 /* A write that is under way. */
 struct write {
 	struct rp_list link;
+	struct rp_turn place; /* In control_writer.turns. */
+	uint64_t party;
 	struct control_writer *owner;
 	rp_api_done_fn done; /* May be NULL for a change of reply_to. */
 	void *done_ctx;
@@ -96,8 +113,17 @@ static struct write *write_new(struct control_writer *writer, rp_api_done_fn don
 	return w;
 }
 
+static void write_stop_waiting(struct write *w)
+{
+	if (rp_turn_is_queued(&w->place))
+		rp_turns_remove(&w->owner->turns, &w->place);
+	if (w->owner->repeated == w)
+		w->owner->repeated = NULL;
+}
+
 static void write_free(struct write *w)
 {
+	write_stop_waiting(w);
 	rp_list_unlink(&w->link);
 	rp_kv_result_clear(&w->result);
 	control_check_clear(&w->check);
@@ -210,6 +236,7 @@ static void on_guarded(void *ctx, int status, const char *message, const struct 
 		/* The write comes first again, and the node that has won has to wait for it. */
 		rp_list_unlink(&w->link);
 		rp_list_push_front(&writer->waiting, &w->link);
+		writer->repeated = w;
 		turn_end(w);
 		control_catalog_delay_peers(writer->catalog, true);
 	}
@@ -244,7 +271,36 @@ static enum rp_stop_verdict write_check(struct write *w)
 	return control_check_txn(&checker, w->request, &w->seen, &w->check);
 }
 
-/* Gives the turn to the oldest waiting write, and checks and proposes that write. */
+static struct write *take_from_turns(struct control_writer *writer)
+{
+	return RP_CONTAINER_OF(rp_turns_take(&writer->turns), struct write, place);
+}
+
+/* Chooses among the waiting writes. Returns NULL if only a quota that rests has any. */
+static struct write *choose_write(struct control_writer *writer)
+{
+	bool is_rest_over = rp_loop_now_ns(writer->env->loop) >= writer->rest_end_ns;
+	struct write *w;
+
+	if (writer->repeated)
+		return writer->repeated;
+	w = take_from_turns(writer);
+	if (is_rest_over || w->party != writer->resting_party)
+		return w;
+	w = take_from_turns(writer);
+	return w->party != writer->resting_party ? w : NULL;
+}
+
+static void begin_rest(struct control_writer *writer, const struct write *w)
+{
+	if (w->party == PARTY_WITHOUT_QUOTA || w->party == PARTY_SHARDS)
+		return;
+	writer->resting_party = w->party;
+	writer->rest_end_ns = rp_loop_now_ns(writer->env->loop) +
+			      RP_MIN(w->check.cost_bytes * REST_NS_PER_BYTE, REST_NS_MAX);
+}
+
+/* Gives the turn to the next waiting write, and checks and proposes that write. */
 static void turn_start(void *ctx)
 {
 	struct control_writer *writer = ctx;
@@ -253,14 +309,23 @@ static void turn_start(void *ctx)
 
 	if (writer->turn || rp_list_empty(&writer->waiting))
 		return;
-	w = rp_list_entry(rp_list_pop_front(&writer->waiting), struct write, link);
+	w = choose_write(writer);
+	if (!w) {
+		rp_loop_timer_at(writer->env->loop, &writer->rest_timer, writer->rest_end_ns);
+		return;
+	}
+	write_stop_waiting(w);
+	rp_list_unlink(&w->link);
 	rp_list_push_back(&writer->writes, &w->link);
 	writer->turn = w;
 	writer->proposed_ns = rp_loop_now_ns(writer->env->loop);
 	w->attempts++;
 	verdict = write_check(w);
+	begin_rest(writer, w);
 	if (verdict == CONTROL_CHECK_REFUSED)
 		write_finish(w, RP_GRPC_INVALID_ARGUMENT, w->check.refusal, NULL);
+	else if (verdict == CONTROL_CHECK_EXHAUSTED)
+		write_finish(w, RP_GRPC_RESOURCE_EXHAUSTED, w->check.refusal, NULL);
 	else if (verdict == CONTROL_CHECK_OUTDATED)
 		write_finish(w, RP_GRPC_ABORTED, RP_API_TEXT_AUTH_CHANGED, NULL);
 	else if (writer->raft->kv)
@@ -269,24 +334,41 @@ static void turn_start(void *ctx)
 		writer->inner->propose(writer->inner->ctx, w->request, on_written, w);
 }
 
-void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
-	rp_api_done_fn done, void *done_ctx)
+static void wait_for_turn(struct control_writer *writer, uint64_t party,
+	const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
 {
-	const struct control_checker checker = checker_of(writer);
-	struct write *w;
+	struct write *w = write_new(writer, done, done_ctx);
 
-	if (!control_check_applies(&checker, txn)) {
-		writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
-		return;
-	}
-	w = write_new(writer, done, done_ctx);
+	w->party = party;
 	w->request = txn;
 	w->seen = control_catalog_copy(writer->catalog);
 	w->auth_changes = writer->auth_changes;
 	w->arrived_ns = rp_loop_now_ns(writer->env->loop);
 	rp_list_unlink(&w->link);
 	rp_list_push_back(&writer->waiting, &w->link);
+	rp_turns_add(&writer->turns, &w->place, party, /* line= */ 0);
 	rp_loop_task_post(writer->env->loop, &writer->turn_task);
+}
+
+void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
+	rp_api_done_fn done, void *done_ctx)
+{
+	const struct control_checker checker = checker_of(writer);
+	const struct rp_quota *quota;
+
+	if (!control_check_applies(&checker, txn)) {
+		writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
+		return;
+	}
+	quota = control_check_quota_of(&checker, txn);
+	wait_for_turn(
+		writer, quota ? (uintptr_t)quota->usage : PARTY_WITHOUT_QUOTA, txn, done, done_ctx);
+}
+
+void control_writer_propose_for_shard(struct control_writer *writer, const struct rp_kv_txn *txn,
+	rp_api_done_fn done, void *done_ctx)
+{
+	wait_for_turn(writer, PARTY_SHARDS, txn, done, done_ctx);
 }
 
 /* Counts the changes of users and roles, after which a waiting write needs a new access check. */
@@ -397,6 +479,22 @@ void control_writer_set_reply_to(
 		reply_to_start(write_new(writer, NULL, NULL), queue, reply_to);
 }
 
+/* Fails a put of a record if its quota has no share left. Returns true in that case. */
+static bool refuse_record(
+	struct control_writer *writer, struct rp_span queue, rp_api_done_fn done, void *done_ctx)
+{
+	const struct rp_quota *quota = control_catalog_quota(writer->catalog, queue);
+	char text[RP_DEFINITION_ERROR_BYTES];
+
+	if (!quota || control_share_allows_records(writer->record_shares.kv, quota))
+		return false;
+	rp_definition_fail(text,
+		"ringpost: " RP_QUOTA_PREFIX "%.64s: the records " CONTROL_SHARE_TEXT,
+		quota->prefix);
+	done(done_ctx, RP_GRPC_RESOURCE_EXHAUSTED, text, NULL);
+	return true;
+}
+
 /* Changes the definition first if a put on a queue's record changes reply_to. */
 void control_writer_record_write(struct control_writer *writer, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, const struct rp_api_caller *caller,
@@ -409,6 +507,8 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 	struct rp_span at = {text};
 	struct write *w;
 
+	if (value.data && refuse_record(writer, key->name, done, done_ctx))
+		return;
 	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease) {
 		rp_route_dispatcher_parse(&merged, value.data, value.length);
 		if (merged.pinned && control_queue_is_durable(writer->catalog, key->name)) {
@@ -469,6 +569,9 @@ static int write_init(void *ctx, struct control_error *error)
 	writer->hook =
 		(struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = writer};
 	rp_kv_hook_add(control_keys(writer->stores), &writer->hook);
+	control_record_shares_open(&writer->record_shares, writer->env->loop,
+		rp_broker_kv(control_broker(writer->host)),
+		control_catalog_current(writer->catalog));
 	return 0;
 }
 
@@ -476,14 +579,18 @@ static void write_fini(void *ctx)
 {
 	struct control_writer *writer = ctx;
 
-	if (writer->hook.on_commit)
+	if (writer->hook.on_commit) {
 		rp_kv_hook_remove(control_keys(writer->stores), &writer->hook);
+		control_record_shares_close(&writer->record_shares);
+	}
+	rp_loop_timer_cancel(&writer->rest_timer);
 	rp_loop_task_cancel(&writer->turn_task);
 	rp_loop_timer_cancel(&writer->turn_timer);
 	rp_list_splice_back(&writer->writes, &writer->waiting);
 	rp_loop_task_cancel(&writer->start_task);
 	while (!rp_list_empty(&writer->writes))
 		write_free(rp_list_entry(writer->writes.next, struct write, link));
+	rp_turns_free(&writer->turns);
 }
 
 struct control_writer *control_writer_create(struct control_env *env,
@@ -496,6 +603,8 @@ struct control_writer *control_writer_create(struct control_env *env,
 
 	rp_list_init(&writer->waiting);
 	rp_list_init(&writer->writes);
+	rp_turns_init(&writer->turns);
+	rp_loop_timer_setup(&writer->rest_timer, turn_start, writer);
 	rp_loop_task_setup(&writer->turn_task, turn_start, writer);
 	rp_loop_timer_setup(&writer->turn_timer, on_turn_timer, writer);
 	rp_loop_task_setup(&writer->start_task, start, writer);

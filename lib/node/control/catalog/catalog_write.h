@@ -25,9 +25,16 @@ struct control_writer *control_writer_create(struct control_env *env,
 
 /**
  * Passes a txn to the stores; see rp_api_backend.propose. A txn that writes definitions waits for
- * the earlier ones, is checked, and must have no system operations.
+ * its quota's turn, is checked, and must have no system operations.
  */
 void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
+	rp_api_done_fn done, void *done_ctx);
+
+/**
+ * Works as control_writer_propose() for a write of definitions that a shard has asked for. A shard
+ * makes one such write at a time for all its clients, so the write waits for no single quota.
+ */
+void control_writer_propose_for_shard(struct control_writer *writer, const struct rp_kv_txn *txn,
 	rp_api_done_fn done, void *done_ctx);
 
 /** Writes the record of a queue or a consumer; see rp_api_backend.record_write. */

@@ -306,7 +306,8 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 		 * code. */
 		p->rc = -ESTALE;
 	} else if (status != RP_GRPC_OK || r->error) {
-		bool is_full = status == RP_GRPC_OK && r->error == RP_KV_NO_SPACE;
+		bool is_full = status == RP_GRPC_OK ? r->error == RP_KV_NO_SPACE
+						    : status == RP_GRPC_RESOURCE_EXHAUSTED;
 
 		p->rc = is_full || status == RP_GRPC_INVALID_ARGUMENT ? -EPERM : -EIO;
 		snprintf(p->reason, sizeof(p->reason), "%s",
@@ -348,7 +349,6 @@ static void propose(struct nats_proposal *p)
 	const struct rp_catalog *catalog = control_catalog_current(n->catalog);
 	const struct rp_nats_write *w = p->write;
 	struct rp_span rest = rp_span_of(w->changes[0].path), queue = rp_subject_cut(&rest, '/');
-	const struct rp_definition *d = rp_catalog_find(catalog, queue);
 	struct rp_kv_op *ops;
 
 	/* Raft applies a proposal later, and the two proposals may conflict. */
@@ -356,7 +356,8 @@ static void propose(struct nats_proposal *p)
 		rp_list_push_back(&n->deferred, &p->link);
 		return;
 	}
-	if (w->version < RP_MAX(catalog->stream_version, d ? d->version : 0)) {
+	/* The writer checks for conflicts with other queues, whose changes thus do no harm. */
+	if (w->version < control_catalog_queue_version(n->catalog, queue)) {
 		p->rc = -ESTALE;
 		proposal_finish(p);
 		return;
@@ -372,10 +373,11 @@ static void propose(struct nats_proposal *p)
 		.compare_count = RP_ARRAY_SIZE(p->compares),
 		.success = ops,
 		.success_count = w->count,
-		.unchecked = true};
+		.unchecked = true,
+		.is_confined = control_catalog_quota(n->catalog, queue) != NULL};
 	rp_list_push_back(&n->writes, &p->link);
 	n->proposed_version = catalog->stream_version;
-	control_writer_propose(n->writer, &p->txn, on_proposed, p);
+	control_writer_propose_for_shard(n->writer, &p->txn, on_proposed, p);
 }
 
 static void on_write(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)

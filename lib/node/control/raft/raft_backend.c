@@ -119,7 +119,10 @@ static int backend_check(void *ctx, enum rp_api_access access, struct rp_span ke
 /* Grants or revokes a lease in the second store, which applies the write at once. */
 static void shadow_change(struct control_raft_backend *b, enum rp_kv_system_type type, int64_t id)
 {
-	struct rp_kv_system_op op = {.type = type, .lease = id, .ttl_s = RP_KV_LEASE_TTL_MAX_S};
+	struct rp_kv_system_op op = {.type = type,
+		.lease = id,
+		.ttl_s = RP_KV_LEASE_TTL_MAX_S,
+		.user = rp_kv_lease_user(b->raft->kv, id)};
 
 	rp_broker_propose(control_broker(b->host),
 		&(struct rp_kv_txn){.system = &op, .system_count = 1}, 0, control_now(b->env));

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['txn', 'validate', 'compact', 'image', 'index', 'lease', 'range', 'records', 'scan', 'tree', 'watch']
+foreach t : ['txn', 'validate', 'compact', 'image', 'index', 'lease', 'range', 'records', 'scan', 'share', 'tree', 'watch']
 	test('unit/kv/mvcc/' + t,
 		executable('kv_' + t + '_test', 'kv_' + t + '_test.c',
 			dependencies: [dep_mvcc, dep_cmocka]), kwargs: unit_test)

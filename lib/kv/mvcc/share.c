@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Weighs ranges of keys, and compares the weights with the free space. See share.h. */
+
+#include <kv/mvcc/share.h>
+
+#include "kv_priv.h"
+
+/* A prefix may weigh this part of the free space. */
+#define SHARE_FREE_DIVISOR 32
+/* A prefix may always weigh this part of the quota, even if other keys have filled the store. */
+#define SHARE_FLOOR_DIVISOR 4096
+#define SHORT_HISTORY_DIVISOR 64
+/* The size that a store without a quota is assumed to have, in addition to its contents. */
+#define UNLIMITED_FREE_BYTES (2ull << 30)
+
+/* Sums the weights of the keys before those with a prefix, and optionally of those keys too. */
+static uint64_t weight_up_to(const struct rp_kv *kv, struct rp_span prefix, bool includes_prefix)
+{
+	uint64_t sum = 0;
+
+	for (struct rp_kv_key *k = kv_key_of(kv->index.root); k;) {
+		size_t length = RP_MIN((size_t)k->length, prefix.length);
+		int order = kv_bytes_compare(k->bytes, length, prefix.data, prefix.length);
+		bool counts = order == 0 ? includes_prefix : order < 0;
+		struct rp_kv_key *left = kv_key_of(k->node.left);
+
+		if (counts)
+			sum += k->weight + (left ? left->weight_below : 0);
+		k = counts ? kv_key_of(k->node.right) : left;
+	}
+	return sum;
+}
+
+uint64_t rp_kv_weight(const struct rp_kv *kv, struct rp_span prefix)
+{
+	return weight_up_to(kv, prefix, true) - weight_up_to(kv, prefix, false);
+}
+
+uint64_t kv_free_bytes(const struct rp_kv *kv)
+{
+	uint64_t quota = kv->config.quota_bytes;
+
+	if (quota == 0)
+		return UNLIMITED_FREE_BYTES;
+	return quota - RP_MIN(kv->stats.bytes, quota);
+}
+
+bool rp_kv_share_allows(const struct rp_kv *kv, struct rp_span prefix, uint64_t bytes)
+{
+	uint64_t share = RP_MAX(kv_free_bytes(kv) / SHARE_FREE_DIVISOR,
+		kv->config.quota_bytes / SHARE_FLOOR_DIVISOR);
+
+	return rp_kv_weight(kv, prefix) + bytes <= share;
+}
+
+bool kv_short_history_is_heavy(const struct rp_kv *kv)
+{
+	uint64_t weight = weight_up_to(kv, kv->config.short_history_end, false) -
+			  weight_up_to(kv, kv->config.short_history_key, false);
+
+	return weight > (kv->config.quota_bytes ?: UNLIMITED_FREE_BYTES) / SHORT_HISTORY_DIVISOR;
+}

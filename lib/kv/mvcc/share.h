@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Divides a store among tenants, each of which writes the keys with one prefix.
+ *
+ * The *weight* of a prefix is the memory of its keys and of all their versions, plus
+ * RP_KV_HISTORY_WEIGHT for each version that a compaction will free. A prefix may weigh a
+ * thirty-second of the store's free space. The heaviest tenants are therefore refused first as the
+ * store fills, and tenants alone never fill the store.
+ *
+ * The weight follows from the contents of the store. It is thus the same after a restart, and
+ * includes the writes of all nodes. The store does not enforce the shares: a writer asks first.
+ *
+ * All functions take logarithmic time, and run on the store's thread.
+ */
+
+#include <kv/mvcc/kv.h>
+
+/** Bounds the number of a tenant's versions, which a snapshot of the store visits in one step. */
+#define RP_KV_HISTORY_WEIGHT 1024u
+
+/** Returns the weight of the visible keys that start with `prefix`, in bytes. */
+uint64_t rp_kv_weight(const struct rp_kv *kv, struct rp_span prefix);
+
+/** Returns true if the keys that start with `prefix` may grow by `bytes`. */
+bool rp_kv_share_allows(const struct rp_kv *kv, struct rp_span prefix, uint64_t bytes);
