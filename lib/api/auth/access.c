@@ -7,6 +7,7 @@
 
 #include <catalog/definition.h>
 #include <kv/mvcc/lease.h>
+#include <model/subject.h>
 
 #include "auth_priv.h"
 
@@ -77,6 +78,45 @@ static int caller_rights(struct rp_auth *auth, const struct rp_api_caller *calle
 	if (code == RP_GRPC_OK)
 		*rights = auth_rights_of(auth, u, caller->loopback);
 	return code;
+}
+
+/* Returns true if all keys of an interval start with `prefix`, whose last byte is a slash. */
+static bool is_below(const struct rp_key_interval *keys, const char *prefix)
+{
+	const struct rp_span first = rp_span_of(prefix);
+	const struct rp_span stem = {first.data, first.length - 1};
+
+	if (!rp_span_has_prefix(keys->start, first) || !rp_span_has_prefix(keys->end, stem))
+		return false;
+	if (keys->end.length == first.length && keys->end.data[stem.length] == '/' + 1)
+		return true;
+	return rp_span_has_prefix(keys->end, first);
+}
+
+static bool has_only_queue_keys(const struct rp_key_set *set)
+{
+	for (const struct rp_key_interval *keys = set->at; keys < set->at + set->count; keys++) {
+		bool is_for_queues = is_below(keys, "/q/") || is_below(keys, "/queue/") ||
+				     is_below(keys, RP_DEFINITION_PREFIX) ||
+				     is_below(keys, RP_SUBJECT_KEY_PREFIX);
+
+		if (!is_for_queues)
+			return false;
+	}
+	return true;
+}
+
+uint64_t rp_auth_queue_user(struct rp_auth *auth, const struct rp_api_caller *caller)
+{
+	struct rp_rights rights;
+	const char *message;
+
+	if (!auth->enabled || caller_rights(auth, caller, &rights, &message) != RP_GRPC_OK)
+		return 0;
+	if (rights.root || !has_only_queue_keys(&rights.readable) ||
+		!has_only_queue_keys(&rights.writable))
+		return 0;
+	return rp_auth_user_hash(caller);
 }
 
 static int check_range(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,

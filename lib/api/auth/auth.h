@@ -142,6 +142,14 @@ int rp_auth_check(struct rp_auth *auth, enum rp_api_access access, struct rp_spa
 int rp_auth_check_policy(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
 	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 
+/**
+ * Recognizes a *queue user*, whose roles cover no keys other than those of queues, of their
+ * definitions and of NATS subjects. A user without any permission is a queue user too.
+ *
+ * @return rp_auth_user_hash() for a queue user. Returns 0 for other callers, and while auth is off.
+ */
+uint64_t rp_auth_queue_user(struct rp_auth *auth, const struct rp_api_caller *caller);
+
 /** Checks every compare and operation in both branches of a txn, including nested txns. */
 int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	const struct rp_api_caller *caller, const char **message);

@@ -21,9 +21,22 @@ struct held {
 	struct rp_span request;
 	auth_resume_fn resume;
 	void *ctx;
+	struct rp_http_work resumption; /* Handles the request in the turn of its caller. */
 };
 
-static const struct rp_call_type held_type = {.bytes = sizeof(struct held)};
+/* After the barrier, nothing else refers to a request that waits for its caller's turn. */
+static bool held_withdraw(struct rp_call *c)
+{
+	return rp_http_work_is_queued(&RP_CONTAINER_OF(c, struct held, base)->resumption);
+}
+
+static void held_release(struct rp_call *c)
+{
+	rp_http_work_cancel(&RP_CONTAINER_OF(c, struct held, base)->resumption);
+}
+
+static const struct rp_call_type held_type = {
+	.bytes = sizeof(struct held), .withdraw = held_withdraw, .release = held_release};
 
 enum auth_wait auth_wait_of(const char *path)
 {
@@ -57,14 +70,26 @@ enum auth_wait auth_wait_of(const char *path)
 	return AUTH_WAIT_NEVER;
 }
 
+/* Reads the next field, unless `*left` is used up. The request then counts as malformed. */
+static bool next_field(struct rp_reader *r, struct rp_pb_field *f, uint32_t *left)
+{
+	if (*left == 0) {
+		r->bad = true;
+		return false;
+	}
+	*left -= 1;
+	return rp_pb_next(r, f);
+}
+
 /* Returns true if an encoded put, range or delete uses the second store. */
 static bool uses_second(const struct rp_auth *auth, struct rp_span request, bool is_put)
 {
 	struct rp_reader r = rp_pb_reader(request);
 	struct rp_span key = {0}, end = {0};
+	uint32_t left = rp_rpc_fields_max(auth->rpc);
 	struct rp_pb_field f;
 
-	while (rp_pb_next(&r, &f)) {
+	while (next_field(&r, &f, &left)) {
 		if (f.number == FIELD_KEY)
 			key = f.bytes;
 		else if (f.number == FIELD_RANGE_END && !is_put)
@@ -77,10 +102,11 @@ static bool uses_second(const struct rp_auth *auth, struct rp_span request, bool
 static bool txn_uses_second(const struct rp_auth *auth, struct rp_span request)
 {
 	struct rp_reader r = rp_pb_reader(request);
+	uint32_t left = rp_rpc_fields_max(auth->rpc);
 	struct rp_pb_field f;
 
 	do {
-		if (!rp_pb_next(&r, &f))
+		if (!next_field(&r, &f, &left))
 			return false;
 	} while (f.number == FIELD_COMPARE);
 	r = rp_pb_reader(f.bytes);
@@ -89,13 +115,14 @@ static bool txn_uses_second(const struct rp_auth *auth, struct rp_span request)
 }
 
 /* Returns true if the numeric field `number` of a request is not 0. */
-static bool field_is_set(struct rp_span request, uint32_t number)
+static bool field_is_set(const struct rp_auth *auth, struct rp_span request, uint32_t number)
 {
 	struct rp_reader r = rp_pb_reader(request);
 	struct rp_pb_field f;
+	uint32_t left = rp_rpc_fields_max(auth->rpc);
 	bool set = false;
 
-	while (rp_pb_next(&r, &f))
+	while (next_field(&r, &f, &left))
 		if (f.number == number)
 			set = f.value != 0;
 	return set && !r.bad;
@@ -116,7 +143,8 @@ static bool has_leader(const struct rp_api_backend *b)
 static bool is_exempt(const struct rp_auth *auth, enum auth_wait rule, struct rp_span request)
 {
 	if (rule == AUTH_WAIT_PUT)
-		return uses_second(auth, request, true) && !field_is_set(request, FIELD_PUT_LEASE);
+		return uses_second(auth, request, true) &&
+		       !field_is_set(auth, request, FIELD_PUT_LEASE);
 	if (rule == AUTH_WAIT_RANGE || rule == AUTH_WAIT_DELETE)
 		return uses_second(auth, request, false);
 	return rule == AUTH_WAIT_TXN && txn_uses_second(auth, request);
@@ -135,14 +163,29 @@ static bool must_wait(const struct rp_auth *auth, enum auth_wait rule, struct rp
 	case AUTH_WAIT_LOGIN:
 		return has_leader(auth->rpc->backend);
 	case AUTH_WAIT_RANGE:
-		return !field_is_set(request, FIELD_SERIALIZABLE);
+		return !field_is_set(auth, request, FIELD_SERIALIZABLE);
 	case AUTH_WAIT_PUT:
-		return auth->enabled ||
-		       (field_is_set(request, FIELD_PUT_LEASE) && uses_second(auth, request, true));
+		return auth->enabled || (field_is_set(auth, request, FIELD_PUT_LEASE) &&
+						uses_second(auth, request, true));
 	case AUTH_WAIT_ALWAYS:
 		break;
 	}
 	return true;
+}
+
+static void held_detach(struct held *h)
+{
+	rp_hmap_remove(&h->auth->held, &h->by_call);
+	rp_grpc_call_set_user(h->base.call, NULL);
+}
+
+static void held_resume(void *ctx)
+{
+	struct held *h = ctx;
+
+	held_detach(h);
+	h->resume(h->base.call, h->request.data, h->request.length, h->ctx);
+	rp_call_free(&h->base);
 }
 
 static void on_current(
@@ -151,16 +194,14 @@ static void on_current(
 	struct held *h = ctx;
 	struct rp_grpc_call *call = h->base.call;
 
-	if (call) {
-		rp_hmap_remove(&h->auth->held, &h->by_call);
-		rp_grpc_call_set_user(call, NULL);
-	}
+	/* One barrier can release any number of requests. */
 	if (call && status == RP_GRPC_OK) {
-		h->resume(call, h->request.data, h->request.length, h->ctx);
-		rp_call_free(&h->base);
-	} else {
-		rp_call_fail(&h->base, status, message);
+		rp_http_work_run(&h->resumption, rp_grpc_call_conn(call), held_resume, h);
+		return;
 	}
+	if (call)
+		held_detach(h);
+	rp_call_fail(&h->base, status, message);
 }
 
 bool auth_barrier_holds(struct rp_auth *auth, enum auth_wait rule, struct rp_grpc_call *call,

@@ -24,7 +24,7 @@
 /* A request waits this long for its hash, so that a client's close can catch up with the login. */
 #define START_DELAY_NS (3 * RP_NS_PER_MS)
 /* The time for callbacks in one loop iteration. A callback may sign a token. */
-#define REPORTING_NS (2 * RP_NS_PER_MS)
+#define REPORTING_NS (RP_NS_PER_MS / 4)
 
 enum task_state { TASK_WAITING, TASK_RUNNING, TASK_FINISHED };
 

@@ -19,7 +19,7 @@
 #define GUESS_NS (10 * RP_NS_PER_MS)
 #define GUESS_BURST 64
 /* The most checks that one loop iteration compares. */
-#define COMPARISONS_MAX 256
+#define COMPARISONS_MAX 64
 
 /* A check is in `uncompared` until it has a request. */
 struct auth_password_check {

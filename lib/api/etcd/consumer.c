@@ -31,6 +31,8 @@
 /* A response takes further deliveries up to these limits, which fit any HTTP/2 window in use. */
 #define RESPONSE_EVENTS_MAX 128
 #define RESPONSE_BYTES_MAX 16384
+/* The time for a larger delivery is measured, because a conversion to JSON can take long. */
+#define ESTIMATED_BYTES_MAX 65536
 /* An upper bound for the encoding of an event, apart from its key and value. */
 #define EVENT_OVERHEAD_BYTES 58
 /* An upper bound for the value of a job's prev_kv, and for the rest of its encoding. */
@@ -86,6 +88,7 @@ static void consumer_mark_ended(struct etcd_watch *w)
 {
 	etcd_consumer_close(w, RP_QUEUE_CLOSE_LOST);
 	w->kind = ETCD_WATCH_ENDED;
+	etcd_watch_count(w);
 	w->stream->e->rpc->stats.watches--;
 }
 
@@ -335,6 +338,13 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 	return true;
 }
 
+static void consumer_starve(struct etcd_watch *w)
+{
+	w->stream->e->rpc->stats.deliveries_no_space++;
+	if (rp_list_empty(&w->link))
+		rp_list_push_back(&w->stream->starved, &w->link);
+}
+
 /* Sends a response with PUT events if the stream has space, and returns the number of events sent.
  */
 static uint32_t response_try_send(const struct consumer_response *r, struct etcd_watch *w)
@@ -349,9 +359,7 @@ static uint32_t response_try_send(const struct consumer_response *r, struct etcd
 	if (etcd_stream_try_send(w->stream, &r->message, (uint64_t)(uintptr_t)&a->link) != 0) {
 		rp_list_unlink(&a->link);
 		free(a);
-		w->stream->e->rpc->stats.deliveries_no_space++;
-		if (rp_list_empty(&w->link))
-			rp_list_push_back(&w->stream->starved, &w->link);
+		consumer_starve(w);
 		return 0;
 	}
 	w->last_revision = r->header.revision;
@@ -359,16 +367,22 @@ static uint32_t response_try_send(const struct consumer_response *r, struct etcd
 	return (uint32_t)r->message.n_events;
 }
 
-static uint32_t on_deliver(
-	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
+/* The arguments and the result of on_deliver(). */
+struct delivery_step {
+	struct etcd_watch *watch;
+	const struct rp_queue_delivery *deliveries;
+	uint32_t count, taken;
+};
+
+static void deliver(void *ctx)
 {
-	struct etcd_watch *w = consumer_of(sub)->watch;
+	struct delivery_step *step = ctx;
+	struct etcd_watch *w = step->watch;
 	struct consumer_response r;
-	uint32_t taken = 0;
 
 	response_init(&r, w);
-	if (response_fill(&r, w, deliveries, count)) {
-		taken = response_try_send(&r, w);
+	if (response_fill(&r, w, step->deliveries, step->count)) {
+		step->taken = response_try_send(&r, w);
 	} else {
 		/* A reconnect restarts the revisions from a value that both sides agree on. */
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
@@ -379,7 +393,21 @@ static uint32_t on_deliver(
 	}
 	while (r.block_count > 0)
 		free(r.blocks[--r.block_count]);
-	return taken;
+}
+
+static uint32_t on_deliver(
+	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
+{
+	struct delivery_step step = {consumer_of(sub)->watch, deliveries, count};
+	struct etcd_stream *s = step.watch->stream;
+
+	if (!etcd_stream_is_writable(s))
+		consumer_starve(step.watch);
+	else if (deliveries->batch.length > ESTIMATED_BYTES_MAX)
+		rp_http_work_now(rp_grpc_call_conn(s->call), deliver, &step);
+	else
+		deliver(&step);
+	return step.taken;
 }
 
 /*

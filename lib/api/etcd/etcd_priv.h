@@ -11,6 +11,7 @@
  *   sliced.c        the turns of the responses that are produced in slices (sliced_priv.h)
  *   reply.c         responses that list keys (reply_priv.h), with outline.c for their encoding
  *   watch*.c        the Watch service, with consumer.c for queue consumers (watch_priv.h)
+ *   queue_user.c    the limits of users who use only queues (queue_user_priv.h)
  *   silence.c       the detection of frozen workers (silence_priv.h)
  *   lease.c         the Lease service, with keepalive.c for LeaseKeepAlive
  *   mutex.c         the algorithm behind lock.c and election.c (mutex_priv.h)
@@ -64,8 +65,10 @@ struct rp_etcd_service {
 	struct rp_kv *kv;
 	struct rp_http_handler http[4]; /**< The health endpoints; borrowed by the server. */
 
-	struct rp_hmap backlogs; /**< The struct etcd_backlog of each user; see kv_backlog.c. */
-	struct rp_list waiting;	 /**< The backlogs in which a call waits. */
+	struct rp_hmap backlogs;     /**< The struct etcd_backlog of each user; see kv_backlog.c. */
+	struct rp_list waiting;	     /**< The backlogs in which a call waits. */
+	uint64_t waiting_changed_ns; /**< When a call last began to wait, or was submitted after
+					waiting. */
 	/**
 	 * The physical Compact calls (struct etcd_call) that wait until the store has freed the old
 	 * versions.
@@ -76,6 +79,10 @@ struct rp_etcd_service {
 	 * and those that have ended and still release their versions.
 	 */
 	struct rp_list sliced, sliced_ended;
+	/** The response that is produced alternately with the first one in `sliced`, or NULL. */
+	struct etcd_sliced *sliced_second;
+	bool may_have_second; /**< `sliced` may have a response of a second caller. */
+	bool is_seconds_turn;
 
 	/** The time of the next scan for watch streams that are due to end; 0 if none is. */
 	uint64_t streams_end_ns;
@@ -102,7 +109,8 @@ struct rp_etcd_service {
 
 	/** The Watch streams (struct etcd_stream). */
 	struct rp_list streams;
-	struct rp_hash_key hash_key; /**< For the watch ids of each stream. */
+	struct rp_hash_key hash_key;	    /**< For the watch ids of each stream. */
+	struct rp_tally queue_user_watches; /**< See ETCD_QUEUE_USER_WATCHES_MAX. */
 	struct rp_list
 		/** The blocked Watch streams for which the gRPC server will not report space. */
 		retry_streams;

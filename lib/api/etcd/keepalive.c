@@ -262,8 +262,8 @@ static void keepalive_message(
 {
 	struct rp_etcd_service *e = ctx;
 	struct etcd_keepalive *k = rp_grpc_call_user(call);
-	Etcdserverpb__LeaseKeepAliveRequest *m =
-		etcdserverpb__lease_keep_alive_request__unpack(NULL, length, data);
+	Etcdserverpb__LeaseKeepAliveRequest *m = rp_rpc_decode(
+		e->rpc, &etcdserverpb__lease_keep_alive_request__descriptor, data, length, NULL);
 	struct rp_api_caller caller;
 	const char *message = NULL;
 	int code;

@@ -9,13 +9,13 @@
  * - A call waits in its user's backlog if the shard has no space, or if the user has OPEN_MAX
  *   commands without a result.
  * - A call waits only behind the calls of its own user.
- * - The backlogs take turns in each loop iteration.
+ * - The backlogs take turns in each loop iteration, and a waiting call needs its caller's time.
  *
  * While auth is off, all calls share one backlog, to which OPEN_MAX does not apply.
  */
 
-#include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <base/util/alloc.h>
 
@@ -23,9 +23,11 @@
 
 /* The ring to a shard has places for about three and a half times as many commands. */
 #define OPEN_MAX 1024
-/* The calls that one turn of a backlog submits, and the refused calls that it passes. */
-#define TURN_SUBMISSIONS_MAX 256
-#define TURN_REFUSALS_MAX 4096
+/* The refused calls that one turn of a backlog passes. */
+#define TURN_REFUSALS_MAX 1024
+/* The checks of a larger JSON value are a step of their own, and so is its conversion. */
+#define ONE_STEP_JSON_BYTES (256u << 10)
+#define JSON_FIRST_BYTES "{ \t\r\n"
 
 /* A backlog exists while it has a waiting call or an open call, and during its turn. */
 struct etcd_backlog {
@@ -67,20 +69,27 @@ static bool backlog_is_full(const struct etcd_backlog *b)
 	return b->open_count >= OPEN_MAX && b->by_user.key != 0;
 }
 
-/* Submits a call, which may be freed then. Returns false if the shard has no space. */
-static bool try_submit(struct etcd_call *c)
+/* Submits a call for which the shard has space. The call may be freed then. */
+static void backlog_submit(void *call)
 {
-	struct etcd_backlog *b = c->backlog;
-	int rc;
+	struct etcd_call *c = call;
 
 	c->waits = false;
-	b->open_count++;
-	rc = etcd_command_submit(c);
-	if (rc != -EAGAIN)
-		return true;
-	b->open_count--;
-	c->waits = true;
-	return false;
+	c->backlog->open_count++;
+	etcd_command_submit(c);
+}
+
+static bool has_large_json(const struct etcd_call *c)
+{
+	size_t bytes = 0;
+
+	for (const struct etcd_queue_op *op = c->ops; op < c->ops + c->op_count; op++) {
+		if (op->value.length == 0)
+			continue;
+		if (memchr(JSON_FIRST_BYTES, op->value.data[0], strlen(JSON_FIRST_BYTES)))
+			bytes += op->value.length;
+	}
+	return bytes > ONE_STEP_JSON_BYTES;
 }
 
 void etcd_call_queue(struct etcd_call *c)
@@ -89,12 +98,12 @@ void etcd_call_queue(struct etcd_call *c)
 	struct etcd_backlog *b = backlog_open(e, c->user);
 
 	c->backlog = b;
-	if (rp_list_empty(&b->waiting) && !backlog_is_full(b)) {
-		bool is_submitted = try_submit(c);
-
-		if (is_submitted)
-			return;
+	if (rp_list_empty(&b->waiting) && !backlog_is_full(b) && !has_large_json(c) &&
+		etcd_command_can_submit(c)) {
+		backlog_submit(c);
+		return;
 	}
+	e->waiting_changed_ns = rp_rpc_now_ns(e->rpc);
 	c->waits = true;
 	rp_list_push_back(&b->waiting, &c->link);
 	if (rp_list_empty(&b->turn))
@@ -117,22 +126,22 @@ void etcd_call_leave_backlog(struct etcd_call *c)
 /* Submits waiting calls. A refused call does not hold up the calls for other shards or queues. */
 static void backlog_take_turn(struct etcd_backlog *b)
 {
-	unsigned submissions = 0, refusals = 0;
+	unsigned refusals = 0;
 	struct rp_list refused;
 
 	rp_list_init(&refused);
-	while (!rp_list_empty(&b->waiting) && !backlog_is_full(b)) {
-		struct rp_list *link = rp_list_pop_front(&b->waiting);
-		bool is_submitted = try_submit(rp_list_entry(link, struct etcd_call, link));
+	while (!rp_list_empty(&b->waiting) && !backlog_is_full(b) && refusals < TURN_REFUSALS_MAX) {
+		struct etcd_call *c =
+			rp_list_entry(rp_list_pop_front(&b->waiting), struct etcd_call, link);
+		struct rp_http_conn *conn = rp_grpc_call_conn(c->base.call);
 
-		if (is_submitted) {
-			submissions++;
+		if (rp_http_conn_has_time(conn) && etcd_command_can_submit(c)) {
+			c->e->waiting_changed_ns = c->e->rpc->now_ns;
+			rp_http_work_now(conn, backlog_submit, c);
 		} else {
-			rp_list_push_back(&refused, link);
+			rp_list_push_back(&refused, &c->link);
 			refusals++;
 		}
-		if (submissions == TURN_SUBMISSIONS_MAX || refusals == TURN_REFUSALS_MAX)
-			break;
 	}
 	rp_list_splice_back(&refused, &b->waiting);
 	rp_list_splice_back(&b->waiting, &refused);

@@ -19,7 +19,7 @@ static bool call_withdraw(struct rp_call *base)
 {
 	const struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
 
-	return c->waits || c->kind == ETCD_CALL_COMPACT;
+	return c->waits || rp_http_work_is_queued(&c->resumption) || c->kind == ETCD_CALL_COMPACT;
 }
 
 static void call_release(struct rp_call *base)
@@ -27,6 +27,7 @@ static void call_release(struct rp_call *base)
 	struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
 
 	etcd_call_leave_backlog(c);
+	rp_http_work_cancel(&c->resumption);
 	rp_service_abandon(c->e->backend->service, &c->operation);
 	rp_list_unlink(&c->link);
 	rp_kv_result_clear(&c->guard);

@@ -315,18 +315,22 @@ static bool is_foreign(const struct etcd_call *c)
 	return owner != 0 && owner != c->user;
 }
 
-int etcd_command_submit(struct etcd_call *c)
+bool etcd_command_can_submit(struct etcd_call *c)
+{
+	const struct rp_queue_request request = request_of(c, c->ops->command);
+
+	return rp_service_has_space(c->e->backend->service, &request);
+}
+
+void etcd_command_submit(struct etcd_call *c)
 {
 	const struct rp_api_backend *b = c->e->backend;
 	enum rp_queue_command command = c->ops->command;
-	const struct rp_queue_request request = request_of(c, command);
 
 	if (b->synced && !b->synced(b->ctx))
 		refuse(c, RP_Q_NO_DISPATCHER, RP_API_TEXT_NOT_READY);
 	else if (is_foreign(c))
 		refuse(c, RP_Q_NOT_HOLDER, NULL);
-	else if (!rp_service_has_space(b->service, &request))
-		return -EAGAIN;
 	else if (command == RP_QUEUE_PUBLISH)
 		publish(c);
 	else if (command == RP_QUEUE_RESPOND)
@@ -337,5 +341,4 @@ int etcd_command_submit(struct etcd_call *c)
 		cancel(c);
 	else
 		refer_to_message(c);
-	return 0;
 }

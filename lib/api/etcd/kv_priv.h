@@ -69,6 +69,7 @@ struct etcd_call {
 	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
 	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
 	bool waits;	  /**< The call waits in its backlog. */
+	struct rp_http_work resumption; /**< For a Txn: continues after the barrier. */
 };
 
 /**
@@ -105,12 +106,14 @@ void etcd_calls_run(struct rp_etcd_service *e);
 
 /* ---- kv_command.c ---- */
 
+/** Returns true if the queue's shard has space for the queue operations of a call. */
+bool etcd_command_can_submit(struct etcd_call *c);
+
 /**
- * Submits the queue operations of a call as one command, whose result goes to c->operation.
- *
- * @return 0, after which the call may have been completed and freed, or -EAGAIN for backpressure.
+ * Submits the queue operations of a call as one command, after etcd_command_can_submit(). The call
+ * may have been completed and freed on return.
  */
-int etcd_command_submit(struct etcd_call *c);
+void etcd_command_submit(struct etcd_call *c);
 
 /**
  * Checks the result of a call's command.

@@ -15,6 +15,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "kv_priv.h"
+#include "queue_user_priv.h"
 #include "reply_priv.h"
 
 #define TEXT_TOO_LARGE "etcdserver: request is too large"
@@ -64,8 +65,9 @@ static bool put_refused(
 	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_put *put)
 {
 	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
-	const char *message = NULL;
-	int code = rp_auth_check_put(e->auth, put, &caller, &message);
+	const char *message = etcd_queue_user_put_refusal(e, call, put);
+	int code = message ? RP_GRPC_INVALID_ARGUMENT
+			   : rp_auth_check_put(e->auth, put, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
@@ -192,6 +194,7 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 	t->success = ops;
 	t->success_count = 1;
 	t->single = true;
+	t->is_confined = c->base.writer != 0;
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
 	etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 }
@@ -248,9 +251,11 @@ static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	case RP_KEY_DISPATCHER:
 	case RP_KEY_CONSUMER:
 		c = etcd_call_new(e, call, put ? ETCD_CALL_PUT : ETCD_CALL_DELETE, request);
-		if (c && key.kind == RP_KEY_ORDINARY)
+		if (!c || !etcd_queue_user_admit_write(e, &c->base))
+			break;
+		if (key.kind == RP_KEY_ORDINARY)
 			write_one(c, op);
-		else if (c)
+		else
 			write_record(c, &key, op);
 		break;
 	case RP_KEY_PRODUCE:

@@ -14,6 +14,7 @@
 
 #include "broadcast.h"
 #include "kv_priv.h"
+#include "queue_user_priv.h"
 #include "reply_priv.h"
 #include "txn_shape_priv.h"
 
@@ -218,7 +219,8 @@ static enum rp_kv_error guard_run(struct etcd_call *c)
 {
 	struct rp_kv_txn guard = {.compares = c->txn->compares,
 		.compare_count = c->txn->compare_count,
-		.result_bytes_max = c->txn->result_bytes_max};
+		.result_bytes_max = c->txn->result_bytes_max,
+		.is_confined = c->txn->is_confined};
 	struct rp_kv_writer writer = {0};
 
 	guard.success = keep_reads(
@@ -344,7 +346,7 @@ static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 	if (s.has_queue) {
 		c->kind = ETCD_CALL_QUEUE_TXN;
 		queue_txn(c);
-	} else {
+	} else if (etcd_queue_user_admit_write(c->e, &c->base)) {
 		etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 	}
 }
@@ -361,6 +363,11 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 
 static void txn_run(struct etcd_call *c, size_t length);
 
+static void txn_resume(void *c)
+{
+	txn_run(c, 0);
+}
+
 static void on_current(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct etcd_call *c = ctx;
@@ -369,7 +376,7 @@ static void on_current(void *ctx, int status, const char *message, const struct 
 	if (status != RP_GRPC_OK || !c->base.call)
 		rp_call_fail(&c->base, status, message);
 	else
-		txn_run(c, 0);
+		rp_http_work_run(&c->resumption, rp_grpc_call_conn(c->base.call), txn_resume, c);
 }
 
 /*
@@ -418,11 +425,14 @@ static void txn_run(struct etcd_call *c, size_t length)
 		etcd_txn_of(&c->base.arena, (const Etcdserverpb__TxnRequest *)c->base.request);
 	enum rp_kv_error error = rp_kv_txn_check(t, rp_kv_txn_ops_max(e->kv));
 	bool read_only = !error && rp_kv_txn_is_read_only(t);
-	const char *message = NULL;
+	const char *message = NULL, *excess = NULL;
 	int code;
 
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
 	t->restores = is_restore(c, &caller);
+	t->is_confined = rp_auth_queue_user(e->auth, &caller) != 0;
+	if (!error && t->is_confined)
+		excess = etcd_queue_user_txn_refusal(t, length);
 	c->kv = e->kv;
 	if (error) {
 		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
@@ -431,6 +441,8 @@ static void txn_run(struct etcd_call *c, size_t length)
 	} else if (length > e->rpc->config.request_bytes_max && !read_only && !t->restores) {
 		rp_call_fail(
 			&c->base, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large");
+	} else if (excess) {
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, excess);
 	} else if ((code = rp_auth_check_txn(e->auth, t, &caller, &message)) != RP_GRPC_OK) {
 		rp_call_fail(&c->base, code, message);
 	} else if ((message = etcd_broadcast_txn_refusal(e->backend, t))) {
@@ -484,6 +496,10 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 
 	if (txn_needs_login(e, call, length))
 		return;
+	if (rp_rpc_has_too_many_fields(e->rpc, &etcdserverpb__txn_request__descriptor, bytes)) {
+		rp_rpc_refuse_kv(call, RP_KV_TOO_MANY_OPS);
+		return;
+	}
 	switch (etcd_txn_shape_check(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {
 	case ETCD_TXN_OK:
 		break;

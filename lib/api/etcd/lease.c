@@ -15,14 +15,18 @@
 #include <etcdserverpb/lease.pb-c.h>
 #include <kv/mvcc/lease.h>
 
+#include "queue_user_priv.h"
 #include "reply_priv.h"
 
 /* Proposes one grant or revoke. `done` receives the call as its context. */
-static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_api_done_fn done)
+static void propose_system(struct rp_etcd_service *e, struct rp_call *c, struct rp_kv_system_op op,
+	rp_api_done_fn done)
 {
 	struct rp_kv_system_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
 	struct rp_kv_txn *t = rp_arena_alloc(&c->arena, sizeof(*t));
 
+	if (!etcd_queue_user_admit_write(e, c))
+		return;
 	*ops = op;
 	t->system = ops;
 	t->system_count = 1;
@@ -66,12 +70,27 @@ static void grant_done(
 	rp_call_reply(c, &m.base);
 }
 
+/* Returns why the caller gets no further lease, or NULL. A refused grant stays out of the log. */
+static const char *grant_refusal(
+	struct rp_etcd_service *e, struct rp_grpc_call *call, uint64_t user)
+{
+	bool has_many = rp_kv_lease_count_of(e->kv, user) >= ETCD_QUEUE_USER_LEASES_MAX;
+
+	if (has_many && etcd_queue_user(e, call) != 0)
+		return "ringpost: too many leases for a user who has permissions only for queues; reuse leases, or retry later";
+	if (!rp_kv_lease_quota_allows(e->kv, user))
+		return rp_kv_error_text(RP_KV_TOO_MANY_LEASES);
+	return NULL;
+}
+
 static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__LeaseGrantRequest *m = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_grant_request__descriptor, data, length);
+	const char *refusal;
 	struct rp_call *c;
+	uint64_t user;
 
 	if (!m)
 		return;
@@ -82,13 +101,17 @@ static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
 	if (!c)
 		return;
+	user = etcd_lease_user(e, call);
+	refusal = grant_refusal(e, call, user);
+	if (refusal) {
+		rp_call_fail(c, RP_GRPC_RESOURCE_EXHAUSTED, refusal);
+		return;
+	}
 	if (m->id == 0)
 		m->id = rp_kv_lease_id_new(e->kv);
-	propose_system(c,
-		(struct rp_kv_system_op){.type = RP_KV_SYSTEM_GRANT,
-			.lease = m->id,
-			.ttl_s = m->ttl,
-			.user = etcd_lease_user(e, call)},
+	propose_system(e, c,
+		(struct rp_kv_system_op){
+			.type = RP_KV_SYSTEM_GRANT, .lease = m->id, .ttl_s = m->ttl, .user = user},
 		grant_done);
 }
 
@@ -151,7 +174,7 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 			rp_kv_error_text(RP_KV_LEASE_NOT_FOUND));
 		return;
 	}
-	propose_system(c, (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = m->id},
+	propose_system(e, c, (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = m->id},
 		revoke_done);
 }
 
@@ -255,6 +278,14 @@ static void on_time_to_live(
 const struct rp_grpc_call_ops etcd_lease_time_to_live_ops = {
 	.on_message = on_time_to_live, .on_cancel = rp_call_on_cancel};
 
+static bool are_too_many_to_list(struct rp_etcd_service *e, struct rp_grpc_call *call)
+{
+	struct rp_kv_stats stats;
+
+	rp_kv_stats_get(e->kv, &stats);
+	return stats.leases > ETCD_QUEUE_USER_LISTED_MAX && etcd_queue_user(e, call) != 0;
+}
+
 static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -262,6 +293,7 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		e->rpc, call, &etcdserverpb__lease_leases_request__descriptor, data, length);
 	Etcdserverpb__LeaseStatus status = ETCDSERVERPB__LEASE_STATUS__INIT;
 	const char *message = NULL;
+	struct rp_api_caller caller;
 	struct etcd_reply *r;
 	int code = RP_GRPC_OK;
 	uint32_t count;
@@ -269,9 +301,16 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (!request)
 		return;
+	if (are_too_many_to_list(e, call)) {
+		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED,
+			"ringpost: too many leases to list for a user who has permissions only for queues; use another user");
+		rp_rpc_message_free(&request->base);
+		return;
+	}
 	ids = rp_kv_lease_list(e->kv, &count);
+	caller = rp_auth_identify(e->auth, call);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < count; i++)
-		code = lease_access(e, call, RP_API_READ, ids[i], &message);
+		code = rp_auth_check_lease(e->auth, RP_API_READ, ids[i], &caller, &message);
 	if (code != RP_GRPC_OK) {
 		rp_rpc_refuse(call, code, message);
 		free(ids);

@@ -11,7 +11,7 @@
 #include "reply_priv.h"
 
 /* The first slice is longer, so that a gRPC response of 1 MB does not wait for its turn. */
-#define FIRST_SLICE_WORK (2 * ETCD_SLICE_WORK)
+#define FIRST_SLICE_WORK (16 * ETCD_SLICE_WORK)
 
 /* The pending call of a reply that needs more than one slice. */
 struct reply_call {

@@ -160,6 +160,9 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 
 	if (etcd_sliced_busy(e) || !rp_list_empty(&e->sliced_ended))
 		return e->rpc->now_ns;
+	/* The calls that are left may lack only the time of the next loop iteration. */
+	if (!rp_list_empty(&e->waiting) && e->waiting_changed_ns == e->rpc->now_ns)
+		return e->rpc->now_ns;
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
 	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
 		!rp_list_empty(&e->waiting) || !rp_list_empty(&e->retry_streams) ||

@@ -21,6 +21,7 @@ void etcd_sliced_queue(struct etcd_sliced *s)
 	rp_grpc_hold_begin(&s->hold, s->call);
 	s->conn = rp_grpc_call_conn(s->call);
 	rp_list_push_back(&s->e->sliced, &s->link);
+	s->e->may_have_second |= sliced_of(s->e->sliced.next)->hold.caller != s->hold.caller;
 }
 
 void etcd_sliced_start(struct etcd_sliced *s)
@@ -51,6 +52,8 @@ static void turn_end(const struct etcd_sliced *served)
 
 void etcd_sliced_leave(struct etcd_sliced *s)
 {
+	if (s->e->sliced_second == s)
+		s->e->sliced_second = NULL;
 	rp_list_unlink(&s->link);
 	if (s->has_turn)
 		turn_end(s);
@@ -62,8 +65,34 @@ void etcd_sliced_free(struct etcd_sliced *s)
 {
 	etcd_sliced_leave(s);
 	/* One event can end many responses, so only a small response is released at once. */
-	if (!s->ops->release(s, &(int64_t){ETCD_SLICE_WORK / 16}))
+	if (!s->ops->release(s, &(int64_t){ETCD_SLICE_WORK / 2}))
 		rp_list_push_back(&s->e->sliced_ended, &s->link);
+}
+
+/* Returns the first response of another caller than that of `first`, or NULL. */
+static struct etcd_sliced *find_second(const struct etcd_sliced *first)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &first->e->sliced) {
+		if (sliced_of(n)->hold.caller != first->hold.caller)
+			return sliced_of(n);
+	}
+	return NULL;
+}
+
+/* Returns the response that gets the next slice. The queue must not be empty. */
+static struct etcd_sliced *choose_response(struct rp_etcd_service *e)
+{
+	struct etcd_sliced *first = sliced_of(e->sliced.next);
+
+	if (e->sliced_second == first)
+		e->sliced_second = NULL;
+	if (!e->sliced_second && e->may_have_second)
+		e->sliced_second = find_second(first);
+	e->may_have_second = e->sliced_second != NULL;
+	e->is_seconds_turn = e->sliced_second && !e->is_seconds_turn;
+	return e->is_seconds_turn ? e->sliced_second : first;
 }
 
 void etcd_sliced_run(struct rp_etcd_service *e)
@@ -78,7 +107,7 @@ void etcd_sliced_run(struct rp_etcd_service *e)
 			rp_list_push_back(&e->sliced_ended, &s->link);
 	}
 	if (work > 0 && etcd_sliced_busy(e)) {
-		struct etcd_sliced *s = sliced_of(e->sliced.next);
+		struct etcd_sliced *s = choose_response(e);
 
 		s->has_turn = true;
 		s->ops->step(s, &work);

@@ -4,17 +4,18 @@
 /*
  * Responses that are produced in slices, so that no request holds the control thread for long.
  *
- * The service produces one such response at a time, which bounds the working memory. The response
- * gets a slice in each loop iteration, and never waits for its client. The other responses wait in
- * a queue, in which callers take turns, and so do the connections of one caller.
+ * The service produces at most two such responses at a time, which bounds the working memory. The
+ * two belong to different callers, so one caller's huge response holds up nobody else. They get
+ * slices alternately, and never wait for their clients. The other responses wait in a queue, in
+ * which callers take turns, and so do the connections of one caller.
  *
  * All functions run on the control thread.
  */
 
 #include "etcd_priv.h"
 
-/** The work of one slice, in the units of RP_KV_VISIT_WORK. A slice takes a few milliseconds. */
-#define ETCD_SLICE_WORK (1 << 20)
+/** The work of one slice, in the units of RP_KV_VISIT_WORK. A slice takes about 0.2 ms. */
+#define ETCD_SLICE_WORK (1 << 17)
 
 struct etcd_sliced;
 

@@ -20,6 +20,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "broadcast.h"
+#include "queue_user_priv.h"
 #include "watch_priv.h"
 
 static struct etcd_watch *watch_of_link(struct rp_list *n)
@@ -261,9 +262,14 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	struct etcd_watch *w = ctx;
 	struct etcd_stream *s = w->stream;
 	size_t limit = (size_t)s->e->rpc->config.request_bytes_max + RP_RPC_REQUEST_OVERHEAD_BYTES;
-	uint64_t bytes = events_bytes(events, count);
+	uint64_t bytes;
 	int status;
 
+	if (!etcd_stream_is_writable(s)) {
+		rp_list_push_back(&s->blocked, &w->link);
+		return false;
+	}
+	bytes = events_bytes(events, count);
 	if (bytes > rp_grpc_call_response_bytes_max(s->call)) {
 		watch_stop(w, RP_QUEUE_CLOSE_EVICTED);
 		etcd_watch_end(w, RP_GRPC_TEXT_RESPONSE_TOO_LARGE, 0);
@@ -353,6 +359,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	}
 	w = etcd_watch_new(s, id, (struct rp_span){0}, client_key);
 	o.ctx = w;
+	etcd_watch_count(w);
 	w->kv = kv;
 	w->progress_notify = r->progress_notify;
 	w->fragment = r->fragment;
@@ -413,6 +420,9 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 		return text;
 	}
 	rp_auth_login_save(s->e->auth, &caller, &s->login);
+	s->queue_user = rp_auth_queue_user(s->e->auth, &caller);
+	if (rp_tally_count(&s->e->queue_user_watches, s->queue_user) >= ETCD_QUEUE_USER_WATCHES_MAX)
+		return "ringpost: too many watches for a user who has permissions only for queues; cancel some, or watch a range";
 	if (r->start_revision < 0)
 		return rp_kv_error_text(RP_KV_COMPACTED);
 	if (range_empty(r))

@@ -58,6 +58,7 @@ struct etcd_stream {
 	/** The deliveries in the connection (struct etcd_unwritten), oldest first. */
 	struct rp_list unwritten;
 	struct rp_api_login login;
+	uint64_t queue_user; /**< rp_auth_queue_user() at the latest create request. */
 	/** The next candidate for an automatically assigned watch id. */
 	int64_t id_next;
 	/** If not NULL, the stream ends with UNAVAILABLE and this text at `end_ns`. */
@@ -88,6 +89,7 @@ struct etcd_watch {
 	bool sent;
 	int64_t last_revision; /**< Consumers only: the client has all events up to this revision.
 				*/
+	uint64_t queue_user;   /**< The user whose limit of watches includes this one, or 0. */
 	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< The memory that the stream's call is charged for this watch. */
 	/**
@@ -126,6 +128,12 @@ void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *
 int etcd_stream_try_send(
 	struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie);
 
+/**
+ * Returns false if the stream takes no response at present, which spares the work of encoding one.
+ * The stream's blocked and starved watches are then retried later.
+ */
+bool etcd_stream_is_writable(struct etcd_stream *s);
+
 /** Refuses a create request as etcd does, with a response that is both created and canceled. */
 void etcd_stream_refuse(struct etcd_stream *s, const char *reason);
 
@@ -152,6 +160,9 @@ void etcd_watch_end(struct etcd_watch *w, const char *reason, int64_t compact_re
  */
 struct etcd_watch *etcd_watch_new(
 	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span client_key);
+
+/** Counts a watch that is no open consumer against the limit of a queue user, until it is freed. */
+void etcd_watch_count(struct etcd_watch *w);
 
 /** Sends the response that confirms a new watch, with `revision` in the header. */
 void etcd_watch_created(struct etcd_watch *w, int64_t revision);

@@ -110,6 +110,11 @@ void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *
 	stream_throttle(s);
 }
 
+bool etcd_stream_is_writable(struct etcd_stream *s)
+{
+	return rp_list_empty(&s->backlog) && rp_grpc_call_has_turn(s->call);
+}
+
 int etcd_stream_try_send(
 	struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie)
 {
@@ -216,8 +221,15 @@ struct etcd_watch *etcd_watch_new(
 	return w;
 }
 
+void etcd_watch_count(struct etcd_watch *w)
+{
+	w->queue_user = w->stream->queue_user;
+	rp_tally_add(&w->stream->e->queue_user_watches, w->queue_user);
+}
+
 void etcd_watch_free(struct etcd_watch *w)
 {
+	rp_tally_remove(&w->stream->e->queue_user_watches, w->queue_user);
 	rp_grpc_call_charge(w->stream->call, -(ssize_t)w->charged_bytes);
 	rp_hmap_remove(&w->stream->watches, &w->node);
 	free(w);

@@ -16,6 +16,7 @@
 #include <base/util/assert.h>
 #include <api/gateway/gateway.h>
 #include <api/grpc/bridge.h>
+#include <api/grpc/unpacker.h>
 
 #include <api/gateway/json.h>
 
@@ -23,6 +24,8 @@
 #define LOGIN_PATH "auth/authenticate"
 /* A request body may have this many values. The parser needs up to 250 bytes for each value. */
 #define GATEWAY_VALUES_MAX 65536
+#define TEXT_TOO_MANY_VALUES \
+	"json: the body has more than 65536 values; send several smaller requests, or use gRPC"
 
 /* This table maps the paths of etcd's gateway to gRPC methods. */
 static const struct {
@@ -106,12 +109,11 @@ struct gateway_call {
 	struct rp_http_request *request;  /* NULL after the response ended or the client left. */
 	struct rp_grpc_call *call;	  /* NULL after the gRPC call ended. */
 	struct rp_grpc_response response; /* The JSON response of a unary method. */
-	/* The part of the request body that has not been parsed yet. */
-	const char *body;
-	size_t body_left;
+	/* The request messages that have not been sent yet, each after its length as a size_t. */
+	struct rp_bytebuf requests;
+	const char *fault;  /* Why the body cannot be converted beyond those messages, or NULL. */
 	bool streams;	    /* The method returns a stream of messages. */
 	bool begun;	    /* The response's headers have been sent. */
-	bool first;	    /* No request message has been sent yet. */
 	bool requests_done; /* All request messages have been sent. */
 	bool busy;	    /* A function that uses this struct is on the stack. */
 };
@@ -166,6 +168,7 @@ static void call_free(struct gateway_call *g)
 	if (g->busy || g->request || g->call)
 		return;
 	rp_grpc_response_clear(&g->response);
+	rp_bytebuf_free(&g->requests);
 	free(g);
 }
 
@@ -337,60 +340,100 @@ static bool has_too_many_values(const char *text, size_t length)
 }
 
 /*
- * Parses the next JSON value of the body. Returns NULL at the end, or NULL with `*why` set on an
- * error.
+ * Parses the next JSON value of a body, and advances the body. Returns NULL at the end, or NULL
+ * with
+ * `*why` set on an error.
  */
-static json_t *next_value(struct gateway_call *g, const char **why)
+static json_t *next_value(struct rp_span *body, const char **why)
 {
 	json_error_t error;
 	json_t *json;
 
-	*why = NULL;
-	while (g->body_left > 0 && strchr(" \t\r\n", g->body[0])) {
-		g->body++;
-		g->body_left--;
+	while (body->length > 0 && strchr(" \t\r\n", body->data[0])) {
+		body->data++;
+		body->length--;
 	}
-	if (g->body_left == 0)
+	if (body->length == 0)
 		return NULL;
-	json = json_loadb(g->body, g->body_left,
+	json = json_loadb((const char *)body->data, body->length,
 		JSON_DISABLE_EOF_CHECK | JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
 	if (!json) {
 		*why = "json: the request body is not valid JSON";
 		return NULL;
 	}
-	g->body += error.position;
-	g->body_left -= (size_t)error.position;
+	body->data += error.position;
+	body->length -= (size_t)error.position;
 	return json;
 }
 
-/* Passes the next request message to the service. Returns false if no further message follows. */
-static bool send_next_request(struct gateway_call *g)
+/* Appends the message for a JSON value to gateway_call.requests, or sets `out->why`. */
+static void append_request(
+	struct rp_grpc_unpacked *out, const ProtobufCMessageDescriptor *type, const json_t *json)
 {
-	struct rp_bytebuf bytes = {0};
-	const char *why;
-	json_t *json = next_value(g, &why);
-	bool good = true;
+	size_t start = out->bytes.length, length = 0;
 
-	if (why) {
-		call_refuse(g, why);
-		return false;
+	rp_gateway_append(&out->bytes, &length, sizeof(length));
+	if (!rp_gateway_json_in(&out->bytes, type, json, &out->why) || out->bytes.bad) {
+		out->why = out->why ?: "out of memory";
+		out->bytes.length = start;
+		return;
+	}
+	length = out->bytes.length - start - sizeof(length);
+	memcpy(out->bytes.data + start, &length, sizeof(length));
+}
+
+/* Converts the values of a body, up to the first fault. Any thread may call the function. */
+static void convert_body(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	struct rp_span body = request->input;
+	size_t count = 0;
+
+	if (has_too_many_values((const char *)body.data, body.length))
+		out->why = TEXT_TOO_MANY_VALUES;
+	for (; count < request->limit && !out->why; count++) {
+		json_t *json = next_value(&body, &out->why);
+
+		if (!json)
+			break;
+		if (count == GATEWAY_VALUES_MAX)
+			out->why = TEXT_TOO_MANY_VALUES;
+		else
+			append_request(out, request->format, json);
+		json_decref(json);
 	}
 	/*
 	 * An empty body is one empty request, as in etcd. A bidirectional call then gets no
 	 * message.
 	 */
-	if (!json && (!g->first || g->route->method->kind == RP_GRPC_BIDI))
+	if (count == 0 && request->limit == 1 && !out->why)
+		append_request(out, request->format, json_null());
+}
+
+/* Passes the next request message to the service. Returns false if no further message follows. */
+static bool send_next_request(struct gateway_call *g)
+{
+	struct rp_span rest = rp_bytebuf_span(&g->requests);
+	size_t length;
+
+	if (rest.length == 0) {
+		if (g->fault)
+			call_refuse(g, g->fault);
 		return false;
-	g->first = false;
-	if (json)
-		good = rp_gateway_json_in(&bytes, g->route->input, json, &why);
-	json_decref(json);
-	if (good)
-		rp_grpc_bridge_message(g->call, bytes.data, bytes.length);
-	else
-		call_refuse(g, why);
-	rp_bytebuf_free(&bytes);
-	return good && g->call && g->route->method->kind == RP_GRPC_BIDI;
+	}
+	memcpy(&length, rest.data, sizeof(length));
+	rp_grpc_bridge_message(g->call, rest.data + sizeof(length), length);
+	rp_bytebuf_consume(&g->requests, sizeof(length) + length);
+	return g->call && g->route->method->kind == RP_GRPC_BIDI;
+}
+
+/* Frees the messages, and ends the stream of requests. */
+static void end_requests(struct gateway_call *g)
+{
+	if (g->call)
+		rp_grpc_call_charge(g->call, -(ssize_t)g->requests.capacity);
+	rp_bytebuf_free(&g->requests);
+	if (g->call)
+		rp_grpc_bridge_half_close(g->call);
 }
 
 /* Passes request messages to the service until the body ends or the service pauses reading. */
@@ -401,11 +444,43 @@ static void send_requests(void *ctx)
 	g->busy = true;
 	while (g->call && !g->requests_done && !rp_grpc_bridge_paused(g->call)) {
 		g->requests_done = !send_next_request(g);
-		if (g->requests_done && g->call)
-			rp_grpc_bridge_half_close(g->call);
+		if (g->requests_done)
+			end_requests(g);
 	}
 	g->busy = false;
 	call_free(g);
+}
+
+static void on_converted(void *ctx, struct rp_grpc_unpacked *result)
+{
+	struct gateway_call *g = ctx;
+
+	g->requests = result->bytes;
+	g->fault = result->why;
+	rp_grpc_call_charge(g->call, (ssize_t)g->requests.capacity);
+	send_requests(g);
+}
+
+/* Converts a small body at once, and a large one on another thread. May free `g`. */
+static void convert_and_send(struct gateway_call *g, struct rp_span body)
+{
+	const struct rp_grpc_unpack_request request = {.run = convert_body,
+		.done = on_converted,
+		.ctx = g,
+		.input = body,
+		.format = g->route->input,
+		.limit = g->route->method->kind == RP_GRPC_BIDI ? SIZE_MAX : 1};
+	struct rp_grpc_unpacked result = {0};
+
+	if (body.length <= RP_GRPC_UNPACK_INLINE_BYTES) {
+		convert_body(&request, &result);
+	} else if (rp_grpc_unpack(g->call, &request) < 0) {
+		result.why = "out of memory";
+	} else {
+		g->busy = false;
+		return;
+	}
+	on_converted(g, &result);
 }
 
 static const struct rp_grpc_bridge_ops bridge_ops = {
@@ -431,14 +506,13 @@ static const struct gateway_route *route_of(const struct rp_gateway *gateway, co
 
 static void call_begin(struct gateway_call *g)
 {
+	struct rp_span body;
+
+	body.data = rp_http_body(g->request, &body.length);
 	g->busy = true;
 	g->call = rp_grpc_bridge_open(g->request, g->route->method, &bridge_ops, g);
-	if (g->call) {
-		if (rp_grpc_bridge_admit(g->call, g->body_left) &&
-			has_too_many_values(g->body, g->body_left))
-			call_refuse(g, "json: the body has more than 65536 values; send several "
-				       "smaller requests, or use gRPC");
-		send_requests(g);
+	if (g->call && rp_grpc_bridge_admit(g->call, body.length)) {
+		convert_and_send(g, body);
 		return;
 	}
 	g->busy = false;
@@ -460,10 +534,8 @@ static void call_open(struct rp_http_request *request, const struct gateway_rout
 	}
 	g->route = route;
 	g->request = request;
-	g->first = true;
 	g->streams =
 		route->method->kind == RP_GRPC_SERVER_STREAM || route->method->kind == RP_GRPC_BIDI;
-	g->body = (const char *)rp_http_body(request, &g->body_left);
 	rp_http_set_user(request, g);
 	/* A login has no use without its response, so a client that has hung up costs no hash. */
 	if (g->streams || strcmp(route->path, LOGIN_PATH) == 0)

@@ -22,6 +22,7 @@ static void bridge_free(struct rp_grpc_call *call)
 {
 	size_t *heap_bytes = &call->exchange.stream.io->heap_bytes;
 
+	grpc_unpack_cancel(call);
 	call->server->stats.calls_open--;
 	rp_list_unlink(&call->exchange.stream.postponed_node);
 	rp_loop_timer_cancel(&call->deadline);

@@ -26,6 +26,13 @@
 	}
 
 #define CALL_GZIP_BYTES_MIN 1024
+/* The largest message that is compressed, or inflated, in one step on the loop's thread. */
+#define CALL_GZIP_STEP_BYTES (32u << 10)
+/* Estimates of the time for producing a message: for the message, and for each KiB by its form. */
+#define CALL_MESSAGE_NS 2000u
+#define CALL_PLAIN_KIB_NS 1000u
+#define CALL_JSON_KIB_NS 2000u
+#define CALL_GZIP_KIB_NS 30000u
 #define CALL_TEXT_FULL \
 	"grpc: too many bytes of responses are waiting on this connection; read the earlier responses, then retry"
 
@@ -419,14 +426,71 @@ static void call_refuse_size(struct rp_grpc_call *call, size_t length, size_t ma
 	call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED, text, RP_GRPC_CANCEL_REFUSED);
 }
 
+static void call_inflate(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	out->error = grpc_gzip_inflate(request->input.data, request->input.length, request->limit,
+		&out->bytes.data, &out->bytes.length);
+	out->bytes.capacity = out->bytes.length;
+}
+
+/* Passes an inflated message on or ends the call with an error, and frees the message. */
+static void call_inflated(struct rp_grpc_call *call, struct rp_grpc_unpacked *message)
+{
+	size_t max = call->exchange.stream.message_bytes_max;
+
+	if (message->error == -E2BIG)
+		call_refuse_size(call, max + 1, max);
+	else if (message->error < 0)
+		call_refuse_framing(
+			call, RP_GRPC_INTERNAL, "grpc: failed to decompress the received message");
+	else
+		call_message(call, message->bytes.data, message->bytes.length);
+	rp_bytebuf_free(&message->bytes);
+}
+
+static void call_on_unpacked(void *ctx, struct rp_grpc_unpacked *message)
+{
+	struct rp_grpc_call *call = ctx;
+
+	if (!call->service_paused || call->done)
+		h2_stream_resume(&call->exchange.stream);
+	if (call->done)
+		rp_bytebuf_free(&message->bytes);
+	else
+		call_inflated(call, message);
+}
+
+/* Inflates a small message at once. The stream pauses while another thread inflates a large one. */
+static void call_gzip_message(struct rp_grpc_call *call, struct rp_span input)
+{
+	size_t max = call->exchange.stream.message_bytes_max;
+	struct rp_grpc_unpack_request request = {.run = call_inflate,
+		.done = call_on_unpacked,
+		.ctx = call,
+		.input = input,
+		.limit = RP_MIN(max, (size_t)CALL_GZIP_STEP_BYTES)};
+	struct rp_grpc_unpacked message = {0};
+
+	if (input.length <= RP_GRPC_UNPACK_INLINE_BYTES) {
+		call_inflate(&request, &message);
+		if (message.error != -E2BIG || request.limit == max) {
+			call_inflated(call, &message);
+			return;
+		}
+	}
+	request.limit = max;
+	message.error = rp_grpc_unpack(call, &request);
+	if (message.error < 0)
+		call_inflated(call, &message);
+	else
+		h2_stream_pause(&call->exchange.stream);
+}
+
 /* Decompresses a request message and passes it on, or ends the call with an error. */
 static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
-	size_t max = call->exchange.stream.message_bytes_max, inflated;
 	const char *encoding = http_headers_get(&call->exchange.headers, "grpc-encoding", NULL);
-	uint8_t *out;
 	char text[128];
-	int error;
 
 	if (!encoding || !encoding[0] || strcmp(encoding, "identity") == 0) {
 		call_refuse_framing(call, RP_GRPC_INTERNAL,
@@ -440,16 +504,7 @@ static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size
 		call_refuse_framing(call, RP_GRPC_UNIMPLEMENTED, text);
 		return;
 	}
-	error = grpc_gzip_inflate(data, length, max, &out, &inflated);
-	if (error == -E2BIG) {
-		call_refuse_size(call, max + 1, max);
-	} else if (error < 0) {
-		call_refuse_framing(
-			call, RP_GRPC_INTERNAL, "grpc: failed to decompress the received message");
-	} else {
-		call_message(call, out, inflated);
-		free(out);
-	}
+	call_gzip_message(call, (struct rp_span){data, length});
 }
 
 static void call_on_message(
@@ -539,6 +594,7 @@ static void call_on_close(struct http2_exchange *x)
 					call, grpc_call_cancel_reason(call), call->method->ctx);
 		}
 	}
+	grpc_unpack_cancel(call);
 	rp_loop_timer_cancel(&call->deadline);
 	*heap_bytes -= call->charged_bytes;
 	http_heap_free(heap_bytes, call->message);
@@ -580,12 +636,29 @@ static int call_push(struct rp_grpc_call *call, struct rp_grpc_response *r, uint
 	struct h2_stream *s = &call->exchange.stream;
 	int error;
 
-	(void)rp_grpc_call_convert(call, r, &(int64_t){INT64_MAX});
+	/* Only a service that converts in slices gets a large message compressed. */
+	if (r->length <= CALL_GZIP_STEP_BYTES)
+		(void)rp_grpc_call_convert(call, r, &(int64_t){INT64_MAX});
 	s->compressed = r->form == RP_GRPC_GZIP;
 	error = h2_stream_push(s, r->data, r->length, !r->borrowed, cookie);
 	s->compressed = false;
 	r->data = NULL;
 	return error;
+}
+
+/* Estimates the time for encoding and converting a message that is about to be sent. */
+static uint64_t call_estimate_ns(const struct rp_grpc_call *call, const struct rp_grpc_response *r)
+{
+	uint64_t kib_ns = CALL_PLAIN_KIB_NS;
+
+	/* The service has produced a converted message in slices. */
+	if (r->form != RP_GRPC_UNCONVERTED)
+		return CALL_MESSAGE_NS;
+	if (call->bridge)
+		kib_ns = CALL_JSON_KIB_NS;
+	else if (call->gzip && r->length <= CALL_GZIP_STEP_BYTES)
+		kib_ns = CALL_GZIP_KIB_NS;
+	return CALL_MESSAGE_NS + r->length / 1024 * kib_ns;
 }
 
 int rp_grpc_call_send_response(
@@ -600,6 +673,8 @@ int rp_grpc_call_send_response(
 	int error;
 
 	RP_ASSERT(!call->done);
+	if (streaming)
+		http_turn_produced(conn, call_estimate_ns(call, r));
 	if (call->bridge) {
 		error = rp_grpc_call_convert(call, r, &(int64_t){INT64_MAX});
 		if (error == 0)
@@ -707,11 +782,16 @@ bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
 	return http2_exchange_fits(&call->exchange, length);
 }
 
+bool rp_grpc_call_has_turn(struct rp_grpc_call *call)
+{
+	if (call->bridge)
+		return rp_http_has_turn(call->bridge_request);
+	return http2_exchange_has_turn(&call->exchange);
+}
+
 void rp_grpc_call_charge(struct rp_grpc_call *call, ssize_t bytes)
 {
-	call->charged_bytes += (size_t)bytes;
-	call->exchange.stream.io->heap_bytes += (size_t)bytes;
-	http_account_update(grpc_call_conn(call));
+	grpc_call_charge(call, bytes);
 }
 
 size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *call)
@@ -766,12 +846,15 @@ size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *call)
 
 void rp_grpc_call_pause_reading(struct rp_grpc_call *call)
 {
+	call->service_paused = true;
 	h2_stream_pause(&call->exchange.stream);
 }
 
 void rp_grpc_call_resume_reading(struct rp_grpc_call *call)
 {
-	h2_stream_resume(&call->exchange.stream);
+	call->service_paused = false;
+	if (!call->unpack_job)
+		h2_stream_resume(&call->exchange.stream);
 }
 
 void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_grpc = static_library('rp_grpc',
-	'bridge.c', 'call.c', 'client.c', 'client_call.c', 'gzip.c', 'methods.c', 'server.c', 'status.c',
+	'bridge.c', 'call.c', 'client.c', 'client_call.c', 'gzip.c', 'methods.c', 'server.c', 'status.c', 'unpacker.c',
 	include_directories: inc_lib,
 	dependencies: [dep_http, dependency('zlib')],
 	override_options: control_plane_options,

@@ -40,6 +40,7 @@ void rp_grpc_server_destroy(struct rp_grpc_server *server)
 		return;
 	/* Closing the connections cancels calls, which still use the method table. */
 	http_server_destroy(server->http);
+	grpc_unpacker_destroy(server->unpacker);
 	grpc_server_methods_free(server);
 	free(server);
 }

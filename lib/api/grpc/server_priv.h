@@ -12,6 +12,7 @@
 #include <api/grpc/bridge.h>
 #include <api/grpc/response.h>
 #include <api/grpc/server.h>
+#include <api/grpc/unpacker.h>
 
 /* The longest encoded grpc-message trailer. Clients limit a header block to 8 KiB. */
 #define GRPC_MESSAGE_BYTES 6144
@@ -35,6 +36,7 @@ struct rp_grpc_server {
 	struct rp_grpc_server_stats stats;
 	rp_grpc_trace_fn trace; /**< May be NULL. */
 	void *trace_ctx;
+	struct grpc_unpacker *unpacker; /**< NULL until a request needs it. */
 };
 
 struct rp_grpc_call {
@@ -55,10 +57,12 @@ struct rp_grpc_call {
 	/** The status for a message above the size limit, after rp_grpc_call_restrict(). */
 	enum rp_grpc_code restricted_code;
 	const char *restricted_message;
-	bool dispatched;  /**< The service has received the handle. */
-	bool done;	  /**< The call has finished or was cancelled, so no callback follows. */
-	bool got_message; /**< A request message has arrived. */
-	bool gzip;	  /**< Large responses are compressed. */
+	bool dispatched;     /**< The service has received the handle. */
+	bool done;	     /**< The call has finished or was cancelled, so no callback follows. */
+	bool got_message;    /**< A request message has arrived. */
+	bool gzip;	     /**< Large responses are compressed. */
+	bool service_paused; /**< The service has paused reading. */
+	struct grpc_unpack_job *unpack_job; /**< The request that is being unpacked, or NULL. */
 
 	/* These fields are set only for a bridged call. */
 	const struct rp_grpc_bridge_ops *bridge;
@@ -74,6 +78,14 @@ extern const struct http_protocol grpc_protocol;
 static inline struct rp_http_conn *grpc_call_conn(const struct rp_grpc_call *call)
 {
 	return http2_exchange_conn(&call->exchange);
+}
+
+/** Implements rp_grpc_call_charge(). */
+static inline void grpc_call_charge(struct rp_grpc_call *call, ssize_t bytes)
+{
+	call->charged_bytes += (size_t)bytes;
+	call->exchange.stream.io->heap_bytes += (size_t)bytes;
+	http_account_update(grpc_call_conn(call));
 }
 
 /** Records that a call has reached its service. */

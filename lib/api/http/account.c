@@ -356,7 +356,6 @@ void http_account_close(struct rp_http_conn *conn)
 {
 	if (!conn->account.caller)
 		return;
-	http_turn_leave(conn);
 	rp_list_unlink(&conn->account.memory_node);
 	caller_remove(&conn->account);
 }

@@ -12,6 +12,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/list.h>
+
 struct rp_http_conn;
 
 /** The classes of callers, in the order in which callers lose connections at a limit. */
@@ -87,3 +89,43 @@ void rp_http_conn_close(struct rp_http_conn *conn);
  * @return A descriptor that the caller owns and must not read or write, or -errno.
  */
 int rp_http_conn_dup_socket(struct rp_http_conn *conn);
+
+/** One step of work for a connection's caller. A zeroed struct is not queued. */
+struct rp_http_work {
+	struct rp_list node;
+	void (*fn)(void *ctx);
+	void *ctx;
+};
+
+/**
+ * Runs fn(ctx) at the expense of the connection's caller: at once if the caller has time left in
+ * this loop iteration, and otherwise in the caller's turn. Use this function when one event can
+ * continue many requests. The steps of one caller keep their order.
+ *
+ * @param work Must be zeroed or have been used before, and is left alone while it is queued. The
+ *   owner cancels the work when its call or request ends. `fn` may free the work.
+ */
+void rp_http_work_run(
+	struct rp_http_work *work, struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx);
+
+/**
+ * Returns true if the connection's caller has time for rp_http_work_now(). The two functions are
+ * for a service that keeps its own queue of steps.
+ */
+bool rp_http_conn_has_time(struct rp_http_conn *conn);
+
+/** Runs fn(ctx) at once, at the expense of the connection's caller. */
+void rp_http_work_now(struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx);
+
+/** Returns true if a step waits for its turn. */
+static inline bool rp_http_work_is_queued(const struct rp_http_work *work)
+{
+	return work->node.next && !rp_list_empty(&work->node);
+}
+
+/** Withdraws a step. The step need not be queued. */
+static inline void rp_http_work_cancel(struct rp_http_work *work)
+{
+	if (work->node.next)
+		rp_list_unlink(&work->node);
+}

@@ -28,6 +28,8 @@
 #define CONN_HTTP1_IDLE_NS (75 * RP_NS_PER_S)
 /* The time that the client has to close its side after the server has closed. */
 #define CONN_LINGER_NS RP_NS_PER_S
+/* A connection with more streams is destroyed in its caller's turns. */
+#define CONN_FEW_STREAMS 16
 
 static void conn_open_http1(struct rp_http_conn *conn)
 {
@@ -118,16 +120,29 @@ static void conn_update_stats(struct rp_http_conn *conn)
 	conn->out_reported = out;
 }
 
-static bool conn_may_work(struct http_io *io)
+static void conn_want_work(struct http_io *io)
 {
 	struct rp_http_conn *conn = http_conn_of(io);
 
 	/* A closing connection only discards its input. */
-	if (conn->handshake && !io->closing) {
+	if (conn->handshake && !io->closing)
 		http_handshake_continue(conn);
-		return false;
-	}
-	return http_turn_may_work(conn);
+	else
+		http_turn_input(conn);
+}
+
+static void conn_flush(void *ctx)
+{
+	struct rp_http_conn *conn = ctx;
+
+	http_io_flush(&conn->io, http_turn_deadline_ns(conn));
+}
+
+static void conn_want_flush(struct http_io *io)
+{
+	struct rp_http_conn *conn = http_conn_of(io);
+
+	rp_http_work_run(&conn->flush_work, conn, conn_flush, conn);
 }
 
 static void conn_resume(struct http_io *io)
@@ -136,9 +151,8 @@ static void conn_resume(struct http_io *io)
 		http1_resume(http_conn_of(io));
 }
 
-static void conn_worked(struct http_io *io, uint64_t cost_ns)
+static void conn_worked(struct http_io *io)
 {
-	http_turn_worked(http_conn_of(io), cost_ns);
 	http_account_update(http_conn_of(io));
 }
 
@@ -217,7 +231,8 @@ static const struct http_io_ops conn_ops = {
 	.ended = conn_ended,
 	.linger = conn_linger,
 	.lost = conn_lost,
-	.may_work = conn_may_work,
+	.want_work = conn_want_work,
+	.want_flush = conn_want_flush,
 	.resume = conn_resume,
 	.worked = conn_worked,
 };
@@ -290,11 +305,36 @@ static void conn_start_liveness(struct rp_http_conn *conn, int fd)
 			conn->io.loop, &conn->liveness_timer, config->keepalive_timeout_ns);
 }
 
+static enum http_close_reason conn_close_reason(const struct rp_http_conn *conn)
+{
+	return conn->is_dropped ? HTTP_CLOSED_DROPPED : HTTP_CLOSED_LOST;
+}
+
+/* Cancels the streams of an ended connection for one slice. Destroys it after the last stream. */
+static void conn_close_step(void *ctx)
+{
+	struct rp_http_conn *conn = ctx;
+
+	conn->close_reason = conn_close_reason(conn);
+	if (http_io_close_some_streams(&conn->io, NGHTTP2_CANCEL, http_turn_deadline_ns(conn)))
+		http_conn_destroy(conn, conn->close_reason);
+	else
+		rp_loop_task_post(conn->io.loop, &conn->close_task);
+}
+
 static void conn_on_close(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;
 
-	http_conn_destroy(conn, conn->is_dropped ? HTTP_CLOSED_DROPPED : HTTP_CLOSED_LOST);
+	if (conn->io.stream_count <= CONN_FEW_STREAMS) {
+		http_conn_destroy(conn, conn_close_reason(conn));
+		return;
+	}
+	/* The descriptor must not wait for the caller's turn. */
+	http_socket_close(&conn->io.socket);
+	rp_loop_timer_cancel(&conn->timer);
+	rp_loop_timer_cancel(&conn->liveness_timer);
+	rp_http_work_run(&conn->close_work, conn, conn_close_step, conn);
 }
 
 /*
@@ -386,6 +426,9 @@ void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why)
 	rp_loop_timer_cancel(&conn->timer);
 	rp_loop_timer_cancel(&conn->liveness_timer);
 	rp_loop_task_cancel(&conn->close_task);
+	rp_http_work_cancel(&conn->flush_work);
+	rp_http_work_cancel(&conn->close_work);
+	http_turn_leave(conn);
 	rp_list_unlink(&conn->node);
 	server->stats.conns_open--;
 	if (conn->on_close)

@@ -184,7 +184,7 @@ void http1_flush(struct rp_http_conn *conn)
 		size_t n = RP_MIN(rp_bytebuf_used(&p->bytes), (size_t)HTTP_WRITE_BYTES);
 		int error = 0;
 
-		if (i == HTTP_WRITES_MAX) {
+		if (http_io_flush_is_over(&conn->io, i)) {
 			/* Other connections run first. The next loop iteration sends the rest. */
 			http_io_post_flush(&conn->io);
 			return;
@@ -303,6 +303,14 @@ int http1_write(
 	rp_list_init(&m->node);
 	rp_list_push_back(&h->marks, &m->node);
 	return 0;
+}
+
+bool http1_has_turn(struct rp_http_request *r)
+{
+	if (http_turn_may_produce(r->conn))
+		return true;
+	http_space_wait_for(&r->conn->http1->space_wait, 1);
+	return false;
 }
 
 bool http1_fits(struct rp_http_request *r, size_t length)

@@ -66,6 +66,14 @@ void http2_exchange_reset(struct http2_exchange *x, uint32_t error_code)
 	http_io_post_flush(s->io);
 }
 
+bool http2_exchange_has_turn(struct http2_exchange *x)
+{
+	if (http_turn_may_produce(http2_exchange_conn(x)))
+		return true;
+	h2_stream_wait_for_flush(&x->stream);
+	return false;
+}
+
 bool http2_exchange_fits(struct http2_exchange *x, size_t length)
 {
 	if (!h2_stream_fits(&x->stream, length))
@@ -505,6 +513,7 @@ void http2_open(struct rp_http_conn *conn)
 	};
 
 	conn->mode = HTTP_CONN_HTTP2;
+	conn->io.framing.left_bytes = HTTP_PREFACE_BYTES;
 	if (conn_session_new(conn) < 0 ||
 		http_io_submit_settings(&conn->io, settings, RP_ARRAY_SIZE(settings),
 			limits->conn_window_bytes) != 0) {

@@ -167,6 +167,9 @@ int http1_write(struct rp_http_request *request, const void *data, size_t length
  */
 bool http1_fits(struct rp_http_request *request, size_t length);
 
+/** Implements rp_http_has_turn() for HTTP/1.1. */
+bool http1_has_turn(struct rp_http_request *request);
+
 /** Returns the connection's unsent bytes, which may include earlier responses. */
 size_t http1_queued_bytes(const struct rp_http_request *request);
 

@@ -17,6 +17,9 @@
 
 /* The largest frame that nghttp2 returns at once: 16 KiB and the frame header. */
 #define IO_FRAME_BYTES ((16u << 10) + 64)
+/* The header of a frame, which starts with the length of the payload. */
+#define IO_HEAD_BYTES 9
+#define IO_LENGTH_BYTES 3
 
 static void io_flush_task(void *ctx);
 static void io_read_task(void *ctx);
@@ -27,13 +30,12 @@ void http_io_init(struct http_io *io, struct rp_loop *loop, const struct http_io
 	io->socket.watch.fd = -1;
 	io->last_input_ns = rp_loop_now_ns(loop);
 	io->read_bytes = HTTP_READ_BYTES_FIRST;
-	io->slice_ns = HTTP_SLICE_NS;
 	rp_list_init(&io->streams);
 	rp_list_init(&io->space_waiters);
 	rp_list_init(&io->unmarked);
 	rp_list_init(&io->written);
 	rp_list_init(&io->postponed);
-	io->out_of_time = ops->may_work != NULL;
+	io->out_of_time = ops->want_work != NULL;
 	rp_loop_task_setup(&io->flush_task, io_flush_task, io);
 	rp_loop_task_setup(&io->read_task, io_read_task, io);
 }
@@ -46,17 +48,26 @@ void http_io_release(struct http_io *io)
 	rp_loop_task_cancel(&io->read_task);
 	nghttp2_session_del(io->session);
 	io->session = NULL;
+	http_heap_free_buffer(&io->heap_bytes, &io->unparsed);
 	http_socket_close(&io->socket);
 }
 
-void http_io_close_streams(struct http_io *io, uint32_t error_code)
+bool http_io_close_some_streams(struct http_io *io, uint32_t error_code, uint64_t deadline_ns)
 {
 	while (!rp_list_empty(&io->streams)) {
 		struct rp_list *n = io->streams.next;
 
 		io->ops->stream_closed(rp_list_entry(n, struct h2_stream, node), error_code);
 		RP_ASSERT(io->streams.next != n);
+		if (rp_loop_clock_ns() >= deadline_ns)
+			break;
 	}
+	return rp_list_empty(&io->streams);
+}
+
+void http_io_close_streams(struct http_io *io, uint32_t error_code)
+{
+	(void)http_io_close_some_streams(io, error_code, RP_NEVER);
 }
 
 void http_io_lost(struct http_io *io, int error, const char *reason)
@@ -162,7 +173,7 @@ static int io_flush_session(struct http_io *io)
 	int error;
 
 	for (int i = 0; more && !io->socket.blocked; i++) {
-		if (i == HTTP_WRITES_MAX) {
+		if (http_io_flush_is_over(io, i)) {
 			/* Other connections run first. The next loop iteration sends the rest. */
 			http_io_post_flush(io);
 			return 0;
@@ -196,7 +207,11 @@ static void io_notify_space(struct http_io *io)
 
 		if (h2_stream_end_wait(s)) {
 			io->ops->space(s);
-			continue;
+			if (rp_list_empty(&waiting) || rp_loop_clock_ns() < io->flush_deadline_ns)
+				continue;
+			rp_list_splice_back(&unserved, &waiting);
+			http_io_post_flush(io);
+			break;
 		}
 		rp_list_push_back(&unserved, n);
 		if (h2_stream_waits_for_connection(s))
@@ -266,10 +281,9 @@ static void io_flush(struct http_io *io)
 	io_check_end(io);
 }
 
-static void io_flush_task(void *ctx)
+void http_io_flush(struct http_io *io, uint64_t deadline_ns)
 {
-	struct http_io *io = ctx;
-
+	io->flush_deadline_ns = deadline_ns;
 	http_io_enter(io);
 	io_flush(io);
 	if (!io->dead && io->ops->after_flush)
@@ -277,9 +291,19 @@ static void io_flush_task(void *ctx)
 	http_io_leave(io);
 }
 
+static void io_flush_task(void *ctx)
+{
+	struct http_io *io = ctx;
+
+	if (io->ops->want_flush)
+		io->ops->want_flush(io);
+	else
+		http_io_flush(io, RP_NEVER);
+}
+
 /* ---- input ---- */
 
-void http_io_input(struct http_io *io, const uint8_t *data, size_t length)
+static void io_feed(struct http_io *io, const uint8_t *data, size_t length)
 {
 	ssize_t n = nghttp2_session_mem_recv(io->session, data, length);
 
@@ -297,6 +321,71 @@ void http_io_input(struct http_io *io, const uint8_t *data, size_t length)
 	http_io_post_flush(io);
 }
 
+/* Advances over the input up to the end of the current frame. Returns the number of bytes passed.
+ */
+static size_t io_pass_frame(struct http_framing *f, const uint8_t *data, size_t length)
+{
+	size_t used = 0, payload;
+
+	while (f->left_bytes == 0 && used < length) {
+		if (f->head_bytes < IO_LENGTH_BYTES)
+			f->length = f->length << 8 | data[used];
+		used++;
+		f->head_bytes++;
+		if (f->head_bytes == IO_HEAD_BYTES) {
+			*f = (struct http_framing){.left_bytes = f->length};
+			break;
+		}
+	}
+	payload = RP_MIN(f->left_bytes, length - used);
+	f->left_bytes -= payload;
+	return used + payload;
+}
+
+/*
+ * Feeds frames to the session while the slice lasts, and returns the bytes used. A frame of a few
+ * bytes can expand to large headers, or concern every stream.
+ */
+static size_t io_feed_frames(struct http_io *io, const uint8_t *data, size_t length)
+{
+	size_t used = 0;
+
+	while (used < length && !io->out_of_time && !io->dead && !io->closing) {
+		size_t n = io_pass_frame(&io->framing, data + used, length - used);
+
+		io_feed(io, data + used, n);
+		used += n;
+		if (used < length)
+			http_io_check_time(io);
+	}
+	return io->dead || io->closing ? length : used;
+}
+
+void http_io_input(struct http_io *io, const uint8_t *data, size_t length)
+{
+	size_t used = 0;
+
+	if (!io->ops->want_work) {
+		io_feed(io, data, length);
+		return;
+	}
+	if (rp_bytebuf_used(&io->unparsed) == 0)
+		used = io_feed_frames(io, data, length);
+	if (used == length)
+		return;
+	if (!http_heap_append(&io->heap_bytes, &io->unparsed, data + used, length - used, SIZE_MAX))
+		http_io_lost(io, -ENOMEM, "out of memory");
+}
+
+static void io_feed_unparsed(struct http_io *io)
+{
+	struct rp_span frames = rp_bytebuf_span(&io->unparsed);
+
+	rp_bytebuf_consume(&io->unparsed, io_feed_frames(io, frames.data, frames.length));
+	if (rp_bytebuf_used(&io->unparsed) == 0)
+		http_heap_free_buffer(&io->heap_bytes, &io->unparsed);
+}
+
 /*
  * Adapts the read size to the time that the last `n` bytes took to process. Returns the current
  * time.
@@ -305,9 +394,9 @@ static uint64_t io_measure(struct http_io *io, size_t n, uint64_t before)
 {
 	uint64_t now = rp_loop_clock_ns(), cost = now - before;
 
-	if (cost > HTTP_SLICE_NS)
-		io->read_bytes = RP_MAX(n * HTTP_SLICE_NS / cost, (size_t)HTTP_READ_BYTES_MIN);
-	else if (cost < HTTP_SLICE_NS / 4 && n == io->read_bytes)
+	if (cost > HTTP_READ_NS)
+		io->read_bytes = RP_MAX(n * HTTP_READ_NS / cost, (size_t)HTTP_READ_BYTES_MIN);
+	else if (cost < HTTP_READ_NS / 4 && n == io->read_bytes)
 		io->read_bytes = RP_MIN(n * 2, (size_t)HTTP_READ_BYTES);
 	return now;
 }
@@ -323,7 +412,7 @@ static void io_read(struct http_io *io, uint64_t before)
 {
 	uint8_t buf[HTTP_READ_BYTES];
 
-	for (int i = 0; i < HTTP_READS_MAX && before < io->deadline_ns; i++) {
+	for (int i = 0; i < HTTP_READS_MAX; i++) {
 		ssize_t n = http_socket_read(&io->socket, buf, io->read_bytes);
 
 		/*
@@ -359,6 +448,8 @@ static void io_read(struct http_io *io, uint64_t before)
 		if (io->dead || io->socket.input_paused)
 			return;
 		before = io_measure(io, (size_t)n, before);
+		if (before >= io->deadline_ns || io->out_of_time)
+			break;
 	}
 	/*
 	 * Input that TLS has already buffered triggers no epoll event, so the next slice is
@@ -379,6 +470,10 @@ static uint64_t io_resume(struct http_io *io, uint64_t now)
 		s->resume_task.fn(s->resume_task.ctx);
 		resumed = true;
 	}
+	if (rp_bytebuf_used(&io->unparsed) > 0 && !io->socket.input_paused) {
+		io_feed_unparsed(io);
+		resumed = true;
+	}
 	if (io->ops->resume && !io->dead)
 		io->ops->resume(io);
 	return resumed ? rp_loop_clock_ns() : now;
@@ -389,16 +484,17 @@ void http_io_work(struct http_io *io)
 	uint64_t begin = rp_loop_clock_ns(), now;
 
 	http_io_enter(io);
-	io->deadline_ns = begin + io->slice_ns;
+	if (!io->ops->want_work)
+		io->deadline_ns = begin + HTTP_READ_NS;
 	io->out_of_time = false;
 	now = io_resume(io, begin);
 	if (!io->dead && !io->out_of_time && !io->socket.input_paused)
 		io_read(io, now);
 	if (io->out_of_time)
 		http_io_post_work(io);
-	if (io->ops->may_work) {
+	if (io->ops->want_work) {
 		io->out_of_time = true;
-		io->ops->worked(io, rp_loop_clock_ns() - begin);
+		io->ops->worked(io);
 	}
 	http_io_leave(io);
 }
@@ -407,7 +503,11 @@ static void io_read_task(void *ctx)
 {
 	struct http_io *io = ctx;
 
-	if (!io->dead && (!io->ops->may_work || io->ops->may_work(io)))
+	if (io->dead)
+		return;
+	if (io->ops->want_work)
+		io->ops->want_work(io);
+	else
 		http_io_work(io);
 }
 

@@ -16,6 +16,7 @@
 #include <nghttp2/nghttp2.h>
 
 #include <base/util/list.h>
+#include <base/util/bytebuf.h>
 #include <api/http/heap.h>
 #include <api/http/socket.h>
 
@@ -26,10 +27,10 @@
 #define HTTP_READ_BYTES (64u << 10)
 #define HTTP_READS_MAX 8
 /*
- * The time for which one connection may process input before other connections run. A few bytes can
- * request a lot of work, so the read size shrinks when a read took longer than one slice.
+ * A few bytes can request a lot of work, so the read size shrinks when the input of one read took
+ * longer than this.
  */
-#define HTTP_SLICE_NS (2 * RP_NS_PER_MS)
+#define HTTP_READ_NS (2 * RP_NS_PER_MS)
 #define HTTP_READ_BYTES_MIN 1024u
 #define HTTP_READ_BYTES_FIRST 8192u
 /* The output that may be queued between two flushes before senders see backpressure. */
@@ -90,15 +91,24 @@ struct http_io_ops {
 	 */
 	void (*orphaned)(struct http_io *io);
 	/**
-	 * Returns whether the connection may process input now. After false, the owner calls
-	 * http_io_work() later. An owner that sets this function makes the connection preemptible,
-	 * and must set `resume` and `worked` too.
+	 * Asks for a time slice, in which the owner sets `deadline_ns` and calls http_io_work(),
+	 * now or later. An owner that sets this function makes the connection preemptible, and
+	 * must set `want_flush`, `resume` and `worked` too.
 	 */
-	bool (*may_work)(struct http_io *io);
+	void (*want_work)(struct http_io *io);
+	/** Asks the owner to call http_io_flush(), now or later. */
+	void (*want_flush)(struct http_io *io);
 	/** Continues with input that the owner has buffered itself. */
 	void (*resume)(struct http_io *io);
-	/** Reports the time that one call of http_io_work() took. */
-	void (*worked)(struct http_io *io, uint64_t cost_ns);
+	/** Reports the end of http_io_work(). */
+	void (*worked)(struct http_io *io);
+};
+
+/** The position in the input, which lets a time slice end between any two HTTP/2 frames. */
+struct http_framing {
+	size_t left_bytes;   /**< What remains of the client's preface, or of a frame's payload. */
+	size_t length;	     /**< The payload's length, as far as the frame's header has arrived. */
+	unsigned head_bytes; /**< The part of that header which has arrived. */
 };
 
 struct http_io {
@@ -112,10 +122,12 @@ struct http_io {
 	struct rp_list unmarked;  /**< Framed messages with a cookie whose `mark` is not set yet. */
 	struct rp_list written;	  /**< Messages with a cookie that wait to reach the kernel. */
 	struct rp_list postponed; /**< Streams whose input waits for the next time slice. */
-	uint64_t slice_ns;	  /**< The length of the next time slice. */
-	uint64_t deadline_ns;	  /**< The end of the current time slice. */
-	bool out_of_time;	  /**< No slice is running, so further requests must wait. */
-	size_t heap_bytes;	  /**< The memory that the connection uses; see heap.h. */
+	struct rp_bytebuf unparsed; /**< Frames that wait for the next time slice. */
+	struct http_framing framing;
+	uint64_t flush_deadline_ns; /**< The time after which a flush starts no further write. */
+	uint64_t deadline_ns;	    /**< The end of the current time slice. */
+	bool out_of_time;	    /**< No slice is running, so further requests must wait. */
+	size_t heap_bytes;	    /**< The memory that the connection uses; see heap.h. */
 	size_t stream_count;
 	size_t unflushed_bytes; /**< Output queued since the last complete flush. */
 	size_t out_bytes;	/**< Queued output that has not been passed to the socket. */
@@ -172,12 +184,26 @@ void http_io_post_work(struct http_io *io);
 /** Ends the slice of a preemptible connection if its time is up. Call this after each request. */
 static inline void http_io_check_time(struct http_io *io)
 {
-	if (io->ops->may_work && rp_loop_clock_ns() >= io->deadline_ns)
+	if (io->ops->want_work && rp_loop_clock_ns() >= io->deadline_ns)
 		io->out_of_time = true;
 }
 
-/** Feeds received bytes to the HTTP/2 session. A protocol error closes the connection. */
+/**
+ * Feeds received bytes to the HTTP/2 session, and keeps the frames for which the time slice is too
+ * short. A protocol error closes the connection.
+ */
 void http_io_input(struct http_io *io, const uint8_t *data, size_t length);
+
+/** Writes queued output, and notifies the streams that wait for space, until about `deadline_ns`.
+ */
+void http_io_flush(struct http_io *io, uint64_t deadline_ns);
+
+/** Returns true if a flush that has done `count` writes must leave the rest for another flush. */
+static inline bool http_io_flush_is_over(const struct http_io *io, int count)
+{
+	return count == HTTP_WRITES_MAX ||
+	       (count > 0 && rp_loop_clock_ns() >= io->flush_deadline_ns);
+}
 
 /** Schedules a flush of all queued output for the end of this loop iteration. */
 void http_io_post_flush(struct http_io *io);
@@ -190,6 +216,9 @@ void http_io_lost(struct http_io *io, int error, const char *reason);
  * section 7). The callback must remove the stream from `io->streams`.
  */
 void http_io_close_streams(struct http_io *io, uint32_t error_code);
+
+/** Works as http_io_close_streams() until `deadline_ns`. Returns true if no stream is left. */
+bool http_io_close_some_streams(struct http_io *io, uint32_t error_code, uint64_t deadline_ns);
 
 /** Frees the session, cancels the tasks and closes the socket. No stream may be left. */
 void http_io_release(struct http_io *io);

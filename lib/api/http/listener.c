@@ -25,7 +25,7 @@
 #define LISTENER_BACKLOG 4096
 #define LISTENER_ACCEPTS_MAX 64
 /* The time that one listener may spend accepting in one loop iteration. */
-#define LISTENER_ACCEPT_NS (2 * RP_NS_PER_MS)
+#define LISTENER_ACCEPT_NS (RP_NS_PER_MS / 4)
 /*
  * With port 0, the port chosen for the first address may be in use on the second. Binding is then
  * retried.

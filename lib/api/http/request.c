@@ -227,6 +227,16 @@ size_t rp_http_space(const struct rp_http_request *r)
 	return r->conn->io.dead || queued >= HTTP_SPACE_BYTES ? 0 : HTTP_SPACE_BYTES - queued;
 }
 
+struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *r)
+{
+	return r->conn;
+}
+
+bool rp_http_has_turn(struct rp_http_request *r)
+{
+	return r->exchange ? http2_exchange_has_turn(r->exchange) : http1_has_turn(r);
+}
+
 bool rp_http_fits(struct rp_http_request *r, size_t length)
 {
 	return r->exchange ? http2_exchange_fits(r->exchange, length) : http1_fits(r, length);

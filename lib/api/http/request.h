@@ -78,6 +78,9 @@ const char *rp_http_header(const struct rp_http_request *request, const char *na
 /** Returns the request's body, which may be NULL when empty, and stores its size in `*length`. */
 const uint8_t *rp_http_body(const struct rp_http_request *request, size_t *length);
 
+/** Returns the connection that carries the request. */
+struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *request);
+
 /** Attaches the handler's own state to the request. The server never frees `user`. */
 void rp_http_set_user(struct rp_http_request *request, void *user);
 
@@ -125,6 +128,12 @@ size_t rp_http_space(const struct rp_http_request *request);
  * @return True if the chunk should be written now. After false, on_space() follows once.
  */
 bool rp_http_fits(struct rp_http_request *request, size_t length);
+
+/**
+ * Returns whether the request's caller has time to produce more output now; see turn.h. After
+ * false, the handler's on_space() runs in the caller's turn.
+ */
+bool rp_http_has_turn(struct rp_http_request *request);
 
 /** Returns the bytes of the response that are queued and have not been sent yet. */
 size_t rp_http_queued_bytes(const struct rp_http_request *request);

@@ -164,6 +164,7 @@ struct rp_http_conn {
 	struct http_server *server;
 	struct http_account account;
 	struct http_turn turn;
+	struct rp_http_work flush_work, close_work;
 	struct http_handshake *handshake; /**< NULL unless a TLS handshake is incomplete. */
 	int listener; /**< The listener's number, or -1 for an attached socket. */
 	enum http_conn_mode mode;
@@ -236,6 +237,9 @@ static inline struct rp_http_conn *http2_exchange_conn(const struct http2_exchan
  * budget. After false, the `space` callback follows once.
  */
 bool http2_exchange_fits(struct http2_exchange *x, size_t length);
+
+/** Works as rp_http_has_turn() for an exchange. */
+bool http2_exchange_has_turn(struct http2_exchange *x);
 
 /**
  * Creates a server without listeners.

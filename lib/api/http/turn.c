@@ -4,112 +4,420 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <time.h>
 
+#include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include "http_priv.h"
 
 #define TURN_HASH_BITS 10
-/* A connection counts as busy when its last time slice took longer than this. */
-#define TURN_BUSY_NS (RP_NS_PER_MS / 4)
-/* A value of `used_ns` that stops a class for the rest of the loop iteration. */
-#define TURN_PAUSED (UINT64_MAX / 2)
+/* A slice while only one caller has been active for TURN_ALONE_AFTER_NS, and otherwise. */
+#define TURN_ALONE_SLICE_NS RP_NS_PER_MS
+#define TURN_SHARED_SLICE_NS (RP_NS_PER_MS / 5)
+#define TURN_ALONE_AFTER_NS RP_NS_PER_S
+/* The time that all callers of a class together may take in one iteration without waiting. */
+#define TURN_CLASS_NS (2 * RP_NS_PER_MS)
+/* After a longer step, a caller rests if another one has been active within TURN_RECENT_NS. */
+#define TURN_LONG_STEP_NS (3 * RP_NS_PER_MS / 2)
+#define TURN_RECENT_NS (100 * RP_NS_PER_MS)
+/* The length of a rest as a multiple of the step, and the longest rest. */
+#define TURN_REST_FACTOR 3
+#define TURN_REST_NS_MAX (50 * RP_NS_PER_MS)
 
-/* The time that each class may spend on input in one loop iteration. */
-static const uint64_t class_budget_ns[] = {
-	[RP_HTTP_ANONYMOUS] = 4 * RP_NS_PER_MS,
-	[RP_HTTP_CLIENT] = 20 * RP_NS_PER_MS,
+enum turn_kind { TURN_INPUT, TURN_EVENTS, TURN_WORK, TURN_KINDS };
+
+/* The queues of a caller. The first two have connections, and are indexed by http_turn.busy. */
+enum turn_queue { TURN_QUIET, TURN_BUSY, TURN_STEPS, TURN_QUEUES };
+
+/*
+ * The queue that a caller prefers in each of its successive slices. A flood thus delays a quiet
+ * connection from the same address only briefly, and input cannot outrun the work that it causes.
+ */
+static const enum turn_queue turn_cycle[] = {TURN_STEPS, TURN_QUIET, TURN_STEPS, TURN_BUSY};
+
+/* The time that has been taken without waiting, in the loop iteration that began at `start_ns`. */
+struct turn_usage {
+	uint64_t start_ns;
+	uint64_t used_ns[TURN_KINDS];
 };
 
 struct turn_caller {
 	struct rp_hmap_node by_key;
-	/* In the class's `round`, while a connection waits for a slice. */
-	struct rp_list wait_node;
 	struct http_turns *turns;
 	enum rp_http_class class;
-	struct rp_list waiting[2]; /* Connections that wait for a slice, indexed by `busy`. */
-	bool busy_next;		   /* The index of the `waiting` queue that is served next. */
-	/* The time used since the caller reached the head of the round. */
-	uint64_t slice_ns;
-	uint32_t conn_count;
+	uint32_t references; /* One for each connection, and one for each running slice. */
+	struct rp_list queues[TURN_QUEUES];
+	struct rp_list round_node; /* In the round while something waits, except during a rest. */
+	struct rp_loop_timer rest_timer; /* Armed during a rest. */
+	unsigned cycle_index;		 /* The position in `turn_cycle`. */
+	uint64_t round_ns;     /* The time used since the caller reached the head of the round. */
+	uint64_t long_step_ns; /* The start of the last loop iteration with a long step. */
+	struct turn_usage usage;
 };
 
 struct turn_class {
 	struct rp_hmap by_key;
 	struct rp_hmap_node *chains[1u << TURN_HASH_BITS];
-	struct rp_list round;  /* The callers that have a connection waiting for a slice. */
-	uint64_t iteration_ns; /* The start of the loop iteration that `used_ns` belongs to. */
-	uint64_t used_ns;
+	struct rp_list round;
+	struct turn_usage usage;
+	uint64_t paused_ns; /* The start of the loop iteration in which the class takes no input. */
+};
+
+/* A slice that is running. A step of work can start inside another slice. */
+struct turn_slice {
+	struct turn_slice *outer;
+	struct turn_caller *caller;
+	uint64_t begin_ns, deadline_ns;
+	uint64_t inner_ns; /* The part that the callers of inner slices have paid for. */
+	bool has_produced; /* The first message always fits, so that every slice makes progress. */
 };
 
 struct http_turns {
 	struct rp_loop *loop;
 	struct turn_class classes[RP_HTTP_TRUSTED + 1];
 	struct rp_loop_timer round_timer;
+	struct turn_slice *running;
+	/* The key of the untrusted caller that was active last, and when it and any other were. */
+	uint64_t last_key, last_active_ns, other_active_ns;
+	/* A reading of the thread's CPU time, and the loop iteration in which it was taken. */
+	uint64_t cpu_ns, cpu_iteration_ns;
 };
+
+/* ---- callers ---- */
 
 static struct turn_class *turn_class_of(const struct turn_caller *c)
 {
 	return &c->turns->classes[c->class];
 }
 
-static struct turn_caller *turn_caller_get(
-	struct http_turns *a, enum rp_http_class class, uint64_t key)
+static bool turn_is_resting(const struct turn_caller *c)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&a->classes[class].by_key, key);
+	return rp_loop_timer_armed(&c->rest_timer);
+}
+
+static bool turn_has_waiting(const struct turn_caller *c)
+{
+	for (enum turn_queue i = 0; i < TURN_QUEUES; i++) {
+		if (!rp_list_empty(&c->queues[i]))
+			return true;
+	}
+	return false;
+}
+
+static void turn_enter_round(void *caller)
+{
+	struct turn_caller *c = caller;
+
+	if (turn_is_resting(c) || !turn_has_waiting(c))
+		return;
+	if (rp_list_empty(&c->round_node))
+		rp_list_push_back(&turn_class_of(c)->round, &c->round_node);
+	if (!rp_loop_timer_armed(&c->turns->round_timer))
+		rp_loop_timer_in(c->turns->loop, &c->turns->round_timer, 0);
+}
+
+/* Finds or creates a caller, and takes a reference. Returns NULL if memory runs out. */
+static struct turn_caller *turn_caller_get(
+	struct http_turns *turns, enum rp_http_class class, uint64_t key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&turns->classes[class].by_key, key);
 	struct turn_caller *c;
 
-	if (n)
-		return RP_CONTAINER_OF(n, struct turn_caller, by_key);
-	c = calloc(1, sizeof(*c));
+	if (n) {
+		c = RP_CONTAINER_OF(n, struct turn_caller, by_key);
+		c->references++;
+		return c;
+	}
+	c = malloc(sizeof(*c));
 	if (!c)
 		return NULL;
-	c->turns = a;
-	c->class = class;
-	rp_list_init(&c->wait_node);
-	rp_list_init(&c->waiting[0]);
-	rp_list_init(&c->waiting[1]);
-	rp_hmap_insert(&a->classes[class].by_key, &c->by_key, key);
+	*c = (struct turn_caller){.turns = turns, .class = class, .references = 1};
+	rp_list_init(&c->round_node);
+	for (enum turn_queue i = 0; i < TURN_QUEUES; i++)
+		rp_list_init(&c->queues[i]);
+	rp_loop_timer_setup(&c->rest_timer, turn_enter_round, c);
+	rp_hmap_insert(&turns->classes[class].by_key, &c->by_key, key);
 	return c;
 }
 
-int http_turn_join(
-	struct http_turns *a, struct rp_http_conn *conn, enum rp_http_class class, uint64_t key)
+/* Drops a reference. `c` may be NULL. */
+static void turn_caller_put(struct turn_caller *c)
 {
-	struct turn_caller *c = turn_caller_get(a, class, key);
+	if (!c)
+		return;
+	c->references--;
+	if (c->references > 0)
+		return;
+	RP_ASSERT(!turn_has_waiting(c));
+	rp_hmap_remove(&turn_class_of(c)->by_key, &c->by_key);
+	rp_list_unlink(&c->round_node);
+	rp_loop_timer_cancel(&c->rest_timer);
+	free(c);
+}
 
+/* ---- time ---- */
+
+static void turn_note_active(const struct turn_caller *c)
+{
+	struct http_turns *turns = c->turns;
+
+	if (c->class == RP_HTTP_TRUSTED)
+		return;
+	if (turns->last_key != c->by_key.key)
+		turns->other_active_ns = turns->last_active_ns;
+	turns->last_key = c->by_key.key;
+	turns->last_active_ns = rp_loop_now_ns(turns->loop);
+}
+
+/* Returns true if two different callers have been active within `period_ns`. */
+static bool turns_are_shared(const struct http_turns *turns, uint64_t period_ns)
+{
+	return turns->other_active_ns != 0 &&
+	       rp_loop_now_ns(turns->loop) - turns->other_active_ns < period_ns;
+}
+
+static uint64_t turns_slice_ns(const struct http_turns *turns)
+{
+	return turns_are_shared(turns, TURN_ALONE_AFTER_NS) ? TURN_SHARED_SLICE_NS
+							    : TURN_ALONE_SLICE_NS;
+}
+
+/* Returns the counter of one kind of time for the present loop iteration. */
+static uint64_t *turn_used_ns(
+	const struct http_turns *turns, struct turn_usage *usage, enum turn_kind kind)
+{
+	uint64_t now_ns = rp_loop_now_ns(turns->loop);
+
+	if (usage->start_ns != now_ns)
+		*usage = (struct turn_usage){.start_ns = now_ns};
+	return &usage->used_ns[kind];
+}
+
+/* Returns true if a caller may start a slice without waiting. */
+static bool turn_has_time(struct turn_caller *c, enum turn_kind kind)
+{
+	struct http_turns *turns = c->turns;
+
+	if (c->class == RP_HTTP_TRUSTED)
+		return true;
+	if (turn_is_resting(c))
+		return false;
+	/* A refused event adds a step, so events that waited for the steps would wait for ever. */
+	if (kind != TURN_EVENTS && !rp_list_empty(&c->queues[TURN_STEPS]))
+		return false;
+	return *turn_used_ns(turns, &c->usage, kind) < turns_slice_ns(turns) &&
+	       *turn_used_ns(turns, &turn_class_of(c)->usage, kind) < TURN_CLASS_NS;
+}
+
+static void turn_charge(struct turn_caller *c, enum turn_kind kind, uint64_t cost_ns)
+{
+	*turn_used_ns(c->turns, &c->usage, kind) += cost_ns;
+	*turn_used_ns(c->turns, &turn_class_of(c)->usage, kind) += cost_ns;
+}
+
+static void turn_rest_after(struct turn_caller *c, uint64_t cost_ns)
+{
+	uint64_t rest_ns = RP_MIN(cost_ns * TURN_REST_FACTOR, TURN_REST_NS_MAX);
+
+	if (cost_ns < TURN_LONG_STEP_NS || c->class == RP_HTTP_TRUSTED)
+		return;
+	c->long_step_ns = rp_loop_now_ns(c->turns->loop);
+	if (!turns_are_shared(c->turns, TURN_RECENT_NS))
+		return;
+	rp_list_unlink(&c->round_node);
+	rp_loop_timer_at(c->turns->loop, &c->rest_timer, rp_loop_clock_ns() + rest_ns);
+}
+
+/* ---- slices ---- */
+
+/* Returns the thread's CPU time since the previous call. This needs a system call. */
+static uint64_t turns_read_cpu_ns(struct http_turns *turns)
+{
+	uint64_t before_ns = turns->cpu_ns;
+	struct timespec t;
+
+	clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
+	turns->cpu_ns = (uint64_t)t.tv_sec * RP_NS_PER_S + (uint64_t)t.tv_nsec;
+	turns->cpu_iteration_ns = rp_loop_now_ns(turns->loop);
+	return turns->cpu_ns - before_ns;
+}
+
+static void turn_slice_begin(struct turn_slice *slice, struct turn_caller *c)
+{
+	struct http_turns *turns = c->turns;
+
+	turn_note_active(c);
+	if (turns->cpu_iteration_ns != rp_loop_now_ns(turns->loop) &&
+		turns_are_shared(turns, TURN_RECENT_NS))
+		(void)turns_read_cpu_ns(turns);
+	*slice = (struct turn_slice){
+		.outer = turns->running, .caller = c, .begin_ns = rp_loop_clock_ns()};
+	slice->deadline_ns =
+		slice->begin_ns +
+		(c->class == RP_HTTP_TRUSTED ? TURN_ALONE_SLICE_NS : turns_slice_ns(turns));
+	turns->running = slice;
+	c->references++;
+}
+
+/* Ends a slice and returns its cost. The slice's reference to its caller remains to be dropped. */
+static uint64_t turn_slice_end(struct turn_slice *slice)
+{
+	struct http_turns *turns = slice->caller->turns;
+	uint64_t total_ns = rp_loop_clock_ns() - slice->begin_ns;
+	uint64_t cost_ns = total_ns - slice->inner_ns;
+
+	turns->running = slice->outer;
+	if (slice->outer) {
+		slice->outer->inner_ns += total_ns;
+		slice->outer->has_produced |= slice->has_produced;
+	}
+	/* A caller must not rest because the kernel has preempted the thread. */
+	if (cost_ns >= TURN_LONG_STEP_NS) {
+		uint64_t cpu_ns = turns_read_cpu_ns(turns);
+
+		cost_ns = RP_MIN(cost_ns, cpu_ns);
+	}
+	turn_rest_after(slice->caller, cost_ns);
+	return cost_ns;
+}
+
+/* Runs one slice of input, and returns its cost. A later task destroys a connection that ends. */
+static uint64_t turn_run_input(struct rp_http_conn *conn)
+{
+	struct turn_slice slice;
+	uint64_t cost_ns;
+
+	turn_slice_begin(&slice, conn->turn.caller);
+	conn->io.deadline_ns = slice.deadline_ns;
+	http_io_work(&conn->io);
+	cost_ns = turn_slice_end(&slice);
+	conn->turn.busy = cost_ns >= TURN_SHARED_SLICE_NS;
+	turn_caller_put(slice.caller);
+	return cost_ns;
+}
+
+/* Runs one step of work, and returns its cost. The calling code must have a reference to `c`. */
+static uint64_t turn_run_step(struct turn_caller *c, const struct rp_http_work *work)
+{
+	struct turn_slice slice;
+	uint64_t cost_ns;
+
+	turn_slice_begin(&slice, c);
+	work->fn(work->ctx);
+	cost_ns = turn_slice_end(&slice);
+	turn_caller_put(c);
+	return cost_ns;
+}
+
+/* ---- the round ---- */
+
+/* Returns the queue from which a caller is served next. The caller has something that waits. */
+static enum turn_queue turn_next_queue(struct turn_caller *c)
+{
+	while (rp_list_empty(&c->queues[turn_cycle[c->cycle_index]]))
+		c->cycle_index = (c->cycle_index + 1) % RP_ARRAY_SIZE(turn_cycle);
+	return turn_cycle[c->cycle_index];
+}
+
+/* Serves the next connection or step of a caller, and returns the cost. */
+static uint64_t turn_serve(struct turn_caller *c)
+{
+	enum turn_queue queue = turn_next_queue(c);
+	struct rp_list *n = rp_list_pop_front(&c->queues[queue]);
+	struct rp_http_conn *conn;
+
+	if (queue == TURN_STEPS)
+		return turn_run_step(c, rp_list_entry(n, struct rp_http_work, node));
+	conn = rp_list_entry(n, struct rp_http_conn, turn.wait_node);
+	if (conn->io.dead)
+		return 0;
+	http_conn_set_waiting(conn, false);
+	return turn_run_input(conn);
+}
+
+/* Moves a caller to the end of the round once it has had a slice, or out if nothing waits. */
+static void turn_advance(struct turn_caller *c, uint64_t cost_ns)
+{
+	c->round_ns += cost_ns;
+	if (c->round_ns < turns_slice_ns(c->turns) && turn_has_waiting(c))
+		return;
+	c->round_ns = 0;
+	c->cycle_index = (c->cycle_index + 1) % RP_ARRAY_SIZE(turn_cycle);
+	rp_list_unlink(&c->round_node);
+	turn_enter_round(c);
+}
+
+static void turns_run_round(struct http_turns *turns, struct turn_class *class)
+{
+	uint64_t end_ns = rp_loop_clock_ns() + turns_slice_ns(turns);
+
+	while (!rp_list_empty(&class->round) && class->paused_ns != rp_loop_now_ns(turns->loop)) {
+		struct turn_caller *c =
+			rp_list_entry(class->round.next, struct turn_caller, round_node);
+
+		c->references++;
+		turn_advance(c, turn_has_waiting(c) ? turn_serve(c) : 0);
+		turn_caller_put(c);
+		if (rp_loop_clock_ns() >= end_ns)
+			return;
+	}
+}
+
+static void turns_on_round_timer(void *ctx)
+{
+	struct http_turns *turns = ctx;
+
+	for (enum rp_http_class i = RP_HTTP_ANONYMOUS; i < RP_HTTP_TRUSTED; i++) {
+		turns_run_round(turns, &turns->classes[i]);
+		if (!rp_list_empty(&turns->classes[i].round))
+			rp_loop_timer_in(turns->loop, &turns->round_timer, 0);
+	}
+}
+
+/* ---- connections ---- */
+
+int http_turn_join(
+	struct http_turns *turns, struct rp_http_conn *conn, enum rp_http_class class, uint64_t key)
+{
+	struct http_turn *turn = &conn->turn;
+	struct turn_caller *c;
+
+	if (turn->former_count == RP_ARRAY_SIZE(turn->former))
+		return -ENOMEM;
+	c = turn_caller_get(turns, class, key);
 	if (!c)
 		return -ENOMEM;
-	c->conn_count++;
-	if (!conn->turn.caller) {
-		rp_list_init(&conn->turn.wait_node);
-		/* The first slice is short, so the server learns cheaply whether a connection is
-		 * busy. */
-		conn->io.slice_ns = TURN_BUSY_NS;
+	turn_note_active(c);
+	if (!turn->caller) {
+		rp_list_init(&turn->wait_node);
+		/* The first read is short, so the server learns cheaply whether the input is busy.
+		 */
 		conn->io.read_bytes = HTTP_READ_BYTES_MIN;
-	} else if (!rp_list_empty(&conn->turn.wait_node)) {
-		/* A connection that waits for a slice must ask again under its new caller. */
+		turn->caller = c;
+		return 0;
+	}
+	/* A connection that waits for a slice must ask again under its new caller. */
+	if (!rp_list_empty(&turn->wait_node)) {
+		rp_list_unlink(&turn->wait_node);
 		http_conn_set_waiting(conn, false);
 		http_io_post_work(&conn->io);
 	}
-	http_turn_leave(conn);
-	conn->turn.caller = c;
+	turn->former[turn->former_count++] = turn->caller;
+	turn->caller = c;
 	return 0;
 }
 
 void http_turn_leave(struct rp_http_conn *conn)
 {
-	struct turn_caller *c = conn->turn.caller;
+	struct http_turn *turn = &conn->turn;
 
-	if (!c)
+	if (!turn->caller)
 		return;
-	conn->turn.caller = NULL;
-	rp_list_unlink(&conn->turn.wait_node);
-	c->conn_count--;
-	if (c->conn_count > 0)
-		return;
-	rp_hmap_remove(&turn_class_of(c)->by_key, &c->by_key);
-	rp_list_unlink(&c->wait_node);
-	free(c);
+	rp_list_unlink(&turn->wait_node);
+	turn_caller_put(turn->caller);
+	for (unsigned i = 0; i < turn->former_count; i++)
+		turn_caller_put(turn->former[i]);
+	*turn = (struct http_turn){0};
 }
 
 bool http_turn_is_quiet_and_waiting(const struct rp_http_conn *conn)
@@ -117,129 +425,151 @@ bool http_turn_is_quiet_and_waiting(const struct rp_http_conn *conn)
 	return !conn->turn.busy && !rp_list_empty(&conn->turn.wait_node);
 }
 
-void http_turns_pause(struct http_turns *a, enum rp_http_class class)
+static bool turn_may_take_input(struct rp_http_conn *conn)
 {
-	a->classes[class].iteration_ns = rp_loop_now_ns(a->loop);
-	a->classes[class].used_ns = TURN_PAUSED;
+	struct turn_caller *c = conn->turn.caller;
+
+	if (c->class == RP_HTTP_TRUSTED)
+		return true;
+	if (turn_class_of(c)->paused_ns == rp_loop_now_ns(c->turns->loop))
+		return false;
+	/* Only a quiet connection may overtake the waiting connections of its caller. */
+	if (conn->turn.busy && !rp_list_empty(&c->round_node))
+		return false;
+	return turn_has_time(c, TURN_INPUT);
 }
 
-static bool class_has_time(struct http_turns *a, enum rp_http_class index)
-{
-	struct turn_class *class = &a->classes[index];
-
-	if (class->iteration_ns != rp_loop_now_ns(a->loop)) {
-		class->iteration_ns = rp_loop_now_ns(a->loop);
-		class->used_ns = 0;
-	}
-	return class->used_ns < class_budget_ns[index];
-}
-
-bool http_turn_may_work(struct rp_http_conn *conn)
+void http_turn_input(struct rp_http_conn *conn)
 {
 	struct http_turn *turn = &conn->turn;
 	struct turn_caller *c = turn->caller;
 
 	if (!c || !rp_list_empty(&turn->wait_node))
-		return false;
-	if (c->class == RP_HTTP_TRUSTED ||
-		(class_has_time(c->turns, c->class) &&
-			(!turn->busy || rp_list_empty(&turn_class_of(c)->round))))
-		return true;
-	/*
-	 * The socket leaves the poll set, so that many waiting connections cannot delay other
-	 * events.
-	 */
+		return;
+	if (turn_may_take_input(conn)) {
+		turn_charge(c, TURN_INPUT, turn_run_input(conn));
+		return;
+	}
+	/* The socket leaves the poll set, so that many waiting connections delay no other event. */
 	http_conn_set_waiting(conn, true);
-	rp_list_push_back(&c->waiting[turn->busy], &turn->wait_node);
-	if (rp_list_empty(&c->wait_node))
-		rp_list_push_back(&turn_class_of(c)->round, &c->wait_node);
-	if (!rp_loop_timer_armed(&c->turns->round_timer))
-		rp_loop_timer_in(c->turns->loop, &c->turns->round_timer, 0);
-	return false;
+	rp_list_push_back(&c->queues[turn->busy ? TURN_BUSY : TURN_QUIET], &turn->wait_node);
+	turn_enter_round(c);
 }
 
-void http_turn_worked(struct rp_http_conn *conn, uint64_t cost_ns)
+void rp_http_work_run(
+	struct rp_http_work *work, struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx)
+{
+	struct turn_caller *c = conn->turn.caller;
+
+	if (rp_http_work_is_queued(work))
+		return;
+	work->fn = fn;
+	work->ctx = ctx;
+	/* A connection without a caller has failed to open, and only needs to be destroyed. */
+	if (!c) {
+		fn(ctx);
+	} else if (turn_has_time(c, TURN_WORK)) {
+		c->references++;
+		turn_charge(c, TURN_WORK, turn_run_step(c, work));
+		turn_caller_put(c);
+	} else {
+		rp_list_push_back(&c->queues[TURN_STEPS], &work->node);
+		turn_enter_round(c);
+	}
+}
+
+/* Two long steps of one caller must not follow each other in one iteration. */
+static bool turn_has_had_long_step(const struct turn_caller *c)
+{
+	return c->long_step_ns == rp_loop_now_ns(c->turns->loop);
+}
+
+bool rp_http_conn_has_time(struct rp_http_conn *conn)
+{
+	struct turn_caller *c = conn->turn.caller;
+
+	return turn_has_time(c, TURN_EVENTS) && !turn_has_had_long_step(c);
+}
+
+void rp_http_work_now(struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx)
+{
+	const struct rp_http_work work = {.fn = fn, .ctx = ctx};
+	struct turn_caller *c = conn->turn.caller;
+
+	turn_charge(c, TURN_EVENTS, turn_run_step(c, &work));
+}
+
+uint64_t http_turn_deadline_ns(const struct rp_http_conn *conn)
+{
+	const struct turn_caller *c = conn->turn.caller;
+
+	return c && c->turns->running ? c->turns->running->deadline_ns : RP_NEVER;
+}
+
+static bool turn_is_running(const struct turn_caller *c)
+{
+	return c->turns->running && c->turns->running->caller == c;
+}
+
+bool http_turn_may_produce(struct rp_http_conn *conn)
+{
+	struct turn_caller *c = conn->turn.caller;
+	bool has_time;
+
+	if (!c || c->class == RP_HTTP_TRUSTED)
+		return true;
+	if (!turn_is_running(c))
+		has_time = rp_http_conn_has_time(conn);
+	else if (c->turns->running->has_produced)
+		has_time = rp_loop_clock_ns() < c->turns->running->deadline_ns;
+	else
+		has_time = true;
+	if (!has_time)
+		http_io_post_flush(&conn->io);
+	return has_time;
+}
+
+void http_turn_produced(struct rp_http_conn *conn, uint64_t estimate_ns)
 {
 	struct turn_caller *c = conn->turn.caller;
 
 	if (!c)
 		return;
-	conn->turn.busy = cost_ns > TURN_BUSY_NS;
-	if (conn->turn.busy || c->class != RP_HTTP_ANONYMOUS)
-		conn->io.slice_ns = HTTP_SLICE_NS;
-	c->slice_ns += cost_ns;
-	turn_class_of(c)->used_ns += cost_ns;
+	if (turn_is_running(c)) {
+		c->turns->running->has_produced = true;
+		return;
+	}
+	turn_note_active(c);
+	turn_charge(c, TURN_EVENTS, estimate_ns);
+	turn_rest_after(c, estimate_ns);
 }
 
-/*
- * Takes the next connection from a class's round, or returns NULL. All callers get equal time. A
- * caller's slices go to its busy and its quiet connections alternately, so a flood delays a quiet
- * connection from the same address only briefly.
- */
-static struct rp_http_conn *class_next(struct turn_class *class)
+/* ---- life cycle ---- */
+
+void http_turns_pause(struct http_turns *turns, enum rp_http_class class)
 {
-	while (!rp_list_empty(&class->round)) {
-		struct turn_caller *c =
-			rp_list_entry(class->round.next, struct turn_caller, wait_node);
-		struct rp_list *n;
-
-		if (c->slice_ns >= HTTP_SLICE_NS) {
-			c->slice_ns = 0;
-			c->busy_next = !c->busy_next;
-			rp_list_unlink(&c->wait_node);
-			rp_list_push_back(&class->round, &c->wait_node);
-			continue;
-		}
-		n = rp_list_pop_front(&c->waiting[c->busy_next]);
-		if (!n)
-			n = rp_list_pop_front(&c->waiting[!c->busy_next]);
-		if (rp_list_empty(&c->waiting[0]) && rp_list_empty(&c->waiting[1]))
-			rp_list_unlink(&c->wait_node);
-		if (n)
-			return rp_list_entry(n, struct rp_http_conn, turn.wait_node);
-	}
-	return NULL;
-}
-
-/* Runs waiting connections until each class has used up its budget for this loop iteration. */
-static void turns_on_round_timer(void *ctx)
-{
-	struct http_turns *a = ctx;
-
-	for (enum rp_http_class i = RP_HTTP_ANONYMOUS; i < RP_HTTP_TRUSTED; i++) {
-		struct rp_http_conn *conn;
-
-		/* The queue gets a fresh budget, because quiet connections may bypass the queue. */
-		if (a->classes[i].used_ns < TURN_PAUSED)
-			a->classes[i].used_ns = 0;
-		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {
-			http_conn_set_waiting(conn, false);
-			http_io_work(&conn->io);
-		}
-		if (!rp_list_empty(&a->classes[i].round))
-			rp_loop_timer_in(a->loop, &a->round_timer, 0);
-	}
+	turns->classes[class].paused_ns = rp_loop_now_ns(turns->loop);
 }
 
 struct http_turns *http_turns_new(struct rp_loop *loop)
 {
-	struct http_turns *a = calloc(1, sizeof(*a));
+	struct http_turns *turns = calloc(1, sizeof(*turns));
 
-	if (!a)
+	if (!turns)
 		return NULL;
-	a->loop = loop;
-	for (size_t i = 0; i < RP_ARRAY_SIZE(a->classes); i++) {
-		struct turn_class *class = &a->classes[i];
+	turns->loop = loop;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(turns->classes); i++) {
+		struct turn_class *class = &turns->classes[i];
 
 		class->by_key = (struct rp_hmap){.chains = class->chains, .bits = TURN_HASH_BITS};
 		rp_list_init(&class->round);
 	}
-	rp_loop_timer_setup(&a->round_timer, turns_on_round_timer, a);
-	return a;
+	rp_loop_timer_setup(&turns->round_timer, turns_on_round_timer, turns);
+	return turns;
 }
 
-void http_turns_free(struct http_turns *a)
+void http_turns_free(struct http_turns *turns)
 {
-	rp_loop_timer_cancel(&a->round_timer);
-	free(a);
+	rp_loop_timer_cancel(&turns->round_timer);
+	free(turns);
 }

@@ -50,6 +50,7 @@ void rp_call_free(struct rp_call *c)
 	rp_hmap_remove(&c->rpc->calls, &c->node);
 	if (c->type->release)
 		c->type->release(c);
+	rp_tally_remove(&c->rpc->writes, c->writer);
 	rp_rpc_message_free(c->request);
 	rp_arena_free(&c->arena);
 	rp_grpc_hold_end(&c->hold);

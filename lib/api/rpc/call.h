@@ -39,6 +39,7 @@ struct rp_call {
 	struct rp_grpc_hold hold;  /**< Charges the memory to the caller until the call is freed. */
 	ProtobufCMessage *request; /**< The decoded request, owned by the call; may be NULL. */
 	struct rp_arena arena;	   /**< Memory that lives as long as the call. */
+	uint64_t writer; /**< The user whose count in rp_rpc.writes includes the call, or 0. */
 };
 
 /** The type of a pending call that needs no state beyond struct rp_call. */

@@ -17,6 +17,7 @@
 #include <base/util/arena.h>
 #include <api/rpc/config.h>
 #include <api/rpc/consensus.h>
+#include <api/rpc/tally.h>
 #include <base/util/hmap.h>
 
 typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
@@ -37,8 +38,9 @@ struct rp_rpc {
 	uint64_t now_ns; /**< The monotonic time of the latest rp_api_run(). */
 	bool stopped;	 /**< The node is shutting down and refuses new writes and streams. */
 
-	struct rp_hmap calls; /**< The pending unary calls (struct rp_call), by token. */
-	uint64_t token_last;  /**< The token of the newest pending call. */
+	struct rp_hmap calls;	/**< The pending unary calls (struct rp_call), by token. */
+	uint64_t token_last;	/**< The token of the newest pending call. */
+	struct rp_tally writes; /**< The pending calls that have a `writer`. */
 
 	struct rp_api_stats stats;
 };
@@ -97,8 +99,15 @@ bool rp_rpc_refuse_if_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call);
 /** Returns the most compares and operations that a txn and its nested txns may have together. */
 uint32_t rp_rpc_txn_total_max(const struct rp_rpc *rpc);
 
+/** Returns the most fields that a request may have, with those of all its nested messages. */
+uint32_t rp_rpc_fields_max(const struct rp_rpc *rpc);
+
+/** Returns true if an encoded message of the type `d` has more fields. The work is bounded. */
+bool rp_rpc_has_too_many_fields(
+	const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d, struct rp_span message);
+
 /**
- * Decodes a protobuf message with bounded memory (docs/reference/limits.md).
+ * Decodes a protobuf message with bounded memory and time (docs/reference/limits.md).
  *
  * @param d The type of the message.
  * @param data,length The encoded message.

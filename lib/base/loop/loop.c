@@ -18,6 +18,8 @@
 #include <base/util/assert.h>
 
 #define LOOP_EVENTS_MAX 256
+/* Clients can make many timers expire together. The rest fires in the next iterations. */
+#define LOOP_TIMERS_MAX 256
 /* Tasks can post further tasks. After this many rounds, the rest waits for the next iteration. */
 #define LOOP_TASK_ROUNDS_MAX 8
 
@@ -281,7 +283,7 @@ static int loop_run_timers(struct rp_loop *loop)
 {
 	int ran = 0;
 
-	while (loop->timers && loop->timers->deadline_ns <= loop->now_ns) {
+	while (ran < LOOP_TIMERS_MAX && loop->timers && loop->timers->deadline_ns <= loop->now_ns) {
 		struct rp_loop_timer *t = loop->timers;
 
 		rp_loop_timer_cancel(t);

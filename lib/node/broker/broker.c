@@ -59,6 +59,7 @@ static void init_lists(struct rp_broker *b)
 	rp_list_init(&b->rules_versions);
 	rp_list_init(&b->peers.changes);
 	rp_list_init(&b->relays.pending);
+	rp_list_init(&b->relays.postponed);
 }
 
 struct rp_broker *rp_broker_create(
@@ -148,6 +149,7 @@ uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now)
 	next_ns = RP_MIN(broker_compaction_run(b), broker_settings_run(b));
 	next_ns = RP_MIN(next_ns, broker_registry_compaction_run(b));
 	next_ns = RP_MIN(next_ns, broker_leases_run(b));
+	next_ns = RP_MIN(next_ns, broker_relays_run(b));
 	more = rp_kv_step(b->kv, STEP_BUDGET);
 	broker_peers_flush(b);
 	broker_writes_complete(b);

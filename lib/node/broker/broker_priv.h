@@ -235,11 +235,15 @@ void broker_channel_free(struct rp_broker *b);
 
 struct broker_relays {
 	struct rp_list pending;
-	uint64_t warned_ns; /**< When a refused dead letter was last logged. */
+	struct rp_list postponed; /**< The DEAD_LETTER messages that wait for time, oldest first. */
+	uint64_t paid_ns;	  /**< The time by which the past dead letters fit the pace. */
+	uint64_t warned_ns;	  /**< When a refused dead letter was last logged. */
 };
 
 /** Handles DEAD_LETTER from `shard` by publishing the message to the target queue. */
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+/** Publishes postponed dead letters. Returns the time of the next one, or RP_NEVER. */
+uint64_t broker_relays_run(struct rp_broker *b);
 /** Frees the pending relays without responding to the shards. */
 void broker_relays_free(struct rp_broker *b);
 

@@ -10,6 +10,8 @@
  * A dead letter keeps its message key. The new value is one line of JSON that says why the message
  * was discarded, followed by the original value. A replay removes that header and puts the message
  * into the queue that the header names. See docs/reference/policies.md.
+ *
+ * Nobody waits for a dead letter, so dead letters keep a pace that leaves time for requests.
  */
 
 #include <inttypes.h>
@@ -26,6 +28,17 @@
 
 /** The minimum time between two log lines about refused dead letters. */
 #define WARN_INTERVAL_NS (60 * RP_NS_PER_S)
+/** The pace: the time for a dead letter and for each of its bytes, and the burst. */
+#define LETTER_NS 4000u
+#define LETTER_BYTE_NS 4u
+#define BURST_NS (RP_NS_PER_MS / 2)
+
+/** A DEAD_LETTER that waits for time. */
+struct postponed_letter {
+	struct rp_list node; /**< In broker_relays.postponed. */
+	unsigned shard;
+	struct rp_ring_msg m;
+};
 
 /** A put that the broker makes for a shard. */
 struct broker_relay {
@@ -52,6 +65,12 @@ void broker_relays_free(struct rp_broker *b)
 
 	while ((n = rp_list_pop_front(&b->relays.pending)))
 		free(rp_list_entry(n, struct broker_relay, node));
+	while ((n = rp_list_pop_front(&b->relays.postponed))) {
+		struct postponed_letter *p = rp_list_entry(n, struct postponed_letter, node);
+
+		rp_ring_bytes_free(p->m.bytes);
+		free(p);
+	}
 }
 
 /* ---- The dead-letter header ---- */
@@ -206,7 +225,7 @@ static void *make_plain(
 	return block;
 }
 
-void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
+static void relay_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct rp_span to = {m->bytes->data + m->name_length, m->dead_letter.target_length};
 	struct rp_span detail = {to.data + to.length, m->dead_letter.reason_length};
@@ -218,6 +237,8 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 	void *block = make_plain(b, &message, fields);
 	bool allowed = true;
 
+	b->relays.paid_ns = RP_MAX(b->relays.paid_ns, b->now.ns) + LETTER_NS +
+			    message.value.length * LETTER_BYTE_NS;
 	if (m->dead_letter.outcome == RP_QUEUE_REPLAYED) {
 		size_t skip = rp_letter_head_read(message.value, queue);
 
@@ -237,4 +258,38 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 	}
 	free(block);
 	rp_ring_bytes_free(m->bytes);
+}
+
+static bool is_within_pace(const struct rp_broker *b)
+{
+	return b->relays.paid_ns <= b->now.ns + BURST_NS;
+}
+
+void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct postponed_letter *p;
+
+	if (rp_list_empty(&b->relays.postponed) && is_within_pace(b)) {
+		relay_letter(b, shard, m);
+		return;
+	}
+	p = rp_zalloc(sizeof(*p));
+	p->shard = shard;
+	p->m = *m;
+	rp_list_push_back(&b->relays.postponed, &p->node);
+}
+
+uint64_t broker_relays_run(struct rp_broker *b)
+{
+	while (!rp_list_empty(&b->relays.postponed)) {
+		struct postponed_letter *p;
+
+		if (!is_within_pace(b))
+			return b->relays.paid_ns - BURST_NS / 2;
+		p = rp_list_entry(
+			rp_list_pop_front(&b->relays.postponed), struct postponed_letter, node);
+		relay_letter(b, p->shard, &p->m);
+		free(p);
+	}
+	return RP_NEVER;
 }

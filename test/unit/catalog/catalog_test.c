@@ -383,6 +383,7 @@ static void test_definitions_are_counted_by_prefix(void **state)
 		for (i = 40; i < 50; i++) {
 			expected.queues += exists[i][0];
 			expected.groups += exists[i][1];
+			expected.filters += exists[i][1];
 		}
 		census = rp_catalog_count(&catalog, rp_span_of("4"));
 		assert_memory_equal(&census, &expected, sizeof(census));

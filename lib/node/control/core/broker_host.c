@@ -14,7 +14,10 @@
 #include <node/shard/shard.h>
 #include <service/channel.h>
 
+/* One loop iteration takes batches of messages from the rings, up to a number and a time. */
+#define RING_BATCH 32
 #define RING_BUDGET 256
+#define RING_BUDGET_NS (RP_NS_PER_MS / 2)
 
 struct control_broker_host {
 	struct control_env *env;
@@ -95,15 +98,34 @@ void control_broker_host_after_events(struct control_broker_host *host)
 	run_by(host, etcd_ns);
 }
 
-bool control_broker_host_receive(struct control_broker_host *host)
+/* Handles one batch of messages, and returns their number. Sets `*start_ns` unless it is set. */
+static unsigned receive_batch(struct control_broker_host *host, uint64_t *start_ns)
 {
-	struct rp_ring_msg m[RING_BUDGET];
-	uint8_t from[RING_BUDGET];
-	unsigned n = rp_ring_recv_any(host->env->end, m, from, RING_BUDGET);
-	struct rp_repl_now now = n > 0 ? control_now(host->env) : (struct rp_repl_now){0};
+	struct rp_ring_msg m[RING_BATCH];
+	uint8_t from[RING_BATCH];
+	unsigned n = rp_ring_recv_any(host->env->end, m, from, RING_BATCH);
+	struct rp_repl_now now;
 
+	if (n == 0)
+		return 0;
+	if (*start_ns == 0)
+		*start_ns = rp_loop_clock_ns();
+	now = control_now(host->env);
 	for (unsigned i = 0; i < n; i++)
 		rp_broker_on_message(host->broker, from[i], &m[i], now);
+	return n;
+}
+
+bool control_broker_host_receive(struct control_broker_host *host)
+{
+	uint64_t start_ns = 0;
+	unsigned n = 0, count;
+
+	do {
+		count = receive_batch(host, &start_ns);
+		n += count;
+	} while (count == RING_BATCH && n < RING_BUDGET &&
+		 rp_loop_clock_ns() - start_ns < RING_BUDGET_NS);
 	if (!rp_service_flush(rp_broker_service(host->broker)) && n == 0)
 		return false;
 	control_kick(host);

@@ -2,6 +2,9 @@
 
 /*
  * Serves /metrics; see prometheus.h.
+ *
+ * A request needs no login. All waiting requests therefore share one snapshot and one rendering,
+ * the renderings keep a pace, and each request gets its copy of the page in its caller's turn.
  */
 
 #include <errno.h>
@@ -14,11 +17,16 @@
 #include <node/control/core/server_limits.h>
 #include <node/control/monitor/prometheus.h>
 
-/** The rendered metrics in one format. All requests of one snapshot round share the page. */
+/** The pause after a rendering, as a multiple of its duration, and the longest pause. */
+#define PAUSE_FACTOR 4
+#define PAUSE_NS_MAX (100 * RP_NS_PER_MS)
+
+/** The rendered metrics in one format. */
 struct control_metrics_page {
-	char *text; /**< NULL until a request needs the page */
+	char *text; /**< NULL unless a request needs the page */
 	size_t length;
-	uint64_t round; /**< the snapshot round that the page shows */
+	uint64_t round;	  /**< the snapshot round that the page shows */
+	uint32_t readers; /**< the requests that wait for their copy */
 };
 
 struct control_prometheus {
@@ -30,49 +38,98 @@ struct control_prometheus {
 	struct rp_http_handler handler;
 	struct rp_grpc_server *server; /**< for metrics.listen, or NULL */
 	struct control_metrics_page pages[RP_METRICS_OPENMETRICS + 1]; /**< by format */
-	struct rp_loop_task release; /**< frees the pages once the round's requests are served */
+	struct rp_list waiting, current;  /**< the requests for the next snapshot, and for `wait` */
+	struct rp_snapshot_wait *wait;	  /**< NULL unless a snapshot is being taken */
+	struct rp_loop_timer pause_timer; /**< armed during the pause after a rendering */
 };
 
-/** A request that waits for a snapshot. */
+/** A request that waits for a snapshot, and then for its caller's turn. */
 struct scrape {
-	struct control_prometheus *owner;
+	struct rp_list link; /**< in `waiting` or `current`, until the page is rendered */
 	struct rp_http_request *request;
-	struct rp_snapshot_wait *wait;
+	const char *type;
+	enum rp_metrics_format format;
+	struct control_metrics_page *page; /**< NULL until the page is rendered */
+	struct rp_http_work reply;
 };
 
-static void pages_free(void *ctx)
+static void page_release(struct control_metrics_page *page)
 {
-	struct control_prometheus *p = ctx;
+	page->readers--;
+	if (page->readers > 0)
+		return;
+	free(page->text);
+	page->text = NULL;
+}
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(p->pages); i++) {
-		free(p->pages[i].text);
-		p->pages[i].text = NULL;
-	}
+static void scrape_free(struct scrape *scrape)
+{
+	if (scrape->page)
+		page_release(scrape->page);
+	rp_http_work_cancel(&scrape->reply);
+	rp_list_unlink(&scrape->link);
+	free(scrape);
+}
+
+static void scrape_reply(void *ctx)
+{
+	struct scrape *scrape = ctx;
+
+	rp_http_reply(scrape->request, 200, scrape->type, scrape->page->text, scrape->page->length);
+	scrape_free(scrape);
+}
+
+/* Returns the page of the present snapshot round, with one more reader. */
+static struct control_metrics_page *page_get(
+	struct control_prometheus *p, enum rp_metrics_format format)
+{
+	struct control_metrics_page *page = &p->pages[format];
+	struct rp_metrics m;
+
+	page->readers++;
+	if (page->text && page->round == p->snapshots->round)
+		return page;
+	rp_metrics_init(&m);
+	control_metrics_collect(p->metrics, &m);
+	free(page->text);
+	page->text = rp_metrics_text(&m, format, &page->length);
+	page->round = p->snapshots->round;
+	rp_metrics_free(&m);
+	return page;
 }
 
 static void on_snapshot(void *arg)
 {
-	struct scrape *scrape = arg;
-	struct control_prometheus *p = scrape->owner;
-	const char *type;
-	enum rp_metrics_format format =
-		rp_metrics_format_of(rp_http_header(scrape->request, "accept"), &type);
-	struct control_metrics_page *page = &p->pages[format];
+	struct control_prometheus *p = arg;
+	uint64_t start_ns = rp_loop_clock_ns(), end_ns;
+	struct rp_list *n;
 
-	/* The request needs no login, so a flood must not cost one rendering for each request. */
-	if (!page->text || page->round != p->snapshots->round) {
-		struct rp_metrics m;
+	p->wait = NULL;
+	rp_list_foreach (n, &p->current) {
+		struct scrape *scrape = rp_list_entry(n, struct scrape, link);
 
-		rp_metrics_init(&m);
-		control_metrics_collect(p->metrics, &m);
-		free(page->text);
-		page->text = rp_metrics_text(&m, format, &page->length);
-		page->round = p->snapshots->round;
-		rp_metrics_free(&m);
-		rp_loop_task_post(p->env->loop, &p->release);
+		scrape->page = page_get(p, scrape->format);
 	}
-	rp_http_reply(scrape->request, 200, type, page->text, page->length);
-	free(scrape);
+	end_ns = rp_loop_clock_ns();
+	rp_loop_timer_at(p->env->loop, &p->pause_timer,
+		end_ns + RP_MIN((end_ns - start_ns) * PAUSE_FACTOR, PAUSE_NS_MAX));
+	while ((n = rp_list_pop_front(&p->current))) {
+		struct scrape *scrape = rp_list_entry(n, struct scrape, link);
+
+		rp_http_work_run(&scrape->reply, rp_http_request_conn(scrape->request),
+			scrape_reply, scrape);
+	}
+}
+
+static void start_snapshot(void *ctx)
+{
+	struct control_prometheus *p = ctx;
+
+	if (p->wait || rp_loop_timer_armed(&p->pause_timer) || rp_list_empty(&p->waiting))
+		return;
+	rp_list_splice_back(&p->current, &p->waiting);
+	p->wait = rp_snapshots_add(p->snapshots, NULL, on_snapshot, p);
+	rp_snapshots_start(p->snapshots);
 }
 
 static void on_request(struct rp_http_request *request, void *ctx)
@@ -81,19 +138,16 @@ static void on_request(struct rp_http_request *request, void *ctx)
 	struct control_prometheus *p = ctx;
 
 	RP_ASSERT(scrape != NULL);
-	scrape->owner = p;
 	scrape->request = request;
-	scrape->wait = rp_snapshots_add(p->snapshots, NULL, on_snapshot, scrape);
+	scrape->format = rp_metrics_format_of(rp_http_header(request, "accept"), &scrape->type);
+	rp_list_push_back(&p->waiting, &scrape->link);
 	rp_http_set_user(request, scrape);
-	rp_snapshots_start(p->snapshots);
+	start_snapshot(p);
 }
 
 static void on_cancel(struct rp_http_request *request, void *ctx)
 {
-	struct scrape *scrape = rp_http_user(request);
-
-	rp_snapshots_cancel(scrape->wait);
-	free(scrape);
+	scrape_free(rp_http_user(request));
 }
 
 int control_prometheus_listen(struct control_prometheus *p, char *error, size_t error_size)
@@ -125,7 +179,9 @@ static int prometheus_init(void *ctx, struct control_error *error)
 {
 	struct control_prometheus *p = ctx;
 
-	rp_loop_task_setup(&p->release, pages_free, p);
+	rp_list_init(&p->waiting);
+	rp_list_init(&p->current);
+	rp_loop_timer_setup(&p->pause_timer, start_snapshot, p);
 	p->handler = (struct rp_http_handler){
 		.path = "/metrics",
 		.on_request = on_request,
@@ -149,8 +205,9 @@ static void prometheus_fini(void *ctx)
 	struct control_prometheus *p = ctx;
 
 	rp_grpc_server_destroy(p->server);
-	rp_loop_task_cancel(&p->release);
-	pages_free(p);
+	rp_loop_timer_cancel(&p->pause_timer);
+	if (p->wait)
+		rp_snapshots_cancel(p->wait);
 }
 
 struct control_prometheus *control_prometheus_create(struct control_env *env,

@@ -263,6 +263,27 @@ bool rp_grpc_call_fits(struct rp_grpc_call *c, size_t length)
 	return false;
 }
 
+bool rp_grpc_call_has_turn(struct rp_grpc_call *c)
+{
+	return true;
+}
+
+void rp_http_work_run(
+	struct rp_http_work *work, struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx)
+{
+	fn(ctx);
+}
+
+bool rp_http_conn_has_time(struct rp_http_conn *conn)
+{
+	return true;
+}
+
+void rp_http_work_now(struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx)
+{
+	fn(ctx);
+}
+
 size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *c)
 {
 	return c->queued;

@@ -1,0 +1,108 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that a tenant cannot fill the key store, and the limits of a user who has permissions only for queues."""
+import itertools
+import json
+import queue
+
+import pytest
+
+from harness.cluster import consumer_key
+from harness.common import MIB, WAIT_S, b64, wait_until
+from harness.members import DEFINITIONS, SmallCluster
+from harness.nats_wire import API, Client
+from harness.protobuf import field, fields
+from harness.users import AuthCluster, User, Watch, wait_synced
+
+QUOTA = json.dumps({"queues": 100, "consumers": 1000, "consumer_records": 1000})
+LARGE = "{" + " " * 16000 + "}"
+NO_SHARE = "have used up the quota's share of quota_backend_bytes"
+QUEUE_USER = "for a user who has permissions only for queues"
+GRANT = "/etcdserverpb.Lease/LeaseGrant"
+
+
+def first_refusal(users, key, value):
+    """Repeats a put through all users in turn, and returns the first error."""
+    errors = (user.put(key, value).error for user in itertools.islice(itertools.cycle(users), 1000))
+    return next(filter(None, errors), "")
+
+
+def compact(user):
+    user.ok("kv/compaction", revision=user.put("/last")["header"]["revision"], physical=True)
+
+
+def start_with_tenants(start):
+    """Returns root, eve and bob at a node without data_dir. Eve and bob have a quota each."""
+    node = start(AuthCluster(quota_backend_bytes=16 * MIB)).nodes[0]
+    wait_synced(node)
+    root = User(node, "root")
+    for name in "eve", "bob":
+        root.add_user(name, readwrite=[f"/q/{name}-"])
+        assert not root.put(f"/ringpost/quotas/{name}-", QUOTA).error
+    return User(node, "root"), User(node, "eve"), User(node, "bob")
+
+
+def test_history_of_definitions_on_three_members(start):
+    cluster = start(SmallCluster(3, quota_backend_bytes=16 * MIB))
+    users = [User(node) for node in cluster.nodes]
+    for tenant in "eve", "mallory", "bob":
+        assert not users[0].put(f"/ringpost/quotas/{tenant}-", QUOTA).error
+    for tenant in "eve", "mallory":
+        assert NO_SHARE in first_refusal(users, f"{DEFINITIONS}{tenant}-0", LARGE)
+    assert NO_SHARE in first_refusal(users, f"{DEFINITIONS}eve-0", "{}")
+    response = Client(cluster.nodes[1].nats).request(f"{API}STREAM.CREATE.eve-1", {"name": "eve-1", "retention": "workqueue"})
+    assert NO_SHARE in response["error"]["description"]
+
+    assert not users[2].put(f"{DEFINITIONS}bob-0", LARGE).error
+    assert not users[2].put("/config").error
+    cluster.restart()
+    assert NO_SHARE in users[1].put(f"{DEFINITIONS}eve-0", LARGE).error
+    assert users[1].ok("kv/deleterange", key=b64(f"{DEFINITIONS}eve-0"))["deleted"] == "1"
+    compact(users[0])
+    assert not users[0].put(f"{DEFINITIONS}eve-0", LARGE).error
+
+
+def test_history_without_data_dir(start):
+    root, eve, bob = start_with_tenants(start)
+    assert NO_SHARE in first_refusal([eve], f"{DEFINITIONS}eve-0", LARGE)
+    assert NO_SHARE in first_refusal([eve], consumer_key("eve-0"), ";prefetch=1")
+    # The node would write a record for each new consumer.
+    assert "retry later" in Watch(eve, consumer_key("eve-0")).cancel_reason()
+
+    assert not bob.put(f"{DEFINITIONS}bob-0", LARGE).error
+    consumer = bob.consume("bob-0")
+    assert not bob.put("/q/bob-0/p/k", "for bob").error
+    assert consumer.value() == "for bob"
+
+    compact(root)
+    assert not eve.put(f"{DEFINITIONS}eve-0", LARGE).error
+    wait_until("eve can create a queue again", lambda: not eve.put("/q/eve-1/p/k").error)
+
+
+def test_limits_of_a_queue_user(start):
+    root, eve, bob = start_with_tenants(start)
+    puts = [{"request_put": {"key": b64(f"{DEFINITIONS}eve-{i}"), "value": b64(LARGE)}} for i in range(2)]
+    assert QUEUE_USER in eve.post("kv/txn", success=puts).error
+    assert not root.post("kv/txn", success=puts).error
+    assert "too many JSON values" in eve.put(f"{DEFINITIONS}eve-0", json.dumps({"stream": {"x": [0] * 2000}})).error
+
+    requests = queue.Queue()
+    for _ in range(2049):
+        requests.put(field(1, field(1, "/q/eve-") + field(2, "/q/eve.")))
+    method = eve.channel.stream_stream("/etcdserverpb.Watch/Watch")
+    call = method(iter(requests.get, None), metadata=eve.metadata, timeout=WAIT_S)
+    reasons = [fields(response).get(6, b"").decode() for response in itertools.islice(call, 2049)]
+    assert not any(reasons[:-1]) and QUEUE_USER in reasons[-1]
+    assert not Watch(bob, "/q/bob-0").refusal
+    call.cancel()
+    requests.put(None)
+    wait_until("the watches no longer count", lambda: not Watch(eve, "/q/eve-0").refusal)
+
+
+@pytest.mark.long
+def test_leases_of_a_user_without_permissions(start):
+    node = start(AuthCluster()).nodes[0]
+    wait_synced(node)
+    stranger = User(node, "root").tenant("stranger")
+    stranger.call_all(GRANT, [field(1, 3600)] * 4096)
+    assert QUEUE_USER in stranger.unary(GRANT, field(1, 3600)).error
+    assert not User(node, "root").unary(GRANT, field(1, 3600)).error
