@@ -228,8 +228,7 @@ static bool must_follow(const struct durable_queue *dq, bool is_in_set)
 	return is_in_set && dq->copy;
 }
 
-/* Handles DURABLE_OPEN, which replaces any earlier session. `size` is that of the dispatcher's
- * copy. */
+/* Handles DURABLE_OPEN, which replaces any earlier session. `size` is what a full copy takes. */
 static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
 	struct copy_size size)
 {

@@ -139,7 +139,13 @@ def test_copies(enter):
     small.start()
     wait_readyz(c)
     wait_obstacle(first, 'queue "large" would keep 1 of the 2')
-    assert ctl(second, "drain", "--seconds", "0")[0] == 1
+    wait_obstacle(second, "raise limits.queue_memory_bytes on that node")
+
+    # A drain starts, so that other queues can move, but does not finish.
+    assert ctl(second, "drain", "--seconds", "0")[0] == 0
+    status, progress = ctl(second, "drain", "--seconds", "1")
+    assert (status, progress["state"]) == (1, "draining") and '"large"' in progress["obstacle"]
+    second.ctl("undrain")
 
     # Only the node with the last copy reports a loss.
     wait_safe(small)
