@@ -300,7 +300,8 @@ static struct shm_quota *take_place(struct rp_shm *shm, const char *name)
 	/* A displaced connection counts until its memory has been released. */
 	quota = shm_quota_take(
 		shm->serving, name, 2 * limits->connections, limits->user_connections);
-	if (quota)
+	/* Such a connection has given way already, and no other has to go in its place. */
+	if (quota && shm->serving_shares.total >= limits->connections)
 		displace_served(shm, larger);
 	return quota;
 }

@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import os
+import select
 import random
 import socket
 import struct
@@ -291,3 +292,13 @@ def test_the_largest_user_gives_way(nodes):
     round_trip(Client(node.socket, user="root", password=PASSWORD))
     wait_until("the node has freed the pages", lambda: os.fstat(raws[-1].memfd).st_blocks == 0)
     assert "this user has the most" in node.log_text()
+
+
+def test_a_user_who_reconnects_displaces_only_one_client(nodes):
+    node, = nodes(required=True, shm={"connections": 8})
+    User(node, "root").add_user("mallory")
+    raws = [shm_wire.Raw(node.socket, "root", PASSWORD) for _ in range(8)]
+    for _ in range(5):
+        shm_wire.Raw(node.socket, "mallory", PASSWORD).sock.close()
+        wait_until("mallory has left", lambda: "mallory" not in node.ctl("quotas"))
+    assert len(select.select([raw.sock for raw in raws], [], [], 0)[0]) == 1
