@@ -672,6 +672,9 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 	/* No requester comes back to an inbox that has lost its consumer. */
 	if (q->is_inbox && q->ownership == OWNERSHIP_LOCAL)
 		forget_queue(qs, q);
+	/* Nothing is known about an inbox whose subscription has been refused. */
+	else if (q->is_inbox && !q->recorded && q->epoch == 0)
+		forget_queue(qs, q);
 	/* The inbox of a requester on another node must not stay while that requester is idle. */
 	else if (q->is_inbox && !q->recorded)
 		directory_deactivate(qs, q);

@@ -238,13 +238,34 @@ static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name
 	return q;
 }
 
+/* Takes a queue off its list, which may be that of the active queues. */
+static void leave_list(struct rp_queues *qs, struct queue *q)
+{
+	rp_list_walk_skip(&qs->waking, &q->link);
+	rp_list_walk_skip(&qs->resetting, &q->link);
+	rp_list_walk_skip(&qs->drain.walk, &q->link);
+	rp_list_unlink(&q->link);
+}
+
+static bool is_full(const struct rp_queues *qs)
+{
+	return qs->by_name.count >= qs->config.queues_max;
+}
+
 struct queue *directory_get(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = directory_find(qs, name, hash);
 
-	if (!q && qs->by_name.count < qs->config.queues_max)
-		q = queue_new(qs, name, hash);
-	return q;
+	if (q)
+		return q;
+	/* Any client can cause views without a record, so those give way to a new queue. */
+	if (is_full(qs) && !rp_list_empty(&qs->unrecorded)) {
+		struct queue *oldest = rp_list_entry(qs->unrecorded.next, struct queue, link);
+
+		leave_list(qs, oldest);
+		directory_remove(qs, oldest);
+	}
+	return is_full(qs) ? NULL : queue_new(qs, name, hash);
 }
 
 struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash)
@@ -355,15 +376,6 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 		rp_list_push_front(&qs->active, &q->link);
 	else
 		rp_list_push_back(&qs->active, &q->link);
-}
-
-/* Takes a queue off its list, which may be that of the active queues. */
-static void leave_list(struct rp_queues *qs, struct queue *q)
-{
-	rp_list_walk_skip(&qs->waking, &q->link);
-	rp_list_walk_skip(&qs->resetting, &q->link);
-	rp_list_walk_skip(&qs->drain.walk, &q->link);
-	rp_list_unlink(&q->link);
 }
 
 void directory_deactivate(struct rp_queues *qs, struct queue *q)

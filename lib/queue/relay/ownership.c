@@ -84,8 +84,11 @@ static bool needs_record(const struct rp_queues *qs, const struct queue *q)
 {
 	if (!q->is_inbox || q->recorded)
 		return true;
-	/* An inbox's name leads to the node that has created the inbox, until the inbox moves. */
-	return q->installed || rp_inbox_home(queue_name(q)) != qs->config.node;
+	/*
+	 * An inbox's name leads to the node that has created the inbox, until the inbox moves. Any
+	 * other inbox only reports a loss to its requester, who may have invented the name.
+	 */
+	return q->installed != 0;
 }
 
 void ownership_take(struct rp_queues *qs, struct queue *q, uint32_t epoch, bool pinned)

@@ -276,6 +276,24 @@ static void test_a_user_cannot_fill_the_budget_with_inboxes(void **state)
 	assert_int_equal(end_count, 1);
 }
 
+static void test_invented_inboxes_leave_no_records_and_block_no_queue(void **state)
+{
+	char name[RP_INBOX_NAME_BYTES + 1] = "";
+	uint64_t stamp;
+
+	start(2);
+	stamp = c->last_stamp;
+	/* Node 1 is the arbiter of more inboxes than its shards may know queues. */
+	for (uint16_t number = 1; number <= 2400; number++) {
+		rp_inbox_name_write((uint8_t *)name, node_id(1), number);
+		cluster_subscribe(c, 0, name, number, number, 1, ";fixed");
+		cluster_run(c, 2 * MS);
+		cluster_unsubscribe(c, 0, name, number, RP_QUEUE_CLOSE_LEFT);
+	}
+	assert_int_equal(c->last_stamp, stamp);
+	assert_int_equal(put(1, "bob-q", "k", 1), RP_Q_OK);
+}
+
 static void test_an_inbox_keeps_its_user_in_a_transfer(void **state)
 {
 	char name[RP_INBOX_NAME_BYTES + 1];
@@ -313,6 +331,8 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_requester_that_does_not_confirm_stalls_only_itself, stop),
 		cmocka_unit_test_teardown(test_a_user_cannot_fill_the_budget_with_inboxes, stop),
+		cmocka_unit_test_teardown(
+			test_invented_inboxes_leave_no_records_and_block_no_queue, stop),
 		cmocka_unit_test_teardown(test_an_inbox_keeps_its_user_in_a_transfer, stop),
 		cmocka_unit_test_teardown(
 			test_a_quota_counts_the_commands_that_wait_for_another_node, stop),
