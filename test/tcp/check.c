@@ -162,6 +162,7 @@ static const char *check_guest(const struct tcp_conn *c, struct tcp_guests *sums
 	CHECK(rp_list_empty(&c->guest.borrower) == (mbufs <= 1));
 	CHECK(rp_list_empty(&c->guest.hole) == (c->ooo_mbufs == 0));
 	sums->borrowed_mbufs += mbufs > 0 ? mbufs - 1 : 0;
+	sums->user_mbufs[c->guest.user] += tcp_guest_borrowed(c);
 	sums->ooo_mbufs += c->ooo_mbufs;
 	return NULL;
 }
@@ -201,6 +202,7 @@ const char *rp_tcp_check(const struct rp_tcp_stack *s)
 	CHECK(half_open == s->half_open);
 	CHECK(ranges == s->ooo_count && mbufs == s->ooo_mbufs);
 	CHECK(guests.borrowed_mbufs == s->guests.borrowed_mbufs);
+	CHECK(memcmp(guests.user_mbufs, s->guests.user_mbufs, sizeof(guests.user_mbufs)) == 0);
 	CHECK(guests.ooo_mbufs == s->guests.ooo_mbufs);
 	return NULL;
 }

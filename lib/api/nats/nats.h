@@ -212,6 +212,8 @@ struct rp_nats_io {
 	 * this function is NULL, each part goes to write().
 	 */
 	ssize_t (*write_parts)(void *io, const struct rp_nats_part *parts, unsigned count);
+	/** Reports a login, so that shared send buffers can be divided by user. May be NULL. */
+	void (*set_user)(void *io, uint64_t user);
 	/** The peer is on another host, even if the peer claims to have a loopback address. */
 	bool remote;
 };

@@ -229,6 +229,14 @@ static bool client_has_ended(void *io)
 	return ((const struct tcp_client *)io)->ended;
 }
 
+static void client_set_user(void *io, uint64_t user)
+{
+	struct tcp_client *client = io;
+
+	if (client->socket)
+		rp_tcp_guest_set_user(client->socket, user);
+}
+
 static const struct rp_nats_io client_io = {
 	.read = client_read,
 	.write = client_write,
@@ -238,6 +246,7 @@ static const struct rp_nats_io client_io = {
 	.is_drained = client_is_drained,
 	.has_ended = client_has_ended,
 	.write_parts = client_write_parts,
+	.set_user = client_set_user,
 	.remote = true,
 };
 

@@ -7,6 +7,8 @@
 
 /* A queue holds less than two round trips of data, so this leaves time for retransmissions. */
 #define GUEST_LOAN_NS (2 * RP_NS_PER_S)
+/* The guests of a large user leave this part of the shared mbufs to smaller users. */
+#define GUEST_USERS_PART 8
 /* The most guests that one call resets. */
 #define GUEST_RESETS_MAX 16
 /* The tcp_conn.want_bytes of a guest that waits until all its data is acknowledged. */
@@ -25,8 +27,11 @@ static uint32_t guest_mbufs_allowed(const struct tcp_conn *c)
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 	uint32_t shared = s->config.guest_shared_mbufs;
 	uint32_t own = c->guest.send_mbufs == 0 ? 1 : 0;
-	/* The guest's loan counts twice, because the loan must not exceed what remains free. */
-	uint32_t taken = s->guests.borrowed_mbufs + tcp_guest_borrowed(c);
+	uint32_t for_other_users =
+		RP_MIN(s->guests.user_mbufs[c->guest.user], shared / GUEST_USERS_PART);
+	/* The guest's loan must not exceed what remains free. */
+	uint32_t left_free = RP_MAX(tcp_guest_borrowed(c), for_other_users);
+	uint32_t taken = s->guests.borrowed_mbufs + left_free;
 
 	/* A message to many hosts that have vanished thus leaves mbufs for the live ones. */
 	if (!guest_gets_acks(c))
@@ -148,6 +153,16 @@ void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns)
 		guest_reset(debtor, RP_CLOSE_ABORTED, now_ns);
 		tcp_mark_dirty(c);
 	}
+}
+
+void rp_tcp_guest_set_user(struct rp_conn *conn, uint64_t user)
+{
+	struct tcp_conn *c = tcp_conn_of(conn);
+	uint32_t *user_mbufs = tcp_stack_of(c)->guests.user_mbufs;
+
+	user_mbufs[c->guest.user] -= tcp_guest_borrowed(c);
+	c->guest.user = user % TCP_GUEST_USERS;
+	user_mbufs[c->guest.user] += tcp_guest_borrowed(c);
 }
 
 void rp_tcp_guest_report_drained(struct rp_conn *conn)

@@ -9,6 +9,7 @@
  *   whose peer does not read therefore holds one mbuf, which probes the closed window.
  * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs.
  *   A guest may borrow as many as remain free.
+ * - The guests of one user leave as many free as they have borrowed together, up to an eighth.
  * - The last quarter of the shared mbufs is for guests that are getting ACKs.
  * - When such a guest lacks mbufs while the others hold a quarter or more, the stack resets the
  *   borrowers whose data has been unacknowledged for two seconds, with RP_CLOSE_ABORTED.
@@ -38,6 +39,9 @@ struct rp_tcp_guest_space rp_tcp_guest_space(const struct rp_conn *conn, size_t 
 
 /** Requests on_writable() for a guest without space. May reset other guests, as described above. */
 void rp_tcp_guest_wait(struct rp_conn *conn, uint64_t now_ns);
+
+/** Names the user of a guest by a hash that clients cannot predict. A new guest has the user 0. */
+void rp_tcp_guest_set_user(struct rp_conn *conn, uint64_t user);
 
 /**
  * Requests on_writable() for the time when the peer has acknowledged all data. If the guest waits

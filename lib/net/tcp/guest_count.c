@@ -24,10 +24,13 @@ static void guest_begin_loan(struct tcp_conn *c)
 static void guest_set_send_mbufs(struct tcp_conn *c, uint32_t mbufs)
 {
 	struct tcp_guests *guests = &tcp_stack_of(c)->guests;
+	uint32_t before = tcp_guest_borrowed(c);
+	uint32_t change;
 
-	guests->borrowed_mbufs -= tcp_guest_borrowed(c);
 	c->guest.send_mbufs = mbufs;
-	guests->borrowed_mbufs += tcp_guest_borrowed(c);
+	change = tcp_guest_borrowed(c) - before;
+	guests->borrowed_mbufs += change;
+	guests->user_mbufs[c->guest.user] += change;
 }
 
 void tcp_guest_queued(struct tcp_conn *c, uint32_t mbufs)

@@ -177,11 +177,15 @@ struct tcp_listener {
 struct tcp_guest {
 	uint32_t send_mbufs; /* sum over the queued segments, so a shared mbuf counts repeatedly */
 	uint32_t owed_mbufs; /* those among them that were queued at loan_ns */
+	uint32_t user;	     /* an index in tcp_guests.user_mbufs */
 	uint64_t loan_ns;
 	uint64_t answers_until_ns; /* until this time, the guest counts as getting ACKs */
 	struct rp_list borrower;   /* linked while send_mbufs exceeds 1 */
 	struct rp_list hole;	   /* linked while the guest has out-of-order data */
 };
+
+/** The loans of users are counted by a hash of the user, in this many counters. */
+#define TCP_GUEST_USERS 1024
 
 /** The buffers of all guests of a stack. Both lists begin with the oldest entry. */
 struct tcp_guests {
@@ -189,6 +193,7 @@ struct tcp_guests {
 	uint32_t borrowed_mbufs, ooo_mbufs;
 	uint32_t
 		reset_cursor; /* the index in `conns` at which rp_tcp_guest_reset_all() continues */
+	uint32_t user_mbufs[TCP_GUEST_USERS]; /* the parts of borrowed_mbufs */
 };
 
 /*

@@ -396,6 +396,8 @@ static void on_logged_in(struct rp_nats_conn *conn)
 	}
 	conn->client.user = nats_public_hash(nats_span(rp_rights_user(conn->client.rights)));
 	nats_anonymous_remove(conn);
+	if (conn->protocol.ops->set_user)
+		conn->protocol.ops->set_user(conn->protocol.io, conn->user->id);
 	enter(conn, CONN_OPEN, 0);
 	/* The time of the login is not the client's silence. The timer starts the checks. */
 	nats_liveness_heard(conn);

@@ -196,6 +196,22 @@ static void silent_hosts_give_way_to_a_live_one(void **state)
 	assert_non_null(peers[PEERS_MAX - 1].conn);
 }
 
+static void the_guests_of_one_user_leave_mbufs_to_another(void **state)
+{
+	struct peer *other = join(UINT16_MAX);
+
+	/* Each of these guests gets ACKs, and so may use the last quarter. */
+	while (peer_count < PEERS_MAX) {
+		struct peer *p = join(UINT16_MAX);
+
+		drain(p, fill(p));
+		fill(p);
+	}
+	rp_tcp_guest_set_user(other->conn, 1);
+	drain(other, fill(other));
+	assert_true(fill(other) > SHARED_MBUFS / 16);
+}
+
 static void a_guest_at_its_own_limit_resets_nobody(void **state)
 {
 	struct peer *live = join(UINT16_MAX);
@@ -233,6 +249,8 @@ int main(void)
 			silent_hosts_give_way_to_a_live_one, setup, teardown),
 		cmocka_unit_test_setup_teardown(
 			a_guest_at_its_own_limit_resets_nobody, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			the_guests_of_one_user_leave_mbufs_to_another, setup, teardown),
 		cmocka_unit_test_setup_teardown(old_holes_give_way_to_a_new_one, setup, teardown),
 	};
 
