@@ -367,6 +367,9 @@ static void ask_for_pause(struct rp_nats *nats, const struct nats_fanout *f)
 {
 	const struct nats_origin *shard = nats_origin_find(nats, f->from.shard);
 
+	/* A requester must not hold up another user who answers. */
+	if (f->from.audience && f->from.audience != f->from.user)
+		return;
 	if (shard)
 		nats_relay_send(nats, shard->address,
 			&(struct nats_record){.type = RECORD_SLOW, .id = f->from.conn}, NULL);
@@ -390,9 +393,6 @@ static void slow_publisher(
 		return;
 	/* A subscriber that has stopped reading must not hold up its publishers. */
 	if (nats_output_is_stuck(conn))
-		return;
-	/* Nor must a requester hold up another user who answers. */
-	if (f->from.audience && f->from.audience != f->from.user)
 		return;
 	ask_for_pause(nats, f);
 }
@@ -1179,34 +1179,62 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 /* ---- Messages from the listener ---- */
 
 struct posted {
-	struct rp_list link;
+	struct rp_list link, by_tenant;
+	uint64_t tenant;
 	struct nats_message message;
 	uint8_t text[];
 };
 
-void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload)
+static uint64_t posted_count(const struct rp_nats *nats)
+{
+	return nats->core.router.posted_tenants.shares.total;
+}
+
+static void posted_remove(struct rp_nats *nats, struct posted *p)
+{
+	rp_list_remove(&p->link);
+	rp_share_table_remove(&nats->core.router.posted_tenants, p->tenant, &p->by_tenant, 1);
+}
+
+/* Drops the newest message of the tenant who has the most. */
+static void posted_displace(struct rp_nats *nats)
+{
+	struct rp_holder *largest =
+		rp_holder_of(rp_shares_largest(&nats->core.router.posted_tenants.shares));
+	struct posted *p = rp_list_entry(largest->items.prev, struct posted, by_tenant);
+
+	nats->counters.core_dropped++;
+	posted_remove(nats, p);
+	free(p);
+}
+
+void nats_route_post(
+	struct rp_nats *nats, struct rp_span tenant, struct rp_span subject, struct rp_span payload)
 {
 	struct posted *p;
 
-	if (subject.length > SUBJECT_BYTES_MAX || nats->core.router.posted_count == POSTED_MAX) {
+	if (subject.length > SUBJECT_BYTES_MAX) {
 		nats->counters.core_dropped++;
 		return;
 	}
 	p = rp_malloc(sizeof(*p) + subject.length + payload.length);
+	p->tenant = rp_hash(&nats->config.node->hash_key, tenant.data, tenant.length);
 	p->message = (struct nats_message){.subject = {p->text, subject.length},
 		.payload = {p->text + subject.length, payload.length}};
 	rp_span_write(p->text, subject);
 	rp_span_write(p->text + subject.length, payload);
 	rp_list_push_back(&nats->core.router.posted, &p->link);
-	nats->core.router.posted_count++;
+	rp_share_table_add(&nats->core.router.posted_tenants, p->tenant, &p->by_tenant, 1);
+	if (posted_count(nats) > POSTED_MAX)
+		posted_displace(nats);
 }
 
 static struct posted *posted_take(struct rp_nats *nats)
 {
-	struct rp_list *n = rp_list_pop_front(&nats->core.router.posted);
+	struct posted *p = rp_list_entry(nats->core.router.posted.next, struct posted, link);
 
-	nats->core.router.posted_count--;
-	return rp_list_entry(n, struct posted, link);
+	posted_remove(nats, p);
+	return p;
 }
 
 static void publish_posted(struct rp_nats *nats)
@@ -1342,7 +1370,7 @@ bool nats_route_has_work(const struct rp_nats *nats)
 	const struct nats_router *router = &nats->core.router;
 	const struct nats_relay *relay = &nats->mesh.relay;
 
-	if (!rp_list_empty(&router->open) || router->posted_count > 0)
+	if (!rp_list_empty(&router->open) || posted_count(nats) > 0)
 		return true;
 	if (relay->open_shards || !rp_list_empty(&relay->arrived))
 		return true;
@@ -1407,7 +1435,7 @@ static void serve_round(struct rp_nats *nats, struct rp_list *members, int64_t b
 
 static void publish_all_posted(struct rp_nats *nats)
 {
-	while (nats->budget > 0 && nats->core.router.posted_count > 0) {
+	while (nats->budget > 0 && posted_count(nats) > 0) {
 		const struct nats_sender *listener = nats_sender_find(nats, LISTENER_USER);
 
 		if (listener && listener->fanout)
@@ -1485,8 +1513,9 @@ void nats_route_free(struct rp_nats *nats)
 		fanout_free(nats, f);
 	}
 	fanout_free(nats, nats->core.router.unused);
-	while (nats->core.router.posted_count > 0)
+	while (posted_count(nats) > 0)
 		free(posted_take(nats));
+	rp_share_table_clear(&nats->core.router.posted_tenants);
 	rp_bytebuf_free(&nats->core.header_block);
 	rp_hmap_free(&nats->core.router.conns);
 	nats_load_free(nats);

@@ -48,8 +48,13 @@ bool nats_route_settle(struct rp_nats_conn *conn);
  */
 void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *m, bool captured);
 
-/** Copies a message of the listener itself, which nats_route_step() then publishes. */
-void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload);
+/**
+ * Copies a message of the listener itself, which nats_route_step() then publishes.
+ *
+ * @param tenant Names the cause. If too many messages wait, the tenant with the most loses one.
+ */
+void nats_route_post(struct rp_nats *nats, struct rp_span tenant, struct rp_span subject,
+	struct rp_span payload);
 
 /**
  * Continues the open fan-outs, and executes records, each within a budget. Returns true if there

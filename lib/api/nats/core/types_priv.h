@@ -93,7 +93,7 @@ struct nats_router {
 	/** The open fan-outs of this shard's clients, in the order of their turns. */
 	struct rp_list open;
 	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */
-	uint32_t posted_count;
+	struct rp_share_table posted_tenants;
 	struct rp_hmap conns;	/**< The connections that are not closed, by nats_conn_id(). */
 	uint64_t slowed_serial; /**< The last fan-out whose publisher was paused for memory. */
 	/** By a hash of the user. A further pause for the same element ends the earlier one. */

@@ -1083,6 +1083,14 @@ static bool consumer_delete(struct nats_call *call)
 
 /* ---- Advisories ---- */
 
+/* Returns the prefix of a stream's quota, or else the stream's name. */
+static struct rp_span tenant_of(const struct rp_nats *nats, struct rp_span stream)
+{
+	const struct rp_quota *quota = rp_catalog_quota(nats->definitions.catalog, stream);
+
+	return quota ? nats_span(quota->prefix) : stream;
+}
+
 void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
 	uint64_t id, uint32_t deliveries)
 {
@@ -1113,7 +1121,7 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 	nats_set_number(event, "stream_seq", rp_route_idx_sequence(id));
 	nats_set_number(event, "deliveries", deliveries);
 	text = json_dumps(event, JSON_COMPACT);
-	nats_route_post(nats, nats_span(subject), nats_span(text));
+	nats_route_post(nats, tenant_of(nats, stream), nats_span(subject), nats_span(text));
 	free(text);
 	json_decref(event);
 }

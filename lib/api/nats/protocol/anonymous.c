@@ -13,6 +13,7 @@ struct nats_source {
 	struct rp_hmap_node node;
 	struct rp_share share;
 	struct rp_list waiting, begun; /* Oldest first. Each connection is on one of the lists. */
+	uint32_t begun_count;
 };
 
 void nats_anonymous_free(struct rp_nats *nats)
@@ -69,10 +70,17 @@ void nats_anonymous_add(struct rp_nats_conn *conn)
 	all->count++;
 }
 
+static bool has_begun(const struct nats_conn_anonymous *own)
+{
+	return own->stalled_ns != 0;
+}
+
 void nats_anonymous_begin(struct rp_nats_conn *conn)
 {
 	struct nats_conn_anonymous *own = &conn->protocol.anonymous;
 
+	if (!has_begun(own))
+		own->source->begun_count++;
 	own->stalled_ns = conn->nats->now_ns + STALLED_NS;
 	rp_list_remove(&own->link);
 	rp_list_push_back(&own->source->begun, &own->link);
@@ -86,6 +94,8 @@ void nats_anonymous_remove(struct rp_nats_conn *conn)
 	if (!nats_is_anonymous(conn))
 		return;
 	rp_list_remove(&own->link);
+	if (has_begun(own))
+		own->source->begun_count--;
 	source_count(all, own->source, /* change= */ -1);
 	own->source = NULL;
 	all->count--;
@@ -107,10 +117,11 @@ static struct rp_nats_conn *oldest_of(const struct rp_list *list)
 struct rp_nats_conn *nats_anonymous_victim(const struct rp_nats *nats)
 {
 	const struct nats_source *source = largest_source(&nats->protocol.anonymous);
-	struct rp_nats_conn *waiting = oldest_of(&source->waiting);
+	uint64_t waiting_count = source->share.amount - source->begun_count;
 	struct rp_nats_conn *begun = oldest_of(&source->begun);
 
 	if (begun && nats->now_ns >= begun->protocol.anonymous.stalled_ns)
 		return begun;
-	return waiting ? waiting : begun;
+	/* The oldest member of a short list may have arrived a moment ago. */
+	return source->begun_count > waiting_count ? begun : oldest_of(&source->waiting);
 }

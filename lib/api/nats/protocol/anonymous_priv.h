@@ -12,8 +12,9 @@
  * shard are therefore limited to the number for which the shard has send buffers.
  *
  * At a limit, the source with the most anonymous connections pays, so a flood from one address
- * displaces only its own connections. The source keeps a connection on which the node has recently
- * begun to work, if the source has another one.
+ * displaces only its own connections. Several users can share a source. The source therefore loses
+ * the oldest connection of its larger group: those on which the node has begun to work, or those
+ * that wait. Whatever a flood does, a newcomer outlasts half of the source's connections.
  */
 
 #include <api/nats/listener_priv.h>

@@ -231,6 +231,22 @@ static void silent_connections_displace_only_those_of_their_own_address(void **s
 	expect_line(patient, "PONG");
 }
 
+static void begun_logins_do_not_displace_a_newcomer_of_their_address(void **state)
+{
+	struct client *newcomer;
+
+	node_options.settings.connections_max = 8;
+	reconfigure();
+	rig.holds_logins = true;
+	for (unsigned i = 0; i < RP_NATS_ANONYMOUS_MIN + 8; i++)
+		say(dial(5), "%s", hello(""));
+	newcomer = dial(5);
+	for (unsigned i = 0; i < 10; i++)
+		say(dial(5), "%s", hello(""));
+	assert_false(is_closed(newcomer));
+	rig.holds_logins = false;
+}
+
 static void limit_memory(uint64_t bytes)
 {
 	node_options.settings.memory_bytes = bytes;
@@ -438,6 +454,7 @@ int main(void)
 		DIALOGUE(a_client_that_reads_nothing_for_ten_seconds_is_closed),
 		DIALOGUE(connections_are_limited_for_each_address_and_for_the_node),
 		DIALOGUE(silent_connections_displace_only_those_of_their_own_address),
+		DIALOGUE(begun_logins_do_not_displace_a_newcomer_of_their_address),
 		DIALOGUE(the_subscriptions_of_a_connection_are_limited),
 		DIALOGUE(unfinished_messages_close_the_connection_with_the_most_memory),
 		DIALOGUE(clients_that_do_not_read_give_way_to_a_larger_one),

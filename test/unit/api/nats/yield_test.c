@@ -135,6 +135,19 @@ static void the_largest_user_loses_its_newest_subscription(void **state)
 	assert_true(rig.node.limits[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].used <= MIB);
 }
 
+static void a_flood_of_advisories_does_not_displace_that_of_another_stream(void **state)
+{
+	struct client *modest = connect_from(MODEST, "");
+
+	say(modest, "SUB $JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.modest.* 1\r\n");
+	for (unsigned i = 1; i <= 10000; i++)
+		rp_nats_on_exhausted(rig.nats, rp_span_of("hog"), rp_span_of("w"), i, 1);
+	assert_true(counters()->core_dropped > 0);
+	rp_nats_on_exhausted(rig.nats, rp_span_of("modest"), rp_span_of("w"), 1, 1);
+	pass_ms(1);
+	assert_json(take(modest, "1"), "{'stream':'modest'}");
+}
+
 /* ---- Memory ---- */
 
 static void many_small_connections_do_not_push_out_a_larger_one_of_another_user(void **state)
@@ -209,6 +222,7 @@ int main(void)
 		DIALOGUE(the_largest_user_loses_its_newest_sessions),
 		DIALOGUE(the_largest_user_loses_its_newest_consumer),
 		DIALOGUE(the_largest_user_loses_its_newest_subscription),
+		DIALOGUE(a_flood_of_advisories_does_not_displace_that_of_another_stream),
 		DIALOGUE(many_small_connections_do_not_push_out_a_larger_one_of_another_user),
 		DIALOGUE(connections_without_a_login_give_way_first),
 		DIALOGUE(a_large_payload_counts_once_for_all_its_subscribers),
