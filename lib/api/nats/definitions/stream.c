@@ -416,14 +416,14 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 			  count_subjects(listed ? listed->subjects : NULL);
 	int rc = find_overlap(c, (struct rp_catalog_subject){.path = name}, subjects, kept);
 
-	if (adds_wide_pattern(subjects, kept))
-		return nats_fail(error, ERROR_STREAM, WIDE_PATTERN_TEXT);
 	if (rc == -EEXIST)
 		return nats_fail(error, 400, 10065, "subjects overlap with an existing stream");
 	if (rc == -E2BIG)
 		return nats_fail(error, 400, ERR_CODE_STREAM_LIMIT,
 			"ringpost: the subjects resemble too many subjects of other streams to be "
 			"checked for overlaps; use fewer wildcards, or other first tokens");
+	if (adds_wide_pattern(subjects, kept))
+		return nats_fail(error, ERROR_STREAM, WIDE_PATTERN_TEXT);
 	/* A stream that gains no subject stays valid even beyond the limit. */
 	if (count > count_subjects(kept) && others + count > ROUTES_MAX)
 		return nats_fail(error, 400, ERR_CODE_STREAM_LIMIT,
