@@ -13,7 +13,8 @@
  *   place.c      ranks the nodes for a new copy
  *   repair.c     fetches damaged or lost items from other copies
  *   remote.c     keeps the leader's sessions with its followers
- *   backpressure.c  admits new messages, makes them wait, or refuses them
+ *   backpressure.c
+ *                admits new messages, makes them wait, or refuses them
  *   serve.c      collects the engine's changes, and holds its frames until the commit
  *   handover.c   passes the delivery state to the next dispatcher
  *   load.c       builds the engine's state from a copy

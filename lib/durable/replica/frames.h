@@ -49,8 +49,7 @@ enum durable_frame_type {
 #define FLAG_MORE 0x40	    /**< The changes count only together with those of the next frame. */
 /** The follower's copy is not on disk. In DURABLE_STATUS, the sender has the memory queue. */
 #define FLAG_IN_MEMORY 0x80
-/** In DURABLE_OPEN: the queue cannot go on without this copy, so the follower's quota is no limit.
- */
+/** In DURABLE_OPEN: the queue cannot go on without this copy, so a quota is no limit. */
 #define FLAG_NEEDED FLAG_RECOVERED
 /** In DURABLE_STORED: new messages must wait until a checkpoint of the follower has caught up. */
 #define FLAG_BEHIND FLAG_MORE

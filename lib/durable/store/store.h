@@ -52,8 +52,7 @@ struct store {
 	uint64_t unstored_bytes; /**< The size of the live items on disk that have no block. */
 	struct windows windows;
 	bool is_recovering, is_reading_index;
-	/** The buffers that all queues share. The windows bound those, outside the node's budget.
-	 */
+	/** The buffers that all queues share. The windows bound their size. */
 	struct memory io_memory;
 	struct allocator io_allocator; /**< Has the blocks of `io_memory`. */
 	struct rp_queue_budget io_budget;

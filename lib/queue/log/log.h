@@ -102,8 +102,7 @@ struct segment {
 
 /** The memory of a shard's logs that can be paged out. */
 struct log_pager {
-	/** The size of the segments that are paged out, and what accounts pay for the cached ones.
-	 */
+	/** What the accounts pay for the segments that are paged out or cached. */
 	uint64_t index_bytes;
 };
 
