@@ -2,6 +2,7 @@
 
 /* The permission check of all protocols. See rights.h. */
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
@@ -293,11 +294,26 @@ static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
 	       !rp_rights_check(r, true, key, (struct rp_span){0});
 }
 
+/* Returns true if the client may write all queues TEAM-*, where TEAM is a pattern's first token. */
+static bool is_team_of_first_token(const struct rp_rights *r, struct rp_span pattern)
+{
+	struct rp_span team = rp_subject_cut(&pattern, '.');
+	char first[sizeof("/q/-") + RP_NAME_BYTES_MAX], end[sizeof(first)];
+
+	if (!rp_queue_name_is_valid(team))
+		return false;
+	snprintf(first, sizeof(first), "/q/%.*s-", (int)team.length, (const char *)team.data);
+	snprintf(end, sizeof(end), "/q/%.*s%c", (int)team.length, (const char *)team.data, '-' + 1);
+	return !rp_rights_check(r, /* write= */ true, rp_span_of(first), rp_span_of(end));
+}
+
 const char *rp_rights_check_capture(const struct rp_rights *r, struct rp_span pattern)
 {
 	const char *why;
 
-	if (rp_rights_is_unrestricted(r) || owns_first_token(r, pattern))
+	if (rp_rights_is_unrestricted(r))
+		return NULL;
+	if (owns_first_token(r, pattern) || is_team_of_first_token(r, pattern))
 		return NULL;
 	why = check_subjects(r, false, pattern);
 	if (why)

@@ -117,7 +117,8 @@ const char *rp_rights_check_subject(
 /**
  * Checks that the client may make a stream capture a valid pattern. A stream stores the messages
  * and answers their publishers, so the client needs both read and write access to the subjects.
- * Alternatively, the pattern's first token is the name of a queue that the client may define.
+ * Alternatively, the pattern's first token is the name of a queue that the client may define, or
+ * the client may write all queues whose names begin with that token and a hyphen.
  */
 const char *rp_rights_check_capture(const struct rp_rights *rights, struct rp_span pattern);
 

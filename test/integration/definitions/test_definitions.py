@@ -286,10 +286,10 @@ def test_subjects(node):
     token = User(node).enable_auth().tenant(
         "team", readwrite=["/q/mine-", "/nats/both."], read=["/nats/read"], write=["/nats/write"]).token
     team, root = nats_login(node, "team"), nats_login(node, "root")
-    for subject in ("other", "other.>", "read", "write", "both", "_INBOX.>", "mine.x", "mine-?.x"):
+    for subject in ("other", "other.>", "read", "write", "both", "_INBOX.>", "min.x", "miner.x", "mine-?.x"):
         assert team.add_stream("mine-1", subjects=["mine-1.a", subject])["error"]["code"] == 403, subject
         assert "permission denied" in node.refusal(PREFIX + "mine-1", {"subjects": [subject]}, token), subject
-    assert "config" in team.add_stream("mine-1", subjects=["mine-1.>", "mine-2", "both.mine.*"])
+    assert "config" in team.add_stream("mine-1", subjects=["mine-1.>", "mine-2", "mine.x", "both.mine.*"])
     assert not node.refusal(PREFIX + "mine-3", {"subjects": ["mine-3.>", "both.3"]}, token)
     # A stream keeps the subjects that it has, but gains no others.
     assert "config" in edit(team, "mine-old", subjects=["granted.once", "mine-old"])
