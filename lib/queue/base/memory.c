@@ -6,6 +6,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/freed.h>
 #include <base/util/pages.h>
 #include <queue/base/memory.h>
 
@@ -14,6 +15,8 @@
 #define CACHE_BYTES_MAX (1u << 20)
 /* Full caches have 32,000 blocks, and freeing them all at once takes milliseconds. */
 #define TRIM_STEP_BLOCKS 512
+/* The heap sorts its free blocks after this many have been released. */
+#define SORT_BLOCKS 1024
 /* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
 #define RELEASE_BYTES_MIN 16384
 #define FREE_RESIDENT_BYTES (16u << 20)
@@ -143,6 +146,10 @@ static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
 		a->resident_bytes = live_bytes + FREE_RESIDENT_BYTES;
 	}
 	free(block);
+	/* The work that frees a crowd of objects in slices also pays for the heap's tidying. */
+	a->released_count++;
+	if (a->released_count % SORT_BLOCKS == 0)
+		rp_freed_sort(a->released_count / SORT_BLOCKS);
 }
 
 void memory_free(struct memory *m, void *block, size_t bytes)
