@@ -321,6 +321,39 @@ const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_sp
 	return NULL;
 }
 
+/* Returns an upper bound of the entries that the queues with a prefix have in an index. */
+static uint32_t count_entries(
+	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_span prefix)
+{
+	struct rp_catalog_census census = rp_catalog_count(c, prefix);
+
+	if (index == RP_CATALOG_SUBJECTS)
+		return census.subjects;
+	return index == RP_CATALOG_PATTERNS ? census.queues : census.queues + census.groups;
+}
+
+/* Works as count_entries() for the queues without a quota. */
+static uint32_t count_uncovered_entries(const struct rp_catalog *c, enum rp_catalog_index index)
+{
+	const struct rp_definition *d = rp_catalog_next(c, RP_CATALOG_QUOTAS, rp_span_of(""));
+	uint32_t count = count_entries(c, index, rp_span_of(""));
+
+	for (; d; d = rp_catalog_next(c, RP_CATALOG_QUOTAS, d->key.path))
+		count -= count_entries(c, index, d->key.name);
+	return count;
+}
+
+bool rp_catalog_is_within_part(const struct rp_catalog *c, enum rp_catalog_index index,
+	struct rp_span queue, int64_t added, uint32_t max)
+{
+	const struct rp_quota *quota = rp_catalog_quota(c, queue);
+	uint32_t tenants = c->counts[RP_CATALOG_QUOTAS] + 1;
+	int64_t held = quota ? count_entries(c, index, rp_span_of(quota->prefix))
+			     : count_uncovered_entries(c, index);
+
+	return held + added <= max / tenants;
+}
+
 bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span queue)
 {
 	const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS];

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The largest user gives way at the listener's limits. unit/api/nats/yield has the rule for each limit."""
+import json
 import re
 
 import pytest
@@ -85,3 +86,18 @@ def test_a_user_without_permissions_cannot_take_all_sessions(start):
 
     check_bob_is_served(node)
     assert requester(node.nats, login=login("bob"))
+
+
+def test_teams_cannot_take_all_definitions(start):
+    node = start_node(start, "definitions: 9")
+    client = nats_login(node, "root")
+    for team in "eve-", "mallory-":
+        User(node, "root").put(f"/ringpost/quotas/{team}", '{"queues":100}')
+
+    def creates(name):
+        config = json.dumps({"name": name, "subjects": [name], "retention": "workqueue", "storage": "memory"})
+        return "error" not in client.request(f"$JS.API.STREAM.CREATE.{name}", config)
+
+    assert [creates(f"eve-{i}") for i in range(10)] == [True] * 9 + [False]
+    for team in "mallory-", "bob-":
+        assert [creates(f"{team}{i}") for i in range(4)] == [True] * 3 + [False]

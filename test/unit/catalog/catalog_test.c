@@ -393,6 +393,19 @@ static void test_definitions_are_counted_by_prefix(void **state)
 	}
 }
 
+static void test_each_tenant_has_a_part_of_the_subjects(void **state)
+{
+	const struct rp_span eve = rp_span_of("eve-2"), bob = rp_span_of("bob-2");
+
+	put("eve-1", "{\"subjects\":[\"a\",\"b\",\"c\"]}");
+	put("bob-1", "{\"subjects\":[\"d\"]}");
+	assert_false(rp_catalog_is_within_part(&catalog, RP_CATALOG_SUBJECTS, bob, 1, 4));
+	put("/eve-", "{}");
+	assert_true(rp_catalog_is_within_part(&catalog, RP_CATALOG_SUBJECTS, bob, 1, 4));
+	assert_false(rp_catalog_is_within_part(&catalog, RP_CATALOG_SUBJECTS, bob, 2, 4));
+	assert_false(rp_catalog_is_within_part(&catalog, RP_CATALOG_SUBJECTS, eve, 1, 4));
+}
+
 static struct rp_queue_policy settings_of(const char *queue, const struct rp_queue_policy *policy)
 {
 	struct rp_catalog_settings s;
@@ -477,6 +490,7 @@ int main(void)
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
 		cmocka_unit_test_teardown(test_no_queue_is_its_own_dead_letter_queue, teardown),
+		cmocka_unit_test_teardown(test_each_tenant_has_a_part_of_the_subjects, teardown),
 		cmocka_unit_test_teardown(
 			test_a_dead_letter_queue_inherits_the_strongest_storage, teardown),
 		cmocka_unit_test_teardown(

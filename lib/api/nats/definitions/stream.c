@@ -405,15 +405,22 @@ static bool adds_wide_pattern(const char *list, const char *kept)
 	return false;
 }
 
+/* Returns true if a stream may have `added` more subjects than the catalog lists for it. */
+static bool has_room_for_routes(
+	const struct rp_catalog *catalog, struct rp_span name, int64_t added)
+{
+	if (catalog->counts[RP_CATALOG_SUBJECTS] + added <= ROUTES_MAX)
+		return true;
+	return rp_catalog_is_within_part(catalog, RP_CATALOG_SUBJECTS, name, added, ROUTES_MAX);
+}
+
 bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char *subjects,
 	struct nats_error *error)
 {
 	const struct rp_definition *listed = rp_catalog_find(c->catalog, name);
 	const char *kept = c->old ? c->old->subjects : NULL;
 	uint32_t count = count_subjects(subjects);
-	/* The subjects of all other streams. */
-	uint32_t others = c->catalog->counts[RP_CATALOG_SUBJECTS] -
-			  count_subjects(listed ? listed->subjects : NULL);
+	int64_t added = (int64_t)count - count_subjects(listed ? listed->subjects : NULL);
 	int rc = find_overlap(c, (struct rp_catalog_subject){.path = name}, subjects, kept);
 
 	if (rc == -EEXIST)
@@ -425,7 +432,7 @@ bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char
 	if (adds_wide_pattern(subjects, kept))
 		return nats_fail(error, ERROR_STREAM, WIDE_PATTERN_TEXT);
 	/* A stream that gains no subject stays valid even beyond the limit. */
-	if (count > count_subjects(kept) && others + count > ROUTES_MAX)
+	if (count > count_subjects(kept) && !has_room_for_routes(c->catalog, name, added))
 		return nats_fail(error, 400, ERR_CODE_STREAM_LIMIT,
 			"ringpost: all streams together have at most %d subjects; use wildcards",
 			ROUTES_MAX);

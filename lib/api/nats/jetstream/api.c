@@ -221,6 +221,9 @@ static bool check_room(struct nats_call *call, int err_code)
 
 	if (nats->definitions.count < nats->settings.definitions_max)
 		return true;
+	if (rp_catalog_is_within_part(nats->definitions.catalog, RP_CATALOG_STREAMS,
+		    nats_span(call->stream), /* added= */ 1, nats->settings.definitions_max))
+		return true;
 	return nats_fail(&call->error, 400, err_code,
 		"ringpost: the maximum of %u streams and consumers is reached; delete some or "
 		"raise nats.definitions",

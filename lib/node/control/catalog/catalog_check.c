@@ -500,20 +500,24 @@ static bool check_subject_count(
 		rp_quota_resource_names[resource]);
 }
 
-static bool grows_beyond(const struct run *r, enum rp_catalog_index index, uint32_t max)
+/* Returns true if the txn takes an index beyond `max`, and the tenant of `d` beyond its part. */
+static bool grows_beyond(const struct run *r, const struct rp_definition *d,
+	enum rp_catalog_index index, uint32_t max)
 {
-	return r->after.counts[index] > RP_MAX(r->before->counts[index], max);
+	if (r->after.counts[index] <= RP_MAX(r->before->counts[index], max))
+		return false;
+	return !rp_catalog_is_within_part(&r->after, index, d->key.name, /* added= */ 0, max);
 }
 
-static bool check_totals(struct run *r)
+static bool check_totals(struct run *r, const struct rp_definition *d)
 {
 	uint32_t streams_max = r->node->env->conf->nats.definitions;
 
-	if (grows_beyond(r, RP_CATALOG_PATTERNS, RP_CATALOG_PATTERNS_MAX))
+	if (grows_beyond(r, d, RP_CATALOG_PATTERNS, RP_CATALOG_PATTERNS_MAX))
 		return rp_definition_fail(r->error,
 			"the maximum of %u patterns is reached; delete some, or name single queues",
 			RP_CATALOG_PATTERNS_MAX);
-	if (grows_beyond(r, RP_CATALOG_STREAMS, streams_max))
+	if (grows_beyond(r, d, RP_CATALOG_STREAMS, streams_max))
 		return rp_definition_fail(r->error,
 			"the maximum of %u NATS streams and consumers is reached; delete some or raise "
 			"nats.definitions",
@@ -555,7 +559,7 @@ static bool check_definition(
 		return false;
 	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
 		return rp_definition_fail(r->error, "reply_to: name a queue other than this queue");
-	return check_totals(r) && check_copies(r, old, d) && check_dead_letter(r, old, d) &&
+	return check_totals(r, d) && check_copies(r, old, d) && check_dead_letter(r, old, d) &&
 	       check_heir(r, old, d) &&
 	       rp_nats_check_definition(&r->after, old, d, &r->work, r->error) && has_work_left(r);
 }
