@@ -72,7 +72,7 @@ static void put_definition(struct rp_span path, const char *value)
 	char key[RP_DEFINITION_KEY_BYTES], error[RP_DEFINITION_ERROR_BYTES];
 	struct rp_definition *d =
 		rp_definition_parse(rp_definition_key_format(key, path), rp_span_of(value), error);
-	int64_t work = 0;
+	int64_t work = INT64_MAX;
 	bool is_valid;
 
 	RP_ASSERT(d != NULL);
