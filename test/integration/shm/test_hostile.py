@@ -3,8 +3,8 @@
 import contextlib
 import fcntl
 import os
-import select
 import random
+import select
 import socket
 import struct
 import subprocess
