@@ -409,7 +409,7 @@ void rp_queues_list_users(struct rp_queues *qs, struct rp_queue_users *users)
 
 		memcpy(row->name, largest[i]->user, sizeof(row->name));
 		row->inboxes = largest[i]->queue_count;
-		row->memory_bytes = largest[i]->sum.used_bytes;
+		row->memory_bytes = tenant_used_bytes(largest[i]);
 	}
 }
 

@@ -43,7 +43,7 @@ void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool 
 
 /** The memory of one user's inboxes on one shard, with their reply streams and chunks. */
 struct rp_queue_user {
-	/** As rp_client_user() returns it. Empty for the requesters of other nodes together. */
+	/** As rp_client_user() returns it. Empty if only other nodes have the requesters. */
 	char name[RP_CLIENT_USER_BYTES];
 	uint32_t inboxes;
 	uint64_t memory_bytes;

@@ -641,7 +641,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	}
 	/* The step may have changed the size of the queue, which the quota has to count. */
 	if (r->tenant && r->tenant->sum.quota)
-		tenant_report(&qs->tenants, r->tenant);
+		tenant_report(r->tenant);
 }
 
 /* Gives up an unused queue. The directory keeps the entry while the queue has a record. */
@@ -1825,6 +1825,12 @@ static bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
 	return rp_quota_refuses_recorded(quota_of(qs, name), RP_QUOTA_queues, 1);
 }
 
+/* Returns true if the node has no memory for a client's new queue. Its user admits an inbox. */
+static bool lacks_queue_memory(const struct rp_queues *qs, struct rp_span name)
+{
+	return memory_free_bytes(&qs->memory) == 0 && !rp_inbox_home(name);
+}
+
 /* Creates the queue of a command. Returns NULL after storing the reason in `status`. */
 static struct queue *create_for(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
@@ -1832,6 +1838,10 @@ static struct queue *create_for(
 	bool adds_data = request_is_publish(request) || request->type == RP_QUEUE_JOB_OPEN ||
 			 request->type == RP_QUEUE_IMPORT;
 
+	if (lacks_queue_memory(qs, request->name)) {
+		*status = RP_Q_LIMIT;
+		return NULL;
+	}
 	if (!is_over_quota(qs, request->name)) {
 		struct queue *q = directory_get(qs, request->name, request->hash);
 
@@ -2144,14 +2154,20 @@ void rp_queue_subscribe(
 	struct rp_queues *qs, const struct rp_queue_subscription *request, uint64_t now_ns)
 {
 	struct queue *q;
+	bool is_new;
 
 	qs->now_ns = now_ns;
 	if (request->reconfigure) {
 		subscriber_configure(qs, request->handle, &request->settings);
 		return;
 	}
-	if (!find_by_name(qs, request->name) && is_over_quota(qs, request->name)) {
+	is_new = !find_by_name(qs, request->name);
+	if (is_new && is_over_quota(qs, request->name)) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
+		return;
+	}
+	if (is_new && lacks_queue_memory(qs, request->name)) {
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
 		return;
 	}
 	q = directory_open(qs, request->name, hash_of(request->name));

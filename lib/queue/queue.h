@@ -34,11 +34,24 @@
 
 struct rp_queues;
 
+#define RP_QUEUE_USER_PLACES 4096
+
+/** The memory of one user's inboxes on a whole node. Shards update both counters atomically. */
+struct rp_queue_user_usage {
+	int64_t used_bytes;
+	int64_t client_bytes; /**< The part of `used_bytes` that is not the state of jobs. */
+};
+
+/** The usage of all users of a node. The rare users that hash to one place count as one user. */
+struct rp_queue_user_table {
+	struct rp_hash_key hash_key; /**< Random, so that nobody can choose another user's place. */
+	struct rp_queue_user_usage places[RP_QUEUE_USER_PLACES];
+};
+
 /** The message memory of a node, which all its shards share. Shards update `used` atomically. */
 struct rp_queue_budget {
 	uint64_t limit_bytes;
 	uint64_t used_bytes;
-	int64_t user_bytes;   /**< The part of `used_bytes` that the inboxes of all users take. */
 	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 };
@@ -71,6 +84,8 @@ struct rp_queues_config {
 	 */
 	uint32_t work_max;
 	struct rp_queue_limits limits;
+	/** Shared by the shards of a node. If NULL, the shard limits each user by itself. */
+	struct rp_queue_user_table *users;
 	struct rp_queue_budget *budget; /**< Must outlive the engine. */
 	/** Supplies the buffers of large messages, and must outlive the engine. May be NULL. */
 	struct rp_buffer_pool *buffers;

@@ -455,6 +455,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 				.resume_ns = n->limits.resume_ns,
 				.idle_ns = n->limits.idle_ns},
 			.budget = &n->budget,
+			.users = &n->users,
 			.buffers = buffers_of(n, shard)},
 	};
 

@@ -102,6 +102,7 @@ struct sim_node {
 	enum rp_ring_stop_phase stop_phase;
 	unsigned shards_stopped;
 	struct rp_queue_budget budget;
+	struct rp_queue_user_table users;
 	uint32_t incarnation; /* The number of crashes so far. */
 	int64_t skew_us;      /* The error of the wall clock. */
 	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */

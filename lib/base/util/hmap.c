@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Growth and iteration for the hash table in hmap.h. Lookups are inline in the header. */
+/* Resizing and iteration for the hash table in hmap.h. Lookups are inline in the header. */
 
 #include <stdlib.h>
 
@@ -9,6 +9,8 @@
 
 /* The number of chains that one insertion moves while the table grows. */
 #define HMAP_SPLITS 4
+/* The number of pairs of chains that one deletion joins while the table shrinks. */
+#define HMAP_JOINS 8
 
 static size_t chain_count(const struct rp_hmap *h)
 {
@@ -83,6 +85,34 @@ void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 		rp_hmap_insert(h, n, key);
 	else
 		add_slowly(h, n, key);
+}
+
+/* Reverses split_chain(): joins the first two moved chains in one of `old_chains`. */
+static void join_chains(struct rp_hmap *h)
+{
+	struct rp_hmap_node **end = &h->old_chains[h->unmoved / 2];
+
+	*end = h->chains[h->unmoved];
+	while (*end)
+		end = &(*end)->next;
+	*end = h->chains[h->unmoved + 1];
+	h->unmoved += 2;
+}
+
+void rp_hmap_shrink(struct rp_hmap *h)
+{
+	if (!h->old_chains)
+		h->old_chains = malloc(chain_count(h) / 2 * sizeof(h->chains[0]));
+	RP_ASSERT(h->old_chains != NULL);
+	for (unsigned i = 0; i < HMAP_JOINS && h->unmoved < chain_count(h); i++)
+		join_chains(h);
+	if (h->unmoved < chain_count(h))
+		return;
+	free(h->chains);
+	h->chains = h->old_chains;
+	h->old_chains = NULL;
+	h->unmoved = 0;
+	h->bits--;
 }
 
 /* Returns the first node of chain `i`. An old chain is returned for only one of its two halves. */

@@ -28,6 +28,8 @@
 
 /** A growing table starts with 1 << RP_HMAP_FIRST_BITS chains. */
 #define RP_HMAP_FIRST_BITS 3
+/** A table does not shrink below 1 << RP_HMAP_KEPT_BITS chains. */
+#define RP_HMAP_KEPT_BITS 10
 
 /** The part of an item that links the item into one table. */
 struct rp_hmap_node {
@@ -43,8 +45,10 @@ struct rp_hmap {
 	 * If set, the keys are hashed with this borrowed secret. Set it while the table is empty.
 	 */
 	const struct rp_hash_key *secret;
-	/** While the table grows: the previous chains, which stand in for the first `unmoved`
-	 * chains. */
+	/**
+	 * While the table grows or shrinks: the chains of half the size, which stand in for the
+	 * first `unmoved` chains.
+	 */
 	struct rp_hmap_node **old_chains;
 	size_t unmoved;
 };
@@ -102,6 +106,20 @@ static inline void rp_hmap_remove(struct rp_hmap *h, struct rp_hmap_node *n)
  * aborts if memory runs out.
  */
 void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key);
+
+/** Does one step of halving a sparse table. Only rp_hmap_delete() calls this function. */
+void rp_hmap_shrink(struct rp_hmap *h);
+
+/**
+ * Works as rp_hmap_remove() for a growing table, and lets a large table shrink, a few chains at a
+ * time, while it has more than four chains for each item. Must not be called from rp_hmap_each().
+ */
+static inline void rp_hmap_delete(struct rp_hmap *h, struct rp_hmap_node *n)
+{
+	rp_hmap_remove(h, n);
+	if (h->bits > RP_HMAP_KEPT_BITS && h->count < ((size_t)1 << h->bits) / 4)
+		rp_hmap_shrink(h);
+}
 
 /** Returns an arbitrary node, or NULL if the table is empty. The cost is linear in the chains. */
 struct rp_hmap_node *rp_hmap_any(const struct rp_hmap *h);

@@ -79,6 +79,7 @@ struct rp_node {
 	uint32_t port_count, shards, link_shard;
 	struct rp_clock clock;
 	struct rp_queue_budget budget;
+	struct rp_queue_user_table users;
 	struct rp_ring_set *rings;
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
@@ -503,6 +504,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.accept_ns = ACCEPT_NS,
 			.pin_ns = PIN_NS,
 			.budget = &n->budget,
+			.users = &n->users,
 			.buffers = n->buffers[shard],
 			.limits = {.value_bytes_max = (uint32_t)rp_conf_message_bytes(c),
 				.depth_max = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
@@ -739,6 +741,7 @@ struct rp_node *rp_node_create(struct rp_conf *conf, const struct rp_conf_plan *
 	n->conf = conf;
 	n->plan = *plan;
 	n->budget.limit_bytes = conf->limits.queue_memory_bytes;
+	n->users.hash_key = rp_hash_key_random();
 	if (process)
 		n->process = *process;
 	n->shards = plan->shards_count;

@@ -6,13 +6,16 @@
 
 /* A large tenant leaves this fraction of the budget free. */
 #define RESERVE_DIVISOR 8
-/* A tenant is large if it holds this fraction of the budget. */
-#define LARGE_DIVISOR 16
-/* A tenant that is smaller than a large one by this many halvings may use the last byte. */
-#define RESERVE_STEPS 12
+/* A tenant is small while it holds at most this fraction of the budget. */
+#define SMALL_DIVISOR 64
+/* A small tenant leaves at most this fraction of the budget free. */
+#define SMALL_RESERVE_DIVISOR 24
+/* A tenant that is smaller than the largest small one by this many halvings leaves nothing free. */
+#define SMALL_STEPS 11
+#define LARGE_STEPS (SMALL_STEPS + 1)
 /* MEMORY_PROGRESS moves each threshold by this fraction. */
 #define PROGRESS_DIVISOR 4
-/* The clients of a quota's queues can always have this fraction of the quota. */
+/* The clients of a tenant can always have this fraction of the tenant's limit. */
 #define CLIENTS_DIVISOR 4
 /* The limit of a user is this fraction of the budget. */
 #define USER_DIVISOR 4
@@ -50,10 +53,14 @@ static uint64_t with_unreported(const int64_t *counter, const struct memory_sum 
 	return bytes > 0 ? (uint64_t)bytes : 0;
 }
 
-/* Returns the memory of a quota on the whole node. */
-static uint64_t quota_bytes(const struct memory_sum *sum)
+/* Returns the size by which the tenant of an account is compared with other tenants. */
+static uint64_t tenant_bytes(const struct memory *m)
 {
-	return with_unreported(&sum->quota->usage->used[RP_QUOTA_memory_bytes], sum);
+	const struct memory_sum *sum = m->sum;
+
+	if (!sum)
+		return m->used_bytes;
+	return with_unreported(sum->client_counter ?: sum->tenant_counter, sum);
 }
 
 /* ---- Rule 1: the tenant's own limit ---- */
@@ -66,58 +73,43 @@ static bool is_within(uint64_t held, uint64_t bytes, uint64_t limit, enum memory
 	return bytes <= limit && held <= limit - bytes;
 }
 
-static bool fits_quota(const struct memory_sum *sum, uint64_t bytes, enum memory_use use)
+bool memory_fits_own(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
-	uint64_t limit = (uint64_t)sum->quota->limits[RP_QUOTA_memory_bytes];
+	const struct memory_sum *sum = m->sum;
+	uint64_t limit;
 
-	if (is_within(quota_bytes(sum), bytes, limit, use))
+	if (!sum)
 		return true;
-	if (sum->kind != MEMORY_SUM_CLIENTS)
+	if (sum->quota) {
+		limit = (uint64_t)sum->quota->limits[RP_QUOTA_memory_bytes];
+	} else {
+		limit = memory_budget_bytes(m) / USER_DIVISOR;
+		/* One valid chunk can be larger than that limit, so only the present size counts.
+		 */
+		bytes = 0;
+	}
+	if (is_within(with_unreported(sum->tenant_counter, sum), bytes, limit, use))
+		return true;
+	if (!sum->client_counter)
 		return false;
-	return is_within(with_unreported(&sum->quota->usage->client_bytes, sum), bytes,
-		limit / CLIENTS_DIVISOR, use);
+	return is_within(tenant_bytes(m), bytes, limit / CLIENTS_DIVISOR, use);
 }
 
-/*
- * Returns true if a user is within its limit. One chunk can be larger than that limit, so only the
- * present size counts.
- */
-static bool fits_user(const struct memory *m, enum memory_use use)
+bool memory_user_is_tight(const struct memory *m)
 {
-	const struct allocator *a = m->allocator;
-	uint64_t limit = memory_budget_bytes(m) / USER_DIVISOR;
+	int64_t used_bytes = __atomic_load_n(m->sum->tenant_counter, __ATOMIC_RELAXED);
 
-	/* The node adds up only all users together. While that sum is small, each user is small. */
-	if (is_within(with_unreported(&a->budget->user_bytes, m->sum), 0, limit, use))
-		return true;
-	return is_within(m->sum->used_bytes, 0, limit / a->shards, use);
-}
-
-static bool fits_own_limit(const struct memory *m, uint64_t bytes, enum memory_use use)
-{
-	if (!m->sum)
-		return true;
-	return m->sum->quota ? fits_quota(m->sum, bytes, use) : fits_user(m, use);
+	return used_bytes > (int64_t)(memory_budget_bytes(m) / USER_DIVISOR / 2);
 }
 
 /* ---- Rule 2: the node's budget ---- */
 
-/* Returns the size by which the tenant of an account is compared with other tenants. */
-static uint64_t tenant_bytes(const struct memory *m)
-{
-	if (!m->sum)
-		return m->used_bytes;
-	if (m->sum->kind == MEMORY_SUM_USER)
-		return m->sum->used_bytes;
-	if (m->sum->kind == MEMORY_SUM_CLIENTS)
-		return with_unreported(&m->sum->quota->usage->client_bytes, m->sum);
-	return quota_bytes(m->sum);
-}
-
 static uint64_t reserve_of_steps(uint64_t budget, unsigned steps, enum memory_use use)
 {
-	uint64_t reserve = budget / RESERVE_DIVISOR * steps / RESERVE_STEPS;
+	uint64_t reserve = budget / RESERVE_DIVISOR;
 
+	if (steps < LARGE_STEPS)
+		reserve = budget / SMALL_RESERVE_DIVISOR * steps / SMALL_STEPS;
 	return use == MEMORY_PROGRESS ? reserve - reserve / PROGRESS_DIVISOR : reserve;
 }
 
@@ -126,8 +118,8 @@ static RP_NOINLINE uint64_t reserve_for(const struct memory *m, uint64_t bytes, 
 {
 	uint64_t budget = memory_budget_bytes(m);
 	uint64_t held = tenant_bytes(m) + bytes;
-	uint64_t smaller = budget / LARGE_DIVISOR / 2;
-	unsigned steps = RESERVE_STEPS;
+	uint64_t smaller = budget / SMALL_DIVISOR;
+	unsigned steps = LARGE_STEPS;
 
 	for (; steps > 0 && held <= smaller; smaller /= 2)
 		steps--;
@@ -137,11 +129,11 @@ static RP_NOINLINE uint64_t reserve_for(const struct memory *m, uint64_t bytes, 
 /* Solves rule 2 for the growth of a tenant that holds `held` bytes. */
 static uint64_t space_for(uint64_t budget, uint64_t free_bytes, uint64_t held)
 {
-	uint64_t largest = UINT64_MAX, smaller = budget / LARGE_DIVISOR / 2;
+	uint64_t largest = UINT64_MAX, smaller = budget / SMALL_DIVISOR;
 	uint64_t space = 0;
 
 	/* Each number of steps applies to the tenants up to the size `largest`. */
-	for (int steps = RESERVE_STEPS; steps >= 0 && held < largest; steps--) {
+	for (int steps = LARGE_STEPS; steps >= 0 && held < largest; steps--) {
 		uint64_t reserve = reserve_of_steps(budget, (unsigned)steps, MEMORY_PROGRESS);
 		uint64_t bytes = RP_MIN(free_bytes - RP_MIN(free_bytes, reserve), largest - held);
 
@@ -178,7 +170,7 @@ bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use us
 
 bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
-	return fits_own_limit(m, bytes, use) && memory_fits_node(m, bytes, use);
+	return memory_fits_own(m, bytes, use) && memory_fits_node(m, bytes, use);
 }
 
 bool memory_is_single_item(const struct memory *m, uint64_t bytes)
@@ -196,7 +188,7 @@ bool memory_is_ample(const struct memory *m)
 
 enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use)
 {
-	if (fits_own_limit(m, bytes, use))
+	if (memory_fits_own(m, bytes, use))
 		return RP_Q_OK;
 	if (!m->sum->quota)
 		return RP_Q_QUEUE_BUFFERS;
@@ -206,7 +198,7 @@ enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum me
 
 bool memory_fits_within_limit(const struct memory *m, uint64_t bytes)
 {
-	return fits_own_limit(m, bytes, MEMORY_NEW_WORK) &&
+	return memory_fits_own(m, bytes, MEMORY_NEW_WORK) &&
 	       memory_fits_node(m, bytes, MEMORY_PROGRESS);
 }
 

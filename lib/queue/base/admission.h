@@ -8,18 +8,21 @@
  *
  * 1. A tenant stays within its own limit. The limit of a quota is its `memory_bytes`, and the limit
  *    of a user is a quarter of the node's budget.
- * 2. A tenant leaves memory free for smaller tenants. A tenant that would hold a sixteenth of the
- *    budget or more leaves an eighth of the budget free. Each halving of the tenant's size lowers
- *    that amount by a twelfth. Large tenants are therefore refused first, and tenants that fill up
- *    one after the other get less and less.
+ * 2. A tenant leaves memory free for smaller tenants. A *large* tenant, which would hold more than
+ * a 64th of the budget, leaves an eighth of the budget free. A small tenant leaves a 24th, and less
+ *    with each halving of its size. Tenants that fill up one after the other get less and less.
  *
  * Work that frees memory needs memory first, and must not be refused with the work that it frees:
  *
  * - Growth of the kind MEMORY_PROGRESS may exceed the limit by a quarter, and leaves a quarter less
  *   memory free.
  * - The clients of a tenant (roles.client_memory) count as a tenant of their own in rule 2. They
- *   can also have a quarter of a quota however much the queues store, because a drain or a failover
- *   can bring a quota far beyond its limit.
+ *   can also have a quarter of the limit however much the tenant stores, because a drain or a
+ *   failover can bring a tenant far beyond its limit.
+ *
+ * One team has four sizes in rule 2: those of its quota, its user, and the clients of both. If one
+ * is large and three are just small, the team leaves 3/32 - 3/64 of the budget free. That is enough
+ * for another tenant to reach a 128th of the budget.
  *
  * The node-wide figures lag behind the other shards by a bounded amount; see memory.h.
  */
@@ -58,6 +61,9 @@ bool memory_fits(const struct memory *m, uint64_t bytes, enum memory_use use);
  */
 enum rp_qstatus memory_admit(const struct memory *m, uint64_t bytes, enum memory_use use);
 
+/** Works as memory_fits(), but applies only rule 1. */
+bool memory_fits_own(const struct memory *m, uint64_t bytes, enum memory_use use);
+
 /** Works as memory_admit(), but applies only rule 1. */
 enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use);
 
@@ -72,6 +78,9 @@ bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use us
  * data that can be taken back, so that the data never causes a refusal by itself.
  */
 bool memory_is_ample(const struct memory *m);
+
+/** Returns true if the user of an inbox's account has reached half of its limit. */
+bool memory_user_is_tight(const struct memory *m);
 
 /**
  * Returns true if the tenant of an account holds little besides a command of `bytes` bytes, and the

@@ -35,9 +35,8 @@ void directory_init(struct rp_queues *qs)
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->allocator.budget = qs->config.budget;
 	qs->allocator.pool = qs->config.buffers;
-	qs->allocator.shards = qs->config.shards;
 	qs->memory.allocator = &qs->allocator;
-	tenants_init(&qs->tenants, &qs->memory, &qs->config.hash_key);
+	tenants_init(&qs->tenants, &qs->memory, &qs->config);
 	qs->catalog = &empty_catalog;
 	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
@@ -227,6 +226,7 @@ static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name
 	/* The generation tells the queue from earlier users of the index. No id is 0. */
 	uint64_t generation = rp_rand_u64(&qs->rand) | 1;
 
+	memory_charge(&qs->memory, (int64_t)queue_entry_bytes(name.length));
 	*q = (struct queue){.id = generation << 32 | index};
 	index_set(qs, index, q);
 	q->is_inbox = rp_inbox_home(name) != 0;
@@ -289,7 +289,7 @@ static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *ten
 	r->tenant = tenant;
 	queue_charge_disk(r->queue, disk_bytes);
 	if (tenant)
-		tenant_report(&qs->tenants, tenant);
+		tenant_report(tenant);
 }
 
 /* Moves a queue to the workload of its tenant, which may have changed. */
@@ -317,8 +317,11 @@ void queue_renew_quota(struct rp_queues *qs, struct queue *q)
 
 void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user)
 {
+	uint64_t tag;
+
 	RP_ASSERT(q->is_inbox);
-	set_tenant(qs, q->roles, tenant_open_user(&qs->tenants, user));
+	tag = rp_inbox_user_tag(queue_name(q));
+	set_tenant(qs, q->roles, tenant_open_user(&qs->tenants, tag, user));
 }
 
 /* Gives a queue empty roles, which pay for themselves. */
@@ -405,7 +408,7 @@ RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 {
 	/* No step follows that would report the last change. */
 	if (q->roles->tenant)
-		tenant_report(&qs->tenants, q->roles->tenant);
+		tenant_report(q->roles->tenant);
 	q->roles->idle = true;
 	q->idle_ns = qs->now_ns;
 	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
@@ -426,6 +429,7 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	rp_list_remove(&q->link);
 	rp_hmap_remove(&qs->by_name, &q->by_name);
 	rp_quota_add(quota_of(qs, queue_name(q)), RP_QUOTA_queues, -1);
+	memory_charge(&qs->memory, -(int64_t)queue_entry_bytes(q->name_bytes));
 	rp_slab_free(q);
 }
 

@@ -382,6 +382,12 @@ static inline struct rp_span queue_name(const struct queue *q)
 	return (struct rp_span){q->name, q->name_bytes};
 }
 
+/** Returns the memory of a queue without roles, including its part of the table of names. */
+static inline size_t queue_entry_bytes(size_t name_bytes)
+{
+	return sizeof(struct queue) + name_bytes + 2 * sizeof(struct rp_hmap_node *);
+}
+
 /** Returns the hash of a queue's name, which selects the queue's shard and streams. */
 static inline uint32_t queue_hash(const struct queue *q)
 {
@@ -562,15 +568,18 @@ static inline void sweep_soon(struct rp_queues *qs)
 #define FINISHED_MAX 65536
 
 /**
- * Returns true if requesters should report their chunks soon. An inbox keeps its chunks and its
- * finished reply streams until that report, and neither may push the node to a limit.
+ * Returns true if a queue's requester should report its chunks soon. An inbox keeps its chunks and
+ * its finished reply streams until that report, and neither may push its user or the node to a
+ * limit.
  */
-static inline bool chunks_are_urgent(const struct rp_queues *qs)
+static inline bool chunks_are_urgent(const struct rp_queues *qs, const struct queue *q)
 {
 	uint64_t limit_bytes =
 		__atomic_load_n(&qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
 
-	if (qs->finished_count > FINISHED_MAX / 4)
+	if (!q->is_inbox)
+		return false;
+	if (qs->finished_count > FINISHED_MAX / 4 || memory_user_is_tight(&q->roles->memory))
 		return true;
 	return memory_free_bytes(&qs->memory) < limit_bytes / 4;
 }

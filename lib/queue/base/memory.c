@@ -57,18 +57,16 @@ static RP_COLD void report(struct allocator *a)
 	a->reported_bytes = a->used_bytes;
 }
 
-RP_COLD void memory_sum_report(const struct allocator *a, struct memory_sum *sum)
+RP_COLD void memory_sum_report(struct memory_sum *sum)
 {
 	int64_t delta = (int64_t)(sum->used_bytes - sum->reported_bytes);
 
 	if (delta == 0)
 		return;
 	sum->reported_bytes = sum->used_bytes;
-	rp_quota_add(sum->quota, RP_QUOTA_memory_bytes, delta);
-	if (sum->kind == MEMORY_SUM_CLIENTS)
-		__atomic_fetch_add(&sum->quota->usage->client_bytes, delta, __ATOMIC_RELAXED);
-	else if (sum->kind == MEMORY_SUM_USER)
-		__atomic_fetch_add(&a->budget->user_bytes, delta, __ATOMIC_RELAXED);
+	__atomic_fetch_add(sum->tenant_counter, delta, __ATOMIC_RELAXED);
+	if (sum->client_counter)
+		__atomic_fetch_add(sum->client_counter, delta, __ATOMIC_RELAXED);
 }
 
 /* Returns true if a total differs from what it has reported by more than `lag_bytes`. */
@@ -88,7 +86,7 @@ static void charge_sum(const struct memory *m, int64_t delta)
 		return;
 	sum->used_bytes += (uint64_t)delta;
 	if (is_lagging(sum->used_bytes, sum->reported_bytes, MEMORY_SUM_LAG_BYTES))
-		memory_sum_report(m->allocator, sum);
+		memory_sum_report(sum);
 }
 
 void memory_charge(struct memory *m, int64_t delta)

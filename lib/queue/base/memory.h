@@ -10,7 +10,7 @@
  * - roles.memory pays for a queue's messages and jobs, and for all that orders or describes them.
  * - roles.client_memory pays for the queue's clients: consumers, subscriptions, commands that wait,
  *   deliveries and response chunks that are not confirmed, and the frames of the replication.
- * - rp_queues.memory pays for the tables and the scratch space of the shard itself.
+ * - rp_queues.memory pays for the shard's tables, its scratch space, and each struct queue.
  *
  * The accounts of one quota or user add up in a *sum* (see tenant.h), and all accounts add up in
  * the shard's allocator. Both report to counters of the whole node, in batches.
@@ -42,8 +42,7 @@ struct allocator {
 	struct rp_buffer_pool *pool; /**< Supplies the buffers of large messages. May be NULL. */
 	/** The buffer in which the present command or frame lies, or NULL. */
 	struct rp_buffer *input;
-	uint32_t shards;     /**< The allocators that share the budget. Needed only with users. */
-	uint64_t used_bytes; /**< The size of this shard's live blocks. */
+	uint64_t used_bytes;	 /**< The size of this shard's live blocks. */
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
 	/** The live blocks that are a cache of files, outside `used_bytes` and all accounts. */
 	uint64_t evictable_bytes;
@@ -57,18 +56,14 @@ struct allocator {
 	} cache[MEMORY_CLASSES];
 };
 
-enum memory_sum_kind {
-	MEMORY_SUM_QUOTA,   /**< Reports to the quota's `memory_bytes`. */
-	MEMORY_SUM_CLIENTS, /**< Reports to that counter, and to rp_quota_usage.client_bytes. */
-	MEMORY_SUM_USER,    /**< Reports to rp_queue_budget.user_bytes. */
-};
-
 /** The total of several accounts of one shard. */
 struct memory_sum {
 	uint64_t used_bytes;
 	uint64_t reported_bytes; /**< The part of `used_bytes` that the node's counters have. */
 	const struct rp_quota *quota; /**< NULL for a user. */
-	enum memory_sum_kind kind;
+	int64_t *tenant_counter;      /**< Counts all memory of the tenant on the node. */
+	/** Counts the memory of the tenant's clients on the node. NULL in a sum of roles.memory. */
+	int64_t *client_counter;
 };
 
 /** The account of one owner. An account is ready when `allocator` is set and the rest is zero. */
@@ -96,8 +91,8 @@ void memory_charge(struct memory *m, int64_t delta);
 /** Moves an account with all its memory to another sum, which may be NULL. */
 void memory_set_sum(struct memory *m, struct memory_sum *sum);
 
-/** Brings the node's counters up to date with a sum of the allocator `a`. */
-void memory_sum_report(const struct allocator *a, struct memory_sum *sum);
+/** Brings the node's counters up to date with a sum. */
+void memory_sum_report(struct memory_sum *sum);
 
 /**
  * Keeps large bytes in a buffer, which counts against the budget until memory_unshare(). Bytes

@@ -8,9 +8,11 @@
 /* The users that one call of tenants_largest_users() examines. */
 #define EXAMINED_USERS_MAX 2048
 
-void tenants_init(struct tenants *all, struct memory *memory, const struct rp_hash_key *hash_key)
+void tenants_init(struct tenants *all, struct memory *memory, const struct rp_queues_config *config)
 {
-	*all = (struct tenants){.memory = memory, .hash_key = hash_key};
+	*all = (struct tenants){.memory = memory, .user_table = config->users};
+	/* All shards must find the same place for a user. */
+	all->hash_key = config->users ? &config->users->hash_key : &config->hash_key;
 	rp_list_init(&all->quotas);
 	rp_list_init(&all->users);
 }
@@ -41,6 +43,14 @@ static struct tenant *tenant_open(
 	return t;
 }
 
+/* Makes the sums of a tenant report to two counters of the node. */
+static void set_counters(struct tenant *t, int64_t *tenant_counter, int64_t *client_counter)
+{
+	t->sum.tenant_counter = tenant_counter;
+	t->client_sum.tenant_counter = tenant_counter;
+	t->client_sum.client_counter = client_counter;
+}
+
 struct tenant *tenant_open_quota(struct tenants *all, const struct rp_quota *quota)
 {
 	struct tenant *t;
@@ -48,41 +58,47 @@ struct tenant *tenant_open_quota(struct tenants *all, const struct rp_quota *quo
 	if (!quota)
 		return NULL;
 	t = tenant_open(all, &all->quotas_by_key, &all->quotas, (uintptr_t)quota);
-	t->sum.kind = MEMORY_SUM_QUOTA;
 	t->sum.quota = quota;
-	t->client_sum.kind = MEMORY_SUM_CLIENTS;
 	t->client_sum.quota = quota;
+	set_counters(t, &quota->usage->used[RP_QUOTA_memory_bytes], &quota->usage->client_bytes);
 	return t;
 }
 
-struct tenant *tenant_open_user(struct tenants *all, struct rp_span name)
+struct tenant *tenant_open_user(struct tenants *all, uint64_t tag, struct rp_span name)
 {
+	struct rp_queue_user_usage *usage;
 	struct tenant *t;
+	uint64_t key;
 
 	name.length = RP_MIN(name.length, sizeof(t->user) - 1);
 	/* The key is secret, so no client can find a name that has the hash of another. */
-	t = tenant_open(all, &all->users_by_key, &all->users,
-		rp_hash(all->hash_key, name.data, name.length));
-	t->sum.kind = MEMORY_SUM_USER;
-	rp_span_write((uint8_t *)t->user, name);
+	key = tag ? rp_hash_u64(all->hash_key, tag)
+		  : rp_hash(all->hash_key, name.data, name.length);
+	t = tenant_open(all, &all->users_by_key, &all->users, key);
+	usage = &t->own_usage;
+	if (all->user_table)
+		usage = &all->user_table->places[key % RP_QUEUE_USER_PLACES];
+	set_counters(t, &usage->used_bytes, &usage->client_bytes);
+	if (t->user[0] == '\0')
+		rp_span_write((uint8_t *)t->user, name);
 	return t;
 }
 
-void tenant_report(const struct tenants *all, struct tenant *t)
+void tenant_report(struct tenant *t)
 {
-	memory_sum_report(all->memory->allocator, &t->sum);
-	memory_sum_report(all->memory->allocator, &t->client_sum);
+	memory_sum_report(&t->sum);
+	memory_sum_report(&t->client_sum);
 }
 
 void tenant_close(struct tenants *all, struct tenant *t)
 {
 	if (!t)
 		return;
-	tenant_report(all, t);
+	tenant_report(t);
 	t->queue_count--;
 	if (t->queue_count > 0)
 		return;
-	RP_ASSERT(t->sum.used_bytes == 0 && t->client_sum.used_bytes == 0);
+	RP_ASSERT(tenant_used_bytes(t) == 0);
 	rp_hmap_remove(t->sum.quota ? &all->quotas_by_key : &all->users_by_key, &t->by_key);
 	rp_list_remove(&t->link);
 	memory_free(all->memory, t, sizeof(*t));
@@ -94,7 +110,7 @@ static uint32_t rank_user(
 {
 	uint32_t at = count;
 
-	for (; at > 0 && largest[at - 1]->sum.used_bytes < t->sum.used_bytes; at--) {
+	for (; at > 0 && tenant_used_bytes(largest[at - 1]) < tenant_used_bytes(t); at--) {
 		if (at < count_max)
 			largest[at] = largest[at - 1];
 	}

@@ -5,8 +5,9 @@
  * The tenants of a shard: those whose memory is added up, and whom admission.h compares.
  *
  * - The queues that a quota covers belong to that quota.
- * - An inbox belongs to the user of its requester. The inboxes whose user this node does not know,
- *   which are those that a worker responds to on another node, share the user with the empty name.
+ * - An inbox belongs to the user of its requester. Every node knows a logged-in user by the tag in
+ *   the inbox's name (model/inbox.h). Any other user is known by its address, and only on the
+ *   requester's node. Elsewhere, such inboxes share the user with the empty name.
  * - Any other queue is a tenant by itself, and has no struct tenant.
  *
  * Invariants, which check/memory.c verifies:
@@ -22,24 +23,26 @@
 
 /** A quota or a user, as far as this shard has its queues. */
 struct tenant {
-	struct rp_hmap_node by_key; /**< The key is the quota's address, or a hash of the name. */
+	struct rp_hmap_node by_key; /**< The key is the quota's address, or a hash of the user. */
 	struct rp_list link;	    /**< A place on tenants.quotas or tenants.users. */
 	uint32_t queue_count;
-	/** Adds up roles.memory. For a user, the sum also has roles.client_memory. */
-	struct memory_sum sum;
-	struct memory_sum client_sum; /**< Adds up roles.client_memory for a quota. */
-	char user[RP_CLIENT_USER_BYTES];
+	struct memory_sum sum;		      /**< Adds up roles.memory. */
+	struct memory_sum client_sum;	      /**< Adds up roles.client_memory. */
+	struct rp_queue_user_usage own_usage; /**< Stands in for rp_queues_config.users if NULL. */
+	char user[RP_CLIENT_USER_BYTES];      /**< Empty until the user has had a requester here. */
 };
 
 struct tenants {
 	struct memory *memory; /**< Pays for the structs. */
 	const struct rp_hash_key *hash_key;
+	struct rp_queue_user_table *user_table; /**< May be NULL. */
 	struct rp_hmap quotas_by_key, users_by_key;
 	struct rp_list quotas, users;
 };
 
 /** Prepares an empty table. Both arguments must outlive the table. */
-void tenants_init(struct tenants *all, struct memory *memory, const struct rp_hash_key *hash_key);
+void tenants_init(
+	struct tenants *all, struct memory *memory, const struct rp_queues_config *config);
 
 /** Frees a table that has no tenant left. */
 void tenants_fini(struct tenants *all);
@@ -47,8 +50,13 @@ void tenants_fini(struct tenants *all);
 /** Returns the tenant of a quota, and counts one more queue. Returns NULL if `quota` is NULL. */
 struct tenant *tenant_open_quota(struct tenants *all, const struct rp_quota *quota);
 
-/** Returns the tenant of a user, and counts one more queue. A long name is cut. */
-struct tenant *tenant_open_user(struct tenants *all, struct rp_span name);
+/**
+ * Returns the tenant of a user, and counts one more queue.
+ *
+ * @param tag The user's tag, or 0 if only the name identifies the user.
+ * @param name Empty if this node does not know the name. A long name is cut.
+ */
+struct tenant *tenant_open_user(struct tenants *all, uint64_t tag, struct rp_span name);
 
 /** Counts one queue less, whose accounts have left the sums. `t` may be NULL, and may be freed. */
 void tenant_close(struct tenants *all, struct tenant *t);
@@ -62,11 +70,17 @@ static inline struct memory_sum *tenant_sum(struct tenant *t)
 /** Returns the sum for the roles.client_memory of a tenant's queues, or NULL if `t` is NULL. */
 static inline struct memory_sum *tenant_client_sum(struct tenant *t)
 {
-	return t && t->sum.quota ? &t->client_sum : tenant_sum(t);
+	return t ? &t->client_sum : NULL;
+}
+
+/** Returns the memory of a tenant on this shard. */
+static inline uint64_t tenant_used_bytes(const struct tenant *t)
+{
+	return t->sum.used_bytes + t->client_sum.used_bytes;
 }
 
 /** Brings the node's counters up to date with a tenant's sums. */
-void tenant_report(const struct tenants *all, struct tenant *t);
+void tenant_report(struct tenant *t);
 
 /**
  * Finds the users with the most memory, among those that the last call has found and a bounded

@@ -57,7 +57,7 @@ static uint64_t check_queue_accounts(struct check *c, const struct queue *q)
 	if (t)
 		tally_of(c, t, TALLY_TENANT)->references++;
 	if (q->is_inbox)
-		CHECK(c, t && t->sum.kind == MEMORY_SUM_USER, "an inbox belongs to a user");
+		CHECK(c, t && !t->sum.quota, "an inbox belongs to a user");
 	else
 		CHECK(c, (t ? t->sum.quota : NULL) == quota_of(c->qs, queue_name(q)),
 			"a queue belongs to the quota that covers its name");
@@ -104,6 +104,10 @@ void check_accounts(struct check *c)
 	check_charge_to(c, &qs->memory);
 	add_tenants(c, &qs->tenants.quotas, &qs->tenants.quotas_by_key);
 	add_tenants(c, &qs->tenants.users, &qs->tenants.users_by_key);
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		if (directory_at(qs, i))
+			c->memory_bytes += queue_entry_bytes(directory_at(qs, i)->name_bytes);
+	}
 	/* The call books what has been found since the previous one. */
 	check_charge_to(c, &qs->memory);
 
@@ -120,47 +124,58 @@ void check_accounts(struct check *c)
 	check_tenants(c, &qs->tenants.users);
 }
 
-/* Returns true if the counters of a quota equal what the tenants of all shards have reported. */
-static bool usage_adds_up(
-	const struct rp_quota_usage *usage, const struct rp_queues *const *shards, unsigned count)
+/* Adds what the tenants of a list have reported to a counter, apart for their clients. */
+static void add_reported(
+	const struct rp_list *list, const int64_t *counter, struct rp_queue_user_usage *total)
 {
-	int64_t stored_bytes = 0, client_bytes = 0;
 	const struct rp_list *n;
 
-	for (unsigned i = 0; i < count; i++) {
-		rp_list_foreach (n, &shards[i]->tenants.quotas) {
-			const struct tenant *t = rp_list_entry(n, struct tenant, link);
+	rp_list_foreach (n, list) {
+		const struct tenant *t = rp_list_entry(n, struct tenant, link);
 
-			if (t->sum.quota->usage != usage)
-				continue;
-			stored_bytes += (int64_t)t->sum.reported_bytes;
-			client_bytes += (int64_t)t->client_sum.reported_bytes;
-		}
+		if (t->sum.tenant_counter != counter)
+			continue;
+		total->used_bytes +=
+			(int64_t)(t->sum.reported_bytes + t->client_sum.reported_bytes);
+		total->client_bytes += (int64_t)t->client_sum.reported_bytes;
 	}
-	return usage->used[RP_QUOTA_memory_bytes] == stored_bytes + client_bytes &&
-	       usage->client_bytes == client_bytes;
+}
+
+/* Returns true if the counters of each tenant on a list equal what all shards have reported. */
+static bool usage_adds_up(
+	const struct rp_list *list, const struct rp_queues *const *shards, unsigned count)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, list) {
+		const struct memory_sum *sum = &rp_list_entry(n, struct tenant, link)->client_sum;
+		struct rp_queue_user_usage total = {0};
+
+		for (unsigned i = 0; i < count; i++) {
+			add_reported(&shards[i]->tenants.quotas, sum->tenant_counter, &total);
+			add_reported(&shards[i]->tenants.users, sum->tenant_counter, &total);
+		}
+		if (*sum->tenant_counter != total.used_bytes)
+			return false;
+		if (*sum->client_counter != total.client_bytes)
+			return false;
+	}
+	return true;
 }
 
 const char *rp_queues_check_node(const struct rp_queues *const *shards, unsigned count)
 {
 	const struct rp_queue_budget *budget = shards[0]->config.budget;
-	uint64_t used_bytes = 0, user_bytes = 0;
-	const struct rp_list *n;
+	uint64_t used_bytes = 0;
 
 	for (unsigned i = 0; i < count; i++) {
 		used_bytes += shards[i]->allocator.reported_bytes;
-		rp_list_foreach (n, &shards[i]->tenants.users)
-			user_bytes += rp_list_entry(n, struct tenant, link)->sum.reported_bytes;
-		rp_list_foreach (n, &shards[i]->tenants.quotas) {
-			const struct tenant *t = rp_list_entry(n, struct tenant, link);
-
-			if (!usage_adds_up(t->sum.quota->usage, shards, count))
-				return "a quota's usage is the sum of its queues on all shards";
-		}
+		if (!usage_adds_up(&shards[i]->tenants.quotas, shards, count))
+			return "a quota's usage is the sum of its queues on all shards";
+		if (!usage_adds_up(&shards[i]->tenants.users, shards, count))
+			return "a user's usage is the sum of its inboxes on all shards";
 	}
 	if (budget->used_bytes != used_bytes)
 		return "the node's memory is the sum of its shards";
-	if (budget->user_bytes != (int64_t)user_bytes)
-		return "the memory of all users is the sum of the shards' users";
 	return NULL;
 }

@@ -109,13 +109,10 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 /* Returns true if the node has the memory for new messages, whatever their quota says. */
 static bool node_has_space(const struct state *s, const struct admission *a, uint64_t needed_bytes)
 {
-	bool is_awaited = s->backlog.log.live == 0 && s->consumers.active > 0;
-
 	/* A queue that has dropped as much as it adds does not grow. */
 	if (a->dropped_bytes >= needed_bytes)
 		return needed_bytes <= memory_free_bytes(s->memory);
-	/* The messages only pass through an empty queue with a consumer. */
-	return memory_fits_node(s->memory, needed_bytes, is_awaited ? MEMORY_PROGRESS : a->use);
+	return memory_fits_node(s->memory, needed_bytes, a->use);
 }
 
 /*

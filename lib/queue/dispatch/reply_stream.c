@@ -37,7 +37,7 @@
 /* A reply queue with fewer reply streams, or with fewer unwritten bytes, is not falling behind. */
 #define FEW_REPLIES 256
 #define FEW_UNWRITTEN_BYTES 65536
-/* A reply queue without unwritten chunks takes this much even from a tenant that is too large. */
+/* A reply queue without unwritten chunks takes this much even on a full node. */
 #define SMALL_CHUNKS_BYTES 4096
 /* An empty inbox keeps a table of up to 2 to this power chains for its next job. */
 #define INBOX_TABLE_BITS_MAX 8
@@ -142,7 +142,7 @@ struct reply_stream *reply_new(struct state *s, uint64_t job_id, struct rp_span 
 		 * one.
 		 */
 		old->superseded = true;
-		rp_hmap_remove(&s->replies.by_key, &old->by_key);
+		rp_hmap_delete(&s->replies.by_key, &old->by_key);
 	}
 	*reply = (struct reply_stream){.owner = s,
 		.state = REPLY_OPEN,
@@ -175,7 +175,7 @@ static void reply_free(struct reply_stream *reply)
 	}
 	rp_list_remove(&reply->link);
 	if (!reply->superseded)
-		rp_hmap_remove(by_key, &reply->by_key);
+		rp_hmap_delete(by_key, &reply->by_key);
 	/* An inbox often empties between two jobs, and need not allocate its table each time. */
 	keeps_table = s->queue->is_inbox && by_key->bits <= INBOX_TABLE_BITS_MAX;
 	if (by_key->count == 0 && !keeps_table)
@@ -675,13 +675,12 @@ static bool chunks_fit(const struct state *s, size_t bytes)
 		return memory_fits(s->client_memory, bytes, MEMORY_NEW_WORK);
 	if (unwritten_bytes > 0)
 		return memory_fits(s->client_memory, bytes, MEMORY_PROGRESS);
-	/*
-	 * Only the end of a job frees the job's memory, so no chunk may be too large for ever. A
-	 * small chunk takes no more than the reply queue itself, which has been admitted.
-	 */
-	if (bytes <= SMALL_CHUNKS_BYTES || memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
+	/* Only the end of a job frees the job's memory, so even a full node takes a small chunk. */
+	if (bytes <= SMALL_CHUNKS_BYTES && memory_fits_own(s->client_memory, 0, MEMORY_PROGRESS))
 		return true;
-	return memory_is_single_item(s->client_memory, bytes);
+	/* For the same reason, no chunk may be too large for ever. */
+	return memory_fits(s->client_memory, 0, MEMORY_PROGRESS) ||
+	       memory_is_single_item(s->client_memory, bytes);
 }
 
 enum rp_qstatus reply_admit(struct reply_stream *reply, size_t body_bytes_max, size_t bytes)

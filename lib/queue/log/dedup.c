@@ -108,7 +108,7 @@ static void free_oldest(struct memory *m, struct dedup *d)
 	/* A running transfer then continues with the new oldest key, which is the next one. */
 	if (d->copied == k)
 		d->copied = NULL;
-	rp_hmap_remove(&d->by_key, &k->by_key);
+	rp_hmap_delete(&d->by_key, &k->by_key);
 	if (is_name(key_text(k)))
 		d->name_bytes -= key_memory_bytes(k);
 	memory_free(m, k, sizeof(*k) + k->length);

@@ -271,7 +271,7 @@ static RP_COLD void throttled_job_free(
 {
 	while (!rp_list_empty(&job->waiters))
 		release_waiter(qs, q, job, report);
-	rp_hmap_remove(&q->roles->publisher->throttled_jobs, &job->by_key);
+	rp_hmap_delete(&q->roles->publisher->throttled_jobs, &job->by_key);
 	qs->throttled_count--;
 	queue_timer_set(qs, &job->timer, RP_NEVER);
 	memory_free(&q->roles->client_memory, job, sizeof(*job));

@@ -793,7 +793,7 @@ static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *s
 		.job_id = head->job_id,
 		.job_key = {(const uint8_t *)(head + 1), head->key_bytes},
 		.ends_job = head->ends_job,
-		.is_urgent = chunks_are_urgent(qs)};
+		.is_urgent = chunks_are_urgent(qs, sub->queue)};
 	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 
 	if (rc < 0)

@@ -27,7 +27,7 @@ static void affinity_forget_oldest(struct state *s)
 {
 	struct affinity_key *oldest = affinity_oldest(s->affinity);
 
-	rp_hmap_remove(&s->affinity->by_hash, &oldest->by_hash);
+	rp_hmap_delete(&s->affinity->by_hash, &oldest->by_hash);
 	rp_list_remove(&oldest->link);
 	memory_free(s->memory, oldest, sizeof(*oldest));
 	s->qs->affinity_key_count--;

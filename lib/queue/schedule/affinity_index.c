@@ -240,7 +240,7 @@ RP_NOINLINE void affinity_index_remove(struct entry *e)
 	if (!n)
 		return;
 	job = RP_CONTAINER_OF(n, struct affinity_job, by_id);
-	rp_hmap_remove(&index->by_id, &job->by_id);
+	rp_hmap_delete(&index->by_id, &job->by_id);
 	tree_remove(&index->by_key, &job->by_key);
 	if (job->is_first) {
 		struct affinity_job *next = strand_first(index, job);

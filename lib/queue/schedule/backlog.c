@@ -286,7 +286,7 @@ static void job_index(struct entry *e, uint64_t hash)
 static void job_unindex(struct entry *e)
 {
 	e->is_indexed = false;
-	rp_hmap_remove(&e->owner->backlog.jobs_by_key, &e->by_key);
+	rp_hmap_delete(&e->owner->backlog.jobs_by_key, &e->by_key);
 }
 
 /* Adds a job behind the other jobs with its key. */

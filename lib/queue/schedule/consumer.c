@@ -622,7 +622,7 @@ void consumer_forget(struct consumer *c)
 	rp_list_walk_skip(&s->consumers.review, &c->link);
 	rp_list_walk_skip(&s->consumers.redirect, &c->link);
 	rp_list_remove(&c->link);
-	rp_hmap_remove(&s->consumers.by_uuid, &c->by_uuid);
+	rp_hmap_delete(&s->consumers.by_uuid, &c->by_uuid);
 	if (s->consumers.by_uuid.count == 0)
 		rp_hmap_free(&s->consumers.by_uuid);
 	s->qs->consumer_count--;

@@ -19,7 +19,7 @@ static struct group_depth *group_depth_find(const struct state *s, uint64_t dige
 
 static void group_depth_free(struct state *s, struct group_depth *depth)
 {
-	rp_hmap_remove(&s->group_depths->by_digest, &depth->by_digest);
+	rp_hmap_delete(&s->group_depths->by_digest, &depth->by_digest);
 	rp_list_remove(&depth->link);
 	memory_free(s->memory, depth, sizeof(*depth));
 }

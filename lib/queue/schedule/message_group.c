@@ -82,7 +82,7 @@ static void message_group_free_if_idle(struct state *s, struct message_group *g)
 
 	if (g->ready > 0 || g->entries > 0)
 		return;
-	rp_hmap_remove(&all->by_digest, &g->by_digest);
+	rp_hmap_delete(&all->by_digest, &g->by_digest);
 	rp_list_remove(&g->by_size);
 	memory_free(s->memory, g->name, g->name_bytes);
 	memory_free(s->memory, g, sizeof(*g));

@@ -38,7 +38,7 @@ RP_NOINLINE void overtaken_forget(struct state *s, uint64_t identity)
 
 	if (!line)
 		return;
-	rp_hmap_remove(&s->overtaken->by_line, &line->by_line);
+	rp_hmap_delete(&s->overtaken->by_line, &line->by_line);
 	rp_list_remove(&line->link);
 	memory_free(memory, line, sizeof(*line));
 	if (s->overtaken->by_line.count > 0)

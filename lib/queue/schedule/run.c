@@ -215,6 +215,15 @@ void *chunks_send(struct state *s, uint64_t node, uint8_t type, uint64_t to, siz
 	return out;
 }
 
+/* Returns true if a reply queue may keep finished reply streams until their last chunks leave. */
+static bool awaits_last_chunks(const struct state *s)
+{
+	if (!s->queue->is_inbox)
+		return false;
+	/* A requester that has gone may have been one for which the inbox remembers jobs. */
+	return !inbox_requester(s) || inbox_remembers_jobs(s);
+}
+
 /* Notes that chunks no longer wait for their requester, which returns credit to their job. */
 static void chunks_return_credit(struct state *s, const struct run *run)
 {
@@ -223,14 +232,15 @@ static void chunks_return_credit(struct state *s, const struct run *run)
 	struct reply_stream *reply;
 
 	s->replies.unwritten_bytes -= run->data_bytes;
-	/* A job that has ended needs no credit. Only an inbox may wait for the last chunk. */
-	if (head->ends_job && !(s->queue->is_inbox && inbox_remembers_jobs(s)))
+	/* A job that has ended needs no credit. */
+	if (head->ends_job && !awaits_last_chunks(s))
 		return;
 	reply = reply_find(s, key, head->job_id);
 	if (!reply)
 		return;
 	reply->unwritten_bytes -= RP_MIN(reply->unwritten_bytes, (uint64_t)run->data_bytes);
-	/* The requester has confirmed the job's end, so the timer lets the inbox forget the job. */
+	/* The requester has the job's end or has gone, so the timer lets the inbox forget the job.
+	 */
 	if (reply->state == REPLY_FINISHED && reply->unwritten_bytes == 0 && s->queue->is_inbox)
 		queue_timer_set(s->qs, &reply->timer, s->qs->now_ns);
 }

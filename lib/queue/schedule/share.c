@@ -74,7 +74,7 @@ static void account_free(struct state *s, struct share_account *account)
 		shares->idle_count--;
 	if (account->is_named)
 		shares->named_count--;
-	rp_hmap_remove(&shares->by_list, &account->by_list);
+	rp_hmap_delete(&shares->by_list, &account->by_list);
 	rp_list_remove(&account->link);
 	memory_free(s->memory, account, sizeof(*account));
 	work_spend(s->qs, 1);

@@ -224,7 +224,7 @@ MUTATIONS = [
     ("the accounted memory equals", "a filter is charged to the wrong account of its tenant", "queue/schedule/keyed.c",
      "return head->type == KEYED_LIST ? s->memory : s->client_memory;", "return s->memory;"),
     ("a quota's usage is the sum", "a quota does not count the memory of its clients apart", "queue/base/memory.c",
-     "if (sum->kind == MEMORY_SUM_CLIENTS)", "if (false)"),
+     "if (sum->client_counter)", "if (false)"),
     ("belongs to the quota that covers", "a queue in use ignores a new quota", "queue/dispatch/quota.c",
      "queue_renew_quota(qs, q);", "(void)0;"),
     ("an idle consumer is due for a step", "new credit does not wake a pool", "queue/schedule/consumer.c",

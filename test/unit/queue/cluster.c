@@ -359,6 +359,7 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 
 	if (refuses(ctx))
 		return -EAGAIN;
+	((struct shard *)ctx)->node->cluster->urgent_chunks += d->is_urgent;
 	for (uint32_t i = 0; i < d->count; i++) {
 		struct rp_message m = rp_batch_take(&batch);
 		struct event *e;
@@ -828,6 +829,7 @@ void cluster_start(struct cluster *c, unsigned node)
 			.work_max = c->work_max,
 			.limits = {1u << 21, 1u << 21, 1ull << 30, 1u << 24, RESUME_NS, 100 * SEC},
 			.budget = &n->budget,
+			.users = &n->users,
 		};
 
 		s->qs = rp_queues_create(&config, &ops, s, c->now_ns);

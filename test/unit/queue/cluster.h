@@ -85,6 +85,7 @@ struct node {
 	unsigned zone; /**< No queue and no record crosses from one zone to another. */
 	uint64_t incarnation;
 	struct rp_queue_budget budget;
+	struct rp_queue_user_table users;
 	struct rp_catalog *catalog; /**< Has the policies while the node is up. */
 	struct shard shards[CLUSTER_SHARDS];
 	struct ownership_record records[CLUSTER_RECORDS_MAX];
@@ -112,6 +113,7 @@ struct cluster {
 	const char *user;	  /**< The user of the next subscriptions, or NULL. */
 	const char *local_queue;  /**< A queue that the zone policy keeps on each node, or NULL. */
 	unsigned zone_crossings;  /**< The frames with messages that were sent to another zone. */
+	unsigned urgent_chunks;	  /**< The deliveries that have asked for a quick report. */
 	struct cluster_hooks hooks;
 	const struct cluster_extension *extension; /**< May be NULL. */
 	struct check_pace check_pace;

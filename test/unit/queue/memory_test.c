@@ -67,8 +67,25 @@ static void test_hundreds_of_full_tenants_leave_space_for_a_small_one(void **sta
 		struct memory greedy = {.allocator = &allocator};
 
 		fill(&greedy, MEMORY_NEW_WORK);
-		assert_true(memory_fits(&small, 4 * MIB / count, MEMORY_NEW_WORK));
+		assert_true(memory_fits(&small, 2 * MIB / count, MEMORY_NEW_WORK));
 	}
+}
+
+/* The two accounts of a tenant on one shard. */
+struct accounts {
+	struct memory_sum sum, client_sum;
+	struct memory stored, clients;
+};
+
+/* Prepares the accounts of a quota, or of a user if `quota` is NULL. */
+static void accounts_init(struct accounts *a, struct allocator *allocator,
+	const struct rp_quota *quota, struct rp_queue_user_usage *usage)
+{
+	a->sum = (struct memory_sum){.quota = quota, .tenant_counter = &usage->used_bytes};
+	a->client_sum = a->sum;
+	a->client_sum.client_counter = &usage->client_bytes;
+	a->stored = (struct memory){allocator, &a->sum};
+	a->clients = (struct memory){allocator, &a->client_sum};
 }
 
 static void test_the_clients_of_an_overfull_quota_have_a_share(void **state)
@@ -77,33 +94,56 @@ static void test_the_clients_of_an_overfull_quota_have_a_share(void **state)
 	struct allocator allocator = {.budget = &budget};
 	struct rp_quota_usage usage = {0};
 	const struct rp_quota quota = {.limits[RP_QUOTA_memory_bytes] = 16 * MIB, .usage = &usage};
-	struct memory_sum stored = {.quota = &quota, .kind = MEMORY_SUM_QUOTA};
-	struct memory_sum clients = {.quota = &quota, .kind = MEMORY_SUM_CLIENTS};
-	struct memory queue = {&allocator, &stored}, consumers = {&allocator, &clients};
+	struct rp_queue_user_usage counters = {0};
+	struct accounts a;
 
-	fill(&queue, MEMORY_NEW_WORK);
-	assert_int_equal(queue.used_bytes, 16 * MIB);
-	assert_int_equal(memory_admit(&queue, 1, MEMORY_NEW_WORK), RP_Q_QUOTA_MEMORY);
+	accounts_init(&a, &allocator, &quota, &counters);
+	fill(&a.stored, MEMORY_NEW_WORK);
+	assert_int_equal(a.stored.used_bytes, 16 * MIB);
+	assert_int_equal(memory_admit(&a.stored, 1, MEMORY_NEW_WORK), RP_Q_QUOTA_MEMORY);
 	assert_int_equal(usage.refusals[RP_QUOTA_memory_bytes], 1);
-	fill(&queue, MEMORY_PROGRESS);
-	assert_int_equal(queue.used_bytes, 20 * MIB);
+	fill(&a.stored, MEMORY_PROGRESS);
+	assert_int_equal(a.stored.used_bytes, 20 * MIB);
 	/* A drain brings the queues of two other nodes. */
-	memory_charge(&queue, 32 * MIB);
-	fill(&consumers, MEMORY_NEW_WORK);
-	assert_int_equal(consumers.used_bytes, 4 * MIB);
+	memory_charge(&a.stored, 32 * MIB);
+	fill(&a.clients, MEMORY_NEW_WORK);
+	assert_int_equal(a.clients.used_bytes, 4 * MIB);
 }
 
-static void test_a_user_gets_a_quarter_of_the_budget_and_stops_no_other(void **state)
+static void test_a_user_gets_a_quarter_of_the_budget_on_all_shards_together(void **state)
 {
 	struct rp_queue_budget budget = {.limit_bytes = 64 * MIB};
-	struct allocator allocator = {.budget = &budget, .shards = 4};
-	struct memory_sum first = {.kind = MEMORY_SUM_USER}, second = first;
-	struct memory a = {&allocator, &first}, b = {&allocator, &second};
+	struct allocator first = {.budget = &budget}, second = {.budget = &budget};
+	struct rp_queue_user_usage eve = {0}, bob = {0};
+	struct accounts eve_first, eve_second, bob_second;
 
-	fill(&a, MEMORY_NEW_WORK);
-	assert_in_range(a.used_bytes, 16 * MIB, 17 * MIB);
-	fill(&b, MEMORY_NEW_WORK);
-	assert_in_range(b.used_bytes, 4 * MIB, 5 * MIB);
+	accounts_init(&eve_first, &first, NULL, &eve);
+	accounts_init(&eve_second, &second, NULL, &eve);
+	accounts_init(&bob_second, &second, NULL, &bob);
+	fill(&eve_first.clients, MEMORY_NEW_WORK);
+	assert_in_range(eve_first.clients.used_bytes, 16 * MIB, 17 * MIB);
+	assert_false(memory_fits(&eve_second.clients, 1, MEMORY_NEW_WORK));
+	fill(&bob_second.clients, MEMORY_NEW_WORK);
+	assert_in_range(bob_second.clients.used_bytes, 16 * MIB, 17 * MIB);
+}
+
+static void test_no_team_keeps_another_from_4_mib_of_the_default_budget(void **state)
+{
+	struct rp_queue_budget budget = {.limit_bytes = 512 * MIB};
+	struct allocator allocator = {.budget = &budget};
+	const struct rp_quota quota = {.limits[RP_QUOTA_memory_bytes] = 128 * MIB};
+	struct rp_queue_user_usage of_quota = {0}, of_user = {0};
+	const struct memory other = {.allocator = &allocator};
+	struct accounts queues, inboxes;
+
+	accounts_init(&queues, &allocator, &quota, &of_quota);
+	accounts_init(&inboxes, &allocator, NULL, &of_user);
+	/* Drain after drain brings as much as the node takes. */
+	memory_charge(&queues.stored, (int64_t)memory_space_bytes(&queues.stored));
+	fill(&queues.clients, MEMORY_PROGRESS);
+	fill(&inboxes.stored, MEMORY_PROGRESS);
+	fill(&inboxes.clients, MEMORY_PROGRESS);
+	assert_true(memory_fits(&other, 4 * MIB, MEMORY_NEW_WORK));
 }
 
 static void test_a_buffer_keeps_its_contents_as_it_grows(void **state)
@@ -129,7 +169,8 @@ int main(void)
 		cmocka_unit_test(test_a_lone_tenant_gets_seven_eighths_of_the_budget_of_all_shards),
 		cmocka_unit_test(test_hundreds_of_full_tenants_leave_space_for_a_small_one),
 		cmocka_unit_test(test_the_clients_of_an_overfull_quota_have_a_share),
-		cmocka_unit_test(test_a_user_gets_a_quarter_of_the_budget_and_stops_no_other),
+		cmocka_unit_test(test_a_user_gets_a_quarter_of_the_budget_on_all_shards_together),
+		cmocka_unit_test(test_no_team_keeps_another_from_4_mib_of_the_default_budget),
 		cmocka_unit_test(test_a_buffer_keeps_its_contents_as_it_grows),
 	};
 

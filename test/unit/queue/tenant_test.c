@@ -294,6 +294,83 @@ static void test_invented_inboxes_leave_no_records_and_block_no_queue(void **sta
 	assert_int_equal(put(1, "bob-q", "k", 1), RP_Q_OK);
 }
 
+static void test_a_user_at_half_of_its_limit_is_asked_to_confirm(void **state)
+{
+	char name[RP_INBOX_NAME_BYTES + 1];
+
+	start(1);
+	stalled_handle = 1;
+	open_inbox(name, 1, "eve");
+	for (uint64_t id = 1; c->urgent_chunks == 0; id++)
+		assert_int_equal(respond(name, id), RP_Q_OK);
+	assert_in_range(user_bytes(0, "eve"), BUDGET_BYTES / 10, BUDGET_BYTES / 7);
+}
+
+static void test_an_inbox_with_unconfirmed_jobs_ends_soon_after_its_requester(void **state)
+{
+	char name[RP_INBOX_NAME_BYTES + 1], key[RP_INBOX_KEY_BYTES + 1] = "";
+	const struct rp_message last = {
+		.key = {(const uint8_t *)key, RP_INBOX_KEY_BYTES}, .flags = RP_MESSAGE_FINAL};
+
+	start(1);
+	stalled_handle = 1;
+	open_inbox(name, 1, "eve");
+	assert_int_equal(respond(name, 1), RP_Q_OK);
+	assert_int_equal(respond(name, 2), RP_Q_OK);
+	rp_inbox_key_write((uint8_t *)key, 2);
+	cluster_publish(c, 0, name, &last, keep_status, NULL);
+	assert_int_equal(status(), RP_Q_OK);
+	cluster_unsubscribe(c, 0, name, 1, RP_QUEUE_CLOSE_LOST);
+	cluster_run(c, RESUME_NS + 3 * SEC);
+	assert_int_equal(user_bytes(0, "eve"), 0);
+}
+
+static void test_a_refused_inbox_leaves_no_queue_behind(void **state)
+{
+	char name[RP_INBOX_NAME_BYTES + 1];
+	uint16_t number = 1;
+
+	start(1);
+	while (end_count < 10)
+		open_inbox(name, number++, "eve");
+	assert_int_equal(cluster_totals(c, 0).queues, number - 1 - end_count);
+}
+
+/* Sends a chunk from node 0 to an inbox at node 1, and returns the status so far. */
+static enum rp_qstatus respond_remotely(uint64_t user_tag)
+{
+	char name[RP_INBOX_NAME_BYTES + 1] = "";
+
+	rp_inbox_name_write((uint8_t *)name, node_id(1), user_tag << RP_INBOX_RANDOM_BITS);
+	return put(0, name, "k", 100000);
+}
+
+static void test_the_chunks_for_another_node_count_for_their_own_user(void **state)
+{
+	start(2);
+	c->nodes[1].frozen = true;
+	while (respond_remotely(1) == RP_QSTATUS_COUNT)
+		continue;
+	assert_int_equal(last_status, RP_Q_QUEUE_BUFFERS);
+	/* The chunks of the other users, on either shard, still wait for the node. */
+	for (uint64_t user_tag = 2; user_tag < 10; user_tag++) {
+		assert_int_equal(respond_remotely(user_tag), RP_QSTATUS_COUNT);
+		assert_int_equal(respond_remotely(user_tag), RP_QSTATUS_COUNT);
+	}
+}
+
+static void test_a_full_node_creates_no_queue(void **state)
+{
+	start(1);
+	c->nodes[0].budget.used_bytes += BUDGET_BYTES;
+	assert_int_equal(put(0, "new", "k", 1), RP_Q_LIMIT);
+	cluster_subscribe(c, 0, "new", 1, 1, 0, "");
+	cluster_run(c, 10 * MS);
+	assert_int_equal(end_count, 1);
+	assert_int_equal(cluster_totals(c, 0).queues, 0);
+	c->nodes[0].budget.used_bytes -= BUDGET_BYTES;
+}
+
 static void test_an_inbox_keeps_its_user_in_a_transfer(void **state)
 {
 	char name[RP_INBOX_NAME_BYTES + 1];
@@ -333,6 +410,14 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_user_cannot_fill_the_budget_with_inboxes, stop),
 		cmocka_unit_test_teardown(
 			test_invented_inboxes_leave_no_records_and_block_no_queue, stop),
+		cmocka_unit_test_teardown(
+			test_a_user_at_half_of_its_limit_is_asked_to_confirm, stop),
+		cmocka_unit_test_teardown(
+			test_an_inbox_with_unconfirmed_jobs_ends_soon_after_its_requester, stop),
+		cmocka_unit_test_teardown(test_a_refused_inbox_leaves_no_queue_behind, stop),
+		cmocka_unit_test_teardown(
+			test_the_chunks_for_another_node_count_for_their_own_user, stop),
+		cmocka_unit_test_teardown(test_a_full_node_creates_no_queue, stop),
 		cmocka_unit_test_teardown(test_an_inbox_keeps_its_user_in_a_transfer, stop),
 		cmocka_unit_test_teardown(
 			test_a_quota_counts_the_commands_that_wait_for_another_node, stop),

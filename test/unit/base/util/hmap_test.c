@@ -55,6 +55,33 @@ static void works_at_every_stage_of_its_growth(void **state)
 	rp_hmap_free(&t);
 }
 
+static void shrinks_as_its_items_are_deleted(void **state)
+{
+	struct rp_hmap t = {0};
+	static struct rp_hmap_node nodes[20000];
+
+	for (uint32_t i = 0; i < RP_ARRAY_SIZE(nodes); i++)
+		rp_hmap_add(&t, &nodes[i], i);
+	for (uint32_t left = RP_ARRAY_SIZE(nodes); left > 0; left--) {
+		uint32_t count = 0;
+
+		/* An insertion takes back a part of the shrinking. */
+		if (left % 3 == 0) {
+			rp_hmap_delete(&t, &nodes[left / 2]);
+			rp_hmap_add(&t, &nodes[left / 2], left / 2);
+		}
+		assert_ptr_equal(rp_hmap_find(&t, left - 1), &nodes[left - 1]);
+		rp_hmap_delete(&t, &nodes[left - 1]);
+		assert_null(rp_hmap_find(&t, left - 1));
+		assert_true(t.bits == RP_HMAP_KEPT_BITS || (1u << t.bits) <= 8 * left);
+		if (left % 100 == 0) {
+			rp_hmap_each(&t, count_node, &count);
+			assert_int_equal(count, left - 1);
+		}
+	}
+	rp_hmap_free(&t);
+}
+
 static unsigned longest_chain(const struct rp_hmap *t)
 {
 	unsigned longest = 0;
@@ -110,6 +137,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(grows_and_finds_every_key),
 		cmocka_unit_test(works_at_every_stage_of_its_growth),
+		cmocka_unit_test(shrinks_as_its_items_are_deleted),
 		cmocka_unit_test(a_secret_spreads_keys_that_were_chosen_to_collide),
 		cmocka_unit_test(the_keyed_hash_is_siphash),
 	};
