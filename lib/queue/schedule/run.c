@@ -221,7 +221,7 @@ static bool awaits_last_chunks(const struct state *s)
 	if (!s->queue->is_inbox)
 		return false;
 	/* A requester that has gone may have been one for which the inbox remembers jobs. */
-	return !inbox_requester(s) || inbox_remembers_jobs(s);
+	return rp_list_empty(&s->consumers.all) || inbox_remembers_jobs(s);
 }
 
 /* Notes that chunks no longer wait for their requester, which returns credit to their job. */
