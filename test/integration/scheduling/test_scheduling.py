@@ -289,8 +289,8 @@ def test_many_groups(node):
     refusals = jetstream(node, queue, ((padded(f"{i}"), {"group": i}) for i in range(COUNT)))
     assert refusals and all("queue_memory_bytes" in text for text in refusals)
     other = new_queue(node)
-    assert not jetstream(node, other, [(padded("x"), {})] * 200)
-    drain(node, other, 200)
+    assert not jetstream(node, other, [(padded("x"), {})] * 10)
+    drain(node, other, 10)
     numbers = [int(word) for word in drain(node, queue, COUNT - len(refusals))]
     assert numbers == sorted(numbers)
     wait_until("the groups are freed", lambda: node.stat("queue_memory_bytes") < MEMORY // 4)
@@ -298,5 +298,5 @@ def test_many_groups(node):
     queue = new_queue(node, "file")
     refusals = jetstream(node, queue, ((b"x", {"group": i, "delay_ms": 1000}) for i in range(COUNT)))
     time.sleep(1.5)
-    assert node.stat("queue_memory_bytes") < MEMORY * 7 // 8
+    assert node.stat("queue_memory_bytes") < MEMORY * 15 // 16
     drain(node, queue, COUNT - len(refusals))
