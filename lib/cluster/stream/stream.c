@@ -102,8 +102,10 @@ struct stream {
 	uint32_t call;			    /* The id that sent the unfinished gRPC call, or 0. */
 	bool handshake_due;		    /* OPEN or OPENED must be sent. */
 	bool blocked;			    /* The user waits for unblock(). */
+	bool has_guest_turn;		    /* unblock() has been called since the guest's turn. */
 	uint8_t version;
-	uint64_t opening_ns; /* When the handshake began. */
+	uint32_t guest_turn_poll; /* The rp_streams.polls at which `has_guest_turn` was set. */
+	uint64_t opening_ns;	  /* When the handshake began. */
 	uint64_t retry_ns;
 	uint64_t sent_bytes, received_bytes;
 	uint32_t resets;
@@ -131,6 +133,7 @@ struct rp_streams {
 	struct rp_hmap by_node;
 	struct stream_peer *peers[RP_PEERS_MAX];
 	uint32_t peer_count;
+	uint32_t polls;	       /* Counts the calls of rp_streams_poll(). */
 	struct stream *recent; /* The last result of stream_lookup(), or NULL. */
 	struct rp_list due;    /* The streams that may have something to send. */
 	uint64_t now_ns;
@@ -297,6 +300,10 @@ static void stream_unblock(struct stream *s)
 	if (!s->blocked && s->large.bytes > BACKLOG_BYTES / 2)
 		return;
 	s->blocked = s->large.blocked = false;
+	if (!s->has_guest_turn) {
+		s->has_guest_turn = true;
+		s->guest_turn_poll = s->peer->ss->polls;
+	}
 	s->peer->ss->ops->unblock(s->peer->ss->ctx);
 }
 
@@ -716,6 +723,27 @@ bool rp_stream_congested_large(struct rp_streams *ss, uint64_t node, uint32_t ha
 		return rp_stream_congested(ss, node, hash);
 	block(s, &s->large.blocked);
 	return true;
+}
+
+bool rp_stream_admit_guest(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_lookup(ss, node, hash);
+
+	if (!s)
+		return true;
+	if (unlikely(s->has_guest_turn)) {
+		/* The users of unblock() come first, and have until the next poll. */
+		if (s->guest_turn_poll == ss->polls) {
+			stream_wake(s);
+			return false;
+		}
+		s->has_guest_turn = false;
+		return true;
+	}
+	/* A guest that took each freed byte would keep the backlog from ever reaching unblock(). */
+	if (s->blocked)
+		return false;
+	return likely(unsent_bytes(s) < BACKLOG_BYTES) || !rp_stream_congested(ss, node, hash);
 }
 
 /* ---- Frames ---- */
@@ -1431,6 +1459,7 @@ RP_FLATTEN bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
 	struct rp_list due, *n;
 
 	ss->now_ns = now_ns;
+	ss->polls++;
 	if (unlikely(now_ns >= ss->timer_ns))
 		run_timers(ss);
 	if (rp_list_empty(&ss->due))

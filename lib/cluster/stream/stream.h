@@ -192,6 +192,15 @@ bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash);
 bool rp_stream_congested_large(struct rp_streams *ss, uint64_t node, uint32_t hash);
 
 /**
+ * Replaces rp_stream_congested() for a *guest*: a sender that asks repeatedly, instead of waiting
+ * for unblock(). Returns true if the guest may add a bounded amount of bytes.
+ *
+ * The guest and the other users take turns at a congested stream. After unblock(), the others can
+ * send until the next rp_streams_poll(). The guest is then admitted once, whatever they have sent.
+ */
+bool rp_stream_admit_guest(struct rp_streams *ss, uint64_t node, uint32_t hash);
+
+/**
  * Processes a frame from a node. A malformed frame is counted and logged.
  *
  * @param path The path on which the frame arrived.

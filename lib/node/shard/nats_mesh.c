@@ -72,6 +72,13 @@ static uint8_t *mesh_send_shared(void *ctx, uint64_t node, uint32_t hash, uint32
 	return p ? (uint8_t *)memcpy(p, &header, sizeof(header)) + sizeof(header) : NULL;
 }
 
+static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
+{
+	struct rp_engine *e = ctx;
+
+	return !rp_stream_admit_guest(e->streams, node, hash);
+}
+
 static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 {
 	const struct engine_rules *rules = ((struct rp_engine *)ctx)->rules;
@@ -86,7 +93,7 @@ static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 const struct rp_nats_mesh rp_engine_nats_mesh = {
 	.post = mesh_post,
 	.send = mesh_send,
-	.congested = engine_stream_congested,
+	.congested = mesh_congested,
 	.isolated = mesh_isolated,
 	.send_shared = mesh_send_shared,
 };

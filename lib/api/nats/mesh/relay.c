@@ -6,7 +6,7 @@
  * Terms:
  * - block: an array of records for one shard of this node. The open block still takes records.
  * - backlog: the bytes that wait for a shard or a peer.
- * - congested, jammed: a backlog above CONGESTED_BYTES, and a charge above jammed_bytes().
+ * - congested, jammed: a backlog above congested_bytes(), and a charge above jammed_bytes().
  * - charge: the bytes of one user's messages that have joined a congested backlog.
  * - announcement: a record about an interest or a position. Unlike a message, it is never dropped
  *   for a backlog.
@@ -21,6 +21,8 @@
 #define BLOCK_BYTES_MAX 65536
 /* A publisher waits while its destination has this backlog, unless its user's charge is small. */
 #define CONGESTED_BYTES (2u << 20)
+/* The same for a stream, in which the frames of every queue have to wait behind the backlog. */
+#define STREAM_CONGESTED_BYTES (256u << 10)
 #define SMALL_CHARGE_BYTES (64u << 10)
 
 /* A cost in the units of rp_nats.budget. */
@@ -232,10 +234,17 @@ static uint64_t jammed_bytes(const struct rp_nats *nats)
 	return backlog_limit_bytes(nats) / 4;
 }
 
-/* Returns true if a record is a message that joins a congested backlog. */
-static bool is_charged(const struct nats_record *r, uint64_t backlog_bytes)
+/* Returns the size above which the backlog for a peer, or for a shard if NULL, is congested. */
+static uint64_t congested_bytes(const struct nats_peer *peer)
 {
-	return backlog_bytes > CONGESTED_BYTES && r->type == RECORD_MESSAGE;
+	return peer ? STREAM_CONGESTED_BYTES : CONGESTED_BYTES;
+}
+
+/* Returns true if a record is a message that joins a congested backlog. `peer` may be NULL. */
+static bool is_charged(
+	const struct nats_record *r, const struct nats_peer *peer, uint64_t backlog_bytes)
+{
+	return backlog_bytes > congested_bytes(peer) && r->type == RECORD_MESSAGE;
 }
 
 /* Returns true if a message is lost. A full backlog still takes the messages of smaller users. */
@@ -264,7 +273,7 @@ static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_rec
 	struct nats_record charged;
 	uint8_t *p;
 
-	if (is_charged(r, backlog_bytes)) {
+	if (is_charged(r, /* peer= */ NULL, backlog_bytes)) {
 		_Atomic uint64_t *charge = charge_of(nats, shard, r->message.user);
 
 		if (must_drop(nats, backlog_bytes, *charge)) {
@@ -290,7 +299,7 @@ static void to_all_shards(
 		to_shard(nats, shard, r, m);
 }
 
-/* Restarts the count of a peer's backlog unless the stream to the peer is congested. */
+/* Restarts the count of a peer's backlog if the stream has space, or gives the listener a turn. */
 static void peer_update_backlog(struct rp_nats *nats, struct nats_peer *peer)
 {
 	const struct rp_nats_config *config = &nats->config;
@@ -316,7 +325,7 @@ static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct n
 
 	record_prepare(nats, r, m);
 	peer_update_backlog(nats, peer);
-	if (is_charged(r, peer->backlog_bytes)) {
+	if (is_charged(r, peer, peer->backlog_bytes)) {
 		uint64_t charge_bytes = rp_share_table_amount(&peer->senders, r->message.user);
 
 		if (must_drop(nats, peer->backlog_bytes, charge_bytes)) {
@@ -399,6 +408,7 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 	const struct nats_message *m)
 {
 	struct nats_relay *relay = &nats->mesh.relay;
+	struct nats_peer *peer = NULL;
 	uint64_t backlog_bytes;
 
 	r->to = to.hash;
@@ -411,8 +421,7 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 			relay->serial++;
 		backlog_bytes = *backlog_of(nats, shard);
 	} else {
-		struct nats_peer *peer = nats_relay_peer(nats, to.node);
-
+		peer = nats_relay_peer(nats, to.node);
 		if (!peer) {
 			count_drop(nats, r);
 			return;
@@ -420,7 +429,7 @@ void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_r
 		nats_relay_to_peer(nats, peer, r, m);
 		backlog_bytes = peer->backlog_bytes;
 	}
-	if (is_charged(r, backlog_bytes))
+	if (is_charged(r, peer, backlog_bytes))
 		note_congestion(nats, to, r->message.user);
 }
 
@@ -483,7 +492,7 @@ bool nats_relay_check_congestion(
 		backlog_bytes = c->is_announcement ? backlog_ahead(nats, shard, user)
 						   : *backlog_of(nats, shard);
 	}
-	if (backlog_bytes <= CONGESTED_BYTES)
+	if (backlog_bytes <= congested_bytes(peer))
 		return false;
 	return c->is_announcement || charge_towards(nats, to, user) > SMALL_CHARGE_BYTES;
 }

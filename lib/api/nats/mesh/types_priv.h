@@ -26,7 +26,7 @@ struct nats_peer {
 	 */
 	struct rp_list *unannounced;
 	uint64_t backlog_bytes;	       /**< What this shard has added to the congested stream. */
-	struct rp_share_table senders; /**< What each user has added above CONGESTED_BYTES. */
+	struct rp_share_table senders; /**< What each user has added to a congested backlog. */
 	bool greeted;		       /**< RECORD_HELLO has been sent since the last reset. */
 };
 

@@ -466,6 +466,42 @@ static void credit_limits_bytes_and_frames(void **state)
 	assert_int_equal(nodes[0].unblocks, 1);
 }
 
+/* Sends records on a frozen wire until the stream of the hash 0 is congested. */
+static void congest(struct rp_streams *ss)
+{
+	nodes[0].wires[LINK].frozen = true;
+	while (!rp_stream_congested(ss, 2, 0))
+		send_record(0, 0, 4000);
+}
+
+static void a_guest_and_the_other_users_take_turns(void **state)
+{
+	struct rp_streams *a;
+
+	start(1, 1, 1, LINK);
+	a = nodes[0].shards[0].streams;
+	assert_true(rp_stream_admit_guest(a, 2, 0));
+	congest(a);
+	send_record(0, 0, 4000);
+	/* A window of bytes leaves, which is too little for unblock(). */
+	poll_node(0);
+	assert_false(rp_stream_congested(a, 2, 0));
+	assert_int_equal(nodes[0].unblocks, 0);
+	assert_false(rp_stream_admit_guest(a, 2, 0));
+
+	nodes[0].wires[LINK].frozen = false;
+	wire_move(0, LINK, WIRE_FRAMES);
+	poll_node(1);
+	wire_move(1, LINK, WIRE_FRAMES);
+	poll_node(0);
+	assert_int_equal(nodes[0].unblocks, 1);
+	assert_false(rp_stream_admit_guest(a, 2, 0));
+	congest(a);
+	poll_node(0);
+	assert_true(rp_stream_admit_guest(a, 2, 0));
+	assert_false(rp_stream_admit_guest(a, 2, 0));
+}
+
 static void a_refused_frame_is_retried(void **state)
 {
 	start(1, 1, 1, LINK);
@@ -640,6 +676,7 @@ int main(void)
 		TEST(a_buffer_outside_the_region_is_copied),
 		TEST(large_records_of_many_hashes_do_not_overflow),
 		TEST(credit_limits_bytes_and_frames),
+		TEST(a_guest_and_the_other_users_take_turns),
 		TEST(a_refused_frame_is_retried),
 		TEST(a_lost_link_resets_both_ends),
 		TEST(a_one_way_path_makes_the_peer_unreachable),
