@@ -119,6 +119,8 @@ struct subscription {
 	struct vector settings_data;
 	bool recorded;		/**< The consumer's record has been seen to name this node. */
 	bool unrecorded;	/**< The consumer has no record at all. */
+	bool has_record;	/**< The owner has been asked to write the record. */
+	bool must_write_record; /**< The write of the present settings has been postponed. */
 	bool was_attached;	/**< Some attach has succeeded. */
 	bool disconnected;	/**< The client, and not this node, has closed the subscription. */
 	bool must_send_slots;	/**< The present attach lacks the worker's last report. */

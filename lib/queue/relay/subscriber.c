@@ -34,9 +34,10 @@
 #define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
 /* A blocked subscription is checked this many times within dead_after_ns. */
 #define BLOCKED_CHECKS 4
-/* A tenant's optional writes of consumer records have this distance, apart from a burst. */
+/* A tenant's writes of records with fixed settings have this distance, apart from a burst. */
 #define RECORD_INTERVAL_NS RP_NS_PER_MS
 #define RECORD_BURST 1024
+#define RECORD_RETRY_NS (250 * RP_NS_PER_MS)
 /* The work of looking at a subscription in a walk, and of ending a subscription. */
 #define SUBSCRIPTION_VISIT_WORK 4
 #define SUBSCRIPTION_END_WORK 32
@@ -199,15 +200,15 @@ static void set_presence(
 	/* A client with fixed settings brings them again, so no record has to keep them. */
 	if (sub->settings.fixed && presence == RP_QUEUE_CONSUMER_AWAY)
 		presence = RP_QUEUE_CONSUMER_LEFT;
-	if (!sub->unrecorded)
+	if (sub->has_record)
 		qs->ops->presence(
 			qs->ctx, queue_name(sub->queue), sub->uuid, presence, &sub->settings);
 }
 
 /*
- * Decides whether the record of a consumer with these settings is written, and counts the write.
- * With fixed settings, a record only informs operators. Such a client can come and go far faster
- * than the control thread writes records, and would fill the ring and the outbox on the way.
+ * Decides whether the record of a consumer with these settings is written now, and counts the
+ * write. With fixed settings, a record only informs operators. Such a client can come and go far
+ * faster than the control thread writes records, and would fill the ring and the outbox on the way.
  */
 static bool admit_record_write(
 	struct rp_queues *qs, const struct queue *q, const struct rp_consumer_settings *settings)
@@ -222,6 +223,31 @@ static bool admit_record_write(
 		return false;
 	w->records_ns = RP_MAX(w->records_ns, qs->now_ns) + RECORD_INTERVAL_NS;
 	return true;
+}
+
+/* Writes a consumer's record if a write is due, or else sets the timer for another attempt. */
+static void write_due_record(struct rp_queues *qs, struct subscription *sub)
+{
+	bool is_admitted;
+
+	if (!sub->must_write_record)
+		return;
+	is_admitted = admit_record_write(qs, sub->queue, &sub->settings);
+	if (is_admitted) {
+		sub->must_write_record = false;
+		sub->has_record = true;
+		set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
+	} else if (sub->state == SUBSCRIPTION_ATTACHED) {
+		/* In the other states, the end of an attach or a periodic check follows. */
+		queue_timer_by(qs, &sub->timer, qs->now_ns + RECORD_RETRY_NS);
+	}
+}
+
+/* Writes the settings to a consumer's record now, or as soon as that is admitted. */
+static void update_record(struct rp_queues *qs, struct subscription *sub)
+{
+	sub->must_write_record = !sub->unrecorded;
+	write_due_record(qs, sub);
 }
 
 /* Notifies the dispatcher that the client has gone. The subscription may be freed. */
@@ -374,6 +400,7 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 	if (q->is_inbox && sub->written_event > 0)
 		return_credit(qs, sub, /* must_report= */ true);
 	send_slots(qs, sub);
+	write_due_record(qs, sub);
 	/* The view may have changed while the command was on its way. */
 	if (node != queue_dispatcher(qs, q))
 		q->roles->recheck = true;
@@ -491,6 +518,7 @@ static struct subscription *subscription_new(
 
 	*sub = (struct subscription){.queue = q,
 		.state = SUBSCRIPTION_ATTACHING,
+		.unrecorded = request->unrecorded,
 		.drain = request->cannot_fail_over ? DRAIN_WAITS : DRAIN_EVICTS,
 		.client = request->client,
 		.opened_ns = qs->now_ns,
@@ -534,7 +562,7 @@ void subscriber_open(
 	const struct rp_quota *quota = quota_of(qs, queue_name(q));
 	struct subscription *old = find_by_uuid(q, request->uuid);
 	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
-	bool is_recorded = !request->unrecorded;
+	bool inherits_record = old && old->has_record && !request->unrecorded;
 	struct subscription *sub;
 	enum rp_qstatus status;
 
@@ -563,18 +591,16 @@ void subscriber_open(
 	/* A uuid has one subscription on a node, and the newest client wins. */
 	if (replaces_client)
 		subscription_end(qs, old, RP_QUEUE_END_REPLACED);
-	if (is_recorded)
-		is_recorded = admit_record_write(qs, q, &request->settings);
 	/* A subscription without a record would never delete the record of its predecessor. */
-	if (old && !is_recorded)
+	if (old && !inherits_record)
 		set_presence(qs, old, RP_QUEUE_CONSUMER_LEFT);
 	if (old)
 		subscription_free(qs, old);
 
 	sub = subscription_new(qs, q, request);
-	sub->unrecorded = !is_recorded;
+	sub->has_record = inherits_record;
 	set_settings(qs, sub, &request->settings);
-	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
+	update_record(qs, sub);
 	attach(qs, sub);
 }
 
@@ -593,12 +619,8 @@ void subscriber_configure(
 	if (!has_changed)
 		return;
 	/* A consumer's record has no other part of a report than the prefetch. */
-	if (!sub->unrecorded && (!only_reports || has_new_prefetch)) {
-		bool is_admitted = admit_record_write(qs, sub->queue, settings);
-
-		if (is_admitted)
-			set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
-	}
+	if (!only_reports || has_new_prefetch)
+		update_record(qs, sub);
 	if (only_reports) {
 		report_slots(qs, sub);
 		return;
@@ -1168,12 +1190,14 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 	case SUBSCRIPTION_ATTACHED:
 		send_slots(qs, sub);
 		check_accept_timeout(qs, sub);
+		write_due_record(qs, sub);
 		break;
 	/* Only the owner's call of rp_queue_recalled() ends a recall. */
 	case SUBSCRIPTION_RECALLING:
 	case SUBSCRIPTION_STATE_COUNT:
 		break;
 	case SUBSCRIPTION_BLOCKED:
+		write_due_record(qs, sub);
 		/*
 		 * A subscription that has lost its dispatcher attaches although its client is still
 		 * behind. Otherwise the dispatcher would end the suspect consumer.
