@@ -1361,7 +1361,7 @@ static bool expire_message(struct state *s, const struct log_ref *r)
 	uint64_t at_ns = time_at_age(s->qs, log_desc(r)->born_ns, s->policy->ttl_ns);
 
 	/* The end of a call wakes the queue. */
-	if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
+	if (!reservation_may_expire(s))
 		return false;
 	if (at_ns > s->qs->now_ns) {
 		queue_wake_by(s->qs, s->queue, at_ns);

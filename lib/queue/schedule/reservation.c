@@ -28,15 +28,22 @@ void reservation_use(struct state *s)
 		reservation_set(s, s->backlog.reserved - 1);
 }
 
+/* Returns the number of open deliveries, or of dead letters, that a queue may always have. */
+static uint32_t guaranteed_count(const struct state *s)
+{
+	uint64_t bytes = (uint64_t)DELIVERIES_BEYOND_QUOTA * RESERVATION_BYTES;
+	bool node_has_memory = memory_fits_node(s->memory, bytes, MEMORY_PROGRESS);
+
+	return node_has_memory ? DELIVERIES_BEYOND_QUOTA : DELIVERIES_MIN;
+}
+
 /*
  * Returns how many more deliveries a queue may begin although they do not fit, so that a full queue
  * can be drained. `open` deliveries have begun. A result of 0 schedules another step.
  */
 static RP_COLD uint32_t guaranteed_deliveries(struct state *s, uint32_t open)
 {
-	uint64_t bytes = (uint64_t)DELIVERIES_BEYOND_QUOTA * RESERVATION_BYTES;
-	bool node_has_memory = memory_fits_node(s->memory, bytes, MEMORY_PROGRESS);
-	uint32_t guaranteed = node_has_memory ? DELIVERIES_BEYOND_QUOTA : DELIVERIES_MIN;
+	uint32_t guaranteed = guaranteed_count(s);
 
 	if (open < guaranteed)
 		return guaranteed - open;
@@ -60,6 +67,9 @@ static RP_NOINLINE uint32_t admit_growth(struct state *s, uint32_t count)
 	}
 	if (spare > 0)
 		return spare;
+	/* A full dead-letter queue must not stop the deliveries that would free memory. */
+	if (memory_fits(s->memory, RESERVATION_BYTES, MEMORY_PROGRESS))
+		open -= RP_MIN(open, b->entries[ENTRY_DISCARDING]);
 	guaranteed = guaranteed_deliveries(s, open);
 	return RP_MIN(count, guaranteed);
 }
@@ -69,6 +79,17 @@ uint32_t reservation_admit(struct state *s, uint32_t count)
 	if (count <= reservation_spare(&s->backlog))
 		return count;
 	return admit_growth(s, count);
+}
+
+bool reservation_may_expire(const struct state *s)
+{
+	uint32_t discarding = s->backlog.entries[ENTRY_DISCARDING];
+
+	if (discarding < DELIVERIES_MIN)
+		return true;
+	if (discarding >= DISCARDING_MAX)
+		return false;
+	return memory_fits_within_limit(s->memory, ENTRY_BYTES) || discarding < guaranteed_count(s);
 }
 
 /* Returns true if the run for the delivery of an entry fits. */

@@ -46,5 +46,11 @@ void reservation_use(struct state *s);
  */
 uint32_t reservation_admit(struct state *s, uint32_t count);
 
+/**
+ * Returns true if a further message may expire. An expired message has an entry until the
+ * dead-letter queue takes the message, and nothing has reserved the memory for that entry.
+ */
+bool reservation_may_expire(const struct state *s);
+
 /** Returns true if an entry may be delivered now, and otherwise schedules another step. */
 bool reservation_admit_entry(const struct entry *e);

@@ -94,6 +94,11 @@ static bool on_records_congested(void *ctx)
 	return false;
 }
 
+static int on_dead_letter(void *ctx, uint64_t token, const struct rp_queue_dead_letter *letter)
+{
+	return -EAGAIN;
+}
+
 static void on_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinned)
 {
 }
@@ -191,6 +196,7 @@ static int start(void **state)
 		.result = on_result,
 		.deliver = on_deliver,
 		.revoke = on_revoke,
+		.dead_letter = on_dead_letter,
 		.claimed = on_claimed,
 		.presence = on_presence,
 		.records_congested = on_records_congested};
@@ -390,6 +396,24 @@ static void test_consumers_that_come_and_go_write_few_records(void **state)
 	assert_int_equal(seen.records, 2 * 1024 + 1);
 }
 
+static void test_each_of_a_crowd_of_new_consumers_gets_its_record(void **state)
+{
+	struct rp_queue_subscription request = {
+		.name = rp_span_of("big-q"), .settings.fixed = true};
+
+	for (request.handle = 0; request.handle < 3000; request.handle++) {
+		memcpy(request.uuid, &request.handle, sizeof(request.handle));
+		rp_queue_subscribe(qs, &request, now_ns);
+	}
+	settle();
+	assert_int_equal(seen.records, 1024);
+	for (unsigned ms = 0; ms < 3000; ms += 10) {
+		now_ns += 10 * RP_NS_PER_MS;
+		settle();
+	}
+	assert_int_equal(seen.records, 3000);
+}
+
 static void test_a_foreign_quota_starts_no_review(void **state)
 {
 	for (uint32_t i = 0; i < 2000; i++)
@@ -481,6 +505,32 @@ static void test_puts_cannot_keep_a_full_queue_from_draining(void **state)
 	}
 }
 
+static void test_a_full_dead_letter_queue_cannot_keep_a_full_queue_from_draining(void **state)
+{
+	define("/ringpost/quotas/big-", "{\"memory_bytes\":2000000}");
+	define("/ringpost/queues/big-q", "{\"ttl_ms\":1000,\"dead_letter\":\"big-dead\"}");
+	publish("big-q", BATCH, NULL);
+	publish("big-q", BATCH, NULL);
+	settle();
+	now_ns += 2 * RP_NS_PER_S;
+	settle();
+	assert_int_equal(state_of("big-q")->backlog.entries[ENTRY_DISCARDING], 2 * BATCH);
+	fill("big-q");
+	subscribe("big-q", 1, 200);
+	settle();
+	assert_int_equal(seen.delivered, 200);
+}
+
+static void test_a_mass_expiry_stays_within_the_quota(void **state)
+{
+	define("/ringpost/quotas/big-", "{\"memory_bytes\":1000000}");
+	define("/ringpost/queues/big-q", "{\"ttl_ms\":1000,\"dead_letter\":\"big-dead\"}");
+	fill("big-q");
+	now_ns += 2 * RP_NS_PER_S;
+	settle();
+	assert_in_range(big_quota_bytes(), 500000, 1000000 + (256 << 10));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, start, stop)
 
 int main(void)
@@ -494,11 +544,14 @@ int main(void)
 		TEST(test_a_tenant_has_few_commands_in_a_stream),
 		TEST(test_tenants_take_turns_at_a_congested_stream),
 		TEST(test_consumers_that_come_and_go_write_few_records),
+		TEST(test_each_of_a_crowd_of_new_consumers_gets_its_record),
 		TEST(test_a_foreign_quota_starts_no_review),
 		TEST(test_a_new_ttl_reaches_jobs_and_delayed_messages_gradually),
 		TEST(test_a_mass_redelivery_stays_within_the_quota),
 		TEST(test_a_mass_redelivery_stays_within_the_budget),
+		TEST(test_a_mass_expiry_stays_within_the_quota),
 		TEST(test_puts_cannot_keep_a_full_queue_from_draining),
+		TEST(test_a_full_dead_letter_queue_cannot_keep_a_full_queue_from_draining),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
