@@ -72,6 +72,12 @@ const char *rp_rights_check_queue(const struct rp_rights *rights, struct rp_span
 		       : NULL;
 }
 
+struct rp_span rp_rights_next_queue(const struct rp_rights *rights, struct rp_span queue)
+{
+	RP_ASSERT(rights != NULL);
+	return queue;
+}
+
 const char *rp_rights_user(const struct rp_rights *rights)
 {
 	RP_ASSERT(rights != NULL);
