@@ -72,6 +72,7 @@ void rp_nats_destroy(struct rp_nats *nats)
 		nats_jobs_free(nats_conn_of(n));
 	}
 	nats_requests_free(nats);
+	nats_route_stop(nats);
 	nats_conns_free(nats);
 	nats_jobs_shard_free(nats);
 	nats_jetstream_free(nats);

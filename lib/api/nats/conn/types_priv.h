@@ -133,6 +133,7 @@ struct nats_shard_work {
 	struct rp_list lines[WORK_COUNT]; /**< In the order of their turns. */
 	uint64_t round;			  /**< Counts the calls of nats_serve_lines(). */
 	struct nats_turns own;		  /**< The timers that belong to no connection. */
+	struct nats_turns crowd;	  /**< See nats_work_join_crowd(). */
 	struct nats_turns strays;	  /**< See nats_work_demote(). */
 	struct rp_nats_conn *writer;	  /**< Has been woken to change a definition, or is NULL. */
 	bool is_writing;		  /**< A change of a definition is under way. */
@@ -140,7 +141,7 @@ struct nats_shard_work {
 };
 
 struct nats_conn_work {
-	struct nats_turns *turns; /**< Those of the connection's user, or the strays. */
+	struct nats_turns *turns; /**< Those of the connection's user, the crowd or the strays. */
 	struct rp_list input, output, write, lane; /**< Places on the lists of `turns`. */
 	struct nats_timer timer;
 	bool is_paused; /**< The parser waits for an event other than input. */

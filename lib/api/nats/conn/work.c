@@ -178,6 +178,7 @@ void nats_work_init(struct rp_nats *nats)
 	for (enum work_kind kind = 0; kind < WORK_COUNT; kind++)
 		rp_list_init(&nats->work.lines[kind]);
 	nats_turns_init(&nats->work.own, /* user= */ NULL);
+	nats_turns_init(&nats->work.crowd, /* user= */ NULL);
 	nats_turns_init(&nats->work.strays, /* user= */ NULL);
 	rp_wheel_init(&nats->work.wheel, nats->now_ns);
 }
@@ -219,9 +220,17 @@ void nats_work_log_in(struct rp_nats_conn *conn)
 	move_anonymous(conn, &conn->user->turns);
 }
 
-void nats_work_demote(struct rp_nats_conn *conn)
+void nats_work_join_crowd(struct rp_nats_conn *conn)
 {
 	if (conn->work.turns == &conn->nats->users.anonymous->turns)
+		move_anonymous(conn, &conn->nats->work.crowd);
+}
+
+void nats_work_demote(struct rp_nats_conn *conn)
+{
+	bool is_stray = conn->work.turns == &conn->nats->work.strays;
+
+	if (conn->user == conn->nats->users.anonymous && !is_stray)
 		move_anonymous(conn, &conn->nats->work.strays);
 }
 

@@ -24,6 +24,12 @@ void nats_work_conn_init(struct rp_nats_conn *conn, void (*on_timer)(struct nats
 void nats_work_log_in(struct rp_nats_conn *conn);
 
 /**
+ * Moves an anonymous connection to the crowd, unless the connection is a stray. The crowd takes its
+ * turns as one further user, so a source with many connections does not delay the other logins.
+ */
+void nats_work_join_crowd(struct rp_nats_conn *conn);
+
+/**
  * Makes an anonymous connection a stray, because its input does not lead to a login. The strays
  * take their turns as one further user, so they do not delay the clients that want to log in.
  */

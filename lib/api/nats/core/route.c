@@ -242,17 +242,9 @@ static void on_synced(struct rp_nats *nats, struct record_sync sync)
 	nats_release_inputs(nats, &user->turns);
 }
 
-/* Returns the open fan-out of a connection's last message, or NULL. */
-static struct nats_fanout *open_fanout_of(const struct rp_nats_conn *conn)
-{
-	struct nats_fanout *f = conn->user->routing.fanout;
-
-	return f && f->publisher == conn ? f : NULL;
-}
-
 bool nats_route_settle(struct rp_nats_conn *conn)
 {
-	if (open_fanout_of(conn)) {
+	if (nats_route_uses(conn)) {
 		suspend(conn);
 		return false;
 	}
@@ -273,11 +265,9 @@ void nats_route_conn_init(struct rp_nats_conn *conn)
 
 void nats_route_conn_stop(struct rp_nats_conn *conn)
 {
-	struct nats_fanout *f = open_fanout_of(conn);
-
 	rp_hmap_remove(&conn->nats->core.router.conns, &conn->core.by_id);
-	if (f)
-		f->publisher = NULL;
+	if (nats_route_uses(conn))
+		conn->user->routing.fanout->publisher = NULL;
 }
 
 /* ---- Deliveries ---- */
@@ -636,9 +626,9 @@ static bool is_better(
 }
 
 /* Looks in a set for a better member than the best one that the set's group has so far. */
-static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
+static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_choice *group,
+	struct nats_set *set)
 {
-	struct nats_choice *group = group_join(f, set);
 	unsigned scanned = 0;
 	struct rp_list *n;
 
@@ -663,6 +653,18 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 		/* The later members of the set were chosen more recently, so none can be better. */
 		if (rank == 0)
 			return;
+	}
+}
+
+/* Lets the members of a matching set compete for the message. */
+static void visit_group_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
+{
+	struct nats_choice *group = group_join(f, set);
+
+	choose_member(nats, f, group, set);
+	if (is_own_request(nats, f)) {
+		set->turns++;
+		group->member_count += set->interest_count;
 	}
 }
 
@@ -730,23 +732,6 @@ static void send_back(struct rp_nats *nats, struct nats_fanout *f, const struct 
 	nats->counters.core_forwarded++;
 }
 
-/* Counts a request for a group's choice, whose next turn comes after one for each other member. */
-static void count_turn(
-	struct rp_nats *nats, const struct nats_choice *group, struct nats_interest *member)
-{
-	uint64_t member_count = 0;
-
-	for (const struct nats_choice *choice = group; choice; choice = choice->next_set) {
-		struct nats_set *set = nats_set_by_key(nats, choice->set_key);
-
-		if (!set)
-			continue;
-		set->turns++;
-		member_count += set->interest_count;
-	}
-	member->next_turn = member->set->turns + member_count - 1;
-}
-
 /* Passes the message to the chosen member of the first group. */
 static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *member)
 {
@@ -762,7 +747,8 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	nats_interest_choose(nats, member, nats->core.router.fanout_count);
 	if (is_own_request(nats, f)) {
 		nats_load_add(nats, member, f->message.reply, f->from.user);
-		count_turn(nats, f->groups, member);
+		/* The member's next turn comes after one for each other member. */
+		member->next_turn = member->set->turns + f->groups->member_count - 1;
 	}
 	if (is_here)
 		deliver(inbox_of(member), f);
@@ -817,7 +803,7 @@ static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_s
 	}
 	/* A forwarded message concerns no group, unless it has missed a member of this one. */
 	if (f->scope == FANOUT_ALL || rp_span_equal(set->queue, f->message.queue))
-		choose_member(nats, f, set);
+		visit_group_set(nats, f, set);
 }
 
 /*
@@ -891,9 +877,11 @@ static void fanout_keep(struct nats_fanout *f)
 	struct nats_message *m = &f->message;
 	size_t name_bytes = m->subject.length + m->reply.length + m->queue.length;
 	size_t payload_bytes = m->buffer ? 0 : m->payload.length;
+	size_t copy_bytes = name_bytes + m->headers.length + payload_bytes;
 	uint8_t *p;
 
-	f->copy = rp_malloc(name_bytes + m->headers.length + payload_bytes);
+	f->copy = rp_malloc(copy_bytes);
+	f->kept_bytes = sizeof(*f) + copy_bytes;
 	p = move_part(f->copy, &m->subject);
 	p = move_part(p, &m->reply);
 	p = move_part(p, &m->queue);
@@ -905,22 +893,45 @@ static void fanout_keep(struct nats_fanout *f)
 	f->walk.subject = m->subject;
 }
 
+/* Makes an open fan-out the one of its publisher's user, and charges the publisher. */
+static void fanout_attach(struct rp_nats *nats, struct nats_fanout *f)
+{
+	const struct nats_message *m = &f->message;
+
+	f->payer = f->publisher;
+	f->payer->user->routing.fanout = f;
+	rp_list_push_back(&nats->core.router.open, &f->link);
+	nats_charge(f->payer, (int64_t)f->kept_bytes);
+	if (m->buffer)
+		nats_memory_pin(f->payer, m->payload.data, m->payload.length);
+}
+
+/* Undoes fanout_attach(), and wakes what has waited for the fan-out. */
+static void fanout_detach(struct rp_nats *nats, struct nats_fanout *f)
+{
+	const struct nats_message *m = &f->message;
+
+	f->payer->user->routing.fanout = NULL;
+	rp_list_remove(&f->link);
+	nats_charge(f->payer, -(int64_t)f->kept_bytes);
+	if (m->buffer)
+		nats_memory_unpin(f->payer, m->payload.data, m->payload.length);
+	nats_release_inputs(nats, &f->payer->user->turns);
+	nats_resume(f->payer);
+}
+
 /* Frees a fan-out that is not paused, and that may be unfinished. */
 static void fanout_free(struct rp_nats *nats, struct nats_fanout *f)
 {
 	while (f->groups)
 		group_drop(nats, f);
 	rp_hmap_free(&f->groups_by_name);
+	if (f->payer)
+		fanout_detach(nats, f);
 	if (f->copy)
 		rp_buffer_put(f->message.buffer);
 	free(f->copy);
 	rp_bytebuf_free(&f->served);
-	if (f->user) {
-		rp_list_remove(&f->link);
-		f->user->routing.fanout = NULL;
-		nats_release_inputs(nats, &f->user->turns);
-		nats_user_unref(nats, f->user);
-	}
 	free(f);
 }
 
@@ -973,16 +984,16 @@ static void fanout_resume(struct rp_nats *nats, struct nats_fanout *f)
 /* Leaves the rest of a new fan-out to the later turns of its user. */
 static RP_COLD void fanout_open(struct rp_nats *nats, struct nats_fanout *f)
 {
+	size_t shared_bytes = f->message.buffer ? f->message.payload.length : 0;
+
 	nats->core.router.unused = rp_zalloc(sizeof(*f));
 	fanout_keep(f);
 	fanout_pause(nats, f);
-	if (!f->publisher) {
-		nats_sender_open(nats, f->from.user)->fanout = f;
-		return;
-	}
-	f->user = nats_user_ref(f->publisher->user);
-	f->user->routing.fanout = f;
-	rp_list_push_back(&nats->core.router.open, &f->link);
+	if (f->publisher)
+		fanout_attach(nats, f);
+	else
+		nats_sender_set_fanout(nats, nats_sender_open(nats, f->from.user), f,
+			f->kept_bytes + shared_bytes);
 }
 
 /*
@@ -1396,7 +1407,7 @@ static void serve_sender(struct rp_nats *nats, struct rp_list *link)
 		bool has_ended = fanout_continue(nats, sender->fanout);
 
 		if (has_ended)
-			sender->fanout = NULL;
+			nats_sender_set_fanout(nats, sender, /* fanout= */ NULL, 0);
 	}
 	while (nats->budget > 0 && !sender->fanout) {
 		struct rp_nats_block *b = nats_sender_first_block(nats, sender);
@@ -1499,7 +1510,7 @@ void nats_route_init(struct rp_nats *nats)
 	nats_load_init(nats);
 }
 
-void nats_route_free(struct rp_nats *nats)
+void nats_route_stop(struct rp_nats *nats)
 {
 	struct rp_list *visits = &nats->mesh.interests.visits;
 
@@ -1507,11 +1518,16 @@ void nats_route_free(struct rp_nats *nats)
 	while (!rp_list_empty(visits)) {
 		struct nats_fanout *f = rp_list_entry(visits->next, struct nats_fanout, visit.link);
 
-		if (!f->user)
-			nats_sender_find(nats, f->from.user)->fanout = NULL;
+		if (!f->payer)
+			nats_sender_set_fanout(
+				nats, nats_sender_find(nats, f->from.user), /* fanout= */ NULL, 0);
 		fanout_resume(nats, f);
 		fanout_free(nats, f);
 	}
+}
+
+void nats_route_free(struct rp_nats *nats)
+{
 	fanout_free(nats, nats->core.router.unused);
 	while (posted_count(nats) > 0)
 		free(posted_take(nats));

@@ -17,14 +17,25 @@
 /** Prepares the routing of a new listener, including the relay and the table of interests. */
 void nats_route_init(struct rp_nats *nats);
 
+/** Abandons the open fan-outs of a listener that is being destroyed. */
+void nats_route_stop(struct rp_nats *nats);
+
 /** Frees the routing state after all connections have been freed. */
 void nats_route_free(struct rp_nats *nats);
 
 /** Prepares the part of a new connection that belongs to core NATS. */
 void nats_route_conn_init(struct rp_nats_conn *conn);
 
-/** Drops the router's pointers to a connection that is being closed. */
+/** Ends the router's responses to a connection that is being closed. */
 void nats_route_conn_stop(struct rp_nats_conn *conn);
+
+/** Returns true if a connection pays for an open fan-out, whose end calls nats_resume(). */
+static inline bool nats_route_uses(const struct rp_nats_conn *conn)
+{
+	const struct nats_fanout *f = conn->user->routing.fanout;
+
+	return f && f->payer == conn;
+}
 
 /** Returns true if a connection may publish `bytes` now. Otherwise wakes it later. */
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes);

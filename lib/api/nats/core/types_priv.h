@@ -50,6 +50,7 @@ struct nats_choice {
 	struct rp_hmap_node by_name;
 	struct nats_choice *next_group, *next_set;
 	uint64_t set_key;
+	uint64_t member_count; /**< Counts the members of the group's sets, for a request. */
 	bool has_member;
 	uint64_t member_key, rank, chosen_serial;
 };
@@ -74,8 +75,10 @@ struct nats_fanout {
 	/* For an open fan-out, which continues in a later loop iteration. */
 	uint8_t *copy;		  /**< Holds the message. */
 	struct rp_bytebuf served; /**< The ids of the shards that have got their copy. */
-	struct nats_user *user;	  /**< A reference to the local publisher's user, or NULL. */
-	struct rp_list link;	  /**< With `user`, a place on nats_router.open. */
+	size_t kept_bytes;	  /**< The size of this struct and of `copy`. */
+	/** The local publisher, which may have closed and is freed afterwards, or NULL. */
+	struct rp_nats_conn *payer;
+	struct rp_list link; /**< With `payer`, a place on nats_router.open. */
 
 	struct nats_walk walk;
 };

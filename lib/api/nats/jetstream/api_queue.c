@@ -88,16 +88,14 @@ void nats_api_queue_add(
 	nats_api_queue_step(conn);
 }
 
-/* Starts a request at its turn. One that turns out to write may have to queue again for that. */
+/* Starts a request that has its turn. One that turns out to write may have to queue again for that.
+ */
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {
 	struct rp_nats *nats = conn->nats;
-	bool has_turn = q->writes ? nats_writes_enter(conn) : nats_lane_enter(conn);
 	int64_t earlier_budget = nats->budget;
 	bool started;
 
-	if (!has_turn)
-		return;
 	started = nats_api(conn, &q->request, q->writes || nats_writes_are_free(nats));
 	nats_lane_leave(conn, earlier_budget - nats->budget);
 	if (started) {
@@ -117,10 +115,18 @@ static void start_lookup(struct rp_nats_conn *conn, struct queued_request *q)
 void nats_api_queue_step(struct rp_nats_conn *conn)
 {
 	struct nats_api_queue *queue = &conn->jetstream.api_queue;
+	bool has_call = !conn->jetstream.call && !rp_list_empty(&queue->calls);
+	bool has_lookup = !conn->jetstream.looking_up && !rp_list_empty(&queue->lookups);
+	bool has_write = has_call && oldest(&queue->calls)->writes;
+	bool may_pass = false, may_call;
 
-	if (!conn->jetstream.call && !rp_list_empty(&queue->calls))
+	/* A call and a lookup pass the lane together, so that neither kind starves the other. */
+	if (has_lookup || (has_call && !has_write))
+		may_pass = nats_lane_enter(conn);
+	may_call = has_write ? nats_writes_enter(conn) : may_pass;
+	if (has_call && may_call)
 		start_call(conn, oldest(&queue->calls));
-	if (!conn->jetstream.looking_up && !rp_list_empty(&queue->lookups))
+	if (has_lookup && may_pass)
 		start_lookup(conn, oldest(&queue->lookups));
 }
 

@@ -15,6 +15,7 @@
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/conn/work_priv.h>
 #include <api/nats/definitions/catalog_priv.h>
 #include <api/nats/definitions/schema_priv.h>
 #include <api/nats/jetstream/message_priv.h>
@@ -25,8 +26,9 @@
 /* How often a search starts again because a consumer has acked the message that was found. */
 #define ATTEMPTS_MAX 16
 
-/* A cost in the units of rp_nats.budget. */
+/* Costs in the units of rp_nats.budget. */
 #define LOOKUP_COST 32768
+#define ENCODED_BYTE_COST 2
 
 /* The status of a direct get for a bad request, in place of CODE_BAD_REQUEST. */
 #define STATUS_DIRECT_BAD_REQUEST 408
@@ -51,11 +53,13 @@ struct lookup {
 
 /* ---- Responses ---- */
 
+#define TYPE_GET "io.nats.jetstream.api.v1.stream_msg_get_response"
+#define TYPE_DELETE "io.nats.jetstream.api.v1.stream_msg_delete_response"
+
 static void respond(struct rp_nats_conn *conn, const struct lookup *lookup, json_t *response)
 {
-	json_object_set_new(response, "type",
-		json_sprintf("io.nats.jetstream.api.v1.stream_msg_%s_response",
-			lookup->verb == VERB_GET ? "get" : "delete"));
+	json_object_set_new(
+		response, "type", json_string(lookup->verb == VERB_GET ? TYPE_GET : TYPE_DELETE));
 	nats_send_json(conn, nats_reply_span(&lookup->reply), response);
 }
 
@@ -91,14 +95,51 @@ static void refuse_status(
 	refuse(r->conn, lookup, &error);
 }
 
-static json_t *base64_json(struct rp_span data)
+/* Returns the size of a JSON member in base64 that begins with `start`, or 0 without `data`. */
+static size_t member_bytes(struct rp_span start, struct rp_span data)
 {
-	uint8_t *text = rp_malloc(rp_base64_size(data.length) + 1);
-	uint8_t *end = rp_base64_encode(text, data);
-	json_t *json = json_stringn_nocheck((char *)text, (size_t)(end - text));
+	return data.length > 0 ? start.length + rp_base64_size(data.length) + strlen("\"") : 0;
+}
 
+/* Writes the bytes of member_bytes() at `p`, and returns the next address. */
+static uint8_t *put_member(uint8_t *p, struct rp_span start, struct rp_span data)
+{
+	if (data.length == 0)
+		return p;
+	p = rp_span_write(p, start);
+	p = rp_base64_encode(p, data);
+	return rp_span_write(p, SPAN("\""));
+}
+
+/*
+ * Answers a get with `description`, extended by the headers and the value. The JSON library would
+ * need many milliseconds for a large value, so the function encodes both straight into the output.
+ */
+static void send_encoded(struct rp_nats_conn *conn, const struct lookup *lookup,
+	const json_t *description, struct rp_span headers, struct rp_span value)
+{
+	const struct rp_span start = SPAN("{\"message\":"),
+			     end = SPAN("},\"type\":\"" TYPE_GET "\"}");
+	const struct rp_span headers_start = SPAN(",\"hdrs\":\""),
+			     value_start = SPAN(",\"data\":\"");
+	struct rp_span to = nats_reply_span(&lookup->reply);
+	char *text = json_dumps(description, JSON_COMPACT);
+	struct rp_span unclosed = {(const uint8_t *)text, strlen(text) - strlen("}")};
+	size_t bytes = start.length + unclosed.length + end.length;
+	uint8_t *p;
+
+	bytes += member_bytes(headers_start, headers) + member_bytes(value_start, value);
+	p = nats_output_reserve(conn, to.length + bytes + FRAMING_BYTES);
+	p = nats_put_verb(p, /* header_bytes= */ 0);
+	p = rp_span_write(p, to);
+	p = nats_put_sizes(p, /* header_bytes= */ 0, bytes);
+	p = rp_span_write(p, start);
+	p = rp_span_write(p, unclosed);
+	p = put_member(p, headers_start, headers);
+	p = put_member(p, value_start, value);
+	p = rp_span_write(p, end);
+	nats_message_commit(conn, p);
 	free(text);
-	return json;
 }
 
 /*
@@ -132,8 +173,6 @@ static void send_direct(const struct nats_request *r, const struct lookup *looku
 	struct rp_nats_conn *conn = r->conn;
 	size_t header_bytes;
 
-	if (lookup->reply.length == 0)
-		return;
 	if (!conn->client.wants_headers) {
 		nats_send_reply(conn, nats_reply_span(&lookup->reply), value);
 		return;
@@ -167,17 +206,19 @@ static void send_found(
 	json_t *message = json_pack("{s:o,s:I,s:o}", "subject", subject_json(m->key), "seq",
 		(json_int_t)rp_route_idx_sequence(lookup->search.found_id), "time",
 		nats_time_json(nats, lookup->search.age_ns));
+	int64_t bytes = (int64_t)(headers.length + m->value.length);
+	int64_t cost;
 
 	if (lookup->verb == VERB_DIRECT) {
 		send_direct(r, lookup, message, headers, m->value);
-		json_decref(message);
-		return;
+		cost = bytes / COPIED_BYTES_PER_COST;
+	} else {
+		send_encoded(r->conn, lookup, message, headers, m->value);
+		cost = bytes * ENCODED_BYTE_COST;
 	}
-	if (headers.length > 0)
-		json_object_set_new(message, "hdrs", base64_json(headers));
-	if (m->value.length > 0)
-		json_object_set_new(message, "data", base64_json(m->value));
-	respond(r->conn, lookup, json_pack("{s:o}", "message", message));
+	json_decref(message);
+	nats->budget -= cost;
+	nats_lane_leave(r->conn, cost);
 }
 
 /* ---- Commands ---- */
@@ -232,7 +273,8 @@ static void on_read(const struct nats_request *r, const struct rp_queue_result *
 	lookup.attempts++;
 	if (is_found) {
 		r->conn->jetstream.looking_up = false;
-		send_found(r, &lookup, &m);
+		if (lookup.reply.length > 0)
+			send_found(r, &lookup, &m);
 	} else if (result->status == RP_Q_NOT_FOUND && lookup.attempts < ATTEMPTS_MAX) {
 		/* A consumer has acked the message since the search. */
 		lookup.search.found_id = 0;

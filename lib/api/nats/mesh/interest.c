@@ -112,6 +112,9 @@ void nats_watch_stop(struct rp_nats *nats, struct nats_watch *watch)
 
 static void cursor_skip(struct nats_cursor *c, const struct rp_list *item)
 {
+	/* The list of a finished cursor may have been freed, and `item` may have its address. */
+	if (c->next == c->end)
+		return;
 	if (c->next == item)
 		c->next = item->next;
 }
@@ -309,6 +312,8 @@ static void announce_change(struct rp_nats *nats, const struct nats_interest *in
 	}
 	nats_relay_announce_here(nats, r, m);
 	change_filter(nats, interest, change);
+	if (interest->is_revealed)
+		nats_relay_announce_to_peers(nats, r, m);
 }
 
 static struct nats_record add_record_of(const struct nats_interest *interest)
@@ -331,7 +336,7 @@ void nats_interest_announce(
 
 	if (!peer) {
 		announce_change(nats, interest, /* change= */ 1, &r, &m);
-	} else if (interest->is_filtered) {
+	} else if (interest->is_filtered && !interest->is_revealed) {
 		r = nats_reply_filter_record(nats, reply_bits_of(interest).index);
 		nats_relay_to_peer(nats, peer, &r, NULL);
 	} else {
@@ -344,12 +349,11 @@ void nats_interest_reveal(struct rp_nats *nats, struct nats_interest *interest)
 	struct nats_record r = add_record_of(interest);
 	struct nats_message m = names_of(interest);
 
-	if (!interest->is_filtered)
+	if (!interest->is_filtered || interest->is_revealed)
 		return;
-	interest->is_filtered = false;
-	/* The interest arrives before the filter changes, so the peers see no gap. */
+	/* The interest stays in the filter, whose change could overtake the announcement. */
+	interest->is_revealed = true;
 	nats_relay_announce_to_peers(nats, &r, &m);
-	change_filter(nats, interest, /* change= */ -1);
 }
 
 /* Returns the id for the subscriptions of a user at a branch that are in no queue group. */
@@ -394,6 +398,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 		interest = interest_new(nats, table->own, ids, branch, pattern, queue);
 	}
 	interest->is_filtered = nats_is_reply_pattern(pattern, queue);
+	interest->is_revealed = false;
 	nats_interest_announce(nats, /* peer= */ NULL, interest);
 	return interest;
 }

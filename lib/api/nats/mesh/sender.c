@@ -57,6 +57,17 @@ struct nats_sender *nats_sender_open(struct rp_nats *nats, uint64_t user)
 	return sender;
 }
 
+void nats_sender_set_fanout(
+	struct rp_nats *nats, struct nats_sender *sender, struct nats_fanout *fanout, size_t bytes)
+{
+	int64_t change = (int64_t)bytes - (int64_t)sender->fanout_bytes;
+
+	sender->fanout = fanout;
+	sender->fanout_bytes = bytes;
+	nats->config.node->backlog_bytes[nats->config.shard] += (uint64_t)change;
+	count_parked(nats, sender, change);
+}
+
 static void sender_free(struct rp_nats *nats, struct nats_sender *sender)
 {
 	RP_ASSERT(!sender->fanout);

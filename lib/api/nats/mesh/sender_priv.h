@@ -30,6 +30,10 @@ static inline struct nats_sender *nats_sender_find(const struct rp_nats *nats, u
 /** Returns the sender of a user, and creates the sender if necessary. */
 struct nats_sender *nats_sender_open(struct rp_nats *nats, uint64_t user);
 
+/** Sets a sender's open fan-out, or NULL. The fan-out's `bytes` count as parked records. */
+void nats_sender_set_fanout(
+	struct rp_nats *nats, struct nats_sender *sender, struct nats_fanout *fanout, size_t bytes);
+
 /**
  * Parks the next record of a block that has arrived, and the messages of the same user that follow.
  * The record must have a user. The block may move to the sender.

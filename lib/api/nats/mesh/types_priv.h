@@ -53,6 +53,7 @@ struct nats_sender {
 	struct rp_list link;
 	struct rp_list blocks;	    /**< The parked records, oldest first. */
 	struct nats_fanout *fanout; /**< For core/route.c: precedes the records, or is NULL. */
+	size_t fanout_bytes;
 };
 
 struct nats_senders {
@@ -126,7 +127,8 @@ struct nats_interest {
 	uint64_t next_turn;  /**< With an equal share, the next request is due at these `turns`. */
 	uint64_t age_serial; /**< Lower for an interest that this shard has known for longer. */
 	uint32_t bytes;	     /**< The result of nats_interest_bytes(). */
-	bool is_filtered;    /**< Peers know this shard's interest only through the reply filter. */
+	bool is_filtered;    /**< Peers know this shard's interest through the reply filter. */
+	bool is_revealed;    /**< Peers also know a filtered interest exactly. */
 	bool is_withdrawn;   /**< Another shard's member has gone, and its record is parked. */
 };
 

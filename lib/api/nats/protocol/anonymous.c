@@ -2,11 +2,14 @@
 
 /* Keeps the connections that have not logged in, by their source. See anonymous_priv.h. */
 
+#include <api/nats/conn/work_priv.h>
 #include <api/nats/protocol/anonymous_priv.h>
 #include <base/util/alloc.h>
 
 /* A login that has taken this long has probably lost its client, or comes from an attacker. */
 #define STALLED_NS (2 * RP_NS_PER_S)
+/* The newest connections on each list of a source that are not part of the crowd. */
+#define NEWCOMERS_MAX 8
 
 /* The anonymous connections of one source. The struct exists while its share is above 0. */
 struct nats_source {
@@ -59,13 +62,26 @@ static void source_count(struct nats_shard_anonymous *all, struct nats_source *s
 	free(source);
 }
 
+/* Appends a connection to a list of its source, which sends an older one to the crowd. */
+static void list_append(struct rp_list *list, struct rp_nats_conn *conn)
+{
+	struct rp_list *n = &conn->protocol.anonymous.link;
+
+	rp_list_push_back(list, n);
+	for (unsigned i = 0; i < NEWCOMERS_MAX && n != list; i++)
+		n = n->prev;
+	if (n != list)
+		nats_work_join_crowd(
+			rp_list_entry(n, struct rp_nats_conn, protocol.anonymous.link));
+}
+
 void nats_anonymous_add(struct rp_nats_conn *conn)
 {
 	struct nats_shard_anonymous *all = &conn->nats->protocol.anonymous;
 	struct nats_source *source = source_open(all, conn->client.source);
 
 	conn->protocol.anonymous.source = source;
-	rp_list_push_back(&source->waiting, &conn->protocol.anonymous.link);
+	list_append(&source->waiting, conn);
 	source_count(all, source, /* change= */ 1);
 	all->count++;
 }
@@ -83,7 +99,7 @@ void nats_anonymous_begin(struct rp_nats_conn *conn)
 		own->source->begun_count++;
 	own->stalled_ns = conn->nats->now_ns + STALLED_NS;
 	rp_list_remove(&own->link);
-	rp_list_push_back(&own->source->begun, &own->link);
+	list_append(&own->source->begun, conn);
 }
 
 void nats_anonymous_remove(struct rp_nats_conn *conn)

@@ -15,6 +15,9 @@
  * displaces only its own connections. Several users can share a source. The source therefore loses
  * the oldest connection of its larger group: those on which the node has begun to work, or those
  * that wait. Whatever a flood does, a newcomer outlasts half of the source's connections.
+ *
+ * Only the few newest connections of each source and group take the turns of the anonymous user.
+ * The others are the crowd (nats_work_join_crowd()), so a newcomer does not wait behind them.
  */
 
 #include <api/nats/listener_priv.h>

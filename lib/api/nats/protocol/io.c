@@ -774,6 +774,8 @@ static bool awaits_results(const struct rp_nats_conn *conn)
 /* Returns true while something refers to the struct of a closed connection. */
 static bool is_in_use(const struct rp_nats_conn *conn)
 {
+	if (nats_route_uses(conn))
+		return true;
 	return awaits_results(conn) || conn->jetstream.puller_count > 0 || conn->protocol.is_lent;
 }
 

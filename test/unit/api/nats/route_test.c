@@ -14,6 +14,7 @@
 #include <api/nats/conn/output_priv.h>
 #include <api/nats/core/route_priv.h>
 #include <api/nats/mesh/interest_priv.h>
+#include <api/nats/protocol/lifecycle_priv.h>
 #include <base/util/log.h>
 #include <service/channel.h>
 
@@ -1196,6 +1197,7 @@ static void a_crowd_of_one_user_delays_no_other_user(void **state)
 		"SUB _churn 9\r\nUNSUB 9\r\n",
 		"PUB $JS.API.STREAM.NAMES _r 0\r\n\r\n",
 		"PUB $JS.API.CONSUMER.MSG.NEXT.a.b _r 0\r\n\r\n",
+		"PUB $JS.API.STREAM.MSG.GET.a _r 0\r\n\r\n",
 	};
 	enum { CONNECTIONS = 200, OPERATIONS = 100 };
 	struct client *modest;
@@ -1321,6 +1323,84 @@ static void open_fanouts_of_several_users_survive_changes_of_the_subscriptions(v
 	assert_int_equal(heard(staying[1], "MSG s.t"), 2 * total);
 }
 
+static void a_crowd_of_costly_logins_delays_no_newcomer(void **state)
+{
+	static const struct rp_nats_io io = {client_read, client_write, client_end, client_end};
+	enum { WAITING = 400, BLANKS = 4000 };
+	struct client *c = NULL;
+
+	while (client_count <= WAITING) {
+		c = &clients[client_count++];
+		*c = (struct client){0};
+		c->conn =
+			rp_nats_accept(shards[0].nats, &(struct rp_endpoint){.family = 4}, &io, c);
+		say(c, "CONNECT {");
+		memset(nats_bytebuf_append(NULL, &c->in, BLANKS), ' ', BLANKS);
+		say(c, "}\r\n");
+	}
+	for (unsigned i = 0; i < WAITING / 10; i++)
+		iterate(&shards[0]);
+	assert_int_equal(c->conn->state, CONN_LOGGING_IN);
+}
+
+static void a_revealed_inbox_gets_messages_while_its_announcement_is_parked(void **state)
+{
+	struct client *crowd = connect_to(0), *responder = connect_to(0), *hog = connect_to(1);
+	struct nats_inbox *inbox;
+
+	for (unsigned i = 0; i < 3000; i++)
+		say(crowd, "SUB _many %u\r\n", i);
+	say(hog, "SUB _INBOX.a 1\r\n");
+	run(1000);
+	for (unsigned i = 0; i < 20; i++)
+		say(hog, "PUB _many 0\r\n\r\n");
+	run_in_step();
+	inbox = rp_list_entry(hog->conn->core.inboxes.next, struct nats_inbox, link);
+	nats_interest_reveal(shards[1].nats, inbox->interest);
+	run_in_step();
+	run_in_step();
+	say(responder, "PUB _INBOX.a 0\r\n\r\n");
+	expect_within(hog, "MSG _INBOX.a", 4);
+}
+
+/* A new item can get the address of a freed list, at whose end a paused cursor stands. */
+static void a_finished_cursor_stays_at_its_end(void **state)
+{
+	struct client *c = connect_to(0);
+	struct nats_visit visit = {0};
+	struct nats_inbox *inbox;
+
+	say(c, "SUB s 1\r\n");
+	settle();
+	inbox = rp_list_entry(c->conn->core.inboxes.next, struct nats_inbox, link);
+	visit.interests = (struct nats_cursor){&inbox->by_interest, &inbox->by_interest};
+	nats_visit_pause(shards[0].nats, &visit);
+	say(c, "UNSUB 1\r\n");
+	settle();
+	nats_visit_resume(&visit);
+	assert_ptr_equal(visit.interests.next, visit.interests.end);
+}
+
+static void an_open_fanout_is_charged_even_after_its_publisher_has_left(void **state)
+{
+	enum { MESSAGE_BYTES = 1 << 20 };
+	struct client *publisher = connect_to(0);
+	const struct nats_user *user = publisher->conn->user;
+	uint64_t earlier_bytes;
+
+	subscribe_to_maze(0);
+	earlier_bytes = user->memory.amount;
+	publish_large(publisher, "_x.a.a.a.a.a.a.a.a.a.a.a.a.a.a.y");
+	while (publishes(0) == 0)
+		run_in_step();
+	nats_conn_close(publisher->conn);
+	run_in_step();
+	assert_true(user->memory.amount > MESSAGE_BYTES);
+	while (user->routing.fanout)
+		run_in_step();
+	assert_true(user->memory.amount < earlier_bytes);
+}
+
 static void users_take_turns_at_changing_definitions(void **state)
 {
 	struct client *modest = connect_as(0, other_rights);
@@ -1415,6 +1495,10 @@ int main(void)
 		TEST(the_slow_records_of_one_user_delay_no_other_user),
 		TEST(a_reset_voids_the_parked_announcements),
 		TEST(open_fanouts_of_several_users_survive_changes_of_the_subscriptions),
+		TEST(a_crowd_of_costly_logins_delays_no_newcomer),
+		TEST(a_revealed_inbox_gets_messages_while_its_announcement_is_parked),
+		TEST(a_finished_cursor_stays_at_its_end),
+		TEST(an_open_fanout_is_charged_even_after_its_publisher_has_left),
 		TEST(users_take_turns_at_changing_definitions),
 		TEST(a_pattern_or_a_header_block_that_is_too_costly_is_refused),
 		TEST(a_malformed_record_is_refused),
