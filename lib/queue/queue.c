@@ -59,6 +59,8 @@
 #define POLL_ROUNDS 4
 /* The work that a timer counts as, besides the work that the handler reports. */
 #define TIMER_WORK 4
+/* The work of applying new settings to a queue, besides their lookup. */
+#define POLICY_WORK 4
 /* The most due timers that one poll passes to their workloads. */
 #define POLL_TIMERS 4096
 /* The most queues that one sweep forgets or wakes. */
@@ -611,15 +613,37 @@ static bool needs_transfer_step(const struct rp_queues *qs, const struct queue *
 	return q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q);
 }
 
+/* Gives the present settings to all states of a queue. */
+static void apply_policy(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->awaits_policy = false;
+	/* A state that the engine does not have may point to the merged settings too. */
+	queue_policy(qs, q);
+	if (q->roles->state)
+		state_set_policy(q->roles->state);
+	transfer_set_policy(q);
+}
+
+/* Applies postponed settings, and then continues with the commands that have had to wait. */
+static RP_COLD void release_commands(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (r->awaits_policy)
+		apply_policy(qs, q);
+	if (!rp_list_empty(&r->deferred))
+		dispatcher_resume(qs, q);
+	r->holds_commands = !rp_list_empty(&r->deferred);
+}
+
 /* Gives a step to all roles. The publisher is the last, since the others submit commands. */
 static void step_all(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
 	r->woken = false;
-	/* These commands wait behind a long command that was interrupted. */
-	if (!rp_list_empty(&r->deferred))
-		dispatcher_resume(qs, q);
+	if (r->holds_commands)
+		release_commands(qs, q);
 	if (r->state)
 		dispatcher_step(r->state);
 	if (q->durable)
@@ -1023,7 +1047,7 @@ static bool may_execute_at_once(const struct rp_queues *qs, const struct queue *
 {
 	if (!q->roles || !q->roles->state)
 		return false;
-	return publisher_may_be_skipped(qs, q) && rp_list_empty(&q->roles->deferred);
+	return publisher_may_be_skipped(qs, q) && !q->roles->holds_commands;
 }
 
 /* Executes a command for a local queue at once. Returns false if the command must wait. */
@@ -1267,22 +1291,42 @@ void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *li
 /* Applies new settings to a queue that is in use. */
 static void queue_on_policy(struct rp_queues *qs, struct queue *q)
 {
-	/* A state that the engine does not have may point to the merged settings too. */
-	queue_policy(qs, q);
-	if (q->roles->state)
-		state_set_policy(q->roles->state);
-	transfer_set_policy(q);
+	apply_policy(qs, q);
 	queue_wake(qs, q);
 }
 
+/*
+ * Works as queue_on_policy() for a changed definition. One pattern can concern many queues, so the
+ * queues beyond the work budget get the settings in their steps, and before any further command.
+ */
+static void queue_on_definition(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	bool is_moving = r->incoming || !rp_list_empty(&r->transfers);
+
+	if (work_is_left(qs) || is_moving) {
+		work_spend(qs, POLICY_WORK);
+		queue_on_policy(qs, q);
+		return;
+	}
+	/* A queue without a state looks its settings up at each use. */
+	if (r->state) {
+		r->awaits_policy = true;
+		r->holds_commands = true;
+	}
+	queue_wake(qs, q);
+}
+
+typedef void queue_visitor(struct rp_queues *qs, struct queue *q);
+
 /* Makes every queue resolve the settings again. An idle queue does so at the next use. */
-static void renew_all_policies(struct rp_queues *qs)
+static void renew_all_policies(struct rp_queues *qs, queue_visitor *renew)
 {
 	struct rp_list *n;
 
 	next_policy_version(qs);
 	for (n = after_inboxes(qs); n != &qs->active; n = n->next)
-		queue_on_policy(qs, queue_of(n));
+		renew(qs, queue_of(n));
 }
 
 /* The most changed patterns of one snapshot that are compared with the queues one by one. */
@@ -1294,11 +1338,11 @@ static void outdate_policy(struct rp_queues *qs, struct queue *q)
 	q->roles->policy_version = q->roles->memory_version = 0;
 }
 
-/* Applies the settings of an outdated queue now, unless the queue is idle. */
+/* Applies the settings of an outdated queue, unless the queue is idle. */
 static void renew_policy(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles->policy_version != qs->policy_version && !q->roles->idle)
-		queue_on_policy(qs, q);
+		queue_on_definition(qs, q);
 }
 
 /* Applies one changed definition to the named or matching queues that are in use. */
@@ -1313,7 +1357,7 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 		for (n = after_inboxes(qs); n != &qs->active; n = n->next) {
 			q = queue_of(n);
 			if (rp_glob_match((const char *)key->path.data, q->name, q->name_bytes))
-				queue_on_policy(qs, q);
+				queue_on_definition(qs, q);
 		}
 	} else if (key->kind == RP_DEFINITION_QUEUE) {
 		q = find_by_name(qs, key->name);
@@ -1328,8 +1372,6 @@ uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
 {
 	return __atomic_load_n(&qs->config.budget->used_bytes, __ATOMIC_RELAXED);
 }
-
-typedef void queue_visitor(struct rp_queues *qs, struct queue *q);
 
 /* The most steps along dead-letter queues for one snapshot. Many changes can share one chain. */
 #define CHAIN_STEPS_MAX 256
@@ -1426,9 +1468,14 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	}
 	if (quotas_change)
 		quota_on_change(qs, old);
+	/* No queue may keep pointing to the old policies and quotas. */
+	if (policies_change || quotas_change) {
+		renew_all_policies(qs, queue_on_policy);
+		return;
+	}
 	/* One pass over the queues costs less than a pass for each pattern. */
-	if (policies_change || quotas_change || patterns > PATTERN_PASSES_MAX) {
-		renew_all_policies(qs);
+	if (patterns > PATTERN_PASSES_MAX) {
+		renew_all_policies(qs, queue_on_definition);
 		return;
 	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)

@@ -20,6 +20,9 @@
 /* The cached blocks are freed when the shard's memory has fallen by this much. */
 #define TRIM_BYTES (1u << 20)
 
+/* Matching this many bytes of a name with a pattern is a unit of work. */
+#define MATCHED_BYTES_PER_WORK 16
+
 static const struct rp_catalog empty_catalog;
 
 void directory_init(struct rp_queues *qs)
@@ -89,6 +92,42 @@ const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
 	return rp_catalog_quota(qs->catalog, name);
 }
 
+/* Gives a merged policy its own copies of the names of other queues. */
+static void keep_names(struct memory *memory, struct merged_policy *merged)
+{
+	const char **names[] = {&merged->policy.dead_letter, &merged->policy.reply_to};
+	size_t bytes = 0;
+	char *at;
+
+	vector_free(memory, &merged->names);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		bytes += *names[i] ? strlen(*names[i]) + 1 : 0;
+	if (bytes == 0)
+		return;
+	at = (char *)vector_append(memory, &merged->names, bytes);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++) {
+		if (!*names[i])
+			continue;
+		strcpy(at, *names[i]);
+		*names[i] = at;
+		at += strlen(at) + 1;
+	}
+}
+
+/* Estimates the work that the patterns add to a lookup of a queue's policy. */
+static uint32_t lookup_work(const struct rp_queues *qs, const struct queue *q)
+{
+	uint32_t patterns = qs->catalog->counts[RP_CATALOG_PATTERNS];
+
+	if (patterns == 0)
+		return 0;
+	/* The search for the sources of dead letters looks up many other queues. */
+	if (rp_settings_may_inherit(qs->catalog) &&
+		rp_catalog_is_dead_letter_queue(qs->catalog, queue_name(q)))
+		return qs->config.work_max;
+	return patterns * q->name_bytes / MATCHED_BYTES_PER_WORK;
+}
+
 /*
  * Looks up a queue's policy in the catalog, and caches the result in the roles. Queues without a
  * definition share the policy of the configuration. A queue that a definition has applied to needs
@@ -100,11 +139,15 @@ static void resolve_policy(struct rp_queues *qs, const struct queue *q)
 	struct roles *r = q->roles;
 
 	rp_settings_resolve(qs->catalog, queue_name(q), &settings);
-	if (settings.is_defined && !r->merged)
+	work_spend(qs, lookup_work(qs, q));
+	if (settings.is_defined && !r->merged) {
 		r->merged = memory_alloc(&r->memory, sizeof(*r->merged));
+		r->merged->names = (struct vector){0};
+	}
 	if (r->merged) {
-		*r->merged = settings.policy;
-		r->policy = r->merged;
+		r->merged->policy = settings.policy;
+		keep_names(&r->memory, r->merged);
+		r->policy = &r->merged->policy;
 	} else {
 		r->policy = settings.configured ? settings.configured : &no_policy;
 	}
@@ -115,7 +158,7 @@ const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct qu
 {
 	if (q->is_inbox)
 		return &no_policy;
-	if (q->roles->policy_version != qs->policy_version)
+	if (q->roles->policy_version != qs->policy_version && !q->roles->awaits_policy)
 		resolve_policy(qs, q);
 	return q->roles->policy;
 }
@@ -351,6 +394,8 @@ static void roles_free(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
+	if (r->merged)
+		vector_free(&r->memory, &r->merged->names);
 	memory_free(&r->memory, r->merged, sizeof(*r->merged));
 	job_stats_free(&r->memory, r->jobs);
 	memory_move(&r->memory, &qs->memory, sizeof(*r));

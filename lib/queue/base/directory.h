@@ -87,6 +87,12 @@ struct queue {
 	uint8_t name[];
 };
 
+/** The settings of a queue with a definition, which can outlive that definition. */
+struct merged_policy {
+	struct rp_queue_policy policy;
+	struct vector names; /**< Has the names of other queues that `policy` points to. */
+};
+
 /**
  * The parts of a queue that exist only while the queue is in use on this node. The fields that
  * every message needs come first, so that they share cache lines.
@@ -106,6 +112,8 @@ struct roles {
 	bool idle;		 /**< The queue is on rp_queues.idle. */
 	bool scheduled;		 /**< The queue is in LINE_STEPS, and was not just blocked. */
 	bool woken;		 /**< A role other than the publisher may need the next step. */
+	bool awaits_policy;	 /**< The queue keeps its old settings until its next step. */
+	bool holds_commands; /**< Set while `deferred` has a command, and with `awaits_policy`. */
 	bool recheck; /**< The subscriptions must check whether their attaches are still valid. */
 	/** The queue's two accounts; see memory.h. The first also pays for this struct. */
 	struct memory memory, client_memory;
@@ -124,7 +132,7 @@ struct roles {
 
 	/** The result of queue_policy(), if `policy_version` equals rp_queues.policy_version. */
 	const struct rp_queue_policy *policy;
-	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
+	struct merged_policy *merged; /**< Holds that result once a definition has applied. */
 	uint32_t policy_version;
 	uint64_t disk_bytes; /**< The disk space of this node's copy, which the quota includes. */
 

@@ -169,6 +169,12 @@ void check_roles(struct check *c, const struct roles *r)
 	c->found.workloads.references++;
 	check_add_block(c, r, sizeof(*r));
 	check_add_block(c, r->merged, sizeof(*r->merged));
+	if (r->merged)
+		check_add_vector(c, &r->merged->names);
+	if (r->awaits_policy)
+		CHECK(c, r->woken, "a queue that awaits its policy gets a step");
+	if (r->awaits_policy || !rp_list_empty(&r->deferred))
+		CHECK(c, r->holds_commands, "no command overtakes a deferred command or a policy");
 	check_add_block(c, r->jobs, sizeof(*r->jobs));
 	if (r->jobs) {
 		check_add_vector(c, &r->jobs->own_codes);

@@ -546,7 +546,10 @@ static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct fr
 	}
 	memory_charge(&q->roles->client_memory, deferred_shared_bytes(qs, d));
 	rp_list_push_back(&q->roles->deferred, &d->link);
+	q->roles->holds_commands = true;
 	queue_wake(qs, q);
+	if (q->roles->awaits_policy)
+		return;
 	/* A command cannot be dropped, so a node without memory ignores the work budget instead. */
 	while (memory_is_overdrawn(&qs->memory) && !rp_list_empty(&q->roles->deferred) &&
 		!awaits_read(q))
@@ -559,7 +562,7 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 	bool is_answered = false;
 
 	/* A command must not overtake the commands that wait. */
-	if (!q || (rp_list_empty(&q->roles->deferred) && work_admits_command(qs, q->roles))) {
+	if (!q || (!q->roles->holds_commands && work_admits_command(qs, q->roles))) {
 		is_answered = run_command(qs, q, f);
 		work_spend(qs, COMMAND_WORK);
 	}

@@ -414,6 +414,26 @@ static void test_each_of_a_crowd_of_new_consumers_gets_its_record(void **state)
 	assert_int_equal(seen.records, 3000);
 }
 
+static void test_a_pattern_reaches_its_queues_gradually_but_before_their_commands(void **state)
+{
+	const unsigned count = qs->config.work_max / 2;
+
+	for (unsigned i = 0; i < count; i++) {
+		publish(big_queue(i), 1, NULL);
+		settle();
+	}
+	define("/ringpost/queues/big-*", "{\"dead_letter\":\"big-old\"}");
+	settle();
+	define("/ringpost/queues/big-*", "{\"depth_max\":1}");
+	/* This snapshot replaces the last one that has the old pattern. */
+	define("/ringpost/queues/other", "{}");
+	assert_string_equal(state_of(big_queue(count - 1))->policy->dead_letter, "big-old");
+	for (unsigned i = 0; i < count; i++)
+		publish(big_queue(count - 1 - i), 1, NULL);
+	settle();
+	assert_int_equal(seen.refusals, count);
+}
+
 static void test_a_foreign_quota_starts_no_review(void **state)
 {
 	for (uint32_t i = 0; i < 2000; i++)
@@ -545,6 +565,7 @@ int main(void)
 		TEST(test_tenants_take_turns_at_a_congested_stream),
 		TEST(test_consumers_that_come_and_go_write_few_records),
 		TEST(test_each_of_a_crowd_of_new_consumers_gets_its_record),
+		TEST(test_a_pattern_reaches_its_queues_gradually_but_before_their_commands),
 		TEST(test_a_foreign_quota_starts_no_review),
 		TEST(test_a_new_ttl_reaches_jobs_and_delayed_messages_gradually),
 		TEST(test_a_mass_redelivery_stays_within_the_quota),
