@@ -1929,8 +1929,7 @@ static enum rp_qstatus admit_waiting(
 	enum rp_qstatus status;
 
 	queue_schedule(qs, q);
-	status = publisher_admit(
-		q, request->body_bytes, is_publish ? MEMORY_NEW_WORK : MEMORY_PROGRESS);
+	status = publisher_admit(q, request->type, request->body_bytes);
 	if (status == RP_Q_OK)
 		return RP_Q_OK;
 	if (!is_publish)

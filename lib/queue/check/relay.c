@@ -41,11 +41,14 @@ static void check_publisher(struct check *c, const struct publisher *p)
 	const char *invariant = "a publisher counts its commands";
 	uint64_t count = 0, bytes = 0, probes = 0, claims[RP_ARRAY_SIZE(p->claims)] = {0};
 	const struct rp_list *unsent = &p->commands;
+	uint64_t sent_bytes = 0;
 
 	check_add_block(c, p, sizeof(*p));
 	foreach_checked (command, c, &p->commands, struct command, link) {
 		if (count == p->sent)
 			unsent = &command->link;
+		if (count < p->sent)
+			sent_bytes += command->body_bytes;
 		count++;
 		bytes += command->body_bytes;
 		claims[command->claim]++;
@@ -60,6 +63,7 @@ static void check_publisher(struct check *c, const struct publisher *p)
 	}
 	CHECK_EQUAL(c, invariant, p->count, count);
 	CHECK_EQUAL(c, invariant, p->bytes, bytes);
+	CHECK_EQUAL(c, invariant, p->sent_bytes, sent_bytes);
 	c->found.workloads.references++;
 	c->found.workloads.sent += p->sent;
 	c->found.workloads.pending_bytes += p->bytes;

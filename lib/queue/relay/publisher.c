@@ -29,6 +29,11 @@
 /* A queue can have so many waiting commands, each up to this size, without an admission. */
 #define FREE_COMMANDS 32
 #define FREE_COMMAND_BYTES 512
+/* An ack takes less than this fraction of what its queue has reserved for the delivery. */
+#define SETTLING_DIVISOR 4
+/* The sent commands of a queue take about this fraction of the budget or of the quota at most. */
+#define SENT_DIVISOR 32
+#define SENT_BYTES_MIN (128u << 10)
 /*
  * A tenant has at most this many commands on their way, so that the commands of others find little
  * ahead of them in a stream. Each queue may send a few more, because the rest may wait for a dead
@@ -169,6 +174,7 @@ static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 	p->workload->pending_bytes -= c->body_bytes;
 	if (p->sent > 0) {
 		p->sent--;
+		p->sent_bytes -= c->body_bytes;
 		p->workload->sent_count--;
 	}
 	if (p->doubtful > 0)
@@ -234,16 +240,40 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 	return q->roles->publisher ? q->roles->publisher->bytes : 0;
 }
 
-enum rp_qstatus publisher_admit(const struct queue *q, uint32_t body_bytes, enum memory_use use)
+/* Returns true for a command that ends a delivery. */
+static bool settles_delivery(enum rp_queue_command type)
+{
+	return type == RP_QUEUE_ACK || type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY ||
+	       type == RP_QUEUE_DISCARD;
+}
+
+/*
+ * Returns true if the queue's open deliveries may need a further command. The reservations of those
+ * deliveries can fill the tenant's memory, at the dispatcher and at every copy, and only such
+ * commands free them. The allowance therefore grows with the queue's own account.
+ */
+static bool fits_beside_reservations(const struct queue *q, uint32_t body_bytes)
+{
+	uint64_t bytes = publisher_pending(q) * sizeof(struct command) + publisher_pending_bytes(q);
+
+	return bytes + body_bytes <= q->roles->memory.used_bytes / SETTLING_DIVISOR;
+}
+
+enum rp_qstatus publisher_admit(
+	const struct queue *q, enum rp_queue_command type, uint32_t body_bytes)
 {
 	const struct memory *memory = &q->roles->client_memory;
+	bool is_publish = type == RP_QUEUE_PUBLISH || type == RP_QUEUE_PUBLISH_ONCE;
 	uint32_t count = publisher_pending(q);
 
 	/* The acks of a tenant that is too large must still get through. */
 	if (count < FREE_COMMANDS && body_bytes <= FREE_COMMAND_BYTES)
 		return RP_Q_OK;
+	if (settles_delivery(type) && fits_beside_reservations(q, body_bytes))
+		return RP_Q_OK;
 	if (count > 0)
-		return memory_admit(memory, body_bytes, use);
+		return memory_admit(
+			memory, body_bytes, is_publish ? MEMORY_NEW_WORK : MEMORY_PROGRESS);
 	/* A queue without a backlog of commands makes progress, and its dispatcher checks the size.
 	 */
 	if (memory_is_single_item(memory, 0))
@@ -375,6 +405,7 @@ static void rewind_unsent(struct rp_queues *qs, struct queue *q)
 	p->unsent = p->commands.next;
 	p->workload->sent_count -= p->sent;
 	p->sent = 0;
+	p->sent_bytes = 0;
 	p->remote_id = 0;
 }
 
@@ -668,17 +699,37 @@ static void send_command(struct rp_queues *qs, struct queue *q, struct rp_span n
 	};
 	p->unsent = p->unsent->next;
 	p->sent++;
+	p->sent_bytes += c->body_bytes;
 	p->workload->sent_count++;
 }
 
-/* Returns true if the next command has to wait for a result of an earlier command. */
-static bool awaits_results(const struct rp_queues *qs, const struct publisher *p)
+/*
+ * Returns true if the sent commands take their part of the memory. A sent command is copied into a
+ * frame, and again if it has to wait at the dispatcher, whereas an unsent command exists only once.
+ */
+static bool has_sent_enough(const struct queue *q)
 {
+	const struct publisher *p = q->roles->publisher;
+	uint64_t bytes = p->sent * sizeof(struct command) + p->sent_bytes;
+	const struct rp_quota *quota;
+
+	if (bytes < SENT_BYTES_MIN)
+		return false;
+	if (bytes >= memory_budget_bytes(&q->roles->memory) / SENT_DIVISOR)
+		return true;
+	quota = queue_quota(q);
+	return quota && bytes >= (uint64_t)quota->limits[RP_QUOTA_memory_bytes] / SENT_DIVISOR;
+}
+
+/* Returns true if the next command has to wait for a result of an earlier command. */
+static bool awaits_results(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct publisher *p = q->roles->publisher;
 	const struct workload *w = p->workload;
 
 	if (p->sent < READ_WINDOW)
 		return false;
-	if (returns_messages(command_of(p->unsent)))
+	if (returns_messages(command_of(p->unsent)) || has_sent_enough(q))
 		return true;
 	return p->sent >= QUEUE_WINDOW_MIN &&
 	       workload_is_at_limit(qs, w, w->sent_count, TENANT_WINDOW);
@@ -695,7 +746,7 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 		const struct command *c = command_of(p->unsent);
 		bool is_congested;
 
-		if (awaits_results(qs, p))
+		if (awaits_results(qs, q))
 			return;
 		if (!work_is_left(qs)) {
 			queue_schedule(qs, q);

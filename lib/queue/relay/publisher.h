@@ -45,7 +45,8 @@ uint32_t publisher_pending(const struct queue *q);
 uint64_t publisher_pending_bytes(const struct queue *q);
 
 /** Works as memory_admit() for a client's command that has to wait. The queue must have roles. */
-enum rp_qstatus publisher_admit(const struct queue *q, uint32_t body_bytes, enum memory_use use);
+enum rp_qstatus publisher_admit(
+	const struct queue *q, enum rp_queue_command type, uint32_t body_bytes);
 
 /** Returns true if this node dispatches a memory queue, and has no command without a result. */
 bool publisher_may_be_skipped(const struct rp_queues *qs, const struct queue *q);

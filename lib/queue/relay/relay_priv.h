@@ -63,6 +63,7 @@ struct publisher {
 	uint32_t count, sent, doubtful;
 	uint32_t claims[CLAIM_ALWAYS + 1]; /**< The number of commands with each need. */
 	uint64_t bytes;			   /**< The size of the bodies of `commands`. */
+	uint64_t sent_bytes;		   /**< The part of `bytes` that has been sent. */
 	uint64_t session;
 	uint64_t answered;  /**< The sequence number of the first command. */
 	uint64_t node;	    /**< The node that the session is sent to, or 0 without a session. */

@@ -626,7 +626,7 @@ void subscriber_configure(
 		return;
 	}
 	/* A client can change its settings faster than a dispatcher answers the attaches. */
-	status = publisher_admit(sub->queue, /* body_bytes= */ 0, MEMORY_PROGRESS);
+	status = publisher_admit(sub->queue, RP_QUEUE_ATTACH, /* body_bytes= */ 0);
 	if (status == RP_Q_OK)
 		attach_again(qs, sub);
 	else

@@ -66,20 +66,6 @@ static void put_many(unsigned node, unsigned count)
 		assert_int_equal(put_to(node, "q"), RP_Q_OK);
 }
 
-static void send_ack(void *id);
-
-/* A node with little memory refuses a part of a burst of acks, which the client then repeats. */
-static void on_acked(void *id, const struct rp_queue_result *result)
-{
-	if (result->status == RP_Q_LIMIT)
-		cluster_after(c, 10 * MS, send_ack, id);
-}
-
-static void send_ack(void *id)
-{
-	cluster_ack(c, consumer_node, "q", 1, (uintptr_t)id, 1, on_acked, id);
-}
-
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
@@ -91,7 +77,7 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 	assert_true(received == 0 || (unsigned)atoi(key) == last_received + 1);
 	last_received = (unsigned)atoi(key);
 	first_received = received++ ? first_received : last_received;
-	send_ack((void *)(uintptr_t)id);
+	cluster_ack(c, consumer_node, "q", 1, id, 1, NULL, NULL);
 }
 
 static void on_ended(uint64_t handle, enum rp_queue_end reason)
