@@ -461,18 +461,37 @@ static bool take_follow_up(struct rp_plan *p, struct rp_plan_move *move)
 	return true;
 }
 
+/* Returns false if the nodes alone show that the present pass need not visit the queues. */
+static bool may_find_move(const struct rp_plan *p, const struct available *available)
+{
+	enum rp_plan_reason reason = passes[p->pass].reason;
+
+	if (reason == RP_PLAN_RACKS)
+		return true;
+	if (reason == RP_PLAN_SIZES)
+		return available->overweight != 0;
+	foreach_bit (from, available->mask) {
+		foreach_bit (to, available->mask) {
+			if (evens_load(p, available, from, to))
+				return true;
+		}
+	}
+	return false;
+}
+
 bool rp_plan_next(struct rp_plan *p, struct rp_plan_move *move)
 {
 	if (take_follow_up(p, move))
 		return true;
 	while (p->pass < RP_ARRAY_SIZE(passes)) {
 		const struct available available = available_of(p);
+		bool is_promising = may_find_move(p, &available);
 
 		move->reason = passes[p->pass].reason;
 		/*
 		 * The pass resumes where the last call has left it, and wraps around from `first`.
 		 */
-		while (p->visited < p->queue_count) {
+		while (is_promising && p->visited < p->queue_count) {
 			move->queue = (p->first % p->queue_count + p->visited) % p->queue_count;
 			p->visited++;
 			if (find_best_move(p, &available, move)) {
