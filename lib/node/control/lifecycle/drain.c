@@ -162,6 +162,9 @@ static void await_answer(struct control_drain *d)
 	if (is_blocked)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain is forced although %s",
 			control_safety_report(d->safety)->reasons.obstacle);
+	else if (verdict == RP_VERDICT_UNSAFE)
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain starts although %s",
+			control_safety_report(d->safety)->reasons.obstacle);
 	d->refusal[0] = '\0';
 	set_state(d, CONTROL_DRAIN_FLUSHING_SINKS);
 	control_components_drain(d->components, true);
