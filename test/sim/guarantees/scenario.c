@@ -26,6 +26,8 @@ static void draw_cluster(struct scenario *s)
 {
 	static const unsigned raft_sizes[] = {1, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5};
 	static const unsigned sizes[] = {2, 2, 3, 3, 3, 3, 4};
+	static const char *const quotas[] = {
+		"{\"memory_bytes\":400000}", "{\"disk_bytes\":100000}", "{}"};
 	struct sim_options *o = &s->options;
 
 	if (!s->corrupt && one_in(2))
@@ -65,7 +67,7 @@ static void draw_cluster(struct scenario *s)
 	 */
 	if (s->seed % 3 != 0 && s->seed % 4 != 0) {
 		o->quota_key = QUOTA_KEY;
-		o->quota_value = s->seed % 9 == 1 ? "{\"memory_bytes\":400000}" : "{}";
+		o->quota_value = quotas[s->seed % 11 % RP_ARRAY_SIZE(quotas)];
 	}
 	/* The placement has to choose among unequal nodes. */
 	o->tight_nodes = s->seed % 7 < 3 ? (unsigned)(s->seed / 7) : 0;
