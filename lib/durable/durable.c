@@ -19,7 +19,6 @@
 #include <durable/replica/place.h>
 #include <durable/store/recovery.h>
 
-#define SCRATCH_KEEP_BYTES (4u << 20)
 /* The most writes to Raft that the sizes of a shard's queues cause in a second. */
 #define SIZE_UPDATES_MAX 16
 
@@ -167,7 +166,7 @@ static void commit_checkpoint(struct rp_durable *d)
 /* Frees the scratch space after an unusually large batch. */
 static void trim_scratch(struct rp_durable *d)
 {
-	if (d->changes.capacity + d->items.bytes.capacity <= SCRATCH_KEEP_BYTES)
+	if (d->changes.capacity + d->items.bytes.capacity <= window_kept_bytes(&d->store))
 		return;
 	vector_free(&d->store.io_memory, &d->changes);
 	vector_free(&d->store.io_memory, &d->items.bytes);

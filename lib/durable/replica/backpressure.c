@@ -19,6 +19,17 @@
 #define RETRY_DIVISOR 4
 #define RETRY_NS_MIN RP_NS_PER_MS
 #define RETRY_NS_MAX (16 * RP_NS_PER_MS)
+/* The changes of tiny messages count up to this many times in the window. */
+#define WEIGHT_MAX 4u
+
+/*
+ * Sets what a queue has in the window of the uncommitted changes. A shard completes a write of its
+ * log in one piece, at a cost for each message, so a window takes fewer bytes of tiny messages.
+ */
+static void set_uncommitted(struct durable_queue *dq, uint64_t bytes)
+{
+	window_set(dq->copy, WINDOW_UNCOMMITTED, bytes * RP_MAX(dq->leader->change_weight, 1u));
+}
 
 /* Returns the time for which the queue's publishes have been waiting. */
 static uint64_t waited_ns(const struct durable_queue *dq)
@@ -94,13 +105,16 @@ enum rp_qstatus backpressure_admit(
 		return RP_Q_OK;
 	/* The queue's own publishes and acks since its last step count. */
 	account_update(dq->copy);
-	window_set(dq->copy, WINDOW_UNCOMMITTED,
-		leader->uncommitted_bytes + changes_size(&leader->pending[PENDING_MESSAGES]));
+	set_uncommitted(
+		dq, leader->uncommitted_bytes + changes_size(&leader->pending[PENDING_MESSAGES]));
 	if (dq->copy->on_disk)
 		status = check_own_disk(dq, bytes, memory_bytes, use);
 	if (status == RP_Q_STALL || (status == RP_Q_OK && is_congested(dq)))
 		return await_space(dq);
 	leader->waiting_ns = RP_NEVER;
+	if (dq->copy->on_disk)
+		leader->change_weight =
+			(uint32_t)RP_MIN((memory_bytes + bytes / 2) / bytes, WEIGHT_MAX);
 	/* A follower's quota comes last, so that a restore can disregard it. */
 	return status == RP_Q_OK ? leader->refusals[use] : status;
 }
@@ -129,7 +143,7 @@ void backpressure_step(struct durable_queue *dq)
 	}
 	has_shrunk = lag_bytes < leader->uncommitted_bytes;
 	leader->uncommitted_bytes = lag_bytes;
-	window_set(dq->copy, WINDOW_UNCOMMITTED, lag_bytes);
+	set_uncommitted(dq, lag_bytes);
 	/* The waiting publish has had its turn in this step already. */
 	if (has_shrunk && leader->waiting_ns != RP_NEVER)
 		wake_now(dq);

@@ -29,8 +29,10 @@
 #define PAUSE_NS_PER_COMMIT_BYTE 100
 /* A copy that is being refilled may exceed `disk_bytes` by this fraction, as it may its memory. */
 #define PROGRESS_DIVISOR 4
-/* A quota is short of disk space when less than this fraction is left. */
+/* A quota is short of disk space, or a node of memory, when less than this fraction is left. */
 #define SHORT_DIVISOR 4
+/* A node that is short of memory starts a checkpoint at this fraction of the usual size. */
+#define EARLY_DIVISOR 4
 
 /* ---- Sizes ---- */
 
@@ -159,6 +161,18 @@ static void hurry_checkpoint(struct store *store)
 
 	if (checkpoint->state == CHECKPOINT_IDLE)
 		checkpoint->due_ns = RP_MIN(checkpoint->due_ns, store->qs->now_ns + pause_ns);
+}
+
+void account_relieve_node(struct store *store)
+{
+	const struct memory *memory = &store->qs->memory;
+
+	if (store->unstored_bytes == 0)
+		return;
+	if (memory_free_bytes(memory) >= memory_budget_bytes(memory) / SHORT_DIVISOR)
+		return;
+	if (store->unstored_bytes >= window_checkpoint_bytes(store) / EARLY_DIVISOR)
+		hurry_checkpoint(store);
 }
 
 bool account_request_checkpoint(struct copy *copy)

@@ -86,6 +86,9 @@ uint64_t account_headroom_bytes(const struct copy *copy);
  */
 bool account_request_checkpoint(struct copy *copy);
 
+/** Starts a checkpoint early if the node is short of memory, which any queue may be waiting for. */
+void account_relieve_node(struct store *store);
+
 /** Returns true if the quota of a copy has used most of its disk space. */
 bool account_is_short_of_disk(const struct copy *copy);
 

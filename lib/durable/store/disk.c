@@ -22,7 +22,6 @@
 #define SLOW_WRITE_NS (100 * RP_NS_PER_MS)
 /* The duration of a write counts without the time that its bytes take at 50 MB/s. */
 #define WRITE_NS_PER_BYTE 20
-#define VECTOR_KEEP_BYTES (4u << 20)
 /* The disk keeps this many times the size of the indexes free. */
 #define INDEX_SPACE_FACTOR 2
 
@@ -74,10 +73,6 @@ void disk_cut(struct store *store, uint64_t first_file)
 	store->disk.cuts++;
 }
 
-/*
- * Returns true if `bytes` more would leave too little space for the reserve, for what is accepted
- * but not written yet, and for rewriting the indexes.
- */
 /* Returns the part of the disk's free space that no new message may use. */
 static uint64_t claimed_bytes(const struct store *store)
 {
@@ -302,7 +297,7 @@ void disk_written(struct store *store)
 	disk->batch.length = 0;
 	disk->busy_ns = RP_NEVER;
 	changes_clear(&disk->writing);
-	if (disk->writing.bytes.capacity > VECTOR_KEEP_BYTES)
+	if (disk->writing.bytes.capacity > window_kept_bytes(store))
 		changes_free(&store->io_memory, &disk->writing);
 
 	/* The copies with changes in this group can now report them as stored. */

@@ -46,11 +46,13 @@ void store_fini(struct store *store)
 
 uint64_t store_flush(struct store *store)
 {
-	/* The checkpoint goes first, because it may request reads and add changes to the log. */
-	uint64_t checkpoint_ns = checkpoint_flush(store);
-	uint64_t cache_ns = cache_flush(store);
-	uint64_t disk_ns = disk_flush(store);
+	uint64_t checkpoint_ns, cache_ns, disk_ns;
 
+	account_relieve_node(store);
+	/* The checkpoint goes first, because it may request reads and add changes to the log. */
+	checkpoint_ns = checkpoint_flush(store);
+	cache_ns = cache_flush(store);
+	disk_ns = disk_flush(store);
 	return RP_MIN(RP_MIN(checkpoint_ns, cache_ns), disk_ns);
 }
 

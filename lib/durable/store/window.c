@@ -26,6 +26,9 @@
 #define UNSTORED_FILES_MAX 4
 /* A small node or quota still collects this much for a write or a checkpoint. */
 #define BATCH_BYTES_MIN (128u << 10)
+/* Between two uses, a shared buffer keeps at most this fraction of the budget, and this size. */
+#define KEPT_DIVISOR 64
+#define KEPT_BUFFER_BYTES_MAX (4u << 20)
 #define WAKE_PAUSE_NS (20 * RP_NS_PER_MS)
 
 /* ---- Members ---- */
@@ -130,6 +133,11 @@ uint64_t window_checkpoint_bytes(const struct store *store)
 	uint64_t bytes = part_of(store, budget_bytes(store), CHECKPOINT_DIVISOR);
 
 	return RP_MIN(bytes, store->config.file_bytes);
+}
+
+uint64_t window_kept_bytes(const struct store *store)
+{
+	return RP_MIN(part_of(store, budget_bytes(store), KEPT_DIVISOR), KEPT_BUFFER_BYTES_MAX);
 }
 
 /* Returns the size of a window of the shard. */

@@ -81,6 +81,12 @@ bool window_is_overrun(const struct copy *copy);
 /** Returns the size of a shard's unstored items at which a checkpoint starts. */
 uint64_t window_checkpoint_bytes(const struct store *store);
 
+/**
+ * Returns the size beyond which a buffer of store.io_memory is freed after its use. The tenants pay
+ * for the changes in the log's buffers, but nobody pays for an empty buffer.
+ */
+uint64_t window_kept_bytes(const struct store *store);
+
 /** Returns true if a copy's tenant has a quota, and as many unstored items as suit that quota. */
 bool window_needs_checkpoint(const struct copy *copy);
 

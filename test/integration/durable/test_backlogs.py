@@ -33,9 +33,6 @@ class Rig:
     def __init__(self, start, protocol, size, nodes=1, **policy):
         self.protocol, self.size = protocol, size
         self.memory = 16 * MIB if size == LARGE else 4 * MIB
-        # libringpost keeps a whole MiB of puts in flight, which take up to 4 MiB while they wait for a checkpoint.
-        if protocol is Library:
-            self.memory = max(self.memory, 8 * MIB)
         self.count, self.prefetch = 5 * self.memory // size, max(4, min(128, MIB // size))
         self.cluster = start(bulk.make_cluster(nodes, self.memory, stop={"grace_ms": 0}, queues=self.policies(policy)))
         self.node = self.cluster.nodes[0]
@@ -337,8 +334,8 @@ def test_memory(start):
     queue.consume(range(count // 4))
     wait_until("the cache has messages",
                lambda: n.ctl("queue", "peek", "Q", "--count", count // 8) and n.stat("durable_cache_bytes") > memory // 4)
-    # The messages that wait for the next checkpoint take up to an eighth of the memory.
-    assert alone > memory * 2 // 3 and free_bytes() >= alone - 64 * count - memory // 8
+    assert alone > memory * 2 // 3
+    wait_until("a checkpoint has freed the last messages", lambda: free_bytes() >= alone - 64 * count)
 
     client.create("tiny")
     stored, refusals = 0, []

@@ -19,6 +19,7 @@
 #define QUOTA_BYTES (2 * MIB)
 #define BATCH_COUNT 100
 #define FLOOD_QUEUES 8
+#define HELD_COUNT 3000
 
 static struct cluster *const c = &world;
 static struct rp_queue_policy policy;
@@ -339,6 +340,94 @@ static void producers_that_outrun_the_disk_wait_within_their_quota(void **state)
 	assert_in_range(peak, 1, QUOTA_BYTES * 5 / 4);
 }
 
+static void a_producer_with_many_open_puts_waits_on_a_small_node(void **state)
+{
+	const unsigned open_count = MIB / (15 * KIB);
+
+	prepare(1, RP_QUEUE_DISK);
+	c->memory_bytes = 3 * MIB;
+	persist.file_bytes = 16 * MIB;
+	start_all();
+	assert_int_equal(put(0, "q-bob", 1), RP_Q_OK);
+	persist.nodes[0].disk_latency_ns = 20 * MS;
+	flood_count = 0;
+	is_flooding = true;
+	for (unsigned i = 0; i < open_count; i++)
+		flood("q-bob", NULL);
+	cluster_run(c, 5 * SEC);
+	is_flooding = false;
+	assert_true(flood_count * 15 * KIB > 2 * c->memory_bytes);
+}
+
+static void a_write_of_the_log_takes_fewer_bytes_of_tiny_messages(void **state)
+{
+	const struct rp_message m = {.key = text("k")};
+	const struct rp_queue_publish head = {.count = BATCH_COUNT};
+	uint8_t batch[BATCH_COUNT * (sizeof(struct rp_message_header) + 1)];
+	const uint64_t window_bytes = QUOTA_BYTES / 8;
+
+	prepare(1, RP_QUEUE_DISK);
+	policy.depth_max = 1000000;
+	start_all();
+	assert_int_equal(put(0, "q-eve", 1), RP_Q_OK);
+	persist.nodes[0].disk_latency_ns = 500 * MS;
+	for (unsigned i = 0; i < head.count; i++)
+		rp_message_write(batch + i * rp_message_size(&m), &m);
+	for (uint64_t bytes = 0; bytes < window_bytes; bytes += sizeof(batch))
+		cluster_submit(c, 0, "q-eve", RP_QUEUE_PUBLISH,
+			(struct rp_span){(const uint8_t *)&head, sizeof(head)},
+			(struct rp_span){batch, sizeof(batch)}, NULL, NULL);
+	cluster_run(c, 50 * MS);
+	assert_in_range(cluster_totals(c, 0).messages * rp_message_size(&m), window_bytes / 8,
+		window_bytes / 3);
+}
+
+static void expect_ok(void *ctx, const struct rp_queue_result *result)
+{
+	assert_int_equal(result->status, RP_Q_OK);
+}
+
+static uint64_t held_ids[HELD_COUNT];
+
+static void hold_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	held_ids[received++] = id;
+}
+
+/* Lets the reservations of deliveries fill all copies, and acks the messages through `node`. */
+static void ack_all_at_once(unsigned node)
+{
+	unsigned count;
+
+	prepare(3, RP_QUEUE_DISK);
+	c->memory_bytes = MIB;
+	policy.depth_max = HELD_COUNT;
+	start_all();
+	for (unsigned i = 0; i < HELD_COUNT; i++)
+		assert_int_equal(put(0, "q-bob", 1), RP_Q_OK);
+	c->hooks.event = hold_event;
+	received = 0;
+	cluster_subscribe(c, node, "q-bob", 1, 1, 0, ";prefetch=100000");
+	cluster_run(c, 2 * SEC);
+	count = received;
+	assert_in_range(count, HELD_COUNT / 4, HELD_COUNT - 1);
+	for (unsigned i = 0; i < count; i++)
+		cluster_ack(c, node, "q-bob", 1, held_ids[i], 1, expect_ok, NULL);
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(cluster_totals(c, 0).messages, HELD_COUNT - count);
+}
+
+static void a_full_dispatcher_takes_a_burst_of_acks(void **state)
+{
+	ack_all_at_once(0);
+}
+
+static void a_full_follower_relays_a_burst_of_acks(void **state)
+{
+	ack_all_at_once(1);
+}
+
 static void the_disk_quota_counts_every_copy(void **state)
 {
 	unsigned count;
@@ -400,6 +489,10 @@ int main(int argc, char **argv)
 		TEST(a_takeover_needs_no_more_than_the_copy_has_reserved),
 		TEST(delayed_retries_do_not_get_their_groups_at_once),
 		TEST(producers_that_outrun_the_disk_wait_within_their_quota),
+		TEST(a_producer_with_many_open_puts_waits_on_a_small_node),
+		TEST(a_write_of_the_log_takes_fewer_bytes_of_tiny_messages),
+		TEST(a_full_dispatcher_takes_a_burst_of_acks),
+		TEST(a_full_follower_relays_a_burst_of_acks),
 		TEST(the_disk_quota_counts_every_copy),
 		TEST(removed_messages_count_until_their_file_is_compacted),
 	};
