@@ -349,6 +349,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 		.start_revision = r->start_revision,
 		.filters = filters_of(r),
 		.prev_kv = r->prev_kv,
+		.owner = s->queue_user,
 		.ops = &watch_ops,
 	};
 	struct etcd_watch *w;

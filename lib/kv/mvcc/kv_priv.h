@@ -25,6 +25,7 @@
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/slab.h>
+#include <base/util/turns.h>
 #include <kv/mvcc/kv.h>
 #include <kv/mvcc/lease.h>
 #include <kv/mvcc/watch.h>
@@ -117,6 +118,8 @@ struct rp_kv_watcher {
 	struct kv_node node;		      /**< entry in kv->intervals while synced */
 	const struct rp_kv_watcher *last_end; /**< the subtree's watcher with the greatest end */
 	struct rp_list link;		      /**< entry in the list for the other states */
+	struct rp_turn turn;		      /**< entry in kv->catch_up_turns while unsynced */
+	uint64_t owner;
 	struct rp_kv *kv;
 	const struct rp_kv_watch_ops *ops;
 	void *ctx;
@@ -174,7 +177,8 @@ struct rp_kv {
 
 	struct kv_tree intervals;
 	struct rp_list unsynced, blocked, dead;
-	uint32_t dispatching; /**< nonzero while watcher callbacks run */
+	struct rp_turns catch_up_turns; /**< the order in which the unsynced watchers are served */
+	uint32_t dispatching;		/**< nonzero while watcher callbacks run */
 	struct kv_hit *hits;
 	uint32_t hit_count, hit_size;
 	struct rp_kv_watcher **touched;

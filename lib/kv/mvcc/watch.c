@@ -5,8 +5,8 @@
  *
  * Synced watchers are in an interval tree that is ordered by range start. A commit looks up each
  * changed key in the tree, groups the matches ("hits") by watcher, and calls each watcher once.
- * Unsynced watchers take turns to read batches from the commit logs until they reach the current
- * revision.
+ * Unsynced watchers read batches from the commit logs until they reach the current revision. Their
+ * owners take turns, and so do the watchers of one owner.
  */
 
 #include <errno.h>
@@ -63,6 +63,7 @@ void kv_watch_init(struct rp_kv *kv)
 	kv->intervals.root = NULL;
 	kv->intervals.augment = intervals_augment;
 	rp_list_init(&kv->unsynced);
+	rp_turns_init(&kv->catch_up_turns);
 	rp_list_init(&kv->blocked);
 	rp_list_init(&kv->dead);
 }
@@ -93,6 +94,7 @@ static void watcher_leave(struct rp_kv_watcher *w)
 		kv_tree_remove(&kv->intervals, &w->node);
 		return;
 	case KV_WATCH_UNSYNCED:
+		rp_turns_remove(&kv->catch_up_turns, &w->turn);
 		kv->stats.watchers_unsynced--;
 		break;
 	case KV_WATCH_BLOCKED:
@@ -115,6 +117,7 @@ static void watcher_enter(struct rp_kv_watcher *w, enum kv_watch_state state)
 		break;
 	case KV_WATCH_UNSYNCED:
 		rp_list_push_back(&kv->unsynced, &w->link);
+		rp_turns_add(&kv->catch_up_turns, &w->turn, w->owner, /* line= */ 0);
 		kv->stats.watchers_unsynced++;
 		break;
 	case KV_WATCH_BLOCKED:
@@ -156,6 +159,7 @@ struct rp_kv_watcher *rp_kv_watch(struct rp_kv *kv, const struct rp_kv_watch_opt
 	w->kv = kv;
 	w->ops = options->ops;
 	w->ctx = options->ctx;
+	w->owner = options->owner;
 	w->filters = options->filters;
 	w->prev_kv = options->prev_kv;
 	w->endless = s.endless;
@@ -241,6 +245,7 @@ void kv_watch_destroy(struct rp_kv *kv)
 		rp_kv_watcher_cancel(rp_list_entry(kv->unsynced.next, struct rp_kv_watcher, link));
 	while (!rp_list_empty(&kv->blocked))
 		rp_kv_watcher_cancel(rp_list_entry(kv->blocked.next, struct rp_kv_watcher, link));
+	rp_turns_free(&kv->catch_up_turns);
 }
 
 void kv_watch_unsync_all(struct rp_kv *kv)
@@ -505,8 +510,8 @@ bool kv_watch_step(struct rp_kv *kv, uint32_t *budget)
 {
 	/* Each iteration costs at least 1, so the loop ends even if no commit is read. */
 	while (*budget > 0 && !rp_list_empty(&kv->unsynced)) {
-		struct rp_kv_watcher *w =
-			rp_list_entry(kv->unsynced.next, struct rp_kv_watcher, link);
+		struct rp_turn *turn = rp_turns_take(&kv->catch_up_turns);
+		struct rp_kv_watcher *w = RP_CONTAINER_OF(turn, struct rp_kv_watcher, turn);
 
 		(*budget)--;
 		dispatch_begin(kv);

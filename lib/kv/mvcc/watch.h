@@ -53,6 +53,7 @@ struct rp_kv_watch_options {
 	int64_t start_revision;	 /**< 0 or less starts at the next revision */
 	uint32_t filters;	 /**< RP_KV_WATCH_NO_* */
 	bool prev_kv;
+	uint64_t owner; /**< owners take turns at catching up; see rp_turns_add() */
 	const struct rp_kv_watch_ops *ops;
 	void *ctx;
 };

@@ -181,6 +181,27 @@ static void test_batches(void **state)
 	assert_int_equal(s.watchers_unsynced, 0);
 }
 
+static void test_owners_take_turns(void **state)
+{
+	struct rp_kv *kv = *state;
+	struct log flood = {0}, other = {0};
+	struct rp_kv_watch_options o = {.key = S("a"), .start_revision = 1, .ops = &ops};
+
+	kv_put(kv, "a", "1");
+	o.owner = 1;
+	o.ctx = &flood;
+	for (unsigned i = 0; i < 100; i++)
+		rp_kv_watch(kv, &o);
+	o.owner = 2;
+	o.ctx = &other;
+	rp_kv_watch(kv, &o);
+	while (other.calls == 0)
+		rp_kv_step(kv, 2);
+	assert_int_equal(flood.calls, 1);
+	kv_settle(kv);
+	assert_int_equal(flood.calls, 100);
+}
+
 static void test_future(void **state)
 {
 	struct log l = {0};
@@ -377,6 +398,7 @@ int main(void)
 		T(test_filters_and_prev),
 		T(test_history),
 		T(test_batches),
+		T(test_owners_take_turns),
 		T(test_future),
 		T(test_slow),
 		T(test_compacted),
