@@ -180,40 +180,47 @@ static size_t read_text(uint8_t *out, size_t size, struct rp_span value)
 	return rp_json_is(value, '"') ? rp_json_string_read(out, size, value) : 0;
 }
 
-uint8_t *rp_chunk_from_json(struct rp_span text, size_t *batch_bytes)
+uint8_t *rp_chunk_from_output(struct rp_span text, const struct rp_output *o, size_t *batch_bytes)
 {
 	struct rp_message_header h = {0};
 	uint8_t *batch = allocate(sizeof(h) + 2 * text.length + FRAME_BYTES);
 	uint8_t *value = batch + sizeof(h), *end;
 	struct rp_data_member removed = {0};
-	struct rp_output o;
 	ssize_t length = 0;
 
-	rp_output_read(&o, text);
-	if (o.failed) {
+	if (o->failed) {
 		const char *fallback = rp_process_code_name(RP_PROCESS_INTERNAL);
 
-		h.key_bytes = (uint8_t)read_text(value, UINT8_MAX, o.code);
+		h.key_bytes = (uint8_t)read_text(value, UINT8_MAX, o->code);
 		if (h.key_bytes == 0)
 			h.key_bytes = (uint8_t)(stpcpy((char *)value, fallback) - (char *)value);
 		value += h.key_bytes;
-		length = (ssize_t)read_text(value, RP_CHUNK_REASON_BYTES_MAX, o.reason);
-	} else if (!o.final || o.data.text.length > 0) {
-		length = read_data(value, o.data);
+		length = (ssize_t)read_text(value, RP_CHUNK_REASON_BYTES_MAX, o->reason);
+	} else if (!o->final || o->data.text.length > 0) {
+		length = read_data(value, o->data);
 		/* An etcd requester receives the chunk unchanged, byte for byte. */
-		if (length >= 0 && is_reproducible(o.data, (struct rp_span){value, (size_t)length}))
-			removed = o.data;
+		if (length >= 0 &&
+			is_reproducible(o->data, (struct rp_span){value, (size_t)length}))
+			removed = o->data;
 	}
 	end = length < 0 ? rp_span_write(value, text)
 			 : write_encoding(value + length, text, removed);
 	h.value_bytes = (uint32_t)(end - value);
 	h.flags = (length < 0 ? 0 : RP_MESSAGE_RAW | RP_MESSAGE_ENCODED) |
-		  (o.final ? RP_MESSAGE_FINAL : 0) | (o.failed ? RP_MESSAGE_FAILED : 0);
-	if (o.fault)
+		  (o->final ? RP_MESSAGE_FINAL : 0) | (o->failed ? RP_MESSAGE_FAILED : 0);
+	if (o->fault)
 		h.flags |= RP_MESSAGE_FAULT;
 	memcpy(batch, &h, sizeof(h));
 	*batch_bytes = (size_t)(end - batch);
 	return batch;
+}
+
+uint8_t *rp_chunk_from_json(struct rp_span text, size_t *batch_bytes)
+{
+	struct rp_output output;
+
+	rp_output_read(&output, text);
+	return rp_chunk_from_output(text, &output, batch_bytes);
 }
 
 /* ---- To JSON ---- */

@@ -34,6 +34,9 @@ const char *rp_headers_from_json(struct rp_span *list, uint8_t *out, struct rp_s
 /** Encodes any value that a worker has put as a batch of one chunk. The caller frees the batch. */
 uint8_t *rp_chunk_from_json(struct rp_span text, size_t *batch_bytes);
 
+/** Works as rp_chunk_from_json() for a text from which rp_output_read() has filled `o`. */
+uint8_t *rp_chunk_from_output(struct rp_span text, const struct rp_output *o, size_t *batch_bytes);
+
 /**
  * Builds the envelope of a job.
  *

@@ -25,7 +25,7 @@
 #define OPEN_MAX 1024
 /* The refused calls that one turn of a backlog passes. */
 #define TURN_REFUSALS_MAX 1024
-/* The checks of a larger JSON value are a step of their own, and so is its conversion. */
+/* A larger JSON value takes three steps: the check of access, the scan and the conversion. */
 #define ONE_STEP_JSON_BYTES (256u << 10)
 #define JSON_FIRST_BYTES "{ \t\r\n"
 
@@ -79,6 +79,16 @@ static void backlog_submit(void *call)
 	etcd_command_submit(c);
 }
 
+/* Scans a call that has been taken from its backlog, and makes the call the first one again. */
+static void backlog_scan(void *call)
+{
+	struct etcd_call *c = call;
+
+	etcd_command_scan(c);
+	c->needs_scan = false;
+	rp_list_push_front(&c->backlog->waiting, &c->link);
+}
+
 static bool has_large_json(const struct etcd_call *c)
 {
 	size_t bytes = 0;
@@ -98,7 +108,8 @@ void etcd_call_queue(struct etcd_call *c)
 	struct etcd_backlog *b = backlog_open(e, c->user);
 
 	c->backlog = b;
-	if (rp_list_empty(&b->waiting) && !backlog_is_full(b) && !has_large_json(c) &&
+	c->needs_scan = has_large_json(c);
+	if (rp_list_empty(&b->waiting) && !backlog_is_full(b) && !c->needs_scan &&
 		etcd_command_can_submit(c)) {
 		backlog_submit(c);
 		return;
@@ -137,7 +148,7 @@ static void backlog_take_turn(struct etcd_backlog *b)
 
 		if (rp_http_conn_has_time(conn) && etcd_command_can_submit(c)) {
 			c->e->waiting_changed_ns = c->e->rpc->now_ns;
-			rp_http_work_now(conn, backlog_submit, c);
+			rp_http_work_now(conn, c->needs_scan ? backlog_scan : backlog_submit, c);
 		} else {
 			rp_list_push_back(&refused, &c->link);
 			refusals++;

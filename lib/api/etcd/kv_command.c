@@ -17,6 +17,16 @@
 #include "kv_priv.h"
 #include "watch_priv.h"
 
+/* What the parser has found in the value of a put. */
+struct etcd_scan {
+	/* For a message. */
+	enum rp_envelope_kind kind;
+	const char *error;
+	struct rp_envelope envelope;
+	/* For a chunk. */
+	struct rp_output output;
+};
+
 static struct rp_span span_of(const void *first, const void *end)
 {
 	return (struct rp_span){first, (size_t)((const uint8_t *)end - (const uint8_t *)first)};
@@ -92,6 +102,31 @@ bool etcd_command_check(
 
 /* ---- Jobs ---- */
 
+static void scan_value(struct etcd_scan *scan, const struct etcd_queue_op *op)
+{
+	if (op->command == RP_QUEUE_RESPOND)
+		rp_output_read(&scan->output, op->value);
+	else
+		scan->kind = rp_envelope_parse(&scan->envelope, op->value, &scan->error);
+}
+
+/* Returns the scan that was made in advance, or else makes one in `scratch`. */
+static struct etcd_scan *scan_of(const struct etcd_queue_op *op, struct etcd_scan *scratch)
+{
+	if (op->scan)
+		return op->scan;
+	scan_value(scratch, op);
+	return scratch;
+}
+
+void etcd_command_scan(struct etcd_call *c)
+{
+	for (struct etcd_queue_op *op = c->ops; op < c->ops + c->op_count; op++) {
+		op->scan = rp_arena_alloc(&c->base.arena, sizeof(*op->scan));
+		scan_value(op->scan, op);
+	}
+}
+
 /* Fills the fields of a job, apart from the headers. Returns an error text or NULL. */
 static const char *fill_fields(
 	struct rp_job_request *job, const struct rp_envelope *e, uint32_t message_bytes)
@@ -143,15 +178,18 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 {
 	const struct rp_api_backend *b = c->e->backend;
 	struct rp_span queue = c->ops->key.name;
-	struct rp_envelope e;
-	const char *error;
+	struct etcd_scan scratch;
 
 	for (uint32_t i = 0; i < c->op_count; i++) {
-		if (rp_envelope_parse(&e, c->ops[i].value, &error) == RP_ENVELOPE_NONE)
+		struct etcd_scan *scan = scan_of(&c->ops[i], &scratch);
+		struct rp_envelope *e = &scan->envelope;
+		const char *error = scan->error;
+
+		if (scan->kind == RP_ENVELOPE_NONE)
 			continue;
-		if (!e.has_reply_to)
-			e.reply_to = b->reply_to(b->ctx, queue);
-		if (!b->is_job(b->ctx, queue, e.has_reply_to || e.reply_to.length > 0))
+		if (!e->has_reply_to)
+			e->reply_to = b->reply_to(b->ctx, queue);
+		if (!b->is_job(b->ctx, queue, e->has_reply_to || e->reply_to.length > 0))
 			continue;
 		c->submits_job = true;
 		if (c->op_count > 1)
@@ -161,7 +199,7 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 		if (error)
 			refuse(c, RP_Q_INVALID, error);
 		else
-			submit_job(c, &e, message_bytes);
+			submit_job(c, e, message_bytes);
 		return true;
 	}
 	return false;
@@ -180,8 +218,11 @@ static void respond(struct etcd_call *c)
 		return;
 	}
 	if (c->ops->type == RP_KV_OP_PUT) {
-		response.batch.data = batch =
-			rp_chunk_from_json(c->ops->value, &response.batch.length);
+		struct etcd_scan scratch;
+		const struct etcd_scan *scan = scan_of(c->ops, &scratch);
+
+		batch = rp_chunk_from_output(c->ops->value, &scan->output, &response.batch.length);
+		response.batch.data = batch;
 		response.number = key->chunk;
 		response.count = 1;
 	}

@@ -45,6 +45,7 @@ struct etcd_queue_op {
 	uint8_t retry_flags;		 /**< RP_QUEUE_UNSEEN for a return, or RP_QUEUE_FAULT. */
 	struct rp_queue_unseen returned; /**< The delivery that a return names. */
 	bool wants_message;		 /**< The response includes the message. */
+	struct etcd_scan *scan;		 /**< The result of etcd_command_scan(), or NULL. */
 };
 
 /** A KV call that waits for a write, a queue operation or a compaction. */
@@ -66,6 +67,7 @@ struct etcd_call {
 	uint64_t user;		       /**< rp_auth_user_hash() of the caller. */
 	struct etcd_backlog *backlog;  /**< Set by etcd_call_queue(). */
 	bool submits_job;
+	bool needs_scan;  /**< etcd_command_scan() has to run before the call is submitted. */
 	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
 	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
 	bool waits;	  /**< The call waits in its backlog. */
@@ -105,6 +107,9 @@ void etcd_call_leave_backlog(struct etcd_call *c);
 void etcd_calls_run(struct rp_etcd_service *e);
 
 /* ---- kv_command.c ---- */
+
+/** Parses the JSON values of a call in advance, which shortens etcd_command_submit(). */
+void etcd_command_scan(struct etcd_call *c);
 
 /** Returns true if the queue's shard has space for the queue operations of a call. */
 bool etcd_command_can_submit(struct etcd_call *c);

@@ -234,6 +234,18 @@ def large(a, b, answers, jobs):
     assert jobs.next()[1] is None
 
 
+def large_json(a, b, answers, jobs):
+    """The node scans and converts a large job, and a large chunk, in separate steps."""
+    data = [[]] * 100_000
+    a.put("/q/work/p/big", envelope(data=data))
+    key, value, _ = jobs.next()
+    assert json.loads(value)["data"] == data
+    assert "ttl_ms: out of range" in error_of(a.put, "/q/work/p/bad", envelope(data=data, ttl_ms=0))
+    chunk = json.dumps({"v": 1, "data": data, "final": True})
+    b.put(f"{key}/0", chunk)
+    assert answers.next()[1] == chunk.encode()
+
+
 def deserted(a, nodes, jobs):
     """A job is cancelled after the last consumer of its reply queue has left."""
     listener = Watch(nodes[0], "gone")
@@ -319,6 +331,7 @@ def test_jobs(cluster):
     refused(a, answers)
     workers(a, b, cluster.nodes, answers, jobs)
     large(a, b, answers, jobs)
+    large_json(a, b, answers, jobs)
     deserted(a, cluster.nodes, jobs)
     answers.none()
     jobs.none()
