@@ -6,7 +6,8 @@
 
 #include "queue_user_priv.h"
 
-#define WRITES_MAX 1024
+/* A team may send the definitions of 100 streams and 1,000 consumers at once. */
+#define WRITES_MAX 1280
 /*
  * A write of definitions: the size of the request, and that of the definitions. Each change and
  * each JSON value counts extra, according to its time.

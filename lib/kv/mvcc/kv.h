@@ -345,7 +345,8 @@ struct rp_kv_txn {
 	bool unchecked;
 	/**
 	 * True if the txn comes from a tenant, and must not hold the thread for long. The limits
-	 * on visited keys and compared bytes are then small, whatever the size of the store.
+	 * on visited keys and compared bytes are then small, whatever the size of the store. The
+	 * Raft log does not have this field, so the proposer calls rp_kv_txn_check_work().
 	 */
 	bool is_confined;
 	/**
@@ -542,6 +543,14 @@ void rp_kv_range_begin(struct rp_kv *kv, const struct rp_kv_range *r, uint64_t b
  * reads the ranges and checks their limits. The result does not borrow from `txn`.
  */
 void rp_kv_txn_begin(struct rp_kv *kv, const struct rp_kv_txn *txn, struct rp_kv_result *out);
+
+/**
+ * Tests a txn against the limits on its work, in the present state of the store, and writes
+ * nothing.
+ *
+ * @return RP_KV_OK, or the error with which rp_kv_apply() would report an exceeded limit.
+ */
+enum rp_kv_error rp_kv_txn_check_work(struct rp_kv *kv, const struct rp_kv_txn *txn);
 
 /**
  * Executes a txn atomically. All changes share a single new revision, and a failed txn changes no

@@ -8,6 +8,9 @@
 
 /* A prefix may weigh this part of the free space. */
 #define SHARE_FREE_DIVISOR 32
+/* The limits of an even share. The size bounds the number of versions; see RP_KV_HISTORY_WEIGHT. */
+#define EVEN_SHARE_DIVISOR_MIN 4u
+#define EVEN_SHARE_BYTES_MAX (64ull << 20)
 /* A prefix may always weigh this part of the quota, even if other keys have filled the store. */
 #define SHARE_FLOOR_DIVISOR 4096
 #define SHORT_HISTORY_DIVISOR 64
@@ -46,12 +49,20 @@ uint64_t kv_free_bytes(const struct rp_kv *kv)
 	return quota - RP_MIN(kv->stats.bytes, quota);
 }
 
-bool rp_kv_share_allows(const struct rp_kv *kv, struct rp_span prefix, uint64_t bytes)
+static uint64_t share_bytes(const struct rp_kv *kv, uint32_t share_count)
 {
-	uint64_t share = RP_MAX(kv_free_bytes(kv) / SHARE_FREE_DIVISOR,
-		kv->config.quota_bytes / SHARE_FLOOR_DIVISOR);
+	uint64_t free_bytes = kv_free_bytes(kv);
+	uint64_t even_bytes = free_bytes / RP_MAX(share_count, EVEN_SHARE_DIVISOR_MIN);
+	uint64_t least_bytes = RP_MAX(
+		free_bytes / SHARE_FREE_DIVISOR, kv->config.quota_bytes / SHARE_FLOOR_DIVISOR);
 
-	return rp_kv_weight(kv, prefix) + bytes <= share;
+	return RP_MAX(RP_MIN(even_bytes, EVEN_SHARE_BYTES_MAX), least_bytes);
+}
+
+bool rp_kv_share_allows(
+	const struct rp_kv *kv, struct rp_span prefix, uint64_t bytes, uint32_t share_count)
+{
+	return rp_kv_weight(kv, prefix) + bytes <= share_bytes(kv, share_count);
 }
 
 bool kv_short_history_is_heavy(const struct rp_kv *kv)

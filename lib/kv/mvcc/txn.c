@@ -588,6 +588,34 @@ static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *
 	return RP_KV_OK;
 }
 
+static struct rp_kv_read_budget budget_of(const struct rp_kv *kv, const struct rp_kv_txn *txn)
+{
+	struct rp_kv_read_budget budget = KV_UNLIMITED;
+
+	if (txn->result_bytes_max > 0)
+		budget = (struct rp_kv_read_budget){
+			.keys = APPLY_VISITS_BASE + 2 * (int64_t)kv->stats.versions,
+			.bytes = (int64_t)txn->result_bytes_max,
+			.compared = kv_compared_max(kv),
+			.written = txn_cost(txn)};
+	if (txn->is_confined) {
+		budget.keys = KV_CONFINED_VISITS;
+		budget.compared = KV_CONFINED_COMPARED;
+	}
+	return budget;
+}
+
+enum rp_kv_error rp_kv_txn_check_work(struct rp_kv *kv, const struct rp_kv_txn *txn)
+{
+	struct apply a = {.kv = kv, .budget = budget_of(kv, txn)};
+
+	apply_choose(&a, txn);
+	if (!kv_budget_error(&a.budget))
+		apply_measure(&a, txn);
+	free(a.paths);
+	return kv_budget_error(&a.budget);
+}
+
 static enum rp_kv_error apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	const struct rp_kv_writer *writer, enum kv_range_mode mode, struct rp_kv_result *out)
 {
@@ -601,17 +629,8 @@ static enum rp_kv_error apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		return out->error;
 	kv->stats.txns++;
 	rp_kv_set_now(kv, writer->now_ns);
-	a.budget = out->budget = KV_UNLIMITED;
-	if (txn->result_bytes_max > 0)
-		a.budget = (struct rp_kv_read_budget){
-			.keys = APPLY_VISITS_BASE + 2 * (int64_t)kv->stats.versions,
-			.bytes = (int64_t)txn->result_bytes_max,
-			.compared = kv_compared_max(kv),
-			.written = txn_cost(txn)};
-	if (txn->is_confined) {
-		a.budget.keys = KV_CONFINED_VISITS;
-		a.budget.compared = KV_CONFINED_COMPARED;
-	}
+	a.budget = budget_of(kv, txn);
+	out->budget = KV_UNLIMITED;
 	apply_choose(&a, txn);
 	out->error = kv_budget_error(&a.budget);
 	if (!out->error)

@@ -32,9 +32,11 @@ def compact(user):
 
 def start_with_tenants(start):
     """Returns root, eve and bob at a node without data_dir. Eve and bob have a quota each."""
-    node = start(AuthCluster(quota_backend_bytes=16 * MIB)).nodes[0]
+    node = start(AuthCluster(quota_backend_bytes=4 * MIB)).nodes[0]
     wait_synced(node)
     root = User(node, "root")
+    # With many quotas, each share is small.
+    root.ok("kv/txn", success=[{"request_put": {"key": b64(f"/ringpost/quotas/{i}-"), "value": b64(QUOTA)}} for i in range(14)])
     for name in "eve", "bob":
         root.add_user(name, readwrite=[f"/q/{name}-"])
         assert not root.put(f"/ringpost/quotas/{name}-", QUOTA).error
@@ -42,7 +44,7 @@ def start_with_tenants(start):
 
 
 def test_history_of_definitions_on_three_members(start):
-    cluster = start(SmallCluster(3, quota_backend_bytes=16 * MIB))
+    cluster = start(SmallCluster(3, quota_backend_bytes=4 * MIB))
     users = [User(node) for node in cluster.nodes]
     for tenant in "eve", "mallory", "bob":
         assert not users[0].put(f"/ringpost/quotas/{tenant}-", QUOTA).error
@@ -96,6 +98,22 @@ def test_limits_of_a_queue_user(start):
     call.cancel()
     requests.put(None)
     wait_until("the watches no longer count", lambda: not Watch(eve, "/q/eve-0").refusal)
+
+
+def test_work_of_a_queue_user_in_raft(start):
+    node = start(AuthCluster(data_dir="data")).nodes[0]
+    wait_synced(node)
+    root = User(node, "root")
+    root.add_user("eve", readwrite=["/q/eve-", f"{DEFINITIONS}eve-"])
+    root, eve = User(node, "root"), User(node, "eve")
+    puts = [{"request_put": {"key": b64(f"{DEFINITIONS}eve-{i}"), "value": b64("{}")}} for i in range(128)]
+    root.ok("kv/txn", success=puts)
+    all_exist = {"key": b64(f"{DEFINITIONS}eve-"), "range_end": b64(f"{DEFINITIONS}eve."),
+                 "target": "VERSION", "result": "GREATER"}
+    compares = {"request_txn": {"compare": [all_exist] * 100}}
+    assert not eve.post("kv/txn", success=[compares, puts[0]]).error
+    assert "too many times" in eve.post("kv/txn", success=[compares] * 3 + [puts[0]]).error
+    assert not root.post("kv/txn", success=[compares] * 3 + [puts[0]]).error
 
 
 @pytest.mark.long

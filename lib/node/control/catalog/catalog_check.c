@@ -217,7 +217,7 @@ static bool check_share(struct run *r, const struct rp_kv_put *put)
 		return true;
 	quota = rp_catalog_quota(r->before, key.name);
 	if (!quota || control_share_allows_definitions(
-			      control_keys(r->node->stores), quota, r->put_bytes))
+			      control_keys(r->node->stores), r->before, quota, r->put_bytes))
 		return true;
 	r->is_exhausted = true;
 	return rp_definition_fail(r->error,

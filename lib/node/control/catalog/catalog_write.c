@@ -242,11 +242,25 @@ static void on_guarded(void *ctx, int status, const char *message, const struct 
 	}
 }
 
+/* Returns the limit that a confined txn would exceed. The members of Raft do not apply those. */
+static enum rp_kv_error exceeded_limit(
+	const struct control_writer *writer, const struct rp_kv_txn *txn)
+{
+	if (!txn->is_confined || !writer->raft->kv)
+		return RP_KV_OK;
+	return rp_kv_txn_check_work(writer->raft->kv, txn);
+}
+
 /* Proposes the client's txn inside a txn whose compares are the guards of the check. */
 static void propose_guarded(struct write *w)
 {
 	const struct rp_api_backend *inner = w->owner->inner;
+	enum rp_kv_error error = exceeded_limit(w->owner, w->request);
 
+	if (error) {
+		write_finish(w, RP_GRPC_OK, "", &(struct rp_kv_result){.error = error});
+		return;
+	}
 	/* System operations would run even if a guard failed. */
 	RP_ASSERT(w->request->system_count == 0);
 	w->op = (struct rp_kv_op){.type = RP_KV_OP_TXN, .txn = w->request};
@@ -357,7 +371,12 @@ void control_writer_propose(struct control_writer *writer, const struct rp_kv_tx
 	const struct rp_quota *quota;
 
 	if (!control_check_applies(&checker, txn)) {
-		writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
+		enum rp_kv_error error = exceeded_limit(writer, txn);
+
+		if (error)
+			done(done_ctx, RP_GRPC_OK, "", &(struct rp_kv_result){.error = error});
+		else
+			writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
 		return;
 	}
 	quota = control_check_quota_of(&checker, txn);
@@ -486,7 +505,7 @@ static bool refuse_record(
 	const struct rp_quota *quota = control_catalog_quota(writer->catalog, queue);
 	char text[RP_DEFINITION_ERROR_BYTES];
 
-	if (!quota || control_share_allows_records(writer->record_shares.kv, quota))
+	if (!quota || control_share_allows_records(&writer->record_shares, quota))
 		return false;
 	rp_definition_fail(text,
 		"ringpost: " RP_QUOTA_PREFIX "%.64s: the records " CONTROL_SHARE_TEXT,

@@ -10,31 +10,34 @@
 #include <node/control/catalog/store_share.h>
 
 #define RECORD_PREFIX "/q/"
+#define SHARES_PER_QUOTA 2
 #define REVIEW_NS RP_NS_PER_S
 
-static bool share_allows(
-	const struct rp_kv *kv, const char *root, const struct rp_quota *quota, uint64_t bytes)
+static bool share_allows(const struct rp_kv *kv, const struct rp_catalog *catalog, const char *root,
+	const struct rp_quota *quota, uint64_t bytes)
 {
+	uint32_t share_count = catalog->counts[RP_CATALOG_QUOTAS] * SHARES_PER_QUOTA;
 	char prefix[RP_DEFINITION_KEY_BYTES];
 
 	snprintf(prefix, sizeof(prefix), "%s%s", root, quota->prefix);
-	return rp_kv_share_allows(kv, rp_span_of(prefix), bytes);
+	return rp_kv_share_allows(kv, rp_span_of(prefix), bytes, share_count);
 }
 
-bool control_share_allows_definitions(
-	const struct rp_kv *kv, const struct rp_quota *quota, uint64_t bytes)
+bool control_share_allows_definitions(const struct rp_kv *kv, const struct rp_catalog *catalog,
+	const struct rp_quota *quota, uint64_t bytes)
 {
-	return share_allows(kv, RP_DEFINITION_PREFIX, quota, bytes);
+	return share_allows(kv, catalog, RP_DEFINITION_PREFIX, quota, bytes);
 }
 
-bool control_share_allows_records(const struct rp_kv *kv, const struct rp_quota *quota)
+bool control_share_allows_records(
+	const struct control_record_shares *shares, const struct rp_quota *quota)
 {
-	return share_allows(kv, RECORD_PREFIX, quota, 0);
+	return share_allows(shares->kv, shares->catalog, RECORD_PREFIX, quota, 0);
 }
 
 static void review_quota(struct control_record_shares *shares, const struct rp_quota *quota)
 {
-	bool has_too_many = !control_share_allows_records(shares->kv, quota);
+	bool has_too_many = !control_share_allows_records(shares, quota);
 
 	__atomic_store_n(&quota->usage->has_too_many_records, has_too_many, __ATOMIC_RELAXED);
 	/* A compaction calls no hook. */

@@ -30,11 +30,12 @@ struct control_record_shares {
 };
 
 /** Returns true if the definitions of `quota`, which are in `kv`, may grow by `bytes`. */
-bool control_share_allows_definitions(
-	const struct rp_kv *kv, const struct rp_quota *quota, uint64_t bytes);
+bool control_share_allows_definitions(const struct rp_kv *kv, const struct rp_catalog *catalog,
+	const struct rp_quota *quota, uint64_t bytes);
 
-/** Returns true if the records of `quota`, which are in `kv`, may grow. */
-bool control_share_allows_records(const struct rp_kv *kv, const struct rp_quota *quota);
+/** Returns true if the records of `quota` may grow. */
+bool control_share_allows_records(
+	const struct control_record_shares *shares, const struct rp_quota *quota);
 
 /** Starts to follow the records in `kv`. The three arguments must outlive `shares`. */
 void control_record_shares_open(struct control_record_shares *shares, struct rp_loop *loop,

@@ -17,13 +17,13 @@ static void compact_all(struct rp_kv *kv)
 }
 
 /* Rewrites a key for as long as its share allows, and returns the number of puts. */
-static unsigned rewrite_until_refused(struct rp_kv *kv, const char *key)
+static unsigned rewrite_until_refused(struct rp_kv *kv, const char *key, uint32_t share_count)
 {
 	char value[2000] = "";
 	unsigned count = 0;
 
 	memset(value, 'v', sizeof(value) - 1);
-	for (; rp_kv_share_allows(kv, S(key), sizeof(value)); count++)
+	for (; rp_kv_share_allows(kv, S(key), sizeof(value), share_count); count++)
 		kv_put(kv, key, value);
 	return count;
 }
@@ -74,19 +74,41 @@ static void test_weights_survive_changes_of_the_tree(void **state)
 	rp_kv_destroy(kv);
 }
 
-static void test_many_tenants_leave_space(void **state)
+static void fill_all_shares(uint32_t count)
 {
 	struct rp_kv *kv = kv_new();
-	char key[16];
+	char key[32];
 
 	rp_kv_set_limits(kv, QUOTA_BYTES, 0);
-	for (unsigned i = 0; i < 100; i++) {
+	for (unsigned i = 0; i < count; i++) {
 		snprintf(key, sizeof(key), "tenant%03u", i);
-		assert_true(rewrite_until_refused(kv, key) > 0);
+		assert_true(rewrite_until_refused(kv, key, count) > 0);
 	}
 	assert_false(rp_kv_alarm_active(kv, RP_KV_ALARM_NOSPACE));
 	compact_all(kv);
-	assert_true(rewrite_until_refused(kv, "tenant000") > 0);
+	assert_true(rewrite_until_refused(kv, "tenant000", count) > 0);
+	rp_kv_destroy(kv);
+}
+
+static void test_many_tenants_leave_space(void **state)
+{
+	fill_all_shares(1);
+	fill_all_shares(31);
+	fill_all_shares(100);
+}
+
+static void test_few_tenants_fit_a_small_store(void **state)
+{
+	struct rp_kv *kv = kv_new();
+	char key[32], value[300] = "";
+
+	memset(value, 'v', sizeof(value) - 1);
+	rp_kv_set_limits(kv, QUOTA_BYTES, 0);
+	for (unsigned i = 0; i < 1100; i++) {
+		assert_true(rp_kv_share_allows(kv, S("shop-"), sizeof(value), 4));
+		snprintf(key, sizeof(key), "shop-%u", i);
+		kv_put(kv, key, value);
+	}
 	rp_kv_destroy(kv);
 }
 
@@ -127,6 +149,7 @@ int main(void)
 		cmocka_unit_test(test_history_weighs_until_compaction),
 		cmocka_unit_test(test_weights_survive_changes_of_the_tree),
 		cmocka_unit_test(test_many_tenants_leave_space),
+		cmocka_unit_test(test_few_tenants_fit_a_small_store),
 		cmocka_unit_test(test_many_users_leave_leases),
 	};
 
