@@ -31,6 +31,8 @@
 #define COPY_BYTES_MAX 4096
 /* The cost of a command, in the units of rp_nats.budget. */
 #define COMMAND_COST 256
+/* The further cost of a publish that is likely to be refused. Its result has no turn of its own. */
+#define REFUSAL_COST 2048
 
 #define ACK_SUBJECT_TOKENS 9
 #define NAK_ARGUMENT_BYTES_MAX 128
@@ -43,6 +45,8 @@
 
 /* The space for a PubAck without the stream's name. */
 #define PUBACK_JSON_BYTES 96
+/* The most bytes of a refusal, if every character of its description needs an escape. */
+#define REFUSAL_JSON_BYTES (2 * sizeof(struct nats_error) + RP_NAME_BYTES_MAX + PUBACK_JSON_BYTES)
 
 /* ---- Batches ---- */
 
@@ -93,6 +97,8 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 				  .argument = b->count,
 				  .data = rp_bytebuf_span(&b->replies),
 			  });
+	if (conn->nats->now_ns < conn->jetstream.single_until_ns)
+		conn->nats->budget -= REFUSAL_COST;
 	b->count = 0;
 	b->buffer = NULL;
 	b->body.length = 0;
@@ -108,6 +114,31 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 	json_object_set_new(json, "stream", json_stringn((const char *)stream.data, stream.length));
 	json_object_set_new(json, "seq", json_integer(0));
 	return json;
+}
+
+/*
+ * Writes the same JSON for a queue's refusal, and returns its end. A full queue refuses thousands
+ * of publishes in one iteration, for which the JSON library is too slow.
+ *
+ * @param p Has REFUSAL_JSON_BYTES bytes.
+ * @param stream A valid name of a stream, which needs no escapes.
+ */
+static uint8_t *put_refusal(uint8_t *p, const struct nats_error *error, struct rp_span stream)
+{
+	p = rp_span_write(p, SPAN("{\"error\":{\"code\":"));
+	p = nats_put_number(p, (uint64_t)error->code);
+	p = rp_span_write(p, SPAN(",\"err_code\":"));
+	p = nats_put_number(p, (uint64_t)error->err_code);
+	p = rp_span_write(p, SPAN(",\"description\":\""));
+	/* nats_fail() has left only printable ASCII. */
+	for (const char *c = error->text; *c; c++) {
+		if (*c == '"' || *c == '\\')
+			*p++ = '\\';
+		*p++ = (uint8_t)*c;
+	}
+	p = rp_span_write(p, SPAN("\"},\"stream\":\""));
+	p = rp_span_write(p, stream);
+	return rp_span_write(p, SPAN("\",\"seq\":0}"));
 }
 
 /* Translates the status of a refused publish into the error that nats-server would send. */
@@ -144,12 +175,11 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 	struct rp_nats_conn *conn = r->conn;
 	struct nats_error error;
 	bool unreported = false;
-	json_t *json;
-	char *text;
+	uint8_t text[REFUSAL_JSON_BYTES];
+	uint8_t *text_end;
 
 	describe_refusal(&error, r, status);
-	json = publish_error_json(&error, r->command.queue);
-	text = json_dumps(json, JSON_COMPACT);
+	text_end = put_refusal(text, &error, r->command.queue);
 	for (struct rp_span replies = r->command.data; replies.length > 0;) {
 		struct rp_span to = take_reply(&replies);
 
@@ -158,10 +188,8 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 		if (transient && conn->client.wants_no_responders)
 			nats_send_no_responders(conn, to);
 		else
-			nats_send_reply(conn, to, nats_span(text));
+			nats_send_reply(conn, to, nats_span_between(text, text_end));
 	}
-	free(text);
-	json_decref(json);
 	if (unreported)
 		NATS_WARN(conn->nats,
 			"queue %.*s refused messages from %s, which does not ask for confirmations: %s",
