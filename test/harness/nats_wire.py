@@ -59,9 +59,9 @@ def hello(**options):
 class Client:
     """One connection. Each request has its own subscription id, under which its replies are collected."""
 
-    def __init__(self, address, tls=None, source=None, wait_s=WAIT_S, **options):
+    def __init__(self, address, tls=None, source=None, wait_s=WAIT_S, sock=None, **options):
         host, port = address.rsplit(":", 1)
-        self.sock = socket.create_connection((host.strip("[]"), int(port)), wait_s, source and (source, 0))
+        self.sock = sock or socket.create_connection((host.strip("[]"), int(port)), wait_s, source and (source, 0))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.file = self.sock.makefile("rb")
         self.errors, self.infos, self.mail, self.serial = [], [], collections.defaultdict(collections.deque), 0

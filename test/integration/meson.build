@@ -2,7 +2,7 @@
 # Each folder tests one subject with pytest. Some folders also build programs for their tests.
 integration_folders = ['load', 'shm', 'port', 'kernel', 'links', 'cluster', 'etcd', 'nats', 'queues', 'jobs', 'http', 'limits',
 	'security', 'sinks', 'rmb', 'embed', 'conf', 'daemon', 'ctl', 'monitoring', 'host', 'raft', 'definitions',
-	'durable', 'scheduling', 'placement', 'backup', 'perf', 'ringperf', 'tools', 'build', 'package', 'docs']
+	'durable', 'tenants', 'scheduling', 'placement', 'backup', 'perf', 'ringperf', 'tools', 'build', 'package', 'docs']
 foreach f : integration_folders
 	if fs.exists(f / 'meson.build')
 		subdir(f)
