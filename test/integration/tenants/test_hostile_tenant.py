@@ -27,7 +27,7 @@ from harness.users import PASSWORD, User
 from integration.limits.attacks import allow_many_sockets, memory
 from integration.tenants import attacks, operations
 from integration.tenants.attacker import Attacker
-from integration.tenants.attacks import ATTACKS, QUEUES, WITH_ROLE
+from integration.tenants.attacks import ATTACKS, WITH_ROLE
 from integration.tenants.grpc_wire import KV
 from integration.tenants.other_tenant import OtherTenant
 from integration.tenants.stopwatch import LIMIT_NS, MS, Stopwatch
@@ -122,9 +122,8 @@ class Scene:
         root = User(node, "root")
         keys = [base64.b64decode(kv["key"]) for kv in
                 root.ok("kv/range", key=b64("/q/eve-"), range_end=b64("/q/eve."), keys_only=True).get("kvs", [])]
-        for queue in QUEUES:
-            if f"/q/{queue}".encode() in keys:
-                node.ctl("--user", f"root:{PASSWORD}", "queue", "remove", queue, "--accept-loss")
+        for queue in (key.decode().removeprefix("/q/") for key in keys if b"/c/" not in key):
+            node.ctl("--user", f"root:{PASSWORD}", "queue", "remove", queue, "--accept-loss")
         root.call_all(KV + "DeleteRange", [field(1, key) for key in keys if b"/c/" in key])
         root.channel.close()
         root.ok("kv/deleterange", key=b64(DEFINITIONS + "eve-"), range_end=b64(DEFINITIONS + "eve."))
@@ -220,6 +219,8 @@ class Scene:
 
     def play(self, names):
         names = [*random.Random(self.seed).sample(names, len(names)), "drain", "failover"]
+        # The queues of this attack use up her quota for minutes, which would end the attacks after it.
+        names.sort(key=lambda name: name == "queues_and_definitions")
         for name in CHOSEN or names:
             self.check(name, getattr(self, name) if name in ("drain", "failover") else lambda: self.attack(name))
         self.check_memory("at the end")
