@@ -72,7 +72,7 @@
 #define SUSPEND_COST 128
 #define DELIVERY_COST 64 /* Without the bytes that are copied. */
 #define MEMBER_CHOICE_COST 128
-#define MEMBER_SCAN_COST 16 /* For each member that a choice examines. */
+#define MEMBER_SCAN_COST 64 /* For each member that is examined, which can miss the cache. */
 #define GROUP_COST 64
 #define FANOUT_STEP_COST 32
 #define FILTER_COST 16
@@ -699,6 +699,7 @@ static struct nats_interest *search_substitute(struct rp_nats *nats, struct nats
 		return NULL;
 	}
 	interest = rp_list_entry(n, struct nats_interest, by_set);
+	nats->budget -= MEMBER_SCAN_COST;
 	if (!member_may_receive(nats, f, interest))
 		return NULL;
 	search_set(nats, f, /* choice= */ NULL);

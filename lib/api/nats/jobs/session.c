@@ -162,12 +162,20 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 	s = rp_malloc(bytes);
 	memset(s, 0, bytes);
 	*s = (struct job_session){.conn = conn, .role = role, .bytes = bytes};
+	s->has_place = is_counted(role, key);
 	rp_hmap_add(&conn->jobs.by_key, &s->by_key, key);
 	rp_list_push_back(&conn->jobs.all, &s->link);
 	rp_list_init(&s->blocked);
 	nats_timer_init(&s->timer, conn->work.turns, on_timer);
 	nats_charge(conn, (int64_t)bytes);
 	return s;
+}
+
+static void give_place_back(struct job_session *s)
+{
+	if (s->has_place)
+		nats_limit_give(s->conn, RP_NATS_LIMIT_SESSIONS, 1);
+	s->has_place = false;
 }
 
 void job_session_free(struct job_session *s, enum rp_queue_close how)
@@ -183,8 +191,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 	rp_list_remove(&s->blocked);
 	nats_timer_set(conn->nats, &s->timer, RP_NEVER);
 	nats_charge(conn, -(int64_t)s->bytes);
-	if (is_counted(s->role, s->by_key.key))
-		nats_limit_give(conn, RP_NATS_LIMIT_SESSIONS, 1);
+	give_place_back(s);
 	free(s);
 	/* A closed connection waits for its sessions. */
 	nats_resume(conn);
@@ -194,7 +201,7 @@ void job_session_yield(struct rp_nats_conn *conn)
 {
 	struct job_session *s = rp_list_entry(conn->jobs.all.prev, struct job_session, link);
 
-	if (!is_counted(s->role, s->by_key.key))
+	while (!s->has_place)
 		s = rp_list_entry(s->link.prev, struct job_session, link);
 	/* A basic session has no event that could carry the reason. */
 	if (job_session_is_basic(s) && !job_session_is_ending(s))
@@ -203,8 +210,9 @@ void job_session_yield(struct rp_nats_conn *conn)
 	 */
 	job_session_end(s, "OVERLOADED", TEXT_TOO_MANY,
 		s->role->is_worker ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);
-	s->role->tick(s);
-	finish(s);
+	/* The place is free at once, although a requester with many jobs ends in steps. */
+	give_place_back(s);
+	on_timer(&s->timer);
 }
 
 void job_session_tick_in(struct job_session *s, uint64_t delay_ns)

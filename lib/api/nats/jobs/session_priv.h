@@ -76,6 +76,7 @@ struct job_session {
 	struct rp_subscriber *subscriber;
 	size_t bytes;	   /**< The size of the role's struct. */
 	uint64_t last_job; /**< For a requester: the highest job number that has been taken. */
+	bool has_place;	   /**< The session counts towards the node's limit. */
 
 	/* The fields below are set once the session is ending. All texts are static. */
 	const char *end_code; /**< The word in the subject of the event `closed`. */

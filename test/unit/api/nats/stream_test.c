@@ -434,6 +434,28 @@ static void get_and_delete_reach_a_message_whether_or_not_it_is_delivered(void *
 	assert_int_equal(depth(c, "s"), 1);
 }
 
+static void a_large_get_delays_only_the_next_request_of_its_user(void **state)
+{
+	struct client *c = connect_client(), *sibling = connect_client();
+	struct client *other = connect_from(/* host= */ 9, "");
+	const char *query = "{'last_by_subj':'s.k'}";
+	const struct message *response;
+	const char *inbox;
+
+	assert_ok(add_stream(c, "s", ""));
+	assert_ok(request(c, "s.k", repeat("one", 100 * KIB), .headers = "A: b\r\n"));
+	response = get(c, query);
+	assert_json(response, "{'type':'*stream_msg_get_response',"
+			      "'message':{'subject':'s.k','hdrs':'TkFUUy8xLjANCkE6IGINCg0K'}}");
+	assert_string_equal(string_at(response, "message.data"), repeat("b25l", 100 * KIB));
+
+	inbox = start_request(sibling, API "STREAM.MSG.GET.s", query);
+	assert_ok(get(other, query));
+	assert_int_equal(count_mail(sibling, inbox), 0);
+	pass_ms(30);
+	assert_ok(take(sibling, inbox));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -457,6 +479,7 @@ int main(void)
 		DIALOGUE(max_msg_size_counts_the_header_block_as_it_was_sent),
 		DIALOGUE(get_finds_a_message_anywhere_in_a_long_stream),
 		DIALOGUE(get_and_delete_reach_a_message_whether_or_not_it_is_delivered),
+		DIALOGUE(a_large_get_delays_only_the_next_request_of_its_user),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

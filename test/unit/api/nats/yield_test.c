@@ -69,6 +69,43 @@ static void a_lowered_limit_takes_only_what_is_claimed(void **state)
 	assert_int_equal(rig.node.limits[RP_NATS_LIMIT_CONNECTIONS].used, 8);
 }
 
+static void a_requester_with_many_jobs_gives_its_place_before_it_has_ended(void **state)
+{
+	enum { JOBS = 20000 };
+	static char jobs[16 * JOBS];
+	struct client *hog = connect_from(HOG, ""), *modest = connect_from(MODEST, "");
+	unsigned token = 4 + 1000 * (unsigned)hog->socket.conn->id;
+	uint64_t occupied;
+	const char *inbox;
+	char *end = jobs;
+
+	say(hog, "SUB $RP.E.> e\r\n");
+	say(modest, "SUB $RP.E.> e\r\n");
+	for (unsigned i = 1; i <= 4; i++) {
+		open_requester(hog, i);
+		inbox = string_at(take(hog, "e"), "inbox");
+	}
+	/* Session 5 resumes the inbox of session 4. */
+	for (unsigned number = 1; number <= JOBS; number++)
+		end += sprintf(end, "%c[%u,0]", number == 1 ? '[' : ',', number);
+	publish(hog, "$RP.C.5.open",
+		text("{'role':'requester','token':'%032x','inbox':'%s','jobs':%s]}", token, inbox,
+			jobs));
+	expect_line(hog, "MSG $RP.E.5.open *");
+	pass_ms(1);
+	expect_line(hog, "MSG $RP.E.4.closed.REPLACED*");
+	occupied = occupy(RP_NATS_LIMIT_SESSIONS, SESSIONS_PER_NODE_MAX, 0);
+
+	rig_send(&modest->socket, "SUB $RP.JOB.work w 1\r\n", strlen("SUB $RP.JOB.work w 1\r\n"));
+	rig_run(/* iterations_max= */ 3);
+	assert_int_equal(rig.node.limits[RP_NATS_LIMIT_SESSIONS].used, SESSIONS_PER_NODE_MAX);
+	expect_nothing(hog);
+	pass_ms(1);
+	expect_line(hog, "MSG $RP.E.5.closed.OVERLOADED*");
+	expect_nothing(modest);
+	rig.node.limits[RP_NATS_LIMIT_SESSIONS].used -= occupied;
+}
+
 static void the_largest_user_loses_its_newest_sessions(void **state)
 {
 	struct client *hog = connect_from(HOG, ""), *modest = connect_from(MODEST, "");
@@ -220,6 +257,7 @@ int main(void)
 		DIALOGUE(the_largest_user_loses_its_newest_connection),
 		DIALOGUE(a_lowered_limit_takes_only_what_is_claimed),
 		DIALOGUE(the_largest_user_loses_its_newest_sessions),
+		DIALOGUE(a_requester_with_many_jobs_gives_its_place_before_it_has_ended),
 		DIALOGUE(the_largest_user_loses_its_newest_consumer),
 		DIALOGUE(the_largest_user_loses_its_newest_subscription),
 		DIALOGUE(a_flood_of_advisories_does_not_displace_that_of_another_stream),
