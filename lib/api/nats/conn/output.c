@@ -13,6 +13,8 @@
 /* Clients choose API subjects and features by the server's version. */
 #define COMPATIBLE_VERSION "2.10.0"
 #define SECONDS_PER_DAY 86400
+/* The cost of formatting a status, in the units of rp_nats.budget. */
+#define STATUS_COST 256
 /*
  * Output with this many bytes in one array no longer grows, because moving it would take too long.
  */
@@ -506,6 +508,7 @@ void nats_send_info(struct rp_nats_conn *conn)
 
 void nats_send_refusal(struct rp_nats_conn *conn, struct rp_span line)
 {
+	conn->nats->budget -= VIOLATION_COST;
 	conn->output.refusals++;
 	nats_send(conn, line);
 	nats_send(conn, SPAN("\r\n"));
@@ -558,6 +561,7 @@ void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *
 
 	if (to.length == 0 || !conn->client.wants_headers)
 		return;
+	conn->nats->budget -= STATUS_COST;
 	va_start(args, format);
 	vsnprintf(status, sizeof(status), format, args);
 	va_end(args);

@@ -98,7 +98,6 @@ bool nats_subscribe(
 		return true;
 	why = admit_subscription(conn, subject, queue, bytes);
 	if (why) {
-		conn->nats->budget -= VIOLATION_COST;
 		nats_send_violation(conn, "Subscription", subject, why);
 		return false;
 	}
@@ -274,7 +273,6 @@ static void check_first_inbox(struct rp_nats_conn *conn)
 	const char *why = nats_check_subscribe(conn, pattern);
 
 	if (why) {
-		conn->nats->budget -= VIOLATION_COST;
 		conn->nats->counters.denials++;
 		nats_send_violation(conn, "Subscription", pattern, why);
 		nats_inbox_end(inbox);
@@ -304,7 +302,6 @@ void nats_inboxes_yield(struct rp_nats_conn *conn)
 {
 	struct nats_inbox *inbox = rp_list_entry(conn->core.inboxes.prev, struct nats_inbox, link);
 
-	conn->nats->budget -= VIOLATION_COST;
 	nats_send_violation(conn, "Subscription", inbox->interest->set->pattern, TEXT_TOO_MANY);
 	nats_inbox_end(inbox);
 }

@@ -1088,12 +1088,6 @@ static struct nats_fanout *fanout_prepare(
 
 /* ---- Messages from clients ---- */
 
-static void refuse_message(struct rp_nats_conn *conn, const struct nats_message *m, const char *why)
-{
-	conn->nats->budget -= VIOLATION_COST;
-	nats_send_violation(conn, "Publish", m->subject, why);
-}
-
 /*
  * Returns true if a message has a valid subject to which the client may publish. Otherwise tells
  * the client, unless a stream has `captured` the message and answers itself.
@@ -1111,14 +1105,15 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 		nats_send(conn, SPAN("-ERR 'Invalid Publish Subject'\r\n"));
 	if (m->subject.length > SUBJECT_BYTES_MAX) {
 		if (!captured)
-			refuse_message(conn, m, "ringpost: a subject must have at most 255 bytes");
+			nats_send_violation(conn, "Publish", m->subject,
+				"ringpost: a subject must have at most 255 bytes");
 		return false;
 	}
 	/* The headers are searched in one piece. */
 	if (m->headers.length > RP_FIELDS_BYTES_MAX) {
 		if (!captured)
-			refuse_message(
-				conn, m, "ringpost: the headers must have at most 65535 bytes");
+			nats_send_violation(conn, "Publish", m->subject,
+				"ringpost: the headers must have at most 65535 bytes");
 		return false;
 	}
 	if (!rp_subject_is_valid(m->subject, /* wildcards= */ true) || is_refused_request) {
@@ -1132,7 +1127,7 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 	why = nats_check_publish(conn, m->subject);
 	if (why && !captured) {
 		conn->nats->counters.denials++;
-		refuse_message(conn, m, why);
+		nats_send_violation(conn, "Publish", m->subject, why);
 	}
 	return why == NULL;
 }

@@ -540,6 +540,7 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 		nats_send_violation(conn, "Publish", SPAN(JOB_PREFIX ">"), (const char *)block);
 		return;
 	}
+	conn->nats->budget -= VIOLATION_COST;
 	p = rp_span_write(block, SPAN("NATS/1.0\r\n" ERROR_CODE_HEADER ": "));
 	p = put_line(p, error->code, UINT8_MAX);
 	p = rp_span_write(p, SPAN(ERROR_HEADER ": "));

@@ -89,6 +89,7 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 	char verb[48];
 	uint8_t *p;
 
+	conn->nats->budget -= VIOLATION_COST;
 	snprintf(verb, sizeof(verb), "closed.%.*s", SPAN_ARGS(error->code));
 	e.verb = nats_span(verb);
 	p = job_event_begin(conn, session, &e, error->reason.length, error->reason.length);

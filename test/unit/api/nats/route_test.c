@@ -1323,6 +1323,24 @@ static void open_fanouts_of_several_users_survive_changes_of_the_subscriptions(v
 	assert_int_equal(heard(staying[1], "MSG s.t"), 2 * total);
 }
 
+static void every_refusal_counts_as_work(void **state)
+{
+	static const char *const refused[] = {
+		"SUB . 1\r\n", "PUB $RP.X 0\r\n\r\n", "PUB $RP.C.x 0\r\n\r\n"};
+	enum { OPERATIONS = 3000 };
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(refused); i++) {
+		struct client *c = connect_to(i);
+
+		for (unsigned count = 0; count < OPERATIONS; count++)
+			say(c, "%s", refused[i]);
+		for (unsigned step = 0; step < 5; step++) {
+			run_in_step();
+			assert_in_range(heard(c, "-ERR"), 1, OPERATIONS / 10);
+		}
+	}
+}
+
 static void a_crowd_of_costly_logins_delays_no_newcomer(void **state)
 {
 	static const struct rp_nats_io io = {client_read, client_write, client_end, client_end};
@@ -1495,6 +1513,7 @@ int main(void)
 		TEST(the_slow_records_of_one_user_delay_no_other_user),
 		TEST(a_reset_voids_the_parked_announcements),
 		TEST(open_fanouts_of_several_users_survive_changes_of_the_subscriptions),
+		TEST(every_refusal_counts_as_work),
 		TEST(a_crowd_of_costly_logins_delays_no_newcomer),
 		TEST(a_revealed_inbox_gets_messages_while_its_announcement_is_parked),
 		TEST(a_finished_cursor_stays_at_its_end),
