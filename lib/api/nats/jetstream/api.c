@@ -97,6 +97,7 @@ struct nats_call {
 	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
 	json_t *undescribed; /* The names of the streams that a list has yet to describe. */
+	uint32_t page_cost;  /* What each count of a list costs in addition. */
 	bool starts_queues;  /* See start_queue(). */
 };
 
@@ -803,6 +804,9 @@ static bool list(struct nats_call *call, bool describe)
 		list_streams(call, &page);
 	else
 		list_consumers(call, &page);
+	/* The result of a count makes the shard parse the next stream, or encode the whole page. */
+	if (describe)
+		call->page_cost = (uint32_t)nats_definition_cost(page.bytes);
 	call->response = json_object();
 	nats_set_number(call->response, "total", page.total);
 	nats_set_number(call->response, "offset", RP_MIN(page.offset, page.total));
@@ -1199,7 +1203,7 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 					.head = head,
 					.rest = nats_span(filter),
 					.done = on_queue_result,
-					.result_cost = RESULT_COST,
+					.result_cost = RESULT_COST + call->page_cost,
 				});
 }
 
