@@ -276,6 +276,8 @@ static struct segment *store_segment(struct copy *copy, enum space space, uint32
 		copy->data_file = file_create(copy, RP_DURABLE_DATA);
 	offset = copy->data_file->bytes;
 	append_records(copy, space, segment);
+	/* Storing and later paging out a small item is as much work as visiting a segment. */
+	store->checkpoint.visited += segment->count;
 	count_moved(copy, segment->live_bytes);
 	block_attach(copy, space, segment, copy->data_file, (uint32_t)offset);
 	rp_list_push_back(&store->checkpoint.writing, &segment->block->link);
