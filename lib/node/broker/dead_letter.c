@@ -28,10 +28,11 @@
 
 /** The minimum time between two log lines about refused dead letters. */
 #define WARN_INTERVAL_NS (60 * RP_NS_PER_S)
-/** The pace: the time for a dead letter and for each of its bytes, and the burst. */
+/** The pace: the time for a dead letter and for each of its bytes. */
 #define LETTER_NS 4000u
 #define LETTER_BYTE_NS 4u
-#define BURST_NS (RP_NS_PER_MS / 2)
+/** A request can need several loop iterations, each of which can have a burst. */
+#define BURST_NS (RP_NS_PER_MS / 8)
 
 /** A DEAD_LETTER that waits for time. */
 struct postponed_letter {
