@@ -41,7 +41,7 @@ ATTEMPTS = 10
 # These attacks can still exceed the limit, as docs/how-to/quotas.md says. They run in the long tier, with a higher limit.
 SLOW_LIMIT_NS = 100 * MS
 SLOW = {"largest_stream_messages", "largest_etcd_messages", "largest_etcd_jobs", "largest_txns", "queues_and_definitions",
-        "locks_and_elections", "leases", "dead_letters", "every_ack", "empty_messages"}
+        "locks_and_elections", "leases"}
 
 SLOWDOWN = 1 if build.option("optimization") in ("2", "3") and not build.is_sanitized() else 10
 
