@@ -1375,6 +1375,8 @@ uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
 
 /* The most steps along dead-letter queues for one snapshot. Many changes can share one chain. */
 #define CHAIN_STEPS_MAX 256
+/* The most comparisons with patterns for those steps. */
+#define CHAIN_MATCHES_MAX 4096
 
 /*
  * Visits the queues in use that the dead letters of the changed queues can reach. Returns false if
@@ -1383,7 +1385,7 @@ uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
 static bool visit_chains(
 	struct rp_queues *qs, const struct rp_catalog *catalog, queue_visitor *visit)
 {
-	unsigned steps = 0;
+	unsigned steps = 0, matches = 0;
 
 	for (uint32_t i = 0; i < qs->catalog->changed_count; i++) {
 		const struct rp_definition_key *key = &qs->catalog->changed[i]->key;
@@ -1395,9 +1397,13 @@ static bool visit_chains(
 			continue;
 		/* Follow the dead-letter queue of each queue. The limit also ends a cycle. */
 		for (;; steps++) {
-			struct rp_span next = rp_settings_dead_letter(catalog, name);
+			struct rp_span next;
 			struct queue *q;
 
+			matches += catalog->counts[RP_CATALOG_PATTERNS];
+			if (matches > CHAIN_MATCHES_MAX)
+				return false;
+			next = rp_settings_dead_letter(catalog, name);
 			if (next.length == 0)
 				break;
 			if (steps == CHAIN_STEPS_MAX)

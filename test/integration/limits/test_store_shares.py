@@ -80,6 +80,17 @@ def test_history_without_data_dir(start):
     wait_until("eve can create a queue again", lambda: not eve.put("/q/eve-1/p/k").error)
 
 
+def test_shape_of_a_queue_users_pattern(start):
+    root, _, _ = start_with_tenants(start)
+    root.add_user("ann", readwrite=[f"{DEFINITIONS}ann-"])
+    ann = User(root.node, "ann")
+    assert not ann.put(f"{DEFINITIONS}ann-?-*-jobs", "{}").error
+    for pattern in "ann-*a*", "ann-" + "?" * 61:
+        assert "may have one *" in ann.put(DEFINITIONS + pattern, "{}").error
+        assert not root.put(DEFINITIONS + pattern, "{}").error
+        assert not ann.put(DEFINITIONS + pattern, '{"ttl_ms": 1000}').error
+
+
 def test_limits_of_a_queue_user(start):
     root, eve, bob = start_with_tenants(start)
     puts = [{"request_put": {"key": b64(f"{DEFINITIONS}eve-{i}"), "value": b64(LARGE)}} for i in range(2)]

@@ -34,6 +34,8 @@
  */
 #define QUOTA_SUBJECTS_PER_QUEUE 16
 #define QUOTA_FILTERS_PER_CONSUMER 4
+/* The longest pattern that a tenant may add. */
+#define CONFINED_PATTERN_BYTES_MAX 64u
 
 /* The check of one txn. */
 struct run {
@@ -500,6 +502,26 @@ static bool check_subject_count(
 		rp_quota_resource_names[resource]);
 }
 
+/*
+ * Refuses a tenant's new pattern if a comparison with it can take long. A shard compares a name
+ * with all patterns in one step, and only a part between two stars has to be searched for.
+ */
+static bool check_shape(struct run *r, const struct rp_definition *d)
+{
+	const char *pattern = (const char *)d->key.path.data;
+	bool has_two_stars;
+
+	if (!r->txn->is_confined || d->key.kind != RP_DEFINITION_PATTERN)
+		return true;
+	has_two_stars = strchr(pattern, '*') != strrchr(pattern, '*');
+	if (!has_two_stars && d->key.path.length <= CONFINED_PATTERN_BYTES_MAX)
+		return true;
+	return rp_definition_fail(r->error,
+		"a queue user's pattern may have one * and %u bytes; simplify the pattern, or ask "
+		"an operator to add it",
+		CONFINED_PATTERN_BYTES_MAX);
+}
+
 /* Returns true if the txn takes an index beyond `max`, and the tenant of `d` beyond its part. */
 static bool grows_beyond(const struct run *r, const struct rp_definition *d,
 	enum rp_catalog_index index, uint32_t max)
@@ -554,6 +576,8 @@ static bool check_definition(
 	if (d->key.kind == RP_DEFINITION_QUOTA)
 		return old || check_quota(r, d);
 	if (!old && !check_room(r, d))
+		return false;
+	if (!old && !check_shape(r, d))
 		return false;
 	if (!check_subject_count(r, old, d))
 		return false;
