@@ -110,6 +110,7 @@ void leader_stop(struct durable_queue *dq, uint8_t flags)
 	const struct frame_durable frame = {
 		.uid = copy_uid(dq->copy), .epoch = dq->leader->epoch, .flags = flags};
 
+	load_finish(dq);
 	/* The copy in memory has the pending changes already, and the disk must agree. */
 	commit_flush_locally(dq);
 	serve_stop(dq);
@@ -451,7 +452,7 @@ static void hand_over_if_wanted(struct durable_queue *dq)
 		finish_handover(dq);
 		return;
 	}
-	if (leader->service != SERVICE_SERVING)
+	if (leader->service != SERVICE_SERVING || serve_has_unstored_keys(dq))
 		return;
 	wake_at(dq, copy_unreadable_at(dq->copy));
 	/* A handover that has not frozen the state yet can still be called off. */
@@ -468,6 +469,7 @@ static void stop_for_lack_of_copies(struct durable_queue *dq)
 		QUEUE_LOG(dq, RP_LOG_ERROR,
 			"stopped, because a copy does not respond and cannot be "
 			"replaced; start the missing nodes, or lower min_copies");
+	load_finish(dq);
 	if (dq->leader->service != SERVICE_WAITING)
 		serve_stop(dq);
 }
@@ -534,6 +536,10 @@ void leader_step(struct durable_queue *dq)
 	if (leader->service == SERVICE_SERVING)
 		account_measure_state(dq->copy);
 	commit_flush(dq);
+	/* No follower and no file may get a log that lacks marks. */
+	load_marks(dq);
+	if (leader->is_marking)
+		return;
 
 	copy_set_choose_followers(dq, target);
 	remotes_open(dq);

@@ -101,6 +101,9 @@ struct leader {
 	/** The progress of SERVICE_LOADING: the next key, message and part of the handover. */
 	uint64_t key_load_id, load_id;
 	size_t handover_offset;
+	/** The next entry of the walk that ends the doubtful jobs, or that marks the messages. */
+	uint64_t entry_id;
+	bool is_marking; /**< The log of a former memory queue still lacks marks. */
 	/** The progress of SERVICE_FROZEN: the successor, the next message and the bytes sent. */
 	struct replica successor;
 	uint64_t retried_id, handed_bytes;

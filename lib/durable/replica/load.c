@@ -106,38 +106,38 @@ static void create_state(struct durable_queue *dq)
 	copy->logs[SPACE_MESSAGES] = &leader->state->backlog.log;
 }
 
-/*
- * Fails each job that has been delivered, after a takeover without a handover. Nobody knows the
- * workers then, and a job that may have started must not run again unnoticed.
- */
-static void end_doubtful_jobs(struct state *s)
-{
-	struct rp_list *node, *next;
-
-	/* A handover that did not fit may have left some consumers. */
-	consumers_close_all(s, FAILURE_LOST);
-	rp_list_foreach_safe (node, next, &s->backlog.entry_list) {
-		struct entry *entry = rp_list_entry(node, struct entry, all);
-
-		if (entry->kind != ENTRY_JOB || entry->state == ENTRY_DISCARDING)
-			continue;
-		if (entry->deliveries > 0)
-			job_fail(entry, RP_QUEUE_WORKER_LOST);
-	}
-}
-
-/* Stores a window that the state has not built from the copy. */
-static void store_window(struct state *s)
-{
-	for (struct dedup_key *key = s->dedup.oldest; key; key = key->next)
-		serve_key_add(s, key);
-}
-
 /* Makes the engine report the state's changes and frames from now on. */
 static void attach_journal(struct durable_queue *dq)
 {
 	dq->leader->journal.uid = dq->record.uid;
 	dq->leader->state->journal = &dq->leader->journal;
+}
+
+static void end_if_doubtful(struct entry *entry)
+{
+	if (entry->kind == ENTRY_JOB && entry->state != ENTRY_DISCARDING && entry->deliveries > 0)
+		job_fail(entry, RP_QUEUE_WORKER_LOST);
+}
+
+/*
+ * Fails each job that has been delivered, after a takeover without a handover. Nobody knows the
+ * workers then, and a job that may have started must not run again unnoticed. Returns false if the
+ * walk needs another step.
+ */
+static bool end_doubtful_jobs(struct durable_queue *dq)
+{
+	struct state *s = dq->leader->state;
+
+	/* A handover that did not fit may have left some consumers. */
+	consumers_close_all(s, FAILURE_LOST);
+	return backlog_visit_entries(s, &dq->leader->entry_id, end_if_doubtful);
+}
+
+/* Starts to store a window that the state has not built from the copy. */
+static void store_window(struct state *s)
+{
+	s->dedup.unstored = s->dedup.oldest;
+	dedup_store(s);
 }
 
 /* Gives the loaded state to the engine. */
@@ -146,7 +146,6 @@ static void start_serving(struct durable_queue *dq)
 	struct leader *leader = dq->leader;
 	struct state *s = leader->state;
 
-	attach_journal(dq);
 	state_set_policy(s);
 	/* This queue continues one that has ended for a downgrade, and inherits its window. */
 	if (is_downgrading(dq)) {
@@ -155,8 +154,6 @@ static void start_serving(struct durable_queue *dq)
 	}
 	if (handover_is_usable(&dq->handover))
 		COUNT(s->qs, dq->q, transfers_in, 1);
-	else
-		end_doubtful_jobs(s);
 	handover_discard(dq);
 
 	serve_set_service(leader, SERVICE_SERVING);
@@ -179,9 +176,13 @@ static bool may_load(const struct durable_queue *dq)
 void load_step(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
+	bool is_complete;
 
 	if (leader->service == SERVICE_WAITING && may_load(dq))
 		create_state(dq);
+	/* The new changes ask for the next step. */
+	if (serve_has_unstored_keys(dq))
+		dedup_store(leader->state);
 	if (leader->service != SERVICE_LOADING)
 		return;
 	/* The keys, the messages and the handover may each take many steps. */
@@ -193,8 +194,32 @@ void load_step(struct durable_queue *dq)
 	}
 	if (!handover_apply(dq))
 		return;
-	start_serving(dq);
+	attach_journal(dq);
+	is_complete = handover_is_usable(&dq->handover);
+	if (!is_complete)
+		is_complete = end_doubtful_jobs(dq);
+	if (is_complete)
+		start_serving(dq);
 	wake_now(dq);
+}
+
+void load_marks(struct durable_queue *dq)
+{
+	struct leader *leader = dq->leader;
+
+	if (!leader->is_marking)
+		return;
+	leader->is_marking = !backlog_visit_entries(leader->state, &leader->entry_id, entry_mark);
+	if (leader->is_marking)
+		wake_now(dq);
+}
+
+void load_finish(struct durable_queue *dq)
+{
+	while (dq->leader->is_marking)
+		load_marks(dq);
+	while (serve_has_unstored_keys(dq))
+		dedup_store(dq->leader->state);
 }
 
 void load_memory_state(struct durable_queue *dq)
@@ -211,6 +236,8 @@ void load_memory_state(struct durable_queue *dq)
 	/* The state's log becomes the copy's log, and counts as borrowed from now on. */
 	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
 	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
+	leader->is_marking = true;
+	load_marks(dq);
 	attach_journal(dq);
 	s->asks_journal = true;
 	/* Only the record decides where a durable queue is. */

@@ -99,12 +99,20 @@ void serve_take_changes(struct durable_queue *dq, struct change_list *out)
 	}
 }
 
+bool serve_has_unstored_keys(const struct durable_queue *dq)
+{
+	return dq->leader->service == SERVICE_SERVING && dq->leader->state->dedup.unstored;
+}
+
 bool serve_is_converting(const struct durable_queue *dq)
 {
 	const struct rp_durable_record *record = &dq->record;
 	const struct rp_queue_storage wanted = dq->leader->wanted;
 
 	if (record->count < wanted.min_copies || record->storage.durability < wanted.durability)
+		return true;
+	/* The key of a new message would not be stored with that message. */
+	if (serve_has_unstored_keys(dq))
 		return true;
 	/* The only copy is still the state of the former memory queue. */
 	if (wanted.durability != RP_QUEUE_MEMORY && rp_durable_record_is_memory(record))

@@ -40,6 +40,9 @@ void serve_set_service(struct leader *leader, enum service service);
 /** Adds the removal of the key with this item id to the pending changes. */
 void serve_expire_key(struct durable_queue *dq, uint64_t id);
 
+/** Returns true while the served state has deduplication keys that the copies lack. */
+bool serve_has_unstored_keys(const struct durable_queue *dq);
+
 /** Returns true if a leader's record and copy have less durability or fewer copies than wanted. */
 bool serve_is_converting(const struct durable_queue *dq);
 

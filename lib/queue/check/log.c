@@ -89,7 +89,7 @@ void check_dedup(struct check *c, const struct dedup *d)
 {
 	const struct dedup_key *last = NULL;
 	uint64_t count = 0, name_bytes = 0;
-	bool has_copied = false;
+	bool has_copied = false, has_unstored = false;
 
 	for (const struct dedup_key *k = d->oldest; k; k = k->next) {
 		uint64_t bytes = memory_block_bytes(sizeof(*k) + k->length);
@@ -104,10 +104,14 @@ void check_dedup(struct check *c, const struct dedup *d)
 			name_bytes += bytes;
 		if (k == d->copied)
 			has_copied = true;
+		if (k == d->unstored)
+			has_unstored = true;
 		last = k;
 	}
 	CHECK(c, d->newest == last, "the newest key ends the deduplication window");
 	CHECK(c, !d->copied || has_copied, "the last copied key is in the deduplication window");
+	CHECK(c, !d->unstored || has_unstored,
+		"the first unstored key is in the deduplication window");
 	CHECK_EQUAL(c, "the deduplication window counts its keys", d->by_key.count, count);
 	CHECK_EQUAL(c, "the deduplication window counts its names", d->name_bytes, name_bytes);
 }

@@ -18,6 +18,8 @@
 #define SMALL_WINDOW_BYTES 65536u
 /* The number of keys in one RP_QUEUE_MERGE. */
 #define MERGE_KEYS_MAX 512
+/* The number of keys for one call of dedup_store(). */
+#define STORED_KEYS_MAX 1024
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)
 /* The work of adding or freeing a key. */
@@ -89,7 +91,7 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 	if (is_name(key))
 		d->name_bytes += key_memory_bytes(k);
 	/* A durable queue replicates its window. */
-	if (s->journal)
+	if (s->journal && !d->unstored)
 		s->qs->journal->key_add(s, k);
 	return true;
 }
@@ -108,6 +110,8 @@ static void free_oldest(struct memory *m, struct dedup *d)
 	/* A running transfer then continues with the new oldest key, which is the next one. */
 	if (d->copied == k)
 		d->copied = NULL;
+	if (d->unstored == k)
+		d->unstored = k->next;
 	rp_hmap_delete(&d->by_key, &k->by_key);
 	if (is_name(key_text(k)))
 		d->name_bytes -= key_memory_bytes(k);
@@ -117,7 +121,7 @@ static void free_oldest(struct memory *m, struct dedup *d)
 /* Frees the oldest key, and has a durable queue record that. */
 static void drop_oldest(struct state *s)
 {
-	if (s->journal)
+	if (s->journal && s->dedup.oldest != s->dedup.unstored)
 		s->qs->journal->key_drop(s, s->dedup.oldest);
 	free_oldest(s->memory, &s->dedup);
 }
@@ -127,7 +131,19 @@ void dedup_move(struct dedup *to, struct dedup *from)
 	RP_ASSERT(to->oldest == NULL);
 	rp_hmap_free(&to->by_key);
 	*to = *from;
+	to->unstored = NULL;
 	*from = (struct dedup){0};
+}
+
+void dedup_store(struct state *s)
+{
+	struct dedup *d = &s->dedup;
+
+	for (unsigned i = 0; i < STORED_KEYS_MAX && d->unstored; i++) {
+		s->qs->journal->key_add(s, d->unstored);
+		d->unstored = d->unstored->next;
+		work_spend(s->qs, 2 * KEY_WORK);
+	}
 }
 
 void dedup_discard(struct memory *m, struct dedup *d)

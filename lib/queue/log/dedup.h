@@ -25,7 +25,9 @@ struct dedup {
 	struct rp_hmap by_key;
 	struct dedup_key *oldest, *newest;
 	struct dedup_key *copied; /**< The last key sent to a follower, or NULL. */
-	uint64_t name_bytes;	  /**< The memory of the keys that are the names of messages. */
+	/** The first key that the journal has yet to get, or NULL. It lacks all later keys too. */
+	struct dedup_key *unstored;
+	uint64_t name_bytes; /**< The memory of the keys that are the names of messages. */
 };
 
 /** Precedes the name of a message in the window. A message key has no slash. */
@@ -58,6 +60,9 @@ bool dedup_expire(struct state *s, uint64_t now_ns);
 
 /** Moves a whole window into an empty one, without telling the journal. */
 void dedup_move(struct dedup *to, struct dedup *from);
+
+/** Gives the journal a bounded number of keys, from `unstored` on, and charges the work. */
+void dedup_store(struct state *s);
 
 /** Frees a window that belongs to no state, and leaves it empty. */
 void dedup_discard(struct memory *m, struct dedup *d);

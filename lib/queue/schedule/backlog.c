@@ -40,6 +40,9 @@
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
 #define RESTORE_DESCS_PER_WORK 4
+/* The most entries and descriptors for one call of backlog_visit_entries(). */
+#define VISITED_ENTRIES_MAX 1024
+#define VISITED_DESCS_MAX 32768
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
 
@@ -1433,22 +1436,48 @@ void backlog_borrow(struct state *s, struct log *log)
 
 void backlog_give_log(struct state *s, struct log *lender)
 {
-	struct rp_list *n;
-
 	s->backlog.lender = lender;
-	rp_list_foreach (n, &s->backlog.entry_list) {
-		const struct entry *e = rp_list_entry(n, struct entry, all);
-		struct log_ref r = entry_ref(e);
-		uint32_t mark = e->deliveries;
+}
 
-		/* A parked message has its mark already. */
-		if (e->state == ENTRY_PARKED)
+void entry_mark(struct entry *e)
+{
+	struct log_ref r = entry_ref(e);
+	uint32_t mark = e->deliveries;
+
+	/* A parked message has its mark already. */
+	if (e->state == ENTRY_PARKED)
+		return;
+	/* A job that has ended must not run after a failover. */
+	if (e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING)
+		mark = RP_MAX(mark, 1u);
+	log_mark(&r, mark);
+}
+
+bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct entry *e))
+{
+	struct log *log = &s->backlog.log;
+	unsigned entries = 0;
+	struct log_ref r;
+	bool more = !rp_list_empty(&s->backlog.entry_list) && log_seek(log, *id, &r);
+
+	for (unsigned descs = 0; more; descs++) {
+		struct entry *e = desc_entry(log_desc(&r));
+
+		*id = log_id(&r);
+		if (entries == VISITED_ENTRIES_MAX || descs == VISITED_DESCS_MAX)
+			return false;
+		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
+		if (!e) {
+			more = log_next(log, &r);
 			continue;
-		/* A job that has ended must not run after a failover. */
-		if (e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING)
-			mark = RP_MAX(mark, 1u);
-		log_mark(&r, mark);
+		}
+		entries++;
+		work_spend(s->qs, ENTRY_REVIEW_WORK);
+		visit(e);
+		/* The visit may have freed the segment. */
+		more = log_seek(log, *id + 1, &r);
 	}
+	return true;
 }
 
 /*

@@ -157,10 +157,22 @@ void backlog_init(struct state *s);
 void backlog_borrow(struct state *s, struct log *log);
 
 /**
- * Makes the log of a memory queue a borrowed one, as backlog_borrow() would have, and marks the
- * messages that a durable queue would have marked.
+ * Makes the log of a memory queue a borrowed one, as backlog_borrow() would have. Every entry needs
+ * entry_mark() before the log is copied.
  */
 void backlog_give_log(struct state *s, struct log *lender);
+
+/** Gives an entry's message the mark that it would have in a durable queue. */
+void entry_mark(struct entry *e);
+
+/**
+ * Calls `visit` for a bounded number of entries, in the order of their ids, and charges the work.
+ *
+ * @param id The place at which to continue, which starts as 0.
+ * @param visit May remove the entry's message.
+ * @return False if another call has to follow.
+ */
+bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct entry *e));
 
 /**
  * Gives a borrowed log back to lib/durable with its messages, which count as transferred. The state

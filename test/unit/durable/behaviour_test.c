@@ -583,6 +583,24 @@ static void a_replicated_queue_moves_its_backlog_to_disk(void **state)
 	convert_to_disk(3, RP_QUEUE_REPLICATED);
 }
 
+/* The window needs several steps, and a put that waits for those steps comes last. */
+static void a_conversion_stores_all_keys_of_a_large_window(void **state)
+{
+	const unsigned count = 2500;
+
+	prepare(1, RP_QUEUE_MEMORY);
+	policy.dedup_ns = 1000 * SEC;
+	start_all();
+	put_many(0, count);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	put_many(0, 1);
+	crash_all();
+	start_all();
+	put_count = count - 2;
+	put_many(0, 3);
+	assert_int_equal(consume(0), count + 1);
+}
+
 static void a_replicated_queue_keeps_two_copies_until_it_is_on_disk(void **state)
 {
 	prepare(3, RP_QUEUE_REPLICATED);
@@ -1924,6 +1942,7 @@ int main(int argc, char **argv)
 		TEST(a_replicated_queue_moves_its_backlog_to_disk),
 		TEST(a_replicated_queue_keeps_two_copies_until_it_is_on_disk),
 		TEST(a_put_after_a_change_waits_for_the_new_copies),
+		TEST(a_conversion_stores_all_keys_of_a_large_window),
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),
