@@ -254,7 +254,6 @@ static int safety_init(void *ctx, struct control_error *error)
 		.bridge = control_durable_bridge(s->durable), .ops = &guard_ops, .ctx = s};
 	ssize_t random_bytes;
 
-	rp_list_init(&s->calls);
 	if (!config.bridge)
 		return 0;
 	random_bytes = getrandom(&config.process, sizeof(config.process), 0);
@@ -283,8 +282,12 @@ struct control_safety *control_safety_create(struct control_env *env,
 	struct control_catalog *catalog, struct control_durable *durable,
 	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx)
 {
-	return CONTROL_NEW(struct control_safety, env, host, phase, peers, catalog, durable,
-		snapshots, on_refill, ctx);
+	struct control_safety *s = CONTROL_NEW(struct control_safety, env, host, phase, peers,
+		catalog, durable, snapshots, on_refill, ctx);
+
+	/* After a failed start, safety_fini() runs without safety_init(). */
+	rp_list_init(&s->calls);
+	return s;
 }
 
 const struct control_component control_safety_component = {
