@@ -280,7 +280,17 @@ const char *rp_rights_check_subject(const struct rp_rights *r, bool write, struc
 	return check_subjects(r, write, pattern);
 }
 
-/* Returns true if the client may define the queue that the first token of a pattern names. */
+/* Returns true if the client may write all queues whose names start with `team` and a hyphen. */
+static bool owns_team(const struct rp_rights *r, struct rp_span team)
+{
+	char first[sizeof("/q/-") + RP_NAME_BYTES_MAX], end[sizeof(first)];
+
+	snprintf(first, sizeof(first), "/q/%.*s-", (int)team.length, (const char *)team.data);
+	snprintf(end, sizeof(end), "/q/%.*s%c", (int)team.length, (const char *)team.data, '-' + 1);
+	return !rp_rights_check(r, /* write= */ true, rp_span_of(first), rp_span_of(end));
+}
+
+/* Returns true if the first token of a pattern names the client's team, or one of its queues. */
 static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
 {
 	struct rp_span name = rp_subject_cut(&pattern, '.');
@@ -290,30 +300,17 @@ static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
 	if (!rp_queue_name_is_valid(name))
 		return false;
 	key = rp_definition_key_format(text, name);
-	return rp_definition_key_parse(key).kind == RP_DEFINITION_QUEUE &&
-	       !rp_rights_check(r, true, key, (struct rp_span){0});
-}
-
-/* Returns true if the client may write all queues TEAM-*, where TEAM is a pattern's first token. */
-static bool is_team_of_first_token(const struct rp_rights *r, struct rp_span pattern)
-{
-	struct rp_span team = rp_subject_cut(&pattern, '.');
-	char first[sizeof("/q/-") + RP_NAME_BYTES_MAX], end[sizeof(first)];
-
-	if (!rp_queue_name_is_valid(team))
+	if (rp_definition_key_parse(key).kind != RP_DEFINITION_QUEUE)
 		return false;
-	snprintf(first, sizeof(first), "/q/%.*s-", (int)team.length, (const char *)team.data);
-	snprintf(end, sizeof(end), "/q/%.*s%c", (int)team.length, (const char *)team.data, '-' + 1);
-	return !rp_rights_check(r, /* write= */ true, rp_span_of(first), rp_span_of(end));
+	return !rp_rights_check(r, /* write= */ true, key, (struct rp_span){0}) ||
+	       owns_team(r, name);
 }
 
 const char *rp_rights_check_capture(const struct rp_rights *r, struct rp_span pattern)
 {
 	const char *why;
 
-	if (rp_rights_is_unrestricted(r))
-		return NULL;
-	if (owns_first_token(r, pattern) || is_team_of_first_token(r, pattern))
+	if (rp_rights_is_unrestricted(r) || owns_first_token(r, pattern))
 		return NULL;
 	why = check_subjects(r, false, pattern);
 	if (why)
