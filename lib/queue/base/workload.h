@@ -47,6 +47,10 @@ struct workload {
 	/** The work of commands after the budget of the poll `overdraft_poll` had run out. */
 	uint32_t overdraft_poll;
 	int64_t overdraft;
+	/** The last poll in which a result has carried a message, and the size of the recent ones.
+	 */
+	uint32_t read_poll;
+	uint64_t read_bytes;
 	uint32_t sent_count; /**< The commands that publishers have sent, and that lack a result. */
 	uint32_t call_count; /**< The open calls to other queues. */
 	uint64_t pending_bytes; /**< The size of the commands that wait for a result. */

@@ -26,6 +26,12 @@
 /* A queue may have this many waiting entries before a late retry needs free memory. */
 #define FEW_RETRIES 256
 #define ACK_WORK 2
+/*
+ * A message in a result is copied several times. After results with this many bytes, the reads of a
+ * workload therefore pause for the polls of one loop iteration.
+ */
+#define READ_BURST_BYTES (512u << 10)
+#define READ_PAUSE_POLLS 2
 
 /* ---- Finding and reporting messages ---- */
 
@@ -102,6 +108,31 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 	return !e || e->kind == ENTRY_PLAIN;
 }
 
+static bool has_read_recently(const struct state *s)
+{
+	return s->qs->poll - s->queue->roles->workload->read_poll < READ_PAUSE_POLLS;
+}
+
+/* Returns true if a command whose result would carry messages has to wait for a later poll. */
+static bool reads_are_paused(const struct state *s)
+{
+	if (!has_read_recently(s) || s->queue->roles->workload->read_bytes < READ_BURST_BYTES)
+		return false;
+	/* A node without memory executes its waiting commands at once. */
+	return !memory_is_overdrawn(&s->qs->memory);
+}
+
+/* Counts a message in a result for reads_are_paused(). */
+static void count_read(struct state *s, size_t bytes)
+{
+	struct workload *w = s->queue->roles->workload;
+
+	if (!has_read_recently(s))
+		w->read_bytes = 0;
+	w->read_poll = s->qs->poll;
+	w->read_bytes += bytes;
+}
+
 /* Appends a struct rp_queue_found to the data of the result, optionally with the message. */
 static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, bool with_message)
 {
@@ -120,6 +151,8 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 		found->event =
 			run->first_event + RP_QUEUE_EVENT_STRIDE * (log_id(r) - run->first_id);
 	rp_span_write((uint8_t *)(found + 1), bytes);
+	if (with_message)
+		count_read(s, bytes.length);
 }
 
 /* Makes a message with an empty value the data of the result, which must be empty so far. */
@@ -317,13 +350,18 @@ static enum rp_qstatus check_ack_range(
 
 /*
  * Brings the messages of an ack with RP_QUEUE_WANT_MESSAGE into memory. Returns RP_Q_TOO_LARGE if
- * they do not fit into one result, or interrupts the command and returns RP_Q_STALL for a read.
+ * they do not fit into one result, or interrupts the command and returns RP_Q_STALL for a read or a
+ * pause.
  */
 static enum rp_qstatus fetch_acked(struct state *s, const struct ack *ack)
 {
 	uint64_t bytes = 0, count = 0;
 	bool must_wait = false;
 
+	if (reads_are_paused(s)) {
+		progress_save(s, NULL);
+		return RP_Q_STALL;
+	}
 	for (size_t i = 0; i < ack->range_count; i++) {
 		for (uint32_t k = 0; k < ack->ranges[i].count; k++) {
 			struct log_ref r;
@@ -556,6 +594,10 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 	if (flags & RP_QUEUE_WITHOUT_VALUE) {
 		report_without_value(s, r);
 		return RP_Q_OK;
+	}
+	if (reads_are_paused(s)) {
+		progress_save(s, NULL);
+		return RP_Q_STALL;
 	}
 	/* The session keeps a copy of the message until the result is confirmed. */
 	if (log_buffer(r) && !memory_fits(s->client_memory, 0, MEMORY_PROGRESS))

@@ -778,8 +778,10 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 		const struct rp_queue_ack *in = take_head(qs, head, &rest, sizeof(*in));
 
 		status = ack_execute(s, qs->config.node, in, rest, &out, /* has_session= */ false);
-		if (status == RP_Q_STALL)
+		if (status == RP_Q_STALL) {
+			progress_forget(s);
 			return false;
+		}
 		queue_wake_by(qs, s->queue, s->sweep_ns);
 	} else if (type == RP_QUEUE_PUBLISH && s->replies.by_key.count == 0) {
 		/* With reply streams, a message could be a chunk whose result has to wait. */

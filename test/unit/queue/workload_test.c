@@ -318,6 +318,67 @@ static void test_a_flood_of_commands_defers_only_those_of_its_tenant(void **stat
 	assert_int_equal(seen.refusals, 0);
 }
 
+/* Publishes a large message to a queue with a consumer, and returns the message's id. */
+static uint64_t deliver_large(const char *queue)
+{
+	static uint8_t value[600 << 10], batch[sizeof(value) + 64];
+	const struct rp_message m = {.key = rp_span_of("k"), .value = {value, sizeof(value)}};
+	const struct rp_queue_publish head = {.count = 1};
+
+	qs->config.limits.value_bytes_max = sizeof(value);
+	rp_message_write(batch, &m);
+	submit(queue, RP_QUEUE_PUBLISH, (struct rp_span){(const uint8_t *)&head, sizeof(head)},
+		(struct rp_span){batch, rp_message_size(&m)});
+	settle();
+	return seen.last.first_id;
+}
+
+static void get(const char *queue, uint64_t id)
+{
+	const struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_ANY_CONSUMER};
+
+	submit(queue, RP_QUEUE_GET, (struct rp_span){(const uint8_t *)&ref, sizeof(ref)},
+		(struct rp_span){0});
+}
+
+static void ack_with_message(const char *queue, uint64_t id)
+{
+	const struct rp_queue_ack head = {.flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_WANT_MESSAGE};
+	const struct rp_queue_range range = {id, 1};
+
+	submit(queue, RP_QUEUE_ACK, (struct rp_span){(const uint8_t *)&head, sizeof(head)},
+		(struct rp_span){(const uint8_t *)&range, sizeof(range)});
+}
+
+static void test_a_tenant_reads_one_large_message_in_a_loop_iteration(void **state)
+{
+	enum { QUEUES = 4 };
+	uint64_t ids[QUEUES], quiet_id;
+
+	start_quiet_tenant();
+	quiet_id = deliver_large("small-q");
+	for (unsigned i = 0; i < QUEUES; i++) {
+		subscribe(big_queue(i), i, 1);
+		ids[i] = deliver_large(big_queue(i));
+	}
+	seen.results = seen.quiet_results = 0;
+	for (unsigned i = 0; i < QUEUES; i++) {
+		if (i < QUEUES / 2) {
+			get(big_queue(i), ids[i]);
+			get(big_queue(i), ids[i]);
+		}
+		ack_with_message(big_queue(i), ids[i]);
+		rp_queues_assert(qs, NULL, NULL);
+	}
+	get("small-q", quiet_id);
+	poll_times(4);
+	assert_int_equal(seen.quiet_results, 1);
+	assert_in_range(seen.results - seen.quiet_results, 1, 3);
+	settle();
+	assert_int_equal(seen.results - seen.quiet_results, 2 * QUEUES);
+	assert_int_equal(seen.refusals, 0);
+}
+
 static void test_tenants_take_turns_at_a_full_ring(void **state)
 {
 	start_quiet_tenant();
@@ -560,6 +621,7 @@ int main(void)
 		TEST(test_the_inboxes_of_a_user_share_one_turn),
 		TEST(test_a_timer_fires_before_the_many_timers_of_another_tenant),
 		TEST(test_a_flood_of_commands_defers_only_those_of_its_tenant),
+		TEST(test_a_tenant_reads_one_large_message_in_a_loop_iteration),
 		TEST(test_tenants_take_turns_at_a_full_ring),
 		TEST(test_a_tenant_has_few_commands_in_a_stream),
 		TEST(test_tenants_take_turns_at_a_congested_stream),
