@@ -486,6 +486,14 @@ static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call
 	return code != RP_GRPC_OK;
 }
 
+/* Returns true if a queue user's txn has more compares and operations than any flat txn. */
+static bool is_too_long_for_caller(
+	struct rp_etcd_service *e, struct rp_grpc_call *call, uint32_t count)
+{
+	return count > ETCD_QUEUE_USER_TXN_LISTS_MAX * rp_kv_txn_ops_max(e->kv) &&
+	       etcd_queue_user(e, call) != 0;
+}
+
 static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -507,6 +515,10 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 		rp_rpc_refuse_malformed(e->rpc, call, "TxnRequest");
 		return;
 	case ETCD_TXN_TOO_MANY:
+		rp_rpc_refuse_kv(call, RP_KV_TOO_MANY_OPS);
+		return;
+	}
+	if (is_too_long_for_caller(e, call, rp_rpc_txn_total_max(e->rpc) - total)) {
 		rp_rpc_refuse_kv(call, RP_KV_TOO_MANY_OPS);
 		return;
 	}

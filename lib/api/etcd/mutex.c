@@ -19,6 +19,7 @@
 
 #include "broadcast.h"
 #include "mutex_priv.h"
+#include "queue_user_priv.h"
 
 struct rp_span etcd_mutex_prefix(struct rp_arena *a, struct rp_span name)
 {
@@ -91,6 +92,19 @@ static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call
 	return message != NULL;
 }
 
+/*
+ * Refuses a queue user, who has no key that could be a lock. The attempt would still take a lease,
+ * a write or a watcher, outside the limits of such a user.
+ */
+static bool queue_user_refused(struct rp_etcd_service *e, struct rp_grpc_call *call)
+{
+	if (etcd_queue_user(e, call) == 0)
+		return false;
+	rp_rpc_refuse(call, RP_GRPC_UNKNOWN,
+		"ringpost: locks and elections are not for a user who has permissions only for queues; use another user");
+	return true;
+}
+
 bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_span prefix, struct rp_api_login *login)
 {
@@ -104,11 +118,13 @@ bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *cal
 	code = rp_auth_check(
 		e->auth, RP_API_READ, prefix, etcd_mutex_range_end(&a, prefix), &caller, &message);
 	rp_arena_free(&a);
-	if (code != RP_GRPC_OK)
+	if (code != RP_GRPC_OK) {
 		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
-	else if (login)
+		return true;
+	}
+	if (login)
 		rp_auth_login_save(e->auth, &caller, login);
-	return code != RP_GRPC_OK;
+	return queue_user_refused(e, call);
 }
 
 bool etcd_mutex_write_refused(
@@ -136,7 +152,7 @@ bool etcd_mutex_write_refused(
 		message =
 			"ringpost: with data_dir, the name of a lock or election must not be under local_prefix or zone_prefix";
 	else if (rp_auth_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
-		return false;
+		return queue_user_refused(e, call);
 	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	return true;
 }

@@ -18,7 +18,9 @@
 /** The leases of one queue user; see rp_kv_lease_count_of(). */
 #define ETCD_QUEUE_USER_LEASES_MAX 4096
 /** The most leases that a queue user can list. */
-#define ETCD_QUEUE_USER_LISTED_MAX 8192
+#define ETCD_QUEUE_USER_LISTED_MAX 1024
+/** The compares and operations of a queue user's txn, as a multiple of the limit for one list. */
+#define ETCD_QUEUE_USER_TXN_LISTS_MAX 3
 
 /** Returns rp_auth_queue_user() for the caller of `call`. */
 uint64_t etcd_queue_user(struct rp_etcd_service *e, struct rp_grpc_call *call);

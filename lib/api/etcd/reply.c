@@ -167,9 +167,11 @@ struct etcd_reply *etcd_reply_of_call(struct rp_etcd_service *e, struct rp_call 
 void etcd_reply_send(struct etcd_reply *r)
 {
 	struct etcd_sliced *s = &r->sliced;
+	/* A queue user's txn has spent the time of a long slice on its decoding and its checks. */
+	int64_t work = r->txn && r->txn->is_confined ? ETCD_SLICE_WORK : FIRST_SLICE_WORK;
 	struct reply_call *c = NULL;
 
-	if (!reply_advance(r, &(int64_t){FIRST_SLICE_WORK}))
+	if (!reply_advance(r, &work))
 		c = rp_call_new(s->e->rpc, s->call, &call_type, NULL);
 	if (!c) {
 		etcd_sliced_free(s);

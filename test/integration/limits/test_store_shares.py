@@ -125,6 +125,10 @@ def test_work_of_a_queue_user_in_raft(start):
     assert not eve.post("kv/txn", success=[compares, puts[0]]).error
     assert "too many times" in eve.post("kv/txn", success=[compares] * 3 + [puts[0]]).error
     assert not root.post("kv/txn", success=[compares] * 3 + [puts[0]]).error
+    assert "too many operations" in eve.post("kv/txn", success=[compares] * 4).error
+    assert not root.post("kv/txn", success=[compares] * 4).error
+    assert QUEUE_USER in eve.post("lock/lock", name=b64("/q/eve-0")).error
+    assert "leases" not in root.ok("lease/leases")
 
 
 @pytest.mark.long
@@ -134,4 +138,5 @@ def test_leases_of_a_user_without_permissions(start):
     stranger = User(node, "root").tenant("stranger")
     stranger.call_all(GRANT, [field(1, 3600)] * 4096)
     assert QUEUE_USER in stranger.unary(GRANT, field(1, 3600)).error
+    assert QUEUE_USER in stranger.post("lease/leases").error
     assert not User(node, "root").unary(GRANT, field(1, 3600)).error

@@ -229,7 +229,7 @@ def largest_txns(eve):
     define(eve, "eve-0", stream={"description": "d" * 4000})
     reads = [field(1, DEFINITIONS + "eve-0"), field(1, "/q/eve-") + field(2, "/q/eve.") + field(5, 2) + field(6, 4)]
     compare = field(1, field(2, 3) + field(3, DEFINITIONS + "eve-0") + field(7, b"v" * 8000))
-    txns = [*(etcd_abuse.nested_txn(lambda read=read: field(1, read), 15, 64) for read in reads), compare * 128]
+    txns = [*(etcd_abuse.nested_txn(lambda read=read: field(1, read), 3, 124) for read in reads), compare * 128]
     for c in crowd(eve, eve.grpc):
         c.send(map(c.call, repeat(KV + "Txn"), cycle(txns)))
     eve.fill("dddd")
