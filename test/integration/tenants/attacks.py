@@ -519,6 +519,16 @@ def dead_letters(eve):
 
 
 @attack_with_role
+def conversion(eve):
+    """Makes a memory queue durable that is full of message ids."""
+    add_stream(eve, "eve-0", storage="memory")
+    publish(eve, (("eve-0.k", b"", {"Nats-Msg-Id": f"{i:x}"}) for i in count()))
+    define(eve, "eve-0", durability="replicated")
+    eve.flood()
+    eve.settle()
+
+
+@attack_with_role
 def delayed_messages(eve):
     add_stream(eve, "eve-0")
     publish(eve, (("eve-0.k", b"", {"Ringpost-Delay-Ms": 1 + i % 2000}) for i in count()))
