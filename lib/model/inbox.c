@@ -2,16 +2,33 @@
 
 /* The names of inboxes, and the keys of their jobs. See inbox.h. */
 
+#include <endian.h>
 #include <string.h>
 
 #include <model/inbox.h>
 
 #define PREFIX_BYTES (sizeof(RP_INBOX_PREFIX) - 1)
 
+/* Writes a number as eight lower-case hexadecimal digits, which are computed in one word. */
+static void eight_digits_write(uint8_t *out, uint32_t number)
+{
+	const uint64_t each_byte = 0x0101010101010101;
+	uint64_t digits = number, letters, text;
+
+	/* Each step halves the groups of bits, until every byte has the value of one digit. */
+	digits = (digits | digits << 16) & 0x0000ffff0000ffff;
+	digits = (digits | digits << 8) & 0x00ff00ff00ff00ff;
+	digits = (digits | digits << 4) & (0x0f * each_byte);
+	/* An addition of 6 carries into the upper half of each byte that is above 9. */
+	letters = ((digits + 6 * each_byte) >> 4) & each_byte;
+	text = htobe64(digits + '0' * each_byte + letters * ('a' - '0' - 10));
+	memcpy(out, &text, sizeof(text));
+}
+
 void rp_inbox_key_write(uint8_t out[RP_INBOX_KEY_BYTES], uint64_t job_id)
 {
-	for (unsigned i = RP_INBOX_KEY_BYTES; i-- > 0; job_id >>= 4)
-		out[i] = (uint8_t) "0123456789abcdef"[job_id & 15];
+	eight_digits_write(out, (uint32_t)(job_id >> 32));
+	eight_digits_write(out + RP_INBOX_KEY_BYTES / 2, (uint32_t)job_id);
 }
 
 uint64_t rp_inbox_key_read(struct rp_span key)

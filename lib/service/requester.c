@@ -534,10 +534,9 @@ struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[R
 	return (struct rp_span){out, RP_INBOX_KEY_BYTES};
 }
 
-/* Starts the submission of a job that is in its inbox. Returns 0 or -EAGAIN. */
-static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_span key, bool resent)
+/* Works as job_submit() for a request that has its key, its id and its reply queue. */
+static int job_start(struct rp_job *job, const struct rp_job_request *r, bool resent)
 {
-	struct rp_job_request request = *r;
 	struct rp_inbox *inbox = job->inbox;
 	struct submission *s;
 	uint64_t bytes;
@@ -545,10 +544,7 @@ static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_sp
 
 	if (inbox->submission_bytes >= SUBMISSION_BYTES_MAX)
 		return -EAGAIN;
-	request.key = key;
-	request.fields.job_id = job->id.key;
-	request.fields.meta.reply_to = SPAN_OF(inbox->name);
-	s = submission_new(inbox->service, &request);
+	s = submission_new(inbox->service, r);
 	job->submission = s;
 	s->job = job;
 	s->resent = resent;
@@ -556,12 +552,30 @@ static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_sp
 	bytes = submission_bytes(s);
 	inbox->submission_bytes += bytes;
 	/* The result may come, and free the submission, before this call returns. */
-	rc = submission_start(s, NULL, &request);
+	rc = submission_start(s, NULL, r);
 	if (rc == 0)
 		return 0;
 	inbox->submission_bytes -= bytes;
 	job->submission = NULL;
 	return -EAGAIN;
+}
+
+/* Starts the submission of a job that is in its inbox. Returns 0 or -EAGAIN. */
+static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_span key, bool resent)
+{
+	uint64_t given_id = r->fields.job_id;
+	int rc;
+
+	/* A request is large, so it is completed in place instead of in a copy. */
+	r->key = key;
+	r->fields.job_id = job->id.key;
+	r->fields.meta.reply_to = SPAN_OF(job->inbox->name);
+	rc = job_start(job, r, resent);
+	/* The caller may submit the request again, as another job. */
+	r->key = (struct rp_span){0};
+	r->fields.job_id = given_id;
+	r->fields.meta.reply_to = (struct rp_span){0};
+	return rc;
 }
 
 int rp_inbox_submit(struct rp_inbox *inbox, struct rp_job *job, struct rp_job_request *r)

@@ -380,6 +380,11 @@ uint8_t *nats_put_number(uint8_t *out, uint64_t value)
 		*out = (uint8_t)('0' + value);
 		return out + 1;
 	}
+	/* Sizes and the numbers of chunks are often this small. */
+	if (value < 100) {
+		put_two_digits(out, (uint32_t)value);
+		return out + 2;
+	}
 	end = out + digit_count(value);
 	/* The subject of a delivery has over 50 digits, so one long division yields four of them.
 	 */

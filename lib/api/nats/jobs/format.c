@@ -124,9 +124,9 @@ static bool eight_digits_read(const uint8_t *text, uint64_t *out)
 }
 
 /* Returns true if a further digit makes a number exceed 64 bits. */
-static bool would_overflow(uint64_t value, unsigned digit)
+static bool would_overflow(uint64_t value, uint64_t digit)
 {
-	if (value < UINT64_MAX / 10)
+	if (__builtin_expect(value < UINT64_MAX / 10, 1))
 		return false;
 	return value > UINT64_MAX / 10 || digit > UINT64_MAX % 10;
 }
@@ -146,15 +146,17 @@ bool job_take_number(struct rp_span *subject, uint64_t *out)
 		value = value * 100000000 + part;
 		length += 8;
 	}
-	for (; length < text.length && text.data[length] != '.'; length++) {
-		unsigned digit = text.data[length] - (unsigned)'0';
+	for (; length < text.length; length++) {
+		uint64_t digit = (uint64_t)text.data[length] - '0';
 
 		if (digit > 9)
-			return false;
+			break;
 		if (would_overflow(value, digit))
 			return false;
 		value = value * 10 + digit;
 	}
+	if (length < text.length && text.data[length] != '.')
+		return false;
 	*subject = length < text.length ? nats_span_after(text, length + 1) : (struct rp_span){0};
 	*out = value;
 	return length > 0;

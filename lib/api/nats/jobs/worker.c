@@ -262,7 +262,8 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 }
 
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
-static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
+static RP_INLINE struct command *command_new(
+	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
 	struct command *c = rp_slab_alloc(&w->session.conn->nats->jobs.slab, sizeof(*c));
 
