@@ -40,8 +40,7 @@ QUOTA = json.loads(re.search(r"etcdctl put /ringpost/quotas/shop- '(.*)'", GUIDE
 ATTEMPTS = 10
 # These attacks can still exceed the limit, as docs/how-to/quotas.md says. They run in the long tier, with a higher limit.
 SLOW_LIMIT_NS = 100 * MS
-SLOW = {"largest_stream_messages", "largest_etcd_messages", "largest_etcd_jobs", "largest_txns", "queues_and_definitions",
-        "locks_and_elections", "leases"}
+SLOW = {"largest_stream_messages", "largest_etcd_jobs", "queues_and_definitions"}
 
 SLOWDOWN = 1 if build.option("optimization") in ("2", "3") and not build.is_sanitized() else 10
 
