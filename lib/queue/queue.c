@@ -830,6 +830,7 @@ static void drain_step(struct rp_queues *qs)
 	if (qs->drain.is_open)
 		return;
 	qs->drain.is_open = true;
+	qs->has_walks = true;
 	qs->drain.is_final = !transfer_has_movable(qs, /* willing= */ false);
 	qs->drain.local_count = 0;
 	qs->drain.found = (struct rp_queue_misfit){0};
@@ -880,20 +881,20 @@ static void census_start(struct rp_queues *qs, struct peer *p)
 	p->census.next_index = 0;
 	p->census.count = 0;
 	qs->census_count++;
+	qs->has_walks = true;
 	census_step(qs, p);
 }
 
-static bool has_walks(const struct rp_queues *qs)
+static bool has_open_walks(const struct rp_queues *qs)
 {
 	if (rp_list_walk_has_next(&qs->waking) || rp_list_walk_has_next(&qs->resetting))
 		return true;
-	return qs->drain.is_open || qs->census_count > 0 || qs->awaited.wants_poll;
+	return qs->drain.is_open || qs->census_count > 0;
 }
 
 /* Continues the passes over all queues, each by a bounded number of queues. */
-static RP_NOINLINE void run_walks(struct rp_queues *qs)
+static void continue_walks(struct rp_queues *qs)
 {
-	qs->awaited.wants_poll = false;
 	for (struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
 		if (p->census.is_open)
 			census_step(qs, p);
@@ -913,6 +914,12 @@ static RP_NOINLINE void run_walks(struct rp_queues *qs)
 	qs->drain.is_open = false;
 	drain_report_misfits(qs);
 	drain_unused(qs);
+}
+
+static RP_NOINLINE void run_walks(struct rp_queues *qs)
+{
+	continue_walks(qs);
+	qs->has_walks = has_open_walks(qs);
 }
 
 /*
@@ -1223,7 +1230,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	rp_wheel_advance(&qs->wheel, now_ns);
 	if (has_due_timers(qs))
 		run_timers(qs);
-	if (has_walks(qs))
+	if (qs->has_walks)
 		run_walks(qs);
 	if (has_turns(qs, LINE_EVENTS))
 		subscribers_retry(qs);
@@ -1244,7 +1251,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 
 bool rp_queues_has_work(const struct rp_queues *qs)
 {
-	return has_turns(qs, LINE_STEPS) || qs->loopback.length > 0 || has_walks(qs);
+	return has_turns(qs, LINE_STEPS) || qs->loopback.length > 0 || qs->has_walks;
 }
 
 uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
@@ -1265,6 +1272,7 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 static void wake_active(struct rp_queues *qs)
 {
 	rp_list_walk_start(&qs->waking, &qs->active);
+	qs->has_walks = true;
 }
 
 /* Returns the place on rp_queues.active that follows the inboxes, to which no policy applies. */
@@ -1583,8 +1591,10 @@ static bool may_await_client(struct rp_queues *qs)
 		if (qs->awaited.idle_streak < qs->awaited.count)
 			qs->awaited.idle_streak++;
 	}
-	qs->awaited.wants_poll = qs->awaited.idle_streak < qs->awaited.count;
-	return qs->awaited.wants_poll;
+	if (qs->awaited.idle_streak >= qs->awaited.count)
+		return false;
+	qs->has_walks = true;
+	return true;
 }
 
 /* Returns true if a queue or a command has yet to reach another node. */
@@ -1740,6 +1750,7 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 	p->knows_removals = false;
 	reset_add(qs, p, first_hash, last_hash);
 	rp_list_walk_start(&qs->resetting, &qs->active);
+	qs->has_walks = true;
 	/* A durable queue also sends frames outside its steps, and so cannot wait for the walk. */
 	if (qs->journal)
 		qs->journal->each_queue(qs, queue_catch_up);
@@ -1860,16 +1871,15 @@ static bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_re
 static enum rp_qstatus shard_admission(
 	const struct rp_queues *qs, const struct rp_queue_request *request)
 {
-	bool is_publish = request_is_publish(request);
-	uint64_t pending_max = is_publish ? PENDING_BYTES_MAX : PENDING_BYTES_MAX_OTHER;
-
-	if (is_publish && qs->mode == RP_QUEUES_STOPPING)
+	if (qs->mode == RP_QUEUES_STOPPING && request_is_publish(request))
 		return RP_Q_STOPPING;
 	if (request->body_bytes > COMMAND_BODY_BYTES_MAX)
 		return RP_Q_TOO_LARGE;
-	if (qs->pending_bytes >= pending_max && !may_use_reserve(qs, request))
-		return RP_Q_LIMIT;
-	return RP_Q_OK;
+	if (qs->pending_bytes < PENDING_BYTES_MAX)
+		return RP_Q_OK;
+	if (qs->pending_bytes < PENDING_BYTES_MAX_OTHER && !request_is_publish(request))
+		return RP_Q_OK;
+	return may_use_reserve(qs, request) ? RP_Q_OK : RP_Q_LIMIT;
 }
 
 /* Returns true if the quota does not allow a client to create the queue. */
@@ -1931,14 +1941,13 @@ static struct queue *admit_request(
 static enum rp_qstatus admit_waiting(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_request *request)
 {
-	bool is_publish = request_is_publish(request);
 	enum rp_qstatus status;
 
 	queue_schedule(qs, q);
 	status = publisher_admit(q, request->type, request->body_bytes);
 	if (status == RP_Q_OK)
 		return RP_Q_OK;
-	if (!is_publish)
+	if (!request_is_publish(request))
 		return RP_Q_LIMIT;
 	if (status == RP_Q_QUOTA_MEMORY)
 		COUNT(qs, q, refused_quota, 1);

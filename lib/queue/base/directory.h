@@ -232,8 +232,9 @@ struct rp_queues {
 		struct rp_list all; /**< The subscription that is examined next comes first. */
 		uint32_t count;
 		uint32_t idle_streak; /**< So many in a row have been found to delay nothing. */
-		bool wants_poll;      /**< The examination continues in the next loop iteration. */
 	} awaited;
+	/** A walk, a census or the examination of `awaited` continues in the next poll. */
+	bool has_walks;
 	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
 	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
 	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
