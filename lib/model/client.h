@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <base/util/span.h>
 #include <base/util/units.h>
 
 /** The space for a user's name, with its terminator. */

@@ -302,8 +302,9 @@ def test_queue_operations_that_wait_delay_no_other_user(started):
     _, alice, bob = enable_auth(node)
     assert not alice.put("/q/work/p/job", json.dumps({"v": 1, "ttl_ms": 600000, "reply_to": "replies"})).error
     put = stubs.KVStub(alice.channel).Put
-    for _ in range(3):
-        put.future(pb.PutRequest(key=b"/q/replies/p/job", value=bytes(MIB)), metadata=alice.metadata)
+    # gRPC cancels a call whose future is not kept.
+    large = [put.future(pb.PutRequest(key=b"/q/replies/p/job", value=bytes(MIB)), metadata=alice.metadata) for _ in range(3)]
+    wait_until("the requester is behind", lambda: node.stat("queue_memory_bytes") >= len(large) * MIB)
     chunk = pb.PutRequest(key=b"/q/replies/p/job", value=b"x")
     channels = [queue_client.connect(node) for _ in range(8)]
     waiting = [stubs.KVStub(channel).Put.future(chunk, metadata=alice.metadata)
