@@ -112,7 +112,8 @@ bool rp_catalog_next_subject(
 struct rp_catalog_census {
 	uint32_t queues; /**< The definitions of queues, and the patterns. */
 	uint32_t groups;
-	uint32_t subjects, filters; /**< Those of the streams, and those of the groups. */
+	/** The subjects of the streams, and the filters of the groups. */
+	uint32_t subjects, filters;
 };
 
 /** Counts the definitions whose paths start with `prefix`, in logarithmic time. */

@@ -208,7 +208,9 @@ static enum rp_copy_standing standing_elsewhere(
 	return answer || knows_dispatcher(dq) ? RP_COPY_COMPLETE : RP_COPY_UNCONFIRMED;
 }
 
-/* Returns the part of `needed_bytes` that a node has free, which is above 1 if the node has more.
+/*
+ * Returns the ratio of `free_bytes` to `needed_bytes`. The ratio is above 1 if a node has more
+ * space than needed.
  */
 static double coverage(uint64_t free_bytes, uint64_t needed_bytes)
 {

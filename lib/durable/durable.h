@@ -34,12 +34,17 @@ struct rp_queue_storage {
 	uint8_t copies, min_copies;
 };
 
-/** What one copy of a queue takes on any node. The memory includes that for a takeover. */
+/**
+ * The size of a copy of a queue on any node. The memory includes the amount needed for a takeover.
+ */
 struct RP_PACKED rp_durable_size {
 	uint64_t memory_bytes, disk_bytes;
 };
 
-/** What a node has for copies. The total of the disk is the free space plus the queues' files. */
+/**
+ * The space that a node has for copies. The total of the disk is the free space plus the queues'
+ * files.
+ */
 struct RP_PACKED rp_durable_space {
 	struct rp_durable_size total; /**< Zero if the node has not reported. */
 	struct rp_durable_size free;
@@ -246,13 +251,13 @@ void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings
 /** Reports the free space of the disk. */
 void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes);
 
-/** What a shard has found out about its disk, and about the node's space. */
+/** A shard's measurements of the disk and of the node's space. */
 struct rp_durable_vitals {
 	/** The median duration of the latest synced writes; 0 if the shard has been idle. */
 	uint32_t write_us;
 	bool is_full;		     /**< The disk takes no new messages. */
-	uint64_t total_memory_bytes; /**< What the node could give to copies if it were empty. */
-	struct rp_durable_size free; /**< What the node could give to further copies. */
+	uint64_t total_memory_bytes; /**< The memory that an empty node could give to copies. */
+	struct rp_durable_size free; /**< The space that the node could give to further copies. */
 };
 
 /**

@@ -1,23 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What the users hold of a listener's shared limits, for display to the operator. */
+/* The usage of a listener's shared limits by each user, for display to the operator. */
 
 #include <stdint.h>
 
-/** The most users in one list. */
+/** The most users in a list. */
 #define RP_CLIENT_USAGE_ROWS 160
-/** The size of a name with its terminator. A longer name is cut. */
+/** The size of a name including the terminator. A longer name is cut. */
 #define RP_CLIENT_USAGE_NAME_BYTES 128
 
-/** The usage of one user at one listener. A resource that the listener lacks is 0. */
+/** The usage of a user at a listener. A resource that the listener lacks is 0. */
 struct rp_client_usage {
 	/** The user's name, or the source address while authentication is disabled. */
 	char name[RP_CLIENT_USAGE_NAME_BYTES];
 	uint32_t connections;
 	uint32_t sessions;	/**< The requesters and workers of jobs. */
 	uint32_t consumers;	/**< The pairs of a connection and a JetStream consumer. */
-	uint32_t subscriptions; /**< Those of core NATS. */
+	uint32_t subscriptions; /**< The subscriptions of core NATS. */
 	uint64_t subscription_bytes;
 	uint64_t buffer_bytes; /**< The connections, with their buffers and open requests. */
 };

@@ -14,7 +14,7 @@
 #include <queue/fit.h>
 #include <queue/transfer/target.h>
 
-/* One step of a forecast compares at most this many pairs of a queue and a peer. */
+/* Each step of a forecast compares at most this many pairs of a queue and a peer. */
 #define FORECAST_PAIRS 8192
 
 void rp_queue_misfit_add(struct rp_queue_misfit *sum, const struct rp_queue_misfit *more)
@@ -85,7 +85,7 @@ static void forecast_add_queue(
 		best = peer;
 		best_bytes = free_bytes;
 	}
-	/* The queue has no peer to go to, whatever its size. */
+	/* The queue has no peer to go to, regardless of size. */
 	if (!best)
 		return;
 	if (bytes <= best_bytes)

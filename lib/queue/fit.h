@@ -8,13 +8,13 @@
 
 #include <queue/queue.h>
 
-/** The queues that fit on no peer. The other fields describe the largest of those queues. */
+/** The queues that fit on no peer. The other fields describe the largest of these queues. */
 struct rp_queue_misfit {
 	uint32_t count;
 	char name[RP_NAME_BYTES_MAX + 1];
 	uint64_t needed_bytes;
 	uint64_t node;	     /**< The peer that has the most space for the queue. */
-	uint64_t free_bytes; /**< What that peer would give to the queue. */
+	uint64_t free_bytes; /**< The memory that the peer would give to the queue. */
 };
 
 /** The size of a buffer for rp_queue_misfit_text(). */
@@ -42,7 +42,7 @@ struct rp_queue_forecast {
 	uint32_t next_index; /**< The next queue of the present shard. */
 	bool has_peers;
 	uint32_t peer_count;
-	/** The peers, as they would be with the queues that have been visited. */
+	/** The state that the peers would have after taking the visited queues. */
 	struct rp_queue_forecast_peer {
 		uint64_t node;
 		struct rp_queue_space space;

@@ -41,9 +41,9 @@ void rp_queues_list_recent(const struct rp_queues *qs, uint32_t count_max, bool 
 /** The most users in a struct rp_queue_users. */
 #define RP_QUEUE_USERS_MAX 64
 
-/** The memory of one user's inboxes on one shard, with their reply streams and chunks. */
+/** The memory of a user's inboxes on a shard, with their reply streams and chunks. */
 struct rp_queue_user {
-	/** As rp_client_user() returns it. Empty if only other nodes have the requesters. */
+	/** The name from rp_client_user(). Empty if only other nodes have the requesters. */
 	char name[RP_CLIENT_USER_BYTES];
 	uint32_t inboxes;
 	uint64_t memory_bytes;

@@ -1175,7 +1175,7 @@ static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 		step_first(qs, line);
 		budget = work_is_overdrawn(qs) ? 0 : budget - 1;
 	}
-	/* Those lines have had no step in their turn, and so keep their places at the front. */
+	/* These lines have had no step in their turn, and so keep their places at the front. */
 	if (!rp_list_empty(&next_round)) {
 		rp_list_splice_back(&next_round, turns);
 		rp_list_splice_back(turns, &next_round);
@@ -1852,7 +1852,10 @@ static bool request_is_publish(const struct rp_queue_request *request)
 	return request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
 }
 
-/* A tenant with few waiting commands may use a reserve, so that one backlog stops nobody else. */
+/*
+ * A tenant with few waiting commands may use a reserve, so that a tenant's backlog stops no other
+ * tenant.
+ */
 static bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_request *r)
 {
 	const struct queue *q = directory_find(qs, r->name, r->hash);

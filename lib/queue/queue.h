@@ -42,7 +42,10 @@ struct rp_queue_user_usage {
 	int64_t client_bytes; /**< The part of `used_bytes` that is not the state of jobs. */
 };
 
-/** The usage of all users of a node. The rare users that hash to one place count as one user. */
+/**
+ * The usage of all users of a node. The rare users that hash to the same place count as a single
+ * user.
+ */
 struct rp_queue_user_table {
 	struct rp_hash_key hash_key; /**< Random, so that nobody can choose another user's place. */
 	struct rp_queue_user_usage places[RP_QUEUE_USER_PLACES];

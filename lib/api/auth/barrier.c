@@ -194,7 +194,7 @@ static void on_current(
 	struct held *h = ctx;
 	struct rp_grpc_call *call = h->base.call;
 
-	/* One barrier can release any number of requests. */
+	/* A single barrier can release any number of requests. */
 	if (call && status == RP_GRPC_OK) {
 		rp_http_work_run(&h->resumption, rp_grpc_call_conn(call), held_resume, h);
 		return;

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The queue operations of each user, on their way to the shards.
+ * The queue operations of each user, on the way to the shards.
  *
- * The ring to a shard has a limited number of places for commands, and a command keeps its place
- * until its result, which a client can delay. Each user therefore has a *backlog*:
+ * The ring to a shard has a limited number of places for commands, and a command keeps that place
+ * until the result arrives. A client can delay the result. Each user therefore has a *backlog*:
  *
- * - A call waits in its user's backlog if the shard has no space, or if the user has OPEN_MAX
+ * - A call waits in the user's backlog if the shard has no space, or if the user has OPEN_MAX
  *   commands without a result.
- * - A call waits only behind the calls of its own user.
- * - The backlogs take turns in each loop iteration, and a waiting call needs its caller's time.
+ * - A call waits only behind the calls of the same user.
+ * - The backlogs take turns in each loop iteration, and a waiting call needs the caller's time.
  *
  * While auth is off, all calls share one backlog, to which OPEN_MAX does not apply.
  */
@@ -23,13 +23,13 @@
 
 /* The ring to a shard has places for about three and a half times as many commands. */
 #define OPEN_MAX 1024
-/* The refused calls that one turn of a backlog passes. */
+/* The most refused calls that a backlog handles in a single turn. */
 #define TURN_REFUSALS_MAX 1024
 /* A larger JSON value takes three steps: the check of access, the scan and the conversion. */
 #define ONE_STEP_JSON_BYTES (256u << 10)
 #define JSON_FIRST_BYTES "{ \t\r\n"
 
-/* A backlog exists while it has a waiting call or an open call, and during its turn. */
+/* A backlog exists while a call of the user is waiting or open, and during the backlog's turn. */
 struct etcd_backlog {
 	struct rp_hmap_node by_user;
 	struct rp_list turn;	/* A place on rp_etcd_service.waiting, while a call waits. */
@@ -79,7 +79,10 @@ static void backlog_submit(void *call)
 	etcd_command_submit(c);
 }
 
-/* Scans a call that has been taken from its backlog, and makes the call the first one again. */
+/*
+ * Scans a call that has been taken from a backlog, and returns the call to the front of the
+ * backlog.
+ */
 static void backlog_scan(void *call)
 {
 	struct etcd_call *c = call;

@@ -17,7 +17,7 @@
 #include "kv_priv.h"
 #include "watch_priv.h"
 
-/* What the parser has found in the value of a put. */
+/* The result of parsing the value of a put. */
 struct etcd_scan {
 	/* For a message. */
 	enum rp_envelope_kind kind;

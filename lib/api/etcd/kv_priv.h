@@ -100,7 +100,7 @@ void etcd_compactions_run(struct rp_etcd_service *e);
  */
 void etcd_call_queue(struct etcd_call *c);
 
-/** Takes a call that is being freed out of its backlog, if the call has one. */
+/** Removes a call that is being freed from the user's backlog, if the call has a backlog. */
 void etcd_call_leave_backlog(struct etcd_call *c);
 
 /** Gives each user with waiting calls a turn to submit their queue operations. */

@@ -9,8 +9,8 @@
 /* A team may send the definitions of 100 streams and 1,000 consumers at once. */
 #define WRITES_MAX 1280
 /*
- * A write of definitions: the size of the request, and that of the definitions. Each change and
- * each JSON value counts extra, according to its time.
+ * A write of definitions: the size of the request, and the size of the definitions. Each change and
+ * each JSON value counts extra, in proportion to the processing time.
  */
 #define TXN_REQUEST_BYTES_MAX (64u << 10)
 #define TXN_DEFINITION_BYTES_MAX (24u << 10)

@@ -89,7 +89,7 @@ struct etcd_watch {
 	bool sent;
 	int64_t last_revision; /**< Consumers only: the client has all events up to this revision.
 				*/
-	uint64_t queue_user;   /**< The user whose limit of watches includes this one, or 0. */
+	uint64_t queue_user;   /**< The user against whose limit this watch counts, or 0. */
 	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< The memory that the stream's call is charged for this watch. */
 	/**

@@ -2,11 +2,11 @@
 #pragma once
 
 /*
- * Unpacks large requests on other threads. Inflating a gzip message or parsing a JSON body is one
- * step, which can take tens of milliseconds, and so must not run on the loop's thread.
+ * Unpacks large requests on other threads. Inflating a gzip message or parsing a JSON body is a
+ * single step, which can take tens of milliseconds, and so must not run on the loop's thread.
  *
- * The callers take turns at those threads. A call has at most one job, whose input and output count
- * as memory of the call. All functions run on the loop's thread.
+ * The callers take turns at those threads. A call has at most one job. The job's input and output
+ * count as memory of the call. All functions run on the loop's thread.
  */
 
 #include <api/grpc/server.h>
@@ -25,11 +25,12 @@ struct rp_grpc_unpacked {
 	const char *why; /**< A static text, or NULL. */
 };
 
-/** What a job does. */
+/** The description of a job. */
 struct rp_grpc_unpack_request {
 	/** Fills `out`, which is zeroed. May run on any thread, and reads only the request. */
 	void (*run)(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out);
-	/** Takes over the result in the caller's turn. Does not run once the call has been freed.
+	/**
+	 * Takes over the result in the caller's turn. Does not run once the call has been freed.
 	 */
 	void (*done)(void *ctx, struct rp_grpc_unpacked *out);
 	void *ctx;
@@ -40,7 +41,7 @@ struct rp_grpc_unpack_request {
 
 /**
  * Starts a job for a call that has none. No callback runs before the function returns.
- * @param request Is copied, together with its input.
+ * @param request Is copied, together with the input.
  * @return 0, or -errno if memory or descriptors run out.
  */
 int rp_grpc_unpack(struct rp_grpc_call *call, const struct rp_grpc_unpack_request *request);

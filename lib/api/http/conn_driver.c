@@ -310,7 +310,10 @@ static enum http_close_reason conn_close_reason(const struct rp_http_conn *conn)
 	return conn->is_dropped ? HTTP_CLOSED_DROPPED : HTTP_CLOSED_LOST;
 }
 
-/* Cancels the streams of an ended connection for one slice. Destroys it after the last stream. */
+/*
+ * Cancels the streams of an ended connection for a slice. Destroys the connection after the last
+ * stream.
+ */
 static void conn_close_step(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;

@@ -321,7 +321,8 @@ static void io_feed(struct http_io *io, const uint8_t *data, size_t length)
 	http_io_post_flush(io);
 }
 
-/* Advances over the input up to the end of the current frame. Returns the number of bytes passed.
+/*
+ * Advances over the input up to the end of the current frame. Returns the number of bytes passed.
  */
 static size_t io_pass_frame(struct http_framing *f, const uint8_t *data, size_t length)
 {

@@ -106,7 +106,8 @@ struct http_io_ops {
 
 /** The position in the input, which lets a time slice end between any two HTTP/2 frames. */
 struct http_framing {
-	size_t left_bytes;   /**< What remains of the client's preface, or of a frame's payload. */
+	/** The remaining bytes of the client's preface, or of a frame's payload. */
+	size_t left_bytes;
 	size_t length;	     /**< The payload's length, as far as the frame's header has arrived. */
 	unsigned head_bytes; /**< The part of that header which has arrived. */
 };
@@ -194,7 +195,8 @@ static inline void http_io_check_time(struct http_io *io)
  */
 void http_io_input(struct http_io *io, const uint8_t *data, size_t length);
 
-/** Writes queued output, and notifies the streams that wait for space, until about `deadline_ns`.
+/**
+ * Writes queued output, and notifies the streams that wait for space, until about `deadline_ns`.
  */
 void http_io_flush(struct http_io *io, uint64_t deadline_ns);
 

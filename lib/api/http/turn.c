@@ -11,13 +11,16 @@
 #include "http_priv.h"
 
 #define TURN_HASH_BITS 10
-/* A slice while only one caller has been active for TURN_ALONE_AFTER_NS, and otherwise. */
+/*
+ * The length of a slice: long while a single caller has been active for TURN_ALONE_AFTER_NS, and
+ * short otherwise.
+ */
 #define TURN_ALONE_SLICE_NS RP_NS_PER_MS
 #define TURN_SHARED_SLICE_NS (RP_NS_PER_MS / 5)
 #define TURN_ALONE_AFTER_NS RP_NS_PER_S
 /* The time that all callers of a class together may take in one iteration without waiting. */
 #define TURN_CLASS_NS (2 * RP_NS_PER_MS)
-/* After a longer step, a caller rests if another one has been active within TURN_RECENT_NS. */
+/* After a longer step, a caller rests if another caller has been active within TURN_RECENT_NS. */
 #define TURN_LONG_STEP_NS (3 * RP_NS_PER_MS / 2)
 #define TURN_RECENT_NS (100 * RP_NS_PER_MS)
 /* The length of a rest as a multiple of the step, and the longest rest. */
@@ -30,8 +33,8 @@ enum turn_kind { TURN_INPUT, TURN_EVENTS, TURN_WORK, TURN_KINDS };
 enum turn_queue { TURN_QUIET, TURN_BUSY, TURN_STEPS, TURN_QUEUES };
 
 /*
- * The queue that a caller prefers in each of its successive slices. A flood thus delays a quiet
- * connection from the same address only briefly, and input cannot outrun the work that it causes.
+ * The queue that a caller prefers in each successive slice. A flood thus delays a quiet connection
+ * from the same address only briefly, and input cannot outrun the work that the input causes.
  */
 static const enum turn_queue turn_cycle[] = {TURN_STEPS, TURN_QUIET, TURN_STEPS, TURN_BUSY};
 
@@ -45,7 +48,7 @@ struct turn_caller {
 	struct rp_hmap_node by_key;
 	struct http_turns *turns;
 	enum rp_http_class class;
-	uint32_t references; /* One for each connection, and one for each running slice. */
+	uint32_t references; /* Each connection and each running slice holds a reference. */
 	struct rp_list queues[TURN_QUEUES];
 	struct rp_list round_node; /* In the round while something waits, except during a rest. */
 	struct rp_loop_timer rest_timer; /* Armed during a rest. */
@@ -77,9 +80,12 @@ struct http_turns {
 	struct turn_class classes[RP_HTTP_TRUSTED + 1];
 	struct rp_loop_timer round_timer;
 	struct turn_slice *running;
-	/* The key of the untrusted caller that was active last, and when it and any other were. */
+	/*
+	 * The key of the untrusted caller that was active last, the time of that activity, and the
+	 * time when any other untrusted caller was last active.
+	 */
 	uint64_t last_key, last_active_ns, other_active_ns;
-	/* A reading of the thread's CPU time, and the loop iteration in which it was taken. */
+	/* A reading of the thread's CPU time, and the loop iteration of that reading. */
 	uint64_t cpu_ns, cpu_iteration_ns;
 };
 
@@ -259,7 +265,7 @@ static void turn_slice_begin(struct turn_slice *slice, struct turn_caller *c)
 	c->references++;
 }
 
-/* Ends a slice and returns its cost. The slice's reference to its caller remains to be dropped. */
+/* Ends a slice and returns the cost. The slice's reference to the caller remains to be dropped. */
 static uint64_t turn_slice_end(struct turn_slice *slice)
 {
 	struct http_turns *turns = slice->caller->turns;
@@ -281,7 +287,10 @@ static uint64_t turn_slice_end(struct turn_slice *slice)
 	return cost_ns;
 }
 
-/* Runs one slice of input, and returns its cost. A later task destroys a connection that ends. */
+/*
+ * Runs a slice of input, and returns the cost. If the connection ends, a later task destroys the
+ * connection.
+ */
 static uint64_t turn_run_input(struct rp_http_conn *conn)
 {
 	struct turn_slice slice;
@@ -296,7 +305,7 @@ static uint64_t turn_run_input(struct rp_http_conn *conn)
 	return cost_ns;
 }
 
-/* Runs one step of work, and returns its cost. The calling code must have a reference to `c`. */
+/* Runs a step of work, and returns the cost. The calling code must have a reference to `c`. */
 static uint64_t turn_run_step(struct turn_caller *c, const struct rp_http_work *work)
 {
 	struct turn_slice slice;
@@ -335,7 +344,10 @@ static uint64_t turn_serve(struct turn_caller *c)
 	return turn_run_input(conn);
 }
 
-/* Moves a caller to the end of the round once it has had a slice, or out if nothing waits. */
+/*
+ * Moves a caller that has had a slice to the end of the round. A caller with nothing waiting leaves
+ * the round.
+ */
 static void turn_advance(struct turn_caller *c, uint64_t cost_ns)
 {
 	c->round_ns += cost_ns;
@@ -390,7 +402,8 @@ int http_turn_join(
 	turn_note_active(c);
 	if (!turn->caller) {
 		rp_list_init(&turn->wait_node);
-		/* The first read is short, so the server learns cheaply whether the input is busy.
+		/*
+		 * The first read is short, so the server learns cheaply whether the input is busy.
 		 */
 		conn->io.read_bytes = HTTP_READ_BYTES_MIN;
 		turn->caller = c;
@@ -433,7 +446,7 @@ static bool turn_may_take_input(struct rp_http_conn *conn)
 		return true;
 	if (turn_class_of(c)->paused_ns == rp_loop_now_ns(c->turns->loop))
 		return false;
-	/* Only a quiet connection may overtake the waiting connections of its caller. */
+	/* Only a quiet connection may overtake the waiting connections of the same caller. */
 	if (conn->turn.busy && !rp_list_empty(&c->round_node))
 		return false;
 	return turn_has_time(c, TURN_INPUT);
@@ -478,7 +491,7 @@ void rp_http_work_run(
 	}
 }
 
-/* Two long steps of one caller must not follow each other in one iteration. */
+/* Two long steps of the same caller must not follow each other in an iteration. */
 static bool turn_has_had_long_step(const struct turn_caller *c)
 {
 	return c->long_step_ns == rp_loop_now_ns(c->turns->loop);

@@ -5,17 +5,17 @@
  * Callers take turns at the time of the loop's thread, so that a loop iteration stays short however
  * many connections and streams a caller has. docs/reference/limits.md has the rule for operators.
  *
- * A caller needs three kinds of time: for its *input*, which is reading and handling requests; for
- * the *events* of its watches and consumers; and for *work*, such as writing, continuing a request
- * or closing.
+ * A caller needs three kinds of time: for *input*, which is reading and handling requests; for the
+ * *events* of watches and consumers; and for *work*, such as writing, continuing a request or
+ * closing.
  *
  * - In each loop iteration, a caller may take one slice of each kind without waiting. A caller that
  *   needs little therefore never queues behind another caller.
- * - What exceeds those slices waits in the *round* of the caller's class. The round gets one slice
- *   in each iteration, which the waiting callers take in turns.
- * - A slice is long while one caller has the thread alone, and short otherwise.
- * - A step that cannot be divided may take many slices. Its caller then *rests* if others are
- *   active, so that a request which needs several iterations does not meet such a step in each.
+ * - Demand that exceeds those slices waits in the *round* of the caller's class. The round gets one
+ *   slice in each iteration, which the waiting callers take in turns.
+ * - A slice is long while a single caller has the thread alone, and short otherwise.
+ * - A step that cannot be divided may take many slices. The step's caller then *rests* if others
+ *   are active, so that a request which needs several iterations does not meet such a step in each.
  *
  * Trusted connections never wait. All functions run on the loop's thread.
  */
@@ -37,7 +37,7 @@ struct http_turn {
 	bool busy;		  /* The connection's last slice of input was expensive. */
 };
 
-/** Creates the turns of one loop. Returns NULL if memory runs out. */
+/** Creates the turns of a loop. Returns NULL if memory runs out. */
 struct http_turns *http_turns_new(struct rp_loop *loop);
 
 /** Frees the turns, which every connection must have left. */
@@ -48,7 +48,7 @@ void http_turns_pause(struct http_turns *turns, enum rp_http_class caller_class)
 
 /**
  * Assigns a connection to a caller, in place of any earlier caller.
- * @param key Identifies the caller within its class, and must be a keyed hash.
+ * @param key Identifies the caller within the class, and must be a keyed hash.
  * @return 0, or -ENOMEM, which changes nothing, if memory or the list of earlier callers is full.
  */
 int http_turn_join(struct http_turns *turns, struct rp_http_conn *conn,

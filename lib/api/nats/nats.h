@@ -34,7 +34,7 @@ struct rp_tls_session;
 #define RP_NATS_ANONYMOUS_MIN 512
 /** Connections are counted by a hash of their address, in this many counters. */
 #define RP_NATS_SOURCES 16384
-/** What the users hold is counted by a hash of the user, in two rows of this many counters. */
+/** The usage of each user is counted by a hash of the user, in two rows of this many counters. */
 #define RP_NATS_USER_COUNTERS 16384
 /** The size of a list of the addresses at which clients can reconnect. */
 #define RP_NATS_URLS_BYTES 2048
@@ -58,7 +58,7 @@ enum rp_nats_limit {
 
 struct rp_nats_limit_state {
 	_Atomic uint64_t used;
-	_Atomic int64_t claimed; /**< What the largest user still has to give back. */
+	_Atomic int64_t claimed; /**< The amount that the largest user still has to give back. */
 };
 
 /** The counts that all shards of a node share. The owner zeroes the struct and sets `hash_key`. */
@@ -79,7 +79,8 @@ struct rp_nats_node {
 	/** With the index of `loads`: the good answers that a member owes after an error. */
 	_Atomic uint8_t probations[RP_NATS_LOADS];
 	_Atomic uint64_t backlog_bytes[RP_SHARDS_MAX]; /**< The blocks that wait for each shard. */
-	/** The messages that have joined a congested backlog, by a hash of the shard and the user.
+	/**
+	 * The messages that have joined a congested backlog, by a hash of the shard and the user.
 	 */
 	_Atomic uint64_t user_backlog_bytes[RP_NATS_USER_COUNTERS];
 	/** The part of `backlog_bytes` that each shard has set aside for the turns of its users. */

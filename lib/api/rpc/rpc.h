@@ -99,7 +99,7 @@ bool rp_rpc_refuse_if_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call);
 /** Returns the most compares and operations that a txn and its nested txns may have together. */
 uint32_t rp_rpc_txn_total_max(const struct rp_rpc *rpc);
 
-/** Returns the most fields that a request may have, with those of all its nested messages. */
+/** Returns the most fields that a request may have, including the fields of all nested messages. */
 uint32_t rp_rpc_fields_max(const struct rp_rpc *rpc);
 
 /** Returns true if an encoded message of the type `d` has more fields. The work is bounded. */

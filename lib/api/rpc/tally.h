@@ -21,5 +21,5 @@ uint32_t rp_tally_count(const struct rp_tally *tally, uint64_t user);
 /** Adds 1 to the count of a user. The process aborts if memory runs out. */
 void rp_tally_add(struct rp_tally *tally, uint64_t user);
 
-/** Reverses one rp_tally_add(). A tally without any count has no memory left to free. */
+/** Reverses a call of rp_tally_add(). A tally without any count has no memory left to free. */
 void rp_tally_remove(struct rp_tally *tally, uint64_t user);

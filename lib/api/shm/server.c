@@ -282,7 +282,9 @@ static int serve(struct shm_connection *c)
 	return 0;
 }
 
-/* Counts a connection for the user `name`, to whom a larger user may give way. Returns NULL if not.
+/*
+ * Counts a connection for the user `name`. At the limit, a larger user may have to give way.
+ * Returns NULL if the connection is refused.
  */
 static struct shm_quota *take_place(struct rp_shm *shm, const char *name)
 {

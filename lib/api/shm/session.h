@@ -60,7 +60,7 @@ struct shm_poller {
 	struct rp_slab slab; /**< Holds each struct shm_queue and shm_submitted. */
 
 	struct rp_list sessions; /**< The sessions that are not closed. */
-	struct rp_list users;	 /**< Of type struct shm_user, in the order of their turns. */
+	struct rp_list users;	 /**< The list of struct shm_user, in the order of turns. */
 	struct rp_list
 		unflushed;	/**< The sessions with news for their client, or with a backlog. */
 	struct rp_list paused;	/**< The consumers that wait to subscribe again, oldest first. */
@@ -88,7 +88,10 @@ struct shm_user {
 	struct rp_list link;
 	struct rp_list sessions; /**< In the order of their turns. */
 	uint64_t key;
-	/** What the present flush has written: the steps of large deliveries, and other events. */
+	/**
+	 * The bytes that the present flush has written: the steps of large deliveries, and other
+	 * events.
+	 */
 	uint64_t large_bytes, small_bytes;
 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keeps the shares of users who are known only by a number. See share_table.h. */
+/* Keeps the shares of users that are known only by a number. See share_table.h. */
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>

@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * Shares (share.h) for users who are known only by a number, and who have no record elsewhere. The
+ * Shares (share.h) for users that are known only by a number, and have no record elsewhere. The
  * table has a holder for a user exactly while the user's amount is above 0. A holder can list the
- * items that make up the amount, so that one of them can be taken back.
+ * items that make up the amount, so that an item can be taken back.
  *
  * The process aborts if memory runs out. A table is not thread-safe.
  */
@@ -32,11 +32,16 @@ struct rp_share_table {
 void rp_share_table_add(
 	struct rp_share_table *table, uint64_t user, struct rp_list *item, uint64_t amount);
 
-/** Undoes rp_share_table_add() for an item. */
+/**
+ * Undoes rp_share_table_add() for an item, and frees the user's holder if the amount reaches 0.
+ *
+ * @param item Leaves the holder's list, and still belongs to the caller. Must not be NULL.
+ * @param amount Must not exceed the user's share.
+ */
 void rp_share_table_remove(
 	struct rp_share_table *table, uint64_t user, struct rp_list *item, uint64_t amount);
 
-/** Returns what a user holds. */
+/** Returns the amount that `user` holds, or 0 if the table has no holder for that user. */
 uint64_t rp_share_table_amount(const struct rp_share_table *table, uint64_t user);
 
 /** Returns the holder for a result of the functions of share.h, which may be NULL. */

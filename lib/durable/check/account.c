@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The invariants of what the copies take from their tenants: the accounts and the windows.
+ * The invariants of the resources that copies take from tenants: the accounts and the windows.
  *
  * Terms:
- * - copy: one node's data of a queue.
- * - unstored item: one that stays in memory until a checkpoint has written it to a data file.
- * - window: a limit on the messages that are on their way, which the tenants of a shard share.
+ * - copy: a node's data of a queue.
+ * - unstored item: an item that stays in memory until a checkpoint has written the item to a data
+ *   file.
+ * - window: a limit on the messages that are in transit, which the tenants of a shard share.
  * - member: a copy that has a queue, and therefore a tenant.
  */
 
@@ -38,7 +39,7 @@ static void check_counters(struct check *c, const struct copy *copy)
 	CHECK_EQUAL(c, counted, copy->account.file_bytes, file_bytes);
 }
 
-/* Checks the account of a live copy, and adds its charges to the memory of the copy's owner. */
+/* Checks the account of a live copy, and adds the charges to the memory of the copy's owner. */
 static void check_account(struct check *c, const struct copy *copy)
 {
 	const struct copy_account *account = &copy->account;
@@ -59,7 +60,7 @@ static void check_account(struct check *c, const struct copy *copy)
 	check_charge_to(c, &c->qs->memory);
 }
 
-/* Compares a tenant with its members, and adds the tenant to `found`. */
+/* Compares a tenant with the tenant's members, and adds the tenant to `found`. */
 static void check_tenant(struct check *c, const struct window_tenant *tenant, struct windows *found)
 {
 	const char *summed = "a tenant's figures are the sums of its copies";
@@ -102,7 +103,7 @@ void check_copy_accounts(struct check *c, const struct store *store)
 		check_account(c, copy);
 		filling_bytes += copy->account.filling_bytes;
 		writing_bytes += copy->account.writing_bytes;
-		/* The first member stands for its tenant. */
+		/* The first member stands for the whole tenant. */
 		if (tenant && tenant->members.next == &copy->member.link)
 			check_tenant(c, tenant, &found);
 	}

@@ -19,7 +19,7 @@
 #include <durable/replica/inbox.h>
 #include <durable/replica/serve.h>
 
-/* What the walk has found. */
+/* The sums that the walk has found. */
 struct queue_sums {
 	uint64_t transit_bytes; /* The memory of transit_memory_of() in the present queue. */
 	uint64_t kept_bytes;	/* The buffers of the received frames that are kept for later. */

@@ -164,7 +164,8 @@ void rp_plan_apply(struct rp_plan *p, const struct rp_plan_move *move)
 		p->nodes[move->to].copies++;
 		p->nodes[move->from].size = size_minus(p->nodes[move->from].size, q->size);
 		p->nodes[move->to].size = size_plus(p->nodes[move->to].size, q->size);
-		/* The source keeps its old copy for a while, so no later move counts on that space.
+		/*
+		 * The source keeps its old copy for a while, so no later move counts on that space.
 		 */
 		space_take(&p->nodes[move->to].space, q->size);
 	}
@@ -439,7 +440,8 @@ static void make_way(struct rp_plan *p, struct rp_plan_move *move)
 	}
 }
 
-/* Returns true, and the move of a copy, if the caller has just moved the dispatcher out of its way.
+/*
+ * Returns true, and the move of a copy, if the caller has just moved the dispatcher out of its way.
  */
 static bool take_follow_up(struct rp_plan *p, struct rp_plan_move *move)
 {

@@ -62,7 +62,8 @@ struct rp_plan {
 	/* The state of the search. */
 	uint32_t pass, visited;
 	bool has_moved;
-	struct rp_durable_size mean_size; /**< That of the copies on the available nodes. */
+	/** The mean size of the copies on the available nodes. */
+	struct rp_durable_size mean_size;
 	/** The move of a copy for which the dispatcher has just made way, if `has_follow_up`. */
 	struct rp_plan_move follow_up;
 	bool has_follow_up;

@@ -47,7 +47,10 @@ enum rp_copy_standing {
 
 /** Describes why a queue gets no further copy. */
 struct rp_stop_shortage {
-	/** Of the nodes without a copy, the one that lacks the least; 0 if nothing is short. */
+	/**
+	 * The node that lacks the least space, among the nodes without a copy; 0 if nothing is
+	 * short.
+	 */
 	uint64_t node;
 	bool is_disk; /**< Otherwise the node lacks memory. */
 	uint64_t needed_bytes, free_bytes;

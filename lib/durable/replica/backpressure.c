@@ -4,10 +4,11 @@
  * The admission of new messages by the dispatcher of a durable queue. See backpressure.h.
  *
  * Terms (durable_queue.h defines the general ones):
- * - remote: the leader's view of one follower.
- * - required follower: one that the record or the open proposal names, so that commits wait for it.
- * - behind: a follower is behind while it waits for a checkpoint before it takes more messages.
- * - window: a limit on the messages that are on their way, which the tenants of a shard share.
+ * - remote: the leader's view of a follower.
+ * - required follower: a follower that the record or the open proposal names, so that commits wait
+ *   for that follower.
+ * - behind: the state of a follower that waits for a checkpoint before taking more messages.
+ * - window: a limit on the messages that are in transit, which the tenants of a shard share.
  */
 
 #include <durable/replica/backpressure.h>
@@ -15,7 +16,10 @@
 
 /* A nearly full disk refuses only large puts, or only until the next checkpoint frees the log. */
 #define DISK_FULL_REPORT_NS (10 * RP_NS_PER_S)
-/* Other queues free the space too, so a waiting publish tries again after a part of its wait. */
+/*
+ * Other queues free the space too, so a waiting publish tries again after a part of the waiting
+ * time.
+ */
 #define RETRY_DIVISOR 4
 #define RETRY_NS_MIN RP_NS_PER_MS
 #define RETRY_NS_MAX (16 * RP_NS_PER_MS)
@@ -23,8 +27,8 @@
 #define WEIGHT_MAX 4u
 
 /*
- * Sets what a queue has in the window of the uncommitted changes. A shard completes a write of its
- * log in one piece, at a cost for each message, so a window takes fewer bytes of tiny messages.
+ * Sets a queue's amount in the window of the uncommitted changes. A shard completes a write of the
+ * log as a whole, at a cost for each message, so a window takes fewer bytes of tiny messages.
  */
 static void set_uncommitted(struct durable_queue *dq, uint64_t bytes)
 {
@@ -50,7 +54,10 @@ static enum rp_qstatus await_space(struct durable_queue *dq)
 	return RP_Q_STALL;
 }
 
-/* Returns true if the tenant has its share of a window, on this node or on a required follower. */
+/*
+ * Returns true if the tenant has used up its share of a window, on this node or on a required
+ * follower.
+ */
 static bool is_congested(const struct durable_queue *dq)
 {
 	unsigned extra_percent = 0;
@@ -88,7 +95,7 @@ static enum rp_qstatus check_own_disk(
 		return RP_Q_OK;
 	if (account_request_checkpoint(dq->copy))
 		return RP_Q_STALL;
-	/* The engine has its own rules for the messages that were admitted before. */
+	/* The engine has separate rules for the messages that were admitted before. */
 	if (use == MEMORY_PROGRESS)
 		return RP_Q_OK;
 	return memory_admit(memory, needed_bytes, use);
@@ -103,7 +110,7 @@ enum rp_qstatus backpressure_admit(
 	/* The repetition of a confirmed publish adds nothing. */
 	if (bytes == 0)
 		return RP_Q_OK;
-	/* The queue's own publishes and acks since its last step count. */
+	/* The queue's own publishes and acks since the last step count too. */
 	account_update(dq->copy);
 	set_uncommitted(
 		dq, leader->uncommitted_bytes + changes_size(&leader->pending[PENDING_MESSAGES]));
@@ -115,7 +122,7 @@ enum rp_qstatus backpressure_admit(
 	if (dq->copy->on_disk)
 		leader->change_weight =
 			(uint32_t)RP_MIN((memory_bytes + bytes / 2) / bytes, WEIGHT_MAX);
-	/* A follower's quota comes last, so that a restore can disregard it. */
+	/* A follower's quota comes last, so that a restore can disregard the quota. */
 	return status == RP_Q_OK ? leader->refusals[use] : status;
 }
 
@@ -144,7 +151,7 @@ void backpressure_step(struct durable_queue *dq)
 	has_shrunk = lag_bytes < leader->uncommitted_bytes;
 	leader->uncommitted_bytes = lag_bytes;
 	set_uncommitted(dq, lag_bytes);
-	/* The waiting publish has had its turn in this step already. */
+	/* The waiting publish has already had a turn in this step. */
 	if (has_shrunk && leader->waiting_ns != RP_NEVER)
 		wake_now(dq);
 }

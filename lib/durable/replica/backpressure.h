@@ -14,7 +14,8 @@
 
 #include <durable/replica/leader_state.h>
 
-/** Implements journal_ops.admit for a leader that serves, and whose queue is not being converted.
+/**
+ * Implements journal_ops.admit for a leader that serves, and whose queue is not being converted.
  */
 enum rp_qstatus backpressure_admit(
 	struct durable_queue *dq, uint64_t bytes, uint64_t memory_bytes, enum memory_use use);

@@ -87,7 +87,7 @@ static bool is_full(const struct durable_queue *dq)
 	return refill_refusal(dq) != RP_Q_OK;
 }
 
-/* Returns why this node has no space for what its copy lacks of `size`, or RP_Q_OK. */
+/* Returns why this node has no space to grow the local copy to `size`, or RP_Q_OK. */
 static enum rp_qstatus refusal_of_size(const struct durable_queue *dq, struct copy_size size)
 {
 	const struct copy_size lack = account_lack(dq->copy, size);
@@ -218,7 +218,7 @@ static bool can_follow(const struct durable_queue *dq)
 	return !lacks_working_disk(dq);
 }
 
-/* Returns true if this node starts a session whatever its space. */
+/* Returns true if this node starts a session even without enough space. */
 static bool must_follow(const struct durable_queue *dq, bool is_in_set)
 {
 	/* A new queue gets its copies anyway, and then refuses puts with the right reason. */
@@ -503,7 +503,8 @@ void follower_step(struct durable_queue *dq)
 	wake_at(dq, copy_unreadable_at(dq->copy));
 	if (!is_news(&report, &follower->reported))
 		return;
-	/* The dispatchers of the tenant's other queues must learn of the refusal before they send.
+	/*
+	 * The dispatchers of the tenant's other queues must learn of the refusal before they send.
 	 */
 	if (report.refusals[MEMORY_NEW_WORK] != follower->reported.refusals[MEMORY_NEW_WORK])
 		window_wake_tenant(dq->copy);

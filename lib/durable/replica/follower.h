@@ -36,7 +36,10 @@ void follower_step(struct durable_queue *dq);
 /** Returns true if this node can hold a copy, and the dispatcher would choose this node for one. */
 bool follower_is_candidate(const struct durable_queue *dq);
 
-/** Reduces the space that is kept for a refill by what has arrived, or to 0 once it has ended. */
+/**
+ * Reduces the space that is kept for a refill by the amount that has arrived, or to 0 once the
+ * refill has ended.
+ */
 void follower_review_promise(struct durable_queue *dq);
 
 /** Frees the changes of a batch that has not arrived completely. */

@@ -117,8 +117,9 @@ struct leader {
 	/** Why the copies take no new messages, for each enum memory_use. */
 	enum rp_qstatus refusals[MEMORY_USE_COUNT];
 	/* backpressure.c sets the next four fields. */
-	uint32_t change_weight;	    /**< The last publish's ratio of memory to bytes, or 0. */
-	uint64_t uncommitted_bytes; /**< What the slowest required copy lacked at the last step. */
+	uint32_t change_weight; /**< The last publish's ratio of memory to bytes, or 0. */
+	/** The bytes that the slowest required copy lacked at the last step. */
+	uint64_t uncommitted_bytes;
 	uint64_t waiting_ns; /**< The time since which publishes wait for space, or RP_NEVER. */
 	bool has_follower_behind;
 	bool is_proposing;		/**< `proposal` may still replace the record. */

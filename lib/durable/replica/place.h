@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What a shard knows about the nodes' racks, spaces, disks and stops, and the choice of a node
- * for a copy. */
+/*
+ * A shard's view of the nodes' racks, spaces, disks and stops, and the choice of a node for a copy.
+ */
 
 #include <durable/replica/record.h>
 

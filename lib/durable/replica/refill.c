@@ -347,7 +347,9 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	changes_clear(out);
 }
 
-/* Keeps a pause of the refill, in which the follower has nothing to confirm, from making it slow.
+/*
+ * Keeps a follower from counting as slow during a pause of the refill, in which the follower has
+ * nothing to confirm.
  */
 static void excuse_pause(const struct durable_queue *dq, struct remote_copy *remote)
 {

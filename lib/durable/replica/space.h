@@ -18,7 +18,10 @@ struct rp_durable_size_code space_encode(struct rp_durable_size size);
 /** Returns the size that a record states. Any code is valid. */
 struct rp_durable_size space_decode(struct rp_durable_size_code code);
 
-/** Returns true if a node would take a copy. A node that has not reported its space takes any. */
+/**
+ * Returns true if a node would take a copy. A node that has not reported any space figures takes
+ * every copy.
+ */
 bool space_fits(const struct rp_durable_space *space, struct rp_durable_size size);
 
 /** Subtracts the size of a copy from a node's free space, which does not fall below 0. */

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Charges a copy to its tenant. See account.h.
+ * Charges a copy to a tenant. See account.h.
  *
  * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
- * - item: a message or a deduplication key. Each kind has its own log, which is called a space.
+ * - copy: a node's data of a durable queue.
+ * - item: a message or a deduplication key. Each kind has a separate log, which is called a space.
  * - state: all that a queue's account pays for, apart from the copy and the reserve.
- * - unstored item: one that stays in memory until a checkpoint has written it to a data file.
+ * - unstored item: an item that stays in memory until a checkpoint has written the item to a data
+ *   file.
  */
 
 #include <durable/store/copy.h>
@@ -18,16 +19,21 @@
 /* The memory of a message in the heap of delays, and on a ready list. */
 #define DELAYED_BYTES 18
 #define LISTED_BYTES 9
-/* The share of an object in the buckets of its hash table. */
+/* The share of an object in the buckets of a hash table. */
 #define BUCKET_BYTES 16
-/* A checkpoint is worth waiting for if it frees this fraction of the tenant's memory. */
+/*
+ * A checkpoint is worth waiting for if the checkpoint frees this fraction of the tenant's memory.
+ */
 #define WORTHWHILE_DIVISOR 16
 /*
- * A checkpoint describes all copies in its commit. One that a tenant requests waits this long for
- * each byte of the last commit, so that such checkpoints take a small part of the shard's time.
+ * A checkpoint describes all copies in the commit. A checkpoint that a tenant requests waits this
+ * long for each byte of the last commit, so that such checkpoints take a small part of the shard's
+ * time.
  */
 #define PAUSE_NS_PER_COMMIT_BYTE 100
-/* A copy that is being refilled may exceed `disk_bytes` by this fraction, as it may its memory. */
+/*
+ * A copy that is being refilled may exceed `disk_bytes` by this fraction, as for the memory limit.
+ */
 #define PROGRESS_DIVISOR 4
 /* A quota is short of disk space, or a node of memory, when less than this fraction is left. */
 #define SHORT_DIVISOR 4
@@ -73,8 +79,9 @@ static uint64_t state_bytes(const struct copy *copy)
 }
 
 /*
- * Returns the disk space of a copy. Its files include acked messages until a compaction. The dead
- * bytes that are too few for a compaction do not count, because the tenant could not free them.
+ * Returns the disk space of a copy. The copy's files include acked messages until a compaction. The
+ * dead bytes that are too few for a compaction do not count, because the tenant could not free
+ * those bytes.
  */
 static uint64_t disk_bytes(const struct copy *copy)
 {
@@ -153,7 +160,7 @@ bool account_is_short_of_disk(const struct copy *copy)
 		MEMORY_NEW_WORK);
 }
 
-/* Makes a checkpoint start soon, unless one is under way. */
+/* Makes a checkpoint start soon, unless a checkpoint is under way. */
 static void hurry_checkpoint(struct store *store)
 {
 	struct checkpoint *checkpoint = &store->checkpoint;
@@ -198,7 +205,8 @@ static void set_reserve(struct copy *copy, uint64_t bytes)
 	copy->account.reserved_bytes = bytes;
 }
 
-/* Returns true if a quota pays for a large index without a live item, which a checkpoint deletes.
+/*
+ * Returns true if a quota pays for a large index without a live item, which a checkpoint deletes.
  */
 static bool has_dead_index(const struct copy *copy)
 {
@@ -282,7 +290,7 @@ void account_set_takeover(struct copy *copy, uint64_t bytes)
 
 /*
  * Sets the bit of a message group in a bitmap, and returns true if that bit was clear. With eight
- * bits for each message, at most one group in sixteen finds its bit taken by another group.
+ * bits for each message, at most one group in sixteen finds the bit taken by another group.
  */
 static bool note_group(struct vector *bitmap, uint64_t digest)
 {
@@ -294,7 +302,7 @@ static bool note_group(struct vector *bitmap, uint64_t digest)
 	return is_new;
 }
 
-/* Estimates the state that a dispatcher builds for one live message. */
+/* Estimates the state that a dispatcher builds for a live message. */
 static uint64_t message_state_bytes(const struct log_ref *ref, struct vector *groups)
 {
 	struct rp_schedule schedule;
@@ -307,7 +315,7 @@ static uint64_t message_state_bytes(const struct log_ref *ref, struct vector *gr
 	bytes = schedule.delay_ms > 0 ? DELAYED_BYTES : LISTED_BYTES;
 	if (flags & RP_MESSAGE_JOB)
 		bytes += ENTRY_BYTES + BUCKET_BYTES;
-	/* A delayed message gets its group only while the memory allows that. */
+	/* A delayed message gets a group only while the memory allows that. */
 	if (!schedule.group_digest || schedule.delay_ms > 0)
 		return bytes;
 	opens_group = note_group(groups, schedule.group_digest);

@@ -2,18 +2,19 @@
 #pragma once
 
 /*
- * The memory and the disk space that a copy takes from its tenant, on every node with a copy.
+ * The memory and the disk space that a copy takes from the tenant, on every node with a copy.
  *
  * The queue's account (queue/base/memory.h) pays for the copy's logs and blocks, for the changes
  * that wait in the write-ahead log, and for a *reserve*. Only the cached bodies are the node's.
  *
- * Whatever else that account pays for is the queue's *state*. At the dispatcher, the state includes
- * the entries of jobs, the message groups, the ready lists and the deduplication window. The
- * dispatcher measures its state, and announces the size to the other copies. A copy reserves what
- * its own node's state lacks of that size, so a takeover only turns the reserve into objects.
+ * Everything else that account pays for is the queue's *state*. At the dispatcher, the state
+ * includes the entries of jobs, the message groups, the ready lists and the deduplication window.
+ * The dispatcher measures the state, and announces the size to the other copies. A copy reserves
+ * the difference between that size and the local state, so a takeover only turns the reserve into
+ * objects.
  *
- * A copy that is being refilled has been *promised* its final size. The reserve and the node's disk
- * space include what the copy lacks of that size, so two refills never count on the same space.
+ * A copy that is being refilled has been *promised* a final size. The reserve and the node's disk
+ * space include the missing part of that size, so two refills never count on the same space.
  *
  * Invariants, which check/account.c verifies:
  * - The queue's account includes `reserved_bytes`, `filling_bytes` and `writing_bytes`.
@@ -37,7 +38,8 @@ struct copy_account {
 	uint64_t reserved_bytes;
 	/** The copy's part of disk.filling and of disk.writing, apart from shared buffers. */
 	uint64_t filling_bytes, writing_bytes;
-	/** The live items on disk whose segments have no block, or a block that is being written.
+	/**
+	 * The live items on disk whose segments have no block, or a block that is being written.
 	 */
 	uint64_t unstored_bytes;
 	uint64_t block_count;
@@ -45,15 +47,17 @@ struct copy_account {
 };
 
 /**
- * Returns what a copy of this queue takes on any node, in constant time. The memory includes the
+ * Returns the size of a copy of this queue on any node, in constant time. The memory includes the
  * state, so the dispatcher and a follower need the same amount, and have the same result.
  */
 struct copy_size account_size(const struct copy *copy);
 
-/** Returns what a copy, which may be NULL, lacks of a size. */
+/** Returns the part of `size` that a copy still lacks. `copy` may be NULL. */
 struct copy_size account_lack(const struct copy *copy, struct copy_size size);
 
-/** Promises a copy with a queue a size that account_refusal() has allowed. A zero size ends that.
+/**
+ * Promises `size` to a copy that has a queue. account_refusal() must have allowed the size. A zero
+ * size ends the promise.
  */
 void account_promise(struct copy *copy, struct copy_size size);
 
@@ -89,7 +93,7 @@ bool account_request_checkpoint(struct copy *copy);
 /** Starts a checkpoint early if the node is short of memory, which any queue may be waiting for. */
 void account_relieve_node(struct store *store);
 
-/** Returns true if the quota of a copy has used most of its disk space. */
+/** Returns true if the quota of a copy has used most of the quota's disk space. */
 bool account_is_short_of_disk(const struct copy *copy);
 
 /** Updates the reserve, the quota's disk space and the windows. The copy may have no queue. */
@@ -104,6 +108,7 @@ void account_set_takeover(struct copy *copy, uint64_t bytes);
 /** Estimates `takeover_bytes` from all items of a copy that has just been read from disk. */
 void account_estimate_takeover(struct copy *copy);
 
-/** Sets copy.queue, which may be NULL, and makes that queue, or else the shard, pay for the copy.
+/**
+ * Sets copy.queue, which may be NULL, and makes that queue, or else the shard, pay for the copy.
  */
 void account_set_queue(struct copy *copy, struct queue *q);

@@ -615,7 +615,10 @@ static void track_progress(struct copy *copy, bool has_changes)
 		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
 }
 
-/* Makes a copy that waits for the next write pay for what it has added to that write's buffer. */
+/*
+ * Charges a copy that waits for the next write for the bytes that the copy has added to that
+ * write's buffer.
+ */
 static void charge_log(struct copy *copy, size_t length_before)
 {
 	size_t bytes = copy->store->disk.filling.bytes.length - length_before;

@@ -4,14 +4,14 @@
  * The tenants of a store, and their shares of the windows. See window.h.
  *
  * Terms (store.h defines the general ones):
- * - copy: one node's data of a durable queue.
+ * - copy: a node's data of a durable queue.
  * - member: a copy that has a queue, and therefore a tenant.
  * - unstored item: a message or a deduplication key that no checkpoint has written yet.
  */
 
 #include <durable/store/copy.h>
 
-/* The uncommitted changes of a shard may take this fraction of its part of the budget. */
+/* The uncommitted changes of a shard may take this fraction of the shard's part of the budget. */
 #define UNCOMMITTED_DIVISOR 16
 /* A publish waits for at most two writes of the log, which have about this size together. */
 #define UNCOMMITTED_BYTES_MAX (16u << 20)
@@ -90,7 +90,7 @@ static struct window_tenant *tenant_open(struct store *store, uint64_t key)
 void window_join(struct copy *copy)
 {
 	const struct rp_quota *quota = copy_quota(copy);
-	/* The usage of a quota keeps its address when the limits change. */
+	/* The usage of a quota keeps the same address when the limits change. */
 	uint64_t key = quota ? (uintptr_t)quota->usage : (uintptr_t)copy;
 	uint64_t uncommitted_bytes = copy->member.bytes[WINDOW_UNCOMMITTED];
 
@@ -159,7 +159,7 @@ static uint64_t quota_checkpoint_bytes(const struct store *store, const struct r
 	return part_of(store, (uint64_t)quota->limits[RP_QUOTA_memory_bytes], CHECKPOINT_DIVISOR);
 }
 
-/* Returns what the tenant of a member may have in a window at present. */
+/* Returns the amount that the tenant of a member may have in a window at present. */
 static uint64_t share_bytes(const struct copy *copy, enum window window)
 {
 	const struct store *store = copy->store;

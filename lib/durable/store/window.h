@@ -4,17 +4,18 @@
 /*
  * Shares the write-ahead log, the checkpoints and the reader of a shard among the tenants.
  *
- * A tenant is a quota, or else a single queue. Each *window* counts messages that are on their way.
- * A tenant's publishes wait while the tenant has its share of a window:
+ * A tenant is a quota, or else a single queue. Each *window* counts messages that are in transit. A
+ * tenant's publishes wait while the tenant has used up its share of a window:
  *
  * - While the window has space, a tenant may use all of that space.
  * - In a full window, a tenant may have an equal part. A tenant with nothing in the window is
- *   therefore always admitted, and finds a bounded amount of other messages ahead of its own.
+ *   therefore always admitted, and finds a bounded amount of other messages ahead.
  * - The window of a quota is also limited to a part of the quota's memory.
  *
  * Invariants, which check/account.c verifies:
- * - A tenant's figures are the sums of its members, and a window's size is the sum of the tenants.
- * - A tenant exists exactly while it has a member.
+ * - A tenant's figures are the sums over the members, and a window's size is the sum of the
+ *   tenants.
+ * - A tenant exists exactly while the tenant has a member.
  */
 
 #include <base/util/hmap.h>
@@ -24,13 +25,13 @@ struct copy;
 struct store;
 
 enum window {
-	WINDOW_UNCOMMITTED, /**< The changes that a dispatcher has made, and a copy has not stored.
-			     */
-	WINDOW_UNSTORED, /**< The items that stay in memory until a checkpoint has written them. */
+	/** The changes that a dispatcher has made, and that a copy has not stored yet. */
+	WINDOW_UNCOMMITTED,
+	WINDOW_UNSTORED, /**< The items that stay in memory until written by a checkpoint. */
 	WINDOW_COUNT
 };
 
-/** The copies of one tenant on this shard. */
+/** The copies of a tenant on this shard. */
 struct window_tenant {
 	/** The key is the address of the quota's usage, or else that of the only copy. */
 	struct rp_hmap_node by_key;
@@ -41,7 +42,7 @@ struct window_tenant {
 	uint64_t wake_after_ns; /**< window_wake_tenant() does nothing before this time. */
 };
 
-/** The part of a copy in its tenant's figures. */
+/** A copy's contribution to the figures of the tenant. */
 struct window_member {
 	struct window_tenant *tenant; /**< NULL while the copy has no queue. */
 	struct rp_list link;	      /**< A place on window_tenant.members. */
@@ -58,10 +59,13 @@ struct windows {
 /** Makes a copy with a queue a member of the tenant to which the queue belongs now. */
 void window_join(struct copy *copy);
 
-/** Takes a copy out of its tenant, if the copy has one, and out of the windows. */
+/** Removes a copy from the tenant and from the windows. The copy need not have a tenant. */
 void window_leave(struct copy *copy);
 
-/** Sets what a member has in a window. */
+/**
+ * Sets the number of bytes that a member has in a window. The tenant's sum and the window's size
+ * change accordingly.
+ */
 void window_set(struct copy *copy, enum window window, uint64_t bytes);
 
 /** Sets the number of messages that a member has on disk. */
@@ -82,8 +86,8 @@ bool window_is_overrun(const struct copy *copy);
 uint64_t window_checkpoint_bytes(const struct store *store);
 
 /**
- * Returns the size beyond which a buffer of store.io_memory is freed after its use. The tenants pay
- * for the changes in the log's buffers, but nobody pays for an empty buffer.
+ * Returns the size beyond which a buffer of store.io_memory is freed after use. The tenants pay for
+ * the changes in the log's buffers, but no tenant pays for an empty buffer.
  */
 uint64_t window_kept_bytes(const struct store *store);
 

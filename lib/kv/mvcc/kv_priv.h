@@ -47,7 +47,9 @@
 #define KV_COMPARED_BASE (512ull << 20)
 #define KV_COMPARED_FREE 256
 #define KV_MALLOC_OVERHEAD 16
-/** The limits of a txn with `is_confined`: the keys that it visits, and the bytes that it compares.
+/**
+ * The limits of a txn with `is_confined`: the number of visited keys, and the number of compared
+ * bytes.
  */
 #define KV_CONFINED_VISITS 32768
 #define KV_CONFINED_COMPARED (8 << 20)
@@ -457,7 +459,8 @@ void kv_range_measure(
 /** Returns the part of the quota that is unused, in bytes. */
 uint64_t kv_free_bytes(const struct rp_kv *kv);
 
-/** Returns true if the short-history keys weigh so much that no watcher may delay their compaction.
+/**
+ * Returns true if the short-history keys weigh so much that no watcher may delay their compaction.
  */
 bool kv_short_history_is_heavy(const struct rp_kv *kv);
 

@@ -14,10 +14,13 @@
 /* A prefix may always weigh this part of the quota, even if other keys have filled the store. */
 #define SHARE_FLOOR_DIVISOR 4096
 #define SHORT_HISTORY_DIVISOR 64
-/* The size that a store without a quota is assumed to have, in addition to its contents. */
+/* The size that a store without a quota is assumed to have, in addition to the contents. */
 #define UNLIMITED_FREE_BYTES (2ull << 30)
 
-/* Sums the weights of the keys before those with a prefix, and optionally of those keys too. */
+/*
+ * Sums the weights of the keys that sort before a prefix, and optionally of the keys with that
+ * prefix too.
+ */
 static uint64_t weight_up_to(const struct rp_kv *kv, struct rp_span prefix, bool includes_prefix)
 {
 	uint64_t sum = 0;

@@ -4,14 +4,14 @@
 /*
  * Divides a store among tenants, each of which writes the keys with one prefix.
  *
- * The *weight* of a prefix is the memory of its keys and of all their versions, plus
- * RP_KV_HISTORY_WEIGHT for each version that a compaction will free. The *share* of a prefix is
- * a thirty-second of the store's free space, so the heaviest tenants are refused first as the store
- * fills. That is too little in a small store. Fewer than 32 prefixes therefore divide the free
- * space evenly, up to a quarter and up to 64 MiB each.
+ * The *weight* of a prefix is the memory of the keys with that prefix and of all their versions,
+ * plus RP_KV_HISTORY_WEIGHT for each version that a compaction will free. The *share* of a prefix
+ * is a thirty-second of the store's free space, so the heaviest tenants are refused first as the
+ * store fills. That is too little in a small store. Fewer than 32 prefixes therefore divide the
+ * free space evenly, up to a quarter and up to 64 MiB each.
  *
- * The weight follows from the contents of the store. It is thus the same after a restart, and
- * includes the writes of all nodes. The store does not enforce the shares: a writer asks first.
+ * The weight follows from the contents of the store. The weight is thus the same after a restart,
+ * and includes the writes of all nodes. The store does not enforce the shares: a writer asks first.
  *
  * All functions take logarithmic time, and run on the store's thread.
  */

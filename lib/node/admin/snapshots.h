@@ -49,7 +49,7 @@ struct rp_snapshot_users {
 struct rp_snapshots {
 	struct rp_engine_snapshot shards[RP_SHARDS_MAX];
 	struct rp_engine_view *view; /**< the page of the current round; see its `filled` flag */
-	/** one entry for each shard, from the last round that has listed the users */
+	/** Each shard has an entry, from the last round that has listed the users. */
 	struct rp_snapshot_users *users;
 	uint32_t shard_count;
 	uint64_t round;		 /**< the number of rounds started so far */

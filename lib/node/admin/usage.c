@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Admin.Quotas gives what each quota and each user holds on this node.
+ * Admin.Quotas reports the usage of each quota and each user on this node.
  *
  * The etcd API, shared memory, and each shard's NATS listener and queues list their largest users.
  * This file adds those lists up by name.
@@ -100,7 +100,7 @@ static int compare_sizes(const void *a, const void *b)
 	return x_bytes > y_bytes ? -1 : 1;
 }
 
-/* Leaves one row for each of the largest users. */
+/* Leaves a single row for each of the largest users. */
 static void merge_users(Ringpost__V1__QuotasReply *reply)
 {
 	Ringpost__V1__UserView **rows = reply->users;

@@ -5,8 +5,8 @@
  *
  * Terms:
  * - cost: the resident memory that a full budget takes, with the copies and the allocator's waste.
- * - level: the cost that one share of the memory may have. A derived budget is the largest whose
- *   cost is within its shares at that level.
+ * - level: the cost that a share of the memory may have. A derived budget is the largest value with
+ *   a cost within the budget's shares at that level.
  */
 
 #include "conf_priv.h"
@@ -20,7 +20,7 @@
 #define MIB (UINT64_C(1) << 20)
 /* The code, the stacks and the tables of fixed size. */
 #define PROCESS_BYTES (64 * MIB)
-/* A shard's cached buffers, and the windows of its streams to other nodes. */
+/* A shard's cached buffers, and the windows of the shard's streams to other nodes. */
 #define SHARD_BYTES (32 * MIB)
 /* The entries that the Raft log may have before a snapshot, however small the store is. */
 #define RAFT_LOG_BYTES (64 * MIB)
@@ -44,14 +44,14 @@ enum budget_id {
 	BUDGET_COUNT,
 };
 
-/* One term of the formula. */
+/* A term of the formula. */
 struct budget {
 	struct conf_at option;
 	/* The cost of one unit of the option, in bytes. 0 if the node does not use the budget. */
 	double unit_cost;
 	/* A derived value is a multiple of `step`, from `value_min` to `value_max`. */
 	uint64_t step, value_min, value_max;
-	/* The node uses at least this value, whatever the option says. */
+	/* The node uses at least this value, even if the option is lower. */
 	uint64_t used_min;
 	unsigned shares;
 	bool is_derived;
@@ -128,7 +128,7 @@ static double store_unit_cost(const struct rp_conf *conf)
 	return store_and_snapshot + raft_log_and_second_store;
 }
 
-/* Describes the terms of the formula. None of them is marked as derived. */
+/* Describes the terms of the formula. No term is marked as derived. */
 static void list_budgets(const struct rp_conf *conf, struct budget all[BUDGET_COUNT])
 {
 	const double with_waste = 1.25, with_working_memory = 2;
@@ -302,7 +302,7 @@ static bool check_limit(const struct rp_conf *conf, const struct budget all[BUDG
 
 /*
  * Warns if the operator's budgets alone exceed the host's memory. A host may have swap, and budgets
- * are committed only as they are used, so the node starts.
+ * are committed only on use, so the node starts.
  */
 static void check_host(const struct rp_conf *conf, const struct budget all[BUDGET_COUNT],
 	uint64_t host_bytes, struct rp_conf_report *report)
@@ -369,7 +369,7 @@ void rp_conf_budgets_refit(
 		return;
 	list_budgets(next, all);
 	mark_defaults(next, all);
-	/* The message memory cannot change before a restart, so its running value counts. */
+	/* The message memory cannot change before a restart, so the running value counts. */
 	queue_memory_bytes = next->limits.queue_memory_bytes;
 	all[BUDGET_QUEUES].is_derived = false;
 	next->limits.queue_memory_bytes = running->limits.queue_memory_bytes;

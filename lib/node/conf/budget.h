@@ -5,12 +5,12 @@
  * The memory budgets of a node, and the formula for the memory that the process can take.
  * docs/reference/host.md states the formula for operators.
  *
- * Under a cgroup's memory limit, the budgets that the operator has not set divide what the other
- * terms of the formula leave, in fixed shares. No budget exceeds its ordinary default, except for
- * the message memory, which takes the rest. A configuration whose formula exceeds the limit is
- * refused.
+ * Under a cgroup's memory limit, the budgets that the operator has not set divide the memory that
+ * the other terms of the formula leave, in fixed shares. No budget exceeds the ordinary default,
+ * except for the message memory, which takes the rest. A configuration whose formula exceeds the
+ * limit is refused.
  *
- * Any thread may call these functions on a configuration of its own.
+ * Any thread that owns a configuration may call these functions on that configuration.
  */
 
 #include <node/conf/plan.h>
@@ -28,11 +28,11 @@ bool rp_conf_budgets_fit(struct rp_conf *conf, const struct rp_conf_host *host,
 	const struct rp_conf_plan *plan, struct rp_conf_report *report);
 
 /**
- * Does the work of rp_conf_budgets_fit() for a reload, with the limit that the node found at its
- * start. rp_conf_reload() calls this function.
+ * Does the work of rp_conf_budgets_fit() for a reload, with the limit that the node found at
+ * startup. rp_conf_reload() calls this function.
  *
- * @param next The reloaded configuration, whose budgets that require a restart may still differ
- *   from those of `running`.
+ * @param next The reloaded configuration. Budgets that require a restart may still differ from the
+ *   budgets of `running`.
  * @param report Receives an error if the budgets no longer fit.
  */
 void rp_conf_budgets_refit(
@@ -53,5 +53,5 @@ uint64_t rp_conf_client_memory_bytes(const struct rp_conf *conf);
 /** Returns one shard's part of nats.memory_bytes, raised so that the largest message fits. */
 uint64_t rp_conf_nats_shard_memory_bytes(const struct rp_conf *conf, unsigned shards);
 
-/** Returns the size of the largest request of the etcd API, including its framing. */
+/** Returns the size of the largest request of the etcd API, including the framing. */
 uint64_t rp_conf_framed_request_bytes(const struct rp_conf *conf);

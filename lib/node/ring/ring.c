@@ -35,7 +35,7 @@
 #define RING_SLOTS_MAX (1u << 20)
 #define HELPER_RETRY_US 1000
 #define WINDOW_UNITS RP_RING_PACKETS_OUT_MAX
-/* So many bytes of a delivery cost its receiver about as much as one more message. */
+/* This many bytes of a delivery cost the receiver about as much as a further message. */
 #define DELIVERY_BYTES_PER_MESSAGE 1024
 
 /* A circular buffer, private to the sender, of messages that did not fit into the ring. */

@@ -6,7 +6,7 @@
 
 /* A large tenant leaves this fraction of the budget free. */
 #define RESERVE_DIVISOR 8
-/* A tenant is small while it holds at most this fraction of the budget. */
+/* A tenant is small while holding at most this fraction of the budget. */
 #define SMALL_DIVISOR 64
 /* A small tenant leaves at most this fraction of the budget free. */
 #define SMALL_RESERVE_DIVISOR 24
@@ -44,7 +44,10 @@ bool memory_is_overdrawn(const struct memory *m)
 	       memory_budget_bytes(m);
 }
 
-/* Returns a node-wide counter to which `sum` reports, including what `sum` has yet to report. */
+/*
+ * Returns a node-wide counter to which `sum` reports, including the amount that `sum` has yet to
+ * report.
+ */
 static uint64_t with_unreported(const int64_t *counter, const struct memory_sum *sum)
 {
 	int64_t bytes = __atomic_load_n(counter, __ATOMIC_RELAXED) +
@@ -65,7 +68,10 @@ static uint64_t tenant_bytes(const struct memory *m)
 
 /* ---- Rule 1: the tenant's own limit ---- */
 
-/* Returns true if `held` and `bytes` together are within a limit, as it applies to `use`. */
+/*
+ * Returns true if `held` and `bytes` together are within a limit, in the form that applies to
+ * `use`.
+ */
 static bool is_within(uint64_t held, uint64_t bytes, uint64_t limit, enum memory_use use)
 {
 	if (use == MEMORY_PROGRESS)
@@ -84,7 +90,8 @@ bool memory_fits_own(const struct memory *m, uint64_t bytes, enum memory_use use
 		limit = (uint64_t)sum->quota->limits[RP_QUOTA_memory_bytes];
 	} else {
 		limit = memory_budget_bytes(m) / USER_DIVISOR;
-		/* One valid chunk can be larger than that limit, so only the present size counts.
+		/*
+		 * One valid chunk can be larger than that limit, so only the present size counts.
 		 */
 		bytes = 0;
 	}

@@ -2,17 +2,18 @@
 #pragma once
 
 /*
- * The one rule that decides whether an account (memory.h) may grow.
+ * The single rule that decides whether an account (memory.h) may grow.
  *
  * Stored messages cannot be taken back, so tenants (tenant.h) share the memory by admission:
  *
- * 1. A tenant stays within its own limit. The limit of a quota is its `memory_bytes`, and the limit
- *    of a user is a quarter of the node's budget.
+ * 1. A tenant stays within the tenant's limit. The limit of a quota is `memory_bytes`, and the
+ *    limit of a user is a quarter of the node's budget.
  * 2. A tenant leaves memory free for smaller tenants. A *large* tenant, which would hold more than
- * a 64th of the budget, leaves an eighth of the budget free. A small tenant leaves a 24th, and less
- *    with each halving of its size. Tenants that fill up one after the other get less and less.
+ *    a 64th of the budget, leaves an eighth of the budget free. A small tenant leaves a 24th, and
+ *    less with each halving of the size. Tenants that fill up in succession get less and less.
  *
- * Work that frees memory needs memory first, and must not be refused with the work that it frees:
+ * Work that frees memory needs memory first, and must not be refused with the work that holds the
+ * memory:
  *
  * - Growth of the kind MEMORY_PROGRESS may exceed the limit by a quarter, and leaves a quarter less
  *   memory free.
@@ -20,19 +21,19 @@
  *   can also have a quarter of the limit however much the tenant stores, because a drain or a
  *   failover can bring a tenant far beyond its limit.
  *
- * One team has four sizes in rule 2: those of its quota, its user, and the clients of both. If one
- * is large and three are just small, the team leaves 3/32 - 3/64 of the budget free. That is enough
- * for another tenant to reach a 128th of the budget.
+ * A team has four sizes in rule 2: the sizes of the quota, of the user, and of the clients of both.
+ * If one size is large and three are just small, the team leaves 3/32 - 3/64 of the budget free.
+ * That is enough for another tenant to reach a 128th of the budget.
  *
  * The node-wide figures lag behind the other shards by a bounded amount; see memory.h.
  */
 
 #include <queue/base/memory.h>
 
-/** What an account wants memory for. */
+/** The purpose for which an account requests memory. */
 enum memory_use {
 	MEMORY_NEW_WORK, /**< New messages or jobs, or data that is only useful. */
-	MEMORY_PROGRESS, /**< Work that was admitted before, and whose end frees memory. */
+	MEMORY_PROGRESS, /**< Work that was admitted before, and that frees memory on completion. */
 	MEMORY_USE_COUNT
 };
 
@@ -67,19 +68,19 @@ bool memory_fits_own(const struct memory *m, uint64_t bytes, enum memory_use use
 /** Works as memory_admit(), but applies only rule 1. */
 enum rp_qstatus memory_admit_own(const struct memory *m, uint64_t bytes, enum memory_use use);
 
-/** Works as memory_fits() for MEMORY_PROGRESS, but keeps the tenant within its own limit. */
+/** Works as memory_fits() for MEMORY_PROGRESS, but keeps the tenant within the tenant's limit. */
 bool memory_fits_within_limit(const struct memory *m, uint64_t bytes);
 
 /** Works as memory_fits(), but applies only rule 2, for data that a quota has admitted before. */
 bool memory_fits_node(const struct memory *m, uint64_t bytes, enum memory_use use);
 
 /**
- * Returns true if the tenant of an account could still double its size. Only such a tenant keeps
+ * Returns true if the tenant of an account could still double in size. Only such a tenant keeps
  * data that can be taken back, so that the data never causes a refusal by itself.
  */
 bool memory_is_ample(const struct memory *m);
 
-/** Returns true if the user of an inbox's account has reached half of its limit. */
+/** Returns true if the user of an inbox's account has reached half of the user's limit. */
 bool memory_user_is_tight(const struct memory *m);
 
 /**

@@ -343,7 +343,7 @@ static void renew_workload(struct rp_queues *qs, struct queue *q)
 
 	r->workload = workload_open(qs, q);
 	if (r->workload != old && !rp_list_empty(&r->work)) {
-		/* A blocked queue finds out in its step that it has to wait again. */
+		/* The next step blocks the queue again if the queue still has to wait. */
 		r->scheduled = false;
 		queue_schedule(qs, q);
 	}

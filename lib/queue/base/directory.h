@@ -112,7 +112,7 @@ struct roles {
 	bool idle;		 /**< The queue is on rp_queues.idle. */
 	bool scheduled;		 /**< The queue is in LINE_STEPS, and was not just blocked. */
 	bool woken;		 /**< A role other than the publisher may need the next step. */
-	bool awaits_policy;	 /**< The queue keeps its old settings until its next step. */
+	bool awaits_policy;	 /**< The queue keeps the old settings until the next step. */
 	bool holds_commands; /**< Set while `deferred` has a command, and with `awaits_policy`. */
 	bool recheck; /**< The subscriptions must check whether their attaches are still valid. */
 	/** The queue's two accounts; see memory.h. The first also pays for this struct. */
@@ -223,7 +223,8 @@ struct rp_queues {
 		bool is_open;	      /**< The pass has begun, and has not been concluded. */
 		bool is_final;	      /**< No queue can move any more. */
 		uint32_t local_count; /**< The local queues that the pass has woken. */
-		/** The queues that fit on no peer: so far in this pass, and in the last whole pass.
+		/**
+		 * The queues that fit on no peer: so far in this pass, and in the last whole pass.
 		 */
 		struct rp_queue_misfit found, misfit;
 	} drain;
@@ -577,9 +578,9 @@ static inline void sweep_soon(struct rp_queues *qs)
 #define FINISHED_MAX 65536
 
 /**
- * Returns true if a queue's requester should report its chunks soon. An inbox keeps its chunks and
- * its finished reply streams until that report, and neither may push its user or the node to a
- * limit.
+ * Returns true if a queue's requester should report the received chunks soon. An inbox keeps chunks
+ * and finished reply streams until that report, and neither may push the inbox's user or the node
+ * to a limit.
  */
 static inline bool chunks_are_urgent(const struct rp_queues *qs, const struct queue *q)
 {

@@ -230,7 +230,8 @@ struct RP_PACKED frame_offer {
 
 /** Says that an offer is refused only for lack of memory. */
 struct RP_PACKED frame_shortage {
-	uint64_t free_bytes; /**< What the target would give to the queue, apart from the quota. */
+	/** The memory that the target would give to the queue, apart from the quota. */
+	uint64_t free_bytes;
 };
 
 /** The sender's message memory. */

@@ -69,7 +69,7 @@ RP_COLD void memory_sum_report(struct memory_sum *sum)
 		__atomic_fetch_add(sum->client_counter, delta, __ATOMIC_RELAXED);
 }
 
-/* Returns true if a total differs from what it has reported by more than `lag_bytes`. */
+/* Returns true if a total differs from the reported amount by more than `lag_bytes`. */
 static bool is_lagging(uint64_t used_bytes, uint64_t reported_bytes, int64_t lag_bytes)
 {
 	int64_t unreported = (int64_t)(used_bytes - reported_bytes);

@@ -129,8 +129,8 @@ static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
 }
 
 /**
- * An array that grows on demand. Unlike struct rp_bytebuf, it takes its blocks from an
- * allocator, and an account pays for them. A zeroed struct is an empty vector.
+ * An array that grows on demand. Unlike struct rp_bytebuf, a vector takes blocks from an allocator,
+ * and an account pays for the blocks. A zeroed struct is an empty vector.
  */
 struct vector {
 	uint8_t *data;

@@ -5,7 +5,7 @@
 #include <base/util/assert.h>
 #include <queue/base/tenant.h>
 
-/* The users that one call of tenants_largest_users() examines. */
+/* The most users that a call of tenants_largest_users() examines. */
 #define EXAMINED_USERS_MAX 2048
 
 void tenants_init(struct tenants *all, struct memory *memory, const struct rp_queues_config *config)
@@ -24,7 +24,7 @@ void tenants_fini(struct tenants *all)
 	rp_hmap_free(&all->users_by_key);
 }
 
-/* Returns the tenant with a key, and counts one more queue. A new tenant has zeroed sums. */
+/* Returns the tenant with a key, and counts a further queue. A new tenant has zeroed sums. */
 static struct tenant *tenant_open(
 	struct tenants *all, struct rp_hmap *by_key, struct rp_list *list, uint64_t key)
 {
@@ -104,7 +104,7 @@ void tenant_close(struct tenants *all, struct tenant *t)
 	memory_free(all->memory, t, sizeof(*t));
 }
 
-/* Inserts a user into a sorted array, which drops its smallest user if full. Returns the count. */
+/* Inserts a user into a sorted array, which drops the smallest user if full. Returns the count. */
 static uint32_t rank_user(
 	struct tenant **largest, uint32_t count, uint32_t count_max, struct tenant *t)
 {

@@ -2,16 +2,16 @@
 #pragma once
 
 /*
- * The tenants of a shard: those whose memory is added up, and whom admission.h compares.
+ * The tenants of a shard. The memory of each tenant is added up, and admission.h compares the sums.
  *
  * - The queues that a quota covers belong to that quota.
- * - An inbox belongs to the user of its requester. Every node knows a logged-in user by the tag in
- *   the inbox's name (model/inbox.h). Any other user is known by its address, and only on the
- *   requester's node. Elsewhere, such inboxes share the user with the empty name.
+ * - An inbox belongs to the user of the inbox's requester. Every node knows a logged-in user by the
+ *   tag in the inbox's name (model/inbox.h). Any other user is known by the address, and only on
+ *   the requester's node. Elsewhere, such inboxes share the user with the empty name.
  * - Any other queue is a tenant by itself, and has no struct tenant.
  *
  * Invariants, which check/memory.c verifies:
- * - A struct tenant exists exactly while a queue with roles belongs to it.
+ * - A struct tenant exists exactly while a queue with roles belongs to the tenant.
  * - The sums of a tenant equal the accounts of those queues.
  *
  * Only the shard's thread may call the functions.
@@ -21,7 +21,7 @@
 #include <base/util/list.h>
 #include <queue/base/memory.h>
 
-/** A quota or a user, as far as this shard has its queues. */
+/** A quota or a user, limited to the queues on this shard. */
 struct tenant {
 	struct rp_hmap_node by_key; /**< The key is the quota's address, or a hash of the user. */
 	struct rp_list link;	    /**< A place on tenants.quotas or tenants.users. */
@@ -47,18 +47,21 @@ void tenants_init(
 /** Frees a table that has no tenant left. */
 void tenants_fini(struct tenants *all);
 
-/** Returns the tenant of a quota, and counts one more queue. Returns NULL if `quota` is NULL. */
+/** Returns the tenant of a quota, and counts a further queue. Returns NULL if `quota` is NULL. */
 struct tenant *tenant_open_quota(struct tenants *all, const struct rp_quota *quota);
 
 /**
- * Returns the tenant of a user, and counts one more queue.
+ * Returns the tenant of a user, and counts a further queue.
  *
  * @param tag The user's tag, or 0 if only the name identifies the user.
  * @param name Empty if this node does not know the name. A long name is cut.
  */
 struct tenant *tenant_open_user(struct tenants *all, uint64_t tag, struct rp_span name);
 
-/** Counts one queue less, whose accounts have left the sums. `t` may be NULL, and may be freed. */
+/**
+ * Removes a queue from a tenant's count. The queue's accounts must have left the sums. `t` may be
+ * NULL. The function may free `t`.
+ */
 void tenant_close(struct tenants *all, struct tenant *t);
 
 /** Returns the sum for the roles.memory of a tenant's queues, or NULL if `t` is NULL. */
@@ -83,10 +86,10 @@ static inline uint64_t tenant_used_bytes(const struct tenant *t)
 void tenant_report(struct tenant *t);
 
 /**
- * Finds the users with the most memory, among those that the last call has found and a bounded
+ * Finds the users with the most memory, among the users that the last call has found and a bounded
  * number of others. The next call examines further users.
  *
  * @param largest Receives up to `count_max` users, largest first.
- * @return The number of those users.
+ * @return The number of users in `largest`.
  */
 uint32_t tenants_largest_users(struct tenants *all, struct tenant **largest, uint32_t count_max);

@@ -56,7 +56,7 @@ void workload_release(struct rp_queues *qs, struct workload *w)
 	w->references--;
 	if (w->references > 0 || w == &qs->common)
 		return;
-	/* A queue that has changed its tenant may have left timers and subscriptions here. */
+	/* A queue that has changed tenants may have left timers and subscriptions here. */
 	for (unsigned kind = 0; kind < LINE_KINDS; kind++) {
 		struct line *heir = &qs->common.lines[kind];
 
@@ -68,7 +68,7 @@ void workload_release(struct rp_queues *qs, struct workload *w)
 	memory_free(&qs->memory, w, sizeof(*w));
 }
 
-/* Moves the blocked queues of a workload behind its other queues that need a step. */
+/* Moves the blocked queues of a workload behind the workload's other queues that need a step. */
 static void workload_unblock(struct rp_queues *qs, struct workload *w)
 {
 	struct rp_list *blocked = &w->lines[LINE_BLOCKED].items;
@@ -100,7 +100,7 @@ void workloads_unblock(struct rp_queues *qs)
 	}
 	if (!first)
 		return;
-	/* One step can fill a stream, so the workloads take turns at being the first too. */
+	/* A single step can fill a stream, so the workloads also take turns at going first. */
 	first->first_unblock = qs->unblocks;
 	rp_list_remove(&first->lines[LINE_STEPS].turn);
 	rp_list_push_front(&qs->turns[LINE_STEPS], &first->lines[LINE_STEPS].turn);

@@ -2,19 +2,19 @@
 #pragma once
 
 /*
- * A workload is the waiting work of one tenant on a shard.
+ * A workload is the waiting work of a tenant on a shard.
  *
  * A tenant can have any number of queues, timers and subscriptions, and would get most turns if
- * each of those had a turn. The rule is therefore that workloads take turns: at steps, at timers,
- * at a congested stream and at a full ring. Within a workload, the oldest work comes first.
+ * each such object had a turn. The rule is therefore that workloads take turns: at steps, at
+ * timers, at a congested stream and at a full ring. Within a workload, the oldest work comes first.
  *
- * The queues of one quota form a workload, and so do the inboxes of one user. All other queues are
- * in the shard's *common* workload. Those queues have no tenant in common, so the limits on a
+ * The queues of a quota form a workload, and so do the inboxes of a user. All other queues are in
+ * the shard's *common* workload. The common queues have no tenant in common, so the limits on a
  * tenant's open commands and calls do not apply there.
  *
  * Invariants, which check/base.c verifies:
  * - A workload whose line of some kind is not empty is on rp_queues.turns of that kind. A workload
- *   may stay there after its line has been emptied, until its next turn.
+ *   may stay there after the line has been emptied, until the next turn.
  * - `references` counts the roles, publishers and calls that point to a workload.
  *
  * Only the shard's thread may use any of this.
@@ -26,11 +26,11 @@
 struct queue;
 struct rp_queues;
 
-/** What the items of a line wait for. */
+/** The event for which the items of a line wait. */
 enum line_kind {
 	LINE_STEPS,   /**< The struct roles that need a step. */
 	LINE_BLOCKED, /**< The struct roles that wait for a congested stream. */
-	LINE_TIMERS,  /**< The timers that are due. The wheel still counts them as armed. */
+	LINE_TIMERS,  /**< The timers that are due. The wheel still counts these timers as armed. */
 	LINE_EVENTS,  /**< The subscriptions whose events the owner has refused. */
 	LINE_KINDS
 };
@@ -47,7 +47,8 @@ struct workload {
 	/** The work of commands after the budget of the poll `overdraft_poll` had run out. */
 	uint32_t overdraft_poll;
 	int64_t overdraft;
-	/** The last poll in which a result has carried a message, and the size of the recent ones.
+	/**
+	 * The last poll in which a result has carried a message, and the size of the recent ones.
 	 */
 	uint32_t read_poll;
 	uint64_t read_bytes;

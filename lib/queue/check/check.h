@@ -50,10 +50,10 @@ struct check {
 
 /**
  * Checks a higher layer that keeps objects in the engine's allocator, and adds those objects to
- * `c->memory_bytes`. The shard's own account pays for them, unless the layer calls
- * check_charge_to(). The function runs after the engine has visited all its own objects. Those
- * include roles.state with its log and its deduplication window, but not segment.block. The layer
- * calls check_state() for a state that is not in roles.state yet.
+ * `c->memory_bytes`. The shard's own account pays for the objects, unless the layer calls
+ * check_charge_to(). The function runs after the engine has visited all of the engine's objects.
+ * These include roles.state with the log and the deduplication window, but not segment.block. The
+ * layer calls check_state() for a state that is not in roles.state yet.
  */
 typedef void check_layer_fn(struct check *c);
 
@@ -78,8 +78,8 @@ const char *rp_queues_check_paced(struct check *c, const struct rp_queues *qs,
 void rp_queues_assert(const struct rp_queues *qs, check_layer_fn *layer, struct check_pace *pace);
 
 /**
- * Checks that the counters of a node and of its quotas equal what its shards have reported. Only a
- * thread that runs all the shards may call this function.
+ * Checks that the counters of a node and of the quotas equal the amounts that the shards have
+ * reported. Only a thread that runs all the shards may call this function.
  *
  * @return NULL, or the violated invariant.
  */

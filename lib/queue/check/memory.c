@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The invariants of the memory accounts: each account equals the memory that is reachable from its
- * owner, and the accounts add up to the sums of their tenants and to the total of the shard.
+ * The invariants of the memory accounts: each account equals the memory that is reachable from the
+ * account's owner, and the accounts add up to the sums of their tenants and to the total of the
+ * shard.
  */
 
 #include <queue/check/check_priv.h>
 
-/* Adds `bytes` to what the check has found for an account or a sum. */
+/* Adds `bytes` to the amount that the check has found for an account or a sum. */
 static void add_found(struct check *c, const void *object, enum tally_kind kind, uint64_t bytes)
 {
 	struct tally *t = tally_find(c, object, kind);
@@ -35,7 +36,7 @@ const struct memory *check_charge_to(struct check *c, const struct memory *accou
 	return previous;
 }
 
-/* Checks an account, and returns its size. `sum` is the sum that the account must belong to. */
+/* Checks an account, and returns the size. `sum` is the sum that the account must belong to. */
 static uint64_t check_account(struct check *c, const struct memory *m, const struct memory_sum *sum)
 {
 	CHECK_EQUAL(c, "the accounted memory equals the memory of the reachable objects",
@@ -47,7 +48,8 @@ static uint64_t check_account(struct check *c, const struct memory *m, const str
 	return m->used_bytes;
 }
 
-/* Checks the tenant and the accounts of a queue with roles, and returns the size of the accounts.
+/*
+ * Checks the tenant and the accounts of a queue with roles, and returns the size of the accounts.
  */
 static uint64_t check_queue_accounts(struct check *c, const struct queue *q)
 {
@@ -108,7 +110,7 @@ void check_accounts(struct check *c)
 		if (directory_at(qs, i))
 			c->memory_bytes += queue_entry_bytes(directory_at(qs, i)->name_bytes);
 	}
-	/* The call books what has been found since the previous one. */
+	/* The call charges the memory that has been found since the previous call. */
 	check_charge_to(c, &qs->memory);
 
 	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
@@ -124,7 +126,10 @@ void check_accounts(struct check *c)
 	check_tenants(c, &qs->tenants.users);
 }
 
-/* Adds what the tenants of a list have reported to a counter, apart for their clients. */
+/*
+ * Adds the amounts that the tenants of a list have reported to a counter. The clients are counted
+ * separately.
+ */
 static void add_reported(
 	const struct rp_list *list, const int64_t *counter, struct rp_queue_user_usage *total)
 {
@@ -141,7 +146,10 @@ static void add_reported(
 	}
 }
 
-/* Returns true if the counters of each tenant on a list equal what all shards have reported. */
+/*
+ * Returns true if the counters of each tenant on a list equal the amounts that all shards have
+ * reported.
+ */
 static bool usage_adds_up(
 	const struct rp_list *list, const struct rp_queues *const *shards, unsigned count)
 {

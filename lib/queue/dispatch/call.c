@@ -21,7 +21,7 @@
  */
 #define TENANT_CALLS_MAX 512
 #define QUEUE_CALLS_MIN 4
-/* The work of a call at both of its ends, and the bytes of a dead letter that add one unit. */
+/* The work of a call at both ends, and the bytes of a dead letter that add a unit. */
 #define CALL_WORK 8
 #define CALL_BYTES_PER_WORK 256
 /* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */

@@ -593,7 +593,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 	}
 	if (has_oversized_value(s, head, summary))
 		return RP_Q_TOO_LARGE;
-	/* A dead letter is progress, because it frees its original. */
+	/* A dead letter is progress, because the dead letter frees the original message. */
 	admission = (struct admission){.count = new_count,
 		.bytes = batch.length,
 		.state_bytes = is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,

@@ -291,7 +291,8 @@ static void reply_remember(struct reply_stream *reply)
 		sweep_soon(qs);
 }
 
-/* Returns true if a reply queue's finished reply streams would have its tenant's new jobs refused.
+/*
+ * Returns true if a reply queue's finished reply streams would have its tenant's new jobs refused.
  */
 static bool remembers_too_much(const struct state *s)
 {

@@ -102,7 +102,7 @@ struct segment {
 
 /** The memory of a shard's logs that can be paged out. */
 struct log_pager {
-	/** What the accounts pay for the segments that are paged out or cached. */
+	/** The bytes that the accounts pay for the segments that are paged out or cached. */
 	uint64_t index_bytes;
 };
 
@@ -113,7 +113,7 @@ struct log {
 	uint32_t hint;		 /**< The segment of the last lookup. */
 	uint32_t live;		 /**< The number of messages that are not settled. */
 	uint64_t bytes;		 /**< The encoded size of those messages. */
-	uint64_t memory_bytes;	 /**< What the log's account pays for the segments. */
+	uint64_t memory_bytes;	 /**< The bytes that the log's account pays for the segments. */
 	struct log_pager *pager; /**< NULL unless the queue is on disk. */
 	uint32_t front;		 /**< The unused places before `segments`. */
 	uint32_t compacted : 31; /**< The segments that the pass of log_compact() has visited. */

@@ -29,7 +29,9 @@
 /* A queue can have so many waiting commands, each up to this size, without an admission. */
 #define FREE_COMMANDS 32
 #define FREE_COMMAND_BYTES 512
-/* An ack takes less than this fraction of what its queue has reserved for the delivery. */
+/*
+ * An ack takes less than this fraction of the memory that the queue has reserved for the delivery.
+ */
 #define SETTLING_DIVISOR 4
 /* The sent commands of a queue take about this fraction of the budget or of the quota at most. */
 #define SENT_DIVISOR 32
@@ -274,7 +276,8 @@ enum rp_qstatus publisher_admit(
 	if (count > 0)
 		return memory_admit(
 			memory, body_bytes, is_publish ? MEMORY_NEW_WORK : MEMORY_PROGRESS);
-	/* A queue without a backlog of commands makes progress, and its dispatcher checks the size.
+	/*
+	 * A queue without a backlog of commands makes progress, and its dispatcher checks the size.
 	 */
 	if (memory_is_single_item(memory, 0))
 		return RP_Q_OK;
@@ -888,7 +891,9 @@ void publisher_step(struct rp_queues *qs, struct queue *q)
 			return;
 	}
 	queue_wake_by(qs, q, p->check_ns);
-	/* If the check is still due, commands that have timed out are left, and must not be sent.
+	/*
+	 * If the check is still due, some timed-out commands remain. Such commands must not be
+	 * sent.
 	 */
 	if (p->sent == p->count || qs->now_ns >= p->check_ns)
 		return;

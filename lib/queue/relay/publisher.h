@@ -33,7 +33,8 @@ typedef void publisher_done(struct rp_queues *qs, struct queue *q, uint64_t toke
 void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
 	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token);
 
-/** Works as publisher_submit() for a request whose body lies in allocator.input, and is not copied.
+/**
+ * Works as publisher_submit() for a request whose body lies in allocator.input, and is not copied.
  */
 void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span body, publisher_done *done);

@@ -544,7 +544,10 @@ static struct subscription *subscription_new(
 /* Returns RP_Q_OK, or why a queue's tenant has no memory for a further subscription. */
 static enum rp_qstatus admit_subscription(const struct queue *q)
 {
-	/* Every queue can have the one consumer that empties it. But nothing bounds the inboxes. */
+	/*
+	 * Every queue may have a first consumer, which empties the queue. Inboxes are the
+	 * exception, because nothing bounds their number.
+	 */
 	if (rp_list_empty(&q->roles->subscriptions) && !q->is_inbox)
 		return RP_Q_OK;
 	return memory_admit(&q->roles->client_memory, sizeof(struct subscription), MEMORY_PROGRESS);
@@ -899,7 +902,7 @@ static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t t
 	return is_passed;
 }
 
-/* Returns true if a new event would overtake queued events of its subscription or its tenant. */
+/* Returns true if a new event would overtake queued events of the same subscription or tenant. */
 static bool must_queue_events(const struct subscription *sub)
 {
 	const struct line *line = &sub->queue->roles->workload->lines[LINE_EVENTS];

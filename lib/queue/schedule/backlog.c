@@ -1481,9 +1481,9 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 }
 
 /*
- * Delays a restored plain message whose message group finds no memory, and returns true if it has.
- * The previous dispatcher had no groups for its delayed retries, which are all ready now, so the
- * copy has reserved nothing for those groups.
+ * Delays a restored plain message if no memory is available for the message group. Returns true if
+ * the message was delayed. The previous dispatcher had no groups for the delayed retries, which are
+ * all ready now, so the copy has reserved nothing for those groups.
  */
 static bool defer_restored(struct state *s, const struct log_ref *r)
 {

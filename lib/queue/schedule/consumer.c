@@ -585,7 +585,8 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 {
 	struct consumer *c;
 
-	/* Consumers that are away count only with their memory, because any client can leave many.
+	/*
+	 * Consumers that are away count only with their memory, because any client can leave many.
 	 */
 	if (s->qs->consumers.count >= s->qs->config.consumers_max)
 		return NULL;

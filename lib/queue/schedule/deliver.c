@@ -513,7 +513,7 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 		if (is_shed)
 			return true;
 	}
-	/* A message that has its entry needs only the memory for its run. */
+	/* A message that already has an entry needs only the memory for the run. */
 	if (desc->state == DESC_ENTRY) {
 		bool is_admitted = reservation_admit_entry(desc->owner);
 

@@ -38,7 +38,7 @@ static uint32_t guaranteed_count(const struct state *s)
 }
 
 /*
- * Returns how many more deliveries a queue may begin although they do not fit, so that a full queue
+ * Returns how many more deliveries a queue may begin without enough memory, so that a full queue
  * can be drained. `open` deliveries have begun. A result of 0 schedules another step.
  */
 static RP_COLD uint32_t guaranteed_deliveries(struct state *s, uint32_t open)

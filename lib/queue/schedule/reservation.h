@@ -2,13 +2,13 @@
 #pragma once
 
 /*
- * The memory that a queue reserves for the return of its unacked messages.
+ * The memory that a queue reserves for the return of unacked messages.
  *
- * A plain message in its first delivery has no entry. Such a message can come back at any time, and
- * its entry cannot be refused then. The queue's account is therefore charged at the delivery, and a
+ * A plain message in the first delivery has no entry. Such a message can come back at any time, and
+ * the entry cannot be refused then. The queue's account is therefore charged at the delivery, and a
  * delivery that does not fit waits. The entry later takes the place of the reservation.
  *
- * An ack leaves its reservation to the next delivery. Puts thus cannot take the memory with which a
+ * An ack leaves the reservation to the next delivery. Puts thus cannot take the memory with which a
  * full queue is drained, and a steady flow of messages does not touch the account.
  *
  * Invariants, which check/schedule.c verifies:
@@ -20,7 +20,7 @@
 
 #include <queue/schedule/backlog.h>
 
-/** The memory of a returned message: its entry, and the run of its revocation or next delivery. */
+/** The memory of a returned message: the entry, and the run of the revocation or next delivery. */
 #define RESERVATION_BYTES (ENTRY_BYTES + RESERVATION_RUN_BYTES)
 #define RESERVATION_RUN_BYTES 128
 /** Up to this many unused reservations stay until the state's next sweep. */
@@ -37,7 +37,7 @@ static inline uint32_t reservation_spare(const struct backlog *b)
 /** Charges or refunds the state's account, so that exactly `count` messages have a reservation. */
 void reservation_set(struct state *s, uint32_t count);
 
-/** Refunds one unused reservation, if there is one, because a message gets an entry instead. */
+/** Refunds an unused reservation, if any exists, because a message gets an entry instead. */
 void reservation_use(struct state *s);
 
 /**

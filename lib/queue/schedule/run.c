@@ -239,7 +239,9 @@ static void chunks_return_credit(struct state *s, const struct run *run)
 	if (!reply)
 		return;
 	reply->unwritten_bytes -= RP_MIN(reply->unwritten_bytes, (uint64_t)run->data_bytes);
-	/* The requester has the job's end or has gone, so the timer lets the inbox forget the job.
+	/*
+	 * The requester has received the job's end or has gone, so the timer lets the inbox forget
+	 * the job.
 	 */
 	if (reply->state == REPLY_FINISHED && reply->unwritten_bytes == 0 && s->queue->is_inbox)
 		queue_timer_set(s->qs, &reply->timer, s->qs->now_ns);
@@ -266,8 +268,8 @@ static void run_forget(struct run *run)
 }
 
 /*
- * Forgets written runs of a consumer whose tenant is short of memory, oldest first, until they make
- * up for `newest`. Otherwise those runs would have the tenant's next chunks refused.
+ * Forgets written runs of a consumer whose tenant is short of memory, oldest first, until the freed
+ * bytes make up for `newest`. Otherwise those runs would have the tenant's next chunks refused.
  */
 static RP_COLD void make_up_for(struct run *newest)
 {

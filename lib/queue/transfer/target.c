@@ -11,7 +11,7 @@
 #include <queue/base/admission.h>
 #include <queue/transfer/target.h>
 
-/* A shard asks a peer for its space at most this often. */
+/* A shard asks a peer for the free space at most this often. */
 #define SPACE_ASK_NS RP_NS_PER_S
 /* A serving node tries all peers again when none has refused for this long. */
 #define SEARCH_PAUSE_NS (100 * RP_NS_PER_MS)
@@ -25,7 +25,10 @@
 
 uint64_t target_needed_bytes(const struct state *s)
 {
-	/* Of the clients' memory, mainly the chunks that wait for their requesters move along. */
+	/*
+	 * The only large part of the clients' memory that moves along is the chunks that wait for
+	 * requesters.
+	 */
 	return s->memory->used_bytes + s->replies.unwritten_bytes;
 }
 
@@ -101,7 +104,7 @@ void target_on_offer(struct peer *p, uint64_t bytes)
 	p->question.offered_bytes += bytes;
 }
 
-/* Takes back what target_on_offer() has counted. */
+/* Subtracts the bytes that target_on_offer() has counted. */
 static void withdraw_offer(struct peer *p, uint64_t bytes)
 {
 	uint64_t used_bytes = p->space.used_bytes;
@@ -148,7 +151,7 @@ static uint64_t pressure_of(const struct peer *p, uint64_t bytes)
 	uint64_t limit_bytes = p->space.limit_bytes;
 	uint64_t pressure;
 
-	/* A peer that has not answered comes after those at which the queue should fit. */
+	/* A peer that has not answered comes after the peers at which the queue should fit. */
 	if (limit_bytes == 0)
 		return PRESSURE_STEPS + 1;
 	if (bytes > target_free_bytes(p->space))

@@ -30,7 +30,8 @@ uint64_t target_needed_bytes(const struct state *s);
 /** Returns the memory that a node would give to a queue of a tenant that has nothing there. */
 uint64_t target_free_bytes(struct rp_queue_space space);
 
-/** Asks the peers for their space, unless the shard has done so lately. `q` is any of its queues.
+/**
+ * Asks the peers for their space, unless the shard has done so lately. `q` is any of its queues.
  */
 void target_ask_peers(struct rp_queues *qs, const struct queue *q);
 
@@ -49,7 +50,10 @@ bool target_may_receive(const struct rp_queues *qs, const struct queue *q, uint6
 /** Returns the peer that would be the least full with a draining node's queue, or 0. */
 uint64_t target_choose(const struct rp_queues *qs, const struct queue *q);
 
-/** Counts an offer of `bytes` against a peer's space, until the peer's next answer includes it. */
+/**
+ * Counts an offer of `bytes` against a peer's space, until the peer's next answer includes the
+ * offer.
+ */
 void target_on_offer(struct peer *p, uint64_t bytes);
 
 /** Notes that a peer has refused an offer of `bytes` for a state, for lack of memory. */
@@ -63,7 +67,8 @@ void target_on_shortage(
  */
 bool target_next_round(struct state *s);
 
-/** Adds a local queue to the misfits. `node` has `free_bytes` for the queue, and no peer has more.
+/**
+ * Adds a local queue to the misfits. `node` has `free_bytes` for the queue, and no peer has more.
  */
 void target_note_misfit(
 	struct rp_queue_misfit *misfit, const struct queue *q, uint64_t node, uint64_t free_bytes);

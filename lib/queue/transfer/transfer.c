@@ -254,7 +254,8 @@ static void follower_refuse(struct rp_queues *qs, struct queue *q, const struct 
 	send_signal(qs, queue_hash(q), f->node, FRAME_REFUSE, f->to);
 }
 
-/* Adds a frame to the copy, and turns as much of the reservation into use. May free the follower.
+/*
+ * Adds a frame to the copy, and turns as much of the reservation into use. May free the follower.
  */
 static void follower_apply(struct rp_queues *qs, struct follower *follower, const struct frame *f)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Counts what the users hold of the node's limits. See limit_priv.h. */
+/* Counts each user's usage of the node's limits. See limit_priv.h. */
 
 #include <api/nats/conn/limit_priv.h>
 #include <api/nats/conn/user_priv.h>
@@ -10,7 +10,7 @@
 
 /* The node's largest user. */
 struct leader {
-	int shard; /* The shard that has published the user, or -1 if nobody holds anything. */
+	int shard; /* The shard that has published the user, or -1 if no user holds anything. */
 	uint64_t amount;
 };
 
@@ -37,7 +37,7 @@ static _Atomic uint64_t *counter_of(
 	return &node->held[row][bits % RP_NATS_USER_COUNTERS][limit];
 }
 
-/* Returns what a user holds on all shards. The result is too high if both counters are shared. */
+/* Returns a user's usage on all shards. The result is too high if both counters are shared. */
 static uint64_t held_on_node(struct rp_nats_node *node, uint64_t id, enum rp_nats_limit limit)
 {
 	uint64_t first = *counter_of(node, 0, id, limit);
@@ -85,7 +85,10 @@ static struct leader find_leader(struct rp_nats *nats, enum rp_nats_limit limit)
 
 /* ---- Taking and giving ---- */
 
-/* Changes the counts of a connection and its user. The caller changes the node's total. */
+/*
+ * Changes the counts of a connection and of the connection's user. The caller changes the node's
+ * total.
+ */
 static void count(struct rp_nats_conn *conn, enum rp_nats_limit limit, int64_t amount)
 {
 	struct nats_holding *holding = &conn->holdings[limit];
@@ -154,7 +157,9 @@ void nats_limit_settle(struct rp_nats *nats, enum rp_nats_limit limit, uint64_t 
 int nats_limit_find_debtor(struct rp_nats *nats, enum rp_nats_limit limit)
 {
 	struct rp_nats_limit_state *state = &nats->config.node->limits[limit];
-	/* A claim is made after its amount has been counted, so the claims are read first. */
+	/*
+	 * A claim is made after the claimed amount has been counted, so the claims are read first.
+	 */
 	int64_t claimed = state->claimed;
 
 	if (claimed <= 0)

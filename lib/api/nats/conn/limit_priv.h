@@ -5,9 +5,9 @@
  * Divides the limits that all shards of a node share (enum rp_nats_limit) among the users, by the
  * rule of base/util/share.h.
  *
- * Each shard counts exactly what its own users hold, and publishes the id of its largest user. What
- * a user holds on the whole node is read from counters that all shards update. The node's largest
- * user is the published one with the highest such count. A user who has more than half of a
+ * Each shard counts exactly the usage of the local users, and publishes the id of the largest local
+ * user. A user's usage on the whole node is read from counters that all shards update. The node's
+ * largest user is the published user with the highest such count. A user with more than half of a
  * resource is always found in this way, however the user's connections are spread over the shards.
  *
  * A request at the limit is granted at once if that user has to give way, and leaves a *claim*. The
@@ -31,7 +31,7 @@ static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
 }
 
 /**
- * Charges a connection that has logged in, and its user, with `amount` of a resource.
+ * Charges a connection that has logged in, and the connection's user, with `amount` of a resource.
  *
  * @return False, without a charge, if the limit is reached and no larger user has to give way.
  */

@@ -5,7 +5,7 @@
 #include <api/nats/conn/memory_priv.h>
 #include <base/util/alloc.h>
 
-/* The references of one user, or of the whole shard, to one piece of memory. */
+/* The references of a user, or of the whole shard, to a piece of memory. */
 struct pin {
 	struct rp_hmap_node node;
 	uint32_t references;

@@ -2,11 +2,11 @@
 #pragma once
 
 /*
- * The shard's part of nats.memory_bytes. nats_charge() counts memory for a connection, for its user
- * and for the shard.
+ * The shard's part of nats.memory_bytes. nats_charge() counts memory for a connection, for the
+ * connection's user and for the shard.
  *
  * A shortage affects only the *large* users (rp_shares_is_large()). Their connections are slowed
- * down first, and protocol/yield_priv.h closes connections of the largest one.
+ * down first, and protocol/yield_priv.h closes connections of the largest user.
  */
 
 #include <api/nats/listener_priv.h>

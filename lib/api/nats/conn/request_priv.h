@@ -23,8 +23,8 @@ struct nats_command {
 	nats_done_fn *done;	   /**< May be NULL. */
 	/** If set, `*handle` points to the request until its result or nats_request_disown(). */
 	struct nats_request **handle;
-	uint32_t
-		result_cost; /**< What `done` costs, if much. A deferred command pays in advance. */
+	/** The cost of `done`, if high. A deferred command pays in advance. */
+	uint32_t result_cost;
 	uint64_t argument;   /**< For `done`. */
 	struct rp_span data; /**< For `done`. */
 };

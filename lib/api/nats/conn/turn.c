@@ -4,8 +4,8 @@
  * Gives the users their turns. See turn_priv.h.
  *
  * Terms:
- * - line: one user's items that wait for one kind of work.
- * - round: the turns at one kind of work in one loop iteration.
+ * - line: a user's items that wait for the same kind of work.
+ * - round: the turns at a kind of work in a single loop iteration.
  */
 
 #include <api/nats/conn/turn_priv.h>
@@ -13,7 +13,7 @@
 
 /* The least cost of a timer, in the units of rp_nats.budget. */
 #define TIMER_COST 1024
-/* One loop iteration advances the wheel this often, and sorts this many timers each time. */
+/* The most advances of the wheel in a loop iteration, and the most timers sorted per advance. */
 #define WHEEL_PASSES_MAX 16
 #define SORTED_TIMERS_MAX 1024
 
@@ -57,7 +57,9 @@ void nats_serve_lines(
 		if (budget <= 0)
 			return;
 	} while (first_line(lines)->round != nats->work.round);
-	/* Another user is first in the next round, for what is scarcer than time, such as a ring.
+	/*
+	 * Another user goes first in the next round. The order matters for resources that are
+	 * scarcer than time, such as space in a ring.
 	 */
 	rp_list_push_back(lines, rp_list_pop_front(lines));
 }
@@ -94,7 +96,8 @@ void nats_timers_run(struct rp_nats *nats, int64_t budget)
 {
 	struct rp_wheel *wheel = &nats->work.wheel;
 
-	/* Sorting is cheap, and keeps a crowd of timers from standing before those of other users.
+	/*
+	 * Sorting is cheap, and keeps a user's many timers from delaying the timers of other users.
 	 */
 	for (unsigned pass = 0; pass < WHEEL_PASSES_MAX; pass++) {
 		rp_wheel_advance(wheel, nats->now_ns);

@@ -2,19 +2,20 @@
 #pragma once
 
 /*
- * Divides the time of a shard among its users.
+ * Divides the time of a shard among the users.
  *
- * Each kind of work has a budget in every loop iteration. A user who is alone with such work gets
- * the whole budget. Otherwise each user's turn has a fixed part, however many connections the user
- * has. A turn that exceeds its part takes nothing from the next turn, so at least
- * TURNS_PER_BUDGET users are served in each iteration. The others are first in the next one.
+ * Each kind of work has a budget in every loop iteration. If only a single user has such work, that
+ * user gets the whole budget. Otherwise each user's turn has a fixed part, however many connections
+ * the user has. A turn that exceeds that part takes nothing from the next turn, so at least
+ * TURNS_PER_BUDGET users are served in each iteration. The other users are first in the next
+ * iteration.
  */
 
 #include <api/nats/conn/work_priv.h>
 
 #define TURNS_PER_BUDGET 4
 
-/** Returns the budget of one turn, if the members of the list `rivals` share `budget`. */
+/** Returns the budget of a turn, if the members of the list `rivals` share `budget`. */
 static inline int64_t nats_turn_budget(const struct rp_list *rivals, int64_t budget)
 {
 	bool is_alone = rivals->next == rivals->prev;
@@ -28,7 +29,7 @@ static inline int64_t nats_turn_used(const struct rp_nats *nats, int64_t turn_bu
 	return turn_budget - RP_MAX(nats->budget, (int64_t)0);
 }
 
-/** Serves the items of one user's line, while rp_nats.budget lasts. */
+/** Serves the items of a user's line, while rp_nats.budget lasts. */
 typedef void nats_serve_fn(struct rp_nats *nats, struct rp_list *items);
 
 /** The part of nats_take_turns() for a kind of work that has lines. */

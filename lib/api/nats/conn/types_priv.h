@@ -103,7 +103,7 @@ enum work_kind {
 	WORK_COUNT,
 };
 
-/** One user's items that wait for one kind of work. */
+/** The items of a user that wait for the same kind of work. */
 struct nats_line {
 	struct rp_list link; /**< A line with items is on nats_shard_work.lines. */
 	struct rp_list items;
@@ -141,7 +141,8 @@ struct nats_shard_work {
 };
 
 struct nats_conn_work {
-	struct nats_turns *turns; /**< Those of the connection's user, the crowd or the strays. */
+	/** The turns of the connection's user, of the crowd or of the strays. */
+	struct nats_turns *turns;
 	struct rp_list input, output, write, lane; /**< Places on the lists of `turns`. */
 	struct nats_timer timer;
 	bool is_paused; /**< The parser waits for an event other than input. */
@@ -149,23 +150,24 @@ struct nats_conn_work {
 
 /* ---- user.c, limit.c and memory.c ---- */
 
-/** What a connection holds of one of the node's limits. */
+/** A connection's usage of a node-wide limit. */
 struct nats_holding {
 	uint64_t amount;
 	struct rp_list link; /**< A place on nats_user.holdings while `amount` is above 0. */
 };
 
-/** What core/route.c keeps for a user. */
+/** The state that core/route.c keeps for a user. */
 struct nats_user_routing {
 	struct nats_fanout *fanout; /**< The fan-out that the user's messages wait for, or NULL. */
 	uint64_t synced_serial;	    /**< The nats_relay.serial that all shards have confirmed. */
-	/** The number of the last RECORD_SYNC, and the nats_relay.serial that the record follows.
+	/**
+	 * The number of the last RECORD_SYNC, and the nats_relay.serial that the record follows.
 	 */
 	uint64_t sync_id, sync_serial;
 	uint32_t unsynced_shards; /**< The shards that have yet to answer that record. */
 };
 
-/** One user on one shard; see user_priv.h. */
+/** The record of a user on a shard; see user_priv.h. */
 struct nats_user {
 	struct rp_hmap_node by_id;
 	/** The same on all shards of the node. Clients cannot predict it. 0 if anonymous. */
@@ -177,10 +179,12 @@ struct nats_user {
 	uint32_t subscription_count;
 	struct rp_share memory;
 	struct rp_hmap pins; /**< See nats_memory_pin(). */
-	/** The last backlog to which the user has added too much for large messages; see route.c.
+	/**
+	 * The last backlog to which the user has added too much for large messages; see route.c.
 	 */
 	struct nats_congestion jammed;
-	uint32_t late_announcements; /**< Those that have joined a very large backlog. */
+	/** The announcements that have joined a very large backlog. */
+	uint32_t late_announcements;
 	struct nats_turns turns;
 	struct nats_user_routing routing;
 	char name[]; /**< The name of the login, or the source address. "" if anonymous. */
@@ -210,7 +214,8 @@ struct nats_conn_output {
 
 /* ---- request.c ---- */
 
-/** Between the calls of request.c, a struct nats_request is submitted or waits for WORK_COMMANDS.
+/**
+ * Between the calls of request.c, a struct nats_request is submitted or waits for WORK_COMMANDS.
  */
 struct nats_shard_commands {
 	struct rp_list submitted; /**< The service has these requests, and will report results. */

@@ -11,7 +11,7 @@
 /* Keeps the hash of a user's name apart from that of an address with the same bytes. */
 #define NAME_KEYS 1
 
-/* Returns a new record with one reference. */
+/* Returns a new record with a single reference. */
 static struct nats_user *user_new(struct rp_nats *nats, uint64_t id, struct rp_span name)
 {
 	struct nats_user *user = rp_zalloc(sizeof(*user) + name.length + 1);
@@ -105,7 +105,7 @@ struct listing {
 	const struct nats_user *users[RP_CLIENT_USAGE_ROWS]; /* The user of each row. */
 };
 
-/* Adds a row for a user who has logged in, unless the list has one. */
+/* Adds a row for a logged-in user, unless the list already has that user. */
 static void listing_add(struct listing *l, const struct nats_user *user)
 {
 	struct rp_client_usage *row;

@@ -54,7 +54,9 @@ static void wake_first(struct rp_nats_conn *conn)
 	rp_list_push_front(&conn->nats->work.lines[WORK_INPUT], &line->link);
 }
 
-/* Lets the next connection pass. One that does not use its chance enters the lane again later. */
+/*
+ * Lets the next connection pass. A connection that misses the chance enters the lane again later.
+ */
 static void on_lane_open(struct nats_timer *timer)
 {
 	struct nats_lane *lane = &timer->turns->lane;
@@ -132,7 +134,10 @@ void nats_writes_step(struct rp_nats *nats)
 {
 	struct rp_list *lines = &nats->work.lines[WORK_WRITES];
 
-	/* A connection that has not used its turn joins the line again when it is ready. */
+	/*
+	 * A connection that has not used the turn joins the line again when the connection is
+	 * ready.
+	 */
 	nats->work.writer = NULL;
 	while (!nats->work.writer && !rp_list_empty(lines)) {
 		struct nats_line *line =
@@ -202,7 +207,7 @@ static void move_item(struct rp_nats_conn *conn, enum work_kind kind, struct rp_
 	nats_line_add(conn, kind, item);
 }
 
-/* Before its login, a connection has no other work than its input, its output and its timer. */
+/* Before the login, the only work of a connection is input, output and the timer. */
 static void move_anonymous(struct rp_nats_conn *conn, struct nats_turns *turns)
 {
 	struct nats_timer *timer = &conn->work.timer;

@@ -30,8 +30,9 @@ void nats_work_log_in(struct rp_nats_conn *conn);
 void nats_work_join_crowd(struct rp_nats_conn *conn);
 
 /**
- * Makes an anonymous connection a stray, because its input does not lead to a login. The strays
- * take their turns as one further user, so they do not delay the clients that want to log in.
+ * Makes an anonymous connection a stray, because the connection's input does not lead to a login.
+ * The strays take turns as a single further user, and so do not delay the clients that want to log
+ * in.
  */
 void nats_work_demote(struct rp_nats_conn *conn);
 
@@ -181,8 +182,8 @@ void nats_lane_leave(struct rp_nats_conn *conn, int64_t cost);
 void nats_lanes_quit(struct rp_nats_conn *conn);
 
 /*
- * A shard changes one definition at a time, so that its changes do not make each other out of date.
- * The users take turns, with one change each.
+ * A shard changes one definition at a time, so that the shard's changes do not make each other out
+ * of date. The users take turns, with one change each.
  */
 
 /** Returns true if a change of a definition may start now, and no connection waits for that. */
@@ -208,5 +209,5 @@ static inline bool nats_writes_are_due(const struct rp_nats *nats)
 	return has_candidates && !nats->work.is_writing;
 }
 
-/** Wakes the connection whose turn it is to change a definition. The input must be served next. */
+/** Wakes the connection that is next to change a definition. The input must be served next. */
 void nats_writes_step(struct rp_nats *nats);

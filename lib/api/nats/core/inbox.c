@@ -65,7 +65,7 @@ static const char *admit_subscription(
 		conn->nats->counters.denials++;
 		return why;
 	}
-	/* One connection that leaks subscriptions leaves room for the user's other connections. */
+	/* A connection that leaks subscriptions leaves space for the user's other connections. */
 	if (held_bytes + bytes > nats_subscription_bytes_max(conn->nats) / 2)
 		return TEXT_TOO_MANY;
 	if (!nats_limit_take(conn, RP_NATS_LIMIT_SUBSCRIPTION_BYTES, bytes))

@@ -210,7 +210,8 @@ void nats_route_account(struct rp_nats_conn *conn)
 		conn->user->jammed = relay->congested;
 }
 
-/* Asks the node's shards to confirm the records of a connection's user, unless a request is open.
+/*
+ * Asks the node's shards to confirm the records of a connection's user, unless a request is open.
  */
 static void request_sync(struct rp_nats_conn *conn)
 {
@@ -532,7 +533,7 @@ static bool member_may_receive(
 		return false;
 	if (!nats_is_own(nats, interest->shard))
 		return !interest->is_withdrawn && !is_unwanted_echo(f, interest->conn);
-	/* A retired member stays in its set until it is freed. */
+	/* A retired member stays in the set until the member is freed. */
 	if (rp_list_empty(&interest->inboxes))
 		return false;
 	return may_receive(f, inbox_of(interest)->conn);
@@ -894,7 +895,7 @@ static void fanout_keep(struct nats_fanout *f)
 	f->walk.subject = m->subject;
 }
 
-/* Makes an open fan-out the one of its publisher's user, and charges the publisher. */
+/* Records an open fan-out with the publisher's user, and charges the publisher. */
 static void fanout_attach(struct rp_nats *nats, struct nats_fanout *f)
 {
 	const struct nats_message *m = &f->message;
@@ -1394,7 +1395,7 @@ static void serve_open_fanout(struct rp_nats *nats, struct rp_list *link)
 	fanout_continue(nats, rp_list_entry(link, struct nats_fanout, link));
 }
 
-/* Gives a turn to a sender: first to its open fan-out, and then to its parked records. */
+/* Gives a turn to a sender. The open fan-out runs first, and then the parked records. */
 static void serve_sender(struct rp_nats *nats, struct rp_list *link)
 {
 	struct nats_sender *sender = rp_list_entry(link, struct nats_sender, link);

@@ -55,7 +55,7 @@ struct nats_choice {
 	uint64_t member_key, rank, chosen_serial;
 };
 
-/** The passing of one message to its subscriptions. */
+/** The delivery of a message to the matching subscriptions. */
 struct nats_fanout {
 	bool wanted;   /**< The message has found a receiver. */
 	bool captured; /**< With `publisher`: a stream has the message, and sends the reply. */
@@ -99,7 +99,10 @@ struct nats_router {
 	struct rp_share_table posted_tenants;
 	struct rp_hmap conns;	/**< The connections that are not closed, by nats_conn_id(). */
 	uint64_t slowed_serial; /**< The last fan-out whose publisher was paused for memory. */
-	/** By a hash of the user. A further pause for the same element ends the earlier one. */
+	/**
+	 * The pauses, indexed by a hash of the user. A new pause replaces an earlier pause in the
+	 * same element.
+	 */
 	struct nats_pause pauses[64];
 };
 

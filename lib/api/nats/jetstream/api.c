@@ -33,7 +33,7 @@
 #define REQUEST_BYTES_MAX 8192
 #define NAMES_PAGE 1024
 #define LIST_PAGE 64
-/* A page ends early when its names, or its stored definitions, have this size. */
+/* A page ends early when the page's names, or the stored definitions, have this size. */
 #define PAGE_BYTES (64u << 10)
 /* How often a request starts again because another shard or node has changed the definitions. */
 #define ATTEMPTS_MAX 64
@@ -97,7 +97,7 @@ struct nats_call {
 	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
 	json_t *undescribed; /* The names of the streams that a list has yet to describe. */
-	uint32_t page_cost;  /* What each count of a list costs in addition. */
+	uint32_t page_cost;  /* The additional cost of each count of a list. */
 	bool starts_queues;  /* See start_queue(). */
 };
 
@@ -707,7 +707,10 @@ struct page {
 	json_t *items;
 };
 
-/* Counts a stream or a consumer for a list, and adds it to the page if it belongs there. */
+/*
+ * Counts a stream or a consumer for a list, and adds the item to the page if the item belongs
+ * there.
+ */
 static void page_add(struct nats_call *call, struct page *page, const struct nats_definition *d)
 {
 	size_t bytes = page->describes ? d->text_bytes : strlen(d->key);
@@ -718,8 +721,7 @@ static void page_add(struct nats_call *call, struct page *page, const struct nat
 		return;
 	page->count++;
 	page->bytes += bytes;
-	/* Some clients advance their offset by the limit, and not by the items that they have got.
-	 */
+	/* Some clients advance their offset by the limit, and not by the items received. */
 	if (page->bytes >= PAGE_BYTES)
 		page->limit = page->count;
 	name = json_object_get(d->config, "name");

@@ -88,7 +88,8 @@ void nats_api_queue_add(
 	nats_api_queue_step(conn);
 }
 
-/* Starts a request that has its turn. One that turns out to write may have to queue again for that.
+/*
+ * Starts a request whose turn has come. A request that turns out to write may have to queue again.
  */
 static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
 {

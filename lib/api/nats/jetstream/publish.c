@@ -31,7 +31,7 @@
 #define COPY_BYTES_MAX 4096
 /* The cost of a command, in the units of rp_nats.budget. */
 #define COMMAND_COST 256
-/* The further cost of a publish that is likely to be refused. Its result has no turn of its own. */
+/* The further cost of a publish that is likely to be refused. The result gets no separate turn. */
 #define REFUSAL_COST 2048
 
 #define ACK_SUBJECT_TOKENS 9

@@ -142,7 +142,8 @@ static bool execute_open(struct rp_nats_conn *conn, uint64_t number, const struc
 	return true;
 }
 
-/* Continues a resume, unless its session `s` has ended. Returns false if the command has to wait.
+/*
+ * Continues a resume, unless the session `s` has ended. Returns false if the command has to wait.
  */
 static bool continue_open(
 	struct rp_nats_conn *conn, struct job_session *s, const struct nats_message *m)

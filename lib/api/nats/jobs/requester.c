@@ -409,7 +409,8 @@ static bool adopt_job(struct requester *r, struct rp_span pair)
 	return true;
 }
 
-/* Adds further listed jobs. Returns 0 after the last, -EAGAIN when the budget is spent, or -EINVAL.
+/*
+ * Adds further listed jobs. Returns 0 after the last, -EAGAIN when the budget is spent, or -EINVAL.
  */
 static int adopt_jobs(struct requester *r, struct rp_span payload)
 {

@@ -207,7 +207,9 @@ void job_session_yield(struct rp_nats_conn *conn)
 	/* A basic session has no event that could carry the reason. */
 	if (job_session_is_basic(s) && !job_session_is_ending(s))
 		nats_send_violation(conn, "Subscription", SPAN(JOB_PREFIX "JOB.>"), TEXT_TOO_MANY);
-	/* A worker may still be running its jobs, and may resume. A requester's inbox goes at once.
+	/*
+	 * A worker may still be running jobs, and may resume. A requester's inbox is removed at
+	 * once.
 	 */
 	job_session_end(s, "OVERLOADED", TEXT_TOO_MANY,
 		s->role->is_worker ? RP_QUEUE_CLOSE_EVICTED : RP_QUEUE_CLOSE_LEFT);

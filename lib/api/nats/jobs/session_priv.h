@@ -60,7 +60,8 @@ struct job_role {
 	/** Closes the subscription, and frees what the role has allocated. */
 	void (*close)(struct job_session *s, enum rp_queue_close how);
 	bool is_worker;
-	/** Does a part of a long close() in advance. Returns true if little is left. May be NULL.
+	/**
+	 * Does a part of a long close() in advance. Returns true if little is left. May be NULL.
 	 */
 	bool (*shrink)(struct job_session *s);
 };

@@ -59,7 +59,9 @@ uint64_t nats_set_key(
 bool nats_interest_leave(
 	struct rp_nats *nats, struct nats_interest *interest, struct rp_list *link);
 
-/** Notes that a member is chosen at the time `serial`, which moves it to the end of its set. */
+/**
+ * Notes that a member is chosen at the time `serial`, and moves the member to the end of the set.
+ */
 void nats_interest_choose(struct rp_nats *nats, struct nats_interest *member, uint64_t serial);
 
 /** Makes the cursors of a visit follow the changes of the table, until nats_visit_resume(). */
@@ -126,7 +128,10 @@ struct nats_interest *nats_interest_at(
 /** Returns a shard by the result of nats_address_id(), or NULL. */
 struct nats_origin *nats_origin_find(const struct rp_nats *nats, uint64_t id);
 
-/** Executes a record about a shard, its interests or its filter. No visit may be running. */
+/**
+ * Executes a record about a shard, the shard's interests or the shard's filter. No visit may be
+ * running.
+ */
 void nats_interests_apply(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m);
 
@@ -136,7 +141,8 @@ void nats_interests_apply(
  */
 void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_record *r);
 
-/** Returns true if a record that was parked at `epoch` announces something for a forgotten shard.
+/**
+ * Returns true if a record that was parked at `epoch` announces something for a forgotten shard.
  */
 bool nats_record_is_void(const struct rp_nats *nats, const struct nats_record *r, uint64_t epoch);
 

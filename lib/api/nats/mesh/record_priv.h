@@ -17,7 +17,8 @@ enum record_type {
 	RECORD_REMOVE,
 	/** `message`, the subject, the reply subject, the queue group, headers and payload. */
 	RECORD_MESSAGE,
-	/** `id`: a publisher who is too fast. With `interest.user`: a user who subscribes too fast.
+	/**
+	 * `id`: a publisher who is too fast. With `interest.user`: a user who subscribes too fast.
 	 */
 	RECORD_SLOW,
 	RECORD_REPLY_FILTER, /**< `filter`: a word of the sender's filter of reply subscriptions. */

@@ -19,7 +19,10 @@
 
 #define BLOCK_BYTES_MIN 4096
 #define BLOCK_BYTES_MAX 65536
-/* A publisher waits while its destination has this backlog, unless its user's charge is small. */
+/*
+ * A publisher waits while the destination has this backlog, unless the charge of the publisher's
+ * user is small.
+ */
 #define CONGESTED_BYTES (2u << 20)
 /* The same for a stream, in which the frames of every queue have to wait behind the backlog. */
 #define STREAM_CONGESTED_BYTES (256u << 10)
@@ -390,7 +393,8 @@ static uint64_t charge_towards(const struct rp_nats *nats, struct nats_address t
 	return peer ? rp_share_table_amount(&peer->senders, user) : 0;
 }
 
-/* Tells the router if the publisher of a message that has joined a congested backlog has to wait.
+/*
+ * Tells the router if the publisher of a message that has joined a congested backlog has to wait.
  */
 static RP_COLD void note_congestion(struct rp_nats *nats, struct nats_address to, uint64_t user)
 {
@@ -651,7 +655,7 @@ static void relay_announcement(
 		uint64_t earlier_bytes = backlog_ahead(nats, shard, user);
 
 		to_shard(nats, shard, r, m);
-		/* As for messages, the growth in whole blocks limits the rate of the requests. */
+		/* The growth in whole blocks limits the rate of the requests, as for messages. */
 		if (earlier_bytes > 2 * CONGESTED_BYTES &&
 			backlog_ahead(nats, shard, user) > earlier_bytes)
 			is_too_fast = true;

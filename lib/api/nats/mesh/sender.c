@@ -4,7 +4,7 @@
  * Parks records with their users. See sender_priv.h.
  *
  * Terms:
- * - block: an array of records. A parked block has the records of only one user.
+ * - block: an array of records. A parked block has the records of a single user.
  * - epoch: tells which shards were known when a record was parked; see nats_record_is_void().
  */
 
@@ -132,7 +132,10 @@ void nats_sender_park(struct rp_nats *nats, struct rp_nats_block *b)
 	nats->budget -= PARK_COST;
 	if (r->type == RECORD_REMOVE)
 		nats_interests_foresee_removal(nats, r);
-	/* A block that is mostly the user's needs no copy. One with a shared buffer always is. */
+	/*
+	 * A block that is mostly the user's needs no copy. A block with a shared buffer always
+	 * counts as mostly the user's.
+	 */
 	if (end == b->tail && records.length >= b->capacity / 2) {
 		rp_list_remove(&b->link);
 		block_add(nats, sender, b);

@@ -2,13 +2,13 @@
 #pragma once
 
 /*
- * Sorts the records from other shards by their users, so that the users can take turns.
+ * Sorts the records from other shards by user, so that the users can take turns.
  *
  * The records of all users arrive in one sequence. A record that cannot be executed at once is
- * parked with its user's sender, which costs much less than the execution. The sequence thus keeps
- * moving, however slow one user's records are, and each user's records stay in order.
+ * parked with the user's sender, which costs much less than the execution. The sequence thus keeps
+ * moving, however slow a user's records are, and each user's records stay in order.
  *
- * A sender exists only while its user has parked records or an open fan-out of such a record.
+ * A sender exists only while the user has parked records or an open fan-out of such a record.
  */
 
 #include <api/nats/mesh/relay_priv.h>

@@ -25,9 +25,10 @@ struct nats_peer {
 	 * The first of this shard's interests that the peer may lack, or the head of their list.
 	 */
 	struct rp_list *unannounced;
-	uint64_t backlog_bytes;	       /**< What this shard has added to the congested stream. */
-	struct rp_share_table senders; /**< What each user has added to a congested backlog. */
-	bool greeted;		       /**< RECORD_HELLO has been sent since the last reset. */
+	uint64_t backlog_bytes; /**< What this shard has added to the congested stream. */
+	/** The amount that each user has added to a congested backlog. */
+	struct rp_share_table senders;
+	bool greeted; /**< RECORD_HELLO has been sent since the last reset. */
 };
 
 struct nats_relay {
@@ -158,7 +159,7 @@ struct nats_interests {
 	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id, watches;
 	struct rp_list shards;
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
-	struct rp_list visits;	/**< The paused visits, whose cursors skip what is removed. */
+	struct rp_list visits;	/**< The paused visits. Their cursors skip removed entries. */
 	struct nats_origin *own;
 	/** A walk over the interests of `own`, and over the subscriptions of the present interest.
 	 */

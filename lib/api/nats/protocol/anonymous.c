@@ -11,7 +11,7 @@
 /* The newest connections on each list of a source that are not part of the crowd. */
 #define NEWCOMERS_MAX 8
 
-/* The anonymous connections of one source. The struct exists while its share is above 0. */
+/* The anonymous connections of a source. The struct exists while the source's share is above 0. */
 struct nats_source {
 	struct rp_hmap_node node;
 	struct rp_share share;
@@ -62,7 +62,10 @@ static void source_count(struct nats_shard_anonymous *all, struct nats_source *s
 	free(source);
 }
 
-/* Appends a connection to a list of its source, which sends an older one to the crowd. */
+/*
+ * Appends a connection to a list of the source. If the list then exceeds NEWCOMERS_MAX, an older
+ * connection joins the crowd.
+ */
 static void list_append(struct rp_list *list, struct rp_nats_conn *conn)
 {
 	struct rp_list *n = &conn->protocol.anonymous.link;

@@ -28,7 +28,7 @@ enum conn_walk {
 	WALK_COUNT,
 };
 
-/** What a pass over the connections of the user with the most memory has found so far. */
+/** The results so far of a pass over the connections of the user with the most memory. */
 struct nats_memory_survey {
 	struct nats_user *user; /**< NULL unless a survey is under way. */
 	struct rp_list_walk walk;

@@ -4,10 +4,10 @@
  * Takes resources back from the largest user. See yield_priv.h.
  *
  * Terms:
- * - claim: an amount that a smaller user has got beyond one of the node's limits.
- * - survey: the pass over one user's connections that chooses the victim for the memory.
+ * - claim: an amount that a smaller user has got beyond a node-wide limit.
+ * - survey: the pass over a user's connections that chooses the victim for the memory.
  * - stall: the socket accepts no output.
- * - anonymous connection: one that has not logged in.
+ * - anonymous connection: a connection that has not logged in.
  */
 
 #include <api/nats/conn/limit_priv.h>
@@ -19,21 +19,24 @@
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <api/nats/protocol/yield_priv.h>
 
-/* The most connections that a survey visits in one loop iteration. */
+/* The most connections that a survey visits in a loop iteration. */
 #define SURVEY_VISITS_MAX 1024
 /* Anonymous connections keep this part of the memory, so that users cannot prevent logins. */
 #define ANONYMOUS_MEMORY_PART 16
 
 /* ---- Claims ---- */
 
-/* An -ERR would make most client libraries give up. They reconnect, and get the reason then. */
+/*
+ * An -ERR would make most client libraries give up. Without an -ERR, the libraries reconnect, and
+ * get the reason then.
+ */
 static void close_for_claim(struct rp_nats_conn *conn)
 {
 	conn->nats->counters.refusals++;
 	nats_conn_close(conn);
 }
 
-/* Takes one item from this shard's largest user. */
+/* Takes an item from this shard's largest user. */
 static void take_back(struct rp_nats *nats, enum rp_nats_limit limit)
 {
 	static const struct {
@@ -124,18 +127,22 @@ static void survey_conclude(struct rp_nats *nats, const struct nats_memory_surve
 	const char *why = "uses the most";
 
 	if (!victim || survey->closed_bytes >= excess_bytes) {
-		/* Output is discarded in the next iterations. The rest waits for commands to end.
+		/*
+		 * Output is discarded in the next iterations. The rest waits for commands to end.
 		 */
 		if (!survey->is_discarding)
 			nats->protocol.memory_check_ns = nats->now_ns + RP_NS_PER_MS;
 		return;
 	}
-	/* The clients that do not read count as one, and cannot push out a healthy client. */
+	/*
+	 * The clients that do not read count as a single client, and cannot push out a healthy
+	 * client.
+	 */
 	if (survey->stalled_bytes > victim->memory_bytes) {
 		victim = survey->worst_stalled;
 		why = "does not read its messages";
 	}
-	/* A survey can take several iterations, in which its result may have become wrong. */
+	/* A survey can take several iterations, during which the result may have become wrong. */
 	if (victim->state == CONN_CLOSED ||
 		!rp_shares_is_large(&nats->users.memory, &survey->user->memory))
 		return;
@@ -147,7 +154,7 @@ static void survey_conclude(struct rp_nats *nats, const struct nats_memory_surve
 	nats_conn_close(victim);
 }
 
-/* Returns the user who has to give memory back. Strangers cannot push out a known client. */
+/* Returns the user that has to give memory back. Strangers cannot push out a known client. */
 static struct nats_user *choose_user(const struct rp_nats *nats)
 {
 	struct nats_user *anonymous = nats->users.anonymous;

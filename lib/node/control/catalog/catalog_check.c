@@ -26,11 +26,12 @@
 #define HOP_COST 256
 #define PATTERN_COST 16
 #define GUARD_COST 1024
-/* What a changed definition adds to control_check.cost_bytes, besides its value. */
+/* The amount that a changed definition adds to control_check.cost_bytes, besides the value. */
 #define CHANGE_BYTES 1024
 /*
- * The averages over the streams and the consumer groups that a quota allows. All streams share one
- * table of subjects, and the deletion of a stream removes all its filters in one step.
+ * The averages over the streams and the consumer groups that a quota allows. All streams share a
+ * single table of subjects, and the deletion of a stream removes all filters of the stream in a
+ * single step.
  */
 #define QUOTA_SUBJECTS_PER_QUEUE 16
 #define QUOTA_FILTERS_PER_CONSUMER 4

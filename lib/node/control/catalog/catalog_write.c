@@ -36,7 +36,10 @@
 #define REST_NS_PER_BYTE 1000u
 #define REST_NS_MAX (100 * RP_NS_PER_MS)
 
-/* Who takes turns, apart from the quotas. The number of a quota is the address of its usage. */
+/*
+ * The parties that take turns, apart from the quotas. A quota's number is the address of the
+ * quota's usage.
+ */
 enum { PARTY_WITHOUT_QUOTA, PARTY_SHARDS };
 
 struct control_writer {

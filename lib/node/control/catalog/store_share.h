@@ -2,12 +2,13 @@
 #pragma once
 
 /*
- * Limits what the queues of a quota keep in the key stores, history included.
+ * Limits the data that the queues of a quota keep in the key stores, history included.
  *
- * A quota has one share (kv/mvcc/share.h) for its definitions, and one for the records of its
- * queues and consumers. A client's put asks before it is proposed. A delete never asks, because
- * each delete needs an earlier put. The node itself writes a record for each new queue and
- * consumer, so the shards refuse those while rp_quota_usage.has_too_many_records is set.
+ * A quota has a share (kv/mvcc/share.h) for definitions, and a second share for the records of
+ * queues and consumers. A client's put is checked before the proposal. A delete is never checked,
+ * because each delete needs an earlier put. The node itself writes a record for each new queue and
+ * consumer, so the shards refuse new queues and consumers while rp_quota_usage.has_too_many_records
+ * is set.
  *
  * All functions run on the control thread.
  */
@@ -33,7 +34,10 @@ struct control_record_shares {
 bool control_share_allows_definitions(const struct rp_kv *kv, const struct rp_catalog *catalog,
 	const struct rp_quota *quota, uint64_t bytes);
 
-/** Returns true if the records of `quota` may grow. */
+/**
+ * Returns true if the queue and consumer records of `quota` are within the quota's share of the
+ * store, and so may grow.
+ */
 bool control_share_allows_records(
 	const struct control_record_shares *shares, const struct rp_quota *quota);
 
@@ -41,5 +45,8 @@ bool control_share_allows_records(
 void control_record_shares_open(struct control_record_shares *shares, struct rp_loop *loop,
 	struct rp_kv *kv, const struct rp_catalog *catalog);
 
-/** Stops following the records. */
+/**
+ * Removes the commit hook and cancels the timer. Each rp_quota_usage.has_too_many_records keeps the
+ * last value.
+ */
 void control_record_shares_close(struct control_record_shares *shares);

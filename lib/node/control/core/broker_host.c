@@ -14,7 +14,7 @@
 #include <node/shard/shard.h>
 #include <service/channel.h>
 
-/* One loop iteration takes batches of messages from the rings, up to a number and a time. */
+/* Each loop iteration takes batches of messages from the rings, up to a number and a time. */
 #define RING_BATCH 32
 #define RING_BUDGET 256
 #define RING_BUDGET_NS (RP_NS_PER_MS / 2)
@@ -98,7 +98,10 @@ void control_broker_host_after_events(struct control_broker_host *host)
 	run_by(host, etcd_ns);
 }
 
-/* Handles one batch of messages, and returns their number. Sets `*start_ns` unless it is set. */
+/*
+ * Handles a batch of messages, and returns the number of messages. Sets `*start_ns` if the value is
+ * still 0.
+ */
 static unsigned receive_batch(struct control_broker_host *host, uint64_t *start_ns)
 {
 	struct rp_ring_msg m[RING_BATCH];
