@@ -122,11 +122,14 @@ struct rp_catalog_census rp_catalog_count(const struct rp_catalog *c, struct rp_
 /**
  * Applies the rule for a limit that all queues share. Definitions cannot be taken back, so each
  * tenant may have an equal part of the limit even when the limit has been reached. The total thus
- * stays within twice the limit. Each quota is a tenant, and all other queues together are one more.
+ * stays within twice the limit. Each quota is a tenant, and all other queues together are a further
+ * tenant.
  *
- * @param index RP_CATALOG_SUBJECTS counts the tenant's subjects, and the others its definitions.
- * @param added What the tenant of `queue` would gain, beyond what the catalog has.
- * @return True if that tenant would stay within its part of `max`.
+ * @param index RP_CATALOG_SUBJECTS counts the tenant's subjects, and the other indexes count the
+ *   tenant's definitions.
+ * @param added The number that the tenant of `queue` would gain, beyond the catalog's present
+ *   count.
+ * @return True if that tenant would stay within the tenant's part of `max`.
  */
 bool rp_catalog_is_within_part(const struct rp_catalog *c, enum rp_catalog_index index,
 	struct rp_span queue, int64_t added, uint32_t max);

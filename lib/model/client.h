@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The description of a consumer's client that operators see, and which names its user. */
+/*
+ * The description of a consumer's client that operators see. The description names the client's
+ * user.
+ */
 
 #include <stdio.h>
 #include <string.h>
@@ -9,7 +12,7 @@
 #include <base/util/span.h>
 #include <base/util/units.h>
 
-/** The space for a user's name, with its terminator. */
+/** The space for a user's name, including the terminator. */
 #define RP_CLIENT_USER_BYTES 64
 
 /** Both strings end with a NUL, and are empty if unknown. */

@@ -19,7 +19,7 @@ struct rp_nats_block {
 	struct rp_list link;
 	size_t head, tail;
 	size_t capacity; /**< Includes `payload`. */
-	uint64_t epoch;	 /**< The receiving listener notes when it has set the records aside. */
+	uint64_t epoch;	 /**< The receiving listener notes when the records have been set aside. */
 	/** If not NULL, the block has one record, whose payload stays in this buffer. */
 	struct rp_buffer *buffer;
 	const uint8_t *payload;

@@ -61,7 +61,7 @@
 #define TIMER_WORK 4
 /* The work of applying new settings to a queue, besides their lookup. */
 #define POLICY_WORK 4
-/* The most due timers that one poll passes to their workloads. */
+/* The most due timers that a poll passes to their workloads. */
 #define POLL_TIMERS 4096
 /* The most queues that one sweep forgets or wakes. */
 #define SWEEP_QUEUES 1024
@@ -1125,7 +1125,7 @@ static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 	}
 }
 
-/* Returns true if some workload may have items in its line of this kind. */
+/* Returns true if some workload may have items in a line of this kind. */
 static bool has_turns(const struct rp_queues *qs, enum line_kind kind)
 {
 	return !rp_list_empty(&qs->turns[kind]);
@@ -1317,7 +1317,7 @@ static void queue_on_definition(struct rp_queues *qs, struct queue *q)
 		queue_on_policy(qs, q);
 		return;
 	}
-	/* A queue without a state looks its settings up at each use. */
+	/* A queue without a state looks the settings up at each use. */
 	if (r->state) {
 		r->awaits_policy = true;
 		r->holds_commands = true;
@@ -1864,7 +1864,7 @@ static bool may_use_reserve(const struct rp_queues *qs, const struct rp_queue_re
 		return false;
 	if (!q || !q->roles)
 		return true;
-	/* Each queue of the common workload is a tenant of its own. */
+	/* Each queue of the common workload is a separate tenant. */
 	if (q->roles->workload == &qs->common)
 		return publisher_pending_bytes(q) < PENDING_BYTES_FEW;
 	return q->roles->workload->pending_bytes < PENDING_BYTES_FEW_OF_TENANT;

@@ -36,7 +36,7 @@ struct rp_queues;
 
 #define RP_QUEUE_USER_PLACES 4096
 
-/** The memory of one user's inboxes on a whole node. Shards update both counters atomically. */
+/** The memory of a user's inboxes on a whole node. Shards update both counters atomically. */
 struct rp_queue_user_usage {
 	int64_t used_bytes;
 	int64_t client_bytes; /**< The part of `used_bytes` that is not the state of jobs. */
@@ -47,7 +47,8 @@ struct rp_queue_user_usage {
  * user.
  */
 struct rp_queue_user_table {
-	struct rp_hash_key hash_key; /**< Random, so that nobody can choose another user's place. */
+	/** Random, so that no client can choose another user's place. */
+	struct rp_hash_key hash_key;
 	struct rp_queue_user_usage places[RP_QUEUE_USER_PLACES];
 };
 

@@ -2,22 +2,24 @@
 #pragma once
 
 /*
- * The state of a queue at its dispatcher. A transfer moves all of this state together.
+ * The state of a queue at the dispatcher. A transfer moves all of this state together.
  *
- * Each part belongs to the module that defines its struct. Other modules may read a part, but only
- * the owning module changes the part.
+ * Each part belongs to the module that defines the part's struct. Other modules may read a part,
+ * but only the owning module changes the part.
  *
  * Terms that the whole engine uses, in which `s` is a state, `q` a queue and `qs` the shard:
- * - step: one visit of a queue by its shard. To *wake* a queue is to ask for a step.
- * - work budget: the work that a shard may do in one loop iteration; see work_spend(). A long
+ * - step: a visit of a queue by the shard. To *wake* a queue is to ask for a step.
+ * - work budget: the work that a shard may do in a loop iteration; see work_spend(). A long
  *   operation stops when the budget is used up, and continues in a later step.
- * - log, segment: the queue's messages in the order of their ids, and one allocation of them.
- * - live, settled: a message is live until it has an outcome, and is then settled.
- * - summary: a message without its value and its headers.
+ * - log, segment: the queue's messages in the order of their ids, and a single allocation of such
+ *   messages.
+ * - live, settled: a message is live until the message has an outcome, and is then settled.
+ * - summary: a message without the value and the headers.
  * - mark: a message's delivery count and parked flag, in the form that a durable queue stores.
  * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
  * - pager: keeps the bodies of a log's messages in files. Only a queue on disk has a pager.
- * - account, tenant: what pays for an allocation, and whose accounts add up; see base/memory.h.
+ * - account, tenant: the payer of an allocation, and the owner of a set of accounts that add up;
+ *   see base/memory.h.
  */
 
 #include <model/inbox.h>

@@ -534,7 +534,7 @@ struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[R
 	return (struct rp_span){out, RP_INBOX_KEY_BYTES};
 }
 
-/* Works as job_submit() for a request that has its key, its id and its reply queue. */
+/* Works as job_submit() for a request that already has a key, an id and a reply queue. */
 static int job_start(struct rp_job *job, const struct rp_job_request *r, bool resent)
 {
 	struct rp_inbox *inbox = job->inbox;
@@ -566,7 +566,7 @@ static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_sp
 	uint64_t given_id = r->fields.job_id;
 	int rc;
 
-	/* A request is large, so it is completed in place instead of in a copy. */
+	/* A request is large, so the request is completed in place instead of in a copy. */
 	r->key = key;
 	r->fields.job_id = job->id.key;
 	r->fields.meta.reply_to = SPAN_OF(job->inbox->name);

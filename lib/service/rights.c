@@ -206,7 +206,7 @@ static struct rp_span next_covered_key(const struct rp_rights *r, struct rp_span
 struct rp_span rp_rights_next_queue(const struct rp_rights *r, struct rp_span queue)
 {
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
-	/* All keys of a queue start with the key of its record, /q/QUEUE. */
+	/* All keys of a queue start with the key of the queue's record, /q/QUEUE. */
 	struct rp_span record = {text, (size_t)rp_route_key_dispatcher(queue, text, sizeof(text))};
 	size_t name_at = record.length - queue.length, common = 0;
 	struct rp_span next;
@@ -290,7 +290,7 @@ static bool owns_team(const struct rp_rights *r, struct rp_span team)
 	return !rp_rights_check(r, /* write= */ true, rp_span_of(first), rp_span_of(end));
 }
 
-/* Returns true if the first token of a pattern names the client's team, or one of its queues. */
+/* Returns true if the first token of a pattern names the client's team, or a queue of that team. */
 static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
 {
 	struct rp_span name = rp_subject_cut(&pattern, '.');

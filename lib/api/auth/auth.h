@@ -143,7 +143,7 @@ int rp_auth_check_policy(struct rp_auth *auth, enum rp_api_access access, struct
 	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 
 /**
- * Recognizes a *queue user*, whose roles cover no keys other than those of queues, of their
+ * Recognizes a *queue user*, whose roles cover no keys other than the keys of queues, of queue
  * definitions and of NATS subjects. A user without any permission is a queue user too.
  *
  * @return rp_auth_user_hash() for a queue user. Returns 0 for other callers, and while auth is off.

@@ -21,10 +21,10 @@ struct held {
 	struct rp_span request;
 	auth_resume_fn resume;
 	void *ctx;
-	struct rp_http_work resumption; /* Handles the request in the turn of its caller. */
+	struct rp_http_work resumption; /* Handles the request in the caller's turn. */
 };
 
-/* After the barrier, nothing else refers to a request that waits for its caller's turn. */
+/* After the barrier, nothing else refers to a request that waits for the caller's turn. */
 static bool held_withdraw(struct rp_call *c)
 {
 	return rp_http_work_is_queued(&RP_CONTAINER_OF(c, struct held, base)->resumption);

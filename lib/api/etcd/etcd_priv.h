@@ -79,7 +79,9 @@ struct rp_etcd_service {
 	 * and those that have ended and still release their versions.
 	 */
 	struct rp_list sliced, sliced_ended;
-	/** The response that is produced alternately with the first one in `sliced`, or NULL. */
+	/**
+	 * The response that is produced alternately with the first response in `sliced`, or NULL.
+	 */
 	struct etcd_sliced *sliced_second;
 	bool may_have_second; /**< `sliced` may have a response of a second caller. */
 	bool is_seconds_turn;

@@ -110,7 +110,7 @@ static void scan_value(struct etcd_scan *scan, const struct etcd_queue_op *op)
 		scan->kind = rp_envelope_parse(&scan->envelope, op->value, &scan->error);
 }
 
-/* Returns the scan that was made in advance, or else makes one in `scratch`. */
+/* Returns the scan that was made in advance, or else makes a scan in `scratch`. */
 static struct etcd_scan *scan_of(const struct etcd_queue_op *op, struct etcd_scan *scratch)
 {
 	if (op->scan)

@@ -51,7 +51,7 @@ struct etcd_queue_op {
 /** A KV call that waits for a write, a queue operation or a compaction. */
 struct etcd_call {
 	struct rp_call base;
-	/** In its backlog or in rp_etcd_service.compactions, or in no list. */
+	/** The call is in the user's backlog or in rp_etcd_service.compactions, or in no list. */
 	struct rp_list link;
 	struct rp_etcd_service *e;
 	enum etcd_call_kind kind;
@@ -70,7 +70,7 @@ struct etcd_call {
 	bool needs_scan;  /**< etcd_command_scan() has to run before the call is submitted. */
 	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
 	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
-	bool waits;	  /**< The call waits in its backlog. */
+	bool waits;	  /**< The call waits in the user's backlog. */
 	struct rp_http_work resumption; /**< For a Txn: continues after the barrier. */
 };
 

@@ -167,7 +167,7 @@ struct etcd_reply *etcd_reply_of_call(struct rp_etcd_service *e, struct rp_call 
 void etcd_reply_send(struct etcd_reply *r)
 {
 	struct etcd_sliced *s = &r->sliced;
-	/* A queue user's txn has spent the time of a long slice on its decoding and its checks. */
+	/* A queue user's txn has spent the time of a long slice on decoding and checks. */
 	int64_t work = r->txn && r->txn->is_confined ? ETCD_SLICE_WORK : FIRST_SLICE_WORK;
 	struct reply_call *c = NULL;
 

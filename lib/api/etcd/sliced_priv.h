@@ -5,16 +5,16 @@
  * Responses that are produced in slices, so that no request holds the control thread for long.
  *
  * The service produces at most two such responses at a time, which bounds the working memory. The
- * two belong to different callers, so one caller's huge response holds up nobody else. They get
+ * two belong to different callers, so a huge response delays no other caller. The two responses get
  * slices alternately, and never wait for their clients. The other responses wait in a queue, in
- * which callers take turns, and so do the connections of one caller.
+ * which callers take turns, and so do the connections of each caller.
  *
  * All functions run on the control thread.
  */
 
 #include "etcd_priv.h"
 
-/** The work of one slice, in the units of RP_KV_VISIT_WORK. A slice takes about 0.2 ms. */
+/** The work of a slice, in the units of RP_KV_VISIT_WORK. A slice takes about 0.2 ms. */
 #define ETCD_SLICE_WORK (1 << 17)
 
 struct etcd_sliced;

@@ -366,8 +366,9 @@ size_t rp_grpc_call_space(const struct rp_grpc_call *call);
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length);
 
 /**
- * Checks whether the call's caller has time for an event now. A service asks before it encodes a
- * message that no request has asked for, because one change can cause any number of those.
+ * Checks whether the call's caller has time for an event now. A service asks before encoding a
+ * message that no request has asked for, because a single change can cause any number of such
+ * messages.
  * @return False if the message must wait. on_space() then follows, as after rp_grpc_call_fits().
  */
 bool rp_grpc_call_has_turn(struct rp_grpc_call *call);

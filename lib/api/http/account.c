@@ -374,7 +374,7 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 	c = caller_get(a, class, key);
 	if (!c || c == account->caller)
 		return;
-	/* Without memory, the connection keeps the turns of its former caller. */
+	/* Without memory, the connection keeps the turns of the former caller. */
 	(void)http_turn_join(a->turns, conn, class, key);
 	caller_set_name(c, user, conn->peer);
 	caller_remove(account);

@@ -90,7 +90,7 @@ void rp_http_conn_close(struct rp_http_conn *conn);
  */
 int rp_http_conn_dup_socket(struct rp_http_conn *conn);
 
-/** One step of work for a connection's caller. A zeroed struct is not queued. */
+/** A step of work for a connection's caller. A zeroed struct is not queued. */
 struct rp_http_work {
 	struct rp_list node;
 	void (*fn)(void *ctx);
@@ -99,11 +99,11 @@ struct rp_http_work {
 
 /**
  * Runs fn(ctx) at the expense of the connection's caller: at once if the caller has time left in
- * this loop iteration, and otherwise in the caller's turn. Use this function when one event can
- * continue many requests. The steps of one caller keep their order.
+ * this loop iteration, and otherwise in the caller's turn. Use this function when a single event
+ * can continue many requests. The steps of a caller keep their order.
  *
- * @param work Must be zeroed or have been used before, and is left alone while it is queued. The
- *   owner cancels the work when its call or request ends. `fn` may free the work.
+ * @param work Must be zeroed or have been used before, and is left alone while queued. The owner
+ *   cancels the work when the call or request ends. `fn` may free the work.
  */
 void rp_http_work_run(
 	struct rp_http_work *work, struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx);
@@ -117,7 +117,7 @@ bool rp_http_conn_has_time(struct rp_http_conn *conn);
 /** Runs fn(ctx) at once, at the expense of the connection's caller. */
 void rp_http_work_now(struct rp_http_conn *conn, void (*fn)(void *ctx), void *ctx);
 
-/** Returns true if a step waits for its turn. */
+/** Returns true if a step waits for a turn. */
 static inline bool rp_http_work_is_queued(const struct rp_http_work *work)
 {
 	return work->node.next && !rp_list_empty(&work->node);

@@ -28,7 +28,7 @@
 #define CONN_HTTP1_IDLE_NS (75 * RP_NS_PER_S)
 /* The time that the client has to close its side after the server has closed. */
 #define CONN_LINGER_NS RP_NS_PER_S
-/* A connection with more streams is destroyed in its caller's turns. */
+/* A connection with more streams is destroyed in the caller's turns. */
 #define CONN_FEW_STREAMS 16
 
 static void conn_open_http1(struct rp_http_conn *conn)

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Creates the listener of a shard, and drives its modules in each loop iteration. See nats.h.
+ * Creates the listener of a shard, and drives the listener's modules in each loop iteration. See
+ * nats.h.
  *
  * Terms:
- * - budget: the work that a phase of the loop iteration may still do. What is left over waits for
+ * - budget: the work that a phase of the loop iteration may still do. The remaining work waits for
  *   the next iteration.
- * - woken connection: one that is in its user's line for input or for output.
- * - puller: the JetStream pull requests of a connection for one consumer.
+ * - woken connection: a connection that is in the user's line for input or for output.
+ * - puller: the JetStream pull requests of a connection for a consumer.
  */
 
 #include <api/nats/conn/limit_priv.h>
@@ -191,7 +192,7 @@ bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns)
 	has_relayed = nats_relay_flush(nats);
 	nats_take_turns(nats, WORK_OUTPUT, OUTPUT_BUDGET, serve_output);
 	nats_yield_memory(nats);
-	/* Closing connections and delivering messages may have ended what a user has held. */
+	/* Closing connections and delivering messages may have released a user's resources. */
 	if (nats->users.changed_limits)
 		nats_limits_publish(nats);
 	return has_woken_conns || has_submitted || has_relayed;

@@ -12,8 +12,8 @@
 #include <api/nats/socket.h>
 
 /*
- * The kernel reports the sockets in the order of their events, whoever their users are. One call
- * therefore takes a whole crowd, and leaves the order to the listener.
+ * The kernel reports the sockets in the order of their events, regardless of the users. A single
+ * call therefore takes a whole crowd, and leaves the order to the listener.
  */
 #define EVENTS_MAX 2048
 

@@ -65,7 +65,7 @@ static void count_fields(
 		else if (is_packed_list(field))
 			*left -= (int64_t)f.bytes.length;
 	}
-	/* protobuf-c skips some malformed fields, and would go on to decode what follows. */
+	/* protobuf-c skips some malformed fields, and would go on to decode the following bytes. */
 	if (r.bad)
 		*left -= (int64_t)message.length / FIELD_BYTES_MIN;
 }

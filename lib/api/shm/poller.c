@@ -30,7 +30,7 @@ static struct shm_session *session_of(const struct rp_list *n)
 	return rp_list_entry(n, struct shm_session, link);
 }
 
-/* Returns a number that all sessions of one user have in common. */
+/* Returns a number that all sessions of a user have in common. */
 static uint64_t user_of(const struct shm_session *s)
 {
 	return (uintptr_t)s->user_consumers;

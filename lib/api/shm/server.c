@@ -194,7 +194,7 @@ static void on_released(struct shm_connection *c)
 		rp_loop_timer_in(c->shm->config.loop, &c->timer, DISPLACED_NS);
 }
 
-/* Takes the newest connection from a user, even if the client never closes its socket. */
+/* Takes the newest connection from a user, even if the client never closes the socket. */
 static void displace_served(struct rp_shm *shm, const struct rp_share *user)
 {
 	struct shm_connection *c =
@@ -210,7 +210,7 @@ static void displace_served(struct rp_shm *shm, const struct rp_share *user)
 		evict(c, TEXT_DISPLACED);
 }
 
-/* Refuses the account's oldest connection that has sent no hello, if there is one. */
+/* Refuses the account's oldest connection that has sent no hello, if any exists. */
 static void displace_silent(struct rp_shm *shm, const struct rp_share *account)
 {
 	struct rp_list *n;
@@ -299,7 +299,7 @@ static struct shm_quota *take_place(struct rp_shm *shm, const char *name)
 	if (!larger)
 		return shm_quota_take(
 			shm->serving, name, limits->connections, limits->user_connections);
-	/* A displaced connection counts until its memory has been released. */
+	/* A displaced connection counts until the connection's memory has been released. */
 	quota = shm_quota_take(
 		shm->serving, name, 2 * limits->connections, limits->user_connections);
 	/* Such a connection has given way already, and no other has to go in its place. */

@@ -81,8 +81,8 @@ struct shm_poller {
 };
 
 /**
- * The sessions of one user on a shard. Users take turns, so a user's many sessions get no more of a
- * loop iteration than another user's only one.
+ * The sessions of a user on a shard. Users take turns, so a user's many sessions get no more of a
+ * loop iteration than another user's single session.
  */
 struct shm_user {
 	struct rp_list link;

@@ -9,7 +9,7 @@
 
 /* The number of chains that one insertion moves while the table grows. */
 #define HMAP_SPLITS 4
-/* The number of pairs of chains that one deletion joins while the table shrinks. */
+/* The number of pairs of chains that a deletion joins while the table shrinks. */
 #define HMAP_JOINS 8
 
 static size_t chain_count(const struct rp_hmap *h)

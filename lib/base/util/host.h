@@ -45,8 +45,9 @@ __attribute__((format(printf, 3, 4))) bool rp_host_read_line(
 uint64_t rp_host_meminfo_bytes(const char *root, const char *field);
 
 /**
- * Returns the lowest memory limit of the process's cgroup and its ancestors, in bytes. With cgroup
- * v2, memory.high counts as a limit too, because the kernel stalls a process beyond it.
+ * Returns the lowest memory limit of the process's cgroup and the cgroup's ancestors, in bytes.
+ * With cgroup v2, memory.high counts as a limit too, because the kernel stalls a process beyond
+ * that value.
  *
  * @return 0 if there is no limit below the size of the host's memory.
  */

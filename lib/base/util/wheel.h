@@ -102,7 +102,7 @@ static inline void rp_wheel_set_aside(struct rp_wheel_node *n, struct rp_list *l
 	rp_list_push_back(list, &n->link);
 }
 
-/** Returns true if rp_wheel_advance() has left a part of its work to the next call. */
+/** Returns true if rp_wheel_advance() has left a part of the work to the next call. */
 static inline bool rp_wheel_is_behind(const struct rp_wheel *w, uint64_t now_ns)
 {
 	return w->next_tick <= now_ns >> RP_WHEEL_SHIFT;

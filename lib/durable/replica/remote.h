@@ -30,7 +30,9 @@ static inline bool remote_is_awaited(const struct remote_copy *remote)
 	return !remote_has_position(remote) || remote_lag_bytes(remote) > 0;
 }
 
-/** Returns true if a follower takes no new messages until its checkpoint has caught up. */
+/**
+ * Returns true if a follower takes no new messages until the follower's checkpoint has caught up.
+ */
 static inline bool remote_is_behind(const struct remote_copy *remote)
 {
 	return remote->flags & FLAG_BEHIND;

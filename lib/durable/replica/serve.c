@@ -24,7 +24,7 @@
 #include <queue/schedule/consumer.h>
 #include <queue/transfer/transfer.h>
 
-/* An idle queue keeps at most this much memory for its held frames. */
+/* An idle queue keeps at most this much memory for held frames. */
 #define VECTOR_KEEP_BYTES 4096
 
 static const unsigned service_successors[] = {

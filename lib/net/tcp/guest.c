@@ -29,7 +29,7 @@ static uint32_t guest_mbufs_allowed(const struct tcp_conn *c)
 	uint32_t own = c->guest.send_mbufs == 0 ? 1 : 0;
 	uint32_t for_other_users =
 		RP_MIN(s->guests.user_mbufs[c->guest.user], shared / GUEST_USERS_PART);
-	/* The guest's loan must not exceed what remains free. */
+	/* The guest's loan must not exceed the amount that remains free. */
 	uint32_t left_free = RP_MAX(tcp_guest_borrowed(c), for_other_users);
 	uint32_t taken = s->guests.borrowed_mbufs + left_free;
 

@@ -5,16 +5,18 @@
  * Guests are the connections of clients (rp_conn_options.is_guest). There are thousands of them,
  * and any number may be slow or frozen. These rules keep such guests from harming the others:
  *
- * - A guest queues only what its peer's window and its congestion window let it send soon. A guest
- *   whose peer does not read therefore holds one mbuf, which probes the closed window.
- * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs.
- *   A guest may borrow as many as remain free.
- * - The guests of one user leave as many free as they have borrowed together, up to an eighth.
+ * - A guest queues only the data that the peer's window and the congestion window allow to be sent
+ *   soon. A guest whose peer does not read therefore holds one mbuf, which probes the closed
+ *   window.
+ * - Each guest owns its first mbuf, and borrows the others from rp_tcp_config.guest_shared_mbufs. A
+ *   guest may borrow as many as remain free.
+ * - The guests of a user leave as many mbufs free as these guests have borrowed together, up to an
+ *   eighth.
  * - The last quarter of the shared mbufs is for guests that are getting ACKs.
  * - When such a guest lacks mbufs while the others hold a quarter or more, the stack resets the
  *   borrowers whose data has been unacknowledged for two seconds, with RP_CLOSE_ABORTED.
- * - The out-of-order data of guests takes at most half of its budget, and limits no other
- *   connection. When space is needed, the guest with the oldest hole loses its data.
+ * - The out-of-order data of guests takes at most half of the budget for such data, and limits no
+ *   other connection. When space is needed, the guest with the oldest hole loses that data.
  *
  * The owner of a guest asks rp_tcp_guest_space() before each send(), and stays within the result.
  */

@@ -39,7 +39,7 @@ typedef int (*rp_snapshots_request_fn)(void *ctx, unsigned shard, struct rp_engi
 /** A caller that waits for a round. */
 struct rp_snapshot_wait;
 
-/** The largest users of one shard. */
+/** The largest users of a shard. */
 struct rp_snapshot_users {
 	struct rp_client_usage_list nats;
 	struct rp_queue_users inboxes;

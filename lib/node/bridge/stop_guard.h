@@ -107,8 +107,8 @@ uint64_t rp_stop_guard_run(struct rp_stop_guard *guard, uint64_t now_ns);
 /**
  * Sets the node's intent, which the guard then records in Raft. RP_STOP_EXIT is final.
  *
- * @param is_firm The node stops whatever the answer is. Any other intent is recorded only together
- *   with a safe answer, or with one that has rp_stop_reasons.is_only_space.
+ * @param is_firm The node stops regardless of the answer. Any other intent is recorded only
+ *   together with a safe answer, or with an answer that has rp_stop_reasons.is_only_space.
  */
 void rp_stop_guard_intend(
 	struct rp_stop_guard *guard, enum rp_stop_kind kind, bool is_firm, uint64_t now_ns);

@@ -242,7 +242,7 @@ struct broker_relays {
 
 /** Handles DEAD_LETTER from `shard` by publishing the message to the target queue. */
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
-/** Publishes postponed dead letters. Returns the time of the next one, or RP_NEVER. */
+/** Publishes postponed dead letters. Returns the time of the next dead letter, or RP_NEVER. */
 uint64_t broker_relays_run(struct rp_broker *b);
 /** Frees the pending relays without responding to the shards. */
 void broker_relays_free(struct rp_broker *b);

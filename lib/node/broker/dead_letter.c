@@ -28,7 +28,7 @@
 
 /** The minimum time between two log lines about refused dead letters. */
 #define WARN_INTERVAL_NS (60 * RP_NS_PER_S)
-/** The pace: the time for a dead letter and for each of its bytes. */
+/** The pace: the time for a dead letter and for each byte. */
 #define LETTER_NS 4000u
 #define LETTER_BYTE_NS 4u
 /** A request can need several loop iterations, each of which can have a burst. */

@@ -150,7 +150,7 @@ struct conf_block {
 	struct conf_block *next;
 };
 
-/** The facts from the node's start on which its budgets depend; see budget.h. */
+/** The facts from the node's start on which the budgets depend; see budget.h. */
 struct conf_fit {
 	uint64_t limit_bytes; /**< The cgroup's memory limit, or 0. */
 	uint64_t fixed_bytes; /**< The terms of the formula that are not budgets. */

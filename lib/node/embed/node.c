@@ -39,8 +39,9 @@
 #include "node_priv.h"
 
 /**
- * The number of consumers that one shard serves. All users share this table, so it is larger than
- * the listeners' limits on sessions and consumers together, at which the largest user gives way.
+ * The number of consumers that a shard serves. All users share this table, so the table is larger
+ * than the listeners' limits on sessions and consumers together, at which the largest user gives
+ * way.
  */
 #define CONSUMERS_MAX 262144
 /** A delivery that cannot be written to its client for this long returns to the queue. */

@@ -586,7 +586,7 @@ static bool window_is_full(const struct ring_pair *p, const struct ring_window *
 	return ring_position(p) - w->ends[w->oldest] < ring_position(p) - p->seen_tail;
 }
 
-/* Sends a message with the flags of its type. */
+/* Sends a message with the flags of the message's type. */
 static int post_with_flags(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
 {
 	struct ring_pair *p = e->out[to];

@@ -36,7 +36,7 @@
 #define BURST 32
 /* The average cost of the invariant checker, for each busy iteration. */
 #define CONDITIONS_PER_ITERATION 100
-/** Ring messages that are received in one call. */
+/** The most ring messages that a single call receives. */
 #define RING_BUDGET 64
 /** An iteration reads further batches from full rings for this long. */
 #define RING_TIME_NS RP_NS_PER_MS

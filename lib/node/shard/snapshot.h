@@ -260,7 +260,7 @@ struct rp_engine_snapshot {
 	struct rp_queue_users *queue_users;
 	struct rp_engine_view *view; /**< A page to fill in addition, or NULL. */
 	struct rp_ranking *ranking;  /**< A ranking to take one step further, or NULL. */
-	/** Receives what the users hold in the shard's NATS listener, or is NULL. */
+	/** Receives the usage of each user in the shard's NATS listener, or is NULL. */
 	struct rp_client_usage_list *nats_users;
 	/* The loop in shard.c fills the remaining fields. */
 	bool has_ktcp;

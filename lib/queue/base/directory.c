@@ -92,7 +92,7 @@ const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
 	return rp_catalog_quota(qs->catalog, name);
 }
 
-/* Gives a merged policy its own copies of the names of other queues. */
+/* Gives a merged policy private copies of the names of other queues. */
 static void keep_names(struct memory *memory, struct merged_policy *merged)
 {
 	const char **names[] = {&merged->policy.dead_letter, &merged->policy.reply_to};
@@ -335,7 +335,7 @@ static void set_tenant(struct rp_queues *qs, struct roles *r, struct tenant *ten
 		tenant_report(tenant);
 }
 
-/* Moves a queue to the workload of its tenant, which may have changed. */
+/* Moves a queue to the workload of the queue's tenant, which may have changed. */
 static void renew_workload(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;

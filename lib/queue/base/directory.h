@@ -315,7 +315,7 @@ static inline bool work_is_left(const struct rp_queues *qs)
 	return qs->work_left > 0;
 }
 
-/** Raises the rest of the budget to `units` if it is lower. */
+/** Raises the rest of the budget to `units` if the rest is lower. */
 static inline void work_grant(struct rp_queues *qs, int64_t units)
 {
 	int64_t lacking = units - qs->work_left;
@@ -332,7 +332,9 @@ static inline void work_allow(struct rp_queues *qs)
 	work_grant(qs, (int64_t)qs->config.work_max / WORK_ALLOWANCE_SHARE + WORK_ALLOWANCE_MIN);
 }
 
-/** Returns what would be left of the budget without the allowances. Only spending changes that. */
+/**
+ * Returns the budget that would be left without the allowances. Only spending changes the result.
+ */
 static inline int64_t work_balance(const struct rp_queues *qs)
 {
 	return qs->work_left - qs->work_allowed;
@@ -346,8 +348,8 @@ static inline bool work_is_overdrawn(const struct rp_queues *qs)
 
 /**
  * Returns true if a command that has just arrived may run at once. While the budget lasts, every
- * command may. Afterwards each workload has a further budget for its own commands, so a tenant's
- * flood defers only that tenant's commands to its steps.
+ * command may. Afterwards each workload has a further budget for the workload's commands, so a
+ * tenant's flood defers only that tenant's commands to later steps.
  */
 static inline bool work_admits_command(const struct rp_queues *qs, const struct roles *r)
 {
@@ -504,7 +506,7 @@ void directory_activate(struct rp_queues *qs, struct queue *q);
 /** Moves the accounts and the work of a queue with roles to the quota that covers it now. */
 void queue_renew_quota(struct rp_queues *qs, struct queue *q);
 
-/** Moves the accounts of an inbox with roles to the user of its requester. */
+/** Moves the accounts of an inbox with roles to the user of the requester. */
 void queue_set_user(struct rp_queues *qs, struct queue *q, struct rp_span user);
 
 /** Returns the quota of a queue with roles, or NULL. */
@@ -513,7 +515,7 @@ static inline const struct rp_quota *queue_quota(const struct queue *q)
 	return q->roles->tenant ? q->roles->tenant->sum.quota : NULL;
 }
 
-/** Sets the disk space that a queue with roles takes from its quota. */
+/** Sets the disk space that a queue with roles takes from the quota. */
 static inline void queue_charge_disk(struct queue *q, uint64_t bytes)
 {
 	rp_quota_add(queue_quota(q), RP_QUOTA_disk_bytes, (int64_t)(bytes - q->roles->disk_bytes));

@@ -237,7 +237,8 @@ struct RP_PACKED frame_shortage {
 /** The sender's message memory. */
 struct RP_PACKED frame_space {
 	uint64_t limit_bytes, used_bytes;
-	uint8_t is_question; /**< Not 0 if the receiver should answer with its own figures. */
+	/** Not 0 if the receiver should answer with the receiver's figures. */
+	uint8_t is_question;
 };
 
 struct RP_PACKED frame_accept {

@@ -15,7 +15,7 @@
 #define CACHE_BYTES_MAX (1u << 20)
 /* Full caches have 32,000 blocks, and freeing them all at once takes milliseconds. */
 #define TRIM_STEP_BLOCKS 512
-/* The heap sorts its free blocks after this many have been released. */
+/* The heap sorts the free blocks after this many have been released. */
 #define SORT_BLOCKS 1024
 /* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
 #define RELEASE_BYTES_MIN 16384

@@ -33,7 +33,7 @@
 /** Blocks of 64 bytes to 4 KiB are rounded up to a power of two. Segments are the last class. */
 #define MEMORY_CLASSES 8
 
-/** A sum updates the node's counters when it has changed by more than this. */
+/** A sum updates the node's counters when the sum has changed by more than this. */
 #define MEMORY_SUM_LAG_BYTES 16384
 
 /** The blocks of one shard. An allocator is ready when `budget` is set and the rest is zero. */
@@ -88,7 +88,7 @@ void memory_move(struct memory *from, struct memory *to, size_t bytes);
 /** Adds `delta` bytes to an account without allocating, to reserve or release memory. */
 void memory_charge(struct memory *m, int64_t delta);
 
-/** Moves an account with all its memory to another sum, which may be NULL. */
+/** Moves an account with all the charged memory to another sum, which may be NULL. */
 void memory_set_sum(struct memory *m, struct memory_sum *sum);
 
 /** Brings the node's counters up to date with a sum. */

@@ -113,5 +113,5 @@ void check_calls(struct check *c);
 /** Checks a queue's transfers and its follower, with their states. */
 void check_transfers(struct check *c, const struct roles *r);
 
-/** Checks all accounts and tenants, after everything else has added its memory. */
+/** Checks all accounts and tenants, after all other checks have added their memory. */
 void check_accounts(struct check *c);

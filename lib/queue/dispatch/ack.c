@@ -118,7 +118,7 @@ static bool reads_are_paused(const struct state *s)
 {
 	if (!has_read_recently(s) || s->queue->roles->workload->read_bytes < READ_BURST_BYTES)
 		return false;
-	/* A node without memory executes its waiting commands at once. */
+	/* A node without memory executes the waiting commands at once. */
 	return !memory_is_overdrawn(&s->qs->memory);
 }
 
@@ -350,8 +350,8 @@ static enum rp_qstatus check_ack_range(
 
 /*
  * Brings the messages of an ack with RP_QUEUE_WANT_MESSAGE into memory. Returns RP_Q_TOO_LARGE if
- * they do not fit into one result, or interrupts the command and returns RP_Q_STALL for a read or a
- * pause.
+ * the messages do not fit into a single result, or interrupts the command and returns RP_Q_STALL
+ * for a read or a pause.
  */
 static enum rp_qstatus fetch_acked(struct state *s, const struct ack *ack)
 {

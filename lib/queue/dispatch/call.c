@@ -112,7 +112,7 @@ struct call *call_find(const struct rp_queues *qs, uint64_t token)
 	return n ? RP_CONTAINER_OF(n, struct call, by_token) : NULL;
 }
 
-/* Takes a call out of its state's list and counts. */
+/* Takes a call out of the state's list and counts. */
 static void call_unlink(struct call *call)
 {
 	struct state *s = call->owner;
@@ -133,7 +133,7 @@ void call_orphan(struct call *call)
 {
 	struct state *s = call->owner;
 
-	/* The call may outlive its queue's roles. */
+	/* The call may outlive the queue's roles. */
 	memory_move(s->memory, &s->qs->memory, call_bytes(&call->request));
 	call_unlink(call);
 }

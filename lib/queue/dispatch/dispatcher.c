@@ -45,7 +45,7 @@
 #define ATTACH_WORK 8
 /* A higher revision could overflow as the consumer's events continue from there. */
 #define START_REVISION_MAX (INT64_MAX / 2)
-/* The work of a command in a frame, besides the work that its execution reports. */
+/* The work of a command in a frame, besides the work that the execution reports. */
 #define COMMAND_WORK 2
 /* The work of a deferred command, apart from its execution, and the bytes that add one unit. */
 #define DEFERRED_WORK 4

@@ -106,7 +106,7 @@ static bool drop_can_help(const struct state *s, const struct admission *a, enum
 	return a->dropped_bytes <= needed_bytes + MEMORY_SEGMENT_BYTES;
 }
 
-/* Returns true if the node has the memory for new messages, whatever their quota says. */
+/* Returns true if the node has the memory for new messages, regardless of the quota. */
 static bool node_has_space(const struct state *s, const struct admission *a, uint64_t needed_bytes)
 {
 	/* A queue that has dropped as much as it adds does not grow. */

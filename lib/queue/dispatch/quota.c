@@ -21,7 +21,7 @@ enum rp_qstatus quota_admit(struct state *s, uint64_t bytes)
 	return RP_Q_OK;
 }
 
-/* Moves a queue and its subscriptions to the new quota. */
+/* Moves a queue and the queue's subscriptions to the new quota. */
 static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, struct queue *q)
 {
 	const struct rp_quota *from = rp_catalog_quota(old, queue_name(q));

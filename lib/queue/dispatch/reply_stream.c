@@ -300,7 +300,7 @@ static bool remembers_too_much(const struct state *s)
 	       !memory_is_ample(s->memory);
 }
 
-/* Frees the oldest reply stream of a state if that one is finished. */
+/* Frees the oldest reply stream of a state if that stream is finished. */
 static void forget_oldest(struct state *s)
 {
 	struct reply_stream *oldest = rp_list_entry(s->replies.all.next, struct reply_stream, link);
@@ -984,7 +984,7 @@ enum rp_qstatus reply_open(struct state *s, const struct rp_queue_job_ref *ref, 
 		STATE_COUNT(s, refused_deadline, 1);
 		return RP_Q_DEADLINE;
 	}
-	/* A requester with few jobs must not wait for another requester of its tenant. */
+	/* A requester with few jobs must not wait for another requester of the same tenant. */
 	use = s->replies.by_key.count < FEW_REPLIES ? MEMORY_PROGRESS : MEMORY_NEW_WORK;
 	status = memory_admit(s->memory, sizeof(*reply), use);
 	if (status != RP_Q_OK)

@@ -4,8 +4,9 @@
  * The deduplication window. See dedup.h.
  *
  * Terms:
- * - window: the keys of the recent messages of one queue, oldest first. It detects a duplicate.
- * - name: a key that a producer has given a message just for that purpose. It begins with
+ * - window: the keys of the recent messages of a queue, oldest first. The window detects a
+ *   duplicate.
+ * - name: a key that a producer has given a message just for that purpose. A name begins with
  *   DEDUP_NAME_PREFIX. Names are forgotten early if their tenant is short of memory.
  */
 
@@ -14,11 +15,11 @@
 #include <queue/state.h>
 #include <queue/journal.h>
 
-/* Names of this size may remain in a window however large its tenant is. */
+/* Names of this size may remain in a window however large the tenant is. */
 #define SMALL_WINDOW_BYTES 65536u
 /* The number of keys in one RP_QUEUE_MERGE. */
 #define MERGE_KEYS_MAX 512
-/* The number of keys for one call of dedup_store(). */
+/* The number of keys for a call of dedup_store(). */
 #define STORED_KEYS_MAX 1024
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)
@@ -43,10 +44,10 @@ static uint64_t key_memory_bytes(const struct dedup_key *k)
 }
 
 /*
- * Returns true if a window must forget its oldest key.
+ * Returns true if a window must forget the oldest key.
  *
  * Names outlive their messages, so the names alone could have a tenant's publishes refused, however
- * fast its consumers are. A queue that is full of messages keeps its names.
+ * fast the consumers are. A queue that is full of messages keeps the names.
  */
 static bool has_excess(const struct state *s)
 {

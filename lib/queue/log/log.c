@@ -106,7 +106,7 @@ static struct segment *segment_new_paged(
 	return s;
 }
 
-/* Returns the memory of a segment that has its messages. */
+/* Returns the memory of a segment with resident messages. */
 static uint64_t segment_memory_bytes(struct segment *s)
 {
 	const struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
@@ -141,7 +141,7 @@ RP_NOINLINE void log_uncache(struct log *log, struct memory *m, struct segment *
 	s->cached_bytes = 0;
 }
 
-/* Frees a segment, and refunds its memory. */
+/* Frees a segment, and refunds the memory. */
 static void segment_free(struct log *log, struct memory *m, struct segment *s)
 {
 	struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});

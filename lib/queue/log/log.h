@@ -326,7 +326,7 @@ void log_free(struct log *log, struct memory *m);
 
 /**
  * Makes the messages of a segment that a file has part of the node's cache. The account then pays
- * only for what the segment would keep if it were paged out, so an eviction adds no charge.
+ * only for the memory that a paged-out segment would keep, so an eviction adds no charge.
  */
 void log_cache(struct log *log, struct memory *m, struct segment *s);
 

@@ -86,7 +86,7 @@ static bool needs_record(const struct rp_queues *qs, const struct queue *q)
 		return true;
 	/*
 	 * An inbox's name leads to the node that has created the inbox, until the inbox moves. Any
-	 * other inbox only reports a loss to its requester, who may have invented the name.
+	 * other inbox only reports a loss to the requester, which may have invented the name.
 	 */
 	return q->installed != 0;
 }

@@ -252,7 +252,7 @@ static bool settles_delivery(enum rp_queue_command type)
 /*
  * Returns true if the queue's open deliveries may need a further command. The reservations of those
  * deliveries can fill the tenant's memory, at the dispatcher and at every copy, and only such
- * commands free them. The allowance therefore grows with the queue's own account.
+ * commands free the reservations. The allowance therefore grows with the queue's own account.
  */
 static bool fits_beside_reservations(const struct queue *q, uint32_t body_bytes)
 {
@@ -277,7 +277,7 @@ enum rp_qstatus publisher_admit(
 		return memory_admit(
 			memory, body_bytes, is_publish ? MEMORY_NEW_WORK : MEMORY_PROGRESS);
 	/*
-	 * A queue without a backlog of commands makes progress, and its dispatcher checks the size.
+	 * A queue without a backlog of commands makes progress, and the dispatcher checks the size.
 	 */
 	if (memory_is_single_item(memory, 0))
 		return RP_Q_OK;

@@ -102,8 +102,9 @@ struct queued_event {
 /**
  * An event is first *passed* to the engine's owner, and later *written* to the client's socket.
  *
- * - A subscription has a handle, and counts against its quota, unless it is closed.
- * - A subscription is on rp_queues.awaited.all if it is open and its client cannot fail over.
+ * - A subscription has a handle, and counts against the quota, unless the subscription is closed.
+ * - A subscription is on rp_queues.awaited.all if the subscription is open and the client cannot
+ *   fail over.
  * - `queued` is empty unless the subscription is attached. The subscription is in
  *   LINE_EVENTS of a workload exactly while `queued` is not empty.
  * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.

@@ -580,7 +580,7 @@ void subscriber_open(
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
 		return;
 	}
-	/* A client that resumes takes over the memory of its earlier subscription. */
+	/* A client that resumes takes over the memory of the earlier subscription. */
 	status = old ? RP_Q_OK : admit_subscription(q);
 	if (status != RP_Q_OK) {
 		qs->ops->ended(qs->ctx, request->handle, end_for_refusal(status));
@@ -594,7 +594,10 @@ void subscriber_open(
 	/* A uuid has one subscription on a node, and the newest client wins. */
 	if (replaces_client)
 		subscription_end(qs, old, RP_QUEUE_END_REPLACED);
-	/* A subscription without a record would never delete the record of its predecessor. */
+	/*
+	 * A subscription without a record would never delete the record of the preceding
+	 * subscription.
+	 */
 	if (old && !inherits_record)
 		set_presence(qs, old, RP_QUEUE_CONSUMER_LEFT);
 	if (old)
@@ -628,7 +631,7 @@ void subscriber_configure(
 		report_slots(qs, sub);
 		return;
 	}
-	/* A client can change its settings faster than a dispatcher answers the attaches. */
+	/* A client can change the settings faster than a dispatcher answers the attaches. */
 	status = publisher_admit(sub->queue, RP_QUEUE_ATTACH, /* body_bytes= */ 0);
 	if (status == RP_Q_OK)
 		attach_again(qs, sub);

@@ -170,7 +170,7 @@ static enum rp_qstatus admit_attach(const struct state *s, const struct consumer
 {
 	enum rp_qstatus status;
 
-	/* Only a consumer can empty a queue, so every queue can have one. */
+	/* Only a consumer can empty a queue, so every queue can have a consumer. */
 	if (rp_list_empty(&s->consumers.all) || !needs_memory(c, settings))
 		return RP_Q_OK;
 	status = memory_admit(s->client_memory, sizeof(*c), MEMORY_PROGRESS);

@@ -40,7 +40,7 @@
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
 #define RESTORE_DESCS_PER_WORK 4
-/* The most entries and descriptors for one call of backlog_visit_entries(). */
+/* The most entries and descriptors for a call of backlog_visit_entries(). */
 #define VISITED_ENTRIES_MAX 1024
 #define VISITED_DESCS_MAX 32768
 /* Memory is plentiful while this many quarters of it are free. */
@@ -388,7 +388,7 @@ void entry_seek_group(struct entry *e)
 
 	if (e->kind != ENTRY_PLAIN || e->group)
 		return;
-	/* If no group accepts the message now, a review offers it to later groups. */
+	/* If no group accepts the message now, a review offers the message to later groups. */
 	e->seeks_group = true;
 	/* The newest group comes first, because the group of a deleted consumer stays for a while.
 	 */

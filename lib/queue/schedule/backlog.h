@@ -162,7 +162,7 @@ void backlog_borrow(struct state *s, struct log *log);
  */
 void backlog_give_log(struct state *s, struct log *lender);
 
-/** Gives an entry's message the mark that it would have in a durable queue. */
+/** Gives an entry's message the mark that the message would have in a durable queue. */
 void entry_mark(struct entry *e);
 
 /**

@@ -21,7 +21,7 @@
 
 /* Work in the units of work_spend(). */
 #define RUN_FORGET_WORK 2
-/* The most written runs that a new one displaces. */
+/* The most written runs that a new run displaces. */
 #define DISPLACED_RUNS_MAX 8
 
 /* Allocates a run without a consumer. The caller fills the data. */
@@ -220,7 +220,7 @@ static bool awaits_last_chunks(const struct state *s)
 {
 	if (!s->queue->is_inbox)
 		return false;
-	/* A requester that has gone may have been one for which the inbox remembers jobs. */
+	/* The inbox may be remembering jobs for the requester that has gone. */
 	return rp_list_empty(&s->consumers.all) || inbox_remembers_jobs(s);
 }
 

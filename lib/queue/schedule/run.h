@@ -22,7 +22,7 @@
 
 struct consumer;
 
-/** A recalled run is requeued as a whole, so it must not be long. */
+/** A recalled run is requeued as a whole, so a run must not be long. */
 #define RUN_COUNT_MAX 512u
 
 enum run_kind {

@@ -19,7 +19,7 @@ enum transfer_stage {
 
 	/* The target is no longer involved. */
 	TRANSFER_MERGING, /**< The messages are being published to the present dispatcher. */
-	TRANSFER_ENDED,	  /**< The queue has a new state or none, and this one is being freed. */
+	TRANSFER_ENDED,	  /**< The queue has a new state or none, and this state is being freed. */
 	TRANSFER_STAGE_COUNT
 };
 

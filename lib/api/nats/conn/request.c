@@ -13,7 +13,7 @@
 #include <api/nats/conn/turn_priv.h>
 #include <base/util/alloc.h>
 
-/* The work of one call of nats_submit_deferred(), and the least cost of a command. */
+/* The work of a call of nats_submit_deferred(), and the least cost of a command. */
 #define DEFERRED_BUDGET (256 << 10)
 #define DEFERRED_COST 256
 
@@ -186,7 +186,7 @@ void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 		defer(r);
 }
 
-/* Submits the deferred commands of one user. A result may add a further command. */
+/* Submits the deferred commands of a user. A result may add a further command. */
 static void serve_deferred(struct rp_nats *nats, struct rp_list *deferred)
 {
 	while (nats->budget > 0 && !rp_list_empty(deferred)) {

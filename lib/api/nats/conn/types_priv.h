@@ -120,7 +120,7 @@ struct nats_lane {
 	struct nats_timer closed;  /**< Is armed at least while a connection waits. */
 };
 
-/** The waiting work of one user. */
+/** The waiting work of a user. */
 struct nats_turns {
 	struct nats_user *user;
 	struct nats_line lines[WORK_COUNT];
@@ -170,9 +170,12 @@ struct nats_user_routing {
 /** The record of a user on a shard; see user_priv.h. */
 struct nats_user {
 	struct rp_hmap_node by_id;
-	/** The same on all shards of the node. Clients cannot predict it. 0 if anonymous. */
+	/**
+	 * The id is the same on all shards of the node, and 0 for the anonymous user. Clients
+	 * cannot predict the id.
+	 */
 	uint64_t id;
-	uint32_t references;  /**< Each connection has one. */
+	uint32_t references;  /**< Each connection holds a reference. */
 	struct rp_list conns; /**< Includes the closed connections that are not yet freed. */
 	struct rp_share shares[RP_NATS_LIMITS];
 	struct rp_list holdings[RP_NATS_LIMITS]; /**< In the order of their last growth. */

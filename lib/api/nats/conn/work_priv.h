@@ -8,7 +8,7 @@
 
 #include <api/nats/listener_priv.h>
 
-/** Prepares the lists and the timers of a new listener, before its users. */
+/** Prepares the lists and the timers of a new listener, before the listener's users. */
 void nats_work_init(struct rp_nats *nats);
 
 /** Prepares the empty lines and the lane of a user. */
@@ -24,8 +24,9 @@ void nats_work_conn_init(struct rp_nats_conn *conn, void (*on_timer)(struct nats
 void nats_work_log_in(struct rp_nats_conn *conn);
 
 /**
- * Moves an anonymous connection to the crowd, unless the connection is a stray. The crowd takes its
- * turns as one further user, so a source with many connections does not delay the other logins.
+ * Moves an anonymous connection to the crowd, unless the connection is a stray. The crowd takes
+ * turns as a single further user, so a source with many connections does not delay the other
+ * logins.
  */
 void nats_work_join_crowd(struct rp_nats_conn *conn);
 
@@ -126,7 +127,10 @@ static inline void nats_wake_output(struct rp_nats_conn *conn)
 		nats_line_add(conn, WORK_OUTPUT, &conn->work.output);
 }
 
-/** Keeps a connection from reading and parsing until nats_release_inputs() for its user. */
+/**
+ * Keeps a connection from reading and parsing until nats_release_inputs() for the connection's
+ * user.
+ */
 void nats_hold_input(struct rp_nats_conn *conn);
 
 /** Wakes the held connections of a user, in constant time. */

@@ -69,5 +69,5 @@ bool nats_inboxes_check_rights(struct rp_nats_conn *conn);
 /** Ends the subscriptions of a connection, within rp_nats.budget. Returns true if none is left. */
 bool nats_inboxes_free(struct rp_nats_conn *conn);
 
-/** Ends the newest subscription, and tells the client that its user has too many. */
+/** Ends the newest subscription, and tells the client that the client's user has too many. */
 void nats_inboxes_yield(struct rp_nats_conn *conn);

@@ -5,13 +5,12 @@
  *
  * Terms:
  * - inbox: a client's subscription on this shard.
- * - interest: a shard's announcement that it wants the messages of a pattern.
- * - member: the interest of one subscription in a queue group. A group's message goes to one
- *   member.
+ * - interest: a shard's announcement that the shard wants the messages of a pattern.
+ * - member: the interest of a subscription in a queue group. A group's message goes to one member.
  * - set: the interests with the same pattern and queue group.
- * - fan-out: the passing of one message to all receivers. It is open while it waits for the next
- *   loop iteration, because rp_nats.budget, the work allowed in one iteration, has run out.
- * - record: what shards send to each other, such as a message or a change of an interest.
+ * - fan-out: the passing of a message to all receivers. A fan-out is open while waiting for the
+ *   next loop iteration, because rp_nats.budget, the work allowed in an iteration, has run out.
+ * - record: an item that shards send to each other, such as a message or a change of an interest.
  * - sender: keeps the records of a user that are parked until the user's turn.
  * - miss, pass: a message misses a member that has gone, and is passed on to a substitute.
  * - captured: a JetStream stream has also taken the message.
@@ -38,7 +37,7 @@
 #define SLOW_PAUSE_NS (10 * RP_NS_PER_MS)
 /* The interval at which a waiting publisher looks at a backlog again. */
 #define RECHECK_NS (200 * RP_NS_PER_US)
-/* A larger message waits while its user has jammed any destination. */
+/* A larger message waits while the publisher's user has jammed any destination. */
 #define LARGE_BYTES 16384
 /* The announcements that a user may add to a very large backlog before its connections wait. */
 #define LATE_ANNOUNCEMENTS_MAX 256
@@ -97,7 +96,7 @@ static struct rp_list *cursor_next(struct nats_cursor *c)
 
 /* ---- Waiting connections ---- */
 
-/* Makes a connection's parser wait until the held connections of its user are released. */
+/* Makes a connection's parser wait until the held connections of the same user are released. */
 static void suspend(struct rp_nats_conn *conn)
 {
 	conn->nats->budget -= SUSPEND_COST;
@@ -116,7 +115,7 @@ static struct nats_pause *pause_of(struct rp_nats *nats, uint64_t user)
 	return &nats->core.router.pauses[user % RP_ARRAY_SIZE(nats->core.router.pauses)];
 }
 
-/* Pauses the publisher with this id, unless its connection has been closed. */
+/* Pauses the publisher with this id, unless the publisher's connection has been closed. */
 static void pause_publisher(struct rp_nats *nats, uint64_t conn_id)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&nats->core.router.conns, conn_id);
@@ -749,7 +748,7 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	nats_interest_choose(nats, member, nats->core.router.fanout_count);
 	if (is_own_request(nats, f)) {
 		nats_load_add(nats, member, f->message.reply, f->from.user);
-		/* The member's next turn comes after one for each other member. */
+		/* The member's next turn comes after each other member has had a turn. */
 		member->next_turn = member->set->turns + f->groups->member_count - 1;
 	}
 	if (is_here)
@@ -908,7 +907,7 @@ static void fanout_attach(struct rp_nats *nats, struct nats_fanout *f)
 		nats_memory_pin(f->payer, m->payload.data, m->payload.length);
 }
 
-/* Undoes fanout_attach(), and wakes what has waited for the fan-out. */
+/* Undoes fanout_attach(), and wakes the work that has waited for the fan-out. */
 static void fanout_detach(struct rp_nats *nats, struct nats_fanout *f)
 {
 	const struct nats_message *m = &f->message;
@@ -983,7 +982,7 @@ static void fanout_resume(struct rp_nats *nats, struct nats_fanout *f)
 	nats_walk_resume(&f->walk, &nats->mesh.interests.tree);
 }
 
-/* Leaves the rest of a new fan-out to the later turns of its user. */
+/* Leaves the rest of a new fan-out to the later turns of the publisher's user. */
 static RP_COLD void fanout_open(struct rp_nats *nats, struct nats_fanout *f)
 {
 	size_t shared_bytes = f->message.buffer ? f->message.payload.length : 0;
@@ -1024,8 +1023,9 @@ static uint64_t copies_made(const struct rp_nats *nats)
 }
 
 /*
- * Continues a fan-out until the budget is spent, or returns true at its end. A small fan-out is
- * completed even beyond the budget, because opening it would cost a copy of the message.
+ * Continues a fan-out until the budget is spent. Returns true if the fan-out is complete. A small
+ * fan-out is completed even beyond the budget, because opening the fan-out would cost a copy of the
+ * message.
  */
 static bool fanout_run(struct rp_nats *nats, struct nats_fanout *f)
 {
@@ -1062,7 +1062,7 @@ static bool fanout_continue(struct rp_nats *nats, struct nats_fanout *f)
 {
 	bool has_ended;
 
-	/* nats_route_account() must see only what this fan-out relays. */
+	/* nats_route_account() must see only the records that this fan-out relays. */
 	nats_relay_reset_congestion(nats);
 	nats->core.router.admitted_serial = nats->mesh.relay.serial;
 	fanout_resume(nats, f);
@@ -1204,7 +1204,7 @@ static void posted_remove(struct rp_nats *nats, struct posted *p)
 	rp_share_table_remove(&nats->core.router.posted_tenants, p->tenant, &p->by_tenant, 1);
 }
 
-/* Drops the newest message of the tenant who has the most. */
+/* Drops the newest message of the largest tenant. */
 static void posted_displace(struct rp_nats *nats)
 {
 	struct rp_holder *largest =
@@ -1424,7 +1424,7 @@ static void serve_sender(struct rp_nats *nats, struct rp_list *link)
 
 /*
  * Gives at most one turn to each member of a list, by the rule of conn/turn_priv.h. `serve` moves
- * its member to the end of the list, or frees the member.
+ * the member to the end of the list, or frees the member.
  */
 static void serve_round(struct rp_nats *nats, struct rp_list *members, int64_t budget,
 	void (*serve)(struct rp_nats *nats, struct rp_list *link))

@@ -5,11 +5,12 @@
  * Core NATS: passes each published message to the matching subscriptions on all shards and nodes.
  * docs/internals/core-nats.md describes the design.
  *
- * The publisher's shard searches its tree of interests. The shard delivers to its own
+ * The publisher's shard searches the local tree of interests. The shard delivers to the local
  * subscriptions, chooses one member of each queue group, and sends one copy to every other shard
  * that has subscriptions outside of queue groups. This work is the message's fan-out. A large
  * fan-out stays open for several loop iterations. Only the later messages of the same user wait for
- * it, and the users take turns with their open fan-outs and with their records from other shards.
+ * that fan-out. The users take turns with their open fan-outs and with their records from other
+ * shards.
  */
 
 #include <api/nats/conn/work_priv.h>
@@ -37,7 +38,9 @@ static inline bool nats_route_uses(const struct rp_nats_conn *conn)
 	return f && f->payer == conn;
 }
 
-/** Returns true if a connection may publish `bytes` now. Otherwise wakes it later. */
+/**
+ * Returns true if a connection may publish `bytes` now. Otherwise the connection is woken later.
+ */
 bool nats_route_admit(struct rp_nats_conn *conn, size_t bytes);
 
 /** Works as nats_route_admit() for a subscription. */

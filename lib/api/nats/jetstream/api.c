@@ -698,7 +698,7 @@ static bool stream_purge(struct nats_call *call)
 	return true;
 }
 
-/* The part of a list that one response has. */
+/* The part of a list that a single response contains. */
 struct page {
 	bool describes; /* The items are descriptions, and not only names. */
 	uint64_t offset, limit;

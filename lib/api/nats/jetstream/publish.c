@@ -45,7 +45,7 @@
 
 /* The space for a PubAck without the stream's name. */
 #define PUBACK_JSON_BYTES 96
-/* The most bytes of a refusal, if every character of its description needs an escape. */
+/* The most bytes of a refusal, if every character of the description needs an escape. */
 #define REFUSAL_JSON_BYTES (2 * sizeof(struct nats_error) + RP_NAME_BYTES_MAX + PUBACK_JSON_BYTES)
 
 /* ---- Batches ---- */
@@ -117,8 +117,8 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 }
 
 /*
- * Writes the same JSON for a queue's refusal, and returns its end. A full queue refuses thousands
- * of publishes in one iteration, for which the JSON library is too slow.
+ * Writes the same JSON for a queue's refusal, and returns the end of the text. A full queue refuses
+ * thousands of publishes in an iteration, for which the JSON library is too slow.
  *
  * @param p Has REFUSAL_JSON_BYTES bytes.
  * @param stream A valid name of a stream, which needs no escapes.

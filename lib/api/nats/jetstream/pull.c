@@ -59,7 +59,7 @@
 #define PULL_SCAN_COST 16 /* For each request of a puller that takes a step. */
 #define PULL_END_COST 512
 #define STEP_COST 1024
-#define STEPS_BUDGET (64 * STEP_COST) /* For one call of nats_pullers_step(). */
+#define STEPS_BUDGET (64 * STEP_COST) /* The limit for a call of nats_pullers_step(). */
 
 /* The space for an ack subject's prefix, dots and numbers. */
 #define ACK_SUBJECT_EXTRA_BYTES 96
@@ -1375,7 +1375,7 @@ void nats_pullers_yield(struct rp_nats_conn *conn)
 	conn->nats->budget -= PULLER_SCAN_COST * conn->jetstream.puller_count + VIOLATION_COST;
 	while (puller_of(n)->state == PULLER_CLOSING)
 		n = n->prev;
-	/* The client may still ack the messages that it has. */
+	/* The client may still ack the messages that were already delivered. */
 	puller_close(puller_of(n), STATUS_LIMIT TEXT_TOO_MANY, RP_QUEUE_CLOSE_EVICTED);
 }
 

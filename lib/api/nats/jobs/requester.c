@@ -22,7 +22,7 @@
 #define TTL_MS_DEFAULT 30000
 /* The limit on a requester's jobs. */
 #define JOBS_MAX 32768
-/* The most jobs that an ending requester releases in one loop iteration. */
+/* The most jobs that an ending requester releases in a loop iteration. */
 #define RELEASES_MAX 1024
 /*
  * A requester is asked to confirm after this many bytes, in which an event counts as EVENT_BYTES.

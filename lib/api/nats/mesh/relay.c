@@ -522,7 +522,7 @@ void nats_relay_sync(struct rp_nats *nats, struct record_sync sync)
 
 /* ---- Receiving ---- */
 
-/* Ends the charge for a record that this shard takes from its backlog. */
+/* Ends the charge for a record that this shard takes from the shard's backlog. */
 static void end_charge(struct rp_nats *nats, struct nats_record *r)
 {
 	if (r->type != RECORD_MESSAGE || !(r->message.flags & MESSAGE_CHARGED))

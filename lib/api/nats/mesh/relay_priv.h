@@ -2,14 +2,14 @@
 #pragma once
 
 /*
- * Carries records (record_priv.h) to the listeners of other shards, on this node and on its peers.
+ * Carries records (record_priv.h) to the listeners of other shards, on this node and on the peers.
  *
- * A shard's address is its node and the first queue hash that belongs to the shard. A shard sends
- * all its records for a peer on the stream of that hash. The shard at the other end passes each
- * record on within its node. The records from one shard to another therefore arrive in order.
+ * A shard's address is the node and the first queue hash that belongs to the shard. A shard sends
+ * all records for a peer on the stream of that hash. The shard at the other end passes each record
+ * on within that node. The records from one shard to another therefore arrive in order.
  *
  * All users share the backlog towards a shard or a peer. Once a backlog is congested, each further
- * message is charged to its publisher's user. Only a user with such a charge waits, or loses
+ * message is charged to the publisher's user. Only a user with such a charge waits, or loses
  * messages. A charge ends when the shard reads the message, or when the peer's stream has caught
  * up.
  */
@@ -95,10 +95,10 @@ struct rp_nats_block *nats_relay_first_block(struct rp_nats *nats);
 /** Returns an empty block that is on no list, and that counts towards this shard's backlog. */
 struct rp_nats_block *nats_block_new(struct rp_nats *nats, size_t bytes);
 
-/** Takes a block of this shard's backlog off its list, and frees the block. */
+/** Takes a block of this shard's backlog off the list, and frees the block. */
 void nats_block_free(struct rp_nats *nats, struct rp_nats_block *b);
 
-/** Returns the first unread record of a block that has one. */
+/** Returns the first unread record of a block with unread records. */
 static inline const struct nats_record *nats_block_peek(const struct rp_nats_block *b)
 {
 	return (const void *)(b->data + b->head);

@@ -93,7 +93,7 @@ struct nats_origin {
 	uint32_t interest_count; /**< Includes the retired interests. */
 	bool forgotten; /**< The stream from the shard was reset, so all interests are retired. */
 	uint64_t epoch; /**< nats_interests.serial when the shard became known. */
-	/** The notes of the running fan-out. Only core/route.c uses them. */
+	/** The notes of the running fan-out. Only core/route.c uses the notes. */
 	struct {
 		uint64_t served_serial;	 /**< The last fan-out that has sent a copy to the shard. */
 		uint64_t checked_serial; /**< The last fan-out that has set `isolated`. */
@@ -130,10 +130,10 @@ struct nats_interest {
 	uint32_t bytes;	     /**< The result of nats_interest_bytes(). */
 	bool is_filtered;    /**< Peers know this shard's interest through the reply filter. */
 	bool is_revealed;    /**< Peers also know a filtered interest exactly. */
-	bool is_withdrawn;   /**< Another shard's member has gone, and its record is parked. */
+	bool is_withdrawn;   /**< Another shard's member has gone, and the record is parked. */
 };
 
-/** A position in a list. A zeroed struct is at its end. */
+/** A position in a list. A zeroed struct is at the end of the list. */
 struct nats_cursor {
 	struct rp_list *next, *end;
 };

@@ -2,22 +2,23 @@
 #pragma once
 
 /*
- * The connections that have not logged in, and the choice of the one to close at a limit.
+ * The connections that have not logged in, and the choice of the connection to close at a limit.
  *
  * An anonymous connection may use any place of nats.connections that is free, so a crowd that the
  * node can hold never loses a member. The node has RP_NATS_ANONYMOUS_MIN further places, of which
  * each shard is sure of an equal part.
  *
- * On a DPDK port, a client can choose its shard by its port number. The anonymous connections of a
- * shard are therefore limited to the number for which the shard has send buffers.
+ * On a DPDK port, a client can choose a shard through the client's port number. The anonymous
+ * connections of a shard are therefore limited to the number for which the shard has send buffers.
  *
  * At a limit, the source with the most anonymous connections pays, so a flood from one address
- * displaces only its own connections. Several users can share a source. The source therefore loses
- * the oldest connection of its larger group: those on which the node has begun to work, or those
- * that wait. Whatever a flood does, a newcomer outlasts half of the source's connections.
+ * displaces only that address's connections. Several users can share a source. The source therefore
+ * loses the oldest connection of the larger group: the connections on which the node has begun to
+ * work, or the connections that wait. Whatever a flood does, a newcomer outlasts half of the
+ * source's connections.
  *
  * Only the few newest connections of each source and group take the turns of the anonymous user.
- * The others are the crowd (nats_work_join_crowd()), so a newcomer does not wait behind them.
+ * The others are the crowd (nats_work_join_crowd()), so a newcomer does not wait behind the crowd.
  */
 
 #include <api/nats/listener_priv.h>

@@ -504,8 +504,9 @@ static bool check_subject_count(
 }
 
 /*
- * Refuses a tenant's new pattern if a comparison with it can take long. A shard compares a name
- * with all patterns in one step, and only a part between two stars has to be searched for.
+ * Refuses a tenant's new pattern if a comparison with the pattern can take long. A shard compares a
+ * name with all patterns in a single step, and only a part between two stars has to be searched
+ * for.
  */
 static bool check_shape(struct run *r, const struct rp_definition *d)
 {

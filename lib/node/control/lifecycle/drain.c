@@ -206,7 +206,7 @@ void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd)
 	await_answer(d);
 }
 
-/* Returns what keeps a drain that has started from finishing, or "". */
+/* Returns the obstacle that keeps a drain that has started from finishing, or "". */
 static const char *obstacle_of_drain(struct control_drain *d)
 {
 	const char *obstacle = control_safety_report(d->safety)->reasons.obstacle;

@@ -4,7 +4,7 @@
  * Serves /metrics; see prometheus.h.
  *
  * A request needs no login. All waiting requests therefore share one snapshot and one rendering,
- * the renderings keep a pace, and each request gets its copy of the page in its caller's turn.
+ * the renderings keep a pace, and each request gets a copy of the page in the caller's turn.
  */
 
 #include <errno.h>
@@ -17,7 +17,9 @@
 #include <node/control/core/server_limits.h>
 #include <node/control/monitor/prometheus.h>
 
-/** The pause after a rendering, as a multiple of its duration, and the longest pause. */
+/**
+ * The pause after a rendering, as a multiple of the rendering's duration, and the longest pause.
+ */
 #define PAUSE_FACTOR 4
 #define PAUSE_NS_MAX (100 * RP_NS_PER_MS)
 
@@ -43,7 +45,7 @@ struct control_prometheus {
 	struct rp_loop_timer pause_timer; /**< armed during the pause after a rendering */
 };
 
-/** A request that waits for a snapshot, and then for its caller's turn. */
+/** A request that waits for a snapshot, and then for the caller's turn. */
 struct scrape {
 	struct rp_list link; /**< in `waiting` or `current`, until the page is rendered */
 	struct rp_http_request *request;
@@ -79,7 +81,7 @@ static void scrape_reply(void *ctx)
 	scrape_free(scrape);
 }
 
-/* Returns the page of the present snapshot round, with one more reader. */
+/* Returns the page of the present snapshot round, with a further reader. */
 static struct control_metrics_page *page_get(
 	struct control_prometheus *p, enum rp_metrics_format format)
 {

@@ -13,7 +13,7 @@
 #include <node/bridge/stop_guard.h>
 #include <node/control/raft/safety.h>
 
-/* The pause before a shard is asked again whether its peers have answered. */
+/* The pause before a shard is asked again whether the shard's peers have answered. */
 #define FORECAST_POLL_NS (5 * RP_NS_PER_MS)
 
 struct control_safety {
