@@ -219,7 +219,7 @@ class OtherTenant:
     def with_nats(self, home, away):
         client, worker = self.nats(home), self.nats(away)
         stream, jobs = f"bob-stream-{next(self.serial)}", f"$RP.JOB.bob-nats-{away.name}"
-        with self.request("the creation of a stream"):
+        with self.request("the creation of a stream", is_timed=not self.is_moving):
             client.ask(f"{API}STREAM.CREATE.{stream}", {"name": stream, "retention": "workqueue", "storage": "file"})
         with self.request("a publish to another node"):
             client.ask(f"$RP.PUB.bob-at-{away.name}", "x")

@@ -232,7 +232,8 @@ def test_invalid_grpc_requests(server):
 
 def test_gzip():
     server = Server("--gzip")
-    data, noise = b"abc" * 100000, os.urandom(5000)
+    # A service that does not convert in slices, such as this one, compresses responses of up to 32 KiB.
+    data, noise = b"abc" * 10000, os.urandom(5000)
     with Echo(server.target) as echo:
         assert echo.unary(data, compression=grpc.Compression.Gzip) == data
         assert error_of(echo.unary, bytes(30 * MIB), compression=grpc.Compression.Gzip) == TOO_LARGE
@@ -250,6 +251,13 @@ def test_gzip():
         assert b"grpc-accept-encoding: gzip" in head
     # Two responses are uncompressed: one call sent no gzip, and one call accepted no gzip.
     assert 2 * len(data) < server.stop()["sent_bytes"] < 2.5 * len(data)
+
+
+def test_large_gzip_request():
+    server, data = Server("--gzip"), b"abc" * 100000
+    with Echo(server.target) as echo:
+        assert echo.unary(data, compression=grpc.Compression.Gzip) == data
+    server.stop()
 
 
 def test_drain():
