@@ -554,7 +554,7 @@ static uint64_t compaction_start_ns(const struct store *store)
 	if (rp_list_empty(&store->checkpoint.sparse))
 		return RP_NEVER;
 	file = rp_list_entry(store->checkpoint.sparse.next, struct file, sparse);
-	if (file->is_damaged || is_short_of_space(store))
+	if (file->is_damaged || is_short_of_space(store) || account_is_short_of_disk(file->copy))
 		return file->changed_ns + URGENT_NS;
 	/* A file that consumers are still emptying will soon be deleted anyway. */
 	return file->changed_ns + SPARSE_NS;
