@@ -77,6 +77,7 @@ static struct clients {
 	unsigned pool_jobs;
 	uint64_t last_handle;
 	bool loaded, divided, stopped;
+	bool is_probing;
 	/* The removal that is in progress, if `queue` is not NULL. */
 	struct removal {
 		struct task task;
@@ -182,6 +183,9 @@ static void put_new(const struct queue *q, unsigned node, unsigned reserve)
 	struct message *m;
 	struct task *t;
 
+	/* All probes must fit at once into the smallest quota. */
+	if (clients.is_probing)
+		length = RP_MIN(length, 4000u);
 	q = q->content == CONTENT_REPLIES ? scenario.jobs : q;
 	if (q == scenario.jobs && !requesters_are_connected())
 		return;
@@ -266,10 +270,12 @@ void clients_burst(void)
 
 void clients_probe(void)
 {
+	clients.is_probing = true;
 	for (unsigned i = 0; i < scenario.queue_count * NODES_MAX; i++) {
 		if (world_is_up(i % NODES_MAX))
 			put_new(&scenario.queues[i / NODES_MAX], i % NODES_MAX, 0);
 	}
+	clients.is_probing = false;
 }
 
 /* ---- Connections ---- */
