@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The hooks through which a shard serves its sessions, and the life of a session on its shard. */
+/* The hooks through which a shard serves sessions, and the life of a session on a shard. */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -17,7 +17,7 @@
 /* The work in one loop iteration, for one session and for all; see shm_requests_run(). */
 #define SESSION_BUDGET (64u << 10)
 #define ITERATION_BUDGET (256u << 10)
-/* The part of that for one of several users. */
+/* The part of that work that a user gets while several users have work. */
 #define USER_BUDGET (ITERATION_BUDGET / 4)
 /* How long the shard goes on executing the requests of a client that has gone. */
 #define LAST_REQUESTS_NS RP_NS_PER_S
@@ -73,7 +73,7 @@ static void session_close(struct shm_session *s, enum rp_queue_close how)
 		return;
 	s->state = SHM_SESSION_CLOSED;
 	shm_operations_abandon(s);
-	/* The client cannot resume its jobs, so they are cancelled at once. */
+	/* The client cannot resume, so the client's jobs are cancelled at once. */
 	rp_inbox_close(&s->inbox, RP_QUEUE_CLOSE_LEFT);
 	for (unsigned i = 0; i < SHM_CONSUMERS_MAX; i++) {
 		if (s->consumers[i])
@@ -198,7 +198,7 @@ void shm_poller_on_message(struct shm_poller *p, struct rp_shm_msg msg)
 
 /* ---- The hooks ---- */
 
-/* Gives a session its turn, and returns the work done. The session may be released. */
+/* Gives a session a turn, and returns the work done. The session may be released. */
 static uint64_t session_receive(struct shm_session *s, uint64_t now_ns)
 {
 	int64_t work = 0;

@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The leader's sessions with its followers. See remote.h.
+ * The leader's sessions with the followers. See remote.h.
  *
- * Terms (durable_queue.h defines the general ones):
+ * Terms (durable_queue.h defines the general terms):
  * - remote: the leader's view of one follower. A session is one unbroken exchange with that
  *   follower.
  * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
- * - copy set: the copies that have every committed change. They are called in sync.
+ * - copy set: the copies that have every committed change. Those copies are called in sync.
  * - position: the epoch and the number of the last batch in a complete copy.
  * - refill: bringing a follower's copy up to date, by comparing ids and sending what is missing.
- * - sound follower: one that is in the copy set and keeps up.
- * - required follower: one that the record or the open proposal names, so that commits wait for it.
- * - impaired, fit: a node is impaired if its disk is slow or full, and fit unless impaired or
+ * - sound follower: a follower that is in the copy set and keeps up.
+ * - required follower: a follower that the record or the open proposal names. Commits wait for such
+ *   a follower.
+ * - impaired, fit: a node with a slow or full disk is impaired. A node is fit unless impaired or
  *   stopping.
- * - shunned follower: an impaired one that is left out, because enough healthy copies exist.
+ * - shunned follower: an impaired follower that is left out, because enough healthy copies exist.
  */
 
 #include <durable/replica/place.h>
@@ -26,7 +27,7 @@
 #define OPEN_SOON_NS (2 * RP_NS_PER_MS)
 #define OPEN_RETRY_NS (500 * RP_NS_PER_MS)
 #define COLLECTED_BYTES_MAX (LAG_BYTES_MAX / 2)
-/* A change of the state by this fraction, and by this size, is worth a frame of its own. */
+/* A change of the state by this fraction, and by this size, is worth a separate frame. */
 #define ANNOUNCE_DIVISOR 32
 #define ANNOUNCE_BYTES_MIN 16384
 
@@ -87,14 +88,14 @@ bool remote_is_required(const struct durable_queue *dq, const struct remote_copy
 	return is_required(dq, remote->node, remote->incarnation);
 }
 
-/* Returns the time from which a follower is slow unless it makes progress, or RP_NEVER. */
+/* Returns the time from which a follower without progress counts as slow, or RP_NEVER. */
 static uint64_t slow_at(const struct durable_queue *dq, const struct remote_copy *remote)
 {
 	uint64_t at_ns = remote_is_awaited(remote) ? remote->progress_ns + SLOW_NS : RP_NEVER;
 
 	if (!reaches(dq, remote->node))
 		return 0;
-	/* The follower is replaced before the publishes that wait for it are refused. */
+	/* The follower is replaced before the waiting publishes are refused. */
 	if (remote_is_behind(remote))
 		at_ns = RP_MIN(at_ns, remote->behind_ns + dead_after_of(dq) / 2);
 	return at_ns;
@@ -282,8 +283,8 @@ static bool needs_copy(const struct durable_queue *dq)
 }
 
 /*
- * Starts a session. The follower answers with its first list of ids, or with a refusal. The frame
- * has the size of the copy, by which the follower judges its space.
+ * Starts a session. The follower answers with the first list of ids, or with a refusal. The frame
+ * has the size of the copy, by which the follower judges the free space.
  */
 static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 {
@@ -292,13 +293,13 @@ static void remote_open(struct durable_queue *dq, struct remote_copy *remote)
 
 	remote_set_state(remote, REMOTE_OPENING);
 	remote->session = random_id(dq->d->qs);
-	/* While the session is opening, this field has its start, for the timeout. */
+	/* While the session is opening, this field has the start time, for the timeout. */
 	remote->open_after_ns = now_of(dq);
 	remote->is_listing = true;
 	frame.session = remote->session;
 	if (remote_node_is_required(dq, remote))
 		frame.flags = FLAG_IN_SET;
-	/* A node exceeds the quota only when it is asked again, and no other node has accepted. */
+	/* A node exceeds the quota only at a second request, after no other node has accepted. */
 	if (remote->is_cramped && !remotes_have_recruit(dq) && needs_copy(dq))
 		frame.flags |= FLAG_NEEDED;
 	durable_send_body(dq, remote->node, DURABLE_OPEN, frame, BYTES_OF(size));
@@ -347,7 +348,7 @@ void remote_on_refusal(
 /* ---- Changes and reports ---- */
 
 /*
- * An in-sync copy may take over at any moment, so its corrections are collected and sent as one
+ * An in-sync copy may take over at any moment, so the corrections are collected and sent as one
  * batch. The copy would otherwise have a message without the message's deduplication key.
  */
 static bool must_collect(const struct durable_queue *dq, const struct remote_copy *remote)
@@ -397,7 +398,7 @@ static void send_small(
 }
 
 /*
- * Sends a list of changes to a follower. Each large message takes a frame of its own. All frames
+ * Sends a list of changes to a follower. Each large message takes a separate frame. All frames
  * but the last have FLAG_MORE, so that the follower applies the list as a whole.
  */
 static void send_list(

@@ -10,7 +10,7 @@
 #define SMALL_DIVISOR 64
 /* A small tenant leaves at most this fraction of the budget free. */
 #define SMALL_RESERVE_DIVISOR 24
-/* A tenant that is smaller than the largest small one by this many halvings leaves nothing free. */
+/* After this many halvings of the size limit for small tenants, a tenant leaves nothing free. */
 #define SMALL_STEPS 11
 #define LARGE_STEPS (SMALL_STEPS + 1)
 /* MEMORY_PROGRESS moves each threshold by this fraction. */

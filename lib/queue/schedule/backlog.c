@@ -947,7 +947,8 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-/* Moves the last element of backlog.old_delays to the heap with a new time, unless it is stale. */
+/* Moves the last element of backlog.old_delays to the heap with a new time, unless the element is
+ * stale. */
 static void delays_renew_one(struct state *s)
 {
 	struct vector *old = &s->backlog.old_delays;
@@ -1444,7 +1445,7 @@ void entry_mark(struct entry *e)
 	struct log_ref r = entry_ref(e);
 	uint32_t mark = e->deliveries;
 
-	/* A parked message has its mark already. */
+	/* A parked message is already marked. */
 	if (e->state == ENTRY_PARKED)
 		return;
 	/* A job that has ended must not run after a failover. */
@@ -1494,7 +1495,7 @@ static bool defer_restored(struct state *s, const struct log_ref *r)
 
 	if (!b->defers_groups && !message_groups_are_scarce(s))
 		return false;
-	/* Under a strict order, a delayed retry has kept its group. */
+	/* Under a strict order, a delayed retry has kept the message group. */
 	if (s->policy->group_limit == 1 || log_desc(r)->parked)
 		return false;
 	flags = log_schedule(r, &schedule);
@@ -1503,7 +1504,7 @@ static bool defer_restored(struct state *s, const struct log_ref *r)
 	delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
 	if (time_at_age(s->qs, log_desc(r)->born_ns, delay_ns) > s->qs->now_ns)
 		return false;
-	/* All later messages follow, with ascending times in the past, which keeps their order. */
+	/* All later messages follow, and ascending times in the past keep the order. */
 	b->defers_groups = true;
 	log_desc(r)->is_scheduled = true;
 	backlog_delay(s, r, b->delayed + 1);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests what the copies of durable queues take from their tenants, and what other tenants keep. */
+/* Tests what the copies of durable queues cost a tenant, and what other tenants keep. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -59,7 +59,7 @@ static enum rp_qstatus put(unsigned node, const char *queue, size_t bytes)
 	return await();
 }
 
-/* Puts messages of 10 KiB until one is refused, and returns the number of the others. */
+/* Puts messages of 10 KiB until a put is refused, and returns the number of accepted puts. */
 static unsigned fill(unsigned node, const char *queue)
 {
 	unsigned count = 0;
@@ -115,7 +115,7 @@ static void on_ended(uint64_t handle, enum rp_queue_end reason)
 {
 }
 
-/* Acks the messages of "q-eve" until the deliveries stop, and returns their number. */
+/* Acks the messages of "q-eve" until the deliveries stop, and returns the number of acks. */
 static unsigned consume(unsigned node)
 {
 	unsigned before;
@@ -298,7 +298,7 @@ static void delayed_retries_do_not_get_their_groups_at_once(void **state)
 static unsigned flood_count;
 static bool is_flooding;
 
-/* Publishes the next message of one producer, whose queue is `ctx`. No publish may be refused. */
+/* Publishes the next message of a producer, whose queue is `ctx`. No publish may be refused. */
 static void flood(void *ctx, const struct rp_queue_result *result)
 {
 	if (!is_flooding)
@@ -331,7 +331,7 @@ static void producers_that_outrun_the_disk_wait_within_their_quota(void **state)
 	while (flood_count * 15 * KIB < 5 * QUOTA_BYTES) {
 		uint64_t start_ns = c->now_ns;
 
-		/* The publish waits for the open write and for its own. */
+		/* The publish waits for the open write and then for a second write. */
 		assert_int_equal(put(0, "q-bob", 10 * KIB), RP_Q_OK);
 		assert_in_range(c->now_ns - start_ns, 0, 100 * MS);
 		peak = RP_MAX(peak, peak_during(100 * MS));

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests what quotas and users may take of a node's memory, and what still works at their limits. */
+/* Tests what quotas and users may take of a node's memory, and what still works at the limits. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -105,7 +105,7 @@ static void fill(unsigned node, const char *queue)
 	assert_int_equal(last_status, RP_Q_QUOTA_MEMORY);
 }
 
-/* Checks that the quota has refused its tenant, and that the quota counts the node's memory. */
+/* Checks that the quota has refused the tenant, and that the quota counts the node's memory. */
 static void assert_quota_is_full(void)
 {
 	assert_int_equal(last_status, RP_Q_QUOTA_MEMORY);
@@ -195,7 +195,7 @@ static enum rp_qstatus open_job(const char *reply_queue, uint64_t id)
 	return status();
 }
 
-/* Opens a job, sends one chunk for the job, and returns the first refusal or RP_Q_OK. */
+/* Opens a job, sends a chunk for the job, and returns the first refusal or RP_Q_OK. */
 static enum rp_qstatus respond(const char *reply_queue, uint64_t id)
 {
 	char key[RP_INBOX_KEY_BYTES + 1] = "";
@@ -283,7 +283,7 @@ static void test_invented_inboxes_leave_no_records_and_block_no_queue(void **sta
 
 	start(2);
 	stamp = c->last_stamp;
-	/* Node 1 is the arbiter of more inboxes than its shards may know queues. */
+	/* Node 1 is the arbiter of more inboxes than the node's limit on queues. */
 	for (uint16_t number = 1; number <= 2400; number++) {
 		rp_inbox_name_write((uint8_t *)name, node_id(1), number);
 		cluster_subscribe(c, 0, name, number, number, 1, ";fixed");

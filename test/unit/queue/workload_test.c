@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Tests that a busy tenant neither delays a quiet one nor exceeds its memory. The tenants have the
- * quotas "big-" and "small-". The tests count polls, which stand for the shard's time.
+ * Tests that a busy tenant neither delays a quiet tenant nor exceeds a memory quota. The tenants
+ * have the quotas "big-" and "small-". The tests count polls, which stand for the shard's time.
  */
 
 #include <errno.h>
@@ -22,22 +22,22 @@
 #define BIG_QUEUES 100
 #define BATCH 256
 #define PEER 2
-/* The handle of the quiet tenant's consumer, and the token of its commands. */
+/* The handle of the quiet tenant's consumer, and the token of that tenant's commands. */
 #define QUIET (1u << 20)
 
 static struct rp_queue_budget budget;
-/* The engine compares a new snapshot with the previous one, so the two alternate. */
+/* The engine compares a new snapshot with the previous snapshot, so two buffers alternate. */
 static struct rp_catalog catalog, snapshots[2];
 static struct rp_queues *qs;
 static uint64_t now_ns;
 
-/* What the engine has done for the clients and the peer. */
+/* The engine's output to the clients and the peer. */
 static struct {
 	unsigned delivered, quiet_delivered, results, quiet_results, refusals;
 	unsigned frames, quiet_frames, records;
 	struct rp_queue_range last;
 } seen;
-/* The deliveries and the frames that the owner takes before it applies backpressure. */
+/* The deliveries and the frames that the owner takes before applying backpressure. */
 static unsigned ring_space, stream_space;
 
 static const char *big_queue(unsigned index)
@@ -241,7 +241,8 @@ static void start_quiet_tenant(void)
 	settle();
 }
 
-/* Gives each queue of the busy tenant a backlog, and then a consumer that wants all of it. */
+/* Gives each queue of the busy tenant a backlog, and then a consumer that wants the whole backlog.
+ */
 static void start_mass_delivery(void)
 {
 	const struct rp_fields f = {.attributes = {.has_priority = true, .priority = 1}};
@@ -486,7 +487,7 @@ static void test_a_pattern_reaches_its_queues_gradually_but_before_their_command
 	define("/ringpost/queues/big-*", "{\"dead_letter\":\"big-old\"}");
 	settle();
 	define("/ringpost/queues/big-*", "{\"depth_max\":1}");
-	/* This snapshot replaces the last one that has the old pattern. */
+	/* This snapshot replaces the last snapshot that has the old pattern. */
 	define("/ringpost/queues/other", "{}");
 	assert_string_equal(state_of(big_queue(count - 1))->policy->dead_letter, "big-old");
 	for (unsigned i = 0; i < count; i++)
@@ -536,7 +537,7 @@ static void fill(const char *queue)
 		publish(queue, BATCH, NULL);
 }
 
-/* Lets a consumer take all that it may from a full queue, and then loses the consumer. */
+/* Lets a consumer take as much as allowed from a full queue, and then loses the consumer. */
 static void redeliver_from_full_queue(const char *queue)
 {
 	subscribe(queue, 1, 1000000);
