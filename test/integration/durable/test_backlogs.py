@@ -325,6 +325,13 @@ def test_memory(start):
         client.must(f"{API}STREAM.PURGE.M")
         return stored
 
+    def read_into_cache():
+        """Gets a message of each of many blocks, and returns the size of the cache. A scan would not keep its blocks there."""
+        first = client.must(f"{API}STREAM.INFO.Q")["state"]["first_seq"]
+        for sequence in range(first, first + count // 4, 16):
+            client.must(f"{API}STREAM.MSG.GET.Q", {"seq": sequence})
+        return n.stat("durable_cache_bytes")
+
     rig = Rig(start, JetStream, 2 * KIB)
     n, memory, count, client = rig.node, rig.memory, rig.count, rig.create("M", "memory")
     # The shard's buffers grow with the first traffic.
@@ -332,8 +339,7 @@ def test_memory(start):
     alone = free_bytes()
     queue = Backlog(rig, "Q")
     queue.consume(range(count // 4))
-    wait_until("the cache has messages",
-               lambda: n.ctl("queue", "peek", "Q", "--count", count // 8) and n.stat("durable_cache_bytes") > memory // 4)
+    wait_until("the cache has messages", lambda: read_into_cache() > memory // 4)
     assert alone > memory * 2 // 3
     wait_until("a checkpoint has freed the last messages", lambda: free_bytes() >= alone - 64 * count)
 
