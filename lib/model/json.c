@@ -116,24 +116,48 @@ static bool is_utf8(const uint8_t *p, size_t length)
 	return (state & 63) == 6 * WHOLE;
 }
 
+/* Returns the value of a hexadecimal digit, or UINT32_MAX for any other byte. */
+static inline uint32_t hex_value(uint8_t c)
+{
+	/* The table has each value plus one, so that the other bytes need no entries. */
+	static const uint8_t table[256] = {['0'] = 1,
+		2,
+		3,
+		4,
+		5,
+		6,
+		7,
+		8,
+		9,
+		10,
+		['A'] = 11,
+		12,
+		13,
+		14,
+		15,
+		16,
+		['a'] = 11,
+		12,
+		13,
+		14,
+		15,
+		16};
+
+	return table[c] - 1u;
+}
+
 /* Skips \uXXXX, and stores the code unit. */
-static const uint8_t *skip_unit(const uint8_t *p, const uint8_t *end, uint32_t *unit)
+static inline const uint8_t *skip_unit(const uint8_t *p, const uint8_t *end, uint32_t *unit)
 {
 	if (end - p < 6 || p[0] != '\\' || p[1] != 'u')
 		return NULL;
-	*unit = 0;
-	for (int i = 2; i < 6; i++) {
-		uint32_t letter = (uint32_t)(p[i] | 0x20) - 'a';
-
-		if (!is_digit(p[i]) && letter > 5)
-			return NULL;
-		*unit = *unit << 4 | (is_digit(p[i]) ? (uint32_t)p[i] - '0' : letter + 10);
-	}
-	return p + 6;
+	*unit = hex_value(p[2]) << 12 | hex_value(p[3]) << 8 | hex_value(p[4]) << 4 |
+		hex_value(p[5]);
+	return *unit <= UINT16_MAX ? p + 6 : NULL;
 }
 
 /* Skips \uXXXX or a surrogate pair, and stores the code point. */
-static const uint8_t *skip_code(const uint8_t *p, const uint8_t *end, uint32_t *code)
+static inline const uint8_t *skip_code(const uint8_t *p, const uint8_t *end, uint32_t *code)
 {
 	uint32_t low;
 
@@ -349,7 +373,11 @@ size_t rp_json_string_read(uint8_t *out, size_t size, struct rp_span value)
 			}
 			if (!(p = skip_code(p, end, &code)))
 				return n;
-			more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
+			if (code < 0x80) {
+				out[n++] = (uint8_t)code;
+				continue;
+			}
+			more = 1 + (code >= 0x800) + (code >= 0x10000);
 			out[n++] = (uint8_t)(leads[more] | code >> 6 * more);
 			while (more-- > 0 && n < size)
 				out[n++] = (uint8_t)(0x80 | (code >> 6 * more & 0x3f));

@@ -28,8 +28,6 @@
 #define CONN_HTTP1_IDLE_NS (75 * RP_NS_PER_S)
 /* The time that the client has to close its side after the server has closed. */
 #define CONN_LINGER_NS RP_NS_PER_S
-/* A connection with more streams is destroyed in the caller's turns. */
-#define CONN_FEW_STREAMS 16
 
 static void conn_open_http1(struct rp_http_conn *conn)
 {
@@ -329,7 +327,8 @@ static void conn_on_close(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;
 
-	if (conn->io.stream_count <= CONN_FEW_STREAMS) {
+	/* Even a single stream can have thousands of messages, so streams end in turns. */
+	if (conn->io.stream_count == 0) {
 		http_conn_destroy(conn, conn_close_reason(conn));
 		return;
 	}

@@ -2,6 +2,7 @@
 
 /* Table-driven base64. See base64.h. */
 
+#include <endian.h>
 #include <errno.h>
 #include <string.h>
 
@@ -9,9 +10,33 @@
 
 static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
+/* The two digits of each value of 12 bits. */
+static uint8_t digit_pairs[64 * 64][2];
+
+__attribute__((constructor)) static void fill_digit_pairs(void)
+{
+	for (size_t i = 0; i < RP_ARRAY_SIZE(digit_pairs); i++) {
+		digit_pairs[i][0] = (uint8_t)digits[i / 64];
+		digit_pairs[i][1] = (uint8_t)digits[i % 64];
+	}
+}
+
 uint8_t *rp_base64_encode(uint8_t *out, struct rp_span data)
 {
-	for (size_t i = 0; i < data.length; i += 3) {
+	size_t i = 0;
+
+	/* The first loop loads eight bytes and encodes six. The second loop encodes the rest. */
+	for (; i + sizeof(uint64_t) <= data.length; i += 6, out += 8) {
+		uint64_t bits;
+
+		memcpy(&bits, data.data + i, sizeof(bits));
+		bits = be64toh(bits);
+		memcpy(out, digit_pairs[bits >> 52], 2);
+		memcpy(out + 2, digit_pairs[bits >> 40 & 0xfff], 2);
+		memcpy(out + 4, digit_pairs[bits >> 28 & 0xfff], 2);
+		memcpy(out + 6, digit_pairs[bits >> 16 & 0xfff], 2);
+	}
+	for (; i < data.length; i += 3) {
 		bool second = i + 1 < data.length, third = i + 2 < data.length;
 		int bits = data.data[i] << 16 | (second ? data.data[i + 1] << 8 : 0) |
 			   (third ? data.data[i + 2] : 0);

@@ -545,12 +545,20 @@ void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_spa
 	nats_message_commit(conn, p);
 }
 
+char *nats_json_text(struct rp_nats *nats, const json_t *json)
+{
+	const int64_t least_cost = 256, byte_cost = 24;
+	char *text = json_dumps(json, JSON_COMPACT | JSON_ENCODE_ANY);
+
+	RP_ASSERT(text != NULL);
+	nats->budget -= least_cost + byte_cost * (int64_t)strlen(text);
+	return text;
+}
+
 void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
 {
-	const int64_t byte_cost = 24;
-	char *text = json_dumps(json, JSON_COMPACT);
+	char *text = nats_json_text(conn->nats, json);
 
-	conn->nats->budget -= byte_cost * (int64_t)strlen(text);
 	nats_send_reply(conn, to, nats_span(text));
 	free(text);
 	json_decref(json);

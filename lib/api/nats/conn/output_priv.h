@@ -287,6 +287,9 @@ void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_spa
 /** Sends a reply whose payload is JSON, and releases `json`. */
 void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json);
 
+/** Encodes any JSON value, and charges the budget for that work. The caller frees the text. */
+char *nats_json_text(struct rp_nats *nats, const json_t *json);
+
 /** Sends a reply without a payload. The format gives a status code and optional header lines. */
 void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
 	__attribute__((format(printf, 3, 4)));

@@ -9,6 +9,7 @@
  * - plain queue: a queue whose definition has no subjects.
  * - mark: a flag in a stream's definition that stops the publishes during a deletion.
  * - uncounted part: a description in the response that still needs the queue's numbers of messages.
+ * - step: describes or encodes a few items of a list, in a turn of the user.
  * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
  *   same error, on which clients act.
  */
@@ -97,8 +98,11 @@ struct nats_call {
 	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
 	json_t *undescribed; /* The names of the streams that a list has yet to describe. */
-	uint32_t page_cost;  /* The additional cost of each count of a list. */
 	bool starts_queues;  /* See start_queue(). */
+	/* For a list. */
+	json_t *unencoded;	     /* The items that have yet to be added to `page_text`. */
+	struct rp_bytebuf page_text; /* The start of the response, up to the last encoded item. */
+	struct nats_timer step;
 };
 
 /* ---- Helpers ---- */
@@ -802,18 +806,17 @@ static bool list(struct nats_call *call, bool describe)
 			return false;
 	}
 	page.items = json_array();
+	call->unencoded = page.items;
 	if (lists_streams)
 		list_streams(call, &page);
 	else
 		list_consumers(call, &page);
-	/* The result of a count makes the shard parse the next stream, or encode the whole page. */
-	if (describe)
-		call->page_cost = (uint32_t)nats_definition_cost(page.bytes);
 	call->response = json_object();
 	nats_set_number(call->response, "total", page.total);
 	nats_set_number(call->response, "offset", RP_MIN(page.offset, page.total));
 	nats_set_number(call->response, "limit", page.limit);
-	json_object_set_new(call->response, lists_streams ? "streams" : "consumers", page.items);
+	nats_bytebuf_write(call->conn, &call->page_text,
+		lists_streams ? SPAN("{\"streams\":[") : SPAN("{\"consumers\":["));
 	return true;
 }
 
@@ -828,10 +831,35 @@ static void describe_next_stream(struct nats_call *call)
 	struct nats_definition *d = nats_catalog_stream(call->nats, nats_span(name));
 
 	if (d)
-		json_array_append_new(json_object_get(call->response, "streams"),
-			describe_stream(call, d->record, d->key));
+		json_array_append_new(call->unencoded, describe_stream(call, d->record, d->key));
 	nats_definition_free(call->nats, d);
 	json_array_remove(call->undescribed, 0);
+}
+
+/* Moves the next item of a list, whose counts are complete, to the text of the page. */
+static void encode_next_item(struct nats_call *call)
+{
+	struct rp_bytebuf *page_text = &call->page_text;
+	bool is_first = page_text->data[page_text->length - 1] == '[';
+	char *text = nats_json_text(call->nats, json_array_get(call->unencoded, 0));
+
+	if (!is_first)
+		nats_bytebuf_write(call->conn, page_text, SPAN(","));
+	nats_bytebuf_write(call->conn, page_text, nats_span(text));
+	free(text);
+	json_array_remove(call->unencoded, 0);
+}
+
+/* Sends the encoded items of a list together with the other members of the response. */
+static void send_page(struct nats_call *call)
+{
+	char *text = nats_json_text(call->nats, call->response);
+
+	nats_bytebuf_write(call->conn, &call->page_text, SPAN("],"));
+	nats_bytebuf_write(call->conn, &call->page_text, nats_span(text + strlen("{")));
+	free(text);
+	nats_send_reply(
+		call->conn, nats_reply_span(&call->reply), rp_bytebuf_span(&call->page_text));
 }
 
 static bool list_names(struct nats_call *call)
@@ -1166,6 +1194,9 @@ void nats_api_free(struct rp_nats_conn *conn)
 	json_decref(call->response);
 	json_decref(call->uncounted);
 	json_decref(call->undescribed);
+	json_decref(call->unencoded);
+	nats_bytebuf_free(conn, &call->page_text);
+	nats_timer_set(conn->nats, &call->step, RP_NEVER);
 	nats_charge(conn, -(int64_t)call->charged_bytes);
 	free(call);
 	conn->jetstream.call = NULL;
@@ -1183,7 +1214,11 @@ static void finish(struct nats_call *call, bool success)
 		json_object_set_new(response, "type",
 			json_sprintf(
 				"io.nats.jetstream.api.v1.%s_response", call->method->response));
-	nats_send_json(conn, nats_reply_span(&call->reply), response);
+	if (success && call->unencoded)
+		send_page(call);
+	else
+		nats_send_json(conn, nats_reply_span(&call->reply), json_incref(response));
+	json_decref(response);
 	nats_api_free(conn);
 	nats_resume(conn);
 }
@@ -1205,7 +1240,7 @@ static void submit(struct nats_call *call, enum rp_queue_command type, const cha
 					.head = head,
 					.rest = nats_span(filter),
 					.done = on_queue_result,
-					.result_cost = RESULT_COST + call->page_cost,
+					.result_cost = RESULT_COST,
 				});
 }
 
@@ -1225,10 +1260,15 @@ static void start_write(struct nats_call *call)
 	nats->config.write(nats->config.ctx, &call->write);
 }
 
+static bool has_steps_left(const struct nats_call *call)
+{
+	return json_array_size(call->unencoded) > 0 || json_array_size(call->undescribed) > 0;
+}
+
 /*
  * Starts the next piece of a call's remaining work: the write of definitions, the step `then`, the
- * removal or purge of the queue, and the counts. Each completion calls this function again. When
- * nothing is left, the response is sent and the call is freed.
+ * removal or purge of the queue, the counts, and the steps of a list. Each completion calls this
+ * function again. When nothing is left, the response is sent and the call is freed.
  */
 static void advance(struct nats_call *call)
 {
@@ -1254,12 +1294,27 @@ static void advance(struct nats_call *call)
 			json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
 			(struct rp_span){0},
 			json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
-	} else if (json_array_size(call->undescribed) > 0 && call->conn->state != CONN_CLOSED) {
-		describe_next_stream(call);
-		advance(call);
+	} else if (has_steps_left(call) && call->conn->state != CONN_CLOSED) {
+		/* The counts of many lists can arrive together, and results have no budget. */
+		nats_timer_set(call->nats, &call->step, NEXT_ITERATION_NS);
 	} else {
 		finish(call, /* success= */ true);
 	}
+}
+
+static void on_step(struct nats_timer *timer)
+{
+	struct nats_call *call = RP_CONTAINER_OF(timer, struct nats_call, step);
+
+	if (json_array_size(call->unencoded) == 0) {
+		describe_next_stream(call);
+		advance(call);
+		return;
+	}
+	do {
+		encode_next_item(call);
+	} while (call->nats->budget > 0 && json_array_size(call->unencoded) > 0);
+	advance(call);
 }
 
 /*
@@ -1604,6 +1659,7 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 		.uncounted = json_array(),
 		.undescribed = json_array(),
 		.charged_bytes = sizeof(*call)};
+	nats_timer_init(&call->step, conn->work.turns, on_step);
 	conn->jetstream.call = call;
 	nats_charge(conn, sizeof(*call));
 	if (!prepare(call, request)) {

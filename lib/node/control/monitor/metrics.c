@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -54,9 +55,14 @@ static uint64_t resident_bytes(void)
 
 static uint64_t open_fds(void)
 {
-	DIR *d = opendir("/proc/self/fd");
+	struct stat directory;
 	uint64_t n = 0;
+	DIR *d;
 
+	/* Since Linux 6.2 the size is the count. A listing takes a microsecond for each entry. */
+	if (stat("/proc/self/fd", &directory) == 0 && directory.st_size > 0)
+		return (uint64_t)directory.st_size;
+	d = opendir("/proc/self/fd");
 	if (!d)
 		return 0;
 	while (readdir(d))

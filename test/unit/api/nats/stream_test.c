@@ -4,6 +4,8 @@
 
 #include <inttypes.h>
 
+#include <jansson.h>
+
 #include "dialogue.h"
 
 /* ---- Definitions ---- */
@@ -456,6 +458,50 @@ static void a_large_get_delays_only_the_next_request_of_its_user(void **state)
 	assert_ok(take(sibling, inbox));
 }
 
+static size_t json_bytes;
+
+static void *count_json_bytes(size_t bytes)
+{
+	json_bytes += bytes;
+	return malloc(bytes);
+}
+
+/* The memory that the JSON library allocates is a measure of the library's work. */
+static void no_iteration_does_the_work_of_a_whole_list(void **state)
+{
+	enum { STREAMS = 24, DESCRIPTION_BYTES = 2000, CLIENTS = 4 };
+	const char *config = text("'description':'%s'", repeat("d", DESCRIPTION_BYTES));
+	const char *list = frame(API "STREAM.LIST", .reply = "list");
+	struct client *clients[CLIENTS];
+	size_t most_bytes = 0;
+
+	for (unsigned i = 0; i < CLIENTS; i++) {
+		clients[i] = connect_client();
+		say(clients[i], "SUB list 1\r\n");
+	}
+	for (unsigned i = 0; i < STREAMS; i++) {
+		add_stream(clients[0], text("s%u", i), config);
+		pass_ms(10);
+	}
+	for (unsigned i = 0; i < CLIENTS; i++)
+		rig_send(&clients[i]->socket, list, strlen(list));
+	json_set_alloc_funcs(count_json_bytes, free);
+	for (unsigned i = 0; i < 2000; i++) {
+		json_bytes = 0;
+		rig.now_ns += RP_NS_PER_MS;
+		rig_run(1);
+		most_bytes = RP_MAX(most_bytes, json_bytes);
+	}
+	json_set_alloc_funcs(malloc, free);
+	assert_in_range(most_bytes, 1, STREAMS * DESCRIPTION_BYTES);
+	for (unsigned i = 0; i < CLIENTS; i++) {
+		const struct message *page = take(clients[i], "1");
+
+		assert_int_equal(number_at(page, "total"), STREAMS);
+		assert_in_range(page->payload_bytes, STREAMS * DESCRIPTION_BYTES, MIB);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -480,6 +526,7 @@ int main(void)
 		DIALOGUE(get_finds_a_message_anywhere_in_a_long_stream),
 		DIALOGUE(get_and_delete_reach_a_message_whether_or_not_it_is_delivered),
 		DIALOGUE(a_large_get_delays_only_the_next_request_of_its_user),
+		DIALOGUE(no_iteration_does_the_work_of_a_whole_list),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
