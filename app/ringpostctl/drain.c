@@ -2,7 +2,7 @@
 
 /*
  * The commands `safe-to-stop`, `drain` and `undrain`. `drain` repeats its request until the node
- * accepts, and then polls the node until the node is empty.
+ * accepts, and then polls the node until the node is empty, or is stuck for lack of space.
  */
 
 #include <errno.h>
@@ -28,6 +28,26 @@
 #define REAP_MS 2000
 /* The node may wait for a silent peer before it says whether a stop is safe. */
 #define SAFETY_TIMEOUT_NS (30 * RP_NS_PER_S)
+/* A drain is stuck if space is lacking, and nothing leaves the node, during this many requests. */
+#define STUCK_POLLS 50
+
+/* Follows the progress of a drain while a queue fits on no other node. */
+struct shortage {
+	uint64_t least_left; /* The lowest sum of queues and messages during the shortage. */
+	unsigned polls; /* The responses since that sum has last fallen; 0 without a shortage. */
+};
+
+static void shortage_update(struct shortage *s, const Ringpost__V1__DrainReply *r)
+{
+	uint64_t left = (uint64_t)r->dispatched + r->messages;
+
+	if (!r->lacks_space)
+		s->polls = 0;
+	else if (s->polls == 0 || left < s->least_left)
+		*s = (struct shortage){.least_left = left, .polls = 1};
+	else
+		s->polls++;
+}
 
 static bool is_empty(const Ringpost__V1__DrainReply *r)
 {
@@ -69,6 +89,9 @@ static int drain_end(Ringpost__V1__DrainReply *r, bool json, int rc)
 	if (is_refused(r))
 		fprintf(stderr,
 			"ringpostctl: the drain is refused, and the node keeps serving; try again later, or use --force\n");
+	else if (r->lacks_space && rc != 0)
+		fprintf(stderr,
+			"ringpostctl: the drain cannot finish for lack of space, and the node stays draining; make space and repeat the command, or use `ringpostctl undrain`\n");
 	ringpost__v1__drain_reply__free_unpacked(r, NULL);
 	return rc;
 }
@@ -152,13 +175,14 @@ static bool wait_for_departure(struct client *c, uint64_t timeout_ns)
 
 /*
  * Returns 0 when the node is empty and, with --exit, has exited. Returns 1 after a timeout, a
- * refusal or a failure.
+ * refusal or a failure. Without --seconds, a stuck drain is a failure.
  */
 int drain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__DrainReply *r;
 	uint64_t wait_ns = o->seconds >= 0 ? (uint64_t)(o->seconds * 1e9) : RP_NEVER;
 	uint64_t begin_ns, reported_ns, spent_ns;
+	struct shortage shortage = {0};
 	bool done;
 
 	begin_ns = reported_ns = rp_loop_now_ns(c->loop);
@@ -166,6 +190,9 @@ int drain(struct client *c, const struct options *o)
 	while (r && !is_empty(r) && (r->asking || rp_loop_now_ns(c->loop) - begin_ns < wait_ns)) {
 		Ringpost__V1__DrainReply *next;
 
+		shortage_update(&shortage, r);
+		if (wait_ns == RP_NEVER && shortage.polls >= STUCK_POLLS)
+			break;
 		pause_for(c, POLL_NS, NULL);
 		if (rp_loop_now_ns(c->loop) - reported_ns >= PROGRESS_NS) {
 			drain_print(stderr, r);

@@ -273,7 +273,8 @@ bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *
 	if (reasons->is_only_space)
 		explain_shortage(reasons->obstacle, &check->cramped);
 	/* The warning names one kind of queue. */
-	if (check->immovable.count > 0)
+	reasons->has_immovable_queue = check->immovable.count > 0;
+	if (reasons->has_immovable_queue)
 		explain_shortage(reasons->warning, &check->immovable);
 	else if (check->fragile.count > 0)
 		explain(reasons->warning, &check->fragile,

@@ -105,6 +105,9 @@ struct rp_stop_reasons {
 	 * a drain starts to move the other queues, but does not finish.
 	 */
 	bool is_only_space;
+	/** The warning names a queue whose only copy fits on no other node, and so cannot be
+	 * drained. */
+	bool has_immovable_queue;
 };
 
 /** Adds a queue to a check. `queue` is borrowed for the call. */

@@ -50,7 +50,8 @@ struct rp_admin_drain_progress {
 	uint32_t messages;     /**< messages that this node still stores */
 	uint32_t consumers;    /**< consumers and workers that are connected to this node */
 	uint32_t peers_online; /**< peers that could take over the queues */
-	bool is_asking; /**< the drain has not started, and awaits the check for a safe stop */
+	bool is_asking;	  /**< the drain has not started, and awaits the check for a safe stop */
+	bool lacks_space; /**< `obstacle` names a queue that fits on no other node */
 	/** As in DrainReply. The strings are valid until the next loop iteration. */
 	const char *obstacle, *warning;
 };

@@ -25,6 +25,7 @@ static void drain_reply(struct rp_admin *admin, struct admin_request *a)
 	r.consumers = left.consumers;
 	r.targets = left.peers_online;
 	r.asking = left.is_asking;
+	r.lacks_space = left.lacks_space;
 	r.obstacle = (char *)left.obstacle;
 	r.warning = (char *)left.warning;
 	admin_reply(a->call, &r.base);

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a drain and `safe-to-stop` go by the space that each queue needs and that each node has."""
 import json
+import re
 
-from harness import bulk, durable
-from harness.common import KIB, MIB, wait_until
+from harness import bulk, durable, faults
+from harness.common import KIB, MIB, WAIT_S, wait_until
 
 SIZE = 16 * KIB
 
@@ -45,3 +46,48 @@ def test_queues_that_fit_nowhere_stay_and_the_others_move(enter):
 
     source.ctl("queue", "purge", "large")
     source.ctl("drain")
+
+
+def make_unequal_cluster(roomy_count):
+    """Returns three members, of which only the first `roomy_count` have the memory for 10 MiB."""
+    c = bulk.make_cluster(3, 8 * MIB)
+    for roomy in c.nodes[:roomy_count]:
+        roomy.extra = {**roomy.extra, "limits": {**bulk.UNLIMITED, "queue_memory_bytes": 64 * MIB}}
+    return c
+
+
+def check_drain_fails_until_a_purge(node, remedy):
+    wait_until("the node knows of the shortage", lambda: remedy in node.run_ctl("safe-to-stop", status=None).stdout)
+    error = node.run_ctl("drain", status=1).stderr
+    assert re.search(f'queue "large".* needs .* {remedy}', error)
+    assert "the drain cannot finish" in error
+
+    wait_until("the dispatcher purges the queue", lambda: node.run_ctl("queue", "purge", "large", status=None).returncode == 0)
+    node.ctl("drain", "--seconds", str(WAIT_S))
+
+
+def test_drain_fails_if_a_memory_queue_fits_nowhere(start):
+    source = start(make_unequal_cluster(1)).nodes[0]
+    fill(source, "large", 10)
+    check_drain_fails_until_a_purge(source, "raise limits.queue_memory_bytes")
+
+
+def test_drain_fails_if_a_further_copy_fits_nowhere(start):
+    c = start(make_unequal_cluster(2))
+    source, _, tight = c.nodes
+    source.define("large", durability="replicated", copies=3, min_copies=2)
+    with c.crashed(tight):
+        wait_until("the queue takes messages without the third node", lambda: not source.refusal("/q/large/p/first"))
+        fill(source, "large", 10)
+    check_drain_fails_until_a_purge(source, "raise limits.queue_memory_bytes")
+
+
+def test_drain_fails_if_the_only_copy_fits_nowhere(start):
+    c = bulk.make_cluster(3, 64 * MIB, queues={"disk_reserve_bytes": faults.RESERVE_BYTES, "rebalance_s": 0})
+    source, *others = c.nodes
+    for node in others:
+        faults.limit_disk(node, 24 * MIB)
+    start(c)
+    source.define("large", durability="disk", copies=1)
+    fill(source, "large", 20)
+    check_drain_fails_until_a_purge(source, "free space on that disk")

@@ -206,18 +206,33 @@ void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd)
 	await_answer(d);
 }
 
-/* Returns the obstacle that keeps a drain that has started from finishing, or "". */
-static const char *obstacle_of_drain(struct control_drain *d)
+/* Describes a queue that keeps the drain from finishing for lack of space, or returns "". */
+static const char *shortage_of_drain(struct control_drain *d)
 {
-	const char *obstacle = control_safety_report(d->safety)->reasons.obstacle;
+	const struct rp_stop_reasons *reasons = &control_safety_report(d->safety)->reasons;
 	struct rp_queue_misfit misfit = {0};
 
-	if (obstacle[0])
-		return obstacle;
+	/* A forced drain does not wait for further copies. */
+	if (reasons->is_only_space && !(d->flags & RP_DRAIN_FORCE))
+		return reasons->obstacle;
+	if (reasons->has_immovable_queue)
+		return reasons->warning;
 	for (uint32_t s = 0; s < d->env->config.self.shards; s++)
 		rp_queue_misfit_add(&misfit, &d->snapshots->shards[s].misfit);
 	rp_queue_misfit_text(&misfit, d->misfit);
 	return d->misfit;
+}
+
+/* Fills in the obstacle and the warning of a drain that has started. */
+static void explain_drain(struct control_drain *d, struct rp_admin_drain_progress *left)
+{
+	const struct rp_stop_reasons *reasons = &control_safety_report(d->safety)->reasons;
+	const char *shortage = shortage_of_drain(d);
+
+	left->lacks_space = shortage[0] && control_phase_drain(d->phase) != CONTROL_DRAIN_DRAINED;
+	left->obstacle = left->lacks_space ? shortage : reasons->obstacle;
+	/* The warning about an immovable queue has become the obstacle. */
+	left->warning = left->obstacle == reasons->warning ? "" : reasons->warning;
 }
 
 struct rp_admin_drain_progress control_drain_report(struct control_drain *d)
@@ -226,10 +241,10 @@ struct rp_admin_drain_progress control_drain_report(struct control_drain *d)
 
 	left.is_asking = control_phase_drain(d->phase) == CONTROL_DRAIN_ASKING &&
 			 !((d->flags & RP_DRAIN_WAIT) && d->refusal[0]);
-	left.obstacle = control_is_draining(d->phase) ? obstacle_of_drain(d) : d->refusal;
-	left.warning = control_is_draining(d->phase)
-			       ? control_safety_report(d->safety)->reasons.warning
-			       : "";
+	left.obstacle = d->refusal;
+	left.warning = "";
+	if (control_is_draining(d->phase))
+		explain_drain(d, &left);
 	if (control_phase_drain(d->phase) == CONTROL_DRAIN_DRAINED && d->exit_waiter_unaware) {
 		d->exit_waiter_unaware = false;
 		d->drained_ns = rp_loop_now_ns(d->env->loop);
