@@ -387,6 +387,19 @@ static void amount_text(char *cell, const Ringpost__V1__QuotaView *q, uint64_t a
 		snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, amount);
 }
 
+/* Writes a name. A long name loses its middle, because similar names usually differ at the end. */
+static void name_text(char cell[TABLE_CELL_SIZE], const char *name)
+{
+	const int part = (TABLE_CELL_SIZE - sizeof("...")) / 2;
+	size_t length = strlen(name);
+
+	if (length < TABLE_CELL_SIZE)
+		memcpy(cell, name, length + 1);
+	else
+		snprintf(cell, TABLE_CELL_SIZE, "%.*s...%.*s", part, name, part,
+			name + length - part);
+}
+
 static void quotas_print(const Ringpost__V1__QuotasReply *r)
 {
 	static const char *const heads[] = {
@@ -398,7 +411,7 @@ static void quotas_print(const Ringpost__V1__QuotasReply *r)
 		const Ringpost__V1__QuotaView *x = r->quotas[i];
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
-		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->prefix[0] ? x->prefix : "\"\"");
+		name_text(row[0], x->prefix[0] ? x->prefix : "\"\"");
 		snprintf(row[1], TABLE_CELL_SIZE, "%s", x->resource);
 		amount_text(row[2], x, x->used);
 		if (x->limited)
@@ -422,7 +435,7 @@ static void users_print(const Ringpost__V1__QuotasReply *r)
 		const Ringpost__V1__UserView *x = r->users[i];
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
-		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->name[0] ? x->name : "(other nodes)");
+		name_text(row[0], x->name[0] ? x->name : "(other nodes)");
 		snprintf(row[1], TABLE_CELL_SIZE, "%" PRIu64, x->connections);
 		snprintf(row[2], TABLE_CELL_SIZE, "%" PRIu64, x->sessions);
 		snprintf(row[3], TABLE_CELL_SIZE, "%" PRIu64, x->consumers);

@@ -7,8 +7,8 @@
 
 /** The most users in a list. */
 #define RP_CLIENT_USAGE_ROWS 160
-/** The size of a name including the terminator. A longer name is cut. */
-#define RP_CLIENT_USAGE_NAME_BYTES 128
+/** The size of the longest user name, including the terminator. */
+#define RP_CLIENT_USAGE_NAME_BYTES 256
 
 /** The usage of a user at a listener. A resource that the listener lacks is 0. */
 struct rp_client_usage {

@@ -12,12 +12,15 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <api/rpc/backend.h>
 #include <base/util/arena.h>
 #include <catalog/catalog.h>
 #include <node/admin/admin_priv.h>
 
 /* The most users in a response. */
 #define USERS_SHOWN_MAX 500
+
+_Static_assert(RP_CLIENT_USAGE_NAME_BYTES > RP_API_USER_BYTES_MAX, "no name may be cut");
 
 /* A response under construction. Until merge_users(), a user can have several rows. */
 struct usage {
@@ -74,10 +77,33 @@ static void add_listener_users(struct usage *u, const struct rp_client_usage_lis
 	u->reply.users_omitted |= list->omitted > 0;
 }
 
+/*
+ * Returns the whole name of an inbox's user, which the queues may have cut. The listeners' rows
+ * supply that name, unless several users begin with the cut name.
+ */
+static const char *whole_name(const struct usage *u, const char *name)
+{
+	const size_t cut_length = RP_CLIENT_USER_BYTES - 1;
+	const char *found = NULL;
+
+	if (strlen(name) < cut_length)
+		return name;
+	for (size_t i = 0; i < u->reply.n_users; i++) {
+		const char *candidate = u->reply.users[i]->name;
+
+		if (strncmp(candidate, name, cut_length) != 0)
+			continue;
+		if (found && strcmp(found, candidate) != 0)
+			return name;
+		found = candidate;
+	}
+	return found ? found : name;
+}
+
 static void add_inbox_users(struct usage *u, const struct rp_queue_users *list)
 {
 	for (const struct rp_queue_user *q = list->rows; q < list->rows + list->count; q++)
-		add_row(u, q->name)->inbox_bytes = q->memory_bytes;
+		add_row(u, whole_name(u, q->name))->inbox_bytes = q->memory_bytes;
 	u->reply.users_omitted |= list->omitted > 0;
 }
 
@@ -141,10 +167,10 @@ static void add_users(struct usage *u, struct rp_admin *admin)
 	add_listener_users(u, etcd);
 	admin->ops->list_shm_users(admin->ctx, shm);
 	add_listener_users(u, shm);
-	for (uint32_t i = 0; i < snapshots->shard_count; i++) {
+	for (uint32_t i = 0; i < snapshots->shard_count; i++)
 		add_listener_users(u, &snapshots->users[i].nats);
+	for (uint32_t i = 0; i < snapshots->shard_count; i++)
 		add_inbox_users(u, &snapshots->users[i].inboxes);
-	}
 	merge_users(&u->reply);
 }
 

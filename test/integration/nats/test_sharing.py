@@ -73,6 +73,21 @@ def test_ringpostctl_adds_up_the_usage_of_each_user(start):
     assert session
 
 
+def test_ringpostctl_shows_one_distinct_row_for_each_long_name(start):
+    node = start_node(start)
+    names = ["a" * 200 + "-1", "a" * 200 + "-2", "b" * 200 + "-3"]
+    for name in names:
+        User(node, "root").add_user(name)
+    clients = [nats_login(node, names[0]), nats_login(node, names[1]), requester(node.nats, login=login(names[2]))]
+
+    def has_rows():
+        rows = "\n".join(sorted(re.findall(r"^(?:aaa|bbb).*", node.ctl("quotas"), re.M)))
+        return re.fullmatch(r"a+\.\.\.a+-1 +1 .*\na+\.\.\.a+-2 +1 .*\nb+\.\.\.b+-3 +1 +1 .* [1-9]\S*", rows)
+
+    wait_until("each user has one row, which includes the inbox", has_rows)
+    assert clients
+
+
 @pytest.mark.long
 def test_a_user_without_permissions_cannot_take_all_sessions(start):
     node = start_node(start)
