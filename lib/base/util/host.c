@@ -18,6 +18,8 @@
 #include <base/util/units.h>
 
 #define CGROUP_MOUNT "/sys/fs/cgroup"
+/* Version 1 shows a number above this one for a cgroup without a limit. */
+#define CGROUP_UNLIMITED_BYTES (UINT64_C(1) << 62)
 #define GLOBAL_POOLS "/sys/kernel/mm/hugepages"
 #define NODE_POOLS "/sys/devices/system/node/node%d/hugepages"
 
@@ -118,7 +120,10 @@ uint64_t rp_host_cgroup_memory_bytes(const char *root)
 		lowest = RP_MIN(lowest, limit);
 	}
 	fclose(f);
-	return lowest < rp_host_meminfo_bytes(root, "MemTotal") ? lowest : 0;
+	if (lowest >= CGROUP_UNLIMITED_BYTES)
+		return 0;
+	/* In some containers, /proc/meminfo shows the limit as the size of the host's memory. */
+	return RP_MIN(lowest, rp_host_meminfo_bytes(root, "MemTotal") ?: lowest);
 }
 
 /* Reads the counts of `node` from a folder of pools. Returns false if the folder is missing. */

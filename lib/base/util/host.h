@@ -49,7 +49,7 @@ uint64_t rp_host_meminfo_bytes(const char *root, const char *field);
  * With cgroup v2, memory.high counts as a limit too, because the kernel stalls a process beyond
  * that value.
  *
- * @return 0 if there is no limit below the size of the host's memory.
+ * @return At most the size of the host's memory, or 0 if there is no limit.
  */
 uint64_t rp_host_cgroup_memory_bytes(const char *root);
 

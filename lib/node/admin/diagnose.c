@@ -19,6 +19,7 @@
 #include <base/util/assert.h>
 #include <base/util/escape.h>
 #include <base/util/node_name.h>
+#include <base/util/size.h>
 #include <model/key.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/scan.h>
@@ -106,15 +107,40 @@ static void check_usage(struct findings *all, const char *check, const char *opt
 	REMEDY(x, "%s, or raise %s", remedy, option);
 }
 
+/* Returns the store of the clients' keys. */
+static const struct rp_kv *store_of(struct rp_admin *admin)
+{
+	return admin->config.keys ? admin->config.keys : rp_broker_kv(admin->broker);
+}
+
+/* The store has the Raft leader's quota, but the node has planned its memory for its own. */
+static void check_store_quota(struct rp_admin *admin, struct findings *all)
+{
+	uint64_t leader_bytes = rp_kv_quota_bytes(store_of(admin));
+	uint64_t own_bytes = admin->conf->quota_backend_bytes;
+	/* Similar nodes derive slightly different values. */
+	uint64_t tolerance_bytes = own_bytes / 8;
+	struct finding *x;
+
+	if (own_bytes == 0 || leader_bytes <= own_bytes + tolerance_bytes)
+		return;
+	x = report(all, false, "store_quota_differs",
+		"the Raft leader lets the key store grow to %s, but the node's quota_backend_bytes "
+		"is %s, so the node can run out of memory",
+		RP_SIZE_TEXT(leader_bytes), RP_SIZE_TEXT(own_bytes));
+	REMEDY(x, "set quota_backend_bytes to the same value on all members");
+}
+
 static void check_resources(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_grpc_server_stats server = rp_grpc_server_stats(admin->config.server);
 	const struct rp_conf *conf = admin->conf;
 	struct rp_kv_stats kv;
 
-	rp_kv_stats_get(rp_broker_kv(admin->broker), &kv);
+	rp_kv_stats_get(store_of(admin), &kv);
 	check_usage(all, "store_full", "quota_backend_bytes", kv.bytes, conf->quota_backend_bytes,
 		"delete keys and run `etcdctl compact`");
+	check_store_quota(admin, all);
 	check_usage(all, "client_memory_low", "limits.client_memory_bytes",
 		server.client_memory_bytes, conf->limits.client_memory_bytes,
 		"find the clients that do not read their responses");

@@ -284,9 +284,12 @@ static bool check_limit(const struct rp_conf *conf, const struct budget all[BUDG
 	if (!largest) {
 		conf_report_add(report, RP_CONF_ERROR, nowhere, "",
 			"the node can take %" PRIu64 " MiB even with its smallest budgets, but the "
-			"memory limit of its cgroup is %" PRIu64 " MiB; raise that limit, or lower "
-			"dpdk.memory_mib or max_request_bytes",
-			mib_of(bound_bytes), limit_bytes / MIB);
+			"memory limit of its cgroup is %" PRIu64
+			" MiB; raise that limit to at least "
+			"%" PRIu64
+			" MiB, or lower dpdk.memory_mib or the number of shards, or undo "
+			"an increase of max_request_bytes or limits.message_bytes",
+			mib_of(bound_bytes), limit_bytes / MIB, mib_of(bound_bytes));
 		return false;
 	}
 	conf_path(largest->option, path, sizeof(path));

@@ -7,7 +7,8 @@ import pytest
 
 from harness import build
 from harness.cluster import Cluster
-from harness.common import run
+from harness.common import run, wait_until
+from harness.members import SmallCluster
 from harness.namespaces import enter_new_mounts, sh
 
 MIB = 1 << 20
@@ -43,3 +44,26 @@ def test_budget_beyond_the_limit_is_refused():
     refusal = run(build.program("ringpostd"), "--limits-queue-memory-bytes=1GiB", "--dry-run", status=EXIT_HOST)
     assert "limits.queue_memory_bytes" in refusal.stderr
     assert "the memory limit of its cgroup is 1024 MiB" in refusal.stderr
+
+
+def test_doctor_reports_a_member_whose_store_can_outgrow_its_budget(start):
+    c = start(SmallCluster(2))
+    for node in c.nodes:
+        node.extra["quota_backend_bytes"] = 32 * MIB
+    small, large = c.nodes
+    small.reload(quota_backend_bytes=4 * MIB)
+    large.reload()
+
+    def is_reported():
+        if c.leader() is small:
+            small.etcdctl("move-leader", large.id(), check=False)
+        # Each entry of the log carries the leader's quota.
+        large.put("key", "value")
+        return "so the node can run out of memory" in small.run_ctl("doctor", status=None).stdout
+
+    wait_until("the doctor reports the smaller member", is_reported)
+
+    for i in range(8):
+        large.put(f"key{i}", "v" * 500000)
+    wait_until("the doctor reports the full store",
+               lambda: "% of quota_backend_bytes" in small.run_ctl("doctor", status=None).stdout)

@@ -470,6 +470,11 @@ static void finds_the_lowest_limit_of_the_cgroups(void **state)
 	assert_int_equal(rp_host_cgroup_memory_bytes(root), 0);
 	limit_memory("max");
 	assert_int_equal(rp_host_cgroup_memory_bytes(root), 0);
+	/* A limit at or above the host's 64 GiB is still a limit. */
+	limit_memory("68719476736");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 64ull << 30);
+	limit_memory("99999999999");
+	assert_int_equal(rp_host_cgroup_memory_bytes(root), 64ull << 30);
 	limit_memory("3000");
 	assert_int_equal(rp_host_cgroup_memory_bytes(root), 3000);
 	put("2000", "sys/fs/cgroup/pods/node/memory.high");
