@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include <base/loop/nested.h>
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include "http_priv.h"
@@ -26,6 +27,10 @@
 /* The length of a rest as a multiple of the step, and the longest rest. */
 #define TURN_REST_FACTOR 3
 #define TURN_REST_NS_MAX (50 * RP_NS_PER_MS)
+/* The further connections of a caller are polled in a crowd. */
+#define TURN_DIRECT_CONNS_MAX 16
+/* Each crowd takes a descriptor. Further callers with many connections share the crowds. */
+#define TURN_CROWDS_MAX 32
 
 enum turn_kind { TURN_INPUT, TURN_EVENTS, TURN_WORK, TURN_KINDS };
 
@@ -44,11 +49,19 @@ struct turn_usage {
 	uint64_t used_ns[TURN_KINDS];
 };
 
+/* Polls the sockets of a caller that has many, so that their events delay nobody else's. */
+struct turn_crowd {
+	struct rp_loop *loop; /* A nested loop, or NULL before the first use. */
+	uint32_t caller_count;
+};
+
 struct turn_caller {
 	struct rp_hmap_node by_key;
 	struct http_turns *turns;
 	enum rp_http_class class;
-	uint32_t references; /* Each connection and each running slice holds a reference. */
+	uint32_t references;	  /* Each connection and each running slice holds a reference. */
+	uint32_t conn_count;	  /* The connections whose present caller this is. */
+	struct turn_crowd *crowd; /* NULL until the caller has had many connections. */
 	struct rp_list queues[TURN_QUEUES];
 	struct rp_list round_node; /* In the round while something waits, except during a rest. */
 	struct rp_loop_timer rest_timer; /* Armed during a rest. */
@@ -78,6 +91,7 @@ struct turn_slice {
 struct http_turns {
 	struct rp_loop *loop;
 	struct turn_class classes[RP_HTTP_TRUSTED + 1];
+	struct turn_crowd crowds[TURN_CROWDS_MAX];
 	struct rp_loop_timer round_timer;
 	struct turn_slice *running;
 	/*
@@ -158,7 +172,45 @@ static void turn_caller_put(struct turn_caller *c)
 	rp_hmap_remove(&turn_class_of(c)->by_key, &c->by_key);
 	rp_list_unlink(&c->round_node);
 	rp_loop_timer_cancel(&c->rest_timer);
+	if (c->crowd)
+		c->crowd->caller_count--;
 	free(c);
+}
+
+/* ---- crowds ---- */
+
+/* Gives a caller the crowd that has the fewest callers, unless descriptors or memory run out. */
+static void turn_choose_crowd(struct turn_caller *c)
+{
+	struct turn_crowd *crowds = c->turns->crowds, *least = &crowds[0];
+
+	for (unsigned i = 1; i < TURN_CROWDS_MAX; i++) {
+		if (crowds[i].caller_count < least->caller_count)
+			least = &crowds[i];
+	}
+	if (!least->loop)
+		least->loop = rp_loop_new_nested(c->turns->loop);
+	if (!least->loop)
+		return;
+	least->caller_count++;
+	c->crowd = least;
+}
+
+/* Counts a caller's new connection, and moves the socket to the loop that is to poll the socket. */
+static void turn_add_socket(struct turn_caller *c, struct rp_loop_fd *watch)
+{
+	bool is_direct = c->class == RP_HTTP_TRUSTED || c->conn_count < TURN_DIRECT_CONNS_MAX;
+	struct rp_loop *loop = c->turns->loop;
+
+	c->conn_count++;
+	if (!watch->loop)
+		return;
+	if (!is_direct && !c->crowd)
+		turn_choose_crowd(c);
+	if (!is_direct && c->crowd)
+		loop = c->crowd->loop;
+	/* After a failure the socket works on in its former loop. */
+	(void)rp_loop_fd_move(watch, loop);
 }
 
 /* ---- time ---- */
@@ -400,6 +452,7 @@ int http_turn_join(
 	if (!c)
 		return -ENOMEM;
 	turn_note_active(c);
+	turn_add_socket(c, &conn->io.socket.watch);
 	if (!turn->caller) {
 		rp_list_init(&turn->wait_node);
 		/*
@@ -415,6 +468,7 @@ int http_turn_join(
 		http_conn_set_waiting(conn, false);
 		http_io_post_work(&conn->io);
 	}
+	turn->caller->conn_count--;
 	turn->former[turn->former_count++] = turn->caller;
 	turn->caller = c;
 	return 0;
@@ -427,6 +481,7 @@ void http_turn_leave(struct rp_http_conn *conn)
 	if (!turn->caller)
 		return;
 	rp_list_unlink(&turn->wait_node);
+	turn->caller->conn_count--;
 	turn_caller_put(turn->caller);
 	for (unsigned i = 0; i < turn->former_count; i++)
 		turn_caller_put(turn->former[i]);
@@ -584,5 +639,7 @@ struct http_turns *http_turns_new(struct rp_loop *loop)
 void http_turns_free(struct http_turns *turns)
 {
 	rp_loop_timer_cancel(&turns->round_timer);
+	for (unsigned i = 0; i < TURN_CROWDS_MAX; i++)
+		rp_loop_destroy(turns->crowds[i].loop);
 	free(turns);
 }

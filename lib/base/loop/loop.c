@@ -15,6 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <base/loop/nested.h>
 #include <base/util/assert.h>
 
 #define LOOP_EVENTS_MAX 256
@@ -30,8 +31,10 @@ struct rp_loop {
 	/* The root of the pairing heap, which is the earliest timer. */
 	struct rp_loop_timer *timers;
 	struct rp_list tasks, late;
-	/* The eventfd of rp_loop_wake(). */
+	/* The eventfd of rp_loop_wake(). A nested loop has none. */
 	struct rp_loop_fd wake;
+	/* The parent's watch on `epoll_fd`. Only a nested loop has a parent. */
+	struct rp_loop_fd in_parent;
 	int event_count, event_next; /* The size of `events`, and the next entry to dispatch. */
 	struct epoll_event events[LOOP_EVENTS_MAX];
 };
@@ -89,14 +92,14 @@ fail_free:
 
 void rp_loop_destroy(struct rp_loop *loop)
 {
-	int fd;
-
 	if (!loop)
 		return;
 	RP_ASSERT(loop->timers == NULL);
-	fd = loop->wake.fd;
-	rp_loop_fd_remove(&loop->wake);
-	close(fd);
+	rp_loop_fd_remove(&loop->in_parent);
+	if (loop->wake.loop) {
+		rp_loop_fd_remove(&loop->wake);
+		close(loop->wake.fd);
+	}
 	close(loop->epoll_fd);
 	free(loop);
 }
@@ -170,6 +173,73 @@ void rp_loop_fd_remove(struct rp_loop_fd *w)
 			loop->events[i].data.ptr = NULL;
 	}
 	w->loop = NULL;
+}
+
+int rp_loop_fd_move(struct rp_loop_fd *w, struct rp_loop *to)
+{
+	struct epoll_event e = {.events = w->events, .data.ptr = w};
+
+	RP_ASSERT(w->loop != NULL);
+	if (w->loop == to)
+		return 0;
+	if (epoll_ctl(to->epoll_fd, EPOLL_CTL_ADD, w->fd, &e) < 0)
+		return -errno;
+	rp_loop_fd_remove(w);
+	w->loop = to;
+	return 0;
+}
+
+/* Runs the callbacks of the first `count` entries of `events`, and returns how many have run. */
+static int loop_run_watches(struct rp_loop *loop, int count)
+{
+	int ran = 0;
+
+	loop->event_count = count;
+	for (loop->event_next = 0; loop->event_next < loop->event_count;) {
+		struct epoll_event *e = &loop->events[loop->event_next++];
+		struct rp_loop_fd *w = e->data.ptr;
+
+		if (!w)
+			continue;
+		w->fn(w->ctx, e->events);
+		ran++;
+	}
+	loop->event_count = loop->event_next = 0;
+	return ran;
+}
+
+/* ---- nested loops ---- */
+
+static void loop_on_nested(void *ctx, uint32_t events)
+{
+	struct rp_loop *nested = ctx;
+	int count = epoll_wait(nested->epoll_fd, nested->events, RP_LOOP_NESTED_EVENTS_MAX, 0);
+
+	if (count > 0)
+		loop_run_watches(nested, count);
+}
+
+struct rp_loop *rp_loop_new_nested(struct rp_loop *parent)
+{
+	struct rp_loop *loop = calloc(1, sizeof(*loop));
+	int error;
+
+	if (!loop)
+		return NULL;
+	loop->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+	if (loop->epoll_fd < 0) {
+		error = -errno;
+		goto fail_free;
+	}
+	rp_loop_fd_setup(&loop->in_parent, loop_on_nested, loop);
+	error = rp_loop_fd_add(parent, &loop->in_parent, loop->epoll_fd, EPOLLIN);
+	if (error == 0)
+		return loop;
+	close(loop->epoll_fd);
+fail_free:
+	free(loop);
+	errno = -error;
+	return NULL;
 }
 
 /* ---- timers ---- */
@@ -365,22 +435,12 @@ static int loop_wait(struct rp_loop *loop, uint64_t timeout_ns)
 
 int rp_loop_run_once(struct rp_loop *loop, uint64_t timeout_ns)
 {
-	int n = loop_wait(loop, timeout_ns), ran = 0;
+	int n = loop_wait(loop, timeout_ns), ran;
 
 	if (n < 0)
 		return n;
 	loop->now_ns = rp_loop_clock_ns();
-	loop->event_count = n;
-	for (loop->event_next = 0; loop->event_next < loop->event_count;) {
-		struct epoll_event *e = &loop->events[loop->event_next++];
-		struct rp_loop_fd *w = e->data.ptr;
-
-		if (!w)
-			continue;
-		w->fn(w->ctx, e->events);
-		ran++;
-	}
-	loop->event_count = loop->event_next = 0;
+	ran = loop_run_watches(loop, n);
 	ran += loop_run_timers(loop);
 	for (int i = 0; i < LOOP_TASK_ROUNDS_MAX && !rp_list_empty(&loop->tasks); i++)
 		ran += loop_run_list(&loop->tasks);

@@ -16,6 +16,7 @@
 
 #include <base/util/rand.h>
 #include <base/loop/loop.h>
+#include <base/loop/nested.h>
 
 static struct rp_loop *loop;
 
@@ -237,6 +238,40 @@ static void test_watch_removed(void **state)
 	close(fds[1]);
 }
 
+static void count_event(void *ctx, uint32_t events)
+{
+	unsigned *count = ctx;
+
+	*count += 1;
+}
+
+/* A descriptor that becomes ready behind a crowd is served at once, and the crowd takes turns. */
+static void test_nested(void **state)
+{
+	enum { ROUNDS = 20, CROWD = ROUNDS * RP_LOOP_NESTED_EVENTS_MAX };
+	struct rp_loop *nested = rp_loop_new_nested(loop);
+	struct rp_loop_fd watches[CROWD + 1];
+	unsigned counts[CROWD + 1] = {0};
+
+	for (unsigned i = 0; i <= CROWD; i++) {
+		rp_loop_fd_setup(&watches[i], count_event, &counts[i]);
+		assert_int_equal(rp_loop_fd_add(loop, &watches[i], eventfd(1, 0), EPOLLIN), 0);
+		assert_int_equal(rp_loop_fd_move(&watches[i], i < CROWD ? nested : loop), 0);
+	}
+	for (unsigned round = 1; round <= ROUNDS; round++) {
+		rp_loop_run_once(loop, 0);
+		assert_int_equal(counts[CROWD], round);
+	}
+	for (unsigned i = 0; i < CROWD; i++)
+		assert_int_equal(counts[i], 1);
+	for (unsigned i = 0; i <= CROWD; i++) {
+		rp_loop_fd_remove(&watches[i]);
+		close(watches[i].fd);
+	}
+	assert_int_equal(rp_loop_run_once(loop, 0), 0);
+	rp_loop_destroy(nested);
+}
+
 static void *waker(void *arg)
 {
 	usleep(20000);
@@ -313,6 +348,7 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_tasks, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_tasks_endless, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_watch_removed, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_nested, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_wake, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_stop, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_timeout, setup, teardown),
