@@ -197,6 +197,7 @@ static void check_password(struct rp_login *l)
 		.owner = l->request.source << 1 | 1,
 		/* A connection has only one login, so the user names of a source take turns. */
 		.line = rp_hash(&l->auth->hash_key, name, strlen(name)),
+		.source = l->request.source,
 	};
 
 	l->check = auth_password_check(l->auth->passwords, &credentials, on_checked, l);

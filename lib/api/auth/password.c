@@ -18,13 +18,21 @@
 /* The pace of guesses, which is about that of bcrypt on five CPUs at the default cost. */
 #define GUESS_NS (10 * RP_NS_PER_MS)
 #define GUESS_BURST 64
-/* The most checks that one loop iteration compares. */
+#define SUSPECT_BURST 48
+/*
+ * A source is a suspect for this long after a guess. Sources share the slots, so the others make
+ * about 50 wrong guesses a second at most, and leave the suspects half of the pace.
+ */
+#define SUSPECT_NS (20 * RP_NS_PER_S)
+#define SUSPECT_SLOTS 1024
+/* The most checks that one loop iteration takes from each queue. */
 #define COMPARISONS_MAX 64
 
-/* A check is in `uncompared` until it has a request. */
+/* A check is in `queue` until it has a request. */
 struct auth_password_check {
 	struct auth_passwords *passwords;
 	struct rp_list link;
+	struct rp_turns *queue;
 	struct rp_turn turn;
 	struct auth_hash_request *request;
 	struct auth_credentials credentials;
@@ -38,7 +46,9 @@ struct auth_passwords {
 	struct rp_auth *auth;
 	struct rp_hash_key secret[2]; /* The key of the digests, which never leaves the process. */
 	struct rp_list checks;
-	struct rp_turns uncompared;
+	/* A check begins in `arrivals`, and moves on if its source is a suspect at its turn. */
+	struct rp_turns arrivals, suspected;
+	uint64_t suspect_until_ns[SUSPECT_SLOTS];
 	uint64_t paid_ns; /* The time by which the past guesses fit the pace. */
 };
 
@@ -109,6 +119,17 @@ static bool is_remembered(const struct auth_user *u, const struct auth_digest *d
 	return u && memcmp(&u->verified, digest, sizeof(*digest)) == 0;
 }
 
+static uint64_t *suspect_until_ns(const struct auth_password_check *check)
+{
+	return &check->passwords->suspect_until_ns[check->credentials.source % SUSPECT_SLOTS];
+}
+
+static void check_enqueue(struct auth_password_check *check, struct rp_turns *queue)
+{
+	check->queue = queue;
+	rp_turns_add(queue, &check->turn, check->credentials.owner, check->credentials.line);
+}
+
 static void check_free(struct auth_password_check *check)
 {
 	rp_list_remove(&check->link);
@@ -126,6 +147,7 @@ static void on_hashed(void *ctx, const char *hash, bool matches)
 		u->verified = check->digest;
 		/* A guess that was right does not count against the pace. */
 		p->paid_ns -= RP_MIN(p->paid_ns, GUESS_NS);
+		*suspect_until_ns(check) = 0;
 	}
 	if (check->done)
 		check->done(check->ctx, fault);
@@ -151,27 +173,66 @@ static bool request_result(struct auth_passwords *p, struct auth_password_check 
 	return true;
 }
 
-bool auth_passwords_run(struct auth_passwords *p)
+/* Returns the check whose turn it is, or NULL if none waits or the guesses have reached `burst`. */
+static struct auth_password_check *next_check(
+	const struct auth_passwords *p, const struct rp_turns *queue, uint64_t burst)
+{
+	struct rp_turn *turn = rp_turns_first(queue);
+
+	if (!turn || p->paid_ns >= rp_loop_clock_ns() + burst * GUESS_NS)
+		return NULL;
+	return RP_CONTAINER_OF(turn, struct auth_password_check, turn);
+}
+
+/* Compares a check with the remembered password, and accounts for a guess. Returns true for one. */
+static bool compare(struct auth_passwords *p, struct auth_password_check *check)
+{
+	uint64_t now_ns = rp_loop_clock_ns();
+	bool is_guess = request_result(p, check);
+
+	if (is_guess) {
+		p->paid_ns = RP_MAX(p->paid_ns, now_ns) + GUESS_NS;
+		*suspect_until_ns(check) = now_ns + SUSPECT_NS;
+	}
+	return is_guess;
+}
+
+static void serve_arrivals(struct auth_passwords *p)
 {
 	for (unsigned i = 0; i < COMPARISONS_MAX; i++) {
-		struct rp_turn *turn = rp_turns_first(&p->uncompared);
-		uint64_t now_ns;
+		struct auth_password_check *check = next_check(p, &p->arrivals, GUESS_BURST);
+
+		if (!check)
+			return;
+		rp_turns_pass(&p->arrivals);
+		rp_turns_remove(&p->arrivals, &check->turn);
+		if (rp_loop_clock_ns() < *suspect_until_ns(check))
+			check_enqueue(check, &p->suspected);
+		else
+			compare(p, check);
+	}
+}
+
+static void serve_suspects(struct auth_passwords *p)
+{
+	for (unsigned i = 0; i < COMPARISONS_MAX; i++) {
+		struct auth_password_check *check = next_check(p, &p->suspected, SUSPECT_BURST);
 		bool is_guess;
 
-		if (!turn)
-			return false;
-		now_ns = rp_loop_clock_ns();
-		if (p->paid_ns >= now_ns + GUESS_BURST * GUESS_NS)
-			return true;
-		is_guess =
-			request_result(p, RP_CONTAINER_OF(turn, struct auth_password_check, turn));
-		if (is_guess) {
-			p->paid_ns = RP_MAX(p->paid_ns, now_ns) + GUESS_NS;
-			rp_turns_pass(&p->uncompared);
-		}
-		rp_turns_remove(&p->uncompared, turn);
+		if (!check)
+			return;
+		is_guess = compare(p, check);
+		if (is_guess)
+			rp_turns_pass(&p->suspected);
+		rp_turns_remove(&p->suspected, &check->turn);
 	}
-	return true;
+}
+
+bool auth_passwords_run(struct auth_passwords *p)
+{
+	serve_arrivals(p);
+	serve_suspects(p);
+	return rp_turns_first(&p->arrivals) || rp_turns_first(&p->suspected);
 }
 
 struct auth_password_check *auth_password_check(struct auth_passwords *p,
@@ -184,7 +245,7 @@ struct auth_password_check *auth_password_check(struct auth_passwords *p,
 		.passwords = p, .credentials = *credentials, .done = done, .ctx = ctx};
 	check->credentials.name = memcpy(check->name, credentials->name, name_bytes);
 	rp_list_push_back(&p->checks, &check->link);
-	rp_turns_add(&p->uncompared, &check->turn, credentials->owner, credentials->line);
+	check_enqueue(check, &p->arrivals);
 	return check;
 }
 
@@ -195,7 +256,7 @@ static void check_drop(struct auth_password_check *check)
 	if (check->request)
 		auth_hasher_cancel(p->auth->hasher, check->request);
 	else
-		rp_turns_remove(&p->uncompared, &check->turn);
+		rp_turns_remove(check->queue, &check->turn);
 	check_free(check);
 }
 
@@ -216,8 +277,9 @@ struct auth_passwords *auth_passwords_new(struct rp_auth *auth)
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(p->secret); i++)
 		p->secret[i] = rp_hash_key_random();
 	rp_list_init(&p->checks);
-	rp_turns_init(&p->uncompared);
-	p->uncompared.favours_newcomers = true;
+	rp_turns_init(&p->arrivals);
+	rp_turns_init(&p->suspected);
+	p->suspected.favours_newcomers = true;
 	return p;
 }
 
@@ -225,7 +287,8 @@ void auth_passwords_free(struct auth_passwords *p)
 {
 	while (!rp_list_empty(&p->checks))
 		check_drop(rp_list_entry(p->checks.next, struct auth_password_check, link));
-	rp_turns_free(&p->uncompared);
+	rp_turns_free(&p->arrivals);
+	rp_turns_free(&p->suspected);
 	explicit_bzero(p->secret, sizeof(p->secret));
 	free(p);
 }

@@ -14,6 +14,9 @@
  * the remembered password only when a guess would be allowed. Requesters take turns at that pace,
  * and a turn lasts until the requester's next guess.
  *
+ * A source that has recently guessed is a *suspect*. Suspects leave a part of the allowed guesses
+ * unused, so the other sources need not wait for the pace.
+ *
  * Call all functions from the control thread.
  */
 
@@ -33,6 +36,7 @@ typedef void (*auth_checked_fn)(void *ctx, const char *fault);
 struct auth_credentials {
 	const char *name, *password; /**< Borrowed until the check ends. */
 	uint64_t owner, line;	     /**< See base/util/turns.h. */
+	uint64_t source;	     /**< A hash of the client's host or account. */
 };
 
 /** Creates the state of the checks, which use `auth->hasher`. Never returns NULL. */

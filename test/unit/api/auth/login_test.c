@@ -144,6 +144,43 @@ static void a_hash_that_has_begun_serves_the_next_attempt(void **state)
 	assert_int_equal(client.calls, 0);
 }
 
+static void guesses_do_not_delay_another_source(void **state)
+{
+	enum { GUESSES = 400, SOURCES = 8 };
+	static const struct rp_login_home home = {send_to_control, send_to_home};
+	const struct rp_login_request right = {.user = "root", .password = "rootpw", .source = 99};
+	struct rig *r = *state;
+	struct rp_auth *auth = rp_api_auth(r->e);
+	struct client guesser = {0}, client = {0};
+	struct rp_login *logins[GUESSES + 1];
+
+	add_standard_users(r);
+	assert_non_null(authenticate(r, "root", "rootpw"));
+	for (unsigned i = 0; i < GUESSES; i++) {
+		char password[16];
+		const struct rp_login_request guess = {
+			.user = "root", .password = password, .source = i % SOURCES};
+
+		snprintf(password, sizeof(password), "%u", i);
+		logins[i] = rp_login_begin(auth, &guess, &home, on_login, &guesser);
+	}
+	deliver(&to_control);
+	for (unsigned i = 0; i < GUESSES; i++)
+		rp_auth_run(auth);
+
+	/* Each run reports a result of at least one source, and no run waits for the pace. */
+	logins[GUESSES] = rp_login_begin(auth, &right, &home, on_login, &client);
+	deliver(&to_control);
+	for (unsigned i = 0; i <= SOURCES; i++)
+		rp_auth_run(auth);
+	deliver(&to_home);
+	assert_non_null(client.rights);
+
+	for (unsigned i = 0; i <= GUESSES; i++)
+		rp_login_end(logins[i]);
+	deliver_round_trip();
+}
+
 static void failure_follows_the_unread_rights(void **state)
 {
 	struct rig *r = *state;
@@ -191,6 +228,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		T(stalled_home_gets_only_the_latest_rights),
 		T(a_hash_that_has_begun_serves_the_next_attempt),
+		T(guesses_do_not_delay_another_source),
 		T(failure_follows_the_unread_rights),
 		T(stalled_control_thread_limits_the_logins),
 	};
