@@ -214,7 +214,7 @@ static struct nats_inbox *search(struct rp_nats_conn *conn, struct rp_span subje
 		if (branch)
 			inbox = find_at(conn, branch, &steps);
 	}
-	conn->nats->budget -= SEARCH_STEP_COST * steps;
+	conn->nats->budget -= (SEARCH_STEP_COST + conn->nats->mesh.interests.miss_cost) * steps;
 	/* A pattern that starts with a wildcard must not hide the inboxes of later replies. */
 	if (inbox && rp_subject_literal_bytes(inbox->interest->set->pattern) > 0)
 		conn->core.last_inbox = inbox;

@@ -45,6 +45,8 @@
 #define MEMORY_EXCESS_PART 4
 /* The most members of a set that are compared for one request. */
 #define MEMBERS_SCAN_MAX 4096
+/* The most members that are compared in one step of a fan-out. */
+#define MEMBERS_AT_ONCE_MAX 32
 /* A message that has missed this many members goes to the member that is most certain to exist. */
 #define FAIR_PASSES_MAX 3
 /* Only peers that disagree about their interests can pass a message on this often. */
@@ -625,7 +627,30 @@ static bool is_better(
 	return member->chosen_serial < group->chosen_serial;
 }
 
-/* Looks in a set for a better member than the best one that the set's group has so far. */
+/*
+ * Makes a member the choice of its group if the member is better. Returns true if no later member
+ * of the same set can be better, because those were chosen more recently.
+ */
+static inline bool compare_member(
+	struct rp_nats *nats, struct nats_fanout *f, struct nats_choice *group, struct rp_list *n)
+{
+	struct nats_interest *member = rp_list_entry(n, struct nats_interest, by_set);
+	uint64_t rank;
+
+	nats->budget -= MEMBER_SCAN_COST + nats->mesh.interests.miss_cost;
+	if (!member_may_receive(nats, f, member))
+		return false;
+	rank = rank_of(nats, f, member);
+	if (is_better(group, member, rank)) {
+		group->has_member = true;
+		group->member_key = member->by_id.key;
+		group->rank = rank;
+		group->chosen_serial = member->chosen_serial;
+	}
+	return rank == 0;
+}
+
+/* Looks among the first members of a set for a better choice than the set's group has so far. */
 static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_choice *group,
 	struct nats_set *set)
 {
@@ -634,24 +659,15 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 
 	nats->budget -= MEMBER_CHOICE_COST;
 	rp_list_foreach (n, &set->interests) {
-		struct nats_interest *member = rp_list_entry(n, struct nats_interest, by_set);
-		uint64_t rank;
+		bool is_best;
 
-		if (scanned == MEMBERS_SCAN_MAX)
+		if (scanned == MEMBERS_AT_ONCE_MAX) {
+			group->has_uncompared = true;
 			return;
-		scanned++;
-		nats->budget -= MEMBER_SCAN_COST;
-		if (!member_may_receive(nats, f, member))
-			continue;
-		rank = rank_of(nats, f, member);
-		if (is_better(group, member, rank)) {
-			group->has_member = true;
-			group->member_key = member->by_id.key;
-			group->rank = rank;
-			group->chosen_serial = member->chosen_serial;
 		}
-		/* The later members of the set were chosen more recently, so none can be better. */
-		if (rank == 0)
+		scanned++;
+		is_best = compare_member(nats, f, group, n);
+		if (is_best)
 			return;
 	}
 }
@@ -661,22 +677,41 @@ static void visit_group_set(struct rp_nats *nats, struct nats_fanout *f, struct 
 {
 	struct nats_choice *group = group_join(f, set);
 
-	choose_member(nats, f, group, set);
 	if (is_own_request(nats, f)) {
 		set->turns++;
 		group->member_count += set->interest_count;
 	}
+	choose_member(nats, f, group, set);
 }
 
-/* Moves the search for a substitute to a set of its group. NULL ends the search. */
+/* Moves the search in the first group to one of its sets. NULL ends the search. */
 static void search_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_choice *choice)
 {
 	struct nats_set *set = choice ? nats_set_by_key(nats, choice->set_key) : NULL;
 
 	f->searched = choice;
+	f->compared_count = 0;
 	f->visit.members = (struct nats_cursor){0};
 	if (set)
 		cursor_start(&f->visit.members, &set->interests);
+}
+
+/* Takes a step in the comparison of the first group's members, which choose_member() has left. */
+static RP_NOINLINE void compare_further(struct rp_nats *nats, struct nats_fanout *f)
+{
+	bool is_set_done = true;
+	struct rp_list *n;
+
+	if (!f->searched)
+		search_set(nats, f, f->groups);
+	n = cursor_next(&f->visit.members);
+	if (n && f->compared_count < MEMBERS_SCAN_MAX) {
+		f->compared_count++;
+		is_set_done = compare_member(nats, f, f->groups, n);
+	}
+	if (is_set_done)
+		search_set(nats, f, f->searched->next_set);
+	f->groups->has_uncompared = f->searched != NULL;
 }
 
 /*
@@ -749,7 +784,7 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 	if (is_own_request(nats, f)) {
 		nats_load_add(nats, member, f->message.reply, f->from.user);
 		/* The member's next turn comes after each other member has had a turn. */
-		member->next_turn = member->set->turns + f->groups->member_count - 1;
+		member->next_turn = member->set->turns + f->groups->member_count;
 	}
 	if (is_here)
 		deliver(inbox_of(member), f);
@@ -761,9 +796,13 @@ static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nat
 static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 {
 	const struct nats_choice *group = f->groups;
-	struct nats_interest *member =
-		group->has_member ? nats_interest_by_key(nats, group->member_key) : NULL;
+	struct nats_interest *member;
 
+	if (group->has_uncompared) {
+		compare_further(nats, f);
+		return;
+	}
+	member = group->has_member ? nats_interest_by_key(nats, group->member_key) : NULL;
 	if (!member || !member_may_receive(nats, f, member))
 		member = search_substitute(nats, f);
 	if (f->searched)
@@ -1029,12 +1068,13 @@ static uint64_t copies_made(const struct rp_nats *nats)
  */
 static bool fanout_run(struct rp_nats *nats, struct nats_fanout *f)
 {
+	int64_t step_cost = FANOUT_STEP_COST + nats->mesh.interests.miss_cost;
 	uint64_t earlier_copies = copies_made(nats);
 
 	for (unsigned steps = 0; fanout_advance(nats, f); steps++) {
 		bool is_small;
 
-		nats->budget -= FANOUT_STEP_COST;
+		nats->budget -= step_cost;
 		if (nats->budget > 0)
 			continue;
 		is_small = steps < SMALL_FANOUT_STEPS && copies_made(nats) - earlier_copies <= 1;

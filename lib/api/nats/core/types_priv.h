@@ -52,6 +52,7 @@ struct nats_choice {
 	uint64_t set_key;
 	uint64_t member_count; /**< Counts the members of the group's sets, for a request. */
 	bool has_member;
+	bool has_uncompared; /**< A set had too many busy members for a single step. */
 	uint64_t member_key, rank, chosen_serial;
 };
 
@@ -67,8 +68,9 @@ struct nats_fanout {
 	uint64_t leaving_node; /**< The lame-duck node that has returned the message, or 0. */
 	struct nats_visit visit;
 	struct nats_choice *groups; /**< The queue groups that have yet to get the message. */
-	/** The set in which the first group is searched for a substitute, or NULL. */
+	/** The set in which the first group is searched step by step, or NULL. */
 	struct nats_choice *searched;
+	uint32_t compared_count; /**< The members of that set that have been compared. */
 	struct rp_hmap groups_by_name;
 	struct nats_choice first_choice; /**< Saves most messages an allocation. */
 

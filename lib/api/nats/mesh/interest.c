@@ -32,10 +32,32 @@
 #define REANNOUNCE_COST 1024
 #define SHARD_SCAN_COST 8
 #define VISIT_SCAN_COST 16
+#define CACHE_MISS_COST 256
+
+/* A table with more interests and branches than this exceeds the CPU's caches. */
+#define CACHED_ITEMS_MAX 16384
+/* The cache misses of each change in such a table. An addition also pays for the table's growth. */
+#define BRANCH_ADD_MISSES 6
+#define BRANCH_FREE_MISSES 2
+#define INTEREST_ADD_MISSES 8
+#define INTEREST_FREE_MISSES 6
+#define INTEREST_RETIRE_MISSES 3
 
 static const struct rp_hash_key *key_of(const struct rp_nats *nats)
 {
 	return &nats->config.node->hash_key;
+}
+
+static void charge_misses(struct rp_nats *nats, int64_t count)
+{
+	nats->budget -= count * nats->mesh.interests.miss_cost;
+}
+
+static void update_miss_cost(struct nats_interests *table)
+{
+	uint32_t item_count = table->by_id.count + table->tree.literals.count;
+
+	table->miss_cost = item_count > CACHED_ITEMS_MAX ? CACHE_MISS_COST : 0;
 }
 
 /* ---- Shards ---- */
@@ -174,6 +196,27 @@ uint64_t nats_set_key(
 	return key;
 }
 
+/* Works as nats_tree_open(), and charges the budget for the new branches. */
+static struct nats_branch *branch_open(struct rp_nats *nats, struct rp_span pattern, uint64_t user)
+{
+	struct nats_tree *tree = &nats->mesh.interests.tree;
+	int64_t earlier_count = tree->literals.count;
+	struct nats_branch *branch = nats_tree_open(tree, pattern, user);
+
+	charge_misses(nats, BRANCH_ADD_MISSES * (tree->literals.count - earlier_count));
+	return branch;
+}
+
+/* Works as nats_tree_prune(), and charges the budget for the freed branches. */
+static void branch_prune(struct rp_nats *nats, struct nats_branch *branch)
+{
+	struct nats_tree *tree = &nats->mesh.interests.tree;
+	int64_t earlier_count = tree->literals.count;
+
+	nats_tree_prune(tree, branch);
+	charge_misses(nats, BRANCH_FREE_MISSES * (earlier_count - tree->literals.count));
+}
+
 /*
  * Returns the set for a queue group at the branch of `pattern`, and creates the set if necessary.
  */
@@ -217,7 +260,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	visits_skip(nats, &set->link);
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&table->sets, &set->by_key);
-	nats_tree_prune(&table->tree, set->branch);
+	branch_prune(nats, set->branch);
 	free(set);
 }
 
@@ -257,6 +300,8 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 		rp_share_table_add(
 			&table->peer_users, ids.user, &interest->by_user, interest->bytes);
 	nats->budget -= INTEREST_BYTE_COST * interest->bytes;
+	charge_misses(nats, INTEREST_ADD_MISSES);
+	update_miss_cost(table);
 	return interest;
 }
 
@@ -282,6 +327,8 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 		free(shard);
 	if (rp_list_empty(&set->interests))
 		set_free(nats, set);
+	charge_misses(nats, INTEREST_FREE_MISSES);
+	update_miss_cost(&nats->mesh.interests);
 }
 
 /* ---- The interests of this shard ---- */
@@ -374,7 +421,7 @@ static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, 
 	struct rp_span pattern, struct rp_span queue)
 {
 	struct nats_interests *table = &nats->mesh.interests;
-	struct nats_branch *branch = nats_tree_open(&table->tree, pattern, user);
+	struct nats_branch *branch = branch_open(nats, pattern, user);
 	struct record_interest ids = {.user = user};
 	struct nats_interest *interest;
 
@@ -442,6 +489,7 @@ static void interest_retire(struct rp_nats *nats, struct nats_interest *interest
 		table->walked_inboxes = (struct rp_list_walk){0};
 	rp_list_remove(&interest->link);
 	rp_list_push_back(&table->retired, &interest->link);
+	charge_misses(nats, INTEREST_RETIRE_MISSES);
 	announce_change(nats, interest, /* change= */ -1, &r, NULL);
 }
 
@@ -590,7 +638,6 @@ static bool make_room_for_peer(struct rp_nats *nats, uint64_t user, size_t bytes
 static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
 	const struct nats_message *m)
 {
-	struct nats_interests *table = &nats->mesh.interests;
 	struct nats_branch *branch;
 
 	/* The subscriptions of this node were counted against the limit at the time of the SUB. */
@@ -603,7 +650,7 @@ static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct
 			return;
 		}
 	}
-	branch = nats_tree_open(&table->tree, m->subject, r->interest.user);
+	branch = branch_open(nats, m->subject, r->interest.user);
 	interest_new(nats, shard, r->interest, branch, m->subject, m->queue);
 }
 
@@ -620,6 +667,7 @@ void nats_interests_foresee_removal(struct rp_nats *nats, const struct nats_reco
 
 	if (!shard || shard->address.node != r->node)
 		return;
+	charge_misses(nats, 1);
 	interest = nats_interest_find(nats, shard, r->id);
 	/* Unlike the id of a member, that of another interest can be announced again. */
 	if (interest && interest->set->queue.length > 0)

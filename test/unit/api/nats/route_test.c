@@ -575,6 +575,30 @@ static void a_crowd_of_departed_members_does_not_hide_the_last_one(void **state)
 	assert_int_equal(heard(staying, "MSG work"), 1);
 }
 
+static void the_members_of_a_busy_group_are_compared_over_several_iterations(void **state)
+{
+	struct client *crowd = connect_to(0), *publisher = connect_to(0), *last = connect_to(0);
+
+	say(last, "SUB work g 1\r\n");
+	settle();
+	for (unsigned i = 0; i < 4000; i++)
+		say(crowd, "SUB work g %u\r\n", i);
+	run(2000);
+	for (unsigned i = 0; i <= 4000; i++)
+		say(publisher, "PUB work _r.%u 0\r\n\r\n", i);
+	run(2000);
+	assert_int_equal(heard(crowd, "MSG work"), 4000);
+	assert_int_equal(heard(last, "MSG work"), 1);
+
+	/* Only the member at the end of the set answers, and so becomes the best choice. */
+	say(last, "PUB _r.4000 0\r\n\r\n");
+	settle();
+	say(publisher, "PUB work _r.next 0\r\n\r\n");
+	iterate(&shards[0]);
+	assert_non_null(publisher->conn->user->routing.fanout);
+	await(last, "MSG work");
+}
+
 static void a_request_for_a_member_that_has_left_does_not_overtake_its_inbox(void **state)
 {
 	struct client *requester = connect_to(0), *leaving = connect_to(1),
@@ -1151,6 +1175,20 @@ static void large_work_is_spread_over_iterations(void **state)
 	assert_int_equal(shards[0].nats->mesh.interests.tree.literals.count, 0);
 }
 
+static void a_table_that_exceeds_the_caches_changes_in_smaller_steps(void **state)
+{
+	struct client *crowd = connect_to(0);
+	uint64_t before;
+
+	for (unsigned i = 0; i < 30000; i++)
+		say(crowd, "SUB s.%u %u\r\n", i, i);
+	while (interests(0) < 20000)
+		iterate(&shards[0]);
+	before = interests(0);
+	iterate(&shards[0]);
+	assert_in_range(interests(0) - before, 1, 50);
+}
+
 /* ---- Users take turns ---- */
 
 /* Runs every shard once, and delivers everything that the shards have sent. */
@@ -1488,6 +1526,7 @@ int main(void)
 		TEST(a_group_loses_nothing_while_members_of_all_nodes_come_and_go),
 		TEST(a_member_that_leaves_during_a_long_fanout_is_replaced),
 		TEST(a_crowd_of_departed_members_does_not_hide_the_last_one),
+		TEST(the_members_of_a_busy_group_are_compared_over_several_iterations),
 		TEST(a_request_for_a_member_that_has_left_does_not_overtake_its_inbox),
 		TEST(a_grant_outlasts_the_node_of_the_requester),
 		TEST(a_write_without_a_result_delays_only_other_writes),
@@ -1508,6 +1547,7 @@ int main(void)
 		TEST(a_frozen_crowd_cannot_overrun_the_memory),
 		TEST(a_reply_that_a_stream_captures_reaches_a_peer),
 		TEST(large_work_is_spread_over_iterations),
+		TEST(a_table_that_exceeds_the_caches_changes_in_smaller_steps),
 		TEST(a_crowd_of_one_user_delays_no_other_user),
 		TEST(a_flood_of_empty_lines_delays_no_login),
 		TEST(the_slow_records_of_one_user_delay_no_other_user),
