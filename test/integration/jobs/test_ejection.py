@@ -24,6 +24,17 @@ def findings(node, check):
     return [f for f in ask(node, "doctor", "doctor", "--seconds", "0.1")["findings"] if f["check"] == check]
 
 
+def fail_job(w):
+    id_, _ = w.job()
+    w.command(f"error.{id_}.0", b"WORKER_ERROR\nthe backend is down")
+
+
+def is_ejected_soon(node, name):
+    """Waits until a held worker is ejected or gets a probe, and returns true after an ejection."""
+    wait_until("the hold has ended", lambda: rows(node)[name]["state"] != "held")
+    return rows(node)[name]["ejections"] > 0
+
+
 def test_a_failing_worker_is_ejected(start):
     a, b = start(make_cluster(2, queues=LONG_JOBS)).nodes
     healthy, requester = Worker(b.nats, "llm"), Client(a.nats)
@@ -38,15 +49,21 @@ def test_a_failing_worker_is_ejected(start):
     sick = worker(b.nats, "llm", slots=1, name="gpu3:<b>")
     backlog = [requester.start("$RP.JOB.llm") for _ in range(12)]
     for _ in range(5):
-        id_, _ = sick.job()
-        sick.command(f"error.{id_}.0", b"WORKER_ERROR\nthe backend is down")
+        fail_job(sick)
     assert all(outcome(requester, sid).startswith("WORKER_ERROR") for sid in backlog[:5])
     healthy.reply(running, b"done")
     assert outcome(requester, first) == b"done"
+    # After a stall of 2 s, a probe has preceded the success. The next hold lasts twice as long.
+    failures = 5
+    while not is_ejected_soon(a, "gpu3:<b>"):
+        fail_job(sick)
+        failures += 1
+        wait_until("the probe has failed", lambda: rows(a)["gpu3:<b>"]["failures"] == failures)
+        healthy.reply(healthy.job(), b"done")
 
     finding, = wait_until("the doctor names the worker", lambda: findings(a, "worker_ejected"))
     assert "gpu3:<b>" in finding["message"]
-    assert rows(a)["gpu3:<b>"]["failures"] == 5 and rows(a)[address]["run_mean_ns"] > 0
+    assert rows(a)["gpu3:<b>"]["failures"] == failures and rows(a)[address]["run_mean_ns"] > 0
     assert a.stat("queue_ejections") + b.stat("queue_ejections") == 1
     assert (a.log_text() + b.log_text()).count("ejected worker gpu3:<b>") == 1
 
