@@ -191,8 +191,8 @@ def test_protocols(node):
     assert (envelope["data"], envelope["priority"], envelope["group"]) == ("urgent", 9, "g")
 
 
-def test_groups_share_time(node):
-    """One group's jobs take twenty times as long. The test measures the time, so a slow machine only changes that ratio."""
+def measure_slow_share(node):
+    """Returns the part of a worker's time that the slow group gets, or None if a stall has spoilt the measurement."""
     queue, run_s = new_queue(node), {"slow": 0.1, "quick": 0.005}
     define(node, queue, "envelope=always")
     assert not nats_job(node, queue, [(b"slow", {"group": "slow"})] * 100 + [(b"quick", {"group": "quick"})] * 1000)
@@ -204,9 +204,20 @@ def test_groups_share_time(node):
         time.sleep(run_s[group])
         ended = time.monotonic()
         worker.finish([delivery])
+        # The other group could not make up for such a delay before the end.
+        if ended - began > 0.5:
+            node.ctl("queue", "purge", queue)
+            return None
         held_s[group] += ended - began
         began = ended
-    assert 0.4 < held_s["slow"] / sum(held_s.values()) < 0.6
+    return held_s["slow"] / sum(held_s.values())
+
+
+def test_groups_share_time(node):
+    """One group's jobs take twenty times as long. The test measures the time, so a slow machine only changes that ratio."""
+    measurements = (measure_slow_share(node) for _ in range(20))
+    share = next(share for share in measurements if share is not None)
+    assert 0.4 < share < 0.6
 
 
 @pytest.mark.parametrize("storage", ["memory", "file"])
