@@ -21,12 +21,12 @@ def obstacle(node):
     return json.loads(node.run_ctl("safe-to-stop", "-j", status=None).stdout)["obstacle"]
 
 
-def test_queues_that_fit_nowhere_stay_and_the_others_move(enter):
+def test_queues_that_fit_nowhere_stay_and_the_others_move(start):
     c = bulk.make_cluster(3, 12 * MIB)
     source, roomy, tight = c.nodes
     source.extra = {**source.extra, "limits": {**bulk.UNLIMITED, "queue_memory_bytes": 128 * MIB}}
     roomy.extra = {**roomy.extra, "limits": {**bulk.UNLIMITED, "queue_memory_bytes": 16 * MIB}}
-    enter(c).wait_ready()
+    start(c)
     source.put("/ringpost/quotas/tenant", json.dumps({"memory_bytes": 3 * MIB}))
     # The emptier node has no space within the tenant's quota.
     fill(roomy, "tenant-a", 2)
@@ -39,10 +39,10 @@ def test_queues_that_fit_nowhere_stay_and_the_others_move(enter):
     assert 'the memory queue "large" fits on no other node' in obstacle(source)
     assert source.run_ctl("drain", "--seconds", "0", status=None).returncode == 0
     wait_until("only the large queue is left", lambda: dispatched(source) == {"large"})
-    assert "tenant-b" in dispatched(tight)
+    wait_until("the tenant's queue is on the node with space in the quota", lambda: "tenant-b" in dispatched(tight))
     wait_until("the drain names the queue and the remedy", lambda: "raise limits.queue_memory_bytes" in
                source.run_ctl("drain", "--seconds", "0", status=None).stderr)
-    assert source.stat("queue_messages") == 17 * MIB // SIZE
+    source.wait_stat("queue_messages", 17 * MIB // SIZE)
 
     source.ctl("queue", "purge", "large")
     source.ctl("drain")
