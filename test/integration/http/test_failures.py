@@ -100,7 +100,8 @@ def test_no_request_fails_while_all_nodes_and_relays_restart(enter, program, sta
 
 
 def test_killing_a_server_fails_only_its_running_requests(rig):
-    victim, door = rig.server("--slots=2"), rig.door()
+    # A dying server closes its sockets one by one, and can meanwhile pass a check that only connects.
+    victim, door = rig.server("--slots=2", "--health=/health"), rig.door()
     silent = Call(door, "/q/q/silent", Script(GATE, whole()).fields)
     begun = Call(door, "/q/q/begun", streaming(GATE).fields).getresponse()
     victim.wait_request("/silent")

@@ -189,12 +189,12 @@ def test_a_cancelled_request_keeps_its_slot_while_the_server_runs_it(rig):
 
 def test_a_relay_refuses_the_requests_whose_clients_would_leave(rig):
     server, door = rig.server(), rig.door("--wait=5m")
-    held, calls = Script(GATE, whole()), {}
+    held, calls, began = Script(GATE, whole()), {}, time.monotonic()
     for target in ("/first", "/0", "/1", "/2", "/3", "/late"):
         calls[target] = Call(door, f"/q/q{target}", held.fields)
         rig.wait_jobs(len(calls))
-    # The relay ignores the clients that leave within a second.
-    time.sleep(2)
+    # The relay ignores the clients that leave within a second. The last request must wait half as long as the others.
+    time.sleep(2 + time.monotonic() - began)
     late = calls.pop("/late")
     for target, leaving in calls.items():
         server.wait_request(target)
