@@ -62,8 +62,7 @@ struct http_accounts {
 	struct rp_hash_key hash_key;
 	struct caller_class classes[RP_HTTP_TRUSTED + 1];
 	struct http_turns *turns;
-	struct rp_loop_timer memory_timer, trim_timer;
-	uint64_t evicted_bytes; /* The memory evicted since the heap was last trimmed. */
+	struct rp_loop_timer memory_timer;
 	struct rp_list memory_waiters;
 	size_t memory_wanted;	  /* The size of the last message that had to wait. */
 	uint64_t memory_short_ns; /* When messages began to wait without progress, or 0. */
@@ -248,15 +247,6 @@ static bool accounts_exceed(const struct http_accounts *a, uint64_t bytes_max)
 	       a->classes[RP_HTTP_ANONYMOUS].bytes.total > a->bytes_max / 3;
 }
 
-/* Returns the memory of evicted connections to the kernel, which free(3) alone does not do. */
-static void accounts_on_trim_timer(void *ctx)
-{
-	struct http_accounts *a = ctx;
-
-	a->evicted_bytes = 0;
-	malloc_trim(0);
-}
-
 /* Evicts connections until all callers together hold at most `bytes_max`. */
 static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 {
@@ -272,9 +262,6 @@ static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 		if (!c || c->connections.amount == 0)
 			return;
 		conn = caller_largest(c);
-		a->evicted_bytes += conn->account.bytes;
-		if (a->evicted_bytes > a->bytes_max / 16 && !rp_loop_timer_armed(&a->trim_timer))
-			rp_loop_timer_in(a->loop, &a->trim_timer, 0);
 		account_evict(conn, &conn->server->stats.conns_evicted_memory,
 			"limits.client_memory_bytes");
 		/* The memory is freed at the end of this iteration. The class waits until then. */
@@ -551,7 +538,6 @@ struct http_accounts *http_accounts_new(
 	}
 	rp_list_init(&a->memory_waiters);
 	rp_loop_timer_setup(&a->memory_timer, accounts_on_memory_timer, a);
-	rp_loop_timer_setup(&a->trim_timer, accounts_on_trim_timer, a);
 	return a;
 }
 
@@ -567,7 +553,6 @@ void http_accounts_unref(struct http_accounts *a)
 		return;
 	http_turns_free(a->turns);
 	rp_loop_timer_cancel(&a->memory_timer);
-	rp_loop_timer_cancel(&a->trim_timer);
 	free(a);
 }
 

@@ -291,8 +291,8 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		ctl->member, ctl->safety, ctl->nats, ctl->shm, ctl->sinks, ctl->health, ctl->drain);
 	ctl->reload = control_reload_create(
 		env, ctl->host, &ctl->components, ctl->secrets, ctl->tls, ctl->auth, ctl->sinks);
-	ctl->housekeeping = control_housekeeping_create(
-		env, ctl->stores, ctl->tls, ctl->members, ctl->policy, ctl->health);
+	ctl->housekeeping =
+		control_housekeeping_create(env, ctl->tls, ctl->members, ctl->policy, ctl->health);
 	ctl->admin_backend = control_admin_backend_create(env, ctl->host, raft, ctl->phase,
 		ctl->services, snapshots, ctl->tls, ctl->members, ctl->peers, ctl->member,
 		ctl->durable, ctl->safety, ctl->catalog, ctl->rmb, ctl->shm, ctl->health,

@@ -7,14 +7,15 @@
 #include <malloc.h>
 
 #include <base/util/log.h>
+#include <base/util/pages.h>
+#include <node/conf/budget.h>
 #include <node/control/lifecycle/housekeeping.h>
 
 #define PORT_CHECK_NS (100 * RP_NS_PER_MS)
-/* The least decreases that are worth a trim. The memory of a busy node's queues fluctuates more. */
-#define TRIM_STORE_BYTES (256u << 10)
-#define TRIM_QUEUE_BYTES (8u << 20)
-/* A shard frees its cached blocks up to a second after its queues have shrunk. */
-#define TRIM_SETTLED_S 2
+/* A trim starts above this fraction of the memory bound. */
+#define TRIM_START_DIVISOR 2
+/* A further trim needs the resident memory to grow by this fraction of the bound. */
+#define TRIM_GROWTH_DIVISOR 16
 /*
  * malloc_trim() does not shrink the top of a thread's arena. Only free() does, once the top exceeds
  * M_TRIM_THRESHOLD, and glibc raises that threshold up to 64 MiB unless the program sets it.
@@ -24,57 +25,37 @@
 #define ARENA_TOP_BYTES_MAX (2 << 20)
 #define MMAP_BYTES_MIN (8 << 20)
 
-/** The recent sizes of something that lives on the heap. */
-struct control_heap_use {
-	uint64_t bytes;	     /**< the size a second ago */
-	uint64_t peak_bytes; /**< the largest size since the heap was last trimmed */
-};
-
 struct control_housekeeping {
 	struct control_env *env;
-	struct control_stores *stores;
 	struct control_tls *tls;
 	struct control_members *members;
 	struct control_policy *policy;
 	struct control_health *health;
 
 	struct rp_loop_timer second_timer, port_timer;
-	struct control_heap_use store, queues;
-	unsigned settled_s; /**< how long the store and the queues have not shrunk */
+	uint64_t least_resident_bytes; /**< the least resident memory since the last trim */
 };
 
-/* Records a new size, and returns true if the size has decreased by at least TRIM_STORE_BYTES. */
-static bool heap_use_update(struct control_heap_use *use, uint64_t bytes)
-{
-	bool shrinks = bytes + TRIM_STORE_BYTES <= use->bytes;
-
-	use->bytes = bytes;
-	use->peak_bytes = RP_MAX(use->peak_bytes, bytes);
-	return shrinks;
-}
-
 /*
- * Returns free memory to the kernel once the store or the queues have shrunk noticeably, and both
- * have stopped shrinking. Without malloc_trim(), malloc releases only the top of its heap.
+ * Returns the heap's free pages to the kernel when the process needs them to stay within its memory
+ * bound. Each thread has its own arena, so one thread cannot reuse what another thread has freed.
+ *
+ * malloc_trim() holds up this thread, and each arena's owner, for about 0.1 ms for each MiB. A node
+ * with enough memory therefore keeps its free pages. The pages of messages are not affected,
+ * because the shards release those pages in slices.
  */
 static void heap_trim(struct control_housekeeping *h)
 {
-	uint64_t slack_bytes;
-	struct rp_kv_stats s;
-	bool shrinks;
+	uint64_t bound_bytes = rp_conf_memory_bound_bytes(h->env->conf);
+	uint64_t resident_bytes = rp_pages_resident_bytes();
 
-	rp_kv_stats_get(control_keys(h->stores), &s);
-	shrinks = heap_use_update(&h->store, s.bytes);
-	shrinks |= heap_use_update(&h->queues, control_health_queue_bytes(h->health));
-	h->settled_s = shrinks ? 0 : h->settled_s + 1;
-	slack_bytes = (h->store.bytes + h->queues.bytes) / 32;
-	if (h->settled_s < TRIM_SETTLED_S ||
-		(h->store.peak_bytes - h->store.bytes < slack_bytes + TRIM_STORE_BYTES &&
-			h->queues.peak_bytes - h->queues.bytes < slack_bytes + TRIM_QUEUE_BYTES))
+	h->least_resident_bytes = RP_MIN(h->least_resident_bytes, resident_bytes);
+	if (resident_bytes < bound_bytes / TRIM_START_DIVISOR)
+		return;
+	if (resident_bytes - h->least_resident_bytes < bound_bytes / TRIM_GROWTH_DIVISOR)
 		return;
 	malloc_trim(0);
-	h->store.peak_bytes = h->store.bytes;
-	h->queues.peak_bytes = h->queues.bytes;
+	h->least_resident_bytes = rp_pages_resident_bytes();
 }
 
 static void on_second(void *ctx)
@@ -127,10 +108,10 @@ static void housekeeping_fini(void *ctx)
 }
 
 struct control_housekeeping *control_housekeeping_create(struct control_env *env,
-	struct control_stores *stores, struct control_tls *tls, struct control_members *members,
-	struct control_policy *policy, struct control_health *health)
+	struct control_tls *tls, struct control_members *members, struct control_policy *policy,
+	struct control_health *health)
 {
-	return CONTROL_NEW(struct control_housekeeping, env, stores, tls, members, policy, health);
+	return CONTROL_NEW(struct control_housekeeping, env, tls, members, policy, health);
 }
 
 const struct control_component control_housekeeping_component = {

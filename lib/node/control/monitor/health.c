@@ -514,11 +514,6 @@ void control_health_check(struct control_health *h)
 	control_health_publish(h);
 }
 
-uint64_t control_health_queue_bytes(const struct control_health *h)
-{
-	return h->memory.used_bytes;
-}
-
 static int health_init(void *ctx, struct control_error *error)
 {
 	struct control_health *h = ctx;

@@ -63,9 +63,6 @@ struct control_health *control_health_create(struct control_env *env,
  * second. */
 void control_health_check(struct control_health *h);
 
-/** Returns the memory that the queues of all shards used at the last check. */
-uint64_t control_health_queue_bytes(const struct control_health *h);
-
 /**
  * Updates the gRPC health service. Call this function when the node becomes ready, drains or stops.
  */

@@ -19,6 +19,7 @@
 
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
+#include <base/util/pages.h>
 #include <node/conf/budget.h>
 #include <node/control/monitor/metrics.h>
 
@@ -39,19 +40,6 @@ struct control_metrics {
 	struct control_sinks *sinks;
 	struct control_health *health;
 };
-
-static uint64_t resident_bytes(void)
-{
-	unsigned long size, resident = 0;
-	FILE *f = fopen("/proc/self/statm", "r");
-
-	if (!f)
-		return 0;
-	if (fscanf(f, "%lu %lu", &size, &resident) != 2)
-		resident = 0;
-	fclose(f);
-	return (uint64_t)resident * (uint64_t)sysconf(_SC_PAGESIZE);
-}
 
 static uint64_t open_fds(void)
 {
@@ -106,7 +94,7 @@ static void metrics_process(struct rp_metrics *m)
 
 	getrusage(RUSAGE_SELF, &usage);
 	getrlimit(RLIMIT_NOFILE, &fds);
-	rp_metrics_add(m, RP_METRIC_process_memory, "", resident_bytes());
+	rp_metrics_add(m, RP_METRIC_process_memory, "", rp_pages_resident_bytes());
 	rp_metrics_add(m, RP_METRIC_process_cpu, "",
 		(uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
 			(uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec));
