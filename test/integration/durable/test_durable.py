@@ -109,7 +109,8 @@ def test_quota(start):
     assert not first.refusal("/q/disk/p/0", value)
     for n in c.nodes:
         wait_until(f"{n.name} counts the backlog", lambda: used(n, "disk_bytes") > 7 * MIB)
-        assert used(n, "memory_bytes") < 2 * MIB
+        # A copy that catches up after a stall has the missed messages in memory until a checkpoint.
+        wait_until(f"{n.name} has the backlog only on disk", lambda: used(n, "memory_bytes") < 2 * MIB)
     # Less than a MiB is left, whichever node dispatches another queue.
     assert any("disk_bytes" in c.nodes[1].refusal("/q/disk-b/p/0", value) for _ in range(15))
     assert drain(c, "disk-a", 100000) == list(range(stored))
