@@ -15,6 +15,8 @@
 #define SECONDS_PER_DAY 86400
 /* The cost of formatting a status, in the units of rp_nats.budget. */
 #define STATUS_COST 256
+/* The cost of moving a byte of output to a larger array, including the page faults. */
+#define MOVED_BYTE_COST 1
 /*
  * Output with this many bytes in one array no longer grows, because moving it would take too long.
  */
@@ -234,6 +236,8 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 	struct rp_bytebuf *b = &conn->output.newest;
 
 	if (rp_bytebuf_used(b) < CHUNK_BYTES) {
+		/* The arrays of all subscribers to a subject can move for the same message. */
+		conn->nats->budget -= MOVED_BYTE_COST * (int64_t)rp_bytebuf_used(b);
 		nats_bytebuf_grow(conn, b, bytes);
 		return;
 	}

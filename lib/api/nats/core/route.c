@@ -79,6 +79,7 @@
 #define FILTER_COST 16
 #define RECORD_COST 64
 #define HEADER_BYTE_COST 8
+#define NEW_BYTE_COST 1
 
 static void cursor_start(struct nats_cursor *c, struct rp_list *list)
 {
@@ -404,6 +405,14 @@ static RP_COLD bool admit_despite_shortage(struct rp_nats *nats, const struct na
 	return nats->memory_bytes <= bytes_max + bytes_max / MEMORY_EXCESS_PART;
 }
 
+/* Charges for a copy that has joined a growing backlog, whose memory causes page faults. */
+static void charge_new_pages(struct rp_nats *nats, const struct nats_message *m)
+{
+	size_t bytes = m->headers.length + nats_copied_bytes(m->buffer, m->payload);
+
+	nats->budget -= NEW_BYTE_COST * (int64_t)bytes;
+}
+
 /* Gives the message to a subscription of this shard, which may end the subscription. */
 static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 {
@@ -426,8 +435,10 @@ static void deliver(struct nats_inbox *inbox, struct nats_fanout *f)
 	}
 	write_message(inbox, f);
 	count_replies(conn, &f->message);
-	if (pending_bytes > OUTPUT_CONGESTED_BYTES)
+	if (pending_bytes > OUTPUT_CONGESTED_BYTES) {
+		charge_new_pages(conn->nats, &f->message);
 		slow_publisher(conn, f, pending_bytes);
+	}
 	conn->nats->counters.core_deliveries++;
 	nats_inbox_count(conn, inbox);
 }
