@@ -63,6 +63,8 @@
 
 /* Reading this many bytes costs one unit of rp_nats.budget. */
 #define READ_BYTES_PER_COST 8
+/* A user who holds more than this gets new memory, for whose page faults each byte costs a unit. */
+#define RECYCLED_BYTES_MAX (32u << 20)
 
 /* Returns true if the connection has a TLS session that the shard may use now. */
 static bool tls_is_here(const struct rp_nats_conn *conn)
@@ -464,18 +466,28 @@ static size_t read_into(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t 
 	return (size_t)n;
 }
 
+/* Reads once into the large payload. Returns as read_into() does. */
+static size_t read_large(struct rp_nats_conn *conn)
+{
+	struct rp_bytebuf *large = &conn->protocol.large.bytes;
+	size_t n = read_into(conn, large, RP_MIN(rp_bytebuf_spare(large), LARGE_READ_BYTES_MAX));
+
+	if (conn->user->memory.amount > RECYCLED_BYTES_MAX)
+		conn->nats->budget -= (int64_t)n;
+	return n;
+}
+
 /* Reads once, into the input or into the large payload. Returns as read_into() does. */
 static size_t read_input(struct rp_nats_conn *conn)
 {
 	struct nats_conn_protocol *protocol = &conn->protocol;
-	struct rp_bytebuf *input = &protocol->input, *large = &protocol->large.bytes;
+	struct rp_bytebuf *input = &protocol->input;
 	/* The part of a large payload that arrives with its line must be copied again. */
 	size_t size = protocol->expects_large ? LINE_READ_BYTES : READ_BYTES_MAX;
 	size_t n;
 
 	if (protocol->large.buffer)
-		return read_into(
-			conn, large, RP_MIN(rp_bytebuf_spare(large), LARGE_READ_BYTES_MAX));
+		return read_large(conn);
 	nats_bytebuf_reserve(conn, input, BYTEBUF_BYTES_MIN / 2);
 	size = RP_MIN(size, rp_bytebuf_spare(input));
 	n = read_into(conn, input, size);
