@@ -1245,6 +1245,9 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 		/* Only timers for which the work budget did not suffice can be left. */
 		if (!rp_queues_has_work(qs))
 			return has_due_timers(qs);
+		/* The commands in the loopback can overdraw the budget, just as steps can. */
+		if (work_is_overdrawn(qs))
+			break;
 	}
 	return true;
 }

@@ -23,7 +23,8 @@
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/rate.h>
 
-#define LOAD_STEP_BYTES (256u << 10)
+/* The work of adding a stored key to the deduplication window. */
+#define LOADED_KEY_WORK 8
 /* A new queue starts its ids at a random number, so that a late ack cannot match that queue. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 /* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
@@ -54,12 +55,11 @@ static void load_key(struct durable_queue *dq, const struct log_ref *ref)
 static bool load_keys(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
-	size_t bytes = 0;
 	struct log_ref ref;
 
+	work_allow(dq->d->qs);
 	while (copy_seek(dq->copy, SPACE_KEYS, leader->key_load_id, &ref)) {
-		bytes += log_size(&ref, 1);
-		if (bytes > LOAD_STEP_BYTES) {
+		if (!work_is_left(dq->d->qs)) {
 			wake_now(dq);
 			return false;
 		}
@@ -67,6 +67,7 @@ static bool load_keys(struct durable_queue *dq)
 		if (!cache_fetch(dq->copy, SPACE_KEYS, &ref, FETCH_SCAN, UINT64_MAX))
 			return false;
 		load_key(dq, &ref);
+		work_spend(dq->d->qs, LOADED_KEY_WORK);
 		leader->key_load_id = log_id(&ref) + 1;
 	}
 	return true;
@@ -216,6 +217,9 @@ void load_marks(struct durable_queue *dq)
 
 void load_finish(struct durable_queue *dq)
 {
+	/* The copy of a queue that has been removed is about to be deleted. */
+	if (!has_copy_of_record(dq))
+		return;
 	while (dq->leader->is_marking)
 		load_marks(dq);
 	while (serve_has_unstored_keys(dq))

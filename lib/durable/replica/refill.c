@@ -320,9 +320,11 @@ static void finish_part(
 static void fill(struct durable_queue *dq, struct remote_copy *remote)
 {
 	struct change_list *out = &dq->d->items;
+	struct rp_queues *qs = dq->d->qs;
 	bool awaits_read = false;
 
-	while (!remote->is_listing && has_space(remote, out)) {
+	work_allow(qs);
+	while (!remote->is_listing && has_space(remote, out) && work_is_left(qs)) {
 		if (!lacks_items(remote)) {
 			finish_part(dq, remote, out);
 			break;
@@ -339,7 +341,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	 */
 	if (!awaits_read && !remote->is_listing) {
 		bool is_collecting = changes_size(&remote->collected) > 0;
-		bool has_used_step = changes_size(out) >= FILL_STEP_BYTES;
+		bool has_used_step = changes_size(out) >= FILL_STEP_BYTES || !work_is_left(qs);
 
 		if (is_collecting || has_used_step)
 			wake_now(dq);

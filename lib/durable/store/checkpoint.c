@@ -24,7 +24,7 @@
 #define BATCH_OPERATIONS 256
 #define BATCH_SEGMENTS 4096
 /* Writing the index entries of this many descriptors is as much work as visiting a segment. */
-#define DESCS_PER_VISIT 16
+#define DESCS_PER_VISIT 4
 /* A recovery with free memory stores segments at this many times the size for a checkpoint. */
 #define SPILL_FACTOR 8
 /* The log grows by at least this many times the size of a commit before the next checkpoint. */

@@ -310,7 +310,7 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vect
 	return UINT64_MAX;
 }
 
-/* Adds a live item that is in memory to a list of changes. */
+/* Adds a live item that is in memory to a list of changes, and charges the work. */
 static void add_item_to(
 	struct change_list *out, struct copy *copy, enum space space, const struct log_ref *ref)
 {
@@ -321,10 +321,13 @@ static void add_item_to(
 		.born_ns = wall_ns(copy->store->qs, desc->born_ns),
 		.deliveries = desc_mark(desc)};
 
-	if (log_buffer(ref))
+	/* A large message stays in its buffer, and has its checksum already. */
+	if (log_buffer(ref)) {
 		changes_add_large(memory, out, header, item, log_buffer(ref), log_bytes(ref, 1));
-	else
-		changes_add_items(memory, out, header, item, log_bytes(ref, 1));
+		return;
+	}
+	changes_add_items(memory, out, header, item, log_bytes(ref, 1));
+	work_spend(copy->store->qs, 1 + log_size(ref, 1) / CHECKSUM_BYTES_PER_WORK);
 }
 
 int copy_read(

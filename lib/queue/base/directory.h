@@ -340,10 +340,10 @@ static inline int64_t work_balance(const struct rp_queues *qs)
 	return qs->work_left - qs->work_allowed;
 }
 
-/** Returns true if the allowances of this poll have added up to a second budget. */
+/** Returns true if this poll has spent a second budget through its allowances. */
 static inline bool work_is_overdrawn(const struct rp_queues *qs)
 {
-	return qs->work_allowed > qs->config.work_max;
+	return work_balance(qs) < -(int64_t)qs->config.work_max;
 }
 
 /**
@@ -364,13 +364,13 @@ static inline void work_count_command(struct rp_queues *qs, const struct roles *
 {
 	struct workload *w;
 
-	if (balance > 0)
+	if (work_balance(qs) > 0)
 		return;
 	w = r->workload;
 	if (w->overdraft_poll != qs->poll)
 		w->overdraft = 0;
 	w->overdraft_poll = qs->poll;
-	w->overdraft += balance - work_balance(qs);
+	w->overdraft += RP_MIN(balance, (int64_t)0) - work_balance(qs);
 }
 
 /** Appends an item, which is on no list, to a line of a workload. */

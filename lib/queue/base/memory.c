@@ -3,6 +3,7 @@
 /* The engine's allocator and vectors. See memory.h. */
 
 #include <stdlib.h>
+#include <sys/mman.h>
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
@@ -20,6 +21,8 @@
 /* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
 #define RELEASE_BYTES_MIN 16384
 #define FREE_RESIDENT_BYTES (16u << 20)
+/* realloc() may copy a block, which takes a millisecond for a MiB. mremap() moves only pages. */
+#define HEAP_VECTOR_BYTES_MAX (2u << 20)
 /* A shard updates the shared budget only when its usage has changed by this much. */
 #define REPORT_BYTES 65536
 
@@ -238,37 +241,76 @@ void allocator_fini(struct allocator *a)
 	report(a);
 }
 
-RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t capacity)
+/* Returns true if a vector of this capacity has its own mapping, and no block of the heap. */
+static bool is_mapped(size_t capacity)
 {
+	return capacity > HEAP_VECTOR_BYTES_MAX;
+}
+
+/* Returns uncharged memory for a vector that is larger than a segment. */
+static uint8_t *large_alloc(size_t capacity)
+{
+	void *data;
+
+	if (!is_mapped(capacity))
+		return rp_malloc(capacity);
+	data = mmap(NULL, capacity, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	RP_ASSERT(data != MAP_FAILED);
+	return data;
+}
+
+/* Gives a vector another capacity, where at least one of the two is larger than a segment. */
+static void vector_resize(struct memory *m, struct vector *v, size_t capacity)
+{
+	struct vector old = *v;
+
+	if (is_mapped(old.capacity) && is_mapped(capacity)) {
+		v->data = mremap(old.data, old.capacity, capacity, MREMAP_MAYMOVE);
+		RP_ASSERT(v->data != MAP_FAILED);
+	} else if (is_mapped(old.capacity) || is_mapped(capacity)) {
+		v->data = large_alloc(capacity);
+		rp_span_write(v->data, (struct rp_span){old.data, old.length});
+		vector_free(m, &old);
+	} else {
+		v->data = realloc(old.data, capacity);
+		RP_ASSERT(v->data != NULL);
+	}
+	/* An old block that has been freed has no capacity, and is no longer charged. */
+	memory_charge(m, (int64_t)capacity - (int64_t)old.capacity);
+	v->capacity = capacity;
+}
+
+RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t needed)
+{
+	size_t capacity = RP_MAX(needed, RP_MAX(2 * v->capacity, (size_t)SMALL_BYTES_MIN));
 	uint8_t *data;
 
-	capacity = RP_MAX(capacity, RP_MAX(2 * v->capacity, (size_t)SMALL_BYTES_MIN));
-	if (v->capacity > MEMORY_SEGMENT_BYTES) {
-		/* realloc() moves the pages of a large block instead of copying the bytes. */
-		data = realloc(v->data, capacity);
-		RP_ASSERT(data != NULL);
-		memory_charge(m, (int64_t)(capacity - v->capacity));
-	} else {
-		data = memory_alloc(m, capacity);
-		rp_span_write(data, (struct rp_span){v->data, v->length});
-		memory_free(m, v->data, v->capacity);
+	/* vector_trim() would otherwise copy the vector back to the heap at once. */
+	if (!is_mapped(needed) && !is_mapped(v->capacity))
+		capacity = RP_MIN(capacity, (size_t)HEAP_VECTOR_BYTES_MAX);
+	if (v->capacity > MEMORY_SEGMENT_BYTES || is_mapped(capacity)) {
+		vector_resize(m, v, capacity);
+		return;
 	}
+	data = memory_alloc(m, capacity);
+	rp_span_write(data, (struct rp_span){v->data, v->length});
+	memory_free(m, v->data, v->capacity);
 	v->data = data;
 	v->capacity = capacity;
 }
 
 void vector_shrink(struct memory *m, struct vector *v)
 {
-	size_t capacity = RP_MAX(v->length + v->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES);
-
-	v->data = realloc(v->data, capacity);
-	RP_ASSERT(v->data != NULL);
-	memory_charge(m, -(int64_t)(v->capacity - capacity));
-	v->capacity = capacity;
+	vector_resize(m, v, RP_MAX(v->length + v->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES));
 }
 
 void vector_free(struct memory *m, struct vector *v)
 {
-	memory_free(m, v->data, v->capacity);
+	if (__builtin_expect(is_mapped(v->capacity), 0)) {
+		munmap(v->data, v->capacity);
+		memory_charge(m, -(int64_t)v->capacity);
+	} else {
+		memory_free(m, v->data, v->capacity);
+	}
 	*v = (struct vector){0};
 }

@@ -137,8 +137,8 @@ struct vector {
 	size_t length, capacity;
 };
 
-/** Grows the capacity of a vector to at least `capacity` bytes. */
-void vector_grow(struct memory *m, struct vector *v, size_t capacity);
+/** Grows the capacity of a vector to at least `needed` bytes. */
+void vector_grow(struct memory *m, struct vector *v, size_t needed);
 
 /** Appends `bytes` uninitialised bytes, and returns their address, valid until the next append. */
 static inline void *vector_append(struct memory *m, struct vector *v, size_t bytes)

@@ -19,12 +19,12 @@
 #define SMALL_WINDOW_BYTES 65536u
 /* The number of keys in one RP_QUEUE_MERGE. */
 #define MERGE_KEYS_MAX 512
-/* The number of keys for a call of dedup_store(). */
-#define STORED_KEYS_MAX 1024
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)
-/* The work of adding or freeing a key. */
-#define KEY_WORK 2
+/* The work of adding or freeing a key, which misses the cache in a large window. */
+#define KEY_WORK 6
+/* The work of encoding a key, and of storing and sending it with the next batch. */
+#define STORED_KEY_WORK 8
 /* Names stay only while their tenant could still grow by this multiple of their size. */
 #define NAMES_HEADROOM 2
 
@@ -140,10 +140,11 @@ void dedup_store(struct state *s)
 {
 	struct dedup *d = &s->dedup;
 
-	for (unsigned i = 0; i < STORED_KEYS_MAX && d->unstored; i++) {
+	work_allow(s->qs);
+	while (d->unstored && work_is_left(s->qs)) {
 		s->qs->journal->key_add(s, d->unstored);
 		d->unstored = d->unstored->next;
-		work_spend(s->qs, 2 * KEY_WORK);
+		work_spend(s->qs, STORED_KEY_WORK);
 	}
 }
 
@@ -232,7 +233,7 @@ bool dedup_expire(struct state *s, uint64_t now_ns)
 		if (!work_is_left(s->qs))
 			return false;
 		drop_oldest(s);
-		work_spend(s->qs, 1);
+		work_spend(s->qs, KEY_WORK);
 	}
 	/* An empty window needs no hash table. */
 	if (!d->oldest)

@@ -61,7 +61,7 @@ bool dedup_expire(struct state *s, uint64_t now_ns);
 /** Moves a whole window into an empty one, without telling the journal. */
 void dedup_move(struct dedup *to, struct dedup *from);
 
-/** Gives the journal a bounded number of keys, from `unstored` on, and charges the work. */
+/** Gives the journal the keys from `unstored` on, within the work budget, and at least one. */
 void dedup_store(struct state *s);
 
 /** Frees a window that belongs to no state, and leaves it empty. */

@@ -40,9 +40,6 @@
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
 #define RESTORE_DESCS_PER_WORK 4
-/* The most entries and descriptors for a call of backlog_visit_entries(). */
-#define VISITED_ENTRIES_MAX 1024
-#define VISITED_DESCS_MAX 32768
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
 
@@ -1457,22 +1454,21 @@ void entry_mark(struct entry *e)
 bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct entry *e))
 {
 	struct log *log = &s->backlog.log;
-	unsigned entries = 0;
 	struct log_ref r;
 	bool more = !rp_list_empty(&s->backlog.entry_list) && log_seek(log, *id, &r);
 
-	for (unsigned descs = 0; more; descs++) {
+	work_allow(s->qs);
+	while (more) {
 		struct entry *e = desc_entry(log_desc(&r));
 
 		*id = log_id(&r);
-		if (entries == VISITED_ENTRIES_MAX || descs == VISITED_DESCS_MAX)
+		if (!work_is_left(s->qs))
 			return false;
 		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
 		if (!e) {
 			more = log_next(log, &r);
 			continue;
 		}
-		entries++;
 		work_spend(s->qs, ENTRY_REVIEW_WORK);
 		visit(e);
 		/* The visit may have freed the segment. */

@@ -166,7 +166,7 @@ void backlog_give_log(struct state *s, struct log *lender);
 void entry_mark(struct entry *e);
 
 /**
- * Calls `visit` for a bounded number of entries, in the order of their ids, and charges the work.
+ * Calls `visit` for the entries in the order of their ids, within the work budget.
  *
  * @param id The place at which to continue, which starts as 0.
  * @param visit May remove the entry's message.

@@ -27,9 +27,10 @@
 /* A message with a side entry or with attributes costs the receiver far more than its bytes do. */
 #define ENCODE_ENTRIES 128
 #define ENTRY_WORK 8
+#define SENT_KEY_WORK 4
 /* The amount that one step may send. */
 #define STEP_FRAMES 4
-#define STEP_KEYS 2048
+#define PART_KEYS 256
 /* Without budget, a step still sends a frame, and then finds out whether that was the last. */
 #define STEP_FRAMES_MIN 2
 /* The work of one item of the delivery state, most of which falls on the follower. */
@@ -117,7 +118,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 		if (desc->state == DESC_ENTRY || desc->is_scheduled)
 			entry_count++;
 	}
-	work_spend(s->qs, entry_count * ENTRY_WORK);
+	work_spend(s->qs, count + entry_count * ENTRY_WORK);
 	((struct frame_records *)out->data)->count = count;
 	append_span(memory, out, contents(batch));
 	return from_id;
@@ -191,7 +192,7 @@ static bool send_keys(struct state *s, const struct replica *to)
 	struct dedup_key *k = s->dedup.copied ? s->dedup.copied->next : s->dedup.oldest;
 	unsigned count = 0;
 
-	for (; k && count < STEP_KEYS; k = k->next, count++) {
+	for (; k && count < PART_KEYS; k = k->next, count++) {
 		struct frame_dedup *out =
 			replica_frame(s, to, FRAME_DEDUP, sizeof(*out) + k->length);
 
@@ -200,6 +201,7 @@ static bool send_keys(struct state *s, const struct replica *to)
 		memcpy(out + 1, k->key, k->length);
 		s->dedup.copied = k;
 	}
+	work_spend(s->qs, count * SENT_KEY_WORK);
 	return count > 0;
 }
 
@@ -223,6 +225,7 @@ static bool may_send_part(const struct state *s, unsigned count)
 
 bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 {
+	work_allow(s->qs);
 	send_settled(s, to);
 	for (unsigned count = 0; all || may_send_part(s, count); count++) {
 		bool has_sent;

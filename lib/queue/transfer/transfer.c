@@ -67,6 +67,7 @@ static const bool transfer_transitions[TRANSFER_STAGE_COUNT][TRANSFER_STAGE_COUN
 	[TRANSFER_REGRANT][TRANSFER_REGRANT] = true,
 	[TRANSFER_REGRANT][TRANSFER_MERGING] = true,
 	[TRANSFER_REGRANT][TRANSFER_ENDED] = true,
+	[TRANSFER_MERGING][TRANSFER_ENDED] = true,
 };
 
 static void transfer_set_stage(struct transfer *t, enum transfer_stage stage)
@@ -88,6 +89,39 @@ static void send_signal(
 		frame_send_raw(qs, node, hash, type, id, (struct rp_span){0}, sizeof(*out));
 
 	out->incarnation = qs->incarnation;
+}
+
+/* Creates a transfer of a state, without a target yet. The caller links the transfer. */
+static struct transfer *transfer_alloc(struct rp_queues *qs, struct state *s)
+{
+	struct queue *q = s->queue;
+	struct transfer *t = memory_alloc(&q->roles->memory, sizeof(*t));
+
+	*t = (struct transfer){.queue = q, .stage = TRANSFER_OFFERED, .progress_ns = qs->now_ns};
+	t->state = s;
+	t->to.id = next_serial(qs);
+	rp_hmap_add(&qs->transfers, &t->by_id, t->to.id);
+	return t;
+}
+
+/* Frees a frozen state within the work budget. An ended transfer takes over what is left. */
+static void discard_state(struct rp_queues *qs, struct state *s)
+{
+	struct transfer *t;
+	bool is_done;
+
+	/* A state that is not served may have missed a new catalog. */
+	s->policy = queue_policy(qs, s->queue);
+	is_done = state_dismantle(s, RP_QUEUE_TRANSFERRED);
+	if (is_done) {
+		state_free(s, RP_QUEUE_TRANSFERRED);
+		return;
+	}
+	t = transfer_alloc(qs, s);
+	transfer_set_stage(t, TRANSFER_ENDED);
+	/* The last place on the list is for the transfer of the served state. */
+	rp_list_push_front(&s->queue->roles->transfers, &t->link);
+	queue_wake(qs, s->queue);
 }
 
 /* ---- The target ---- */
@@ -122,7 +156,7 @@ static void follower_drop(struct rp_queues *qs, struct queue *q)
 	if (!q->roles->incoming)
 		return;
 	s = follower_take(qs, q);
-	state_free(s, RP_QUEUE_TRANSFERRED);
+	discard_state(qs, s);
 }
 
 /* Returns true if this node could become the queue's dispatcher at `epoch`. */
@@ -355,18 +389,13 @@ bool transfer_has_messages(const struct queue *q)
 	return false;
 }
 
-/* Creates a transfer of a state, without a target yet. */
+/* Creates the transfer of a queue's served state. */
 static struct transfer *transfer_new(struct rp_queues *qs, struct state *s)
 {
-	struct queue *q = s->queue;
-	struct transfer *t = memory_alloc(&q->roles->memory, sizeof(*t));
+	struct transfer *t = transfer_alloc(qs, s);
 
-	RP_ASSERT(!copying_transfer(q));
-	*t = (struct transfer){.queue = q, .stage = TRANSFER_OFFERED, .progress_ns = qs->now_ns};
-	t->state = s;
-	t->to.id = next_serial(qs);
-	rp_list_push_back(&q->roles->transfers, &t->link);
-	rp_hmap_add(&qs->transfers, &t->by_id, t->to.id);
+	RP_ASSERT(!copying_transfer(s->queue));
+	rp_list_push_back(&s->queue->roles->transfers, &t->link);
 	return t;
 }
 
@@ -668,7 +697,7 @@ static void merge_keys(struct rp_queues *qs, struct transfer *t)
 	submit_merge(qs, t);
 }
 
-/* Submits the next merge command, or frees a merge that is complete. */
+/* Submits the next merge command, or ends a merge that is complete. */
 static void merge_step(struct rp_queues *qs, struct transfer *t)
 {
 	struct state *s = t->state;
@@ -684,7 +713,8 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	}
 	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
 		/* All messages have left, and the winner has all keys. */
-		transfer_free(qs, t);
+		transfer_set_stage(t, TRANSFER_ENDED);
+		queue_wake(qs, t->queue);
 	} else if (qs->now_ns < t->progress_ns) {
 		/* The merge pauses after a refusal. */
 		queue_wake_by(qs, t->queue, t->progress_ns);
@@ -1069,23 +1099,11 @@ static void dismantle_step(struct rp_queues *qs, struct transfer *t)
 
 void transfer_dismantle(struct state *s)
 {
-	struct transfer *t;
-	bool is_done;
-
 	if (s->phase != PHASE_FROZEN)
 		state_set_phase(s, PHASE_FROZEN);
 	calls_fini(s);
 	backlog_return_log(s);
-	/* A loading state may have missed a new catalog. */
-	s->policy = queue_policy(s->qs, s->queue);
-	is_done = state_dismantle(s, RP_QUEUE_TRANSFERRED);
-	if (is_done) {
-		state_free(s, RP_QUEUE_TRANSFERRED);
-		return;
-	}
-	t = transfer_new(s->qs, s);
-	transfer_set_stage(t, TRANSFER_ENDED);
-	queue_wake(s->qs, s->queue);
+	discard_state(s->qs, s);
 }
 
 /* Advances a transfer, which may be freed. */

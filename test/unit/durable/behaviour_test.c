@@ -1863,6 +1863,8 @@ static void a_large_copy_is_freed_in_steps(void **state)
 	assert_in_range(steps, 3, 1000);
 }
 
+#define WINDOW_KEYS 2000
+
 static size_t checksummed_bytes, checksummed_bytes_max;
 
 uint32_t __real_rp_crc32c(uint32_t crc, const void *data, size_t length);
@@ -1876,6 +1878,29 @@ uint32_t __wrap_rp_crc32c(uint32_t crc, const void *data, size_t length)
 	return __real_rp_crc32c(crc, data, length);
 }
 
+/* The keys of one shard, in its copies and in its windows, and the most that an iteration adds. */
+static struct {
+	const struct rp_durable *shard;
+	int64_t count, added_max;
+} keys;
+
+static void count_keys(const struct rp_durable *d)
+{
+	const struct rp_list *node;
+	int64_t count = 0;
+
+	rp_list_foreach (node, &d->queues) {
+		const struct durable_queue *dq = rp_list_entry(node, struct durable_queue, link);
+
+		if (dq->copy)
+			count += (int64_t)dq->copy->logs[SPACE_KEYS]->live;
+		if (dq->leader && dq->leader->state && dq->leader->service == SERVICE_LOADING)
+			count += dq->leader->state->dedup.by_key.count;
+	}
+	keys.added_max = RP_MAX(keys.added_max, count - keys.count);
+	keys.count = count;
+}
+
 /* This call ends a loop iteration of a shard. */
 uint64_t __wrap_rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 {
@@ -1883,7 +1908,30 @@ uint64_t __wrap_rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 
 	checksummed_bytes_max = RP_MAX(checksummed_bytes_max, checksummed_bytes);
 	checksummed_bytes = 0;
+	if (d == keys.shard)
+		count_keys(d);
 	return at_ns;
+}
+
+static void a_window_is_stored_and_loaded_in_slices(void **state)
+{
+	prepare(1, RP_QUEUE_MEMORY);
+	c->work_max = 64;
+	policy.dedup_ns = 1000 * SEC;
+	start_all();
+	put_many(0, WINDOW_KEYS);
+	keys.shard = persist_durable(0, "q");
+	keys.count = keys.added_max = 0;
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(keys.count, WINDOW_KEYS);
+	crash_all();
+	cluster_start(c, 0);
+	keys.shard = persist_durable(0, "q");
+	cluster_run(c, 10 * SEC);
+	keys.shard = NULL;
+	assert_in_range(keys.added_max, 1, 2 * c->work_max);
+	assert_int_equal(consume(0), WINDOW_KEYS);
 }
 
 static void large_messages_are_checksummed_in_slices(void **state)
@@ -1943,6 +1991,7 @@ int main(int argc, char **argv)
 		TEST(a_replicated_queue_keeps_two_copies_until_it_is_on_disk),
 		TEST(a_put_after_a_change_waits_for_the_new_copies),
 		TEST(a_conversion_stores_all_keys_of_a_large_window),
+		TEST(a_window_is_stored_and_loaded_in_slices),
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),

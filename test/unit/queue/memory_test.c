@@ -162,6 +162,30 @@ static void test_a_buffer_keeps_its_contents_as_it_grows(void **state)
 	allocator_fini(&allocator);
 }
 
+static void test_a_huge_vector_keeps_its_contents_and_its_account(void **state)
+{
+	const uint64_t count = MIB;
+	struct rp_queue_budget budget = {.limit_bytes = 64 * MIB};
+	struct allocator allocator = {.budget = &budget};
+	struct memory m = {.allocator = &allocator};
+	struct vector v = {0};
+
+	for (uint64_t i = 0; i < count; i++) {
+		*(uint64_t *)vector_append(&m, &v, sizeof(i)) = i;
+		vector_trim(&m, &v);
+	}
+	for (uint64_t i = count; i > 0; i--) {
+		assert_int_equal(m.used_bytes, v.capacity);
+		v.length -= sizeof(i);
+		assert_int_equal(*(uint64_t *)(v.data + v.length), i - 1);
+		vector_trim(&m, &v);
+	}
+	vector_append(&m, &v, 8 * MIB);
+	vector_free(&m, &v);
+	assert_int_equal(m.used_bytes, 0);
+	allocator_fini(&allocator);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -172,6 +196,7 @@ int main(void)
 		cmocka_unit_test(test_a_user_gets_a_quarter_of_the_budget_on_all_shards_together),
 		cmocka_unit_test(test_no_team_keeps_another_from_4_mib_of_the_default_budget),
 		cmocka_unit_test(test_a_buffer_keeps_its_contents_as_it_grows),
+		cmocka_unit_test(test_a_huge_vector_keeps_its_contents_and_its_account),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -127,6 +127,10 @@ static void a_transfer_beyond_its_offer_is_refused(void **state)
 		append.record.id++;
 	while (receive(FRAME_APPEND, &append, sizeof(append)) != FRAME_REFUSE);
 	assert_true(append.record.id > LIMIT_BYTES / sizeof(append));
+	/* The copy is freed within the work budget of several polls. */
+	assert_true(budget.used_bytes > LIMIT_BYTES / 2);
+	for (unsigned i = 0; i < 100; i++)
+		rp_queues_poll(qs, NOW_NS);
 	assert_true(budget.used_bytes < LIMIT_BYTES);
 }
 

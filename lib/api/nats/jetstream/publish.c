@@ -25,6 +25,8 @@
 #include <api/nats/jetstream/pull_priv.h>
 
 #define BATCH_COUNT_MAX 256
+/* A queue takes a batch in one piece, and headers can make a message far more work to schedule. */
+#define BATCH_WITH_HEADERS_COUNT_MAX 64
 #define ACKS_COUNT_MAX 1024
 #define BATCH_BYTES_MAX 32768
 /* The queue copies a larger message straight from the input. */
@@ -527,6 +529,8 @@ static bool ends_batch(
 	if (m->payload.length > COPY_BYTES_MAX)
 		return true;
 	if (b->count == BATCH_COUNT_MAX || b->body.length >= BATCH_BYTES_MAX)
+		return true;
+	if (m->headers.length > 0 && b->count >= BATCH_WITH_HEADERS_COUNT_MAX)
 		return true;
 	return conn->nats->now_ns < conn->jetstream.single_until_ns;
 }
