@@ -22,6 +22,7 @@
 #include <queue/journal.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
+#include <queue/slice.h>
 
 /* A queue may have this many waiting entries before a late retry needs free memory. */
 #define FEW_RETRIES 256
@@ -155,14 +156,19 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 		count_read(s, bytes.length);
 }
 
-/* Makes a message with an empty value the data of the result, which must be empty so far. */
-static void report_without_value(struct state *s, const struct log_ref *r)
+/* Makes a message with a part of its value the data of the result, which must be empty so far. */
+static void report_slice(struct state *s, const struct log_ref *r, struct rp_queue_slice slice)
 {
 	struct rp_message m = log_message(r);
+	size_t offset = RP_MIN((size_t)slice.offset, m.value.length);
 	struct rp_queue_found *found;
 	uint8_t *out;
 
-	m.value.length = 0;
+	m.value.data += offset;
+	m.value.length = RP_MIN((size_t)slice.bytes, m.value.length - offset);
+	/* The fields can be as large as a slice, so only the last slice has them. */
+	if (slice.bytes > 0 && m.value.length == slice.bytes)
+		m = (struct rp_message){.key = m.key, .value = m.value};
 	report_found(s, r, /* with_message= */ false);
 	out = vector_append(&s->qs->memory, &s->qs->found, rp_message_size(&m));
 	rp_message_write(out, &m);
@@ -582,8 +588,12 @@ static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
 	return RP_Q_OK;
 }
 
-/* Makes a message the data of the result, or interrupts the command until the message is read. */
-static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uint8_t flags)
+/*
+ * Makes a message the data of the result, or interrupts the command until the message is read. A
+ * `slice` of NULL stands for the whole value.
+ */
+static enum rp_qstatus get_message(
+	struct state *s, const struct log_ref *r, uint8_t flags, const struct rp_queue_slice *slice)
 {
 	bool is_in_memory = state_fetch(s, r, FETCH_ONE);
 
@@ -592,7 +602,7 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 		return RP_Q_STALL;
 	}
 	if (flags & RP_QUEUE_WITHOUT_VALUE) {
-		report_without_value(s, r);
+		report_slice(s, r, (struct rp_queue_slice){0});
 		return RP_Q_OK;
 	}
 	if (reads_are_paused(s)) {
@@ -602,7 +612,12 @@ static enum rp_qstatus get_message(struct state *s, const struct log_ref *r, uin
 	/* The session keeps a copy of the message until the result is confirmed. */
 	if (log_buffer(r) && !memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
 		return RP_Q_LIMIT;
-	report_found(s, r, /* with_message= */ true);
+	if (slice) {
+		report_slice(s, r, *slice);
+		count_read(s, s->qs->found.length);
+	} else {
+		report_found(s, r, /* with_message= */ true);
+	}
 	return RP_Q_OK;
 }
 
@@ -675,7 +690,7 @@ static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
 		return RP_Q_NOT_HOLDER;
 	}
 	if (type == RP_QUEUE_GET)
-		return get_message(s, r, ref->flags);
+		return get_message(s, r, ref->flags, /* slice= */ NULL);
 	if (type == RP_QUEUE_EXTEND) {
 		consumer_extend(run);
 		return RP_Q_OK;
@@ -709,9 +724,11 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 	is_found = find_stored(s, id, &r);
 
 	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE)) {
+		const struct rp_queue_slice *slice = span_take(&body, sizeof(*slice));
+
 		if (!is_found)
 			return RP_Q_NOT_FOUND;
-		return get_message(s, &r, ref->flags);
+		return get_message(s, &r, ref->flags, slice);
 	}
 	if (is_found && message_run(&r))
 		return execute_unacked(s, &r, type, ref, body);

@@ -6,6 +6,7 @@
  * Terms:
  * - lookup: one such request.
  * - direct get: a get whose response is the message itself, and not JSON.
+ * - slice: a part of a value. A get reads and encodes one slice at a time.
  * - error numbers: the two numbers of nats_fail() are an HTTP status and nats-server's code for the
  *   same error.
  */
@@ -21,14 +22,19 @@
 #include <api/nats/jetstream/message_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/base64.h>
+#include <queue/slice.h>
 
 #define REQUEST_BYTES_MAX 1024
 /* How often a search starts again because a consumer has acked the message that was found. */
 #define ATTEMPTS_MAX 16
+/* A multiple of 3, so that only the last slice has padding in base64. */
+#define SLICE_BYTES (96u << 10)
 
 /* Costs in the units of rp_nats.budget. */
 #define LOOKUP_COST 32768
 #define ENCODED_BYTE_COST 2
+/* A slice is copied several times, often into memory whose pages the kernel has yet to supply. */
+#define SLICE_COST (256 << 10)
 
 /* The status of a direct get for a bad request, in place of CODE_BAD_REQUEST. */
 #define STATUS_DIRECT_BAD_REQUEST 408
@@ -47,9 +53,64 @@ struct lookup {
 	struct nats_reply reply;
 	struct rp_queue_search search;
 	unsigned attempts;
+	uint32_t read_bytes; /* The size of the slices so far, before any encoding. */
 	uint8_t filter_bytes;
 	uint8_t filter[SUBJECT_BYTES_MAX];
 };
+
+/* ---- Slices ---- */
+
+void nats_message_slices_free(struct rp_nats_conn *conn)
+{
+	if (!conn->jetstream.slices)
+		return;
+	nats_parts_free(conn, conn->jetstream.slices);
+	free(conn->jetstream.slices);
+	conn->jetstream.slices = NULL;
+}
+
+static void slices_add(struct rp_nats_conn *conn, struct rp_span bytes)
+{
+	if (!conn->jetstream.slices) {
+		conn->jetstream.slices = rp_zalloc(sizeof(struct nats_parts));
+		rp_list_init(&conn->jetstream.slices->older);
+	}
+	nats_parts_add(conn, conn->jetstream.slices, /* buffer= */ NULL, bytes);
+}
+
+static void slices_add_encoded(struct rp_nats_conn *conn, struct rp_span bytes)
+{
+	size_t size = rp_base64_size(bytes.length);
+	/* The extra byte keeps the size from being 0. */
+	uint8_t *text = rp_malloc(size + 1);
+
+	rp_base64_encode(text, bytes);
+	slices_add(conn, (struct rp_span){text, size});
+	free(text);
+}
+
+/* Completes a message, whose start has been sent, with the slices. */
+static void slices_send(struct rp_nats_conn *conn)
+{
+	struct nats_parts *slices = conn->jetstream.slices;
+	uint8_t *p = nats_output_reserve(conn, slices->newest.length + FRAMING_BYTES);
+
+	nats_message_commit(conn, nats_parts_put(conn, p, slices));
+}
+
+/* Returns the cost of the work on `bytes` bytes of a message. */
+static int64_t cost_of(const struct lookup *lookup, size_t bytes)
+{
+	if (lookup->verb == VERB_DIRECT)
+		return (int64_t)bytes / COPIED_BYTES_PER_COST;
+	return (int64_t)bytes * ENCODED_BYTE_COST;
+}
+
+static void end_lookup(struct rp_nats_conn *conn)
+{
+	conn->jetstream.looking_up = false;
+	nats_message_slices_free(conn);
+}
 
 /* ---- Responses ---- */
 
@@ -67,7 +128,7 @@ static void respond(struct rp_nats_conn *conn, const struct lookup *lookup, json
 static void refuse(
 	struct rp_nats_conn *conn, const struct lookup *lookup, const struct nats_error *error)
 {
-	conn->jetstream.looking_up = false;
+	end_lookup(conn);
 	conn->nats->config.node->api_errors++;
 	if (lookup->verb != VERB_DIRECT)
 		respond(conn, lookup, nats_error_json(error));
@@ -112,33 +173,35 @@ static uint8_t *put_member(uint8_t *p, struct rp_span start, struct rp_span data
 }
 
 /*
- * Answers a get with `description`, extended by the headers and the value. The JSON library would
- * need many milliseconds for a large value, so the function encodes both straight into the output.
+ * Answers a get with `description`, extended by the headers and the slices. The JSON library would
+ * need many milliseconds for a large value, so the function joins the texts itself.
  */
 static void send_encoded(struct rp_nats_conn *conn, const struct lookup *lookup,
-	const json_t *description, struct rp_span headers, struct rp_span value)
+	const json_t *description, struct rp_span headers)
 {
-	const struct rp_span start = SPAN("{\"message\":"),
-			     end = SPAN("},\"type\":\"" TYPE_GET "\"}");
-	const struct rp_span headers_start = SPAN(",\"hdrs\":\""),
-			     value_start = SPAN(",\"data\":\"");
-	struct rp_span to = nats_reply_span(&lookup->reply);
+	const struct rp_span start = SPAN("{\"message\":"), headers_start = SPAN(",\"hdrs\":\"");
+	struct rp_span to = nats_reply_span(&lookup->reply), value_start = SPAN("");
 	char *text = json_dumps(description, JSON_COMPACT);
 	struct rp_span unclosed = {(const uint8_t *)text, strlen(text) - strlen("}")};
-	size_t bytes = start.length + unclosed.length + end.length;
+	size_t bytes = start.length + unclosed.length + member_bytes(headers_start, headers);
 	uint8_t *p;
 
-	bytes += member_bytes(headers_start, headers) + member_bytes(value_start, value);
+	if (lookup->read_bytes > 0) {
+		value_start = SPAN(",\"data\":\"");
+		slices_add(conn, SPAN("\""));
+	}
+	slices_add(conn, SPAN("},\"type\":\"" TYPE_GET "\"}"));
+	bytes += value_start.length;
 	p = nats_output_reserve(conn, to.length + bytes + FRAMING_BYTES);
 	p = nats_put_verb(p, /* header_bytes= */ 0);
 	p = rp_span_write(p, to);
-	p = nats_put_sizes(p, /* header_bytes= */ 0, bytes);
+	p = nats_put_sizes(p, /* header_bytes= */ 0, bytes + conn->jetstream.slices->bytes);
 	p = rp_span_write(p, start);
 	p = rp_span_write(p, unclosed);
 	p = put_member(p, headers_start, headers);
-	p = put_member(p, value_start, value);
-	p = rp_span_write(p, end);
-	nats_message_commit(conn, p);
+	p = rp_span_write(p, value_start);
+	nats_output_commit(conn, p);
+	slices_send(conn);
 	free(text);
 }
 
@@ -167,14 +230,18 @@ static json_t *subject_json(struct rp_span key)
  * from `description` go into added headers.
  */
 static void send_direct(const struct nats_request *r, const struct lookup *lookup,
-	const json_t *description, struct rp_span headers, struct rp_span value)
+	const json_t *description, struct rp_span headers)
 {
 	char added[2 * SUBJECT_BYTES_MAX + ADDED_HEADERS_EXTRA_BYTES], sizes[FRAMING_BYTES];
 	struct rp_nats_conn *conn = r->conn;
 	size_t header_bytes;
 
 	if (!conn->client.wants_headers) {
-		nats_send_reply(conn, nats_reply_span(&lookup->reply), value);
+		snprintf(sizes, sizeof(sizes), " %u\r\n", lookup->read_bytes);
+		nats_send(conn, SPAN("MSG "));
+		nats_send(conn, nats_reply_span(&lookup->reply));
+		nats_send(conn, nats_span(sizes));
+		slices_send(conn);
 		return;
 	}
 	if (headers.length == 0)
@@ -187,17 +254,17 @@ static void send_direct(const struct nats_request *r, const struct lookup *looku
 		SPAN_ARGS(r->command.queue), nats_string(description, "subject"),
 		nats_positive(description, "seq"), nats_string(description, "time"));
 	header_bytes = headers.length + strlen(added);
-	snprintf(sizes, sizeof(sizes), " %zu %zu\r\n", header_bytes, header_bytes + value.length);
+	snprintf(sizes, sizeof(sizes), " %zu %zu\r\n", header_bytes,
+		header_bytes + lookup->read_bytes);
 	nats_send(conn, SPAN("HMSG "));
 	nats_send(conn, nats_reply_span(&lookup->reply));
 	nats_send(conn, nats_span(sizes));
 	nats_send(conn, headers);
 	nats_send(conn, nats_span(added));
-	nats_send(conn, value);
-	nats_send(conn, SPAN("\r\n"));
+	slices_send(conn);
 }
 
-/* Answers a get with the message. */
+/* Answers a get with the slices, and with the key and the headers of `m`. */
 static void send_found(
 	const struct nats_request *r, const struct lookup *lookup, const struct rp_message *m)
 {
@@ -206,19 +273,12 @@ static void send_found(
 	json_t *message = json_pack("{s:o,s:I,s:o}", "subject", subject_json(m->key), "seq",
 		(json_int_t)rp_route_idx_sequence(lookup->search.found_id), "time",
 		nats_time_json(nats, lookup->search.age_ns));
-	int64_t bytes = (int64_t)(headers.length + m->value.length);
-	int64_t cost;
 
-	if (lookup->verb == VERB_DIRECT) {
-		send_direct(r, lookup, message, headers, m->value);
-		cost = bytes / COPIED_BYTES_PER_COST;
-	} else {
-		send_encoded(r->conn, lookup, message, headers, m->value);
-		cost = bytes * ENCODED_BYTE_COST;
-	}
+	if (lookup->verb == VERB_DIRECT)
+		send_direct(r, lookup, message, headers);
+	else
+		send_encoded(r->conn, lookup, message, headers);
 	json_decref(message);
-	nats->budget -= cost;
-	nats_lane_leave(r->conn, cost);
 }
 
 /* ---- Commands ---- */
@@ -257,9 +317,56 @@ static void search(struct rp_nats_conn *conn, struct rp_span queue, const struct
 	submit(conn, queue, lookup, RP_QUEUE_SEARCH, SPAN_OF(lookup->search), on_searched);
 }
 
+static nats_done_fn on_read;
+
+static void read_slice(struct rp_nats_conn *conn, struct rp_span queue, const struct lookup *lookup)
+{
+	struct rp_queue_message_ref ref = {
+		.id = lookup->search.found_id, .flags = RP_QUEUE_ANY_STATE};
+	struct rp_queue_slice slice = {.offset = lookup->read_bytes, .bytes = SLICE_BYTES};
+	/* Most messages are small, so the first slice pays nothing in advance. */
+	uint32_t cost = lookup->read_bytes > 0 ? SLICE_COST : 0;
+
+	nats_submit(conn, &(struct nats_command){
+				  .type = RP_QUEUE_GET,
+				  .queue = queue,
+				  .hash = rp_queue_hash(queue.data, queue.length),
+				  .head = SPAN_OF(ref),
+				  .rest = SPAN_OF(slice),
+				  .done = on_read,
+				  .result_cost = cost,
+				  .data = {(const uint8_t *)lookup, sizeof(*lookup)},
+			  });
+}
+
+/* Keeps the slice that is the value of `m`. Then reads the next slice, or answers the get. */
+static void take_slice(
+	const struct nats_request *r, struct lookup *lookup, const struct rp_message *m)
+{
+	struct rp_nats_conn *conn = r->conn;
+
+	if (lookup->reply.length == 0 || conn->state == CONN_CLOSED) {
+		end_lookup(conn);
+		return;
+	}
+	if (lookup->verb == VERB_DIRECT)
+		slices_add(conn, m->value);
+	else
+		slices_add_encoded(conn, m->value);
+	lookup->read_bytes += (uint32_t)m->value.length;
+	conn->nats->budget -= cost_of(lookup, m->fields.length + m->value.length);
+	nats_lane_leave(conn, cost_of(lookup, m->fields.length + lookup->read_bytes));
+	if (m->value.length == SLICE_BYTES) {
+		read_slice(conn, r->command.queue, lookup);
+		return;
+	}
+	send_found(r, lookup, m);
+	end_lookup(conn);
+}
+
 /*
- * Receives the message that a search has found, and answers the get. If the message has gone
- * meanwhile, the search is repeated.
+ * Receives a slice of the message that a search has found. If the message has gone meanwhile, the
+ * search is repeated.
  */
 static void on_read(const struct nats_request *r, const struct rp_queue_result *result)
 {
@@ -270,18 +377,20 @@ static void on_read(const struct nats_request *r, const struct rp_queue_result *
 
 	if (result->status == RP_Q_OK)
 		is_found = rp_result_next(&data, &m);
-	lookup.attempts++;
 	if (is_found) {
-		r->conn->jetstream.looking_up = false;
-		if (lookup.reply.length > 0)
-			send_found(r, &lookup, &m);
-	} else if (result->status == RP_Q_NOT_FOUND && lookup.attempts < ATTEMPTS_MAX) {
-		/* A consumer has acked the message since the search. */
-		lookup.search.found_id = 0;
-		search(r->conn, r->command.queue, &lookup);
-	} else {
-		refuse_status(r, &lookup, result->status);
+		take_slice(r, &lookup, &m);
+		return;
 	}
+	lookup.attempts++;
+	if (result->status != RP_Q_NOT_FOUND || lookup.attempts == ATTEMPTS_MAX) {
+		refuse_status(r, &lookup, result->status);
+		return;
+	}
+	/* A consumer has acked the message since the search. */
+	nats_message_slices_free(r->conn);
+	lookup.read_bytes = 0;
+	lookup.search.found_id = 0;
+	search(r->conn, r->command.queue, &lookup);
 }
 
 /* Answers a delete with the result of purging the one message. */
@@ -294,14 +403,13 @@ static void on_purged(const struct nats_request *r, const struct rp_queue_result
 		refuse_status(r, &lookup, result->status);
 		return;
 	}
-	r->conn->jetstream.looking_up = false;
+	end_lookup(r->conn);
 	respond(r->conn, &lookup, json_pack("{s:b}", "success", true));
 }
 
 /* Continues the search, or reads or deletes the message that was found. */
 static void on_searched(const struct nats_request *r, const struct rp_queue_result *result)
 {
-	struct rp_queue_message_ref ref = {.flags = RP_QUEUE_ANY_STATE};
 	struct lookup lookup = lookup_of(r);
 	struct rp_queue_purge range;
 
@@ -311,18 +419,17 @@ static void on_searched(const struct nats_request *r, const struct rp_queue_resu
 		return;
 	}
 	memcpy(&lookup.search, result->data.data, sizeof(lookup.search));
-	ref.id = lookup.search.found_id;
-	range = (struct rp_queue_purge){ref.id, ref.id + 1};
+	range = (struct rp_queue_purge){lookup.search.found_id, lookup.search.found_id + 1};
 	/* The queue searches in bounded steps, and `next_id` is where the next step begins. */
 	if (lookup.search.next_id)
 		search(r->conn, r->command.queue, &lookup);
-	else if (!ref.id)
+	else if (!lookup.search.found_id)
 		refuse_status(r, &lookup, RP_Q_NOT_FOUND);
 	else if (lookup.verb == VERB_DELETE)
 		submit(r->conn, r->command.queue, &lookup, RP_QUEUE_PURGE, SPAN_OF(range),
 			on_purged);
 	else
-		submit(r->conn, r->command.queue, &lookup, RP_QUEUE_GET, SPAN_OF(ref), on_read);
+		read_slice(r->conn, r->command.queue, &lookup);
 }
 
 /* ---- Requests ---- */

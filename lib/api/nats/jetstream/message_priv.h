@@ -14,3 +14,6 @@ bool nats_is_message_request(struct rp_span subject);
 
 /** Starts such a request. nats_conn_jetstream.looking_up must be false. */
 void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_request *request);
+
+/** Frees what an unfinished request has read. */
+void nats_message_slices_free(struct rp_nats_conn *conn);

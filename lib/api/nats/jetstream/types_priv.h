@@ -61,6 +61,7 @@ struct nats_conn_jetstream {
 
 	uint64_t single_until_ns; /**< publish.c: until this time, each message is a batch. */
 	struct nats_api_queue api_queue;
-	bool looking_up;	/**< message.c: a request is in progress. */
-	struct nats_call *call; /**< api.c: the request in progress. */
+	bool looking_up;	   /**< message.c: a request is in progress. */
+	struct nats_parts *slices; /**< message.c: the value that a get has read so far, or NULL. */
+	struct nats_call *call;	   /**< api.c: the request in progress. */
 };

@@ -21,6 +21,7 @@
 #include <api/nats/core/route_priv.h>
 #include <api/nats/jetstream/api_priv.h>
 #include <api/nats/jetstream/jetstream_priv.h>
+#include <api/nats/jetstream/message_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
 #include <api/nats/jobs/job_priv.h>
 #include <api/nats/mesh/relay_priv.h>
@@ -243,6 +244,7 @@ static void conn_free(struct rp_nats_conn *conn)
 	RP_ASSERT(conn->jetstream.puller_count == 0);
 	RP_ASSERT(rp_list_empty(&conn->jobs.all));
 	nats_api_free(conn);
+	nats_message_slices_free(conn);
 	nats_inboxes_free(conn);
 	nats_output_free(conn);
 	nats_work_conn_free(conn);

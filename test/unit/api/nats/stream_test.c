@@ -6,6 +6,8 @@
 
 #include <jansson.h>
 
+#include <base/util/base64.h>
+
 #include "dialogue.h"
 
 /* ---- Definitions ---- */
@@ -458,6 +460,32 @@ static void a_large_get_delays_only_the_next_request_of_its_user(void **state)
 	assert_ok(take(sibling, inbox));
 }
 
+/* A get reads 96 KiB at a time. */
+static void a_get_returns_values_that_end_around_a_slice(void **state)
+{
+	static const size_t sizes[] = {0, 96 * KIB - 1, 96 * KIB, 96 * KIB + 1, 3 * MIB / 2};
+	struct client *c = connect_client();
+
+	assert_ok(add_stream(c, "s", "'allow_direct':true"));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(sizes); i++) {
+		struct rp_span value = random_bytes(sizes[i]);
+		uint8_t *encoded = calloc(1, rp_base64_size(value.length) + 1);
+		const struct message *response;
+
+		assert_ok(request(c, "s.k", .raw_payload = value));
+		assert_payload(request(c, API "DIRECT.GET.s.s.k"), value);
+		pass_ms(30);
+		response = get(c, "{'last_by_subj':'s.k'}");
+		pass_ms(30);
+		rp_base64_encode(encoded, value);
+		if (value.length > 0)
+			assert_string_equal(string_at(response, "message.data"), (char *)encoded);
+		else
+			assert_json(response, "{'message':{'subject':'s.k','data':null}}");
+		free(encoded);
+	}
+}
+
 static size_t json_bytes;
 
 static void *count_json_bytes(size_t bytes)
@@ -526,6 +554,7 @@ int main(void)
 		DIALOGUE(get_finds_a_message_anywhere_in_a_long_stream),
 		DIALOGUE(get_and_delete_reach_a_message_whether_or_not_it_is_delivered),
 		DIALOGUE(a_large_get_delays_only_the_next_request_of_its_user),
+		DIALOGUE(a_get_returns_values_that_end_around_a_slice),
 		DIALOGUE(no_iteration_does_the_work_of_a_whole_list),
 	};
 
