@@ -25,7 +25,7 @@
 #define OPEN_MAX 1024
 /* The most refused calls that a backlog handles in a single turn. */
 #define TURN_REFUSALS_MAX 1024
-/* A larger JSON value takes three steps: the check of access, the scan and the conversion. */
+/* Larger JSON is parsed in a step of its own, or on another thread. */
 #define ONE_STEP_JSON_BYTES (256u << 10)
 #define JSON_FIRST_BYTES "{ \t\r\n"
 
@@ -73,21 +73,31 @@ static bool backlog_is_full(const struct etcd_backlog *b)
 static void backlog_submit(void *call)
 {
 	struct etcd_call *c = call;
+	struct rp_bytebuf converted = c->converted;
 
 	c->waits = false;
 	c->backlog->open_count++;
+	/* The submission may free the call while the service still reads the conversion. */
+	c->converted = (struct rp_bytebuf){0};
+	if (converted.capacity > 0)
+		rp_grpc_call_charge(c->base.call, -(ssize_t)converted.capacity);
 	etcd_command_submit(c);
+	free(converted.data);
 }
 
 /*
- * Scans a call that has been taken from a backlog, and returns the call to the front of the
- * backlog.
+ * Starts the conversion of a call that has been taken from a backlog, and returns the call to the
+ * front of the backlog. Several puts cannot be jobs, and so need only a scan.
  */
 static void backlog_scan(void *call)
 {
 	struct etcd_call *c = call;
+	bool is_started = false;
 
-	etcd_command_scan(c);
+	if (c->op_count == 1)
+		is_started = etcd_command_convert(c) == 0;
+	if (!is_started)
+		etcd_command_scan(c);
 	c->needs_scan = false;
 	rp_list_push_front(&c->backlog->waiting, &c->link);
 }
@@ -137,9 +147,13 @@ void etcd_call_leave_backlog(struct etcd_call *c)
 	backlog_tidy(c->e, b);
 }
 
-/* Submits waiting calls. A refused call does not hold up the calls for other shards or queues. */
+/*
+ * Submits waiting calls. A refused call does not hold up the calls for other shards or queues. A
+ * conversion holds up the later calls of its caller, so that the messages keep their order.
+ */
 static void backlog_take_turn(struct etcd_backlog *b)
 {
+	const struct rp_http_caller *held = NULL;
 	unsigned refusals = 0;
 	struct rp_list refused;
 
@@ -148,8 +162,16 @@ static void backlog_take_turn(struct etcd_backlog *b)
 		struct etcd_call *c =
 			rp_list_entry(rp_list_pop_front(&b->waiting), struct etcd_call, link);
 		struct rp_http_conn *conn = rp_grpc_call_conn(c->base.call);
+		bool is_held = c->is_converting || (held && held == c->base.hold.caller);
 
-		if (rp_http_conn_has_time(conn) && etcd_command_can_submit(c)) {
+		/* The turn follows only one conversion, and so ends at that of a second caller. */
+		if (c->is_converting && held) {
+			rp_list_push_front(&b->waiting, &c->link);
+			break;
+		}
+		if (c->is_converting)
+			held = c->base.hold.caller;
+		if (!is_held && rp_http_conn_has_time(conn) && etcd_command_can_submit(c)) {
 			c->e->waiting_changed_ns = c->e->rpc->now_ns;
 			rp_http_work_now(conn, c->needs_scan ? backlog_scan : backlog_submit, c);
 		} else {

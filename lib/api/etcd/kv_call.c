@@ -31,6 +31,7 @@ static void call_release(struct rp_call *base)
 	rp_service_abandon(c->e->backend->service, &c->operation);
 	rp_list_unlink(&c->link);
 	rp_kv_result_clear(&c->guard);
+	rp_bytebuf_free(&c->converted);
 }
 
 static const struct rp_call_type call_type = {
@@ -47,6 +48,11 @@ struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *
 	c->e = e;
 	c->kind = kind;
 	return c;
+}
+
+struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token)
+{
+	return rp_call_find(e->rpc, token, &call_type);
 }
 
 void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r)

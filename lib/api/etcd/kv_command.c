@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #include <api/etcd/job_json.h>
+#include <api/grpc/unpacker.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 
@@ -25,6 +26,16 @@ struct etcd_scan {
 	struct rp_envelope envelope;
 	/* For a chunk. */
 	struct rp_output output;
+	/*
+	 * The fields below are set only by another thread. That thread has read a copy of the
+	 * value, so `output` and the envelope's `headers` and `data` are no longer valid.
+	 */
+	bool is_converted;
+	uint64_t token; /* Identifies the call, which may have ended meanwhile. */
+	const char *headers_error;
+	struct rp_span headers;
+	struct rp_span converted; /* A job's value unless `job_flags` is 0, or a chunk's batch. */
+	uint8_t job_flags;
 };
 
 static struct rp_span span_of(const void *first, const void *end)
@@ -100,10 +111,11 @@ bool etcd_command_check(
 	return false;
 }
 
-/* ---- Jobs ---- */
+/* ---- Scans ---- */
 
 static void scan_value(struct etcd_scan *scan, const struct etcd_queue_op *op)
 {
+	scan->is_converted = false;
 	if (op->command == RP_QUEUE_RESPOND)
 		rp_output_read(&scan->output, op->value);
 	else
@@ -127,6 +139,100 @@ void etcd_command_scan(struct etcd_call *c)
 	}
 }
 
+/* ---- Conversion on another thread ---- */
+
+/*
+ * Starts the result of a conversion with a scan, and with space for `bytes` further bytes. The scan
+ * points into the result, which must therefore never grow.
+ */
+static struct etcd_scan *conversion_begin(
+	const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out, size_t bytes)
+{
+	struct etcd_scan *scan = rp_malloc(sizeof(*scan) + bytes);
+
+	*scan = (struct etcd_scan){.is_converted = true, .token = request->limit};
+	out->bytes = (struct rp_bytebuf){.data = (uint8_t *)scan,
+		.length = sizeof(*scan),
+		.capacity = sizeof(*scan) + bytes};
+	return scan;
+}
+
+static struct rp_span conversion_keep(struct rp_grpc_unpacked *out, struct rp_span bytes)
+{
+	uint8_t *start = out->bytes.data + out->bytes.length;
+
+	RP_ASSERT(bytes.length <= rp_bytebuf_spare(&out->bytes));
+	out->bytes.length += bytes.length;
+	return span_of(start, rp_span_write(start, bytes));
+}
+
+static void convert_chunk(
+	const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	size_t bytes;
+	uint8_t *batch = rp_chunk_from_json(request->input, &bytes);
+	struct etcd_scan *scan = conversion_begin(request, out, bytes);
+
+	scan->converted = conversion_keep(out, (struct rp_span){batch, bytes});
+	free(batch);
+}
+
+static void convert_job(const struct rp_grpc_unpack_request *request, struct rp_grpc_unpacked *out)
+{
+	/* A converted value has only a placeholder and a length that its text lacks. */
+	const size_t added_bytes_max = 16;
+	struct rp_span text = request->input;
+	struct etcd_scan *scan = conversion_begin(
+		request, out, RP_JOB_HEADERS_BYTES_MAX + text.length + added_bytes_max);
+	struct rp_message m;
+	void *block;
+
+	scan->kind = rp_envelope_parse(&scan->envelope, text, &scan->error);
+	if (scan->kind != RP_ENVELOPE_OK)
+		return;
+	scan->headers_error = rp_headers_from_json(
+		&scan->headers, out->bytes.data + out->bytes.length, scan->envelope.headers);
+	out->bytes.length += scan->headers.length;
+	block = rp_job_from_json(&m, text, &scan->envelope);
+	scan->job_flags = m.flags;
+	if (m.flags != 0)
+		scan->converted = conversion_keep(out, m.value);
+	free(block);
+}
+
+static void on_converted(void *service, struct rp_grpc_unpacked *result)
+{
+	struct rp_etcd_service *e = service;
+	struct etcd_scan *scan = (struct etcd_scan *)(void *)result->bytes.data;
+	struct etcd_call *c = etcd_call_find(e, scan->token);
+
+	if (!c) {
+		rp_bytebuf_free(&result->bytes);
+		return;
+	}
+	c->converted = result->bytes;
+	c->ops->scan = scan;
+	c->is_converting = false;
+	rp_grpc_call_charge(c->base.call, (ssize_t)c->converted.capacity);
+}
+
+int etcd_command_convert(struct etcd_call *c)
+{
+	const struct rp_grpc_unpack_request request = {
+		.run = c->ops->command == RP_QUEUE_RESPOND ? convert_chunk : convert_job,
+		.done = on_converted,
+		.ctx = c->e,
+		.input = c->ops->value,
+		/* run() has no limit, and only passes the call's token on. */
+		.limit = c->base.node.key};
+	int error = rp_grpc_unpack(c->base.call, &request);
+
+	c->is_converting = error == 0;
+	return error;
+}
+
+/* ---- Submitting jobs and chunks ---- */
+
 /* Fills the fields of a job, apart from the headers. Returns an error text or NULL. */
 static const char *fill_fields(
 	struct rp_job_request *job, const struct rp_envelope *e, uint32_t message_bytes)
@@ -147,8 +253,9 @@ static const char *fill_fields(
 	return NULL;
 }
 
-static void submit_job(struct etcd_call *c, const struct rp_envelope *e, uint32_t message_bytes)
+static void submit_job(struct etcd_call *c, const struct etcd_scan *scan, uint32_t message_bytes)
 {
+	const struct rp_envelope *e = &scan->envelope;
 	struct rp_job_request job = {.queue = c->ops->key.name,
 		.key = c->ops->key.message_key,
 		.publish_flags = (e->fail_fast ? RP_QUEUE_PUBLISH_FAIL_FAST : 0) |
@@ -156,13 +263,23 @@ static void submit_job(struct etcd_call *c, const struct rp_envelope *e, uint32_
 	const char *error = fill_fields(&job, e, message_bytes);
 	uint8_t headers[RP_JOB_HEADERS_BYTES_MAX];
 	struct rp_message m;
-	void *block;
+	void *block = NULL;
 
-	if (error || (error = rp_headers_from_json(&job.fields.headers, headers, e->headers))) {
+	if (!error && scan->is_converted)
+		error = scan->headers_error;
+	else if (!error)
+		error = rp_headers_from_json(&job.fields.headers, headers, e->headers);
+	if (error) {
 		refuse(c, RP_Q_INVALID, error);
 		return;
 	}
-	block = rp_job_from_json(&m, c->ops->value, e);
+	if (scan->is_converted) {
+		job.fields.headers = scan->headers;
+		m.flags = scan->job_flags;
+		m.value = m.flags != 0 ? scan->converted : c->ops->value;
+	} else {
+		block = rp_job_from_json(&m, c->ops->value, e);
+	}
 	job.value = m.value;
 	job.message_flags = m.flags;
 	if (rp_message_body(&m).length > message_bytes)
@@ -199,7 +316,7 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 		if (error)
 			refuse(c, RP_Q_INVALID, error);
 		else
-			submit_job(c, e, message_bytes);
+			submit_job(c, scan, message_bytes);
 		return true;
 	}
 	return false;
@@ -221,8 +338,13 @@ static void respond(struct etcd_call *c)
 		struct etcd_scan scratch;
 		const struct etcd_scan *scan = scan_of(c->ops, &scratch);
 
-		batch = rp_chunk_from_output(c->ops->value, &scan->output, &response.batch.length);
-		response.batch.data = batch;
+		if (scan->is_converted) {
+			response.batch = scan->converted;
+		} else {
+			batch = rp_chunk_from_output(
+				c->ops->value, &scan->output, &response.batch.length);
+			response.batch.data = batch;
+		}
 		response.number = key->chunk;
 		response.count = 1;
 	}

@@ -5,6 +5,7 @@
  * run on the control thread. */
 
 #include <api/rpc/queue_status.h>
+#include <base/util/bytebuf.h>
 #include <queue/service.h>
 
 #include "convert_priv.h"
@@ -67,10 +68,12 @@ struct etcd_call {
 	uint64_t user;		       /**< rp_auth_user_hash() of the caller. */
 	struct etcd_backlog *backlog;  /**< Set by etcd_call_queue(). */
 	bool submits_job;
-	bool needs_scan;  /**< etcd_command_scan() has to run before the call is submitted. */
-	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
-	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
-	bool waits;	  /**< The call waits in the user's backlog. */
+	bool needs_scan;    /**< etcd_command_scan() has to run before the call is submitted. */
+	bool is_converting; /**< The call waits for etcd_command_convert(). */
+	struct rp_bytebuf converted; /**< Contains the scan that etcd_command_convert() has made. */
+	struct rp_kv *kv;	     /**< For a Txn: the store of its keys. */
+	bool current;		     /**< For a Txn in Raft mode: the call has passed a barrier. */
+	bool waits;		     /**< The call waits in the user's backlog. */
 	struct rp_http_work resumption; /**< For a Txn: continues after the barrier. */
 };
 
@@ -82,6 +85,9 @@ struct etcd_call {
  */
 struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum etcd_call_kind kind, ProtobufCMessage *request);
+
+/** Returns the pending KV call with a token, or NULL. */
+struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token);
 
 /**
  * Completes the Put, DeleteRange or Txn call `done_ctx` with the result of its write. This function
@@ -110,6 +116,14 @@ void etcd_calls_run(struct rp_etcd_service *e);
 
 /** Parses the JSON values of a call in advance, which shortens etcd_command_submit(). */
 void etcd_command_scan(struct etcd_call *c);
+
+/**
+ * Starts to parse and convert the value of a call's only operation on another thread. The call
+ * must not be submitted while `is_converting` is set.
+ *
+ * @return 0, or -errno if memory or descriptors run out.
+ */
+int etcd_command_convert(struct etcd_call *c);
 
 /** Returns true if the queue's shard has space for the queue operations of a call. */
 bool etcd_command_can_submit(struct etcd_call *c);

@@ -130,6 +130,22 @@ def numbered(a, b, answers, jobs):
     assert error_of(b.put, key, "extend").startswith("NOT_FOUND")
 
 
+def converted(a, b, answers, jobs):
+    """Another thread converts large JSON. The values arrive intact, and invalid envelopes are refused."""
+    padding = "\u0001\u00e9x" * 30000
+    for members in {"data": padding, "headers": {"a": ["1", "2"]}}, {"data": [padding]}, {"unknown": padding}:
+        text = envelope(**members)
+        a.put("/q/work/p/large", text)
+        key, value, _ = jobs.next()
+        assert {**json.loads(value), "ttl_ms": 600000} == json.loads(text)
+        chunks = [json.dumps({"v": 1, **members}).encode(), b'{"v":1,"final":true}']
+        for number, chunk in enumerate(chunks):
+            b.put(f"{key}/{number}", chunk)
+        assert [answers.next()[1] for _ in chunks] == chunks
+    assert "headers" in error_of(a.put, "/q/work/p/large", envelope(data=padding, headers={"a": 1}))
+    assert "priority" in error_of(a.put, "/q/work/p/large", envelope(data=padding, priority=10))
+
+
 def comes_back(a, b, answers, jobs):
     """A requester that reconnects with a start revision receives the chunks from that revision again."""
     a.put("/q/work/p/back", envelope())
@@ -324,6 +340,7 @@ def test_jobs(cluster):
         consumers(n, "replies", 1)
     stream(a, b, answers, jobs)
     numbered(a, b, answers, jobs)
+    converted(a, b, answers, jobs)
     comes_back(a, b, answers, jobs)
     empty(a, b, answers, jobs)
     time_is_over(a, answers, jobs)
