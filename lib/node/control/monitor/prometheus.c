@@ -5,14 +5,19 @@
  *
  * A request needs no login. All waiting requests therefore share one snapshot and one rendering,
  * the renderings keep a pace, and each request gets a copy of the page in the caller's turn.
+ * Sorting and printing take milliseconds, and so run on another thread.
  */
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
 
 #include <api/http/request.h>
+#include <base/loop/pool.h>
 #include <base/util/assert.h>
 #include <node/control/core/server_limits.h>
 #include <node/control/monitor/prometheus.h>
@@ -27,8 +32,17 @@
 struct control_metrics_page {
 	char *text; /**< NULL unless a request needs the page */
 	size_t length;
-	uint64_t round;	  /**< the snapshot round that the page shows */
 	uint32_t readers; /**< the requests that wait for their copy */
+};
+
+#define FORMAT_COUNT (RP_METRICS_OPENMETRICS + 1)
+
+/** The work of the other thread, which owns the struct while the task runs. */
+struct control_rendering {
+	struct rp_pool_task task;
+	struct rp_metrics metrics;
+	bool is_wanted[FORMAT_COUNT];
+	struct control_metrics_page pages[FORMAT_COUNT];
 };
 
 struct control_prometheus {
@@ -38,11 +52,16 @@ struct control_prometheus {
 	struct control_metrics *metrics;
 
 	struct rp_http_handler handler;
-	struct rp_grpc_server *server; /**< for metrics.listen, or NULL */
-	struct control_metrics_page pages[RP_METRICS_OPENMETRICS + 1]; /**< by format */
+	struct rp_grpc_server *server;			 /**< for metrics.listen, or NULL */
+	struct control_metrics_page pages[FORMAT_COUNT]; /**< by format */
 	struct rp_list waiting, current;  /**< the requests for the next snapshot, and for `wait` */
 	struct rp_snapshot_wait *wait;	  /**< NULL unless a snapshot is being taken */
 	struct rp_loop_timer pause_timer; /**< armed during the pause after a rendering */
+
+	struct rp_pool *pool;
+	struct rp_loop_fd rendered; /**< the eventfd of the pool */
+	struct control_rendering rendering;
+	uint64_t rendering_since_ns; /**< 0 unless the requests in `current` wait for the pool */
 };
 
 /** A request that waits for a snapshot, and then for the caller's turn. */
@@ -81,53 +100,88 @@ static void scrape_reply(void *ctx)
 	scrape_free(scrape);
 }
 
-/* Returns the page of the present snapshot round, with a further reader. */
-static struct control_metrics_page *page_get(
-	struct control_prometheus *p, enum rp_metrics_format format)
+/* Runs on the thread of the pool. */
+static void render(struct rp_pool_task *task)
 {
-	struct control_metrics_page *page = &p->pages[format];
-	struct rp_metrics m;
+	struct control_rendering *r = RP_CONTAINER_OF(task, struct control_rendering, task);
 
-	page->readers++;
-	if (page->text && page->round == p->snapshots->round)
-		return page;
-	rp_metrics_init(&m);
-	control_metrics_collect(p->metrics, &m);
-	free(page->text);
-	page->text = rp_metrics_text(&m, format, &page->length);
-	page->round = p->snapshots->round;
-	rp_metrics_free(&m);
-	return page;
+	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++) {
+		struct control_metrics_page *page = &r->pages[format];
+
+		if (r->is_wanted[format])
+			page->text = rp_metrics_text(&r->metrics, format, &page->length);
+	}
+	rp_metrics_free(&r->metrics);
 }
 
 static void on_snapshot(void *arg)
 {
 	struct control_prometheus *p = arg;
-	uint64_t start_ns = rp_loop_clock_ns(), end_ns;
+	struct control_rendering *r = &p->rendering;
 	struct rp_list *n;
 
 	p->wait = NULL;
-	rp_list_foreach (n, &p->current) {
-		struct scrape *scrape = rp_list_entry(n, struct scrape, link);
+	p->rendering_since_ns = rp_loop_clock_ns();
+	*r = (struct control_rendering){0};
+	rp_list_foreach (n, &p->current)
+		r->is_wanted[rp_list_entry(n, struct scrape, link)->format] = true;
+	rp_metrics_init(&r->metrics);
+	control_metrics_collect(p->metrics, &r->metrics);
+	rp_pool_submit(p->pool, &r->task);
+}
 
-		scrape->page = page_get(p, scrape->format);
+/* Replaces the pages by the rendered ones. Earlier requests that still wait get those too. */
+static void take_pages(struct control_prometheus *p)
+{
+	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++) {
+		struct control_metrics_page *page = &p->pages[format];
+
+		if (!p->rendering.is_wanted[format])
+			continue;
+		free(page->text);
+		page->text = p->rendering.pages[format].text;
+		page->length = p->rendering.pages[format].length;
 	}
-	end_ns = rp_loop_clock_ns();
-	rp_loop_timer_at(p->env->loop, &p->pause_timer,
-		end_ns + RP_MIN((end_ns - start_ns) * PAUSE_FACTOR, PAUSE_NS_MAX));
+}
+
+static void on_rendered(void *ctx, uint32_t events)
+{
+	struct control_prometheus *p = ctx;
+	uint64_t took_ns = rp_loop_clock_ns() - p->rendering_since_ns;
+	struct rp_pool_task *task;
+	struct rp_list *n;
+	eventfd_t count;
+
+	(void)eventfd_read(p->rendered.fd, &count);
+	task = rp_pool_take(p->pool);
+	if (!task)
+		return;
+	take_pages(p);
+	p->rendering_since_ns = 0;
+	rp_loop_timer_in(
+		p->env->loop, &p->pause_timer, RP_MIN(took_ns * PAUSE_FACTOR, PAUSE_NS_MAX));
+	/* This reader keeps each page during the loop, and frees a page that nobody wants anymore.
+	 */
+	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
+		p->pages[format].readers++;
 	while ((n = rp_list_pop_front(&p->current))) {
 		struct scrape *scrape = rp_list_entry(n, struct scrape, link);
 
+		scrape->page = &p->pages[scrape->format];
+		scrape->page->readers++;
 		rp_http_work_run(&scrape->reply, rp_http_request_conn(scrape->request),
 			scrape_reply, scrape);
 	}
+	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
+		page_release(&p->pages[format]);
 }
 
 static void start_snapshot(void *ctx)
 {
 	struct control_prometheus *p = ctx;
+	bool is_busy = p->wait || p->rendering_since_ns != 0;
 
-	if (p->wait || rp_loop_timer_armed(&p->pause_timer) || rp_list_empty(&p->waiting))
+	if (is_busy || rp_loop_timer_armed(&p->pause_timer) || rp_list_empty(&p->waiting))
 		return;
 	rp_list_splice_back(&p->current, &p->waiting);
 	p->wait = rp_snapshots_add(p->snapshots, NULL, on_snapshot, p);
@@ -177,10 +231,49 @@ int control_prometheus_listen(struct control_prometheus *p, char *error, size_t 
 	return rc < 0 ? rc : 0;
 }
 
+/* Creates the pool, whose thread starts with the first request. Returns 0 or -errno. */
+static int pool_open(struct control_prometheus *p)
+{
+	const struct rp_pool_config config = {.name = "rp-metrics",
+		.run = render,
+		.tasks_per_thread = 1,
+		.event_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
+	int rc;
+
+	if (config.event_fd < 0)
+		return -errno;
+	rp_loop_fd_setup(&p->rendered, on_rendered, p);
+	rc = rp_loop_fd_add(p->env->loop, &p->rendered, config.event_fd, EPOLLIN);
+	if (rc < 0) {
+		close(config.event_fd);
+		return rc;
+	}
+	p->pool = rp_pool_new(&config);
+	return 0;
+}
+
+static void pool_close(struct control_prometheus *p)
+{
+	if (!p->pool)
+		return;
+	rp_pool_stop(p->pool);
+	if (p->rendering_since_ns != 0) {
+		(void)rp_pool_take(p->pool);
+		for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
+			free(p->rendering.pages[format].text);
+	}
+	rp_pool_destroy(p->pool);
+	rp_loop_fd_remove(&p->rendered);
+	close(p->rendered.fd);
+}
+
 static int prometheus_init(void *ctx, struct control_error *error)
 {
 	struct control_prometheus *p = ctx;
+	int rc = pool_open(p);
 
+	if (rc < 0)
+		return rc;
 	rp_list_init(&p->waiting);
 	rp_list_init(&p->current);
 	rp_loop_timer_setup(&p->pause_timer, start_snapshot, p);
@@ -210,6 +303,7 @@ static void prometheus_fini(void *ctx)
 	rp_loop_timer_cancel(&p->pause_timer);
 	if (p->wait)
 		rp_snapshots_cancel(p->wait);
+	pool_close(p);
 }
 
 struct control_prometheus *control_prometheus_create(struct control_env *env,
