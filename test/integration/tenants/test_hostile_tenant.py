@@ -3,8 +3,7 @@
 
 attacks.py has the attacks, other_tenant.py the requests of the other tenant, and stopwatch.py the measurement.
 RP_SEED selects the order of the attacks and all their choices. RP_ATTACKS selects attacks by name, separated by commas,
-where "drain" and "failover" are names too. An attack makes the same choices when it runs alone, and then has no
-higher limit for being in SLOW.
+where "drain" and "failover" are names too. An attack makes the same choices when it runs alone.
 """
 import base64
 import contextlib
@@ -38,9 +37,8 @@ GUIDE = (build.ROOT / "docs/how-to/quotas.md").read_text()
 QUOTA = json.loads(re.search(r"etcdctl put /ringpost/quotas/shop- '(.*)'", GUIDE)[1])
 # The first use of a page, or an interrupt, can add milliseconds to any iteration. A fault of the node repeats itself.
 ATTEMPTS = 10
-# These attacks can still exceed the limit, as docs/how-to/quotas.md says. They run in the long tier, with a higher limit.
-SLOW_LIMIT_NS = 100 * MS
-SLOW = {"largest_stream_messages", "largest_etcd_jobs", "queues_and_definitions"}
+# These attacks take long, and so run only in the long tier.
+LONG = {"largest_stream_messages", "largest_etcd_jobs", "queues_and_definitions"}
 
 SLOWDOWN = 1 if build.option("optimization") in ("2", "3") and not build.is_sanitized() else 10
 
@@ -154,8 +152,7 @@ class Scene:
         figures = [f"{ns / MS:.1f} ms for {what}" for ns, what in longest]
         print(f"{name} at {target.name}:", "; ".join(figures + eve.missed), flush=True)
         self.faults += [f"{name}: the other tenant has failed in {refusal}" for refusal in bob.refusals[:3]]
-        limit_ns = (SLOW_LIMIT_NS if name in SLOW and not CHOSEN else LIMIT_NS) * SLOWDOWN
-        return [text for text, (ns, _) in zip(figures, longest) if ns > limit_ns] + eve.missed
+        return [text for text, (ns, _) in zip(figures, longest) if ns > LIMIT_NS * SLOWDOWN] + eve.missed
 
     def check(self, name, action):
         attempts = []
@@ -232,12 +229,12 @@ class Scene:
 
 @pytest.mark.timeout(1800)
 def test_tenant(enter):
-    Scene(enter, SMALL, has_role=True, seed=SEED).play([name for name in ATTACKS if name in WITH_ROLE - SLOW])
+    Scene(enter, SMALL, has_role=True, seed=SEED).play([name for name in ATTACKS if name in WITH_ROLE - LONG])
 
 
 @pytest.mark.timeout(1800)
 def test_stranger(enter):
-    scene = Scene(enter, SMALL, has_role=False, seed=SEED).play([name for name in ATTACKS if name not in WITH_ROLE | SLOW])
+    scene = Scene(enter, SMALL, has_role=False, seed=SEED).play([name for name in ATTACKS if name not in WITH_ROLE | LONG])
     assert not scene.missing_operations()
 
 
