@@ -32,7 +32,8 @@ static void every_length_is_decoded_again(void **state)
 
 		for (size_t i = 0; i < length; i++)
 			data[i] = (uint8_t)(i * 37 + length);
-		assert_ptr_equal(rp_base64_encode(text, (struct rp_span){data, length}), text + size);
+		assert_ptr_equal(
+			rp_base64_encode(text, (struct rp_span){data, length}), text + size);
 		assert_int_equal(rp_base64_decode(decoded, (struct rp_span){text, size}), length);
 		assert_memory_equal(decoded, data, length);
 	}
