@@ -660,7 +660,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	r->found_vacant = false;
 	/* An idle queue costs no memory for a state. The next command creates a new state. */
 	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
-		state_free(r->state, RP_QUEUE_ABANDONED);
+		transfer_discard_empty(r->state);
 		r->state = NULL;
 	}
 	/* The step may have changed the size of the queue, which the quota has to count. */

@@ -1106,6 +1106,13 @@ void transfer_dismantle(struct state *s)
 	discard_state(s->qs, s);
 }
 
+RP_COLD void transfer_discard_empty(struct state *s)
+{
+	RP_ASSERT(state_is_empty(s));
+	state_set_phase(s, PHASE_FROZEN);
+	discard_state(s->qs, s);
+}
+
 /* Advances a transfer, which may be freed. */
 static void source_step(struct rp_queues *qs, struct transfer *t)
 {

@@ -70,3 +70,9 @@ bool transfer_has_messages(const struct queue *q);
  * budget. The state must have no journal, and must not be in its queue's roles.
  */
 void transfer_dismantle(struct state *s);
+
+/**
+ * Frees a served state within the work budget. The state must be empty, but can still have a ready
+ * list for each group of its former messages. The caller removes the state from the queue's roles.
+ */
+void transfer_discard_empty(struct state *s);

@@ -111,6 +111,42 @@ static void test_an_interrupted_publish_displaces_only_what_it_needs(void **stat
 	assert_int_equal(cluster_totals(c, 0).messages, MESSAGES - 999);
 }
 
+static void put_in_group(uint32_t group)
+{
+	const struct rp_fields f = {.attributes.group = {(const uint8_t *)&group, sizeof(group)}};
+	uint8_t fields[64];
+
+	cluster_publish(c, 0, "q",
+		&(struct rp_message){.key = text("k"),
+			.flags = rp_fields_write(fields, &f),
+			.fields = {fields, rp_fields_size(&f)}},
+		on_done, NULL);
+	cluster_run(c, RP_NS_PER_MS / 10);
+}
+
+static void test_the_lists_of_a_purged_queue_are_freed_within_the_budget(void **state)
+{
+	struct rp_queues *qs;
+	uint32_t freed_max = 0;
+
+	start(NULL, NULL);
+	for (uint32_t i = 0; i < MESSAGES; i++)
+		put_in_group(i);
+	cluster_run(c, SEC);
+	qs = cluster_engine(c, 0, "q");
+	assert_int_equal(qs->keyed.count, MESSAGES);
+	cluster_clear(c, 0, "q", RP_QUEUE_PURGED, on_done, NULL);
+	for (unsigned i = 0; i < 20000 && qs->keyed.count > 0; i++) {
+		uint32_t count = qs->keyed.count;
+
+		c->now_ns += 10 * RP_NS_PER_MS;
+		rp_queues_poll(qs, c->now_ns);
+		freed_max = RP_MAX(freed_max, count - qs->keyed.count);
+	}
+	assert_int_equal(qs->keyed.count, 0);
+	assert_in_range(freed_max, 1, 4 * c->work_max);
+}
+
 static void test_a_higher_group_limit_releases_the_groups_within_the_budget(void **state)
 {
 	static struct rp_queue_policy one = {.match = "q", .group_limit = 1}, two;
@@ -118,19 +154,8 @@ static void test_a_higher_group_limit_releases_the_groups_within_the_budget(void
 	int64_t work_left;
 
 	start(&one, ";prefetch=10000");
-	for (uint32_t i = 0; i < 2 * MESSAGES; i++) {
-		const uint32_t group = i / 2;
-		const struct rp_fields f = {
-			.attributes.group = {(const uint8_t *)&group, sizeof(group)}};
-		uint8_t fields[64];
-
-		cluster_publish(c, 0, "q",
-			&(struct rp_message){.key = text("k"),
-				.flags = rp_fields_write(fields, &f),
-				.fields = {fields, rp_fields_size(&f)}},
-			on_done, NULL);
-		cluster_run(c, RP_NS_PER_MS / 10);
-	}
+	for (uint32_t i = 0; i < 2 * MESSAGES; i++)
+		put_in_group(i / 2);
 	cluster_run(c, SEC);
 	assert_int_equal(delivered, 2 * MESSAGES);
 	two = (struct rp_queue_policy){.match = "q", .group_limit = 2};
@@ -199,6 +224,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(
 			test_a_higher_group_limit_releases_the_groups_within_the_budget, stop),
+		cmocka_unit_test_teardown(
+			test_the_lists_of_a_purged_queue_are_freed_within_the_budget, stop),
 		cmocka_unit_test_teardown(test_an_interrupted_ack_counts_each_id_once, stop),
 		cmocka_unit_test_teardown(
 			test_an_interrupted_publish_displaces_only_what_it_needs, stop),
