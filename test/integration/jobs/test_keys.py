@@ -12,7 +12,9 @@ from etcd3.etcdrpc import auth_pb2
 
 from harness.cluster import consumer_key
 from harness.common import WAIT_S, wait_until
+from harness.protobuf import field
 from harness.queue_client import pb, stubs
+from integration.limits import attacks
 
 pytestmark = [pytest.mark.core, pytest.mark.cluster(config={"shards": {"idle": "adaptive", "cpus": "0,1"}})]
 
@@ -376,3 +378,14 @@ def test_a_worker_says_what_it_can_take(node):
     assert "ALREADY_EXISTS" in error_of(client.put, key, f"return:{event.mod_revision}")
     client.put(f"{key}/0", '{"v":1,"final":true,"fault":true,"data":"degraded"}')
     assert json.loads(answers.next()[1])["data"] == "degraded"
+
+
+def test_a_small_put_does_not_overtake_a_conversion(node):
+    messages = Watch(node, "ordered", ";prefetch=10")
+    values = [json.dumps({"text": "x" * 300000}).encode(), b"small"] * 2
+    puts = (attacks.call(2 * i + 1, attacks.PUT, field(1, "/q/ordered/p/k") + field(2, value), {})
+            for i, value in enumerate(values))
+    with attacks.connect(node.port) as sock:
+        sock.sendall(attacks.HTTP2 + b"".join(puts))
+        assert [messages.next()[1] for _ in values] == values
+    messages.stop()
