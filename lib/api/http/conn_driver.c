@@ -326,14 +326,20 @@ static void conn_close_step(void *ctx)
 static void conn_on_close(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;
+	/* No account counts the descriptor and the memory of an evicted connection. */
+	bool is_urgent = !conn->account.caller || conn->handshake;
 
 	/* Even a single stream can have thousands of messages, so streams end in turns. */
-	if (conn->io.stream_count == 0) {
+	if (is_urgent && conn->io.stream_count == 0) {
 		http_conn_destroy(conn, conn_close_reason(conn));
 		return;
 	}
-	/* The descriptor must not wait for the caller's turn. */
-	http_socket_close(&conn->io.socket);
+	/* The kernel needs long to close a socket with full buffers, so that waits for a turn too.
+	 */
+	if (is_urgent)
+		http_socket_close(&conn->io.socket);
+	else
+		rp_loop_fd_remove(&conn->io.socket.watch);
 	rp_loop_timer_cancel(&conn->timer);
 	rp_loop_timer_cancel(&conn->liveness_timer);
 	rp_http_work_run(&conn->close_work, conn, conn_close_step, conn);
@@ -444,6 +450,8 @@ void http_conn_evict(struct rp_http_conn *conn)
 	struct rp_list *n;
 
 	rp_http_conn_close(conn);
+	/* A connection that has ended earlier may still have its descriptor. */
+	rp_loop_task_post(conn->io.loop, &conn->close_task);
 	rp_list_foreach (n, &conn->io.streams)
 		h2_stream_drop_output(rp_list_entry(n, struct h2_stream, node));
 	if (conn->http1)

@@ -53,7 +53,8 @@ static void socket_watch(struct http_socket *w)
 	uint32_t events =
 		(w->input_paused || w->waiting ? 0 : EPOLLIN) | (w->blocked ? EPOLLOUT : 0);
 
-	rp_loop_fd_modify(&w->watch, events);
+	if (w->watch.loop)
+		rp_loop_fd_modify(&w->watch, events);
 }
 
 void http_socket_pause_input(struct http_socket *w, bool hold)
