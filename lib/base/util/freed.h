@@ -16,6 +16,8 @@
 #define RP_FREED_PROBE_BYTES 1280
 #define RP_FREED_PROBE_STEP_BYTES 32
 #define RP_FREED_PROBE_SIZES 16
+/** rp_free_sorting() sorts after this many blocks, which are then still in the CPU's cache. */
+#define RP_FREED_SORT_BLOCKS 256
 
 /**
  * Makes the allocator sort the blocks that the calling thread has freed.
@@ -30,4 +32,15 @@ static inline void rp_freed_sort(uint64_t serial)
 	void *volatile probe = malloc(RP_FREED_PROBE_BYTES + extra_bytes);
 
 	free(probe);
+}
+
+/** Works as free(3), for objects that clients can hold by the million. Sorts at intervals. */
+static inline void rp_free_sorting(void *block)
+{
+	static __thread uint32_t freed_count;
+
+	free(block);
+	freed_count++;
+	if (freed_count % RP_FREED_SORT_BLOCKS == 0)
+		rp_freed_sort(freed_count / RP_FREED_SORT_BLOCKS);
 }

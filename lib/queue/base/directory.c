@@ -5,7 +5,6 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <base/util/freed.h>
 #include <base/util/glob.h>
 #include <model/inbox.h>
 #include <queue/base/directory.h>
@@ -537,7 +536,6 @@ void directory_trim(struct rp_queues *qs, bool removed)
 	has_more_to_trim = allocator_trim_step(&qs->allocator);
 	if (!has_more_to_trim)
 		return;
-	rp_freed_sort(qs->now_ns / RP_NS_PER_MS);
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_MS);
 }
 

@@ -16,8 +16,6 @@
 #define CACHE_BYTES_MAX (1u << 20)
 /* Full caches have 32,000 blocks, and freeing them all at once takes milliseconds. */
 #define TRIM_STEP_BLOCKS 512
-/* The heap sorts the free blocks after this many have been released. */
-#define SORT_BLOCKS 1024
 /* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
 #define RELEASE_BYTES_MIN 16384
 #define FREE_RESIDENT_BYTES (16u << 20)
@@ -146,11 +144,7 @@ static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
 		rp_pages_release(block, bytes);
 		a->resident_bytes = live_bytes + FREE_RESIDENT_BYTES;
 	}
-	free(block);
-	/* The work that frees a crowd of objects in slices also pays for the heap's tidying. */
-	a->released_count++;
-	if (a->released_count % SORT_BLOCKS == 0)
-		rp_freed_sort(a->released_count / SORT_BLOCKS);
+	rp_free_sorting(block);
 }
 
 void memory_free(struct memory *m, void *block, size_t bytes)
@@ -211,7 +205,7 @@ static void trim_block(struct allocator *a, struct memory_cache *cache, uint32_t
 	cache->head = *(void **)block;
 	cache->bytes -= bytes;
 	a->trim_bytes -= RP_MIN(a->trim_bytes, bytes);
-	free(block);
+	rp_free_sorting(block);
 }
 
 bool allocator_trim_step(struct allocator *a)

@@ -48,8 +48,7 @@ struct allocator {
 	uint64_t evictable_bytes;
 	/** An estimate of the live and the freed memory whose pages are resident. */
 	uint64_t resident_bytes;
-	uint32_t released_count; /**< The blocks that have gone back to the heap. May wrap. */
-	uint32_t trim_bytes;	 /**< The cached bytes that the present trim may still free. */
+	uint32_t trim_bytes; /**< The cached bytes that the present trim may still free. */
 	struct memory_cache {
 		void *head; /**< The first word of a free block points to the next free block. */
 		uint32_t bytes;

@@ -20,6 +20,7 @@
 #include <api/nats/mesh/reply_filter_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
+#include <base/util/freed.h>
 
 /* The interests of peers may take this multiple of the limit for the node's own subscriptions. */
 #define PEER_MEMORY_FACTOR 4
@@ -261,7 +262,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&table->sets, &set->by_key);
 	branch_prune(nats, set->branch);
-	free(set);
+	rp_free_sorting(set);
 }
 
 struct nats_interest *nats_interest_find(
@@ -321,7 +322,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 	rp_list_remove(&interest->by_set);
 	interest->set->interest_count--;
 	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
-	free(interest);
+	rp_free_sorting(interest);
 	shard->interest_count--;
 	if (shard->forgotten && shard->interest_count == 0)
 		free(shard);
