@@ -50,11 +50,6 @@ struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *
 	return c;
 }
 
-struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token)
-{
-	return rp_call_find(e->rpc, token, &call_type);
-}
-
 void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct etcd_call *c = done_ctx;

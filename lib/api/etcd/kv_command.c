@@ -204,7 +204,7 @@ static void on_converted(void *service, struct rp_grpc_unpacked *result)
 {
 	struct rp_etcd_service *e = service;
 	struct etcd_scan *scan = (struct etcd_scan *)(void *)result->bytes.data;
-	struct etcd_call *c = etcd_call_find(e, scan->token);
+	struct etcd_call *c = rp_call_find(e->rpc, scan->token, /* type= */ NULL);
 
 	if (!c) {
 		rp_bytebuf_free(&result->bytes);

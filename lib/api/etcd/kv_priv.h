@@ -86,9 +86,6 @@ struct etcd_call {
 struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum etcd_call_kind kind, ProtobufCMessage *request);
 
-/** Returns the pending KV call with a token, or NULL. */
-struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token);
-
 /**
  * Completes the Put, DeleteRange or Txn call `done_ctx` with the result of its write. This function
  * is an rp_api_done_fn.

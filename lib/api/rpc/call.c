@@ -76,7 +76,7 @@ void *rp_call_find(struct rp_rpc *rpc, uint64_t token, const struct rp_call_type
 		return NULL;
 	}
 	c = RP_CONTAINER_OF(n, struct rp_call, node);
-	RP_ASSERT(c->type == type);
+	RP_ASSERT(!type || c->type == type);
 	return c;
 }
 

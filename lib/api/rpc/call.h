@@ -68,7 +68,7 @@ void *rp_call_new(struct rp_rpc *rpc, struct rp_grpc_call *call, const struct rp
 /**
  * Finds a pending call by its token.
  *
- * @param type The type that the call must have.
+ * @param type The type that the call must have, or NULL to omit that assertion.
  * @return The embedding struct, or NULL if the call no longer exists. A miss is counted.
  */
 void *rp_call_find(struct rp_rpc *rpc, uint64_t token, const struct rp_call_type *type);

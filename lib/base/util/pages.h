@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * Measures the process's resident memory, and returns unused memory to the kernel. The functions
- * make system calls, so keep them off the fast path.
+ * Takes pages from the kernel, returns pages to the kernel, and measures the resident memory. The
+ * functions make system calls, so keep them off the fast path.
  */
 
 #include <stddef.h>
@@ -11,6 +11,32 @@
 #include <stdio.h>
 #include <sys/mman.h>
 #include <unistd.h>
+
+#include <base/util/assert.h>
+
+/** Returns `length` zeroed bytes for rp_pages_unmap(). Aborts if the process is out of memory. */
+static inline void *rp_pages_map(size_t length)
+{
+	void *p = mmap(NULL, length, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+
+	RP_ASSERT(p != MAP_FAILED);
+	return p;
+}
+
+/** Resizes memory from rp_pages_map() without copying, and returns the new address. May abort. */
+static inline void *rp_pages_remap(void *p, size_t old_length, size_t length)
+{
+	void *moved = mremap(p, old_length, length, MREMAP_MAYMOVE);
+
+	RP_ASSERT(moved != MAP_FAILED);
+	return moved;
+}
+
+/** Frees the `length` bytes that rp_pages_map() or rp_pages_remap() has returned. */
+static inline void rp_pages_unmap(void *p, size_t length)
+{
+	munmap(p, length);
+}
 
 /**
  * Returns the pages that lie entirely within `length` bytes at `p` to the kernel. Those pages read

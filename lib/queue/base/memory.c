@@ -3,7 +3,6 @@
 /* The engine's allocator and vectors. See memory.h. */
 
 #include <stdlib.h>
-#include <sys/mman.h>
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
@@ -244,13 +243,7 @@ static bool is_mapped(size_t capacity)
 /* Returns uncharged memory for a vector that is larger than a segment. */
 static uint8_t *large_alloc(size_t capacity)
 {
-	void *data;
-
-	if (!is_mapped(capacity))
-		return rp_malloc(capacity);
-	data = mmap(NULL, capacity, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-	RP_ASSERT(data != MAP_FAILED);
-	return data;
+	return is_mapped(capacity) ? rp_pages_map(capacity) : rp_malloc(capacity);
 }
 
 /* Gives a vector another capacity, where at least one of the two is larger than a segment. */
@@ -259,8 +252,7 @@ static void vector_resize(struct memory *m, struct vector *v, size_t capacity)
 	struct vector old = *v;
 
 	if (is_mapped(old.capacity) && is_mapped(capacity)) {
-		v->data = mremap(old.data, old.capacity, capacity, MREMAP_MAYMOVE);
-		RP_ASSERT(v->data != MAP_FAILED);
+		v->data = rp_pages_remap(old.data, old.capacity, capacity);
 	} else if (is_mapped(old.capacity) || is_mapped(capacity)) {
 		v->data = large_alloc(capacity);
 		rp_span_write(v->data, (struct rp_span){old.data, old.length});
@@ -301,7 +293,7 @@ void vector_shrink(struct memory *m, struct vector *v)
 void vector_free(struct memory *m, struct vector *v)
 {
 	if (__builtin_expect(is_mapped(v->capacity), 0)) {
-		munmap(v->data, v->capacity);
+		rp_pages_unmap(v->data, v->capacity);
 		memory_charge(m, -(int64_t)v->capacity);
 	} else {
 		memory_free(m, v->data, v->capacity);
