@@ -34,13 +34,15 @@ static inline void rp_freed_sort(uint64_t serial)
 	free(probe);
 }
 
-/** Works as free(3), for objects that clients can hold by the million. Sorts at intervals. */
-static inline void rp_free_sorting(void *block)
+/**
+ * Works as free(3), for objects that clients can hold by the million, and sorts at intervals.
+ *
+ * @param freed_count Counts the calls for the owner of the objects. May wrap.
+ */
+static inline void rp_free_sorting(void *block, uint32_t *freed_count)
 {
-	static __thread uint32_t freed_count;
-
 	free(block);
-	freed_count++;
-	if (freed_count % RP_FREED_SORT_BLOCKS == 0)
-		rp_freed_sort(freed_count / RP_FREED_SORT_BLOCKS);
+	(*freed_count)++;
+	if (*freed_count % RP_FREED_SORT_BLOCKS == 0)
+		rp_freed_sort(*freed_count / RP_FREED_SORT_BLOCKS);
 }

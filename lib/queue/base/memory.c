@@ -143,7 +143,7 @@ static RP_NOINLINE void release(struct allocator *a, void *block, size_t bytes)
 		rp_pages_release(block, bytes);
 		a->resident_bytes = live_bytes + FREE_RESIDENT_BYTES;
 	}
-	rp_free_sorting(block);
+	rp_free_sorting(block, &a->freed_count);
 }
 
 void memory_free(struct memory *m, void *block, size_t bytes)
@@ -204,7 +204,7 @@ static void trim_block(struct allocator *a, struct memory_cache *cache, uint32_t
 	cache->head = *(void **)block;
 	cache->bytes -= bytes;
 	a->trim_bytes -= RP_MIN(a->trim_bytes, bytes);
-	rp_free_sorting(block);
+	rp_free_sorting(block, &a->freed_count);
 }
 
 bool allocator_trim_step(struct allocator *a)

@@ -154,7 +154,7 @@ void nats_inbox_end(struct nats_inbox *inbox)
 	/* The client's next PONG waits until the node's other shards have seen the withdrawal. */
 	if (was_withdrawn)
 		conn->core.relay_serial = conn->nats->mesh.relay.serial;
-	rp_free_sorting(inbox);
+	rp_free_sorting(inbox, &conn->nats->freed_count);
 }
 
 void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)

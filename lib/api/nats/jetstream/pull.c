@@ -221,7 +221,7 @@ static void pull_free(struct nats_pull *pull)
 	puller->binding.shared->pull_count--;
 	puller->conn->jetstream.pull_count--;
 	nats_charge(puller->conn, -(int64_t)sizeof(*pull));
-	rp_free_sorting(pull);
+	rp_free_sorting(pull, &puller->conn->nats->freed_count);
 }
 
 /* Returns true for the statuses 400 and 403. */
@@ -429,7 +429,7 @@ static void puller_free(struct nats_puller *puller)
 	if (puller->state != PULLER_CLOSING)
 		nats_limit_give(conn, RP_NATS_LIMIT_PULLERS, 1);
 	nats_charge(conn, -(int64_t)(sizeof(*puller) + puller->key.length));
-	rp_free_sorting(puller);
+	rp_free_sorting(puller, &conn->nats->freed_count);
 }
 
 /* Ends the puller's requests. The next step unsubscribes, after the acks that are still waiting. */

@@ -194,7 +194,7 @@ void job_session_free(struct job_session *s, enum rp_queue_close how)
 	nats_timer_set(conn->nats, &s->timer, RP_NEVER);
 	nats_charge(conn, -(int64_t)s->bytes);
 	give_place_back(s);
-	rp_free_sorting(s);
+	rp_free_sorting(s, &conn->nats->freed_count);
 	/* A closed connection waits for its sessions. */
 	nats_resume(conn);
 }

@@ -262,7 +262,7 @@ static void set_free(struct rp_nats *nats, struct nats_set *set)
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&table->sets, &set->by_key);
 	branch_prune(nats, set->branch);
-	rp_free_sorting(set);
+	rp_free_sorting(set, &nats->freed_count);
 }
 
 struct nats_interest *nats_interest_find(
@@ -322,7 +322,7 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *interest)
 	rp_list_remove(&interest->by_set);
 	interest->set->interest_count--;
 	rp_hmap_remove(&nats->mesh.interests.by_id, &interest->by_id);
-	rp_free_sorting(interest);
+	rp_free_sorting(interest, &nats->freed_count);
 	shard->interest_count--;
 	if (shard->forgotten && shard->interest_count == 0)
 		free(shard);

@@ -120,7 +120,7 @@ void nats_tree_prune(struct nats_tree *tree, struct nats_branch *branch)
 				tree->initials[branch->initial]--;
 			rp_hmap_remove(&tree->literals, &branch->node);
 		}
-		rp_free_sorting(branch);
+		rp_free_sorting(branch, &tree->freed_count);
 		branch = parent;
 	}
 }
