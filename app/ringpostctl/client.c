@@ -73,7 +73,7 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 	const ProtobufCMessage *request, uint64_t deadline_ns, rp_grpc_unary_fn done, void *ctx)
 {
 	struct rp_grpc_client_call *rpc;
-	struct rp_grpc_header headers[3];
+	struct rp_grpc_header headers[4];
 	size_t header_count = 0;
 	char node[24];
 	size_t length = protobuf_c_message_get_packed_size(request);
@@ -89,6 +89,8 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 		headers[header_count++] = (struct rp_grpc_header){"ringpost-node", node};
 	if (c->restores)
 		headers[header_count++] = (struct rp_grpc_header){"ringpost-restore", "1"};
+	if (c->accepts_loss)
+		headers[header_count++] = (struct rp_grpc_header){"ringpost-accept-loss", "1"};
 	rpc = rp_grpc_channel_unary(
 		c->channel, path, headers, header_count, deadline_ns, data, length, done, ctx);
 	if (!rpc)

@@ -61,6 +61,8 @@ struct client {
 	/** The txns write back saved keys, which the node then stores without judging them again.
 	 */
 	bool restores;
+	/** The removal of a member may strand the last copy of a durable queue. */
+	bool accepts_loss;
 	/** The time for each call unless --command-timeout is given; 0 selects 5 s. */
 	uint64_t timeout_ns;
 	enum rp_grpc_code last_code; /**< The status of the last call(). */

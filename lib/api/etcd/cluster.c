@@ -258,8 +258,11 @@ static void on_member_remove(
 	if (!request)
 		return;
 	if (e->backend->consensus) {
+		bool accepts_loss = rp_grpc_call_metadata(call, "ringpost-accept-loss", NULL);
+
 		change_propose(e, call, &request->base,
-			(struct rp_api_command){RP_API_MEMBER_REMOVE, .member = request->id});
+			(struct rp_api_command){RP_API_MEMBER_REMOVE, .member = request->id,
+				.number = accepts_loss});
 		return;
 	}
 	if (!member_of(e, request->id)) {

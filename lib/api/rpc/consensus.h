@@ -28,7 +28,8 @@ struct rp_api_command {
 		RP_API_ALARM_OFF,  /**< clears that alarm; the result's `wrote` is true if it was on
 				    */
 		RP_API_MEMBER_ADD, /**< adds a member, as a learner if `number` is 1 */
-		RP_API_MEMBER_REMOVE,  /**< removes `member` */
+		RP_API_MEMBER_REMOVE,  /**< removes `member`, even with a last copy if `number` is 1
+					*/
 		RP_API_MEMBER_UPDATE,  /**< gives `member` new peer URLs */
 		RP_API_MEMBER_PROMOTE, /**< lets the learner `member` vote */
 		RP_API_MOVE_LEADER,    /**< makes `member` the leader */

@@ -160,6 +160,24 @@ void rp_durable_registry_nodes(
 	}
 }
 
+bool rp_durable_registry_is_last_copy(
+	const struct rp_durable_registry *registry, struct rp_span bytes, uint64_t node)
+{
+	const struct rp_raft_machine *machine = rp_raft_machine(registry->raft);
+	struct rp_durable_record record;
+	bool has_copy = false;
+
+	if (!rp_durable_record_read(bytes, &record))
+		return false;
+	for (unsigned i = 0; i < record.count; i++) {
+		if (record.copy_set[i].node == node)
+			has_copy = true;
+		else if (rp_raft_member_find(machine, record.copy_set[i].node))
+			return false;
+	}
+	return has_copy;
+}
+
 /* ---- Swaps ---- */
 
 struct rp_durable_mail *rp_durable_swap_mail(

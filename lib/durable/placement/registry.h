@@ -74,6 +74,13 @@ bool rp_durable_registry_walk(
 void rp_durable_registry_nodes(
 	const struct rp_durable_registry *registry, struct rp_durable_settings *settings);
 
+/**
+ * Returns true if a record's copy set names `node`, and no other member of the cluster. A member
+ * that is down counts, because that member may return.
+ */
+bool rp_durable_registry_is_last_copy(
+	const struct rp_durable_registry *registry, struct rp_span record, uint64_t node);
+
 /** Returns mail with the arguments of rp_durable_ops.swap. Any thread may call this function. */
 struct rp_durable_mail *rp_durable_swap_mail(
 	struct rp_span name, uint64_t expected, const struct rp_durable_record *record);

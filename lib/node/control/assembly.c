@@ -250,13 +250,13 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		control_policy_create(env, ctl->host, raft, ctl->stores, ctl->services, ctl->peers);
 	ctl->raft_transport = control_raft_transport_create(
 		env, ctl->host, raft, ctl->member, ctl->services, ctl->peers);
+	ctl->durable =
+		control_durable_create(env, ctl->host, raft, ctl->member, ctl->stores, ctl->peers);
 	ctl->raft_backend = control_raft_backend_create(env, ctl->host, raft, ctl->member,
-		ctl->stores, ctl->secrets, ctl->auth, ctl->peers, second);
+		ctl->stores, ctl->secrets, ctl->auth, ctl->peers, ctl->durable, second);
 	raft_ops = control_raft_backend_ops(ctl->raft_backend);
 	ctl->catalog = control_catalog_create(
 		env, ctl->host, raft, ctl->stores, ctl->services, ctl->peers);
-	ctl->durable =
-		control_durable_create(env, ctl->host, raft, ctl->member, ctl->stores, ctl->peers);
 	ctl->safety = control_safety_create(env, ctl->host, ctl->phase, ctl->peers, ctl->catalog,
 		ctl->durable, snapshots, on_refill, ctl);
 	ctl->writer = control_writer_create(env, ctl->host, raft, ctl->stores, ctl->phase,

@@ -55,7 +55,8 @@ struct control_raft_transport *control_raft_transport_create(struct control_env 
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
-	struct control_auth *auth, struct control_peers *peers, const struct rp_api_backend *second)
+	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
+	const struct rp_api_backend *second)
 {
 	return NULL;
 }

@@ -14,11 +14,15 @@
 #include <api/rpc/consensus.h>
 #include <cluster/raft/raft.h>
 #include <kv/mvcc/lease.h>
+#include <node/control/raft/durable.h>
 #include <node/control/raft/raft_backend.h>
 
 #include <base/util/alloc.h>
+#include <base/util/escape.h>
 
 #define SHADOW_CHECK_NS (200 * RP_NS_PER_MS)
+/* The space for the names of queues in an error. ringpostctl shows about 500 bytes of an error. */
+#define NAMES_BYTES 160
 
 struct control_raft_backend {
 	struct control_env *env;
@@ -29,6 +33,7 @@ struct control_raft_backend {
 	struct control_secrets *secrets;
 	struct control_auth *auth;
 	struct control_peers *peers;
+	struct control_durable *durable;
 	const struct rp_api_backend *second;
 
 	struct rp_api_backend ops;
@@ -48,6 +53,7 @@ struct request {
 	rp_api_done_fn done;
 	rp_api_lease_fn lease_done;
 	void *ctx;
+	uint64_t member; /**< the member that a removal concerns */
 };
 
 static struct request *request_new(struct control_raft_backend *b, rp_api_done_fn done, void *ctx)
@@ -324,6 +330,82 @@ static bool removal_costs_quorum(struct control_raft_backend *b, uint64_t id)
 	return voters > 0 && connected <= voters / 2;
 }
 
+/* Lists the first queues whose last copy is on a member, and returns the number of all such queues.
+ */
+static uint32_t list_last_copies(
+	struct control_raft_backend *b, uint64_t id, char names[NAMES_BYTES])
+{
+	const struct rp_bridge *bridge = control_durable_bridge(b->durable);
+	struct rp_span name = {0}, record;
+	uint32_t count = 0;
+	size_t used = 0;
+
+	while (bridge && rp_durable_registry_walk(&bridge->registry, &name, &record)) {
+		char text[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+
+		if (!rp_durable_registry_is_last_copy(&bridge->registry, record, id))
+			continue;
+		count++;
+		if (used >= NAMES_BYTES)
+			continue;
+		rp_escape(text, sizeof(text), name.data, name.length);
+		used += (size_t)snprintf(
+			names + used, NAMES_BYTES - used, "%s%s", used > 0 ? ", " : "", text);
+	}
+	if (used >= NAMES_BYTES)
+		strcpy(names + NAMES_BYTES - sizeof("..."), "...");
+	return count;
+}
+
+/* Refuses a removal that would strand the last copy of a queue. Returns true after a refusal. */
+static bool refuse_stranding(struct request *q)
+{
+	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(q->b->member));
+	const struct rp_raft_member *member = rp_raft_member_find(m, q->member);
+	char names[NAMES_BYTES];
+	uint32_t count;
+	char *text;
+
+	/* Raft refuses these removals whatever the operator accepts. */
+	if (!member || m->member_count == 1)
+		return false;
+	count = list_last_copies(q->b, q->member, names);
+	if (count == 0)
+		return false;
+	text = rp_format(
+		"ringpost: member %s has the last copy of %u durable queue%s (%s); start and drain the member first, or run `ringpostctl member remove %s --accept-loss`",
+		member->name, count, count == 1 ? "" : "s", names, member->name);
+	q->done(q->ctx, RP_GRPC_FAILED_PRECONDITION, text, NULL);
+	free(text);
+	return true;
+}
+
+/* Continues a removal once the records of the queues are current. */
+static void on_removal_current(void *ctx, const struct rp_raft_result *result)
+{
+	struct request *q = ctx;
+	const struct rp_raft_command command = {
+		RP_RAFT_MEMBER_REMOVE, .checked = true, .member = q->member};
+
+	if (result->error != RP_RAFT_OK)
+		on_done(q, result);
+	else if (refuse_stranding(q))
+		request_free(q);
+	else
+		rp_raft_propose(control_raft_core(q->b->member), &command, on_done, q);
+}
+
+/* Removes a member, unless the member has the last copy of a durable queue. */
+static void remove_without_loss(struct request *q, uint64_t member)
+{
+	bool is_current;
+
+	q->member = member;
+	is_current = rp_raft_barrier(control_raft_core(q->b->member), on_removal_current, q);
+	if (is_current)
+		on_removal_current(q, &(struct rp_raft_result){0});
+}
+
 static void backend_command(
 	void *ctx, const struct rp_api_command *c, rp_api_done_fn done, void *done_ctx)
 {
@@ -346,6 +428,8 @@ static void backend_command(
 		done(done_ctx, RP_GRPC_FAILED_PRECONDITION, refusal, NULL);
 	else if (c->type == RP_API_MEMBER_REMOVE && removal_costs_quorum(b, c->member))
 		done(done_ctx, RP_GRPC_UNAVAILABLE, "etcdserver: unhealthy cluster", NULL);
+	else if (c->type == RP_API_MEMBER_REMOVE && c->number == 0)
+		remove_without_loss(request_new(b, done, done_ctx), c->member);
 	else if (c->type == RP_API_MOVE_LEADER && c->member == 0)
 		done(done_ctx, RP_GRPC_FAILED_PRECONDITION,
 			rp_raft_error_text(RP_RAFT_BAD_TRANSFEREE), NULL);
@@ -454,10 +538,11 @@ static void backend_fini(void *ctx)
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
-	struct control_auth *auth, struct control_peers *peers, const struct rp_api_backend *second)
+	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
+	const struct rp_api_backend *second)
 {
 	struct control_raft_backend *b = CONTROL_NEW(struct control_raft_backend, env, host, raft,
-		member, stores, secrets, auth, peers, second);
+		member, stores, secrets, auth, peers, durable, second);
 
 	b->consensus = (struct rp_api_consensus){.ctx = b,
 		.is_second = backend_is_second,

@@ -6,6 +6,7 @@
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
 
+struct control_durable;
 struct control_raft_backend;
 
 /**
@@ -16,7 +17,7 @@ struct control_raft_backend;
 struct control_raft_backend *control_raft_backend_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
-	struct control_auth *auth, struct control_peers *peers,
+	struct control_auth *auth, struct control_peers *peers, struct control_durable *durable,
 	const struct rp_api_backend *second);
 
 /**
