@@ -60,6 +60,7 @@ enum auth_wait auth_wait_of(const char *path)
 		{"/etcdserverpb.Maintenance/Alarm", AUTH_WAIT_ALWAYS},
 		{"/etcdserverpb.Maintenance/Snapshot", AUTH_WAIT_WITH_LEADER},
 		{"/etcdserverpb.Maintenance/Hash", AUTH_WAIT_WITH_LEADER},
+		{"/etcdserverpb.Maintenance/", AUTH_WAIT_LOCAL},
 		{"/v3electionpb.Election/", AUTH_WAIT_ALWAYS},
 		{"/v3lockpb.Lock/", AUTH_WAIT_ALWAYS},
 	};
@@ -154,6 +155,7 @@ static bool must_wait(const struct rp_auth *auth, enum auth_wait rule, struct rp
 {
 	switch (rule) {
 	case AUTH_WAIT_NEVER:
+	case AUTH_WAIT_LOCAL:
 		return false;
 	case AUTH_WAIT_WITH_AUTH:
 	case AUTH_WAIT_DELETE:

@@ -11,6 +11,7 @@
 /** When the requests of a method wait. */
 enum auth_wait {
 	AUTH_WAIT_NEVER,
+	AUTH_WAIT_LOCAL,       /**< like NEVER, but a client that requires a leader needs one */
 	AUTH_WAIT_WITH_AUTH,   /**< only the access check needs a current store */
 	AUTH_WAIT_WITH_LEADER, /**< the method must also work while the cluster has no leader */
 	AUTH_WAIT_LOGIN,       /**< like WITH_LEADER, even if the client requires a leader */

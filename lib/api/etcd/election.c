@@ -491,6 +491,22 @@ void etcd_observers_recheck(struct rp_etcd_service *e)
 	}
 }
 
+void etcd_observers_leader_lost(struct rp_etcd_service *e)
+{
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, &e->observers) {
+		struct etcd_observer *o = rp_list_entry(n, struct etcd_observer, link);
+		struct rp_grpc_call *call = o->call;
+
+		if (!rp_rpc_leader_missing(e->rpc, call))
+			continue;
+		rp_grpc_call_set_user(call, NULL);
+		observer_free(o);
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, RP_API_TEXT_NO_LEADER);
+	}
+}
+
 void etcd_observers_stop(struct rp_etcd_service *e)
 {
 	while (!rp_list_empty(&e->observers)) {

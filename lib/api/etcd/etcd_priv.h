@@ -199,6 +199,9 @@ void etcd_mutexes_free(struct rp_etcd_service *e);
  */
 void etcd_mutexes_recheck(struct rp_etcd_service *e);
 
+/** Ends the Observe streams whose client requires a leader; see etcd_streams_leader_lost(). */
+void etcd_observers_leader_lost(struct rp_etcd_service *e);
+
 /** Ends the Observe streams whose caller may no longer read the election's keys. */
 void etcd_observers_recheck(struct rp_etcd_service *e);
 

@@ -140,6 +140,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 		e->backend->consensus->leader_lost(e->backend->consensus->ctx)) {
 		etcd_streams_leader_lost(e);
 		etcd_keepalives_leader_lost(e);
+		etcd_observers_leader_lost(e);
 	}
 	etcd_streams_end_due(e);
 	etcd_silences_run(e);

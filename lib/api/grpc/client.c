@@ -426,7 +426,12 @@ static void channel_connect_timed_out(struct rp_grpc_channel *c)
 {
 	bool is_address_silent = c->connecting.fd >= 0;
 
-	if (!is_address_silent || c->addr_next == c->addr_count) {
+	if (!is_address_silent) {
+		channel_lost(c,
+			"connection attempt timed out: the host accepts connections, but the process does not answer");
+		return;
+	}
+	if (c->addr_next == c->addr_count) {
 		channel_lost(c, "connection attempt timed out");
 		return;
 	}

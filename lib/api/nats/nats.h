@@ -99,6 +99,13 @@ enum rp_nats_bound {
 	RP_NATS_BOUND_FILES,  /**< The limit of the process on open files. */
 };
 
+/** What a node tells its clients about the Raft leader. */
+enum rp_nats_leader {
+	RP_NATS_LEADER_UNUSED, /**< The node is not in Raft mode. */
+	RP_NATS_LEADER_KNOWN,
+	RP_NATS_LEADER_MISSING,
+};
+
 /** The settings that can change while the node runs. */
 struct rp_nats_settings {
 	uint64_t node;
@@ -124,6 +131,7 @@ struct rp_nats_settings {
 	 * The patterns of nats.as_workqueue. Each has a terminator, and an empty one ends the list.
 	 */
 	char as_workqueue[RP_NATS_PATTERNS_BYTES];
+	enum rp_nats_leader leader;
 	bool auth_required;
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,10 @@ type connection struct {
 	node node
 	// These channels get a signal when the node begins to drain, and when the connection ends.
 	draining, lost chan struct{}
+	usesRaft       bool
+	// isLeaderless is true while the node reports that it has no leader. leaderLost gets a signal with each such report.
+	isLeaderless atomic.Bool
+	leaderLost   chan struct{}
 }
 
 // An attempt is the dialer that nats.go uses for one connection.
@@ -51,12 +56,14 @@ type socket struct {
 	// detach keeps the socket open beyond the attempt's context, and reports whether the socket is still open.
 	detach    func() bool
 	isGreeted bool
+	greeting  []byte // the input until the end of its first line
 	failure   error // why the login has failed, as far as the plain bytes show
 }
 
 // connect connects to a node and logs in.
 func (a *attempt) connect(n node) (*connection, error) {
-	c := &connection{node: n, draining: make(chan struct{}, 1), lost: make(chan struct{}, 1)}
+	c := &connection{node: n, draining: make(chan struct{}, 1), lost: make(chan struct{}, 1),
+		leaderLost: make(chan struct{}, 1)}
 	options := *a.options
 	options.Url, options.CustomDialer = n.url.String(), a
 	if n.tlsName != "" {
@@ -81,6 +88,11 @@ func (a *attempt) connect(n node) (*connection, error) {
 		return nil, a.ctx.Err()
 	}
 	c.Conn = conn
+	if a.socket != nil {
+		hasLeader, usesRaft := leaderIn(a.socket.greeting)
+		c.usesRaft = usesRaft
+		c.setLeader(hasLeader || !usesRaft)
+	}
 	return c, nil
 }
 
@@ -141,10 +153,23 @@ func (s *socket) Read(buffer []byte) (int, error) {
 		_ = s.SetDeadline(time.Now().Add(max(loginTimeout, s.attempt.options.Timeout)))
 		s.attempt.onGreeting()
 	}
+	if len(s.greeting) < greetingBytesMax && !bytes.Contains(s.greeting, []byte("\n")) {
+		s.greeting = append(s.greeting, buffer[:n]...)
+	}
 	if _, text, isError := bytes.Cut(buffer[:n], []byte("-ERR ")); isError {
 		s.failure = errorOfNode(text)
 	} else if err != nil {
 		s.failure = err
+	}
+	return n, err
+}
+
+// Write closes the socket after a timeout. nats.go would otherwise let each further write to a frozen node wait for its
+// own timeout, and would send no ping meanwhile.
+func (s *socket) Write(data []byte) (int, error) {
+	n, err := s.Conn.Write(data)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		s.Conn.Close()
 	}
 	return n, err
 }

@@ -12,8 +12,10 @@ package ringpost
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -30,6 +32,8 @@ const (
 	patience = 30 * time.Second
 	// closeTimeout is how long the client waits for a node to confirm the end of a session.
 	closeTimeout = 2 * time.Second
+	// moveTimeout is how long a node without a leader may take to confirm the open publications before the client leaves.
+	moveTimeout = time.Second
 )
 
 // A Client is a connection to a cluster. Any number of goroutines can use a Client at the same time.
@@ -113,17 +117,28 @@ func awaitEnd(sessions ...*session) {
 }
 
 // adopt makes a new connection the client's own.
-func (c *Client) adopt(conn *nats.Conn) {
-	for subject, handler := range map[string]nats.MsgHandler{eventPrefix + ">": c.onEvent, c.replyPrefix + "*": c.onReply} {
+func (c *Client) adopt(conn *connection) {
+	onEvent := func(m *nats.Msg) {
+		if rest, isLeaderEvent := strings.CutPrefix(m.Subject, leaderEventPrefix); isLeaderEvent {
+			args := tokens(rest)
+			conn.setLeader(args.number() != 0)
+		} else {
+			c.onEvent(m)
+		}
+	}
+	for subject, handler := range map[string]nats.MsgHandler{eventPrefix + ">": onEvent, c.replyPrefix + "*": c.onReply} {
 		// These calls fail only on a closed connection, which stayConnected replaces.
 		if subscription, err := conn.Subscribe(subject, handler); err == nil {
 			_ = subscription.SetPendingLimits(-1, -1)
 		}
 	}
+	if conn.usesRaft {
+		_ = conn.Publish(leaderCommand, nil)
+	}
 	maxPayload := int(conn.MaxPayload())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conn, c.maxPayload = conn, maxPayload
+	c.conn, c.maxPayload = conn.Conn, maxPayload
 	c.setState(online)
 }
 
@@ -133,9 +148,14 @@ func (c *Client) stayConnected(ctx context.Context, d *dialer, conn *connection)
 	var flapping backoff
 	for {
 		connectedAt := time.Now()
-		c.awaitLoss(conn)
+		better := c.use(ctx, *d, conn)
 		d.learn(conn)
 		conn.Close()
+		if better != nil {
+			conn = better
+			c.adopt(conn)
+			continue
+		}
 		if time.Since(connectedAt) > resumePauseMax {
 			flapping = backoff{}
 		} else {
@@ -152,23 +172,57 @@ func (c *Client) stayConnected(ctx context.Context, d *dialer, conn *connection)
 			return
 		}
 		conn = successor
-		c.adopt(conn.Conn)
+		c.adopt(conn)
 	}
 }
 
-// awaitLoss follows the state of a connection, until the connection ends or the client is closed.
-func (c *Client) awaitLoss(conn *connection) {
+// use follows the state of a connection, until the connection ends or the client is closed. If the client leaves a node
+// without a leader, the result is the connection to the next node.
+func (c *Client) use(ctx context.Context, d dialer, conn *connection) *connection {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	offers := make(chan *connection)
+	go func() {
+		if better := d.dialBetter(ctx, conn); better != nil {
+			offer(ctx, offers, better)
+		}
+	}()
 	for {
 		select {
 		case <-conn.draining:
 			c.notice(conn.Conn, draining)
 		case <-conn.lost:
 			c.notice(conn.Conn, offline)
-			return
-		case <-c.done:
-			return
+			return nil
+		case better := <-offers:
+			slog.Warn("ringpost: the node has no leader; moving", "from", conn.node.url.Host, "to", better.node.url.Host)
+			c.notice(conn.Conn, draining)
+			c.awaitConfirmations(ctx)
+			c.notice(conn.Conn, offline)
+			if ctx.Err() != nil {
+				better.Close()
+				return nil
+			}
+			return better
+		case <-ctx.Done():
+			return nil
 		}
 	}
+}
+
+// awaitConfirmations waits a limited time until no publication is open.
+func (c *Client) awaitConfirmations(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	for c.hasPublications() && ctx.Err() == nil {
+		sleep(ctx, firstPause)
+	}
+}
+
+func (c *Client) hasPublications() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.publications) > 0
 }
 
 // notice waits until the client has handled the messages that have arrived already, and then sets the state.

@@ -141,7 +141,7 @@ func connect(ctx context.Context, servers string, options []ConnectOption, retri
 		publications: map[uint64]chan<- error{},
 	}
 	c.spare.mu = &c.mu
-	c.adopt(conn.Conn)
+	c.adopt(conn)
 	go c.write()
 	go c.stayConnected(lifetime, d, conn)
 	return c, nil

@@ -55,23 +55,23 @@ func newDialer(configured []node, options *nats.Options) *dialer {
 }
 
 // learn takes over what a connection has found out about the cluster.
-func (d *dialer) learn(ended *connection) {
-	d.previous = ended.node.url.Host
+func (d *dialer) learn(conn *connection) {
+	d.previous = conn.node.url.Host
 	// The application expects this callback only for the first connection. An aborted attempt may still read the options.
 	options := *d.options
 	options.ConnectedCB = nil
 	d.options = &options
 
-	servers := ended.DiscoveredServers()
+	servers := conn.DiscoveredServers()
 	// The connection may have ended before the node has announced its peers.
 	if len(servers) == 0 {
 		return
 	}
-	d.announced = []node{ended.node}
-	hasTLS := d.options.Secure || ended.TLSRequired()
+	d.announced = []node{conn.node}
+	hasTLS := d.options.Secure || conn.TLSRequired()
 	for _, server := range servers {
 		if address, err := url.Parse(server); err == nil {
-			d.announced = append(d.announced, ended.node.peerAt(address, hasTLS))
+			d.announced = append(d.announced, conn.node.peerAt(address, hasTLS))
 		}
 	}
 	d.announced = slices.DeleteFunc(d.announced, d.isConfigured)
@@ -126,8 +126,17 @@ type failure struct {
 	retry   chan<- bool
 }
 
-// dial returns the first connection that logs in. dial fails when ctx ends, or when `retries` has given up every node.
+// dial returns the first connection that logs in, unless only another node has a leader. dial fails when ctx ends, or when
+// `retries` has given up every node.
 func (d *dialer) dial(ctx context.Context, retries retryPolicy) (*connection, error) {
+	conn, err := d.dialAny(ctx, retries)
+	if err != nil {
+		return nil, err
+	}
+	return d.preferLeader(ctx, conn), nil
+}
+
+func (d *dialer) dialAny(ctx context.Context, retries retryPolicy) (*connection, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -178,7 +187,7 @@ func (s *search) tryNode(index int) {
 			onGreeting: func() { stagger.Reset(staggerAfterGreeting) }}
 		conn, err := a.connect(s.nodes[index])
 		if err == nil {
-			s.offer(conn)
+			offer(s.ctx, s.found, conn)
 			return
 		}
 		startNext()
@@ -191,11 +200,11 @@ func (s *search) tryNode(index int) {
 	}
 }
 
-// offer passes a connection to dial, or closes the connection if dial has returned.
-func (s *search) offer(conn *connection) {
+// offer passes a connection on, or closes the connection if ctx ends first.
+func offer(ctx context.Context, receiver chan<- *connection, conn *connection) {
 	select {
-	case s.found <- conn:
-	case <-s.ctx.Done():
+	case receiver <- conn:
+	case <-ctx.Done():
 		conn.Close()
 	}
 }

@@ -19,7 +19,7 @@ import time
 from clients.sdk.drivers import DRIVERS, Requester, Worker, unique
 from harness import durable
 from harness.common import need, wait_until
-from harness.members import ONE_SHARD_MEMORY
+from harness.members import DEFINITIONS, ONE_SHARD_MEMORY
 from harness.namespaces import PartitionedCluster
 
 SDKS = ("python", "go")
@@ -99,20 +99,17 @@ class SickNode:
             return leader is node
         wait_until(f"{node.name} leads", leads)
 
-    def _disk_queues(self):
-        """Defines queues until each SDK can have one at the sick member and one elsewhere. Returns the two lists."""
-        own, other = [], []
-        for number in range(20):
-            name = f"disk-{number}"
-            wait_until(f"{name} is defined", lambda: not self.sick.refusal(f"/ringpost/queues/{name}", durable.DISK))
-            wait_until(f"{name} takes a message", lambda: not self.sick.refusal(f"/q/{name}/p/first", "first"))
-            (own if durable.dispatcher(self.cluster, name) is self.sick else other).append(name)
-            if min(len(own), len(other)) >= len(SDKS):
-                return own, other
-        raise AssertionError(f"the sick member dispatches {own}, and the others dispatch {other}")
+    def _disk_queue(self, node):
+        """Returns a new disk queue. The member that gets the first message becomes the dispatcher."""
+        name = unique("disk")
+        wait_until(f"{name} is defined", lambda: not node.refusal(DEFINITIONS + name, durable.DISK))
+        wait_until(f"{name} takes a message", lambda: not node.refusal(f"/q/{name}/p/first", "first"))
+        durable.wait_state(self.cluster, name)
+        return name
 
     def _start_clients(self):
-        for sdk, own, other in zip(SDKS, *self._disk_queues()):
+        for sdk, healthy in zip(SDKS, self.healthy):
+            own, other = self._disk_queue(self.sick), self._disk_queue(healthy)
             requester = self.enter(Requester(self.commands[sdk], self.sick.nats))
             for kind, queue in ("memory", f"memory-{sdk}"), ("own disk", own), ("other disk", other):
                 worker = self.enter(Worker(self.commands[sdk], self.sick.nats, queue))
@@ -129,7 +126,7 @@ class SickNode:
 
     def refusals(self, node):
         """Writes a key, a definition and a message for each queue at a member, and returns the errors."""
-        writes = [("key", "value"), (f"/ringpost/queues/{unique('new')}", {"depth_max": 10})]
+        writes = [("key", "value"), (DEFINITIONS + unique("new"), {"depth_max": 10})]
         writes += [(f"/q/{worker.queue}/p/{unique('key')}", "direct") for worker in self.workers]
         errors = {key: node.refusal(key, value) for key, value in writes}
         return {key: error for key, error in errors.items() if error}

@@ -459,6 +459,9 @@ static void describe_server(json_t *info, const struct rp_nats *nats)
 	json_object_set_new(info, "max_payload", json_integer(s->payload_bytes_max));
 	json_object_set_new(info, "auth_required", json_boolean(s->auth_required));
 	json_object_set_new(info, "ldm", json_boolean(s->lame_duck));
+	if (s->leader != RP_NATS_LEADER_UNUSED)
+		json_object_set_new(
+			info, "ringpost_leader", json_boolean(s->leader == RP_NATS_LEADER_KNOWN));
 	if (s->cluster)
 		json_object_set_new(info, "cluster", nats_cluster_name_json(nats));
 }

@@ -23,6 +23,8 @@
 /* A longer `open` has many jobs to resume, and waits for its turn in a lane. */
 #define OPEN_QUICK_BYTES 4096
 #define ROLE_BYTES_MAX 32
+/* The session number of the command and the event `leader`, which concern the connection. */
+#define NO_SESSION 0
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
 /* Costs in the units of rp_nats.budget. */
@@ -184,6 +186,18 @@ static bool execute_command(struct job_session *s, struct rp_span verb, struct r
 	return true;
 }
 
+/* The event repeats a member of INFO, because some client libraries hide unknown members. */
+RP_COLD void nats_jobs_report_leader(struct rp_nats_conn *conn)
+{
+	enum rp_nats_leader leader = conn->nats->settings.leader;
+	const struct job_event event = {
+		.verb = SPAN("leader"), .count = 1, .numbers = {leader == RP_NATS_LEADER_KNOWN}};
+
+	if (!conn->jobs.wants_leader || !conn->jobs.subscribed || leader == RP_NATS_LEADER_UNUSED)
+		return;
+	nats_message_commit(conn, job_event_begin(conn, NO_SESSION, &event, 0, 0));
+}
+
 /* Executes "SESSION.VERB.ARGUMENTS". Returns false if the command has to wait. */
 static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct nats_message *m)
 {
@@ -203,6 +217,11 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 		return continue_open(conn, s, m);
 	if (!s && rp_span_equal(verb, SPAN("open")))
 		return execute_open(conn, number, m);
+	if (number == NO_SESSION && rp_span_equal(verb, SPAN("leader"))) {
+		conn->jobs.wants_leader = true;
+		nats_jobs_report_leader(conn);
+		return true;
+	}
 	/* The client may have sent the command before it got the event `closed`. */
 	if (!s || job_session_is_ending(s))
 		return true;

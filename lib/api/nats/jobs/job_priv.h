@@ -44,6 +44,9 @@ void nats_jobs_free(struct rp_nats_conn *conn);
  */
 void nats_jobs_leave(struct rp_nats_conn *conn);
 
+/** Tells a client whether the node has a leader, if the client has sent the command `leader`. */
+void nats_jobs_report_leader(struct rp_nats_conn *conn);
+
 /** Stops or restarts the deliveries to the workers of a client, which keep their jobs. */
 void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent);
 

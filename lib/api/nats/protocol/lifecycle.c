@@ -227,6 +227,7 @@ void nats_conn_announce(struct rp_nats_conn *conn)
 	if (conn->state != CONN_OPEN)
 		return;
 	update_info(conn);
+	nats_jobs_report_leader(conn);
 	if (lame_duck)
 		start_leaving(conn);
 }

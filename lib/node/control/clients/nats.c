@@ -413,7 +413,18 @@ static void advertise(struct rp_nats_settings *s, const char *address)
 		list_append(s->remote_urls, address);
 }
 
-/* Lists the NATS addresses of the peers that serve. Returns true if any peer serves at all. */
+static enum rp_nats_leader leader_state(const struct control_nats *n)
+{
+	if (!n->raft->kv)
+		return RP_NATS_LEADER_UNUSED;
+	return n->raft->status->leader != 0 ? RP_NATS_LEADER_KNOWN : RP_NATS_LEADER_MISSING;
+}
+
+/*
+ * Lists the NATS addresses of the peers that serve. A node without a leader may be the one that is
+ * cut off, and therefore lists its unreachable peers too. Returns true if any peer is known to
+ * serve.
+ */
 static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 {
 	/* Peers that reach this node at a loopback address are on this host. */
@@ -424,11 +435,14 @@ static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 		struct rp_node_record record;
 
 		if (!rp_repl_peer_get(rp_broker_repl(control_broker(n->host)), i, &info) ||
-			info.self || info.state != RP_REPL_ONLINE ||
+			info.self ||
 			!rp_broker_node_get(control_broker(n->host), info.node, &record) ||
 			record.draining)
 			continue;
-		any = true;
+		if (info.state == RP_REPL_ONLINE)
+			any = true;
+		else if (s->leader != RP_NATS_LEADER_MISSING)
+			continue;
 		if (one_host || !is_loopback(record.nats))
 			advertise(s, record.nats);
 	}
@@ -498,6 +512,7 @@ static void update(void *ctx)
 	if (n->raft->kv)
 		s.replicas_max = RP_MAX(n->raft->status->voters, 1u);
 	describe_node(n, &s);
+	s.leader = leader_state(n);
 	has_successor = list_peers(n, &s);
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = rp_conf_nats_shard_memory_bytes(conf, n->serving_count);

@@ -1,15 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """The pauses between attempts to connect. docs/reference/nats-jobs.md, "Reconnecting", has the rule."""
 import random
+from collections.abc import Iterator
 
 _FIRST_PAUSE_S = 0.02
 # The default of queues.resume_ms. For this long, a pause is at most RESUME_PAUSE_MAX_S.
 _RESUME_S = 5
 RESUME_PAUSE_MAX_S = 0.5
 PAUSE_MAX_S = 2
+# An ordinary election ends within the first pause before a probe.
+_FIRST_PROBE_PAUSE_S = 3
+_PROBE_PAUSE_S = 6
 
 # The processes of an application may share a seed, or the state that a fork has copied.
 _random = random.SystemRandom()
+
+
+def probe_pauses() -> Iterator[float]:
+    """Yields the pauses before the searches for a leader. The pauses are random, so that the probes are spread out."""
+    ceiling_s = _FIRST_PROBE_PAUSE_S
+    while True:
+        yield _random.uniform(ceiling_s / 2, ceiling_s)
+        ceiling_s = _PROBE_PAUSE_S
 
 
 class Backoff:

@@ -21,7 +21,7 @@ from ._protocol import JobError, client_error, header_bytes
 TICK_S = 0.2
 # The time for the last commands to reach the node.
 _FLUSH_S = 2
-# How long a node that has sent a session away may take to confirm the open requests and close the connection.
+# How long a node that the client has to leave may take to confirm the open requests.
 _MOVE_S = 1
 # How long the nodes may refuse the login before the refusal counts as final.
 _REFUSED_S = 10
@@ -88,6 +88,8 @@ class Connection:
         self.max_payload = socket.max_payload
         self._dialer = dialer
         self._socket: Socket | None = None
+        # The connection to a better node, while the client leaves a node without a leader.
+        self._successor: Socket | None = None
         self._sessions: list[Session] = []
         self._numbered: dict[str, Session] = {}
         self._last_number = 0
@@ -100,7 +102,8 @@ class Connection:
         self._closed = False
         # The code and the reason with which all work fails until the next connection, if waiting is futile.
         self._failure: tuple[str, str] | None = None
-        self._discarding: set[asyncio.Task[None]] = set()
+        # The tasks of connections that have ended.
+        self._ending: set[asyncio.Task[None]] = set()
         self._timer = self.loop.call_later(TICK_S, self._tick)
         self._task = self.loop.create_task(self._run(socket))
 
@@ -186,7 +189,9 @@ class Connection:
         finally:
             self._task.cancel()
             await asyncio.wait([self._task])
-            await asyncio.gather(*self._discarding)
+            await asyncio.gather(*self._ending, return_exceptions=True)
+            if self._successor:
+                await self._successor.discard()
 
     async def _flush(self, socket: Socket) -> None:
         await self._write_queued(socket)
@@ -208,7 +213,8 @@ class Connection:
                 flapping = Backoff()
             else:
                 await asyncio.sleep(flapping.next(0))
-            successor = await self._redial()
+            successor = self._successor or await self._redial()
+            self._successor = None
             if successor is None:
                 return
             socket = successor
@@ -253,6 +259,7 @@ class Connection:
         self._reconnected.set()
         self._reconnected.clear()
         writer = self.loop.create_task(self._write(socket))
+        mover = self.loop.create_task(self._move(socket))
         try:
             await asyncio.wait([socket.lost])
         finally:
@@ -263,10 +270,26 @@ class Connection:
             for inbox in list(self._requests):
                 self._resolve(inbox, None)
             writer.cancel()
+            mover.cancel()
             # Closing can take a second, which must not delay the next connection.
-            discarding = self.loop.create_task(socket.discard())
-            self._discarding.add(discarding)
-            discarding.add_done_callback(self._discarding.discard)
+            for task in mover, self.loop.create_task(socket.discard()):
+                self._ending.add(task)
+                task.add_done_callback(self._ending.discard)
+
+    async def _move(self, socket: Socket) -> None:
+        """Ends a connection whose node has no leader, as soon as the client has logged in at a node with a leader."""
+        successor = await self._dialer.dial_better(socket)
+        if successor is None:
+            return
+        if socket.lost.done():  # asyncio.wait_for() can swallow the cancellation of this task.
+            await successor.discard()
+            return
+        log.warning("the node at %s:%d has no leader; moving to %s:%d", *socket.address, *successor.address)
+        self._successor = successor
+        socket.draining = True
+        if self._requests:
+            await asyncio.wait(self._requests.values(), timeout=_MOVE_S)
+        socket.abandon()
 
     async def _write(self, socket: Socket) -> None:
         try:

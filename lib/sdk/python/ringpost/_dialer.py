@@ -8,7 +8,6 @@ first login wins.
 import asyncio
 import contextlib
 import inspect
-import ipaddress
 import logging
 import math
 import os
@@ -18,18 +17,17 @@ import time
 import urllib.parse
 import weakref
 from collections.abc import Awaitable, Callable, Iterable
-from socket import SOCK_STREAM
 from typing import Any
 
 from nats.aio.client import Client as Nats
 from nats.errors import SecureConnWantedError, StaleConnectionError
 
-from ._backoff import Backoff
+from ._backoff import Backoff, probe_pauses
+from ._probe import Address, find_leader, is_ip, look_up
 
 log = logging.getLogger("ringpost")
 
 Path = str | os.PathLike[str]
-Address = tuple[str, int]
 Token = str | Callable[[], str | Awaitable[str]]
 
 DEFAULT_SERVER = "nats://localhost:4222"
@@ -42,6 +40,10 @@ _LOGIN_S = 12
 _STAGGER_BEFORE_GREETING_S = 0.25
 _STAGGER_AFTER_GREETING_S = 2
 _CLOSE_S = 1
+# How long a new connection to a node without a leader waits for the probes of the other nodes.
+_DETOUR_S = 2
+# After an election, the client's node may report the leader this much later than another node.
+_ELECTION_SKEW_S = 1
 # A connection ends after this many unanswered pings, which are a second apart. On a slow network a ping can wait
 # longer behind one large message, so the limit doubles whenever a young connection ends in that way.
 _PINGS_MIN = 3
@@ -82,6 +84,8 @@ class Socket(Nats):
         self.address = address
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.draining = False
+        # The event is set while the node reports that it has no Raft leader.
+        self.leaderless = asyncio.Event()
         self.created_at = time.monotonic()
         _sockets.add(self)
 
@@ -117,6 +121,10 @@ class Socket(Nats):
         await super()._close(status, do_cbs)
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+        if info.get("ringpost_leader", True):
+            self.leaderless.clear()
+        else:
+            self.leaderless.set()
         # A busy node queues the TLS handshake and the login. A client that left meanwhile would waste the node's work.
         if initial_connection:
             self.options["connect_timeout"] = _LOGIN_S
@@ -182,13 +190,25 @@ class Dialer:
 
     def learn(self, ended: Socket) -> None:
         """Takes over what a connection has found out about the cluster and the network."""
-        self._previous = ended.address
-        name = self._announced.get(ended.address, ended.address[0])
-        peers = [(url.hostname or "", url.port or 4222) for url in ended.discovered_servers]
-        self._announced = {address: name if _is_ip(address[0]) else address[0]
-                           for address in (*peers, ended.address) if address not in self._configured}
+        self._learn_nodes(ended)
         slow = isinstance(ended.last_error, StaleConnectionError) and time.monotonic() - ended.created_at < _YOUNG_S
         self._pings = min(2 * self._pings, _PINGS_MAX) if slow else _PINGS_MIN
+
+    def _learn_nodes(self, socket: Socket) -> None:
+        self._previous = socket.address
+        name = self._announced.get(socket.address, socket.address[0])
+        peers = [(url.hostname or "", url.port or 4222) for url in socket.discovered_servers]
+        # A node without a leader may have restarted, and may not know its peers.
+        kept = self._announced if socket.leaderless.is_set() else {}
+        self._announced = kept | {address: name if is_ip(address[0]) else address[0]
+                                  for address in (*peers, socket.address) if address not in self._configured}
+
+    def _addresses(self) -> list[Address]:
+        """Returns the nodes in a random order, except that the node of the latest connection is the last."""
+        addresses = list(dict.fromkeys([*self._configured, *self._announced]))
+        random.shuffle(addresses)
+        addresses.sort(key=lambda address: address == self._previous)
+        return addresses
 
     async def dial_first(self) -> Socket:
         """Makes the first connection, and waits for a node as long as the application allows. Raises DialError."""
@@ -208,11 +228,69 @@ class Dialer:
         return await self.dial(retries)
 
     async def dial(self, retries: RetryPolicy) -> Socket:
-        """Returns the first connection that logs in. Raises DialError when `retries` has given up every node."""
-        addresses = list(dict.fromkeys([*self._configured, *self._announced]))
-        random.shuffle(addresses)
-        addresses.sort(key=lambda address: address == self._previous)
-        return await _Search(self, addresses, retries).run()
+        """Returns the first connection that logs in, unless only another node has a leader.
+
+        Raises DialError when `retries` has given up every node.
+        """
+        socket = await _Search(self, self._addresses(), retries).run()
+        if not socket.leaderless.is_set():
+            return socket
+        try:
+            better = await self._detour(socket)
+        except BaseException:
+            await socket.discard()
+            raise
+        if better is None:
+            return socket
+        await socket.discard()
+        return better
+
+    async def _detour(self, socket: Socket) -> Socket | None:
+        try:
+            # With TLS, the node announces its peers after the login.
+            await socket.flush(_DETOUR_S)
+            address = await asyncio.wait_for(self._find_leader(socket), _DETOUR_S)
+        except Exception:
+            return None
+        return await self._open_with_leader(address) if address else None
+
+    async def dial_better(self, current: Socket) -> Socket | None:
+        """Waits until the node of `current` has no leader although another node has one, and connects to that node.
+
+        Returns None if `current` has ended.
+        """
+        pauses = probe_pauses()
+        while not current.lost.done():
+            if not current.leaderless.is_set():
+                await current.leaderless.wait()
+                pauses = probe_pauses()
+            await asyncio.sleep(next(pauses))
+            address = await self._find_leader(current) if current.leaderless.is_set() else None
+            if address is None:
+                continue
+            await asyncio.sleep(_ELECTION_SKEW_S)
+            better = await self._open_with_leader(address) if current.leaderless.is_set() else None
+            if better:
+                return better
+        return None
+
+    async def _find_leader(self, current: Socket) -> Address | None:
+        self._learn_nodes(current)
+        # The address of `current` gets a probe too, because that address may belong to a load balancer.
+        return await find_leader(self._addresses())
+
+    async def _open_with_leader(self, address: Address) -> Socket | None:
+        """Makes one attempt to connect, and keeps the connection if the node still has a leader."""
+        try:
+            await self.renew_token(time.monotonic())
+            socket = await self.open(address, lambda: None)
+        except Exception as error:
+            log.info("cannot move to %s:%d: %r", *address, error)
+            return None
+        if not socket.leaderless.is_set():
+            return socket
+        await socket.discard()
+        return None
 
     async def renew_token(self, stale_at: float) -> None:
         """Calls the token function, unless the attempt at another node has done so since `stale_at`."""
@@ -234,7 +312,7 @@ class Dialer:
 
     async def open(self, address: Address, on_greeting: Callable[[], None]) -> Socket:
         """Connects to a node. Each IP address of the node has its own timeout, which begins after the lookup."""
-        *others, last = await _look_up(address)
+        *others, last = await look_up(address)
         for ip in others:
             try:
                 return await self._open_ip(Socket(address, on_greeting), ip)
@@ -341,19 +419,6 @@ class _Search:
         return summary
 
 
-async def _look_up(address: Address) -> list[str]:
-    """Returns the IP addresses of a host.
-
-    Only the resolver's own timeouts bound the lookup. A shorter limit would end every attempt before the resolver has
-    asked its second name server.
-    """
-    host, port = address
-    if _is_ip(host):
-        return [host]
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=SOCK_STREAM)
-    return [str(target[0]) for *_, target in found]
-
-
 async def _fetch_token(function: Callable[[], object]) -> str:
     token = await asyncio.wait_for(_call_function(function), _CONNECT_S)
     if not isinstance(token, str) or not token:
@@ -401,14 +466,6 @@ def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SS
     except OSError as error:
         raise ValueError(f"cannot load the TLS files (ca={ca}, cert={cert}, key={key}): {error}") from error
     return context
-
-
-def _is_ip(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _disconnect_child() -> None:

@@ -234,7 +234,8 @@ static void test_connect_timeout(void **state)
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
 	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
 	run_until(is_lost);
-	assert_string_equal(got.reason, "connection attempt timed out");
+	assert_string_equal(got.reason,
+		"connection attempt timed out: the host accepts connections, but the process does not answer");
 	close(fds[1]);
 }
 
