@@ -6,8 +6,12 @@
 #include <stdlib.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
+#include <ringpost/v1/admin.pb-c.h>
 
 #include "commands.h"
+
+/* The survivors of a forced cluster get this long to elect a leader. */
+#define FORCE_WAIT_NS (60 * RP_NS_PER_S)
 
 /* Returns true if `name` is the name or the hexadecimal id of a member. */
 static bool is_named(const Etcdserverpb__Member *member, const char *name)
@@ -76,4 +80,56 @@ int member_remove(struct client *c, const struct options *o)
 		return 1;
 	printf("member %s is removed\n", ESCAPED(o->argv[0]));
 	return 0;
+}
+
+static Ringpost__V1__ForceNewClusterReply *force_call(
+	struct client *c, const struct options *o, bool accept_loss)
+{
+	Ringpost__V1__ForceNewClusterRequest q = RINGPOST__V1__FORCE_NEW_CLUSTER_REQUEST__INIT;
+
+	q.survivors = o->argv;
+	q.n_survivors = (size_t)o->argc;
+	q.accept_loss = accept_loss;
+	return call_unpack(c, "/ringpost.v1.Admin/ForceNewCluster", &q.base,
+		&ringpost__v1__force_new_cluster_reply__descriptor);
+}
+
+/* Waits until the forced cluster serves. Returns 0, or 1 after printing the failure. */
+static int await_forced_cluster(struct client *c, const struct options *o)
+{
+	for (uint64_t waited_ns = 0; waited_ns < FORCE_WAIT_NS; waited_ns += RETRY_NS) {
+		Ringpost__V1__ForceNewClusterReply *r = force_call(c, o, /* accept_loss= */ false);
+		bool is_done;
+
+		if (!r)
+			return 1;
+		is_done = r->serving && r->n_others == 0;
+		ringpost__v1__force_new_cluster_reply__free_unpacked(r, NULL);
+		if (is_done)
+			return 0;
+		pause_for(c, RETRY_NS, NULL);
+	}
+	fputs("ringpostctl: the survivors have no leader yet; check that all of them run, reach each other and have disk space, or repeat the command with those that do\n",
+		stderr);
+	return 1;
+}
+
+int force_new_cluster(struct client *c, const struct options *o)
+{
+	Ringpost__V1__ForceNewClusterReply *first;
+	int rc;
+
+	if (!o->accept_loss)
+		return bad_usage(
+			"a forced cluster loses the writes that reached no survivor; confirm with --accept-loss");
+	first = force_call(c, o, /* accept_loss= */ true);
+	if (!first)
+		return 1;
+	rc = await_forced_cluster(c, o);
+	for (size_t i = 0; rc == 0 && i < first->n_others; i++)
+		printf("member %s is removed\n", ESCAPED(first->others[i]));
+	if (rc == 0)
+		puts("the new cluster has a leader; `ringpostctl recover --all --dry-run` shows the offline queues");
+	ringpost__v1__force_new_cluster_reply__free_unpacked(first, NULL);
+	return rc;
 }

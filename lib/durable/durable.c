@@ -141,6 +141,8 @@ void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns)
 {
 	d->qs->now_ns = now_ns;
 	lifecycle_attach_unnamed_copies(d);
+	if (d->settings.may_lack_records)
+		lifecycle_keep_unrecorded_copies(d);
 	d->ready = true;
 	d->ready_ns = now_ns;
 	wake_all(d);

@@ -204,6 +204,7 @@ struct rp_durable_settings {
 	uint64_t reserve_bytes;	     /**< Puts are refused when the disk has less free space. */
 	uint64_t refill_bytes_per_s; /**< The limit on the node's refills; 0 for none. */
 	bool has_leader;	     /**< Raft has a leader, so records can change. */
+	bool may_lack_records;	     /**< A new cluster has been forced since the start. */
 	uint32_t node_count;
 	uint64_t nodes[RP_DURABLE_NODES_MAX]; /**< The nodes that may have copies. */
 	struct rp_durable_place {

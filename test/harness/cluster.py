@@ -77,6 +77,7 @@ class Node:
         self.client = f"127.0.0.1:{self.port}"
         self.prefix = []  # Words that precede every command, for example to enter a network namespace.
         self.launcher = []  # Words that precede only the daemon, for example to run it under valgrind.
+        self.flags = []  # Further flags of the daemon.
         self.admin = os.path.join(self.dir, "admin.sock")
         self.extra = config
         self.port_options = {}  # Further options of the node's DPDK port.
@@ -136,7 +137,7 @@ class Node:
         resume_ms = self.cluster.resume_ms
         flags = [] if resume_ms is None else ["--queues-resume-ms", str(resume_ms)]
         self.process = subprocess.Popen(
-            [*self.prefix, *self.launcher, build.program("ringpostd"), "--config", "config.yml", *flags],
+            [*self.prefix, *self.launcher, build.program("ringpostd"), "--config", "config.yml", *flags, *self.flags],
             cwd=self.dir, stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL)
 
     def log_text(self):

@@ -37,6 +37,19 @@ static void apply_commands(struct rp_raft *r, struct rp_span payload)
 	}
 }
 
+/* Makes the servers of a forced entry, which has just been applied, the only members. */
+static void apply_forced(struct rp_raft *r)
+{
+	const struct raft_configuration *c = &r->applied_servers;
+
+	for (uint32_t i = r->machine.member_count; i-- > 0;)
+		if (!raft_server_find(c, r->machine.members[i].id))
+			raft_machine_erase(&r->machine, &r->machine.members[i]);
+	for (unsigned i = 0; i < c->n; i++)
+		raft_machine_keep(&r->machine, c->servers[i].id, raft_server_urls(&c->servers[i]));
+	r->state_changed = true;
+}
+
 bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
 {
 	uint64_t bytes = 0;
@@ -55,6 +68,8 @@ bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
 			raft_config_applied(r, e.index, e.payload);
 			raft_commit_config(r, e.index);
 		}
+		if (raft_entry_is_forced(&e, r->applied_term))
+			apply_forced(r);
 		r->applied = e.index;
 		r->applied_term = e.term;
 		r->applied_bytes += e.payload.length;
@@ -114,4 +129,20 @@ bool rp_raft_was_always_alone(const struct rp_raft *r)
 		if (m->removed[i] != r->id)
 			return false;
 	return !any_unapplied(r, adds_other_member);
+}
+
+static bool is_own_reset(const struct rp_raft *r, struct rp_span command)
+{
+	struct raft_decoded d;
+	bool is_valid = raft_command_decode(command, &d);
+	bool matches =
+		is_valid && d.command.type == RP_RAFT_MEMBERS_RESET && d.command.member == r->id;
+
+	raft_decoded_free(&d);
+	return matches;
+}
+
+bool raft_has_reset_members(const struct rp_raft *r)
+{
+	return raft_machine_was_reset_by(&r->machine, r->id) || any_unapplied(r, is_own_reset);
 }

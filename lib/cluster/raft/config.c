@@ -81,6 +81,11 @@ void raft_config_encode(struct raft_configuration *c, struct rp_bytebuf *b)
 	raft_configuration_close(c);
 }
 
+const char *raft_server_urls(const struct raft_server *s)
+{
+	return s->address + ADDRESS_ID_BYTES;
+}
+
 static uint64_t match_of(struct rp_raft *r, uint64_t id)
 {
 	raft_index match = 0;
@@ -96,9 +101,8 @@ bool rp_raft_server_get(struct rp_raft *r, uint32_t i, struct rp_raft_server *ou
 	if (i >= r->lib.configuration.n)
 		return false;
 	s = &r->lib.configuration.servers[i];
-	*out = (struct rp_raft_server){.id = s->id,
-		.peer_urls = s->address + ADDRESS_ID_BYTES,
-		.voter = s->role == RAFT_VOTER};
+	*out = (struct rp_raft_server){
+		.id = s->id, .peer_urls = raft_server_urls(s), .voter = s->role == RAFT_VOTER};
 	if (raft_leads(r) && match_of(r, s->id) < r->lib.commit_index)
 		out->lag = r->lib.commit_index - match_of(r, s->id);
 	return true;
@@ -164,7 +168,7 @@ static bool change(struct rp_raft *r, uint64_t id, const char *urls, int role)
 	raft_configuration_init(&c);
 	for (const struct raft_server *s = old->servers; s < old->servers + old->n; s++)
 		if (s->id != id)
-			raft_config_add(&c, s->id, s->address + ADDRESS_ID_BYTES, s->role);
+			raft_config_add(&c, s->id, raft_server_urls(s), s->role);
 		else if (urls)
 			raft_config_add(&c, id, urls, role);
 	if (!raft_server_find(old, id))
@@ -188,8 +192,11 @@ static bool member_step(struct rp_raft *r, const struct rp_raft_member *m, uint3
 	const struct raft_server *s = raft_server_find(&r->lib.configuration, m->id);
 	uint64_t match;
 
-	if (!s || strcmp(s->address + ADDRESS_ID_BYTES, m->peer_urls) != 0)
+	if (!s || strcmp(raft_server_urls(s), m->peer_urls) != 0)
 		return change(r, m->id, m->peer_urls, s ? s->role : RAFT_STANDBY);
+	/* All survivors of a forced cluster begin as voters. */
+	if (s->role == RAFT_VOTER && voters > RP_RAFT_VOTERS_MAX && m->id != r->id)
+		return change(r, m->id, m->peer_urls, RAFT_STANDBY);
 	if (s->role == RAFT_VOTER || m->learner || m->disk == 0 || voters >= RP_RAFT_VOTERS_MAX)
 		return false;
 	match = match_of(r, m->id);

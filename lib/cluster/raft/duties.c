@@ -102,10 +102,14 @@ static void greet(struct rp_raft *r)
 	r->hello_ns = r->now_ns + r->election_ns / 2;
 	if (!r->status.ready && !r->status.restored)
 		r->status.restored = is_restored(r);
-	for (unsigned i = 0; i < r->lib.configuration.n; i++)
-		if (r->lib.configuration.servers[i].id != r->id)
-			raft_send_numbers(
-				r, r->lib.configuration.servers[i].id, WIRE_HELLO, NULL, 0);
+	for (unsigned i = 0; i < r->lib.configuration.n; i++) {
+		uint64_t node = r->lib.configuration.servers[i].id;
+
+		if (node == r->id)
+			continue;
+		raft_send_numbers(r, node, WIRE_HELLO, NULL, 0);
+		raft_force_announce(r, node);
+	}
 }
 
 void raft_duties_follow_leader(struct rp_raft *r)

@@ -88,10 +88,21 @@ static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_
 	return RP_RAFT_OK;
 }
 
-static void member_erase(struct rp_raft_machine *m, struct rp_raft_member *member)
+/* Forgets the oldest removal, except for the trace that raft_machine_was_reset_by() reads. */
+static void forget_removal(struct rp_raft_machine *m)
+{
+	uint32_t i = 0;
+
+	while (i + 1 < m->removed_count && rp_raft_member_find(m, m->removed[i]))
+		i++;
+	m->removed_count--;
+	memmove(m->removed + i, m->removed + i + 1, (m->removed_count - i) * sizeof(m->removed[0]));
+}
+
+void raft_machine_erase(struct rp_raft_machine *m, struct rp_raft_member *member)
 {
 	if (m->removed_count == RP_RAFT_REMOVED_MAX)
-		memmove(m->removed, m->removed + 1, --m->removed_count * sizeof(m->removed[0]));
+		forget_removal(m);
 	m->removed[m->removed_count++] = member->id;
 	memmove(member, member + 1,
 		(size_t)(m->members + --m->member_count - member) * sizeof(*member));
@@ -101,7 +112,7 @@ static enum rp_raft_error member_remove(struct rp_raft_machine *m, struct rp_raf
 {
 	for (uint32_t i = 0; i < m->member_count; i++) {
 		if (&m->members[i] != member && m->members[i].disk != 0 && !m->members[i].learner) {
-			member_erase(m, member);
+			raft_machine_erase(m, member);
 			return RP_RAFT_OK;
 		}
 	}
@@ -137,8 +148,28 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 static enum rp_raft_error members_reset(struct rp_raft_machine *m, const struct rp_raft_command *c)
 {
 	while (m->member_count > 0)
-		member_erase(m, m->members);
+		raft_machine_erase(m, m->members);
 	return member_add(m, c);
+}
+
+bool raft_machine_was_reset_by(const struct rp_raft_machine *m, uint64_t id)
+{
+	/* Only a reset lists a member as removed and keeps the member. */
+	for (uint32_t i = 0; i < m->removed_count; i++)
+		if (m->removed[i] == id)
+			return rp_raft_member_find(m, id) != NULL;
+	return false;
+}
+
+void raft_machine_keep(struct rp_raft_machine *m, uint64_t id, const char *urls)
+{
+	struct rp_raft_member *member = (struct rp_raft_member *)rp_raft_member_find(m, id);
+
+	/* The operator has named the member at a survivor that had not learned of its removal. */
+	if (!member)
+		member_add(m, &(struct rp_raft_command){.member = id, .urls = urls});
+	else
+		member->learner = false;
 }
 
 /* ---- alarms ---- */

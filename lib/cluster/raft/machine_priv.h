@@ -58,3 +58,12 @@ void raft_machine_load(struct rp_raft_machine *m, struct rp_span bytes);
 
 /** Returns true if the member `id` has been removed. */
 bool raft_machine_has_removed(const struct rp_raft_machine *m, uint64_t id);
+
+/** Removes a member of `m` without any check. */
+void raft_machine_erase(struct rp_raft_machine *m, struct rp_raft_member *member);
+
+/** Makes `id` a member that may vote. `urls` are used if `id` is not a member. */
+void raft_machine_keep(struct rp_raft_machine *m, uint64_t id, const char *urls);
+
+/** Returns true if RP_RAFT_MEMBERS_RESET has ever made `id` the only member. */
+bool raft_machine_was_reset_by(const struct rp_raft_machine *m, uint64_t id);

@@ -38,6 +38,7 @@ static void status_update(struct rp_raft *r)
 	s->last_index = r->log.last;
 	s->commit_index = r->lib.commit_index;
 	s->applied_index = r->applied;
+	s->was_forced = r->applied_term >= r->stored_term + RAFT_FORCED_TERMS;
 	s->voters = raft_voter_count(&r->lib.configuration);
 }
 
@@ -47,6 +48,8 @@ static uint64_t work(struct rp_raft *r)
 	uint64_t next_ns, timeout_ns;
 	bool backlog;
 
+	if (raft_force_forbids_campaign(r))
+		r->lib.election_timer_start = r->now_ns / RP_NS_PER_MS;
 	raft_step_timeout(r);
 	raft_send_commit(r);
 	backlog = raft_apply_run(r, APPLY_BYTES);

@@ -69,7 +69,7 @@ struct rp_raft_config {
 	const struct rp_raft_member *founders;
 	uint32_t founder_count;
 	struct rp_span import;	/**< the image with which the founders start, or an empty span */
-	bool force_new_cluster; /**< makes this member the only member */
+	bool force_new_cluster; /**< makes this member the only member, but only once */
 	const struct rp_raft_ops *ops;
 	void *ctx;
 };
@@ -163,6 +163,17 @@ bool rp_raft_barrier(struct rp_raft *r, rp_raft_done_fn done, void *ctx);
  */
 void rp_raft_move_leader(struct rp_raft *r, uint64_t target, rp_raft_done_fn done, void *ctx);
 
+/**
+ * Starts to force a new cluster after the loss of a majority. The other survivors follow by
+ * themselves. Once all of them have, the survivor with the most recent log becomes the leader, and
+ * all other members are removed. A further call replaces the list, until that leader is elected.
+ *
+ * @param survivors The distinct ids of the members that stay, which all become voters.
+ * @return 0, -EBUSY if the member has a leader or is installing a snapshot, or -EINVAL if the list
+ *   lacks this member or has an unknown id.
+ */
+int rp_raft_force(struct rp_raft *r, const uint64_t *survivors, uint32_t count, uint64_t now_ns);
+
 /* ---- state ---- */
 
 #define RP_RAFT_COUNTERS(X)                                                                      \
@@ -195,6 +206,9 @@ struct rp_raft_status {
 	 */
 	bool restored;
 	bool disk_full;
+	/** A new cluster has been forced since the start, so committed entries may be lost. */
+	bool was_forced;
+	bool has_ignored_force; /**< `force_new_cluster` had no effect, because it acts only once */
 	enum rp_raft_end end;
 #define X(name, text) uint64_t name;
 	RP_RAFT_COUNTERS(X)
@@ -206,6 +220,9 @@ const struct rp_raft_status *rp_raft_status(const struct rp_raft *r);
 
 /** Returns true if neither the store nor the log knows of another member, present or removed. */
 bool rp_raft_was_always_alone(const struct rp_raft *r);
+
+/** Returns true while the member waits for the leader of a forced cluster. */
+bool rp_raft_is_forcing(const struct rp_raft *r);
 
 /** A server of the Raft configuration, which follows the member list with a short delay. */
 struct rp_raft_server {

@@ -11,6 +11,7 @@
  *   read.c      barriers
  *   apply.c     applying committed entries
  *   snapshot.c  taking, sending and installing snapshots
+ *   force.c     forcing a new cluster from the survivors of a lost majority
  *   receive.c   incoming messages, with the guards against faults of libraft
  *   duties.c    the commands that a member proposes by itself
  *   start.c     creating a member from its disk
@@ -32,6 +33,9 @@
 /** The number of revisions that automatic compaction samples during one period of history. */
 #define RAFT_HISTORY_SAMPLES 10
 
+/** Forcing a new cluster skips at least this many terms, which elections never do. */
+#define RAFT_FORCED_TERMS (1u << 16)
+
 /** A member takes no further entries while this many wait for its disk. */
 #define RAFT_UNWRITTEN_MAX 256
 
@@ -52,6 +56,7 @@ enum raft_wire_type {
 	WIRE_CHUNK,
 	WIRE_CHUNK_ACK,
 	WIRE_MATCH,
+	WIRE_FORCED,
 };
 
 /** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
@@ -79,6 +84,11 @@ struct raft_peer {
 	uint64_t disk; /**< the only data directory with which the peer is accepted; 0 for any */
 	bool disk_full;
 	struct raft_follower follower;
+	/** The peer's pending forced entry, if that matches this member's. `index` is 0 for none.
+	 */
+	struct {
+		uint64_t index, term;
+	} forced;
 };
 
 /** A proposal of this member, or a transfer of leadership. */
@@ -167,6 +177,7 @@ struct rp_raft {
 
 	/* apply.c */
 	uint64_t applied, applied_term, applied_config_index;
+	uint64_t stored_term; /**< the term of the last entry that was applied before the start */
 	struct rp_bytebuf applied_config;
 	struct raft_configuration applied_servers; /**< `applied_config`, decoded */
 	uint64_t applied_bytes;			   /**< since the last snapshot was taken */
@@ -218,6 +229,12 @@ static inline bool raft_is_installing(const struct rp_raft *r)
 static inline bool raft_disk_lags(const struct rp_raft *r)
 {
 	return r->log.last - r->written > RAFT_UNWRITTEN_MAX;
+}
+
+/** Returns true if rp_raft_force() has made an entry, whose predecessor has `previous_term`. */
+static inline bool raft_entry_is_forced(const struct raft_record *e, uint64_t previous_term)
+{
+	return e->type == RAFT_CHANGE && e->term >= previous_term + RAFT_FORCED_TERMS;
 }
 
 /** Returns the time at which a request that starts now fails. etcd uses the same formula. */
@@ -302,6 +319,9 @@ void raft_config_encode(struct raft_configuration *c, struct rp_bytebuf *b);
 /** Starts a transfer of the leadership to `target`, or to the best voter for 0. */
 bool raft_transfer_begin(struct rp_raft *r, uint64_t target);
 
+/** Returns the peer URLs of a server, which live as long as its configuration. */
+const char *raft_server_urls(const struct raft_server *s);
+
 /** Continues an open transfer, or takes one step towards the member list, as the leader. */
 void raft_config_run(struct rp_raft *r);
 
@@ -368,6 +388,9 @@ bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes);
 /** Returns true if an entry that is yet to be applied changes users, roles or auth settings. */
 bool raft_auth_is_changing(const struct rp_raft *r);
 
+/** Returns true if the store or the log shows that `force_new_cluster` has acted on this member. */
+bool raft_has_reset_members(const struct rp_raft *r);
+
 /* ---- snapshot.c ---- */
 
 /** Verifies and decodes a complete snapshot. Returns false if the snapshot is damaged. */
@@ -387,6 +410,21 @@ void raft_snapshot_on_ack(struct rp_raft *r, struct raft_peer *p, struct rp_read
 
 /** Takes, sends and installs snapshots as necessary. */
 void raft_snapshot_run(struct rp_raft *r);
+
+/* ---- force.c ---- */
+
+/** Sends this member's pending forced entry to another survivor, if there is such an entry. */
+void raft_force_announce(struct rp_raft *r, uint64_t node);
+
+/** Handles a WIRE_FORCED from a peer whose current term is `term`. */
+void raft_force_on_announced(
+	struct rp_raft *r, struct raft_peer *p, uint64_t term, struct rp_reader *body);
+
+/** Returns true while another survivor of a forced cluster may have a more recent log. */
+bool raft_force_forbids_campaign(struct rp_raft *r);
+
+/** Returns true if a forced entry that is yet to be applied removes the sender of a message. */
+bool raft_force_excludes(const struct rp_raft *r, uint64_t node, uint64_t term);
 
 /* ---- duties.c ---- */
 

@@ -295,6 +295,9 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
 	switch (type) {
 	case WIRE_HELLO:
 		return;
+	case WIRE_FORCED:
+		raft_force_on_announced(r, m->peer, m->term, &m->body);
+		return;
 	case WIRE_APPEND:
 		on_append(r, m);
 		return;
@@ -361,6 +364,7 @@ enum rp_raft_end rp_raft_receive(
 	r->status.messages_received++;
 	m.term = rp_read_le64(&m.body);
 	m.body.bad |= from == 0 || from == r->id || disk == 0 || m.term > INT64_MAX;
+	m.body.bad |= raft_force_excludes(r, from, m.term);
 	if (!m.body.bad)
 		refusal = admit(r, &m, disk);
 	if (!m.body.bad && !refusal && r->status.end == RP_RAFT_END_NONE) {

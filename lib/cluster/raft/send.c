@@ -88,7 +88,8 @@ static bool transmit(struct rp_raft *r, uint64_t node, struct rp_span message)
 
 bool raft_message_send(struct rp_raft *r, uint64_t node)
 {
-	if (node == 0 || r->status.end != RP_RAFT_END_NONE)
+	/* libraft responds to this member itself after a forced entry. */
+	if (node == 0 || node == r->id || r->status.end != RP_RAFT_END_NONE)
 		return false;
 	if (vote_is_durable(r))
 		return transmit(r, node, rp_bytebuf_span(&r->message));

@@ -141,23 +141,25 @@ static bool votes_alone(const struct rp_raft *r)
 	return alone;
 }
 
-static void library_start(struct rp_raft *r, const struct rp_raft_config *config,
-	const struct raft_snapshot_head *head)
+/* Appends the entries that make this member the only member. */
+static void append_reset(struct rp_raft *r, const char *peer_urls)
+{
+	uint64_t term = RP_MAX(r->durable_term, raft_term_of(r, r->log.last)) + RAFT_FORCED_TERMS;
+	struct rp_raft_member self = {.id = r->id};
+
+	snprintf(self.peer_urls, sizeof(self.peer_urls), "%s", peer_urls);
+	append_command(r, term,
+		&(struct rp_raft_command){
+			.type = RP_RAFT_MEMBERS_RESET, .member = r->id, .urls = self.peer_urls});
+	append_config(r, term, &self, 1);
+}
+
+static void library_start(struct rp_raft *r, const struct raft_snapshot_head *head)
 {
 	uint64_t term = RP_MAX(r->durable_term, raft_term_of(r, r->log.last));
 	struct raft_event event = {.type = RAFT_START};
 	struct raft_snapshot_metadata metadata;
 
-	if (config->force_new_cluster) {
-		struct rp_raft_member self = {.id = r->id};
-
-		snprintf(self.peer_urls, sizeof(self.peer_urls), "%s", config->peer_urls);
-		append_command(r, ++term,
-			&(struct rp_raft_command){.type = RP_RAFT_MEMBERS_RESET,
-				.member = r->id,
-				.urls = self.peer_urls});
-		append_config(r, term, &self, 1);
-	}
 	event.start.term = term;
 	event.start.voted_for = term == r->durable_term ? r->durable_vote : 0;
 	/*
@@ -246,7 +248,11 @@ struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 		rp_raft_destroy(r);
 		return NULL;
 	}
-	library_start(r, config, &head);
+	r->stored_term = raft_term_of(r, RP_MAX(committed, head.index));
+	r->status.has_ignored_force = config->force_new_cluster && raft_has_reset_members(r);
+	if (config->force_new_cluster && !r->status.has_ignored_force)
+		append_reset(r, config->peer_urls);
+	library_start(r, &head);
 	r->lib.commit_index = RP_MAX((uint64_t)r->lib.commit_index, committed);
 	/* libraft takes the first entries as stored, but no message leaves before they are. */
 	r->state_changed |= r->written < r->log.last;

@@ -758,6 +758,7 @@ void rp_placement_tick(struct rp_placement *p, const struct rp_placement_options
 	const struct rp_raft_status *status = rp_raft_status(p->registry->raft);
 
 	settings->has_leader = status->leader != 0;
+	settings->may_lack_records = status->was_forced;
 	read_places(p, settings);
 	await_stopped_nodes(p, settings, options->stop_wait_ns, now_ns);
 	count_copies(p, settings);

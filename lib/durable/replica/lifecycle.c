@@ -261,6 +261,20 @@ void lifecycle_attach_unnamed_copies(struct rp_durable *d)
 	}
 }
 
+void lifecycle_keep_unrecorded_copies(struct rp_durable *d)
+{
+	struct rp_list *node;
+
+	rp_list_foreach (node, &d->queues) {
+		struct durable_queue *dq = durable_queue_of(node);
+
+		if (!dq->copy || has_copy_of_record(dq))
+			continue;
+		dq->copy->foreign = true;
+		copy_describe(dq->copy);
+	}
+}
+
 /* ---- Following the record ---- */
 
 /* Returns true if the record no longer makes this node's leader the dispatcher. */

@@ -25,6 +25,12 @@ void lifecycle_attach_named_copies(struct rp_durable *d);
  */
 void lifecycle_attach_unnamed_copies(struct rp_durable *d);
 
+/**
+ * Makes the copies without a record foreign, so that an operator decides about them. The records
+ * may have been lost with a majority of the cluster.
+ */
+void lifecycle_keep_unrecorded_copies(struct rp_durable *d);
+
 /** Implements rp_durable_set_record(). */
 void lifecycle_set_record(struct rp_durable *d, struct rp_span name, struct rp_span record);
 

@@ -73,6 +73,12 @@ static void log_rebalance(const char *actor, const void *request)
 		rp_audit(actor, "rebalance the durable queues");
 }
 
+static void log_force(const char *actor, const void *request)
+{
+	if (((const Ringpost__V1__ForceNewClusterRequest *)request)->accept_loss)
+		rp_audit(actor, "force a new cluster");
+}
+
 static void log_capture(const char *actor, const void *request)
 {
 	rp_audit(actor, "capture packets");
@@ -89,6 +95,7 @@ static const struct audited_method {
 	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
 	{"Export", &ringpost__v1__export_request__descriptor, log_export},
 	{"Rebalance", &ringpost__v1__rebalance_request__descriptor, log_rebalance},
+	{"ForceNewCluster", &ringpost__v1__force_new_cluster_request__descriptor, log_force},
 	{"Capture", &ringpost__v1__capture_request__descriptor, log_capture},
 };
 

@@ -821,6 +821,10 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	if (conf->node[0] == '\0' && conf->data_dir[0] == '\0')
 		report_option(&c, RP_CONF_WARNING, at_option("", "node"),
 			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
+	if (conf->force_new_cluster &&
+		conf_origin(conf, at_option("", "force_new_cluster"))->kind == CONF_FROM_FILE)
+		report_option(&c, RP_CONF_ERROR, at_option("", "force_new_cluster"),
+			CONF_TEXT_FORCE_IS_COMMAND);
 	if (conf->data_dir[0] != '\0')
 		check_raft(&c);
 	else

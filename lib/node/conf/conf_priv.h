@@ -127,6 +127,10 @@ const struct conf_other_key *conf_other_find(const char *name);
  */
 void conf_nearest(const char *section, bool is_item, const char *name, char *text, size_t size);
 
+/** The refusal of force_new_cluster in a file or in the environment. */
+#define CONF_TEXT_FORCE_IS_COMMAND \
+	"forcing a new cluster is a one-time command; remove this setting, start the surviving nodes, and run `ringpostctl force-new-cluster SURVIVOR... --accept-loss`"
+
 /** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
 

@@ -101,6 +101,13 @@ void conf_note_unused_member(struct conf_loader *l, const struct conf_other_key 
 	}
 }
 
+/* Returns true if etcd reads the value of a variable as false. */
+static bool is_false(const char *value)
+{
+	return strcasecmp(value, "false") == 0 || strcasecmp(value, "f") == 0 ||
+	       strcmp(value, "0") == 0;
+}
+
 void rp_conf_check_environment(char *const environment[], struct rp_conf_report *report)
 {
 	static const struct conf_place place = {"environment", 0, 0};
@@ -121,6 +128,11 @@ void rp_conf_check_environment(char *const environment[], struct rp_conf_report 
 		r = restriction_find(name);
 		if (r && refuse(report, r, variable, value + 1, place))
 			continue;
+		if (strcmp(name, "force_new_cluster") == 0 && !is_false(value + 1)) {
+			conf_report_add(
+				report, RP_CONF_ERROR, place, variable, CONF_TEXT_FORCE_IS_COMMAND);
+			continue;
+		}
 		/* Other variables, such as ETCD_SERVICE_HOST in Kubernetes, do not configure etcd.
 		 */
 		if (conf_find("", name) || conf_other_find(name))

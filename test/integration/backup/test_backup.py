@@ -432,7 +432,7 @@ def test_secure(ca):
 
 
 def test_forced_cluster():
-    """The guide to forcing a new cluster keeps a queue whose only copy is on another survivor."""
+    """A node that a forced cluster has removed brings the only copy of a queue back in a new data directory."""
     with running(3) as (c, node):
         node.define("q", copies=1, **DISK)
         fill(node, "q", 20)
@@ -441,7 +441,7 @@ def test_forced_cluster():
         chosen.put("k", "v")
         c.kill()
         c.nodes = [chosen, other]
-        chosen.extra["force_new_cluster"] = True
+        chosen.flags = ["--force-new-cluster"]
         c.start(chosen)
         os.rename(other.data, "old")
         shutil.copytree("old/queues", os.path.join(other.data, "queues"))

@@ -431,7 +431,7 @@ def test_disasters(start, tmp_path):
     a.put("key", "value")
     c.kill()
     saved = shutil.copytree(f"{a.data}/queues", tmp_path / "queues")
-    a.extra["force_new_cluster"] = True
+    a.flags = ["--force-new-cluster"]
     c.start(a)
     # The survivor has no second copy to compare with.
     accept_loss(c, "disk")
@@ -440,7 +440,7 @@ def test_disasters(start, tmp_path):
     assert drain(c, "disk") == list(range(100))
     wait_state(c, "replicated", "offline")
     wait_state(c, "S", "too few copies")
-    del a.extra["force_new_cluster"]
+    a.flags = []
     shutil.rmtree(b.data)
     a.etcdctl("member", "add", b.name, "--peer-urls", b.peer_url)
     b.extra.update(initial_cluster_state="existing", initial_cluster=f"{a.name}={a.peer_url},{b.name}={b.peer_url}")

@@ -1,7 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that removing members, or losing a majority of them, keeps the copies of durable queues."""
-from harness.common import wait_until
-from harness.durable import dispatcher, drain, fill, wait_state
+import re
+import shlex
+import shutil
+
+import pytest
+
+from harness import build
+from harness.common import run, wait_until
+from harness.durable import DISK, dispatcher, drain, fill, wait_state
+from harness.members import SmallCluster
 from integration.durable.clusters import make_cluster
 
 
@@ -33,3 +41,146 @@ def test_remove_last_copy(start):
     other.ctl("member", "remove", holder.name, "--accept-loss")
     assert member_names(other) == sorted(n.name for n in c.running())
     assert drain(c, "disk") == list(range(5))
+
+
+def test_remove_drained(start):
+    """A drain moves the last copy away, so that the removal needs no flag."""
+    c = start(make_cluster(3))
+    fill(c.nodes[0], "single", 5)
+    holder = dispatcher(c, "single")
+    other = c.others(holder)[0]
+    holder.ctl("drain")
+    other.ctl("member", "remove", holder.name)
+    assert holder.exit_status() == 0
+    assert drain(c, "single") == list(range(5))
+
+
+def guide_commands(survivors):
+    """Returns the arguments of the guide's commands for a lost majority, with the names of the survivors."""
+    section = (build.ROOT / "docs/how-to/raft.md").read_text().split("### Force a new cluster")[1].split("\n#")[0]
+    text = "".join(re.findall(r"```sh\n(.*?) *```", section, re.S))
+    commands = [shlex.split(line) for line in text.replace("host-a host-b", " ".join(n.name for n in survivors)).splitlines()]
+    assert all(command[0] == "ringpostctl" for command in commands)
+    return [command[1:] for command in commands]
+
+
+def force(node, *command):
+    """Repeats the command while the node still believes in its leader, or has not reached the other survivors."""
+    return wait_until("a new cluster is forced", lambda: node.run_ctl(*command).stdout)
+
+
+def holders(c, name):
+    """Waits until a queue has all its copies, and returns their nodes."""
+    return {c.member(copy["node"]) for copy in wait_state(c, name)["copies"]}
+
+
+@pytest.mark.parametrize("power_fails", [True, False], ids=["restarted", "running"])
+def test_three_of_five(start, power_fails):
+    """The guide recovers every message that has a surviving copy, although the command runs on an outdated survivor."""
+    # A rebalancing would move copies after the test has noted their nodes.
+    c = start(SmallCluster(5, queues={"rebalance_s": 0, "disk_reserve_bytes": "4 MiB"}))
+    stale, fresh, *lost = c.nodes
+    copies = {}
+
+    def create(name, count):
+        fresh.define(name, copies=count, **DISK)
+        fill(fresh, name, 20)
+        copies[name] = holders(c, name)
+
+    for i in range(10):
+        create(f"q{i}", 1 if i % 2 else 3)
+    c.kill(stale)
+    c.leader()
+    # The stale survivor never hears of these queues. The placement gives some of them to the other survivor.
+    for i in range(20):
+        create(f"late{i}", 1)
+        if fresh in copies[f"late{i}"]:
+            break
+    fresh.put("key", "late")
+    c.kill(*lost, *([fresh] if power_fails else []))
+    for n in (stale, fresh):
+        if not n.process:
+            n.start()
+
+    first, *rest = guide_commands([stale, fresh])
+    output = force(stale, *first)
+    assert all(f"member {n.name} is removed" in output for n in lost)
+    for command in rest:
+        stale.run_ctl(*command)
+    assert stale.get("key") == "late" and member_names(stale) == [stale.name, fresh.name]
+
+    # The lost members return together, as a majority of the old cluster.
+    for n in lost:
+        n.start()
+    for n in lost:
+        assert n.exit_status() == 0 and "removed from the cluster" in n.log_text()
+    for name, nodes in copies.items():
+        if nodes & {stale, fresh}:
+            assert drain(c, name) == list(range(20)), name
+
+
+def test_force_refusals(start):
+    """The command refuses a working cluster, and a list that differs from the running members."""
+    c = start(make_cluster(5))
+    a, b, *lost = c.nodes
+
+    def wait_refusal(text, *survivors):
+        wait_until(f"the refusal has the text {text!r}",
+                   lambda: text in a.run_ctl("force-new-cluster", *survivors, "--accept-loss", status=1).stderr)
+
+    assert "--accept-loss" in a.run_ctl("force-new-cluster", a.name, status=2).stderr
+    wait_refusal("the cluster has a leader", *(n.name for n in c.nodes))
+    c.kill(*lost)
+    wait_refusal("knows no member", a.name, "nobody")
+    wait_refusal(f"member {b.name} is running", a.name)
+    wait_refusal(f"not connected to the survivor {lost[0].name}", a.name, b.name, lost[0].name)
+    # A single survivor needs no election.
+    c.kill(b)
+    force(a, "force-new-cluster", a.name, "--accept-loss")
+    c.restart(a)
+    a.put("key", "value")
+    assert member_names(a) == [a.name]
+
+
+def test_copy_without_record(start, tmp_path):
+    """A copy whose record was lost with the majority waits for `recover`."""
+    c = start(make_cluster(3))
+    with c.crashed():
+        for n in c.nodes:
+            shutil.copytree(n.data, tmp_path / n.name, ignore=shutil.ignore_patterns("queues"))
+    fill(c.nodes[0], "single", 20)
+    survivor = dispatcher(c, "single")
+    c.kill()
+    shutil.copytree(tmp_path / survivor.name, survivor.data, dirs_exist_ok=True)
+    survivor.start()
+    force(survivor, "force-new-cluster", survivor.name, "--accept-loss")
+    wait_state(c, "single", "offline")
+    survivor.run_ctl("recover", "single", "--accept-loss")
+    assert drain(c, "single") == list(range(20))
+
+
+def test_flag_acts_once(start):
+    """etcd's flag removes no member when it is left in a unit file, and only a flag can force a cluster."""
+    c = start(make_cluster(2))
+    a, b = c.nodes
+    c.kill()
+    a.flags = ["--force-new-cluster"]
+    c.start(a)
+    assert member_names(a) == [a.name]
+    shutil.rmtree(b.data)
+    a.etcdctl("member", "add", b.name, "--peer-urls", b.peer_url)
+    b.extra["initial_cluster_state"] = "existing"
+    c.start(b)
+    c.restart(a)
+    a.put("key", "value")
+    assert member_names(a) == [a.name, b.name] and "--force-new-cluster is ignored" in a.log_text()
+
+    c.kill()
+    b.extra["force_new_cluster"] = True
+    status, messages = b.check_config()
+    assert status != 0 and "ringpostctl force-new-cluster" in messages
+    b.extra["force_new_cluster"] = False
+    assert b.check_config()[0] == 0
+    refused = run("env", "ETCD_FORCE_NEW_CLUSTER=true", build.program("ringpostd"), "--config", "config.yml",
+                  cwd=b.dir, status=status)
+    assert "ringpostctl force-new-cluster" in refused.stderr

@@ -161,10 +161,10 @@ def test_recovery(start, tmp_path):
 
     a.stop()
     c.kill()
-    a.extra["force_new_cluster"] = True
+    a.flags = ["--force-new-cluster"]
     c.start(a)
     a.put("k3", "y")
-    del a.extra["force_new_cluster"]
+    a.flags = []
     c.restart(a)
     assert [a.get("k2"), a.get("k3")] == ["x", "y"] and len(a.post("cluster/member/list", {})["members"]) == 1
     # A former member cannot disturb the new cluster.
@@ -181,7 +181,8 @@ def test_ran_alone(start, tmp_path):
 
     def restart(initial_cluster, state="new", force=False):
         n.kill()
-        n.extra.update(initial_cluster=initial_cluster, initial_cluster_state=state, force_new_cluster=force)
+        n.extra.update(initial_cluster=initial_cluster, initial_cluster_state=state)
+        n.flags = ["--force-new-cluster"] if force else []
         n.start()
 
     def serves(initial_cluster, **options):

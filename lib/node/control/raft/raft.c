@@ -155,7 +155,7 @@ static void end_handle(struct control_raft *h, enum rp_raft_end end)
 {
 	static const char *const texts[] = {
 		[RP_RAFT_END_REMOVED] =
-			"this member has been removed from the cluster; delete data_dir before adding the node again",
+			"this member has been removed from the cluster; move data_dir away before adding the node again, and keep that directory if it may have the last copy of a queue",
 		[RP_RAFT_END_DISK_LOST] =
 			"the cluster knows this member with another data_dir, so the member has lost its votes and its log; remove the member, delete data_dir, and add the member again",
 		[RP_RAFT_END_IO] =
@@ -280,9 +280,6 @@ static struct rp_raft *member_create(struct control_raft *h, char error[RP_STORA
 	if (h->data->import.length > 0)
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: importing the snapshot in %s/member",
 			c->data_dir);
-	if (c->force_new_cluster)
-		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"raft: force_new_cluster removes all other members; remove the option before the next start");
 	return raft_data_member_create(h->data, c, &config, rp_loop_now_ns(h->env->loop), error);
 }
 
@@ -319,6 +316,12 @@ static int member_init(void *ctx, struct control_error *error)
 	h->view.kv = rp_raft_machine(h->raft)->kv;
 	h->view.status = rp_raft_status(h->raft);
 	member_reload(h, h->env->conf);
+	if (h->view.status->has_ignored_force)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: --force-new-cluster is ignored, because the flag has already acted on this data_dir; remove the flag, and use `ringpostctl force-new-cluster` if a majority is lost again");
+	else if (h->env->conf->force_new_cluster)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: --force-new-cluster removes all other members; the flag acts only once");
 	if (h->env->config.has_cluster && !control_secret(h->secrets).data)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"raft: without links.secret_file, whoever reaches listen_peer_urls can act as a member");

@@ -207,7 +207,7 @@ static bool can_join(const struct rp_control_data *d, const struct rp_conf *conf
 	if (d->members.count == 1)
 		why = "initial_cluster names no other member; use the list that `etcdctl member add` has printed";
 	else if (conf->force_new_cluster)
-		why = "force_new_cluster is set, although data_dir is empty; remove that option";
+		why = "--force-new-cluster is given, although data_dir is empty; remove that flag";
 	if (why)
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
 			"initial_cluster_state: cannot join the existing cluster: %s", why);

@@ -110,6 +110,9 @@ void clients_detach(struct member *n);
 /** Compares a node's leader and state with those that other nodes have had. */
 void clients_check(struct member *n);
 
+/** Accepts the loss of the writes after a revision, as the operator of a forced cluster does. */
+void clients_forget_writes_after(int64_t revision);
+
 /** Makes a random request on a running node. */
 void clients_request(struct member *n);
 

@@ -105,6 +105,21 @@ void clients_detach(struct member *n)
 	}
 }
 
+void clients_forget_writes_after(int64_t revision)
+{
+	struct rp_list *at;
+
+	harness.acknowledged = revision;
+	for (uint32_t i = 0; i < harness.write_count; i++)
+		if (harness.writes[i].revision > revision)
+			harness.writes[i].revision = 0;
+	rp_list_foreach (at, &harness.requests) {
+		struct request *q = rp_list_entry(at, struct request, link);
+
+		q->floor = RP_MIN(q->floor, revision);
+	}
+}
+
 static uint64_t state_hash(const struct member *n)
 {
 	const struct rp_raft_machine *m = rp_raft_machine(n->raft);
@@ -131,18 +146,19 @@ static uint64_t state_hash(const struct member *n)
 void clients_check(struct member *n)
 {
 	const struct rp_raft_status *s = rp_raft_status(n->raft);
+	/* A forced cluster skips many terms, and starts with an empty table. */
+	uint64_t *leader = &harness.leaders[s->term % HARNESS_LOG_MAX];
 	uint64_t hash;
 
-	CHECK(s->term < HARNESS_LOG_MAX && s->last_index < HARNESS_LOG_MAX, "the run is too long");
+	CHECK(s->last_index < HARNESS_LOG_MAX, "the run is too long");
 	if (s->leader != 0) {
-		CHECK(harness.leaders[s->term] == 0 || harness.leaders[s->term] == s->leader,
-			"term %" PRIu64 " has two leaders", s->term);
-		totals.leader_changes += harness.leaders[s->term] == 0 &&
-					 harness.last_leader != 0 &&
+		CHECK(*leader == 0 || *leader == s->leader, "term %" PRIu64 " has two leaders",
+			s->term);
+		totals.leader_changes += *leader == 0 && harness.last_leader != 0 &&
 					 harness.last_leader != s->leader;
-		if (harness.leaders[s->term] == 0)
+		if (*leader == 0)
 			harness.last_leader = s->leader;
-		harness.leaders[s->term] = s->leader;
+		*leader = s->leader;
 	}
 	CHECK(s->applied_index >= n->applied, "the applied index has decreased");
 	if (s->applied_index == n->applied)

@@ -149,11 +149,88 @@ static void force_new_cluster(void)
 	memset(harness.leaders, 0, sizeof(harness.leaders));
 	survivor->force_new = true;
 	member_start(survivor);
-	survivor->force_new = false;
 	recover();
 	member_add(survivor);
 	recover();
+	/* The flag is still set, and must not act again. */
+	member_crash(survivor);
+	recover();
+	survivor->force_new = false;
 	CHECK(rp_raft_machine(survivor->raft)->member_count == 2, "the new cluster cannot grow");
+}
+
+/* Makes requests under partitions, so that the logs of the members differ. */
+static void let_logs_diverge(void)
+{
+	harness.delay_ms = harness.disk_ms = 1 + (uint32_t)pick(15);
+	for (int step = 0; step < 40; step++) {
+		struct member *n = any_node();
+
+		if (step % 15 == 0)
+			partition(n);
+		if (n->raft)
+			clients_request(n);
+		harness_run(pick(30 * MS));
+	}
+}
+
+/*
+ * Loses some members, and forces a cluster of the others while those crash and lose messages. No
+ * survivor may lose a write that the survivor has applied.
+ */
+static void force_survivors(void)
+{
+	const struct rp_raft_machine *m = rp_raft_machine(most_advanced()->raft);
+	uint64_t ids[HARNESS_NODES], applied = 0;
+	struct member *first;
+	int64_t revision = 0;
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < m->member_count; i++)
+		if (pick(2) || (count == 0 && i + 1 == m->member_count))
+			ids[count++] = m->members[i].id;
+	let_logs_diverge();
+	memset(harness.cut, 1, sizeof(harness.cut));
+	harness_run(10 * HARNESS_ELECTION_MS * MS);
+	first = member_find(ids[pick(count)]);
+	if (rp_raft_force(first->raft, ids, count, harness.now_ns) != 0)
+		return; /* The only voter is still the leader. */
+	/* The writes that reached no survivor are lost. */
+	for (uint32_t i = 0; i < count; i++) {
+		struct member *n = member_find(ids[i]);
+
+		applied = RP_MAX(applied, n->applied);
+		revision = RP_MAX(revision, rp_kv_revision(rp_raft_machine(n->raft)->kv));
+	}
+	memset(&harness.states[applied + 1], 0, (HARNESS_LOG_MAX - applied - 1) * sizeof(uint64_t));
+	memset(harness.leaders, 0, sizeof(harness.leaders));
+	clients_forget_writes_after(revision);
+	for (struct member *n = harness.nodes; n < harness.nodes + HARNESS_NODES; n++) {
+		bool survives = false;
+
+		for (uint32_t i = 0; i < count; i++)
+			survives |= n->id == ids[i];
+		if (survives)
+			continue;
+		member_crash(n);
+		n->lost = false;
+		n->id = 0;
+	}
+	/* The forced entry must reach the disk before the first crash. */
+	harness_run(10 * HARNESS_ELECTION_MS * MS);
+	memset(harness.cut, 0, sizeof(harness.cut));
+	harness.loss_percent = (uint32_t)pick(20);
+	for (int step = 0; step < 20; step++) {
+		struct member *n = member_find(ids[pick(count)]);
+
+		harness_run(pick(HARNESS_ELECTION_MS * MS));
+		if (pick(3) == 0)
+			member_crash(n);
+		if (!n->raft)
+			member_start(n);
+	}
+	recover();
+	CHECK(rp_raft_machine(first->raft)->member_count == count, "a lost member remains");
 }
 
 static void run(uint64_t seed)
@@ -186,6 +263,8 @@ static void run(uint64_t seed)
 	recover();
 	if (seed % 7 == 0)
 		force_new_cluster();
+	else if (seed % 2 == 0 || seed % 7 == 1)
+		force_survivors();
 	harness_free();
 }
 
