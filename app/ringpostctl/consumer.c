@@ -78,7 +78,7 @@ static void on_signal(void *ctx, int signo)
 	x->last_signal = signo;
 }
 
-void consumer_configure(struct consumer *x)
+void consumer_put_settings(struct consumer *x)
 {
 	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
 	struct response a;
@@ -103,7 +103,7 @@ static void watch_start(struct consumer *x)
 	x->state = CONSUMER_STARTING;
 	/* The cluster loses the settings if all nodes stop, so every watch needs them again. */
 	if (x->settings[0])
-		consumer_configure(x);
+		consumer_put_settings(x);
 	if (x->state != CONSUMER_STARTING)
 		return;
 	create.key = bytes_of(x->key);
@@ -185,7 +185,7 @@ int64_t consumer_last_revision(const struct consumer *x)
 	return RP_MAX(x->resume_revision - 1, (int64_t)0);
 }
 
-int consumer_close(struct consumer *x)
+int consumer_leave(struct consumer *x)
 {
 	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	bool failed = x->state == CONSUMER_FAILED;

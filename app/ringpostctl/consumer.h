@@ -4,7 +4,7 @@
 /*
  * A consumer's watch, for the commands `consume`, `run` and `work`. A command calls
  * consumer_open(), then alternates between consumer_wait() and consumer_next(), and ends with
- * consumer_close(). If the client fails over (see client_open()), consumer_wait() resumes the watch
+ * consumer_leave(). If the client fails over (see client_open()), consumer_wait() resumes the watch
  * at any endpoint.
  */
 
@@ -63,10 +63,10 @@ void consumer_wait(struct consumer *x, uint64_t timeout_ns);
 const Mvccpb__Event *consumer_next(struct consumer *x);
 
 /** Puts the consumer's `settings`. A failure detaches the consumer or ends it. */
-void consumer_configure(struct consumer *x);
+void consumer_put_settings(struct consumer *x);
 
 /** Returns the revision up to which events have arrived, or 0 before the first event. */
 int64_t consumer_last_revision(const struct consumer *x);
 
 /** Leaves the queue, which releases the unacked messages. Returns 1 if the consumer has failed. */
-int consumer_close(struct consumer *x);
+int consumer_leave(struct consumer *x);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The commands `copies`, `rebalance` and `recover`, for durable queues. */
+/* The commands `copies` and `rebalance`, for durable queues. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -12,9 +12,6 @@
 #include "commands.h"
 #include "json.h"
 #include "table.h"
-
-#define RECOVER_TRIES 100
-#define RECOVER_PAUSE_NS (100 * RP_NS_PER_MS)
 
 /* One node's view of a queue. */
 struct row {
@@ -200,37 +197,4 @@ int rebalance(struct client *c, const struct options *o)
 	ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
 	cluster_close(&cluster);
 	return rc;
-}
-
-/* The node only proposes the change, so the command repeats the call until the queue is back. */
-int recover(struct client *c, const struct options *o)
-{
-	Ringpost__V1__RecoverRequest q = RINGPOST__V1__RECOVER_REQUEST__INIT;
-	struct response r = {0};
-	bool proposed = false;
-
-	if (!o->accept_loss)
-		return bad_usage(
-			"a recovery can lose confirmed messages and repeat acked ones; confirm with --accept-loss");
-	if (client_connect(c) != 0)
-		return 1;
-	q.queue = o->argv[0];
-	q.accept_loss = true;
-	for (unsigned i = 0; i < RECOVER_TRIES; i++) {
-		r = (struct response){0};
-		call_silently(c, "/ringpost.v1.Admin/Recover", &q.base, &r);
-		free(r.data);
-		if (r.failed && r.code == RP_GRPC_FAILED_PRECONDITION && proposed) {
-			printf("queue %s is back\n", ESCAPED(q.queue));
-			return 0;
-		}
-		if (r.failed && (r.code != RP_GRPC_UNAVAILABLE || c->lost))
-			break;
-		proposed |= !r.failed;
-		pause_for(c, RECOVER_PAUSE_NS, NULL);
-	}
-	fprintf(stderr, "ringpostctl: %s\n",
-		r.failed ? ESCAPED(r.text)
-			 : "the queue is still offline; check that the cluster has a Raft leader");
-	return 1;
 }

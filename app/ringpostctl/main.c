@@ -55,6 +55,9 @@ static int command_run(const struct options *o)
 	struct client c;
 	int rc;
 
+	/* The survey reads files, and must not connect to any node. */
+	if (commands[o->command] == survey)
+		return survey(NULL, o);
 	if (o->node && needs_own_connection(o))
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");

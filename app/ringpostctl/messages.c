@@ -122,7 +122,7 @@ static int delivery_handle(
 	if (is_last) {
 		/* The last ack would attract another message, and raise its delivery count. */
 		strcpy(x->settings, ";prefetch=0");
-		consumer_configure(x);
+		consumer_put_settings(x);
 	}
 	return key_delete(x->client, kv->key) < 0;
 }
@@ -154,7 +154,7 @@ int consume(struct client *c, const struct options *o)
 		else if (event->type == MVCCPB__EVENT__EVENT_TYPE__PUT)
 			rc = delivery_handle(&x, o, event->kv, ++done == count);
 	}
-	return consumer_close(&x) || rc;
+	return consumer_leave(&x) || rc;
 }
 
 /* ---- consumer remove ---- */

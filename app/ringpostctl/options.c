@@ -239,6 +239,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--exit", &o->exit},
 		{"--force", &o->force},
 		{"--create", &o->create},
+		{"--all", &o->all},
 		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},

@@ -32,6 +32,7 @@ struct options {
 
 	bool json, details, exact, reset, sum, exit, force, create, dry_run,
 		accept_loss; /**< `details` is --long */
+	bool all;
 	uint32_t count;
 	double delay, seconds; /**< in seconds; negative if the option was not given */
 	char *message_key, *conn, *peer, *output; /**< `output` is -w */

@@ -293,7 +293,7 @@ int run(struct client *c, const struct options *o)
 		 */
 		if (r.may_exist && c->ready)
 			key_delete(c, bytes_of(r.key));
-		consumer_close(&r.replies);
+		consumer_leave(&r.replies);
 		rc = r.status;
 	}
 	free(r.data_member);

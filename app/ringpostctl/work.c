@@ -462,5 +462,5 @@ int work(struct client *c, const struct options *o)
 	rc = worker_run(&w);
 	slot_report_cancel(&w.report);
 	readiness_close(&w.readiness);
-	return consumer_close(&w.consumer) || rc;
+	return consumer_leave(&w.consumer) || rc;
 }

@@ -16,6 +16,7 @@
 #include <durable/replica/commit.h>
 #include <durable/replica/copy_set.h>
 #include <durable/replica/lifecycle.h>
+#include <durable/replica/loss.h>
 #include <durable/replica/place.h>
 #include <durable/store/recovery.h>
 
@@ -212,11 +213,11 @@ void rp_durable_complete(
 		checkpoint_on_written(&d->store);
 }
 
-int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t now_ns)
+/* Finds the queue for which an operator may accept a loss. Returns 0, -EAGAIN or -ENOENT. */
+static int find_recorded(struct rp_durable *d, struct rp_span name, struct durable_queue **dq)
 {
 	struct queue *q = directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
 
-	d->qs->now_ns = now_ns;
 	if (!d->ready)
 		return -EAGAIN;
 	if (!q || !q->durable)
@@ -224,5 +225,25 @@ int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t n
 	/* The queue is only about to become durable, and has no record yet. */
 	if (q->durable->record.version == 0)
 		return -ENOENT;
-	return election_accept_loss(q->durable);
+	*dq = q->durable;
+	return 0;
+}
+
+int rp_durable_plan_loss(
+	struct rp_durable *d, struct rp_span name, uint64_t now_ns, struct rp_durable_loss *loss)
+{
+	struct durable_queue *dq;
+	int rc = find_recorded(d, name, &dq);
+
+	d->qs->now_ns = now_ns;
+	return rc == 0 ? loss_plan(dq, loss) : rc;
+}
+
+int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t now_ns)
+{
+	struct durable_queue *dq;
+	int rc = find_recorded(d, name, &dq);
+
+	d->qs->now_ns = now_ns;
+	return rc == 0 ? loss_accept(dq) : rc;
 }

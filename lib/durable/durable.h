@@ -87,6 +87,11 @@ struct RP_PACKED rp_durable_record {
 	struct RP_PACKED rp_durable_move {
 		uint64_t from, to;
 	} move;
+	/**
+	 * The epoch in which an operator has last accepted a loss, or 0. The copies that the queue
+	 * had until then are set aside, and not deleted. The value 0 is not stored.
+	 */
+	uint32_t loss_epoch;
 };
 
 /** Decodes a stored record. Returns false if the bytes are not a usable record. */
@@ -287,9 +292,58 @@ uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns);
 void rp_durable_complete(
 	struct rp_durable *d, enum rp_durable_worker worker, bool ok, uint64_t now_ns);
 
+/* ---- Accepting a loss ---- */
+
+/** The conditions of a copy: X(constant, word). docs/how-to/durable-queues.md explains them. */
+#define RP_DURABLE_CONDITIONS(X)    \
+	X(COMPLETE, "complete")     \
+	X(OUTDATED, "outdated")     \
+	X(INCOMPLETE, "incomplete") \
+	X(REBUILT, "rebuilt")       \
+	X(FOREIGN, "foreign")       \
+	X(UNRECORDED, "unrecorded")
+
+enum rp_durable_condition {
+#define X(name, word) RP_CONDITION_##name,
+	RP_DURABLE_CONDITIONS(X)
+#undef X
+};
+
+/** Returns the static word for a condition. Any thread may call this function. */
+const char *rp_durable_condition_word(enum rp_durable_condition condition);
+
+/** What an offline queue would keep and lose if an operator accepted the loss now. */
+struct rp_durable_loss {
+	/** The copy with which the queue continues, and the other copies that have messages. */
+	struct rp_durable_found {
+		uint64_t node; /**< 0 if no copy was found. */
+		uint64_t messages;
+		enum rp_durable_condition condition;
+	} used, unused[RP_DURABLE_NODES_MAX + 1];
+	uint32_t unused_count;
+	bool is_counted; /**< `lost_messages` is known. */
+	uint64_t lost_messages;
+	/** The nodes that may have a copy, and have not answered. */
+	struct rp_durable_silent {
+		uint64_t node;
+		bool had_copy; /**< The record names the node. */
+	} silent[RP_DURABLE_NODES_MAX + RP_DURABLE_COPIES_MAX];
+	uint32_t silent_count;
+};
+
+/**
+ * Describes what rp_durable_accept_loss() would do now, and changes nothing.
+ *
+ * @param loss Filled if the result is 0.
+ * @return 0, or an error of rp_durable_accept_loss().
+ */
+int rp_durable_plan_loss(
+	struct rp_durable *d, struct rp_span name, uint64_t now_ns, struct rp_durable_loss *loss);
+
 /**
  * Brings an offline queue back with the most recent copy that a reachable node has, or empty. If
- * all copies are damaged, that copy has the messages of the other copies too.
+ * all copies are damaged, that copy has the messages of the other copies too. Every other copy is
+ * set aside when its node finds the new dispatcher.
  *
  * @return 0 if the change has been proposed, -ENOENT if the queue is not durable, -EBUSY if the
  *   queue is not offline, or -EAGAIN while the other nodes are still being asked.

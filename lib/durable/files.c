@@ -101,6 +101,7 @@ struct rp_durable_files {
 	uint64_t start_bytes, report_ns; /* The progress of the start, and the next report. */
 	pthread_mutex_t ballast_lock;
 	bool has_ballast;
+	bool is_surveyed; /* The files are only read, possibly on a read-only file system. */
 	uint64_t checked_free_bytes; /* What rp_durable_files_free_bytes() has found last. */
 	atomic_bool is_used; /* A log has been written, so the ballast is worth its space. */
 	atomic_bool is_stopping;
@@ -119,7 +120,7 @@ static uint64_t clock_ns(void)
 static void report_progress(struct rp_durable_files *f, uint64_t bytes)
 {
 	f->start_bytes += bytes;
-	if (clock_ns() < f->report_ns)
+	if (f->is_surveyed || clock_ns() < f->report_ns)
 		return;
 	f->report_ns = clock_ns() + RP_NS_PER_S;
 	f->config.recovering(f->config.ctx, f->start_bytes);
@@ -386,9 +387,9 @@ static int set_aside(const struct directory *dir, const char *name, bool keep_na
 	if (rc != 0)
 		return errno == ENOENT ? 0 : -errno;
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
-		"the file %s/%s is damaged or belongs to another data directory, and is kept as %s; "
-		"the node no longer uses the file; check the disk, and delete the file when "
-		"`ringpostctl copies` shows that all queues are ok",
+		"the file %s/%s is damaged, belongs to another data directory or was not used by "
+		"`ringpostctl recover`, and is kept as %s; the node no longer uses the file; check the "
+		"disk, and delete the file when all queues are ok and nobody needs its messages",
 		dir->path, name, kept);
 	return 0;
 }
@@ -1046,7 +1047,7 @@ static int list_file(void *ctx, const struct directory *dir, const char *name)
 	if (!S_ISREG(st.st_mode))
 		return report_unknown(dir, name);
 	/* The recovery must read only what the disk really has. */
-	if (is_log) {
+	if (is_log && !f->is_surveyed) {
 		int fd = open_synced(dir, name);
 
 		if (fd < 0)
@@ -1488,4 +1489,96 @@ void rp_durable_files_close(struct rp_durable_files *f)
 	close_file(&f->root.fd);
 	pthread_mutex_destroy(&f->ballast_lock);
 	free(f);
+}
+
+/* ---- The survey ---- */
+
+/* Implements rp_durable_survey.read for the struct worker `ctx`. */
+static int perform_reads(void *ctx, struct rp_durable_io *batch, uint32_t count)
+{
+	for (struct rp_durable_io *io = batch; io < batch + count; io++) {
+		int rc = is_read(io) ? do_read(ctx, io) : 0;
+
+		if (rc != 0 && !is_damage(rc))
+			return rc;
+	}
+	return 0;
+}
+
+/* Visits the directory `name` of `parent`, and leaves it open. A missing directory is empty. */
+static int visit_existing(struct directory *dir, const struct directory *parent, const char *name,
+	visit_fn *fn, void *ctx)
+{
+	dir->fd = open_file(parent, name, O_RDONLY | O_DIRECTORY);
+	if (dir->fd < 0)
+		return dir->fd == -ENOENT ? 0 : dir->fd;
+	return directory_visit(dir, fn, ctx);
+}
+
+/* Counts a file that has been set aside. A visit_fn whose `ctx` points to the count. */
+static int count_set_aside(void *ctx, const struct directory *dir, const char *name)
+{
+	uint32_t *count = ctx;
+
+	if (strstr(name, SET_ASIDE_SUFFIX))
+		*count += 1;
+	return 0;
+}
+
+/* Lists the files of each shard of the newest generation, without creating a directory. */
+static int list_existing(struct rp_durable_files *f, const char *data_dir)
+{
+	struct directory data = {.fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC)};
+	struct generation newest = {0};
+	int rc;
+
+	if (data.fd < 0)
+		return -errno;
+	rc = visit_existing(&f->root, &data, "queues", find_newest, &newest);
+	close(data.fd);
+	if (rc != 0 || f->root.fd < 0)
+		return rc;
+	/* The files of the queues are of use even if all logs are gone. */
+	f->config.shards = RP_MAX(newest.shards, 1u);
+	if (newest.number > 0)
+		rc = visit_existing(&f->directories[LOGS], &f->root, newest.name, list_file, f);
+	if (rc == 0)
+		rc = visit_existing(&f->directories[QUEUES], &f->root, COPIES, list_file, f);
+	return rc;
+}
+
+int rp_durable_files_survey(const char *data_dir, uint64_t owner, rp_durable_survey_fn *found,
+	void *ctx, struct rp_durable_files_summary *summary)
+{
+	struct rp_durable_files *f = calloc(1, sizeof(*f) + RP_SHARDS_MAX * sizeof(f->shards[0]));
+	int rc;
+
+	RP_ASSERT(f != NULL);
+	*summary = (struct rp_durable_files_summary){0};
+	f->is_surveyed = true;
+	f->root.fd = -1;
+	f->directories[LOGS].fd = -1;
+	f->directories[QUEUES].fd = -1;
+	rc = list_existing(f, data_dir);
+	if (f->directories[QUEUES].fd >= 0)
+		directory_visit(
+			&f->directories[QUEUES], count_set_aside, &summary->files_set_aside);
+	for (uint32_t i = 0; i < f->config.shards; i++) {
+		struct worker reader = {.files = f, .shard = i, .reading.fd = -1};
+		const struct rp_durable_survey survey = {owner, perform_reads, &reader, found, ctx};
+		struct shard *s = &f->shards[i];
+		int result = rp_durable_survey(&survey, s->entries, s->entry_count);
+
+		if (result == RP_DURABLE_DAMAGED)
+			summary->damaged_logs++;
+		if (rc == 0)
+			rc = RP_MIN(result, 0);
+		close_file(&reader.reading.fd);
+		free(s->entries);
+	}
+	for (unsigned i = 0; i < DIRECTORY_COUNT; i++)
+		close_file(&f->directories[i].fd);
+	close_file(&f->root.fd);
+	free(f);
+	return rc;
 }

@@ -12,14 +12,14 @@
  *   copies/HASH-UID-NUMBER.log             the messages of a queue
  *   copies/HASH-UID-NUMBER.index           the index of a queue
  *
- * A start with another number of shards rewrites the logs as the next generation. A damaged or
- * foreign file gets the suffix ".damaged", and only an operator deletes such a file.
+ * A start with another number of shards rewrites the logs as the next generation. A file that is
+ * set aside gets the suffix ".damaged", and only an operator deletes such a file.
  *
  * One thread opens, recovers and closes the files. The owner gives each worker of each shard an I/O
  * thread, which calls rp_durable_files_run().
  */
 
-#include <durable/durable.h>
+#include <durable/survey.h>
 
 /** The files of all shards. */
 struct rp_durable_files;
@@ -84,3 +84,20 @@ uint64_t rp_durable_files_free_bytes(struct rp_durable_files *files);
  * the writes that are still open. Any one thread may call this function.
  */
 uint64_t rp_durable_files_longest_write_ns(struct rp_durable_files *files);
+
+/** What rp_durable_files_survey() has found besides the copies. */
+struct rp_durable_files_summary {
+	uint32_t damaged_logs;	  /**< The shards whose write-ahead log has lost changes. */
+	uint32_t files_set_aside; /**< The files of queues that earlier runs have set aside. */
+};
+
+/**
+ * Surveys the files of a node that does not run, and changes no file. A missing directory is empty.
+ * A shard whose files cannot be read does not keep the others from being surveyed.
+ *
+ * @param owner As rp_durable_survey.owner.
+ * @param found Receives each copy, with `ctx`.
+ * @return 0, or the first -errno, which is -EPROTO for a log of another version of the format.
+ */
+int rp_durable_files_survey(const char *data_dir, uint64_t owner, rp_durable_survey_fn *found,
+	void *ctx, struct rp_durable_files_summary *summary);

@@ -17,6 +17,12 @@ const struct rp_raft_status *rp_raft_status(const struct rp_raft *r)
 	return &r->status;
 }
 
+uint64_t rp_raft_last_entry(const struct rp_raft *r, uint64_t *term)
+{
+	*term = raft_term_of(r, r->log.last);
+	return r->log.last;
+}
+
 void rp_raft_configure(struct rp_raft *r, const struct rp_raft_settings *settings)
 {
 	/* The old samples were taken at another interval, so their ages no longer fit. */

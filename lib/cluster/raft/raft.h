@@ -218,6 +218,9 @@ struct rp_raft_status {
 /** Returns the state as of the last rp_raft_run(). The pointer is valid as long as the member. */
 const struct rp_raft_status *rp_raft_status(const struct rp_raft *r);
 
+/** Returns the index of the last entry in the log or the snapshot, and stores that entry's term. */
+uint64_t rp_raft_last_entry(const struct rp_raft *r, uint64_t *term);
+
 /** Returns true if neither the store nor the log knows of another member, present or removed. */
 bool rp_raft_was_always_alone(const struct rp_raft *r);
 

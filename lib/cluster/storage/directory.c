@@ -252,6 +252,51 @@ struct rp_storage *rp_storage_inspect(const char *path, char error[RP_STORAGE_ER
 	return NULL;
 }
 
+/* Loads a directory for rp_storage_survey(). Returns NULL, or a description of the damage. */
+static const char *survey_load(struct rp_storage *s, struct rp_raft_stored *out)
+{
+	char ignored[RP_STORAGE_ERROR_BYTES];
+	const char *damage;
+
+	identity_read(s, ignored);
+	if (!s->has_identity)
+		return "the file " IDENTITY " is missing, unreadable or corrupt";
+	damage = storage_log_verify(s);
+	if (damage)
+		return damage;
+	if (storage_log_open(s) != 0)
+		return STORAGE_LOG " cannot be opened";
+	if (!rp_storage_load(s, out, ignored))
+		return STORAGE_LOG " or the file " STORAGE_SNAPSHOT " cannot be read";
+	return NULL;
+}
+
+struct rp_storage *rp_storage_survey(
+	const char *path, struct rp_raft_stored *out, const char **damage)
+{
+	struct rp_storage *s = storage_new(path);
+	char ignored[RP_STORAGE_ERROR_BYTES];
+	int status;
+
+	s->is_read_only = true;
+	s->directory_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	status = s->directory_fd < 0 ? errno : 0;
+	if (status == 0) {
+		s->lock_fd = openat(s->directory_fd, LOCK, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+		if (s->lock_fd >= 0)
+			status = lock_take(s, LOCK_SH, ignored);
+		else if (errno == EACCES)
+			status = EACCES;
+	}
+	if (status != 0) {
+		rp_storage_close(s);
+		errno = status == EWOULDBLOCK ? EBUSY : status;
+		return NULL;
+	}
+	*damage = survey_load(s, out);
+	return s;
+}
+
 void rp_storage_close(struct rp_storage *s)
 {
 	if (!s)

@@ -54,6 +54,17 @@ struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR
  */
 struct rp_storage *rp_storage_inspect(const char *path, char error[RP_STORAGE_ERROR_BYTES]);
 
+/**
+ * Reads whatever is readable in the directory of a node that does not run, and needs no permission
+ * to write. The result keeps a node from starting, and is fit only for rp_storage_identity().
+ *
+ * @param out Receives the contents unless there is damage. Valid until rp_storage_close().
+ * @param damage Receives NULL, or a static description of why the contents cannot be read.
+ * @return NULL with errno set if the directory cannot be opened, or EBUSY if a node has it open.
+ */
+struct rp_storage *rp_storage_survey(
+	const char *path, struct rp_raft_stored *out, const char **damage);
+
 /** Waits for the writes in progress, and releases the directory. Accepts NULL. */
 void rp_storage_close(struct rp_storage *s);
 

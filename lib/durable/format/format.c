@@ -211,6 +211,8 @@ static bool body_is_valid(const struct change *change)
 		return loss_is_valid(body);
 	case CHANGE_BLOCK:
 		return block_is_valid(body);
+	case CHANGE_ASIDE:
+		return body.length == sizeof(uint64_t);
 	default:
 		return false;
 	}

@@ -13,6 +13,10 @@
  * The files of a queue begin with struct file_header. A data file continues with records, each of
  * which is the record_checksum() of an item and the item. An index continues with changes of the
  * types CHANGE_BLOCK, CHANGE_SETTLE and CHANGE_MARK, up to the length that CHANGE_INDEX names.
+ *
+ * Between its records, a data file has *labels*, from which a lost index is rebuilt. A label is a
+ * CHANGE_MARK with the space and the ids of the records after the label. Any further records before
+ * the next label continue the label's last range.
  */
 
 #include <durable/format/checksum.h>
@@ -47,6 +51,8 @@ enum change_type {
 	/** Only in an index: struct change_block, and a log index. Replaces the items in its range.
 	 */
 	CHANGE_BLOCK,
+	/** The number of a queue's file as a uint64_t. That file must be set aside, not deleted. */
+	CHANGE_ASIDE,
 };
 
 /** The header of every change. */
@@ -80,11 +86,15 @@ struct RP_PACKED position {
 	uint64_t next_id; /**< The id of the next message, or 0. Comparisons ignore this field. */
 };
 
+/* The flags of a copy's origin. */
+#define ORIGIN_FOREIGN 0x1 /**< copy.foreign */
+#define ORIGIN_REBUILT 0x2 /**< copy.rebuilt */
+
 /** The state of a copy apart from the items. struct copy explains the fields. */
 struct RP_PACKED change_copy {
 	uint64_t incarnation;
 	struct position position;
-	uint8_t foreign;
+	uint8_t origin;
 };
 
 /** Names the index of a copy, which has all changes of the log files before a checkpoint. */

@@ -189,9 +189,11 @@ struct rp_durable_mail *rp_durable_swap_mail(
 	if (record) {
 		struct rp_span bytes = {(const uint8_t *)record, sizeof(*record)};
 
-		/* A record without a move is stored without that field, which is the last one. */
-		if (record->move.to == 0)
-			bytes.length -= sizeof(record->move);
+		/* A record is stored without its last fields while those fields are zero. */
+		if (record->loss_epoch == 0 && record->move.to == 0)
+			bytes.length = offsetof(struct rp_durable_record, move);
+		else if (record->loss_epoch == 0)
+			bytes.length = offsetof(struct rp_durable_record, loss_epoch);
 		mail_set_record(mail, bytes);
 	}
 	return mail;

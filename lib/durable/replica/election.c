@@ -18,8 +18,6 @@
  * - dead_after: the configured time after which a silent node counts as dead.
  */
 
-#include <errno.h>
-
 #include <durable/replica/place.h>
 #include <durable/replica/repair.h>
 #include <queue/transfer/transfer.h>
@@ -120,9 +118,22 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 	return frame;
 }
 
+struct answer election_own_answer(const struct durable_queue *dq, uint64_t uid)
+{
+	struct answer answer = {self_of(dq), own_status(dq, uid)};
+	const struct copy *copy = dq->copy;
+
+	if (copy && copy_uid(copy) == uid)
+		answer.holding = (struct holding){
+			copy_message_count(copy), copy->lost_messages, copy_origin(copy)};
+	return answer;
+}
+
 void election_on_probe(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
-	durable_send(dq, node, DURABLE_STATUS, own_status(dq, frame->uid), 0);
+	const struct answer own = election_own_answer(dq, frame->uid);
+
+	durable_send_body(dq, node, DURABLE_STATUS, own.frame, BYTES_OF(own.holding));
 }
 
 /* Returns true if a live dispatcher, whose record has `version`, has no use for this node's copy.
@@ -131,7 +142,7 @@ static bool is_surplus(const struct durable_queue *dq, uint64_t version)
 {
 	const struct rp_durable_record *record = &dq->record;
 
-	if (!dq->copy || dq->copy->foreign)
+	if (!dq->copy || dq->copy->foreign || record_has_passed_over_copy(dq))
 		return false;
 	/* This node's record may be outdated, and the present one may name the copy. */
 	if (version != record->version)
@@ -156,8 +167,10 @@ static void confirm_dispatcher(struct durable_queue *dq, uint64_t version)
 		discard_own_copy(dq, "other nodes have all the copies that the queue needs");
 }
 
-void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
+	struct rp_span rest)
 {
+	const struct holding *holding = span_take(&rest, sizeof(*holding));
 	const struct rp_durable_record *record = &dq->record;
 	struct answer *answer;
 
@@ -182,6 +195,8 @@ void election_on_status(struct durable_queue *dq, uint64_t node, const struct fr
 		answer = vector_append(
 			transit_memory_of(dq), &dq->election.answers, sizeof(*answer));
 	*answer = (struct answer){node, *frame};
+	if (holding)
+		answer->holding = *holding;
 }
 
 /* Returns true if the search needs the status of another node. */
@@ -540,7 +555,7 @@ static void go_offline(struct durable_queue *dq, const struct survey *survey)
 		reason =
 			"the only reachable copy was read from disk, and may be outdated until it is compared with a second copy";
 	QUEUE_LOG(dq, RP_LOG_ERROR,
-		"offline, because %s; start the missing nodes, or run `ringpostctl recover QUEUE --accept-loss`",
+		"offline, because %s; start the missing nodes, or see what `ringpostctl recover QUEUE --dry-run` finds",
 		reason);
 	dq->election.refusal = RP_Q_OFFLINE;
 	/* An operator who accepts the loss needs the status of all nodes. */
@@ -649,76 +664,4 @@ void election_step(struct durable_queue *dq)
 		replace_dispatcher(dq);
 	else
 		wake_at(dq, gone_ns);
-}
-
-/* ---- Accepting a loss ---- */
-
-/* Returns true if a node has a copy with which the queue can continue after a loss. */
-static bool is_usable(const struct durable_queue *dq, const struct answer *answer)
-{
-	bool is_damaged;
-
-	if (answer->frame.incarnation == 0)
-		return false;
-	is_damaged = record_has_node(&dq->record, answer->node) &&
-		     !record_has(&dq->record, answer->node, answer->frame.incarnation);
-	/* A damaged copy can have the latest position, and still lack what a complete one has. */
-	return !is_damaged || survey_copies(dq).complete == 0;
-}
-
-/* Returns true if the queue should rather continue with the copy of `answer` than that of `best`.
- */
-static bool is_better(
-	const struct durable_queue *dq, const struct answer *answer, const struct answer *best)
-{
-	if (!is_usable(dq, answer))
-		return false;
-	return !is_usable(dq, best) || position_after(answer->frame.position, best->frame.position);
-}
-
-int election_accept_loss(struct durable_queue *dq)
-{
-	const struct rp_durable_settings *settings = &dq->d->settings;
-	struct answer best = {self_of(dq), own_status(dq, dq->record.uid)};
-	uint32_t last_epoch = RP_MAX(dq->record.epoch, best.frame.position.epoch);
-	struct rp_durable_record next = dq->record;
-	bool has_copy;
-
-	if (dq->leader || is_following(dq) || dq->election.is_confirmed)
-		return -EBUSY;
-	if (dq->election.refusal != RP_Q_OFFLINE)
-		return -EAGAIN;
-	/* Every reachable node must have answered, since any of them may have the best copy. */
-	for (uint32_t i = 0; i < settings->node_count; i++) {
-		const struct answer *answer = election_answer(dq, settings->nodes[i]);
-
-		if (!reaches_peer(dq, settings->nodes[i]))
-			continue;
-		if (!answer)
-			return -EAGAIN;
-		if (is_better(dq, answer, &best))
-			best = *answer;
-		last_epoch = RP_MAX(last_epoch, answer->frame.position.epoch);
-	}
-	/* The best copy is still collecting messages from the other damaged copies. */
-	if (best.frame.flags & FLAG_SALVAGING)
-		return -EAGAIN;
-
-	/* The new epoch fences a dispatcher that is merely cut off. */
-	next.epoch = epoch_after(dq->d->qs, last_epoch);
-	if (next.epoch == 0)
-		return -EBUSY;
-	/* The best copy becomes the whole copy set, and its node then takes over in the usual way.
-	 */
-	has_copy = best.frame.incarnation != 0;
-	next.dispatcher = best.node;
-	next.claim = 0;
-	next.move = (struct rp_durable_move){0};
-	next.count = has_copy ? 1 : 0;
-	next.copy_set[0] = (struct rp_durable_copy_id){best.node, best.frame.incarnation};
-	QUEUE_LOG(dq, RP_LOG_WARNING,
-		"an operator has accepted the loss of messages; continuing %s",
-		has_copy ? "with the most recent copy" : "without messages");
-	record_propose(dq, &next);
-	return 0;
 }

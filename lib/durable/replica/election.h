@@ -22,6 +22,7 @@ struct queue;
 struct answer {
 	uint64_t node;
 	struct frame_durable frame;
+	struct holding holding;
 };
 
 /** What a node that neither leads nor follows knows about the dispatcher. */
@@ -45,6 +46,9 @@ uint8_t election_memory_flag(const struct queue *q);
 /** Returns a node's answer in the present search, or NULL. */
 struct answer *election_answer(const struct durable_queue *dq, uint64_t node);
 
+/** Returns what this node would answer to a probe for the queue with a uid. */
+struct answer election_own_answer(const struct durable_queue *dq, uint64_t uid);
+
 /** Returns true if the node of an in-sync copy is reachable, and is known to have that copy. */
 bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy_id member);
 
@@ -55,11 +59,9 @@ void election_step(struct durable_queue *dq);
 void election_on_probe(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
 
 /** Handles DURABLE_STATUS. */
-void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
+void election_on_status(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame,
+	struct rp_span rest);
 
 /** Proposes a takeover, because the dispatcher on `node` has asked this follower for one. */
 void election_on_request(
 	struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
-
-/** Implements rp_durable_accept_loss(). */
-int election_accept_loss(struct durable_queue *dq);

@@ -244,6 +244,11 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 		return;
 	}
 	follower->session = 0;
+	/* A refill would remove the messages that only this copy has, before they are set aside. */
+	if (record_has_passed_over_copy(dq)) {
+		refuse(dq, node, frame->session, FLAG_SOON, RP_Q_OK);
+		return;
+	}
 	follower->is_needed = frame->flags & FLAG_NEEDED;
 	follower_drop_parts(dq);
 	follower_review_promise(dq);
@@ -270,6 +275,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 		account_promise(dq->copy, size);
 	follower->session = frame->session;
 	follower->incarnation = dq->copy->incarnation;
+	dq->copy->followed_epoch = dq->record.epoch;
 	/* The dispatcher knows nothing in a new session, so the next report counts as news. */
 	follower->reported = (struct frame_durable){0};
 	dq->copy->applied = (struct progress){.session = frame->session};
@@ -384,7 +390,7 @@ static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool ha
 	/* A position says that the copy is equal to the dispatcher's, whatever its origin. */
 	if (applied.sequence > 0) {
 		copy->recovered = false;
-		copy_clear_foreign(copy);
+		copy_clear_origin(copy);
 	}
 	return true;
 }

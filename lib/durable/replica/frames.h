@@ -28,10 +28,12 @@ enum durable_frame_type {
 	 * has a `position`. With FLAG_SOON, the frame only asks the follower to take over.
 	 */
 	DURABLE_HANDOVER,
-	DURABLE_PROBE,	/**< A node asks for DURABLE_STATUS. */
-	DURABLE_STATUS, /**< A node describes its copy. `session` is its record's version. */
-	DURABLE_FETCH,	/**< A node asks for the items of a struct fetch_range. */
-	DURABLE_ITEMS,	/**< The range that is left to ask for, and CHANGE_ITEMS changes. */
+	DURABLE_PROBE, /**< A node asks for DURABLE_STATUS. */
+	/** A node describes its copy. `session` is its record's version. A struct holding follows.
+	 */
+	DURABLE_STATUS,
+	DURABLE_FETCH, /**< A node asks for the items of a struct fetch_range. */
+	DURABLE_ITEMS, /**< The range that is left to ask for, and CHANGE_ITEMS changes. */
 	/** The dispatcher asks a follower to move its copy to disk, and to report. */
 	DURABLE_TO_DISK,
 	DURABLE_TYPE_COUNT
@@ -70,6 +72,12 @@ struct RP_PACKED frame_durable {
 	uint8_t flags;
 	/** An enum rp_qstatus for each enum memory_use: why a follower takes no new messages. */
 	uint8_t refusals[MEMORY_USE_COUNT];
+};
+
+/** What a node's copy has, for an operator who must accept a loss. struct copy has the fields. */
+struct RP_PACKED holding {
+	uint64_t messages, lost_messages;
+	uint8_t origin;
 };
 
 /** The value of list_cursor.id for a space that has been listed completely. */

@@ -129,7 +129,7 @@ static bool handle_frame(
 		election_on_probe(dq, node, frame);
 		return true;
 	case DURABLE_STATUS:
-		election_on_status(dq, node, frame);
+		election_on_status(dq, node, frame, rest);
 		return true;
 	case DURABLE_TYPE_COUNT:
 		break;

@@ -65,7 +65,7 @@ void leader_start(struct durable_queue *dq)
 	/* A claim starts one leader. Another would use the numbers of the epoch's batches again. */
 	dq->claim = 0;
 	store_of(dq)->stats.takeovers++;
-	copy_clear_foreign(copy);
+	copy_clear_origin(copy);
 	/* This node serves the queue from memory, and converts it without a pause. */
 	if (dq->q->ownership == OWNERSHIP_LOCAL)
 		load_memory_state(dq);
@@ -332,6 +332,9 @@ static uint64_t ends_at(const struct durable_queue *dq)
 	/* A queue gets less durability by starting afresh. */
 	if (leader->wanted.durability < dq->record.storage.durability)
 		return 0;
+	/* Without the record, a returning node would delete a copy that must be set aside. */
+	if (dq->record.loss_epoch != 0)
+		return RP_NEVER;
 	/* Otherwise only an idle queue without keys and consumers ends. */
 	if (leader->state->dedup.oldest || !rp_list_empty(&leader->state->consumers.all))
 		return RP_NEVER;

@@ -21,6 +21,7 @@
 #include <durable/replica/inbox.h>
 #include <durable/replica/leader.h>
 #include <durable/replica/lifecycle.h>
+#include <durable/replica/loss.h>
 #include <durable/replica/repair.h>
 #include <durable/replica/serve.h>
 #include <queue/dispatch/dispatcher.h>
@@ -568,5 +569,6 @@ void lifecycle_step(struct queue *q)
 	has_role = dq->leader || is_following(dq);
 	if (dq->d->ready && !has_role)
 		election_step(dq);
+	loss_step(dq);
 	step_copy(dq);
 }

@@ -23,12 +23,18 @@ static bool storage_is_valid(struct rp_queue_storage storage)
 	return storage.min_copies > 0 && storage.copies <= RP_DURABLE_COPIES_MAX;
 }
 
+/* A record is stored without its last fields while those fields are zero. */
+static bool is_size_of_record(size_t bytes)
+{
+	return bytes == offsetof(struct rp_durable_record, move) ||
+	       bytes == offsetof(struct rp_durable_record, loss_epoch) ||
+	       bytes == sizeof(struct rp_durable_record);
+}
+
 bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *record)
 {
-	const size_t bytes_without_move = sizeof(*record) - sizeof(record->move);
-
 	*record = (struct rp_durable_record){0};
-	if (bytes.length != sizeof(*record) && bytes.length != bytes_without_move)
+	if (!is_size_of_record(bytes.length))
 		return false;
 	memcpy(record, bytes.data, bytes.length);
 	if (record->version == 0 || record->dispatcher == 0)
@@ -64,6 +70,48 @@ bool record_has_own_copy(const struct durable_queue *dq)
 	if (!has_copy_of_record(dq) || dq->copy->incarnation == 0)
 		return false;
 	return record_has(&dq->record, self_of(dq), dq->copy->incarnation);
+}
+
+bool record_has_passed_over_copy(const struct durable_queue *dq)
+{
+	uint32_t loss_epoch = dq->record.loss_epoch;
+	const struct copy *copy = dq->copy;
+
+	if (loss_epoch == 0 || !has_copy_of_record(dq) || record_has_own_copy(dq))
+		return false;
+	/* A refill since the loss has supplied the messages. */
+	if (copy_message_count(copy) == 0 || copy->followed_epoch > loss_epoch)
+		return false;
+	/* The epochs of another cluster say nothing. */
+	return copy->foreign || copy->position.epoch <= loss_epoch;
+}
+
+enum rp_durable_condition record_condition(
+	const struct rp_durable_record *record, struct rp_durable_copy_id copy, uint8_t origin)
+{
+	/* The record names such a copy only after an operator has accepted the loss. */
+	if (origin & ORIGIN_REBUILT)
+		return RP_CONDITION_REBUILT;
+	if (origin & ORIGIN_FOREIGN)
+		return RP_CONDITION_FOREIGN;
+	if (record->version == 0)
+		return RP_CONDITION_UNRECORDED;
+	if (!record_has_node(record, copy.node))
+		return RP_CONDITION_OUTDATED;
+	if (copy.incarnation == 0 || !record_has(record, copy.node, copy.incarnation))
+		return RP_CONDITION_INCOMPLETE;
+	return RP_CONDITION_COMPLETE;
+}
+
+const char *rp_durable_condition_word(enum rp_durable_condition condition)
+{
+	static const char *const words[] = {
+#define X(name, word) word,
+		RP_DURABLE_CONDITIONS(X)
+#undef X
+	};
+
+	return words[condition];
 }
 
 struct rp_queue_storage record_wanted(const struct durable_queue *dq)

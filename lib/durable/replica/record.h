@@ -17,6 +17,16 @@ bool record_has(const struct rp_durable_record *record, uint64_t node, uint64_t 
 /** Returns true if this node's copy has every committed change. */
 bool record_has_own_copy(const struct durable_queue *dq);
 
+/**
+ * Returns true if this node's copy has messages, and an operator has accepted a loss without that
+ * copy. Nothing may change or delete such a copy until loss_step() sets the copy aside.
+ */
+bool record_has_passed_over_copy(const struct durable_queue *dq);
+
+/** Returns the condition of a copy whose change_copy.origin is `origin`. */
+enum rp_durable_condition record_condition(
+	const struct rp_durable_record *record, struct rp_durable_copy_id copy, uint8_t origin);
+
 /** Returns true if the record says that the queue's messages are on disk. */
 static inline bool record_is_on_disk(const struct durable_queue *dq)
 {

@@ -414,6 +414,7 @@ bool repair_step(struct durable_queue *dq)
 void repair_give_up(struct durable_queue *dq)
 {
 	struct copy *copy = dq->copy;
+	uint64_t messages_before = copy_message_count(copy);
 
 	if (rp_durable_record_is_memory(&dq->record)) {
 		/* A memory queue never goes offline, so an incomplete copy would lose everything.
@@ -430,6 +431,7 @@ void repair_give_up(struct durable_queue *dq)
 		copy_reincarnate(copy);
 	}
 	copy_remove_damaged(copy);
+	copy->lost_messages = messages_before - copy_message_count(copy);
 	store_of(dq)->stats.copies_damaged++;
 	copy_wake(copy);
 }
@@ -481,6 +483,9 @@ static bool on_items(struct durable_queue *dq, struct fetch_range rest, struct r
 
 		copy_store(copy, changes);
 		store_of(dq)->stats.messages_repaired += copy->logs[rest.space]->live - live_before;
+		/* The new items may be lost ones, or ones that were acked. */
+		if (copy->logs[rest.space]->live > live_before)
+			copy->lost_messages = 0;
 	} else {
 		foreach_change (change, changes) {
 			copy_add_items(copy, change, /* only_damaged= */ true);

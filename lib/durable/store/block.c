@@ -80,7 +80,9 @@ void file_retire(struct store *store, struct file *file)
 /* Returns true if at least half of a data file is dead, and a compaction is worth its work. */
 static bool is_sparse(const struct store *store, const struct file *file)
 {
-	uint64_t dead_bytes = file->bytes - RP_MIN(file->bytes, file->live_bytes);
+	/* The labels of tiny items must not make a freshly compacted file sparse again. */
+	uint64_t needed_bytes = file->live_bytes + file->label.total_bytes;
+	uint64_t dead_bytes = file->bytes - RP_MIN(file->bytes, needed_bytes);
 
 	return dead_bytes >= file->live_bytes && dead_bytes >= compaction_bytes_min(store);
 }

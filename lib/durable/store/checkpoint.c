@@ -14,6 +14,7 @@
  * - cut: dropping the write-ahead log's old files from the head, at the end of a checkpoint.
  * - batch: the I/O operations that the writer thread gets at once.
  * - visit: a checkpoint's walk over one copy, which stores its segments and extends its index.
+ * - label: a change in a data file that lists the ids of the next records.
  * - move: the conversion of a copy from memory to disk.
  */
 
@@ -31,6 +32,8 @@
 #define COMMIT_FACTOR 8
 /* An index may always have one outdated entry for so many bytes of a file's size. */
 #define FILE_BYTES_PER_SPARE_ENTRY 1024
+/* A label covers at most this much, which is all that damage to the label can hide. */
+#define LABELED_BYTES_MAX (64u << 10)
 /* A sparse file is compacted when the file has not changed for this long. */
 #define SPARSE_NS (10 * RP_NS_PER_S)
 /* The delay of a checkpoint or a compaction that frees a full disk or deals with damage. */
@@ -225,6 +228,37 @@ static void count_moved(struct copy *copy, uint64_t bytes)
 	copy->unmoved_bytes -= RP_MIN(bytes, copy->unmoved_bytes);
 }
 
+/* Returns true if the last label of a data file can also cover the records of a segment. */
+static bool continues_label(
+	const struct file *file, enum space space, const struct segment *segment)
+{
+	if (space != file->label.space || segment->first_id != file->label.next_id)
+		return false;
+	if (!segment_is_dense(segment))
+		return false;
+	return file->bytes + segment_file_bytes(segment) - file->label.offset <= LABELED_BYTES_MAX;
+}
+
+/* Appends a label with the ids of a segment to the copy's data file. */
+static void append_label(struct copy *copy, enum space space, struct segment *segment)
+{
+	struct memory *memory = &copy->store->io_memory;
+	struct file *file = copy->data_file;
+	struct vector ranges = {0}, label = {0};
+
+	for (struct log_ref ref = {.segment = segment}; ref.index < segment->count; ref.index++)
+		ranges_add(memory, &ranges, (struct id_range){log_id(&ref), /* count= */ 1});
+	change_append_body(
+		memory, &label, copy_header(copy, CHANGE_MARK, space), vector_span(&ranges));
+	changes_sign(&label, 0);
+	file->label.offset = file->bytes;
+	file->label.space = (uint8_t)space;
+	file->label.total_bytes += label.length;
+	file_append_span(copy->store, file, vector_span(&label));
+	vector_free(memory, &label);
+	vector_free(memory, &ranges);
+}
+
 /*
  * Appends each item of a segment, after its checksum, to the copy's data file. The segment must
  * have no removed items.
@@ -274,6 +308,10 @@ static struct segment *store_segment(struct copy *copy, enum space space, uint32
 	}
 	if (!copy->data_file || copy->data_file->bytes >= store->config.file_bytes)
 		copy->data_file = file_create(copy, RP_DURABLE_DATA);
+	/* Without a label in between, the blocks of a slow queue can be joined. */
+	if (!continues_label(copy->data_file, space, segment))
+		append_label(copy, space, segment);
+	copy->data_file->label.next_id = segment_end_id(segment);
 	offset = copy->data_file->bytes;
 	append_records(copy, space, segment);
 	/* Storing and later paging out a small item is as much work as visiting a segment. */
@@ -493,6 +531,19 @@ static void commit_copy(struct copy *copy)
 	copy_log(copy, CHANGE_INDEX, BYTES_OF(copy->index), (struct rp_span){0});
 }
 
+/* Names the files of queues on a list that are to be set aside, since the cut may come first. */
+static void commit_files_aside(struct store *store, struct rp_list *files)
+{
+	struct rp_list *node;
+
+	rp_list_foreach (node, files) {
+		const struct file *file = rp_list_entry(node, struct file, link);
+
+		if (file->is_damaged && file->id.kind != RP_DURABLE_LOG)
+			copy_log_aside(store, file);
+	}
+}
+
 void checkpoint_commit(struct store *store)
 {
 	struct checkpoint *checkpoint = &store->checkpoint;
@@ -504,6 +555,8 @@ void checkpoint_commit(struct store *store)
 	set_state(checkpoint, CHECKPOINT_COMMITTING);
 	rp_list_foreach (node, &store->copies)
 		commit_copy(rp_list_entry(node, struct copy, link));
+	commit_files_aside(store, &checkpoint->obsolete);
+	commit_files_aside(store, &checkpoint->unused);
 	checkpoint->commit_bytes = store->disk.filling.bytes.length - bytes_before;
 	disk_cut(store, checkpoint->first_file);
 	store->stats.checkpoints++;

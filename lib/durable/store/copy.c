@@ -78,11 +78,13 @@ void copy_assign(struct copy *copy, struct queue *q)
 	copy_reincarnate(copy);
 }
 
-void copy_clear_foreign(struct copy *copy)
+void copy_clear_origin(struct copy *copy)
 {
-	if (!copy->foreign)
+	copy->lost_messages = 0;
+	if (copy_origin(copy) == 0)
 		return;
 	copy->foreign = false;
+	copy->rebuilt = false;
 	copy_describe(copy);
 }
 
@@ -205,12 +207,44 @@ static void copy_delete(struct copy *copy)
 	copy_free_deleted(copy->store, copy->store->qs->config.work_max);
 }
 
+bool copy_save(struct copy *copy)
+{
+	struct checkpoint *checkpoint = &copy->store->checkpoint;
+
+	copy_move_to_disk(copy);
+	if (!copy_is_on_disk(copy) || copy->store->disk.failed)
+		return false;
+	if (!rp_list_empty(&copy->changed)) {
+		checkpoint->due_ns = copy->store->qs->now_ns;
+		return false;
+	}
+	/* The present checkpoint may have written the last items, and not synced them yet. */
+	return checkpoint->state != CHECKPOINT_STORING && checkpoint->state != CHECKPOINT_SYNCING;
+}
+
+void copy_log_aside(struct store *store, const struct file *file)
+{
+	const struct change header = {
+		.uid = file->id.uid, .hash = file->id.hash, .type = CHANGE_ASIDE};
+	struct vector *group = &store->disk.filling.bytes;
+	size_t offset = group->length;
+
+	if (store->disk.failed)
+		return;
+	change_append_body(&store->io_memory, group, header, BYTES_OF(file->id.number));
+	changes_sign(group, offset);
+}
+
 void copy_set_aside(struct copy *copy)
 {
 	struct rp_list *node;
 
-	rp_list_foreach (node, &copy->files)
-		rp_list_entry(node, struct file, link)->is_damaged = true;
+	rp_list_foreach (node, &copy->files) {
+		struct file *file = rp_list_entry(node, struct file, link);
+
+		file->is_damaged = true;
+		copy_log_aside(copy->store, file);
+	}
 	copy_delete(copy);
 }
 
@@ -235,7 +269,7 @@ static bool is_partly_on_disk(const struct copy *copy)
 
 void copy_describe(struct copy *copy)
 {
-	struct change_copy fixed = {copy->incarnation, copy->position, copy->foreign};
+	struct change_copy fixed = {copy->incarnation, copy->position, copy_origin(copy)};
 
 	/* With a wrong incarnation, a crash during the move leaves a copy that no record names. */
 	if (is_partly_on_disk(copy))

@@ -83,6 +83,12 @@ struct copy {
 	bool recovered;
 	bool foreign;		/**< The copy comes from another cluster, whose records are gone. */
 	bool has_damaged_index; /**< Set by the recovery. */
+	/** The index was rebuilt from the data files, so the copy may have acked messages. */
+	bool rebuilt;
+	/** The epoch of the copy's last session as a follower since the node's start, or 0. */
+	uint32_t followed_epoch;
+	/** The number of messages that the copy lacks for being complete, or 0 if unknown. */
+	uint64_t lost_messages;
 	struct vector name;
 	struct copy_account account;
 	struct window_member member;
@@ -185,6 +191,12 @@ static inline bool copy_is_on_disk(const struct copy *copy)
 	return copy->on_disk && copy->move == MOVE_NONE;
 }
 
+/** Returns the ORIGIN_ flags of a copy. */
+static inline uint8_t copy_origin(const struct copy *copy)
+{
+	return (copy->foreign ? ORIGIN_FOREIGN : 0) | (copy->rebuilt ? ORIGIN_REBUILT : 0);
+}
+
 /** Returns the number of messages in a copy, which may be NULL. */
 static inline uint64_t copy_message_count(const struct copy *copy)
 {
@@ -246,8 +258,8 @@ void copy_assign(struct copy *copy, struct queue *q);
 /** Gives a copy a new incarnation, which says that the copy may have lost data. */
 void copy_reincarnate(struct copy *copy);
 
-/** Makes a copy from another cluster a copy of this cluster. Does nothing to another copy. */
-void copy_clear_foreign(struct copy *copy);
+/** Makes a foreign or rebuilt copy an ordinary one, because the queue continues with its items. */
+void copy_clear_origin(struct copy *copy);
 
 /** Starts to move a copy to disk, unless that has happened, or the disk is full or has failed. */
 void copy_move_to_disk(struct copy *copy);
@@ -261,8 +273,17 @@ bool copy_free_deleted(struct store *store, int64_t work_left);
 /** Deletes an outdated copy for good, and counts and logs the copy's items with `reason`. */
 void copy_discard(struct copy *copy, const char *reason);
 
+/**
+ * Has the items of a copy that no longer changes written to the copy's files, also if the copy is
+ * in memory. Returns true once the files are synced. No event announces that moment.
+ */
+bool copy_save(struct copy *copy);
+
 /** Deletes a copy for good, and has the files set aside. */
 void copy_set_aside(struct copy *copy);
+
+/** Writes to the log that a file is to be set aside, so that no recovery deletes the file. */
+void copy_log_aside(struct store *store, const struct file *file);
 
 /** Writes a copy's incarnation, position and name to the log, if the copy is on disk. */
 void copy_describe(struct copy *copy);

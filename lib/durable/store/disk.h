@@ -27,6 +27,11 @@ struct file {
 	uint64_t changed_ns; /**< For a sparse file: when the file last lost an item. */
 	uint32_t crc;	     /**< For an index: the checksum of all bytes. */
 	bool is_damaged;     /**< The file is set aside instead of being deleted. */
+	/** For a data file that this process has written: the last label, and the size of all. */
+	struct {
+		uint64_t offset, next_id, total_bytes;
+		uint8_t space;
+	} label;
 };
 
 /**

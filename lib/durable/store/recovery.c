@@ -4,8 +4,9 @@
  * Rebuilds the copies at a start.
  *
  * A first pass over the write-ahead log finds the index that the last checkpoint has named for each
- * copy. The indexes are then loaded, and a second pass replays the log on top. No data file is
- * read. A damaged or foreign file is never deleted, but set aside. The cases are:
+ * copy. The indexes are then loaded, and a second pass replays the log on top. A data file is read
+ * only to rebuild an index. A damaged or foreign file is never deleted, but set aside. The cases
+ * are:
  *
  * - An incomplete last group is a write that was never confirmed. The group is ignored.
  * - Index bytes or files that the log does not name come from an interrupted checkpoint. The bytes
@@ -15,11 +16,13 @@
  * - A damaged change, manifest or commit, or half of the head, loses nothing.
  * - A damaged body in the log, or a missing or truncated data file, leaves damaged items whose ids
  *   are known. The copy stays complete, and repairs the items.
- * - An index that is missing or differs from its checksum has lost ids of one queue. That copy gets
- *   a new incarnation, and keeps its readable items.
+ * - An index that is missing or differs from its checksum has lost ids and acks of one queue. That
+ *   copy gets a new incarnation, and every intact item of its data files. The readable part of the
+ *   index and the log then remove the items whose acks they still have.
  * - A missing group or log file, or the lack of an intact head, has lost changes of unknown queues.
- *   All copies get a new incarnation, and keep their readable items. A copy may also have lost its
- *   name, which the record with the copy's uid supplies later.
+ *   All copies get a new incarnation, and keep their readable items. A copy without a readable
+ * index is rebuilt as above. A copy may also have lost its name, which the record with the copy's
+ * uid supplies later.
  * - A log with the id of another data directory is a restored backup. All copies get a new
  *   incarnation, and are kept although no record exists.
  * - A head of another format stops the start.
@@ -39,7 +42,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <durable/store/copy.h>
+#include <durable/store/rebuild.h>
 #include <durable/store/recovery.h>
 
 #define READ_BYTES_MAX (16u << 20)
@@ -54,6 +57,7 @@
 struct found {
 	struct rp_durable_entry entry;
 	bool is_taken; /* The recovery has decided what happens to the file. */
+	bool is_aside; /* The log says that the file was about to be set aside. */
 	struct file
 		*file; /* Set once a copy or the next checkpoint has taken charge of the file. */
 };
@@ -164,6 +168,7 @@ static struct file *take(struct recovery *r, struct found *found, struct copy *c
 		return found->file;
 	found->is_taken = true;
 	found->file = file_new(r->store, found->entry.file, found->entry.bytes);
+	found->file->is_damaged = found->is_aside;
 	file_set_copy(found->file, copy);
 	rp_list_push_back(list, &found->file->link);
 	return found->file;
@@ -174,7 +179,7 @@ static void retire(struct recovery *r, struct found *found, bool is_damaged)
 {
 	struct file *file = take(r, found, /* copy= */ NULL);
 
-	file->is_damaged = is_damaged;
+	file->is_damaged |= is_damaged;
 }
 
 /*
@@ -225,6 +230,8 @@ static bool inspect_leftover(struct recovery *r, const struct found *found)
 			return r->is_intact && !r->is_foreign;
 		return owner == r->store->config.owner;
 	}
+	if (found->is_aside)
+		return false;
 	/* The lost part of the log or of the index may have referred to the file. */
 	if (!r->is_intact)
 		return false;
@@ -267,6 +274,9 @@ static void load_block(struct recovery *r, struct copy *copy, const struct chang
 	struct file *file = NULL;
 	struct segment *segment;
 
+	/* The block may be outdated, and a compaction may have moved its items to another file. */
+	if (!found && copy->has_damaged_index)
+		return;
 	if (found)
 		file = take(r, found, copy);
 	segment = insert_index(copy, space, index, file, place->offset);
@@ -279,11 +289,10 @@ static void load_block(struct recovery *r, struct copy *copy, const struct chang
 	block_join(copy, space, block_ref(segment->block).position);
 }
 
-/* Applies the intact changes of an index file. Returns false if the file has other bytes too. */
+/* Applies the intact changes of an index. Returns false if the index has other bytes too. */
 static bool load_changes(struct recovery *r, struct copy *copy, struct rp_span rest)
 {
-	const struct file_header *header = span_take(&rest, sizeof(*header));
-	bool is_intact = header != NULL;
+	bool is_intact = true;
 
 	while (rest.length >= sizeof(struct change)) {
 		const struct change *change = (const void *)rest.data;
@@ -305,7 +314,47 @@ static bool load_changes(struct recovery *r, struct copy *copy, struct rp_span r
 	return is_intact && rest.length == 0;
 }
 
-/* Loads the index that an intact log names, or as much of it as is readable. */
+/* Works as load_changes() for the content of an index file. */
+static bool load_index_file(struct recovery *r, struct copy *copy, struct rp_span bytes)
+{
+	const struct file_header *header = span_take(&bytes, sizeof(*header));
+
+	return header && load_changes(r, copy, bytes);
+}
+
+/* Gives a copy the intact items of one of its data files. */
+static void load_data_file(struct recovery *r, struct copy *copy, struct found *found)
+{
+	struct rp_span bytes = read_start(r, found, WHOLE_FILE);
+	struct file *file = take(r, found, copy);
+	struct vector index = {0};
+	bool is_intact = rebuild_index(copy, file->id.number, bytes, &index);
+
+	if (!is_intact || bytes.length < found->entry.bytes)
+		file->is_damaged = true;
+	if (!r->is_foreign && !is_own(r, found, bytes))
+		file->is_damaged = true;
+	if (index.length > 0)
+		copy->rebuilt = true;
+	load_changes(r, copy, vector_span(&index));
+	vector_free(&r->store->io_memory, &index);
+}
+
+/* Gives a copy whose index is damaged or missing the items of all its data files, oldest first. */
+static void rebuild_copy(struct recovery *r, struct copy *copy)
+{
+	copy->has_damaged_index = true;
+	foreach_found (found, r) {
+		const struct rp_durable_file *id = &found->entry.file;
+
+		if (id->kind != RP_DURABLE_DATA || id->uid != copy_uid(copy))
+			continue;
+		if (id->hash == copy->hash && !found->is_aside)
+			load_data_file(r, copy, found);
+	}
+}
+
+/* Loads the index that an intact log names, or rebuilds that index. */
 static void load_named_index(struct recovery *r, struct copy *copy)
 {
 	struct found *found = find(r, copy_file(copy, RP_DURABLE_INDEX, copy->index.number));
@@ -313,13 +362,18 @@ static void load_named_index(struct recovery *r, struct copy *copy)
 	struct rp_span bytes;
 
 	if (!found) {
-		copy->has_damaged_index = true;
+		rebuild_copy(r, copy);
 		return;
 	}
 	bytes = read_start(r, found, copy->index.bytes);
 	is_as_named =
 		bytes.length == copy->index.bytes && checksum_add(0, bytes) == copy->index.crc;
-	is_readable = load_changes(r, copy, bytes);
+	if (!is_as_named) {
+		rebuild_copy(r, copy);
+		/* The readable part of the index has acks, times and delivery counts to add. */
+		bytes = read_start(r, found, copy->index.bytes);
+	}
+	is_readable = load_index_file(r, copy, bytes);
 	if (!is_as_named || !is_readable) {
 		retire(r, found, /* is_damaged= */ true);
 		copy->has_damaged_index = true;
@@ -338,9 +392,55 @@ static void load_any_index(struct recovery *r, struct found *found)
 	struct copy *copy = copy_open(r->store, found->entry.file.uid, found->entry.file.hash);
 	struct rp_span bytes = read_start(r, found, WHOLE_FILE);
 	struct file *file = take(r, found, /* copy= */ NULL);
-	bool is_readable = load_changes(r, copy, bytes);
+	bool is_readable = load_index_file(r, copy, bytes);
 
 	file->is_damaged = !is_readable || !is_own(r, found, bytes);
+}
+
+/* Returns true if an index file has at least one change, and nothing but intact changes. */
+static bool is_whole_index(struct recovery *r, const struct found *found)
+{
+	struct rp_span rest = read_start(r, found, WHOLE_FILE);
+
+	if (rest.length <= sizeof(struct file_header) || rest.length < found->entry.bytes)
+		return false;
+	span_take(&rest, sizeof(struct file_header));
+	while (change_check(rest))
+		change_next(&rest);
+	return rest.length == 0;
+}
+
+/* Returns true if the copy with a uid has an index file for which is_whole_index() is true. */
+static bool has_whole_index(struct recovery *r, uint64_t uid)
+{
+	foreach_found (found, r) {
+		if (found->entry.file.kind != RP_DURABLE_INDEX || found->entry.file.uid != uid)
+			continue;
+		if (!found->is_aside && is_whole_index(r, found))
+			return true;
+	}
+	return false;
+}
+
+/* Loads the copies from whatever files exist. A damaged log may name an outdated index or none. */
+static void load_unnamed_files(struct recovery *r)
+{
+	uint64_t last_uid = 0;
+
+	/* The data files come before the indexes, and those of one copy follow each other. */
+	foreach_found (found, r) {
+		const struct rp_durable_file *id = &found->entry.file;
+
+		if (found->is_aside)
+			continue;
+		if (id->kind == RP_DURABLE_INDEX)
+			load_any_index(r, found);
+		if (id->kind != RP_DURABLE_DATA || id->uid == last_uid)
+			continue;
+		last_uid = id->uid;
+		if (!has_whole_index(r, id->uid))
+			rebuild_copy(r, copy_open(r->store, id->uid, id->hash));
+	}
 }
 
 /*
@@ -360,11 +460,7 @@ static void load_indexes(struct recovery *r)
 				load_named_index(r, copy);
 		}
 	} else {
-		/* A damaged log may name an outdated index or none. */
-		foreach_found (found, r) {
-			if (found->entry.file.kind == RP_DURABLE_INDEX)
-				load_any_index(r, found);
-		}
+		load_unnamed_files(r);
 	}
 	r->store->is_reading_index = false;
 }
@@ -396,6 +492,23 @@ static void remove_unfinished(struct recovery *r)
 
 /* ---- The log ---- */
 
+/* Applies a CHANGE_ASIDE. The file has usually been renamed by now. */
+static void note_aside(struct recovery *r, const struct change *change)
+{
+	struct rp_durable_file id = {RP_DURABLE_DATA, change->hash, change->uid};
+	struct found *found;
+
+	memcpy(&id.number, change->body, sizeof(id.number));
+	found = find(r, id);
+	id.kind = RP_DURABLE_INDEX;
+	if (!found)
+		found = find(r, id);
+	if (found)
+		found->is_aside = true;
+	/* A new file with that number would be set aside too. */
+	reserve_number(r->store, id.number);
+}
+
 /*
  * Handles a change in the first pass over the log. Keeps the last index that is named for each
  * copy, and forgets the copies that were deleted.
@@ -412,6 +525,8 @@ static void note_index(void *ctx, const struct change *change)
 		copy = copy_find(r->store, change->uid);
 		if (copy)
 			copy_free(copy);
+	} else if (change->type == CHANGE_ASIDE) {
+		note_aside(r, change);
 	}
 }
 
@@ -443,7 +558,10 @@ static void replay_description(struct copy *copy, const struct change *change)
 
 	copy->incarnation = fixed->incarnation;
 	copy->position = fixed->position;
-	copy->foreign = fixed->foreign;
+	copy->foreign = fixed->origin & ORIGIN_FOREIGN;
+	/* The log knows nothing of a rebuild in this recovery. */
+	if (!copy->has_damaged_index)
+		copy->rebuilt = fixed->origin & ORIGIN_REBUILT;
 	copy->name.length = 0;
 	vector_add_span(copy_memory(copy), &copy->name, name);
 }
@@ -454,7 +572,7 @@ static void replay(void *ctx, const struct change *change)
 	struct recovery *r = ctx;
 	struct copy *copy;
 
-	if (r->error)
+	if (r->error || change->type == CHANGE_ASIDE)
 		return;
 	/* Any change creates its copy, because CHANGE_COPY may come only with the next checkpoint.
 	 */
@@ -576,7 +694,8 @@ static void review_copy(struct recovery *r, struct copy *copy)
 	store->stats.messages_damaged += copy->missing;
 	if (copy->has_damaged_index)
 		COPY_LOG(copy, RP_LOG_ERROR,
-			"the index of this node's copy is damaged or missing, so the copy counts as incomplete; another node refills the copy, or else the queue stays offline until `ringpostctl recover`");
+			"the index of this node's copy is damaged or missing, and was rebuilt with %ju messages from the data files; acked messages may be among them, so the copy counts as incomplete; another node refills the copy, or else the queue stays offline until `ringpostctl recover`",
+			(uintmax_t)copy_message_count(copy));
 	else if (copy->missing > 0)
 		COPY_LOG(copy, RP_LOG_ERROR,
 			"%ju messages of this node's copy are damaged or missing; the node fetches them from another copy; check the disk",

@@ -15,6 +15,7 @@
  *   cache.c       reads and caches blocks, and scrubs the files
  *   copy.c        applies changes to a copy, and lists and reads the copy's items
  *   checkpoint.c  moves messages from the write-ahead log to the files of their queues
+ *   rebuild.c     derives an index from a data file
  *   recovery.c    rebuilds the copies at a start
  *   store.c       creates and drives the parts
  *

@@ -51,7 +51,7 @@ static void log_recover(const char *actor, const void *request)
 {
 	const Ringpost__V1__RecoverRequest *q = request;
 
-	if (q->accept_loss)
+	if (q->accept_loss && !q->dry_run)
 		rp_audit(actor, "recover the queue " NAME " and accept a loss of messages",
 			q->queue);
 }

@@ -79,8 +79,10 @@ static void check_conditions(struct rp_admin *admin, struct findings *all)
 	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);) {
 		const char *last = strrchr(c.message, ';');
 		int length = (int)(last ? (size_t)(last - c.message) : strlen(c.message));
-		struct finding *x =
-			report(all, c.fails_readiness, c.name, "%.*s", length, c.message);
+		/* An offline queue serves nobody, although the node stays ready for other queues.
+		 */
+		bool is_error = c.fails_readiness || strcmp(c.name, "queue_offline") == 0;
+		struct finding *x = report(all, is_error, c.name, "%.*s", length, c.message);
 
 		REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
 	}

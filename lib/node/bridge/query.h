@@ -38,7 +38,11 @@ struct rp_bridge_query {
 			size_t count, capacity;
 			struct rp_bridge_row *rows; /**< The caller frees the array. */
 		} listing;
-		int loss_status; /**< The result of rp_durable_accept_loss(). */
+		struct {
+			bool is_dry_run; /**< Only rp_durable_plan_loss() is called. */
+			int loss_status; /**< The result of rp_durable_accept_loss(). */
+			struct rp_durable_loss loss;
+		};
 	};
 	/** Receives the finished query. Only the control thread calls this function. */
 	void (*done)(struct rp_bridge_query *query);

@@ -92,6 +92,15 @@ static void add_row(void *ctx, const struct rp_durable_info *info)
 	memcpy(row->name, info->name.data, info->name.length);
 }
 
+static void accept_loss(struct rp_bridge_shard *end, struct rp_bridge_query *query, uint64_t now_ns)
+{
+	const struct rp_span name = rp_span_of(query->name);
+
+	query->loss_status = rp_durable_plan_loss(end->durable, name, now_ns, &query->loss);
+	if (query->loss_status == 0 && !query->is_dry_run)
+		query->loss_status = rp_durable_accept_loss(end->durable, name, now_ns);
+}
+
 static void on_query(struct rp_bridge_shard *end, struct rp_bridge_query *query, uint64_t now_ns)
 {
 	const struct rp_ring_msg done = {
@@ -105,8 +114,7 @@ static void on_query(struct rp_bridge_shard *end, struct rp_bridge_query *query,
 		rp_durable_list(end->durable, now_ns, add_row, query);
 		break;
 	case RP_BRIDGE_ACCEPT_LOSS:
-		query->loss_status =
-			rp_durable_accept_loss(end->durable, rp_span_of(query->name), now_ns);
+		accept_loss(end, query, now_ns);
 		break;
 	}
 	end->ops->send(end->ctx, &done);

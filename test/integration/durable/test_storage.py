@@ -90,7 +90,7 @@ def index_of(node):
 def wait_set_aside(node, path, content):
     wait_until(f"{path.name} is set aside", lambda: any(
         kept.read_bytes().startswith(content) for kept in path.parent.glob(path.name + "*.damaged*")), 3 * WAIT_S)
-    assert f"{path.name} is damaged or belongs to another data directory" in node.log_text()
+    assert f"{path.name} is damaged, belongs to another data directory" in node.log_text()
     node.wait_condition("data_damaged")
 
 

@@ -386,7 +386,7 @@ static void check_durable(struct control_health *h)
 			(uintmax_t)s->queues_few_copies);
 	if (s->queues_offline > 0)
 		report(h, CONTROL_CONDITION_queue_offline, 0,
-			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes or run `ringpostctl recover`",
+			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes or run `ringpostctl recover --all --dry-run`",
 			(uintmax_t)s->queues_offline);
 }
 

@@ -156,14 +156,50 @@ static void refuse_recovery(struct request *r, enum rp_grpc_code code, const cha
 	rp_grpc_call_finish(r->call, code, text);
 }
 
-static void reply_to_recovery(struct request *r)
+static Ringpost__V1__FoundCopy *fill_found(
+	Ringpost__V1__FoundCopy *view, const struct rp_durable_found *found)
+{
+	ringpost__v1__found_copy__init(view);
+	view->node = found->node;
+	view->messages = found->messages;
+	view->condition = (char *)rp_durable_condition_word(found->condition);
+	return view;
+}
+
+static void reply_with_loss(struct rp_grpc_call *call, const struct rp_durable_loss *loss)
 {
 	Ringpost__V1__RecoverReply reply = RINGPOST__V1__RECOVER_REPLY__INIT;
+	Ringpost__V1__FoundCopy used, unused[RP_ARRAY_SIZE(loss->unused)];
+	Ringpost__V1__FoundCopy *unused_list[RP_ARRAY_SIZE(loss->unused)];
+	Ringpost__V1__SilentNode silent[RP_ARRAY_SIZE(loss->silent)];
+	Ringpost__V1__SilentNode *silent_list[RP_ARRAY_SIZE(loss->silent)];
+
+	if (loss->used.node != 0)
+		reply.used = fill_found(&used, &loss->used);
+	for (uint32_t i = 0; i < loss->unused_count; i++)
+		unused_list[i] = fill_found(&unused[i], &loss->unused[i]);
+	for (uint32_t i = 0; i < loss->silent_count; i++) {
+		ringpost__v1__silent_node__init(&silent[i]);
+		silent[i].node = loss->silent[i].node;
+		silent[i].had_copy = loss->silent[i].had_copy;
+		silent_list[i] = &silent[i];
+	}
+	reply.unused = unused_list;
+	reply.n_unused = loss->unused_count;
+	reply.silent = silent_list;
+	reply.n_silent = loss->silent_count;
+	reply.counted = loss->is_counted;
+	reply.lost_messages = loss->lost_messages;
+	admin_reply(call, &reply.base);
+}
+
+static void reply_to_recovery(struct request *r)
+{
 	int status = r->query.loss_status;
 
 	rp_grpc_call_set_user(r->call, NULL);
 	if (status == 0)
-		admin_reply(r->call, &reply.base);
+		reply_with_loss(r->call, &r->query.loss);
 	else if (status == -ENOENT)
 		refuse_recovery(r, RP_GRPC_NOT_FOUND, "is not a durable queue");
 	else if (status == -EBUSY)
@@ -189,9 +225,10 @@ static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 	if (admin_reject_malformed(call, q))
 		return;
-	if (q->accept_loss) {
+	if (q->accept_loss || q->dry_run) {
 		struct request *r = request_new(ctx, call, RP_BRIDGE_ACCEPT_LOSS, q->queue);
 
+		r->query.is_dry_run = q->dry_run;
 		r->query.loss_status = -ENOENT;
 		request_start(r, on_loss_answered);
 	} else {
