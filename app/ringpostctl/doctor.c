@@ -238,6 +238,11 @@ static void cluster_check(json_t *findings, struct cluster *cluster, const struc
 	struct member *first = &cluster->members[0];
 	struct facts expected = {0};
 
+	/* A node that waits to join has findings, but no facts. */
+	if (strcmp(first->view->state, "waiting") == 0) {
+		node_diagnose(findings, cluster, first, o->seconds);
+		return;
+	}
 	if (!facts_fetch(cluster, first, &expected))
 		return;
 	for (struct member *m = first; m < first + cluster->count; m++) {

@@ -12,6 +12,17 @@
 
 /* The survivors of a forced cluster get this long to elect a leader. */
 #define FORCE_WAIT_NS (60 * RP_NS_PER_S)
+/* A waiting node that can add itself does so within this many pauses of RETRY_NS. */
+#define SELF_JOIN_PAUSES 20
+
+/* Returns the members, which the caller frees, or NULL after printing the failure. */
+static Etcdserverpb__MemberListResponse *members_fetch(struct client *c)
+{
+	Etcdserverpb__MemberListRequest q = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
+
+	return call_unpack(c, "/etcdserverpb.Cluster/MemberList", &q.base,
+		&etcdserverpb__member_list_response__descriptor);
+}
 
 /* Returns true if `name` is the name or the hexadecimal id of a member. */
 static bool is_named(const Etcdserverpb__Member *member, const char *name)
@@ -27,32 +38,27 @@ static bool is_named(const Etcdserverpb__Member *member, const char *name)
 /*
  * Finds a member by its name or id, also if the member is down.
  *
- * @return The id, or 0 after printing the failure.
+ * @return An element of `list`, or NULL after printing the failure.
  */
-static uint64_t member_find(struct client *c, const char *name)
+static const Etcdserverpb__Member *member_find(
+	const Etcdserverpb__MemberListResponse *list, const char *name)
 {
-	Etcdserverpb__MemberListRequest q = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
-	Etcdserverpb__MemberListResponse *list = call_unpack(c, "/etcdserverpb.Cluster/MemberList",
-		&q.base, &etcdserverpb__member_list_response__descriptor);
+	const Etcdserverpb__Member *found = NULL;
 	unsigned matches = 0;
-	uint64_t id = 0;
 
-	if (!list)
-		return 0;
 	for (size_t i = 0; i < list->n_members; i++) {
 		if (!is_named(list->members[i], name))
 			continue;
-		id = list->members[i]->id;
+		found = list->members[i];
 		matches++;
 	}
-	etcdserverpb__member_list_response__free_unpacked(list, NULL);
 	if (matches == 1)
-		return id;
+		return found;
 	fprintf(stderr, "ringpostctl: %s \"%s\"; see `etcdctl member list`\n",
 		matches > 0 ? "give an id, because several members have the name"
 			    : "no member has the name or id",
 		ESCAPED(name));
-	return 0;
+	return NULL;
 }
 
 /* Removes a member. Returns 0, or 1 after printing the failure. */
@@ -72,15 +78,114 @@ static int remove_by_id(struct client *c, uint64_t id, bool accepts_loss)
 
 int member_remove(struct client *c, const struct options *o)
 {
-	uint64_t id = member_find(c, o->argv[0]);
+	Etcdserverpb__MemberListResponse *list = members_fetch(c);
+	const Etcdserverpb__Member *member = list ? member_find(list, o->argv[0]) : NULL;
+	int rc = member ? remove_by_id(c, member->id, o->accept_loss) : 1;
 
-	if (id == 0)
-		return 1;
-	if (remove_by_id(c, id, o->accept_loss) != 0)
-		return 1;
+	etcdserverpb__member_list_response__free_unpacked(list, NULL);
+	if (rc != 0)
+		return rc;
 	printf("member %s is removed\n", ESCAPED(o->argv[0]));
 	return 0;
 }
+
+/* ---- member replace ---- */
+
+/* Returns 0 if the connected node has no contact with a member, or 1 after printing the failure. */
+static int require_absence(struct client *c, uint64_t id, const char *name)
+{
+	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
+	Ringpost__V1__NodesReply *r = call_unpack(
+		c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
+	bool is_running = false;
+
+	if (!r)
+		return 1;
+	for (size_t i = 0; i < r->n_nodes; i++)
+		is_running |=
+			r->nodes[i]->node == id && (r->nodes[i]->self || r->nodes[i]->connected);
+	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
+	if (is_running)
+		fprintf(stderr,
+			"ringpostctl: member %s is running with its data; stop that node first, or give the new node another name\n",
+			ESCAPED(name));
+	return is_running;
+}
+
+/* Returns true if a node with the name or the first peer URL of a removed member has added itself.
+ */
+static bool has_successor(struct client *c, const Etcdserverpb__Member *old)
+{
+	Etcdserverpb__MemberListResponse *list = members_fetch(c);
+	bool found = false;
+
+	for (size_t i = 0; list && i < list->n_members; i++) {
+		const Etcdserverpb__Member *m = list->members[i];
+
+		if (m->id == old->id)
+			continue;
+		found |= is_named(m, old->name);
+		if (m->n_peerurls > 0 && old->n_peerurls > 0)
+			found |= strcmp(m->peerurls[0], old->peerurls[0]) == 0;
+	}
+	etcdserverpb__member_list_response__free_unpacked(list, NULL);
+	return found;
+}
+
+/* Adds a member at the URLs of a removed member. Returns 0, or 1 after printing the failure. */
+static int reserve_urls(struct client *c, const Etcdserverpb__Member *old)
+{
+	Etcdserverpb__MemberAddRequest q = ETCDSERVERPB__MEMBER_ADD_REQUEST__INIT;
+	struct response r = {0};
+
+	q.peerurls = old->peerurls;
+	q.n_peerurls = old->n_peerurls;
+	q.islearner = old->islearner;
+	call_silently(c, "/etcdserverpb.Cluster/MemberAdd", &q.base, &r);
+	free(r.data);
+	if (!r.failed || has_successor(c, old))
+		return 0;
+	fprintf(stderr,
+		"ringpostctl: the old member is removed, but the new member is not added: %s; run `etcdctl member add` unless the new node has the cluster's secret\n",
+		ESCAPED(r.text));
+	return 1;
+}
+
+static int replace(struct client *c, const Etcdserverpb__Member *old, const struct options *o)
+{
+	const char *name = o->argv[0];
+
+	if (require_absence(c, old->id, name) != 0)
+		return 1;
+	if (remove_by_id(c, old->id, o->accept_loss) != 0)
+		return 1;
+	/* The waiting node goes first, because that node may have another address. */
+	for (unsigned i = 0; i < SELF_JOIN_PAUSES; i++) {
+		if (has_successor(c, old)) {
+			printf("member %s is replaced, and the new node is joining\n",
+				ESCAPED(name));
+			return 0;
+		}
+		pause_for(c, RETRY_NS, NULL);
+	}
+	if (reserve_urls(c, old) != 0)
+		return 1;
+	printf("member %s is replaced; a node with an empty data_dir and the same peer URL takes its place\n",
+		ESCAPED(name));
+	return 0;
+}
+
+int member_replace(struct client *c, const struct options *o)
+{
+	Etcdserverpb__MemberListResponse *list = members_fetch(c);
+	const Etcdserverpb__Member *old = list ? member_find(list, o->argv[0]) : NULL;
+	int rc = old ? replace(c, old, o) : 1;
+
+	etcdserverpb__member_list_response__free_unpacked(list, NULL);
+	return rc;
+}
+
+/* ---- force-new-cluster ---- */
 
 static Ringpost__V1__ForceNewClusterReply *force_call(
 	struct client *c, const struct options *o, bool accept_loss)

@@ -20,6 +20,12 @@
 /** A recovery that makes no progress for this long runs into the unit's start timeout. */
 #define RECOVERY_TIMEOUT_US 90000000
 
+/* A new node waits for its peers without a limit, and `systemctl status` shows the reason. */
+static void on_waiting(void *ctx, const char *reason)
+{
+	sd_notifyf(0, "STATUS=%s\nEXTEND_TIMEOUT_USEC=%d", reason, RECOVERY_TIMEOUT_US);
+}
+
 static void on_recovering(void *ctx, uint64_t bytes)
 {
 	sd_notifyf(0,
@@ -76,7 +82,8 @@ static void on_stopping(void *ctx)
 
 struct rp_control_events systemd_events(struct systemd *s)
 {
-	return (struct rp_control_events){.recovering = on_recovering,
+	return (struct rp_control_events){.waiting = on_waiting,
+		.recovering = on_recovering,
 		.ready = on_ready,
 		.reloading = on_reloading,
 		.reloaded = on_reloaded,

@@ -72,18 +72,32 @@ static bool urls_are_taken(const struct rp_raft_machine *m, const char *urls, ui
 	return false;
 }
 
+static bool name_is_taken(const struct rp_raft_machine *m, const char *name)
+{
+	for (uint32_t i = 0; i < m->member_count; i++)
+		if (strcmp(m->members[i].name, name) == 0)
+			return true;
+	return false;
+}
+
+/* Only a node that adds itself has a name in the command. */
 static enum rp_raft_error member_add(struct rp_raft_machine *m, const struct rp_raft_command *c)
 {
 	struct rp_raft_member *member;
 
 	if (c->member == 0 || rp_raft_member_find(m, c->member))
 		return RP_RAFT_MEMBER_EXISTS;
+	if (c->name[0] != '\0' && name_is_taken(m, c->name))
+		return RP_RAFT_MEMBER_EXISTS;
 	if (urls_are_taken(m, c->urls, 0))
 		return RP_RAFT_URLS_EXIST;
 	if (m->member_count == RP_RAFT_MEMBERS_MAX)
 		return RP_RAFT_TOO_MANY_MEMBERS;
 	member = &m->members[m->member_count++];
-	*member = (struct rp_raft_member){.id = c->member, .learner = c->number == 1};
+	*member = (struct rp_raft_member){.id = c->member,
+		.learner = c->number != RP_RAFT_ADD_VOTER,
+		.is_joining = c->number == RP_RAFT_ADD_JOINING};
+	snprintf(member->name, sizeof(member->name), "%s", c->name);
 	snprintf(member->peer_urls, sizeof(member->peer_urls), "%s", c->urls);
 	return RP_RAFT_OK;
 }
@@ -138,6 +152,9 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 			return RP_RAFT_LEARNER_NOT_READY;
 		member->learner = false;
 	} else if (member->disk == 0 || member->disk == c->number) {
+		/* A member publishes itself only after the member has caught up. */
+		if (member->is_joining)
+			member->learner = member->is_joining = false;
 		member->disk = c->number;
 		snprintf(member->name, sizeof(member->name), "%s", c->name);
 		snprintf(member->client_urls, sizeof(member->client_urls), "%s", c->urls);
@@ -167,9 +184,9 @@ void raft_machine_keep(struct rp_raft_machine *m, uint64_t id, const char *urls)
 
 	/* The operator has named the member at a survivor that had not learned of its removal. */
 	if (!member)
-		member_add(m, &(struct rp_raft_command){.member = id, .urls = urls});
+		member_add(m, &(struct rp_raft_command){.member = id, .name = "", .urls = urls});
 	else
-		member->learner = false;
+		member->learner = member->is_joining = false;
 }
 
 /* ---- alarms ---- */
@@ -346,6 +363,13 @@ bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 
 /* ---- snapshots ---- */
 
+static enum rp_raft_add add_kind_of(const struct rp_raft_member *member)
+{
+	if (member->is_joining)
+		return RP_RAFT_ADD_JOINING;
+	return member->learner ? RP_RAFT_ADD_LEARNER : RP_RAFT_ADD_VOTER;
+}
+
 void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b)
 {
 	rp_raft_put64(b, m->auth_version);
@@ -356,7 +380,7 @@ void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b)
 	for (uint32_t i = 0; i < m->member_count; i++) {
 		rp_raft_put64(b, m->members[i].id);
 		rp_raft_put64(b, m->members[i].disk);
-		rp_raft_put8(b, m->members[i].learner);
+		rp_raft_put8(b, add_kind_of(&m->members[i]));
 		rp_raft_put_text(b, m->members[i].name);
 		rp_raft_put_text(b, m->members[i].peer_urls);
 		rp_raft_put_text(b, m->members[i].client_urls);
@@ -383,10 +407,13 @@ static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r)
 		  m->removed_count > RP_RAFT_REMOVED_MAX;
 	for (uint32_t i = 0; !r->bad && i < m->member_count; i++) {
 		struct rp_raft_member *member = &m->members[i];
+		enum rp_raft_add kind;
 
 		member->id = rp_read_le64(r);
 		member->disk = rp_read_le64(r);
-		member->learner = rp_read_u8(r);
+		kind = rp_read_u8(r);
+		member->learner = kind != RP_RAFT_ADD_VOTER;
+		member->is_joining = kind == RP_RAFT_ADD_JOINING;
 		strcpy(member->name, rp_raft_read_text(r, RP_RAFT_NAME_BYTES));
 		strcpy(member->peer_urls, rp_raft_read_text(r, RP_RAFT_URLS_BYTES));
 		strcpy(member->client_urls, rp_raft_read_text(r, RP_RAFT_URLS_BYTES));

@@ -60,13 +60,20 @@ enum rp_raft_command_type {
 	RP_RAFT_EXPIRE,		/**< revokes the leases whose 64-bit ids are in `bytes` */
 	RP_RAFT_ALARM_ON,	/**< raises the enum rp_kv_alarm `number` for `member` */
 	RP_RAFT_ALARM_OFF,	/**< clears that alarm */
-	RP_RAFT_MEMBER_ADD,	/**< adds `member` at `urls`, as a learner if `number` is 1 */
+	RP_RAFT_MEMBER_ADD,	/**< adds `member` at `urls`; `number` is an enum rp_raft_add */
 	RP_RAFT_MEMBER_REMOVE,	/**< removes `member` */
 	RP_RAFT_MEMBER_UPDATE,	/**< gives `member` the peer URLs `urls` */
 	RP_RAFT_MEMBER_PROMOTE, /**< allows the learner `member` to vote */
 	RP_RAFT_MEMBER_PUBLISH, /**< records the `name`, client `urls` and disk id `number` */
 	RP_RAFT_MEMBERS_RESET,	/**< makes `member`, at `urls`, the only member */
 	RP_RAFT_IMPORT,		/**< loads the image `bytes` into an unused store */
+};
+
+/** The ways to add a member. The log stores these numbers. */
+enum rp_raft_add {
+	RP_RAFT_ADD_VOTER,
+	RP_RAFT_ADD_LEARNER, /**< The member is a learner until an operator promotes the member. */
+	RP_RAFT_ADD_JOINING, /**< The member is a learner until the member has caught up. */
 };
 
 /** A command. All pointers are borrowed, and a string may be NULL. */
@@ -93,6 +100,7 @@ struct rp_raft_member {
 	uint64_t id;
 	uint64_t disk; /**< the id of the member's data directory; 0 until the member has started */
 	bool learner;
+	bool is_joining; /**< the member is a learner of the kind RP_RAFT_ADD_JOINING */
 	char name[RP_RAFT_NAME_BYTES];
 	char peer_urls[RP_RAFT_URLS_BYTES], client_urls[RP_RAFT_URLS_BYTES];
 };

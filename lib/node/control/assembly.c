@@ -248,8 +248,8 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		ctl->proofs, ctl->members, control_raft_server, ctl->member);
 	ctl->policy =
 		control_policy_create(env, ctl->host, raft, ctl->stores, ctl->services, ctl->peers);
-	ctl->raft_transport = control_raft_transport_create(
-		env, ctl->host, raft, ctl->member, ctl->services, ctl->peers);
+	ctl->raft_transport = control_raft_transport_create(env, ctl->host, raft, ctl->member,
+		ctl->services, ctl->peers, ctl->secrets, ctl->auth);
 	ctl->durable =
 		control_durable_create(env, ctl->host, raft, ctl->member, ctl->stores, ctl->peers);
 	ctl->raft_backend = control_raft_backend_create(env, ctl->host, raft, ctl->member,

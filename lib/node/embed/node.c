@@ -159,11 +159,35 @@ static void forget_secrets(struct rp_node *n)
 	n->secret = n->secret_previous = NULL;
 }
 
+/* Waits until the peers of a node with an empty data_dir have settled the node's identity. */
+static int wait_for_peers(struct rp_node *n, const struct failure *f)
+{
+	const struct rp_control_wait options = {.secret = {n->secret, n->secret_length},
+		.wildcard_host = n->advertise.wildcard_host,
+		.no_signals = n->process.no_signals,
+		.events = n->process.events};
+	int rc;
+
+	/* The node chooses again after the wait, when the names of more peers resolve. */
+	node_advertise_choose(n->conf, &n->advertise);
+	rc = rp_control_data_wait(
+		n->data, n->conf, &options, n->uuid, n->cluster_uuid, f->error, f->error_size);
+	if (rc == -EINTR)
+		return fail(f, RP_EXIT_OK, NULL);
+	if (rc != 0)
+		return fail(f, rc == -EADDRNOTAVAIL ? RP_EXIT_LISTEN : RP_EXIT_START, NULL);
+	return 0;
+}
+
 /* Chooses the node's UUID, id, cluster UUID and incarnation, and reads the cluster secrets. */
 static int make_identity(struct rp_node *n, const struct failure *f)
 {
 	uint8_t random[RP_UUID_BYTES];
 
+	if (read_secret(n->conf->links.secret_file, &n->secret, &n->secret_length, f) != 0 ||
+		read_secret(n->conf->links.previous_secret_file, &n->secret_previous,
+			&n->secret_previous_length, f) != 0)
+		return -1;
 	random_bytes(random, sizeof(random));
 	/* An empty option yields a random UUID. */
 	rp_conf_uuid_or_random(n->conf->node, random, n->uuid);
@@ -173,6 +197,8 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 			n->conf, n->uuid, n->cluster_uuid, f->error, f->error_size);
 		if (!n->data)
 			return fail(f, RP_EXIT_START, NULL);
+		if (rp_control_data_is_new(n->data) && wait_for_peers(n, f) != 0)
+			return -1;
 	} else if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "no cluster UUID is set; running standalone");
 	}
@@ -183,10 +209,6 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 		return fail(f, RP_EXIT_START,
 			"node: the halves of this uuid are equal, which gives node id 0; choose "
 			"another uuid");
-	if (read_secret(n->conf->links.secret_file, &n->secret, &n->secret_length, f) != 0 ||
-		read_secret(n->conf->links.previous_secret_file, &n->secret_previous,
-			&n->secret_previous_length, f) != 0)
-		return -1;
 	return 0;
 }
 

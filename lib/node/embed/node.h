@@ -42,6 +42,8 @@ struct rp_node_process {
 
 /**
  * Creates a node and opens its ports and listeners. The node does not serve until rp_node_run().
+ * With an empty data_dir, the function first waits for the peers in initial_cluster. A signal ends
+ * that wait as a failure with RP_EXIT_OK.
  *
  * @param conf A configuration that rp_node_plan() has completed; borrowed until the node is
  *   destroyed. The node empties nats.listen if the default address is in use.

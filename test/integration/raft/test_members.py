@@ -70,15 +70,12 @@ def test_basics(start):
 
 
 def test_membership(start):
-    """A learner joins by a snapshot and is promoted. Removed and wiped members are refused."""
+    """A learner joins by a snapshot and is promoted. A wiped member waits, and a removed member exits."""
     c = start(SmallCluster(snapshot_count=20))
     a, b, wiped = c.nodes
-    wiped.extra["initial_cluster"] = c.initial_cluster()
     for i in range(60):
         a.put(f"k{i}", "v" * 20000)
     new = c.create(initial_cluster_state="existing")
-    new.start()
-    assert new.exit_status() == EXIT_START and "etcdctl member add" in new.log_text()
     added = b.post("cluster/member/add", {"peerURLs": [new.peer_url], "isLearner": True})["member"]["ID"]
     refusal = a.post("cluster/member/promote", {"ID": added})["message"]
     assert "etcdserver: can only promote a learner member which is in sync with leader" in refusal
@@ -88,19 +85,14 @@ def test_membership(start):
     assert a.stat("raft_voters") == 4 and new.get("k59")
 
     wiped_id = wiped.id()
-    # The wiped member knows only the founders' addresses, so it answers the new member on that member's call.
-    # An election would reach the founders instead.
-    wiped.extra["election_timeout"] = 20000
-    for count, leader in enumerate((new, a), 1):
-        c.leader().etcdctl("move-leader", leader.id())
-        wiped.kill()
-        shutil.rmtree(wiped.data)
-        wiped.start()
-        assert wiped.exit_status() == EXIT_SERVE and wiped.log_text().count("with another data_dir") == count
-    a.etcdctl("member", "remove", wiped_id)
-
-    # The replacement has the same URL.
+    wiped.kill()
     shutil.rmtree(wiped.data)
+    wiped.start()
+    wait_until("the wiped member waits", lambda: "with another data_dir" in wiped.log_text())
+    wiped.kill()
+
+    # etcd's procedure for a replacement works too. The replacement has the same URL.
+    a.etcdctl("member", "remove", wiped_id)
     a.etcdctl("member", "add", wiped.name, "--peer-urls", wiped.peer_url)
     wiped.extra = dict(new.extra, nats=wiped.extra["nats"], shm=wiped.extra["shm"])
     c.start(wiped)

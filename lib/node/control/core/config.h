@@ -22,6 +22,8 @@ struct rp_shard;
 
 /** Notifications for the process that contains the node. Each callback may be NULL. */
 struct rp_control_events {
+	/** A new node waits for its peers. The call repeats every second, and borrows `reason`. */
+	void (*waiting)(void *ctx, const char *reason);
 	/** The start is recovering durable queues, and has read or written `bytes` so far. */
 	void (*recovering)(void *ctx, uint64_t bytes);
 	/**
@@ -112,15 +114,39 @@ int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
 void rp_control_link_tls_free(struct rp_control_link_tls *tls);
 
 /**
- * Opens and locks data_dir, and finds the identity of the node. A node that joins an existing
- * cluster asks the other members, which can take 30 s. Any thread may call this function.
+ * Opens and locks data_dir, and finds the identity of the node unless that depends on the peers.
+ * Any thread may call this function.
  *
- * @param node,cluster Receive the UUIDs.
+ * @param node,cluster Receive the UUIDs, unless rp_control_data_is_new() is true afterwards.
  * @return The value for rp_control_config.data, or NULL with a message in `error`.
  */
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
 	size_t error_size);
+
+/** Returns true if the directory has no identity yet, so that rp_control_data_wait() must follow.
+ */
+bool rp_control_data_is_new(const struct rp_control_data *data);
+
+/** The arguments of rp_control_data_wait(). */
+struct rp_control_wait {
+	struct rp_span secret;	   /**< `data` is NULL without a secret */
+	const char *wildcard_host; /**< as in struct rp_control_config, but not NULL */
+	bool no_signals;	   /**< do not handle SIGTERM, SIGINT and SIGHUP */
+	struct rp_control_events events;
+};
+
+/**
+ * Blocks until a new node may found or join a cluster, and gives the directory its identity. The
+ * node's listeners report the reason for the wait. Call this function before EAL starts.
+ *
+ * @param node,cluster Receive the UUIDs.
+ * @return 0, or with a message in `error`: -EINTR if a signal has stopped the node, -EADDRNOTAVAIL
+ *   if a listener cannot be opened, or -EINVAL.
+ */
+int rp_control_data_wait(struct rp_control_data *data, const struct rp_conf *conf,
+	const struct rp_control_wait *options, uint8_t node[RP_UUID_BYTES],
+	uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size);
 
 /** Releases the data directory after rp_control_destroy(). Accepts NULL. */
 void rp_control_data_close(struct rp_control_data *data);

@@ -310,8 +310,8 @@ static void check_disconnected(
 			p->address, p->dial_error);
 	else if (!alias)
 		report(h, CONTROL_CONDITION_peer_unreachable, p->id,
-			"peer %.200s is unreachable: %s; start it, check the network, or remove "
-			"the member",
+			"peer %.200s is unreachable: %s; start it, check the network, or use "
+			"`ringpostctl member remove` or `member replace` if it is lost for good",
 			p->address, p->dial_error[0] ? p->dial_error : "no response");
 }
 

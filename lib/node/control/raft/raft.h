@@ -5,6 +5,7 @@
  * Raft mode, which the option data_dir selects; see docs/internals/raft.md.
  *
  *   raft_data.c       opens the data directory and finds the node's identity, before EAL starts
+ *   raft_wait.c       asks the peers of a new node, while lobby.h serves the node's listeners
  *   raft_restore.c    converts a snapshot that etcdctl has restored
  *   raft.c            runs the member (cluster/raft) on the event loop
  *   raft_absent.c     replaces this folder in a build without libraft

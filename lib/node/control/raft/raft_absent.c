@@ -47,7 +47,8 @@ void control_raft_metrics(struct control_raft *member, struct rp_metrics *m)
 
 struct control_raft_transport *control_raft_transport_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
-	struct control_raft *member, struct control_services *services, struct control_peers *peers)
+	struct control_raft *member, struct control_services *services, struct control_peers *peers,
+	struct control_secrets *secrets, struct control_auth *auth)
 {
 	return NULL;
 }
@@ -144,6 +145,18 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 {
 	rp_control_data_check(conf, error, error_size);
 	return NULL;
+}
+
+bool rp_control_data_is_new(const struct rp_control_data *data)
+{
+	return false;
+}
+
+int rp_control_data_wait(struct rp_control_data *data, const struct rp_conf *conf,
+	const struct rp_control_wait *options, uint8_t node[RP_UUID_BYTES],
+	uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+{
+	return rp_control_data_check(conf, error, error_size);
 }
 
 void rp_control_data_close(struct rp_control_data *data)

@@ -2,8 +2,8 @@
 
 /*
  * Opens the data directory, and gives a new directory its identity. Founders derive their ids from
- * the configuration as etcd does, so they agree without talking. A member that joins an existing
- * cluster asks one of the other members.
+ * the configuration as etcd does. The peers decide whether a new node is a founder, and give any
+ * other node its id; see raft_wait.c.
  */
 
 #include <endian.h>
@@ -14,17 +14,11 @@
 
 #include <mbedtls/md.h>
 
-#include <api/peer/peer.h>
 #include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <node/control/raft/raft_transport.h>
 
 #include "raft_priv.h"
-
-/* A joining member asks for this long, because the others may be electing a leader. */
-#define JOIN_NS (30 * RP_NS_PER_S)
-#define JOIN_CALL_NS (8 * RP_NS_PER_S)
-#define JOIN_PAUSE_NS (200 * RP_NS_PER_MS)
 
 /* Returns the first 8 bytes of the SHA-1 hash of a buffer, and frees the buffer. */
 static uint64_t id_of(struct rp_bytebuf *b)
@@ -131,130 +125,78 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	return true;
 }
 
-/* ---- joining ---- */
+/* ---- a new directory ---- */
 
-struct join {
-	struct rp_storage_identity *identity;
-	bool done;
-	enum rp_grpc_code code;
-	char message[400];
-};
-
-static void on_joined(
-	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+/* As in etcd, a restored snapshot overrides initial_cluster_state. */
+static bool may_found(const struct rp_control_data *d, const struct rp_conf *conf)
 {
-	struct join *j = ctx;
-	struct rp_span frame = {0};
-	struct rp_reader r;
-
-	j->done = true;
-	j->code = code;
-	snprintf(j->message, sizeof(j->message), "%s",
-		code != RP_GRPC_OK ? message : "the response is malformed");
-	if (code != RP_GRPC_OK)
-		return;
-	if (rp_peer_decode_frame((struct rp_span){data, length}, &frame) != 0 ||
-		frame.length != sizeof(uint64_t) + RP_UUID_BYTES) {
-		j->code = RP_GRPC_INTERNAL;
-		return;
-	}
-	r = rp_reader_of(frame.data, frame.length);
-	uuid_make(j->identity->node, random_number(), rp_read_le64(&r));
-	memcpy(j->identity->cluster, r.pos, RP_UUID_BYTES);
+	return strcmp(conf->initial_cluster_state, "existing") != 0 || d->import.length > 0;
 }
 
-static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
-	const char *reason, void *ctx)
-{
-	if (state == RP_GRPC_CHANNEL_LOST && !((struct join *)ctx)->done)
-		on_joined(ctx, RP_GRPC_UNAVAILABLE, reason, NULL, 0);
-}
-
-/* Asks the member at `urls` about the member at `own_urls`, and waits for the result. */
-static void join_ask(struct join *j, struct rp_loop *loop, struct rp_tls_config *tls,
-	const char *urls, const char *own_urls)
-{
-	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
-	struct rp_grpc_channel *channel;
-	struct rp_conf_endpoint e;
-	char address[280];
-	size_t length;
-	void *request = rp_peer_encode_frame(
-		(struct rp_span){(uint8_t *)own_urls, strlen(own_urls)}, &length);
-
-	rp_conf_member_endpoint(urls, &e);
-	rp_conf_endpoint_format(&e, address, sizeof(address));
-	config.tls = e.tls ? tls : NULL;
-	config.on_state = on_channel;
-	config.ctx = j;
-	channel = rp_grpc_channel_new(loop, address, &config);
-	j->done = !channel || rp_grpc_channel_connect(channel) != 0;
-	while (!j->done && rp_grpc_channel_state(channel) != RP_GRPC_CHANNEL_READY)
-		rp_loop_run_once(loop, JOIN_PAUSE_NS);
-	if (!j->done && rp_grpc_channel_unary(channel, RAFT_PATH_JOIN, NULL, 0,
-				rp_loop_now_ns(loop) + JOIN_CALL_NS, request, length, on_joined, j))
-		while (!j->done)
-			rp_loop_run_once(loop, JOIN_PAUSE_NS);
-	rp_grpc_channel_destroy(channel);
-	free(request);
-}
-
-/* Makes the checks of a new member that need no contact with the cluster. */
-static bool can_join(const struct rp_control_data *d, const struct rp_conf *conf, char *error)
+/* Makes the checks of a new member that need no contact with the peers, and fills `as_founder`. */
+static bool new_directory_prepare(
+	struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	const char *why = NULL;
 
-	if (d->members.count == 1)
-		why = "initial_cluster names no other member; use the list that `etcdctl member add` has printed";
-	else if (conf->force_new_cluster)
+	if (!found(d, conf, &d->as_founder, error))
+		return false;
+	if (d->members.count == 1 && !may_found(d, conf))
+		why = "initial_cluster_state: cannot join the existing cluster: initial_cluster names no other member; list the members there";
+	else if (d->members.count > 1 && conf->force_new_cluster)
 		why = "--force-new-cluster is given, although data_dir is empty; remove that flag";
 	if (why)
-		snprintf(error, RP_STORAGE_ERROR_BYTES,
-			"initial_cluster_state: cannot join the existing cluster: %s", why);
+		snprintf(error, RP_STORAGE_ERROR_BYTES, "%s", why);
 	return why == NULL;
 }
 
-static bool join(struct rp_control_data *d, const struct rp_conf *conf,
-	struct rp_storage_identity *identity, char *error)
+static bool new_directory_init(
+	struct rp_control_data *d, struct rp_storage_identity identity, char *error)
 {
-	struct join j = {identity, .code = RP_GRPC_UNAVAILABLE};
-	const struct rp_conf_members *m = &d->members;
-	struct control_tls_set tls;
-	struct rp_loop *loop;
-	uint64_t end_ns;
+	identity.disk = random_number() | 1;
+	return rp_storage_init(d->storage, &identity, error) &&
+	       rp_storage_load(d->storage, &d->stored, error);
+}
 
-	if (!can_join(d, conf, error) ||
-		control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
-		return false;
-	loop = rp_loop_new();
-	RP_ASSERT(loop != NULL);
-	end_ns = rp_loop_now_ns(loop) + JOIN_NS;
-	for (unsigned i = 0; rp_loop_now_ns(loop) < end_ns; i = (i + 1) % m->count) {
-		if (i == m->own)
-			continue;
-		join_ask(&j, loop, tls.peer, m->at[i].urls, m->at[m->own].urls);
-		if (j.code == RP_GRPC_OK || j.code == RP_GRPC_FAILED_PRECONDITION)
-			break;
-		nanosleep(&(struct timespec){.tv_nsec = JOIN_PAUSE_NS}, NULL);
-		rp_loop_run_once(loop, 0);
+static void join_prepare(
+	struct rp_join *j, const struct rp_control_data *d, const struct rp_conf *conf)
+{
+	const struct rp_conf_members *m = &d->members;
+
+	memcpy(j->self.cluster, d->as_founder.cluster, RP_UUID_BYTES);
+	j->self.founder = rp_conf_uuid_id(d->as_founder.node);
+	j->self.token = raft_join_token(conf);
+	strcpy(j->self.name, m->at[m->own].name);
+	strcpy(j->self.urls, m->at[m->own].urls);
+	j->may_found = may_found(d, conf);
+	j->has_snapshot = d->import.length > 0;
+	for (unsigned i = 0; i < m->count; i++)
+		if (i != m->own)
+			j->peers[j->peer_count++].name =
+				m->at[i].name[0] ? m->at[i].name : m->at[i].urls;
+}
+
+/* Gives a new directory the identity that follows from the answers of the peers. */
+static bool new_directory_settle(
+	struct rp_control_data *d, const struct rp_join_decision *decision, char *error)
+{
+	struct rp_storage_identity joined = {.origin = RP_STORAGE_JOINED};
+
+	if (decision->action == RP_JOIN_FOUND) {
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: founding a cluster of %u members",
+			d->members.count);
+		return new_directory_init(d, d->as_founder, error);
 	}
-	rp_loop_destroy(loop);
-	control_tls_free(&tls);
-	identity->origin = RP_STORAGE_JOINED;
-	snprintf(error, RP_STORAGE_ERROR_BYTES,
-		"initial_cluster_state: cannot join the existing cluster: %s%s", j.message,
-		j.code == RP_GRPC_FAILED_PRECONDITION
-			? ""
-			: "; check initial_cluster, and that the cluster has a leader");
-	return j.code == RP_GRPC_OK;
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: joining the cluster of the peers");
+	uuid_make(joined.node, random_number(), decision->member);
+	memcpy(joined.cluster, decision->cluster, RP_UUID_BYTES);
+	/* The leader sends the whole log. */
+	d->founder_count = 0;
+	rp_bytebuf_free(&d->import);
+	return new_directory_init(d, joined, error);
 }
 
 /* ---- the directory ---- */
-
-static bool joins(const struct rp_conf *conf)
-{
-	return strcmp(conf->initial_cluster_state, "existing") == 0;
-}
 
 /* Loads a directory that has an identity, and tests that the directory belongs to this node. */
 static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf, char *error)
@@ -285,16 +227,15 @@ static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf
 
 static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
-	struct rp_storage_identity fresh = {.disk = random_number() | 1};
-
 	d->storage = rp_storage_open(conf->data_dir, error);
 	if (!d->storage)
 		return false;
 	if (rp_storage_identity(d->storage))
 		return directory_load(d, conf, error);
-	return (joins(conf) ? join(d, conf, &fresh, error) : found(d, conf, &fresh, error)) &&
-	       rp_storage_init(d->storage, &fresh, error) &&
-	       rp_storage_load(d->storage, &d->stored, error);
+	if (!new_directory_prepare(d, conf, error))
+		return false;
+	/* A node without peers has nobody to wait for. */
+	return d->members.count > 1 || new_directory_init(d, d->as_founder, error);
 }
 
 struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct rp_conf *conf,
@@ -339,11 +280,10 @@ static bool directory_check(struct rp_control_data *d, const struct rp_conf *con
 	static const struct rp_raft_ops no_ops;
 	const struct rp_storage_identity *known = rp_storage_identity(d->storage);
 	struct rp_raft_config config = {.client_urls = "", .ops = &no_ops};
-	struct rp_storage_identity fresh = {0};
 	struct rp_raft *raft;
 
 	if (!known)
-		return joins(conf) ? can_join(d, conf, error) : found(d, conf, &fresh, error);
+		return new_directory_prepare(d, conf, error);
 	if (!directory_load(d, conf, error))
 		return false;
 	config.node = rp_conf_uuid_id(known->node);
@@ -372,6 +312,38 @@ int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_
 	return rc;
 }
 
+static void identity_copy(const struct rp_control_data *d, uint8_t node[RP_UUID_BYTES],
+	uint8_t cluster[RP_UUID_BYTES])
+{
+	memcpy(node, rp_storage_identity(d->storage)->node, RP_UUID_BYTES);
+	memcpy(cluster, rp_storage_identity(d->storage)->cluster, RP_UUID_BYTES);
+}
+
+bool rp_control_data_is_new(const struct rp_control_data *d)
+{
+	return rp_storage_identity(d->storage) == NULL;
+}
+
+int rp_control_data_wait(struct rp_control_data *d, const struct rp_conf *conf,
+	const struct rp_control_wait *options, uint8_t node[RP_UUID_BYTES],
+	uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+{
+	char text[RP_STORAGE_ERROR_BYTES];
+	struct rp_join_decision decision;
+	struct rp_join join = {0};
+	int rc;
+
+	join_prepare(&join, d, conf);
+	rc = raft_wait(conf, &d->members, options, &join, &decision, text);
+	if (rc == 0)
+		rc = new_directory_settle(d, &decision, text) ? 0 : -EINVAL;
+	if (rc == 0)
+		identity_copy(d, node, cluster);
+	else
+		snprintf(error, error_size, "%s", text);
+	return rc;
+}
+
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
 {
@@ -384,8 +356,8 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 		rp_control_data_close(d);
 		return NULL;
 	}
-	memcpy(node, rp_storage_identity(d->storage)->node, RP_UUID_BYTES);
-	memcpy(cluster, rp_storage_identity(d->storage)->cluster, RP_UUID_BYTES);
+	if (!rp_control_data_is_new(d))
+		identity_copy(d, node, cluster);
 	return d;
 }
 

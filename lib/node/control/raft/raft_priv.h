@@ -6,6 +6,7 @@
  * overview.
  */
 
+#include <cluster/raft/join.h>
 #include <cluster/storage/storage.h>
 #include <node/control/core/config.h>
 #include <node/metrics/metrics.h>
@@ -18,6 +19,8 @@ struct rp_control_data {
 	struct rp_raft_member founders[RP_RAFT_MEMBERS_MAX];
 	uint32_t founder_count;
 	struct rp_bytebuf import;
+	struct rp_storage_identity
+		as_founder; /**< the identity with which a new node would found */
 };
 
 /** What raft_restore_read() has found besides the image. */
@@ -37,6 +40,17 @@ struct raft_restored {
  */
 const char *raft_restore_read(
 	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out);
+
+/**
+ * Asks the peers and serves the lobby until a new node may found or join a cluster.
+ *
+ * @param join Has a peer for each of the other `members`, in the same order.
+ * @param out Receives the decision.
+ * @return As rp_control_data_wait().
+ */
+int raft_wait(const struct rp_conf *conf, const struct rp_conf_members *members,
+	const struct rp_control_wait *options, struct rp_join *join, struct rp_join_decision *out,
+	char error[RP_STORAGE_ERROR_BYTES]);
 
 /**
  * Creates the member from the loaded contents of a directory. The member calls none of its

@@ -12,10 +12,14 @@
 
 #include <stdio.h>
 
+#include <mbedtls/md.h>
+
 #include <base/util/alloc.h>
+#include <base/util/fnv.h>
 #include <base/util/log.h>
 #include <cluster/raft/raft.h>
 #include <node/control/raft/raft_transport.h>
+#include <node/control/security/proof.h>
 
 #define FRAME_BYTES (256u << 10)
 /* Further messages to a member are dropped while this much is queued. Raft retransmits later. */
@@ -38,6 +42,8 @@ struct control_raft_transport {
 	struct control_raft *member;
 	struct control_services *services;
 	struct control_peers *peers;
+	struct control_secrets *secrets;
+	struct control_auth *auth;
 
 	struct rp_list calls, joins;
 	uint32_t join_count;
@@ -244,63 +250,124 @@ static bool on_send(void *ctx, uint64_t node, struct rp_span message)
 
 /* ---- Join ---- */
 
-/* A call of Raft.Join that waits for a barrier. */
+/* A call of Raft.Join that the member is answering. */
 struct join {
 	struct rp_list link; /* in control_raft_transport.joins */
 	struct control_raft_transport *t;
 	struct rp_grpc_call *call; /* NULL once the caller has gone */
-	char urls[RP_RAFT_URLS_BYTES];
+	struct rp_join_call question;
 };
 
-static void join_answer(struct join *j)
+uint64_t raft_join_token(const struct rp_conf *conf)
 {
-	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(j->t->member));
-	const struct rp_raft_member *member = m->members;
-	uint8_t answer[sizeof(uint64_t) + RP_UUID_BYTES];
+	return rp_fnv1a(
+		RP_FNV1A_BASIS, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
+}
+
+static void join_sign(const struct rp_join_request *request, struct rp_span secret,
+	uint8_t mac[CONTROL_MAC_BYTES])
+{
+	struct rp_bytebuf text = {0};
+
+	rp_raft_put_text(&text, "ringpost join 1");
+	rp_join_request_encode(request, &text);
+	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret.data,
+			  secret.length, text.data, text.length, mac) == 0);
+	rp_bytebuf_free(&text);
+}
+
+void *raft_join_frame(const struct rp_join_request *request, struct rp_span secret, size_t *length)
+{
+	uint8_t mac[CONTROL_MAC_BYTES] = {0};
+	struct rp_bytebuf b = {0};
+	void *frame;
+
+	if (secret.data)
+		join_sign(request, secret, mac);
+	rp_raft_put_span(&b, (struct rp_span){mac, secret.data ? sizeof(mac) : 0});
+	rp_join_request_encode(request, &b);
+	frame = rp_peer_encode_frame(rp_bytebuf_span(&b), length);
+	rp_bytebuf_free(&b);
+	return frame;
+}
+
+/* Reads what raft_join_frame() wrote. `mac` points into `message`. Returns false on failure. */
+static bool join_parse(struct rp_span message, struct rp_join_request *request, struct rp_span *mac)
+{
+	struct rp_span frame;
+	struct rp_reader r;
+
+	if (rp_peer_decode_frame(message, &frame) != 0)
+		return false;
+	r = rp_reader_of(frame.data, frame.length);
+	*mac = rp_raft_read_span(&r);
+	return !r.bad &&
+	       rp_join_request_decode((struct rp_span){r.pos, rp_reader_left(&r)}, request);
+}
+
+void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *answer)
+{
+	struct rp_bytebuf b = {0};
 	size_t length;
 	void *frame;
 
-	while (member < m->members + m->member_count &&
-		!rp_raft_urls_overlap(member->peer_urls, j->urls))
-		member++;
-	if (member == m->members + m->member_count || member->disk != 0) {
-		rp_grpc_call_finish(j->call, RP_GRPC_FAILED_PRECONDITION,
-			member == m->members + m->member_count
-				? "no member has the peer URL of this node; run `etcdctl member add` first"
-				: "the member with this peer URL has already been bootstrapped, but this data_dir is empty; run `etcdctl member remove` and `etcdctl member add` first");
-		return;
-	}
-	memcpy(answer, &member->id, sizeof(member->id));
-	memcpy(answer + sizeof(member->id), j->t->env->config.cluster_uuid, RP_UUID_BYTES);
-	frame = rp_peer_encode_frame((struct rp_span){answer, sizeof(answer)}, &length);
-	rp_grpc_call_reply_take(j->call, frame, length);
+	rp_join_answer_encode(answer, &b);
+	frame = rp_peer_encode_frame(rp_bytebuf_span(&b), &length);
+	rp_bytebuf_free(&b);
+	rp_grpc_call_reply_take(call, frame, length);
 }
 
-static void on_join_current(void *ctx, const struct rp_raft_result *result)
+static bool join_is_signed(
+	const struct rp_join_request *request, struct rp_span mac, struct rp_span secret)
 {
-	struct join *j = ctx;
+	uint8_t expected[CONTROL_MAC_BYTES];
 
-	if (j->call && result->error == RP_RAFT_OK)
-		join_answer(j);
-	else if (j->call)
-		rp_grpc_call_finish(
-			j->call, RP_GRPC_UNAVAILABLE, rp_raft_error_text(result->error));
+	if (!secret.data || mac.length != sizeof(expected))
+		return false;
+	join_sign(request, secret, expected);
+	return control_proof_equal(mac.data, expected);
+}
+
+/* Returns NULL, or the reason why a node may not add itself to the cluster. */
+static const char *join_refusal(
+	struct control_raft_transport *t, const struct rp_join_request *request, struct rp_span mac)
+{
+	struct rp_conf_endpoint e;
+
+	if (!control_secret(t->secrets).data)
+		return "the cluster has no secret, so a node cannot add itself; run `etcdctl member add` with the node's peer URL, or set links.secret_file on all nodes";
+	if (mac.length == 0)
+		return "the new node has no secret; set links.secret_file to the cluster's secret, and restart the node";
+	if (!join_is_signed(request, mac, control_secret(t->secrets)) &&
+		!join_is_signed(request, mac, control_secret_previous(t->secrets)))
+		return "the new node has another secret; set links.secret_file to the cluster's secret, and restart the node";
+	if (rp_conf_member_endpoint(request->self.urls, &e) != 0)
+		return "the peer URL of the new node is invalid; correct initial_cluster";
+	return control_auth_dial_refusal(t->auth, &e);
+}
+
+static void on_join_answered(struct rp_join_call *question, const struct rp_join_answer *answer)
+{
+	struct join *j = RP_CONTAINER_OF(question, struct join, question);
+
+	if (j->call)
+		raft_join_reply(j->call, answer);
 	j->t->join_count--;
 	rp_list_unlink(&j->link);
 	free(j);
 }
 
-/* A new member cannot prove the secret without the ids, so the ids need no authentication. */
+/* Anybody may ask, because founders need no secret. Only a signed request can add a member. */
 static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct control_raft_transport *t = ctx;
-	struct rp_span urls;
+	struct rp_join_request request;
+	struct rp_span mac;
 	struct join *j;
 
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
 		t->join_count == RP_RAFT_MEMBERS_MAX ||
-		rp_peer_decode_frame((struct rp_span){data, length}, &urls) != 0 ||
-		urls.length == 0) {
+		!join_parse((struct rp_span){data, length}, &request, &mac)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"the request is malformed or was not sent to a peer URL, or too many are open");
 		return;
@@ -308,13 +375,17 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 	j = rp_zalloc(sizeof(*j));
 	j->t = t;
 	j->call = call;
-	snprintf(j->urls, sizeof(j->urls), "%.*s", (int)urls.length, urls.data);
+	j->question = (struct rp_join_call){.raft = control_raft_core(t->member),
+		.request = request,
+		.token = raft_join_token(t->env->conf),
+		.refusal = join_refusal(t, &request, mac),
+		.done = on_join_answered};
+	memcpy(j->question.cluster, t->env->config.cluster_uuid, RP_UUID_BYTES);
 	t->join_count++;
 	rp_list_push_back(&t->joins, &j->link);
 	rp_grpc_call_set_user(call, j);
 	control_raft_kick(t->member);
-	if (rp_raft_barrier(control_raft_core(t->member), on_join_current, j))
-		on_join_current(j, &(struct rp_raft_result){0});
+	rp_join_serve(&j->question);
 }
 
 static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -403,7 +474,7 @@ static int transport_init(void *ctx, struct control_error *error)
 	t->methods[0] = (struct rp_grpc_method){
 		RAFT_PATH_STREAM, RP_GRPC_BIDI, &raft_call_ops, t, FRAME_BYTES + 16};
 	t->methods[1] = (struct rp_grpc_method){
-		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, t, RP_RAFT_URLS_BYTES + 16};
+		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, t, RAFT_JOIN_BYTES_MAX};
 	rp_loop_timer_setup(&t->peers_timer, on_peers_timer, t);
 	rp_loop_timer_in(t->env->loop, &t->peers_timer, 0);
 	return rp_grpc_server_add_methods(
@@ -422,10 +493,11 @@ static void transport_fini(void *ctx)
 
 struct control_raft_transport *control_raft_transport_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
-	struct control_raft *member, struct control_services *services, struct control_peers *peers)
+	struct control_raft *member, struct control_services *services, struct control_peers *peers,
+	struct control_secrets *secrets, struct control_auth *auth)
 {
-	struct control_raft_transport *t = CONTROL_NEW(
-		struct control_raft_transport, env, host, raft, member, services, peers);
+	struct control_raft_transport *t = CONTROL_NEW(struct control_raft_transport, env, host,
+		raft, member, services, peers, secrets, auth);
 
 	rp_list_init(&t->calls);
 	rp_list_init(&t->joins);

@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Decides whether a node with an empty data directory founds a cluster, joins a cluster or waits.
+ * See "New nodes" in docs/internals/raft.md.
+ *
+ * The module reads no clock and performs no I/O. The new node repeats these steps:
+ * 1. Send rp_join_ask() to each listed peer.
+ * 2. Pass each answer to rp_join_hear().
+ * 3. Call rp_join_decide(), and stop if the result is not RP_JOIN_WAIT.
+ *
+ * A peer that is new too answers with rp_join_answer_empty(), and a member answers with
+ * rp_join_serve(). All functions run on one thread.
+ */
+
+#include <cluster/raft/raft.h>
+
+#define RP_JOIN_REASON_BYTES 256
+/** The size of the text of rp_join_explain(). */
+#define RP_JOIN_TEXT_BYTES 2048
+
+/** What a new node knows about itself from its configuration. */
+struct rp_join_self {
+	uint8_t cluster[RP_UUID_BYTES]; /**< the cluster that the node would found */
+	uint64_t founder;		/**< the id that the node would have in that cluster */
+	uint64_t token;			/**< a hash of initial_cluster_token */
+	char name[RP_RAFT_NAME_BYTES], urls[RP_RAFT_URLS_BYTES];
+};
+
+/** The question of a new node. */
+struct rp_join_request {
+	struct rp_join_self self;
+	/** The node asks this cluster to add the node. All bytes are 0 in a mere question. */
+	uint8_t target[RP_UUID_BYTES];
+	/** The id for the new member. A cluster accepts an id once, so a replay has no effect. */
+	uint64_t member;
+	bool stays_learner; /**< the node replaces a learner, and must not become a voter */
+};
+
+/** The kinds of answers. The wire format has these numbers. */
+enum rp_join_kind {
+	RP_JOIN_SILENT,	   /**< the peer has not answered */
+	RP_JOIN_EMPTY,	   /**< the peer is new too, and would found `cluster` */
+	RP_JOIN_FOUNDING,  /**< the peer has founded the node's cluster, which has had no leader */
+	RP_JOIN_NO_LEADER, /**< the peer is any other member without a leader */
+	RP_JOIN_RESERVED,  /**< `member` has the node's peer URL, and has never started */
+	RP_JOIN_TAKEN,	   /**< `member` has the node's name or URL, and another data directory */
+	RP_JOIN_VACANT,	   /**< the peer would add the node on request */
+	RP_JOIN_REFUSED,   /**< the peer would not add the node, because of `reason` */
+};
+
+/** The answer of a peer. */
+struct rp_join_answer {
+	enum rp_join_kind kind;
+	uint8_t cluster[RP_UUID_BYTES];
+	uint64_t member;
+	bool is_current; /**< a leader has confirmed that the peer's member list is current */
+	bool has_name;	 /**< `member` has the name of the node that asks */
+	bool is_learner; /**< `member` waits for an operator's promotion */
+	char reason[RP_JOIN_REASON_BYTES];
+};
+
+/* ---- the new node ---- */
+
+/** The state of a new node. The caller zeroes the struct and fills the fields up to `peers`. */
+struct rp_join {
+	struct rp_join_self self;
+	bool may_found;	   /**< false if the configuration only allows the node to join */
+	bool has_snapshot; /**< the node has a restored snapshot, which another cluster would lack
+			    */
+	uint32_t peer_count;
+	struct rp_join_peer {
+		const char *name; /**< borrowed; set by the caller */
+		struct rp_join_answer answer;
+		uint64_t heard_ns;
+		char failure[128]; /**< why the last question has failed */
+	} peers[RP_RAFT_MEMBERS_MAX];
+	bool replaces_learner;
+};
+
+/** The result of rp_join_decide(). */
+struct rp_join_decision {
+	enum rp_join_action {
+		RP_JOIN_WAIT,
+		RP_JOIN_FOUND, /**< start with the founders' first log entries */
+		RP_JOIN_ENTER, /**< start with an empty log */
+	} action;
+	/** Unless the node waits, the node's id and its cluster. */
+	uint64_t member;
+	uint8_t cluster[RP_UUID_BYTES];
+};
+
+/**
+ * Returns the next question for any peer.
+ *
+ * @param random A random number that differs in each call.
+ * @param now_ns The monotonic time, as in the following functions.
+ */
+struct rp_join_request rp_join_ask(const struct rp_join *j, uint64_t random, uint64_t now_ns);
+
+/** Records a copy of the answer of peer number `peer`. An answer counts for a few seconds. */
+void rp_join_hear(
+	struct rp_join *j, uint32_t peer, const struct rp_join_answer *answer, uint64_t now_ns);
+
+/** Records a copy of the reason why a peer has not answered, for rp_join_explain(). */
+void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure);
+
+/** Returns what the node must do, given the recent answers. */
+struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns);
+
+/** Writes why the node waits. The remedy follows the last semicolon. */
+void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES]);
+
+/** Returns the answer that the new node gives to another new node. */
+struct rp_join_answer rp_join_answer_empty(const struct rp_join *j);
+
+/* ---- the member ---- */
+
+/** A question that a member is answering. The caller fills all fields. */
+struct rp_join_call {
+	struct rp_raft *raft;
+	struct rp_join_request request;
+	uint8_t cluster[RP_UUID_BYTES]; /**< the member's cluster */
+	uint64_t token;			/**< the member's hash of initial_cluster_token */
+	/** NULL, or a static text that says why the node may not add itself, with the remedy. */
+	const char *refusal;
+	/** Receives the answer, which is valid during the call. The callback may free `call`. */
+	void (*done)(struct rp_join_call *call, const struct rp_join_answer *answer);
+};
+
+/**
+ * Answers a new node, and first adds the node to the members if the node asks for that and may
+ * join. Call rp_raft_run() afterwards.
+ *
+ * @param call Borrowed until `done` runs, which may be at once, or until the member is destroyed.
+ */
+void rp_join_serve(struct rp_join_call *call);
+
+/* ---- the wire format ---- */
+
+/** Appends a request to `b`. */
+void rp_join_request_encode(const struct rp_join_request *request, struct rp_bytebuf *b);
+
+/** Decodes a request into `out`. Returns false if the bytes are malformed. */
+bool rp_join_request_decode(struct rp_span bytes, struct rp_join_request *out);
+
+/** Appends an answer to `b`. */
+void rp_join_answer_encode(const struct rp_join_answer *answer, struct rp_bytebuf *b);
+
+/** Decodes an answer into `out`. Returns false if the bytes are malformed. */
+bool rp_join_answer_decode(struct rp_span bytes, struct rp_join_answer *out);
