@@ -50,6 +50,11 @@ bool raft_machine_has_removed(const struct rp_raft_machine *m, uint64_t id)
 	return false;
 }
 
+uint64_t rp_raft_removal_mark(const struct rp_raft_machine *m)
+{
+	return m->removed_count > 0 ? m->removed[m->removed_count - 1] : UINT64_MAX;
+}
+
 bool rp_raft_urls_overlap(const char *a, const char *b)
 {
 	for (size_t n; *a; a += n + (a[n] == ',')) {
@@ -139,8 +144,11 @@ static enum rp_raft_error member_change(struct rp_raft_machine *m, const struct 
 
 	if (!member)
 		return RP_RAFT_MEMBER_NOT_FOUND;
-	if (c->type == RP_RAFT_MEMBER_REMOVE)
+	if (c->type == RP_RAFT_MEMBER_REMOVE) {
+		if (c->number != 0 && c->number != rp_raft_removal_mark(m))
+			return RP_RAFT_AUTH_CHANGED;
 		return member_remove(m, member);
+	}
 	if (c->type == RP_RAFT_MEMBER_UPDATE) {
 		if (urls_are_taken(m, c->urls, c->member))
 			return RP_RAFT_URLS_EXIST;

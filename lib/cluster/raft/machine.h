@@ -61,7 +61,7 @@ enum rp_raft_command_type {
 	RP_RAFT_ALARM_ON,	/**< raises the enum rp_kv_alarm `number` for `member` */
 	RP_RAFT_ALARM_OFF,	/**< clears that alarm */
 	RP_RAFT_MEMBER_ADD,	/**< adds `member` at `urls`; `number` is an enum rp_raft_add */
-	RP_RAFT_MEMBER_REMOVE,	/**< removes `member` */
+	RP_RAFT_MEMBER_REMOVE,	/**< removes `member`; see rp_raft_removal_mark() for `number` */
 	RP_RAFT_MEMBER_UPDATE,	/**< gives `member` the peer URLs `urls` */
 	RP_RAFT_MEMBER_PROMOTE, /**< allows the learner `member` to vote */
 	RP_RAFT_MEMBER_PUBLISH, /**< records the `name`, client `urls` and disk id `number` */
@@ -121,6 +121,12 @@ struct rp_raft_machine {
 
 /** Returns the member with this id, or NULL. The pointer is valid until the next command. */
 const struct rp_raft_member *rp_raft_member_find(const struct rp_raft_machine *m, uint64_t id);
+
+/**
+ * Returns a number other than 0 that changes with each removal of a member. A removal with an
+ * outdated mark as its `number` fails with AUTH_CHANGED, so that its checks are repeated.
+ */
+uint64_t rp_raft_removal_mark(const struct rp_raft_machine *m);
 
 /** Returns true if the comma-separated lists `a` and `b` have a URL in common. */
 bool rp_raft_urls_overlap(const char *a, const char *b);

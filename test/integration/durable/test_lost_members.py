@@ -3,6 +3,7 @@
 import re
 import shlex
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -53,6 +54,23 @@ def test_remove_drained(start):
     other.ctl("member", "remove", holder.name)
     assert holder.exit_status() == 0
     assert drain(c, "single") == list(range(5))
+
+
+def test_remove_both_copies(start):
+    """Of two simultaneous removals that together would strand a queue, one is refused."""
+    c = start(make_cluster(5))
+    c.nodes[0].define("pair", copies=2, **DISK)
+    fill(c.nodes[0], "pair", 5)
+    pair = holders(c, "pair")
+    ids = [int(n.id(), 16) for n in pair]
+    c.kill(*pair)
+    c.leader()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda node, id_: node.post("cluster/member/remove", {"ID": id_}), c.running(), ids))
+    # A removal can time out on a busy machine.
+    wait_until("a removal is refused", lambda: any(
+        "last copy" in c.running()[0].post("cluster/member/remove", {"ID": id_}).get("message", "") for id_ in ids))
+    assert len(member_names(c.running()[0])) == 4
 
 
 def guide_commands(survivors):

@@ -5,6 +5,7 @@
  */
 
 #include <node/control/lifecycle/admin_backend.h>
+#include <node/control/raft/force_admin.h>
 #include <node/control/cluster/link_mismatch.h>
 
 struct control_admin_backend {
@@ -29,6 +30,7 @@ struct control_admin_backend {
 	struct control_reload *reload;
 
 	struct rp_admin *admin;
+	struct control_force force;
 };
 
 static void kick(void *ctx)
@@ -179,8 +181,12 @@ struct rp_admin *control_admin(const struct control_admin_backend *b)
 static int register_more(void *ctx, struct rp_admin *admin)
 {
 	struct control_admin_backend *b = ctx;
+	int rc = control_durable_admin_register(b->durable, admin);
 
-	return control_durable_admin_register(b->durable, admin);
+	if (rc != 0)
+		return rc;
+	b->force = (struct control_force){b->env, b->raft, b->member, b->peers};
+	return control_force_admin_register(&b->force, admin);
 }
 
 static int admin_init(void *ctx, struct control_error *error)

@@ -8,7 +8,6 @@
  *   durable.c        runs both ends of the bridge (node/bridge/bridge.h), and opens the files
  *   io_threads.c     performs the I/O of a shard
  *   durable_admin.c  implements Admin.Copies, Admin.Recover and Admin.Rebalance
- *   force_admin.c    implements Admin.ForceNewCluster
  */
 
 #include <node/bridge/bridge.h>

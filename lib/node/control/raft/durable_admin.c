@@ -312,7 +312,6 @@ int control_durable_admin_register(struct control_durable *d, struct rp_admin *a
 		{"Copies", {.on_message = on_copies, .on_cancel = on_cancel}},
 		{"Recover", {.on_message = on_recover, .on_cancel = on_cancel}},
 		{"Rebalance", {.on_message = on_rebalance}},
-		{"ForceNewCluster", {.on_message = force_admin_on_call}},
 	};
 
 	return admin_add_methods_for(admin, methods, RP_ARRAY_SIZE(methods), d);

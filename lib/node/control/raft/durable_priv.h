@@ -36,8 +36,3 @@ struct control_durable {
 	struct rp_loop_timer timer;
 	uint64_t slow_until_ns;
 };
-
-struct rp_grpc_call;
-
-/** Handles Admin.ForceNewCluster. `ctx` is the struct control_durable. */
-void force_admin_on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx);

@@ -11,7 +11,7 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <node/admin/method.h>
-#include <node/control/raft/durable_priv.h>
+#include <node/control/raft/force_admin.h>
 
 /* The members that a request names. */
 struct survivors {
@@ -78,14 +78,14 @@ static bool are_majority(struct rp_raft *raft, const struct survivors *s)
  * Checks that the survivors are exactly the members that this node reaches. Returns NULL, or an
  * error that the caller frees.
  */
-static char *check_survivors(struct control_durable *d, const struct survivors *s)
+static char *check_survivors(struct control_force *f, const struct survivors *s)
 {
-	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(d->member));
+	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(f->member));
 
 	for (uint32_t i = 0; i < m->member_count; i++) {
 		const struct rp_raft_member *member = &m->members[i];
-		bool is_running = member->id == d->env->config.self.node ||
-				  control_peer_channel(d->peers, member->id);
+		bool is_running = member->id == f->env->config.self.node ||
+				  control_peer_channel(f->peers, member->id);
 
 		if (is_running && !survives(s, member->id))
 			return rp_format(
@@ -100,33 +100,33 @@ static char *check_survivors(struct control_durable *d, const struct survivors *
 }
 
 /* Starts to force the new cluster. Returns NULL, or an error that the caller frees. */
-static char *force(struct control_durable *d, const struct survivors *s)
+static char *force(struct control_force *f, const struct survivors *s)
 {
-	struct rp_raft *raft = control_raft_core(d->member);
+	struct rp_raft *raft = control_raft_core(f->member);
 	char *error;
 
-	if (d->raft->status->leader != 0)
+	if (f->raft->status->leader != 0)
 		return rp_format(
 			"ringpost: the cluster has a leader, so no majority is lost; remove lost members with `ringpostctl member remove`");
-	error = check_survivors(d, s);
+	error = check_survivors(f, s);
 	if (error)
 		return error;
 	if (are_majority(raft, s) && !rp_raft_is_forcing(raft))
 		return rp_format(
 			"ringpost: the survivors are a majority, and elect a leader by themselves; if they do not, see `ringpostctl doctor`");
-	if (rp_raft_force(raft, s->ids, s->count, rp_loop_now_ns(d->env->loop)) != 0)
+	if (rp_raft_force(raft, s->ids, s->count, rp_loop_now_ns(f->env->loop)) != 0)
 		return rp_format(
 			"ringpost: this node is still receiving the cluster's state; try again, or run the command on another survivor");
 	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 		"raft: an operator is forcing a new cluster of %u members", s->count);
-	control_raft_kick(d->member);
+	control_raft_kick(f->member);
 	return NULL;
 }
 
 static void reply_with_progress(
-	struct control_durable *d, struct rp_grpc_call *call, const struct survivors *s)
+	struct control_force *f, struct rp_grpc_call *call, const struct survivors *s)
 {
-	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(d->member));
+	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(f->member));
 	Ringpost__V1__ForceNewClusterReply reply = RINGPOST__V1__FORCE_NEW_CLUSTER_REPLY__INIT;
 	char *others[RP_RAFT_MEMBERS_MAX];
 
@@ -139,28 +139,28 @@ static void reply_with_progress(
 			others[reply.n_others++] =
 				(char *)(member->name[0] ? member->name : member->peer_urls);
 	}
-	reply.serving = d->raft->ready && d->raft->status->leader != 0;
+	reply.serving = f->raft->ready && f->raft->status->leader != 0;
 	admin_reply(call, &reply.base);
 }
 
 /* Carries out a request. Returns NULL, or an error that the caller frees. */
-static char *handle(struct control_durable *d, const Ringpost__V1__ForceNewClusterRequest *q,
-	struct survivors *s)
+static char *handle(
+	struct control_force *f, const Ringpost__V1__ForceNewClusterRequest *q, struct survivors *s)
 {
-	if (!d->raft->kv)
+	if (!f->raft->kv)
 		return rp_format(
 			"ringpost: only a Raft cluster can lose its majority, and this node has no data_dir");
 	for (size_t i = 0; i < q->n_survivors; i++) {
 		char *error = add_survivor(
-			rp_raft_machine(control_raft_core(d->member)), q->survivors[i], s);
+			rp_raft_machine(control_raft_core(f->member)), q->survivors[i], s);
 
 		if (error)
 			return error;
 	}
-	return q->accept_loss ? force(d, s) : NULL;
+	return q->accept_loss ? force(f, s) : NULL;
 }
 
-void force_admin_on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__ForceNewClusterRequest *q =
 		ringpost__v1__force_new_cluster_request__unpack(NULL, length, data);
@@ -176,4 +176,11 @@ void force_admin_on_call(struct rp_grpc_call *call, const uint8_t *data, size_t 
 		reply_with_progress(ctx, call, &survivors);
 	free(error);
 	ringpost__v1__force_new_cluster_request__free_unpacked(q, NULL);
+}
+
+int control_force_admin_register(struct control_force *f, struct rp_admin *admin)
+{
+	static const struct admin_method method = {"ForceNewCluster", {.on_message = on_call}};
+
+	return admin_add_methods_for(admin, &method, 1, f);
 }

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include <node/control/raft/force_admin.h>
 #include <node/control/raft/raft_backend.h>
 #include <node/control/raft/raft_transport.h>
 #include <node/control/raft/safety.h>
@@ -86,6 +87,11 @@ void control_durable_update(struct control_durable *d)
 }
 
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin)
+{
+	return 0;
+}
+
+int control_force_admin_register(struct control_force *force, struct rp_admin *admin)
 {
 	return 0;
 }

@@ -384,15 +384,17 @@ static bool refuse_stranding(struct request *q)
 static void on_removal_current(void *ctx, const struct rp_raft_result *result)
 {
 	struct request *q = ctx;
-	const struct rp_raft_command command = {
-		RP_RAFT_MEMBER_REMOVE, .checked = true, .member = q->member};
+	struct rp_raft *raft = control_raft_core(q->b->member);
+	/* A concurrent removal may take the other copy of a queue away. */
+	const struct rp_raft_command command = {RP_RAFT_MEMBER_REMOVE, .checked = true,
+		.member = q->member, .number = rp_raft_removal_mark(rp_raft_machine(raft))};
 
 	if (result->error != RP_RAFT_OK)
 		on_done(q, result);
 	else if (refuse_stranding(q))
 		request_free(q);
 	else
-		rp_raft_propose(control_raft_core(q->b->member), &command, on_done, q);
+		rp_raft_propose(raft, &command, on_done, q);
 }
 
 /* Removes a member, unless the member has the last copy of a durable queue. */
@@ -430,6 +432,11 @@ static void backend_command(
 		done(done_ctx, RP_GRPC_UNAVAILABLE, "etcdserver: unhealthy cluster", NULL);
 	else if (c->type == RP_API_MEMBER_REMOVE && c->number == 0)
 		remove_without_loss(request_new(b, done, done_ctx), c->member);
+	else if (c->type == RP_API_MEMBER_REMOVE)
+		rp_raft_propose(control_raft_core(b->member),
+			&(struct rp_raft_command){
+				types[c->type], .checked = true, .member = c->member},
+			on_done, request_new(b, done, done_ctx));
 	else if (c->type == RP_API_MOVE_LEADER && c->member == 0)
 		done(done_ctx, RP_GRPC_FAILED_PRECONDITION,
 			rp_raft_error_text(RP_RAFT_BAD_TRANSFEREE), NULL);
