@@ -202,6 +202,7 @@ struct rp_durable_config {
 #define RP_PLACE_FULL 0x2     /**< The node's disk is full, or has failed. */
 #define RP_PLACE_STOPPING 0x4 /**< The node drains, or has stopped on purpose. */
 #define RP_PLACE_AWAITED 0x8  /**< The copies of the stopped node are not replaced yet. */
+#define RP_PLACE_BEHIND 0x10  /**< The node does not learn of changed records. */
 
 /** The facts that change while the node runs. */
 struct rp_durable_settings {

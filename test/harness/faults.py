@@ -58,8 +58,10 @@ def dropping(paths, match=""):
 def limit_disk(node, size_bytes):
     """Gives a member that has not started a tmpfs as its data directory."""
     os.mkdir(node.data)
-    node.prefix = ["unshare", "-rm", "sh", "-c", f'mount -t tmpfs -o size={size_bytes} none {node.data} && exec "$@"', "sh"]
-    if run(*node.prefix, "true", status=None).returncode != 0:
+    script = f'mount -t tmpfs -o size={size_bytes} none {node.data} && exec "$@"'
+    prefix = ["unshare", "-rm", "sh", "-c", script, "sh"]
+    node.prefix = [*node.prefix, *prefix]
+    if run(*prefix, "true", status=None).returncode != 0:
         skip("this account cannot mount a tmpfs in a user namespace")
 
 
@@ -82,3 +84,15 @@ def slow_down_disk(node, delay_ms):
     """Delays all syncs of a node, including those of Raft."""
     with open(os.path.join(node.dir, "slow-sync"), "wb") as f:
         f.truncate(delay_ms)
+
+
+@contextlib.contextmanager
+def hung_disks(*nodes):
+    """Lets no sync of these nodes return until the block ends. The nodes need allow_slow_disk()."""
+    try:
+        for node in nodes:
+            slow_down_disk(node, 3600 * 1000)
+        yield
+    finally:
+        for node in nodes:
+            slow_down_disk(node, 0)

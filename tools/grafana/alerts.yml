@@ -68,6 +68,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} knows no Raft leader; start or reconnect a majority of the members"}
+      - alert: RingpostBehind
+        expr: ringpost_health_condition{condition="behind"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} is behind the Raft leader and refuses clients; ringpostctl doctor names the cause"}
       - alert: RingpostDiskFull
         expr: ringpost_health_condition{condition="disk_full"} > 0
         labels: {severity: critical}
@@ -102,6 +107,11 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"}
+      - alert: RingpostDnsFailing
+        expr: ringpost_health_condition{condition="dns_failing"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot look up the names of its peers; check the name server"}
       - alert: RingpostPeerWithoutLink
         expr: ringpost_health_condition{condition="peer_without_link"} > 0
         for: 30s

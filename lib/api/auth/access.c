@@ -166,6 +166,11 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct 
 	int code = rp_auth_check_user(auth, &caller, true, message);
 	struct rp_arena arena = {0};
 
+	/* The user may have been deleted since. */
+	if (auth->enabled && rp_api_is_behind(auth->rpc->backend)) {
+		*message = RP_API_TEXT_BEHIND;
+		return RP_GRPC_UNAVAILABLE;
+	}
 	if (code != RP_GRPC_OK)
 		auth_log_refusal(auth, "Admin call refused",
 			auth_log_actor(&arena, call, caller.user), *message);

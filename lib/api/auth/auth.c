@@ -117,6 +117,7 @@ bool rp_auth_run(struct rp_auth *auth)
 
 	auth_tokens_expire(auth);
 	auth_logins_expire(auth);
+	auth_logins_follow_backend(auth);
 	if (auth->recheck_due) {
 		auth->recheck_due = false;
 		auth->recheck(auth->recheck_ctx);

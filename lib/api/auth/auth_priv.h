@@ -142,6 +142,7 @@ struct rp_auth {
 	uint64_t root_digest;
 	struct rp_list logins;	   /**< The logins that have succeeded (struct rp_login). */
 	uint64_t logins_expiry_ns; /**< The time to look for logins whose JWT has expired. */
+	bool is_behind;		   /**< What auth_logins_follow_backend() has found last. */
 	/** The logins whose BEGIN is in flight. Any thread may change this field. */
 	_Atomic uint32_t logins_beginning;
 };
@@ -177,6 +178,12 @@ struct rp_rights auth_rights_of(struct rp_auth *auth, struct auth_user *u, bool 
 
 /** Sends new rights to every login, and fails the logins that are no longer valid. */
 void auth_logins_refresh(struct rp_auth *auth);
+
+/**
+ * Fails the logins without lame-duck mode when the node falls behind. Call this function once in
+ * every loop iteration.
+ */
+void auth_logins_follow_backend(struct rp_auth *auth);
 
 /** Fails the logins whose JWT has expired. Call this function once in every loop iteration. */
 void auth_logins_expire(struct rp_auth *auth);

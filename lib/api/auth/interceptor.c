@@ -115,15 +115,20 @@ static void reply_with_ids(struct rp_auth *auth, struct rp_grpc_call *call)
 }
 
 /*
- * Refuses a client's call while the node may still lack users and roles. Peers must be able to
+ * Refuses a client's call while the node may lack changes of users and roles. Peers must be able to
  * connect during that time, and Status tells an operator what the node waits for.
  */
-static bool refused_before_sync(const struct method *m, struct rp_grpc_call *call)
+static bool refused_as_outdated(const struct method *m, struct rp_grpc_call *call)
 {
 	const struct rp_api_backend *b = m->ic->auth->rpc->backend;
 
-	if (m->peers_only || m->access == RP_RPC_ACCESS_STATUS || m->access == RP_RPC_ACCESS_JOIN ||
-		!b->synced || b->synced(b->ctx))
+	if (m->peers_only || m->access == RP_RPC_ACCESS_STATUS || m->access == RP_RPC_ACCESS_JOIN)
+		return false;
+	if (rp_api_is_behind(b)) {
+		rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_API_TEXT_BEHIND);
+		return true;
+	}
+	if (!b->synced || b->synced(b->ctx))
 		return false;
 	rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_API_TEXT_NOT_READY);
 	return true;
@@ -229,7 +234,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	const struct method *m = ctx;
 
 	client_count(m, call);
-	if (refused_before_sync(m, call))
+	if (refused_as_outdated(m, call))
 		return;
 	admit(m, call);
 	if (m->kind == RP_GRPC_BIDI && version_refused(call))

@@ -123,6 +123,22 @@ void auth_logins_refresh(struct rp_auth *auth)
 		send_rights(rp_list_entry(n, struct rp_login, link));
 }
 
+void auth_logins_follow_backend(struct rp_auth *auth)
+{
+	bool was_behind = auth->is_behind;
+	struct rp_list *n, *next;
+
+	auth->is_behind = rp_api_is_behind(auth->rpc->backend);
+	if (!auth->is_behind || was_behind)
+		return;
+	rp_list_foreach_safe (n, next, &auth->logins) {
+		struct rp_login *l = rp_list_entry(n, struct rp_login, link);
+
+		if (!l->request.has_lame_duck_mode)
+			fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_BEHIND);
+	}
+}
+
 void auth_logins_expire(struct rp_auth *auth)
 {
 	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
@@ -161,6 +177,11 @@ static void refuse(struct rp_login *l, const char *why, const char *reason)
 /* Completes a login whose credentials prove the user `name`, which is NULL without auth. */
 static void admit(struct rp_login *l, const char *name)
 {
+	/* The node may have fallen behind during the check of the password. */
+	if (rp_api_is_behind(l->auth->rpc->backend)) {
+		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_BEHIND);
+		return;
+	}
 	if (name && !auth_user_find(l->auth, name)) {
 		refuse(l, "the user does not exist", AUTH_TEXT_FAILED);
 		return;
@@ -224,6 +245,8 @@ static void on_begin(struct rp_login *l)
 	atomic_fetch_sub(&auth->logins_beginning, 1);
 	if (b->synced && !b->synced(b->ctx))
 		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_NOT_READY);
+	else if (rp_api_is_behind(b))
+		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_BEHIND);
 	else if (!auth->enabled)
 		admit(l, NULL);
 	else if (l->request.token[0])

@@ -38,6 +38,8 @@ struct rp_login_request {
 	/** Identifies the client's host or account. Sources take turns at the password check. */
 	uint64_t source;
 	bool loopback; /**< The client runs on this host. */
+	/** The protocol sends the client away by itself when the node falls behind. */
+	bool has_lame_duck_mode;
 };
 
 enum rp_login_status {

@@ -507,7 +507,7 @@ void etcd_observers_leader_lost(struct rp_etcd_service *e)
 	}
 }
 
-void etcd_observers_stop(struct rp_etcd_service *e)
+void etcd_observers_stop(struct rp_etcd_service *e, const char *message)
 {
 	while (!rp_list_empty(&e->observers)) {
 		struct etcd_observer *o =
@@ -516,6 +516,6 @@ void etcd_observers_stop(struct rp_etcd_service *e)
 
 		observer_free(o);
 		rp_grpc_call_set_user(call, NULL);
-		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, message);
 	}
 }

@@ -165,8 +165,8 @@ uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e);
  */
 void etcd_keepalives_leader_lost(struct rp_etcd_service *e);
 
-/** Ends every LeaseKeepAlive stream with UNAVAILABLE, because the node is shutting down. */
-void etcd_keepalives_stop(struct rp_etcd_service *e);
+/** Ends every LeaseKeepAlive stream with UNAVAILABLE and a static `message`. */
+void etcd_keepalives_stop(struct rp_etcd_service *e, const char *message);
 
 /** Frees the keepalives that still waited for the backend. Call this function only at shutdown. */
 void etcd_keepalives_free(struct rp_etcd_service *e);
@@ -185,7 +185,7 @@ void etcd_mutexes_run(struct rp_etcd_service *e);
 void etcd_observers_run(struct rp_etcd_service *e);
 
 /** Fails the waiting Lock and Campaign calls with UNAVAILABLE. Their keys stay. */
-void etcd_mutexes_stop(struct rp_etcd_service *e);
+void etcd_mutexes_stop(struct rp_etcd_service *e, const char *message);
 
 /**
  * Frees the Lock and Campaign calls that still waited for the backend. Call this function only at
@@ -205,8 +205,8 @@ void etcd_observers_leader_lost(struct rp_etcd_service *e);
 /** Ends the Observe streams whose caller may no longer read the election's keys. */
 void etcd_observers_recheck(struct rp_etcd_service *e);
 
-/** Ends every Observe stream with UNAVAILABLE, because the node is shutting down. */
-void etcd_observers_stop(struct rp_etcd_service *e);
+/** Ends every Observe stream with UNAVAILABLE and a static `message`. */
+void etcd_observers_stop(struct rp_etcd_service *e, const char *message);
 
 /* ---- cluster.c, maintenance.c, snapshot.c ---- */
 

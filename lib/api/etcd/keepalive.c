@@ -374,7 +374,7 @@ void etcd_keepalives_leader_lost(struct rp_etcd_service *e)
 	}
 }
 
-void etcd_keepalives_stop(struct rp_etcd_service *e)
+void etcd_keepalives_stop(struct rp_etcd_service *e, const char *message)
 {
 	struct rp_list *n, *t;
 
@@ -382,7 +382,7 @@ void etcd_keepalives_stop(struct rp_etcd_service *e)
 		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, link);
 
 		if (k->call)
-			keepalive_finish(k, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
+			keepalive_finish(k, RP_GRPC_UNAVAILABLE, message);
 	}
 }
 

@@ -522,7 +522,7 @@ void etcd_mutexes_recheck(struct rp_etcd_service *e)
 	}
 }
 
-void etcd_mutexes_stop(struct rp_etcd_service *e)
+void etcd_mutexes_stop(struct rp_etcd_service *e, const char *message)
 {
 	struct rp_list *n, *t;
 
@@ -530,7 +530,7 @@ void etcd_mutexes_stop(struct rp_etcd_service *e)
 		struct etcd_mutex *c = rp_list_entry(n, struct etcd_mutex, link);
 
 		if (c->state == ETCD_MUTEX_WAIT)
-			mutex_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
+			mutex_fail(c, RP_GRPC_UNAVAILABLE, message);
 	}
 }
 

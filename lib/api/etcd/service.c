@@ -120,6 +120,15 @@ void rp_etcd_service_destroy(struct rp_etcd_service *e)
 	free(e);
 }
 
+/* Ends the streams and the waiting calls with UNAVAILABLE, so that their clients move. */
+static void end_lasting_calls(struct rp_etcd_service *e, const char *message)
+{
+	etcd_streams_stop(e, message);
+	etcd_keepalives_stop(e, message);
+	etcd_mutexes_stop(e, message);
+	etcd_observers_stop(e, message);
+}
+
 void rp_etcd_service_run(struct rp_etcd_service *e)
 {
 	uint64_t now_ns = e->rpc->now_ns;
@@ -142,6 +151,8 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 		etcd_keepalives_leader_lost(e);
 		etcd_observers_leader_lost(e);
 	}
+	if (rp_api_is_behind(e->backend))
+		end_lasting_calls(e, RP_API_TEXT_BEHIND);
 	etcd_streams_end_due(e);
 	etcd_silences_run(e);
 	etcd_calls_run(e);
@@ -181,8 +192,5 @@ void rp_etcd_service_recheck(struct rp_etcd_service *e)
 
 void rp_etcd_service_stop(struct rp_etcd_service *e)
 {
-	etcd_streams_stop(e);
-	etcd_keepalives_stop(e);
-	etcd_mutexes_stop(e);
-	etcd_observers_stop(e);
+	end_lasting_calls(e, RP_RPC_TEXT_STOPPED);
 }

@@ -801,9 +801,9 @@ void etcd_streams_leader_lost(struct rp_etcd_service *e)
 	}
 }
 
-void etcd_streams_stop(struct rp_etcd_service *e)
+void etcd_streams_stop(struct rp_etcd_service *e, const char *message)
 {
 	while (!rp_list_empty(&e->streams))
-		stream_end_unavailable(rp_list_entry(e->streams.next, struct etcd_stream, link),
-			RP_RPC_TEXT_STOPPED);
+		stream_end_unavailable(
+			rp_list_entry(e->streams.next, struct etcd_stream, link), message);
 }

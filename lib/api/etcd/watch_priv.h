@@ -238,8 +238,8 @@ void etcd_streams_recheck(struct rp_etcd_service *e);
  */
 void etcd_streams_leader_lost(struct rp_etcd_service *e);
 
-/** Ends every Watch stream with UNAVAILABLE, because the node is shutting down. */
-void etcd_streams_stop(struct rp_etcd_service *e);
+/** Ends every Watch stream with UNAVAILABLE and a static `message`. */
+void etcd_streams_stop(struct rp_etcd_service *e, const char *message);
 /** etcd clients open a new stream without any backoff, so the server delays a temporary refusal. */
 #define ETCD_RETRY_DELAY_NS (250 * RP_NS_PER_MS)
 /**

@@ -407,7 +407,8 @@ static void channel_start(void *ctx)
 		return;
 	}
 	c->addr_next = 0;
-	c->addr_count = http_target_addresses(&c->target, c->addrs);
+	if (!c->has_given_addrs)
+		c->addr_count = http_target_addresses(&c->target, c->addrs);
 	if (c->addr_count > 0) {
 		channel_try_next(c, EADDRNOTAVAIL);
 		return;
@@ -474,6 +475,16 @@ int rp_grpc_channel_connect(struct rp_grpc_channel *c)
 	/* A task starts the attempt, so that the previous connection has been freed by then. */
 	rp_loop_task_post(c->loop, &c->start_task);
 	return 0;
+}
+
+void rp_grpc_channel_set_addresses(
+	struct rp_grpc_channel *c, const struct http_addr *addrs, int count)
+{
+	if (count == 0)
+		return;
+	memcpy(c->addrs, addrs, (size_t)count * sizeof(*addrs));
+	c->addr_count = count;
+	c->has_given_addrs = true;
 }
 
 int rp_grpc_channel_attach(struct rp_grpc_channel *c, int fd)

@@ -25,6 +25,7 @@
 #include <base/loop/loop.h>
 #include <api/grpc/status.h>
 
+struct http_addr;
 struct rp_grpc_channel;
 struct rp_grpc_client_call;
 struct rp_tls_config;
@@ -114,6 +115,13 @@ void rp_grpc_channel_destroy(struct rp_grpc_channel *channel);
  * failures.
  */
 int rp_grpc_channel_connect(struct rp_grpc_channel *channel);
+
+/**
+ * Makes later attempts use the given addresses of the host, instead of looking up its name.
+ * @param addrs At most HTTP_ADDR_MAX addresses, which are copied. A `count` of 0 has no effect.
+ */
+void rp_grpc_channel_set_addresses(
+	struct rp_grpc_channel *channel, const struct http_addr *addrs, int count);
 
 /**
  * Uses the connected socket `fd` instead of connecting. The channel owns `fd`, also on failure.

@@ -26,6 +26,7 @@ struct rp_grpc_channel {
 	struct http_resolve *resolve;
 	struct http_addr addrs[HTTP_ADDR_MAX];
 	int addr_count, addr_next;
+	bool has_given_addrs; /**< See rp_grpc_channel_set_addresses(). */
 	/** Watches the socket while connect() is in progress. */
 	struct rp_loop_fd connecting;
 	/* Times the connection attempt, and later the keepalive pings. */

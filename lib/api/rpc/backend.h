@@ -30,6 +30,10 @@ struct rp_service;
 /** The message of the UNAVAILABLE status that clients get before the node's first sync. */
 #define RP_API_TEXT_NOT_READY "etcdserver: not ready: the first sync with the peers is not done"
 
+/** The message of the UNAVAILABLE status that clients get from a member that is behind. */
+#define RP_API_TEXT_BEHIND \
+	"ringpost: this node is behind the Raft leader; use another node, and run `ringpostctl doctor` for the cause"
+
 /** The identity of a caller, as far as access checks need the identity. */
 struct rp_api_caller {
 	bool loopback; /**< The connection comes from 127.0.0.0/8, ::1 or a unix socket. */
@@ -227,6 +231,11 @@ struct rp_api_backend {
 	 */
 	bool (*synced)(void *ctx);
 	/**
+	 * Returns true while the node cannot keep up with the Raft leader. The services then refuse
+	 * clients, and end their streams. May be NULL; use rp_api_is_behind().
+	 */
+	bool (*behind)(void *ctx);
+	/**
 	 * Returns true if clients must not coordinate through the revisions of [key, end), because
 	 * two nodes could each let a different client win. An empty key stands for the Lock and
 	 * Election services. NULL means false.
@@ -247,3 +256,9 @@ struct rp_api_backend {
 	/** The callbacks of Raft mode (api/rpc/consensus.h). NULL in broadcast mode. */
 	const struct rp_api_consensus *consensus;
 };
+
+/** Returns true while the node must leave its clients to other nodes; see rp_api_backend.behind. */
+static inline bool rp_api_is_behind(const struct rp_api_backend *b)
+{
+	return b->behind && b->behind(b->ctx);
+}

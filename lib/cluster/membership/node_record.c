@@ -161,6 +161,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "nats", r->nats);
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
 	append_text(out, size, &n, "log_full", r->log_full ? "1" : "");
+	append_text(out, size, &n, "behind", r->behind ? "1" : "");
 	append_text(out, size, &n, "version", RP_VERSION);
 	return n < (int)size ? n : -ENOSPC;
 }
@@ -198,6 +199,8 @@ static void take_field(struct rp_node_record *r, const char *field, char *value)
 		r->draining = value[0] == '1';
 	else if (!strcmp(field, "log_full"))
 		r->log_full = value[0] == '1';
+	else if (!strcmp(field, "behind"))
+		r->behind = value[0] == '1';
 	else if (!strcmp(field, "version"))
 		snprintf(r->version, sizeof(r->version), "%s", value);
 }

@@ -9,7 +9,7 @@
  *
  *   1;boot=<n>[;tcp=<endpoint>[@<index>],...][;ktcp=<endpoint>];k=<n>[;kauto=1];shards=<n>
  *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
- *   [;host=<name>][;nats=<host>:<port>][;draining=1][;log_full=1];version=<text>
+ *   [;host=<name>][;nats=<host>:<port>][;draining=1][;log_full=1][;behind=1];version=<text>
  *
  * An endpoint is <address>:<port>. The index is that of the node's DPDK port, and 0 if absent.
  * The leading 1 is the format version. The parser ignores unknown fields, so a newer node can add
@@ -49,6 +49,7 @@ struct rp_node_record {
 	uint32_t rings; /**< queue pairs of the DPDK port; 0 if unknown */
 	bool draining;	/**< the node is transferring its queues to other nodes */
 	bool log_full;	/**< the disk has no space for the node's Raft log */
+	bool behind;	/**< the node cannot keep up with the Raft leader */
 	char name[128];
 	char zone[64];	      /**< the configured zone, truncated to fit */
 	char client_url[256]; /**< "http://host:port"; several URLs are separated by commas */

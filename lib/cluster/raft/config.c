@@ -117,7 +117,7 @@ static bool is_active(struct rp_raft *r, uint64_t id)
 		return true;
 	p = raft_peer_get(r, id);
 	return p->follower.heard_ns != 0 && r->now_ns - p->follower.heard_ns < r->election_ns &&
-	       !p->disk_full;
+	       !(p->flags & WIRE_FLAG_DISK_FULL);
 }
 
 /* ---- the transfer of leadership ---- */
@@ -133,7 +133,7 @@ bool raft_transfer_begin(struct rp_raft *r, uint64_t target)
 			!rp_raft_member_find(&r->machine, s->id))
 			continue;
 		if (target != 0 ? s->id == target
-				: is_active(r, s->id) &&
+				: raft_can_store(r, s->id) &&
 					  (best == 0 || match_of(r, s->id) > match_of(r, best)))
 			best = s->id;
 	}
@@ -205,11 +205,10 @@ static bool member_step(struct rp_raft *r, const struct rp_raft_member *m, uint3
 	       change(r, m->id, m->peer_urls, RAFT_VOTER);
 }
 
-/* Returns true if the leader's own disk keeps the leader from appending entries. */
+/* Returns true if the leader's own disk keeps the leader from storing entries. */
 static bool disk_is_stuck(const struct rp_raft *r)
 {
-	return r->status.disk_full || (raft_disk_lags(r) && r->write.open &&
-					      r->now_ns - r->write.began_ns > r->election_ns);
+	return r->status.disk_full || raft_write_hangs(r);
 }
 
 void raft_config_run(struct rp_raft *r)

@@ -58,12 +58,16 @@ bool raft_disks_are_full(struct rp_raft *r)
 
 	if (r->status.disk_full)
 		return true;
+	/* If only the leader's disk is full, the next leader will get the proposals. */
+	if (leader == 0 || raft_cluster_can_commit(r))
+		return false;
 	if (leader != r->id)
-		return leader != 0 && raft_peer_get(r, leader)->disk_full;
+		return raft_peer_get(r, leader)->flags & WIRE_FLAG_DISK_FULL;
 	for (unsigned i = 0; i < c->n; i++)
-		usable += c->servers[i].role == RAFT_VOTER &&
-			  (c->servers[i].id == r->id ||
-				  !raft_peer_get(r, c->servers[i].id)->disk_full);
+		usable +=
+			c->servers[i].role == RAFT_VOTER &&
+			(c->servers[i].id == r->id ||
+				!(raft_peer_get(r, c->servers[i].id)->flags & WIRE_FLAG_DISK_FULL));
 	return usable <= raft_voter_count(c) / 2;
 }
 

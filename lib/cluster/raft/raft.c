@@ -59,6 +59,7 @@ static uint64_t work(struct rp_raft *r)
 	raft_step_timeout(r);
 	raft_send_commit(r);
 	backlog = raft_apply_run(r, APPLY_BYTES);
+	raft_behind_review(r);
 	raft_duties_follow_leader(r);
 	raft_reads_ask(r);
 	raft_reads_complete(r, r->now_ns);

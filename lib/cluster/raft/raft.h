@@ -194,6 +194,14 @@ int rp_raft_force(struct rp_raft *r, const uint64_t *survivors, uint32_t count, 
 	X(messages_refused,                                                                      \
 		"Raft messages that were malformed, or came from a removed member or a replaced data directory")
 
+/** Why a member cannot keep up with a leader whose cluster goes on without the member. */
+enum rp_raft_behind {
+	RP_RAFT_BEHIND_NONE,
+	RP_RAFT_BEHIND_DISK_FULL,
+	RP_RAFT_BEHIND_DISK_HUNG, /**< a write to the log takes seconds */
+	RP_RAFT_BEHIND_LAG,	  /**< entries that were committed seconds ago are not applied */
+};
+
 /** The state and the counters of a member. */
 struct rp_raft_status {
 	uint64_t leader; /**< 0 if no leader is known */
@@ -209,6 +217,11 @@ struct rp_raft_status {
 	/** A new cluster has been forced since the start, so committed entries may be lost. */
 	bool was_forced;
 	bool has_ignored_force; /**< `force_new_cluster` had no effect, because it acts only once */
+	/**
+	 * The cause for which a member that is `ready` or `restored` must not serve clients. The
+	 * value changes to or from RP_RAFT_BEHIND_NONE only after some seconds.
+	 */
+	enum rp_raft_behind behind;
 	enum rp_raft_end end;
 #define X(name, text) uint64_t name;
 	RP_RAFT_COUNTERS(X)

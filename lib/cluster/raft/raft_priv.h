@@ -6,6 +6,7 @@
  *
  *   send.c      the table of peers, and outgoing messages
  *   step.c      calls of raft_step(), and writes to the log
+ *   behind.c    whether this member keeps up with its leader
  *   config.c    the Raft configuration, and the transfer of leadership
  *   propose.c   proposals
  *   read.c      barriers
@@ -59,6 +60,11 @@ enum raft_wire_type {
 	WIRE_FORCED,
 };
 
+/* The flags with which each message describes its sender. */
+#define WIRE_FLAG_DISK_FULL 0x1
+#define WIRE_FLAG_DISK_HUNG 0x2	 /**< the open or the last write has taken raft_hung_ns() */
+#define WIRE_FLAG_CAN_COMMIT 0x4 /**< the sender leads, and a majority can store entries */
+
 /** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
 #define RAFT_OFFSET_DAMAGED UINT64_MAX
 
@@ -82,7 +88,7 @@ struct raft_follower {
 struct raft_peer {
 	uint64_t id;
 	uint64_t disk; /**< the only data directory with which the peer is accepted; 0 for any */
-	bool disk_full;
+	uint8_t flags; /**< the WIRE_FLAG_ values of the peer's last message */
 	struct raft_follower follower;
 	/** The peer's pending forced entry, if that matches this member's. `index` is 0 for none.
 	 */
@@ -152,7 +158,16 @@ struct rp_raft {
 		struct rp_bytebuf state;
 		uint64_t term, vote, last; /**< `last` drops when the log is truncated */
 		uint64_t began_ns, retry_ns;
+		bool has_hung; /**< the last completed write has taken raft_hung_ns() */
 	} write;
+
+	/* behind.c */
+	struct {
+		uint64_t leader_commit;	      /**< the last commit index that a leader has sent */
+		uint64_t awaited, awaited_ns; /**< an earlier `leader_commit`, and its time */
+		uint64_t sound_disk_ns;	      /**< when the disk last was no reason to step aside */
+		uint64_t cause_ns;	      /**< when the member last had a cause to be behind */
+	} behind;
 
 	/* config.c */
 	struct {
@@ -237,6 +252,18 @@ static inline bool raft_entry_is_forced(const struct raft_record *e, uint64_t pr
 	return e->type == RAFT_CHANGE && e->term >= previous_term + RAFT_FORCED_TERMS;
 }
 
+/** Returns the duration of a write from which the disk counts as hung. */
+static inline uint64_t raft_hung_ns(const struct rp_raft *r)
+{
+	return RP_MAX(r->election_ns, 2 * RP_NS_PER_S);
+}
+
+/** Returns true if the open write has taken raft_hung_ns() so far. */
+static inline bool raft_write_hangs(const struct rp_raft *r)
+{
+	return r->write.open && r->now_ns - r->write.began_ns >= raft_hung_ns(r);
+}
+
 /** Returns the time at which a request that starts now fails. etcd uses the same formula. */
 static inline uint64_t raft_deadline_ns(const struct rp_raft *r)
 {
@@ -259,6 +286,15 @@ uint64_t raft_term_of(const struct rp_raft *r, uint64_t index);
 
 /** Returns the leader that this member has heard from within an election timeout, or 0. */
 uint64_t raft_known_leader(const struct rp_raft *r);
+
+/** Returns WIRE_FLAG_DISK_FULL and WIRE_FLAG_DISK_HUNG as they apply to this member. */
+uint8_t raft_disk_flags(const struct rp_raft *r);
+
+/** Returns true if a server responds to this leader, and has neither a full nor a hung disk. */
+bool raft_can_store(struct rp_raft *r, uint64_t id);
+
+/** Returns true if a leader is known, and finds that a majority of the voters can store entries. */
+bool raft_cluster_can_commit(struct rp_raft *r);
 
 /** Starts a message, and returns the buffer to which the caller appends the body. */
 struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type type, uint64_t term);
@@ -301,6 +337,11 @@ void raft_write_start(struct rp_raft *r);
 
 /** Frees what an unfinished write holds. */
 void raft_write_free(struct rp_raft *r);
+
+/* ---- behind.c ---- */
+
+/** Updates rp_raft_status.behind, after the committed entries have been applied. */
+void raft_behind_review(struct rp_raft *r);
 
 /* ---- config.c ---- */
 

@@ -123,6 +123,7 @@ static void on_append(struct rp_raft *r, struct message *m)
 	r->followed = m->from;
 	r->followed_term = m->term;
 	r->followed_ns = r->now_ns;
+	r->behind.leader_commit = a.leader_commit;
 	if (raft_is_installing(r)) {
 		step_append(r, m, (struct raft_append_entries){0});
 		return;
@@ -356,7 +357,7 @@ enum rp_raft_end rp_raft_receive(
 	struct rp_raft *r, uint64_t from, struct rp_span message, uint64_t now_ns)
 {
 	struct message m = {.from = from, .body = rp_reader_of(message.data, message.length)};
-	uint8_t type = rp_read_u8(&m.body), disk_full = rp_read_u8(&m.body);
+	uint8_t type = rp_read_u8(&m.body), flags = rp_read_u8(&m.body);
 	uint64_t disk = rp_read_le64(&m.body);
 	enum rp_raft_end refusal = RP_RAFT_END_NONE;
 
@@ -368,7 +369,7 @@ enum rp_raft_end rp_raft_receive(
 	if (!m.body.bad)
 		refusal = admit(r, &m, disk);
 	if (!m.body.bad && !refusal && r->status.end == RP_RAFT_END_NONE) {
-		m.peer->disk_full = disk_full;
+		m.peer->flags = flags;
 		dispatch(r, type, &m);
 	}
 	r->status.messages_refused += m.body.bad || refusal;

@@ -63,6 +63,40 @@ uint64_t raft_known_leader(const struct rp_raft *r)
 		       : 0;
 }
 
+uint8_t raft_disk_flags(const struct rp_raft *r)
+{
+	if (r->status.disk_full)
+		return WIRE_FLAG_DISK_FULL;
+	return r->write.has_hung || raft_write_hangs(r) ? WIRE_FLAG_DISK_HUNG : 0;
+}
+
+bool raft_can_store(struct rp_raft *r, uint64_t id)
+{
+	const struct raft_peer *p;
+
+	if (id == r->id)
+		return raft_disk_flags(r) == 0;
+	p = raft_peer_get(r, id);
+	if (p->follower.heard_ns == 0 || r->now_ns - p->follower.heard_ns >= r->election_ns)
+		return false;
+	return !(p->flags & (WIRE_FLAG_DISK_FULL | WIRE_FLAG_DISK_HUNG));
+}
+
+bool raft_cluster_can_commit(struct rp_raft *r)
+{
+	const struct raft_configuration *c = &r->lib.configuration;
+	uint64_t leader = raft_known_leader(r);
+	uint32_t count = 0;
+
+	if (leader == 0)
+		return false;
+	if (leader != r->id)
+		return raft_peer_get(r, leader)->flags & WIRE_FLAG_CAN_COMMIT;
+	for (const struct raft_server *s = c->servers; s < c->servers + c->n; s++)
+		count += s->role == RAFT_VOTER && raft_can_store(r, s->id);
+	return count > raft_voter_count(c) / 2;
+}
+
 static bool vote_is_durable(const struct rp_raft *r)
 {
 	return r->durable_term == r->lib.current_term && r->durable_vote == r->lib.voted_for;
@@ -70,9 +104,13 @@ static bool vote_is_durable(const struct rp_raft *r)
 
 struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type type, uint64_t term)
 {
+	uint8_t flags = raft_disk_flags(r);
+
+	if (raft_leads(r) && raft_cluster_can_commit(r))
+		flags |= WIRE_FLAG_CAN_COMMIT;
 	r->message.length = 0;
 	rp_raft_put8(&r->message, type);
-	rp_raft_put8(&r->message, r->status.disk_full);
+	rp_raft_put8(&r->message, flags);
 	rp_raft_put64(&r->message, r->disk);
 	rp_raft_put64(&r->message, term);
 	return &r->message;

@@ -192,6 +192,9 @@ void raft_write_free(struct rp_raft *r)
 void rp_raft_written(struct rp_raft *r, int status, uint64_t now_ns)
 {
 	r->now_ns = RP_MAX(r->now_ns, now_ns);
+	r->write.has_hung = raft_write_hangs(r);
+	/* Only a further write can show that the disk has recovered. */
+	r->state_changed |= r->write.has_hung;
 	raft_write_free(r);
 	r->status.disk_full = status == -ENOSPC;
 	if (status != 0) {

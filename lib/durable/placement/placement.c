@@ -335,6 +335,9 @@ static void read_places(const struct rp_placement *p, struct rp_durable_settings
 		settings->places[i].flags = report.flags & (RP_PLACE_SLOW | RP_PLACE_FULL);
 		if (rp_stop_intents_find(&intents, settings->nodes[i]))
 			settings->places[i].flags |= RP_PLACE_STOPPING;
+		/* Such a node cannot write a report. */
+		if (p->ops->is_behind && p->ops->is_behind(p->ctx, settings->nodes[i]))
+			settings->places[i].flags |= RP_PLACE_BEHIND;
 	}
 }
 

@@ -162,7 +162,7 @@ static const char *absence_of(
 	if (!member->is_reachable)
 		return "is unreachable; start that node, or remove the member";
 	if (member->is_log_full)
-		return "has a full disk; free space on that node";
+		return "has a full disk or is behind the Raft leader; see `ringpostctl doctor`";
 	if (earlier_intent(cluster, member->node) == RP_STOP_DRAIN)
 		return "is draining; restart or undrain that node first";
 	return "is stopping; wait until that node has restarted";

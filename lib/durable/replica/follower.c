@@ -273,6 +273,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 		create_own_copy(dq);
 	if (needs_space)
 		account_promise(dq->copy, size);
+	follower->was_full = false;
 	follower->session = frame->session;
 	follower->incarnation = dq->copy->incarnation;
 	dq->copy->followed_epoch = dq->record.epoch;

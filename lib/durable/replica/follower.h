@@ -17,7 +17,7 @@ struct follower_role {
 	uint64_t disk_full_until_ns;   /**< Until then, the follower reports no space for a move. */
 	bool is_needed;		       /**< The last DURABLE_OPEN has had FLAG_NEEDED. */
 	bool is_behind;		       /**< The next report has FLAG_BEHIND. */
-	bool was_full; /**< This node has refused or given up a refill for lack of space. */
+	bool was_full; /**< This node has refused or given up its last refill for lack of space. */
 };
 
 /** The checked changes of a frame with FLAG_MORE, which wait for the rest of their batch. */

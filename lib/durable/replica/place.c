@@ -6,8 +6,8 @@
  * Terms (durable_queue.h defines the general ones):
  * - record: the queue's value in Raft, which names the dispatcher, the epoch and the copy set.
  * - copy set: the copies that have every committed change. They are called in sync.
- * - impaired, fit: a node is impaired if its disk is slow or full, and fit unless impaired or
- *   stopping.
+ * - impaired, fit: a node is impaired if it is behind or its disk is slow or full, and fit unless
+ *   impaired or stopping.
  * - former copy: a copy on a node that the record still lists, possibly behind the copy set.
  * - awaited node: a node that has stopped on purpose, and whose place is kept for its return.
  */
@@ -82,6 +82,8 @@ unsigned place_pressure(const struct rp_durable_space *space, struct rp_durable_
 
 bool place_is_impaired(const struct durable_queue *dq, uint64_t node)
 {
+	if (place_has(dq->d, node, RP_PLACE_BEHIND))
+		return true;
 	return record_is_on_disk(dq) && place_has(dq->d, node, RP_PLACE_SLOW | RP_PLACE_FULL);
 }
 

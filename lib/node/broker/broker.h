@@ -262,6 +262,12 @@ void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_n
 /** Sets the flag log_full in this node's record, which reaches the peers without Raft. */
 void rp_broker_set_log_full(struct rp_broker *b, bool is_full, struct rp_repl_now now);
 
+/** Sets the flag behind in this node's record, which reaches the peers without Raft. */
+void rp_broker_set_behind(struct rp_broker *b, bool is_behind, struct rp_repl_now now);
+
+/** Returns true if a node's record says that the node is behind, or cannot store the Raft log. */
+bool rp_broker_node_lags(struct rp_broker *b, uint64_t node);
+
 /** Writes this node's record again, in case another node with the same id has replaced it. */
 void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now);
 

@@ -131,6 +131,22 @@ void rp_broker_set_log_full(struct rp_broker *b, bool is_full, struct rp_repl_no
 	broker_write_self(b);
 }
 
+void rp_broker_set_behind(struct rp_broker *b, bool is_behind, struct rp_repl_now now)
+{
+	b->now = now;
+	b->self.behind = is_behind;
+	broker_write_self(b);
+}
+
+bool rp_broker_node_lags(struct rp_broker *b, uint64_t node)
+{
+	struct rp_node_record record;
+
+	if (!rp_broker_node_get(b, node, &record))
+		return false;
+	return record.behind || record.log_full;
+}
+
 void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now)
 {
 	b->now = now;

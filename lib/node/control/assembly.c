@@ -167,6 +167,14 @@ static void on_raft_caught_up(void *ctx)
 	control_safety_update(control_of(ctx)->safety);
 }
 
+static void on_raft_behind_changed(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+
+	control_health_check(ctl->health);
+	control_drain_follow_member(ctl->drain);
+}
+
 static void on_raft_ended(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -179,6 +187,7 @@ static const struct control_raft_events raft_events = {
 	.term = on_raft_term,
 	.progressed = on_raft_progressed,
 	.caught_up = on_raft_caught_up,
+	.behind_changed = on_raft_behind_changed,
 	.ended = on_raft_ended,
 };
 

@@ -131,11 +131,12 @@ class SickNode:
         errors = {key: node.refusal(key, value) for key, value in writes}
         return {key: error for key, error in errors.items() if error}
 
-    def check_recovery(self):
+    def check_recovery(self, clients_move=True):
         """Checks that the clients and the healthy members work again. Call this method directly after the fault."""
         if self.timed:
             self._measure()
-        self.wait_moved()
+        if clients_move:
+            self.wait_moved()
         for flow in self.flows:
             flow.wait_success()
         for n in self.healthy:

@@ -458,6 +458,7 @@ static void begin_login(struct rp_nats_conn *conn, const json_t *options)
 		.address = conn->client.address,
 		.source = conn->client.source,
 		.loopback = conn->client.loopback,
+		.has_lame_duck_mode = true,
 	};
 
 	nats_anonymous_begin(conn);

@@ -17,12 +17,15 @@
 #define PEER_CALL_NS RP_NS_PER_S
 /* A response to a peer must arrive before that peer's call times out. */
 #define PEER_RESPONSE_NS (PEER_CALL_NS / 2)
+/* A write waits for a silent peer for this fraction of links.dead_after_ms. */
+#define PATIENCE_DIVISOR 3
 #define QUEUE_VERSION_SLOTS 4096
 
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
 struct control_catalog_peer {
 	struct control_catalog *owner;
 	uint64_t confirmed, asked; /**< `asked` is 0 unless a call is open. */
+	bool is_late; /**< The peer has missed a deadline, and has not confirmed since. */
 };
 
 struct control_catalog {
@@ -52,6 +55,7 @@ struct wait {
 	int64_t revision; /* The Raft store must reach this revision first. 0 once it has. */
 	uint64_t version; /* The version of the catalog at that time. */
 	uint64_t serial;  /* What the peers must confirm, or 0. */
+	bool skips_late_peers;
 	uint64_t deadline_ns;
 	uint64_t token; /* For a peer's call, which has no `done`. */
 	void (*done)(void *ctx, uint64_t node);
@@ -230,16 +234,17 @@ static void on_peer_response(void *ctx, enum rp_grpc_code code)
 	/* A peer without the method has no definitions to apply. */
 	if (code == RP_GRPC_OK || code == RP_GRPC_UNIMPLEMENTED) {
 		p->confirmed = p->asked;
+		p->is_late = false;
 		review_soon(p->owner);
 	}
 	p->asked = 0;
 }
 
 /*
- * Asks the connected peers that have not confirmed `serial`. Returns one of those peers, or 0. A
- * call covers all writes so far.
+ * Asks the connected peers that have not confirmed what `w` waits for. Returns one of the peers
+ * that hold up `w`, or 0. A call covers all writes so far.
  */
-static uint64_t ask_peers(struct control_catalog *c, uint64_t serial)
+static uint64_t ask_peers(struct control_catalog *c, const struct wait *w, bool is_overdue)
 {
 	uint64_t missing = 0;
 
@@ -247,10 +252,20 @@ static uint64_t ask_peers(struct control_catalog *c, uint64_t serial)
 		struct control_catalog_peer *p = &c->confirmations[i];
 		struct control_peer_info peer;
 
-		if (!control_peer_get(c->peers, i, &peer) || !peer.is_connected ||
-			p->confirmed >= serial)
+		if (!control_peer_get(c->peers, i, &peer) || !peer.is_connected) {
+			/* The next connection starts without a prejudice. */
+			p->is_late = false;
 			continue;
-		missing = peer.node;
+		}
+		if (p->confirmed >= w->serial)
+			continue;
+		/* Such a peer serves no clients, or is about to send its clients away. */
+		if (rp_broker_node_lags(control_broker(c->host), peer.node))
+			continue;
+		if (!p->is_late || !w->skips_late_peers)
+			missing = peer.node;
+		if (is_overdue)
+			p->is_late = true;
 		if (p->asked)
 			continue;
 		p->owner = c;
@@ -266,7 +281,7 @@ static uint64_t ask_peers(struct control_catalog *c, uint64_t serial)
 static bool wait_review(struct control_catalog *c, struct wait *w)
 {
 	bool late = rp_loop_now_ns(c->env->loop) >= w->deadline_ns, applied;
-	uint64_t missing = w->serial ? ask_peers(c, w->serial) : 0;
+	uint64_t missing = w->serial ? ask_peers(c, w, late) : 0;
 
 	if (w->revision && w->revision <= rp_kv_revision(control_keys(c->stores))) {
 		w->revision = 0;
@@ -306,6 +321,19 @@ static void review(void *ctx)
 }
 
 void control_catalog_confirm(
+	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx)
+{
+	uint64_t dead_after_ns = c->env->conf->links.dead_after_ms * RP_NS_PER_MS;
+	uint64_t patience_ns = RP_MAX(PEER_CALL_NS, dead_after_ns / PATIENCE_DIVISOR);
+
+	wait_add(c, (struct wait){.serial = ++c->write_serial,
+			    .skips_late_peers = true,
+			    .deadline_ns = rp_loop_now_ns(c->env->loop) + patience_ns,
+			    .done = done,
+			    .ctx = ctx});
+}
+
+void control_catalog_ping(
 	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx)
 {
 	/* A silent peer is disconnected after links.dead_after_ms. */

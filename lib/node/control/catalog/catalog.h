@@ -60,9 +60,17 @@ struct rp_kv_compare control_catalog_unchanged(const struct control_catalog *c, 
 void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, int64_t revision);
 
 /**
- * Calls done(ctx, node) once the shards of this node and of every connected peer have the store's
- * present definitions. `node` is 0, or in Raft mode a peer that has stayed connected without
- * confirming. `done` never runs before this function returns, nor after the component has ended.
+ * Works as control_catalog_confirm(), but waits until a silent peer must have been disconnected.
+ * `node` is 0, or in Raft mode a peer that has stayed connected without confirming.
+ */
+void control_catalog_ping(
+	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx);
+
+/**
+ * Calls `done` once the shards of this node and of every healthy peer have the store's present
+ * definitions. A peer that is behind does not count. A silent peer delays one call by about a
+ * second, and does not count until that peer has confirmed again. `done` never runs before this
+ * function returns, nor after the component has ended.
  */
 void control_catalog_confirm(
 	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx);

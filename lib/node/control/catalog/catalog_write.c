@@ -19,7 +19,6 @@
 #include <api/rpc/consensus.h>
 #include <base/util/arena.h>
 #include <base/util/log.h>
-#include <base/util/node_name.h>
 #include <base/util/turns.h>
 #include <node/control/catalog/catalog_check.h>
 #include <node/control/catalog/catalog_write.h>
@@ -169,13 +168,9 @@ static void write_finish(
 static void on_confirmed(void *ctx, uint64_t node)
 {
 	struct write *w = ctx;
-	char text[384];
 
-	snprintf(text, sizeof(text),
-		"ringpost: the definition is stored, but node %s has not applied the change yet; check "
-		"the health of that node",
-		node ? RP_NODE_TEXT(node) : "");
-	write_finish(w, node ? RP_GRPC_UNAVAILABLE : RP_GRPC_OK, node ? text : "", &w->result);
+	/* A peer that has not confirmed will apply the write when that peer catches up. */
+	write_finish(w, RP_GRPC_OK, "", &w->result);
 }
 
 /* Fails the writes that have waited for a whole proposal in vain, so that timeouts do not add up.

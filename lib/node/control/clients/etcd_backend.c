@@ -173,6 +173,13 @@ static bool backend_synced(void *ctx)
 	return control_is_ready(b->phase);
 }
 
+static bool backend_behind(void *ctx)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return control_is_behind(b->phase);
+}
+
 static bool backend_draining(void *ctx)
 {
 	struct control_etcd_backend *b = ctx;
@@ -244,6 +251,7 @@ static int backend_init(void *ctx, struct control_error *error)
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
 		.synced = backend_synced,
+		.behind = backend_behind,
 		.now_ns = backend_now_ns,
 		.peer = b->peer_backend,
 		.consensus = b->raft_ops ? b->raft_ops->consensus : NULL,

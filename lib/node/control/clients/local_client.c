@@ -667,7 +667,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 		errno = EINVAL;
 		return NULL;
 	}
-	if (control_is_draining(client->phase) || !control_is_ready(client->phase)) {
+	if (control_sheds_work(client->phase) || !control_is_ready(client->phase)) {
 		errno = control_is_draining(client->phase) ? EBUSY : EAGAIN;
 		return NULL;
 	}

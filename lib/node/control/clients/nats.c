@@ -529,6 +529,7 @@ static void update(void *ctx)
 	 */
 	s.alone = !has_successor;
 	s.lame_duck = control_phase_stop(n->phase) != CONTROL_STOP_NONE ||
+		      control_is_behind(n->phase) ||
 		      (control_is_draining(n->phase) && has_successor);
 	/* Clients forget the addresses that are missing from the list, so this node is listed too.
 	 */

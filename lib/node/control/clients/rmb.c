@@ -25,7 +25,7 @@ static bool is_serving(void *ctx)
 {
 	struct control_rmb *rmb = ctx;
 
-	return control_is_ready(rmb->phase) && !control_is_draining(rmb->phase) &&
+	return control_is_ready(rmb->phase) && !control_sheds_work(rmb->phase) &&
 	       !control_is_stopping(rmb->phase);
 }
 

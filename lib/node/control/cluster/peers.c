@@ -426,6 +426,10 @@ static void dial_now(struct control_peer *p)
 	config.ctx = p;
 	p->channel = rp_grpc_channel_new(peers->env->loop, address, &config);
 	p->state = CONTROL_PEER_CONNECTING;
+	/* A known address spares the dial the lookup, whose result serves the next dial. */
+	http_known_host_refresh(&p->host, peers->env->loop, address);
+	if (p->channel)
+		rp_grpc_channel_set_addresses(p->channel, p->host.addrs, p->host.count);
 	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
 		peer_failed(p, "the address cannot be dialed");
 }
@@ -651,6 +655,16 @@ int control_peer_fallback_call(
 
 /* ---- the component ---- */
 
+static const char *lookup_fault(const struct control_peer *p)
+{
+	if (http_known_host_hangs(&p->host))
+		return "hangs";
+	/* The name of a peer that is down may be gone, as that of a pod in Kubernetes. */
+	if (p->state == CONTROL_PEER_CONNECTED && http_known_host_has_failed(&p->host))
+		return "fails";
+	return NULL;
+}
+
 bool control_peer_get(
 	const struct control_peers *peers, rp_repl_peer_id peer, struct control_peer_info *info)
 {
@@ -658,7 +672,8 @@ bool control_peer_get(
 
 	if (p)
 		*info = (struct control_peer_info){p->id, p->node, p->address,
-			p->state == CONTROL_PEER_CONNECTED, p->dial_result, p->dial_error};
+			p->state == CONTROL_PEER_CONNECTED, p->dial_result, p->dial_error,
+			lookup_fault(p)};
 	return p != NULL;
 }
 
@@ -698,6 +713,7 @@ static void peers_fini(void *ctx)
 		p->state = CONTROL_PEER_IDLE;
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
+		http_known_host_forget(&p->host);
 		free(p);
 		peers->by_id[i] = NULL;
 	}

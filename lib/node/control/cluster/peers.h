@@ -32,7 +32,8 @@ struct control_peer_info {
 	const char *address;
 	bool is_connected; /**< the connection is authenticated */
 	enum control_dial_result dial_result;
-	const char *dial_error; /**< the cause, unless dial_result is CONTROL_DIAL_OK */
+	const char *dial_error;	  /**< the cause, unless dial_result is CONTROL_DIAL_OK */
+	const char *lookup_fault; /**< "hangs" or "fails" for a sick name server, or else NULL */
 };
 
 struct control_peers;

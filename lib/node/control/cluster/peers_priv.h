@@ -3,6 +3,7 @@
 
 /* The state that peers.c and zone.c share. */
 
+#include <api/http/known_host.h>
 #include <node/control/cluster/peers.h>
 
 /** The steps of a dial, in order. */
@@ -21,6 +22,7 @@ struct control_peer {
 	rp_repl_peer_id id;
 	enum control_peer_state state;
 	char address[280];
+	struct http_known_host host; /**< the addresses of the host name in `address` */
 	struct rp_grpc_channel *channel;
 	uint64_t node, boot;
 	enum control_dial_result dial_result;

@@ -35,7 +35,8 @@ struct control_component {
 	 * options.
 	 */
 	void (*reload)(void *ctx, const struct rp_conf *next);
-	/** Reacts to the start of a drain (`on` is true) or to the drain's cancellation. */
+	/** Reacts when the node may have started or stopped to shed work; see control_sheds_work().
+	 */
 	void (*drain)(void *ctx, bool on);
 	/** Stops the component. After a failed start, this hook runs even if `init` has not run. */
 	void (*fini)(void *ctx);
@@ -66,7 +67,7 @@ int control_components_init(const struct control_components *all, struct control
  */
 void control_components_reload(const struct control_components *all, const struct rp_conf *next);
 
-/** Notifies the components in table order that a drain has started or has been cancelled. */
+/** Notifies the components in table order whether the node sheds its work. */
 void control_components_drain(const struct control_components *all, bool on);
 
 /**

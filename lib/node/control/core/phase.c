@@ -33,6 +33,16 @@ bool control_is_draining(const struct control_phase *phase)
 	return phase->drain > CONTROL_DRAIN_ASKING;
 }
 
+bool control_is_behind(const struct control_phase *phase)
+{
+	return phase->raft->kv && phase->raft->status->behind != RP_RAFT_BEHIND_NONE;
+}
+
+bool control_sheds_work(const struct control_phase *phase)
+{
+	return control_is_draining(phase) || control_is_behind(phase);
+}
+
 bool control_is_stopping(const struct control_phase *phase)
 {
 	return phase->stop >= CONTROL_STOP_TRANSFERRING;

@@ -61,6 +61,12 @@ bool control_is_ready(const struct control_phase *phase);
 /** Returns true from the start of a drain until its cancellation. */
 bool control_is_draining(const struct control_phase *phase);
 
+/** Returns true while the Raft member cannot keep up with its leader; see rp_raft_status.behind. */
+bool control_is_behind(const struct control_phase *phase);
+
+/** Returns true while the node passes its work to other nodes, because it drains or is behind. */
+bool control_sheds_work(const struct control_phase *phase);
+
 /** Returns true once a stop has closed the listeners. */
 bool control_is_stopping(const struct control_phase *phase);
 

@@ -24,7 +24,8 @@ void control_limits_update_shards(struct control_limits *l, const struct rp_conf
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
 		.grpc_fallback = c->deliver.grpc_fallback,
 		/* The queues stay here until the sinks have acked their written rows. */
-		.draining = control_phase_drain(l->phase) >= CONTROL_DRAIN_TRANSFERRING,
+		.draining = control_phase_drain(l->phase) >= CONTROL_DRAIN_TRANSFERRING ||
+			    control_is_behind(l->phase),
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 

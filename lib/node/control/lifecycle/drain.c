@@ -134,7 +134,17 @@ void control_drain_cancel(struct control_drain *d)
 	control_safety_intend(d->safety, RP_STOP_NONE, false);
 	if (!was_draining)
 		return;
-	control_components_drain(d->components, false);
+	control_components_drain(d->components, control_sheds_work(d->phase));
+	control_limits_update_shards(d->limits, d->env->conf);
+	control_kick(d->host);
+}
+
+void control_drain_follow_member(struct control_drain *d)
+{
+	/* A node that stops sheds its work anyway, and must not resume its sinks. */
+	if (control_phase_stop(d->phase) != CONTROL_STOP_NONE)
+		return;
+	control_components_drain(d->components, control_sheds_work(d->phase));
 	control_limits_update_shards(d->limits, d->env->conf);
 	control_kick(d->host);
 }

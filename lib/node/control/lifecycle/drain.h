@@ -44,6 +44,12 @@ void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd);
 void control_drain_cancel(struct control_drain *d);
 
 /**
+ * Makes a member that has fallen behind shed its work as in a drain, or ends that. Call this
+ * function when control_is_behind() has changed.
+ */
+void control_drain_follow_member(struct control_drain *d);
+
+/**
  * Returns the remaining work from the latest snapshots, and notes that a client is being informed.
  */
 struct rp_admin_drain_progress control_drain_report(struct control_drain *d);

@@ -331,6 +331,11 @@ static void check_peers(struct control_health *h)
 		if (!info.connected)
 			check_disconnected(
 				h, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
+		if (p->lookup_fault)
+			report(h, CONTROL_CONDITION_dns_failing, 0,
+				"the lookup of the host name of peer %.200s %s, so this node cannot follow a "
+				"change of that address; check the name server and /etc/resolv.conf",
+				p->address, p->lookup_fault);
 		if (info.state == RP_REPL_ONLINE)
 			check_link(h, p);
 		if (info.clock_skew_s != 0)
@@ -390,10 +395,38 @@ static void check_durable(struct control_health *h)
 			(uintmax_t)s->queues_offline);
 }
 
+#define TEXT_BEHIND "this member is behind the Raft leader and refuses clients, because "
+
+static void check_behind(struct control_health *h)
+{
+	switch (h->raft->status->behind) {
+	case RP_RAFT_BEHIND_NONE:
+		break;
+	case RP_RAFT_BEHIND_DISK_FULL:
+		report(h, CONTROL_CONDITION_behind, 0,
+			TEXT_BEHIND "the disk of data_dir %.200s is full; free space there",
+			h->env->conf->data_dir);
+		break;
+	case RP_RAFT_BEHIND_DISK_HUNG:
+		report(h, CONTROL_CONDITION_behind, 0,
+			TEXT_BEHIND
+			"the disk of data_dir %.200s hangs; repair the disk, or replace the member",
+			h->env->conf->data_dir);
+		break;
+	case RP_RAFT_BEHIND_LAG:
+		report(h, CONTROL_CONDITION_behind, 0,
+			TEXT_BEHIND
+			"it receives or applies the log too slowly; check its disk, its CPU time and its network path to the leader");
+		break;
+	}
+}
+
 static void check_raft(struct control_health *h)
 {
 	const struct control_raft_view *r = h->raft;
 
+	if (r->kv)
+		check_behind(h);
 	if (r->kv && r->status->leader == 0)
 		report(h, CONTROL_CONDITION_no_leader, 0,
 			"this member knows no Raft leader, so writes and linearizable reads of keys fail, "
@@ -469,6 +502,9 @@ static void update_states(struct control_health *h)
 		struct fault *f = rp_list_entry(n, struct fault, link);
 		bool due = now_ns - f->since_ns >= h->env->conf->health.grace_ms * RP_NS_PER_MS;
 
+		/* The member has waited already, and refuses its clients from now on. */
+		if (f->kind == CONTROL_CONDITION_behind)
+			due = true;
 		if (f->kind == CONTROL_CONDITION_duplicate_node_id)
 			h->duplicate_ns = now_ns;
 		/* The peers may still have the other node's link address under this node's id. */

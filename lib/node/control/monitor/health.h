@@ -26,6 +26,7 @@ struct rp_metrics;
 	X(duplicate_node_id, true,  "another running node has the id of this node") \
 	X(isolated,          true,  "this node is cut off from all of its peers") \
 	X(no_leader,         true,  "this member knows no Raft leader") \
+	X(behind,            true,  "this member cannot keep up with the Raft leader") \
 	X(disk_full,         false, "the disk of data_dir is full") \
 	X(slow_disk,         false, "writes to data_dir are slow") \
 	X(disk_failed,       false, "the files of the durable queues cannot be written or read") \
@@ -34,6 +35,7 @@ struct rp_metrics;
 	X(queue_offline,     false, "a durable queue has no copy that may take over") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
+	X(dns_failing,       false, "the lookup of a peer's host name hangs or fails") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
 	X(path_degraded,     false, "one of several paths to a peer is down or loses packets") \
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \

@@ -155,6 +155,14 @@ static bool reaches(void *ctx, uint64_t node)
 	return control_peer_channel(d->peers, node) != NULL;
 }
 
+static bool is_behind(void *ctx, uint64_t node)
+{
+	struct control_durable *d = ctx;
+	struct rp_node_record record;
+
+	return rp_broker_node_get(control_broker(d->host), node, &record) && record.behind;
+}
+
 static bool is_zoned(void *ctx, struct rp_span queue)
 {
 	struct control_durable *d = ctx;
@@ -168,7 +176,7 @@ static const struct rp_bridge_ops bridge_ops = {
 	.wake = bridge_wake,
 	.wake_raft = bridge_wake_raft,
 	.inputs = bridge_inputs,
-	.placement = {.reaches = reaches, .is_zoned = is_zoned},
+	.placement = {.reaches = reaches, .is_behind = is_behind, .is_zoned = is_zoned},
 };
 
 static void bridge_on_message(

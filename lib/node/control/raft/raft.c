@@ -43,7 +43,7 @@ struct control_raft {
 	uint64_t leader, term;	     /**< as last logged */
 	uint64_t leader_ns;	     /**< when a leader was last known */
 	bool leader_lost, loss_seen; /**< the loss is yet to be, or has been, reported to clients */
-	bool disk_full, stop_seen, ended;
+	bool disk_full, is_behind, stop_seen, ended;
 	uint64_t write_ns; /**< when the open write began; 0 if none is open */
 	uint64_t slow_until_ns;
 	uint64_t log_bytes, write_sum_ns, writes[RAFT_WRITE_BUCKETS + 1];
@@ -151,6 +151,18 @@ static void leader_follow(struct control_raft *h, uint64_t now_ns)
 	}
 }
 
+static void behind_follow(struct control_raft *h)
+{
+	bool is_behind = h->view.status->behind != RP_RAFT_BEHIND_NONE;
+
+	if (is_behind == h->is_behind)
+		return;
+	h->is_behind = is_behind;
+	rp_broker_set_behind(control_broker(h->host), is_behind, control_now(h->env));
+	control_kick(h->host);
+	h->events->behind_changed(h->ctx);
+}
+
 static void end_handle(struct control_raft *h, enum rp_raft_end end)
 {
 	static const char *const texts[] = {
@@ -228,6 +240,7 @@ static void on_run(void *ctx)
 	rp_loop_timer_at(h->env->loop, &h->timer, next_ns);
 	duration_note(h, h->write_ns ? now.ns - h->write_ns : 0, now.ns);
 	leader_follow(h, now.ns);
+	behind_follow(h);
 	if (h->view.status->ready && !h->view.ready) {
 		h->view.ready = true;
 		if (h->view.status->voters == 2)

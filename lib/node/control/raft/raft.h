@@ -28,6 +28,8 @@ struct control_raft_events {
 	void (*progressed)(void *ctx);
 	/** The member has caught up with the log for the first time. Follows `progressed`. */
 	void (*caught_up)(void *ctx);
+	/** The member has fallen behind its leader, or has recovered from that. */
+	void (*behind_changed)(void *ctx);
 	/** The member can no longer take part, so the node must stop. */
 	void (*ended)(void *ctx);
 };

@@ -58,10 +58,8 @@ static bool guard_is_connected(void *ctx, uint64_t node)
 static bool guard_is_log_full(void *ctx, uint64_t node)
 {
 	struct control_safety *s = ctx;
-	struct rp_node_record record;
-	bool is_known = rp_broker_node_get(control_broker(s->host), node, &record);
 
-	return is_known && record.log_full;
+	return rp_broker_node_lags(control_broker(s->host), node);
 }
 
 static enum rp_stop_progress guard_progress(void *ctx)
@@ -78,7 +76,7 @@ static void guard_ping_peers(void *ctx, struct rp_stop_survey *survey)
 {
 	struct control_safety *s = ctx;
 
-	control_catalog_confirm(s->catalog, rp_stop_guard_on_pinged, survey);
+	control_catalog_ping(s->catalog, rp_stop_guard_on_pinged, survey);
 }
 
 static void guard_wake(void *ctx)

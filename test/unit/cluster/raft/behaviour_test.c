@@ -142,8 +142,79 @@ static void test_hung_disk(void)
 		CHECK(leader->raft->log.last - leader->raft->written <= 2 * RAFT_UNWRITTEN_MAX,
 			"the log grows without a bound");
 	}
+	harness_run(2000 * MS);
 	CHECK(put_succeeds(follower) && status_of(follower)->leader != leader->id,
 		"the leader with the hung disk keeps its role");
+}
+
+static void test_hung_disk_with_one_write(void)
+{
+	harness.hooks.ran = hang_disk;
+	clients_put(follower, 0);
+	harness_run(7000 * MS);
+	CHECK(status_of(follower)->leader != leader->id, "the idle leader keeps its role");
+	CHECK(status_of(leader)->behind == RP_RAFT_BEHIND_DISK_HUNG, "the member is not behind");
+	CHECK(!status_of(follower)->behind, "a healthy member is behind");
+}
+
+static void slow_down_disk(struct member *n)
+{
+	static uint64_t done_ns;
+
+	if (n != follower || !n->write || n->write_ns == done_ns)
+		return;
+	done_ns = harness.now_ns + 1500 * MS;
+	n->write_ns = done_ns;
+}
+
+static void put_steadily(int count, uint64_t pause_ns)
+{
+	for (int i = 0; i < count; i++) {
+		clients_put(leader, 0);
+		harness_run(pause_ns);
+	}
+}
+
+static void test_lag(void)
+{
+	harness.hooks.ran = slow_down_disk;
+	put_steadily(100, 100 * MS);
+	CHECK(!status_of(follower)->behind, "a member that trails by a moment is behind");
+	put_steadily(2000, 3 * MS);
+	CHECK(status_of(follower)->behind == RP_RAFT_BEHIND_LAG, "the member is not behind");
+	harness.hooks.ran = NULL;
+	harness_run(10000 * MS);
+	CHECK(!status_of(follower)->behind, "the member does not return");
+}
+
+static void test_full_disks(void)
+{
+	follower->disk_full = true;
+	CHECK(put_succeeds(leader), "one full disk stops the cluster");
+	harness_run(4000 * MS);
+	CHECK(status_of(follower)->behind == RP_RAFT_BEHIND_DISK_FULL, "the member is not behind");
+	follower->disk_full = false;
+	harness_run(5000 * MS);
+	CHECK(!status_of(follower)->behind, "the member does not return");
+
+	for (int i = 0; i < 3; i++)
+		harness.nodes[i].disk_full = true;
+	clients_put(leader, 0);
+	harness_run(10000 * MS);
+	for (int i = 0; i < 3; i++)
+		CHECK(!status_of(&harness.nodes[i])->behind, "a member steps aside for nobody");
+}
+
+static void test_full_leader(void)
+{
+	leader->disk_full = true;
+	clients_put(follower, 0);
+	for (int i = 0; i < 100; i++) {
+		harness_run(MS);
+		clients_put(follower, 0);
+	}
+	harness_run(SETTLE_NS);
+	CHECK(status_of(follower)->proposals_failed == 0, "a healthy member refuses a write");
 }
 
 static void change_auth(struct member *n)
@@ -192,7 +263,8 @@ static void test_new_member_alone(void)
 int main(void)
 {
 	static void (*const tests[])(void) = {test_appends_do_not_leak, test_old_copy,
-		test_unusable_command, test_hung_disk, test_restart_alone,
+		test_unusable_command, test_hung_disk, test_hung_disk_with_one_write, test_lag,
+		test_full_disks, test_full_leader, test_restart_alone,
 		test_restart_during_auth_change, test_new_member_alone};
 	static struct raft_heap heap;
 
