@@ -26,9 +26,9 @@ NAME, NAMESPACE, PASSWORD = "ringpost", "queues", "root-password"
 PEERS = f"{NAME}-peers.{NAMESPACE}.svc.cluster.local"
 LOGIN = f"--user=root:{PASSWORD}"
 
-REQUIRED = {"image": {"repository": "ringpost"}, "secrets": {"cluster": "cluster"}}
+REQUIRED = {"image": {"repository": "ringpost"}, "secrets": {"cluster": "cluster"}, "allowUnauthenticated": True}
 SECURE = {"secrets": {"cluster": "cluster", "rootPassword": "root", "clientTLS": "tls", "peerTLS": "tls"},
-          "requireClientCertificates": True, "config": {"auth": {"bcrypt_cost": 4}}}
+          "allowUnauthenticated": False, "requireClientCertificates": True, "config": {"auth": {"bcrypt_cost": 4}}}
 DEVICE = {"dpdk": {"resourceName": "example.com/nic", "addresses": [f"10.96.0.{i}/24" for i in (1, 2, 3)],
                    "port": {"mtu": 1400}}}
 SCHEDULING = {"image": {"repository": "ringpost", "tag": "1", "pullSecrets": ["pull"]}, "podLabels": {"a": "b"},
@@ -195,25 +195,38 @@ def test_starts(install, image):
     wait_until("the queue takes messages again", lambda: a.run("etcdctl", LOGIN, "put", "/q/replicated/p/2", "new"))
 
 
-def add_member(pod, ordinal):
-    name = f"{NAME}-{ordinal}"
-    pod.run("etcdctl", LOGIN, "member", "add", name, f"--peer-urls=https://{name}.{PEERS}:2380")
-
-
 def members(pod):
     """Returns the id, status, name, peer URL, client URL and learner flag of each member."""
     return [line.split(", ") for line in pod.run("etcdctl", LOGIN, "member", "list").splitlines()]
-
-
-def remove_member(pod, ordinal):
-    member, = [m[0] for m in members(pod) if m[2] == f"{NAME}-{ordinal}"]
-    pod.run("etcdctl", LOGIN, "member", "remove", member)
 
 
 def wait_voters(kube):
     wait_joined(kube)
     wait_until("every pod is a voting member",
                lambda: [(m[1], m[5]) for m in members(kube.pods[0])] == [("started", "false")] * len(kube.pods))
+
+
+def grow(kube, replicas):
+    """Raises the value `replicas`, and waits until the new pods vote."""
+    old_count = len(kube.pods)
+    kube.apply(render({**SECURE, "replicas": replicas}))
+    for pod in kube.pods[old_count:]:
+        pod.create(10 + pod.ordinal)
+    kube.publish()
+    wait_voters(kube)
+
+
+def test_grow_from_one(install):
+    """Two new pods are a majority of the new list of members, but must not found a second cluster."""
+    kube = install({**SECURE, "replicas": 1})
+    first, = kube.pods
+    first.create(10)
+    kube.publish()
+    first.wait("readiness")
+    first.run("etcdctl", LOGIN, "put", "before", "kept")
+    grow(kube, 3)
+    for pod in kube.pods:
+        wait_until(f"{pod.name} has the key", lambda: "kept" in pod.run("etcdctl", LOGIN, "get", "before"))
 
 
 @pytest.mark.long
@@ -223,13 +236,7 @@ def test_grow(install):
     a, b, _ = kube.pods
     first_start(kube)
     fill_queues(a, LOGIN)
-    for ordinal in (3, 4):
-        add_member(a, ordinal)
-    kube.apply(render({**SECURE, "replicas": 5, "joining": [3, 4]}))
-    for pod in kube.pods[3:]:
-        pod.create(10 + pod.ordinal)
-    kube.publish()
-    wait_voters(kube)
+    grow(kube, 5)
 
     # A rolling update waits only for the readiness probe.
     for pod in reversed(kube.pods):
@@ -244,20 +251,19 @@ def test_grow(install):
     wait_until("a stop is safe", lambda: b.run("ringpostctl", "safe-to-stop"))
     b.delete(signal.SIGKILL)
     (b.dir / "data").rename(b.dir / "lost")
-    remove_member(a, 1)
-    add_member(a, 1)
-    kube.apply(render({**SECURE, "replicas": 5, "joining": [1, 3, 4]}))
     b.create(31)
     kube.publish()
+    wait_until("the pod names the remedy", lambda: "member replace" in b.probe("readiness")[1])
+    a.run("ringpostctl", LOGIN, "member", "replace", b.name)
     wait_voters(kube)
 
     # The cluster shrinks to three nodes.
     for pod in kube.pods[:2:-1]:
         wait_in_sync(a)
         pod.run("ringpostctl", "drain")
-        remove_member(a, pod.ordinal)
+        a.run("ringpostctl", LOGIN, "member", "remove", pod.name)
         assert pod.process.wait(timeout=WAIT_S) == 0
-        kube.apply(render({**SECURE, "replicas": pod.ordinal, "joining": [1, 3, 4]}))
+        kube.apply(render({**SECURE, "replicas": pod.ordinal}))
     wait_voters(kube)
     wait_in_sync(a)
     for name in ("replicated", "disk"):
@@ -285,6 +291,8 @@ def test_lint(tmp_path):
     assert chart["version"] == chart["appVersion"] == version, "Chart.yaml needs the version of meson.build"
 
     for values, error in (({"secrets": {}}, "secrets.cluster is missing"),
+                          ({"allowUnauthenticated": False}, "secrets.rootPassword is missing"),
+                          ({**SECURE, "allowUnauthenticated": True}, "remove one of the two values"),
                           ({"image": {}}, "image.repository is missing"),
                           ({"replica": 5}, "replica"),
                           ({"requireClientCertificates": True}, "set secrets.clientTLS"),
@@ -297,7 +305,7 @@ def test_lint(tmp_path):
         return find(render(values), "StatefulSet")["spec"]["template"]
 
     large = {"config": {"limits": {"queue_memory_bytes": 4000000000}}}
-    assert template({}) == template({"replicas": 5, "joining": [0, 3, 4]}), "a new member would restart the pods"
+    assert template({}) == template({"replicas": 5, "joining": [3, 4]}), "a new member would restart the pods"
     assert template({}) != template(large), "a new configuration would not restart the pods"
     limits = template(DEVICE)["spec"]["containers"][0]["resources"]["limits"]
     assert limits == {"example.com/nic": "1", "hugepages-2Mi": "1Gi"}
@@ -311,7 +319,7 @@ def test_lint(tmp_path):
 
 @pytest.mark.long
 def test_apiserver(netns, tmp_path):
-    """kube-apiserver accepts the manifests and their pods, and the chart refuses a new pod that would not join."""
+    """kube-apiserver accepts the manifests and their pods, and an upgrade."""
     need("kube-apiserver", "openssl")
     need_library("raft")
     os.chdir(tmp_path)
@@ -349,6 +357,4 @@ def test_apiserver(netns, tmp_path):
         call(f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims{options}", stateful["volumeClaimTemplates"][0])
         run("helm", "uninstall", NAME, "--namespace", NAMESPACE)
     helm("install", NAME, CHART, values={})
-    error = helm("upgrade", NAME, CHART, values={"replicas": 5, "joining": [3]}, check=False)
-    assert f"{NAME}-4 would found another cluster" in error
-    helm("upgrade", NAME, CHART, values={"replicas": 5, "joining": [3, 4]})
+    helm("upgrade", NAME, CHART, values={"replicas": 5})

@@ -11,10 +11,8 @@ image:
   pullSecrets: []
 
 # The number of nodes. Three survive the loss of one, and five survive the loss of two.
+# If you raise the number, the new pods join the cluster by themselves.
 replicas: 3
-# The ordinals of the pods that join the running cluster when their volume is empty, such as [3, 4].
-# Each of them needs `etcdctl member add` first. The other pods found the cluster.
-joining: []
 
 # The DNS domain of the Kubernetes cluster. It is part of the peer URLs, so it cannot change after the installation.
 clusterDomain: cluster.local
@@ -25,13 +23,16 @@ listenAddress: 0.0.0.0
 secrets:
   # Required. The key `secret` has at least 32 bytes, with which the nodes authenticate each other.
   cluster: ""
-  # Turns authentication on. The key `password` has the password of the user root.
+  # Required unless allowUnauthenticated is true. Turns authentication on.
+  # The key `password` has the password of the user root.
   rootPassword: ""
   # Turns TLS on for etcd clients and NATS clients. The keys are tls.crt and tls.key.
   clientTLS: ""
   # Turns TLS on for all traffic between the nodes. The keys are tls.crt, tls.key and ca.crt.
   # The scheme is part of the peer URLs, so decide before the installation.
   peerTLS: ""
+# Runs without authentication, so that every pod that reaches the ports can use every queue.
+allowUnauthenticated: false
 # Whether every client needs a certificate from the CA in the key ca.crt of secrets.clientTLS.
 requireClientCertificates: false
 

@@ -61,14 +61,10 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
 {{- $clientScheme := ternary "http" "https" (empty $values.secrets.clientTLS) -}}
 {{- $peerScheme := ternary "http" "https" (empty $values.secrets.peerTLS) -}}
 
-{{- /* The founders derive the cluster's id from their list, so a pod that joins later is not in that list. */ -}}
-{{- $joining := toStrings $values.joining -}}
-{{- $joins := has (toString .ordinal) $joining -}}
+{{- /* A pod with an empty volume asks these peers whether it has to found the cluster or to join. */ -}}
 {{- $members := list -}}
 {{- range $i := until (int $values.replicas) -}}
-{{- if or $joins (not (has (toString $i) $joining)) -}}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $i $peerScheme $name $i $domain) -}}
-{{- end -}}
 {{- end -}}
 
 {{- $own := dict
@@ -79,13 +75,16 @@ $(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
   "advertise_client_urls" (printf "%s://%s:2379" $clientScheme $host)
   "listen_peer_urls" (printf "%s://%s:2380" $peerScheme $any)
   "initial_cluster" $members
-  "initial_cluster_state" (ternary "existing" "new" $joins)
   "nats" (dict "listen" (printf "%s:4222" $any) "advertise" (printf "%s:4222" $host))
   "metrics" (dict "listen" (printf "%s:2381" $any))
   "links" (dict "listen" 7400 "secret_file" "/etc/ringpost/cluster/secret")
   "stop" (dict "grace_ms" (mul $values.stopGraceSeconds 1000)) -}}
-{{- if $values.secrets.rootPassword -}}
+{{- if and $values.secrets.rootPassword $values.allowUnauthenticated -}}
+{{- fail "secrets.rootPassword turns authentication on, which contradicts allowUnauthenticated; remove one of the two values" -}}
+{{- else if $values.secrets.rootPassword -}}
 {{- $_ := set $own "auth" (dict "required" true "root_password_file" "/etc/ringpost/root-password/password") -}}
+{{- else if not $values.allowUnauthenticated -}}
+{{- fail "secrets.rootPassword is missing; set it to the name of a Secret with the key `password`, or set allowUnauthenticated=true to let every pod use every queue" -}}
 {{- end -}}
 {{- if $values.secrets.clientTLS -}}
 {{- $_ := set $own "tls" (dict "cert_file" "/etc/ringpost/client-tls/tls.crt" "key_file" "/etc/ringpost/client-tls/tls.key") -}}

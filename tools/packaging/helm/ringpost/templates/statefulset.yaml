@@ -3,16 +3,6 @@
 {{- $device := include "ringpost.device" . }}
 {{- $hugepages := and $device .Values.dpdk.hugepages.amount }}
 
-{{- /* A new pod that is not in `joining` would found another cluster. `helm template` cannot look. */}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- range $i := untilStep (int .spec.replicas) (int $.Values.replicas) 1 }}
-{{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name $i) }}
-{{- if not (or $claim (has (toString $i) (toStrings $.Values.joining))) }}
-{{- fail (printf "the new pod %s-%d would found another cluster; run `etcdctl member add`, and add %d to the value joining" $name $i $i) }}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{- /* The volume of each Secret. */}}
 {{- $secrets := dict "cluster" (required "secrets.cluster is missing; set it to the name of a Secret with the key `secret`" .Values.secrets.cluster) }}
 {{- range $volume, $secret := dict "root-password" .Values.secrets.rootPassword "client-tls" .Values.secrets.clientTLS "peer-tls" .Values.secrets.peerTLS }}
@@ -34,7 +24,7 @@
 {{- end }}
 
 {{- /* A change of the configuration restarts the pods. A change of the members does not. */}}
-{{- $settings := omit (include "ringpost.config" (dict "root" . "ordinal" 0) | fromJson) "initial_cluster" "initial_cluster_state" }}
+{{- $settings := omit (include "ringpost.config" (dict "root" . "ordinal" 0) | fromJson) "initial_cluster" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
