@@ -213,6 +213,41 @@ void rp_durable_complete(
 		checkpoint_on_written(&d->store);
 }
 
+void rp_durable_stop(struct rp_durable *d,
+	void (*fn)(void *ctx, const struct rp_durable_position *position), void *ctx)
+{
+	struct rp_list *node;
+
+	d->has_stopped = true;
+	rp_list_foreach (node, &d->queues) {
+		const struct copy *copy = durable_queue_of(node)->copy;
+		struct rp_durable_position position;
+
+		if (!copy || !copy->on_disk || !copy_has_commit_bound(copy))
+			continue;
+		position = (struct rp_durable_position){.uid = copy_uid(copy),
+			.sequence = copy->commit_bound.sequence,
+			.epoch = copy->commit_bound.epoch};
+		fn(ctx, &position);
+	}
+}
+
+void rp_durable_vouch(struct rp_durable *d, struct rp_span positions)
+{
+	foreach_element (struct rp_durable_position, stop, positions) {
+		const struct position bound = {stop->epoch, stop->sequence};
+		struct copy *copy = copy_find(&d->store, stop->uid);
+
+		if (!copy || !copy_is_unverified(copy))
+			continue;
+		/* The copy may be an old image. */
+		if (position_after(bound, copy->position))
+			continue;
+		copy->commit_bound = bound;
+		copy_wake(copy);
+	}
+}
+
 /* Finds the queue for which an operator may accept a loss. Returns 0, -EAGAIN or -ENOENT. */
 static int find_recorded(struct rp_durable *d, struct rp_span name, struct durable_queue **dq)
 {

@@ -70,8 +70,10 @@ struct RP_PACKED rp_durable_record {
 	struct RP_PACKED rp_durable_size_code {
 		uint8_t memory, disk;
 	} size;
-	uint8_t shortage; /**< An enum rp_durable_shortage. */
-	uint8_t count;	  /**< The size of the copy set. 0 means that the queue has no messages. */
+	uint8_t shortage : 7; /**< An enum rp_durable_shortage. */
+	/** The queue has a single copy only because the cluster had a single voter. */
+	uint8_t awaits_growth : 1;
+	uint8_t count; /**< The size of the copy set. 0 means that the queue has no messages. */
 	/**
 	 * The in-sync copies, which have every committed change. Further entries up to
 	 * `storage.copies` may name the nodes of former copies, which are expected to return.
@@ -211,6 +213,8 @@ struct rp_durable_settings {
 	uint64_t refill_bytes_per_s; /**< The limit on the node's refills; 0 for none. */
 	bool has_leader;	     /**< Raft has a leader, so records can change. */
 	bool may_lack_records;	     /**< A new cluster has been forced since the start. */
+	/** Raft may have positions from rp_durable_stop(), so the node takes part in no commit. */
+	bool has_stop_positions;
 	uint32_t node_count;
 	uint64_t nodes[RP_DURABLE_NODES_MAX]; /**< The nodes that may have copies. */
 	struct rp_durable_place {
@@ -350,6 +354,29 @@ int rp_durable_plan_loss(
  *   queue is not offline, or -EAGAIN while the other nodes are still being asked.
  */
 int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t now_ns);
+
+/* ---- Orderly stops ---- */
+
+/** The last batch of a queue that a node has let be committed. Integers are little-endian. */
+struct RP_PACKED rp_durable_position {
+	uint64_t uid, sequence;
+	uint32_t epoch;
+};
+
+/**
+ * Ends this node's part in all commits for good, and calls `fn` for each copy on disk whose last
+ * part in a commit is known. While such a copy is in its copy set, no later batch is committed.
+ */
+void rp_durable_stop(struct rp_durable *d,
+	void (*fn)(void *ctx, const struct rp_durable_position *position), void *ctx);
+
+/**
+ * Lets each copy from disk that has reached a given position take over without a comparison.
+ *
+ * @param positions An array of struct rp_durable_position, borrowed for the call. No batch after
+ *   such a position was committed before this node started. Unknown uids are ignored.
+ */
+void rp_durable_vouch(struct rp_durable *d, struct rp_span positions);
 
 /* ---- Inspection ---- */
 

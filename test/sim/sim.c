@@ -351,6 +351,23 @@ static void stop_phase_begin(struct sim_node *n, enum rp_ring_stop_phase phase)
 				     .token = phase});
 }
 
+/* Closes the links of a node that has transferred its queues, once the scenario agrees. */
+static void leave(struct sim_node *n)
+{
+	const struct sim_hooks *hooks = &n->sim->hooks;
+	bool may_close = true;
+
+	if (hooks->leave)
+		may_close = hooks->leave(hooks->ctx, n->index);
+	if (may_close)
+		stop_phase_begin(n, RP_RING_STOP_LINKS);
+	else
+		sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + 5 * RP_NS_PER_MS,
+					     .type = EVENT_STOP,
+					     .node = n->index,
+					     .token = RP_RING_STOP_QUEUES});
+}
+
 static void dispatch(struct sim *s, struct event *e)
 {
 	struct sim_node *n = &s->nodes[e->node];
@@ -397,7 +414,7 @@ static void dispatch(struct sim *s, struct event *e)
 		if (e->token == RP_RING_STOP_LINKS)
 			s->hooks.stopped(s->hooks.ctx, n->index);
 		else if (n->stop_phase == RP_RING_STOP_QUEUES)
-			stop_phase_begin(n, RP_RING_STOP_LINKS);
+			leave(n);
 		break;
 	case EVENT_WAKE_CLIENTS:
 		if (n->clients.wake_ns == e->at_ns) {

@@ -156,6 +156,8 @@ struct sim_hooks {
 	void (*inbox_ended)(void *ctx, struct sim_inbox *inbox);
 	/** A node has begun to serve. `alone` is true if the node has not reached its peers. */
 	void (*ready)(void *ctx, unsigned node, bool alone);
+	/** Returns true if a stopping node may close its links. Otherwise the call is repeated. */
+	bool (*leave)(void *ctx, unsigned node);
 	/** A node has finished sim_stop(). The scenario must now call sim_crash(). */
 	void (*stopped)(void *ctx, unsigned node);
 	/** A timer of sim_at() has expired. */

@@ -28,8 +28,9 @@
 #include <durable/replica/space.h>
 
 #define REPORT_PREFIX RP_KV_HIDDEN_PREFIX "place/"
-/* The end of the range of the reports' keys: '0' is the character after '/'. */
-#define REPORT_PREFIX_END RP_KV_HIDDEN_PREFIX "place0"
+#define PREFIX_BYTES_MAX 32
+/* A hidden key begins with a zero byte, so it is no C string. */
+#define SPAN_OF_PREFIX(prefix) ((struct rp_span){(const uint8_t *)(prefix), sizeof(prefix) - 1})
 
 /* A disk is slow if its writes take this long, and this many times as long as those of others. */
 #define SLOW_US 16000u
@@ -297,22 +298,26 @@ static void report_self(struct rp_placement *p, const struct rp_placement_option
 }
 
 /*
- * Proposes to delete the reports of the nodes that have left the cluster, and cannot do so
- * themselves.
+ * Proposes to delete the keys of the nodes that have left the cluster, and cannot do so themselves.
+ * A key is `prefix`, which ends with '/', and the id of a node.
  */
-static void delete_reports_of_removed_nodes(struct rp_placement *p)
+static void delete_keys_of_removed_nodes(struct rp_placement *p, struct rp_span prefix)
 {
-	struct report_key key;
-	const struct rp_span end = {(const uint8_t *)REPORT_PREFIX_END, sizeof(key.prefix)};
-	struct rp_kv_record record = {.key = {(const uint8_t *)REPORT_PREFIX, sizeof(key.prefix)}};
+	uint8_t end_bytes[PREFIX_BYTES_MAX];
+	const struct rp_span end = {end_bytes, prefix.length};
+	struct rp_kv_record record = {.key = prefix};
+	uint64_t node;
 
+	RP_ASSERT(prefix.length <= sizeof(end_bytes));
+	rp_span_write(end_bytes, prefix);
+	end_bytes[prefix.length - 1]++;
 	/* Each call reads the one key that follows `record.key`. */
 	while (rp_kv_record_page(
 		       machine_of(p)->kv, record.key, /* after= */ true, end, &record, 1) == 1) {
-		if (record.deleted || record.key.length != sizeof(key))
+		if (record.deleted || record.key.length != prefix.length + sizeof(node))
 			continue;
-		memcpy(&key, record.key.data, sizeof(key));
-		if (!rp_raft_member_find(machine_of(p), key.node))
+		memcpy(&node, record.key.data + prefix.length, sizeof(node));
+		if (!rp_raft_member_find(machine_of(p), node))
 			rp_durable_registry_write(p->registry,
 				&(struct rp_kv_system_op){
 					.type = RP_KV_SYSTEM_DELETE, .key = record.key},
@@ -735,7 +740,8 @@ static void run_controller(struct rp_placement *p, const struct rp_durable_setti
 
 	/* On any other node, no node counts as available, and so the pause never ends. */
 	if (is_leader(p)) {
-		delete_reports_of_removed_nodes(p);
+		delete_keys_of_removed_nodes(p, SPAN_OF_PREFIX(REPORT_PREFIX));
+		delete_keys_of_removed_nodes(p, SPAN_OF_PREFIX(RP_DURABLE_POSITIONS_PREFIX));
 		model_add_nodes(p, &model);
 	}
 	is_stable = model.available != 0 && model.available == p->available;

@@ -14,6 +14,8 @@
 
 /** The hidden key of a record is this prefix and the name of the queue. */
 #define RP_DURABLE_KEY_PREFIX RP_KV_HIDDEN_PREFIX "queue/"
+/** The hidden key of a node's stop positions is this prefix and the id of the node. */
+#define RP_DURABLE_POSITIONS_PREFIX RP_KV_HIDDEN_PREFIX "stopped/"
 
 /** A changed record, or a swap of a record. The owner of the struct calls free(). */
 struct rp_durable_mail {

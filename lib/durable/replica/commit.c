@@ -125,6 +125,8 @@ void commit_advance(struct durable_queue *dq)
 	struct leader *leader = dq->leader;
 	uint64_t sequence;
 
+	if (!node_may_confirm(dq))
+		return;
 	/* Nothing commits with fewer copies than the queue requires. */
 	if (dq->record.count < dq->record.storage.min_copies)
 		return;
@@ -140,9 +142,11 @@ void commit_advance(struct durable_queue *dq)
 	/* A commit beyond the last batch would release the frames of future changes. */
 	RP_ASSERT(sequence <= leader->sequence);
 	leader->committed = RP_MAX(leader->committed, sequence);
+	if (leader->committed == 0)
+		return;
 	/* The copy has been in sync with a dispatcher now, namely with this one. */
-	if (leader->committed > 0)
-		dq->copy->recovered = false;
+	dq->copy->recovered = false;
+	dq->copy->commit_bound = (struct position){leader->epoch, leader->committed};
 }
 
 bool commit_is_settled(const struct leader *leader)

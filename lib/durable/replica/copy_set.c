@@ -495,6 +495,7 @@ static struct rp_durable_record build_record(
 	next.size = dq->leader->size;
 	next.shortage = (uint8_t)dq->leader->shortage;
 	next.storage.min_copies = target.min_copies;
+	next.awaits_growth = target.min_copies == 1 && record_may_await_growth(dq);
 	next.storage.copies = RP_MAX(target.copies, (uint8_t)1);
 	/* A single copy moves by way of a second one, whose node then drops the first. */
 	if (moves_dispatcher)
@@ -519,6 +520,8 @@ static bool is_same_set(const struct rp_durable_record *old, const struct rp_dur
 	if (next->count != old->count || next->move.to != old->move.to)
 		return false;
 	if (memcmp(&next->storage, &old->storage, sizeof(old->storage)) != 0)
+		return false;
+	if (next->awaits_growth != old->awaits_growth)
 		return false;
 	for (unsigned i = 0; i < next->count; i++) {
 		if (!record_has(old, next->copy_set[i].node, next->copy_set[i].incarnation))

@@ -54,7 +54,8 @@ struct rp_durable {
 	struct rp_queues *qs;
 	struct store store;
 	struct rp_durable_settings settings;
-	bool ready; /**< The records are current, so the queues may act on them. */
+	bool ready;	  /**< The records are current, so the queues may act on them. */
+	bool has_stopped; /**< rp_durable_stop() has been called. */
 	uint64_t ready_ns;
 	struct rp_list queues;
 	uint32_t queue_count;
@@ -165,6 +166,15 @@ static inline uint64_t dead_after_of(const struct durable_queue *dq)
 static inline bool node_is_leaving(const struct durable_queue *dq)
 {
 	return dq->d->qs->mode != RP_QUEUES_SERVING;
+}
+
+/**
+ * Returns true if this node may commit a batch, or report a batch as stored. A stop position in
+ * Raft promises that the node does neither.
+ */
+static inline bool node_may_confirm(const struct durable_queue *dq)
+{
+	return !dq->d->has_stopped && !dq->d->settings.has_stop_positions;
 }
 
 /** Returns true if a node is this node, or is connected and allowed by the queue's zone rules. */

@@ -101,7 +101,7 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 	if (dq->copy && copy_uid(dq->copy) == uid) {
 		frame.incarnation = dq->copy->incarnation;
 		frame.position = dq->copy->position;
-		if (dq->copy->recovered)
+		if (copy_is_unverified(dq->copy))
 			frame.flags |= FLAG_RECOVERED;
 		if (repair_is_salvaging(dq))
 			frame.flags |= FLAG_SALVAGING;
@@ -424,7 +424,7 @@ struct survey {
 	unsigned unreachable;
 	unsigned silent; /* The reachable nodes that have not answered. */
 	unsigned complete;
-	/* A complete copy has been in sync with a dispatcher since its node started. */
+	/* A complete copy is known to be no old image. */
 	bool has_current;
 	bool has_later;	    /* A complete copy has a later position than this node's. */
 	bool has_preferred; /* A complete copy is not behind this node's, and has a higher rank. */
@@ -486,12 +486,6 @@ static bool has_candidate(const struct survey *survey)
 	return survey->complete >= (all_have_answered(survey) ? 1u : 2u);
 }
 
-/* Returns true if this node has a copy that has not been compared since it was read from disk. */
-static bool has_recovered_copy(const struct durable_queue *dq)
-{
-	return dq->copy && dq->copy->recovered;
-}
-
 /* Returns the time from which this eligible node stops waiting for better candidates, or RP_NEVER.
  */
 static uint64_t takeover_at(const struct durable_queue *dq, const struct survey *survey)
@@ -501,7 +495,7 @@ static uint64_t takeover_at(const struct durable_queue *dq, const struct survey 
 
 	if (survey->has_preferred)
 		at_ns = RP_MAX(at_ns, after_search(dq, patience_ns));
-	if (has_recovered_copy(dq)) {
+	if (dq->copy && copy_is_unverified(dq->copy)) {
 		/* The copy may be an old image, so it never overtakes a later copy. */
 		if (survey->has_later)
 			return RP_NEVER;

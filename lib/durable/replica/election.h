@@ -7,7 +7,8 @@
  * The node of any in-sync copy may take over, so safety needs no agreement besides the swap. The
  * nodes still compare their positions first, and the latest copy takes over. That rule keeps
  * nodes from competing, and protects the others from a copy whose disk has silently lost writes.
- * A copy that was read from disk may be an old image, so that copy never skips the comparison.
+ * A copy that was read from disk may be an old image, so that copy skips the comparison only if a
+ * stop position has vouched for the copy; see rp_durable_vouch().
  */
 
 #include <durable/durable.h>

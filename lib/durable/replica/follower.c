@@ -508,8 +508,11 @@ void follower_step(struct durable_queue *dq)
 	if (follower->is_behind)
 		wake_at(dq, now_of(dq) + BEHIND_RETRY_NS);
 	wake_at(dq, copy_unreadable_at(dq->copy));
-	if (!is_news(&report, &follower->reported))
+	if (!is_news(&report, &follower->reported) || !node_may_confirm(dq))
 		return;
+	if (report.position.sequence > 0)
+		dq->copy->commit_bound =
+			(struct position){dq->record.epoch, report.position.sequence};
 	/*
 	 * The dispatchers of the tenant's other queues must learn of the refusal before they send.
 	 */

@@ -47,7 +47,7 @@ enum durable_frame_type {
 #define FLAG_DRAINING 0x04  /**< The sender is draining, or cannot use its disk. */
 #define FLAG_LEADING 0x08   /**< The sender is the dispatcher of `epoch`. */
 #define FLAG_SOON 0x10	    /**< The sender lacks the record, or a successor is about to claim. */
-#define FLAG_RECOVERED 0x20 /**< The sender's copy has the flag copy.recovered. */
+#define FLAG_RECOVERED 0x20 /**< The sender's copy is copy_is_unverified(). */
 #define FLAG_MORE 0x40	    /**< The changes count only together with those of the next frame. */
 /** The follower's copy is not on disk. In DURABLE_STATUS, the sender has the memory queue. */
 #define FLAG_IN_MEMORY 0x80

@@ -114,6 +114,15 @@ const char *rp_durable_condition_word(enum rp_durable_condition condition)
 	return words[condition];
 }
 
+bool record_may_await_growth(const struct durable_queue *dq)
+{
+	const struct rp_queue_policy *policy = queue_policy(dq->d->qs, dq->q);
+
+	if (policy->min_copies != 0 || rp_queue_policy_copies(policy, /* nodes= */ 1) > 1)
+		return false;
+	return rp_queue_policy_copies(policy, RP_DURABLE_COPIES_MAX) > 1;
+}
+
 struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 {
 	const struct rp_queue_policy *policy = queue_policy(dq->d->qs, dq->q);
@@ -128,6 +137,9 @@ struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 	/* The default is a majority. */
 	if (wanted.min_copies == 0)
 		wanted.min_copies = wanted.copies / 2 + 1;
+	/* A new member raises that majority only when the queue has a second copy. */
+	if (dq->record.awaits_growth && dq->record.count == 1 && record_may_await_growth(dq))
+		wanted.min_copies = 1;
 	return wanted;
 }
 

@@ -33,6 +33,9 @@ static inline bool record_is_on_disk(const struct durable_queue *dq)
 	return dq->record.storage.durability == RP_QUEUE_DISK;
 }
 
+/** Returns true if the queue's settings ask for a single copy only in a cluster of one. */
+bool record_may_await_growth(const struct durable_queue *dq);
+
 /** Returns the storage that the queue's settings ask for, without zero fields. */
 struct rp_queue_storage record_wanted(const struct durable_queue *dq);
 

@@ -67,6 +67,11 @@ struct copy {
 	struct queue *queue;  /**< NULL until the copy's name is known, and after the deletion. */
 	uint64_t incarnation; /**< 0 after a failure of the disk. */
 	struct position position;
+	/**
+	 * While the copy is in the copy set, no batch after this one is committed. The epoch is 0
+	 * until the node has taken part in a commit, or a stop position has vouched for the copy.
+	 */
+	struct position commit_bound;
 	/** The items. A pointer leads to `own_logs`, or to the state that has borrowed the log. */
 	struct log *logs[SPACE_COUNT];
 	struct log own_logs[SPACE_COUNT]; /**< An element is stale while its log is borrowed. */
@@ -195,6 +200,18 @@ static inline bool copy_is_on_disk(const struct copy *copy)
 static inline uint8_t copy_origin(const struct copy *copy)
 {
 	return (copy->foreign ? ORIGIN_FOREIGN : 0) | (copy->rebuilt ? ORIGIN_REBUILT : 0);
+}
+
+/** Returns true if copy.commit_bound is known. */
+static inline bool copy_has_commit_bound(const struct copy *copy)
+{
+	return copy->commit_bound.epoch != 0;
+}
+
+/** Returns true if a copy was read from disk, and nothing has shown that it is no old image. */
+static inline bool copy_is_unverified(const struct copy *copy)
+{
+	return copy->recovered && !copy_has_commit_bound(copy);
 }
 
 /** Returns the number of messages in a copy, which may be NULL. */

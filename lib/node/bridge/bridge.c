@@ -63,6 +63,7 @@ static void prepare_settings(struct rp_bridge *b, const struct rp_bridge_inputs 
 	settings->queues_max = (inputs->queues_max + shard_count - 1) / shard_count;
 	settings->reserve_bytes = inputs->reserve_bytes;
 	settings->refill_bytes_per_s = inputs->refill_bytes_per_s;
+	settings->has_stop_positions = b->positions.state != RP_POSITIONS_WITHDRAWN;
 	rp_placement_tick(&b->placement, &inputs->placement, settings, now_ns);
 	b->config.ops->wake_raft(b->config.ctx);
 }
@@ -135,32 +136,109 @@ static bool is_tick_due(const struct rp_bridge *b, uint64_t now_ns)
 	return now_ns >= b->tick_ns;
 }
 
-uint64_t rp_bridge_run(struct rp_bridge *b, uint64_t now_ns)
+/* ---- Stop positions ---- */
+
+/* Sends each shard a message with a copy of `body`. */
+static void send_to_all(struct rp_bridge *b, enum rp_ring_msg_type type, struct rp_span body)
 {
-	send_changed_records(b);
-	if (is_tick_due(b, now_ns))
-		send_ticks(b, now_ns);
-	return b->tick_ns;
+	for (unsigned shard = 0; shard < b->config.shard_count; shard++) {
+		const struct rp_ring_msg m = {.type = type, .bytes = rp_ring_bytes_join(&body, 1)};
+
+		send_to_shard(b, shard, &m);
+	}
 }
 
-/*
- * A node can exit within milliseconds of recording its intent to stop. The shards must know the
- * intent by then, or they replace the node's copies as after a crash.
- */
-static void tick_on_intent(void *ctx, int64_t revision, const struct rp_kv_event *events,
-	uint32_t count, uint64_t origin)
+static void read_positions(struct rp_bridge *b)
+{
+	struct rp_bytebuf found = {0};
+
+	rp_stop_positions_read(&b->positions, &found);
+	if (rp_bytebuf_used(&found) > 0)
+		send_to_all(b, RP_RING_MSG_DURABLE_VOUCH, rp_bytebuf_span(&found));
+	rp_bytebuf_free(&found);
+}
+
+/* Takes the next steps with the stop positions. Returns the time of the next call, or RP_NEVER. */
+static uint64_t run_positions(struct rp_bridge *b, uint64_t now_ns)
+{
+	struct rp_stop_positions *positions = &b->positions;
+	const enum rp_stop_positions_state old_state = positions->state;
+	const uint64_t old_propose_ns = positions->propose_ns;
+	bool is_ready = rp_raft_status(b->config.raft)->ready;
+	uint64_t next_ns;
+
+	if (positions->state == RP_POSITIONS_UNREAD && is_ready && !b->is_stopping)
+		read_positions(b);
+	next_ns = rp_stop_positions_run(positions, now_ns);
+	if (positions->propose_ns != old_propose_ns)
+		b->config.ops->wake_raft(b->config.ctx);
+	if (positions->state != RP_POSITIONS_WITHDRAWN)
+		return next_ns;
+	if (b->is_stopping) {
+		rp_stop_positions_collect(positions, b->config.shard_count);
+		send_to_all(b, RP_RING_MSG_DURABLE_STOP, (struct rp_span){0});
+	} else if (old_state != RP_POSITIONS_WITHDRAWN) {
+		/* The shards wait for this news. */
+		b->tick_ns = 0;
+	}
+	return next_ns;
+}
+
+void rp_bridge_stop(struct rp_bridge *b)
+{
+	b->is_stopping = true;
+	b->config.ops->wake(b->config.ctx);
+}
+
+bool rp_bridge_is_storing_positions(const struct rp_bridge *b)
+{
+	if (!b->is_stopping || b->positions.state == RP_POSITIONS_UNREAD)
+		return false;
+	return b->positions.state != RP_POSITIONS_STORED;
+}
+
+/* ---- Following the store ---- */
+
+uint64_t rp_bridge_run(struct rp_bridge *b, uint64_t now_ns)
+{
+	uint64_t positions_ns;
+
+	send_changed_records(b);
+	positions_ns = run_positions(b, now_ns);
+	if (is_tick_due(b, now_ns))
+		send_ticks(b, now_ns);
+	return RP_MIN(b->tick_ns, positions_ns);
+}
+
+static bool is_key_of_positions(struct rp_span key)
+{
+	const size_t prefix_bytes = sizeof(RP_DURABLE_POSITIONS_PREFIX) - 1;
+
+	return key.length > prefix_bytes &&
+	       memcmp(key.data, RP_DURABLE_POSITIONS_PREFIX, prefix_bytes) == 0;
+}
+
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
 {
 	/* The key begins with a zero byte, so it is no C string. */
-	const struct rp_span key = {
+	const struct rp_span intents_key = {
 		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
 	struct rp_bridge *b = ctx;
+	struct rp_span key;
 
-	/* An intent is the only change of its transaction. */
+	/* Either kind of key is the only change of its transaction. */
 	if (!b->was_ready || count != 1)
 		return;
-	if (!rp_span_equal(rp_kv_version_key(events[0].kv), key))
-		return;
-	tick_soon(b);
+	key = rp_kv_version_key(events[0].kv);
+	/*
+	 * A node can exit within milliseconds of recording its intent to stop. The shards must know
+	 * the intent by then, or they replace the node's copies as after a crash.
+	 */
+	if (rp_span_equal(key, intents_key))
+		tick_soon(b);
+	else if (is_key_of_positions(key))
+		b->config.ops->wake(b->config.ctx);
 }
 
 /* ---- Queries ---- */
@@ -209,6 +287,10 @@ static void dispatch_from_shard(struct rp_bridge *b, unsigned shard, const struc
 	case RP_RING_MSG_DURABLE_QUERY_DONE:
 		on_query_done(b, shard, m->durable_query);
 		break;
+	case RP_RING_MSG_DURABLE_STOPPED:
+		rp_stop_positions_add(&b->positions, rp_ring_msg_body(m));
+		b->config.ops->wake(b->config.ctx);
+		break;
 	default:
 		RP_ASSERT(!"the type is not in RP_BRIDGE_CONTROL_TYPES");
 	}
@@ -231,13 +313,15 @@ void rp_bridge_open(struct rp_bridge *b, const struct rp_bridge_config *config)
 	rp_durable_registry_init(&b->registry, config->raft, config->ops->wake, config->ctx);
 	rp_placement_init(
 		&b->placement, &b->registry, config->node, &config->ops->placement, config->ctx);
-	b->intents_hook = (struct rp_kv_hook){.on_commit = tick_on_intent, .ctx = b};
-	rp_kv_hook_add(rp_raft_machine(config->raft)->kv, &b->intents_hook);
+	rp_stop_positions_init(&b->positions, &b->registry, config->node);
+	b->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = b};
+	rp_kv_hook_add(rp_raft_machine(config->raft)->kv, &b->hook);
 }
 
 void rp_bridge_close(struct rp_bridge *b)
 {
-	rp_kv_hook_remove(rp_raft_machine(b->config.raft)->kv, &b->intents_hook);
+	rp_kv_hook_remove(rp_raft_machine(b->config.raft)->kv, &b->hook);
+	rp_stop_positions_fini(&b->positions);
 	rp_durable_registry_fini(&b->registry);
 	b->config.raft = NULL;
 }

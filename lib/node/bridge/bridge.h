@@ -10,6 +10,8 @@
  *                    DURABLE_SWAP         the shard proposes to change a record
  *   DURABLE_TICK     DURABLE_REPORT       settings and statistics, once a second
  *   DURABLE_QUERY    DURABLE_QUERY_DONE   a request of an operator or of stop_guard.h
+ *   DURABLE_VOUCH                         the stop positions that a start has found
+ *   DURABLE_STOP     DURABLE_STOPPED      the positions of this stop; see stop_positions.h
  *
  * Invariant: a tick or a query reaches a shard after every record that the member has applied
  * before. A shard that becomes ready, or that judges a stop, therefore has those records.
@@ -20,13 +22,14 @@
 
 #include <durable/placement/placement.h>
 #include <node/bridge/query.h>
+#include <node/bridge/stop_positions.h>
 #include <node/ring/message.h>
 
 /** The initializer of an array with the types that rp_bridge_on_message() handles. */
-#define RP_BRIDGE_CONTROL_TYPES                                       \
-	{                                                             \
-		RP_RING_MSG_DURABLE_SWAP, RP_RING_MSG_DURABLE_REPORT, \
-			RP_RING_MSG_DURABLE_QUERY_DONE                \
+#define RP_BRIDGE_CONTROL_TYPES                                                     \
+	{                                                                           \
+		RP_RING_MSG_DURABLE_SWAP, RP_RING_MSG_DURABLE_REPORT,               \
+			RP_RING_MSG_DURABLE_QUERY_DONE, RP_RING_MSG_DURABLE_STOPPED \
 	}
 
 /** What the bridge learns about its node for each tick. */
@@ -68,7 +71,9 @@ struct rp_bridge {
 	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
 
 	struct rp_durable_registry registry;
-	struct rp_kv_hook intents_hook;
+	struct rp_kv_hook hook;
+	struct rp_stop_positions positions;
+	bool is_stopping; /**< rp_bridge_stop() has been called. */
 	uint64_t tick_ns; /**< The time of the next tick; RP_NEVER until the member serves. */
 	bool was_ready;	  /**< The member had caught up at the last tick. */
 	struct rp_bridge_shard_view {
@@ -94,6 +99,15 @@ uint64_t rp_bridge_run(struct rp_bridge *bridge, uint64_t now_ns);
 
 /** Returns true once the shards have been sent their settings. */
 bool rp_bridge_has_ticked(const struct rp_bridge *bridge);
+
+/**
+ * Ends the node's part in all commits, and starts to store the node's stop positions in Raft. A
+ * node that has not caught up with Raft since its start keeps the positions of its last stop.
+ */
+void rp_bridge_stop(struct rp_bridge *bridge);
+
+/** Returns true from rp_bridge_stop() until Raft has the node's stop positions. */
+bool rp_bridge_is_storing_positions(const struct rp_bridge *bridge);
 
 /** Handles a message, as an rp_ring_handler_fn. A closed bridge discards the message. */
 void rp_bridge_on_message(

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/bytebuf.h>
 #include <node/bridge/query.h>
 #include <node/bridge/shard_end.h>
 
@@ -148,6 +149,24 @@ static void on_tick(struct rp_bridge_shard *end, const struct rp_ring_msg *m, ui
 	send_report(end, now_ns);
 }
 
+static void add_position(void *positions, const struct rp_durable_position *position)
+{
+	rp_bytebuf_append(positions, position, sizeof(*position));
+}
+
+static void on_stop(struct rp_bridge_shard *end)
+{
+	struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_STOPPED};
+	struct rp_bytebuf positions = {0};
+	struct rp_span body;
+
+	rp_durable_stop(end->durable, add_position, &positions);
+	body = rp_bytebuf_span(&positions);
+	m.bytes = rp_ring_bytes_join(&body, 1);
+	rp_bytebuf_free(&positions);
+	end->ops->send(end->ctx, &m);
+}
+
 static void on_disk_done(
 	struct rp_bridge_shard *end, const struct rp_ring_disk_done *done, uint64_t now_ns)
 {
@@ -168,6 +187,12 @@ static void dispatch(struct rp_bridge_shard *end, const struct rp_ring_msg *m, u
 		break;
 	case RP_RING_MSG_DURABLE_QUERY:
 		on_query(end, m->durable_query, now_ns);
+		break;
+	case RP_RING_MSG_DURABLE_VOUCH:
+		rp_durable_vouch(end->durable, rp_ring_msg_body(m));
+		break;
+	case RP_RING_MSG_DURABLE_STOP:
+		on_stop(end);
 		break;
 	case RP_RING_MSG_DISK_DONE:
 		on_disk_done(end, &m->disk_done, now_ns);

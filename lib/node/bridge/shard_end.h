@@ -16,6 +16,7 @@
 #define RP_BRIDGE_SHARD_TYPES                                                                    \
 	{                                                                                        \
 		RP_RING_MSG_DURABLE_RECORD, RP_RING_MSG_DURABLE_TICK, RP_RING_MSG_DURABLE_QUERY, \
+			RP_RING_MSG_DURABLE_VOUCH, RP_RING_MSG_DURABLE_STOP,                     \
 			RP_RING_MSG_DISK_DONE, RP_RING_MSG_DISK_FULL                             \
 	}
 

@@ -14,6 +14,8 @@
  * stopping also checks the list, at this interval.
  */
 #define IDLE_POLL_NS RP_NS_PER_S
+/* The longest wait for the stop positions of this node and of the nodes that stop with it. */
+#define LEAVE_NS (5 * RP_NS_PER_S)
 
 static void set_round_state(struct rp_stop_guard *g, enum rp_stop_round_state state)
 {
@@ -291,6 +293,46 @@ void rp_stop_guard_init(struct rp_stop_guard *g, const struct rp_stop_guard_conf
 		.config = *config,
 		.poll_ns = RP_NEVER};
 	survey_init(&g->round, g, on_round_surveyed);
+}
+
+/* ---- Leaving ---- */
+
+/*
+ * Returns true if another node is about to store its stop positions, and would have no majority for
+ * that once this node and all others with stored positions have exited.
+ */
+static bool is_needed_by_stopping_node(const struct rp_stop_guard *g)
+{
+	const struct rp_raft_machine *machine = rp_raft_machine(member_of(g));
+	struct rp_stop_cluster rest = g->cluster;
+	bool has_stopping_node = false;
+
+	for (uint32_t i = 0; i < rest.member_count; i++) {
+		struct rp_stop_member *member = &rest.members[i];
+		const struct rp_stop_intent *intent =
+			rp_stop_intents_find(&rest.intents, member->node);
+
+		if (member->node == rest.self || rp_stop_positions_exist(machine, member->node))
+			member->is_reachable = false;
+		if (member->is_reachable && intent && intent->kind == RP_STOP_EXIT)
+			has_stopping_node = true;
+	}
+	return has_stopping_node && !rp_stop_has_majority(&rest);
+}
+
+bool rp_stop_guard_leave(struct rp_stop_guard *g, uint64_t now_ns)
+{
+	observe_cluster(g);
+	/* The copies of a single member have no other copy to wait for. */
+	if (!g->report.has_majority || g->cluster.member_count == 1)
+		return true;
+	if (g->leave_by_ns == 0) {
+		g->leave_by_ns = now_ns + LEAVE_NS;
+		rp_bridge_stop(g->config.bridge);
+	}
+	if (now_ns >= g->leave_by_ns)
+		return true;
+	return !rp_bridge_is_storing_positions(g->config.bridge) && !is_needed_by_stopping_node(g);
 }
 
 /* ---- Questions ---- */

@@ -82,6 +82,7 @@ struct rp_stop_guard {
 	uint64_t poll_ns; /**< The time of the next poll; RP_NEVER before the first. */
 	bool was_ready;	  /**< The member had caught up at the last run. */
 	bool has_logged_refills;
+	uint64_t leave_by_ns; /**< The timeout of rp_stop_guard_leave(); 0 before its first call. */
 };
 
 /** An operator's question whether a stop would be safe now. The question records no intent. */
@@ -112,6 +113,15 @@ uint64_t rp_stop_guard_run(struct rp_stop_guard *guard, uint64_t now_ns);
  */
 void rp_stop_guard_intend(
 	struct rp_stop_guard *guard, enum rp_stop_kind kind, bool is_firm, uint64_t now_ns);
+
+/**
+ * Takes the last step of a stop, after the transfers and before the node closes its connections.
+ * The node stores its stop positions (stop_positions.h), and stays for a moment if other stopping
+ * nodes need its vote for theirs. Repeat the call every few milliseconds until it succeeds.
+ *
+ * @return True if the node may exit, which is at once without a majority, and within 5 s.
+ */
+bool rp_stop_guard_leave(struct rp_stop_guard *guard, uint64_t now_ns);
 
 /** Starts to answer a question, which is borrowed until its `done` runs. */
 void rp_stop_guard_ask(struct rp_stop_guard *guard, struct rp_stop_question *question);

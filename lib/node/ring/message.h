@@ -503,6 +503,9 @@ enum rp_ring_send_flags {
 	X(DURABLE_REPORT)    /* durable_report; one for each DURABLE_TICK */                       \
 	X(DURABLE_QUERY)     /* durable_query; one for each Admin call, and one for a stop */      \
 	X(DURABLE_QUERY_DONE) /* durable_query; one for each DURABLE_QUERY */                      \
+	X(DURABLE_VOUCH)     /* bytes: stop positions; one for each shard */                       \
+	X(DURABLE_STOP)      /* no payload; one for each shard */                                  \
+	X(DURABLE_STOPPED)   /* bytes: stop positions; one for each DURABLE_STOP */                \
 	/* Between a shard and its I/O threads; see node/control/raft/io_threads.h. */             \
 	X(DISK_BATCH)        /* disk_batch; one for each I/O thread */                             \
 	X(DISK_DONE)         /* disk_done; one for each DISK_BATCH */                              \

@@ -18,6 +18,7 @@
  *   workers.c     keeps the slots and the sicknesses of workers
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   faults.c      injects the faults
+ *   cold_starts.c shuts the cluster down, and starts it without one node
  *   main.c        runs the phases of each seed
  */
 
@@ -31,6 +32,7 @@
 
 #include "checker.h"
 #include "clients.h"
+#include "cold_starts.h"
 #include "definitions.h"
 #include "faults.h"
 #include "workers.h"
@@ -149,6 +151,11 @@ static void run_phases(void)
 	for (unsigned i = 0; i < scenario.rounds; i++) {
 		run_for(random_below(scenario.has_sick_workers ? SICK_NS : SEC / 2));
 		faults_run_round();
+		if (!await_health())
+			return;
+	}
+	if (one_in(2)) {
+		cold_starts_run();
 		if (!await_health())
 			return;
 	}

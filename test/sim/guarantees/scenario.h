@@ -136,6 +136,8 @@ extern struct scenario {
 	X(repairs, "messages repaired from another copy")                       \
 	X(zeroed_tails, "zeroed tails of message logs")                         \
 	X(old_images, "old images of message logs")                             \
+	X(cold_starts, "cold starts without one node")                          \
+	X(single_resumptions, "queues that one stopped copy had to resume")     \
 	X(deleted_logs, "deleted message logs")                                 \
 	X(drains_approved, "drains that the stop guard approved")               \
 	X(drains_refused, "drains that the stop guard refused")                 \

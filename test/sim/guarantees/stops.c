@@ -115,6 +115,13 @@ void stops_intend(unsigned node, enum rp_stop_kind kind, bool is_firm)
 		rp_stop_guard_intend(&nodes[node].guard, kind, is_firm, now_ns());
 }
 
+bool stops_leave(void *unused, unsigned node)
+{
+	if (!harness.nodes[node].raft)
+		return true;
+	return rp_stop_guard_leave(&nodes[node].guard, now_ns());
+}
+
 const struct rp_stop_report *stops_report(unsigned node)
 {
 	static const struct rp_stop_report without_raft;

@@ -16,6 +16,9 @@ void stops_on_member_started(unsigned node);
 /** Runs the guard of a member, and returns the time by which the guard must run again. */
 uint64_t stops_run(unsigned node);
 
+/** Implements sim_hooks.leave with rp_stop_guard_leave(). */
+bool stops_leave(void *unused, unsigned node);
+
 /** Calls rp_stop_guard_intend(), if a node has a Raft member. */
 void stops_intend(unsigned node, enum rp_stop_kind kind, bool is_firm);
 

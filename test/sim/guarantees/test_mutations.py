@@ -20,6 +20,10 @@ UNIT_TEST = "test/unit/durable/durable_behaviour_test"
 SEEDS = 30000
 # The simulator needs many minutes to find the rarest faults, so one case of UNIT_TEST must fail instead.
 UNIT_CASES = {
+    "a dispatcher commits beyond its stop position": "a_dispatcher_with_stop_positions_confirms_nothing",
+    "a follower reports beyond its stop position": "a_follower_with_stop_positions_confirms_nothing",
+    "a restarted node confirms before it has withdrawn its stop positions":
+        "a_restarted_node_confirms_nothing_before_its_withdrawal",
     "a replaced dispatcher answers an ack without a commit": "a_replaced_dispatcher_confirms_no_ack",
     "a replicated queue shrinks to one copy before it is on disk": "a_replicated_queue_keeps_two_copies_until_it_is_on_disk",
 }
@@ -118,6 +122,23 @@ MUTATIONS = [
      "at_ns = takeover_at(dq, &survey);", "at_ns = 0;"),
     (None, "a copy from disk takes over without a second member", "durable/replica/election.c",
      "(all_have_answered(survey) ? 1u : 2u)", "1"),
+    ("G1", "a stop position vouches for an older copy", "durable/durable.c",
+     "if (position_after(bound, copy->position))", "if (false)"),
+    ("G1", "the stop position of a copy outside the set counts", "node/bridge/stop_positions.c",
+     "i < record->count; i++) {\n\t\tconst struct rp_durable_position",
+     "i < record->storage.copies; i++) {\n\t\tconst struct rp_durable_position"),
+    ("G1", "a restarted node keeps its stop positions", "node/bridge/stop_positions.c",
+     "advance(p, RP_POSITIONS_WITHDRAWING);", "p->state = RP_POSITIONS_WITHDRAWN;"),
+    ("cold start", "a follower has no stop position", "durable/replica/follower.c",
+     "if (report.position.sequence > 0)", "if (false)"),
+    ("cold start", "a node exits before the nodes that stop with it have stored their positions", "node/bridge/stop_guard.c",
+     "return has_stopping_node &&", "return false && has_stopping_node &&"),
+    (None, "a dispatcher commits beyond its stop position", "durable/replica/commit.c",
+     "if (!node_may_confirm(dq))", "if (false)"),
+    (None, "a follower reports beyond its stop position", "durable/replica/follower.c",
+     " || !node_may_confirm(dq))", ")"),
+    (None, "a restarted node confirms before it has withdrawn its stop positions", "node/bridge/bridge.c",
+     "b->positions.state != RP_POSITIONS_WITHDRAWN;", "b->positions.state > RP_POSITIONS_WITHDRAWN;"),
     ("G6", "a durable job is not recorded as started", "durable/replica/serve.c",
      "add_range(s->queue->durable, CHANGE_MARK, (struct id_range){log_id(ref), 1, mark});", ""),
     (None, "a failover forgets the deduplication window", "durable/replica/load.c",

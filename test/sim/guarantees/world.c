@@ -716,6 +716,7 @@ void world_create(const struct sim_hooks *clients, const struct world_hooks *hoo
 		.hooks = *hooks, .members_wake_ns = RP_NEVER, .wanted_size = scenario.founders};
 	all.stopped = on_stopped;
 	if (has_raft()) {
+		all.leave = stops_leave;
 		all.shard_started = on_shard_started;
 		all.shard_polled = persist_shard_poll;
 		all.shard_crashing = persist_shard_crash;

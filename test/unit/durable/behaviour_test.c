@@ -104,6 +104,7 @@ static void prepare(unsigned nodes, enum rp_queue_durability durability)
 	c->policy_count = 1;
 	c->hooks = (struct cluster_hooks){on_event, on_ended};
 	put_count = 0;
+	done = false;
 }
 
 static void start_all(void)
@@ -383,6 +384,56 @@ static void an_old_image_waits_for_a_second_complete_copy(void **state)
 	assert_int_equal(items_removed(), 5);
 	assert_int_equal(consume(0), 7);
 	assert_int_equal(first_received, 6);
+}
+
+/* Makes a node store its stop positions. The node keeps running. */
+static void store_stop_positions(unsigned node)
+{
+	rp_bridge_stop(&persist.nodes[node].bridge);
+	persist_wake_member(node);
+	cluster_run(c, 200 * MS);
+	assert_int_equal(persist.nodes[node].bridge.positions.state, RP_POSITIONS_STORED);
+}
+
+/* Leaves five messages in a copy set of the dispatcher on node 0 and a follower on node 1. */
+static void prepare_two_copies(void)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_crash(c, 2);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(persist_dispatcher("q"), 0);
+	assert_int_equal(persist_record("q")->count, 2);
+}
+
+static void a_dispatcher_with_stop_positions_confirms_nothing(void **state)
+{
+	prepare_two_copies();
+	store_stop_positions(0);
+	cluster_publish(c, 0, "q", &(struct rp_message){.key = text("6")}, on_done, NULL);
+	cluster_run(c, SEC);
+	assert_false(done);
+}
+
+static void a_follower_with_stop_positions_confirms_nothing(void **state)
+{
+	prepare_two_copies();
+	store_stop_positions(1);
+	assert_int_not_equal(put_to(0, "q"), RP_Q_OK);
+}
+
+static void a_restarted_node_confirms_nothing_before_its_withdrawal(void **state)
+{
+	prepare_two_copies();
+	store_stop_positions(1);
+	cluster_crash(c, 1);
+	cluster_start(c, 1);
+	/* A node that has to stop before it has caught up never withdraws its positions. */
+	rp_bridge_stop(&persist.nodes[1].bridge);
+	cluster_run(c, 8 * SEC);
+	assert_true(rp_raft_status(harness.nodes[1].raft)->ready);
+	assert_int_not_equal(put_to(0, "q"), RP_Q_OK);
 }
 
 static void an_operator_can_continue_with_an_old_image(void **state)
@@ -1975,6 +2026,9 @@ int main(int argc, char **argv)
 		TEST(damage_to_the_only_copy_needs_an_operator),
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
 		TEST(an_old_image_waits_for_a_second_complete_copy),
+		TEST(a_dispatcher_with_stop_positions_confirms_nothing),
+		TEST(a_follower_with_stop_positions_confirms_nothing),
+		TEST(a_restarted_node_confirms_nothing_before_its_withdrawal),
 		TEST(an_operator_can_continue_with_an_old_image),
 		TEST(the_last_copy_takes_over_when_all_members_have_answered),
 		TEST(a_recovery_prefers_a_complete_copy_to_a_damaged_one),

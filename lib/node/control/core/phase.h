@@ -40,6 +40,8 @@ enum control_stop_state {
 	 * The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
 	 */
 	CONTROL_STOP_TRANSFERRING,
+	/** The node stores the positions of its copies in Raft; see rp_stop_guard_leave(). */
+	CONTROL_STOP_LEAVING,
 	/** The client connections and the links close. */
 	CONTROL_STOP_CLOSING,
 	/** The event loop ends. */

@@ -35,6 +35,22 @@ struct control_stop {
 	struct rp_loop_timer timer;
 };
 
+/* Closes the connections as soon as the stop guard lets the node leave. */
+static void continue_leaving(struct control_stop *stop)
+{
+	bool may_exit = control_safety_leave(stop->safety);
+
+	if (!may_exit) {
+		rp_loop_timer_in(stop->env->loop, &stop->timer, WAIT_POLL_NS);
+		return;
+	}
+	control_phase_set_stop(stop->phase, CONTROL_STOP_CLOSING);
+	rp_grpc_server_drain(
+		control_server(stop->services), 0, "etcdserver: server stopped", NULL, NULL);
+	rp_broker_stop(control_broker(stop->host), SHARD_PHASE_CLOSE);
+	rp_loop_timer_in(stop->env->loop, &stop->timer, LINK_CLOSE_NS);
+}
+
 static void next_phase(struct control_stop *stop)
 {
 	stop->shards_done = 0;
@@ -54,11 +70,10 @@ static void next_phase(struct control_stop *stop)
 		rp_loop_timer_in(stop->env->loop, &stop->timer,
 			stop->env->conf->stop.grace_ms * RP_NS_PER_MS);
 	} else if (control_phase_stop(stop->phase) == CONTROL_STOP_TRANSFERRING) {
-		control_phase_set_stop(stop->phase, CONTROL_STOP_CLOSING);
-		rp_grpc_server_drain(control_server(stop->services), 0,
-			"etcdserver: server stopped", NULL, NULL);
-		rp_broker_stop(control_broker(stop->host), SHARD_PHASE_CLOSE);
-		rp_loop_timer_in(stop->env->loop, &stop->timer, LINK_CLOSE_NS);
+		control_phase_set_stop(stop->phase, CONTROL_STOP_LEAVING);
+		continue_leaving(stop);
+	} else if (control_phase_stop(stop->phase) == CONTROL_STOP_LEAVING) {
+		continue_leaving(stop);
 	} else {
 		control_phase_set_stop(stop->phase, CONTROL_STOP_DONE);
 	}

@@ -124,6 +124,11 @@ void control_safety_intend(struct control_safety *safety, enum rp_stop_kind kind
 {
 }
 
+bool control_safety_leave(struct control_safety *safety)
+{
+	return true;
+}
+
 void control_safety_update(struct control_safety *safety)
 {
 }

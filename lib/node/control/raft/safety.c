@@ -122,6 +122,13 @@ void control_safety_intend(struct control_safety *s, enum rp_stop_kind kind, boo
 		rp_stop_guard_intend(&s->guard, kind, is_firm, rp_loop_now_ns(s->env->loop));
 }
 
+bool control_safety_leave(struct control_safety *s)
+{
+	if (!s->is_running)
+		return true;
+	return rp_stop_guard_leave(&s->guard, rp_loop_now_ns(s->env->loop));
+}
+
 const struct rp_stop_report *control_safety_report(const struct control_safety *s)
 {
 	return &s->guard.report;

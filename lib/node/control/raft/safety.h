@@ -30,6 +30,9 @@ struct control_safety *control_safety_create(struct control_env *env,
 /** Sets the node's intent; see rp_stop_guard_intend(). */
 void control_safety_intend(struct control_safety *safety, enum rp_stop_kind kind, bool is_firm);
 
+/** Works as rp_stop_guard_leave(). Returns true without data_dir. */
+bool control_safety_leave(struct control_safety *safety);
+
 /** Starts a check now. Call this function when the member has caught up with Raft. */
 void control_safety_update(struct control_safety *safety);
 
