@@ -10,6 +10,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <etcdserverpb/rpc.pb-c.h>
+
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
 
@@ -36,6 +38,23 @@ struct recovery {
 };
 
 /* ---- The report ---- */
+
+/* Learns the names of the members that the node has not seen since its start, if possible. */
+static void load_member_names(struct client *c)
+{
+	Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
+	Etcdserverpb__MemberListResponse *list = NULL;
+	struct response response = {0};
+
+	call_silently(c, "/etcdserverpb.Cluster/MemberList", &request.base, &response);
+	if (!response.failed)
+		list = etcdserverpb__member_list_response__unpack(
+			NULL, response.length, response.data);
+	for (size_t i = 0; list && i < list->n_members; i++)
+		rp_node_name_set(list->members[i]->id, list->members[i]->name);
+	etcdserverpb__member_list_response__free_unpacked(list, NULL);
+	free(response.data);
+}
 
 static bool has_condition(const Ringpost__V1__FoundCopy *copy, const char *condition)
 {
@@ -258,8 +277,10 @@ int recover(struct client *c, const struct options *o)
 			"a recovery can lose confirmed messages and repeat acked ones; see the loss with --dry-run, and confirm with --accept-loss");
 	/* The report needs the names of the nodes. */
 	rc = cluster_open(&cluster, c, o);
-	if (rc == 0)
+	if (rc == 0) {
+		load_member_names(c);
 		rc = list_targets(&r);
+	}
 	if (rc == 0)
 		run_rounds(&r);
 	if (rc == 0 && r.reported + r.failed == 0)

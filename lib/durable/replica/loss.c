@@ -58,6 +58,11 @@ static bool has_lost_data(const struct durable_queue *dq, const struct answer *a
 	       (answer->holding.origin & ORIGIN_REBUILT);
 }
 
+static bool is_emptied(const struct durable_queue *dq, const struct answer *answer)
+{
+	return has_lost_data(dq, answer) && answer->holding.messages == 0;
+}
+
 /* Returns true if the queue should rather continue with the copy of `a` than with that of `b`. */
 static bool is_better(
 	const struct durable_queue *dq, const struct answer *a, const struct answer *b)
@@ -71,6 +76,9 @@ static bool is_better(
 		return true;
 	if (is_in_sync(dq, b) && has_lost_data(dq, a))
 		return false;
+	/* A recent position is worth nothing once damage has taken all messages. */
+	if (is_emptied(dq, a) != is_emptied(dq, b))
+		return is_emptied(dq, b);
 	/* A copy loses its position with the write-ahead log. */
 	if (are_positions_known && position_after(a->frame.position, b->frame.position))
 		return true;

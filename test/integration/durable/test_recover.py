@@ -188,7 +188,7 @@ def test_rebuilt_copy_yields(start):
     report = recover(rebuilt, "S", "--accept-loss")
     assert f"uses: the complete copy on node {complete.name} " in report
     assert f"does not use: the rebuilt copy on node {rebuilt.name} " in report
-    assert report.count("no answer: node") == 1
+    assert f"no answer: node {absent.name} " in report
     wait_until("the unused copy is set aside", lambda: b"<S 0>" in contents(files(rebuilt, "copies/*.log.damaged")))
     c.start(absent)
     assert drain(c, "S") == [value_of("S", i) for i in range(10, COUNT)]

@@ -444,8 +444,97 @@ static void an_operator_can_continue_with_an_old_image(void **state)
 	accept_loss(0);
 	start_all();
 	cluster_run(c, 70 * SEC);
-	assert_int_equal(items_removed(), 2 * 7);
+	/* Each of the later copies is set aside with its data file and its index. */
+	assert_int_equal(items_removed(), 0);
+	for (unsigned i = 0; i < 2; i++)
+		assert_int_equal(persist_files(late[i], "q")->files_set_aside, 2);
 	assert_int_equal(consume(0), 5);
+}
+
+static void a_crash_does_not_delete_a_copy_that_is_being_set_aside(void **state)
+{
+	unsigned late[2];
+
+	return_with_an_old_image(late);
+	accept_loss(0);
+	cluster_start(c, late[0]);
+	for (unsigned i = 0; i < 20000 && persist_info(late[0], "q").messages == 7; i++)
+		cluster_run(c, MS);
+	/* The log has the end of the copy, and the checkpoint that renames the files is not due. */
+	cluster_run(c, 100 * MS);
+	assert_int_equal(persist_files(late[0], "q")->files_set_aside, 0);
+	cluster_crash(c, late[0]);
+	start_all();
+	assert_int_equal(persist_files(late[0], "q")->files_set_aside, 2);
+}
+
+static void a_recovered_queue_outlasts_its_idle_time_for_an_unseen_copy(void **state)
+{
+	unsigned holder, other;
+
+	prepare(3, RP_QUEUE_DISK);
+	policy.copies = 1;
+	start_all();
+	put_many(0, 5);
+	holder = (unsigned)persist_dispatcher("q");
+	other = (holder + 1) % 3;
+	cluster_crash(c, holder);
+	cluster_run(c, 20 * SEC);
+	accept_loss(other);
+	/* An idle queue would end after 100 s. */
+	cluster_run(c, 200 * SEC);
+	start_all();
+	assert_int_equal(items_removed(), 0);
+	assert_int_equal(persist_files(holder, "q")->files_set_aside, 2);
+}
+
+/* Deletes the indexes of the queue "q" on a node that is down. */
+static void lose_indexes(unsigned node)
+{
+	struct sim_disk *disk = (struct sim_disk *)persist_files(node, "q");
+
+	while (sim_disk_last(disk, RP_DURABLE_INDEX))
+		sim_disk_remove(disk, sim_disk_last(disk, RP_DURABLE_INDEX)->id);
+}
+
+static void a_rebuilt_index_has_each_message_once_despite_a_leftover_file(void **state)
+{
+	struct sim_file leftover;
+	struct sim_disk *disk;
+
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 20);
+	assert_int_equal(put_bytes(0, "q", 100000), RP_Q_OK);
+	put_many(0, 20);
+	cluster_run(c, CHECKPOINT_NS);
+	crash_all();
+	/* An interrupted compaction leaves the same records in a later file. */
+	disk = (struct sim_disk *)persist_files(0, "q");
+	leftover = *sim_disk_last(disk, RP_DURABLE_DATA);
+	leftover.id.number += 10;
+	sim_disk_write(disk, leftover.id, 0, (struct rp_span){leftover.data, leftover.length});
+	/* The earlier file supplies the message that is damaged in the later file. */
+	sim_disk_find(disk, leftover.id)->data[leftover.length / 2] ^= 1;
+	lose_indexes(0);
+	start_all();
+	accept_loss(0);
+	assert_int_equal(consume(0), 41);
+}
+
+static void a_rebuilt_index_keeps_the_acks_that_the_log_has(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_run(c, CHECKPOINT_NS);
+	assert_int_equal(consume(0), 5);
+	put_many(0, 3);
+	crash_all();
+	lose_indexes(0);
+	start_all();
+	accept_loss(0);
+	assert_int_equal(consume(0), 3);
 }
 
 static void the_last_copy_takes_over_when_all_members_have_answered(void **state)
@@ -2030,6 +2119,10 @@ int main(int argc, char **argv)
 		TEST(a_follower_with_stop_positions_confirms_nothing),
 		TEST(a_restarted_node_confirms_nothing_before_its_withdrawal),
 		TEST(an_operator_can_continue_with_an_old_image),
+		TEST(a_crash_does_not_delete_a_copy_that_is_being_set_aside),
+		TEST(a_recovered_queue_outlasts_its_idle_time_for_an_unseen_copy),
+		TEST(a_rebuilt_index_has_each_message_once_despite_a_leftover_file),
+		TEST(a_rebuilt_index_keeps_the_acks_that_the_log_has),
 		TEST(the_last_copy_takes_over_when_all_members_have_answered),
 		TEST(a_recovery_prefers_a_complete_copy_to_a_damaged_one),
 		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),

@@ -207,7 +207,7 @@ static void reply_to_recovery(struct request *r)
 			"is not offline, so there is no loss to accept");
 	else
 		refuse_recovery(r, RP_GRPC_UNAVAILABLE,
-			"is still being looked for on the other nodes; try again in a few seconds");
+			"is still being looked for on the other nodes; check that the cluster has a Raft leader, and try again");
 }
 
 static void on_loss_answered(struct rp_bridge_query *query)
