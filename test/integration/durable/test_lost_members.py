@@ -62,7 +62,7 @@ def test_remove_both_copies(start):
     c.nodes[0].define("pair", copies=2, **DISK)
     fill(c.nodes[0], "pair", 5)
     pair = holders(c, "pair")
-    ids = [int(n.id(), 16) for n in pair]
+    ids = [str(int(n.id(), 16)) for n in pair]
     c.kill(*pair)
     c.leader()
     with ThreadPoolExecutor() as pool:
