@@ -114,7 +114,8 @@ class SickNode:
             for kind, queue in ("memory", f"memory-{sdk}"), ("own disk", own), ("other disk", other):
                 worker = self.enter(Worker(self.commands[sdk], self.sick.nats, queue))
                 self.workers.append(worker)
-                self.flows += [Flow(f"{sdk}: {verb} to the {kind} queue", requester, worker, verb) for verb in ("call", "publish")]
+                for verb in "call", "publish":
+                    self.flows.append(Flow(f"{sdk}: {verb} to the {kind} queue", requester, worker, verb))
         for flow in self.flows:
             flow.requester.wait("ready")
             flow.worker.wait("ready")

@@ -417,7 +417,12 @@ static enum rp_nats_leader leader_state(const struct control_nats *n)
 {
 	if (!n->raft->kv)
 		return RP_NATS_LEADER_UNUSED;
-	return n->raft->status->leader != 0 ? RP_NATS_LEADER_KNOWN : RP_NATS_LEADER_MISSING;
+	if (n->raft->status->leader == 0)
+		return RP_NATS_LEADER_MISSING;
+	/* Raft also works over the connections that the peers have opened, but the queues do not. */
+	if (n->raft->status->voters > 1 && control_reaches_no_peer(n->host))
+		return RP_NATS_LEADER_MISSING;
+	return RP_NATS_LEADER_KNOWN;
 }
 
 /*

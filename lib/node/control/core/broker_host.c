@@ -46,6 +46,18 @@ bool control_has_peers(struct control_broker_host *host)
 	return rp_repl_has_peers(rp_broker_repl(host->broker));
 }
 
+bool control_reaches_no_peer(struct control_broker_host *host)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+
+		if (rp_repl_peer_get(rp_broker_repl(host->broker), i, &info) && !info.self &&
+			info.connected)
+			return false;
+	}
+	return control_has_peers(host);
+}
+
 /* Makes the broker and the etcd services run no later than `at_ns`. */
 static void run_by(struct control_broker_host *host, uint64_t at_ns)
 {

@@ -33,6 +33,9 @@ void control_kick(struct control_broker_host *host);
 /** Returns true if the member list contains a node besides this one. */
 bool control_has_peers(struct control_broker_host *host);
 
+/** Returns true if the node has peers, and its own connections to all of them are down. */
+bool control_reaches_no_peer(struct control_broker_host *host);
+
 /** Returns the free space in the ring to a shard; see rp_broker_ops.tokens. */
 uint32_t control_broker_host_ring_space(
 	struct control_broker_host *host, unsigned shard, enum rp_ring_msg_type type);

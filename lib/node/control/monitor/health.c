@@ -318,7 +318,6 @@ static void check_disconnected(
 static void check_peers(struct control_health *h)
 {
 	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
-	bool connected = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct control_peer_info peer, *p = &peer;
@@ -327,7 +326,6 @@ static void check_peers(struct control_health *h)
 		if (!control_peer_get(h->peers, i, p) || !rp_repl_peer_get(repl, i, &info) ||
 			info.self)
 			continue;
-		connected |= info.connected;
 		if (!info.connected)
 			check_disconnected(
 				h, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
@@ -345,10 +343,16 @@ static void check_peers(struct control_health *h)
 				p->address, llabs(info.clock_skew_s),
 				info.clock_skew_s > 0 ? "ahead of" : "behind");
 	}
-	if (!connected && control_has_peers(h->host) && !h->raft->kv)
+	if (!control_reaches_no_peer(h->host))
+		return;
+	if (!h->raft->kv)
 		report(h, CONTROL_CONDITION_isolated, 0,
 			"this node is cut off from all of its peers; it still accepts writes, but "
 			"no peer confirms them; see the conditions of the peers for the cause");
+	else if (h->raft->status->leader != 0 && h->raft->status->voters > 1)
+		report(h, CONTROL_CONDITION_isolated, 0,
+			"the other members reach this member, but this member cannot connect to any of "
+			"them; check the firewall and the name server for its outgoing connections");
 }
 
 static void check_durable(struct control_health *h)
