@@ -12,6 +12,7 @@
 #include <etcdserverpb/auth.pb-c.h>
 
 #include <base/tls/tls.h>
+#include <base/util/alloc.h>
 #include <base/util/node_name.h>
 #include <base/util/units.h>
 #include <api/http/credentials.h>
@@ -22,7 +23,9 @@
 /* This exceeds the 10 s for which a busy node keeps a connection that waits for its handshake. */
 #define PATIENT_TIMEOUT_NS (12 * RP_NS_PER_S)
 #define PING_INTERVAL_NS (2 * RP_NS_PER_S)
-#define PING_TIMEOUT_NS (10 * RP_NS_PER_S)
+/* A consumer of a frozen node must resume at another node before the dispatcher gives it up. */
+#define PING_TIMEOUT_NS (4 * RP_NS_PER_S)
+#define PATIENT_PING_TIMEOUT_NS (10 * RP_NS_PER_S)
 
 static void on_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
 	const char *reason, void *ctx)
@@ -99,19 +102,10 @@ struct rp_grpc_client_call *call_start(struct client *c, const char *path,
 	return rpc;
 }
 
-static uint32_t endpoint_count(const struct client *c)
-{
-	uint32_t count = 1;
-
-	for (const char *p = c->options->endpoints; p && *p; p++)
-		count += *p == ',';
-	return count;
-}
-
 /* Returns the default time for connecting to an endpoint, and that for logging in. */
 static uint64_t admission_timeout_ns(const struct client *c)
 {
-	return outage_is_patient(&c->outage, endpoint_count(c)) ? PATIENT_TIMEOUT_NS : TIMEOUT_NS;
+	return outage_is_patient(&c->outage, c->endpoint_count) ? PATIENT_TIMEOUT_NS : TIMEOUT_NS;
 }
 
 /* Makes a call and waits for the response, without printing anything. */
@@ -161,7 +155,7 @@ static int login(struct client *c)
 }
 
 /* Loads the TLS configuration on first use. Returns 0 or 2. */
-static int tls_load(struct client *c)
+static int tls_load(struct client *c, const char *address)
 {
 	const struct options *o = c->options;
 	const char *system_ca = getenv("SSL_CERT_FILE") ?: "/etc/ssl/certs/ca-certificates.crt";
@@ -172,7 +166,7 @@ static int tls_load(struct client *c)
 	if (!o->cacert && !o->skip_verify) {
 		if (access(system_ca, R_OK) != 0)
 			return bad_usage("TLS to %s needs --cacert FILE, because %s is unreadable",
-				c->endpoint, system_ca);
+				address, system_ca);
 		files.ca = system_ca;
 	}
 	if (!c->tls)
@@ -189,33 +183,43 @@ static bool skip_prefix(char **text, const char *prefix)
 }
 
 /*
- * Starts to connect to the next endpoint. As in etcdctl, an endpoint without a scheme uses TLS if
- * there is a TLS option. Returns 0 or 2.
+ * Parses an item of --endpoints, which the function modifies. As in etcdctl, an endpoint without a
+ * scheme uses TLS if there is a TLS option. Returns 0 or 2.
  */
-static int endpoint_next(struct client *c)
+static int endpoint_parse(struct client *c, char *text, struct endpoint *endpoint)
 {
-	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 	const struct options *o = c->options;
 	bool tls = o->cacert || o->cert || o->key || o->skip_verify;
 
-	c->endpoint = strsep(&c->endpoints_left, ",");
-	if (strncmp(c->endpoint, "unix://", 7) == 0)
-		memmove(c->endpoint + 5, c->endpoint + 7, strlen(c->endpoint + 7) + 1);
-	if (skip_prefix(&c->endpoint, "https://")) {
+	if (strncmp(text, "unix://", 7) == 0)
+		memmove(text + 5, text + 7, strlen(text + 7) + 1);
+	if (skip_prefix(&text, "https://")) {
 		tls = true;
-	} else if (skip_prefix(&c->endpoint, "http://") || strncmp(c->endpoint, "unix:", 5) == 0) {
+	} else if (skip_prefix(&text, "http://") || strncmp(text, "unix:", 5) == 0) {
 		if (o->tls_flag)
 			return bad_usage(
 				"the TLS options need an endpoint of the form https://host:port");
 		tls = false;
 	}
 	/* etcdctl accepts a URL that ends with a slash. */
-	if (c->endpoint[0] && strncmp(c->endpoint, "unix:", 5) != 0 &&
-		c->endpoint[strlen(c->endpoint) - 1] == '/')
-		c->endpoint[strlen(c->endpoint) - 1] = '\0';
-	if (tls && tls_load(c) != 0)
+	if (text[0] && strncmp(text, "unix:", 5) != 0 && text[strlen(text) - 1] == '/')
+		text[strlen(text) - 1] = '\0';
+	if (tls && tls_load(c, text) != 0)
 		return 2;
-	config.tls = tls ? c->tls : NULL;
+	*endpoint = (struct endpoint){text, tls ? c->tls : NULL};
+	return 0;
+}
+
+/* Starts to connect to the next endpoint. Returns 0 or 2. */
+static int endpoint_next(struct client *c)
+{
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	const struct options *o = c->options;
+
+	c->current_endpoint = c->next_endpoint;
+	c->next_endpoint++;
+	c->endpoint = c->endpoints[c->current_endpoint].address;
+	config.tls = c->endpoints[c->current_endpoint].tls;
 	config.on_state = on_state;
 	config.ctx = c;
 	/* The largest request, or a delivery of the largest job in base64, must fit. */
@@ -223,7 +227,7 @@ static int endpoint_next(struct client *c)
 	config.connect_timeout_ns = o->dial_timeout_ns ?: admission_timeout_ns(c);
 	if (c->fails_over) {
 		config.ping_interval_ns = PING_INTERVAL_NS;
-		config.ping_timeout_ns = PING_TIMEOUT_NS;
+		config.ping_timeout_ns = c->endpoint_count > 1 ? PING_TIMEOUT_NS : PATIENT_PING_TIMEOUT_NS;
 	}
 	rp_grpc_channel_destroy(c->channel);
 	c->ready = c->lost = false;
@@ -235,26 +239,62 @@ static int endpoint_next(struct client *c)
 	return 0;
 }
 
+/*
+ * Decides once whether to keep a new connection. Returns true if its node is not ready although
+ * another endpoint is ready. That endpoint is then the next one.
+ */
+static bool choose_better_endpoint(struct client *c)
+{
+	if (c->has_chosen || c->endpoint_count == 1)
+		return false;
+	c->has_chosen = true;
+	if (probe_channel(c->loop, c->channel) != PROBE_NOT_READY)
+		return false;
+	for (uint32_t i = 1; i < c->endpoint_count; i++) {
+		uint32_t other = (c->current_endpoint + i) % c->endpoint_count;
+
+		if (probe_endpoint(c->loop, &c->endpoints[other]) == PROBE_READY) {
+			c->next_endpoint = other;
+			return true;
+		}
+	}
+	return false;
+}
+
+static void report_unreachable(const struct client *c)
+{
+	const char *remedy = "check that the node is running, or give --endpoints";
+
+	if (c->next_endpoint < c->endpoint_count)
+		remedy = "trying the next endpoint";
+	else if (c->tls)
+		remedy = "check that the node is running with TLS, and check --endpoints and --cacert";
+	fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; %s\n", c->endpoint,
+		c->reason, remedy);
+}
+
 int client_connect(struct client *c)
 {
-	do {
+	for (;;) {
+		bool has_better;
+
 		while (!c->ready && !c->lost && rp_loop_run_once(c->loop, TIMEOUT_NS) >= 0)
 			;
-		if (c->ready) {
-			/* Most commands must not continue on another node after a lost connection.
-			 */
-			if (!c->fails_over)
-				c->endpoints_left = NULL;
-			return c->user && !c->logged_in ? login(c) : 0;
-		}
-		fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; %s\n", c->endpoint,
-			c->reason,
-			c->endpoints_left ? "trying the next endpoint"
-			: c->tls
-				? "check that the node is running with TLS, and check --endpoints and --cacert"
-				: "check that the node is running, or give --endpoints");
-	} while (c->endpoints_left && endpoint_next(c) == 0);
-	return 1;
+		has_better = c->ready && choose_better_endpoint(c);
+		if (has_better)
+			fprintf(stderr, "ringpostctl: the node at %s is not ready; using %s\n",
+				c->endpoint, c->endpoints[c->next_endpoint].address);
+		else if (c->ready)
+			break;
+		else
+			report_unreachable(c);
+		if (c->next_endpoint == c->endpoint_count || endpoint_next(c) != 0)
+			return 1;
+	}
+	/* Most commands must not continue on another node after a lost connection. */
+	if (!c->fails_over)
+		c->next_endpoint = c->endpoint_count;
+	return c->user && !c->logged_in ? login(c) : 0;
 }
 
 void call_silently(
@@ -344,19 +384,28 @@ static const char *default_endpoint(void)
 	return access(SERVICE_SOCKET, F_OK) == 0 ? "unix:" SERVICE_SOCKET : "localhost:2379";
 }
 
-static void endpoints_rewind(struct client *c)
+/* Fills in the client's endpoints. Returns 0 or 2. */
+static int endpoints_parse(struct client *c)
 {
-	free(c->endpoints);
-	c->endpoints = c->endpoints_left = strdup(c->options->endpoints ?: c->default_endpoint);
-	if (!c->endpoints)
+	char *rest = strdup(c->options->endpoints ?: default_endpoint());
+	int rc = 0;
+
+	if (!rest)
 		abort();
+	c->endpoints_text = rest;
+	c->endpoint_count = 1;
+	for (const char *p = rest; *p; p++)
+		c->endpoint_count += *p == ',';
+	c->endpoints = rp_zalloc(c->endpoint_count * sizeof(*c->endpoints));
+	for (uint32_t i = 0; i < c->endpoint_count && rc == 0; i++)
+		rc = endpoint_parse(c, strsep(&rest, ","), &c->endpoints[i]);
+	return rc;
 }
 
 /* Ends the pause of a failover, and starts to connect. */
 static void failover_connect(struct client *c)
 {
-	if (!c->endpoints_left)
-		endpoints_rewind(c);
+	c->next_endpoint %= c->endpoint_count;
 	/* A malformed endpoint leaves no channel to continue with. */
 	if (endpoint_next(c) != 0)
 		exit(2);
@@ -368,7 +417,7 @@ bool client_fail_over(struct client *c, uint64_t timeout_ns, struct response *a)
 	uint64_t now_ns = rp_loop_clock_ns();
 
 	if (c->failover == FAILOVER_IDLE) {
-		c->pause_end_ns = outage_plan_attempt(&c->outage, endpoint_count(c), now_ns);
+		c->pause_end_ns = outage_plan_attempt(&c->outage, c->endpoint_count, now_ns);
 		c->failover = FAILOVER_PAUSING;
 	}
 	if (c->failover == FAILOVER_PAUSING) {
@@ -376,8 +425,11 @@ bool client_fail_over(struct client *c, uint64_t timeout_ns, struct response *a)
 			rp_loop_run_once(c->loop, RP_MIN(timeout_ns, c->pause_end_ns - now_ns));
 			return false;
 		}
+		c->has_chosen = false;
 		failover_connect(c);
 	}
+	if (c->ready && choose_better_endpoint(c))
+		failover_connect(c);
 	if (!c->ready && !c->lost) {
 		rp_loop_run_once(c->loop, timeout_ns);
 		return false;
@@ -394,14 +446,12 @@ int client_open(struct client *c, const struct options *o, bool fails_over)
 	*c = (struct client){.options = o,
 		.user = o->user,
 		.loop = rp_loop_new(),
-		.default_endpoint = default_endpoint(),
 		.fails_over = fails_over};
 	if (!c->loop)
 		abort();
-	endpoints_rewind(c);
 	if (c->user && !(c->password = password_take(o)))
 		return 2;
-	return endpoint_next(c);
+	return endpoints_parse(c) ?: endpoint_next(c);
 }
 
 void client_close(struct client *c)
@@ -410,6 +460,7 @@ void client_close(struct client *c)
 	rp_loop_destroy(c->loop);
 	rp_tls_config_unref(c->tls);
 	free(c->endpoints);
+	free(c->endpoints_text);
 	free(c->password);
 	free(c->token);
 }

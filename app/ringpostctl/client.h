@@ -21,6 +21,7 @@
 
 #include "options.h"
 #include "outage.h"
+#include "probe.h"
 
 /** The delay before the commands that fail over repeat a call. */
 #define RETRY_NS (100 * RP_NS_PER_MS)
@@ -36,13 +37,18 @@ enum failover_state {
 struct client {
 	struct rp_loop *loop;
 	struct rp_grpc_channel *channel;
-	/** NULL for a plaintext endpoint. */
+	/** NULL if all endpoints use plaintext. */
 	struct rp_tls_config *tls;
 	const struct options *options;
-	/** The current endpoint, and the rest of --endpoints or NULL. Both point into `endpoints`.
-	 */
-	char *endpoint, *endpoints_left, *endpoints;
-	const char *default_endpoint; /**< The endpoint if --endpoints is not given. */
+	/** The items of --endpoints, whose addresses point into `endpoints_text`. */
+	struct endpoint *endpoints;
+	char *endpoints_text;
+	uint32_t endpoint_count;
+	/** Indexes of `endpoints`. `next_endpoint` equals the count if no endpoint is left. */
+	uint32_t current_endpoint, next_endpoint;
+	const char *endpoint; /**< The address of the current endpoint. */
+	/** The client keeps the next node that accepts the connection, even if it is not ready. */
+	bool has_chosen;
 	/** The node that answers Admin calls, or 0 for the connected node. See cluster.h. */
 	uint64_t node;
 	/** The credentials of --user, or NULL. */
@@ -103,8 +109,8 @@ int client_open(struct client *c, const struct options *o, bool fails_over);
 void client_close(struct client *c);
 
 /**
- * Waits for the connection, trying one endpoint after another, and logs in. call() does this by
- * itself; only streaming calls need it.
+ * Waits for the connection, trying one endpoint after another, and logs in. The client prefers a
+ * node that is ready. call() does this by itself; only streaming calls need it.
  *
  * @return 0, or 1 after printing the failure.
  */
@@ -120,7 +126,7 @@ void client_login(struct client *c, struct response *a);
 
 /**
  * Continues an attempt to pause, connect to the next endpoint or again to the first, and log in.
- * The calls in progress fail with a temporary error. Only the login blocks.
+ * The calls in progress fail with a temporary error. Only the probes and the login block.
  *
  * @param timeout_ns The longest wait for an event, or RP_NEVER.
  * @param a Receives the result of an attempt that has ended, without data.

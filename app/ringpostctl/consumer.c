@@ -15,6 +15,7 @@ static void watch_end(struct consumer *x, bool temporary, const char *why)
 	if (x->watch)
 		rp_grpc_client_call_cancel(x->watch);
 	x->watch = NULL;
+	lookout_stop(&x->lookout);
 	if (x->state == CONSUMER_FAILED)
 		return;
 	x->state = temporary && x->client->fails_over ? CONSUMER_DETACHED : CONSUMER_FAILED;
@@ -118,6 +119,7 @@ static void watch_start(struct consumer *x)
 	rp_grpc_client_call_send(x->watch, packed, etcdserverpb__watch_request__pack(&q, packed));
 	if (x->response)
 		rp_grpc_client_call_pause_reading(x->watch);
+	lookout_start(&x->lookout, x->client);
 }
 
 void consumer_open(struct consumer *x, struct client *c, const char *queue)
@@ -155,9 +157,12 @@ static void watch_resume(struct consumer *x, uint64_t timeout_ns)
 
 void consumer_wait(struct consumer *x, uint64_t timeout_ns)
 {
+	bool must_leave = lookout_step(&x->lookout);
 	struct response a = {0};
 
-	if (x->state == CONSUMER_DETACHED)
+	if (must_leave)
+		watch_end(x, true, "the node is not ready, but another node is");
+	else if (x->state == CONSUMER_DETACHED)
 		watch_resume(x, timeout_ns);
 	else if (x->state == CONSUMER_WATCHING && x->client->user && !x->client->logged_in)
 		client_login(x->client, &a);

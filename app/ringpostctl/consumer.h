@@ -5,12 +5,13 @@
  * A consumer's watch, for the commands `consume`, `run` and `work`. A command calls
  * consumer_open(), then alternates between consumer_wait() and consumer_next(), and ends with
  * consumer_leave(). If the client fails over (see client_open()), consumer_wait() resumes the watch
- * at any endpoint.
+ * at any endpoint, and leaves a node that is not ready while another node is ready.
  */
 
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "keys.h"
+#include "lookout.h"
 
 enum consumer_state {
 	CONSUMER_STARTING, /**< The node has not confirmed the watch yet. */
@@ -42,6 +43,7 @@ struct consumer {
 	size_t next_event;
 	int64_t resume_revision; /**< 0 until a node has confirmed the watch. */
 	bool outage_reported;
+	struct lookout lookout;
 	struct rp_loop_signals signals;
 };
 

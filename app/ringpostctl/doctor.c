@@ -233,6 +233,43 @@ static void node_diagnose(
 	ringpost__v1__diagnose_reply__free_unpacked(r, NULL);
 }
 
+/*
+ * Returns true if a member answers at its client URL. A URL that several members have, such as one
+ * with localhost, says nothing about the member.
+ */
+static bool answers_directly(const struct cluster *cluster, const struct member *m)
+{
+	const char *url = m->view->client_url, *scheme_end = strstr(url, "://");
+	bool uses_tls = strncmp(url, "https:", strlen("https:")) == 0;
+	struct client *c = cluster->client;
+	struct endpoint endpoint = {.tls = uses_tls ? c->tls : NULL};
+
+	if (!scheme_end || (uses_tls && !c->tls))
+		return false;
+	for (size_t i = 0; i < cluster->nodes->n_nodes; i++) {
+		const Ringpost__V1__NodeView *other = cluster->nodes->nodes[i];
+
+		if (other != m->view && strcmp(other->client_url, url) == 0)
+			return false;
+	}
+	endpoint.address = scheme_end + strlen("://");
+	return probe_endpoint(c->loop, &endpoint) != PROBE_NO_ANSWER;
+}
+
+/* Reports a member that has not answered. Only a client can tell a partition from a dead node. */
+static void report_silence(json_t *findings, const struct cluster *cluster, const struct member *m)
+{
+	bool is_cut_off = !m->view->self && !m->view->connected && answers_directly(cluster, m);
+
+	if (is_cut_off)
+		report(findings, m, "error", "cut_off",
+			"check the network and the firewalls between the nodes' peer URLs, in both directions",
+			"the node runs and answers at %s, but node %s cannot connect to it at %s",
+			m->view->client_url, NODE_TEXT(cluster->nodes->node), m->view->address);
+	else
+		report(findings, m, "error", "no_answer", "start the node, check the network, or remove the member with `etcdctl member remove`", "%s", m->error);
+}
+
 static void cluster_check(json_t *findings, struct cluster *cluster, const struct options *o)
 {
 	struct member *first = &cluster->members[0];
@@ -252,9 +289,7 @@ static void cluster_check(json_t *findings, struct cluster *cluster, const struc
 		if (m != first && facts_fetch(cluster, m, &own))
 			nodes_compare(findings, m, &own, first, &expected);
 		if (m->error[0])
-			report(findings, m, "error", "no_answer",
-				"start the node, check the network, or remove the member with `etcdctl member remove`",
-				"%s", m->error);
+			report_silence(findings, cluster, m);
 		json_decref(own.options);
 	}
 	json_decref(expected.options);

@@ -23,9 +23,16 @@ static int (*const commands[])(struct client *c, const struct options *o) = {
 #include "commands.def"
 };
 
+static bool has_several_endpoints(const struct options *o)
+{
+	return o->endpoints && strchr(o->endpoints, ',');
+}
+
 /* Returns true for the commands that continue at another endpoint when they lose their node. */
 static bool fails_over(const struct options *o)
 {
+	if (commands[o->command] == consume)
+		return has_several_endpoints(o);
 	return commands[o->command] == run || commands[o->command] == work;
 }
 
@@ -50,6 +57,14 @@ static bool concerns_one_node(const struct options *o)
 	       command == reload || (command == log_levels && (o->argc > 0 || o->reset));
 }
 
+/* Returns true if the command is about the connected node, even if that node is not ready. */
+static bool means_connected_node(const struct options *o)
+{
+	int (*command)(struct client *, const struct options *) = commands[o->command];
+
+	return o->local || command == capture || command == impair || command == reset_port;
+}
+
 static int command_run(const struct options *o)
 {
 	struct client c;
@@ -62,11 +77,11 @@ static int command_run(const struct options *o)
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");
 	/* The command would hit whichever endpoint happens to accept the connection first. */
-	if (concerns_one_node(o) && !o->node && !o->local && o->endpoints &&
-		strchr(o->endpoints, ','))
+	if (concerns_one_node(o) && !o->node && !o->local && has_several_endpoints(o))
 		return bad_usage(
 			"this command is for one node, but there are several endpoints; name the node with --node");
 	rc = client_open(&c, o, fails_over(o));
+	c.has_chosen = means_connected_node(o);
 	if (rc == 0 && o->node)
 		rc = cluster_select_node(&c, o->node);
 	if (rc == 0)

@@ -113,9 +113,35 @@ static bool delivery_print(const struct options *o, const Mvccpb__KeyValue *kv)
 	return fflush(stdout) == 0 && !ferror(stdout);
 }
 
+/*
+ * Acks a delivery. A consumer that fails over repeats the ack until `end_ns` or a signal. Returns
+ * 0, or 1 after a failure.
+ */
+static int delivery_ack(struct consumer *x, const Mvccpb__KeyValue *kv, uint64_t end_ns)
+{
+	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+	struct response a = {.failed = true, .text = "no node is reachable"};
+
+	if (!x->client->fails_over)
+		return key_delete(x->client, kv->key) < 0;
+	q.key = kv->key;
+	do {
+		if (x->state == CONSUMER_WATCHING) {
+			call_silently(x->client, KV_DELETE, &q.base, &a);
+			free(a.data);
+			if (!is_temporary(a.code))
+				break;
+		}
+		consumer_wait(x, RETRY_NS);
+	} while (x->state != CONSUMER_FAILED && x->signal_count == 0 && rp_loop_clock_ns() < end_ns);
+	if (a.failed)
+		fprintf(stderr, "ringpostctl: cannot acknowledge the message: %s\n", a.text);
+	return a.failed;
+}
+
 /* Prints and acks a delivery. Returns 0, or 1 after a failure. */
 static int delivery_handle(
-	struct consumer *x, const struct options *o, const Mvccpb__KeyValue *kv, bool is_last)
+	struct consumer *x, const struct options *o, const Mvccpb__KeyValue *kv, bool is_last, uint64_t end_ns)
 {
 	if (!delivery_print(o, kv))
 		return 1;
@@ -124,7 +150,7 @@ static int delivery_handle(
 		strcpy(x->settings, ";prefetch=0");
 		consumer_put_settings(x);
 	}
-	return key_delete(x->client, kv->key) < 0;
+	return delivery_ack(x, kv, end_ns);
 }
 
 int consume(struct client *c, const struct options *o)
@@ -152,7 +178,7 @@ int consume(struct client *c, const struct options *o)
 		if (!event)
 			consumer_wait(&x, end_ns - rp_loop_now_ns(c->loop));
 		else if (event->type == MVCCPB__EVENT__EVENT_TYPE__PUT)
-			rc = delivery_handle(&x, o, event->kv, ++done == count);
+			rc = delivery_handle(&x, o, event->kv, ++done == count, end_ns);
 	}
 	return consumer_leave(&x) || rc;
 }
