@@ -227,7 +227,8 @@ static int endpoint_next(struct client *c)
 	config.connect_timeout_ns = o->dial_timeout_ns ?: admission_timeout_ns(c);
 	if (c->fails_over) {
 		config.ping_interval_ns = PING_INTERVAL_NS;
-		config.ping_timeout_ns = c->endpoint_count > 1 ? PING_TIMEOUT_NS : PATIENT_PING_TIMEOUT_NS;
+		config.ping_timeout_ns =
+			c->endpoint_count > 1 ? PING_TIMEOUT_NS : PATIENT_PING_TIMEOUT_NS;
 	}
 	rp_grpc_channel_destroy(c->channel);
 	c->ready = c->lost = false;
@@ -268,7 +269,8 @@ static void report_unreachable(const struct client *c)
 	if (c->next_endpoint < c->endpoint_count)
 		remedy = "trying the next endpoint";
 	else if (c->tls)
-		remedy = "check that the node is running with TLS, and check --endpoints and --cacert";
+		remedy =
+			"check that the node is running with TLS, and check --endpoints and --cacert";
 	fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; %s\n", c->endpoint,
 		c->reason, remedy);
 }
@@ -443,10 +445,8 @@ bool client_fail_over(struct client *c, uint64_t timeout_ns, struct response *a)
 
 int client_open(struct client *c, const struct options *o, bool fails_over)
 {
-	*c = (struct client){.options = o,
-		.user = o->user,
-		.loop = rp_loop_new(),
-		.fails_over = fails_over};
+	*c = (struct client){
+		.options = o, .user = o->user, .loop = rp_loop_new(), .fails_over = fails_over};
 	if (!c->loop)
 		abort();
 	if (c->user && !(c->password = password_take(o)))

@@ -267,7 +267,9 @@ static void report_silence(json_t *findings, const struct cluster *cluster, cons
 			"the node runs and answers at %s, but node %s cannot connect to it at %s",
 			m->view->client_url, NODE_TEXT(cluster->nodes->node), m->view->address);
 	else
-		report(findings, m, "error", "no_answer", "start the node, check the network, or remove the member with `etcdctl member remove`", "%s", m->error);
+		report(findings, m, "error", "no_answer",
+			"start the node, check the network, or remove the member with `etcdctl member remove`",
+			"%s", m->error);
 }
 
 static void cluster_check(json_t *findings, struct cluster *cluster, const struct options *o)

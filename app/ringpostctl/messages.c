@@ -133,15 +133,16 @@ static int delivery_ack(struct consumer *x, const Mvccpb__KeyValue *kv, uint64_t
 				break;
 		}
 		consumer_wait(x, RETRY_NS);
-	} while (x->state != CONSUMER_FAILED && x->signal_count == 0 && rp_loop_clock_ns() < end_ns);
+	} while (
+		x->state != CONSUMER_FAILED && x->signal_count == 0 && rp_loop_clock_ns() < end_ns);
 	if (a.failed)
 		fprintf(stderr, "ringpostctl: cannot acknowledge the message: %s\n", a.text);
 	return a.failed;
 }
 
 /* Prints and acks a delivery. Returns 0, or 1 after a failure. */
-static int delivery_handle(
-	struct consumer *x, const struct options *o, const Mvccpb__KeyValue *kv, bool is_last, uint64_t end_ns)
+static int delivery_handle(struct consumer *x, const struct options *o, const Mvccpb__KeyValue *kv,
+	bool is_last, uint64_t end_ns)
 {
 	if (!delivery_print(o, kv))
 		return 1;

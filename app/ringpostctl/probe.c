@@ -34,9 +34,9 @@ static void on_answer(
 
 static void ask(struct probe *p, struct rp_grpc_channel *channel)
 {
-	struct rp_grpc_client_call *call = rp_grpc_channel_unary(channel,
-		"/grpc.health.v1.Health/Check", NULL, 0, rp_loop_clock_ns() + TIMEOUT_NS, "", 0,
-		on_answer, p);
+	struct rp_grpc_client_call *call =
+		rp_grpc_channel_unary(channel, "/grpc.health.v1.Health/Check", NULL, 0,
+			rp_loop_clock_ns() + TIMEOUT_NS, "", 0, on_answer, p);
 
 	RP_ASSERT(call != NULL);
 }

@@ -45,7 +45,9 @@ static const char description[] =
 static const char jobs[] =
 	"The commands run and work use jobs through etcd keys, and work with the requesters and workers of any\n"
 	"other protocol. When their node drains or stops, both commands try all of --endpoints in turn and\n"
-	"resume. A job survives if they find a node within queues.resume_ms, so list several nodes.\n\n"
+	"resume. A job survives if they find a node within queues.resume_ms, so list several nodes.\n"
+	"With several endpoints, run, work and consume also leave a node that is frozen, and a node that is not\n"
+	"ready while another endpoint is ready.\n\n"
 	"The command run writes the chunks unchanged, without separators. A signal or a closed standard output\n"
 	"cancels the job. The reply queue is named reply.UUID, or reply.NAME.UUID with --user NAME. With\n"
 	"authentication on, the user needs write permission on /q/QUEUE/p/, and read and write permission on the\n"

@@ -485,6 +485,7 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 	}
 	p->node = node;
 	p->connected = true;
+	p->isolated = false;
 	p->synced = p->ready = p->cluster_logged = p->skew_logged = p->refused = false;
 	p->fault = REPL_FAULT_NONE;
 	repl_state_update(r, p);

@@ -59,7 +59,7 @@ struct rp_repl_now {
 enum rp_repl_state {
 	/** Unknown or removed. */
 	RP_REPL_GONE,
-	/** Not connected; dialed periodically. */
+	/** Not connected, and dialed periodically; or unable to connect to its own peers. */
 	RP_REPL_DOWN,
 	/** Connected and receiving writes, but not yet counted towards a majority. */
 	RP_REPL_SYNCING,
@@ -360,6 +360,11 @@ struct rp_repl_peer_info {
  * @return False if the entry is unused.
  */
 bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_peer_info *out);
+/**
+ * Tells the peers, in each hello, whether this node cannot connect to any of them. The peers that
+ * still reach such a node count the node as down, and so take over its queues.
+ */
+void rp_repl_set_isolated(struct rp_repl *r, bool is_isolated);
 /** Returns true if the peer table has an address that does not lead to this node. */
 bool rp_repl_has_peers(const struct rp_repl *r);
 

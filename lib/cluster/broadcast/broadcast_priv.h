@@ -70,7 +70,7 @@ void repl_put_end(struct rp_bytebuf *b, size_t mark);
 /** The sender's identity, wall clock and readiness, which every request and response carries. */
 struct repl_hello {
 	uint64_t node, cluster_high, cluster_low, wall_us;
-	bool ready;
+	bool ready, isolated;
 };
 
 /** A key range [begin, end) with the number of shared records and the sum of their digests. */
@@ -236,6 +236,7 @@ struct repl_peer {
 	bool has_failed;   /**< a dial or a connection has ended */
 	bool synced;	   /**< a round has completed on this connection */
 	bool ready;	   /**< the peer's hello says that it accepts client writes */
+	bool isolated;	   /**< the peer's hello says that it cannot connect to its peers */
 	bool refused;	   /**< the last dial reached this node, a duplicate or another cluster */
 	bool skew_logged, cluster_logged;
 	bool clock_known;	 /**< a hello has arrived on this connection */
@@ -260,6 +261,7 @@ struct rp_repl {
 	struct rp_repl_stats stats;
 	struct rp_rand rand;
 	bool started, ready, alone;
+	bool isolated; /**< see rp_repl_set_isolated() */
 	uint64_t boot_deadline_ns;
 	uint64_t sweep_at_ns; /**< time of the next scan for old tombstones */
 	uint64_t token_next;

@@ -18,7 +18,13 @@ void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello)
 		.cluster_low = r->config.cluster_low,
 		.wall_us = r->now.wall_us,
 		.ready = r->ready,
+		.isolated = r->isolated,
 	};
+}
+
+void rp_repl_set_isolated(struct rp_repl *r, bool is_isolated)
+{
+	r->isolated = is_isolated;
 }
 
 bool repl_same_cluster(const struct rp_repl *r, uint64_t high, uint64_t low)
@@ -34,6 +40,7 @@ int repl_hello_receive(struct rp_repl *r, struct repl_peer *p, const struct repl
 	}
 	if (p && p->connected) {
 		p->ready = hello->ready;
+		p->isolated = hello->isolated;
 		repl_clock_observe(r, p, hello->wall_us);
 		repl_state_update(r, p);
 	}

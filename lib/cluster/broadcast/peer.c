@@ -46,7 +46,7 @@ void repl_state_update(struct rp_repl *r, struct repl_peer *p)
 {
 	if (!p->used || p->self)
 		return;
-	if (!p->connected)
+	if (!p->connected || p->isolated)
 		repl_set_state(r, p, RP_REPL_DOWN);
 	else if (p->synced && p->ready)
 		repl_set_state(r, p, RP_REPL_ONLINE);

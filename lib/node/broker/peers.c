@@ -186,9 +186,9 @@ static void publish_changes(struct rp_broker *b)
 			broker_zone_rules_send(b);
 			broker_publish_registry(b);
 		}
-		/* A node in these states has no gRPC channel, whichever side closed the channel. */
-		if (s->id != b->self.node && s->state < RP_NODE_SYNCING)
-			set_fallback(b, s->id, false);
+		/* A node that is down has no gRPC channel, or cannot send its own frames. */
+		if (s->id != b->self.node)
+			set_fallback(b, s->id, s->state >= RP_NODE_SYNCING);
 		if (b->ops->node_state)
 			b->ops->node_state(b->ctx, s->id, s->state);
 		free(s);

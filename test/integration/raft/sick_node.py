@@ -33,6 +33,10 @@ JOB_TIMEOUT_MS = 5000
 DEFAULT_TIMES = {"election_timeout": 1000, "heartbeat_interval": 100, "health": {}}
 
 
+def admin_sockets(cluster):
+    return ",".join(f"unix:{n.admin}" for n in cluster.nodes)
+
+
 @dataclasses.dataclass
 class Flow:
     """The jobs or the plain messages that one requester sends to one worker."""
@@ -171,7 +175,7 @@ class SickNode:
 
         recovery_s = {}
         for flow, names in zip(self.flows, started):
-            # The sick member may have confirmed a message of a memory queue, and keeps that message until it returns.
+            # A message that the sick member has confirmed, and keeps in a memory queue, counts as a failure too.
             last = list(itertools.takewhile(succeeded_s.__contains__, reversed(names)))
             recovery_s[flow.title] = min((succeeded_s[name] for name in last), default=float("inf"))
             errors = {" ".join(flow.requester.ended(name)[1:]) for name in names if flow.has_failed(name)}
@@ -179,8 +183,9 @@ class SickNode:
         assert max(recovery_s.values()) <= RECOVERY_S, recovery_s
 
     def findings(self):
-        """Runs `doctor` with all endpoints, the sick member's first, and returns the findings."""
-        return json.loads(self.sick.run_ctl("doctor", "-j", endpoints=self.cluster.endpoints(), status=None).stdout)["findings"]
+        """Runs `doctor` with all admin sockets, the sick member's first, and returns the findings."""
+        result = self.sick.run_ctl("doctor", "-j", endpoints=admin_sockets(self.cluster), status=None)
+        return json.loads(result.stdout)["findings"]
 
     def wait_finding(self, check, text=""):
         """Waits until `doctor` reports a check for the sick member, with the text in its message."""

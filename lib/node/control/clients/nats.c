@@ -419,7 +419,8 @@ static enum rp_nats_leader leader_state(const struct control_nats *n)
 		return RP_NATS_LEADER_UNUSED;
 	if (n->raft->status->leader == 0)
 		return RP_NATS_LEADER_MISSING;
-	/* Raft also works over the connections that the peers have opened, but the queues do not. */
+	/* Raft also works over the connections that the peers have opened, but the queues do not.
+	 */
 	if (n->raft->status->voters > 1 && control_reaches_no_peer(n->host))
 		return RP_NATS_LEADER_MISSING;
 	return RP_NATS_LEADER_KNOWN;

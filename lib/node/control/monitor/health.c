@@ -533,6 +533,25 @@ static void update_states(struct control_health *h)
 	}
 }
 
+/*
+ * Makes the peers treat a member as down if only its own connections fail. The peers would
+ * otherwise wait for the frames of its memory queues forever.
+ */
+static void announce_isolation(struct control_health *h)
+{
+	uint64_t limit_ns = h->env->conf->links.dead_after_ms * RP_NS_PER_MS;
+	bool is_isolated = false;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &h->faults) {
+		const struct fault *f = rp_list_entry(n, struct fault, link);
+
+		if (f->kind == CONTROL_CONDITION_isolated)
+			is_isolated = rp_loop_now_ns(h->env->loop) - f->since_ns >= limit_ns;
+	}
+	rp_repl_set_isolated(rp_broker_repl(control_broker(h->host)), is_isolated);
+}
+
 void control_health_check(struct control_health *h)
 {
 	/* A node that stops closes its links on purpose. */
@@ -551,6 +570,8 @@ void control_health_check(struct control_health *h)
 		control_kick(h->host);
 	}
 	update_states(h);
+	if (h->raft->kv)
+		announce_isolation(h);
 	control_health_publish(h);
 }
 
