@@ -13,12 +13,28 @@
 #include <durable/replica/inbox.h>
 #include <durable/replica/leader.h>
 #include <durable/replica/lifecycle.h>
+#include <durable/replica/place.h>
 #include <durable/replica/remote.h>
 #include <durable/replica/serve.h>
 
 static bool is_at_queue_limit(const struct rp_durable *d)
 {
 	return d->queue_count >= d->settings.queues_max;
+}
+
+static bool has_epoch_ended(const struct durable_queue *dq)
+{
+	return dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch;
+}
+
+/* Returns true if only a further record can name the dispatcher, and this node will see none. */
+static bool awaits_record_in_vain(const struct durable_queue *dq)
+{
+	if (dq->leader || !place_has(dq->d, self_of(dq), RP_PLACE_BEHIND))
+		return false;
+	if (dq->record.version == 0 || dq->record.dispatcher == self_of(dq))
+		return true;
+	return has_epoch_ended(dq);
 }
 
 /*
@@ -36,9 +52,12 @@ static enum route route_by_record(
 		*refusal = dq->election.refusal;
 		return ROUTE_UNAVAILABLE;
 	}
+	/* A waiting command would keep its inbox from moving to a healthy node. */
+	if (awaits_record_in_vain(dq))
+		return ROUTE_UNAVAILABLE;
 	*node = dq->record.dispatcher;
 	/* A former dispatcher may exit after its epoch, and leave a command's outcome unknown. */
-	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
+	if (has_epoch_ended(dq))
 		return ROUTE_WAIT;
 	/* Version 0 means that the record has yet to be created. */
 	return dq->record.version != 0 ? ROUTE_FOUND : ROUTE_WAIT;
