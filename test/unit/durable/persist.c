@@ -506,7 +506,7 @@ static void on_member_started(struct member *n)
 		.wake = wake_control,
 		.wake_raft = wake_control,
 		.inputs = inputs_of,
-		.placement = {is_connected, is_zoned},
+		.placement = {.reaches = is_connected, .is_zoned = is_zoned},
 		.swap_done = on_swapped};
 	struct persist_node *control = &persist.nodes[index_of(n)];
 	const struct rp_bridge_config config = {n->raft, n->id, control->shards, &ops, control};
