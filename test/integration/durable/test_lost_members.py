@@ -150,7 +150,7 @@ def test_force_refusals(start):
     wait_refusal("the cluster has a leader", *(n.name for n in c.nodes))
     c.kill(*lost)
     wait_refusal("knows no member", a.name, "nobody")
-    wait_refusal(f"member {b.name} is running", a.name)
+    wait_refusal(f"member {b.name} is running", a.name, lost[0].name)
     wait_refusal(f"not connected to the survivor {lost[0].name}", a.name, b.name, lost[0].name)
     # A single survivor needs no election.
     c.kill(b)

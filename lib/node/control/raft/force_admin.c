@@ -74,6 +74,11 @@ static bool are_majority(struct rp_raft *raft, const struct survivors *s)
 	return surviving > voters / 2;
 }
 
+static bool is_running(struct control_force *f, uint64_t id)
+{
+	return id == f->env->config.self.node || control_peer_channel(f->peers, id);
+}
+
 /*
  * Checks that the survivors are exactly the members that this node reaches. Returns NULL, or an
  * error that the caller frees.
@@ -81,21 +86,18 @@ static bool are_majority(struct rp_raft *raft, const struct survivors *s)
 static char *check_survivors(struct control_force *f, const struct survivors *s)
 {
 	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(f->member));
+	const struct rp_raft_member *end = m->members + m->member_count;
 
-	for (uint32_t i = 0; i < m->member_count; i++) {
-		const struct rp_raft_member *member = &m->members[i];
-		bool is_running = member->id == f->env->config.self.node ||
-				  control_peer_channel(f->peers, member->id);
-
-		if (is_running && !survives(s, member->id))
+	for (const struct rp_raft_member *member = m->members; member < end; member++)
+		if (is_running(f, member->id) && !survives(s, member->id))
 			return rp_format(
 				"ringpost: member %s is running, and may have the last copy of a queue; name that member as a survivor too, or stop the member",
 				member->name);
-		if (!is_running && survives(s, member->id))
+	for (const struct rp_raft_member *member = m->members; member < end; member++)
+		if (!is_running(f, member->id) && survives(s, member->id))
 			return rp_format(
 				"ringpost: this node is not connected to the survivor %s; start that member, and try again",
 				member->name);
-	}
 	return NULL;
 }
 
