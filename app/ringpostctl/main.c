@@ -70,9 +70,9 @@ static int command_run(const struct options *o)
 	struct client c;
 	int rc;
 
-	/* The survey reads files, and must not connect to any node. */
-	if (commands[o->command] == survey)
-		return survey(NULL, o);
+	/* These commands work on files, and must not connect to any node. */
+	if (commands[o->command] == survey || commands[o->command] == init)
+		return commands[o->command](NULL, o);
 	if (o->node && needs_own_connection(o))
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");

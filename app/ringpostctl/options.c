@@ -248,6 +248,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--need", NULL, &o->need},
 		{"--capabilities", NULL, &o->capabilities},
 		{"--name", NULL, &o->worker_name},
+		{"--dir", NULL, &o->directory},
 		{"--ready", NULL, &o->ready_check},
 		{"--password", NULL, &o->password},
 		{"--node", NULL, &o->node},

@@ -46,6 +46,7 @@ struct options {
 	char *group, *affinity;
 	bool wait, fail_fast;
 	char *need, *capabilities;
+	char *directory; /**< --dir */
 	char *worker_name, *ready_check;
 	char **headers; /**< the array is allocated */
 	uint32_t header_count, slots;

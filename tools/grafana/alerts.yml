@@ -215,6 +215,10 @@ groups:
         expr: sum by (instance) (increase(ringpost_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} put {{ $value }} messages into dead-letter queues"}
+      - alert: RingpostCertificateExpires
+        expr: ringpost_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The certificate in {{ $labels.option }} of {{ $labels.instance }} has less than 30 days left; replace the file"}
       - alert: RingpostBuffersLow
         expr: ringpost_pool_free{pool="queue"} / ringpost_pool_size{pool="queue"} < 0.125
         for: 2m

@@ -5,6 +5,7 @@
  * auth.h documents the public functions.
  */
 
+#include <authpb/auth.pb-c.h>
 #include <catalog/definition.h>
 #include <kv/mvcc/lease.h>
 #include <model/subject.h>
@@ -158,12 +159,33 @@ int rp_auth_check_user(
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
+/* Returns the caller's user if that user has the role of a monitor, and otherwise NULL. */
+static const struct auth_user *monitor_of(struct rp_auth *auth, const struct rp_api_caller *caller)
+{
+	const struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
+
+	return u && auth_user_has_role(u, RP_AUTH_MONITOR_ROLE) ? u : NULL;
+}
+
+int rp_auth_check_writer(
+	struct rp_auth *auth, const struct rp_api_caller *caller, const char **message)
+{
+	const struct auth_user *u = monitor_of(auth, caller);
+
+	if (!u || u->m->n_roles > 1)
+		return RP_GRPC_OK;
+	*message = AUTH_TEXT_DENIED;
+	auth->rpc->stats.auth_denied++;
+	return RP_GRPC_PERMISSION_DENIED;
+}
+
 int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
-	const char **message)
+	bool admits_monitor, const char **message)
 {
 	struct rp_api_caller caller =
 		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
-	int code = rp_auth_check_user(auth, &caller, true, message);
+	bool is_monitor = monitor_of(auth, &caller) != NULL;
+	int code = rp_auth_check_user(auth, &caller, !(is_monitor && admits_monitor), message);
 	struct rp_arena arena = {0};
 
 	/* The user may have been deleted since. */
@@ -171,6 +193,10 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct 
 		*message = RP_API_TEXT_BEHIND;
 		return RP_GRPC_UNAVAILABLE;
 	}
+	if (code == RP_GRPC_PERMISSION_DENIED && is_monitor)
+		*message =
+			"ringpost: permission denied: the role " RP_AUTH_MONITOR_ROLE
+			" may neither change anything nor read messages; log in as a user with the role root";
 	if (code != RP_GRPC_OK)
 		auth_log_refusal(auth, "Admin call refused",
 			auth_log_actor(&arena, call, caller.user), *message);
@@ -206,6 +232,9 @@ int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t
 
 	if ((!auth->enabled && !rp_auth_policy_is_active(auth)) || lease == 0)
 		return RP_GRPC_OK;
+	/* A lease without keys needs no permission. */
+	if (access == RP_API_WRITE)
+		l.code = rp_auth_check_writer(auth, caller, message);
 	rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);
 	if (auth->rpc->backend->consensus)
 		rp_kv_lease_keys(rp_rpc_queue_store(auth->rpc), lease, lease_check_key, &l);

@@ -26,6 +26,9 @@
 
 struct rp_auth;
 
+/** The role whose users may call the Admin methods that read neither messages nor secrets. */
+#define RP_AUTH_MONITOR_ROLE "ringpost-monitor"
+
 /**
  * Creates the module and loads the users and roles from the store.
  *
@@ -181,6 +184,10 @@ int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t lease,
 	const struct rp_api_caller *caller, const char **message);
 
+/** Refuses a caller whose only role is RP_AUTH_MONITOR_ROLE, and passes every other caller. */
+int rp_auth_check_writer(
+	struct rp_auth *auth, const struct rp_api_caller *caller, const char **message);
+
 /**
  * Checks that the caller is a known user. Every caller passes while authentication is disabled.
  *
@@ -193,11 +200,12 @@ int rp_auth_check_user(
  * Checks that the caller of an Admin method has the role root, and logs a refusal. Every caller
  * passes while authentication is disabled.
  *
+ * @param admits_monitor The role RP_AUTH_MONITOR_ROLE is enough.
  * @param login NULL for a unary call. A stream passes the same record to every check, and zeroes
  *   the record before the first check.
  */
 int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
-	const char **message);
+	bool admits_monitor, const char **message);
 
 /** The size of a message about a JWT key file. */
 #define RP_AUTH_KEY_ERROR_BYTES 512

@@ -56,7 +56,8 @@ struct rp_api_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call 
 {
 	struct rp_http_conn *conn = rp_grpc_call_conn(call);
 	struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
-	struct rp_api_caller caller = {.loopback = rp_http_conn_is_local(conn)};
+	struct rp_api_caller caller = {
+		.loopback = rp_http_conn_is_local(conn), .address = rp_http_conn_peer(conn)};
 
 	/*
 	 * Any client can send x-peer, so the header counts only on a connection that has passed
@@ -97,7 +98,9 @@ void rp_auth_login_save(
 struct rp_api_caller rp_auth_login_caller(
 	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_api_login *login)
 {
-	struct rp_api_caller caller = {.loopback = rp_http_conn_is_local(rp_grpc_call_conn(call))};
+	struct rp_http_conn *conn = rp_grpc_call_conn(call);
+	struct rp_api_caller caller = {
+		.loopback = rp_http_conn_is_local(conn), .address = rp_http_conn_peer(conn)};
 	const struct auth_user *u;
 
 	/*

@@ -162,6 +162,8 @@ static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
 	if (class == RP_RPC_ACCESS_JOIN && caller.peer)
 		return false;
 	code = rp_auth_check_user(auth, &caller, root, &message);
+	if (code == RP_GRPC_OK && class == RP_RPC_ACCESS_WRITER)
+		code = rp_auth_check_writer(auth, &caller, &message);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;

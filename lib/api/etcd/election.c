@@ -74,6 +74,7 @@ static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
 	t->compare_count = 1;
 	t->success = ops;
 	t->success_count = 1;
+	t->client_call = c->call;
 	if (etcd_mutex_write_refused(e, c->call, t))
 		rp_call_free(c);
 	else

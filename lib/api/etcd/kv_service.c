@@ -194,6 +194,7 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 	t->success = ops;
 	t->success_count = 1;
 	t->single = true;
+	t->client_call = c->base.call;
 	t->is_confined = c->base.writer != 0;
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
 	etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));

@@ -347,6 +347,7 @@ static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 		c->kind = ETCD_CALL_QUEUE_TXN;
 		queue_txn(c);
 	} else if (etcd_queue_user_admit_write(c->e, &c->base)) {
+		t->client_call = c->base.call;
 		etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 	}
 }

@@ -72,6 +72,7 @@ static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = rp_rpc_span(m->key)}};
 	t->success = op;
 	t->success_count = 1;
+	t->client_call = call;
 	if (etcd_mutex_write_refused(e, call, t))
 		rp_call_free(c);
 	else

@@ -21,7 +21,7 @@ static const struct rp_rpc_method methods[] = {
 	{"/etcdserverpb.Watch/Watch", RP_GRPC_BIDI, &etcd_watch_stream_ops, false,
 		RP_RPC_ACCESS_HANDLER},
 	{"/etcdserverpb.Lease/LeaseGrant", RP_GRPC_UNARY, &etcd_lease_grant_ops, true,
-		RP_RPC_ACCESS_USER},
+		RP_RPC_ACCESS_WRITER},
 	{"/etcdserverpb.Lease/LeaseRevoke", RP_GRPC_UNARY, &etcd_lease_revoke_ops, true,
 		RP_RPC_ACCESS_USER},
 	{"/etcdserverpb.Lease/LeaseKeepAlive", RP_GRPC_BIDI, &etcd_lease_keepalive_ops, true,

@@ -49,6 +49,7 @@ static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 	if (c->state != RP_GRPC_CHANNEL_CONNECTING && c->state != RP_GRPC_CHANNEL_READY)
 		return;
 	c->state = RP_GRPC_CHANNEL_LOST;
+	c->has_tls_failed = false;
 	c->io.dead = true;
 	/* The reason from the server's GOAWAY is more useful than the error that follows. */
 	if (!c->going_away)
@@ -59,7 +60,10 @@ static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 
 static void channel_on_io_lost(struct http_io *io, int error, const char *reason)
 {
-	channel_lost(grpc_channel_of(io), reason);
+	struct rp_grpc_channel *c = grpc_channel_of(io);
+
+	channel_lost(c, reason);
+	c->has_tls_failed = io->socket.tls && rp_tls_error(io->socket.tls)[0] != '\0';
 }
 
 static void channel_close_sockets(struct rp_grpc_channel *c)
@@ -582,6 +586,11 @@ void rp_grpc_channel_set_tls(struct rp_grpc_channel *c, struct rp_tls_config *tl
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c)
 {
 	return c->state;
+}
+
+bool rp_grpc_channel_has_tls_failed(const struct rp_grpc_channel *c)
+{
+	return c->state == RP_GRPC_CHANNEL_LOST && c->has_tls_failed;
 }
 
 int rp_grpc_channel_socket(const struct rp_grpc_channel *c)

@@ -136,6 +136,8 @@ int rp_grpc_channel_attach(struct rp_grpc_channel *channel, int fd);
 void rp_grpc_channel_disconnect(struct rp_grpc_channel *channel);
 /** Returns the channel's current state. */
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *channel);
+/** Returns true if the channel is LOST because TLS has failed, for example over a certificate. */
+bool rp_grpc_channel_has_tls_failed(const struct rp_grpc_channel *channel);
 /** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
 int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 

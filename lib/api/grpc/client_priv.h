@@ -40,6 +40,7 @@ struct rp_grpc_channel {
 	int attach_fd;
 	/** Why the connection was lost. */
 	char reason[160];
+	bool has_tls_failed; /**< TLS is the reason why the channel is LOST. */
 };
 
 struct rp_grpc_client_call {

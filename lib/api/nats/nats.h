@@ -150,6 +150,7 @@ struct rp_nats_write {
 	uint64_t version; /**< The version of the catalog against which the shard has checked. */
 	uint32_t count;
 	struct rp_nats_change *changes;
+	const char *author; /**< From rp_audit_actor(), or NULL if the node itself writes. */
 };
 
 struct rp_nats_config {

@@ -43,6 +43,7 @@ struct rp_api_caller {
 	 * authentication is disabled.
 	 */
 	const char *user;
+	const char *address;	/**< The address of the connection, borrowed for the call. */
 	int auth_code;		/**< 0, or a gRPC status if the caller sent an invalid token. */
 	uint64_t auth_revision; /**< The auth revision for which the token is valid. */
 };

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_loop = static_library('rp_loop',
-	'loop.c', 'pool.c',
+	'background.c', 'loop.c', 'pool.c',
 	dependencies: [dep_util, dep_threads],
 )
 dep_loop = declare_dependency(link_with: lib_loop,

@@ -354,6 +354,11 @@ struct rp_kv_txn {
 	 * node does not judge the values again. The store ignores this field.
 	 */
 	bool restores;
+	/**
+	 * The call of the etcd client that asks for the txn, or NULL. The call is valid only while
+	 * the txn is being proposed. The store ignores this field.
+	 */
+	void *client_call;
 };
 
 /* ---- results ---- */

@@ -10,9 +10,11 @@
 
 #include <api/gateway/gateway.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/restart.h>
 #include <node/admin/scan.h>
 
 static int (*const register_functions[])(struct rp_admin *admin) = {
+	admin_restart_init,
 	admin_scan_init,
 	admin_backup_register,
 	admin_capture_register,
@@ -68,6 +70,7 @@ void rp_admin_destroy(struct rp_admin *admin)
 	admin_capture_fini(admin);
 	admin_history_fini(admin);
 	admin_messages_fini(admin);
+	admin_restart_fini(admin);
 	admin_scan_fini(admin);
 	rp_gateway_destroy(admin->page_gateway);
 	free(admin->impair);

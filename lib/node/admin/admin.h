@@ -25,6 +25,7 @@ struct rp_admin;
 struct rp_catalog;
 struct rp_raft_server;
 struct rp_raft_status;
+struct rp_restart_report;
 
 /** The parts of the node's state that change while the node runs. */
 struct rp_admin_node_state {
@@ -97,6 +98,8 @@ struct rp_admin_ops {
 	void (*list_shm_users)(void *ctx, struct rp_client_usage_list *list);
 	/** Reloads the configuration. */
 	void (*reload)(void *ctx, struct rp_admin_reload *result);
+	/** Starts the restart check. The event loop later calls rp_admin_on_restart_checked(). */
+	void (*check_restart)(void *ctx);
 	/**
 	 * Starts a drain. `flags` is a set of enum rp_drain_flag. `exit_fd` is -1,
 	 * or a socket that the callee takes over and keeps open until the node has exited.
@@ -156,6 +159,9 @@ void rp_admin_set_conf(struct rp_admin *admin, const struct rp_conf *conf);
  * @param listener The number that rp_grpc_server_listen() returned for admin_socket.
  */
 void rp_admin_trust_listener(struct rp_admin *admin, int listener);
+
+/** Copies the result of rp_admin_ops.check_restart, and continues the calls that wait for it. */
+void rp_admin_on_restart_checked(struct rp_admin *admin, const struct rp_restart_report *report);
 
 /** Takes ownership of a block of captured packets that a shard has sent. */
 void rp_admin_on_captured(struct rp_admin *admin, struct rte_mbuf *block);

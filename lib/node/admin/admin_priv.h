@@ -42,6 +42,7 @@ struct rp_admin {
 	struct admin_impair *impair;	 /**< private to impair.c */
 	struct admin_scans *scans;	 /**< private to scan.c */
 	struct admin_history *history;	 /**< private to history.c */
+	struct admin_restart *restart;	 /**< private to restart.c */
 	struct rp_gateway *page_gateway; /**< serves the data of the status page */
 	struct rp_list forwards;	 /**< calls that wait for a peer; private to forward.c */
 	uint32_t forward_count;

@@ -290,8 +290,9 @@ static bool caller_refused(struct rp_admin *admin)
 {
 	struct rp_grpc_call *call = admin->capture->call;
 	const char *message = NULL;
-	int code = call ? admin_check_access(admin, call, &admin->capture->login, &message)
-			: RP_GRPC_OK;
+	int code =
+		call ? admin_check_access(admin, call, "Capture", &admin->capture->login, &message)
+		     : RP_GRPC_OK;
 
 	if (code == RP_GRPC_OK)
 		return false;

@@ -22,6 +22,7 @@
 #include <base/util/size.h>
 #include <model/key.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/restart.h>
 #include <node/admin/scan.h>
 
 #define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
@@ -33,6 +34,8 @@
 #define DAY_S 86400
 /** A certificate is reported this long before it expires. */
 #define EXPIRY_NOTICE_S (30 * DAY_S)
+/** The age up to which a restart check serves a caller that polls. */
+#define RESTART_CHECK_AGE_NS (30 * RP_NS_PER_S)
 
 /** A finding, with the strings that it points to. */
 struct finding {
@@ -178,6 +181,17 @@ static void check_certificates(struct rp_admin *admin, struct findings *all)
 	if (peers) {
 		check_expiry(all, "tls.peer_cert_file", rp_tls_config_expiry(peers).cert_s);
 		check_expiry(all, "tls.peer_ca_file", rp_tls_config_expiry(peers).ca_s);
+	}
+}
+
+static void check_restart(struct rp_admin *admin, struct findings *all)
+{
+	const struct rp_restart_report *r = admin_restart_report(admin);
+
+	for (const struct rp_restart_fault *f = r->faults; f < r->faults + r->count; f++) {
+		struct finding *x = report(all, f->is_error, "cannot_rejoin", "%s", f->message);
+
+		REMEDY(x, "%s", f->remedy);
 	}
 }
 
@@ -497,6 +511,7 @@ static void diagnose_reply(
 	all->count = 0;
 	check_resources(admin, all);
 	check_certificates(admin, all);
+	check_restart(admin, all);
 	check_racks(admin, all);
 	for (uint32_t i = 0; i < queues->count; i++)
 		report_queue(all, queues->sorted[i]);
@@ -512,14 +527,10 @@ static void diagnose_reply(
 	free(all);
 }
 
-static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void begin_scan(struct rp_grpc_call *call, uint64_t stuck_ns, void *ctx)
 {
-	Ringpost__V1__DiagnoseRequest *q =
-		ringpost__v1__diagnose_request__unpack(NULL, length, data);
 	struct admin_scan_request request;
 
-	if (admin_reject_malformed(call, q))
-		return;
 	memset(&request, 0, sizeof(request));
 	request.query_count = 2;
 	request.respond = diagnose_reply;
@@ -527,9 +538,20 @@ static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t l
 		request.queries[i].consumers = i == 1;
 		request.queries[i].order = RP_RANKING_PROBLEMS;
 		request.queries[i].limit = ROWS_MAX;
-		request.queries[i].stuck_ns = q->stuck_ns ? q->stuck_ns : STUCK_DEFAULT_NS;
+		request.queries[i].stuck_ns = stuck_ns;
 	}
 	admin_scan_begin(ctx, call, &request);
+}
+
+static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	Ringpost__V1__DiagnoseRequest *q =
+		ringpost__v1__diagnose_request__unpack(NULL, length, data);
+
+	if (admin_reject_malformed(call, q))
+		return;
+	admin_restart_await(ctx, call, q->polls ? RESTART_CHECK_AGE_NS : 0, begin_scan,
+		q->stuck_ns ? q->stuck_ns : STUCK_DEFAULT_NS, ctx);
 	ringpost__v1__diagnose_request__free_unpacked(q, NULL);
 }
 

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
@@ -15,10 +16,28 @@
 #include <node/admin/admin_priv.h>
 #include <node/admin/audit.h>
 #include <node/admin/forward.h>
+#include <node/admin/restart.h>
 
 /* ---- access ---- */
 
-int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
+/*
+ * The methods that the role RP_AUTH_MONITOR_ROLE may call. None of these methods changes anything,
+ * or returns a secret or a part of a message.
+ */
+static const char *const monitor_methods[] = {"Bus", "Config", "Connections", "Consumers", "Copies",
+	"Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues", "Quotas", "Rank", "Route",
+	"SafeToStop", "Settings", "Stats", "Status", "Streams"};
+
+static bool admits_monitor(const char *method)
+{
+	for (size_t i = 0; i < RP_ARRAY_SIZE(monitor_methods); i++) {
+		if (strcmp(monitor_methods[i], method) == 0)
+			return true;
+	}
+	return false;
+}
+
+int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
 	struct rp_api_login *login, const char **message)
 {
 	const struct rp_http_conn *conn = rp_grpc_call_conn(call);
@@ -27,7 +46,8 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 	if (admin->trusted_listener >= 0 && rp_http_conn_listener(conn) == admin->trusted_listener)
 		return RP_GRPC_OK;
 	if (rp_auth_is_enabled(rp_api_auth(admin->config.api)))
-		return rp_auth_check_admin(rp_api_auth(admin->config.api), call, login, message);
+		return rp_auth_check_admin(rp_api_auth(admin->config.api), call, login,
+			admits_monitor(method), message);
 	/* The part of the Raft log that is yet to be applied may turn auth on. */
 	if (admin->config.keys && !*admin->config.keys_ready) {
 		*message =
@@ -44,7 +64,7 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 static bool reject_unauthorized(const struct admin_interceptor *method, struct rp_grpc_call *call)
 {
 	const char *message = NULL;
-	int code = admin_check_access(method->admin, call, NULL, &message);
+	int code = admin_check_access(method->admin, call, method->name, NULL, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
@@ -74,6 +94,8 @@ static void intercept_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why,
 {
 	const struct admin_interceptor *method = ctx;
 
+	if (admin_restart_cancel(method->admin, call))
+		return;
 	if (!admin_forward_cancel(method->admin, call) && method->ops->on_cancel)
 		method->ops->on_cancel(call, why, method->ctx);
 }

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/statvfs.h>
 
 #include <rte_mempool.h>
 
@@ -49,6 +50,16 @@ static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 		r->memory_limit_bytes = snap->queue.budget.limit_bytes;
 		r->streams += snap->streams_info.open;
 	}
+}
+
+static void status_disk(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
+{
+	struct statvfs fs;
+
+	if (admin->conf->data_dir[0] == '\0' || statvfs(admin->conf->data_dir, &fs) != 0)
+		return;
+	r->disk_used_bytes = (uint64_t)(fs.f_blocks - fs.f_bfree) * fs.f_frsize;
+	r->disk_free_bytes = (uint64_t)fs.f_bavail * fs.f_frsize;
 }
 
 /* Fills r->conditions. The caller frees that array and the returned items. */
@@ -138,6 +149,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.raft = status_raft(admin, &raft);
 	status_peers(admin, &r);
 	status_shards(admin, &r);
+	status_disk(admin, &r);
 	admin_reply(a->call, &r.base);
 	free(r.conditions);
 	free(conditions);

@@ -269,7 +269,7 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 	ctl->safety = control_safety_create(env, ctl->host, ctl->phase, ctl->peers, ctl->catalog,
 		ctl->durable, snapshots, on_refill, ctl);
 	ctl->writer = control_writer_create(env, ctl->host, raft, ctl->stores, ctl->phase,
-		ctl->catalog, raft_ops ?: second, announce, ctl);
+		ctl->catalog, ctl->services, raft_ops ?: second, announce, ctl);
 	ctl->peer_service = control_peer_service_create(
 		env, ctl->host, ctl->services, ctl->proofs, ctl->catalog);
 	ctl->listeners = control_listeners_create(env, ctl->services, ctl->tls);
@@ -290,7 +290,7 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 		control_health_status, ctl->health);
 	ctl->metrics = control_metrics_create(env, ctl->host, raft, ctl->stores, ctl->services,
 		ctl->writes, snapshots, ctl->member, ctl->durable, ctl->catalog, ctl->nats,
-		ctl->rmb, ctl->shm, ctl->sinks, ctl->health);
+		ctl->rmb, ctl->shm, ctl->sinks, ctl->health, ctl->tls);
 	ctl->prometheus = control_prometheus_create(env, ctl->services, snapshots, ctl->metrics);
 	ctl->telemetry = control_telemetry_create(env, snapshots, ctl->metrics);
 	ctl->drain = control_drain_create(env, ctl->host, ctl->phase, ctl->services, ctl->limits,
@@ -305,7 +305,7 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 	ctl->admin_backend = control_admin_backend_create(env, ctl->host, raft, ctl->phase,
 		ctl->services, snapshots, ctl->tls, ctl->members, ctl->peers, ctl->member,
 		ctl->durable, ctl->safety, ctl->catalog, ctl->rmb, ctl->shm, ctl->health,
-		ctl->metrics, ctl->drain, ctl->reload);
+		ctl->metrics, ctl->drain, ctl->reload, ctl->secrets);
 }
 
 /*

@@ -20,6 +20,18 @@ tests:
           - exp_labels: {severity: warning, queue: half}
             exp_annotations: {summary: 50% of the jobs of half fail; ringpostctl queue show lists the codes}
       - {eval_time: 16m, alertname: RingpostJobsFailing, exp_alerts: []}
+  - name: expiring certificates
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_certificate_expiry_timestamp_seconds{instance="a",option="tls.peer_ca_file"}', values: 2592300x20}
+      - {series: 'ringpost_certificate_expiry_timestamp_seconds{instance="a",option="tls.cert_file"}', values: 9000000x20}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RingpostCertificateExpires, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RingpostCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, option: tls.peer_ca_file}
+            exp_annotations: {summary: The certificate in tls.peer_ca_file of a has less than 30 days left; replace the file}
   - name: saturated pools
     interval: 1m
     input_series:

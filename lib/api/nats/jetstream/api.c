@@ -87,6 +87,7 @@ struct nats_call {
 
 	/* The work that remains before the response is complete. */
 	struct rp_nats_write write;
+	char actor[RP_AUDIT_ACTOR_BYTES];     /* Names the client in the log. */
 	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
 	/* For stream_delete(). */
 	bool removes;	  /* The queue has to be removed. */
@@ -1255,6 +1256,7 @@ static void start_write(struct nats_call *call)
 	struct rp_nats *nats = call->nats;
 
 	call->write.version = nats->definitions.catalog->version;
+	call->write.author = call->conn ? call->actor : NULL;
 	/* Other changes wait for this one, so that they do not fail as out of date. */
 	nats_set_writing(nats, /* is_writing= */ true);
 	nats->config.write(nats->config.ctx, &call->write);
@@ -1429,13 +1431,10 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 /* Logs who deletes or purges a stream. */
 static void audit(const struct nats_call *call)
 {
-	const char *user = rp_rights_user(call->conn->client.rights);
 	const char *filter = nats_string(call->request, "filter");
-	char actor[RP_AUDIT_ACTOR_BYTES];
 
-	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->client.address),
-		"%s the NATS stream \"%s\"%s%s", call->removes ? "delete" : "purge", call->stream,
-		filter[0] ? " of the subjects " : "", filter);
+	rp_audit(call->actor, "%s the NATS stream \"%s\"%s%s", call->removes ? "delete" : "purge",
+		call->stream, filter[0] ? " of the subjects " : "", filter);
 }
 
 /* Works out the response and the remaining work, without changing a queue or a definition. */
@@ -1649,6 +1648,7 @@ static bool prepare(struct nats_call *call, const struct nats_api_request *reque
 
 bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request, bool may_write)
 {
+	const char *user = rp_rights_user(conn->client.rights);
 	struct nats_call *call = rp_malloc(sizeof(*call));
 	bool writes;
 
@@ -1659,6 +1659,7 @@ bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request,
 		.uncounted = json_array(),
 		.undescribed = json_array(),
 		.charged_bytes = sizeof(*call)};
+	rp_audit_actor(call->actor, user[0] ? user : NULL, conn->client.address);
 	nats_timer_init(&call->step, conn->work.turns, on_step);
 	conn->jetstream.call = call;
 	nats_charge(conn, sizeof(*call));

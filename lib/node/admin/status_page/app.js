@@ -157,6 +157,8 @@ function decode(message) {
 }
 
 function messageTable(queue, reply) {
+	if (reply.hidden)
+		return note("Only a user with the role root sees messages.");
 	const rows = reply.messages.map(decode);
 	// A producer can forge a header, so a member may have any type.
 	const member = (m, name) => ["string", "number"].includes(typeof m.letter?.[name]) ? String(m.letter[name]) : "";
@@ -181,6 +183,11 @@ function messageTable(queue, reply) {
 	], rows, "The queue is empty."), reply.page?.more && note(`These are the ${rows.length} oldest messages.`)];
 }
 
+function diskUsage(status) {
+	const size = status.disk_used_bytes + status.disk_free_bytes;
+	return size ? [meter(status.disk_used_bytes / size), `${bytes(status.disk_used_bytes)} of ${bytes(size)}`] : "?";
+}
+
 function nodeTable(cluster) {
 	const figure = fn => m => m.status ? fn(m.status) : "?";
 	// The leader also knows the members that do not answer.
@@ -194,6 +201,7 @@ function nodeTable(cluster) {
 			["Entries behind", "number", raft(r => count(r.lag_entries))],
 		] : []),
 		["Message memory", "span", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
+		...(cluster.usesRaft ? [["Disk", "span", figure(diskUsage)]] : []),
 		["Links up", "number", figure(s => el(s.links_up < s.peers ? "b.red" : "span", s.peers ? `${s.links_up} of ${s.peers}` : DASH))],
 		["Queues", "number", figure(s => count(s.dispatched))],
 		["Messages", "number", figure(s => count(s.messages))],
@@ -206,7 +214,7 @@ function nodeTable(cluster) {
 }
 
 async function loadFindings(cluster) {
-	const results = await cluster.askAll("Diagnose");
+	const results = await cluster.askAll("Diagnose", {polls: true});
 	const list = results.flatMap(({member, reply}) => reply.findings.map(f => ({...f, member})));
 	list.sort((a, b) => (b.severity === "error") - (a.severity === "error"));
 	return {list, total: results.reduce((sum, r) => sum + r.reply.omitted, list.length)};
@@ -320,7 +328,7 @@ const queue = {
 	draw: (cluster, {q, attached, moreConsumers, clients, messages, parked, durable, settings}) => [
 		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
 			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
-			button(url("trace", {queue: q.name}), "Trace the next message")),
+			!messages.hidden && button(url("trace", {queue: q.name}), "Trace the next message")),
 		tiles([
 			["Messages", count(q.messages), q.depth_max >= 2 ** 32 - 1 ? "no limit" : q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
 			["Ready", count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
@@ -345,7 +353,7 @@ const queue = {
 		], attached, "The queue has no consumer.")),
 		...(parked ? [card("Parked messages", el("span.muted", `${plural(q.parked, "message")}; requeue with `, el("code", "ringpostctl parked requeue QUEUE")),
 			messageTable(q.name, parked))] : []),
-		card("Messages", el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
+		card("Messages", !messages.hidden && el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
 		card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
 			["Setting", "mono", s => s.name], ["Value", "clip", s => s.value], ["Source", "clip", s => s.source], ["Meaning", "wrap.muted", s => s.help],
 		], settings.filter(s => s.source !== "default"), "Every setting has its default.")),
@@ -535,7 +543,7 @@ const header = () => [
 
 const loginForm = () => el("form.card.login",
 	el("h1", "Log in"),
-	el("p.muted", "The status page needs a user with the role root."),
+	el("p.muted", "The status page needs a user with the role root or ringpost-monitor."),
 	el("label", "User", el("input", {name: "user", autocomplete: "username", required: "", autofocus: ""})),
 	el("label", "Password", el("input", {name: "password", type: "password", autocomplete: "current-password"})),
 	el("button", "Log in"),
@@ -578,7 +586,7 @@ async function refresh() {
 		return;
 	Object.assign(page, update);
 	if (page.error?.needsLogin)
-		endSession(!user() ? "" : page.error.message.includes("permission denied") ? `User ${user()} does not have the role root.` : "The session has expired.");
+		endSession(!user() ? "" : page.error.message.includes("permission denied") ? `User ${user()} does not have the role root or ringpost-monitor.` : "The session has expired.");
 	timer = setTimeout(refresh, REFRESH_MS);
 	draw();
 }

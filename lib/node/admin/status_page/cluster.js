@@ -67,9 +67,24 @@ export function call(method, request = {}, node = null) {
 	return post(`/ui/api/${method}`, request, headers);
 }
 
-// Returns the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
-// disk, and starts to read that message.
+// Returns the first page of a queue's messages, or {hidden: true} if the user is only a monitor. The node logs each
+// refusal, so the page asks only once in a session.
 export async function firstMessages(queue, node, parked = false) {
+	if (sessionStorage.getItem("monitor"))
+		return {hidden: true};
+	try {
+		return await fetchMessages(queue, node, parked);
+	} catch (e) {
+		if (e.code !== PERMISSION_DENIED || e.needsLogin)
+			throw e;
+		sessionStorage.setItem("monitor", "true");
+		return {hidden: true};
+	}
+}
+
+// Fetches the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
+// disk, and starts to read that message.
+async function fetchMessages(queue, node, parked) {
 	const reply = await call("Messages", {queue, exact: true, parked}, node);
 	for (let i = 0; i < MESSAGE_CALLS_MAX && reply.page?.more && reply.messages.length < MESSAGES_WANTED; i++) {
 		await new Promise(resolve => setTimeout(resolve, MESSAGE_PAUSE_MS));

@@ -16,12 +16,15 @@
 #include <jansson.h>
 #include <stdio.h>
 
+#include <api/auth/audit.h>
+#include <api/auth/auth.h>
 #include <api/rpc/consensus.h>
 #include <base/util/arena.h>
 #include <base/util/log.h>
 #include <base/util/turns.h>
 #include <node/control/catalog/catalog_check.h>
 #include <node/control/catalog/catalog_write.h>
+#include <node/control/catalog/change_log.h>
 #include <node/control/catalog/store_share.h>
 
 #define AUTH_PREFIX RP_KV_HIDDEN_PREFIX "auth/"
@@ -48,6 +51,7 @@ struct control_writer {
 	struct control_stores *stores;
 	struct control_phase *phase;
 	struct control_catalog *catalog;
+	struct control_services *services;
 	const struct rp_api_backend *inner;
 	void (*on_ready)(void *ctx);
 	void *ctx;
@@ -80,6 +84,8 @@ struct write {
 	void *done_ctx;
 	struct rp_kv_result result;
 	struct rp_arena arena;
+	char author[RP_AUDIT_ACTOR_BYTES];
+	struct control_changes changes; /* What the store has changed during the write's turn. */
 
 	unsigned attempts;
 	struct rp_kv_txn txn;
@@ -110,7 +116,8 @@ static struct write *write_new(struct control_writer *writer, rp_api_done_fn don
 	struct write *w = calloc(1, sizeof(*w));
 
 	RP_ASSERT(w != NULL);
-	*w = (struct write){.owner = writer, .done = done, .done_ctx = done_ctx};
+	*w = (struct write){
+		.owner = writer, .done = done, .done_ctx = done_ctx, .author = "the node itself"};
 	rp_list_push_back(&writer->writes, &w->link);
 	return w;
 }
@@ -130,6 +137,7 @@ static void write_free(struct write *w)
 	rp_kv_result_clear(&w->result);
 	control_check_clear(&w->check);
 	rp_catalog_fini(&w->seen);
+	control_changes_clear(&w->changes);
 	rp_arena_free(&w->arena);
 	free(w);
 }
@@ -191,12 +199,16 @@ static void on_written(void *ctx, int status, const char *message, const struct 
 	struct write *w = ctx;
 	struct control_writer *writer = w->owner;
 
-	if (status == RP_GRPC_UNAVAILABLE)
+	if (status == RP_GRPC_UNAVAILABLE) {
+		rp_audit(w->author, "change definitions, and the change may still take effect: %s",
+			message);
 		fail_waiting(writer, message);
+	}
 	if (status != RP_GRPC_OK || r->error || !r->wrote) {
 		write_finish(w, status, message, r);
 		return;
 	}
+	control_changes_log(&w->changes, r->revision, w->author);
 	w->result = rp_kv_result_take(r);
 	control_catalog_delay_peers(writer->catalog, false);
 	control_catalog_confirm(writer->catalog, on_confirmed, w);
@@ -346,11 +358,14 @@ static void turn_start(void *ctx)
 		writer->inner->propose(writer->inner->ctx, w->request, on_written, w);
 }
 
+/* Queues a write of definitions. `author` is NULL for a write of the node itself. */
 static void wait_for_turn(struct control_writer *writer, uint64_t party,
-	const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
+	const struct rp_kv_txn *txn, const char *author, rp_api_done_fn done, void *done_ctx)
 {
 	struct write *w = write_new(writer, done, done_ctx);
 
+	if (author)
+		snprintf(w->author, sizeof(w->author), "%s", author);
 	w->party = party;
 	w->request = txn;
 	w->seen = control_catalog_copy(writer->catalog);
@@ -362,11 +377,32 @@ static void wait_for_turn(struct control_writer *writer, uint64_t party,
 	rp_loop_task_post(writer->env->loop, &writer->turn_task);
 }
 
+/* Returns the party of the quota whose definitions a txn writes. */
+static uint64_t party_of(const struct control_writer *writer, const struct rp_kv_txn *txn)
+{
+	const struct control_checker checker = checker_of(writer);
+	const struct rp_quota *quota = control_check_quota_of(&checker, txn);
+
+	return quota ? (uintptr_t)quota->usage : PARTY_WITHOUT_QUOTA;
+}
+
+/* Describes the etcd client that asks for a txn. Returns NULL for a txn of the node itself. */
+static const char *author_of(const struct control_writer *writer, const struct rp_kv_txn *txn,
+	char text[RP_AUDIT_ACTOR_BYTES])
+{
+	struct rp_api_caller caller;
+
+	if (!txn->client_call)
+		return NULL;
+	caller = rp_auth_identify(rp_api_auth(control_api(writer->services)), txn->client_call);
+	return rp_audit_actor(text, caller.user, caller.address);
+}
+
 void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
 	rp_api_done_fn done, void *done_ctx)
 {
 	const struct control_checker checker = checker_of(writer);
-	const struct rp_quota *quota;
+	char author[RP_AUDIT_ACTOR_BYTES];
 
 	if (!control_check_applies(&checker, txn)) {
 		enum rp_kv_error error = exceeded_limit(writer, txn);
@@ -377,18 +413,20 @@ void control_writer_propose(struct control_writer *writer, const struct rp_kv_tx
 			writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
 		return;
 	}
-	quota = control_check_quota_of(&checker, txn);
 	wait_for_turn(
-		writer, quota ? (uintptr_t)quota->usage : PARTY_WITHOUT_QUOTA, txn, done, done_ctx);
+		writer, party_of(writer, txn), txn, author_of(writer, txn, author), done, done_ctx);
 }
 
 void control_writer_propose_for_shard(struct control_writer *writer, const struct rp_kv_txn *txn,
-	rp_api_done_fn done, void *done_ctx)
+	const char *author, rp_api_done_fn done, void *done_ctx)
 {
-	wait_for_turn(writer, PARTY_SHARDS, txn, done, done_ctx);
+	wait_for_turn(writer, PARTY_SHARDS, txn, author, done, done_ctx);
 }
 
-/* Counts the changes of users and roles, after which a waiting write needs a new access check. */
+/*
+ * Counts the changes of users and roles, after which a waiting write needs a new access check. Also
+ * notes the changes of definitions, because the write that has the turn may have made them.
+ */
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin)
 {
@@ -398,6 +436,8 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	for (uint32_t i = 0; i < count; i++) {
 		if (rp_span_has_prefix(rp_kv_version_key(events[i].kv), prefix))
 			writer->auth_changes++;
+		if (writer->turn)
+			control_changes_note(&writer->turn->changes, revision, &events[i]);
 	}
 }
 
@@ -479,7 +519,7 @@ static void reply_to_attempt(struct write *w)
 		w->op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del.key = w->compare.key};
 	json_decref(object);
 	free(value);
-	control_writer_propose(w->owner, &w->txn, on_reply_to, w);
+	wait_for_turn(w->owner, party_of(w->owner, &w->txn), &w->txn, w->author, on_reply_to, w);
 }
 
 static void reply_to_start(struct write *w, struct rp_span queue, struct rp_span reply_to)
@@ -543,6 +583,8 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 			    &merged, &current, value.data, value.length, &fault) == 0 &&
 			!rp_span_equal(merged.reply_to, current.reply_to)) {
 			w = write_new(writer, done, done_ctx);
+			if (caller)
+				rp_audit_actor(w->author, caller->user, caller->address);
 			w->record = (struct rp_kv_put){
 				write_copy(w, at), write_copy(w, value), .prev_kv = prev_kv};
 			reply_to_start(w, key->name, merged.reply_to);
@@ -613,10 +655,11 @@ static void write_fini(void *ctx)
 struct control_writer *control_writer_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
-	const struct rp_api_backend *inner, void (*on_ready)(void *ctx), void *ctx)
+	struct control_services *services, const struct rp_api_backend *inner,
+	void (*on_ready)(void *ctx), void *ctx)
 {
 	struct control_writer *writer = CONTROL_NEW(struct control_writer, env, host, raft, stores,
-		phase, catalog, inner, on_ready, ctx);
+		phase, catalog, services, inner, on_ready, ctx);
 
 	rp_list_init(&writer->waiting);
 	rp_list_init(&writer->writes);

@@ -8,6 +8,7 @@
  */
 
 #include <node/control/catalog/catalog.h>
+#include <node/control/core/grpc_services.h>
 #include <node/control/core/phase.h>
 
 struct control_writer;
@@ -21,7 +22,8 @@ struct control_writer;
 struct control_writer *control_writer_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
-	const struct rp_api_backend *inner, void (*on_ready)(void *ctx), void *ctx);
+	struct control_services *services, const struct rp_api_backend *inner,
+	void (*on_ready)(void *ctx), void *ctx);
 
 /**
  * Passes a txn to the stores; see rp_api_backend.propose. A txn that writes definitions waits for
@@ -33,9 +35,11 @@ void control_writer_propose(struct control_writer *writer, const struct rp_kv_tx
 /**
  * Works as control_writer_propose() for a write of definitions that a shard has asked for. A shard
  * makes one such write at a time for all its clients, so the write waits for no single quota.
+ *
+ * @param author Names the client in the log, and is copied. NULL stands for the node itself.
  */
 void control_writer_propose_for_shard(struct control_writer *writer, const struct rp_kv_txn *txn,
-	rp_api_done_fn done, void *done_ctx);
+	const char *author, rp_api_done_fn done, void *done_ctx);
 
 /** Writes the record of a queue or a consumer; see rp_api_backend.record_write. */
 void control_writer_record_write(struct control_writer *writer, const struct rp_route_key *key,

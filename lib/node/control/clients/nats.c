@@ -377,7 +377,7 @@ static void propose(struct nats_proposal *p)
 		.is_confined = control_catalog_quota(n->catalog, queue) != NULL};
 	rp_list_push_back(&n->writes, &p->link);
 	n->proposed_version = catalog->stream_version;
-	control_writer_propose_for_shard(n->writer, &p->txn, on_proposed, p);
+	control_writer_propose_for_shard(n->writer, &p->txn, w->author, on_proposed, p);
 }
 
 static void on_write(void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)

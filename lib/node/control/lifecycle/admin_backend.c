@@ -7,6 +7,7 @@
 #include <node/control/lifecycle/admin_backend.h>
 #include <node/control/raft/force_admin.h>
 #include <node/control/cluster/link_mismatch.h>
+#include <node/control/lifecycle/restart_check.h>
 
 struct control_admin_backend {
 	struct control_env *env;
@@ -28,9 +29,11 @@ struct control_admin_backend {
 	struct control_metrics *metrics;
 	struct control_drain *drain;
 	struct control_reload *reload;
+	struct control_secrets *secrets;
 
 	struct rp_admin *admin;
 	struct control_force force;
+	struct control_restart_check *restart_check;
 };
 
 static void kick(void *ctx)
@@ -155,6 +158,20 @@ static void list_shm_users(void *ctx, struct rp_client_usage_list *list)
 	control_shm_list_users(b->shm, list);
 }
 
+static void check_restart(void *ctx)
+{
+	struct control_admin_backend *b = ctx;
+
+	control_restart_check_start(b->restart_check);
+}
+
+static void on_restart_checked(void *ctx, const struct rp_restart_report *report)
+{
+	struct control_admin_backend *b = ctx;
+
+	rp_admin_on_restart_checked(b->admin, report);
+}
+
 static const struct rp_admin_ops admin_ops = {
 	.kick = kick,
 	.now = now,
@@ -168,6 +185,7 @@ static const struct rp_admin_ops admin_ops = {
 	.collect_metrics = collect_metrics,
 	.list_shm_users = list_shm_users,
 	.reload = reload_now,
+	.check_restart = check_restart,
 	.drain_begin = drain_begin,
 	.drain_cancel = drain_cancel,
 	.drain_report = drain_report,
@@ -218,6 +236,8 @@ static int admin_init(void *ctx, struct control_error *error)
 		.tap_pool = c->tap_pool,
 	};
 
+	b->restart_check = control_restart_check_new(
+		b->env, b->secrets, b->members, b->peers, on_restart_checked, b);
 	return rp_admin_create(&config, &b->admin) ?: control_safety_admin_register(b->safety, b->admin) ?: control_rmb_admin_register(b->rmb, b->admin);
 }
 
@@ -232,6 +252,7 @@ static void admin_fini(void *ctx)
 {
 	struct control_admin_backend *b = ctx;
 
+	control_restart_check_destroy(b->restart_check);
 	rp_admin_destroy(b->admin);
 	b->admin = NULL;
 }
@@ -243,11 +264,11 @@ struct control_admin_backend *control_admin_backend_create(struct control_env *e
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,
 	struct control_safety *safety, struct control_catalog *catalog, struct control_rmb *rmb,
 	struct control_shm *shm, struct control_health *health, struct control_metrics *metrics,
-	struct control_drain *drain, struct control_reload *reload)
+	struct control_drain *drain, struct control_reload *reload, struct control_secrets *secrets)
 {
 	return CONTROL_NEW(struct control_admin_backend, env, host, raft, phase, services,
 		snapshots, tls, members, peers, member, durable, safety, catalog, rmb, shm, health,
-		metrics, drain, reload);
+		metrics, drain, reload, secrets);
 }
 
 const struct control_component control_admin_backend_component = {

@@ -22,7 +22,8 @@ struct control_admin_backend *control_admin_backend_create(struct control_env *e
 	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,
 	struct control_safety *safety, struct control_catalog *catalog, struct control_rmb *rmb,
 	struct control_shm *shm, struct control_health *health, struct control_metrics *metrics,
-	struct control_drain *drain, struct control_reload *reload);
+	struct control_drain *drain, struct control_reload *reload,
+	struct control_secrets *secrets);
 
 /** Creates and destroys the Admin service. */
 extern const struct control_component control_admin_backend_component;

@@ -17,6 +17,7 @@
 
 #include <rte_mempool.h>
 
+#include <base/tls/expiry.h>
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
 #include <base/util/pages.h>
@@ -39,6 +40,7 @@ struct control_metrics {
 	struct control_shm *shm;
 	struct control_sinks *sinks;
 	struct control_health *health;
+	struct control_tls *tls;
 };
 
 static uint64_t open_fds(void)
@@ -392,6 +394,27 @@ static void metrics_rings(struct control_metrics *metrics, struct rp_metrics *m)
 }
 #undef ADD
 
+static void add_expiry(struct rp_metrics *m, const char *labels, int64_t expiry_s)
+{
+	if (expiry_s > 0)
+		rp_metrics_add(m, RP_METRIC_certificate_expiry, labels, (uint64_t)expiry_s);
+}
+
+static void metrics_certificates(struct control_metrics *metrics, struct rp_metrics *m)
+{
+	const struct control_tls_set *set = control_tls_current(metrics->tls);
+
+	if (set->server) {
+		add_expiry(m, "option=\"tls.cert_file\"", rp_tls_config_expiry(set->server).cert_s);
+		add_expiry(m, "option=\"tls.ca_file\"", rp_tls_config_expiry(set->server).ca_s);
+	}
+	if (set->peer) {
+		add_expiry(
+			m, "option=\"tls.peer_cert_file\"", rp_tls_config_expiry(set->peer).cert_s);
+		add_expiry(m, "option=\"tls.peer_ca_file\"", rp_tls_config_expiry(set->peer).ca_s);
+	}
+}
+
 void control_metrics_collect(struct control_metrics *metrics, struct rp_metrics *m)
 {
 	for (uint32_t s = 0; s < metrics->env->config.self.shards; s++)
@@ -399,6 +422,7 @@ void control_metrics_collect(struct control_metrics *metrics, struct rp_metrics 
 	metrics_ports(metrics, m);
 	metrics_control(metrics, m);
 	metrics_etcd(metrics, m);
+	metrics_certificates(metrics, m);
 	control_health_metrics(metrics->health, m);
 	control_raft_metrics(metrics->member, m);
 	control_durable_metrics(metrics->durable, m);
@@ -420,8 +444,9 @@ struct control_metrics *control_metrics_create(struct control_env *env,
 	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
 	struct control_raft *member, struct control_durable *durable,
 	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
-	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health)
+	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health,
+	struct control_tls *tls)
 {
 	return CONTROL_NEW(struct control_metrics, env, host, raft, stores, services, writes,
-		snapshots, member, durable, catalog, nats, rmb, shm, sinks, health);
+		snapshots, member, durable, catalog, nats, rmb, shm, sinks, health, tls);
 }

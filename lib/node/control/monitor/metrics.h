@@ -14,6 +14,7 @@
 #include <node/control/core/broker_writes.h>
 #include <node/control/monitor/health.h>
 #include <node/metrics/metrics.h>
+#include <node/control/security/tls.h>
 
 struct control_metrics;
 
@@ -24,7 +25,8 @@ struct control_metrics *control_metrics_create(struct control_env *env,
 	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
 	struct control_raft *member, struct control_durable *durable,
 	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
-	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health);
+	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health,
+	struct control_tls *tls);
 
 /**
  * Adds every metric of the node to `m`. Call this function from a snapshot callback; see

@@ -5,11 +5,13 @@
  * Admin service; see safety.h.
  */
 
+#include <stdio.h>
 #include <sys/random.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <node/admin/method.h>
+#include <node/admin/restart.h>
 #include <node/bridge/stop_guard.h>
 #include <node/control/raft/safety.h>
 
@@ -30,10 +32,12 @@ struct control_safety {
 	bool is_running;
 	struct rp_stop_guard guard; /* Zeroed without data_dir. */
 	struct rp_loop_timer timer;
+	struct rp_admin *admin;
 	struct rp_list calls;
 };
 
-/* An open call of Admin.SafeToStop, which first asks the guard, and then makes a forecast. */
+/* A call of Admin.SafeToStop after the restart check. The call asks the guard, and then makes a
+ * forecast. */
 struct safety_call {
 	struct rp_list link;
 	struct control_safety *safety;
@@ -154,11 +158,27 @@ static void call_free(struct safety_call *open)
 	free(open);
 }
 
+/* Adds the faults of the restart check. The first error replaces another obstacle. */
+static void add_restart_faults(
+	struct rp_stop_reasons *reasons, const struct rp_restart_report *report)
+{
+	for (const struct rp_restart_fault *f = report->faults; f < report->faults + report->count;
+		f++) {
+		char *text = f->is_error ? reasons->obstacle : reasons->warning;
+
+		if (f->is_error || text[0] == '\0')
+			snprintf(text, RP_STOP_TEXT_BYTES, "%s; %.160s", f->message, f->remedy);
+		if (f->is_error)
+			return;
+	}
+}
+
 /* Responds unless the call has been cancelled, and frees the call. */
 static void call_finish(struct safety_call *open)
 {
 	Ringpost__V1__SafeToStopReply reply = RINGPOST__V1__SAFE_TO_STOP_REPLY__INIT;
 
+	add_restart_faults(&open->reasons, admin_restart_report(open->safety->admin));
 	reply.node = open->safety->env->config.self.node;
 	reply.safe = open->reasons.obstacle[0] == '\0';
 	reply.obstacle = open->reasons.obstacle;
@@ -216,7 +236,7 @@ static void on_answer(struct rp_stop_question *question, const struct rp_stop_re
 		continue_forecast(open);
 }
 
-static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void on_restart_checked(struct rp_grpc_call *call, uint64_t unused, void *ctx)
 {
 	struct control_safety *s = ctx;
 	struct safety_call *open = rp_zalloc(sizeof(*open));
@@ -233,6 +253,13 @@ static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 		continue_forecast(open);
 }
 
+static void on_call(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct control_safety *s = ctx;
+
+	admin_restart_await(s->admin, call, /* age_max_ns= */ 0, on_restart_checked, 0, s);
+}
+
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	struct safety_call *open = rp_grpc_call_user(call);
@@ -247,6 +274,7 @@ int control_safety_admin_register(struct control_safety *s, struct rp_admin *adm
 		{"SafeToStop", {.on_message = on_call, .on_cancel = on_cancel}},
 	};
 
+	s->admin = admin;
 	return admin_add_methods_for(admin, methods, RP_ARRAY_SIZE(methods), s);
 }
 

@@ -4,7 +4,8 @@
 /*
  * Runs the stop guard (node/bridge/stop_guard.h), and implements Admin.SafeToStop. Without
  * data_dir, the guard finds every stop safe and records nothing. Admin.SafeToStop also checks that
- * the memory queues fit on the peers. All functions run on the control thread.
+ * the memory queues fit on the peers, and that the node could join again. All functions run on the
+ * control thread.
  */
 
 #include <node/admin/snapshots.h>

@@ -61,6 +61,11 @@ struct rp_span control_secret_previous(const struct control_secrets *secrets)
 	return (struct rp_span){s->previous_length ? s->previous : NULL, s->previous_length};
 }
 
+const struct rp_ring_secrets *control_secrets_current(const struct control_secrets *secrets)
+{
+	return &secrets->current;
+}
+
 static uint16_t secret_copy(uint8_t to[RP_RING_SECRET_BYTES_MAX], const void *from, size_t length)
 {
 	RP_ASSERT(length <= RP_RING_SECRET_BYTES_MAX);

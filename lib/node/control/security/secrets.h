@@ -28,8 +28,12 @@ struct rp_span control_secret(const struct control_secrets *secrets);
 /** Works as control_secret() for the previous secret. */
 struct rp_span control_secret_previous(const struct control_secrets *secrets);
 
+/** Returns both secrets, whose contents change with a reload. */
+const struct rp_ring_secrets *control_secrets_current(const struct control_secrets *secrets);
+
 /**
  * Reads links.secret_file and links.previous_secret_file. An option that is not set gives length 0.
+ * Any thread may call this function.
  *
  * @return 0, or -EINVAL with an error in `report`.
  */

@@ -3,13 +3,18 @@
 /* Loads the TLS certificates and replaces them while the node runs; see tls.h. */
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#include <base/loop/background.h>
 #include <base/util/fnv.h>
 #include <base/util/log.h>
 #include <api/http/credentials.h>
+#include <node/control/security/file_probe.h>
 #include <node/control/security/tls.h>
+
+#define FILE_COUNT 7
 
 struct control_tls {
 	struct control_env *env;
@@ -18,23 +23,40 @@ struct control_tls {
 	void *ctx;
 
 	struct control_tls_set current;
+	struct rp_background *scan; /**< NULL unless a thread is looking for changed files */
 };
+
+/** The paths of all files of the section tls. An unused path is "". */
+struct paths {
+	const char *at[FILE_COUNT];
+};
+
+/** A search for changed files, which runs on a thread of its own. */
+struct scan {
+	struct control_tls *tls;
+	struct paths paths; /**< copies, because a reload may free the configuration */
+	uint64_t old_stamp, new_stamp;
+};
+
+static struct paths paths_of(const struct rp_conf *c)
+{
+	return (struct paths){{c->tls.cert_file, c->tls.key_file, c->tls.ca_file, c->tls.crl_file,
+		c->tls.peer_cert_file, c->tls.peer_key_file, c->tls.peer_ca_file}};
+}
 
 /*
  * Returns a hash of the modification time, size and inode of each file. Replacing a file changes
  * the hash.
  */
-static uint64_t stamp_of(const struct rp_conf *c)
+static uint64_t stamp_of(const struct paths *paths)
 {
-	const char *paths[] = {c->tls.cert_file, c->tls.key_file, c->tls.ca_file, c->tls.crl_file,
-		c->tls.peer_cert_file, c->tls.peer_key_file, c->tls.peer_ca_file};
 	uint64_t h = RP_FNV1A_BASIS;
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(paths); i++) {
+	for (size_t i = 0; i < FILE_COUNT; i++) {
 		struct stat st = {0};
 		uint64_t parts[4];
 
-		if (paths[i][0] != '\0' && stat(paths[i], &st) < 0)
+		if (paths->at[i][0] != '\0' && stat(paths->at[i], &st) < 0)
 			st.st_size = -1;
 		parts[0] = (uint64_t)st.st_mtim.tv_sec;
 		parts[1] = (uint64_t)st.st_mtim.tv_nsec;
@@ -80,9 +102,17 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		.crl = c->tls.crl_file,
 		.between_nodes = true,
 	};
+	const struct paths paths = paths_of(c);
 	struct rp_conf_endpoint e;
 
-	*set = (struct control_tls_set){.stamp = stamp_of(c)};
+	*set = (struct control_tls_set){.stamp = stamp_of(&paths)};
+	for (size_t i = 0; i < FILE_COUNT; i++) {
+		if (control_file_is_fifo(paths.at[i])) {
+			snprintf(error, error_size, "%s is a FIFO, expected a regular file",
+				paths.at[i]);
+			return -EINVAL;
+		}
+	}
 	if (rp_conf_has_https_client_url(c) || c->nats.tls) {
 		set->server = control_tls_server(c, &rp_tls_mbedtls, error, error_size);
 		if (!set->server)
@@ -136,14 +166,11 @@ void control_tls_use(struct control_tls *tls, const struct control_tls_set *set)
 	tls->current.links = (struct rp_control_link_tls){0};
 }
 
-void control_tls_check(struct control_tls *tls)
+static void reload_files(struct control_tls *tls)
 {
 	struct control_tls_set set;
 	char error[256] = "";
 
-	if ((!tls->current.server && !tls->current.peer) ||
-		stamp_of(tls->env->conf) == tls->current.stamp)
-		return;
 	if (control_tls_load(tls->env->conf, tls->env->config.self.shards, &set, error,
 		    sizeof(error)) == 0) {
 		control_tls_use(tls, &set);
@@ -154,6 +181,53 @@ void control_tls_check(struct control_tls *tls)
 	tls->current.stamp = set.stamp;
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
 		"cannot reload the certificates, so the old ones stay in use: %s", error);
+}
+
+/* Reads changed files once, so that the control thread does not wait for a file that hangs. */
+static void scan_run(void *ctx)
+{
+	struct scan *scan = ctx;
+
+	scan->new_stamp = stamp_of(&scan->paths);
+	if (scan->new_stamp == scan->old_stamp)
+		return;
+	for (size_t i = 0; i < FILE_COUNT; i++)
+		control_file_probe(scan->paths.at[i]);
+}
+
+static void scan_done(void *ctx)
+{
+	struct scan *scan = ctx;
+	struct control_tls *tls = scan->tls;
+	bool is_outdated = scan->old_stamp != tls->current.stamp;
+
+	tls->scan = NULL;
+	if (!is_outdated && scan->new_stamp != scan->old_stamp)
+		reload_files(tls);
+}
+
+static void scan_release(void *ctx)
+{
+	struct scan *scan = ctx;
+
+	for (size_t i = 0; i < FILE_COUNT; i++)
+		free((void *)scan->paths.at[i]);
+	free(scan);
+}
+
+void control_tls_check(struct control_tls *tls)
+{
+	static const struct rp_background_ops ops = {scan_run, scan_done, scan_release};
+	const struct paths paths = paths_of(tls->env->conf);
+	struct scan *scan;
+
+	if (tls->scan || (!tls->current.server && !tls->current.peer))
+		return;
+	scan = rp_zalloc(sizeof(*scan));
+	*scan = (struct scan){.tls = tls, .old_stamp = tls->current.stamp};
+	for (size_t i = 0; i < FILE_COUNT; i++)
+		scan->paths.at[i] = strcpy(rp_malloc(strlen(paths.at[i]) + 1), paths.at[i]);
+	tls->scan = rp_background_start(tls->env->loop, &ops, scan);
 }
 
 static int tls_init(void *ctx, struct control_error *error)
@@ -168,6 +242,7 @@ static void tls_fini(void *ctx)
 {
 	struct control_tls *tls = ctx;
 
+	rp_background_abandon(tls->scan);
 	control_tls_free(&tls->current);
 }
 

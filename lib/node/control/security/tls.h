@@ -6,8 +6,8 @@
  *
  * The node loads the certificates again on a reload, and whenever one of the files changes. New
  * connections use the new certificates, and open connections keep the old ones. An open
- * connection is closed if the other end's certificate has been revoked. All functions run
- * on the control thread.
+ * connection is closed if the other end's certificate has been revoked. The functions that take
+ * the component run on the control thread, and the others on any thread.
  */
 
 #include <base/tls/tls.h>
@@ -63,7 +63,10 @@ void control_tls_free(struct control_tls_set *set);
  */
 void control_tls_use(struct control_tls *tls, const struct control_tls_set *set);
 
-/** Reloads the certificates if a file has changed. Logs invalid files and keeps the old set. */
+/**
+ * Starts to look for changed files on another thread, and later reloads the certificates if there
+ * is one. The node logs invalid files and keeps the old set.
+ */
 void control_tls_check(struct control_tls *tls);
 
 /** Loads the certificates at startup. */

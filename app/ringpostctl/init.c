@@ -1,0 +1,563 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The command `init`, which writes the files of a secured cluster into a folder:
+ *
+ *   ca.pem, ca.key, cluster-secret, root-password    what all hosts have in common
+ *   env                                              the variables of the command-line clients
+ *   members/NAME                                     the address of each host
+ *   hosts/NAME/                                      the files for /etc/ringpost on that host
+ *
+ * A later run reads the folder and adds hosts. The command only creates files, and removes the
+ * files of its own run after a failure.
+ */
+
+#include <arpa/inet.h>
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <base/util/alloc.h>
+#include <base/util/assert.h>
+
+#include "authority.h"
+#include "commands.h"
+
+#define FOLDER_DEFAULT "ringpost-cluster"
+/* The limits of the option initial_cluster. */
+#define HOSTS_MAX 32
+#define NAME_BYTES 128
+#define FILE_BYTES_MAX 65536
+#define SECRET_BYTES 32
+#define PASSWORD_BYTES 24
+/* A run creates 8 common paths, and 8 paths for each host. */
+#define CREATED_MAX (8 + 8 * HOSTS_MAX)
+
+struct host {
+	char name[NAME_BYTES];
+	char address[NAME_BYTES];      /* A DNS name or an IP address. */
+	char url_host[NAME_BYTES + 2]; /* The address, in brackets if it is an IPv6 address. */
+	bool is_member;		       /* An earlier run has recorded the host. */
+	bool is_wanted;		       /* The command line names the host. */
+};
+
+struct plan {
+	const char *folder;
+	bool is_new; /* The folder has no cluster yet. */
+	struct host hosts[HOSTS_MAX];
+	unsigned host_count;
+	struct identity ca;
+	char *secret, *password;
+	char *created[CREATED_MAX];
+	unsigned created_count;
+};
+
+/* Returns an allocated text. */
+__attribute__((format(printf, 1, 2))) static char *text_format(const char *format, ...)
+{
+	va_list args;
+	char *text;
+	int length;
+
+	va_start(args, format);
+	length = vasprintf(&text, format, args);
+	va_end(args);
+	RP_ASSERT(length >= 0);
+	return text;
+}
+
+/* Prints a text as one word of the shell. */
+static void shell_word_print(FILE *out, const char *text)
+{
+	static const char plain[] =
+		"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./_-";
+	const char *quote = text[strspn(text, plain)] ? "'" : "";
+
+	fputs(quote, out);
+	for (const char *c = text; *c; c++) {
+		if (*c == '\'')
+			fputs("'\\''", out);
+		else
+			fputc(*c, out);
+	}
+	fputs(quote, out);
+}
+
+/* ---- Files. The functions that return an int give 0, or 1 after printing an error. ---- */
+
+static int fail_on(const char *action, const char *path, const char *remedy)
+{
+	fprintf(stderr, "ringpostctl: cannot %s %s: %s%s\n", action, path, strerror(errno), remedy);
+	return 1;
+}
+
+/* Takes ownership of a path that this run has created. */
+static void remember(struct plan *p, char *path)
+{
+	RP_ASSERT(p->created_count < CREATED_MAX);
+	p->created[p->created_count++] = path;
+}
+
+/* Creates a directory, unless the directory exists. Takes ownership of `path`. */
+static int directory_create(struct plan *p, char *path)
+{
+	int rc = mkdir(path, 0700);
+
+	if (rc == 0) {
+		remember(p, path);
+		return 0;
+	}
+	rc = errno == EEXIST ? 0 : fail_on("create", path, "");
+	free(path);
+	return rc;
+}
+
+/* Creates a file in a directory of the folder. `directory` is "", or ends with a slash. */
+static int file_create(
+	struct plan *p, const char *directory, const char *name, mode_t mode, const char *text)
+{
+	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode), rc;
+
+	if (fd < 0) {
+		rc = fail_on("create", path,
+			errno == EEXIST ? "; choose another folder with --dir" : "");
+		free(path);
+		return rc;
+	}
+	remember(p, path);
+	rc = dprintf(fd, "%s", text);
+	if (rc >= 0)
+		rc = fsync(fd);
+	rc = rc < 0 ? fail_on("write", path, "") : 0;
+	close(fd);
+	return rc;
+}
+
+/* Reads a file of the folder into an allocated text. */
+static int file_read(const struct plan *p, const char *directory, const char *name, char **text)
+{
+	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), rc = 0;
+	ssize_t length;
+
+	*text = rp_zalloc(FILE_BYTES_MAX + 1);
+	length = fd < 0 ? -1 : read(fd, *text, FILE_BYTES_MAX);
+	if (length == 0)
+		errno = ENODATA;
+	if (length <= 0)
+		rc = fail_on("read", path, "; restore the file from a copy of the folder");
+	if (fd >= 0)
+		close(fd);
+	free(path);
+	return rc;
+}
+
+static bool path_exists(const struct plan *p, const char *directory, const char *name)
+{
+	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	struct stat st;
+	bool exists = lstat(path, &st) == 0;
+
+	free(path);
+	return exists;
+}
+
+/* ---- Hosts ---- */
+
+/* Returns true for an IPv4 address, and for labels of letters, digits and hyphens (RFC 1123). */
+static bool is_host_name(const char *text)
+{
+	static const char letters[] =
+		"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-";
+	struct in_addr address;
+
+	if (inet_pton(AF_INET, text, &address) == 1)
+		return address.s_addr != INADDR_ANY;
+	for (const char *label = text;; label += strcspn(label, ".") + 1) {
+		size_t length = strspn(label, letters);
+
+		if (length == 0 || length > 63 || label[0] == '-' || label[length - 1] == '-')
+			return false;
+		/* A last label of digits is a mistyped address. */
+		if (label[length] != '.')
+			return label[length] == '\0' && strspn(label, "0123456789") < length;
+	}
+}
+
+static bool is_ipv6_host(const char *text)
+{
+	struct in6_addr address;
+
+	return inet_pton(AF_INET6, text, &address) == 1 && !IN6_IS_ADDR_UNSPECIFIED(&address);
+}
+
+/* Parses NAME or NAME=ADDRESS. Returns false if the word is neither. */
+static bool host_parse(struct host *h, const char *word)
+{
+	size_t length = strcspn(word, "=");
+	const char *address = word[length] ? word + length + 1 : word;
+
+	*h = (struct host){0};
+	if (length >= NAME_BYTES || strlen(address) >= NAME_BYTES)
+		return false;
+	memcpy(h->name, word, length);
+	strcpy(h->address, address);
+	snprintf(h->url_host, sizeof(h->url_host), is_ipv6_host(address) ? "[%s]" : "%s", address);
+	return is_host_name(h->name) && (is_host_name(address) || is_ipv6_host(address));
+}
+
+/* Returns the host that has the name or the address of `h`, or NULL. */
+static struct host *host_find(struct plan *p, const struct host *h)
+{
+	for (struct host *other = p->hosts; other < p->hosts + p->host_count; other++) {
+		if (strcasecmp(other->name, h->name) == 0 ||
+			strcasecmp(other->address, h->address) == 0)
+			return other;
+	}
+	return NULL;
+}
+
+static int host_append(struct plan *p, const struct host *h)
+{
+	if (p->host_count == HOSTS_MAX) {
+		fprintf(stderr, "ringpostctl: %s: a cluster has at most %d hosts\n", h->name,
+			HOSTS_MAX);
+		return 1;
+	}
+	p->hosts[p->host_count++] = *h;
+	return 0;
+}
+
+/* Adds a host from the command line. Returns 0, or the exit status after printing an error. */
+static int host_request(struct plan *p, const char *word)
+{
+	struct host h, *known;
+	bool is_valid = host_parse(&h, word);
+
+	if (!is_valid)
+		return bad_usage(
+			"\"%s\" is not a host; expected NAME or NAME=ADDRESS, with a host name and an IP address or a DNS name, and without a port",
+			word);
+	if (path_exists(p, "hosts/", h.name)) {
+		fprintf(stderr,
+			"ringpostctl: %s/hosts/%s exists; name only the new hosts, or move that folder away to get a new certificate\n",
+			p->folder, h.name);
+		return 1;
+	}
+	h.is_wanted = true;
+	known = host_find(p, &h);
+	if (!known)
+		return host_append(p, &h);
+	if (known->is_wanted)
+		return bad_usage("%s and %s have the same name or address; list each host once",
+			known->name, word);
+	if (strcmp(known->name, h.name) != 0 ||
+		(strchr(word, '=') && strcmp(known->address, h.address) != 0)) {
+		fprintf(stderr,
+			"ringpostctl: %s conflicts with the member %s=%s; if that member has left the cluster, delete %s/members/%s\n",
+			word, known->name, known->address, p->folder, known->name);
+		return 1;
+	}
+	known->is_wanted = true;
+	return 0;
+}
+
+static int member_load(struct plan *p, const char *name)
+{
+	char *address, *word;
+	int rc = file_read(p, "members/", name, &address);
+	struct host h;
+	bool is_valid;
+
+	word = text_format("%s=%.*s", name, (int)strcspn(address, "\n"), address);
+	is_valid = host_parse(&h, word);
+	h.is_member = true;
+	if (rc == 0 && !is_valid) {
+		fprintf(stderr,
+			"ringpostctl: %s/members/%s is not the address of a host; correct or delete the file\n",
+			p->folder, name);
+		rc = 1;
+	}
+	if (rc == 0)
+		rc = host_append(p, &h);
+	free(address);
+	free(word);
+	return rc;
+}
+
+static int members_load(struct plan *p)
+{
+	char *path = text_format("%s/members", p->folder);
+	struct dirent **entries = NULL;
+	int count = scandir(path, &entries, NULL, alphasort);
+	int rc = count < 0 ? fail_on("read", path,
+				     "; restore the folder, or choose another folder with --dir")
+			   : 0;
+
+	for (int i = 0; i < count; i++) {
+		if (rc == 0 && entries[i]->d_name[0] != '.')
+			rc = member_load(p, entries[i]->d_name);
+		free(entries[i]);
+	}
+	free(entries);
+	free(path);
+	return rc;
+}
+
+/* ---- What the hosts have in common ---- */
+
+/* Returns an allocated line with the hexadecimal digits of `bytes` random bytes. */
+static char *random_line(size_t bytes)
+{
+	char *line = rp_zalloc(2 * bytes + 2);
+	uint8_t random[SECRET_BYTES];
+	ssize_t length;
+
+	RP_ASSERT(bytes <= sizeof(random));
+	length = getrandom(random, bytes, 0);
+	RP_ASSERT(length == (ssize_t)bytes);
+	for (size_t i = 0; i < bytes; i++)
+		snprintf(line + 2 * i, 3, "%02x", random[i]);
+	line[2 * bytes] = '\n';
+	return line;
+}
+
+static void urls_print(FILE *out, const struct plan *p, const char *scheme, unsigned port)
+{
+	for (unsigned i = 0; i < p->host_count; i++)
+		fprintf(out, "%s%s://%s:%u", i ? "," : "", scheme, p->hosts[i].url_host, port);
+}
+
+static int env_write(struct plan *p)
+{
+	char *folder = realpath(p->folder, NULL), *text;
+	size_t length;
+	FILE *out;
+	int rc;
+
+	if (!folder)
+		return fail_on("resolve", p->folder, "");
+	out = open_memstream(&text, &length);
+	RP_ASSERT(out != NULL);
+	fputs("# Source this file to use ringpostctl, etcdctl and nats as the user root.\nringpost_dir=",
+		out);
+	shell_word_print(out, folder);
+	fputs("\nexport ETCDCTL_ENDPOINTS='", out);
+	urls_print(out, p, "https", 2379);
+	fputs("'\nexport ETCDCTL_CACERT=\"$ringpost_dir/ca.pem\"\n"
+	      "export ETCDCTL_USER=\"root:$(cat \"$ringpost_dir/root-password\")\"\n"
+	      "export NATS_URL='",
+		out);
+	urls_print(out, p, "tls", 4222);
+	fputs("'\nexport NATS_CA=\"$ETCDCTL_CACERT\" NATS_USER=root NATS_PASSWORD=\"${ETCDCTL_USER#root:}\"\n",
+		out);
+	fclose(out);
+	rc = file_create(p, "", "env", 0600, text);
+	free(text);
+	free(folder);
+	return rc;
+}
+
+/* Writes the files that the folder and each host have alike. */
+static int shared_files_write(struct plan *p, const char *directory)
+{
+	int rc = file_create(p, directory, "ca.pem", 0644, p->ca.certificate);
+
+	if (rc == 0)
+		rc = file_create(p, directory, "cluster-secret", 0600, p->secret);
+	if (rc == 0)
+		rc = file_create(p, directory, "root-password", 0600, p->password);
+	return rc;
+}
+
+static int cluster_create(struct plan *p)
+{
+	int rc = authority_create(&p->ca);
+
+	p->secret = random_line(SECRET_BYTES);
+	p->password = random_line(PASSWORD_BYTES);
+	if (rc == 0)
+		rc = directory_create(p, text_format("%s", p->folder));
+	if (rc == 0)
+		rc = directory_create(p, text_format("%s/members", p->folder));
+	if (rc == 0)
+		rc = file_create(p, "", "ca.key", 0600, p->ca.key);
+	if (rc == 0)
+		rc = shared_files_write(p, "");
+	if (rc == 0)
+		rc = env_write(p);
+	return rc;
+}
+
+static int cluster_load(struct plan *p)
+{
+	int rc = members_load(p);
+	const char *fault;
+
+	if (rc == 0)
+		rc = file_read(p, "", "ca.pem", &p->ca.certificate);
+	if (rc == 0)
+		rc = file_read(p, "", "ca.key", &p->ca.key);
+	if (rc == 0)
+		rc = file_read(p, "", "cluster-secret", &p->secret);
+	if (rc == 0)
+		rc = file_read(p, "", "root-password", &p->password);
+	if (rc != 0)
+		return rc;
+	/* A host that lists only itself would found a second cluster. */
+	fault = p->host_count == 0 ? "members/ is empty" : authority_fault(&p->ca);
+	if (fault)
+		fprintf(stderr,
+			"ringpostctl: cannot add hosts to %s, because %s; restore the folder from a copy\n",
+			p->folder, fault);
+	return fault ? 1 : 0;
+}
+
+/* ---- The files of a host ---- */
+
+static void configuration_print(FILE *out, const struct plan *p, const struct host *h)
+{
+	/* A host may resolve its own name to a loopback address, as Debian's installer arranges. */
+	const char *listen = is_ip_address(h->address) ? h->url_host : "0.0.0.0";
+	char id[AUTHORITY_ID_BYTES];
+
+	authority_id(&p->ca, id);
+	fprintf(out,
+		"# Written by `ringpostctl init`. ringpostd(8) lists every option.\n"
+		"name: \"%s\"\n"
+		"# The packaged service has run alone in /var/lib/ringpost, and a member needs an empty directory.\n"
+		"data_dir: /var/lib/ringpost/cluster\n"
+		"listen_client_urls: \"https://%s:2379\"\n"
+		"advertise_client_urls: \"https://%s:2379\"\n"
+		"initial_cluster_token: ringpost-%s\n"
+		"initial_cluster:\n",
+		h->name, listen, h->url_host, id);
+	for (const struct host *m = p->hosts; m < p->hosts + p->host_count; m++)
+		fprintf(out, "  - \"%s=https://%s:2380\"\n", m->name, m->url_host);
+	fprintf(out,
+		"nats:\n"
+		"  listen: \"%s:4222\"\n"
+		"  advertise: \"%s:4222\"\n"
+		"  tls: true\n"
+		"links:\n"
+		"  secret_file: /etc/ringpost/cluster-secret\n"
+		"  tls: true\n"
+		"tls:\n"
+		"  cert_file: /etc/ringpost/node.pem\n"
+		"  key_file: /etc/ringpost/node.key\n"
+		"  peer_cert_file: /etc/ringpost/node.pem\n"
+		"  peer_key_file: /etc/ringpost/node.key\n"
+		"  peer_ca_file: /etc/ringpost/ca.pem\n"
+		"auth:\n"
+		"  required: true\n"
+		"  root_password_file: /etc/ringpost/root-password\n",
+		listen, h->url_host);
+}
+
+static int host_write(struct plan *p, const struct host *h)
+{
+	char *directory = text_format("hosts/%s/", h->name);
+	char *address = text_format("%s\n", h->address), *configuration;
+	size_t length;
+	FILE *out = open_memstream(&configuration, &length);
+	struct identity node = {0};
+	int rc = authority_issue(&p->ca, h->name, h->address, &node);
+
+	RP_ASSERT(out != NULL);
+	configuration_print(out, p, h);
+	fclose(out);
+	if (rc == 0)
+		rc = directory_create(p, text_format("%s/%s", p->folder, directory));
+	if (rc == 0)
+		rc = file_create(p, directory, "ringpost.yml", 0644, configuration);
+	if (rc == 0)
+		rc = file_create(p, directory, "node.pem", 0644, node.certificate);
+	if (rc == 0)
+		rc = file_create(p, directory, "node.key", 0600, node.key);
+	if (rc == 0)
+		rc = shared_files_write(p, directory);
+	if (rc == 0 && !h->is_member)
+		rc = file_create(p, "members/", h->name, 0644, address);
+	identity_free(&node);
+	free(configuration);
+	free(address);
+	free(directory);
+	return rc;
+}
+
+/* ---- The command ---- */
+
+static void host_steps_print(const struct plan *p, const struct host *h)
+{
+	fputs("  scp -r ", stdout);
+	shell_word_print(stdout, p->folder);
+	printf("/hosts/%s root@%s:ringpost-files\n", h->name, h->url_host);
+	/* A running node keeps its configuration, and loads a new certificate by itself. */
+	if (h->is_member)
+		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/node.* /etc/ringpost && rm -r ringpost-files'\n",
+			h->address);
+	else
+		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/* /etc/ringpost && rm -r ringpost-files && systemctl restart --no-block ringpost'\n",
+			h->address);
+}
+
+static void next_steps_print(const struct plan *p)
+{
+	printf("Wrote %s to %s. Keep that folder private, because it has the CA's key and root's password.\n\n"
+	       "1. Copy the files to each host, which needs the package ringpost and the open TCP ports 2379, 2380, 4222 and 7400:\n",
+		p->is_new ? "a new cluster" : "the files of the hosts", p->folder);
+	for (const struct host *h = p->hosts; h < p->hosts + p->host_count; h++) {
+		if (h->is_wanted)
+			host_steps_print(p, h);
+	}
+	fputs("\n2. Check the cluster:\n  . ", stdout);
+	shell_word_print(stdout, p->folder);
+	fputs("/env\n  ringpostctl doctor\n", stdout);
+}
+
+static void plan_free(struct plan *p, bool keeps_files)
+{
+	while (p->created_count > 0) {
+		char *path = p->created[--p->created_count];
+
+		if (!keeps_files)
+			remove(path);
+		free(path);
+	}
+	identity_free(&p->ca);
+	free(p->secret);
+	free(p->password);
+}
+
+int init(struct client *c, const struct options *o)
+{
+	struct plan p = {.folder = o->directory ? o->directory : FOLDER_DEFAULT};
+	int rc = 0;
+
+	if (p.folder[0] == '\0')
+		return bad_usage("--dir: the name of the folder is empty");
+	p.is_new = !path_exists(&p, "", "members");
+	if (!p.is_new)
+		rc = cluster_load(&p);
+	for (int i = 0; rc == 0 && i < o->argc; i++)
+		rc = host_request(&p, o->argv[i]);
+	if (rc == 0 && p.is_new)
+		rc = cluster_create(&p);
+	if (rc == 0)
+		rc = directory_create(&p, text_format("%s/hosts", p.folder));
+	for (unsigned i = 0; rc == 0 && i < p.host_count; i++) {
+		if (p.hosts[i].is_wanted)
+			rc = host_write(&p, &p.hosts[i]);
+	}
+	if (rc == 0)
+		next_steps_print(&p);
+	plan_free(&p, /* keeps_files= */ rc == 0);
+	return rc;
+}

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the commands on a page of the docs in a shell, and compares their output with the page.
+
+A `sh` block is run whole. In a `console` block, a line that begins with "$ " is a command, and the lines below it
+are its expected output. The comparison ignores ids, durations and column widths, and "..." matches any text.
+
+A reader pauses between commands. The test does not, so it repeats each read-only command until the output matches.
+"""
+import re
+import time
+
+from harness.common import WAIT_S, wait_until
+
+READ_ONLY = re.compile(r"(cat|curl|tail|grep) |etcdctl .*\b(get|endpoint) |"
+                       r"ringpostctl (?!.*\b(drain|init|publish|consume|run|work)\b)")
+# Durations, decimal ids and epochs, and hexadecimal node ids.
+VARIABLE = re.compile(r"\b(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+\b|\b\d{5,}\b|\b[0-9a-f]{12,16}\b")
+
+
+def steps(page):
+    """Returns the page's commands in order, each with its expected output."""
+    found = []
+    for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```", page, re.M | re.S):
+        if kind == "sh":
+            found.append((block, ""))
+        else:
+            found += [step.partition("\n")[::2] for step in re.split(r"^\$ ", block, flags=re.M)[1:]]
+    return found
+
+
+def normalise(text, sort):
+    lines = [" ".join(VARIABLE.sub("#", line).split()) for line in text.strip().splitlines()]
+    return "\n".join(sorted(lines) if sort else lines)
+
+
+def matches(command, expected, actual):
+    # The order of the rows in ringpostctl's tables depends on timing.
+    sort = command.startswith("ringpostctl") and "..." not in expected
+    pattern = ".*".join(re.escape(part.strip("\n")) for part in normalise(expected, sort).split("..."))
+    return re.fullmatch(pattern, normalise(actual, sort), re.S) is not None
+
+
+def run(shell, folder, command):
+    """Runs a command in the shell, waits for it, and returns its standard output and standard error."""
+    output, done = folder / "output", folder / "done"
+    done.unlink(missing_ok=True)
+    shell.stdin.write(f"{{ {command}\n}} >{output} 2>{folder}/errors </dev/null; : >{done}\n")
+    shell.stdin.flush()
+    wait_until(f"`{command}` has finished", lambda: done.exists() or shell.poll() is not None)
+    assert shell.poll() is None, f"the shell exited during: {command}"
+    return output.read_text(), (folder / "errors").read_text()
+
+
+def follow(shell, folder, page):
+    for command, expected in steps(page):
+        deadline = time.monotonic() + WAIT_S
+        while True:
+            output, errors = run(shell, folder, command)
+            # etcdctl 3.4 prints the result of `endpoint health` to standard error.
+            if "endpoint health" in command:
+                output += errors
+            if matches(command, expected, output):
+                break
+            assert READ_ONLY.match(command) and time.monotonic() < deadline, \
+                f"$ {command}\nThe page shows:\n{expected}\nThe command printed:\n{output}{errors}"
+            time.sleep(0.2)

@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the read-only role, and the log of the changes of definitions."""
+import json
+import os
+import re
+
+import pytest
+
+from harness import build, nats_wire
+from harness.browser import Browser
+from harness.cluster import Cluster
+from harness.common import b64, wait_until, write_private
+from harness.members import RaftCluster
+from harness.ports import free_port
+from harness.secure_cluster import PASSWORD, SecureCluster
+from harness.users import DENIED, User
+
+ROLE = "ringpost-monitor"
+READING = {"Bus", "Config", "Connections", "Consumers", "Copies", "Diagnose", "History", "Links", "Neighbours", "Nodes", "Queues",
+           "Quotas", "Rank", "Route", "SafeToStop", "Settings", "Stats", "Status", "Streams"}
+
+
+def login(user):
+    return {"user": user, "pass": PASSWORD}
+
+
+def add_monitor(node):
+    for words in (("role", "add", ROLE), ("user", "add", f"oncall:{PASSWORD}"), ("user", "grant-role", "oncall", ROLE)):
+        node.etcdctl(*words)
+
+
+@pytest.fixture
+def node(request, start):
+    """A node with required auth and a NATS listener. The parameter chooses the mode."""
+    os.environ["ETCDCTL_USER"] = f"root:{PASSWORD}"
+    c = RaftCluster(nodes=1) if getattr(request, "param", "raft") == "raft" else Cluster(nodes=1)
+    n, = c.nodes
+    n.nats = f"127.0.0.1:{free_port()}"
+    n.extra["nats"] = {"listen": n.nats}
+    n.extra["auth"] = {"required": True, "root_password_file": write_private(f"{c.dir}/password", PASSWORD), "bcrypt_cost": 4}
+    start(c)
+    return n
+
+
+def test_monitor(node):
+    add_monitor(node)
+    root, monitor = User(node, "root"), User(node, "oncall")
+    assert not root.put("/q/orders/p/1", "body").error and not root.put("plain").error
+    lease = root.ok("lease/grant", TTL=600)["ID"]
+
+    proto = (build.ROOT / "proto/ringpost/v1/admin.proto").read_text()
+    for method in re.findall(r"^\trpc (\w+)", proto, re.M):
+        error = monitor.unary(f"/ringpost.v1.Admin/{method}").error
+        assert (DENIED in error) == (method not in READING), (method, error)
+    for response in (monitor.get("plain"), monitor.get("/q/orders/p/1"), monitor.put("/ringpost/queues/orders", "{}"),
+                     monitor.post("lease/grant", TTL=60), monitor.post("lease/revoke", ID=lease),
+                     monitor.post("kv/compaction", revision=1), monitor.post("auth/user/add", name="x", password="y")):
+        assert DENIED in response.error
+    client = nats_wire.connect(node.nats, **login("oncall"))
+    assert "error" in client.request("$JS.API.STREAM.CREATE.s", json.dumps({"name": "s", "retention": "workqueue"}))
+
+    root.ok("auth/user/revoke", name="oncall", role=ROLE)
+    assert DENIED in User(node, "oncall").unary("/ringpost.v1.Admin/Status").error
+
+
+def test_disk_usage(node):
+    status, disk = node.ctl_json("status"), os.statvfs(node.data)
+    assert 0 < status["disk_used_bytes"] < status["disk_used_bytes"] + status["disk_free_bytes"] <= disk.f_blocks * disk.f_frsize
+
+
+def test_monitor_in_a_cluster(start):
+    """The role also serves for the figures of other nodes."""
+    c = start(SecureCluster(nodes=2))
+    add_monitor(c.nodes[0])
+    c.run("publish", "--create", "orders", "pizza", ETCDCTL_ENDPOINTS=c.nodes[1].client)
+    as_monitor = {"ETCDCTL_USER": f"oncall:{PASSWORD}"}
+    assert "checked 2 of 2 nodes" in c.run("doctor", status=None, **as_monitor).stdout
+    assert "orders" in c.run("queues", **as_monitor).stdout
+    assert f"the role {ROLE} may neither" in c.run("queue", "peek", "orders", status=1, **as_monitor).stderr
+
+
+def test_monitor_on_the_page(enter, node):
+    b = enter(Browser())
+    add_monitor(node)
+    node.ctl("publish", "--create", "orders", "pizza")
+    b.open(f"http://{node.client}/ui#/queue?name=orders")
+    b.wait_text("needs a user")
+    b.type("input[name=user]", "oncall")
+    b.type("input[name=password]", PASSWORD)
+    b.click("Log in")
+    b.wait_text("dispatched by", "Only a user with the role root sees messages")
+    assert "pizza" not in b.text()
+    b.click("Nodes")
+    wait_until("the page shows the disk", lambda: re.search(r"(?is)\bdisk\b.*B of .*B of ", b.text()))
+
+
+@pytest.mark.parametrize("node", ["raft", "broadcast"], indirect=True)
+def test_log_of_definitions(node):
+    def new_lines():
+        lines = re.findall(r'audit: user "(\w+)" at \S+.*? (\w+ the definition of .*)', node.log_text())
+        fresh, seen[:] = lines[len(seen):], lines
+        return [" ".join(line) for line in fresh]
+
+    seen, root = [], User(node, "root")
+    ann = root.tenant("ann", readwrite=["/q/", "/ringpost/"])
+    assert not ann.put("/ringpost/queues/a", '{"depth_max": 5, "paused": true}').error
+    assert new_lines() == ['ann created the definition of the queue "a": depth_max unset -> 5, paused unset -> true']
+    assert not ann.txn_put("/ringpost/queues/a", '{"depth_max": 6}').error
+    assert new_lines() == ['ann changed the definition of the queue "a": depth_max 5 -> 6, paused true -> unset']
+    assert not ann.put("/ringpost/queues/a", '{"depth_max":6}').error
+    assert ann.put("/ringpost/queues/a", '{"depth_max": "many"}').error
+    assert new_lines() == []
+
+    assert not ann.put("/q/a", ";reply_to=b").error
+    assert new_lines() == ['ann changed the definition of the queue "a": reply_to unset -> "b"']
+    node.ctl("queue", "set", "x*", "ttl_ms=7")
+    assert new_lines() == ['root created the definition of the pattern "x*": ttl_ms unset -> 7']
+    root.ok("kv/deleterange", key=b64("/ringpost/"), range_end=b64("/ringpost0"))
+    assert [line.split(":")[0] for line in new_lines()] == ['root deleted the definition of the queue "a"',
+                                                            'root deleted the definition of the pattern "x*"']
+
+    nats_wire.connect(node.nats, **login("ann")).add_queue("s")
+    assert [line.split(":")[0] for line in new_lines()] == [
+        'ann created the definition of the queue "s"', 'ann created the definition of the consumer group "w" of the queue "s"']
