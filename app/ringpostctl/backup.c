@@ -6,12 +6,16 @@
  * A *pass* over a queue copies, page by page, the messages that had arrived when the pass began and
  * that are still there. A message can move to a dead-letter queue that has had its pass, so every
  * pass is followed by a pass over the dead-letter queue's new messages.
+ *
+ * A queue that does not answer is put aside. A *survey* asks all such queues at the same time, so
+ * any number of unavailable queues costs one timeout. Those that stay unavailable become gaps.
  */
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
 #include <libgen.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,7 +27,9 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <model/status.h>
 #include <queue/command.h>
 
 #include "backup.h"
@@ -32,14 +38,32 @@
 #include "progress.h"
 #include "table.h"
 
-#define PATIENCE_NS (30 * RP_NS_PER_S)
+#define EXPORT "/ringpost.v1.Admin/Export"
+#define EXIT_PARTIAL 3
+/* The default waits for a Raft leader, and for a survey and the queues that it finds stopped. */
+#define LEADER_PATIENCE_NS (10 * RP_NS_PER_S)
+#define SHORT_PATIENCE_NS (5 * RP_NS_PER_S)
+#define SURVEY_CALLS_MAX 512
+#define SURVEY_PAUSE_NS (250 * RP_NS_PER_MS)
 /* A node refuses a longer chain of dead-letter queues. */
 #define DEAD_LETTER_HOPS_MAX 64
 
-/* A queue, and the position at which its next pass begins. */
+enum source_state {
+	SOURCE_WAITING,	  /* The queue needs a pass, and has not answered since the last failure. */
+	SOURCE_AVAILABLE, /* The queue needs a pass, and has answered. */
+	SOURCE_SAVED,
+};
+
+/* A queue, and the position of its pass. */
 struct source {
+	struct backup *backup;
+	enum source_state state;
 	uint64_t uid, next_id;
-	bool has_messages;
+	uint64_t end_id; /* 0 at the start of a pass. */
+	uint64_t message_count;
+	unsigned hops;	 /* The length of the chain of passes that has caused this one. */
+	unsigned stalls; /* The number of pages that the queue has failed to deliver. */
+	char *failure;	 /* The error of the last call that has failed, or NULL. */
 	char dead_letter[RP_NAME_BYTES_MAX + 1];
 	struct rp_span name; /* Points into `text`. */
 	uint8_t text[];
@@ -52,7 +76,10 @@ struct backup {
 	mbedtls_md_context_t sha;
 	int error;		 /* The errno of the first write that has failed. */
 	struct source **sources; /* Sorted by name. */
-	size_t source_count, queue_count;
+	size_t source_count, queue_count, gap_count;
+	uint64_t progress_ns; /* The time at which the last page or pass was saved. */
+	unsigned open_calls;  /* The calls of a survey that have no response yet. */
+	char *outdated;	      /* Why the node may lack the latest writes, or NULL. */
 	uint64_t file_bytes, message_count, message_bytes, expected_bytes;
 	struct response snapshot; /* The status of the stream of the snapshot. */
 	uint64_t snapshot_bytes, snapshot_ns;
@@ -60,23 +87,35 @@ struct backup {
 
 /* ---- Calls ---- */
 
-void *backup_call(struct client *c, const char *path, const ProtobufCMessage *request,
-	const ProtobufCMessageDescriptor *response, struct rp_span queue)
+/* Returns true if a call has failed for a reason that a failover or some time can remove. */
+static bool may_pass(const struct client *c, enum rp_grpc_code code)
 {
-	uint64_t end_ns = rp_loop_clock_ns() + (c->options->command_timeout_ns ?: PATIENCE_NS);
-	char name[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
-	struct response a;
-	void *message;
+	return !c->lost && (is_temporary(code) || code == RP_GRPC_RESOURCE_EXHAUSTED);
+}
 
-	c->timeout_ns = PATIENCE_NS;
+/* Makes a call, and repeats the call for up to `patience_ns` while its failure may pass. */
+static void call_patiently(struct client *c, const char *path, const ProtobufCMessage *request,
+	uint64_t patience_ns, struct response *a)
+{
+	uint64_t end_ns = rp_loop_clock_ns() + patience_ns;
+
+	c->timeout_ns = patience_ns;
 	for (;; pause_for(c, RETRY_NS, NULL)) {
-		call_silently(c, path, request, &a);
-		if (!a.failed || c->lost || rp_loop_clock_ns() >= end_ns ||
-			!(is_temporary(a.code) || a.code == RP_GRPC_RESOURCE_EXHAUSTED))
-			break;
+		call_silently(c, path, request, a);
+		if (!a->failed || !may_pass(c, a->code) || rp_loop_clock_ns() >= end_ns)
+			return;
 	}
-	message = a.failed ? NULL : protobuf_c_message_unpack(response, NULL, a.length, a.data);
-	free(a.data);
+}
+
+/* Decodes and frees a response. Returns NULL after printing a failure, which names `queue`. */
+static void *response_take(
+	struct response *a, const ProtobufCMessageDescriptor *type, struct rp_span queue)
+{
+	char name[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+	void *message =
+		a->failed ? NULL : protobuf_c_message_unpack(type, NULL, a->length, a->data);
+
+	free(a->data);
 	if (message)
 		return message;
 	progress_clear();
@@ -85,21 +124,46 @@ void *backup_call(struct client *c, const char *path, const ProtobufCMessage *re
 		fprintf(stderr,
 			"queue \"%s\": ", rp_escape(name, sizeof(name), queue.data, queue.length));
 	fprintf(stderr, "%s%s\n",
-		a.failed ? a.text
-			 : "cannot decode the response; use the ringpostctl of the node's version",
-		login_hint(a.text));
+		a->failed ? a->text
+			  : "cannot decode the response; use the ringpostctl of the node's version",
+		login_hint(a->text));
 	return NULL;
 }
 
-/* Makes a linearizable read, after which the node has every write that was committed before. */
-static int catch_up(struct client *c)
+void *backup_call(struct client *c, const char *path, const ProtobufCMessage *request,
+	const ProtobufCMessageDescriptor *response, struct rp_span queue)
 {
+	struct response a;
+
+	call_patiently(c, path, request, backup_patience_ns(c), &a);
+	return response_take(&a, response, queue);
+}
+
+static uint64_t short_patience_ns(const struct client *c)
+{
+	return c->options->command_timeout_ns ?: SHORT_PATIENCE_NS;
+}
+
+/*
+ * Makes a linearizable read, after which the node has every write that was committed before.
+ * Without a Raft leader, the backup continues with what the node has, and gets a gap.
+ */
+static int catch_up(struct backup *b)
+{
+	uint64_t patience_ns = b->client->options->command_timeout_ns ?: LEADER_PATIENCE_NS;
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	ProtobufCMessage *r;
+	struct response a;
 
+	if (b->outdated)
+		return 0;
 	q.key = bytes_of("/ringpost/");
-	r = backup_call(c, "/etcdserverpb.KV/Range", &q.base,
-		&etcdserverpb__range_response__descriptor, (struct rp_span){0});
+	call_patiently(b->client, "/etcdserverpb.KV/Range", &q.base, patience_ns, &a);
+	if (a.failed && may_pass(b->client, a.code)) {
+		b->outdated = rp_format("%s", a.text);
+		return 0;
+	}
+	r = response_take(&a, &etcdserverpb__range_response__descriptor, (struct rp_span){0});
 	if (!r)
 		return 1;
 	protobuf_c_message_free_unpacked(r, NULL);
@@ -112,8 +176,6 @@ int backup_list_queues(
 	Ringpost__V1__DurableQueuesRequest q = RINGPOST__V1__DURABLE_QUEUES_REQUEST__INIT;
 	uint8_t after[RP_NAME_BYTES_MAX];
 
-	if (catch_up(c) != 0)
-		return 1;
 	q.after.data = after;
 	do {
 		Ringpost__V1__DurableQueuesReply *r = backup_call(c,
@@ -193,7 +255,17 @@ static void output_finish(struct backup *b)
 		b->error = errno;
 }
 
-/* Gives the complete file its name. */
+/* Returns the name for the finished file, which the caller frees. */
+static char *final_path(const struct backup *b, const char *path)
+{
+	struct stat st;
+	bool has_earlier_backup = stat(path, &st) == 0 && st.st_size > 0;
+
+	/* The earlier backup may have the very queues that this one lacks. */
+	return rp_format("%s%s", path, b->gap_count > 0 && has_earlier_backup ? ".partial" : "");
+}
+
+/* Gives the finished file its name. */
 static void file_publish(struct backup *b, const char *path)
 {
 	char *copy = strdup(path);
@@ -250,7 +322,7 @@ static int save_keys(struct backup *b)
 		.on_message = on_snapshot_chunk, .on_finish = on_snapshot_end};
 	struct client *c = b->client;
 	const struct rp_grpc_header token = {"token", c->token};
-	uint64_t patience_ns = c->options->command_timeout_ns ?: PATIENCE_NS;
+	uint64_t patience_ns = backup_patience_ns(c);
 	struct rp_grpc_client_call *rpc = rp_grpc_channel_call(c->channel,
 		"/etcdserverpb.Maintenance/Snapshot", &token, c->token != NULL, RP_NEVER, &ops, b);
 
@@ -275,7 +347,7 @@ static int save_keys(struct backup *b)
 
 /* ---- The messages ---- */
 
-static int name_compare(struct rp_span a, struct rp_span b)
+int backup_name_compare(struct rp_span a, struct rp_span b)
 {
 	return memcmp(a.data, b.data, RP_MIN(a.length, b.length)) ?: (int)a.length - (int)b.length;
 }
@@ -288,7 +360,7 @@ static struct source *source_get(struct backup *b, struct rp_span name)
 
 	while (low < high) {
 		size_t middle = (low + high) / 2;
-		int order = name_compare(b->sources[middle]->name, name);
+		int order = backup_name_compare(b->sources[middle]->name, name);
 
 		if (order == 0)
 			return b->sources[middle];
@@ -300,6 +372,7 @@ static struct source *source_get(struct backup *b, struct rp_span name)
 	s = calloc(1, sizeof(*s) + name.length);
 	b->sources = realloc(b->sources, (b->source_count + 1) * sizeof(s));
 	RP_ASSERT(s && b->sources);
+	s->backup = b;
 	s->name = (struct rp_span){memcpy(s->text, name.data, name.length), name.length};
 	memmove(b->sources + low + 1, b->sources + low, (b->source_count++ - low) * sizeof(s));
 	return b->sources[low] = s;
@@ -318,31 +391,101 @@ static void save_page(struct backup *b, struct source *s, const Ringpost__V1__Ex
 	file_write(b, &part, sizeof(part));
 	file_write(b, s->name.data, s->name.length);
 	file_write(b, r->page.data, r->page.len);
-	b->queue_count += !s->has_messages;
-	s->has_messages = true;
+	b->queue_count += s->message_count == 0;
+	s->message_count += r->count;
+	b->progress_ns = rp_loop_clock_ns();
 	b->message_count += r->count;
 	b->message_bytes += r->page.len - r->count * sizeof(struct rp_queue_saved);
 }
 
-/*
- * Saves the next page of a queue. The first call for a queue only learns the queue's size.
- * `*end_id` is 0 at the start of a pass. Returns 0, or 1 after a failure.
- */
-static int save_next(struct backup *b, struct source *s, uint64_t *end_id)
+/* Puts a queue aside until a survey finds the queue available. */
+static void source_fail(struct source *s, const char *error)
+{
+	s->state = SOURCE_WAITING;
+	free(s->failure);
+	s->failure = rp_format("%s", error);
+}
+
+/* Returns true if the cluster has finished its search for a dispatcher of a queue, and has none. */
+static bool is_stopped(const struct source *s)
+{
+	if (!s->failure)
+		return false;
+	return strstr(s->failure, rp_qstatus_text(RP_Q_OFFLINE)) ||
+	       strstr(s->failure, rp_qstatus_text(RP_Q_FEW_COPIES));
+}
+
+static void on_surveyed(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct source *s = ctx;
+	Ringpost__V1__ExportReply *r;
+
+	s->backup->open_calls--;
+	if (code != RP_GRPC_OK && may_pass(s->backup->client, code)) {
+		source_fail(s, ESCAPED(message));
+		return;
+	}
+	/* The pass meets any other failure again, and then logs in or reports the failure. */
+	s->state = SOURCE_AVAILABLE;
+	if (code != RP_GRPC_OK || s->uid != 0)
+		return;
+	r = ringpost__v1__export_reply__unpack(NULL, length, data);
+	if (!r)
+		return;
+	s->uid = r->uid;
+	s->backup->expected_bytes += r->queue_bytes;
+	ringpost__v1__export_reply__free_unpacked(r, NULL);
+}
+
+static void await_calls(struct backup *b, unsigned open_max)
+{
+	while (b->open_calls > open_max)
+		rp_loop_run_once(b->client->loop, RETRY_NS);
+}
+
+/* Asks all unsaved queues whether they are available. */
+static void survey_sources(struct backup *b)
+{
+	Ringpost__V1__ExportRequest q = RINGPOST__V1__EXPORT_REQUEST__INIT;
+
+	/* A call without a uid copies no message, and a call with an end starts no pass. */
+	q.end_id = 1;
+	for (size_t i = 0; i < b->source_count; i++) {
+		struct source *s = b->sources[i];
+
+		if (s->state == SOURCE_SAVED)
+			continue;
+		await_calls(b, SURVEY_CALLS_MAX - 1);
+		q.queue = (ProtobufCBinaryData){s->name.length, s->text};
+		b->open_calls++;
+		call_start(b->client, EXPORT, &q.base,
+			rp_loop_clock_ns() + short_patience_ns(b->client), on_surveyed, s);
+	}
+	await_calls(b, 0);
+}
+
+/* Saves the next page of a queue, or puts the queue aside. Returns 1 if the backup has failed. */
+static int save_next(struct backup *b, struct source *s)
 {
 	Ringpost__V1__ExportRequest q = RINGPOST__V1__EXPORT_REQUEST__INIT;
 	Ringpost__V1__ExportReply *r;
+	struct response a;
 
 	q.queue = (ProtobufCBinaryData){s->name.length, s->text};
 	q.uid = s->uid;
 	q.next_id = s->next_id;
-	q.end_id = *end_id;
-	r = backup_call(b->client, "/ringpost.v1.Admin/Export", &q.base,
-		&ringpost__v1__export_reply__descriptor, s->name);
+	q.end_id = s->end_id;
+	b->client->timeout_ns = BACKUP_PATIENCE_NS;
+	call_silently(b->client, EXPORT, &q.base, &a);
+	if (a.failed && may_pass(b->client, a.code)) {
+		s->stalls++;
+		source_fail(s, a.text);
+		return 0;
+	}
+	r = response_take(&a, &ringpost__v1__export_reply__descriptor, s->name);
 	if (!r)
 		return 1;
-	if (r->uid != s->uid)
-		b->expected_bytes += r->queue_bytes;
 	if (r->count > 0)
 		save_page(b, s, r);
 	/* A queue that is gone keeps its dead-letter queue, which may have the last messages. */
@@ -350,55 +493,203 @@ static int save_next(struct backup *b, struct source *s, uint64_t *end_id)
 		snprintf(s->dead_letter, sizeof(s->dead_letter), "%s", r->dead_letter);
 	s->uid = r->uid;
 	s->next_id = r->next_id;
-	*end_id = r->end_id;
+	s->end_id = r->end_id;
+	if (s->next_id >= s->end_id)
+		s->state = SOURCE_SAVED;
 	ringpost__v1__export_reply__free_unpacked(r, NULL);
 	return b->error != 0;
 }
 
-/* Makes a pass over a queue, and then over each queue in the chain of its dead-letter queues. */
-static int save_chain(struct backup *b, struct source *s)
+/* Asks for a new pass over the dead-letter queue of a queue whose pass has ended. */
+static int follow_dead_letters(struct backup *b, const struct source *s)
 {
-	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
-		uint64_t end_id = 0;
+	const struct rp_span name = rp_span_of(s->dead_letter);
+	struct source *target;
 
-		do {
+	if (name.length == 0 || rp_span_equal(name, s->name) || s->hops >= DEAD_LETTER_HOPS_MAX)
+		return 0;
+	/* The dead-letter queue may be newer than the list of the queues. */
+	if (catch_up(b) != 0)
+		return 1;
+	target = source_get(b, name);
+	target->end_id = 0;
+	target->hops = RP_MAX(target->hops, s->hops + 1);
+	if (target->state == SOURCE_SAVED || !target->failure)
+		target->state = SOURCE_AVAILABLE;
+	return 0;
+}
+
+/* Returns the fewest stalls of an available queue, or UINT_MAX if no queue is available. */
+static unsigned fewest_stalls(const struct backup *b)
+{
+	unsigned stalls = UINT_MAX;
+
+	for (size_t i = 0; i < b->source_count; i++) {
+		if (b->sources[i]->state == SOURCE_AVAILABLE)
+			stalls = RP_MIN(stalls, b->sources[i]->stalls);
+	}
+	return stalls;
+}
+
+/*
+ * Makes the passes over the available queues, until one of the queues stalls. A queue that answers
+ * a survey but cannot read its messages must not hold up the others, and therefore comes last.
+ */
+static int save_available(struct backup *b)
+{
+	const unsigned stalls = fewest_stalls(b);
+
+	for (size_t i = 0; i < b->source_count; i++) {
+		struct source *s = b->sources[i];
+
+		if (s->state != SOURCE_AVAILABLE || s->stalls > stalls)
+			continue;
+		while (s->state == SOURCE_AVAILABLE) {
 			progress_show("saving messages", b->message_bytes, b->expected_bytes);
-			if (save_next(b, s, &end_id) != 0)
+			if (save_next(b, s) != 0)
 				return 1;
-		} while (s->next_id < end_id);
-		if (!s->dead_letter[0] || name_compare(s->name, rp_span_of(s->dead_letter)) == 0)
-			break;
-		/* The dead-letter queue may be newer than the list of the queues. */
-		if (catch_up(b->client) != 0)
+		}
+		/* The cause may have stopped other queues too, which a survey finds faster. */
+		if (s->state == SOURCE_WAITING)
+			return 0;
+		b->progress_ns = rp_loop_clock_ns();
+		if (follow_dead_letters(b, s) != 0)
 			return 1;
-		s = source_get(b, rp_span_of(s->dead_letter));
 	}
 	return 0;
 }
 
+/* Returns the time until which the unsaved queues are awaited, or 0 if all queues are saved. */
+static uint64_t awaited_until_ns(const struct backup *b)
+{
+	uint64_t until_ns = 0;
+
+	/* Every available queue gets its turn. */
+	if (fewest_stalls(b) == 0)
+		return RP_NEVER;
+	for (size_t i = 0; i < b->source_count; i++) {
+		const struct source *s = b->sources[i];
+		bool needs_operator = s->state == SOURCE_WAITING && (b->outdated || is_stopped(s));
+
+		if (s->state == SOURCE_SAVED)
+			continue;
+		if (!needs_operator)
+			return b->progress_ns + backup_patience_ns(b->client);
+		until_ns = b->progress_ns + short_patience_ns(b->client);
+	}
+	return until_ns;
+}
+
+static int save_queues(struct backup *b)
+{
+	b->progress_ns = rp_loop_clock_ns();
+	for (;;) {
+		uint64_t started_ns = rp_loop_clock_ns();
+
+		survey_sources(b);
+		if (save_available(b) != 0)
+			return 1;
+		if (rp_loop_clock_ns() >= awaited_until_ns(b))
+			return 0;
+		if (b->progress_ns < started_ns)
+			pause_for(b->client, SURVEY_PAUSE_NS, NULL);
+	}
+}
+
+/* ---- The gaps ---- */
+
+void backup_warn_of_gap(struct rp_span queue, struct rp_span text)
+{
+	char name[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)], cause[RP_ESCAPE_BYTES(1024)];
+
+	fputs("ringpostctl: warning: the backup is partial: ", stderr);
+	if (queue.length > 0)
+		fprintf(stderr, "queue \"%s\" ",
+			rp_escape(name, sizeof(name), queue.data, queue.length));
+	fprintf(stderr, "%s\n", rp_escape(cause, sizeof(cause), text.data, text.length));
+}
+
+/* Names something that the backup lacks, in the file and on standard error. Frees `text`. */
+static void save_gap(struct backup *b, struct rp_span queue, char *text)
+{
+	const struct backup_part part = {.page_bytes = (uint32_t)strlen(text),
+		.durability = BACKUP_GAP,
+		.name_bytes = (uint8_t)queue.length};
+
+	file_write(b, &part, sizeof(part));
+	file_write(b, queue.data, queue.length);
+	file_write(b, text, part.page_bytes);
+	backup_warn_of_gap(queue, rp_span_of(text));
+	b->gap_count++;
+	free(text);
+}
+
+static void save_gaps(struct backup *b)
+{
+	if (b->outdated)
+		save_gap(b, (struct rp_span){0},
+			rp_format(
+				"the keys and the list of the queues may be outdated, because the node had no Raft leader (%s)",
+				b->outdated));
+	for (size_t i = 0; i < b->source_count; i++) {
+		const struct source *s = b->sources[i];
+
+		if (s->state == SOURCE_SAVED)
+			continue;
+		if (s->message_count == 0)
+			save_gap(b, s->name, rp_format("is missing (%s)", s->failure));
+		else
+			save_gap(b, s->name,
+				rp_format("may lack messages after the first %" PRIu64 " (%s)",
+					s->message_count, s->failure));
+	}
+}
+
+/* ---- The command ---- */
+
 static int save_all(struct backup *b)
 {
 	bool has_raft;
-	int rc = client_connect(b->client) ||
-		 backup_list_queues(b->client, on_queue, b, &has_raft) || save_keys(b);
+	int rc = client_connect(b->client) || catch_up(b) ||
+		 backup_list_queues(b->client, on_queue, b, &has_raft) || save_keys(b) ||
+		 save_queues(b);
 
-	/* The sizes come first, so an offline queue fails the backup early. */
-	for (size_t i = 0; rc == 0 && i < b->source_count; i++)
-		rc = save_next(b, b->sources[i], &(uint64_t){0});
-	/* A queue that is added meanwhile can cause a further pass, but never a missed one. */
-	for (size_t i = 0; rc == 0 && i < b->source_count; i++)
-		rc = save_chain(b, b->sources[i]);
 	progress_clear();
+	if (rc == 0)
+		save_gaps(b);
 	return rc;
+}
+
+static void print_summary(const struct backup *b, const char *name)
+{
+	char size[TABLE_CELL_SIZE];
+
+	fprintf(b->path ? stdout : stderr,
+		"saved %sthe keys, and %" PRIu64 " message%s of %zu queue%s, to %s (%s)\n",
+		b->gap_count > 0 ? "a partial backup with " : "", b->message_count,
+		text_plural(b->message_count), b->queue_count, text_plural(b->queue_count), name,
+		text_bytes(size, b->file_bytes));
+}
+
+static void backup_free(struct backup *b)
+{
+	fclose(b->file);
+	mbedtls_md_free(&b->sha);
+	for (size_t i = 0; i < b->source_count; i++) {
+		free(b->sources[i]->failure);
+		free(b->sources[i]);
+	}
+	free(b->sources);
+	free(b->outdated);
+	free(b->path);
 }
 
 int backup(struct client *c, const struct options *o)
 {
 	struct backup b = {.client = c};
 	const char *path = o->argv[0];
-	char size[TABLE_CELL_SIZE];
 	int rc = output_open(&b, path);
-	const char *name = b.path ? path : "standard output";
+	char *name;
 
 	if (rc != 0) {
 		free(b.path);
@@ -409,27 +700,25 @@ int backup(struct client *c, const struct options *o)
 		abort();
 	mbedtls_md_starts(&b.sha);
 	rc = save_all(&b);
+	name = b.path ? final_path(&b, path) : rp_format("standard output");
 	if (rc == 0)
 		output_finish(&b);
 	if (rc == 0 && !b.error && b.path)
-		file_publish(&b, path);
+		file_publish(&b, name);
 	if (b.error)
 		fprintf(stderr, "ringpostctl: cannot write %s: %s\n", name, strerror(b.error));
 	if (rc != 0 || b.error) {
 		if (b.path)
 			unlink(b.path);
 		fputs("ringpostctl: no backup was saved\n", stderr);
+		rc = 1;
 	} else {
-		fprintf(b.path ? stdout : stderr,
-			"saved the keys, and %" PRIu64 " message%s of %zu queue%s, to %s (%s)\n",
-			b.message_count, text_plural(b.message_count), b.queue_count,
-			text_plural(b.queue_count), name, text_bytes(size, b.file_bytes));
+		print_summary(&b, name);
+		if (b.path && strcmp(name, path) != 0)
+			printf("the earlier file %s is unchanged\n", path);
+		rc = b.gap_count > 0 ? EXIT_PARTIAL : 0;
 	}
-	fclose(b.file);
-	mbedtls_md_free(&b.sha);
-	for (size_t i = 0; i < b.source_count; i++)
-		free(b.sources[i]);
-	free(b.sources);
-	free(b.path);
-	return rc != 0 || b.error;
+	free(name);
+	backup_free(&b);
+	return rc;
 }

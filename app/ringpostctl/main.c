@@ -76,6 +76,8 @@ static int command_run(const struct options *o)
 	if (o->node && needs_own_connection(o))
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");
+	if (o->local && commands[o->command] == restore)
+		return bad_usage("a restore concerns the whole cluster; omit --local");
 	/* The command would hit whichever endpoint happens to accept the connection first. */
 	if (concerns_one_node(o) && !o->node && !o->local && has_several_endpoints(o))
 		return bad_usage(

@@ -5,6 +5,10 @@
  * latest version of each key to an empty running node through the etcd API. History and revisions
  * are not restored. restore_auth.c handles users and roles. A backup contains such a snapshot, and
  * restore_queues.c handles the rest of that file.
+ *
+ * The restore of a whole backup keeps its *stage* in a key, the *marker*, from its first write to
+ * its last. The marker lets a repeated command continue in a cluster that is no longer empty. A
+ * restore of selected queues needs no marker, because it only adds what the cluster lacks.
  */
 
 #include <errno.h>
@@ -21,6 +25,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
+#include <base/util/glob.h>
 #include <base/util/units.h>
 #include <catalog/definition.h>
 #include <kv/snapshot/bolt.h>
@@ -28,13 +33,16 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <leasepb/lease.pb-c.h>
 #include <model/record.h>
+#include <model/restore_key.h>
 #include <mvccpb/kv.pb-c.h>
 
 #include "backup.h"
 #include "cluster.h"
 #include "commands.h"
+#include "keys.h"
 #include "progress.h"
 #include "restore.h"
+#include "table.h"
 
 /* The size of the SHA-256 checksum at the end of a snapshot. */
 #define HASH_BYTES 32u
@@ -45,6 +53,17 @@
 #define BATCH_BYTES_MAX (256u << 10)
 /* How often the leases of one transaction are granted again. */
 #define GRANTS_MAX 8
+/* The value of the marker has the backup's checksum in hexadecimal, and the name of a stage. */
+#define MARKER_BYTES (2 * BACKUP_HASH_BYTES + 16)
+
+/* What the restore of a whole backup does next. */
+enum stage {
+	STAGE_NONE, /* The cluster has no marker. */
+	STAGE_KEYS,
+	STAGE_MESSAGES,
+	STAGE_END, /* The quotas, the definitions with too many copies, the users and the roles. */
+	STAGE_COUNT
+};
 
 /*
  * A version of a key. `order` is the version's position in the file, which is in revision order.
@@ -184,6 +203,9 @@ static void keep_last(struct keys *k)
 		bool last = i + 1 == k->count || kv->key.len != k->items[i + 1].kv->key.len ||
 			    memcmp(kv->key.data, k->items[i + 1].kv->key.data, kv->key.len) != 0;
 
+		/* The file may have been saved during another restore. */
+		if (rp_span_is(span_of(kv->key), RP_RESTORE_KEY))
+			k->items[i].deleted = true;
 		if (last && !k->items[i].deleted && !is_internal(kv)) {
 			k->items[kept++] = k->items[i];
 			continue;
@@ -279,7 +301,8 @@ static bool is_empty(struct client *c)
 
 	if (count > 0)
 		fprintf(stderr,
-			"ringpostctl: the node has %" PRId64 " keys; restore needs an empty node\n",
+			"ringpostctl: the node has %" PRId64
+			" keys; restore needs an empty node, or the names of the queues to restore from a backup\n",
 			count);
 	return count == 0;
 }
@@ -315,8 +338,9 @@ static void grant_all(struct client *c, struct keys *k, size_t *lost)
 
 		if (l && !l->granted) {
 			grant(c, l, &a);
-			l->granted = !a.failed;
-			if (a.failed)
+			/* An interrupted restore may have granted the lease. */
+			l->granted = !a.failed || strstr(a.text, "lease already exists");
+			if (!l->granted)
 				fprintf(stderr, "ringpostctl: lease %" PRIx64 ": %s\n", l->id,
 					a.text);
 		}
@@ -461,29 +485,45 @@ static size_t move_obstacles_last(struct keys *k, size_t nodes)
 	return others;
 }
 
-/* Puts a form of a valid definition with which the present nodes can take the queue's messages. */
-static int put_with_fewer_copies(
-	struct client *c, const struct keys *k, const Mvccpb__KeyValue *saved, size_t nodes)
+/*
+ * Returns a form of a valid definition with which the present nodes can take the queue's messages.
+ * The caller frees the text.
+ */
+static char *with_fewer_copies(const Mvccpb__KeyValue *saved, size_t nodes)
 {
 	json_t *object = json_loadb((const char *)saved->value.data, saved->value.len, 0, NULL);
 	const char *durability = json_string_value(json_object_get(object, "durability"));
-	char name[RP_ESCAPE_BYTES(RP_DEFINITION_KEY_BYTES)];
-	Mvccpb__KeyValue kv = *saved;
 	char *value;
-	int rc;
 
-	fprintf(stderr,
-		"ringpostctl: warning: %s asks for more copies than the cluster has nodes, which can stop its queues; add nodes, or lower copies and min_copies\n",
-		rp_escape(name, sizeof(name), saved->key.data, saved->key.len));
 	json_object_del(object, "copies");
 	json_object_del(object, "min_copies");
 	if (nodes == 1 && durability && strcmp(durability, "replicated") == 0)
 		json_object_set_new(object, "durability", json_string("disk"));
 	value = json_dumps(object, JSON_COMPACT);
-	kv.value = (ProtobufCBinaryData){strlen(value), (uint8_t *)value};
+	json_decref(object);
+	return value;
+}
+
+static void warn_of_copies(const Mvccpb__KeyValue *kv)
+{
+	char name[RP_ESCAPE_BYTES(RP_DEFINITION_KEY_BYTES)];
+
+	fprintf(stderr,
+		"ringpostctl: warning: %s asks for more copies than the cluster has nodes, which can stop its queues; add nodes, or lower copies and min_copies\n",
+		rp_escape(name, sizeof(name), kv->key.data, kv->key.len));
+}
+
+static int put_with_fewer_copies(
+	struct client *c, const struct keys *k, const Mvccpb__KeyValue *saved, size_t nodes)
+{
+	char *value = with_fewer_copies(saved, nodes);
+	Mvccpb__KeyValue kv = *saved;
+	int rc;
+
+	warn_of_copies(saved);
+	kv.value = bytes_of(value);
 	rc = put_batch(c, k, &(struct item){.kv = &kv}, 1);
 	free(value);
-	json_decref(object);
 	return rc;
 }
 
@@ -498,15 +538,169 @@ static size_t count_nodes(struct client *c)
 	return count;
 }
 
-/* Restores the keys, and the messages as soon as their queues have definitions that accept them. */
-static int put_with_messages(struct client *c, struct keys *k, struct rp_span parts)
+/* Makes a call whose response has nothing of interest. Returns 0, or 1 after printing the failure.
+ */
+static int write_call(struct client *c, const char *path, const ProtobufCMessage *request,
+	const ProtobufCMessageDescriptor *response, struct rp_span queue)
 {
-	const size_t nodes = count_nodes(c);
-	size_t first_obstacle;
+	ProtobufCMessage *r = backup_call(c, path, request, response, queue);
 
-	if (nodes == 0)
+	if (!r)
 		return 1;
-	first_obstacle = move_obstacles_last(k, nodes);
+	protobuf_c_message_free_unpacked(r, NULL);
+	return 0;
+}
+
+/* Checks that the cluster can take the messages with the definitions of `k`, and plans their
+ * places. */
+static int prepare_queues(struct client *c, const struct keys *k, struct restore_queues *r)
+{
+	struct rp_catalog definitions = {0};
+	int rc;
+
+	for (size_t i = 0; i < k->count; i++) {
+		const Mvccpb__KeyValue *kv = k->items[i].kv;
+		char error[RP_DEFINITION_ERROR_BYTES];
+		struct rp_definition *d;
+
+		if (!rp_span_starts_with(span_of(kv->key), RP_DEFINITION_PREFIX))
+			continue;
+		d = rp_definition_parse(span_of(kv->key), span_of(kv->value), error);
+		if (d)
+			rp_catalog_put(&definitions, d);
+	}
+	rc = restore_queues_prepare(c, r, &definitions);
+	rp_catalog_fini(&definitions);
+	return rc;
+}
+
+static void print_key_summary(const struct keys *k, size_t without_lease)
+{
+	printf("restored %zu keys\n", k->count);
+	if (k->record_count > 0)
+		printf("skipped %zu records of queues and consumers\n", k->record_count);
+	if (k->lost_count > 0)
+		printf("%zu keys were not restored, such as %s\n", k->lost_count, k->first_lost);
+	if (without_lease > 0)
+		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
+			without_lease);
+}
+
+static int interrupted(void)
+{
+	progress_clear();
+	fputs("ringpostctl: the restore is incomplete; remove the cause, and run the same command again\n",
+		stderr);
+	return 1;
+}
+
+/* ---- a snapshot ---- */
+
+static int restore_snapshot(struct client *c, struct keys *k)
+{
+	size_t without_lease = 0;
+	int rc;
+
+	if (!is_empty(c))
+		return 1;
+	c->restores = true;
+	grant_all(c, k, &without_lease);
+	rc = put_range(c, k, 0, k->count);
+	if (rc == 0) {
+		print_key_summary(k, without_lease);
+		rc = restore_auth(c, &k->auth, /* resumes= */ false);
+	}
+	if (rc == 0)
+		return restore_auth_enable(c, &k->auth);
+	fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
+		stderr);
+	return 1;
+}
+
+/* ---- a whole backup ---- */
+
+static char *marker_format(
+	char text[MARKER_BYTES], const struct restore_queues *r, enum stage stage)
+{
+	static const char *const names[STAGE_COUNT] = {
+		[STAGE_KEYS] = "keys", [STAGE_MESSAGES] = "messages", [STAGE_END] = "end"};
+	char *end = text;
+
+	for (size_t i = 0; i < BACKUP_HASH_BYTES; i++)
+		end += sprintf(end, "%02x", r->hash[i]);
+	sprintf(end, " %s", names[stage]);
+	return text;
+}
+
+/*
+ * Makes a linearizable read of the marker. `stage` receives STAGE_COUNT for the marker of another
+ * backup. Returns 0, or 1 after printing the failure.
+ */
+static int marker_read(struct client *c, const struct restore_queues *r, enum stage *stage)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	Etcdserverpb__RangeResponse *reply;
+	char text[MARKER_BYTES];
+
+	q.key = bytes_of(RP_RESTORE_KEY);
+	reply = backup_call(c, "/etcdserverpb.KV/Range", &q.base,
+		&etcdserverpb__range_response__descriptor, (struct rp_span){0});
+	if (!reply)
+		return 1;
+	*stage = reply->n_kvs > 0 ? STAGE_COUNT : STAGE_NONE;
+	for (enum stage s = STAGE_KEYS; reply->n_kvs > 0 && s < STAGE_COUNT; s++) {
+		if (rp_span_is(span_of(reply->kvs[0]->value), marker_format(text, r, s)))
+			*stage = s;
+	}
+	etcdserverpb__range_response__free_unpacked(reply, NULL);
+	return 0;
+}
+
+static int marker_write(struct client *c, const struct restore_queues *r, enum stage stage)
+{
+	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
+	char text[MARKER_BYTES];
+
+	q.key = bytes_of(RP_RESTORE_KEY);
+	q.value = bytes_of(marker_format(text, r, stage));
+	return write_call(
+		c, KV_PUT, &q.base, &etcdserverpb__put_response__descriptor, (struct rp_span){0});
+}
+
+static int marker_delete(struct client *c)
+{
+	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+
+	q.key = bytes_of(RP_RESTORE_KEY);
+	return write_call(c, KV_DELETE, &q.base, &etcdserverpb__delete_range_response__descriptor,
+		(struct rp_span){0});
+}
+
+/* Checks that the cluster is empty, or has an interrupted restore of this backup. */
+static int check_cluster(struct client *c, const struct restore_queues *r, enum stage stage)
+{
+	if (stage == STAGE_COUNT) {
+		fputs("ringpostctl: the cluster has an interrupted restore of another backup; continue with that file, or restore into a new cluster\n",
+			stderr);
+		return 1;
+	}
+	if (stage != STAGE_NONE)
+		return 0;
+	if (!is_empty(c))
+		return 1;
+	if (r->cluster_queue_count == 0)
+		return restore_auth_check(c);
+	fprintf(stderr,
+		"ringpostctl: the cluster has %zu durable queue%s; restore needs an empty cluster, or the names of the queues to restore\n",
+		r->cluster_queue_count, text_plural(r->cluster_queue_count));
+	return 1;
+}
+
+/* Puts the keys, with definitions that accept the messages in place of those from `first_obstacle`
+ * on. */
+static int put_first_keys(
+	struct client *c, const struct keys *k, size_t first_obstacle, size_t nodes)
+{
 	if (put_range(c, k, 0, first_obstacle) != 0)
 		return 1;
 	for (size_t i = first_obstacle; i < k->count; i++) {
@@ -515,59 +709,232 @@ static int put_with_messages(struct client *c, struct keys *k, struct rp_span pa
 		if (put_with_fewer_copies(c, k, k->items[i].kv, nodes) != 0)
 			return 1;
 	}
-	if (restore_queues(c, parts) != 0)
-		return 1;
-	return put_range(c, k, first_obstacle, k->count);
+	return 0;
 }
 
-/*
- * Restores leases, keys, messages and authentication. Authentication comes last because later calls
- * would need a login.
- */
-static int write_all(struct client *c, struct keys *k, struct rp_span parts)
+/* Runs the stages from `stage` on. Returns 0, or 1 after printing the failure. */
+static int run_stages(struct client *c, struct keys *k, struct restore_queues *r, enum stage stage)
 {
-	size_t lost = 0;
+	const size_t nodes = count_nodes(c);
+	size_t first_obstacle, without_lease = 0;
+
+	if (nodes == 0)
+		return 1;
+	first_obstacle = move_obstacles_last(k, nodes);
+	c->restores = true;
+	if (stage <= STAGE_KEYS) {
+		if (marker_write(c, r, STAGE_KEYS) != 0)
+			return 1;
+		grant_all(c, k, &without_lease);
+		if (put_first_keys(c, k, first_obstacle, nodes) != 0)
+			return 1;
+	}
+	if (stage <= STAGE_MESSAGES) {
+		if (marker_write(c, r, STAGE_MESSAGES) != 0 || restore_queues_fill(c, r) != 0)
+			return 1;
+		if (marker_write(c, r, STAGE_END) != 0)
+			return 1;
+	}
+	restore_queues_finish(c, r);
+	if (put_range(c, k, first_obstacle, k->count) != 0)
+		return 1;
+	print_key_summary(k, without_lease);
+	if (restore_auth(c, &k->auth, /* resumes= */ stage == STAGE_END) != 0)
+		return 1;
+	return marker_delete(c);
+}
+
+static int restore_whole(struct client *c, struct keys *k, struct restore_queues *r)
+{
+	enum stage stage;
+
+	if (marker_read(c, r, &stage) != 0 || restore_queues_list(c, r) != 0)
+		return 1;
+	if (check_cluster(c, r, stage) != 0)
+		return 1;
+	if (stage != STAGE_END && prepare_queues(c, k, r) != 0)
+		return 1;
+	if (stage != STAGE_NONE)
+		puts("continuing an interrupted restore");
+	if (run_stages(c, k, r, stage) != 0)
+		return interrupted();
+	/* Authentication comes last, because later calls would need a login. */
+	return restore_auth_enable(c, &k->auth);
+}
+
+/* ---- selected queues ---- */
+
+/* Returns the queue whose definition or JetStream consumer a key is, or an empty span. */
+static struct rp_span queue_of_key(const Mvccpb__KeyValue *kv)
+{
+	const struct rp_definition_key key = rp_definition_key_parse(span_of(kv->key));
+
+	if (key.kind != RP_DEFINITION_QUEUE && key.kind != RP_DEFINITION_GROUP)
+		return (struct rp_span){0};
+	return key.name;
+}
+
+/* Keeps only the keys of the selected queues. */
+static void keep_selected(struct keys *k, const struct restore_queues *r)
+{
+	size_t kept = 0;
+
+	for (size_t i = 0; i < k->count; i++) {
+		const struct rp_span queue = queue_of_key(k->items[i].kv);
+
+		if (queue.length > 0 && restore_queues_selects(r, queue))
+			k->items[kept++] = k->items[i];
+		else
+			mvccpb__key_value__free_unpacked(k->items[i].kv, NULL);
+	}
+	k->count = kept;
+}
+
+/* Returns true if the backup has a key or a message of a queue that matches a pattern. */
+static bool has_match(const struct keys *k, const struct restore_queues *r, const char *pattern)
+{
+	for (size_t i = 0; i < r->count; i++) {
+		if (rp_glob_match(pattern, r->queues[i].name.data, r->queues[i].name.length))
+			return true;
+	}
+	for (size_t i = 0; i < k->count; i++) {
+		const struct rp_span queue = queue_of_key(k->items[i].kv);
+
+		if (rp_glob_match(pattern, queue.data, queue.length))
+			return true;
+	}
+	return false;
+}
+
+/* Gives the key of `kv` a value, if the key has the value `old`. NULL stands for a missing key. */
+static int put_if(
+	struct client *c, const Mvccpb__KeyValue *kv, const char *old, ProtobufCBinaryData value)
+{
+	Etcdserverpb__TxnRequest q = ETCDSERVERPB__TXN_REQUEST__INIT;
+	Etcdserverpb__Compare compare = ETCDSERVERPB__COMPARE__INIT, *compares = &compare;
+	Etcdserverpb__RequestOp op = ETCDSERVERPB__REQUEST_OP__INIT, *ops = &op;
+	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
+
+	/* By default, a compare tests that the version of its key is 0. */
+	compare.key = kv->key;
+	if (old) {
+		compare.target = ETCDSERVERPB__COMPARE__COMPARE_TARGET__VALUE;
+		compare.target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_VALUE;
+		compare.value = bytes_of(old);
+	}
+	put.key = kv->key;
+	put.value = value;
+	op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_PUT;
+	op.request_put = &put;
+	q.compare = &compares;
+	q.n_compare = 1;
+	q.success = &ops;
+	q.n_success = 1;
+	return write_call(c, "/etcdserverpb.KV/Txn", &q.base,
+		&etcdserverpb__txn_response__descriptor, queue_of_key(kv));
+}
+
+/* Adds a key that the cluster lacks, in a form that accepts the messages. */
+static int add_key(struct client *c, const Mvccpb__KeyValue *kv, size_t nodes)
+{
+	char *value = needs_more_nodes(kv, nodes) ? with_fewer_copies(kv, nodes) : NULL;
+	int rc = put_if(c, kv, /* old= */ NULL, value ? bytes_of(value) : kv->value);
+
+	free(value);
+	return rc;
+}
+
+/* Gives a key its saved value, if add_key() has put another form. */
+static int complete_key(struct client *c, const Mvccpb__KeyValue *kv, size_t nodes)
+{
+	char *value;
 	int rc;
 
-	c->restores = true;
-	grant_all(c, k, &lost);
-	rc = parts.data ? put_with_messages(c, k, parts) : put_range(c, k, 0, k->count);
-	if (rc != 0)
-		return 1;
-	printf("restored %zu keys\n", k->count);
-	if (k->record_count > 0)
-		printf("skipped %zu records of queues and consumers\n", k->record_count);
-	if (k->lost_count > 0)
-		printf("%zu keys were not restored, such as %s\n", k->lost_count, k->first_lost);
-	if (lost > 0)
-		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
-			lost);
-	return restore_auth(c, &k->auth);
+	if (!needs_more_nodes(kv, nodes))
+		return 0;
+	warn_of_copies(kv);
+	value = with_fewer_copies(kv, nodes);
+	rc = put_if(c, kv, value, kv->value);
+	free(value);
+	return rc;
 }
 
-static int restore_from(struct client *c, const char *path, struct rp_span file, bool accept_loss)
+/* The cluster may be in use, so the nodes check the definitions as they would for any client. */
+static int restore_selected(
+	struct client *c, const char *path, struct keys *k, struct restore_queues *r)
 {
-	struct rp_span parts;
-	const char *why = restore_queues_split(&file, &parts);
-	struct keys k = {.is_backup = parts.data != NULL};
-	int rc = why ? file_error(path, why) : read_keys(path, file, &k);
+	enum stage stage;
+	size_t nodes;
 
-	if (rc == 0)
-		keep_last(&k);
-	if (rc == 0 && k.lost_count > 0 && !accept_loss) {
+	keep_selected(k, r);
+	for (size_t i = 0; i < r->selection_count; i++) {
+		if (has_match(k, r, r->selection[i]))
+			continue;
+		fprintf(stderr,
+			"ringpostctl: %s: the backup has no message and no definition of a queue \"%s\"\n",
+			path, ESCAPED(r->selection[i]));
+		return 1;
+	}
+	/* The read of the marker brings the node's list of the queues up to date. */
+	if (marker_read(c, r, &stage) != 0 || restore_queues_list(c, r) != 0)
+		return 1;
+	if (stage != STAGE_NONE && stage != STAGE_COUNT) {
+		fputs("ringpostctl: the cluster has an interrupted restore of the whole backup; continue that restore, without the names of queues\n",
+			stderr);
+		return 1;
+	}
+	nodes = count_nodes(c);
+	if (nodes == 0 || prepare_queues(c, k, r) != 0)
+		return 1;
+	for (size_t i = 0; i < k->count; i++) {
+		if (add_key(c, k->items[i].kv, nodes) != 0)
+			return interrupted();
+	}
+	if (restore_queues_fill(c, r) != 0)
+		return interrupted();
+	for (size_t i = 0; i < k->count; i++) {
+		if (complete_key(c, k->items[i].kv, nodes) != 0)
+			return interrupted();
+	}
+	restore_queues_finish(c, r);
+	return 0;
+}
+
+/* ---- the input ---- */
+
+static int restore_contents(
+	struct client *c, const char *path, struct keys *k, struct restore_queues *r)
+{
+	if (k->lost_count > 0 && !c->options->accept_loss) {
 		fprintf(stderr,
 			"ringpostctl: %s: the snapshot has %zu keys under /q/, /queue/ or /_ringpost/, such as %s, which a node cannot store; move the keys and take a new snapshot, or add --accept-loss to restore without them\n",
-			path, k.lost_count, k.first_lost);
-		rc = 1;
+			path, k->lost_count, k->first_lost);
+		return 1;
 	}
-	if (rc == 0)
-		rc = is_empty(c) ? 0 : 1;
-	if (rc == 0 && parts.data)
-		rc = restore_queues_check(c, parts) || restore_auth_check(c);
-	if (rc == 0 && (rc = write_all(c, &k, parts)) != 0)
-		fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
-			stderr);
+	if (!k->is_backup && r->selection_count > 0)
+		return file_error(path,
+			"a snapshot has no queues to select; omit the names, or give a backup");
+	if (client_connect(c) != 0)
+		return 1;
+	if (!k->is_backup)
+		return restore_snapshot(c, k);
+	return r->selection_count > 0 ? restore_selected(c, path, k, r) : restore_whole(c, k, r);
+}
+
+static int restore_from(struct client *c, const char *path, struct rp_span file)
+{
+	struct restore_queues r = {
+		.selection = c->options->argv + 1, .selection_count = (size_t)c->options->argc - 1};
+	const char *why = restore_queues_read(&r, &file);
+	struct keys k = {.is_backup = r.parts.data != NULL};
+	int rc = why ? file_error(path, why) : read_keys(path, file, &k);
+
+	if (rc == 0) {
+		keep_last(&k);
+		rc = restore_contents(c, path, &k, &r);
+	}
 	keys_free(&k);
+	free(r.queues);
 	return rc;
 }
 
@@ -618,7 +985,7 @@ static int spool(const char *name, int stream)
 	return -1;
 }
 
-static int restore_file(struct client *c, const char *name, int fd, bool accept_loss)
+static int restore_file(struct client *c, const char *name, int fd)
 {
 	struct stat st;
 	void *data;
@@ -631,13 +998,13 @@ static int restore_file(struct client *c, const char *name, int fd, bool accept_
 	data = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
 	if (data == MAP_FAILED)
 		return file_error(name, strerror(errno));
-	rc = restore_from(c, name, (struct rp_span){data, (size_t)st.st_size}, accept_loss);
+	rc = restore_from(c, name, (struct rp_span){data, (size_t)st.st_size});
 	munmap(data, (size_t)st.st_size);
 	return rc;
 }
 
 /* Restores from a file, or from a stream such as a pipe. */
-static int restore_input(struct client *c, const char *name, int fd, bool accept_loss)
+static int restore_input(struct client *c, const char *name, int fd)
 {
 	bool is_whole_file = lseek(fd, 0, SEEK_CUR) == 0;
 	int copy, rc;
@@ -645,11 +1012,11 @@ static int restore_input(struct client *c, const char *name, int fd, bool accept
 	if (isatty(fd))
 		return bad_usage("%s is a terminal; redirect it, or give the name of a file", name);
 	if (is_whole_file)
-		return restore_file(c, name, fd, accept_loss);
+		return restore_file(c, name, fd);
 	copy = spool(name, fd);
 	if (copy < 0)
 		return 1;
-	rc = restore_file(c, name, copy, accept_loss);
+	rc = restore_file(c, name, copy);
 	close(copy);
 	return rc;
 }
@@ -660,11 +1027,11 @@ int restore(struct client *c, const struct options *o)
 	int fd, rc;
 
 	if (strcmp(path, BACKUP_STANDARD_STREAM) == 0)
-		return restore_input(c, "standard input", STDIN_FILENO, o->accept_loss);
+		return restore_input(c, "standard input", STDIN_FILENO);
 	fd = open(path, O_RDONLY | O_CLOEXEC);
 	if (fd < 0)
 		return file_error(path, strerror(errno));
-	rc = restore_input(c, path, fd, o->accept_loss);
+	rc = restore_input(c, path, fd);
 	close(fd);
 	return rc;
 }

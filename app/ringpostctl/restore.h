@@ -2,10 +2,12 @@
 #pragma once
 
 /*
- * The parts of the command `restore` that handle users and roles (restore_auth.c), and the messages
- * of a backup (restore_queues.c).
+ * The parts of the command `restore` that handle users and roles (restore_auth.c), the messages
+ * of a backup (restore_queues.c), and the choice of the nodes for those messages (restore_plan.c).
  */
 
+#include <catalog/catalog.h>
+#include <durable/durable.h>
 #include <kv/snapshot/bolt.h>
 
 #include "client.h"
@@ -37,36 +39,101 @@ int restore_auth_read(struct restore_auth *a, const struct rp_bolt_file *f, cons
 int restore_auth_check(struct client *c);
 
 /**
- * Adds the roles and users to the node, and enables authentication if the snapshot has it on. A
- * node that already has roles or users other than root is left unchanged. Prints a summary.
+ * Adds the roles and users to the node, and prints a summary.
  *
+ * @param resumes An interrupted restore may have added some of them. Without this flag, a node that
+ *   already has roles or users other than root is left unchanged, and `a->enabled` is cleared.
  * @return 0, or 1 after printing the failure.
  */
-int restore_auth(struct client *c, const struct restore_auth *a);
+int restore_auth(struct client *c, struct restore_auth *a, bool resumes);
+
+/** Enables authentication if `a->enabled` is set. Returns 0, or 1 after printing the failure. */
+int restore_auth_enable(struct client *c, const struct restore_auth *a);
 
 /** Frees the users and roles that restore_auth_read() decoded. */
 void restore_auth_free(struct restore_auth *a);
 
-/**
- * Verifies a backup, and divides the backup. Any other file is left as it is.
- *
- * @param file The whole file. Receives the etcd snapshot in the file.
- * @param parts Receives the parts with the messages. `parts->data` is NULL unless the file is a
- *   backup.
- * @return NULL, or a static text that says why the backup cannot be used.
+/** A queue whose messages are to be restored. */
+struct saved_queue {
+	struct rp_span name; /**< Points into the file. */
+	enum rp_queue_durability saved_durability;
+	uint32_t page_count;
+	uint32_t visited; /**< The pages that the present walk through the file has passed. */
+
+	/* The queue in the cluster. */
+	enum rp_queue_durability durability;
+	unsigned copies;
+	bool exists;		     /**< The cluster has a durable queue of this name. */
+	uint32_t position;	     /**< The pages that the queue has already. */
+	struct rp_durable_size size; /**< What each copy needs for the other pages. */
+	/** The nodes of the copies. restore_plan() puts the dispatcher first. */
+	uint64_t nodes[RP_DURABLE_COPIES_MAX];
+	unsigned node_count;
+	bool stays; /**< The queue is on its nodes, and does not move any more. */
+};
+
+/** The messages of a backup. The caller zeroes the struct, and sets the selection. */
+struct restore_queues {
+	char **selection; /**< Names or patterns of queues. Without any, all queues are selected. */
+	size_t selection_count;
+
+	struct rp_span parts;	    /**< `data` is NULL unless the file is a backup. */
+	const uint8_t *hash;	    /**< The checksum of the file, which identifies the backup. */
+	struct saved_queue *queues; /**< The selected queues with messages, sorted by name. */
+	size_t count;
+	size_t cluster_queue_count; /**< The durable queues of the cluster. */
+};
+
+/** Formats the name of a queue for the terminal. The result lives until the enclosing block ends.
  */
-const char *restore_queues_split(struct rp_span *file, struct rp_span *parts);
+#define QUEUE_TEXT(name)                                         \
+	rp_escape((char[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)]){0}, \
+		RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX), (name).data, (name).length)
 
 /**
- * Checks that the cluster has no durable queue, and can have the queues of `parts`.
+ * Verifies a backup, lists its selected queues, and warns of its gaps. Any other file is left as it
+ * is. The caller frees `r->queues`.
+ *
+ * @param file The whole file. Receives the etcd snapshot in the file.
+ * @return NULL, or a static text that says why the backup cannot be used.
+ */
+const char *restore_queues_read(struct restore_queues *r, struct rp_span *file);
+
+/** Returns true if the selection covers a queue. */
+bool restore_queues_selects(const struct restore_queues *r, struct rp_span name);
+
+/**
+ * Finds the durable queues of the cluster, and checks that the cluster can have such queues. The
+ * caller must have made a linearizable read.
  *
  * @return 0, or 1 after printing the refusal.
  */
-int restore_queues_check(struct client *c, struct rp_span parts);
+int restore_queues_list(struct client *c, struct restore_queues *r);
 
 /**
- * Appends the messages of `parts` to their queues, and prints a summary.
+ * Finds out how far an earlier attempt has come, and chooses nodes with space for the rest. The
+ * function changes nothing in the cluster.
+ *
+ * @param definitions The definitions that the restore adds to the cluster.
+ * @return 0, or 1 after printing the refusal.
+ */
+int restore_queues_prepare(
+	struct client *c, struct restore_queues *r, const struct rp_catalog *definitions);
+
+/**
+ * Creates the prepared queues on their nodes, appends the messages that the queues lack, and prints
+ * a summary.
  *
  * @return 0, or 1 after printing the failure.
  */
-int restore_queues(struct client *c, struct rp_span parts);
+int restore_queues_fill(struct client *c, struct restore_queues *r);
+
+/** Lets the filled queues forget the restore. A failure is harmless, and is not reported. */
+void restore_queues_finish(struct client *c, const struct restore_queues *r);
+
+/**
+ * Asks the nodes for their space, and chooses the nodes of each queue that does not stay.
+ *
+ * @return 0, or 1 after printing a failure, or that the queues do not fit.
+ */
+int restore_plan(struct client *c, struct restore_queues *r);

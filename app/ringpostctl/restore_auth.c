@@ -107,20 +107,31 @@ static int call_empty(struct client *c, const char *path, const ProtobufCMessage
 	return rc;
 }
 
+/* Returns true if a call has failed only because its user or role exists. */
+static bool exists_already(const struct response *a)
+{
+	return a->failed && strstr(a->text, "name already exists");
+}
+
 /*
  * Adds a role with its permissions. Permissions without a key, which etcd before 3.6 stores, grant
  * nothing and are skipped.
  */
-static int restore_role(struct client *c, const Authpb__Role *role, bool exists)
+static int restore_role(struct client *c, const Authpb__Role *role)
 {
 	Etcdserverpb__AuthRoleAddRequest add = ETCDSERVERPB__AUTH_ROLE_ADD_REQUEST__INIT;
 	Etcdserverpb__AuthRoleGrantPermissionRequest grant =
 		ETCDSERVERPB__AUTH_ROLE_GRANT_PERMISSION_REQUEST__INIT;
 	char *name = text_of(role->name);
-	int rc;
+	struct response a;
+	int rc = 0;
 
 	add.name = grant.name = name;
-	rc = exists ? 0 : call_empty(c, AUTH("RoleAdd"), &add.base);
+	call_silently(c, AUTH("RoleAdd"), &add.base, &a);
+	free(a.data);
+	/* The second attempt prints the cause. */
+	if (a.failed && !exists_already(&a))
+		rc = call_empty(c, AUTH("RoleAdd"), &add.base);
 	for (size_t i = 0; rc == 0 && i < role->n_keypermission; i++) {
 		if (role->keypermission[i]->key.len == 0)
 			continue;
@@ -164,7 +175,7 @@ static int restore_user(struct client *c, const Authpb__User *user)
 		add.options = &no_password;
 	}
 	/* For any other failure, the second attempt prints the cause. */
-	if (a.failed)
+	if (a.failed && !exists_already(&a))
 		rc = call_empty(c, AUTH("UserAdd"), &add.base);
 	for (size_t i = 0; rc == 0 && i < user->n_roles; i++) {
 		grant.role = user->roles[i];
@@ -183,7 +194,7 @@ static bool is_root(ProtobufCBinaryData name)
  * Returns 1 if the node has roles or users other than root, 0 if not, and -1 after a failure. A
  * node with auth on has the user root, and may have the role root.
  */
-static int has_auth(struct client *c, bool *has_root, bool *has_root_role)
+static int has_auth(struct client *c, bool *has_root)
 {
 	Etcdserverpb__AuthUserListRequest users = ETCDSERVERPB__AUTH_USER_LIST_REQUEST__INIT;
 	Etcdserverpb__AuthRoleListRequest roles = ETCDSERVERPB__AUTH_ROLE_LIST_REQUEST__INIT;
@@ -191,11 +202,12 @@ static int has_auth(struct client *c, bool *has_root, bool *has_root_role)
 		&etcdserverpb__auth_user_list_response__descriptor);
 	Etcdserverpb__AuthRoleListResponse *r = call_unpack(c, AUTH("RoleList"), &roles.base,
 		&etcdserverpb__auth_role_list_response__descriptor);
+	bool has_root_role;
 	int has;
 
 	*has_root = u && u->n_users == 1 && strcmp(u->users[0], "root") == 0;
-	*has_root_role = r && r->n_roles == 1 && strcmp(r->roles[0], "root") == 0;
-	has = u && r ? u->n_users > *has_root || r->n_roles > *has_root_role : -1;
+	has_root_role = r && r->n_roles == 1 && strcmp(r->roles[0], "root") == 0;
+	has = u && r ? u->n_users > *has_root || r->n_roles > has_root_role : -1;
 	if (u)
 		etcdserverpb__auth_user_list_response__free_unpacked(u, NULL);
 	if (r)
@@ -205,8 +217,8 @@ static int has_auth(struct client *c, bool *has_root, bool *has_root_role)
 
 int restore_auth_check(struct client *c)
 {
-	bool has_root, has_root_role;
-	int has = has_auth(c, &has_root, &has_root_role);
+	bool has_root;
+	int has = has_auth(c, &has_root);
 
 	if (has > 0)
 		fputs("ringpostctl: the cluster has users or roles other than root; restore needs an empty cluster\n",
@@ -214,36 +226,47 @@ int restore_auth_check(struct client *c)
 	return has != 0;
 }
 
-int restore_auth(struct client *c, const struct restore_auth *a)
+int restore_auth(struct client *c, struct restore_auth *a, bool resumes)
 {
-	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
 	size_t users = 0;
 	int has, rc = 0;
-	bool has_root, has_root_role;
+	bool has_root;
 
 	if (a->user_count + a->role_count == 0)
 		return 0;
-	has = has_auth(c, &has_root, &has_root_role);
-	if (has != 0) {
-		if (has > 0)
-			printf("skipped %zu users and %zu roles, because the node already has users or roles\n",
-				a->user_count, a->role_count);
-		return has > 0 ? 0 : 1;
+	has = has_auth(c, &has_root);
+	if (has < 0)
+		return 1;
+	if (has > 0 && !resumes) {
+		printf("skipped %zu users and %zu roles, because the node already has users or roles\n",
+			a->user_count, a->role_count);
+		a->enabled = false;
+		return 0;
 	}
 	for (size_t i = 0; rc == 0 && i < a->role_count; i++)
-		rc = restore_role(c, a->roles[i], has_root_role && is_root(a->roles[i]->name));
+		rc = restore_role(c, a->roles[i]);
 	for (size_t i = 0; rc == 0 && i < a->user_count; i++) {
-		if (has_root && is_root(a->users[i]->name)) {
+		/* A user root from an interrupted restore may still lack its roles. */
+		if (has_root && !resumes && is_root(a->users[i]->name)) {
 			puts("skipped the user root, because the node already has that user");
 			continue;
 		}
 		rc = restore_user(c, a->users[i]);
 		users++;
 	}
-	if (rc == 0 && a->enabled)
-		rc = call_empty(c, AUTH("AuthEnable"), &enable.base);
 	if (rc == 0)
 		printf("restored %zu users and %zu roles; auth is %s\n", users, a->role_count,
 			a->enabled || c->token ? "on" : "off");
 	return rc;
+}
+
+int restore_auth_enable(struct client *c, const struct restore_auth *a)
+{
+	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
+
+	if (!a->enabled || call_empty(c, AUTH("AuthEnable"), &enable.base) == 0)
+		return 0;
+	fputs("ringpostctl: everything is restored, but auth is still off; run `etcdctl auth enable`\n",
+		stderr);
+	return 1;
 }

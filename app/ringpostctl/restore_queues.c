@@ -1,27 +1,52 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Verifies a backup file (backup.h), and restores the messages in the file through Admin.Import. */
+/*
+ * Verifies a backup file (backup.h), and restores the messages in the file through Admin.Import.
+ *
+ * Each queue counts the pages that it has received, in the same commit as their messages. That
+ * *position* tells a repeated command where to continue. The queues move to their nodes while they
+ * are still empty, so no message is stored twice.
+ */
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/random.h>
 
 #include <mbedtls/md.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <catalog/policy.h>
+#include <base/util/assert.h>
+#include <base/util/glob.h>
+#include <catalog/inherit.h>
 #include <model/key.h>
 #include <queue/base/frame.h>
 
 #include "backup.h"
-#include "cluster.h"
+#include "keys.h"
 #include "progress.h"
 #include "restore.h"
 #include "table.h"
 
+#define IMPORT "/ringpost.v1.Admin/Import"
 #define HASH_STEP_BYTES ((size_t)1 << 20)
+/* No queue has this position, so an import with this position only reports the queue's. */
+#define POSITION_NONE UINT32_MAX
+#define PLACE_PAUSE_NS (20 * RP_NS_PER_MS)
+
+/* The estimates of what a copy needs. The index of a message is in memory, and also on disk. */
+#define INDEX_MEMORY_BYTES 30
+/* A checksum, the index on disk, and the space that the node keeps free to rewrite the index. */
+#define INDEX_DISK_BYTES (4 + 20 + 2 * INDEX_MEMORY_BYTES)
+/* A job keeps its entry and its key in memory. Any other message with fields may be on a list. */
+#define JOB_MEMORY_BYTES 272
+#define LISTED_MEMORY_BYTES 18
+/* A segment of the log has a header in memory for up to 64 KiB of messages. */
+#define BYTES_PER_SEGMENT_BYTE 256
+#define QUEUE_MEMORY_BYTES 4096
+#define QUEUE_DISK_BYTES 8192
+
+/* ---- The file ---- */
 
 /* Removes the first part from `parts`. Returns NULL if there is no complete part. */
 static const struct backup_part *part_take(
@@ -34,7 +59,9 @@ static const struct backup_part *part_take(
 		return NULL;
 	*name = (struct rp_span){span_take(&rest, part->name_bytes), part->name_bytes};
 	*page = (struct rp_span){span_take(&rest, part->page_bytes), part->page_bytes};
-	if (!name->data || !page->data || !rp_queue_name_is_valid(*name))
+	if (!name->data || !page->data)
+		return NULL;
+	if (part->durability != BACKUP_GAP && !rp_queue_name_is_valid(*name))
 		return NULL;
 	*parts = rest;
 	return part;
@@ -61,105 +88,456 @@ static bool hash_follows(struct rp_span bytes)
 	return memcmp(hash, bytes.data + bytes.length, sizeof(hash)) == 0;
 }
 
-const char *restore_queues_split(struct rp_span *file, struct rp_span *parts)
+bool restore_queues_selects(const struct restore_queues *r, struct rp_span name)
+{
+	for (size_t i = 0; i < r->selection_count; i++) {
+		if (rp_glob_match(r->selection[i], name.data, name.length))
+			return true;
+	}
+	return r->selection_count == 0;
+}
+
+static int by_name(const void *a, const void *b)
+{
+	return backup_name_compare(
+		((const struct saved_queue *)a)->name, ((const struct saved_queue *)b)->name);
+}
+
+static struct saved_queue *queue_find(const struct restore_queues *r, struct rp_span name)
+{
+	const struct saved_queue wanted = {.name = name};
+
+	return r->count > 0 ? bsearch(&wanted, r->queues, r->count, sizeof(wanted), by_name) : NULL;
+}
+
+/* Finds or adds a queue. A backup has most of its queues in the order of their names. */
+static struct saved_queue *queue_get(struct restore_queues *r, struct rp_span name)
+{
+	struct saved_queue *q = queue_find(r, name);
+
+	if (q)
+		return q;
+	r->queues = realloc(r->queues, (r->count + 1) * sizeof(*q));
+	RP_ASSERT(r->queues != NULL);
+	q = &r->queues[r->count];
+	r->count++;
+	for (; q > r->queues && backup_name_compare(q[-1].name, name) > 0; q--)
+		q[0] = q[-1];
+	*q = (struct saved_queue){.name = name};
+	return q;
+}
+
+static void list_parts(struct restore_queues *r)
+{
+	struct rp_span rest = r->parts, name, page;
+
+	while (rest.length > 0) {
+		const struct backup_part *part = part_take(&rest, &name, &page);
+		struct saved_queue *q;
+
+		if (name.length > 0 && !restore_queues_selects(r, name))
+			continue;
+		if (part->durability == BACKUP_GAP) {
+			backup_warn_of_gap(name, page);
+		} else if (page.length > 0) {
+			q = queue_get(r, name);
+			q->saved_durability = part->durability;
+			q->page_count++;
+		}
+	}
+}
+
+const char *restore_queues_read(struct restore_queues *r, struct rp_span *file)
 {
 	const char *damaged = "the backup is damaged or incomplete; restore another copy";
 	struct rp_span rest = {file->data, file->length - RP_MIN(file->length, BACKUP_HASH_BYTES)};
 	const struct backup_head *head;
 	struct rp_span name, page;
 
-	*parts = (struct rp_span){0};
 	if (!rp_span_has_prefix(*file, rp_span_of(BACKUP_MAGIC)))
 		return NULL;
 	if (rest.length < sizeof(*head) || !hash_follows(rest))
 		return damaged;
+	r->hash = rest.data + rest.length;
 	head = span_take(&rest, sizeof(*head));
-	if (head->version != BACKUP_VERSION)
+	if (head->version < BACKUP_VERSION_MIN || head->version > BACKUP_VERSION)
 		return "the backup has a later format; use the version of Ringpost that has saved the backup";
 	*file = (struct rp_span){span_take(&rest, head->snapshot_bytes), head->snapshot_bytes};
-	*parts = rest;
+	r->parts = rest;
 	while (part_take(&rest, &name, &page))
 		;
-	return file->data && rest.length == 0 ? NULL : damaged;
+	if (!file->data || rest.length > 0)
+		return damaged;
+	list_parts(r);
+	return NULL;
 }
 
-static void count_queue(void *ctx, struct rp_span name)
+/* A walk through the pages that the selected queues lack, in the order of the file. */
+struct walk {
+	struct rp_span rest;
+	/* The present page. `queue->visited` includes this page. */
+	struct saved_queue *queue;
+	struct rp_span page;
+	uint32_t message_count;
+};
+
+static struct walk walk_begin(struct restore_queues *r)
 {
-	(*(size_t *)ctx)++;
+	for (size_t i = 0; i < r->count; i++)
+		r->queues[i].visited = 0;
+	return (struct walk){.rest = r->parts};
 }
 
-int restore_queues_check(struct client *c, struct rp_span parts)
+/* Advances to the next page. Returns false at the end. */
+static bool walk_next(const struct restore_queues *r, struct walk *w)
 {
-	size_t count = 0;
+	while (w->rest.length > 0) {
+		struct rp_span name;
+		const struct backup_part *part = part_take(&w->rest, &name, &w->page);
+
+		w->queue = queue_find(r, name);
+		if (!w->queue || part->durability == BACKUP_GAP || w->page.length == 0)
+			continue;
+		w->message_count = part->count;
+		w->queue->visited++;
+		if (w->queue->visited > w->queue->position)
+			return true;
+	}
+	return false;
+}
+
+/* ---- Calls ---- */
+
+static Ringpost__V1__ImportRequest import_request(
+	const struct restore_queues *r, const struct saved_queue *q, uint32_t position)
+{
+	Ringpost__V1__ImportRequest request = RINGPOST__V1__IMPORT_REQUEST__INIT;
+
+	memcpy(&request.restore, r->hash, sizeof(request.restore));
+	/* A queue does not count the pages of the restore 0. */
+	request.restore |= 1;
+	request.queue = (ProtobufCBinaryData){q->name.length, (uint8_t *)q->name.data};
+	request.position = position;
+	return request;
+}
+
+/* Calls Admin.Import, and updates `q->position`. Returns 0, or 1 after printing the failure. */
+static int import(struct client *c, const Ringpost__V1__ImportRequest *request,
+	struct saved_queue *q, Ringpost__V1__ImportReply *out)
+{
+	Ringpost__V1__ImportReply *reply = backup_call(
+		c, IMPORT, &request->base, &ringpost__v1__import_reply__descriptor, q->name);
+
+	if (!reply)
+		return 1;
+	*out = *reply;
+	q->position = reply->position;
+	ringpost__v1__import_reply__free_unpacked(reply, NULL);
+	return 0;
+}
+
+/* Calls Admin.Place with the queue's nodes. Returns the reply, or NULL after printing the failure.
+ */
+static Ringpost__V1__PlaceReply *place_call(struct client *c, struct saved_queue *q)
+{
+	Ringpost__V1__PlaceRequest request = RINGPOST__V1__PLACE_REQUEST__INIT;
+
+	request.queue = (ProtobufCBinaryData){q->name.length, (uint8_t *)q->name.data};
+	request.nodes = q->nodes;
+	request.n_nodes = q->node_count;
+	return backup_call(c, "/ringpost.v1.Admin/Place", &request.base,
+		&ringpost__v1__place_reply__descriptor, q->name);
+}
+
+/* ---- The preparation ---- */
+
+static void on_cluster_queue(void *ctx, struct rp_span name)
+{
+	struct restore_queues *r = ctx;
+	struct saved_queue *q = queue_find(r, name);
+
+	r->cluster_queue_count++;
+	if (q)
+		q->exists = true;
+}
+
+int restore_queues_list(struct client *c, struct restore_queues *r)
+{
 	bool has_raft;
 
-	if (backup_list_queues(c, count_queue, &count, &has_raft) != 0)
+	if (backup_list_queues(c, on_cluster_queue, r, &has_raft) != 0)
 		return 1;
-	if (count > 0)
-		fprintf(stderr,
-			"ringpostctl: the cluster has %zu durable queue%s; restore needs an empty cluster\n",
-			count, text_plural(count));
-	else if (parts.length > 0 && !has_raft)
-		fputs("ringpostctl: the backup has durable queues, which need Raft mode; set data_dir on every node\n",
-			stderr);
-	else
+	if (r->count == 0 || has_raft)
 		return 0;
+	fputs("ringpostctl: the backup has durable queues, which need Raft mode; set data_dir on every node\n",
+		stderr);
 	return 1;
 }
 
-static void warn_of_durability(struct rp_span name, uint32_t saved, uint32_t restored)
+static const char *durability_word(enum rp_queue_durability durability)
 {
-	char text[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
-
-	progress_clear();
-	fprintf(stderr,
-		"ringpostctl: queue \"%s\" had the durability %s, but is restored with %s; set the durability in its definition or in queues.policies\n",
-		rp_escape(text, sizeof(text), name.data, name.length),
-		saved == RP_QUEUE_DISK ? "disk" : "replicated", restored ? "replicated" : "memory");
+	return rp_queue_fields[RP_FIELD_durability].choices[RP_MIN(durability, RP_QUEUE_DISK)];
 }
 
-/* The connected node has become the dispatcher of every queue. A failure loses nothing. */
-static void spread(struct client *c)
+/* Returns the fields of a node's reply that decide how a queue is stored. */
+static struct rp_queue_policy storage_of(const Ringpost__V1__SettingsReply *reply)
 {
-	Ringpost__V1__RebalanceReply *plan = rebalance_call(c, false);
+	struct rp_queue_policy policy = {0};
 
-	c->node = 0;
-	if (!plan)
-		fputs("ringpostctl: warning: one node dispatches all queues; run `ringpostctl rebalance`\n",
+	for (size_t i = 0; i < reply->n_settings; i++) {
+		const Ringpost__V1__QueueSetting *s = reply->settings[i];
+
+		if (strcmp(s->name, "copies") == 0)
+			policy.copies = (uint8_t)atoi(s->value);
+		if (strcmp(s->name, "min_copies") == 0)
+			policy.min_copies = (uint8_t)atoi(s->value);
+		if (strcmp(s->name, "durability") != 0)
+			continue;
+		if (strcmp(s->value, durability_word(RP_QUEUE_DISK)) == 0)
+			policy.durability = RP_QUEUE_DISK;
+		if (strcmp(s->value, durability_word(RP_QUEUE_REPLICATED)) == 0)
+			policy.durability = RP_QUEUE_REPLICATED;
+	}
+	policy.default_copies = policy.durability != RP_QUEUE_MEMORY && policy.copies == 0;
+	return policy;
+}
+
+/* Predicts the durability and the copies of a queue, from the cluster's and the new definitions. */
+static int predict_storage(struct client *c, const struct restore_queues *r, struct saved_queue *q,
+	const struct rp_catalog *definitions)
+{
+	Ringpost__V1__SettingsRequest request = RINGPOST__V1__SETTINGS_REQUEST__INIT;
+	Ringpost__V1__SettingsReply *reply;
+	char name[RP_NAME_BYTES_MAX + 1] = "";
+	struct rp_catalog_settings added = {0};
+	struct rp_queue_policy policy;
+	bool is_defined;
+
+	request.queue = memcpy(name, q->name.data, q->name.length);
+	reply = backup_call(c, "/ringpost.v1.Admin/Settings", &request.base,
+		&ringpost__v1__settings_reply__descriptor, q->name);
+	if (!reply)
+		return 1;
+	policy = storage_of(reply);
+	is_defined = reply->defined;
+	ringpost__v1__settings_reply__free_unpacked(reply, NULL);
+	/* A restore of selected queues keeps the cluster's own definition of a queue. */
+	if (!is_defined || r->selection_count == 0)
+		rp_settings_resolve(definitions, q->name, &added);
+	/* The strongest value of all sources applies. */
+	policy.durability = RP_MAX(policy.durability, added.policy.durability);
+	policy.copies = RP_MAX(policy.copies, added.policy.copies);
+	policy.min_copies = added.policy.min_copies ?: policy.min_copies;
+	policy.default_copies |= added.policy.default_copies;
+	q->durability = policy.durability;
+	q->copies = rp_queue_policy_copies(&policy, RP_DURABLE_NODES_MAX);
+
+	/* The durability has come from a pattern, a policy or another queue, which is not restored.
+	 */
+	if (r->selection_count > 0 && !is_defined && q->durability < q->saved_durability) {
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" had the durability %s, but would get %s, because the cluster lacks the source of that setting; define the queue with `ringpostctl queue set` first\n",
+			QUEUE_TEXT(q->name), durability_word(q->saved_durability),
+			durability_word(q->durability));
+		return 1;
+	}
+	return 0;
+}
+
+/* Learns what an earlier attempt has put into a queue, and refuses a queue with other messages. */
+static int inspect(struct client *c, const struct restore_queues *r, struct saved_queue *q)
+{
+	const Ringpost__V1__ImportRequest request = import_request(r, q, POSITION_NONE);
+	Ringpost__V1__ImportReply reply;
+	Ringpost__V1__PlaceReply *place;
+
+	if (import(c, &request, q, &reply) != 0) {
+		fputs("ringpostctl: start the nodes that have the queue, or delete the queue with `ringpostctl queue remove`\n",
 			stderr);
-	else if (plan->total > 0)
-		printf("spreading the queues over the nodes in %u move%s\n", plan->total,
-			text_plural(plan->total));
-	ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
+		return 1;
+	}
+	if (!reply.begun && reply.messages > 0) {
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" already has %" PRIu64
+			" message%s; consume the messages, or delete the queue with `ringpostctl queue remove`\n",
+			QUEUE_TEXT(q->name), reply.messages, text_plural(reply.messages));
+		return 1;
+	}
+	if (q->position == 0)
+		return 0;
+	/* A move would need the space for the restored messages twice. */
+	place = place_call(c, q);
+	if (!place)
+		return 1;
+	q->stays = true;
+	q->node_count = (unsigned)RP_MIN(place->n_nodes, RP_ARRAY_SIZE(q->nodes));
+	for (unsigned i = 0; i < q->node_count; i++)
+		q->nodes[i] = place->nodes[i];
+	ringpost__v1__place_reply__free_unpacked(place, NULL);
+	return 0;
 }
 
-int restore_queues(struct client *c, struct rp_span parts)
+/* Adds the messages of a page to the size of their queue. The node rejects a malformed page. */
+static void measure_page(struct saved_queue *q, struct rp_span page)
 {
-	Ringpost__V1__ImportRequest q = RINGPOST__V1__IMPORT_REQUEST__INIT;
-	struct rp_span rest = parts, name, page, warned = {0};
-	const struct backup_part *part;
-	uint64_t count = 0;
+	while (page.length >= sizeof(struct rp_queue_saved) + sizeof(struct rp_message_header)) {
+		const uint8_t *message = page.data + sizeof(struct rp_queue_saved);
+		const struct rp_message_header *header = (const void *)message;
+		uint64_t bytes = rp_message_bytes(message);
 
-	if (getrandom(&q.token, sizeof(q.token), 0) != sizeof(q.token))
-		abort();
-	for (; (part = part_take(&rest, &name, &page)); q.token++) {
-		Ringpost__V1__ImportReply *r;
+		if (!span_take(&page, sizeof(struct rp_queue_saved) + bytes))
+			return;
+		q->size.memory_bytes += INDEX_MEMORY_BYTES + bytes / BYTES_PER_SEGMENT_BYTE;
+		if (header->flags & RP_MESSAGE_JOB)
+			q->size.memory_bytes += JOB_MEMORY_BYTES;
+		else if (header->fields_bytes > 0)
+			q->size.memory_bytes += LISTED_MEMORY_BYTES;
+		if (q->durability == RP_QUEUE_DISK)
+			q->size.disk_bytes += bytes + INDEX_DISK_BYTES;
+		else
+			q->size.memory_bytes += bytes;
+	}
+}
 
-		q.queue = (ProtobufCBinaryData){name.length, (uint8_t *)name.data};
-		q.page = (ProtobufCBinaryData){page.length, (uint8_t *)page.data};
-		r = backup_call(c, "/ringpost.v1.Admin/Import", &q.base,
-			&ringpost__v1__import_reply__descriptor, name);
-		if (!r)
+int restore_queues_prepare(
+	struct client *c, struct restore_queues *r, const struct rp_catalog *definitions)
+{
+	if (r->count == 0)
+		return 0;
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+		if (predict_storage(c, r, q, definitions) != 0)
 			return 1;
-		if (r->durability < part->durability && !rp_span_equal(name, warned))
-			warn_of_durability(warned = name, part->durability, r->durability);
-		ringpost__v1__import_reply__free_unpacked(r, NULL);
-		count += part->count;
-		progress_show("restoring messages", parts.length - rest.length, parts.length);
+		/* The call would create a missing queue, which only matters for a durable one. */
+		if ((q->exists || q->durability == RP_QUEUE_MEMORY) && inspect(c, r, q) != 0)
+			return 1;
+		if (q->position > 0)
+			continue;
+		q->size.memory_bytes = QUEUE_MEMORY_BYTES;
+		q->size.disk_bytes = q->durability == RP_QUEUE_DISK ? QUEUE_DISK_BYTES : 0;
+	}
+	for (struct walk w = walk_begin(r); walk_next(r, &w);)
+		measure_page(w.queue, w.page);
+	return restore_plan(c, r);
+}
+
+/* ---- The messages ---- */
+
+/*
+ * Creates all queues, and starts their counts. The dead letters of a restored queue are then not
+ * mistaken for the messages of a client.
+ */
+static int create_all(struct client *c, struct restore_queues *r)
+{
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+		const Ringpost__V1__ImportRequest request = import_request(r, q, 0);
+		Ringpost__V1__ImportReply reply;
+
+		progress_show("creating queues", (uint64_t)(q - r->queues), r->count);
+		if (import(c, &request, q, &reply) != 0)
+			return 1;
+		if (reply.durability >= q->saved_durability)
+			continue;
+		progress_clear();
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" had the durability %s, but is restored with %s; set the durability in its definition or in queues.policies\n",
+			QUEUE_TEXT(q->name), durability_word(q->saved_durability),
+			durability_word(reply.durability));
+	}
+	return 0;
+}
+
+/* Starts the next move of each queue. Returns the number of queues on their way, or -1. */
+static ssize_t move_all(struct client *c, struct restore_queues *r)
+{
+	ssize_t moving = 0;
+
+	for (struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+		Ringpost__V1__PlaceReply *reply;
+
+		if (q->stays)
+			continue;
+		reply = place_call(c, q);
+		if (!reply)
+			return -1;
+		q->stays = reply->placed;
+		moving += !reply->placed;
+		ringpost__v1__place_reply__free_unpacked(reply, NULL);
+	}
+	return moving;
+}
+
+/* Moves the empty queues to their nodes. A queue that cannot move may still fit where it is. */
+static int place_all(struct client *c, struct restore_queues *r)
+{
+	uint64_t end_ns = RP_NEVER;
+	ssize_t last_moving = 0;
+
+	while (rp_loop_clock_ns() < end_ns) {
+		ssize_t moving = move_all(c, r);
+
+		if (moving <= 0)
+			return moving < 0;
+		if (moving != last_moving)
+			end_ns = rp_loop_clock_ns() + backup_patience_ns(c);
+		last_moving = moving;
+		progress_show("placing queues", r->count - (size_t)moving, r->count);
+		pause_for(c, PLACE_PAUSE_NS, NULL);
 	}
 	progress_clear();
-	printf("restored %" PRIu64 " message%s\n", count, text_plural(count));
-	if (count > 0)
-		spread(c);
+	fprintf(stderr,
+		"ringpostctl: warning: %zd queue%s could not move to the chosen nodes, so a node may run out of space; see `ringpostctl doctor`\n",
+		last_moving, text_plural((uint64_t)last_moving));
 	return 0;
+}
+
+static int fill_page(struct client *c, const struct restore_queues *r, const struct walk *w)
+{
+	struct saved_queue *q = w->queue;
+	Ringpost__V1__ImportRequest request = import_request(r, q, q->visited - 1);
+	Ringpost__V1__ImportReply reply;
+
+	request.page = (ProtobufCBinaryData){w->page.length, (uint8_t *)w->page.data};
+	if (import(c, &request, q, &reply) != 0)
+		return 1;
+	if (q->position >= q->visited)
+		return 0;
+	progress_clear();
+	fprintf(stderr,
+		"ringpostctl: queue \"%s\" has been removed, or has lost its messages, during the restore\n",
+		QUEUE_TEXT(q->name));
+	return 1;
+}
+
+int restore_queues_fill(struct client *c, struct restore_queues *r)
+{
+	bool resumes = false;
+	uint64_t count = 0;
+
+	for (size_t i = 0; i < r->count; i++)
+		resumes |= r->queues[i].position > 0;
+	if (create_all(c, r) != 0 || place_all(c, r) != 0)
+		return 1;
+	for (struct walk w = walk_begin(r); walk_next(r, &w);) {
+		if (fill_page(c, r, &w) != 0)
+			return 1;
+		count += w.message_count;
+		progress_show(
+			"restoring messages", r->parts.length - w.rest.length, r->parts.length);
+	}
+	progress_clear();
+	printf("restored %" PRIu64 " message%s%s\n", count, text_plural(count),
+		resumes ? ", after those of the interrupted restore" : "");
+	return 0;
+}
+
+void restore_queues_finish(struct client *c, const struct restore_queues *r)
+{
+	for (const struct saved_queue *q = r->queues; q < r->queues + r->count; q++) {
+		Ringpost__V1__ImportRequest request = import_request(r, q, q->page_count);
+		struct response a;
+
+		request.finish = true;
+		call_silently(c, IMPORT, &request.base, &a);
+		free(a.data);
+	}
 }

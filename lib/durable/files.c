@@ -457,6 +457,17 @@ static bool create_ballast(struct rp_durable_files *f, uint64_t bytes)
 	return true;
 }
 
+static uint64_t ballast_bytes_of(const struct rp_durable_files *f)
+{
+	return f->config.reserve_bytes / 2;
+}
+
+/* The margin keeps the ballast itself from making the node refuse puts. */
+static bool has_space_for_ballast(const struct rp_durable_files *f, uint64_t free_bytes)
+{
+	return free_bytes > f->config.reserve_bytes + 2 * ballast_bytes_of(f);
+}
+
 /*
  * Deletes the ballast if `free_bytes` says that the disk is almost full, and creates the ballast
  * when there is space. A caller whose write has found no space passes 0. Returns true if the
@@ -464,10 +475,9 @@ static bool create_ballast(struct rp_durable_files *f, uint64_t bytes)
  */
 static bool adjust_ballast(struct rp_durable_files *f, uint64_t free_bytes)
 {
-	uint64_t ballast_bytes = f->config.reserve_bytes / 2;
+	uint64_t ballast_bytes = ballast_bytes_of(f);
 	bool is_almost_full = free_bytes < ballast_bytes / 2;
-	/* The margin keeps the ballast itself from making the node refuse puts. */
-	bool has_space = free_bytes > f->config.reserve_bytes + 2 * ballast_bytes;
+	bool has_space = has_space_for_ballast(f, free_bytes);
 	bool had_ballast, has_changed;
 
 	pthread_mutex_lock(&f->ballast_lock);
@@ -1451,6 +1461,18 @@ struct rp_durable_files *rp_durable_files_open(
 uint32_t rp_durable_files_file_bytes(const struct rp_durable_files *f)
 {
 	return f->file_bytes;
+}
+
+uint64_t rp_durable_files_first_use_bytes(const struct rp_durable_files *f)
+{
+	/* A log has a second file during a checkpoint. */
+	uint64_t log_bytes = 2ull * f->file_bytes * f->config.shards;
+
+	if (atomic_load(&f->is_used))
+		return 0;
+	if (!has_space_for_ballast(f, f->checked_free_bytes))
+		return log_bytes;
+	return log_bytes + ballast_bytes_of(f);
 }
 
 int rp_durable_files_recover(struct rp_durable_files *f, uint32_t shard, struct rp_durable *d,

@@ -56,6 +56,12 @@ void rp_durable_files_close(struct rp_durable_files *files);
 uint32_t rp_durable_files_file_bytes(const struct rp_durable_files *files);
 
 /**
+ * Returns the disk space that the ballast and the write-ahead logs will take at the first write, or
+ * 0 after that write. Call this function on the thread that checks the free space.
+ */
+uint64_t rp_durable_files_first_use_bytes(const struct rp_durable_files *files);
+
+/**
  * Calls rp_durable_recover() with the files of a shard.
  *
  * @return 0, or -errno with a message in `error`.

@@ -94,7 +94,7 @@ enum rp_queue_command {
 	RP_QUEUE_EXPORT = 21,
 	/**
 	 * Enqueues the messages of a page with new ids. Body: struct rp_queue_import, the page. The
-	 * result's `count` is the queue's durability.
+	 * result's `count` is the queue's durability, and its data is struct rp_queue_imported.
 	 */
 	RP_QUEUE_IMPORT = 22,
 
@@ -343,8 +343,17 @@ struct RP_PACKED rp_queue_saved {
 	uint8_t outcome; /**< The enum rp_queue_outcome of a message that is leaving, or 0. */
 };
 
+/** A queue counts the pages of one restore, and takes only the page that follows them. */
 struct RP_PACKED rp_queue_import {
-	uint64_t token; /**< The queue ignores a command that repeats a recent token. */
+	uint32_t restore; /**< Identifies the restore. With 0, the page is taken but not counted. */
+	uint32_t position; /**< The number of earlier pages. */
+	uint8_t finishes;  /**< The queue forgets the count. */
+};
+
+struct RP_PACKED rp_queue_imported {
+	uint64_t messages; /**< All messages in the queue. */
+	uint32_t position; /**< The number of pages that the queue has from this restore. */
+	uint8_t has_begun; /**< The queue has a count for this restore. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

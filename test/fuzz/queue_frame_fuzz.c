@@ -116,7 +116,7 @@ static void client_action(struct side *s, enum action action, uint8_t value)
 
 	if (action == PUT && value == UINT8_MAX) {
 		end = body + sizeof(struct rp_queue_import);
-		memcpy(body, &now_ns, sizeof(now_ns));
+		((struct rp_queue_import *)body)->restore = (uint32_t)now_ns;
 		*(struct rp_queue_saved *)end = (struct rp_queue_saved){.deliveries = 1};
 		end = rp_message_write(end + sizeof(struct rp_queue_saved), &message);
 		submit(s, RP_QUEUE_IMPORT, body, (size_t)(end - body));

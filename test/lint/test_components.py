@@ -9,7 +9,7 @@ CONTROL = tree.LIB / "node/control"
 PRIVATE = {
     "peers_priv.h": {"peers.c", "zone.c"},
     "raft_priv.h": {"raft.c", "raft_data.c", "raft_restore.c"},
-    "durable_priv.h": {"durable.c", "durable_admin.c"},
+    "durable_priv.h": {"durable.c", "durable_admin.c", "durable_restore.c"},
 }
 
 

@@ -88,6 +88,7 @@ static const char *const statuses[] = {
 	"Success.",
 	"The node is unreachable or the command failed; the reason is on standard error. Or doctor has found a problem, or the job of run has failed.",
 	"The command line is invalid.",
+	"The command backup has saved a partial backup; standard error names what is missing.",
 };
 
 /* Prints text for scdoc, escaping the characters that scdoc treats as markup. */

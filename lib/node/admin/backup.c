@@ -114,13 +114,20 @@ static void on_imported(struct rp_operation *op, const struct rp_queue_result *r
 {
 	Ringpost__V1__ImportReply r = RINGPOST__V1__IMPORT_REPLY__INIT;
 	struct page_call *x = RP_CONTAINER_OF(op, struct page_call, op);
+	struct rp_queue_imported progress;
 
-	r.durability = result->count;
-	if (result->status == RP_Q_OK)
+	if (result->status == RP_Q_NOT_FOUND) {
+		page_fail(x, RP_Q_NO_DISPATCHER);
+	} else if (result->status != RP_Q_OK || result->data.length < sizeof(progress)) {
+		page_fail(x, result->status ?: RP_Q_INVALID);
+	} else {
+		memcpy(&progress, result->data.data, sizeof(progress));
+		r.durability = result->count;
+		r.begun = progress.has_begun;
+		r.position = progress.position;
+		r.messages = progress.messages;
 		admin_reply(x->call, &r.base);
-	else
-		page_fail(
-			x, result->status == RP_Q_NOT_FOUND ? RP_Q_NO_DISPATCHER : result->status);
+	}
 	free(x);
 }
 
@@ -172,7 +179,7 @@ static void on_import(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (admin_reject_malformed(call, q))
 		return;
-	head.token = q->token;
+	head = (struct rp_queue_import){q->restore, q->position, q->finish};
 	page_submit(ctx, call, RP_QUEUE_IMPORT, q->queue,
 		(struct rp_span){(const uint8_t *)&head, sizeof(head)},
 		(struct rp_span){q->page.data, q->page.len});

@@ -8,7 +8,7 @@
  * - interrupted command: a command that has saved its progress, and runs again in a later step.
  * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
- * - deduplication window: the recent message keys, by which a repeated publish is recognised.
+ * - bookmark: a number that the deduplication window stores together with the messages.
  */
 
 #include <base/util/assert.h>
@@ -20,8 +20,8 @@
 /* The limits of a page. A larger message has a page of its own. */
 #define PAGE_BYTES_MAX (256u << 10)
 #define PAGE_MESSAGES_MAX 1024
-/* The time for which a queue recognises a repeated import. */
-#define IMPORT_WINDOW_NS (300 * RP_NS_PER_S)
+/* The bookmark has rp_queue_import.restore above this many bits with the number of pages. */
+#define POSITION_BITS 32
 #define IMPORT_WORK 4
 /* Copying this many bytes of a page is one unit of work. */
 #define PAGE_BYTES_PER_WORK 512
@@ -262,44 +262,69 @@ static enum rp_qstatus admit_page(struct state *s, struct rp_span page)
 									 : RP_Q_QUEUE_BUFFERS;
 }
 
+/* Returns how far a restore has come in this queue. */
+static struct rp_queue_imported progress_of(const struct state *s, uint32_t restore)
+{
+	uint64_t bookmark = dedup_bookmark(s);
+	bool has_begun = restore != 0 && bookmark >> POSITION_BITS == restore;
+
+	return (struct rp_queue_imported){.messages = s->backlog.log.live,
+		.position = has_begun ? (uint32_t)bookmark : 0,
+		.has_begun = has_begun};
+}
+
+/* Adds the messages of a page, and counts the page in the same commit. */
+static enum rp_qstatus import_page(
+	struct state *s, const struct rp_queue_import *in, struct rp_span page)
+{
+	uint64_t bookmark = (uint64_t)in->restore << POSITION_BITS | in->position;
+	enum rp_qstatus status;
+
+	if (!work_is_left(s->qs)) {
+		progress_save(s, NULL);
+		return RP_Q_STALL;
+	}
+	status = admit_page(s, page);
+	if (status != RP_Q_OK)
+		return status;
+	if (page.length > 0)
+		bookmark++;
+	if (in->restore != 0)
+		dedup_set_bookmark(s, in->finishes ? 0 : bookmark);
+	while (page.length > 0) {
+		struct rp_span bytes;
+		const struct rp_queue_saved *saved = saved_take(&page, &bytes);
+
+		RP_ASSERT(saved);
+		import_message(s, saved, bytes);
+	}
+	return RP_Q_OK;
+}
+
 /*
- * Restores a page of a backup. A client may resend a page, so a recently seen token succeeds
- * without adding anything.
+ * Restores a page of a backup. A client may resend a page at any time, so a page at another
+ * position than the queue's adds nothing. The result tells the client where to continue.
  */
 RP_COLD enum rp_qstatus backup_import(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_import *in = span_take(&body, sizeof(*in));
-	/*
-	 * The token is remembered as a name in the deduplication window. A message's name comes
-	 * from a header, and therefore cannot start with a line feed.
-	 */
-	uint8_t text[2 + sizeof(*in)] = DEDUP_NAME_PREFIX "\n";
-	const struct rp_span name = {text, sizeof(text)};
-	enum rp_qstatus status;
+	struct rp_queue_imported progress;
 
 	progress_forget(s);
 	if (!in || s->queue->is_inbox)
 		return RP_Q_INVALID;
-	memcpy(text + 2, in, sizeof(*in));
 	/* In this command, `count` tells the client how durable the queue is. */
 	result->count = durability_of(s);
-	if (dedup_find(s, name))
-		return RP_Q_OK;
-	if (!work_is_left(s->qs)) {
-		progress_save(s, NULL);
-		return RP_Q_STALL;
-	}
-	status = admit_page(s, body);
-	if (status != RP_Q_OK)
-		return status;
-	dedup_add_name(s, name, IMPORT_WINDOW_NS, s->queue->next_id);
-	while (body.length > 0) {
-		struct rp_span bytes;
-		const struct rp_queue_saved *saved = saved_take(&body, &bytes);
+	progress = progress_of(s, in->restore);
+	if (in->position == progress.position) {
+		enum rp_qstatus status = import_page(s, in, body);
 
-		RP_ASSERT(saved);
-		import_message(s, saved, bytes);
+		if (status != RP_Q_OK)
+			return status;
+		progress = progress_of(s, in->restore);
 	}
+	memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(progress)), &progress,
+		sizeof(progress));
 	return RP_Q_OK;
 }

@@ -8,6 +8,7 @@
  *   duplicate.
  * - name: a key that a producer has given a message just for that purpose. A name begins with
  *   DEDUP_NAME_PREFIX. Names are forgotten early if their tenant is short of memory.
+ * - bookmark: the `id` of the one key with the name BOOKMARK_NAME.
  */
 
 #include <base/util/assert.h>
@@ -27,6 +28,10 @@
 #define STORED_KEY_WORK 8
 /* Names stay only while their tenant could still grow by this multiple of their size. */
 #define NAMES_HEADROOM 2
+/* A message's name comes from a header, and therefore cannot start with a line feed. */
+#define BOOKMARK_NAME DEDUP_NAME_PREFIX "\n"
+/* The bookmark expires after 36 years. */
+#define BOOKMARK_NS (WINDOW_NS_MAX / 2)
 
 static bool is_name(struct rp_span key)
 {
@@ -127,6 +132,48 @@ static void drop_oldest(struct state *s)
 	free_oldest(s->memory, &s->dedup);
 }
 
+static bool is_bookmark(const struct dedup_key *k, uint64_t now_ns)
+{
+	return k->expires_ns > now_ns && rp_span_is(key_text(k), BOOKMARK_NAME);
+}
+
+/* Works as drop_oldest(), but a bookmark that outlasts `now_ns` becomes the newest key instead. */
+static void displace_oldest(struct state *s, uint64_t now_ns)
+{
+	uint64_t bookmark = is_bookmark(s->dedup.oldest, now_ns) ? s->dedup.oldest->id : 0;
+
+	drop_oldest(s);
+	if (bookmark != 0)
+		dedup_add(s, rp_span_of(BOOKMARK_NAME), BOOKMARK_NS, bookmark);
+}
+
+uint64_t dedup_bookmark(const struct state *s)
+{
+	const struct dedup_key *k = dedup_find(s, rp_span_of(BOOKMARK_NAME));
+
+	return k ? k->id : 0;
+}
+
+void dedup_set_bookmark(struct state *s, uint64_t value)
+{
+	struct dedup_key *k = (struct dedup_key *)dedup_find(s, rp_span_of(BOOKMARK_NAME));
+
+	RP_ASSERT(!s->journal || !s->dedup.unstored);
+	if (!k) {
+		if (value != 0)
+			dedup_add(s, rp_span_of(BOOKMARK_NAME), BOOKMARK_NS, value);
+		return;
+	}
+	k->id = value;
+	if (value == 0)
+		k->expires_ns = s->qs->now_ns;
+	/* A stored key never changes, so the journal replaces the key. */
+	if (s->journal) {
+		s->qs->journal->key_drop(s, k);
+		s->qs->journal->key_add(s, k);
+	}
+}
+
 void dedup_move(struct dedup *to, struct dedup *from)
 {
 	RP_ASSERT(to->oldest == NULL);
@@ -170,7 +217,7 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 	for (unsigned i = 0; i < DROPS_MAX && d->oldest != d->newest; i++) {
 		if (d->by_key.count <= RP_QUEUE_ONCE_COUNT_MAX && !has_excess(s))
 			return;
-		drop_oldest(s);
+		displace_oldest(s, s->qs->now_ns);
 	}
 }
 
@@ -224,15 +271,25 @@ bool dedup_fini(struct state *s)
 	return true;
 }
 
+/* Returns true if the oldest key has expired. The bookmark must not hold up the keys behind it. */
+static bool begins_with_expired(const struct dedup *d, uint64_t now_ns)
+{
+	const struct dedup_key *k = d->oldest;
+
+	if (is_bookmark(k, now_ns) && k->next)
+		k = k->next;
+	return k->expires_ns <= now_ns;
+}
+
 bool dedup_expire(struct state *s, uint64_t now_ns)
 {
 	struct dedup *d = &s->dedup;
 
 	work_allow(s->qs);
-	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s))) {
+	while (d->oldest && (begins_with_expired(d, now_ns) || has_excess(s))) {
 		if (!work_is_left(s->qs))
 			return false;
-		drop_oldest(s);
+		displace_oldest(s, now_ns);
 		work_spend(s->qs, KEY_WORK);
 	}
 	/* An empty window needs no hash table. */

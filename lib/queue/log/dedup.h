@@ -51,6 +51,15 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 
 /**
+ * Returns the *bookmark* of a window, or 0. The bookmark is a number that is stored and replicated
+ * together with the messages. It does not expire, and is never displaced by other keys.
+ */
+uint64_t dedup_bookmark(const struct state *s);
+
+/** Sets the bookmark. The value 0 removes the bookmark. */
+void dedup_set_bookmark(struct state *s, uint64_t value);
+
+/**
  * Forgets the keys that expire at or before `now_ns`, and the oldest keys beyond the window's share
  * of the node's memory for names. RP_NEVER forgets all keys.
  *

@@ -15,7 +15,7 @@ import threading
 
 import pytest
 
-from harness import build, nats_wire
+from harness import build, faults, nats_wire
 from harness.cluster import Cluster
 from harness.common import MIB, b64, run, wait_until
 from harness.durable import DISK, body, dispatcher, drain, fill, number_of, view, wait_state
@@ -107,6 +107,16 @@ def interrupted(node, limit, *words, status=0):
     gate.opened.set()
     output.append(process.communicate(timeout=DEADLINE_S)[0])
     assert process.returncode == status, output
+
+
+def kill_restore(node, limit, *words):
+    """Kills `ringpostctl restore` with SIGKILL after `limit` bytes."""
+    gate = Gate(node, limit)
+    process = subprocess.Popen(node.ctl_command("restore", *words, endpoints=gate.address))
+    assert gate.reached.wait(DEADLINE_S), "ringpostctl has not come that far"
+    process.kill()
+    process.wait()
+    gate.opened.set()
 
 
 def follow_guide(node, command):
@@ -228,7 +238,6 @@ def test_contents():
         follow_guide(node, "restore")
         wait_until("the restore has spread the dispatchers",
                    lambda: len({row["dispatcher"] for row in json.loads(ctl(node, "copies", "-j"))["queues"]}) == 3)
-        assert sum(n.stats("ringpost_durable_moves").get("durable_moves", 0) for n in c.nodes) > 0
         numbers = drain(c, "busy-1")
         assert numbers == sorted(set(numbers)) and not acked & set(numbers)
         assert set(range(confirmed)) - load.tried <= set(numbers)
@@ -288,7 +297,7 @@ def test_backlog():
 
 @pytest.mark.long
 def test_failover():
-    """Both commands continue when a dispatcher dies. A backup that cannot be complete fails, and keeps the old file."""
+    """Both commands continue when a dispatcher dies. A backup that loses its own node fails, and keeps the old file."""
     with running(3) as (c, node):
         node.define("q", **DISK)
         fill(node, "q", 2000, 2000)
@@ -297,20 +306,14 @@ def test_failover():
         with interrupted(node, MIB, "backup", "file"):
             victim.kill()
         saved = pathlib.Path("file").read_bytes()
-        other.define("single", **DISK, copies=1)
-        fill(other, "single", 1)
-        if dispatcher(c, "single") is node:
-            node, other = other, node
         c.start(victim)
         with interrupted(other, MIB, "backup", "file", status=1) as output:
             other.kill()
         assert 'queue "q": ' in output[0] and "no backup was saved" in output[0]
-        wait_until("the backup names the offline queue", lambda: re.search(
-            'queue "single": .*offline', ctl(node, "backup", "file", "--command-timeout", "1s", status=1)))
         assert glob.glob("file*") == ["file"] and pathlib.Path("file").read_bytes() == saved
     with running(3) as (c, node):
         with interrupted(node, MIB, "restore", "file"):
-            # The node that creates a queue is usually its dispatcher, and must stay up for the command.
+            # The node of the command must stay up.
             if dispatcher(c, "q") is node:
                 node.ctl("drain")
                 node.ctl("undrain")
@@ -346,7 +349,7 @@ def test_refusals():
         files += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1:] for at in (0, 16, 24, 5000, size - 40, size - 1)]
         # These files have a valid checksum: a cut part, a snapshot beyond the end, and another version.
         files += [data + hashlib.sha256(data).digest() for data in (
-            good[:-33], good[:24] + b"\xff" * 8 + good[32:-32], good[:16] + b"\2" + good[17:-32])]
+            good[:-33], good[:24] + b"\xff" * 8 + good[32:-32], good[:16] + b"\3" + good[17:-32])]
         revision = node.status()["header"]["revision"]
         for data in files:
             pathlib.Path("bad").write_bytes(data)
@@ -355,8 +358,183 @@ def test_refusals():
         node.post("auth/role/add", {"name": "other"})
         assert "users or roles" in ctl(node, "restore", "file", status=1)
         node.post("auth/role/delete", {"role": "other"})
+        # Version 0.3 has written the same file with the format version 1.
+        old = good[:16] + b"\1" + good[17:-32]
+        pathlib.Path("file").write_bytes(old + hashlib.sha256(old).digest())
         output = ctl(node, "restore", "file")
         assert "restored 300 messages" in output and '"q0" had the durability disk, but is restored with memory' in output
+
+
+def test_partial():
+    """A backup saves the available queues, also without a leader, names the rest, and keeps an earlier file."""
+    with running(3, queues={"disk_reserve_bytes": "4 MiB", "rebalance_s": 0}) as (c, node):
+        _, other, victim = c.nodes
+        node.define("*", **DISK, copies=1)
+        fill(node, "kept", 20)
+        lost = [f"lost-{i}" for i in range(20)]
+        for name in lost:
+            fill(victim, name, 1)
+        ctl(node, "backup", "file")
+        complete = pathlib.Path("file").read_bytes()
+
+        victim.kill()
+        # A timeout for each offline queue would exceed the time that the test allows a command.
+        output = ctl(node, "backup", "file", status=3)
+        assert re.findall(r'queue "(.*)" is missing', output) == sorted(lost)
+        assert "20 messages of 1 queue, to file.partial" in output
+        assert pathlib.Path("file").read_bytes() == complete
+
+        other.kill()
+        output = ctl(node, "backup", "leaderless", status=3)
+        assert "no Raft leader" in output and "20 messages of 1 queue, to leaderless " in output
+    with running(1) as (c, node):
+        output = ctl(node, "restore", "leaderless")
+        assert "no Raft leader" in output and re.findall(r'queue "(.*)" is missing', output) == sorted(lost)
+        assert drain(c, "kept") == list(range(20))
+
+
+DISK_BYTES = 32 * MIB
+MESSAGE_BYTES = 50000
+
+
+@contextlib.contextmanager
+def with_small_disks(nodes, disk_bytes=DISK_BYTES):
+    c = SmallCluster(nodes, queues={"disk_reserve_bytes": "4 MiB", "rebalance_s": 0})
+    for node in c.nodes:
+        faults.limit_disk(node, disk_bytes)
+    with c:
+        c.wait_ready()
+        yield c, c.nodes[0]
+        c.kill()
+
+
+def used_part(node):
+    usage = shutil.disk_usage(f"/proc/{node.process.pid}/root{node.data}")
+    return usage.used / usage.total
+
+
+def test_full_disks():
+    """A backup of disks that are 70 % full restores into an identical cluster, after an interruption."""
+    counts = {"shared": 60}
+    with with_small_disks(3) as (c, node):
+        node.define("shared", **DISK)
+        fill(node, "shared", counts["shared"], MESSAGE_BYTES)
+        # Each node also gets a small and a large queue with one copy.
+        for owner in c.nodes:
+            for name, count in ((f"small-{owner.name}", 50), (f"large-{owner.name}", 320)):
+                node.define(name, **DISK, copies=1)
+                fill(owner, name, count, MESSAGE_BYTES)
+                counts[name] = count
+        assert min(map(used_part, c.nodes)) >= 0.7
+        ctl(node, "backup", "file")
+    with with_small_disks(3) as (c, node):
+        kill_restore(node, os.path.getsize("file") // 2, "file")
+        assert "continuing an interrupted restore" in ctl(c.nodes[1], "restore", "file")
+        for name, count in counts.items():
+            assert len(wait_state(c, name)["copies"]) == (3 if name == "shared" else 1)
+            assert drain(c, name, MESSAGE_BYTES) == list(range(count))
+
+
+@pytest.mark.long
+def test_more_nodes_than_copies():
+    """The copies of large queues go to the nodes with space, if the cluster has more nodes than a queue has copies."""
+    counts = {"a": 300, "b": 10, "c": 10, "d": 250, "e": 10}
+    with running(2) as (c, node):
+        for name, count in counts.items():
+            node.define(name, **DISK, copies=2)
+            fill(node, name, count, MESSAGE_BYTES)
+        ctl(node, "backup", "file")
+    with with_small_disks(4) as (c, node):
+        assert "warning" not in ctl(node, "restore", "file")
+        assert len({copy["node"] for name in "ad" for copy in wait_state(c, name)["copies"]}) == 4
+        for name, count in counts.items():
+            assert drain(c, name, MESSAGE_BYTES) == list(range(count))
+
+
+def test_shortage():
+    """A restore that lacks disk space, durable queues or the memory for an index changes nothing."""
+    def refusal(node, *queues):
+        revision = node.status()["header"]["revision"]
+        output = ctl(node, "restore", "file", *queues, status=1)
+        assert node.status()["header"]["revision"] == revision and not json.loads(ctl(node, "copies", "-j"))["queues"]
+        return output
+
+    with running(1) as (c, node):
+        node.define("*", **DISK)
+        for name in ("large", "many"):
+            node.define(name, **DISK)
+        fill(node, "large", 200, MESSAGE_BYTES)
+        fill(node, "pair", 2)
+        fill(node, "many", 140000)
+        ctl(node, "backup", "file")
+    with with_small_disks(1, 16 * MIB) as (c, node):
+        assert "does not fit" in refusal(node)
+        assert 'lack the space for queue "large"' in refusal(node, "large")
+    with running(1, limits={"queue_memory_bytes": "4 MiB"}, queues={"durable_max": 2}) as (c, node):
+        assert "raise queues.durable_max" in refusal(node)
+        assert 'lack the space for queue "many"' in refusal(node, "many")
+
+
+def test_resume():
+    """A restore continues after the loss of its command and a restart of the node, whatever has left the queue since."""
+    with running(1) as (c, node):
+        node.put("key", "value")
+        node.post("auth/role/add", {"name": "other"})
+        node.define("q", **DISK, dedup_s=1)
+        fill(node, "q", 2000, 2000)
+        ctl(node, "backup", "file")
+        node.put("key", "later")
+        ctl(node, "backup", "later")
+    with running(1) as (c, node):
+        kill_restore(node, MIB, "file")
+        c.restart()
+        assert "another backup" in ctl(node, "restore", "later", status=1)
+        # The position in the backup outlasts the messages, and the deduplication keys that follow it.
+        first = drain(c, "q", 2000)
+        assert 0 < len(first) < 2000
+        fill(node, "q", 1, 2000, first=9999)
+        assert drain(c, "q", 2000) == [9999]
+
+        def is_forgotten():
+            fill(node, "q", 1, 2000, first=9999)
+            return drain(c, "q", 2000)
+        wait_until("the deduplication key has expired", is_forgotten)
+        kill_restore(node, MIB, "file")
+        c.restart()
+        ctl(node, "restore", "file")
+        assert first + drain(c, "q", 2000) == list(range(2000))
+        assert node.get("key") == "value" and node.get("/ringpost-restore") is None
+        assert node.post("auth/role/list", {})["roles"] == ["other"]
+
+
+def test_selection():
+    """Selected queues return to a cluster that is in use, with their definitions and their JetStream consumers."""
+    with running(3) as (c, node):
+        node.put("key", "old")
+        node.define("by-*", **DISK)
+        for name in ("one", "other"):
+            node.define(name, **DISK, copies=1)
+        for name in ("one", "other", "by-pattern"):
+            fill(node, name, 1000, 2000)
+        prepare_stream(node).close()
+        ctl(node, "backup", "file")
+        node.put("key", "new")
+        for name in ("one", "S", "by-pattern"):
+            ctl(node, "queue", "remove", name, "--accept-loss")
+        Client(node).delete(DEFINITIONS + "by-*")
+
+        assert 'no definition of a queue "typo"' in ctl(node, "restore", "file", "one", "typo", status=1)
+        assert '"other" already has 1000 messages' in ctl(node, "restore", "file", "o*", status=1)
+        assert '"by-pattern" had the durability disk' in ctl(node, "restore", "file", "by-pattern", status=1)
+        assert node.get(DEFINITIONS + "one") is None
+        kill_restore(node, MIB, "file", "one", "S")
+        ctl(node, "restore", "file", "one", "S")
+        assert node.get("key") == "new" and node.definition("one") == {**DISK, "copies": 1}
+        assert drain(c, "one", 2000) == list(range(1000)) and wait_state(c, "other")["messages"] == 1000
+        js = nats_wire.Client(node.nats)
+        assert [m.data.decode() for m in js.fetch("S", 3, "a")] == ["a2", "a3", "a4"]
+        # A finished restore leaves nothing behind that would keep the queue from being restored again.
+        assert "restored 1000 messages" in ctl(node, "restore", "file", "one")
 
 
 def test_conflicts():

@@ -127,6 +127,27 @@ static void test_a_duplicate_does_not_extend_the_window(void **state)
 	assert_non_null(dedup_find(s, text("ab")));
 }
 
+static void test_the_bookmark_outlasts_the_keys_and_does_not_hold_them_up(void **state)
+{
+	dedup_set_bookmark(s, 1);
+	assert_true(dedup_add(s, text("a"), SEC, 1));
+	dedup_set_bookmark(s, 2);
+	qs->now_ns += 365 * 86400 * SEC;
+	dedup_expire(s, qs->now_ns);
+	assert_int_equal(dedup_bookmark(s), 2);
+	assert_int_equal(s->dedup.by_key.count, 1);
+
+	dedup_set_bookmark(s, 0);
+	assert_int_equal(dedup_bookmark(s), 0);
+	dedup_expire(s, qs->now_ns);
+	assert_null(s->dedup.oldest);
+
+	/* The removal of a queue takes the bookmark too. */
+	dedup_set_bookmark(s, 3);
+	dedup_expire(s, RP_NEVER);
+	assert_null(s->dedup.oldest);
+}
+
 static void test_a_session_repeats_message_ids_in_any_order(void **state)
 {
 	static const uint64_t order[] = {1, 2, 4, 3, 3};
@@ -173,6 +194,7 @@ int main(void)
 		TEST(test_the_oldest_waiting_message_is_dropped_first),
 		TEST(test_dropped_delays_leave_the_heap),
 		TEST(test_a_duplicate_does_not_extend_the_window),
+		TEST(test_the_bookmark_outlasts_the_keys_and_does_not_hold_them_up),
 		TEST(test_a_session_repeats_message_ids_in_any_order),
 		TEST(test_a_session_keeps_a_refusal_until_it_is_seen),
 	};

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <model/restore_key.h>
 #include <node/control/raft/durable.h>
 #include <node/control/raft/durable_priv.h>
 #include <node/metrics/metrics.h>
@@ -131,6 +132,17 @@ static void bridge_wake_raft(void *ctx)
 	control_raft_kick(d->member);
 }
 
+/* Returns the pause between two runs of the placement controller, or 0 for no runs. */
+static uint64_t rebalance_pause_ns(const struct control_durable *d)
+{
+	struct rp_kv_record marker;
+
+	/* A restore has placed the queues by their final sizes, which the records lack so far. */
+	if (rp_kv_record_get(d->raft->kv, rp_span_of(RP_RESTORE_KEY), &marker) && !marker.deleted)
+		return 0;
+	return d->env->conf->queues.rebalance_s * RP_NS_PER_S;
+}
+
 static struct rp_bridge_inputs bridge_inputs(void *ctx)
 {
 	struct control_durable *d = ctx;
@@ -139,7 +151,7 @@ static struct rp_bridge_inputs bridge_inputs(void *ctx)
 	return (struct rp_bridge_inputs){
 		.placement = {.rack = conf->rack,
 			.zone = conf->zone,
-			.rebalance_ns = conf->queues.rebalance_s * RP_NS_PER_S,
+			.rebalance_ns = rebalance_pause_ns(d),
 			.stop_wait_ns = conf->queues.stop_wait_s * RP_NS_PER_S},
 		.queues_max = conf->queues.durable_max,
 		.reserve_bytes = conf->queues.disk_reserve_bytes,

@@ -8,6 +8,7 @@
  *   durable.c        runs both ends of the bridge (node/bridge/bridge.h), and opens the files
  *   io_threads.c     performs the I/O of a shard
  *   durable_admin.c  implements Admin.Copies, Admin.Recover and Admin.Rebalance
+ *   durable_restore.c  implements Admin.Space and Admin.Place
  */
 
 #include <node/bridge/bridge.h>
@@ -42,7 +43,7 @@ extern const struct control_component control_durable_component;
  */
 void control_durable_update(struct control_durable *d);
 
-/** Registers the methods of durable_admin.c. Returns 0 or -errno. */
+/** Registers the methods of durable_admin.c and durable_restore.c. Returns 0 or -errno. */
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);
 
 /** Returns the result of rp_placement_count_shared_racks(), or 0 without data_dir. */

@@ -313,6 +313,7 @@ int control_durable_admin_register(struct control_durable *d, struct rp_admin *a
 		{"Recover", {.on_message = on_recover, .on_cancel = on_cancel}},
 		{"Rebalance", {.on_message = on_rebalance}},
 	};
+	int rc = admin_add_methods_for(admin, methods, RP_ARRAY_SIZE(methods), d);
 
-	return admin_add_methods_for(admin, methods, RP_ARRAY_SIZE(methods), d);
+	return rc != 0 ? rc : control_durable_restore_register(d, admin);
 }

@@ -36,3 +36,6 @@ struct control_durable {
 	struct rp_loop_timer timer;
 	uint64_t slow_until_ns;
 };
+
+/** Registers Admin.Space and Admin.Place. Returns 0 or an error of admin_add_methods(). */
+int control_durable_restore_register(struct control_durable *d, struct rp_admin *admin);
