@@ -48,7 +48,8 @@ def page_faults(path, defined, metrics):
             for name, wildcard in re.findall(r"`(ringpost_\w+)(\*?)", line):
                 is_prefix = wildcard or name.endswith("_")
                 known = any(m.startswith(name) for m in metrics) if is_prefix else name.removesuffix("_total") in metrics
-                if not known:
+                # A member of the NATS listener's INFO has the prefix of the metrics too.
+                if not known and name != "ringpost_leader":
                     yield number, f"docs/reference/metrics.md has no metric {name}"
 
 

@@ -106,8 +106,12 @@ def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze
     own, other = cluster.nodes
     watcher = connect(own.nats)
     wait_until("the node announces its peer", lambda: watcher.flush() or len(watcher.infos[-1]["connect_urls"]) == 2)
-    enter(Requester(sdk, own.nats)).wait("ready")
+    requester = enter(Requester(sdk, own.nats))
+    requester.wait("ready")
     with freeze(own):
+        # These messages fill the socket, so that the client cannot even write its pings.
+        for _ in range(32):
+            requester.start("large", "", "size=500000", verb="publish")
         wait_until("the client has moved", lambda: other.stat("nats_connections") == 1)
 
 
