@@ -4,6 +4,7 @@ import os
 import shutil
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -19,6 +20,16 @@ def stop_at_once(nodes):
     for n in nodes:
         n.process.terminate()
     assert [n.exit_status() for n in nodes] == [0] * len(nodes)
+
+
+def put_to_each(node, names):
+    """Waits until each of the queues has confirmed a message."""
+    client = Client(node)
+
+    def put(name):
+        wait_until(f"{name} takes a message", lambda: client.put(f"/q/{name}/p/0", "") or True)
+    with ThreadPoolExecutor(64) as pool:
+        list(pool.map(put, names))
 
 
 def start_without(c, missing):
@@ -83,9 +94,8 @@ def test_forced_cluster(start):
 def test_stop_at_once(start, nodes, queues):
     """All nodes get SIGTERM under load, and the node that exits last does not return."""
     c = start(make_cluster(nodes))
-    names, client, confirmed = [f"disk{i}" for i in range(queues)], Client(c.nodes[0]), []
-    for name in names:
-        client.put(f"/q/{name}/p/0", "")
+    names, confirmed = [f"disk{i}" for i in range(queues)], []
+    put_to_each(c.nodes[0], names)
     fill(c.nodes[0], "disk", 1)
 
     def publish():
@@ -103,9 +113,7 @@ def test_stop_at_once(start, nodes, queues):
     publisher.join()
 
     start_without(c, max(c.nodes, key=lambda n: os.path.getmtime(n.log.name)))
-    client = Client(c.running()[0])
-    for name in names:
-        wait_until(f"{name} takes a message", lambda name=name: client.put(f"/q/{name}/p/1", "") or True)
+    put_to_each(c.running()[0], names)
     assert set(confirmed) <= set(drain(c, "disk"))
 
 

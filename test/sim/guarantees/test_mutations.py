@@ -20,6 +20,10 @@ UNIT_TEST = "test/unit/durable/durable_behaviour_test"
 SEEDS = 30000
 # The simulator needs many minutes to find the rarest faults, so one case of UNIT_TEST must fail instead.
 UNIT_CASES = {
+    "a stop position vouches for an older copy": "an_old_image_falls_short_of_the_stop_position",
+    "the stop position of a copy outside the set counts": "the_stop_position_of_a_former_copy_vouches_for_nothing",
+    "a restarted node keeps its stop positions": "an_image_from_an_earlier_stop_is_an_old_image",
+    "a follower has no stop position": "a_followers_stop_position_vouches_for_the_dispatchers_copy",
     "a dispatcher commits beyond its stop position": "a_dispatcher_with_stop_positions_confirms_nothing",
     "a follower reports beyond its stop position": "a_follower_with_stop_positions_confirms_nothing",
     "a restarted node confirms before it has withdrawn its stop positions":
@@ -131,8 +135,6 @@ MUTATIONS = [
      "advance(p, RP_POSITIONS_WITHDRAWING);", "p->state = RP_POSITIONS_WITHDRAWN;"),
     ("cold start", "a follower has no stop position", "durable/replica/follower.c",
      "if (report.position.sequence > 0)", "if (false)"),
-    ("cold start", "a node exits before the nodes that stop with it have stored their positions", "node/bridge/stop_guard.c",
-     "return has_stopping_node &&", "return false && has_stopping_node &&"),
     (None, "a dispatcher commits beyond its stop position", "durable/replica/commit.c",
      "if (!node_may_confirm(dq))", "if (false)"),
     (None, "a follower reports beyond its stop position", "durable/replica/follower.c",

@@ -407,6 +407,65 @@ static void prepare_two_copies(void)
 	assert_int_equal(persist_record("q")->count, 2);
 }
 
+static void a_followers_stop_position_vouches_for_the_dispatchers_copy(void **state)
+{
+	prepare_two_copies();
+	store_stop_positions(1);
+	cluster_crash(c, 1);
+	cluster_crash(c, 0);
+	cluster_start(c, 0);
+	cluster_start(c, 2);
+	cluster_run(c, 15 * SEC);
+	put_many(0, 1);
+	assert_int_equal(consume(0), 6);
+}
+
+/* Crashes nodes 0 and 1, and checks that the saved image of node 1 does not resume the queue. */
+static void expect_image_stays_offline(void)
+{
+	cluster_crash(c, 0);
+	cluster_crash(c, 1);
+	persist_restore_image(1);
+	cluster_start(c, 1);
+	cluster_start(c, 2);
+	cluster_run(c, 15 * SEC);
+	assert_int_equal(put_to(1, "q"), RP_Q_OFFLINE);
+}
+
+static void an_old_image_falls_short_of_the_stop_position(void **state)
+{
+	prepare_two_copies();
+	persist_save_image(1);
+	put_many(0, 1);
+	store_stop_positions(1);
+	expect_image_stays_offline();
+}
+
+static void an_image_from_an_earlier_stop_is_an_old_image(void **state)
+{
+	prepare_two_copies();
+	store_stop_positions(1);
+	cluster_crash(c, 1);
+	persist_save_image(1);
+	cluster_start(c, 1);
+	cluster_run(c, 15 * SEC);
+	put_many(0, 1);
+	expect_image_stays_offline();
+}
+
+static void the_stop_position_of_a_former_copy_vouches_for_nothing(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	store_stop_positions(2);
+	cluster_crash(c, 2);
+	cluster_run(c, 8 * SEC);
+	persist_save_image(1);
+	put_many(0, 1);
+	expect_image_stays_offline();
+}
+
 static void a_dispatcher_with_stop_positions_confirms_nothing(void **state)
 {
 	prepare_two_copies();
@@ -2115,6 +2174,10 @@ int main(int argc, char **argv)
 		TEST(damage_to_the_only_copy_needs_an_operator),
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
 		TEST(an_old_image_waits_for_a_second_complete_copy),
+		TEST(a_followers_stop_position_vouches_for_the_dispatchers_copy),
+		TEST(an_old_image_falls_short_of_the_stop_position),
+		TEST(an_image_from_an_earlier_stop_is_an_old_image),
+		TEST(the_stop_position_of_a_former_copy_vouches_for_nothing),
 		TEST(a_dispatcher_with_stop_positions_confirms_nothing),
 		TEST(a_follower_with_stop_positions_confirms_nothing),
 		TEST(a_restarted_node_confirms_nothing_before_its_withdrawal),
