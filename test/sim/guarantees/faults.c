@@ -283,8 +283,12 @@ static bool change_members(unsigned node)
 {
 	if (scenario.founders == 1)
 		return false;
-	if (one_in(3))
-		return world_grow();
+	if (one_in(3)) {
+		/* Two nodes may join at once. */
+		bool has_grown = one_in(2) && world_grow();
+
+		return world_grow() || has_grown;
+	}
 	if (!world_is_member(node) || harness.shrinking || !may_lose_copy())
 		return false;
 	world_remove(node, false);
@@ -600,10 +604,14 @@ static bool lose_disk(unsigned node)
 	checker_on_failure();
 	world_crash(node);
 	world_remove(node, true);
-	if (disk_lose(n)) {
-		persist_wipe(node);
+	if (!disk_lose(n))
+		return true;
+	persist_wipe(node);
+	/* A node that keeps its id reaches Raft, whose members must refuse the node. */
+	if (one_in(3))
 		world_start(node);
-	}
+	else
+		world_start_emptied(node);
 	return true;
 }
 

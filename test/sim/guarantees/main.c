@@ -17,6 +17,7 @@
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
+ *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
  *   main.c        runs the phases of each seed

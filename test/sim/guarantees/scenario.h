@@ -143,7 +143,12 @@ extern struct scenario {
 	X(drains_refused, "drains that the stop guard refused")                 \
 	X(stops_unsafe, "stops that were unsafe when the wait ended")           \
 	X(members_added, "members added")                                       \
-	X(learners_added, "learners added")                                     \
+	X(self_joins, "nodes that added themselves")                            \
+	X(late_founders, "answers of a founder to a later founder")             \
+	X(names_taken, "answers that an empty node's name is taken")            \
+	X(members_replaced, "emptied members that were replaced")               \
+	X(volumes_unmounted, "starts with an unmounted volume")                 \
+	X(promotions, "requests to promote a learner")                          \
 	X(members_removed, "members removed")                                   \
 	X(backlog_converted, "waiting messages that became durable")            \
 	X(backlog_moved, "waiting messages that moved to disk")                 \

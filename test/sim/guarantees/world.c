@@ -7,6 +7,8 @@
 
 #include <queue/inspect.h>
 
+#include "checker.h"
+#include "newcomers.h"
 #include "stops.h"
 #include "world.h"
 
@@ -32,7 +34,7 @@ struct process {
 };
 
 /* The operator's plan for the node at one address. */
-enum role { ROLE_VACANT, ROLE_JOINING, ROLE_MEMBER, ROLE_LEAVING };
+enum role { ROLE_VACANT, ROLE_JOINING, ROLE_MEMBER, ROLE_LEAVING, ROLE_EMPTIED };
 
 static struct world {
 	struct world_hooks hooks;
@@ -40,6 +42,8 @@ static struct world {
 	enum role roles[NODES_MAX];
 	unsigned wanted_size, joined;
 	uint64_t started_ns[NODES_MAX];
+	uint64_t replace_ns[NODES_MAX]; /* When the operator replaces a node with ROLE_EMPTIED. */
+	bool has_published[NODES_MAX];	/* The cluster has recorded the member's data directory. */
 	struct process processes[NODES_MAX];
 } world;
 
@@ -245,6 +249,7 @@ static void start(unsigned node)
 {
 	NOTE("node %u starts with id %" PRIu64, node, sim_present_id(scenario.sim, node));
 	world.started_ns[node] = now_ns();
+	newcomers_stop(node);
 	sim_restart(scenario.sim, node);
 	wake_members(0);
 	world.hooks.started(node);
@@ -254,7 +259,11 @@ void world_start(unsigned node)
 {
 	const struct member *n = &harness.nodes[node];
 
+	if (newcomers_kind(node) == NEWCOMER_UNMOUNTED)
+		newcomers_stop(node);
 	if (world_is_up(node) || sim_present_id(scenario.sim, node) == 0)
+		return;
+	if (newcomers_kind(node) != NEWCOMER_NONE)
 		return;
 	/* The stamps of a new process must be later than the stamps of the previous process. */
 	run_for(100 * RP_NS_PER_US);
@@ -437,7 +446,7 @@ bool world_is_member(unsigned node)
 
 bool world_is_growing(void)
 {
-	return count_role(ROLE_JOINING) > 0;
+	return count_role(ROLE_JOINING) + count_role(ROLE_EMPTIED) > 0;
 }
 
 bool world_grow(void)
@@ -455,6 +464,91 @@ void world_remove(unsigned node, bool replace)
 	harness.shrinking = true;
 }
 
+static uint64_t new_id(unsigned node)
+{
+	return sim_node_id(node) + 10 * ++world.joined;
+}
+
+static void start_newcomer(unsigned node, uint64_t id)
+{
+	newcomers_start(node, one_in(3) ? NEWCOMER_WITHOUT_SECRET : NEWCOMER_WITH_SECRET, id);
+}
+
+void world_start_emptied(unsigned node)
+{
+	world.roles[node] = ROLE_EMPTIED;
+	world.replace_ns[node] = now_ns() + random_below(4 * SEC);
+	start_newcomer(node, new_id(node));
+}
+
+/* Gives an address to a new member, which has a new id and empty disks. */
+static void begin_joining(unsigned node, uint64_t id)
+{
+	struct member *n = &harness.nodes[node];
+
+	counts.members_replaced += world.roles[node] == ROLE_EMPTIED;
+	world.roles[node] = ROLE_JOINING;
+	world.has_published[node] = false;
+	sim_replace(scenario.sim, node, 0);
+	n->id = id;
+	n->founder = n->lost = n->disk_full = false;
+	disk_wipe(&n->disk);
+	persist_wipe(node);
+}
+
+/* Every new node gets the list of all addresses in use, as the pods of the Helm chart do. */
+static unsigned listed_addresses(void)
+{
+	unsigned listed = 0;
+
+	for (unsigned node = 0; node < NODES_MAX; node++)
+		listed |= (unsigned)(world.roles[node] != ROLE_VACANT) << node;
+	return listed;
+}
+
+static void on_admitted(unsigned node, uint64_t id)
+{
+	if (world.roles[node] == ROLE_EMPTIED) {
+		if (now_ns() < world.replace_ns[node])
+			checker_fail(
+				"one cluster: the emptied node %u has evicted its member", node);
+		begin_joining(node, id);
+	}
+	counts.members_added += world.roles[node] == ROLE_JOINING;
+	world.roles[node] = ROLE_MEMBER;
+	sim_replace(scenario.sim, node, id);
+	start(node);
+}
+
+static bool has_volume(unsigned node)
+{
+	return world.roles[node] == ROLE_MEMBER && world.has_published[node] &&
+	       newcomers_kind(node) == NEWCOMER_NONE;
+}
+
+/* Lets members that are down run without their volumes. Only one member needs to keep its volume.
+ */
+static void unmount_volumes(void)
+{
+	unsigned volumes = 0;
+
+	for (unsigned node = 0; node < NODES_MAX; node++) {
+		const struct member *n = &harness.nodes[node];
+
+		world.has_published[node] |= n->raft && rp_raft_status(n->raft)->ready;
+		if (newcomers_kind(node) == NEWCOMER_UNMOUNTED && world.roles[node] != ROLE_MEMBER)
+			newcomers_stop(node);
+		volumes += has_volume(node);
+	}
+	for (unsigned node = 0; node < NODES_MAX && volumes > 1; node++) {
+		if (!has_volume(node) || world_is_up(node) || !one_in(4))
+			continue;
+		counts.volumes_unmounted++;
+		newcomers_start(node, NEWCOMER_UNMOUNTED, 0);
+		volumes--;
+	}
+}
+
 static void propose(enum rp_raft_command_type type, uint64_t id, bool learner)
 {
 	struct member *via = random_member();
@@ -463,32 +557,27 @@ static void propose(enum rp_raft_command_type type, uint64_t id, bool learner)
 		clients_propose(via, (struct rp_raft_command){.type = type,
 					     .member = id,
 					     .number = learner,
-					     .urls = urls_of(id)});
+					     .urls = newcomers_url(id % 10)});
 }
 
-/* Takes the next step for one address. A new node has a new id and empty disks. */
+/* Takes the next step for one address. */
 static void operate_node(unsigned node, const struct rp_raft_machine *machine)
 {
 	struct member *n = &harness.nodes[node];
 	const struct rp_raft_member *listed = n->id ? rp_raft_member_find(machine, n->id) : NULL;
+	unsigned planned = NODES_MAX - count_role(ROLE_VACANT) - count_role(ROLE_LEAVING);
 	enum role *role = &world.roles[node];
 
-	if (*role == ROLE_VACANT &&
-		count_role(ROLE_MEMBER) + count_role(ROLE_JOINING) < world.wanted_size) {
-		*role = ROLE_JOINING;
-		n->id = sim_node_id(node) + 10 * ++world.joined;
-		n->founder = n->lost = n->disk_full = false;
-		disk_wipe(&n->disk);
-		persist_wipe(node);
+	if (*role == ROLE_VACANT && planned < world.wanted_size) {
+		begin_joining(node, new_id(node));
+		start_newcomer(node, n->id);
+	} else if (*role == ROLE_EMPTIED && !listed) {
+		begin_joining(node, newcomers_id(node));
 	} else if (*role == ROLE_JOINING && !listed) {
-		propose(RP_RAFT_MEMBER_ADD, n->id, one_in(3));
-	} else if (*role == ROLE_JOINING) {
-		*role = ROLE_MEMBER;
-		counts.members_added++;
-		counts.learners_added += listed->learner;
-		sim_replace(scenario.sim, node, n->id);
-		start(node);
-	} else if (*role == ROLE_MEMBER && listed && listed->learner) {
+		if (newcomers_kind(node) == NEWCOMER_WITHOUT_SECRET)
+			propose(RP_RAFT_MEMBER_ADD, n->id, one_in(2));
+	} else if (*role == ROLE_MEMBER && listed && listed->learner && !listed->is_joining) {
+		counts.promotions += listed->disk != 0;
 		propose(RP_RAFT_MEMBER_PROMOTE, n->id, false);
 	} else if (*role == ROLE_LEAVING && !listed && world_is_up(node)) {
 		/* The node usually exits without the operator, but may know none of the present
@@ -505,6 +594,17 @@ static void operate_node(unsigned node, const struct rp_raft_machine *machine)
 	}
 }
 
+static bool is_unwanted(uint64_t id)
+{
+	unsigned node = (unsigned)(id % 10);
+
+	if (id == newcomers_id(node))
+		return false;
+	if (world.roles[node] == ROLE_EMPTIED)
+		return now_ns() >= world.replace_ns[node];
+	return !member_find(id) || world.roles[node] == ROLE_LEAVING;
+}
+
 /* Repeats the commands of `etcdctl member` until the member list matches the roles. */
 static void operate(void)
 {
@@ -517,7 +617,7 @@ static void operate(void)
 	for (uint32_t i = 0; i < machine->member_count; i++) {
 		uint64_t id = machine->members[i].id;
 
-		if (!member_find(id) || world.roles[id % 10] == ROLE_LEAVING)
+		if (is_unwanted(id))
 			propose(RP_RAFT_MEMBER_REMOVE, id, false);
 	}
 	/* A step can crash the member that owns `machine`. */
@@ -529,6 +629,8 @@ static void on_tick(void *unused)
 {
 	for (unsigned node = 0; node < NODES_MAX; node++)
 		follow_members(node);
+	unmount_volumes();
+	newcomers_run();
 	if (one_in(3))
 		operate();
 	after(PEERS_NS, on_tick, NULL);
@@ -700,6 +802,26 @@ void world_describe(void)
 
 /* ---- Life cycle ---- */
 
+/* Starts the founders at different times. A founder may crash soon after its decision. */
+static void found_cluster(void)
+{
+	unsigned victim = (unsigned)random_below(scenario.founders);
+
+	for (unsigned node = 0; node < scenario.founders; node++)
+		world.roles[node] = ROLE_MEMBER;
+	on_tick(NULL);
+	for (unsigned node = 0; node < scenario.founders; node++) {
+		newcomers_start(node, NEWCOMER_FOUNDER, sim_node_id(node));
+		run_for(random_below(300 * MS));
+	}
+	if (scenario.level != LEVEL_ALL || !world_is_up(victim))
+		return;
+	checker_on_failure();
+	world_crash(victim);
+	run_for(random_below(4 * SEC));
+	world_start(victim);
+}
+
 void world_create(const struct sim_hooks *clients, const struct world_hooks *hooks)
 {
 	static struct persist_ops ops = {.now = now_ns,
@@ -710,6 +832,7 @@ void world_create(const struct sim_hooks *clients, const struct world_hooks *hoo
 		.member_ran = stops_run,
 		.wake_members = wake_members,
 		.expelled = on_expelled};
+	static const struct newcomer_hooks newcomer_hooks = {listed_addresses, on_admitted};
 	struct sim_hooks all = *clients;
 
 	world = (struct world){
@@ -733,12 +856,15 @@ void world_create(const struct sim_hooks *clients, const struct world_hooks *hoo
 	harness.snapshot_entries = 4 + (uint32_t)random_below(20);
 	/* The records must change even while the alarm NOSPACE refuses the keys of clients. */
 	harness.quota_bytes = one_in(4) ? 600 : 0;
+	newcomers_init(&newcomer_hooks);
+	if (has_raft()) {
+		found_cluster();
+		return;
+	}
 	for (unsigned node = 0; node < scenario.founders; node++) {
 		world.roles[node] = ROLE_MEMBER;
 		start(node);
 	}
-	if (has_raft())
-		on_tick(NULL);
 }
 
 const char *world_destroy(void)
@@ -751,5 +877,6 @@ const char *world_destroy(void)
 	}
 	leak = sim_destroy(scenario.sim);
 	persist_fini();
+	newcomers_fini();
 	return leak;
 }

@@ -12,6 +12,8 @@
 
 #define MS RP_NS_PER_MS
 #define HARNESS_NODES 7
+/** The format of a member's name, which takes the number of the slot. */
+#define HARNESS_NAME "n%u"
 #define HARNESS_LOG_MAX 8192
 #define HARNESS_WRITES_MAX 8192
 

@@ -131,7 +131,7 @@ bool member_start(struct member *n)
 		.peer_urls = urls,
 		.client_urls = urls,
 		/* The quotas differ, because only the leader's quota may have an effect. */
-		.settings = {harness.quota_bytes * (1 + n->id % 2), harness.history_ns, "node"},
+		.settings = {harness.quota_bytes * (1 + n->id % 2), harness.history_ns},
 		.founders = harness.founders,
 		.founder_count = n->founder ? harness.founder_count : 0,
 		.force_new_cluster = n->force_new,
@@ -139,6 +139,8 @@ bool member_start(struct member *n)
 		.ctx = n};
 
 	snprintf(urls, sizeof(urls), "http://%" PRIu64, n->id);
+	snprintf(config.settings.name, sizeof(config.settings.name), HARNESS_NAME,
+		(unsigned)(n - harness.nodes));
 	for (uint64_t i = n->disk.first; i < n->disk.end; i++)
 		if (n->disk.entries[i].length > 0)
 			entries[stored.count++] = rp_bytebuf_span(&n->disk.entries[i]);
