@@ -106,7 +106,7 @@ groups:
         expr: ringpost_health_condition{condition="peer_unreachable"} > 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"}
+        annotations: {summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers; start them, or remove or replace the members that are gone"}
       - alert: RingpostDnsFailing
         expr: ringpost_health_condition{condition="dns_failing"} > 0
         for: 2m

@@ -32,8 +32,8 @@ void rp_storage_damage_text(
 	const struct rp_storage *s, const char *what, char error[RP_STORAGE_ERROR_BYTES])
 {
 	snprintf(error, RP_STORAGE_ERROR_BYTES,
-		"data_dir %s is damaged: %s. Remove this member from the cluster, delete the "
-		"directory and add the member again, or restore a backup",
+		"data_dir %s is damaged: %s. Move the directory away, start the node and run "
+		"`ringpostctl member replace`, or restore a backup",
 		s->path, what);
 }
 

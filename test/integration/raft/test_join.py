@@ -167,6 +167,7 @@ def test_emptied_members(start):
     os.rename(unmounted.data + ".volume", unmounted.data)
     unmounted.start()
     wait_until("the cluster works again", lambda: a.get("k") == unmounted.get("k") == "v")
+    a.wait_condition("peer_unreachable")
     wait_until("doctor reports the absent member", lambda: "member replace" in report(a, "doctor"))
     a.wait_stat("link_bundles_up", 1)
     a.run_ctl("member", "replace", "n1")

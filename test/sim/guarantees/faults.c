@@ -608,7 +608,7 @@ static bool lose_disk(unsigned node)
 		return true;
 	persist_wipe(node);
 	/* A node that keeps its id reaches Raft, whose members must refuse the node. */
-	if (one_in(3))
+	if (one_in(2))
 		world_start(node);
 	else
 		world_start_emptied(node);

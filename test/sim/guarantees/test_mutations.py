@@ -54,6 +54,11 @@ LIKELY_SEEDS = {
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
 # the original text; the replacement)
 MUTATIONS = [
+    ("one cluster", "a new node founds a cluster without its silent peers", "cluster/raft/join.c",
+     "return (kind == RP_JOIN_EMPTY || kind == RP_JOIN_FOUNDING) && is_own_cluster(j, p);",
+     "return kind <= RP_JOIN_FOUNDING;"),
+    ("one cluster", "an empty node takes the place of a member", "cluster/raft/join_serve.c",
+     "if (is_taken)", "if (is_taken && !is_current)"),
     ("G1", "a transfer omits the log", "queue/transfer/replica.c",
      "has_sent = send_log(s, to);", "(void)0;"),
     ("G1", "the loser of a split brain drops its messages", "queue/transfer/transfer.c",

@@ -83,14 +83,31 @@ func Start(o *Options) *Server {
 	s.process.Stderr = log
 	check(s.process.Start())
 	// A member of a cluster cannot become ready before the test has started the other members.
-	if len(o.Routes) == 0 || o.isLastMember() {
+	if len(o.Routes) == 0 {
 		awaitReady(log.Name())
+	} else {
+		memberLogs.Store(strconv.Itoa(o.Cluster.Port), log.Name())
+	}
+	if len(o.Routes) > 0 && o.isLastMember() {
+		o.awaitMembers()
 	}
 	if o.Username != "" {
 		s.etcdctl("user", "add", o.Username+":"+o.Password)
 		s.etcdctl("user", "grant-role", o.Username, "root")
 	}
 	return s
+}
+
+// memberLogs maps the peer port of each member to the member's latest log.
+var memberLogs sync.Map
+
+// awaitMembers waits for all members, because the founders open their listeners at about the same time.
+func (o *Options) awaitMembers() {
+	for _, route := range o.Routes {
+		if log, ok := memberLogs.Load(route.Port()); ok {
+			awaitReady(log.(string))
+		}
+	}
 }
 
 func (o *Options) isLastMember() bool {
