@@ -134,7 +134,8 @@ def names_exist(samples, names):
     assert used <= known, f"no such metrics: {sorted(used - known)}"
     # These nodes have no data_dir. raft/test_members.py looks for the dashboard's metrics of Raft mode.
     # The nodes also run no jobs. test_pools.py looks for the metrics of jobs.
-    elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_")
+    # The nodes have no TLS either. security/test_restart_check.py looks for the metric of certificates.
+    elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_", "ringpost_certificate_")
     missing = sorted(n for n in used - set(samples) if not n.startswith(elsewhere))
     assert len(missing) < 6, f"not in the output: {missing}"
 
