@@ -4,9 +4,11 @@
 Each host is a network namespace with its own /etc/ringpost, /var/lib and /run. Small scripts stand in for ssh, scp and
 systemctl. The nodes run the command line of the packaged service, as the unprivileged user ringpost.
 """
+import contextlib
 import os
 import pathlib
 import re
+import signal
 import subprocess
 
 import pytest
@@ -32,6 +34,7 @@ cp -r "$2" {hosts}/${{target%%:*}}/home/${{target#*:}}
 SYSTEMCTL = """install -d -o ringpost -g ringpost -m 700 /var/lib/ringpost /run/ringpost
 touch /run/ringpostd; mount --bind {daemon} /run/ringpostd; log=$PWD/log; cd /
 RUNTIME_DIRECTORY=/run/ringpost setpriv --reuid ringpost --regid ringpost --clear-groups /run/ringpostd {arguments} >$log 2>&1 &
+echo $! >$log.pid
 """
 
 
@@ -93,6 +96,10 @@ def shell(enter, tmp_path):
         follow(bash, tmp_path, section("## Create a secured cluster", "### Add a host"))
         yield bash
     finally:
+        # The nodes have lost their parents, so the sandbox does not find them.
+        for pid in tmp_path.glob("hosts/*/home/log.pid"):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(pid.read_text()), signal.SIGKILL)
         for log in sorted(tmp_path.glob("hosts/*/home/log")):
             print(f"--- {log}\n{log.read_text()}")
 
