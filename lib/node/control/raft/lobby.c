@@ -16,7 +16,7 @@
 #include <base/util/assert.h>
 #include <node/control/core/server_limits.h>
 #include <node/control/raft/lobby.h>
-#include <node/control/raft/raft_transport.h>
+#include <node/control/raft/join_wire.h>
 
 /* The name under which /readyz, `status` and `doctor` report the wait. */
 #define LOBBY_CONDITION "waiting_to_join"

@@ -16,7 +16,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/log.h>
-#include <node/control/raft/raft_transport.h>
+#include <node/control/raft/join_wire.h>
 
 #include "raft_priv.h"
 

@@ -12,14 +12,11 @@
 
 #include <stdio.h>
 
-#include <mbedtls/md.h>
-
 #include <base/util/alloc.h>
-#include <base/util/fnv.h>
 #include <base/util/log.h>
 #include <cluster/raft/raft.h>
+#include <node/control/raft/join_wire.h>
 #include <node/control/raft/raft_transport.h>
-#include <node/control/security/proof.h>
 
 #define FRAME_BYTES (256u << 10)
 /* Further messages to a member are dropped while this much is queued. Raft retransmits later. */
@@ -258,76 +255,6 @@ struct join {
 	struct rp_join_call question;
 };
 
-uint64_t raft_join_token(const struct rp_conf *conf)
-{
-	return rp_fnv1a(
-		RP_FNV1A_BASIS, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
-}
-
-static void join_sign(const struct rp_join_request *request, struct rp_span secret,
-	uint8_t mac[CONTROL_MAC_BYTES])
-{
-	struct rp_bytebuf text = {0};
-
-	rp_raft_put_text(&text, "ringpost join 1");
-	rp_join_request_encode(request, &text);
-	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret.data,
-			  secret.length, text.data, text.length, mac) == 0);
-	rp_bytebuf_free(&text);
-}
-
-void *raft_join_frame(const struct rp_join_request *request, struct rp_span secret, size_t *length)
-{
-	uint8_t mac[CONTROL_MAC_BYTES] = {0};
-	struct rp_bytebuf b = {0};
-	void *frame;
-
-	if (secret.data)
-		join_sign(request, secret, mac);
-	rp_raft_put_span(&b, (struct rp_span){mac, secret.data ? sizeof(mac) : 0});
-	rp_join_request_encode(request, &b);
-	frame = rp_peer_encode_frame(rp_bytebuf_span(&b), length);
-	rp_bytebuf_free(&b);
-	return frame;
-}
-
-/* Reads what raft_join_frame() wrote. `mac` points into `message`. Returns false on failure. */
-static bool join_parse(struct rp_span message, struct rp_join_request *request, struct rp_span *mac)
-{
-	struct rp_span frame;
-	struct rp_reader r;
-
-	if (rp_peer_decode_frame(message, &frame) != 0)
-		return false;
-	r = rp_reader_of(frame.data, frame.length);
-	*mac = rp_raft_read_span(&r);
-	return !r.bad &&
-	       rp_join_request_decode((struct rp_span){r.pos, rp_reader_left(&r)}, request);
-}
-
-void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *answer)
-{
-	struct rp_bytebuf b = {0};
-	size_t length;
-	void *frame;
-
-	rp_join_answer_encode(answer, &b);
-	frame = rp_peer_encode_frame(rp_bytebuf_span(&b), &length);
-	rp_bytebuf_free(&b);
-	rp_grpc_call_reply_take(call, frame, length);
-}
-
-static bool join_is_signed(
-	const struct rp_join_request *request, struct rp_span mac, struct rp_span secret)
-{
-	uint8_t expected[CONTROL_MAC_BYTES];
-
-	if (!secret.data || mac.length != sizeof(expected))
-		return false;
-	join_sign(request, secret, expected);
-	return control_proof_equal(mac.data, expected);
-}
-
 /* Returns NULL, or the reason why a node may not add itself to the cluster. */
 static const char *join_refusal(
 	struct control_raft_transport *t, const struct rp_join_request *request, struct rp_span mac)
@@ -338,8 +265,8 @@ static const char *join_refusal(
 		return "the cluster has no secret, so a node cannot add itself; run `etcdctl member add` with the node's peer URL, or set links.secret_file on all nodes";
 	if (mac.length == 0)
 		return "the new node has no secret; set links.secret_file to the cluster's secret, and restart the node";
-	if (!join_is_signed(request, mac, control_secret(t->secrets)) &&
-		!join_is_signed(request, mac, control_secret_previous(t->secrets)))
+	if (!raft_join_is_signed(request, mac, control_secret(t->secrets)) &&
+		!raft_join_is_signed(request, mac, control_secret_previous(t->secrets)))
 		return "the new node has another secret; set links.secret_file to the cluster's secret, and restart the node";
 	if (rp_conf_member_endpoint(request->self.urls, &e) != 0)
 		return "the peer URL of the new node is invalid; correct initial_cluster";
@@ -367,7 +294,7 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
 		t->join_count == RP_RAFT_MEMBERS_MAX ||
-		!join_parse((struct rp_span){data, length}, &request, &mac)) {
+		!raft_join_parse((struct rp_span){data, length}, &request, &mac)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"the request is malformed or was not sent to a peer URL, or too many are open");
 		return;

@@ -9,12 +9,13 @@
 #include <stdio.h>
 #include <sys/random.h>
 
+#include <api/grpc/client.h>
 #include <api/peer/peer.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <node/control/raft/lobby.h>
-#include <node/control/raft/raft_transport.h>
+#include <node/control/raft/join_wire.h>
 
 #include "raft_priv.h"
 
