@@ -132,6 +132,8 @@ struct rp_nats_settings {
 	 */
 	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	enum rp_nats_leader leader;
+	bool has_long_lacked_leader; /**< The leader has been missing for longer than an election.
+				      */
 	bool auth_required;
 	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */

@@ -88,7 +88,8 @@ static bool changes_info(const struct rp_nats_settings *old, const struct rp_nat
 {
 	if (now->lame_duck != old->lame_duck || now->payload_bytes_max != old->payload_bytes_max)
 		return true;
-	if (now->leader != old->leader)
+	if (now->leader != old->leader ||
+		now->has_long_lacked_leader != old->has_long_lacked_leader)
 		return true;
 	return strcmp(now->local_urls, old->local_urls) != 0;
 }

@@ -105,7 +105,7 @@ def open_stream(node, path, body):
 
 def test_a_node_tells_its_clients(cluster):
     node = cluster.nodes[0]
-    client = Client(node.nats, protocol=1)
+    client, stock_client = Client(node.nats, protocol=1), Client(node.nats, protocol=1)
     client.subscribe("$RP.E.>", sid="events")
     client.send(b"PUB $RP.C.0.leader 0\r\n\r\n")
 
@@ -115,6 +115,10 @@ def test_a_node_tells_its_clients(cluster):
             subjects = [message.subject for message in client.mail["events"]]
             return client.infos[-1]["ringpost_leader"] is has_leader and subjects[-1] == f"$RP.E.0.leader.{has_leader:d}"
         wait_until(f"the node reports {has_leader}", has_reported)
+
+    def is_lame_duck(c):
+        c.flush()
+        return c.infos[-1]["ldm"]
 
     def stream(path, body):
         return wait_until(f"{path} streams", lambda: open_stream(node, path, body))
@@ -130,6 +134,8 @@ def test_a_node_tells_its_clients(cluster):
         info = greeting(node)
         assert info["ringpost_leader"] is False
         assert set(info["connect_urls"]) == {n.nats for n in cluster.nodes}
+        wait_until("a stock client is advised to move", lambda: is_lame_duck(stock_client))
+        assert not is_lame_duck(client) and not greeting(node)["ldm"]
 
         # As in etcd, a client that requires a leader loses its streams, and its requests fail at once.
         for s in streams:

@@ -438,8 +438,8 @@ static json_t *client_ip_json(const struct rp_nats_conn *conn)
 }
 
 /*
- * Adds the members of INFO that are the same for all clients. "ldm" is lame-duck mode, and "proto"
- * 1 says that the server may send further INFO lines.
+ * Adds the members of INFO that are the same for all clients. "proto" 1 says that the server may
+ * send further INFO lines.
  */
 static void describe_server(json_t *info, const struct rp_nats *nats)
 {
@@ -458,7 +458,6 @@ static void describe_server(json_t *info, const struct rp_nats *nats)
 	json_object_set_new(info, "jetstream", json_true());
 	json_object_set_new(info, "max_payload", json_integer(s->payload_bytes_max));
 	json_object_set_new(info, "auth_required", json_boolean(s->auth_required));
-	json_object_set_new(info, "ldm", json_boolean(s->lame_duck));
 	if (s->leader != RP_NATS_LEADER_UNUSED)
 		json_object_set_new(
 			info, "ringpost_leader", json_boolean(s->leader == RP_NATS_LEADER_KNOWN));
@@ -482,6 +481,20 @@ static json_t *urls_json(const char *list)
 	return urls;
 }
 
+/* Returns true if INFO should announce lame-duck mode, which advises the client to move. */
+static bool advises_move(const struct rp_nats_conn *conn)
+{
+	const struct rp_nats_settings *s = &conn->nats->settings;
+
+	if (s->lame_duck)
+		return true;
+	/* An SDK compares the nodes' leaders, and any new client may turn out to be an SDK. */
+	if (conn->jobs.subscribed || !conn->protocol.pong_sent)
+		return false;
+	/* A stock client knows no other warning. The node keeps serving such a client. */
+	return s->has_long_lacked_leader;
+}
+
 /*
  * Adds the members of INFO that depend on the client. "connect_urls" lists the addresses to which
  * the client can fail over.
@@ -495,6 +508,7 @@ static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
 	const char *urls = conn->client.loopback ? s->local_urls : s->remote_urls;
 	bool uses_tls = conn->client.uses_tls;
 
+	json_object_set_new(info, "ldm", json_boolean(advises_move(conn)));
 	json_object_set_new(info, "client_id", json_integer((json_int_t)id));
 	json_object_set_new(info, "client_ip", client_ip_json(conn));
 	json_object_set_new(info, "tls_required", json_boolean(uses_tls));

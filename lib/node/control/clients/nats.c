@@ -32,6 +32,9 @@
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)
+/* Stock clients are advised to move after this long without a leader, which outlasts an election.
+ */
+#define LEADER_WAIT_NS (5 * RP_NS_PER_S)
 #define ACCEPTS_MAX 32
 /* A shard greets this many new clients in a loop iteration, each with three system calls. */
 #define GREETINGS_MAX 4
@@ -82,6 +85,7 @@ struct control_nats {
 	bool has_started;
 	struct rp_conf_endpoints addresses; /* Those of nats.listen. */
 	struct rp_nats_node node;
+	uint64_t leader_lost_ns; /* The time since which the leader is missing, or 0. */
 	struct nats_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count;
 	/* The indexes of the shards that serve clients, which divide nats.memory_bytes. */
@@ -492,6 +496,20 @@ static void describe_node(const struct control_nats *n, struct rp_nats_settings 
 	s->verifies_certificates = conf->tls.client_cert_auth || conf->tls.ca_file[0] != '\0';
 }
 
+/* Records whether the leader is missing, and returns for how long it has been. */
+static uint64_t time_without_leader_ns(struct control_nats *n, enum rp_nats_leader leader)
+{
+	uint64_t now_ns = rp_loop_now_ns(n->env->loop);
+
+	if (leader != RP_NATS_LEADER_MISSING) {
+		n->leader_lost_ns = 0;
+		return 0;
+	}
+	if (n->leader_lost_ns == 0)
+		n->leader_lost_ns = now_ns;
+	return now_ns - n->leader_lost_ns;
+}
+
 static uint32_t ping_interval_s(const struct rp_conf *conf)
 {
 	/* The default of nats-server's ping_interval. */
@@ -510,6 +528,7 @@ static void update(void *ctx)
 	struct control_nats_limit limit = control_limits_nats_connections(conf);
 	struct rp_nats_settings s;
 	char error[256];
+	uint64_t leaderless_ns;
 	bool has_successor;
 
 	/* The padding takes part in the comparison below. */
@@ -519,6 +538,8 @@ static void update(void *ctx)
 		s.replicas_max = RP_MAX(n->raft->status->voters, 1u);
 	describe_node(n, &s);
 	s.leader = leader_state(n);
+	leaderless_ns = time_without_leader_ns(n, s.leader);
+	s.has_long_lacked_leader = leaderless_ns >= LEADER_WAIT_NS;
 	has_successor = list_peers(n, &s);
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = rp_conf_nats_shard_memory_bytes(conf, n->serving_count);
