@@ -98,6 +98,8 @@ static struct rp_raft *read_raft(struct survey *s, const struct rp_raft_stored *
 	if (!raft)
 		return NULL;
 	s->index = rp_raft_last_entry(raft, &s->term);
+	/* The disk learns of a commit only with the next entry, which may never have come. */
+	rp_raft_apply_whole_log(raft);
 	member = rp_raft_member_find(rp_raft_machine(raft), s->node);
 	if (member)
 		s->name = member->name;

@@ -234,6 +234,12 @@ const struct rp_raft_status *rp_raft_status(const struct rp_raft *r);
 /** Returns the index of the last entry in the log or the snapshot, and stores that entry's term. */
 uint64_t rp_raft_last_entry(const struct rp_raft *r, uint64_t *term);
 
+/**
+ * Applies the entries of the log that are not known to be committed. The store then has what a
+ * cluster forced from this log would have. The member may only be read and destroyed afterwards.
+ */
+void rp_raft_apply_whole_log(struct rp_raft *r);
+
 /** Returns true if neither the store nor the log knows of another member, present or removed. */
 bool rp_raft_was_always_alone(const struct rp_raft *r);
 

@@ -260,6 +260,12 @@ struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 	return r;
 }
 
+void rp_raft_apply_whole_log(struct rp_raft *r)
+{
+	r->lib.commit_index = r->log.last;
+	raft_apply_run(r, UINT64_MAX);
+}
+
 void rp_raft_destroy(struct rp_raft *r)
 {
 	if (!r)

@@ -222,3 +222,12 @@ def test_survey(start, tmp_path):
     Path(node.data, "identity").unlink()
     assert copies_in(survey(node)) == {"S": ("unrecorded", COUNT, 0)}
     assert "check that its volume is mounted" in node.run_ctl("survey", tmp_path, status=1).stderr
+
+
+def test_survey_after_power_failure(start):
+    """The survey uses the last entry of the Raft log, which names the copies, although no disk knows of its commit."""
+    c = start(make_cluster(3))
+    fill(c, "S", range(5), replicas=3)
+    wait_served(c, ["S"])
+    c.kill()
+    assert {"S": ("complete", 5, 0)} in [copies_in(survey(node)) for node in c.nodes]
