@@ -13,6 +13,7 @@
 #include <base/util/assert.h>
 
 #include <api/grpc/response.h>
+#include <api/grpc/unpacker.h>
 
 #include "fake_grpc.h"
 
@@ -213,6 +214,12 @@ bool rp_grpc_call_refuse_if_unread(struct rp_grpc_call *c)
 
 void rp_grpc_call_charge(struct rp_grpc_call *c, ssize_t bytes)
 {
+}
+
+/* The fake server has no second thread, so a service does the work on its own thread. */
+int rp_grpc_unpack(struct rp_grpc_call *call, const struct rp_grpc_unpack_request *request)
+{
+	return -ENOMEM;
 }
 
 size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *c)
