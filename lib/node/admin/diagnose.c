@@ -21,6 +21,7 @@
 #include <base/util/node_name.h>
 #include <base/util/size.h>
 #include <model/key.h>
+#include <model/restore_key.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/restart.h>
 #include <node/admin/scan.h>
@@ -151,6 +152,21 @@ static void check_resources(struct rp_admin *admin, struct findings *all)
 		"find the clients that do not read their responses");
 	check_usage(all, "connections_low", "limits.connections", server.conns_open,
 		conf->limits.connections, "let the clients share connections");
+}
+
+static void check_restore(struct rp_admin *admin, struct findings *all)
+{
+	struct rp_kv_record marker;
+	struct finding *x;
+
+	if (!rp_kv_record_get(store_of(admin), rp_span_of(RP_RESTORE_KEY), &marker) ||
+		marker.deleted)
+		return;
+	x = report(all, false, "restore_unfinished",
+		"the restore of a backup has not ended, so messages and users may be missing, auth may "
+		"be off, and no automatic rebalance starts");
+	REMEDY(x, "if `ringpostctl restore` is not running, run the same command again, or give up "
+		  "the rest of the backup with `etcdctl del " RP_RESTORE_KEY "`");
 }
 
 static void check_expiry(struct findings *all, const char *option, int64_t expiry_s)
@@ -510,6 +526,7 @@ static void diagnose_reply(
 	RP_ASSERT(all != NULL);
 	all->count = 0;
 	check_resources(admin, all);
+	check_restore(admin, all);
 	check_certificates(admin, all);
 	check_restart(admin, all);
 	check_racks(admin, all);
