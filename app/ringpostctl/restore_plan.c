@@ -277,7 +277,7 @@ static void print_shortage(const struct plan *p, const struct saved_queue *misfi
 		sum.disk_bytes += p->order[i]->size.disk_bytes * copies_of(p, p->order[i]);
 	}
 	fprintf(stderr,
-		"ringpostctl: the backup does not fit, because the nodes lack the space for queue \"%s\"; add disk space or nodes, raise limits.queue_memory_bytes, or restore fewer queues\n",
+		"ringpostctl: the backup does not fit, because the nodes lack the space for queue \"%s\"; add disk space or nodes, lower queues.disk_reserve_bytes, raise limits.queue_memory_bytes, or restore fewer queues\n",
 		QUEUE_TEXT(misfit->name));
 	print_size("  each copy of that queue needs", misfit->size);
 	print_size("  all copies of all queues need", sum);

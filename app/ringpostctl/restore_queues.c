@@ -302,6 +302,16 @@ static struct rp_queue_policy storage_of(const Ringpost__V1__SettingsReply *repl
 	return policy;
 }
 
+/* Returns true if the queue's own definition in the cluster has the field `durability`. */
+static bool defines_durability(const Ringpost__V1__SettingsReply *reply)
+{
+	for (size_t i = 0; i < reply->n_settings; i++) {
+		if (strcmp(reply->settings[i]->name, "durability") == 0)
+			return strcmp(reply->settings[i]->source, "definition") == 0;
+	}
+	return false;
+}
+
 /* Predicts the durability and the copies of a queue, from the cluster's and the new definitions. */
 static int predict_storage(struct client *c, const struct restore_queues *r, struct saved_queue *q,
 	const struct rp_catalog *definitions)
@@ -311,7 +321,7 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 	char name[RP_NAME_BYTES_MAX + 1] = "";
 	struct rp_catalog_settings added = {0};
 	struct rp_queue_policy policy;
-	bool is_defined;
+	bool is_defined, is_chosen;
 
 	request.queue = memcpy(name, q->name.data, q->name.length);
 	reply = backup_call(c, "/ringpost.v1.Admin/Settings", &request.base,
@@ -320,6 +330,7 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 		return 1;
 	policy = storage_of(reply);
 	is_defined = reply->defined;
+	is_chosen = defines_durability(reply);
 	ringpost__v1__settings_reply__free_unpacked(reply, NULL);
 	/* A restore of selected queues keeps the cluster's own definition of a queue. */
 	if (!is_defined || r->selection_count == 0)
@@ -334,9 +345,9 @@ static int predict_storage(struct client *c, const struct restore_queues *r, str
 
 	/* The durability has come from a pattern, a policy or another queue, which is not restored.
 	 */
-	if (r->selection_count > 0 && !is_defined && q->durability < q->saved_durability) {
+	if (r->selection_count > 0 && !is_chosen && q->durability < q->saved_durability) {
 		fprintf(stderr,
-			"ringpostctl: queue \"%s\" had the durability %s, but would get %s, because the cluster lacks the source of that setting; define the queue with `ringpostctl queue set` first\n",
+			"ringpostctl: queue \"%s\" had the durability %s, but would get %s, because the cluster lacks the source of that setting; set the queue's durability with `ringpostctl queue set` first\n",
 			QUEUE_TEXT(q->name), durability_word(q->saved_durability),
 			durability_word(q->durability));
 		return 1;
