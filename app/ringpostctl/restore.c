@@ -610,9 +610,14 @@ static int restore_snapshot(struct client *c, struct keys *k)
 		print_key_summary(k, without_lease);
 		rc = restore_auth(c, &k->auth, /* resumes= */ false);
 	}
-	if (rc == 0)
-		return restore_auth_enable(c, &k->auth);
-	fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
+	if (rc != 0) {
+		fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
+			stderr);
+		return 1;
+	}
+	if (!k->auth.enabled || restore_auth_enable(c) == 0)
+		return 0;
+	fputs("ringpostctl: everything is restored, but auth is still off; run `etcdctl auth enable`\n",
 		stderr);
 	return 1;
 }
@@ -739,9 +744,10 @@ static int run_stages(struct client *c, struct keys *k, struct restore_queues *r
 	if (put_range(c, k, first_obstacle, k->count) != 0)
 		return 1;
 	print_key_summary(k, without_lease);
-	if (restore_auth(c, &k->auth, /* resumes= */ stage == STAGE_END) != 0)
+	if (restore_auth(c, &k->auth, /* resumes= */ stage != STAGE_NONE) != 0)
 		return 1;
-	return marker_delete(c);
+	/* Later calls would need a login, so the node deletes the marker when it enables auth. */
+	return k->auth.enabled ? restore_auth_enable(c) : marker_delete(c);
 }
 
 static int restore_whole(struct client *c, struct keys *k, struct restore_queues *r)
@@ -756,10 +762,7 @@ static int restore_whole(struct client *c, struct keys *k, struct restore_queues
 		return 1;
 	if (stage != STAGE_NONE)
 		puts("continuing an interrupted restore");
-	if (run_stages(c, k, r, stage) != 0)
-		return interrupted();
-	/* Authentication comes last, because later calls would need a login. */
-	return restore_auth_enable(c, &k->auth);
+	return run_stages(c, k, r, stage) == 0 ? 0 : interrupted();
 }
 
 /* ---- selected queues ---- */

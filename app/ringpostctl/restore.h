@@ -47,8 +47,12 @@ int restore_auth_check(struct client *c);
  */
 int restore_auth(struct client *c, struct restore_auth *a, bool resumes);
 
-/** Enables authentication if `a->enabled` is set. Returns 0, or 1 after printing the failure. */
-int restore_auth_enable(struct client *c, const struct restore_auth *a);
+/**
+ * Enables authentication. With `c->restores`, the node deletes RP_RESTORE_KEY in the same commit.
+ *
+ * @return 0, or 1 after printing the failure.
+ */
+int restore_auth_enable(struct client *c);
 
 /** Frees the users and roles that restore_auth_read() decoded. */
 void restore_auth_free(struct restore_auth *a);

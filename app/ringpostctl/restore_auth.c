@@ -260,13 +260,9 @@ int restore_auth(struct client *c, struct restore_auth *a, bool resumes)
 	return rc;
 }
 
-int restore_auth_enable(struct client *c, const struct restore_auth *a)
+int restore_auth_enable(struct client *c)
 {
 	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
 
-	if (!a->enabled || call_empty(c, AUTH("AuthEnable"), &enable.base) == 0)
-		return 0;
-	fputs("ringpostctl: everything is restored, but auth is still off; run `etcdctl auth enable`\n",
-		stderr);
-	return 1;
+	return call_empty(c, AUTH("AuthEnable"), &enable.base);
 }

@@ -9,10 +9,27 @@
 
 #include <base/util/log.h>
 #include <etcdserverpb/auth.pb-c.h>
+#include <model/restore_key.h>
 
 #include "service_priv.h"
 
 /* ---- enable, disable, status ---- */
+
+/*
+ * Returns the delete of RP_RESTORE_KEY for a call of `ringpostctl restore`, and otherwise NULL. The
+ * command cannot delete the key after auth is on, because a backup has no password to log in with.
+ * After an earlier delete, an interruption would leave a finished restore with auth off.
+ */
+static const struct rp_kv_op *end_of_restore(struct auth_call *c)
+{
+	struct rp_kv_op *op;
+
+	if (!rp_grpc_call_metadata(c->base.call, "ringpost-restore", NULL))
+		return NULL;
+	op = rp_arena_alloc(&c->base.arena, sizeof(*op));
+	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del.key = rp_span_of(RP_RESTORE_KEY)};
+	return op;
+}
 
 AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 {
@@ -21,9 +38,12 @@ AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 	const char *refusal = b->consensus ? b->consensus->auth_refusal(b->consensus->ctx)
 			      : b->has_peers && b->has_peers(b->ctx) ? AUTH_TEXT_CLUSTER
 								     : NULL;
-	struct auth_change d;
+	struct auth_change d = auth_change_begin(c, AUTH_CHANGES_MAX);
 
-	if (auth->enabled) {
+	d.companion = end_of_restore(c);
+	if (auth->enabled && d.companion) {
+		auth_change_propose(&d, false, "finished a restore");
+	} else if (auth->enabled) {
 		auth_change_none(c);
 	} else if (refusal) {
 		auth_refuse(c, refusal);
@@ -36,7 +56,6 @@ AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 			RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
 				"auth: a restart of this node will turn auth off and forget all users; set "
 				"auth.required and auth.root_password_file to start with auth on");
-		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		auth_change_add(&d, "enabled", (struct rp_span){0})->type = RP_KV_SYSTEM_PUT;
 		auth_change_propose(&d, false, "enabled auth");
 	}

@@ -26,6 +26,8 @@ from harness.users import PASSWORD, User
 
 DEADLINE_S = 120
 HOUR_MS = 3600000
+MARKER = "/ringpost-restore"
+H2_PREFACE_BYTES, H2_HEAD_BYTES, H2_HEADERS = 24, 9, 1
 
 
 @pytest.fixture(autouse=True)
@@ -117,6 +119,39 @@ def kill_restore(node, limit, *words):
     process.kill()
     process.wait()
     gate.opened.set()
+
+
+def restore_until_call(node, calls):
+    """Kills `ringpostctl restore` when it begins its call after `calls` others. Returns False if the command succeeds first."""
+    def respond():
+        with contextlib.suppress(OSError):
+            while data := far.recv(65536):
+                near.sendall(data)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(DEADLINE_S)
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        process = subprocess.Popen(node.ctl_command("restore", "file", endpoints=address))
+        near, far = listener.accept()[0], socket.create_connection(node.client.split(":"))
+    responder = threading.Thread(target=respond, daemon=True)
+    with near, far, near.makefile("rb") as requests:
+        for s in (near, far):
+            s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        responder.start()
+        far.sendall(requests.read(H2_PREFACE_BYTES))
+        with contextlib.suppress(ConnectionResetError):
+            while head := requests.read(H2_HEAD_BYTES):
+                calls -= head[3] == H2_HEADERS
+                if calls < 0:
+                    process.kill()
+                    break
+                far.sendall(head + requests.read(int.from_bytes(head[:3], "big")))
+        status = process.wait(DEADLINE_S)
+        with contextlib.suppress(OSError):
+            far.shutdown(socket.SHUT_RDWR)
+        responder.join()
+    assert calls < 0 or status == 0
+    return calls < 0
 
 
 def follow_guide(node, command):
@@ -503,8 +538,37 @@ def test_resume():
         c.restart()
         ctl(node, "restore", "file")
         assert first + drain(c, "q", 2000) == list(range(2000))
-        assert node.get("key") == "value" and node.get("/ringpost-restore") is None
+        assert node.get("key") == "value" and node.get(MARKER) is None
         assert node.post("auth/role/list", {})["roles"] == ["other"]
+
+
+def test_kill_at_every_call():
+    """A restore that is killed before each of its calls in turn ends with the messages, the users, and auth on."""
+    with running(1) as (c, node):
+        node.define("q", **DISK)
+        fill(node, "q", 3)
+        User(node).enable_auth().add_user("app", readwrite=["/q/"])
+        ctl(node, "--user", f"root:{PASSWORD}", "backup", "file")
+    with running(1) as (c, node):
+        calls, marker = 0, None
+        while restore_until_call(node, calls):
+            calls += 1
+            assert calls < 200
+            if node.get(MARKER) == marker:
+                continue
+            if marker is None:
+                assert "restore_unfinished" in ctl(node, "doctor", "-j", status=None)
+                # A user that an operator adds meanwhile does not keep the saved users out.
+                User(node).add_user("operator")
+            # The command skips the finished stages, so the count begins again.
+            calls, marker = 0, node.get(MARKER)
+        assert User(node).get("key").error
+        root = User(node, "root")
+        assert "kvs" not in root.ok("kv/range", key=b64(MARKER))
+        assert root.ok("auth/user/list")["users"] == ["app", "operator", "root"]
+        assert not User(node, "app").get("/q/q").error and User(node, "app").get("key").error
+        root.ok("auth/disable")
+        assert drain(c, "q") == [0, 1, 2]
 
 
 def test_selection():
@@ -526,6 +590,11 @@ def test_selection():
         assert 'no definition of a queue "typo"' in ctl(node, "restore", "file", "one", "typo", status=1)
         assert '"other" already has 1000 messages' in ctl(node, "restore", "file", "o*", status=1)
         assert '"by-pattern" had the durability disk' in ctl(node, "restore", "file", "by-pattern", status=1)
+        node.define("by-pattern", ttl_ms=HOUR_MS)
+        assert '"by-pattern" had the durability disk' in ctl(node, "restore", "file", "by-pattern", status=1)
+        node.define("by-*", **DISK)
+        ctl(node, "restore", "file", "by-pattern")
+        assert wait_state(c, "by-pattern")["messages"] == 1000
         assert node.get(DEFINITIONS + "one") is None
         kill_restore(node, MIB, "file", "one", "S")
         ctl(node, "restore", "file", "one", "S")
@@ -606,6 +675,7 @@ def test_secure(ca):
     with secured() as (node, root):
         assert "give --user" in ctl(node, "restore", "file", status=1)
         as_user("root", "restore", "file")
+        assert "kvs" not in User(node, "root").ok("kv/range", key=b64(MARKER))
         assert as_user("app", "consume", "q", "-n", "1") == "payload\n"
 
 
