@@ -45,7 +45,8 @@ static bool needs_own_connection(const struct options *o)
 	       command == backup || command == restore || command == publish ||
 	       command == consume || command == consumer_remove || command == queue_set ||
 	       command == queue_unset || command == queue_pause || command == queue_resume ||
-	       command == member_remove || command == force_new_cluster || fails_over(o);
+	       command == member_remove || command == member_replace ||
+	       command == force_new_cluster || fails_over(o);
 }
 
 /* Returns true for the commands that change one node, or whose answer holds for one node. */

@@ -8,6 +8,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <ringpost/v1/admin.pb-c.h>
 
+#include "cluster.h"
 #include "commands.h"
 
 /* The survivors of a forced cluster get this long to elect a leader. */
@@ -199,6 +200,43 @@ static Ringpost__V1__ForceNewClusterReply *force_call(
 		&ringpost__v1__force_new_cluster_reply__descriptor);
 }
 
+/* Returns true if a member responds and knows a Raft leader. */
+static bool reports_leader(struct cluster *cluster, struct member *m)
+{
+	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
+	Ringpost__V1__StatusReply *r = cluster_call(cluster, m, "Status", &q.base);
+	bool has_leader = r && r->raft && r->raft->leader != 0;
+
+	ringpost__v1__status_reply__free_unpacked(r, NULL);
+	return has_leader;
+}
+
+/*
+ * Checks that no other member in reach has a leader. The connected node may only be cut off from a
+ * working majority, which a forced cluster would remove. Returns 0, or 1 after printing the
+ * failure.
+ */
+static int require_no_leader(struct client *c, const struct options *o)
+{
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
+
+	for (size_t i = 0; rc == 0 && i < cluster.count; i++) {
+		struct member *m = &cluster.members[i];
+
+		if (m->view->self || !m->view->connected)
+			continue;
+		if (!reports_leader(&cluster, m))
+			continue;
+		fprintf(stderr,
+			"ringpostctl: member %s reports that the cluster has a leader, so no majority is lost; run `ringpostctl doctor` at that member\n",
+			MEMBER_NAME(m));
+		rc = 1;
+	}
+	cluster_close(&cluster);
+	return rc;
+}
+
 /* Waits until the forced cluster serves. Returns 0, or 1 after printing the failure. */
 static int await_forced_cluster(struct client *c, const struct options *o)
 {
@@ -227,6 +265,10 @@ int force_new_cluster(struct client *c, const struct options *o)
 	if (!o->accept_loss)
 		return bad_usage(
 			"a forced cluster loses the writes that reached no survivor; confirm with --accept-loss");
+	if (o->local)
+		return bad_usage("a forced cluster concerns all survivors; omit --local");
+	if (require_no_leader(c, o) != 0)
+		return 1;
 	first = force_call(c, o, /* accept_loss= */ true);
 	if (!first)
 		return 1;

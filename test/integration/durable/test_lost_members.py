@@ -8,9 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import build
-from harness.common import run, wait_until
+from harness.common import need, run, wait_until
 from harness.durable import DISK, dispatcher, drain, fill, wait_state
-from harness.members import SmallCluster
+from harness.faults import dropping
+from harness.members import ONE_SHARD_MEMORY, SmallCluster
+from harness.namespaces import PartitionedCluster
 from integration.durable.clusters import make_cluster
 
 
@@ -158,6 +160,20 @@ def test_force_refusals(start):
     c.restart(a)
     a.put("key", "value")
     assert member_names(a) == [a.name]
+
+
+def test_force_beside_a_leader(enter):
+    """A member that has only lost contact with the leader learns from another member that the cluster works."""
+    need("nft")
+    c = PartitionedCluster(3, ONE_SHARD_MEMORY)
+    enter(c).enter_hub()
+    c.join()
+    leader = c.leader()
+    cut_off, witness = c.others(leader)
+    with dropping([(cut_off, leader), (leader, cut_off)]):
+        wait_until("the command is refused", lambda: f"member {witness.name} reports that the cluster has a leader" in
+                   cut_off.run_ctl("force-new-cluster", cut_off.name, witness.name, "--accept-loss", status=1).stderr)
+    assert len(member_names(witness)) == 3
 
 
 def test_copy_without_record(start, tmp_path):
