@@ -8,11 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import build
-from harness.common import need, run, wait_until
+from harness.common import need, run, wait_until, write_private
 from harness.durable import DISK, dispatcher, drain, fill, wait_state
 from harness.faults import dropping
 from harness.members import ONE_SHARD_MEMORY, SmallCluster
 from harness.namespaces import PartitionedCluster
+from harness.secure_cluster import PASSWORD
+from harness.users import DENIED, User
 from integration.durable.clusters import make_cluster
 
 
@@ -174,6 +176,24 @@ def test_force_beside_a_leader(enter):
         wait_until("the command is refused", lambda: f"member {witness.name} reports that the cluster has a leader" in
                    cut_off.run_ctl("force-new-cluster", cut_off.name, witness.name, "--accept-loss", status=1).stderr)
     assert len(member_names(witness)) == 3
+
+
+def test_force_with_auth(start):
+    """Root can log in and force a cluster without a leader, also after a restart. Another user cannot force one."""
+    c = SmallCluster(2)
+    for n in c.nodes:
+        n.extra["auth"] = {"required": True, "root_password_file": write_private(f"{n.dir}/password", PASSWORD), "bcrypt_cost": 4}
+    survivor = start(c).nodes[0]
+    User(survivor, "root").add_user("ann", readwrite=["\0"])
+    # This write follows the changes of users, so that the survivor knows their outcome after its restart.
+    assert not User(survivor, "root").put("key").error
+    c.kill()
+    survivor.start()
+    command = ("force-new-cluster", survivor.name, "--accept-loss")
+    wait_until("the user is refused", lambda: DENIED in survivor.run_ctl(
+        "--user", f"ann:{PASSWORD}", *command, endpoints=survivor.client, status=1).stderr)
+    survivor.run_ctl("--user", f"root:{PASSWORD}", *command, endpoints=survivor.client)
+    assert not User(survivor, "ann").put("key").error
 
 
 def test_copy_without_record(start, tmp_path):
