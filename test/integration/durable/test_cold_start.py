@@ -87,6 +87,7 @@ def test_forced_cluster(start):
     survivor.flags = ["--force-new-cluster"]
     c.start(survivor)
     wait_state(c, "disk", "offline")
+    assert "or a forced cluster has forgotten" in survivor.run_ctl("recover", "disk", "--dry-run").stdout
 
 
 @pytest.mark.parametrize("nodes, queues", [

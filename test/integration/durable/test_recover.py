@@ -125,7 +125,7 @@ def test_rebuilt_index(start, harm):
     wait_served(c, ["S"], ("offline",))
     report = recover(node, "--all", "--accept-loss")
     assert f"queue S is back with {COUNT + 2} messages" in report
-    assert "gone: unknown; the index was rebuilt from the data files, so acked messages may return" in report
+    assert "gone: unknown; the index was rebuilt" in report and "files are lost, and acked messages may return" in report
     wait_served(c, ["S"])
     assert bulk.Client(node).must("S.x", "keyed", {"Nats-Msg-Id": "key"})["duplicate"]
     assert drain(c, "S") == [*(value_of("S", i) for i in range(COUNT)), large, b"keyed"]
