@@ -213,12 +213,17 @@ static bool host_parse(struct host *h, const char *word)
 	return is_host_name(h->name) && (is_host_name(address) || is_ipv6_host(address));
 }
 
-/* Returns the host that has the name or the address of `h`, or NULL. */
+/* Returns true if the certificate of `h` is valid for a name or an address. */
+static bool host_is_called(const struct host *h, const char *text)
+{
+	return strcasecmp(h->name, text) == 0 || strcasecmp(h->address, text) == 0;
+}
+
+/* Returns the host that shares a name or an address with `h`, or NULL. */
 static struct host *host_find(struct plan *p, const struct host *h)
 {
 	for (struct host *other = p->hosts; other < p->hosts + p->host_count; other++) {
-		if (strcasecmp(other->name, h->name) == 0 ||
-			strcasecmp(other->address, h->address) == 0)
+		if (host_is_called(other, h->name) || host_is_called(other, h->address))
 			return other;
 	}
 	return NULL;
@@ -267,6 +272,25 @@ static int host_request(struct plan *p, const char *word)
 	}
 	known->is_wanted = true;
 	return 0;
+}
+
+/* Returns true if this run adds hosts to a cluster whose only member is `p->hosts[0]`. */
+static bool grows_from_one(const struct plan *p)
+{
+	return p->host_count > 1 && p->hosts[0].is_member && !p->hosts[1].is_member;
+}
+
+/* Refuses to leave a member of a larger cluster with a configuration that lists no peer. */
+static int growth_check(const struct plan *p)
+{
+	const char *name = p->hosts[0].name;
+
+	if (!grows_from_one(p) || p->hosts[0].is_wanted)
+		return 0;
+	fprintf(stderr,
+		"ringpostctl: the configuration of %s lists no other host, so %s would found a second cluster after a loss of its data; move %s/hosts/%s away, and name %s together with the new hosts\n",
+		name, name, p->folder, name, name);
+	return 1;
 }
 
 static int member_load(struct plan *p, const char *name)
@@ -500,7 +524,7 @@ static void host_steps_print(const struct plan *p, const struct host *h)
 	shell_word_print(stdout, p->folder);
 	printf("/hosts/%s root@%s:ringpost-files\n", h->name, h->url_host);
 	/* A running node keeps its configuration, and loads a new certificate by itself. */
-	if (h->is_member)
+	if (h->is_member && !grows_from_one(p))
 		printf("  ssh root@%s 'install -g ringpost -m 440 ringpost-files/node.* /etc/ringpost && rm -r ringpost-files'\n",
 			h->address);
 	else
@@ -548,6 +572,8 @@ int init(struct client *c, const struct options *o)
 		rc = cluster_load(&p);
 	for (int i = 0; rc == 0 && i < o->argc; i++)
 		rc = host_request(&p, o->argv[i]);
+	if (rc == 0)
+		rc = growth_check(&p);
 	if (rc == 0 && p.is_new)
 		rc = cluster_create(&p);
 	if (rc == 0)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the files that `ringpostctl init` writes. The test of the security guide runs a cluster with them."""
 import os
+import shutil
 import stat
 
 import pytest
@@ -62,7 +63,24 @@ def test_further_host(tmp_path):
     assert "ca.key: No such file" in init(folder, "d", status=1).stderr
 
 
-@pytest.mark.parametrize("hosts", ["a a", "a=192.0.2.1 b=192.0.2.1", "../a", "a:2380", "a=", "a=0.0.0.0", "a=192.0.2.256",
+def test_growth_from_one_host(tmp_path):
+    """With an empty data_dir, a host whose configuration lists no peer would found a second cluster."""
+    folder = tmp_path / "cluster"
+    init(folder, "m=192.0.2.1")
+    before = contents(folder)
+    assert "m would found a second cluster" in init(folder, "b", "c", status=1).stderr
+    assert contents(folder) == before
+
+    shutil.rmtree(folder / "hosts/m")
+    steps = init(folder, "b", "m", "c").stdout
+    assert "root@192.0.2.1 'install -g ringpost -m 440 ringpost-files/* " in steps
+    for host in "mbc":
+        assert configuration(folder, host)["initial_cluster"] == [
+            "m=https://192.0.2.1:2380", "b=https://b:2380", "c=https://c:2380"]
+
+
+@pytest.mark.parametrize("hosts", ["a a", "a=192.0.2.1 b=192.0.2.1", "a=b b=192.0.2.1", "a=192.0.2.1 b=a",
+                                   "../a", "a:2380", "a=", "a=0.0.0.0", "a=192.0.2.256",
                                    "a,b", "a=b=c", "a" * 200])
 def test_bad_hosts(tmp_path, hosts):
     init(tmp_path / "cluster", "good", *hosts.split(), status=2)
