@@ -6,11 +6,18 @@
 #include <node/admin/admin_priv.h>
 #include <node/admin/restart.h>
 
+/*
+ * The shortest time from the start of one check to the start of the next. A check makes a TLS
+ * handshake with several peers, and a user with the read-only role may ask without a pause.
+ */
+#define CHECK_INTERVAL_NS (500 * RP_NS_PER_MS)
+
 struct admin_restart {
 	struct rp_list waiters; /**< in the order of their arrival */
 	uint64_t started_count, finished_count;
 	uint64_t finished_ns; /**< the loop time of `report` */
 	struct rp_restart_report report;
+	struct rp_loop_timer interval; /**< armed while it is too early for the next check */
 };
 
 struct waiter {
@@ -22,12 +29,16 @@ struct waiter {
 	void *ctx;
 };
 
-static void start_if_needed(struct rp_admin *admin)
+static void start_if_needed(void *ctx)
 {
+	struct rp_admin *admin = ctx;
 	struct admin_restart *r = admin->restart;
 
 	if (r->started_count > r->finished_count || rp_list_empty(&r->waiters))
 		return;
+	if (rp_loop_timer_armed(&r->interval))
+		return;
+	rp_loop_timer_in(admin->loop, &r->interval, CHECK_INTERVAL_NS);
 	r->started_count++;
 	admin->ops->check_restart(admin->ctx);
 }
@@ -97,6 +108,7 @@ int admin_restart_init(struct rp_admin *admin)
 {
 	admin->restart = rp_zalloc(sizeof(*admin->restart));
 	rp_list_init(&admin->restart->waiters);
+	rp_loop_timer_setup(&admin->restart->interval, start_if_needed, admin);
 	return 0;
 }
 
@@ -104,7 +116,10 @@ void admin_restart_fini(struct rp_admin *admin)
 {
 	struct admin_restart *r = admin->restart;
 
-	while (r && !rp_list_empty(&r->waiters))
+	if (!r)
+		return;
+	rp_loop_timer_cancel(&r->interval);
+	while (!rp_list_empty(&r->waiters))
 		free(rp_list_entry(rp_list_pop_front(&r->waiters), struct waiter, link));
 	free(r);
 }

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import time
 
 import pytest
 
@@ -61,6 +62,15 @@ def test_monitor(node):
 
     root.ok("auth/user/revoke", name="oncall", role=ROLE)
     assert DENIED in User(node, "oncall").unary("/ringpost.v1.Admin/Status").error
+
+
+def test_pace_of_restart_checks(node):
+    """Each check dials the peers, so a monitor that asks without a pause must not get a check for each call at once."""
+    add_monitor(node)
+    monitor, began = User(node, "oncall"), time.monotonic()
+    for method in ("Diagnose", "SafeToStop") * 2:
+        monitor.call(f"/ringpost.v1.Admin/{method}")
+    assert time.monotonic() - began > 0.9
 
 
 def test_disk_usage(node):
