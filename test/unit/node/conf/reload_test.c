@@ -354,6 +354,9 @@ static void test_each_option(void **state)
 		if (e->kind != CONF_OPTION || strcmp(e->name, "initial_cluster") == 0 ||
 			strcmp(e->name, "required") == 0)
 			continue;
+		/* A file cannot set this option. */
+		if (strcmp(e->name, "force_new_cluster") == 0)
+			continue;
 		files_for(e, before, after, sizeof(after));
 		follows_the_table((struct conf_at){.entry = e}, before, after);
 		live += e->change == CONF_LIVE;

@@ -162,7 +162,10 @@ static void args_free(struct args *a)
 		free(a->argv[i]);
 }
 
-/* Returns true for options whose validity depends on other options. The random test skips them. */
+/*
+ * Returns true for options whose validity depends on other options, or on their source. The random
+ * test skips those options.
+ */
 static bool crossed(const struct conf_entry *e)
 {
 	static const char *const names[] = {"per_peer", "heartbeat_ms", "dead_after_ms",
@@ -171,7 +174,7 @@ static bool crossed(const struct conf_entry *e)
 		"queue_bytes", "max_request_bytes", "tombstone_s", "tombstone_max_s", "gateway",
 		"ipv4", "ipv6", "device", "match", "dead_letter", "node", "peers", "mtu",
 		"neighbours", "tls", "advertise", "data_dir", "initial_cluster", "durability",
-		"required", "root_password_file", "timeout_s", "idle_s"};
+		"required", "root_password_file", "timeout_s", "idle_s", "force_new_cluster"};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(names); i++) {
 		if (strcmp(e->name, names[i]) == 0)
