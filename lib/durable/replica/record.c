@@ -143,6 +143,21 @@ struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 	return wanted;
 }
 
+/* Returns true if the voters that have stopped on purpose leave Raft without a majority. */
+static bool is_cluster_shut_down(const struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	unsigned stopped = 0;
+
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		bool is_stopping = settings->places[i].flags & RP_PLACE_STOPPING;
+
+		if (is_stopping && !reaches(dq, settings->nodes[i]))
+			stopped++;
+	}
+	return stopped > 0 && 2 * stopped >= settings->node_count;
+}
+
 void record_propose(struct durable_queue *dq, struct rp_durable_record *next)
 {
 	const struct store *store = store_of(dq);
@@ -154,6 +169,12 @@ void record_propose(struct durable_queue *dq, struct rp_durable_record *next)
 	}
 	dq->propose_ns = now_of(dq) + PROPOSAL_RETRY_NS;
 	wake_at(dq, dq->propose_ns);
+	/*
+	 * The swap would wait in the Raft leader's log, and take effect after the next start. It
+	 * could then drop the only copy that has a stop position.
+	 */
+	if (is_cluster_shut_down(dq))
+		return;
 	store->ops->swap(store->ctx, queue_name(dq->q), dq->record.version, next);
 }
 

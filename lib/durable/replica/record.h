@@ -39,7 +39,10 @@ bool record_may_await_growth(const struct durable_queue *dq);
 /** Returns the storage that the queue's settings ask for, without zero fields. */
 struct rp_queue_storage record_wanted(const struct durable_queue *dq);
 
-/** Proposes a successor of the present record, and gives `next` a version. NULL deletes. */
+/**
+ * Proposes a successor of the present record, and gives `next` a version. NULL deletes. A proposal
+ * can be lost, as it always is once a shutdown has ended Raft's majority.
+ */
 void record_propose(struct durable_queue *dq, struct rp_durable_record *next);
 
 /** Works as record_propose(), unless the last proposal is recent. The queue is then woken later. */

@@ -391,6 +391,39 @@ static void a_planned_stop_is_awaited_for_five_minutes(void **state)
 	assert_true(persist_is_healthy("q0"));
 }
 
+static void the_stop_that_ends_the_majority_changes_no_copy_set(void **state)
+{
+	unsigned leader, third;
+
+	prepare(5, RP_QUEUE_DISK);
+	start(3);
+	create(1);
+	start(5);
+	stop_on_purpose(4);
+	stop_on_purpose(3);
+	/* The Raft leader outlives the third node, and so could still append a swap. */
+	leader = (unsigned)(harness.last_leader - node_id(0));
+	third = leader == 2 ? 1 : 2;
+	rp_bridge_stop(&persist.nodes[third].bridge);
+	persist_wake_member(third);
+	stop_on_purpose(third);
+	/* An exit closes the links, so the peers notice it before the Raft leader steps down. */
+	for (unsigned i = 0; i < 3; i++)
+		c->nodes[i].heard_ns[third] = 0;
+	cluster_run(c, 8 * SEC);
+	for (unsigned i = 0; i < 3; i++) {
+		if (i != third)
+			cluster_crash(c, i);
+	}
+
+	/* Only the third node has a stop position, and one of the last two nodes stays away. */
+	cluster_start(c, leader);
+	cluster_start(c, third);
+	cluster_start(c, 3);
+	cluster_run(c, 15 * SEC);
+	put(third, 0, 10);
+}
+
 static void a_crash_is_not_awaited(void **state)
 {
 	prepare(5, RP_QUEUE_DISK);
@@ -545,6 +578,7 @@ int main(int argc, char **argv)
 		TEST(a_failover_spares_a_full_node),
 		TEST(copies_go_to_different_racks),
 		TEST(a_planned_stop_is_awaited_for_five_minutes),
+		TEST(the_stop_that_ends_the_majority_changes_no_copy_set),
 		TEST(a_crash_is_not_awaited),
 		TEST(a_queue_below_min_copies_does_not_wait),
 		TEST(a_refill_keeps_to_the_rate_limit),
