@@ -142,7 +142,9 @@ struct rp_auth {
 	uint64_t root_digest;
 	struct rp_list logins;	   /**< The logins that have succeeded (struct rp_login). */
 	uint64_t logins_expiry_ns; /**< The time to look for logins whose JWT has expired. */
-	bool is_behind;		   /**< What auth_logins_follow_backend() has found last. */
+	/** The time to end the remaining logins, or RP_NEVER after that. 0 unless the node is
+	 * behind. */
+	uint64_t lame_duck_end_ns;
 	/** The logins whose BEGIN is in flight. Any thread may change this field. */
 	_Atomic uint32_t logins_beginning;
 };
@@ -180,8 +182,8 @@ struct rp_rights auth_rights_of(struct rp_auth *auth, struct auth_user *u, bool 
 void auth_logins_refresh(struct rp_auth *auth);
 
 /**
- * Fails the logins without lame-duck mode when the node falls behind. Call this function once in
- * every loop iteration.
+ * Fails the logins without lame-duck mode when the node falls behind. With auth, the other logins
+ * follow some seconds later. Call this function once in every loop iteration.
  */
 void auth_logins_follow_backend(struct rp_auth *auth);
 

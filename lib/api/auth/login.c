@@ -22,6 +22,8 @@
 /* The number of logins whose BEGIN may be on its way to the control thread. */
 #define BEGINNING_MAX 4096
 #define EXPIRY_SCAN_NS (100 * RP_NS_PER_MS)
+/* A node that is behind ends the logins that lame-duck mode has not ended within this time. */
+#define LAME_DUCK_NS (5 * RP_NS_PER_S)
 #define TEXT_NO_CREDENTIALS "ringpost: auth is on; connect with a user and a password"
 #define TEXT_REVOKED "ringpost: the user has been deleted or has a new password; log in again"
 #define TEXT_EXPIRED "ringpost: the token has expired; connect with a new token"
@@ -123,19 +125,31 @@ void auth_logins_refresh(struct rp_auth *auth)
 		send_rights(rp_list_entry(n, struct rp_login, link));
 }
 
-void auth_logins_follow_backend(struct rp_auth *auth)
+static void fail_as_behind(struct rp_auth *auth, bool spares_lame_ducks)
 {
-	bool was_behind = auth->is_behind;
 	struct rp_list *n, *next;
 
-	auth->is_behind = rp_api_is_behind(auth->rpc->backend);
-	if (!auth->is_behind || was_behind)
-		return;
 	rp_list_foreach_safe (n, next, &auth->logins) {
 		struct rp_login *l = rp_list_entry(n, struct rp_login, link);
 
-		if (!l->request.has_lame_duck_mode)
+		if (!spares_lame_ducks || !l->request.has_lame_duck_mode)
 			fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_BEHIND);
+	}
+}
+
+void auth_logins_follow_backend(struct rp_auth *auth)
+{
+	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
+
+	if (!rp_api_is_behind(auth->rpc->backend)) {
+		auth->lame_duck_end_ns = 0;
+	} else if (auth->lame_duck_end_ns == 0) {
+		auth->lame_duck_end_ns = now_ns + LAME_DUCK_NS;
+		fail_as_behind(auth, /* spares_lame_ducks= */ true);
+	} else if (auth->enabled && now_ns >= auth->lame_duck_end_ns) {
+		/* Lame-duck mode waits for running jobs, but their user may have been deleted. */
+		auth->lame_duck_end_ns = RP_NEVER;
+		fail_as_behind(auth, /* spares_lame_ducks= */ false);
 	}
 }
 
@@ -144,7 +158,7 @@ void auth_logins_expire(struct rp_auth *auth)
 	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
 	struct rp_list *n, *next;
 
-	if (now_ns < rp_auth_next_ns(auth))
+	if (!auth->enabled || now_ns < auth->logins_expiry_ns)
 		return;
 	auth->logins_expiry_ns = RP_NEVER;
 	rp_list_foreach_safe (n, next, &auth->logins) {
@@ -161,7 +175,11 @@ void auth_logins_expire(struct rp_auth *auth)
 
 uint64_t rp_auth_next_ns(const struct rp_auth *auth)
 {
-	return auth->enabled ? auth->logins_expiry_ns : RP_NEVER;
+	if (!auth->enabled)
+		return RP_NEVER;
+	if (auth->lame_duck_end_ns == 0)
+		return auth->logins_expiry_ns;
+	return RP_MIN(auth->logins_expiry_ns, auth->lame_duck_end_ns);
 }
 
 static void refuse(struct rp_login *l, const char *why, const char *reason)

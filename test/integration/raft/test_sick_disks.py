@@ -91,10 +91,15 @@ def test_logins(start):
     faults.limit_disk(sick, DISK_BYTES)
     start(c)
     root = User(healthy).enable_auth()
-    root.add_user("leaver", readwrite=["k"])
+    root.add_user("leaver", readwrite=["k", "/q/"])
     leaver = User(sick, "leaver")
     watch, session = Watch(leaver, "k"), nats_login(sick, "leaver")
     program = shm_wire.Raw(sick.socket, "leaver", PASSWORD)
+    # Lame-duck mode alone would keep this connection until its job has ended.
+    worker, requester = nats_login(sick, "leaver"), nats_login(healthy, "root")
+    jobs = worker.subscribe("$RP.JOB.endless", "workers")
+    requester.start("$RP.JOB.endless", headers={"Ringpost-Timeout-Ms": 3600000})
+    worker.take(jobs)
     with full_disk(sick, root.put):
         root.ok("auth/user/delete", name="leaver")
         assert not root.put(DEFINITIONS + "orders", '{"depth_max": 10}').error
@@ -108,6 +113,7 @@ def test_logins(start):
         with pytest.raises(ConnectionRefusedError, match=BEHIND):
             shm_wire.Raw(sick.socket, "leaver", PASSWORD)
         session.wait_closed()
+        worker.wait_closed()
         with pytest.raises((nats_wire.Closed, ConnectionError)):
             nats_wire.Client(sick.nats, user="leaver", **{"pass": PASSWORD})
         assert "is full" in sick.run_ctl("doctor", status=1).stdout
