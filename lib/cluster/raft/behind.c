@@ -12,6 +12,19 @@
 
 /* A member steps aside when a cause has lasted this long, and returns this long after its end. */
 #define PATIENCE_NS (3 * RP_NS_PER_S)
+/* A busy member lags as soon as its disk stalls, but gets as much time as an idle member. */
+#define LAG_PATIENCE_NS (5 * RP_NS_PER_S)
+/* A pause between two reviews counts for at most this long, or for one heartbeat interval. */
+#define PAUSE_MAX_NS (500 * RP_NS_PER_MS)
+
+/* Advances the clock of this file, which leaves out the stalls of the process. */
+static void advance_clock(struct rp_raft *r)
+{
+	uint64_t pause_ns = r->now_ns - r->behind.reviewed_ns;
+
+	r->behind.clock_ns += RP_MIN(pause_ns, RP_MAX(PAUSE_MAX_NS, r->heartbeat_ns));
+	r->behind.reviewed_ns = r->now_ns;
+}
 
 /* Returns the cause if the disk has long been full or hung in a cluster that can commit. */
 static enum rp_raft_behind review_disk(struct rp_raft *r)
@@ -19,8 +32,8 @@ static enum rp_raft_behind review_disk(struct rp_raft *r)
 	uint8_t flags = raft_disk_flags(r);
 
 	if (flags == 0 || !raft_cluster_can_commit(r))
-		r->behind.sound_disk_ns = r->now_ns;
-	if (r->now_ns - r->behind.sound_disk_ns < PATIENCE_NS)
+		r->behind.sound_disk_ns = r->behind.clock_ns;
+	if (r->behind.clock_ns - r->behind.sound_disk_ns < PATIENCE_NS)
 		return RP_RAFT_BEHIND_NONE;
 	return flags & WIRE_FLAG_DISK_FULL ? RP_RAFT_BEHIND_DISK_FULL : RP_RAFT_BEHIND_DISK_HUNG;
 }
@@ -35,9 +48,9 @@ static enum rp_raft_behind review_lag(struct rp_raft *r)
 
 	if (!is_following || r->applied >= r->behind.awaited) {
 		r->behind.awaited = is_following ? r->behind.leader_commit : 0;
-		r->behind.awaited_ns = r->now_ns;
+		r->behind.awaited_ns = r->behind.clock_ns;
 	}
-	if (r->now_ns - r->behind.awaited_ns < PATIENCE_NS)
+	if (r->behind.clock_ns - r->behind.awaited_ns < LAG_PATIENCE_NS)
 		return RP_RAFT_BEHIND_NONE;
 	return RP_RAFT_BEHIND_LAG;
 }
@@ -45,25 +58,27 @@ static enum rp_raft_behind review_lag(struct rp_raft *r)
 /* Returns true if a member that has stepped aside has not recovered, although no cause is due. */
 static bool is_still_sick(const struct rp_raft *r)
 {
-	/* An election restarts the clocks of the causes. */
-	if (raft_leads(r) || raft_known_leader(r) == 0)
+	if (raft_leads(r))
 		return false;
+	/* The loss of the leader ends the causes, but the member still lacks committed entries. */
 	return raft_disk_flags(r) != 0 && r->applied < r->behind.leader_commit;
 }
 
 void raft_behind_review(struct rp_raft *r)
 {
-	enum rp_raft_behind disk = review_disk(r);
-	enum rp_raft_behind lag = review_lag(r);
-	enum rp_raft_behind cause = disk != RP_RAFT_BEHIND_NONE ? disk : lag;
+	enum rp_raft_behind disk, lag, cause;
 
+	advance_clock(r);
+	disk = review_disk(r);
+	lag = review_lag(r);
+	cause = disk != RP_RAFT_BEHIND_NONE ? disk : lag;
 	/* A member that is starting serves nobody yet. */
 	if (!r->status.ready && !r->status.restored)
 		return;
 	if (cause != RP_RAFT_BEHIND_NONE)
 		r->status.behind = cause;
 	if (cause != RP_RAFT_BEHIND_NONE || is_still_sick(r))
-		r->behind.cause_ns = r->now_ns;
-	if (r->now_ns - r->behind.cause_ns >= PATIENCE_NS)
+		r->behind.cause_ns = r->behind.clock_ns;
+	if (r->behind.clock_ns - r->behind.cause_ns >= PATIENCE_NS)
 		r->status.behind = RP_RAFT_BEHIND_NONE;
 }

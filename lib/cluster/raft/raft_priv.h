@@ -163,6 +163,8 @@ struct rp_raft {
 
 	/* behind.c */
 	struct {
+		uint64_t reviewed_ns;	      /**< the time of the last review */
+		uint64_t clock_ns;	      /**< the running time, which the times below use */
 		uint64_t leader_commit;	      /**< the last commit index that a leader has sent */
 		uint64_t awaited, awaited_ns; /**< an earlier `leader_commit`, and its time */
 		uint64_t sound_disk_ns;	      /**< when the disk last was no reason to step aside */

@@ -180,11 +180,64 @@ static void test_lag(void)
 	harness.hooks.ran = slow_down_disk;
 	put_steadily(100, 100 * MS);
 	CHECK(!status_of(follower)->behind, "a member that trails by a moment is behind");
-	put_steadily(2000, 3 * MS);
+	put_steadily(2400, 4 * MS);
 	CHECK(status_of(follower)->behind == RP_RAFT_BEHIND_LAG, "the member is not behind");
 	harness.hooks.ran = NULL;
 	harness_run(10000 * MS);
 	CHECK(!status_of(follower)->behind, "the member does not return");
+}
+
+/* The end of a stall, which begins with a write of the follower. 0 before the stall. */
+static uint64_t stall_end_ns;
+
+static void expect_follower_serving(struct member *n)
+{
+	CHECK(!status_of(follower)->behind, "a short stall makes a member step aside");
+}
+
+static void stall_process(struct member *n)
+{
+	expect_follower_serving(n);
+	if (n != follower || !n->write || stall_end_ns != 0)
+		return;
+	stall_end_ns = harness.now_ns + 4500 * MS;
+	n->paused_ns = stall_end_ns;
+	/* The write ends after the member has heard from the leader again. */
+	n->write_ns = stall_end_ns + 20 * MS;
+}
+
+static void stall_disk(struct member *n)
+{
+	expect_follower_serving(n);
+	if (n != follower || !n->write || stall_end_ns != 0)
+		return;
+	stall_end_ns = harness.now_ns + 4500 * MS;
+	n->write_ns = stall_end_ns;
+}
+
+static void test_stalled_process(void)
+{
+	stall_end_ns = 0;
+	harness.hooks.ran = stall_process;
+	put_steadily(10, 1000 * MS);
+}
+
+static void test_stalled_disk_under_load(void)
+{
+	stall_end_ns = 0;
+	harness.hooks.ran = stall_disk;
+	put_steadily(400, 2 * MS);
+	harness_run(7000 * MS);
+}
+
+static void test_behind_without_leader(void)
+{
+	follower->disk_full = true;
+	put_steadily(5, 1000 * MS);
+	member_crash(leader);
+	harness_run(10000 * MS);
+	CHECK(status_of(follower)->leader == 0, "a member with a full disk has voted");
+	CHECK(status_of(follower)->behind, "a member serves although it lacks committed entries");
 }
 
 static void test_full_disks(void)
@@ -264,6 +317,7 @@ int main(void)
 {
 	static void (*const tests[])(void) = {test_appends_do_not_leak, test_old_copy,
 		test_unusable_command, test_hung_disk, test_hung_disk_with_one_write, test_lag,
+		test_stalled_process, test_stalled_disk_under_load, test_behind_without_leader,
 		test_full_disks, test_full_leader, test_restart_alone,
 		test_restart_during_auth_change, test_new_member_alone};
 	static struct raft_heap heap;
