@@ -99,6 +99,7 @@ struct durable_queue {
 	struct {
 		uint64_t uid, since_ns;
 		uint64_t dispatcher; /**< 0 if the queue was not served. */
+		uint32_t epoch;	     /**< The epoch of that dispatcher. */
 	} removal;
 
 	/** What the dispatcher keeps while its queue starts afresh with less durability. */

@@ -460,6 +460,7 @@ void lifecycle_set_record(struct rp_durable *d, struct rp_span name, struct rp_s
 static void note_removed_dispatcher(struct durable_queue *dq)
 {
 	dq->removal.dispatcher = dq->election.refusal == RP_Q_OK ? dq->record.dispatcher : 0;
+	dq->removal.epoch = dq->record.epoch;
 }
 
 void lifecycle_remove(struct queue *q)
@@ -475,7 +476,10 @@ void lifecycle_remove(struct queue *q)
  */
 static bool awaits_removed_dispatcher(const struct durable_queue *dq)
 {
-	if (dq->removal.dispatcher == 0 || dq->ended_uid == dq->removal.uid)
+	if (dq->removal.dispatcher == 0)
+		return false;
+	/* The end of an earlier epoch says nothing about the last dispatcher. */
+	if (dq->ended_uid == dq->removal.uid && dq->ended_epoch >= dq->removal.epoch)
 		return false;
 	return reaches_peer(dq, dq->removal.dispatcher);
 }

@@ -1162,6 +1162,33 @@ static void a_removal_reaches_the_only_copy_on_a_node_that_is_down(void **state)
 	assert_true(persist_disk_bytes(0) < persist.file_bytes);
 }
 
+static void a_removal_after_a_handover_waits_for_the_new_dispatcher(void **state)
+{
+	unsigned dispatcher;
+
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, SEC);
+	dispatcher = persist_dispatcher("q");
+	assert_int_not_equal(dispatcher, 0);
+
+	cut_raft(dispatcher, true);
+	cluster_run(c, 5 * SEC);
+	done = false;
+	cluster_submit(c, 3 - dispatcher, "q", RP_QUEUE_REMOVE, (struct rp_span){0},
+		(struct rp_span){0}, on_done, NULL);
+	cluster_run(c, 200 * MS);
+	assert_int_equal(persist_record("q")->version, 0);
+	assert_false(done);
+
+	/* The removal ends as soon as the dispatcher has stopped, and not by its timeout. */
+	cut_raft(dispatcher, false);
+	cluster_run(c, 2 * SEC);
+	assert_true(done);
+}
+
 static void a_removal_without_a_quorum_fails(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2215,6 +2242,7 @@ int main(int argc, char **argv)
 		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
 		TEST(a_removal_reaches_the_only_copy_on_a_node_that_is_down),
+		TEST(a_removal_after_a_handover_waits_for_the_new_dispatcher),
 		TEST(a_removal_without_a_quorum_fails),
 		TEST(a_removal_reaches_a_queue_on_a_node_that_is_cut_off),
 		TEST(the_number_of_durable_queues_is_limited),
