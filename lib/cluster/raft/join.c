@@ -67,6 +67,23 @@ static bool agrees_to_found(const struct rp_join *j, const struct rp_join_peer *
 	return (kind == RP_JOIN_EMPTY || kind == RP_JOIN_FOUNDING) && is_own_cluster(j, p);
 }
 
+/*
+ * Returns true if all peers have agreed to found at the same moment. A peer that was empty a second
+ * ago may have its volume again, so every peer must answer once more after the last has agreed.
+ */
+static bool all_agree_to_found(const struct rp_join *j, uint64_t now_ns)
+{
+	uint64_t last_agreed_ns = 0, first_heard_ns = now_ns;
+
+	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++) {
+		if (!agrees_to_found(j, p, now_ns))
+			return false;
+		last_agreed_ns = RP_MAX(last_agreed_ns, p->agreed_ns);
+		first_heard_ns = RP_MIN(first_heard_ns, p->heard_ns);
+	}
+	return last_agreed_ns <= first_heard_ns;
+}
+
 /* Copies a text from another host, which the node will log. */
 static void copy_printable(char *to, size_t size, const char *from)
 {
@@ -81,6 +98,8 @@ void rp_join_hear(
 {
 	struct rp_join_peer *p = &j->peers[peer];
 
+	if (!agrees_to_found(j, p, now_ns))
+		p->agreed_ns = now_ns;
 	p->answer = *answer;
 	copy_printable(p->answer.reason, sizeof(p->answer.reason), answer->reason);
 	p->heard_ns = now_ns;
@@ -127,9 +146,8 @@ struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns)
 		return d;
 	}
 	/* A silent peer may have the data of a cluster, so a majority of answers is not enough. */
-	for (uint32_t i = 0; i < j->peer_count; i++)
-		if (!agrees_to_found(j, &j->peers[i], now_ns))
-			return (struct rp_join_decision){RP_JOIN_WAIT};
+	if (!all_agree_to_found(j, now_ns))
+		return (struct rp_join_decision){RP_JOIN_WAIT};
 	return j->may_found ? d : (struct rp_join_decision){RP_JOIN_WAIT};
 }
 

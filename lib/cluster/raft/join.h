@@ -74,7 +74,8 @@ struct rp_join {
 		const char *name; /**< borrowed; set by the caller */
 		struct rp_join_answer answer;
 		uint64_t heard_ns;
-		char failure[128]; /**< why the last question has failed */
+		uint64_t agreed_ns; /**< the start of the peer's unbroken agreement to found */
+		char failure[128];  /**< why the last question has failed */
 	} peers[RP_RAFT_MEMBERS_MAX];
 	bool replaces_learner;
 };

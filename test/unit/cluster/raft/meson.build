@@ -6,6 +6,7 @@ if dep_libraft.found()
 		include_directories: include_directories('.'), dependencies: dep_raft)
 	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c',
 		dependencies: [raft_harness, dep_test]), kwargs: unit_test)
+	test('unit/cluster/raft/join', executable('raft_join_test', 'join_test.c', dependencies: [dep_raft, dep_cmocka]), kwargs: unit_test)
 	raft_sim = executable('raft_sim_test', 'sim_test.c', dependencies: [raft_harness, dep_test])
 	test('unit/cluster/raft/sim', raft_sim, args: [is_sanitized ? '60' : '300'], kwargs: unit_test)
 	test('unit/cluster/raft/sim/full', raft_sim, args: ['3000'], suite: 'long', timeout: 3600)
