@@ -247,8 +247,10 @@ bool clients_fill_slots(void)
 
 	if (!checker_has_space(workers_slots()))
 		return false;
+	clients.is_probing = true;
 	for (unsigned i = 0; i < workers_slots() && node >= 0; i++)
 		put_new(scenario.jobs, (unsigned)node, 0);
+	clients.is_probing = false;
 	return true;
 }
 
