@@ -1169,6 +1169,8 @@ static void a_removal_after_a_handover_waits_for_the_new_dispatcher(void **state
 	prepare(3, RP_QUEUE_DISK);
 	start_all();
 	put_many(0, 5);
+	/* The removal of an empty queue needs no commit, which would delay the result too. */
+	assert_int_equal(consume(0), 5);
 	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
 	cluster_run(c, SEC);
 	dispatcher = persist_dispatcher("q");
