@@ -15,6 +15,8 @@
 
 /* The time after which a proposal is repeated. */
 #define PROPOSAL_RETRY_NS (250 * RP_NS_PER_MS)
+/* Raft has at most five voters, so its majority is never larger than this number. */
+#define MAJORITY_MAX 3u
 
 static bool storage_is_valid(struct rp_queue_storage storage)
 {
@@ -147,15 +149,19 @@ struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 static bool is_cluster_shut_down(const struct durable_queue *dq)
 {
 	const struct rp_durable_settings *settings = &dq->d->settings;
-	unsigned stopped = 0;
+	uint32_t majority = RP_MIN(settings->node_count / 2 + 1, MAJORITY_MAX);
+	uint32_t stopped = 0;
 
 	for (uint32_t i = 0; i < settings->node_count; i++) {
-		bool is_stopping = settings->places[i].flags & RP_PLACE_STOPPING;
+		const struct peer *peer = peer_find(dq->d->qs, settings->nodes[i]);
 
-		if (is_stopping && !reaches(dq, settings->nodes[i]))
+		/* A draining node votes even if the zone rules keep the queue from that node. */
+		if (settings->nodes[i] == self_of(dq) || (peer && peer->reachable))
+			continue;
+		if (settings->places[i].flags & RP_PLACE_STOPPING)
 			stopped++;
 	}
-	return stopped > 0 && 2 * stopped >= settings->node_count;
+	return stopped > 0 && settings->node_count - stopped < majority;
 }
 
 void record_propose(struct durable_queue *dq, struct rp_durable_record *next)

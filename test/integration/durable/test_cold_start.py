@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.common import wait_until
-from harness.durable import drain, fill, view, wait_state
+from harness.durable import dispatcher, drain, fill, view, wait_state
 from harness.queue_client import Client
 from integration.durable.clusters import make_cluster
 
@@ -57,6 +57,23 @@ def test_stop_in_turn(start, missing):
     wait_state(c, "disk", "degraded")
     fill(c.nodes[0], "disk", 10, first=20)
     assert drain(c, "disk") == list(range(30))
+
+
+@pytest.mark.long
+def test_stop_five_in_turn(start):
+    """The third node's position resumes the queue, because the last two nodes have not dropped that node's copy."""
+    c = start(make_cluster(5, **GRACE))
+    c.nodes[0].define("wide", durability="disk", copies=5, min_copies=2)
+    fill(c.nodes[0], "wide", 10)
+    last = dispatcher(c, "wide")
+    first, second, third, fourth = c.others(last)
+    for n in first, second:
+        assert n.stop() == 0
+    wait_until("three copies are left", lambda: len(view(c, "wide").get("copies", [])) == 3)
+    for n in third, fourth, last:
+        assert n.stop() == 0
+    c.start(first, second, last)
+    assert drain(c, "wide") == list(range(10))
 
 
 def test_old_image(start, tmp_path):
@@ -143,3 +160,14 @@ def test_adding_a_member(start, founders, copies):
         return row.get("state") == "ok" and len(row["copies"]) == founders + 1 and row["min_copies"] == 2
     wait_until("the new member has a copy that counts", has_grown)
     assert drain(c, "grows") == list(range(count))
+
+
+@pytest.mark.long
+def test_half_of_six_is_no_shutdown(start):
+    """Raft has at most five voters, so three of six members still change records."""
+    c = start(make_cluster(6, **GRACE))
+    # The founder with the highest id does not vote.
+    by_id = sorted(c.nodes, key=lambda n: int(n.id(), 16))
+    for n in by_id[3:]:
+        assert n.stop() == 0
+    put_to_each(by_id[0], ["disk"])
