@@ -866,6 +866,7 @@ void checker_on_job(struct message *m, unsigned node, const struct job_history *
 {
 	m->job = *job;
 	m->meets_limit |= m->group && scenario.job_policy.group_depth_max;
+	m->meets_limit |= scenario.options.quota_key != NULL;
 	checker_on_put(m, node);
 	/* An inbox reports only a refusal. */
 	m->put_open = !job->has_inbox;

@@ -64,6 +64,16 @@ static const char *find_problem(void)
 	return world_problem();
 }
 
+/* Returns true if a queue lacks a copy, because the nodes have no space for its backlog. */
+static bool has_shortage(void)
+{
+	for (unsigned i = 0; i < scenario.queue_count; i++) {
+		if (persist_record(scenario.queues[i].name)->shortage != RP_DURABLE_SHORTAGE_NONE)
+			return true;
+	}
+	return false;
+}
+
 /* Restarts the nodes that are down, and waits until the cluster is healthy. */
 static bool await_health(void)
 {
@@ -81,6 +91,9 @@ static bool await_health(void)
 		/* An intact copy remains, so the checker still allows no loss. */
 		if (has_raft() && waited_ns >= 20 * SEC && waited_ns % SEC == 0)
 			world_recover_queues();
+		/* Under load, the backlog may never become small enough for a small node. */
+		if (has_raft() && waited_ns >= 30 * SEC && has_shortage())
+			clients_set_load(false);
 		run_for(POLL_NS);
 	}
 	NOTE("the cluster is healthy");
