@@ -15,6 +15,9 @@
 
 enum shutdown { IN_TURN, AT_ONCE, POWER_FAILURE, SHUTDOWN_COUNT };
 
+/* A call that an earlier partition has lost can still break a connection during the shutdown. */
+static bool has_lost_connection;
+
 static unsigned count_running(void)
 {
 	unsigned count = 0;
@@ -34,9 +37,25 @@ static unsigned random_running_node(void)
 	}
 }
 
+static bool are_running_nodes_connected(void)
+{
+	for (unsigned node = 0; node < NODES_MAX; node++) {
+		for (unsigned other = 0; other < NODES_MAX; other++) {
+			uint64_t id = sim_present_id(scenario.sim, other);
+
+			if (node == other || !world_is_up(node) || !world_is_up(other))
+				continue;
+			if (!sim_is_connected(scenario.sim, node, id))
+				return false;
+		}
+	}
+	return true;
+}
+
 static void await_exit(unsigned node)
 {
 	for (uint64_t waited_ns = 0; world_is_up(node); waited_ns += POLL_NS) {
+		has_lost_connection |= !are_running_nodes_connected();
 		if (waited_ns >= EXIT_NS) {
 			checker_fail("cold start: node %u does not exit after SIGTERM", node);
 			world_crash(node);
@@ -76,6 +95,7 @@ static unsigned shut_down(enum shutdown shutdown, unsigned members)
 {
 	unsigned orderly = 0;
 
+	has_lost_connection = false;
 	while (shutdown == IN_TURN && count_running() > 0) {
 		unsigned node = random_running_node();
 
@@ -96,7 +116,8 @@ static unsigned shut_down(enum shutdown shutdown, unsigned members)
 			world_crash(node);
 		await_exit(node);
 	}
-	return orderly;
+	/* A node that reaches no majority exits without its stop positions. */
+	return has_lost_connection ? 0 : orderly;
 }
 
 /* Returns true if a copy of a queue has stopped in order, and the running nodes are enough. */
