@@ -416,6 +416,14 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 	dq->record = *next;
 	/* become_memory_queue() needs this node if the record is gone. */
 	dq->last_dispatcher = old.dispatcher;
+	/*
+	 * A record that ends while the node catches up is history. The other nodes may have
+	 * restarted since, and would take its epoch for that of a rival of their memory queue.
+	 */
+	if (next->version == 0 && !dq->d->ready) {
+		dq->last_dispatcher = 0;
+		dq->q->epoch = 0;
+	}
 	/* Any proposal was based on the old version, so it has succeeded or can no longer succeed.
 	 */
 	dq->propose_ns = 0;

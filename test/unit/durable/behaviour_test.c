@@ -1191,6 +1191,40 @@ static void a_removal_after_a_handover_waits_for_the_new_dispatcher(void **state
 	assert_true(done);
 }
 
+static void a_record_that_ended_during_an_outage_leaves_no_epoch(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(2, 1);
+	/* Each restart raises the epoch of the record. */
+	for (unsigned i = 0; i < 2; i++) {
+		crash_all();
+		start_all();
+	}
+	assert_int_equal(consume(0), 1);
+	assert_int_equal(persist_dispatcher("q"), 2);
+	cluster_crash(c, 2);
+	/* The record ends before a failover, although the command's outcome is unknown. */
+	remove_queue(0);
+	change_policy((struct rp_queue_storage){RP_QUEUE_MEMORY});
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(persist_record("q")->version, 0);
+
+	/* The memory queue starts with a low epoch, before node 2 returns with the old record. */
+	for (unsigned i = 0; i < 2; i++)
+		cluster_crash(c, i);
+	for (unsigned i = 0; i < 2; i++)
+		cluster_start(c, i);
+	cluster_run(c, 8 * SEC);
+	subscribe_without_acks(0);
+	put_many(0, 1);
+	start_all();
+	put_many(2, 1);
+	assert_int_equal(rp_route_idx_epoch(last.first_id), 1);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(received, 2);
+}
+
 static void a_removal_without_a_quorum_fails(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2238,6 +2272,7 @@ int main(int argc, char **argv)
 		TEST(a_downgrade_keeps_its_dispatcher_if_raft_outruns_the_links),
 		TEST(an_open_proposal_keeps_its_node_from_starting_a_memory_queue),
 		TEST(a_node_that_sees_a_downgrade_late_leaves_the_memory_queue_alone),
+		TEST(a_record_that_ended_during_an_outage_leaves_no_epoch),
 		TEST(a_merged_memory_queue_brings_its_window),
 		TEST(a_removal_during_a_downgrade_ends_the_window),
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
