@@ -274,7 +274,7 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_PUBLISH_ONCE:
 		return publish_once(s, f->node, f->rest, command->age_ns, result);
 	case RP_QUEUE_MERGE:
-		return publish_merge(s, f->rest, command->age_ns);
+		return publish_merge(s, f->node, f->rest, command->age_ns);
 	case RP_QUEUE_ACK:
 		head = span_take(&rest, sizeof(struct rp_queue_ack));
 		return ack_execute(s, f->node, head, rest, result, /* has_session= */ true);

@@ -46,6 +46,7 @@ struct admission {
 	uint64_t state_bytes; /* The memory for the entries and the keys of the messages. */
 	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
+	bool is_charged;	/* The memory quota on this node already pays for the messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
 
@@ -148,6 +149,8 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 	}
 	if (!s->policy->quota)
 		return RP_Q_OK;
+	if (a.is_charged)
+		return quota_admit(s, a.bytes);
 	if (a.dropped_bytes >= needed_bytes)
 		a.use = MEMORY_PROGRESS;
 	status = memory_admit_own(s->memory, needed_bytes, a.use);
@@ -758,7 +761,8 @@ static void merge_message(
  * record with the age and the mark of each message, and then the messages, which get new ids here.
  * `removal_ns` is the time since the queue was last deleted, or RP_NEVER.
  */
-RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint64_t age_ns)
+RP_COLD enum rp_qstatus publish_merge(
+	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_records *head = span_take(&body, sizeof(*head));
 	uint64_t removal_ns = removal_age_ns(s->qs, queue_name(s->queue));
@@ -786,7 +790,8 @@ RP_COLD enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint
 	if (status == RP_Q_OK)
 		status = admit(s, (struct admission){.count = head->count,
 					  .bytes = body.length,
-					  .use = MEMORY_PROGRESS});
+					  .use = MEMORY_PROGRESS,
+					  .is_charged = node == s->qs->config.node});
 	if (status != RP_Q_OK)
 		return status;
 	for (uint32_t i = 0; i < head->count; i++) {

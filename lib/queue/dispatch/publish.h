@@ -28,5 +28,5 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);
 
-/** Executes RP_QUEUE_MERGE, and returns its status. */
-enum rp_qstatus publish_merge(struct state *s, struct rp_span body, uint64_t age_ns);
+/** Executes RP_QUEUE_MERGE from `node`, and returns its status. */
+enum rp_qstatus publish_merge(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns);

@@ -359,6 +359,34 @@ static void test_the_chunks_for_another_node_count_for_their_own_user(void **sta
 	}
 }
 
+static void test_a_full_quota_lets_a_node_merge_its_own_messages(void **state)
+{
+	unsigned count = 0;
+
+	start(2);
+	c->quota_bytes = QUOTA_BYTES / 3;
+	cluster_crash(c, 0);
+	cluster_start(c, 0);
+	cluster_run(c, 5 * SEC);
+	while (put(0, "eve-q", "k", 100000) == RP_Q_OK)
+		count++;
+	while (put(0, "eve-q", "k", 1000) == RP_Q_OK)
+		count++;
+
+	/* Node 1 wins a split brain, but crashes, so that node 0 succeeds itself. */
+	cluster_set_zone(c, 1, 1);
+	assert_int_equal(put(1, "eve-q", "k", 1), RP_Q_OK);
+	cluster_set_zone(c, 1, 0);
+	for (unsigned i = 0; i < 100000 && cluster_totals(c, 0).counters.ownership_lost == 0; i++)
+		cluster_run(c, MS / 100);
+	cluster_crash(c, 1);
+	cluster_run(c, 10 * SEC);
+	cluster_subscribe(c, 0, "eve-q", 1, 1, 0, "");
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(cluster_totals(c, 0).counters.ownership_lost, 1);
+	assert_int_equal(event_count, count);
+}
+
 static void test_a_full_node_creates_no_queue(void **state)
 {
 	start(1);
@@ -417,6 +445,8 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_refused_inbox_leaves_no_queue_behind, stop),
 		cmocka_unit_test_teardown(
 			test_the_chunks_for_another_node_count_for_their_own_user, stop),
+		cmocka_unit_test_teardown(
+			test_a_full_quota_lets_a_node_merge_its_own_messages, stop),
 		cmocka_unit_test_teardown(test_a_full_node_creates_no_queue, stop),
 		cmocka_unit_test_teardown(test_an_inbox_keeps_its_user_in_a_transfer, stop),
 		cmocka_unit_test_teardown(
