@@ -16,7 +16,7 @@
 #define ABANDON_WAIT_S 2
 
 struct rp_background {
-	atomic_uint references; /* The loop and the thread each have one. */
+	atomic_uint references; /* The loop and the thread each hold a reference. */
 	const struct rp_background_ops *ops;
 	void *ctx;
 	int event_fd;
@@ -61,7 +61,8 @@ static void background_on_end(void *ctx, uint32_t events)
 	background_unref(work);
 }
 
-/* Starts the thread with all signals blocked, except the one that drops a thread's privileges. */
+/* Starts the thread with all signals blocked, except the signal that drops a thread's privileges.
+ */
 static int background_spawn(struct rp_background *work)
 {
 	sigset_t blocked, before;

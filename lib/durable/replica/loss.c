@@ -18,7 +18,7 @@
 #include <durable/replica/place.h>
 #include <queue/relay/ownership.h>
 
-/* A node checks this often whether the copy that it will set aside is in its files. */
+/* A node checks this often whether a copy that will be set aside has reached the files. */
 #define SAVE_RETRY_NS (20 * RP_NS_PER_MS)
 
 /* The answers of this node and of all reachable members. */
@@ -71,7 +71,7 @@ static bool is_better(
 
 	if (!has_copy(a) || !has_copy(b))
 		return has_copy(a);
-	/* A damaged copy can have the latest position, and still lack what a complete one has. */
+	/* A damaged copy can have the latest position, and still lack what a complete copy has. */
 	if (is_in_sync(dq, a) && has_lost_data(dq, b))
 		return true;
 	if (is_in_sync(dq, b) && has_lost_data(dq, a))
@@ -101,7 +101,7 @@ static int collect_answers(const struct durable_queue *dq, struct answers *answe
 	answers->at[0] = election_own_answer(dq, dq->record.uid);
 	answers->count = 1;
 	answers->best = &answers->at[0];
-	/* Every reachable node must have answered, since any of them may have the best copy. */
+	/* Every reachable node must have answered, since any node may have the best copy. */
 	for (uint32_t i = 0; i < settings->node_count; i++) {
 		const struct answer *answer = election_answer(dq, settings->nodes[i]);
 
@@ -127,7 +127,7 @@ static struct rp_durable_found describe_copy(
 		answer->node, answer->holding.messages, condition_of(dq, answer)};
 }
 
-/* Adds a node to the silent ones, unless the node has answered or is listed already. */
+/* Adds a node to the list of silent nodes, unless the node has answered or is listed already. */
 static void add_if_silent(
 	const struct answers *answers, struct rp_durable_silent node, struct rp_durable_loss *loss)
 {

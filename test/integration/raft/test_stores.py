@@ -169,7 +169,7 @@ def test_foreign_snapshot(start, etcd, tmp_path):
     plain, = start(Cluster(nodes=1)).nodes
     assert "has 3 keys under" in plain.run_ctl("restore", lossy, endpoints=plain.client, status=1).stderr
     assert not plain.value("/app/k")
-    assert "3 keys were not restored" in plain.ctl("restore", "--accept-loss", lossy)
+    assert "3 keys were not restored" in plain.run_ctl("restore", "--accept-loss", lossy).stdout
 
     # Neither deleted keys nor the records in a node's own snapshot are a loss.
     who = uuid.uuid4()

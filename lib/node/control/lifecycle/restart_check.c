@@ -43,7 +43,7 @@ struct control_restart_check {
 	struct rp_loop_timer timer;
 };
 
-/* The work of one thread. The thread has copies of all its inputs, because it may outlive the node.
+/* The work of one thread. The thread may outlive the node, and therefore has copies of all inputs.
  */
 struct rehearsal {
 	struct control_restart_check *owner; /* Only for the control thread. */
@@ -240,7 +240,8 @@ static void try_peers(struct rehearsal *r, const struct rp_conf *conf)
 	explicit_bzero(&stored, sizeof(stored));
 }
 
-/* Takes the steps in the order of a start. After a fault, the later steps would only repeat it. */
+/* Takes the steps in the order of a start. After a fault, the later steps would only repeat the
+ * fault. */
 static void rehearse_with(struct rehearsal *r, const struct rp_conf *conf)
 {
 	probe_credentials(r, conf);
