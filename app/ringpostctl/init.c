@@ -58,20 +58,6 @@ struct plan {
 	unsigned created_count;
 };
 
-/* Returns an allocated text. */
-__attribute__((format(printf, 1, 2))) static char *text_format(const char *format, ...)
-{
-	va_list args;
-	char *text;
-	int length;
-
-	va_start(args, format);
-	length = vasprintf(&text, format, args);
-	va_end(args);
-	RP_ASSERT(length >= 0);
-	return text;
-}
-
 /* Prints a text as one word of the shell. */
 static void shell_word_print(FILE *out, const char *text)
 {
@@ -122,7 +108,7 @@ static int directory_create(struct plan *p, char *path)
 static int file_create(
 	struct plan *p, const char *directory, const char *name, mode_t mode, const char *text)
 {
-	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	char *path = rp_format("%s/%s%s", p->folder, directory, name);
 	int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode), rc;
 
 	if (fd < 0) {
@@ -143,7 +129,7 @@ static int file_create(
 /* Reads a file of the folder into an allocated text. */
 static int file_read(const struct plan *p, const char *directory, const char *name, char **text)
 {
-	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	char *path = rp_format("%s/%s%s", p->folder, directory, name);
 	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), rc = 0;
 	ssize_t length;
 
@@ -161,7 +147,7 @@ static int file_read(const struct plan *p, const char *directory, const char *na
 
 static bool path_exists(const struct plan *p, const char *directory, const char *name)
 {
-	char *path = text_format("%s/%s%s", p->folder, directory, name);
+	char *path = rp_format("%s/%s%s", p->folder, directory, name);
 	struct stat st;
 	bool exists = lstat(path, &st) == 0;
 
@@ -300,7 +286,7 @@ static int member_load(struct plan *p, const char *name)
 	struct host h;
 	bool is_valid;
 
-	word = text_format("%s=%.*s", name, (int)strcspn(address, "\n"), address);
+	word = rp_format("%s=%.*s", name, (int)strcspn(address, "\n"), address);
 	is_valid = host_parse(&h, word);
 	h.is_member = true;
 	if (rc == 0 && !is_valid) {
@@ -318,7 +304,7 @@ static int member_load(struct plan *p, const char *name)
 
 static int members_load(struct plan *p)
 {
-	char *path = text_format("%s/members", p->folder);
+	char *path = rp_format("%s/members", p->folder);
 	struct dirent **entries = NULL;
 	int count = scandir(path, &entries, NULL, alphasort);
 	int rc = count < 0 ? fail_on("read", path,
@@ -408,9 +394,9 @@ static int cluster_create(struct plan *p)
 	p->secret = random_line(SECRET_BYTES);
 	p->password = random_line(PASSWORD_BYTES);
 	if (rc == 0)
-		rc = directory_create(p, text_format("%s", p->folder));
+		rc = directory_create(p, rp_format("%s", p->folder));
 	if (rc == 0)
-		rc = directory_create(p, text_format("%s/members", p->folder));
+		rc = directory_create(p, rp_format("%s/members", p->folder));
 	if (rc == 0)
 		rc = file_create(p, "", "ca.key", 0600, p->ca.key);
 	if (rc == 0)
@@ -487,8 +473,8 @@ static void configuration_print(FILE *out, const struct plan *p, const struct ho
 
 static int host_write(struct plan *p, const struct host *h)
 {
-	char *directory = text_format("hosts/%s/", h->name);
-	char *address = text_format("%s\n", h->address), *configuration;
+	char *directory = rp_format("hosts/%s/", h->name);
+	char *address = rp_format("%s\n", h->address), *configuration;
 	size_t length;
 	FILE *out = open_memstream(&configuration, &length);
 	struct identity node = {0};
@@ -498,7 +484,7 @@ static int host_write(struct plan *p, const struct host *h)
 	configuration_print(out, p, h);
 	fclose(out);
 	if (rc == 0)
-		rc = directory_create(p, text_format("%s/%s", p->folder, directory));
+		rc = directory_create(p, rp_format("%s/%s", p->folder, directory));
 	if (rc == 0)
 		rc = file_create(p, directory, "ringpost.yml", 0644, configuration);
 	if (rc == 0)
@@ -577,7 +563,7 @@ int init(struct client *c, const struct options *o)
 	if (rc == 0 && p.is_new)
 		rc = cluster_create(&p);
 	if (rc == 0)
-		rc = directory_create(&p, text_format("%s/hosts", p.folder));
+		rc = directory_create(&p, rp_format("%s/hosts", p.folder));
 	for (unsigned i = 0; rc == 0 && i < p.host_count; i++) {
 		if (p.hosts[i].is_wanted)
 			rc = host_write(&p, &p.hosts[i]);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Checks the passwords of logins, and remembers the right ones; see password_priv.h. */
+/* Checks the passwords of logins, and caches correct passwords; see password_priv.h. */
 
 #include <stdlib.h>
 
@@ -20,15 +20,16 @@
 #define GUESS_BURST 64
 #define SUSPECT_BURST 48
 /*
- * A source is a suspect for this long after a guess. Sources share the slots, so the others make
- * about 50 wrong guesses a second at most, and leave the suspects half of the pace.
+ * A source is a suspect for this long after a guess. Sources share the slots, so the sources that
+ * are not suspects make at most about 50 wrong guesses a second. The suspects keep half of the
+ * pace.
  */
 #define SUSPECT_NS (20 * RP_NS_PER_S)
 #define SUSPECT_SLOTS 1024
 /* The most checks that one loop iteration takes from each queue. */
 #define COMPARISONS_MAX 64
 
-/* A check is in `queue` until it has a request. */
+/* A check stays in `queue` until the check gets a request. */
 struct auth_password_check {
 	struct auth_passwords *passwords;
 	struct rp_list link;
@@ -46,7 +47,8 @@ struct auth_passwords {
 	struct rp_auth *auth;
 	struct rp_hash_key secret[2]; /* The key of the digests, which never leaves the process. */
 	struct rp_list checks;
-	/* A check begins in `arrivals`, and moves on if its source is a suspect at its turn. */
+	/* A check begins in `arrivals`, and changes the queue if the source is a suspect by then.
+	 */
 	struct rp_turns arrivals, suspected;
 	uint64_t suspect_until_ns[SUSPECT_SLOTS];
 	uint64_t paid_ns; /* The time by which the past guesses fit the pace. */
@@ -184,7 +186,8 @@ static struct auth_password_check *next_check(
 	return RP_CONTAINER_OF(turn, struct auth_password_check, turn);
 }
 
-/* Compares a check with the remembered password, and accounts for a guess. Returns true for one. */
+/* Compares a check with the remembered password, and accounts for a guess. Returns true if the
+ * check is a guess. */
 static bool compare(struct auth_passwords *p, struct auth_password_check *check)
 {
 	uint64_t now_ns = rp_loop_clock_ns();

@@ -119,7 +119,7 @@ static const struct rp_kv *store_of(struct rp_admin *admin)
 	return admin->config.keys ? admin->config.keys : rp_broker_kv(admin->broker);
 }
 
-/* The store has the Raft leader's quota, but the node has planned its memory for its own. */
+/* The store uses the Raft leader's quota, but the memory budgets assume this node's quota. */
 static void check_store_quota(struct rp_admin *admin, struct findings *all)
 {
 	uint64_t leader_bytes = rp_kv_quota_bytes(store_of(admin));
@@ -484,7 +484,7 @@ static struct finding *report_stuck(struct findings *all, const struct suspect *
 	return x;
 }
 
-/* Reports the first of a consumer's ailments, which explains the later ones. May return NULL. */
+/* Reports a consumer's first problem, which explains any later problems. May return NULL. */
 static struct finding *report_ailment(
 	struct findings *all, const struct suspect *who, uint64_t stuck_ns)
 {

@@ -11,7 +11,7 @@
 #include "checker.h"
 #include "newcomers.h"
 
-/* The daemon gives a question up after this time. */
+/* The daemon abandons a question to a peer after this time. */
 #define CALL_NS (8 * SEC)
 
 /* A question that a member is answering. A member that crashes never answers. */
@@ -51,7 +51,7 @@ static void boot(unsigned node)
 	unsigned listed = newcomers.hooks->listed();
 
 	*n = (struct newcomer){n->kind, n->id, ++newcomers.incarnations, .join.may_found = true};
-	/* As in the daemon, the list determines the cluster that the node would found. */
+	/* The list determines the cluster that the node would found, as in the daemon. */
 	n->join.self.cluster[0] = (uint8_t)listed;
 	n->join.self.founder = sim_node_id(node);
 	snprintf(n->join.self.name, sizeof(n->join.self.name), HARNESS_NAME, node);

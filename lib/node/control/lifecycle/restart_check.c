@@ -46,7 +46,7 @@ struct control_restart_check {
 /* The work of one thread. The thread may outlive the node, and therefore has copies of all inputs.
  */
 struct rehearsal {
-	struct control_restart_check *owner; /* Only for the control thread. */
+	struct control_restart_check *owner; /* Only the control thread uses the owner. */
 
 	struct rp_conf_source source;
 	char *conf_file; /* The file that the node has loaded, or "". */
@@ -54,12 +54,12 @@ struct rehearsal {
 	struct rp_node_record self;
 	uint8_t cluster_uuid[RP_UUID_BYTES];
 	char *peer_url;
-	struct rp_ring_secrets running; /* The secrets in force. */
+	struct rp_ring_secrets running; /* The secrets in use. */
 	bool has_peers;
 	unsigned connected_count;
 	struct control_trial_peer connected[CONTROL_TRIAL_PEERS_MAX];
 
-	/* What the thread is reading, as a static text. NULL after the last file. */
+	/* A static text that names the file being read, or NULL after the last file. */
 	const char *_Atomic reading;
 	struct rp_restart_report report;
 };
@@ -170,7 +170,8 @@ static unsigned count_verdicts(const struct rehearsal *r, enum control_trial_ver
 static void report_refusals(struct rehearsal *r)
 {
 	unsigned refusals = count_verdicts(r, CONTROL_TRIAL_REFUSED);
-	/* If only a few peers refuse, the fault is theirs, and the node still finds a majority. */
+	/* If only a few peers refuse, those peers are at fault, and the node still finds a
+	 * majority. */
 	bool is_error = refusals > count_verdicts(r, CONTROL_TRIAL_ACCEPTED);
 	const struct control_trial_peer *first = r->connected;
 	char url[280];
@@ -192,7 +193,8 @@ static bool has_secret(const struct rp_ring_secrets *s, const uint8_t *secret, s
 		       rp_span_equal((struct rp_span){s->previous, s->previous_length}, wanted));
 }
 
-/* Reports what the trial dials cannot show, by comparing the secrets on disk with those in force.
+/* Reports what the trial dials cannot show, by comparing the secrets on disk with the secrets in
+ * use.
  */
 static void compare_secrets(struct rehearsal *r, const struct rp_ring_secrets *stored)
 {

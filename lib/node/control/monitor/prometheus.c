@@ -4,7 +4,7 @@
  * Serves /metrics; see prometheus.h.
  *
  * A request needs no login. All waiting requests therefore share one snapshot and one rendering,
- * the renderings keep a pace, and each request gets a copy of the page in the caller's turn.
+ * renderings are rate-limited, and each request gets a copy of the page in the caller's turn.
  * Sorting and printing take milliseconds, and so run on another thread.
  */
 
@@ -130,7 +130,7 @@ static void on_snapshot(void *arg)
 	rp_pool_submit(p->pool, &r->task);
 }
 
-/* Replaces the pages by the rendered ones. Earlier requests that still wait get those too. */
+/* Installs the rendered pages. Earlier requests that still wait also get the new pages. */
 static void take_pages(struct control_prometheus *p)
 {
 	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++) {
@@ -220,7 +220,7 @@ int control_prometheus_listen(struct control_prometheus *p, char *error, size_t 
 		return -errno;
 	control_limits_allow_browsers(p->server, p->env->conf);
 	rc = rp_grpc_server_add_http(p->server, &p->handler, 1);
-	/* As in etcd, this port serves the probes that have no client certificate. */
+	/* This port serves the probes that have no client certificate, as in etcd. */
 	if (rc == 0)
 		rc = rp_api_add_health(control_api(p->services), p->server);
 	if (rc == 0)

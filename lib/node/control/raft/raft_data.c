@@ -118,7 +118,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	qsort(d->founders, m->count, sizeof(d->founders[0]), founder_order);
 	for (unsigned i = 0; i < m->count; i++)
 		rp_raft_put64(&b, htobe64(d->founders[i].id));
-	/* Founders with different snapshots must not take each other for one cluster. */
+	/* Founders with different snapshots must derive different cluster ids. */
 	rp_bytebuf_append(&b, d->import.data, d->import.length);
 	cluster = id_of(&b);
 	uuid_make(identity->cluster, cluster * 0x9e3779b97f4a7c15, cluster);
@@ -127,7 +127,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 
 /* ---- a new directory ---- */
 
-/* As in etcd, a restored snapshot overrides initial_cluster_state. */
+/* A restored snapshot overrides initial_cluster_state, as in etcd. */
 static bool may_found(const struct rp_control_data *d, const struct rp_conf *conf)
 {
 	return strcmp(conf->initial_cluster_state, "existing") != 0 || d->import.length > 0;

@@ -76,7 +76,7 @@ struct rp_tls_config *control_tls_server(const struct rp_conf *c,
 		.key = c->tls.key_file,
 		.ca = c->tls.ca_file,
 		.crl = c->tls.crl_file,
-		/* As in etcd, configuring a CA for clients makes client certificates mandatory. */
+		/* A CA for clients makes client certificates mandatory, as in etcd. */
 		.require_client_cert = c->tls.client_cert_auth || c->tls.ca_file[0] != '\0',
 	};
 	const char **suites = calloc(c->tls.cipher_suites.count + 1, sizeof(*suites));

@@ -136,7 +136,8 @@ static void force_new_cluster(void)
 {
 	struct member *survivor = most_advanced();
 
-	/* A member applies committed entries before its own disk has them, and a write can be slow.
+	/* A member applies committed entries before the entries are on its disk, and a write can be
+	 * slow.
 	 */
 	harness_run(10 * HARNESS_ELECTION_MS * MS);
 	for (struct member *n = harness.nodes; n < harness.nodes + HARNESS_NODES; n++) {
@@ -175,7 +176,7 @@ static void let_logs_diverge(void)
 }
 
 /*
- * Loses some members, and forces a cluster of the others while those crash and lose messages. No
+ * Loses some members, and forces a cluster of the survivors, which crash and lose messages. No
  * survivor may lose a write that the survivor has applied.
  */
 static void force_survivors(void)
