@@ -50,7 +50,10 @@
 	X(CHUNK_ATTRIBUTES,                                                                                                                                 \
 		"the message is a response chunk of a running job, and chunks are not scheduled; omit the priority, the delay, the group and the affinity") \
 	X(GROUP_DEPTH,                                                                                                                                      \
-		"message group is full: the policy's group_depth_max; wait until the group's messages are done, or raise the limit")
+		"message group is full: the policy's group_depth_max; wait until the group's messages are done, or raise the limit")                        \
+	X(DENIED, "the task belongs to another user")                                                                                                       \
+	X(OUTCOMES_FULL,                                                                                                                                    \
+		"queue is full, mostly with the kept outcomes of tasks; submit tasks with a shorter keep, run `ringpostctl queue purge --outcomes`, or raise the queue's limits or quota")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

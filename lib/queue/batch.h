@@ -50,6 +50,11 @@
  * of the mark, and the requester does not.
  */
 #define RP_MESSAGE_FAULT 0x80
+/**
+ * The message is a task or an outcome (task.h), whose task part follows the attributes. Only a
+ * chunk has RP_MESSAGE_FAULT, and a chunk has no attributes, so the two flags can share a bit.
+ */
+#define RP_MESSAGE_TASK 0x80
 
 struct RP_PACKED rp_message_header {
 	uint32_t value_bytes;
@@ -84,6 +89,12 @@ static inline struct rp_message rp_message_read(const uint8_t *bytes)
 		.value = {fields + h->fields_bytes, h->value_bytes},
 		.flags = h->flags,
 	};
+}
+
+/** Returns true if a message with these flags is a task or an outcome. */
+static inline bool rp_flags_have_task(uint8_t flags)
+{
+	return (flags & RP_MESSAGE_TASK) && (flags & RP_MESSAGE_ATTRIBUTES);
 }
 
 /** Returns the number of bytes that rp_message_write() writes for `m`. */

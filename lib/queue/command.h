@@ -148,6 +148,38 @@ enum rp_queue_command {
 	 * byte, the engine removes only the oldest messages, up to the age of the command.
 	 */
 	RP_QUEUE_REMOVE = 31,
+
+	/*
+	 * The commands for tasks (task.h). A known id of another submitter gives RP_Q_DENIED,
+	 * unless the request has RP_TASK_ANY_SUBMITTER.
+	 */
+
+	/**
+	 * Enqueues a task unless its id is known. Body: struct rp_task_request, and one encoded
+	 * message with a task part, whose submitter must be the caller. The result's `count` is 1
+	 * if the id was known.
+	 */
+	RP_QUEUE_TASK_SUBMIT = 128,
+	/**
+	 * Reports a task; see rp_task_report_read(). Body: struct rp_task_request, the id. With
+	 * `wait_ms`, the result comes when the task has its outcome, or else after that time with
+	 * the state of the unfinished task. The queue's later commands do not wait meanwhile, and
+	 * may overtake this command. An unknown id gives RP_Q_NOT_FOUND.
+	 */
+	RP_QUEUE_TASK_GET = 129,
+	/**
+	 * Cancels an unfinished task, and revokes its delivery. The body and the result are those
+	 * of RP_QUEUE_TASK_GET without a wait and without the task's result.
+	 */
+	RP_QUEUE_TASK_CANCEL = 130,
+	/**
+	 * Ends the delivery of a task or a plain message for good. Body: struct
+	 * rp_queue_message_ref, and the result or, with RP_QUEUE_ERROR, the error. For a plain
+	 * message a result is an ack, and an error dead-letters or parks the message. A result that
+	 * is too large fails its task, and the command still succeeds. The command may be late, as
+	 * an ack may. RP_Q_NOT_FOUND means that the message has left the queue.
+	 */
+	RP_QUEUE_FINISH = 131,
 };
 
 /**
@@ -198,7 +230,12 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_RESPONSE_LOST 0x20
 /** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
 #define RP_QUEUE_MAY_PARK 0x40
-/** For RP_QUEUE_ACK, _RETRY and _DISCARD: the worker marks the result as its own fault. */
+/**
+ * For RP_QUEUE_RETRY and _FINISH: the rest of the body is an error from rp_task_error_write(). A
+ * retry without this flag has the code WORKER_ERROR.
+ */
+#define RP_QUEUE_ERROR 0x04
+/** For RP_QUEUE_ACK, _RETRY, _DISCARD and _FINISH: the worker marks the result as its own fault. */
 #define RP_QUEUE_FAULT 0x40
 /**
  * For RP_QUEUE_RETRY, _EXTEND and _DISCARD: the command also applies to a plain message that waits
@@ -299,6 +336,8 @@ enum rp_queue_purge_act {
 	RP_QUEUE_REMOVE_ANY,
 	RP_QUEUE_REMOVE_PARKED,
 	RP_QUEUE_REQUEUE_PARKED,
+	RP_QUEUE_REMOVE_OUTCOMES, /**< Only the kept outcomes of tasks, which no other act removes.
+				   */
 };
 
 struct RP_PACKED rp_queue_purge {

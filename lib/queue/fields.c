@@ -48,6 +48,36 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 	return priority_read(a, h->priority);
 }
 
+static bool task_header_is_valid(const struct rp_task_header *h)
+{
+	if (h->attempts == 0 || h->code_bytes > RP_TASK_CODE_BYTES_MAX)
+		return false;
+	if (h->keep_ms < RP_TASK_KEEP_MS_MIN || h->keep_ms > RP_TASK_KEEP_MS_MAX)
+		return false;
+	if (h->state == RP_TASK_WAITING)
+		return h->last_attempt == 0 && h->code_bytes == 0;
+	return rp_task_is_finished(h->state) && h->state < RP_TASK_STATE_COUNT;
+}
+
+/* Removes the task part from `rest`. Returns false if that part is malformed. */
+static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
+{
+	const struct rp_task_header *h = span_take(rest, sizeof(*h));
+
+	if (!h || out->job_id || !task_header_is_valid(h))
+		return false;
+	out->task = (struct rp_task_fields){
+		.attempts = h->attempts,
+		.max_bytes = h->max_bytes,
+		.keep_ms = h->keep_ms,
+		.submitter = h->submitter,
+		.state = h->state,
+		.last_attempt = h->last_attempt,
+		.code = {span_take(rest, h->code_bytes), h->code_bytes},
+	};
+	return out->task.code.data != NULL;
+}
+
 bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 {
 	struct rp_span rest = m->fields;
@@ -57,6 +87,8 @@ bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 	if ((m->flags & RP_MESSAGE_JOB) && !job_part_read(out, &rest))
 		return false;
 	if ((m->flags & RP_MESSAGE_ATTRIBUTES) && !rp_attributes_take(&out->attributes, &rest))
+		return false;
+	if (rp_flags_have_task(m->flags) && !task_part_read(out, &rest))
 		return false;
 	/* The flag says in which of the two formats the remaining bytes are. */
 	if (m->flags & RP_MESSAGE_HEADERS)
@@ -111,6 +143,9 @@ static bool needs_attributes(const struct rp_fields *f)
 {
 	const struct rp_attributes *a = &f->attributes;
 
+	/* The attributes make the dispatcher look at each task. */
+	if (rp_fields_have_task(f))
+		return true;
 	/* A job has its priority in its own header. */
 	if (a->has_priority && !f->job_id)
 		return true;
@@ -126,7 +161,24 @@ size_t rp_fields_size(const struct rp_fields *f)
 	if (needs_attributes(f))
 		bytes += sizeof(struct rp_attributes_header) + f->attributes.group.length +
 			 f->attributes.affinity.length;
+	if (rp_fields_have_task(f))
+		bytes += sizeof(struct rp_task_header) + f->task.code.length;
 	return bytes;
+}
+
+/* Encodes a task part at `out`, and returns the address after that part. */
+static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
+{
+	*(struct rp_task_header *)out = (struct rp_task_header){
+		.submitter = task->submitter,
+		.keep_ms = task->keep_ms,
+		.max_bytes = task->max_bytes,
+		.attempts = task->attempts,
+		.last_attempt = task->last_attempt,
+		.state = (uint8_t)task->state,
+		.code_bytes = (uint8_t)task->code.length,
+	};
+	return rp_span_write(out + sizeof(struct rp_task_header), task->code);
 }
 
 uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)
@@ -150,6 +202,10 @@ uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)
 		out = rp_span_write(out + sizeof(struct rp_attributes_header), a->group);
 		out = rp_span_write(out, a->affinity);
 		flags |= RP_MESSAGE_ATTRIBUTES;
+	}
+	if (rp_fields_have_task(f)) {
+		out = task_part_write(out, &f->task);
+		flags |= RP_MESSAGE_TASK;
 	}
 	rp_span_write(rp_span_write(out, f->headers), f->legacy_headers);
 	return flags;

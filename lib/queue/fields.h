@@ -2,13 +2,14 @@
 #pragma once
 
 /*
- * The fields of a message: the properties of a job, the attributes and the headers.
+ * The fields of a message: the properties of a job or a task, the attributes and the headers.
  *
  * The flags of a message (batch.h) say which parts are present, so a message without fields costs
  * nothing. The parts have this order, and their integers are little-endian:
  *
  *   RP_MESSAGE_JOB         struct rp_job_header, and the metadata of model/job_meta.h
  *   RP_MESSAGE_ATTRIBUTES  struct rp_attributes_header, the group and the affinity key
+ *   RP_MESSAGE_TASK        struct rp_task_header, and the code of an outcome's error
  *   RP_MESSAGE_HEADERS     for each header: the lengths of the name and of the value as 16-bit
  *                          integers, the name and the value
  *
@@ -44,6 +45,54 @@ struct RP_PACKED rp_attributes_header {
 	uint8_t group_bytes, affinity_bytes;
 };
 
+/** The states of a task: X(constant, word). Files contain the numbers. */
+#define RP_TASK_STATES(X)         \
+	X(WAITING, "waiting")     \
+	X(DELAYED, "delayed")     \
+	X(RUNNING, "running")     \
+	X(SUCCEEDED, "succeeded") \
+	X(FAILED, "failed")       \
+	X(CANCELLED, "cancelled")
+
+enum rp_task_state {
+#define X(name, word) RP_TASK_##name,
+	RP_TASK_STATES(X)
+#undef X
+		RP_TASK_STATE_COUNT
+};
+
+/** Returns true for the state of a task that has its outcome. */
+static inline bool rp_task_is_finished(enum rp_task_state state)
+{
+	return state >= RP_TASK_SUCCEEDED;
+}
+
+#define RP_TASK_ATTEMPTS_MAX UINT16_MAX
+#define RP_TASK_KEEP_MS_MIN UINT64_C(1000)
+#define RP_TASK_KEEP_MS_MAX (366 * 24 * 3600 * UINT64_C(1000))
+/** The dispatcher keeps this much of the code of a task's error. */
+#define RP_TASK_CODE_BYTES_MAX ((size_t)64)
+
+struct RP_PACKED rp_task_header {
+	uint64_t submitter, keep_ms;
+	uint32_t max_bytes;
+	uint16_t attempts, last_attempt;
+	uint8_t state, code_bytes;
+};
+
+/** The task part of a message's fields. A zeroed struct stands for any other message. */
+struct rp_task_fields {
+	uint16_t attempts;  /**< The limit on failed deliveries. At least 1 in a task. */
+	uint32_t max_bytes; /**< The size limit of the result. */
+	uint64_t keep_ms;   /**< From RP_TASK_KEEP_MS_MIN to RP_TASK_KEEP_MS_MAX. */
+	uint64_t submitter; /**< See rp_task_user(). */
+
+	/* Only an outcome has the fields below. Its value is the result, or the error's reason. */
+	enum rp_task_state state; /**< A state for which rp_task_is_finished() is true. */
+	uint16_t last_attempt;
+	struct rp_span code;
+};
+
 /** The attributes that a dispatcher needs while a message waits. */
 struct rp_schedule {
 	uint32_t delay_ms;
@@ -57,10 +106,17 @@ struct rp_fields {
 	uint64_t job_id; /**< Differs from the id of every other live job. 0 for a plain message. */
 	uint64_t ttl_us; /**< The age at which the job fails. */
 	struct rp_attributes attributes;
+	struct rp_task_fields task;
 	struct rp_span headers; /**< A list for rp_headers_next(). */
 	struct rp_span legacy_headers;
 	struct rp_meta meta; /**< The job's reply queue, needs and size limit for chunks. */
 };
+
+/** Returns true if the fields of a delivered message are those of a task. */
+static inline bool rp_fields_have_task(const struct rp_fields *f)
+{
+	return f->task.attempts > 0;
+}
 
 /**
  * Decodes the fields of a message, which may come from an untrusted source.

@@ -175,7 +175,8 @@ struct rp_queue_message_info {
 	uint8_t priority;
 	/**
 	 * Why a ready or delayed message is not delivered: "paused", "delay", "no capable
-	 * consumer", "group limit", "rate limit" or "free slot". NULL in any other state.
+	 * consumer", "group limit", "rate limit", "space for outcome" or "free slot". NULL in any
+	 * other state.
 	 */
 	const char *waits_for;
 	uint64_t ready_in_ns; /**< The time until a delay ends, or 0. */

@@ -11,7 +11,7 @@ lib_queue = static_library('rp_queue',
 	'dispatch/ack.c', 'dispatch/backup.c', 'dispatch/call.c', 'dispatch/clearing.c', 'dispatch/dead_letter.c', 'dispatch/dispatcher.c', 'dispatch/job.c',
 	'dispatch/lifecycle.c', 'dispatch/progress.c', 'dispatch/publish.c', 'dispatch/quota.c', 'dispatch/reply_stream.c', 'dispatch/scan.c', 'dispatch/session.c',
 	'transfer/replica.c', 'transfer/target.c', 'transfer/transfer.c',
-	'fields.c', 'fit.c', 'inspect.c', 'queue.c', 'warm.c',
+	'fields.c', 'fit.c', 'inspect.c', 'queue.c', 'task.c', 'warm.c',
 	dependencies: [dep_util, dep_model, dep_catalog],
 	# In the inlined functions, gcc would guess that deeply nested blocks are rare, and optimize those for size.
 	c_args: cc.get_supported_arguments('--param=hot-bb-frequency-fraction=100000'),

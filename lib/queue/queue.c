@@ -238,6 +238,7 @@ static void queue_catch_up(struct rp_queues *qs, struct queue *q)
 /* The size of each type's fixed part. A type with the size 0 is unknown. */
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
+	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_FINISH] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -430,8 +431,7 @@ static bool on_nats_frame(struct rp_queues *qs, const struct frame *f)
 /* Passes a frame of a known type to the receiving role. */
 static bool on_frame(struct rp_queues *qs, const struct frame *f)
 {
-	/* The types below FRAME_RESULT are commands. */
-	if (f->type < FRAME_RESULT) {
+	if (frame_is_command(f->type)) {
 		on_command_frame(qs, f);
 		return true;
 	}

@@ -31,6 +31,7 @@
 #include <model/record.h>
 #include <model/status.h>
 #include <queue/command.h>
+#include <queue/task.h>
 
 struct rp_queues;
 
@@ -571,6 +572,9 @@ struct rp_queue_info {
 	bool has_jobs;	/**< The queue has had a job on this node. */
 	bool failing;	/**< At least three of the recent jobs, and a tenth, have failed. */
 	struct rp_queue_recent recent;
+	/** The tasks in each state. The finished ones are kept outcomes, which are no messages. */
+	uint32_t tasks[RP_TASK_STATE_COUNT];
+	uint64_t kept_bytes; /**< The size of the kept outcomes, which `bytes` leaves out. */
 	uint32_t consumers_remote;
 	uint32_t consumers_local; /**< This field and those below are set on every node. */
 	uint32_t pending;	  /**< The commands of this node that wait for a result. */

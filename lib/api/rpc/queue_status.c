@@ -19,6 +19,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 		return RP_GRPC_INVALID_ARGUMENT;
 	case RP_Q_QUEUE_DEPTH:
 	case RP_Q_GROUP_DEPTH:
+	case RP_Q_OUTCOMES_FULL:
 	case RP_Q_QUEUE_BYTES:
 	case RP_Q_QUEUE_BUFFERS:
 	case RP_Q_LIMIT:
@@ -35,6 +36,8 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_NOT_LIVE:
 	case RP_Q_NOT_HOLDER:
 		return RP_GRPC_FAILED_PRECONDITION;
+	case RP_Q_DENIED:
+		return RP_GRPC_PERMISSION_DENIED;
 	case RP_Q_EXISTS:
 		return RP_GRPC_ALREADY_EXISTS;
 	case RP_Q_NO_DISPATCHER:

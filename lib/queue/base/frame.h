@@ -85,6 +85,12 @@ enum frame_type {
 	FRAME_TYPE_END
 };
 
+/** Returns true if a known frame type is a command. The commands lie around the other types. */
+static inline bool frame_is_command(uint8_t type)
+{
+	return type < FRAME_RESULT || type >= RP_QUEUE_TASK_SUBMIT;
+}
+
 /** The command may have been executed before, because a reset may have lost the result. */
 #define FRAME_COMMAND_DOUBTFUL 0x01
 /** Only the dispatcher of a durable queue may execute the command. */

@@ -322,6 +322,11 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_JOB_PAUSE:
 	case RP_QUEUE_JOB_CONTINUE:
 		return job_execute(s, type, f->rest, command->age_ns, result);
+	case RP_QUEUE_TASK_SUBMIT:
+	case RP_QUEUE_TASK_GET:
+	case RP_QUEUE_TASK_CANCEL:
+	case RP_QUEUE_FINISH:
+		break;
 	}
 	return RP_Q_INVALID;
 }

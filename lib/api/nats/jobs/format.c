@@ -60,6 +60,8 @@ bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_q
 		[RP_Q_TOO_LARGE] = "TOO_LARGE",
 		[RP_Q_QUEUE_DEPTH] = "OVERLOADED",
 		[RP_Q_GROUP_DEPTH] = "OVERLOADED",
+		[RP_Q_OUTCOMES_FULL] = "OVERLOADED",
+		[RP_Q_DENIED] = "PERMISSION_DENIED",
 		[RP_Q_QUEUE_BYTES] = "OVERLOADED",
 		[RP_Q_QUEUE_BUFFERS] = "OVERLOADED",
 		[RP_Q_DISK_FULL] = "OVERLOADED",

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The bodies and results of the commands for tasks. docs/internals/queue-engine.md has the design.
+ *
+ * A *task* is a plain message whose key is the task's id, and whose fields have a task part
+ * (fields.h). When a task leaves its queue for any reason, an *outcome* takes its place in the log.
+ * An outcome is never delivered, and expires after the task's `keep_ms`. An id is *known* while the
+ * queue has the task or the outcome.
+ *
+ * The functions are pure and may be called from any thread.
+ */
+
+#include <queue/command.h>
+#include <queue/fields.h>
+
+#define RP_TASK_ATTEMPTS_DEFAULT 3
+#define RP_TASK_KEEP_MS_DEFAULT (24 * 3600 * UINT64_C(1000))
+/** The longest wait of one RP_QUEUE_TASK_GET. A longer wait is cut. */
+#define RP_TASK_WAIT_MS_MAX 60000u
+
+/** Returns the static word for a state, such as "waiting". */
+const char *rp_task_state_word(enum rp_task_state state);
+
+/** Returns true if a text can be a task's id: 1 to 255 bytes without a slash. */
+bool rp_task_id_is_valid(struct rp_span id);
+
+/** Returns the number that stands for a user's name, which may be empty, on every node. */
+uint64_t rp_task_user(struct rp_span name);
+
+/** The caller may read and cancel the tasks of other users too. */
+#define RP_TASK_ANY_SUBMITTER 0x01
+/** For RP_QUEUE_TASK_GET: the report of a task that has succeeded includes the result. */
+#define RP_TASK_WANT_RESULT 0x02
+/** Only the engine sets this flag, when the engine asks for a result that is not short. */
+#define RP_TASK_WANT_LONG 0x80
+
+/** Begins the body of RP_QUEUE_TASK_SUBMIT, _GET and _CANCEL. */
+struct RP_PACKED rp_task_request {
+	uint64_t caller;  /**< rp_task_user() of the client's user. */
+	uint32_t wait_ms; /**< For RP_QUEUE_TASK_GET: the longest wait for the outcome, or 0. */
+	uint8_t flags;	  /**< RP_TASK_ flags. */
+};
+
+/** The data of a result. The code and the reason follow, and then the task's result. */
+struct RP_PACKED rp_task_report_header {
+	uint32_t attempt;
+	uint32_t result_bytes; /**< The result's size, even if the report omits the result. */
+	uint16_t reason_bytes;
+	uint8_t code_bytes;
+	uint8_t state;
+};
+
+/** What a queue knows about a task. The spans are borrowed. */
+struct rp_task_report {
+	enum rp_task_state state;
+	uint32_t attempt;	     /**< The number of deliveries so far. */
+	struct rp_span code, reason; /**< The last error. The code is empty if there is none. */
+	struct rp_span result;	     /**< Empty without RP_TASK_WANT_RESULT. */
+	uint32_t result_bytes;	     /**< The size of the result, whether included or not. */
+};
+
+/**
+ * Decodes the data of a successful RP_QUEUE_TASK_GET or _CANCEL, which may come from another node.
+ *
+ * @param out Receives the report, which points into `data`.
+ * @return False if the data is malformed.
+ */
+bool rp_task_report_read(struct rp_task_report *out, struct rp_span data);
+
+/** The most bytes that rp_task_error_write() writes. */
+#define RP_TASK_ERROR_BYTES_MAX (RP_TASK_CODE_BYTES_MAX + 1 + RP_QUEUE_REASON_BYTES_MAX)
+
+/**
+ * Encodes the error of a command with RP_QUEUE_ERROR: the code, a line feed and the reason. Long
+ * texts are cut. An empty code stands for WORKER_ERROR.
+ *
+ * @return The encoded bytes, which are in `out`.
+ */
+struct rp_span rp_task_error_write(
+	uint8_t out[RP_TASK_ERROR_BYTES_MAX], struct rp_span code, struct rp_span reason);
+
+/** Splits any bytes into the code and the reason of an error, and cuts both to their limits. */
+void rp_task_error_read(struct rp_span text, struct rp_span *code, struct rp_span *reason);
