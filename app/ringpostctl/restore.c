@@ -450,8 +450,8 @@ static bool needs_more_nodes(const Mvccpb__KeyValue *kv, size_t nodes)
 	d = rp_definition_parse(key, (struct rp_span){kv->value.data, kv->value.len}, error);
 	if (!d)
 		return false;
-	copies = RP_MAX(d->policy.copies, d->policy.min_copies);
-	if (d->policy.durability == RP_QUEUE_REPLICATED)
+	copies = RP_MAX(rp_definition_policy(d).copies, rp_definition_policy(d).min_copies);
+	if (rp_definition_policy(d).durability == RP_QUEUE_REPLICATED)
 		copies = RP_MAX(copies, 2u);
 	rp_definition_unref(d);
 	return copies > nodes;

@@ -52,7 +52,7 @@ static int compare(
 	if (index == RP_CATALOG_PATTERNS)
 		order = (int)b->key.path.length - (int)a->key.path.length;
 	else if (index == RP_CATALOG_DEAD_LETTERS)
-		order = strcmp(a->policy.dead_letter, b->policy.dead_letter);
+		order = strcmp(a->dead_letter, b->dead_letter);
 	return order ?: compare_spans(a->key.path, b->key.path);
 }
 
@@ -297,10 +297,10 @@ const char *rp_catalog_next_dead_letter_queue(const struct rp_catalog *c, const 
 	const char *next = NULL;
 
 	for (const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS]; n;) {
-		bool follows = strcmp(after, n->definition->policy.dead_letter) < 0;
+		bool follows = strcmp(after, n->definition->dead_letter) < 0;
 
 		if (follows)
-			next = n->definition->policy.dead_letter;
+			next = n->definition->dead_letter;
 		n = n->children[!follows];
 	}
 	return next;
@@ -315,7 +315,7 @@ const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_sp
 			(struct rp_span){queue.data, RP_MIN(queue.length, prefix.length)}, prefix);
 
 		if (order == 0)
-			return rp_inbox_home(queue) ? NULL : n->definition->policy.quota;
+			return rp_inbox_home(queue) ? NULL : n->definition->quota;
 		n = n->children[order > 0];
 	}
 	return NULL;
@@ -363,7 +363,7 @@ bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span 
 		if (rp_span_is(queue, c->policies[i].dead_letter))
 			return true;
 	}
-	while (n && (order = compare_spans(queue, rp_span_of(n->definition->policy.dead_letter))))
+	while (n && (order = compare_spans(queue, rp_span_of(n->definition->dead_letter))))
 		n = n->children[order > 0];
 	return n != NULL;
 }
@@ -375,7 +375,7 @@ const struct rp_definition *rp_catalog_next_source(
 
 	for (const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS]; n;) {
 		const struct rp_definition *d = n->definition;
-		int order = compare_spans(queue, rp_span_of(d->policy.dead_letter));
+		int order = compare_spans(queue, rp_span_of(d->dead_letter));
 		bool follows = order == 0 ? compare_spans(path, d->key.path) < 0 : order < 0;
 
 		if (follows && order == 0)
@@ -480,8 +480,8 @@ static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 	if (index == RP_CATALOG_QUOTAS)
 		return d->key.kind == RP_DEFINITION_QUOTA;
 	if (index == RP_CATALOG_DURABLE)
-		return d->policy.durability != RP_QUEUE_MEMORY;
-	return index == RP_CATALOG_ALL || (d->policy.dead_letter && d->policy.dead_letter[0]);
+		return rp_definition_policy(d).durability != RP_QUEUE_MEMORY;
+	return index == RP_CATALOG_ALL || (d->dead_letter && d->dead_letter[0]);
 }
 
 /* Adds or deletes the entries for the subjects or the filters of a definition, which may be NULL.
@@ -527,11 +527,11 @@ static void change(struct rp_catalog *c, struct rp_definition *old, struct rp_de
 void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d)
 {
 	struct rp_definition *old = (struct rp_definition *)rp_catalog_find(c, d->key.path);
-	struct rp_quota *quota = (struct rp_quota *)d->policy.quota;
+	struct rp_quota *quota = (struct rp_quota *)d->quota;
 
 	if (old && quota) {
 		free(quota->usage);
-		quota->usage = old->policy.quota->usage;
+		quota->usage = old->quota->usage;
 		quota->usage->references++;
 	}
 	change(c, old, d);
@@ -602,6 +602,13 @@ static void merge(struct rp_catalog_settings *out, const struct rp_definition *d
 	}
 }
 
+static void merge_definition(struct rp_catalog_settings *out, const struct rp_definition *d)
+{
+	const struct rp_queue_policy policy = rp_definition_policy(d);
+
+	merge(out, d, &policy);
+}
+
 static void merge_patterns(
 	struct rp_catalog_settings *out, const struct catalog_node *n, struct rp_span queue)
 {
@@ -610,7 +617,7 @@ static void merge_patterns(
 
 		merge_patterns(out, n->children[0], queue);
 		if (rp_glob_match((const char *)d->key.path.data, queue.data, queue.length))
-			merge(out, d, &d->policy);
+			merge_definition(out, d);
 	}
 }
 
@@ -622,9 +629,9 @@ void rp_catalog_resolve(
 
 	*out = (struct rp_catalog_settings){.configured = configured};
 	if (own && own->key.kind == RP_DEFINITION_QUEUE) {
-		merge(out, own, &own->policy);
+		merge_definition(out, own);
 		out->policy.is_stream = own->subjects != NULL;
-		out->policy.is_being_removed = own->policy.is_being_removed;
+		out->policy.is_being_removed = own->is_being_removed;
 	}
 	merge_patterns(out, c->roots[RP_CATALOG_PATTERNS], queue);
 	if (configured && out->is_defined)

@@ -101,13 +101,13 @@ static char *append(char **at, const void *bytes, size_t length)
 }
 
 static bool parse_choice(
-	struct rp_definition *d, const struct rp_queue_field *f, const json_t *value, char *error)
+	struct rp_queue_policy *p, const struct rp_queue_field *f, const json_t *value, char *error)
 {
 	char all[128] = "";
 
 	for (unsigned i = 0; f->choices[i]; i++) {
 		if (strcmp(json_string_value(value) ?: "", f->choices[i]) == 0) {
-			rp_queue_field_set_number(f, &d->policy, i);
+			rp_queue_field_set_number(f, p, i);
 			return true;
 		}
 		snprintf(all + strlen(all), sizeof(all) - strlen(all), "%s\"%s\"",
@@ -119,7 +119,7 @@ static bool parse_choice(
 	return rp_definition_fail(error, "%s: expected %s", f->name, all);
 }
 
-static bool parse_queue(struct rp_definition *d, const struct rp_queue_field *f,
+static bool parse_queue(struct rp_queue_policy *p, const struct rp_queue_field *f,
 	const json_t *value, char **at, char *error)
 {
 	struct rp_span name = {
@@ -129,26 +129,24 @@ static bool parse_queue(struct rp_definition *d, const struct rp_queue_field *f,
 		return rp_definition_fail(error,
 			"%s: expected the name of a queue, as a string of at most %d bytes without a slash",
 			f->name, RP_NAME_BYTES_MAX);
-	rp_queue_field_set_queue(f, &d->policy, append(at, name.data, name.length));
+	rp_queue_field_set_queue(f, p, append(at, name.data, name.length));
 	return true;
 }
 
-static bool parse_field(struct rp_definition *d, const struct rp_queue_field *f,
+static bool parse_field(struct rp_queue_policy *p, const struct rp_queue_field *f,
 	const json_t *value, char **at, char *error)
 {
-	d->set |= 1u << (f - rp_queue_fields);
 	if (f->kind == RP_FIELD_QUEUE)
-		return parse_queue(d, f, value, at, error);
+		return parse_queue(p, f, value, at, error);
 	if (f->kind == RP_FIELD_CHOICE)
-		return parse_choice(d, f, value, error);
+		return parse_choice(p, f, value, error);
 	if (f->kind == RP_FIELD_BOOL && !json_is_boolean(value))
 		return rp_definition_fail(error, "%s: expected true or false", f->name);
 	if (f->kind != RP_FIELD_BOOL &&
 		(!json_is_integer(value) || (uint64_t)json_integer_value(value) > f->max))
 		return rp_definition_fail(
 			error, "%s: expected a whole number from 0 to %" PRIu64, f->name, f->max);
-	rp_queue_field_set_number(
-		f, &d->policy, (uint64_t)json_integer_value(value) + json_is_true(value));
+	rp_queue_field_set_number(f, p, (uint64_t)json_integer_value(value) + json_is_true(value));
 	return true;
 }
 
@@ -197,7 +195,7 @@ static bool parse_removing(struct rp_definition *d, const json_t *value, char *e
 	if (d->key.kind != RP_DEFINITION_QUEUE || !json_is_true(value))
 		return rp_definition_fail(error, RP_DEFINITION_REMOVING
 			": only the removal of a queue sets this field; omit the field");
-	d->policy.is_being_removed = true;
+	d->is_being_removed = true;
 	return true;
 }
 
@@ -243,15 +241,17 @@ static bool parse_limit(struct rp_quota *quota, const char *name, const json_t *
 #undef X
 }
 
-static bool parse_member(
-	struct rp_definition *d, const char *name, const json_t *value, char **at, char *error)
+static bool parse_member(struct rp_definition *d, struct rp_queue_policy *p, const char *name,
+	const json_t *value, char **at, char *error)
 {
 	const struct rp_queue_field *f = rp_queue_field_find(name);
 
-	if (d->policy.quota)
-		return parse_limit((struct rp_quota *)d->policy.quota, name, value, error);
-	if (f)
-		return parse_field(d, f, value, at, error);
+	if (d->quota)
+		return parse_limit((struct rp_quota *)d->quota, name, value, error);
+	if (f) {
+		d->set |= 1u << (f - rp_queue_fields);
+		return parse_field(p, f, value, at, error);
+	}
 	if (strcmp(name, RP_DEFINITION_REMOVING) == 0)
 		return parse_removing(d, value, error);
 	if (strcmp(name, "subjects") != 0 && strcmp(name, "stream") != 0)
@@ -277,27 +277,90 @@ static bool check_fields(const struct rp_queue_policy *p, char *error)
 	return true;
 }
 
-static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, char *error)
+/* Keeps the fields of `p` that a definition sets, for rp_definition_policy(). */
+static void pack_fields(struct rp_definition *d, const struct rp_queue_policy *p)
 {
+	char *at = d->text;
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if (!(d->set & 1u << i))
+			continue;
+		memcpy(at, (const char *)p + f->offset, f->bytes);
+		at += f->bytes;
+	}
+	d->dead_letter = p->dead_letter;
+}
+
+struct rp_queue_policy rp_definition_policy(const struct rp_definition *d)
+{
+	struct rp_queue_policy p = {0};
+	const char *at = d->text;
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if (!(d->set & 1u << i))
+			continue;
+		memcpy((char *)&p + f->offset, at, f->bytes);
+		at += f->bytes;
+	}
+	return p;
+}
+
+const char *rp_definition_queue(const struct rp_definition *d, const struct rp_queue_field *f)
+{
+	const struct rp_queue_policy p = rp_definition_policy(d);
+
+	return rp_queue_field_queue(f, &p);
+}
+
+/* Returns the space that pack_fields() needs for the members of an object. */
+static size_t field_bytes(const json_t *object)
+{
+	size_t bytes = 0;
+
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		if (json_object_get(object, rp_queue_fields[i].name))
+			bytes += rp_queue_fields[i].bytes;
+	}
+	return bytes;
+}
+
+/* Returns the JSON object in a value, which the caller releases, or NULL. */
+static json_t *load_object(struct rp_span value, char *error)
+{
+	const char *text = value.length > 0 ? (const char *)value.data : "";
 	json_error_t fault = {.text = "the value is not an object"};
-	json_t *object = json_loadb(d->value, text.length, JSON_REJECT_DUPLICATES, &fault), *value;
-	bool valid =
-		json_is_object(object) ||
-		rp_definition_fail(error, "expected a JSON object such as {\"ttl_ms\":60000}%s%s",
-			fault.text[0] ? ": " : "", fault.text);
+	json_t *object = json_loadb(text, value.length, JSON_REJECT_DUPLICATES, &fault);
+
+	if (json_is_object(object))
+		return object;
+	json_decref(object);
+	rp_definition_fail(error, "expected a JSON object such as {\"ttl_ms\":60000}%s%s",
+		fault.text[0] ? ": " : "", fault.text);
+	return NULL;
+}
+
+static bool parse_object(struct rp_definition *d, json_t *object, char *at, char *error)
+{
+	struct rp_queue_policy policy = {0};
+	bool valid = true;
 	const char *name;
+	json_t *value;
 
 	json_object_foreach(d->key.kind == RP_DEFINITION_GROUP ? NULL : object, name, value)
 	{
-		valid = valid && parse_member(d, name, value, &at, error);
+		valid = valid && parse_member(d, &policy, name, value, &at, error);
 	}
 	if (d->key.kind == RP_DEFINITION_GROUP)
 		parse_group(d, json_object_get(object, "config"), &at);
-	json_decref(object);
-	return valid && check_fields(&d->policy, error);
+	pack_fields(d, &policy);
+	return valid && check_fields(&policy, error);
 }
 
-/* Returns a bound on the size of the strings that parse_value() copies, with their NULs. */
+/* Returns a bound on the size of the strings that parse_object() copies, with their NULs. */
 static size_t string_bytes(struct rp_span value)
 {
 	bool in_string = false;
@@ -329,6 +392,9 @@ struct rp_definition *rp_definition_parse(
 {
 	struct rp_definition_key k = rp_definition_key_parse(key);
 	struct rp_definition *d;
+	size_t packed_bytes;
+	json_t *object;
+	bool valid;
 	char *at;
 
 	if (k.kind == RP_DEFINITION_NONE) {
@@ -344,17 +410,23 @@ struct rp_definition *rp_definition_parse(
 			RP_DEFINITION_VALUE_BYTES_MAX);
 		return NULL;
 	}
-	d = rp_zalloc(sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value) +
-		      sizeof(FILTER_ALL));
-	at = d->text;
+	object = load_object(value, error);
+	if (!object)
+		return NULL;
+	packed_bytes = field_bytes(object);
+	d = rp_zalloc(sizeof(*d) + packed_bytes + k.path.length + value.length + 2 +
+		      string_bytes(value) + sizeof(FILTER_ALL));
+	at = d->text + packed_bytes;
 	d->references = 1;
 	d->key = k;
 	d->key.path.data = (uint8_t *)append(&at, k.path.data, k.path.length);
 	d->key.name.data = d->key.path.data + (k.name.data - k.path.data);
 	if (k.kind == RP_DEFINITION_QUOTA)
-		d->policy.quota = quota_new((const char *)d->key.name.data);
-	d->value = append(&at, value.length ? value.data : k.path.data, value.length);
-	if (!parse_value(d, value, at, error)) {
+		d->quota = quota_new((const char *)d->key.name.data);
+	d->value = append(&at, value.data, value.length);
+	valid = parse_object(d, object, at, error);
+	json_decref(object);
+	if (!valid) {
 		rp_definition_unref(d);
 		return NULL;
 	}
@@ -387,8 +459,8 @@ void rp_definition_unref(struct rp_definition *d)
 {
 	if (!d || --d->references > 0)
 		return;
-	if (d->policy.quota && --d->policy.quota->usage->references == 0)
-		free(d->policy.quota->usage);
-	free((void *)d->policy.quota);
+	if (d->quota && --d->quota->usage->references == 0)
+		free(d->quota->usage);
+	free((void *)d->quota);
 	free(d);
 }

@@ -55,11 +55,23 @@ struct rp_definition {
 	const char *subjects;	      /**< The NATS subjects, separated by spaces, or NULL. */
 	/** The filters of a consumer group in the same form, or NULL for the other kinds. */
 	const char *filters;
-	const char *deliver_subject;   /**< That of a push consumer, or NULL. */
-	struct rp_queue_policy policy; /**< For a quota, only `quota` is set. */
-	uint32_t subject_count;	       /**< The number of `filters`, or else of `subjects`. */
+	const char *deliver_subject; /**< That of a push consumer, or NULL. */
+	const char *dead_letter;     /**< That field, by which the catalog has an index, or NULL. */
+	const struct rp_quota *quota; /**< NULL unless the definition is a quota. */
+	uint32_t subject_count;	      /**< The number of `filters`, or else of `subjects`. */
+	bool is_being_removed;	      /**< The value has RP_DEFINITION_REMOVING. */
+	/**
+	 * The values of the fields in `set`, in their order, and then the strings. Most definitions
+	 * set few fields, and a whole struct rp_queue_policy would double their size.
+	 */
 	char text[];
 };
+
+/** Returns the fields that a definition sets, with strings that `d` owns. The others are 0. */
+struct rp_queue_policy rp_definition_policy(const struct rp_definition *d);
+
+/** Returns the queue that a definition names in a field of the kind RP_FIELD_QUEUE, or "". */
+const char *rp_definition_queue(const struct rp_definition *d, const struct rp_queue_field *f);
 
 /** Returns true if a key starts with RP_CATALOG_PREFIX. */
 bool rp_catalog_has_key(struct rp_span key);

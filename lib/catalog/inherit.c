@@ -98,6 +98,13 @@ static void raise_storage(struct rp_queue_policy *to, const struct rp_queue_poli
 	to->default_copies |= source->default_copies || source->copies == 0;
 }
 
+static void raise_storage_to_definition(struct rp_queue_policy *to, const struct rp_definition *d)
+{
+	const struct rp_queue_policy source = rp_definition_policy(d);
+
+	raise_storage(to, &source);
+}
+
 static bool sets_durability(const struct rp_catalog *catalog, struct rp_span queue)
 {
 	const struct rp_definition *own = rp_catalog_find(catalog, queue);
@@ -148,7 +155,7 @@ static void visit_durable_definitions(struct search *s, const char *pattern, str
 		if (d->key.kind == RP_DEFINITION_QUEUE)
 			visit_if_matching(s, pattern, path, target);
 		else if (may_overlap(pattern, (const char *)path.data))
-			raise_storage(s->storage, &d->policy);
+			raise_storage_to_definition(s->storage, d);
 	}
 }
 

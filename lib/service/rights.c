@@ -344,13 +344,15 @@ static const char *check_named_queues(
 		f++) {
 		const char *name, *old_name, *why;
 
-		if (f->kind != RP_FIELD_QUEUE || !rp_queue_field_is_set(f, &d->policy))
+		if (f->kind != RP_FIELD_QUEUE)
 			continue;
-		name = rp_queue_field_queue(f, &d->policy);
+		name = rp_definition_queue(d, f);
+		if (!name[0])
+			continue;
 		why = rp_rights_check_publish(r, rp_span_of(name), (struct rp_span){0});
 		if (!why)
 			continue;
-		old_name = rp_queue_field_queue(f, &old_get(old)->policy);
+		old_name = rp_definition_queue(old_get(old), f);
 		if (strcmp(name, old_name) != 0)
 			return why;
 	}

@@ -35,7 +35,7 @@ static void add_quotas(struct usage *u, const struct rp_catalog *catalog)
 
 	u->reply.quotas = rp_arena_alloc(&u->arena, count * sizeof(u->reply.quotas[0]));
 	for (; d; d = rp_catalog_next(catalog, RP_CATALOG_QUOTAS, d->key.path)) {
-		const struct rp_quota *quota = d->policy.quota;
+		const struct rp_quota *quota = d->quota;
 
 		for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
 			Ringpost__V1__QuotaView *x = rp_arena_alloc(&u->arena, sizeof(*x));

@@ -52,8 +52,8 @@ void rp_catalog_feed_follow(struct rp_catalog_feed *feed, const struct rp_kv_rec
 	}
 	rp_catalog_put(catalog, definition);
 	/* A quota that replaces another has inherited the usage. */
-	if (is_new && definition->policy.quota)
-		rp_broker_charge_records(feed->config.broker, definition->policy.quota);
+	if (is_new && definition->quota)
+		rp_broker_charge_records(feed->config.broker, definition->quota);
 }
 
 /* ---- Snapshots ---- */
@@ -101,8 +101,8 @@ static void show_reply_queues(
 		if (key->kind != RP_DEFINITION_QUEUE)
 			continue;
 		present = rp_catalog_find(snapshot, key->name);
-		if (present && present->policy.reply_to)
-			reply_to = present->policy.reply_to;
+		if (present && rp_definition_policy(present).reply_to)
+			reply_to = rp_definition_policy(present).reply_to;
 		rp_broker_show_reply_to(feed->config.broker, key->name, rp_span_of(reply_to), now);
 	}
 }

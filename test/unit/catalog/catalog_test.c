@@ -47,6 +47,7 @@ static void test_every_field_takes_its_largest_value(void **state)
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
 		const struct rp_queue_field *f = &rp_queue_fields[i];
 		uint64_t expected = f->max ?: 1;
+		struct rp_queue_policy policy;
 		struct rp_definition *d;
 		char value[128];
 
@@ -59,13 +60,14 @@ static void test_every_field_takes_its_largest_value(void **state)
 			snprintf(value, sizeof(value), "{\"%s\":%ju}", f->name, (uintmax_t)f->max);
 		assert_non_null(d = parse("q", value));
 		assert_int_equal(d->set, 1u << i);
+		policy = rp_definition_policy(d);
 		if (f->kind == RP_FIELD_QUEUE)
-			assert_string_equal(rp_queue_field_queue(f, &d->policy), "other");
+			assert_string_equal(rp_queue_field_queue(f, &policy), "other");
 		else
-			assert_int_equal(rp_queue_field_number(f, &d->policy), expected);
+			assert_int_equal(rp_queue_field_number(f, &policy), expected);
 		for (unsigned k = 0; k < RP_FIELD_COUNT; k++)
 			assert_int_equal(
-				rp_queue_field_is_set(&rp_queue_fields[k], &d->policy), k == i);
+				rp_queue_field_is_set(&rp_queue_fields[k], &policy), k == i);
 		rp_definition_unref(d);
 		snprintf(value, sizeof(value), "{\"%s\":%ju}", f->name, (uintmax_t)f->max + 1);
 		assert_null(parse("q", value));
@@ -238,7 +240,7 @@ static void assert_contents(const struct rp_catalog *c, const uint32_t depths[NA
 
 		snprintf(name, sizeof(name), "q%03u", i);
 		d = rp_catalog_find(c, rp_span_of(name));
-		assert_int_equal(d ? d->policy.depth_max : 0, depths[i]);
+		assert_int_equal(d ? rp_definition_policy(d).depth_max : 0, depths[i]);
 		for (unsigned index = 0; d && index <= depths[i] % 2; index++) {
 			assert_ptr_equal(rp_catalog_next(c, index, last[index]), d);
 			last[index] = d->key.path;

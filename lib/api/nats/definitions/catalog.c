@@ -195,7 +195,7 @@ static struct nats_definition *definition_new(
 		return NULL;
 	}
 	d->config = json_object_get(d->record, "config");
-	d->is_being_removed = source->policy.is_being_removed;
+	d->is_being_removed = source->is_being_removed;
 	if (nats_is_consumer(d))
 		load_consumer(d);
 	else

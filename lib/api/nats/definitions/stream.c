@@ -198,6 +198,12 @@ static void define_limit(
 		json_object_del(value, f->name);
 }
 
+/* Returns the fields that the queue's own definition has set so far. */
+static struct rp_queue_policy old_policy(const struct nats_stream_change *c)
+{
+	return c->old ? rp_definition_policy(c->old) : (struct rp_queue_policy){0};
+}
+
 /*
  * Sets the field `overflow` from the option `discard`. Clients send "old", which drops the oldest
  * messages, by default. That counts only with a limit of the stream's own, so that a limit that the
@@ -208,7 +214,8 @@ static void define_overflow(json_t *value, const struct nats_stream_change *c)
 	bool drops = nats_string_is(c->config, "discard", "old");
 	bool has_limit =
 		nats_positive(c->config, "max_msgs") || nats_positive(c->config, "max_bytes");
-	bool had_limit = c->old && has_size_limit(&c->old->policy);
+	const struct rp_queue_policy old = old_policy(c);
+	bool had_limit = has_size_limit(&old);
 
 	if (has_limit) {
 		if (c->is_new || drops != c->in_force.drop_oldest)
@@ -242,7 +249,7 @@ static unsigned asked_durability(const json_t *config)
 /* Returns the durability that the queue's own definition has had so far. */
 static unsigned own_durability(const struct nats_stream_change *c)
 {
-	return c->old ? c->old->policy.durability : RP_QUEUE_MEMORY;
+	return old_policy(c).durability;
 }
 
 /* Sets the storage of a new stream, which never makes an existing queue less safe. */
@@ -250,6 +257,7 @@ static void define_new_storage(json_t *value, const struct nats_stream_change *c
 {
 	unsigned copies = (unsigned)nats_positive(c->config, "num_replicas");
 	unsigned asked = asked_durability(c->config);
+	const struct rp_queue_policy old = old_policy(c);
 
 	if (asked == RP_QUEUE_MEMORY)
 		return;
@@ -257,7 +265,7 @@ static void define_new_storage(json_t *value, const struct nats_stream_change *c
 	if (asked > own_durability(c))
 		set_field(value, RP_FIELD_durability, asked);
 	else
-		copies = RP_MAX(copies, rp_queue_policy_copies(&c->old->policy, c->replicas_max));
+		copies = RP_MAX(copies, rp_queue_policy_copies(&old, c->replicas_max));
 	set_field(value, RP_FIELD_copies, copies);
 }
 

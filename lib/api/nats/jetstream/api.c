@@ -438,7 +438,7 @@ static bool changes_storage(
 {
 	/* A pattern or a policy may have put a stream on disk that asks for memory. */
 	if (!nats_string_is(config, "storage", "file"))
-		return stored_stream(call)->policy.durability == RP_QUEUE_DISK;
+		return rp_definition_policy(stored_stream(call)).durability == RP_QUEUE_DISK;
 	return old->subject_count > 0 && !nats_string_is(old->config, "storage", "file");
 }
 
@@ -631,7 +631,7 @@ static bool is_marked(const struct nats_call *call)
 {
 	const struct rp_definition *d = stored_stream(call);
 
-	return d && d->policy.is_being_removed;
+	return d && d->is_being_removed;
 }
 
 /* Adds a change that sets or clears the mark of a removal. The stream must exist. */

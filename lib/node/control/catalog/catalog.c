@@ -99,7 +99,8 @@ struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp
 {
 	const struct rp_definition *d = rp_catalog_find(&c->current, queue);
 
-	return rp_span_of(d && d->policy.reply_to ? d->policy.reply_to : "");
+	return rp_span_of(
+		d && rp_definition_policy(d).reply_to ? rp_definition_policy(d).reply_to : "");
 }
 
 struct rp_kv_compare control_catalog_unchanged(const struct control_catalog *c, struct rp_span key)
@@ -135,7 +136,7 @@ void control_catalog_metrics(struct control_catalog *c, struct rp_metrics *m)
 
 	for (struct rp_span path = {0}; (d = rp_catalog_next(&c->current, RP_CATALOG_QUOTAS, path));
 		path = d->key.path) {
-		const struct rp_quota *quota = d->policy.quota;
+		const struct rp_quota *quota = d->quota;
 
 		rp_metrics_label(prefix, sizeof(prefix), quota->prefix);
 		for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {

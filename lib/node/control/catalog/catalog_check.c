@@ -195,7 +195,7 @@ static bool check_durability(struct run *r, const struct rp_definition *d)
 {
 	char local[RP_NAME_BYTES_MAX + 1];
 
-	if (!d->policy.durability)
+	if (!rp_definition_policy(d).durability)
 		return true;
 	if (!r->node->raft->kv)
 		return rp_definition_fail(r->error,
@@ -384,14 +384,14 @@ static bool chain_ends(struct run *r, struct rp_span queue)
 static bool check_dead_letter(
 	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
 {
-	const char *target = d->policy.dead_letter;
+	const char *target = d->dead_letter;
 
 	if (!target)
 		return true;
 	if (rp_span_is(d->key.name, target))
 		return rp_definition_fail(
 			r->error, "dead_letter: name a queue other than this queue");
-	if (old && old->policy.dead_letter && strcmp(old->policy.dead_letter, target) == 0)
+	if (old && old->dead_letter && strcmp(old->dead_letter, target) == 0)
 		return true;
 	return chain_ends(r, rp_span_of(target));
 }
@@ -400,13 +400,14 @@ static bool check_dead_letter(
 static bool check_heir(
 	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
 {
-	const char *target = d->policy.dead_letter ?: "";
+	const char *target = d->dead_letter ?: "";
 	char local[RP_NAME_BYTES_MAX + 1];
 	const struct rp_definition *own;
 
-	if (!d->policy.durability || !target[0])
+	if (!rp_definition_policy(d).durability || !target[0])
 		return true;
-	if (old && old->policy.durability && strcmp(old->policy.dead_letter ?: "", target) == 0)
+	if (old && rp_definition_policy(old).durability &&
+		strcmp(old->dead_letter ?: "", target) == 0)
 		return true;
 	own = rp_catalog_find(&r->after, rp_span_of(target));
 	if (own && (own->set & 1u << RP_FIELD_durability))
@@ -456,7 +457,7 @@ static bool check_quota(struct run *r, const struct rp_definition *d)
 			return rp_definition_fail(r->error,
 				"the prefix overlaps that of " RP_QUOTA_PREFIX
 				"%.128s, but a queue can have only one quota; use another prefix",
-				other->policy.quota->prefix);
+				other->quota->prefix);
 	}
 	return true;
 }
@@ -555,19 +556,22 @@ static bool check_totals(struct run *r, const struct rp_definition *d)
 static bool check_copies(
 	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
 {
-	unsigned before = old ? RP_MAX(old->policy.copies, old->policy.min_copies) : 0;
+	const struct rp_queue_policy was =
+		old ? rp_definition_policy(old) : (struct rp_queue_policy){0};
+	const struct rp_queue_policy policy = rp_definition_policy(d);
+	unsigned before = RP_MAX(was.copies, was.min_copies);
 	struct rp_catalog_settings s;
 
-	if (RP_MAX(d->policy.copies, d->policy.min_copies) <= RP_MAX(before, 1u))
+	if (RP_MAX(policy.copies, policy.min_copies) <= RP_MAX(before, 1u))
 		return true;
 	/* The queues of a pattern may have a durability of their own. */
-	if (d->policy.durability || (r->node->raft->kv && d->key.kind == RP_DEFINITION_PATTERN))
+	if (policy.durability || (r->node->raft->kv && d->key.kind == RP_DEFINITION_PATTERN))
 		return true;
 	resolve(r, d->key.name, &s);
 	return s.policy.durability ||
 	       rp_definition_fail(r->error,
 		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
-		       d->policy.copies > 1 ? "copies" : "min_copies");
+		       policy.copies > 1 ? "copies" : "min_copies");
 }
 
 /* Checks a definition that the txn puts. `old` is NULL for a new key. */
@@ -583,7 +587,7 @@ static bool check_definition(
 		return false;
 	if (!check_subject_count(r, old, d))
 		return false;
-	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
+	if (rp_span_is(d->key.name, rp_definition_policy(d).reply_to ?: ""))
 		return rp_definition_fail(r->error, "reply_to: name a queue other than this queue");
 	return check_totals(r, d) && check_copies(r, old, d) && check_dead_letter(r, old, d) &&
 	       check_heir(r, old, d) &&
@@ -618,11 +622,10 @@ static bool keeps_lost_name(
 		return false;
 	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
 		f++) {
-		const char *name =
-			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &d->policy) : "";
+		const char *name = f->kind == RP_FIELD_QUEUE ? rp_definition_queue(d, f) : "";
 
-		if (name[0] && strcmp(name, rp_queue_field_queue(f, &seen->policy)) == 0 &&
-			strcmp(name, rp_queue_field_queue(f, &present->policy)) != 0)
+		if (name[0] && strcmp(name, rp_definition_queue(seen, f)) == 0 &&
+			strcmp(name, rp_definition_queue(present, f)) != 0)
 			return true;
 	}
 	return keeps_lost_subject(seen->subjects, present->subjects, d->subjects) ||
@@ -656,7 +659,7 @@ static bool check_removals(struct run *r)
 		struct rp_span path = r->after.changed[i]->key.path;
 		const struct rp_definition *old = rp_catalog_find(r->before, path);
 		const struct rp_definition *d = rp_catalog_find(&r->after, path);
-		bool removes = old && old->policy.dead_letter && !(d && d->policy.dead_letter);
+		bool removes = old && old->dead_letter && !(d && d->dead_letter);
 
 		if (removes && !check_uncovered(r, old))
 			return refuse_definition(r, old);

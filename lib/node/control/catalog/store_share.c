@@ -52,7 +52,7 @@ static void review_all_quotas(void *ctx)
 		rp_catalog_next(shares->catalog, RP_CATALOG_QUOTAS, (struct rp_span){0});
 
 	for (; d; d = rp_catalog_next(shares->catalog, RP_CATALOG_QUOTAS, d->key.path))
-		review_quota(shares, d->policy.quota);
+		review_quota(shares, d->quota);
 }
 
 static void on_records_changed(void *ctx, int64_t revision, const struct rp_kv_event *events,
