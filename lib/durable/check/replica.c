@@ -81,7 +81,7 @@ static void check_held(struct check *c, const struct leader *leader)
 static void check_remote(struct check *c, const struct durable_queue *dq,
 	const struct remote_copy *remote, struct queue_sums *sums)
 {
-	uint64_t refill_bytes = changes_size(&remote->collected);
+	uint64_t refill_bytes = changes_size(&remote->collected) + changes_size(&remote->removals);
 
 	CHECK(c, remote->node != self_of(dq), "the leader is not its own follower");
 	for (const struct remote_copy *other = dq->leader->remotes; other < remote; other++)
@@ -101,6 +101,7 @@ static void check_remote(struct check *c, const struct durable_queue *dq,
 	if (remote->state != REMOTE_FILLING)
 		CHECK(c, refill_bytes == 0, "only a follower that is being filled lacks changes");
 	sums->transit_bytes += check_changes_bytes(&remote->collected);
+	sums->transit_bytes += check_changes_bytes(&remote->removals);
 }
 
 /* Checks that the state exists, and is with the engine, exactly when the service says so. */

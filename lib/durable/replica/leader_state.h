@@ -19,7 +19,7 @@ enum remote_state {
  *
  * - stored_bytes <= sent_bytes, and `sequence` is at most leader.sequence.
  * - `sequence` is 0 unless the state is REMOTE_FILLED.
- * - Only a session in state REMOTE_FILLING has `missing` ranges or `collected` changes.
+ * - Only a session in state REMOTE_FILLING has `missing` ranges, `removals` or `collected` changes.
  */
 struct remote_copy {
 	uint64_t node, session;
@@ -44,6 +44,8 @@ struct remote_copy {
 	bool is_listing;		    /**< The dispatcher waits for DURABLE_CONTENTS. */
 	uint64_t removed[SPACE_COUNT];	    /**< The surplus items that the comparison has found. */
 	struct vector missing[SPACE_COUNT]; /**< Arrays of struct id_range. */
+	/** The removals of an in-sync copy's surplus items, which end the refill. */
+	struct change_list removals;
 	/** Changes for an in-sync copy, which are sent when that copy is filled. */
 	struct change_list collected;
 	size_t missing_done; /**< The offset of the range that is being sent. */

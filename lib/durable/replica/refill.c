@@ -67,6 +67,25 @@ static void append_ranges(
 }
 
 /*
+ * Has items removed that only the follower has: by way of `surplus` at once, or at the end.
+ *
+ * A surplus item may be a task whose outcome the follower has yet to get, or the reverse. An
+ * in-sync copy may take over at any moment, and must then have one of the two. That copy therefore
+ * loses nothing before it has every missing item. Any other copy may need the space first.
+ */
+static void remove_surplus(struct durable_queue *dq, struct remote_copy *remote, enum space space,
+	struct id_range range, struct vector *surplus)
+{
+	if (remote_is_required(dq, remote))
+		changes_add_range(transit_memory_of(dq), &remote->removals,
+			copy_header(dq->copy, CHANGE_SETTLE, space), range);
+	else
+		ranges_add(io_memory_of(dq), surplus, range);
+	remote->removed[space] += range.count;
+	store_of(dq)->stats.items_removed += range.count;
+}
+
+/*
  * Walks the next ids of both copies in one space. `theirs` has the follower's ranges up to
  * `end_id`. Appends the follower's removals and marks to rp_durable.changes, and notes what the
  * follower lacks.
@@ -93,9 +112,7 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote, enum s
 			/* Only the follower has these items: they were acked, or never committed.
 			 */
 			id = RP_MIN(RP_MIN(other.end_id, own.first_id), end_id);
-			ranges_add(memory, &surplus, range_between(first_id, id, 0));
-			remote->removed[space] += id - first_id;
-			store_of(dq)->stats.items_removed += id - first_id;
+			remove_surplus(dq, remote, space, range_between(first_id, id, 0), &surplus);
 		} else if (own.first_id < other.first_id) {
 			/* Only the dispatcher has these items. */
 			id = RP_MIN(RP_MIN(own.end_id, other.first_id), end_id);
@@ -196,7 +213,7 @@ bool refill_on_contents(struct durable_queue *dq, struct remote_copy *remote,
 	remote->incarnation = frame->incarnation;
 	remote->progress_ns = now_of(dq);
 
-	/* The follower gets its removals and marks now. refill_step() sends the missing items. */
+	/* The follower gets these corrections now. refill_step() sends the missing items. */
 	corrections->length = 0;
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		if (cursor_has_reached(&remote->compared, space))
@@ -304,6 +321,8 @@ static void finish_part(
 	struct durable_queue *dq, struct remote_copy *remote, struct change_list *out)
 {
 	if (is_compared(remote)) {
+		changes_add_list(io_memory_of(dq), out, &remote->removals);
+		changes_free(transit_memory_of(dq), &remote->removals);
 		commit_append_position(dq, &out->bytes);
 		remote_set_state(remote, REMOTE_FILLED);
 		return;

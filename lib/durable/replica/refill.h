@@ -7,6 +7,9 @@
  * The follower lists its ids, and the dispatcher removes the surplus items and sends the missing
  * ones. A large copy is compared in parts, and new changes flow at the same time. The same steps
  * serve a failover, a returning node and an empty node.
+ *
+ * An in-sync copy loses its surplus items last. Until then, that copy may have both a task and the
+ * task's outcome, of which a new dispatcher keeps the later one.
  */
 
 #include <durable/replica/leader_state.h>

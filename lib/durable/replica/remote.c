@@ -242,6 +242,7 @@ void remote_reset(struct durable_queue *dq, struct remote_copy *remote, uint64_t
 		remote_set_state(remote, REMOTE_CLOSED);
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
 		vector_free(transit_memory_of(dq), &remote->missing[space]);
+	changes_free(transit_memory_of(dq), &remote->removals);
 	changes_free(transit_memory_of(dq), &remote->collected);
 	/* Only what the leader knows about the follower itself outlasts a session. */
 	*remote = (struct remote_copy){.node = remote->node,
