@@ -20,6 +20,7 @@
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <model/inbox.h>
+#include <model/json.h>
 #include <queue/fields.h>
 #include <queue/queue.h>
 
@@ -261,6 +262,98 @@ int rp_subscriber_respond(
 /** Forgets the held jobs among `count` messages from `first_id` on, which the worker has settled.
  */
 void rp_subscriber_release(struct rp_subscriber *sub, uint64_t first_id, uint32_t count);
+
+/** What a worker can report about a task or a plain message, besides an ack. */
+enum rp_verdict_kind {
+	RP_VERDICT_RESULT,   /**< Completes a task with `result`, or acks a plain message. */
+	RP_VERDICT_FAILURE,  /**< Fails a task for good, or dead-letters or parks a message. */
+	RP_VERDICT_RETRY,    /**< Asks for another attempt after `delay_ms`. */
+	RP_VERDICT_PROGRESS, /**< Restarts the ack timeout. */
+};
+
+/** A worker's report about one delivery. All bytes are copied, except a result in `buffer`. */
+struct rp_verdict {
+	enum rp_verdict_kind kind;
+	struct rp_span queue;
+	const uint8_t *uuid; /**< The consumer, or NULL for whichever consumer has the message. */
+	uint64_t message_id;
+	bool is_fault; /**< See RP_QUEUE_FAULT. */
+	uint32_t delay_ms;
+	/** For a failure or a retry. Long texts are cut, and an empty code means WORKER_ERROR. */
+	struct rp_span code, reason;
+	struct rp_span result;
+	struct rp_buffer *buffer; /**< NULL, or the buffer of `result`. */
+};
+
+/**
+ * Sends a worker's report to its queue. The result is that of RP_QUEUE_FINISH, _RETRY or _EXTEND.
+ *
+ * @return 0, or -EAGAIN for backpressure.
+ */
+int rp_service_report(
+	struct rp_service *service, struct rp_operation *op, const struct rp_verdict *verdict);
+
+/* ---- Tasks ---- */
+
+/** Names a task, and the client that asks for the task. The spans are copied. */
+struct rp_task_ref {
+	struct rp_span queue;
+	struct rp_span id; /**< Must pass rp_task_id_is_valid(). */
+	const char *user;  /**< See rp_rights_user(). */
+	bool reads_all;	   /**< The result of rp_rights_check_task(). */
+};
+
+/**
+ * Submits a task, unless its id is known. The result is that of RP_QUEUE_TASK_SUBMIT.
+ *
+ * @param fields The attributes, the headers and the task part, within the limits of
+ *   queue/fields.h. The caller sets `task.max_bytes`, which is at most limits.message_bytes. The
+ *   function sets the submitter, and the defaults for `attempts` and `keep_ms` if those are 0.
+ * @param buffer NULL, or the buffer of `value`; see rp_queue_request.buffer.
+ * @return 0, or -EAGAIN for backpressure.
+ */
+int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, struct rp_fields *fields, struct rp_span value,
+	struct rp_buffer *buffer);
+
+/**
+ * Asks for a task's state, and waits for the outcome if `wait_ms` is not 0. A waiting operation
+ * needs no timer, and rp_service_abandon() ends the wait. The protocol bounds a client's waits.
+ *
+ * @param op Receives a result for rp_task_result_read(). After a timeout, the result has the state
+ *   of the unfinished task.
+ * @param wait_ms Cut to RP_TASK_WAIT_MS_MAX.
+ * @param wants 0, or the flags of queue/task.h that ask for the task's result.
+ * @return 0, or -EAGAIN for backpressure.
+ */
+int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, uint32_t wait_ms, uint8_t wants);
+
+/** Cancels an unfinished task, and then works as rp_service_get_task() without a wait. */
+int rp_service_cancel_task(
+	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task);
+
+/**
+ * Decodes the result of rp_service_get_task() or rp_service_cancel_task(). Any thread.
+ *
+ * @param report Receives the report, which points into the result, if the status is RP_Q_OK.
+ * @return RP_Q_NOT_FOUND for an unknown or expired id, RP_Q_DENIED for the task of another user,
+ *   or another status of the command.
+ */
+enum rp_qstatus rp_task_result_read(
+	struct rp_task_report *report, const struct rp_queue_result *result);
+
+/** The space that rp_task_json_write() needs. */
+#define RP_TASK_JSON_BYTES_MAX \
+	(RP_JSON_STRING_BYTES_MAX(RP_MESSAGE_KEY_BYTES_MAX + RP_TASK_ERROR_BYTES_MAX) + 128)
+
+/**
+ * Writes the JSON members `id`, `state`, `attempt` and, if the task has an error, `error`
+ * (docs/reference/tasks.md). The caller writes the braces, and may add members. Any thread.
+ *
+ * @return The address after the last member.
+ */
+uint8_t *rp_task_json_write(uint8_t *out, struct rp_span id, const struct rp_task_report *report);
 
 /* ---- Requesters ---- */
 

@@ -252,6 +252,35 @@ const char *rp_rights_check_publish(
 	return rp_rights_check(r, true, (struct rp_span){first, (size_t)length}, end);
 }
 
+/* Writes /q/QUEUE/`role`/ID for a valid name and a valid id. */
+static struct rp_span task_key(
+	uint8_t out[RP_CANONICAL_BYTES_MAX], struct rp_span queue, uint8_t role, struct rp_span id)
+{
+	int length = rp_route_key_produce(queue, id, out, RP_CANONICAL_BYTES_MAX);
+
+	RP_ASSERT(length > 0);
+	out[strlen("/q/") + queue.length + 1] = role;
+	return (struct rp_span){out, (size_t)length};
+}
+
+const char *rp_rights_check_task(const struct rp_rights *r, enum rp_task_access access,
+	struct rp_span queue, struct rp_span id, bool *reads_all)
+{
+	uint8_t text[RP_CANONICAL_BYTES_MAX];
+	const struct rp_span none = {0};
+
+	*reads_all = true;
+	if (rp_rights_is_unrestricted(r))
+		return NULL;
+	*reads_all = !rp_rights_check(r, /* write= */ false, task_key(text, queue, 't', id), none);
+	if (access == RP_TASK_ACCESS_SUBMIT || !*reads_all)
+		return rp_rights_check_publish(r, queue, id);
+	/* A reader needs no further role to cancel, but the prefix policy may forbid any change. */
+	if (access == RP_TASK_ACCESS_CANCEL)
+		return check_prefixes(r, /* write= */ true, task_key(text, queue, 'p', id), none);
+	return NULL;
+}
+
 /* Checks the access to all subjects that a valid pattern matches. */
 static const char *check_subjects(const struct rp_rights *r, bool write, struct rp_span pattern)
 {

@@ -85,6 +85,20 @@ const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_sp
 const char *rp_rights_check_publish(
 	const struct rp_rights *rights, struct rp_span queue, struct rp_span key);
 
+enum rp_task_access { RP_TASK_ACCESS_SUBMIT, RP_TASK_ACCESS_READ, RP_TASK_ACCESS_CANCEL };
+
+/**
+ * Checks access to a task. Write access to /q/QUEUE/p/ID lets a client submit the task, and read or
+ * cancel the task if the client's user has submitted it. Read access to /q/QUEUE/t/ID lets a client
+ * read or cancel the task of any user.
+ *
+ * @param queue, id A valid name and a valid id.
+ * @param reads_all Receives true if the client has that read access. Otherwise the task's queue
+ *   checks the submitter; see struct rp_task_ref.
+ */
+const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_access access,
+	struct rp_span queue, struct rp_span id, bool *reads_all);
+
 /**
  * Checks that the client may publish to the other queues that a body names. An operator's replay
  * follows the head of a dead letter, and a worker on the etcd API responds to the reply_to of

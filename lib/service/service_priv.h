@@ -9,6 +9,7 @@
  *   worker.c      held jobs and response chunks
  *   subscriber.c  the table of subscriptions, and their unwritten events
  *   requester.c   the submission of jobs, and inboxes
+ *   task.c        the commands for tasks, and the reports of workers
  *   service.c     creation, the channel's callbacks and the flush
  *
  * The service keeps these invariants:

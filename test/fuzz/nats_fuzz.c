@@ -112,6 +112,13 @@ const char *rp_rights_check_publish(
 	return rp_rights_check_queue(rights, queue);
 }
 
+const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_access access,
+	struct rp_span queue, struct rp_span id, bool *reads_all)
+{
+	*reads_all = rp_rights_user(rights)[0] == '\0';
+	return rp_rights_check(rights, true, id, (struct rp_span){0});
+}
+
 const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_span queue)
 {
 	return rp_rights_check_queue(rights, queue);

@@ -65,7 +65,7 @@ static void charge_remove(struct rp_hmap_node *n, void *ctx)
 static bool channel_has_space(struct rp_channel *channel, const struct rp_queue_request *request)
 {
 	struct rp_broker *b = broker_of(channel);
-	bool publishes = request->type == RP_QUEUE_PUBLISH;
+	bool publishes = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_TASK_SUBMIT;
 
 	if (broker_can_post(b, rp_hash_pick(request->hash, b->shards),
 		    publishes || request->type == RP_QUEUE_RESPOND ? RP_RING_MSG_PUBLISH
@@ -89,6 +89,7 @@ static void count_command(
 	for (size_t at = sizeof(struct rp_queue_ack); type == RP_QUEUE_ACK && at < body.length;
 		at += sizeof(struct rp_queue_range))
 		c->queue_acks += ((const struct rp_queue_range *)(body.data + at))->count;
+	c->queue_puts += type == RP_QUEUE_TASK_SUBMIT;
 	c->queue_gets += type == RP_QUEUE_GET;
 	c->queue_rejects += type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY;
 	c->queue_cancels += type == RP_QUEUE_CANCEL;

@@ -65,7 +65,8 @@ static struct rp_ring_bytes *large_command_bytes(
 void rp_ring_msg_command(struct rp_ring_msg *m, struct rp_ring_spares *spares,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
-	bool adds_data = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND;
+	bool adds_data = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_RESPOND ||
+			 request->type == RP_QUEUE_TASK_SUBMIT;
 	uint8_t *at;
 
 	*m = (struct rp_ring_msg){

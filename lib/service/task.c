@@ -1,0 +1,141 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The commands for tasks, and the reports of workers about tasks and plain messages.
+ *
+ * Each call is a single command, so the service keeps no state for a task. A wait for an outcome is
+ * a command too: the queue engine times the wait, and asks again after a move or a failover.
+ */
+
+#include <stdio.h>
+
+#include <service/service_priv.h>
+
+static struct rp_queue_request request_for(enum rp_queue_command type, struct rp_span queue)
+{
+	return (struct rp_queue_request){
+		.type = type, .name = queue, .hash = rp_queue_hash(queue.data, queue.length)};
+}
+
+/* ---- Submitters and readers ---- */
+
+static struct rp_task_request task_request_of(const struct rp_task_ref *task)
+{
+	return (struct rp_task_request){.caller = rp_task_user(rp_span_of(task->user)),
+		.flags = task->reads_all ? RP_TASK_ANY_SUBMITTER : 0};
+}
+
+int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, struct rp_fields *fields, struct rp_span value,
+	struct rp_buffer *buffer)
+{
+	struct rp_queue_request request = request_for(RP_QUEUE_TASK_SUBMIT, task->queue);
+	const struct rp_task_request start = task_request_of(task);
+	struct rp_message_header *message;
+	uint8_t *head, *encoded_fields;
+	size_t fields_bytes, head_bytes;
+	int rc;
+
+	if (fields->task.attempts == 0)
+		fields->task.attempts = RP_TASK_ATTEMPTS_DEFAULT;
+	if (fields->task.keep_ms == 0)
+		fields->task.keep_ms = RP_TASK_KEEP_MS_DEFAULT;
+	fields->task.submitter = start.caller;
+
+	fields_bytes = rp_fields_size(fields);
+	head_bytes = sizeof(start) + sizeof(*message) + task->id.length + fields_bytes;
+	head = rp_slab_alloc(&service->slab, head_bytes);
+	message = (struct rp_message_header *)rp_span_write(head, SPAN_OF(start));
+	*message = (struct rp_message_header){.value_bytes = (uint32_t)value.length,
+		.fields_bytes = (uint16_t)fields_bytes,
+		.key_bytes = (uint8_t)task->id.length};
+	encoded_fields = rp_span_write((uint8_t *)(message + 1), task->id);
+	message->flags = rp_fields_write(encoded_fields, fields);
+
+	request.buffer = buffer;
+	rc = rp_service_submit(service, op, &request, (struct rp_span){head, head_bytes}, value);
+	rp_slab_free(head);
+	return rc;
+}
+
+int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, uint32_t wait_ms, uint8_t wants)
+{
+	struct rp_queue_request request = request_for(RP_QUEUE_TASK_GET, task->queue);
+	struct rp_task_request head = task_request_of(task);
+
+	head.wait_ms = wait_ms;
+	head.flags |= wants;
+	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);
+}
+
+int rp_service_cancel_task(
+	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
+{
+	struct rp_queue_request request = request_for(RP_QUEUE_TASK_CANCEL, task->queue);
+	const struct rp_task_request head = task_request_of(task);
+
+	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);
+}
+
+enum rp_qstatus rp_task_result_read(
+	struct rp_task_report *report, const struct rp_queue_result *result)
+{
+	if (result->status != RP_Q_OK)
+		return result->status;
+	if (!rp_task_report_read(report, result->data))
+		return RP_Q_INVALID;
+	/* The report may come from a faulty node, and the protocols rely on these limits. */
+	if (report->code.length > RP_TASK_CODE_BYTES_MAX ||
+		report->reason.length > RP_QUEUE_REASON_BYTES_MAX)
+		return RP_Q_INVALID;
+	return RP_Q_OK;
+}
+
+uint8_t *rp_task_json_write(uint8_t *out, struct rp_span id, const struct rp_task_report *report)
+{
+	uint8_t *p = rp_span_write(out, rp_span_of("\"id\":"));
+
+	p = rp_json_string_write(p, id);
+	p += sprintf((char *)p, ",\"state\":\"%s\",\"attempt\":%u",
+		rp_task_state_word(report->state), report->attempt);
+	if (report->code.length == 0)
+		return p;
+	p = rp_span_write(p, rp_span_of(",\"error\":{\"code\":"));
+	p = rp_json_string_write(p, report->code);
+	p = rp_span_write(p, rp_span_of(",\"reason\":"));
+	p = rp_json_string_write(p, report->reason);
+	return rp_span_write(p, rp_span_of("}"));
+}
+
+/* ---- Workers ---- */
+
+int rp_service_report(
+	struct rp_service *service, struct rp_operation *op, const struct rp_verdict *v)
+{
+	static const enum rp_queue_command commands[] = {
+		[RP_VERDICT_RESULT] = RP_QUEUE_FINISH,
+		[RP_VERDICT_FAILURE] = RP_QUEUE_FINISH,
+		[RP_VERDICT_RETRY] = RP_QUEUE_RETRY,
+		[RP_VERDICT_PROGRESS] = RP_QUEUE_EXTEND,
+	};
+	struct rp_queue_request request = request_for(commands[v->kind], v->queue);
+	struct rp_queue_message_ref ref = {.id = v->message_id, .delay_ms = v->delay_ms};
+	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
+	struct rp_span rest = {0};
+
+	if (v->uuid)
+		memcpy(ref.consumer, v->uuid, RP_UUID_BYTES);
+	else
+		ref.flags |= RP_QUEUE_ANY_CONSUMER;
+	if (v->is_fault)
+		ref.flags |= RP_QUEUE_FAULT;
+	if (v->kind == RP_VERDICT_RESULT) {
+		rest = v->result;
+		request.buffer = v->buffer;
+	} else if (v->kind != RP_VERDICT_PROGRESS) {
+		rest = rp_task_error_write(error, v->code, v->reason);
+		ref.flags |= RP_QUEUE_ERROR;
+	}
+	return rp_service_submit(service, op, &request, SPAN_OF(ref), rest);
+}
