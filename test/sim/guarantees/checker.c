@@ -139,9 +139,9 @@ static void check_copies(const struct message *m)
 	unsigned differ;
 
 	if (is_job(m) || !is_durable(m) || !m->id || m->meets_removal ||
-		!(m->settled_ns || (m->confirmed && !m->ack_sent)))
+		!(m->settled_ns || (m->confirmed && !m->may_leave)))
 		return;
-	EXPECT(m->ack_sent ||
+	EXPECT(m->may_leave ||
 			world_durability(persist_record(m->queue->name)) >= m->promised.durability,
 		"G1: message %u has less durability than was promised", m->number);
 	differ = persist_copies_differ(m->queue->name, m->id, !m->settled_ns) & ~checker.lying;
@@ -160,7 +160,7 @@ uint64_t checker_waiting_id(const struct queue *q)
 	uint64_t id = 0, seen = 0;
 
 	FOR_MESSAGES (m) {
-		if (m->queue == q && m->id && m->confirmed && !m->ack_sent && one_in(++seen))
+		if (m->queue == q && m->id && m->confirmed && !m->may_leave && one_in(++seen))
 			id = m->id;
 	}
 	return id;
@@ -249,7 +249,7 @@ static void check_depth(const struct message *put)
 		return;
 	FOR_MESSAGES (m)
 		waiting += m->queue == put->queue && m->confirmed &&
-			   m->confirmed_ns < put->put_ns && !m->ack_sent && is_strict(m);
+			   m->confirmed_ns < put->put_ns && !m->may_leave && is_strict(m);
 	EXPECT(waiting < put->depth_max, "message %u was accepted beyond depth_max", put->number);
 }
 
@@ -257,7 +257,7 @@ static void check_depth(const struct message *put)
 static void on_converted(const char *queue, enum rp_queue_durability durability)
 {
 	FOR_MESSAGES (m) {
-		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed || m->ack_sent ||
+		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed || m->may_leave ||
 			m->promised.durability >= durability)
 			continue;
 		counts.backlog_converted += !is_durable(m) && !m->may_be_gone;
@@ -343,7 +343,7 @@ void checker_on_removal_result(const struct queue *q, unsigned node, bool succee
 		if (checker.has_removal_barrier || m->queue != q || !m->confirmed ||
 			m->confirmed_ns >= checker.removal_ns || m->removed_ns)
 			continue;
-		counts.messages_removed += !m->ack_sent && !is_job(m);
+		counts.messages_removed += !m->may_leave && !is_job(m);
 		m->removed_ns = now_ns();
 		m->remover = node;
 		/* A node that is cut off learns of the removal only when the node returns. */
@@ -611,7 +611,7 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 			checker.reset_ns + IN_FLIGHT_NS > m->put_ns,
 		"G3: the put of message %u has an unknown outcome without a failure", m->number);
 	EXPECT(status != RP_Q_DURABLE_LIMIT, "a put is refused with a wrong reason");
-	EXPECT(status != RP_Q_OK || !is_durable(m) || m->ack_sent || is_job(m) || !is_strict(m) ||
+	EXPECT(status != RP_Q_OK || !is_durable(m) || m->may_leave || is_job(m) || !is_strict(m) ||
 			persist_record(m->queue->name)->count >= m->promised.min_copies,
 		"G1: message %u has fewer copies than were promised", m->number);
 	set_id(m, result->message_id);
@@ -661,11 +661,11 @@ static void check_group(const struct message *m)
 {
 	uint32_t limit = m->queue->group_limit, unacked = 1;
 
-	if (!limit || !m->group || is_job(m) || m->ack_sent)
+	if (!limit || !m->group || is_job(m) || m->may_leave)
 		return;
 	FOR_MESSAGES (other) {
 		if (other == m || other->queue != m->queue || other->group != m->group ||
-			other->ack_sent)
+			other->may_leave)
 			continue;
 		unacked += other->attempt > 0 && !other->released && is_strict(other);
 		EXPECT(limit > 1 || !must_precede(other, m),
@@ -681,10 +681,10 @@ static void check_group(const struct message *m)
 /* A consumer group with a pending_max of 1 gets its messages in order. */
 static void check_pending_order(const struct message *m)
 {
-	if (!m->queue->is_ordered || m->ack_sent)
+	if (!m->queue->is_ordered || m->may_leave)
 		return;
 	FOR_MESSAGES (other) {
-		if (other == m || other->queue != m->queue || other->ack_sent)
+		if (other == m || other->queue != m->queue || other->may_leave)
 			continue;
 		EXPECT(!must_precede(other, m),
 			"G4: message %u has overtaken message %u despite pending_max", m->number,
@@ -774,7 +774,7 @@ void checker_on_late(struct message *m)
 
 void checker_on_ack(struct message *m)
 {
-	m->ack_sent = true;
+	m->may_leave = true;
 	m->acks_open++;
 }
 

@@ -61,7 +61,8 @@ struct message {
 	unsigned consumer;
 	bool released; /**< That consumer has given the message up, or has disappeared. */
 	unsigned acks_open;
-	bool ack_sent, acked;
+	bool may_leave; /**< A client has asked for something that removes the message. */
+	bool acked;
 	uint64_t settled_ns; /**< When an ack first returned OK, or 0. */
 	/** A crash has destroyed the only copy, or an ack has had an unknown outcome. */
 	bool may_be_gone;

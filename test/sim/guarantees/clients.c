@@ -10,7 +10,7 @@
 #include "workers.h"
 #include "world.h"
 
-#define TASKS_MAX (4 * MESSAGES_MAX)
+#define ACTIONS_MAX (4 * MESSAGES_MAX)
 /* The longest time for which a consumer keeps a message in the hope of a failure. */
 #define LINGER_NS (8 * SEC)
 /* The longest time from a failure to a late request. */
@@ -29,25 +29,25 @@ struct consumer {
 	uint8_t uuid[RP_UUID_BYTES];
 	uint64_t handle;	/* 0 while the client is disconnected. */
 	bool deaf;		/* The connection is breaking, so no event reaches the client. */
-	uint32_t generation;	/* Increases when the client crashes and forgets all tasks. */
+	uint32_t generation;	/* Increases when the client crashes and forgets all actions. */
 	int64_t revision;	/* The revision to resume from, or 0 to start afresh. */
 	uint64_t closed_ns;	/* When the connection broke, or 0 once the client has resumed. */
 	uint64_t away_until_ns; /* The client does not connect before this time. */
 };
 
-/* The work for one message. A task has at most one open request. The request's token is the address
- * of the task. */
-struct task {
+/* The work for one message. An action has at most one open request. The request's token is the
+ * address of the action. */
+struct action {
 	enum {
-		TASK_PUT,
-		TASK_ACK,
-		TASK_REQUEUE,
-		TASK_RETURN,
-		TASK_PARK,
-		TASK_RESPOND,
-		TASK_REMOVE,
-		TASK_SETTLE_LATE,
-		TASK_DONE
+		ACTION_PUT,
+		ACTION_ACK,
+		ACTION_REQUEUE,
+		ACTION_RETURN,
+		ACTION_PARK,
+		ACTION_RESPOND,
+		ACTION_REMOVE,
+		ACTION_SETTLE_LATE,
+		ACTION_DONE
 	} step;
 	struct message *message;
 	struct consumer *consumer;
@@ -55,10 +55,10 @@ struct task {
 	uint64_t id;
 	bool revoked;
 	uint32_t epoch;	 /* The epoch of a durable queue at the delivery. */
-	uint64_t due_ns; /* When a task that lingers goes on at the latest. */
-	/* The task goes on even if its consumer has lost the message. */
+	uint64_t due_ns; /* When an action that lingers goes on at the latest. */
+	/* The action goes on even if its consumer has lost the message. */
 	bool is_late;
-	enum rp_queue_command late_command; /* The open request of TASK_SETTLE_LATE. */
+	enum rp_queue_command late_command; /* The open request of ACTION_SETTLE_LATE. */
 
 	uint32_t attempt;
 	uint32_t confirmed; /* The number of chunks that the reply stream has. */
@@ -73,43 +73,43 @@ struct task {
 
 static struct clients {
 	struct consumer consumers[CONSUMERS_MAX];
-	unsigned consumer_count, task_count;
+	unsigned consumer_count, action_count;
 	unsigned pool_jobs;
 	uint64_t last_handle;
 	bool loaded, divided, stopped;
 	bool is_probing;
 	/* The removal that is in progress, if `queue` is not NULL. */
 	struct removal {
-		struct task task;
+		struct action action;
 		const struct queue *queue;
 		unsigned node;
 		uint64_t raft_index; /* The removal starts when the node has applied this index. */
 	} removal;
 } clients;
 
-static struct task tasks[TASKS_MAX];
+static struct action actions[ACTIONS_MAX];
 
-static struct task *task_new(struct task task)
+static struct action *action_new(struct action action)
 {
-	if (clients.task_count == TASKS_MAX) {
+	if (clients.action_count == ACTIONS_MAX) {
 		checker_fail("G8: the consumers receive the same messages without end");
 		return NULL;
 	}
-	tasks[clients.task_count] = task;
-	return &tasks[clients.task_count++];
+	actions[clients.action_count] = action;
+	return &actions[clients.action_count++];
 }
 
 /* ---- Producers ---- */
 
-static void put_at(struct task *t, unsigned node)
+static void put_at(struct action *a, unsigned node)
 {
-	struct message *m = t->message;
+	struct message *m = a->message;
 	char key[16];
 
 	snprintf(key, sizeof(key), "%u", m->number);
 	checker_on_put(m, node);
 	sim_put_with(scenario.sim, node, m->queue->name, key,
-		(struct rp_span){checker_value(m), m->length}, m->attributes, (uintptr_t)t);
+		(struct rp_span){checker_value(m), m->length}, m->attributes, (uintptr_t)a);
 }
 
 static void put_again(void *ctx)
@@ -133,9 +133,9 @@ static void cancel(void *ctx)
 	sim_cancel(scenario.sim, (unsigned)node, m->queue->name, key, 0);
 }
 
-static void submit_job(struct task *t, unsigned node)
+static void submit_job(struct action *a, unsigned node)
 {
-	struct message *m = t->message;
+	struct message *m = a->message;
 	struct job_history history = {.has_inbox = !scenario.replies || one_in(2)};
 	/* A job that is stuck must not simply run out of time. */
 	struct sim_job job = {.queue = m->queue->name,
@@ -163,7 +163,7 @@ static void submit_job(struct task *t, unsigned node)
 		return;
 	}
 	checker_on_job(m, node, &history);
-	sim_put_job(scenario.sim, node, &job, scenario.replies->name, (uintptr_t)t);
+	sim_put_job(scenario.sim, node, &job, scenario.replies->name, (uintptr_t)a);
 	if (one_in(20))
 		after(random_below(200 * MS), cancel, m);
 }
@@ -181,7 +181,7 @@ static void put_new(const struct queue *q, unsigned node, unsigned reserve)
 						 : one_in(has_backlog(q) ? 2 : 7) ? 4000
 										  : 100);
 	struct message *m;
-	struct task *t;
+	struct action *a;
 
 	/* All probes must fit at once into the smallest quota. */
 	if (clients.is_probing)
@@ -190,21 +190,21 @@ static void put_new(const struct queue *q, unsigned node, unsigned reserve)
 	if (q == scenario.jobs && !requesters_are_connected())
 		return;
 	m = checker_new_message(q, length, reserve);
-	t = m ? task_new((struct task){.step = TASK_PUT, .message = m}) : NULL;
-	if (t && q == scenario.jobs)
-		submit_job(t, node);
-	else if (t)
-		put_at(t, node);
+	a = m ? action_new((struct action){.step = ACTION_PUT, .message = m}) : NULL;
+	if (a && q == scenario.jobs)
+		submit_job(a, node);
+	else if (a)
+		put_at(a, node);
 }
 
 /* Producers repeat a put only on a queue that is sure to keep its deduplication window. */
-static void on_put_result(struct task *t, const struct sim_result *result)
+static void on_put_result(struct action *a, const struct sim_result *result)
 {
-	checker_on_put_result(t->message, result);
-	if (result->status != RP_Q_OK && t->message->queue != scenario.jobs &&
-		t->message->queue->durability != RP_QUEUE_MEMORY && !t->message->queue->changing &&
+	checker_on_put_result(a->message, result);
+	if (result->status != RP_Q_OK && a->message->queue != scenario.jobs &&
+		a->message->queue->durability != RP_QUEUE_MEMORY && !a->message->queue->changing &&
 		!one_in(4))
-		after(random_below(SEC), put_again, t);
+		after(random_below(SEC), put_again, a);
 }
 
 static void put_some(void *unused)
@@ -541,7 +541,7 @@ static void submit_removal(void *unused)
 	if (world_is_up(r->node) &&
 		(!definitions_are_known(r->node) || harness.nodes[r->node].applied < r->raft_index))
 		after(5 * MS, submit_removal, NULL);
-	else if (sim_remove(scenario.sim, r->node, r->queue->name, (uintptr_t)&r->task) != 0)
+	else if (sim_remove(scenario.sim, r->node, r->queue->name, (uintptr_t)&r->action) != 0)
 		end_removal(false);
 }
 
@@ -563,7 +563,7 @@ void clients_remove_queue(const struct queue *q)
 
 	if (node < 0 || clients.removal.queue)
 		return;
-	clients.removal = (struct removal){{TASK_REMOVE}, q, (unsigned)node};
+	clients.removal = (struct removal){{ACTION_REMOVE}, q, (unsigned)node};
 	clients.removal.raft_index = persist.applied;
 	checker_on_removal(q, (unsigned)node);
 	submit_removal(NULL);
@@ -582,30 +582,30 @@ static int node_for_request(const struct consumer *k)
 	return k->handle != 0 && node == (int)k->node ? node : -1;
 }
 
-static bool is_current(const struct task *t)
+static bool is_current(const struct action *a)
 {
-	return t->generation == t->consumer->generation && !t->revoked && !clients.stopped;
+	return a->generation == a->consumer->generation && !a->revoked && !clients.stopped;
 }
 
 /* Sends the next chunks. A worker sometimes repeats a chunk, or skips a chunk by mistake. */
-static void respond(struct task *t, unsigned node)
+static void respond(struct action *a, unsigned node)
 {
-	struct message *m = t->message;
-	uint32_t end = RP_MIN(m->job.chunk_count, t->fails_at + 1), first = t->confirmed;
+	struct message *m = a->message;
+	uint32_t end = RP_MIN(m->job.chunk_count, a->fails_at + 1), first = a->confirmed;
 	struct sim_response *response;
 
-	t->gap = t->sent_max == first && t->fails_at == CHUNKS_MAX && first + 1 < end && one_in(30);
-	first = t->gap ? first + 1 : first - (first > 0 && one_in(10));
-	t->sent = RP_MAX(first, t->confirmed) + 1 + (uint32_t)random_below(3);
-	t->sent = RP_MIN(t->sent, end);
-	t->sent_max = RP_MAX(t->sent_max, t->sent);
+	a->gap = a->sent_max == first && a->fails_at == CHUNKS_MAX && first + 1 < end && one_in(30);
+	first = a->gap ? first + 1 : first - (first > 0 && one_in(10));
+	a->sent = RP_MAX(first, a->confirmed) + 1 + (uint32_t)random_below(3);
+	a->sent = RP_MIN(a->sent, end);
+	a->sent_max = RP_MAX(a->sent_max, a->sent);
 	NOTE("message %u: consumer %u sends chunks %u to %u at node %u", m->number,
-		t->consumer->number, first, t->sent - 1, node);
-	response = sim_response_begin(t->id, first);
-	for (uint32_t i = first; i < t->sent; i++) {
-		if (i == t->fails_at) {
+		a->consumer->number, first, a->sent - 1, node);
+	response = sim_response_begin(a->id, first);
+	for (uint32_t i = first; i < a->sent; i++) {
+		if (i == a->fails_at) {
 			checker_on_worker_error(m);
-			if (t->is_fault)
+			if (a->is_fault)
 				sim_response_add_fault(
 					response, span_of(m->queue->name), WORKER_CODE);
 			else
@@ -613,117 +613,117 @@ static void respond(struct task *t, unsigned node)
 					response, span_of(m->queue->name), true, WORKER_CODE);
 		} else {
 			sim_response_add(
-				response, checker_chunk(m, t->attempt, i), i + 1 == end, NULL);
+				response, checker_chunk(m, a->attempt, i), i + 1 == end, NULL);
 		}
 	}
 	/* The handler has returned by the time at which its last chunk is sent. */
-	if (t->sent == end)
-		handler_end(&t->handler);
+	if (a->sent == end)
+		handler_end(&a->handler);
 	/* Only the worker's own node knows the delivery. */
-	if (t->sent == end && node == t->consumer->node)
-		sim_response_free_slot(response, t->attempt);
-	sim_respond(scenario.sim, node, m->queue->name, t->consumer->uuid, response, (uintptr_t)t);
+	if (a->sent == end && node == a->consumer->node)
+		sim_response_free_slot(response, a->attempt);
+	sim_respond(scenario.sim, node, m->queue->name, a->consumer->uuid, response, (uintptr_t)a);
 }
 
 static void work(void *ctx);
 
-static void on_chunks_result(struct task *t, const struct sim_result *result)
+static void on_chunks_result(struct action *a, const struct sim_result *result)
 {
 	enum rp_qstatus status = result->status;
 
-	checker_on_chunks_result(t->message, result, t->gap);
+	checker_on_chunks_result(a->message, result, a->gap);
 	if (status == RP_Q_OK)
-		t->confirmed = t->sent;
+		a->confirmed = a->sent;
 	else if (status == RP_Q_GAP)
-		t->confirmed = t->sent_max = result->count;
-	if (t->confirmed >= RP_MIN(t->message->job.chunk_count, t->fails_at + 1) ||
+		a->confirmed = a->sent_max = result->count;
+	if (a->confirmed >= RP_MIN(a->message->job.chunk_count, a->fails_at + 1) ||
 		status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND) {
-		handler_end(&t->handler);
+		handler_end(&a->handler);
 		return;
 	}
 	if (status == RP_Q_OK && clients.loaded && one_in(100))
-		t->step = TASK_REQUEUE;
+		a->step = ACTION_REQUEUE;
 	after(status == RP_Q_OK || status == RP_Q_GAP
 			? random_below(clients.loaded && one_in(4) ? scenario.work_ns / 10 : 3 * MS)
 			: 10 * MS + random_below(SEC / 2),
-		work, t);
+		work, a);
 }
 
 /* Settles a message as a NATS client does. Such a request applies to whoever has the message. */
-static void settle_late(struct task *t, unsigned node)
+static void settle_late(struct action *a, unsigned node)
 {
 	static const enum rp_queue_command commands[] = {RP_QUEUE_ACK, RP_QUEUE_DISCARD,
 		RP_QUEUE_EXTEND, RP_QUEUE_RETRY, RP_QUEUE_RETRY, RP_QUEUE_RETRY, RP_QUEUE_RETRY};
 	uint32_t delay_ms = one_in(5) ? 0 : 1 + (uint32_t)random_below(8000);
 
-	t->late_command = commands[random_below(RP_ARRAY_SIZE(commands))];
+	a->late_command = commands[random_below(RP_ARRAY_SIZE(commands))];
 	NOTE("message %u: consumer %u sends the late command %d with a delay of %u ms at node %u",
-		t->message->number, t->consumer->number, t->late_command, delay_ms, node);
-	if (t->late_command == RP_QUEUE_RETRY)
-		checker_on_requeue(t->message, t->consumer->number);
-	else if (t->late_command != RP_QUEUE_EXTEND)
-		checker_on_ack(t->message);
-	sim_settle_late(scenario.sim, node, t->consumer->queue->name, t->late_command, t->id,
-		delay_ms, (uintptr_t)t);
+		a->message->number, a->consumer->number, a->late_command, delay_ms, node);
+	if (a->late_command == RP_QUEUE_RETRY)
+		checker_on_requeue(a->message, a->consumer->number);
+	else if (a->late_command != RP_QUEUE_EXTEND)
+		checker_on_ack(a->message);
+	sim_settle_late(scenario.sim, node, a->consumer->queue->name, a->late_command, a->id,
+		delay_ms, (uintptr_t)a);
 }
 
-static void on_late_result(struct task *t, const struct sim_result *result)
+static void on_late_result(struct action *a, const struct sim_result *result)
 {
 	bool succeeded = result->status == RP_Q_OK;
-	bool is_settled = succeeded && t->late_command != RP_QUEUE_EXTEND;
+	bool is_settled = succeeded && a->late_command != RP_QUEUE_EXTEND;
 
-	NOTE("message %u: the late command returns %s", t->message->number,
+	NOTE("message %u: the late command returns %s", a->message->number,
 		sim_status_name(result->status));
-	if (t->late_command == RP_QUEUE_ACK || t->late_command == RP_QUEUE_DISCARD)
-		checker_on_ack_result(t->message, result, false);
+	if (a->late_command == RP_QUEUE_ACK || a->late_command == RP_QUEUE_DISCARD)
+		checker_on_ack_result(a->message, result, false);
 	counts.late_acks += result->deleted;
-	counts.late_retries += succeeded && t->late_command == RP_QUEUE_RETRY;
-	counts.late_extensions += succeeded && t->late_command == RP_QUEUE_EXTEND;
+	counts.late_retries += succeeded && a->late_command == RP_QUEUE_RETRY;
+	counts.late_extensions += succeeded && a->late_command == RP_QUEUE_EXTEND;
 	if (is_settled || result->status == RP_Q_NOT_FOUND)
-		t->step = TASK_DONE;
+		a->step = ACTION_DONE;
 	else
-		after(10 * MS + random_below(SEC / 2), work, t);
+		after(10 * MS + random_below(SEC / 2), work, a);
 }
 
 static void work(void *ctx)
 {
-	struct task *t = ctx;
-	const struct consumer *k = t->consumer;
+	struct action *a = ctx;
+	const struct consumer *k = a->consumer;
 	int node = node_for_request(k);
 
-	if (t->is_late ? clients.stopped : !is_current(t))
+	if (a->is_late ? clients.stopped : !is_current(a))
 		return;
 	if (node < 0) {
-		after(100 * MS, work, t);
-	} else if (t->step == TASK_RETURN) {
-		sim_return(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid,
-			t->revision, (uintptr_t)t);
+		after(100 * MS, work, a);
+	} else if (a->step == ACTION_RETURN) {
+		sim_return(scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid,
+			a->revision, (uintptr_t)a);
 	} else if (workers_is_stuck(k->number)) {
-		after(STUCK_POLL_NS, work, t);
-	} else if (t->message->job.is_poison) {
-		crash_consumer(t->consumer);
-	} else if (t->step == TASK_SETTLE_LATE) {
-		settle_late(t, (unsigned)node);
-	} else if (t->step == TASK_RESPOND) {
-		respond(t, (unsigned)node);
-	} else if (t->step == TASK_ACK) {
-		NOTE("message %u: consumer %u acks at node %d", t->message->number, k->number,
+		after(STUCK_POLL_NS, work, a);
+	} else if (a->message->job.is_poison) {
+		crash_consumer(a->consumer);
+	} else if (a->step == ACTION_SETTLE_LATE) {
+		settle_late(a, (unsigned)node);
+	} else if (a->step == ACTION_RESPOND) {
+		respond(a, (unsigned)node);
+	} else if (a->step == ACTION_ACK) {
+		NOTE("message %u: consumer %u acks at node %d", a->message->number, k->number,
 			node);
-		checker_on_ack(t->message);
-		sim_ack(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid, (uintptr_t)t);
-	} else if (t->step == TASK_PARK ||
-		   (k->queue != scenario.jobs && !t->message->park_sent && one_in(4))) {
-		t->step = TASK_PARK;
-		checker_on_park(t->message, k->number);
+		checker_on_ack(a->message);
+		sim_ack(scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid, (uintptr_t)a);
+	} else if (a->step == ACTION_PARK ||
+		   (k->queue != scenario.jobs && !a->message->park_sent && one_in(4))) {
+		a->step = ACTION_PARK;
+		checker_on_park(a->message, k->number);
 		sim_park(
-			scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid, (uintptr_t)t);
+			scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid, (uintptr_t)a);
 	} else {
-		handler_end(&t->handler);
-		checker_on_requeue(t->message, k->number);
-		sim_requeue(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid,
+		handler_end(&a->handler);
+		checker_on_requeue(a->message, k->number);
+		sim_requeue(scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid,
 			one_in(3) ? 0
 				  : 1 + (uint32_t)random_below(has_backlog(k->queue) ? 12000 : 500),
-			(uintptr_t)t);
+			(uintptr_t)a);
 	}
 }
 
@@ -741,13 +741,13 @@ static bool is_failing(void)
 /* Keeps the consumers of a queue away, so that a late request finds its message waiting. */
 static void keep_consumers_away(void *ctx)
 {
-	struct task *t = ctx;
+	struct action *a = ctx;
 
-	if (t->step == TASK_DONE || !is_failing())
+	if (a->step == ACTION_DONE || !is_failing())
 		return;
 	for (struct consumer *k = clients.consumers; k < clients.consumers + clients.consumer_count;
 		k++) {
-		if (k->queue != t->consumer->queue)
+		if (k->queue != a->consumer->queue)
 			continue;
 		k->away_until_ns = now_ns() + 2 * LATE_POLL_NS;
 		if (k->handle == 0)
@@ -755,53 +755,54 @@ static void keep_consumers_away(void *ctx)
 		k->deaf = true;
 		disconnect(k);
 	}
-	after(LATE_POLL_NS, keep_consumers_away, t);
+	after(LATE_POLL_NS, keep_consumers_away, a);
 }
 
-/* Sends a late request when a durable queue has a new dispatcher, or else at the task's time. */
+/* Sends a late request when a durable queue has a new dispatcher, or else at the action's time. */
 static void await_failover(void *ctx)
 {
-	struct task *t = ctx;
+	struct action *a = ctx;
 
-	if (clients.loaded && now_ns() < t->due_ns && epoch_of(t->consumer->queue) == t->epoch)
-		after(LATE_POLL_NS, await_failover, t);
+	if (clients.loaded && now_ns() < a->due_ns && epoch_of(a->consumer->queue) == a->epoch)
+		after(LATE_POLL_NS, await_failover, a);
 	else
-		work(t);
+		work(a);
 }
 
 /*
  * Keeps a message until any failure begins or the consumer loses the message, and settles the
- * message some time later. Most tasks then act as a NATS client, and the others as an etcd client.
+ * message some time later. Most actions then act as a NATS client, and the others as an etcd
+ * client.
  */
 static void linger(void *ctx)
 {
-	struct task *t = ctx;
+	struct action *a = ctx;
 
-	if (!is_failing() && is_current(t)) {
-		if (clients.loaded && now_ns() < t->due_ns)
-			after(LATE_POLL_NS, linger, t);
+	if (!is_failing() && is_current(a)) {
+		if (clients.loaded && now_ns() < a->due_ns)
+			after(LATE_POLL_NS, linger, a);
 		else
-			work(t);
+			work(a);
 		return;
 	}
-	t->is_late = true;
-	t->step = !one_in(5) ? TASK_SETTLE_LATE : one_in(2) ? TASK_ACK : TASK_REQUEUE;
-	t->due_ns = now_ns() + random_below(LATE_NS);
-	checker_on_late(t->message);
+	a->is_late = true;
+	a->step = !one_in(5) ? ACTION_SETTLE_LATE : one_in(2) ? ACTION_ACK : ACTION_REQUEUE;
+	a->due_ns = now_ns() + random_below(LATE_NS);
+	checker_on_late(a->message);
 	if (!one_in(4))
-		keep_consumers_away(t);
-	await_failover(t);
+		keep_consumers_away(a);
+	await_failover(a);
 }
 
 static void unpark(void *ctx)
 {
-	struct task *t = ctx;
+	struct action *a = ctx;
 	int node = world_serving_node(world_random_node());
 
 	if (node < 0 || !clients.loaded)
 		return;
-	checker_on_unpark(t->message);
-	sim_unpark(scenario.sim, (unsigned)node, t->message->queue->name, t->id);
+	checker_on_unpark(a->message);
+	sim_unpark(scenario.sim, (unsigned)node, a->message->queue->name, a->id);
 }
 
 void clients_unpark_all(void)
@@ -823,41 +824,41 @@ void clients_unpark_all(void)
 
 static void on_answered(void *ctx, unsigned node, uint64_t token, const struct sim_result *result)
 {
-	struct task *t = (struct task *)(uintptr_t)token;
+	struct action *a = (struct action *)(uintptr_t)token;
 	enum rp_qstatus status = result->status;
 
-	if (!t)
+	if (!a)
 		return;
-	if (t->step == TASK_PUT) {
-		on_put_result(t, result);
-		return;
-	}
-	if (t->step == TASK_RESPOND) {
-		on_chunks_result(t, result);
+	if (a->step == ACTION_PUT) {
+		on_put_result(a, result);
 		return;
 	}
-	if (t->step == TASK_REMOVE) {
+	if (a->step == ACTION_RESPOND) {
+		on_chunks_result(a, result);
+		return;
+	}
+	if (a->step == ACTION_REMOVE) {
 		on_removal_result(status);
 		return;
 	}
-	if (t->step == TASK_SETTLE_LATE) {
-		on_late_result(t, result);
+	if (a->step == ACTION_SETTLE_LATE) {
+		on_late_result(a, result);
 		return;
 	}
-	if (t->step == TASK_REQUEUE && status == RP_Q_OK)
-		checker_on_requeued(t->message);
-	if (t->step == TASK_ACK)
-		checker_on_ack_result(t->message, result, is_current(t));
-	if (t->step == TASK_PARK && status == RP_Q_OK) {
-		checker_on_parked(t->message);
-		after(random_below(60 * SEC), unpark, t);
+	if (a->step == ACTION_REQUEUE && status == RP_Q_OK)
+		checker_on_requeued(a->message);
+	if (a->step == ACTION_ACK)
+		checker_on_ack_result(a->message, result, is_current(a));
+	if (a->step == ACTION_PARK && status == RP_Q_OK) {
+		checker_on_parked(a->message);
+		after(random_below(60 * SEC), unpark, a);
 	}
 	/* With RP_Q_EXISTS, a return has found a later delivery. */
 	if (status == RP_Q_OK || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND ||
 		status == RP_Q_EXISTS)
-		t->step = TASK_DONE;
+		a->step = ACTION_DONE;
 	else
-		after(10 * MS + random_below(SEC), work, t);
+		after(10 * MS + random_below(SEC), work, a);
 }
 
 /* Returns the consumer that receives an event, or NULL if the event is lost. */
@@ -874,70 +875,70 @@ static struct consumer *on_event(uint64_t handle, int64_t revision)
 	return k;
 }
 
-/* Begins a job at a worker of workers.h, whose slots and sickness decide what the task does. */
-static void begin_pool_job(struct task *t, const struct sim_delivery *d)
+/* Begins a job at a worker of workers.h, whose slots and sickness decide what the action does. */
+static void begin_pool_job(struct action *a, const struct sim_delivery *d)
 {
-	unsigned number = t->consumer->number;
+	unsigned number = a->consumer->number;
 	enum sickness sickness = workers_sickness(number);
 	uint64_t run_ns = random_below(clients.loaded ? 100 * MS : 5 * MS);
 	bool has_begun;
 
 	workers_on_event(number, d->revision, /* is_revocation= */ false);
-	has_begun = handler_begin(&t->handler, number, t->message, d);
+	has_begun = handler_begin(&a->handler, number, a->message, d);
 	if (!has_begun) {
-		checker_on_return(t->message);
-		t->step = TASK_RETURN;
-		t->revision = d->revision;
+		checker_on_return(a->message);
+		a->step = ACTION_RETURN;
+		a->revision = d->revision;
 		run_ns = 0;
 	} else if (sickness == SICKNESS_FAILING) {
-		t->step = one_in(3) ? TASK_REQUEUE : TASK_RESPOND;
-		t->fails_at = 0;
-		t->is_fault = true;
+		a->step = one_in(3) ? ACTION_REQUEUE : ACTION_RESPOND;
+		a->fails_at = 0;
+		a->is_fault = true;
 		run_ns = 0;
 	} else if (sickness == SICKNESS_SLOW) {
 		run_ns *= 30;
 	}
-	after(run_ns, work, t);
+	after(run_ns, work, a);
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct sim_delivery *d)
 {
 	struct consumer *k = on_event(handle, d->revision);
 	struct message *m;
-	struct task *t;
+	struct action *a;
 
 	if (k && d->is_chunk)
 		checker_on_chunk(d);
 	if (!k || d->is_chunk || !(m = checker_on_delivery(k->queue, k->number, node, d)))
 		return;
-	t = task_new((struct task){.step = clients.loaded && one_in(has_backlog(k->queue) ? 2 : 30)
-						   ? TASK_REQUEUE
-					   : k->queue == scenario.jobs ? TASK_RESPOND
-								       : TASK_ACK,
+	a = action_new((struct action){
+		.step = clients.loaded && one_in(has_backlog(k->queue) ? 2 : 30) ? ACTION_REQUEUE
+			: k->queue == scenario.jobs				 ? ACTION_RESPOND
+										 : ACTION_ACK,
 		.message = m,
 		.consumer = k,
 		.generation = k->generation,
 		.id = d->message_id,
 		.attempt = d->attempt,
 		.fails_at = clients.loaded && one_in(10) ? (uint32_t)random_below(4) : CHUNKS_MAX});
-	if (!t)
+	if (!a)
 		return;
 	if (workers_settings(k->number)) {
-		begin_pool_job(t, d);
+		begin_pool_job(a, d);
 		return;
 	}
 	if (scenario.settles_late && clients.loaded && k->queue->content == CONTENT_MESSAGES &&
 		one_in(2)) {
-		t->epoch = epoch_of(k->queue);
-		t->due_ns = now_ns() + random_below(LINGER_NS);
-		after(MS, linger, t);
+		a->epoch = epoch_of(k->queue);
+		a->due_ns = now_ns() + random_below(LINGER_NS);
+		after(MS, linger, a);
 		return;
 	}
 	/* Some acks are slow, so that faults hit unacked messages. */
 	after(random_below(clients.loaded && one_in(k->queue == scenario.jobs ? 10 : 3)
 				   ? scenario.work_ns
 				   : 5 * MS),
-		work, t);
+		work, a);
 }
 
 static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id, int64_t revision)
@@ -946,11 +947,11 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id,
 
 	if (!k)
 		return;
-	for (struct task *t = tasks; id != 0 && t < tasks + clients.task_count; t++) {
-		if (t->consumer != k || t->id != id)
+	for (struct action *a = actions; id != 0 && a < actions + clients.action_count; a++) {
+		if (a->consumer != k || a->id != id)
 			continue;
-		t->revoked = true;
-		handler_revoke(&t->handler);
+		a->revoked = true;
+		handler_revoke(&a->handler);
 	}
 	workers_on_event(k->number, revision, /* is_revocation= */ true);
 }
