@@ -200,6 +200,7 @@ const struct journal_ops durable_journal_ops = {
 	.append = serve_append,
 	.settle = serve_settle,
 	.mark = serve_mark,
+	.record = serve_record,
 	.fetch = serve_fetch,
 	.key_add = serve_key_add,
 	.key_drop = serve_key_drop,

@@ -250,6 +250,12 @@ struct RP_PACKED rp_queue_publish {
  * counts those messages as not found, and lists nothing.
  */
 #define RP_QUEUE_ACK_EACH 0x04
+/**
+ * Only the engine sets this flag. The command acks nothing, but lists messages whose ack, retry or
+ * reject has failed. The client may not repeat that command, so the messages get a deadline if they
+ * are from an earlier dispatcher.
+ */
+#define RP_QUEUE_ACK_FAILED 0x08
 
 /**
  * For RP_QUEUE_ACK, _RETRY, _EXTEND and _DISCARD: an id with the epoch 0 stands for the message
@@ -277,7 +283,8 @@ struct RP_PACKED rp_queue_range {
 struct RP_PACKED rp_queue_message_ref {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t id;
-	uint32_t delay_ms; /**< For RP_QUEUE_RETRY. */
+	/** The delay of RP_QUEUE_RETRY. For RP_QUEUE_EXTEND, the sender's ack timeout or 0. */
+	uint32_t delay_ms;
 	uint8_t flags;
 };
 
@@ -377,7 +384,7 @@ struct RP_PACKED rp_queue_exported {
 /** The state of a message in a page. Backup files contain this struct, so it must not change. */
 struct RP_PACKED rp_queue_saved {
 	uint64_t put_ns, due_ns; /**< The wall clock at the put, and at the end of a delay or 0. */
-	uint32_t deliveries;
+	uint32_t deliveries;	 /**< The word of a mark (log/mark.h), without MARK_PARKED. */
 	uint8_t parked;
 	uint8_t outcome; /**< The enum rp_queue_outcome of a message that is leaving, or 0. */
 };

@@ -81,6 +81,8 @@ static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 	const struct log_desc *desc = log_desc(r);
 	const struct entry *e = entry_at(r);
 
+	if (message_is_orphan(r))
+		return 0;
 	if (e)
 		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
 	if (desc->state == DESC_DELAYED)
@@ -97,7 +99,8 @@ static bool awaits_delivery(const struct log_ref *r)
 	const struct entry *e = entry_at(r);
 
 	if (e)
-		return e->state == ENTRY_READY || e->state == ENTRY_DELAYED;
+		return e->state == ENTRY_READY ||
+		       (e->state == ENTRY_DELAYED && !entry_is_orphan(e));
 	return log_desc(r)->state == DESC_READY || log_desc(r)->state == DESC_DELAYED;
 }
 
@@ -308,9 +311,9 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->depth = backlog_depth(s);
 	/* The backlog counts the messages within the policy's delay as ready. */
 	info->ready = backlog_ready(s) - delayed;
-	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
-	info->delayed =
-		delayed + b->delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_FENCING];
+	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED] + b->orphan_count;
+	info->delayed = delayed + b->delayed + b->entries[ENTRY_DELAYED] +
+			b->entries[ENTRY_FENCING] - b->orphan_count;
 	info->parked = backlog_parked(s);
 	info->ending = b->entries[ENTRY_DISCARDING];
 	info->bytes = b->log.bytes - b->discarding_bytes;
@@ -776,6 +779,8 @@ static enum entry_state state_as_entry(const struct state *s, const struct log_r
 {
 	const struct log_desc *desc = log_desc(r);
 
+	if (message_is_orphan(r))
+		return ENTRY_ASSIGNED;
 	if (desc->state == DESC_ENTRY)
 		return entry_at(r)->state;
 	if (desc->state == DESC_ASSIGNED)

@@ -76,8 +76,10 @@ struct journal_ops {
 	void (*append)(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 	/** Records that `count` messages from `r` on are about to leave the log. */
 	void (*settle)(struct state *s, const struct log_ref *r, uint32_t count);
-	/** Records a message's mark (log.h). A job with a mark is never delivered again. */
+	/** Records a mark without a wait. A job with a mark is never delivered again. */
 	void (*mark)(struct state *s, const struct log_ref *r, uint32_t mark);
+	/** Records the mark for the present state of a plain message with an entry or a run. */
+	void (*record)(struct state *s, const struct log_ref *r);
 	/** Implements state_fetch() for a queue on disk. Does not change the log. */
 	bool (*fetch)(struct state *s, const struct log_ref *r, enum fetch purpose);
 	/** Records a key of the deduplication window, and sets the key's `serial`. */

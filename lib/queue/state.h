@@ -15,7 +15,7 @@
  *   messages.
  * - live, settled: a message is live until the message has an outcome, and is then settled.
  * - summary: a message without the value and the headers.
- * - mark: a message's delivery count and parked flag, in the form that a durable queue stores.
+ * - mark: what a durable queue stores about the deliveries of a message; see log/mark.h.
  * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
  * - pager: keeps the bodies of a log's messages in files. Only a queue on disk has a pager.
  * - account, tenant: the payer of an allocation, and the owner of a set of accounts that add up;

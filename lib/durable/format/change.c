@@ -208,3 +208,40 @@ void changes_add_range(struct memory *memory, struct change_list *list, struct c
 		grow_last_change(memory, list, BYTES_OF(range));
 	}
 }
+
+/* Adds `next` to the range with which a vector ends. Returns false if one range cannot have both.
+ */
+static bool extend_last_mark(struct vector *vector, struct mark_range next)
+{
+	struct mark_range *last = (struct mark_range *)(vector->data + vector->length) - 1;
+
+	if (last->first_id + last->count != next.first_id || next.count > UINT32_MAX - last->count)
+		return false;
+	if (last->word != next.word || last->wait != next.wait)
+		return false;
+	last->count += next.count;
+	return true;
+}
+
+void mark_ranges_add(struct memory *memory, struct vector *ranges, struct mark_range range)
+{
+	bool is_added = false;
+
+	if (ranges->length > 0)
+		is_added = extend_last_mark(ranges, range);
+	if (!is_added)
+		vector_add_span(memory, ranges, BYTES_OF(range));
+}
+
+void changes_add_mark(struct memory *memory, struct change_list *list, struct change header,
+	struct mark_range range)
+{
+	bool is_added = false;
+
+	if (growable_change(list, header))
+		is_added = extend_last_mark(&list->bytes, range);
+	else
+		changes_start(memory, list, header, 0);
+	if (!is_added)
+		grow_last_change(memory, list, BYTES_OF(range));
+}

@@ -43,3 +43,16 @@ void changes_add_range(struct memory *memory, struct change_list *list, struct c
 
 /** Adds a range to an array of struct id_range. */
 void ranges_add(struct memory *memory, struct vector *ranges, struct id_range range);
+
+/** Returns the range for `count` ids with one mark. */
+static inline struct mark_range mark_range_of(uint64_t first_id, uint32_t count, struct mark mark)
+{
+	return (struct mark_range){first_id, count, mark.word, mark.wait.bits};
+}
+
+/** Adds a range to a change of the type CHANGE_DELIVERY. */
+void changes_add_mark(struct memory *memory, struct change_list *list, struct change header,
+	struct mark_range range);
+
+/** Adds a range to an array of struct mark_range. */
+void mark_ranges_add(struct memory *memory, struct vector *ranges, struct mark_range range);

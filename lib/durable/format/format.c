@@ -129,6 +129,16 @@ static bool ranges_are_valid(struct rp_span body)
 	return body.length % sizeof(struct id_range) == 0;
 }
 
+/* Checks the body of CHANGE_DELIVERY. */
+static bool marks_are_valid(struct rp_span body)
+{
+	foreach_element (struct mark_range, range, body) {
+		if (!range_is_valid(range->first_id, range->count))
+			return false;
+	}
+	return body.length % sizeof(struct mark_range) == 0;
+}
+
 /* Checks the body of CHANGE_COPY, whose name must have the hash in the change's header. */
 static bool description_is_valid(struct rp_span body, uint32_t hash)
 {
@@ -193,6 +203,8 @@ static bool body_is_valid(const struct change *change)
 	case CHANGE_SETTLE:
 	case CHANGE_MARK:
 		return ranges_are_valid(body);
+	case CHANGE_DELIVERY:
+		return marks_are_valid(body);
 	case CHANGE_POSITION:
 		return body.length == sizeof(struct position);
 	case CHANGE_COPY:

@@ -12,7 +12,7 @@
  *
  * The files of a queue begin with struct file_header. A data file continues with records, each of
  * which is the record_checksum() of an item and the item. An index continues with changes of the
- * types CHANGE_BLOCK, CHANGE_SETTLE and CHANGE_MARK, up to the length that CHANGE_INDEX names.
+ * types CHANGE_BLOCK, CHANGE_SETTLE and CHANGE_DELIVERY, up to the length that CHANGE_INDEX names.
  *
  * Between its records, a data file has *labels*, from which a lost index is rebuilt. A label is a
  * CHANGE_MARK with the space and the ids of the records after the label. Any further records before
@@ -22,6 +22,7 @@
 #include <durable/format/checksum.h>
 #include <queue/base/frame.h>
 #include <queue/base/memory.h>
+#include <queue/log/mark.h>
 
 /** A copy stores two kinds of items, each with its own ids. */
 enum space {
@@ -35,7 +36,7 @@ enum change_type {
 	/** struct change_items, and a batch. Adds the items that the copy lacks. */
 	CHANGE_ITEMS = 1,
 	CHANGE_SETTLE,	 /**< struct id_range[]: removes items. */
-	CHANGE_MARK,	 /**< struct id_range[]: sets delivery counts. */
+	CHANGE_MARK,	 /**< struct id_range[]: a label, or the marks of version 0.3. */
 	CHANGE_POSITION, /**< struct position: the copy has all changes up to that position. */
 	/* The types below exist only in the log. */
 	CHANGE_COPY,   /**< struct change_copy, and the queue's name. */
@@ -53,6 +54,8 @@ enum change_type {
 	CHANGE_BLOCK,
 	/** The number of a queue's file as a uint64_t. That file must be set aside, not deleted. */
 	CHANGE_ASIDE,
+	/** struct mark_range[]: sets marks. A dispatcher sends this type too. */
+	CHANGE_DELIVERY,
 };
 
 /** The header of every change. */
@@ -77,6 +80,13 @@ struct RP_PACKED change_items {
 struct RP_PACKED id_range {
 	uint64_t first_id;
 	uint32_t count, deliveries;
+};
+
+/** Consecutive ids with one struct mark. */
+struct RP_PACKED mark_range {
+	uint64_t first_id;
+	uint32_t count, word;
+	uint64_t wait;
 };
 
 /** A dispatcher numbers its batches of changes from 1 in each epoch. */

@@ -158,9 +158,9 @@ static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, ui
 }
 
 /*
- * Sends the dispatcher the ids and delivery counts of this copy from `cursor` on, as far as one
+ * Sends the dispatcher the ids and marks of this copy from `cursor` on, as far as one
  * step may. The dispatcher compares them with its own. Each space's list is encoded as a
- * CHANGE_MARK.
+ * CHANGE_DELIVERY.
  */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
@@ -178,7 +178,7 @@ static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 
 		if (cursor_has_reached(&cursor, space))
 			cursor.id[space] = copy_list(dq->copy, space, cursor.id[space], &ranges);
-		change_append_body(memory, body, copy_header(dq->copy, CHANGE_MARK, space),
+		change_append_body(memory, body, copy_header(dq->copy, CHANGE_DELIVERY, space),
 			vector_span(&ranges));
 		vector_free(memory, &ranges);
 	}
@@ -355,7 +355,7 @@ static bool change_fits(const struct durable_queue *dq, const struct change *cha
 		return position->epoch == dq->record.epoch &&
 		       position->sequence >= dq->copy->applied.sequence;
 	case CHANGE_SETTLE:
-	case CHANGE_MARK:
+	case CHANGE_DELIVERY:
 		return true;
 	default:
 		return false;

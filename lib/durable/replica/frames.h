@@ -16,8 +16,8 @@ enum durable_frame_type {
 	DURABLE_OPEN,
 	/** The dispatcher asks for the follower's ids from a struct list_cursor on. */
 	DURABLE_LIST,
-	/** The follower lists ids: the cursor at which the list ends, and a CHANGE_MARK for each
-	   space. */
+	/** The follower lists ids: the cursor at which the list ends, and a CHANGE_DELIVERY for
+	   each space. */
 	DURABLE_CONTENTS,
 	DURABLE_CHANGES, /**< The dispatcher sends changes. */
 	DURABLE_STORED,	 /**< The follower has stored `bytes` of changes, and reached `position`. */

@@ -8,11 +8,9 @@
  *   successor).
  * - held frame: a result or a delivery that is not sent until the changes before it are committed.
  * - position: the epoch and the number of the last batch in a complete copy.
- * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
  * - summary: a message's key and properties, which stay in memory while the message is unacked.
- * - retried message: a plain message that has been delivered, and waits for another delivery.
  */
 
 #include <durable/replica/serve.h>
@@ -20,106 +18,10 @@
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
 
-/* The work of applying one frame, and one message of a struct retried. */
+/* The work of applying one frame. */
 #define FRAME_WORK 8
-#define RETRIED_WORK 2
-/* A handover rounds the delays up to a multiple of this time, so that neighbours share a range. */
-#define DELAY_UNIT_NS (100 * RP_NS_PER_MS)
-
-/* A part of a handover: plain messages without an entry that have been delivered before. */
-#define HANDOVER_RETRIED 0
-struct RP_PACKED retried {
-	uint64_t first_id;
-	uint32_t count, deliveries;
-	uint32_t delay; /* In DELAY_UNIT_NS. */
-	uint8_t forgiven, backoffs;
-};
 
 /* ---- Sending ---- */
-
-/* Returns the range that describes only the message at `ref`. */
-static struct retried retried_of(const struct log_ref *ref, uint64_t now_ns)
-{
-	const struct log_desc *desc = log_desc(ref);
-	uint64_t delay_ns = 0;
-
-	if (desc->state == DESC_DELAYED && desc->until_ns > now_ns)
-		delay_ns = desc->until_ns - now_ns;
-	return (struct retried){.first_id = log_id(ref),
-		.count = 1,
-		.deliveries = desc->deliveries,
-		.delay = (uint32_t)((delay_ns + DELAY_UNIT_NS - 1) / DELAY_UNIT_NS),
-		.forgiven = desc->forgiven,
-		.backoffs = desc->backoffs};
-}
-
-/* Returns true if `next` continues `range`, and has the same history. */
-static bool retried_can_join(const struct retried *range, const struct retried *next)
-{
-	if (range->first_id + range->count != next->first_id)
-		return false;
-	if (range->deliveries != next->deliveries || range->delay != next->delay)
-		return false;
-	return range->forgiven == next->forgiven && range->backoffs == next->backoffs;
-}
-
-/* Adds a message to an array of struct retried. */
-static void retried_add(struct durable_queue *dq, struct vector *ranges, const struct log_ref *ref)
-{
-	const struct retried next = retried_of(ref, now_of(dq));
-
-	if (ranges->length > 0) {
-		struct retried *last = (struct retried *)(ranges->data + ranges->length) - 1;
-
-		if (retried_can_join(last, &next)) {
-			last->count++;
-			return;
-		}
-	}
-	vector_add_span(io_memory_of(dq), ranges, BYTES_OF(next));
-}
-
-/* Returns true for a plain message that waits for another delivery. */
-static bool is_retried(const struct log_desc *desc)
-{
-	if (desc->deliveries == 0)
-		return false;
-	return desc->state == DESC_READY || desc->state == DESC_DELAYED;
-}
-
-/*
- * Adds the next retried messages to the handover, as one held frame, within the work budget.
- * leader.retried_id keeps the place. Returns true once the whole log has been visited.
- */
-static bool hold_retried(struct durable_queue *dq)
-{
-	struct leader *leader = dq->leader;
-	struct log *log = dq->copy->logs[SPACE_MESSAGES];
-	struct vector ranges = {0};
-	struct log_ref ref;
-	bool more = log_seek(log, leader->retried_id, &ref);
-
-	work_allow(dq->d->qs);
-	for (; more; more = log_next(log, &ref)) {
-		if (!work_is_left(dq->d->qs))
-			break;
-		work_spend(dq->d->qs, 1);
-		/* A segment without marks has no such message, and is skipped as a whole. */
-		if (!ref.segment->is_marked)
-			ref.index = ref.segment->count - 1;
-		else if (is_retried(log_desc(&ref)))
-			retried_add(dq, &ranges, &ref);
-	}
-	leader->retried_id = more ? log_id(&ref) : UINT64_MAX;
-	if (ranges.length > 0) {
-		uint8_t *out = serve_send(
-			dq->q, leader->successor.node, HANDOVER_RETRIED, 0, ranges.length);
-
-		rp_span_write(out, vector_span(&ranges));
-	}
-	vector_free(io_memory_of(dq), &ranges);
-	return !more;
-}
 
 bool handover_send(struct durable_queue *dq, uint64_t node)
 {
@@ -132,7 +34,6 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 	/* Another successor gets the state from the start. */
 	if (leader->successor.node != node) {
 		leader->successor = (struct replica){.node = node};
-		leader->retried_id = 0;
 		leader->handed_bytes = 0;
 	}
 	if (leader->handed_bytes > 0 && queue_is_congested(dq->d->qs, dq->q, node)) {
@@ -142,10 +43,7 @@ bool handover_send(struct durable_queue *dq, uint64_t node)
 
 	/* The engine's frames for the successor are held like any others, and form the next part.
 	 */
-	is_done = hold_retried(dq);
-	if (is_done)
-		is_done = replica_send_delivery_state(
-			leader->state, &leader->successor, /* all= */ false);
+	is_done = replica_send_delivery_state(leader->state, &leader->successor, /* all= */ false);
 	/* `bytes` is the offset of this part, and only the last part has a position. */
 	frame.bytes = leader->handed_bytes;
 	if (is_done) {
@@ -209,8 +107,6 @@ static bool take_frame(struct rp_span *rest, struct frame *frame)
 		return false;
 	*frame = (struct frame){.type = held->type, .rest = {rest->data, held->bytes}};
 	span_take(rest, held->bytes);
-	if (frame->type == HANDOVER_RETRIED)
-		return true;
 	if (!is_delivery_state(frame->type))
 		return false;
 	frame->fixed = span_take(&frame->rest, frame_fixed_bytes[frame->type]);
@@ -261,58 +157,11 @@ static bool load_summaries(struct durable_queue *dq, const struct frame *frame)
 	return true;
 }
 
-/* Returns true if the bytes are ascending ranges of struct retried whose counts fit into
- * descriptors. */
-static bool retried_are_valid(struct rp_span ranges)
-{
-	uint64_t end_id = 0;
-
-	foreach_element (struct retried, range, ranges) {
-		if (range->first_id < end_id || range->first_id > UINT64_MAX - range->count)
-			return false;
-		if (range->deliveries == 0 || range->deliveries > DESC_DELIVERIES_MAX)
-			return false;
-		end_id = range->first_id + range->count;
-	}
-	return ranges.length % sizeof(struct retried) == 0;
-}
-
-/* Gives the ready messages of a valid range their history and their delay. */
-static void apply_retried(struct durable_queue *dq, const struct retried *retried)
-{
-	const struct id_range range = {retried->first_id, retried->count};
-	struct log_ref ref;
-
-	for (uint64_t id = range.first_id; seek_in_range(dq->copy, range, id, &ref);
-		id = log_id(&ref) + 1) {
-		struct log_desc *desc = log_desc(&ref);
-
-		work_spend(dq->d->qs, RETRIED_WORK);
-		/* A message may be delayed because its group has found no memory. */
-		if (desc->state != DESC_READY && desc->state != DESC_DELAYED)
-			continue;
-		log_mark(&ref, retried->deliveries);
-		desc->forgiven = RP_MIN(retried->forgiven, DESC_FORGIVEN_MAX);
-		desc->backoffs = RP_MIN(retried->backoffs, BACKOFFS_MAX);
-		if (retried->delay > 0)
-			backlog_delay(dq->leader->state, &ref,
-				now_of(dq) + retried->delay * DELAY_UNIT_NS);
-	}
-}
-
 /* Applies one frame of a handover. Returns false if the frame does not fit the state. */
 static bool apply_frame(struct durable_queue *dq, const struct frame *frame)
 {
 	struct state *s = dq->leader->state;
 
-	if (frame->type == HANDOVER_RETRIED) {
-		if (!retried_are_valid(frame->rest))
-			return false;
-		foreach_element (struct retried, retried, frame->rest) {
-			apply_retried(dq, retried);
-		}
-		return true;
-	}
 	if (!replica_apply(s, frame))
 		return false;
 	/* A client that has subscribed again during the takeover has the newer subscription. */

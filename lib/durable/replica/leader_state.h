@@ -106,9 +106,9 @@ struct leader {
 	/** The next entry of the walk that ends the doubtful jobs, or that marks the messages. */
 	uint64_t entry_id;
 	bool is_marking; /**< The log of a former memory queue still lacks marks. */
-	/** The progress of SERVICE_FROZEN: the successor, the next message and the bytes sent. */
+	/** The progress of SERVICE_FROZEN: the successor, and the bytes sent. */
 	struct replica successor;
-	uint64_t retried_id, handed_bytes;
+	uint64_t handed_bytes;
 	struct change_list pending[PENDING_COUNT];
 	/** The dispatcher's frames, each after a struct held. */
 	struct vector held;

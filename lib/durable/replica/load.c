@@ -20,6 +20,7 @@
 #include <queue/dispatch/job.h>
 #include <queue/log/dedup.h>
 #include <queue/schedule/backlog.h>
+#include <queue/schedule/marks.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/rate.h>
 
@@ -160,6 +161,7 @@ static void start_serving(struct durable_queue *dq)
 	serve_set_service(leader, SERVICE_SERVING);
 	state_set_phase(s, PHASE_SERVING);
 	rate_inherit(s);
+	marks_start(s);
 	dq->q->roles->state = s;
 	ownership_take(s->qs, dq->q, leader->epoch, /* pinned= */ false);
 }
@@ -189,10 +191,8 @@ void load_step(struct durable_queue *dq)
 	/* The keys, the messages and the handover may each take many steps. */
 	if (!load_keys(dq))
 		return;
-	if (!backlog_restore(leader->state, &leader->load_id)) {
-		wake_now(dq);
+	if (!marks_restore(leader->state, &leader->load_id, handover_is_usable(&dq->handover)))
 		return;
-	}
 	if (!handover_apply(dq))
 		return;
 	attach_journal(dq);
@@ -222,6 +222,8 @@ void load_finish(struct durable_queue *dq)
 		return;
 	while (dq->leader->is_marking)
 		load_marks(dq);
+	if (dq->leader->service == SERVICE_SERVING)
+		marks_flush(dq->leader->state);
 	while (serve_has_unstored_keys(dq))
 		dedup_store(dq->leader->state);
 }
@@ -243,6 +245,7 @@ void load_memory_state(struct durable_queue *dq)
 	leader->is_marking = true;
 	load_marks(dq);
 	attach_journal(dq);
+	marks_start(s);
 	s->asks_journal = true;
 	/* Only the record decides where a durable queue is. */
 	s->pin_node = 0;

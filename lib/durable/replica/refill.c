@@ -27,33 +27,33 @@
 
 /* ---- Comparing ---- */
 
-/* Consecutive ids that a copy has, with one delivery count. */
+/* Consecutive ids that a copy has, with one mark. */
 struct piece {
 	uint64_t first_id, end_id;
-	uint32_t deliveries;
+	struct mark mark;
 };
 
 /*
- * Drops the ranges below `id` from an ascending array of struct id_range, and returns the part of
+ * Drops the ranges below `id` from an ascending array of struct mark_range, and returns the part of
  * the next range from `id` on. After the last range, the result begins at UINT64_MAX.
  */
 static struct piece skip_to(struct rp_span *ranges, uint64_t id)
 {
 	while (ranges->length > 0) {
-		const struct id_range *range = (const void *)ranges->data;
+		const struct mark_range *range = (const void *)ranges->data;
 		uint64_t end_id = range->first_id + range->count;
 
 		if (end_id > id)
 			return (struct piece){
-				RP_MAX(range->first_id, id), end_id, range->deliveries};
+				RP_MAX(range->first_id, id), end_id, {range->word, {range->wait}}};
 		span_take(ranges, sizeof(*range));
 	}
 	return (struct piece){UINT64_MAX, UINT64_MAX};
 }
 
-static struct id_range range_between(uint64_t first_id, uint64_t end_id, uint32_t deliveries)
+static struct id_range range_between(uint64_t first_id, uint64_t end_id)
 {
-	return (struct id_range){first_id, (uint32_t)(end_id - first_id), deliveries};
+	return (struct id_range){first_id, (uint32_t)(end_id - first_id)};
 }
 
 /* Appends a change with `ranges` to rp_durable.changes if there are any, and frees the ranges. */
@@ -112,23 +112,25 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote, enum s
 			/* Only the follower has these items: they were acked, or never committed.
 			 */
 			id = RP_MIN(RP_MIN(other.end_id, own.first_id), end_id);
-			remove_surplus(dq, remote, space, range_between(first_id, id, 0), &surplus);
+			remove_surplus(dq, remote, space, range_between(first_id, id), &surplus);
 		} else if (own.first_id < other.first_id) {
 			/* Only the dispatcher has these items. */
 			id = RP_MIN(RP_MIN(own.end_id, other.first_id), end_id);
 			ranges_add(transit_memory_of(dq), &remote->missing[space],
-				range_between(first_id, id, 0));
+				range_between(first_id, id));
 		} else {
-			/* Both have these items, which can differ only in their delivery counts. */
+			/* Both have these items, which can differ only in their marks. */
 			id = RP_MIN(RP_MIN(own.end_id, other.end_id), end_id);
-			if (own.deliveries != other.deliveries)
-				ranges_add(memory, &marks,
-					range_between(first_id, id, own.deliveries));
+			if (own.mark.word != other.mark.word ||
+				own.mark.wait.bits != other.mark.wait.bits)
+				mark_ranges_add(memory, &marks,
+					mark_range_of(
+						first_id, (uint32_t)(id - first_id), own.mark));
 		}
 	}
 	vector_free(memory, &own_list);
 	append_ranges(dq, CHANGE_SETTLE, space, &surplus);
-	append_ranges(dq, CHANGE_MARK, space, &marks);
+	append_ranges(dq, CHANGE_DELIVERY, space, &marks);
 	remote->compared.id[space] = end_id;
 }
 
@@ -142,7 +144,7 @@ static bool ranges_ascend(struct rp_span ranges)
 {
 	uint64_t end_id = 0;
 
-	foreach_element (struct id_range, range, ranges) {
+	foreach_element (struct mark_range, range, ranges) {
 		if (range->first_id < end_id)
 			return false;
 		end_id = range->first_id + range->count;
@@ -162,7 +164,7 @@ static bool list_advances(const struct list_cursor *from, const struct list_curs
 
 /*
  * Finds the follower's ranges of ids for each space in the untrusted body of DURABLE_CONTENTS,
- * which has one CHANGE_MARK for each space. Returns false if the body is malformed.
+ * which has one CHANGE_DELIVERY for each space. Returns false if the body is malformed.
  */
 static bool read_lists(struct rp_span changes, struct rp_span lists[SPACE_COUNT])
 {
@@ -171,7 +173,7 @@ static bool read_lists(struct rp_span changes, struct rp_span lists[SPACE_COUNT]
 
 		if (!change)
 			return false;
-		if (change->type != CHANGE_MARK || change->space != space)
+		if (change->type != CHANGE_DELIVERY || change->space != space)
 			return false;
 		lists[space] = change_body(change);
 		if (!ranges_ascend(lists[space]))
@@ -289,6 +291,23 @@ static bool has_space(const struct remote_copy *remote, const struct change_list
 	return remote_lag_bytes(remote) + changes_size(out) < FILL_WINDOW_BYTES;
 }
 
+/* Adds the waits of the items from `id` up to `end_id`, which CHANGE_ITEMS cannot carry. */
+static void add_waits(struct durable_queue *dq, enum space space, uint64_t id, uint64_t end_id,
+	struct change_list *out)
+{
+	struct vector ranges = {0};
+
+	copy_list_waits(dq->copy, space, id, end_id, &ranges);
+	/* A change of its own follows the items even if those are large. */
+	if (ranges.length > 0) {
+		uint8_t *body = changes_start(io_memory_of(dq), out,
+			copy_header(dq->copy, CHANGE_DELIVERY, space), ranges.length);
+
+		rp_span_write(body, vector_span(&ranges));
+	}
+	vector_free(io_memory_of(dq), &ranges);
+}
+
 /*
  * Adds the next items that a follower lacks to `out`, and advances the place in its missing ranges.
  * Returns false while those items are being read or repaired.
@@ -301,10 +320,12 @@ static bool read_missing(
 	struct vector *missing = &remote->missing[space];
 	const struct id_range *range = (const void *)(missing->data + remote->missing_done);
 	uint64_t end_id = range->first_id + range->count;
+	uint64_t first_id = RP_MAX(remote->fill_id, range->first_id);
 
-	remote->fill_id = RP_MAX(remote->fill_id, range->first_id);
+	remote->fill_id = first_id;
 	if (copy_read(dq->copy, space, &remote->fill_id, end_id, out) != 0)
 		return false;
+	add_waits(dq, space, first_id, remote->fill_id, out);
 	if (remote->fill_id >= end_id)
 		remote->missing_done += sizeof(*range);
 	if (remote->missing_done == missing->length) {

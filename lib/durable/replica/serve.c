@@ -22,6 +22,7 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
+#include <queue/schedule/marks.h>
 #include <queue/transfer/transfer.h>
 
 /* An idle queue keeps at most this much memory for held frames. */
@@ -66,15 +67,25 @@ static void add_items(struct durable_queue *dq, enum space space, uint64_t id, s
 		(struct change_items){id, born_ns}, batch);
 }
 
-/* Adds the mark or the removal of messages, which the engine applies to the log itself. */
-static void add_range(struct durable_queue *dq, enum change_type type, struct id_range range)
+/* Adds the mark of a message, which the engine's log has already. */
+static void add_mark(struct durable_queue *dq, const struct log_ref *ref, struct mark mark)
 {
-	struct change_list *list =
-		open_pending(dq, type == CHANGE_MARK ? PENDING_MARKS : PENDING_SETTLED);
+	const struct mark_range range = mark_range_of(log_id(ref), /* count= */ 1, mark);
+	struct change_list *list = open_pending(dq, PENDING_MARKS);
 
-	changes_add_range(
-		transit_memory_of(dq), list, copy_header(dq->copy, type, SPACE_MESSAGES), range);
-	index_add_range(dq->copy, type, SPACE_MESSAGES, range);
+	changes_add_mark(transit_memory_of(dq), list,
+		copy_header(dq->copy, CHANGE_DELIVERY, SPACE_MESSAGES), range);
+	index_add_mark(dq->copy, SPACE_MESSAGES, range);
+}
+
+/* Adds the removal of messages, which the engine applies to the log itself. */
+static void add_removal(struct durable_queue *dq, struct id_range range)
+{
+	struct change_list *list = open_pending(dq, PENDING_SETTLED);
+
+	changes_add_range(transit_memory_of(dq), list,
+		copy_header(dq->copy, CHANGE_SETTLE, SPACE_MESSAGES), range);
+	index_add_removal(dq->copy, SPACE_MESSAGES, range);
 }
 
 void serve_expire_key(struct durable_queue *dq, uint64_t id)
@@ -222,14 +233,24 @@ void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count)
 {
 	struct durable_queue *dq = s->queue->durable;
 
-	add_range(dq, CHANGE_SETTLE, (struct id_range){log_id(ref), count, /* deliveries= */ 0});
+	add_removal(dq, (struct id_range){log_id(ref), count, /* deliveries= */ 0});
 	blocks_on_settle(dq->copy, ref, count);
 }
 
 void serve_mark(struct state *s, const struct log_ref *ref, uint32_t mark)
 {
 	log_mark(ref, mark);
-	add_range(s->queue->durable, CHANGE_MARK, (struct id_range){log_id(ref), 1, mark});
+	add_mark(s->queue->durable, ref, (struct mark){.word = mark});
+}
+
+void serve_record(struct state *s, const struct log_ref *ref)
+{
+	bool was_marked = desc_mark(log_desc(ref)) > 0;
+	const struct mark mark = message_update_mark(ref);
+
+	/* A first delivery that is undone before its recording leaves no trace. */
+	if (was_marked || mark.word > 0)
+		add_mark(s->queue->durable, ref, mark);
 }
 
 bool serve_fetch(struct state *s, const struct log_ref *ref, enum fetch purpose)
@@ -453,6 +474,8 @@ void serve_freeze(struct durable_queue *dq)
 			s, consumer->node, FRAME_MOVED, consumer->attach_id, sizeof(*moved));
 		*moved = (struct frame_owner){0};
 	}
+	/* The handover may get lost. */
+	marks_flush(s);
 	if (s->clearing)
 		clearing_end(s, RP_Q_UNREACHABLE);
 	serve_set_service(dq->leader, SERVICE_FROZEN);
@@ -500,6 +523,7 @@ static void free_state(struct durable_queue *dq)
 	if (!s)
 		return;
 	s->journal = NULL;
+	marks_detach(s);
 	transfer_dismantle(s);
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];
 	/* The copy compacts the log itself again. */

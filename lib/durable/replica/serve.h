@@ -30,6 +30,7 @@ enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch);
 void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 void serve_settle(struct state *s, const struct log_ref *ref, uint32_t count);
 void serve_mark(struct state *s, const struct log_ref *ref, uint32_t mark);
+void serve_record(struct state *s, const struct log_ref *ref);
 bool serve_fetch(struct state *s, const struct log_ref *ref, enum fetch purpose);
 void serve_key_add(struct state *s, struct dedup_key *key);
 void serve_key_drop(struct state *s, const struct dedup_key *key);

@@ -367,17 +367,32 @@ void blocks_forget(struct copy *copy, struct segment *segment)
 
 /* ---- The index ---- */
 
-void index_add_range(
-	struct copy *copy, enum change_type type, enum space space, struct id_range range)
+/* Returns true if the index has to get a change of the items from `first_id` on. */
+static bool index_needs_change(const struct copy *copy, enum space space, uint64_t first_id)
 {
 	/* A later checkpoint writes such items as they are then, if they still exist. */
-	if (range.first_id >= copy->indexed_end_id[space])
+	if (first_id >= copy->indexed_end_id[space])
+		return false;
+	/* The change may come from the index itself. */
+	return !copy->store->is_reading_index;
+}
+
+void index_add_removal(struct copy *copy, enum space space, struct id_range range)
+{
+	if (!index_needs_change(copy, space, range.first_id))
 		return;
-	/* The change comes from the index itself. */
-	if (copy->store->is_reading_index)
+	changes_add_range(copy_memory(copy), &copy->index_changes,
+		copy_header(copy, CHANGE_SETTLE, space), range);
+	copy->index_entries++;
+	copy_changed(copy);
+}
+
+void index_add_mark(struct copy *copy, enum space space, struct mark_range range)
+{
+	if (!index_needs_change(copy, space, range.first_id))
 		return;
-	changes_add_range(
-		copy_memory(copy), &copy->index_changes, copy_header(copy, type, space), range);
+	changes_add_mark(copy_memory(copy), &copy->index_changes,
+		copy_header(copy, CHANGE_DELIVERY, space), range);
 	copy->index_entries++;
 	copy_changed(copy);
 }

@@ -124,6 +124,8 @@ void blocks_cut(struct copy *copy, enum space space, uint64_t id);
 /** Forgets a segment of a deleted copy, whose files may be gone. */
 void blocks_forget(struct copy *copy, struct segment *segment);
 
-/** Adds the removal or the mark of items to the copy's index, if the index may have those items. */
-void index_add_range(
-	struct copy *copy, enum change_type type, enum space space, struct id_range range);
+/** Adds the removal of items to the copy's index, if the index may have those items. */
+void index_add_removal(struct copy *copy, enum space space, struct id_range range);
+
+/** Works as index_add_removal() for the mark of items. */
+void index_add_mark(struct copy *copy, enum space space, struct mark_range range);

@@ -322,6 +322,20 @@ static struct segment *store_segment(struct copy *copy, enum space space, uint32
 	return segment;
 }
 
+/* Adds the waits of a segment's items, for which a CHANGE_BLOCK has no space, to the index. */
+static void index_add_waits(struct copy *copy, enum space space, const struct segment *segment)
+{
+	struct vector ranges = {0};
+
+	copy_list_waits(copy, space, segment->first_id, segment_end_id(segment), &ranges);
+	foreach_element (struct mark_range, range, ranges) {
+		changes_add_mark(copy_memory(copy), &copy->index_changes,
+			copy_header(copy, CHANGE_DELIVERY, space), *range);
+		copy->store->checkpoint.visited++;
+	}
+	vector_free(&copy->store->io_memory, &ranges);
+}
+
 /* Adds the CHANGE_BLOCK of a segment to the changes that the index has yet to get. */
 static void index_add_block(struct copy *copy, enum space space, struct segment *segment)
 {
@@ -339,6 +353,7 @@ static void index_add_block(struct copy *copy, enum space space, struct segment 
 	log_index_write(segment, store->qs->wall_offset_ns, copy_memory(copy), &list->bytes);
 	change = (struct change *)(list->bytes.data + list->last);
 	change->bytes = (uint32_t)(list->bytes.length - list->last);
+	index_add_waits(copy, space, segment);
 
 	copy->indexed_end_id[space] = RP_MAX(copy->indexed_end_id[space], segment_end_id(segment));
 	copy->index_entries += segment->count;

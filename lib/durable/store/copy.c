@@ -15,12 +15,13 @@
  * - foreign copy: a copy that comes from another cluster's data directory.
  * - set aside: kept on the disk for an operator, but no longer used.
  * - damaged item: one whose id is known and whose bytes are lost. A repair fetches the bytes.
- * - mark: the delivery count of an item. To *settle* an item is to remove it.
+ * - mark: the state of an item's deliveries. To *settle* an item is to remove it.
  */
 
 #include <errno.h>
 
 #include <durable/store/copy.h>
+#include <queue/schedule/marks.h>
 
 #define SWEEP_NS RP_NS_PER_S
 /* The work of freeing a segment is this constant, and one unit for so many bytes. */
@@ -333,15 +334,36 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vect
 		work_left--;
 		if (segment_is_dense(segment) && !segment->is_marked) {
 			/* One range describes the rest of the segment. */
-			ranges_add(memory, ranges,
-				(struct id_range){log_id(&ref), segment->count - ref.index});
+			mark_ranges_add(memory, ranges,
+				(struct mark_range){log_id(&ref), segment->count - ref.index});
 			ref.index = segment->count - 1;
 		} else if (desc->state != DESC_SETTLED) {
-			ranges_add(memory, ranges,
-				(struct id_range){log_id(&ref), /* count= */ 1, desc_mark(desc)});
+			mark_ranges_add(memory, ranges,
+				mark_range_of(log_id(&ref), /* count= */ 1, message_mark(&ref)));
 		}
 	}
 	return UINT64_MAX;
+}
+
+void copy_list_waits(
+	struct copy *copy, enum space space, uint64_t id, uint64_t end_id, struct vector *ranges)
+{
+	struct log *log = copy->logs[space];
+	struct log_ref ref;
+
+	for (bool more = log_seek(log, id, &ref); more && log_id(&ref) < end_id;
+		more = log_next(log, &ref)) {
+		struct mark mark;
+
+		if (!ref.segment->is_marked) {
+			ref.index = ref.segment->count - 1;
+			continue;
+		}
+		mark = message_mark(&ref);
+		if (mark.wait.bits != 0)
+			mark_ranges_add(&copy->store->io_memory, ranges,
+				mark_range_of(log_id(&ref), /* count= */ 1, mark));
+	}
 }
 
 /* Adds a live item that is in memory to a list of changes, and charges the work. */
@@ -442,15 +464,16 @@ void copy_remove(struct copy *copy, enum space space, uint64_t id, uint64_t end_
 	copy->sweep_ns = RP_MIN(copy->sweep_ns, copy->store->qs->now_ns + SWEEP_NS);
 }
 
-/* Gives the live items of a range the range's delivery count. */
-static void mark_range(struct copy *copy, enum space space, struct id_range range)
+/* Gives the live items of a range the range's mark. */
+static void mark_items(struct copy *copy, enum space space, struct mark_range range)
 {
+	const struct mark mark = {range.word, {range.wait}};
 	struct log_ref ref;
 	bool more = copy_seek(copy, space, range.first_id, &ref);
 
 	while (more && log_id(&ref) < range.first_id + range.count) {
 		if (log_desc(&ref)->state != DESC_SETTLED)
-			log_mark(&ref, range.deliveries);
+			log_store_mark(copy->logs[space], &ref, mark);
 		more = log_next(copy->logs[space], &ref);
 	}
 }
@@ -574,8 +597,8 @@ static void insert_items(
 	blocks_on_insert(copy, space, items->first_id, batch.length);
 	log_insert(copy->logs[space], copy_memory(copy), items->first_id, batch, born_ns);
 	if (items->deliveries > 0)
-		mark_range(copy, space,
-			(struct id_range){items->first_id, items->count, items->deliveries});
+		mark_items(copy, space,
+			(struct mark_range){items->first_id, items->count, items->deliveries});
 }
 
 void copy_add_items(struct copy *copy, const struct change *change, bool only_damaged)
@@ -608,18 +631,37 @@ void copy_add_items(struct copy *copy, const struct change *change, bool only_da
 	}
 }
 
+/* Applies the marks of a range, and passes them on to the index. */
+static void apply_mark(struct copy *copy, enum space space, struct mark_range range)
+{
+	index_add_mark(copy, space, range);
+	mark_items(copy, space, range);
+}
+
+/* Applies a valid CHANGE_DELIVERY. */
+static void apply_marks(struct copy *copy, const struct change *change)
+{
+	const struct rp_span ranges = change_body(change);
+
+	foreach_element (struct mark_range, range, ranges) {
+		apply_mark(copy, change->space, *range);
+	}
+}
+
 /* Applies a valid CHANGE_MARK or CHANGE_SETTLE, and passes its ranges on to the index. */
 static void apply_ranges(struct copy *copy, const struct change *change)
 {
 	const struct rp_span ranges = change_body(change);
 
 	foreach_element (struct id_range, range, ranges) {
-		index_add_range(copy, change->type, change->space, *range);
-		if (change->type == CHANGE_MARK)
-			mark_range(copy, change->space, *range);
-		else
-			copy_remove(copy, change->space, range->first_id,
-				range->first_id + range->count);
+		if (change->type == CHANGE_MARK) {
+			apply_mark(copy, change->space,
+				(struct mark_range){
+					range->first_id, range->count, range->deliveries});
+			continue;
+		}
+		index_add_removal(copy, change->space, *range);
+		copy_remove(copy, change->space, range->first_id, range->first_id + range->count);
 	}
 }
 
@@ -632,6 +674,9 @@ void copy_apply(struct copy *copy, const struct change *change)
 	case CHANGE_MARK:
 	case CHANGE_SETTLE:
 		apply_ranges(copy, change);
+		break;
+	case CHANGE_DELIVERY:
+		apply_marks(copy, change);
 		break;
 	case CHANGE_POSITION:
 		memcpy(&copy->position, change->body, sizeof(copy->position));

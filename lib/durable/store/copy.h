@@ -319,12 +319,16 @@ bool copy_seek_before(
 bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct log_ref *ref);
 
 /**
- * Adds the live ids from `id` on, with their delivery counts, to an array of struct id_range in the
+ * Adds the live ids from `id` on, with their marks, to an array of struct mark_range in the
  * I/O memory. One call does about as much work as one loop iteration may do.
  *
  * @return The id at which to continue, which is above `id`, or UINT64_MAX at the end.
  */
 uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vector *ranges);
+
+/** Works as copy_list() for the items from `id` up to `end_id` whose marks have a wait. */
+void copy_list_waits(
+	struct copy *copy, enum space space, uint64_t id, uint64_t end_id, struct vector *ranges);
 
 /**
  * Adds the live items from *id on to `out`, up to the end of their segment or to `end_id`.

@@ -308,6 +308,9 @@ static bool load_changes(struct recovery *r, struct copy *copy, struct rp_span r
 		} else if (change->type == CHANGE_SETTLE || change->type == CHANGE_MARK) {
 			copy_apply(copy, change);
 			copy->index_entries += change->bytes / sizeof(struct id_range);
+		} else if (change->type == CHANGE_DELIVERY) {
+			copy_apply(copy, change);
+			copy->index_entries += change->bytes / sizeof(struct mark_range);
 		}
 		change_next(&rest);
 	}

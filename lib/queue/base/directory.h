@@ -145,6 +145,8 @@ struct roles {
 
 	struct follower *incoming; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
+	/** A struct rp_queue_range for each RP_QUEUE_ACK_FAILED that waits for an attach. */
+	struct vector failed_acks;
 	struct rp_list_walk rechecking, evicting; /**< Passes over `subscriptions`. */
 	bool evicts_all;	    /**< The argument of the last subscriber_evict(). */
 	uint32_t open_count;	    /**< The subscriptions whose clients are connected. */

@@ -289,6 +289,7 @@ struct RP_PACKED frame_entry {
 	uint32_t deliveries, failures, backoffs, rejector_count;
 	uint8_t state, outcome, crashes, group_bytes;
 	uint8_t folded; /**< The sender has the state in the descriptor, and no entry. */
+	uint64_t wait;	/**< The union mark_wait of an orphan, or 0. */
 };
 
 struct RP_PACKED frame_group {

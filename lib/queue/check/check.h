@@ -135,6 +135,6 @@ void check_dedup(struct check *c, const struct dedup *d);
 /**
  * Checks a state with everything in it, and adds all that to the sums.
  *
- * @param restored_id The position of backlog_restore(), or UINT64_MAX if no restore is in progress.
+ * @param restored_id The position of marks_restore(), or UINT64_MAX if no restore is in progress.
  */
 void check_state(struct check *c, const struct state *s, uint64_t restored_id);

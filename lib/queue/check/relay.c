@@ -136,6 +136,7 @@ void check_relay(struct check *c, const struct roles *r)
 	CHECK_EQUAL(c, "a queue counts its open subscriptions", r->open_count, open);
 	CHECK_EQUAL(c, "the tree of uuids has exactly the subscriptions",
 		check_tree(c, r->by_uuid, subscription_before, "by_uuid"), subscriptions);
+	check_add_vector(c, &r->failed_acks);
 }
 
 void check_removals(struct check *c)

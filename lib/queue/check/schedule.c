@@ -455,6 +455,7 @@ static void check_delay_heap(struct check *c, const struct state *s)
 
 /* The messages of a log, as its descriptors and entries describe them. */
 struct message_counts {
+	uint64_t orphans;
 	uint64_t descs[DESC_SETTLED], entries[ENTRY_STATE_COUNT];
 	uint64_t scheduled, jobs, first_jobs, discarding_bytes, awaiting_call, seeking_group;
 };
@@ -579,6 +580,13 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 			"the first job of a key can be found: message %" PRIu64, id);
 		counts->first_jobs++;
 	}
+	if (entry_is_orphan(e)) {
+		CHECK(c,
+			e->state == ENTRY_DELAYED &&
+				check_is_in_tree(s->backlog.orphans, &e->by_worker),
+			"an orphan is delayed, and its worker can find it: message %" PRIu64, id);
+		counts->orphans++;
+	}
 	check_entry_has_future(c, e, counts);
 	count_for_groups(c, e);
 }
@@ -597,6 +605,8 @@ static void check_message(struct check *c, const struct state *s, const struct l
 	uint64_t id = log_id(r);
 
 	counts->descs[desc->state]++;
+	CHECK(c, !desc->has_wait || desc->state == DESC_ASSIGNED || desc->state == DESC_ENTRY,
+		"only an entry or a run supplies a wait: message %" PRIu64, id);
 	switch ((enum desc_state)desc->state) {
 	case DESC_READY:
 		CHECK(c, id >= b->head_id, "%s: message %" PRIu64 " is ready", bounded, id);
@@ -662,6 +672,7 @@ static void check_backlog(struct check *c, const struct state *s, uint64_t resto
 	CHECK_EQUAL(c, counted, b->parked, counts.descs[DESC_PARKED]);
 	for (unsigned state = 0; state < ENTRY_STATE_COUNT; state++)
 		CHECK_EQUAL(c, counted, b->entries[state], counts.entries[state]);
+	CHECK_EQUAL(c, counted, b->orphan_count, counts.orphans);
 	CHECK_EQUAL(c, counted, b->job_count, counts.jobs);
 	CHECK_EQUAL(c, counted, b->discarding_bytes, counts.discarding_bytes);
 	CHECK_EQUAL(c, counted, s->ready.scheduled_count, counts.scheduled);
@@ -699,7 +710,8 @@ static void check_runs(
 			"the runs of a consumer are in the order of events: %" PRIu64
 			" is below %" PRIu64,
 			run->first_event, next_event);
-		next_event = run_last_event(run) + 1;
+		if (!run_is_adopted(run))
+			next_event = run_last_event(run) + 1;
 		responded += run->has_responded;
 		if (run->account)
 			tally_of(c, run->account, TALLY_ACCOUNT)->unacked++;

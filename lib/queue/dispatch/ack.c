@@ -7,6 +7,7 @@
  * - descriptor: the few bytes of state that the log keeps for every message (struct log_desc).
  * - entry: the larger record of a job, or of a message that is retried or being discarded.
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ * - orphan: a message that a worker has, although no consumer stands for that worker.
  * - late command: a command for a message that has already come back from its consumer.
  * - interrupted command: a command that has saved its progress, and runs again in a later step.
  * - result data: the bytes that follow a result, which a command collects in rp_queues.found.
@@ -20,6 +21,7 @@
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
+#include <queue/schedule/orphan.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/trace.h>
 #include <queue/slice.h>
@@ -85,7 +87,7 @@ static bool accepts_late_ack(const struct state *s, const struct log_ref *r)
 		return e->kind == ENTRY_PLAIN && e->deliveries > 0;
 	if (log_desc(r)->deliveries > 0)
 		return true;
-	/* An earlier dispatcher of a durable queue has left no trace of its first deliveries. */
+	/* An earlier dispatcher of a durable queue has not recorded its latest deliveries. */
 	return s->journal && log_id(r) < s->journal->inherited_id;
 }
 
@@ -203,8 +205,8 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	if (limit == 1 || first->state != DESC_ASSIGNED)
 		return 1;
 	end = first - RP_MIN(limit, r->segment->count - r->index);
-	/* `word` overlays the state and all flags, and `owner` is the message's run. */
-	while (desc > end && desc->word == DESC_ASSIGNED && desc->owner == first->owner)
+	/* `owner` is the message's run. */
+	while (desc > end && desc->state == DESC_ASSIGNED && desc->owner == first->owner)
 		desc--;
 	count = (uint32_t)(first - desc);
 	/* A compaction leaves gaps between the ids. The stretch is halved until it has no gap. */
@@ -454,6 +456,25 @@ static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64
 	return RP_Q_OK;
 }
 
+/* Executes an ack with RP_QUEUE_ACK_FAILED. */
+static RP_COLD void note_failed_acks(struct state *s, struct rp_span body)
+{
+	const struct rp_queue_range *ranges = (const void *)body.data;
+	uint32_t left = RP_QUEUE_ACK_COUNT_MAX;
+	struct log_ref r;
+
+	for (size_t i = 0; i < body.length / sizeof(*ranges); i++) {
+		uint32_t count = RP_MIN(ranges[i].count, left);
+
+		for (uint32_t k = 0; k < count; k++) {
+			if (find_stored(s, ranges[i].first_id + k, &r) && entry_if_any(&r))
+				orphan_set_deadline(entry_if_any(&r));
+		}
+		work_spend(s->qs, count);
+		left -= count;
+	}
+}
+
 /*
  * Returns true for the usual ack: one range of plain messages that one delivery has given to the
  * sender. `r` then receives the first message.
@@ -465,7 +486,7 @@ static bool is_usual_ack(
 
 	if (s->progress || body.length != sizeof(*range))
 		return false;
-	if (head->flags & (RP_QUEUE_WANT_MESSAGE | RP_QUEUE_FAULT))
+	if (head->flags & (RP_QUEUE_WANT_MESSAGE | RP_QUEUE_FAULT | RP_QUEUE_ACK_FAILED))
 		return false;
 	if (range->count > RP_QUEUE_ACK_COUNT_MAX)
 		return false;
@@ -506,6 +527,8 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 		if (s->consumers.has_faults)
 			health_record_acks(message_run(&r)->consumer, count);
 		consumer_ack_plain(s, &r, count);
+	} else if (head->flags & RP_QUEUE_ACK_FAILED) {
+		note_failed_acks(s, ranges);
 	} else if (has_session || ack_count(ranges) <= FEW_MESSAGES) {
 		status = ack_ranges(s, node, head, ranges, result);
 	} else {
@@ -528,9 +551,9 @@ static bool retry_fits(const struct state *s)
 }
 
 /*
- * Retries a message that no consumer has. After a failover, the dispatcher has no trace of the
- * delivery. The message must still hold back its message group and its consumer group as any other
- * retry does, and therefore gets an entry with a delivery.
+ * Retries a message that no consumer has. After a failover, the dispatcher may have no trace of
+ * the delivery. The message must still hold back its message group and its consumer group as any
+ * other retry does, and therefore gets an entry with a delivery.
  */
 static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint64_t delay_ns)
 {
@@ -548,6 +571,7 @@ static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint
 	e->deliveries = RP_MAX(e->deliveries, 1u);
 	entry_seek_group(e);
 	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
+	entry_record(e);
 	if (s->backlog.log.pager)
 		entry_fold(e);
 	return RP_Q_OK;
@@ -562,8 +586,10 @@ static void extend_late(struct state *s, const struct log_ref *r)
 	if (!e || e->state != ENTRY_DELAYED || !e->group)
 		return;
 	timeout_ns = group_timeout_ns(e->group, e->deliveries);
-	if (timeout_ns > 0)
-		entry_ready_at(e, s->qs->now_ns + timeout_ns);
+	if (timeout_ns == 0)
+		return;
+	entry_ready_at(e, s->qs->now_ns + timeout_ns);
+	entry_record(e);
 }
 
 /*
@@ -621,6 +647,15 @@ static enum rp_qstatus get_message(
 	return RP_Q_OK;
 }
 
+/* Ends the delivery of an assigned entry or of an orphan. */
+static void fail_delivery(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
+{
+	if (e->run)
+		consumer_fail(e, why, delay_ns, is_fault);
+	else
+		orphan_fail(e, why, delay_ns);
+}
+
 /*
  * Takes an assigned entry from its consumer for RP_QUEUE_REJECT, _RETRY or _DISCARD. The command
  * and its flags select the kind of failure, by which consumer_fail() decides what becomes of the
@@ -641,21 +676,21 @@ static void nack(struct entry *e, enum rp_queue_command type,
 		return;
 	}
 	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",
-		(const char *)e->reason.data, e->run->consumer, e->deliveries, 0);
+		(const char *)e->reason.data, e->run ? e->run->consumer : NULL, e->deliveries, 0);
 	if (type == RP_QUEUE_RETRY) {
 		STATE_COUNT(s, retries, 1);
-		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS, is_fault);
+		fail_delivery(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS, is_fault);
 		return;
 	}
 	STATE_COUNT(s, rejects, 1);
 	if (type == RP_QUEUE_DISCARD) {
-		consumer_fail(e, FAILURE_DISCARD, 0, is_fault);
+		fail_delivery(e, FAILURE_DISCARD, 0, is_fault);
 		return;
 	}
 	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
 	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
 		    !has_dead_letter_queue(s);
-	consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0, is_fault);
+	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0, is_fault);
 }
 
 /*
@@ -668,7 +703,8 @@ static enum rp_qstatus undo_delivery(struct state *s, const struct log_ref *r, s
 	const struct run *run = message_run(r);
 
 	/* The command is a repetition, and a handler may be running for the present delivery. */
-	if (unseen && unseen->event != run_event(run, log_id(r) - run->first_id))
+	if (unseen && !run_is_adopted(run) &&
+		unseen->event != run_event(run, log_id(r) - run->first_id))
 		return RP_Q_EXISTS;
 	STATE_COUNT(s, returns, 1);
 	consumer_keep_returned_slot(run->consumer);
@@ -702,6 +738,33 @@ static enum rp_qstatus execute_unacked(struct state *s, const struct log_ref *r,
 	return RP_Q_OK;
 }
 
+/* Executes a command for an orphan. An attached consumer of the orphan's worker adopts it first. */
+static RP_COLD enum rp_qstatus execute_orphaned(struct state *s, const struct log_ref *r,
+	enum rp_queue_command type, const struct rp_queue_message_ref *ref, struct rp_span reason)
+{
+	struct entry *e = entry_if_any(r);
+
+	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER)) {
+		struct consumer *c = consumer_find(s, ref->consumer);
+
+		if (!orphan_belongs_to(e, ref->consumer))
+			return RP_Q_NOT_HOLDER;
+		if (c && consumer_is_attached(c)) {
+			orphan_adopt(c, e);
+			return execute_unacked(s, r, type, ref, reason);
+		}
+	}
+	if (type == RP_QUEUE_GET)
+		return get_message(s, r, ref->flags, /* slice= */ NULL);
+	if (type == RP_QUEUE_EXTEND)
+		orphan_extend(e, ref->delay_ms * RP_NS_PER_MS);
+	else if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN))
+		orphan_fail(e, FAILURE_RETURNED, 0);
+	else
+		nack(e, type, ref, reason);
+	return RP_Q_OK;
+}
+
 /*
  * Finds the message of a get, reject, retry, extend or discard, and executes the command according
  * to whether a consumer has the message. The rest of the body is the client's reason.
@@ -732,6 +795,8 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 	}
 	if (is_found && message_run(&r))
 		return execute_unacked(s, &r, type, ref, body);
+	if (is_found && message_is_orphan(&r))
+		return execute_orphaned(s, &r, type, ref, body);
 	/* No consumer of this dispatcher has the message. */
 	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
 		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);

@@ -35,6 +35,18 @@ static enum rp_queue_durability durability_of(const struct state *s)
 	return s->backlog.log.pager ? RP_QUEUE_DISK : RP_QUEUE_REPLICATED;
 }
 
+/* Returns the counts of a message's deliveries and failures, as the word of a mark. */
+static uint32_t saved_counts(const struct log_ref *r)
+{
+	const struct entry *e = entry_if_any(r);
+
+	if (e)
+		return mark_word(e->deliveries, e->failures, e->backoffs);
+	if (log_desc(r)->state == DESC_ASSIGNED)
+		return mark_word(/* deliveries= */ 1, /* failures= */ 0, /* backoffs= */ 0);
+	return desc_mark(log_desc(r)) & ~MARK_PARKED;
+}
+
 /*
  * Appends a live message, which must be in memory, to the page. The message follows a struct
  * rp_queue_saved with its state, whose times are converted to the wall clock so that another node
@@ -47,16 +59,18 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 	struct rp_span bytes = log_bytes(r, 1);
 	uint64_t offset_ns = (uint64_t)s->qs->wall_offset_ns;
 	struct rp_queue_saved saved = {.put_ns = desc->born_ns + offset_ns,
-		.deliveries = message_deliveries(r),
+		.deliveries = saved_counts(r),
 		.parked = message_is_parked(r)};
 	uint8_t *out;
 
 	/* A cancelled job only occupies its worker's slot. */
 	if (e && e->cancelled)
 		return;
+	/* No worker can ack a restored message, whose id is new, so an ack deadline is not saved.
+	 */
 	if (desc->state == DESC_DELAYED)
 		saved.due_ns = desc->until_ns + offset_ns;
-	else if (e && e->state == ENTRY_DELAYED)
+	else if (e && e->state == ENTRY_DELAYED && !entry_is_orphan(e))
 		saved.due_ns = e->until_ns + offset_ns;
 	/* The dead-letter queue may not have the message yet. A replay is not continued. */
 	if (e && e->state == ENTRY_DISCARDING && e->outcome != RP_QUEUE_REPLAYED)
@@ -198,6 +212,7 @@ static void import_retry(struct state *s, const struct log_ref *r, uint64_t due_
 	if (s->backlog.entries[ENTRY_DELAYED] < PENDING_RETRIES_MAX)
 		entry_seek_group(e);
 	entry_ready_at(e, due_ns);
+	entry_record(e);
 	/* A queue on disk frees the entry again if the log's descriptor can keep the delay. */
 	if (s->backlog.log.pager)
 		entry_fold(e);
@@ -220,9 +235,7 @@ static void import_message(
 	log_find(&s->backlog.log, id, &r);
 	/* A job starts without deliveries, because a failover would fail a marked job. */
 	if (!is_job && saved->deliveries > 0) {
-		log_mark(&r, RP_MIN(saved->deliveries, DESC_DELIVERIES_MAX));
-		/* As after a failover, the last delivery does not count as a failure. */
-		log_desc(&r)->forgiven = 1;
+		log_mark(&r, saved->deliveries & ~MARK_PARKED);
 		if (s->journal)
 			qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
 	}

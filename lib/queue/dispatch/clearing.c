@@ -52,6 +52,9 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 	e = desc->owner;
 	if (e->state != ENTRY_READY && e->state != ENTRY_DELAYED)
 		return false;
+	/* An orphan is unacked. */
+	if (entry_is_orphan(e))
+		return false;
 	return is_purge || e->kind == ENTRY_PLAIN;
 }
 

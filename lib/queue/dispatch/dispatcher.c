@@ -33,6 +33,8 @@
 #include <queue/schedule/share.h>
 #include <queue/schedule/attach.h>
 #include <queue/schedule/deliver.h>
+#include <queue/schedule/marks.h>
+#include <queue/schedule/orphan.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/reservation.h>
 #include <queue/schedule/send.h>
@@ -250,7 +252,9 @@ void dispatcher_on_consumer_timer(struct consumer *c)
 	if (c->state == CONSUMER_DETACHED) {
 		close_consumer(c, FAILURE_CRASHED); /* The client has not resumed in time. */
 	} else if (c->state == CONSUMER_SUSPECT) {
-		close_consumer(c, FAILURE_LOST); /* The consumer's node has not attached again. */
+		/* The consumer's node has not attached again. */
+		c->leaves_orphans = c->owner->journal != NULL;
+		close_consumer(c, FAILURE_LOST);
 	} else {
 		consumer_free_returned_slots(c);
 		consumer_check_ack_timeout(c);
@@ -907,6 +911,8 @@ void dispatcher_on_entry_timer(struct entry *e)
 		job_fail(e, entry_expiry_outcome(e));
 	} else if (e->state == ENTRY_ASSIGNED && e->has_reply) {
 		job_check(e);
+	} else if (entry_is_orphan(e)) {
+		orphan_on_timer(e);
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {
 		consumers_requeue(e);
 	} else {
@@ -975,6 +981,8 @@ void dispatcher_step(struct state *s)
 	is_dispatched = consumers_dispatch(s);
 	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && is_dispatched)
 		reservation_set(s, s->backlog.assigned);
+	if (!rp_list_empty(&s->backlog.unrecorded))
+		marks_step(s);
 	/* A reply queue may have jobs to cancel, or chunks that need a requester. */
 	if (s->replies.departures || replies_are_routing(s))
 		replies_step(s);

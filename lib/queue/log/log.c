@@ -553,7 +553,17 @@ void log_set_ready(struct log *log, const struct log_ref *r)
 {
 	desc_set_state(log_desc(r), DESC_READY);
 	log_desc(r)->owner = NULL;
+	log_desc(r)->has_wait = false;
 	log_unready_flags(log)[r->position] = 0;
+}
+
+void log_store_mark(struct log *log, const struct log_ref *r, struct mark mark)
+{
+	/* The descriptor may still have the state that an earlier dispatcher has left. */
+	log_set_ready(log, r);
+	log_mark(r, mark.word);
+	log_desc(r)->wait = mark.wait;
+	log_desc(r)->has_wait = mark.wait.bits != 0;
 }
 
 /* ---- Removing messages ---- */

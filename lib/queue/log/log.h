@@ -29,17 +29,13 @@
 #include <base/util/buffer.h>
 #include <queue/fields.h>
 #include <queue/base/memory.h>
+#include <queue/log/mark.h>
 
 enum desc_state {
 #define X(name, next) DESC_##name,
 #include <queue/log/desc_states.def>
 #undef X
 };
-
-#define DESC_DELIVERIES_MAX ((1u << 18) - 1)
-#define DESC_FORGIVEN_MAX 15u
-/** A *mark* is what a durable queue records about a message: its delivery count and this flag. */
-#define MARK_PARKED (1u << 30)
 
 struct log_desc {
 	/**
@@ -50,6 +46,7 @@ struct log_desc {
 	union {
 		void *owner;
 		uint64_t until_ns;
+		union mark_wait wait; /**< With `has_wait`, in a log that no dispatcher uses. */
 	};
 	uint16_t offset;   /**< The position of the encoded message in segment.data. */
 	uint16_t id_delta; /**< The message's id minus segment.first_id. */
@@ -59,7 +56,9 @@ struct log_desc {
 		struct {
 			uint32_t state : 3;	    /**< An enum desc_state. */
 			uint32_t keeps_summary : 1; /**< The message is about to become unacked. */
-			uint32_t backoffs : 4;	    /**< As entry.backoffs. */
+			uint32_t backoffs : 3;	    /**< As entry.backoffs. */
+			/** The mark has `wait` in DESC_READY, and otherwise follows `owner`. */
+			uint32_t has_wait : 1;
 			uint32_t forgiven : 4; /**< The deliveries that do not count as failures. */
 			uint32_t parked : 1;   /**< Set with log_mark(). */
 			/** When ready, the message is on a list even if the queue has no filter. */
@@ -210,20 +209,24 @@ static inline struct rp_message log_summary(const struct log_ref *r)
  */
 uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out);
 
-/** Returns the mark in a descriptor. */
+/** Returns the word of the mark in a descriptor. */
 static inline uint32_t desc_mark(const struct log_desc *desc)
 {
-	return desc->deliveries | (desc->parked ? MARK_PARKED : 0);
+	return desc->deliveries | (uint32_t)desc->backoffs << MARK_BACKOFFS_SHIFT |
+	       (uint32_t)desc->forgiven << MARK_FORGIVEN_SHIFT | (desc->parked ? MARK_PARKED : 0);
 }
 
-/** Stores a mark in a descriptor. A larger delivery count is stored as the maximum. */
+/** Stores a mark without a wait in a descriptor. */
 static inline void desc_set_mark(struct log_desc *desc, uint32_t mark)
 {
-	desc->deliveries = RP_MIN(mark & ~MARK_PARKED, DESC_DELIVERIES_MAX);
+	desc->deliveries = RP_MIN(mark & ((1u << MARK_BACKOFFS_SHIFT) - 1), DESC_DELIVERIES_MAX);
+	desc->backoffs = (mark >> MARK_BACKOFFS_SHIFT) & DESC_BACKOFFS_MAX;
+	desc->forgiven = (mark >> MARK_FORGIVEN_SHIFT) & DESC_FORGIVEN_MAX;
 	desc->parked = (mark & MARK_PARKED) != 0;
+	desc->has_wait = false;
 }
 
-/** Sets the mark of a message. */
+/** Gives a message a mark without a wait. */
 static inline void log_mark(const struct log_ref *r, uint32_t mark)
 {
 	desc_set_mark(log_desc(r), mark);
@@ -288,6 +291,9 @@ bool log_next_ready(struct log *log, struct log_ref *r);
 
 /** Puts a message back into the state DESC_READY, without a ready list. */
 void log_set_ready(struct log *log, const struct log_ref *r);
+
+/** Gives a live message a whole mark, in a log that no dispatcher uses. */
+void log_store_mark(struct log *log, const struct log_ref *r, struct mark mark);
 
 /** Settles `count` live messages that follow each other in one segment. */
 void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint32_t count);

@@ -369,6 +369,37 @@ static enum rp_qstatus vacant_status(const struct rp_queues *qs, const struct co
 }
 
 /*
+ * Remembers the messages of a command that has failed to end their deliveries. Otherwise the next
+ * dispatcher of a durable queue would leave them with their consumer for good.
+ */
+static void note_failed_ack(struct queue *q, const struct command *c)
+{
+	struct vector *failed = &q->roles->failed_acks;
+	struct rp_span ranges = body_of(c);
+	struct rp_queue_range one = {.count = 1};
+	uint8_t *out;
+
+	if (!q->durable || !settles_delivery(c->type) || rp_list_empty(&q->roles->subscriptions))
+		return;
+	if (c->type == RP_QUEUE_ACK) {
+		span_take(&ranges, sizeof(struct rp_queue_ack));
+	} else {
+		const struct rp_queue_message_ref *ref = span_take(&ranges, sizeof(*ref));
+
+		if (!ref)
+			return;
+		one.first_id = ref->id;
+		ranges = (struct rp_span){(const uint8_t *)&one, sizeof(one)};
+	}
+	ranges.length -= ranges.length % sizeof(one);
+	if (ranges.length == 0 ||
+		failed->length + ranges.length > RP_QUEUE_ACK_COUNT_MAX * sizeof(one))
+		return;
+	out = vector_append(&q->roles->client_memory, failed, ranges.length);
+	rp_span_write(out, ranges);
+}
+
+/*
  * Ends the session, and fails the first `count` commands with `status`. Every outstanding command
  * fails too, with an unknown outcome, because no other session may repeat such a command. If the
  * work budget does not suffice for the others, they stay, and the next step finds the cause again.
@@ -395,6 +426,7 @@ static RP_COLD void fail_commands(
 			result.status = vacant_status(qs, c);
 		if (result.status != RP_Q_NOT_FOUND)
 			COUNT(qs, q, commands_unavailable, 1);
+		note_failed_ack(q, c);
 		command_complete(qs, q, c, &result);
 	}
 }

@@ -174,6 +174,8 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
 	vector_free(memory_of_subscription(sub), &sub->settings_data);
+	if (rp_list_empty(&sub->queue->roles->subscriptions))
+		vector_free(memory_of_subscription(sub), &sub->queue->roles->failed_acks);
 	/* The queue's step finds out whether the queue is still in use. */
 	queue_wake(qs, sub->queue);
 	memory_free(memory_of_subscription(sub), sub, sizeof(*sub));
@@ -384,6 +386,21 @@ static void leave_dispatcher(
 	*out = (struct frame_owner){q->owner, q->epoch};
 }
 
+/* Tells the dispatcher of the acks that have failed since the last attach. */
+static void report_failed_acks(struct rp_queues *qs, struct queue *q)
+{
+	struct vector *failed = &q->roles->failed_acks;
+	struct rp_queue_ack *out;
+
+	if (failed->length == 0)
+		return;
+	out = publisher_submit(qs, q, RP_QUEUE_ACK, (uint32_t)(sizeof(*out) + failed->length), 0,
+		/* done= */ NULL, 0);
+	*out = (struct rp_queue_ack){.flags = RP_QUEUE_ACK_FAILED};
+	memcpy(out + 1, failed->data, failed->length);
+	vector_free(&q->roles->client_memory, failed);
+}
+
 /* Starts to relay the events of the dispatcher on `node`, which has accepted the attach. */
 static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint64_t node)
 {
@@ -401,6 +418,7 @@ static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint
 		return_credit(qs, sub, /* must_report= */ true);
 	send_slots(qs, sub);
 	write_due_record(qs, sub);
+	report_failed_acks(qs, q);
 	/* The view may have changed while the command was on its way. */
 	if (node != queue_dispatcher(qs, q))
 		q->roles->recheck = true;
@@ -600,10 +618,11 @@ void subscriber_open(
 	 */
 	if (old && !inherits_record)
 		set_presence(qs, old, RP_QUEUE_CONSUMER_LEFT);
+
+	/* The queue keeps its failed acks only as long as it has a subscription. */
+	sub = subscription_new(qs, q, request);
 	if (old)
 		subscription_free(qs, old);
-
-	sub = subscription_new(qs, q, request);
 	sub->has_record = inherits_record;
 	set_settings(qs, sub, &request->settings);
 	update_record(qs, sub);

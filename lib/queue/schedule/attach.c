@@ -15,6 +15,7 @@
 
 #include <queue/schedule/attach.h>
 #include <queue/schedule/lingering.h>
+#include <queue/schedule/orphan.h>
 #include <queue/schedule/requeue.h>
 #include <queue/schedule/send.h>
 #include <queue/state.h>
@@ -238,6 +239,9 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	consumer_set_state(c, CONSUMER_ACTIVE);
 
 	attach_resume(c, from, is_same);
+	/* A client that has had events may still be working on their messages. */
+	if (from > 1)
+		orphans_claim(c, from);
 	consumer_check_drain(c);
 	return RP_Q_OK;
 }
@@ -251,7 +255,11 @@ static bool events_fit(const struct consumer *c, const struct frame_run *in)
 		return false;
 	if (RP_QUEUE_EVENT_STRIDE * in->count > c->next_event - in->first_event)
 		return false;
-	return rp_list_empty(&c->runs) || in->first_event > run_last_event(run_of(c->runs.prev));
+	if (rp_list_empty(&c->runs))
+		return true;
+	if (in->first_event == RUN_ADOPTED_EVENT)
+		return run_is_adopted(run_of(c->runs.prev));
+	return in->first_event > run_last_event(run_of(c->runs.prev));
 }
 
 /*
@@ -313,6 +321,8 @@ static bool run_fits(const struct consumer *c, const struct frame_run *in, struc
 
 	if (!events_fit(c, in))
 		return false;
+	if (in->first_event == RUN_ADOPTED_EVENT && in->kind != RUN_ENTRY)
+		return false;
 	switch (in->kind) {
 	case RUN_PLAIN:
 		return plain_run_fits(log, in);
@@ -370,6 +380,7 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 
 	run = run_of(c->runs.prev);
 	run->since_ns = s->qs->now_ns - in->age_ns;
+	run->extended = run_is_adopted(run);
 	if (in->written && !run_has_messages(run))
 		run_written(run);
 	return true;

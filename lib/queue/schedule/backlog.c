@@ -39,7 +39,6 @@
 #define DELAYS_PRUNE_STEPS 4
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
-#define RESTORE_DESCS_PER_WORK 4
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
 
@@ -60,6 +59,7 @@ void backlog_init(struct state *s)
 	rp_list_init(&b->entry_list);
 	rp_list_init(&b->calls_due);
 	rp_list_init(&b->seeking_group);
+	rp_list_init(&b->unrecorded);
 }
 
 uint32_t backlog_depth(const struct state *s)
@@ -233,7 +233,7 @@ uint64_t entry_expiry(const struct entry *e)
 	if (e->state == ENTRY_DISCARDING)
 		return RP_NEVER;
 	/* The TTL does not take a message from its consumer, but a job's deadline does. */
-	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
+	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED && !entry_is_orphan(e))
 		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
 	if (s->policy->wait_max_ns || e->has_wait_max)
 		at_ns = RP_MIN(at_ns, entry_wait_end_ns(e));
@@ -496,6 +496,11 @@ static void entry_leave_state(struct entry *e)
 	/* The entries of a state that is being dismantled can outlive a borrowed log. */
 	if (e->state == ENTRY_DISCARDING && b->log.live > 0)
 		b->discarding_bytes -= entry_message_bytes(e);
+	if (entry_is_orphan(e)) {
+		tree_remove(&b->orphans, &e->by_worker);
+		b->orphan_count--;
+		e->wait.bits = 0;
+	}
 	/* The result of an open call no longer applies. */
 	e->call = 0;
 	e->unanswered_ms = 0;
@@ -542,7 +547,7 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 		return e->until_ns;
 	case ENTRY_PARKED:
 		r = entry_ref(e);
-		log_mark(&r, e->deliveries | MARK_PARKED);
+		log_mark(&r, mark_word(e->deliveries, e->deliveries, 0) | MARK_PARKED);
 		b->parked_id = RP_MIN(b->parked_id, e->id);
 		break;
 	case ENTRY_ASSIGNED:
@@ -563,7 +568,8 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 	return RP_NEVER;
 }
 
-void entry_set_state(struct entry *e, enum entry_state state)
+/* Works as entry_set_state(), but records nothing. */
+static void entry_change_state(struct entry *e, enum entry_state state)
 {
 	static const uint8_t successors[] = {
 #define TO(name) (1u << ENTRY_##name)
@@ -587,6 +593,53 @@ void entry_set_state(struct entry *e, enum entry_state state)
 	timer_ns = entry_enter_state(e, state);
 	expiry_ns = entry_expiry(e);
 	queue_timer_set(s->qs, &e->timer, RP_MIN(timer_ns, expiry_ns));
+}
+
+void entry_record(struct entry *e)
+{
+	struct state *s = e->owner;
+	struct log_ref r;
+
+	if (!s->journal || e->kind == ENTRY_JOB)
+		return;
+	r = entry_ref(e);
+	s->qs->journal->record(s, &r);
+}
+
+void entry_set_state(struct entry *e, enum entry_state state)
+{
+	bool was_with_worker = e->state == ENTRY_ASSIGNED || entry_is_orphan(e);
+
+	entry_change_state(e, state);
+	/* An adopted orphan is still with its worker, and entry_park() records a parking. */
+	if (was_with_worker && state != ENTRY_ASSIGNED && state != ENTRY_PARKED)
+		entry_record(e);
+}
+
+static bool orphan_before(const struct tree_node *n, const void *worker)
+{
+	return RP_CONTAINER_OF(n, struct entry, by_worker)->wait.worker < *(const uint32_t *)worker;
+}
+
+void entry_orphan(struct entry *e, union mark_wait wait, uint64_t until_ns)
+{
+	struct backlog *b = &e->owner->backlog;
+	uint32_t worker = wait.worker;
+
+	RP_ASSERT(e->kind != ENTRY_JOB && wait_is_delivery(wait));
+	e->until_ns = until_ns;
+	entry_change_state(e, ENTRY_DELAYED);
+	e->wait = wait;
+	tree_insert(&b->orphans, &e->by_worker, orphan_before, &worker);
+	b->orphan_count++;
+}
+
+struct entry *backlog_find_orphan(const struct state *s, uint32_t worker)
+{
+	struct tree_node *n = tree_seek(s->backlog.orphans, orphan_before, &worker);
+	struct entry *e = n ? RP_CONTAINER_OF(n, struct entry, by_worker) : NULL;
+
+	return e && e->wait.worker == worker ? e : NULL;
 }
 
 void entry_ready_at(struct entry *e, uint64_t at_ns)
@@ -1061,7 +1114,7 @@ static bool entry_fits_delayed_desc(const struct entry *e)
 {
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN)
 		return false;
-	if (entry_is_suspect(e) || e->rejectors.length > 0)
+	if (entry_is_suspect(e) || entry_is_orphan(e) || e->rejectors.length > 0)
 		return false;
 	if (e->deliveries == 0 || e->deliveries > DESC_DELIVERIES_MAX)
 		return false;
@@ -1091,10 +1144,7 @@ void entry_fold(struct entry *e)
 	}
 	if (entry_is_needed_by_group(e) || !entry_fits_delayed_desc(e))
 		return;
-	log_mark(&r, e->deliveries);
-	/* backlog_entry() recomputes the failures from the deliveries that were no failures. */
-	desc->forgiven = e->deliveries - e->failures;
-	desc->backoffs = e->backoffs;
+	log_mark(&r, mark_word(e->deliveries, e->failures, e->backoffs));
 	desc->keeps_summary = false;
 	entry_free(e);
 	delays_add(s, &r, until_ns);
@@ -1117,19 +1167,18 @@ void entry_park(struct entry *e)
 void backlog_unpark(struct state *s, const struct log_ref *r)
 {
 	struct log_desc *desc = log_desc(r);
+	/* A count of 0 would stand for a first delivery. */
+	uint32_t mark = mark_word(/* deliveries= */ 1, /* failures= */ 0, /* backoffs= */ 0);
 
 	RP_ASSERT(message_is_parked(r));
 	if (desc->state == DESC_ENTRY)
 		entry_free(desc->owner);
 	else
 		desc_leave_state(s, desc);
-	/* A count of 0 would stand for a first delivery, and a new dispatcher forgives only one. */
 	if (s->journal)
-		s->qs->journal->mark(s, r, 1);
+		s->qs->journal->mark(s, r, mark);
 	else
-		log_mark(r, 1);
-	desc->forgiven = 1;
-	desc->backoffs = 0;
+		log_mark(r, mark);
 	/* A delay of zero lets backlog_end_delays() wait for the key and for memory if necessary.
 	 */
 	delays_add(s, r, s->qs->now_ns);
@@ -1186,7 +1235,9 @@ static bool message_is_delayed(const struct log_ref *r)
 {
 	const struct entry *e = desc_entry(log_desc(r));
 
-	return e ? e->state == ENTRY_DELAYED : log_desc(r)->state == DESC_DELAYED;
+	if (!e)
+		return log_desc(r)->state == DESC_DELAYED;
+	return e->state == ENTRY_DELAYED && !entry_is_orphan(e);
 }
 
 /* Returns the id of the oldest delayed message below `end_id`, or else `end_id`. */
@@ -1195,7 +1246,7 @@ static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
 
-	if (b->delayed + b->entries[ENTRY_DELAYED] == 0)
+	if (b->delayed + b->entries[ENTRY_DELAYED] == b->orphan_count)
 		return end_id;
 	for (bool more = log_seek(&b->log, b->delayed_id, &r); more && log_id(&r) < end_id;
 		more = log_next(&b->log, &r)) {
@@ -1437,20 +1488,6 @@ void backlog_give_log(struct state *s, struct log *lender)
 	s->backlog.lender = lender;
 }
 
-void entry_mark(struct entry *e)
-{
-	struct log_ref r = entry_ref(e);
-	uint32_t mark = e->deliveries;
-
-	/* A parked message is already marked. */
-	if (e->state == ENTRY_PARKED)
-		return;
-	/* A job that has ended must not run after a failover. */
-	if (e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING)
-		mark = RP_MAX(mark, 1u);
-	log_mark(&r, mark);
-}
-
 bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct entry *e))
 {
 	struct log *log = &s->backlog.log;
@@ -1479,8 +1516,8 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 
 /*
  * Delays a restored plain message if no memory is available for the message group. Returns true if
- * the message was delayed. The previous dispatcher had no groups for the delayed retries, which are
- * all ready now, so the copy has reserved nothing for those groups.
+ * the message was delayed. The previous dispatcher had no groups for the delayed retries, which may
+ * all be ready by now, so the copy has reserved nothing for those groups.
  */
 static bool defer_restored(struct state *s, const struct log_ref *r)
 {
@@ -1507,20 +1544,20 @@ static bool defer_restored(struct state *s, const struct log_ref *r)
 	return true;
 }
 
-/*
- * Gives a live message of a borrowed log the state that its fields and its mark call for. The
- * descriptor may still have the state and the owner from an earlier dispatcher on this node.
- */
-static void restore_message(struct state *s, const struct log_ref *r)
+/* The descriptor may still have the state and the owner from an earlier dispatcher on this node. */
+void backlog_restore(struct state *s, const struct log_ref *r, uint64_t until_ns)
 {
 	struct log_desc *desc = log_desc(r);
+	struct rp_schedule schedule;
 	bool is_deferred;
 
 	log_set_ready(&s->backlog.log, r);
 	desc->keeps_summary = false;
-	desc->backoffs = 0;
-	/* The last delivery may have been cut short by the failover, and is no failure. */
-	desc->forgiven = desc->deliveries > 0 ? 1 : 0;
+	if (until_ns > 0) {
+		desc->is_scheduled = (log_schedule(r, &schedule) & RP_MESSAGE_ATTRIBUTES) != 0;
+		backlog_delay(s, r, until_ns);
+		return;
+	}
 	is_deferred = defer_restored(s, r);
 	if (is_deferred)
 		return;
@@ -1532,25 +1569,6 @@ static void restore_message(struct state *s, const struct log_ref *r)
 		desc_leave_state(s, desc);
 		desc_park(s, desc);
 	}
-}
-
-bool backlog_restore(struct state *s, uint64_t *id)
-{
-	struct log *log = &s->backlog.log;
-	struct log_ref r;
-
-	work_allow(s->qs);
-	for (bool more = log_seek(log, *id, &r); more; more = log_next(log, &r)) {
-		if (!work_is_left(s->qs)) {
-			*id = log_id(&r);
-			return false;
-		}
-		charge_walk(s, &r, RESTORE_DESCS_PER_WORK);
-		if (log_desc(&r)->state != DESC_SETTLED)
-			restore_message(s, &r);
-	}
-	*id = UINT64_MAX;
-	return true;
 }
 
 /* Ends the accounts of the log's messages, which all leave the state with `outcome`. */

@@ -39,7 +39,7 @@ enum entry_state {
 };
 
 /** The limit of entry.backoffs. */
-#define BACKOFFS_MAX 7u
+#define BACKOFFS_MAX DESC_BACKOFFS_MAX
 /** A message that has been in this many crashes is a suspect. See trial.h. */
 #define CRASHES_OF_SUSPECT 2u
 /** The limit of entry.crashes, at which a job fails unless deliveries_max sets another limit. */
@@ -84,14 +84,24 @@ struct entry {
 	struct message_group *message_group; /**< May be NULL. */
 	struct vector rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct vector reason;	 /**< The text of the last reject or retry, with a terminator. */
-	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
-	struct rp_hmap_node by_key;
-	struct rp_list same_key; /**< A ring of the jobs with one key, in their order. */
+	union {
+		struct {
+			/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
+			struct rp_hmap_node by_key;
+			/** A ring of the jobs with one key, in their order. */
+			struct rp_list same_key;
+		};
+		struct tree_node by_worker; /**< For an orphan: a place in backlog.orphans. */
+	};
 	union {
 		uint64_t job_id;	      /**< For a job. */
 		struct consumer_group *group; /**< For a plain message; see entry_group(). */
 	};
-	uint64_t deadline_ns; /**< For a job. */
+	union {
+		uint64_t deadline_ns; /**< For a job. */
+		union mark_wait
+			wait; /**< For a plain message: 0 unless the message is an orphan. */
+	};
 };
 
 /** The memory that the allocator uses for an entry. */
@@ -138,6 +148,10 @@ struct backlog {
 	uint64_t wait_max_ns;	    /**< The wait_max_ms that the timers of the entries enforce. */
 	uint64_t delayed_id;	    /**< No message below this id is delayed. */
 	uint64_t parked_id;	    /**< No message below this id is parked. */
+	struct rp_list unrecorded;  /**< The runs whose marks are out of date; see marks.h. */
+	struct tree_node *orphans;  /**< The orphans, by the hashes of their workers. */
+	uint32_t orphan_count;	    /**< The orphans, which `entries` counts as delayed. */
+	uint64_t served_ns;	    /**< The time since which a durable queue's state serves. */
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 };
 
@@ -151,7 +165,7 @@ struct backlog {
 void backlog_init(struct state *s);
 
 /**
- * Takes over the log of a durable queue's copy. backlog_restore() must follow, and
+ * Takes over the log of a durable queue's copy. marks_restore() must follow, and
  * backlog_return_log() gives the log back.
  */
 void backlog_borrow(struct state *s, struct log *log);
@@ -161,9 +175,6 @@ void backlog_borrow(struct state *s, struct log *log);
  * entry_mark() before the log is copied.
  */
 void backlog_give_log(struct state *s, struct log *lender);
-
-/** Gives an entry's message the mark that the message would have in a durable queue. */
-void entry_mark(struct entry *e);
 
 /**
  * Calls `visit` for the entries in the order of their ids, within the work budget.
@@ -181,12 +192,11 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 void backlog_return_log(struct state *s);
 
 /**
- * Makes the borrowed messages ready, and gives the jobs their entries.
+ * Makes a live message of a borrowed log ready, delayed or parked, or gives a job its entry.
  *
- * @param id The next message, which the call advances. Starts at 0.
- * @return False if the work budget has run out first.
+ * @param until_ns Not 0 for a plain message that has to wait for a retry until this time.
  */
-bool backlog_restore(struct state *s, uint64_t *id);
+void backlog_restore(struct state *s, const struct log_ref *r, uint64_t until_ns);
 
 /** Applies a new policy to the stored messages. New time limits start a review. */
 void backlog_on_policy(struct state *s);
@@ -270,6 +280,32 @@ static inline bool entry_is_suspect(const struct entry *e)
 	return e->crashes >= CRASHES_OF_SUSPECT;
 }
 
+/** Returns true if a worker has a message, although no consumer does. See orphan.h. */
+static inline bool entry_is_orphan(const struct entry *e)
+{
+	return e->kind != ENTRY_JOB && e->wait.bits != 0;
+}
+
+/** Works as entry_is_orphan() for any live message. */
+static inline bool message_is_orphan(const struct log_ref *r)
+{
+	const struct entry *e = desc_entry(log_desc(r));
+
+	return e && entry_is_orphan(e);
+}
+
+/**
+ * Makes a plain message without a consumer an orphan until `until_ns`, or changes an orphan's wait.
+ * The caller records the change. Any later change of the entry's state ends the wait.
+ */
+void entry_orphan(struct entry *e, union mark_wait wait, uint64_t until_ns);
+
+/** Returns the first orphan whose wait has the hash `worker`, or NULL. */
+struct entry *backlog_find_orphan(const struct state *s, uint32_t worker);
+
+/** Records the mark of a plain message, if the queue is durable. */
+void entry_record(struct entry *e);
+
 /** Returns the position of an entry's message. */
 struct log_ref entry_ref(const struct entry *e);
 
@@ -300,7 +336,7 @@ void backlog_on_group(struct consumer_group *g);
 
 /**
  * Moves an entry to a state, and updates the entry's list and timer. The function asserts that
- * entry_states.def allows the transition.
+ * entry_states.def allows the transition. A durable queue records the end of a delivery.
  */
 void entry_set_state(struct entry *e, enum entry_state state);
 

@@ -280,12 +280,6 @@ void consumer_assign(struct consumer *c, struct entry *e)
 
 /* ---- States ---- */
 
-/* Returns true if a consumer has a subscription that the dispatcher can reach. */
-static bool consumer_is_attached(const struct consumer *c)
-{
-	return c->state == CONSUMER_ACTIVE || c->state == CONSUMER_BLOCKED;
-}
-
 bool consumer_has_greeting(const struct consumer *c)
 {
 	if (rp_list_empty(&c->unwritten))

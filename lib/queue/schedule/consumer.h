@@ -91,6 +91,7 @@ struct consumer {
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
 	bool had_one_message;  /**< A closed consumer had only one message. */
+	bool leaves_orphans;   /**< A closed consumer's client may still be at work elsewhere. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
 	uint64_t next_event;
@@ -209,6 +210,12 @@ void consumer_set_state(struct consumer *c, enum consumer_state state);
 
 /** Moves a consumer to another node, or to none if `node` is 0. */
 void consumer_set_node(struct consumer *c, uint64_t node);
+
+/** Returns true if a consumer has a subscription that the dispatcher can reach. */
+static inline bool consumer_is_attached(const struct consumer *c)
+{
+	return c->state == CONSUMER_ACTIVE || c->state == CONSUMER_BLOCKED;
+}
 
 /** Returns true if the client has yet to confirm the event with which a new consumer begins. */
 bool consumer_has_greeting(const struct consumer *c);

@@ -29,6 +29,7 @@
 #include <queue/schedule/affinity_index.h>
 #include <queue/schedule/deliver.h>
 #include <queue/schedule/group.h>
+#include <queue/schedule/marks.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/preference.h>
 #include <queue/schedule/rate.h>
@@ -134,10 +135,9 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e, const
 			STATE_COUNT(s, trials, 1);
 	}
 	e->deliveries++;
-	/* A durable queue does not record the first delivery of a plain message. */
-	if (s->journal && (e->kind == ENTRY_JOB || e->deliveries > 1))
-		s->qs->journal->mark(s, r, e->deliveries);
 	consumer_assign(c, e);
+	if (s->journal)
+		marks_on_delivery(e->run, r);
 	deliver_run(c, e->run->first_event, r, 1, e->deliveries);
 }
 
@@ -208,6 +208,8 @@ static uint32_t deliver_plain(
 	/* The next search for a ready message need not pass this run. */
 	if (s->backlog.head_id == run->first_id)
 		s->backlog.head_id += count;
+	if (s->journal)
+		marks_on_delivery(run, r);
 	deliver_run(c, run->first_event, r, count, 1);
 	return count;
 }

@@ -15,12 +15,14 @@
  * - fencing: making a job's reply queue refuse the chunks of a failed delivery, before a
  *   redelivery.
  * - folding: freeing an entry, after its state has been saved in the descriptor.
+ * - orphan: a message that a worker has, although no consumer stands for that worker.
  * - recall: the return of deliveries that a consumer's node could not write to the client.
  * - blocked consumer: one whose deliveries have been recalled. It gets none until it attaches
  *   again.
  */
 
 #include <base/util/assert.h>
+#include <model/name_hash.h>
 #include <queue/base/stats.h>
 #include <queue/journal.h>
 #include <queue/schedule/group.h>
@@ -130,6 +132,8 @@ static void requeue_with_backoff(struct entry *e)
 	e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
 	backoff_ns = RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1), REJECTED_NS_MAX);
 	entry_ready_at(e, s->qs->now_ns + backoff_ns);
+	/* A review rejects a message that no consumer has had just now. */
+	entry_record(e);
 }
 
 void consumers_requeue(struct entry *e)
@@ -294,12 +298,10 @@ static bool job_may_have_run(const struct consumer *c, enum failure why)
  * group, so that the member's node can announce that to NATS clients. The frame ends with the names
  * of the queue and the group.
  */
-static void send_exhausted(const struct consumer *c, const struct entry *e)
+static void send_exhausted(const struct entry *e, struct rp_span group, uint64_t node)
 {
-	struct state *s = c->owner;
+	struct state *s = e->owner;
 	struct rp_span name = queue_name(s->queue);
-	struct rp_span group = c->settings.group;
-	uint64_t node = c->state == CONSUMER_CLOSED ? c->last_node : c->node;
 	struct frame_exhausted *out;
 	uint8_t *text;
 
@@ -312,11 +314,17 @@ static void send_exhausted(const struct consumer *c, const struct entry *e)
 	rp_span_write(text, group);
 }
 
-/* Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. */
+/*
+ * Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. `c`
+ * is NULL for an orphan.
+ */
 static void entry_exhaust(const struct consumer *c, struct entry *e)
 {
-	if (c->settings.group.length > 0)
-		send_exhausted(c, e);
+	if (c && c->settings.group.length > 0)
+		send_exhausted(
+			e, c->settings.group, c->state == CONSUMER_CLOSED ? c->last_node : c->node);
+	else if (!c && entry_group(e))
+		send_exhausted(e, e->group->settings.group, e->owner->qs->config.node);
 	if (e->kind == ENTRY_JOB || has_dead_letter_queue(e->owner))
 		entry_discard(e, RP_QUEUE_EXHAUSTED);
 	else
@@ -430,6 +438,93 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 	requeue_failed(c, e, why, /* was_only_message= */ true);
 }
 
+/* ---- Deliveries that outlive their consumers ---- */
+
+uint32_t worker_hash(const uint8_t uuid[RP_UUID_BYTES])
+{
+	return rp_queue_hash(uuid, RP_UUID_BYTES) & WAIT_WORKER_MAX;
+}
+
+bool delivery_is_last(const struct consumer *c, const struct entry *e)
+{
+	uint32_t limit = failure_limit(c);
+	uint32_t failures = e ? e->failures : 0;
+
+	return limit > 0 && failures + 1 >= limit;
+}
+
+union mark_wait delivery_wait(const struct run *run, const struct log_ref *r)
+{
+	const struct consumer *c = run->consumer;
+	uint64_t timeout_ns = consumer_delivery_timeout_ns(c, message_deliveries(r));
+	union mark_wait wait = {0};
+
+	wait.is_last = delivery_is_last(c, desc_entry(log_desc(r)));
+	wait.worker = worker_hash(c->uuid);
+	if (timeout_ns > 0) {
+		wait.kind = WAIT_DEADLINE;
+		wait.detail = wait_deadline(log_desc(r)->born_ns, run->since_ns + timeout_ns);
+	} else {
+		uint64_t event = run_event(run, log_id(r) - run->first_id);
+
+		wait.kind = WAIT_WORKER;
+		wait.detail = events_between(0, event) & WAIT_DETAIL_MAX;
+	}
+	return wait;
+}
+
+void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
+{
+	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
+	bool is_exhausted = e->wait.is_last && !is_undone;
+
+	e->until_ns = e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns);
+	/* A lost worker may have had other messages, so only a last delivery counts. */
+	if (is_undone)
+		e->deliveries--;
+	else if (failure_is_refusal(why) || is_exhausted)
+		record_refusal(e);
+
+	if (why == FAILURE_DISCARD)
+		entry_discard(e, RP_QUEUE_REJECTED);
+	else if (why == FAILURE_PARK)
+		entry_park(e);
+	else if (is_exhausted)
+		entry_exhaust(/* c= */ NULL, e);
+	else
+		consumers_requeue(e);
+}
+
+/* Returns the time until which a lost consumer's client keeps a message, which may have passed. */
+static uint64_t kept_until_ns(const struct entry *e, enum failure why)
+{
+	const struct run *run = e->run;
+	uint64_t timeout_ns;
+
+	if (why != FAILURE_LOST || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
+		return 0;
+	timeout_ns = consumer_delivery_timeout_ns(run->consumer, e->deliveries);
+	/* Without a timeout, only a progress report adds to the time for which the consumer waited.
+	 */
+	return run->since_ns + (timeout_ns > 0 ? timeout_ns : consumer_resume_ns(e->owner));
+}
+
+/* Takes an assigned entry from its lost consumer, and leaves the message with the worker. */
+static void consumer_leave_orphan(struct entry *e, uint64_t until_ns)
+{
+	struct consumer_group *group = e->run->consumer->group;
+	struct log_ref r = entry_ref(e);
+	const union mark_wait wait = delivery_wait(e->run, &r);
+
+	consumer_release(e, /* revoke= */ false);
+	if (group)
+		entry_join_group(e, group);
+	entry_orphan(e, wait, until_ns);
+	entry_record(e);
+}
+
+/* ---- Failed runs ---- */
+
 /*
  * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
  * lets a crash of the consumer count against the message; see failure_counts(). Returns false if
@@ -453,12 +548,17 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 	while (run_seek(run, id, &r)) {
 		struct entry *e = backlog_entry(s, &r);
 		bool frees_run = run->unacked == 1;
+		uint64_t until_ns = kept_until_ns(e, why);
 
 		id = e->id + 1;
-		TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
-			.deliveries = e->deliveries);
-		consumer_release(e, revoke);
-		requeue_failed(c, e, why, was_only_message);
+		if (until_ns > s->qs->now_ns) {
+			consumer_leave_orphan(e, until_ns);
+		} else {
+			TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
+				.deliveries = e->deliveries);
+			consumer_release(e, revoke);
+			requeue_failed(c, e, why, was_only_message);
+		}
 		work_spend(s->qs, REQUEUE_WORK);
 		if (frees_run)
 			return true;
@@ -480,6 +580,8 @@ void consumer_extend(struct run *run)
 	run->since_ns = run->consumer->owner->qs->now_ns;
 	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
 	run->extended = true;
+	if (consumer_ack_timeout_ns(run->consumer) > 0)
+		run_plan_record(run);
 }
 
 /* Returns true if a run has plain messages. A job has a deadline instead of an ack timeout. */

@@ -47,6 +47,24 @@ void consumers_requeue(struct entry *e);
  */
 void consumers_review_list(struct state *s, struct ready_list *list);
 
+/* ---- Deliveries that outlive their consumers ---- */
+
+/** Returns the hash by which a wait names the consumer with this uuid. */
+uint32_t worker_hash(const uint8_t uuid[RP_UUID_BYTES]);
+
+/**
+ * Returns true if a failure of a message's present delivery to `c` would reach the limit.
+ *
+ * @param e NULL for a plain message in its first delivery.
+ */
+bool delivery_is_last(const struct consumer *c, const struct entry *e);
+
+/** Returns the wait that describes the delivery of the plain message `r` in a run. */
+union mark_wait delivery_wait(const struct run *run, const struct log_ref *r);
+
+/** Works as consumer_fail() for an orphan (orphan.h). The entry may be freed. */
+void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns);
+
 /* ---- Ack timeouts ---- */
 
 /** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */

@@ -138,6 +138,16 @@ bool run_seek(const struct run *run, uint64_t id, struct log_ref *r)
 	return false;
 }
 
+void run_plan_record(struct run *run)
+{
+	struct state *s = run->consumer->owner;
+
+	if (!s->journal || !rp_list_empty(&run->replay))
+		return;
+	run->changed_ms = (uint32_t)(s->qs->now_ns / RP_NS_PER_MS);
+	rp_list_push_back(&s->backlog.unrecorded, &run->replay);
+}
+
 /* ---- Runs of chunks ---- */
 
 struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,

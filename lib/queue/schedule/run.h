@@ -9,7 +9,8 @@
  * the runs from that number on, so a reconnect neither loses nor repeats a message.
  *
  * Invariants:
- * - A consumer's runs are sorted by event, do not overlap, and end before consumer.next_event.
+ * - A consumer's runs are sorted by event, do not overlap, and end before consumer.next_event. The
+ *   runs of adopted orphans (orphan.h) come first, and all have RUN_ADOPTED_EVENT.
  * - A run of messages exists while one of its messages is unacked. Each such message points to the
  *   run, and `unacked` counts those messages.
  * - A revocation or a run of chunks needs no ack. The run is on consumer.unwritten until the
@@ -25,6 +26,9 @@ struct consumer;
 /** A recalled run is requeued as a whole, so a run must not be long. */
 #define RUN_COUNT_MAX 512u
 
+/** Lies before every real event, so that no resume sends such a run. */
+#define RUN_ADOPTED_EVENT 0
+
 enum run_kind {
 	RUN_PLAIN, /**< First deliveries of plain messages with consecutive ids. */
 	RUN_ENTRY, /**< The delivery of one message that has an entry. */
@@ -39,7 +43,10 @@ enum run_kind {
 /** Consecutive events of one consumer that a resume may have to repeat. */
 struct run {
 	struct rp_list link; /**< A place on consumer.runs, replies.unrouted or replies.returned. */
-	/** For chunks or a revocation: a place on consumer.unwritten or rp_queues.replay. */
+	/**
+	 * For chunks or a revocation: a place on consumer.unwritten or rp_queues.replay. For
+	 * messages: a place on backlog.unrecorded, or on none.
+	 */
 	struct rp_list replay;
 	struct consumer *consumer;     /**< NULL for chunks that wait for a consumer. */
 	struct share_account *account; /**< Pays for the run's job, or is NULL. See share.h. */
@@ -56,6 +63,7 @@ struct run {
 	bool was_throttled;    /**< The run is a job that has had to wait for its requester. */
 	bool has_responded;    /**< The run is a job that has given its slot back; see job.h. */
 	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
+	uint32_t changed_ms;   /**< The time, modulo 2^32, since which the run is unrecorded. */
 	uint32_t data_bytes;
 	uint8_t data[]; /**< The variable part of the run's FRAME_REVOKE or FRAME_CHUNKS. */
 };
@@ -70,6 +78,12 @@ static inline struct run *run_of(const struct rp_list *n)
 static inline bool run_has_messages(const struct run *run)
 {
 	return run->kind == RUN_PLAIN || run->kind == RUN_ENTRY;
+}
+
+/** Returns true if a run's message has reached the client through an earlier consumer. */
+static inline bool run_is_adopted(const struct run *run)
+{
+	return run->first_event == RUN_ADOPTED_EVENT;
 }
 
 /** Returns the event number of the message or chunk at position `index` of a run. */
@@ -135,6 +149,9 @@ uint32_t run_deliveries(const struct run *run);
 
 /** Finds the first message of a run, from `id` on, that the consumer still has. */
 bool run_seek(const struct run *run, uint64_t id, struct log_ref *r);
+
+/** Makes a durable queue record the messages of a run soon; see marks.h. */
+void run_plan_record(struct run *run);
 
 /** Notes that the client's connection has taken a revocation or chunks. The run may be freed. */
 void run_written(struct run *run);

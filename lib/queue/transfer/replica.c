@@ -21,6 +21,7 @@
 #include <queue/dispatch/session.h>
 #include <queue/journal.h>
 #include <queue/schedule/attach.h>
+#include <queue/schedule/marks.h>
 #include <queue/transfer/replica.h>
 
 #define ENCODE_BYTES 65536
@@ -295,6 +296,7 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		.outcome = e->outcome,
 		.crashes = e->crashes,
 		.group_bytes = (uint8_t)group.length,
+		.wait = entry_is_orphan(e) ? e->wait.bits : 0,
 	};
 	rest = rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors));
 	rest = rp_span_write(rest, group);
@@ -633,6 +635,18 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 	return in->state != ENTRY_FENCING || e->has_reply;
 }
 
+/* Returns true if a frame describes no orphan, or an orphan that the queue can have. */
+static bool wait_fits(const struct state *s, const struct frame_entry *in, const struct log_ref *r)
+{
+	if (in->wait == 0)
+		return true;
+	/* Only a durable queue has orphans, and only a job has its entry already. */
+	if (!s->backlog.lender || entry_if_any(r))
+		return false;
+	return wait_is_delivery((union mark_wait){in->wait}) && in->state == ENTRY_DELAYED &&
+	       in->deliveries > 0;
+}
+
 /* Copies the history of a message's deliveries into its entry. */
 static void restore_history(struct entry *e, const struct frame_entry *in, struct rp_span rejectors,
 	struct rp_span reason)
@@ -687,7 +701,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	group.data = span_take(&rest, group.length);
 	if (!rejectors.data || !group.data || rest.length > RP_QUEUE_REASON_BYTES_MAX)
 		return false;
-	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r))
+	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r) || !wait_fits(s, in, &r))
 		return false;
 	e = backlog_entry(s, &r);
 	restore_history(e, in, rejectors, rest);
@@ -699,6 +713,10 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 		entry_set_state(e, in->state);
 	else if (in->folded)
 		entry_set_state(e, ENTRY_DELAYED); /* A ready entry could not be folded. */
+	if (in->wait != 0)
+		entry_orphan(e, (union mark_wait){in->wait}, s->qs->now_ns + in->delay_ns);
+	if (s->backlog.lender)
+		entry_mark(e);
 	if (in->folded)
 		entry_fold(e);
 	return true;

@@ -1915,7 +1915,8 @@ static void a_handover_sends_every_delay_in_small_parts(void **state)
 	c->work_max = 64;
 	start_all();
 	assert_int_equal(put_tiny("q", 5000), 5000);
-	assert_int_equal(retry_all(";prefetch=200"), 5000);
+	/* Under pending_max, the retries keep their entries, which the handover has to send. */
+	assert_int_equal(retry_all(";prefetch=200;group=g;pending_max=5000"), 5000);
 	c->tamper = watch_handover;
 	cluster_set_mode(c, persist_dispatcher("q"), RP_QUEUES_DRAINING);
 	cluster_run(c, 20 * SEC);

@@ -769,6 +769,8 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 		reason.length = RP_MIN(reason.length, TERM_REASON_BYTES_MAX);
 	} else if (rp_span_equal(argument, SPAN("+WPI"))) {
 		type = RP_QUEUE_EXTEND;
+		/* A new dispatcher knows the consumer's settings only after a pull request. */
+		ref.delay_ms = b->definition->settings.ack_timeout_ms;
 	} else {
 		return false;
 	}

@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The deliveries that have outlived their consumers. See orphan.h.
+ *
+ * Terms (lib/queue/state.h defines the general ones):
+ * - wait: the part of a mark that has the time of a retry, or the worker and the ack deadline.
+ * - entry: the larger record of a job, or of a message that is retried or being discarded.
+ * - event: a delivery, a revocation or a response chunk. Each consumer's events are numbered.
+ * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
+ */
+
+#include <queue/journal.h>
+#include <queue/schedule/group.h>
+#include <queue/schedule/orphan.h>
+#include <queue/schedule/requeue.h>
+#include <queue/schedule/trace.h>
+
+/* No worker could report progress during the failover, so no deadline passes right after it. */
+#define ORPHAN_GRACE_NS RP_NS_PER_S
+/* A dispatcher is at most this many events ahead of a client. */
+#define UNSEEN_EVENTS_MAX (1u << 20)
+#define ADOPT_WORK 8
+
+bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
+{
+	return e->wait.worker == worker_hash(uuid);
+}
+
+/* Returns the time at which an orphan's delivery fails. */
+static uint64_t orphan_end_ns(const struct entry *e)
+{
+	const struct state *s = e->owner;
+	uint64_t least_ns = e->wait.kind == WAIT_DEADLINE ? ORPHAN_GRACE_NS : consumer_resume_ns(s);
+
+	return RP_MAX(e->until_ns, s->backlog.served_ns + least_ns);
+}
+
+void orphan_adopt(struct consumer *c, struct entry *e)
+{
+	struct rp_queues *qs = c->owner->qs;
+	uint64_t timeout_ns = consumer_delivery_timeout_ns(c, e->deliveries);
+	uint64_t left_ns = timeout_ns;
+	uint64_t next_event = c->next_event;
+	struct run *run;
+
+	if (e->wait.kind == WAIT_DEADLINE)
+		left_ns = RP_MIN(left_ns, RP_MAX(orphan_end_ns(e), qs->now_ns) - qs->now_ns);
+	/* The consumer may have other messages, so this delivery is no trial. */
+	e->crashes = RP_MIN((unsigned)e->crashes, CRASHES_OF_SUSPECT - 1);
+	c->next_event = RUN_ADOPTED_EVENT;
+	consumer_assign(c, e);
+	c->next_event = next_event;
+
+	run = e->run;
+	rp_list_remove(&run->link);
+	rp_list_push_front(&c->runs, &run->link);
+	run->since_ns = qs->now_ns + left_ns - timeout_ns;
+	run->extended = true;
+	run_plan_record(run);
+	/* A search for ack timeouts that is under way would miss the run. */
+	c->timeout_cursor = NULL;
+	if (timeout_ns > 0)
+		queue_timer_by(qs, &c->timer, qs->now_ns + left_ns);
+	consumer_update_credit(c);
+	TRACE(c->owner, e->id, 1, .step = "taken over", .consumer = c, .deliveries = e->deliveries);
+	work_spend(qs, ADOPT_WORK);
+}
+
+/*
+ * Returns true if an orphan's delivery was lost on its way to a client that resumes at `from`. A
+ * wait with a deadline has no event, but such a message returns at the deadline.
+ */
+static bool orphan_is_unseen(const struct entry *e, uint64_t from)
+{
+	uint64_t ahead = (e->wait.detail - events_between(0, from)) & WAIT_DETAIL_MAX;
+
+	return e->wait.kind == WAIT_WORKER && e->wait.detail != 0 && ahead < UNSEEN_EVENTS_MAX;
+}
+
+void orphans_claim(struct consumer *c, uint64_t from)
+{
+	uint32_t worker = worker_hash(c->uuid);
+	struct entry *next = backlog_find_orphan(c->owner, worker);
+
+	while (next && next->wait.worker == worker) {
+		struct tree_node *after = tree_next(&next->by_worker);
+		struct entry *e = next;
+
+		next = after ? RP_CONTAINER_OF(after, struct entry, by_worker) : NULL;
+		/* The consumer would not enforce the deadline. */
+		if (e->wait.kind == WAIT_DEADLINE && consumer_ack_timeout_ns(c) == 0)
+			continue;
+		if (orphan_is_unseen(e, from))
+			orphan_fail(e, FAILURE_UNDELIVERED, 0);
+		else
+			orphan_adopt(c, e);
+	}
+}
+
+/* Returns the time for which a progress report keeps an orphan with its worker. */
+static uint64_t extension_ns(const struct entry *e, uint64_t timeout_ns)
+{
+	const struct state *s = e->owner;
+
+	if (e->wait.kind != WAIT_DEADLINE)
+		return consumer_resume_ns(s);
+	/* Only the group knows the backoff. */
+	if (entry_group(e))
+		timeout_ns = RP_MAX(timeout_ns, group_timeout_ns(e->group, e->deliveries));
+	if (timeout_ns > 0)
+		return timeout_ns;
+	return s->policy->ack_timeout_ns ? s->policy->ack_timeout_ns : consumer_resume_ns(s);
+}
+
+void orphan_extend(struct entry *e, uint64_t timeout_ns)
+{
+	uint64_t until_ns = RP_MAX(e->until_ns, e->owner->qs->now_ns + extension_ns(e, timeout_ns));
+	union mark_wait wait = e->wait;
+	bool has_changed;
+
+	/* A worker that reports progress has got the delivery. */
+	wait.detail = wait.kind == WAIT_DEADLINE ? wait_deadline(e->born_ns, until_ns) : 0;
+	has_changed = wait.bits != e->wait.bits;
+	entry_orphan(e, wait, until_ns);
+	/* The unit of a deadline limits the rate of these writes. */
+	if (has_changed)
+		entry_record(e);
+}
+
+void orphan_set_deadline(struct entry *e)
+{
+	struct state *s = e->owner;
+	uint64_t until_ns = s->qs->now_ns + consumer_resume_ns(s);
+	bool is_adopted = e->run && run_is_adopted(e->run);
+	struct log_ref r = entry_ref(e);
+	union mark_wait wait;
+
+	if (!s->journal || e->kind == ENTRY_JOB || !(is_adopted || entry_is_orphan(e)))
+		return;
+	wait = is_adopted ? delivery_wait(e->run, &r) : e->wait;
+	if (wait.kind == WAIT_DEADLINE)
+		return;
+	if (is_adopted) {
+		consumer_release(e, /* revoke= */ false);
+		entry_seek_group(e);
+	}
+	wait.kind = WAIT_DEADLINE;
+	wait.detail = wait_deadline(e->born_ns, until_ns);
+	entry_orphan(e, wait, until_ns);
+	entry_record(e);
+}
+
+void orphan_on_timer(struct entry *e)
+{
+	struct state *s = e->owner;
+	bool has_deadline = e->wait.kind == WAIT_DEADLINE;
+
+	if (orphan_end_ns(e) > s->qs->now_ns) {
+		entry_orphan(e, e->wait, orphan_end_ns(e));
+		return;
+	}
+	if (has_deadline)
+		STATE_COUNT(s, ack_timeouts, 1);
+	TRACE(s, e->id, 1, .step = "returned",
+		.why = has_deadline ? "ack timeout" : "the consumer was lost",
+		.deliveries = e->deliveries);
+	orphan_fail(e, has_deadline ? FAILURE_RETRY : FAILURE_LOST, 0);
+}
