@@ -39,10 +39,19 @@ const char *rp_attribute_set(struct rp_attributes *a, enum rp_attribute which, s
 	return NULL;
 }
 
-bool rp_attributes_parse(struct rp_attributes *out, struct rp_span segment)
+enum rp_attribute rp_attribute_find(struct rp_span name)
 {
 	static const char *const names[RP_ATTRIBUTE_COUNT] = {
 		"priority", "delay_ms", "group", "affinity"};
+	unsigned i = 0;
+
+	while (i < RP_ATTRIBUTE_COUNT && !rp_span_is(name, names[i]))
+		i++;
+	return i;
+}
+
+bool rp_attributes_parse(struct rp_attributes *out, struct rp_span segment)
+{
 	unsigned seen = 0;
 
 	*out = (struct rp_attributes){0};
@@ -51,10 +60,8 @@ bool rp_attributes_parse(struct rp_attributes *out, struct rp_span segment)
 	while (segment.data) {
 		struct rp_span value = rp_subject_cut(&segment, ';');
 		struct rp_span name = rp_subject_cut(&value, '=');
-		unsigned i = 0;
+		enum rp_attribute i = rp_attribute_find(name);
 
-		while (i < RP_ATTRIBUTE_COUNT && !rp_span_equal(name, rp_span_of(names[i])))
-			i++;
 		if (i == RP_ATTRIBUTE_COUNT || (seen >> i & 1) || rp_attribute_set(out, i, value))
 			return false;
 		seen |= 1u << i;

@@ -32,6 +32,9 @@ enum rp_attribute {
 	RP_ATTRIBUTE_COUNT
 };
 
+/** Returns the attribute that has a name in a settings segment, or RP_ATTRIBUTE_COUNT. */
+enum rp_attribute rp_attribute_find(struct rp_span name);
+
 /**
  * Sets one attribute from its text, which `a` then borrows.
  *

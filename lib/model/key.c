@@ -56,6 +56,11 @@ static bool key_is_consumer(struct rp_span s)
 	return rp_span_is(s, "c") || rp_span_is(s, "consumer");
 }
 
+static bool key_is_task(struct rp_span s)
+{
+	return rp_span_is(s, "t") || rp_span_is(s, "task");
+}
+
 /*
  * Splits `rest` at slashes and returns the number of parts. Part number `max` holds the whole
  * remainder.
@@ -212,13 +217,15 @@ static void key_parts(
 		if (count == 3 && parts[2].length == 0)
 			count = 2;
 		key_consumer(out, key, parts, count);
-	} else if (key_is_producer(parts[0])) {
+	} else if (key_is_producer(parts[0]) || key_is_task(parts[0])) {
+		enum rp_key_kind kind = key_is_producer(parts[0]) ? RP_KEY_PRODUCE : RP_KEY_TASK;
+
 		if (count == 3 && rp_span_starts_with(parts[2], ";"))
 			out->settings = parts[--count];
 		if (count > 2)
 			key_invalid(out, RP_KEY_REASON_DEEP);
 		else
-			key_message_key(out, parts[1], RP_KEY_PRODUCE);
+			key_message_key(out, parts[1], kind);
 	} else if (key_message_id(parts[0], &out->message_id) < 0) {
 		bool digits =
 			parts[0].length > 0 && parts[0].data[0] >= '0' && parts[0].data[0] <= '9';
@@ -255,6 +262,19 @@ void rp_route_key_parse(struct rp_route_key *out, const void *key, size_t length
 		memset(out->uuid, 0, sizeof(out->uuid));
 		out->consumer = out->settings = (struct rp_span){0};
 	}
+}
+
+bool rp_route_key_has_task_prefix(struct rp_span key)
+{
+	size_t head = key_namespace(key);
+	struct rp_span parts[3]; /* name, segment, remainder */
+	unsigned count;
+
+	if (head == 0)
+		return false;
+	count = key_split(
+		(struct rp_span){key.data + head, key.length - head}, parts, RP_ARRAY_SIZE(parts));
+	return count == RP_ARRAY_SIZE(parts) && key_is_task(parts[1]);
 }
 
 static int key_written(const struct rp_writer *w, const void *out)
@@ -329,12 +349,14 @@ int rp_route_key_delivered(struct rp_span consumer, uint64_t message_id, struct 
 
 /* ---- canonical forms for access rules ---- */
 
-/* Returns the abbreviation of a producer or consumer segment, or NULL for another segment. */
+/* Returns the abbreviation of a producer, consumer or task segment, or NULL for another segment. */
 static const char *segment_canonical(struct rp_span segment, bool complete)
 {
 	static const char *const words[][2] = {
-		{"producer", "p/"}, {"input", "p/"}, {"consumer", "c/"}};
+		{"producer", "p/"}, {"input", "p/"}, {"consumer", "c/"}, {"task", "t/"}};
 
+	if (complete && key_is_task(segment))
+		return "t/";
 	if (complete)
 		return key_is_producer(segment) ? "p/" : key_is_consumer(segment) ? "c/" : NULL;
 	for (unsigned i = 0; segment.length > 0 && i < RP_ARRAY_SIZE(words); i++)

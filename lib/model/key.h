@@ -11,7 +11,7 @@
  * - Ordinary keys lie outside /q/ and /queue/ and behave as in etcd.
  * - Registry keys hold the records of queues and consumers (model/record.h). A client may spell
  *   such a key in several ways, and the store uses the canonical spelling.
- * - Traffic keys enqueue a message or name a delivered message. They are never stored.
+ * - Traffic keys enqueue a message, or name a delivered message or a task. They are never stored.
  *
  * In the key patterns below, {id} is the message id and {key} is the message key that the
  * producer chose. The functions have no state and do not allocate. Any thread may call them.
@@ -53,6 +53,11 @@ enum rp_key_kind {
 	 * /q/{name}/{id}/{key}: etcds's short form of a delivered key, valid for any consumer.
 	 */
 	RP_KEY_DELIVERED_SHORT,
+	/**
+	 * /q/{name}/t/{key}: the task whose id is {key}. A further segment that begins with a
+	 * semicolon has the settings of the request.
+	 */
+	RP_KEY_TASK,
 	/** A malformed key below /q/ or /queue/. The client receives INVALID_ARGUMENT. */
 	RP_KEY_INVALID,
 };
@@ -85,9 +90,9 @@ struct rp_route_key {
 	enum rp_key_reason reason; /**< NONE unless `kind` is INVALID. */
 	/** The queue name. Empty for ORDINARY and for an invalid name. */
 	struct rp_span name;
-	/** The message key, 1 to 255 bytes. Set for PRODUCE and both delivered forms. */
+	/** The message key, 1 to 255 bytes. Set for PRODUCE, TASK and both delivered forms. */
 	struct rp_span message_key;
-	/** The settings segment of PRODUCE, for rp_attributes_parse(). Empty if there is none. */
+	/** The settings segment of PRODUCE or TASK. Empty if there is none. */
 	struct rp_span settings;
 	/**
 	 * The consumer key as the client wrote it, without a trailing '/'. Set for CONSUMER, SINK
@@ -124,11 +129,11 @@ static inline bool rp_route_key_is_stored(const struct rp_route_key *k)
 	return k->kind == RP_KEY_ORDINARY || rp_route_key_is_registry(k);
 }
 
-/** Returns true if the key enqueues a message or names a delivered message. */
+/** Returns true if the key enqueues a message, or names a delivered message or a task. */
 static inline bool rp_route_key_is_traffic(const struct rp_route_key *k)
 {
 	return k->kind == RP_KEY_PRODUCE || k->kind == RP_KEY_DELIVERED ||
-	       k->kind == RP_KEY_DELIVERED_SHORT;
+	       k->kind == RP_KEY_DELIVERED_SHORT || k->kind == RP_KEY_TASK;
 }
 
 /**
@@ -221,10 +226,13 @@ enum rp_range_kind {
 enum rp_range_kind rp_route_range_classify(
 	const void *key, size_t key_length, const void *end, size_t end_length);
 
+/** Returns true if any bytes begin with /q/{name}/t/, in any spelling. */
+bool rp_route_key_has_task_prefix(struct rp_span key);
+
 /*
  * Access rules (role permissions and prefix options) compare canonical forms only. The canonical
- * form begins with /q/, abbreviates the producer and consumer segments to p and c, and has a uuid
- * in lower case with dashes.
+ * form begins with /q/, abbreviates the producer, consumer and task segments to p, c and t, and has
+ * a uuid in lower case with dashes.
  */
 
 /** A buffer of this size holds the canonical form of every queue key. */

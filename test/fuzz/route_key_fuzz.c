@@ -97,6 +97,7 @@ static enum file file_queue_key(const struct segments *s)
 	bool consumer = s->count > 3 && (is(s->at[3], "c") || is(s->at[3], "consumer"));
 	bool producer = s->count > 3 && (is(s->at[3], "p") || is(s->at[3], "producer") ||
 						is(s->at[3], "i") || is(s->at[3], "input"));
+	bool task = s->count > 3 && (is(s->at[3], "t") || is(s->at[3], "task"));
 	bool clickhouse, valid;
 
 	if (!is_segment(s->at[2]) || memchr(s->at[2].data, 0, s->at[2].length))
@@ -114,11 +115,11 @@ static enum file file_queue_key(const struct segments *s)
 				       is_segment(s->at[6])
 			       ? TRAFFIC
 			       : INVALID;
-	if (producer && s->count == 6 && s->at[5].length > 0 && s->at[5].data[0] == ';')
+	if ((producer || task) && s->count == 6 && s->at[5].length > 0 && s->at[5].data[0] == ';')
 		return is_segment(s->at[4]) ? TRAFFIC : INVALID;
 	if (s->count != 5 || !is_segment(s->at[4]))
 		return INVALID;
-	return producer || is_decimal(s->at[3]) ? TRAFFIC : INVALID;
+	return producer || task || is_decimal(s->at[3]) ? TRAFFIC : INVALID;
 }
 
 static enum file file_key(const uint8_t *data, size_t size)
@@ -142,6 +143,7 @@ static enum file file_of(const struct rp_route_key *k)
 	case RP_KEY_PRODUCE:
 	case RP_KEY_DELIVERED:
 	case RP_KEY_DELIVERED_SHORT:
+	case RP_KEY_TASK:
 		return TRAFFIC;
 	case RP_KEY_INVALID:
 		break;

@@ -143,6 +143,18 @@ int rp_auth_check_value(struct rp_auth *auth, struct rp_span queue, struct rp_sp
 				  message);
 }
 
+int rp_auth_check_task(struct rp_auth *auth, enum rp_task_access access, struct rp_span queue,
+	struct rp_span id, const struct rp_api_caller *caller, bool *reads_all,
+	const char **message)
+{
+	struct rp_rights rights;
+	int code = caller_rights(auth, caller, &rights, message);
+
+	if (code != RP_GRPC_OK)
+		return code;
+	return verdict(auth, rp_rights_check_task(&rights, access, queue, id, reads_all), message);
+}
+
 int rp_auth_check_user(
 	struct rp_auth *auth, const struct rp_api_caller *caller, bool root, const char **message)
 {

@@ -172,6 +172,11 @@ int rp_auth_check_value(struct rp_auth *auth, struct rp_span queue, struct rp_sp
 int rp_auth_check_put(struct rp_auth *auth, const struct rp_kv_put *put,
 	const struct rp_api_caller *caller, const char **message);
 
+/** Checks access to a task, and sets `*reads_all`, as rp_rights_check_task() describes. */
+int rp_auth_check_task(struct rp_auth *auth, enum rp_task_access access, struct rp_span queue,
+	struct rp_span id, const struct rp_api_caller *caller, bool *reads_all,
+	const char **message);
+
 /** Checks that the caller may consume with a consumer key, which needs read and write access. */
 int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 	const struct rp_api_caller *caller, const char **message);

@@ -45,7 +45,7 @@ struct etcd_consumer {
 	struct etcd_watch *watch;
 	struct etcd_silence silence;
 	uint64_t user;	    /* If not 0, other users cannot settle this consumer's messages. */
-	bool wants_prev_kv; /* The event of a job has the job's waiting time in its prev_kv. */
+	bool wants_prev_kv; /* The event of a job or a task has further details in its prev_kv. */
 };
 
 static const struct rp_subscriber_ops consumer_ops;
@@ -231,7 +231,7 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 	}
 }
 
-/* The prev_kv of a job's event. */
+/* The prev_kv of the event of a job or a task. `text` has the value for a job. */
 struct waited {
 	Mvccpb__KeyValue kv;
 	char text[WAITED_BYTES];
@@ -244,7 +244,7 @@ struct consumer_response {
 	Mvccpb__KeyValue kvs[RESPONSE_EVENTS_MAX];
 	Mvccpb__Event events[RESPONSE_EVENTS_MAX], *pointers[RESPONSE_EVENTS_MAX];
 	struct waited waited[RESPONSE_EVENTS_MAX];
-	void *blocks[RESPONSE_EVENTS_MAX]; /* The JSON of jobs and chunks. */
+	void *blocks[RESPONSE_EVENTS_MAX]; /* The JSON of jobs, chunks and tasks. */
 	size_t block_count;
 	Etcdserverpb__ResponseHeader header;
 	Etcdserverpb__WatchResponse message;
@@ -284,17 +284,41 @@ static Mvccpb__Event *response_add(struct consumer_response *r, const struct etc
 	return r->pointers[r->message.n_events++] = &r->events[i];
 }
 
+/* Gives the last event of a response a prev_kv, which borrows its value. */
+static void response_add_prev_kv(struct consumer_response *r, struct rp_span value)
+{
+	size_t last = r->message.n_events - 1;
+	Mvccpb__KeyValue *kv = &r->waited[last].kv;
+
+	mvccpb__key_value__init(kv);
+	kv->value = rp_rpc_bytes(value);
+	r->events[last].prev_kv = kv;
+}
+
 /* Gives the last event of a response a prev_kv with the waiting time of its job. */
 static void response_add_waited(struct consumer_response *r, uint64_t age_ns)
 {
-	size_t last = r->message.n_events - 1;
-	struct waited *waited = &r->waited[last];
+	struct waited *waited = &r->waited[r->message.n_events - 1];
 
 	snprintf(waited->text, sizeof(waited->text), "{\"waited_ms\":%" PRIu64 "}",
 		(uint64_t)(age_ns / RP_NS_PER_MS));
-	mvccpb__key_value__init(&waited->kv);
-	waited->kv.value = rp_rpc_bytes(rp_span_of(waited->text));
-	r->events[last].prev_kv = &waited->kv;
+	response_add_prev_kv(r, rp_span_of(waited->text));
+}
+
+/*
+ * Returns the value of the prev_kv for the first message of a delivery, or an empty span unless the
+ * message is a task. The value takes the message's block, because a task needs no other JSON.
+ */
+static struct rp_span response_describe_task(
+	struct consumer_response *r, const struct rp_queue_delivery *d)
+{
+	struct rp_message m = rp_message_read(d->batch.data);
+	struct rp_span text = {0};
+	struct rp_fields fields;
+
+	if (!d->job_id && rp_flags_have_task(m.flags) && rp_fields_read(&fields, &m))
+		r->blocks[r->block_count - 1] = rp_task_delivery_to_json(&text, &fields, d->age_ns);
+	return text;
 }
 
 /* Adds as many messages as fit. Returns false if a revision does not increase or a key is too long.
@@ -308,6 +332,7 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 		for (struct rp_queue_delivery d = deliveries[i]; d.count > 0;
 			rp_delivery_skip(&d, 1)) {
 			struct rp_message m = rp_message_read(d.batch.data);
+			struct rp_span task = {0};
 			Mvccpb__Event *event;
 			uint64_t job_id;
 			bool has_waited;
@@ -318,8 +343,10 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 				return true;
 			r->blocks[r->block_count++] = rp_delivery_to_json(&m, &job_id, &d);
 			has_waited = job_id != 0 && w->consumer->wants_prev_kv;
-			bytes += m.value.length + EVENT_OVERHEAD_BYTES +
-				 (has_waited ? WAITED_BYTES : 0);
+			if (job_id == 0 && w->consumer->wants_prev_kv)
+				task = response_describe_task(r, &d);
+			bytes += m.value.length + task.length + EVENT_OVERHEAD_BYTES +
+				 (has_waited || task.length > 0 ? WAITED_BYTES : 0);
 			if (r->message.n_events > 0 && bytes + r->keys_length > RESPONSE_BYTES_MAX)
 				return true;
 			event = response_add(r, w, d.first_id, m.key, (int64_t)d.first_event);
@@ -331,6 +358,8 @@ static bool response_fill(struct consumer_response *r, const struct etcd_watch *
 			event->kv->lease = (int64_t)job_id;
 			if (has_waited)
 				response_add_waited(r, d.age_ns);
+			else if (task.length > 0)
+				response_add_prev_kv(r, task);
 			if (bytes > RESPONSE_BYTES_MAX)
 				return true;
 		}

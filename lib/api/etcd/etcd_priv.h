@@ -39,6 +39,10 @@
 #define ETCD_VERSION RP_ETCD_VERSION
 #define ETCD_VERSION_CLUSTER RP_ETCD_VERSION
 
+/** The error for a range, a watch or a txn on the keys of tasks. */
+#define ETCD_TEXT_SINGLE_TASK \
+	"task key: tasks cannot be listed, watched, or used in a txn; get, put or delete a single /q/QUEUE/t/ID, and append /;wait_ms=N to a get to wait for the outcome"
+
 /** The size of a buffer for a version such as "3.5.0". */
 #define ETCD_DOWNGRADE_BYTES 16
 
@@ -67,6 +71,7 @@ struct rp_etcd_service {
 
 	struct rp_hmap backlogs;     /**< The struct etcd_backlog of each user; see kv_backlog.c. */
 	struct rp_list waiting;	     /**< The backlogs in which a call waits. */
+	uint32_t task_wait_count;    /**< The calls that wait for the outcome of a task. */
 	uint64_t waiting_changed_ns; /**< When a call last began to wait, or was submitted after
 					waiting. */
 	/**

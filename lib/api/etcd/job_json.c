@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The JSON form of jobs and chunks. See job_json.h. */
+/* The JSON form of jobs, chunks and tasks. See job_json.h. */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -397,6 +397,36 @@ void *rp_chunk_to_json(struct rp_span *text, const struct rp_message *m)
 	block = allocate(choose_member(&data, m->value) + FRAME_BYTES);
 	at = rp_span_write(block, final ? LITERAL("{\"v\":1,\"final\":true") : LITERAL("{\"v\":1"));
 	*text = between(block, rp_span_write(write_member(at, data, m->value), LITERAL("}")));
+	return block;
+}
+
+void *rp_task_report_to_json(
+	struct rp_span *text, struct rp_span id, const struct rp_task_report *report)
+{
+	struct rp_data_member data;
+	uint8_t *block = allocate(
+		choose_member(&data, report->result) + RP_TASK_JSON_BYTES_MAX + FRAME_BYTES);
+	uint8_t *at = rp_task_json_write(rp_span_write(block, LITERAL("{")), id, report);
+
+	if (report->state == RP_TASK_SUCCEEDED) {
+		at = rp_span_write(at,
+			data.is_base64 ? LITERAL(",\"result_base64\":") : LITERAL(",\"result\":"));
+		at = write_data(at, data, report->result);
+	}
+	*text = between(block, rp_span_write(at, LITERAL("}")));
+	return block;
+}
+
+void *rp_task_delivery_to_json(
+	struct rp_span *text, const struct rp_fields *fields, uint64_t age_ns)
+{
+	uint8_t *block = allocate(RP_JSON_STRING_BYTES_MAX(fields->headers.length) + FRAME_BYTES);
+	uint8_t *at = write_number(block, "{\"task\":true,\"waited_ms\":", age_ns / RP_NS_PER_MS);
+
+	at = write_number(at, ",\"max_bytes\":", fields->task.max_bytes);
+	if (fields->headers.length > 0)
+		at = write_headers(at, fields->headers);
+	*text = between(block, rp_span_write(at, LITERAL("}")));
 	return block;
 }
 

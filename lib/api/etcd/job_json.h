@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Converts between the JSON that etcd clients exchange and the jobs and chunks of the shards
+ * Converts between the JSON that etcd clients exchange and the jobs, chunks and tasks of the shards
  * (docs/reference/jobs.md).
  *
  * The body of a message is the data of its JSON object. The rest of the object travels as the
@@ -50,6 +50,22 @@ void *rp_job_to_json(struct rp_span *text, const struct rp_message *m,
 
 /** Builds the value with which an etcd requester receives a chunk. Works as rp_job_to_json(). */
 void *rp_chunk_to_json(struct rp_span *text, const struct rp_message *m);
+
+/**
+ * Builds the value with which an etcd client reads a task.
+ *
+ * @return A block that the caller frees after using the text.
+ */
+void *rp_task_report_to_json(
+	struct rp_span *text, struct rp_span id, const struct rp_task_report *report);
+
+/**
+ * Describes the delivery of a task to its worker, apart from the data.
+ *
+ * @return A block that the caller frees after using the text.
+ */
+void *rp_task_delivery_to_json(
+	struct rp_span *text, const struct rp_fields *fields, uint64_t age_ns);
 
 /**
  * Decodes the first message of a delivery, with the key and the value that an etcd consumer sees.

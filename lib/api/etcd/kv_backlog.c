@@ -11,6 +11,9 @@
  * - A call waits only behind the calls of the same user.
  * - The backlogs take turns in each loop iteration, and a waiting call needs the caller's time.
  *
+ * A get that waits for the outcome of a task keeps its place for long. Such calls have lower limits
+ * and are refused beyond them, so that they never hold up the workers that they wait for.
+ *
  * While auth is off, all calls share one backlog, to which OPEN_MAX does not apply.
  */
 
@@ -23,6 +26,9 @@
 
 /* The ring to a shard has places for about three and a half times as many commands. */
 #define OPEN_MAX 1024
+/* The most calls that wait for outcomes: of all users, and of one user while auth is on. */
+#define TASK_WAITS_MAX 1024
+#define USER_TASK_WAITS_MAX 256
 /* The most refused calls that a backlog handles in a single turn. */
 #define TURN_REFUSALS_MAX 1024
 /* Larger JSON is parsed in a step of its own, or on another thread. */
@@ -32,9 +38,10 @@
 /* A backlog exists while a call of the user is waiting or open, and during the backlog's turn. */
 struct etcd_backlog {
 	struct rp_hmap_node by_user;
-	struct rp_list turn;	/* A place on rp_etcd_service.waiting, while a call waits. */
-	struct rp_list waiting; /* The calls, oldest first. */
-	uint32_t open_count;	/* The calls that have been submitted, and have not ended. */
+	struct rp_list turn;	  /* A place on rp_etcd_service.waiting, while a call waits. */
+	struct rp_list waiting;	  /* The calls, oldest first. */
+	uint32_t open_count;	  /* The calls that have been submitted, and have not ended. */
+	uint32_t task_wait_count; /* The calls that wait for the outcome of a task. */
 	bool has_turn;
 };
 
@@ -107,12 +114,25 @@ static bool has_large_json(const struct etcd_call *c)
 	size_t bytes = 0;
 
 	for (const struct etcd_queue_op *op = c->ops; op < c->ops + c->op_count; op++) {
-		if (op->value.length == 0)
+		/* The data and the result of a task are not parsed. */
+		if (op->value.length == 0 || op->task || op->command == RP_QUEUE_FINISH)
 			continue;
 		if (memchr(JSON_FIRST_BYTES, op->value.data[0], strlen(JSON_FIRST_BYTES)))
 			bytes += op->value.length;
 	}
 	return bytes > ONE_STEP_JSON_BYTES;
+}
+
+static bool waits_for_task(const struct etcd_call *c)
+{
+	return c->ops->task && c->ops->task->wait_ms > 0;
+}
+
+static bool has_too_many_task_waits(const struct rp_etcd_service *e, const struct etcd_backlog *b)
+{
+	if (e->task_wait_count > TASK_WAITS_MAX)
+		return true;
+	return b->task_wait_count > USER_TASK_WAITS_MAX && b->by_user.key != 0;
 }
 
 void etcd_call_queue(struct etcd_call *c)
@@ -121,6 +141,18 @@ void etcd_call_queue(struct etcd_call *c)
 	struct etcd_backlog *b = backlog_open(e, c->user);
 
 	c->backlog = b;
+	if (waits_for_task(c)) {
+		e->task_wait_count++;
+		b->task_wait_count++;
+	}
+	if (waits_for_task(c) && has_too_many_task_waits(e, b)) {
+		/* The call has not been submitted, so its end must not count as that of a command.
+		 */
+		c->waits = true;
+		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED,
+			"task key: too many gets wait for tasks at this node; get the task without wait_ms, or wait through the NATS listener");
+		return;
+	}
 	c->needs_scan = has_large_json(c);
 	if (rp_list_empty(&b->waiting) && !backlog_is_full(b) && !c->needs_scan &&
 		etcd_command_can_submit(c)) {
@@ -140,6 +172,10 @@ void etcd_call_leave_backlog(struct etcd_call *c)
 
 	if (!b)
 		return;
+	if (waits_for_task(c)) {
+		c->e->task_wait_count--;
+		b->task_wait_count--;
+	}
 	if (c->waits)
 		rp_list_unlink(&c->link);
 	else

@@ -451,7 +451,7 @@ static void cancel(struct etcd_call *c)
 	submit(c, RP_QUEUE_CANCEL, span_of(&ref, &ref + 1), key);
 }
 
-/* Submits a get, a reject, a retry or an extension. */
+/* Submits a get, a reject, a retry, an extension, a result or a failure. */
 static void refer_to_message(struct etcd_call *c)
 {
 	const struct etcd_queue_op *op = c->ops;
@@ -459,12 +459,41 @@ static void refer_to_message(struct etcd_call *c)
 		.delay_ms = op->delay_ms,
 		.flags = flags_of(op) | op->retry_flags};
 	struct rp_span rest = {op->value.data, RP_MIN(op->value.length, RP_QUEUE_REASON_BYTES_MAX)};
+	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
 
-	if (op->retry_flags & RP_QUEUE_UNSEEN)
+	if (op->retry_flags & RP_QUEUE_UNSEEN) {
 		rest = span_of(&op->returned, &op->returned + 1);
+	} else if (op->code.length > 0) {
+		ref.flags |= RP_QUEUE_ERROR;
+		rest = rp_task_error_write(error, op->code, op->value);
+	} else if (op->command == RP_QUEUE_FINISH) {
+		rest = op->value;
+	}
 	memcpy(ref.consumer, op->key.uuid, RP_UUID_BYTES);
 	submit(c, op->command, span_of(&ref, &ref + 1), rest);
 }
+
+/* ---- Tasks ---- */
+
+static void submit_task_command(struct etcd_call *c)
+{
+	const struct rp_api_backend *b = c->e->backend;
+	const struct etcd_queue_op *op = c->ops;
+	struct etcd_task *t = op->task;
+
+	if (op->command == RP_QUEUE_TASK_GET)
+		rp_service_get_task(b->service, &c->operation, &t->ref, t->wait_ms,
+			op->wants_message ? RP_TASK_WANT_RESULT : 0);
+	else if (op->command == RP_QUEUE_TASK_CANCEL)
+		rp_service_cancel_task(b->service, &c->operation, &t->ref);
+	else if (op->value.length > b->message_bytes(b->ctx))
+		refuse(c, RP_Q_TOO_LARGE, NULL);
+	else
+		rp_service_submit_task(b->service, &c->operation, &t->ref, &t->fields, op->value,
+			/* buffer= */ NULL);
+}
+
+/* ---- All commands ---- */
 
 /* Returns true if the call acts on a message for a local consumer of a different user. */
 static bool is_foreign(const struct etcd_call *c)
@@ -502,6 +531,8 @@ void etcd_command_submit(struct etcd_call *c)
 		ack(c);
 	else if (command == RP_QUEUE_CANCEL)
 		cancel(c);
+	else if (c->ops->task)
+		submit_task_command(c);
 	else
 		refer_to_message(c);
 }

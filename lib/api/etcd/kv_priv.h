@@ -35,17 +35,26 @@ enum etcd_call_kind {
 	ETCD_CALL_COMPACT_PROPOSED,
 };
 
+/** The settings and the rights of a request on the key of a task. */
+struct etcd_task {
+	struct rp_task_ref ref;
+	uint32_t wait_ms;	 /**< For a get. */
+	struct rp_fields fields; /**< For a submission. */
+};
+
 /** A put, delete or range on a message key. The spans point into the client's request. */
 struct etcd_queue_op {
 	enum rp_kv_op_type type;
 	enum rp_queue_command command; /**< A range with RP_QUEUE_RESPOND counts a job's chunks. */
 	struct rp_route_key key;
 	struct rp_span client_key; /**< The key as the client spelled it, for the response. */
-	struct rp_span value; /**< A message, a chunk, or the reason for a reject or a retry. */
+	struct rp_span value;	   /**< A message, a chunk, a result, or a reason. */
+	struct rp_span code; /**< The code with which RP_QUEUE_FINISH fails a message, or empty. */
 	uint32_t delay_ms;
 	uint8_t retry_flags;		 /**< RP_QUEUE_UNSEEN for a return, or RP_QUEUE_FAULT. */
 	struct rp_queue_unseen returned; /**< The delivery that a return names. */
 	bool wants_message;		 /**< The response includes the message. */
+	struct etcd_task *task;		 /**< NULL unless the key is that of a task. */
 	struct etcd_scan *scan;		 /**< The result of etcd_command_scan(), or NULL. */
 };
 
@@ -140,6 +149,18 @@ void etcd_command_submit(struct etcd_call *c);
  */
 bool etcd_command_check(
 	struct etcd_call *c, const struct rp_queue_result *result, struct rp_queue_result *rest);
+
+/* ---- kv_task.c ---- */
+
+/**
+ * Handles a Range, a Put or a DeleteRange on the key of a task, including the check of the caller's
+ * rights. The call is completed at once or later.
+ *
+ * @param request Ownership passes to this function.
+ * @param op,key The operation and its parsed key, which point into `request`.
+ */
+void etcd_task_call(struct rp_etcd_service *e, struct rp_grpc_call *call, ProtobufCMessage *request,
+	const struct rp_kv_op *op, const struct rp_route_key *key);
 
 /* ---- the KV service ---- */
 

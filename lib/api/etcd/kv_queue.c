@@ -4,7 +4,7 @@
  * (docs/reference/keys.md).
  *
  *   request       on /q/NAME/p/KEY                   on the key of a delivered message
- *   Put           enqueues a message                 rejects, retries or extends the message
+ *   Put           enqueues a message                 rejects, retries, extends or finishes it
  *   DeleteRange   cancels the jobs with KEY          acks the message
  *   Range         finds nothing                      reads the message
  *
@@ -21,6 +21,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 #include <model/json.h>
 #include <model/record.h>
+#include <model/subject.h>
 
 #include "kv_priv.h"
 
@@ -71,6 +72,22 @@ static int return_op_of(struct etcd_queue_op *out, const char **message)
 	return RP_GRPC_OK;
 }
 
+/* Completes the operation for `fail:CODE[:REASON]`, whose word has been removed from the value. */
+static int fail_op_of(struct etcd_queue_op *out, const char **message)
+{
+	bool is_valid;
+
+	out->code = rp_subject_cut(&out->value, ':');
+	is_valid = out->code.length > 0 && out->code.length <= RP_TASK_CODE_BYTES_MAX;
+	for (size_t i = 0; is_valid && i < out->code.length; i++)
+		is_valid = isgraph(out->code.data[i]);
+	if (is_valid)
+		return RP_GRPC_OK;
+	*message =
+		"queue key: a failure needs a code of 1 to 64 visible ASCII characters, as in `fail:BAD_INPUT:the file is empty`";
+	return RP_GRPC_INVALID_ARGUMENT;
+}
+
 /* Completes the operation for a Put: an enqueue, a chunk, or a word on a delivered key. */
 static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const char **message)
 {
@@ -96,6 +113,11 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 	out->command = RP_QUEUE_REJECT;
 	if (take_word(&out->value, "reject", strlen("reject")))
 		return RP_GRPC_OK;
+	out->command = RP_QUEUE_FINISH;
+	if (take_word(&out->value, "result", strlen("result")))
+		return RP_GRPC_OK;
+	if (take_word(&out->value, "fail", strlen("fail")))
+		return fail_op_of(out, message);
 	out->command = RP_QUEUE_RETRY;
 	if (take_word(&out->value, "return", strlen("return")))
 		return return_op_of(out, message);
@@ -103,7 +125,7 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 		out->retry_flags = RP_QUEUE_FAULT;
 	if (!take_word(&out->value, "retry", strlen("retry")))
 		*message =
-			"queue key: only `reject[:<reason>]`, `[fault:]retry[:<ms>][:<reason>]`, `return:<revision>` or `extend` can be put on a delivered message";
+			"queue key: only `reject[:<reason>]`, `[fault:]retry[:<ms>][:<reason>]`, `return:<revision>`, `result:<bytes>`, `fail:<code>[:<reason>]` or `extend` can be put on a delivered message";
 	else if (!take_delay(out))
 		*message = "queue key: the delay of a retry must be below 2^32 milliseconds";
 	else

@@ -8,6 +8,7 @@
  * - The record of a queue or a consumer is read under its canonical spelling, and written through
  *   the backend's record_write().
  * - A message key becomes a queue operation (kv_queue.c).
+ * - So does the key of a task, for which kv_task.c also checks the access.
  */
 #include <stdio.h>
 #include <string.h>
@@ -28,9 +29,13 @@ static void refuse_key(struct rp_grpc_call *call, const struct rp_route_key *k)
 	rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, text);
 }
 
-static void parse(struct rp_route_key *k, struct rp_span key)
+/* Parses the key of a request. A range with an `end` counts as ordinary. */
+static void parse(struct rp_route_key *k, struct rp_span key, struct rp_span end)
 {
-	rp_route_key_parse(k, key.data, key.length);
+	if (end.length == 0)
+		rp_route_key_parse(k, key.data, key.length);
+	else
+		*k = (struct rp_route_key){.kind = RP_KEY_ORDINARY};
 }
 
 /*
@@ -122,18 +127,28 @@ static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *ca
 }
 
 /*
- * Serves a Range according to the kind of its key. Returns true if the function has taken
- * ownership of `request`.
+ * Checks the access, and serves a Range according to the kind of its key. Returns true if the
+ * function has taken ownership of `request`.
  */
 static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
-	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
+	struct rp_route_key key;
 	bool taken = false;
 
-	if (r->end.length == 0)
-		parse(&key, r->key);
+	if (r->end.length > 0 && rp_route_key_has_task_prefix(r->key)) {
+		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, ETCD_TEXT_SINGLE_TASK);
+		return false;
+	}
+	parse(&key, r->key, r->end);
+	if (key.kind != RP_KEY_TASK && access_refused(e, call, RP_API_READ, r->key, r->end))
+		return false;
 	switch (key.kind) {
+	case RP_KEY_TASK:
+		etcd_task_call(e, call, &request->base,
+			&(struct rp_kv_op){.type = RP_KV_OP_RANGE, .range = *r}, &key);
+		taken = true;
+		break;
 	case RP_KEY_DISPATCHER:
 	case RP_KEY_CONSUMER:
 	case RP_KEY_SINK:
@@ -173,8 +188,7 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	error = rp_kv_range_check(&r);
 	if (error)
 		rp_rpc_refuse_kv(call, error);
-	else if (!access_refused(e, call, RP_API_READ, r.key, r.end) &&
-		 range_dispatch(e, call, m, &r))
+	else if (range_dispatch(e, call, m, &r))
 		return;
 	rp_rpc_message_free(&m->base);
 }
@@ -236,18 +250,41 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 	write_one(c, op);
 }
 
-/* Serves a Put or a DeleteRange according to the kind of its key. Takes ownership of `request`. */
+/* Refuses the call unless the caller may make a put or a delete. Returns true if it was refused. */
+static bool write_access_refused(
+	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_op *op)
+{
+	const struct rp_kv_delete *d = &op->del;
+	const struct rp_kv_put *p = &op->put;
+
+	if (op->type == RP_KV_OP_DELETE)
+		return access_refused(e, call, RP_API_WRITE, d->key, d->end) ||
+		       (d->prev_kv && access_refused(e, call, RP_API_READ, d->key, d->end));
+	return put_refused(e, call, p) || (p->lease != 0 && lease_refused(e, call, p->lease)) ||
+	       (p->prev_kv && access_refused(e, call, RP_API_READ, p->key, (struct rp_span){0}));
+}
+
+/*
+ * Checks the access, and serves a Put or a DeleteRange according to the kind of its key. Takes
+ * ownership of `request`.
+ */
 static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, struct rp_kv_op op)
 {
 	bool put = op.type == RP_KV_OP_PUT;
-	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
+	struct rp_route_key key;
 	struct etcd_call *c;
 
 	/* A ranged delete affects only ordinary keys (delete_range.c), so its key is not parsed. */
-	if (put || op.del.end.length == 0)
-		parse(&key, put ? op.put.key : op.del.key);
+	parse(&key, put ? op.put.key : op.del.key, put ? (struct rp_span){0} : op.del.end);
+	if (key.kind != RP_KEY_TASK && write_access_refused(e, call, &op)) {
+		rp_rpc_message_free(request);
+		return;
+	}
 	switch (key.kind) {
+	case RP_KEY_TASK:
+		etcd_task_call(e, call, request, &op, &key);
+		break;
 	case RP_KEY_ORDINARY:
 	case RP_KEY_DISPATCHER:
 	case RP_KEY_CONSUMER:
@@ -290,10 +327,7 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	error = rp_kv_put_check(&p);
 	if (error) {
 		rp_rpc_refuse_kv(call, error);
-	} else if (!write_refused(e, call, length) && !put_refused(e, call, &p) &&
-		   !(p.lease != 0 && lease_refused(e, call, p.lease)) &&
-		   !(p.prev_kv &&
-			   access_refused(e, call, RP_API_READ, p.key, (struct rp_span){0}))) {
+	} else if (!write_refused(e, call, length)) {
 		write_dispatch(
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_PUT, .put = p});
 		return;
@@ -321,9 +355,7 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		   RP_RANGE_INSIDE) {
 		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: messages and records are deleted one by one, not by range");
-	} else if (!write_refused(e, call, length) &&
-		   !access_refused(e, call, RP_API_WRITE, d.key, d.end) &&
-		   !(d.prev_kv && access_refused(e, call, RP_API_READ, d.key, d.end))) {
+	} else if (!write_refused(e, call, length)) {
 		write_dispatch(
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = d});
 		return;

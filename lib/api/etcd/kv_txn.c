@@ -107,7 +107,12 @@ static void scan_op(struct txn_scan *s, struct rp_kv_op *op, uint32_t depth)
 	}
 	op_parse(&k, op);
 	switch (k.kind) {
+	case RP_KEY_TASK:
+		s->error_text = ETCD_TEXT_SINGLE_TASK;
+		break;
 	case RP_KEY_ORDINARY:
+		if (op->type == RP_KV_OP_RANGE && rp_route_key_has_task_prefix(op->range.key))
+			s->error_text = ETCD_TEXT_SINGLE_TASK;
 		if (op->type == RP_KV_OP_DELETE &&
 			rp_route_range_classify(op->del.key.data, op->del.key.length,
 				op->del.end.data, op->del.end.length) == RP_RANGE_INSIDE)
@@ -144,6 +149,10 @@ static void scan_compare(struct txn_scan *s, struct rp_kv_compare *c)
 {
 	struct rp_route_key k;
 
+	if (rp_route_key_has_task_prefix(c->key)) {
+		s->error_text = ETCD_TEXT_SINGLE_TASK;
+		return;
+	}
 	if (c->end.length > 0)
 		return;
 	rp_route_key_parse(&k, c->key.data, c->key.length);

@@ -430,6 +430,8 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 		return "mvcc: watcher range is empty";
 	if (s->watches.count >= s->e->rpc->config.watches_per_stream_max)
 		return "etcdserver: too many requests";
+	if (rp_route_key_has_task_prefix(rp_rpc_span(r->key)))
+		return ETCD_TEXT_SINGLE_TASK;
 	if (key->kind == RP_KEY_INVALID || key->kind == RP_KEY_SINK) {
 		etcd_key_error_text(key, text, size);
 		return text;

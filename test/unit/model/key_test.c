@@ -26,6 +26,7 @@ static const char *kind_name(enum rp_key_kind kind)
 		[RP_KEY_PRODUCE] = "produce",
 		[RP_KEY_DELIVERED] = "delivered",
 		[RP_KEY_DELIVERED_SHORT] = "delivered (short form)",
+		[RP_KEY_TASK] = "task",
 		[RP_KEY_INVALID] = "invalid",
 	};
 
@@ -73,6 +74,10 @@ static const struct row rows[] = {
 	ORDINARY("/qq/jobs/p/x"),
 	ORDINARY("/queues/jobs"),
 	ORDINARY("//q/jobs"),
+	TRAFFIC("/q/jobs/t/x", TASK, "jobs", "x", 0),
+	TRAFFIC("/queue/jobs/task/x/;wait_ms=5", TASK, "jobs", "x", 0),
+	BAD("/q/jobs/t/", NO_MESSAGE_KEY),
+	BAD("/q/jobs/t/x/y", DEEP),
 	ORDINARY("/Q/jobs"),
 	ORDINARY("/x/q/jobs"),
 
