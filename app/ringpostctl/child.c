@@ -147,11 +147,34 @@ size_t child_read(struct child *p, uint8_t *buffer, size_t size)
 	return length > 0 ? (size_t)length : 0;
 }
 
+/* Returns the length of the tail without its final line feeds. */
+static size_t tail_length(const struct child *p)
+{
+	size_t length = strlen(p->tail);
+
+	while (length > 0 && p->tail[length - 1] == '\n')
+		length--;
+	return length;
+}
+
+/* Appends as much of the end of the tail as fits to the terminated `text`. */
+static void tail_append(const struct child *p, char *text, size_t size)
+{
+	size_t used = strlen(text), end = tail_length(p), start;
+
+	if (used + sizeof(": ") >= size)
+		return;
+	start = end - RP_MIN(end, size - used - sizeof(": "));
+	/* Skip the rest of a UTF-8 character that has lost its first byte. */
+	while (start < end && (p->tail[start] & 0xc0) == 0x80)
+		start++;
+	if (start < end)
+		snprintf(text + used, size - used, ": %.*s", (int)(end - start), p->tail + start);
+}
+
 bool child_has_ended(struct child *p, char *failure, size_t size)
 {
-	const char *tail = p->tail;
 	siginfo_t info = {0};
-	size_t length;
 
 	if (p->output_fd >= 0 ||
 		waitid(P_PID, (id_t)p->pid, &info, WEXITED | WNOHANG | WNOWAIT) != 0 ||
@@ -159,18 +182,34 @@ bool child_has_ended(struct child *p, char *failure, size_t size)
 		return false;
 	if (p->errors_fd >= 0)
 		on_errors(p, EPOLLIN);
-	/* Skip the rest of a UTF-8 character that has lost its first byte. */
-	while ((*tail & 0xc0) == 0x80)
-		tail++;
-	for (length = strlen(tail); length > 0 && tail[length - 1] == '\n'; length--)
-		;
 	p->status = info.si_code == CLD_EXITED ? info.si_status : CHILD_KILLED;
+	failure[0] = '\0';
 	if (p->status == 0)
-		failure[0] = '\0';
-	else
-		snprintf(failure, size, "the command %s %d%s%.*s",
-			info.si_code == CLD_EXITED ? "exited with status" : "was killed by signal",
-			info.si_status, length ? ": " : "", (int)length, tail);
+		return true;
+	snprintf(failure, size, "the command %s %d",
+		info.si_code == CLD_EXITED ? "exited with status" : "was killed by signal",
+		info.si_status);
+	tail_append(p, failure, size);
+	return true;
+}
+
+bool child_retry_delay(const struct child *p, uint32_t *delay_ms)
+{
+	static const char prefix[] = "retry_after=";
+	size_t length = tail_length(p);
+	const char *line_feed = memrchr(p->tail, '\n', length);
+	const char *line = line_feed ? line_feed + 1 : p->tail;
+	const char *number;
+	double seconds;
+	char *end;
+
+	if (strncmp(line, prefix, strlen(prefix)) != 0)
+		return false;
+	number = line + strlen(prefix);
+	seconds = strtod(number, &end);
+	if (end == number || end != p->tail + length || !(seconds >= 0))
+		return false;
+	*delay_ms = (uint32_t)RP_MIN(seconds * 1000, (double)UINT32_MAX);
 	return true;
 }
 

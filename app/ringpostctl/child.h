@@ -57,10 +57,18 @@ size_t child_read(struct child *p, uint8_t *buffer, size_t size);
 /**
  * Checks whether the command has exited and child_read() has reached the end of its output.
  *
- * @param failure Receives "" after a success, and otherwise the status and the end of standard
- * error.
+ * @param failure Receives "" after a success, and otherwise the status and as much of the end of
+ *   standard error as fits.
  */
 bool child_has_ended(struct child *p, char *failure, size_t size);
+
+/**
+ * Looks for the line retry_after=SECONDS at the end of the standard error of a child that has
+ * ended.
+ *
+ * @return True if `*delay_ms` has been set.
+ */
+bool child_retry_delay(const struct child *p, uint32_t *delay_ms);
 
 /**
  * Stops the process group with SIGTERM, and with SIGKILL after a grace period. Call the function

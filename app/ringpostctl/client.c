@@ -67,6 +67,11 @@ bool needs_login(const char *error)
 	return strstr(error, "invalid auth token") || strstr(error, "auth store is old");
 }
 
+bool is_too_large(const char *error)
+{
+	return strstr(error, "too large") || strstr(error, "larger than max");
+}
+
 const char *login_hint(const char *error)
 {
 	return strstr(error, "user name is empty") ? "; auth is on, so give --user" : "";
@@ -319,20 +324,25 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	return a->failed ? 1 : 0;
 }
 
+void *response_unpack(struct response *a, const ProtobufCMessageDescriptor *type)
+{
+	void *message = protobuf_c_message_unpack(type, NULL, a->length, a->data);
+
+	free(a->data);
+	if (!message)
+		fputs("ringpostctl: cannot decode the response; use the ringpostctl of the node's version\n",
+			stderr);
+	return message;
+}
+
 void *call_unpack(struct client *c, const char *path, const ProtobufCMessage *request,
 	const ProtobufCMessageDescriptor *response)
 {
 	struct response a;
-	void *message;
 
 	if (call(c, path, request, &a) != 0)
 		return NULL;
-	message = protobuf_c_message_unpack(response, NULL, a.length, a.data);
-	free(a.data);
-	if (!message)
-		fprintf(stderr,
-			"ringpostctl: cannot decode the response; use the ringpostctl of the node's version\n");
-	return message;
+	return response_unpack(&a, response);
 }
 
 static void on_pause(void *ctx)

@@ -140,6 +140,9 @@ bool is_temporary(enum rp_grpc_code code);
 /** Returns true if a call has failed because its token is no longer valid. */
 bool needs_login(const char *error);
 
+/** Returns true if a call has failed because of the size of its request. */
+bool is_too_large(const char *error);
+
 /** Returns the remedy to append to an error that a missing --user has caused, or else "". */
 const char *login_hint(const char *error);
 
@@ -168,6 +171,9 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
  */
 void call_silently(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a);
+
+/** Decodes a successful response as a `type`, and frees its data. Returns as call_unpack() does. */
+void *response_unpack(struct response *a, const ProtobufCMessageDescriptor *type);
 
 /**
  * Makes a unary call as call() does, and decodes the response as the type `response`.

@@ -26,8 +26,7 @@ struct consumer {
 	char key[KEY_BYTES], uuid[RP_UUID_TEXT_BYTES + 1];
 	/** The consumer's settings, or "". The command fills this field before consumer_open(). */
 	char settings[512];
-	bool wants_prev_kv; /**< The event of a job has the job's waiting time. Set like `settings`.
-			     */
+	bool wants_prev_kv; /**< Events describe jobs and tasks. Set like `settings`. */
 	/** The number of SIGINT, SIGTERM and SIGHUP signals received, and the last of them. */
 	int signal_count, last_signal;
 	/**

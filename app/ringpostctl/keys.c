@@ -3,6 +3,7 @@
 /* Puts and deletes queue keys, and converts the data of jobs; see keys.h. */
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/random.h>
@@ -27,6 +28,30 @@ int queue_name_check(const char *queue)
 	if (rp_queue_name_is_valid(span_of(bytes_of(queue))))
 		return 0;
 	return bad_usage("a queue name must have 1 to 255 bytes and no slash");
+}
+
+int settings_format(char text[SETTINGS_BYTES], const struct options *o)
+{
+	char *at = stpcpy(text, "/");
+
+	if (strpbrk(o->group ?: "", "/;") || strpbrk(o->affinity ?: "", "/;"))
+		return bad_usage(
+			"--group and --affinity of a message or a task cannot contain / or ;");
+	if (o->priority >= 0)
+		at += sprintf(at, ";priority=%d", o->priority);
+	if (o->delay_ms > 0)
+		at += sprintf(at, ";delay_ms=%u", o->delay_ms);
+	if (o->group)
+		at = stpcpy(stpcpy(at, ";group="), o->group);
+	if (o->affinity)
+		at = stpcpy(stpcpy(at, ";affinity="), o->affinity);
+	if (o->attempts > 0)
+		at += sprintf(at, ";attempts=%u", o->attempts);
+	if (o->keep_ns > 0)
+		at += sprintf(at, ";keep_ms=%" PRIu64, (uint64_t)(o->keep_ns / RP_NS_PER_MS));
+	if (at == text + 1)
+		text[0] = '\0';
+	return 0;
 }
 
 void uuid_make(char text[RP_UUID_TEXT_BYTES + 1])
@@ -127,7 +152,7 @@ static int key_count(struct client *c, const char *key)
 	int count;
 
 	q.key = bytes_of(key);
-	call_silently(c, "/etcdserverpb.KV/Range", &q.base, &a);
+	call_silently(c, KV_RANGE, &q.base, &a);
 	if (!a.failed)
 		r = etcdserverpb__range_response__unpack(NULL, a.length, a.data);
 	count = r ? r->n_kvs > 0 : -1;

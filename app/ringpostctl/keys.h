@@ -6,11 +6,13 @@
  */
 
 #include <api/gateway/json.h>
+#include <model/attributes.h>
 #include <model/job_output.h>
 #include <model/key.h>
 
 #include "client.h"
 
+#define KV_RANGE "/etcdserverpb.KV/Range"
 #define KV_PUT "/etcdserverpb.KV/Put"
 #define KV_DELETE "/etcdserverpb.KV/DeleteRange"
 
@@ -37,6 +39,16 @@ int queue_name_check(const char *queue);
  * @return The exit status, after printing any failure.
  */
 int queue_check(struct client *c, const struct options *o);
+
+/** The size of a buffer for a settings segment with all attributes and all settings of a task. */
+#define SETTINGS_BYTES (2 * RP_ATTRIBUTE_BYTES_MAX + 128)
+
+/**
+ * Writes the end of a key for the attributes and the settings of a task among the options.
+ *
+ * @return 0, or 2 after printing a usage error.
+ */
+int settings_format(char text[SETTINGS_BYTES], const struct options *o);
 
 /** Writes a random UUID as a terminated string. */
 void uuid_make(char text[RP_UUID_TEXT_BYTES + 1]);

@@ -31,9 +31,12 @@ static bool has_several_endpoints(const struct options *o)
 /* Returns true for the commands that continue at another endpoint when they lose their node. */
 static bool fails_over(const struct options *o)
 {
-	if (commands[o->command] == consume)
+	int (*command)(struct client *, const struct options *) = commands[o->command];
+
+	if (command == consume)
 		return has_several_endpoints(o);
-	return commands[o->command] == run || commands[o->command] == work;
+	return command == run || command == work || command == task_submit ||
+	       command == task_status || command == task_result || command == task_cancel;
 }
 
 /* Returns true for the commands that the connected node cannot pass to another node. */

@@ -11,7 +11,6 @@
 #include <unistd.h>
 
 #include <base/util/assert.h>
-#include <model/attributes.h>
 
 #include "commands.h"
 #include "consumer.h"
@@ -19,29 +18,6 @@
 #include "table.h"
 
 /* ---- publish ---- */
-
-/** The size of a buffer for a settings segment with all attributes. */
-#define SETTINGS_BYTES (2 * RP_ATTRIBUTE_BYTES_MAX + 64)
-
-/* Writes the end of a producer key for the attributes among the options. Returns 0 or 2. */
-static int settings_format(char text[SETTINGS_BYTES], const struct options *o)
-{
-	char *at = stpcpy(text, "/");
-
-	if (strpbrk(o->group ?: "", "/;") || strpbrk(o->affinity ?: "", "/;"))
-		return bad_usage("--group and --affinity of a plain message cannot contain / or ;");
-	if (o->priority >= 0)
-		at += sprintf(at, ";priority=%d", o->priority);
-	if (o->delay_ms > 0)
-		at += sprintf(at, ";delay_ms=%u", o->delay_ms);
-	if (o->group)
-		at = stpcpy(stpcpy(at, ";group="), o->group);
-	if (o->affinity)
-		at = stpcpy(stpcpy(at, ";affinity="), o->affinity);
-	if (at == text + 1)
-		text[0] = '\0';
-	return 0;
-}
 
 int publish(struct client *c, const struct options *o)
 {

@@ -240,6 +240,8 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--force", &o->force},
 		{"--create", &o->create},
 		{"--all", &o->all},
+		{"--outcomes", &o->outcomes},
+		{"--id", NULL, &o->task_id},
 		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},
@@ -297,6 +299,10 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		o->priority = (int)level;
 		return rc;
 	}
+	if (!strcmp(name, "--attempts"))
+		return u32_parse(name, value, 1, &o->attempts);
+	if (!strcmp(name, "--keep"))
+		return timeout_parse(name, value, &o->keep_ns);
 	if (!strcmp(name, "--slots"))
 		return u32_parse(name, value, 1, &o->slots);
 	if (!strcmp(name, "--count"))

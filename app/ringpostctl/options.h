@@ -32,7 +32,7 @@ struct options {
 
 	bool json, details, exact, reset, sum, exit, force, create, dry_run,
 		accept_loss; /**< `details` is --long */
-	bool all;
+	bool all, outcomes;
 	uint32_t count;
 	double delay, seconds; /**< in seconds; negative if the option was not given */
 	char *message_key, *conn, *peer, *output; /**< `output` is -w */
@@ -44,6 +44,9 @@ struct options {
 	int priority;	   /**< negative if the option was not given */
 	uint32_t delay_ms; /**< the --delay of a message or a job */
 	char *group, *affinity;
+	char *task_id;
+	uint32_t attempts;
+	uint64_t keep_ns;
 	bool wait, fail_fast;
 	char *need, *capabilities;
 	char *directory; /**< --dir */

@@ -95,6 +95,21 @@ static void show_jobs(const Ringpost__V1__QueueView *q)
 	line_tallies("missing capabilities", q->missing_capabilities, q->n_missing_capabilities);
 }
 
+static void show_tasks(const Ringpost__V1__TaskCounts *t)
+{
+	char text[TABLE_CELL_SIZE];
+
+	line_count("tasks", (uint64_t)t->waiting + t->delayed + t->running + t->succeeded +
+				    t->failed + t->cancelled);
+	line_count("  waiting", t->waiting);
+	line_count("  delayed", t->delayed);
+	line_count("  running", t->running);
+	line_count("  succeeded", t->succeeded);
+	line_count("  failed", t->failed);
+	line_count("  cancelled", t->cancelled);
+	printf("%-22s %s\n", "bytes of outcomes", text_bytes(text, t->kept_bytes));
+}
+
 static void show_scheduling(const Ringpost__V1__QueueView *q)
 {
 	uint64_t keyed = q->affinity_hits + q->affinity_misses;
@@ -134,6 +149,8 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("  parked", q->parked);
 	line_count("  dead-lettering", q->dead_lettering);
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
+	if (q->tasks)
+		show_tasks(q->tasks);
 	line_ns("oldest ready", q->ready_oldest_ns);
 	line_ns("oldest unacked", q->in_flight_oldest_ns);
 	line_count("in transit", q->forwards);
@@ -454,7 +471,7 @@ static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMe
 {
 	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->id);
 	text_cell(cells[1], m->key);
-	text_cell(cells[2], m->state);
+	snprintf(cells[2], TABLE_CELL_SIZE, "%s%s", m->state, m->task ? " task" : "");
 	text_waiting(cells[3], m);
 	text_ns(cells[4], m->age_ns);
 	snprintf(cells[5], TABLE_CELL_SIZE, "%u", m->attempt);
@@ -798,6 +815,10 @@ static int queue_delete(struct client *c, const struct options *o)
 
 int queue_purge(struct client *c, const struct options *o)
 {
+	if (o->outcomes && o->count > 0)
+		return bad_usage("--outcomes and --count exclude each other");
+	if (o->outcomes)
+		return clear_run(c, "purge outcomes", "outcome", "removed", o);
 	return clear_run(c, "purge", "message", "removed", o);
 }
 

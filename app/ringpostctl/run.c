@@ -91,7 +91,7 @@ static void fail(struct request *r, const char *what, const char *why)
 /* Returns the start of the error for a refused job, with the remedy if the node names none. */
 static const char *refusal_of(const struct response *a)
 {
-	if (strstr(a->text, "too large") || strstr(a->text, "larger than max"))
+	if (is_too_large(a->text))
 		return "the job was refused; send less data, or raise limits.message_bytes and max_request_bytes";
 	if (a->code == RP_GRPC_FAILED_PRECONDITION)
 		return "the job was refused; start a capable worker, or see --wait and --fail-fast";
@@ -253,7 +253,7 @@ static bool is_denied(struct client *c, const char *queue, const char *uuid)
 	snprintf(key, sizeof(key), "/q/%s/c/%s", queue, uuid);
 	q.key = bytes_of(key);
 	q.serializable = true;
-	call_silently(c, "/etcdserverpb.KV/Range", &q.base, &a);
+	call_silently(c, KV_RANGE, &q.base, &a);
 	free(a.data);
 	return a.failed && a.code == RP_GRPC_PERMISSION_DENIED;
 }

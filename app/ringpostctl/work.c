@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The command `work`, a worker that runs a command for each job or plain message. The worker uses
- * etcd keys (docs/reference/jobs.md).
+ * The command `work`, a worker that runs a command for each job, task or plain message. The worker
+ * uses etcd keys (docs/reference/keys.md and jobs.md).
  *
- * Callbacks only record what has happened. After each iteration of the event loop, task_step()
- * advances every task. A task has at most one call in progress, and reads no output in the
+ * Callbacks only record what has happened. After each iteration of the event loop, delivery_step()
+ * advances every delivery. A delivery has at most one call in progress, and reads no output in the
  * meantime, so a slow requester slows only the command of its own job.
  *
  * A command takes a slot from its start until its exit, even if its job has ended earlier. The
@@ -15,14 +15,17 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sysexits.h>
+#include <unistd.h>
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/process_name.h>
+#include <base/util/rand.h>
 #include <base/util/span.h>
 #include <model/consumer_settings.h>
 #include <model/envelope.h>
 #include <model/json.h>
+#include <queue/command.h>
 
 #include "child.h"
 #include "commands.h"
@@ -31,14 +34,36 @@
 #include "slot_report.h"
 
 #define CHUNK_BYTES_MAX 65536
-/** The delay before a failed plain message is retried doubles from 1 s up to this limit. */
+/** The longest delay before a task or a message is retried doubles from 1 s up to this limit. */
 #define BACKOFF_MS_MAX 60000
+/** The output of a task's command counts as progress at most this often. */
+#define PROGRESS_INTERVAL_NS (250 * RP_NS_PER_MS)
+/** The start of the value that completes a task. */
+#define RESULT_PREFIX "result:"
 
-enum task_state {
-	TASK_NEW,	/**< The next step starts the command, or returns the delivery. */
-	TASK_RUNNING,	/**< The command's output is being sent. */
-	TASK_REPORTING, /**< No command runs, and the outcome or the return is being sent. */
-	TASK_STOPPING,	/**< The task is over, and ends as soon as its command has stopped. */
+enum delivery_kind {
+	KIND_MESSAGE,
+	KIND_JOB,
+	KIND_TASK,
+};
+
+enum delivery_state {
+	DELIVERY_NEW,	    /**< The next step starts the command, or returns the delivery. */
+	DELIVERY_RUNNING,   /**< The command's output is being sent. */
+	DELIVERY_REPORTING, /**< The outcome or the return is being sent. */
+	DELIVERY_STOPPING,  /**< The delivery is over, and ends as soon as its command has stopped.
+			     */
+};
+
+/** What a delivery sends, until the node confirms it. */
+enum request {
+	REQUEST_NONE,
+	REQUEST_CHUNK,	  /**< `pending` is the next chunk of a job. */
+	REQUEST_WORD,	  /**< `pending` is for the delivered key itself. */
+	REQUEST_RESULT,	  /**< `result` is for the delivered key. */
+	REQUEST_PROGRESS, /**< Restarts the ack timeout, and claims the delivery after a failover.
+			   */
+	REQUEST_ACK,
 };
 
 /** What the end of a command means. */
@@ -49,15 +74,15 @@ enum verdict {
 	VERDICT_FAULT,	  /**< The failure is the worker's, and counts towards its ejection. */
 };
 
-/** One delivery of a job or a plain message. */
-struct task {
+/** One delivery of a job, a task or a plain message. */
+struct delivery {
 	struct rp_list node;
 	struct worker *worker;
-	enum task_state state;
+	enum delivery_state state;
 	char *key; /**< The delivered key. */
 	int64_t attempt, revision;
 	uint64_t job_id, waited_ms;
-	bool is_job;
+	enum delivery_kind kind;
 	bool has_reply_queue;
 	bool has_output;
 	uint64_t deadline_ns;
@@ -65,10 +90,13 @@ struct task {
 	char *headers; /**< A JSON object. */
 	ProtobufCBinaryData input;
 	struct child child;
-	uint64_t chunk_count; /**< The chunks that the node has confirmed. */
-	/** The value to put until the node confirms it, or NULL. An ack is the empty string. */
+	uint64_t chunk_count;	  /**< The chunks that the node has confirmed. */
+	struct rp_bytebuf result; /**< For a task: RESULT_PREFIX, and the output so far. */
+	uint64_t result_bytes_max;
+	uint64_t progress_ns; /**< When the progress was last reported. */
+	bool owes_progress;
+	enum request request;
 	char *pending;
-	bool pending_is_chunk; /**< Otherwise the value is for the delivered key itself. */
 	struct rp_grpc_client_call *call;
 	uint64_t retry_ns;
 };
@@ -76,16 +104,17 @@ struct task {
 struct worker {
 	struct consumer consumer;
 	const struct options *options;
-	struct rp_list tasks;
+	struct rp_list deliveries;
 	struct readiness readiness;
 	struct slot_report report;
 	uint32_t command_count; /**< The commands that have not exited. */
 	bool is_stopping;
+	struct rp_rand rand;
 };
 
-static const char *message_key(const struct task *t)
+static const char *message_key(const struct delivery *d)
 {
-	return strrchr(t->key, '/') + 1;
+	return strrchr(d->key, '/') + 1;
 }
 
 static uint32_t worker_slots(const struct worker *w)
@@ -93,55 +122,78 @@ static uint32_t worker_slots(const struct worker *w)
 	return w->is_stopping ? 0 : w->readiness.slots;
 }
 
-/* Counts the commands that still run for tasks that are over. */
+/* Counts the commands that still run for deliveries that are over. */
 static uint32_t worker_busy_count(const struct worker *w)
 {
 	const struct rp_list *node;
 	uint32_t count = 0;
 
-	rp_list_foreach (node, &w->tasks) {
-		const struct task *t = rp_list_entry(node, struct task, node);
+	rp_list_foreach (node, &w->deliveries) {
+		const struct delivery *d = rp_list_entry(node, struct delivery, node);
 
-		if (t->state == TASK_STOPPING && t->child.pid != 0)
+		if (d->state == DELIVERY_STOPPING && d->child.pid != 0)
 			count++;
 	}
 	return count;
 }
 
-static void task_stop(struct task *t)
+static void delivery_stop(struct delivery *d)
 {
-	if (t->call)
-		rp_grpc_client_call_cancel(t->call);
-	t->call = NULL;
-	t->state = TASK_STOPPING;
+	if (d->call)
+		rp_grpc_client_call_cancel(d->call);
+	d->call = NULL;
+	d->state = DELIVERY_STOPPING;
 }
 
-/* Stops the task with this delivered key, or all tasks if `key` is NULL. */
-static void tasks_stop(struct worker *w, const char *key)
+/* Stops the delivery with this delivered key, or all deliveries if `key` is NULL. */
+static void deliveries_stop(struct worker *w, const char *key)
 {
 	struct rp_list *node;
 
-	rp_list_foreach (node, &w->tasks) {
-		struct task *t = rp_list_entry(node, struct task, node);
+	rp_list_foreach (node, &w->deliveries) {
+		struct delivery *d = rp_list_entry(node, struct delivery, node);
 
-		if (!key || strcmp(t->key, key) == 0)
-			task_stop(t);
+		if (!key || strcmp(d->key, key) == 0)
+			delivery_stop(d);
 	}
 }
 
-/* Returns the waiting time of the job in an event, or 0. */
-static uint64_t waited_ms_of(const Mvccpb__Event *event)
+/*
+ * Keeps the tasks and the messages through a failover. Each reports its progress once the consumer
+ * has resumed, and stops if the dispatcher no longer has that delivery. A job ends with its
+ * dispatcher's memory.
+ */
+static void deliveries_resume(struct worker *w, bool is_forgotten)
 {
-	static const char *const names[] = {"waited_ms"};
-	struct rp_json_summary summary;
-	struct rp_span member;
-	uint64_t waited_ms;
+	struct rp_list *node;
 
-	if (!event->prev_kv)
-		return 0;
-	if (!rp_json_scan(span_of(event->prev_kv->value), names, 1, &member, &summary))
-		return 0;
-	return rp_json_unsigned(member, &waited_ms) ? waited_ms : 0;
+	rp_list_foreach (node, &w->deliveries) {
+		struct delivery *d = rp_list_entry(node, struct delivery, node);
+
+		if (d->kind != KIND_JOB) {
+			d->owes_progress = true;
+			d->progress_ns = 0;
+		} else if (is_forgotten) {
+			delivery_stop(d);
+		}
+	}
+}
+
+/* Reads the details of a job or a task from an event's prev_kv. Returns a task's headers. */
+static struct rp_span details_read(struct delivery *d, const Mvccpb__KeyValue *prev_kv)
+{
+	enum { TASK, WAITED_MS, MAX_BYTES, HEADERS, COUNT };
+	static const char *const names[COUNT] = {"task", "waited_ms", "max_bytes", "headers"};
+	struct rp_json_summary summary;
+	struct rp_span members[COUNT];
+
+	if (!prev_kv || !rp_json_scan(span_of(prev_kv->value), names, COUNT, members, &summary))
+		return (struct rp_span){0};
+	if (rp_json_is(members[TASK], 't'))
+		d->kind = KIND_TASK;
+	rp_json_unsigned(members[WAITED_MS], &d->waited_ms);
+	rp_json_unsigned(members[MAX_BYTES], &d->result_bytes_max);
+	return members[HEADERS];
 }
 
 static void event_handle(struct worker *w, const Mvccpb__Event *event)
@@ -149,45 +201,47 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	char *key = strndup((const char *)event->kv->key.data, event->kv->key.len);
 	struct rp_span value = span_of(event->kv->value);
 	struct rp_envelope e = {0};
+	struct rp_span task_headers;
 	const char *why;
-	struct task *t;
+	struct delivery *d;
 
 	RP_ASSERT(key != NULL);
 	/* A new delivery of a message replaces the earlier one. */
-	tasks_stop(w, key);
+	deliveries_stop(w, key);
 	if (event->type != MVCCPB__EVENT__EVENT_TYPE__PUT) {
 		slot_report_on_revocation(&w->report);
 		free(key);
 		return;
 	}
-	t = rp_zalloc(sizeof(*t));
-	t->worker = w;
-	t->key = key;
-	t->attempt = RP_MAX(event->kv->version, (int64_t)1);
-	t->revision = event->kv->mod_revision;
-	t->job_id = (uint64_t)event->kv->lease;
-	t->waited_ms = waited_ms_of(event);
-	t->is_job = t->has_reply_queue = event->kv->lease != 0;
-	if (!t->is_job || rp_envelope_parse(&e, value, &why) != RP_ENVELOPE_OK)
-		e = (struct rp_envelope){0};
-	t->deadline_ns = e.ttl_ms ? rp_loop_clock_ns() + e.ttl_ms * RP_NS_PER_MS : RP_NEVER;
-	t->chunk_bytes_max = RP_MIN(e.max_bytes ?: CHUNK_BYTES_MAX, (uint64_t)CHUNK_BYTES_MAX);
-	t->headers = rp_json_is(e.headers, '{')
+	d = rp_zalloc(sizeof(*d));
+	d->worker = w;
+	d->key = key;
+	d->attempt = RP_MAX(event->kv->version, (int64_t)1);
+	d->revision = event->kv->mod_revision;
+	d->job_id = (uint64_t)event->kv->lease;
+	d->kind = d->job_id != 0 ? KIND_JOB : KIND_MESSAGE;
+	d->has_reply_queue = d->kind == KIND_JOB;
+	task_headers = details_read(d, event->prev_kv);
+	if (d->kind != KIND_JOB || rp_envelope_parse(&e, value, &why) != RP_ENVELOPE_OK)
+		e = (struct rp_envelope){.headers = task_headers};
+	d->deadline_ns = e.ttl_ms ? rp_loop_clock_ns() + e.ttl_ms * RP_NS_PER_MS : RP_NEVER;
+	d->chunk_bytes_max = RP_MIN(e.max_bytes ?: CHUNK_BYTES_MAX, (uint64_t)CHUNK_BYTES_MAX);
+	d->headers = rp_json_is(e.headers, '{')
 			     ? strndup((const char *)e.headers.data, e.headers.length)
 			     : strdup("{}");
-	t->input = data_decode(e.data, value);
-	rp_list_push_back(&w->tasks, &t->node);
+	d->input = data_decode(e.data, value);
+	rp_list_push_back(&w->deliveries, &d->node);
 }
 
 /* Interprets the status of a command that has ended. docs/reference/cli.md lists the statuses. */
-static enum verdict verdict_of(const struct task *t)
+static enum verdict verdict_of(const struct delivery *d)
 {
-	switch (t->child.status) {
+	switch (d->child.status) {
 	case 0:
 		return VERDICT_SUCCEEDED;
 	case EX_TEMPFAIL:
 		/* After its first output, a job cannot go to another worker. */
-		return t->has_output ? VERDICT_FAULT : VERDICT_REJECTED;
+		return d->has_output ? VERDICT_FAULT : VERDICT_REJECTED;
 	case EX_UNAVAILABLE:
 	case CHILD_NOT_EXECUTABLE:
 	case CHILD_NOT_FOUND:
@@ -199,111 +253,155 @@ static enum verdict verdict_of(const struct task *t)
 }
 
 /* Prepares the final chunk of a job, or the reject. Returns as asprintf() does. */
-static int job_report(struct task *t, enum verdict verdict, const char *failure)
+static int job_report(struct delivery *d, enum verdict verdict, const char *failure)
 {
 	uint8_t reason[RP_JSON_STRING_BYTES_MAX(2 * CHILD_TAIL_BYTES) + 1];
 	/* The code WORKER_ERROR marks a fault by itself. */
 	const char *code = verdict == VERDICT_FAULT ? "WORKER_ERROR" : "COMMAND_FAILED";
 
-	t->pending_is_chunk = verdict != VERDICT_REJECTED;
+	d->request = verdict == VERDICT_REJECTED ? REQUEST_WORD : REQUEST_CHUNK;
 	if (verdict == VERDICT_SUCCEEDED)
-		return asprintf(&t->pending, "{\"v\":1,\"final\":true}");
+		return asprintf(&d->pending, "{\"v\":1,\"final\":true}");
 	if (verdict == VERDICT_REJECTED)
-		return asprintf(&t->pending, "reject:%s", failure);
+		return asprintf(&d->pending, "reject:%s", failure);
 	*rp_json_string_write(reason, span_of(bytes_of(failure))) = '\0';
-	return asprintf(&t->pending,
+	return asprintf(&d->pending,
 		"{\"v\":1,\"final\":true,\"error\":{\"code\":\"%s\",\"reason\":%s}}", code, reason);
 }
 
-/* Prepares the ack or the retry of a plain message. Returns as asprintf() does. */
-static int message_report(struct task *t, enum verdict verdict, const char *failure)
+/* Returns the delay that the command has asked for, or else a backoff with jitter. */
+static uint32_t retry_delay_ms(const struct delivery *d)
 {
-	int64_t delay_ms = (int64_t)1000 << RP_MIN(t->attempt - 1, (int64_t)6);
+	uint32_t doubled_ms = 1000u << RP_MIN(d->attempt - 1, (int64_t)6);
+	uint32_t longest_ms = RP_MIN(doubled_ms, (uint32_t)BACKOFF_MS_MAX);
+	uint32_t asked_ms;
 
-	if (verdict == VERDICT_SUCCEEDED)
-		return asprintf(&t->pending, "%s", "");
-	return asprintf(&t->pending, "%sretry:%" PRId64 ":%s",
-		verdict == VERDICT_FAULT ? "fault:" : "", RP_MIN(delay_ms, (int64_t)BACKOFF_MS_MAX),
-		failure);
+	if (d->child.status == EX_TEMPFAIL && child_retry_delay(&d->child, &asked_ms))
+		return asked_ms;
+	return longest_ms - (uint32_t)rp_rand_below(&d->worker->rand, longest_ms / 2);
 }
 
-/* Prepares the outcome of a task. `failure` explains a verdict other than a success. */
-static void task_report(struct task *t, enum verdict verdict, const char *failure)
+/* Prepares the report about a task or a plain message. Returns as asprintf() does. */
+static int message_report(struct delivery *d, enum verdict verdict, const char *failure)
 {
-	int rc = t->is_job ? job_report(t, verdict, failure) : message_report(t, verdict, failure);
+	if (verdict == VERDICT_SUCCEEDED) {
+		d->request = d->has_output ? REQUEST_RESULT : REQUEST_ACK;
+		return 0;
+	}
+	d->request = REQUEST_WORD;
+	if (d->child.status == EX_DATAERR)
+		return asprintf(&d->pending, "fail:COMMAND_FAILED:%s", failure);
+	return asprintf(&d->pending, "%sretry:%u:%s", verdict == VERDICT_FAULT ? "fault:" : "",
+		retry_delay_ms(d), failure);
+}
+
+/* Prepares the failure of a task whose result cannot be sent. */
+static void task_report_too_large(struct delivery *d, const char *limit)
+{
+	int rc = asprintf(&d->pending, "fail:TOO_LARGE:the command's output exceeds %s", limit);
 
 	RP_ASSERT(rc >= 0);
-	t->state = TASK_REPORTING;
+	d->request = REQUEST_WORD;
+	d->state = DELIVERY_REPORTING;
+}
+
+/* Prepares the outcome of a delivery. `failure` explains a verdict other than a success. */
+static void delivery_report(struct delivery *d, enum verdict verdict, const char *failure)
+{
+	int rc = d->kind == KIND_JOB ? job_report(d, verdict, failure)
+				     : message_report(d, verdict, failure);
+
+	RP_ASSERT(rc >= 0);
+	d->state = DELIVERY_REPORTING;
 }
 
 /* Prepares the return of a delivery for which no slot is free. */
-static void task_return(struct task *t)
+static void delivery_return(struct delivery *d)
 {
-	int rc = asprintf(&t->pending, "return:%" PRId64, t->revision);
+	int rc = asprintf(&d->pending, "return:%" PRId64, d->revision);
 
 	RP_ASSERT(rc >= 0);
-	t->state = TASK_REPORTING;
+	d->request = REQUEST_WORD;
+	d->state = DELIVERY_REPORTING;
 }
 
-static void task_start(struct task *t, uint64_t now_ns)
+static void delivery_start(struct delivery *d, uint64_t now_ns)
 {
-	struct worker *w = t->worker;
+	struct worker *w = d->worker;
 	char attempt[24], left_ms[24] = "", job_id[24] = "", waited_ms[24] = "", failure[128];
 	const char *variables[] = {"RINGPOST_QUEUE", w->options->argv[0], "RINGPOST_MESSAGE_KEY",
-		message_key(t), "RINGPOST_ATTEMPT", attempt, "RINGPOST_TIMEOUT_MS", left_ms,
+		message_key(d), "RINGPOST_ATTEMPT", attempt, "RINGPOST_TIMEOUT_MS", left_ms,
 		"RINGPOST_JOB_ID", job_id, "RINGPOST_WAITED_MS", waited_ms, "RINGPOST_HEADERS",
-		t->headers, NULL};
+		d->headers, NULL};
 	int rc;
 
-	snprintf(attempt, sizeof(attempt), "%" PRId64, t->attempt);
-	if (t->is_job) {
+	snprintf(attempt, sizeof(attempt), "%" PRId64, d->attempt);
+	if (d->kind != KIND_MESSAGE)
+		snprintf(waited_ms, sizeof(waited_ms), "%" PRIu64, d->waited_ms);
+	if (d->kind == KIND_JOB) {
 		snprintf(left_ms, sizeof(left_ms), "%" PRIu64,
-			(uint64_t)((t->deadline_ns - now_ns) / RP_NS_PER_MS));
-		snprintf(job_id, sizeof(job_id), "%" PRIu64, t->job_id);
-		snprintf(waited_ms, sizeof(waited_ms), "%" PRIu64, t->waited_ms);
+			(uint64_t)((d->deadline_ns - now_ns) / RP_NS_PER_MS));
+		snprintf(job_id, sizeof(job_id), "%" PRIu64, d->job_id);
 	}
-	rc = child_start(&t->child, w->consumer.client->loop, w->options->argv + 1, variables,
-		span_of(t->input), t->is_job);
+	rc = child_start(&d->child, w->consumer.client->loop, w->options->argv + 1, variables,
+		span_of(d->input), d->kind != KIND_MESSAGE);
 	if (rc == 0) {
 		w->command_count++;
-		t->state = TASK_RUNNING;
+		d->progress_ns = now_ns;
+		d->state = DELIVERY_RUNNING;
 	} else {
 		snprintf(failure, sizeof(failure), "cannot start the command: %s", strerror(-rc));
-		task_report(t, VERDICT_FAULT, failure);
+		delivery_report(d, VERDICT_FAULT, failure);
 	}
 }
 
-/* Frees the slot of a task whose command has exited, unless the task has no slot. */
-static void task_reap(struct task *t)
+/* Frees the slot of a delivery whose command has exited, unless the delivery has no slot. */
+static void delivery_reap(struct delivery *d)
 {
-	if (t->child.pid == 0)
+	if (d->child.pid == 0)
 		return;
-	t->worker->command_count--;
-	child_free(&t->child);
+	d->worker->command_count--;
+	child_free(&d->child);
 }
 
-/* Turns the next output into a chunk, or reports the outcome after the last output. */
-static void task_read(struct task *t)
+/* Adds output to the result of a task. */
+static void task_collect(struct delivery *d, const uint8_t *output, size_t length)
+{
+	if (d->result.length == 0)
+		rp_gateway_append(&d->result, RESULT_PREFIX, strlen(RESULT_PREFIX));
+	rp_gateway_append(&d->result, output, length);
+	RP_ASSERT(!d->result.bad);
+	d->owes_progress = true;
+	if (d->result.length - strlen(RESULT_PREFIX) > d->result_bytes_max)
+		task_report_too_large(d, "the task's max_bytes");
+}
+
+/* Passes on the next output, or reports the outcome after the last output. */
+static void delivery_read(struct delivery *d)
 {
 	uint8_t output[CHUNK_BYTES_MAX];
-	size_t length = child_read(&t->child, output, t->chunk_bytes_max);
+	size_t length = child_read(&d->child, output, d->chunk_bytes_max);
 	char failure[2 * CHILD_TAIL_BYTES];
+	/* The dispatcher would cut off the end of a longer reason, which says the most. */
+	size_t failure_size = d->kind == KIND_JOB ? sizeof(failure) : RP_QUEUE_REASON_BYTES_MAX + 1;
 
 	if (length > 0)
-		t->has_output = true;
-	if (length > 0 && t->has_reply_queue) {
+		d->has_output = true;
+	if (length > 0 && d->kind == KIND_TASK)
+		task_collect(d, output, length);
+	if (length > 0 && d->has_reply_queue) {
 		char *member = data_encode((struct rp_span){output, length});
 
-		RP_ASSERT(asprintf(&t->pending, "{\"v\":1,%s}", member) >= 0);
-		t->pending_is_chunk = true;
+		RP_ASSERT(asprintf(&d->pending, "{\"v\":1,%s}", member) >= 0);
+		d->request = REQUEST_CHUNK;
 		free(member);
 	} else if (length > 0) {
 		/* Nothing else would wake the loop for the next read. */
-		rp_loop_wake(t->worker->consumer.client->loop);
-	} else if (child_has_ended(&t->child, failure, sizeof(failure))) {
+		rp_loop_wake(d->worker->consumer.client->loop);
+	} else if (child_has_ended(&d->child, failure, failure_size)) {
 		/* The next job can arrive before the node has confirmed the outcome. */
-		task_reap(t);
-		task_report(t, verdict_of(t), failure);
+		delivery_reap(d);
+		delivery_report(d, verdict_of(d), failure);
 	}
 }
 
@@ -317,85 +415,114 @@ static bool says_delivery_is_over(enum rp_grpc_code code)
 static void on_sent(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct task *t = ctx;
-	struct client *c = t->worker->consumer.client;
+	struct delivery *d = ctx;
+	struct client *c = d->worker->consumer.client;
+	enum request request = d->request;
 
-	t->call = NULL;
+	d->call = NULL;
 	if (needs_login(message))
 		c->logged_in = false;
-	if (is_temporary(code) || code == RP_GRPC_RESOURCE_EXHAUSTED || needs_login(message)) {
-		t->retry_ns = rp_loop_now_ns(c->loop) + RETRY_NS;
+	if (request == REQUEST_RESULT && is_too_large(message)) {
+		task_report_too_large(d, "the node's max_request_bytes");
 		return;
 	}
-	free(t->pending);
-	t->pending = NULL;
-	if (t->state == TASK_RUNNING && code == RP_GRPC_OK) {
-		t->chunk_count++;
-	} else if (t->state == TASK_RUNNING && strstr(message, "not a job with a reply queue")) {
-		t->has_reply_queue = false;
+	if (is_temporary(code) || code == RP_GRPC_RESOURCE_EXHAUSTED || needs_login(message)) {
+		d->retry_ns = rp_loop_now_ns(c->loop) + RETRY_NS;
+		return;
+	}
+	free(d->pending);
+	d->pending = NULL;
+	d->request = REQUEST_NONE;
+	if (d->state == DELIVERY_RUNNING && code == RP_GRPC_OK) {
+		if (request == REQUEST_CHUNK)
+			d->chunk_count++;
+	} else if (d->state == DELIVERY_RUNNING &&
+		   strstr(message, "not a job with a reply queue")) {
+		d->has_reply_queue = false;
 	} else {
 		if (code != RP_GRPC_OK && !says_delivery_is_over(code))
 			fprintf(stderr, "ringpostctl: cannot respond to %s: %s: %s\n",
-				ESCAPED(message_key(t)), rp_grpc_code_name(code), ESCAPED(message));
-		task_stop(t);
+				ESCAPED(message_key(d)), rp_grpc_code_name(code), ESCAPED(message));
+		delivery_stop(d);
 	}
 }
 
-static void task_send(struct task *t)
+static void delivery_send(struct delivery *d)
 {
 	Etcdserverpb__DeleteRangeRequest ack = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
-	bool is_ack = t->pending[0] == '\0';
+	bool is_ack = d->request == REQUEST_ACK;
 	char chunk_key[KEY_BYTES];
 
-	snprintf(chunk_key, sizeof(chunk_key), "%s/%" PRIu64, t->key, t->chunk_count);
-	ack.key = put.key = bytes_of(t->pending_is_chunk ? chunk_key : t->key);
-	put.value = bytes_of(t->pending);
+	snprintf(chunk_key, sizeof(chunk_key), "%s/%" PRIu64, d->key, d->chunk_count);
+	ack.key = put.key = bytes_of(d->request == REQUEST_CHUNK ? chunk_key : d->key);
+	if (d->request == REQUEST_RESULT)
+		put.value = (ProtobufCBinaryData){.data = d->result.data, .len = d->result.length};
+	else if (d->request == REQUEST_PROGRESS)
+		put.value = bytes_of("extend");
+	else if (!is_ack)
+		put.value = bytes_of(d->pending);
 	/* The call has no deadline, because a put waits while the requester is behind. */
-	t->call = call_start(t->worker->consumer.client, is_ack ? KV_DELETE : KV_PUT,
-		is_ack ? &ack.base : &put.base, RP_NEVER, on_sent, t);
+	d->call = call_start(d->worker->consumer.client, is_ack ? KV_DELETE : KV_PUT,
+		is_ack ? &ack.base : &put.base, RP_NEVER, on_sent, d);
 }
 
-static void task_free(struct task *t)
+static void delivery_free(struct delivery *d)
 {
-	task_reap(t);
-	rp_list_remove(&t->node);
-	free(t->input.data);
-	free(t->pending);
-	free(t->headers);
-	free(t->key);
-	free(t);
+	delivery_reap(d);
+	rp_list_remove(&d->node);
+	free(d->input.data);
+	rp_bytebuf_free(&d->result);
+	free(d->pending);
+	free(d->headers);
+	free(d->key);
+	free(d);
 }
 
-/* Advances a task as far as possible without waiting. May free the task. */
-static void task_step(struct task *t)
+/* Prepares a report of the progress, if one is due and the delivery has nothing else to send. */
+static void delivery_report_progress(struct delivery *d, uint64_t now_ns)
 {
-	struct worker *w = t->worker;
+	if (!d->owes_progress || d->request != REQUEST_NONE)
+		return;
+	if (now_ns < d->progress_ns + PROGRESS_INTERVAL_NS)
+		return;
+	d->owes_progress = false;
+	d->progress_ns = now_ns;
+	d->request = REQUEST_PROGRESS;
+}
+
+/* Advances a delivery as far as possible without waiting. May free the delivery. */
+static void delivery_step(struct delivery *d)
+{
+	struct worker *w = d->worker;
 	uint64_t now_ns = rp_loop_clock_ns();
 	char failure[1];
 
 	/* The node withdraws an expired job, but the node may be unreachable. */
-	if (now_ns >= t->deadline_ns)
-		task_stop(t);
-	if (t->state == TASK_NEW && w->command_count >= worker_slots(w))
-		task_return(t);
-	if (t->state == TASK_NEW)
-		task_start(t, now_ns);
-	if (t->state == TASK_RUNNING && !t->pending)
-		task_read(t);
-	if (t->state == TASK_STOPPING) {
+	if (now_ns >= d->deadline_ns)
+		delivery_stop(d);
+	if (d->state == DELIVERY_NEW && w->command_count >= worker_slots(w))
+		delivery_return(d);
+	if (d->state == DELIVERY_NEW)
+		delivery_start(d, now_ns);
+	if (d->state == DELIVERY_RUNNING && d->request == REQUEST_NONE)
+		delivery_read(d);
+	if (d->state == DELIVERY_RUNNING && w->consumer.state == CONSUMER_WATCHING)
+		delivery_report_progress(d, now_ns);
+	if (d->state == DELIVERY_STOPPING) {
 		/* A command that has ended by itself may leave background processes. */
-		if ((t->child.pid && !t->child.kill_ns &&
-			    child_has_ended(&t->child, failure, sizeof(failure))) ||
-			child_stop(&t->child))
-			task_free(t);
-	} else if (t->pending && !t->call && now_ns >= t->retry_ns &&
+		if ((d->child.pid && !d->child.kill_ns &&
+			    child_has_ended(&d->child, failure, sizeof(failure))) ||
+			child_stop(&d->child))
+			delivery_free(d);
+	} else if (d->request != REQUEST_NONE && !d->call && now_ns >= d->retry_ns &&
 		   w->consumer.state == CONSUMER_WATCHING) {
-		task_send(t);
+		delivery_send(d);
 	}
 }
 
-/* Works until a signal has arrived and all tasks have ended. Returns 1 if it had to give up. */
+/* Works until a signal has arrived and all deliveries have ended. Returns 1 if it had to give up.
+ */
 static int worker_run(struct worker *w)
 {
 	struct consumer *x = &w->consumer;
@@ -407,24 +534,24 @@ static int worker_run(struct worker *w)
 
 		w->is_stopping = x->signal_count > 0;
 		readiness_step(&w->readiness);
-		if (x->forgotten) {
-			tasks_stop(w, NULL);
+		if (x->forgotten || x->state != CONSUMER_WATCHING)
+			deliveries_resume(w, x->forgotten);
+		if (x->forgotten)
 			slot_report_repeat(&w->report);
-		}
 		x->forgotten = false;
 		while ((event = consumer_next(x)))
 			event_handle(w, event);
 		giving_up = x->signal_count > 1 || x->state == CONSUMER_FAILED;
 		if (giving_up)
-			tasks_stop(w, NULL);
-		rp_list_foreach_safe (node, next, &w->tasks)
-			task_step(rp_list_entry(node, struct task, node));
-		if (rp_list_empty(&w->tasks) && (w->is_stopping || giving_up))
+			deliveries_stop(w, NULL);
+		rp_list_foreach_safe (node, next, &w->deliveries)
+			delivery_step(rp_list_entry(node, struct delivery, node));
+		if (rp_list_empty(&w->deliveries) && (w->is_stopping || giving_up))
 			return giving_up;
 		slot_report_update(&w->report, worker_slots(w), worker_busy_count(w));
 		/* The timeout serves deadlines, retries, grace periods and readiness checks. */
 		needs_timeout =
-			!rp_list_empty(&w->tasks) || w->report.is_due || w->readiness.command;
+			!rp_list_empty(&w->deliveries) || w->report.is_due || w->readiness.command;
 		consumer_wait(x, needs_timeout ? RETRY_NS : RP_NEVER);
 	}
 }
@@ -455,7 +582,8 @@ int work(struct client *c, const struct options *o)
 		return 1;
 	/* If SIGCHLD were ignored, the kernel would discard the exit status of each command. */
 	signal(SIGCHLD, SIG_DFL);
-	rp_list_init(&w.tasks);
+	rp_list_init(&w.deliveries);
+	w.rand = (struct rp_rand){rp_loop_clock_ns() ^ (uint64_t)getpid() << 32};
 	readiness_init(&w.readiness, c->loop, o->ready_check, o->slots ?: 1);
 	slot_report_init(&w.report, &w.consumer, name, o->capabilities ?: "", worker_slots(&w));
 	consumer_open(&w.consumer, c, o->argv[0]);

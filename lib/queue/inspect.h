@@ -24,6 +24,16 @@ struct rp_queue_page {
 /** Sets the engine's present time without doing any work. */
 void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns);
 
+/** Returns true if a queue has a task or a kept outcome. Any thread may call this function. */
+static inline bool rp_queue_has_tasks(const struct rp_queue_info *info)
+{
+	for (unsigned state = 0; state < RP_TASK_STATE_COUNT; state++) {
+		if (info->tasks[state] > 0)
+			return true;
+	}
+	return false;
+}
+
 typedef void rp_queue_info_fn(void *ctx, const struct rp_queue_info *info);
 
 /** Calls `fn` for a page of queues. Returns the next page's cursor, or 0 after the last page. */

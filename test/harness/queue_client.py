@@ -54,6 +54,10 @@ class Client:
         found = self.kv.Range(pb.RangeRequest(key=as_bytes(key)), timeout=self.timeout_s).kvs
         return found[0].value if found else None
 
+    def start_get(self, key):
+        """Returns the future of a RangeResponse."""
+        return self.kv.Range.future(pb.RangeRequest(key=as_bytes(key)), timeout=self.timeout_s)
+
     def delete(self, key):
         return self.kv.DeleteRange(pb.DeleteRangeRequest(key=as_bytes(key)), timeout=self.timeout_s).deleted
 

@@ -35,7 +35,7 @@ static const char description[] =
 	"calls on to the other nodes. The unix socket that the option admin_socket names needs no login. On a\n"
 	"client URL, the caller needs the role root if authentication is on, and must be on the node's host if\n"
 	"it is off. The role ringpost-monitor is enough for the commands that change nothing and show no message.\n"
-	"The commands publish, consume, run, work and consumer remove are ordinary etcd clients: on\n"
+	"The commands publish, consume, run, task, work and consumer remove are ordinary etcd clients: on\n"
 	"any endpoint, they need a user with permissions on the queue if authentication is on. So do the queue\n"
 	"commands that change or delete a definition, and backup and restore then need the role root.\n\n"
 	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes. A node that does\n"
@@ -59,7 +59,8 @@ static const char jobs[] =
 	"The command work starts COMMAND without a shell, in a process group of its own. The environment has\n"
 	"RINGPOST_QUEUE, RINGPOST_MESSAGE_KEY, RINGPOST_ATTEMPT (from 1), RINGPOST_TIMEOUT_MS (the time that is\n"
 	"left), RINGPOST_JOB_ID (as in job list), RINGPOST_WAITED_MS (the time since the submission) and\n"
-	"RINGPOST_HEADERS (a JSON object). The two times and the id are empty for a plain message. Output is sent as\n"
+	"RINGPOST_HEADERS (a JSON object). The two times and the id are empty for a plain message, and a task has only\n"
+	"RINGPOST_WAITED_MS of the three. Output is sent as\n"
 	"soon as COMMAND flushes it, and standard error is copied to that of the worker. After a cancellation or a\n"
 	"deadline, the process group gets SIGTERM, and SIGKILL at most 2 s later. The slot is free only when\n"
 	"COMMAND has exited, so a worker that is frozen gets no more jobs than it has slots, and none after 10 s.\n\n"
@@ -72,10 +73,24 @@ static const char jobs[] =
 	"new jobs only while the last CHECK has exited with 0 within 5 s, and its running jobs always continue. If\n"
 	"the output of CHECK begins with the line slots=N, that number replaces --slots. For example,\n"
 	"--ready 'curl -fsS localhost:8000/health' waits for a model server.\n\n"
-	"A plain message also runs COMMAND, which then writes to the standard output of the worker. The exit status\n"
-	"0 acknowledges the message. Any other status retries it, after a delay that doubles from 1 s to 60 s.\n\n"
 	"After SIGTERM, SIGINT or SIGHUP, the worker takes no new jobs, finishes the running ones and exits with 0.\n"
 	"A second signal stops the commands, and the worker exits with 1.\n";
+static const char tasks[] =
+	"The task commands use etcd keys. When a task command loses its node, the command tries all of --endpoints\n"
+	"in turn until its --timeout. A submission is repeated with the same id, so the task is created only once.\n"
+	"If no node has confirmed the submission in time, the error names the id. A signal does not cancel the task.\n"
+	"With authentication on, the submitter needs write permission on /q/QUEUE/p/. Any other user needs read\n"
+	"permission on /q/QUEUE/t/ to read or cancel the task.\n\n"
+	"The command work also runs COMMAND for tasks and plain messages. For a task, RINGPOST_MESSAGE_KEY is the\n"
+	"id, the standard output is the result, and any output restarts the queue's ack timeout. A result that\n"
+	"exceeds its limit or max_request_bytes fails the task with TOO_LARGE. A cancellation stops COMMAND as for\n"
+	"a job. On a durable queue, COMMAND runs on through a failover. For a plain message, COMMAND writes to the\n"
+	"standard output of the worker.\n\n"
+	"The exit status 0 completes the task or acknowledges the message. The status 65 (EX_DATAERR) fails the\n"
+	"task for good with the code COMMAND_FAILED, and dead-letters or parks the message. Any other status asks\n"
+	"for another attempt, after a random delay whose limit doubles from 1 s to 60 s. To choose the delay,\n"
+	"COMMAND ends its standard error with the line retry_after=SECONDS, and exits with 75 (EX_TEMPFAIL). The\n"
+	"reason of a failure has the status and the end of standard error.\n";
 static const char environment[] =
 	"The options from --endpoints to --command-timeout have the names that etcdctl uses. If the command\n"
 	"line lacks one of these options, ringpostctl reads the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME.\n"
@@ -86,9 +101,10 @@ static const char json_rules[] =
 	"are hexadecimal strings, as etcdctl member list prints them. Message and job ids are decimal strings.\n";
 static const char *const statuses[] = {
 	"Success.",
-	"The node is unreachable or the command failed; the reason is on standard error. Or doctor has found a problem, or the job of run has failed.",
+	"The node is unreachable or the command failed; the reason is on standard error. Or doctor has found a problem, or the job of run or the task of task result has failed.",
 	"The command line is invalid.",
 	"The command backup has saved a partial backup; standard error names what is missing.",
+	"The --timeout of task result has passed without an outcome.",
 };
 
 /* Prints text for scdoc, escaping the characters that scdoc treats as markup. */
@@ -159,6 +175,8 @@ void ctl_man(void)
 	}
 	fputs("\n# JOBS\n\n", stdout);
 	man_text(jobs);
+	fputs("\n# TASKS\n\n", stdout);
+	man_text(tasks);
 	fputs("\n# ENVIRONMENT\n\n", stdout);
 	man_text(environment);
 	fputs("\n# JSON\n\n", stdout);
@@ -210,6 +228,7 @@ void ctl_markdown(void)
 		markdown_options(e + 1);
 	}
 	printf("\n## Jobs\n\n%s", jobs);
+	printf("\n## Tasks\n\n%s", tasks);
 	printf("\n## JSON\n\n%s\n## Exit status\n\n| status | meaning |\n|---|---|\n", json_rules);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		printf("| %u | %s |\n", i, statuses[i]);

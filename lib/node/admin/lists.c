@@ -38,6 +38,20 @@ static Ringpost__V1__Tally **tallies_add(
 	return list;
 }
 
+static Ringpost__V1__TaskCounts *tasks_fill(
+	Ringpost__V1__TaskCounts *x, const struct rp_queue_info *q)
+{
+	ringpost__v1__task_counts__init(x);
+	x->waiting = q->tasks[RP_TASK_WAITING];
+	x->delayed = q->tasks[RP_TASK_DELAYED];
+	x->running = q->tasks[RP_TASK_RUNNING];
+	x->succeeded = q->tasks[RP_TASK_SUCCEEDED];
+	x->failed = q->tasks[RP_TASK_FAILED];
+	x->cancelled = q->tasks[RP_TASK_CANCELLED];
+	x->kept_bytes = q->kept_bytes;
+	return x;
+}
+
 void admin_queue_fill(struct admin_queue_item *item, struct rp_engine_view_row *row, uint32_t shard)
 {
 	Ringpost__V1__QueueView *x = &item->q;
@@ -92,6 +106,8 @@ void admin_queue_fill(struct admin_queue_item *item, struct rp_engine_view_row *
 	x->groups = q->group_count;
 	x->affinity_hits = c->affinity_hits;
 	x->affinity_misses = c->affinity_misses;
+	if (rp_queue_has_tasks(q))
+		x->tasks = tasks_fill(&item->tasks, q);
 	item->tally_count = 0;
 	x->largest_groups = tallies_add(item, d->groups, d->group_count, &x->n_largest_groups);
 	x->missing_capabilities =

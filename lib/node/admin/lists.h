@@ -22,6 +22,7 @@ struct admin_consumer_item {
 /** The message for a queue, with the lists that the message points to. */
 struct admin_queue_item {
 	Ringpost__V1__QueueView q;
+	Ringpost__V1__TaskCounts tasks;
 	Ringpost__V1__Tally tallies[ADMIN_TALLIES_MAX], *tally_list[ADMIN_TALLIES_MAX];
 	uint32_t tally_count;
 };

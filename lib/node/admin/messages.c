@@ -66,6 +66,7 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	x->m.consumer_name = v->info.consumer_label;
 	x->m.size = length + v->omitted_bytes;
 	x->m.job = i->job_id;
+	x->m.task = rp_flags_have_task(i->message.flags);
 	x->m.left_us = i->left_ns / RP_NS_PER_US;
 	x->m.priority = i->priority;
 	x->m.waits_for = (char *)(i->waits_for ?: "");
@@ -124,6 +125,7 @@ static const struct act acts[] = {
 	{"remove", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_ANY},
 	{"drop", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_PARKED},
 	{"requeue", RP_QUEUE_PURGE, RP_QUEUE_REQUEUE_PARKED},
+	{"purge outcomes", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_OUTCOMES},
 	{"delete", RP_QUEUE_REMOVE},
 };
 
@@ -265,7 +267,7 @@ static void clear_ask(
 	}
 	if (!act) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: act: expected purge, replay, remove, drop, requeue or delete");
+			"ringpost: act: expected purge, purge outcomes, replay, remove, drop, requeue or delete");
 		return;
 	}
 	if ((strcmp(act->name, "remove") == 0 && q->id == 0) || q->id == UINT64_MAX) {

@@ -203,6 +203,9 @@ static void add_details(struct rp_metrics *m, const char *queue, const struct rp
 		add_named(m, RP_METRIC_by_queue_group_ready, queue, "rank",
 			(const char[]){(char)('1' + k), '\0'}, d->groups[k].count);
 	add_times(m, RP_METRIC_by_queue_wait, labels, &i->wait);
+	for (unsigned state = 0; rp_queue_has_tasks(i) && state < RP_TASK_STATE_COUNT; state++)
+		add_named(m, RP_METRIC_by_queue_tasks, queue, "state", rp_task_state_word(state),
+			i->tasks[state]);
 	if (!i->has_jobs)
 		return;
 	add_times(m, RP_METRIC_by_queue_first_chunk, labels, &d->first_chunk);

@@ -156,6 +156,13 @@ function decode(message) {
 	return {...message, letter, text: text.slice(letter ? end + 1 : 0).slice(0, 200)};
 }
 
+const TASK_STATES = ["Waiting", "Delayed", "Running", "Succeeded", "Failed", "Cancelled"];
+
+function taskCard(tasks) {
+	const columns = TASK_STATES.map(state => [state, "number", t => count(t[state.toLowerCase()])]);
+	return card("Tasks", el("span.muted", `the kept outcomes take ${bytes(tasks.kept_bytes)}`), table(columns, [tasks]));
+}
+
 function messageTable(queue, reply) {
 	if (reply.hidden)
 		return note("Only a user with the role root sees messages.");
@@ -175,7 +182,7 @@ function messageTable(queue, reply) {
 	];
 	return [table([
 		["Message", "mono", m => link(url("trace", {queue, id: m.id}), m.id)],
-		["Key", "clip", m => m.key],
+		["Key", "clip", m => m.task ? [pill("task", "blue"), " ", m.key] : m.key],
 		...details,
 		["Age", "number", m => duration(m.age_ns)],
 		["Size", "number", m => bytes(m.size)],
@@ -339,6 +346,7 @@ const queue = {
 			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
+		...(q.tasks ? [taskCard(q.tasks)] : []),
 		charts(q.points, "Enqueued"),
 		poolCards(q),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([

@@ -1,0 +1,417 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The commands `task submit`, `task status`, `task result` and `task cancel`, which use the key of
+ * the task (docs/reference/keys.md). Every request is idempotent, so a command repeats its request
+ * at any endpoint until a node answers.
+ */
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include <queue/task.h>
+
+#include "commands.h"
+#include "json.h"
+#include "keys.h"
+
+/** The default of --timeout, except for `task result`. */
+#define TIMEOUT_NS (30 * RP_NS_PER_S)
+/** The longest wait of one get, and the further time for its response. */
+#define WAIT_NS (30 * RP_NS_PER_S)
+#define RESPONSE_NS (5 * RP_NS_PER_S)
+/** The pause before another get, if the node has no space for a get that waits. */
+#define CROWDED_PAUSE_NS RP_NS_PER_S
+/** The exit status of `task result` after its timeout. */
+#define STATUS_UNFINISHED 4
+
+/** The state of a command about one task. */
+struct request {
+	struct client *client;
+	const char *queue, *id;
+	uint64_t deadline_ns; /**< May be RP_NEVER. */
+	char key[KEY_BYTES + SETTINGS_BYTES];
+	bool outage_reported;
+	uint64_t node; /**< The node that has answered last. */
+	json_t *task;  /**< The value of the key in that answer, or NULL. */
+};
+
+/* Checks the queue and the id. Returns 0 or 2. */
+static int request_init(struct request *r, struct client *c, const char *id)
+{
+	*r = (struct request){.client = c, .queue = c->options->argv[0], .id = id};
+	if (id[0] == '\0' || strlen(id) > RP_MESSAGE_KEY_BYTES_MAX || strchr(id, '/'))
+		return bad_usage("the id of a task must have 1 to 255 bytes and no slash");
+	return queue_name_check(r->queue);
+}
+
+/* Starts the command's --timeout, whose default may be RP_NEVER. */
+static void request_set_deadline(struct request *r, uint64_t default_timeout_ns)
+{
+	uint64_t timeout_ns = r->client->options->timeout_ns ?: default_timeout_ns;
+
+	r->deadline_ns = timeout_ns == RP_NEVER ? RP_NEVER : rp_loop_clock_ns() + timeout_ns;
+}
+
+static uint64_t request_left_ns(const struct request *r)
+{
+	uint64_t now_ns = rp_loop_clock_ns();
+
+	return r->deadline_ns > now_ns ? r->deadline_ns - now_ns : 0;
+}
+
+static ProtobufCBinaryData request_key(struct request *r, const char *settings)
+{
+	snprintf(r->key, sizeof(r->key), "/q/%s/t/%s%s", r->queue, r->id, settings);
+	return bytes_of(r->key);
+}
+
+/*
+ * Decides whether to repeat a call, and connects to the next endpoint if so.
+ *
+ * @param a The result of the call. A refused login replaces the result.
+ */
+static bool request_recover(struct request *r, struct response *a)
+{
+	struct client *c = r->client;
+
+	if (!a->failed) {
+		c->outage = (struct outage){0};
+		r->outage_reported = false;
+	}
+	if (!a->failed || !is_temporary(a->code) || request_left_ns(r) == 0)
+		return false;
+	if (!r->outage_reported)
+		fprintf(stderr, "ringpostctl: the request at %s has failed: %s; retrying\n",
+			c->endpoint, a->text);
+	r->outage_reported = true;
+	while (request_left_ns(r) > 0) {
+		struct response login;
+		bool has_ended = client_fail_over(c, RP_MIN(request_left_ns(r), WAIT_NS), &login);
+
+		if (has_ended && !login.failed)
+			return true;
+		if (has_ended && !is_temporary(login.code)) {
+			*a = login;
+			break;
+		}
+	}
+	return false;
+}
+
+/* Makes a call, and repeats the call after temporary failures until the timeout. */
+static void request_call(
+	struct request *r, const char *path, const ProtobufCMessage *message, struct response *a)
+{
+	bool repeats;
+
+	do {
+		call_silently(r->client, path, message, a);
+		repeats = request_recover(r, a);
+	} while (repeats);
+}
+
+/* Prints the failure of a call, and returns 1. */
+static int request_fail(const struct request *r, const char *verb, const struct response *a)
+{
+	fprintf(stderr, "ringpostctl: cannot %s task \"%s\": %s%s\n", verb, ESCAPED(r->id), a->text,
+		login_hint(a->text));
+	return 1;
+}
+
+/* Takes the task from a response. Returns 0, or 1 after printing that there is no such task. */
+static int request_take_task(struct request *r, const Etcdserverpb__ResponseHeader *header,
+	Mvccpb__KeyValue *const *kvs, size_t count)
+{
+	json_decref(r->task);
+	r->task = NULL;
+	r->node = header ? header->member_id : 0;
+	if (count > 0)
+		r->task = json_loadb(
+			(const char *)kvs[0]->value.data, kvs[0]->value.len, JSON_ALLOW_NUL, NULL);
+	if (r->task)
+		return 0;
+	fprintf(stderr,
+		"ringpostctl: queue \"%s\" has no task \"%s\"; check the id, or submit tasks with a longer --keep\n",
+		ESCAPED(r->queue), ESCAPED(r->id));
+	return 1;
+}
+
+/* Takes the task from the result of a get. Returns 0 or 1. */
+static int request_take_get(struct request *r, struct response *a)
+{
+	Etcdserverpb__RangeResponse *m;
+	int rc;
+
+	if (a->failed)
+		return request_fail(r, "read", a);
+	m = response_unpack(a, &etcdserverpb__range_response__descriptor);
+	rc = m ? request_take_task(r, m->header, m->kvs, m->n_kvs) : 1;
+	etcdserverpb__range_response__free_unpacked(m, NULL);
+	return rc;
+}
+
+/* ---- output ---- */
+
+static const char *member_text(const json_t *object, const char *name)
+{
+	return json_string_value(json_object_get(object, name)) ?: "";
+}
+
+static bool task_is(const json_t *task, const char *state)
+{
+	return strcmp(member_text(task, "state"), state) == 0;
+}
+
+static bool task_is_finished(const json_t *task)
+{
+	return task_is(task, "succeeded") || task_is(task, "failed") || task_is(task, "cancelled");
+}
+
+static int task_print_json(const struct request *r)
+{
+	json_t *root = json_head("ringpost.task", r->node);
+
+	json_object_set_new(root, "queue", json_text(r->queue));
+	json_object_update(root, r->task);
+	return json_print(root);
+}
+
+/* Prints a task without its result. Returns 0 or 1. */
+static int task_print(const struct request *r)
+{
+	const json_t *error = json_object_get(r->task, "error");
+
+	json_object_del(r->task, "result");
+	json_object_del(r->task, "result_base64");
+	if (r->client->options->json)
+		return task_print_json(r);
+	printf("%-8s %s\n", "state", ESCAPED(member_text(r->task, "state")));
+	printf("%-8s %" JSON_INTEGER_FORMAT "\n", "attempt",
+		json_integer_value(json_object_get(r->task, "attempt")));
+	if (error)
+		printf("%-8s %s: %s\n", "error", ESCAPED(member_text(error, "code")),
+			ESCAPED(member_text(error, "reason")));
+	return 0;
+}
+
+static void result_write(const json_t *task)
+{
+	const json_t *text = json_object_get(task, "result");
+	char *base64 = json_dumps(json_object_get(task, "result_base64"), JSON_ENCODE_ANY);
+
+	if (text) {
+		fwrite(json_string_value(text), 1, json_string_length(text), stdout);
+	} else if (base64) {
+		struct rp_data_member member = {span_of(bytes_of(base64)), .is_base64 = true};
+		ProtobufCBinaryData data = data_decode(member, (struct rp_span){0});
+
+		fwrite(data.data, 1, data.len, stdout);
+		free(data.data);
+	}
+	free(base64);
+}
+
+/* Prints the end of `task result`, and returns the exit status. */
+static int outcome_print(const struct request *r)
+{
+	const json_t *error = json_object_get(r->task, "error");
+	bool is_json = r->client->options->json;
+
+	if (is_json && task_print_json(r) != 0)
+		return 1;
+	if (task_is(r->task, "succeeded")) {
+		if (!is_json)
+			result_write(r->task);
+		return 0;
+	}
+	if (!task_is_finished(r->task)) {
+		fprintf(stderr, "ringpostctl: task \"%s\" is still %s after the --timeout\n",
+			ESCAPED(r->id), ESCAPED(member_text(r->task, "state")));
+		return STATUS_UNFINISHED;
+	}
+	fprintf(stderr, "ringpostctl: the task failed with %s: %s\n",
+		ESCAPED(member_text(error, "code")), ESCAPED(member_text(error, "reason")));
+	return 1;
+}
+
+/* ---- submit ---- */
+
+/* Checks the options that only a task has. Returns 0 or 2. */
+static int submit_options_check(const struct options *o)
+{
+	uint64_t keep_ms = o->keep_ns / RP_NS_PER_MS;
+
+	if (o->attempts > RP_TASK_ATTEMPTS_MAX)
+		return bad_usage("--attempts: the limit is %d", RP_TASK_ATTEMPTS_MAX);
+	if (o->keep_ns > 0 && (keep_ms < RP_TASK_KEEP_MS_MIN || keep_ms > RP_TASK_KEEP_MS_MAX))
+		return bad_usage("--keep: the time must be from 1s to 366 days");
+	return 0;
+}
+
+/* Prints the confirmation of a submission. Returns 0 or 1. */
+static int submission_print(struct request *r, const Etcdserverpb__PutResponse *m)
+{
+	if (!r->client->options->json) {
+		puts(r->id);
+		return 0;
+	}
+	r->node = m->header ? m->header->member_id : 0;
+	r->task = json_pack("{s:o, s:b}", "id", json_text(r->id), "created", !m->prev_kv);
+	return task_print_json(r);
+}
+
+/* Puts the task, and prints its id. Returns 0 or 1. */
+static int submit(struct request *r, const char *settings, const struct rp_bytebuf *data)
+{
+	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
+	Etcdserverpb__PutResponse *m;
+	struct response a;
+	int rc;
+
+	q.key = request_key(r, settings);
+	q.value = (ProtobufCBinaryData){.data = data->data, .len = data->length};
+	q.prev_kv = true;
+	request_call(r, KV_PUT, &q.base, &a);
+	if (a.failed) {
+		request_fail(r, "submit", &a);
+		if (r->outage_reported || is_temporary(a.code))
+			fprintf(stderr,
+				"ringpostctl: the task may exist; repeat the command with --id %s\n",
+				ESCAPED(r->id));
+		return 1;
+	}
+	m = response_unpack(&a, &etcdserverpb__put_response__descriptor);
+	rc = m ? submission_print(r, m) : 1;
+	etcdserverpb__put_response__free_unpacked(m, NULL);
+	return rc;
+}
+
+int task_submit(struct client *c, const struct options *o)
+{
+	char uuid[RP_UUID_TEXT_BYTES + 1], settings[SETTINGS_BYTES];
+	struct rp_bytebuf data = {0};
+	struct request r;
+	int rc;
+
+	uuid_make(uuid);
+	rc = request_init(&r, c, o->task_id ?: uuid);
+	rc = rc ?: submit_options_check(o) ?: settings_format(settings, o);
+	rc = rc ?: queue_check(c, o) ?: value_read(o, &data);
+	if (rc == 0) {
+		request_set_deadline(&r, TIMEOUT_NS);
+		rc = submit(&r, settings, &data);
+	}
+	json_decref(r.task);
+	rp_bytebuf_free(&data);
+	return rc;
+}
+
+/* ---- status, result and cancel ---- */
+
+int task_status(struct client *c, const struct options *o)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	struct response a;
+	struct request r;
+	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+
+	if (rc != 0)
+		return rc;
+	request_set_deadline(&r, TIMEOUT_NS);
+	q.key = request_key(&r, "");
+	request_call(&r, KV_RANGE, &q.base, &a);
+	rc = request_take_get(&r, &a) ?: task_print(&r);
+	json_decref(r.task);
+	return rc;
+}
+
+/* Makes one get that waits for the outcome for as long as the command's timeouts allow. */
+static void outcome_wait(struct request *r, struct response *a)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	uint64_t wait_ns = RP_MIN(request_left_ns(r), WAIT_NS);
+	struct client *c = r->client;
+	char settings[32];
+
+	if (c->options->command_timeout_ns > 0)
+		wait_ns = RP_MIN(wait_ns, c->options->command_timeout_ns / 2);
+	snprintf(settings, sizeof(settings), "/;wait_ms=%" PRIu64,
+		(uint64_t)((wait_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS));
+	q.key = request_key(r, settings);
+	c->timeout_ns = wait_ns + RESPONSE_NS;
+	call_silently(c, KV_RANGE, &q.base, a);
+	c->timeout_ns = 0;
+	if (a->code != RP_GRPC_RESOURCE_EXHAUSTED)
+		return;
+	pause_for(c, RP_MIN(request_left_ns(r), CROWDED_PAUSE_NS), NULL);
+	q.key = request_key(r, "");
+	call_silently(c, KV_RANGE, &q.base, a);
+}
+
+/* Waits until the task is finished or the timeout has passed. Returns the exit status. */
+static int outcome_fetch(struct request *r)
+{
+	do {
+		struct response a;
+		bool repeats;
+
+		do {
+			outcome_wait(r, &a);
+			repeats = request_recover(r, &a);
+		} while (repeats);
+		if (a.failed && is_temporary(a.code)) {
+			request_fail(r, "read", &a);
+			return STATUS_UNFINISHED;
+		}
+		if (request_take_get(r, &a) != 0)
+			return 1;
+	} while (!task_is_finished(r->task) && request_left_ns(r) > 0);
+	return outcome_print(r);
+}
+
+int task_result(struct client *c, const struct options *o)
+{
+	struct request r;
+	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+
+	if (rc != 0)
+		return rc;
+	request_set_deadline(&r, RP_NEVER);
+	rc = outcome_fetch(&r);
+	json_decref(r.task);
+	return rc;
+}
+
+int task_cancel(struct client *c, const struct options *o)
+{
+	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+	Etcdserverpb__DeleteRangeResponse *m;
+	struct response a;
+	struct request r;
+	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+
+	if (rc != 0)
+		return rc;
+	request_set_deadline(&r, TIMEOUT_NS);
+	q.key = request_key(&r, "");
+	q.prev_kv = true;
+	request_call(&r, KV_DELETE, &q.base, &a);
+	if (a.failed)
+		return request_fail(&r, "cancel", &a);
+	m = response_unpack(&a, &etcdserverpb__delete_range_response__descriptor);
+	if (!m)
+		return 1;
+	rc = request_take_task(&r, m->header, m->prev_kvs, m->n_prev_kvs) ?: task_print(&r);
+	if (rc == 0 && m->deleted == 0) {
+		fprintf(stderr, "ringpostctl: task \"%s\" had already finished, and is unchanged\n",
+			ESCAPED(r.id));
+		rc = 1;
+	}
+	etcdserverpb__delete_range_response__free_unpacked(m, NULL);
+	json_decref(r.task);
+	return rc;
+}
