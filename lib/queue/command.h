@@ -224,6 +224,11 @@ struct RP_PACKED rp_queue_publish {
  * a reason, the body has nothing or a struct rp_queue_unseen.
  */
 #define RP_QUEUE_UNSEEN 0x08
+/**
+ * For RP_QUEUE_RETRY: a struct rp_queue_attempt precedes the reason. The command fails with
+ * RP_Q_EXISTS if the message has been delivered again since, so a client may repeat the command.
+ */
+#define RP_QUEUE_OF_ATTEMPT 0x02
 /** For RP_QUEUE_GET: the result has the message's key and fields, but an empty value. */
 #define RP_QUEUE_WITHOUT_VALUE 0x10
 /** For RP_QUEUE_DISCARD: the response of the job is incomplete, so the job fails. */
@@ -294,6 +299,10 @@ struct RP_PACKED rp_queue_message_ref {
  */
 struct RP_PACKED rp_queue_unseen {
 	uint64_t event;
+};
+
+struct RP_PACKED rp_queue_attempt {
+	uint32_t deliveries; /**< The delivery that has failed, which is 1 for the first. */
 };
 
 /**

@@ -279,6 +279,7 @@ struct rp_verdict {
 	uint64_t message_id;
 	bool is_fault; /**< See RP_QUEUE_FAULT. */
 	uint32_t delay_ms;
+	uint32_t attempt; /**< For a retry: 0, or the failed delivery; see RP_QUEUE_OF_ATTEMPT. */
 	/** For a failure or a retry. Long texts are cut, and an empty code means WORKER_ERROR. */
 	struct rp_span code, reason;
 	struct rp_span result;

@@ -33,6 +33,8 @@ uint64_t rp_task_user(struct rp_span name);
 #define RP_TASK_ANY_SUBMITTER 0x01
 /** For RP_QUEUE_TASK_GET: the report of a task that has succeeded includes the result. */
 #define RP_TASK_WANT_RESULT 0x02
+/** With RP_TASK_WANT_RESULT: the report may omit a result that is not short. */
+#define RP_TASK_ONLY_SHORT 0x04
 /** Only the engine sets this flag, when the engine asks for a result that is not short. */
 #define RP_TASK_WANT_LONG 0x80
 

@@ -120,22 +120,30 @@ int rp_service_report(
 		[RP_VERDICT_PROGRESS] = RP_QUEUE_EXTEND,
 	};
 	struct rp_queue_request request = request_for(commands[v->kind], v->queue);
-	struct rp_queue_message_ref ref = {.id = v->message_id, .delay_ms = v->delay_ms};
+	struct RP_PACKED {
+		struct rp_queue_message_ref ref;
+		struct rp_queue_attempt attempt;
+	} head = {{.id = v->message_id, .delay_ms = v->delay_ms}, {v->attempt}};
+	struct rp_span used_head = SPAN_OF(head.ref);
 	uint8_t error[RP_TASK_ERROR_BYTES_MAX];
 	struct rp_span rest = {0};
 
 	if (v->uuid)
-		memcpy(ref.consumer, v->uuid, RP_UUID_BYTES);
+		memcpy(head.ref.consumer, v->uuid, RP_UUID_BYTES);
 	else
-		ref.flags |= RP_QUEUE_ANY_CONSUMER;
+		head.ref.flags |= RP_QUEUE_ANY_CONSUMER;
 	if (v->is_fault)
-		ref.flags |= RP_QUEUE_FAULT;
+		head.ref.flags |= RP_QUEUE_FAULT;
+	if (v->kind == RP_VERDICT_RETRY && v->attempt > 0) {
+		head.ref.flags |= RP_QUEUE_OF_ATTEMPT;
+		used_head = SPAN_OF(head);
+	}
 	if (v->kind == RP_VERDICT_RESULT) {
 		rest = v->result;
 		request.buffer = v->buffer;
 	} else if (v->kind != RP_VERDICT_PROGRESS) {
 		rest = rp_task_error_write(error, v->code, v->reason);
-		ref.flags |= RP_QUEUE_ERROR;
+		head.ref.flags |= RP_QUEUE_ERROR;
 	}
-	return rp_service_submit(service, op, &request, SPAN_OF(ref), rest);
+	return rp_service_submit(service, op, &request, used_head, rest);
 }

@@ -32,7 +32,7 @@ enum command {
 	BLOCK,	    /* Toggles whether the client reads and whether the service takes commands. */
 	LAME_DUCK,
 	/* The values in between are white space. */
-	EVENT_ID = 14, /* Sends the first number of the last job, message or mark of a session. */
+	EVENT_ID = 14, /* Sends the first number of the last delivery or mark of a session. */
 	LITERAL,       /* Sends the next byte, even if that byte is a command. */
 	LINK,	       /* Toggles whether the peer is reachable. */
 	DAMAGE,	       /* The next two bytes are an offset and a value for the peer's next frame. */
@@ -204,7 +204,7 @@ static void remember(struct rig_client *socket, struct rp_span first_line, struc
 	if (count == 2 + (line[0] == 'H'))
 		strcpy(c->reply, word[0]);
 	if (sscanf(line, "%*s $RP.E.%*[0-9].%15[a-z].%23[0-9]", word[0], word[1]) == 2 &&
-		strstr("job message mark", word[0]))
+		strstr("job task message mark", word[0]))
 		memcpy(c->event_id, word[1], sizeof(c->event_id));
 }
 

@@ -52,6 +52,7 @@ enum rp_nats_limit {
 	RP_NATS_LIMIT_CONNECTIONS, /**< The connections that have logged in. */
 	RP_NATS_LIMIT_SESSIONS,	   /**< The requesters and workers of jobs. */
 	RP_NATS_LIMIT_PULLERS,	   /**< The pairs of a connection and a JetStream consumer. */
+	RP_NATS_LIMIT_WAITS,	   /**< The requests that wait for the result of a task. */
 	RP_NATS_LIMIT_SUBSCRIPTION_BYTES,
 	RP_NATS_LIMITS,
 };

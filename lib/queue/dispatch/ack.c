@@ -786,6 +786,15 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 		id = resolve_id(s, id, ref->flags);
 	is_found = find_stored(s, id, &r);
 
+	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_OF_ATTEMPT)) {
+		const struct rp_queue_attempt *attempt = span_take(&body, sizeof(*attempt));
+
+		if (!attempt)
+			return RP_Q_INVALID;
+		/* The command is a repetition, which must not fail the next attempt too. */
+		if (is_found && message_deliveries(&r) > attempt->deliveries)
+			return RP_Q_EXISTS;
+	}
 	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE)) {
 		const struct rp_queue_slice *slice = span_take(&body, sizeof(*slice));
 

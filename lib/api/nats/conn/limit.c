@@ -20,6 +20,7 @@ static uint64_t maximum_of(const struct rp_nats *nats, enum rp_nats_limit limit)
 		[RP_NATS_LIMIT_CONNECTIONS] = nats->settings.connections_max,
 		[RP_NATS_LIMIT_SESSIONS] = SESSIONS_PER_NODE_MAX,
 		[RP_NATS_LIMIT_PULLERS] = PULLERS_PER_NODE_MAX,
+		[RP_NATS_LIMIT_WAITS] = WAITS_PER_NODE_MAX,
 		[RP_NATS_LIMIT_SUBSCRIPTION_BYTES] = nats_subscription_bytes_max(nats),
 	};
 

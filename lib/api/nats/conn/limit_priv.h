@@ -20,6 +20,8 @@
 /** The node's limits on job sessions, and on the pairs of a connection and a consumer. */
 #define SESSIONS_PER_NODE_MAX 65536
 #define PULLERS_PER_NODE_MAX 32768
+/** The node's limit on the requests that wait for the result of a task. */
+#define WAITS_PER_NODE_MAX 131072
 
 /** Returns the memory that the subscriptions of the whole node may need on each shard. */
 static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)

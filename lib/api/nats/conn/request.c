@@ -138,12 +138,18 @@ static struct nats_request *request_new(
 	return r;
 }
 
-struct rp_operation *nats_operation_new(struct rp_nats_conn *conn, size_t bytes, nats_done_fn *done)
+struct rp_operation *nats_operation_for(
+	struct rp_nats_conn *conn, size_t bytes, const struct nats_command *command)
 {
-	struct nats_request *r = request_new(conn, &(struct nats_command){.done = done}, bytes);
+	struct nats_request *r = request_new(conn, command, bytes);
 
 	rp_list_push_back(&conn->nats->commands.submitted, &r->link);
 	return &r->op;
+}
+
+struct rp_operation *nats_operation_new(struct rp_nats_conn *conn, size_t bytes, nats_done_fn *done)
+{
+	return nats_operation_for(conn, bytes, &(struct nats_command){.done = done});
 }
 
 void nats_operation_free(struct rp_operation *op)

@@ -52,6 +52,10 @@ void nats_submit(struct rp_nats_conn *conn, const struct nats_command *command);
 struct rp_operation *nats_operation_new(
 	struct rp_nats_conn *conn, size_t bytes, nats_done_fn *done);
 
+/** Works as nats_operation_new() with the `queue`, `done`, `argument` and `data` of a command. */
+struct rp_operation *nats_operation_for(
+	struct rp_nats_conn *conn, size_t bytes, const struct nats_command *command);
+
 /** Frees such an operation if the service has not taken it. */
 void nats_operation_free(struct rp_operation *op);
 

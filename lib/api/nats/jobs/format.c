@@ -216,9 +216,7 @@ static int take_byte(struct rp_span *text)
 	return 16 * high + low;
 }
 
-/* Undoes job_escape(). Returns false if the tokens are malformed, or the name is too long. */
-static bool unescape(
-	struct rp_span tokens, uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name)
+bool job_unescape(struct rp_span tokens, uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name)
 {
 	size_t length = 0;
 
@@ -255,7 +253,7 @@ bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
 		*name = tokens;
 		return true;
 	}
-	if (unescape(tokens, storage, name))
+	if (job_unescape(tokens, storage, name))
 		why = job_queue_fault(conn, *name);
 	else
 		why = "a queue's name has 1 to 255 bytes, in which a wildcard, a percent sign and a "
@@ -367,30 +365,76 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 	return NULL;
 }
 
-/* Applies an attribute of a plain message. Returns as attribute_read() does. */
-static const char *key_read(struct rp_job_request *r, const struct rp_header *h)
+/* Applies the key of a plain message, or the id of a task. Returns as attribute_read() does. */
+static const char *key_read(struct rp_job_request *r, struct rp_span key)
 {
-	struct rp_span key = h->value;
 	bool has_valid_size = key.length > 0 && key.length <= RP_MESSAGE_KEY_BYTES_MAX;
 
-	if (!is_like(h->name, SPAN("Ringpost-Key")))
-		return "is not an attribute of a plain message";
 	if (!has_valid_size || memchr(key.data, '/', key.length))
 		return "must have 1 to 255 bytes, and no slash";
 	r->key = key;
 	return NULL;
 }
 
+/* Applies an attribute of a task. Returns as attribute_read() does. */
+static const char *task_attribute_read(
+	const struct rp_nats *nats, struct rp_job_request *r, const struct rp_header *h)
+{
+	uint64_t number;
+
+	if (is_like(h->name, SPAN("Ringpost-Task-Id")))
+		return key_read(r, h->value);
+	if (is_like(h->name, SPAN("Ringpost-Attempts"))) {
+		if (!read_range(h->value, 1, RP_TASK_ATTEMPTS_MAX, &number))
+			return "must be a number from 1 to 65535";
+		r->fields.task.attempts = (uint16_t)number;
+	} else if (is_like(h->name, SPAN("Ringpost-Keep-Ms"))) {
+		if (!read_range(h->value, RP_TASK_KEEP_MS_MIN, RP_TASK_KEEP_MS_MAX, &number))
+			return "must be a number of milliseconds from 1 second to 366 days";
+		r->fields.task.keep_ms = number;
+	} else if (is_like(h->name, SPAN("Ringpost-Max-Bytes"))) {
+		if (!read_range(h->value, 0, nats->settings.payload_bytes_max, &number))
+			return "must be a number of bytes up to limits.message_bytes";
+		r->fields.task.max_bytes = (uint32_t)number;
+	} else {
+		return "is not an attribute of a task";
+	}
+	return NULL;
+}
+
 /* Applies a header whose name begins with "Ringpost-". Returns as attribute_read() does. */
-static const char *reserved_read(struct rp_job_request *r, const struct rp_header *h, bool is_job)
+static const char *reserved_read(const struct rp_nats *nats, struct rp_job_request *r,
+	const struct rp_header *h, enum job_kind kind)
 {
 	enum rp_attribute which = nats_attribute_of(h->name);
 
 	if (which != RP_ATTRIBUTE_COUNT)
 		return rp_attribute_set(&r->fields.attributes, which, h->value);
-	if (is_job)
+	if (kind == JOB_KIND_JOB)
 		return attribute_read(r, h);
-	return key_read(r, h);
+	if (kind == JOB_KIND_TASK)
+		return task_attribute_read(nats, r, h);
+	if (!is_like(h->name, SPAN("Ringpost-Key")))
+		return "is not an attribute of a plain message";
+	return key_read(r, h->value);
+}
+
+/* Fills in the error for a header, and returns false. */
+static bool refuse_header(struct job_error *error, const struct rp_header *h, const char *why)
+{
+	return job_fail_with(error, "INVALID_ARGUMENT", "the header %.*s %s",
+		(int)RP_MIN(h->name.length, 64u), h->name.data, why);
+}
+
+/* Parses a request's header block into nats_shard_jobs.header_list, or fills in an error. */
+static bool headers_parse(struct rp_nats *nats, struct rp_span block, struct job_error *error)
+{
+	struct nats_error fault;
+
+	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
+	if (!nats_headers_parse(&nats->jobs.header_list, block, &fault))
+		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
+	return true;
 }
 
 /*
@@ -398,18 +442,16 @@ static const char *reserved_read(struct rp_job_request *r, const struct rp_heade
  * client's own headers, which travel with the message. Those are appended to
  * nats_shard_jobs.header_list, and stay valid until its next use. Returns false with an error.
  */
-static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job,
+static bool headers_read(struct rp_nats *nats, struct rp_span block, enum job_kind kind,
 	struct rp_job_request *r, struct job_error *error)
 {
 	struct rp_bytebuf *parsed = &nats->jobs.header_list;
-	struct nats_error fault;
 	struct rp_span list;
 	struct rp_header h;
 	uint8_t *start, *end;
 
-	nats->budget -= REQUEST_HEADER_BYTE_COST * (int64_t)block.length;
-	if (!nats_headers_parse(parsed, block, &fault))
-		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
+	if (!headers_parse(nats, block, error))
+		return false;
 	/* The kept headers are a subset of the parsed ones, so the same size again is enough. */
 	start = nats_bytebuf_reserve(/* conn= */ NULL, parsed, parsed->length);
 	end = start;
@@ -421,10 +463,9 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 			end = rp_header_write(end, &h);
 			continue;
 		}
-		why = reserved_read(r, &h, is_job);
+		why = reserved_read(nats, r, &h, kind);
 		if (why)
-			return job_fail_with(error, "INVALID_ARGUMENT", "the header %.*s %s",
-				(int)RP_MIN(h.name.length, 64u), h.name.data, why);
+			return refuse_header(error, &h, why);
 	}
 	r->fields.headers = nats_span_between(start, end);
 	if (r->fields.headers.length > RP_JOB_HEADERS_BYTES_MAX)
@@ -433,7 +474,7 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 	return true;
 }
 
-bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, bool is_job,
+bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, enum job_kind kind,
 	struct rp_job_request *r, struct job_error *error)
 {
 	const char *why;
@@ -441,9 +482,9 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 	r->value = m->payload;
 	r->buffer = m->buffer;
 	/* The body of a job is opaque data, and not a JSON envelope. */
-	r->message_flags = is_job ? RP_MESSAGE_RAW : 0;
+	r->message_flags = kind == JOB_KIND_JOB ? RP_MESSAGE_RAW : 0;
 	if (m->headers.length > 0) {
-		if (!headers_read(conn->nats, m->headers, is_job, r, error))
+		if (!headers_read(conn->nats, m->headers, kind, r, error))
 			return false;
 	}
 	if (rp_rights_is_unrestricted(conn->client.rights))
@@ -460,6 +501,30 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 		"%s; the data reads as a job envelope or a dead letter that names a queue to which "
 		"the user may not write",
 		why);
+}
+
+bool job_wait_read(
+	struct rp_nats *nats, struct rp_span block, uint64_t *wait_ms, struct job_error *error)
+{
+	struct rp_span list;
+	struct rp_header h;
+
+	if (block.length == 0)
+		return true;
+	if (!headers_parse(nats, block, error))
+		return false;
+	list = rp_bytebuf_span(&nats->jobs.header_list);
+	while (rp_headers_next(&list, &h)) {
+		if (!starts_like(h.name, SPAN("Ringpost-")))
+			continue;
+		if (!is_like(h.name, SPAN(JOB_TIMEOUT_HEADER)))
+			return refuse_header(
+				error, &h, "is not an attribute of a wait for a result");
+		if (!read_range(h.value, 0, RP_PROCESS_LEFT_US_MAX / 1000, wait_ms))
+			return refuse_header(
+				error, &h, "must be a number of milliseconds from 0 to 2^40");
+	}
+	return true;
 }
 
 bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error)
@@ -530,7 +595,8 @@ static uint8_t *put_line(uint8_t *out, struct rp_span text, size_t bytes_max)
 	return rp_span_write(out, SPAN("\r\n"));
 }
 
-void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error)
+void job_send_error_with(struct rp_nats_conn *conn, struct rp_span to,
+	const struct job_error *error, struct rp_span lines)
 {
 	/* Client libraries recognize an error by a reason that is not empty. */
 	struct rp_span reason = error->reason.length > 0 ? error->reason : error->code;
@@ -549,6 +615,12 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 	p = put_line(p, error->code, UINT8_MAX);
 	p = rp_span_write(p, SPAN(ERROR_HEADER ": "));
 	p = put_line(p, reason, RP_CHUNK_REASON_BYTES_MAX);
+	p = rp_span_write(p, lines);
 	p = rp_span_write(p, SPAN("\r\n"));
 	job_message_send(conn, to, nats_span_between(block, p), /* buffer= */ NULL, SPAN(""));
+}
+
+void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error)
+{
+	job_send_error_with(conn, to, error, SPAN(""));
 }

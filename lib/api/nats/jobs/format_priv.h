@@ -16,7 +16,7 @@
 /** A refusal or a failure, as the client gets it. */
 struct job_error {
 	struct rp_span code, reason;
-	char text[384]; /**< Holds a formatted reason. */
+	char text[512]; /**< Holds a formatted reason. */
 };
 
 /** Fills in an error with a static code, and returns false. */
@@ -37,6 +37,13 @@ bool job_take_number(struct rp_span *subject, uint64_t *out);
 
 /** Writes a name as subject tokens, and returns the address after them. */
 uint8_t *job_escape(uint8_t *out, struct rp_span name);
+
+/**
+ * Undoes job_escape(), or returns false if the tokens are malformed or the name is too long.
+ *
+ * @param name Receives the name, which points into `storage`.
+ */
+bool job_unescape(struct rp_span tokens, uint8_t storage[RP_NAME_BYTES_MAX], struct rp_span *name);
 
 /** Returns NULL, or a static text that says why a name cannot be that of a job's queue. */
 const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name);
@@ -61,15 +68,26 @@ bool job_uuid_of(
 /** Writes a random token. */
 void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES]);
 
+/** What a client submits. */
+enum job_kind { JOB_KIND_JOB, JOB_KIND_MESSAGE, JOB_KIND_TASK };
+
 /**
- * Reads a job or a plain message, and checks the client's permissions.
+ * Reads a job, a plain message or a task, and checks the client's permissions.
  *
  * @param r Has the queue, and receives the rest. The spans point into the message and into
  *   nats_shard_jobs.header_list. `ttl_us` stays as it is without a header, and `key` is empty
  * without one.
  */
-bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, bool is_job,
+bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, enum job_kind kind,
 	struct rp_job_request *r, struct job_error *error);
+
+/**
+ * Reads the headers of a request for a task's result, or returns false with an error.
+ *
+ * @param wait_ms Receives the longest wait, and stays as it is without a header.
+ */
+bool job_wait_read(
+	struct rp_nats *nats, struct rp_span block, uint64_t *wait_ms, struct job_error *error);
 
 /** Returns true if the headers of a reply report an error, to which `error` then points. */
 bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
@@ -101,3 +119,7 @@ void job_message_send(struct rp_nats_conn *conn, struct rp_span address, struct 
 
 /** Answers a request with an error. Without an address or headers, the client gets -ERR. */
 void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error);
+
+/** Works as job_send_error(), and adds up to 128 bytes of header lines with their line breaks. */
+void job_send_error_with(struct rp_nats_conn *conn, struct rp_span to,
+	const struct job_error *error, struct rp_span lines);

@@ -19,6 +19,7 @@
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/jobs/job_priv.h>
 #include <api/nats/jobs/requester_priv.h>
+#include <api/nats/jobs/task_priv.h>
 
 /* A longer `open` has many jobs to resume, and waits for its turn in a lane. */
 #define OPEN_QUICK_BYTES 4096
@@ -238,8 +239,8 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	bool done = true;
 
 	/*
-	 * "C." is a command of a session. "R." and "A." are the reply subjects that a basic worker
-	 * has got with a job and with a plain message.
+	 * "C." is a command of a session. "R.", "A." and "T." are the reply subjects that a basic
+	 * worker has got with a job, a plain message and a task.
 	 */
 	if (nats_skip(&rest, SPAN(JOB_PREFIX "C.")))
 		return execute(conn, rest, m);
@@ -247,15 +248,20 @@ bool nats_job_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	if (nats_skip(&rest, SPAN(JOB_PREFIX "JOB."))) {
 		done = job_request(conn, rest, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "R."))) {
-		done = job_worker_reply(conn, rest, /* is_job= */ true, m);
+		done = job_worker_reply(conn, rest, JOB_KIND_JOB, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "A."))) {
-		done = job_worker_reply(conn, rest, /* is_job= */ false, m);
+		done = job_worker_reply(conn, rest, JOB_KIND_MESSAGE, m);
+	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "T."))) {
+		done = job_worker_reply(conn, rest, JOB_KIND_TASK, m);
+	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "TASK."))) {
+		done = task_request(conn, rest, m);
 	} else if (nats_skip(&rest, SPAN(JOB_PREFIX "PUB."))) {
 		job_publish(conn, rest, m);
 	} else {
 		nats_inbox_reserve(conn, m->reply, &reply);
 		job_fail_with(&error, "INVALID_ARGUMENT",
-			"the subjects under $RP. are reserved; use $RP.JOB.QUEUE or $RP.PUB.QUEUE");
+			"the subjects under $RP. are reserved; use $RP.JOB.QUEUE, $RP.PUB.QUEUE "
+			"or $RP.TASK.VERB.QUEUE");
 		job_send_error(conn, nats_reply_span(&reply), &error);
 	}
 	if (!done)

@@ -507,21 +507,17 @@ int job_requester_open(
 
 /* ---- Submitting ---- */
 
-/*
- * Fills in `request` from a job or a plain message for the escaped name `queue`, which is decoded
- * into `name`. Returns false with an error if the message is invalid or forbidden, if a drain
- * refuses new work, or if it is a job and the only node that serves is stopping.
- */
-static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
-	const struct nats_message *m, bool is_job, uint8_t name[RP_NAME_BYTES_MAX],
+bool job_submission_read(struct rp_nats_conn *conn, struct rp_span queue,
+	const struct nats_message *m, enum job_kind kind, uint8_t name[RP_NAME_BYTES_MAX],
 	struct rp_job_request *request, struct job_error *error)
 {
 	const struct rp_nats_config *config = &conn->nats->config;
+	bool is_job = kind == JOB_KIND_JOB;
 
 	conn->nats->budget -= JOB_COMMAND_COST;
 	if (!job_queue_read(conn, queue, name, &request->queue, error))
 		return false;
-	if (!job_request_read(conn, m, is_job, request, error))
+	if (!job_request_read(conn, m, kind, request, error))
 		return false;
 	/*
 	 * Every job has a deadline. Without a timeout from the client, the queue's policy gives
@@ -608,8 +604,8 @@ static int execute_submit(struct requester *r, uint64_t number, struct rp_span a
 			return 0;
 	}
 	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
-	is_valid = request_read(
-		r->session.conn, arguments, m, /* is_job= */ true, name, &request, &error);
+	is_valid = job_submission_read(
+		r->session.conn, arguments, m, JOB_KIND_JOB, name, &request, &error);
 	if (is_valid && !resent)
 		is_valid = check_room(r, &error);
 	/* UNAVAILABLE would tell the requester that the earlier submission has not run either. */
@@ -740,7 +736,7 @@ bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 	struct requester *r;
 
 	nats_note_publish(conn);
-	if (!request_read(conn, queue, m, /* is_job= */ true, name, &request, &error)) {
+	if (!job_submission_read(conn, queue, m, JOB_KIND_JOB, name, &request, &error)) {
 		refuse_basic(conn, inbox, &reply, &error);
 		return true;
 	}
@@ -824,7 +820,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 
 	nats_note_publish(conn);
 	nats_inbox_reserve(conn, m->reply, &reply);
-	if (!request_read(conn, queue, m, /* is_job= */ false, name, &r, &error)) {
+	if (!job_submission_read(conn, queue, m, JOB_KIND_MESSAGE, name, &r, &error)) {
 		conn->nats->counters.publishes_refused++;
 		job_send_error(conn, nats_reply_span(&reply), &error);
 		return;

@@ -5,6 +5,17 @@
 
 #include <api/nats/jobs/session_priv.h>
 
+/**
+ * Fills in `request` from a job, a plain message or a task for the escaped name `queue`, which is
+ * decoded into `name`.
+ *
+ * @return False with an error if the message is invalid or forbidden, if a drain refuses new work,
+ *   or if the message is a job and the only node that serves is stopping.
+ */
+bool job_submission_read(struct rp_nats_conn *conn, struct rp_span queue,
+	const struct nats_message *m, enum job_kind kind, uint8_t name[RP_NAME_BYTES_MAX],
+	struct rp_job_request *request, struct job_error *error);
+
 /** Executes a message to $RP.JOB.`queue`. Returns false if the message has to wait. */
 bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m);
 

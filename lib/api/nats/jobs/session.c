@@ -29,7 +29,8 @@
 
 /* The space for the JSON of the event `open`, without the inbox's name. */
 #define OPEN_JSON_BYTES 96
-#define ABILITIES_MEMBER "\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\"]"
+#define ABILITIES_MEMBER \
+	"\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\",\"" JOB_TASKS "\"]"
 
 /* ---- Events ---- */
 
@@ -101,12 +102,12 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 /* ---- The life of a session ---- */
 
 /*
- * Returns true if a session counts towards the node's limit. The requester for plain requests does
- * not, because a connection has only one.
+ * Returns true if a session counts towards the node's limit. The sessions for plain requests do
+ * not, because a connection has only two.
  */
 static bool is_counted(const struct job_role *role, uint64_t key)
 {
-	return role->is_worker || key != JOB_BASIC_KEY;
+	return role->is_worker || !(key & JOB_BASIC_KEY);
 }
 
 /* Completes job_session_end(). No callback of the service may call this. */
@@ -285,7 +286,11 @@ void job_sessions_unblock(struct rp_nats_conn *conn)
 {
 	while (!rp_list_empty(&conn->jobs.blocked) && !is_congested(conn)) {
 		struct rp_list *n = rp_list_pop_front(&conn->jobs.blocked);
+		struct job_session *s = rp_list_entry(n, struct job_session, blocked);
 
-		rp_subscriber_writable(rp_list_entry(n, struct job_session, blocked)->subscriber);
+		if (s->subscriber)
+			rp_subscriber_writable(s->subscriber);
+		else
+			s->role->tick(s);
 	}
 }

@@ -6,8 +6,8 @@
  * their end (docs/reference/nats-jobs.md).
  *
  * A client of the full protocol opens its sessions itself. The listener also keeps a *basic*
- * session for the plain requests of a connection, and one for each subscription in a queue group. A
- * basic session has no events, and cannot resume at another node.
+ * session for the plain requests of a connection, one for its waits for tasks, and one for each
+ * subscription in a queue group. A basic session has no events, and cannot resume at another node.
  *
  * Most work happens inside callbacks of the service, which must not close a subscription. A session
  * therefore ends in two steps: job_session_end(), and then its timer.
@@ -27,6 +27,8 @@
 #define JOB_EXACT_SLOTS "exact_slots"
 /** The ability of a worker whose jobs must not run again after its crash. */
 #define JOB_AT_MOST_ONCE "at_most_once"
+/** The ability of a worker that gives tasks their results, and of a node that has tasks. */
+#define JOB_TASKS "tasks"
 
 /** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
 struct job_open {
@@ -74,6 +76,7 @@ struct job_session {
 	struct nats_timer timer;
 	struct rp_nats_conn *conn;
 	const struct job_role *role;
+	/** NULL for a session that needs its tick when the output has space again. */
 	struct rp_subscriber *subscriber;
 	size_t bytes;	   /**< The size of the role's struct. */
 	uint64_t last_job; /**< For a requester: the highest job number that has been taken. */

@@ -12,6 +12,8 @@
  *   a number.
  * - report: the slots of a worker and those that abandoned handlers still take. A report reaches
  *   the queue as a part of the subscription's settings.
+ * - open question: a retry or a progress report without a result. A redelivery of the message can
+ *   overtake that result, which must then not seem to concern the new delivery.
  * - tick: the run of a session's timer, outside the callbacks of the service.
  * - open batch: consecutive chunks of one job that the parser has read and not submitted yet.
  */
@@ -32,6 +34,7 @@
 #define END_LINGER_NS (100 * RP_NS_PER_MS)
 #define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
+#define PROGRESS_RETRY_NS (250 * RP_NS_PER_MS)
 #define BASIC_RETRY_MS 1000
 /* No ability that the node knows has a longer name. */
 #define ABILITY_BYTES_MAX 32
@@ -55,6 +58,9 @@ struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
+	struct rp_list failed_progress;	 /* The progress reports that the next tick repeats. */
+	struct rp_hmap questions;	 /* The newest open question for each message, by the id. */
+	bool takes_tasks;		 /* The worker has the ability `tasks`, or is basic. */
 	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
 	uint64_t lingering_bytes;	 /* The size of the final chunks that the event confirms. */
 	int64_t slots;			 /* 0 if not ready or stopped, or SLOTS_DEFAULT. */
@@ -88,7 +94,10 @@ struct command {
 	uint64_t id;
 	uint64_t count; /* The job's number of chunks after the command, or COUNT_END. */
 	uint32_t body_bytes;
-	bool is_query; /* The command has no chunks, and waits until the job has credit. */
+	bool is_query;	  /* The command has no chunks, and waits until the job has credit. */
+	bool is_question; /* The command is in worker.questions. */
+	uint32_t attempt; /* The delivery that a question concerns, or 0 if unknown. */
+	struct rp_hmap_node by_id;
 };
 
 static const struct rp_subscriber_ops subscriber_ops;
@@ -179,6 +188,8 @@ static void command_free(struct command *c)
 {
 	struct rp_nats_conn *conn = c->worker->session.conn;
 
+	if (c->is_question)
+		rp_hmap_remove(&c->worker->questions, &c->by_id);
 	rp_list_remove(&c->link);
 	nats_charge(conn, -(int64_t)(sizeof(*c) + c->body_bytes));
 	conn->jobs.command_bytes -= c->body_bytes;
@@ -261,6 +272,82 @@ static RP_COLD void on_returned(struct rp_operation *op, const struct rp_queue_r
 	command_free(c);
 }
 
+/* Handles the result of `result` or `fail`. */
+static void on_finished(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct rp_queue_result own = *result;
+
+	/* The message has ended already, perhaps by an earlier copy of the command. */
+	if (own.status == RP_Q_NOT_FOUND)
+		own.status = RP_Q_OK;
+	on_result(op, &own);
+}
+
+/* Handles the result of the command `retry`. */
+static void on_retried(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+
+	/* RP_Q_EXISTS needs no answer, because a later delivery replaces this one. */
+	if (result->status != RP_Q_EXISTS)
+		report_result(c, result);
+	command_free(c);
+}
+
+/* Handles the result of the command `progress`, which the worker itself never repeats. */
+static void on_progress(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+	struct worker *w = c->worker;
+
+	if (result->status == RP_Q_OK) {
+		command_free(c);
+	} else if (is_permanent(result->status)) {
+		report_result(c, result);
+		command_free(c);
+	} else {
+		rp_list_remove(&c->link);
+		rp_list_push_back(&w->failed_progress, &c->link);
+		job_session_tick_in(&w->session, PROGRESS_RETRY_NS);
+	}
+}
+
+/* Frees a command, whose result is then ignored. */
+static void command_abandon(struct command *c)
+{
+	rp_service_abandon(c->worker->session.conn->nats->config.service, &c->op);
+	command_free(c);
+}
+
+static struct command *question_find(const struct worker *w, uint64_t id)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&w->questions, id);
+
+	return n ? RP_CONTAINER_OF(n, struct command, by_id) : NULL;
+}
+
+/* Makes a command the open question for its message, in place of an earlier one. */
+static void question_open(struct command *c)
+{
+	struct command *earlier = question_find(c->worker, c->id);
+
+	if (earlier)
+		command_abandon(earlier);
+	c->is_question = true;
+	rp_hmap_add(&c->worker->questions, &c->by_id, c->id);
+}
+
+/* Drops the open questions about earlier attempts of the messages in a delivery. */
+static RP_NOINLINE void questions_overtake(struct worker *w, const struct rp_queue_delivery *d)
+{
+	for (uint32_t i = 0; i < d->count; i++) {
+		struct command *c = question_find(w, d->first_id + i);
+
+		if (c && c->attempt < d->deliveries)
+			command_abandon(c);
+	}
+}
+
 /* Returns a command for the message `id`. The connection also pays for `body_bytes`. */
 static RP_INLINE struct command *command_new(
 	struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
@@ -323,6 +410,46 @@ static int submit_requeue(struct rp_service *service, struct rp_operation *op,
 
 	reason.length = RP_MIN(reason.length, RP_QUEUE_REASON_BYTES_MAX);
 	return rp_service_submit(service, op, &request, SPAN_OF(*ref), reason);
+}
+
+/* Ends a command that the service cannot take now, so that the command is sent again. */
+static void refuse_for_now(struct command *c)
+{
+	c->op.done(&c->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
+}
+
+/* Submits a verdict, to which the function adds the worker and the message of the command. */
+static void submit_verdict(struct command *c, struct rp_verdict *verdict)
+{
+	const struct worker *w = c->worker;
+	int rc;
+
+	verdict->queue = w->subscriber.name;
+	verdict->uuid = w->subscriber.uuid;
+	verdict->message_id = c->id;
+	rc = rp_service_report(w->session.conn->nats->config.service, &c->op, verdict);
+	if (rc != 0)
+		refuse_for_now(c);
+}
+
+/* Submits the progress reports again that have failed for now, within the budget. */
+static void progress_repeat(struct worker *w)
+{
+	struct rp_nats *nats = w->session.conn->nats;
+	struct rp_list due;
+
+	nats_work_take(&due, &w->failed_progress);
+	while (nats->budget > 0 && !rp_list_empty(&due)) {
+		struct rp_list *link = rp_list_pop_front(&due);
+
+		nats->budget -= JOB_COMMAND_COST;
+		rp_list_push_back(&w->commands, link);
+		submit_verdict(rp_list_entry(link, struct command, link),
+			&(struct rp_verdict){.kind = RP_VERDICT_PROGRESS});
+	}
+	nats_work_put_back(&due, &w->failed_progress);
+	if (!rp_list_empty(&w->failed_progress))
+		job_session_tick_in(&w->session, PROGRESS_RETRY_NS);
 }
 
 static void chunk_append(
@@ -425,24 +552,27 @@ static void unsubscribe(struct worker *w)
 	rp_hmap_add(&conn->jobs.by_key, &w->session.by_key, key_of(conn, SPAN_OF(w->token)));
 }
 
-/* Sends a job, or with a `left_ms` of 0 a plain message, to a basic worker as a request. */
-static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, uint64_t left_ms,
-	struct rp_buffer *buffer, struct rp_span body)
+/* Sends a message to a basic worker as a request. Only a job has `left_ms`. */
+static void send_basic(struct worker *w, enum job_kind kind, uint64_t id, struct rp_span headers,
+	uint64_t left_ms, struct rp_buffer *buffer, struct rp_span body)
 {
+	static const uint8_t letters[] = {
+		[JOB_KIND_JOB] = 'R', [JOB_KIND_MESSAGE] = 'A', [JOB_KIND_TASK] = 'T'};
 	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + REPLY_SUBJECT_EXTRA_BYTES];
 	struct rp_nats_conn *conn = w->session.conn;
-	bool is_job = left_ms > 0;
 	uint8_t *p;
 
 	/* The reply subject has all that another node needs to execute the reply. */
 	p = rp_span_write(address, w->address);
-	p = rp_span_write(p, is_job ? SPAN(" " JOB_PREFIX "R.") : SPAN(" " JOB_PREFIX "A."));
+	p = rp_span_write(p, SPAN(" " JOB_PREFIX));
+	*p++ = letters[kind];
+	*p++ = '.';
 	p = rp_span_write(p, SPAN_OF(w->token));
 	*p++ = '.';
 	p = nats_put_number(p, id);
 	*p++ = '.';
 	p = job_escape(p, w->subscriber.name);
-	if (is_job)
+	if (kind == JOB_KIND_JOB)
 		headers = with_time_left(conn->nats, headers, left_ms);
 	else
 		w->unacked++;
@@ -454,8 +584,8 @@ static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, ui
 }
 
 /*
- * Sends `m`, the message at position `index` of a delivery, to the worker: as the event `job` or
- * `message`, or as a request to a basic worker.
+ * Sends `m`, the message at position `index` of a delivery, to the worker: as the event `job`,
+ * `task` or `message`, or as a request to a basic worker.
  */
 static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_t index,
 	const struct rp_message *m)
@@ -470,6 +600,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		.key = m->key,
 		.buffer = d->buffer,
 	};
+	enum job_kind kind = JOB_KIND_MESSAGE;
 	bool has_fields = false;
 	uint64_t left_ms = 0;
 	struct rp_fields fields;
@@ -484,6 +615,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 
 		/* The time is rounded up to whole milliseconds. */
 		left_ms = (left_us + 999) / 1000;
+		kind = JOB_KIND_JOB;
 		e.verb = SPAN("job");
 		e.key.length = 0;
 		e.numbers[e.count++] = left_ms;
@@ -492,10 +624,15 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 		/* has_jobs() stops waiting for replies after this time. */
 		w->last_deadline_ns =
 			RP_MAX(w->last_deadline_ns, nats->now_ns + left_us * RP_NS_PER_US);
+	} else if (has_fields && rp_fields_have_task(&fields) && w->takes_tasks) {
+		kind = JOB_KIND_TASK;
+		e.verb = SPAN("task");
+		e.numbers[e.count++] =
+			RP_MIN(fields.task.max_bytes, nats->settings.payload_bytes_max);
 	}
 	nats->counters.deliveries++;
 	if (job_session_is_basic(&w->session))
-		send_basic(w, id, e.headers, left_ms, d->buffer, rp_message_body(m));
+		send_basic(w, kind, id, e.headers, left_ms, d->buffer, rp_message_body(m));
 	else
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
@@ -513,6 +650,8 @@ static uint32_t on_deliver(
 	/* The confirmation of an earlier attempt must not seem to concern this one. */
 	if (d->deliveries > 1)
 		confirmations_flush(w);
+	if (w->questions.count > 0 && !is_reply_stream)
+		questions_overtake(w, d);
 	/* The chunks of other jobs are not for a worker, even if its queue is their reply queue. */
 	for (uint32_t i = 0; !is_reply_stream && i < d->count; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
@@ -615,6 +754,7 @@ static void on_tick(struct job_session *s)
 	confirmations_flush(w);
 	if (job_session_is_ending(s))
 		return;
+	progress_repeat(w);
 	/* A basic worker that has unsubscribed ends after its last reply. */
 	if (w->unsubscribed && is_idle(w)) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
@@ -647,12 +787,10 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	/* The jobs that are on their way to an idle basic worker may go to another worker. */
 	if (job_session_is_basic(s) && is_idle(w))
 		how = RP_QUEUE_CLOSE_LEFT;
-	while (!rp_list_empty(&w->commands)) {
-		struct command *c = rp_list_entry(w->commands.next, struct command, link);
-
-		rp_service_abandon(s->conn->nats->config.service, &c->op);
-		command_free(c);
-	}
+	rp_list_splice_back(&w->commands, &w->failed_progress);
+	while (!rp_list_empty(&w->commands))
+		command_abandon(rp_list_entry(w->commands.next, struct command, link));
+	rp_hmap_free(&w->questions);
 	rp_subscriber_close(&w->subscriber, how);
 	nats_bytebuf_free(s->conn, &w->confirmations);
 	s->conn->jobs.worker_count--;
@@ -683,7 +821,10 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	rp_span_write(w->text, queue);
 	w->address = (struct rp_span){w->text + queue.length, address_bytes};
 	w->slots = SLOTS_DEFAULT;
+	w->takes_tasks = job_session_is_basic(&w->session);
+	w->questions.secret = &conn->nats->config.node->hash_key;
 	rp_list_init(&w->commands);
+	rp_list_init(&w->failed_progress);
 	conn->jobs.worker_count++;
 	nats_conn_check_in(conn, JOB_WORKER_PING_NS);
 	return w;
@@ -767,6 +908,8 @@ static bool abilities_read(struct worker *w, struct rp_span list)
 			w->exact_slots = true;
 		else if (rp_span_equal(ability, SPAN(JOB_AT_MOST_ONCE)))
 			w->at_most_once = true;
+		else if (rp_span_equal(ability, SPAN(JOB_TASKS)))
+			w->takes_tasks = true;
 	}
 	return true;
 }
@@ -844,12 +987,6 @@ int job_worker_open(struct rp_nats_conn *conn, const struct job_open *open, stru
 }
 
 /* ---- The commands of the full protocol ---- */
-
-/* Ends a command that the service cannot take now, so that the worker sends it again. */
-static void refuse_for_now(struct command *c)
-{
-	c->op.done(&c->op, &(struct rp_queue_result){.status = RP_Q_LIMIT});
-}
 
 /* Returns true if the command `fault` has marked the result for `id`, and removes the mark. */
 static bool take_fault(struct worker *w, uint64_t id)
@@ -1081,12 +1218,11 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	return 0;
 }
 
-/* Executes ack, retry or reject for the message `id`. `type` is the queue's command. */
-static void execute_settle(struct worker *w, uint64_t id, enum rp_queue_command type,
-	uint64_t delay_ms, struct rp_span reason)
+/* Executes ack or reject for the message `id`. `type` is the queue's command. */
+static void execute_settle(
+	struct worker *w, uint64_t id, enum rp_queue_command type, struct rp_span reason)
 {
-	struct rp_queue_message_ref ref = {
-		.id = id, .delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX)};
+	struct rp_queue_message_ref ref = {.id = id};
 	struct rp_nats *nats = w->session.conn->nats;
 	bool is_fault = take_fault(w, id);
 	struct command *c;
@@ -1107,6 +1243,78 @@ static void execute_settle(struct worker *w, uint64_t id, enum rp_queue_command 
 			nats->config.service, &c->op, type, w->subscriber.name, &ref, reason);
 	if (rc != 0)
 		refuse_for_now(c);
+}
+
+/* Returns the command for a verdict that ends the delivery `id`, and applies the mark `fault`. */
+static struct command *verdict_command_new(
+	struct worker *w, uint64_t id, struct rp_verdict *verdict)
+{
+	job_chunks_flush(w->session.conn->nats);
+	verdict->is_fault = take_fault(w, id);
+	/* If the message is a job, the service may now forget its reply address. */
+	rp_subscriber_release(&w->subscriber, id, 1);
+	return command_new(w, id, COUNT_END, verdict->result.length);
+}
+
+/* Executes "result.ID" or "fail.ID". */
+static RP_NOINLINE void execute_finish(
+	struct worker *w, uint64_t id, enum rp_verdict_kind kind, const struct nats_message *m)
+{
+	struct rp_verdict verdict = {.kind = kind};
+	struct command *c;
+
+	if (kind == RP_VERDICT_RESULT) {
+		verdict.result = m->payload;
+		verdict.buffer = m->buffer;
+	} else {
+		rp_task_error_read(m->payload, &verdict.code, &verdict.reason);
+	}
+	c = verdict_command_new(w, id, &verdict);
+	c->op.done = on_finished;
+	submit_verdict(c, &verdict);
+}
+
+/* Executes "retry.ID.DELAY_MS[.ATTEMPT[.CODE]]". Returns 0, or -EINVAL for a malformed command. */
+static RP_NOINLINE int execute_retry(
+	struct worker *w, uint64_t id, struct rp_span arguments, struct rp_span reason)
+{
+	struct rp_verdict verdict = {.kind = RP_VERDICT_RETRY, .reason = reason};
+	uint64_t delay_ms, attempt = 0;
+	uint8_t code[RP_NAME_BYTES_MAX];
+	struct command *c;
+
+	if (!job_take_number(&arguments, &delay_ms))
+		return -EINVAL;
+	if (arguments.length > 0) {
+		if (!job_take_number(&arguments, &attempt))
+			return -EINVAL;
+	}
+	if (arguments.length > 0) {
+		if (!job_unescape(arguments, code, &verdict.code))
+			return -EINVAL;
+	}
+	verdict.delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
+	verdict.attempt = (uint32_t)RP_MIN(attempt, UINT32_MAX);
+	c = verdict_command_new(w, id, &verdict);
+	c->op.done = on_retried;
+	c->attempt = verdict.attempt;
+	question_open(c);
+	submit_verdict(c, &verdict);
+	return 0;
+}
+
+/* Executes "progress.ID". */
+static RP_NOINLINE void execute_progress(struct worker *w, uint64_t id)
+{
+	struct command *c;
+
+	/* An earlier report is still on its way, or the worker has given the message back. */
+	if (question_find(w, id))
+		return;
+	c = command_new(w, id, COUNT_END, 0);
+	c->op.done = on_progress;
+	question_open(c);
+	submit_verdict(c, &(struct rp_verdict){.kind = RP_VERDICT_PROGRESS});
 }
 
 /* Executes "return.ID.EVENT". Returns 0, or -EINVAL for a malformed command. */
@@ -1161,7 +1369,7 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	const struct nats_message *m)
 {
 	struct worker *w = (struct worker *)s;
-	uint64_t id, delay_ms;
+	uint64_t id;
 
 	if (rp_span_equal(verb, SPAN("stop"))) {
 		job_worker_stop(s);
@@ -1172,17 +1380,25 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
 	if (rp_span_equal(verb, SPAN("ack"))) {
-		execute_settle(w, id, RP_QUEUE_ACK, 0, SPAN(""));
+		execute_settle(w, id, RP_QUEUE_ACK, SPAN(""));
 		return 0;
 	}
-	if (rp_span_equal(verb, SPAN("retry"))) {
-		if (!job_take_number(&arguments, &delay_ms))
-			return -EINVAL;
-		execute_settle(w, id, RP_QUEUE_RETRY, delay_ms, m->payload);
+	if (rp_span_equal(verb, SPAN("retry")))
+		return execute_retry(w, id, arguments, m->payload);
+	if (rp_span_equal(verb, SPAN("result"))) {
+		execute_finish(w, id, RP_VERDICT_RESULT, m);
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("fail"))) {
+		execute_finish(w, id, RP_VERDICT_FAILURE, m);
+		return 0;
+	}
+	if (rp_span_equal(verb, SPAN("progress"))) {
+		execute_progress(w, id);
 		return 0;
 	}
 	if (rp_span_equal(verb, SPAN("reject"))) {
-		execute_settle(w, id, RP_QUEUE_REJECT, 0, m->payload);
+		execute_settle(w, id, RP_QUEUE_REJECT, m->payload);
 		return 0;
 	}
 	if (rp_span_equal(verb, SPAN("return")))
@@ -1280,11 +1496,34 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	return rc;
 }
 
-/* Submits the reply to a job or to a plain message. Returns false if the reply has to wait. */
-static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *reply, bool is_job)
+/* Submits the result of a task, or asks for another attempt after an error reply. */
+static int submit_reply_verdict(
+	struct rp_service *service, struct rp_operation *op, const struct basic_reply *reply)
+{
+	struct rp_verdict verdict = {
+		.queue = reply->queue, .uuid = reply->ref.consumer, .message_id = reply->ref.id};
+
+	if (reply->has_failed) {
+		verdict.kind = RP_VERDICT_RETRY;
+		verdict.delay_ms = BASIC_RETRY_MS;
+		verdict.code = reply->error.code;
+		verdict.reason = reply->error.reason;
+		verdict.is_fault = rp_span_equal(verdict.code, SPAN(RP_CODE_WORKER_ERROR));
+	} else {
+		verdict.kind = RP_VERDICT_RESULT;
+		verdict.result = reply->message->payload;
+		verdict.buffer = reply->message->buffer;
+	}
+	return rp_service_report(service, op, &verdict);
+}
+
+/* Submits the reply of a basic worker. Returns false if the reply has to wait. */
+static bool submit_reply(
+	struct rp_nats_conn *conn, const struct basic_reply *reply, enum job_kind kind)
 {
 	struct rp_service *service = conn->nats->config.service;
 	size_t bytes = reply->message->payload.length;
+	bool is_job = kind == JOB_KIND_JOB;
 	struct worker *w = reply->worker;
 	struct command *c = NULL;
 	struct rp_operation *op;
@@ -1302,9 +1541,8 @@ static bool submit_reply(struct rp_nats_conn *conn, const struct basic_reply *re
 	}
 	if (is_job)
 		rc = submit_response(conn->nats, reply, c, op);
-	else if (reply->has_failed)
-		rc = submit_requeue(service, op, RP_QUEUE_RETRY, reply->queue, &reply->ref,
-			reply->error.reason);
+	else if (reply->has_failed || kind == JOB_KIND_TASK)
+		rc = submit_reply_verdict(service, op, reply);
 	else
 		rc = submit_ack(service, op, reply->queue, &reply->ref);
 	if (rc != 0) {
@@ -1340,7 +1578,7 @@ static bool reply_address_read(struct rp_nats_conn *conn, struct rp_span address
 	return job_check_worker(conn, reply->queue, &reply->error);
 }
 
-bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is_job,
+bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, enum job_kind kind,
 	const struct nats_message *m)
 {
 	struct rp_nats *nats = conn->nats;
@@ -1350,8 +1588,7 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is
 
 	nats->budget -= JOB_COMMAND_COST;
 	reply.message = m;
-	/* The delay applies if the worker fails a plain message, which is then retried. */
-	reply.ref = (struct rp_queue_message_ref){.delay_ms = BASIC_RETRY_MS};
+	reply.ref = (struct rp_queue_message_ref){0};
 	if (!reply_address_read(conn, address, name, &reply)) {
 		nats_send_violation(conn, "Publish", m->subject, reply.error.text);
 		return true;
@@ -1360,8 +1597,5 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is
 	/* The subscriber may belong to another protocol. */
 	reply.worker = sub && sub->ops == &subscriber_ops ? worker_of(sub) : NULL;
 	reply.has_failed = job_reply_read_error(nats, m->headers, &reply.error);
-	/* The reply queue of a job reads this code from the final chunk. */
-	if (reply.has_failed && rp_span_equal(reply.error.code, SPAN(RP_CODE_WORKER_ERROR)))
-		reply.ref.flags = RP_QUEUE_FAULT;
-	return submit_reply(conn, &reply, is_job);
+	return submit_reply(conn, &reply, kind);
 }

@@ -61,8 +61,8 @@ void job_worker_stop(struct job_session *s);
  * Executes the reply of a basic worker, which may have got the job at another node.
  *
  * @param address The tokens "TOKEN.ID.QUEUE" of the reply subject.
- * @param is_job False for the reply to a plain message.
+ * @param kind What the worker has got.
  * @return False if the message has to wait.
  */
-bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is_job,
+bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, enum job_kind kind,
 	const struct nats_message *m);

@@ -15,6 +15,7 @@
 #include <api/nats/core/inbox_priv.h>
 #include <api/nats/jetstream/pull_priv.h>
 #include <api/nats/jobs/job_priv.h>
+#include <api/nats/jobs/task_priv.h>
 #include <api/nats/mesh/relay_priv.h>
 #include <api/nats/protocol/lifecycle_priv.h>
 #include <api/nats/protocol/yield_priv.h>
@@ -46,6 +47,7 @@ static void take_back(struct rp_nats *nats, enum rp_nats_limit limit)
 		[RP_NATS_LIMIT_CONNECTIONS] = {close_for_claim, "connections"},
 		[RP_NATS_LIMIT_SESSIONS] = {nats_jobs_yield, "requesters and workers"},
 		[RP_NATS_LIMIT_PULLERS] = {nats_pullers_yield, "consumers"},
+		[RP_NATS_LIMIT_WAITS] = {task_waits_yield, "waits for tasks"},
 		[RP_NATS_LIMIT_SUBSCRIPTION_BYTES] = {nats_inboxes_yield, "subscriptions"},
 	};
 	struct rp_nats_conn *conn = nats_limit_victim(nats, limit);

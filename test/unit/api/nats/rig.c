@@ -407,6 +407,7 @@ void rig_disconnect_all(void)
 		skip_a_second();
 	RP_ASSERT(rig.node.sockets == 0 && rig.node.limits[RP_NATS_LIMIT_CONNECTIONS].used == 0);
 	RP_ASSERT(rig.node.consumers == 0 && rig.node.limits[RP_NATS_LIMIT_SESSIONS].used == 0);
+	RP_ASSERT(rig.node.limits[RP_NATS_LIMIT_WAITS].used == 0);
 	RP_ASSERT(rig.node.subscriptions == 0 &&
 		  rig.node.limits[RP_NATS_LIMIT_SUBSCRIPTION_BYTES].used == 0);
 }
