@@ -124,6 +124,20 @@ static enum rp_qstatus admit(
 	return serve_admit(s, bytes, memory_bytes, use);
 }
 
+static bool has_space(const struct state *s, uint64_t bytes)
+{
+	const struct durable_queue *dq = s->queue->durable;
+	const struct copy_size size = {.disk_bytes = bytes};
+
+	/* A follower is full. */
+	if (dq->leader->refusals[MEMORY_PROGRESS] != RP_Q_OK)
+		return false;
+	if (!dq->copy->on_disk)
+		return true;
+	return account_refusal(store_of(dq), dq->q, /* on_disk= */ true, size, MEMORY_PROGRESS) ==
+	       RP_Q_OK;
+}
+
 static enum redirect_reason redirect_reason(const struct queue *q)
 {
 	if (q->durable->leader && leader_is_stalled(q->durable))
@@ -196,6 +210,7 @@ const struct journal_ops durable_journal_ops = {
 	.send = serve_send,
 	.deliver = serve_deliver,
 	.admit = admit,
+	.has_space = has_space,
 	.prepare = serve_prepare,
 	.append = serve_append,
 	.settle = serve_settle,

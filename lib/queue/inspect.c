@@ -25,6 +25,7 @@
 #include <queue/base/stats.h>
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/trace.h>
 
 /* The number of queues or log descriptors that one page may examine. */
@@ -135,6 +136,8 @@ static const char *wait_cause(const struct state *s, const struct log_ref *r)
 	/* At a high rate, the next delivery is usually due already, and waits for its timer. */
 	if (s->policy->rate_limit && s->rate_ns + RATE_SLACK_NS / 2 > s->qs->now_ns)
 		return "rate limit";
+	if (log_desc(r)->is_task && !reservation_fits_task(s, r))
+		return "space for outcome";
 	return lacks_slot;
 }
 
@@ -174,7 +177,7 @@ static uint32_t count_delayed_plain(const struct state *s)
 
 		/* If even the first message of a segment is too young, all its messages are. */
 		if (segment->count == 0 || age_of(s, segment_desc(segment, 0)) < delay_ns) {
-			count += segment->live;
+			count += segment->live - segment->kept;
 			continue;
 		}
 		/* The delay ends in this segment, whose first message stops the loop at the latest.
@@ -284,6 +287,7 @@ static uint32_t oldest_deliveries(struct state *s)
 	more = log_seek(&s->backlog.log, 0, &r);
 	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
 		i++, more = log_next(&s->backlog.log, &r)) {
+		log_pass_outcomes(&r);
 		if (log_desc(&r)->state != DESC_ASSIGNED && !message_is_parked(&r))
 			most = RP_MAX(most, message_deliveries(&r));
 	}
@@ -316,7 +320,10 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 			b->entries[ENTRY_FENCING] - b->orphan_count;
 	info->parked = backlog_parked(s);
 	info->ending = b->entries[ENTRY_DISCARDING];
-	info->bytes = b->log.bytes - b->discarding_bytes;
+	info->bytes = b->log.bytes - b->discarding_bytes - b->kept_bytes;
+	info->kept_bytes = b->kept_bytes;
+	if (s->tasks)
+		memcpy(info->tasks, s->tasks->counts, sizeof(info->tasks));
 	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
 	info->bytes_max = state_bytes_limit(s);
 	info->consumers_local = s->consumers.local;
@@ -851,7 +858,7 @@ static bool listing_may_have_rows(const struct state *s, enum rp_queue_listing l
 /* Returns true if a message is still in the queue, and is of the kind that a listing shows. */
 static bool listing_selects(enum rp_queue_listing listing, const struct log_ref *r)
 {
-	if (log_desc(r)->state == DESC_SETTLED)
+	if (log_desc(r)->state == DESC_SETTLED || log_desc(r)->state == DESC_KEPT)
 		return false;
 	if (listing == RP_QUEUE_LIST_JOBS)
 		return log_summary(r).flags & RP_MESSAGE_JOB;
@@ -877,6 +884,7 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 		if (rows == page->rows_max || scanned == SCAN_MAX)
 			return log_id(&r);
 		scanned++;
+		log_pass_outcomes(&r);
 		if (!listing_selects(listing, &r))
 			continue;
 		/* A message on disk ends the page, and is read for the next page. */
@@ -965,7 +973,8 @@ bool rp_queue_trace_message(
 	bool is_followed = found && found->state == s;
 	struct log_ref r;
 
-	if (s && !is_followed && log_find(&s->backlog.log, id, &r))
+	if (s && !is_followed && log_find(&s->backlog.log, id, &r) &&
+		listing_selects(RP_QUEUE_LIST_ALL, &r))
 		found = trace_stored(s, &r);
 	if (found)
 		copy_trace(qs, found, out);

@@ -70,6 +70,9 @@ struct journal_ops {
 	 */
 	enum rp_qstatus (*admit)(
 		struct state *s, uint64_t bytes, uint64_t memory_bytes, enum memory_use use);
+	/** Returns true if the copies have space for outcomes of `bytes` bytes beyond the reserved.
+	 */
+	bool (*has_space)(const struct state *s, uint64_t bytes);
 	/** Works on the checksum of an admitted batch. Returns RP_Q_OK or RP_Q_STALL. */
 	enum rp_qstatus (*prepare)(struct state *s, struct rp_span batch);
 	/** Records new messages, which are about to enter the log. */

@@ -46,6 +46,7 @@
 #include <queue/dispatch/quota.h>
 #include <queue/relay/removal.h>
 #include <queue/relay/subscriber.h>
+#include <queue/relay/task_wait.h>
 #include <queue/transfer/target.h>
 #include <queue/transfer/transfer.h>
 #include <queue/warm.h>
@@ -156,6 +157,7 @@ static void abandon_roles(struct rp_queues *qs, struct queue *q)
 	dispatcher_drop_deferred(qs, q, 0);
 	subscriber_free_all(qs, q);
 	publisher_free(qs, q);
+	task_waits_free(qs, q);
 	transfer_free_all(qs, q);
 	if (q->roles->state)
 		state_free(q->roles->state, RP_QUEUE_ABANDONED);
@@ -193,6 +195,7 @@ static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	dispatcher_drop_deferred(qs, q, node);
 	publisher_on_reset(qs, q, node);
+	task_waits_on_reset(qs, q, node);
 	transfer_on_reset(qs, q, node);
 	if (q->durable)
 		qs->journal->on_reset(q, node);
@@ -270,6 +273,8 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_DURABLE] = 1,
 	[FRAME_NATS] = 1,
 	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
+	[FRAME_TASK_ENDED] = sizeof(struct frame_task_ended),
+	[FRAME_TASK_ERROR] = sizeof(struct frame_task_error),
 };
 
 /* Finds the queue that a frame names or addresses, and prepares that queue for the frame. */
@@ -312,6 +317,23 @@ static bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 		return false;
 	if (qs->ops->exhausted)
 		qs->ops->exhausted(qs->ctx, name, group, in->id, in->deliveries);
+	return true;
+}
+
+/* Handles FRAME_TASK_ENDED, whose variable part is the queue's name and the task's id. */
+static RP_NOINLINE bool on_task_ended(struct rp_queues *qs, const struct frame *f)
+{
+	const struct frame_task_ended *in = f->fixed;
+	struct rp_span name = {.length = in->name_bytes};
+	struct rp_span id = f->rest;
+	struct queue *q;
+
+	name.data = span_take(&id, name.length);
+	if (!name.data)
+		return false;
+	q = find_by_name(qs, name);
+	if (q && q->roles)
+		task_waits_on_ended(qs, q, id);
 	return true;
 }
 
@@ -469,6 +491,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		return on_removed(qs, f);
 	case FRAME_EXHAUSTED:
 		return on_exhausted(qs, f);
+	case FRAME_TASK_ENDED:
+		return on_task_ended(qs, f);
 	case FRAME_SPACE:
 		target_on_space(qs, f);
 		return true;
@@ -598,7 +622,7 @@ static bool queue_is_in_use(const struct queue *q)
 
 	if (r->state || r->publisher || !rp_list_empty(&r->subscriptions))
 		return true;
-	if (r->incoming || !rp_list_empty(&r->transfers))
+	if (r->incoming || !rp_list_empty(&r->transfers) || r->task_waits)
 		return true;
 	if (!rp_list_empty(&r->work) || !rp_list_empty(&r->deferred))
 		return true;
@@ -654,6 +678,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		ownership_step(qs, q);
 	if (subscriber_needs_step(r))
 		subscriber_step(qs, q);
+	if (r->task_waits)
+		task_waits_step(qs, q);
 	if (r->publisher)
 		publisher_step(qs, q);
 	/* The arbiter's answer that the queue has no dispatcher is good for one step only. */
@@ -734,7 +760,7 @@ static bool has_no_work(const struct queue *q)
 		return false;
 	if (!s)
 		return true;
-	return backlog_depth(s) == 0 && !s->clearing && !replies_are_running(s);
+	return s->backlog.log.live == 0 && !s->clearing && !replies_are_running(s);
 }
 
 /*
@@ -1000,6 +1026,8 @@ static const struct queue *timer_queue(struct timer *t)
 		return subscriber_timer_queue(t);
 	case TIMER_PROBE:
 		return publisher_timer_queue(t);
+	case TIMER_TASK_WAIT:
+		return task_wait_timer_queue(t);
 	case TIMER_SWEEP:
 		break;
 	}
@@ -1042,6 +1070,9 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 		break;
 	case TIMER_PROBE:
 		publisher_on_probe_timer(qs, t);
+		break;
+	case TIMER_TASK_WAIT:
+		task_wait_on_timer(qs, t);
 		break;
 	case TIMER_SWEEP:
 		sweep(qs);
@@ -1542,8 +1573,9 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 	}
 	qs->mode = mode;
 	qs->awaited.idle_streak = 0;
-	/* The sweep starts the transfers of a drain, and lib/durable sees the mode in a step. */
-	if (qs->journal)
+	/* The sweep starts the transfers of a drain. lib/durable and waiters see the mode in a
+	 * step. */
+	if (qs->journal || mode == RP_QUEUES_STOPPING)
 		wake_active(qs);
 	queue_timer_by(qs, &qs->sweep, now_ns);
 }
@@ -1852,7 +1884,7 @@ static void send_status(struct rp_queues *qs, uint64_t token, enum rp_qstatus st
 
 static bool request_is_publish(const struct rp_queue_request *request)
 {
-	return request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
+	return command_publishes(request->type);
 }
 
 /*
@@ -2005,6 +2037,10 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		submit_removal(qs, q, request->token);
 		return false;
 	}
+	if (request->type == RP_QUEUE_TASK_GET && task_wait_is_needed(head, rest)) {
+		task_wait_start(qs, q, request, head, rest);
+		return false;
+	}
 	/* A body in a shared buffer need not be copied. */
 	if (qs->allocator.input) {
 		publisher_submit_shared(qs, q, request, rest, on_client_result);
@@ -2038,7 +2074,7 @@ static bool needs_shared_buffer(const struct rp_queue_request *request, struct r
 		return start.length >= sizeof(*respond) && respond->count == 1;
 	if (request->type == RP_QUEUE_PUBLISH)
 		return start.length >= sizeof(*publish) && publish->count == 1;
-	return false;
+	return request->type == RP_QUEUE_TASK_SUBMIT || request->type == RP_QUEUE_FINISH;
 }
 
 /*

@@ -14,6 +14,8 @@
  * - log, segment: the queue's messages in the order of their ids, and a single allocation of such
  *   messages.
  * - live, settled: a message is live until the message has an outcome, and is then settled.
+ * - task, outcome: a message that leaves an item in the log when the message ends, and that item;
+ *   see task.h. The engine also calls the reason for which any message leaves its outcome.
  * - summary: a message without the value and the headers.
  * - mark: what a durable queue stores about the deliveries of a message; see log/mark.h.
  * - journal: the interface to lib/durable. Only the state of a durable queue has a journal.
@@ -76,6 +78,7 @@ struct state {
 	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
 	struct shedding shedding;
 	struct group_depths *group_depths; /**< NULL until group_depth_max has applied. */
+	struct task_table *tasks;	   /**< NULL until the queue has had a task. */
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

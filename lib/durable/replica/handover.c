@@ -92,7 +92,7 @@ void handover_discard(struct durable_queue *dq)
 /* Returns true for the frames of the engine that describe delivery state. */
 static bool is_delivery_state(uint8_t type)
 {
-	if (type == FRAME_GROUP || type == FRAME_RUN_TIMES)
+	if (type == FRAME_GROUP || type == FRAME_RUN_TIMES || type == FRAME_TASK_ERROR)
 		return true;
 	return type >= FRAME_ENTRY && type <= FRAME_OUTCOME;
 }

@@ -33,6 +33,7 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/log/dedup.h>
 #include <queue/schedule/backlog.h>
+#include <queue/schedule/reservation.h>
 
 /* A handover waits for the open commands for at most this long. */
 #define QUIESCE_NS RP_NS_PER_S
@@ -536,8 +537,10 @@ void leader_step(struct durable_queue *dq)
 
 	refresh_policy(dq);
 	target = copy_set_target(dq);
-	if (leader->service == SERVICE_SERVING)
+	if (leader->service == SERVICE_SERVING) {
 		account_measure_state(dq->copy);
+		account_reserve_outcomes(dq->copy, reservation_disk_bytes(leader->state));
+	}
 	commit_flush(dq);
 	/* No follower and no file may get a log that lacks marks. */
 	load_marks(dq);

@@ -48,12 +48,6 @@ static inline bool segment_has_block_in(const struct segment *segment, enum bloc
 	return segment->block && segment->block->state == state;
 }
 
-/** Returns the id after the last descriptor of a segment that has a descriptor. */
-static inline uint64_t segment_end_id(const struct segment *segment)
-{
-	return segment->first_id + segment_desc(segment, segment->count - 1)->id_delta + 1;
-}
-
 /** Returns true if every id in the range of such a segment is live. */
 static inline bool segment_is_dense(const struct segment *segment)
 {
@@ -64,17 +58,6 @@ static inline bool segment_is_dense(const struct segment *segment)
 static inline uint64_t segment_file_bytes(const struct segment *segment)
 {
 	return segment->data_bytes + (uint64_t)segment->count * RECORD_HEADER_BYTES;
-}
-
-/** Returns the id after the last descriptor of a log, or 0 for an empty log. */
-static inline uint64_t log_end_id(const struct log *log)
-{
-	uint32_t count = log->count;
-
-	/* Only the last segment can be empty, because the log keeps it for the next append. */
-	if (count > 0 && log->segments[count - 1]->count == 0)
-		count--;
-	return count > 0 ? segment_end_id(log->segments[count - 1]) : 0;
 }
 
 /** Returns the position of an item's record in the data file. The segment must have a block. */

@@ -50,6 +50,7 @@ enum timer_type {
 	TIMER_REPLY,
 	TIMER_SUBSCRIPTION,
 	TIMER_PROBE,
+	TIMER_TASK_WAIT,
 	TIMER_SWEEP,
 };
 
@@ -143,7 +144,8 @@ struct roles {
 	/** The missed removals that this node is now executing. Deliveries wait for them. */
 	uint32_t missed_removals;
 
-	struct follower *incoming; /**< An incoming transfer, or NULL. */
+	struct task_waits *task_waits; /**< NULL unless a client of this node waits for a task. */
+	struct follower *incoming;     /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
 	/** A struct rp_queue_range for each RP_QUEUE_ACK_FAILED that waits for an attach. */
 	struct vector failed_acks;

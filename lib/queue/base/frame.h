@@ -82,6 +82,10 @@ enum frame_type {
 	/** Part of a transfer: struct frame_records, and struct frame_run_time[]. */
 	FRAME_RUN_TIMES,
 	FRAME_SPACE, /**< struct frame_space. The address is the hash for the answer. */
+	/** To a node with waiters: struct frame_task_ended, the queue's name and the task's id. */
+	FRAME_TASK_ENDED,
+	/** Part of a transfer: struct frame_task_error, and the last error of a task. */
+	FRAME_TASK_ERROR,
 	FRAME_TYPE_END
 };
 
@@ -89,6 +93,13 @@ enum frame_type {
 static inline bool frame_is_command(uint8_t type)
 {
 	return type < FRAME_RESULT || type >= RP_QUEUE_TASK_SUBMIT;
+}
+
+/** Returns true for a command with which a client adds new messages. */
+static inline bool command_publishes(uint8_t type)
+{
+	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_PUBLISH_ONCE ||
+	       type == RP_QUEUE_TASK_SUBMIT;
 }
 
 /** The command may have been executed before, because a reset may have lost the result. */
@@ -205,6 +216,14 @@ struct RP_PACKED frame_exhausted {
 	uint64_t id;
 	uint32_t deliveries;
 	uint8_t name_bytes;
+};
+
+struct RP_PACKED frame_task_ended {
+	uint8_t name_bytes;
+};
+
+struct RP_PACKED frame_task_error {
+	uint64_t id;
 };
 
 struct RP_PACKED frame_removed {

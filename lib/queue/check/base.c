@@ -158,7 +158,8 @@ void check_roles(struct check *c, const struct roles *r)
 	CHECK(c, r->queue == c->queue, "the roles belong to their queue");
 	if (r->idle) {
 		bool has_source = r->state || r->incoming || !rp_list_empty(&r->transfers);
-		bool has_client = r->publisher || !rp_list_empty(&r->subscriptions);
+		bool has_client =
+			r->publisher || r->task_waits || !rp_list_empty(&r->subscriptions);
 
 		CHECK(c, !has_source && !has_client, "an idle queue has only empty roles");
 	}

@@ -30,6 +30,7 @@ enum tally_kind {
 	TALLY_MEMORY_SUM,
 	TALLY_TENANT,
 	TALLY_LISTED_DESC, /**< A descriptor whose id is in the heap of the message's ready list. */
+	TALLY_KEPT_DESC,   /**< A descriptor whose id is in backlog.expiries. */
 	TALLY_DELAYED_DESC, /**< A descriptor whose id is in backlog.delays. */
 };
 
@@ -97,6 +98,15 @@ void schedule_inventory(struct check *c, const struct state *s);
 
 /** Checks the references between the objects of schedule_inventory(). See check_state(). */
 void check_schedule(struct check *c, const struct state *s, uint64_t restored_id);
+
+/** Adds the memory of a state's table of tasks. */
+void task_inventory(struct check *c, const struct state *s);
+
+/** Checks the table of tasks against the log, after check_schedule(). */
+void check_tasks(struct check *c, const struct state *s, uint64_t restored_id);
+
+/** Checks a queue's waiters for tasks, which may be NULL. */
+void check_task_waits(struct check *c, const struct task_waits *waits);
 
 /** Checks that no message of a queue's served state waits while a consumer could take it. */
 void check_progress(struct check *c, const struct state *s);

@@ -96,6 +96,7 @@ void check_dismantled_state(struct check *c, const struct state *s)
 	check_log(c, &s->backlog.log);
 	check_dedup(c, &s->dedup);
 	schedule_inventory(c, s);
+	task_inventory(c, s);
 	check_replies(c, s);
 	check_state_calls(c, s);
 	check_charge_to(c, s->client_memory);
@@ -107,6 +108,7 @@ void check_state(struct check *c, const struct state *s, uint64_t restored_id)
 {
 	check_dismantled_state(c, s);
 	check_schedule(c, s, restored_id);
+	check_tasks(c, s, restored_id);
 }
 
 void check_dispatch(struct check *c, const struct roles *r)

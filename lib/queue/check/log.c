@@ -37,7 +37,7 @@ static void check_segment(
 {
 	struct segment *s = log->segments[position];
 	bool is_last = position + 1 == log->count;
-	uint32_t live = 0, live_bytes = 0;
+	uint32_t live = 0, live_bytes = 0, kept = 0;
 
 	CHECK(c, s->live > 0 || is_last, "only the last segment is empty: segment %u", position);
 	for (struct log_ref r = {s, position, 0}; r.index < s->count; r.index++) {
@@ -50,6 +50,8 @@ static void check_segment(
 		if (desc->state == DESC_SETTLED)
 			continue;
 		live++;
+		if (desc->state == DESC_KEPT)
+			kept++;
 		live_bytes += log_size(&r, 1);
 		if (desc_mark(desc) > 0)
 			CHECK(c, s->is_marked, "a segment with a mark is marked: message %" PRIu64,
@@ -60,6 +62,7 @@ static void check_segment(
 	}
 	CHECK_EQUAL(c, "a segment counts its live messages", s->live, live);
 	CHECK_EQUAL(c, "a segment counts its live messages", s->live_bytes, live_bytes);
+	CHECK_EQUAL(c, "a segment counts its outcomes", s->kept, kept);
 }
 
 void check_log(struct check *c, const struct log *log)

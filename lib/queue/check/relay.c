@@ -127,6 +127,7 @@ void check_relay(struct check *c, const struct roles *r)
 
 	if (r->publisher)
 		check_publisher(c, r->publisher);
+	check_task_waits(c, r->task_waits);
 	foreach_checked (sub, c, &r->subscriptions, struct subscription, link) {
 		check_subscription(c, r, sub);
 		subscriptions++;

@@ -344,8 +344,9 @@ static void add_backlog(struct check *c, const struct backlog *b)
 	check_add_vector(c, &b->settled);
 	check_add_vector(c, &b->delays);
 	check_add_vector(c, &b->old_delays);
-	c->found.messages += b->log.live;
-	c->found.message_bytes += b->log.bytes;
+	check_add_vector(c, &b->expiries);
+	c->found.messages += b->log.live - b->kept;
+	c->found.message_bytes += b->log.bytes - b->kept_bytes;
 }
 
 static void add_group_depths(struct check *c, const struct group_depths *depths)
@@ -630,6 +631,7 @@ static void check_message(struct check *c, const struct state *s, const struct l
 	case DESC_ENTRY:
 		check_entry(c, s, r, counts);
 		break;
+	case DESC_KEPT:
 	case DESC_SETTLED:
 		break;
 	}
@@ -669,6 +671,7 @@ static void check_backlog(struct check *c, const struct state *s, uint64_t resto
 	CHECK_EQUAL(c, counted, b->ready, counts.descs[DESC_READY]);
 	CHECK_EQUAL(c, counted, b->assigned, counts.descs[DESC_ASSIGNED]);
 	CHECK_EQUAL(c, counted, b->delayed, counts.descs[DESC_DELAYED]);
+	CHECK_EQUAL(c, counted, b->kept, counts.descs[DESC_KEPT]);
 	CHECK_EQUAL(c, counted, b->parked, counts.descs[DESC_PARKED]);
 	for (unsigned state = 0; state < ENTRY_STATE_COUNT; state++)
 		CHECK_EQUAL(c, counted, b->entries[state], counts.entries[state]);
@@ -1228,6 +1231,12 @@ void check_schedule(struct check *c, const struct state *s, uint64_t restored_id
 
 /* ---- Progress ---- */
 
+/* Returns true if a task has been waiting for the space of its outcome in the queue's last step. */
+static bool task_lacks_space(const struct state *s)
+{
+	return s->tasks && s->tasks->lacks_space;
+}
+
 /* Returns true if a queue has a reason to deliver nothing now, whatever its consumers can take. */
 static bool deliveries_may_wait(const struct state *s)
 {
@@ -1241,6 +1250,9 @@ static bool deliveries_may_wait(const struct state *s)
 		return true;
 	/* The next message may be on its way from the disk, and must not be overtaken. */
 	if (s->backlog.log.pager)
+		return true;
+	/* A timer retries a task that has lacked the space for its outcome. */
+	if (task_lacks_space(s) && rp_wheel_armed(&r->timer.node))
 		return true;
 	/* A timer retries whatever has lacked memory. */
 	if (s->backlog.entries[ENTRY_ASSIGNED] >= DELIVERIES_MIN && rp_wheel_armed(&r->timer.node))

@@ -35,6 +35,8 @@
  */
 #define READ_BURST_BYTES (512u << 10)
 #define READ_PAUSE_POLLS 2
+/* A longer result of a task waits while the copies of a durable queue are behind. */
+#define PACED_RESULT_BYTES 4096
 
 /* ---- Finding and reporting messages ---- */
 
@@ -125,8 +127,7 @@ static bool reads_are_paused(const struct state *s)
 	return !memory_is_overdrawn(&s->qs->memory);
 }
 
-/* Counts a message in a result for reads_are_paused(). */
-static void count_read(struct state *s, size_t bytes)
+void ack_count_read(struct state *s, size_t bytes)
 {
 	struct workload *w = s->queue->roles->workload;
 
@@ -155,7 +156,7 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 			run->first_event + RP_QUEUE_EVENT_STRIDE * (log_id(r) - run->first_id);
 	rp_span_write((uint8_t *)(found + 1), bytes);
 	if (with_message)
-		count_read(s, bytes.length);
+		ack_count_read(s, bytes.length);
 }
 
 /* Makes a message with a part of its value the data of the result, which must be empty so far. */
@@ -215,6 +216,19 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	return count;
 }
 
+/* Takes a message that has succeeded from its consumer, if it has one. `e` may be NULL. */
+static void release_acked(struct entry *e, bool is_fault)
+{
+	if (!e || !e->run)
+		return;
+	if (e->kind == ENTRY_JOB && !is_fault) {
+		health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
+		run_time_record(e, DELIVERY_SUCCEEDED);
+	}
+	e->run->consumer->acks++;
+	consumer_release(e, /* revoke= */ false);
+}
+
 /*
  * Acks a message that has an entry, or that no consumer has any more. consumer_ack_plain() handles
  * the others. With `is_fault`, the caller has recorded the delivery's result.
@@ -223,14 +237,7 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r, bool i
 {
 	struct entry *e = entry_if_any(r);
 
-	if (e && e->run) {
-		if (e->kind == ENTRY_JOB && !is_fault) {
-			health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
-			run_time_record(e, DELIVERY_SUCCEEDED);
-		}
-		e->run->consumer->acks++;
-		consumer_release(e, /* revoke= */ false);
-	}
+	release_acked(e, is_fault);
 	/* The reply queue of a job has to learn of the end first. */
 	if (e && e->kind == ENTRY_JOB)
 		backlog_discard(s, r, RP_QUEUE_COMPLETED);
@@ -541,6 +548,31 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 
 /* ---- The commands for one message ---- */
 
+/* The error that a consumer reports. The code concerns only a task. */
+struct error {
+	struct rp_span code, reason;
+};
+
+/* Reads the error of a command from the rest of its body. */
+static struct error error_of(enum rp_queue_command type, uint8_t flags, struct rp_span rest)
+{
+	bool may_have_code = type == RP_QUEUE_RETRY || type == RP_QUEUE_FINISH;
+	struct error error = {rp_span_of(RP_CODE_WORKER_ERROR), rest};
+
+	if (!may_have_code)
+		error.code = rp_span_of(rp_process_code_name(RP_PROCESS_REJECTED));
+	else if (flags & RP_QUEUE_ERROR)
+		rp_task_error_read(rest, &error.code, &error.reason);
+	return error;
+}
+
+static void entry_keep_error(struct entry *e, struct error error)
+{
+	entry_keep_reason(e, error.reason);
+	if (entry_task(e))
+		task_set_error(e->owner, e->task, error.code, error.reason);
+}
+
 /* Returns true if the node has the memory to give a retried message its entry. */
 static bool retry_fits(const struct state *s)
 {
@@ -555,7 +587,8 @@ static bool retry_fits(const struct state *s)
  * the delivery. The message must still hold back its message group and its consumer group as any
  * other retry does, and therefore gets an entry with a delivery.
  */
-static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint64_t delay_ns)
+static enum rp_qstatus retry_late(
+	struct state *s, const struct log_ref *r, uint64_t delay_ns, struct error error)
 {
 	bool has_summary;
 	struct entry *e;
@@ -569,6 +602,8 @@ static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint
 	}
 	e = backlog_entry(s, r);
 	e->deliveries = RP_MAX(e->deliveries, 1u);
+	if (entry_task(e))
+		entry_keep_error(e, error);
 	entry_seek_group(e);
 	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
 	entry_record(e);
@@ -598,19 +633,46 @@ static void extend_late(struct state *s, const struct log_ref *r)
  * retry of a parked message, succeed without effect.
  */
 static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
+	enum rp_queue_command type, uint64_t delay_ns, struct error error)
 {
 	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
-		return retry_late(s, r, delay_ns);
+		return retry_late(s, r, delay_ns, error);
 	if (type == RP_QUEUE_DISCARD) {
 		struct entry *e = backlog_entry(s, r);
 
 		STATE_COUNT(s, rejects, 1);
-		entry_keep_reason(e, reason);
+		entry_keep_error(e, error);
 		backlog_discard(s, r, RP_QUEUE_REJECTED);
 	} else if (type == RP_QUEUE_EXTEND) {
 		extend_late(s, r);
 	}
+	return RP_Q_OK;
+}
+
+/* Brings a message into memory, or interrupts the command and returns RP_Q_STALL. */
+static enum rp_qstatus await_message(struct state *s, const struct log_ref *r)
+{
+	bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+
+	if (is_in_memory)
+		return RP_Q_OK;
+	progress_await_read(s, NULL);
+	return RP_Q_STALL;
+}
+
+enum rp_qstatus ack_admit_read(struct state *s, const struct log_ref *r)
+{
+	enum rp_qstatus status = await_message(s, r);
+
+	if (status != RP_Q_OK)
+		return status;
+	if (reads_are_paused(s)) {
+		progress_save(s, NULL);
+		return RP_Q_STALL;
+	}
+	/* The session keeps a copy of the message until the result is confirmed. */
+	if (log_buffer(r) && !memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
+		return RP_Q_LIMIT;
 	return RP_Q_OK;
 }
 
@@ -621,26 +683,16 @@ static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
 static enum rp_qstatus get_message(
 	struct state *s, const struct log_ref *r, uint8_t flags, const struct rp_queue_slice *slice)
 {
-	bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+	bool wants_value = !(flags & RP_QUEUE_WITHOUT_VALUE);
+	enum rp_qstatus status = wants_value ? ack_admit_read(s, r) : await_message(s, r);
 
-	if (!is_in_memory) {
-		progress_await_read(s, NULL);
-		return RP_Q_STALL;
-	}
-	if (flags & RP_QUEUE_WITHOUT_VALUE) {
+	if (status != RP_Q_OK)
+		return status;
+	if (!wants_value) {
 		report_slice(s, r, (struct rp_queue_slice){0});
-		return RP_Q_OK;
-	}
-	if (reads_are_paused(s)) {
-		progress_save(s, NULL);
-		return RP_Q_STALL;
-	}
-	/* The session keeps a copy of the message until the result is confirmed. */
-	if (log_buffer(r) && !memory_fits(s->client_memory, 0, MEMORY_PROGRESS))
-		return RP_Q_LIMIT;
-	if (slice) {
+	} else if (slice) {
 		report_slice(s, r, *slice);
-		count_read(s, s->qs->found.length);
+		ack_count_read(s, s->qs->found.length);
 	} else {
 		report_found(s, r, /* with_message= */ true);
 	}
@@ -669,7 +721,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 	bool is_fault = type != RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_FAULT);
 	bool must_park;
 
-	entry_keep_reason(e, reason);
+	entry_keep_error(e, error_of(type, ref->flags, reason));
 	/* A part of the job's response is lost, so the job fails instead of being rejected. */
 	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
 		job_fail(e, RP_QUEUE_FAILED);
@@ -808,8 +860,105 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 		return execute_orphaned(s, &r, type, ref, body);
 	/* No consumer of this dispatcher has the message. */
 	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
-		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
+		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS,
+			error_of(type, ref->flags, body));
 	if (may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node))
 		return RP_Q_NO_DISPATCHER;
 	return RP_Q_NOT_FOUND;
+}
+
+/* ---- RP_QUEUE_FINISH ---- */
+
+/* Ends a message for good with an error. Without a dead-letter queue, a plain message is parked. */
+static enum rp_qstatus finish_with_error(
+	struct state *s, const struct log_ref *r, struct error error, bool is_fault)
+{
+	bool has_summary, must_park;
+	struct entry *e;
+
+	/* The command is a repetition, or is late for a message that has failed too often. */
+	if (message_is_parked(r))
+		return RP_Q_OK;
+	has_summary = state_fetch_summary(s, r, FETCH_ONE);
+	if (!has_summary) {
+		progress_await_read(s, NULL);
+		return RP_Q_STALL;
+	}
+	e = backlog_entry(s, r);
+	must_park = e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s);
+	entry_keep_error(e, error);
+	STATE_COUNT(s, rejects, 1);
+	if (e->run)
+		consumer_fail(e, must_park ? FAILURE_PARK : FAILURE_DISCARD, 0, is_fault);
+	else if (must_park)
+		entry_park(e);
+	else
+		backlog_discard(s, r, RP_QUEUE_REJECTED);
+	return RP_Q_OK;
+}
+
+/* Returns true if a result has been interrupted by backpressure. No refusal applies to a result. */
+static bool result_must_wait(struct state *s, size_t bytes)
+{
+	enum rp_qstatus status;
+
+	if (!s->journal || bytes <= PACED_RESULT_BYTES)
+		return false;
+	status = s->qs->journal->admit(s, bytes, bytes, MEMORY_PROGRESS);
+	if (status == RP_Q_STALL)
+		progress_await_read(s, NULL);
+	return status == RP_Q_STALL;
+}
+
+static enum rp_qstatus finish_task(
+	struct state *s, const struct log_ref *r, struct rp_span result, bool is_fault)
+{
+	bool is_interrupted;
+
+	if (result.length > task_at(s, r)->max_bytes) {
+		const struct error too_large = {
+			rp_span_of(rp_process_code_name(RP_PROCESS_TOO_LARGE)),
+			rp_span_of("the result exceeded max_bytes or limits.message_bytes")};
+
+		return finish_with_error(s, r, too_large, is_fault);
+	}
+	is_interrupted = result_must_wait(s, result.length);
+	if (is_interrupted)
+		return RP_Q_STALL;
+	if (is_fault || s->consumers.has_faults)
+		record_ack(r, 1, is_fault);
+	release_acked(entry_if_any(r), is_fault);
+	backlog_complete_task(s, r, result);
+	return RP_Q_OK;
+}
+
+RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, struct rp_span body)
+{
+	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	struct ack ack = {.node = node};
+	bool is_fault;
+	struct log_ref r;
+
+	progress_forget(s);
+	if (!ref)
+		return RP_Q_INVALID;
+	ack.consumer = consumer_find(s, ref->consumer);
+	ack.flags = ref->flags & RP_QUEUE_FAULT;
+	is_fault = ack.flags != 0;
+	if (!find_stored(s, ref->id, &r)) {
+		bool may_exist = may_be_elsewhere(s, ref->id, ack.consumer, node);
+
+		return may_exist ? RP_Q_NO_DISPATCHER : RP_Q_NOT_FOUND;
+	}
+	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER) && !may_ack(s, &r, ack.consumer)) {
+		STATE_COUNT(s, acks_refused, 1);
+		return RP_Q_NOT_HOLDER;
+	}
+	if (ref->flags & RP_QUEUE_ERROR)
+		return finish_with_error(
+			s, &r, error_of(RP_QUEUE_FINISH, ref->flags, body), is_fault);
+	if (log_desc(&r)->is_task)
+		return finish_task(s, &r, body, is_fault);
+	ack_from(s, &ack, ref->id, /* limit= */ 1);
+	return RP_Q_OK;
 }

@@ -66,6 +66,8 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 	/* A cancelled job only occupies its worker's slot. */
 	if (e && e->cancelled)
 		return;
+	if (desc->state == DESC_KEPT && desc->until_ns <= s->qs->now_ns)
+		return;
 	/* No worker can ack a restored message, whose id is new, so an ack deadline is not saved.
 	 */
 	if (desc->state == DESC_DELAYED)
@@ -240,6 +242,9 @@ static void import_message(
 			qs->journal->mark(s, &r, desc_mark(log_desc(&r)));
 	}
 	backlog_schedule(s, &r);
+	work_spend(qs, IMPORT_WORK + bytes.length / PAGE_BYTES_PER_WORK);
+	if (log_desc(&r)->state == DESC_KEPT)
+		return;
 	if (saved->outcome != RP_QUEUE_ACKED) {
 		/* The message was on its way to the dead-letter queue. RP_QUEUE_ACKED means none.
 		 */
@@ -251,7 +256,6 @@ static void import_message(
 	} else if (saved->deliveries > 0 && due_ns > qs->now_ns) {
 		import_retry(s, &r, due_ns);
 	}
-	work_spend(qs, IMPORT_WORK + bytes.length / PAGE_BYTES_PER_WORK);
 }
 
 /* Decides whether the queue takes a page. RP_Q_STALL means an interrupted command. */

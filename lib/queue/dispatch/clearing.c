@@ -37,7 +37,7 @@ void clearing_end(struct state *s, enum rp_qstatus status)
 
 /*
  * Returns true if a clearing takes a message. Both kinds take the ready and the delayed plain
- * messages. Only a purge also takes parked messages and waiting jobs.
+ * messages. Only a purge also takes parked messages, waiting jobs and waiting tasks.
  */
 static bool may_clear(const struct clearing *c, const struct log_ref *r)
 {
@@ -45,6 +45,8 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 	bool is_purge = c->outcome == RP_QUEUE_PURGED;
 	const struct entry *e;
 
+	if (desc->is_task && !is_purge)
+		return false;
 	if (message_is_parked(r))
 		return is_purge;
 	if (desc->state != DESC_ENTRY)
@@ -78,6 +80,7 @@ static void clear_messages(struct state *s)
 			c->left = 0;
 			return;
 		}
+		log_pass_outcomes(&r);
 		c->next_id = log_id(&r) + 1;
 		if (may_clear(c, &r)) {
 			c->left--;

@@ -11,12 +11,15 @@ static inline struct entry *entry_if_any(const struct log_ref *r)
 	return desc_entry(log_desc(r));
 }
 
-/** Returns false for a message that has left the queue, or that is being discarded. */
+/** Returns false for a message that has left the queue or is being discarded, and for an outcome.
+ */
 static inline bool message_is_stored(const struct log_ref *r)
 {
 	const struct entry *e = entry_if_any(r);
 
-	return e ? e->state != ENTRY_DISCARDING : log_desc(r)->state != DESC_SETTLED;
+	if (e)
+		return e->state != ENTRY_DISCARDING;
+	return log_desc(r)->state != DESC_SETTLED && log_desc(r)->state != DESC_KEPT;
 }
 
 /** Appends bytes to the data of the result that is being built. */

@@ -27,6 +27,7 @@
 #include <queue/dispatch/publish.h>
 #include <queue/dispatch/scan.h>
 #include <queue/dispatch/session.h>
+#include <queue/dispatch/task_report.h>
 #include <queue/journal.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/affinity_index.h>
@@ -327,10 +328,13 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_JOB_CONTINUE:
 		return job_execute(s, type, f->rest, command->age_ns, result);
 	case RP_QUEUE_TASK_SUBMIT:
+		return publish_task(s, f->node, f->rest, command->age_ns, result);
 	case RP_QUEUE_TASK_GET:
+		return task_get(s, f->node, f->rest);
 	case RP_QUEUE_TASK_CANCEL:
+		return task_cancel(s, f->rest);
 	case RP_QUEUE_FINISH:
-		break;
+		return ack_execute_finish(s, f->node, f->rest);
 	}
 	return RP_Q_INVALID;
 }
@@ -978,6 +982,8 @@ void dispatcher_step(struct state *s)
 		work_allow(qs);
 		backlog_expire(s);
 	}
+	if (s->backlog.kept > 0)
+		backlog_expire_outcomes(s);
 	is_dispatched = consumers_dispatch(s);
 	if (reservation_spare(&s->backlog) > RESERVATION_SPARE_MAX && is_dispatched)
 		reservation_set(s, s->backlog.assigned);

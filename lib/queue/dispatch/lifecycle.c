@@ -116,6 +116,8 @@ bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 	if (is_done)
 		is_done = backlog_fini(s, outcome);
 	if (is_done)
+		is_done = task_table_fini(s);
+	if (is_done)
 		is_done = groups_fini(s);
 	if (is_done)
 		is_done = group_depths_fini(s);

@@ -24,6 +24,7 @@
 #include <queue/journal.h>
 #include <queue/relay/removal.h>
 #include <queue/schedule/group_depth.h>
+#include <queue/schedule/reservation.h>
 #include <queue/schedule/trace.h>
 
 /* The flags that a client may set on a plain message and on a job. */
@@ -31,11 +32,14 @@
 #define JOB_FLAGS                                                                    \
 	(RP_MESSAGE_JOB | RP_MESSAGE_RAW | RP_MESSAGE_ENCODED | RP_MESSAGE_HEADERS | \
 		RP_MESSAGE_ATTRIBUTES)
+#define TASK_FLAGS (RP_MESSAGE_TASK | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)
 /* The flags of a message that is enqueued without a look at its fields. */
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
 /* The work of enqueueing one message on the slow path. */
 #define ENQUEUE_WORK 16
 #define GROUP_CHECK_WORK 8
+/* About the memory of an outcome on disk. */
+#define KEPT_MEMORY_BYTES 128
 
 /* ---- The limits of the queue and of the node ---- */
 
@@ -46,6 +50,7 @@ struct admission {
 	uint64_t state_bytes; /* The memory for the entries and the keys of the messages. */
 	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
+	bool is_task;		/* No old message is dropped for a task. */
 	bool is_charged;	/* The memory quota on this node already pays for the messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
@@ -65,10 +70,13 @@ static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count,
 	 * DISCARDING_MAX of them.
 	 */
 	uint32_t discarding = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
+	uint64_t limit_bytes = state_bytes_limit(s);
 
-	if ((uint64_t)count + backlog_depth(s) - discarding > state_depth_limit(s))
+	/* The log's totals include the kept outcomes. */
+	if ((uint64_t)count + b->log.live - discarding > state_depth_limit(s))
 		return RP_Q_QUEUE_DEPTH;
-	if (b->log.bytes - b->discarding_bytes + bytes > state_bytes_limit(s))
+	bytes += reservation_outcome_bytes(s, limit_bytes);
+	if (b->log.bytes - b->discarding_bytes + bytes > limit_bytes)
 		return RP_Q_QUEUE_BYTES;
 	return RP_Q_OK;
 }
@@ -91,8 +99,11 @@ static bool drops_for(const struct rp_queue_policy *policy, enum rp_qstatus refu
 static bool drop_can_help(const struct state *s, const struct admission *a, enum rp_qstatus refusal,
 	uint64_t needed_bytes)
 {
-	/* The messages would not even fit into an empty queue. */
-	if (a->count > state_depth_limit(s) || a->bytes > state_bytes_limit(s))
+	/* The messages would not even fit into a queue that has only its outcomes. */
+	if ((uint64_t)a->count + s->backlog.kept > state_depth_limit(s) ||
+		a->bytes + s->backlog.kept_bytes > state_bytes_limit(s))
+		return false;
+	if (a->is_task)
 		return false;
 	/* Further dropped messages would only pile up in front of the dead-letter queue. */
 	if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
@@ -142,7 +153,7 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 				s, &(struct command_progress){.dropped_bytes = a.dropped_bytes});
 			return RP_Q_STALL;
 		}
-		freed_bytes = backlog_drop_oldest(s);
+		freed_bytes = backlog_drop_oldest(s, /* needs_depth= */ status == RP_Q_QUEUE_DEPTH);
 		if (freed_bytes == 0)
 			return status;
 		a.dropped_bytes += freed_bytes;
@@ -165,6 +176,9 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 		s->policy->bytes_max ? s->policy->bytes_max : s->qs->config.limits.bytes_max;
 
 	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
+		return false;
+	/* Running tasks may have reserved a part of the limit. */
+	if (s->tasks)
 		return false;
 	return memory_fits_node(
 		s->memory, bytes + count * sizeof(struct log_desc), MEMORY_NEW_WORK);
@@ -198,6 +212,36 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 		STATE_COUNT(s, refused_no_consumer, 1);
 	else if (status == RP_Q_DEADLINE)
 		STATE_COUNT(s, refused_deadline, 1);
+}
+
+/* Returns true if the kept outcomes of tasks take much of the limit that has caused a refusal. */
+static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal)
+{
+	const struct backlog *b = &s->backlog;
+	const struct rp_quota *quota = s->policy->quota;
+	uint64_t memory_bytes =
+		(uint64_t)b->kept * KEPT_MEMORY_BYTES + (b->log.pager ? 0 : b->kept_bytes);
+
+	if (b->kept == 0)
+		return false;
+	if (refusal == RP_Q_QUEUE_DEPTH)
+		return b->kept >= backlog_depth(s);
+	if (refusal == RP_Q_QUEUE_BYTES)
+		return b->kept_bytes >= b->log.bytes / 2;
+	if (refusal == RP_Q_QUEUE_BUFFERS)
+		return memory_bytes >= memory_budget_bytes(s->memory) / 2;
+	if (refusal == RP_Q_QUOTA_MEMORY && quota)
+		return memory_bytes >= (uint64_t)quota->limits[RP_QUOTA_memory_bytes] / 2;
+	if (refusal == RP_Q_QUOTA_DISK && quota)
+		return b->kept_bytes >= (uint64_t)quota->limits[RP_QUOTA_disk_bytes] / 2;
+	return false;
+}
+
+/* Counts a refused publish, and returns the status that names the real cause. */
+static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status)
+{
+	count_refusal(s, status);
+	return outcomes_are_to_blame(s, status) ? RP_Q_OUTCOMES_FULL : status;
 }
 
 /* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
@@ -243,6 +287,9 @@ static bool is_deduplicated(const struct state *s, const struct rp_message *m, u
 	struct rp_fields fields;
 
 	if (!s->policy->dedup_ns || (flags & RP_QUEUE_PUBLISH_DEAD_LETTER))
+		return false;
+	/* The table of tasks recognises a repeated task. */
+	if (rp_flags_have_task(m->flags))
 		return false;
 	/* The window applies to every plain message, and to a job without a reply queue. */
 	if (!(m->flags & RP_MESSAGE_JOB) || !rp_fields_read(&fields, m))
@@ -636,10 +683,8 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 		return RP_Q_INVALID;
 	is_slow = needs_slow_path(s, head, &summary);
 	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
-	if (status != RP_Q_OK) {
-		count_refusal(s, status);
-		return status;
-	}
+	if (status != RP_Q_OK)
+		return refuse(s, status);
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
@@ -660,7 +705,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 /* Answers a repeated publish with the id of the original message. */
 static enum rp_qstatus confirm_duplicate(
-	struct state *s, const struct dedup_key *original, struct frame_result *result)
+	struct state *s, uint64_t original_id, struct frame_result *result)
 {
 	enum rp_qstatus status = RP_Q_OK;
 
@@ -676,7 +721,7 @@ static enum rp_qstatus confirm_duplicate(
 	STATE_COUNT(s, deduplicated, 1);
 	/* The count of a publish is the number of duplicates. */
 	result->count = 1;
-	result->first_id = original->id;
+	result->first_id = original_id;
 	return RP_Q_OK;
 }
 
@@ -705,7 +750,7 @@ RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct 
 	key = (struct rp_span){text, 1u + once->name_bytes};
 	original = dedup_find(s, key);
 	if (original)
-		return confirm_duplicate(s, original, result);
+		return confirm_duplicate(s, original->id, result);
 
 	head = span_take(&body, sizeof(*head));
 	status = publish_batch(s, node, head, body, age_ns, result);
@@ -715,14 +760,84 @@ RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct 
 	return status;
 }
 
+/* ---- RP_QUEUE_TASK_SUBMIT ---- */
+
+/* Returns true if untrusted bytes are a single unfinished task that the caller may submit. */
+static bool is_new_task(struct rp_span bytes, const struct rp_task_request *request)
+{
+	struct rp_batch_summary summary;
+	struct rp_fields fields;
+	struct rp_message m;
+
+	if (!rp_batch_check(bytes, 1, &summary) || (summary.flags & ~TASK_FLAGS))
+		return false;
+	m = rp_message_read(bytes.data);
+	if (!rp_task_id_is_valid(m.key) || !rp_fields_read(&fields, &m))
+		return false;
+	if (!rp_fields_have_task(&fields) || rp_task_is_finished(fields.task.state))
+		return false;
+	return fields.task.submitter == request->caller;
+}
+
+/* Decides whether the queue takes a valid task. RP_Q_STALL means an interrupted command. */
+static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, struct rp_span bytes)
+{
+	const struct admission admission = {.count = 1,
+		.bytes = bytes.length,
+		.state_bytes = TASK_BYTES,
+		.use = MEMORY_NEW_WORK,
+		.is_task = true};
+	enum rp_qstatus status = RP_Q_OK;
+
+	if (m->value.length > s->qs->config.limits.value_bytes_max)
+		return RP_Q_TOO_LARGE;
+	if (s->policy->fail_fast && rp_list_empty(&s->consumers.all))
+		return RP_Q_NO_CONSUMER;
+	if (s->policy->group_depth_max)
+		status = admit_groups(s, bytes, /* flags= */ 0, /* dropped_bytes= */ 0);
+	if (status == RP_Q_OK && s->asks_journal)
+		status = journal_reserve(s, bytes, &admission);
+	return status == RP_Q_OK ? admit(s, admission) : status;
+}
+
+RP_NOINLINE enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body,
+	uint64_t age_ns, struct frame_result *result)
+{
+	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	enum rp_qstatus status;
+	struct rp_message m;
+	struct log_ref known;
+
+	progress_forget(s);
+	if (!request || !is_new_task(body, request) || s->queue->is_inbox)
+		return RP_Q_INVALID;
+	m = rp_message_read(body.data);
+	if (task_table_find(s, m.key, &known)) {
+		if (!task_is_visible(&known, request))
+			return RP_Q_DENIED;
+		return confirm_duplicate(s, log_id(&known), result);
+	}
+	status = admit_task(s, &m, body);
+	if (status != RP_Q_OK)
+		return refuse(s, status);
+
+	result->first_id = s->queue->next_id;
+	enqueue_message(s, &m, body, /* flags= */ 0, s->qs->now_ns - age_ns);
+	work_spend(s->qs, ENQUEUE_WORK);
+	if (s->queue->roles->trace_count > 0)
+		trace_enqueued(s, result->first_id, node);
+	return RP_Q_OK;
+}
+
 /* ---- RP_QUEUE_MERGE ---- */
 
-/* Returns true if a batch consists of `count` valid plain messages. */
+/* Returns true if a batch consists of `count` valid plain messages, tasks and outcomes. */
 static bool is_plain_batch(struct rp_span batch, uint32_t count)
 {
 	struct rp_batch_summary summary;
 
-	if (!rp_batch_check(batch, count, &summary) || (summary.flags & ~PLAIN_FLAGS))
+	if (!rp_batch_check(batch, count, &summary) ||
+		(summary.flags & ~(PLAIN_FLAGS | TASK_FLAGS)))
 		return false;
 	while (batch.length > 0) {
 		struct rp_message m = rp_batch_take(&batch);
@@ -746,7 +861,7 @@ static void merge_message(
 		return;
 	backlog_schedule(s, &r);
 	/* Only a message that has been delivered or parked needs an entry for its history. */
-	if (mark == 0)
+	if (mark == 0 || log_desc(&r)->state == DESC_KEPT)
 		return;
 	e = backlog_entry(s, &r);
 	e->deliveries = mark & ~MARK_PARKED;

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The commands that add messages: RP_QUEUE_PUBLISH, RP_QUEUE_PUBLISH_ONCE and RP_QUEUE_MERGE.
+ * The commands that add messages: RP_QUEUE_PUBLISH, _PUBLISH_ONCE, _TASK_SUBMIT and _MERGE.
  *
  * A command adds all of its messages or none, so it first checks the whole batch, and then changes
  * the queue. A batch of plain messages is appended with one copy. Any other batch takes the slow
@@ -26,6 +26,10 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 
 /** Executes RP_QUEUE_PUBLISH_ONCE, in the same way as publish_batch(). */
 enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result);
+
+/** Executes RP_QUEUE_TASK_SUBMIT, in the same way as publish_batch(). */
+enum rp_qstatus publish_task(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);
 
 /** Executes RP_QUEUE_MERGE from `node`, and returns its status. */

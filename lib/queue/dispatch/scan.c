@@ -17,7 +17,7 @@
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
 #include <queue/journal.h>
-#include <queue/schedule/requeue.h>
+#include <queue/schedule/orphan.h>
 
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define VISITS_MAX 4096
@@ -75,17 +75,6 @@ static bool apply_filter(struct state *s, const struct log_ref *r, struct rp_spa
 			return true;
 	}
 	return false;
-}
-
-/* Takes a message from its consumer, if one has the message, and revokes the delivery. */
-static void revoke_if_unacked(struct state *s, const struct log_ref *r)
-{
-	struct entry *e;
-
-	if (!message_run(r))
-		return;
-	e = backlog_entry(s, r);
-	consumer_release(e, /* revoke= */ true);
 }
 
 /* ---- RP_QUEUE_STAT ---- */
@@ -148,7 +137,7 @@ static void stat_totals(
 
 	stat->next_id = s->queue->next_id;
 	/* A message counts until its dead-letter queue has it, but not for any consumer. */
-	stat->bytes = b->log.bytes;
+	stat->bytes = b->log.bytes - b->kept_bytes;
 	stat->depth = backlog_depth(s);
 	/* The messages that stay in the queue are each excluded, delivered or undelivered. */
 	staying = stat->depth - b->entries[ENTRY_DISCARDING];
@@ -186,6 +175,12 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 		status = begin_visit(s, &progress, &r, filter);
 		if (status != RP_Q_OK)
 			return status;
+		/* The outcomes of tasks must not hide the oldest messages. */
+		if (log_desc(&r)->state == DESC_KEPT) {
+			log_pass_outcomes(&r);
+			work_spend(s->qs, 1);
+			continue;
+		}
 		progress.visited++;
 		if (progress.visited % STAT_VISITS_PER_WORK == 0)
 			work_spend(s->qs, 1);
@@ -274,6 +269,7 @@ RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 		if (status != RP_Q_OK)
 			return status;
 		progress.visited++;
+		log_pass_outcomes(&r);
 		progress.next_id = log_id(&r) + 1;
 		work_spend(s->qs, 1);
 		matches = apply_filter(s, &r, filter);
@@ -300,16 +296,42 @@ static bool purge_seek(struct state *s, const struct rp_queue_purge *range, stru
 {
 	bool is_found;
 
-	if (range->act == RP_QUEUE_REMOVE_ANY)
+	if (range->act == RP_QUEUE_REMOVE_ANY || range->act == RP_QUEUE_REMOVE_OUTCOMES)
 		is_found = log_seek(&s->backlog.log, range->first_id, r);
 	else
 		is_found = backlog_seek_parked(s, range->first_id, r);
+	if (is_found && range->act == RP_QUEUE_REMOVE_ANY)
+		log_pass_outcomes(r);
 	return is_found && log_id(r) < range->end_id;
 }
 
+/* Applies the act of a purge to the item at `r`. Returns false if the act leaves the item alone. */
+static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, struct rp_span filter)
+{
+	bool matches;
+
+	if (act == RP_QUEUE_REMOVE_OUTCOMES) {
+		if (log_desc(r)->state != DESC_KEPT)
+			return false;
+		backlog_forget_task(s, r, RP_QUEUE_PURGED);
+		work_spend(s->qs, CANCEL_WORK);
+		return true;
+	}
+	matches = apply_filter(s, r, filter);
+	if (!matches)
+		return false;
+	message_revoke(s, r);
+	if (act == RP_QUEUE_REQUEUE_PARKED)
+		backlog_unpark(s, r);
+	else
+		backlog_discard(s, r, RP_QUEUE_PURGED);
+	return true;
+}
+
 /*
- * Discards the messages of a range of ids that match a filter, or requeues the parked ones among
- * them, as the request's `act` says. One command visits at most VISITS_MAX messages.
+ * Discards the messages of a range of ids that match a filter, requeues the parked ones among
+ * them, or removes the outcomes, as the request's `act` says. One command visits at most VISITS_MAX
+ * messages.
  */
 RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
@@ -320,14 +342,16 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct rp_queue_purge remaining;
 	struct log_ref r;
 
-	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_REMOVE_OUTCOMES || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+		return RP_Q_INVALID;
+	if (in->act == RP_QUEUE_REMOVE_OUTCOMES && filter.length > 0)
 		return RP_Q_INVALID;
 	remaining = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
 		.end_id = RP_MIN(in->end_id, s->queue->next_id),
 		.act = in->act};
 	while (purge_seek(s, &remaining, &r)) {
 		enum rp_qstatus status;
-		bool matches;
+		bool is_purged;
 
 		if (progress.visited == VISITS_MAX) {
 			/* The client sends the rest of the range as a further command. */
@@ -342,15 +366,9 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 		progress.visited++;
 		remaining.first_id = log_id(&r) + 1;
 		work_spend(s->qs, 1);
-		matches = apply_filter(s, &r, filter);
-		if (!matches)
-			continue;
-		revoke_if_unacked(s, &r);
-		if (in->act == RP_QUEUE_REQUEUE_PARKED)
-			backlog_unpark(s, &r);
-		else
-			backlog_discard(s, &r, RP_QUEUE_PURGED);
-		progress.count++;
+		is_purged = purge_item(s, &r, in->act, filter);
+		if (is_purged)
+			progress.count++;
 	}
 	result->count = progress.count;
 	return RP_Q_OK;
@@ -375,8 +393,13 @@ RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 			return;
 		}
 		progress.next_id = log_id(&r) + 1;
-		if (message_is_stored(&r)) {
-			revoke_if_unacked(s, &r);
+		if (log_desc(&r)->is_task) {
+			message_revoke(s, &r);
+			backlog_forget_task(s, &r, RP_QUEUE_PURGED);
+			work_spend(s->qs, CANCEL_WORK);
+			progress.count++;
+		} else if (message_is_stored(&r)) {
+			message_revoke(s, &r);
 			backlog_discard(s, &r, RP_QUEUE_PURGED);
 			progress.count++;
 		}

@@ -183,6 +183,8 @@ static void segment_add(struct segment *s, struct log_desc desc, uint64_t id, ui
 	s->data_bytes += bytes;
 	if (desc_mark(&desc) > 0)
 		s->is_marked = true;
+	if (desc.state == DESC_KEPT)
+		s->kept++;
 	if (desc.state != DESC_SETTLED) {
 		s->live++;
 		s->live_bytes += bytes;
@@ -532,6 +534,7 @@ RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 		uint32_t next = r->position + 1;
 		const uint8_t *candidate;
 
+		log_pass_outcomes(r);
 		for (; r->index < r->segment->count; r->index++) {
 			if (log_desc(r)->state == DESC_READY)
 				return true;
@@ -551,6 +554,8 @@ RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 
 void log_set_ready(struct log *log, const struct log_ref *r)
 {
+	if (log_desc(r)->state == DESC_KEPT)
+		r->segment->kept--;
 	desc_set_state(log_desc(r), DESC_READY);
 	log_desc(r)->owner = NULL;
 	log_desc(r)->has_wait = false;
@@ -566,7 +571,28 @@ void log_store_mark(struct log *log, const struct log_ref *r, struct mark mark)
 	log_desc(r)->has_wait = mark.wait.bits != 0;
 }
 
+void log_keep(const struct log_ref *r, uint64_t until_ns)
+{
+	struct log_desc *desc = log_desc(r);
+
+	if (desc->state != DESC_KEPT)
+		r->segment->kept++;
+	desc_set_state(desc, DESC_KEPT);
+	desc_set_mark(desc, 0);
+	desc->until_ns = until_ns;
+}
+
 /* ---- Removing messages ---- */
+
+/* Takes the outcomes among `count` messages that are about to settle out of their segment's count.
+ */
+static RP_NOINLINE void uncount_kept(const struct log_ref *r, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++) {
+		if (segment_desc(r->segment, r->index + i)->state == DESC_KEPT)
+			r->segment->kept--;
+	}
+}
 
 /*
  * Returns true if a segment stays after its last message has settled. The last segment is reused,
@@ -585,6 +611,8 @@ void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint
 	struct segment *s = r->segment;
 
 	RP_ASSERT(count <= s->live);
+	if (s->kept > 0)
+		uncount_kept(r, count);
 	log->live -= count;
 	log->bytes -= bytes;
 	s->live -= count;
@@ -800,8 +828,9 @@ static void summary_append(
 /* Returns true if the engine reads the message's summary without being able to wait for a file. */
 static bool summary_is_required(const struct log_desc *desc, const struct rp_message *summary)
 {
-	return desc->state == DESC_ASSIGNED || desc->state == DESC_ENTRY || desc->keeps_summary ||
-	       (summary->flags & RP_MESSAGE_JOB);
+	if ((summary->flags & RP_MESSAGE_JOB) || rp_flags_have_task(summary->flags))
+		return true;
+	return desc->state == DESC_ASSIGNED || desc->state == DESC_ENTRY || desc->keeps_summary;
 }
 
 /* One attempt to encode the summaries of a segment. The offsets refer to `out`. */

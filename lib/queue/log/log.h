@@ -13,9 +13,10 @@
  * A large message has a segment of its own, which refers to a shared buffer. In the log of a queue
  * on disk, a segment can be *paged out*: the segment keeps its descriptors, and the messages are
  * only in a file. Such a segment may keep the *summary* of a message, which is the message without
- * its value and its headers. The summaries of jobs, of unacked messages and of messages with a side
- * entry are always kept. The other summaries are kept if they are few, or small beside the values.
- * A message with attributes whose summary is not kept keeps its schedule (fields.h) instead.
+ * its value and its headers. The summaries of jobs, of tasks and outcomes, of unacked messages and
+ * of messages with a side entry are always kept. The other summaries are kept if they are few, or
+ * small beside the values. A message with attributes whose summary is not kept keeps its schedule
+ * (fields.h) instead.
  *
  * Invariants, which check/log.c verifies:
  * - The ids ascend through the whole log, with or without gaps.
@@ -59,11 +60,12 @@ struct log_desc {
 			uint32_t backoffs : 3;	    /**< As entry.backoffs. */
 			/** The mark has `wait` in DESC_READY, and otherwise follows `owner`. */
 			uint32_t has_wait : 1;
+			uint32_t is_task : 1;  /**< The message is a task or an outcome. */
 			uint32_t forgiven : 4; /**< The deliveries that do not count as failures. */
 			uint32_t parked : 1;   /**< Set with log_mark(). */
 			/** When ready, the message is on a list even if the queue has no filter. */
 			uint32_t is_scheduled : 1;
-			uint32_t deliveries : 18; /**< Set with log_mark(). */
+			uint32_t deliveries : 17; /**< Set with log_mark(). */
 		};
 	};
 };
@@ -95,6 +97,7 @@ struct segment {
 	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
 	uint32_t is_marked : 1; /**< A descriptor may have a mark. */
 	uint32_t cached_bytes;	/**< The memory for which no account pays; see log_cache(). */
+	uint32_t kept;		/**< The live messages in state DESC_KEPT. */
 	/** The messages, the pointer to their buffer, or the summaries. */
 	_Alignas(8) uint8_t bytes[];
 };
@@ -154,6 +157,23 @@ static inline struct log_desc *log_desc(const struct log_ref *r)
 static inline uint64_t log_id(const struct log_ref *r)
 {
 	return r->segment->first_id + log_desc(r)->id_delta;
+}
+
+/** Returns the id after the last descriptor of a segment that has a descriptor. */
+static inline uint64_t segment_end_id(const struct segment *segment)
+{
+	return segment->first_id + segment_desc(segment, segment->count - 1)->id_delta + 1;
+}
+
+/** Returns the id after the last descriptor of a log, or 0 for an empty log. */
+static inline uint64_t log_end_id(const struct log *log)
+{
+	uint32_t count = log->count;
+
+	/* Only the last segment can be empty, because the log keeps it for the next append. */
+	if (count > 0 && log->segments[count - 1]->count == 0)
+		count--;
+	return count > 0 ? segment_end_id(log->segments[count - 1]) : 0;
 }
 
 /** Returns the encoded size of `count` messages that follow each other in one segment. */
@@ -286,6 +306,16 @@ static inline bool log_next(const struct log *log, struct log_ref *r)
 	return r->segment->count > 0;
 }
 
+/**
+ * Moves a position to the last descriptor of its segment if the segment has only outcomes, so that
+ * a walk over the messages passes the segment in one step.
+ */
+static inline void log_pass_outcomes(struct log_ref *r)
+{
+	if (r->segment->kept > 0 && r->segment->kept == r->segment->live)
+		r->index = r->segment->count - 1;
+}
+
 /** Advances a position to the next message in state DESC_READY. Returns false at the end. */
 bool log_next_ready(struct log *log, struct log_ref *r);
 
@@ -294,6 +324,9 @@ void log_set_ready(struct log *log, const struct log_ref *r);
 
 /** Gives a live message a whole mark, in a log that no dispatcher uses. */
 void log_store_mark(struct log *log, const struct log_ref *r, struct mark mark);
+
+/** Puts a message into the state DESC_KEPT until `until_ns`, and clears its mark. */
+void log_keep(const struct log_ref *r, uint64_t until_ns);
 
 /** Settles `count` live messages that follow each other in one segment. */
 void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint32_t count);

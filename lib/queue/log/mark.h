@@ -13,7 +13,7 @@
 
 #include <base/util/units.h>
 
-#define DESC_DELIVERIES_MAX ((1u << 18) - 1)
+#define DESC_DELIVERIES_MAX ((1u << 17) - 1)
 #define DESC_FORGIVEN_MAX 15u
 #define DESC_BACKOFFS_MAX 7u
 

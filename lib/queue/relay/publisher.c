@@ -74,7 +74,7 @@ static struct rp_span body_of(const struct command *c)
 }
 
 /* Returns how far a command justifies making this node the dispatcher. */
-static enum claim claim_of(uint8_t type)
+static enum claim claim_of(struct rp_queues *qs, const struct queue *q, uint8_t type)
 {
 	switch (type) {
 	/* These messages have no other dispatcher left. */
@@ -83,6 +83,7 @@ static enum claim claim_of(uint8_t type)
 	/* These commands create the queue if it does not exist. */
 	case RP_QUEUE_PUBLISH:
 	case RP_QUEUE_PUBLISH_ONCE:
+	case RP_QUEUE_TASK_SUBMIT:
 	case RP_QUEUE_IMPORT:
 	case RP_QUEUE_ATTACH:
 	case RP_QUEUE_JOB_OPEN:
@@ -96,6 +97,13 @@ static enum claim claim_of(uint8_t type)
 	case RP_QUEUE_EXPORT:
 	case RP_QUEUE_RESPOND:
 		return CLAIM_IF_LOST;
+	/*
+	 * This node may not have seen the record of a new durable queue yet, and would then deny a
+	 * confirmed task. The attempt to create the queue finds that record.
+	 */
+	case RP_QUEUE_TASK_GET:
+	case RP_QUEUE_TASK_CANCEL:
+		return queue_policy(qs, q)->durability ? CLAIM_IF_SERVING : CLAIM_IF_LOST;
 	default:
 		return CLAIM_NEVER;
 	}
@@ -128,7 +136,7 @@ static struct command *command_new(struct rp_queues *qs, struct queue *q,
 	c->age_ns = 0;
 	c->body_bytes = body_bytes;
 	c->type = (uint8_t)type;
-	c->claim = (uint8_t)claim_of(type);
+	c->claim = (uint8_t)claim_of(qs, q, type);
 	c->was_sent = false;
 	c->is_shared = false;
 	qs->pending_count++;
@@ -246,7 +254,7 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 static bool settles_delivery(enum rp_queue_command type)
 {
 	return type == RP_QUEUE_ACK || type == RP_QUEUE_REJECT || type == RP_QUEUE_RETRY ||
-	       type == RP_QUEUE_DISCARD;
+	       type == RP_QUEUE_DISCARD || type == RP_QUEUE_FINISH;
 }
 
 /*
@@ -265,13 +273,17 @@ enum rp_qstatus publisher_admit(
 	const struct queue *q, enum rp_queue_command type, uint32_t body_bytes)
 {
 	const struct memory *memory = &q->roles->client_memory;
-	bool is_publish = type == RP_QUEUE_PUBLISH || type == RP_QUEUE_PUBLISH_ONCE;
+	bool is_publish = command_publishes(type);
 	uint32_t count = publisher_pending(q);
 
 	/* The acks of a tenant that is too large must still get through. */
 	if (count < FREE_COMMANDS && body_bytes <= FREE_COMMAND_BYTES)
 		return RP_Q_OK;
 	if (settles_delivery(type) && fits_beside_reservations(q, body_bytes))
+		return RP_Q_OK;
+	/* The queue has reserved the space for a task's result, and takes such results one by one.
+	 */
+	if (type == RP_QUEUE_FINISH && count == 0 && !memory_is_overdrawn(memory))
 		return RP_Q_OK;
 	if (count > 0)
 		return memory_admit(
@@ -337,6 +349,11 @@ static bool returns_messages(const struct command *c)
 
 		return c->body_bytes >= sizeof(*head) && (head->flags & RP_QUEUE_WANT_MESSAGE);
 	}
+	if (c->type == RP_QUEUE_TASK_GET) {
+		const struct rp_task_request *request = (const void *)body_of(c).data;
+
+		return c->body_bytes >= sizeof(*request) && (request->flags & RP_TASK_WANT_LONG);
+	}
 	return c->type == RP_QUEUE_EXPORT;
 }
 
@@ -347,6 +364,7 @@ static bool follows_delivery(const struct command *c)
 	case RP_QUEUE_ACK:
 	case RP_QUEUE_REJECT:
 	case RP_QUEUE_RETRY:
+	case RP_QUEUE_FINISH:
 	case RP_QUEUE_RESPOND:
 		return true;
 	case RP_QUEUE_GET:
@@ -573,7 +591,7 @@ static uint32_t published_count(const struct command *c)
 {
 	if (c->type == RP_QUEUE_PUBLISH && c->body_bytes >= sizeof(struct rp_queue_publish))
 		return ((const struct rp_queue_publish *)body_of(c).data)->count;
-	return c->type == RP_QUEUE_PUBLISH_ONCE ? 1 : 0;
+	return c->type == RP_QUEUE_PUBLISH_ONCE || c->type == RP_QUEUE_TASK_SUBMIT ? 1 : 0;
 }
 
 /* Handles the result of the first command. */

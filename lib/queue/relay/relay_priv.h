@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The objects of publishers, subscriptions and removals. Only this module and the checker use them.
+/* The objects of publishers, subscriptions, waiters for tasks and removals. Only this module and
+ * the checker use them.
  */
 
 #include <queue/relay/ownership.h>
@@ -152,6 +153,45 @@ struct subscription {
 	uint64_t deliveries;
 	struct rp_client_info client;
 	struct tree_node by_uuid;
+};
+
+/** The open question of a waiter for a task; see task_wait.h. */
+enum question {
+	QUESTION_NONE,
+	QUESTION_FIRST,
+	QUESTION_REPEATED,
+};
+
+/** A client's request that waits for a task. */
+struct task_waiter {
+	struct rp_list link;	   /**< A place on one of the lists of struct task_waits. */
+	struct rp_list same_id;	   /**< A ring of sleeping waiters whose ids have the same hash. */
+	struct rp_hmap_node by_id; /**< For the first of a ring: a place in task_waits.by_id. */
+	struct timer timer;	   /**< Armed while the request's `wait_ms` is not 0. */
+	struct queue *queue;
+	uint64_t token;
+	uint32_t round; /**< The value of task_waits.round at the last question. */
+	uint16_t body_bytes;
+	uint8_t question; /**< An enum question. */
+	bool is_indexed;  /**< `by_id` is linked. */
+	uint8_t body[];	  /**< The body of the waiter's RP_QUEUE_TASK_GET. */
+};
+
+/** What this node knows about a queue's dispatcher. With any change, the waiters ask again. */
+struct task_view {
+	uint64_t dispatcher;
+	uint32_t epoch;
+	bool is_recorded, is_durable;
+};
+
+/** The waiters of a queue. Exactly the waiters with an open question are on `asking`. */
+struct task_waits {
+	struct rp_list asking, sleeping, woken;
+	struct rp_hmap by_id;
+	struct task_view view;
+	uint32_t count;
+	uint32_t repeated_count; /**< The open questions of the kind QUESTION_REPEATED. */
+	uint32_t round;		 /**< Counts the events that make all waiters ask again. */
 };
 
 /** A removal is both on rp_queues.removals and in .removals_by_name. A name has one at most. */

@@ -27,6 +27,7 @@
 #include <queue/schedule/group_depth.h>
 #include <queue/journal.h>
 #include <queue/schedule/message_group.h>
+#include <queue/schedule/outcome.h>
 #include <queue/schedule/pool.h>
 #include <queue/schedule/ready.h>
 #include <queue/schedule/reservation.h>
@@ -39,6 +40,8 @@
 #define DELAYS_PRUNE_STEPS 4
 /* A search through descriptors counts this many as one unit of work. */
 #define SEARCH_DESCS_PER_WORK 16
+/* Outcomes expire at multiples of this time, so that one commit has many removals. */
+#define EXPIRY_UNIT_NS (250 * RP_NS_PER_MS)
 /* Memory is plentiful while this many quarters of it are free. */
 #define PLENTIFUL_FREE_QUARTERS 3
 
@@ -49,6 +52,7 @@
 #define DISCARD_REPORT_WORK 3 /* A discard that another queue has to learn of. */
 #define ENTRY_FREE_WORK 3
 #define ENTRY_REVIEW_WORK 2
+#define OUTCOME_EXPIRY_WORK 6
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
@@ -64,7 +68,7 @@ void backlog_init(struct state *s)
 
 uint32_t backlog_depth(const struct state *s)
 {
-	return s->backlog.log.live;
+	return s->backlog.log.live - s->backlog.kept;
 }
 
 uint32_t backlog_ready(const struct state *s)
@@ -122,12 +126,18 @@ static void count_outcome(
 		trace_end(s, first_id, count, outcome);
 }
 
-void backlog_append(
-	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns)
+/* Appends a batch to the log, and tells the journal. */
+static void store_batch(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns)
 {
 	if (s->journal)
 		s->qs->journal->append(s, first_id, batch, born_ns);
 	log_append(&s->backlog.log, s->memory, first_id, batch, born_ns);
+}
+
+void backlog_append(
+	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns)
+{
+	store_batch(s, first_id, batch, born_ns);
 	/* No older message is ready, so the search for a ready message can start here. */
 	if (s->backlog.ready == 0)
 		s->backlog.head_id = first_id;
@@ -472,6 +482,39 @@ static uint32_t entry_message_bytes(const struct entry *e)
 	return log_size(&r, 1);
 }
 
+static enum rp_task_state entry_task_state(const struct entry *e)
+{
+	if (e->state == ENTRY_ASSIGNED || entry_is_orphan(e))
+		return RP_TASK_RUNNING;
+	return e->state == ENTRY_DELAYED ? RP_TASK_DELAYED : RP_TASK_WAITING;
+}
+
+enum rp_task_state backlog_task_state(const struct log_ref *r)
+{
+	const struct entry *e = desc_entry(log_desc(r));
+
+	if (e)
+		return entry_task_state(e);
+	return log_desc(r)->state == DESC_DELAYED ? RP_TASK_DELAYED : RP_TASK_WAITING;
+}
+
+/* Counts a waiting task in another state if `sign` is 1, and as waiting again if `sign` is -1. */
+static void count_task(struct state *s, enum rp_task_state state, int sign)
+{
+	s->tasks->counts[RP_TASK_WAITING] -= sign;
+	s->tasks->counts[state] += sign;
+}
+
+/* Works as count_task() for the state of a task's entry. A running task has a reservation. */
+static RP_NOINLINE void entry_count_task(const struct entry *e, int sign)
+{
+	enum rp_task_state state = entry_task_state(e);
+
+	count_task(e->owner, state, sign);
+	if (state == RP_TASK_RUNNING)
+		reservation_count_outcome(e->owner, e->task, sign);
+}
+
 /* Takes an entry off the lists and out of the counts of its present state. */
 static void entry_leave_state(struct entry *e)
 {
@@ -487,6 +530,8 @@ static void entry_leave_state(struct entry *e)
 	/* `link` shares its memory with `by_id`. */
 	rp_list_init(&e->link);
 	b->entries[e->state]--;
+	if (entry_task(e))
+		entry_count_task(e, -1);
 	if (g && e->state == ENTRY_ASSIGNED)
 		g->unacked--;
 	if (e->is_retrying) {
@@ -588,6 +633,8 @@ static void entry_change_state(struct entry *e, enum entry_state state)
 		entry_leave_group(e);
 	e->state = (uint8_t)state;
 	s->backlog.entries[state]++;
+	if (entry_task(e))
+		entry_count_task(e, 1);
 	if (e->message_group)
 		entry_count_for_group(e);
 	timer_ns = entry_enter_state(e, state);
@@ -629,7 +676,12 @@ void entry_orphan(struct entry *e, union mark_wait wait, uint64_t until_ns)
 	RP_ASSERT(e->kind != ENTRY_JOB && wait_is_delivery(wait));
 	e->until_ns = until_ns;
 	entry_change_state(e, ENTRY_DELAYED);
+	/* An orphaned task counts as running, and no longer as delayed. */
+	if (entry_task(e))
+		entry_count_task(e, -1);
 	e->wait = wait;
+	if (entry_task(e))
+		entry_count_task(e, 1);
 	tree_insert(&b->orphans, &e->by_worker, orphan_before, &worker);
 	b->orphan_count++;
 }
@@ -695,6 +747,8 @@ static RP_NOINLINE void entry_read_schedule(struct entry *e, const struct log_re
 	log_schedule(r, &schedule);
 	if (e->kind == ENTRY_PLAIN)
 		e->priority = schedule.priority;
+	if (desc->is_task)
+		e->task = task_at(e->owner, r);
 	/* The message's list saves a lookup. */
 	if (list && list->group)
 		e->message_group = list->group;
@@ -719,6 +773,8 @@ static void desc_leave_state(struct state *s, struct log_desc *desc)
 	} else {
 		RP_ASSERT(desc->state == DESC_DELAYED);
 		b->delayed--;
+		if (desc->is_task)
+			count_task(s, RP_TASK_DELAYED, -1);
 		/* Only stale elements remain in the heap. */
 		if (b->delayed == 0) {
 			vector_free(s->memory, &b->delays);
@@ -831,13 +887,13 @@ static void delays_place(struct delay *heap, size_t length, size_t at, struct de
 	heap[at] = element;
 }
 
-/* Removes the element at a position of the heap. The last element fills the hole. */
-static void delays_remove(struct state *s, size_t at)
+/* Removes the element at a position of a heap. The last element fills the hole. */
+static void heap_remove(struct vector *elements, size_t at)
 {
-	struct delay *heap = delays_of(s);
-	size_t last = delays_length(s) - 1;
+	struct delay *heap = (struct delay *)elements->data;
+	size_t last = elements->length / sizeof(*heap) - 1;
 
-	s->backlog.delays.length -= sizeof(*heap);
+	elements->length -= sizeof(*heap);
 	if (at < last)
 		delays_place(heap, last, at, heap[last]);
 }
@@ -876,16 +932,16 @@ static void delays_prune(struct state *s, uint64_t seed)
 			return;
 		at = rp_rand_below(&rand, delays_length(s));
 		if (!find_delayed(s, delays_of(s)[at].id, &r))
-			delays_remove(s, at);
+			heap_remove(&s->backlog.delays, at);
 	}
 }
 
-static void delays_push(struct state *s, struct delay element)
+static void heap_push(struct state *s, struct vector *heap, struct delay element)
 {
-	struct vector *heap = &s->backlog.delays;
+	size_t at = heap->length / sizeof(element);
 
 	vector_append(s->memory, heap, sizeof(element));
-	delays_place(delays_of(s), delays_length(s), delays_length(s) - 1, element);
+	delays_place((struct delay *)heap->data, at + 1, at, element);
 	vector_trim(s->memory, heap);
 }
 
@@ -900,10 +956,12 @@ static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_
 	desc_set_state(desc, DESC_DELAYED);
 	desc->until_ns = until_ns;
 	b->delayed++;
+	if (desc->is_task)
+		count_task(s, RP_TASK_DELAYED, 1);
 	b->delayed_id = RP_MIN(b->delayed_id, element.id);
 
 	element.at_ns = delay_end_ns(s, desc);
-	delays_push(s, element);
+	heap_push(s, &b->delays, element);
 	queue_wake_by(s->qs, s->queue, element.at_ns);
 }
 
@@ -912,6 +970,111 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	desc_leave_state(s, log_desc(r));
 	delays_add(s, r, until_ns);
 }
+
+/* ---- The arrival of tasks and outcomes ---- */
+
+/* Keeps an item that counts as no message in the log until `until_ns`. */
+static void keep_until(struct state *s, const struct log_ref *r, uint64_t until_ns)
+{
+	struct backlog *b = &s->backlog;
+
+	if (log_desc(r)->state != DESC_KEPT) {
+		b->kept++;
+		b->kept_bytes += log_size(r, 1);
+	}
+	log_keep(r, until_ns);
+	heap_push(s, &b->expiries, (struct delay){until_ns, log_id(r)});
+	queue_wake_by(s->qs, s->queue, until_ns);
+}
+
+/* Keeps the outcome at `r` for its time, under an id that is unknown so far. */
+static void keep_outcome(
+	struct state *s, const struct log_ref *r, const struct rp_task_fields *fields)
+{
+	uint64_t end_ns = time_at_age(s->qs, log_desc(r)->born_ns, fields->keep_ms * RP_NS_PER_MS);
+
+	if (end_ns > s->qs->now_ns)
+		end_ns += EXPIRY_UNIT_NS - end_ns % EXPIRY_UNIT_NS;
+	keep_until(s, r, end_ns);
+	task_table_add(s, r, fields);
+}
+
+/* Stops counting an item as a message, although the item stays in the log. No consumer has it. */
+static void uncount_message(struct state *s, const struct log_ref *r)
+{
+	struct log_desc *desc = log_desc(r);
+
+	if (desc->state == DESC_ENTRY)
+		entry_free(desc->owner);
+	else
+		desc_leave_state(s, desc);
+	if (s->group_depths)
+		group_depths_on_settle(s, r, 1);
+	s->qs->message_count--;
+	s->qs->message_bytes -= log_size(r, 1);
+	count_outcome(s, log_id(r), 1, RP_QUEUE_TRANSFERRED);
+}
+
+/*
+ * Makes an id unknown for a newer item with that id, if the known item has to give way. Returns
+ * true if so. The known item then only waits for its removal, which a state that is being loaded
+ * could not record.
+ */
+static bool displace(struct state *s, const struct log_ref *known, bool is_for_outcome)
+{
+	const struct log_desc *desc = log_desc(known);
+	const struct entry *e = desc_entry(desc);
+
+	if (desc->state == DESC_KEPT) {
+		/* The first outcome is final. */
+		if (desc->until_ns > s->qs->now_ns)
+			return false;
+		task_table_remove_outcome(s, known);
+	} else {
+		/* A task that has an outcome need not run, but a running task gets its own outcome.
+		 */
+		if (!is_for_outcome || (e && e->run))
+			return false;
+		uncount_message(s, known);
+		task_table_remove(s, task_at(s, known), log_summary(known).key);
+	}
+	keep_until(s, known, s->qs->now_ns);
+	return true;
+}
+
+/*
+ * Enters a task or an outcome in state DESC_READY into the table of tasks. Returns true for an
+ * unfinished task that has yet to be scheduled. Only a merge or a restore can bring a known id.
+ */
+static RP_NOINLINE bool enter_task(struct state *s, const struct log_ref *r)
+{
+	const struct rp_task_fields fields = task_fields(r);
+	bool is_outcome = rp_task_is_finished(fields.state);
+	struct log_ref known;
+	bool gets_id = true;
+
+	log_desc(r)->is_task = true;
+	if (task_table_find(s, log_summary(r).key, &known))
+		gets_id = displace(s, &known, is_outcome);
+	if (gets_id && !is_outcome) {
+		task_table_add(s, r, &fields);
+		return true;
+	}
+	uncount_message(s, r);
+	if (gets_id)
+		keep_outcome(s, r, &fields);
+	else
+		keep_until(s, r, s->qs->now_ns);
+	return false;
+}
+
+/* Returns false if a new message with attributes has turned out to be no message. */
+static bool enter_if_task(struct state *s, const struct log_ref *r)
+{
+	return !rp_flags_have_task(log_summary(r).flags) || enter_task(s, r);
+}
+
+/* ---- The schedule of a new message ---- */
 
 /*
  * Returns the end of a job's delay, at which the job's wait begins. That time can be long past for
@@ -931,6 +1094,7 @@ void backlog_schedule(struct state *s, const struct log_ref *r)
 	uint8_t flags = log_schedule(r, &schedule);
 	uint64_t delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
 	uint64_t at_ns = time_at_age(s->qs, desc->born_ns, delay_ns);
+	bool is_message;
 
 	/* A message with attributes is served from a ready list, and the cursor skips it. */
 	desc->is_scheduled = (flags & RP_MESSAGE_ATTRIBUTES) != 0;
@@ -940,8 +1104,12 @@ void backlog_schedule(struct state *s, const struct log_ref *r)
 		entry_ready_at(e, job_ready_ns(e, delay_ns));
 		return;
 	}
-	/* The cursor serves a message without attributes, and the caller parks a marked one. */
-	if (!desc->is_scheduled || desc->parked)
+	/* The cursor serves a message without attributes. */
+	if (!desc->is_scheduled)
+		return;
+	is_message = enter_if_task(s, r);
+	/* The caller parks a marked message. */
+	if (!is_message || desc->parked)
 		return;
 	if (at_ns > s->qs->now_ns) {
 		backlog_delay(s, r, at_ns);
@@ -1014,7 +1182,7 @@ static void delays_renew_one(struct state *s)
 	if (!find_delayed(s, element.id, &r))
 		return;
 	element.at_ns = delay_end_ns(s, log_desc(&r));
-	delays_push(s, element);
+	heap_push(s, &s->backlog.delays, element);
 }
 
 /* Rebuilds the heap if the TTL has changed. Returns false if the work budget has run out first. */
@@ -1071,7 +1239,7 @@ RP_COLD void backlog_end_delays(struct state *s)
 		/* The heap was freed together with the last delay. */
 		if (s->backlog.delayed == 0)
 			return;
-		delays_remove(s, 0);
+		heap_remove(&s->backlog.delays, 0);
 		vector_trim(s->memory, &s->backlog.delays);
 		work_spend(qs, DELAY_END_WORK);
 	}
@@ -1155,6 +1323,10 @@ void entry_park(struct entry *e)
 	struct state *s = e->owner;
 	struct log_ref r = entry_ref(e);
 
+	if (entry_task(e)) {
+		backlog_remove(s, &r, RP_QUEUE_REJECTED);
+		return;
+	}
 	STATE_COUNT(s, parkings, 1);
 	TRACE(s, e->id, 1, .step = "parked", .deliveries = e->deliveries);
 	entry_set_state(e, ENTRY_PARKED);
@@ -1255,6 +1427,7 @@ static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
 		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
 		if (message_is_delayed(&r))
 			return log_id(&r);
+		log_pass_outcomes(&r);
 	}
 	return end_id;
 }
@@ -1273,15 +1446,12 @@ static uint64_t oldest_ready(struct state *s)
 
 /* ---- Leaving the queue ---- */
 
-/* Removes `count` messages from the log, and tells the journal and a running transfer. */
-static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t count)
+/* Removes `count` items from the log, and tells the journal and a running transfer. */
+static void remove_items(struct state *s, const struct log_ref *r, uint32_t count)
 {
 	struct backlog *b = &s->backlog;
-	uint64_t bytes_before = b->log.bytes;
 	uint64_t id = log_id(r);
 
-	if (s->group_depths)
-		group_depths_on_settle(s, r, count);
 	if (s->journal)
 		s->qs->journal->settle(s, r, count);
 	/*
@@ -1297,8 +1467,18 @@ static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t co
 	if (r->segment->live == count && b->log.count > 1)
 		work_spend(s->qs, r->segment->data_bytes / FREED_BYTES_PER_WORK);
 	log_settle(&b->log, s->memory, r, count);
+}
+
+/* Works as remove_items() for messages. */
+static void backlog_settle(struct state *s, const struct log_ref *r, uint32_t count)
+{
+	uint64_t bytes_before = s->backlog.log.bytes;
+
+	if (s->group_depths)
+		group_depths_on_settle(s, r, count);
+	remove_items(s, r, count);
 	s->qs->message_count -= count;
-	s->qs->message_bytes -= bytes_before - b->log.bytes;
+	s->qs->message_bytes -= bytes_before - s->backlog.log.bytes;
 }
 
 void backlog_remove_plain(
@@ -1317,14 +1497,19 @@ void backlog_remove_plain(
 	backlog_settle(s, r, count);
 }
 
+/* Returns true if a message with this outcome lives on at another dispatcher. */
+static bool has_only_moved(enum rp_queue_outcome outcome)
+{
+	return outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED;
+}
+
 void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
 	struct rp_span code)
 {
 	struct state *s = e->owner;
-	bool has_moved = outcome == RP_QUEUE_TRANSFERRED || outcome == RP_QUEUE_MERGED;
 
 	/* A job that moves to another dispatcher has not ended, and stays out of the statistics. */
-	if (e->kind == ENTRY_JOB && !has_moved) {
+	if (e->kind == ENTRY_JOB && !has_only_moved(outcome)) {
 		bool has_failed = job_stats_count(
 			s->queue->roles->jobs, s->memory, outcome, code, s->qs->now_ns);
 
@@ -1336,11 +1521,123 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
 	backlog_settle(s, r, 1);
 }
 
+static void remove_outcome(struct state *s, const struct log_ref *r)
+{
+	struct backlog *b = &s->backlog;
+
+	task_table_remove_outcome(s, r);
+	b->kept--;
+	b->kept_bytes -= log_size(r, 1);
+	/* Only stale elements remain in the heap. */
+	if (b->kept == 0)
+		vector_free(s->memory, &b->expiries);
+	remove_items(s, r, 1);
+}
+
+RP_NOINLINE void backlog_forget_task(
+	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	struct log_desc *desc = log_desc(r);
+
+	if (desc->state == DESC_KEPT) {
+		remove_outcome(s, r);
+		return;
+	}
+	if (desc->state == DESC_ENTRY)
+		entry_free(desc->owner);
+	else
+		desc_leave_state(s, desc);
+	task_table_remove(s, task_at(s, r), log_summary(r).key);
+	count_outcome(s, log_id(r), 1, outcome);
+	backlog_settle(s, r, 1);
+}
+
+/* Returns the id for a new outcome. A merging state no longer shares the queue's sequence. */
+static uint64_t take_outcome_id(struct state *s)
+{
+	if (s->phase == PHASE_MERGING)
+		return RP_MAX(log_end_id(&s->backlog.log), s->queue->next_id);
+	return s->queue->next_id++;
+}
+
+static void append_outcome(struct state *s, const struct new_outcome *outcome)
+{
+	struct allocator *allocator = &s->qs->allocator;
+	struct rp_buffer *input = allocator->input;
+	uint64_t id = take_outcome_id(s);
+	struct rp_task_fields fields;
+	struct log_ref r;
+
+	/* The log and the journal take a reference to a large outcome instead of a copy. */
+	allocator->input = outcome->buffer;
+	store_batch(s, id, outcome->bytes, s->qs->now_ns);
+	allocator->input = input;
+	log_find(&s->backlog.log, id, &r);
+	log_desc(&r)->is_task = true;
+	fields = task_fields(&r);
+	keep_outcome(s, &r, &fields);
+}
+
+/* Replaces a task with its outcome. A durable queue commits both changes in one batch. */
+static RP_NOINLINE void end_task(struct state *s, const struct log_ref *r,
+	enum rp_queue_outcome cause, struct rp_span result)
+{
+	struct new_outcome outcome = outcome_encode(s, r, cause, message_deliveries(r), result);
+
+	backlog_forget_task(s, r, cause);
+	append_outcome(s, &outcome);
+	if (outcome.state == RP_TASK_SUCCEEDED)
+		STATE_COUNT(s, tasks_succeeded, 1);
+	else if (outcome.state == RP_TASK_FAILED)
+		STATE_COUNT(s, tasks_failed, 1);
+	else
+		STATE_COUNT(s, tasks_cancelled, 1);
+	outcome_free(s, &outcome);
+	/* A delivery may be waiting for the task's reservation, and a transfer for the outcome. */
+	queue_wake(s->qs, s->queue);
+}
+
+void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_span result)
+{
+	end_task(s, r, RP_QUEUE_ACKED, result);
+}
+
+RP_NOINLINE void backlog_expire_outcomes(struct state *s)
+{
+	struct backlog *b = &s->backlog;
+
+	work_allow(s->qs);
+	while (b->kept > 0) {
+		const struct delay first = *(const struct delay *)b->expiries.data;
+		struct log_ref r;
+
+		if (first.at_ns > s->qs->now_ns) {
+			queue_wake_by(s->qs, s->queue, first.at_ns);
+			return;
+		}
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
+		work_spend(s->qs, OUTCOME_EXPIRY_WORK);
+		heap_remove(&b->expiries, 0);
+		vector_trim(s->memory, &b->expiries);
+		/* The heap keeps the element of an outcome that has been purged. */
+		if (log_find(&b->log, first.id, &r))
+			remove_outcome(s, &r);
+	}
+}
+
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
 	struct entry *e = desc_entry(log_desc(r));
+	bool is_task = log_desc(r)->is_task;
 
-	if (e)
+	if (is_task && has_only_moved(outcome))
+		backlog_forget_task(s, r, outcome);
+	else if (is_task)
+		end_task(s, r, outcome, /* result= */ (struct rp_span){0});
+	else if (e)
 		backlog_remove_entry(e, r, outcome, (struct rp_span){0});
 	else
 		backlog_remove_plain(s, r, 1, outcome);
@@ -1366,8 +1663,8 @@ RP_NOINLINE void backlog_discard(
 	bool has_reply = e && e->has_reply;
 
 	work_spend(s->qs, e ? ENTRY_DISCARD_WORK : 1);
-	/* No other queue has to be told. */
-	if (!has_reply && !is_republished(s, outcome)) {
+	/* No other queue has to be told. A task has its outcome in place of a dead letter. */
+	if (log_desc(r)->is_task || (!has_reply && !is_republished(s, outcome))) {
 		backlog_remove(s, r, outcome);
 		return;
 	}
@@ -1387,7 +1684,7 @@ RP_NOINLINE void backlog_discard(
 }
 
 /* Makes space in a full queue. A parked message goes first, because no consumer would get it. */
-uint64_t backlog_drop_oldest(struct state *s)
+uint64_t backlog_drop_oldest(struct state *s, bool needs_depth)
 {
 	uint64_t id = oldest_ready(s);
 	struct log_ref r;
@@ -1400,6 +1697,11 @@ uint64_t backlog_drop_oldest(struct state *s)
 	if (id == UINT64_MAX || !log_find(&s->backlog.log, id, &r))
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_desc);
+	if (log_desc(&r)->is_task) {
+		if (needs_depth || bytes <= OUTCOME_BYTES_MAX)
+			return 0;
+		bytes -= OUTCOME_BYTES_MAX;
+	}
 	backlog_discard(s, &r, RP_QUEUE_OVERFLOWED);
 	return bytes;
 }
@@ -1503,6 +1805,7 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 			return false;
 		charge_walk(s, &r, SEARCH_DESCS_PER_WORK);
 		if (!e) {
+			log_pass_outcomes(&r);
 			more = log_next(log, &r);
 			continue;
 		}
@@ -1524,6 +1827,7 @@ static bool defer_restored(struct state *s, const struct log_ref *r)
 	struct backlog *b = &s->backlog;
 	struct rp_schedule schedule;
 	uint64_t delay_ns;
+	bool is_message;
 	uint8_t flags;
 
 	if (!b->defers_groups && !message_groups_are_scarce(s))
@@ -1537,9 +1841,12 @@ static bool defer_restored(struct state *s, const struct log_ref *r)
 	delay_ns = RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS);
 	if (time_at_age(s->qs, log_desc(r)->born_ns, delay_ns) > s->qs->now_ns)
 		return false;
+	log_desc(r)->is_scheduled = true;
+	is_message = enter_if_task(s, r);
+	if (!is_message)
+		return true;
 	/* All later messages follow, and ascending times in the past keep the order. */
 	b->defers_groups = true;
-	log_desc(r)->is_scheduled = true;
 	backlog_delay(s, r, b->delayed + 1);
 	return true;
 }
@@ -1549,13 +1856,15 @@ void backlog_restore(struct state *s, const struct log_ref *r, uint64_t until_ns
 {
 	struct log_desc *desc = log_desc(r);
 	struct rp_schedule schedule;
-	bool is_deferred;
+	bool is_deferred, is_message;
 
 	log_set_ready(&s->backlog.log, r);
 	desc->keeps_summary = false;
 	if (until_ns > 0) {
 		desc->is_scheduled = (log_schedule(r, &schedule) & RP_MESSAGE_ATTRIBUTES) != 0;
-		backlog_delay(s, r, until_ns);
+		is_message = enter_if_task(s, r);
+		if (is_message)
+			backlog_delay(s, r, until_ns);
 		return;
 	}
 	is_deferred = defer_restored(s, r);
@@ -1577,8 +1886,10 @@ static void count_end_of_log(struct state *s, enum rp_queue_outcome outcome)
 	struct backlog *b = &s->backlog;
 
 	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
-	s->qs->message_count -= b->log.live;
-	s->qs->message_bytes -= b->log.bytes;
+	s->qs->message_count -= backlog_depth(s);
+	s->qs->message_bytes -= b->log.bytes - b->kept_bytes;
+	b->kept = 0;
+	b->kept_bytes = 0;
 	b->assigned = 0;
 	reservation_set(s, 0);
 }
@@ -1613,6 +1924,7 @@ bool backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 	vector_free(s->memory, &b->settled);
 	vector_free(s->memory, &b->delays);
 	vector_free(s->memory, &b->old_delays);
+	vector_free(s->memory, &b->expiries);
 	rp_hmap_free(&b->jobs_by_key);
 	RP_ASSERT(!b->lender);
 	return log_discard(log, s->memory, &s->qs->work_left);

@@ -10,9 +10,13 @@
  * descriptors, because a whole backlog can be parked or delayed. The backlog does not choose
  * consumers.
  *
+ * A task is a plain message with attributes. When a task leaves, the backlog appends its outcome,
+ * which stays in the log until it expires, but counts as no message.
+ *
  * Invariants:
  * - Every live message is counted once: by its descriptor's state in `ready`, `assigned`, `delayed`
- *   or `parked`, or by its entry's state in `entries`. The sum is log.live.
+ *   or `parked`, as an outcome in `kept`, or by its entry's state in `entries`. The sum is
+ * log.live.
  * - A descriptor in state DESC_ENTRY and its entry refer to each other.
  * - An entry has a ready list exactly in ENTRY_READY, and a run exactly in ENTRY_ASSIGNED, apart
  * from the moment between backlog_entry() or consumer_release() and the next entry_set_state().
@@ -23,6 +27,7 @@
 
 #include <queue/base/directory.h>
 #include <queue/log/log.h>
+#include <queue/schedule/task_table.h>
 
 struct state;
 
@@ -91,7 +96,11 @@ struct entry {
 			/** A ring of the jobs with one key, in their order. */
 			struct rp_list same_key;
 		};
-		struct tree_node by_worker; /**< For an orphan: a place in backlog.orphans. */
+		struct {
+			/** For an orphan: a place in backlog.orphans. */
+			struct tree_node by_worker;
+			struct open_task *task; /**< For a plain message; see entry_task(). */
+		};
 	};
 	union {
 		uint64_t job_id;	      /**< For a job. */
@@ -152,6 +161,9 @@ struct backlog {
 	struct tree_node *orphans;  /**< The orphans, by the hashes of their workers. */
 	uint32_t orphan_count;	    /**< The orphans, which `entries` counts as delayed. */
 	uint64_t served_ns;	    /**< The time since which a durable queue's state serves. */
+	uint32_t kept;		    /**< The number of outcomes, which are in state DESC_KEPT. */
+	uint64_t kept_bytes;	    /**< Their encoded size. */
+	struct vector expiries;	    /**< A heap of struct delay with the ends of the outcomes. */
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
 };
 
@@ -213,7 +225,7 @@ void backlog_review(struct state *s);
  */
 bool backlog_fini(struct state *s, enum rp_queue_outcome outcome);
 
-/** Returns the number of messages that have no outcome yet. */
+/** Returns the number of messages, which leaves out the kept outcomes of tasks. */
 uint32_t backlog_depth(const struct state *s);
 
 /** Returns the number of messages that a consumer could be given now. */
@@ -248,7 +260,8 @@ void backlog_append(
 
 /**
  * Applies the fields of a message that has just been appended: a job gets its entry, and a message
- * with attributes is delayed or joins its ready list. Any other message stays as it is.
+ * with attributes is delayed or joins its ready list. Any other message stays as it is. An outcome,
+ * and a task whose id is known already, are in state DESC_KEPT afterwards.
  */
 void backlog_schedule(struct state *s, const struct log_ref *r);
 
@@ -309,6 +322,15 @@ void entry_record(struct entry *e);
 /** Returns the position of an entry's message. */
 struct log_ref entry_ref(const struct entry *e);
 
+/** Returns the task of an entry, or NULL if the message is no task. */
+static inline struct open_task *entry_task(const struct entry *e)
+{
+	return e->kind == ENTRY_PLAIN ? e->task : NULL;
+}
+
+/** Returns the state of an unfinished task. */
+enum rp_task_state backlog_task_state(const struct log_ref *r);
+
 /** Returns the group for whose redelivery a ready or delayed entry waits, or NULL. */
 static inline struct consumer_group *entry_group(const struct entry *e)
 {
@@ -343,7 +365,7 @@ void entry_set_state(struct entry *e, enum entry_state state);
 /** Frees the entry of a delayed or parked message, if its descriptor can keep the state. */
 void entry_fold(struct entry *e);
 
-/** Parks a plain message that no consumer has. The entry may be freed. */
+/** Parks a plain message that no consumer has. A task fails instead. The entry may be freed. */
 void entry_park(struct entry *e);
 
 /** Makes a parked message ready in the next step, as if delivered once without a failure. */
@@ -408,8 +430,20 @@ void backlog_remove_plain(
 void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
 	struct rp_span code);
 
-/** Removes a message that no consumer has, without notifying another queue. */
+/**
+ * Removes a message that no consumer has, without notifying another queue. A task gets its outcome,
+ * unless the task has only moved to another dispatcher.
+ */
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/** Works as backlog_remove() for a task that has succeeded with a result. */
+void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_span result);
+
+/** Removes an outcome, or a task that no consumer has, so that the task's id is unknown. */
+void backlog_forget_task(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/** Removes the expired outcomes within the work budget, and schedules the next expiry. */
+void backlog_expire_outcomes(struct state *s);
 
 /**
  * Removes a message that no consumer has, after the reply queue or dead-letter queue has been
@@ -419,9 +453,12 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 
 /**
  * Discards the oldest parked message, or else the oldest ready or delayed message or job. Returns
- * the memory that the message uses, or 0 if there is no such message.
+ * the memory that this frees, or 0 if there is no such message, or if that message is a task whose
+ * outcome would take the freed space.
+ *
+ * @param needs_depth The queue has too many messages, and not too many bytes.
  */
-uint64_t backlog_drop_oldest(struct state *s);
+uint64_t backlog_drop_oldest(struct state *s, bool needs_depth);
 
 /**
  * Discards the expired ready and parked messages within the work budget, and schedules the next

@@ -493,7 +493,8 @@ static bool set_aside_undeliverable(
 
 /*
  * Delivers the message `r` of a list to a consumer with credit, or removes an obstacle to the next
- * attempt. Returns false while the message is being read, or waits for the memory of its run.
+ * attempt. Returns false while the message is being read, or waits for the memory of its run or
+ * the space of its outcome.
  */
 static bool serve_consumer(struct consumer *c, struct ready_list *list, const struct log_ref *r)
 {
@@ -514,6 +515,12 @@ static bool serve_consumer(struct consumer *c, struct ready_list *list, const st
 
 		if (is_shed)
 			return true;
+	}
+	if (desc->is_task) {
+		bool fits = reservation_admit_task(s, r);
+
+		if (!fits)
+			return false;
 	}
 	/* A message that already has an entry needs only the memory for the run. */
 	if (desc->state == DESC_ENTRY) {

@@ -50,12 +50,12 @@ void group_depth_subtract(struct state *s, uint64_t digest)
 		group_depth_free(s, depth);
 }
 
-/* Returns the digest of a message's group, or 0 if the message is settled or has no group. */
+/* Returns the digest of a message's group, or 0 if the message has left or has no group. */
 static uint64_t live_digest(const struct log_ref *r)
 {
 	struct rp_schedule schedule;
 
-	if (log_desc(r)->state == DESC_SETTLED)
+	if (log_desc(r)->state == DESC_SETTLED || log_desc(r)->state == DESC_KEPT)
 		return 0;
 	log_schedule(r, &schedule);
 	return schedule.group_digest;
@@ -90,8 +90,10 @@ enum rp_qstatus group_depths_catch_up(struct state *s)
 		s->group_depths = group_depths_new(s);
 	depths = s->group_depths;
 	for (bool more = log_seek(log, depths->counted_id, &r); more; more = log_next(log, &r)) {
-		uint64_t digest = live_digest(&r);
+		uint64_t digest;
 
+		log_pass_outcomes(&r);
+		digest = live_digest(&r);
 		if (visited >= VISITS_MIN && !work_is_left(s->qs))
 			return RP_Q_STALL;
 		if (digest) {

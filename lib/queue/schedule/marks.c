@@ -282,7 +282,8 @@ static bool restore_marked(struct state *s, const struct log_ref *r, bool has_ha
 	if (needs_entry && !state_fetch_summary(s, r, FETCH_ONE))
 		return false;
 	backlog_restore(s, r, RP_MAX(until_ns, s->qs->now_ns + 1));
-	if (needs_entry)
+	/* A task whose id is known already only waits for its removal. */
+	if (needs_entry && log_desc(r)->state != DESC_KEPT)
 		restore_entry(s, r, wait, until_ns);
 	return true;
 }

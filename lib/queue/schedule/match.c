@@ -77,7 +77,8 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 			ready_add(s, &r, /* needs= */ NULL);
 		}
 		work_spend(s->qs, 1);
-		*id += 1;
+		log_pass_outcomes(&r);
+		*id = log_id(&r) + 1;
 	}
 	return true;
 }

@@ -14,6 +14,7 @@
 #include <queue/schedule/group.h>
 #include <queue/schedule/orphan.h>
 #include <queue/schedule/requeue.h>
+#include <queue/schedule/send.h>
 #include <queue/schedule/trace.h>
 
 /* No worker could report progress during the failover, so no deadline passes right after it. */
@@ -78,11 +79,79 @@ static bool orphan_is_unseen(const struct entry *e, uint64_t from)
 	return e->wait.kind == WAIT_WORKER && e->wait.detail != 0 && ahead < UNSEEN_EVENTS_MAX;
 }
 
+static void revoke_orphan_at(struct consumer *c, uint64_t id, struct rp_span key)
+{
+	consumer_revoke(c, id, key);
+	consumer_update_credit(c);
+}
+
+/* Sends a resuming consumer the revocations of its orphans, and frees those that are overdue. */
+static void send_revocations(struct consumer *c, uint32_t worker)
+{
+	struct state *s = c->owner;
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &s->tasks->revocations) {
+		struct task_revocation *r = rp_list_entry(n, struct task_revocation, link);
+
+		if (r->worker == worker)
+			revoke_orphan_at(c, r->id, (struct rp_span){r->key, r->key_bytes});
+		if (r->worker == worker || r->until_ns <= s->qs->now_ns)
+			task_revocation_free(s, r);
+		work_spend(s->qs, 1);
+	}
+}
+
+/* Returns the attached consumer of an orphan's worker, or NULL. */
+static struct consumer *attached_worker(const struct entry *e)
+{
+	struct state *s = e->owner;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &s->consumers.all) {
+		struct consumer *c = rp_list_entry(n, struct consumer, link);
+
+		work_spend(s->qs, 1);
+		if (consumer_is_attached(c) && orphan_belongs_to(e, c->uuid))
+			return c;
+	}
+	return NULL;
+}
+
+static void revoke_orphaned_task(const struct entry *e, struct rp_span key)
+{
+	struct consumer *c = attached_worker(e);
+	struct state *s = e->owner;
+	struct task_revocation *revocation;
+
+	if (c) {
+		revoke_orphan_at(c, e->id, key);
+		return;
+	}
+	revocation = memory_alloc(s->memory, sizeof(*revocation) + key.length);
+	revocation->id = e->id;
+	revocation->until_ns = orphan_end_ns(e);
+	revocation->worker = e->wait.worker;
+	revocation->key_bytes = (uint8_t)key.length;
+	rp_span_write(revocation->key, key);
+	rp_list_push_back(&s->tasks->revocations, &revocation->link);
+}
+
+void message_revoke(struct state *s, const struct log_ref *r)
+{
+	if (message_run(r))
+		consumer_release(backlog_entry(s, r), /* revoke= */ true);
+	else if (log_desc(r)->is_task && message_is_orphan(r))
+		revoke_orphaned_task(backlog_entry(s, r), log_summary(r).key);
+}
+
 void orphans_claim(struct consumer *c, uint64_t from)
 {
 	uint32_t worker = worker_hash(c->uuid);
 	struct entry *next = backlog_find_orphan(c->owner, worker);
 
+	if (c->owner->tasks)
+		send_revocations(c, worker);
 	while (next && next->wait.worker == worker) {
 		struct tree_node *after = tree_next(&next->by_worker);
 		struct entry *e = next;
@@ -155,6 +224,7 @@ void orphan_on_timer(struct entry *e)
 {
 	struct state *s = e->owner;
 	bool has_deadline = e->wait.kind == WAIT_DEADLINE;
+	enum failure why = has_deadline ? FAILURE_RETRY : FAILURE_LOST;
 
 	if (orphan_end_ns(e) > s->qs->now_ns) {
 		entry_orphan(e, e->wait, orphan_end_ns(e));
@@ -165,5 +235,7 @@ void orphan_on_timer(struct entry *e)
 	TRACE(s, e->id, 1, .step = "returned",
 		.why = has_deadline ? "ack timeout" : "the consumer was lost",
 		.deliveries = e->deliveries);
-	orphan_fail(e, has_deadline ? FAILURE_RETRY : FAILURE_LOST, 0);
+	if (entry_task(e))
+		task_note_unanswered(e, why);
+	orphan_fail(e, why, 0);
 }

@@ -43,5 +43,11 @@ void orphan_extend(struct entry *e, uint64_t timeout_ns);
  */
 void orphan_set_deadline(struct entry *e);
 
+/**
+ * Tells the worker of a message that is about to be removed, if a consumer has the message, or if
+ * the message is an orphaned task. Such a worker learns of the removal when its consumer resumes.
+ */
+void message_revoke(struct state *s, const struct log_ref *r);
+
 /** Handles the timer of an orphan. The entry may be freed. */
 void orphan_on_timer(struct entry *e);

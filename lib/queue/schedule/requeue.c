@@ -92,8 +92,11 @@ void consumer_release(struct entry *e, bool revoke)
 	consumer_count_unacked(c, -1);
 	if (entry_is_suspect(e))
 		consumer_set_trial_role(c, TRIAL_NONE);
-	if (revoke)
-		consumer_revoke(c, e);
+	if (revoke) {
+		struct log_ref r = entry_ref(e);
+
+		consumer_revoke(c, e->id, log_summary(&r).key);
+	}
 	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
 	consumer_update_credit(c);
 	/* A drain of the consumer's node may have been waiting for this job. */
@@ -143,7 +146,8 @@ void consumers_requeue(struct entry *e)
 
 	/* A job waits for a worker until its deadline, whichever workers have left. */
 	if (!is_job && is_rejected_by_all(e)) {
-		if (has_dead_letter_queue(s)) {
+		/* A task has a limit on its attempts in place of a dead letter. */
+		if (has_dead_letter_queue(s) && !entry_task(e)) {
 			entry_discard(e, RP_QUEUE_REJECTED);
 			return;
 		}
@@ -219,28 +223,33 @@ static bool failure_is_refusal(enum failure why)
 	return why == FAILURE_REJECT || why == FAILURE_RETRY;
 }
 
-/* Returns the lower of the policy's and the consumer's limit on failed deliveries, or 0. */
-static uint32_t failure_limit(const struct consumer *c)
+/* Returns the lower of two limits, of which 0 stands for none. */
+static uint32_t lower_limit(uint32_t a, uint32_t b)
 {
-	uint32_t of_policy = c->owner->policy->deliveries_max;
-	uint32_t of_consumer = c->settings.deliveries_max;
+	return a == 0 || b == 0 ? RP_MAX(a, b) : RP_MIN(a, b);
+}
 
-	if (of_policy == 0)
-		return of_consumer;
-	if (of_consumer == 0)
-		return of_policy;
-	return RP_MIN(of_policy, of_consumer);
+/*
+ * Returns the lowest limit on failed deliveries of the policy, the consumer and a task, or 0. `e`
+ * is NULL for a message without an entry.
+ */
+static uint32_t failure_limit(const struct consumer *c, const struct entry *e)
+{
+	uint32_t limit = lower_limit(c->owner->policy->deliveries_max, c->settings.deliveries_max);
+
+	return e && entry_task(e) ? lower_limit(limit, e->task->attempts) : limit;
 }
 
 /* Returns true if a failed delivery counts against the message's deliveries_max. */
-static bool failure_counts(const struct consumer *c, enum failure why, bool was_only_message)
+static bool failure_counts(
+	const struct consumer *c, const struct entry *e, enum failure why, bool was_only_message)
 {
 	if (failure_is_refusal(why))
 		return true;
 	if (!failure_is_crash(why))
 		return false;
 	/* A limit of 1 allows no redelivery, whichever message is to blame. */
-	return was_only_message || failure_limit(c) == 1;
+	return was_only_message || failure_limit(c, e) == 1;
 }
 
 /* Notes that a message has been in a crash. `counts` says that the message is to blame. */
@@ -249,7 +258,7 @@ static void record_crash(const struct consumer *c, struct entry *e, bool counts)
 	bool is_job = e->kind == ENTRY_JOB;
 
 	/* Without a limit, there is no use in finding the message to blame. */
-	if (is_job || failure_limit(c) > 0)
+	if (is_job || failure_limit(c, e) > 0)
 		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
 	else
 		e->crashes = 0;
@@ -274,7 +283,7 @@ static void record_refusal(struct entry *e)
 /* Returns true if a message for which a failure has just been counted gets no further delivery. */
 static bool has_reached_limit(const struct consumer *c, const struct entry *e, enum failure why)
 {
-	uint32_t limit = failure_limit(c);
+	uint32_t limit = failure_limit(c, e);
 
 	if (limit > 0)
 		return e->failures >= limit;
@@ -315,8 +324,8 @@ static void send_exhausted(const struct entry *e, struct rp_span group, uint64_t
 }
 
 /*
- * Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. `c`
- * is NULL for an orphan.
+ * Parks or dead-letters a message that has reached its limit of failed deliveries. A job or a task
+ * fails. `c` is NULL for an orphan.
  */
 static void entry_exhaust(const struct consumer *c, struct entry *e)
 {
@@ -325,7 +334,7 @@ static void entry_exhaust(const struct consumer *c, struct entry *e)
 			e, c->settings.group, c->state == CONSUMER_CLOSED ? c->last_node : c->node);
 	else if (!c && entry_group(e))
 		send_exhausted(e, e->group->settings.group, e->owner->qs->config.node);
-	if (e->kind == ENTRY_JOB || has_dead_letter_queue(e->owner))
+	if (e->kind == ENTRY_JOB || entry_task(e) || has_dead_letter_queue(e->owner))
 		entry_discard(e, RP_QUEUE_EXHAUSTED);
 	else
 		entry_park(e);
@@ -364,7 +373,7 @@ static void decide_after_failure(
 static void requeue_failed(
 	const struct consumer *c, struct entry *e, enum failure why, bool was_only_message)
 {
-	bool counts = failure_counts(c, why, was_only_message);
+	bool counts = failure_counts(c, e, why, was_only_message);
 	bool is_undone = why == FAILURE_UNDELIVERED || why == FAILURE_RETURNED;
 
 	/* The job has already ended for its requester, and has only occupied the worker's slot. */
@@ -447,7 +456,7 @@ uint32_t worker_hash(const uint8_t uuid[RP_UUID_BYTES])
 
 bool delivery_is_last(const struct consumer *c, const struct entry *e)
 {
-	uint32_t limit = failure_limit(c);
+	uint32_t limit = failure_limit(c, e);
 	uint32_t failures = e ? e->failures : 0;
 
 	return limit > 0 && failures + 1 >= limit;
@@ -525,6 +534,19 @@ static void consumer_leave_orphan(struct entry *e, uint64_t until_ns)
 
 /* ---- Failed runs ---- */
 
+RP_NOINLINE void task_note_unanswered(const struct entry *e, enum failure why)
+{
+	if (why == FAILURE_RETRY)
+		task_set_error(e->owner, e->task,
+			rp_span_of(rp_process_code_name(RP_PROCESS_DEADLINE_EXCEEDED)),
+			rp_span_of(
+				"the worker sent no result and no progress within the ack timeout"));
+	else if (failure_is_crash(why))
+		task_set_error(e->owner, e->task,
+			rp_span_of(rp_process_code_name(RP_PROCESS_WORKER_LOST)),
+			rp_span_of("the worker was lost while it had the task"));
+}
+
 /*
  * Requeues the unacked messages of a run from `id` on. The run may be freed. `was_only_message`
  * lets a crash of the consumer count against the message; see failure_counts(). Returns false if
@@ -556,6 +578,8 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		} else {
 			TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
 				.deliveries = e->deliveries);
+			if (entry_task(e))
+				task_note_unanswered(e, why);
 			consumer_release(e, revoke);
 			requeue_failed(c, e, why, was_only_message);
 		}

@@ -65,6 +65,9 @@ union mark_wait delivery_wait(const struct run *run, const struct log_ref *r);
 /** Works as consumer_fail() for an orphan (orphan.h). The entry may be freed. */
 void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns);
 
+/** Gives a task the error for a delivery that has timed out, or whose worker has been lost. */
+void task_note_unanswered(const struct entry *e, enum failure why);
+
 /* ---- Ack timeouts ---- */
 
 /** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */

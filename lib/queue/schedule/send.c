@@ -115,12 +115,11 @@ static void send_revoke(const struct run *run)
 	memcpy(out + 1, run->data, run->data_bytes);
 }
 
-void consumer_revoke(struct consumer *c, const struct entry *e)
+void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key)
 {
-	struct log_ref r = entry_ref(e);
-	const struct run *run = run_new(c, RUN_REVOKE, e->id, 1, log_summary(&r).key);
+	const struct run *run = run_new(c, RUN_REVOKE, id, 1, key);
 
-	STATE_COUNT(e->owner, revocations, 1);
+	STATE_COUNT(c->owner, revocations, 1);
 	kept_slots_add_revoked(&c->kept, &c->settings, 1, run->first_event);
 	if (consumer_is_caught_up(c))
 		send_revoke(run);

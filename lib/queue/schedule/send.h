@@ -23,7 +23,7 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 	uint32_t count, uint32_t deliveries);
 
 /** Adds an event that tells the client that it no longer has an entry's message. */
-void consumer_revoke(struct consumer *c, const struct entry *e);
+void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key);
 
 /**
  * Passes chunks that have no run yet straight to a consumer's client on this node.

@@ -345,6 +345,16 @@ static bool send_descs(struct state *s, struct replica *to, bool all)
 	return true;
 }
 
+static void send_task_error(
+	struct state *s, const struct replica *to, const struct task_error *error)
+{
+	struct frame_task_error *out =
+		replica_frame(s, to, FRAME_TASK_ERROR, sizeof(*out) + error->bytes);
+
+	out->id = error->id;
+	memcpy(out + 1, error->text, error->bytes);
+}
+
 /* Sends a run of the consumer that was sent last, or a run of chunks without a consumer. */
 static void send_run(struct state *s, const struct replica *to, const struct run *run)
 {
@@ -476,15 +486,20 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 		send_reply_stream(s, to, rp_list_entry(to->item, struct reply_stream, link));
 	else if (list == &s->sessions)
 		send_session(s, to, rp_list_entry(to->item, struct session, link));
+	else if (s->tasks && list == &s->tasks->errors)
+		send_task_error(s, to, rp_list_entry(to->item, struct task_error, link));
 	else
 		/* The two remaining lists have the runs of chunks that no consumer has. */
 		send_run(s, to, rp_list_entry(to->item, struct run, link));
 	return true;
 }
 
-/* Continues to send the items of a list. Returns false if the work budget has run out. */
+/* Continues to send the items of a list, which may be NULL. Returns false if the work budget has
+ * run out. */
 static bool send_list(struct state *s, struct replica *to, const struct rp_list *list, bool all)
 {
+	if (!list)
+		return true;
 	if (!to->item)
 		to->item = list->next;
 	while (to->item != list) {
@@ -506,7 +521,8 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 	/* Entries refer to groups, and the runs of consumers refer to entries, so the order
 	 * matters. */
 	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
-		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions};
+		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions,
+		s->tasks ? &s->tasks->errors : NULL};
 	bool is_sent;
 
 	work_allow(s->qs);
@@ -623,6 +639,11 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 		return false;
 	if (in->delay_ns > DURATION_NS_MAX || message_run(r))
 		return false;
+	/* An outcome has no delivery state, and a task is never parked or dead-lettered. */
+	if (log_desc(r)->state == DESC_KEPT)
+		return false;
+	if (log_desc(r)->is_task && (in->state == ENTRY_PARKED || in->state == ENTRY_DISCARDING))
+		return false;
 	/* A plain message gets its entry from one frame, and has no reply queue to ask. */
 	if (!e)
 		return in->state != ENTRY_FENCING;
@@ -719,6 +740,21 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 		entry_mark(e);
 	if (in->folded)
 		entry_fold(e);
+	return true;
+}
+
+static bool apply_task_error(
+	struct state *s, const struct frame_task_error *in, struct rp_span text)
+{
+	struct rp_span code, reason;
+	struct log_ref r;
+
+	if (!log_find(&s->backlog.log, in->id, &r) || !message_is_stored(&r))
+		return false;
+	if (!log_desc(&r)->is_task)
+		return false;
+	rp_task_error_read(text, &code, &reason);
+	task_set_error(s, task_at(s, &r), code, reason);
 	return true;
 }
 
@@ -834,6 +870,8 @@ bool replica_apply(struct state *s, const struct frame *f)
 		return apply_group(s, f->fixed, f->rest);
 	case FRAME_ENTRY:
 		return apply_entry(s, f->fixed, f->rest);
+	case FRAME_TASK_ERROR:
+		return apply_task_error(s, f->fixed, f->rest);
 	case FRAME_CONSUMER:
 		return apply_consumer(s, f->fixed, f->rest);
 	case FRAME_REPLY_STREAM:

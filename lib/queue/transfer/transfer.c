@@ -659,6 +659,12 @@ static void merge_open(struct rp_queues *qs, struct transfer *t)
 	submit_merge(qs, t);
 }
 
+/* Returns true for a message or an outcome that a merge passes to the winner. */
+static bool is_merged(const struct log_ref *r)
+{
+	return message_is_stored(r) || log_desc(r)->state == DESC_KEPT;
+}
+
 /*
  * Drops the messages from before a removal of the queue. The winner cannot recognize all of them,
  * because their ages omit the time in transit. Returns false if the work budget has run out.
@@ -676,11 +682,14 @@ static bool merge_drop_removed(struct rp_queues *qs, struct state *s)
 		if (qs->now_ns - log_desc(&r)->born_ns <= removal_ns)
 			break;
 		next_id = log_id(&r) + 1;
-		if (!message_is_stored(&r))
+		if (!is_merged(&r))
 			continue;
 		if (!work_is_left(qs))
 			return false;
-		backlog_remove(s, &r, RP_QUEUE_PURGED);
+		if (log_desc(&r)->is_task)
+			backlog_forget_task(s, &r, RP_QUEUE_PURGED);
+		else
+			backlog_remove(s, &r, RP_QUEUE_PURGED);
 		work_spend(qs, 1);
 	}
 	return true;
@@ -725,7 +734,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {
 		/* The messages that are being discarded are not merged, but leave by their calls.
 		 */
-		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), message_is_stored, &t->merging);
+		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), is_merged, &t->merging);
 		submit_merge(qs, t);
 	}
 }

@@ -1,0 +1,348 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Waits for the outcomes of tasks. See task_wait.h.
+ *
+ * Terms:
+ * - question: an RP_QUEUE_TASK_GET of a waiter. A *repeated* question is any but the first.
+ * - ring: the sleeping waiters for one id, of which only the first is in task_waits.by_id.
+ */
+
+#include <queue/relay/relay_priv.h>
+#include <queue/relay/task_wait.h>
+
+/* A queue has at most this many repeated questions open, so that a crowd delays no other command.
+ */
+#define REPEATED_MAX 1024
+/* A queue may have this many waiters, however full the node is. */
+#define WAITERS_MIN 32
+#define QUESTION_WORK 4
+
+static struct task_waiter *waiter_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct task_waiter, link);
+}
+
+static struct rp_task_request *request_of(struct task_waiter *w)
+{
+	return (struct rp_task_request *)w->body;
+}
+
+static uint64_t hash_of_id(const struct rp_queues *qs, struct rp_span id)
+{
+	return rp_hash(&qs->config.hash_key, id.data, id.length);
+}
+
+static struct task_view view_of(const struct rp_queues *qs, const struct queue *q)
+{
+	return (struct task_view){
+		queue_dispatcher(qs, q), q->epoch, q->recorded, q->durable != NULL};
+}
+
+static bool views_differ(struct task_view a, struct task_view b)
+{
+	if (a.dispatcher != b.dispatcher || a.epoch != b.epoch)
+		return true;
+	return a.is_recorded != b.is_recorded || a.is_durable != b.is_durable;
+}
+
+/* ---- Rings ---- */
+
+static void ring_index(struct task_waits *waits, struct task_waiter *w, uint64_t hash)
+{
+	w->is_indexed = true;
+	rp_hmap_add(&waits->by_id, &w->by_id, hash);
+}
+
+static void ring_join(struct rp_queues *qs, struct task_waits *waits, struct task_waiter *w)
+{
+	const size_t head_bytes = sizeof(struct rp_task_request);
+	uint64_t hash =
+		hash_of_id(qs, (struct rp_span){w->body + head_bytes, w->body_bytes - head_bytes});
+	struct rp_hmap_node *first = rp_hmap_find(&waits->by_id, hash);
+
+	if (first)
+		rp_list_push_back(
+			&RP_CONTAINER_OF(first, struct task_waiter, by_id)->same_id, &w->same_id);
+	else
+		ring_index(waits, w, hash);
+}
+
+/* Takes a waiter off its ring, if it is on one. The next waiter takes the place of the first. */
+static void ring_leave(struct task_waits *waits, struct task_waiter *w)
+{
+	if (w->is_indexed) {
+		struct task_waiter *next =
+			rp_list_entry(w->same_id.next, struct task_waiter, same_id);
+
+		w->is_indexed = false;
+		rp_hmap_delete(&waits->by_id, &w->by_id);
+		if (next != w)
+			ring_index(waits, next, w->by_id.key);
+	}
+	rp_list_unlink(&w->same_id);
+}
+
+/* ---- One waiter ---- */
+
+static void waiter_move(struct task_waiter *w, struct rp_list *list)
+{
+	rp_list_remove(&w->link);
+	rp_list_push_back(list, &w->link);
+}
+
+/* Makes the queue's next step repeat the question of a waiter that has no open question. */
+static void waiter_wake(struct rp_queues *qs, struct task_waiter *w)
+{
+	struct task_waits *waits = w->queue->roles->task_waits;
+
+	ring_leave(waits, w);
+	waiter_move(w, &waits->woken);
+	queue_wake(qs, w->queue);
+}
+
+static void waiter_free(struct rp_queues *qs, struct task_waiter *w)
+{
+	struct roles *r = w->queue->roles;
+
+	ring_leave(r->task_waits, w);
+	rp_list_remove(&w->link);
+	queue_timer_set(qs, &w->timer, RP_NEVER);
+	r->task_waits->count--;
+	memory_free(&r->client_memory, w, sizeof(*w) + w->body_bytes);
+}
+
+static void waiter_complete(
+	struct rp_queues *qs, struct task_waiter *w, const struct rp_queue_result *result)
+{
+	struct queue *q = w->queue;
+
+	qs->ops->result(qs->ctx, w->token, result);
+	waiter_free(qs, w);
+	/* The step frees the table. */
+	if (q->roles->task_waits->count == 0)
+		queue_wake(qs, q);
+}
+
+static void waiter_fail(struct rp_queues *qs, struct task_waiter *w, enum rp_qstatus status)
+{
+	waiter_complete(qs, w, &(struct rp_queue_result){.status = status});
+}
+
+/* Lets a waiter sleep whose task is unfinished, and whose node the dispatcher has noted. */
+static void waiter_sleep(struct rp_queues *qs, struct task_waiter *w)
+{
+	struct roles *r = w->queue->roles;
+	struct task_waits *waits = r->task_waits;
+
+	if (waits->count > WAITERS_MIN && !memory_fits(&r->client_memory, 0, MEMORY_NEW_WORK)) {
+		waiter_fail(qs, w, RP_Q_LIMIT);
+		return;
+	}
+	/* The note may have been lost while the answer was on its way. */
+	if (w->round != waits->round || qs->mode == RP_QUEUES_STOPPING) {
+		waiter_wake(qs, w);
+		return;
+	}
+	waiter_move(w, &waits->sleeping);
+	ring_join(qs, waits, w);
+}
+
+/* Returns true if a report lacks the result that the waiter has asked for. */
+static bool lacks_result(const struct rp_task_request *request, const struct rp_task_report *report)
+{
+	if (!(request->flags & RP_TASK_WANT_RESULT) || (request->flags & RP_TASK_WANT_LONG))
+		return false;
+	return report->result.length < report->result_bytes;
+}
+
+static void on_answer(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	struct task_waiter *w = (struct task_waiter *)(uintptr_t)token;
+	struct task_waits *waits = q->roles->task_waits;
+	struct rp_task_request *request = request_of(w);
+	struct rp_task_report report;
+
+	if (w->question == QUESTION_REPEATED)
+		waits->repeated_count--;
+	w->question = QUESTION_NONE;
+	if (!rp_list_empty(&waits->woken))
+		queue_wake(qs, q);
+
+	if (result->status == RP_Q_UNREACHABLE && request->wait_ms > 0) {
+		/* The question changes nothing, so the next dispatcher may get the question too. */
+		waiter_wake(qs, w);
+	} else if (result->status != RP_Q_OK) {
+		waiter_complete(qs, w, result);
+	} else if (!rp_task_report_read(&report, result->data)) {
+		waiter_fail(qs, w, RP_Q_INVALID);
+	} else if (lacks_result(request, &report)) {
+		request->flags |= RP_TASK_WANT_LONG;
+		waiter_wake(qs, w);
+	} else if (rp_task_is_finished(report.state) || request->wait_ms == 0) {
+		waiter_complete(qs, w, result);
+	} else {
+		waiter_sleep(qs, w);
+	}
+}
+
+static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum question question)
+{
+	struct task_waits *waits = w->queue->roles->task_waits;
+	void *body = publisher_submit(
+		qs, w->queue, RP_QUEUE_TASK_GET, w->body_bytes, 0, on_answer, (uintptr_t)w);
+
+	memcpy(body, w->body, w->body_bytes);
+	ring_leave(waits, w);
+	waiter_move(w, &waits->asking);
+	w->question = question;
+	w->round = waits->round;
+	if (question == QUESTION_REPEATED)
+		waits->repeated_count++;
+}
+
+/* Copies the start of a body that has two parts, and at least the size of the copy. */
+static struct rp_task_request request_read(struct rp_span head, struct rp_span rest)
+{
+	struct rp_task_request request;
+
+	head.length = RP_MIN(head.length, sizeof(request));
+	rest.length = sizeof(request) - head.length;
+	rp_span_write(rp_span_write((uint8_t *)&request, head), rest);
+	return request;
+}
+
+bool task_wait_is_needed(struct rp_span head, struct rp_span rest)
+{
+	const size_t head_bytes = sizeof(struct rp_task_request);
+	size_t bytes = head.length + rest.length;
+	struct rp_task_request request;
+
+	/* The dispatcher refuses such a body. */
+	if (bytes <= head_bytes || bytes > head_bytes + RP_MESSAGE_KEY_BYTES_MAX)
+		return false;
+	request = request_read(head, rest);
+	return request.wait_ms > 0 || (request.flags & RP_TASK_WANT_RESULT);
+}
+
+static struct task_waits *waits_new(struct rp_queues *qs, struct queue *q)
+{
+	struct task_waits *waits = memory_alloc(&q->roles->client_memory, sizeof(*waits));
+
+	*waits = (struct task_waits){.view = view_of(qs, q)};
+	rp_list_init(&waits->asking);
+	rp_list_init(&waits->sleeping);
+	rp_list_init(&waits->woken);
+	return waits;
+}
+
+RP_NOINLINE void task_wait_start(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+{
+	struct roles *r = q->roles;
+	struct task_waiter *w = memory_alloc(&r->client_memory, sizeof(*w) + request->body_bytes);
+	uint32_t wait_ms;
+
+	if (!r->task_waits)
+		r->task_waits = waits_new(qs, q);
+	r->task_waits->count++;
+	*w = (struct task_waiter){
+		.queue = q, .token = request->token, .body_bytes = (uint16_t)request->body_bytes};
+	rp_span_write(rp_span_write(w->body, head), rest);
+	rp_list_init(&w->link);
+	rp_list_init(&w->same_id);
+	queue_timer_init(&w->timer, TIMER_TASK_WAIT);
+
+	wait_ms = RP_MIN(request_of(w)->wait_ms, RP_TASK_WAIT_MS_MAX);
+	if (wait_ms > 0)
+		queue_timer_set(qs, &w->timer, qs->now_ns + wait_ms * RP_NS_PER_MS);
+	waiter_ask(qs, w, QUESTION_FIRST);
+}
+
+const struct queue *task_wait_timer_queue(struct timer *t)
+{
+	return RP_CONTAINER_OF(t, struct task_waiter, timer)->queue;
+}
+
+/* The answer to the open question, or else to a last one, has the task's present state. */
+void task_wait_on_timer(struct rp_queues *qs, struct timer *t)
+{
+	struct task_waiter *w = RP_CONTAINER_OF(t, struct task_waiter, timer);
+
+	request_of(w)->wait_ms = 0;
+	if (w->question == QUESTION_NONE)
+		waiter_wake(qs, w);
+}
+
+/* ---- All waiters of a queue ---- */
+
+void task_waits_on_ended(struct rp_queues *qs, struct queue *q, struct rp_span id)
+{
+	struct task_waits *waits = q->roles->task_waits;
+	struct rp_hmap_node *n = waits ? rp_hmap_find(&waits->by_id, hash_of_id(qs, id)) : NULL;
+	struct task_waiter *first;
+
+	if (!n)
+		return;
+	first = RP_CONTAINER_OF(n, struct task_waiter, by_id);
+	while (!rp_list_empty(&first->same_id))
+		waiter_wake(qs, rp_list_entry(first->same_id.next, struct task_waiter, same_id));
+	waiter_wake(qs, first);
+}
+
+/* Makes every waiter ask again. Each waiter leaves its ring only then, so the cost is constant. */
+static void wake_all(struct task_waits *waits)
+{
+	waits->round++;
+	rp_list_splice_back(&waits->woken, &waits->sleeping);
+}
+
+void task_waits_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	struct task_waits *waits = q->roles->task_waits;
+
+	if (waits && node == waits->view.dispatcher)
+		wake_all(waits);
+}
+
+RP_NOINLINE void task_waits_step(struct rp_queues *qs, struct queue *q)
+{
+	struct task_waits *waits = q->roles->task_waits;
+	bool is_stopping = qs->mode == RP_QUEUES_STOPPING;
+
+	if (is_stopping || views_differ(waits->view, view_of(qs, q)))
+		wake_all(waits);
+	waits->view = view_of(qs, q);
+	work_allow(qs);
+	while (!rp_list_empty(&waits->woken) && waits->repeated_count < REPEATED_MAX) {
+		struct task_waiter *w = waiter_of(waits->woken.next);
+
+		if (!work_is_left(qs)) {
+			queue_wake(qs, q);
+			return;
+		}
+		work_spend(qs, QUESTION_WORK);
+		if (is_stopping)
+			waiter_fail(qs, w, RP_Q_STOPPING);
+		else
+			waiter_ask(qs, w, QUESTION_REPEATED);
+	}
+	if (waits->count == 0)
+		task_waits_free(qs, q);
+}
+
+void task_waits_free(struct rp_queues *qs, struct queue *q)
+{
+	struct task_waits *waits = q->roles->task_waits;
+
+	if (!waits)
+		return;
+	rp_list_splice_back(&waits->woken, &waits->sleeping);
+	rp_list_splice_back(&waits->woken, &waits->asking);
+	while (!rp_list_empty(&waits->woken))
+		waiter_free(qs, waiter_of(waits->woken.next));
+	rp_hmap_free(&waits->by_id);
+	memory_free(&q->roles->client_memory, waits, sizeof(*waits));
+	q->roles->task_waits = NULL;
+}

@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The clients of this node that wait for the outcomes of a queue's tasks.
+ *
+ * A *waiter* asks the dispatcher with an ordinary RP_QUEUE_TASK_GET. If the task is unfinished, the
+ * dispatcher notes this node, and the waiter *sleeps* without a pending command. A waiter asks
+ * again when the dispatcher reports the task's end, when that report may have been lost, and at the
+ * waiter's timeout. Only the answer to a question counts, so a needless report does no harm, and
+ * the dispatcher's notes need not move with the queue.
+ *
+ * A report may be lost when the stream to the dispatcher is reset, and when the queue gets another
+ * dispatcher or ends.
+ *
+ * `q` must have roles. Only the shard's thread may call these functions.
+ */
+
+#include <queue/base/directory.h>
+
+/** Returns true if a body of RP_QUEUE_TASK_GET may need more than one question. */
+bool task_wait_is_needed(struct rp_span head, struct rp_span rest);
+
+/** Starts a waiter for such a request, which rp_queue_ops.result() completes later. */
+void task_wait_start(struct rp_queues *qs, struct queue *q, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest);
+
+/** Wakes the waiters for the task `id`, which has left the queue. */
+void task_waits_on_ended(struct rp_queues *qs, struct queue *q, struct rp_span id);
+
+/** Wakes all waiters if frames of the dispatcher on `node` may have been lost. */
+void task_waits_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Lets the waiters ask that have woken, within the work budget. The queue must have waiters. */
+void task_waits_step(struct rp_queues *qs, struct queue *q);
+
+/** Frees a queue's waiters, if any, without completing their requests. */
+void task_waits_free(struct rp_queues *qs, struct queue *q);
+
+/** Handles a timer of type TIMER_TASK_WAIT, which ends a wait. */
+void task_wait_on_timer(struct rp_queues *qs, struct timer *t);
+
+/** Returns the queue of a timer of type TIMER_TASK_WAIT. */
+const struct queue *task_wait_timer_queue(struct timer *t);

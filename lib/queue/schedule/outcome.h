@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Builds the outcome that takes the place of a task in the log. The backlog stores the outcome.
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/schedule/task_table.h>
+
+/** The most space that an outcome takes besides a result: its key, its error and its index. */
+#define OUTCOME_BYTES_MAX 1024u
+
+/** An encoded outcome that is not in the log yet. */
+struct new_outcome {
+	enum rp_task_state state;
+	struct rp_span bytes;
+	struct rp_buffer *buffer; /**< Contains the bytes of a large outcome, or is NULL. */
+};
+
+/**
+ * Encodes the outcome of the unfinished task at `r`. outcome_free() must follow.
+ *
+ * @param cause Why the task leaves the queue, which decides the state and the error.
+ * @param attempt The number of the task's deliveries.
+ * @param result The result if the cause is RP_QUEUE_ACKED.
+ */
+struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
+	enum rp_queue_outcome cause, uint32_t attempt, struct rp_span result);
+
+/** Frees the bytes of an encoded outcome. */
+void outcome_free(struct state *s, struct new_outcome *outcome);

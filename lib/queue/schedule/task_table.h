@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The tasks and outcomes of a queue by their keys, and what a dispatcher knows about an unfinished
+ * task beyond its message: the last error, and the nodes that wait for the outcome.
+ *
+ * The keys stay in the log, whose summaries of tasks and outcomes are always in memory. A new
+ * dispatcher therefore builds the table from the log, without reading a file.
+ *
+ * Invariants, which check/task.c verifies:
+ * - No two items have the same key.
+ * - An item whose message is in state DESC_KEPT is a bare struct task_item. Any other item is the
+ *   first member of a struct open_task.
+ * - Every unfinished task has an item. An outcome without an item has expired.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/base/directory.h>
+#include <queue/log/log.h>
+
+struct state;
+
+struct task_item {
+	struct rp_hmap_node by_key;
+	uint64_t id; /**< The id of the task's message, or of the outcome. */
+};
+
+/** The last error of an unfinished task. */
+struct task_error {
+	struct rp_list link; /**< A place on task_table.errors. */
+	uint64_t id;	     /**< The id of the task's message. */
+	uint16_t bytes;
+	uint8_t text[]; /**< From rp_task_error_write(). */
+};
+
+/** An orphaned task that has been cancelled, and whose worker has yet to learn that. */
+struct task_revocation {
+	struct rp_list link; /**< A place on task_table.revocations. */
+	uint64_t id;
+	uint64_t until_ns; /**< The worker is no longer expected after this time. */
+	uint32_t worker;   /**< See worker_hash(). */
+	uint8_t key_bytes;
+	uint8_t key[];
+};
+
+/** An unfinished task. */
+struct open_task {
+	struct task_item item;
+	struct task_error *error; /**< NULL if the task has had no error. */
+	uint32_t max_bytes;	  /**< The size limit of the result, within this node's limit. */
+	uint32_t watchers;	  /**< Bits for the nodes that wait; see task_watch(). */
+	uint16_t attempts;
+};
+
+/** The memory of an item, including the slab's header and a share of the table's buckets. */
+#define TASK_ITEM_EXTRA_BYTES 24
+#define TASK_BYTES (sizeof(struct open_task) + TASK_ITEM_EXTRA_BYTES)
+#define OUTCOME_ITEM_BYTES (sizeof(struct task_item) + TASK_ITEM_EXTRA_BYTES)
+
+struct task_table {
+	struct rp_hmap by_key;
+	struct rp_list errors, revocations;
+	uint64_t item_bytes; /**< The memory that the state's account pays for all items. */
+	size_t freed_chains; /**< The progress of task_table_fini(). */
+	/** The backlog keeps these counts. Every unfinished task is in one of the first three. */
+	uint32_t counts[RP_TASK_STATE_COUNT];
+	/** The space for the outcomes of the running tasks; see reservation.h. */
+	uint64_t promised_bytes, reserved_bytes, charged_bytes;
+	bool lacks_space; /**< The last task that was to be delivered has had to wait for that
+			     space. */
+};
+
+/** Returns the task part of a task or an outcome. The code is valid as long as the position. */
+struct rp_task_fields task_fields(const struct log_ref *r);
+
+/** Returns true if the caller of a command may know about the task or the outcome at `r`. */
+static inline bool task_is_visible(const struct log_ref *r, const struct rp_task_request *request)
+{
+	return (request->flags & RP_TASK_ANY_SUBMITTER) ||
+	       task_fields(r).submitter == request->caller;
+}
+
+/** Returns the item with a key and stores the position of its message in `r`, or returns NULL. */
+struct task_item *task_table_find(struct state *s, struct rp_span key, struct log_ref *r);
+
+/** Returns the item of a task or an outcome, or NULL for an outcome without an item. */
+struct task_item *task_item_at(const struct state *s, const struct log_ref *r);
+
+/** Returns the unfinished task at `r`. */
+static inline struct open_task *task_at(const struct state *s, const struct log_ref *r)
+{
+	return RP_CONTAINER_OF(task_item_at(s, r), struct open_task, item);
+}
+
+/** Adds the item for a task or an outcome whose key has none. A task counts as waiting. */
+void task_table_add(struct state *s, const struct log_ref *r, const struct rp_task_fields *fields);
+
+/** Removes the item of the outcome at `r`, if the outcome has one. */
+void task_table_remove_outcome(struct state *s, const struct log_ref *r);
+
+/** Frees a task that counts as waiting, and notifies the nodes that wait for the task. */
+void task_table_remove(struct state *s, struct open_task *task, struct rp_span key);
+
+/**
+ * Makes the table notify a node when a task leaves the queue. In a large cluster several nodes
+ * share a bit, so a notification is only a hint.
+ */
+void task_watch(const struct state *s, struct open_task *task, uint64_t node);
+
+/** Replaces a task's last error. Without free memory, only the code is kept. */
+void task_set_error(
+	struct state *s, struct open_task *task, struct rp_span code, struct rp_span reason);
+
+/** Stores the code and the reason of a task's last error, which are empty if there is none. */
+void task_get_error(const struct open_task *task, struct rp_span *code, struct rp_span *reason);
+
+/** Frees a revocation of the table. */
+void task_revocation_free(struct state *s, struct task_revocation *revocation);
+
+/** Frees the table of a state that has no entries. Returns false if the work budget has run out. */
+bool task_table_fini(struct state *s);
