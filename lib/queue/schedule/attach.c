@@ -22,9 +22,6 @@
 
 /* The most runs that an attach visits in search of the event at which the client resumes. */
 #define RESUME_SEARCH_MAX 64
-/* Event numbers skip a random gap, so that the numbers of two dispatchers are unlikely to meet. */
-#define EVENT_GAP_MIN (1ull << 20)
-#define EVENT_GAP_MAX (1ull << 30)
 
 /* ---- Attaching ---- */
 
@@ -239,9 +236,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	consumer_set_state(c, CONSUMER_ACTIVE);
 
 	attach_resume(c, from, is_same);
-	/* A client that has had events may still be working on their messages. */
-	if (from > 1)
-		orphans_claim(c, from);
+	orphans_claim(c, from);
 	consumer_check_drain(c);
 	return RP_Q_OK;
 }

@@ -19,8 +19,8 @@
 
 /* No worker could report progress during the failover, so no deadline passes right after it. */
 #define ORPHAN_GRACE_NS RP_NS_PER_S
-/* A dispatcher is at most this many events ahead of a client. */
-#define UNSEEN_EVENTS_MAX (1u << 20)
+/* A dispatcher is at most one gap, and the events that are on their way, ahead of a client. */
+#define UNSEEN_EVENTS_MAX ((EVENT_GAP_MAX + EVENT_GAP_MIN) / RP_QUEUE_EVENT_STRIDE)
 #define ADOPT_WORK 8
 
 bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
@@ -58,7 +58,8 @@ void orphan_adopt(struct consumer *c, struct entry *e)
 	rp_list_push_front(&c->runs, &run->link);
 	run->since_ns = qs->now_ns + left_ns - timeout_ns;
 	run->extended = true;
-	run_plan_record(run);
+	/* The recorded event says nothing once the client has events of this dispatcher. */
+	entry_record(e);
 	/* A search for ack timeouts that is under way would miss the run. */
 	c->timeout_cursor = NULL;
 	if (timeout_ns > 0)
@@ -160,7 +161,10 @@ void orphans_claim(struct consumer *c, uint64_t from)
 		/* The consumer would not enforce the deadline. */
 		if (e->wait.kind == WAIT_DEADLINE && consumer_ack_timeout_ns(c) == 0)
 			continue;
-		if (orphan_is_unseen(e, from))
+		/* A client without events is probably a new one, which lacks the message. */
+		if (from <= 1)
+			orphan_set_deadline(e);
+		else if (orphan_is_unseen(e, from))
 			orphan_fail(e, FAILURE_UNDELIVERED, 0);
 		else
 			orphan_adopt(c, e);

@@ -26,7 +26,8 @@ void orphan_adopt(struct consumer *c, struct entry *e);
 /**
  * Gives an attached consumer its orphans, and requeues those that have never reached the client.
  *
- * @param from The first event of an earlier consumer with this uuid that the client lacks.
+ * @param from The first event of an earlier consumer with this uuid that the client lacks. With 0
+ *   or 1, the consumer adopts nothing, and the orphans get deadlines.
  */
 void orphans_claim(struct consumer *c, uint64_t from);
 

@@ -26,6 +26,9 @@ struct consumer;
 /** A recalled run is requeued as a whole, so a run must not be long. */
 #define RUN_COUNT_MAX 512u
 
+/** Event numbers skip a random gap, so that the numbers of two dispatchers are unlikely to meet. */
+#define EVENT_GAP_MIN (1ull << 20)
+#define EVENT_GAP_MAX (1ull << 30)
 /** Lies before every real event, so that no resume sends such a run. */
 #define RUN_ADOPTED_EVENT 0
 

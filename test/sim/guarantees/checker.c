@@ -751,6 +751,8 @@ struct message *checker_on_delivery(
 		"G1: message %u was delivered while it was parked", m->number);
 	EXPECT(!is_too_late(m, d, m->settled_ns) || was_overtaken_by_ack(m, consumer, d),
 		"G1, G3: message %u was delivered after its ack had been confirmed", m->number);
+	EXPECT(d->attempt > 1 || !is_too_late(m, d, m->requeued_ns) || was_stalled(consumer, d),
+		"G2: message %u has lost its delivery count after a confirmed retry", m->number);
 	/* A consumer that has stalled first reads the deliveries that were on their way. */
 	EXPECT(!has_returned(m, node, d) || was_stalled(consumer, d),
 		"message %u was delivered after the removal of its queue", m->number);
@@ -807,6 +809,8 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 
 void checker_on_requeued(struct message *m)
 {
+	if (is_durable(m) && !is_job(m) && !m->requeued_ns)
+		m->requeued_ns = now_ns();
 	if (++m->refusals != m->deliveries_max || !is_strict(m) || is_job(m))
 		return;
 	NOTE("message %u has reached deliveries_max", m->number);

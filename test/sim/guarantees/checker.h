@@ -70,8 +70,9 @@ struct message {
 	bool meets_late;
 	unsigned refusals; /**< The confirmed rejects and retries. */
 	bool park_sent;
-	uint64_t parked_ns; /**< When the parking was confirmed, or 0. */
-	bool unparked;	    /**< An operator has asked to requeue the parked message. */
+	uint64_t parked_ns;   /**< When the parking was confirmed, or 0. */
+	uint64_t requeued_ns; /**< The first confirmed retry or reject in a durable queue, or 0. */
+	bool unparked;	      /**< An operator has asked to requeue the parked message. */
 
 	bool meets_removal;  /**< A removal of the queue may have taken the message. */
 	uint64_t removed_ns; /**< When a removal that began after the put was confirmed, or 0. */

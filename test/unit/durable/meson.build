@@ -10,7 +10,7 @@ durable_sim_disk = declare_dependency(
 
 skip_without_libraft = ['-c', 'echo "skipped: the test needs libraft 0.22.1, and this build lacks it"; exit 77']
 if not dep_libraft.found()
-	foreach name : ['behaviour', 'outcome', 'placement', 'tenant']
+	foreach name : ['behaviour', 'deliveries', 'outcome', 'placement', 'tenant']
 		test('unit/durable/' + name, find_program('sh'), args: skip_without_libraft, kwargs: unit_test)
 	endforeach
 	subdir_done()
@@ -26,6 +26,9 @@ durable_world = declare_dependency(
 test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', dependencies: [durable_world, dep_cmocka],
 		link_args: ['-Wl,--wrap=rp_crc32c', '-Wl,--wrap=rp_durable_flush']), kwargs: unit_test)
+test('unit/durable/deliveries',
+	executable('durable_deliveries_test', 'deliveries_test.c', dependencies: [durable_world, dep_cmocka]),
+	kwargs: unit_test)
 test('unit/durable/outcome',
 	executable('durable_outcome_test', 'outcome_test.c', dependencies: [durable_world, dep_cmocka]),
 	kwargs: unit_test)

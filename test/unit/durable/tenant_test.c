@@ -105,7 +105,7 @@ static void ack_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t del
 static void retry_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
-	const struct rp_queue_message_ref ref = {{1}, id, 3600 * 1000};
+	const struct rp_queue_message_ref ref = {{1}, id, 100 * 1000};
 
 	cluster_submit(c, consumer_node, "q-eve", RP_QUEUE_RETRY,
 		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text(""), NULL, NULL);
@@ -290,6 +290,10 @@ static void delayed_retries_do_not_get_their_groups_at_once(void **state)
 	/* The groups of all messages would take more than twice the quota. */
 	cluster_crash(c, 0);
 	assert_in_range(peak_during(6 * SEC), 1, QUOTA_BYTES * 3 / 2);
+	assert_int_equal(consume(1), 0);
+	/* All delays end within a few seconds. */
+	cluster_run(c, 80 * SEC);
+	assert_in_range(peak_during(20 * SEC), 1, QUOTA_BYTES * 3 / 2);
 	assert_int_equal(consume(1), count);
 }
 
