@@ -35,8 +35,9 @@ static bool fails_over(const struct options *o)
 
 	if (command == consume)
 		return has_several_endpoints(o);
-	return command == run || command == work || command == task_submit ||
-	       command == task_status || command == task_result || command == task_cancel;
+	return command == run || command == work || command == task_submit_command ||
+	       command == task_status_command || command == task_result_command ||
+	       command == task_cancel_command;
 }
 
 /* Returns true for the commands that the connected node cannot pass to another node. */

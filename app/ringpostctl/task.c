@@ -290,7 +290,7 @@ static int submit(struct request *r, const char *settings, const struct rp_byteb
 	return rc;
 }
 
-int task_submit(struct client *c, const struct options *o)
+int task_submit_command(struct client *c, const struct options *o)
 {
 	char uuid[RP_UUID_TEXT_BYTES + 1], settings[SETTINGS_BYTES];
 	struct rp_bytebuf data = {0};
@@ -312,7 +312,7 @@ int task_submit(struct client *c, const struct options *o)
 
 /* ---- status, result and cancel ---- */
 
-int task_status(struct client *c, const struct options *o)
+int task_status_command(struct client *c, const struct options *o)
 {
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	struct response a;
@@ -373,7 +373,7 @@ static int outcome_fetch(struct request *r)
 	return outcome_print(r);
 }
 
-int task_result(struct client *c, const struct options *o)
+int task_result_command(struct client *c, const struct options *o)
 {
 	struct request r;
 	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
@@ -386,7 +386,7 @@ int task_result(struct client *c, const struct options *o)
 	return rc;
 }
 
-int task_cancel(struct client *c, const struct options *o)
+int task_cancel_command(struct client *c, const struct options *o)
 {
 	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	Etcdserverpb__DeleteRangeResponse *m;
