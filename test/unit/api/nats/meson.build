@@ -2,7 +2,7 @@
 nats_rig = static_library('nats_rig', 'rig.c', dependencies: [dep_nats, dep_queue_check, dep_test])
 dep_nats_rig = declare_dependency(link_with: nats_rig, dependencies: [dep_nats, dep_queue_check])
 nats_dialogue = static_library('nats_dialogue', 'dialogue.c', dependencies: [dep_nats_rig, dep_cmocka])
-foreach name : ['connection', 'core', 'stream', 'consumer', 'job', 'yield']
+foreach name : ['connection', 'core', 'stream', 'consumer', 'job', 'task', 'yield']
 	test('unit/api/nats/' + name, executable('nats_' + name + '_test', name + '_test.c',
 		link_with: nats_dialogue, dependencies: [dep_nats_rig, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tasks as plain NATS requests and in sessions, across shards and nodes. test/unit/api/nats/task_test.c has the rules."""
+import json
+import os
+
+import pytest
+
+from harness import durable
+from harness.cluster import LONG_RESUME_MS
+from harness.common import MIB, WAIT_S, wait_until
+from harness.nats_wire import Client, connect, frame, header_block, make_cluster
+from harness.users import User, nats_login
+from integration.nats.job_clients import Worker, headers_of, worker
+from integration.nats.test_raft import make_raft_cluster
+from integration.nats.test_security import make_auth_cluster
+
+LONG_WAIT = {"Ringpost-Timeout-Ms": 10 * WAIT_S * 1000}
+REPEATABLE = ("UNAVAILABLE", "OUTCOME_UNKNOWN")
+
+
+def error_of(reply):
+    return headers_of(reply).get("Nats-Service-Error-Code")
+
+
+def ask(client, verb, data, headers=None, queue="q"):
+    """Returns the reply to a request, which is repeated as docs/reference/tasks.md permits."""
+    def attempt():
+        reply = client.take(client.start(f"$RP.TASK.{verb}.{queue}", data, headers))
+        return None if error_of(reply) in REPEATABLE else reply
+    return wait_until(f"{verb} has an answer", attempt)
+
+
+def submit(client, id_, data=b"", **options):
+    return ask(client, "SUBMIT", data, {"Ringpost-Task-Id": id_}, **options)
+
+
+def status(client, id_):
+    return json.loads(ask(client, "STATUS", id_).data)
+
+
+def start_wait(client, id_):
+    return client.start("$RP.TASK.RESULT.q", id_, LONG_WAIT)
+
+
+def test_a_task_crosses_nodes_with_data_and_a_result_of_the_largest_size(start):
+    a, b = start(make_cluster(2)).nodes
+    submitter, reader, w = connect(a.nats), connect(b.nats), Worker(b.nats, "q")
+    data = os.urandom(submitter.infos[0]["max_payload"])
+    assert json.loads(submit(submitter, "large", data).data) == {"id": "large", "created": True}
+    waits = [(client, start_wait(client, "large")) for client in (submitter, reader)]
+    task = w.job()
+    assert task.data == data
+    assert status(reader, "large") == {"id": "large", "state": "running", "attempt": 1}
+
+    w.reply(task, data[::-1])
+    for client, sid in waits:
+        reply = client.take(sid)
+        assert headers_of(reply) == {"Ringpost-Task-State": "succeeded", "Ringpost-Task-Attempt": "1"}
+        assert reply.data == data[::-1]
+    assert json.loads(submit(reader, "large").data) == {"id": "large", "created": False}
+
+
+def test_a_slow_reader_gets_more_results_than_fit_into_memory(start):
+    node, = start(make_cluster(options=f"memory_bytes: {32 * MIB}")).nodes
+    reader, w, result = connect(node.nats), Worker(node.nats, "q"), os.urandom(MIB)
+    submit(reader, "a")
+    sid = reader.inbox()
+    reader.send(frame("$RP.TASK.RESULT.q", "a", f"_INBOX.{sid}", header_block(LONG_WAIT)) * 100)
+    reader.flush()
+    w.reply(w.job(), result)
+    assert ask(Client(node.nats), "RESULT", "a").data == result
+    for _ in range(100):
+        assert reader.take(sid).data == result
+
+
+def test_a_stopping_node_answers_its_waits(start):
+    node, = start(make_cluster()).nodes
+    reader, w = connect(node.nats), Worker(node.nats, "q")
+    submit(reader, "a")
+    w.job()
+    sid = start_wait(reader, "a")
+    reader.flush()
+    node.stop()
+    assert error_of(reader.take(sid)) == "UNAVAILABLE"
+
+
+def test_reading_an_unknown_task_changes_nothing(start):
+    policies = [{"match": "*", "durability": "disk"}]
+    node, = start(make_raft_cluster(1, queues={"policies": policies})).nodes
+    client = connect(node.nats)
+    for verb in ("STATUS", "RESULT", "CANCEL"):
+        assert error_of(ask(client, verb, "a")) == "NOT_FOUND"
+    assert node.keys("/q/") == [] and node.ctl_json("queues")["queues"] == []
+    assert node.ctl_json("copies")["queues"] == []
+
+
+def test_rights(start):
+    node, = start(make_auth_cluster()).nodes
+    admin = User(node, "root")
+    for name in ("alice", "bob"):
+        admin.add_user(name, write=["/q/q/p/"])
+    admin.add_user("auditor", read=["/q/q/"])
+    admin.add_user("worker", readwrite=["/q/q/c/"])
+    alice, bob, auditor, stranger = (nats_login(node, name) for name in ("alice", "bob", "auditor", "worker"))
+    assert json.loads(submit(alice, "a").data)["created"]
+    for client in (bob, stranger):
+        assert error_of(submit(client, "a")) == "PERMISSION_DENIED"
+        for verb in ("STATUS", "RESULT", "CANCEL"):
+            assert error_of(ask(client, verb, "a")) == "PERMISSION_DENIED"
+    assert error_of(submit(auditor, "b")) == "PERMISSION_DENIED"
+    assert status(alice, "a")["state"] == status(auditor, "a")["state"] == "waiting"
+
+    submit(alice, "b")
+    assert json.loads(ask(auditor, "CANCEL", "b").data)["state"] == "cancelled"
+
+    # A wait does not outlast the right with which it began.
+    own, foreign = start_wait(alice, "a"), start_wait(auditor, "a")
+    auditor.flush()
+    admin.revoke("auditor", "/q/q/")
+    wait_until("the auditor has lost the right", lambda: error_of(ask(auditor, "STATUS", "a")))
+    stranger.subscribe("$RP.JOB.q", "workers", "w")
+    stranger.send(frame(stranger.take("w").reply, "secret"))
+    assert alice.take(own).data == b"secret"
+    assert error_of(auditor.take(foreign)) == "PERMISSION_DENIED"
+
+
+class TaskWorker:
+    """A session that runs two tasks and a plain message, as an SDK does."""
+
+    def __init__(self, node):
+        self.session = worker(node.nats, "q", slots=3, abilities=["tasks"])
+        self.ids, self.revision = {}, 0
+        while len(self.ids) < 3:
+            (verb, id_, event, *rest), _ = self.session.event()
+            self.revision = int(event) + 1
+            if verb != "revoked":
+                self.ids[rest[-1]] = id_
+
+    def resume(self, node):
+        self.session.close()
+        self.session = worker(node.nats, "q", slots=3, abilities=["tasks"], token=self.session.token, revision=self.revision)
+        for id_ in self.ids.values():
+            self.session.command(f"progress.{id_}")
+
+    def next_event(self):
+        """Returns the verb and the first argument of the next event that concerns a delivery."""
+        while True:
+            (verb, *arguments), payload = self.session.event(skip=())
+            id_ = payload.split()[0].decode() if verb == "confirmed" else arguments[0]
+            if id_ != "0":
+                return verb, id_
+
+
+@pytest.mark.parametrize("disruption", ["failover", "drain", "resume", "failover and resume"])
+def test_a_worker_keeps_what_it_runs(start, disruption):
+    queues = {"policies": [{"match": "q", "durability": "disk"}], "resume_ms": LONG_RESUME_MS, "rebalance_s": 0}
+    cluster = start(make_raft_cluster(3, queues=queues))
+    first = connect(cluster.nodes[0].nats)
+    submit(first, "finished")
+    submit(first, "cancelled")
+    first.must("$RP.PUB.q", b"", {"Ringpost-Key": "plain"})
+    dispatcher = durable.dispatcher(cluster, "q")
+    near, far = (node for node in cluster.nodes if node is not dispatcher)
+    reader = connect(far.nats)
+    w = TaskWorker(near if disruption == "failover" else dispatcher)
+    rival = worker(far.nats, "q", slots=3, abilities=["tasks"])
+    wait = start_wait(reader, "finished")
+
+    if disruption == "drain":
+        assert dispatcher.stop() == 0
+    elif disruption != "resume":
+        dispatcher.kill()
+    if disruption != "failover":
+        w.resume(near)
+
+    # The rival gets a new message, and would have got any older one before.
+    wait_until("the queue serves", lambda: not error_of(submit(reader, "probe")))
+    assert status(reader, "finished") == {"id": "finished", "state": "running", "attempt": 1}
+    assert rival.event(skip=("revoked",))[0][-1] == "probe"
+    ask(reader, "CANCEL", "cancelled")
+    assert w.next_event() == ("revoked", w.ids["cancelled"])
+    w.session.command(f"ack.{w.ids['plain']}")
+    assert w.next_event() == ("confirmed", w.ids["plain"])
+    w.session.command(f"result.{w.ids['finished']}", b"once")
+    reply = reader.take(wait)
+    if error_of(reply) in REPEATABLE:
+        reply = ask(reader, "RESULT", "finished", LONG_WAIT)
+    assert (reply.data, headers_of(reply)["Ringpost-Task-Attempt"]) == (b"once", "1")
