@@ -35,7 +35,10 @@ uint64_t rp_task_user(struct rp_span name);
 #define RP_TASK_WANT_RESULT 0x02
 /** With RP_TASK_WANT_RESULT: the report may omit a result that is not short. */
 #define RP_TASK_ONLY_SHORT 0x04
-/** Only the engine sets this flag, when the engine asks for a result that is not short. */
+/**
+ * With RP_TASK_WANT_RESULT: an earlier report has omitted the result. Without this flag and
+ * RP_TASK_ONLY_SHORT, the engine asks for such a result by itself.
+ */
 #define RP_TASK_WANT_LONG 0x80
 
 /** Begins the body of RP_QUEUE_TASK_SUBMIT, _GET and _CANCEL. */

@@ -151,7 +151,9 @@ static void waiter_sleep(struct rp_queues *qs, struct task_waiter *w)
 /* Returns true if a report lacks the result that the waiter has asked for. */
 static bool lacks_result(const struct rp_task_request *request, const struct rp_task_report *report)
 {
-	if (!(request->flags & RP_TASK_WANT_RESULT) || (request->flags & RP_TASK_WANT_LONG))
+	if (!(request->flags & RP_TASK_WANT_RESULT))
+		return false;
+	if (request->flags & (RP_TASK_WANT_LONG | RP_TASK_ONLY_SHORT))
 		return false;
 	return report->result.length < report->result_bytes;
 }

@@ -262,8 +262,7 @@ static bool wait_ask(struct wait *w)
 		wait_refuse(w, &error);
 		return true;
 	}
-	if (w->fetch_bytes == 0)
-		wants |= RP_TASK_ONLY_SHORT;
+	wants |= w->fetch_bytes > 0 ? RP_TASK_WANT_LONG : RP_TASK_ONLY_SHORT;
 	w->reads_all = task.reads_all;
 	rp_list_remove(&w->link);
 	rp_list_push_back(&r->asking, &w->link);

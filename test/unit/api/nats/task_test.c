@@ -403,7 +403,7 @@ static void progress_extends_the_ack_timeout_until_a_cancellation(void **state)
 	struct delivery d;
 	struct client *w;
 
-	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ms = 1000});
+	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ns = RP_NS_PER_S});
 	w = open_worker("'tasks'", 0);
 	submit(c, "a", "");
 	d = expect_delivery(w, "task.*");
