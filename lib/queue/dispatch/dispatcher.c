@@ -330,9 +330,9 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_TASK_SUBMIT:
 		return publish_task(s, f->node, f->rest, command->age_ns, result);
 	case RP_QUEUE_TASK_GET:
-		return task_get(s, f->node, f->rest);
+		return task_execute_get(s, f->node, f->rest);
 	case RP_QUEUE_TASK_CANCEL:
-		return task_cancel(s, f->rest);
+		return task_execute_cancel(s, f->rest);
 	case RP_QUEUE_FINISH:
 		return ack_execute_finish(s, f->node, f->rest);
 	}

@@ -105,7 +105,7 @@ static enum rp_qstatus report_outcome(struct state *s, const struct log_ref *r, 
 	return RP_Q_OK;
 }
 
-RP_NOINLINE enum rp_qstatus task_get(struct state *s, uint64_t node, struct rp_span body)
+RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;
@@ -123,7 +123,7 @@ RP_NOINLINE enum rp_qstatus task_get(struct state *s, uint64_t node, struct rp_s
 	return RP_Q_OK;
 }
 
-RP_COLD enum rp_qstatus task_cancel(struct state *s, struct rp_span body)
+RP_COLD enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
 {
 	const struct rp_task_request *request = span_take(&body, sizeof(*request));
 	enum rp_qstatus status;

@@ -12,7 +12,7 @@
  * Executes RP_QUEUE_TASK_GET, and appends the report to rp_queues.found. The command never waits
  * for the outcome. With `wait_ms`, the dispatcher instead notifies `node` later; see task_wait.h.
  */
-enum rp_qstatus task_get(struct state *s, uint64_t node, struct rp_span body);
+enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body);
 
 /** Executes RP_QUEUE_TASK_CANCEL, and appends the report to rp_queues.found. */
-enum rp_qstatus task_cancel(struct state *s, struct rp_span body);
+enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body);

@@ -8,11 +8,10 @@ import pytest
 from harness import durable
 from harness.cluster import LONG_RESUME_MS
 from harness.common import MIB, WAIT_S, wait_until
-from harness.nats_wire import Client, connect, frame, header_block, make_cluster
-from harness.users import User, nats_login
+from harness.nats_wire import Client, connect, frame, header_block, make_cluster, with_listeners
+from harness.users import AuthCluster, User, nats_login
 from integration.nats.job_clients import Worker, headers_of, worker
 from integration.nats.test_raft import make_raft_cluster
-from integration.nats.test_security import make_auth_cluster
 
 LONG_WAIT = {"Ringpost-Timeout-Ms": 10 * WAIT_S * 1000}
 REPEATABLE = ("UNAVAILABLE", "OUTCOME_UNKNOWN")
@@ -95,7 +94,7 @@ def test_reading_an_unknown_task_changes_nothing(start):
 
 
 def test_rights(start):
-    node, = start(make_auth_cluster()).nodes
+    node, = start(with_listeners(AuthCluster())).nodes
     admin = User(node, "root")
     for name in ("alice", "bob"):
         admin.add_user(name, write=["/q/q/p/"])
