@@ -7,6 +7,10 @@
  * that are still there. A message can move to a dead-letter queue that has had its pass, so every
  * pass is followed by a pass over the dead-letter queue's new messages.
  *
+ * A task that ends ahead of the pass leaves its outcome beyond the pass's end. A queue with
+ * outcomes therefore gets a second pass. If the file then has a task and its outcome, the restore
+ * keeps the outcome.
+ *
  * A queue that does not answer is put aside. A *survey* asks all such queues at the same time, so
  * any number of unavailable queues costs one timeout. Those that stay unavailable become gaps.
  */
@@ -60,6 +64,7 @@ struct source {
 	enum source_state state;
 	uint64_t uid, next_id;
 	uint64_t end_id; /* 0 at the start of a pass. */
+	bool is_in_second_pass;
 	uint64_t message_count;
 	unsigned hops;	 /* The length of the chain of passes that has caused this one. */
 	unsigned stalls; /* The number of pages that the queue has failed to deliver. */
@@ -465,6 +470,16 @@ static void survey_sources(struct backup *b)
 	await_calls(b, 0);
 }
 
+/* Ends a pass. The second pass finds the outcomes of the tasks that the first pass has missed. */
+static void end_pass(struct source *s, bool has_outcomes)
+{
+	s->is_in_second_pass = has_outcomes && !s->is_in_second_pass;
+	if (s->is_in_second_pass)
+		s->end_id = 0;
+	else
+		s->state = SOURCE_SAVED;
+}
+
 /* Saves the next page of a queue, or puts the queue aside. Returns 1 if the backup has failed. */
 static int save_next(struct backup *b, struct source *s)
 {
@@ -495,7 +510,7 @@ static int save_next(struct backup *b, struct source *s)
 	s->next_id = r->next_id;
 	s->end_id = r->end_id;
 	if (s->next_id >= s->end_id)
-		s->state = SOURCE_SAVED;
+		end_pass(s, r->has_outcomes);
 	ringpost__v1__export_reply__free_unpacked(r, NULL);
 	return b->error != 0;
 }

@@ -41,6 +41,8 @@
 /* A job keeps its entry and its key in memory. Any other message with fields may be on a list. */
 #define JOB_MEMORY_BYTES 272
 #define LISTED_MEMORY_BYTES 18
+/* A task or an outcome keeps its key, its properties and its place in a table in memory. */
+#define TASK_MEMORY_BYTES 120
 /* A segment of the log has a header in memory for up to 64 KiB of messages. */
 #define BYTES_PER_SEGMENT_BYTE 256
 #define QUEUE_MEMORY_BYTES 4096
@@ -401,6 +403,8 @@ static void measure_page(struct saved_queue *q, struct rp_span page)
 		q->size.memory_bytes += INDEX_MEMORY_BYTES + bytes / BYTES_PER_SEGMENT_BYTE;
 		if (header->flags & RP_MESSAGE_JOB)
 			q->size.memory_bytes += JOB_MEMORY_BYTES;
+		else if (rp_flags_have_task(header->flags))
+			q->size.memory_bytes += TASK_MEMORY_BYTES + header->key_bytes;
 		else if (header->fields_bytes > 0)
 			q->size.memory_bytes += LISTED_MEMORY_BYTES;
 		if (q->durability == RP_QUEUE_DISK)

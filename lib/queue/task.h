@@ -15,6 +15,9 @@
 #include <queue/command.h>
 #include <queue/fields.h>
 
+/** The flags that the message of a task or an outcome may have. */
+#define RP_TASK_MESSAGE_FLAGS (RP_MESSAGE_TASK | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)
+
 #define RP_TASK_ATTEMPTS_DEFAULT 3
 #define RP_TASK_KEEP_MS_DEFAULT (24 * 3600 * UINT64_C(1000))
 /** The longest wait of one RP_QUEUE_TASK_GET. A longer wait is cut. */

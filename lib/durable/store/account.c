@@ -325,6 +325,12 @@ static uint64_t message_state_bytes(const struct log_ref *ref, struct vector *gr
 	bytes = schedule.delay_ms > 0 ? DELAYED_BYTES : LISTED_BYTES;
 	if (flags & RP_MESSAGE_JOB)
 		bytes += ENTRY_BYTES + BUCKET_BYTES;
+	if (rp_flags_have_task(log_summary(ref).flags)) {
+		/* An outcome is in the heap of expiries, and on no list. */
+		if (rp_task_is_finished(task_fields(ref).state))
+			return OUTCOME_ITEM_BYTES + DELAYED_BYTES;
+		bytes += TASK_BYTES;
+	}
 	/* A delayed message gets a group only while the memory allows that. */
 	if (!schedule.group_digest || schedule.delay_ms > 0)
 		return bytes;

@@ -16,6 +16,7 @@
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/progress.h>
 #include <queue/journal.h>
+#include <queue/task.h>
 
 /* The limits of a page. A larger message has a page of its own. */
 #define PAGE_BYTES_MAX (256u << 10)
@@ -66,6 +67,7 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 	/* A cancelled job only occupies its worker's slot. */
 	if (e && e->cancelled)
 		return;
+	/* An expired outcome, or a replaced task, only waits for its removal. */
 	if (desc->state == DESC_KEPT && desc->until_ns <= s->qs->now_ns)
 		return;
 	/* No worker can ack a restored message, whose id is new, so an ack deadline is not saved.
@@ -128,8 +130,9 @@ RP_COLD enum rp_qstatus backup_export(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_export *in = span_take(&body, sizeof(*in));
-	struct rp_queue_exported page = {
-		.bytes = s->backlog.log.bytes, .durability = durability_of(s)};
+	struct rp_queue_exported page = {.bytes = s->backlog.log.bytes,
+		.durability = durability_of(s),
+		.has_outcomes = s->backlog.kept > 0};
 	bool is_same_queue;
 
 	/* An interrupted export starts its page again. */
@@ -168,6 +171,20 @@ RP_COLD enum rp_qstatus backup_export(
 	return RP_Q_OK;
 }
 
+/* Returns true if export_message() can have saved a well-formed task or outcome in this way. */
+static bool saved_task_is_valid(const struct rp_queue_saved *saved, const struct rp_message *m)
+{
+	struct rp_fields fields;
+
+	rp_fields_read(&fields, m);
+	if (!rp_task_id_is_valid(m->key) || (m->flags & ~RP_TASK_MESSAGE_FLAGS))
+		return false;
+	/* A task is never parked or dead-lettered. */
+	if (saved->parked || saved->outcome != RP_QUEUE_ACKED)
+		return false;
+	return !rp_task_is_finished(fields.task.state) || saved->deliveries == 0;
+}
+
 /*
  * Removes the first message from an untrusted page, and stores the encoded message in `bytes`.
  * Returns the message's state, or NULL if there is no valid message.
@@ -187,7 +204,11 @@ static const struct rp_queue_saved *saved_take(struct rp_span *page, struct rp_s
 	if (!bytes->data)
 		return NULL;
 	m = rp_message_read(bytes->data);
-	return m.key.length > 0 && message_is_valid(&m) ? saved : NULL;
+	if (m.key.length == 0 || !message_is_valid(&m))
+		return NULL;
+	if (rp_flags_have_task(m.flags) && !saved_task_is_valid(saved, &m))
+		return NULL;
+	return saved;
 }
 
 /* Returns the number of messages in an untrusted page, or -1 if the page is invalid. */
@@ -311,9 +332,12 @@ static enum rp_qstatus import_page(
 	while (page.length > 0) {
 		struct rp_span bytes;
 		const struct rp_queue_saved *saved = saved_take(&page, &bytes);
+		struct rp_message m;
 
 		RP_ASSERT(saved);
-		import_message(s, saved, bytes);
+		m = rp_message_read(bytes.data);
+		if (!backlog_has_better_task(s, &m))
+			import_message(s, saved, bytes);
 	}
 	return RP_Q_OK;
 }

@@ -32,7 +32,6 @@
 #define JOB_FLAGS                                                                    \
 	(RP_MESSAGE_JOB | RP_MESSAGE_RAW | RP_MESSAGE_ENCODED | RP_MESSAGE_HEADERS | \
 		RP_MESSAGE_ATTRIBUTES)
-#define TASK_FLAGS (RP_MESSAGE_TASK | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)
 /* The flags of a message that is enqueued without a look at its fields. */
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
 /* The work of enqueueing one message on the slow path. */
@@ -769,7 +768,7 @@ static bool is_new_task(struct rp_span bytes, const struct rp_task_request *requ
 	struct rp_fields fields;
 	struct rp_message m;
 
-	if (!rp_batch_check(bytes, 1, &summary) || (summary.flags & ~TASK_FLAGS))
+	if (!rp_batch_check(bytes, 1, &summary) || (summary.flags & ~RP_TASK_MESSAGE_FLAGS))
 		return false;
 	m = rp_message_read(bytes.data);
 	if (!rp_task_id_is_valid(m.key) || !rp_fields_read(&fields, &m))
@@ -837,7 +836,7 @@ static bool is_plain_batch(struct rp_span batch, uint32_t count)
 	struct rp_batch_summary summary;
 
 	if (!rp_batch_check(batch, count, &summary) ||
-		(summary.flags & ~(PLAIN_FLAGS | TASK_FLAGS)))
+		(summary.flags & ~(PLAIN_FLAGS | RP_TASK_MESSAGE_FLAGS)))
 		return false;
 	while (batch.length > 0) {
 		struct rp_message m = rp_batch_take(&batch);
@@ -869,6 +868,21 @@ static void merge_message(
 		entry_park(e);
 	else
 		entry_set_state(e, ENTRY_READY);
+}
+
+/* Returns true if a valid message of the loser adds nothing to this queue. */
+static bool is_superfluous(struct state *s, struct rp_span bytes, uint64_t age_ns)
+{
+	const struct rp_message m = rp_message_read(bytes.data);
+	struct rp_fields fields;
+
+	if (!rp_flags_have_task(m.flags))
+		return false;
+	rp_fields_read(&fields, &m);
+	/* The id of an expired outcome may belong to a new task by now. */
+	if (rp_task_is_finished(fields.task.state) && age_ns >= fields.task.keep_ms * RP_NS_PER_MS)
+		return true;
+	return backlog_has_better_task(s, &m);
 }
 
 /*
@@ -916,7 +930,7 @@ RP_COLD enum rp_qstatus publish_merge(
 
 		span_take(&body, bytes.length);
 		/* A message that is older than the queue's removal belongs to the removed queue. */
-		if (message_age_ns < removal_ns)
+		if (message_age_ns < removal_ns && !is_superfluous(s, bytes, message_age_ns))
 			merge_message(s, id, bytes, message_age_ns, records[i].deliveries);
 	}
 	return RP_Q_OK;

@@ -1015,26 +1015,42 @@ static void uncount_message(struct state *s, const struct log_ref *r)
 	count_outcome(s, log_id(r), 1, RP_QUEUE_TRANSFERRED);
 }
 
+RP_COLD bool backlog_has_better_task(struct state *s, const struct rp_message *m)
+{
+	struct rp_fields fields;
+	struct log_ref known;
+
+	if (!rp_flags_have_task(m->flags) || !task_table_find(s, m->key, &known))
+		return false;
+	/* The first outcome is final. */
+	if (log_desc(&known)->state == DESC_KEPT)
+		return log_desc(&known)->until_ns > s->qs->now_ns;
+	rp_fields_read(&fields, m);
+	/* Only its own outcome replaces a task. */
+	if (!rp_task_is_finished(fields.task.state))
+		return true;
+	if (fields.task.submitter != task_fields(&known).submitter)
+		return true;
+	/* A running task gets an outcome from its worker. */
+	return backlog_task_state(&known) == RP_TASK_RUNNING;
+}
+
 /*
- * Makes an id unknown for a newer item with that id, if the known item has to give way. Returns
+ * Makes an id unknown for a later item with that id, unless a consumer has the known task. Returns
  * true if so. The known item then only waits for its removal, which a state that is being loaded
  * could not record.
  */
-static bool displace(struct state *s, const struct log_ref *known, bool is_for_outcome)
+static bool displace(struct state *s, const struct log_ref *known)
 {
 	const struct log_desc *desc = log_desc(known);
 	const struct entry *e = desc_entry(desc);
 
+	/* Only a faulty source of a transfer sends a further item after the task's delivery. */
+	if (e && e->run)
+		return false;
 	if (desc->state == DESC_KEPT) {
-		/* The first outcome is final. */
-		if (desc->until_ns > s->qs->now_ns)
-			return false;
 		task_table_remove_outcome(s, known);
 	} else {
-		/* A task that has an outcome need not run, but a running task gets its own outcome.
-		 */
-		if (!is_for_outcome || (e && e->run))
-			return false;
 		uncount_message(s, known);
 		task_table_remove(s, task_at(s, known), log_summary(known).key);
 	}
@@ -1044,7 +1060,10 @@ static bool displace(struct state *s, const struct log_ref *known, bool is_for_o
 
 /*
  * Enters a task or an outcome in state DESC_READY into the table of tasks. Returns true for an
- * unfinished task that has yet to be scheduled. Only a merge or a restore can bring a known id.
+ * unfinished task that has yet to be scheduled.
+ *
+ * Of two items with one key, the later one counts. A copy can have both after an interrupted refill
+ * or after damage, which brings back removed items without their times.
  */
 static RP_NOINLINE bool enter_task(struct state *s, const struct log_ref *r)
 {
@@ -1055,7 +1074,7 @@ static RP_NOINLINE bool enter_task(struct state *s, const struct log_ref *r)
 
 	log_desc(r)->is_task = true;
 	if (task_table_find(s, log_summary(r).key, &known))
-		gets_id = displace(s, &known, is_outcome);
+		gets_id = displace(s, &known);
 	if (gets_id && !is_outcome) {
 		task_table_add(s, r, &fields);
 		return true;

@@ -260,10 +260,16 @@ void backlog_append(
 
 /**
  * Applies the fields of a message that has just been appended: a job gets its entry, and a message
- * with attributes is delayed or joins its ready list. Any other message stays as it is. An outcome,
- * and a task whose id is known already, are in state DESC_KEPT afterwards.
+ * with attributes is delayed or joins its ready list. Any other message stays as it is. An outcome
+ * is in state DESC_KEPT afterwards. A task or an outcome replaces any earlier item with its key.
  */
 void backlog_schedule(struct state *s, const struct log_ref *r);
+
+/**
+ * Returns true if a valid message from a merge or a backup must not be appended, because the queue
+ * has a task or an outcome with the same id that has to stay.
+ */
+bool backlog_has_better_task(struct state *s, const struct rp_message *m);
 
 /** Returns how often the reply queue of an assigned job is asked whether it still wants the job. */
 uint64_t job_check_interval_ns(const struct state *s);

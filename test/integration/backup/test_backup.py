@@ -330,6 +330,29 @@ def test_backlog():
         assert (len(peek(node, "a-old")), len(peek(node, "a-new"))) == (2, 1)
 
 
+def test_tasks():
+    """Each task is restored once, also if it ends before or after the backup has come to it."""
+    def state(task_id):
+        return client.request("$RP.TASK.STATUS.q", task_id.encode())["state"]
+
+    ids = [f"t{i}" for i in range(200)]
+    with running(1) as (c, node):
+        node.define("q", **DISK)
+        client = nats_wire.Client(node.nats)
+        for task_id in ids:
+            client.must("$RP.TASK.SUBMIT.q", bytes(10000), {"Ringpost-Task-Id": task_id})
+        with interrupted(node, MIB // 2, "backup", "file"):
+            for task_id in (ids[0], ids[-1]):
+                client.request("$RP.TASK.CANCEL.q", task_id.encode())
+    with running(1) as (c, node):
+        ctl(node, "restore", "file")
+        c.restart()
+        dispatcher(c, "q")
+        client = nats_wire.Client(node.nats)
+        assert [state(task_id) for task_id in ids] == ["cancelled", *198 * ["waiting"], "cancelled"]
+        assert [m["key"] for m in peek(node, "q")][:2] == ids[1:3]
+
+
 @pytest.mark.long
 def test_failover():
     """Both commands continue when a dispatcher dies. A backup that loses its own node fails, and keeps the old file."""

@@ -759,6 +759,212 @@ static void a_merge_keeps_one_outcome_for_each_id(void **state)
 	assert_int_equal(info().depth, 1);
 }
 
+/* ---- Copies, files and backups ---- */
+
+/* Submits a task, and has a worker complete the task. Returns the id of the outcome. */
+static uint64_t run_task(const char *id, struct rp_span result)
+{
+	assert_int_equal(submit(id), RP_Q_OK);
+	cluster_run(c, 100 * MS);
+	assert_int_equal(complete(result), RP_Q_OK);
+	return delivered[(delivered_count - 1) % DELIVERIES_MAX] + 1;
+}
+
+/* The results exceed what a dispatcher sends to an in-sync copy as one batch. */
+static void an_in_sync_copy_never_lacks_both_a_task_and_its_outcome(void **state)
+{
+	const unsigned count = 40;
+	unsigned follower, most = 0;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	policy.min_copies = 3;
+	c->memory_bytes = 2048u << 20;
+	start_all();
+	submit_range(0, count);
+	home = persist_dispatcher("q");
+	follower = (home + 1) % c->node_count;
+	start_worker(";prefetch=100");
+	assert_int_equal(delivered_count, count);
+
+	c->cut[home][follower] = c->cut[follower][home] = true;
+	for (unsigned i = 0; i < count; i++) {
+		const struct rp_queue_message_ref ref = {{WORKER}, delivered[i]};
+
+		cluster_submit(c, home, "q", RP_QUEUE_FINISH, span_of(&ref, sizeof(ref)),
+			span_of(large, LARGE_BYTES), NULL, NULL);
+		cluster_run(c, 2 * MS);
+	}
+	cluster_reset(c, home, follower);
+	c->cut[home][follower] = c->cut[follower][home] = false;
+	for (unsigned i = 0; i < 20000; i++) {
+		unsigned items = (unsigned)persist_info(follower, "q").messages;
+
+		assert_true(persist_is_member("q", follower));
+		assert_in_range(items, count, 2 * count);
+		most = RP_MAX(most, items);
+		cluster_run(c, MS / 10);
+	}
+	assert_true(most > count);
+	assert_int_equal(persist_info(follower, "q").messages, count);
+	assert_task(id_of(count - 1), RP_TASK_SUCCEEDED, 1, "");
+}
+
+static void a_rebuilt_index_gives_each_id_its_latest_item(void **state)
+{
+	struct sim_disk *disk;
+
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	assert_int_equal(submit("ended"), RP_Q_OK);
+	assert_int_equal(submit("waits"), RP_Q_OK);
+	fields.task.keep_ms = 100 * 1000;
+	assert_int_equal(submit("again"), RP_Q_OK);
+	assert_int_equal(cancel("again"), RP_Q_OK);
+	cluster_run(c, 2 * CHECKPOINT_NS);
+	assert_int_equal(cancel("ended"), RP_Q_OK);
+	assert_int_equal(submit("again"), RP_Q_OK);
+	assert_int_equal(last.count, 0);
+	cluster_run(c, CHECKPOINT_NS);
+
+	cluster_crash(c, 0);
+	disk = persist_files(0, "q");
+	while (sim_disk_last(disk, RP_DURABLE_INDEX))
+		sim_disk_remove(disk, sim_disk_last(disk, RP_DURABLE_INDEX)->id);
+	start_all();
+	assert_int_equal(persist_info(0, "q").messages, 5);
+	assert_int_equal(rp_durable_accept_loss(persist_durable(0, "q"), text("q"), c->now_ns), 0);
+	cluster_run(c, 8 * SEC);
+	assert_task("ended", RP_TASK_CANCELLED, 0, "CANCELLED");
+	assert_task("again", RP_TASK_WAITING, 0, "");
+	assert_int_equal(info().depth, 2);
+	assert_int_equal(persist_info(0, "q").messages, 3);
+}
+
+static void a_reader_gets_a_damaged_outcome_from_another_copy(void **state)
+{
+	uint64_t id;
+
+	start_worker("");
+	id = run_task("a", text("the result"));
+	stop_worker(RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, CHECKPOINT_NS + 10 * SEC);
+	assert_true(persist_damage_message(persist_dispatcher("q"), "q", id));
+	assert_task("a", RP_TASK_SUCCEEDED, 1, "");
+	assert_string_equal(last.result, "the result");
+}
+
+static void a_start_reads_no_result_and_charges_every_copy(void **state)
+{
+	const unsigned count = 100, result_bytes = 10000;
+
+	start_worker("");
+	for (unsigned i = 0; i < count; i++)
+		run_task(id_of(i), span_of(large, result_bytes));
+	cluster_run(c, CHECKPOINT_NS);
+	/* The image keeps a crash from bringing deleted log files back. */
+	for (unsigned i = 0; i < c->node_count; i++) {
+		persist_save_image(i);
+		cluster_crash(c, i);
+		persist_restore_image(i);
+	}
+	start_all();
+	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], count);
+	for (unsigned i = 0; i < c->node_count; i++) {
+		struct rp_durable_stats stats;
+
+		rp_durable_stats(persist_durable(i, "q"), c->now_ns, &stats);
+		assert_in_range(stats.recovery_read_bytes + stats.log_read_bytes, 1,
+			count * result_bytes / 10);
+		assert_in_range(
+			cluster_totals(c, i).memory_bytes, count * 100, count * result_bytes / 5);
+	}
+	assert_task(id_of(7), RP_TASK_SUCCEEDED, 1, "");
+	assert_int_equal(last.result_bytes, result_bytes);
+}
+
+static void scattered_outcomes_free_the_files_and_the_index_around_them(void **state)
+{
+	const unsigned count = 2000, spacing = 50;
+	uint64_t disk_bytes, index_bytes;
+
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	start_worker("");
+	for (unsigned i = 0; i < count; i++) {
+		fields.task.keep_ms = i % spacing == 0 ? HOUR_MS : 300 * 1000;
+		run_task(id_of(i), span_of(large, 1000));
+	}
+	cluster_run(c, CHECKPOINT_NS);
+	disk_bytes = persist_disk_bytes(0);
+	index_bytes = persist_index_bytes(0, 0) + persist_index_bytes(0, 1);
+	cluster_run(c, 7 * CHECKPOINT_NS);
+	assert_int_equal(info().tasks[RP_TASK_SUCCEEDED], count / spacing);
+	assert_in_range(persist_disk_bytes(0), 1, disk_bytes / 8);
+	assert_in_range(persist_index_bytes(0, 0) + persist_index_bytes(0, 1), 1, index_bytes / 8);
+	restart_all();
+	assert_task(id_of(spacing), RP_TASK_SUCCEEDED, 1, "");
+	assert_int_equal(last.result_bytes, 1000);
+}
+
+static void outcomes_follow_more_durability_and_delay_less(void **state)
+{
+	fields.task.keep_ms = 100 * 1000;
+	start_worker("");
+	run_task("a", text("kept"));
+	policy.durability = RP_QUEUE_DISK;
+	reload();
+	cluster_run(c, 10 * SEC);
+	restart_all();
+	policy.durability = RP_QUEUE_MEMORY;
+	reload();
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+	assert_task("a", RP_TASK_SUCCEEDED, 1, "");
+	assert_string_equal(last.result, "kept");
+	cluster_run(c, 80 * SEC);
+	assert_int_equal(persist_record("q")->version, 0);
+}
+
+/* Restores a page with one task or outcome, which `fields` describes. */
+static enum rp_qstatus import(const char *id, struct rp_queue_saved saved)
+{
+	struct RP_PACKED {
+		struct rp_queue_import import;
+		struct rp_queue_saved saved;
+	} head = {.saved = saved};
+
+	/* A time in the future counts as the present. */
+	head.saved.put_ns = INT64_MAX;
+	return command(RP_QUEUE_IMPORT, span_of(&head, sizeof(head)), encode(id));
+}
+
+static void a_restore_keeps_the_first_outcome_of_each_id(void **state)
+{
+	const enum rp_task_state states[] = {RP_TASK_WAITING, RP_TASK_WAITING, RP_TASK_SUCCEEDED,
+		RP_TASK_FAILED, RP_TASK_WAITING};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(states); i++) {
+		fields.task.state = states[i];
+		assert_int_equal(import("a", (struct rp_queue_saved){0}), RP_Q_OK);
+	}
+	restart_all();
+	assert_task("a", RP_TASK_SUCCEEDED, 0, "");
+	assert_int_equal(persist_info(0, "q").messages, 1);
+}
+
+static void a_restore_refuses_tasks_that_no_backup_has(void **state)
+{
+	assert_int_equal(import("a/b", (struct rp_queue_saved){0}), RP_Q_INVALID);
+	assert_int_equal(import("a", (struct rp_queue_saved){.parked = 1}), RP_Q_INVALID);
+	assert_int_equal(
+		import("a", (struct rp_queue_saved){.outcome = RP_QUEUE_REJECTED}), RP_Q_INVALID);
+	fields.task.state = RP_TASK_RUNNING;
+	assert_int_equal(import("a", (struct rp_queue_saved){0}), RP_Q_INVALID);
+	fields.task.state = RP_TASK_SUCCEEDED;
+	assert_int_equal(import("a", (struct rp_queue_saved){.deliveries = 1}), RP_Q_INVALID);
+	assert_int_equal(get("a"), RP_Q_NOT_FOUND);
+}
+
 /* ---- Limits ---- */
 
 static void a_queue_full_of_waiting_tasks_runs_them_all(void **state)
@@ -911,6 +1117,14 @@ int main(int argc, char **argv)
 		ONCE(a_failover_keeps_outcomes_running_tasks_and_waits, on_disk),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),
+		ONCE(an_in_sync_copy_never_lacks_both_a_task_and_its_outcome, NULL),
+		ONCE(a_rebuilt_index_gives_each_id_its_latest_item, NULL),
+		ONCE(a_reader_gets_a_damaged_outcome_from_another_copy, on_disk),
+		ONCE(a_start_reads_no_result_and_charges_every_copy, on_disk),
+		ONCE(scattered_outcomes_free_the_files_and_the_index_around_them, NULL),
+		ONCE(outcomes_follow_more_durability_and_delay_less, in_memory),
+		ONCE(a_restore_keeps_the_first_outcome_of_each_id, on_disk),
+		ONCE(a_restore_refuses_tasks_that_no_backup_has, on_disk),
 		ON_BOTH(a_queue_full_of_waiting_tasks_runs_them_all),
 		ON_BOTH(deliveries_wait_for_the_space_of_their_outcomes),
 		ON_BOTH(the_default_limits_let_hundreds_of_tasks_run),
