@@ -9,6 +9,7 @@
 #include <base/util/assert.h>
 #include <base/util/buffer.h>
 #include <base/util/log.h>
+#include <queue/task.h>
 
 #include "faulty_peer.h"
 
@@ -189,11 +190,35 @@ static void publish(unsigned node, struct rp_attributes attributes, size_t bytes
 		NULL, NULL);
 }
 
+/* Submits tasks, and cancels the first one so that the queue has an outcome. */
+static void submit_tasks(unsigned node)
+{
+	const struct rp_fields f = {.task = {.attempts = 3, .max_bytes = 16, .keep_ms = 12000}};
+	const struct rp_task_request request = {0};
+	const struct rp_span head = {(const uint8_t *)&request, sizeof(request)};
+	uint8_t fields[64], bytes[128];
+	struct rp_message m = {.fields = {fields, rp_fields_size(&f)}, .value = text("task")};
+	char id[16];
+
+	m.flags = rp_fields_write(fields, &f);
+	for (unsigned i = 0; i < 4; i++) {
+		snprintf(id, sizeof(id), "%u", ++peer.published);
+		m.key = text(id);
+		rp_message_write(bytes, &m);
+		cluster_submit(peer.cluster, node, "q", RP_QUEUE_TASK_SUBMIT, head,
+			(struct rp_span){bytes, rp_message_size(&m)}, NULL, NULL);
+		if (i == 0)
+			cluster_submit(peer.cluster, node, "q", RP_QUEUE_TASK_CANCEL, head, m.key,
+				NULL, NULL);
+	}
+}
+
 void faulty_peer_publish(unsigned node)
 {
 	static const char *const job_keys[] = {"a", "b", "c", "d", "xa", "xb"};
 	const struct rp_attributes plain = {0};
 
+	submit_tasks(node);
 	for (unsigned i = 0; i < 8; i++)
 		publish(node, plain, 1);
 	for (uint8_t i = 0; i < 3; i++) {

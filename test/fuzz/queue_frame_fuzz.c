@@ -14,6 +14,7 @@
 #include <base/util/log.h>
 #include <queue/check/check.h>
 #include <queue/queue.h>
+#include <queue/task.h>
 
 #define WIRE_BYTES (1u << 20)
 #define STEPS_MAX 512
@@ -106,6 +107,44 @@ static void submit(struct side *s, enum rp_queue_command type, const void *body,
 
 	rp_queue_submit(
 		s->qs, &request, (struct rp_span){body, bytes}, (struct rp_span){0}, now_ns);
+}
+
+/* An action with such a value is for one of a few tasks. */
+static bool is_for_task(enum action action, uint8_t value)
+{
+	return action <= REJECT && (value & 0xc0) == 0x40;
+}
+
+static void task_action(struct side *s, enum action action, uint8_t value)
+{
+	const struct rp_fields f = {
+		.task = {.attempts = 2, .max_bytes = 16, .keep_ms = RP_TASK_KEEP_MS_MIN}};
+	const uint8_t id = (uint8_t)('a' + value / 4 % 4);
+	uint8_t body[128], fields[64], *end = body;
+
+	if (action == ACK) {
+		*(struct rp_queue_message_ref *)body = (struct rp_queue_message_ref){
+			.id = s->last_id, .flags = value & 1 ? RP_QUEUE_ERROR : 0};
+		end = rp_span_write(body + sizeof(struct rp_queue_message_ref), SPAN("CODE\nwhy"));
+		submit(s, value & 2 ? RP_QUEUE_RETRY : RP_QUEUE_FINISH, body, (size_t)(end - body));
+		return;
+	}
+	*(struct rp_task_request *)body = (struct rp_task_request){0};
+	end += sizeof(struct rp_task_request);
+	if (action == PUT) {
+		end = rp_message_write(
+			end, &(struct rp_message){{&id, 1}, {fields, rp_fields_size(&f)},
+				     SPAN("value"), rp_fields_write(fields, &f)});
+		submit(s, RP_QUEUE_TASK_SUBMIT, body, (size_t)(end - body));
+		return;
+	}
+	if (action == SUBSCRIBE) {
+		*(struct rp_task_request *)body = (struct rp_task_request){
+			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
+	}
+	*end++ = id;
+	submit(s, action == SUBSCRIBE ? RP_QUEUE_TASK_GET : RP_QUEUE_TASK_CANCEL, body,
+		(size_t)(end - body));
 }
 
 static void client_action(struct side *s, enum action action, uint8_t value)
@@ -222,7 +261,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		uint8_t value = rp_read_u8(&r);
 		enum action action = (enum action)(first / 2 % ACTIONS);
 
-		if (action < WAIT)
+		if (is_for_task(action, value))
+			task_action(&sides[first & 1], action, value);
+		else if (action < WAIT)
 			client_action(&sides[first & 1], action, value);
 		else if (action > WAIT)
 			wire_action(first & 1, action, argument, value, &r);

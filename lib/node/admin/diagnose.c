@@ -315,6 +315,33 @@ static struct finding *report_unmatched(struct findings *all, const struct rp_en
 	return x;
 }
 
+static struct finding *report_full(
+	struct findings *all, const struct rp_engine_view_row *row, bool full)
+{
+	const struct rp_queue_info *q = &row->queue;
+	uint64_t outcomes = rp_queue_kept_outcomes(q);
+	bool by_bytes = (q->depth + outcomes) * 10 < q->depth_max * 9ull;
+	uint64_t backlog = by_bytes ? q->bytes : q->depth;
+	uint64_t kept = by_bytes ? q->kept_bytes : outcomes;
+	struct finding *x = report(all, full, "queue_full",
+		"queue \"%s\" %s: it has %" PRIu64 " of %" PRIu64 " %s%s", ESCAPED(row->name),
+		full ? "is full and refuses puts" : "is nearly full", backlog + kept,
+		by_bytes ? q->bytes_max : q->depth_max, by_bytes ? "bytes" : "messages",
+		kept > backlog ? ", mostly the kept outcomes of tasks" : "");
+
+	if (kept > backlog)
+		REMEDY(x,
+			"submit tasks with a shorter keep, raise depth_max or bytes_max in the queue's "
+			"definition, or remove the outcomes with `ringpostctl queue purge %s --outcomes`",
+			shell_word(row->name));
+	else
+		REMEDY(x,
+			"add consumers, raise depth_max or bytes_max in the queue's definition, or remove "
+			"messages with `ringpostctl queue purge %s`",
+			shell_word(row->name));
+	return x;
+}
+
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -323,17 +350,7 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 	struct finding *x;
 
 	if (full || row->score == RP_QUEUE_PROBLEM_NEARLY_FULL) {
-		bool by_bytes = q->depth * 10ull < q->depth_max * 9ull;
-
-		x = report(all, full, "queue_full",
-			"queue \"%s\" %s: it has %" PRIu64 " of %" PRIu64 " %s", name,
-			full ? "is full and refuses puts" : "is nearly full",
-			by_bytes ? q->bytes : q->depth, by_bytes ? q->bytes_max : q->depth_max,
-			by_bytes ? "bytes" : "messages");
-		REMEDY(x,
-			"add consumers, raise depth_max or bytes_max in the queue's definition, or remove "
-			"messages with `ringpostctl queue purge %s`",
-			word);
+		x = report_full(all, &row->row, full);
 	} else if (row->score == RP_QUEUE_PROBLEM_FAILING) {
 		x = report_failing(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_SATURATED) {

@@ -84,18 +84,22 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 	bool unattended = q->consumers_local + q->consumers_remote == 0;
 	/* A queue that drops its oldest messages is meant to be full. */
 	bool refuses = q->counters.outcomes[RP_QUEUE_OVERFLOWED] == 0;
+	/* The kept outcomes of tasks count towards the limits. */
+	uint64_t depth = (uint64_t)q->depth + rp_queue_kept_outcomes(q);
+	uint64_t bytes = q->bytes + q->kept_bytes;
 
-	if (q->depth == 0)
+	if (depth == 0)
 		return q->failing ? RP_QUEUE_PROBLEM_FAILING : RP_QUEUE_PROBLEM_NONE;
 	/* The bytes never reach their limit exactly, so a refusal shows that the queue is full. */
-	if (refuses && (q->depth >= q->depth_max || (q->bytes * 10 >= q->bytes_max * 9 &&
-							    q->counters.refused_bytes > 0)))
+	if (refuses && (depth >= q->depth_max ||
+			       (bytes * 10 >= q->bytes_max * 9 && q->counters.refused_bytes > 0)))
 		return RP_QUEUE_PROBLEM_FULL;
 	if (q->failing)
 		return RP_QUEUE_PROBLEM_FAILING;
-	if (refuses &&
-		(q->depth * 10ull >= q->depth_max * 9ull || q->bytes * 10 >= q->bytes_max * 9))
+	if (refuses && (depth * 10 >= q->depth_max * 9ull || bytes * 10 >= q->bytes_max * 9))
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
+	if (q->depth == 0)
+		return RP_QUEUE_PROBLEM_NONE;
 	if (q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
 	if (q->parked > 0)

@@ -19,6 +19,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <model/job_meta.h>
+#include <queue/task.h>
 
 #include "cluster.h"
 
@@ -342,6 +343,63 @@ static void chunks_round(void)
 	put("reply", format("a%05u-1", next_turn()));
 }
 
+static void task_command(enum rp_queue_command type, struct rp_span rest)
+{
+	static const struct rp_task_request request;
+
+	cluster_submit(c, 0, "q", type,
+		(struct rp_span){(const uint8_t *)&request, sizeof(request)}, rest, expect_ok,
+		NULL);
+	cluster_run(c, 4 * RP_NS_PER_US);
+}
+
+static struct rp_span task_id(unsigned number)
+{
+	return text(format("%07u", number));
+}
+
+/* The keeps alternate, so the outcomes do not expire in the order of the log. */
+static void submit_task(unsigned number)
+{
+	const struct rp_fields f = {
+		.task = {.attempts = 1, .max_bytes = 16, .keep_ms = number % 2 ? 600000 : 60000}};
+	uint8_t fields[64], bytes[128];
+	const struct rp_message m = {task_id(number), {fields, rp_fields_size(&f)}, text("value"),
+		rp_fields_write(fields, &f)};
+
+	rp_message_write(bytes, &m);
+	task_command(RP_QUEUE_TASK_SUBMIT, (struct rp_span){bytes, rp_message_size(&m)});
+}
+
+static void status_start(void)
+{
+	for (unsigned i = 0; i < count; i++)
+		submit_task(i);
+}
+
+static void status_round(void)
+{
+	task_command(RP_QUEUE_TASK_GET, task_id(next_turn()));
+	events++;
+}
+
+static void outcomes_start(void)
+{
+	for (unsigned i = 0; i < count; i++) {
+		submit_task(i);
+		task_command(RP_QUEUE_TASK_CANCEL, task_id(i));
+	}
+}
+
+/* Each round has a new consumer, which searches for messages from the start of the log. */
+static void outcomes_round(void)
+{
+	subscribe("q", 1, ";match=k");
+	plain_round();
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LEFT);
+	settle();
+}
+
 /* ---- Scans. One round causes the scan and checks its result. ---- */
 
 static struct rp_queue_result last;
@@ -492,6 +550,12 @@ static void replies_scan(void)
 	RP_ASSERT(info().counters.outcomes[RP_QUEUE_CANCELLED] == count);
 }
 
+static void expiry_scan(void)
+{
+	cluster_run(c, 70 * SEC);
+	RP_ASSERT(info().tasks[RP_TASK_CANCELLED] == count / 2);
+}
+
 static void second_node_start(void)
 {
 	cluster_start(c, 1);
@@ -547,6 +611,9 @@ static const struct scenario {
 	/* A requester gets chunks, or comes and goes, while COUNT other requesters wait. */
 	{"chunks", chunks_start, chunks_round},
 	{"leave", chunks_start, close_round},
+	/* A client reads one of COUNT tasks. A consumer gets a message behind COUNT outcomes. */
+	{"status", status_start, status_round},
+	{"outcomes", outcomes_start, outcomes_round},
 
 	/* A new filter, a count and a purge each examine COUNT long keys. */
 	{"filter", long_keys_start, filter_scan, true},
@@ -561,6 +628,8 @@ static const struct scenario {
 	{"timeout", unacked_start, timeout_scan, true},
 	/* A requester with COUNT running jobs leaves. */
 	{"streams", replies_start, replies_scan, true},
+	/* Every other one of COUNT outcomes expires. */
+	{"expiry", outcomes_start, expiry_scan, true},
 	/* A queue with COUNT jobs, or with COUNT busy workers, is transferred to another node. */
 	{"move-jobs", move_jobs_start, move_scan, true},
 	{"move-workers", move_workers_start, move_scan, true},

@@ -89,10 +89,10 @@ static void test_the_oldest_waiting_message_is_dropped_first(void **state)
 	assert_true(log_find(&s->backlog.log, 3, &r));
 	backlog_delay(s, &r, qs->now_ns + SEC);
 	for (uint64_t id = 1; id <= 4; id++) {
-		assert_true(backlog_drop_oldest(s) > 0);
+		assert_true(backlog_drop_oldest(s, true) > 0);
 		assert_false(log_find(&s->backlog.log, id, &r));
 	}
-	assert_int_equal(backlog_drop_oldest(s), 0);
+	assert_int_equal(backlog_drop_oldest(s, true), 0);
 	assert_int_equal(backlog_depth(s), 0);
 }
 
@@ -106,7 +106,7 @@ static void test_dropped_delays_leave_the_heap(void **state)
 			s, id, (struct rp_span){bytes, (size_t)(end - bytes)}, 1, qs->now_ns);
 		assert_true(log_find(&s->backlog.log, id, &r));
 		backlog_delay(s, &r, qs->now_ns + SEC + id * 7919 % 1000);
-		assert_true(id <= 100 || backlog_drop_oldest(s) > 0);
+		assert_true(id <= 100 || backlog_drop_oldest(s, true) > 0);
 	}
 	assert_true(s->backlog.delays.length < 300 * 2 * sizeof(uint64_t));
 	qs->now_ns += 2 * SEC;

@@ -9,7 +9,8 @@ pytestmark = pytest.mark.core
 
 # Maps a scan to its count.
 SCANS = {"filter": 20000, "stat": 4000, "purge": 4000, "cancel": 20000, "detach": 20000,
-         "restart": 20000, "timeout": 20000, "streams": 2000, "move-jobs": 20000, "move-workers": 10000}
+         "restart": 20000, "timeout": 20000, "streams": 2000, "move-jobs": 20000, "move-workers": 10000,
+         "expiry": 20000}
 # About a millisecond.
 ITERATION_MAX = 3000000
 # The target of a transfer may receive the jobs from two of the source's iterations together.
