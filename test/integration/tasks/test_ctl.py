@@ -114,7 +114,7 @@ def test_counts(node):
 def test_status_page(node, enter):
     fill_every_state(Shell(node.cluster))
     browser = enter(Browser())
-    browser.open(f"{node.client}/ui#/queue?name=sh")
+    browser.open(f"http://{node.client}/ui#/queue?name=sh")
     browser.wait_text("Tasks", "the kept outcomes take", "task long")
     assert not browser.problems
 
