@@ -11,6 +11,7 @@ import math
 import multiprocessing
 import os
 import pathlib
+import pickle
 import re
 import signal
 import socket
@@ -22,7 +23,7 @@ import unittest.mock
 
 import pytest
 import ringpost
-from proxy import UP, WAIT_S, Proxy
+from proxy import DOWN, UP, WAIT_S, Proxy
 
 URL = os.environ["RP_URL"]
 README = pathlib.Path(__file__).resolve().parents[3] / "lib/sdk/python/README.md"
@@ -83,6 +84,7 @@ async def test_every_kind_of_handler(rp, queue):
                     lambda job: async_generator(job)):
         async with working(rp, queue, handler):
             assert [chunk async for chunk in rp.stream(queue, b"x")] == [b"x"]
+            assert await (await rp.submit(queue, b"x")).result(WAIT_S) == b"x"
 
 
 async def test_faulty_handlers(rp, queue):
@@ -395,6 +397,179 @@ async def test_message_keys(rp, queue):
         assert (await jobs.get()).key == "a.b c..\u00e9"
 
 
+async def reaches(task, state):
+    """Waits until a task has a state, and returns its status."""
+    async with asyncio.timeout(WAIT_S):
+        while (status := await task.status()).state != state:
+            await asyncio.sleep(0.01)
+    return status
+
+
+async def failure_of(task):
+    with pytest.raises(ringpost.TaskFailed) as caught:
+        await task.result(WAIT_S)
+    return caught.value
+
+
+async def test_the_life_of_a_task(rp, queue):
+    id, release, jobs = "a.b c%\u00e9", asyncio.Event(), []
+
+    async def handle(job):
+        jobs.append(job)
+        yield job.data
+        await release.wait()
+        yield b" second"
+
+    with pytest.raises(ringpost.JobError, match="NOT_FOUND") as caught:
+        await rp.task(queue, id).result()
+    assert not isinstance(caught.value, ringpost.TaskFailed)
+    task = await rp.submit(queue, b"first", id=id, headers={"lang": "en"})
+    assert await task.status() == ("waiting", 0, None)
+    for timeout in (0, 0.05):
+        with pytest.raises(TimeoutError, match="waiting"):
+            await task.result(timeout)
+    async with working(rp, queue, handle):
+        assert await reaches(task, "running") == ("running", 1, None)
+        release.set()
+        assert await task.result() == b"first second"
+        assert await (await rp.submit(queue, b"other", id=id)).result(0) == b"first second"
+    assert await task.cancel() == ("succeeded", 1, None)
+    assert [(job.key, job.headers) for job in jobs] == [(id, {"lang": "en"})]
+
+
+async def test_the_handler_controls_the_retries_of_a_task(rp, queue):
+    errors = {b"later": ringpost.Retry(after=3600, reason="busy"), b"soon": ringpost.Retry(after=0),
+              b"bad": ringpost.Fail("BAD_INPUT", "empty"), b"own": ringpost.JobError("NO.DISK", "full"),
+              b"bug": ValueError("oops"), b"unavailable": ringpost.Fail("UNAVAILABLE"),
+              b"late": ringpost.Fail("DEADLINE_EXCEEDED"), b"rejected": ringpost.Fail("REJECTED")}
+
+    async def handle(job):
+        raise errors[job.data]
+
+    async with working(rp, queue, handle):
+        for data, attempts, attempt, code, reason in (
+                (b"soon", 3, 3, "WORKER_ERROR", "the handler has asked for a retry"), (b"bad", 3, 1, "BAD_INPUT", "empty"),
+                (b"own", 2, 2, "NO.DISK", "full"), (b"bug", 1, 1, "WORKER_ERROR", "oops"),
+                (b"unavailable", 3, 1, "UNAVAILABLE", None), (b"late", 3, 1, "DEADLINE_EXCEEDED", None),
+                (b"rejected", 3, 1, "REJECTED", None)):
+            task = await rp.submit(queue, data, attempts=attempts)
+            failure, status = pickle.loads(pickle.dumps(await failure_of(task))), await task.status()
+            assert (failure.code, failure.task_id) == (code, task.id)
+            assert reason in (None, failure.reason)
+            assert (status.state, status.attempt, status.error.code) == ("failed", attempt, code)
+        status = await reaches(await rp.submit(queue, b"later"), "delayed")
+        assert (status.attempt, status.error.reason) == (1, "busy")
+        for data, text in ((b"bad", "BAD_INPUT: empty"), (b"later", "REJECTED")):
+            with pytest.raises(ringpost.JobError, match=text):
+                await rp.call(queue, data)
+
+
+def test_the_backoff_has_jitter():
+    for attempt, ceiling_s in ((1, 1), (3, 4), (1000, 60)):
+        delays = {ringpost._backoff.retry_delay(attempt) for _ in range(20)}
+        assert len(delays) > 1 and all(ceiling_s / 2 <= delay <= ceiling_s for delay in delays)
+
+
+async def test_the_size_limit_of_a_result(rp, queue):
+    limit = rp._requester.connection.max_payload
+    async with working(rp, queue, lambda job: bytes(int(job.data)) if job.data else itertools.repeat(b"x")):
+        assert await (await rp.submit(queue, b"%d" % limit)).result(WAIT_S) == bytes(limit)
+        for data, max_bytes in ((b"%d" % (limit + 1), None), (b"", 10)):
+            task = await rp.submit(queue, data, max_bytes=max_bytes)
+            assert (await failure_of(task)).code == "TOO_LARGE"
+            assert (await task.status()).attempt == 1
+
+
+async def test_cancelling_a_task_cancels_its_handler(rp, queue):
+    started, ended = threading.Event(), threading.Event()
+
+    async def hang(_):
+        started.set()
+        try:
+            await asyncio.Future()
+        finally:
+            ended.set()
+
+    async with working(rp, queue, hang):
+        task = await rp.submit(queue)
+        await until(started)
+        assert (await task.cancel()).state == "cancelled"
+        await until(ended)
+        assert (await failure_of(task)).code == "CANCELLED"
+
+
+async def test_thousands_of_waits(rp, queue):
+    """Half of the waits are cancelled, and the others outlast the loss of their connection."""
+    async def echo(job):
+        return job.data
+
+    asyncio.get_running_loop().set_debug(False)
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as client:
+            tasks = await asyncio.gather(*(client.submit(queue, b"%d" % number) for number in range(4000)))
+            waits = [asyncio.create_task(task.result()) for task in tasks]
+            await tasks[0].status()
+            await asyncio.sleep(0)
+            for wait in waits[2000:]:
+                wait.cancel()
+            await asyncio.wait(waits[2000:])
+            assert len(client._requester.connection._requests) <= 2000
+            proxy.cut()
+            async with working(rp, queue, echo, slots=64):
+                results = await asyncio.wait_for(asyncio.gather(*waits[:2000]), WAIT_S)
+            assert results == [b"%d" % number for number in range(2000)]
+            assert not client._requester.connection._requests and not client._requester.connection._waiters
+
+
+async def test_a_submission_without_a_reply(rp, queue):
+    runs = []
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as client:
+            client._dialer.learn = lambda _: None
+            with proxy.losing(DOWN, "created"):
+                first = await client.submit(queue)
+            with proxy.holding(DOWN), pytest.raises(ringpost.JobError, match="OUTCOME_UNKNOWN") as caught:
+                await client.submit(queue, timeout=0.1)
+    second = await rp.submit(queue, id=caught.value.task_id)
+    async with working(rp, queue, lambda job: runs.append(job.key)):
+        await second.result(WAIT_S)
+    assert runs == [first.id, second.id]
+
+
+async def test_a_stopping_worker_reports_progress_and_finishes_its_task(rp, queue):
+    started, release = threading.Event(), threading.Event()
+
+    def handle(job):
+        started.set()
+        while not release.wait(0.001):
+            job.progress()
+        return b"%d" % job.attempt
+
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as client, working(client, queue, handle):
+            began, task = time.monotonic(), await rp.submit(queue)
+            try:
+                await until(started)
+                client.stop()
+                async with asyncio.timeout(WAIT_S):
+                    while proxy.seen[UP].count(b".progress.") < 3:
+                        await asyncio.sleep(0.01)
+            finally:
+                release.set()
+            assert await task.result(WAIT_S) == b"1"
+        assert proxy.seen[UP].count(b".progress.") <= 1 + (time.monotonic() - began) / ringpost._worker._PROGRESS_S
+
+
+async def test_a_node_without_tasks(rp, queue):
+    """A node answers an unknown subject as version 0.3 answers the subjects of tasks."""
+    connection = rp._requester.connection
+    send = connection.send
+    connection.send = lambda subject, *rest: send(subject.replace("$RP.TASK.", "$RP.UNKNOWN."), *rest)
+    for call in (lambda: rp.submit(queue, timeout=500), rp.task(queue, "id").result):
+        with pytest.raises(ringpost.JobError, match="UNIMPLEMENTED.*upgrade"):
+            await asyncio.wait_for(call(), WAIT_S)
+
+
 async def test_wrong_arguments_send_nothing():
     with Proxy(URL.removeprefix("nats://")) as proxy:
         async with ringpost.connect(proxy.url) as rp:
@@ -409,8 +584,11 @@ async def test_wrong_arguments_send_nothing():
                 {"affinity": "a\r\nb: c"}]
             for_jobs = [{"need": ["a,b"]}, {"need": [1]}, {"need": 1},
                         {"need": list("abcdefghijklmnopq")}, {"wait": "yes"}, {"delay": 5, "timeout": 5}]
+            for_tasks = [{"id": ""}, {"id": "a/b"}, {"id": "a\nb"}, {"id": 17}, {"attempts": 0}, {"keep": 0.5},
+                         {"keep": math.inf}, {"max_bytes": 0}]
             for method, arguments in [*itertools.product((rp.call, rp.stream), wrong + for_jobs),
-                                      *itertools.product([rp.publish], [*wrong, {"key": ""}, {"key": "a\nb"}])]:
+                                      *itertools.product([rp.publish], [*wrong, {"key": ""}, {"key": "a\nb"}]),
+                                      *itertools.product([rp.submit], wrong + for_tasks)]:
                 with pytest.raises((TypeError, ValueError), match=next(iter(arguments)).rstrip("s")):
                     await method(**{"queue": "q", **arguments})
             for arguments in ({"handler": None}, {"handler": lambda: 0}, {"slots": 0}, {"capabilities": [""]},
@@ -481,8 +659,16 @@ async def test_nothing_hangs_without_a_node(queue):
         await rp.call(queue, timeout=0.1)
     with pytest.raises(ringpost.JobError, match="UNAVAILABLE"):
         await rp.publish(queue, timeout=0.1)
-    stream = rp.stream(queue)
+    with pytest.raises(ringpost.JobError, match="UNAVAILABLE") as caught:
+        await rp.submit(queue, timeout=0.1)
+    task = rp.task(queue, caught.value.task_id)
+    with pytest.raises(TimeoutError, match="no node"):
+        await task.result(0.1)
+    stream, wait = rp.stream(queue), asyncio.create_task(task.result())
+    await asyncio.sleep(0)
     await rp.close()
+    with pytest.raises(ringpost.JobError, match="CANCELLED: the client was closed"):
+        await wait
     with pytest.raises(ringpost.JobError, match="CANCELLED"):
         await anext(stream)
 
@@ -575,19 +761,31 @@ def test_signals_stop_a_worker_gracefully():
         assert signal.getsignal(number) == before
 
 
-def test_a_child_process_cannot_use_the_client(blocking):
+def test_a_child_process_gets_its_own_connection(blocking, queue):
+    task, stream = blocking.submit(queue, b"parent"), blocking.stream(queue, b"job", timeout=500)
     if (child := os.fork()) == 0:
         status = 1
         try:
             signal.alarm(WAIT_S)
             with pytest.raises(RuntimeError, match="after the fork"):
-                blocking.call("forked")
+                next(stream)
+            with concurrent.futures.ThreadPoolExecutor(4) as pool:
+                assert set(pool.map(lambda _: task.status().state, range(4))) == {"waiting"}
+            blocking.submit(queue, b"child", id="child")
             blocking.close()
+            with pytest.raises(RuntimeError, match="closed"):
+                task.status()
             status = 0
         finally:
             os._exit(status)
     assert os.waitpid(child, 0)[1] == 0
-    blocking.publish("forked")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        pool.submit(blocking.work, queue, lambda job: job.data)
+        try:
+            assert (task.result(WAIT_S), blocking.task(queue, "child").result(WAIT_S)) == (b"parent", b"child")
+            assert list(stream) == [b"job"]
+        finally:
+            blocking.stop()
 
 
 def test_an_exit_of_a_handler_ends_the_worker_after_its_other_jobs():
@@ -722,8 +920,8 @@ def test_programs_of_the_readme():
     assert all(len(program.splitlines()) <= 10 for program in programs)
     with subprocess.Popen([sys.executable, "-c", programs[0]]) as worker:
         try:
-            for program in programs[1:]:
-                assert subprocess.check_output([sys.executable, "-c", program]) == b"TWO\nPIZZAS\n"
+            outputs = [subprocess.check_output([sys.executable, "-c", program]) for program in programs[1:]]
+            assert outputs == [b"TWO\nPIZZAS\n", b"TWO\nPIZZAS\n", b"TWOPIZZAS\n"]
         finally:
             worker.send_signal(signal.SIGINT)
     assert worker.returncode == 0

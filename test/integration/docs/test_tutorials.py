@@ -8,11 +8,12 @@ import os
 import re
 import subprocess
 
+import psutil
 import pytest
 
 from clients.programs import DOWNLOADS, sdk_python
-from harness import build, http_proxy
-from harness.common import need, skip
+from harness import build, faults, http_proxy
+from harness.common import need, need_library, run, skip, wait_until
 from harness.guides import follow
 from harness.namespaces import enter_new_network
 
@@ -23,14 +24,49 @@ from harness.namespaces import enter_new_network
     *(pytest.param(path, marks=DOWNLOADS)
       for path in ("docs/tutorial/first-job.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)
 def test_page(tmp_path, path):
+    follow_page(tmp_path, (build.ROOT / path).read_text())
+
+
+@pytest.mark.parametrize("preload", [pytest.param(flag, marks=DOWNLOADS) for flag in (" --preload", "")],
+                         ids=["preload", "plain"])
+def test_background_tasks(tmp_path, preload):
+    """After the page's commands, each forked worker of gunicorn must serve a task while the others are stopped."""
+    def request(method, name):
+        return run("curl", "-s", "--noproxy", "*", "-X", method, f"localhost:8000/reports/{name}", "-d", name).stdout
+
+    need("curl")
+    need_library("raft")
+    pytest.importorskip("django")
+    pytest.importorskip("gunicorn")
+    page = (build.ROOT / "docs/how-to/background-tasks.md").read_text()
+    follow_page(tmp_path, page.replace(" --preload 2>", f"{preload} 2>"), "sdk-django", system_packages=True)
+    for name in ("submit.py", "fetch.py"):
+        assert len((tmp_path / name).read_text().splitlines()) <= 5
+
+    def forked_workers():
+        pids = re.findall(r"Booting worker with pid: (\d+)", (tmp_path / "web.log").read_text())
+        return [psutil.Process(int(pid)) for pid in pids] if len(pids) == 3 else None
+
+    workers = wait_until("gunicorn has its workers", forked_workers)
+    for worker in workers:
+        name = f"by-{worker.pid}"
+        with faults.frozen(*(other for other in workers if other is not worker)):
+            assert name in request("PUT", name)
+            wait_until(f"task {name} has its result", lambda: request("GET", name) == name.upper() + "\n")
+    assert "Traceback" not in (tmp_path / "web.log").read_text()
+
+
+def follow_page(tmp_path, page, *environment, **options):
+    """Leaves the page's programs running. The further arguments are those of sdk_python()."""
     need("etcdctl")
     if os.path.exists("/run/ringpost/admin.sock"):
         skip("ringpostctl would talk to this host's ringpost service")
-    page = (build.ROOT / path).read_text()
     scripts = re.findall(r"^```python\n# (\w+\.py)\n(.*?)^```", page, re.M | re.S)
     for name, text in scripts:
         (tmp_path / name).write_text(text)
-    programs = [build.program(name) for name in ("ringpostd", "ringpostctl", "ringperf")] + ([sdk_python()] if scripts else [])
+    programs = [build.program(name) for name in ("ringpostd", "ringpostctl", "ringperf")]
+    if scripts:
+        programs.append(sdk_python(*environment, **options))
     if "$ ringpost-http " in page:
         need("curl", "openssl")
         programs.append(http_proxy.program())

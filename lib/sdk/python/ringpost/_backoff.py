@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pauses between attempts to connect. docs/reference/nats-jobs.md, "Reconnecting", has the rule."""
+"""The pauses between attempts. docs/reference/nats-jobs.md, "Reconnecting", has the rule for connections."""
 import random
 from collections.abc import Iterator
 
@@ -11,6 +11,8 @@ PAUSE_MAX_S = 2
 # An ordinary election ends within the first pause before a probe.
 _FIRST_PROBE_PAUSE_S = 3
 _PROBE_PAUSE_S = 6
+_FIRST_RETRY_S = 1
+_RETRY_MAX_S = 60
 
 # The processes of an application may share a seed, or the state that a fork has copied.
 _random = random.SystemRandom()
@@ -22,6 +24,12 @@ def probe_pauses() -> Iterator[float]:
     while True:
         yield _random.uniform(ceiling_s / 2, ceiling_s)
         ceiling_s = _PROBE_PAUSE_S
+
+
+def retry_delay(attempt: int) -> float:
+    """Returns the seconds after a failed attempt of a message or task. Those that fail together return spread out."""
+    ceiling_s = min(_FIRST_RETRY_S << min(max(attempt - 1, 0), 16), _RETRY_MAX_S)
+    return _random.uniform(ceiling_s / 2, ceiling_s)
 
 
 class Backoff:

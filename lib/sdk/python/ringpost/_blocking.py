@@ -5,9 +5,10 @@ import concurrent.futures
 import os
 import ssl
 import threading
-from collections.abc import Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
+from ._backoff import PAUSE_MAX_S
 from ._client import Client, connect
 from ._dialer import DEFAULT_SERVER, Path, Token
 from ._loop_thread import LoopThread
@@ -15,9 +16,13 @@ from ._protocol import Bytes
 from ._requester import Stream
 from ._signals import stop_on_signal
 from ._slots import Slots
+from ._tasks import Task, TaskStatus
 from ._worker import Handler, Worker
 
 T = TypeVar("T")
+
+# Closing waits this long for the calls of other threads. A call may be in a pause between two attempts.
+_CLOSE_S = PAUSE_MAX_S + 1
 
 
 def connect_blocking(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None = None,
@@ -29,20 +34,76 @@ def connect_blocking(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str
                                   wait_for_node=wait_for_node))
 
 
+class _Runner:
+    """A Client with the thread that runs it, for one process."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.pid = os.getpid()
+        self._lock = threading.Lock()
+        self._closed = False
+        self._thread = LoopThread()
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Runs a coroutine on the client's event loop, and waits for its result."""
+        try:
+            future = self._start(coroutine)
+        except RuntimeError:
+            coroutine.close()
+            raise
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # KeyboardInterrupt cancels the job.
+
+    def close(self) -> None:
+        """Closes the client, and ends the thread."""
+        async def finish() -> None:
+            await self.client.close()
+            # The calls of other threads end by themselves now.
+            if others := asyncio.all_tasks() - {asyncio.current_task()}:
+                _, stuck = await asyncio.wait(others, timeout=_CLOSE_S)
+                for task in stuck:
+                    task.cancel()
+                await asyncio.gather(*stuck, return_exceptions=True)
+
+        self._check_thread()
+        with self._lock:
+            closed, self._closed = self._closed, True
+        if not closed:
+            asyncio.run_coroutine_threadsafe(finish(), self._thread.loop).result()
+            self._thread.close()
+
+    def _check_thread(self) -> None:
+        if self._thread.is_current():
+            raise RuntimeError("an async handler cannot call its blocking client; use a blocking handler")
+
+    def _start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+        if os.getpid() != self.pid:
+            raise RuntimeError("the job belongs to the parent process; submit another job after the fork")
+        self._check_thread()
+        with self._lock:
+            if self._closed:
+                raise RuntimeError("the client is closed")
+            return asyncio.run_coroutine_threadsafe(coroutine, self._thread.loop)
+
+
 class BlockingClient:
     """Has the methods of Client as blocking calls. Any number of threads may share the client.
 
-    connect_blocking() creates a client. A process must create its own client after a fork.
+    connect_blocking() creates a client. In a forked process, the client's first call opens a connection for that
+    process, so a module can create the client before a server forks its workers.
     """
 
     def __init__(self, client: Client) -> None:
-        self._client = client
-        self._lock = threading.Lock()
         self._closed = False
-        self._pid = os.getpid()
-        self._thread = LoopThread()
+        self._runner = _Runner(client)
+        # A child keeps the runners of its ancestors, whose finalizers would act on file descriptors that are shared.
+        self._inherited: list[_Runner] = []
+        # Each process creates its lock on demand. An inherited lock may be taken, or be older than gevent's patches.
+        self._locks: dict[int, threading.Lock] = {}
         try:
-            self._run(client.__aenter__())
+            self._runner.run(client.__aenter__())
         except BaseException:
             self.close()
             raise
@@ -54,24 +115,14 @@ class BlockingClient:
         self.close()
 
     def close(self) -> None:
-        """Cancels the client's unfinished jobs and its running handlers, and disconnects."""
-        async def finish() -> None:
-            await self._client.close()
-            # The calls of other threads end by themselves now.
-            if others := asyncio.all_tasks() - {asyncio.current_task()}:
-                _, stuck = await asyncio.wait(others, timeout=1)
-                for task in stuck:
-                    task.cancel()
-                await asyncio.gather(*stuck, return_exceptions=True)
-
-        if os.getpid() != self._pid:
-            return  # The connection belongs to the parent process.
-        self._check_thread()
-        with self._lock:
-            closed, self._closed = self._closed, True
-        if not closed:
-            asyncio.run_coroutine_threadsafe(finish(), self._thread.loop).result()
-            self._thread.close()
+        """Cancels the unfinished jobs and the running handlers of this process, and disconnects."""
+        with self._lock():
+            runner = self._runner
+            if runner.pid != os.getpid():
+                self._closed = True
+                return
+        runner.close()
+        self._closed = True
 
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
                headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
@@ -79,71 +130,112 @@ class BlockingClient:
                wait: bool = False, fail_fast: bool = False) -> "BlockingStream":
         """Submits a job, and returns its chunks for `for`. See Client.stream()."""
         async def submit() -> Stream:
-            return self._client.stream(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
-                                       group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast)
+            return runner.client.stream(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
+                                        group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast)
 
-        return BlockingStream(self, self._run(submit()))
+        runner = self._own_runner()
+        return BlockingStream(runner, runner.run(submit()))
 
     def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
              headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
              group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
              wait: bool = False, fail_fast: bool = False) -> bytes:
         """Submits a job, and returns its chunks joined. See Client.call()."""
-        return self._run(self._client.call(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
-                                           group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast))
+        runner = self._own_runner()
+        return runner.run(runner.client.call(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
+                                             group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast))
 
     def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
                 headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
                 group: str | None = None, affinity: str | None = None, timeout: float = 30) -> None:
         """Publishes a plain message, and returns when the queue has the message. See Client.publish()."""
-        self._run(self._client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
-                                       group=group, affinity=affinity, timeout=timeout))
+        runner = self._own_runner()
+        runner.run(runner.client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
+                                         group=group, affinity=affinity, timeout=timeout))
+
+    def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int = 3, keep: float = 86400,
+               max_bytes: int | None = None, headers: Mapping[str, str] | None = None, priority: int | None = None,
+               delay: float = 0, group: str | None = None, affinity: str | None = None,
+               timeout: float = 30) -> "BlockingTask":
+        """Submits a task, and returns when the queue has the task. See Client.submit()."""
+        runner = self._own_runner()
+        task = runner.run(runner.client.submit(
+            queue, data, id=id, attempts=attempts, keep=keep, max_bytes=max_bytes, headers=headers, priority=priority,
+            delay=delay, group=group, affinity=affinity, timeout=timeout))
+        return BlockingTask(self, task)
+
+    def task(self, queue: str, id: str) -> "BlockingTask":
+        """Returns the object for a task that any process has submitted. This method sends nothing."""
+        return BlockingTask(self, self._runner.client.task(queue, id))
 
     def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1, capabilities: str | Iterable[str] = (),
              name: str | None = None) -> None:
-        """Runs `handler` for each job and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
+        """Runs `handler` for each job, task and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
         async def add() -> Worker:
-            return self._client._add_worker(queue, handler, slots, capabilities, name)
+            return runner.client._add_worker(queue, handler, slots, capabilities, name)
 
+        runner = self._own_runner()
         # The worker exists before the signals are handled, so that no signal finds nothing to stop.
-        worker = self._run(add())
+        worker = runner.run(add())
         with stop_on_signal(self.stop):
-            self._run(self._client._run_worker(worker))
+            runner.run(runner.client._run_worker(worker))
 
     def stop(self) -> None:
         """Makes each running work() of this client finish its jobs and return."""
-        self._client.stop()
+        if self._runner.pid == os.getpid():
+            self._runner.client.stop()
 
-    def _check_thread(self) -> None:
-        if self._thread.is_current():
-            raise RuntimeError("an async handler cannot call its blocking client; use a blocking handler")
+    def _lock(self) -> threading.Lock:
+        return self._locks.setdefault(os.getpid(), threading.Lock())
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        try:
-            future = self._start(coroutine)
-        except RuntimeError:
-            coroutine.close()
-            raise
-        try:
-            return future.result()
-        finally:
-            future.cancel()  # KeyboardInterrupt cancels the job.
-
-    def _start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-        if os.getpid() != self._pid:
-            raise RuntimeError("the client belongs to the parent process; call ringpost.connect_blocking() after the fork")
-        self._check_thread()
-        with self._lock:
+    def _own_runner(self) -> _Runner:
+        """Returns the runner of this process, which the first call after a fork starts."""
+        if self._runner.pid == os.getpid():
+            return self._runner
+        with self._lock():
             if self._closed:
                 raise RuntimeError("the client is closed")
-            return asyncio.run_coroutine_threadsafe(coroutine, self._thread.loop)
+            if self._runner.pid != os.getpid():
+                runner = _Runner(Client(self._runner.client._dialer.copy()))
+                runner.run(runner.client._connect_in_background())
+                self._inherited.append(self._runner)
+                self._runner = runner
+            return self._runner
+
+
+class BlockingTask:
+    """Has the attributes of Task, and its methods as blocking calls."""
+
+    def __init__(self, client: BlockingClient, task: Task) -> None:
+        self._client = client
+        self.queue = task.queue
+        self.id = task.id
+
+    def __repr__(self) -> str:
+        return f"<BlockingTask {self.id!r} of queue {self.queue!r}>"
+
+    def status(self, timeout: float = 30) -> TaskStatus:
+        """Returns the task's state. See Task.status()."""
+        return self._run(Task.status, timeout)
+
+    def cancel(self, timeout: float = 30) -> TaskStatus:
+        """Cancels the task unless it has finished, and returns the final state. See Task.cancel()."""
+        return self._run(Task.cancel, timeout)
+
+    def result(self, timeout: float | None = None) -> bytes:
+        """Waits until the task has finished, and returns its result. See Task.result()."""
+        return self._run(Task.result, timeout)
+
+    def _run(self, method: Callable[[Task, Any], Coroutine[Any, Any, T]], timeout: float | None) -> T:
+        runner = self._client._own_runner()
+        return runner.run(method(runner.client.task(self.queue, self.id), timeout))
 
 
 class BlockingStream:
     """The chunks of one job, for `for` or next(). Leaving the loop cancels the job, as with Stream."""
 
-    def __init__(self, client: BlockingClient, stream: Stream) -> None:
-        self._client = client
+    def __init__(self, runner: _Runner, stream: Stream) -> None:
+        self._runner = runner
         self._stream = stream
 
     def __iter__(self) -> Iterator[bytes]:
@@ -153,7 +245,7 @@ class BlockingStream:
             self.close()
 
     def __next__(self) -> bytes:
-        chunk = self._client._run(self._stream._call.next())
+        chunk = self._runner.run(self._stream._call.next())
         if chunk is None:
             raise StopIteration
         return chunk

@@ -2,6 +2,7 @@
 """The client for asyncio."""
 import asyncio
 import inspect
+import secrets
 import ssl
 import time
 from collections.abc import Generator, Iterable, Mapping
@@ -14,6 +15,7 @@ from ._protocol import Bytes
 from ._requester import Call, Requester, Stream
 from ._signals import stop_on_signal
 from ._slots import Slots, check_slots
+from ._tasks import Task
 from ._worker import Handler, Worker
 
 _PUBLISH_RETRY_S = 0.1
@@ -47,7 +49,7 @@ def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None =
 
 
 class Client:
-    """A connection to a cluster, for any number of concurrent jobs and workers on one event loop.
+    """A connection to a cluster, for any number of concurrent jobs, tasks and workers on one event loop.
 
     connect() creates a client. Each method raises TypeError or ValueError for a wrong argument before it sends
     anything, and RuntimeError if the client is not connected yet, is closed, or belongs to another event loop.
@@ -77,7 +79,7 @@ class Client:
         return self.__aenter__().__await__()
 
     async def close(self) -> None:
-        """Cancels the client's unfinished jobs and its running handlers, and disconnects."""
+        """Cancels the client's unfinished jobs and its running handlers, and disconnects. Submitted tasks continue."""
         requester, self._requester = self._requester, None
         if requester:
             await requester.connection.close()
@@ -146,20 +148,50 @@ class Client:
         if key is not None:
             attributes["Ringpost-Key"] = _protocol.check_attribute("key", _protocol.check_name("key", key))
         deadline = time.monotonic() + _protocol.check_timeout(timeout)
-        connection = self._connected().connection
+        connection = self._connection()
         while True:
-            reply = (await connection.request(subject, body, attributes, deadline)).headers or {}
-            code = "UNAVAILABLE" if reply.get("Status") == "503" else reply.get("Nats-Service-Error-Code")
-            if code is None:
+            reply = await connection.request(subject, body, attributes, deadline)
+            error = _protocol.reply_error(reply.headers)
+            if error is None:
                 return
-            if code != "UNAVAILABLE" or time.monotonic() + 2 * _PUBLISH_RETRY_S > deadline:
-                reason = reply.get("Nats-Service-Error", "the server does not accept messages for queues")
-                raise _protocol.client_error(code, reason)
+            if error.code != "UNAVAILABLE" or time.monotonic() + 2 * _PUBLISH_RETRY_S > deadline:
+                raise error
             await asyncio.sleep(_PUBLISH_RETRY_S)
+
+    async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int = 3,
+                     keep: float = 86400, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
+                     priority: int | None = None, delay: float = 0, group: str | None = None,
+                     affinity: str | None = None, timeout: float = 30) -> Task:
+        """Submits a task, and returns when the queue has the task. Any process can then fetch the result by the id.
+
+        Args:
+            queue: The name of the workers' queue.
+            data: The task's body.
+            id: 1 to 255 bytes without a slash. The default is random. While the queue knows an id, submitting that id
+                returns the existing task and ignores the other arguments.
+            attempts: The number of deliveries after which the task fails.
+            keep: The seconds for which the queue keeps the outcome, from 1 second to 366 days.
+            max_bytes: The size limit of the result. The default and the maximum is limits.message_bytes.
+            headers, priority, delay, group, affinity: As for stream().
+            timeout: The seconds for which the client repeats the submission during a failure of the nodes.
+
+        Raises:
+            JobError: The task was refused. With the code OUTCOME_UNKNOWN, the queue may have the task, and the
+                exception's `task_id` serves to submit the task again.
+        """
+        task = self.task(queue, secrets.token_hex(16) if id is None else id)
+        attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
+        attributes = _protocol.task_headers(attributes, task.id, attempts, keep, max_bytes)
+        await task._submit(_protocol.check_bytes("data", data), attributes, timeout)
+        return task
+
+    def task(self, queue: str, id: str) -> Task:
+        """Returns the object for a task that any process has submitted. This method sends nothing."""
+        return Task(self._connection, _protocol.check_name("queue", queue), _protocol.check_name("id", id))
 
     async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
                    capabilities: str | Iterable[str] = (), name: str | None = None) -> None:
-        """Runs `handler` for each job and plain message of a queue, until SIGTERM, SIGINT or stop().
+        """Runs `handler` for each job, task and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
 
@@ -168,7 +200,9 @@ class Client:
             handler: Takes a Job, and yields chunks or returns one, as bytes. Blocking functions and generators
                 run in threads. A JobError fails the job with its code, and any other exception with WORKER_ERROR.
                 Reject, before the first chunk, passes the job to another worker.
-                For a plain message, returning acks the message and an exception retries it with a backoff.
+                Returning completes a task, with the joined chunks as its result, or acks a plain message.
+                Retry chooses the time of their next attempt, and Fail ends them for good. After any other exception,
+                the next attempt follows with a backoff.
             slots: The number of handlers that run at a time, or a Slots object with which the number can change.
                 The handler of a cancelled job keeps its slot until the handler has ended.
             capabilities: What this worker offers to jobs with `need`.
@@ -191,7 +225,7 @@ class Client:
     def _add_worker(self, queue: str, handler: Handler, slots: int | Slots, capabilities: str | Iterable[str],
                     name: str | None) -> Worker:
         _check_handler(handler)
-        worker = Worker(self._connected().connection, _protocol.check_name("queue", queue), handler, check_slots(slots),
+        worker = Worker(self._connection(), _protocol.check_name("queue", queue), handler, check_slots(slots),
                         _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name))
         self._workers.add(worker)
         return worker
@@ -205,6 +239,13 @@ class Client:
     def _stop_workers(self) -> None:
         for worker in self._workers:
             worker.stop()
+
+    async def _connect_in_background(self) -> None:
+        """Makes the client usable at once. Its calls wait for a node as they do after the loss of a connection."""
+        self._requester = Requester(Connection(self._dialer, None))
+
+    def _connection(self) -> Connection:
+        return self._connected().connection
 
     def _connected(self) -> Requester:
         if not self._requester:

@@ -27,6 +27,8 @@ _MOVE_S = 1
 _REFUSED_S = 10
 # How long a server may take to answer the first `open` of a session.
 _UNANSWERED_S = 30
+# Not every event loop accepts an infinite delay.
+_TIMER_MAX_S = 3600
 _HEADER_FRAME_BYTES = len(b"NATS/1.0\r\n\r\n")
 
 
@@ -83,9 +85,10 @@ class Connection:
     send() never waits, so the sessions are plain state machines. One task passes the messages to nats-py.
     """
 
-    def __init__(self, dialer: Dialer, socket: Socket) -> None:
+    def __init__(self, dialer: Dialer, socket: Socket | None) -> None:
+        """Begins with `socket`, or else dials as after the loss of a connection."""
         self.loop = asyncio.get_running_loop()
-        self.max_payload = socket.max_payload
+        self.max_payload = socket.max_payload if socket else 0
         self._dialer = dialer
         self._socket: Socket | None = None
         # The connection to a better node, while the client leaves a node without a leader.
@@ -98,8 +101,9 @@ class Connection:
         self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None]] = collections.deque()
         self._deferred: list[Callable[[], None]] = []
         self._has_output = asyncio.Event()
-        self._reconnected = asyncio.Event()
-        self._closed = False
+        # The calls of wait_for_node(), in their order.
+        self._waiters: dict[asyncio.Future[None], None] = {}
+        self.is_closed = False
         # The code and the reason with which all work fails until the next connection, if waiting is futile.
         self._failure: tuple[str, str] | None = None
         # The tasks of connections that have ended.
@@ -149,17 +153,30 @@ class Connection:
         return client_error("TOO_LARGE", f"the message has {size} bytes, and the node accepts {self.max_payload}; "
                                          "send less data or raise limits.message_bytes")
 
-    async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg:
-        """Sends a request once, to a node that is not draining, and returns the reply. Raises JobError."""
-        while not self._socket or self._socket.draining:
-            if self._failure:
-                raise client_error(*self._failure)
-            if self._closed or time.monotonic() >= deadline:
-                raise client_error("UNAVAILABLE", "no node was reachable, so the message was not sent")
-            with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self._reconnected.wait(), TICK_S)
-        if error := self.size_error(data, headers):
-            raise error
+    async def wait_for_node(self, deadline: float) -> bool:
+        """Waits for a connection to a node that is not draining. Returns false if the wait is futile or too long."""
+        while not self._socket or self._socket.draining or self.is_closed:
+            left_s = deadline - time.monotonic()
+            if self._failure or self.is_closed or left_s <= 0:
+                return False
+            waiter: asyncio.Future[None] = self.loop.create_future()
+            self._waiters[waiter] = None
+            timer = self.loop.call_later(min(left_s, _TIMER_MAX_S), _wake, waiter)
+            try:
+                await waiter
+            finally:
+                timer.cancel()
+                del self._waiters[waiter]
+        return True
+
+    def unreachable_error(self) -> JobError:
+        """Returns the error for a request for which wait_for_node() has returned false."""
+        if self._failure:
+            return client_error(*self._failure)
+        return client_error("UNAVAILABLE", "no node was reachable, so the message was not sent")
+
+    async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg | None:
+        """Sends a request on the current connection. Returns None if that connection or the time ends before the reply."""
         self._last_number += 1
         inbox = f"{self._inbox}{self._last_number}"
         future: asyncio.Future[Msg | None] = self.loop.create_future()
@@ -167,10 +184,18 @@ class Connection:
         self.send(subject, data, inbox, headers or None)
         timer = self.loop.call_later(deadline - time.monotonic(), self._resolve, inbox, None)
         try:
-            reply = await future
+            return await future
         finally:
             timer.cancel()
             self._requests.pop(inbox, None)
+
+    async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg:
+        """Sends a request once, to a node that is not draining, and returns the reply. Raises JobError."""
+        if not await self.wait_for_node(deadline):
+            raise self.unreachable_error()
+        if error := self.size_error(data, headers):
+            raise error
+        reply = await self.exchange(subject, data, headers, deadline)
         if reply is None:
             raise client_error("OUTCOME_UNKNOWN", "the connection or the timeout ended before the node confirmed the "
                                                   "message, which may have been enqueued")
@@ -178,8 +203,9 @@ class Connection:
 
     async def close(self) -> None:
         """Aborts the sessions, sends the last commands, and disconnects."""
-        self._closed = True
+        self.is_closed = True
         self._timer.cancel()
+        self._wake_waiters()
         for session in list(self._sessions):
             session.abort()
         try:
@@ -199,13 +225,14 @@ class Connection:
         await socket.flush()
         await socket.flush()
 
-    async def _run(self, socket: Socket) -> None:
+    async def _run(self, first: Socket | None) -> None:
         # A node that accepts connections and closes them at once must not make the client spin.
         flapping = Backoff()
-        while True:
+        socket = first or await self._redial()
+        while socket:
             connected_at = time.monotonic()
             await self._serve(socket)
-            if self._closed:
+            if self.is_closed:
                 return
             log.info("the connection to %s:%d has ended; reconnecting", *socket.address)
             self._dialer.learn(socket)
@@ -213,11 +240,8 @@ class Connection:
                 flapping = Backoff()
             else:
                 await asyncio.sleep(flapping.next(0))
-            successor = self._successor or await self._redial()
+            socket = self._successor or await self._redial()
             self._successor = None
-            if successor is None:
-                return
-            socket = successor
 
     async def _redial(self) -> Socket | None:
         """Returns the next connection, or None after close(). A final failure does not end the attempts."""
@@ -235,10 +259,10 @@ class Connection:
                 self._failure = ("PERMISSION_DENIED", f"the login has been refused for {_REFUSED_S} s: {error}")
             return math.inf
 
-        while not self._closed:
+        while not self.is_closed:
             try:
                 socket = await self._dialer.dial(retries)
-                if not self._closed:  # asyncio.wait_for() can swallow the cancellation by close().
+                if not self.is_closed:  # asyncio.wait_for() can swallow the cancellation by close().
                     return socket
                 await socket.discard()
             except Exception as error:
@@ -256,8 +280,7 @@ class Connection:
         self._outbox.clear()
         for session in self._sessions:
             self.attach(session)
-        self._reconnected.set()
-        self._reconnected.clear()
+        self._wake_waiters()
         writer = self.loop.create_task(self._write(socket))
         mover = self.loop.create_task(self._move(socket))
         try:
@@ -338,6 +361,10 @@ class Connection:
         if future and not future.done():
             future.set_result(reply)
 
+    def _wake_waiters(self) -> None:
+        for waiter in self._waiters:
+            _wake(waiter)
+
     def _give_up(self, session: Session) -> None:
         self._numbered.pop(session.number, None)
         if session.is_open:
@@ -348,6 +375,8 @@ class Connection:
     def _tick(self) -> None:
         self._timer = self.loop.call_later(TICK_S, self._tick)
         now = time.monotonic()
+        if self._failure:
+            self._wake_waiters()
         for session in list(self._sessions):
             is_unanswered = session.number and not session.message_bytes and now - session.asked_at > _UNANSWERED_S
             if self._failure:
@@ -357,3 +386,8 @@ class Connection:
                 session.on_closed("UNAVAILABLE", 0, "the server does not answer; check that the server is a Ringpost node")
             else:
                 session.tick(now)
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

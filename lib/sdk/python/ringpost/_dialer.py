@@ -7,6 +7,7 @@ first login wins.
 """
 import asyncio
 import contextlib
+import copy
 import inspect
 import logging
 import math
@@ -187,6 +188,13 @@ class Dialer:
         self._announced: dict[Address, str] = {}
         self._previous: Address | None = None
         self._pings = _PINGS_MIN
+
+    def copy(self) -> "Dialer":
+        """Returns a dialer with the same nodes and credentials, for another event loop."""
+        other = copy.copy(self)
+        other._renewing = asyncio.Lock()
+        other._previous = None
+        return other
 
     def learn(self, ended: Socket) -> None:
         """Takes over what a connection has found out about the cluster and the network."""

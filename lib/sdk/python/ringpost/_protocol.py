@@ -17,6 +17,9 @@ _NAME_BYTES = 255
 _WORKER_NAME_BYTES = 63
 _HEADER_BYTES = 60000
 _NEEDS = 16
+_ATTEMPTS = 65535
+_KEEP_S = 366 * 86400
+_UINT32_MAX = (1 << 32) - 1
 _TIMEOUT_S = (1 << 40) // 1000
 _DELAY_S = (1 << 32) // 1000
 _ESCAPED = re.compile(rb"[^A-Za-z0-9_:-]")
@@ -26,7 +29,7 @@ _NOT_IN_WORKER_NAME = re.compile(r"[^!-~]|;")
 
 
 class JobError(Exception):
-    """Reports that a job or a message was refused or has failed.
+    """Reports that a job, a task or a message was refused or has failed.
 
     A handler can raise this exception to fail its job with a code of its own. An exception that a client has raised
     is about another job, so it fails the handler's job with WORKER_ERROR.
@@ -34,10 +37,12 @@ class JobError(Exception):
     Attributes:
         code: The kind of failure, such as "DEADLINE_EXCEEDED". A code has 1 to 255 visible ASCII characters.
         reason: An explanation for people.
+        task_id: The id of the task that a client's call was about, or None.
     """
 
     code = ""
     reason = ""
+    task_id: str | None = None
     _from_client = False
 
     def __init__(self, code: str, reason: str = "") -> None:
@@ -50,7 +55,7 @@ class JobError(Exception):
 
 
 class Reject(JobError):
-    """Passes a handler's job or message to another worker. This exception is short for JobError("REJECTED", reason).
+    """Passes a handler's job, task or message to another worker. This exception is short for JobError("REJECTED", reason).
 
     The job fails with REJECTED instead if the handler has yielded a chunk, or if every capable worker has rejected it.
     """
@@ -58,6 +63,45 @@ class Reject(JobError):
     def __init__(self, reason: str = "") -> None:
         super().__init__("REJECTED", reason)
         self.args = (reason,)  # copy and pickle pass these to the constructor.
+
+
+class Fail(JobError):
+    """Fails a handler's task or message for good, whatever attempts it has left. For a job, this is a JobError."""
+
+
+class Retry(Exception):
+    """Asks for another attempt of a handler's task or message. For a job, this exception acts as Reject.
+
+    The retry uses an attempt, but is not logged and is no fault of the worker.
+
+    Attributes:
+        after: The seconds until the next attempt, or None for the usual backoff.
+        reason: The explanation that a task shows as its last error.
+    """
+
+    def __init__(self, after: float | None = None, reason: str = "") -> None:
+        super().__init__(after, reason)
+        self.after = None if after is None else check_seconds("after", after, 0, _DELAY_S)
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return str(self.reason) or "the handler has asked for a retry"
+
+
+class TaskFailed(JobError):
+    """The outcome of a task that has failed or was cancelled. Any other JobError is a failure of the call itself."""
+
+    _from_client = True
+
+
+def reply_error(headers: Mapping[str, str] | None) -> JobError | None:
+    """Returns the error in the headers of a reply, if there is one."""
+    if not headers:
+        return None
+    if headers.get("Status") == "503":
+        return client_error("UNAVAILABLE", "the server does not accept messages for queues")
+    code = headers.get("Nats-Service-Error-Code")
+    return None if code is None else client_error(code, headers.get("Nats-Service-Error", ""))
 
 
 def client_error(code: str, reason: str) -> JobError:
@@ -98,7 +142,7 @@ def check_bytes(what: str, value: object) -> bytes:
 
 
 def check_name(what: str, name: str) -> str:
-    """Returns a valid queue name or message key."""
+    """Returns a valid queue name, message key or task id."""
     if not isinstance(name, str):
         raise TypeError(f"{what} must be a str, not {type(name).__name__}")
     if not name or len(name.encode()) > _NAME_BYTES or "/" in name or "\0" in name:
@@ -133,6 +177,15 @@ def check_integer(what: str, value: int, lowest: int, highest: int) -> int:
     if not lowest <= value <= highest:
         raise ValueError(f"{what} must be from {lowest} to {highest}, but is {value}")
     return int(value)
+
+
+def check_seconds(what: str, value: float, lowest: int = 0, highest: int = _TIMEOUT_S) -> float:
+    """Returns a time that is within the limits."""
+    if not isinstance(value, (int, float)) or isinstance(value, bool):
+        raise TypeError(f"{what} must be a number of seconds, not {type(value).__name__}")
+    if not lowest <= value <= highest:
+        raise ValueError(f"{what} must be from {lowest} to {highest} seconds, but is {value}")
+    return value
 
 
 def check_timeout(timeout: float) -> float:
@@ -208,16 +261,22 @@ def message_headers(headers: Mapping[str, str] | None, priority: int | None, del
     result = check_headers(headers)
     if priority is not None:
         result["Ringpost-Priority"] = str(check_integer("priority", priority, 0, 9))
-    if not isinstance(delay, (int, float)) or isinstance(delay, bool):
-        raise TypeError(f"delay must be a number of seconds, not {type(delay).__name__}")
-    if delay:
-        if not 0 < delay <= _DELAY_S:
-            raise ValueError(f"delay must be from 0 to {_DELAY_S} seconds, but is {delay}")
+    if check_seconds("delay", delay, 0, _DELAY_S):
         result["Ringpost-Delay-Ms"] = str(math.ceil(delay * 1000))
     if group is not None:
         result["Ringpost-Group"] = check_attribute("group", group)
     if affinity is not None:
         result["Ringpost-Affinity"] = check_attribute("affinity", affinity)
+    return result
+
+
+def task_headers(result: dict[str, str], id: str, attempts: int, keep: float, max_bytes: int | None) -> dict[str, str]:
+    """Adds the attributes that only a task has to a result of message_headers(), and returns that result."""
+    result["Ringpost-Task-Id"] = check_attribute("id", id)
+    result["Ringpost-Attempts"] = str(check_integer("attempts", attempts, 1, _ATTEMPTS))
+    result["Ringpost-Keep-Ms"] = str(math.ceil(check_seconds("keep", keep, 1, _KEEP_S) * 1000))
+    if max_bytes is not None:
+        result["Ringpost-Max-Bytes"] = str(check_integer("max_bytes", max_bytes, 1, _UINT32_MAX))
     return result
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a handler for each job and plain message of a queue, as docs/reference/nats-jobs.md describes."""
+"""Runs a handler for each job, task and plain message of a queue, as docs/reference/nats-jobs.md describes."""
 import asyncio
 import concurrent.futures
 import contextlib
@@ -22,14 +22,18 @@ from typing import Any, NamedTuple, NoReturn, TypeGuard
 
 from nats.aio.msg import Msg
 
+from ._backoff import retry_delay
 from ._connection import Connection, Session
 from ._dialer import log
-from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, Bytes, JobError, check_bytes, client_error, join_chunks
+from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reject, Retry, check_bytes, client_error,
+                        escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
 
 # The ability that stands for the commands `slots`, `return`, `reject` and `fault`.
 _EXACT_SLOTS = "exact_slots"
+# The ability that stands for the event `task`, the commands `result`, `fail` and `progress`, and the long form of `retry`.
+_TASKS = "tasks"
 # The limits of one message, which are also the distance between two requests for a confirmation.
 _BATCH_BYTES = 64 << 10
 _BATCH_CHUNKS = 256
@@ -38,28 +42,30 @@ _PIECE_BYTES = 256 << 10
 _REASON_BYTES = 4096
 _CODE = re.compile(r"[!-~]{1,255}")
 _RESEND_S = 0.1
+# The shortest time between two reports of a handler's progress.
+_PROGRESS_S = 0.1
 # How long a generator may keep the event loop before its chunks are written and other tasks run.
 _SLICE_S = 0.0005
 # How long after its deadline a job is dropped without the node's event.
 _LATE_S = 1
 # How long a worker that has nothing more to run tries to hand in its results and to leave.
 _LEAVE_S = 5
-_RETRY_MIN_MS = 1000
-_RETRY_MAX_MS = 60000
+# The same with the outcome of a task, which has to outlast a failover.
+_LEAVE_WITH_TASK_S = 30
 _CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
 
 
 class Job:
-    """A job or a plain message, as its handler receives it.
+    """A job, a task or a plain message, as its handler receives it.
 
     Attributes:
         data: The body.
         headers: The headers of the requester or producer. A repeated name has its last value.
         attempt: 1 for the first delivery, 2 for the second, and so on.
-        key: The message key of a plain message, and None for a job.
+        key: The id of a task, the message key of a plain message, and None for a job.
         cancelled: True when the result is no longer wanted. A blocking function can poll this attribute.
-        id: The id that `ringpostctl job list` shows. A plain message has its message id.
-        waited: The seconds from the job's submission until this delivery. A plain message has 0.
+        id: The id that `ringpostctl job list` shows. A task or a plain message has its message id.
+        waited: The seconds from the job's submission until this delivery. A task or a plain message has 0.
         is_fault: True after mark_fault().
 
     A job from a node of version 0.3 has 0 as its `id` and `waited`.
@@ -76,10 +82,13 @@ class Job:
         self.waited = waited
         self.is_fault = False
         self._deadline = time.monotonic() + time_left
+        # Asks the event loop for a report of progress. The event loop clears the flag with that report.
+        self._request_report: Callable[[], None] | None = None
+        self._is_report_due = False
 
     @property
     def time_left(self) -> float:
-        """The seconds from now until the deadline, and at least 0. A plain message has math.inf."""
+        """The seconds from now until the deadline, and at least 0. A task or a plain message has math.inf."""
         return max(0.0, self._deadline - time.monotonic())
 
     def mark_fault(self) -> None:
@@ -90,12 +99,26 @@ class Job:
         """
         self.is_fault = True
 
+    def progress(self) -> None:
+        """Restarts the ack timeout of a task or a plain message. The deadline of a job does not change.
+
+        Any thread may call this method, at any rate. The method does not wait for the node.
+        """
+        request = self._request_report
+        if request and not self._is_report_due:
+            self._is_report_due = True
+            request()
+
 
 Handler = Callable[[Job], AsyncIterable[Bytes] | Awaitable[Bytes | None] | Iterator[Bytes] | Bytes | None]
 
 
 class ChunkTooLarge(JobError):
     """Fails a job with its code like a handler's own JobError, but is logged as a fault of the handler."""
+
+
+class ResultTooLarge(Fail):
+    """Fails a task for good, because another attempt would produce the same result."""
 
 
 class Raised(NamedTuple):
@@ -123,13 +146,16 @@ class Response:
     unsynced_chunks = 0
     # The last element of `chunks` is the final chunk.
     final = False
-    # The command `error`, `ack` or `retry` that follows the chunks.
+    # The command `error`, `ack`, `retry` or `result` that follows the chunks.
     outcome: Command | None = None
+    # The command `fail`, or `retry` with the attempt and the code, which replaces `outcome` at a node that has tasks.
+    failure: Command | None = None
     # The command `reject` or `return`, which replaces `outcome` at a node that has exact slots.
     refusal: Command | None = None
     is_returned = False
     flush_due = False
     resend_due = False
+    next_report_at = 0.0
     # The handler waits for this future, which the next confirmation resolves.
     credit: asyncio.Future[None] | None = None
     # The stall during which the job may have ended, or 0. The handler starts only after a confirmation.
@@ -138,12 +164,21 @@ class Response:
     # The call of a blocking handler, until the task has taken the result.
     thread: concurrent.futures.Future[Any] | None = None
 
-    def __init__(self, session: "Worker", delivery: str, event: int, job: Job) -> None:
+    def __init__(self, session: "Worker", delivery: str, event: int, job: Job, max_bytes: int | None) -> None:
+        """`max_bytes` is the size limit of a task's result, and None for a job or a plain message."""
         self.session = session
         self.id = delivery
         self.event = event
         self.job = job
+        self.max_bytes = max_bytes
+        # The unconfirmed chunks of a job, and the joined chunks of a task.
         self.chunks: list[bytes] = []
+        self.joined = bytearray()
+
+    @property
+    def is_task(self) -> bool:
+        """True if the queue keeps the handler's result."""
+        return self.max_bytes is not None
 
     @property
     def has_ended(self) -> bool:
@@ -161,6 +196,7 @@ class Response:
         if self.job.cancelled:
             raise asyncio.CancelledError
         if self.job.key is not None:
+            self._join(value)
             return False
         chunk = check_bytes("a chunk or result of the handler", value)
         if len(chunk) > self.session.message_bytes:
@@ -183,7 +219,11 @@ class Response:
         await self._wait_for_confirmation()
 
     async def succeed(self, result: object) -> None:
-        """Ends the job with the handler's result, or acks the message."""
+        """Ends the job or task with the handler's result, or acks the message."""
+        if self.is_task:
+            self._join(b"" if result is None else result)
+            self._end(Command(f"result.{self.id}", bytes(self.joined)))
+            return
         if self.job.key is not None:
             self._end(Command(f"ack.{self.id}"))
             return
@@ -198,32 +238,50 @@ class Response:
         self.final = True
 
     def fail(self, error: BaseException) -> None:
-        """Fails or rejects the job, or returns the message for a later attempt."""
+        """Fails or rejects the job, or ends the attempt of the task or message."""
+        if isinstance(error, Retry) and self.job.key is None:
+            error = Reject(str(error))
         code, text = "WORKER_ERROR", _text_of(error)
         if _has_own_code(error):
             code, text = error.code, str(error.reason)
         limit = self.session.message_bytes
         reason = text.encode(errors="replace")[:min(_REASON_BYTES, limit)].decode(errors="ignore").encode()
+        payload = (code.encode() + b"\n" + reason)[:limit]
         count = self.confirmed + len(self.chunks)
-        if code == "REJECTED" and count == 0:
+        is_for_good = isinstance(error, Fail) and self.job.key is not None
+        if code == "REJECTED" and count == 0 and not is_for_good:
             self.refusal = Command(f"reject.{self.id}", reason)
         if self.job.key is not None:
-            # `retry` has no code from which the node could tell a fault.
-            if code == "WORKER_ERROR":
+            # The node does not tell a fault from the code of a task or message.
+            if code == "WORKER_ERROR" and not isinstance(error, Retry):
                 self.job.mark_fault()
-            delay_ms = min(_RETRY_MIN_MS << min(self.job.attempt - 1, 16), _RETRY_MAX_MS)
-            self._end(Command(f"retry.{self.id}.{delay_ms}", reason))
+            retry = f"retry.{self.id}.{self._retry_delay_ms(error)}"
+            if is_for_good:
+                self.failure = Command(f"fail.{self.id}", payload)
+            else:
+                self.failure = Command(f"{retry}.{self.job.attempt}.{escape(code)}", reason)
+            self._end(Command(retry, reason))
         elif self.refusal:
             # A node of version 0.3 takes the retry of a job as a rejection.
             self._end(Command(f"retry.{self.id}.0", reason))
         else:
-            self._end(Command(f"error.{self.id}.{count}", (code.encode() + b"\n" + reason)[:limit]))
+            self._end(Command(f"error.{self.id}.{count}", payload))
 
     def give_back(self) -> None:
         """Returns a delivery that no handler has begun."""
         self.is_returned = True
         self.refusal = Command(f"return.{self.id}.{self.event}")
         self._end(Command(f"retry.{self.id}.0"))
+
+    def report_progress(self) -> None:
+        """Serves a call of Job.progress(), at once or when the previous report is old enough."""
+        now = time.monotonic()
+        if now < self.next_report_at:
+            self.session.connection.loop.call_later(self.next_report_at - now, self.report_progress)
+            return
+        self.next_report_at = now + _PROGRESS_S
+        self.job._is_report_due = False
+        self._send_progress()
 
     def confirm(self, count: int) -> None:
         """Drops the chunks before the number `count`."""
@@ -242,8 +300,31 @@ class Response:
         self.resend_due = False
         self.sent = self.confirmed
         self._flush()
-        if self.job.key is None and not (self.has_ended or self.job.cancelled):
+        if self.job.key is not None:
+            # After a failover, the report takes the delivery over.
+            self._send_progress()
+        elif not (self.has_ended or self.job.cancelled):
             self.session.command(f"sync.{self.id}.{self.sent}.0")
+
+    def _join(self, value: object) -> None:
+        """Appends a chunk to a task's result. The chunks of a plain message are dropped."""
+        if self.max_bytes is None:
+            return
+        chunk = check_bytes("a chunk or result of the handler", value)
+        limit = min(self.max_bytes, self.session.message_bytes)
+        if len(self.joined) + len(chunk) > limit:
+            raise ResultTooLarge("TOO_LARGE", f"the result has more than {limit} bytes; store the result elsewhere and "
+                                              "return its address, or raise max_bytes and limits.message_bytes")
+        self.joined += chunk
+
+    def _retry_delay_ms(self, error: BaseException) -> int:
+        if isinstance(error, Retry) and error.after is not None:
+            return math.ceil(error.after * 1000)
+        return math.ceil(retry_delay(self.job.attempt) * 1000)
+
+    def _send_progress(self) -> None:
+        if self.session.has_tasks and not (self.has_ended or self.job.cancelled):
+            self.session.command(f"progress.{self.id}")
 
     async def _wait_for_confirmation(self) -> None:
         self.credit = self.session.connection.loop.create_future()
@@ -251,6 +332,7 @@ class Response:
 
     def _end(self, outcome: Command) -> None:
         self.outcome = outcome
+        self.joined.clear()
         if not self.flush_due:
             self._flush_soon()
 
@@ -289,7 +371,7 @@ class Response:
             self.session.command(*self.refusal)
         elif self.outcome:
             self._send_fault_mark()
-            self.session.command(*self.outcome)
+            self.session.command(*(self.failure if self.failure and self.session.has_tasks else self.outcome))
 
     def _send_fault_mark(self) -> None:
         if self.job.is_fault and self.session.has_exact_slots:
@@ -315,8 +397,9 @@ class Worker(Session):
     def __init__(self, connection: Connection, queue: str, handler: Handler, slots: Slots, capabilities: list[str],
                  name: str) -> None:
         super().__init__(connection)
-        # The node of the latest session has the ability _EXACT_SLOTS.
+        # The node of the latest session has the abilities _EXACT_SLOTS and _TASKS.
         self.has_exact_slots = False
+        self.has_tasks = False
         self._queue = queue
         self._handler = handler
         self._capabilities = capabilities
@@ -379,12 +462,13 @@ class Worker(Session):
         self._reported_busy = len(self._orphans)
         self._has_unreported_revocation = False
         return {"role": "worker", "token": self.token, "queue": self._queue, "capabilities": self._capabilities,
-                "name": self._name, "abilities": [_EXACT_SLOTS], "slots": self._reported_slots,
+                "name": self._name, "abilities": [_EXACT_SLOTS, _TASKS], "slots": self._reported_slots,
                 "busy": self._reported_busy, "revision": revision}
 
     def on_open(self, details: dict[str, object]) -> None:
         abilities = details.get("abilities")
         self.has_exact_slots = isinstance(abilities, list) and _EXACT_SLOTS in abilities
+        self.has_tasks = isinstance(abilities, list) and _TASKS in abilities
         if self._state is not State.WORKING:
             self.command("close" if self._state is State.LEAVING else "stop")
         self._report_soon()
@@ -397,10 +481,11 @@ class Worker(Session):
 
     def on_event(self, words: list[str], message: Msg) -> None:
         verb = words[3]
-        if verb == "job" or verb == "message":
+        if verb in ("job", "task", "message"):
             event = int(words[5])
             self._revision = max(self._revision, event + 1)
-            self._accept(Response(self, words[4], event, _job_of(words, message)))
+            max_bytes = int(words[7]) if verb == "task" else None
+            self._accept(Response(self, words[4], event, _job_of(words, message), max_bytes))
         elif verb == "confirmed":
             pairs = message.data.decode().split()
             for delivery, count in zip(pairs[::2], pairs[1::2]):
@@ -440,10 +525,8 @@ class Worker(Session):
         if self._state is State.WORKING or any(not r.has_ended for r in self._responses.values()):
             self._busy_at = now
         # A slow requester can delay a job's confirmation until the job's deadline.
-        elif now - self._busy_at > _LEAVE_S and not (self.is_open and any(r.chunks for r in self._responses.values())):
-            if self.is_open or now - self.closed_at > _LEAVE_S:
-                log.warning("the worker of queue %s stops without a node's confirmation", self._queue)
-                self.abort()
+        elif not (self.is_open and any(r.chunks for r in self._responses.values())):
+            self._leave_if_unconfirmed(now)
 
     def abort(self) -> None:
         for delivery in list(self._responses):
@@ -451,6 +534,14 @@ class Worker(Session):
         self.connection.detach(self)
         if not self._done.done():
             self._done.set_result(None)
+
+    def _leave_if_unconfirmed(self, now: float) -> None:
+        has_task = any(response.is_task and not response.is_returned for response in self._responses.values())
+        patience_s = _LEAVE_WITH_TASK_S if has_task else _LEAVE_S
+        waits_since = self._busy_at if self.is_open else max(self._busy_at, self.closed_at)
+        if now - waits_since > patience_s:
+            log.warning("the worker of queue %s stops without a node's confirmation", self._queue)
+            self.abort()
 
     def _stop_with(self, error: BaseException) -> None:
         log.warning("the worker of queue %s stops because of %r", self._queue, error)
@@ -537,6 +628,8 @@ class Worker(Session):
 
     def _start(self, response: Response) -> None:
         self._running.add(response)
+        if response.job.key is not None:
+            response.job._request_report = functools.partial(self._call_on_loop, response.report_progress)
         task = response.task = self._context.run(self.connection.loop.create_task, self._handle(response))
         self._tasks.add(task)
         task.add_done_callback(functools.partial(self._on_task_end, response))
@@ -572,6 +665,7 @@ class Worker(Session):
 
     def _free_slot(self, response: Response) -> None:
         self._running.remove(response)
+        response.job._request_report = None  # The cycle would keep the data until the next garbage collection.
         if response in self._orphans:
             self._orphans.remove(response)
             self._report_soon()
@@ -613,11 +707,11 @@ class Worker(Session):
         is_exit = isinstance(cause, (SystemExit, KeyboardInterrupt))
         is_cancellation = response.job.cancelled and isinstance(cause, _CANCELLATIONS)
         # Nobody but the log learns why a plain message or a cancelled job has failed.
-        has_requester = response.job.key is None and not response.job.cancelled
-        is_answer = has_requester and _has_own_code(cause) and not isinstance(cause, ChunkTooLarge)
+        has_reader = (response.job.key is None or response.is_task) and not response.job.cancelled
+        is_answer = has_reader and _has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, ResultTooLarge))
         if is_exit:
             self._stop_with(cause)
-        elif not is_cancellation and not is_answer:
+        elif not is_cancellation and not is_answer and not isinstance(cause, Retry):
             log.warning("the handler of queue %s has failed", self._queue, exc_info=error)
         if not response.job.cancelled:
             self._follow_slots()
@@ -694,10 +788,10 @@ class Worker(Session):
 
 
 def _job_of(words: list[str], message: Msg) -> Job:
-    """Returns what the event `job` or `message` delivers."""
+    """Returns what the event `job`, `task` or `message` delivers."""
     verb, delivery, _, attempt, *rest = words[3:]
-    if verb == "message":
-        key = urllib.parse.unquote(".".join(rest))
+    if verb != "job":
+        key = urllib.parse.unquote(".".join(rest[1:] if verb == "task" else rest))
         return Job(message.data, message.headers, int(attempt), key=key, id=int(delivery))
     # A node of version 0.3 sends only the time that is left.
     left_ms, waited_ms, job_id = rest[:3] if len(rest) >= 3 else (rest[0], "0", "0")

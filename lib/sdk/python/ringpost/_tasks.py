@@ -1,0 +1,202 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Submits, reads and cancels tasks with the requests of docs/reference/tasks.md. Each request is idempotent."""
+import asyncio
+import json
+import math
+import time
+from collections.abc import Callable
+from typing import Literal, NamedTuple
+
+from nats.aio.msg import Msg
+
+from ._backoff import Backoff
+from ._connection import Connection
+from ._protocol import JobError, TaskFailed, check_seconds, check_timeout, client_error, escape, reply_error
+
+# The waits of the successive requests for one result. The node keeps a request even if its caller is cancelled, so a
+# request is long only when its caller has shown patience.
+_FIRST_WAIT_S = 5
+_WAIT_MAX_S = 60
+# The further time that the node has for its reply.
+_REPLY_S = 5
+_TRANSIENT = ("UNAVAILABLE", "OUTCOME_UNKNOWN")
+# A full queue does not refuse a read, so OVERLOADED then means that the node has too many requests for now.
+_TRANSIENT_FOR_READS = (*_TRANSIENT, "OVERLOADED")
+# A node of version 0.3 refuses each request for a task with this text.
+_UNKNOWN_SUBJECT = "the subjects under $RP. are reserved"
+
+
+class TaskStatus(NamedTuple):
+    """The state of a task at one moment.
+
+    Attributes:
+        state: The states "succeeded", "failed" and "cancelled" are final.
+        attempt: The number of the latest delivery, or 0 before the first.
+        error: Why the task or its latest failed attempt has failed, or None.
+    """
+
+    state: Literal["waiting", "delayed", "running", "succeeded", "failed", "cancelled"]
+    attempt: int
+    error: TaskFailed | None
+
+
+class Task:
+    """Names a task. Client.submit() and Client.task() return this object, which holds nothing at the node.
+
+    Each method raises JobError with the code NOT_FOUND if the id is unknown or has expired, and with PERMISSION_DENIED
+    if the user has not submitted the task and may not read the queue.
+
+    Attributes:
+        queue: The name of the task's queue.
+        id: The task's id within that queue.
+    """
+
+    def __init__(self, connection: Callable[[], Connection], queue: str, id: str) -> None:
+        self._connection = connection
+        self.queue = queue
+        self.id = id
+
+    def __repr__(self) -> str:
+        return f"<Task {self.id!r} of queue {self.queue!r}>"
+
+    async def status(self, timeout: float = 30) -> TaskStatus:
+        """Returns the task's state. `timeout` is the seconds to wait for a node and for its reply."""
+        reply = await self._repeat("STATUS", self.id.encode(), {}, timeout, _TRANSIENT_FOR_READS)
+        return self._status_of(reply)
+
+    async def cancel(self, timeout: float = 30) -> TaskStatus:
+        """Cancels the task and its handler unless the task has finished, and returns the final state."""
+        reply = await self._repeat("CANCEL", self.id.encode(), {}, timeout, _TRANSIENT_FOR_READS)
+        return self._status_of(reply)
+
+    async def result(self, timeout: float | None = None) -> bytes:
+        """Waits until the task has finished, and returns its result. Ending the wait does not cancel the task.
+
+        Args:
+            timeout: The seconds to wait, or None to wait for ever. With 0, the call waits only for a node's reply.
+
+        Raises:
+            TaskFailed: The task has failed or was cancelled.
+            TimeoutError: No outcome has arrived within `timeout`.
+        """
+        deadline = math.inf if timeout is None else time.monotonic() + check_seconds("timeout", timeout)
+        node_deadline = deadline + _REPLY_S if timeout == 0 else deadline
+        connection = self._connection()
+        outage = _Outage()
+        longest_s = _FIRST_WAIT_S
+        while True:
+            try:
+                await self._reach_node(connection, node_deadline)
+                reply = await self._wait_once(connection, min(longest_s, deadline - time.monotonic()))
+            except JobError as error:
+                if isinstance(error, TaskFailed) or error.code not in _TRANSIENT_FOR_READS:
+                    raise
+                await outage.pause(node_deadline)
+                if time.monotonic() >= node_deadline:
+                    raise self._timeout(f"the last request failed with {error}") from None
+            else:
+                state = _state_of(reply)
+                if state == "succeeded":
+                    return reply.data
+                if time.monotonic() >= deadline:
+                    raise self._timeout(f"the task is {state}")
+                outage = _Outage()
+                longest_s = min(2 * longest_s, _WAIT_MAX_S)
+
+    async def _submit(self, data: bytes, headers: dict[str, str], timeout: float) -> None:
+        await self._repeat("SUBMIT", data, headers, timeout, _TRANSIENT)
+
+    async def _wait_once(self, connection: Connection, wait_s: float) -> Msg:
+        """Returns the reply about a task that has succeeded or has not finished. Raises JobError otherwise."""
+        wait_s = max(0, wait_s)
+        headers = {"Ringpost-Timeout-Ms": str(math.ceil(wait_s * 1000))}
+        reply = await self._exchange(connection, "RESULT", self.id.encode(), headers, time.monotonic() + wait_s + _REPLY_S)
+        error = reply_error(reply.headers)
+        if error is None:
+            return reply
+        state = _state_of(reply)
+        # A handler may use any code, so only the state tells the task's failure from a failure of the request.
+        if state in ("failed", "cancelled"):
+            raise self._failure(error.code, error.reason)
+        if state and error.code == "DEADLINE_EXCEEDED":
+            return reply
+        raise self._refusal(error)
+
+    async def _repeat(self, verb: str, data: bytes, headers: dict[str, str], timeout: float,
+                      transient: tuple[str, ...]) -> Msg:
+        """Sends a request until it succeeds, fails with a code that is not in `transient`, or has no time left."""
+        deadline = time.monotonic() + check_timeout(timeout)
+        connection = self._connection()
+        outage = _Outage()
+        doubt: JobError | None = None
+        while True:
+            try:
+                await self._reach_node(connection, deadline)
+                reply = await self._exchange(connection, verb, data, headers, deadline)
+                refusal = reply_error(reply.headers)
+                if refusal is None:
+                    return reply
+                raise self._refusal(refusal)
+            except JobError as error:
+                if error.code not in transient:
+                    raise
+                if error.code == "OUTCOME_UNKNOWN":
+                    doubt = error
+                await outage.pause(deadline)
+                if time.monotonic() >= deadline:
+                    # UNAVAILABLE promises that nothing has happened, which a later attempt cannot know.
+                    raise doubt or error from None
+
+    async def _reach_node(self, connection: Connection, deadline: float) -> None:
+        if not await connection.wait_for_node(deadline):
+            if connection.is_closed:
+                raise self._refusal(client_error("CANCELLED", "the client was closed"))
+            raise self._refusal(connection.unreachable_error())
+
+    async def _exchange(self, connection: Connection, verb: str, data: bytes, headers: dict[str, str],
+                        deadline: float) -> Msg:
+        if error := connection.size_error(data, headers):
+            raise self._refusal(error)
+        reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline)
+        if reply is None:
+            raise self._refusal(client_error(
+                "OUTCOME_UNKNOWN", f"the connection or the timeout ended before the node replied about task {self.id!r}"))
+        return reply
+
+    def _refusal(self, error: JobError) -> JobError:
+        """Returns what the application gets for the failure of a request."""
+        if error.code == "INVALID_ARGUMENT" and error.reason.startswith(_UNKNOWN_SUBJECT):
+            error = client_error("UNIMPLEMENTED", "the node has no tasks; upgrade the cluster to version 0.4 or later")
+        error.task_id = self.id
+        return error
+
+    def _timeout(self, cause: str) -> TimeoutError:
+        return TimeoutError(f"the wait for task {self.id!r} of queue {self.queue!r} has timed out: {cause}")
+
+    def _failure(self, code: str, reason: str) -> TaskFailed:
+        failure = TaskFailed(code, reason)
+        failure.task_id = self.id
+        return failure
+
+    def _status_of(self, reply: Msg) -> TaskStatus:
+        fields = json.loads(reply.data)
+        error = fields.get("error")
+        failure = self._failure(error["code"], error.get("reason", "")) if error else None
+        return TaskStatus(fields["state"], fields["attempt"], failure)
+
+
+class _Outage:
+    """Paces the repetitions of a request, from its first failure on."""
+
+    def __init__(self) -> None:
+        self._backoff = Backoff()
+        self._began_at = math.inf
+
+    async def pause(self, deadline: float) -> None:
+        now = time.monotonic()
+        self._began_at = min(self._began_at, now)
+        await asyncio.sleep(min(self._backoff.next(now - self._began_at), deadline - now))
+
+
+def _state_of(reply: Msg) -> str:
+    return (reply.headers or {}).get("Ringpost-Task-State", "")
