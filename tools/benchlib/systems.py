@@ -75,10 +75,10 @@ def nats_server(program, nodes=1, config=None):
 
 
 @contextlib.contextmanager
-def redis():
-    """Yields the port of a Redis server that keeps its data in memory only."""
+def redis(*options):
+    """Yields the port of a Redis server. Without options, the server keeps its data in memory only."""
     port = free_port()
-    with process(['redis-server', '--bind', '127.0.0.1', '--port', str(port), '--save', '']):
+    with process(['redis-server', '--bind', '127.0.0.1', '--port', str(port), '--save', '', *options]):
         wait_for_port('redis-server', port)
         yield port
 

@@ -50,6 +50,14 @@ def test_jobs():
 
 
 @pytest.mark.long
+@pytest.mark.downloads
+def test_tasks():
+    need("redis-server")
+    pytest.importorskip("celery")
+    assert "not measured" not in bench("tasks", "--only", "ringpost,celery,outcomes")
+
+
+@pytest.mark.long
 def test_scheduling(tmp_path):
     need_instruction_counts()
     bench("scheduling", "--chart", tmp_path / "scheduling.svg")

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs tasks that return their 64 bytes, with the Python SDK or with Celery.
+
+    tasks_load.py ringpost|celery URL work
+    tasks_load.py ringpost|celery URL rate|latency SECONDS
+    tasks_load.py ringpost URL async-rate SECONDS
+
+A worker runs until SIGTERM. A client runs one task, prints "ready", waits for a line of input, and measures.
+The client checks every result, and prints its figures as JSON.
+"""
+import asyncio
+import json
+import statistics
+import sys
+import time
+
+QUEUE = "bench"
+BODY = "x" * 64
+TIMEOUT_S = 60
+# A client submits this many tasks, and then fetches their results.
+BATCH = 32
+# The pause that leaves the system idle before each measured latency.
+IDLE_S = 0.01
+SLOTS = 32
+# With late acks, the pool `prefork` and a limited prefetch were slower on two CPUs than several workers with these options.
+CELERY_WORKER = ["--pool=solo", "--prefetch-multiplier=0", "--without-gossip", "--without-mingle", "--without-heartbeat",
+                 "--loglevel=ERROR"]
+
+
+def rate(run_batch, seconds):
+    count, began = 0, time.monotonic()
+    while time.monotonic() < began + seconds:
+        run_batch(BATCH)
+        count += BATCH
+    return {"tasks": count, "began": began, "ended": time.monotonic()}
+
+
+def latency(run_batch, seconds):
+    samples_ms, end = [], time.monotonic() + seconds
+    while not samples_ms or time.monotonic() < end:
+        time.sleep(IDLE_S)
+        began = time.monotonic()
+        run_batch(1)
+        samples_ms.append((time.monotonic() - began) * 1000)
+    return {"ms": statistics.median(samples_ms)}
+
+
+def measure(role, run_batch, seconds):
+    run_batch(1)
+    print("ready", flush=True)
+    input()
+    print(json.dumps({"rate": rate, "latency": latency}[role](run_batch, float(seconds))))
+
+
+def with_ringpost(url, role, *arguments):
+    import ringpost
+
+    async def run_one(rp):
+        task = await rp.submit(QUEUE, BODY.encode())
+        assert await task.result(TIMEOUT_S) == BODY.encode()
+
+    async def run_together(rp, count):
+        await asyncio.gather(*(run_one(rp) for _ in range(count)))
+
+    def run_blocking(rp, count):
+        for task in [rp.submit(QUEUE, BODY.encode()) for _ in range(count)]:
+            assert task.result(TIMEOUT_S) == BODY.encode()
+
+    if role == "async-rate":
+        loop = asyncio.new_event_loop()
+        rp = loop.run_until_complete(ringpost.connect(url).__aenter__())
+        measure("rate", lambda count: loop.run_until_complete(run_together(rp, count)), *arguments)
+        loop.run_until_complete(rp.close())
+        return
+    with ringpost.connect_blocking(url) as rp:
+        if role == "work":
+            rp.work(QUEUE, lambda job: job.data, slots=SLOTS)
+        else:
+            measure(role, lambda count: run_blocking(rp, count), *arguments)
+
+
+def with_celery(url, role, *arguments):
+    import celery
+
+    app = celery.Celery(QUEUE, broker=url, backend=url)
+    app.conf.task_acks_late = True
+
+    @app.task(name="echo")
+    def echo(data):
+        return data
+
+    def run_batch(count):
+        for result in [echo.delay(BODY) for _ in range(count)]:
+            assert result.get(TIMEOUT_S) == BODY
+
+    if role == "work":
+        app.worker_main(["worker", *CELERY_WORKER])
+    else:
+        measure(role, run_batch, *arguments)
+
+
+if __name__ == "__main__":
+    {"ringpost": with_ringpost, "celery": with_celery}[sys.argv[1]](*sys.argv[2:])
