@@ -64,7 +64,7 @@ static RP_NOINLINE uint32_t admit_growth(struct state *s, uint32_t count)
 	uint32_t spare = reservation_spare(b);
 	uint32_t parked = b->parked + b->entries[ENTRY_PARKED];
 	/* These plain messages are unacked, or have come back and still have their entries. */
-	uint32_t open = backlog_depth(s) - b->ready - b->delayed - b->job_count - parked;
+	uint32_t open = b->log.live - b->kept - b->ready - b->delayed - b->job_count - parked;
 	uint32_t guaranteed;
 
 	for (uint64_t more = count - spare; more > 0; more /= 2) {
