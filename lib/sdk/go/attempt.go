@@ -57,7 +57,7 @@ type socket struct {
 	detach    func() bool
 	isGreeted bool
 	greeting  []byte // the input until the end of its first line
-	failure   error // why the login has failed, as far as the plain bytes show
+	failure   error  // why the login has failed, as far as the plain bytes show
 }
 
 // connect connects to a node and logs in.

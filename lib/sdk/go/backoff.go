@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file has the pauses between attempts to connect. docs/reference/nats-jobs.md, "Reconnecting", has the rule.
+// This file has the pauses between attempts. docs/reference/nats-jobs.md, "Reconnecting", has the rule for connections.
 
 package ringpost
 
@@ -30,5 +30,8 @@ func (b *backoff) next(outage time.Duration) time.Duration {
 		limit = resumePauseMax
 	}
 	b.ceiling = min(max(2*b.ceiling, firstPause), limit)
-	return b.ceiling - rand.N(b.ceiling/2)
+	return withJitter(b.ceiling)
 }
+
+// withJitter leaves out a random part of up to half of a pause.
+func withJitter(pause time.Duration) time.Duration { return pause - rand.N(pause/2) }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package ringpost submits and runs Ringpost jobs, and publishes and consumes plain messages.
+// Package ringpost submits and runs Ringpost jobs and tasks, and publishes and consumes plain messages.
 //
 // A job is a request that one worker runs, with a deadline and a response that can be streamed in chunks.
-// [Client.Call] and [Client.Stream] submit a job, [Client.Publish] enqueues a plain message, and [Client.Work] serves a
-// queue.
+// A task is a message that keeps its outcome, which any process can fetch later. [Client.Call] and [Client.Stream] submit
+// a job, [Client.Submit] submits a task, [Client.Publish] enqueues a plain message, and [Client.Work] serves a queue.
 //
 // A [Client] reconnects to any node of the cluster for as long as the client is open, and its jobs continue at that node.
 // If a job succeeds, the requester has received every chunk, once and in order. Otherwise the requester gets a [*JobError].
@@ -32,28 +32,29 @@ const (
 	patience = 30 * time.Second
 	// closeTimeout is how long the client waits for a node to confirm the end of a session.
 	closeTimeout = 2 * time.Second
-	// moveTimeout is how long a node without a leader may take to confirm the open publications before the client leaves.
+	// moveTimeout is how long a node without a leader may take to answer the open queries before the client leaves.
 	moveTimeout = time.Second
 )
 
 // A Client is a connection to a cluster. Any number of goroutines can use a Client at the same time.
 type Client struct {
-	replyPrefix string          // of the subjects on which publications are confirmed
+	replyPrefix string          // of the subjects on which queries are answered
 	done        <-chan struct{} // closed by stop
 	stop        func()          // ends the client's goroutines
 
 	// mu guards the remaining fields, and all sessions and jobs. Nothing blocks on the network while mu is locked.
-	mu           sync.Mutex
-	conn         *nats.Conn
-	state        connectionState
-	outage       outage
-	maxPayload   int
-	lastNumber   uint64 // of a session, a job or a publication
-	outbox       outbox
-	spare        spareBuffers
-	sessions     map[uint64]*session
-	requester    *requester // nil until the first job
-	publications map[uint64]chan<- error
+	mu         sync.Mutex
+	conn       *nats.Conn
+	state      connectionState
+	outage     outage
+	maxPayload int
+	lastNumber uint64 // of a session, a job or a query
+	outbox     outbox
+	spare      spareBuffers
+	sessions   map[uint64]*session
+	requester  *requester // nil until the first job
+	queries    map[uint64]openQuery
+	changed    chan struct{} // closed and replaced by endPauses
 }
 
 type connectionState int
@@ -210,19 +211,24 @@ func (c *Client) use(ctx context.Context, d dialer, conn *connection) *connectio
 	}
 }
 
-// awaitConfirmations waits a limited time until no publication is open.
+// awaitConfirmations waits a limited time until no query but a wait is open.
 func (c *Client) awaitConfirmations(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
-	for c.hasPublications() && ctx.Err() == nil {
+	for c.needsConfirmation() && ctx.Err() == nil {
 		sleep(ctx, firstPause)
 	}
 }
 
-func (c *Client) hasPublications() bool {
+func (c *Client) needsConfirmation() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.publications) > 0
+	for _, q := range c.queries {
+		if !q.isWait {
+			return true
+		}
+	}
+	return false
 }
 
 // notice waits until the client has handled the messages that have arrived already, and then sets the state.
@@ -244,6 +250,9 @@ func (c *Client) setState(state connectionState) {
 		return
 	}
 	c.state = state
+	if state == online || state == closed {
+		c.endPauses()
+	}
 	switch state {
 	case online:
 		c.outage = outage{}
@@ -257,8 +266,8 @@ func (c *Client) setState(state connectionState) {
 		}
 		fallthrough
 	case closed:
-		for number := range c.publications {
-			c.confirm(number, errorf(CodeOutcomeUnknown, "the connection closed before the node confirmed the message"))
+		for number := range c.queries {
+			c.failQuery(number, errorf(CodeOutcomeUnknown, "the connection closed before the node confirmed the request"))
 		}
 	}
 }

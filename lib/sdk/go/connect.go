@@ -133,12 +133,13 @@ func connect(ctx context.Context, servers string, options []ConnectOption, retri
 
 	lifetime, stop := context.WithCancel(context.Background())
 	c := &Client{
-		replyPrefix:  nats.NewInbox() + ".",
-		done:         lifetime.Done(),
-		stop:         stop,
-		outbox:       outbox{wake: make(chan struct{}, 1)},
-		sessions:     map[uint64]*session{},
-		publications: map[uint64]chan<- error{},
+		replyPrefix: nats.NewInbox() + ".",
+		done:        lifetime.Done(),
+		stop:        stop,
+		outbox:      outbox{wake: make(chan struct{}, 1)},
+		sessions:    map[uint64]*session{},
+		queries:     map[uint64]openQuery{},
+		changed:     make(chan struct{}),
 	}
 	c.spare.mu = &c.mu
 	c.adopt(conn)
@@ -258,6 +259,9 @@ func (c *Client) onDialError(err error) {
 	c.outage.isLogged = true
 	if isRefusal(err) {
 		c.outage.addRefusal(err, time.Now())
+	}
+	if c.outage.err != nil {
+		c.endPauses()
 	}
 	c.mu.Unlock()
 	if !wasLogged {

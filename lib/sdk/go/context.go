@@ -13,7 +13,7 @@ import (
 // A jobContext creates the real context on first use, so that a handler that ignores its context costs no timer.
 type jobContext struct {
 	parent   context.Context
-	deadline time.Time // zero for a plain message
+	deadline time.Time // zero for a task or a plain message
 	once     sync.Once
 	real     context.Context
 	cancel   context.CancelFunc

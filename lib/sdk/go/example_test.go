@@ -152,6 +152,33 @@ func ExampleClient_Call() {
 	fmt.Printf("%s\n", response)
 }
 
+func ExampleClient_Submit() {
+	client := connect()
+	defer client.Close()
+
+	task, err := client.Submit(context.Background(), "video", []byte("cat.mp4"), ringpost.WithID("order-17"), ringpost.WithKeep(time.Hour))
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(task.ID)
+}
+
+func ExampleTask_Result() {
+	client := connect()
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	defer cancel()
+
+	result, err := client.Task("video", "order-17").Result(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		log.Fatal("the task has not finished yet")
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s\n", result)
+}
+
 func ExampleClient_Publish() {
 	client := connect()
 	defer client.Close()

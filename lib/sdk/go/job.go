@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file has a worker's side of one job: its chunks, its credit and its outcome.
+// This file has a worker's side of one job, task or message: its chunks, its credit and its outcome.
 
 package ringpost
 
@@ -33,11 +33,14 @@ const (
 	// The node's timer for a deadline can be ahead of the worker's by this much.
 	deadlineSkew = 20 * time.Millisecond
 
+	// progressInterval is the shortest time between two reports of progress.
+	progressInterval = 100 * time.Millisecond
+
 	reasonBytesMax         = 4096
 	backoffMin, backoffMax = time.Second, time.Minute
 )
 
-// A Job is a job or a plain message that a [Handler] receives. The handler may keep and change Data and Header.
+// A Job is a job, a task or a plain message that a [Handler] receives. The handler may keep and change Data and Header.
 //
 // A test needs no node to run a handler: it passes a Job of its own, and then reads the chunks with [Job.Sent].
 type Job struct {
@@ -45,12 +48,13 @@ type Job struct {
 	Header    Header // nil if there are no headers
 	Attempt   int    // 1 for the first delivery
 	IsMessage bool   // true for a plain message, which has no response and no deadline
-	Key       string // the key of a plain message
+	IsTask    bool   // true for a task, which has a result, but no deadline
+	Key       string // the key of a plain message, or the id of a task
 
-	// ID is the id that `ringpostctl job list` shows. A plain message has its message id.
+	// ID is the id that `ringpostctl job list` shows. A task or a plain message has its message id.
 	ID uint64
-	// Waited is the time from the job's submission until this delivery. A plain message has 0. A job from a node of
-	// version 0.3 has 0 as its ID and Waited.
+	// Waited is the time from the job's submission until this delivery. A task or a plain message has 0. A job from a
+	// node of version 0.3 has 0 as its ID and Waited.
 	Waited time.Duration
 
 	recording recording
@@ -60,7 +64,7 @@ type Job struct {
 	ctx       jobContext
 
 	state   jobState
-	reason  []byte // the payload of `error`, `retry` or `reject`
+	failure *JobError // in the states failed and rejected
 	isFault atomic.Bool
 	slot    slotUse
 	stall   uint64 // the stall during which the job may have ended, or 0 after a confirmation
@@ -72,6 +76,13 @@ type Job struct {
 	sentBytes              int
 	// These fields tell what was sent since the last request for a confirmation.
 	unsyncedBytes, unsyncedChunks int
+
+	// A task has its chunks here instead, joined.
+	result         []byte
+	resultBytesMax int
+
+	progressTimer         *time.Timer // set for progressInterval after a report
+	hasUnreportedProgress bool
 
 	isListed    bool          // in outbox.responses
 	resendTimer *time.Timer   // set while a `resend` is pending
@@ -98,8 +109,8 @@ const (
 // Send adds a chunk to the job's response. The chunk leaves at once, and the caller may reuse its bytes.
 //
 // Send waits while the requester is behind. It returns a [*JobError] if the job has ended, as after a cancellation or the
-// deadline, and the handler should then return. A chunk above the size limit fails the job. The chunks of a plain message
-// are dropped.
+// deadline, and the handler should then return. A chunk above the size limit fails the job. The chunks of a task are
+// joined, and leave as its result. The chunks of a plain message are dropped.
 func (job *Job) Send(chunk []byte) error {
 	if job.worker == nil {
 		job.record(chunk)
@@ -112,6 +123,35 @@ func (job *Job) Send(chunk []byte) error {
 	}
 	return job.add(chunk)
 }
+
+// Progress restarts the queue's ack timeout for a task or a plain message. Any goroutine may call Progress, and frequent
+// calls are cheap. The call has no effect for a job, or at a node of version 0.3.
+func (job *Job) Progress() {
+	if job.worker == nil || job.isJob() {
+		return
+	}
+	job.worker.client.mu.Lock()
+	defer job.worker.client.mu.Unlock()
+	job.hasUnreportedProgress = true
+	job.reportProgress()
+}
+
+// reportProgress sends a report that is due, unless the last report is too recent.
+func (job *Job) reportProgress() {
+	if !job.hasUnreportedProgress || job.progressTimer != nil || job.state != running {
+		return
+	}
+	job.hasUnreportedProgress = false
+	job.verify()
+	job.progressTimer = time.AfterFunc(progressInterval, func() {
+		job.worker.client.mu.Lock()
+		defer job.worker.client.mu.Unlock()
+		job.progressTimer = nil
+		job.reportProgress()
+	})
+}
+
+func (job *Job) isJob() bool { return !job.IsMessage && !job.IsTask }
 
 // MarkFault marks the handler's coming result, whether an error or a success, as the fault of this worker. The requester
 // sees no difference, but the dispatcher ejects a worker after several faults in a row. A panic or an ordinary error is a
@@ -152,10 +192,15 @@ func (job *Job) giveBack() {
 	job.schedule()
 }
 
-// verify asks the node whether the job still runs. The node answers with a confirmation, or revokes the job.
+// verify tells the node that the delivery still runs here. The node revokes a delivery that the worker no longer has.
+// Otherwise the node confirms a job's chunks, or leaves a task or a message with this worker for another ack timeout.
 func (job *Job) verify() {
-	if job.worker.state == open {
-		job.worker.command("sync").number(job.id).number(0).number(0).send()
+	switch w := job.worker; {
+	case w.state != open: // The resume verifies every delivery.
+	case job.isJob():
+		w.command("sync").number(job.id).number(job.count).number(0).send()
+	case w.hasTasks:
+		w.command("progress").number(job.id).send()
 	}
 }
 
@@ -191,10 +236,14 @@ func (job *Job) add(chunk []byte) error {
 	if err := job.check(); err != nil || job.IsMessage {
 		return err
 	}
-	if err := checkSize("a chunk", len(chunk), job.worker.messageBytes); err != nil {
+	if err := job.checkChunk(chunk); err != nil {
 		job.worker.orphan(job)
 		job.end(err)
 		return err
+	}
+	if job.IsTask {
+		job.result = append(job.result, chunk...)
+		return nil
 	}
 	if job.buffer == nil {
 		job.buffer = job.worker.client.spare.get()
@@ -207,9 +256,21 @@ func (job *Job) add(chunk []byte) error {
 	return nil
 }
 
+// checkChunk returns the error with which a chunk fails its job or task, or nil.
+func (job *Job) checkChunk(chunk []byte) error {
+	if !job.IsTask {
+		return checkSize("a chunk", len(chunk), job.worker.messageBytes)
+	}
+	if len(job.result)+len(chunk) > job.resultBytesMax {
+		return Fail(CodeTooLarge, fmt.Sprintf("the result exceeds %d bytes; return less, or raise the task's limit or limits.message_bytes",
+			job.resultBytesMax))
+	}
+	return nil
+}
+
 // addResult adds the bytes that the handler has returned. The last of their chunks is the final one.
 func (job *Job) addResult(result []byte) error {
-	for !job.IsMessage && len(result) > job.worker.messageBytes {
+	for job.isJob() && len(result) > job.worker.messageBytes {
 		size := min(pieceBytes, job.worker.messageBytes)
 		if err := job.add(result[:size]); err != nil {
 			return err
@@ -248,8 +309,9 @@ func (job *Job) run() {
 	}()
 	result, err := w.handler(&job.ctx, job)
 	if err != nil {
-		failure = failureOf(err)
-		job.logIfUnseen(err)
+		described := failureOf(err)
+		job.logIfUnseen(err, described.retry)
+		failure = described
 	}
 	hasReturned = true
 }
@@ -266,7 +328,7 @@ func (job *Job) reportAbort(cause any) error {
 }
 
 // logIfUnseen logs a handler's error if no requester will receive the error.
-func (job *Job) logIfUnseen(err error) {
+func (job *Job) logIfUnseen(err error, retry retryChoice) {
 	job.worker.client.mu.Lock()
 	hasEnded := job.check() != nil
 	job.worker.client.mu.Unlock()
@@ -274,7 +336,9 @@ func (job *Job) logIfUnseen(err error) {
 	if hasEnded && isCancellation {
 		return
 	}
-	if hasEnded || job.IsMessage {
+	// A requested retry is no failure, and the error that ends a task is in its outcome.
+	isExpected := retry == retryRequested || job.IsTask && retry == retryNever
+	if hasEnded || !job.isJob() && !isExpected {
 		slog.Warn("ringpost: a handler has failed", "queue", job.worker.queue, "error", err)
 	}
 }
@@ -285,14 +349,18 @@ func failureOf(err error) *JobError {
 	switch {
 	case ok && own == nil:
 		return &JobError{Code: CodeWorkerError, Reason: "the handler returned a nil *JobError as its error; return a plain nil for success"}
-	case !ok || !isValidCode(own.Code):
+	case !ok:
 		return &JobError{Code: CodeWorkerError, Reason: err.Error()}
+	case !isValidCode(own.Code):
+		return &JobError{Code: CodeWorkerError, Reason: err.Error(), retry: own.retry}
 	case own.isFromClient:
 		// With the code of a nested call, such as UNAVAILABLE, the requester would conclude that its own job has not run.
 		return &JobError{Code: CodeWorkerError, Reason: "a call of the handler has failed: " + err.Error()}
 	default:
 		// The reason keeps the text that the handler has wrapped around the error.
-		return &JobError{Code: own.Code, Reason: strings.Replace(err.Error(), own.Error(), own.Reason, 1)}
+		failure := *own
+		failure.Reason = strings.Replace(err.Error(), own.Error(), own.Reason, 1)
+		return &failure
 	}
 }
 
@@ -319,16 +387,24 @@ func (job *Job) end(err error) {
 }
 
 func (job *Job) recordFailure(failure *JobError) {
-	job.state, job.reason = failed, []byte(truncate(failure.Reason, reasonBytesMax))
+	job.state, job.failure = failed, failure
+	// A job has no later attempt to ask for or to forbid.
+	hasChosenRetry := !job.isJob() && failure.retry != retryWithBackoff
 	switch {
+	case hasChosenRetry:
 	case failure.Code == CodeRejected && job.count == 0:
 		job.state = rejected
-	case !job.IsMessage:
-		job.reason = append([]byte(failure.Code+"\n"), job.reason...)
-	case failure.Code == CodeWorkerError:
-		job.MarkFault() // `retry` has no code from which the node could tell a fault.
+	case failure.Code == CodeWorkerError && !job.isJob():
+		job.MarkFault() // The node cannot tell a fault from the code of `retry`.
 	}
-	job.reason = job.reason[:min(len(job.reason), job.worker.messageBytes)]
+}
+
+// reason returns the payload of a command that reports the failure. A returned delivery has none.
+func (job *Job) reason(prefix string) []byte {
+	if job.failure == nil {
+		return nil
+	}
+	return []byte(truncate(prefix+truncate(job.failure.Reason, reasonBytesMax), job.worker.messageBytes))
 }
 
 func truncate(text string, size int) string {
@@ -357,12 +433,12 @@ func (job *Job) flush() {
 	switch {
 	case job.state == returned || job.state == rejected:
 		job.sendRefusal()
-	case job.state == failed && job.IsMessage:
-		job.sendFaultMark()
-		job.sendRetry(job.backoff())
 	case job.state == failed:
 		job.sendFaultMark()
-		w.command("error").number(job.id).number(job.count).send(job.reason)
+		job.sendFailure()
+	case job.state == succeeded && job.IsTask:
+		job.sendFaultMark()
+		w.command("result").number(job.id).send(job.result)
 	case job.state == succeeded && job.IsMessage:
 		job.sendFaultMark()
 		w.command("ack").number(job.id).send()
@@ -375,7 +451,7 @@ func (job *Job) sendRefusal() {
 	case w.hasExactSlots && job.state == returned:
 		w.command("return").number(job.id).number(job.event).send()
 	case w.hasExactSlots:
-		w.command("reject").number(job.id).send(job.reason)
+		w.command("reject").number(job.id).send(job.reason(""))
 	case job.IsMessage && job.state == rejected:
 		job.sendRetry(job.backoff()) // The message may come back to this worker.
 	default:
@@ -383,13 +459,36 @@ func (job *Job) sendRefusal() {
 	}
 }
 
-func (job *Job) sendRetry(delay time.Duration) {
-	job.worker.command("retry").number(job.id).number(uint64(delay.Milliseconds())).send(job.reason)
+func (job *Job) sendFailure() {
+	switch w, failure := job.worker, job.failure; {
+	case job.isJob():
+		w.command("error").number(job.id).number(job.count).send(job.reason(failure.Code + "\n"))
+	case failure.retry == retryNever && w.hasTasks:
+		w.command("fail").number(job.id).send(job.reason(failure.Code + "\n"))
+	case failure.retry == retryRequested:
+		job.sendRetry(failure.retryAfter)
+	default:
+		job.sendRetry(job.backoff())
+	}
 }
 
-// backoff returns the delay before the next attempt at a plain message.
+func (job *Job) sendRetry(delay time.Duration) {
+	delayMs := (delay + time.Millisecond - 1).Milliseconds()
+	command := job.worker.command("retry").number(job.id).number(uint64(delayMs))
+	// With the attempt, the node can tell a resent command from one about the next delivery.
+	if job.worker.hasTasks {
+		command.number(uint64(job.Attempt))
+	}
+	// The code becomes the task's last error. A requested retry has no code of its own.
+	if job.IsTask && job.state == failed && job.failure.retry != retryRequested {
+		command.name(job.failure.Code)
+	}
+	command.send(job.reason(""))
+}
+
+// backoff returns the delay before the next attempt at a task or a plain message.
 func (job *Job) backoff() time.Duration {
-	return min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax)
+	return withJitter(min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax))
 }
 
 func (job *Job) sendFaultMark() {
@@ -465,10 +564,8 @@ func (job *Job) resend() {
 	}
 	job.sent, job.sentBytes, job.unsyncedBytes, job.unsyncedChunks = job.confirmed, 0, 0, 0
 	job.flush()
-	if job.state == running && job.unsyncedChunks > 0 && job.worker.state == open {
-		job.worker.command("sync").number(job.id).number(job.count).number(0).send()
-	}
-	if job.isUnverified() {
+	// Even a handler that has sent nothing must learn that its delivery was lost with a node.
+	if job.state == running {
 		job.verify()
 	}
 }
@@ -490,5 +587,5 @@ func (job *Job) release() {
 	}
 	job.state = released
 	job.worker.client.spare.put(job.buffer)
-	job.buffer = nil
+	job.buffer, job.result = nil, nil
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file has the options of jobs, messages and workers, and checks the arguments of a call.
+// This file has the options of jobs, tasks, messages and workers, and checks the arguments of a call.
 
 package ringpost
 
@@ -21,9 +21,12 @@ const (
 	needsMax           = 16
 	headerBytesMax     = 60000
 	slotsMax           = 65535
+	attemptsMax        = 65535
+	keepMax            = 366 * 24 * time.Hour
 	delayMax           = (1<<32 - 1) * time.Millisecond
 	attributePrefix    = "Ringpost-"
 	delayAttribute     = "Delay-Ms"
+	idAttribute        = "Task-Id"
 	// nats.go does not send a header whose name has one of these characters.
 	headerDelimiters = `"(),/:;<=>?@[\]{}`
 )
@@ -37,9 +40,19 @@ type JobOption interface{ applyToJob(Header) error }
 // A PublishOption configures [Client.Publish].
 type PublishOption interface{ applyToMessage(Header) error }
 
-// A HeaderOption is both a [JobOption] and a [PublishOption].
+// A TaskOption configures [Client.Submit].
+type TaskOption interface{ applyToTask(Header) error }
+
+// A ResponseOption is both a [JobOption] and a [TaskOption].
+type ResponseOption interface {
+	JobOption
+	TaskOption
+}
+
+// A HeaderOption is a [JobOption], a [TaskOption] and a [PublishOption].
 type HeaderOption interface {
 	JobOption
+	TaskOption
 	PublishOption
 }
 
@@ -50,6 +63,7 @@ type WorkOption func(*worker) error
 type setter func(Header) error
 
 func (s setter) applyToJob(h Header) error     { return s(h) }
+func (s setter) applyToTask(h Header) error    { return s(h) }
 func (s setter) applyToMessage(h Header) error { return s(h) }
 
 // attribute returns an option that sets an attribute, or that fails with err.
@@ -135,9 +149,10 @@ func WithWait() JobOption { return attribute("Wait", "true", nil) }
 // WithFailFast refuses the job with [CodeNoWorker] if the queue has no worker. By default, a job waits until its deadline.
 func WithFailFast() JobOption { return attribute("Fail-Fast", "true", nil) }
 
-// WithMaxBytes fails the job with [CodeTooLarge] if a chunk of its response is larger than the limit.
-func WithMaxBytes(limit int) JobOption {
-	return attribute("Max-Bytes", strconv.Itoa(limit), checkRange("the size limit of a chunk", limit, 1, 1<<30))
+// WithMaxBytes fails the job with [CodeTooLarge] if a chunk of its response is larger than the limit. For a task, the
+// limit applies to the whole result.
+func WithMaxBytes(limit int) ResponseOption {
+	return attribute("Max-Bytes", strconv.Itoa(limit), checkRange("the size limit", limit, 1, 1<<30))
 }
 
 // WithWaitMax fails a job with [CodeOverloaded] if no worker has taken the job within this time, which may be up to 49
@@ -153,6 +168,25 @@ func WithWaitMax(limit time.Duration) JobOption {
 // WithKey sets the message key, which the consumer finds in [Job.Key]. The default is a unique key.
 func WithKey(key string) PublishOption {
 	return attribute("Key", key, cmp.Or(checkName("message key", key), checkAttribute("message key", key)))
+}
+
+// WithID sets the id of a task, which has 1 to 255 bytes and no slash. The default is a random id.
+func WithID(id string) TaskOption {
+	return attribute(idAttribute, id, cmp.Or(checkName("task id", id), checkAttribute("task id", id)))
+}
+
+// WithAttempts sets how many deliveries a task may use before it fails. The default is 3.
+func WithAttempts(attempts int) TaskOption {
+	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
+}
+
+// WithKeep sets how long the queue keeps a task's outcome and id. The time is from 1 s to 366 days, and by default a day.
+func WithKeep(keep time.Duration) TaskOption {
+	var err error
+	if keep < time.Second || keep > keepMax {
+		err = errorf(CodeInvalidArgument, "the time to keep an outcome is %v, but must be from 1s to 366 days", keep)
+	}
+	return attribute("Keep-Ms", strconv.FormatInt(keep.Milliseconds(), 10), err)
 }
 
 // WithSlots sets how many jobs and messages the worker handles at the same time. The default is 1. The handler of a
@@ -177,8 +211,8 @@ func WithSlotsFrom(slots *Slots) WorkOption {
 }
 
 // WithAtMostOnce keeps a job from running again after a crash of this worker. The job fails with [CodeWorkerLost] instead,
-// even if it has had no chunk. [Reject] still passes a job on, and plain messages are still redelivered. [Client.Work]
-// fails at a node of version 0.3, which cannot honour the option.
+// even if it has had no chunk. [Reject] still passes a job on, and tasks and plain messages are still redelivered.
+// [Client.Work] fails at a node of version 0.3, which cannot honour the option.
 func WithAtMostOnce() WorkOption {
 	return func(w *worker) error {
 		w.isAtMostOnce = true
@@ -222,7 +256,7 @@ func WithCapabilities(capabilities ...string) WorkOption {
 	}
 }
 
-// headerOf checks the arguments of a job or a message, and returns the headers that the options set.
+// headerOf checks the arguments of a job, a task or a message, and returns the headers that the options set.
 func headerOf[Option any](queue string, options []Option, apply func(Option, Header) error) (Header, error) {
 	if err := checkName("queue name", queue); err != nil || len(options) == 0 {
 		return nil, err

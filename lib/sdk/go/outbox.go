@@ -63,7 +63,7 @@ type outgoing struct {
 	subjectEnd, end int    // offsets in batch.bytes
 	payload         []byte // replaces the payload in batch.bytes, unless nil
 	header          Header
-	publication     uint64 // the number of a publication, or 0 for a command
+	query           uint64 // the number of a query, or 0 for a command
 }
 
 func (b *batch) reset() {
@@ -87,7 +87,7 @@ func (o *outbox) number(n uint64) *outbox {
 	return o
 }
 
-func (o *outbox) queue(name string) *outbox {
+func (o *outbox) name(name string) *outbox {
 	o.next.bytes = appendEscaped(append(o.next.bytes, '.'), name)
 	return o
 }
@@ -174,13 +174,13 @@ func (c *Client) write() {
 			if m.payload != nil {
 				msg.Data = m.payload
 			}
-			if m.publication != 0 {
-				msg.Reply = c.replyPrefix + strconv.FormatUint(m.publication, 10)
+			if m.query != 0 {
+				msg.Reply = c.replyPrefix + strconv.FormatUint(m.query, 10)
 			}
 			// A command fails only with its connection, and the session then resumes. With the error below, nothing was sent.
-			if conn.PublishMsg(&msg) == nats.ErrReconnectBufExceeded && m.publication != 0 {
+			if conn.PublishMsg(&msg) == nats.ErrReconnectBufExceeded && m.query != 0 {
 				c.mu.Lock()
-				c.confirm(m.publication, errNoNode())
+				c.failQuery(m.query, errNoNode())
 				c.mu.Unlock()
 			}
 		}

@@ -190,7 +190,7 @@ func (r *requester) submit(job *request) {
 	if !job.deadline.IsZero() {
 		timeoutMs = min(max(time.Until(job.deadline).Milliseconds(), 0)+1, timeoutMsMax)
 	}
-	r.command("submit").number(job.number).number(uint64(timeoutMs)).queue(job.queue).send(job.data).header = job.header
+	r.command("submit").number(job.number).number(uint64(timeoutMs)).name(job.queue).send(job.data).header = job.header
 	if job.sentIn == 0 {
 		job.sentIn = r.number
 	}

@@ -21,6 +21,9 @@ const watchInterval = 250 * time.Millisecond
 // atMostOnce is the ability that stands for [WithAtMostOnce].
 const atMostOnce = "at_most_once"
 
+// tasksAbility stands for the event `task`, and for the commands `result`, `fail` and `progress`.
+const tasksAbility = "tasks"
+
 // A role is a requester or a worker. The session calls these methods with Client.mu locked.
 type role interface {
 	// hello returns the members of the command `open`, apart from the token.
@@ -58,7 +61,9 @@ type session struct {
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
 	// hasExactSlots tells that the node of the latest open session has the ability exactSlots.
 	hasExactSlots bool
-	isAtMostOnce  bool
+	// hasTasks tells the same about the ability tasksAbility.
+	hasTasks     bool
+	isAtMostOnce bool
 	// mustVanish forbids `close`, which would pass on jobs that have begun and must not run again.
 	mustVanish bool
 	openedAt   time.Time
@@ -184,6 +189,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 		}
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
 		s.hasExactSlots = slices.Contains(reply.Abilities, exactSlots)
+		s.hasTasks = slices.Contains(reply.Abilities, tasksAbility)
 		s.setState(open)
 		s.role.opened(reply.Inbox)
 	case s.state == open:

@@ -15,6 +15,7 @@ const (
 	commandPrefix = "$RP.C."
 	eventPrefix   = "$RP.E."
 	publishPrefix = "$RP.PUB"
+	taskPrefix    = "$RP.TASK."
 	lengthBytes   = 4 // of the length before a chunk
 )
 
@@ -33,7 +34,7 @@ func (t *tokens) number() uint64 {
 	return n
 }
 
-// appendEscaped appends a queue's name in the form that a subject allows.
+// appendEscaped appends a queue's name or an error code in the form that a subject allows.
 func appendEscaped(subject []byte, name string) []byte {
 	for i := range len(name) {
 		b := name[i]

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file receives the jobs and messages of a queue, and runs their handlers.
+// This file receives the jobs, tasks and messages of a queue, and runs their handlers.
 
 package ringpost
 
@@ -19,7 +19,7 @@ import (
 // stopPatience is how long a stopping worker looks for a node that takes the outcomes of its last jobs.
 const stopPatience = 10 * time.Second
 
-// A Handler runs one job or consumes one plain message.
+// A Handler runs one job or task, or consumes one plain message.
 //
 // For a job, ctx has the job's deadline, and ends when the job is cancelled. The response consists of the chunks of
 // [Job.Send], followed by the returned bytes if there are any. Returned bytes above the size limit of a chunk arrive as
@@ -27,15 +27,17 @@ const stopPatience = 10 * time.Second
 // handler has created fails the job with its own code and reason. Before the first chunk, an error from [Reject] passes
 // the job or message to another worker.
 //
-// For a plain message, a nil error acks the message. An error or a panic returns the message to the queue, for another
-// attempt after a delay that starts at one second and doubles up to one minute.
+// For a task, the chunks and the returned bytes, joined, are the result, and ctx ends when the task is cancelled. For a
+// plain message, a nil error acks the message. An error or a panic returns either to the queue, for another attempt after
+// a delay. The delay starts at one second and doubles up to one minute, and a random part of up to half is left out. An
+// error from [Retry] chooses the delay, and an error from [Fail] allows no further attempt.
 //
 // A panic and any error but the handler's own JobError count as faults of the worker. See [Job.MarkFault].
 //
 // The default logger of log/slog gets each panic with its stack, and the errors that no requester receives.
 type Handler func(ctx context.Context, job *Job) ([]byte, error)
 
-// Work passes the jobs and plain messages of a queue to the handler, until ctx ends. Work then takes no further jobs,
+// Work passes the jobs, tasks and plain messages of a queue to the handler, until ctx ends. Work then takes no further ones,
 // finishes those that it has, and returns nil. The handlers' contexts have the values of ctx, but do not end with ctx.
 //
 // Work survives the loss of any node. It returns a [*JobError] if an argument is wrong, if the nodes refuse the worker or its
@@ -188,7 +190,7 @@ func (w *worker) forgetAll() {
 
 func (w *worker) hello() map[string]any {
 	w.reported, w.hasUnreportedRevocation = slotReport{w.slots, w.orphans}, false
-	abilities := []string{exactSlots}
+	abilities := []string{exactSlots, tasksAbility}
 	if w.isAtMostOnce {
 		abilities = append(abilities, atMostOnce)
 	}
@@ -222,8 +224,8 @@ func (w *worker) opened(string) {
 
 func (w *worker) event(verb string, args tokens, m *nats.Msg) {
 	switch verb {
-	case "job", "message":
-		w.deliver(verb == "message", args, m)
+	case "job", "task", "message":
+		w.deliver(verb, args, m)
 	case "revoked":
 		w.forget(w.jobs[args.number()])
 		w.revision = max(w.revision, args.number()+1)
@@ -247,8 +249,9 @@ func (w *worker) event(verb string, args tokens, m *nats.Msg) {
 	w.leaveIfIdle()
 }
 
-func (w *worker) deliver(isMessage bool, args tokens, m *nats.Msg) {
-	job := &Job{Data: m.Data, Header: m.Header, IsMessage: isMessage, worker: w, id: args.number(), ctx: jobContext{parent: w.base}}
+func (w *worker) deliver(verb string, args tokens, m *nats.Msg) {
+	job := &Job{Data: m.Data, Header: m.Header, IsMessage: verb == "message", IsTask: verb == "task",
+		worker: w, id: args.number(), ctx: jobContext{parent: w.base}}
 	job.event = args.number()
 	job.Attempt = int(args.number())
 	w.revision = max(w.revision, job.event+1)
@@ -258,7 +261,10 @@ func (w *worker) deliver(isMessage bool, args tokens, m *nats.Msg) {
 		}
 		w.forget(earlier)
 	}
-	if isMessage {
+	if job.IsTask {
+		job.resultBytesMax = int(min(args.number(), uint64(w.messageBytes)))
+	}
+	if !job.isJob() {
 		job.ID = job.id
 		job.Key, _ = url.PathUnescape(string(args))
 	} else {

@@ -24,6 +24,7 @@ def test_vet():
 def test_cases(start, tmp_path, race):
     program = tmp_path / "cases"
     toolchains.go(TESTS, "test", f"-race={race}", "-vet=off", "-c", "-o", program, CGO_ENABLED="1" if race else "0")
-    policies = [{"match": "impatient-*", "resume_ms": SHORT_RESUME_MS}]
+    policies = [{"match": "impatient-*", "resume_ms": SHORT_RESUME_MS}, {"match": "timed-*", "ack_timeout_ms": 1000},
+                {"match": "letters", "dead_letter": "letters-dead"}]
     node, = start(make_cluster(resume_ms=LONG_RESUME_MS, queues={"policies": policies})).nodes
     run(program, "-test.timeout=5m", env={"RP_NATS": node.nats}, timeout=400)

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from clients.programs import DOWNLOADS
-from clients.sdk.drivers import DRIVERS, Requester, Worker, chunks
+from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, chunks
 from clients.sdk.proxy import UP, Proxy
 from harness import toolchains
 from harness.cluster import Cluster
@@ -113,6 +113,17 @@ def test_a_client_leaves_a_frozen_node_for_an_announced_one(enter, start, freeze
         for _ in range(32):
             requester.start("large", "", "size=500000", verb="publish")
         wait_until("the client has moved", lambda: other.stat("nats_connections") == 1)
+
+
+def test_a_worker_cancels_a_job_that_was_lost_with_its_node(enter, node, sdk):
+    """The handler sends no chunk, whose refusal would reveal the loss."""
+    worker, requester = enter(Worker(sdk, node.nats, "q")), enter(Requester(sdk, node.nats))
+    job = requester.start("q", Gate().step, "timeout=600000")
+    worker.wait("start", job)
+    node.kill()
+    requester.process.kill()
+    node.start()
+    worker.wait("cancelled", job)
 
 
 def test_ringpostctl_work_backs_off_and_returns(enter, listen, node):

@@ -29,9 +29,10 @@ import (
 type proxy struct {
 	url          string
 	hasPublished atomic.Bool
+	hasReported  atomic.Bool  // progress
 	frozen       sync.RWMutex // locked while the proxy takes nothing from the client
 
-	isOld atomic.Bool // hides the node's ability at_most_once
+	isOld atomic.Bool // hides the node's abilities at_most_once and tasks
 
 	listener net.Listener
 	mu       sync.Mutex
@@ -68,6 +69,9 @@ func (p *proxy) Write(data []byte) (int, error) {
 	if bytes.Contains(data, []byte("PUB ")) {
 		p.hasPublished.Store(true)
 	}
+	if bytes.Contains(data, []byte(".progress.")) {
+		p.hasReported.Store(true)
+	}
 	return len(data), nil
 }
 
@@ -79,6 +83,7 @@ func (p *proxy) copyToClient(client, node net.Conn) {
 		data := buffer[:n]
 		if p.isOld.Load() {
 			data = bytes.ReplaceAll(data, []byte("at_most_once"), []byte("unknown_word"))
+			data = bytes.ReplaceAll(data, []byte(`"tasks"`), []byte(`"other"`))
 		}
 		if _, writeErr := client.Write(data); err != nil || writeErr != nil {
 			return

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file submits tasks, and asks about them. Every query about a task is idempotent, so the client can repeat any of them.
+
+package ringpost
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// resultWaitMax is the longest wait of one query. A node keeps a wait for so long even if its caller has left.
+	resultWaitMax = time.Minute
+	// unknownSubjectReason begins the answer of a node of version 0.3 to any query about a task.
+	unknownSubjectReason = "the subjects under $RP. are reserved"
+)
+
+// A TaskState tells how far a task has come.
+type TaskState string
+
+// These are the states of a task. The last three are final.
+const (
+	TaskWaiting   TaskState = "waiting" // for a worker
+	TaskDelayed   TaskState = "delayed" // until the time of WithDelay or of a retry
+	TaskRunning   TaskState = "running"
+	TaskSucceeded TaskState = "succeeded"
+	TaskFailed    TaskState = "failed"
+	TaskCancelled TaskState = "cancelled"
+)
+
+// IsFinal reports whether a task in this state has its outcome.
+func (s TaskState) IsFinal() bool { return s == TaskSucceeded || s == TaskFailed || s == TaskCancelled }
+
+// A TaskStatus describes a task at one moment.
+type TaskStatus struct {
+	State   TaskState
+	Attempt int       // 0 before the first delivery
+	Error   *JobError // the last error of the task, or nil
+}
+
+// A Task refers to a message that keeps its outcome. Any number of goroutines can use a Task at the same time.
+//
+// Any error of a method is a [*JobError]. An unknown or expired id gives [CodeNotFound]. While no node can answer, a method
+// keeps trying until its context ends. Without a deadline, [Task.Status] and [Task.Cancel] give up after 30 s.
+type Task struct {
+	Queue, ID string
+
+	client *Client
+}
+
+// Task refers to a task that any process has submitted. The call sends nothing.
+func (c *Client) Task(queue, id string) *Task { return &Task{Queue: queue, ID: id, client: c} }
+
+// Submit enqueues a task, and returns when the queue has the task. A task runs at least once. While the queue knows the id
+// of [WithID], a further submission returns the same task, and changes nothing.
+//
+// Submit keeps trying until ctx ends, or for 30 s if ctx has no deadline. ctx has no effect on the task itself. Any error is
+// a [*JobError]. After [CodeOutcomeUnknown], [CodeDeadlineExceeded] or [CodeCancelled], the task may be in the queue, and
+// the error's TaskID lets the caller ask about the task or submit it again.
+func (c *Client) Submit(ctx context.Context, queue string, data []byte, options ...TaskOption) (*Task, error) {
+	options = append([]TaskOption{WithID(rand.Text())}, options...)
+	header, err := headerOf(queue, options, TaskOption.applyToTask)
+	if err != nil {
+		return nil, err
+	}
+	task := c.Task(queue, header.Get(attributePrefix+idAttribute))
+	if _, err := task.ask(ctx, "SUBMIT", data, header); err != nil {
+		return nil, err
+	}
+	return task, nil
+}
+
+// Status returns the task's state, without waiting for a change.
+func (t *Task) Status(ctx context.Context) (TaskStatus, error) { return t.askStatus(ctx, "STATUS") }
+
+// Cancel removes a task that waits, or cancels the context of its handler, and returns the resulting status. A task that
+// has finished keeps its outcome.
+func (t *Task) Cancel(ctx context.Context) (TaskStatus, error) { return t.askStatus(ctx, "CANCEL") }
+
+// Result waits until the task has finished, and returns its result. The wait does not poll, and survives the loss of any
+// node. The end of ctx ends only the wait.
+//
+// A task that has failed or was cancelled gives its own error, whose TaskState is set. Only the end of the wait matches
+// [context.DeadlineExceeded] or [context.Canceled].
+func (t *Task) Result(ctx context.Context) ([]byte, error) {
+	if err := t.check(ctx); err != nil {
+		return nil, err
+	}
+	for {
+		r := t.client.repeat(ctx, func() (reply, bool) {
+			r := t.client.ask(ctx, t.resultQuery(ctx))
+			// A node that has too many waits refuses a further one for now.
+			isTransient := isInterruption(r.code()) || r.code() == CodeOverloaded
+			return r, hasOwnError(r) || !isTransient
+		})
+		switch {
+		case r.err == nil:
+			return r.data, nil
+		case hasOwnError(r):
+			return nil, t.errorOf(r.err, stateOf(r))
+		case ctx.Err() != nil:
+			return nil, t.errorOf(contextError(ctx).(*JobError), "")
+		case r.code() != CodeDeadlineExceeded:
+			return nil, t.errorOf(r.err, "")
+		}
+	}
+}
+
+// resultQuery returns a query that the node keeps no longer than the deadline of ctx.
+func (t *Task) resultQuery(ctx context.Context) query {
+	wait := resultWaitMax
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+		wait = min(wait, max(time.Until(deadline), 0)+time.Millisecond)
+	}
+	header := Header{attributePrefix + "Timeout-Ms": {strconv.FormatInt(wait.Milliseconds(), 10)}}
+	return query{prefix: taskPrefix + "RESULT", queue: t.Queue, data: []byte(t.ID), header: header, isWait: true}
+}
+
+// stateOf returns the state in the reply to a resultQuery, which is empty unless the node has found the task.
+func stateOf(r reply) TaskState { return TaskState(r.header.Get(attributePrefix + "Task-State")) }
+
+// hasOwnError reports whether the error in the reply to a resultQuery is the task's outcome.
+func hasOwnError(r reply) bool { return stateOf(r) == TaskFailed || stateOf(r) == TaskCancelled }
+
+// isInterruption reports whether a query has failed with a node, and may succeed later.
+func isInterruption(code string) bool { return code == CodeUnavailable || code == CodeOutcomeUnknown }
+
+func (t *Task) askStatus(ctx context.Context, verb string) (TaskStatus, error) {
+	data, err := t.ask(ctx, verb, []byte(t.ID), nil)
+	if err != nil {
+		return TaskStatus{}, err
+	}
+	var status TaskStatus
+	if err := json.Unmarshal(data, &status); err != nil {
+		return TaskStatus{}, errorf(CodeInternal, "the node's status of task %q is malformed: %v", t.ID, err)
+	}
+	if status.Error != nil {
+		status.Error = t.errorOf(status.Error, status.State)
+	}
+	return status, nil
+}
+
+// ask repeats a query until a node has answered, and returns the reply's data.
+func (t *Task) ask(ctx context.Context, verb string, data []byte, header Header) ([]byte, error) {
+	if err := t.check(ctx); err != nil {
+		return nil, err
+	}
+	ctx, cancel := withPatience(ctx)
+	defer cancel()
+	var doubt *JobError // of a query that may have taken effect
+	r := t.client.repeat(ctx, func() (reply, bool) {
+		r := t.client.ask(ctx, query{prefix: taskPrefix + verb, queue: t.Queue, data: data, header: header})
+		if r.code() == CodeOutcomeUnknown {
+			doubt = r.err
+		}
+		return r, !isInterruption(r.code())
+	})
+	switch r.code() {
+	case "":
+		return r.data, nil
+	case CodeUnavailable, CodeOverloaded:
+		// These codes promise that nothing has happened.
+		return nil, t.errorOf(cmp.Or(doubt, r.err), "")
+	default:
+		return nil, t.errorOf(r.err, "")
+	}
+}
+
+func (t *Task) check(ctx context.Context) error {
+	if ctx == nil {
+		return errNilContext()
+	}
+	return cmp.Or(checkName("queue name", t.Queue), checkName("task id", t.ID))
+}
+
+// errorOf returns an error that names the task. The state is empty unless the error is the task's own.
+func (t *Task) errorOf(cause *JobError, state TaskState) *JobError {
+	err := clientError(cause.Code, cause.Reason)
+	err.TaskID, err.TaskState = t.ID, state
+	if state == "" && strings.HasPrefix(err.Reason, unknownSubjectReason) {
+		err.Reason = "the node has no tasks; upgrade the node to version 0.4"
+	}
+	return err
+}

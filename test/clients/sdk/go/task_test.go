@@ -1,0 +1,307 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// These tests cover the tasks of the Go SDK, and a handler's control of retries.
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringpost"
+)
+
+func submit(t *testing.T, client *ringpost.Client, queue, data string, options ...ringpost.TaskOption) *ringpost.Task {
+	t.Helper()
+	task, err := client.Submit(t.Context(), queue, []byte(data), options...)
+	must(t, err)
+	return task
+}
+
+func expectResult(t *testing.T, task *ringpost.Task, want string) {
+	t.Helper()
+	if result, err := task.Result(t.Context()); err != nil || string(result) != want {
+		t.Errorf("task %s has the result %q, %v instead of %q", task.ID, result, err, want)
+	}
+}
+
+// awaitState relies on the test's timeout.
+func awaitState(t *testing.T, task *ringpost.Task, state ringpost.TaskState, attempt int) ringpost.TaskStatus {
+	t.Helper()
+	for {
+		status, err := task.Status(t.Context())
+		must(t, err)
+		if status.State == state && status.Attempt == attempt {
+			return status
+		}
+		if status.State.IsFinal() {
+			t.Fatalf("task %s has ended as %+v instead of %s in attempt %d", task.ID, status, state, attempt)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func TestAnotherClientFetchesTheResult(t *testing.T) {
+	submitter, reader := connect(t, os.Getenv("RP_NATS")), connect(t, os.Getenv("RP_NATS"))
+	const id = "order 17.größe"
+	submit(t, submitter, t.Name(), "first", ringpost.WithID(id), ringpost.WithHeader("Size", "large"), ringpost.WithKeep(time.Hour))
+	submit(t, submitter, t.Name(), "second", ringpost.WithID(id))
+	delayed := submit(t, submitter, t.Name(), "", ringpost.WithDelay(time.Hour))
+	awaitState(t, delayed, ringpost.TaskDelayed, 0)
+	submitter.Close()
+
+	task := reader.Task(t.Name(), id)
+	awaitState(t, task, ringpost.TaskWaiting, 0)
+	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := task.Result(short); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the end of a wait gives %v", err)
+	}
+	serve(t, reader, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		return job.Data, job.Send(fmt.Appendf(nil, "%v %v %s %s ", job.IsTask, job.IsMessage, job.Key, job.Header.Get("Size")))
+	})
+	expectResult(t, task, "true false "+id+" large first")
+	awaitState(t, task, ringpost.TaskSucceeded, 1)
+
+	_, err := reader.Task(t.Name(), "unknown").Result(t.Context())
+	expect(t, err, ringpost.CodeNotFound, "")
+	_, err = reader.Task(t.Name(), "unknown").Cancel(t.Context())
+	expect(t, err, ringpost.CodeNotFound, "")
+}
+
+func TestWrongArgumentsOfTasks(t *testing.T) {
+	client, ctx := connect(t, os.Getenv("RP_NATS")), t.Context()
+	for _, option := range []ringpost.TaskOption{
+		nil, ringpost.WithID(""), ringpost.WithID("a/b"), ringpost.WithID("a "), ringpost.WithAttempts(0), ringpost.WithKeep(time.Millisecond),
+	} {
+		_, err := client.Submit(ctx, t.Name(), nil, option)
+		expect(t, err, ringpost.CodeInvalidArgument, "")
+	}
+	_, err := client.Submit(nil, t.Name(), nil)
+	expect(t, err, ringpost.CodeInvalidArgument, "context")
+	_, err = client.Task(t.Name(), "").Result(ctx)
+	expect(t, err, ringpost.CodeInvalidArgument, "task id")
+}
+
+func TestTheHandlerDecidesHowATaskEnds(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		switch string(job.Data) {
+		case "fail":
+			return nil, fmt.Errorf("wrapped: %w", ringpost.Fail("BAD_INPUT", "empty"))
+		case "late":
+			return nil, ringpost.Fail(ringpost.CodeDeadlineExceeded, "too late")
+		case "retry":
+			return nil, ringpost.Retry(0, "again")
+		case "later":
+			return nil, ringpost.Retry(time.Hour, "rate limit")
+		case "code":
+			return nil, &ringpost.JobError{Code: "NO.GPU", Reason: "none left"}
+		case "large":
+			_ = job.Send(make([]byte, 60))
+			return make([]byte, 41), nil
+		}
+		return nil, errors.New("broken")
+	}, ringpost.WithSlots(8))
+	var tasks sync.WaitGroup
+	for _, want := range []struct {
+		data, code, reason string
+		attempt            int
+	}{
+		{"fail", "BAD_INPUT", "wrapped: empty", 1}, {"late", ringpost.CodeDeadlineExceeded, "too late", 1},
+		{"retry", ringpost.CodeWorkerError, "again", 2}, {"code", "NO.GPU", "none left", 2},
+		{"large", ringpost.CodeTooLarge, "100 bytes", 1}, {"error", ringpost.CodeWorkerError, "broken", 2},
+	} {
+		task := submit(t, client, t.Name(), want.data, ringpost.WithAttempts(2), ringpost.WithMaxBytes(100))
+		tasks.Go(func() {
+			_, err := task.Result(t.Context())
+			expect(t, err, want.code, want.reason)
+			failure, _ := errors.AsType[*ringpost.JobError](err)
+			if failure == nil || failure.TaskState != ringpost.TaskFailed || errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("the error %#v is not the task's own", err)
+			}
+			if status, err := task.Status(t.Context()); status.Attempt != want.attempt {
+				t.Errorf("the task %q has the status %+v, %v", want.data, status, err)
+			}
+		})
+	}
+	tasks.Wait()
+	status := awaitState(t, submit(t, client, t.Name(), "later"), ringpost.TaskDelayed, 1)
+	expect(t, status.Error, ringpost.CodeWorkerError, "rate limit")
+
+	_, err := client.Call(t.Context(), t.Name(), []byte("fail"))
+	expect(t, err, "BAD_INPUT", "wrapped: empty")
+	_, err = client.Call(t.Context(), t.Name(), []byte("later"))
+	expect(t, err, ringpost.CodeRejected, "rate limit")
+}
+
+func TestAMessageThatFailsForGoodIsADeadLetter(t *testing.T) {
+	client, letters := connect(t, os.Getenv("RP_NATS")), make(chan string, 1)
+	serve(t, client, "letters", func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		if job.Attempt == 1 {
+			return nil, ringpost.Retry(time.Millisecond, "again")
+		}
+		return nil, ringpost.Fail("BAD_INPUT", "empty")
+	})
+	serve(t, client, "letters-dead", func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		letters <- string(job.Data)
+		return nil, nil
+	})
+	must(t, client.Publish(t.Context(), "letters", []byte("pizza")))
+	<-letters
+}
+
+func TestCancellingATaskEndsItsHandler(t *testing.T) {
+	client, events := connect(t, os.Getenv("RP_NATS")), make(chan string, 2)
+	serve(t, client, t.Name(), func(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+		events <- "started"
+		<-ctx.Done()
+		events <- "cancelled"
+		return nil, nil
+	})
+	task := submit(t, client, t.Name(), "")
+	<-events
+	if status, err := task.Cancel(t.Context()); status.State != ringpost.TaskCancelled {
+		t.Errorf("the cancelled task has the status %+v, %v", status, err)
+	}
+	<-events
+	_, err := task.Result(t.Context())
+	expect(t, err, ringpost.CodeCancelled, "")
+	if errors.Is(err, context.Canceled) {
+		t.Error("the task's own error looks like the end of the wait")
+	}
+}
+
+// The queue's ack timeout is a second. A stalled machine can miss that time, so any attempt may be the one that lasts.
+func TestProgressExtendsTheAckTimeout(t *testing.T) {
+	client := connect(t, os.Getenv("RP_NATS"))
+	serve(t, client, "timed-progress", func(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+		for start := time.Now(); time.Since(start) < 2*time.Second && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			job.Progress()
+		}
+		return job.Data, ctx.Err()
+	})
+	expectResult(t, submit(t, client, "timed-progress", "done", ringpost.WithAttempts(20)), "done")
+}
+
+func TestAResumeTakesARunningTaskOver(t *testing.T) {
+	p := newProxy(t)
+	client := connect(t, p.url)
+	serve(t, client, t.Name(), func(ctx context.Context, job *ringpost.Job) ([]byte, error) {
+		p.cut("")
+		for !p.hasReported.Load() && ctx.Err() == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+		return fmt.Append(nil, "attempt ", job.Attempt), nil
+	})
+	expectResult(t, submit(t, client, t.Name(), ""), "attempt 1")
+}
+
+func TestThousandsOfWaitsSurviveADisconnect(t *testing.T) {
+	const count = 3000
+	p := newProxy(t)
+	client := connect(t, p.url)
+	var submissions, waits sync.WaitGroup
+	var submitted, runs atomic.Int32
+	for i := range count {
+		submissions.Add(1)
+		waits.Go(func() {
+			task, err := client.Submit(t.Context(), t.Name(), fmt.Append(nil, i))
+			if submitted.Add(1) == count/2 {
+				p.cut("")
+			}
+			submissions.Done()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			expectResult(t, task, fmt.Sprint(i))
+		})
+	}
+	submissions.Wait()
+	p.cut("")
+	serve(t, connect(t, os.Getenv("RP_NATS")), t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		runs.Add(1)
+		return job.Data, nil
+	}, ringpost.WithSlots(64))
+	waits.Wait()
+	if runs.Load() != count {
+		t.Errorf("%d handlers have run for %d tasks", runs.Load(), count)
+	}
+}
+
+func TestASubmissionWithoutANodeHasItsId(t *testing.T) {
+	p := newProxy(t)
+	client := connect(t, p.url)
+	p.listener.Close()
+	p.cut("")
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	_, err := client.Submit(ctx, t.Name(), nil)
+	if failure, ok := errors.AsType[*ringpost.JobError](err); !ok || failure.TaskID == "" {
+		t.Errorf("the error %#v has no id", err)
+	}
+
+	result := make(chan error)
+	go func() {
+		_, err := client.Task(t.Name(), "a").Result(t.Context())
+		result <- err
+	}()
+	client.Close()
+	expect(t, <-result, ringpost.CodeCancelled, "closed")
+}
+
+func TestANodeWithoutTasksRetriesAFailedMessage(t *testing.T) {
+	p, attempts := newProxy(t), make(chan int, 2)
+	p.isOld.Store(true)
+	client := connect(t, p.url)
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		job.Progress()
+		attempts <- job.Attempt
+		if job.Attempt == 1 {
+			return nil, ringpost.Fail("BAD_INPUT", "empty")
+		}
+		return nil, nil
+	})
+	must(t, client.Publish(t.Context(), t.Name(), nil))
+	<-attempts
+	<-attempts
+}
+
+// answerAsVersion03 gives every request of one client the answer that a node of version 0.3 has for an unknown subject.
+func answerAsVersion03(listener net.Listener) {
+	const header = "NATS/1.0\r\nNats-Service-Error-Code: INVALID_ARGUMENT\r\n" +
+		"Nats-Service-Error: the subjects under $RP. are reserved; use $RP.JOB.QUEUE or $RP.PUB.QUEUE\r\n\r\n"
+	conn, err := listener.Accept()
+	check(err)
+	defer conn.Close()
+	fmt.Fprint(conn, `INFO {"headers":true,"proto":1,"max_payload":1048576}`+"\r\n")
+	var sid string
+	for lines := bufio.NewScanner(conn); lines.Scan(); {
+		switch words := append(strings.Fields(lines.Text()), ""); {
+		case words[0] == "PING":
+			fmt.Fprint(conn, "PONG\r\n")
+		case words[0] == "SUB" && strings.HasPrefix(words[1], "_INBOX."):
+			sid = words[2]
+		case words[0] == "HPUB":
+			fmt.Fprintf(conn, "HMSG %s %s %d %[3]d\r\n%s\r\n", words[2], sid, len(header), header)
+		}
+	}
+}
+
+func TestANodeWithoutTasksGivesAClearError(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer listener.Close()
+	go answerAsVersion03(listener)
+	_, err = connect(t, listener.Addr().String()).Submit(t.Context(), t.Name(), nil)
+	expect(t, err, ringpost.CodeInvalidArgument, "the node has no tasks; upgrade")
+}
