@@ -22,16 +22,18 @@ const (
 	attributeBytesMax = 1 << 10
 )
 
-// A submission is a job that is ready for its queue.
+// A submission is a job or a task that is ready for its queue.
 type submission struct {
 	data    []byte
 	body    []byte // the request's, which is the end of the data
-	options []ringpost.JobOption
+	options []ringpost.HeaderOption
 	group   groupDigest
 	timeout time.Duration // 0 if the queue's policy applies
+	isTask  bool
 }
 
-// takeAttributes removes the Ringpost- fields from the request. The SDK validates the values that are not checked here.
+// takeAttributes removes the Ringpost- fields and the preference for a task from the request. The SDK validates the values
+// that are not checked here.
 func (x *exchange) takeAttributes(timeoutMax time.Duration) (*submission, error) {
 	fields := map[string]string{}
 	for name, values := range x.request.Header {
@@ -48,6 +50,10 @@ func (x *exchange) takeAttributes(timeoutMax time.Duration) (*submission, error)
 	}
 
 	job := &submission{timeout: timeoutMax}
+	_, job.isTask = takePreference(x.request.Header, respondAsync)
+	if job.isTask {
+		takePreference(x.request.Header, waitPreference) // That preference concerns the client's own wait.
+	}
 	for attribute, value := range fields {
 		if err := job.set(attribute, value, x.key); err != nil {
 			return nil, err

@@ -15,7 +15,7 @@ import (
 // The front door adds these codes to the codes of jobs.
 const (
 	codeUnauthenticated = "UNAUTHENTICATED"
-	codeNotFound        = "NOT_FOUND"
+	codeNotFound        = ringpost.CodeNotFound
 	codeTooSlow         = "TOO_SLOW"
 	codeClientGone      = "CLIENT_GONE"
 	// codeOfWorker stands for a worker's own code in the metrics, whose labels must be bounded.

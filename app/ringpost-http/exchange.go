@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"ringpost"
 )
 
 const (
@@ -37,6 +39,9 @@ type exchange struct {
 	charged     int64 // bytes of the front door's memory
 	hasReadBody bool
 
+	taskID    string             // in the queue, or empty unless the request concerns a task
+	taskState ringpost.TaskState // that the response reports, or empty
+
 	deadlineSetAt time.Time
 	status        int   // 0 until the head has been written
 	bodyBytes     int64 // of the response
@@ -59,6 +64,9 @@ func (x *exchange) beginWrite() {
 
 // writeHead buffers the status and the fields of the writer.
 func (x *exchange) writeHead(status int) {
+	if x.taskID != "" {
+		x.addTaskFields(x.writer.Header())
+	}
 	if x.origin != "" {
 		allowOrigin(x.writer.Header(), x.origin)
 	}
@@ -147,7 +155,7 @@ func (x *exchange) record(f *failure) {
 	if x.queue != "" {
 		requestSeconds.WithLabelValues(x.queue).Observe(seconds)
 	}
-	if x.relayed != nil {
+	if x.knowsWait() {
 		queueSeconds.WithLabelValues(x.queue).Observe(x.relayed.waited.Seconds())
 	}
 	if x.door.accessLog != nil {
@@ -155,9 +163,16 @@ func (x *exchange) record(f *failure) {
 	}
 }
 
+// knowsWait reports whether a relay has told how long the request waited for a slot. The wait of a task is unknown.
+func (x *exchange) knowsWait() bool { return x.relayed != nil && x.taskID == "" }
+
 func (x *exchange) log(keyName string, seconds float64, f *failure) {
 	// A query can contain secrets.
 	path, _, _ := strings.Cut(targetOf(x.request), "?")
+	// Without keys, the name of a task is all that protects its response.
+	if strings.HasPrefix(path, tasksPath) {
+		path = tasksPath
+	}
 	attributes := []slog.Attr{
 		slog.String("client", x.request.RemoteAddr),
 		slog.String("key", keyName),
@@ -168,8 +183,14 @@ func (x *exchange) log(keyName string, seconds float64, f *failure) {
 		slog.Int64("bytes", x.bodyBytes),
 		slog.Float64("seconds", seconds),
 	}
+	if x.knowsWait() {
+		attributes = append(attributes, slog.Float64("queue_seconds", x.relayed.waited.Seconds()))
+	}
 	if x.relayed != nil {
-		attributes = append(attributes, slog.Float64("queue_seconds", x.relayed.waited.Seconds()), slog.String("worker", x.relayed.worker))
+		attributes = append(attributes, slog.String("worker", x.relayed.worker))
+	}
+	if x.taskID != "" {
+		attributes = append(attributes, slog.String("task", x.taskID))
 	}
 	if trace := x.request.Header.Get("Traceparent"); trace != "" {
 		attributes = append(attributes, slog.String("traceparent", shorten(trace)))

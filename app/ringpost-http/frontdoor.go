@@ -98,6 +98,9 @@ func (x *exchange) route(target string) error {
 	if strings.HasPrefix(target, "/v1/") {
 		return x.routeByModel(target)
 	}
+	if rest, ok := strings.CutPrefix(target, tasksPath); ok {
+		return x.routeToTask(rest)
+	}
 	if target == "/metrics" {
 		return refuse(http.StatusNotFound, codeNotFound, "the metrics have their own address; set one with --metrics")
 	}

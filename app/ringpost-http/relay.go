@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file relays one job to the HTTP server, and streams the response back.
+// This file relays one job or task to the HTTP server, and streams or stores the response.
 //
 // A job is rejected, and so goes to another worker, only before it has a connection. From then on the request may have
 // reached the server, and every failure ends the job. ringpost.WithAtMostOnce extends that rule to a crash of this process.
+//
+// A task runs at least once instead. Any complete response is its result, and the queue retries a task that has got none.
 
 package main
 
@@ -29,6 +31,8 @@ const (
 	pieceBytes = 32 << 10
 	// startedAfter is how long the front door may not know that a request has left the queue.
 	startedAfter = 500 * time.Millisecond
+	// progressInterval is how often the relay restarts the ack timeout of a task.
+	progressInterval = time.Second
 )
 
 var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
@@ -47,7 +51,11 @@ func (r *relay) handle(ctx context.Context, job *ringpost.Job) ([]byte, error) {
 	active := jobsActive.WithLabelValues(r.queue)
 	active.Inc()
 	defer active.Dec()
-	status, last, err := r.run(ctx, job)
+	run := r.run
+	if job.IsTask {
+		run = r.runTask
+	}
+	status, last, err := run(ctx, job)
 	jobsEnded.WithLabelValues(r.queue, resultOf(status, err)).Inc()
 	return last, err
 }
@@ -66,24 +74,48 @@ func resultOf(status int, err error) string {
 	return ringpost.CodeCancelled
 }
 
-// run returns the server's status and the last chunk of the response. The reasons of its errors reach the client, so
+// runTask makes one attempt at a task. The attempt has a deadline of its own, so the queue's ack timeout need only detect
+// a frozen relay.
+func (r *relay) runTask(ctx context.Context, job *ringpost.Job) (status int, result []byte, err error) {
+	timeout, err := time.ParseDuration(job.Header.Get(timeoutHeader))
+	if err != nil {
+		timeout = relayTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	go func() {
+		for sleep(ctx, progressInterval) {
+			job.Progress()
+		}
+	}()
+	status, result, err = r.run(ctx, job)
+	if errors.Is(err, context.DeadlineExceeded) {
+		// The client can choose the deadline, so this error must not count as a fault.
+		err = &ringpost.JobError{Code: ringpost.CodeDeadlineExceeded,
+			Reason: fmt.Sprintf("the HTTP server has not answered within %v; check the server, or raise Ringpost-Timeout-Ms or --timeout", timeout)}
+	}
+	return status, result, err
+}
+
+// run returns the server's status, and the last chunk or a task's result. The reasons of its errors reach the client, so
 // they do not name the server's address.
 func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []byte, err error) {
 	deliveredAt := time.Now()
 	if job.IsMessage {
-		return 0, nil, ringpost.Reject("ringpost-http relays only jobs, and this is a plain message")
+		return 0, nil, ringpost.Reject("ringpost-http relays only jobs and tasks, and this is a plain message")
 	}
 	head, body, err := decodeRequest(job.Data)
 	if err != nil {
-		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument,
-			Reason: fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue)}
+		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument,
+			fmt.Sprintf("the workers of queue %q are HTTP servers; send the request to /q/QUEUE/PATH of ringpost-http", r.queue))
 	}
 	// The end of ctx must not close the connection; see server.abandon.
 	request, err := r.server.newRequest(context.Background(), head, body)
 	if err != nil {
-		return 0, nil, &ringpost.JobError{Code: ringpost.CodeInvalidArgument, Reason: err.Error()}
+		return 0, nil, ringpost.Fail(ringpost.CodeInvalidArgument, err.Error())
 	}
 
+	// A task has the wait 0, so it is never refused here, and its cancellation is no departure.
 	if r.patience.isExhausted(head.group, job.Waited) {
 		return 0, nil, &ringpost.JobError{Code: ringpost.CodeOverloaded,
 			Reason: fmt.Sprintf("queue %q is overloaded, and its clients leave before their responses; try again later", r.queue)}
@@ -104,7 +136,9 @@ func (r *relay) run(ctx context.Context, job *ringpost.Job) (status int, last []
 		conn.Close()
 		return 0, nil, ctx.Err()
 	}
-	r.patience.noteStay(head.group)
+	if !job.IsTask {
+		r.patience.noteStay(head.group)
+	}
 	// A server that refuses a request may have left the body unread.
 	mayBeUnread := len(body) > 0 && status >= http.StatusMultipleChoices
 	isReusable := err == nil && !request.Close && !mayBeUnread
@@ -137,10 +171,14 @@ func (r *relay) broken(ctx context.Context, job *ringpost.Job, cause error) erro
 	return &ringpost.JobError{Code: ringpost.CodeWorkerLost, Reason: "the HTTP server has not sent a complete response"}
 }
 
-// exchange sends the request, and streams the response.
+// exchange sends the request, and streams or collects the response.
 func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.ClientConn, request *http.Request) (int, []byte, error) {
 	// An error means that the job has ended, which also ends ctx.
-	announcement := time.AfterFunc(startedAfter, func() { _ = job.Send([]byte{chunkStarted}) })
+	announcement := time.AfterFunc(startedAfter, func() {
+		if !job.IsTask {
+			_ = job.Send([]byte{chunkStarted})
+		}
+	})
 	response, err := conn.RoundTrip(request)
 	announcement.Stop()
 	if err != nil {
@@ -154,6 +192,10 @@ func (r *relay) exchange(ctx context.Context, job *ringpost.Job, conn *http.Clie
 		job.MarkFault()
 	}
 
+	if job.IsTask {
+		result, err := r.collect(ctx, job, response)
+		return response.StatusCode, result, err
+	}
 	head := r.headOf(job, response).encode()
 	if response.Body == http.NoBody {
 		return response.StatusCode, head, nil
@@ -172,6 +214,26 @@ func (r *relay) headOf(job *ringpost.Job, response *http.Response) *responseHead
 		response.Header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(response.Trailer)), ", "))
 	}
 	return &responseHead{status: response.StatusCode, waited: job.Waited, worker: r.name, header: response.Header}
+}
+
+// collect returns the whole response as the result of a task.
+func (r *relay) collect(ctx context.Context, job *ringpost.Job, response *http.Response) ([]byte, error) {
+	head := r.headOf(job, response)
+	// The client fetches the response with GET, for which the length would announce a body.
+	if response.Request.Method == http.MethodHead {
+		head.header.Del("Content-Length")
+	}
+	limit := r.client.MaxBytes()
+	body, err := io.ReadAll(io.LimitReader(response.Body, int64(limit)))
+	if err != nil {
+		return nil, r.broken(ctx, job, err)
+	}
+	result := encodeStoredResponse(head, response.Trailer, body)
+	if len(result) > limit {
+		return nil, ringpost.Fail(ringpost.CodeTooLarge, fmt.Sprintf(
+			"the response exceeds %d bytes; send the request without 'Prefer: respond-async', or raise limits.message_bytes", limit))
+	}
+	return result, nil
 }
 
 // streamBody sends each piece of the body as soon as it arrives. The last chunk is returned instead, so that it also

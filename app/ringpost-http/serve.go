@@ -58,6 +58,8 @@ Accepts HTTP requests, and submits them as jobs. Any number of these front doors
   POST /jobs/QUEUE   runs a plain job on an SDK worker
   /v1/...            reaches an OpenAI server, in the queue of the request's model
   /healthz, /readyz  tell whether this process lives, and whether it reaches a node
+
+With 'Prefer: respond-async', a request becomes a task, and gets a URL under /tasks/ at once.
 `
 }
 

@@ -67,7 +67,10 @@ func (x *exchange) readData(job *submission, prefix []byte, headerBytes int) err
 }
 
 // stream runs a job, and passes each chunk to `deliver`. The job is cancelled when ctx ends or `deliver` fails.
-func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chunk []byte) error) error {
+func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chunk []byte) error, options ...ringpost.JobOption) error {
+	for _, option := range job.options {
+		options = append(options, option)
+	}
 	if job.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, job.timeout)
@@ -77,7 +80,7 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 	active.Inc()
 	defer active.Dec()
 
-	for chunk, err := range x.door.monitor.client.Load().Stream(ctx, x.queue, job.data, job.options...) {
+	for chunk, err := range x.door.monitor.client.Load().Stream(ctx, x.queue, job.data, options...) {
 		if err != nil && x.request.Context().Err() != nil {
 			return errClientGone
 		}
@@ -99,9 +102,14 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 
 // readPlain makes a job for an SDK worker.
 func (x *exchange) readPlain() (*submission, error) {
+	_, hasTimeout := x.request.Header[attributePrefix+"Timeout-Ms"]
 	job, err := x.takeAttributes(x.door.timeout)
 	if err != nil {
 		return nil, err
+	}
+	if job.isTask && hasTimeout {
+		return nil, refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
+			"a task under /jobs/ has no deadline; remove Ringpost-Timeout-Ms, and set the queue's ack_timeout_ms instead")
 	}
 	header := http.Header{}
 	for _, name := range plainFields {
@@ -113,16 +121,16 @@ func (x *exchange) readPlain() (*submission, error) {
 	return job, x.readData(job, nil, len(appendFields(nil, header)))
 }
 
-// runPlain answers with the job's chunks, joined.
+// runPlain answers with the job's chunks, joined, or with the URL of a task.
 func (x *exchange) runPlain(job *submission) error {
+	if job.isTask {
+		return x.submitTask(plainTask, job)
+	}
 	submittedAt := time.Now()
 	begin := func() {
-		header := x.writer.Header()
-		header.Set("Content-Type", "application/octet-stream")
-		header.Set("X-Content-Type-Options", "nosniff")
 		// Only a worker learns how long a job has waited, and an SDK worker does not report that time.
-		header.Set("Server-Timing", fmt.Sprintf("first-chunk;dur=%d", time.Since(submittedAt).Milliseconds()))
-		x.writeHead(http.StatusOK)
+		x.writer.Header().Set("Server-Timing", fmt.Sprintf("first-chunk;dur=%d", time.Since(submittedAt).Milliseconds()))
+		x.writePlainHead()
 	}
 	err := x.stream(x.request.Context(), job, func(chunk []byte) error {
 		if x.status == 0 {
@@ -139,13 +147,18 @@ func (x *exchange) runPlain(job *submission) error {
 	return err
 }
 
+func (x *exchange) writePlainHead() {
+	x.writer.Header().Set("Content-Type", "application/octet-stream")
+	x.writer.Header().Set("X-Content-Type-Options", "nosniff")
+	x.writeHead(http.StatusOK)
+}
+
 // readRelayed makes a job for an HTTP server. pathPrefix is the part of the client's path that the target lacks.
 func (x *exchange) readRelayed(target, pathPrefix string) (*submission, error) {
 	job, err := x.takeAttributes(cmp.Or(x.door.timeout, relayTimeout))
 	if err != nil {
 		return nil, err
 	}
-	job.options = append(job.options, ringpost.WithWaitMax(x.door.waitMax))
 	// net/http still reads the fields of the request.
 	header := maps.Clone(x.request.Header)
 	removeHopByHop(header)
@@ -172,11 +185,14 @@ func setForwarded(header http.Header, r *http.Request, pathPrefix string) {
 	}
 }
 
-// relay answers with the response of an HTTP server.
+// relay answers with the response of an HTTP server, or with the URL of a task.
 //
 // Only the queue knows that a request has not run, so the queue ends a long wait. The timer here ends the silence that
 // follows if the relay has frozen or the queue is lost.
 func (x *exchange) relay(job *submission) error {
+	if job.isTask {
+		return x.submitTask(relayedTask, job)
+	}
 	ctx, cancel := context.WithCancelCause(x.request.Context())
 	defer cancel(nil)
 	waitTimer := time.AfterFunc(x.door.waitMax+waitMargin, func() { cancel(errNoNews) })
@@ -190,7 +206,7 @@ func (x *exchange) relay(job *submission) error {
 			waitTimer.Stop()
 		}
 		return response.add(chunk)
-	})
+	}, ringpost.WithWaitMax(x.door.waitMax))
 	if err == nil {
 		return response.checkComplete()
 	}
@@ -245,7 +261,9 @@ func (r *relayedResponse) addHead(content []byte) error {
 	header := r.writer.Header()
 	header["Content-Type"] = nil // net/http would guess a missing type.
 	maps.Copy(header, head.header)
-	header.Add("Server-Timing", "queue;dur="+strconv.FormatInt(head.waited.Milliseconds(), 10))
+	if r.knowsWait() {
+		header.Add("Server-Timing", "queue;dur="+strconv.FormatInt(head.waited.Milliseconds(), 10))
+	}
 
 	// A proxy in front of this one must find the same length as net/http.
 	length, err := strconv.ParseUint(header.Get("Content-Length"), 10, 63)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// This file has the format in which an HTTP exchange travels as a job.
+// This file has the format in which an HTTP exchange travels as a job or a task.
 //
 // The job's data is the request. Its header fields are lines as in HTTP/1.1, and an empty line ends them:
 //
@@ -12,6 +12,10 @@
 //	H RPHTTP/1 STATUS WAITED_MS WORKER CRLF FIELDS The head of the response.
 //	B BYTES                                        A piece of the body.
 //	T FIELDS                                       The trailers.
+//
+// A task has the same data. Its result is not divided into chunks, and has the head, the trailers and the body:
+//
+//	H RPHTTP/1 STATUS 0 WORKER CRLF FIELDS  FIELDS  BODY
 //
 // The fields are not headers of the job, because a node reserves some names. Both sides validate what they decode, since
 // any client of the queue can write these bytes.
@@ -32,6 +36,9 @@ import (
 )
 
 const formatName = "RPHTTP/1"
+
+// timeoutHeader is the header of a task that has the time for one attempt, such as "10m0s".
+const timeoutHeader = "timeout"
 
 // These are the kinds of chunk.
 const (
@@ -124,6 +131,33 @@ func decodeResponseHead(data []byte) (*responseHead, error) {
 		return nil, errFormat
 	}
 	return &responseHead{status: status, waited: time.Duration(waitedMs) * time.Millisecond, worker: words[2], header: header}, nil
+}
+
+// encodeStoredResponse returns the result of a task.
+func encodeStoredResponse(head *responseHead, trailers http.Header, body []byte) []byte {
+	return append(appendFields(head.encode(), trailers), body...)
+}
+
+// splitStoredResponse returns the chunk of the head, the encoded trailers, and the body of a task's result.
+func splitStoredResponse(result []byte) (head, trailers, body []byte, err error) {
+	head, rest, isHead := cutFields(result)
+	trailers, body, isTrailers := cutFields(rest)
+	if !isHead || !isTrailers || len(trailers) > fieldBytesMax {
+		return nil, nil, nil, errFormat
+	}
+	return head, trailers, body, nil
+}
+
+// cutFields splits data after its first empty line.
+func cutFields(data []byte) (fields, rest []byte, isFound bool) {
+	end := 0
+	for line := range bytes.Lines(data) {
+		end += len(line)
+		if string(line) == lineEnd {
+			return data[:end], data[end:], true
+		}
+	}
+	return nil, nil, false
 }
 
 // decodeHead returns the three words after the format's name, the fields, and the remaining bytes.

@@ -38,8 +38,8 @@ type workCommand struct {
 func (*workCommand) synopsis() string {
 	return `Usage: ringpost-http work QUEUE --to URL [OPTION...]
 
-Relays the jobs of a queue to one HTTP server, while that server is healthy. After SIGTERM, the
-command finishes its jobs and exits.
+Relays the jobs and tasks of a queue to one HTTP server, while that server is healthy. After
+SIGTERM, the command finishes its requests and exits.
 `
 }
 

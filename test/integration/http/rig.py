@@ -216,9 +216,9 @@ class Rig:
         self.wait_state(backend, "ready", "full")
         return backend
 
-    def sdk_worker(self, queue="q"):
-        """Starts a worker of the Python SDK, whose steps clients/sdk/drivers.py describes."""
-        worker = self.enter(Worker(DRIVERS["python"](), f"nats://{self.node.nats}", queue))
+    def sdk_worker(self, queue="q", sdk="python"):
+        """Starts a worker of an SDK, whose steps clients/sdk/drivers.py describes."""
+        worker = self.enter(Worker(DRIVERS[sdk](), f"nats://{self.node.nats}", queue))
         worker.wait("ready")
         return worker
 

@@ -1,0 +1,259 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// This file submits a request as a task, and serves the task's URL, which is /tasks/KIND/QUEUE/NAME.
+//
+// The front door keeps nothing about a task. The task's id in the queue is a hash of the URL's parts and of the name of
+// the API key. Every front door therefore finds the task, and the same URL leads another key to another id.
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"ringpost"
+)
+
+const (
+	tasksPath      = "/tasks/"
+	taskStateField = "Ringpost-Task-State"
+	// taskWaitMax limits `Prefer: wait`.
+	taskWaitMax = time.Minute
+)
+
+// A taskKind tells how to read a task's result. The result itself cannot tell, because a plain result has any bytes.
+type taskKind string
+
+const (
+	relayedTask taskKind = "q"
+	plainTask   taskKind = "jobs"
+)
+
+// selectTask returns the task that has this name for the request's key, in the request's queue.
+func (x *exchange) selectTask(client *ringpost.Client, kind taskKind, name string) *ringpost.Task {
+	const idBytes = 16
+	hash := sha256.Sum256(fmt.Appendf(nil, "%s %q %q", kind, x.key.Name, name))
+	x.taskID = fmt.Sprintf("http-%x", hash[:idBytes])
+	return client.Task(x.queue, x.taskID)
+}
+
+// nameTask returns the client's name for a new task, or a name that nobody can guess.
+func nameTask(header http.Header) (string, error) {
+	values := header["Idempotency-Key"]
+	if len(values) == 0 {
+		return rand.Text(), nil
+	}
+	// The field is a quoted string by its specification, but most clients omit the quotes.
+	name := strings.Trim(values[0], `"`)
+	// Clients remove the path segments "." and "..".
+	if len(values) > 1 || !isLabel(name) || strings.Trim(name, ".") == "" {
+		return "", refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
+			"Idempotency-Key must be one value of 1 to %d visible ASCII characters, such as a UUID", nameBytesMax)
+	}
+	return name, nil
+}
+
+// submitTask answers with the URL of a task, once the queue has the task.
+func (x *exchange) submitTask(kind taskKind, job *submission) error {
+	name, err := nameTask(x.request.Header)
+	if err != nil {
+		return err
+	}
+	client := x.door.monitor.client.Load()
+	options := []ringpost.TaskOption{ringpost.WithID(x.selectTask(client, kind, name).ID)}
+	for _, option := range job.options {
+		options = append(options, option)
+	}
+	if kind == relayedTask {
+		options = append(options, ringpost.WithHeader(timeoutHeader, job.timeout.String()))
+	}
+	// A client also needs the URL after a failure that leaves the outcome unknown.
+	location := tasksPath + string(kind) + "/" + url.PathEscape(x.queue) + "/" + url.PathEscape(name)
+	x.writer.Header().Set("Location", location)
+	if _, err := client.Submit(x.request.Context(), x.queue, job.data, options...); err != nil {
+		return x.failureOfCall(err)
+	}
+	x.writer.Header().Set("Preference-Applied", respondAsync)
+	x.writeJSON(http.StatusAccepted, map[string]any{"id": name, "url": location})
+	return nil
+}
+
+// routeToTask handles /tasks/KIND/QUEUE/NAME.
+func (x *exchange) routeToTask(rest string) error {
+	kind, queue, name, isValid := parseTaskPath(rest)
+	isQueueOfModel := slices.ContainsFunc(x.door.models, func(m model) bool { return m.queue == queue })
+	isServed := x.door.queues[queue] || kind == relayedTask && isQueueOfModel
+	if !isValid || !isServed {
+		return refuse(http.StatusNotFound, codeNotFound,
+			"this front door has no such tasks; use the URL from Location, at a front door that serves the task's queue")
+	}
+	if err := x.selectQueue(queue); err != nil {
+		return err
+	}
+	client, err := x.awaitNode()
+	if err != nil {
+		return err
+	}
+	task := x.selectTask(client, kind, name)
+	switch x.request.Method {
+	case http.MethodGet:
+		return x.getTask(task, kind, name)
+	case http.MethodDelete:
+		status, err := task.Cancel(x.request.Context())
+		if err != nil {
+			return x.failureOfCall(err)
+		}
+		x.writeState(http.StatusOK, name, status)
+		return nil
+	default:
+		return x.refuseMethod("GET, DELETE")
+	}
+}
+
+func parseTaskPath(rest string) (kind taskKind, queue, name string, isValid bool) {
+	path, _, _ := strings.Cut(rest, "?")
+	segments := strings.Split(path, "/")
+	if len(segments) != 3 {
+		return "", "", "", false
+	}
+	kind = taskKind(segments[0])
+	// net/http has refused a path with a wrong escape.
+	queue, _ = url.PathUnescape(segments[1])
+	name, _ = url.PathUnescape(segments[2])
+	return kind, queue, name, kind == relayedTask || kind == plainTask
+}
+
+// getTask answers with the stored response or the error of a finished task, and otherwise with the task's state.
+func (x *exchange) getTask(task *ringpost.Task, kind taskKind, name string) error {
+	status, err := task.Status(x.request.Context())
+	if wait := takeWait(x.request.Header); err == nil && !status.State.IsFinal() && wait > 0 {
+		// A node keeps a wait until its end. So the wait stays charged to the key even if the client leaves.
+		ctx, cancel := context.WithTimeout(x.door.monitor.running, wait)
+		defer cancel()
+		if result, err := task.Result(ctx); err == nil {
+			return x.writeResult(kind, result)
+		}
+		status, err = task.Status(x.request.Context())
+	}
+	switch {
+	case err != nil:
+		return x.failureOfCall(err)
+	case status.State == ringpost.TaskSucceeded:
+		result, err := x.fetchResult(task)
+		if err != nil {
+			return err
+		}
+		return x.writeResult(kind, result)
+	case status.State.IsFinal():
+		x.taskState = status.State
+		return failureOfTask(status)
+	default:
+		x.writeState(http.StatusAccepted, name, status)
+		return nil
+	}
+}
+
+// takeWait returns the time of `Prefer: wait`. A malformed preference is ignored, as RFC 7240 requires.
+func takeWait(header http.Header) time.Duration {
+	value, _ := takePreference(header, waitPreference)
+	seconds, _ := strconv.ParseUint(value, 10, 32)
+	return min(time.Duration(seconds)*time.Second, taskWaitMax)
+}
+
+// fetchResult gets the result of a task that has succeeded. Like a wait, the call outlasts a client that leaves.
+func (x *exchange) fetchResult(task *ringpost.Task) ([]byte, error) {
+	const fetchTimeout = 30 * time.Second
+	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
+	defer cancel()
+	result, err := task.Result(ctx)
+	if err != nil {
+		return nil, x.failureOfCall(err)
+	}
+	return result, nil
+}
+
+// writeResult gives the response that the request would have had as a job.
+func (x *exchange) writeResult(kind taskKind, result []byte) error {
+	// The cost of a request covers a small result.
+	if len(result) > largeBodyBytes {
+		if err := x.charge(int64(len(result)), shareOfKey); err != nil {
+			return err
+		}
+	}
+	x.taskState = ringpost.TaskSucceeded
+	if kind == plainTask {
+		x.writer.Header().Set("Content-Length", strconv.Itoa(len(result)))
+		x.writePlainHead()
+		return x.write(result)
+	}
+	head, trailers, body, err := splitStoredResponse(result)
+	if err != nil {
+		return errMalformedResponse(x.queue)
+	}
+	response := relayedResponse{exchange: x}
+	if err := response.add(head); err != nil {
+		return err
+	}
+	if err := response.addBody(body); err != nil {
+		return err
+	}
+	if err := response.addTrailers(trailers); err != nil {
+		return err
+	}
+	return response.checkComplete()
+}
+
+func (x *exchange) writeState(httpStatus int, name string, status ringpost.TaskStatus) {
+	x.taskState = status.State
+	state := map[string]any{"id": name, "state": status.State, "attempt": status.Attempt}
+	if status.Error != nil {
+		state["error"] = map[string]string{"code": status.Error.Code, "message": status.Error.Reason}
+	}
+	x.writeJSON(httpStatus, state)
+}
+
+// addTaskFields completes the header of any response about a task, including a stored response.
+func (x *exchange) addTaskFields(header http.Header) {
+	// Several keys can have the same URL, so a cache must not keep the response, whatever the server has allowed.
+	header.Add("Cache-Control", "no-store")
+	if x.taskState != "" {
+		header.Set(taskStateField, string(x.taskState))
+	}
+	if header.Get("Access-Control-Expose-Headers") != "" {
+		header.Add("Access-Control-Expose-Headers", taskStateField)
+	}
+}
+
+// failureOfCall describes the error of a call about a task.
+func (x *exchange) failureOfCall(err error) error {
+	if x.request.Context().Err() != nil {
+		return errClientGone
+	}
+	if failure, ok := errors.AsType[*ringpost.JobError](err); ok && failure.Code == ringpost.CodeNotFound {
+		return refuse(http.StatusNotFound, codeNotFound,
+			"the task is unknown, has expired, or belongs to another API key; check the URL, or submit the request again")
+	}
+	return err
+}
+
+// failureOfTask describes a task that has failed or was cancelled.
+func failureOfTask(status ringpost.TaskStatus) error {
+	if status.State == ringpost.TaskCancelled || status.Error == nil {
+		return refuse(http.StatusGone, ringpost.CodeCancelled, "the task was cancelled")
+	}
+	f := failureOf(status.Error)
+	// These statuses promise that the request has not run, and invite the client to ask again.
+	if f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable {
+		f.status = http.StatusBadGateway
+	}
+	return f
+}

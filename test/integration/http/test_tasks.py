@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Requests with `Prefer: respond-async`, which become tasks, and the URLs of those tasks."""
+import json
+import select
+
+from clients.programs import DOWNLOADS
+from harness.common import WAIT_S, wait_until
+from integration.http.rig import CLOSE, GATE, OK, Call, Rig, Script, chunk, curl, fetch, head, whole
+from integration.http.test_safety import key, secret, write_keys
+from integration.nats.test_raft import make_raft_cluster
+
+pytestmark = DOWNLOADS
+
+ASYNC = {"Prefer": "respond-async"}
+WAIT = {"Prefer": "wait=60"}
+STATE = "Ringpost-Task-State"
+
+
+def submit(door, target, fields=None, *arguments, **options):
+    """Returns the URL of a new task."""
+    reply = fetch(door, target, {**ASYNC, **(fields or {})}, *arguments, **options)
+    assert (reply.status, reply.fields["Preference-Applied"]) == (202, "respond-async"), reply.body
+    assert options.get("method") == "HEAD" or json.loads(reply.body)["url"] == reply.fields["Location"]
+    return reply.fields["Location"]
+
+
+def outcome(door, url, fields=None):
+    return fetch(door, url, {**WAIT, **(fields or {})})
+
+
+def state(reply):
+    described = json.loads(reply.body)
+    assert described["state"] == reply.fields[STATE]
+    return reply.status, described["state"], described["attempt"]
+
+
+def test_any_front_door_gives_the_state_and_the_stored_response(rig):
+    first = rig.door()
+    script = Script(GATE, whole(202, b"made", "Set-Cookie: a=1", "Set-Cookie: b=2", f"{STATE}: running",
+                                "Access-Control-Expose-Headers: X-Own"))
+    url = submit(first, "/q/q/make?size=2", {"Prefer": "return=minimal, Respond-Async, wait=5", **script.fields}, "pizza")
+    assert state(fetch(first, url)) == (202, "waiting", 0)
+    assert first.stop() == 0
+
+    server, door = rig.server(), rig.door("--origin=https://app.example")
+    server.wait_request("/make?size=2")
+    assert state(fetch(door, url, {"Prefer": "wait=1"})) == (202, "running", 1)
+    waiting = Call(door, url, WAIT)
+    script.open()
+    for reply in (waiting.reply(), fetch(door, url, {"Origin": "https://app.example"})):
+        assert (reply.result, reply.fields.get_all(STATE)) == ((202, b"made"), ["succeeded"])
+        assert (reply.fields.get_all("Set-Cookie"), reply.fields["Cache-Control"]) == (["a=1", "b=2"], "no-store")
+    assert reply.fields["Access-Control-Allow-Origin"] == "https://app.example"
+    assert reply.fields.get_all("Access-Control-Expose-Headers") == ["X-Own", STATE]
+    request, = server.requests()
+    assert (request.method, request.body, request.field("Prefer")) == ("POST", b"pizza", "return=minimal")
+    assert state(fetch(door, url, method="DELETE")) == (200, "succeeded", 1)
+
+    door.wait_metric("requests_total", 3, queue="q", status="202")
+    wait_until("the log has all requests", lambda: len(door.access_log()) == 4)
+    assert {(line["path"], line["task"]) for line in door.access_log()} == {("/tasks/", first.access_log()[0]["task"])}
+    for wrong in (url + "x", url + "/x", url.replace("/q/q/", "/jobs/q/"), url.replace("/q/q/", "/q/other/")):
+        assert fetch(door, wrong).error == (404, "NOT_FOUND")
+    assert fetch(door, url, body="").error == (405, "INVALID_ARGUMENT")
+
+
+def test_every_route_and_kind_of_response(rig):
+    door = rig.door("--model=large=models", "--queue=plain")
+    rig.server(), rig.server(queue="models"), rig.sdk_worker("plain", "go")
+    assert outcome(door, submit(door, "/v1/completions", body='{"model": "large"}')).result == OK
+
+    reply = outcome(door, submit(door, "/jobs/plain", body="a echo"))
+    assert (reply.result, reply.fields["Content-Type"]) == ((200, b"a echo"), "application/octet-stream")
+    assert fetch(door, "/jobs/plain", {**ASYNC, "Ringpost-Timeout-Ms": "5"}, "").error == (400, "INVALID_ARGUMENT")
+    assert outcome(door, submit(door, "/q/plain/")).error == (502, "WORKER_ERROR")
+    assert outcome(door, submit(door, "/jobs/q", body="no request")).error == (400, "INVALID_ARGUMENT")
+
+    streamed = Script(head(200, "Transfer-Encoding: chunked", "Trailer: X-Sum"), chunk(b"one "), 0.6, chunk(b"two"),
+                      b"0\r\nX-Sum: 7\r\n\r\n")
+    raw = curl("--raw", "-H", "Prefer: wait=60", door.url + submit(door, "/q/q/", streamed.fields))
+    assert raw == b"7\r\none two\r\n0\r\nX-Sum: 7\r\n\r\n"
+    for method, status, fields in (("HEAD", 200, ["Content-Length: 5"]), ("GET", 204, [])):
+        url = submit(door, "/q/q/", Script(head(status, *fields)).fields, method=method)
+        assert outcome(door, url).result == (status, b"")
+    large = bytes(range(256)) * 5000
+    url = submit(door, "/q/q/", Script(whole(200, large)).fields, large)
+    assert [outcome(door, url).result for _ in range(2)] == [(200, large)] * 2
+
+
+def test_only_a_request_without_a_response_is_retried(rig):
+    server, door = rig.server("--slots=4"), rig.door()
+    urls = [submit(door, "/q/q/error", Script(whole(500, b"oops")).fields),
+            submit(door, "/q/q/large", Script(whole(200, b"x" * (2 << 20))).fields),
+            submit(door, "/q/q/broken", Script(head(200, "Content-Length: 9"), CLOSE).fields),
+            submit(door, "/q/q/hanging", {"Ringpost-Timeout-Ms": "200", **Script(GATE, whole()).fields})]
+    error, large, broken, hanging = (outcome(door, url) for url in urls)
+    assert (error.result, error.fields[STATE]) == ((500, b"oops"), "succeeded")
+    assert [(reply.error, reply.fields[STATE]) for reply in (large, broken, hanging)] == [
+        ((502, "TOO_LARGE"), "failed"), ((502, "WORKER_LOST"), "failed"), ((504, "DEADLINE_EXCEEDED"), "failed")]
+    assert [server.targets().count(target) for target in ("/error", "/large", "/broken")] == [1, 1, 3]
+    assert state(fetch(door, urls[-1], method="DELETE")) == (200, "failed", 3)
+
+
+def test_a_task_outlives_its_relay_and_can_be_cancelled(rig):
+    rig.node.etcdctl("put", "/ringpost/queues/q", '{"resume_ms": 100}')
+    first, door = rig.server(), rig.door()
+    url = submit(door, "/q/q/slow", Script(GATE, whole()).fields)
+    first.wait_request("/slow")
+    first.relay.kill()
+    second = rig.server()
+    second.wait_request("/slow")
+    waiting = Call(door, url, WAIT)
+    assert state(fetch(door, url, method="DELETE")) == (200, "cancelled", 2)
+    second.wait_left("/slow")
+    reply = waiting.reply()
+    assert (reply.error, reply.fields[STATE]) == ((410, "CANCELLED"), "cancelled")
+
+
+def test_a_task_belongs_to_the_name_of_its_key(rig, tmp_path):
+    entries = [{"name": name, "queues": [queue]} for name, queue in (("alice", "q"), ("bob", "q"), ("carol", "other"))]
+    entries.append({"name": "alice", "key": secret("successor"), "queues": ["q"]})
+    server, door = rig.server(), rig.door(write_keys(tmp_path / "keys", entries))
+
+    def order(name, text, task='"order/17"'):
+        return submit(door, "/q/q/", {"Idempotency-Key": task, **key(name), **Script(whole(200, text)).fields})
+
+    url = order("alice", b"for alice")
+    assert order("successor", b"repeated", "order/17") == url == "/tasks/q/q/order%2F17"
+    for method in ("GET", "DELETE"):
+        assert [fetch(door, url, key(name), method=method).status for name in ("bob", "carol", "nobody")] == [404, 403, 401]
+    assert order("bob", b"for bob") == url
+    assert [outcome(door, url, key(name)).body for name in ("successor", "bob")] == [b"for alice", b"for bob"]
+    assert len(server.requests()) == 2 and "secret-of" not in str(server.requests())
+    for name in ("..", "a b", "x" * 256):
+        assert fetch(door, "/q/q/", {"Idempotency-Key": name, **ASYNC, **key("bob")}).error == (400, "INVALID_ARGUMENT")
+
+
+def test_waits_count_against_their_key_and_end_with_the_front_door(rig, tmp_path):
+    entries = [{"name": name, "queues": ["q"]} for name in ("alice", "bob")]
+    door = rig.door(write_keys(tmp_path / "keys", entries), "--memory-mib=16")
+    url = submit(door, "/q/q/", key("alice"))
+    # The memory has space for 256 requests, of which a key gets half.
+    calls = [Call(door, url, {**WAIT, **key("alice")}) for _ in range(129)]
+    assert select.select([call.sock for call in calls], [], [], WAIT_S)[0]
+    assert fetch(door, submit(door, "/q/q/", key("bob")), key("bob")).status == 202
+    assert door.stop() == 0
+    assert sorted(call.reply().status for call in calls) == [202] * 128 + [429]
+
+
+def test_a_running_task_and_its_wait_outlast_a_restart_of_the_node(enter, program, start):
+    rig = Rig(enter, program, start(make_raft_cluster(1)))
+    rig.node.etcdctl("put", "/ringpost/queues/q", '{"durability": "disk", "resume_ms": 60000}')
+    server, door, script = rig.server(), rig.door(), Script(GATE, whole())
+    url = submit(door, "/q/q/slow", script.fields)
+    server.wait_request("/slow")
+    waiting = Call(door, url, WAIT)
+    assert rig.node.stop() == 0
+    rig.node.start()
+    script.open()
+    assert (waiting.reply().result, server.targets()) == (OK, ["/slow"])
