@@ -19,6 +19,7 @@
 #include <durable/replica/loss.h>
 #include <durable/replica/place.h>
 #include <durable/store/recovery.h>
+#include <queue/relay/task_wait.h>
 
 /* The most writes to Raft that the sizes of a shard's queues cause in a second. */
 #define SIZE_UPDATES_MAX 16
@@ -136,6 +137,15 @@ void rp_durable_set_record(
 {
 	d->qs->now_ns = now_ns;
 	lifecycle_set_record(d, name, record);
+}
+
+void rp_durable_synced(struct rp_durable *d, struct rp_span name, bool is_current, uint64_t now_ns)
+{
+	struct queue *q = directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
+
+	d->qs->now_ns = now_ns;
+	if (q && q->roles)
+		task_waits_on_synced(d->qs, q, is_current);
 }
 
 void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns)

@@ -175,6 +175,11 @@ struct rp_durable_ops {
 	 */
 	void (*swap)(void *ctx, struct rp_span name, uint64_t expected,
 		const struct rp_durable_record *record);
+	/**
+	 * Asks for every change of a queue's record that has been agreed by now. The owner writes
+	 * nothing for that purpose, and calls rp_durable_synced() exactly once.
+	 */
+	void (*sync)(void *ctx, struct rp_span name);
 	/** Starts a batch, which stays valid until the owner calls rp_durable_complete(). */
 	void (*submit)(void *ctx, enum rp_durable_worker worker, struct rp_durable_io *batch,
 		uint32_t count);
@@ -281,6 +286,9 @@ struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns
 /** Applies the present record of a queue. An empty span means that no record exists. */
 void rp_durable_set_record(
 	struct rp_durable *d, struct rp_span name, struct rp_span record, uint64_t now_ns);
+
+/** Completes rp_durable_ops.sync(). `is_current` is false if the record may still be stale. */
+void rp_durable_synced(struct rp_durable *d, struct rp_span name, bool is_current, uint64_t now_ns);
 
 /** Reports that the records include every change that was agreed before this node started. */
 void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns);

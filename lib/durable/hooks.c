@@ -138,6 +138,13 @@ static bool has_space(const struct state *s, uint64_t bytes)
 	       RP_Q_OK;
 }
 
+static void sync_record(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct store *store = &qs->durable->store;
+
+	store->ops->sync(store->ctx, queue_name(q));
+}
+
 static enum redirect_reason redirect_reason(const struct queue *q)
 {
 	if (q->durable->leader && leader_is_stalled(q->durable))
@@ -198,6 +205,7 @@ static void each_queue(struct rp_queues *qs, void (*visit)(struct rp_queues *qs,
 
 const struct journal_ops durable_journal_ops = {
 	.route = route,
+	.sync = sync_record,
 	.redirect_reason = redirect_reason,
 	.on_policy = on_policy,
 	.remove = lifecycle_remove,

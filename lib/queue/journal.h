@@ -37,6 +37,8 @@ struct journal_ops {
 	 */
 	enum route (*route)(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
 		enum rp_qstatus *refusal);
+	/** Brings a queue's record up to date, and then calls task_waits_on_synced(). */
+	void (*sync)(const struct rp_queues *qs, const struct queue *q);
 	/** Says why this node does not execute the commands of a durable queue. */
 	enum redirect_reason (*redirect_reason)(const struct queue *q);
 	/** Applies the policy of a state with `asks_journal`, which may start a conversion. */

@@ -2037,9 +2037,15 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		submit_removal(qs, q, request->token);
 		return false;
 	}
-	if (request->type == RP_QUEUE_TASK_GET && task_wait_is_needed(head, rest)) {
-		task_wait_start(qs, q, request, head, rest);
-		return false;
+	if (request->type == RP_QUEUE_TASK_GET || request->type == RP_QUEUE_TASK_CANCEL) {
+		enum task_wait_start start = task_wait_submit(qs, q, request, head, rest);
+
+		if (start == TASK_WAIT_STARTED)
+			return false;
+		if (start == TASK_WAIT_ENDED) {
+			*result = (struct rp_queue_result){.status = RP_Q_OK};
+			return true;
+		}
 	}
 	/* A body in a shared buffer need not be copied. */
 	if (qs->allocator.input) {

@@ -319,7 +319,7 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
 
 /**
  * Asks for a task's state, and waits for the outcome if `wait_ms` is not 0. A waiting operation
- * needs no timer, and rp_service_abandon() ends the wait. The protocol bounds a client's waits.
+ * needs no timer. The protocol bounds a client's waits.
  *
  * @param op Receives a result for rp_task_result_read(). After a timeout, the result has the state
  *   of the unfinished task.
@@ -329,6 +329,14 @@ int rp_service_submit_task(struct rp_service *service, struct rp_operation *op,
  */
 int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
 	const struct rp_task_ref *task, uint32_t wait_ms, uint8_t wants);
+
+/**
+ * Works as rp_service_abandon() for rp_service_get_task(), and also frees the wait in the queue
+ * engine, which would otherwise stay until its timeout. Only the task's queue and id are used. A
+ * callback on a shard may call this function only for an operation that has been completed.
+ */
+void rp_service_end_wait(
+	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task);
 
 /** Cancels an unfinished task, and then works as rp_service_get_task() without a wait. */
 int rp_service_cancel_task(

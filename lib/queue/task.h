@@ -38,6 +38,8 @@ uint64_t rp_task_user(struct rp_span name);
 #define RP_TASK_WANT_RESULT 0x02
 /** With RP_TASK_WANT_RESULT: the report may omit a result that is not short. */
 #define RP_TASK_ONLY_SHORT 0x04
+/** For RP_QUEUE_TASK_GET: the request only ends the wait of the request with the same token. */
+#define RP_TASK_END_WAIT 0x08
 /**
  * With RP_TASK_WANT_RESULT: an earlier report has omitted the result. Without this flag and
  * RP_TASK_ONLY_SHORT, the engine asks for such a result by itself.

@@ -69,6 +69,23 @@ int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
 	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);
 }
 
+void rp_service_end_wait(
+	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
+{
+	const struct rp_task_request head = {.flags = RP_TASK_END_WAIT};
+	uint64_t token = op->by_token.key;
+	struct rp_queue_request request;
+
+	rp_service_abandon(service, op);
+	if (token == 0 || !service->channel)
+		return;
+	/* The token matches no operation any more, so both results are ignored. */
+	request = request_for(RP_QUEUE_TASK_GET, task->queue);
+	request.token = token;
+	request.body_bytes = (uint32_t)(sizeof(head) + task->id.length);
+	service->channel->follow_up(service->channel, &request, SPAN_OF(head), task->id);
+}
+
 int rp_service_cancel_task(
 	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
 {

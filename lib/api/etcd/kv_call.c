@@ -28,7 +28,10 @@ static void call_release(struct rp_call *base)
 
 	etcd_call_leave_backlog(c);
 	rp_http_work_cancel(&c->resumption);
-	rp_service_abandon(c->e->backend->service, &c->operation);
+	if (c->op_count > 0 && c->ops->command == RP_QUEUE_TASK_GET)
+		rp_service_end_wait(c->e->backend->service, &c->operation, &c->ops->task->ref);
+	else
+		rp_service_abandon(c->e->backend->service, &c->operation);
 	rp_list_unlink(&c->link);
 	rp_kv_result_clear(&c->guard);
 	rp_bytebuf_free(&c->converted);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <durable/placement/intent.h>
 #include <node/bridge/bridge.h>
@@ -48,6 +49,81 @@ static void propose_swap(struct rp_bridge *b, const struct rp_ring_msg *m)
 	rp_durable_registry_propose(&b->registry, swap, b->config.ops->swap_done);
 	free(swap);
 	b->config.ops->wake_raft(b->config.ctx);
+}
+
+/* ---- Syncs ---- */
+
+struct sync {
+	struct rp_list link;
+	uint16_t name_bytes;
+	uint8_t name[];
+};
+
+static void sync_add(struct rp_bridge *b, struct rp_span name)
+{
+	struct sync *sync = rp_malloc(sizeof(*sync) + name.length);
+
+	sync->name_bytes = (uint16_t)name.length;
+	rp_span_write(sync->name, name);
+	rp_list_push_back(&b->syncs.later, &sync->link);
+	b->config.ops->wake(b->config.ctx);
+}
+
+static void on_barrier(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_bridge *b = ctx;
+
+	if (!b->config.raft)
+		return;
+	b->syncs.barrier = result->error == RP_RAFT_OK ? RP_BARRIER_PASSED : RP_BARRIER_FAILED;
+	b->config.ops->wake(b->config.ctx);
+}
+
+static void syncs_answer(struct rp_bridge *b, bool is_current)
+{
+	while (!rp_list_empty(&b->syncs.covered)) {
+		struct rp_list *link = rp_list_pop_front(&b->syncs.covered);
+		struct sync *sync = rp_list_entry(link, struct sync, link);
+		const struct rp_span name = {sync->name, sync->name_bytes};
+		const struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_SYNCED,
+			.name_length = sync->name_bytes,
+			.bytes = rp_ring_bytes_join(&name, 1),
+			.durable_synced.is_current = is_current};
+
+		send_to_shard(b, shard_of(b, name), &m);
+		free(sync);
+	}
+}
+
+/* Answers the syncs whose barrier has ended, and begins the next. The changed records go first. */
+static void syncs_run(struct rp_bridge *b)
+{
+	bool is_current;
+
+	if (b->syncs.barrier == RP_BARRIER_OPEN)
+		return;
+	syncs_answer(b, b->syncs.barrier == RP_BARRIER_PASSED);
+	b->syncs.barrier = RP_BARRIER_NONE;
+	if (rp_list_empty(&b->syncs.later))
+		return;
+	rp_list_splice_back(&b->syncs.covered, &b->syncs.later);
+	is_current = rp_raft_barrier(b->config.raft, on_barrier, b);
+	if (is_current) {
+		syncs_answer(b, is_current);
+		return;
+	}
+	b->syncs.barrier = RP_BARRIER_OPEN;
+	b->config.ops->wake_raft(b->config.ctx);
+}
+
+static void syncs_free(struct rp_bridge *b)
+{
+	rp_list_splice_back(&b->syncs.covered, &b->syncs.later);
+	while (!rp_list_empty(&b->syncs.covered)) {
+		struct rp_list *link = rp_list_pop_front(&b->syncs.covered);
+
+		free(rp_list_entry(link, struct sync, link));
+	}
 }
 
 /* ---- Ticks ---- */
@@ -204,6 +280,7 @@ uint64_t rp_bridge_run(struct rp_bridge *b, uint64_t now_ns)
 	uint64_t positions_ns;
 
 	send_changed_records(b);
+	syncs_run(b);
 	positions_ns = run_positions(b, now_ns);
 	if (is_tick_due(b, now_ns))
 		send_ticks(b, now_ns);
@@ -281,6 +358,9 @@ static void dispatch_from_shard(struct rp_bridge *b, unsigned shard, const struc
 	case RP_RING_MSG_DURABLE_SWAP:
 		propose_swap(b, m);
 		break;
+	case RP_RING_MSG_DURABLE_SYNC:
+		sync_add(b, rp_ring_msg_name(m));
+		break;
 	case RP_RING_MSG_DURABLE_REPORT:
 		on_report(b, shard, m);
 		break;
@@ -310,6 +390,8 @@ void rp_bridge_open(struct rp_bridge *b, const struct rp_bridge_config *config)
 	memset(b, 0, sizeof(*b));
 	b->config = *config;
 	b->tick_ns = RP_NEVER;
+	rp_list_init(&b->syncs.covered);
+	rp_list_init(&b->syncs.later);
 	rp_durable_registry_init(&b->registry, config->raft, config->ops->wake, config->ctx);
 	rp_placement_init(
 		&b->placement, &b->registry, config->node, &config->ops->placement, config->ctx);
@@ -321,6 +403,7 @@ void rp_bridge_open(struct rp_bridge *b, const struct rp_bridge_config *config)
 void rp_bridge_close(struct rp_bridge *b)
 {
 	rp_kv_hook_remove(rp_raft_machine(b->config.raft)->kv, &b->hook);
+	syncs_free(b);
 	rp_stop_positions_fini(&b->positions);
 	rp_durable_registry_fini(&b->registry);
 	b->config.raft = NULL;

@@ -8,13 +8,15 @@
  *   to a shard       from the shard       purpose
  *   DURABLE_RECORD                        a record has changed in Raft
  *                    DURABLE_SWAP         the shard proposes to change a record
+ *   DURABLE_SYNCED   DURABLE_SYNC         the shard must know whether a queue has a record
  *   DURABLE_TICK     DURABLE_REPORT       settings and statistics, once a second
  *   DURABLE_QUERY    DURABLE_QUERY_DONE   a request of an operator or of stop_guard.h
  *   DURABLE_VOUCH                         the stop positions that a start has found
  *   DURABLE_STOP     DURABLE_STOPPED      the positions of this stop; see stop_positions.h
  *
- * Invariant: a tick or a query reaches a shard after every record that the member has applied
- * before. A shard that becomes ready, or that judges a stop, therefore has those records.
+ * Invariant: a tick, a query or DURABLE_SYNCED reaches a shard after every record that the member
+ * has applied before. A shard that becomes ready, or that judges a stop, therefore has those
+ * records.
  *
  * The module is sans-I/O, and exists only in a build with libraft. The control thread calls all
  * functions, and never from a callback of the Raft member.
@@ -26,10 +28,10 @@
 #include <node/ring/message.h>
 
 /** The initializer of an array with the types that rp_bridge_on_message() handles. */
-#define RP_BRIDGE_CONTROL_TYPES                                                     \
-	{                                                                           \
-		RP_RING_MSG_DURABLE_SWAP, RP_RING_MSG_DURABLE_REPORT,               \
-			RP_RING_MSG_DURABLE_QUERY_DONE, RP_RING_MSG_DURABLE_STOPPED \
+#define RP_BRIDGE_CONTROL_TYPES                                                                 \
+	{                                                                                       \
+		RP_RING_MSG_DURABLE_SWAP, RP_RING_MSG_DURABLE_SYNC, RP_RING_MSG_DURABLE_REPORT, \
+			RP_RING_MSG_DURABLE_QUERY_DONE, RP_RING_MSG_DURABLE_STOPPED             \
 	}
 
 /** What the bridge learns about its node for each tick. */
@@ -76,6 +78,17 @@ struct rp_bridge {
 	bool is_stopping; /**< rp_bridge_stop() has been called. */
 	uint64_t tick_ns; /**< The time of the next tick; RP_NEVER until the member serves. */
 	bool was_ready;	  /**< The member had caught up at the last tick. */
+	/** The unanswered DURABLE_SYNC messages, which share one read barrier at a time. */
+	struct rp_bridge_syncs {
+		struct rp_list covered; /**< These have arrived before the barrier began. */
+		struct rp_list later;
+		enum rp_bridge_barrier {
+			RP_BARRIER_NONE,
+			RP_BARRIER_OPEN,
+			RP_BARRIER_PASSED,
+			RP_BARRIER_FAILED
+		} barrier;
+	} syncs;
 	struct rp_bridge_shard_view {
 		uint32_t open_ticks;	       /**< The ticks that the shard has not answered. */
 		bool has_missed_tick;	       /**< The shard was not sent the latest tick. */

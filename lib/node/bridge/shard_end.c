@@ -26,6 +26,16 @@ static void send_swap(
 	end->ops->send(end->ctx, &m);
 }
 
+static void send_sync(void *ctx, struct rp_span name)
+{
+	struct rp_bridge_shard *end = ctx;
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_SYNC,
+		.name_length = (uint16_t)name.length,
+		.bytes = rp_ring_bytes_join(&name, 1)};
+
+	end->ops->send(end->ctx, &m);
+}
+
 static void submit_batch(
 	void *ctx, enum rp_durable_worker worker, struct rp_durable_io *batch, uint32_t count)
 {
@@ -46,8 +56,10 @@ static int perform_batch(void *ctx, struct rp_durable_io *batch, uint32_t count)
 void rp_bridge_shard_open(struct rp_bridge_shard *end, struct rp_queues *qs,
 	const struct rp_durable_config *config, const struct rp_bridge_shard_ops *ops, void *ctx)
 {
-	static const struct rp_durable_ops durable_ops = {
-		.swap = send_swap, .submit = submit_batch, .perform = perform_batch};
+	static const struct rp_durable_ops durable_ops = {.swap = send_swap,
+		.sync = send_sync,
+		.submit = submit_batch,
+		.perform = perform_batch};
 
 	*end = (struct rp_bridge_shard){.ops = ops, .ctx = ctx};
 	end->durable = rp_durable_create(qs, config, &durable_ops, end);
@@ -181,6 +193,10 @@ static void dispatch(struct rp_bridge_shard *end, const struct rp_ring_msg *m, u
 	case RP_RING_MSG_DURABLE_RECORD:
 		rp_durable_set_record(
 			end->durable, rp_ring_msg_name(m), rp_ring_msg_body(m), now_ns);
+		break;
+	case RP_RING_MSG_DURABLE_SYNCED:
+		rp_durable_synced(
+			end->durable, rp_ring_msg_name(m), m->durable_synced.is_current, now_ns);
 		break;
 	case RP_RING_MSG_DURABLE_TICK:
 		on_tick(end, m, now_ns);

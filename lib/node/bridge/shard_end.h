@@ -17,7 +17,7 @@
 	{                                                                                        \
 		RP_RING_MSG_DURABLE_RECORD, RP_RING_MSG_DURABLE_TICK, RP_RING_MSG_DURABLE_QUERY, \
 			RP_RING_MSG_DURABLE_VOUCH, RP_RING_MSG_DURABLE_STOP,                     \
-			RP_RING_MSG_DISK_DONE, RP_RING_MSG_DISK_FULL                             \
+			RP_RING_MSG_DURABLE_SYNCED, RP_RING_MSG_DISK_DONE, RP_RING_MSG_DISK_FULL \
 	}
 
 /** The I/O that the owner performs. */

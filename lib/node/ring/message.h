@@ -357,6 +357,11 @@ struct rp_ring_durable_swap {
 	uint64_t expected_version;
 };
 
+/** DURABLE_SYNC asks for all agreed records, and DURABLE_SYNCED follows those. bytes: name. */
+struct rp_ring_durable_synced {
+	bool is_current; /**< False if Raft has no leader that confirms the records. */
+};
+
 /** The most DURABLE_TICK messages that a shard has not answered. */
 #define RP_RING_DURABLE_TICKS_MAX 16
 
@@ -499,6 +504,8 @@ enum rp_ring_send_flags {
 	X(CATALOG_APPLIED)   /* catalog; one for each SET_CATALOG */                               \
 	X(DURABLE_RECORD)    /* one for each record at the start, and for each later change */     \
 	X(DURABLE_SWAP)      /* durable_swap; one for each queue and for each retry interval */    \
+	X(DURABLE_SYNC)      /* one for each queue, until its DURABLE_SYNCED */                    \
+	X(DURABLE_SYNCED)    /* durable_synced; one for each DURABLE_SYNC */                       \
 	X(DURABLE_TICK)      /* durable_tick; RP_RING_DURABLE_TICKS_MAX for each shard */          \
 	X(DURABLE_REPORT)    /* durable_report; one for each DURABLE_TICK */                       \
 	X(DURABLE_QUERY)     /* durable_query; one for each Admin call, and one for a stop */      \
@@ -587,6 +594,7 @@ struct rp_ring_msg {
 		/* Durable queues and definitions. */
 		struct rp_ring_catalog catalog;
 		struct rp_ring_durable_swap durable_swap;
+		struct rp_ring_durable_synced durable_synced;
 		struct rp_ring_durable_tick durable_tick;
 		struct rp_durable_vitals durable_report;
 		struct rp_bridge_query *durable_query; /**< Lent to the shard, and returned. */

@@ -158,7 +158,11 @@ static uint64_t add_waiters(struct check *c, const struct task_waits *waits,
 	uint64_t count = 0;
 
 	foreach_checked (w, c, list, struct task_waiter, link) {
-		CHECK(c, (w->question != QUESTION_NONE) == (list == &waits->asking),
+		bool is_postponed = list == &waits->syncing || list == &waits->unsynced;
+
+		CHECK(c, (w->question == QUESTION_POSTPONED) == is_postponed,
+			"exactly the postponed waiters wait for a sync");
+		CHECK(c, (w->question >= QUESTION_FIRST) == (list == &waits->asking),
 			"a waiter is on the list that fits its question");
 		if (list == &waits->sleeping)
 			CHECK(c,
@@ -188,6 +192,9 @@ void check_task_waits(struct check *c, const struct task_waits *waits)
 	count = add_waiters(c, waits, &waits->asking, &repeated);
 	count += add_waiters(c, waits, &waits->sleeping, &repeated);
 	count += add_waiters(c, waits, &waits->woken, &repeated);
+	count += add_waiters(c, waits, &waits->syncing, &repeated);
+	count += add_waiters(c, waits, &waits->unsynced, &repeated);
+	CHECK_EQUAL(c, counted, waits->by_token.count, count);
 	CHECK_EQUAL(c, counted, waits->count, count);
 	CHECK_EQUAL(c, counted, waits->repeated_count, repeated);
 }

@@ -74,7 +74,7 @@ static struct rp_span body_of(const struct command *c)
 }
 
 /* Returns how far a command justifies making this node the dispatcher. */
-static enum claim claim_of(struct rp_queues *qs, const struct queue *q, uint8_t type)
+static enum claim claim_of(uint8_t type)
 {
 	switch (type) {
 	/* These messages have no other dispatcher left. */
@@ -96,14 +96,9 @@ static enum claim claim_of(struct rp_queues *qs, const struct queue *q, uint8_t 
 	case RP_QUEUE_REMOVE:
 	case RP_QUEUE_EXPORT:
 	case RP_QUEUE_RESPOND:
-		return CLAIM_IF_LOST;
-	/*
-	 * This node may not have seen the record of a new durable queue yet, and would then deny a
-	 * confirmed task. The attempt to create the queue finds that record.
-	 */
 	case RP_QUEUE_TASK_GET:
 	case RP_QUEUE_TASK_CANCEL:
-		return queue_policy(qs, q)->durability ? CLAIM_IF_SERVING : CLAIM_IF_LOST;
+		return CLAIM_IF_LOST;
 	default:
 		return CLAIM_NEVER;
 	}
@@ -136,7 +131,7 @@ static struct command *command_new(struct rp_queues *qs, struct queue *q,
 	c->age_ns = 0;
 	c->body_bytes = body_bytes;
 	c->type = (uint8_t)type;
-	c->claim = (uint8_t)claim_of(qs, q, type);
+	c->claim = (uint8_t)claim_of(type);
 	c->was_sent = false;
 	c->is_shared = false;
 	qs->pending_count++;

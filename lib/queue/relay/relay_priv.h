@@ -158,6 +158,7 @@ struct subscription {
 /** The open question of a waiter for a task; see task_wait.h. */
 enum question {
 	QUESTION_NONE,
+	QUESTION_POSTPONED, /**< The first question waits for the queue's record. */
 	QUESTION_FIRST,
 	QUESTION_REPEATED,
 };
@@ -169,12 +170,13 @@ struct task_waiter {
 	struct rp_hmap_node by_id; /**< For the first of a ring: a place in task_waits.by_id. */
 	struct timer timer;	   /**< Armed while the request's `wait_ms` is not 0. */
 	struct queue *queue;
-	uint64_t token;
-	uint32_t round; /**< The value of task_waits.round at the last question. */
+	struct rp_hmap_node by_token; /**< The key is the token of the client's request. */
+	uint32_t round;		      /**< The value of task_waits.round at the last question. */
 	uint16_t body_bytes;
+	uint8_t type;	  /**< RP_QUEUE_TASK_GET or RP_QUEUE_TASK_CANCEL. */
 	uint8_t question; /**< An enum question. */
 	bool is_indexed;  /**< `by_id` is linked. */
-	uint8_t body[];	  /**< The body of the waiter's RP_QUEUE_TASK_GET. */
+	uint8_t body[];	  /**< The body of the waiter's command. */
 };
 
 /** What this node knows about a queue's dispatcher. With any change, the waiters ask again. */
@@ -187,7 +189,10 @@ struct task_view {
 /** The waiters of a queue. Exactly the waiters with an open question are on `asking`. */
 struct task_waits {
 	struct rp_list asking, sleeping, woken;
-	struct rp_hmap by_id;
+	/** The postponed waiters. A sync is open exactly while `syncing` has those that it covers.
+	 */
+	struct rp_list syncing, unsynced;
+	struct rp_hmap by_id, by_token;
 	struct task_view view;
 	uint32_t count;
 	uint32_t repeated_count; /**< The open questions of the kind QUESTION_REPEATED. */

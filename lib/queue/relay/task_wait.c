@@ -8,6 +8,7 @@
  * - ring: the sleeping waiters for one id, of which only the first is in task_waits.by_id.
  */
 
+#include <queue/journal.h>
 #include <queue/relay/relay_priv.h>
 #include <queue/relay/task_wait.h>
 
@@ -107,6 +108,7 @@ static void waiter_free(struct rp_queues *qs, struct task_waiter *w)
 
 	ring_leave(r->task_waits, w);
 	rp_list_remove(&w->link);
+	rp_hmap_delete(&r->task_waits->by_token, &w->by_token);
 	queue_timer_set(qs, &w->timer, RP_NEVER);
 	r->task_waits->count--;
 	memory_free(&r->client_memory, w, sizeof(*w) + w->body_bytes);
@@ -117,7 +119,7 @@ static void waiter_complete(
 {
 	struct queue *q = w->queue;
 
-	qs->ops->result(qs->ctx, w->token, result);
+	qs->ops->result(qs->ctx, w->by_token.key, result);
 	waiter_free(qs, w);
 	/* The step frees the table. */
 	if (q->roles->task_waits->count == 0)
@@ -192,8 +194,8 @@ static void on_answer(
 static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum question question)
 {
 	struct task_waits *waits = w->queue->roles->task_waits;
-	void *body = publisher_submit(
-		qs, w->queue, RP_QUEUE_TASK_GET, w->body_bytes, 0, on_answer, (uintptr_t)w);
+	void *body =
+		publisher_submit(qs, w->queue, w->type, w->body_bytes, 0, on_answer, (uintptr_t)w);
 
 	memcpy(body, w->body, w->body_bytes);
 	ring_leave(waits, w);
@@ -215,18 +217,53 @@ static struct rp_task_request request_read(struct rp_span head, struct rp_span r
 	return request;
 }
 
-bool task_wait_is_needed(struct rp_span head, struct rp_span rest)
-{
-	const size_t head_bytes = sizeof(struct rp_task_request);
-	size_t bytes = head.length + rest.length;
-	struct rp_task_request request;
+/* ---- Syncs ---- */
 
-	/* The dispatcher refuses such a body. */
-	if (bytes <= head_bytes || bytes > head_bytes + RP_MESSAGE_KEY_BYTES_MAX)
+/* Returns true if the queue may have a record that this node has not seen yet. */
+static bool may_lack_record(struct rp_queues *qs, struct queue *q)
+{
+	if (!qs->journal || q->durable || q->ownership == OWNERSHIP_LOCAL)
 		return false;
-	request = request_read(head, rest);
-	return request.wait_ms > 0 || (request.flags & RP_TASK_WANT_RESULT);
+	return queue_policy(qs, q)->durability != RP_QUEUE_MEMORY;
 }
+
+/* Begins a sync for the postponed waiters, unless one is open. */
+static void sync_begin(struct rp_queues *qs, struct queue *q)
+{
+	struct task_waits *waits = q->roles->task_waits;
+
+	if (!rp_list_empty(&waits->syncing) || rp_list_empty(&waits->unsynced))
+		return;
+	rp_list_splice_back(&waits->syncing, &waits->unsynced);
+	qs->journal->sync(qs, q);
+}
+
+static void waiter_postpone(struct rp_queues *qs, struct task_waiter *w)
+{
+	w->question = QUESTION_POSTPONED;
+	waiter_move(w, &w->queue->roles->task_waits->unsynced);
+	sync_begin(qs, w->queue);
+}
+
+void task_waits_on_synced(struct rp_queues *qs, struct queue *q, bool is_current)
+{
+	struct task_waits *waits = q->roles->task_waits;
+
+	if (!waits)
+		return;
+	while (!rp_list_empty(&waits->syncing)) {
+		struct task_waiter *w = waiter_of(waits->syncing.next);
+
+		w->question = QUESTION_NONE;
+		if (is_current || q->durable)
+			waiter_wake(qs, w);
+		else
+			waiter_fail(qs, w, RP_Q_NO_DISPATCHER);
+	}
+	sync_begin(qs, q);
+}
+
+/* ---- Requests ---- */
 
 static struct task_waits *waits_new(struct rp_queues *qs, struct queue *q)
 {
@@ -236,10 +273,12 @@ static struct task_waits *waits_new(struct rp_queues *qs, struct queue *q)
 	rp_list_init(&waits->asking);
 	rp_list_init(&waits->sleeping);
 	rp_list_init(&waits->woken);
+	rp_list_init(&waits->syncing);
+	rp_list_init(&waits->unsynced);
 	return waits;
 }
 
-RP_NOINLINE void task_wait_start(struct rp_queues *qs, struct queue *q,
+static struct task_waiter *waiter_new(struct rp_queues *qs, struct queue *q,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	struct roles *r = q->roles;
@@ -249,9 +288,11 @@ RP_NOINLINE void task_wait_start(struct rp_queues *qs, struct queue *q,
 	if (!r->task_waits)
 		r->task_waits = waits_new(qs, q);
 	r->task_waits->count++;
-	*w = (struct task_waiter){
-		.queue = q, .token = request->token, .body_bytes = (uint16_t)request->body_bytes};
+	*w = (struct task_waiter){.queue = q,
+		.type = (uint8_t)request->type,
+		.body_bytes = (uint16_t)request->body_bytes};
 	rp_span_write(rp_span_write(w->body, head), rest);
+	rp_hmap_add(&r->task_waits->by_token, &w->by_token, request->token);
 	rp_list_init(&w->link);
 	rp_list_init(&w->same_id);
 	queue_timer_init(&w->timer, TIMER_TASK_WAIT);
@@ -259,7 +300,48 @@ RP_NOINLINE void task_wait_start(struct rp_queues *qs, struct queue *q,
 	wait_ms = RP_MIN(request_of(w)->wait_ms, RP_TASK_WAIT_MS_MAX);
 	if (wait_ms > 0)
 		queue_timer_set(qs, &w->timer, qs->now_ns + wait_ms * RP_NS_PER_MS);
-	waiter_ask(qs, w, QUESTION_FIRST);
+	return w;
+}
+
+/* Ends the waiter with a token, if any. An open question only becomes the waiter's last. */
+static void wait_end(struct rp_queues *qs, struct queue *q, uint64_t token)
+{
+	struct task_waits *waits = q->roles->task_waits;
+	struct rp_hmap_node *n = waits ? rp_hmap_find(&waits->by_token, token) : NULL;
+	struct task_waiter *w;
+
+	if (!n)
+		return;
+	w = RP_CONTAINER_OF(n, struct task_waiter, by_token);
+	request_of(w)->wait_ms = 0;
+	request_of(w)->flags |= RP_TASK_ONLY_SHORT;
+	if (w->question == QUESTION_NONE)
+		waiter_fail(qs, w, RP_Q_DEADLINE);
+}
+
+RP_NOINLINE enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+{
+	const size_t head_bytes = sizeof(struct rp_task_request);
+	size_t bytes = head.length + rest.length;
+	struct rp_task_request start;
+
+	/* The dispatcher refuses such a body. */
+	if (bytes <= head_bytes || bytes > head_bytes + RP_MESSAGE_KEY_BYTES_MAX)
+		return TASK_WAIT_NEEDLESS;
+	start = request_read(head, rest);
+	if (start.flags & RP_TASK_END_WAIT) {
+		wait_end(qs, q, request->token);
+		return TASK_WAIT_ENDED;
+	}
+	if (may_lack_record(qs, q)) {
+		waiter_postpone(qs, waiter_new(qs, q, request, head, rest));
+		return TASK_WAIT_STARTED;
+	}
+	if (start.wait_ms == 0 && !(start.flags & RP_TASK_WANT_RESULT))
+		return TASK_WAIT_NEEDLESS;
+	waiter_ask(qs, waiter_new(qs, q, request, head, rest), QUESTION_FIRST);
+	return TASK_WAIT_STARTED;
 }
 
 const struct queue *task_wait_timer_queue(struct timer *t)
@@ -342,9 +424,12 @@ void task_waits_free(struct rp_queues *qs, struct queue *q)
 		return;
 	rp_list_splice_back(&waits->woken, &waits->sleeping);
 	rp_list_splice_back(&waits->woken, &waits->asking);
+	rp_list_splice_back(&waits->woken, &waits->syncing);
+	rp_list_splice_back(&waits->woken, &waits->unsynced);
 	while (!rp_list_empty(&waits->woken))
 		waiter_free(qs, waiter_of(waits->woken.next));
 	rp_hmap_free(&waits->by_id);
+	rp_hmap_free(&waits->by_token);
 	memory_free(&q->roles->client_memory, waits, sizeof(*waits));
 	q->roles->task_waits = NULL;
 }

@@ -13,17 +13,29 @@
  * A report may be lost when the stream to the dispatcher is reset, and when the queue gets another
  * dispatcher or ends.
  *
+ * A node that lacks the record of a new durable queue must not deny a confirmed task, and a reader
+ * must not create a queue. A get or a cancellation for a durable queue without a record is
+ * therefore *postponed* until a *sync*, a read barrier in Raft, has brought the record if it
+ * exists.
+ *
  * `q` must have roles. Only the shard's thread may call these functions.
  */
 
 #include <queue/base/directory.h>
 
-/** Returns true if a body of RP_QUEUE_TASK_GET may need more than one question. */
-bool task_wait_is_needed(struct rp_span head, struct rp_span rest);
+/** The ways in which task_wait_submit() deals with a request. */
+enum task_wait_start {
+	TASK_WAIT_NEEDLESS, /**< The request is an ordinary command, which the caller submits. */
+	TASK_WAIT_STARTED,  /**< A waiter calls rp_queue_ops.result() later. */
+	TASK_WAIT_ENDED,    /**< The request had RP_TASK_END_WAIT, and has succeeded. */
+};
 
-/** Starts a waiter for such a request, which rp_queue_ops.result() completes later. */
-void task_wait_start(struct rp_queues *qs, struct queue *q, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest);
+/** Starts a waiter if an RP_QUEUE_TASK_GET or _CANCEL may need more than one question. */
+enum task_wait_start task_wait_submit(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest);
+
+/** Completes journal_ops.sync(). Unless `is_current`, the waiters of that sync fail. */
+void task_waits_on_synced(struct rp_queues *qs, struct queue *q, bool is_current);
 
 /** Wakes the waiters for the task `id`, which has left the queue. */
 void task_waits_on_ended(struct rp_queues *qs, struct queue *q, struct rp_span id);

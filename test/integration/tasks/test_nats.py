@@ -2,6 +2,7 @@
 """Tasks as plain NATS requests and in sessions, across shards and nodes. test/unit/api/nats/task_test.c has the rules."""
 import json
 import os
+import time
 
 import pytest
 
@@ -85,12 +86,19 @@ def test_a_stopping_node_answers_its_waits(start):
 
 def test_reading_an_unknown_task_changes_nothing(start):
     policies = [{"match": "*", "durability": "disk"}]
-    node, = start(make_raft_cluster(1, queues={"policies": policies})).nodes
-    client = connect(node.nats)
-    for verb in ("STATUS", "RESULT", "CANCEL"):
-        assert error_of(ask(client, verb, "a")) == "NOT_FOUND"
-    assert node.keys("/q/") == [] and node.ctl_json("queues")["queues"] == []
-    assert node.ctl_json("copies")["queues"] == []
+    cluster = start(make_raft_cluster(3, queues={"policies": policies}))
+    leader = cluster.leader()
+    follower = cluster.others(leader)[0]
+    writer, reader = connect(leader.nats), connect(follower.nats)
+    for client in (writer, reader):
+        for verb in ("STATUS", "RESULT", "CANCEL"):
+            assert error_of(ask(client, verb, "a")) == "NOT_FOUND"
+    assert leader.keys("/q/") == [] and leader.ctl_json("copies")["queues"] == []
+
+    # A node that may not have the record of a new queue yet still finds a confirmed task.
+    for queue in (f"new-{n}" for n in range(5)):
+        assert not error_of(submit(writer, "a", queue=queue))
+        assert not error_of(ask(reader, "STATUS", "a", queue=queue))
 
 
 def test_rights(start):
@@ -168,6 +176,10 @@ def test_a_worker_keeps_what_it_runs(start, disruption):
     if disruption == "drain":
         assert dispatcher.stop() == 0
     elif disruption != "resume":
+        # A delivery is recorded in the background within a second. A confirmed write commits the earlier records.
+        time.sleep(1)
+        for id_ in ("first", "second"):
+            ask(reader, "SUBMIT", b"", {"Ringpost-Task-Id": id_, "Ringpost-Delay-Ms": 3600000})
         dispatcher.kill()
     if disruption != "failover":
         w.resume(near)

@@ -1082,7 +1082,8 @@ static void an_outcome_on_disk_takes_at_most_150_bytes_besides_its_id(void **sta
 	}
 	cluster_run(c, HOUR_MS * MS);
 	assert_int_equal(get(id_of(7)), RP_Q_NOT_FOUND);
-	assert_int_equal(info().kept_bytes, 0);
+	/* The empty queue has ended, and the reader has not created the queue again. */
+	assert_int_equal(cluster_totals(c, 0).local_queues, 0);
 }
 
 #define ONCE(name, setup)                  \

@@ -121,11 +121,12 @@ static struct rp_span wait_reply(const struct wait *w)
 static void wait_free(struct wait *w)
 {
 	struct rp_nats_conn *conn = w->reader->session.conn;
+	const struct rp_task_ref task = wait_task(w);
 	bool is_asking = w->op.by_token.key != 0;
 
 	if (is_asking)
 		w->reader->fetching_bytes -= w->fetch_bytes;
-	rp_service_abandon(conn->nats->config.service, &w->op);
+	rp_service_end_wait(conn->nats->config.service, &w->op, &task);
 	rp_list_remove(&w->link);
 	nats_charge(conn, -(int64_t)wait_size(w));
 	nats_limit_give(conn, RP_NATS_LIMIT_WAITS, 1);

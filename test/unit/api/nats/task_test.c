@@ -243,6 +243,21 @@ static void waits_end_with_their_client_and_do_not_delay_a_drain(void **state)
 	assert_true(is_closed(c));
 }
 
+static void the_queue_forgets_the_waits_of_a_client_that_has_left(void **state)
+{
+	struct client *c = connect_client();
+	uint64_t before;
+
+	submit(c, "a", "");
+	before = rp_queues_memory_bytes(rig.queues);
+	say(c, "SUB all all\r\n");
+	publish(c, "$RP.TASK.RESULT.q", "a", .reply = "all", .count = 20000);
+	assert_true(rp_queues_memory_bytes(rig.queues) > before + 2 * MIB);
+	hang_up(c);
+	pass_ms(100);
+	assert_true(rp_queues_memory_bytes(rig.queues) < before + MIB);
+}
+
 static void large_results_wait_in_the_queue_for_a_slow_reader(void **state)
 {
 	enum { WAITS = 24 };
@@ -445,6 +460,7 @@ int main(void)
 		DIALOGUE(a_crowd_of_waits_does_not_hold_up_its_connection),
 		DIALOGUE(the_largest_user_loses_a_wait_at_the_limit_of_the_node),
 		DIALOGUE(waits_end_with_their_client_and_do_not_delay_a_drain),
+		DIALOGUE(the_queue_forgets_the_waits_of_a_client_that_has_left),
 		DIALOGUE(large_results_wait_in_the_queue_for_a_slow_reader),
 		DIALOGUE(requests_wait_while_the_service_is_busy),
 		DIALOGUE(a_session_gives_results_and_failures),
