@@ -110,8 +110,9 @@ def measure_durable(args, found):
 
 def page_lines(args, found):
     lines = [__doc__.split('\n\n')[1], '',
-             f"Each worker of Ringpost has {tasks_load.SLOTS} slots. Celery uses Redis with `appendfsync always` as its broker and "
-             f"result backend, and its workers have the options `{' '.join(tasks_load.CELERY_WORKER)}`.", '',
+             f"Each worker of Ringpost has {tasks_load.SLOTS} slots. Celery uses Redis with `appendfsync always` "
+             "as its broker and result backend, "
+             f"and its workers have the options `{' '.join(tasks_load.CELERY_WORKER)}`.", '',
              '| system | tasks a second, asyncio | tasks a second, blocking calls | median ms from submission to result |',
              '|---|---|---|---|',
              '| Ringpost, Python SDK, one copy on disk | %s | %s | %s |'
