@@ -17,6 +17,7 @@
 #include <base/util/edit_distance.h>
 #include <base/util/units.h>
 #include <model/attributes.h>
+#include <queue/task.h>
 
 #include "options.h"
 
@@ -139,7 +140,7 @@ static int u32_parse(const char *name, const char *text, uint32_t min, uint32_t 
 	return rc;
 }
 
-/* Parses a duration, which may have a fraction. The limit keeps it within 64-bit nanoseconds. */
+/* Parses seconds, which may have a fraction. The limit keeps the time within 64-bit nanoseconds. */
 static int seconds_parse(const char *name, const char *text, double *seconds)
 {
 	char *end;
@@ -150,13 +151,14 @@ static int seconds_parse(const char *name, const char *text, double *seconds)
 	return 0;
 }
 
-/* Parses a duration as etcdctl does, such as "5s" or "1m30s". Returns 0 or 2. */
+/* Parses a duration as etcdctl does, such as "5s" or "1m30s", or one in days. Returns 0 or 2. */
 static int duration_parse(const char *name, const char *text, double min_ns, uint64_t *duration_ns)
 {
 	static const struct {
 		const char *name;
 		double ns;
-	} units[] = {{"ns", 1}, {"us", 1e3}, {"ms", 1e6}, {"s", 1e9}, {"m", 60e9}, {"h", 3600e9}};
+	} units[] = {{"ns", 1}, {"us", 1e3}, {"ms", 1e6}, {"s", 1e9}, {"m", 60e9}, {"h", 3600e9},
+		{"d", 86400e9}};
 	const char *rest = text;
 	double ns = 0;
 
@@ -194,6 +196,29 @@ static int delay_parse(const char *name, const char *text, uint32_t *delay_ms)
 	if (ns > UINT32_MAX * RP_NS_PER_MS)
 		return bad_usage("%s: %s is too long; the limit is 49 days", name, text);
 	*delay_ms = (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+	return 0;
+}
+
+/* Parses the attempts of a task. Returns 0 or 2. */
+static int attempts_parse(const char *name, const char *text, uint32_t *attempts)
+{
+	uint64_t wide;
+	int rc = number_parse(name, text, 1, RP_TASK_ATTEMPTS_MAX, &wide);
+
+	*attempts = (uint32_t)wide;
+	return rc;
+}
+
+/* Parses the time for which a queue keeps the outcome of a task. Returns 0 or 2. */
+static int keep_parse(const char *name, const char *text, uint64_t *keep_ns)
+{
+	uint64_t keep_ms;
+
+	if (duration_parse(name, text, 0, keep_ns) != 0)
+		return 2;
+	keep_ms = *keep_ns / RP_NS_PER_MS;
+	if (keep_ms < RP_TASK_KEEP_MS_MIN || keep_ms > RP_TASK_KEEP_MS_MAX)
+		return bad_usage("%s: the time must be from 1s to 366d", name);
 	return 0;
 }
 
@@ -300,9 +325,9 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		return rc;
 	}
 	if (!strcmp(name, "--attempts"))
-		return u32_parse(name, value, 1, &o->attempts);
+		return attempts_parse(name, value, &o->attempts);
 	if (!strcmp(name, "--keep"))
-		return timeout_parse(name, value, &o->keep_ns);
+		return keep_parse(name, value, &o->keep_ns);
 	if (!strcmp(name, "--slots"))
 		return u32_parse(name, value, 1, &o->slots);
 	if (!strcmp(name, "--count"))

@@ -56,6 +56,18 @@ static void request_set_deadline(struct request *r, uint64_t default_timeout_ns)
 	r->deadline_ns = timeout_ns == RP_NEVER ? RP_NEVER : rp_loop_clock_ns() + timeout_ns;
 }
 
+/* Begins a command about the task that the command line names. Returns 0, 1 or 2. */
+static int request_open(struct request *r, struct client *c, uint64_t default_timeout_ns)
+{
+	int rc = request_init(r, c, c->options->argv[1]);
+
+	if (rc != 0)
+		return rc;
+	rc = client_connect(c);
+	request_set_deadline(r, default_timeout_ns);
+	return rc;
+}
+
 static uint64_t request_left_ns(const struct request *r)
 {
 	uint64_t now_ns = rp_loop_clock_ns();
@@ -240,18 +252,6 @@ static int outcome_print(const struct request *r)
 
 /* ---- submit ---- */
 
-/* Checks the options that only a task has. Returns 0 or 2. */
-static int submit_options_check(const struct options *o)
-{
-	uint64_t keep_ms = o->keep_ns / RP_NS_PER_MS;
-
-	if (o->attempts > RP_TASK_ATTEMPTS_MAX)
-		return bad_usage("--attempts: the limit is %d", RP_TASK_ATTEMPTS_MAX);
-	if (o->keep_ns > 0 && (keep_ms < RP_TASK_KEEP_MS_MIN || keep_ms > RP_TASK_KEEP_MS_MAX))
-		return bad_usage("--keep: the time must be from 1s to 366 days");
-	return 0;
-}
-
 /* Prints the confirmation of a submission. Returns 0 or 1. */
 static int submission_print(struct request *r, const Etcdserverpb__PutResponse *m)
 {
@@ -299,7 +299,7 @@ int task_submit_command(struct client *c, const struct options *o)
 
 	uuid_make(uuid);
 	rc = request_init(&r, c, o->task_id ?: uuid);
-	rc = rc ?: submit_options_check(o) ?: settings_format(settings, o);
+	rc = rc ?: settings_format(settings, o);
 	rc = rc ?: queue_check(c, o) ?: value_read(o, &data);
 	if (rc == 0) {
 		request_set_deadline(&r, TIMEOUT_NS);
@@ -317,11 +317,10 @@ int task_status_command(struct client *c, const struct options *o)
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	struct response a;
 	struct request r;
-	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+	int rc = request_open(&r, c, TIMEOUT_NS);
 
 	if (rc != 0)
 		return rc;
-	request_set_deadline(&r, TIMEOUT_NS);
 	q.key = request_key(&r, "");
 	request_call(&r, KV_RANGE, &q.base, &a);
 	rc = request_take_get(&r, &a) ?: task_print(&r);
@@ -376,11 +375,10 @@ static int outcome_fetch(struct request *r)
 int task_result_command(struct client *c, const struct options *o)
 {
 	struct request r;
-	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+	int rc = request_open(&r, c, RP_NEVER);
 
 	if (rc != 0)
 		return rc;
-	request_set_deadline(&r, RP_NEVER);
 	rc = outcome_fetch(&r);
 	json_decref(r.task);
 	return rc;
@@ -392,11 +390,10 @@ int task_cancel_command(struct client *c, const struct options *o)
 	Etcdserverpb__DeleteRangeResponse *m;
 	struct response a;
 	struct request r;
-	int rc = request_init(&r, c, o->argv[1]) ?: client_connect(c);
+	int rc = request_open(&r, c, TIMEOUT_NS);
 
 	if (rc != 0)
 		return rc;
-	request_set_deadline(&r, TIMEOUT_NS);
 	q.key = request_key(&r, "");
 	q.prev_kv = true;
 	request_call(&r, KV_DELETE, &q.base, &a);

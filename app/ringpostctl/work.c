@@ -51,8 +51,7 @@ enum delivery_state {
 	DELIVERY_NEW,	    /**< The next step starts the command, or returns the delivery. */
 	DELIVERY_RUNNING,   /**< The command's output is being sent. */
 	DELIVERY_REPORTING, /**< The outcome or the return is being sent. */
-	DELIVERY_STOPPING,  /**< The delivery is over, and ends as soon as its command has stopped.
-			     */
+	DELIVERY_STOPPING,  /**< The delivery is over, and waits for its command to stop. */
 };
 
 /** What a delivery sends, until the node confirms it. */
@@ -61,8 +60,7 @@ enum request {
 	REQUEST_CHUNK,	  /**< `pending` is the next chunk of a job. */
 	REQUEST_WORD,	  /**< `pending` is for the delivered key itself. */
 	REQUEST_RESULT,	  /**< `result` is for the delivered key. */
-	REQUEST_PROGRESS, /**< Restarts the ack timeout, and claims the delivery after a failover.
-			   */
+	REQUEST_PROGRESS, /**< Restarts the ack timeout, or claims a delivery after a failover. */
 	REQUEST_ACK,
 };
 
