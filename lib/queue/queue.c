@@ -164,10 +164,36 @@ static void abandon_roles(struct rp_queues *qs, struct queue *q)
 	directory_deactivate(qs, q);
 }
 
+/* Logs the loss of the outcomes in memory queues. The node itself reports the lost messages. */
+static void report_lost_outcomes(const struct rp_queues *qs)
+{
+	const struct queue *example = NULL;
+	uint64_t count = 0;
+
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		const struct queue *q = directory_at(qs, i);
+		const struct state *s = q && q->roles ? q->roles->state : NULL;
+
+		if (!s || q->durable || s->backlog.kept == 0)
+			continue;
+		count += s->backlog.kept;
+		example = q;
+	}
+	if (!example)
+		return;
+	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+		"%" PRIu64
+		" outcomes of tasks are lost, including those of queue %.*s: no other node "
+		"took them before this node stopped; give such a queue durability=disk",
+		count, (int)example->name_bytes, example->name);
+}
+
 void rp_queues_destroy(struct rp_queues *qs)
 {
 	if (!qs)
 		return;
+	if (qs->mode == RP_QUEUES_STOPPING)
+		report_lost_outcomes(qs);
 	/* The owner of the policies may have freed the policies, so no cached policy may be used.
 	 */
 	next_policy_version(qs);

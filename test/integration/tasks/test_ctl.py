@@ -39,12 +39,12 @@ def test_results(node):
     assert task(sh, "result", "cat", "a")["result"] == "early"
     assert "already finished" in sh.ctl("task", "cancel", "cat", "a", status=1)
     for data in (b"", b"a\0b\n", os.urandom(1 << 20), b'{"v":1,"ttl_ms":1,"data":"' + b"x" * 300000 + b'"}'):
-        name = sh.ctl("task", "submit", "cat", data=data).strip()
+        name = sh.ctl("task", "submit", "cat", "--keep", "7d", data=data).strip()
         assert sh.ctl("task", "result", "cat", name) == data
 
     for command in ("status", "result", "cancel"):
         assert "has no task" in sh.ctl("task", command, "cat", "unknown", status=1)
-    for options, text in ((["--id", "a/b"], "no slash"), (["--keep", "10ms"], "--keep"), (["--attempts", "70000"], "--attempts")):
+    for options, text in ((["--id", "a/b"], "no slash"), (["--keep", "10ms"], "--keep"), (["--attempts", "0"], "1 to 65535")):
         assert text in sh.ctl("task", "submit", "cat", "x", *options, status=2)
 
 
@@ -157,3 +157,11 @@ def test_failover(raft_cluster):
     assert (reader.stdout.read(), reader.wait(WAIT_S)) == (b"done\n", 0)
     assert (sh.folder / "runs").read_text() == "start\n"
     assert sh.ctl("task", "result", "sh", "late") == b"late\n"
+
+
+def test_a_stop_reports_the_lost_outcomes(node):
+    sh = Shell(node.cluster)
+    sh.ctl("task", "submit", "reports", "x", "--id", "a", "--create")
+    sh.ctl("task", "cancel", "reports", "a")
+    node.stop()
+    assert "1 outcomes of tasks are lost, including those of queue reports" in node.log_text()
