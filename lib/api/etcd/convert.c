@@ -168,8 +168,8 @@ void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys
 void etcd_key_error_text(const struct rp_route_key *k, char *out, size_t size)
 {
 	snprintf(out, size,
-		"%s; expected /q/{queue}, /q/{queue}/p/{key}, /q/{queue}/c/{uuid} or the key of "
-		"a delivered message",
+		"%s; expected /q/{queue}, /q/{queue}/p/{key}, /q/{queue}/t/{id}, "
+		"/q/{queue}/c/{uuid} or the key of a delivered message",
 		rp_key_reason_text(
 			k->kind == RP_KEY_SINK ? RP_KEY_REASON_CLICKHOUSE_CONSUMER : k->reason));
 }

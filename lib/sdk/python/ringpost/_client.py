@@ -169,7 +169,7 @@ class Client:
             data: The task's body.
             id: 1 to 255 bytes without a slash. The default is random. While the queue knows an id, submitting that id
                 returns the existing task and ignores the other arguments.
-            attempts: The number of deliveries after which the task fails.
+            attempts: The number of failed attempts after which the task fails.
             keep: The seconds for which the queue keeps the outcome, from 1 second to 366 days.
             max_bytes: The size limit of the result. The default and the maximum is limits.message_bytes.
             headers, priority, delay, group, affinity: As for stream().
