@@ -26,7 +26,9 @@ bool rp_task_id_is_valid(struct rp_span id)
 
 uint64_t rp_task_user(struct rp_span name)
 {
-	/* Files contain the result. Only an administrator chooses names, so the key is no secret.
+	/*
+	 * The hash is stored in files, so its key must never change. That key needs no secrecy,
+	 * because only an administrator chooses the names of users.
 	 */
 	static const struct rp_hash_key key;
 

@@ -146,8 +146,7 @@ void etcd_call_queue(struct etcd_call *c)
 		b->task_wait_count++;
 	}
 	if (waits_for_task(c) && has_too_many_task_waits(e, b)) {
-		/* The call has not been submitted, so its end must not count as that of a command.
-		 */
+		/* The call was never submitted, so its end must not lower `open_count`. */
 		c->waits = true;
 		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED,
 			"task key: too many gets wait for tasks at this node; get the task without wait_ms, or wait through the NATS listener");

@@ -257,11 +257,16 @@ static bool write_access_refused(
 	const struct rp_kv_delete *d = &op->del;
 	const struct rp_kv_put *p = &op->put;
 
-	if (op->type == RP_KV_OP_DELETE)
-		return access_refused(e, call, RP_API_WRITE, d->key, d->end) ||
-		       (d->prev_kv && access_refused(e, call, RP_API_READ, d->key, d->end));
-	return put_refused(e, call, p) || (p->lease != 0 && lease_refused(e, call, p->lease)) ||
-	       (p->prev_kv && access_refused(e, call, RP_API_READ, p->key, (struct rp_span){0}));
+	if (op->type == RP_KV_OP_DELETE) {
+		if (access_refused(e, call, RP_API_WRITE, d->key, d->end))
+			return true;
+		return d->prev_kv && access_refused(e, call, RP_API_READ, d->key, d->end);
+	}
+	if (put_refused(e, call, p))
+		return true;
+	if (p->lease != 0 && lease_refused(e, call, p->lease))
+		return true;
+	return p->prev_kv && access_refused(e, call, RP_API_READ, p->key, (struct rp_span){0});
 }
 
 /*

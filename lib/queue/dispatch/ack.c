@@ -582,6 +582,17 @@ static bool retry_fits(const struct state *s)
 	       memory_fits(s->memory, sizeof(struct entry), MEMORY_NEW_WORK);
 }
 
+/* Brings a message's summary into memory, or interrupts the command and returns RP_Q_STALL. */
+static enum rp_qstatus await_summary(struct state *s, const struct log_ref *r)
+{
+	bool is_in_memory = state_fetch_summary(s, r, FETCH_ONE);
+
+	if (is_in_memory)
+		return RP_Q_OK;
+	progress_await_read(s, NULL);
+	return RP_Q_STALL;
+}
+
 /*
  * Retries a message that no consumer has. After a failover, the dispatcher may have no trace of
  * the delivery. The message must still hold back its message group and its consumer group as any
@@ -590,16 +601,14 @@ static bool retry_fits(const struct state *s)
 static enum rp_qstatus retry_late(
 	struct state *s, const struct log_ref *r, uint64_t delay_ns, struct error error)
 {
-	bool has_summary;
+	enum rp_qstatus status;
 	struct entry *e;
 
 	if (log_desc(r)->state != DESC_ENTRY && !retry_fits(s))
 		return RP_Q_QUEUE_BUFFERS;
-	has_summary = state_fetch_summary(s, r, FETCH_ONE);
-	if (!has_summary) {
-		progress_await_read(s, NULL);
-		return RP_Q_STALL;
-	}
+	status = await_summary(s, r);
+	if (status != RP_Q_OK)
+		return status;
 	e = backlog_entry(s, r);
 	e->deliveries = RP_MAX(e->deliveries, 1u);
 	if (entry_task(e))
@@ -873,17 +882,16 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 static enum rp_qstatus finish_with_error(
 	struct state *s, const struct log_ref *r, struct error error, bool is_fault)
 {
-	bool has_summary, must_park;
+	enum rp_qstatus status;
+	bool must_park;
 	struct entry *e;
 
 	/* The command is a repetition, or is late for a message that has failed too often. */
 	if (message_is_parked(r))
 		return RP_Q_OK;
-	has_summary = state_fetch_summary(s, r, FETCH_ONE);
-	if (!has_summary) {
-		progress_await_read(s, NULL);
-		return RP_Q_STALL;
-	}
+	status = await_summary(s, r);
+	if (status != RP_Q_OK)
+		return status;
 	e = backlog_entry(s, r);
 	must_park = e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s);
 	entry_keep_error(e, error);

@@ -177,7 +177,7 @@ static bool fits_easily(const struct state *s, uint32_t count, uint64_t bytes)
 	if ((uint64_t)log->live + count > state_depth_limit(s) || log->bytes + bytes > bytes_max)
 		return false;
 	/* Running tasks may have reserved a part of the limit. */
-	if (s->tasks)
+	if (s->tasks && s->tasks->reserved_bytes > 0)
 		return false;
 	return memory_fits_node(
 		s->memory, bytes + count * sizeof(struct log_desc), MEMORY_NEW_WORK);

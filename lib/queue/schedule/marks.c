@@ -247,8 +247,7 @@ static void restore_entry(
 	work_spend(s->qs, RESTORE_ENTRY_WORK);
 }
 
-/* Returns the wait of a message in a borrowed log. Only a plain message that is not parked waits.
- */
+/* Returns the wait of a message in a borrowed log. A job or a parked message has none. */
 static union mark_wait stored_wait(const struct log_ref *r)
 {
 	const struct log_desc *desc = log_desc(r);

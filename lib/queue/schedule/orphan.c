@@ -58,7 +58,7 @@ void orphan_adopt(struct consumer *c, struct entry *e)
 	rp_list_push_front(&c->runs, &run->link);
 	run->since_ns = qs->now_ns + left_ns - timeout_ns;
 	run->extended = true;
-	/* The recorded event says nothing once the client has events of this dispatcher. */
+	/* The mark must lose the old dispatcher's event number, which a resume could misread. */
 	entry_record(e);
 	/* A search for ack timeouts that is under way would miss the run. */
 	c->timeout_cursor = NULL;

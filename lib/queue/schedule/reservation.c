@@ -224,8 +224,7 @@ bool reservation_fits_task(const struct state *s, const struct log_ref *r)
 	/* A task whose `max_bytes` is too large for the limits runs alone. */
 	if (has_outcome_space(s, (struct outcome_space){0}))
 		return true;
-	/* So does a task in a queue that waiting messages have filled, and that no expiry would
-	 * empty. */
+	/* If waiting messages have filled the queue, only running a task can free any space. */
 	return b->kept_bytes <= b->log.bytes - b->kept_bytes;
 }
 
