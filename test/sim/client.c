@@ -13,7 +13,6 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <queue/service.h>
 
 #include "sim_priv.h"
 
@@ -22,7 +21,7 @@
 /* The header that carries a job's key, because an inbox chooses the message key. */
 #define KEY_HEADER "key"
 
-enum request_kind { REQUEST_COMMAND, REQUEST_JOB, REQUEST_RESPONSE };
+enum request_kind { REQUEST_COMMAND, REQUEST_JOB, REQUEST_RESPONSE, REQUEST_TASK, REQUEST_VERDICT };
 
 struct request {
 	struct rp_list link;
@@ -36,7 +35,10 @@ struct request {
 	struct rp_response response;
 	uint32_t freed_attempt; /* See struct sim_response. */
 	uint8_t uuid[RP_UUID_BYTES];
+	struct sim_task_request task;
+	struct rp_verdict verdict;
 	struct sim_result result;
+	uint8_t *report_bytes; /* The memory of result.report, or NULL. */
 	char queue[NAME_BYTES];
 	struct rp_span body;
 	uint8_t bytes[];
@@ -151,16 +153,28 @@ static bool accepts_clients(const struct sim_node *n)
 
 /* ---- Requests ---- */
 
+/* Decodes the report about a task into the request's own memory. */
+static void keep_report(struct request *r, struct rp_queue_result result)
+{
+	r->report_bytes = allocate(result.data.length + 1);
+	rp_span_write(r->report_bytes, result.data);
+	result.data.data = r->report_bytes;
+	r->result.status = rp_task_result_read(&r->result.report, &result);
+}
+
 static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct request *r = RP_CONTAINER_OF(op, struct request, operation);
 	bool whole = result->status == RP_Q_OK && result->count == 0;
-	bool removes = r->command.type == RP_QUEUE_ACK || r->command.type == RP_QUEUE_DISCARD;
+	bool removes = r->command.type == RP_QUEUE_ACK || r->command.type == RP_QUEUE_DISCARD ||
+		       r->command.type == RP_QUEUE_FINISH;
 
 	r->result = (struct sim_result){.status = result->status,
 		.deleted = whole && removes,
 		.count = result->count,
 		.message_id = whole ? result->first_id : 0};
+	if (r->kind == REQUEST_TASK && r->task.type != RP_QUEUE_TASK_SUBMIT)
+		keep_report(r, *result);
 	rp_list_remove(&r->link);
 	rp_list_push_back(&r->node->clients.answered, &r->link);
 	wake(r->node, r->node->sim->now_ns + RP_NS_PER_US);
@@ -297,14 +311,60 @@ int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	return 0;
 }
 
-int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id)
+static int purge(struct sim_node *n, const char *queue, struct rp_queue_purge range)
 {
-	const struct rp_queue_purge range = {id, id ? id + 1 : UINT64_MAX, RP_QUEUE_REQUEUE_PARKED};
-	struct request *r = request_new(&s->nodes[node], RP_QUEUE_PURGE, queue, sizeof(range), 0);
+	struct request *r = request_new(n, RP_QUEUE_PURGE, queue, sizeof(range), 0);
 
 	if (!r)
 		return -ENOTCONN;
 	memcpy(r->bytes, &range, sizeof(range));
+	return 0;
+}
+
+int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id)
+{
+	const struct rp_queue_purge range = {id, id ? id + 1 : UINT64_MAX, RP_QUEUE_REQUEUE_PARKED};
+
+	return purge(&s->nodes[node], queue, range);
+}
+
+int sim_purge_outcomes(struct sim *s, unsigned node, const char *queue)
+{
+	const struct rp_queue_purge range = {0, UINT64_MAX, RP_QUEUE_REMOVE_OUTCOMES};
+
+	return purge(&s->nodes[node], queue, range);
+}
+
+int sim_ask_task(struct sim *s, unsigned node, const struct sim_task_request *task, uint64_t token)
+{
+	struct request *r =
+		request_new(&s->nodes[node], task->type, task->queue, task->value.length, token);
+
+	if (!r)
+		return -ENOTCONN;
+	r->kind = REQUEST_TASK;
+	r->task = *task;
+	rp_span_write(r->bytes, task->value);
+	return 0;
+}
+
+int sim_report(struct sim *s, unsigned node, const char *queue, const struct rp_verdict *verdict,
+	uint64_t token)
+{
+	bool is_final = verdict->kind == RP_VERDICT_RESULT || verdict->kind == RP_VERDICT_FAILURE;
+	struct rp_span body =
+		verdict->kind == RP_VERDICT_RESULT ? verdict->result : verdict->reason;
+	/* The service chooses the command. The type only tells on_result() what has happened. */
+	struct request *r = request_new(&s->nodes[node],
+		is_final ? RP_QUEUE_FINISH : RP_QUEUE_RETRY, queue, body.length, token);
+
+	if (!r)
+		return -ENOTCONN;
+	r->kind = REQUEST_VERDICT;
+	r->verdict = *verdict;
+	r->verdict.queue = r->command.name;
+	r->verdict.result = r->verdict.reason = r->body;
+	rp_span_write(r->bytes, body);
 	return 0;
 }
 
@@ -416,6 +476,20 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 	return &request;
 }
 
+static int ask_task(struct rp_service *service, struct request *r)
+{
+	struct sim_task_request *task = &r->task;
+	const struct rp_task_ref ref = {
+		r->command.name, text(task->id), task->user, task->reads_all};
+
+	if (task->type == RP_QUEUE_TASK_SUBMIT)
+		return rp_service_submit_task(
+			service, &r->operation, &ref, &task->fields, r->body, NULL);
+	if (task->type == RP_QUEUE_TASK_CANCEL)
+		return rp_service_cancel_task(service, &r->operation, &ref);
+	return rp_service_get_task(service, &r->operation, &ref, task->wait_ms, task->wants);
+}
+
 static int submit(struct rp_service *service, struct request *r)
 {
 	switch (r->kind) {
@@ -425,6 +499,10 @@ static int submit(struct rp_service *service, struct request *r)
 	case REQUEST_RESPONSE:
 		return rp_service_respond(
 			service, &r->operation, r->command.name, r->uuid, &r->response);
+	case REQUEST_TASK:
+		return ask_task(service, r);
+	case REQUEST_VERDICT:
+		return rp_service_report(service, &r->operation, &r->verdict);
 	case REQUEST_COMMAND:
 		break;
 	}
@@ -482,8 +560,11 @@ static void answer_requests(
 		rp_service_abandon(n->clients.services[shard_of(n, r->queue)], &r->operation);
 		if (status != RP_Q_OK)
 			r->result = (struct sim_result){.status = status};
-		if (notify && hooks->answered)
+		if (notify && r->kind == REQUEST_TASK)
+			hooks->task_answered(hooks->ctx, r->token, &r->result);
+		else if (notify && hooks->answered)
 			hooks->answered(hooks->ctx, n->index, r->token, &r->result);
+		free(r->report_bytes);
 		free(r);
 	}
 }

@@ -27,6 +27,8 @@
 #include <node/broker/catalog_feed.h>
 #include <node/shard/engine.h>
 #include <queue/check/pace.h>
+#include <queue/service.h>
+#include <queue/task.h>
 
 #define SIM_NODES_MAX 9
 #define SIM_SHARDS_MAX 4
@@ -84,9 +86,11 @@ struct sim_options {
 /** The result of a client's request. */
 struct sim_result {
 	enum rp_qstatus status;
-	uint32_t deleted;    /**< The number of messages that an ack has removed. */
-	uint32_t count;	     /**< For RP_Q_GAP, the number of chunks that the job has. */
+	uint32_t deleted; /**< The number of messages that an ack has removed. */
+	/** For RP_Q_GAP, the number of chunks that the job has. For a known task's id, 1. */
+	uint32_t count;
 	uint64_t message_id; /**< The id of a message that a put has stored, or 0 if unknown. */
+	struct rp_task_report report; /**< The answer about a task, valid during the hook. */
 };
 
 /** A message or a job for a consumer, or a chunk for a requester. */
@@ -141,6 +145,8 @@ struct sim_hooks {
 	void *ctx;
 	/** A request has its result. A crash of the node gives RP_Q_UNREACHABLE. */
 	void (*answered)(void *ctx, unsigned node, uint64_t token, const struct sim_result *a);
+	/** Takes the place of answered() for the requests of sim_ask_task(). */
+	void (*task_answered)(void *ctx, uint64_t token, const struct sim_result *a);
 	/** A message was written to `consumer`. The spans are valid during the call. */
 	void (*delivered)(
 		void *ctx, unsigned node, uint64_t consumer, const struct sim_delivery *d);
@@ -279,6 +285,28 @@ int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id);
 
 /** Removes a queue with all its messages. */
 int sim_remove(struct sim *s, unsigned node, const char *queue, uint64_t token);
+
+/** A request of a task's submitter or reader. Only the strings and the attributes are borrowed. */
+struct sim_task_request {
+	enum rp_queue_command type; /**< RP_QUEUE_TASK_SUBMIT, _GET or _CANCEL. */
+	const char *queue, *user;
+	char id[16];
+	bool reads_all;
+	uint32_t wait_ms;	 /**< For a get. */
+	uint8_t wants;		 /**< For a get. */
+	struct rp_fields fields; /**< For a submission. */
+	struct rp_span value;	 /**< For a submission. */
+};
+
+/** Submits, reads or cancels a task. hooks.task_answered receives the result. */
+int sim_ask_task(struct sim *s, unsigned node, const struct sim_task_request *task, uint64_t token);
+
+/** Frees the kept outcomes of a queue's tasks, as an operator does. */
+int sim_purge_outcomes(struct sim *s, unsigned node, const char *queue);
+
+/** Sends a worker's report. The function ignores verdict->queue, and borrows the code. */
+int sim_report(struct sim *s, unsigned node, const char *queue, const struct rp_verdict *verdict,
+	uint64_t token);
 
 /** Submits a job whose chunks go to the queue `reply_to`. The job is copied. */
 int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const char *reply_to,

@@ -15,8 +15,6 @@
 #define RECOVERY_NS (8 * SEC)
 /* A dispatcher that is cut off still delivers until that dispatcher notices, or thaws. */
 #define STALE_NS (20 * SEC)
-/* Otherwise only a delivery that was already on its way can follow an ack. */
-#define IN_FLIGHT_NS (100 * MS)
 /* The default of repl.sync_s with its jitter, within which every pair of nodes compares its keys.
  */
 #define ANTI_ENTROPY_NS (35 * SEC)
@@ -25,8 +23,6 @@
 /* By default, and under the limits that the definitions set. */
 #define POISON_CRASHES_MAX 3
 #define SUSPECT_CRASHES 2
-
-#define EXPECT(condition, ...) ((condition) ? (void)0 : checker_fail(__VA_ARGS__))
 
 static struct checker {
 	unsigned violations;
@@ -95,19 +91,24 @@ static bool is_job(const struct message *m)
 	return m->queue->content == CONTENT_JOBS;
 }
 
+static bool is_task(const struct message *m)
+{
+	return m->attempts > 0;
+}
+
 static bool is_sick_pool(const struct queue *q)
 {
 	return scenario.has_sick_workers && q == scenario.jobs;
 }
 
-static bool is_undisturbed(const struct message *m)
+bool checker_is_undisturbed(const struct message *m)
 {
 	return checker_is_calm_since(m->put_ns) && !m->meets_removal;
 }
 
 static bool is_strict(const struct message *m)
 {
-	return is_undisturbed(m) && !m->meets_late;
+	return checker_is_undisturbed(m) && !m->meets_late;
 }
 
 static struct queue_history *history_of(const struct queue *q)
@@ -115,13 +116,49 @@ static struct queue_history *history_of(const struct queue *q)
 	return &checker.queues[q - scenario.queues];
 }
 
+bool checker_is_remembered(const struct message *m)
+{
+	return checker_is_undisturbed(m) || (is_durable(m) && !m->meets_removal);
+}
+
+struct milestone checker_milestone(const struct message *m)
+{
+	return (struct milestone){now_ns(), world_epoch(m->queue)};
+}
+
+bool checker_is_behind(unsigned node, const struct message *m, struct milestone milestone)
+{
+	struct rp_queue_info info = {0};
+
+	if (checker_is_undisturbed(m))
+		return false;
+	/* The events in a socket still arrive after a crash. */
+	if (world_is_up(node))
+		rp_queue_info(world_engine(node, m->queue), span_of(m->queue->name), &info);
+	return info.epoch < milestone.epoch;
+}
+
+bool checker_had_deliveries_max(const struct queue *q)
+{
+	return history_of(q)->may_park;
+}
+
+bool checker_meets_reload(const struct message *m)
+{
+	return checker.limits_until_ns > m->put_ns;
+}
+
+unsigned checker_lying_nodes(void)
+{
+	return checker.lying;
+}
+
 static void meet_removal(struct message *m)
 {
 	m->meets_removal = m->may_be_gone = true;
 }
 
-/* Returns the message with a key, or NULL. */
-static struct message *message_of(struct rp_span key)
+struct message *checker_message(struct rp_span key)
 {
 	char text[16] = "";
 	unsigned long number;
@@ -173,7 +210,7 @@ static void set_id(struct message *m, uint64_t id)
 	/* The dispatcher of a removed queue works until its Raft member learns of the removal. */
 	if (rp_route_idx_epoch(id) <= history_of(m->queue)->removed_epoch && !is_strict(m))
 		meet_removal(m);
-	EXPECT(!m->id || m->id == id || !is_durable(m),
+	EXPECT(!m->id || m->id == id || !is_durable(m) || m->meets_removal,
 		"G3: message %u was stored twice despite dedup_s", m->number);
 	m->id = id;
 }
@@ -257,8 +294,11 @@ static void check_depth(const struct message *put)
 static void on_converted(const char *queue, enum rp_queue_durability durability)
 {
 	FOR_MESSAGES (m) {
-		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed || m->may_leave ||
+		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed ||
 			m->promised.durability >= durability)
+			continue;
+		/* A task leaves an outcome, which is converted too. */
+		if (m->may_leave && !is_task(m))
 			continue;
 		counts.backlog_converted += !is_durable(m) && !m->may_be_gone;
 		counts.backlog_moved += is_durable(m);
@@ -342,6 +382,9 @@ void checker_on_removal_result(const struct queue *q, unsigned node, bool succee
 	FOR_MESSAGES (m) {
 		if (checker.has_removal_barrier || m->queue != q || !m->confirmed ||
 			m->confirmed_ns >= checker.removal_ns || m->removed_ns)
+			continue;
+		/* A repeated submission may come after the removal, and create the task anew. */
+		if (is_task(m) && m->puts > 1)
 			continue;
 		counts.messages_removed += !m->may_leave && !is_job(m);
 		m->removed_ns = now_ns();
@@ -462,7 +505,7 @@ void checker_on_started(unsigned node)
 
 static void excuse_message(void *ctx, const struct rp_queue_message_info *info)
 {
-	struct message *m = message_of(info->message.key);
+	struct message *m = checker_message(info->message.key);
 
 	if (m && !is_durable(m) && info->job_id == 0)
 		m->may_be_gone = true;
@@ -653,7 +696,7 @@ static bool must_precede(const struct message *earlier, const struct message *m)
 	return earlier->confirmed && earlier->confirmed_ns < m->put_ns &&
 	       !earlier->attributes.delay_ms && !earlier->park_sent &&
 	       !history_of(m->queue)->may_park && !earlier->meets_removal && !m->meets_removal &&
-	       (is_undisturbed(earlier) || (is_durable(earlier) && is_durable(m)));
+	       (checker_is_undisturbed(earlier) || (is_durable(earlier) && is_durable(m)));
 }
 
 /* The order of a durable queue's groups survives every failure, but their limit does not. */
@@ -690,7 +733,7 @@ static void check_pending_order(const struct message *m)
 			"G4: message %u has overtaken message %u despite pending_max", m->number,
 			other->number);
 	}
-	counts.ordered_failures += is_durable(m) && !is_undisturbed(m);
+	counts.ordered_failures += is_durable(m) && !checker_is_undisturbed(m);
 }
 
 static void check_job_delivery(const struct message *m, unsigned consumer)
@@ -723,18 +766,56 @@ static bool was_stalled(unsigned consumer, const struct sim_delivery *d)
 
 /*
  * A delivery waits at the node of a consumer that has stalled. Meanwhile a late ack can remove the
- * message, and after a failure so can the ack of the consumer that has got the message next.
+ * message, and after a failure so can the ack of the consumer that has got the message next. A task
+ * can also be cancelled, or time out.
  */
 static bool was_overtaken_by_ack(
 	const struct message *m, unsigned consumer, const struct sim_delivery *d)
 {
-	return was_stalled(consumer, d) && (m->meets_late || !is_strict(m));
+	return was_stalled(consumer, d) && (!is_strict(m) || is_task(m));
+}
+
+/* Returns true if the dispatcher must have known of a milestone when it made a delivery. */
+static bool follows(const struct message *m, unsigned consumer, unsigned node,
+	const struct sim_delivery *d, struct milestone milestone)
+{
+	if (milestone.at_ns == 0 || !checker_is_remembered(m) || m->unparked)
+		return false;
+	if (d->arrived_ns < milestone.at_ns + IN_FLIGHT_NS || was_stalled(consumer, d))
+		return false;
+	return !checker_is_behind(node, m, milestone);
+}
+
+/* Returns the number of failed deliveries after which no node may deliver a message, or 0. */
+static uint32_t delivery_limit(const struct message *m)
+{
+	return is_task(m) ? m->attempts : m->deliveries_max;
+}
+
+/* The time of a retry and the last permitted delivery are as durable as the message. */
+static void check_delivery_state(
+	struct message *m, unsigned consumer, unsigned node, const struct sim_delivery *d)
+{
+	uint32_t limit = delivery_limit(m);
+
+	if (follows(m, consumer, node, d, m->retried)) {
+		EXPECT(d->arrived_ns + MS >= m->retry_due_ns,
+			"G11: message %u was delivered %" PRIu64 " ms before the time of its retry",
+			m->number, (uint64_t)((m->retry_due_ns - d->arrived_ns) / MS));
+		counts.retries_kept += world_epoch(m->queue) > m->retried.epoch;
+	}
+	EXPECT(limit == 0 || !follows(m, consumer, node, d, m->last_delivery),
+		"G11: message %u was delivered beyond its last permitted delivery", m->number);
+	if (m->refusals + 1 != limit || d->attempt < limit || m->last_delivery.at_ns)
+		return;
+	m->last_delivery = checker_milestone(m);
+	counts.last_deliveries += is_durable(m);
 }
 
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d)
 {
-	struct message *m = message_of(d->key);
+	struct message *m = checker_message(d->key);
 
 	if (!m || m->queue != q || d->value.length != m->length ||
 		memcmp(d->value.data, checker_value(m), m->length) != 0) {
@@ -745,7 +826,8 @@ struct message *checker_on_delivery(
 		m->number, d->attempt, consumer, node, d->message_id, d->revision);
 	EXPECT(m->maybe_stored || m->put_open,
 		"G1: message %u was delivered, but its put was refused", m->number);
-	EXPECT(node == m->node || !(was_isolated(node, m) || was_isolated(m->node, m)),
+	EXPECT(node == m->node || m->puts > 1 ||
+			!(was_isolated(node, m) || was_isolated(m->node, m)),
 		"message %u has crossed a zone boundary", m->number);
 	EXPECT(m->unparked || !is_too_late(m, d, m->parked_ns),
 		"G1: message %u was delivered while it was parked", m->number);
@@ -758,6 +840,8 @@ struct message *checker_on_delivery(
 		"message %u was delivered after the removal of its queue", m->number);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
+	else
+		check_delivery_state(m, consumer, node, d);
 	if (is_strict(m))
 		check_strict_delivery(m, d);
 	check_group(m);
@@ -811,11 +895,28 @@ void checker_on_requeued(struct message *m)
 {
 	if (is_durable(m) && !is_job(m) && !m->requeued_ns)
 		m->requeued_ns = now_ns();
-	if (++m->refusals != m->deliveries_max || !is_strict(m) || is_job(m))
+	m->refusals++;
+	if (m->refusals != delivery_limit(m) || !checker_is_remembered(m) || is_job(m))
 		return;
-	NOTE("message %u has reached deliveries_max", m->number);
+	NOTE("message %u has reached its limit of deliveries", m->number);
 	counts.exhausted++;
 	m->parked_ns = now_ns();
+}
+
+void checker_on_late_retry(struct message *m, unsigned consumer)
+{
+	checker_on_requeue(m, consumer);
+	/* The request may replace the time of any other retry, at any moment from now on. */
+	m->late_retries++;
+	m->retried = (struct milestone){0};
+}
+
+void checker_on_retried(struct message *m, uint64_t due_ns, bool is_late)
+{
+	if (m->late_retries > (is_late ? 1 : 0))
+		return;
+	m->retried = checker_milestone(m);
+	m->retry_due_ns = due_ns;
 }
 
 void checker_on_park(struct message *m, unsigned consumer)
@@ -848,6 +949,9 @@ void checker_on_consumer_lost(unsigned consumer)
 	FOR_MESSAGES (m) {
 		m->released |= m->attempt > 0 && m->consumer == consumer;
 		m->job.may_fail |= m->attempt > 0 && m->consumer == consumer;
+		/* The crash does not count if the consumer had other messages too. */
+		if (m->consumer == consumer && delivery_limit(m) > 1)
+			m->last_delivery = (struct milestone){0};
 	}
 }
 
@@ -953,7 +1057,7 @@ static bool may_fail(const struct message *m)
 		return true;
 	/* A job without a known delivery may have been in the socket of a worker that was lost. */
 	return (m->attempt == 0 && checker.lost_ns + IN_FLIGHT_NS > m->put_ns) || m->job.may_fail ||
-	       !is_strict(m) || checker.limits_until_ns > m->put_ns;
+	       !is_strict(m) || checker_meets_reload(m);
 }
 
 static void on_job_failed(struct message *m, const struct sim_delivery *d)
@@ -976,7 +1080,7 @@ static void on_job_failed(struct message *m, const struct sim_delivery *d)
 
 void checker_on_chunk(const struct sim_delivery *d)
 {
-	struct message *m = message_of(d->key);
+	struct message *m = checker_message(d->key);
 	struct job_history *job = m ? &m->job : NULL;
 
 	if (!m || !is_job(m)) {
@@ -1134,7 +1238,7 @@ void checker_check_end(void)
 				m->job.state == JOB_SUCCEEDED ||
 				(is_job(m) && !is_open_probe(m) && !is_strict(m)),
 			"G8: message %u makes no progress", m->number);
-		EXPECT(is_job(m) || !m->confirmed || m->acked || m->may_be_gone,
+		EXPECT(is_job(m) || is_task(m) || !m->confirmed || m->acked || m->may_be_gone,
 			"G1, G5: message %u of %s was confirmed, and %s", m->number, m->queue->name,
 			m->attempt == 0 ? "never delivered" : "never acked");
 	}

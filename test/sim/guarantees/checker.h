@@ -21,6 +21,12 @@
 /** The code with which a worker fails a job. */
 #define WORKER_CODE "OUT_OF_PIZZA"
 
+/** Without a failure, a frame is on its way for less than this time. */
+#define IN_FLIGHT_NS (100 * MS)
+
+/** Reports a violation unless a condition is true. */
+#define EXPECT(condition, ...) ((condition) ? (void)0 : checker_fail(__VA_ARGS__))
+
 /** The part of a message's history that only a job has. */
 struct job_history {
 	bool has_inbox;
@@ -37,14 +43,22 @@ struct job_history {
 	enum { JOB_OPEN, JOB_SUCCEEDED, JOB_FAILED, JOB_ABANDONED } state;
 };
 
-/** The history of a message. Only the checker writes the fields. */
+/** The moment from which a client has known something about a message. */
+struct milestone {
+	uint64_t at_ns; /**< 0 before that moment. */
+	uint32_t epoch; /**< The epoch in the queue's record at that time, or 0. */
+};
+
+/** The history of a message. Only the checker and outcomes.c write the fields. */
 struct message {
 	unsigned number; /**< The key of the message, and the seed of its value. */
 	const struct queue *queue;
 	uint32_t length;
 	unsigned group; /**< The number of the message group, or 0. */
 	struct rp_attributes attributes;
-	unsigned node; /**< The node of the first put. */
+	uint16_t
+		attempts; /**< The limit of a task, or 0. outcomes.h has the rest of its history. */
+	unsigned node;	  /**< The node of the first put. */
 	uint64_t put_ns;
 	unsigned puts;
 	/** What the policy has promised to the put, or what a conversion has achieved since. */
@@ -68,7 +82,12 @@ struct message {
 	bool may_be_gone;
 	/** A consumer has settled the message late, and may have taken it from another consumer. */
 	bool meets_late;
-	unsigned refusals; /**< The confirmed rejects and retries. */
+	unsigned refusals;     /**< The confirmed rejects and retries. */
+	unsigned late_retries; /**< The late retries that have been sent. */
+	struct milestone
+		retried; /**< The confirmation of the last retry, if its time is binding. */
+	uint64_t retry_due_ns;
+	struct milestone last_delivery; /**< The arrival of the last permitted delivery. */
 	bool park_sent;
 	uint64_t parked_ns;   /**< When the parking was confirmed, or 0. */
 	uint64_t requeued_ns; /**< The first confirmed retry or reject in a durable queue, or 0. */
@@ -90,6 +109,30 @@ __attribute__((format(printf, 1, 2))) void checker_fail(const char *format, ...)
 
 /** Returns true if the seed has had a violation. */
 bool checker_has_failed(void);
+
+/** Returns the message with a key, or NULL. */
+struct message *checker_message(struct rp_span key);
+
+/** Returns true if no failure and no removal has overlapped the life of a message. */
+bool checker_is_undisturbed(const struct message *m);
+
+/** Returns true if the queue must remember everything that it has confirmed about a message. */
+bool checker_is_remembered(const struct message *m);
+
+/** Returns the present moment of a message's queue. */
+struct milestone checker_milestone(const struct message *m);
+
+/** Returns true if `node` may still use a dispatcher that was replaced before a milestone. */
+bool checker_is_behind(unsigned node, const struct message *m, struct milestone milestone);
+
+/** Returns true if a queue has had a deliveries_max. */
+bool checker_had_deliveries_max(const struct queue *q);
+
+/** Returns true if a reload may have lowered the limits of a node during a message's life. */
+bool checker_meets_reload(const struct message *m);
+
+/** Returns a bit for each node whose logs may have lost synced writes without a trace. */
+unsigned checker_lying_nodes(void);
 
 /* ---- Reports of the faults and of the world ---- */
 
@@ -174,6 +217,12 @@ void checker_on_requeue(struct message *m, unsigned consumer);
 
 /** Reports that a reject or a retry has been confirmed. */
 void checker_on_requeued(struct message *m);
+
+/** Reports that a consumer retries a message that the consumer may have lost. */
+void checker_on_late_retry(struct message *m, unsigned consumer);
+
+/** Reports a confirmed retry, which the consumer has asked for with the time `due_ns` or later. */
+void checker_on_retried(struct message *m, uint64_t due_ns, bool is_late);
 
 /** Reports that a consumer parks a message, which must not have been parked before. */
 void checker_on_park(struct message *m, unsigned consumer);

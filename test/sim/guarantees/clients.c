@@ -7,6 +7,8 @@
 #include "checker.h"
 #include "clients.h"
 #include "definitions.h"
+#include "outcomes.h"
+#include "tasks.h"
 #include "workers.h"
 #include "world.h"
 
@@ -16,6 +18,7 @@
 /* The longest time from a failure to a late request. */
 #define LATE_NS (30 * SEC)
 #define LATE_POLL_NS (100 * MS)
+#define PROGRESS_NS (2 * SEC)
 #define STUCK_POLL_NS (100 * MS)
 /* The further jobs that a scenario with sick workers submits. */
 #define POOL_JOBS_MAX 300
@@ -41,6 +44,7 @@ struct action {
 	enum {
 		ACTION_PUT,
 		ACTION_ACK,
+		ACTION_FINISH,
 		ACTION_REQUEUE,
 		ACTION_RETURN,
 		ACTION_PARK,
@@ -59,6 +63,9 @@ struct action {
 	/* The action goes on even if its consumer has lost the message. */
 	bool is_late;
 	enum rp_queue_command late_command; /* The open request of ACTION_SETTLE_LATE. */
+
+	uint64_t retry_ns;  /* The time that the open request asks for, if it is a retry; or 0. */
+	struct offer offer; /* What ACTION_FINISH reports. */
 
 	uint32_t attempt;
 	uint32_t confirmed; /* The number of chunks that the reply stream has. */
@@ -190,6 +197,10 @@ static void put_new(const struct queue *q, unsigned node, unsigned reserve)
 	if (q == scenario.jobs && !requesters_are_connected())
 		return;
 	m = checker_new_message(q, length, reserve);
+	if (m && q->has_tasks && (q->sheds_tasks || !one_in(4))) {
+		tasks_submit(m, node);
+		return;
+	}
 	a = m ? action_new((struct action){.step = ACTION_PUT, .message = m}) : NULL;
 	if (a && q == scenario.jobs)
 		submit_job(a, node);
@@ -257,6 +268,7 @@ bool clients_fill_slots(void)
 void clients_set_load(bool on)
 {
 	clients.loaded = on;
+	tasks_set_load(on);
 	produce(NULL);
 	if (!scenario.has_sick_workers)
 		return;
@@ -268,6 +280,7 @@ void clients_burst(void)
 {
 	for (uint64_t i = 1 + random_below(4); i > 0; i--)
 		after(random_below(6 * MS), put_some, NULL);
+	tasks_burst();
 }
 
 void clients_probe(void)
@@ -659,10 +672,15 @@ static void settle_late(struct action *a, unsigned node)
 	a->late_command = commands[random_below(RP_ARRAY_SIZE(commands))];
 	NOTE("message %u: consumer %u sends the late command %d with a delay of %u ms at node %u",
 		a->message->number, a->consumer->number, a->late_command, delay_ms, node);
+	a->retry_ns = now_ns() + delay_ms * MS;
 	if (a->late_command == RP_QUEUE_RETRY)
-		checker_on_requeue(a->message, a->consumer->number);
+		checker_on_late_retry(a->message, a->consumer->number);
 	else if (a->late_command != RP_QUEUE_EXTEND)
 		checker_on_ack(a->message);
+	if (a->late_command == RP_QUEUE_ACK)
+		outcomes_on_offer(a->message, EMPTY_RESULT);
+	else if (a->late_command == RP_QUEUE_DISCARD)
+		outcomes_on_rejection(a->message);
 	sim_settle_late(scenario.sim, node, a->consumer->queue->name, a->late_command, a->id,
 		delay_ms, (uintptr_t)a);
 }
@@ -676,6 +694,10 @@ static void on_late_result(struct action *a, const struct sim_result *result)
 		sim_status_name(result->status));
 	if (a->late_command == RP_QUEUE_ACK || a->late_command == RP_QUEUE_DISCARD)
 		checker_on_ack_result(a->message, result, false);
+	if (a->late_command == RP_QUEUE_ACK)
+		outcomes_on_offer_result(a->message, EMPTY_RESULT, result);
+	if (a->late_command == RP_QUEUE_RETRY && succeeded)
+		checker_on_retried(a->message, a->retry_ns, /* is_late= */ true);
 	counts.late_acks += result->deleted;
 	counts.late_retries += succeeded && a->late_command == RP_QUEUE_RETRY;
 	counts.late_extensions += succeeded && a->late_command == RP_QUEUE_EXTEND;
@@ -683,6 +705,50 @@ static void on_late_result(struct action *a, const struct sim_result *result)
 		a->step = ACTION_DONE;
 	else
 		after(10 * MS + random_below(SEC / 2), work, a);
+}
+
+static void report(struct action *a, unsigned node, struct rp_verdict verdict, uint64_t token)
+{
+	verdict.uuid = a->consumer->uuid;
+	verdict.message_id = a->id;
+	sim_report(scenario.sim, node, a->message->queue->name, &verdict, token);
+}
+
+/* Sends the result or the failure of a task. */
+static void finish(struct action *a, unsigned node)
+{
+	struct rp_span body = outcomes_body(a->message, a->offer);
+	struct rp_verdict verdict = {RP_VERDICT_RESULT, .result = body};
+
+	NOTE("message %u: consumer %u %s with %u bytes at node %u", a->message->number,
+		a->consumer->number, a->offer.fails ? "fails" : "succeeds", a->offer.bytes, node);
+	if (a->offer.fails)
+		verdict = (struct rp_verdict){
+			RP_VERDICT_FAILURE, .code = span_of(WORKER_CODE), .reason = body};
+	checker_on_ack(a->message);
+	outcomes_on_offer(a->message, a->offer);
+	report(a, node, verdict, (uintptr_t)a);
+}
+
+/* Rejects or retries a message. Some retries have an error, as those of an SDK do. */
+static void requeue(struct action *a, unsigned node)
+{
+	const struct consumer *k = a->consumer;
+	uint32_t longest_ms =
+		has_backlog(k->queue) || (k->queue->has_tasks && one_in(2)) ? 12000 : 500;
+	uint32_t delay_ms = one_in(3) ? 0 : 1 + (uint32_t)random_below(longest_ms);
+	const struct rp_verdict verdict = {RP_VERDICT_RETRY, .delay_ms = delay_ms,
+		.code = span_of(RETRY_CODE), .reason = span_of(k->queue->name)};
+
+	handler_end(&a->handler);
+	checker_on_requeue(a->message, k->number);
+	NOTE("message %u: the delay is %u ms, at node %u", a->message->number, delay_ms, node);
+	a->retry_ns = delay_ms ? now_ns() + delay_ms * MS : 0;
+	if (k->queue->has_tasks && delay_ms && one_in(2))
+		report(a, node, verdict, (uintptr_t)a);
+	else
+		sim_requeue(
+			scenario.sim, node, k->queue->name, a->id, k->uuid, delay_ms, (uintptr_t)a);
 }
 
 static void work(void *ctx)
@@ -706,30 +772,54 @@ static void work(void *ctx)
 		settle_late(a, (unsigned)node);
 	} else if (a->step == ACTION_RESPOND) {
 		respond(a, (unsigned)node);
+	} else if (a->step == ACTION_FINISH) {
+		finish(a, (unsigned)node);
 	} else if (a->step == ACTION_ACK) {
 		NOTE("message %u: consumer %u acks at node %d", a->message->number, k->number,
 			node);
 		checker_on_ack(a->message);
+		outcomes_on_offer(a->message, a->offer);
 		sim_ack(scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid, (uintptr_t)a);
 	} else if (a->step == ACTION_PARK ||
 		   (k->queue != scenario.jobs && !a->message->park_sent && one_in(4))) {
 		a->step = ACTION_PARK;
 		checker_on_park(a->message, k->number);
+		outcomes_on_rejection(a->message);
 		sim_park(
 			scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid, (uintptr_t)a);
 	} else {
-		handler_end(&a->handler);
-		checker_on_requeue(a->message, k->number);
-		sim_requeue(scenario.sim, (unsigned)node, k->queue->name, a->id, k->uuid,
-			one_in(3) ? 0
-				  : 1 + (uint32_t)random_below(has_backlog(k->queue) ? 12000 : 500),
-			(uintptr_t)a);
+		requeue(a, (unsigned)node);
 	}
 }
 
-static uint32_t epoch_of(const struct queue *q)
+/* Works until the action's time, and reports progress meanwhile unless the consumer hangs. */
+static void work_long(void *ctx)
 {
-	return has_raft() ? persist_record(q->name)->epoch : 0;
+	struct action *a = ctx;
+	int node = node_for_request(a->consumer);
+
+	if (!clients.loaded || now_ns() >= a->due_ns) {
+		work(a);
+		return;
+	}
+	if (node >= 0 && !a->is_late && is_current(a)) {
+		counts.progress_reports++;
+		report(a, (unsigned)node, (struct rp_verdict){RP_VERDICT_PROGRESS}, 0);
+	}
+	after(PROGRESS_NS, work_long, a);
+}
+
+/* Begins work that may outlast failures and ack timeouts. */
+static void begin_long_work(struct action *a)
+{
+	bool hangs = a->message->queue->has_ack_timeout && one_in(2);
+
+	a->due_ns = now_ns() +
+		    (hangs ? ACK_TIMEOUT_NS + PROGRESS_NS : random_below(2 * ACK_TIMEOUT_NS));
+	a->is_late = hangs;
+	if (hangs)
+		checker_on_late(a->message);
+	after(PROGRESS_NS, work_long, a);
 }
 
 /* Returns true during a failure, and during all but the end of the recovery. */
@@ -763,7 +853,7 @@ static void await_failover(void *ctx)
 {
 	struct action *a = ctx;
 
-	if (clients.loaded && now_ns() < a->due_ns && epoch_of(a->consumer->queue) == a->epoch)
+	if (clients.loaded && now_ns() < a->due_ns && world_epoch(a->consumer->queue) == a->epoch)
 		after(LATE_POLL_NS, await_failover, a);
 	else
 		work(a);
@@ -786,7 +876,10 @@ static void linger(void *ctx)
 		return;
 	}
 	a->is_late = true;
-	a->step = !one_in(5) ? ACTION_SETTLE_LATE : one_in(2) ? ACTION_ACK : ACTION_REQUEUE;
+	if (a->step != ACTION_FINISH || one_in(2)) {
+		a->step = !one_in(5) ? ACTION_SETTLE_LATE : one_in(2) ? ACTION_ACK : ACTION_REQUEUE;
+		a->offer = EMPTY_RESULT;
+	}
 	a->due_ns = now_ns() + random_below(LATE_NS);
 	checker_on_late(a->message);
 	if (!one_in(4))
@@ -847,9 +940,14 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	}
 	if (a->step == ACTION_REQUEUE && status == RP_Q_OK)
 		checker_on_requeued(a->message);
-	if (a->step == ACTION_ACK)
+	if (a->step == ACTION_REQUEUE && status == RP_Q_OK && a->retry_ns)
+		checker_on_retried(a->message, a->retry_ns, /* is_late= */ false);
+	if (a->step == ACTION_ACK || a->step == ACTION_FINISH) {
 		checker_on_ack_result(a->message, result, is_current(a));
-	if (a->step == ACTION_PARK && status == RP_Q_OK) {
+		outcomes_on_offer_result(a->message, a->offer, result);
+	}
+	/* A task is never parked. */
+	if (a->step == ACTION_PARK && status == RP_Q_OK && a->message->attempts == 0) {
 		checker_on_parked(a->message);
 		after(random_below(60 * SEC), unpark, a);
 	}
@@ -901,6 +999,17 @@ static void begin_pool_job(struct action *a, const struct sim_delivery *d)
 	after(run_ns, work, a);
 }
 
+/* Decides how a worker ends the delivery of a task. Some workers know only acks. */
+static void choose_verdict(struct action *a)
+{
+	if (clients.loaded && one_in(6))
+		a->step = ACTION_REQUEUE;
+	if (a->step != ACTION_ACK || one_in(6))
+		return;
+	a->step = ACTION_FINISH;
+	a->offer = outcomes_draw_offer(a->message, /* may_fail= */ clients.loaded);
+}
+
 static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct sim_delivery *d)
 {
 	struct consumer *k = on_event(handle, d->revision);
@@ -927,9 +1036,15 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 		begin_pool_job(a, d);
 		return;
 	}
+	if (m->attempts > 0)
+		choose_verdict(a);
+	if (k->queue->has_tasks && clients.loaded && one_in(20)) {
+		begin_long_work(a);
+		return;
+	}
 	if (scenario.settles_late && clients.loaded && k->queue->content == CONTENT_MESSAGES &&
 		one_in(2)) {
-		a->epoch = epoch_of(k->queue);
+		a->epoch = world_epoch(k->queue);
 		a->due_ns = now_ns() + random_below(LINGER_NS);
 		after(MS, linger, a);
 		return;
@@ -966,6 +1081,7 @@ struct sim_hooks clients_init(void)
 
 	clients = (struct clients){0};
 	requesters_init(&hooks);
+	tasks_init(&hooks);
 	workers_init(&(struct worker_ops){configure_consumer, stall_consumer});
 	return hooks;
 }

@@ -208,7 +208,7 @@ static void change_queue(void)
 
 	for (unsigned node = 0; node < scenario.founders; node++)
 		is_node_down |= !world_is_up(node);
-	if (q->content != CONTENT_REPLIES && one_in(is_node_down ? 2 : 6)) {
+	if (q->content != CONTENT_REPLIES && one_in(is_node_down ? 2 : may_aim(q) ? 3 : 6)) {
 		if (may_aim(q) && !is_node_down && scenario.founders > 1)
 			aim_crash(persist_dispatcher(q->name));
 		clients_remove_queue(q);
@@ -559,7 +559,7 @@ static bool damage_queue_files(unsigned node)
 	if (!may_lose_copy())
 		return false;
 	checker_on_failure();
-	if (one_in(4))
+	if (one_in(2))
 		counts.deleted_files += persist_delete_queue_file(node);
 	for (uint64_t i = 1 + random_below(4); i > 0; i--)
 		counts.queue_bit_flips += persist_flip_queue_bit(node);
@@ -828,14 +828,16 @@ static void overlap_faults(void)
 /* Begins a round with the loss of a copy. Other faults would often use up the round's losses. */
 static void lose_copy_first(void)
 {
-	static bool (*const losses[])(unsigned node) = {lose_disk, lose_disk, damage_log,
-		damage_log, damage_log, damage_queue_files, damage_all_copies};
+	static bool (*const losses[])(unsigned node) = {lose_disk, lose_disk, lose_disk, damage_log,
+		damage_log, damage_log, damage_log, damage_queue_files, damage_queue_files,
+		damage_all_copies};
 
 	if (one_in(4)) {
 		lose_synced_writes(choose_victim());
 		return;
 	}
-	if (scenario.has_backlog)
+	/* Only a checkpoint creates the files of a queue. */
+	if (scenario.has_backlog || scenario.queues[0].has_tasks)
 		await_next_fault();
 	begin_fault(kind_of(losses[random_below(RP_ARRAY_SIZE(losses))]));
 	await_next_fault();

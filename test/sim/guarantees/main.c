@@ -13,6 +13,8 @@
  *   stops.c       runs the stop guards
  *   world.c       runs the nodes, and plays the operator
  *   checker.c     keeps the history, and checks the guarantees
+ *   outcomes.c    does the same for the outcomes of tasks
+ *   tasks.c       plays the submitters and the readers of tasks
  *   definitions.c changes the definitions, and passes them to the nodes
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
@@ -36,14 +38,18 @@
 #include "cold_starts.h"
 #include "definitions.h"
 #include "faults.h"
+#include "outcomes.h"
+#include "tasks.h"
 #include "workers.h"
 #include "world.h"
 
-/* A run of at least this many seeds must have exercised every kind of event. */
+/*
+ * A run of at least COVERING_SEEDS must exercise every kind of event. Any change to the code gives
+ * each seed another course, so a run that has missed a rare event goes on, up to
+ * COVERING_SEEDS_MAX.
+ */
 #define COVERING_SEEDS 400
-/* This event occurs in about one of 300 seeds, so only a longer run must have exercised it. */
-#define RARE_EVENT "stops that were unsafe when the wait ended"
-#define RARE_COVERING_SEEDS 5000
+#define COVERING_SEEDS_MAX 4000
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
@@ -52,8 +58,8 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
-/* A run of this many seeds fails, because an event has not occurred. */
-static uint64_t missing_after_seeds = UINT64_MAX, invariant_is_violated;
+static bool invariant_is_violated;
+static unsigned missing_events;
 
 static const char *find_problem(void)
 {
@@ -92,13 +98,16 @@ static bool await_health(void)
 		if (has_raft() && waited_ns >= 20 * SEC && waited_ns % SEC == 0)
 			world_recover_queues();
 		/* Under load, the backlog may never become small enough for a small node. */
-		if (has_raft() && waited_ns >= 30 * SEC && has_shortage())
+		if (has_raft() && waited_ns >= 30 * SEC && has_shortage()) {
 			clients_set_load(false);
+			tasks_wind_down();
+		}
 		run_for(POLL_NS);
 	}
 	NOTE("the cluster is healthy");
 	clients_set_divided(false);
 	checker_on_health();
+	outcomes_check_copies();
 	return true;
 }
 
@@ -112,8 +121,9 @@ static bool await_quiet(void)
 
 		definitions_lift_limits();
 		clients_unpark_all();
+		tasks_wind_down();
 		run_for(POLL_NS);
-		left = checker_work_left();
+		left = checker_work_left() + tasks_work_left();
 		if (left < least) {
 			least = left;
 			progress_ns = now_ns();
@@ -206,6 +216,13 @@ static void on_started(unsigned node)
 {
 	definitions_on_started(node);
 	checker_on_started(node);
+	outcomes_check_copies();
+}
+
+static void on_record_changed(const char *queue, const struct rp_durable_record *old)
+{
+	checker_on_record_changed(queue, old);
+	outcomes_on_record_changed(queue, old);
 }
 
 /* Unlike the guarantees, the invariants also hold with corrupt frames. */
@@ -220,12 +237,13 @@ static void on_invariant_violated(unsigned node, unsigned shard, const char *rep
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
 	static const struct world_hooks world_hooks = {on_started, checker_on_exiting,
-		checker_on_record_changed, checker_on_recovery, checker_on_drain_approved};
+		on_record_changed, checker_on_recovery, checker_on_drain_approved};
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 
 	scenario_draw(seed, verbose, corrupt);
 	checker_init();
+	outcomes_init();
 	definitions_init();
 	faults_init();
 	hooks.tamper = corrupt ? faults_tamper : NULL;
@@ -247,16 +265,17 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	return !leak && !invariant_is_violated && !checker_has_failed();
 }
 
-static void report(const char *event, uint64_t count)
+static void print_event(const char *event, uint64_t count)
 {
-	uint64_t seeds = strcmp(event, RARE_EVENT) == 0 ? RARE_COVERING_SEEDS : COVERING_SEEDS;
-
 	printf("%10" PRIu64 " %s\n", count, event);
-	if (count == 0)
-		missing_after_seeds = RP_MIN(missing_after_seeds, seeds);
 }
 
-static void report_events(void)
+static void note_missing_event(const char *event, uint64_t count)
+{
+	missing_events += count == 0;
+}
+
+static void report_events(void (*report)(const char *event, uint64_t count))
 {
 	const uint64_t *steps = persist_totals.interrupted_steps;
 
@@ -285,6 +304,14 @@ static void report_events(void)
 	report("empty disks refused", totals.empty_disks_refused);
 	report("changes of the Raft leader", totals.leader_changes);
 	report("Raft snapshots installed", totals.snapshots_installed);
+}
+
+/* Returns true if a run of `count` seeds has not exercised an event that it must exercise. */
+static bool lacks_events(uint64_t count)
+{
+	missing_events = 0;
+	report_events(note_missing_event);
+	return count >= COVERING_SEEDS && missing_events > 0;
 }
 
 static void on_abort(int number)
@@ -318,11 +345,13 @@ int main(int argc, char **argv)
 			digest = other;
 		if (prints_digests)
 			printf("seed %" PRIu64 " has the digest %016" PRIx64 "\n", seed, other);
+		if (seed + 1 == first + count && count < COVERING_SEEDS_MAX && lacks_events(count))
+			count++;
 	}
 	if (count > 1 && !corrupt)
-		report_events();
+		report_events(print_event);
 	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", count - failed, failed);
-	if (count >= missing_after_seeds) {
+	if (lacks_events(count)) {
 		printf("the seeds have not exercised the events that have the count 0\n");
 		return 1;
 	}

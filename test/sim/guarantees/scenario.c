@@ -109,20 +109,47 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	return q;
 }
 
+/* Returns the policy of the queue that was added last. The queue gets a policy if it has none. */
+static struct rp_queue_policy *last_policy(struct scenario *s)
+{
+	const char *name = s->queues[s->queue_count - 1].name;
+	struct rp_queue_policy *p = &s->policies[s->options.policy_count];
+
+	if (s->options.policy_count > 0 && p[-1].match == name)
+		return p - 1;
+	s->options.policy_count++;
+	p->match = name;
+	return p;
+}
+
+/* Gives tasks to the queue that was added last, and sometimes a policy that acts on them. */
+static void draw_tasks(struct scenario *s)
+{
+	struct queue *q = &s->queues[s->queue_count - 1];
+
+	q->has_tasks = true;
+	q->has_ack_timeout = one_in(4);
+	if (q->has_ack_timeout)
+		last_policy(s)->ack_timeout_ns = ACK_TIMEOUT_NS;
+	q->sheds_tasks = !s->has_changes && one_in(4);
+	if (!q->sheds_tasks)
+		return;
+	if (one_in(2)) {
+		last_policy(s)->ttl_ns = SEC + random_below(4000) * MS;
+	} else {
+		last_policy(s)->depth_max = 2 * NODES_MAX + (uint32_t)random_below(30);
+		last_policy(s)->drop_oldest = one_in(2);
+	}
+}
+
 /* Gives the queue of the jobs a pool of workers, and some of the fields that act on a backlog. */
 static void draw_sick_pool(struct scenario *s)
 {
 	struct queue *q = &s->queues[s->jobs - s->queues];
-	struct rp_queue_policy *p = &s->policies[s->options.policy_count];
+	struct rp_queue_policy *p = last_policy(s);
 
 	s->has_sick_workers = true;
 	q->consumers = one_in(5) ? 1 + (unsigned)random_below(2) : 3;
-	/* The queue is the last one so far, so its policy is the last too, if it has one. */
-	if (s->options.policy_count > 0 && p[-1].match == q->name)
-		p--;
-	else
-		s->options.policy_count++;
-	p->match = q->name;
 	p->wait_max_ns = one_in(4) ? 3 * SEC + random_below(5000) * MS : 0;
 	p->job_ttl_max_ms = one_in(4) ? 5000 + random_below(15000) : 0;
 	p->group_depth_max = one_in(3) ? 1 + (uint32_t)random_below(8) : 0;
@@ -134,8 +161,11 @@ static void draw_queues(struct scenario *s)
 {
 	bool has_jobs = one_in(2);
 
-	for (uint64_t i = !has_jobs + random_below(2); i > 0; i--)
+	for (uint64_t i = !has_jobs + random_below(2); i > 0; i--) {
 		add_queue(s, CONTENT_MESSAGES);
+		if (!one_in(3))
+			draw_tasks(s);
+	}
 	if (has_jobs)
 		s->jobs = add_queue(s, CONTENT_JOBS);
 	if (has_jobs && s->seed % 4 == 2)

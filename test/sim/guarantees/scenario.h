@@ -20,6 +20,8 @@
 #define QUEUES_MAX 4
 #define QUOTA_KEY "/ringpost/quotas/q"
 #define CONSUMERS_MAX (4 * QUEUES_MAX)
+/** Without a failure, only a consumer that hangs on purpose takes this long. */
+#define ACK_TIMEOUT_NS (20 * SEC)
 
 /** The worst faults that a scenario may have. Each level includes the levels before it. */
 enum level {
@@ -40,6 +42,10 @@ struct queue {
 	uint32_t group_limit; /**< Only with attributes. */
 	/** The consumers form one group with a pending_max of 1. Only without attributes. */
 	bool is_ordered;
+	bool has_tasks; /**< Most messages are tasks. */
+	/** All messages are tasks, which the policy may fail by their age or to make space. */
+	bool sheds_tasks;
+	bool has_ack_timeout; /**< The policy has ACK_TIMEOUT_NS. */
 };
 
 extern struct scenario {
@@ -99,6 +105,23 @@ extern struct scenario {
 	X(late_retries, "late retries")                                         \
 	X(late_extensions, "late extensions of an ack timeout")                 \
 	X(parkings, "confirmed parkings")                                       \
+	X(retries_kept, "retries whose time outlasted a failover")              \
+	X(last_deliveries, "last permitted deliveries of durable queues")       \
+	X(progress_reports, "progress reports")                                 \
+	X(ack_timeouts, "ack timeouts")                                         \
+	X(tasks_succeeded, "tasks that succeeded")                              \
+	X(tasks_failed, "tasks that their worker failed")                       \
+	X(tasks_exhausted, "tasks that used up their attempts")                 \
+	X(tasks_too_large, "tasks whose result was too large")                  \
+	X(tasks_cancelled, "tasks that were cancelled")                         \
+	X(tasks_shed, "tasks that a policy failed")                             \
+	X(tasks_known, "submissions of a known id")                             \
+	X(tasks_refused, "tasks refused for lack of space")                     \
+	X(tasks_denied, "requests for the task of another user")                \
+	X(outcomes_reread, "outcomes that were read again after a failover")    \
+	X(outcomes_expired, "outcomes that expired")                            \
+	X(waits_told, "waits that ended with an outcome")                       \
+	X(waits_timed_out, "waits that timed out")                              \
 	X(jobs_succeeded, "jobs that succeeded")                                \
 	X(jobs_failed, "jobs that their worker failed")                         \
 	X(jobs_ended, "jobs that the cluster failed")                           \

@@ -16,6 +16,7 @@ from sim.guarantees.mutant import build_mutant
 
 SIMULATOR = "test/sim/guarantees/sim_guarantees"
 UNIT_TEST = "test/unit/durable/durable_behaviour_test"
+OUTCOME_TEST = "test/unit/durable/durable_outcome_test"
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
 # The simulator needs many minutes to find the rarest faults, so one case of UNIT_TEST must fail instead.
@@ -30,6 +31,11 @@ UNIT_CASES = {
         "a_restarted_node_confirms_nothing_before_its_withdrawal",
     "a replaced dispatcher answers an ack without a commit": "a_replaced_dispatcher_confirms_no_ack",
     "a replicated queue shrinks to one copy before it is on disk": "a_replicated_queue_keeps_two_copies_until_it_is_on_disk",
+}
+# The same for OUTCOME_TEST. No simulated refill is large enough to be sent in several batches.
+OUTCOME_CASES = {
+    "a copy loses its surplus items before it gets the missing ones":
+        "an_in_sync_copy_never_lacks_both_a_task_and_its_outcome",
 }
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
@@ -204,6 +210,28 @@ MUTATIONS = [
      "desc->is_scheduled = 0; if (log_summary(r).flags & RP_MESSAGE_JOB) backlog_schedule(s, r);"),
     ("group_limit", "a transfer ignores the attributes of plain messages", "queue/transfer/replica.c",
      "m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);", "m.flags & RP_MESSAGE_JOB;"),
+    ("G10", "a copy loses its surplus items before it gets the missing ones", "durable/replica/refill.c",
+     "if (remote_is_required(dq, remote))\n\t\tchanges_add_range(", "if (false) changes_add_range("),
+    ("G10", "a refill sends its removals at once, and its additions later", "durable/replica/refill.c",
+     "if (remote_is_required(dq, remote))\n\t\tchanges_add_range(",
+     "struct change_list now = {0};\n"
+     "changes_add_range(io_memory_of(dq), &now, copy_header(dq->copy, CHANGE_SETTLE, space), range);\n"
+     "changes_sign(&now.bytes, 0); remote->state = REMOTE_FILLED; remote_send(dq, remote, &now);\n"
+     "remote->state = REMOTE_FILLING; changes_free(io_memory_of(dq), &now); return; if (false) changes_add_range("),
+    ("G10", "a repeated submission creates a second task", "queue/dispatch/publish.c",
+     "if (task_table_find(s, m.key, &known)) {", "if (false) {"),
+    ("G10", "the dispatcher does not tell a waiter", "queue/dispatch/task_report.c",
+     "task_watch(s, task_at(s, &r), node);", ";"),
+    ("G10", "a waiter does not ask a new dispatcher", "queue/relay/task_wait.c",
+     "rp_list_splice_back(&waits->woken, &waits->sleeping);\n}\n\nvoid task_waits_on_reset", "}\nvoid task_waits_on_reset"),
+    ("G10", "an outcome lacks the worker's result", "queue/schedule/outcome.c",
+     "{.state = RP_TASK_SUCCEEDED, .value = result};", "{.state = RP_TASK_SUCCEEDED};"),
+    ("G10", "a stranger may read a task", "queue/dispatch/task_report.c",
+     "task_is_visible(r, request) ? RP_Q_OK : RP_Q_DENIED;", "RP_Q_OK;"),
+    ("G11", "a failover forgets the time of a retry", "queue/schedule/marks.c",
+     "if (!is_delivery && until_ns <= s->qs->now_ns) {", "if (!is_delivery) {"),
+    ("G11", "a last permitted delivery is sent before it is recorded", "queue/schedule/marks.c",
+     "else if (delivery_is_last(run->consumer, e))", "else if (false)"),
     (None, "a swap does not compare the version", "kv/mvcc/txn.c",
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/placement/registry.c",
@@ -280,8 +308,9 @@ def first_violation(mutant, guarantee, first, count):
                          ids=[re.sub(r"\W+", "_", mutation[1]) for mutation in MUTATIONS])
 def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
     need_library("raft")
-    case = UNIT_CASES.get(fault)
-    mutant = build_mutant(UNIT_TEST if case else SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
+    case = UNIT_CASES.get(fault) or OUTCOME_CASES.get(fault)
+    program = UNIT_TEST if fault in UNIT_CASES else OUTCOME_TEST if fault in OUTCOME_CASES else SIMULATOR
+    mutant = build_mutant(program, tmp_path, build.ROOT / "lib" / name, original, replacement)
     if case:
         assert f"[  FAILED  ] {case}" in run(mutant, case, status=1).stdout
         return

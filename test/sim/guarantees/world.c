@@ -238,6 +238,11 @@ unsigned world_dispatcher(const struct queue *q)
 	return world_random_node();
 }
 
+uint32_t world_epoch(const struct queue *q)
+{
+	return has_raft() ? persist_record(q->name)->epoch : 0;
+}
+
 enum rp_queue_durability world_durability(const struct rp_durable_record *r)
 {
 	return r->storage.durability == RP_QUEUE_REPLICATED && r->storage.copies == 1
@@ -290,6 +295,7 @@ static void count_events(unsigned node)
 		counts.split_brains += c.ownership_lost;
 		counts.resends += c.resends;
 		counts.returns += c.returns;
+		counts.ack_timeouts += c.ack_timeouts;
 		counts.trials += c.trials;
 		counts.ejections += c.ejections;
 		counts.commands_duplicate += c.commands_duplicate;

@@ -49,6 +49,9 @@ struct rp_queues *world_engine(unsigned node, const struct queue *q);
 /** Returns the totals of one shard of a running node. */
 struct rp_queues_totals world_totals(unsigned node, unsigned shard);
 
+/** Returns the epoch in the record of a durable queue, or 0. */
+uint32_t world_epoch(const struct queue *q);
+
 /** Returns the durability that a record provides. A conversion starts with one copy in memory. */
 enum rp_queue_durability world_durability(const struct rp_durable_record *r);
 

@@ -444,6 +444,22 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 	return mask;
 }
 
+bool persist_visit_keys(
+	unsigned node, const char *queue, void (*visit)(void *ctx, struct rp_span key), void *ctx)
+{
+	const struct copy *copy = copy_of(node, queue);
+	struct log_ref ref;
+
+	if (!copy || !record_has(persist_record(queue), harness.nodes[node].id, copy->incarnation))
+		return false;
+	for (bool has_next = log_seek(copy->logs[SPACE_MESSAGES], 0, &ref); has_next;
+		has_next = log_next(copy->logs[SPACE_MESSAGES], &ref)) {
+		if (log_desc(&ref)->state != DESC_SETTLED)
+			visit(ctx, log_summary(&ref).key);
+	}
+	return true;
+}
+
 /* ---- The control thread's end of the bridge ---- */
 
 static unsigned node_of(const struct persist_node *control)

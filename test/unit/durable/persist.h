@@ -203,6 +203,15 @@ bool persist_is_member(const char *queue, unsigned node);
  */
 unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected);
 
+/**
+ * Passes the key of each message in a node's copy of a queue to `visit`. A key that only the files
+ * have is empty.
+ *
+ * @return False if the node is down, or if the agreed record does not name the node's copy.
+ */
+bool persist_visit_keys(
+	unsigned node, const char *queue, void (*visit)(void *ctx, struct rp_span key), void *ctx);
+
 /** Returns true if a running node's files have every item and index that the node has stored. */
 bool persist_is_intact(unsigned node);
 
