@@ -110,8 +110,8 @@ def measure_durable(args, found):
 
 def page_lines(args, found):
     lines = [__doc__.split('\n\n')[1], '',
-             f"Each worker of Ringpost has {tasks_load.SLOTS} slots. Celery uses Redis with `appendfsync always` "
-             "as its broker and result backend, "
+             f"Each worker of Ringpost has {tasks_load.SLOTS} slots.",
+             "Celery uses Redis with `appendfsync always` as its broker and result backend, "
              f"and its workers have the options `{' '.join(tasks_load.CELERY_WORKER)}`.", '',
              '| system | tasks a second, asyncio | tasks a second, blocking calls | median ms from submission to result |',
              '|---|---|---|---|',
