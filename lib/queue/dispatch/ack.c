@@ -551,13 +551,14 @@ enum rp_qstatus ack_execute(struct state *s, uint64_t node, const struct rp_queu
 /* The error that a consumer reports. The code concerns only a task. */
 struct error {
 	struct rp_span code, reason;
+	bool is_final; /* The error ends a task, whose outcome has reserved space. */
 };
 
 /* Reads the error of a command from the rest of its body. */
 static struct error error_of(enum rp_queue_command type, uint8_t flags, struct rp_span rest)
 {
 	bool may_have_code = type == RP_QUEUE_RETRY || type == RP_QUEUE_FINISH;
-	struct error error = {rp_span_of(RP_CODE_WORKER_ERROR), rest};
+	struct error error = {rp_span_of(RP_CODE_WORKER_ERROR), rest, type == RP_QUEUE_FINISH};
 
 	if (!may_have_code)
 		error.code = rp_span_of(rp_process_code_name(RP_PROCESS_REJECTED));
@@ -569,8 +570,14 @@ static struct error error_of(enum rp_queue_command type, uint8_t flags, struct r
 static void entry_keep_error(struct entry *e, struct error error)
 {
 	entry_keep_reason(e, error.reason);
-	if (entry_task(e))
-		task_set_error(e->owner, e->task, error.code, error.reason);
+	if (!entry_task(e))
+		return;
+	/* A whole backlog can be retried, and no admission has checked the memory for the reasons.
+	 */
+	if (!error.is_final &&
+		!memory_fits(e->owner->memory, RP_TASK_ERROR_BYTES_MAX, MEMORY_PROGRESS))
+		error.reason.length = 0;
+	task_set_error(e->owner, e->task, error.code, error.reason);
 }
 
 /* Returns true if the node has the memory to give a retried message its entry. */

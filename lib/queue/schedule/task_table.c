@@ -139,9 +139,6 @@ void task_set_error(
 	struct task_error *error;
 	struct rp_span text;
 
-	/* A whole backlog can fail, and no admission has checked the memory for the reasons. */
-	if (!memory_fits(s->memory, sizeof(space), MEMORY_PROGRESS))
-		reason.length = 0;
 	text = rp_task_error_write(space, code, reason);
 	error = memory_alloc(s->memory, sizeof(*error) + text.length);
 	error->id = task->item.id;

@@ -109,7 +109,7 @@ void task_table_remove(struct state *s, struct open_task *task, struct rp_span k
  */
 void task_watch(const struct state *s, struct open_task *task, uint64_t node);
 
-/** Replaces a task's last error. Without free memory, only the code is kept. */
+/** Replaces a task's last error. The caller checks the memory for a long reason. */
 void task_set_error(
 	struct state *s, struct open_task *task, struct rp_span code, struct rp_span reason);
 
