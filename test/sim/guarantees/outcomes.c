@@ -394,28 +394,40 @@ void outcomes_on_purge(const struct queue *q)
 
 /* ---- The copies of durable queues ---- */
 
-static void note_key(void *has_key, struct rp_span key)
+/* The tasks and outcomes of one copy. */
+struct contents {
+	bool has_key[MESSAGES_MAX];
+	bool lacks_keys; /* Some key is only in the files, or is damaged and awaits its repair. */
+};
+
+static void note_key(void *ctx, struct rp_span key)
 {
 	const struct message *m = key.length > 0 ? checker_message(key) : NULL;
+	struct contents *contents = ctx;
 
 	if (m)
-		((bool *)has_key)[m->number] = true;
+		contents->has_key[m->number] = true;
+	else
+		contents->lacks_keys = true;
 }
 
 static void check_copy(const struct queue *q, unsigned node)
 {
-	bool has_key[MESSAGES_MAX] = {false};
+	struct contents contents = {0};
 
 	if (!world_is_up(node) || checker_lying_nodes() >> node & 1)
 		return;
-	if (!persist_visit_keys(node, q->name, note_key, has_key))
+	if (!persist_visit_keys(node, q->name, note_key, &contents))
+		return;
+	/* A copy always has the keys of its tasks in memory, unless the files are damaged. */
+	if (contents.lacks_keys && !persist_is_intact(node))
 		return;
 	FOR_TASKS (t, q) {
 		const struct message *m = t->message;
 
 		if (t->known.at_ns == 0 || !m->promised.durability || !checker_is_remembered(m))
 			continue;
-		EXPECT(has_key[m->number] || may_have_expired(t),
+		EXPECT(contents.has_key[m->number] || may_have_expired(t),
 			"G10: the copy on node %u has neither task %u nor its outcome", node,
 			m->number);
 	}
