@@ -517,6 +517,9 @@ bool job_wait_read(
 	while (rp_headers_next(&list, &h)) {
 		if (!starts_like(h.name, SPAN("Ringpost-")))
 			continue;
+		if (!wait_ms)
+			return refuse_header(error, &h,
+				"is not an attribute of STATUS or CANCEL, whose payload is the task's id");
 		if (!is_like(h.name, SPAN(JOB_TIMEOUT_HEADER)))
 			return refuse_header(
 				error, &h, "is not an attribute of a wait for a result");

@@ -82,9 +82,10 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, e
 	struct rp_job_request *r, struct job_error *error);
 
 /**
- * Reads the headers of a request for a task's result, or returns false with an error.
+ * Reads the headers of a request about a known task, or returns false with an error.
  *
- * @param wait_ms Receives the longest wait, and stays as it is without a header.
+ * @param wait_ms Receives the longest wait, and stays as it is without a header. NULL if the
+ *                request cannot wait.
  */
 bool job_wait_read(
 	struct rp_nats *nats, struct rp_span block, uint64_t *wait_ms, struct job_error *error);

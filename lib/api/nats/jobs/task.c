@@ -492,11 +492,16 @@ static enum execution execute_submit(struct request *r)
 	return operation_check(op, rc);
 }
 
-/* Reads the queue and the id of a request for a known task, or returns false with an error. */
-static bool task_read(struct request *r, enum rp_task_access access)
+/*
+ * Reads the queue, the headers and the id of a request about a known task, or returns false with an
+ * error. `wait_ms` is as for job_wait_read().
+ */
+static bool task_read(struct request *r, enum rp_task_access access, uint64_t *wait_ms)
 {
 	r->conn->nats->budget -= JOB_COMMAND_COST;
 	if (!job_queue_read(r->conn, r->queue_tokens, r->name, &r->task.queue, &r->error))
+		return false;
+	if (!job_wait_read(r->conn->nats, r->message->headers, wait_ms, &r->error))
 		return false;
 	r->task.id = r->message->payload;
 	if (!rp_task_id_is_valid(r->task.id))
@@ -525,28 +530,20 @@ static void on_reported(const struct nats_request *r, const struct rp_queue_resu
 	nats_send_reply(r->conn, command_reply(r), nats_span_between(text, p));
 }
 
-static enum execution execute_status(struct request *r)
+/* Executes STATUS or CANCEL, which have the same payload and the same reply. */
+static enum execution execute_report(struct request *r, enum rp_task_access access)
 {
+	struct rp_service *service = r->conn->nats->config.service;
 	struct rp_operation *op;
 	int rc;
 
-	if (!task_read(r, RP_TASK_ACCESS_READ))
+	if (!task_read(r, access, /* wait_ms= */ NULL))
 		return EXECUTION_REFUSED;
 	op = operation_new(r, 0, on_reported);
-	rc = rp_service_get_task(
-		r->conn->nats->config.service, op, &r->task, /* wait_ms= */ 0, /* wants= */ 0);
-	return operation_check(op, rc);
-}
-
-static enum execution execute_cancel(struct request *r)
-{
-	struct rp_operation *op;
-	int rc;
-
-	if (!task_read(r, RP_TASK_ACCESS_CANCEL))
-		return EXECUTION_REFUSED;
-	op = operation_new(r, 0, on_reported);
-	rc = rp_service_cancel_task(r->conn->nats->config.service, op, &r->task);
+	if (access == RP_TASK_ACCESS_CANCEL)
+		rc = rp_service_cancel_task(service, op, &r->task);
+	else
+		rc = rp_service_get_task(service, op, &r->task, /* wait_ms= */ 0, /* wants= */ 0);
 	return operation_check(op, rc);
 }
 
@@ -554,9 +551,7 @@ static enum execution execute_result(struct request *r)
 {
 	uint64_t wait_ms = WAIT_MS_DEFAULT;
 
-	if (!task_read(r, RP_TASK_ACCESS_READ))
-		return EXECUTION_REFUSED;
-	if (!job_wait_read(r->conn->nats, r->message->headers, &wait_ms, &r->error))
+	if (!task_read(r, RP_TASK_ACCESS_READ, &wait_ms))
 		return EXECUTION_REFUSED;
 	if (r->reply.length == 0) {
 		job_fail_with(&r->error, "INVALID_ARGUMENT",
@@ -577,9 +572,9 @@ static enum execution execute(struct request *r, struct rp_span verb)
 	if (rp_span_equal(verb, SPAN("RESULT")))
 		return execute_result(r);
 	if (rp_span_equal(verb, SPAN("STATUS")))
-		return execute_status(r);
+		return execute_report(r, RP_TASK_ACCESS_READ);
 	if (rp_span_equal(verb, SPAN("CANCEL")))
-		return execute_cancel(r);
+		return execute_report(r, RP_TASK_ACCESS_CANCEL);
 	job_fail_with(&r->error, "INVALID_ARGUMENT",
 		"the subject must be $RP.TASK.VERB.QUEUE, with SUBMIT, STATUS, RESULT or CANCEL");
 	return EXECUTION_REFUSED;

@@ -141,6 +141,8 @@ static void an_invalid_request_is_refused(void **state)
 		{"RESULT.a%2", "a"},
 		{"RESULT.q", "a", "Ringpost-Timeout-Ms: soon\r\n"},
 		{"RESULT.q", "a", "Ringpost-Priority: 1\r\n"},
+		{"STATUS.q", "a", "Ringpost-Timeout-Ms: 5\r\n"},
+		{"CANCEL.q", "a", "Ringpost-Task-Id: b\r\n"},
 		{"OTHER.q", "a"},
 	};
 	struct client *c = connect_client();
