@@ -400,7 +400,7 @@ static int set_aside(const struct directory *dir, const char *name, bool keep_na
  */
 static int store_version(const struct directory *dir, uint32_t shard)
 {
-	const struct log_head version = head_make(0, 0, 0).first;
+	const struct log_head version = version_make();
 	char name[NAME_BYTES];
 	int rc = store_file(dir, version_name(name, shard), BYTES_OF(version));
 
@@ -426,7 +426,7 @@ static int check_head_format(const struct directory *dir, const char *name)
 /* Finds out whether SHARD.head already has the content that store_version() writes. */
 static int load_version(const struct directory *dir, uint32_t shard, bool *is_present)
 {
-	const struct log_head version = head_make(0, 0, 0).first;
+	const struct log_head version = version_make();
 	char name[NAME_BYTES];
 	struct rp_span bytes;
 	int rc = load_file(dir, version_name(name, shard), &bytes);

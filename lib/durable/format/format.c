@@ -30,6 +30,11 @@
 
 #define LOG_FORMAT 0x33515052u	   /* "RPQ3" */
 #define LOG_FORMAT_0_2 0x32515052u /* "RPQ2", which is only recognized, to explain the refusal. */
+/*
+ * "RPQ4": the files have the headers of LOG_FORMAT, but may contain CHANGE_DELIVERY and tasks.
+ * Version 0.3 would take those for damage, and refuses a log with this version instead.
+ */
+#define LOG_VERSION 0x34515052u
 /* Numbers beyond these limits can only come from damage. */
 #define FILES_MAX (1u << 20)
 #define FILE_NUMBER_MAX (1ull << 62)
@@ -446,6 +451,14 @@ struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t syn
 	return (struct head_file){.first = head, .second = head};
 }
 
+struct log_head version_make(void)
+{
+	struct log_head version = {/* crc= */ 0, LOG_VERSION};
+
+	version.crc = checksum(&version, sizeof(version));
+	return version;
+}
+
 /* Returns the first of the two heads of an untrusted head file that is intact, or NULL. */
 static const struct log_head *head_of_any_format(struct rp_span bytes)
 {
@@ -468,7 +481,7 @@ bool head_has_other_format(struct rp_span bytes)
 {
 	const struct log_head *head = head_of_any_format(bytes);
 
-	return head && head->format != LOG_FORMAT;
+	return head && head->format != LOG_FORMAT && head->format != LOG_VERSION;
 }
 
 bool head_is_of_version_0_2(struct rp_span bytes)

@@ -310,7 +310,10 @@ struct RP_PACKED head_file {
 /** Returns the content of a head file. */
 struct head_file head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes);
 
-/** Returns true if untrusted bytes are an intact head of another version of the format. */
+/** Returns a head that names only the version of the format, for older programs to refuse. */
+struct log_head version_make(void);
+
+/** Returns true if untrusted bytes are an intact head of a format that this code cannot read. */
 bool head_has_other_format(struct rp_span bytes);
 
 /** Returns true if untrusted bytes are an intact head that Ringpost 0.2 has written. */

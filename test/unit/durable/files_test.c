@@ -233,16 +233,19 @@ static void a_rewrite_removes_an_intact_generation(void **state)
 	put_log(OWNER, false);
 	assert_true(reopen(2));
 	assert_int_equal(size_of("queues/1-of-1"), -1);
-	assert_int_equal(format_of("queues/2-of-2/1.head"), head_make(1, 1, 0).first.format);
+	assert_int_equal(format_of("queues/2-of-2/1.head"), version_make().format);
 }
 
+/* Version 0.3 accepts only "RPQ3", and must refuse the log once this version has changed it. */
 static void the_first_write_records_the_format(void **state)
 {
 	const struct rp_durable_file head_id = {RP_DURABLE_HEAD};
 	const struct head_file head = head_make(1, 2, 0);
 
+	put_head("queues/1-of-1/0.head", 0x33515052);
+	assert_true(reopen(1));
 	assert_int_equal(perform(RP_DURABLE_WRITE, head_id, &head, sizeof(head)), 0);
-	assert_int_equal(format_of("queues/1-of-1/0.head"), head.first.format);
+	assert_int_equal(format_of("queues/1-of-1/0.head"), 0x34515052);
 	assert_true(reopen(1));
 }
 
