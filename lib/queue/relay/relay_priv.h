@@ -158,7 +158,7 @@ struct subscription {
 /** The open question of a waiter for a task; see task_wait.h. */
 enum question {
 	QUESTION_NONE,
-	QUESTION_POSTPONED, /**< The first question waits for the queue's record. */
+	QUESTION_POSTPONED, /**< A denial waits for a sync. */
 	QUESTION_FIRST,
 	QUESTION_REPEATED,
 };
@@ -176,7 +176,9 @@ struct task_waiter {
 	uint8_t type;	  /**< RP_QUEUE_TASK_GET or RP_QUEUE_TASK_CANCEL. */
 	uint8_t question; /**< An enum question. */
 	bool is_indexed;  /**< `by_id` is linked. */
-	uint8_t body[];	  /**< The body of the waiter's command. */
+	/** The node had no record of a durable queue at the last question. */
+	bool may_lack_record;
+	uint8_t body[]; /**< The body of the waiter's command. */
 };
 
 /** What this node knows about a queue's dispatcher. With any change, the waiters ask again. */

@@ -150,81 +150,12 @@ static void waiter_sleep(struct rp_queues *qs, struct task_waiter *w)
 	ring_join(qs, waits, w);
 }
 
-/* Returns true if a report lacks the result that the waiter has asked for. */
-static bool lacks_result(const struct rp_task_request *request, const struct rp_task_report *report)
-{
-	if (!(request->flags & RP_TASK_WANT_RESULT))
-		return false;
-	if (request->flags & (RP_TASK_WANT_LONG | RP_TASK_ONLY_SHORT))
-		return false;
-	return report->result.length < report->result_bytes;
-}
-
-static void on_answer(
-	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
-{
-	struct task_waiter *w = (struct task_waiter *)(uintptr_t)token;
-	struct task_waits *waits = q->roles->task_waits;
-	struct rp_task_request *request = request_of(w);
-	struct rp_task_report report;
-
-	if (w->question == QUESTION_REPEATED)
-		waits->repeated_count--;
-	w->question = QUESTION_NONE;
-	if (!rp_list_empty(&waits->woken))
-		queue_wake(qs, q);
-
-	if (result->status == RP_Q_UNREACHABLE && request->wait_ms > 0) {
-		/* The question changes nothing, so the next dispatcher may get the question too. */
-		waiter_wake(qs, w);
-	} else if (result->status != RP_Q_OK) {
-		waiter_complete(qs, w, result);
-	} else if (!rp_task_report_read(&report, result->data)) {
-		waiter_fail(qs, w, RP_Q_INVALID);
-	} else if (lacks_result(request, &report)) {
-		request->flags |= RP_TASK_WANT_LONG;
-		waiter_wake(qs, w);
-	} else if (rp_task_is_finished(report.state) || request->wait_ms == 0) {
-		waiter_complete(qs, w, result);
-	} else {
-		waiter_sleep(qs, w);
-	}
-}
-
-static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum question question)
-{
-	struct task_waits *waits = w->queue->roles->task_waits;
-	void *body =
-		publisher_submit(qs, w->queue, w->type, w->body_bytes, 0, on_answer, (uintptr_t)w);
-
-	memcpy(body, w->body, w->body_bytes);
-	ring_leave(waits, w);
-	waiter_move(w, &waits->asking);
-	w->question = question;
-	w->round = waits->round;
-	if (question == QUESTION_REPEATED)
-		waits->repeated_count++;
-}
-
-/* Copies the start of a body that has two parts, and at least the size of the copy. */
-static struct rp_task_request request_read(struct rp_span head, struct rp_span rest)
-{
-	struct rp_task_request request;
-
-	head.length = RP_MIN(head.length, sizeof(request));
-	rest.length = sizeof(request) - head.length;
-	rp_span_write(rp_span_write((uint8_t *)&request, head), rest);
-	return request;
-}
-
 /* ---- Syncs ---- */
 
 /* Returns true if the queue may have a record that this node has not seen yet. */
-static bool may_lack_record(struct rp_queues *qs, struct queue *q)
+static bool may_lack_record(const struct rp_queues *qs, const struct queue *q)
 {
-	if (!qs->journal || q->durable || q->ownership == OWNERSHIP_LOCAL)
-		return false;
-	return queue_policy(qs, q)->durability != RP_QUEUE_MEMORY;
+	return qs->journal && !q->durable;
 }
 
 /* Begins a sync for the postponed waiters, unless one is open. */
@@ -255,12 +186,84 @@ void task_waits_on_synced(struct rp_queues *qs, struct queue *q, bool is_current
 		struct task_waiter *w = waiter_of(waits->syncing.next);
 
 		w->question = QUESTION_NONE;
-		if (is_current || q->durable)
+		if (q->durable)
 			waiter_wake(qs, w);
 		else
-			waiter_fail(qs, w, RP_Q_NO_DISPATCHER);
+			waiter_fail(qs, w, is_current ? RP_Q_NOT_FOUND : RP_Q_NO_DISPATCHER);
 	}
 	sync_begin(qs, q);
+}
+
+/* ---- Questions ---- */
+
+/* Returns true if a report lacks the result that the waiter has asked for. */
+static bool lacks_result(const struct rp_task_request *request, const struct rp_task_report *report)
+{
+	if (!(request->flags & RP_TASK_WANT_RESULT))
+		return false;
+	if (request->flags & (RP_TASK_WANT_LONG | RP_TASK_ONLY_SHORT))
+		return false;
+	return report->result.length < report->result_bytes;
+}
+
+static void on_answer(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	struct task_waiter *w = (struct task_waiter *)(uintptr_t)token;
+	struct task_waits *waits = q->roles->task_waits;
+	struct rp_task_request *request = request_of(w);
+	struct rp_task_report report;
+
+	if (w->question == QUESTION_REPEATED)
+		waits->repeated_count--;
+	w->question = QUESTION_NONE;
+	if (!rp_list_empty(&waits->woken))
+		queue_wake(qs, q);
+
+	if (result->status == RP_Q_UNREACHABLE && request->wait_ms > 0) {
+		/* The question changes nothing, so the next dispatcher may get the question too. */
+		waiter_wake(qs, w);
+	} else if (result->status == RP_Q_NOT_FOUND && w->may_lack_record) {
+		waiter_postpone(qs, w);
+	} else if (result->status != RP_Q_OK) {
+		waiter_complete(qs, w, result);
+	} else if (!rp_task_report_read(&report, result->data)) {
+		waiter_fail(qs, w, RP_Q_INVALID);
+	} else if (lacks_result(request, &report)) {
+		request->flags |= RP_TASK_WANT_LONG;
+		waiter_wake(qs, w);
+	} else if (rp_task_is_finished(report.state) || request->wait_ms == 0) {
+		waiter_complete(qs, w, result);
+	} else {
+		waiter_sleep(qs, w);
+	}
+}
+
+static void waiter_ask(struct rp_queues *qs, struct task_waiter *w, enum question question)
+{
+	struct task_waits *waits = w->queue->roles->task_waits;
+	void *body =
+		publisher_submit(qs, w->queue, w->type, w->body_bytes, 0, on_answer, (uintptr_t)w);
+
+	memcpy(body, w->body, w->body_bytes);
+	ring_leave(waits, w);
+	waiter_move(w, &waits->asking);
+	w->question = question;
+	w->round = waits->round;
+	w->may_lack_record = may_lack_record(qs, w->queue);
+	if (question == QUESTION_REPEATED)
+		waits->repeated_count++;
+}
+
+/* Copies the start of a body that has two parts, and at least the size of the copy. */
+static struct rp_task_request request_read(struct rp_span head, struct rp_span rest)
+{
+	struct rp_task_request request;
+
+	head.length = RP_MIN(head.length, sizeof(request));
+	rest.length = sizeof(request) - head.length;
+	rp_span_write(rp_span_write((uint8_t *)&request, head), rest);
+	return request;
 }
 
 /* ---- Requests ---- */
@@ -334,11 +337,7 @@ RP_NOINLINE enum task_wait_start task_wait_submit(struct rp_queues *qs, struct q
 		wait_end(qs, q, request->token);
 		return TASK_WAIT_ENDED;
 	}
-	if (may_lack_record(qs, q)) {
-		waiter_postpone(qs, waiter_new(qs, q, request, head, rest));
-		return TASK_WAIT_STARTED;
-	}
-	if (start.wait_ms == 0 && !(start.flags & RP_TASK_WANT_RESULT))
+	if (start.wait_ms == 0 && !(start.flags & RP_TASK_WANT_RESULT) && !may_lack_record(qs, q))
 		return TASK_WAIT_NEEDLESS;
 	waiter_ask(qs, waiter_new(qs, q, request, head, rest), QUESTION_FIRST);
 	return TASK_WAIT_STARTED;

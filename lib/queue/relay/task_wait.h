@@ -14,9 +14,9 @@
  * dispatcher or ends.
  *
  * A node that lacks the record of a new durable queue must not deny a confirmed task, and a reader
- * must not create a queue. A get or a cancellation for a durable queue without a record is
- * therefore *postponed* until a *sync*, a read barrier in Raft, has brought the record if it
- * exists.
+ * must not create a queue. Such a node may lack the queue's policy too. Without a record, the
+ * answer RP_Q_NOT_FOUND is therefore *postponed* until a *sync*, a read barrier in Raft, has ended.
+ * If the sync has brought a record, the waiter asks again.
  *
  * `q` must have roles. Only the shard's thread may call these functions.
  */
