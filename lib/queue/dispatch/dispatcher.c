@@ -248,13 +248,23 @@ void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_
 		close_consumer(c, FAILURE_LEFT);
 }
 
+/* Returns true if a consumer's deliveries stay with the client when the consumer's node has gone.
+ */
+static bool outlives_node(const struct consumer *c)
+{
+	if (c->owner->journal)
+		return true;
+	/* The member of a group cannot resume, and its client continues as a new member. */
+	return c->group && consumer_ack_timeout_ns(c) > 0;
+}
+
 void dispatcher_on_consumer_timer(struct consumer *c)
 {
 	if (c->state == CONSUMER_DETACHED) {
 		close_consumer(c, FAILURE_CRASHED); /* The client has not resumed in time. */
 	} else if (c->state == CONSUMER_SUSPECT) {
 		/* The consumer's node has not attached again. */
-		c->leaves_orphans = c->owner->journal != NULL;
+		c->leaves_orphans = outlives_node(c);
 		close_consumer(c, FAILURE_LOST);
 	} else {
 		consumer_free_returned_slots(c);

@@ -13,6 +13,7 @@
 #include <queue/dispatch/progress.h>
 #include <queue/dispatch/task_report.h>
 #include <queue/journal.h>
+#include <queue/schedule/marks.h>
 #include <queue/schedule/orphan.h>
 
 /* A report has a result of up to this size without RP_TASK_WANT_LONG. */
@@ -117,8 +118,11 @@ RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, str
 		return status;
 	if (log_desc(&r)->state == DESC_KEPT)
 		return report_outcome(s, &r, request->flags);
+	/* No client sees the first answer to a wait. Any other state must outlast a crash. */
 	if (request->wait_ms > 0)
 		task_watch(s, task_at(s, &r), node);
+	else if (s->journal)
+		marks_hasten(&r);
 	report_unfinished(s, &r);
 	return RP_Q_OK;
 }

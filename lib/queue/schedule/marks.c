@@ -146,6 +146,14 @@ void marks_on_delivery(struct run *run, const struct log_ref *r)
 		run_plan_record(run);
 }
 
+void marks_hasten(const struct log_ref *r)
+{
+	struct run *run = message_run(r);
+
+	if (run && !rp_list_empty(&run->replay))
+		run_record(run);
+}
+
 static struct run *first_unrecorded(const struct state *s)
 {
 	return rp_list_entry(s->backlog.unrecorded.next, struct run, replay);

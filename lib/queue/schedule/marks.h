@@ -7,6 +7,7 @@
  * The end of a delivery is recorded at once, so the result of a retry waits for the commit. The
  * start of a delivery and a new ack deadline are recorded after RECORD_DELAY_NS, so a message that
  * is acked soon costs nothing. Only the last permitted delivery is recorded before it is sent.
+ * The delivery of a task is also recorded before a status calls the task running.
  *
  * A descriptor has no space for both a wait and an owner. While a dispatcher has the log, the wait
  * is therefore computed from the message's entry, run or delay.
@@ -30,6 +31,9 @@ void entry_mark(struct entry *e);
 
 /** Records a new delivery of a durable queue, now or later. `r` is the run's first message. */
 void marks_on_delivery(struct run *run, const struct log_ref *r);
+
+/** Records the delivery of a message now, if that delivery still waits to be recorded. */
+void marks_hasten(const struct log_ref *r);
 
 /** Records the runs that have waited long enough, within the work budget, and plans the rest. */
 void marks_step(struct state *s);

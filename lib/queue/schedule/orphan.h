@@ -4,8 +4,9 @@
 /*
  * Returns orphans to their workers, or ends their waits.
  *
- * An *orphan* is a message of a durable queue that a worker has, although no consumer stands for
- * that worker: an earlier dispatcher has recorded the delivery, or the consumer's node has gone. An
+ * An *orphan* is a message that a worker has, although no consumer stands for that worker: an
+ * earlier dispatcher has recorded the delivery, or the consumer's node has gone. In a memory queue,
+ * only the members of consumer groups leave orphans. An
  * orphan has an entry in state ENTRY_DELAYED for which entry_is_orphan() is true. The delay ends at
  * the ack deadline, or else after the resume time, and the delivery has failed then.
  *

@@ -488,10 +488,13 @@ void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 	bool is_exhausted = e->wait.is_last && !is_undone;
 
 	e->until_ns = e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns);
-	/* A lost worker may have had other messages, so only a last delivery counts. */
+	/*
+	 * A lost worker may have had other messages, so only a last delivery counts. A task always
+	 * uses an attempt, or else a task that crashes its worker's whole host would never fail.
+	 */
 	if (is_undone)
 		e->deliveries--;
-	else if (failure_is_refusal(why) || is_exhausted)
+	else if (failure_is_refusal(why) || is_exhausted || entry_task(e))
 		record_refusal(e);
 
 	if (why == FAILURE_DISCARD)

@@ -657,12 +657,12 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 }
 
 /* Returns true if a frame describes no orphan, or an orphan that the queue can have. */
-static bool wait_fits(const struct state *s, const struct frame_entry *in, const struct log_ref *r)
+static bool wait_fits(const struct frame_entry *in, const struct log_ref *r)
 {
 	if (in->wait == 0)
 		return true;
-	/* Only a durable queue has orphans, and only a job has its entry already. */
-	if (!s->backlog.lender || entry_if_any(r))
+	/* Only a job has its entry already. */
+	if (entry_if_any(r))
 		return false;
 	return wait_is_delivery((union mark_wait){in->wait}) && in->state == ENTRY_DELAYED &&
 	       in->deliveries > 0;
@@ -722,7 +722,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	group.data = span_take(&rest, group.length);
 	if (!rejectors.data || !group.data || rest.length > RP_QUEUE_REASON_BYTES_MAX)
 		return false;
-	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r) || !wait_fits(s, in, &r))
+	if (!log_find(&s->backlog.log, in->id, &r) || !entry_fits(in, &r) || !wait_fits(in, &r))
 		return false;
 	e = backlog_entry(s, &r);
 	restore_history(e, in, rejectors, rest);

@@ -460,6 +460,23 @@ static void progress_reports_do_not_grow_the_files(void **state)
 	}
 }
 
+static void a_memory_queue_leaves_a_delivery_with_the_member_of_a_group(void **state)
+{
+	uint64_t deadline_ns;
+
+	start_with(NODES, RP_QUEUE_MEMORY);
+	subscribe(FIRST, 1, ";group=g" ACK_TIMEOUT);
+	deadline_ns = c->now_ns + 100 * SEC;
+	cluster_unsubscribe(c, 1, "q", FIRST, RP_QUEUE_CLOSE_EVICTED);
+	run(20 * SEC);
+	/* A transfer passes the message on, wherever the queue is by now. */
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_set_mode(c, 1, RP_QUEUES_DRAINING);
+	run(5 * SEC);
+	assert_int_equal(cluster_totals(c, 2).local_queues, 1);
+	expect_delivery_at(2, deadline_ns, 2);
+}
+
 int main(int argc, char **argv)
 {
 #define TEST(name) cmocka_unit_test_teardown(name, finish)
@@ -479,6 +496,7 @@ int main(int argc, char **argv)
 		TEST(a_message_returns_if_its_ack_fails_in_a_failover),
 		TEST(progress_keeps_a_message_without_a_consumer),
 		TEST(a_delivery_outlasts_the_stop_of_its_workers_node),
+		TEST(a_memory_queue_leaves_a_delivery_with_the_member_of_a_group),
 		TEST(progress_reports_do_not_grow_the_files),
 	};
 

@@ -722,6 +722,43 @@ static void a_failover_keeps_outcomes_running_tasks_and_waits(void **state)
 	assert_int_equal(delivered_count, 2);
 }
 
+static void a_task_that_was_seen_running_stays_so_after_a_crash(void **state)
+{
+	start_worker("");
+	assert_int_equal(submit("a"), RP_Q_OK);
+	assert_task("a", RP_TASK_RUNNING, 1, "");
+	restart_all();
+	assert_int_equal(get("a"), RP_Q_OK);
+	assert_int_equal(last.attempt, 1);
+}
+
+static void a_task_that_crashes_the_dispatcher_too_uses_its_attempts(void **state)
+{
+	assert_int_equal(submit("a"), RP_Q_OK);
+	for (unsigned i = 0; i < fields.task.attempts; i++) {
+		start_worker("");
+		restart_all();
+		cluster_run(c, 20 * SEC);
+	}
+	assert_task("a", RP_TASK_FAILED, fields.task.attempts, "WORKER_LOST");
+}
+
+static void a_node_without_the_policy_does_not_deny_a_task(void **state)
+{
+	const unsigned stale = 2;
+
+	cluster_set_policies(c, stale, NULL, 0);
+	for (unsigned i = 0; i < stale; i++) {
+		c->cut[stale][i] = c->cut[i][stale] = true;
+		harness.cut[stale][i] = harness.cut[i][stale] = true;
+	}
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(submit("a"), RP_Q_OK);
+	home = stale;
+	assert_int_equal(get("a"), RP_Q_NO_DISPATCHER);
+	assert_int_equal(cancel("a"), RP_Q_NO_DISPATCHER);
+}
+
 static void a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan(void **state)
 {
 	policy.ack_timeout_ns = 600 * SEC;
@@ -1116,6 +1153,9 @@ int main(int argc, char **argv)
 		ON_BOTH(a_deletion_and_a_stop_end_the_waits),
 		ONCE(waiters_cannot_exhaust_the_memory, NULL),
 		ONCE(a_failover_keeps_outcomes_running_tasks_and_waits, on_disk),
+		ONCE(a_task_that_was_seen_running_stays_so_after_a_crash, on_disk),
+		ONCE(a_task_that_crashes_the_dispatcher_too_uses_its_attempts, on_disk),
+		ONCE(a_node_without_the_policy_does_not_deny_a_task, on_disk),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),
 		ONCE(an_in_sync_copy_never_lacks_both_a_task_and_its_outcome, NULL),
