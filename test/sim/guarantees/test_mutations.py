@@ -55,6 +55,7 @@ LIKELY_SEEDS = {
     "a new dispatcher ignores the attributes of plain messages": 131,
     "the bridge reports a failed write as a success": 67,
     "a drain is approved without a recorded intent": 109,
+    "a refill sends its removals at once, and its additions later": 595,
 }
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
