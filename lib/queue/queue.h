@@ -57,7 +57,8 @@ struct rp_queue_user_table {
 struct rp_queue_budget {
 	uint64_t limit_bytes;
 	uint64_t used_bytes;
-	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
+	uint64_t index_bytes;	/**< The part of `used_bytes` that indexes the messages on disk. */
+	uint64_t outcome_bytes; /**< The part of `used_bytes` that running tasks have reserved. */
 	uint64_t promised_disk_bytes; /**< The disk space that the open refills have yet to fill. */
 };
 

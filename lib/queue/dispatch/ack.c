@@ -113,6 +113,19 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 	return !e || e->kind == ENTRY_PLAIN;
 }
 
+/*
+ * Works as find_stored() for an ack or a result. A task runs at least once, so a sender that need
+ * not name its consumer does not find a task that no worker has had.
+ */
+static bool find_to_end(struct state *s, uint64_t id, uint8_t flags, struct log_ref *r)
+{
+	if (!find_stored(s, id, r))
+		return false;
+	if (!log_desc(r)->is_task || !(flags & RP_QUEUE_ANY_CONSUMER))
+		return true;
+	return message_run(r) || accepts_late_ack(s, r);
+}
+
 static bool has_read_recently(const struct state *s)
 {
 	return s->qs->poll - s->queue->roles->workload->read_poll < READ_PAUSE_POLLS;
@@ -273,7 +286,7 @@ static uint32_t ack_from(struct state *s, const struct ack *ack, uint64_t given_
 	uint32_t count = 1;
 	struct log_ref r;
 
-	if (!find_stored(s, id, &r))
+	if (!find_to_end(s, id, ack->flags, &r))
 		return 0;
 	if ((ack->flags & RP_QUEUE_ACK_EACH) && !may_ack(s, &r, ack->consumer))
 		return 0;
@@ -342,7 +355,7 @@ static enum rp_qstatus check_ack_range(
 		uint64_t id = resolve_id(s, range.first_id + done, ack->flags);
 		struct log_ref r;
 
-		if (!find_stored(s, id, &r)) {
+		if (!find_to_end(s, id, ack->flags, &r)) {
 			/*
 			 * This status makes the client repeat the ack, perhaps at the other
 			 * dispatcher.
@@ -960,7 +973,7 @@ RP_NOINLINE enum rp_qstatus ack_execute_finish(struct state *s, uint64_t node, s
 	ack.consumer = consumer_find(s, ref->consumer);
 	ack.flags = ref->flags & RP_QUEUE_FAULT;
 	is_fault = ack.flags != 0;
-	if (!find_stored(s, ref->id, &r)) {
+	if (!find_to_end(s, ref->id, ref->flags, &r)) {
 		bool may_exist = may_be_elsewhere(s, ref->id, ack.consumer, node);
 
 		return may_exist ? RP_Q_NO_DISPATCHER : RP_Q_NOT_FOUND;

@@ -421,6 +421,25 @@ static enum delivery_result failure_result(enum failure why)
 	return why == FAILURE_DISCARD ? DELIVERY_FAILED : DELIVERY_ABANDONED;
 }
 
+static void add_rejector(struct entry *e, const struct consumer *c)
+{
+	void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
+
+	memcpy(rejector, c->uuid, RP_UUID_BYTES);
+}
+
+/*
+ * Keeps a task from a failing worker, if another worker can take the task. A broken worker is
+ * always free, and would otherwise use up the task's attempts while the healthy workers are busy.
+ * Ejection does not prevent that, because it has probes, and spares half of the workers.
+ */
+static RP_COLD void task_avoid_worker(struct entry *e, const struct consumer *c)
+{
+	add_rejector(e, c);
+	if (is_rejected_by_all(e))
+		e->rejectors.length -= RP_UUID_BYTES;
+}
+
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
 {
 	struct consumer *c = e->run->consumer;
@@ -429,16 +448,15 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 
 	/* The retry of a plain message may return to the same consumer, but that of a job may not.
 	 */
-	if (why == FAILURE_REJECT || is_job_retry) {
-		void *rejector = vector_append(e->owner->memory, &e->rejectors, RP_UUID_BYTES);
-
-		memcpy(rejector, c->uuid, RP_UUID_BYTES);
-	}
+	if (why == FAILURE_REJECT || is_job_retry)
+		add_rejector(e, c);
 	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
 	if (is_fault)
 		health_record(c, e->run, DELIVERY_FAULT);
 	else if (e->kind == ENTRY_JOB)
 		health_record(c, e->run, failure_result(why));
+	if (why == FAILURE_RETRY && is_fault && entry_task(e) && c->health.is_failing)
+		task_avoid_worker(e, c);
 	consumer_release(e, /* revoke= */ false);
 	/*
 	 * The client has named this very message, so the blame is as certain as for an only

@@ -16,9 +16,8 @@
 /* While the node has the memory, a queue may have this many deliveries open beyond its quota. */
 #define DELIVERIES_BEYOND_QUOTA 256u
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
-/* The outcomes of running tasks take at most this fraction of a limit, and of the node's memory. */
+/* The outcomes of running tasks take at most this fraction of a limit. */
 #define RUNNING_DIVISOR 2
-#define RUNNING_NODE_DIVISOR 4
 /* Those outcomes may take a queue this fraction beyond its limit. */
 #define OVERDRAFT_DIVISOR 4
 
@@ -134,6 +133,7 @@ void reservation_count_outcome(struct state *s, const struct open_task *task, in
 	const struct outcome_space space = space_for_task(task);
 	struct task_table *table = s->tasks;
 	uint64_t memory_bytes;
+	int64_t growth_bytes;
 
 	table->promised_bytes += sign * space.promised_bytes;
 	table->reserved_bytes += sign * space.reserved_bytes;
@@ -142,7 +142,9 @@ void reservation_count_outcome(struct state *s, const struct open_task *task, in
 		memory_bytes = (uint64_t)table->counts[RP_TASK_RUNNING] * OUTCOME_BYTES_MAX;
 	else
 		memory_bytes = table->reserved_bytes;
-	memory_charge(s->memory, (int64_t)(memory_bytes - table->charged_bytes));
+	growth_bytes = (int64_t)(memory_bytes - table->charged_bytes);
+	memory_charge(s->memory, growth_bytes);
+	__atomic_fetch_add(&s->qs->config.budget->outcome_bytes, growth_bytes, __ATOMIC_RELAXED);
 	table->charged_bytes = memory_bytes;
 }
 
@@ -192,6 +194,25 @@ static bool fits_quota_share(const struct state *s, struct outcome_space all)
 	return !quota || all.reserved_bytes <= (uint64_t)quota->limits[resource] / RUNNING_DIVISOR;
 }
 
+/*
+ * Returns true if a queue in memory may reserve `more_bytes` beside the other queues of the node.
+ * All reservations share half of the node's memory, and a queue takes no more than it leaves of
+ * that half. A lone queue thus gets a quarter of the memory, and busy queues approach equal shares.
+ */
+static bool fits_node_share(const struct state *s, uint64_t more_bytes)
+{
+	const struct rp_queue_budget *budget = s->qs->config.budget;
+	uint64_t node_bytes =
+		__atomic_load_n(&budget->outcome_bytes, __ATOMIC_RELAXED) + more_bytes;
+	uint64_t own_bytes = s->tasks->reserved_bytes + more_bytes;
+	uint64_t shared_bytes = memory_budget_bytes(s->memory) / RUNNING_DIVISOR;
+
+	/* The long tasks of other queues must not keep this queue from running a few tasks. */
+	if (s->tasks->counts[RP_TASK_RUNNING] < DELIVERIES_MIN)
+		node_bytes = own_bytes;
+	return node_bytes + own_bytes <= shared_bytes;
+}
+
 /* Returns true if there is space for further outcomes beside those of the running tasks. */
 static bool has_outcome_space(const struct state *s, struct outcome_space more)
 {
@@ -207,7 +228,7 @@ static bool has_outcome_space(const struct state *s, struct outcome_space more)
 		return false;
 	if (s->backlog.log.pager)
 		return memory_fits(s->memory, OUTCOME_BYTES_MAX, MEMORY_PROGRESS);
-	if (all.reserved_bytes > memory_budget_bytes(s->memory) / RUNNING_NODE_DIVISOR)
+	if (!fits_node_share(s, more.reserved_bytes))
 		return false;
 	return memory_fits_own(s->memory, uncharged_bytes, MEMORY_PROGRESS) &&
 	       memory_fits_node(s->memory, more.reserved_bytes, MEMORY_PROGRESS);
