@@ -45,7 +45,8 @@ def test_broken_workers_leave_a_task_to_the_healthy_one(start):
         wait_until("the task has failed", lambda: has_settled(id_))
 
     submit(client, "a")
-    wait_until("no broken worker takes the task", lambda: has_settled("a"))
+    for _ in range(10):
+        wait_until("no broken worker has the task", lambda: has_settled("a"))
     assert status(client, "a")["state"] != "failed"
     for session in broken:
         session.command("close")
