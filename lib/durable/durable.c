@@ -202,8 +202,12 @@ uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 /* Handles a failed write or sync. The next steps end the roles of the copies on disk. */
 static void on_disk_failure(struct rp_durable *d)
 {
+	struct rp_list *node;
+
 	if (d->store.disk.failed)
 		return;
+	rp_list_foreach (node, &d->queues)
+		lifecycle_on_disk_failure(durable_queue_of(node));
 	store_fail(&d->store);
 	wake_all(d);
 }

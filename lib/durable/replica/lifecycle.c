@@ -276,6 +276,34 @@ void lifecycle_keep_unrecorded_copies(struct rp_durable *d)
 	}
 }
 
+/* ---- A failed disk ---- */
+
+/*
+ * Returns true if the record names only this node's copy, and promises no files yet. Giving up such
+ * a copy for a failed disk would lose messages that have never depended on the disk.
+ */
+static bool has_only_copy_in_memory(const struct durable_queue *dq)
+{
+	if (record_is_on_disk(dq) || dq->record.count != 1)
+		return false;
+	return record_has_own_copy(dq);
+}
+
+void lifecycle_on_disk_failure(struct durable_queue *dq)
+{
+	if (has_only_copy_in_memory(dq) && dq->copy->on_disk)
+		copy_abandon_move(dq->copy);
+}
+
+/* Gives up a copy that has outlived its disk, once the record has a second copy or needs files. */
+static void review_abandoned_move(struct durable_queue *dq)
+{
+	if (!dq->copy || dq->copy->move != MOVE_ABANDONED)
+		return;
+	if (!has_only_copy_in_memory(dq))
+		copy_fail(dq->copy);
+}
+
 /* ---- Following the record ---- */
 
 /* Returns true if the record no longer makes this node's leader the dispatcher. */
@@ -414,6 +442,7 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 	if (next->version == old.version)
 		return;
 	dq->record = *next;
+	review_abandoned_move(dq);
 	/* become_memory_queue() needs this node if the record is gone. */
 	dq->last_dispatcher = old.dispatcher;
 	/*

@@ -31,6 +31,9 @@ void lifecycle_attach_unnamed_copies(struct rp_durable *d);
  */
 void lifecycle_keep_unrecorded_copies(struct rp_durable *d);
 
+/** Keeps the only copy of a queue that is being converted to disk. Call before store_fail(). */
+void lifecycle_on_disk_failure(struct durable_queue *dq);
+
 /** Implements rp_durable_set_record(). */
 void lifecycle_set_record(struct rp_durable *d, struct rp_span name, struct rp_span record);
 

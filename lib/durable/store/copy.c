@@ -110,6 +110,25 @@ void copy_move_to_disk(struct copy *copy)
 	copy_describe(copy);
 }
 
+void copy_abandon_move(struct copy *copy)
+{
+	copy_set_move(copy, MOVE_ABANDONED);
+	/* No change waits for a sync any more. */
+	rp_list_unlink(&copy->dirty);
+	rp_list_unlink(&copy->syncing);
+	disk_release(copy, &copy->account.filling_bytes);
+	disk_release(copy, &copy->account.writing_bytes);
+	copy->stored = copy->applied;
+}
+
+void copy_fail(struct copy *copy)
+{
+	if (copy->incarnation == 0)
+		return;
+	copy->incarnation = 0;
+	copy->store->stats.copies_damaged++;
+}
+
 /*
  * Takes a copy out of use: cancels its reads, has the next checkpoint delete its files, and moves
  * the copy to store.deleted, where copy_free_deleted() frees its items in slices.
@@ -265,7 +284,7 @@ void copy_discard(struct copy *copy, const char *reason)
 /* Returns true if a restart would find only some of the items of a copy that moves to disk. */
 static bool is_partly_on_disk(const struct copy *copy)
 {
-	return copy->move == MOVE_WAITING || copy->move == MOVE_STORING;
+	return copy->move != MOVE_NONE && copy->move != MOVE_COMMITTING;
 }
 
 void copy_describe(struct copy *copy)

@@ -49,6 +49,7 @@ enum move {
 	MOVE_WAITING,	 /**< The copy waits for a checkpoint. */
 	MOVE_STORING,	 /**< The present checkpoint stores all items. */
 	MOVE_COMMITTING, /**< The commit of that checkpoint has yet to be synced. */
+	MOVE_ABANDONED,	 /**< The disk has failed, and the copy counts as one in memory again. */
 };
 
 /**
@@ -137,10 +138,11 @@ static inline uint64_t copy_uid(const struct copy *copy)
 static inline void copy_set_move(struct copy *copy, enum move move)
 {
 	static const unsigned successors[] = {
-		[MOVE_NONE] = MAY_BECOME(MOVE_WAITING),
-		[MOVE_WAITING] = MAY_BECOME(MOVE_STORING),
-		[MOVE_STORING] = MAY_BECOME(MOVE_COMMITTING),
-		[MOVE_COMMITTING] = MAY_BECOME(MOVE_NONE),
+		[MOVE_NONE] = MAY_BECOME(MOVE_WAITING) | MAY_BECOME(MOVE_ABANDONED),
+		[MOVE_WAITING] = MAY_BECOME(MOVE_STORING) | MAY_BECOME(MOVE_ABANDONED),
+		[MOVE_STORING] = MAY_BECOME(MOVE_COMMITTING) | MAY_BECOME(MOVE_ABANDONED),
+		[MOVE_COMMITTING] = MAY_BECOME(MOVE_NONE) | MAY_BECOME(MOVE_ABANDONED),
+		[MOVE_ABANDONED] = 0,
 	};
 
 	ASSERT_TRANSITION(successors, copy->move, move);
@@ -280,6 +282,15 @@ void copy_clear_origin(struct copy *copy);
 
 /** Starts to move a copy to disk, unless that has happened, or the disk is full or has failed. */
 void copy_move_to_disk(struct copy *copy);
+
+/**
+ * Makes a copy on a failed disk count as a copy in memory. The copy still has every item, because
+ * only the items of a successful write are paged out.
+ */
+void copy_abandon_move(struct copy *copy);
+
+/** Takes the incarnation from a copy on a failed disk, so that no record names the copy. */
+void copy_fail(struct copy *copy);
 
 /** Frees a copy whose log is not borrowed. The next checkpoint deletes the files. */
 void copy_free(struct copy *copy);

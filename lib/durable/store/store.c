@@ -64,9 +64,7 @@ void store_fail(struct store *store)
 	rp_list_foreach (node, &store->copies) {
 		struct copy *copy = rp_list_entry(node, struct copy, link);
 
-		if (copy->on_disk) {
-			copy->incarnation = 0;
-			store->stats.copies_damaged++;
-		}
+		if (copy->on_disk && copy->move != MOVE_ABANDONED)
+			copy_fail(copy);
 	}
 }

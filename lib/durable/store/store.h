@@ -110,5 +110,8 @@ void store_fini(struct store *store);
 /** Starts the I/O that is due. Returns the time by which to call again, or RP_NEVER. */
 uint64_t store_flush(struct store *store);
 
-/** Ends all writing after a failed write or sync. The copies on disk lose their incarnations. */
+/**
+ * Ends all writing after a failed write or sync. The copies on disk lose their incarnations, unless
+ * they have abandoned their move.
+ */
 void store_fail(struct store *store);

@@ -813,6 +813,59 @@ static void a_replicated_queue_keeps_two_copies_until_it_is_on_disk(void **state
 	assert_int_equal(consume(1), 300);
 }
 
+/* Converts a memory queue to disk, and fails the dispatcher's first write after `delay_ns`. */
+static void fail_write_in_conversion(unsigned nodes, uint64_t delay_ns)
+{
+	prepare(nodes, RP_QUEUE_MEMORY);
+	start_all();
+	put_many(0, 300);
+	/* The conversion stays at its first step, because no other node gets a copy. */
+	for (unsigned i = 1; i < nodes; i++) {
+		c->cut[0][i] = true;
+		c->cut[i][0] = true;
+	}
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	cluster_run(c, delay_ns);
+	for (unsigned shard = 0; shard < CLUSTER_SHARDS; shard++)
+		persist.nodes[0].disks[shard].fail_next_write = true;
+}
+
+static void a_failed_write_in_a_conversion_keeps_the_memory_queue(void **state)
+{
+	fail_write_in_conversion(1, 0);
+	cluster_run(c, 8 * SEC);
+	assert_int_not_equal(put_to(0, "q"), RP_Q_OK);
+	assert_int_equal(consume(0), 300);
+	assert_int_equal(consume(0), 0);
+}
+
+static void a_conversion_continues_on_other_nodes_after_a_failed_write(void **state)
+{
+	fail_write_in_conversion(3, 0);
+	cluster_run(c, SEC);
+	memset(c->cut, 0, sizeof(c->cut));
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+	assert_false(persist_is_member("q", 0));
+	put_many(0, 1);
+	assert_int_equal(consume(1), 301);
+}
+
+static void a_failed_write_after_the_move_keeps_the_only_copy(void **state)
+{
+	uint64_t failed_writes = persist_totals.failed_writes;
+
+	fail_write_in_conversion(3, SEC);
+	assert_int_equal(persist_info(0, "q").copies[0].lag_bytes, 0);
+	/* The first ack causes the write that fails. */
+	received = 0;
+	consumer_node = 0;
+	cluster_subscribe(c, 0, "q", 1, ++last_handle, 0, ";prefetch=1");
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(persist_totals.failed_writes, failed_writes + 1);
+	assert_int_equal(received, 300);
+}
+
 static void a_put_after_a_change_waits_for_the_new_copies(void **state)
 {
 	prepare(3, RP_QUEUE_MEMORY);
@@ -2266,6 +2319,9 @@ int main(int argc, char **argv)
 		TEST(a_put_after_a_change_waits_for_the_new_copies),
 		TEST(a_conversion_stores_all_keys_of_a_large_window),
 		TEST(a_window_is_stored_and_loaded_in_slices),
+		TEST(a_failed_write_in_a_conversion_keeps_the_memory_queue),
+		TEST(a_conversion_continues_on_other_nodes_after_a_failed_write),
+		TEST(a_failed_write_after_the_move_keeps_the_only_copy),
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),

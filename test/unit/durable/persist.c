@@ -426,6 +426,7 @@ static void agree_on_deletions(const struct member *n)
 unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 {
 	const struct rp_durable_record *r = persist_record(queue);
+	bool needs_files = r->storage.durability == RP_QUEUE_DISK;
 	unsigned mask = 0;
 
 	for (unsigned i = 0; i < r->count; i++) {
@@ -438,7 +439,7 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 		if (log_find(copy->logs[SPACE_MESSAGES], id, &ref) != expected)
 			mask |= 1u << index_of(member);
 		/* After a failed write, the files may lack whatever the copy has in memory. */
-		if (copy->on_disk && disk_of(index_of(member), span_of_text(queue))->has_failed)
+		if (needs_files && disk_of(index_of(member), span_of_text(queue))->has_failed)
 			mask |= 1u << index_of(member);
 	}
 	return mask;

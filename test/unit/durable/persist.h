@@ -196,8 +196,9 @@ bool persist_is_member(const char *queue, unsigned node);
 
 /**
  * Looks for a message in the copies that the agreed record of a queue names. Only the running nodes
- * that still have those copies take part. A copy on a disk that has failed a write contradicts
- * every expectation, because its node must have given the copy up.
+ * that still have those copies take part. If the record says that the queue is on disk, a copy on
+ * a disk that has failed a write contradicts every expectation, because its node must have given
+ * the copy up.
  *
  * @return A mask with a bit for each node whose copy contradicts `expected`.
  */
