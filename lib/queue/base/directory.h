@@ -79,6 +79,8 @@ struct queue {
 	uint64_t next_id; /**< The id of the next message, while this node dispatches. */
 	uint64_t idle_ns; /**< The time at which the queue was last in use. */
 	uint64_t installed; /**< The id of the last transfer that made this node the dispatcher. */
+	/** The node that the ownership record names, or 0 once that node has refused a command. */
+	uint64_t recorded_node;
 	uint32_t epoch;
 	uint8_t ownership; /**< An enum ownership_state. */
 	bool pinned;

@@ -96,6 +96,7 @@ void ownership_take(struct rp_queues *qs, struct queue *q, uint32_t epoch, bool 
 	q->epoch = epoch;
 	q->owner = qs->config.node;
 	q->pinned = pinned;
+	q->recorded_node = 0;
 	set_ownership(qs, q, OWNERSHIP_LOCAL);
 	if (needs_record(qs, q))
 		qs->ops->claimed(qs->ctx, queue_name(q), epoch, pinned);
@@ -169,6 +170,12 @@ void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uin
 	follow_view(qs, q);
 }
 
+void ownership_on_denial(struct queue *q, uint64_t node)
+{
+	if (q->recorded_node == node)
+		q->recorded_node = 0;
+}
+
 /* Writes the deleted record of a queue that this node still dispatches again. */
 static void restore_record(struct rp_queues *qs, struct queue *q)
 {
@@ -190,6 +197,7 @@ void ownership_on_record(
 	bool is_own = q->ownership == OWNERSHIP_LOCAL && q->owner == qs->config.node;
 
 	q->recorded = record != NULL;
+	q->recorded_node = record ? record->node : 0;
 	if (!record) {
 		/* The other nodes keep their view, because the dispatcher may restore the record.
 		 */
@@ -283,6 +291,18 @@ static bool is_usable(const struct rp_queues *qs, const struct queue *q, uint64_
 	return p->reachable || p->state == RP_NODE_ONLINE;
 }
 
+/*
+ * Returns true if the node in the record may still dispatch, although the view is higher. A view
+ * can come from a granted claim that its claimant has abandoned, and such a claim replaces nobody.
+ */
+static bool may_follow_record(const struct rp_queues *qs, const struct queue *q)
+{
+	/* A view without an epoch has been reset, and only the arbiter can renew that view. */
+	if (q->recorded_node == 0 || q->epoch == 0)
+		return false;
+	return q->recorded_node != qs->config.node && is_usable(qs, q, q->recorded_node);
+}
+
 /* Returns true if a command with this need may make this node the dispatcher. */
 static bool may_claim(const struct rp_queues *qs, const struct queue *q, enum claim need)
 {
@@ -312,6 +332,13 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	/* The queue has been granted to this node, and its state is still arriving. */
 	if (q->owner == qs->config.node && q->roles->incoming)
 		return ROUTE_WAIT;
+	/* The view keeps its epoch, so that a later claim still exceeds every known epoch. */
+	if (may_follow_record(qs, q)) {
+		q->owner = q->recorded_node;
+		follow_view(qs, q);
+		*node = q->owner;
+		return ROUTE_FOUND;
+	}
 
 	/*
 	 * No usable dispatcher is known. A node that may not claim the queue still asks the

@@ -47,6 +47,9 @@ void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint
 /** Notes that `node` has denied being the dispatcher at `epoch` or any earlier epoch. */
 void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node);
 
+/** Notes that `node` has refused a command because that node is not the dispatcher. */
+void ownership_on_denial(struct queue *q, uint64_t node);
+
 /** Applies an ownership record. `record` is NULL if the record was deleted. */
 void ownership_on_record(
 	struct rp_queues *qs, struct queue *q, const struct rp_dispatcher_record *record);

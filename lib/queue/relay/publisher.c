@@ -644,10 +644,12 @@ static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const str
 	switch (in->reason) {
 	/* The view is corrected first, so that the resend goes to another node. */
 	case REDIRECT_MOVED:
+		ownership_on_denial(q, f->node);
 		if (in->epoch <= RP_EPOCH_MAX)
 			ownership_learn(qs, q, in->epoch, in->node);
 		break;
 	case REDIRECT_VACANT:
+		ownership_on_denial(q, f->node);
 		if (in->epoch <= RP_EPOCH_MAX)
 			ownership_vacate(qs, q, in->epoch, f->node);
 		break;

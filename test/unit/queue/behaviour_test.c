@@ -13,6 +13,7 @@
 #include <base/util/log.h>
 #include <model/job_meta.h>
 #include <queue/base/frame.h>
+#include <queue/relay/ownership.h>
 
 #include "cluster.h"
 
@@ -1387,6 +1388,33 @@ static void test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart
 	RECEIVED(1, "a");
 }
 
+/* Gives node 2 the view of an arbiter that has granted "q" to node 1, which has lost interest. */
+static void grant_abandoned_claim(void)
+{
+	struct rp_queues *qs = cluster_engine(c, 2, "q");
+	struct queue *q = directory_open(qs, text("q"), rp_queue_hash("q", 1));
+
+	ownership_learn(qs, q, q->epoch + 1, node_id(1));
+}
+
+static void test_an_abandoned_claim_does_not_hide_the_dispatcher(void **state)
+{
+	start(3, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	cluster_run(c, SEC);
+	grant_abandoned_claim();
+	assert_int_equal(put_sized(2, "q", "a", 1), RP_Q_OK);
+
+	/* A claimant that has gone cannot deny the claim. */
+	grant_abandoned_claim();
+	cluster_crash(c, 1);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(put_sized(2, "q", "b", 1), RP_Q_OK);
+	cluster_run(c, SEC);
+	RECEIVED(1, "a b");
+	assert_int_equal(cluster_totals(c, 2).counters.claims, 0);
+}
+
 static void test_an_unknown_ack_is_doubtful_until_a_partition_has_settled(void **state)
 {
 	start(2, (struct rp_queue_policy){0}, 0);
@@ -1599,6 +1627,8 @@ int main(void)
 			test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart, stop),
 		cmocka_unit_test_teardown(
 			test_an_unknown_ack_is_doubtful_until_a_partition_has_settled, stop),
+		cmocka_unit_test_teardown(
+			test_an_abandoned_claim_does_not_hide_the_dispatcher, stop),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);
