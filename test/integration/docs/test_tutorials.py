@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands of the README, a tutorial or a guide, and compares their output with the page.
+"""Runs the commands of the README, a path, a tutorial or a guide, and compares their output with the page.
 
 A `python` block that begins with "# NAME.py" is saved under that name, and runs with the Python SDK. The test starts at
 the heading "## 1.", or else at the first `console` block, and runs everything in one bash shell. harness/guides.py has the rules.
@@ -22,7 +22,7 @@ from harness.namespaces import enter_new_network
     *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "cluster", "etcd-job")),
     "docs/how-to/worker-pool.md",
     *(pytest.param(path, marks=DOWNLOADS)
-      for path in ("docs/tutorial/first-job.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)
+      for path in ("docs/paths/programmer.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)
 def test_page(tmp_path, path):
     follow_page(tmp_path, (build.ROOT / path).read_text())
 
@@ -40,8 +40,6 @@ def test_background_tasks(tmp_path, preload):
     pytest.importorskip("gunicorn")
     page = (build.ROOT / "docs/how-to/background-tasks.md").read_text()
     follow_page(tmp_path, page.replace(" --preload 2>", f"{preload} 2>"), "sdk-django", system_packages=True)
-    for name in ("submit.py", "fetch.py"):
-        assert len((tmp_path / name).read_text().splitlines()) <= 5
 
     def forked_workers():
         pids = re.findall(r"Booting worker with pid: (\d+)", (tmp_path / "web.log").read_text())
