@@ -125,7 +125,7 @@ def run_client(client):
     with Etcd("--bcrypt-cost", 4) as etcd, ringpostd, concurrent.futures.ThreadPoolExecutor() as pool:
         with_etcd = pool.submit(ask, command, etcd, client, [name for name in cases.NAMES if not cases.ours_only(name)])
         ours, theirs = ask(command, ringpostd, client, cases.NAMES), with_etcd.result()
-        made = counted(ringpostd.ask("GET", "/metrics")[1].decode())
+        made = counted(ringpostd.ask("GET", "/metrics?all")[1].decode())
     marks = {case: judge(case, theirs.get(case), ours.get(case)) for case in cases.NAMES}
     return Column(ours.get("version", {}).get("detail", "unknown"), marks, judge_calls(client, made))
 

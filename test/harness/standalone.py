@@ -77,7 +77,7 @@ class ApiServer(Server):
 
     def metrics(self):
         """Returns the samples of /metrics by their names, which include the labels."""
-        lines = self.ask("GET", "/metrics")[1].decode().splitlines()
+        lines = self.ask("GET", "/metrics?all")[1].decode().splitlines()
         samples = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, value in samples}
 

@@ -2,6 +2,7 @@
 """Checks that drop_reason.def lists every counter whose name says "drop", and that each of its entries exists."""
 import re
 
+from harness import metric_names
 from lint import tree
 
 # These counters count keys of the store, not frames or messages.
@@ -30,9 +31,9 @@ def test_drop_reasons():
         if DROP.search(name):
             faults.append(f"lib/{module}: {name} counts drops and is not in lib/base/stats/drop_reason.def")
     # `ringpostctl show drops` finds each counter by the name of its metric.
-    metrics = (tree.ROOT / "docs/reference/metrics.md").read_text()
+    metrics = metric_names.every()
     for module, name in sorted(registered):
-        if f"`ringpost_{module}_{name}_total`" not in metrics:
+        if f"ringpost_{module}_{name}" not in metrics:
             faults.append(f"lib/base/stats/drop_reason.def: there is no metric ringpost_{module}_{name}")
     assert not faults, "\n".join(faults)
     assert counters

@@ -2,6 +2,7 @@
 """Checks that everything the docs and the comments refer to exists: links, anchors, paths, functions and metrics."""
 import re
 
+from harness import metric_names
 from lint import tree
 
 FOLDERS = "lib|app|docs|test|tools|drivers-config|proto"
@@ -50,7 +51,7 @@ def page_faults(path, defined, metrics):
                 known = any(m.startswith(name) for m in metrics) if is_prefix else name.removesuffix("_total") in metrics
                 # A member of the NATS listener's INFO has the prefix of the metrics too.
                 if not known and name != "ringpost_leader":
-                    yield number, f"docs/reference/metrics.md has no metric {name}"
+                    yield number, f"there is no metric {name}"
 
 
 def comment_faults(path):
@@ -65,9 +66,8 @@ def comment_faults(path):
 
 def test_pages():
     defined = functions()
-    listed = [name for page in ("metrics.md", "http.md")
-              for name in re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference" / page).read_text())]
-    metrics = {name.removesuffix("_total") for name in listed}
+    front_door = re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference/http.md").read_text())
+    metrics = metric_names.every() | {name.removesuffix("_total") for name in front_door}
     faults = [f"{tree.name(path)}:{number}: {fault}" for path in tree.pages()
               for number, fault in page_faults(path, defined, metrics)]
     assert not faults, "\n".join(faults)

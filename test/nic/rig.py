@@ -300,7 +300,7 @@ class Node:
 
     def metrics(self):
         """Returns each metric with its labels, and its sum over all labels. Names lose ringpost_ and _total."""
-        with urllib.request.urlopen(f"{self.url}/metrics", timeout=DEADLINE_S) as response:
+        with urllib.request.urlopen(f"{self.url}/metrics?all", timeout=DEADLINE_S) as response:
             text = response.read().decode()
         values = {}
         for name, labels, value in re.findall(r"^ringpost_(\w+?)(?:_total)?(\{.*\})? (\S+)$", text, re.M):

@@ -65,7 +65,7 @@ def fill(a, node, queue, first, messages, rows=1, size=0, rate=0):
 
 def counted(node, counter):
     """Reads a counter from /metrics. Starting ringpostctl for each sample would use a tenth of the node's CPU."""
-    with urllib.request.urlopen(f"http://{node.client}/metrics") as r:
+    with urllib.request.urlopen(f"http://{node.client}/metrics?all") as r:
         return sum(map(int, re.findall(rf"\nringpost_{counter}_total\S* (\d+)", r.read().decode())))
 
 

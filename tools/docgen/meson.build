@@ -29,7 +29,7 @@ test('docs/configuration', find_program('same.py'),
 test('docs/cli', find_program('same.py'),
 	args: [files('../../docs/reference/cli.md'), conf_docs, 'ctl-markdown'], suite: 'lint', timeout: 600)
 
-# docs/reference/metrics.md comes from the table of metrics.
+# docs/reference/metrics.md comes from the list of stable metrics.
 counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics, dep_test])
 test('docs/metrics', find_program('same.py'),
 	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint', timeout: 600)

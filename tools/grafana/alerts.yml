@@ -15,28 +15,11 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} refuses writes because it has no Raft leader, or has not finished its first sync"}
       - alert: RingpostMessagesUnaccounted
-        # in - delivered - passed on - reasons - stored must be 0; see docs/how-to/monitoring.md
+        # Every message that entered a node has left or is still stored.
         expr: |
-          abs(sum by (instance) (
-              ringpost_queue_enqueued_total
-            - ringpost_queue_acks_total
-            - ringpost_queue_jobs_completed_total
-            - ringpost_queue_transferred_total
-            - ringpost_queue_merged_total
-            - ringpost_queue_expired_total
-            - ringpost_queue_overflowed_total
-            - ringpost_queue_deliveries_exhausted_total
-            - ringpost_queue_rejected_total
-            - ringpost_queue_replayed_total
-            - ringpost_queue_purged_total
-            - ringpost_queue_jobs_timed_out_total
-            - ringpost_queue_jobs_cancelled_total
-            - ringpost_queue_jobs_failed_total
-            - ringpost_queue_jobs_worker_lost_total
-            - ringpost_queue_jobs_response_too_large_total
-            - ringpost_queue_jobs_shed_total
-            - ringpost_queue_abandoned_total
-            - ringpost_queue_messages)) > 0
+          abs(sum by (instance) (ringpost_queue_enqueued_total)
+            - sum by (instance) (ringpost_queue_outcomes_total)
+            - sum by (instance) (ringpost_queue_messages)) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot account for {{ $value }} messages, which is a bug in Ringpost"}
       - alert: RingpostDiskFailed
@@ -204,10 +187,7 @@ groups:
         labels: {severity: info}
         annotations: {summary: "The affinity hit rate of {{ $labels.queue }} is {{ $value | humanizePercentage }}; the workers lack free slots, or few keys repeat"}
       - alert: RingpostPutsRefused
-        expr: |
-          sum by (instance) (rate(ringpost_queue_refused_depth_total[5m]) + rate(ringpost_queue_refused_bytes_total[5m])
-            + rate(ringpost_queue_refused_memory_total[5m]) + rate(ringpost_queue_refused_limit_total[5m])
-            + rate(ringpost_queue_commands_unavailable_total[5m])) > 0
+        expr: sum by (instance) (rate(ringpost_queue_refusals_total{reason=~"depth|bytes|memory|limit|unavailable"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} refuses puts; ringpostctl show drops lists the reasons"}

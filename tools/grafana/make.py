@@ -2,22 +2,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Generates the Grafana dashboard ringpost.json (Grafana 9 and later) from the table ROWS below.
 
-The script also regenerates the message balance in alerts.yml from lib/base/stats/message_outcome.def.
-
-usage: tools/grafana/make.py [--check]     --check writes nothing, and exits with 1 if a file is out of date
+usage: tools/grafana/make.py [--check]     --check writes nothing, and exits with 1 if the file is out of date
 """
 import json
-import re
 import sys
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-FATES = HERE.parent.parent / 'lib/base/stats/message_outcome.def'
+OUTPUT = Path(__file__).resolve().parent / 'ringpost.json'
 
 R = '[$__rate_interval]'
 INSTANCE = 'instance=~"$instance"'
 Q = INSTANCE + ',queue=~"$queue"'
 NOT_CANCELLED = ',code!="CANCELLED"'
+DISCARDED = ',outcome!~"acks|jobs_completed|transferred|merged"'
 FAILED = ',code!~"OK|CANCELLED"'
 
 
@@ -50,10 +47,6 @@ def queue_quantiles(name):
     return [(top(f'histogram_quantile({q / 100}, {buckets})'), f'{{{{queue}}}} p{q}') for q in (50, 99)]
 
 
-def fates(which):
-    return re.findall(rf'^X\((\w+),\s*{which},', FATES.read_text(), re.M)
-
-
 # Each row is (title, panels), and each panel is (title, Grafana unit, [(expression, legend)]).
 ROWS = [
     ('Overview', [
@@ -75,7 +68,8 @@ ROWS = [
         ('Time from put to delivery', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
                                             (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
         ('Refused or discarded, by reason', 'ops',
-         [(rate(f'ringpost_queue_{name}_total'), '{{instance}} ' + name) for name in fates('REASON') + fates('REFUSED')]),
+         [(rate('ringpost_queue_outcomes_total', 'instance, outcome', INSTANCE + DISCARDED) + ' > 0', '{{instance}} {{outcome}}'),
+          (rate('ringpost_queue_refusals_total', 'instance, reason') + ' > 0', '{{instance}} refused: {{reason}}')]),
         ('Dead letters', 'ops', [(rate('ringpost_queue_dead_letters_total'), '{{instance}}')]),
         ('Queues that changed dispatcher', 'short',
          [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{INSTANCE}}}{R}))', '{{instance}} ' + name)
@@ -122,10 +116,6 @@ ROWS = [
     ]),
     ('Shards', [
         ('Utilization', 'percentunit', [(f'ringpost_shard_busy_ratio{{{INSTANCE}}}', '{{instance}} {{shard}}')]),
-        ('Cycles per message', 'short', [(f'ringpost_shard_message_cycles{{{INSTANCE}}}', '{{instance}} {{shard}}')]),
-        ('Frames per receive burst', 'short',
-         [(f'{rate("ringpost_shard_rx_burst_frames_sum", "instance, shard")} / '
-           f'{rate("ringpost_shard_rx_burst_frames_count", "instance, shard")}', '{{instance}} {{shard}}')]),
         ('Fill level of the fullest ring', 'percentunit',
          [(f'max by (instance) (ringpost_ring_used{{{INSTANCE}}} / ringpost_ring_size{{{INSTANCE}}})', '{{instance}}')]),
         ('Loop iterations over 1 ms', 'ops',
@@ -137,6 +127,8 @@ ROWS = [
     ('Network', [
         ('Frames on DPDK ports', 'pps', [(rate('ringpost_port_rx_packets_total'), '{{instance}} in'),
                                          (rate('ringpost_port_tx_packets_total'), '{{instance}} out')]),
+        ('Frames that NICs lose', 'pps', [(rate('ringpost_port_nic_rx_missed_total'), '{{instance}} missed'),
+                                          (rate('ringpost_port_nic_rx_errors_total'), '{{instance}} damaged')]),
         ('TCP retransmission ratio', 'percentunit',
          [(f'{rate("ringpost_tcp_rtx_segments_total")} / {rate("ringpost_tcp_tx_segments_total")}', '{{instance}}')]),
         ('Link failures, by reason', 'short',
@@ -151,7 +143,7 @@ ROWS = [
          [(f'sum by (instance, grpc_method, grpc_code) (rate(grpc_server_handled_total{{{INSTANCE},grpc_code!="OK"}}{R}))',
            '{{instance}} {{grpc_method}} {{grpc_code}}')]),
         ('Connections', 'short', [(f'ringpost_grpc_conns_open{{{INSTANCE}}}', '{{instance}}')]),
-        ('Keys', 'short', [(f'ringpost_kv_keys{{{INSTANCE}}}', '{{instance}}')]),
+        ('Keys', 'short', [(f'etcd_debugging_mvcc_keys_total{{{INSTANCE}}}', '{{instance}}')]),
         ('Watchers', 'short', [(f'etcd_debugging_mvcc_watcher_total{{{INSTANCE}}}', '{{instance}}')]),
         ('Watch events', 'ops', [(rate('etcd_debugging_mvcc_events_total'), '{{instance}}')]),
     ]),
@@ -186,36 +178,20 @@ def dashboard():
             {'name': 'datasource', 'type': 'datasource', 'query': 'prometheus', 'label': 'Data source'},
             {'name': 'instance', 'type': 'query', 'label': 'Node', 'multi': True, 'includeAll': True,
              'allValue': '.*', 'datasource': {'type': 'prometheus', 'uid': '${datasource}'}, 'refresh': 2,
-             'query': {'query': 'label_values(ringpost_shard_loops_total, instance)', 'refId': 'instance'}},
+             'query': {'query': 'label_values(ringpost_shard_busy_ratio, instance)', 'refId': 'instance'}},
             {'name': 'queue', 'type': 'query', 'label': 'Queue', 'multi': True, 'includeAll': True,
              'allValue': '.*', 'datasource': {'type': 'prometheus', 'uid': '${datasource}'}, 'refresh': 2,
              'query': {'query': 'label_values(ringpost_by_queue_consumers, queue)', 'refId': 'queue'}}]},
     }
 
 
-def balance():
-    """Returns the PromQL for in - delivered - passed on - reasons - stored, with one term per line."""
-    words = [('+', n) for n in fates('IN')] + [('-', n) for f in ('DELIVERED', 'PASSED', 'REASON') for n in fates(f)]
-    lines = [f'{" " * 12}{sign} ringpost_queue_{name}_total' for sign, name in words]
-    lines[0] = lines[0].replace('+ ', '  ', 1)
-    return ('abs(sum by (instance) (\n' + '\n'.join(lines) + '\n'
-            + ' ' * 12 + '- ringpost_queue_messages)) > 0\n')
-
-
-def alerts(text):
-    return re.sub(r'abs\(sum by \(instance\) \(\n.*?\)\) > 0\n', lambda m: balance(), text, count=1, flags=re.S)
-
-
 def main():
-    rules = HERE / 'alerts.yml'
-    files = {HERE / 'ringpost.json': json.dumps(dashboard(), indent='\t') + '\n', rules: alerts(rules.read_text())}
-    old = [path for path, text in files.items() if path.read_text() != text]
-    if '--check' in sys.argv[1:]:
-        for path in old:
-            print(f'{path} is out of date; regenerate it: {sys.argv[0]}')
-        return 1 if old else 0
-    for path in old:
-        path.write_text(files[path])
+    text = json.dumps(dashboard(), indent='\t') + '\n'
+    if '--check' not in sys.argv[1:]:
+        OUTPUT.write_text(text)
+    elif OUTPUT.read_text() != text:
+        print(f'{OUTPUT} is out of date; regenerate it: {sys.argv[0]}')
+        return 1
     return 0
 
 

@@ -299,6 +299,21 @@ static void add_reason(struct rp_metrics *m, enum rp_metric_id id, unsigned shar
 	rp_metrics_add(m, id, labels, value);
 }
 
+/* Repeats the counters of outcomes and refusals as two labelled metrics, which are stable. */
+static void add_outcomes(struct rp_metrics *m, unsigned shard, const struct rp_queue_counters *c)
+{
+	char labels[96];
+
+#define X(reason, counter) add_reason(m, RP_METRIC_queue_refusals, shard, #reason, c->counter);
+	RP_METRIC_REFUSALS(X)
+#undef X
+#define X(outcome, name, text)                                                         \
+	snprintf(labels, sizeof(labels), "outcome=\"%s\",shard=\"%u\"", #name, shard); \
+	rp_metrics_add(m, RP_METRIC_queue_outcomes, labels, c->outcomes[RP_QUEUE_##outcome]);
+#include <queue/outcomes.def>
+#undef X
+}
+
 static void add_streams(
 	struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
 {
@@ -372,6 +387,7 @@ void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engi
 	add_loop(m, labels, &s->loop);
 	add_engine(m, labels, s);
 	add_queue(m, labels, &s->queue);
+	add_outcomes(m, shard, &s->queue.counters);
 	if (shard == 0)
 		rp_metrics_add(m, RP_METRIC_queue_memory_limit, "", s->queue.budget.limit_bytes);
 	for (uint32_t i = 0; i < s->queue_count; i++)

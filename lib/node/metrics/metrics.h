@@ -59,6 +59,21 @@ enum rp_metric_kind {
 	RP_METRIC_KIND_HISTOGRAM,
 };
 
+/** The reasons of ringpost_queue_refusals: X(value of the label, counter of lib/queue). */
+#define RP_METRIC_REFUSALS(X)               \
+	X(too_large, refused_too_large)     \
+	X(depth, refused_depth)             \
+	X(bytes, refused_bytes)             \
+	X(memory, refused_memory)           \
+	X(quota, refused_quota)             \
+	X(durable, refused_durable)         \
+	X(no_consumer, refused_no_consumer) \
+	X(exists, refused_exists)           \
+	X(deadline, refused_deadline)       \
+	X(limit, refused_limit)             \
+	X(stopping, refused_stopping)       \
+	X(unavailable, commands_unavailable)
+
 /** The ids of the metrics in metrics.def. */
 enum rp_metric_id {
 #define RP_METRIC(id, name, kind, unit, labels, help) RP_METRIC_##id,
@@ -81,6 +96,8 @@ struct rp_metric_info {
 /** The descriptions of all metrics, indexed by enum rp_metric_id. */
 extern const struct rp_metric_info rp_metric_infos[RP_METRIC_COUNT];
 
+/** Returns the name of a kind in a TYPE line, such as "counter". */
+const char *rp_metric_kind_name(enum rp_metric_kind kind);
 /** Returns the OpenMetrics name of a unit, or "" for a plain number. */
 const char *rp_metric_unit_name(enum rp_metric_unit unit);
 /** Returns the divisor that converts a stored value to the OpenMetrics unit. */
@@ -120,6 +137,13 @@ enum rp_metrics_format {
 	/** The Prometheus text format 0.0.4, which every scraper reads. */
 	RP_METRICS_PROMETHEUS,
 	RP_METRICS_OPENMETRICS,
+};
+
+/** Selects the metrics that a rendering contains. */
+enum rp_metrics_scope {
+	/** Only the metrics that stable.def lists. */
+	RP_METRICS_STABLE,
+	RP_METRICS_ALL,
 };
 
 /** A growing array of samples, with `count` used and `size` allocated entries. */
@@ -162,12 +186,13 @@ void rp_metrics_label(char *out, size_t size, const char *value);
  */
 void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engine_snapshot *s);
 /**
- * Sorts the samples by name, and renders them as the body of /metrics.
+ * Sorts the samples by name, and renders those in `scope` as the body of /metrics.
  *
  * @param length Receives the length of the text.
  * @return The text, which the caller frees.
  */
-char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_t *length);
+char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format,
+	enum rp_metrics_scope scope, size_t *length);
 /**
  * Selects the format for a request.
  *
@@ -181,6 +206,3 @@ enum rp_metrics_format rp_metrics_format_of(const char *accept, const char **con
  * @param value The value as an integer, of which rp_metric_unit_parts() make one OpenMetrics unit.
  */
 void rp_metrics_value_write(FILE *f, enum rp_metric_unit unit, uint64_t value);
-
-/** Prints one Markdown table row for each metric, for docs/reference/metrics.md. */
-void rp_metrics_markdown(FILE *f);

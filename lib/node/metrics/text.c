@@ -19,11 +19,22 @@ const struct rp_metric_info rp_metric_infos[RP_METRIC_COUNT] = {
 #include <node/metrics/metrics.def>
 };
 
+static const bool is_stable[RP_METRIC_COUNT] = {
+#define RP_STABLE_TOPIC(title)
+#define RP_STABLE(id) [RP_METRIC_##id] = true,
+#include <node/metrics/stable.def>
+};
+
 static const char *const kind_names[] = {
 	[RP_METRIC_KIND_COUNTER] = "counter",
 	[RP_METRIC_KIND_GAUGE] = "gauge",
 	[RP_METRIC_KIND_HISTOGRAM] = "histogram",
 };
+
+const char *rp_metric_kind_name(enum rp_metric_kind kind)
+{
+	return kind_names[kind];
+}
 
 const char *rp_metric_unit_name(enum rp_metric_unit unit)
 {
@@ -122,7 +133,8 @@ static void family_write(FILE *f, const struct rp_metric_info *info, bool open)
 		fprintf(f, "# UNIT %s %s\n", info->name, unit);
 }
 
-char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_t *length)
+char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format,
+	enum rp_metrics_scope scope, size_t *length)
 {
 	bool open = format == RP_METRICS_OPENMETRICS;
 	char *text = NULL;
@@ -135,6 +147,8 @@ char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_
 		const struct rp_metric *x = &m->items[i];
 		const struct rp_metric_info *info = rp_metric_info(x);
 
+		if (scope == RP_METRICS_STABLE && !is_stable[x->id])
+			continue;
 		if (i == 0 || x->id != m->items[i - 1].id)
 			family_write(f, info, open);
 		if (x->histogram) {
@@ -150,16 +164,4 @@ char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_
 		fputs("# EOF\n", f);
 	fclose(f);
 	return text;
-}
-
-void rp_metrics_markdown(FILE *f)
-{
-	for (unsigned i = 0; i < RP_METRIC_COUNT; i++) {
-		const struct rp_metric_info *info = &rp_metric_infos[i];
-		const char *unit = rp_metric_unit_name(info->unit);
-
-		fprintf(f, "| `%s%s` | %s | %s | %s | %s |\n", info->name,
-			info->kind == RP_METRIC_KIND_COUNTER ? "_total" : "",
-			kind_names[info->kind], unit[0] ? unit : "", info->labels, info->help);
-	}
 }

@@ -149,7 +149,7 @@ def health_pages(server):
 
 def metrics(server):
     """/metrics uses the Prometheus text format by default, like etcd, and OpenMetrics on request."""
-    status, data, response = server.ask("GET", "/metrics")
+    status, data, response = server.ask("GET", "/metrics?all")
     text = data.decode()
     assert status == 200 and response.getheader("Content-Type").startswith("text/plain; version=0.0.4")
     assert "# EOF" not in text

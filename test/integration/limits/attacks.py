@@ -87,7 +87,7 @@ def pipelined(headers):
 def unread_metrics(headers):
     yield HTTP2 + CLOSED_WINDOWS
     for s in itertools.islice(streams(), 9000):
-        yield frame(HEADERS, END_HEADERS | END_STREAM, s, plain_head("GET", "/metrics"))
+        yield frame(HEADERS, END_HEADERS | END_STREAM, s, plain_head("GET", "/metrics?all"))
 
 
 def unread_ranges(headers):

@@ -58,7 +58,7 @@ def open_watches(user, creates):
 
 
 def metric(node, name):
-    lines = User(node).http("GET", "/metrics").body.splitlines()
+    lines = User(node).http("GET", "/metrics?all").body.splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(name.encode() + b" "))
 
 

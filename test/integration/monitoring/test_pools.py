@@ -75,7 +75,7 @@ class Site:
         parser = pytest.importorskip("prometheus_client.parser")
         found = {}
         for node in self.cluster.nodes:
-            with urllib.request.urlopen(f"http://{node.client}/metrics", timeout=WAIT_S) as r:
+            with urllib.request.urlopen(f"http://{node.client}/metrics?all", timeout=WAIT_S) as r:
                 samples = [s for family in parser.text_string_to_metric_families(r.read().decode())
                            for s in family.samples]
             assert len({(s.name, *s.labels.items()) for s in samples}) == len(samples), "a series appears twice"

@@ -3,6 +3,7 @@
 
 - `show drops` accounts for every message at every check.
 - /metrics passes prometheus_client's OpenMetrics parser and promtool, and matches docs/reference/metrics.md.
+- /metrics?all adds the other metrics.
 - Every metric that the dashboard and the alerts of tools/grafana use exists, and the rules pass alerts_test.yml.
 - A real Prometheus scrapes both nodes and evaluates every expression of the dashboard and the alerts.
 - DPDK's telemetry socket serves the /ringpost/ commands, including the TCP connections.
@@ -19,7 +20,7 @@ import urllib.request
 import pytest
 import yaml
 
-from harness import build, schemas
+from harness import build, metric_names, schemas
 from harness.cluster import Cluster
 from harness.common import need, run, wait_until
 from harness.load import Load
@@ -31,21 +32,9 @@ MESSAGES = 1500
 NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us)")
 
 
-def listed():
-    """Reads docs/reference/metrics.md as {family: (type, unit, labels)}."""
-    out = {}
-    for line in (build.ROOT / "docs/reference/metrics.md").read_text().splitlines():
-        m = re.match(r"\| `(\w+)` \| (\w+) \| (\w*) \| ([\w,]*) \|", line)
-        if m:
-            name = m[1].removesuffix("_total") if m[2] == "counter" else m[1]
-            out[name] = (m[2], m[3], set(m[4].split(",")) - {""})
-    assert len(out) > 300, f"docs/reference/metrics.md has {len(out)} metrics"
-    return out
-
-
-def ask(node, accept=None, port=None):
+def ask(node, accept=None, port=None, path="/metrics"):
     c = http.client.HTTPConnection("127.0.0.1", port or node.port, timeout=60)
-    c.request("GET", "/metrics", headers={"Accept": accept} if accept else {})
+    c.request("GET", path, headers={"Accept": accept} if accept else {})
     r = c.getresponse()
     text = r.read().decode()
     c.close()
@@ -85,17 +74,27 @@ def balance(nodes):
     assert re.search(r"^  lost +0$", text, re.M)
 
 
+def exported_balance(node):
+    """The stable metrics alone account for every message, as the alert RingpostMessagesUnaccounted expects."""
+    text = ask(node)[1]
+    entered, left, stored = (sum(map(int, re.findall(rf"^ringpost_queue_{name}{{.*}} (\d+)$", text, re.M)))
+                             for name in ("enqueued_total", "outcomes_total", "messages"))
+    assert entered == left + stored
+    return entered
+
+
 def openmetrics(node, names):
     parser = pytest.importorskip("prometheus_client.openmetrics.parser")
-    kind, text = ask(node, "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5")
+    accept = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5"
+    kind, text = ask(node, accept)
     assert kind.startswith("application/openmetrics-text; version=1.0.0")
     families = list(parser.text_string_to_metric_families(text))
-    assert len(families) > 250, len(families)
+    everything = {f.name for f in parser.text_string_to_metric_families(ask(node, accept, path="/metrics?all=true")[1])}
+    assert len(everything) > 250 and everything <= metric_names.every()
     for f in families:
         assert f.name in names, f"{f.name} is not in docs/reference/metrics.md"
-        kind, unit, labels = names[f.name]
+        kind, labels = names[f.name]
         assert f.type == kind, (f.name, f.type, kind)
-        assert not f.unit or f.unit == unit, (f.name, f.unit, unit)
         assert f.documentation, f.name
         for s in f.samples:
             assert set(s.labels) - {"le"} <= labels, (f.name, s.labels, labels)
@@ -103,7 +102,7 @@ def openmetrics(node, names):
 
 
 def promtool(node):
-    r = run("promtool", "check", "metrics", input=ask(node)[1], status=None)
+    r = run("promtool", "check", "metrics", input=ask(node, path="/metrics?all")[1], status=None)
     said = [line for line in (r.stdout + r.stderr).splitlines() if line.strip() and not NOT_OURS.match(line)]
     assert not said and r.returncode in (0, 3)
     run("promtool", "check", "rules", GRAFANA / "alerts.yml")
@@ -120,18 +119,11 @@ def expressions():
     return found
 
 
-def names_exist(samples, names):
-    """Every metric that an expression uses is documented. A few appear in the output only when they have a value."""
+def names_exist(samples):
+    """The node exports the metrics that the expressions use. A few appear only when they have a value."""
     some = re.compile(r"\b((?:ringpost|etcd|grpc_server|process)_\w+)")
     used = {n for e in expressions() for n in some.findall(re.sub(r'"[^"]*"', '""', e))}
     assert len(used) > 40
-    known = set(samples)
-    for name, (kind, _, _) in names.items():
-        if kind == "histogram":
-            known |= {name + "_bucket", name + "_sum", name + "_count"}
-        else:
-            known.add(name + "_total" if kind == "counter" else name)
-    assert used <= known, f"no such metrics: {sorted(used - known)}"
     # These nodes have no data_dir. raft/test_members.py looks for the dashboard's metrics of Raft mode.
     # The nodes also run no jobs. test_pools.py looks for the metrics of jobs.
     # The nodes have no TLS either. security/test_restart_check.py looks for the metric of certificates.
@@ -161,7 +153,7 @@ scrape_configs:
         subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder / 'tsdb'}",
                           f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
     wait_until("both nodes have been scraped twice",
-               lambda: len(query(port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2, 120)
+               lambda: len(query(port, 'count_over_time(ringpost_shard_busy_ratio{shard="0"}[1m]) >= 2')) == 2, 120)
     # A scrape that takes longer than the interval fails, and the next one corrects the result.
     wait_until("both nodes are up", lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"], 120)
     for e in expressions():
@@ -224,8 +216,7 @@ def dpdk(node):
     while page := command(f"/ringpost/names,{len(names)}"):
         names += page
         assert len(names) == len(set(names))
-    documented = re.findall(r"^\| `(\w+)` \| (\w+) ", (build.ROOT / "docs/reference/metrics.md").read_text(), re.M)
-    assert names == [n.removesuffix("_total") if kind == "counter" else n for n, kind in documented], names
+    assert set(names) == metric_names.every()
     puts = command("/ringpost/metrics,ringpost_queue_puts")["ringpost_queue_puts"]
     assert puts == node.stat("queue_puts") > 0
     shard = command("/ringpost/shard,0")
@@ -257,18 +248,19 @@ def figures(node):
 
 def test_monitoring(tmp_path):
     need("prometheus", "promtool")
-    names, own = listed(), free_port()
+    names, own = metric_names.stable(), free_port()
     cluster = Cluster(nodes=2, port="memif", config={
         "dpdk": "{hugepages: off, telemetry: true}"})
     cluster.nodes[0].extra["metrics"] = f'{{listen: "127.0.0.1:{own}"}}'
     with cluster:
         cluster.join()
         balance(cluster.nodes)
+        assert sum(exported_balance(n) for n in cluster.nodes) >= MESSAGES
         figures(cluster.nodes[0])
         assert "ringpost_queue_puts_total" in ask(cluster.nodes[0], port=own)[1]
         samples = openmetrics(cluster.nodes[0], names)
         promtool(cluster.nodes[0])
-        names_exist(samples, names)
+        names_exist(samples)
         dpdk(cluster.nodes[1])
         prometheus(cluster, tmp_path)
         runtime = [f"/var/run/dpdk/ringpost-{n.uuid}" for n in cluster.nodes]

@@ -25,7 +25,7 @@ def check_shards(node, c):
         exchange(clients[i % 3], clients[i // 2], f"s{i}", SIZES if i == 0 else SIZES[7:])
         c.send(frame(f"{API}STREAM.INFO.s{i}") * 20 + frame(f"{API}STREAM.PURGE.s{i}") + frame(f"s{i}.k", "later"))
         assert c.depth(f"s{i}") == 1
-    with urllib.request.urlopen(f"http://{node.client}/metrics") as page:
+    with urllib.request.urlopen(f"http://{node.client}/metrics?all") as page:
         by_shard = re.findall(r"^ringpost_nats_deliveries_total\{.*\} (\d+)", page.read().decode(), re.M)
     assert len(by_shard) == 3 and "0" not in by_shard
     assert len({client.infos[0]["client_id"] for client in clients}) == 3

@@ -490,7 +490,7 @@ def test_output(single_node, log_format):
     wait_until("the dead letter arrives", lambda: depth(n, "dead") == 1)
 
     series = re.findall(r'^ringpost_queue_depth\{queue="t(?!x)(?:[^"\\]|\\["\\n])*",shard="\d+"\}',
-                        printable(User(n).http("GET", "/metrics").body), re.M)
+                        printable(User(n).http("GET", "/metrics?all").body), re.M)
     assert len(set(series)) == len(names) and any("t\u00e4" in s for s in series), series
     assert re.search(r" 127\.0\.0\.1:\d+ +alice", n.ctl("consumers"))
     commands = [["queues"], ["consumers"], ["streams"], ["stats"], ["top", "-n", "1", "-d", "0.1"],

@@ -28,21 +28,23 @@
 #define PAUSE_FACTOR 4
 #define PAUSE_NS_MAX (100 * RP_NS_PER_MS)
 
-/** The rendered metrics in one format. */
+/** The rendered metrics in one format and scope. */
 struct control_metrics_page {
 	char *text; /**< NULL unless a request needs the page */
 	size_t length;
 	uint32_t readers; /**< the requests that wait for their copy */
 };
 
+/** A page's index is scope * FORMAT_COUNT + format. */
 #define FORMAT_COUNT (RP_METRICS_OPENMETRICS + 1)
+#define PAGE_COUNT (FORMAT_COUNT * (RP_METRICS_ALL + 1))
 
 /** The work of the other thread, which owns the struct while the task runs. */
 struct control_rendering {
 	struct rp_pool_task task;
 	struct rp_metrics metrics;
-	bool is_wanted[FORMAT_COUNT];
-	struct control_metrics_page pages[FORMAT_COUNT];
+	bool is_wanted[PAGE_COUNT];
+	struct control_metrics_page pages[PAGE_COUNT];
 };
 
 struct control_prometheus {
@@ -52,8 +54,8 @@ struct control_prometheus {
 	struct control_metrics *metrics;
 
 	struct rp_http_handler handler;
-	struct rp_grpc_server *server;			 /**< for metrics.listen, or NULL */
-	struct control_metrics_page pages[FORMAT_COUNT]; /**< by format */
+	struct rp_grpc_server *server; /**< for metrics.listen, or NULL */
+	struct control_metrics_page pages[PAGE_COUNT];
 	struct rp_list waiting, current;  /**< the requests for the next snapshot, and for `wait` */
 	struct rp_snapshot_wait *wait;	  /**< NULL unless a snapshot is being taken */
 	struct rp_loop_timer pause_timer; /**< armed during the pause after a rendering */
@@ -69,7 +71,7 @@ struct scrape {
 	struct rp_list link; /**< in `waiting` or `current`, until the page is rendered */
 	struct rp_http_request *request;
 	const char *type;
-	enum rp_metrics_format format;
+	unsigned page_index;
 	struct control_metrics_page *page; /**< NULL until the page is rendered */
 	struct rp_http_work reply;
 };
@@ -105,11 +107,12 @@ static void render(struct rp_pool_task *task)
 {
 	struct control_rendering *r = RP_CONTAINER_OF(task, struct control_rendering, task);
 
-	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++) {
-		struct control_metrics_page *page = &r->pages[format];
+	for (unsigned i = 0; i < PAGE_COUNT; i++) {
+		struct control_metrics_page *page = &r->pages[i];
 
-		if (r->is_wanted[format])
-			page->text = rp_metrics_text(&r->metrics, format, &page->length);
+		if (r->is_wanted[i])
+			page->text = rp_metrics_text(
+				&r->metrics, i % FORMAT_COUNT, i / FORMAT_COUNT, &page->length);
 	}
 	rp_metrics_free(&r->metrics);
 }
@@ -124,7 +127,7 @@ static void on_snapshot(void *arg)
 	p->rendering_since_ns = rp_loop_clock_ns();
 	*r = (struct control_rendering){0};
 	rp_list_foreach (n, &p->current)
-		r->is_wanted[rp_list_entry(n, struct scrape, link)->format] = true;
+		r->is_wanted[rp_list_entry(n, struct scrape, link)->page_index] = true;
 	rp_metrics_init(&r->metrics);
 	control_metrics_collect(p->metrics, &r->metrics);
 	rp_pool_submit(p->pool, &r->task);
@@ -133,14 +136,14 @@ static void on_snapshot(void *arg)
 /* Installs the rendered pages. Earlier requests that still wait also get the new pages. */
 static void take_pages(struct control_prometheus *p)
 {
-	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++) {
-		struct control_metrics_page *page = &p->pages[format];
+	for (unsigned i = 0; i < PAGE_COUNT; i++) {
+		struct control_metrics_page *page = &p->pages[i];
 
-		if (!p->rendering.is_wanted[format])
+		if (!p->rendering.is_wanted[i])
 			continue;
 		free(page->text);
-		page->text = p->rendering.pages[format].text;
-		page->length = p->rendering.pages[format].length;
+		page->text = p->rendering.pages[i].text;
+		page->length = p->rendering.pages[i].length;
 	}
 }
 
@@ -162,18 +165,18 @@ static void on_rendered(void *ctx, uint32_t events)
 		p->env->loop, &p->pause_timer, RP_MIN(took_ns * PAUSE_FACTOR, PAUSE_NS_MAX));
 	/* This reader keeps each page during the loop, and frees a page that nobody wants anymore.
 	 */
-	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
-		p->pages[format].readers++;
+	for (unsigned i = 0; i < PAGE_COUNT; i++)
+		p->pages[i].readers++;
 	while ((n = rp_list_pop_front(&p->current))) {
 		struct scrape *scrape = rp_list_entry(n, struct scrape, link);
 
-		scrape->page = &p->pages[scrape->format];
+		scrape->page = &p->pages[scrape->page_index];
 		scrape->page->readers++;
 		rp_http_work_run(&scrape->reply, rp_http_request_conn(scrape->request),
 			scrape_reply, scrape);
 	}
-	for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
-		page_release(&p->pages[format]);
+	for (unsigned i = 0; i < PAGE_COUNT; i++)
+		page_release(&p->pages[i]);
 }
 
 static void start_snapshot(void *ctx)
@@ -191,11 +194,15 @@ static void start_snapshot(void *ctx)
 static void on_request(struct rp_http_request *request, void *ctx)
 {
 	struct scrape *scrape = calloc(1, sizeof(*scrape));
+	bool wants_all = rp_http_query_get(request, "all", NULL, NULL);
+	enum rp_metrics_scope scope = wants_all ? RP_METRICS_ALL : RP_METRICS_STABLE;
 	struct control_prometheus *p = ctx;
+	enum rp_metrics_format format;
 
 	RP_ASSERT(scrape != NULL);
 	scrape->request = request;
-	scrape->format = rp_metrics_format_of(rp_http_header(request, "accept"), &scrape->type);
+	format = rp_metrics_format_of(rp_http_header(request, "accept"), &scrape->type);
+	scrape->page_index = scope * FORMAT_COUNT + format;
 	rp_list_push_back(&p->waiting, &scrape->link);
 	rp_http_set_user(request, scrape);
 	start_snapshot(p);
@@ -259,8 +266,8 @@ static void pool_close(struct control_prometheus *p)
 	rp_pool_stop(p->pool);
 	if (p->rendering_since_ns != 0) {
 		(void)rp_pool_take(p->pool);
-		for (enum rp_metrics_format format = 0; format < FORMAT_COUNT; format++)
-			free(p->rendering.pages[format].text);
+		for (unsigned i = 0; i < PAGE_COUNT; i++)
+			free(p->rendering.pages[i].text);
 	}
 	rp_pool_destroy(p->pool);
 	rp_loop_fd_remove(&p->rendered);

@@ -3,7 +3,8 @@
 
 /*
  * The HTTP path /metrics. The node serves the path on every client listener, and on a listener of
- * its own if metrics.listen is set. All functions run on the control thread.
+ * its own if metrics.listen is set. The page has the stable metrics, and /metrics?all has every
+ * metric. All functions run on the control thread.
  */
 
 #include <api/grpc/server.h>

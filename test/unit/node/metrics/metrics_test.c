@@ -33,7 +33,7 @@ static void assert_text(enum rp_metrics_format format, const char *expected)
 	char *text;
 
 	add(&m);
-	text = rp_metrics_text(&m, format, &length);
+	text = rp_metrics_text(&m, format, RP_METRICS_ALL, &length);
 	assert_string_equal(text, expected);
 	assert_int_equal(length, strlen(expected));
 	free(text);
@@ -95,7 +95,7 @@ static void histograms_are_cumulative(void **state)
 	rp_metrics_init(&m);
 	rp_metrics_add_histogram(&m, RP_METRIC_queue_wait, "shard=\"0\"", &h);
 	assert_int_equal(m.items[0].value, 6);
-	text = rp_metrics_text(&m, RP_METRICS_OPENMETRICS, &length);
+	text = rp_metrics_text(&m, RP_METRICS_OPENMETRICS, RP_METRICS_STABLE, &length);
 	assert_non_null(strstr(text,
 		"# TYPE ringpost_queue_wait_seconds histogram\n"
 		"# UNIT ringpost_queue_wait_seconds seconds\n"
