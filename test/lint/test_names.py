@@ -92,7 +92,7 @@ def test_rules():
 
 
 def test_threat_model():
-    rows = list(table_rows("docs/reference/threat-model.md", "Test"))
+    rows = list(table_rows("test/rules/threats.md", "Test"))
     faults = []
     for where, (_, _, shown) in rows:
         tests = re.findall(r"`([^`\[]+)[^`]*`", shown)

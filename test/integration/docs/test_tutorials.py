@@ -19,7 +19,7 @@ from harness.namespaces import enter_new_network
 
 
 @pytest.mark.parametrize("path", [
-    *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "cluster", "etcd-job")),
+    *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "etcd-job")),
     "docs/how-to/worker-pool.md",
     *(pytest.param(path, marks=DOWNLOADS)
       for path in ("docs/paths/programmer.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests authentication and permissions by running the attacks of docs/reference/threat-model.md on real nodes."""
+"""Tests authentication and permissions by running the attacks of test/rules/threats.md on real nodes."""
 import hashlib
 import hmac
 import json

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands of "Create a secured cluster" in the security guide, and uses the cluster with stock clients.
+"""Runs the commands of docs/paths/operator.md, then adds a host and renews a certificate as the guides describe.
 
 Each host is a network namespace with its own /etc/ringpost, /var/lib and /run. Small scripts stand in for ssh, scp and
-systemctl. The nodes run the command line of the packaged service, as the unprivileged user ringpost.
+systemctl. The nodes run the command line of the packaged service, as the unprivileged user ringpost. Prometheus is real.
+The stand-ins for tools/package and apt-get install nothing; integration/package tests the packages.
 """
 import contextlib
 import os
@@ -23,23 +24,45 @@ from harness.namespaces import Namespace, enter_new_mounts
 HOSTS = [f"node{i}.example.com" for i in range(1, 5)]
 ACCOUNT = 64123
 SSH = """host={hosts}/${{1#root@}}
-exec ip netns exec $(cat $host/namespace) sh -ec '
+exec env -i PATH="$PATH" ip netns exec $(cat $host/namespace) sh -ec '
     mount --bind $0/etc /etc/ringpost; mount --bind $0/hosts /etc/hosts
     mount --bind $0/lib /var/lib; mount --bind $0/run /run
     cd $0/home; eval "$1"' $host "$2"
 """
-SCP = """target=${{3#root@}}
-cp -r "$2" {hosts}/${{target%%:*}}/home/${{target#*:}}
+SCP = """[ "$1" != -r ] || shift
+target=${{2#root@}}
+cp -r "$1" {hosts}/${{target%%:*}}/home/${{target#*:}}
 """
-SYSTEMCTL = """install -d -o ringpost -g ringpost -m 700 /var/lib/ringpost /run/ringpost
+# A node inherits the lock on descriptor 9, so the next start waits for the node's exit.
+SYSTEMCTL = """case "$*" in
+"disable --now ringpost") exit ;;
+"restart prometheus")
+    prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path tsdb >prometheus.log 2>&1 &
+    exit ;;
+esac
+[ ! -e log.pid ] || kill $(cat log.pid)
+exec 9>lock; flock -w 60 9
+install -d -o ringpost -g ringpost -m 700 /var/lib/ringpost /run/ringpost
 touch /run/ringpostd; mount --bind {daemon} /run/ringpostd; log=$PWD/log; cd /
-RUNTIME_DIRECTORY=/run/ringpost setpriv --reuid ringpost --regid ringpost --clear-groups /run/ringpostd {arguments} >$log 2>&1 &
+earlier=$(grep -sc ' ready: ' $log || true)
+RUNTIME_DIRECTORY=/run/ringpost setpriv --reuid ringpost --regid ringpost --clear-groups /run/ringpostd {arguments} >>$log 2>&1 &
 echo $! >$log.pid
+[ "$2" != --no-block ] || exit 0
+for attempt in $(seq 600); do
+    [ $(grep -c ' ready: ' $log) = "$earlier" ] || exit 0
+    sleep 0.1
+done
+exit 1
 """
+APT_GET = """for word; do
+    case $word in *.deb) [ -e $word ] || echo "$word does not exist" ;; esac
+done
+"""
+PACKAGE = "mkdir build-packages; touch build-packages/ringpost_1_amd64.deb\n"
 
 
-def section(begin, end):
-    page = (build.ROOT / "docs/how-to/security.md").read_text()
+def section(path, begin, end):
+    page = (build.ROOT / "docs" / path).read_text()
     return page[page.index(begin):page.index(end)]
 
 
@@ -47,7 +70,8 @@ def prepare_etc(folder):
     """Replaces /etc with a copy that has the account ringpost and the names of the hosts."""
     run("cp", "-a", "/etc", folder)
     etc = folder / "etc"
-    (etc / "ringpost").mkdir(exist_ok=True)
+    for name in ("ringpost", "prometheus", "apt/sources.list.d"):
+        (etc / name).mkdir(parents=True, exist_ok=True)
     for name, line in (("passwd", f"ringpost:x:{ACCOUNT}:{ACCOUNT}::/:/bin/false\n"), ("group", f"ringpost:x:{ACCOUNT}:\n")):
         (etc / name).write_text(line + (etc / name).read_text())
     (etc / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"10.98.0.{i} {h}\n" for i, h in enumerate(HOSTS, 1)))
@@ -84,16 +108,18 @@ def shell(enter, tmp_path):
     arguments = re.search(r"^ExecStart=\S+ (.*)", service, re.M)[1]
     programs = tmp_path / "bin"
     programs.mkdir()
-    for name, text in (("ssh", SSH), ("scp", SCP), ("systemctl", SYSTEMCTL)):
+    (tmp_path / "tools").mkdir()
+    for name, text in (("bin/ssh", SSH), ("bin/scp", SCP), ("bin/systemctl", SYSTEMCTL), ("bin/apt-get", APT_GET),
+                       ("bin/apt-cache", ""), ("tools/package", PACKAGE)):
         script = text.format(hosts=tmp_path / "hosts", daemon=build.program("ringpostd"), arguments=arguments)
-        (programs / name).write_text("#!/bin/sh -e\n" + script)
-        (programs / name).chmod(0o755)
+        (tmp_path / name).write_text("#!/bin/sh -e\n" + script)
+        (tmp_path / name).chmod(0o755)
     (programs / "ringpostctl").symlink_to(build.program("ringpostctl"))
     env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
-    env.update(PATH=f"{programs}:{env['PATH']}", no_proxy="*")
+    env.update(PATH=f"{programs}:{env['PATH']}", HOME=str(tmp_path), no_proxy="*")
     bash = subprocess.Popen(["bash"], stdin=subprocess.PIPE, text=True, cwd=tmp_path, env=env, start_new_session=True)
     try:
-        follow(bash, tmp_path, section("## Create a secured cluster", "### Add a host"))
+        follow(bash, tmp_path, section("paths/operator.md", "## Before you begin", "## 3. "))
         yield bash
     finally:
         # The nodes have lost their parents, so the sandbox does not find them.
@@ -105,22 +131,37 @@ def shell(enter, tmp_path):
 
 
 def as_root(folder, command):
-    return run("sh", "-c", f". ringpost-cluster/env; {command}", cwd=folder).stdout
+    return run("sh", "-c", f". ringpost-cluster/env; PATH={folder}/bin:$PATH; {command}", cwd=folder).stdout
 
 
 def login(folder):
     return {"user": "root", "password": (folder / "ringpost-cluster/root-password").read_text().strip()}
 
 
-def test_guide(shell, tmp_path):
-    as_root(tmp_path, "etcdctl put greeting hello")
-    assert as_root(tmp_path, "etcdctl get --print-value-only greeting") == "hello\n"
+def monitor(shell, folder):
+    """Follows the step for Prometheus, with shorter intervals and with the alert rules of the source tree."""
+    step = section("paths/operator.md", "## 5. ", "## 6. ")
+    follow(shell, folder, step.replace("15s", "1s").replace("/usr/share/ringpost", str(build.ROOT / "tools/grafana")))
+    assert "RingpostDown" in run("curl", "-s", "--noproxy", "*", "localhost:9090/api/v1/rules").stdout
+
+
+def test_path(shell, tmp_path):
+    need("prometheus", "promtool", "curl")
+    follow(shell, tmp_path, section("paths/operator.md", "## 3. ", "## 5. "))
     stranger = run("etcdctl", "--endpoints", f"https://{HOSTS[0]}:2379", "--cacert", tmp_path / "ringpost-cluster/ca.pem",
                    "get", "greeting", status=1)
     assert "user name is empty" in stranger.stderr
+    as_root(tmp_path, 'ETCDCTL_USER="oncall:$(cat oncall-password)" ringpostctl status')
 
-    follow(shell, tmp_path, section("### Add a host", "## 1. "))
+    monitor(shell, tmp_path)
+    follow(shell, tmp_path, section("paths/operator.md", "## 6. ", "## Where to go next"))
+    assert b"two pizzas" in (tmp_path / "ringpost.backup").read_bytes()
+    for host in HOSTS[:3]:
+        assert (tmp_path / "hosts" / host / "home/log").read_text().count(" ready: ") == 2
+
+    follow(shell, tmp_path, section("how-to/raft.md", "## Add a member", "### Add a member by hand"))
     assert as_root(tmp_path, "etcdctl member list").count("started") == 4
+    follow(shell, tmp_path, section("how-to/security.md", "## Renew a certificate", "## Change root's password"))
 
 
 @pytest.fixture
