@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# Alert rules for Prometheus (rule_files). The rules expect the scrape job to be named ringpost, as in docs/how-to/monitoring.md.
+# Alert rules for Prometheus (rule_files). The rules expect the scrape job to be named ringpost, as in docs/paths/operator.md.
 groups:
   - name: ringpost
     rules:

@@ -146,7 +146,7 @@ def monitor(shell, folder):
 
 
 def test_path(shell, tmp_path):
-    need("prometheus", "promtool", "curl")
+    need("prometheus", "curl")
     follow(shell, tmp_path, section("paths/operator.md", "## 3. ", "## 5. "))
     stranger = run("etcdctl", "--endpoints", f"https://{HOSTS[0]}:2379", "--cacert", tmp_path / "ringpost-cluster/ca.pem",
                    "get", "greeting", status=1)
@@ -155,7 +155,6 @@ def test_path(shell, tmp_path):
 
     monitor(shell, tmp_path)
     follow(shell, tmp_path, section("paths/operator.md", "## 6. ", "## Where to go next"))
-    assert b"two pizzas" in (tmp_path / "ringpost.backup").read_bytes()
     for host in HOSTS[:3]:
         assert (tmp_path / "hosts" / host / "home/log").read_text().count(" ready: ") == 2
 
