@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures the memory and the I/O of large backlogs from outside the daemon, for `tools/bench durable`.
 
-Messages have 1 KiB and use the NATS listener. Memory is the growth of the daemon's resident set. Bytes read and written
-are `rchar` and `wchar` of the whole process, so they include the Raft log and do not depend on the page cache.
+Messages have 1 KiB, and each backlog is measured once. Memory is the growth of the daemon's resident set, and a disk queue is
+measured after a restart. Bytes read and written include the Raft log, and do not depend on the page cache.
 """
 import os
 import time

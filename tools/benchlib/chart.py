@@ -1,136 +1,127 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Draws the charts of `tools/bench` as SVG. Most values span several powers of ten, so most charts have dots
-on logarithmic axes instead of bars."""
+"""Draws jobs.svg, the chart of the README, from the figures in appliance.json and pool.md. Nothing is measured."""
+import json
 import math
+import re
+from pathlib import Path
 from xml.sax.saxutils import escape
 
-from .results import number
+from . import ROOT, common, pool, results
+from .appliance import page, queueing
 
-WIDTH, LABELS, PANEL, GAP = 940, 300, 290, 35
-TOP, ROW, BOTTOM = 42, 26, 58
-OURS, OTHERS, INK, FAINT, GRID = '#0b62c4', '#7b838c', '#1f2328', '#59636e', '#dfe3e8'
-CURVE_WIDTH, CURVE_HEIGHT = 245, 190
-# The colour and the dashes of Ringpost's curve, of another system's curve, and of a bound.
-CURVE_STYLES = ((OURS, 'none'), (OTHERS, 'none'), (INK, '4 4'))
-
-
-def text(x, y, content, colour=INK, anchor='start', weight='normal'):
-    return f'<text x="{x:.0f}" y="{y:.0f}" fill="{colour}" text-anchor="{anchor}" font-weight="{weight}">{escape(content)}</text>'
-
-
-def tick_label(power):
-    thousands = min(max(power // 3, 0), 2)
-    return f'{10 ** (power - 3 * thousands):g}' + ('', ' k', ' M')[thousands]
-
-
-def panel(left, title, values, colours, width=PANEL):
-    """Returns the elements of one axis with a dot for each value. None leaves a row empty."""
-    known = [v for v in values if v]
-    if not known:
-        return []
-    # The margin on the right has space for the largest value's label.
-    low = math.floor(math.log10(min(known)))
-    high = low + (math.log10(max(known)) - low + 0.01) / 0.72
-    bottom = TOP + ROW * len(values)
-
-    def x_of(power):
-        return left + width * (power - low) / (high - low)
-
-    out = [text(left, TOP - 16, title, weight='bold')]
-    for power in range(low, math.floor(high) + 1):
-        out += [f'<path d="M{x_of(power):.0f} {TOP}V{bottom}" stroke="{GRID}"/>',
-                text(x_of(power), bottom + 16, tick_label(power), FAINT, 'middle')]
-    for row, (value, colour) in enumerate(zip(values, colours)):
-        if value:
-            x, y = x_of(math.log10(value)), TOP + ROW * (row + 0.5)
-            out += [f'<path d="M{left} {y:.0f}H{x:.0f}" stroke="{colour}" stroke-dasharray="1 3"/>',
-                    f'<circle cx="{x:.1f}" cy="{y:.0f}" r="5.5" fill="{colour}"/>',
-                    text(x + 10, y + 4.5, number(float(f'{value:.3g}')))]
-    return out
+WIDTH, HEIGHT, MARGIN = 860, 560, 20
+CURVE_WIDTH, CURVE_HEIGHT = 350, 180
+BAR_LABEL, BAR_WIDTH, BAR_ROW, BAR_PANEL = 68, 140, 25, 280
+PAPER, INK, FAINT, GRID, OURS, KERNEL, PEER = '#ffffff', '#1f2328', '#59636e', '#dfe3e8', '#0b62c4', '#bc4c00', '#8c959f'
+DARK = {PAPER: '#0d1117', INK: '#e6edf3', FAINT: '#9198a1', GRID: '#30363d', OURS: '#58a6ff', KERNEL: '#f0883e', PEER: '#768390'}
+SERVICE_US = 200
+# The name, the colour and the dashes of each curve.
+CURVES = (('across a DPDK link', OURS, 'none'), ('across kernel sockets', KERNEL, 'none'), ('the ideal queue', FAINT, '4 4'))
+# The title, the row of pool.md, the factor that gives a percentage, and the least end of the axis.
+BARS = (('Useful work at 2× overload', 'successful jobs / capacity, at 2 times the capacity', 100, 100),
+        ('Failed jobs with a broken worker', 'failed jobs in %, when a worker fails at once', 1, 15),
+        ('Failed jobs with a hung worker', 'failed jobs in %, when a worker hangs', 1, 15))
+SYSTEMS = {'ringpost': 'Ringpost', 'haproxy': 'HAProxy', 'nats': 'NATS'}
 
 
-def labels(rows):
-    return [text(LABELS - 14, TOP + ROW * (i + 0.5) + 4.5, row[0], OURS if row[1] else INK, 'end') for i, row in enumerate(rows)]
+def text(x, y, content, colour=INK, anchor='start', more=''):
+    return f'<text x="{x:.0f}" y="{y:.0f}" fill="{colour}" text-anchor="{anchor}"{more}>{escape(content)}</text>'
 
 
-def document(height, elements, caption):
-    return '\n'.join([f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" '
-                      'font-family="Helvetica, Arial, sans-serif" font-size="13">',
-                      f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
-                      *elements, text(WIDTH / 2, height - 14, caption, FAINT, 'middle'), '</svg>']) + '\n'
+def heading(y, title, method):
+    return [text(MARGIN, y, title, more=' font-size="17" font-weight="bold"'), text(MARGIN, y + 21, method, FAINT)]
 
 
-def draw(rows, caption):
-    """Returns the SVG text for rows of (label, whether the server is Ringpost, messages per second, latency in us)."""
-    colours = [OURS if ours else OTHERS for _, ours, _, _ in rows]
-    out = labels(rows)
-    out += panel(LABELS, 'Messages per second (higher is better)', [row[2] for row in rows], colours)
-    out += panel(LABELS + PANEL + GAP, 'Median latency in µs (lower is better)', [row[3] for row in rows], colours)
-    return document(TOP + ROW * len(rows) + BOTTOM, out, caption)
-
-
-def draw_sections(sections, caption):
-    """Returns the SVG text for (title, rows) pairs, one below the other. A row is (label, whether to highlight it, value)."""
-    out, top = [], 0
-    for title, rows in sections:
-        colours = [OURS if highlighted else OTHERS for _, highlighted, _ in rows]
-        if dots := panel(LABELS, title, [row[2] for row in rows], colours, 2 * PANEL + GAP):
-            out += [f'<g transform="translate(0 {top})">', *labels(rows), *dots, '</g>']
-            top += TOP + ROW * (len(rows) + 1)
-    return document(top + BOTTOM - ROW, out, caption)
-
-
-def draw_bars(sections, caption):
-    """Works as draw_sections() with bars on linear axes, for shares and counts that can be 0. A row with None is left out."""
-    out, top = [], 0
-    for title, all_rows in sections:
-        rows = [row for row in all_rows if row[2] is not None]
-        if not rows:
-            continue
-        largest = max(row[2] for row in rows)
-        # The axis of a ratio ends at 1, and that of a percentage at 100.
-        scale = 2 * PANEL / max(largest, 100 if '%' in title else 1)
-        out += [f'<g transform="translate(0 {top})">', text(LABELS, TOP - 8, title, weight='bold'), *labels(rows)]
-        for i, (_, highlighted, value) in enumerate(rows):
-            y, width = TOP + ROW * (i + 0.5), max(1, scale * value)
-            colour = OURS if highlighted else OTHERS
-            out += [f'<rect x="{LABELS}" y="{y - 8:.0f}" width="{width:.1f}" height="16" fill="{colour}"/>',
-                    text(LABELS + width + 8, y + 4.5, number(value))]
-        out.append('</g>')
-        top += TOP + ROW * len(rows)
-    return document(top + BOTTOM, out, caption)
+def moved(x, y, elements):
+    return [f'<g transform="translate({x} {y})">', *elements, '</g>']
 
 
 def curve_panel(title, curves):
-    """Returns the elements of one diagram with a percentage on the x axis and a logarithmic y axis that starts at 1."""
-    largest = max((value for curve in curves for value in curve.values()), default=1)
+    """Returns a diagram with the load on the x axis, and a logarithmic y axis. Each curve is {load in percent: slowdown}."""
+    largest = max(value for curve in curves for value in curve.values())
     decades = max(1, math.ceil(math.log10(largest)))
 
     def place(percent, value):
         return CURVE_WIDTH * percent / 100, CURVE_HEIGHT * (1 - math.log10(value) / decades)
 
-    out = [text(0, -12, title, weight='bold')]
+    out = [text(0, -12, title, more=' font-weight="bold"')]
     for power in range(decades + 1):
         _, y = place(0, 10 ** power)
-        out += [f'<path d="M0 {y:.0f}H{CURVE_WIDTH}" stroke="{GRID}"/>', text(-8, y + 4.5, tick_label(power), FAINT, 'end')]
-    out += [text(place(percent, 1)[0], CURVE_HEIGHT + 18, str(percent), FAINT, 'middle') for percent in range(0, 101, 20)]
-    for curve, (colour, dashes) in zip(curves, CURVE_STYLES):
+        out += [f'<path d="M0 {y:.0f}H{CURVE_WIDTH}" stroke="{GRID}"/>', text(-6, y + 4.5, f'{10 ** power:,}', FAINT, 'end')]
+    out += [text(place(load, 1)[0], CURVE_HEIGHT + 20, f'{load} %' if load else 'load', FAINT, 'middle')
+            for load in range(0, 101, 20)]
+    for curve, (_, colour, dashes) in reversed(list(zip(curves, CURVES))):
         dots = [place(*point) for point in curve.items()]
         corners = ' '.join(f'{x:.1f},{y:.1f}' for x, y in dots)
         out.append(f'<polyline points="{corners}" fill="none" stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}"/>')
-        out += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{colour}"/>' for x, y in dots]
+        out += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3.5" fill="{colour}"/>' for x, y in dots if dashes == 'none']
     return out
 
 
-def draw_curves(rows, names, caption):
-    """Returns the SVG for rows of up to three (title, curves) pairs. A curve is {percent: value}, in the order of `names`."""
-    out, left, step = [], 60, CURVE_WIDTH + 60
-    for i, (name, (colour, dashes)) in enumerate(zip(names, CURVE_STYLES)):
-        out += [f'<path d="M{left + i * step} 20h30" stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}"/>',
-                text(left + i * step + 38, 24.5, name)]
-    top = TOP + ROW
-    for panels in rows:
-        for i, (title, curves) in enumerate(panels):
-            out += [f'<g transform="translate({left + i * step} {top})">', *curve_panel(title, curves), '</g>']
-        top += CURVE_HEIGHT + TOP + ROW
-    return document(top, out, caption)
+def slowdown(found):
+    out = heading(30, 'Slowdown of a job between two nodes',
+                  f'Latency divided by service time, so lower is better. {queueing.WORKERS} workers have exponential '
+                  f'service times of {SERVICE_US} µs.')
+    for i, (name, colour, dashes) in enumerate(CURVES):
+        x = MARGIN + 200 * i
+        out += [f'<path d="M{x} 72h28" stroke="{colour}" stroke-width="2.5" stroke-dasharray="{dashes}"/>',
+                text(x + 35, 76, name)]
+    for i, (title, percentile) in enumerate((('Median', 'p50'), ('99th percentile', 'p99'))):
+        out += moved(56 + 424 * i, 118, curve_panel(title, queueing.slowdowns(found, SERVICE_US, percentile)))
+    return out
+
+
+def medians_of(pool_page, row):
+    """Returns {system: median} from a row of pool.md."""
+    match = re.search(rf'^\| {re.escape(row)} \|(.*)\|$', pool_page, re.M)
+    medians = [cell.split()[0] for cell in match[1].split('|')] if match else ['-']
+    if '-' in medians:
+        raise common.Failed(f'pool.md lacks a figure in the row "{row}"; run tools/bench pool with all parts and systems')
+    return dict(zip(pool.SYSTEMS, map(float, medians)))
+
+
+def bar_panel(title, percents, axis_end):
+    out = [text(0, 0, title, more=' font-weight="bold"')]
+    for i, (system, percent) in enumerate(percents.items()):
+        y, width = 12 + BAR_ROW * i, BAR_WIDTH * percent / max(axis_end, *percents.values())
+        out += [text(0, y + 13, SYSTEMS[system]),
+                f'<rect x="{BAR_LABEL}" y="{y}" width="{max(width, 1):.1f}" height="17" '
+                f'fill="{OURS if system == "ringpost" else PEER}"/>',
+                text(BAR_LABEL + width + 7, y + 13, f'{results.number(percent)} %')]
+    return out
+
+
+def worker_pool(pool_page):
+    out = heading(366, 'A pool of eight workers, beside HAProxy and a NATS queue group',
+                  'Jobs take 100 to 200 ms. Useful work is the share of the capacity that goes to successful jobs.')
+    for i, (title, row, factor, axis_end) in enumerate(BARS):
+        percents = {system: factor * median for system, median in medians_of(pool_page, row).items()}
+        out += moved(MARGIN + BAR_PANEL * i, 418, bar_panel(title, percents, axis_end))
+    return out
+
+
+def draw(found, pool_page):
+    """Returns the SVG text. The chart has its own background, and so stays legible if a page's theme is not the browser's."""
+    dark = ' '.join(f'[{part}="{light}"]{{{part}:{colour}}}' for light, colour in DARK.items() for part in ('fill', 'stroke'))
+    return '\n'.join([
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" '
+        'font-family="Helvetica, Arial, sans-serif" font-size="13">',
+        f'<style>@media (prefers-color-scheme: dark) {{ {dark} }}</style>',
+        f'<rect width="{WIDTH}" height="{HEIGHT}" rx="6" fill="{PAPER}"/>',
+        *slowdown(found), *worker_pool(pool_page),
+        text(MARGIN, HEIGHT - 34, 'Measured on one machine, without a physical NIC. The pool uses no DPDK.', FAINT),
+        text(MARGIN, HEIGHT - 16, "The DPDK link is vhost/virtio-user. The curves' clients run on the nodes' polling cores.",
+             FAINT),
+        '</svg>']) + '\n'
+
+
+def add_arguments(parser):
+    parser.add_argument('--folder', type=Path, default=ROOT / 'docs/results', metavar='DIR',
+                        help='the folder of the results (default docs/results)')
+
+
+def run(args):
+    records = json.loads((args.folder / 'appliance.json').read_text(encoding='utf-8'))
+    svg = draw(page.figures_of(args, records['queueing']), (args.folder / 'pool.md').read_text(encoding='utf-8'))
+    Path(args.output or args.folder / 'jobs.svg').write_text(svg, encoding='utf-8')
+    return 0

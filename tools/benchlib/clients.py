@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures what an application gets from ringpostd through each way in, beside NATS JetStream and Redis Streams.
 
-One producer and one consumer exchange 64-byte messages through a work queue. Every server keeps one copy of a message
-in memory, confirms the message, and removes the message after its ack. Only core NATS does none of this. The rate is
-measured with 256 messages in flight. The latency is the time from publish to delivery with one message in flight. With
-two nodes, the producer and the consumer use different nodes. Clients and servers share the machine's CPUs.
-The rates of libringpost are batched: the library passes all messages of one loop iteration to the node together.
+One producer and one consumer exchange 64-byte messages through a work queue. Every server but core NATS keeps one copy of a
+message in memory, confirms the message, and removes it after its ack. The rate has 256 messages in flight, which libringpost
+batches. The latency counts from publish to delivery, with one message in flight. With two nodes, the producer and the
+consumer use different nodes.
 """
 import contextlib
 import os
@@ -14,8 +13,8 @@ from pathlib import Path
 
 from harness.ports import free_port
 
-from . import chart, common, results, systems
-from .results import Target
+from . import common, results, systems
+from .results import Figure
 
 WINDOW = 256
 REDELIVERIES = 20
@@ -26,7 +25,6 @@ class Measurement(typing.NamedTuple):
     protocol: str       # the way in
     client: str         # a description
     words: tuple        # ('go', SYSTEM, BATCH) or ('ringperf', ARGUMENT...)
-    chart: str = ''     # the label in the chart, if the chart has this measurement
 
 
 SERVERS = {
@@ -41,40 +39,29 @@ SERVERS = {
 SLEEPING = ('--idle', 'adaptive')
 JETSTREAM = ('ringperf', 'jetstream', *SLEEPING, '--hugepages', 'off')
 MEASUREMENTS = {
-    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, batched, polling', ('ringperf', 'deliver'),
-                            'Ringpost, libringpost (C, batched, polling)'),
-    'shm': Measurement('ringpost', 'shm', 'libringpost, batched, sleeping', ('ringperf', 'deliver', *SLEEPING),
-                       'Ringpost, libringpost (C, batched, sleeping)'),
+    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, batched, polling', ('ringperf', 'deliver')),
+    'shm': Measurement('ringpost', 'shm', 'libringpost, batched, sleeping', ('ringperf', 'deliver', *SLEEPING)),
     'nats-ringperf': Measurement('ringpost', 'nats', 'JetStream API, ringperf', JETSTREAM),
-    'nats-go': Measurement('ringpost', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'Ringpost, NATS protocol (Go)'),
-    'etcd-txn': Measurement('ringpost', 'etcd', 'etcd API, Go, transactions of 64', ('go', 'etcd', 64),
-                            'Ringpost, etcd API in batches of 64 (Go)'),
-    'etcd': Measurement('ringpost', 'etcd', 'etcd API, Go', ('go', 'etcd', 1), 'Ringpost, etcd API (Go)'),
+    'nats-go': Measurement('ringpost', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
+    'etcd-txn': Measurement('ringpost', 'etcd', 'etcd API, Go, transactions of 64', ('go', 'etcd', 64)),
+    'etcd': Measurement('ringpost', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
     'redelivery': Measurement('ringpost', 'shm', '', ()),
     'jetstream-ringperf': Measurement('nats', 'nats', 'JetStream API, ringperf', JETSTREAM),
-    'jetstream': Measurement('nats', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'NATS JetStream (Go)'),
+    'jetstream': Measurement('nats', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
     'core-nats': Measurement('nats', 'nats', 'core NATS without storage or acks, nats.go', ('go', 'nats', 1)),
     'redis': Measurement('redis', 'redis', 'Streams, go-redis, pipelines of up to 64',
-                         ('go', 'redis', 64), 'Redis Streams (Go)'),
-    'nats-go-2': Measurement('ringpost-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1),
-                             'Ringpost, two nodes, NATS protocol (Go)'),
+                         ('go', 'redis', 64)),
+    'nats-go-2': Measurement('ringpost-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
     'etcd-2': Measurement('ringpost-2', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
     'nats-go-2-dpdk': Measurement('ringpost-2-dpdk', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
     'etcd-2-dpdk': Measurement('ringpost-2-dpdk', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
-    'jetstream-2': Measurement('nats-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1),
-                               'NATS JetStream, two nodes (Go)'),
+    'jetstream-2': Measurement('nats-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
 }
-TARGETS = [
-    Target('libringpost, polling, rate / Redis Streams', 'shm-poll', 'rate', '≥', 20, 'redis'),
-    Target('libringpost, polling, median latency / core NATS', 'shm-poll', 'p50', '≤', 0.05, 'core-nats'),
-    Target('NATS protocol, ringperf, rate / JetStream', 'nats-ringperf', 'rate', '≥', 5, 'jetstream-ringperf'),
-    Target('NATS protocol, nats.go, rate / JetStream', 'nats-go', 'rate', '≥', 1.5, 'jetstream'),
-    Target('the same with two nodes', 'nats-go-2', 'rate', '≥', 1.5, 'jetstream-2'),
-    Target('NATS protocol, nats.go, median latency / JetStream', 'nats-go', 'p50', '≤', 1, 'jetstream'),
-    Target('NATS protocol, nats.go, p99 latency / JetStream', 'nats-go', 'p99', '≤', 1, 'jetstream'),
-    Target('etcd API, transactions of 64, rate / JetStream', 'etcd-txn', 'rate', '≥', 1, 'jetstream'),
-    Target('etcd API, two nodes, rate over DPDK / over kernel sockets', 'etcd-2-dpdk', 'rate', '≥', 0.9, 'etcd-2'),
-    Target(f"ms until a killed client's message is redelivered, median of {REDELIVERIES}", 'redelivery', 'ms', '≤', 10),
+SUMMARY = [
+    Figure('rate of libringpost, polling / Redis Streams', 'shm-poll', 'rate', 'redis'),
+    Figure('rate with nats.go / JetStream', 'nats-go', 'rate', 'jetstream'),
+    Figure('median latency with nats.go / JetStream', 'nats-go', 'p50', 'jetstream'),
+    Figure(f"ms until a killed client's message is redelivered, median of {REDELIVERIES}", 'redelivery', 'ms'),
 ]
 
 
@@ -124,7 +111,6 @@ def measure(args, name, addresses):
 def add_arguments(parser):
     results.add_arguments(parser, MEASUREMENTS)
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
-    parser.add_argument('--chart', metavar='FILE', help='draw the results as SVG')
 
 
 def run(args):
@@ -149,11 +135,5 @@ def run(args):
              '|---|---|---|---|---|']
     lines += ['| %s | %s | %s |' % (SERVERS[m.servers], m.client, ' | '.join(found.cell(name, f) for f in ('rate', 'p50', 'p99')))
               for name, m in shown.items()]
-    if args.chart:
-        rows = [(m.chart, m.servers.startswith('ringpost'), found.median(name, 'rate'), found.median(name, 'p50'))
-                for name, m in shown.items() if m.chart]
-        caption = ('64-byte messages, each confirmed and acknowledged; rates with 256 in flight, latencies with one. '
-                   f'Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.')
-        Path(args.chart).write_text(chart.draw(rows, caption), encoding='utf-8')
     facts = [(Path(program).name, common.output_of(program, '--version').split(' sha=')[0]) for program in versions.values()]
-    return found.finish('clients', 'What an application gets', lines, TARGETS, facts)
+    return found.finish('clients', 'What an application gets', lines, SUMMARY, facts)

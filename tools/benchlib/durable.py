@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares durable queues with NATS JetStream and with an earlier version, and measures a failover and large backlogs.
+"""Compares durable queues with NATS JetStream, and measures a failover and large backlogs.
 
-One producer and one consumer exchange messages through nats.go, with 256 messages in flight. All servers keep
-their files in the same temporary folder, which TMPDIR selects. Clients and servers share the machine's CPUs.
+One producer and one consumer exchange messages through nats.go, with 256 messages in flight. All servers share one disk.
 
-The largest backlog needs 5 GiB in that folder.
+The servers keep their files in the folder that TMPDIR selects. The largest backlog needs 5 GiB.
 """
 import contextlib
 import re
@@ -17,15 +16,13 @@ from harness.ports import free_port
 from harness.queue_client import Client, Consumer
 
 from . import backlog_costs, common, results, systems
-from .results import Target
+from .results import Figure
 
 # The description, the number of nodes, the client's options, and the configuration of nats-server or None for Ringpost.
 RATES = {
     'replicated': ('Ringpost, three copies in memory', 3, ['--replicas=3'], None),
-    'baseline-replicated': ('Ringpost 0.2.1, three copies in memory', 3, ['--replicas=3'], None),
     'jetstream-replicated': ('JetStream, memory storage, three replicas', 3, ['--replicas=3'], ''),
     'disk': ('Ringpost, one copy on disk, every confirmation synced', 1, ['--file'], None),
-    'baseline-disk': ('Ringpost 0.2.1, one copy on disk', 1, ['--file'], None),
     'jetstream-always': ('JetStream, file storage, `sync_interval: always`', 1, ['--file'], 'jetstream {sync_interval: always}'),
     'jetstream-file': ('JetStream, file storage, default syncs', 1, ['--file'], ''),
 }
@@ -41,22 +38,22 @@ COSTS = {
     'idle-backlog': backlog_costs.idle_backlog,
 }
 MEASUREMENTS = [*RATES, 'failover', *COSTS]
-TARGETS = [
-    Target('replicated, rate / JetStream with three replicas', 'replicated', 'rate', '≥', 3, 'jetstream-replicated'),
-    Target('disk, rate / JetStream with `sync_interval: always`', 'disk', 'rate', '≥', 3, 'jetstream-always'),
-    Target("disk, rate / JetStream's default file storage", 'disk', 'rate', '≥', 1, 'jetstream-file'),
-    Target("ms from the dispatcher's kill to the first delivery", 'failover', 'ms', '≤', 4000),
-    Target('bytes of memory for a waiting message on disk, 8 subjects', 'few-subjects', 'memory', '≤', 64),
-    Target('bytes of memory for a waiting message on disk, unique keys of 200 bytes', 'unique-keys', 'memory', '≤', 64),
-    Target('memory of a replicated queue at its dispatcher / a memory queue', 'replicated-queue', 'memory', '≤', 1.15,
-           'memory-queue'),
-    Target('bytes read for a refill / bytes sent, 100 interleaved queues', 'interleaved', 'refill', '≤', 2),
-    Target('bytes read for consuming / bytes sent, 100 interleaved queues', 'interleaved', 'consume', '≤', 2),
-    Target('bytes written / bytes published, beside an idle backlog of 70 % of the disk', 'idle-backlog', 'written', '≤', 2.5),
-    Target('publishes refused beside that backlog', 'idle-backlog', 'refused', '≤', 0),
-    Target('bytes read at a start / a backlog of 4 GiB', 'few-subjects', 'read', '≤', 0.1),
-    *(Target(f'{name}, rate with {size:,} bytes / version 0.2.1', name, figure, '≥', 0.9, f'baseline-{name}')
-      for name in ('replicated', 'disk') for figure, size in SIZES.items()),
+SUMMARY = [
+    Figure('replicated, rate / JetStream with three replicas', 'replicated', 'rate', 'jetstream-replicated'),
+    Figure('disk, rate / JetStream with `sync_interval: always`', 'disk', 'rate', 'jetstream-always'),
+    Figure("disk, rate / JetStream's default file storage", 'disk', 'rate', 'jetstream-file'),
+    Figure("ms from the dispatcher's kill to the first delivery", 'failover', 'ms'),
+]
+BACKLOGS = [
+    Figure('bytes of memory for a waiting message on disk, 8 subjects', 'few-subjects', 'memory'),
+    Figure('bytes of memory for a waiting message on disk, unique keys of 200 bytes', 'unique-keys', 'memory'),
+    Figure('memory of a replicated queue at its dispatcher / a memory queue', 'replicated-queue', 'memory', 'memory-queue'),
+    Figure('bytes read for a refill / bytes sent, 100 interleaved queues', 'interleaved', 'refill'),
+    Figure('bytes read for consuming / bytes sent, 100 interleaved queues', 'interleaved', 'consume'),
+    Figure('bytes written / bytes published, beside an idle backlog of 70 % of the disk', 'idle-backlog', 'written'),
+    Figure('publishes refused beside that backlog', 'idle-backlog', 'refused'),
+    Figure('bytes read at a start / a backlog of 4 GiB', 'few-subjects', 'read'),
+    Figure('seconds from a kill until the node serves that backlog again', 'few-subjects', 'start_s'),
 ]
 
 
@@ -78,7 +75,6 @@ def rates(args, name):
     _, nodes, options, nats_config = RATES[name]
     with contextlib.ExitStack() as stack:
         if nats_config is None:
-            stack.enter_context(common.programs_of(args.baseline if name.startswith('baseline') else args.build))
             c = stack.enter_context(ringpost(nodes))
             port = c.nodes[0].nats_port
             # The listener learns the number of voters with a delay.
@@ -109,11 +105,10 @@ def failover(args):
 def add_arguments(parser):
     results.add_arguments(parser, MEASUREMENTS)
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
-    parser.add_argument('--baseline', metavar='DIR', help='a release build folder of version 0.2.1, to compare the rates with')
 
 
 def run(args):
-    names = [name for name in args.only or MEASUREMENTS if args.baseline or not name.startswith('baseline')]
+    names = args.only or MEASUREMENTS
     timed, facts = [name for name in names if name not in COSTS], []
     if any(name.startswith('jetstream') for name in names):
         common.require_programs({args.nats_server: 'nats-server'})
@@ -133,12 +128,7 @@ def run(args):
              '|---|---|---|']
     lines += [f'| {RATES[name][0]} | {found.cell(name, "rate")} | {found.cell(name, "rate_1k")} |'
               for name in names if name in RATES]
-    lines += ['', '## Large backlogs', '', backlog_costs.__doc__.split('\n\n')[1].strip(),
-              'Each backlog is measured once. The memory for a waiting message is measured after a restart, when the '
-              'cache of bodies is empty.']
+    lines += ['', '## Large backlogs', '', backlog_costs.__doc__.split('\n\n')[1], '', *found.table(BACKLOGS)]
     if args.smoke:
-        lines += ['', 'This smoke run used smaller backlogs than the targets name.']
-    elif 'few-subjects' in names:
-        lines += ['', 'After a kill, the node served the backlog of 4 GiB again within '
-                  f'{found.cell("few-subjects", "start_s")} s.']
-    return found.finish('durable', 'Durable queues', lines, [t for t in TARGETS if t.name in names], facts)
+        lines += ['', 'This smoke run used smaller backlogs than the table names.']
+    return found.finish('durable', 'Durable queues', lines, SUMMARY, facts)

@@ -1,10 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures the queue engine: instructions, rates between two nodes, memory, and the pause of a transfer.
 
-The instructions and the rates are engine only. An application with its own process gets less; `tools/bench clients`
-measures that. For the instructions, the producer and the consumer call the engine directly, and publish in batches of
-up to 32. For the rates, each of two ringperf processes embeds a node, and runs libringpost on the lcore of that node's
-polling shard. Messages have 64 bytes unless a row says otherwise.
+In the rows marked "engine only", the producer and the consumer run on the shards' own lcores, in batches. An application with
+its own process [gets less](clients.md). Messages have 64 bytes unless a row says otherwise.
 """
 import contextlib
 import json
@@ -13,43 +11,29 @@ import re
 import signal
 import subprocess
 import time
-from pathlib import Path
 
 from harness import instructions
 from harness.common import wait_until
 
 from . import common, results, systems
 from .common import Failed
-from .results import Target
 
 MESSAGES = 1000000
 TRANSFERS = 20
 # The time in which 10,000 queues find their dispatcher.
 WARMUP_MS = 2500
 UNLIMITED = {'limits': '{queue_depth: 1000000000}'}
-COSTS = dict(zip(instructions.MODES['messages'], (1300, 700, 15000)))
 QUEUES = {1: 'one queue, batched', 10000: '10,000 busy queues'}
 
 # {measurement: (description, unit)}
 ROWS = {
-    **{text: (text, 'instructions') for text in COSTS},
-    **{f'{which}-{n}': (f'engine only: two nodes over memif, {text}' + (', baseline' if which == 'baseline' else ''),
-                        'messages/s')
-       for n, text in QUEUES.items() for which in ('rate', 'baseline')},
+    **{text: (text, 'instructions') for text in instructions.MODES['messages']},
+    **{f'rate-{n}': (f'engine only: two nodes over memif, {text}', 'messages/s') for n, text in QUEUES.items()},
     'message': ("a ready message of 100 bytes, beyond its key and value, in the daemon's resident memory", 'bytes'),
     'capacity': ('100-byte messages in one queue with the default memory, and `limits.queue_depth` raised', 'messages'),
     'idle': ('an idle queue with its record, among a million, in resident memory', 'bytes'),
     'transfer': ("a producer's longest wait during a drain of a million messages over kernel sockets", 'ms'),
 }
-TARGETS = [
-    *(Target(text + ', instructions', text, 'value', '≤', bound) for text, bound in COSTS.items()),
-    Target('rate with one queue / baseline', 'rate-1', 'value', '≥', 2.5, 'baseline-1'),
-    Target('rate with 10,000 busy queues / baseline', 'rate-10000', 'value', '≥', 2, 'baseline-10000'),
-    Target('bytes of a ready message', 'message', 'value', '≤', 48),
-    Target('bytes of an idle queue', 'idle', 'value', '≤', 512),
-    Target('messages that a node holds', 'capacity', 'value', '≥', MESSAGES),
-    Target('pause of a transfer, ms', 'transfer', 'value', '≤', 50),
-]
 
 
 def open_socket(node):
@@ -102,25 +86,11 @@ def rate(args, queues):
         return report['rate']['achieved']
 
 
-def baseline_rate(args, queues):
-    """Returns the rate of a ringperf of version 0.1, which runs that version's engine without a control thread."""
-    words = [Path(args.baseline) / 'app/ringperf/ringperf', 'run', 'deliver', '--queues', queues]
-    socket = f'/tmp/rpbench-{os.getpid()}.sock'
-    addresses = (common.SERVER_ADDRESS, common.CLIENT_ADDRESS)
-    server, client = (['--device', common.MEMIF[i].format(socket) + ',socket-abstract=yes', '--ipv4', addresses[i] + '/24',
-                       '--peer', addresses[1 - i]] for i in (0, 1))
-    with reporting([*words, '--serve', *server]) as p:
-        p.stdout.readline()
-        with reporting([*words, *client, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json']) as producer:
-            return read_report(producer)['rate']['achieved']
-
-
 def measure_rates(args, found):
     for _ in range(args.runs):
         for queues in QUEUES:
-            for name, function in (('rate', rate), ('baseline', baseline_rate))[:2 if args.baseline else 1]:
-                found.wait_until_quiet()
-                found.add(f'{name}-{queues}', {'value': function(args, 300 if args.smoke and queues > 1 else queues)})
+            found.wait_until_quiet()
+            found.add(f'rate-{queues}', {'value': rate(args, 300 if args.smoke and queues > 1 else queues)})
 
 
 def publish(args, node, *more):
@@ -190,7 +160,6 @@ MEASUREMENTS = {'instructions': count_instructions, 'rates': measure_rates, 'mem
 
 def add_arguments(parser):
     results.add_arguments(parser, MEASUREMENTS)
-    parser.add_argument('--baseline', metavar='DIR', help='a release build folder of version 0.1, to compare the rates with')
 
 
 def run(args):
@@ -199,8 +168,6 @@ def run(args):
     for name in args.only or MEASUREMENTS:
         MEASUREMENTS[name](args, found)
     lines = [__doc__.split('\n\n')[1].strip()]
-    if args.baseline:
-        lines += ['', 'The baseline is the engine of version 0.1, measured in the same run.']
     lines += ['', '| | measured | |', '|---|---|---|']
     lines += [f'| {text} | {found.cell(name, "value")} | {unit} |' for name, (text, unit) in ROWS.items() if name in found.values]
-    return found.finish('engine', 'The queue engine', lines, TARGETS)
+    return found.finish('engine', 'The queue engine', lines)

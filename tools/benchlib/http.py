@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures HTTP servers behind ringpost-http, against the same servers behind HAProxy.
 
-The pool has 16 HTTP servers. Ringpost consists of one node with the default settings and kernel sockets, four `serve`
-processes, and a `work` process for each server. Each request goes to a random front end, over a connection that is kept alive.
-The clients and the servers are two Go programs, which share the machine's CPUs with the measured processes.
+The pool has 16 HTTP servers. Ringpost consists of one node with the default settings, four `serve` processes, and a `work`
+process for each server. Each request goes to a random front end, over a connection that is kept alive.
 """
 import contextlib
 import tempfile
@@ -15,7 +14,7 @@ from harness.common import wait_until
 from harness.ports import free_port
 
 from . import ROOT, common, results, systems
-from .results import Target
+from .results import Figure
 
 SERVERS, FRONTS = 16, 4
 SERVICE_S, UTILIZATION = 0.02, 0.8
@@ -48,9 +47,8 @@ listen pool
     option httpchk GET /health
     default-server maxconn {slots} check inter 1s
 """
-PEER = ("Each HAProxy has `balance leastconn`, a server's slots as `maxconn`, `http-reuse always` and `option http-no-delay`. "
-        'It has one thread, with which it needs the least CPU time. Both systems check the health of each server once a second, '
-        'add `X-Forwarded-For`, and write a line for each request to an access log, which is discarded.')
+PEER = ("Each HAProxy has one thread, `balance leastconn`, a server's slots as `maxconn`, `http-reuse always` and "
+        '`option http-no-delay`. Both systems check the health of each server once a second, and write an access log.')
 
 
 class Load(typing.NamedTuple):
@@ -69,31 +67,16 @@ LOADS = {
     'lone-streams': Load('an event, with one stream at each server', ('streams', f'--streams={SERVERS}'), 0.2, 1),
 }
 
-POOL = ('Each server has one slot. Service times are exponential with a mean of 20 ms, and Poisson arrivals give 80 % load. All '
-        'systems get the same arrivals and service times, and a latency counts from the scheduled arrival. A server that has '
-        'several requests runs them one after another. One HAProxy has a single queue, and so is the ideal. Four HAProxies '
-        "do not know of each other's requests.")
+POOL = ('Each server has one slot. Service times are exponential with a mean of 20 ms, and Poisson arrivals give 80 % load. '
+        "One HAProxy has a single queue, and so is the ideal. Four HAProxies do not know of each other's requests.")
 POOL_ROWS = {'most': 'most requests at one server', 'p50': 'median latency, ms', 'p99': 'p99 latency, ms'}
 
-CPU = ("The CPU time is that of all threads of all of a system's processes, from the kernel's `schedstat`, and includes their "
-       'idle work. Ringpost is compared with one HAProxy at the same offered load. A small request and its response have about '
-       '100 bytes of JSON each. An event has about 200 bytes, and a stream has 100 to 300 events. As a language model does, a '
-       'server makes a step every 10 to 20 ms, which gives each of its streams one event.',
-       'A process pays for each wake-up, so an operation costs less if others arrive with it. With one stream at each server, '
-       'every event wakes three of our processes, against one HAProxy.')
+CPU = ("The CPU time covers all of a system's processes, and Ringpost is compared with one HAProxy. A small request has about "
+       '100 bytes each way. A stream gets an event of about 200 bytes every 10 to 20 ms, as from a language model. A lone '
+       "event wakes three of Ringpost's processes, against one HAProxy.")
 
-TARGETS = {
-    'pool': [Target('most requests at one server, through four front ends', 'pool-ringpost', 'most', '≤', 1),
-             Target('p99 latency through four front ends, against four HAProxies', 'pool-ringpost', 'p99', '≤', 0.7,
-                    'pool-haproxies'),
-             Target('the same, against a single HAProxy, which is the ideal', 'pool-ringpost', 'p99', '≤', 1.1, 'pool-haproxy'),
-             Target('CPU time of all our processes for a small request in the pool, against HAProxy', 'pool-ringpost', 'cpu',
-                    '≤', 6, 'pool-haproxy')],
-    'streams': [Target('the same for a streamed event, with 16 streams at each server', 'streams-ringpost', 'cpu', '≤', 3,
-                       'streams-haproxy')],
-    'lone-streams': [Target('the same for a streamed event, with one stream at each server', 'lone-streams-ringpost', 'cpu',
-                            '≤', 3, 'lone-streams-haproxy')],
-}
+SUMMARY = [Figure('p99 latency through four front ends / four HAProxies', 'pool-ringpost', 'p99', 'pool-haproxies'),
+           Figure('p99 latency through four front ends / one HAProxy', 'pool-ringpost', 'p99', 'pool-haproxy')]
 
 
 def wait_for_url(url):
@@ -186,7 +169,7 @@ def describe_cpu(found, loads):
     def latencies(ours, peer):
         return [found.cell(system, figure) for figure in ('p50', 'p99') for system in (ours, peer)]
 
-    return ['', '## CPU time', '', CPU[0], '', CPU[1],
+    return ['', '## CPU time', '', CPU,
             *table('CPU time in µs for', ['operations in a second', 'Ringpost', 'HAProxy', 'ratio', *PROCESSES.values()], times),
             '', "The latency of an event counts from the server's write.",
             *table('latency in ms of', ['Ringpost, median', 'HAProxy, median', 'Ringpost, p99', 'HAProxy, p99'], latencies)]
@@ -215,6 +198,5 @@ def run(args):
     if 'pool' in loads:
         lines += describe_pool(found)
     lines += describe_cpu(found, loads)
-    targets = [target for name in loads for target in TARGETS.get(name, ())]
     version = common.output_of(args.haproxy, '-v').splitlines()[0].split(' - ')[0]
-    return found.finish('http', 'HTTP servers behind Ringpost', lines, targets, [('haproxy', version)])
+    return found.finish('http', 'HTTP servers behind Ringpost', lines, SUMMARY, [('haproxy', version)])

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The timed part of `tools/bench jobs`: rates, CPU time and latency, against core request/reply on nats-server.
 
-A requester and a worker are two processes, which share the machine's CPUs with one server. Both servers have their default
-configuration. The requester checks every response, and the server's counters must show that the server has carried the jobs.
-64 jobs are in flight, and a job and each of its chunks have 64 bytes, unless a row says otherwise. The SDKs put chunks that
-are ready at the same time into one message, whereas each chunk of the peer is a message. The rows with 100 chunks therefore
-compare merged chunks with single messages. For chunks that travel alone, see [the tokens](appliance.md).
+A requester and a worker are two processes, and both servers have their default configuration. Unless a row says otherwise,
+the clients use Go, 64 jobs are in flight, and a job and each of its chunks have 64 bytes. The SDKs merge chunks that are ready
+together into one message, whereas each chunk of nats-server is a message. For chunks that travel alone, see
+[the tokens](appliance.md#chunks-and-tokens).
 """
 import concurrent.futures
 import contextlib
@@ -20,7 +19,7 @@ from harness.ports import free_port
 
 from . import ROOT, clients, common, engine, results, systems
 from .common import Failed
-from .results import Target
+from .results import Figure
 
 WINDOW = 64
 POOL_WORKERS, POOL_LOAD, POOL_SERVICE_MS, POOL_RUNS, POOL_JOBS = 8, 0.8, 10, 5, 5000
@@ -63,23 +62,17 @@ FIGURES = {'rate': 'jobs per second', 'cpu': "the server's CPU time for a job, �
            'p99': 'p99 latency, µs'}
 
 
-def against_peer(text, load, way, figure, sign, bound):
-    return Target(text + ' / the peer', f'{load}-{way}', figure, sign, bound, f'{load}-peer')
+def against_peer(text, load, way, figure):
+    return Figure(text + ' / nats-server', f'{load}-{way}', figure, f'{load}-peer')
 
 
-TARGETS = [
-    against_peer('rate of unchanged nats.go request/reply', 'small', 'core', 'rate', '≥', 1),
-    against_peer('server CPU time for such a request', 'small', 'core', 'cpu', '≤', 0.6),
-    against_peer('rate of 64-byte jobs, Go SDK', 'small', 'sdk', 'rate', '≥', 0.9),
-    against_peer('server CPU time for such a job', 'small', 'sdk', 'cpu', '≤', 0.8),
-    against_peer('rate of jobs with 100 chunks each, merged by the SDK', 'chunks', 'sdk', 'rate', '≥', 0.9),
-    against_peer('rate of jobs with 64 KiB each way', 'large', 'sdk', 'rate', '≥', 1),
-    against_peer('median latency at 2,000 jobs a second, beside two 1 MB jobs a second', 'beside', 'sdk', 'p50', '≤', 1.2),
-    against_peer('p99 latency of jobs on the busy pool', 'pool', 'sdk', 'p99', '≤', 0.3),
-    against_peer('the same for an unchanged queue group', 'pool', 'core', 'p99', '≤', 0.4),
-    against_peer('rate of jobs, Python SDK', 'python', 'sdk', 'rate', '≥', 0.7),
-    against_peer('rate of chunks, merged by the Python SDK', 'python-chunks', 'sdk', 'rate', '≥', 0.7),
-    against_peer('rate of 64-byte jobs, libringpost', 'small', 'shm', 'rate', '≥', 3),
+SUMMARY = [
+    against_peer('rate of 64-byte jobs, Go SDK', 'small', 'sdk', 'rate'),
+    against_peer('server CPU time for such a job', 'small', 'sdk', 'cpu'),
+    against_peer('rate of jobs with 64 KiB each way', 'large', 'sdk', 'rate'),
+    against_peer('p99 latency of jobs on the busy pool', 'pool', 'sdk', 'p99'),
+    against_peer('rate of jobs, Python SDK', 'python', 'sdk', 'rate'),
+    against_peer('rate of 64-byte jobs, libringpost', 'small', 'shm', 'rate'),
 ]
 
 
@@ -193,8 +186,7 @@ def describe(found):
              f'The busy pool has {POOL_WORKERS} workers that each run one job at a time. Service times are exponential '
              'with a mean of '
              f'{POOL_SERVICE_MS} ms, and random arrivals load the pool to {100 * POOL_LOAD:.0f} %.',
-             f'Its figures come from {POOL_RUNS} runs of at least {POOL_JOBS:,} jobs. The clients use Go, unless a row '
-             'says otherwise.']
+             f'Its figures come from {POOL_RUNS} runs of at least {POOL_JOBS:,} jobs.']
     for figure, title in FIGURES.items():
         rows = {load.text: [found.cell(f'{name}-{way}', figure) for way in WAYS] for name, load in LOADS.items()
                 if found.median(f'{name}-peer', figure)}

@@ -1,15 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures jobs: rates and latency against core NATS request/reply, the daemon's instructions, and the cost of dispatch.
 
-A requester and a worker, which are two ringperf processes, use one ringpostd through libringpost. 64 jobs are in flight.
-A job and each of its response chunks have 64 bytes unless a row says otherwise. callgrind counts the instructions of each
-of the daemon's threads in a long and in a short run of equal duration, and the figure is their difference for one
-operation. The shard sleeps without spinning, so idle time is not counted. The rows marked "engine only" run the queue
-engine without the daemon.
-
-**These counts are not the cost of a job or of a token.** They are the best case: one requester and one worker pass full
-batches through shared memory. For clients of the SDKs, and for tokens that travel alone, see
-[the appliance's counts](appliance.md#instructions-for-a-job-and-for-a-token).
+callgrind counts the daemon's instructions while one requester and one worker pass full batches through libringpost. **These
+counts are the best case**, and [the appliance's counts](appliance.md#instructions-for-a-job-and-for-a-token) apply to the SDKs.
 """
 import contextlib
 import re
@@ -21,7 +14,7 @@ from harness import instructions
 
 from . import common, engine, job_rates, results, systems
 from .common import Failed
-from .results import Target
+from .results import Figure
 
 WINDOW = 64
 CHUNKS = 100
@@ -29,8 +22,6 @@ LARGE = 65536
 QUEUES = 1000
 # The deadline of a job. callgrind slows the daemon down.
 PATIENCE_S = 300
-# The timers of the control thread do not cancel out exactly between two runs.
-CONTROL_NOISE = 10
 
 JOB = ('job', '--window', WINDOW)
 # {measurement: (description, the operations of the short run, the arguments of ringperf)}
@@ -53,22 +44,6 @@ DISPATCH = {
     'caps': 'a job with 1,000 different capability sets of workers / with none',
     'sets': 'a job with 1,000 different needs in the backlog / with none',
 }
-# {a mode of message_cost: (description, the highest count)}
-BATCHED = {'deliver': ('a batched plain message on two nodes', 515),
-           'deliver-alone': ('a batched plain message on one node', 276)}
-
-TARGETS = [
-    *job_rates.TARGETS,
-    Target('best case: daemon instructions for a job in a full batch, through libringpost', 'job', 'daemon', '≤', 12000),
-    Target('the same for each further chunk, consecutive', 'consecutive', 'chunk', '≤', 1500),
-    Target('the same for each further chunk of a batch, interleaved', 'interleaved', 'chunk', '≤', 1500),
-    Target('daemon instructions for 64 KiB each way / two plain messages of that size', 'large-job', 'ratio', '≤', 1.5),
-    Target("control-thread instructions for a job: none, within the noise of the thread's timers", 'job', 'control', '≤',
-           CONTROL_NOISE),
-    *(Target('engine only: ' + text, name, 'ratio', '≤', 1.5) for name, text in DISPATCH.items()),
-    Target(f'shard instructions for a message, spread over {QUEUES:,} queues', 'queues', 'shard', '≤', 3000),
-    *(Target('engine only: instructions for ' + text, mode, 'value', '≤', bound) for mode, (text, bound) in BATCHED.items()),
-]
 
 
 def ringperf(args, node, mode, *more):
@@ -148,9 +123,6 @@ def count_instructions(args, found):
         for name, (_, count, words) in LOADS.items():
             cost[name] = cost_of(args, node, name, count // (4 if args.smoke else 1),
                                  lambda n, words=words: run_load(args, node, *words, '--count', n))
-    for name in ('consecutive', 'interleaved'):
-        cost[name]['chunk'] = (cost[name]['daemon'] - cost['job']['daemon']) / (CHUNKS - 1)
-    cost['large-job']['ratio'] = cost['large-job']['daemon'] / (2 * cost['large-message']['daemon'])
     for name, figures in cost.items():
         found.add(name, figures)
 
@@ -161,18 +133,11 @@ def measure_dispatch(args, found):
         found.add(name, {'ratio': ratio})
 
 
-def count_batched(args, found):
-    common.require_programs({'valgrind': 'valgrind'})
-    for mode, n in instructions.MODES['messages'].values():
-        if mode in BATCHED:
-            found.add(mode, {'value': instructions.cost(str(args.build / 'tools/load/message_cost'), mode, n)})
-
-
-MEASUREMENTS = {'instructions': count_instructions, 'dispatch': measure_dispatch, 'batched': count_batched}
+MEASUREMENTS = {'instructions': count_instructions, 'dispatch': measure_dispatch}
 
 
 def add_arguments(parser):
-    results.add_arguments(parser, [*job_rates.LOADS, *MEASUREMENTS], seconds=10)
+    results.add_arguments(parser, [*job_rates.LOADS, *MEASUREMENTS], seconds=2)
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
     parser.add_argument('--profiles', metavar='DIR', help="keep the daemon's profiles in DIR, for callgrind_annotate")
 
@@ -189,11 +154,10 @@ def run(args):
     for name, function in MEASUREMENTS.items():
         if name in names:
             function(args, found)
-    if any(name in MEASUREMENTS for name in names):
-        lines += ['## Instructions', '', __doc__.split('\n\n', 1)[1].strip()]
-    if 'job' in found.values:
-        lines += ['', '| instructions through libringpost, in full batches, for | daemon | shard | control thread |',
-                  '|---|---|---|---|']
-        lines += ['| %s | %s |' % (text, ' | '.join(found.cell(name, f) for f in ('daemon', 'shard', 'control')))
-                  for name, (text, _, _) in LOADS.items()]
-    return found.finish('jobs', 'Jobs', lines, TARGETS, facts)
+    if 'instructions' in names:
+        lines += ['## Instructions', '', __doc__.split('\n\n')[1], '',
+                  *found.table(Figure(text, name, 'daemon') for name, (text, _, _) in LOADS.items()), '']
+    if 'dispatch' in names:
+        lines += ['## Dispatch in a crowd', '', 'Each figure is a ratio of instructions in the queue engine alone.', '',
+                  *found.table(Figure(text, name, 'ratio') for name, text in DISPATCH.items())]
+    return found.finish('jobs', 'Jobs', lines, job_rates.SUMMARY, facts)

@@ -6,7 +6,7 @@ ringperf is the client of both servers, over four gRPC connections. Ringpost wri
 import contextlib
 
 from . import common, results, systems
-from .results import Target
+from .results import Figure
 
 # {name: (title, arguments of ringperf)}
 MEASUREMENTS = {
@@ -14,9 +14,8 @@ MEASUREMENTS = {
     'range': ('reads of one key', ['etcd-range', '--window', '16']),
     'watch': ('events to 100 watchers', ['etcd-watch', '--window', '4']),
 }
-TARGETS = [target for name, (title, _) in MEASUREMENTS.items() for target in (
-    Target(f'{title} per second: Ringpost / etcd', name + '-Ringpost', 'rate', '≥', 3, name + '-etcd'),
-    Target(f'{title}, p99: Ringpost / etcd', name + '-Ringpost', 'p99', '≤', 1, name + '-etcd'))]
+SUMMARY = [Figure(f'{title} per second: Ringpost / etcd', name + '-Ringpost', 'rate', name + '-etcd')
+           for name, (title, _) in MEASUREMENTS.items()]
 
 
 @contextlib.contextmanager
@@ -46,5 +45,5 @@ def run(args):
     lines = [__doc__.split('\n\n')[1].strip(), '', '| | server | per second | median, µs | p99, µs |', '|---|---|---|---|---|']
     lines += ['| %s | %s | %s |' % (MEASUREMENTS[name][0], server, ' | '.join(
         found.cell(f'{name}-{server}', figure) for figure in ('rate', 'p50', 'p99'))) for name in names for server in servers]
-    return found.finish('keys', 'Ordinary keys, beside etcd', lines, TARGETS,
+    return found.finish('keys', 'Ordinary keys, beside etcd', lines, SUMMARY,
                         [('etcd', common.output_of('etcd', '--version').splitlines()[0])])

@@ -3,7 +3,7 @@
 
 The benchmark starts one node and puts a message into each queue, so that every queue has state to examine. It then
 opens each view of the page in a headless Chromium, and reads the CPU time of all threads of the daemon. The cost of
-a view is the share of one core that the daemon uses beyond its share without a page. The target is under 2 %.
+a view is the share of one core that the daemon uses beyond its share without a page.
 """
 import base64
 import glob
@@ -17,7 +17,6 @@ from harness.cluster import Cluster
 
 from . import common
 
-TARGET_PERCENT = 2
 BATCH = 200
 # The name, the fragment of the URL, and a text that shows that the view has loaded.
 VIEWS = (
@@ -35,7 +34,6 @@ def add_arguments(parser):
     parser.add_argument('--seconds', type=common.bounded(float, 1, 600), default=30,
                         help='how long each view stays open (default 30)')
     parser.add_argument('--build', metavar='FOLDER', help='use this build folder instead of making a release build')
-    parser.add_argument('--check', action='store_true', help='exit with status 1 if the target is missed')
 
 
 def create_queues(node, count):
@@ -70,7 +68,7 @@ def cpu_percent(node, seconds):
 def run(args):
     common.build(args.build)
     config = {'limits': '{queue_memory_bytes: 16 GiB}', 'stop': '{grace_ms: 100}'}
-    lines, worst = [], 0
+    lines = []
     with Cluster(nodes=1, config=config) as cluster, Browser() as browser:
         cluster.join()
         node = cluster.nodes[0]
@@ -84,17 +82,15 @@ def run(args):
             cost = cpu_percent(node, args.seconds) - idle
             if 'The figures below are from' in browser.text() or browser.evaluate('document.hidden'):
                 raise common.Failed('the view "%s" has stopped refreshing' % name)
-            worst = max(worst, cost)
             lines.append('| %s | %.2f %% |' % (name, cost))
             print(lines[-1], flush=True)
     facts = [('command', '`tools/bench page --queues %d --seconds %g`' % (args.queues, args.seconds)),
              *common.machine_facts(), ('load average', '%.1f' % os.getloadavg()[1])]
-    common.report(args, '\n'.join([
+    common.report(args, common.markdown([
         '# The cost of the status page', '',
-        '`tools/bench page` wrote this page. One node has %s queues with one message each, and each view stays open for %g s.'
+        'One node has %s queues with one message each, and each view stays open for %g s.'
         % (f'{args.queues:,}', args.seconds),
         'Without a page, the daemon uses %.2f %% of one core.' % idle, '',
         '| view | additional share of one core |', '|---|---|', *lines, '',
-        'The target of %d %% is %s.' % (TARGET_PERCENT, 'met' if worst < TARGET_PERCENT else 'missed'), '',
-        '## Conditions', '', *common.facts_table(facts, None), '']))
-    return int(args.check and worst >= TARGET_PERCENT)
+        *common.conditions(facts)]))
+    return 0

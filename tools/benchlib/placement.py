@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures the publishes to a queue with three copies on disk, before and after one follower's disk becomes slow or full.
 
-One NATS client at the dispatcher publishes 100 bytes, waits for the confirmation, and pauses for 5 ms. The second
-measurement starts ten seconds after the fault, and the client keeps publishing meanwhile. A slow disk takes 100 ms longer
-for each sync. The files are in the folder that TMPDIR selects, except that each node has a tmpfs when a disk becomes full.
+A queue has three copies on disk. One NATS client publishes 100 bytes, waits for the confirmation, and pauses for 5 ms. One
+follower's disk then becomes full, or takes 100 ms longer for each sync.
 """
 import statistics
 import time
@@ -11,12 +10,9 @@ import time
 from harness import build, bulk, faults
 
 from . import results
-from .results import Target
 
 FAULTS = {'slow': lambda node: faults.slow_down_disk(node, 100), 'full': faults.fill_disk}
 SETTLE_S = 10
-TARGETS = [Target(f'median publish ten seconds after a follower became {name} / before', name, 'ratio', '≤', 1.5)
-           for name in FAULTS]
 
 
 def publish(client, seconds):
@@ -43,7 +39,7 @@ def measure(args, name):
         refused += publish(client, SETTLE_S - 2)[1]
         after, refused_after = publish(client, args.seconds)
         assert refused_after == 0, f'{refused_after} publishes were refused ten seconds after the fault'
-        return {'before': before, 'first': first, 'after': after, 'ratio': after / before, 'refused': refused}
+        return {'before': before, 'first': first, 'after': after, 'refused': refused}
 
 
 def add_arguments(parser):
@@ -60,5 +56,5 @@ def run(args):
              '|---|---|---|---|---|']
     lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |'
               for name in names]
-    return found.finish('placement', 'A slow or full follower', lines, [t for t in TARGETS if t.name in names],
-                        [('optimization', f"-O{build.option('optimization')}")])
+    return found.finish('placement', 'A slow or full follower', lines,
+                        facts=[('optimization', f"-O{build.option('optimization')}")])

@@ -10,8 +10,7 @@ import json
 import typing
 from pathlib import Path
 
-from . import chart, clients, common, job_rates, results, systems
-from .results import Target
+from . import clients, common, job_rates, results, systems
 
 SYSTEMS = {'ringpost': 'Ringpost', 'haproxy': 'HAProxy', 'nats': 'NATS queue group'}
 # Ten times the mean run time of pool_load.py.
@@ -42,12 +41,10 @@ SCENARIOS = {
 
 
 class Part(typing.NamedTuple):
-    """A section of the page. A row is (text, scenario, figure), and the chart has the first `charted` rows."""
+    """A section of the page. A row is (text, scenario, figure)"""
     title: str
     method: str
     rows: list
-    charted: int
-    axis: str
 
 
 PARTS = {
@@ -55,41 +52,35 @@ PARTS = {
         'Overload',
         'Each worker has one slot. Run times are uniform from 0.5 to 1.5 times their mean of 200 ms, timeouts are four '
         'means, and arrivals are random.',
-        [(f'successful jobs / capacity, at {factor} times the capacity', f'overload-{factor}', 'goodput') for factor in FACTORS],
-        2, 'higher is better'),
+        [(f'successful jobs / capacity, at {factor} times the capacity', f'overload-{factor}', 'goodput') for factor in FACTORS]),
     'busy': Part(
         'A busy pool',
         'The same pool has 80 % load, and timeouts are 20 means.',
-        [('jobs that are shed', 'busy', 'shed'), ('jobs that time out', 'busy', 'late'), ('all jobs', 'busy', 'jobs')],
-        1, 'lower is better'),
+        [('jobs that are shed', 'busy', 'shed'), ('jobs that time out', 'busy', 'late'), ('all jobs', 'busy', 'jobs')]),
     'sick': Part(
         'A sick worker',
         'Each worker has four slots, and the pool has half load. Jobs take 100 ms, and timeouts are 2 s. After a warm-up, one '
         "worker's handler raises an exception, or never returns, or its process gets SIGSTOP. No requester retries a job.",
-        [(f'failed jobs in %, when a worker {text}', fault, 'failed') for fault, text in FAULTS.items()],
-        3, 'lower is better'),
+        [(f'failed jobs in %, when a worker {text}', fault, 'failed') for fault, text in FAULTS.items()]),
     'poison': Part(
         'A poison job',
         'Each worker is a process with four slots, and the pool has a backlog. One job kills every process that runs it. '
         "The rate is the share of the surviving slots' time that goes to successful jobs, from the first crash until the "
         'poison job has failed, and for at least 2 s. Only Ringpost redelivers the jobs of a crashed worker.',
         [("other jobs' rate / what the surviving workers can run", 'poison', 'rate'), ('workers killed', 'poison', 'killed'),
-         ('other jobs that fail', 'poison', 'innocent')],
-        1, 'higher is better'),
+         ('other jobs that fail', 'poison', 'innocent')]),
     'groups': Part(
         'Two tenants',
         'Two message groups have backlogs, with jobs of 1 s and of 50 ms. The other systems have no such groups.',
         [*((f"the long jobs' share of the time in %, on {text}", f'groups-{slots}', 'share')
            for slots, text in GROUP_SLOTS.items()),
-         *((f'time in use in %, on {text}', f'groups-{slots}', 'busy') for slots, text in GROUP_SLOTS.items())],
-        2, '50 is fair'),
+         *((f'time in use in %, on {text}', f'groups-{slots}', 'busy') for slots, text in GROUP_SLOTS.items())]),
     'affinity': Part(
         'Affinity',
         'Each worker has four slots, 200 jobs wait, and each job has one of 100 keys. A hit is a job that goes to the worker '
         'which last had its key. `affinity_wait_ms` is ten mean run times. HAProxy has `balance hdr(key)` with consistent '
         'hashing, so a key never leaves its worker. A NATS queue group has no affinity.',
-        [('affinity hits in %', 'affinity', 'hits'), ('time in use in %, with affinity', 'affinity', 'busy')],
-        2, 'higher is better'),
+        [('affinity hits in %', 'affinity', 'hits'), ('time in use in %, with affinity', 'affinity', 'busy')]),
 }
 
 PEERS = ("HAProxy has `balance leastconn`, a worker's slots as `maxconn`, `option abortonclose` and `option redispatch`. Its "
@@ -98,17 +89,7 @@ PEERS = ("HAProxy has `balance leastconn`, a worker's slots as `maxconn`, `optio
          '`check inter 2s fall 3 rise 30 observe layer7 error-limit 10 on-error mark-down`, and only a frozen or dead worker '
          'fails a check. It has no `retry-on`, because a job that has started must not run twice.',
          'A member of the NATS queue group runs as many requests at a time as it has slots, and keeps the others in its '
-         'client. Core NATS has no settings for these scenarios.')
-
-
-def targets(parts):
-    """Returns the targets of the named parts."""
-    bounds = {('overload', 'goodput'): [('≥', 0.85)], ('busy', 'shed'): [('≤', 0)], ('sick', 'failed'): [('≤', 2)],
-              ('poison', 'rate'): [('≥', 0.9)], ('groups', 'share'): [('≥', 45), ('≤', 55)],
-              # A slot is idle for a round trip between two jobs.
-              ('groups', 'busy'): [('≥', 95)], ('affinity', 'hits'): [('≥', 70)]}
-    return [Target(text, f'{scenario}-ringpost', figure, sign, bound)
-            for name in parts for text, scenario, figure in PARTS[name].rows for sign, bound in bounds.get((name, figure), ())]
+         'client.')
 
 
 @contextlib.contextmanager
@@ -156,21 +137,12 @@ def describe(found, part):
               for text, scenario, figure in part.rows)]
 
 
-def draw(found, parts):
-    sections = [(f'{text[0].upper()}{text[1:]} ({part.axis})',
-                 [(label, system == 'ringpost', found.median(f'{scenario}-{system}', figure))
-                  for system, label in SYSTEMS.items()])
-                for part in map(PARTS.get, parts) for text, scenario, figure in part.rows[:part.charted]]
-    return chart.draw_bars(sections, 'A pool of eight workers. Each section has its own linear axis.')
-
-
 def add_arguments(parser):
     results.add_arguments(parser, list(PARTS), runs=1, seconds=60)
     parser.add_argument('--systems', nargs='+', choices=SYSTEMS, default=list(SYSTEMS), help='the systems to measure')
     parser.add_argument('--parallel', type=common.bounded(int, 1, 64), default=7, help='scenarios that run at a time (default 7)')
     parser.add_argument('--haproxy', metavar='PROGRAM', default='haproxy', help='the HAProxy to compare with')
     parser.add_argument('--nats-server', metavar='PROGRAM', default='nats-server', help='the nats-server to compare with')
-    parser.add_argument('--chart', metavar='FILE', help='draw the results as SVG; the report expects FILE in its own folder')
 
 
 def run(args):
@@ -186,11 +158,8 @@ def run(args):
     lines = [__doc__.split('\n\n')[1].strip(),
              f'A sick worker is measured for {args.seconds:g} s, the tenants for two thirds of that time, and the other loads '
              'for one third.', '', PEERS[0], '', PEERS[1]]
-    if args.chart:
-        Path(args.chart).write_text(draw(found, parts), encoding='utf-8')
-        lines += ['', f'![A chart of the tables below]({Path(args.chart).name})']
     for name in parts:
         lines += describe(found, PARTS[name])
     versions = [(package, common.output_of(program, '-v').splitlines()[0].split(' - ')[0])
                 for program, package in programs.items()]
-    return found.finish('pool', 'A worker pool', lines, targets(parts), versions)
+    return found.finish('pool', 'A worker pool', lines, facts=versions)

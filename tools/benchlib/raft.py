@@ -1,13 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares Raft mode with etcd: writes and linearizable reads.
 
-Each cluster has three members on this host, with their data in the same temporary folder. etcd's Go client keeps 255
-requests with values of 64 bytes in flight, spread over the members. The servers and the client share the CPUs. Set
-TMPDIR to choose the disk.
+Each cluster has three members, which share one machine and one disk. etcd's Go client keeps 255 requests with values of
+64 bytes in flight, spread over the members.
 """
 import contextlib
-import json
-import statistics
 import subprocess
 import tempfile
 import time
@@ -15,16 +12,13 @@ import time
 from harness import toolchains
 from harness.ports import free_port
 
-from . import common
+from . import common, results
 
-# The name of each measurement, and the least ratio to etcd that --check accepts.
-MEASUREMENTS = {'put': ('writes', 2), 'get': ('linearizable reads', 1)}
+MEASUREMENTS = {'put': 'writes', 'get': 'linearizable reads'}
 
 
 def add_arguments(parser):
-    common.add_run_arguments(parser, MEASUREMENTS, 3)
-    parser.set_defaults(seconds=3)
-    parser.add_argument('--ringpostd', help='the daemon to measure (default: the release build)')
+    results.add_arguments(parser, MEASUREMENTS, seconds=3)
 
 
 @contextlib.contextmanager
@@ -54,27 +48,19 @@ def cluster(program):
 
 def run(args):
     common.require_programs({'etcd': 'etcd-server', 'etcdctl': 'etcd-client'})
-    programs = {'Ringpost': args.ringpostd or str(common.build() / 'app/ringpostd/ringpostd'), 'etcd': 'etcd'}
-    names, rates, quiet = args.only or list(MEASUREMENTS), {}, common.Quiet()
+    found = results.prepare(args)
+    programs = {'Ringpost': str(args.build / 'app/ringpostd/ringpostd'), 'etcd': 'etcd'}
+    names = args.only or list(MEASUREMENTS)
     client = toolchains.go_build('test/integration/raft/client')
     for _ in range(args.runs):
         for server, program in programs.items():
             with cluster(program) as endpoints:
                 for name in names:
-                    quiet.wait()
-                    rate = float(common.sh(client, name, endpoints, str(args.seconds)))
-                    rates.setdefault(name, {}).setdefault(server, []).append(rate)
-    lines = ['# Raft mode, beside etcd', '', '`tools/bench raft` wrote this page.', '', __doc__.split('\n\n')[1].strip(), '',
-             '| per second, median | Ringpost | etcd | ratio | target |', '|---|---|---|---|---|']
-    missed = False
+                    found.wait_until_quiet()
+                    found.add(server, {name: float(common.sh(client, name, endpoints, str(args.seconds)))})
+    lines = [__doc__.split('\n\n')[1], '', '| per second | Ringpost | etcd | ratio |', '|---|---|---|---|']
     for name in names:
-        (title, target), (ours, theirs) = MEASUREMENTS[name], map(statistics.median, rates[name].values())
-        lines.append(f'| {title} | {ours:.0f} | {theirs:.0f} | {ours / theirs:.2f} | {target} |')
-        missed |= ours < target * theirs
-    facts = common.facts_of(args, 'raft', None, quiet.busy_runs, 2 * args.runs * len(names))
-    facts.append(('etcd', common.output_of('etcd', '--version').splitlines()[0]))
-    common.report(args, '\n'.join(lines + [''] + common.facts_table(facts, None)) + '\n')
-    if args.json:
-        with open(args.json, 'w', encoding='utf-8') as f:
-            json.dump(rates, f, indent=1)
-    return int(args.check and missed)
+        ratio = found.value(results.Figure('', 'Ringpost', name, 'etcd'))
+        lines.append(f'| {MEASUREMENTS[name]} | {found.cell("Ringpost", name)} | {found.cell("etcd", name)} | {ratio} |')
+    return found.finish('raft', 'Raft mode, beside etcd', lines,
+                        facts=[('etcd', common.output_of('etcd', '--version').splitlines()[0])])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Collects the figures of repeated runs, and formats them as a page with targets."""
+"""Collects the figures of repeated runs, and formats them as a page."""
 import json
 import statistics
 import subprocess
@@ -8,14 +8,15 @@ from pathlib import Path
 
 from . import common
 
+MEDIANS = 'A figure is the median of the runs, with their range in parentheses.'
+SINGLE_RUN = 'A figure without a range comes from a single run.'
 
-class Target(typing.NamedTuple):
-    """A bound for the median of a figure, or for its ratio to the median of the same figure in `reference`."""
+
+class Figure(typing.NamedTuple):
+    """A row of a summary: a figure of a measurement, or the ratio of its median to that of the same figure in `reference`."""
     text: str
     name: str
     figure: str
-    sign: str
-    bound: float
     reference: str = ''
 
 
@@ -49,31 +50,28 @@ class Results:
         spread = f' ({number(min(values))}–{number(max(values))})' if len(values) > 1 else ''
         return number(statistics.median(values)) + spread
 
-    def judge(self, target):
-        """Returns the measured value and whether it reaches the target, or (None, False) if a measurement is missing."""
-        value = self.median(target.name, target.figure)
-        divisor = self.median(target.reference, target.figure) if target.reference else 1
+    def value(self, row):
+        """Formats a Figure, or returns None if a measurement is missing."""
+        value = self.median(row.name, row.figure)
+        divisor = self.median(row.reference, row.figure) if row.reference else 1
         if value is None or not divisor:
-            return None, False
-        value /= divisor
-        return value, value >= target.bound if target.sign == '≥' else value <= target.bound
+            return None
+        return number(value / divisor) if row.reference else self.cell(row.name, row.figure)
 
-    def finish(self, command, title, lines, targets, facts=()):
-        """Prints and saves the page, and returns the exit status."""
+    def table(self, figures):
+        """Returns the lines of a table with those of the Figures that were measured."""
+        rows = [f'| {row.text} | {self.value(row)} |' for row in figures if self.value(row)]
+        return ['| | measured |', '|---|---|', *rows] if rows else []
+
+    def finish(self, command, title, lines, summary=(), facts=()):
+        """Prints and saves the page, and returns the exit status. `summary` is a list of Figures."""
         facts = [*common.facts_of(self.args, command, set(), self.quiet.busy_runs, self.timed_runs), *facts]
-        method = 'Each figure is the median of the runs, followed by the minimum and the maximum.'
-        if self.args.runs == 1:
-            method = 'Each figure comes from a single run, unless the text says otherwise.'
-        page = [f'# {title}', '', f'`tools/bench {command}` wrote this page. {method}', '', *lines, '',
-                '## Targets', '', '| | measured | target | |', '|---|---|---|---|']
-        for t in targets:
-            value, reached = self.judge(t)
-            verdict = 'not measured' if value is None else 'reached' if reached else '**not reached**'
-            page.append(f'| {t.text} | {"-" if value is None else number(value)} | {t.sign} {t.bound:,} | {verdict} |')
-        common.report(self.args, '\n'.join([*page, '', '## Conditions', '', *common.facts_table(facts, None)]) + '\n')
+        page = [f'# {title}', '', SINGLE_RUN if self.args.runs == 1 else MEDIANS, '', *self.table(summary), '', *lines, '',
+                *common.conditions(facts)]
+        common.report(self.args, common.markdown(page))
         if self.args.json:
             Path(self.args.json).write_text(json.dumps({'machine': dict(facts), 'results': self.values}, indent=1) + '\n')
-        return 1 if self.args.check and not all(self.judge(t)[1] for t in targets) else 0
+        return 0
 
 
 def number(value):

@@ -2,10 +2,9 @@
 """Compares tasks with Celery on Redis, and measures kept outcomes and the rates of plain durable messages.
 
 Each system has one server that syncs every write to disk, and four worker processes with late acks.
-The handler is a plain function that returns the task's 64 bytes.
+The handler returns the task's 64 bytes.
 For the rate, each of four client processes submits 32 tasks, fetches their results, and begins again.
 For the latency, one blocking client submits a task to the idle system and waits for the result.
-All programs share the machine's CPUs, and the servers keep their files in the temporary folder, which TMPDIR selects.
 
 The comparison needs Debian's python3-celery, python3-redis and redis-server. --baseline needs Go.
 """
@@ -18,7 +17,7 @@ import tempfile
 import time
 
 from . import ROOT, common, durable, job_rates, results, systems, task_costs, tasks_load
-from .results import Target
+from .results import Figure
 
 CLIENTS = 4
 WORKERS = 4
@@ -27,18 +26,15 @@ START_S = 2
 SYSTEMS = ('ringpost', 'celery')
 DURABLE = ('replicated', 'disk')
 PARTS = [*SYSTEMS, 'outcomes', 'durable']
-TARGETS = {
-    'ringpost': [
-        Target('tasks a second, client for asyncio / Celery', 'ringpost', 'rate', '≥', 3, 'celery'),
-        Target('median time from submission to result / Celery', 'ringpost', 'ms', '≤', 0.5, 'celery')],
-    'outcomes': [
-        Target('bytes of memory for a kept outcome, besides its id', 'outcomes', 'memory', '≤', 150),
-        Target('round trip of `status()` with a million tasks / a thousand', 'million', 'us', '≤', 1.5, 'thousand'),
-        Target('CPU time of `status()` with a million tasks / a thousand', 'million', 'cpu_us', '≤', 1.5, 'thousand')],
-    'durable': [
-        Target(f'{name}, rate of plain messages with {size:,} bytes / the baseline', name, figure, '≥', 0.9, f'baseline-{name}')
-        for name in DURABLE for figure, size in durable.SIZES.items()],
-}
+SUMMARY = [
+    Figure('tasks a second, client for asyncio / Celery', 'ringpost', 'rate', 'celery'),
+    Figure('median time from submission to result / Celery', 'ringpost', 'ms', 'celery'),
+    Figure('bytes of memory for a kept outcome, besides its id', 'outcomes', 'memory'),
+    Figure('round trip of `status()` with a million tasks / a thousand', 'million', 'us', 'thousand'),
+    Figure('CPU time of `status()` with a million tasks / a thousand', 'million', 'cpu_us', 'thousand'),
+    *(Figure(f'{name}, rate of plain messages with {size:,} bytes / the baseline', name, figure, f'baseline-{name}')
+      for name in DURABLE for figure, size in durable.SIZES.items()),
+]
 
 
 @contextlib.contextmanager
@@ -103,9 +99,11 @@ def one_run(args, system):
 def measure_durable(args, found):
     args.workqueue = common.build_go('workqueue', args.build)
     short_args = argparse.Namespace(**{**vars(args), 'seconds': args.seconds / 2})
-    for name in [prefix + name for name in DURABLE for prefix in ('', 'baseline-')] * args.runs:
-        found.wait_until_quiet()
-        found.add(name, durable.rates(short_args, name))
+    for name in DURABLE * args.runs:
+        for prefix, build in (('', args.build), ('baseline-', args.baseline)):
+            found.wait_until_quiet()
+            with common.programs_of(build):
+                found.add(prefix + name, durable.rates(short_args, name))
 
 
 def page_lines(args, found):
@@ -128,7 +126,7 @@ def page_lines(args, found):
         cells = [found.cell(prefix + name, figure) for figure in durable.SIZES for prefix in ('', 'baseline-')]
         lines.append(f'| {name} | {" | ".join(cells)} |')
     if args.smoke:
-        lines += ['', 'This smoke run used fewer tasks than the targets name.']
+        lines += ['', 'This smoke run used fewer tasks than the tables name.']
     return lines
 
 
@@ -155,5 +153,4 @@ def run(args):
         task_costs.measure(args, found)
     if 'durable' in parts and args.baseline:
         measure_durable(args, found)
-    targets = [target for part in parts for target in TARGETS.get(part, ())]
-    return found.finish('tasks', 'Tasks', page_lines(args, found), targets, facts)
+    return found.finish('tasks', 'Tasks', page_lines(args, found), SUMMARY, facts)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares Ringpost's TCP with the kernel's TCP and with raw Ethernet frames.
 
-Each test runs two ringperf processes. Ringpost's TCP and raw frames use a memif or vhost/virtio-user
-port. The kernel's TCP uses a veth pair between two temporary network namespaces, with and without busy polling.
-iperf3 uses the same pair, with and without offloads. The measurements are interleaved, and each result is the
-median of all runs.
+These rows measure the transports alone, without queues, between two processes that poll on one CPU each. One way, TCP packs
+several messages into a segment, and so can beat raw frames. In a bulk transfer, ringperf reads every byte at both ends. ringperf
+does not reach the kernel's best bulk rate, so compare with iperf3. The CPUs are
+[near or far](../how-to/benchmarking.md#near-and-far-cpus).
 """
 import json
 import os
@@ -57,15 +57,11 @@ MEASUREMENTS = {
     'iperf3-veth-plain': Measurement('iperf3, veth without TSO, GSO, GRO', 'iperf3', tests='bulk', offloads=False),
     'iperf3-veth-busy': Measurement('iperf3, veth, busy polling', 'iperf3', tests='bulk', busy_poll_us=50),
 }
-# (description, numerator, denominator, figure, minimum ratio)
-TARGETS = [
-    ('request/reply p50: kernel / Ringpost, memif', 'ktcp-veth', 'tcp-memif', 'rr_p50', 4.0),
-    ('request/reply p50: kernel busy polling / Ringpost, memif', 'ktcp-veth-busy', 'tcp-memif', 'rr_p50', 4.0),
-    ('request/reply p50: kernel / Ringpost, vhost', 'ktcp-veth', 'tcp-vhost', 'rr_p50', 4.0),
-    ('bulk goodput: Ringpost / raw frames with checksum, memif', 'tcp-memif', 'raw-memif', 'bulk', 0.6),
-    ('bulk goodput: Ringpost / raw frames with checksum, vhost', 'tcp-vhost', 'raw-vhost', 'bulk', 0.5),
-    ('bulk goodput: 10,000 connections / one, memif', 'tcp-memif-10k', 'tcp-memif', 'bulk', 0.8),
-    ('bulk goodput: Ringpost, memif / iperf3 without offloads', 'tcp-memif', 'iperf3-veth-plain', 'bulk', 2.0),
+# (description, numerator, denominator, figure)
+RATIOS = [
+    ('request/reply p50: kernel / Ringpost, memif', 'ktcp-veth', 'tcp-memif', 'rr_p50'),
+    ('bulk goodput: 10,000 connections / one, memif', 'tcp-memif-10k', 'tcp-memif', 'bulk'),
+    ('bulk goodput: Ringpost, memif / iperf3 without offloads', 'tcp-memif', 'iperf3-veth-plain', 'bulk'),
 ]
 # Each test is split into this many short tests, and the CPU distance is measured between them.
 SLICES = 3
@@ -209,13 +205,12 @@ def classes(found):
 
 
 def ratios(middle):
-    """Yields (description, CPU class, ratio, target, whether reached) for each target that was measured."""
-    for text, over, under, key, target in TARGETS:
+    """Yields (description, CPU class, ratio) for each ratio that was measured."""
+    for text, over, under, key in RATIOS:
         for where in classes(middle):
             a, b = middle.get((over, where), {}), middle.get((under, where), {})
             if key in a and key in b:
-                value = a[key] / b[key]
-                yield text, where, value, target, value >= target
+                yield text, where, a[key] / b[key]
 
 
 def cell(values, middle, key, form):
@@ -229,7 +224,9 @@ def cell(values, middle, key, form):
 
 def page(facts, results, found, middle):
     limit = border(results)
-    lines = common.facts_table(facts, limit)
+    if limit:
+        facts = [*facts, ('border between near and far', '%.0f ns' % limit)]
+    lines = ['# Transports', '', results_page.MEDIANS, '', __doc__.split('\n\n')[1]]
     lines += ['', '| | CPUs | 64 B one way, M messages/s | 64 B request/reply p50, µs | p99 | p99.9 | bulk, Gbit/s |',
               '|---|---|---|---|---|---|---|']
     for where in classes(found):
@@ -240,11 +237,9 @@ def page(facts, results, found, middle):
             lines.append('| %s | %s | %s | %s | %s | %s | %s |' % (
                 MEASUREMENTS[name].title, where or '-', cell(v, m, 'rate', '%.2f'), cell(v, m, 'rr_p50', '%.2f'),
                 cell(v, m, 'rr_p99', '%.2f'), cell(v, m, 'rr_p99.9', '%.1f'), cell(v, m, 'bulk', '%.1f')))
-    lines += ['', '| ratio of medians | CPUs | measured | target | |', '|---|---|---|---|---|']
-    for text, where, value, target, good in ratios(middle):
-        lines.append('| %s | %s | %.2f | ≥ %.1f | %s |' % (
-            text, where or '-', value, target, 'reached' if good else 'not reached'))
-    return '\n'.join(lines) + '\n'
+    lines += ['', '| ratio of medians | CPUs | measured |', '|---|---|---|']
+    lines += ['| %s | %s | %.2f |' % (text, where or '-', value) for text, where, value in ratios(middle)]
+    return common.markdown([*lines, '', *common.conditions(facts)])
 
 
 def add_arguments(parser):
@@ -265,6 +260,4 @@ def run(args):
     common.report(args, page(facts, results, found, middle))
     if args.json:
         Path(args.json).write_text(json.dumps({'machine': dict(facts), 'results': results}, indent=1) + '\n')
-    measured = list(ratios(middle))
-    missing = {t[0] for t in TARGETS} - {r[0] for r in measured}
-    return 1 if args.check and (missing or not all(r[-1] for r in measured)) else 0
+    return 0

@@ -1,53 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures large messages through a queue between two nodes: rates, CPU time, copies, and the cost of TLS.
 
-Two nodes with one shard each are connected by vhost/virtio-user, with the port's default options. **TSO and LRO then pass
-frames of up to 64 KiB whole, so nothing is cut to the MTU of 1500.** [The appliance](appliance.md) has the rates without those
-offloads, and the cores for 100 Gbit/s. The producer uses libringpost at the virtio-user end. The consumer and the
-queue's dispatcher are at the vhost end. The gRPC fallback is off, and the nodes' counters must show that the link carried
-every message.
+Two nodes with one shard each are linked by vhost/virtio-user. **TSO and LRO pass frames of up to 64 KiB whole**, and
+[the rates without those offloads](appliance.md#throughput-without-tso-and-lro) are far lower.
 
-* **Rates.** The two shards take two CPUs, so **the clients run on the shards' lcores**: each of two ringperf processes
-  embeds a node. Bare TCP is `ringperf tcp-stream` of version 0.2.1, with the same port, MTU, direction and CPUs. That
-  stream neither writes nor reads its payload, apart from the checksums.
-* **CPU time.** Two daemons sleep when they are idle, and the clients are in a third process. The figure counts the user
-  and system time of both daemons. The kernel sockets use the loopback interface.
-* **Delay.** A client sends 2,000 messages of 64 bytes a second, first alone, and then while another client sends 1 MiB
-  messages through another queue without a pause. The figure is the growth of the small messages' p99 latency. The daemons
-  and the clients share the CPUs, so they get a real-time priority if that is permitted.
-* **Copies.** Both daemons and the clients run under callgrind. The figure is the bytes that vector stores and string
-  moves write outside the device, for each byte of a body. Functions that move less than 2 % of a body are left out,
-  because they copy headers and records.
-* **TLS logins.** 1,000 clients with P-256 certificates log in at the NATS listener of one shard, 500 at a time, and then
-  disconnect together. The figure is the longest iteration of the shard's loop, in the CPU time of the shard's thread.
-* **Pauses.** Messages of almost 32 MiB take each path between two daemons in Raft mode that are linked by kernel sockets. The
-  figure is the longest iteration of either shard's loop, in the CPU time of the shard's thread.
+For the rates in Gbit/s, **the clients run on the shards' lcores**. Bare TCP is `ringperf tcp-stream` on the same link, and
+neither writes nor reads its payload. The CPU seconds are those of two daemons that sleep while idle, without their clients. The
+delay is the growth of the p99 latency of 2,000 small messages a second. A pause is the longest iteration of a shard's loop.
 """
 import collections
 import contextlib
 import math
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 
-from harness import instructions
 from harness.certificates import Authority, secure_links
 from harness.common import wait_until
 
-from . import ROOT, common, copies, embedded, engine, pauses, results, small_delay, systems, tls_logins
+from . import common, copies, embedded, engine, pauses, results, small_delay, systems, tls_logins
 from .common import Failed
 from .embedded import PATIENCE_S, cpu_of
-from .results import Target
+from .results import Figure
 
 KIB, MIB = 1 << 10, 1 << 20
 QUEUE = 'bench'
 IN_FLIGHT_BYTES = 4 * MIB
 WARMUP_MS = 500
-# The commit of version 0.2.1.
-BASELINE = '0501d7cc'
-# The instructions of a batched message before bodies were passed by reference, with gcc 12.2.
-BATCHED_BEFORE = 404.6
 COPIED_MESSAGES = 400
 COPY_SHARE_MIN = 0.02
 LINE_RATES = (25, 100)
@@ -58,51 +37,33 @@ SINGLE_FRAMES = {'tso': 'off', 'lro': 'off'}
 QUEUES = {'64k': (64 * KIB, False), '1m': (MIB, False), 'tls': (64 * KIB, True)}
 # {measurement: (description, unit)}
 ROWS = {
-    'bare': ('bare TCP of version 0.2.1', 'Gbit/s'),
+    'bare': ('bare TCP', 'Gbit/s'),
     '64k': ('a queue with 64 KiB messages', 'Gbit/s'),
     '1m': ('a queue with 1 MiB messages', 'Gbit/s'),
     'tls': ('a queue with 64 KiB messages and `links.tls`', 'Gbit/s'),
     'delay': ('delay of small messages by 1 MiB messages on the same link', 'ms'),
     'cpu-dpdk': ('64 KiB messages over DPDK', 'Gbit for each CPU second'),
     'cpu-kernel': ('64 KiB messages over kernel sockets', 'Gbit for each CPU second'),
-    'logins': ('longest pause of a shard during 1,000 TLS logins', 'ms of CPU time'),
-    **{f'pause-{name}': (f'longest pause of a shard with 32 MiB messages: {text}', 'ms of CPU time')
-       for name, text in pauses.PATHS.items()},
-    'batched': ('engine only: a batched 64-byte message, both nodes', 'instructions'),
 }
-TARGETS = [
-    Target('copies of a 64 KiB body between two libringpost clients, outside the device', 'copies', 'value', '≤', 3),
-    Target('Gbit/s through a queue with 64 KiB messages / bare TCP', '64k', 'value', '≥', 0.6, 'bare'),
-    Target('the same with 1 MiB messages', '1m', 'value', '≥', 0.6, 'bare'),
-    Target('delay of small messages by 1 MiB messages on the same link, ms', 'delay', 'value', '≤', 1),
-    Target('Gbit for each CPU second with 64 KiB messages, DPDK / kernel sockets', 'cpu-dpdk', 'value', '≥', 1.5, 'cpu-kernel'),
-    Target('Gbit/s with `links.tls` / without', 'tls', 'value', '≥', 0.4, '64k'),
-    Target('longest pause of a shard during 1,000 TLS logins with a P-256 certificate, ms of CPU time',
-           'logins', 'value', '≤', 1),
-    *(Target(f'{ROWS[name][0]}, ms of CPU time', name, 'value', '≤', 1) for name in ROWS if name.startswith('pause-')),
-    Target(f'instructions for a batched 64-byte message / the earlier {BATCHED_BEFORE}', 'batched', 'ratio', '≤', 1.03),
+PAUSES = [Figure('1,000 TLS logins, 500 at a time', 'logins', 'value'),
+          *(Figure(text, f'pause-{name}', 'value') for name, text in pauses.PATHS.items())]
+PAUSES_METHOD = "The figures are ms of the shard's CPU time. Except for the logins, the load is messages of almost 32 MiB."
+SUMMARY = [
+    Figure('Gbit/s through a queue with 64 KiB messages / bare TCP', '64k', 'value', 'bare'),
+    Figure('Gbit/s with `links.tls` / without', 'tls', 'value', '64k'),
+    Figure('Gbit for each CPU second with 64 KiB messages, DPDK / kernel sockets', 'cpu-dpdk', 'value', 'cpu-kernel'),
+    Figure('copies of a 64 KiB body between two libringpost clients, outside the device', 'copies', 'value'),
 ]
-
-
-def build_baseline():
-    """Builds ringperf of version 0.2.1 from the repository's history, once, and returns the build folder."""
-    source = ROOT / 'build-baseline'
-    script = (f'[ -e meson.build ] || git -C .. archive {BASELINE} | tar -x; '
-              f'. tools/common.sh && build_in {common.BUILD} --buildtype=release -- app/ringperf/ringperf')
-    source.mkdir(exist_ok=True)
-    if subprocess.run(['bash', '-c', script], cwd=source, check=False).returncode != 0:
-        raise Failed('cannot build version 0.2.1; build that version elsewhere, and name its build folder with --baseline')
-    return source / common.BUILD
 
 
 def gbit(messages, size):
     return messages * size * 8 / 1e9
 
 
-def bare_rate(args, ringperf, *options):
+def bare_rate(args, *options):
     """Returns the Gbit/s of one TCP connection from the virtio-user end to the vhost end."""
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
-        words = [ringperf, 'tcp-stream', *options]
+        words = [args.ringperf, 'tcp-stream', *options]
         server = ['--serve', '--device', f'net_vhost0,iface={folder}/s', '--ipv4', common.SERVER_ADDRESS + '/24',
                   '--cpu', cpu_of(0)]
         client = ['--device', f'net_virtio_user0,path={folder}/s', '--ipv4', common.CLIENT_ADDRESS + '/24', '--cpu', cpu_of(1),
@@ -127,50 +88,30 @@ def load(size):
     return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
 
 
-class Flow:
-    """Messages of `size` bytes through a queue between two embedded nodes. The consumer starts at once."""
-
-    def __init__(self, stack, args, size, tls, port_options=None):
-        """`stack` is a contextlib.ExitStack, which kills the processes."""
-        cluster, self.start = stack.enter_context(embedded.pair(args, 'vhost'))
-        consumer, self.producer = cluster.nodes
-        self.size = size
-        consumer.port_options = self.producer.port_options = port_options or {}
+def queue_rate(args, size, tls, port_options=None):
+    """Returns the Gbit/s of bodies that reach the consumer, through a queue between two embedded nodes."""
+    with embedded.pair(args, 'vhost') as (cluster, start):
+        consumer, producer = cluster.nodes
+        consumer.port_options = producer.port_options = port_options or {}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
-        self.consumer_process = self.start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds,
-                                           '--warmup-ms', WARMUP_MS, '--json')
-        self.producer_process = None
+        consuming = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
         consumer.wait_dispatcher(QUEUE)
-
-    def start_producer(self):
-        """Starts the messages. The first message begins the consumer's warm-up."""
-        self.producer_process = self.start(self.producer, 'publish', *load(self.size), '--seconds', 3600)
-
-    def read_rate(self):
-        """Waits for the end of the run, and returns the Gbit/s of bodies that have reached the consumer."""
-        report = engine.read_report(self.consumer_process)
+        # The first message begins the consumer's warm-up.
+        start(producer, 'publish', *load(size), '--seconds', 3600)
+        report = engine.read_report(consuming)
         if not report['good']:
             raise Failed('the consumer failed: %s' % report['rate'])
-        check_path(self.producer, report['rate']['done'], self.size)
-        if self.producer.port_options == SINGLE_FRAMES and self.producer.stat('port_tx_tso') > 0:
+        check_path(producer, report['rate']['done'], size)
+        if port_options == SINGLE_FRAMES and producer.stat('port_tx_tso') > 0:
             raise Failed('the link has carried frames above the MTU')
-        return gbit(report['rate']['achieved'], self.size)
-
-
-def queue_rate(args, size, tls, port_options=None):
-    """Returns the Gbit/s of bodies that reach the consumer."""
-    with contextlib.ExitStack() as stack:
-        flow = Flow(stack, args, size, tls, port_options)
-        flow.start_producer()
-        return flow.read_rate()
+        return gbit(report['rate']['achieved'], size)
 
 
 def measure_rates(args, found):
-    args.baseline = args.baseline or build_baseline()
     for _ in range(args.runs):
         found.wait_until_quiet()
-        found.add('bare', {'value': bare_rate(args, Path(args.baseline) / 'app/ringperf/ringperf')})
+        found.add('bare', {'value': bare_rate(args)})
         for name, (size, tls) in QUEUES.items():
             found.wait_until_quiet()
             found.add(name, {'value': queue_rate(args, size, tls)})
@@ -236,27 +177,21 @@ def count_copies(args, found):
             if args.profiles:
                 Path(args.profiles).mkdir(parents=True, exist_ok=True)
                 shutil.copy(profile, Path(args.profiles) / where.split("'")[0])
-    args.copies = {place: share for place, share in shares.items() if share >= COPY_SHARE_MIN}
-    if sum(args.copies.values()) < 1:
+    counted = {place: share for place, share in shares.items() if share >= COPY_SHARE_MIN}
+    for (where, function), share in counted.items():
+        print(f'{where}: {share:.2f} copies by {function}')
+    if sum(counted.values()) < 1:
         raise Failed('callgrind has not seen even one copy of the bodies; this measurement needs x86-64')
-    found.add('copies', {'value': round(sum(args.copies.values()), 1)})
-
-
-def count_batched(args, found):
-    common.require_programs({'valgrind': 'valgrind'})
-    mode, n = next(iter(instructions.MODES['messages'].values()))
-    cost = instructions.cost(str(args.build / 'tools/load/message_cost'), mode, n)
-    found.add('batched', {'value': cost, 'ratio': cost / BATCHED_BEFORE})
+    found.add('copies', {'value': round(sum(counted.values()), 1)})
 
 
 PARTS = {'rates': measure_rates, 'cpu': measure_cpu, 'delay': small_delay.measure, 'copies': count_copies,
-         'logins': tls_logins.measure, 'pauses': pauses.measure, 'batched': count_batched}
+         'logins': tls_logins.measure, 'pauses': pauses.measure}
 
 
 def describe_cores(found):
     """Returns the lines that extrapolate from the rates of QUEUES on one shard to the speeds of NICs."""
-    lines = ['The numbers of cores are the speed of a NIC divided by the measured rate, for each node. They assume that the '
-             'traffic is spread evenly over as many queues and links as there are shards, and that the memory keeps up.', '',
+    lines = ["The numbers of cores are extrapolated for each node, and assume an even spread of the traffic over the shards.", '',
              '| | Gbit/s for each core | ' + ' | '.join(f'cores for {rate} Gbit/s' for rate in LINE_RATES) + ' |',
              '|---|---|---|---|']
     for name in QUEUES:
@@ -267,9 +202,7 @@ def describe_cores(found):
 
 
 def add_arguments(parser):
-    results.add_arguments(parser, PARTS, seconds=10)
-    parser.add_argument('--baseline', metavar='DIR',
-                        help='a release build folder of version 0.2.1, instead of building that version')
+    results.add_arguments(parser, PARTS, seconds=2)
     parser.add_argument('--profiles', metavar='DIR', help='keep the profiles of the part copies in DIR, for callgrind_annotate')
 
 
@@ -280,7 +213,6 @@ def run(args):
         PARTS[name](args, found)
     lines = [__doc__.split('\n\n', 1)[1].strip(), '', '| | measured | |', '|---|---|---|']
     lines += [f'| {text} | {found.cell(name, "value")} | {unit} |' for name, (text, unit) in ROWS.items() if name in found.values]
-    if 'copies' in found.values:
-        lines += ['', '## Copies', '', '| process | function | bytes copied for each byte of a body |', '|---|---|---|']
-        lines += [f'| {where} | `{function}` | {share:.2f} |' for (where, function), share in args.copies.items()]
-    return found.finish('throughput', 'Throughput of a queue', lines, TARGETS)
+    if found.table(PAUSES):
+        lines += ['', '## Longest pauses', '', PAUSES_METHOD, '', *found.table(PAUSES)]
+    return found.finish('throughput', 'Throughput of a queue', lines, SUMMARY)

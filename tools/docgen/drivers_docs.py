@@ -11,12 +11,14 @@ INTRODUCTION = """# Drivers
 <!-- Generated from drivers-config/ by tools/docgen/drivers_docs.py. Do not edit. -->
 
 A port takes its ring sizes, buffer limits and offloads from the file of its DPDK driver in `drivers-config/`.
-The file is selected by the driver name that the device reports.
 A device without a file of its own gets the file `generic`.
+**Read your driver's file before you use a NIC**, because the file also lists the driver's quirks and the source of each value.
 
-**No driver has been run on a physical NIC.** "Run" means that the project's tests move traffic through the driver,
-on an emulated or virtual device. "Only read" means that the values come from documentation and source code, and
-that the driver was never started.
+**No driver has been run on a physical NIC.**
+"Run" means that the project's tests move traffic through the driver, on an emulated or virtual device.
+"Only read" means that the values come from documentation and source code.
+A port uses the listed offloads if its device has them.
+A device or an older DPDK can have lower limits, such as an MTU of 1460 for `net_gve` in DPDK 22.11.
 """
 
 
@@ -26,49 +28,24 @@ def table(head, rows):
         print("| " + " | ".join(map(str, row)) + " |")
 
 
-def link(d):
-    return f"[{d['driver']}](#{d['driver']})"
-
-
-def details(d):
-    segments, offloads = d.get("segments", {}), d["offloads"]
-    limits = [segments.get(key) or "as the device reports" for key in ("frame_max", "tso_max", "tso_segment_max")]
-    print(f"\n## {d['driver']}\n\n{d['description'][0].upper()}{d['description'][1:]}.\n")
-    table(["setting", "value"], [row for row in [
-        ("driver names", ", ".join(f"`{name}`" for name in d.get("match", ())) or "any other"),
-        d.get("binding") and ("binding", "its own kernel driver" if d["binding"] == "kernel" else d["binding"]),
-        ("device arguments", ", ".join(f"`{k}={v}`" for k, v in d.get("devargs", {}).items()) or "none"),
-        ("receive and transmit descriptors", f"{d['rings']['rx']}, {d['rings']['tx']}"),
-        ("most queue pairs", d.get("queues", {}).get("max", "as the device reports")),
-        ("largest MTU", d["wire"].get("mtu_max", "as the device reports")),
-        ("checksums", "by the device, if it can" if offloads["checksum"] == "hw" else "in software"),
-        ("TSO", "by the device, if it can" if offloads.get("tso") == "true" else "off"),
-        ("LRO", "by the device, if it can" if offloads.get("lro") == "true" else "off"),
-        ("buffers in a frame", limits[0] if offloads["chains"] == "true" else 1),
-        offloads.get("tso") == "true" and ("buffers in a TSO frame", limits[1]),
-        offloads.get("tso") == "true" and ("buffers in one segment of a TSO frame", limits[2]),
-    ] if row])
-    for title, key in (("Quirks", "quirks"), ("Sources", "sources")):
-        if d.get(key):
-            print(f"\n{title}:\n\n" + "\n".join("* " + line.replace("<", "\\<") for line in d[key]))
-
-
-def load(path):
-    """Keeps each value as it is written, like the daemon's reader. A limit of 0 becomes None."""
-    d = yaml.load(path.read_text(), yaml.BaseLoader)
-    d["segments"] = {key: int(value) or None for key, value in d.get("segments", {}).items()}
-    return d
+def row(path, d):
+    offloads = [name for name, key, on in (("checksums", "checksum", "hw"), ("TSO", "tso", "true"), ("LRO", "lro", "true"))
+                if d["offloads"].get(key) == on]
+    return (f"[{d['driver']}](../../drivers-config/{path.name})", d["description"],
+            d.get("queues", {}).get("max", "as reported"), d["wire"].get("mtu_max", "as reported"),
+            ", ".join(offloads) or "none", {"run": "run", "read": "only read"}[d["tested"]])
 
 
 def main():
-    files = [path for path in pathlib.Path(sys.argv[1]).glob("*.yaml") if path.name != "schema.yaml"]
-    drivers = sorted(map(load, files), key=lambda d: ("binding" not in d, d["driver"]))
-    print(INTRODUCTION)
-    table(["driver", "kind", "tested", "note"],
-          [(link(d), "NIC" if "binding" in d else "any" if d["driver"] == "generic" else "virtual",
-            {"run": "run", "read": "only read"}[d["tested"]], d.get("tested_note", "")) for d in drivers])
-    for d in drivers:
-        details(d)
+    # BaseLoader keeps each value as it is written, like the daemon's reader.
+    drivers = [(path, yaml.load(path.read_text(), yaml.BaseLoader))
+               for path in sorted(pathlib.Path(sys.argv[1]).glob("*.yaml")) if path.name != "schema.yaml"]
+    nics = [(path, d) for path, d in drivers if "binding" in d or d["driver"] == "generic"]
+    head = ["driver", "devices", "most queue pairs", "largest MTU", "offloads", "tested"]
+    print(INTRODUCTION + "\n## NICs\n")
+    table([*head, "binding"], [(*row(path, d), d.get("binding", "-")) for path, d in nics])
+    print("\n## Virtual devices\n")
+    table(head, [row(*driver) for driver in drivers if driver not in nics])
 
 
 main()

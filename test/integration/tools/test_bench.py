@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the commands of tools/bench work. The tests do not judge the results."""
+import re
+import shutil
+
 import pytest
 
 from harness import build, http_proxy
-from harness.common import need, need_root, skip
+from harness.common import need, need_root, run, skip
 from integration.tools.commands import run_tool
 
 # The benchmarks take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
 pytestmark = pytest.mark.xdist_group("hugepages")
+RESULTS = build.ROOT / "docs/results"
 
 
 def bench(*words):
@@ -54,13 +58,16 @@ def test_jobs():
 def test_tasks():
     need("redis-server")
     pytest.importorskip("celery")
-    assert "not measured" not in bench("tasks", "--only", "ringpost,celery,outcomes")
+    page = bench("tasks", "--only", "ringpost,celery,outcomes")
+    assert page.count("/ Celery |") == 2
+    assert page.count("/ a thousand |") == 2
+    assert "for a kept outcome" in page
 
 
 @pytest.mark.long
-def test_scheduling(tmp_path):
+def test_scheduling():
     need_instruction_counts()
-    bench("scheduling", "--chart", tmp_path / "scheduling.svg")
+    bench("scheduling")
 
 
 @pytest.mark.long
@@ -68,7 +75,9 @@ def test_scheduling(tmp_path):
 def test_pool(tmp_path):
     need("haproxy")
     need("nats-server")
-    assert "not measured" not in bench("pool", "--chart", tmp_path / "pool.svg")
+    bench("pool", "--output", tmp_path / "pool.md")
+    shutil.copy(RESULTS / "appliance.json", tmp_path)
+    run(build.ROOT / "tools/bench", "chart", "--folder", tmp_path)
 
 
 @pytest.mark.long
@@ -76,7 +85,7 @@ def test_pool(tmp_path):
 def test_http():
     need("haproxy", "go")
     page = bench("http", "--only", "pool,lone-streams", "--program", http_proxy.program())
-    assert "| most requests at one server, through four front ends | 1 | ≤ 1 | reached |" in page
+    assert "| most requests at one server | 1 |" in page
 
 
 @pytest.mark.long
@@ -102,17 +111,30 @@ def test_appliance_tokens():
 def test_appliance_restart():
     need_root()
     need("nats-server", "ethtool")
-    assert "not measured" not in bench("appliance", "--only", "restart")
+    assert "password hashes for each user" in bench("appliance", "--only", "restart")
+
+
+def test_appliance_page_has_the_recorded_figures(tmp_path):
+    shutil.copy(RESULTS / "appliance.json", tmp_path)
+    bench("appliance", "--page-only", "--output", tmp_path / "appliance.md")
+    assert (tmp_path / "appliance.md").read_text() == (RESULTS / "appliance.md").read_text()
+
+
+def test_chart_has_the_published_figures(tmp_path):
+    run(build.ROOT / "tools/bench", "chart", "--output", tmp_path / "jobs.svg")
+    assert (tmp_path / "jobs.svg").read_text() == (RESULTS / "jobs.svg").read_text()
 
 
 @pytest.mark.long
-def test_appliance_keeps_the_recorded_groups(tmp_path):
-    page = tmp_path / "appliance.md"
-    bench("appliance", "--only", "regression", "--baseline", build.folder(), "--output", page)
-    recorded = page.read_text()
-    assert "## Throughput against an earlier version" in recorded
-    bench("appliance", "--page-only", "--output", page)
-    assert page.read_text() == recorded
+def test_renew_continues_with_the_unfinished_steps(tmp_path):
+    need("etcd")
+    for name in ("appliance.json", "pool.md"):
+        shutil.copy(RESULTS / name, tmp_path)
+    usage = " ".join(run_tool("bench", "renew", "--help").split())
+    steps = re.search(r"even if they are done: (.*?) options:", usage)[1].split(", ")
+    (tmp_path / "renewed.txt").write_text("\n".join(set(steps) - {"keys"}))
+    run_tool("bench", "renew", "--folder", tmp_path)
+    assert {path.name for path in tmp_path.iterdir()} == {"appliance.json", "pool.md", "keys.md", "jobs.svg"}
 
 
 @pytest.mark.long
@@ -128,4 +150,4 @@ def test_appliance_copies_a_body_once():
     need_root()
     need("nats-server", "ethtool")
     need_instruction_counts()
-    assert "between two clients on the port | ≤ 1 | 1 | reached |" in bench("appliance", "--only", "bodies")
+    assert "between two clients on the port | 1 |" in bench("appliance", "--only", "bodies")

@@ -4,11 +4,11 @@
 The rows form groups, which --only selects. With --output PAGE.md, the figures of each run are kept in PAGE.json. The page
 then also shows the groups that were recorded earlier, so the groups can be measured one at a time.
 """
-# Each module of this package that has a function measure() is a group, and the module's name is the group's name.
+# Each group is a module of this package.
 #
 #   the docstring          a summary, a blank line, and the method, which the page quotes
 #   TITLE                  the heading of the group's section
-#   TARGETS                the required figures, as a list of results.Target
+#   FIGURES                the rows of the section's table, as a list of results.Figure
 #   measure(args, found)   makes args.runs runs, and passes the figures of each run to found.add(). args.smoke asks for the
 #                          smallest load that shows that the group works. The function may return (name, value) pairs for
 #                          the group's conditions, such as the version of a peer.
@@ -16,28 +16,24 @@ then also shows the groups that were recorded earlier, so the groups can be meas
 # A group may also have:
 #
 #   SECONDS                the default of args.seconds
-#   FIGURES                {(measurement, figure): description}, for a table of the figures behind the targets
 #   describe(found)        returns further lines of the section
-#   draw(found)            returns the SVG text of a chart
-#   add_arguments(parser)  adds the options that only this group uses
 #
-# describe() and draw() also run for figures that were recorded earlier, so they may use nothing but `found`.
+# describe() also runs for figures that were recorded earlier, so it may use nothing but `found`.
 import argparse
 import importlib
 import json
-import pkgutil
 from pathlib import Path
 
 from .. import common, results
 from . import page
 
 SECONDS_DEFAULT = 3
+GROUPS = ('latency', 'queueing', 'segments', 'bodies', 'tokens', 'instructions', 'restart')
 
 
 def find_groups():
     """Returns {name: module}."""
-    modules = {m.name: importlib.import_module(f'{__name__}.{m.name}') for m in pkgutil.iter_modules(__path__)}
-    return {name: module for name, module in modules.items() if hasattr(module, 'measure')}
+    return {name: importlib.import_module(f'{__name__}.{name}') for name in GROUPS}
 
 
 def add_arguments(parser):
@@ -45,9 +41,6 @@ def add_arguments(parser):
     results.add_arguments(parser, groups, seconds=None)
     parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
     parser.add_argument('--page-only', action='store_true', help='measure nothing, and write the page from the recorded figures')
-    for group in groups.values():
-        if hasattr(group, 'add_arguments'):
-            group.add_arguments(parser)
 
 
 def measure_group(args, name, group):
@@ -79,5 +72,4 @@ def run(args):
         save(args.json, records)
     shown = groups if args.output else {name: groups[name] for name in selected}
     common.report(args, page.render(args, shown, records))
-    reached = all(page.figures_of(args, records[name]).judge(t)[1] for name in selected for t in groups[name].TARGETS)
-    return 1 if args.check and not reached else 0
+    return 0

@@ -1,19 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures jobs with large bodies, against core request/reply on nats-server.
 
-A requester and a worker are two Go processes, which share the machine's CPUs with one server. The worker echoes each job,
-and the requester checks every response. 64 jobs of 64 KiB are in flight, or 16 jobs of 1 MB. Ringpost's clients use the
-SDK, and those of nats-server use nats.go.
-
-The port is `net_af_packet` on a veth pair, without TSO and LRO. When the node sends a frame, the kernel copies that frame and
-runs the client's TCP on the node's thread. The port's rate therefore does not predict the rate with a NIC. Kernel sockets
-are also measured across the same kind of cable.
-
-callgrind counts the bytes that the node copies while both clients are on the port. The figure divides these bytes by the
-size of all bodies, and a job and its response are two bodies. Every call of memcpy counts, except those of the port's
-driver. The vector stores of any other function count if they reach 5 % of the bodies, because smaller amounts fill
-structs and headers. The figure has one decimal, because memcpy stores a few bytes twice. The conditions list the exact
-sum with all functions.
+A Go worker echoes each job, with 64 jobs of 64 KiB or 16 jobs of 1 MB in flight. Ringpost's clients use the SDK, and those of
+nats-server use nats.go. The port is `net_af_packet` on a veth pair, which runs the client's TCP on the node's thread. The
+port's rate therefore does not predict the rate with a NIC. The count of copies omits the port's driver.
 """
 import contextlib
 import tempfile
@@ -22,7 +12,7 @@ from pathlib import Path
 from harness.namespaces import Namespace
 
 from .. import common, copies, engine, results, systems
-from ..results import Target
+from ..results import Figure
 
 TITLE = 'Jobs with large bodies'
 SECONDS = 1.5
@@ -40,13 +30,12 @@ LOADS = {'64k': ('64 KiB', 65536, 64), '1m': ('1 MB', MB, 16)}
 WAYS = {'sdk': 'Ringpost on loopback', 'peer': 'nats-server on loopback',
         'port': 'Ringpost on the port', 'cable': 'Ringpost on kernel sockets across the cable'}
 MEASUREMENTS = [('64k', 'sdk'), ('64k', 'peer'), *(('1m', way) for way in WAYS)]
-TARGETS = [
-    *(Target(f'rate of jobs with {text} each way, Go SDK / nats-server', f'{load}-sdk', 'rate', '≥', 1, f'{load}-peer')
+FIGURES = [
+    *(Figure(f'jobs of {LOADS[load][0]} a second, {WAYS[way]}', f'{load}-{way}', 'rate') for load, way in MEASUREMENTS),
+    *(Figure(f'rate with {text}, Ringpost / nats-server', f'{load}-sdk', 'rate', f'{load}-peer')
       for load, (text, _, _) in LOADS.items()),
-    Target("copies of a 1 MB job's body in the node, between two clients on the port", 'copies', 'value', '≤', 1),
+    Figure("copies of a 1 MB job's body in the node, between two clients on the port", 'copies', 'value'),
 ]
-FIGURES = {(f'{load}-{way}', 'rate'): f'jobs with {LOADS[load][0]} each way in a second, {WAYS[way]}'
-           for load, way in MEASUREMENTS}
 
 
 @contextlib.contextmanager

@@ -1,18 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Counts the daemon's instructions for a job and for a token.
 
-256 requesters and 64 workers use the Go SDK, each on a connection of its own, and 128 jobs are in flight. A job and its
-response have 64 bytes. A *token* is a chunk of 16 bytes that is sent alone: the worker waits until the requester has the
-previous one. The figure for a token includes a fiftieth of a job, because each job has 50 tokens.
-
-callgrind counts the user-space instructions of all of the daemon's threads, from the first job until the last response.
-A run has 2,500 jobs, or 128 jobs with tokens, and directly follows a warm-up of 300 jobs. Clients confirm their chunks up
-to a second late. The count therefore lacks the run's last confirmations, and can include those of the warm-up. The kernel's
-TCP is not counted, whereas the port's TCP and its driver, `net_af_packet`, are. The runs of a row share one daemon.
-
-The shards sleep without spinning, but `net_af_packet` has no interrupt, so its shard polls every 20 to 250 µs. Polls and
-timers cost instructions for each second and not for each job, and callgrind slows the daemon down. A slower or busier machine
-therefore gives higher counts, above all with four shards, of which callgrind runs only one at a time.
+256 requesters and 64 workers use the Go SDK, each on its own connection, with 128 jobs of 64 bytes in flight. A token has
+16 bytes, and its figure includes a fiftieth of a job. callgrind counts the daemon's user-space instructions, which include the
+port's TCP and driver, but not the kernel's TCP. Polls and timers also count, so a slower machine gives higher figures.
 """
 import contextlib
 import re
@@ -23,7 +14,7 @@ from pathlib import Path
 from harness.namespaces import Namespace
 
 from .. import common, systems
-from ..results import Target
+from ..results import Figure
 
 TITLE = 'Instructions for a job and for a token'
 REQUESTERS, WORKERS, WINDOW = 256, 64, 128
@@ -34,15 +25,8 @@ PORT_ADDRESS, CLIENT_ADDRESS = '10.77.0.1', '10.77.0.9'
 # {measurement: (description, whether the clients are on a port, the number of shards)}
 SETUPS = {'kernel': ('on kernel sockets', False, 1), 'port': ('on the port', True, 1),
           'shards': ('on kernel sockets with four shards', False, 4)}
-TARGETS = [
-    Target('instructions for a job, on kernel sockets', 'kernel', 'job', '≤', 17000),
-    Target('instructions for a token, on kernel sockets', 'kernel', 'token', '≤', 4800),
-    Target('instructions for a job, on the port', 'port', 'job', '≤', 25000),
-    Target('instructions for a token, on the port', 'port', 'token', '≤', 8500),
-    Target('instructions for a job with four shards / with one', 'shards', 'job', '≤', 1.3, 'kernel'),
-]
-FIGURES = {(name, figure): f'instructions for a {figure}, {text}'
-           for name, (text, _, shards) in SETUPS.items() for figure in (('job', 'token') if shards == 1 else ('job',))}
+FIGURES = [Figure(f'instructions for a {figure}, {text}', name, figure)
+           for name, (text, _, shards) in SETUPS.items() for figure in (('job', 'token') if shards == 1 else ('job',))]
 
 
 def add_cable(space):
@@ -121,7 +105,7 @@ def measure_setup(args, found, program, name):
         for _ in range(args.runs):
             found.wait_until_quiet()
             figures = {'job': count(node, run, jobs, 0) / jobs}
-            if (name, 'token') in FIGURES:
+            if shards == 1:
                 figures['token'] = count(node, run, WINDOW, tokens) / (WINDOW * tokens)
             found.add(name, figures)
 

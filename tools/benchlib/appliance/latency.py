@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures the latency of an idle job, and the highest rate of jobs, across a DPDK link and across kernel sockets.
 
-Two nodes have one polling shard each. Two CPUs force **the clients onto the shards' lcores**: each of two ringperf processes
-embeds a node. The worker's node dispatches the jobs, and the requester is across the link. The DPDK link is
-vhost/virtio-user, and the kernel sockets use the loopback interface. A job and its response have 64 bytes.
-
-The idle jobs arrive 2,000 times a second, and their latency counts from the scheduled time. For the highest rate, 256 jobs
-are in flight. Each node then uses one core for its shard and its client together.
+Two nodes have one polling shard each, and two CPUs force **the clients onto the shards' lcores**. The worker's node dispatches
+the jobs, and the requester is across the link. The DPDK link is vhost/virtio-user, and the kernel sockets use the loopback
+interface. A job and its response have 64 bytes. Idle jobs arrive 2,000 times a second, and the highest rate has 256 jobs in
+flight.
 """
 from .. import common, embedded
-from ..results import Target
+from ..results import Figure
 
 TITLE = 'Jobs across a link'
 SECONDS = 1.5
@@ -17,13 +15,14 @@ IDLE_JOBS_PER_S = 2000
 WINDOW = 256
 # {measurement: (description, the kind of port)}
 LINKS = {'dpdk': ('a DPDK link', 'vhost'), 'kernel': ('kernel sockets', None)}
-TARGETS = [Target("median latency of an idle job, DPDK link / kernel sockets, with the clients on the shards' lcores",
-                  'dpdk', 'p50', '≤', 0.5, 'kernel')]
-FIGURES = {(name, figure): text.format(link)
-           for figure, text in (('p50', 'median latency of an idle job across {}, µs'),
-                                ('p99', 'p99 latency of an idle job across {}, µs'),
-                                ('rate', 'highest rate across {}, jobs per second for one core of each node'))
-           for name, (link, _) in LINKS.items()}
+FIGURES = [
+    *(Figure(text.format(link), name, figure)
+      for figure, text in (('p50', 'median latency of an idle job across {}, µs'),
+                           ('p99', 'p99 latency of an idle job across {}, µs'),
+                           ('rate', 'highest rate across {}, jobs per second'))
+      for name, (link, _) in LINKS.items()),
+    Figure('median latency, DPDK link / kernel sockets', 'dpdk', 'p50', 'kernel'),
+]
 
 
 def measure(args, found):

@@ -1,28 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the latency of jobs under load with an ideal central queue, across a DPDK link and across kernel sockets.
 
-`ringperf job --load` sends Poisson arrivals to 16 simulated workers, which run one job at a time with exponential service
-times. The requester is across the link. A queue follows its consumers, so the workers' node dispatches the jobs, and a
-worker gets its next job without waiting for the link. That holds only on the queue's own shard, and each node has one shard
-here. Two CPUs force **the clients onto the shards' lcores**. The DPDK link is vhost/virtio-user, and the kernel sockets use
-the loopback interface.
-
-A job's latency counts from its scheduled arrival, and its slowdown is that latency divided by its own service time. The ideal
-queue (M/M/16) gets the same arrivals and service times, and takes no time to dispatch. The p99 slowdown belongs to the
-shortest jobs, so it shows the fixed cost of a job. A curve ends before the first load that most runs could not sustain.
+With the same nodes, Poisson arrivals reach 16 simulated workers, which run one job at a time with exponential service times. A
+job's latency counts from its scheduled arrival, and its slowdown is that latency divided by its own service time. The ideal
+queue (M/M/16) gets the same jobs, and takes no time to dispatch. The p99 slowdown belongs to the shortest jobs, so it shows the
+fixed cost of a job. A load is saturated if most runs could not sustain it.
 """
-from .. import chart, common, embedded, results
-from ..results import Target
+from .. import common, embedded, results
 from .latency import LINKS
 
 TITLE = 'Latency under load'
-SECONDS = 0.5
+SECONDS = 1
 WORKERS = 16
 # {the mean service time in µs: the loads in percent}
 LOADS = {200: (20, 50, 70, 80, 90), 50: (10, 30, 50, 70, 80), 20: (5, 10, 20, 30, 50, 70)}
 PERCENTILES = ('p50', 'p99')
-TARGETS = [Target("p99 latency across a DPDK link / the ideal queue, with 16 workers, exponential service of 200 µs, 80 % load, "
-                  "and the clients on the shards' lcores", 'dpdk-200-80', 'p99/ideal', '≤', 1.3)]
+FIGURES = []
 
 
 def figures_of(point):
@@ -69,29 +62,28 @@ def ideal_of(found, service_us, figure):
     return {load: value for load, value in values.items() if value}
 
 
-def row(found, service_us, load, name):
-    point = sustained(found, name, service_us).get(load)
-    cells = [f'{service_us} µs', f'{load} %', f'{WORKERS * load * 10000 // service_us:,}', LINKS[name][0]]
-    if not point:
-        return [*cells, 'saturated', '', '', '', '']
-    slowdowns = [f'{results.number(found.median(point, f"slowdown-{p}"))}; '
-                 f'{results.number(found.median(point, f"ideal-slowdown-{p}"))}' for p in PERCENTILES]
-    return [*cells, found.cell(point, 'p50'), found.cell(point, 'p99'), found.cell(point, 'p99/ideal'), *slowdowns]
+def rows(found, service_us, name):
+    """Yields the cells of a row for each load, up to the highest load that was sustained and one more."""
+    points = sustained(found, name, service_us)
+    for load in LOADS[service_us]:
+        cells = [str(service_us), str(load), name.replace('dpdk', 'DPDK')]
+        if load in points:
+            ratios = [results.number(found.median(points[load], f)) for f in ('p99/ideal', 'slowdown-p50', 'slowdown-p99')]
+            yield [*cells, *(found.cell(points[load], p) for p in PERCENTILES), *ratios]
+            continue
+        yield [*cells, 'saturated', '', '', '', '']
+        if load > max(points, default=0):
+            return
 
 
 def describe(found):
-    rows = [row(found, service_us, load, name) for service_us, loads in LOADS.items() for name in LINKS for load in loads]
-    return ['| service | load | jobs per second | across | p50, µs | p99, µs | p99 / ideal | p50 slowdown; ideal '
-            '| p99 slowdown; ideal |', '|---' * 9 + '|', *(f'| {" | ".join(cells)} |' for cells in rows)]
+    return ['| service, µs | load, % | link | p50, µs | p99, µs | p99 / ideal | p50 slowdown | p99 slowdown |', '|---' * 8 + '|',
+            *(f'| {" | ".join(cells)} |' for service_us in LOADS for name in LINKS for cells in rows(found, service_us, name))]
 
 
-def draw(found):
-    def curves(service_us, figure):
-        measured = [{load: found.median(point, figure) for load, point in sustained(found, name, service_us).items()}
-                    for name in LINKS]
-        return [*measured, ideal_of(found, service_us, figure)]
-
-    panels = [[(f'{p} slowdown, service of {service_us} µs', curves(service_us, f'slowdown-{p}')) for service_us in LOADS]
-              for p in PERCENTILES]
-    return chart.draw_curves(panels, [*(text for text, _ in LINKS.values()), 'the ideal queue'],
-                             f"Load in % of {WORKERS} workers. The clients run on the shards' lcores.")
+def slowdowns(found, service_us, percentile):
+    """Returns {load: slowdown} for each link, and for the ideal queue."""
+    figure = f'slowdown-{percentile}'
+    measured = [{load: found.median(point, figure) for load, point in sustained(found, name, service_us).items()}
+                for name in LINKS]
+    return [*measured, ideal_of(found, service_us, figure)]

@@ -1,16 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Restarts a server under 5,000 TLS clients, and measures their return.
 
-One Go process has all clients, and shares the machine's CPUs with the server. The server has a P-256 certificate, gets
-SIGTERM, and starts again as soon as it has exited. The time counts from the signal until the last client is back.
-
-Each client of the SDK is a worker and a requester, and logs in as one of 20 users, whose passwords have the default bcrypt
-cost. Such a client is back when one of its jobs has succeeded. The restarted node counts the handshakes that it has begun, and
-all of its hashes. The port is `net_af_packet` on a veth pair.
-
-A stock client is nats.go with its defaults and without a login, and is back when it reports the reconnect. nats.go first
-waits for 2 to 3 s, which is part of the time of both servers. nats-server gets 10 s for a handshake, as Ringpost has.
-Both servers use the key exchange X25519, in place of the costlier default of a current nats-server.
+A server with 5,000 TLS clients gets SIGTERM, and starts again at once. The time counts from the signal until the last client is
+back, and a run fails if any client stays away. An SDK client logs in as one of 20 users, and is back when one of its jobs has
+succeeded. A stock client is nats.go without a login, which first waits for 2 to 3 s. Both servers use a P-256 certificate and
+X25519, and allow 10 s for a handshake.
 """
 import contextlib
 import subprocess
@@ -25,7 +19,7 @@ from harness.namespaces import Namespace
 from harness.users import PASSWORD, User
 
 from .. import common, systems
-from ..results import Target
+from ..results import Figure
 from .instructions import PORT_ADDRESS, add_cable
 
 TITLE = 'Clients return after a restart'
@@ -53,19 +47,11 @@ WAYS = {
     'stock-port': Way('stock clients, Ringpost on the port', 'nats', has_port=True),
     'peer': Way('stock clients, nats-server', 'nats'),
 }
-TARGETS = [
-    *(Target(f'{CLIENTS:,} {WAYS[name].text}: {text}', name, figure, sign, bound)
-      for name in ('sdk', 'sdk-port')
-      for text, figure, sign, bound in (('% that are back after a restart', 'back', '≥', 100),
-                                        ('handshakes for each client', 'handshakes', '≤', 1.5),
-                                        ('password hashes for each user', 'hashes', '≤', 3))),
-    *(Target(f'time until {CLIENTS:,} stock TLS clients are back {place} / nats-server', name, 'seconds', '≤', 1, 'peer')
-      for name, place in (('stock', 'on kernel sockets'), ('stock-port', 'on the port'))),
+FIGURES = [
+    *(Figure(f'seconds: {way.text}', name, 'seconds') for name, way in WAYS.items()),
+    *(Figure(f'handshakes for each client: {WAYS[name].text}', name, 'handshakes') for name in ('sdk', 'stock')),
+    Figure('password hashes for each user', 'sdk', 'hashes'),
 ]
-FIGURES = {
-    **{(name, 'seconds'): f'seconds until all are back: {way.text}' for name, way in WAYS.items()},
-    **{(name, 'handshakes'): f'handshakes for each client: {WAYS[name].text}' for name in ('stock', 'stock-port')},
-}
 
 
 class Ringpost:

@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs those commands of the performance engineer's path that need no NIC."""
+import json
+import os
+import re
+
+import pytest
+
+from harness import build
+from integration.docs.test_tutorials import follow_page
+
+# The nodes take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
+pytestmark = pytest.mark.xdist_group("hugepages")
+
+
+def test_path(tmp_path, monkeypatch):
+    pytest.importorskip("matplotlib")
+    monkeypatch.setenv("PATH", str(build.ROOT / "tools"), prepend=os.pathsep)
+    page = (build.ROOT / "docs/paths/performance.md").read_text()
+    (tmp_path / "typed").write_text("".join(re.findall(r"^ringperf> (.*\n)", page, re.M)))
+    page = page.replace(" -- -i\n", " -- -i <typed\n")
+    # A machine that stalls saturates the first load, and leaves nothing to plot.
+    page = page.replace("\nslowdown.svg\n", "\n...\n")
+
+    follow_page(tmp_path, page)
+
+    sweeps = [json.loads((tmp_path / name).read_text())["sweep"] for name in ("dpdk.json", "kernel.json")]
+    assert (tmp_path / "slowdown.svg").exists() or any(sweep["points"][0]["saturated"] for sweep in sweeps)
