@@ -19,13 +19,14 @@
 #include "help.h"
 
 #define OPTIONS_MAX 96
-#define OPTIONS_OUTSIDE_TABLE 4
+#define OPTIONS_OUTSIDE_TABLE 5
 
 /** The getopt values of the options that are not in the table. The table's values are its indexes.
  */
 enum {
 	OPTION_HELP = 'h',
 	OPTION_FORWARD_MODE = 256,
+	OPTION_HELP_ALL,
 	OPTION_VERSION,
 	OPTION_MAN,
 	OPTION_TABLE,
@@ -207,11 +208,13 @@ static int unknown_option(const struct option *options, char *word)
 		word);
 }
 
-/* Reads the words after the EAL arguments, and sets given[N] for option N of the table. */
-static int read_options(int argc, char **argv, struct perf_options *o, bool *given, bool *help)
+/* Reads the words after the EAL arguments, and sets given[N] for option N of the table. `help`
+ * receives OPTION_HELP or OPTION_HELP_ALL if one is given. */
+static int read_options(int argc, char **argv, struct perf_options *o, bool *given, int *help)
 {
 	struct option options[OPTIONS_OUTSIDE_TABLE + OPTIONS_MAX + 1] = {
 		{"help", no_argument, NULL, OPTION_HELP},
+		{"help-all", no_argument, NULL, OPTION_HELP_ALL},
 		{"forward-mode", required_argument, NULL, OPTION_FORWARD_MODE},
 		{"version", no_argument, NULL, OPTION_VERSION},
 		{"man", no_argument, NULL, OPTION_MAN},
@@ -239,7 +242,8 @@ static int read_options(int argc, char **argv, struct perf_options *o, bool *giv
 		} else if (value == '?') {
 			rc = unknown_option(options, argv[optind - 1]);
 		}
-		*help |= value == OPTION_HELP;
+		if (value == OPTION_HELP || value == OPTION_HELP_ALL)
+			*help = value;
 		o->interactive |= value == 'i' || value == 'a';
 		o->auto_start |= value == 'a';
 	}
@@ -314,8 +318,8 @@ static void complete(struct perf_options *o)
 int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 {
 	const char *missing;
-	bool given[OPTIONS_MAX] = {0}, help = false;
-	int eal = argc - 1, rc;
+	bool given[OPTIONS_MAX] = {0};
+	int eal = argc - 1, help = 0, rc;
 
 	*o = perf_defaults;
 	while (eal > 0 && strcmp(argv[eal], "--") != 0)
@@ -325,8 +329,8 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		rc = read_options(argc - eal, argv + eal, o, given, &help);
 	if (rc != 0)
 		return rc;
-	if (help) {
-		perf_help(o->mode);
+	if (help != 0) {
+		perf_help(o->mode, help == OPTION_HELP_ALL);
 		return 1;
 	}
 	o->interactive |= !o->mode || o->auto_start || o->cmdline_file || o->stats_period_s > 0;

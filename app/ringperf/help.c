@@ -5,9 +5,13 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <base/util/help_text.h>
+#include <base/util/units.h>
+
 #include "help.h"
 
-#define COLUMNS 100
+/** The column in which the description of an option begins. */
+#define OPTION_COLUMN 30
 
 #define OVERVIEW                                                                                       \
 	"ringperf runs one mode and reports the result. Without a mode, ringperf starts a shell with " \
@@ -25,32 +29,78 @@
 	"The exit status is 0 on success, 1 if a run failed, lost messages or missed its rate, 2 " \
 	"after a usage error, and 15 if the port or the memory could not be set up."
 
-/* Prints an empty line and a paragraph, which is broken into lines at spaces. */
+/* The groups of options, in the order of the table. A group ends where the next one begins. */
+static const struct group {
+	const char *first_option, *title;
+	bool is_rare; /* --help only names the options. */
+} groups[] = {
+	{"serve", "Connection"},
+	{"queue", "Load"},
+	{"txpkts", "Frames"},
+	{"seconds", "Duration"},
+	{"device", "Network"},
+	{"vlan", "Tuning of the DPDK port", true},
+	{"hugepages", "CPUs and memory"},
+	{"json", "Output"},
+	{"interactive", "Options of the shell, which also accepts those of the modes"},
+};
+
+/* Prints an empty line and a paragraph. */
 static void paragraph(const char *text)
 {
 	putchar('\n');
-	while (*text) {
-		size_t length = strlen(text);
-
-		if (length > COLUMNS)
-			length = (size_t)((const char *)memrchr(text, ' ', COLUMNS + 1) - text);
-		printf("%.*s\n", (int)length, text);
-		text += length + (text[length] == ' ');
-	}
+	rp_help_paragraph(stdout, 0, text);
 }
 
-static void print_options(const char *title, const char *mode)
+/* Returns the group of option number `n`. */
+static const struct group *group_of(unsigned n)
 {
-	const struct perf_option *o;
+	const struct group *g = groups;
 
-	printf("\n%s:\n", title);
-	for (unsigned i = 0; (o = perf_option_at(i)) != NULL; i++)
-		if (perf_option_applies(o, mode))
-			printf("  --%s %-*s %s\n", o->name, 24 - (int)strlen(o->name),
-				o->argument ? o->argument : "", o->text);
+	for (unsigned i = 1; i <= n && g + 1 < groups + RP_ARRAY_SIZE(groups); i++) {
+		if (strcmp(perf_option_at(i)->name, g[1].first_option) == 0)
+			g++;
+	}
+	return g;
 }
 
-void perf_help(const struct perf_mode *mode)
+static void print_option(const struct perf_option *o)
+{
+	char term[96];
+
+	snprintf(term, sizeof(term), "--%s%s%s", o->name, o->argument ? " " : "",
+		o->argument ? o->argument : "");
+	rp_help_item(stdout, term, OPTION_COLUMN, o->text);
+}
+
+static void print_options(const char *mode, bool describes_all)
+{
+	const struct group *printed = NULL;
+	char rare[512] = "";
+
+	for (unsigned i = 0; perf_option_at(i); i++) {
+		const struct perf_option *o = perf_option_at(i);
+		const struct group *g = group_of(i);
+		size_t length = strlen(rare);
+
+		if (!perf_option_applies(o, mode))
+			continue;
+		if (g->is_rare && !describes_all) {
+			snprintf(rare + length, sizeof(rare) - length, " --%s", o->name);
+			continue;
+		}
+		if (g != printed)
+			printf("\n%s:\n", g->title);
+		printed = g;
+		print_option(o);
+	}
+	if (rare[0] == '\0')
+		return;
+	printf("\nOther options, which `ringperf %s --help-all` describes:\n", mode);
+	rp_help_paragraph(stdout, 2, rare + 1);
+}
+
+void perf_help(const struct perf_mode *mode, bool describes_all)
 {
 	if (mode) {
 		printf("usage: ringperf %s%s [OPTION]...\n\n%s.\n",
@@ -62,17 +112,17 @@ void perf_help(const struct perf_mode *mode)
 			printf("\nLatency: %s.\n", mode->measures);
 			paragraph(LATENCY);
 		}
-		print_options("options", mode->name);
+		print_options(mode->name, describes_all);
 		return;
 	}
 	printf("usage: ringperf [EAL ARGUMENT... --] [MODE] [OPTION]...\n"
-	       "       ringperf MODE --help\n"
+	       "       ringperf MODE --help | --help-all\n"
 	       "       ringperf --version\n");
 	paragraph(OVERVIEW);
-	printf("\nmodes:\n");
+	printf("\nModes:\n");
 	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++)
 		printf("  %-11s %s\n", mode->name, mode->text);
-	print_options("options of the shell, which also accepts those of the modes", PERF_SHELL);
+	print_options(PERF_SHELL, describes_all);
 	paragraph(EAL);
 	paragraph(EXIT_STATUS);
 }
@@ -114,7 +164,7 @@ void perf_help_man(void)
 
 	printf("ringperf(1)\n\n# NAME\n\nringperf - measure queues, TCP and DPDK ports\n\n"
 	       "# SYNOPSIS\n\n*ringperf* [_EAL-ARGUMENT_... *--*] [_MODE_] [_OPTION_]...++\n"
-	       "*ringperf* [_MODE_] *--help*++\n*ringperf --version*\n\n# DESCRIPTION\n\n" OVERVIEW
+	       "*ringperf* [_MODE_] *--help* | *--help-all*++\n*ringperf --version*\n\n# DESCRIPTION\n\n" OVERVIEW
 	       "\n\n" EAL "\n\n" LATENCY "\n\n# MODES\n");
 	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++) {
 		man_text("\n*", mode->name, "*\n");

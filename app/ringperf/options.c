@@ -304,6 +304,7 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 #define TIME(field, min, max, unit) parse_number, FIELD(field), min, max, unit
 
 /* clang-format off */
+/* The order of the options decides their groups in help.c. */
 static const struct perf_option table[] = {
 	{"serve", NULL, TCP " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
 	{"peer", "ADDRESS", STACK CALLS, "IPv4 address of the other process or of the server", parse_address, FIELD(peer)},

@@ -11,6 +11,7 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include <base/util/help_text.h>
 #include <base/util/size.h>
 #include <catalog/definition.h>
 
@@ -92,19 +93,65 @@ json_t *settings_json(const Ringpost__V1__SettingsReply *settings)
 	return all;
 }
 
-void settings_usage(FILE *out)
+/** The column in which the help describes a field. */
+#define FIELD_COLUMN 21
+
+static bool is_common(const struct rp_queue_field *f)
 {
-	fputs("\nFields:\n", out);
-	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
-		f++) {
-		fprintf(out, "  %-15s  %s", f->name, f->help);
-		for (unsigned i = 0; f->choices && f->choices[i]; i++)
-			fprintf(out, "%s%s", i ? ", " : ". One of: ", f->choices[i]);
-		fputc('\n', out);
+	switch (f - rp_queue_fields) {
+	case RP_FIELD_durability:
+	case RP_FIELD_copies:
+	case RP_FIELD_depth_max:
+	case RP_FIELD_ttl_ms:
+	case RP_FIELD_deliveries_max:
+	case RP_FIELD_dead_letter:
+	case RP_FIELD_ack_timeout_ms:
+	case RP_FIELD_rate_limit:
+		return true;
+	default:
+		return false;
 	}
-	fputs("  subjects         The NATS subjects that the queue captures, separated by commas\n"
-	      "  stream           The other options of the NATS stream, as a JSON object\n",
-		out);
+}
+
+static void append(char *text, size_t size, const char *separator, const char *word)
+{
+	size_t length = strlen(text);
+
+	snprintf(text + length, size - length, "%s%s", separator, word);
+}
+
+static void field_usage(FILE *out, const struct rp_queue_field *f)
+{
+	char text[512];
+
+	snprintf(text, sizeof(text), "%s", f->help);
+	for (unsigned i = 0; f->choices && f->choices[i]; i++)
+		append(text, sizeof(text), i ? ", " : ". One of: ", f->choices[i]);
+	rp_help_item(out, f->name, FIELD_COLUMN, text);
+}
+
+void settings_usage(FILE *out, bool describes_all)
+{
+	char others[512] = "subjects, stream";
+
+	fputs(describes_all ? "\nFields:\n" : "\nCommon fields:\n", out);
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if (describes_all || is_common(f))
+			field_usage(out, f);
+		else
+			append(others, sizeof(others), ", ", f->name);
+	}
+	if (describes_all) {
+		rp_help_item(out, "subjects", FIELD_COLUMN,
+			"The NATS subjects that the queue captures, separated by commas");
+		rp_help_item(out, "stream", FIELD_COLUMN,
+			"The other options of the NATS stream, as a JSON object");
+		return;
+	}
+	fputs("\nOther fields, which `ringpostctl queue set --help-all` describes:\n", out);
+	rp_help_paragraph(out, 2, others);
 }
 
 /* ---- set and unset ---- */

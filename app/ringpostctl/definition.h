@@ -25,5 +25,5 @@ int definition_delete(struct client *c, const char *queue);
 /** Sets or clears RP_DEFINITION_REMOVING if a queue is a NATS stream. Returns the exit status. */
 int definition_mark(struct client *c, const char *queue, bool marks);
 
-/** Prints the fields of a definition with their help. */
-void settings_usage(FILE *out);
+/** Prints the fields of a definition. Without `describes_all`, the rare fields are only named. */
+void settings_usage(FILE *out, bool describes_all);

@@ -26,10 +26,10 @@
 
 /* The options that should be equal on all nodes. A trailing dot selects a whole section. */
 static const char *const shared_options[] = {"auth.required", "auth.token", "deliver.",
-	"limits.message_bytes", "limits.queue_bytes", "limits.queue_depth", "links.ack_delay_us",
-	"links.dead_after_ms", "links.heartbeat_ms", "links.tls", "local_only_prefix",
-	"local_only_prefix_except", "local_prefix", "local_prefix_except", "max_request_bytes",
-	"max_txn_ops", "queues.", "readonly_prefix", "repl.", "zone_prefix"};
+	"limits.message_bytes", "limits.queue_bytes", "limits.queue_depth", "links.dead_after_ms",
+	"links.heartbeat_ms", "links.tls", "local_only_prefix", "local_only_prefix_except",
+	"local_prefix", "local_prefix_except", "max_request_bytes", "max_txn_ops", "queues.",
+	"readonly_prefix", "repl.", "zone_prefix"};
 
 /** What the comparisons need to know about a node. */
 struct facts {

@@ -16,6 +16,7 @@
 #include "cluster.h"
 #include "commands.h"
 #include "definition.h"
+#include "help.h"
 
 /** The function of each command, indexed by options.command. */
 static int (*const commands[])(struct client *c, const struct options *o) = {
@@ -97,6 +98,19 @@ static int command_run(const struct options *o)
 	return rc;
 }
 
+static void print_help(const struct options *o)
+{
+	if (o->command >= 0) {
+		help_command(stdout, o->command);
+		if (commands[o->command] == queue_set)
+			settings_usage(stdout, o->help_all);
+	} else if (o->help_all) {
+		help_all(stdout);
+	} else {
+		help_overview(stdout);
+	}
+}
+
 int main(int argc, char **argv)
 {
 	struct options o;
@@ -106,16 +120,14 @@ int main(int argc, char **argv)
 	for (int fd = 0; fd < 3; fd++)
 		if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDONLY) < 0)
 			return 1;
-	if (rc == 0 && o.help)
-		options_usage(stdout, o.command);
+	if (rc == 0 && (o.help || o.help_all))
+		print_help(&o);
 	else if (rc == 0 && o.version)
 		puts("ringpostctl " RP_VERSION);
 	else if (rc == 0)
 		rc = command_run(&o);
-	if (rc == 0 && o.help && o.command >= 0 && commands[o.command] == queue_set)
-		settings_usage(stdout);
 	if (rc == 2 && o.command >= 0)
-		options_usage(stderr, o.command);
+		help_command(stderr, o.command);
 	if (fflush(stdout) != 0 || ferror(stdout)) {
 		fprintf(stderr, "ringpostctl: cannot write to standard output: %s\n",
 			strerror(errno));

@@ -19,6 +19,7 @@
 #include <model/attributes.h>
 #include <queue/task.h>
 
+#include "help.h"
 #include "options.h"
 
 /** getopt_long() returns this value plus the index in `table` for a long option. */
@@ -62,46 +63,6 @@ int bad_usage(const char *format, ...)
 	va_end(args);
 	fputs("\n", stderr);
 	return 2;
-}
-
-/* ---- usage ---- */
-
-static void print_options(FILE *out, const struct entry *first)
-{
-	for (const struct entry *o = first; o < TABLE_END && !o->words; o++) {
-		bool both = o->short_name[0] && o->long_name[0];
-		char text[80];
-
-		snprintf(text, sizeof(text), "%s%s%s%s%s", o->short_name, both ? ", " : "",
-			o->long_name, o->arguments[0] ? " " : "", o->arguments);
-		fprintf(out, "      %-23s  %s\n", text, o->help);
-	}
-}
-
-void options_usage(FILE *out, int command)
-{
-	int position = 0;
-
-	fputs("usage: ringpostctl [OPTION...] COMMAND [ARGUMENT...]\n\n", out);
-	for (const struct entry *e = table; e < TABLE_END; e++) {
-		char text[80];
-
-		if (!e->words || (position++ != command && command >= 0))
-			continue;
-		snprintf(text, sizeof(text), "%s%s%s", e->words, e->arguments[0] ? " " : "",
-			e->arguments);
-		fprintf(out, "  %-27s  %s\n", text, e->help);
-		print_options(out, e + 1);
-	}
-	if (command >= 0) {
-		fputs("\nringpostctl --help lists the options for connecting to a node.\n", out);
-		return;
-	}
-	fputs("\nOptions of all commands:\n", out);
-	print_options(out, table);
-	fputs("\nThe options for connecting can also come from the environment: --cacert from\n"
-	      "RINGPOSTCTL_CACERT or else from ETCDCTL_CACERT, and so on.\n",
-		out);
 }
 
 /* ---- option values ---- */
@@ -255,6 +216,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		char **text;
 	} plain[] = {
 		{"--help", &o->help},
+		{"--help-all", &o->help_all},
 		{"--version", &o->version},
 		{"--json", &o->json},
 		{"--long", &o->details},
@@ -555,10 +517,10 @@ int options_parse(struct options *o, int argc, char **argv)
 		return rc;
 	if (!p.command && p.typed[0])
 		return unknown_command(p.typed);
-	if (o->help || o->version)
+	if (o->help || o->help_all || o->version)
 		return 0;
 	if (!p.command) {
-		options_usage(stderr, -1);
+		help_overview(stderr);
 		return 2;
 	}
 	if (o->node && o->local)

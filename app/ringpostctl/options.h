@@ -20,7 +20,7 @@
 struct options {
 	/** The command's position among the commands of commands.def, or -1 if there is none. */
 	int command;
-	bool help, version;
+	bool help, help_all, version;
 	char *endpoints, *user, *password, *cacert, *cert, *key;
 	bool skip_verify;
 	bool skip_verify_given; /**< the command line has the option, so the environment is ignored
@@ -66,13 +66,6 @@ struct options {
  * @return 0, or 2 after printing the error on standard error.
  */
 int options_parse(struct options *o, int argc, char **argv);
-
-/**
- * Prints the usage of a command, or of all commands.
- *
- * @param command A value of options.command; -1 selects all commands.
- */
-void options_usage(FILE *out, int command);
 
 /**
  * Prints a usage error on standard error.

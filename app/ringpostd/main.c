@@ -144,6 +144,9 @@ static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int 
 	case RP_CONF_HELP:
 		rp_conf_help(stdout);
 		return RP_EXIT_OK;
+	case RP_CONF_HELP_ALL:
+		rp_conf_help_all(stdout);
+		return RP_EXIT_OK;
 	case RP_CONF_CHECK:
 		return report->exit_code == RP_EXIT_OK ? check(conf, report) : report->exit_code;
 	case RP_CONF_DUMP:

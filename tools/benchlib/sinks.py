@@ -232,7 +232,8 @@ def add_arguments(parser):
     parser.add_argument("--build", metavar="DIR", help="use this build folder instead of building a release")
     parser.add_argument("--runs", type=int, default=5, help="runs of each measurement (default 5)")
     parser.add_argument("--scale", type=float, default=1, help="factor for the number of messages (default 1)")
-    parser.add_argument("--only", choices=[*KINDS, "postgres", *OUTAGES], help="run only this measurement")
+    parser.add_argument("--only", choices=[*KINDS, "postgres", *OUTAGES], metavar="NAME",
+                        help="run only this measurement: %(choices)s")
     parser.add_argument("--shared", action="store_true", help="let the database, the node and the client share all CPUs")
 
 

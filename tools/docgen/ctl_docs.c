@@ -27,85 +27,82 @@ static const struct entry {
 #include "../../app/ringpostctl/commands.def"
 };
 
+/** The groups of commands, each followed by its commands. An entry has one of the two members. */
+static const struct {
+	const char *title, *words;
+} outline[] = {
+#define RP_GROUP(title, use) {title, NULL},
+#define RP_COMMAND(words, arguments, function, help) {NULL, words},
+#include "../../app/ringpostctl/commands.def"
+};
+
 #define TABLE_END (table + RP_ARRAY_SIZE(table))
 
 /* The paragraphs that the manual page and the Markdown page share. */
 static const char description[] =
-	"ringpostctl inspects and administers a Ringpost cluster through any one of its nodes, which passes\n"
-	"calls on to the other nodes. The unix socket that the option admin_socket names needs no login. On a\n"
-	"client URL, the caller needs the role root if authentication is on, and must be on the node's host if\n"
-	"it is off. The role ringpost-monitor is enough for the commands that change nothing and show no message.\n"
-	"The commands publish, consume, run, task, work and consumer remove are ordinary etcd clients: on\n"
-	"any endpoint, they need a user with permissions on the queue if authentication is on. So do the queue\n"
-	"commands that change or delete a definition, and backup and restore then need the role root.\n\n"
-	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes. A node that does\n"
-	"not answer is named on standard error, or in the JSON member unanswered, and its figures are shown as a\n"
-	"question mark. A command about one queue goes to the queue's dispatcher, and fails if the queue does\n"
-	"not exist. The other commands act on the connected node. With --node or --local, a command asks only\n"
-	"one node. The commands capture, impair, port reset and restore need a connection to the node itself.\n";
+	"ringpostctl inspects and administers a cluster through any one of its nodes.\n"
+	"The unix socket that the option admin_socket names needs no login.\n"
+	"On a client URL, the caller needs the role root if authentication is on, and must otherwise be on the node's host.\n"
+	"The role ringpost-monitor is enough for the commands that change nothing and show no message.\n"
+	"The commands publish, consume, run, task, work and consumer remove, and those that change a definition, are ordinary etcd clients.\n"
+	"With authentication on, they need a user with permissions on the queue, even on the unix socket, and backup and restore need root.\n\n"
+	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes, and show a question mark for a node that does not answer.\n"
+	"A command about one queue goes to the queue's dispatcher.\n"
+	"The other commands act on the connected node.\n"
+	"The commands capture, impair, port reset and restore do not work through another node.\n";
 static const char jobs[] =
-	"The commands run and work use jobs through etcd keys, and work with the requesters and workers of any\n"
-	"other protocol. When their node drains or stops, both commands try all of --endpoints in turn and\n"
-	"resume. A job survives if they find a node within queues.resume_ms, so list several nodes.\n"
-	"With several endpoints, run, work and consume also leave a node that is frozen, and a node that is not\n"
-	"ready while another endpoint is ready.\n\n"
-	"The command run writes the chunks unchanged, without separators. A signal or a closed standard output\n"
-	"cancels the job. The reply queue is named reply.UUID, or reply.NAME.UUID with --user NAME. With\n"
-	"authentication on, the user needs write permission on /q/QUEUE/p/, and read and write permission on the\n"
-	"prefix /q/reply.NAME. (with the last dot). A user who may not read that prefix gets the reply queue\n"
-	"QUEUE.reply.UUID, which a permission for a prefix of queue names covers. Binary data travels in base64, so the default max_request_bytes\n"
-	"allows a job of about 1.1 MiB. If a failover leaves the outcome of the submission unknown and no chunk\n"
-	"follows, run submits the job again, so a job that has already ended can run twice. The SDKs rule that out.\n\n"
-	"The command work starts COMMAND without a shell, in a process group of its own. The environment has\n"
-	"RINGPOST_QUEUE, RINGPOST_MESSAGE_KEY, RINGPOST_ATTEMPT (from 1), RINGPOST_TIMEOUT_MS (the time that is\n"
-	"left), RINGPOST_JOB_ID (as in job list), RINGPOST_WAITED_MS (the time since the submission) and\n"
-	"RINGPOST_HEADERS (a JSON object). The two times and the id are empty for a plain message, and a task has only\n"
-	"RINGPOST_WAITED_MS of the three. Output is sent as\n"
-	"soon as COMMAND flushes it, and standard error is copied to that of the worker. After a cancellation or a\n"
-	"deadline, the process group gets SIGTERM, and SIGKILL at most 2 s later. The slot is free only when\n"
-	"COMMAND has exited, so a worker that is frozen gets no more jobs than it has slots, and none after 10 s.\n\n"
-	"A non-zero exit status fails the job with the code COMMAND_FAILED and the last 1,024 bytes of standard\n"
-	"error, and does not count against the worker. The status 75 (EX_TEMPFAIL) before any output rejects the\n"
-	"job, which goes to another worker. The code is WORKER_ERROR if the failure is the worker's own fault:\n"
-	"COMMAND cannot be started, is killed by a signal, or exits with 69 (EX_UNAVAILABLE), 126 or 127, or with\n"
-	"75 after some output. Faults and rejections count towards the worker's ejection.\n\n"
-	"With --ready, the worker runs CHECK with /bin/sh, and again one second after each end. The worker takes\n"
-	"new jobs only while the last CHECK has exited with 0 within 5 s, and its running jobs always continue. If\n"
-	"the output of CHECK begins with the line slots=N, that number replaces --slots. For example,\n"
-	"--ready 'curl -fsS localhost:8000/health' waits for a model server.\n\n"
-	"After SIGTERM, SIGINT or SIGHUP, the worker takes no new jobs, finishes the running ones and exits with 0.\n"
-	"A second signal stops the commands, and the worker exits with 1.\n";
+	"When their node drains, stops or freezes, run and work try all of --endpoints and resume.\n"
+	"A job survives if they find a node within queues.resume_ms, so list several nodes.\n\n"
+	"A signal or a closed standard output cancels the job of run.\n"
+	"With --user NAME, the user needs write permission on /q/QUEUE/p/, and read and write permission on the prefix /q/reply.NAME. or /q/QUEUE.reply. (with the last dot).\n"
+	"The default max_request_bytes allows about 1.1 MiB of binary data.\n"
+	"After a failover, run may submit a job again that has already ended, which the SDKs never do.\n\n"
+	"The command work starts COMMAND without a shell, and sends its output as soon as COMMAND flushes it.\n"
+	"The environment has RINGPOST_QUEUE, RINGPOST_MESSAGE_KEY, RINGPOST_ATTEMPT (from 1) and RINGPOST_HEADERS (a JSON object).\n"
+	"A job or task also has RINGPOST_WAITED_MS, and a job has RINGPOST_JOB_ID and RINGPOST_TIMEOUT_MS (the time that is left).\n"
+	"After a cancellation or a deadline, the process group of COMMAND gets SIGTERM, and SIGKILL at most 2 s later.\n\n"
+	"A non-zero exit status fails the job with the code COMMAND_FAILED and the last 1,024 bytes of standard error.\n"
+	"The status 75 before any output rejects the job, which goes to another worker.\n"
+	"The code is WORKER_ERROR if COMMAND cannot start, is killed by a signal, or exits with 69, 126 or 127, or with 75 after some output.\n"
+	"Only such faults and rejections count towards the worker's ejection.\n\n"
+	"The CHECK of --ready must exit with 0 within 5 s, and running jobs continue if it fails.\n"
+	"After SIGTERM, SIGINT or SIGHUP, the worker finishes its running jobs and exits with 0.\n"
+	"A second signal stops the jobs, and the worker exits with 1.\n";
 static const char tasks[] =
-	"The task commands use etcd keys. When a task command loses its node, the command tries all of --endpoints\n"
-	"in turn until its --timeout. A submission is repeated with the same id, so the task is created only once.\n"
-	"If no node has confirmed the submission in time, the error names the id. A signal does not cancel the task.\n"
-	"With authentication on, the submitter needs write permission on /q/QUEUE/p/. Any other user needs read\n"
-	"permission on /q/QUEUE/t/ to read or cancel the task.\n\n"
-	"The command work also runs COMMAND for tasks and plain messages. For a task, RINGPOST_MESSAGE_KEY is the\n"
-	"id, the standard output is the result, and any output restarts the queue's ack timeout. A result that\n"
-	"exceeds its limit or max_request_bytes fails the task with TOO_LARGE. A cancellation stops COMMAND as for\n"
-	"a job. On a durable queue, COMMAND runs on through a failover. For a plain message, COMMAND writes to the\n"
-	"standard output of the worker.\n\n"
-	"The exit status 0 completes the task or acknowledges the message. The status 65 (EX_DATAERR) fails the\n"
-	"task for good with the code COMMAND_FAILED, and dead-letters or parks the message. Any other status asks\n"
-	"for another attempt, after a random delay whose limit doubles from 1 s to 60 s. To choose the delay,\n"
-	"COMMAND ends its standard error with the line retry_after=SECONDS, and exits with 75 (EX_TEMPFAIL). The\n"
-	"reason of a failure has the status and the end of standard error.\n";
+	"A task command that loses its node tries all of --endpoints until its --timeout.\n"
+	"A repeated submission has the same id, so the task is created only once.\n"
+	"A signal does not cancel the task.\n"
+	"The submitter needs write permission on /q/QUEUE/p/, and any other user needs read permission on /q/QUEUE/t/ to read or cancel the task.\n\n"
+	"When work runs a task, RINGPOST_MESSAGE_KEY is the id, and any output restarts the queue's ack timeout.\n"
+	"A result that exceeds its limit or max_request_bytes fails the task with TOO_LARGE.\n"
+	"For a plain message, COMMAND writes to the standard output of the worker.\n\n"
+	"The exit status 0 completes the task or acknowledges the message.\n"
+	"The status 65 fails the task for good, and dead-letters or parks the message.\n"
+	"Any other status asks for another attempt, after a random delay whose limit doubles from 1 s to 60 s.\n"
+	"To choose the delay, COMMAND ends its standard error with the line retry_after=SECONDS, and exits with 75.\n";
 static const char environment[] =
-	"The options from --endpoints to --command-timeout have the names that etcdctl uses. If the command\n"
-	"line lacks one of these options, ringpostctl reads the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME.\n"
-	"NAME is the option in upper case with underscores, as in ETCDCTL_ENDPOINTS and ETCDCTL_DIAL_TIMEOUT.\n";
+	"The options from --endpoints to --command-timeout can also come from the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME, as in ETCDCTL_DIAL_TIMEOUT.\n";
 static const char json_rules[] =
-	"With --json, a command prints an object with the members kind, version and, except for consume, node. The version\n"
-	"changes when a member is removed or changes its meaning, but not when a member is added. Node ids\n"
-	"are hexadecimal strings, as etcdctl member list prints them. Message and job ids are decimal strings.\n";
+	"With --json, a command prints an object with the members kind, version and, except for consume, node.\n"
+	"The version changes when a member is removed or changes its meaning.\n"
+	"Node ids are hexadecimal strings, and message and job ids are decimal strings.\n";
 static const char *const statuses[] = {
 	"Success.",
-	"The node is unreachable or the command failed; the reason is on standard error. Or doctor has found a problem, or the job of run or the task of task result has failed.",
+	"The command, its job or its task has failed, or doctor has found a problem.",
 	"The command line is invalid.",
 	"The command backup has saved a partial backup; standard error names what is missing.",
 	"The --timeout of task result has passed without an outcome.",
 };
+
+/* Returns the title of the group that begins with a command, or NULL. */
+static const char *group_begun_by(const struct entry *command)
+{
+	for (unsigned i = 1; i < RP_ARRAY_SIZE(outline); i++) {
+		if (outline[i].words && strcmp(outline[i].words, command->words) == 0)
+			return outline[i - 1].title;
+	}
+	return NULL;
+}
 
 /* Prints text for scdoc, escaping the characters that scdoc treats as markup. */
 static void man_text(const char *text)
@@ -163,6 +160,8 @@ void ctl_man(void)
 			man_option(e);
 			continue;
 		}
+		if (group_begun_by(e))
+			printf("\n## %s\n", group_begun_by(e));
 		fputs("\n", stdout);
 		man_bold(e->words);
 		if (e->arguments[0]) {
@@ -187,44 +186,55 @@ void ctl_man(void)
 	fputs("\n# SEE ALSO\n\n*ringpostd*(8), *etcdctl*(1)\n", stdout);
 }
 
-/* Prints a table of the options from `o` up to the next command, and links to their schemas. */
+/* Prints a help text with one sentence on a line. `indent` precedes each further line. */
+static void markdown_sentences(const char *text, const char *indent)
+{
+	for (const char *end = strstr(text, ". "); end; end = strstr(text, ". ")) {
+		printf("%.*s.\n%s", (int)(end - text), text, indent);
+		text = end + strlen(". ");
+	}
+	printf("%s.\n", text);
+}
+
+/* Prints a list of the options from `o` up to the next command, and links to their schemas. */
 static void markdown_options(const struct entry *o)
 {
 	static const char marker[] = "(schema: ";
 
 	if (o < TABLE_END && !o->words)
-		fputs("\n| option | description |\n|---|---|\n", stdout);
+		putchar('\n');
 	for (; o < TABLE_END && !o->words; o++) {
 		const char *schema = strstr(o->help, marker);
 
-		printf("| `%s%s%s%s%s` | ", o->short_name,
+		printf("* `%s%s%s%s%s`: ", o->short_name,
 			o->short_name[0] && o->long_name[0] ? ", " : "", o->long_name,
 			o->arguments[0] ? " " : "", o->arguments);
 		if (schema) {
 			const char *file = schema + strlen(marker);
 
-			printf("%.*s([schema](schema/%.*s)) |\n", (int)(schema - o->help), o->help,
+			printf("[%.*s](schema/%.*s).\n", (int)(schema - o->help) - 1, o->help,
 				(int)strcspn(file, ")"), file);
 		} else {
-			printf("%s |\n", o->help);
+			markdown_sentences(o->help, "  ");
 		}
 	}
 }
 
 void ctl_markdown(void)
 {
-	printf("# ringpostctl\n\nThis page is generated from `app/ringpostctl/commands.def` by `conf_docs ctl-markdown`.\n\n"
+	printf("# ringpostctl\n\n<!-- Generated from app/ringpostctl/commands.def by `conf_docs ctl-markdown`. -->\n\n"
 	       "```\nringpostctl [OPTION...] COMMAND [ARGUMENT...]\n```\n\n%s\n"
-	       "Tables show a node by its name. A node whose name is unknown or not unique is shown by its id.\n"
-	       "The [glossary](glossary.md) defines the terms in the output.\n\n## Options of all commands\n",
+	       "## Options of all commands\n",
 		description);
 	markdown_options(table);
-	printf("\n%s\n## Commands\n", environment);
+	printf("\n%s", environment);
 	for (const struct entry *e = table; e < TABLE_END; e++) {
 		if (!e->words)
 			continue;
-		printf("\n### %s\n\n`ringpostctl %s%s%s`\n\n%s.\n", e->words, e->words,
-			e->arguments[0] ? " " : "", e->arguments, e->help);
+		if (group_begun_by(e))
+			printf("\n## %s\n", group_begun_by(e));
+		printf("\n### `%s%s%s`\n\n", e->words, e->arguments[0] ? " " : "", e->arguments);
+		markdown_sentences(e->help, "");
 		markdown_options(e + 1);
 	}
 	printf("\n## Jobs\n\n%s", jobs);

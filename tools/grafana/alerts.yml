@@ -129,7 +129,7 @@ groups:
         expr: ringpost_health_condition{condition="clock_skew"} > 0
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} and a peer have clocks that differ by more than repl.max_skew_s"}
+        annotations: {summary: "{{ $labels.instance }} and a peer have clocks that differ by more than one hour"}
       - alert: RingpostMemoryLow
         expr: ringpost_health_condition{condition="memory_low"} > 0
         for: 30s

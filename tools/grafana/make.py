@@ -2,7 +2,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Generates the Grafana dashboard ringpost.json (Grafana 9 and later) from the table ROWS below.
 
-usage: tools/grafana/make.py [--check]     --check writes nothing, and exits with 1 if the file is out of date
+usage: tools/grafana/make.py [--check]
+
+  --check  writes nothing, and exits with 1 if the file is out of date
 """
 import json
 import sys
@@ -186,6 +188,9 @@ def dashboard():
 
 
 def main():
+    if {'-h', '--help'} & set(sys.argv[1:]):
+        print(__doc__, end='')
+        return 0
     text = json.dumps(dashboard(), indent='\t') + '\n'
     if '--check' not in sys.argv[1:]:
         OUTPUT.write_text(text)

@@ -12,6 +12,8 @@
 # The service sets admin_socket to /run/ringpost/admin.sock. If you put a password in this file, run:
 #   chown root:ringpost /etc/ringpost/ringpost.yml && chmod 640 /etc/ringpost/ringpost.yml
 
+## ---- Options for operators ----
+
 ## The name of this node in member lists.
 #name: host-a
 
@@ -63,3 +65,14 @@ data_dir: /var/lib/ringpost
 
 ## One of error, warning, info, debug and trace. Read the log with: journalctl -u ringpost
 #log_level: info
+
+## ---- Options for tuning ----
+## Change these options only if a measurement or a guide gives a reason. ringpostd(8) lists the others.
+
+## The Raft timers in milliseconds. Members that are far apart need longer times.
+#heartbeat_interval: 100
+#election_timeout: 1000
+
+## How long a disconnected consumer keeps its unacked messages.
+#queues:
+#  resume_ms: 5000

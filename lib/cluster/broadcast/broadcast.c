@@ -407,6 +407,12 @@ void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl
 	repl_run_deferred(r);
 }
 
+/* Returns how long a tombstone is kept for a peer that stays unsynced. */
+static uint64_t tombstone_max_us(const struct rp_repl *r)
+{
+	return RP_MAX(r->config.tombstone_max_s, r->config.tombstone_s) * 1000000ull;
+}
+
 void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, struct rp_repl_now now)
 {
 	uint64_t latest_ns;
@@ -415,8 +421,6 @@ void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, str
 	r->config.ack_ms = times->ack_ms;
 	r->config.sync_s = times->sync_s;
 	r->config.tombstone_s = times->tombstone_s;
-	r->config.tombstone_max_s = times->tombstone_max_s;
-	r->config.max_skew_s = times->max_skew_s;
 	/* A shorter interval takes effect without waiting for the old interval to end. */
 	latest_ns = now.ns + times->sync_s * RP_NS_PER_S;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->peers_end; p++)
@@ -490,12 +494,12 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 	p->fault = REPL_FAULT_NONE;
 	repl_state_update(r, p);
 	if (!r->resyncing && r->last_sync_wall_us != 0 &&
-		now.wall_us > r->last_sync_wall_us + r->config.tombstone_max_s * 1000000ull) {
+		now.wall_us > r->last_sync_wall_us + tombstone_max_us(r)) {
 		r->resyncing = true;
 		r->resync_since_us = r->last_sync_wall_us;
 		REPL_COUNT(r, full_resyncs, 1);
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"this node has not synced for longer than repl.tombstone_max_s; starting a full resync, which drops the old keys that the peers no longer have");
+			"this node has not synced for longer than its peers keep tombstones; starting a full resync, which drops the old keys that the peers no longer have");
 	}
 	repl_round_start(r, p);
 	repl_run_deferred(r);
@@ -527,7 +531,7 @@ void rp_repl_peer_failed(
 static void repl_sweep(struct rp_repl *r)
 {
 	uint64_t age = r->config.tombstone_s * 1000000ull;
-	uint64_t most = r->config.tombstone_max_s * 1000000ull;
+	uint64_t most = tombstone_max_us(r);
 	uint64_t wall = r->now.wall_us, end = wall > age ? wall - age : 0;
 	uint32_t dropped;
 

@@ -230,7 +230,7 @@ void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl
 
 /** The fields of struct rp_repl_config that can change at run time. Here, 0 selects no default. */
 struct rp_repl_times {
-	uint32_t ack_ms, sync_s, tombstone_s, tombstone_max_s, max_skew_s;
+	uint32_t ack_ms, sync_s, tombstone_s;
 };
 
 /** Applies reloaded timing options. Writes that are already waiting keep their deadlines. */

@@ -808,6 +808,17 @@ static void check_raft(const struct checker *c)
 	check_peer_listeners(c);
 }
 
+/* A file outlives the one start that the option is meant for, so only the flag is obeyed. */
+static void ignore_force_in_file(const struct checker *c)
+{
+	struct conf_at at = at_option("", "force_new_cluster");
+
+	if (!c->conf->force_new_cluster || conf_origin(c->conf, at)->kind != CONF_FROM_FILE)
+		return;
+	report_option(c, RP_CONF_WARNING, at, CONF_TEXT_FORCE_IS_COMMAND);
+	c->conf->force_new_cluster = false;
+}
+
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 {
 	const struct checker c = {conf, report};
@@ -821,10 +832,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	if (conf->node[0] == '\0' && conf->data_dir[0] == '\0')
 		report_option(&c, RP_CONF_WARNING, at_option("", "node"),
 			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
-	if (conf->force_new_cluster &&
-		conf_origin(conf, at_option("", "force_new_cluster"))->kind == CONF_FROM_FILE)
-		report_option(&c, RP_CONF_ERROR, at_option("", "force_new_cluster"),
-			CONF_TEXT_FORCE_IS_COMMAND);
+	ignore_force_in_file(&c);
 	if (conf->data_dir[0] != '\0')
 		check_raft(&c);
 	else
@@ -861,8 +869,4 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 		conf->watch_progress_notify_interval < RP_CONF_PROGRESS_MIN_NS)
 		report_option(&c, RP_CONF_WARNING, at_option("", "watch_progress_notify_interval"),
 			"the interval is below the minimum, so the node uses 100ms; give a longer interval with its unit, such as 5s");
-	if (conf->repl.tombstone_max_s < conf->repl.tombstone_s)
-		report_option(&c, RP_CONF_ERROR, at_option("repl", "tombstone_max_s"),
-			"%u, expected at least repl.tombstone_s = %u", conf->repl.tombstone_max_s,
-			conf->repl.tombstone_s);
 }

@@ -67,8 +67,6 @@ enum rp_exit {
 	X(ROUTE_ECN_AUTO, "auto")  \
 	X(ROUTE_ECN_OFF, "off")    \
 	X(ROUTE_ECN_ACCEPT, "accept") X(ROUTE_ECN_ASK, "ask") X(ROUTE_ECN_INSIST, "insist")
-#define RP_CONF_ACK_NAMES(X) \
-	X(ACK_AUTO, "auto") X(ACK_DELAYED, "delayed") X(ACK_QUICK, "quick") X(ACK_SECOND, "second")
 #define RP_CONF_COOKIES_NAMES(X) \
 	X(COOKIES_AUTO, "auto") X(COOKIES_OFF, "off") X(COOKIES_ALWAYS, "always")
 #define RP_CONF_TOKEN_NAMES(X) \
@@ -142,6 +140,7 @@ enum rp_conf_request {
 	RP_CONF_DRY_RUN,
 	RP_CONF_VERSION,
 	RP_CONF_HELP,
+	RP_CONF_HELP_ALL,
 };
 
 enum rp_conf_severity { RP_CONF_WARNING, RP_CONF_ERROR };
@@ -263,8 +262,11 @@ void rp_conf_report_print(const struct rp_conf_report *report, FILE *out);
  */
 void rp_conf_dump(const struct rp_conf *conf, FILE *out, bool hides);
 
-/** Prints the text of `ringpostd --help`: the usage, every option and the exit statuses. */
+/** Prints the text of `ringpostd --help`: the usage and the most common options. */
 void rp_conf_help(FILE *out);
+
+/** Prints the text of `ringpostd --help-all`: the usage, every option and the exit statuses. */
+void rp_conf_help_all(FILE *out);
 
 /**
  * Prints the reference of all configuration options to `out` as Markdown. The output is the page

@@ -40,11 +40,13 @@ struct conf_type_info {
 /** Whether an option requires a restart (FIXED) or is applied by a reload (LIVE). */
 enum conf_change { CONF_FIXED, CONF_LIVE };
 
-enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST };
+/** Whether an option describes a deployment, or has a default that suits nearly everyone. */
+enum conf_use { CONF_OPERATOR, CONF_TUNING };
+
+enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST, CONF_RETIRED };
 
 /** A line of options.def: an option, a section or a list. */
 struct conf_entry {
-	/** The source that is being read. */
 	enum conf_kind kind;
 	/**
 	 * The enclosing section, or "" at the top level. For an option of a list item, the item's
@@ -56,6 +58,7 @@ struct conf_entry {
 	enum conf_type type;
 	uint64_t min, max;
 	enum conf_change change;
+	enum conf_use use;
 	/**
 	 * The offset of the field in struct rp_conf, or in the item's struct for an option of a
 	 * list item.
@@ -74,6 +77,21 @@ extern const struct conf_entry conf_entries[];
 extern const unsigned conf_entries_count;
 extern const struct conf_entry conf_item_entries[];
 extern const unsigned conf_item_entries_count;
+
+/**
+ * The options of earlier versions that now only cause a warning. Such an entry has no field, and
+ * its `help` says what the node does instead.
+ */
+extern const struct conf_entry conf_retired_entries[];
+extern const unsigned conf_retired_entries_count;
+
+/**
+ * Finds a retired option by name. Hyphens and underscores are equivalent.
+ *
+ * @param section The section's name, or the type name of a list item.
+ * @return The entry, or NULL.
+ */
+const struct conf_entry *conf_retired_find(const char *section, const char *name);
 
 /** Returns the properties of an option type. */
 const struct conf_type_info *conf_type_info(enum conf_type type);
@@ -127,9 +145,9 @@ const struct conf_other_key *conf_other_find(const char *name);
  */
 void conf_nearest(const char *section, bool is_item, const char *name, char *text, size_t size);
 
-/** The refusal of force_new_cluster in a file or in the environment. */
+/** The warning about force_new_cluster in a file or in the environment. */
 #define CONF_TEXT_FORCE_IS_COMMAND \
-	"forcing a new cluster is a one-time command; remove this setting, start the surviving nodes, and run `ringpostctl force-new-cluster SURVIVOR... --accept-loss`"
+	"ignored, because forcing a new cluster is a one-time command; remove this setting, start the surviving nodes, and run `ringpostctl force-new-cluster SURVIVOR... --accept-loss`"
 
 /** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };

@@ -129,8 +129,8 @@ void rp_conf_check_environment(char *const environment[], struct rp_conf_report 
 		if (r && refuse(report, r, variable, value + 1, place))
 			continue;
 		if (strcmp(name, "force_new_cluster") == 0 && !is_false(value + 1)) {
-			conf_report_add(
-				report, RP_CONF_ERROR, place, variable, CONF_TEXT_FORCE_IS_COMMAND);
+			conf_report_add(report, RP_CONF_WARNING, place, variable,
+				CONF_TEXT_FORCE_IS_COMMAND);
 			continue;
 		}
 		/* Other variables, such as ETCD_SERVICE_HOST in Kubernetes, do not configure etcd.

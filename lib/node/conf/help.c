@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Generates the three descriptions of the options from options.def: the text of --help, the page
+ * Generates the descriptions of the options from options.def: --help, --help-all, the page
  * docs/reference/configuration.md and the manual page ringpostd(8).
  */
 
@@ -10,16 +10,63 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/help_text.h>
+
+/* The column of the descriptions in --help, and their indentation in --help-all. */
+#define HELP_COLUMN 34
+#define HELP_ALL_INDENT 6
 
 static const struct {
 	const char *flag, *help;
 } request_flags[] = {
-	{"--config FILE", "Read the configuration from FILE (default: ./config.yml, if it exists)"},
+	{"--config FILE", "Read the configuration from FILE (default: ./config.yml)"},
 	{"--check-config", "Report what would stop a start on this host and exit"},
-	{"--dump-config", "Print the whole configuration with the origin of each value and exit"},
+	{"--dump-config", "Print every value with its origin and exit"},
 	{"--dry-run", "Print the CPUs and the memory that the node would use and exit"},
 	{"--version", "Print the version and exit"},
-	{"--help", "Print this help and exit"},
+	{"--help", "Print the most common options and exit"},
+	{"--help-all", "Print all options and exit"},
+};
+
+/* The options in --help. An entry without a flag is a heading. */
+static const struct {
+	const char *flag, *help;
+} common_flags[] = {
+	{NULL, "Node"},
+	{"--name NAME", "The name of this node (default: default)"},
+	{"--data-dir DIR", "Keep keys and durable queues in DIR, and replicate them by Raft"},
+	{"--admin-socket PATH", "The unix socket on which ringpostctl needs no login"},
+	{"--log-level LEVEL", "error, warning, info (the default), debug or trace"},
+	{NULL, "Clients"},
+	{"--listen-client-urls URL,...",
+		"The addresses for etcd clients (default: localhost:2379)"},
+	{"--nats-listen HOST:PORT,...",
+		"The addresses for NATS and the SDKs (default: localhost:4222)"},
+	{"--shm-socket PATH", "The unix socket for programs that use libringpost"},
+	{"--metrics-listen HOST:PORT", "An additional address for /metrics and the health checks"},
+	{NULL, "Cluster (`ringpostctl init` writes the files of a secured cluster)"},
+	{"--initial-cluster NAME=URL,...", "The names and peer URLs of all members"},
+	{"--listen-peer-urls URL,...", "The addresses for the other members"},
+	{"--links-secret-file FILE", "The secret with which the nodes authenticate each other"},
+	{NULL, "Security"},
+	{"--tls-cert-file FILE", "The certificate for https client URLs"},
+	{"--tls-key-file FILE", "The private key of that certificate"},
+	{"--auth-required", "Make every client log in"},
+	{"--auth-root-password-file FILE", "The password of the user root"},
+	{NULL, "Resources"},
+	{"--limits-queue-memory-bytes N", "The memory for all queued messages, such as 4GiB"},
+	{"--shards-cpus LIST", "The CPU of each shard, such as 1-3,5"},
+	{"--ports-device DEVICE", "A NIC for DPDK, such as 0000:03:00.0 (default: kernel sockets)"},
+	{"--ports-ipv4 ADDRESS/LENGTH", "The address of that NIC"},
+};
+
+static const struct {
+	const char *title, *man_title, *text;
+} uses[] = {
+	[CONF_OPERATOR] = {"Options for operators", "OPTIONS FOR OPERATORS",
+		"These options describe a deployment."},
+	[CONF_TUNING] = {"Options for tuning", "OPTIONS FOR TUNING",
+		"Change these options only if a measurement, a test or a guide gives a reason."},
 };
 
 static const struct {
@@ -29,7 +76,7 @@ static const struct {
 	{RP_EXIT_OK, "The node stopped without losing messages, or a flag such as --help succeeded",
 		""},
 	{RP_EXIT_USAGE, "A flag is unknown, or its value is missing or invalid",
-		"see --help for the flags"},
+		"see --help-all for the flags"},
 	{RP_EXIT_LISTEN, "A listener or a signal handler could not be set up",
 		"check that the address is free and that the directory of a unix socket exists"},
 	{RP_EXIT_CONF, "The configuration is invalid",
@@ -45,26 +92,44 @@ static const struct {
 		"empty the queues or run ringpostctl drain --exit before a stop"},
 };
 
-/*
- * Calls `head` for each section and list, and `each` for each option. The options of a list item
- * follow their list.
- */
-static void each_option(void (*head)(const struct conf_entry *e, FILE *out),
-	void (*each)(struct conf_at at, FILE *out), FILE *out)
+/* Prints the heading of a section or a list. */
+typedef void head_fn(const struct conf_entry *e, FILE *out);
+typedef void option_fn(struct conf_at at, FILE *out);
+
+static void each_item_option(
+	const struct conf_entry *list, enum conf_use use, head_fn *head, option_fn *each, FILE *out)
 {
+	bool has_heading = false;
+
+	for (unsigned i = 0; i < conf_item_entries_count; i++) {
+		const struct conf_entry *e = &conf_item_entries[i];
+
+		if (e->use != use || strcmp(e->section, list->item) != 0)
+			continue;
+		if (!has_heading)
+			head(list, out);
+		has_heading = true;
+		each(conf_at_item(list, 0, e), out);
+	}
+}
+
+/* Calls `each` for each option of one use, and `head` before the first of a section or list. */
+static void each_option(enum conf_use use, head_fn *head, option_fn *each, FILE *out)
+{
+	const struct conf_entry *pending_section = NULL;
+
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (e->kind == CONF_OPTION) {
+		if (e->kind == CONF_SECTION) {
+			pending_section = e;
+		} else if (e->kind == CONF_LIST) {
+			each_item_option(e, use, head, each, out);
+		} else if (e->use == use) {
+			if (pending_section)
+				head(pending_section, out);
+			pending_section = NULL;
 			each((struct conf_at){.entry = e}, out);
-			continue;
-		}
-		head(e, out);
-		if (e->kind == CONF_SECTION)
-			continue;
-		for (unsigned j = 0; j < conf_item_entries_count; j++) {
-			if (strcmp(conf_item_entries[j].section, e->item) == 0)
-				each(conf_at_item(e, 0, &conf_item_entries[j]), out);
 		}
 	}
 }
@@ -81,38 +146,60 @@ static const char *change_text(const struct conf_entry *e, const char *live, con
 
 static void help_head(const struct conf_entry *e, FILE *out)
 {
-	char flag[160];
+	char path[128], text[512];
 
-	if (e->kind == CONF_SECTION) {
-		fprintf(out, "\n%s: %s\n", e->name, e->help);
-		return;
-	}
-	conf_flag_name((struct conf_at){.entry = e}, flag, sizeof(flag));
-	fprintf(out, "\n%s%s%s[]: %s\n", e->section, e->section[0] ? "." : "", e->name, e->help);
-	fprintf(out,
-		"  Repeat a flag to set successive entries, or give the index, as in %s-0-....\n",
-		flag);
+	conf_path((struct conf_at){.entry = e}, path, sizeof(path));
+	snprintf(text, sizeof(text), "%s%s: %s", path, e->kind == CONF_LIST ? "[]" : "", e->help);
+	fputc('\n', out);
+	rp_help_paragraph(out, 0, text);
 }
 
 static void help_option(struct conf_at at, FILE *out)
 {
 	const struct conf_entry *e = at.entry;
-	char flag[160], expected[256];
+	char flag[160], expected[256], values[512];
 
 	conf_flag_name(at, flag, sizeof(flag));
 	conf_expected(e, expected, sizeof(expected));
-	fprintf(out, "  %s\n        %s\n        %s; default %s%s\n", flag, e->help, expected,
-		default_text(e), change_text(e, "; reloadable", ""));
+	snprintf(values, sizeof(values), "(%s; default %s%s)", expected, default_text(e),
+		change_text(e, "; reloadable", ""));
+	rp_help_item(out, flag, HELP_ALL_INDENT, e->help);
+	rp_help_paragraph(out, HELP_ALL_INDENT, values);
+}
+
+static void help_usage(FILE *out)
+{
+	fputs("usage: ringpostd [--config FILE] [--flag=value ...]\n\n"
+	      "Runs a Ringpost node. Without options, the node runs alone and serves only this host.\n"
+	      "Every option of the configuration file is also a flag: nats.listen is --nats-listen.\n"
+	      "Flags override the file.\n\nGeneral:\n",
+		out);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++)
+		rp_help_item(out, request_flags[i].flag, HELP_COLUMN, request_flags[i].help);
 }
 
 void rp_conf_help(FILE *out)
 {
-	fputs("usage: ringpostd [--config FILE] [--flag=value ...]\n\n", out);
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++)
-		fprintf(out, "  %-18s %s\n", request_flags[i].flag, request_flags[i].help);
-	fputs("\nEvery option of the configuration file is also a flag. Flags override the file.\n\n",
+	help_usage(out);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(common_flags); i++) {
+		if (common_flags[i].flag)
+			rp_help_item(out, common_flags[i].flag, HELP_COLUMN, common_flags[i].help);
+		else
+			fprintf(out, "\n%s:\n", common_flags[i].help);
+	}
+	fputs("\n`ringpostd --help-all` lists all options for operators, and then those for tuning.\n",
 		out);
-	each_option(help_head, help_option, out);
+}
+
+void rp_conf_help_all(FILE *out)
+{
+	help_usage(out);
+	fputs("\nTo set the entries of a list, repeat a flag or give the index, as in --ports-1-device.\n",
+		out);
+	for (unsigned use = 0; use < RP_ARRAY_SIZE(uses); use++) {
+		fprintf(out, "\n==== %s ====\n\n%s\n\n", uses[use].title, uses[use].text);
+		each_option(use, help_head, help_option, out);
+	}
 	fputs("\nExit status:\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		fprintf(out, "  %2d  %s\n", statuses[i].status, statuses[i].help);
@@ -120,18 +207,25 @@ void rp_conf_help(FILE *out)
 
 static void markdown_table_head(FILE *out)
 {
-	fputs("\n| option | default | values | reloadable | description |\n|---|---|---|---|---|\n",
-		out);
+	fputs("\n| option | default | values | description |\n|---|---|---|---|\n", out);
 }
 
 static void markdown_head(const struct conf_entry *e, FILE *out)
 {
+	char path[128];
+
+	conf_path((struct conf_at){.entry = e}, path, sizeof(path));
 	if (e->kind == CONF_SECTION)
-		fprintf(out, "\n## `%s`: %s\n", e->name, e->help);
+		fprintf(out, "\n### `%s`: %s\n", path, e->help);
 	else
-		fprintf(out, "\n## `%s%s%s[]`: %s\n\nAt most %u entries.\n", e->section,
-			e->section[0] ? "." : "", e->name, e->help, e->bound);
+		fprintf(out, "\n### `%s[]`\n\n%s.\nThe list has at most %u entries.\n", path,
+			e->help, e->bound);
 	markdown_table_head(out);
+}
+
+/* Prints nothing, because the options for tuning share one table. */
+static void markdown_no_head(const struct conf_entry *e, FILE *out)
+{
 }
 
 /* Prints a Markdown table cell, escaping the bar that would end the cell. */
@@ -141,36 +235,67 @@ static void markdown_cell(const char *text, FILE *out)
 		fprintf(out, *text == '|' ? "\\%c" : "%c", *text);
 }
 
+/* Prints the valid values of an option. A number has only its range and its unit. */
+static void markdown_values(const struct conf_entry *e, FILE *out)
+{
+	bool may_be_auto = e->type == CONF_T_U32_AUTO || e->type == CONF_T_U64_AUTO;
+	const char *unit = e->type == CONF_T_BYTES ? "bytes" : e->unit;
+	char expected[256];
+
+	if (e->max > 0 && e->type != CONF_T_DURATION) {
+		fprintf(out, "%s%llu–%llu%s%s", may_be_auto ? "auto, " : "",
+			(unsigned long long)e->min, (unsigned long long)e->max, unit[0] ? " " : "",
+			unit);
+		return;
+	}
+	conf_expected(e, expected, sizeof(expected));
+	markdown_cell(e->type == CONF_T_STR ? "string" : expected, out);
+}
+
+/* Prints the name of an option with the section and the list that contain the option. */
+static void markdown_path(struct conf_at at, FILE *out)
+{
+	char path[128];
+
+	conf_path((struct conf_at){.entry = at.list ? at.list : at.entry}, path, sizeof(path));
+	fputs(path, out);
+	if (at.list)
+		fprintf(out, "[].%s", at.entry->name);
+}
+
 static void markdown_option(struct conf_at at, FILE *out)
 {
 	const struct conf_entry *e = at.entry;
-	char expected[256];
 
-	conf_expected(e, expected, sizeof(expected));
-	fprintf(out, "| `%s` | `%s` | ", e->name, default_text(e));
-	markdown_cell(expected, out);
-	fprintf(out, " | %s | ", change_text(e, "yes", "no"));
+	fputs("| `", out);
+	markdown_path(at, out);
+	fprintf(out, "` | `%s` | ", default_text(e));
+	markdown_values(e, out);
+	fputs(" | ", out);
 	markdown_cell(e->help, out);
-	fputs(" |\n", out);
+	fprintf(out, ".%s |\n", change_text(e, " *Reloadable.*", ""));
 }
 
 void rp_conf_help_markdown(FILE *out)
 {
 	fputs("# Configuration\n\n"
-	      "This page lists every configuration option of `ringpostd`. It is generated from `lib/node/conf/options.def` by `conf_docs markdown`.\n\n"
-	      "`ringpostd` reads the file that `--config` names, or `config.yml` in its working directory. Without a file it uses the defaults.\n"
-	      "Every option is also a flag: `links.per_peer` is `--links-per-peer`. Flags override the file. To set the entries of a list, repeat\n"
-	      "the flag (`--ports-device a --ports-device b`) or give the index (`--ports-1-device b`). In the file, a hyphen in a name is the same as\n"
-	      "an underscore. Options of etcd that have no effect in Ringpost are accepted and listed in one warning. `--dump-config` prints every\n"
-	      "value with its origin.\n\n"
-	      "On SIGHUP or `ringpostctl reload`, the node reads the file and the flags again and applies the changes to *reloadable* options.\n"
-	      "The node reports changes to other options and keeps their old values until it restarts. If the new configuration has an error,\n"
-	      "nothing changes. `ringpostctl config` prints the configuration in use.\n\n"
-	      "The node refuses to start with a durable queue policy or with `initial_cluster`, unless `data_dir` is set.\n\n"
-	      "## Top level\n",
+	      "<!-- Generated from lib/node/conf/options.def by `conf_docs markdown`. -->\n\n"
+	      "`ringpostd` reads the YAML file that `--config` names, or `config.yml` in its working directory.\n"
+	      "Every option is also a flag, which overrides the file: `nats.listen` is `--nats-listen`.\n"
+	      "To set the entries of a list, repeat the flag or give the index, as in `--ports-1-device`.\n"
+	      "A number of bytes may have a unit, as in `1 MiB`.\n"
+	      "Retired options, and etcd's options that have no effect here, cause a warning.\n\n"
+	      "On SIGHUP or `ringpostctl reload`, the node applies the changes to *reloadable* options, and reads the files that those options name again.\n"
+	      "The other options require a restart.\n"
+	      "If the new configuration has an error, nothing changes.\n"
+	      "`ringpostctl config` prints the values in use.\n",
 		out);
-	markdown_table_head(out);
-	each_option(markdown_head, markdown_option, out);
+	for (unsigned use = 0; use < RP_ARRAY_SIZE(uses); use++) {
+		fprintf(out, "\n## %s\n\n%s\n", uses[use].title, uses[use].text);
+		markdown_table_head(out);
+		each_option(use, use == CONF_TUNING ? markdown_no_head : markdown_head,
+			markdown_option, out);
+	}
 	fputs("\n## Exit status\n\n| status | meaning | remedy |\n|---|---|---|\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		fprintf(out, "| %d | %s | %s |\n", statuses[i].status, statuses[i].help,
@@ -244,7 +369,10 @@ void rp_conf_help_man(FILE *out)
 	}
 	fputs("\n# CONFIGURATION\n\nEvery option of the configuration file is also a flag. Flags override the file.\n",
 		out);
-	each_option(man_head, man_option, out);
+	for (unsigned use = 0; use < RP_ARRAY_SIZE(uses); use++) {
+		fprintf(out, "\n# %s\n\n%s\n", uses[use].man_title, uses[use].text);
+		each_option(use, man_head, man_option, out);
+	}
 	fputs("\n# EXIT STATUS\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		man_status(statuses[i].status, statuses[i].help, statuses[i].remedy, out);

@@ -95,10 +95,23 @@ static void set_split(
 	free(copy);
 }
 
+static void report_retired(struct conf_loader *l, struct conf_at at, struct conf_place place)
+{
+	char path[128];
+
+	conf_path(at, path, sizeof(path));
+	conf_report_add(l->report, RP_CONF_WARNING, place, path,
+		"this option is retired and has no effect: %s; remove the option", at.entry->help);
+}
+
 void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place)
 {
 	char why[160];
 
+	if (at.entry->kind == CONF_RETIRED) {
+		report_retired(l, at, place);
+		return;
+	}
 	if (conf_is_list(at.entry)) {
 		set_split(l, at, text, place);
 		return;
@@ -256,6 +269,11 @@ static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 	}
 }
 
+static bool needs_configuration(enum rp_conf_request request)
+{
+	return request != RP_CONF_HELP && request != RP_CONF_HELP_ALL && request != RP_CONF_VERSION;
+}
+
 static int load(const char *file, const void *text, size_t length,
 	const struct rp_conf_source *source, struct rp_conf *conf, struct rp_conf_report *report)
 {
@@ -272,8 +290,7 @@ static int load(const char *file, const void *text, size_t length,
 	set_all_defaults(&l);
 	conf_flags_scan(&l, source->argc, source->argv, &flags);
 	report->request = flags.request;
-	if (report->errors == 0 &&
-		(flags.request == RP_CONF_HELP || flags.request == RP_CONF_VERSION))
+	if (report->errors == 0 && !needs_configuration(flags.request))
 		return 0;
 	if (text) {
 		l.kind = CONF_FROM_FILE;

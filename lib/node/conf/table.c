@@ -24,12 +24,14 @@
 #define CONF_SECTION_tcp "tcp"
 
 const struct conf_entry conf_entries[] = {
-#define RP_TOP(n, t, u, d, lo, hi, l, h) \
-	{CONF_OPTION, "", #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, n)},
+#define RP_TOP(n, t, u, d, lo, hi, l, use, h)                             \
+	{CONF_OPTION, "", #n, u, d, h, CONF_T_##t, lo, hi, l, CONF_##use, \
+		offsetof(struct rp_conf, n)},
 #define RP_SECTION_BEGIN(s, h) \
 	{.kind = CONF_SECTION, .section = "", .name = #s, .unit = "", .text = "", .help = h},
-#define RP_CONF_OPTION(s, n, t, u, d, lo, hi, l, h) \
-	{CONF_OPTION, #s, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, s.n)},
+#define RP_CONF_OPTION(s, n, t, u, d, lo, hi, l, use, h)                  \
+	{CONF_OPTION, #s, #n, u, d, h, CONF_T_##t, lo, hi, l, CONF_##use, \
+		offsetof(struct rp_conf, s.n)},
 #define RP_LIST(s, n, i, b, h)                                                   \
 	{.kind = CONF_LIST,                                                      \
 		.section = CONF_SECTION_##s,                                     \
@@ -47,11 +49,30 @@ const struct conf_entry conf_entries[] = {
 const unsigned conf_entries_count = RP_ARRAY_SIZE(conf_entries);
 
 const struct conf_entry conf_item_entries[] = {
-#define RP_ITEM(i, n, t, u, d, lo, hi, l, h) \
-	{CONF_OPTION, #i, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf_##i, n)},
+#define RP_ITEM(i, n, t, u, d, lo, hi, l, use, h)                         \
+	{CONF_OPTION, #i, #n, u, d, h, CONF_T_##t, lo, hi, l, CONF_##use, \
+		offsetof(struct rp_conf_##i, n)},
 #include <node/conf/options.def>
 };
 const unsigned conf_item_entries_count = RP_ARRAY_SIZE(conf_item_entries);
+
+#define RETIRED(s, n, t, instead)                                                                \
+	{                                                                                        \
+		.kind = CONF_RETIRED, .section = #s, .name = #n, .unit = "", .type = CONF_T_##t, \
+		.help = instead                                                                  \
+	}
+
+const struct conf_entry conf_retired_entries[] = {
+	RETIRED(port, ttl, U32, "packets have a time to live of 64"),
+	RETIRED(links, ack_delay_us, U32,
+		"a TCP ACK waits at most 1 ms, unless tcp.routes sets another delay"),
+	RETIRED(route, ack_profile, STR, "the node acknowledges every second full-sized segment"),
+	RETIRED(tcp, pmtu_blackhole, BOOL, "the node always detects path MTU black holes"),
+	RETIRED(repl, tombstone_max_s, U32,
+		"a tombstone is kept for at most one day, or for repl.tombstone_s if that is longer"),
+	RETIRED(repl, max_skew_s, U32, "clocks may differ by one hour"),
+};
+const unsigned conf_retired_entries_count = RP_ARRAY_SIZE(conf_retired_entries);
 
 #define CHOICE(upper, text) text,
 #define RP_ENUM(type, tag, names) static const char *const tag##_choices[] = {names(CHOICE)};
@@ -104,6 +125,17 @@ const struct conf_entry *conf_item_find(const char *item, const char *name)
 		const struct conf_entry *e = &conf_item_entries[i];
 
 		if (strcmp(e->section, item) == 0 && conf_name_is(e->name, name))
+			return e;
+	}
+	return NULL;
+}
+
+const struct conf_entry *conf_retired_find(const char *section, const char *name)
+{
+	for (unsigned i = 0; i < conf_retired_entries_count; i++) {
+		const struct conf_entry *e = &conf_retired_entries[i];
+
+		if (strcmp(e->section, section) == 0 && conf_name_is(e->name, name))
 			return e;
 	}
 	return NULL;

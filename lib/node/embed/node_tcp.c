@@ -10,6 +10,10 @@
 #include "node_priv.h"
 
 #define BACKLOG_MIN 128u
+/* The IPv4 time to live and the IPv6 hop limit of outgoing packets. */
+#define TTL 64
+/* The longest delay of an ACK on a link. The peer relies on the same value. */
+#define LINK_ACK_DELAY_NS RP_NS_PER_MS
 /* Connection slots for NATS clients that have been refused or are closing. */
 #define NATS_CLOSING_MAX 512
 /* The send buffers that NATS clients share have this part of the size of nats.memory_bytes. */
@@ -46,7 +50,7 @@ static void interface_addresses(const struct rp_conf_port *p, struct rp_net_inte
 		*(six ? &i->gateway6 : &i->gateway4) = node_ip_of(bytes, six);
 	}
 	i->vlan = (uint16_t)p->vlan;
-	i->ttl = (uint8_t)p->ttl;
+	i->ttl = TTL;
 	i->dscp = (uint8_t)p->dscp;
 }
 
@@ -65,7 +69,7 @@ static struct rp_conn_options link_options(const struct rp_conf *c)
 		.congestion = congestion[c->links.congestion],
 		.ecn = c->links.ecn ? RP_ECN_INSIST : RP_ECN_OFF,
 		.rto_min_ns = c->links.rto_min_ms * RP_NS_PER_MS,
-		.ack_delay_max_ns = c->links.ack_delay_us * RP_NS_PER_US,
+		.ack_delay_max_ns = LINK_ACK_DELAY_NS,
 		.mtu = (uint16_t)c->links.mtu,
 	};
 }
@@ -89,12 +93,6 @@ static struct rp_conn_options route_options(const struct rp_conf *c, const struc
 		[RP_CONF_ROUTE_ECN_ASK] = RP_ECN_ASK,
 		[RP_CONF_ROUTE_ECN_INSIST] = RP_ECN_INSIST,
 	};
-	static const enum rp_ack_profile ack[] = {
-		[RP_CONF_ACK_AUTO] = RP_ACK_DEFAULT,
-		[RP_CONF_ACK_DELAYED] = RP_ACK_DELAYED,
-		[RP_CONF_ACK_QUICK] = RP_ACK_QUICK,
-		[RP_CONF_ACK_SECOND] = RP_ACK_SECOND,
-	};
 	struct rp_conn_options o = link_options(c);
 
 	if (r->congestion != RP_CONF_ROUTE_CONGESTION_AUTO)
@@ -107,7 +105,6 @@ static struct rp_conn_options route_options(const struct rp_conf *c, const struc
 		o.ack_delay_max_ns = r->ack_delay_us * RP_NS_PER_US;
 	if (r->mtu != 0)
 		o.mtu = (uint16_t)r->mtu;
-	o.ack_profile = ack[r->ack_profile];
 	return o;
 }
 
@@ -198,7 +195,7 @@ void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_co
 	t->ooo_mbufs_total = RP_PORT_RX_MBUFS_EXTRA;
 	tcp_tables(conf, port, t);
 	t->syn_cookies = cookies[conf->tcp.syn_cookies];
-	t->pmtu_blackhole = conf->tcp.pmtu_blackhole;
+	t->pmtu_blackhole = true;
 	tcp_routes(conf, t);
 	interface_addresses(&conf->ports[port], &t->net.iface);
 }

@@ -287,7 +287,7 @@ static void check_reloaded_files(struct files *files)
 #define STRING_OR_NULL(value) _Generic(value, const char * : value, default : NULL)
 #define IF_LIVE(statement) statement
 #define IF_FIXED(statement)
-#define RP_CONF_OPTION(section, name, type, unit, initial, min, max, change, help) \
+#define RP_CONF_OPTION(section, name, type, unit, initial, min, max, change, ...) \
 	IF_##change(check_option(files, #name, STRING_OR_NULL(files->conf->section.name));)
 #include <node/conf/options.def>
 	check_readable(files, rp_conf_file(files->conf));

@@ -168,9 +168,9 @@ def complete(*words):
 
 
 def completion(node):
-    usage = node.ctl("--help")
+    usage = node.ctl("--help-all")
     commands = [line[2:].split("  ")[0] for line in usage.splitlines()
-                if line.startswith("  ") and line[2] != " "]
+                if line.startswith("  ") and line[2].islower()]
     assert len(commands) > 12, usage
     first = complete("")
     for c in commands:
@@ -182,8 +182,8 @@ def completion(node):
         offered = complete(*words, "-")
         help_text = node.ctl(*words, "--help")
         for line in help_text.splitlines():
-            if line.startswith("      -"):
-                for o in line[6:].split("  ")[0].split(","):
+            if line.startswith("  -"):
+                for o in line[2:].split("  ")[0].split(","):
                     assert o.split()[0] in offered, (c, line, offered)
     assert set(complete("show", "")) == {"tcp", "neighbours", "drops"}
     assert "tcp=" in complete("log", "t") and "debug" in complete("log", "d")

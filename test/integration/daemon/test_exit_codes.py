@@ -46,7 +46,8 @@ def test_usage():
     exits("a flag without its value", 2, ["--log-level: needs a value"], "--log-level")
     exits("a flag with a bad value", 2, ["limits.queue_depth", "expected a number"], "--limits-queue-depth=none")
     exits("--version", 0, ["ringpostd "], "--version")
-    exits("--help", 0, ["--listen-client-urls", "status"], "--help")
+    exits("--help", 0, ["--listen-client-urls", "--help-all"], "--help")
+    exits("--help-all", 0, ["--links-heartbeat-ms", "Exit status"], "--help-all")
 
 
 def test_configuration():

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import build
-from harness.common import need, run, wait_until, write_private
+from harness.common import need, wait_until, write_private
 from harness.durable import DISK, dispatcher, drain, fill, wait_state
 from harness.faults import dropping
 from harness.members import ONE_SHARD_MEMORY, SmallCluster
@@ -232,9 +232,6 @@ def test_flag_acts_once(start):
     c.kill()
     b.extra["force_new_cluster"] = True
     status, messages = b.check_config()
-    assert status != 0 and "ringpostctl force-new-cluster" in messages
-    b.extra["force_new_cluster"] = False
-    assert b.check_config()[0] == 0
-    refused = run("env", "ETCD_FORCE_NEW_CLUSTER=true", build.program("ringpostd"), "--config", "config.yml",
-                  cwd=b.dir, status=status)
-    assert "ringpostctl force-new-cluster" in refused.stderr
+    assert status == 0 and "ringpostctl force-new-cluster" in messages
+    c.start(a, b)
+    assert member_names(b) == [a.name, b.name], "a node has obeyed force_new_cluster in its file"

@@ -36,7 +36,7 @@ LONG_SETUPS = ["port-tls-tight", "local-tight", "kernel-tls", "port", "kernel-fa
 
 def documented_maximum(option):
     page = (build.ROOT / "docs/reference/configuration.md").read_text(encoding="utf-8")
-    return int(re.search(rf"^\| `{option}` \|.*? from \d+ to (\d+) \|", page, re.M)[1])
+    return int(re.search(rf"^\| `(?:limits\.)?{option}` \|.*? \d+–(\d+) bytes \|", page, re.M)[1])
 
 
 class Largest:

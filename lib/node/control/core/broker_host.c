@@ -201,8 +201,6 @@ static int broker_init(void *ctx, struct control_error *error)
 		.repl = {.ack_ms = c->repl.ack_ms,
 			.sync_s = c->repl.sync_s,
 			.tombstone_s = c->repl.tombstone_s,
-			.tombstone_max_s = c->repl.tombstone_max_s,
-			.max_skew_s = c->repl.max_skew_s,
 			.timeout_ms = c->links.dead_after_ms,
 			.hello_ms = c->links.heartbeat_ms,
 			.seed = host->env->config.self.boot},

@@ -41,8 +41,6 @@ static void limits_reload(void *ctx, const struct rp_conf *c)
 		.ack_ms = c->repl.ack_ms,
 		.sync_s = c->repl.sync_s,
 		.tombstone_s = c->repl.tombstone_s,
-		.tombstone_max_s = c->repl.tombstone_max_s,
-		.max_skew_s = c->repl.max_skew_s,
 	};
 
 	control_limits_update_shards(l, c);

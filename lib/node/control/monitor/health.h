@@ -42,7 +42,7 @@ struct rp_metrics;
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
 	X(port_down,         false, "the link of a port is down") \
 	X(duplicate_address, false, "another host uses an IP address of a port") \
-	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s") \
+	X(clock_skew,        false, "the clock of a peer differs by more than one hour") \
 	X(memory_low,        false, "the message memory is nearly full")
 /* clang-format on */
 

@@ -11,5 +11,4 @@ queues:
   policies:
     - dead_letter: a/b
 limits: {queue_bytes: 4 KiB}
-repl: {tombstone_max_s: 1}
 tls: {key_file: k, peer_cert_file: c, client_cert_auth: true}

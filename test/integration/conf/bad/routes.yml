@@ -7,4 +7,3 @@ tcp:
       mtu: 30000
     - peers: fd00::/64
       ecn: maybe
-      ack_profile: never

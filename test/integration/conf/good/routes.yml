@@ -1,7 +1,6 @@
 # TCP settings for specific peers.
 tcp:
   syn_cookies: off
-  pmtu_blackhole: false
   routes:
     - peers: 10.1.0.0/16
       congestion: cubic
@@ -9,6 +8,5 @@ tcp:
       rto_min_ms: 200
       ack_delay_us: 40000
       mtu: 1400
-      ack_profile: quick
     - peers: fd00:1::/32
       ecn: off

@@ -697,11 +697,7 @@ static void one_round_repairs_both_nodes(void **state)
 
 static void timing_options_can_be_reloaded(void **state)
 {
-	struct rp_repl_times times = {.ack_ms = 200,
-		.sync_s = 1,
-		.tombstone_s = 5,
-		.tombstone_max_s = 60,
-		.max_skew_s = 3600};
+	struct rp_repl_times times = {.ack_ms = 200, .sync_s = 1, .tombstone_s = 5};
 	struct rp_kv_record kv;
 	uint64_t runs;
 

@@ -130,15 +130,15 @@ static void test_requests(void **state)
 
 static void test_switches(void **state)
 {
-	file_is("config.yml", "deliver: {grpc_fallback: true}\ntcp: {pmtu_blackhole: true}\n");
-	assert_int_equal(LOAD("--deliver-grpc-fallback", "off", "--tcp-pmtu-blackhole=no"), 0);
+	file_is("config.yml", "deliver: {grpc_fallback: true}\nlinks: {ecn: true}\n");
+	assert_int_equal(LOAD("--deliver-grpc-fallback", "off", "--links-ecn=no"), 0);
 	assert_false(conf.deliver.grpc_fallback);
-	assert_false(conf.tcp.pmtu_blackhole);
+	assert_false(conf.links.ecn);
 	/* A boolean flag without a value does not consume the next argument. */
-	assert_int_equal(LOAD("--tcp-pmtu-blackhole", "--term", "3"), 0);
-	assert_true(conf.tcp.pmtu_blackhole);
+	assert_int_equal(LOAD("--links-ecn", "--term", "3"), 0);
+	assert_true(conf.links.ecn);
 	assert_int_equal(conf.term, 3);
-	assert_true(LOAD("--tcp-pmtu-blackhole", "3") < 0);
+	assert_true(LOAD("--links-ecn", "3") < 0);
 	assert_int_equal(report.exit_code, RP_EXIT_USAGE);
 }
 

@@ -171,10 +171,10 @@ static bool crossed(const struct conf_entry *e)
 	static const char *const names[] = {"per_peer", "heartbeat_ms", "dead_after_ms",
 		"transport", "secret_file", "previous_secret_file", "cert_file", "key_file",
 		"ca_file", "client_cert_auth", "peer_cert_file", "peer_key_file", "message_bytes",
-		"queue_bytes", "max_request_bytes", "tombstone_s", "tombstone_max_s", "gateway",
-		"ipv4", "ipv6", "device", "match", "dead_letter", "node", "peers", "mtu",
-		"neighbours", "tls", "advertise", "data_dir", "initial_cluster", "durability",
-		"required", "root_password_file", "timeout_s", "idle_s", "force_new_cluster"};
+		"queue_bytes", "max_request_bytes", "tombstone_s", "gateway", "ipv4", "ipv6",
+		"device", "match", "dead_letter", "node", "peers", "mtu", "neighbours", "tls",
+		"advertise", "data_dir", "initial_cluster", "durability", "required",
+		"root_password_file", "timeout_s", "idle_s", "force_new_cluster"};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(names); i++) {
 		if (strcmp(e->name, names[i]) == 0)
@@ -360,10 +360,25 @@ static void cut_backslashes(char *text)
 	*to = '\0';
 }
 
+/* Replaces each line break and the indentation after it with one space. */
+static void join_lines(char *text)
+{
+	char *to = text;
+
+	while (*text) {
+		size_t gap = *text == '\n' ? strspn(text, "\n ") : 0;
+
+		*to++ = gap > 0 ? ' ' : *text;
+		text += gap > 0 ? gap : 1;
+	}
+	*to = '\0';
+}
+
 /* The help names every option, and so do the pages made from the table. */
 static void test_help(void **state)
 {
-	void (*const makers[])(FILE *) = {rp_conf_help, rp_conf_help_markdown, rp_conf_help_man};
+	void (*const makers[])(FILE *) = {
+		rp_conf_help_all, rp_conf_help_markdown, rp_conf_help_man};
 
 	for (unsigned m = 0; m < RP_ARRAY_SIZE(makers); m++) {
 		char *text = NULL;
@@ -373,8 +388,11 @@ static void test_help(void **state)
 		makers[m](f);
 		fclose(f);
 		cut_backslashes(text);
-		for (unsigned i = 0; i < conf_entries_count; i++)
-			assert_non_null(strstr(text, conf_entries[i].help));
+		join_lines(text);
+		for (unsigned i = 0; i < conf_entries_count; i++) {
+			if (conf_entries[i].kind == CONF_OPTION)
+				assert_non_null(strstr(text, conf_entries[i].help));
+		}
 		for (unsigned i = 0; i < conf_item_entries_count; i++)
 			assert_non_null(strstr(text, conf_item_entries[i].help));
 		free(text);

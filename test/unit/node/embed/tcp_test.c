@@ -53,19 +53,16 @@ static void routes_override_links(void **state)
 	static const union rp_ip four = RP_IP4(10, 1, 0, 0);
 
 	read_text("ports:\n"
-		  "  - {device: net_ring0, ipv4: 10.0.0.1/24, ttl: 5, dscp: 46}\n"
+		  "  - {device: net_ring0, ipv4: 10.0.0.1/24, dscp: 46}\n"
 		  "links: {congestion: reno, mtu: 8000}\n"
 		  "tcp:\n"
 		  "  syn_cookies: always\n"
-		  "  pmtu_blackhole: false\n"
 		  "  routes:\n"
 		  "    - {peers: 10.1.0.0/16, congestion: cubic, ecn: accept, rto_min_ms: 200,\n"
-		  "       ack_delay_us: 40000, mtu: 1400, ack_profile: quick}\n"
+		  "       ack_delay_us: 40000, mtu: 1400}\n"
 		  "    - {peers: 'fd00:1::/32', ecn: off}\n");
 	node_tcp_config(&conf, 0, &t);
 	assert_int_equal(t.syn_cookies, RP_SYN_COOKIES_ALWAYS);
-	assert_false(t.pmtu_blackhole);
-	assert_int_equal(t.net.iface.ttl, 5);
 	assert_int_equal(t.net.iface.dscp, 46);
 	assert_int_equal(t.route_count, 3);
 	o = &t.routes[1].options;
@@ -76,7 +73,6 @@ static void routes_override_links(void **state)
 	assert_int_equal(o->rto_min_ns, 200 * RP_NS_PER_MS);
 	assert_int_equal(o->ack_delay_max_ns, 40 * RP_NS_PER_MS);
 	assert_int_equal(o->mtu, 1400);
-	assert_int_equal(o->ack_profile, RP_ACK_QUICK);
 	/* Options that a route omits come from the section `links`. */
 	o = &t.routes[2].options;
 	assert_int_equal(t.routes[2].prefix_length, 32);
