@@ -21,10 +21,18 @@ from harness.namespaces import enter_new_network
 @pytest.mark.parametrize("path", [
     *(pytest.param(f"docs/tutorial/{name}.md", marks=pytest.mark.core) for name in ("first-queue", "etcd-job")),
     "docs/how-to/worker-pool.md",
-    *(pytest.param(path, marks=DOWNLOADS)
-      for path in ("docs/paths/programmer.md", "docs/how-to/http-servers.md", "README.md"))], ids=os.path.basename)
+    *(pytest.param(path, marks=DOWNLOADS) for path in ("docs/how-to/http-servers.md", "README.md"))],
+    ids=os.path.basename)
 def test_page(tmp_path, path):
     follow_page(tmp_path, (build.ROOT / path).read_text())
+
+
+@pytest.mark.downloads
+@pytest.mark.timeout(1800)
+def test_programmer_path(tmp_path):
+    follow_page(tmp_path, (build.ROOT / "docs/paths/programmer.md").read_text())
+    # The nodes have closed the worker's TLS connections, which must cause no warning of asyncio.
+    assert "eof_received" not in (tmp_path / "kitchen.log").read_text()
 
 
 @pytest.mark.parametrize("preload", [pytest.param(flag, marks=DOWNLOADS) for flag in (" --preload", "")],

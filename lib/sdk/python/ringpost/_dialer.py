@@ -109,6 +109,10 @@ class Socket(Nats):
             f"nats://[{ip}]:{port}" if ":" in ip else f"nats://{ip}:{port}", allow_reconnect=False,
             connect_timeout=_CONNECT_S, ping_interval=1, skip_subject_validation=True,
             error_cb=self._on_error, closed_cb=self._on_closed, lame_duck_mode_cb=self._on_draining, **options)
+        # nats-py starts TLS without telling asyncio's reader, so asyncio would log a warning when the node closes.
+        writer = getattr(self._transport, "_io_writer", None)
+        if writer is not None and not writer.is_closing() and writer.get_extra_info("sslcontext") is not None:
+            writer.transport.get_protocol()._over_ssl = True
 
     async def discard(self) -> None:
         """Closes the connection, without waiting for a node that accepts no data."""
