@@ -3,8 +3,10 @@
 import json
 import os
 import pathlib
+import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+VERSION = re.search(r"^\tversion: '(.*)'", (ROOT / "meson.build").read_text(), re.M)[1]
 
 
 def folder():

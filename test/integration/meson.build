@@ -2,7 +2,7 @@
 # Each folder tests one subject with pytest. Some folders also build programs for their tests.
 integration_folders = ['load', 'shm', 'port', 'kernel', 'links', 'cluster', 'etcd', 'nats', 'queues', 'jobs', 'tasks', 'http', 'limits',
 	'security', 'sinks', 'rmb', 'embed', 'conf', 'daemon', 'ctl', 'monitoring', 'host', 'raft', 'definitions',
-	'durable', 'tenants', 'scheduling', 'placement', 'backup', 'perf', 'ringperf', 'tools', 'build', 'package', 'docs']
+	'durable', 'tenants', 'scheduling', 'placement', 'backup', 'upgrade', 'perf', 'ringperf', 'tools', 'build', 'package', 'docs']
 foreach f : integration_folders
 	if fs.exists(f / 'meson.build')
 		subdir(f)

@@ -104,6 +104,7 @@ void rp_join_hear(
 	copy_printable(p->answer.reason, sizeof(p->answer.reason), answer->reason);
 	p->heard_ns = now_ns;
 	p->failure[0] = '\0';
+	p->is_old = false;
 	if (answer->kind == RP_JOIN_TAKEN && answer->is_current)
 		j->replaces_learner = answer->is_learner;
 }
@@ -111,6 +112,12 @@ void rp_join_hear(
 void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure)
 {
 	copy_printable(j->peers[peer].failure, sizeof(j->peers[peer].failure), failure);
+	j->peers[peer].is_old = false;
+}
+
+void rp_join_miss_old(struct rp_join *j, uint32_t peer)
+{
+	j->peers[peer].is_old = true;
 }
 
 /* ---- the decision ---- */
@@ -216,6 +223,14 @@ static bool explain_peers(const struct rp_join *j, uint64_t now_ns, char *text)
 	return has_silent || has_different;
 }
 
+static const struct rp_join_peer *old_peer(const struct rp_join *j)
+{
+	for (const struct rp_join_peer *p = j->peers; p < j->peers + j->peer_count; p++)
+		if (p->is_old)
+			return p;
+	return NULL;
+}
+
 void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN_TEXT_BYTES])
 {
 	const struct rp_join_peer *foreign = member_without_snapshot(j, now_ns);
@@ -225,6 +240,7 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 	const struct rp_join_peer *taken = peer_with(j, RP_JOIN_TAKEN, now_ns);
 	const struct rp_join_peer *refuser = peer_with(j, RP_JOIN_REFUSED, now_ns);
 	const struct rp_join_peer *leaderless = peer_with(j, RP_JOIN_NO_LEADER, now_ns);
+	const struct rp_join_peer *old = old_peer(j);
 
 	snprintf(text, RP_JOIN_TEXT_BYTES, "this node is new and waits, because ");
 	if (foreign)
@@ -247,6 +263,10 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 		text_add(text,
 			"peer %.128s belongs to a cluster that has no leader; start a majority of that cluster's members",
 			leaderless->name);
+	else if (old)
+		text_add(text,
+			"peer %.128s runs version 0.3, which cannot form a cluster with this version; upgrade all nodes of that cluster first",
+			old->name);
 	else if (explain_peers(j, now_ns, text))
 		return;
 	else if (j->may_found)

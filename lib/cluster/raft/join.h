@@ -76,6 +76,7 @@ struct rp_join {
 		uint64_t heard_ns;
 		uint64_t agreed_ns; /**< the start of the peer's unbroken agreement to found */
 		char failure[128];  /**< why the last question has failed */
+		bool is_old;	    /**< the last question has reached a node of version 0.3 */
 	} peers[RP_RAFT_MEMBERS_MAX];
 	bool replaces_learner;
 };
@@ -106,6 +107,9 @@ void rp_join_hear(
 
 /** Records a copy of the reason why a peer has not answered, for rp_join_explain(). */
 void rp_join_miss(struct rp_join *j, uint32_t peer, const char *failure);
+
+/** Records that a peer runs version 0.3 and so cannot answer, for rp_join_explain(). */
+void rp_join_miss_old(struct rp_join *j, uint32_t peer);
 
 /** Returns what the node must do, given the recent answers. */
 struct rp_join_decision rp_join_decide(const struct rp_join *j, uint64_t now_ns);

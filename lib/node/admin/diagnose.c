@@ -75,6 +75,12 @@ __attribute__((format(printf, 4, 5))) static struct finding *report(
 
 /* ---- the node ---- */
 
+/* Returns true for a condition in which some queues serve nobody, although the node stays ready. */
+static bool stops_some_queues(const char *condition)
+{
+	return strcmp(condition, "queue_offline") == 0 || strcmp(condition, "peer_version") == 0;
+}
+
 /* The message of a health condition ends with a semicolon and the remedy. */
 static void check_conditions(struct rp_admin *admin, struct findings *all)
 {
@@ -83,9 +89,7 @@ static void check_conditions(struct rp_admin *admin, struct findings *all)
 	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);) {
 		const char *last = strrchr(c.message, ';');
 		int length = (int)(last ? (size_t)(last - c.message) : strlen(c.message));
-		/* An offline queue serves nobody, although the node stays ready for other queues.
-		 */
-		bool is_error = c.fails_readiness || strcmp(c.name, "queue_offline") == 0;
+		bool is_error = c.fails_readiness || stops_some_queues(c.name);
 		struct finding *x = report(all, is_error, c.name, "%.*s", length, c.message);
 
 		REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");

@@ -16,10 +16,15 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <cluster/stream/stream.h>
 #include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
 #include <node/control/cluster/link_mismatch.h>
 #include <api/gateway/health.h>
+
+/** The first release that has a version of the peer protocol in common with this build. */
+#define PEER_RELEASE_MIN "0.4"
+_Static_assert(RP_STREAM_VERSION_MIN == 4, "PEER_RELEASE_MIN must follow the peer protocol");
 
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
 #define MEMORY_LOW_PERCENT 75
@@ -315,6 +320,24 @@ static void check_disconnected(
 			p->address, p->dial_error[0] ? p->dial_error : "no response");
 }
 
+/*
+ * Reports a peer that is too old. The streams notice that only when they carry a message, and only
+ * the newer node knows which releases fit.
+ */
+static void check_version(struct control_health *h, const struct control_peer_info *p)
+{
+	struct rp_node_record r;
+
+	if (!rp_broker_node_get(control_broker(h->host), p->node, &r))
+		return;
+	if (strverscmp(r.version, PEER_RELEASE_MIN) >= 0)
+		return;
+	report(h, CONTROL_CONDITION_peer_version, p->id,
+		"node %s at %.200s runs version %s, and cannot exchange messages with this node, "
+		"which runs version %s; stop that node, and start it with this version",
+		RP_NODE_TEXT(p->node), p->address, r.version, RP_VERSION);
+}
+
 static void check_peers(struct control_health *h)
 {
 	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
@@ -334,8 +357,10 @@ static void check_peers(struct control_health *h)
 				"the lookup of the host name of peer %.200s %s, so this node cannot follow a "
 				"change of that address; check the name server and /etc/resolv.conf",
 				p->address, p->lookup_fault);
-		if (info.state == RP_REPL_ONLINE)
+		if (info.state == RP_REPL_ONLINE) {
+			check_version(h, p);
 			check_link(h, p);
+		}
 		if (info.clock_skew_s != 0)
 			report(h, CONTROL_CONDITION_clock_skew, i,
 				"the clock of peer %.200s is %lld s %s this node's clock, so keys "

@@ -34,6 +34,7 @@ struct rp_metrics;
 	X(few_copies,        false, "a durable queue has fewer copies than its policy asks for") \
 	X(queue_offline,     false, "a durable queue has no copy that may take over") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
+	X(peer_version,      false, "a peer runs a version with which this node cannot exchange messages") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(dns_failing,       false, "the lookup of a peer's host name hangs or fails") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \

@@ -67,6 +67,15 @@ void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *ans
 	rp_grpc_call_reply_take(call, frame, length);
 }
 
+bool raft_join_is_old(struct rp_span message)
+{
+	struct rp_span frame;
+
+	if (rp_peer_decode_frame(message, &frame) != 0)
+		return false;
+	return frame.length > strlen("http") && memcmp(frame.data, "http", strlen("http")) == 0;
+}
+
 bool raft_join_is_signed(
 	const struct rp_join_request *request, struct rp_span mac, struct rp_span secret)
 {

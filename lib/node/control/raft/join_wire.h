@@ -34,6 +34,9 @@ void raft_join_reply(struct rp_grpc_call *call, const struct rp_join_answer *ans
  */
 bool raft_join_parse(struct rp_span message, struct rp_join_request *request, struct rp_span *mac);
 
+/** Returns true for a request of version 0.3, which has only the node's peer URLs. */
+bool raft_join_is_old(struct rp_span message);
+
 /** Returns true if `mac` signs a request with `secret`, whose `data` may be NULL. */
 bool raft_join_is_signed(
 	const struct rp_join_request *request, struct rp_span mac, struct rp_span secret);

@@ -292,6 +292,11 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 	struct rp_span mac;
 	struct join *j;
 
+	if (raft_join_is_old((struct rp_span){data, length})) {
+		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
+			"a node of version 0.3 cannot join a cluster of a later version; upgrade the new node");
+		return;
+	}
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
 		t->join_count == RP_RAFT_MEMBERS_MAX ||
 		!raft_join_parse((struct rp_span){data, length}, &request, &mac)) {
