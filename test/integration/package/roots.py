@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clean Debian root file systems, the packages that tools/package builds in them, and the container image."""
+"""Clean Debian root file systems, the release that tools/package builds in them, and containers of its images."""
 import contextlib
 import hashlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import tempfile
 
@@ -12,21 +13,12 @@ from harness import build, common
 from harness.common import need, need_root, skip
 
 ENV = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UTF-8",
-       "DEBIAN_FRONTEND": "noninteractive",
-       **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy") or k == "GOPROXY"}}
+       "DEBIAN_FRONTEND": "noninteractive", "PIP_CERT": "/etc/ssl/certs/ca-certificates.crt",
+       **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy") or k in ("GOPROXY", "PIP_INDEX_URL")}}
 LOCAL_AUTHORITIES = "/usr/local/share/ca-certificates"
 
 # An optimized build takes three times as long, so only one release gets one.
 BUILD_SETTINGS = {"bookworm": "DPKG_DEB_COMPRESSOR_LEVEL=1 DEB_BUILD_OPTIONS=noopt", "trixie": "DPKG_DEB_COMPRESSOR_LEVEL=1"}
-
-# Runs the image's own command, without the chart.
-SERVE = r"""
-"$@" &
-timeout 120 sh -c 'until etcdctl put /q/jobs/p/1 hello; do sleep 0.2; done'
-ringpostctl queue peek jobs | grep hello
-test "$(id -un)" = ringpost
-kill -9 $!
-"""
 
 
 def run(*command, **options):
@@ -43,6 +35,19 @@ def mirror():
     return found[0]
 
 
+def broken_links(folder):
+    """Returns the links of the Markdown pages in a folder that lead to no file in that folder."""
+    assert (folder / "README.md").exists()
+    broken = []
+    for page in folder.rglob("*.md"):
+        prose = re.sub(r"```.*?```", "", page.read_text(), flags=re.S)
+        for target in re.findall(r"\]\(([^)#\s]+)[^)\s]*\)", prose):
+            path = (page.parent / target).resolve()
+            if "://" not in target and not (path.exists() and path.is_relative_to(folder.resolve())):
+                broken.append(f"{page.relative_to(folder)}: {target}")
+    return broken
+
+
 class Root:
     def __init__(self, path):
         self.path = path
@@ -51,7 +56,8 @@ class Root:
         """Runs a shell script in the root. Its mounts and processes end with the script."""
         return run("unshare", "--mount", "--pid", "--kill-child", *([] if network else ["--net"]), "sh", "-ec",
                    ("" if network else "ip link set lo up; ") +
-                   'mount -t proc proc "$1/proc"; mount -t sysfs -o ro sysfs "$1/sys"; '
+                   # buildah needs a root that is a mount point.
+                   'mount --bind "$1" "$1"; mount -t proc proc "$1/proc"; mount -t sysfs -o ro sysfs "$1/sys"; '
                    'exec chroot "$1" bash -eu -o pipefail -c "$2"', "sh", self.path, script, env=ENV)
 
     def install(self, packages):
@@ -63,12 +69,30 @@ class Root:
         path.write_text(text)
         path.chmod(mode)
 
+    def trust_local_authorities(self):
+        """Prepares for a Go module proxy or a package index with a local certificate. Call this before any installation."""
+        self.copy_in(pathlib.Path(LOCAL_AUTHORITIES).glob("*.crt"), LOCAL_AUTHORITIES)
+
     def copy_in(self, files, directory):
         target = self.path / directory.lstrip("/")
         shutil.rmtree(target, ignore_errors=True)
         target.mkdir(parents=True)
         for file in files:
             shutil.copy(file, target)
+
+
+class Container:
+    """A container of buildah. `config` is the image's configuration, and `files` is the container's root."""
+
+    def __init__(self, work, name, archive):
+        # This driver and this isolation also work inside a container.
+        buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", work / "store", "--runroot", work / "run",
+                   "--storage-driver=vfs"]
+        run(*buildah, "from", f"--name={name}", f"docker-archive:{archive}")
+        self.config = json.loads(common.run(*buildah, "inspect", name).stdout)["OCIv1"]["config"]
+        self.files = pathlib.Path(common.run(*buildah, "mount", name).stdout.strip())
+        # These words run a command in the container, with the caller's network.
+        self.prefix = [*buildah, "run", name, "--"]
 
 
 class Release:
@@ -80,9 +104,6 @@ class Release:
 
     def __init__(self, suite, work):
         self.suite, self.work = suite, work
-        # This driver and this isolation also work inside a container.
-        self.buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", work / "store", "--runroot", work / "run",
-                        "--storage-driver=vfs"]
         self.source = work / "source.tar"
         run("tar", "-C", build.ROOT, "-cf", self.source, "--sort=name", "--mtime=@1700000000", "--exclude=__pycache__",
             *(p.name for p in sorted(build.ROOT.iterdir()) if not p.name.startswith((".", "build", "test"))))
@@ -120,42 +141,23 @@ class Release:
         if not output.exists():
             builder = self.root("builder")
             builder.copy_in([self.source], "/source")
-            # The Go module proxy may have a certificate of a local authority.
-            builder.copy_in(pathlib.Path(LOCAL_AUTHORITIES).glob("*.crt"), LOCAL_AUTHORITIES)
+            builder.trust_local_authorities()
             builder.run(f"cd /source; tar -xf source.tar; {BUILD_SETTINGS[self.suite]} tools/package")
             builder.install("lintian")
             builder.run("lintian --allow-root --fail-on error /source/build-packages/*.changes")
             shutil.copytree(builder.path / "source/build-packages", f"{output}.new", dirs_exist_ok=True)
             os.rename(f"{output}.new", output)
-        return sorted(output.glob("*ringpost*"))
+        return sorted(output.iterdir())
 
-    def image(self):
-        """Builds the container image on a minimal root, checks its command, and returns a copy of its files."""
+    def file(self, pattern):
+        """Returns the only file of the release that matches a pattern."""
+        found, = (file for file in self.packages() if file.match(pattern))
+        return found
+
+    def container(self, image):
+        """Loads the archive of an image, such as "ringpost", and returns a container of that image."""
         need("buildah")
-        archive = self.cache / "image.tar"
-        if not archive.exists():
-            run("tar", "-C", self.build_image(), "--numeric-owner", "-cf", f"{archive}.new", ".")
-            os.rename(f"{archive}.new", archive)
-        (self.work / "image").mkdir()
-        run("tar", "-C", self.work / "image", "--numeric-owner", "-xf", archive)
-        return self.work / "image"
-
-    def build_container(self, containerfile, name):
-        """Builds the image of a file in tools/packaging on a minimal root, and creates a container of that image."""
-        context = self.packages()[0].parent
-        run(*self.buildah, "from", "--name=base", "scratch")
-        run(*self.buildah, "add", "base", self.root("base").path, "/")
-        run(*self.buildah, "commit", "--rm", "base", "base")
-        run(*self.buildah, "build", "--pull-never", "--build-arg=BASE=base", "--tag=ringpost",
-            "--file", build.ROOT / "tools/packaging" / containerfile, context)
-        run(*self.buildah, "from", "--pull-never", f"--name={name}", "ringpost")
-
-    def build_image(self):
-        self.build_container("Containerfile", "node")
-        config = json.loads(common.run(*self.buildah, "inspect", "node").stdout)["OCIv1"]["config"]
-        run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", 'ip link set lo up; exec "$@"',
-            "sh", *self.buildah, "run", "node", "--", "sh", "-ec", SERVE, "sh", *config["Entrypoint"], *config["Cmd"])
-        return common.run(*self.buildah, "mount", "node").stdout.strip()
+        return Container(self.work, image, self.file(f"{image}-image_*.tar"))
 
 
 @contextlib.contextmanager

@@ -67,7 +67,7 @@ def install(ca, tmp_path):
 @pytest.fixture
 def image(request, enter):
     """None for the programs of the build, or the root file system of the container image."""
-    return request.param and enter(roots.release("trixie")).image()
+    return request.param and enter(roots.release("trixie")).container("ringpost").files
 
 
 def with_image(*marks):

@@ -187,7 +187,7 @@ def test_how_to(enter, suite):
     need("mke2fs")
     work = enter(tempfile.TemporaryDirectory(prefix="ringpost-how-to-", dir="/var/tmp"))
     with roots.release(suite) as release:
-        make_image(release, next(f for f in release.packages() if f.match("ringpost_*.deb")), work)
+        make_image(release, release.file("ringpost_*.deb"), work)
     rig.enter()
     hosts = [Host(work, n) for n in (1, 2)]
     try:

@@ -17,6 +17,11 @@ etcdctl watch /q/jobs/consumer/$(cat /proc/sys/kernel/random/uuid) >/tmp/watch &
 watch=$!
 until_ok grep -x hello /tmp/watch
 [ "$(etcdctl del "$(sed -n 2p /tmp/watch)")" = 1 ]
+ringpostctl work shout -- tr a-z A-Z &
+worker=$!
+until_ok sh -c 'ringpostctl run shout hello | grep HELLO'
+kill $worker
+wait $worker
 ringpostctl stats --sum ringpost_queue_ | tee /tmp/stats
 grep -x 'ringpost_queue_messages 0' /tmp/stats
 ringpostctl reload
@@ -33,7 +38,6 @@ complete -p ringpostctl
 for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic ringpost-qualify-nic; do
     $program --help >/dev/null
 done
-test -s /usr/share/doc/ringpost/how-to/nics.md
 (cd /usr/share/doc/ringpost/examples/go; test -s "$(sed -n 's/^replace ringpost => //p' go.mod)/worker.go")
 test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
 # The sample is also valid with all its examples enabled, although this host lacks their addresses and NICs.
@@ -68,11 +72,12 @@ def test_install(enter, suite):
     debs = [f for f in release.packages() if f.suffix == ".deb" and "-dbgsym_" not in f.name]
     root = release.root("clean")
     root.copy_in(debs, "/packages")
-    # The daemon's package is enough to serve a put, a watch and an ack.
+    # The daemon's package is enough to serve a put, a watch, an ack and a job.
     root.install("/packages/ringpost_*.deb etcd-client")
     root.run(SERVE, network=False)
     root.install("/packages/*.deb gcc libc6-dev pkgconf protobuf-compiler")
     root.run(CONTENTS, network=False)
+    assert not roots.broken_links(root.path / "usr/share/doc/ringpost")
     root.run(DEVELOP, network=False)
 
     # A purge leaves nothing behind.
