@@ -165,7 +165,6 @@ static int take_message(struct perf_nats_conn *c, struct rp_span line, struct rp
 	if (rest.length < bytes + 2)
 		return -1;
 	c->on_message(c->run, &(struct perf_nats_message){
-				      .subject = words[1],
 				      .reply = count > least ? words[3] : (struct rp_span){0},
 				      .headers = {rest.data, header_bytes},
 				      .payload = {rest.data + header_bytes, bytes - header_bytes},

@@ -11,7 +11,7 @@
 
 /** A received message. The spans are valid during the callback. */
 struct perf_nats_message {
-	struct rp_span subject, reply, headers, payload;
+	struct rp_span reply, headers, payload;
 };
 
 struct perf_nats_conn {

@@ -30,7 +30,7 @@ static const char *const durabilities[] = {RP_DURABILITY_NAMES(SPELLING) NULL};
 
 const struct rp_queue_field rp_queue_fields[RP_FIELD_COUNT] = {
 #define RP_FIELD(name, member, ctype, type, unit, scale, text, max, nats, help) \
-	{#name, nats, unit, text, help, KIND_##type, scale, max,                \
+	{#name, nats, unit, help, KIND_##type, scale, max,                      \
 		offsetof(struct rp_queue_policy, member), sizeof(ctype)},
 #include <catalog/fields.def>
 };

@@ -67,7 +67,7 @@ enum rp_queue_field_kind {
 
 /** A row of fields.def. */
 struct rp_queue_field {
-	const char *name, *nats_name, *unit, *default_text, *help;
+	const char *name, *nats_name, *unit, *help;
 	enum rp_queue_field_kind kind;
 	const char *const *choices; /**< The spellings of a choice, which end with NULL. */
 	uint64_t scale, max;

@@ -8,7 +8,6 @@ from harness.common import need, run
 from harness.ports import free_port
 
 EC = ("ec", "-pkeyopt", "ec_paramgen_curve:prime256v1")
-RSA = ("rsa:2048",)
 # The addresses that the nodes of a Cluster can have.
 NODE_NAMES = "IP:127.0.0.1,DNS:localhost,IP:10.77.0.1,IP:10.77.0.2,IP:fd77::1,IP:fd77::2"
 

@@ -19,7 +19,6 @@
 #define CREDENTIALS_FILE_BYTES_MAX (1u << 20)
 
 struct credentials_file {
-	const char *path;
 	uint8_t *data;
 	size_t length;
 };
@@ -29,7 +28,7 @@ static int credentials_read(struct credentials_file *f, const char *path)
 {
 	FILE *in;
 
-	*f = (struct credentials_file){.path = path};
+	*f = (struct credentials_file){0};
 	if (!path || !path[0])
 		return 0;
 	in = fopen(path, "re");

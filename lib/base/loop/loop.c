@@ -26,7 +26,6 @@
 
 struct rp_loop {
 	int epoll_fd;
-	bool stopping;
 	uint64_t now_ns;
 	/* The root of the pairing heap, which is the earliest timer. */
 	struct rp_loop_timer *timers;
@@ -117,12 +116,6 @@ void rp_loop_update_time(struct rp_loop *loop)
 const uint64_t *rp_loop_now_address(const struct rp_loop *loop)
 {
 	return &loop->now_ns;
-}
-
-void rp_loop_stop(struct rp_loop *loop)
-{
-	loop->stopping = true;
-	rp_loop_wake(loop);
 }
 
 void rp_loop_wake(struct rp_loop *loop)
@@ -446,18 +439,6 @@ int rp_loop_run_once(struct rp_loop *loop, uint64_t timeout_ns)
 		ran += loop_run_list(&loop->tasks);
 	ran += loop_run_list(&loop->late);
 	return ran;
-}
-
-int rp_loop_run(struct rp_loop *loop)
-{
-	while (!loop->stopping) {
-		int n = rp_loop_run_once(loop, RP_NEVER);
-
-		if (n < 0)
-			return n;
-	}
-	loop->stopping = false;
-	return 0;
 }
 
 /* ---- signals ---- */

@@ -99,12 +99,6 @@ uint64_t rp_loop_clock_ns(void);
  */
 int rp_loop_run_once(struct rp_loop *loop, uint64_t timeout_ns);
 
-/** Runs iterations until rp_loop_stop() is called. Returns 0, or -errno if epoll failed. */
-int rp_loop_run(struct rp_loop *loop);
-
-/** Makes rp_loop_run() return after the current iteration. */
-void rp_loop_stop(struct rp_loop *loop);
-
 /** Interrupts the loop's wait. Any thread or signal handler may call this function. */
 void rp_loop_wake(struct rp_loop *loop);
 

@@ -138,7 +138,6 @@ struct rp_kv_watcher {
 
 /** A match between a synced watcher and an event of the current commit. */
 struct kv_hit {
-	struct rp_kv_watcher *watcher;
 	uint32_t event;
 	uint32_t next; /**< index of the same watcher's next hit, or KV_HIT_NONE */
 };

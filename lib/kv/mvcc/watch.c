@@ -268,7 +268,7 @@ static void hit_add(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t event)
 	uint32_t i = kv->hit_count;
 
 	kv->hits = rp_array_grow(kv->hits, &kv->hit_size, (uint64_t)i + 1, sizeof(kv->hits[0]));
-	kv->hits[i] = (struct kv_hit){.watcher = w, .event = event, .next = KV_HIT_NONE};
+	kv->hits[i] = (struct kv_hit){.event = event, .next = KV_HIT_NONE};
 	kv->hit_count++;
 	if (w->hit_first == KV_HIT_NONE) {
 		w->hit_first = i;

@@ -111,11 +111,6 @@ void rp_net_destroy(struct rp_net *net)
 	free(net);
 }
 
-const struct rp_net_interface *rp_net_interface(const struct rp_net *net)
-{
-	return &net->iface;
-}
-
 void rp_net_poll_due(struct rp_net *net, uint64_t now_ns)
 {
 	if (now_ns >= net->front.addr_due_ns)

@@ -230,12 +230,6 @@ struct rp_net *rp_net_create(const struct rp_net_config *config, uint64_t now_ns
  */
 void rp_net_destroy(struct rp_net *net);
 
-/**
- * Returns the interface settings with defaults applied. The pointer is valid until
- * rp_net_destroy().
- */
-const struct rp_net_interface *rp_net_interface(const struct rp_net *net);
-
 /** Returns the live counters. The pointer is valid until rp_net_destroy(). */
 const struct rp_net_counters *rp_net_counters(const struct rp_net *net);
 

@@ -34,7 +34,6 @@
  */
 struct posted {
 	struct rp_list node;
-	struct rp_ringpost *rp;
 	struct rp_loop_timer timer;
 	rp_ringpost_fn fn;
 	void *ctx;
@@ -347,7 +346,6 @@ void rp_ringpost_after(struct rp_ringpost *rp, uint64_t ns, rp_ringpost_fn fn, v
 {
 	struct posted *p = rp_zalloc(sizeof(*p));
 
-	p->rp = rp;
 	p->fn = fn;
 	p->ctx = ctx;
 	rp_list_push_back(&rp->timed, &p->node);

@@ -200,9 +200,3 @@ char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format,
  * @param content_type Receives the static Content-Type of the response.
  */
 enum rp_metrics_format rp_metrics_format_of(const char *accept, const char **content_type);
-/**
- * Prints a stored value to `f` in its OpenMetrics unit, such as "12.000034", without a newline.
- *
- * @param value The value as an integer, of which rp_metric_unit_parts() make one OpenMetrics unit.
- */
-void rp_metrics_value_write(FILE *f, enum rp_metric_unit unit, uint64_t value);

@@ -58,7 +58,8 @@ uint64_t rp_metric_unit_parts(enum rp_metric_unit unit)
 	return parts_of[unit];
 }
 
-void rp_metrics_value_write(FILE *f, enum rp_metric_unit unit, uint64_t value)
+/* Prints a stored value in its OpenMetrics unit, such as "12.000034". */
+static void value_write(FILE *f, enum rp_metric_unit unit, uint64_t value)
 {
 	uint64_t parts = rp_metric_unit_parts(unit);
 	int digits = 0;
@@ -100,13 +101,13 @@ static void histogram_write(FILE *f, const struct rp_metric *x)
 		sum += h->counts[i];
 		fprintf(f, "%s_bucket{%s%sle=\"", info->name, x->labels, comma);
 		if (i + 1 < h->buckets)
-			rp_metrics_value_write(f, info->unit, h->bounds[i]);
+			value_write(f, info->unit, h->bounds[i]);
 		else
 			fputs("+Inf", f);
 		fprintf(f, "\"} %" PRIu64 "\n", sum);
 	}
 	fprintf(f, "%s_sum{%s} ", info->name, x->labels);
-	rp_metrics_value_write(f, info->unit, h->sum);
+	value_write(f, info->unit, h->sum);
 	fprintf(f, "\n%s_count{%s} %" PRIu64 "\n", info->name, x->labels, sum);
 }
 
@@ -157,7 +158,7 @@ char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format,
 		}
 		fprintf(f, x->labels[0] ? "%s%s{%s} " : "%s%s%s ", info->name,
 			info->kind == RP_METRIC_KIND_COUNTER ? "_total" : "", x->labels);
-		rp_metrics_value_write(f, info->unit, x->value);
+		value_write(f, info->unit, x->value);
 		fputc('\n', f);
 	}
 	if (open)

@@ -64,7 +64,6 @@ struct channel {
 	struct rp_grpc_channel *grpc;
 	struct rp_loop_timer redial;
 	unsigned node, index;
-	unsigned attempts;
 	bool ready;
 };
 

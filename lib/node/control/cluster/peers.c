@@ -88,7 +88,6 @@ static void on_added(
 {
 	struct control_peer *p = ctx;
 
-	p->calls_open--;
 	if (code == RP_GRPC_OK)
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "announced to %s", p->address);
 	else
@@ -110,7 +109,6 @@ static void on_announce(void *ctx)
 	q.n_peerurls = 1;
 	q.peerurls = (char **)&url;
 	RP_ASSERT(etcdserverpb__member_add_request__get_packed_size(&q) <= sizeof(packed));
-	p->calls_open++;
 	call_unary(p, PATH_MEMBER_ADD, packed, etcdserverpb__member_add_request__pack(&q, packed),
 		CALL_TIMEOUT_NS, on_added, p);
 }
@@ -265,7 +263,6 @@ static void on_proof(
 	struct rp_peer_prove_reply reply;
 	uint8_t mac[CONTROL_MAC_BYTES];
 
-	p->calls_open--;
 	if (p->state != CONTROL_PEER_PROOF)
 		return;
 	if (code != RP_GRPC_OK) {
@@ -299,7 +296,6 @@ static void send_prove(
 	size_t length;
 	void *data = rp_peer_encode_prove(&prove, &length);
 
-	p->calls_open++;
 	call_unary(p, RP_PEER_PATH_PROVE, data, length, CALL_TIMEOUT_NS, done, p);
 	free(data);
 }
@@ -314,7 +310,6 @@ static void on_hello(
 	struct control_proof_input in;
 	uint8_t mac[CONTROL_MAC_BYTES];
 
-	p->calls_open--;
 	if (p->state != CONTROL_PEER_HELLO)
 		return;
 	if (code != RP_GRPC_OK ||
@@ -353,7 +348,6 @@ static void on_status(
 	struct control_peers *peers = p->owner;
 	uint64_t cluster_id;
 
-	p->calls_open--;
 	if (p->state != CONTROL_PEER_STATUS)
 		return;
 	if (code != RP_GRPC_OK ||
@@ -381,7 +375,6 @@ static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_sta
 
 	if (state == RP_GRPC_CHANNEL_READY && p->state == CONTROL_PEER_CONNECTING) {
 		p->state = CONTROL_PEER_STATUS;
-		p->calls_open++;
 		call_unary(p, PATH_STATUS, "", 0, CALL_TIMEOUT_NS, on_status, p);
 	} else if (state == RP_GRPC_CHANNEL_LOST) {
 		peer_failed(p, reason);
@@ -511,7 +504,6 @@ static void on_call_done(
 	struct rp_span answer = {data, length};
 	bool failed = code != RP_GRPC_OK;
 
-	call->peer->calls_open--;
 	if (call->deliver)
 		rp_broker_fallback_result(control_broker(peers->host), call->token, failed);
 	else
@@ -531,7 +523,6 @@ static int start_call(struct control_peer *p, const char *path, struct rp_span b
 	call = calloc(1, sizeof(*call));
 	RP_ASSERT(call != NULL);
 	*call = (struct control_call){.peer = p, .token = token, .deliver = deliver};
-	p->calls_open++;
 	/* Replication hangs up when its calls make no progress, so a large key can take its time.
 	 */
 	call_unary(p, path, bytes.data, bytes.length, deliver ? CALL_TIMEOUT_NS : RP_NEVER,
@@ -573,7 +564,6 @@ static void on_lease_time(
 	struct lease_call *call = ctx;
 	struct rp_api_lease_time t;
 
-	call->peer->calls_open--;
 	if (code != RP_GRPC_OK ||
 		rp_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
 		t = (struct rp_api_lease_time){.state = RP_API_LEASE_NO_RESPONSE};
@@ -599,13 +589,11 @@ void control_peer_lease_query(struct control_peers *peers, uint64_t node, int64_
 	RP_ASSERT(call != NULL);
 	*call = (struct lease_call){.peer = p, .done = done, .done_ctx = done_ctx};
 	message = rp_peer_encode_lease_request(lease, renew, &length);
-	p->calls_open++;
 	call_unary(p, RP_PEER_PATH_LEASE, message, length, LEASE_TIMEOUT_NS, on_lease_time, call);
 	free(message);
 }
 
 struct definitions_call {
-	struct control_peer *peer;
 	void (*done)(void *ctx, enum rp_grpc_code code);
 	void *done_ctx;
 };
@@ -615,7 +603,6 @@ static void on_definitions(
 {
 	struct definitions_call *call = ctx;
 
-	call->peer->calls_open--;
 	call->done(call->done_ctx, code);
 	free(call);
 }
@@ -630,8 +617,7 @@ void control_peer_await_definitions(struct control_peers *peers, rp_repl_peer_id
 	void *message = rp_peer_encode_definitions_request(revision, &length);
 
 	RP_ASSERT(call != NULL);
-	*call = (struct definitions_call){p, done, done_ctx};
-	p->calls_open++;
+	*call = (struct definitions_call){done, done_ctx};
 	call_unary(p, RP_PEER_PATH_DEFINITIONS, message, length, timeout_ns, on_definitions, call);
 	free(message);
 }

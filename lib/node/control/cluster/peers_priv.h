@@ -30,7 +30,6 @@ struct control_peer {
 	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
 	bool in_zone;		     /**< the peer is known to be in the zone of this node */
 	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
-	uint32_t calls_open;
 	struct rp_loop_timer announce_timer;
 	const char *dial_refusal; /**< the last logged reason for not dialing the peer */
 	/** the last logged disagreement between peer_zones and the peer's record */

@@ -18,8 +18,6 @@
 struct rp_control_data;
 struct rp_shard;
 
-#define RP_CONTROL_ERROR_SIZE 512
-
 /** Notifications for the process that contains the node. Each callback may be NULL. */
 struct rp_control_events {
 	/** A new node waits for its peers. The call repeats every second, and borrows `reason`. */

@@ -204,13 +204,15 @@ static const struct rp_http_handler handlers[] = {
 	{.path = "/pieces/", .on_request = pieces},
 };
 
+static bool is_stopping;
+
 static void on_input(void *ctx, uint32_t events)
 {
 	char text[64];
 	ssize_t n = read(0, text, sizeof(text));
 
 	if (n <= 0)
-		rp_loop_stop(echo.loop);
+		is_stopping = true;
 	else if (text[0] == 'd')
 		rp_grpc_server_drain(
 			echo.server, 2 * RP_NS_PER_S, "etcdserver: server stopped", NULL, NULL);
@@ -271,7 +273,8 @@ int main(int argc, char **argv)
 	fflush(stdout);
 	rp_loop_fd_setup(&input, on_input, NULL);
 	rp_loop_fd_add(echo.loop, &input, 0, EPOLLIN);
-	rp_loop_run(echo.loop);
+	while (!is_stopping && rp_loop_run_once(echo.loop, RP_NEVER) >= 0)
+		;
 	rp_loop_fd_remove(&input);
 	print_stats();
 	rp_grpc_server_destroy(echo.server);

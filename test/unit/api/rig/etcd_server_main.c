@@ -19,12 +19,12 @@
 
 #define STEP_BUDGET 4096
 
+static bool is_stopping;
+
 static void on_signal(void *ctx, int signo)
 {
-	struct rp_loop *loop = ctx;
-
 	(void)signo;
-	rp_loop_stop(loop);
+	is_stopping = true;
 }
 
 struct turn {
@@ -64,7 +64,7 @@ int main(int argc, char **argv)
 	sigaddset(&set, SIGTERM);
 	sigaddset(&set, SIGINT);
 	turn.loop = rp_loop_new();
-	rp_loop_signals_add(turn.loop, &signals, &set, on_signal, turn.loop);
+	rp_loop_signals_add(turn.loop, &signals, &set, on_signal, NULL);
 	server = rp_grpc_server_new(turn.loop, &config);
 	fake_node_init(&node, 1);
 	etcd.kv = node.kv;
@@ -80,7 +80,8 @@ int main(int argc, char **argv)
 	fflush(stdout);
 	rp_loop_timer_setup(&turn.timer, turn_run, &turn);
 	turn_run(&turn);
-	rp_loop_run(turn.loop);
+	while (!is_stopping && rp_loop_run_once(turn.loop, RP_NEVER) >= 0)
+		;
 	rp_loop_timer_cancel(&turn.timer);
 	rp_api_stop(node.api);
 	rp_grpc_server_destroy(server);

@@ -288,20 +288,6 @@ static void test_wake(void **state)
 	pthread_join(thread, NULL);
 }
 
-static void on_stop(void *ctx)
-{
-	rp_loop_stop(loop);
-}
-
-static void test_stop(void **state)
-{
-	struct rp_loop_timer t;
-
-	rp_loop_timer_setup(&t, on_stop, NULL);
-	rp_loop_timer_in(loop, &t, RP_NS_PER_MS);
-	assert_int_equal(rp_loop_run(loop), 0);
-}
-
 /* The wait lasts at least as long as requested. A stall may prolong some waits, but not all. */
 static void test_timeout(void **state)
 {
@@ -350,7 +336,6 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_watch_removed, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_nested, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_wake, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_stop, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_timeout, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_signals, setup, teardown),
 	};

@@ -155,7 +155,7 @@ static inline void node_start(const char *options)
 		.frame_pool = fixture.pool,
 		.peer_url = "",
 	};
-	char error[RP_CONTROL_ERROR_SIZE];
+	char error[512];
 	struct rp_conf_report report;
 
 	write_conf(options);
