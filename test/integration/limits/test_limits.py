@@ -276,7 +276,7 @@ def test_memory(started, is_tenant):
     held_max, grown_max = (budget, budget * 3 // 2) if is_tenant else (budget // 3, budget)
     bob.call(PUT, field(1, b"large") + field(2, bytes(MIB)))
     watch = Watch(bob, "steady")
-    anonymous.http("GET", "/metrics")
+    anonymous.http("GET", "/metrics?all")
     before = attacks.memory(node)
     for attack in attacks.MEMORY:
         attacks.reset_peak(node)
