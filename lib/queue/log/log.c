@@ -236,6 +236,7 @@ static void segment_add_part(struct segment *s, struct part part, bool with_sett
 static void places_move(struct log *log, uint32_t to, uint32_t from, uint32_t count)
 {
 	memmove(log->segments + to, log->segments + from, count * sizeof(log->segments[0]));
+	memmove(log_first_ids(log) + to, log_first_ids(log) + from, count * sizeof(uint64_t));
 	memmove(log_unready_flags(log) + to, log_unready_flags(log) + from, count);
 }
 
@@ -255,9 +256,16 @@ static void places_grow(struct log *log, struct memory *m)
 	log->segments = memory_alloc(m, log->capacity * LOG_PLACE_BYTES);
 	if (old.count > 0) {
 		memcpy(log->segments, old.segments, old.count * sizeof(old.segments[0]));
+		memcpy(log_first_ids(log), log_first_ids(&old), old.count * sizeof(uint64_t));
 		memcpy(log_unready_flags(log), log_unready_flags(&old), old.count);
 	}
 	places_free(&old, m);
+}
+
+static void place_set(struct log *log, uint32_t position, struct segment *s)
+{
+	log->segments[position] = s;
+	log_first_ids(log)[position] = s->first_id;
 }
 
 /* Adds a segment to the log at `position`. The caller updates the log's totals. */
@@ -268,7 +276,10 @@ static void segment_insert(struct log *log, struct memory *m, uint32_t position,
 		places_grow(log, m);
 	places_move(log, position + 1, position, log->count - position);
 	log->count++;
-	log->segments[position] = s;
+	place_set(log, position, s);
+	/* The previous segment may have been the last one. */
+	if (position > 0)
+		place_set(log, position - 1, log->segments[position - 1]);
 	log_unready_flags(log)[position] = 0;
 	/* The cursor of log_compact() stays with the segment that it points to. */
 	if (position < log->compacted)
@@ -305,7 +316,7 @@ static void segment_replace(struct log *log, struct memory *m, uint32_t position
 {
 	s->block = log->segments[position]->block;
 	segment_free(log, m, log->segments[position]);
-	log->segments[position] = s;
+	place_set(log, position, s);
 }
 
 /* Moves the live messages of a segment to a new allocation. */
@@ -320,16 +331,15 @@ static void segment_resize(struct log *log, struct memory *m, uint32_t position,
 /* Returns the number of segments whose first id is at most `id`. */
 static uint32_t position_after_id(const struct log *log, uint64_t id)
 {
-	uint32_t low = 0, high = log->count;
+	const uint64_t *first_ids;
+	uint32_t low = 0;
 
-	while (low < high) {
-		uint32_t middle = (low + high) / 2;
-
-		if (log->segments[middle]->first_id <= id)
-			low = middle + 1;
-		else
-			high = middle;
-	}
+	if (log->count == 0 || log->segments[log->count - 1]->first_id <= id)
+		return log->count;
+	first_ids = log_first_ids(log);
+	/* The result is one of `left` numbers from `low`. The loop has no branch to mispredict. */
+	for (uint32_t left = log->count; left > 1; left -= left / 2)
+		low += first_ids[low + left / 2 - 1] <= id ? left / 2 : 0;
 	return low;
 }
 

@@ -122,16 +122,26 @@ struct log {
 	uint32_t shrinkable : 1; /**< That pass has found a segment for the next pass. */
 };
 
-/** The memory for each place in log.segments: the pointer, and a byte of log_unready_flags(). */
-#define LOG_PLACE_BYTES (sizeof(struct segment *) + 1)
+/** The memory for each place in log.segments: the pointer, the first id and the unready flag. */
+#define LOG_PLACE_BYTES (sizeof(struct segment *) + sizeof(uint64_t) + 1)
+
+/**
+ * Returns the first id of each segment but the last, whose first id can still change. A search
+ * reads these ids, because each segment's header would cost a cache miss. The ids follow the
+ * pointers.
+ */
+static inline uint64_t *log_first_ids(const struct log *log)
+{
+	return (uint64_t *)(log->segments - log->front + log->capacity) + log->front;
+}
 
 /**
  * Returns a byte for each segment, which is 1 if the segment is known to have no message in state
- * DESC_READY. The byte of the last segment is always 0. The bytes follow the pointers.
+ * DESC_READY. The byte of the last segment is always 0. The bytes follow the first ids.
  */
 static inline uint8_t *log_unready_flags(const struct log *log)
 {
-	return (uint8_t *)(log->segments - log->front + log->capacity) + log->front;
+	return (uint8_t *)(log_first_ids(log) - log->front + log->capacity) + log->front;
 }
 
 /** The position of a message. Any change of the log invalidates every position. */
