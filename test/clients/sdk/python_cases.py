@@ -560,6 +560,65 @@ async def test_a_stopping_worker_reports_progress_and_finishes_its_task(rp, queu
         assert proxy.seen[UP].count(b".progress.") <= 1 + (time.monotonic() - began) / ringpost._worker._PROGRESS_S
 
 
+@pytest.mark.parametrize("read_bytes", [1, 7, 1000])
+def test_reads_may_end_anywhere(read_bytes):
+    block = b"NATS/1.0 503 No one\r\nA:  b: c \r\nno colon\r\nx y: z\r\nB: \xff\r\n\r\n"
+    stream = (b"PING\r\nMSG a 1 7\r\nPONG\r\n.\r\nHMSG b 2 reply %d %d\r\n%sdata\r\nINFO {}\r\nMSG c 1 0\r\n\r\n"
+              % (len(block), len(block) + 4, block))
+    transport, messages = unittest.mock.Mock(), []
+    wire = ringpost._wire.Wire(transport, messages.extend, pytest.fail)
+    for start in range(0, len(stream), read_bytes):
+        part = stream[start:start + read_bytes]
+        wire.get_buffer(-1)[:len(part)] = part
+        wire.buffer_updated(len(part))
+    headers = {"Status": "503", "Description": "No one", "A": "b: c", "B": "\ufffd"}
+    assert messages == [("a", b"PONG\r\n.", None), ("b", b"data", headers), ("c", b"", None)]
+    control_lines = [call.args[0] for call in transport.get_protocol().data_received.call_args_list]
+    assert control_lines == [b"PING\r\n", b"INFO {}\r\n"]
+
+
+async def test_messages_wait_while_the_transport_is_full():
+    transport = unittest.mock.Mock(is_closing=lambda: False)
+    wire = ringpost._wire.Wire(transport, pytest.fail, pytest.fail)
+    wire.pause_writing()
+    wire.queue("a", b"1", "", None)
+    wire.queue("b", b"2", "reply", {"A": " b "})
+    wire.write()
+    transport.write.assert_not_called()
+    wire.resume_writing()
+    await asyncio.sleep(0)
+    transport.write.assert_called_once_with(b"PUB a  1\r\n1\r\nHPUB b reply 18 19\r\nNATS/1.0\r\nA: b\r\n\r\n2\r\n")
+
+
+def test_an_interrupted_call_cancels_its_job(blocking, queue):
+    cancelled = threading.Event()
+
+    async def interrupt(_):
+        try:
+            # Python overlooks a signal that arrives at the very start of a wait.
+            while True:
+                signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+                await asyncio.sleep(0.05)
+        finally:
+            cancelled.set()
+
+    def raise_once(*_):
+        signal.signal(signal.SIGUSR1, lambda *_: None)
+        raise KeyboardInterrupt
+
+    previous = signal.signal(signal.SIGUSR1, raise_once)
+    worker = threading.Thread(target=blocking.work, args=(queue, interrupt))
+    worker.start()
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            blocking.call(queue, timeout=500)
+        assert cancelled.wait(WAIT_S)
+    finally:
+        blocking.stop()
+        worker.join()
+        signal.signal(signal.SIGUSR1, previous)
+
+
 async def test_a_node_without_tasks(rp, queue):
     """A node answers an unknown subject as version 0.3 answers the subjects of tasks."""
     connection = rp._requester.connection

@@ -2,11 +2,12 @@
 """The client for programs without asyncio, which runs a Client in a background thread."""
 import asyncio
 import concurrent.futures
+import contextlib
 import os
 import ssl
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from ._backoff import PAUSE_MAX_S
 from ._client import Client, connect
@@ -34,6 +35,52 @@ def connect_blocking(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str
                                   wait_for_node=wait_for_node))
 
 
+class _Handoff(Generic[T]):
+    """Runs a coroutine for another thread, which wakes two loop iterations sooner than with a concurrent future."""
+
+    _task: asyncio.Task[None] | None = None
+    _result: T
+    _error: BaseException | None = None
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._unfinished = threading.Lock()
+        self._unfinished.acquire()
+
+    def start(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        """Passes the coroutine to the event loop."""
+        self._loop.call_soon_threadsafe(self._create_task, coroutine)
+
+    def result(self) -> T:
+        """Waits for the coroutine, and returns its result or raises its exception."""
+        self._unfinished.acquire()
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+    def cancel(self) -> None:
+        """Cancels the coroutine if it has been started and has not ended."""
+        with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+            self._loop.call_soon_threadsafe(self._cancel_task)
+
+    def _create_task(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        self._task = self._loop.create_task(self._run(coroutine))
+
+    def _cancel_task(self) -> None:
+        if self._task:
+            # The task must have its first step before, or nothing would await the coroutine.
+            self._loop.call_soon(self._task.cancel)
+
+    async def _run(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        try:
+            self._result = await coroutine
+        except asyncio.CancelledError:
+            self._error = concurrent.futures.CancelledError()
+        except BaseException as error:
+            self._error = error
+        self._unfinished.release()
+
+
 class _Runner:
     """A Client with the thread that runs it, for one process."""
 
@@ -46,15 +93,13 @@ class _Runner:
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine on the client's event loop, and waits for its result."""
+        handoff: _Handoff[T] = _Handoff(self._thread.loop)
         try:
-            future = self._start(coroutine)
-        except RuntimeError:
-            coroutine.close()
+            self._start(handoff, coroutine)
+            return handoff.result()
+        except BaseException:
+            handoff.cancel()  # KeyboardInterrupt cancels the job.
             raise
-        try:
-            return future.result()
-        finally:
-            future.cancel()  # KeyboardInterrupt cancels the job.
 
     def close(self) -> None:
         """Closes the client, and ends the thread."""
@@ -78,14 +123,18 @@ class _Runner:
         if self._thread.is_current():
             raise RuntimeError("an async handler cannot call its blocking client; use a blocking handler")
 
-    def _start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-        if os.getpid() != self.pid:
-            raise RuntimeError("the job belongs to the parent process; submit another job after the fork")
-        self._check_thread()
-        with self._lock:
-            if self._closed:
-                raise RuntimeError("the client is closed")
-            return asyncio.run_coroutine_threadsafe(coroutine, self._thread.loop)
+    def _start(self, handoff: _Handoff[T], coroutine: Coroutine[Any, Any, T]) -> None:
+        try:
+            if os.getpid() != self.pid:
+                raise RuntimeError("the job belongs to the parent process; submit another job after the fork")
+            self._check_thread()
+            with self._lock:
+                if self._closed:
+                    raise RuntimeError("the client is closed")
+                handoff.start(coroutine)
+        except RuntimeError:
+            coroutine.close()
+            raise
 
 
 class BlockingClient:

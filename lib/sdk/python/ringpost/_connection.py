@@ -11,11 +11,10 @@ import secrets
 import time
 from collections.abc import Callable
 
-from nats.aio.msg import Msg
-
 from ._backoff import PAUSE_MAX_S, RESUME_PAUSE_MAX_S, Backoff
 from ._dialer import Dialer, DialError, Socket, log
 from ._protocol import JobError, client_error, header_bytes
+from ._wire import Message, Wire
 
 # The period of Session.tick().
 TICK_S = 0.2
@@ -63,7 +62,7 @@ class Session(abc.ABC):
         """Sends whatever the node may have missed."""
 
     @abc.abstractmethod
-    def on_event(self, words: list[str], message: Msg) -> None:
+    def on_event(self, words: list[str], message: Message) -> None:
         """Handles an event. `words` has the tokens of the subject, so the verb is words[3]."""
 
     @abc.abstractmethod
@@ -82,7 +81,7 @@ class Session(abc.ABC):
 class Connection:
     """Reconnects until close(). All methods run on the event loop.
 
-    send() never waits, so the sessions are plain state machines. One task passes the messages to nats-py.
+    send() never waits, so the sessions are plain state machines. The messages of one loop iteration share a write.
     """
 
     def __init__(self, dialer: Dialer, socket: Socket | None) -> None:
@@ -91,16 +90,17 @@ class Connection:
         self.max_payload = socket.max_payload if socket else 0
         self._dialer = dialer
         self._socket: Socket | None = None
+        self._wire: Wire | None = None
         # The connection to a better node, while the client leaves a node without a leader.
         self._successor: Socket | None = None
         self._sessions: list[Session] = []
         self._numbered: dict[str, Session] = {}
         self._last_number = 0
         self._inbox = f"_INBOX.{secrets.token_hex(12)}."
-        self._requests: dict[str, asyncio.Future[Msg | None]] = {}
-        self._outbox: collections.deque[tuple[str, bytes, str, dict[str, str] | None]] = collections.deque()
-        self._deferred: list[Callable[[], None]] = []
-        self._has_output = asyncio.Event()
+        self._requests: dict[str, asyncio.Future[Message | None]] = {}
+        self._deferred: collections.deque[Callable[[], None]] = collections.deque()
+        # A call of _write() is certain to follow.
+        self._is_write_due = False
         # The calls of wait_for_node(), in their order.
         self._waiters: dict[asyncio.Future[None], None] = {}
         self.is_closed = False
@@ -137,13 +137,14 @@ class Connection:
 
     def send(self, subject: str, payload: bytes = b"", reply: str = "", headers: dict[str, str] | None = None) -> None:
         """Queues a message for the current connection. The message is lost with that connection."""
-        self._outbox.append((subject, payload, reply, headers))
-        self._has_output.set()
+        if self._wire:
+            self._wire.queue(subject, payload, reply, headers)
+            self._write_soon()
 
     def defer(self, callback: Callable[[], None]) -> None:
-        """Calls `callback` before the next write, so that a sender can combine what it has until then."""
+        """Calls `callback` before the next write, and after the other messages of the current read."""
         self._deferred.append(callback)
-        self._has_output.set()
+        self._write_soon()
 
     def size_error(self, data: bytes, headers: dict[str, str]) -> JobError | None:
         """Returns the error for a message for which the node would close the connection."""
@@ -175,11 +176,11 @@ class Connection:
             return client_error(*self._failure)
         return client_error("UNAVAILABLE", "no node was reachable, so the message was not sent")
 
-    async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg | None:
+    async def exchange(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Message | None:
         """Sends a request on the current connection. Returns None if that connection or the time ends before the reply."""
         self._last_number += 1
         inbox = f"{self._inbox}{self._last_number}"
-        future: asyncio.Future[Msg | None] = self.loop.create_future()
+        future: asyncio.Future[Message | None] = self.loop.create_future()
         self._requests[inbox] = future
         self.send(subject, data, inbox, headers or None)
         timer = self.loop.call_later(deadline - time.monotonic(), self._resolve, inbox, None)
@@ -189,7 +190,7 @@ class Connection:
             timer.cancel()
             self._requests.pop(inbox, None)
 
-    async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg:
+    async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Message:
         """Sends a request once, to a node that is not draining, and returns the reply. Raises JobError."""
         if not await self.wait_for_node(deadline):
             raise self.unreachable_error()
@@ -220,9 +221,10 @@ class Connection:
                 await self._successor.discard()
 
     async def _flush(self, socket: Socket) -> None:
-        await self._write_queued(socket)
-        # nats-py writes a PING ahead of buffered messages, so only the second PONG covers those messages.
-        await socket.flush()
+        self._write()
+        if self._wire:
+            # The PING has to follow all messages.
+            self._wire.write(despite_congestion=True)
         await socket.flush()
 
     async def _run(self, first: Socket | None) -> None:
@@ -277,22 +279,25 @@ class Connection:
         self._socket = socket
         self._failure = None
         self.max_payload = socket.max_payload
-        self._outbox.clear()
+        self._wire = socket.open_wire(self._on_messages)
+        if self._wire:
+            self._wire.subscribe("$RP.E.>", f"{self._inbox}*")
+        else:
+            socket.abandon()
         for session in self._sessions:
             self.attach(session)
         self._wake_waiters()
-        writer = self.loop.create_task(self._write(socket))
         mover = self.loop.create_task(self._move(socket))
         try:
             await asyncio.wait([socket.lost])
         finally:
             socket.abandon()
             self._socket = None
+            self._wire = None
             for session in self._sessions:
                 self._give_up(session)
             for inbox in list(self._requests):
                 self._resolve(inbox, None)
-            writer.cancel()
             mover.cancel()
             # Closing can take a second, which must not delay the next connection.
             for task in mover, self.loop.create_task(socket.discard()):
@@ -314,27 +319,33 @@ class Connection:
             await asyncio.wait(self._requests.values(), timeout=_MOVE_S)
         socket.abandon()
 
-    async def _write(self, socket: Socket) -> None:
+    def _write_soon(self) -> None:
+        if not self._is_write_due:
+            self._is_write_due = True
+            self.loop.call_soon(self._write)
+
+    def _write(self) -> None:
         try:
-            await socket.subscribe("$RP.E.>", cb=self._on_event, pending_msgs_limit=0, pending_bytes_limit=0)
-            await socket.subscribe(f"{self._inbox}*", cb=self._on_reply, pending_msgs_limit=0, pending_bytes_limit=0)
-            # nats-py can swallow the cancellation of this task, so the loop also has a condition.
-            while not socket.lost.done():
-                await self._has_output.wait()
-                self._has_output.clear()
-                await self._write_queued(socket)
-        except Exception as error:
-            log.info("cannot write to %s:%d: %r", *socket.address, error)
-            socket.abandon()
+            while self._deferred:
+                self._deferred.popleft()()
+        finally:
+            self._is_write_due = False
+        if self._wire:
+            self._wire.write()
 
-    async def _write_queued(self, socket: Socket) -> None:
-        deferred, self._deferred = self._deferred, []
-        for callback in deferred:
-            callback()
-        while self._outbox and not socket.lost.done():
-            await socket.publish(*self._outbox.popleft())
+    def _on_messages(self, messages: list[Message]) -> None:
+        """Handles the messages of one read, and writes the answers at once."""
+        self._is_write_due = True
+        try:
+            for message in messages:
+                if message.subject.startswith(self._inbox):
+                    self._resolve(message.subject, message)
+                else:
+                    self._on_event(message)
+        finally:
+            self._write()
 
-    async def _on_event(self, message: Msg) -> None:
+    def _on_event(self, message: Message) -> None:
         words = message.subject.split(".")
         session = self._numbered.get(words[2])
         if session is None:
@@ -353,10 +364,7 @@ class Connection:
         else:
             session.on_event(words, message)
 
-    async def _on_reply(self, message: Msg) -> None:
-        self._resolve(message.subject, message)
-
-    def _resolve(self, inbox: str, reply: Msg | None) -> None:
+    def _resolve(self, inbox: str, reply: Message | None) -> None:
         future = self._requests.pop(inbox, None)
         if future and not future.done():
             future.set_result(reply)

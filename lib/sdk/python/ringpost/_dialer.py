@@ -25,6 +25,7 @@ from nats.errors import SecureConnWantedError, StaleConnectionError
 
 from ._backoff import Backoff, probe_pauses
 from ._probe import Address, find_leader, is_ip, look_up
+from ._wire import Message, Wire
 
 log = logging.getLogger("ringpost")
 
@@ -97,6 +98,13 @@ class Socket(Nats):
             return -1
         return int(writer.get_extra_info("socket").fileno())
 
+    def open_wire(self, on_messages: Callable[[list[Message]], None]) -> Wire | None:
+        """Returns the carrier of the connection's messages, or None if the connection has ended."""
+        writer = getattr(self._transport, "_io_writer", None)
+        if writer is None or writer.transport.is_closing():
+            return None
+        return Wire(writer.transport, on_messages, self._fail)
+
     def abandon(self) -> None:
         """Marks the connection as ended."""
         if not self.lost.done():
@@ -139,6 +147,9 @@ class Socket(Nats):
     async def _on_error(self, error: Exception) -> None:
         if not self.is_connected and not self.is_closed:
             raise error  # Otherwise nats-py repeats the attempt to connect.
+        self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
         log.info("the connection to %s:%d has failed: %r", *self.address, error)
         self.abandon()
 

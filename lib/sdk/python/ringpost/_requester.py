@@ -8,10 +8,9 @@ import secrets
 import time
 from collections.abc import AsyncIterator
 
-from nats.aio.msg import Msg
-
 from ._connection import Connection, Session
 from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, JobError, client_error, split_chunks
+from ._wire import Message
 
 # How long a job without a timeout waits for a node. The value is the default of the policy job_ttl_ms.
 _UNREACHABLE_S = 30
@@ -191,7 +190,7 @@ class Requester(Session):
             elif call.paused is not None:
                 self.command(f"{'pause' if call.paused else 'continue'}.{call.number}")
 
-    def on_event(self, words: list[str], message: Msg) -> None:
+    def on_event(self, words: list[str], message: Message) -> None:
         verb = words[3]
         if verb == "mark":
             self.command(f"mark.{words[4]}")

@@ -7,11 +7,10 @@ import time
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 
-from nats.aio.msg import Msg
-
 from ._backoff import Backoff
 from ._connection import Connection
 from ._protocol import JobError, TaskFailed, check_seconds, check_timeout, client_error, escape, reply_error
+from ._wire import Message
 
 # The waits of the successive requests for one result. The node keeps a request even if its caller is cancelled, so a
 # request is long only when its caller has shown patience.
@@ -106,7 +105,7 @@ class Task:
     async def _submit(self, data: bytes, headers: dict[str, str], timeout: float) -> None:
         await self._repeat("SUBMIT", data, headers, timeout, _TRANSIENT)
 
-    async def _wait_once(self, connection: Connection, wait_s: float) -> Msg:
+    async def _wait_once(self, connection: Connection, wait_s: float) -> Message:
         """Returns the reply about a task that has succeeded or has not finished. Raises JobError otherwise."""
         wait_s = max(0, wait_s)
         headers = {"Ringpost-Timeout-Ms": str(math.ceil(wait_s * 1000))}
@@ -123,7 +122,7 @@ class Task:
         raise self._refusal(error)
 
     async def _repeat(self, verb: str, data: bytes, headers: dict[str, str], timeout: float,
-                      transient: tuple[str, ...]) -> Msg:
+                      transient: tuple[str, ...]) -> Message:
         """Sends a request until it succeeds, fails with a code that is not in `transient`, or has no time left."""
         deadline = time.monotonic() + check_timeout(timeout)
         connection = self._connection()
@@ -154,7 +153,7 @@ class Task:
             raise self._refusal(connection.unreachable_error())
 
     async def _exchange(self, connection: Connection, verb: str, data: bytes, headers: dict[str, str],
-                        deadline: float) -> Msg:
+                        deadline: float) -> Message:
         if error := connection.size_error(data, headers):
             raise self._refusal(error)
         reply = await connection.exchange(f"$RP.TASK.{verb}.{escape(self.queue)}", data, headers, deadline)
@@ -178,7 +177,7 @@ class Task:
         failure.task_id = self.id
         return failure
 
-    def _status_of(self, reply: Msg) -> TaskStatus:
+    def _status_of(self, reply: Message) -> TaskStatus:
         fields = json.loads(reply.data)
         error = fields.get("error")
         failure = self._failure(error["code"], error.get("reason", "")) if error else None
@@ -198,5 +197,5 @@ class _Outage:
         await asyncio.sleep(min(self._backoff.next(now - self._began_at), deadline - now))
 
 
-def _state_of(reply: Msg) -> str:
+def _state_of(reply: Message) -> str:
     return (reply.headers or {}).get("Ringpost-Task-State", "")

@@ -20,8 +20,6 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, NoReturn, TypeGuard
 
-from nats.aio.msg import Msg
-
 from ._backoff import retry_delay
 from ._connection import Connection, Session
 from ._dialer import log
@@ -29,6 +27,7 @@ from ._protocol import (WINDOW_BYTES, WINDOW_CHUNKS, Bytes, Fail, JobError, Reje
                         escape, join_chunks)
 from ._slots import Slots
 from ._stalls import Stalls
+from ._wire import Message
 
 # The ability that stands for the commands `slots`, `return`, `reject` and `fault`.
 _EXACT_SLOTS = "exact_slots"
@@ -122,7 +121,7 @@ class ResultTooLarge(Fail):
 
 
 class Raised(NamedTuple):
-    """The exception of a blocking handler. An asyncio future cannot carry every exception, so this is a result."""
+    """The exception of a blocking handler, as the result of its thread."""
 
     error: BaseException
 
@@ -161,8 +160,6 @@ class Response:
     # The stall during which the job may have ended, or 0. The handler starts only after a confirmation.
     stall = 0
     task: asyncio.Task[None] | None = None
-    # The call of a blocking handler, until the task has taken the result.
-    thread: concurrent.futures.Future[Any] | None = None
 
     def __init__(self, session: "Worker", delivery: str, event: int, job: Job, max_bytes: int | None) -> None:
         """`max_bytes` is the size limit of a task's result, and None for a job or a plain message."""
@@ -211,14 +208,31 @@ class Response:
     async def wait_for_credit(self) -> None:
         """Waits until the unconfirmed chunks fit into the window."""
         while self.unconfirmed_bytes > WINDOW_BYTES or len(self.chunks) > WINDOW_CHUNKS:
-            await self._wait_for_confirmation()
+            await self._next_confirmation()
 
-    async def verify(self) -> None:
-        """Waits until the node has confirmed that the job still runs. Otherwise the node revokes the job."""
+    def verify(self) -> asyncio.Future[None]:
+        """Returns a future for the node's confirmation that the job still runs. Otherwise the node revokes the job."""
         self.session.command(f"sync.{self.id}.0.0")
-        await self._wait_for_confirmation()
+        return self._next_confirmation()
 
-    async def succeed(self, result: object) -> None:
+    def needs_no_wait(self, result: object) -> bool:
+        """Returns true if succeed() can take a handler's result as it is."""
+        return result is None or (type(result) is bytes and len(result) <= self.session.message_bytes)
+
+    async def succeed_in_pieces(self, result: object) -> None:
+        """Works as succeed() for a result of any size."""
+        if self.job.key is None and result is not None:
+            data = check_bytes("a chunk or result of the handler", result)
+            start = 0
+            while len(data) - start > self.session.message_bytes:
+                end = start + min(_PIECE_BYTES, self.session.message_bytes)
+                self.add(data[start:end])
+                await self.wait_for_credit()
+                start = end
+            result = data[start:]
+        self.succeed(result)
+
+    def succeed(self, result: object) -> None:
         """Ends the job or task with the handler's result, or acks the message."""
         if self.is_task:
             self._join(b"" if result is None else result)
@@ -227,14 +241,7 @@ class Response:
         if self.job.key is not None:
             self._end(Command(f"ack.{self.id}"))
             return
-        data = b"" if result is None else check_bytes("a chunk or result of the handler", result)
-        start = 0
-        while len(data) - start > self.session.message_bytes:
-            end = start + min(_PIECE_BYTES, self.session.message_bytes)
-            self.add(data[start:end])
-            await self.wait_for_credit()
-            start = end
-        self.add(data[start:])
+        self.add(b"" if result is None else result)
         self.final = True
 
     def fail(self, error: BaseException) -> None:
@@ -326,9 +333,9 @@ class Response:
         if self.session.has_tasks and not (self.has_ended or self.job.cancelled):
             self.session.command(f"progress.{self.id}")
 
-    async def _wait_for_confirmation(self) -> None:
+    def _next_confirmation(self) -> asyncio.Future[None]:
         self.credit = self.session.connection.loop.create_future()
-        await self.credit
+        return self.credit
 
     def _end(self, outcome: Command) -> None:
         self.outcome = outcome
@@ -389,7 +396,7 @@ class State(enum.Enum):
 class Worker(Session):
     """One call of Client.work().
 
-    A delivery takes a slot from its arrival until its task and its thread have both ended, even if the node has revoked
+    A delivery takes a slot from its arrival until its thread and its task have ended, even if the node has revoked
     the delivery long before. A delivery that finds no free slot is returned. A node of version 0.3 cannot take a
     delivery back, so the delivery then waits here.
     """
@@ -479,7 +486,7 @@ class Worker(Session):
                 response.give_back()
             self._waiting.clear()
 
-    def on_event(self, words: list[str], message: Msg) -> None:
+    def on_event(self, words: list[str], message: Message) -> None:
         verb = words[3]
         if verb in ("job", "task", "message"):
             event = int(words[5])
@@ -630,7 +637,36 @@ class Worker(Session):
         self._running.add(response)
         if response.job.key is not None:
             response.job._request_report = functools.partial(self._call_on_loop, response.report_progress)
-        task = response.task = self._context.run(self.connection.loop.create_task, self._handle(response))
+        if response.stall:
+            response.verify().add_done_callback(lambda _: self._begin(response))
+        else:
+            # The same read may still revoke the delivery.
+            self.connection.defer(functools.partial(self._begin, response))
+
+    def _begin(self, response: Response) -> None:
+        if response.job.cancelled:
+            self._free_slot(response)
+            return
+        self._stalls.clear(response.stall)
+        if self._blocking:
+            self._start_thread(response)
+        else:
+            self._start_task(response, self._call_handler)
+
+    def _start_thread(self, response: Response) -> None:
+        try:
+            thread = self._threads.submit(self._context.copy().run, self._run_thread, response)
+        except RuntimeError as error:
+            # Every further job would fail too. This job has not started, and returns to the queue when the worker leaves.
+            self._drop(response.id)
+            self._stop_with(RuntimeError(f"cannot start a thread for the handler of queue {self._queue}: {error}; "
+                                         "keep the main thread alive while work() runs, or use fewer slots"))
+            self._free_slot(response)
+        else:
+            thread.add_done_callback(functools.partial(self._call_on_loop, self._on_thread_end, response))
+
+    def _start_task(self, response: Response, get_result: Callable[[Job], Any]) -> None:
+        task = response.task = self._context.run(self.connection.loop.create_task, self._handle(response, get_result))
         self._tasks.add(task)
         task.add_done_callback(functools.partial(self._on_task_end, response))
 
@@ -651,17 +687,28 @@ class Worker(Session):
 
     def _on_task_end(self, response: Response, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        if response.thread:
-            # A cancellation ends the task, but cannot end a thread.
-            response.thread.add_done_callback(functools.partial(self._call_on_loop, self._on_thread_end, response))
-        else:
-            self._free_slot(response)
+        self._free_slot(response)
 
     def _on_thread_end(self, response: Response, thread: concurrent.futures.Future[Any]) -> None:
         result = None if thread.cancelled() else thread.result()
         if isinstance(result, Raised):
             self._on_failure(response, result.error)
+        elif response.job.cancelled:
+            pass
+        elif response.needs_no_wait(result):
+            self._succeed_now(response, result)
+        else:
+            self._start_task(response, lambda _: result)
+            return
         self._free_slot(response)
+
+    def _succeed_now(self, response: Response, result: object) -> None:
+        # If the handler has lowered the slots, the node must know that before the result frees a slot.
+        self._follow_slots()
+        try:
+            response.succeed(result)
+        except ResultTooLarge as error:
+            self._on_failure(response, error)
 
     def _free_slot(self, response: Response) -> None:
         self._running.remove(response)
@@ -671,20 +718,14 @@ class Worker(Session):
             self._report_soon()
         self._start_waiting()
 
-    async def _handle(self, response: Response) -> None:
+    def _call_handler(self, job: Job) -> Any:
+        if job.time_left == 0:
+            raise JobError("DEADLINE_EXCEEDED", "the deadline passed before the handler could start")
+        return self._handler(job)
+
+    async def _handle(self, response: Response, get_result: Callable[[Job], Any]) -> None:
         try:
-            if response.stall:
-                await response.verify()
-                self._stalls.clear(response.stall)
-            if response.job.time_left == 0:
-                raise JobError("DEADLINE_EXCEEDED", "the deadline passed before the handler could start")
-            if self._blocking:
-                result = await self._call_in_thread(response)
-            else:
-                result = self._handler(response.job)
-            if isinstance(result, Raised):
-                self._on_failure(response, result.error)
-                return
+            result = get_result(response.job)
             if inspect.isawaitable(result):
                 result = await result
             if hasattr(result, "__aiter__"):
@@ -693,7 +734,7 @@ class Worker(Session):
             self._exit_if_forked(None)
             # If the handler has lowered the slots, the node must know that before the result frees a slot.
             self._follow_slots()
-            await response.succeed(result)
+            await response.succeed_in_pieces(result)
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -730,26 +771,12 @@ class Worker(Session):
                 if response.add(chunk):
                     await response.wait_for_credit()
                 elif time.monotonic() >= slice_end:
-                    # The generator may never await. A chunk takes two iterations of the loop to reach the socket.
-                    await asyncio.sleep(0)
+                    # The generator may never await. A chunk reaches the socket in the next iteration of the loop.
                     await asyncio.sleep(0)
                     slice_end = time.monotonic() + _SLICE_S
         finally:
             if hasattr(chunks, "aclose"):
                 await chunks.aclose()
-
-    async def _call_in_thread(self, response: Response) -> Any:
-        try:
-            response.thread = self._threads.submit(contextvars.copy_context().run, self._run_thread, response)
-        except RuntimeError as error:
-            # Every further job would fail too. This job has not started, and returns to the queue when the worker leaves.
-            self._drop(response.id)
-            self._stop_with(RuntimeError(f"cannot start a thread for the handler of queue {self._queue}: {error}; "
-                                         "keep the main thread alive while work() runs, or use fewer slots"))
-            raise asyncio.CancelledError from error
-        result = await asyncio.wrap_future(response.thread)
-        response.thread = None
-        return result
 
     def _run_thread(self, response: Response) -> Any:
         """Returns the handler's result, or Raised. Runs in a thread of the pool."""
@@ -769,7 +796,7 @@ class Worker(Session):
             if response.add(chunk):
                 await response.wait_for_credit()
 
-        result = self._handler(response.job)
+        result = self._call_handler(response.job)
         if not isinstance(result, Iterator):
             return result
         try:
@@ -787,7 +814,7 @@ class Worker(Session):
                 result.close()
 
 
-def _job_of(words: list[str], message: Msg) -> Job:
+def _job_of(words: list[str], message: Message) -> Job:
     """Returns what the event `job`, `task` or `message` delivers."""
     verb, delivery, _, attempt, *rest = words[3:]
     if verb != "job":
