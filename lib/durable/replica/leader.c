@@ -33,6 +33,7 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/log/dedup.h>
 #include <queue/schedule/backlog.h>
+#include <queue/schedule/marks.h>
 #include <queue/schedule/reservation.h>
 
 /* A handover waits for the open commands for at most this long. */
@@ -415,7 +416,7 @@ static void quiesce(struct durable_queue *dq)
 {
 	struct leader *leader = dq->leader;
 	struct state *s = leader->state;
-	bool is_busy = s->call_count > 0 || s->clearing;
+	bool is_busy;
 
 	/* The first call starts the time limit for the open commands. */
 	if (s->phase == PHASE_SERVING)
@@ -424,6 +425,9 @@ static void quiesce(struct durable_queue *dq)
 	/* The delivery state has no place for the messages of a closed consumer. */
 	if (state_has_leavers(s))
 		return;
+	/* The freeze would record the recent deliveries regardless of the work budget. */
+	marks_step(s);
+	is_busy = s->call_count > 0 || s->clearing || !rp_list_empty(&s->backlog.unrecorded);
 	if (is_busy && !is_due(dq, leader->quiesce_ns)) {
 		wake_at(dq, leader->quiesce_ns);
 		return;

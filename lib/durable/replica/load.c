@@ -181,6 +181,11 @@ void load_step(struct durable_queue *dq)
 	struct leader *leader = dq->leader;
 	bool is_complete;
 
+	/* An earlier state has yet to store its waits in the log, which takes some steps. */
+	if (dq->copy->logs[SPACE_MESSAGES]->former_owner) {
+		wake_now(dq);
+		return;
+	}
 	if (leader->service == SERVICE_WAITING && may_load(dq))
 		create_state(dq);
 	/* The new changes ask for the next step. */

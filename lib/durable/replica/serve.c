@@ -523,7 +523,6 @@ static void free_state(struct durable_queue *dq)
 	if (!s)
 		return;
 	s->journal = NULL;
-	marks_detach(s);
 	transfer_dismantle(s);
 	dq->copy->logs[SPACE_MESSAGES] = &dq->copy->own_logs[SPACE_MESSAGES];
 	/* The copy compacts the log itself again. */

@@ -21,6 +21,7 @@
 #include <queue/schedule/group_depth.h>
 #include <queue/schedule/affinity_index.h>
 #include <queue/schedule/share.h>
+#include <queue/schedule/marks.h>
 #include <queue/schedule/match.h>
 #include <queue/schedule/requeue.h>
 
@@ -108,7 +109,9 @@ bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 
 	/* Each part refers to the later parts, which therefore wait until the part is gone. */
 	work_allow(s->qs);
-	is_done = consumers_fini(s);
+	is_done = marks_detach(s);
+	if (is_done)
+		is_done = consumers_fini(s);
 	if (is_done) {
 		calls_fini(s);
 		is_done = replies_free(s);

@@ -704,6 +704,7 @@ bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
 
 bool log_discard(struct log *log, struct memory *m, int64_t *work_left)
 {
+	log_forget_owner(log);
 	log->live = log->bytes = log->hint = 0;
 	while (log->count > 0) {
 		if (*work_left <= 0)
@@ -715,8 +716,16 @@ bool log_discard(struct log *log, struct memory *m, int64_t *work_left)
 	return true;
 }
 
+void log_forget_owner(struct log *log)
+{
+	if (log->former_owner)
+		*log->former_owner = NULL;
+	log->former_owner = NULL;
+}
+
 void log_free(struct log *log, struct memory *m)
 {
+	log_forget_owner(log);
 	for (uint32_t i = 0; i < log->count; i++)
 		segment_free(log, m, log->segments[i]);
 	places_free(log, m);

@@ -120,6 +120,12 @@ struct log {
 	uint32_t front;		 /**< The unused places before `segments`. */
 	uint32_t compacted : 31; /**< The segments that the pass of log_compact() has visited. */
 	uint32_t shrinkable : 1; /**< That pass has found a segment for the next pass. */
+	/**
+	 * Set while descriptors with `has_wait` still refer to the state of a dispatcher that has
+	 * ended. Points to that state's pointer to this log, which log_free() clears. Meanwhile the
+	 * struct must not move.
+	 */
+	struct log **former_owner;
 };
 
 /** The memory for each place in log.segments: the pointer, the first id and the unready flag. */
@@ -367,6 +373,9 @@ bool log_compact(struct log *log, struct memory *m, int64_t *work_left);
  * The log counts as empty from the first call on, and must not be searched until the last.
  */
 bool log_discard(struct log *log, struct memory *m, int64_t *work_left);
+
+/** Ends the link of `former_owner` on both sides, if the log has that link. */
+void log_forget_owner(struct log *log);
 
 /** Frees all segments and leaves the log empty. */
 void log_free(struct log *log, struct memory *m);

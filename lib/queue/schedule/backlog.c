@@ -1796,6 +1796,7 @@ void backlog_on_policy(struct state *s)
 
 void backlog_borrow(struct state *s, struct log *log)
 {
+	RP_ASSERT(!log->former_owner);
 	s->backlog.log = *log;
 	s->backlog.lender = log;
 	s->backlog.ready = log->live;
@@ -1806,6 +1807,8 @@ void backlog_borrow(struct state *s, struct log *log)
 
 void backlog_give_log(struct state *s, struct log *lender)
 {
+	/* The lender has no message that could refer to an earlier state. */
+	log_forget_owner(lender);
 	s->backlog.lender = lender;
 }
 
@@ -1916,7 +1919,13 @@ static void count_end_of_log(struct state *s, enum rp_queue_outcome outcome)
 void backlog_return_log(struct state *s)
 {
 	struct backlog *b = &s->backlog;
+	/* A queue of jobs can have millions of entries, none of which has a wait. */
+	bool has_plain_entries = !rp_list_empty(&b->entry_list) && b->job_count < b->log.live;
 
+	if (has_plain_entries || b->assigned > 0) {
+		b->returned = b->lender;
+		b->log.former_owner = &b->returned;
+	}
 	if (s->traced)
 		trace_end(s, 0, UINT64_MAX, RP_QUEUE_TRANSFERRED);
 	count_end_of_log(s, RP_QUEUE_TRANSFERRED);

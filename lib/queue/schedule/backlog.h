@@ -165,6 +165,8 @@ struct backlog {
 	uint64_t kept_bytes;	    /**< Their encoded size. */
 	struct vector expiries;	    /**< A heap of struct delay with the ends of the outcomes. */
 	struct log *lender;	    /**< Receives the log when the state ends, or is NULL. */
+	struct log *returned;	    /**< The lender, until marks_detach() has ended, or NULL. */
+	uint64_t detach_id;	    /**< The next message for marks_detach(). */
 };
 
 /**
@@ -199,7 +201,7 @@ bool backlog_visit_entries(struct state *s, uint64_t *id, void (*visit)(struct e
 
 /**
  * Gives a borrowed log back to lib/durable with its messages, which count as transferred. The state
- * may only be dismantled afterwards.
+ * may only be dismantled afterwards, which begins with marks_detach().
  */
 void backlog_return_log(struct state *s);
 

@@ -21,6 +21,8 @@
 #define RECORD_WORK 2
 #define RESTORE_ENTRY_WORK 8
 #define RESTORE_DESCS_PER_WORK 4
+#define DETACH_WORK 1
+#define DETACH_DESCS_PER_WORK 4
 
 /* ---- Computing marks ---- */
 
@@ -36,10 +38,13 @@ static union mark_wait retry_wait(enum wait_kind kind, uint64_t born_ns, uint64_
 /* Returns true if the next dispatcher has to count a delayed retry for a consumer group. */
 static bool retry_is_pending(const struct entry *e)
 {
+	const struct backlog *b = &e->owner->backlog;
+	const struct log *log = b->returned ? b->returned : &b->log;
+
 	if (e->seeks_group)
 		return true;
 	/* Without a limit, a group on disk does not keep track of its delayed messages. */
-	return entry_group(e) && (e->group->settings.pending_max || !e->owner->backlog.log.pager);
+	return entry_group(e) && (e->group->settings.pending_max || !log->pager);
 }
 
 static union mark_wait wait_of_entry(const struct entry *e, const struct log_ref *r)
@@ -164,8 +169,8 @@ static uint64_t record_left_ns(const struct state *s, const struct run *run)
 {
 	uint32_t waited_ms = (uint32_t)(s->qs->now_ns / RP_NS_PER_MS) - run->changed_ms;
 
-	/* The node may stop at any moment. */
-	if (s->qs->mode != RP_QUEUES_SERVING)
+	/* The node may stop at any moment, or the queue is about to be handed over. */
+	if (s->qs->mode != RP_QUEUES_SERVING || s->phase == PHASE_QUIESCING)
 		return 0;
 	return RECORD_DELAY_NS - RP_MIN(waited_ms * RP_NS_PER_MS, RECORD_DELAY_NS);
 }
@@ -195,35 +200,29 @@ void marks_flush(struct state *s)
 		run_record(first_unrecorded(s));
 }
 
-/* Calls `visit` for the runs of messages of all consumers, including the closed ones. */
-static void visit_runs(struct state *s, void (*visit)(struct run *run))
+static void make_runs_due(struct consumer *c)
 {
-	struct rp_list *n, *link;
+	struct rp_list *link;
 
-	rp_list_foreach (n, &s->consumers.all) {
-		rp_list_foreach (link, &rp_list_entry(n, struct consumer, link)->runs) {
-			if (run_has_messages(run_of(link)))
-				visit(run_of(link));
-		}
-	}
-	rp_list_foreach (n, &s->consumers.leaving) {
-		rp_list_foreach (link, &rp_list_entry(n, struct consumer, in_line)->runs) {
-			if (run_has_messages(run_of(link)))
-				visit(run_of(link));
-		}
-	}
-}
+	rp_list_foreach (link, &c->runs) {
+		struct run *run = run_of(link);
 
-static void run_make_due(struct run *run)
-{
-	run_plan_record(run);
-	run->changed_ms -= RECORD_DELAY_NS / RP_NS_PER_MS;
+		if (!run_has_messages(run))
+			continue;
+		run_plan_record(run);
+		run->changed_ms -= RECORD_DELAY_NS / RP_NS_PER_MS;
+	}
 }
 
 void marks_start(struct state *s)
 {
+	struct rp_list *n;
+
 	s->backlog.served_ns = s->qs->now_ns;
-	visit_runs(s, run_make_due);
+	rp_list_foreach (n, &s->consumers.all)
+		make_runs_due(rp_list_entry(n, struct consumer, link));
+	rp_list_foreach (n, &s->consumers.leaving)
+		make_runs_due(rp_list_entry(n, struct consumer, in_line));
 	queue_wake(s->qs, s->queue);
 }
 
@@ -324,32 +323,29 @@ bool marks_restore(struct state *s, uint64_t *id, bool has_handover)
 
 /* ---- Giving the log back ---- */
 
-static void message_detach(struct state *s, const struct log_ref *r)
+bool marks_detach(struct state *s)
 {
-	if (log_desc(r)->has_wait)
-		log_store_mark(&s->backlog.log, r, message_mark(r));
-}
-
-static void run_detach(struct run *run)
-{
+	struct log *log = s->backlog.returned;
 	struct log_ref r;
 
-	for (uint64_t id = run->first_id; run_seek(run, id, &r); id = log_id(&r) + 1)
-		message_detach(run->consumer->owner, &r);
-}
+	if (!log)
+		return true;
+	for (bool more = log_seek(log, s->backlog.detach_id, &r); more; more = log_next(log, &r)) {
+		const struct log_desc *desc = log_desc(&r);
 
-void marks_detach(struct state *s)
-{
-	struct rp_list *n;
-
-	visit_runs(s, run_detach);
-	/* A queue of jobs can have millions of entries, none of which has a wait. */
-	if (s->backlog.job_count == s->backlog.log.live)
-		return;
-	rp_list_foreach (n, &s->backlog.entry_list) {
-		const struct entry *e = rp_list_entry(n, struct entry, all);
-		struct log_ref r = entry_ref(e);
-
-		message_detach(s, &r);
+		if (!work_is_left(s->qs)) {
+			s->backlog.detach_id = log_id(&r);
+			return false;
+		}
+		if (r.index % DETACH_DESCS_PER_WORK == 0)
+			work_spend(s->qs, 1);
+		if (!r.segment->is_marked) {
+			r.index = r.segment->count - 1;
+		} else if (desc->has_wait && desc->state != DESC_READY) {
+			log_store_mark(log, &r, message_mark(&r));
+			work_spend(s->qs, DETACH_WORK);
+		}
 	}
+	log_forget_owner(log);
+	return true;
 }

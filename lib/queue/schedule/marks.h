@@ -56,5 +56,10 @@ void marks_start(struct state *s);
  */
 bool marks_restore(struct state *s, uint64_t *id, bool has_handover);
 
-/** Stores the waits in the descriptors. backlog_return_log() must follow at once. */
-void marks_detach(struct state *s);
+/**
+ * Stores the waits in the descriptors of a log that backlog_return_log() has given back. Until the
+ * end of that walk, message_mark() reads the state's entries and runs, which must stay unchanged.
+ *
+ * @return False if the work budget has run out first.
+ */
+bool marks_detach(struct state *s);

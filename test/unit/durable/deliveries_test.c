@@ -19,6 +19,9 @@
 #define CHECKPOINT_NS (62 * SEC)
 #define FAILOVER_NS (DEAD_AFTER_NS + SEC)
 #define ACK_TIMEOUT ";ack_timeout_ms=100000"
+/* With a work budget of SMALL_WORK_MAX, a walk over this many messages takes several steps. */
+#define MANY 400
+#define SMALL_WORK_MAX 64
 
 /* The first byte of a worker's uuid, which is also the handle of its subscription. */
 enum { FIRST = 1, SECOND, WORKER_END };
@@ -291,6 +294,33 @@ static void a_dispatcher_that_resigns_keeps_the_waits(void **state)
 	assert_int_equal(workers[FIRST].deliveries, 1);
 }
 
+static void a_dispatcher_that_resigns_stores_many_waits_in_steps(void **state)
+{
+	unsigned dispatcher;
+
+	start_with(NODES, RP_QUEUE_DISK);
+	c->work_max = SMALL_WORK_MAX;
+	restart_all();
+	dispatcher = persist_dispatcher("q");
+	/* A retry keeps its entry while a consumer group counts the message. */
+	subscribe(FIRST, dispatcher, ";group=g;pending_max=1000000;ack_timeout_ms=1000000");
+	for (unsigned i = 0; i < MANY; i++) {
+		retry(HOUR);
+		put();
+		run(10 * MS);
+	}
+	run(SEC);
+	cluster_crash(c, (dispatcher + 1) % NODES);
+	cluster_crash(c, (dispatcher + 2) % NODES);
+	cluster_publish(c, dispatcher, "q", &(struct rp_message){.key = text("k")}, NULL, NULL);
+	run(CHECKPOINT_NS);
+	start_all();
+	run(20 * SEC);
+	assert_int_equal(info().delayed, MANY);
+	assert_int_equal(info().unacked, info().depth - MANY);
+	assert_int_equal(workers[FIRST].deliveries, 1);
+}
+
 /* ---- Deliveries ---- */
 
 static void a_quick_ack_writes_no_mark(void **state)
@@ -487,6 +517,7 @@ int main(int argc, char **argv)
 		TEST(failures_count_across_restarts),
 		TEST(a_conversion_keeps_a_retry_and_a_delivery),
 		TEST(a_dispatcher_that_resigns_keeps_the_waits),
+		TEST(a_dispatcher_that_resigns_stores_many_waits_in_steps),
 		TEST(a_quick_ack_writes_no_mark),
 		TEST(a_last_delivery_is_not_repeated_after_a_crash),
 		TEST(an_ack_deadline_survives_with_its_progress),
