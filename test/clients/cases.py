@@ -12,7 +12,7 @@ import time
 import traceback
 import uuid
 
-# (case, its description in docs/reference/etcd-compatibility.md)
+# (case, its description in test/clients/etcd-libraries.md)
 CASES = [
     ("put_get", "KV Put, Range"),
     ("range", "KV Range: prefix, order, limit, count, revision"),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs an etcd client library against ringpostd and a real etcd, and keeps the tables of the compatibility page.
+"""Runs an etcd client library against ringpostd and a real etcd, and keeps the tables of etcd-libraries.md.
 
 Each client program runs the cases of cases.py against both servers. A case passes if it succeeds with ringpostd and
 gives the same result as with etcd. The queue cases run against ringpostd only. ringpostd's /metrics show whether the
@@ -23,7 +23,7 @@ from harness.ports import free_port
 from harness.standalone import Etcd, Ringpostd
 
 RUN_S = 400
-PAGE = build.ROOT / "docs/reference/etcd-compatibility.md"
+PAGE = build.ROOT / "test/clients/etcd-libraries.md"
 BEGIN, END = "<!-- begin clients: ninja clients-page writes this -->", "<!-- end clients -->"
 CALLS_BEGIN, CALLS_END = "<!-- begin client calls: ninja clients-page writes this -->", "<!-- end client calls -->"
 CALLS = [calls.short(c) for c in calls.calls(build.ROOT, calls.ETCD)]

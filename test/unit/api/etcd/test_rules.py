@@ -90,7 +90,7 @@ def test_calls():
 
 
 def test_calls_of_the_client_matrix():
-    rows = rows_of("docs/reference/etcd-compatibility.md", "client calls")
+    rows = rows_of("test/clients/etcd-libraries.md", "client calls")
     assert [row[0].strip("`") for row in rows] == [short(call) for call in calls(ROOT, ETCD)]
 
 
