@@ -46,6 +46,7 @@ static enum rp_qstatus await_space(struct durable_queue *dq)
 {
 	uint64_t pause_ns = RP_MAX(waited_ns(dq) / RETRY_DIVISOR, RETRY_NS_MIN);
 
+	dq->leader->last_wait_ns = now_of(dq);
 	/* The queue's acks wait behind the publish, and must get through. */
 	if (waited_ns(dq) >= dead_after_of(dq))
 		return RP_Q_QUEUE_BUFFERS;
@@ -110,6 +111,10 @@ enum rp_qstatus backpressure_admit(
 	/* The repetition of a confirmed publish adds nothing. */
 	if (bytes == 0)
 		return RP_Q_OK;
+	/* The publishes that waited long ago have gone, and must not shorten the wait of this one.
+	 */
+	if (is_due(dq, leader->last_wait_ns + dead_after_of(dq)))
+		leader->waiting_ns = RP_NEVER;
 	/* The queue's own publishes and acks since the last step count too. */
 	account_update(dq->copy);
 	set_uncommitted(

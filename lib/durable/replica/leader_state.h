@@ -122,7 +122,8 @@ struct leader {
 	uint32_t change_weight; /**< The last publish's ratio of memory to bytes, or 0. */
 	/** The bytes that the slowest required copy lacked at the last step. */
 	uint64_t uncommitted_bytes;
-	uint64_t waiting_ns; /**< The time since which publishes wait for space, or RP_NEVER. */
+	uint64_t waiting_ns;   /**< The time since which publishes wait for space, or RP_NEVER. */
+	uint64_t last_wait_ns; /**< The last time at which a publish found no space. */
 	bool has_follower_behind;
 	bool is_proposing;		/**< `proposal` may still replace the record. */
 	struct rp_queue_storage wanted; /**< The last result of record_wanted(). */

@@ -1439,6 +1439,37 @@ static void a_refill_waits_for_a_congested_stream(void **state)
 	assert_in_range(most_bytes, 1, 3u << 20);
 }
 
+/* Puts a message on "q" while another queue of the tenant fills the window on a slow disk. */
+static enum rp_qstatus put_behind(const char *other, uint64_t disk_latency_ns)
+{
+	static const uint8_t value[600u << 10];
+
+	persist.nodes[0].disk_latency_ns = disk_latency_ns;
+	cluster_publish(c, 0, other,
+		&(struct rp_message){.key = text("k"), .value = {value, sizeof(value)}}, NULL,
+		NULL);
+	cluster_run(c, MS);
+	return put_to(0, "q");
+}
+
+static void an_old_timeout_does_not_keep_a_put_from_waiting(void **state)
+{
+	char other[] = "qa";
+
+	prepare(1, RP_QUEUE_DISK);
+	c->quota_prefix = "q";
+	c->quota_bytes = 4u << 20;
+	start_all();
+	while (cluster_engine(c, 0, other) != cluster_engine(c, 0, "q"))
+		other[1]++;
+	put_many(0, 1);
+	assert_int_equal(put_to(0, other), RP_Q_OK);
+	assert_int_equal(put_behind(other, 30 * SEC), RP_Q_QUEUE_BUFFERS);
+	persist.nodes[0].disk_latency_ns = PERSIST_DISK_LATENCY_NS;
+	cluster_run(c, 60 * SEC);
+	assert_int_equal(put_behind(other, 100 * MS), RP_Q_OK);
+}
+
 static void a_refusal_names_what_a_follower_lacks(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2346,6 +2377,7 @@ int main(int argc, char **argv)
 		TEST(a_replaced_dispatcher_confirms_no_ack),
 		TEST(the_sequence_continues_after_takeovers),
 		TEST(a_refill_waits_for_a_congested_stream),
+		TEST(an_old_timeout_does_not_keep_a_put_from_waiting),
 		TEST(a_refusal_names_what_a_follower_lacks),
 		TEST(a_start_reads_no_message),
 		TEST(a_consumer_gets_a_damaged_message_from_another_copy),
