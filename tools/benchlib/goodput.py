@@ -5,7 +5,7 @@
   cubic    the same with links.congestion: cubic
   kernel   Ringpost's sender against the kernel's sender, in real time; needs root and an idle machine
 
-The whole of each matrix takes 15 minutes or more. docs/internals/tcp.md describes the links.
+The whole of each matrix takes 15 minutes or more. test/unit/net/tcp/links.c describes the links.
 """
 import subprocess
 from pathlib import Path
