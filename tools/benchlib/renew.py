@@ -50,7 +50,7 @@ STEPS = {
     'engine': Step('engine.md', 'engine'),
     'scheduling': Step('scheduling.md', 'scheduling --runs 1 --seconds 2'),
     'placement': Step('placement.md', 'placement --runs 1'),
-    'transports': Step('transports.md', 'tcp --runs 1'),
+    'transports': Step('transports.md', 'tcp --runs 2'),
     'page': Step('page.md', 'page --seconds 8'),
 }
 

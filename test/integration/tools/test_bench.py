@@ -125,16 +125,20 @@ def test_chart_has_the_published_figures(tmp_path):
     assert (tmp_path / "jobs.svg").read_text() == (RESULTS / "jobs.svg").read_text()
 
 
-@pytest.mark.long
-def test_renew_continues_with_the_unfinished_steps(tmp_path):
-    need("etcd")
+def test_renew_runs_only_unfinished_steps_and_keeps_the_page_of_a_failed_one(tmp_path):
     for name in ("appliance.json", "pool.md"):
         shutil.copy(RESULTS / name, tmp_path)
     usage = " ".join(run_tool("bench", "renew", "--help").split())
-    steps = re.search(r"even if they are done: (.*?) options:", usage)[1].split(", ")
-    (tmp_path / "renewed.txt").write_text("\n".join(set(steps) - {"keys"}))
-    run_tool("bench", "renew", "--folder", tmp_path)
-    assert {path.name for path in tmp_path.iterdir()} == {"appliance.json", "pool.md", "keys.md", "jobs.svg"}
+    done = set(re.search(r"even if they are done: (.*?) options:", usage)[1].split(", ")) - {"pool"}
+    (tmp_path / "renewed.txt").write_text("\n".join(done))
+
+    r = run(build.ROOT / "tools/bench", "renew", "--folder", tmp_path, "--build", build.folder(), "--nats-server", "missing",
+            status=1)
+
+    assert set(re.findall(r"^\| (\w+) \| \d+ \| (\w+) \|$", r.stdout, re.M)) == {("pool", "FAILED")}
+    assert (tmp_path / "pool.md").read_text() == (RESULTS / "pool.md").read_text()
+    assert set((tmp_path / "renewed.txt").read_text().split()) == done
+    assert (tmp_path / "jobs.svg").exists()
 
 
 @pytest.mark.long
