@@ -29,6 +29,7 @@
 #include <queue/dispatch/session.h>
 #include <queue/dispatch/task_report.h>
 #include <queue/journal.h>
+#include <queue/relay/removal.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/affinity_index.h>
 #include <queue/schedule/share.h>
@@ -318,6 +319,8 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 	case RP_QUEUE_REMOVE:
 		/* A body marks a removal that this node had missed, which spares newer messages. */
 		scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);
+		if (f->rest.length == 0)
+			removal_note(s->qs, queue_name(s->queue));
 		return RP_Q_OK;
 	case RP_QUEUE_CANCEL:
 		return scan_cancel(s, f->rest, result);

@@ -75,11 +75,17 @@ static void removal_send(struct rp_queues *qs, const struct removal *r, uint64_t
 	*out = (struct frame_removed){.wall_ns = r->wall_ns, .age_ns = qs->now_ns - r->at_ns};
 }
 
+void removal_note(struct rp_queues *qs, struct rp_span name)
+{
+	removal_new(qs, name, (struct frame_removed){qs->now_ns + (uint64_t)qs->wall_offset_ns});
+}
+
 void removal_add(struct rp_queues *qs, struct rp_span name)
 {
-	const struct removal *r = removal_new(
-		qs, name, (struct frame_removed){qs->now_ns + (uint64_t)qs->wall_offset_ns});
+	const struct removal *r;
 
+	removal_note(qs, name);
+	r = removal_find(qs, name);
 	for (uint32_t i = 0; i < qs->peer_count; i++) {
 		if (qs->peers[i].reachable)
 			removal_send(qs, r, qs->peers[i].node);

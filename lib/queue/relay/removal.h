@@ -14,6 +14,12 @@
 
 #include <queue/base/directory.h>
 
+/**
+ * Remembers a removal that this dispatcher has just executed. A merge can arrive before the
+ * requester has the result and announces the removal.
+ */
+void removal_note(struct rp_queues *qs, struct rp_span name);
+
 /** Remembers a removal that this node has just completed, and tells the peers. */
 void removal_add(struct rp_queues *qs, struct rp_span name);
 

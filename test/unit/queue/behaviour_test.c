@@ -14,6 +14,7 @@
 #include <model/job_meta.h>
 #include <queue/base/frame.h>
 #include <queue/relay/ownership.h>
+#include <queue/relay/publisher.h>
 
 #include "cluster.h"
 
@@ -1094,6 +1095,36 @@ static void test_a_slow_merge_brings_nothing_from_a_removed_queue(void **state)
 	RECEIVED(1, "c");
 }
 
+static void expect_success(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	assert_int_equal(result->status, RP_Q_OK);
+}
+
+static void test_a_merge_behind_an_unannounced_removal_brings_nothing(void **state)
+{
+	struct RP_PACKED {
+		struct frame_records head;
+		struct frame_record record;
+		uint8_t message[32];
+	} body = {{.count = 1}, {.age_ns = SEC}};
+	uint8_t *end = rp_message_write(body.message, &(struct rp_message){.key = text("b")});
+	uint32_t bytes = (uint32_t)(end - (uint8_t *)&body);
+	struct rp_queues *qs;
+	struct queue *q;
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	cluster_run(c, SEC);
+	qs = cluster_engine(c, 1, "q");
+	q = directory_open(qs, text("q"), rp_queue_hash("q", 1));
+	publisher_submit(qs, q, RP_QUEUE_REMOVE, 0, 0, expect_success, 0);
+	memcpy(publisher_submit(qs, q, RP_QUEUE_MERGE, bytes, 0, expect_success, 0), &body, bytes);
+	cluster_run(c, SEC);
+	assert_int_equal(cluster_totals(c, 0).messages, 0);
+	assert_int_equal(cluster_totals(c, 1).messages, 0);
+}
+
 static void test_commands_keep_their_order_behind_an_interrupted_scan(void **state)
 {
 	struct rp_queue_purge all = {0, UINT64_MAX};
@@ -1563,6 +1594,8 @@ int main(void)
 			test_a_returning_node_delivers_nothing_from_a_removed_queue, stop),
 		cmocka_unit_test_teardown(
 			test_a_slow_merge_brings_nothing_from_a_removed_queue, stop),
+		cmocka_unit_test_teardown(
+			test_a_merge_behind_an_unannounced_removal_brings_nothing, stop),
 		cmocka_unit_test_teardown(
 			test_a_drain_does_not_wait_for_a_queue_that_cannot_leave, stop),
 		cmocka_unit_test_teardown(
