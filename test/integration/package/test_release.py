@@ -26,16 +26,16 @@ timeout 120 sh -c 'until ringpostctl run shout hello | grep HELLO; do sleep 0.2;
 """
 
 CURL = r"""
-/release/ringpost-http serve --queue shout &
-timeout 120 sh -c 'until curl -sf -d door localhost:8000/jobs/shout | grep DOOR; do sleep 0.2; done'
+/release/ringpost-http serve --queue shout --listen 127.0.0.1:8000 --servers 127.0.0.1:4222 &
+timeout 120 sh -c 'until curl -sf -d door 127.0.0.1:8000/jobs/shout | grep DOOR; do sleep 0.2; done'
 """
 
 SDK = r"""
 ringpostd &
 timeout 120 sh -c 'until etcdctl put ready yes; do sleep 0.2; done'
 cd /usr/share/doc/ringpost/examples/python
-/venv/bin/python worker.py localhost:4222 &
-timeout 120 sh -c 'until /venv/bin/python requester.py localhost:4222 wheel | grep WHEEL; do sleep 0.2; done'
+/venv/bin/python worker.py 127.0.0.1:4222 &
+timeout 120 sh -c 'until /venv/bin/python requester.py 127.0.0.1:4222 wheel | grep WHEEL; do sleep 0.2; done'
 """
 
 
@@ -97,14 +97,16 @@ def test_images(release):
     program = [*door.prefix, *door.config["Entrypoint"]]
     assert run(*program, "--version").stdout == f"ringpost-http {build.VERSION}\n"
 
-    node_run = subprocess.Popen([*node.prefix, "sh", "-ec", SERVE + "wait", "sh", *node.config["Entrypoint"], *node.config["Cmd"]],
-                                stdin=subprocess.DEVNULL)
+    command = [*node.config["Entrypoint"], *node.config["Cmd"]]
+    node_run = subprocess.Popen([*node.prefix, "sh", "-ec", SERVE + "echo served; wait", "sh", *command],
+                                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+    assert "served\n" in node_run.stdout
     door_run = subprocess.Popen([*program, "serve", "--queue=shout", "--servers=127.0.0.1:4222"], stdin=subprocess.DEVNULL)
-    wait_until("a job succeeds", lambda: run("curl", "--noproxy", "*", "-d", "image", "127.0.0.1:8000/jobs/shout").stdout == "IMAGE")
+    curl = ["curl", "--noproxy", "*", "-d", "image", "127.0.0.1:8000/jobs/shout"]
+    wait_until("a job succeeds", lambda: run(*curl).stdout == "IMAGE")
 
     for name in ("ringpost-http", "ringpostctl", "ringpostd"):
-        # The node's script may still be running its own job.
-        process = wait_until(f"one {name} runs", lambda: process_named(name))
+        process = process_named(name)
         assert set(process.uids()) == {10001}
         process.terminate()
     assert door_run.wait() == 0

@@ -15,6 +15,7 @@ import pytest
 from harness import build, bulk, nats_wire
 from harness.cluster import Cluster
 from harness.common import skip, wait_until
+from harness.durable import wait_state
 from harness.members import SmallCluster
 from harness.queue_client import Consumer
 from harness.users import PASSWORD
@@ -112,6 +113,9 @@ def test_cluster(start, tmp_path):
 
     with version_0_3():
         c = start(SmallCluster(3))
+        c.nodes[0].define("cache", durability="replicated")
+        c.nodes[0].run_ctl("publish", "cache", "x")
+        c.nodes[0].run_ctl("consume", "cache", "-n", "1")
         fill(c)
         c.nodes[0].run_ctl(AS_ROOT, "backup", tmp_path / "backup")
     assert c.nodes[0].check_config()[0] == 0
@@ -120,6 +124,8 @@ def test_cluster(start, tmp_path):
         shutil.copytree(n.data, f"{n.data}-0.3")
     c.start()
     c.join()
+    wait_state(c, "cache", "offline")
+    c.nodes[0].run_ctl("recover", "cache", "--accept-loss")
     check(c)
     wait_until("doctor finds no error", lambda: all(f["severity"] != "error" for f in findings(c.nodes[0])))
 
