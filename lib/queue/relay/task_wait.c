@@ -152,10 +152,13 @@ static void waiter_sleep(struct rp_queues *qs, struct task_waiter *w)
 
 /* ---- Syncs ---- */
 
-/* Returns true if the queue may have a record that this node has not seen yet. */
+/*
+ * Returns true if the queue may have a record that this node has not seen yet. A memory queue whose
+ * conversion has only begun is such a queue, because another node may have created the record.
+ */
 static bool may_lack_record(const struct rp_queues *qs, const struct queue *q)
 {
-	return qs->journal && !q->durable;
+	return qs->journal && !queue_is_durable(q);
 }
 
 /* Begins a sync for the postponed waiters, unless one is open. */
@@ -186,7 +189,7 @@ void task_waits_on_synced(struct rp_queues *qs, struct queue *q, bool is_current
 		struct task_waiter *w = waiter_of(waits->syncing.next);
 
 		w->question = QUESTION_NONE;
-		if (q->durable)
+		if (queue_is_durable(q))
 			waiter_wake(qs, w);
 		else
 			waiter_fail(qs, w, is_current ? RP_Q_NOT_FOUND : RP_Q_NO_DISPATCHER);

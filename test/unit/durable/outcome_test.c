@@ -743,20 +743,49 @@ static void a_task_that_crashes_the_dispatcher_too_uses_its_attempts(void **stat
 	assert_task("a", RP_TASK_FAILED, fields.task.attempts, "WORKER_LOST");
 }
 
+/* Cuts or restores the links and Raft between a node and all others. */
+static void set_isolated(unsigned node, bool is_isolated)
+{
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (i == node)
+			continue;
+		c->cut[node][i] = c->cut[i][node] = is_isolated;
+		harness.cut[node][i] = harness.cut[i][node] = is_isolated;
+	}
+	cluster_run(c, 10 * SEC);
+}
+
 static void a_node_without_the_policy_does_not_deny_a_task(void **state)
 {
 	const unsigned stale = 2;
 
 	cluster_set_policies(c, stale, NULL, 0);
-	for (unsigned i = 0; i < stale; i++) {
-		c->cut[stale][i] = c->cut[i][stale] = true;
-		harness.cut[stale][i] = harness.cut[i][stale] = true;
-	}
-	cluster_run(c, 10 * SEC);
+	set_isolated(stale, true);
 	assert_int_equal(submit("a"), RP_Q_OK);
 	home = stale;
 	assert_int_equal(get("a"), RP_Q_NO_DISPATCHER);
 	assert_int_equal(cancel("a"), RP_Q_NO_DISPATCHER);
+}
+
+static void a_node_that_still_converts_the_queue_does_not_deny_a_task(void **state)
+{
+	unsigned stale;
+
+	assert_int_equal(submit("old"), RP_Q_OK);
+	stale = leave_dispatcher();
+	set_isolated(stale, true);
+	policy.durability = RP_QUEUE_DISK;
+	reload();
+	assert_int_equal(submit("new"), RP_Q_OK);
+
+	home = stale;
+	assert_task("old", RP_TASK_WAITING, 0, "");
+	assert_int_equal(get("new"), RP_Q_NO_DISPATCHER);
+	assert_int_equal(cancel("new"), RP_Q_NO_DISPATCHER);
+
+	set_isolated(stale, false);
+	assert_task("new", RP_TASK_WAITING, 0, "");
+	assert_int_equal(get("unknown"), RP_Q_NOT_FOUND);
 }
 
 static void a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan(void **state)
@@ -1156,6 +1185,7 @@ int main(int argc, char **argv)
 		ONCE(a_task_that_was_seen_running_stays_so_after_a_crash, on_disk),
 		ONCE(a_task_that_crashes_the_dispatcher_too_uses_its_attempts, on_disk),
 		ONCE(a_node_without_the_policy_does_not_deny_a_task, on_disk),
+		ONCE(a_node_that_still_converts_the_queue_does_not_deny_a_task, in_memory),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),
 		ONCE(an_in_sync_copy_never_lacks_both_a_task_and_its_outcome, NULL),
