@@ -152,7 +152,10 @@ static bool description_is_valid(struct rp_span body, uint32_t hash)
 
 	if (!fixed)
 		return false;
-	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX)
+	/* Damage to the log can have left a recovered copy without its name. */
+	if (name.length == 0)
+		return true;
+	if (name.length > RP_NAME_BYTES_MAX)
 		return false;
 	return rp_queue_hash(name.data, name.length) == hash;
 }

@@ -39,7 +39,7 @@ enum change_type {
 	CHANGE_MARK,	 /**< struct id_range[]: a label, or the marks of version 0.3. */
 	CHANGE_POSITION, /**< struct position: the copy has all changes up to that position. */
 	/* The types below exist only in the log. */
-	CHANGE_COPY,   /**< struct change_copy, and the queue's name. */
+	CHANGE_COPY,   /**< struct change_copy, and the queue's name if that is known. */
 	CHANGE_DROP,   /**< Deletes the copy. */
 	CHANGE_SEAL,   /**< struct change_seal. */
 	CHANGE_COMMIT, /**< struct change_commit. */

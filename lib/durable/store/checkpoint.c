@@ -540,9 +540,7 @@ static void commit_copy(struct copy *copy)
 		count_moved(copy, UINT64_MAX);
 		rp_list_push_back(&copy->store->disk.dirty, &copy->dirty);
 	}
-	/* Damage to the log can have left a recovered copy without its name. */
-	if (copy->name.length > 0)
-		copy_describe(copy);
+	copy_describe(copy);
 	copy_log(copy, CHANGE_INDEX, BYTES_OF(copy->index), (struct rp_span){0});
 }
 
