@@ -85,6 +85,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot join a peer: the secret, the cluster UUID or a node id is wrong"}
+      - alert: RingpostPeerVersion
+        expr: ringpost_health_condition{condition="peer_version"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot exchange messages with a peer of another version; upgrade all nodes"}
       - alert: RingpostPeerUnreachable
         expr: ringpost_health_condition{condition="peer_unreachable"} > 0
         for: 2m
