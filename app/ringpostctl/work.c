@@ -54,7 +54,7 @@ enum delivery_state {
 	DELIVERY_STOPPING,  /**< The delivery is over, and waits for its command to stop. */
 };
 
-/** What a delivery sends, until the node confirms it. */
+/** The request that a delivery repeats until the node has confirmed the request. */
 enum request {
 	REQUEST_NONE,
 	REQUEST_CHUNK,	  /**< `pending` is the next chunk of a job. */
@@ -204,7 +204,7 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 	struct delivery *d;
 
 	RP_ASSERT(key != NULL);
-	/* A new delivery of a message replaces the earlier one. */
+	/* A new delivery of a message replaces the earlier delivery. */
 	deliveries_stop(w, key);
 	if (event->type != MVCCPB__EVENT__EVENT_TYPE__PUT) {
 		slot_report_on_revocation(&w->report);
@@ -477,7 +477,7 @@ static void delivery_free(struct delivery *d)
 	free(d);
 }
 
-/* Prepares a report of the progress, if one is due and the delivery has nothing else to send. */
+/* Prepares a progress report, if a report is due and the delivery has nothing else to send. */
 static void delivery_report_progress(struct delivery *d, uint64_t now_ns)
 {
 	if (!d->owes_progress || d->request != REQUEST_NONE)

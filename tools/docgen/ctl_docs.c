@@ -293,7 +293,7 @@ static void bash_levels(void)
 	fputs("'\n", stdout);
 }
 
-/* Prints the shell variables that list the global options, and those of them that take a value. */
+/* Prints the shell variables that list all global options, and the options with a value. */
 static void bash_global_options(void)
 {
 	fputs("\tlocal global='", stdout);

@@ -298,7 +298,7 @@ static bool is_key_of_positions(struct rp_span key)
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin)
 {
-	/* The key begins with a zero byte, so it is no C string. */
+	/* The key begins with a zero byte, so the key is not a C string. */
 	const struct rp_span intents_key = {
 		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
 	struct rp_bridge *b = ctx;

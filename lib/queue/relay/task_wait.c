@@ -69,7 +69,7 @@ static void ring_join(struct rp_queues *qs, struct task_waits *waits, struct tas
 		ring_index(waits, w, hash);
 }
 
-/* Takes a waiter off its ring, if it is on one. The next waiter takes the place of the first. */
+/* Removes a waiter from its ring, if any. The second waiter then replaces a first waiter. */
 static void ring_leave(struct task_waits *waits, struct task_waiter *w)
 {
 	if (w->is_indexed) {
@@ -161,7 +161,7 @@ static bool may_lack_record(const struct rp_queues *qs, const struct queue *q)
 	return qs->journal && !queue_is_durable(q);
 }
 
-/* Begins a sync for the postponed waiters, unless one is open. */
+/* Begins a sync for the postponed waiters, unless a sync is open. */
 static void sync_begin(struct rp_queues *qs, struct queue *q)
 {
 	struct task_waits *waits = q->roles->task_waits;
@@ -351,7 +351,7 @@ const struct queue *task_wait_timer_queue(struct timer *t)
 	return RP_CONTAINER_OF(t, struct task_waiter, timer)->queue;
 }
 
-/* The answer to the open question, or else to a last one, has the task's present state. */
+/* The answer to the open question, or else to a final question, has the present state. */
 void task_wait_on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct task_waiter *w = RP_CONTAINER_OF(t, struct task_waiter, timer);

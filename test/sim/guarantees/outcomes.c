@@ -9,7 +9,7 @@
 #include "outcomes.h"
 #include "world.h"
 
-/* The offers that one task can have. Only a consumer that has lost a task leaves a further one. */
+/* The most offers for a task. Only a consumer that has lost the task leaves a further offer. */
 #define OFFERS_MAX 64
 /* A conversion or a move can hold up an answer, although neither is a failure. */
 #define ANSWER_NS (5 * SEC)
@@ -344,14 +344,14 @@ static void on_unfinished(struct task *t, const struct reading *reading)
 	EXPECT(!reading->cancels, "G10: task %u is unfinished after its cancellation", m->number);
 	EXPECT(now_ns() + MS >= reading->asked_ns + reading->wait_ms * MS,
 		"G10: a wait for task %u has ended early", m->number);
-	/* A dispatcher that has been replaced may still report the state that it knows. */
+	/* A dispatcher that has been replaced may still report an outdated state. */
 	EXPECT(!follows(t, reading, t->finished) ||
 			checker_is_behind(reading->node, m, t->finished),
 		"G10: task %u is unfinished after its outcome", m->number);
 	counts.waits_timed_out += reading->wait_ms > 0;
 	if (checker_is_undisturbed(m))
 		t->unfinished_ns = RP_MAX(t->unfinished_ns, reading->asked_ns);
-	/* The queue has committed the task, as it has everything that it reports. */
+	/* A queue reports only what is committed, so the task is committed. */
 	note_known(t);
 }
 
