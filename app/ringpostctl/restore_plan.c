@@ -51,7 +51,7 @@ struct plan {
 
 /* ---- The nodes ---- */
 
-/* Returns a node's measured space, or NULL if the node does not answer. */
+/* Lets a node measure its space. Returns the result, or NULL if the node does not answer. */
 static Ringpost__V1__SpaceReply *space_fetch(struct cluster *cluster, struct member *m)
 {
 	Ringpost__V1__SpaceRequest request = RINGPOST__V1__SPACE_REQUEST__INIT;
@@ -62,6 +62,7 @@ static Ringpost__V1__SpaceReply *space_fetch(struct cluster *cluster, struct mem
 
 		if (!r || r->measured || !r->takes_copies)
 			return r;
+		request.measurement = r->measurement;
 		ringpost__v1__space_reply__free_unpacked(r, NULL);
 		pause_for(cluster->client, RETRY_NS, NULL);
 	}

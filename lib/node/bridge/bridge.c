@@ -152,6 +152,7 @@ static void send_ticks(struct rp_bridge *b, uint64_t now_ns)
 	struct rp_ring_msg m = {.type = RP_RING_MSG_DURABLE_TICK};
 
 	b->tick_ns = now_ns + TICK_NS;
+	b->tick_count++;
 	b->was_ready = rp_raft_status(b->config.raft)->ready;
 	prepare_settings(b, &inputs, &settings, now_ns);
 	m.durable_tick.free_bytes = inputs.free_bytes;
@@ -189,15 +190,30 @@ static void on_report(struct rp_bridge *b, unsigned shard, const struct rp_ring_
 #undef X
 	view->stats = stats;
 	rp_placement_add_vitals(&b->placement, &m->durable_report, b->stats.log_bytes);
-	/* The shard continues with the state from before its stall, which may lack a stop intent.
-	 */
-	if (view->has_missed_tick && view->open_ticks == 0)
+	if (view->open_ticks > 0)
+		return;
+	/* The shard has the state from before its stall, which may lack a stop intent. */
+	if (view->has_missed_tick)
 		tick_soon(b);
+	else
+		b->answered_tick = b->tick_count;
 }
 
 bool rp_bridge_has_ticked(const struct rp_bridge *b)
 {
 	return b->tick_ns != RP_NEVER;
+}
+
+uint64_t rp_bridge_measure_space(struct rp_bridge *b)
+{
+	if (rp_bridge_has_ticked(b))
+		tick_soon(b);
+	return b->tick_count + 1;
+}
+
+bool rp_bridge_has_measured(const struct rp_bridge *b, uint64_t number)
+{
+	return b->answered_tick >= number;
 }
 
 static bool is_tick_due(const struct rp_bridge *b, uint64_t now_ns)

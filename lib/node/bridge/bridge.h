@@ -78,6 +78,8 @@ struct rp_bridge {
 	bool is_stopping; /**< rp_bridge_stop() has been called. */
 	uint64_t tick_ns; /**< The time of the next tick; RP_NEVER until the member serves. */
 	bool was_ready;	  /**< The member had caught up at the last tick. */
+	uint64_t tick_count;
+	uint64_t answered_tick; /**< The number of the latest tick that a shard has answered. */
 	/** The unanswered DURABLE_SYNC messages, which share one read barrier at a time. */
 	struct rp_bridge_syncs {
 		struct rp_list covered; /**< These have arrived before the barrier began. */
@@ -112,6 +114,12 @@ uint64_t rp_bridge_run(struct rp_bridge *bridge, uint64_t now_ns);
 
 /** Returns true once the shards have been sent their settings. */
 bool rp_bridge_has_ticked(const struct rp_bridge *bridge);
+
+/** Starts to measure `placement.space` anew, and returns the number of that measurement. */
+uint64_t rp_bridge_measure_space(struct rp_bridge *bridge);
+
+/** Returns true if `placement.space` comes from the measurement `number`, or from a later one. */
+bool rp_bridge_has_measured(const struct rp_bridge *bridge, uint64_t number);
 
 /**
  * Ends the node's part in all commits, and starts to store the node's stop positions in Raft. A

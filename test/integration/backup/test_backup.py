@@ -533,6 +533,19 @@ def test_shortage():
         assert 'lack the space for queue "many"' in refusal(node, "many")
 
 
+def test_changed_space():
+    """A restore goes by the present free space, also directly after a change."""
+    with running(1) as (c, node):
+        node.define("q", **DISK)
+        fill(node, "q", 200, MESSAGE_BYTES)
+        ctl(node, "backup", "file")
+    with with_small_disks(1) as (c, node):
+        filler = faults.fill_disk(node, free_bytes=10 * MIB)
+        assert "does not fit" in ctl(node, "restore", "file", status=1)
+        os.remove(filler)
+        assert "restored 200 messages" in ctl(node, "restore", "file")
+
+
 def test_resume():
     """A restore continues after the loss of its command and a restart of the node, whatever has left the queue since."""
     with running(1) as (c, node):

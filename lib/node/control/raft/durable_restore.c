@@ -55,16 +55,22 @@ static bool takes_copies(const struct control_durable *d)
 
 static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
+	Ringpost__V1__SpaceRequest *q = ringpost__v1__space_request__unpack(NULL, length, data);
 	Ringpost__V1__SpaceReply r = RINGPOST__V1__SPACE_REPLY__INIT;
-	const struct control_durable *d = ctx;
+	struct control_durable *d = ctx;
 	const struct rp_placement *placement = &d->bridge.placement;
 	const struct rp_durable_space space = placement->space;
 
+	if (admin_reject_malformed(call, q))
+		return;
 	r.takes_copies = d->is_running && takes_copies(d);
 	if (r.takes_copies) {
 		uint64_t startup_bytes = rp_durable_files_first_use_bytes(d->files);
 
-		r.measured = placement->has_report && space.total.memory_bytes != 0;
+		/* The periodic measurement may precede the last writes or removals of the caller.
+		 */
+		r.measurement = q->measurement ?: rp_bridge_measure_space(&d->bridge);
+		r.measured = rp_bridge_has_measured(&d->bridge, r.measurement);
 		r.memory_bytes = space.total.memory_bytes;
 		r.free_memory_bytes = space.free.memory_bytes;
 		r.disk_bytes = space.total.disk_bytes;
@@ -74,6 +80,7 @@ static void on_space(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		r.queues_max = d->env->conf->queues.durable_max;
 	}
 	admin_reply(call, &r.base);
+	ringpost__v1__space_request__free_unpacked(q, NULL);
 }
 
 /* ---- Admin.Place ---- */
