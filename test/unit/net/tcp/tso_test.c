@@ -16,6 +16,8 @@
  */
 
 #define MS RP_NS_PER_MS
+/* Early losses can keep the window small, so a case takes further seeds until it has this many. */
+#define SUPERS_MIN 21
 
 static uint64_t seed = 1;
 
@@ -72,14 +74,17 @@ static void check(struct sim_config c)
 	uint64_t supers;
 
 	c.seed = seed;
-	transfer(&c, false, plain, &supers);
-	assert_int_equal(supers, 0);
-	transfer(&c, true, cut, &supers);
-	assert_true(supers > 20);
-	for (unsigned i = 0; i < 2; i++) {
-		assert_int_equal(plain[i].frames, cut[i].frames);
-		assert_int_equal(plain[i].bytes, cut[i].bytes);
-		assert_true(plain[i].hash == cut[i].hash);
+	for (uint64_t total = 0; total < SUPERS_MIN; total += supers) {
+		transfer(&c, false, plain, &supers);
+		assert_int_equal(supers, 0);
+		transfer(&c, true, cut, &supers);
+		assert_true(supers > 0);
+		for (unsigned i = 0; i < 2; i++) {
+			assert_int_equal(plain[i].frames, cut[i].frames);
+			assert_int_equal(plain[i].bytes, cut[i].bytes);
+			assert_true(plain[i].hash == cut[i].hash);
+		}
+		c.seed++;
 	}
 }
 
@@ -151,10 +156,13 @@ static void merged_frames(void **state)
 		struct record r[2];
 		uint64_t supers;
 
-		transfer(&c, true, r, &supers);
-		assert_true(supers > 20);
-		/* Without losses, a frame holds many segments and gets at most one ACK. */
-		assert_true(i / 2 > 0 || r[0].frames + r[1].frames < 2300000 / 1448 / 4);
+		for (uint64_t total = 0; total < SUPERS_MIN; total += supers) {
+			transfer(&c, true, r, &supers);
+			assert_true(supers > 0);
+			/* Without losses, a frame holds many segments and gets at most one ACK. */
+			assert_true(i / 2 > 0 || r[0].frames + r[1].frames < 2300000 / 1448 / 4);
+			c.seed++;
+		}
 	}
 }
 
