@@ -18,8 +18,10 @@
 #include "definition.h"
 #include "help.h"
 
+typedef int command_fn(struct client *c, const struct options *o);
+
 /** The function of each command, indexed by options.command. */
-static int (*const commands[])(struct client *c, const struct options *o) = {
+static command_fn *const commands[] = {
 #define RP_COMMAND(words, arguments, function, help) function,
 #include "commands.def"
 };
@@ -29,46 +31,53 @@ static bool has_several_endpoints(const struct options *o)
 	return o->endpoints && strchr(o->endpoints, ',');
 }
 
+/* Returns true if the chosen command is in a list that ends with NULL. */
+static bool is_among(const struct options *o, command_fn *const list[])
+{
+	for (size_t i = 0; list[i]; i++) {
+		if (list[i] == commands[o->command])
+			return true;
+	}
+	return false;
+}
+
 /* Returns true for the commands that continue at another endpoint when they lose their node. */
 static bool fails_over(const struct options *o)
 {
-	int (*command)(struct client *, const struct options *) = commands[o->command];
+	static command_fn *const list[] = {run, work, task_submit_command, task_status_command,
+		task_result_command, task_cancel_command, NULL};
 
-	if (command == consume)
+	if (commands[o->command] == consume)
 		return has_several_endpoints(o);
-	return command == run || command == work || command == task_submit_command ||
-	       command == task_status_command || command == task_result_command ||
-	       command == task_cancel_command;
+	return is_among(o, list);
 }
 
 /* Returns true for the commands that the connected node cannot pass to another node. */
 static bool needs_own_connection(const struct options *o)
 {
-	int (*command)(struct client *, const struct options *) = commands[o->command];
+	static command_fn *const list[] = {capture, impair, reset_port, backup, restore, publish,
+		consume, consumer_remove, queue_set, queue_unset, queue_pause, queue_resume,
+		member_remove, member_replace, force_new_cluster, NULL};
 
-	return command == capture || command == impair || command == reset_port ||
-	       command == backup || command == restore || command == publish ||
-	       command == consume || command == consumer_remove || command == queue_set ||
-	       command == queue_unset || command == queue_pause || command == queue_resume ||
-	       command == member_remove || command == member_replace ||
-	       command == force_new_cluster || fails_over(o);
+	return is_among(o, list) || fails_over(o);
 }
 
 /* Returns true for the commands that change one node, or whose answer holds for one node. */
 static bool concerns_one_node(const struct options *o)
 {
-	int (*command)(struct client *, const struct options *) = commands[o->command];
+	static command_fn *const list[] = {drain, undrain, safe_to_stop, reload, NULL};
 
-	return command == drain || command == undrain || command == safe_to_stop ||
-	       command == reload || (command == log_levels && (o->argc > 0 || o->reset));
+	if (commands[o->command] == log_levels)
+		return o->argc > 0 || o->reset;
+	return is_among(o, list);
 }
 
 /* Returns true if the command is about the connected node, even if that node is not ready. */
 static bool means_connected_node(const struct options *o)
 {
-	int (*command)(struct client *, const struct options *) = commands[o->command];
+	static command_fn *const list[] = {capture, impair, reset_port, NULL};
 
-	return o->local || command == capture || command == impair || command == reset_port;
+	return o->local || is_among(o, list);
 }
 
 static int command_run(const struct options *o)
