@@ -74,6 +74,26 @@ def test_pages():
     assert tree.pages()
 
 
+def test_diagnostic_metrics_are_marked():
+    """A reader does not find a metric at /metrics unless the metric is stable."""
+    stable = set(re.findall(r"`(ringpost_\w+?)(?:_total)?`", (tree.ROOT / "docs/reference/metrics.md").read_text()))
+    diagnostic = metric_names.every() - stable
+    faults = []
+    for path in tree.files("*.md", under=["docs"]):
+        text = path.read_text()
+        names = {name.removesuffix("_total") for name in re.findall(r"`(ringpost_\w+)", text)} & diagnostic
+        if names and not re.search(r"/metrics\?all|ringpostctl stats", text):
+            faults.append(f"{tree.name(path)} names {sorted(names)} without /metrics?all or ringpostctl stats")
+    assert not faults, "\n".join(faults)
+
+
+def test_policies_explain_every_field():
+    fields = re.findall(r"^RP_(?:QUEUE_)?FIELD\((\w+),", (tree.ROOT / "lib/catalog/fields.def").read_text(), re.M)
+    page = (tree.ROOT / "docs/reference/policies.md").read_text()
+    assert fields
+    assert not [field for field in fields if f"`{field}`" not in page]
+
+
 def test_comments():
     # The etcd protocol files in proto/ cite paths of their own repository.
     paths = tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"])
