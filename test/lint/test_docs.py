@@ -94,6 +94,13 @@ def test_policies_explain_every_field():
     assert not [field for field in fields if f"`{field}`" not in page]
 
 
+def test_origins_name_existing_tests():
+    cited = re.findall(r"`([\w/]+\.py)(?:::(\w+))?`", (tree.ROOT / "docs/origins.md").read_text())
+    for path, function in cited:
+        assert f"def {function or 'test_'}" in (tree.ROOT / "test" / path).read_text(), f"{path} has no {function}"
+    assert cited
+
+
 def test_comments():
     # The etcd protocol files in proto/ cite paths of their own repository.
     paths = tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"])

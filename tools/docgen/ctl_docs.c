@@ -43,13 +43,13 @@ static const char description[] =
 	"ringpostctl inspects and administers a cluster through any one of its nodes.\n"
 	"The unix socket that the option admin_socket names needs no login.\n"
 	"On a client URL, the caller needs the role root if authentication is on, and must otherwise be on the node's host.\n"
-	"The role ringpost-monitor is enough for the commands that change nothing and show no message.\n"
-	"The commands publish, consume, run, task, work and consumer remove, and those that change a definition, are ordinary etcd clients.\n"
-	"With authentication on, they need a user with permissions on the queue, even on the unix socket, and backup and restore need root.\n\n"
+	"The role ringpost-monitor is enough for doctor, safe-to-stop, config, stats, and the commands that show nodes, links, queues and consumers.\n"
+	"The commands publish, consume, run, task, work and consumer remove, and those that change a definition or remove a queue, are ordinary etcd clients.\n"
+	"With authentication on, they need a user with permissions on the queue, even on the unix socket, and backup, restore and member need root.\n\n"
 	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes, and show a question mark for a node that does not answer.\n"
 	"A command about one queue goes to the queue's dispatcher.\n"
 	"The other commands act on the connected node.\n"
-	"The commands capture, impair, port reset and restore do not work through another node.\n";
+	"The ordinary etcd clients, and backup, restore, member, force-new-cluster, capture, impair and port reset, do not take --node.\n";
 static const char jobs[] =
 	"When their node drains, stops or freezes, run and work try all of --endpoints and resume.\n"
 	"A job survives if they find a node within queues.resume_ms, so list several nodes.\n\n"

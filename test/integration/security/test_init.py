@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the files that `ringpostctl init` writes. The test of the security guide runs a cluster with them."""
+"""Tests the files that `ringpostctl init` writes. The test of the operator's path runs a cluster with them."""
 import os
 import shutil
 import stat
