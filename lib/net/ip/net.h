@@ -45,7 +45,7 @@ struct rp_net_counters {
 
 #define RP_NET_MTU_MIN 576
 #define RP_NET_MTU6_MIN 1280 /* RFC 8200 section 5 */
-#define RP_NET_MTU_MAX 9000
+#define RP_NET_MTU_MAX 9600
 /** Maximum number of addresses on an interface, IPv4 and IPv6 together. */
 #define RP_NET_ADDRESSES_MAX 16
 

@@ -14,7 +14,7 @@
 struct rte_mbuf;
 struct rte_mempool;
 
-#define RAW_FRAME_MAX 9216
+#define RAW_FRAME_MAX 9728
 
 /** Returns true if `device` has a "raw:tap:" or "raw:packet:" prefix. */
 bool raw_is(const char *device);

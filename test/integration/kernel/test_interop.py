@@ -31,7 +31,7 @@ class Link:
 
     def __init__(self, namespace, device, ecn):
         self.device, self.ecn = DEVICES[device], ecn
-        self.mtu = 9000 if device.startswith("jumbo") else 1500
+        self.mtu = 9600 if device.startswith("jumbo") else 1500
         self.space = namespace("ours") if device.endswith("packet") else None
         if self.space:
             add_veth(self.space, "data", self.mtu)

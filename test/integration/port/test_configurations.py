@@ -36,3 +36,9 @@ def test_port_carries_messages(netns, start, family, kind, vlan):
     for node in cluster.nodes:
         node.launcher = ["env", f"LD_PRELOAD={build.built('test/integration/port/libvlan_filter.so')}"]
     exchange_on_link(start(cluster), "q", [1, 1400, 100000])
+
+
+@pytest.mark.cluster(config={"ports": "[{device: net_null0, ipv4: 10.91.0.1/24, mtu: 9600}]"})
+@pytest.mark.all_drivers
+def test_largest_mtu(node):
+    assert node.ctl_json("ports")["ports"][0]["mtu"] == 9600
