@@ -72,9 +72,19 @@ bool is_too_large(const char *error)
 	return strstr(error, "too large") || strstr(error, "larger than max");
 }
 
+static bool lacks_user(const char *error)
+{
+	return strstr(error, "user name is empty") != NULL;
+}
+
+static bool lacks_login(const char *error)
+{
+	return lacks_user(error) || needs_login(error);
+}
+
 const char *login_hint(const char *error)
 {
-	return strstr(error, "user name is empty") ? "; auth is on, so give --user" : "";
+	return lacks_user(error) ? "; auth is on, so give --user" : "";
 }
 
 struct rp_grpc_client_call *call_start(struct client *c, const char *path,
@@ -318,7 +328,8 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (client_connect(c) != 0)
 		return 1;
 	call_silently(c, path, request, a);
-	c->last_code = a->code;
+	/* The etcd API reports a missing or outdated login as INVALID_ARGUMENT. */
+	c->last_code = a->failed && lacks_login(a->text) ? RP_GRPC_UNAUTHENTICATED : a->code;
 	if (a->failed)
 		fprintf(stderr, "ringpostctl: %s%s\n", a->text, login_hint(a->text));
 	return a->failed ? 1 : 0;

@@ -268,7 +268,7 @@ static void report_silence(json_t *findings, const struct cluster *cluster, cons
 			m->view->client_url, NODE_TEXT(cluster->nodes->node), m->view->address);
 	else
 		report(findings, m, "error", "no_answer",
-			"start the node, check the network, or remove the member with `etcdctl member remove`",
+			"start the node, check the network, or remove the member with `ringpostctl member remove`",
 			"%s", m->error);
 }
 

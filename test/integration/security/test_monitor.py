@@ -64,6 +64,14 @@ def test_monitor(node):
     assert DENIED in User(node, "oncall").unary("/ringpost.v1.Admin/Status").error
 
 
+def test_removal_without_login(node):
+    """The admin socket could delete the messages but not the definition, so the command must change nothing."""
+    assert not User(node, "root").put("/q/orders/p/1", "body").error
+    del os.environ["ETCDCTL_USER"]
+    assert "give --user" in node.run_ctl("queue", "remove", "orders", "--accept-loss", status=1).stderr
+    assert "body" in node.ctl("queue", "peek", "orders")
+
+
 def test_pace_of_restart_checks(node):
     """Each check dials the peers, so a monitor that asks without a pause must not get a check for each call at once."""
     add_monitor(node)
