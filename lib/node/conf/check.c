@@ -416,6 +416,12 @@ const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_
 	return NULL;
 }
 
+static void warn_of_plaintext_links(const struct checker *c)
+{
+	report_option(c, RP_CONF_WARNING, at_option("links", "tls"),
+		"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
+}
+
 static void check_peer_tls(
 	const struct checker *c, const struct rp_conf_endpoint *peers, unsigned count)
 {
@@ -439,8 +445,7 @@ static void check_peer_tls(
 			"tls.peer_ca_file is set, but %u of %u peer URLs are plaintext; use https URLs",
 			count - https, count);
 	else if (count > 0)
-		report_option(c, RP_CONF_WARNING, at_option("links", "tls"),
-			"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
+		warn_of_plaintext_links(c);
 }
 
 static void check_auth(const struct checker *c)
@@ -756,10 +761,12 @@ static void check_peer_listeners(const struct checker *c)
 {
 	struct rp_conf *conf = c->conf;
 	struct rp_conf_endpoint e;
+	bool has_https = false;
 
 	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++) {
 		const char *fault = rp_conf_peer_fault(conf, &e);
 
+		has_https |= e.tls;
 		if (e.is_unix)
 			fault = "a unix socket cannot serve other members; give host:port";
 		if (e.tls && conf->tls.peer_cert_file[0] == '\0')
@@ -772,6 +779,8 @@ static void check_peer_listeners(const struct checker *c)
 			e.port + LINK_PORT_OFFSET <= UINT16_MAX)
 			conf->links.listen = (uint16_t)(e.port + LINK_PORT_OFFSET);
 	}
+	if (has_https && !conf->links.tls)
+		warn_of_plaintext_links(c);
 }
 
 static void check_raft(const struct checker *c)
