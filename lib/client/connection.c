@@ -136,7 +136,8 @@ static void read_welcome(struct rp_client *c)
 		fail(c, RP_CLIENT_UNAVAILABLE, "the node closed the connection");
 	} else if (n != sizeof(w) || w.magic != SHM_MAGIC || w.version != SHM_VERSION) {
 		fail(c, RP_CLIENT_INVALID,
-			"the socket is not the shm.socket of a node with this library's version");
+			"the socket is not the shm.socket of a node with this library's version; "
+			"correct the path, or upgrade and restart the node");
 	} else if (w.status != RP_CLIENT_OK) {
 		fail(c, (enum rp_client_status)w.status, w.reason);
 	} else if ((rc = fds[1] < 0 ? -EMFILE : shm_map_open(&c->map, fds[0], w.request_bytes))) {

@@ -195,7 +195,8 @@ int shm_socket_welcome(int socket, struct shm_welcome welcome, const int fds[2])
 	int smallest = 1;
 
 	welcome.magic = SHM_MAGIC;
-	welcome.version = SHM_VERSION;
+	if (welcome.version == 0)
+		welcome.version = SHM_VERSION;
 	/* A client that never reads its wakeups must not hold much of the kernel's memory. */
 	setsockopt(socket, SOL_SOCKET, SO_SNDBUF, &smallest, sizeof(smallest));
 	if (fds) {

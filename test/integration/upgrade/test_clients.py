@@ -6,12 +6,14 @@ clients-0.3.1.tar.xz has that version's SDKs, its header of libringpost, and its
 import contextlib
 import os
 import pathlib
+import re
 import shutil
+import struct
 import subprocess
 
 import pytest
 
-from harness import build, toolchains
+from harness import build, shm_wire, toolchains
 from harness.common import run, wait_until
 from harness.members import SmallCluster
 
@@ -71,3 +73,42 @@ def test_libringpost(old, node, tmp_path):
             f"-Wl,-rpath,{library.parent}")
     check_jobs(node, [tmp_path / "job_worker", "shout"], [tmp_path / "job_requester", "shout"],
                env=dict(os.environ, RINGPOST_SOCKET=node.socket))
+
+
+def test_abi(old, tmp_path):
+    """Every field, enum value and function of the old header is unchanged, and each new field follows the old struct."""
+    def fields(header):
+        text = re.sub(r"/\*.*?\*/", "", header.read_text(), flags=re.S)
+        return [(name, field) for name, body in re.findall(r"^(struct \w+) {(.*?)}", text, re.S | re.M)
+                for field in re.findall(r"(\w+)[,;]", body)]
+
+    def evaluate(header, expressions):
+        prints = "".join(f'printf("%zu ", (size_t){expression});' for expression in expressions)
+        (tmp_path / "abi.c").write_text(f'#include <stdio.h>\n#include "{header}"\nint main(void) {{{prints}}}')
+        run(build.compiler(), "-o", tmp_path / "abi", tmp_path / "abi.c")
+        return dict(zip(expressions, map(int, run(tmp_path / "abi").stdout.split())))
+
+    before, now = old / "lib/client/client.h", build.ROOT / "lib/client/client.h"
+    kept = re.findall(r"^\t(RP_CLIENT_\w+),", before.read_text(), re.M)
+    for name, field in fields(before):
+        kept += [f"offsetof({name}, {field})", f"sizeof((({name} *)0)->{field})"]
+    assert evaluate(now, kept) == evaluate(before, kept)
+
+    sizes = evaluate(before, [f"sizeof({name})" for name, _ in fields(before)])
+    added = {f"offsetof({name}, {field})": name for name, field in set(fields(now)) - set(fields(before))}
+    for expression, offset in evaluate(now, added).items():
+        assert offset >= sizes.get(f"sizeof({added[expression]})", 0), expression
+
+    functions = re.findall(r"^(?!static)\w.*\b(rp_client_\w+)\(", before.read_text(), re.M)
+    exported = run("nm", "-D", "--defined-only", build.built("lib/client/libringpost.so")).stdout.split()
+    assert {f"{name}@@RINGPOST_1" for name in functions} <= set(exported)
+
+
+def test_old_library_learns_the_remedy(node):
+    """The library of version 0.3 has the layout 2, and shows the node's reason only if the welcome has that number too."""
+    magic = shm_wire.MAGIC[:4]
+    with shm_wire.dial(node.socket) as sock:
+        sock.send(struct.pack("=4sI4x", magic, 2))
+        welcome = sock.recv(260)
+    assert struct.unpack_from("=4sII", welcome) == (magic, 2, 5)  # The status is RP_CLIENT_INVALID.
+    assert b"install the libringpost of the node's version" in welcome
