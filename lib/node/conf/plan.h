@@ -46,6 +46,8 @@ struct rp_conf_host {
 /** The DPDK memory that a node needs whatever the size of its message pool. */
 struct rp_conf_need {
 	uint64_t node_bytes;	    /**< rings, tables and the pools that all ports share */
+	uint64_t send_buffer_bytes; /**< the part of node_bytes for NATS clients on ports */
+	uint64_t optional_bytes;    /**< further memory that makes those clients faster */
 	uint64_t message_bytes_min; /**< the smallest message pool that works */
 	uint64_t port_bytes[RP_CONF_PORTS_MAX];
 };

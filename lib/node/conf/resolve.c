@@ -306,6 +306,56 @@ static uint64_t auto_message_bytes(const struct resolver *r)
 	return MESSAGES_MIB_PER_THREAD * MIB * (r->plan->shards_count + 1);
 }
 
+/*
+ * Returns the home node's MiB for `memory_mib: auto`. NATS clients on a port took less memory in
+ * version 0.3, so such a node makes do with the hugepages that were reserved for that version.
+ */
+static uint32_t auto_home_mib(
+	struct resolver *r, const struct rp_conf_need *need, uint64_t home_bytes)
+{
+	uint32_t wanted_mib =
+		mib_rounded_up(home_bytes + need->optional_bytes + auto_message_bytes(r));
+	uint32_t least_mib = mib_rounded_up(home_bytes + need->message_bytes_min);
+	uint64_t free_mib = rp_hugepages_free_bytes(&r->host->hugepages, r->plan->home_node) / MIB;
+	char shortage[320];
+
+	if (need->send_buffer_bytes == 0 || r->conf->dpdk.hugepages == RP_CONF_TRI_OFF)
+		return wanted_mib;
+	if (free_mib >= wanted_mib || free_mib < least_mib)
+		return wanted_mib;
+	rp_hugepages_shortage(&r->host->hugepages, r->plan->home_node, wanted_mib * MIB, shortage,
+		sizeof(shortage));
+	report(r, RP_CONF_WARNING, "dpdk.hugepages",
+		"%s; until then the node has fewer buffers for messages", shortage);
+	return (uint32_t)free_mib;
+}
+
+/*
+ * Returns the MiB that the node takes if the operator has set memory_mib. A value that only lacks
+ * the send buffers of NATS clients is raised, because those buffers were smaller in version 0.3.
+ */
+static uint32_t given_mib(struct resolver *r, const struct rp_conf_need *need, uint64_t least_bytes)
+{
+	uint32_t mib = r->conf->dpdk.memory_mib;
+	uint32_t least_mib = mib_rounded_up(least_bytes);
+
+	if (mib * MIB >= least_bytes)
+		return mib;
+	if (mib * MIB + need->send_buffer_bytes < least_bytes) {
+		report(r, RP_CONF_ERROR, "dpdk.memory_mib",
+			"%u MiB leave too few buffers for messages; raise it to at least %u, or set it "
+			"to auto",
+			mib, least_mib);
+		return mib;
+	}
+	report(r, RP_CONF_WARNING, "dpdk.memory_mib",
+		"%u MiB cannot hold the send buffers of the NATS clients on a port, so the node "
+		"takes %u MiB; raise the option or set it to auto, or lower nats.connections and "
+		"nats.memory_bytes",
+		mib, least_mib);
+	return least_mib;
+}
+
 /* Puts each port's memory on the NUMA node of its first NIC, and the rest on the home node. */
 static void resolve_memory(struct resolver *r, const struct rp_conf_need *need)
 {
@@ -336,18 +386,17 @@ static void resolve_memory(struct resolver *r, const struct rp_conf_need *need)
 		remote_mib += plan->numa_mib[node];
 	}
 	if (d->memory_mib == RP_CONF_AUTO_U32) {
-		d->memory_mib = remote_mib + mib_rounded_up(home_bytes + auto_message_bytes(r));
+		d->memory_mib = remote_mib + auto_home_mib(r, need, home_bytes);
 		mark(r, "dpdk", "memory_mib");
-	} else if (d->memory_mib * MIB < remote_mib * MIB + home_bytes + need->message_bytes_min) {
-		report(r, RP_CONF_ERROR, "dpdk.memory_mib",
-			"%u MiB leave too few buffers for messages; raise it to at least %u, or set it "
-			"to auto",
-			d->memory_mib,
-			remote_mib + mib_rounded_up(home_bytes + need->message_bytes_min));
+		plan->memory_mib = d->memory_mib;
+	} else {
+		/* The option keeps its value, so that a reload finds no change. */
+		plan->memory_mib =
+			given_mib(r, need, remote_mib * MIB + home_bytes + need->message_bytes_min);
 	}
-	plan->memory_mib = d->memory_mib;
 	if (plan->home_node != RP_NUMA_ANY)
-		plan->numa_mib[plan->home_node] = d->memory_mib - RP_MIN(remote_mib, d->memory_mib);
+		plan->numa_mib[plan->home_node] =
+			plan->memory_mib - RP_MIN(remote_mib, plan->memory_mib);
 }
 
 /* Returns the MiB that the plan takes on `node`, which is RP_NUMA_ANY in a plan without a NIC. */
@@ -407,10 +456,10 @@ static void resolve_hugepages(struct resolver *r)
 			"device %s is used without an IOMMU, so it needs hugepages; set dpdk.hugepages "
 			"to auto, or enable the IOMMU and bind the device to vfio-pci",
 			physical->name);
-	else if (host->memory_free_bytes / MIB < d->memory_mib)
+	else if (host->memory_free_bytes / MIB < plan->memory_mib)
 		report(r, shortage, "dpdk.memory_mib",
-			"%u MiB wanted, %llu MiB available; lower dpdk.memory_mib", d->memory_mib,
-			(unsigned long long)(host->memory_free_bytes / MIB));
+			"%u MiB wanted, %llu MiB available; lower dpdk.memory_mib",
+			plan->memory_mib, (unsigned long long)(host->memory_free_bytes / MIB));
 }
 
 static void resolve_budgets(struct resolver *r)

@@ -100,11 +100,11 @@ void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need 
 	if (conf->ports_count > 0)
 		need->node_bytes += rp_pool_bytes(outgoing_mbufs(conf, shards), FRAME_ROOM, 0) +
 				    rp_pool_bytes(TAP_MBUFS, RP_TAP_BLOCK_ROOM, 0);
+	need->send_buffer_bytes = 0;
 	for (unsigned i = 0; i < conf->ports_count; i++)
-		need->node_bytes += guest_pools_bytes(conf, i, shards);
-	/* The node also works without these regions, so a given size need not include them. */
-	if (conf->dpdk.memory_mib == RP_CONF_AUTO_U32)
-		need->node_bytes += client_regions_bytes(conf);
+		need->send_buffer_bytes += guest_pools_bytes(conf, i, shards);
+	need->node_bytes += need->send_buffer_bytes;
+	need->optional_bytes = client_regions_bytes(conf);
 	need->message_bytes_min = QUEUE_MBUFS_MIN * mbuf_bytes(QUEUE_ROOM);
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->port_bytes[i] = node_port_bytes(conf, i, shards);

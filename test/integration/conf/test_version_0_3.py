@@ -59,3 +59,12 @@ def test_a_node_starts_with_retired_options(tmp_path):
         node.etcdctl("put", "key", "value")
         assert retired_in(node.log_text()) == {path for path in RETIRED if "[" not in path}
         assert "force_new_cluster: ignored" in node.log_text()
+
+
+@pytest.mark.parametrize("name", ["inbox:" + "1" * 32, "ch:a.b.c"])
+def test_a_policy_that_names_an_unusable_queue_only_causes_warnings(name, tmp_path):
+    config = tmp_path / "config.yml"
+    config.write_text(yaml.safe_dump({"queues": {"policies": [{"match": "*", "dead_letter": name, "reply_to": name}]}}))
+    result = run(build.program("ringpostd"), "--config", config, "--dump-config")
+    assert re.findall(r"warning: \S+\.(\w+): ignored", result.stderr) == ["dead_letter", "reply_to"]
+    assert name not in result.stdout

@@ -362,6 +362,28 @@ static void messages_always_get_buffers(void **state)
 	assert_true(reported("dpdk.memory_mib", "raise it to at least"));
 }
 
+#define NATS_ON_PORT "nats: {listen: '10.0.0.1:4222'}\n"
+
+/* Version 0.3 worked with 144 MiB, and took 224 MiB for `auto`. */
+static void nats_on_a_port_starts_with_the_memory_of_version_0_3(void **state)
+{
+	machine(1, 4, 1);
+	assert_int_equal(resolve(MEMIF NATS_ON_PORT "dpdk: {memory_mib: 144}"), 0);
+	assert_true(reported("dpdk.memory_mib", "so the node takes 176 MiB"));
+	assert_int_equal(plan.memory_mib, 176);
+	assert_int_equal(conf.dpdk.memory_mib, 144);
+	assert_true(node_sizes(&conf, &plan).queue_mbufs >= 4096);
+	assert_true(resolve(MEMIF NATS_ON_PORT "dpdk: {memory_mib: 64}") < 0);
+
+	hugepages(0, SMALL_KIB, 112, 112);
+	assert_int_equal(resolve(MEMIF NATS_ON_PORT "dpdk: {hugepages: on}"), 0);
+	assert_true(reported("dpdk.hugepages", "320 MiB wanted, 224 MiB free"));
+	assert_int_equal(plan.memory_mib, 224);
+	assert_true(node_sizes(&conf, &plan).queue_mbufs >= 4096);
+	hugepages(0, SMALL_KIB, 64, 64);
+	assert_true(resolve(MEMIF NATS_ON_PORT "dpdk: {hugepages: on}") < 0);
+}
+
 static void hugepages_of_any_size_count(void **state)
 {
 	uint64_t counts[RP_HUGEPAGE_SIZES_MAX];
@@ -556,6 +578,7 @@ int main(void)
 		cmocka_unit_test(isolated_cores_go_to_polling_shards),
 		cmocka_unit_test(each_nic_has_memory_on_its_node),
 		cmocka_unit_test(messages_always_get_buffers),
+		cmocka_unit_test(nats_on_a_port_starts_with_the_memory_of_version_0_3),
 		cmocka_unit_test(hugepages_of_any_size_count),
 		cmocka_unit_test(advice_names_page_size_and_node),
 		cmocka_unit_test(nic_without_iommu_requires_hugepages),
