@@ -20,6 +20,7 @@
 
 #include <durable/replica/place.h>
 #include <durable/replica/repair.h>
+#include <queue/relay/ownership.h>
 #include <queue/transfer/transfer.h>
 
 /* A dispatcher that has become unreachable gets this long to come back. */
@@ -75,6 +76,12 @@ uint8_t election_memory_flag(const struct queue *q)
 	if (q->roles->incoming || transfer_has_messages(q))
 		return FLAG_IN_MEMORY;
 	return 0;
+}
+
+void election_expect_record(struct rp_queues *qs, struct queue *q)
+{
+	if (election_memory_flag(q) == 0)
+		ownership_abstain(qs, q);
 }
 
 /* Returns true if this node's disk is stuck, or its copy cannot be read. */
@@ -294,8 +301,10 @@ static void create_record(struct durable_queue *dq)
 	}
 	dq->election.refusal = RP_Q_OK;
 	/* Epoch 0 means that the epochs have run out. A memory queue needs no record. */
-	if (next.epoch != 0 && next.storage.durability != RP_QUEUE_MEMORY)
-		record_propose_paced(dq, &next);
+	if (next.epoch == 0 || next.storage.durability == RP_QUEUE_MEMORY)
+		return;
+	election_expect_record(dq->d->qs, dq->q);
+	record_propose_paced(dq, &next);
 }
 
 /* Returns true if another node has the state of the memory queue, or has not denied that yet. */

@@ -44,6 +44,13 @@ void election_restart(struct durable_queue *dq);
 /** Returns FLAG_IN_MEMORY if this node has or is receiving the state of a memory queue, or 0. */
 uint8_t election_memory_flag(const struct queue *q);
 
+/**
+ * Makes a node without the memory queue keep that condition, on which the creator of a record
+ * relies. The nodes learn of a definition at different times, so this node may take the queue for a
+ * memory queue before the record arrives. The record would then displace a running dispatcher.
+ */
+void election_expect_record(struct rp_queues *qs, struct queue *q);
+
 /** Returns a node's answer in the present search, or NULL. */
 struct answer *election_answer(const struct durable_queue *dq, uint64_t node);
 

@@ -267,6 +267,9 @@ bool inbox_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *r
 	/* The zone rules keep the sender from this queue, so its frame is ignored. */
 	if (q && queue_isolated(qs, q, received->node))
 		return true;
+	/* The sender of a probe without a uid wants to create the record. */
+	if (q && type == DURABLE_PROBE && frame->uid == 0)
+		election_expect_record(qs, q);
 	if (!dq) {
 		/* Only these two frames have a sender that waits. */
 		if (type == DURABLE_OPEN)

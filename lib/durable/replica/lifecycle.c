@@ -458,6 +458,9 @@ static void apply_record(struct durable_queue *dq, const struct rp_durable_recor
 	dq->propose_ns = 0;
 	if (dq->leader)
 		dq->leader->is_proposing = false;
+	/* The record that election_expect_record() has waited for has arrived. */
+	if (next->version != 0 && next->uid != old.uid)
+		dq->q->roles->abstain_until_ns = 0;
 
 	/* A change within an epoch concerns only the copy set, which the next step sees. */
 	if (next->uid == old.uid && next->epoch == old.epoch)

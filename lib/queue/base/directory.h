@@ -130,6 +130,7 @@ struct roles {
 	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
 	bool found_vacant; /**< The arbiter has just answered that there is no dispatcher. */
 	uint64_t arbiter, election_ns;
+	uint64_t abstain_until_ns; /**< See ownership_abstain(). */
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
 

@@ -119,6 +119,18 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 	ownership_yield(qs, q);
 }
 
+RP_COLD void ownership_abstain(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->abstain_until_ns = qs->now_ns + qs->config.dead_after_ns;
+	/* This node has yet to see the end of an earlier record, which decides the view so far. */
+	if (queue_is_durable(q))
+		return;
+	if (q->ownership == OWNERSHIP_LOCAL)
+		ownership_release(qs, q);
+	else if (q->ownership == OWNERSHIP_ACQUIRING)
+		follow_view(qs, q);
+}
+
 RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
 	bool names_this_node = node == qs->config.node;
@@ -345,6 +357,10 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	 * arbiter, unless the dispatcher is merely unreachable or the arbiter has just answered.
 	 */
 	claims = may_claim(qs, q, need);
+	if (claims && qs->now_ns < q->roles->abstain_until_ns) {
+		queue_wake_by(qs, q, q->roles->abstain_until_ns);
+		return ROUTE_WAIT;
+	}
 	if (!claims && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
 	if (!claims && q->roles->found_vacant)

@@ -69,6 +69,14 @@ void ownership_yield(struct rp_queues *qs, struct queue *q);
 /** Ends a local queue that has no state, and deletes its record. `q` needs no roles. */
 void ownership_release(struct rp_queues *qs, struct queue *q);
 
+/**
+ * Keeps this node from starting a memory queue for `dead_after_ns`, because a node is about to
+ * create the queue's durable record. This node gives up its claim, or its ownership without a
+ * state. Its commands wait for that record or for another dispatcher. `q` must have no state of a
+ * memory queue.
+ */
+void ownership_abstain(struct rp_queues *qs, struct queue *q);
+
 /** Tells every peer about a dispatcher, which is faster than the spread of the record. */
 void ownership_announce(struct rp_queues *qs, const struct queue *q, struct frame_owner owner);
 

@@ -1197,6 +1197,44 @@ static void a_removed_queue_starts_empty_without_its_window(void **state)
 	}
 }
 
+/*
+ * Node 0 proposes a record for an empty queue. Node 1 learns that the queue is a memory queue
+ * before or after the question of node 0, and delivers a message that nobody acks.
+ */
+static void race_record_with_memory_queue(enum rp_queue_durability before, bool learns_first)
+{
+	static const struct rp_queue_policy memory = {.match = "q"};
+
+	prepare(3, before);
+	start_all();
+	put_many(1, 1);
+	assert_int_equal(remove_queue(1), RP_Q_OK);
+	cluster_run(c, 5 * SEC);
+	change_policy((struct rp_queue_storage){RP_QUEUE_REPLICATED});
+	if (learns_first)
+		reload(1, &memory);
+
+	harness.delay_ms = 100;
+	cluster_subscribe(c, 0, "q", 2, ++last_handle, 0, ";match=none");
+	cluster_run(c, 10 * MS);
+	assert_int_equal(persist_record("q")->version, 0);
+	reload(1, &memory);
+	subscribe_without_acks(1);
+	put_many(1, 1);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(received, 1);
+}
+
+static void no_node_starts_a_memory_queue_while_another_creates_the_record(void **state)
+{
+	/* After the removal of a memory queue, node 1 is still the dispatcher. */
+	for (unsigned i = 0; i < 4; i++) {
+		if (i > 0)
+			finish(state);
+		race_record_with_memory_queue(i < 2 ? RP_QUEUE_REPLICATED : RP_QUEUE_MEMORY, i % 2);
+	}
+}
+
 static void a_removal_reaches_the_only_copy_on_a_node_that_is_down(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2366,6 +2404,7 @@ int main(int argc, char **argv)
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
 		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
+		TEST(no_node_starts_a_memory_queue_while_another_creates_the_record),
 		TEST(a_removal_reaches_the_only_copy_on_a_node_that_is_down),
 		TEST(a_removal_after_a_handover_waits_for_the_new_dispatcher),
 		TEST(a_removal_without_a_quorum_fails),
