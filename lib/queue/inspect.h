@@ -130,7 +130,7 @@ struct rp_queue_worker_info {
 	uint32_t busy; /**< The slots of handlers that still run for revoked deliveries. */
 	/** The time for which such handlers have taken all slots, or 0. */
 	uint64_t hung_ns;
-	/** Of the recently completed jobs. Both are 0 before the first such job. */
+	/** Of the recently completed jobs and tasks. Both are 0 before the first of them. */
 	uint64_t run_mean_ns, run_longest_ns;
 	uint64_t peers_run_mean_ns; /**< Of the other workers that accept the same jobs, or 0. */
 	uint64_t failures, ejections;

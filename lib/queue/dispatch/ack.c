@@ -237,6 +237,8 @@ static void release_acked(struct entry *e, bool is_fault)
 	if (e->kind == ENTRY_JOB && !is_fault) {
 		health_record(e->run->consumer, e->run, DELIVERY_SUCCEEDED);
 		run_time_record(e, DELIVERY_SUCCEEDED);
+	} else if (entry_task(e) && !is_fault) {
+		health_record_task_time(e->run->consumer, e->task->delivered_ns);
 	}
 	e->run->consumer->acks++;
 	consumer_release(e, /* revoke= */ false);

@@ -135,6 +135,8 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e, const
 			STATE_COUNT(s, trials, 1);
 	}
 	e->deliveries++;
+	if (entry_task(e))
+		e->task->delivered_ns = s->qs->now_ns;
 	consumer_assign(c, e);
 	if (s->journal)
 		marks_on_delivery(e->run, r);

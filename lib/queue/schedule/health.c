@@ -88,7 +88,7 @@ bool health_is_slow(const struct consumer *c)
 	return __builtin_popcount(t->slow_runs) >= SLOW_RUNS && is_slow_run(c, t->mean_ns);
 }
 
-/* Adds the run time of a completed job to the figures of its worker, its pool and its team. */
+/* Adds the run time of a job or a task to the figures of its worker, its pool and its team. */
 static void record_run_time(struct consumer *c, uint64_t run_ns)
 {
 	struct pool_health *p = &c->pool->health;
@@ -378,6 +378,12 @@ void health_record(struct consumer *c, const struct run *run, enum delivery_resu
 	}
 	record_run_time(c, c->owner->qs->now_ns - run->since_ns);
 	record_successes(c, 1);
+}
+
+void health_record_task_time(struct consumer *c, uint64_t delivered_ns)
+{
+	if (consumer_is_judged(c) && delivered_ns != 0)
+		record_run_time(c, c->owner->qs->now_ns - delivered_ns);
 }
 
 RP_COLD void health_record_acks(struct consumer *c, uint32_t count)

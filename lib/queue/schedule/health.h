@@ -54,7 +54,7 @@ enum health_state {
 	HEALTH_STATE_COUNT
 };
 
-/** The times for which the completed jobs of one worker have run. */
+/** The times for which the completed jobs and tasks of one worker have run. */
 struct worker_times {
 	uint64_t count;
 	uint64_t mean_ns; /**< Recent runs have the most weight. */
@@ -108,6 +108,14 @@ void health_record(struct consumer *c, const struct run *run, enum delivery_resu
  * in a queue with consumers.has_faults.
  */
 void health_record_acks(struct consumer *c, uint32_t count);
+
+/**
+ * Records the run time of a task that has succeeded. The task's run cannot tell that time, because
+ * each progress report restarts the run's clock.
+ *
+ * @param delivered_ns The time of the delivery, or 0 if an earlier dispatcher has made it.
+ */
+void health_record_task_time(struct consumer *c, uint64_t delivered_ns);
 
 /** Ends a hold or an ejection if its time has passed, or if the team needs the worker. */
 void health_on_timer(struct consumer *c);

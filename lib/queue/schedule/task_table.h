@@ -49,6 +49,7 @@ struct task_revocation {
 struct open_task {
 	struct task_item item;
 	struct task_error *error; /**< NULL if the task has had no error. */
+	uint64_t delivered_ns;	  /**< The time of this dispatcher's last delivery, or 0. */
 	uint32_t max_bytes;	  /**< The size limit of the result, within this node's limit. */
 	uint32_t watchers;	  /**< Bits for the nodes that wait; see task_watch(). */
 	uint16_t attempts;

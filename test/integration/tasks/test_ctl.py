@@ -37,6 +37,8 @@ def test_results(node):
     sh.work("cat", "--", "cat")
     assert (waiting.stdout.read(), waiting.wait(WAIT_S)) == (b"early", 0)
     assert task(sh, "result", "cat", "a")["result"] == "early"
+    worker, = schemas.ask(node, "consumers", "consumers", "cat")["consumers"]
+    assert worker["run_longest_ns"] == worker["run_mean_ns"] > 0
     assert "already finished" in sh.ctl("task", "cancel", "cat", "a", status=1)
     for data in (b"", b"a\0b\n", os.urandom(1 << 20), b'{"v":1,"ttl_ms":1,"data":"' + b"x" * 300000 + b'"}'):
         name = sh.ctl("task", "submit", "cat", "--keep", "7d", data=data).strip()

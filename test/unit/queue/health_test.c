@@ -11,7 +11,9 @@
 #include <cmocka.h>
 
 #include <model/job_meta.h>
+#include <queue/fields.h>
 #include <queue/inspect.h>
+#include <queue/task.h>
 
 #include "cluster.h"
 
@@ -488,6 +490,48 @@ static void test_a_slow_worker_is_reported(void **state)
 	assert_in_range(row(0).worker.peers_run_mean_ns, 100 * MS, 120 * MS);
 }
 
+static uint64_t delivered_id;
+
+static void keep_delivery(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	if (deliveries > 0)
+		delivered_id = id;
+}
+
+/* Submits a task, which worker 0 finishes after `run_ns`, with a progress report halfway. */
+static void run_task(const char *key, uint64_t run_ns)
+{
+	static const struct rp_task_request request;
+	const struct rp_fields f = {.task = {.attempts = 1, .max_bytes = 16, .keep_ms = 1000}};
+	uint8_t fields[64], bytes[128];
+	const struct rp_message m = {
+		text(key), {fields, rp_fields_size(&f)}, text("data"), rp_fields_write(fields, &f)};
+	struct rp_queue_message_ref ref = {{1}};
+	const struct rp_span head = {(uint8_t *)&ref, sizeof(ref)};
+
+	rp_message_write(bytes, &m);
+	cluster_submit(c, 0, "q", RP_QUEUE_TASK_SUBMIT,
+		(struct rp_span){(const uint8_t *)&request, sizeof(request)},
+		(struct rp_span){bytes, rp_message_size(&m)}, NULL, NULL);
+	cluster_run(c, run_ns / 2);
+	ref.id = delivered_id;
+	cluster_submit(c, 0, "q", RP_QUEUE_EXTEND, head, text(""), NULL, NULL);
+	cluster_run(c, run_ns / 2);
+	cluster_submit(c, 0, "q", RP_QUEUE_FINISH, head, text("result"), NULL, NULL);
+	cluster_run(c, 100 * MS);
+}
+
+static void test_the_run_time_of_a_task_counts_from_its_delivery(void **state)
+{
+	c->hooks.event = keep_delivery;
+	add_worker(0, "h", 0, "");
+	run_task("long", 3 * SEC);
+	run_task("short", SEC);
+	assert_in_range(row(0).worker.run_mean_ns, 1980 * MS, 2020 * MS);
+	assert_in_range(row(0).worker.run_longest_ns, 2980 * MS, 3020 * MS);
+}
+
 static void test_a_job_is_silent_only_if_its_length_is_unusual(void **state)
 {
 	add_worker(0, "s", 100 * MS, "");
@@ -520,6 +564,7 @@ int main(void)
 		TEST(test_a_cancellation_at_the_deadline_is_a_timeout),
 		TEST(test_plain_messages_count_only_if_marked),
 		TEST(test_a_slow_worker_is_reported),
+		TEST(test_the_run_time_of_a_task_counts_from_its_delivery),
 		TEST(test_a_job_is_silent_only_if_its_length_is_unusual),
 	};
 
