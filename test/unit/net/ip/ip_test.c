@@ -252,7 +252,7 @@ static void bad_configurations(void **state)
 	c.iface.mtu = 500;
 	assert_null(rp_net_create(&c, 0));
 	c = b.config;
-	c.iface.mtu = 9001;
+	c.iface.mtu = RP_NET_MTU_MAX + 1;
 	assert_null(rp_net_create(&c, 0));
 	c = b.config;
 	c.iface.addresses[0].prefix_length = 33;
