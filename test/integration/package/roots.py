@@ -88,7 +88,9 @@ class Container:
         # This driver and this isolation also work inside a container.
         buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", work / "store", "--runroot", work / "run",
                    "--storage-driver=vfs"]
-        run(*buildah, "from", f"--name={name}", f"docker-archive:{archive}")
+        # buildah would raise these limits, which a container may forbid.
+        limits = ["--ulimit=nofile=16384:16384", "--ulimit=nproc=4096:4096"]
+        run(*buildah, "from", *limits, f"--name={name}", f"docker-archive:{archive}")
         self.config = json.loads(common.run(*buildah, "inspect", name).stdout)["OCIv1"]["config"]
         self.files = pathlib.Path(common.run(*buildah, "mount", name).stdout.strip())
         # These words run a command in the container, with the caller's network.
