@@ -613,8 +613,8 @@ static uint64_t entry_enter_state(struct entry *e, enum entry_state state)
 	return RP_NEVER;
 }
 
-/* Works as entry_set_state(), but records nothing. */
-static void entry_change_state(struct entry *e, enum entry_state state)
+/* Works as entry_set_state(), but records nothing. A `wait` other than NULL makes an orphan. */
+static void entry_change_state(struct entry *e, enum entry_state state, const union mark_wait *wait)
 {
 	static const uint8_t successors[] = {
 #define TO(name) (1u << ENTRY_##name)
@@ -632,6 +632,9 @@ static void entry_change_state(struct entry *e, enum entry_state state)
 	if (state != ENTRY_READY && state != ENTRY_DELAYED)
 		entry_leave_group(e);
 	e->state = (uint8_t)state;
+	/* The counts and the timer below depend on whether the entry is an orphan. */
+	if (wait)
+		e->wait = *wait;
 	s->backlog.entries[state]++;
 	if (entry_task(e))
 		entry_count_task(e, 1);
@@ -657,7 +660,7 @@ void entry_set_state(struct entry *e, enum entry_state state)
 {
 	bool was_with_worker = e->state == ENTRY_ASSIGNED || entry_is_orphan(e);
 
-	entry_change_state(e, state);
+	entry_change_state(e, state, /* wait= */ NULL);
 	/* An adopted orphan is still with its worker, and entry_park() records a parking. */
 	if (was_with_worker && state != ENTRY_ASSIGNED && state != ENTRY_PARKED)
 		entry_record(e);
@@ -675,13 +678,7 @@ void entry_orphan(struct entry *e, union mark_wait wait, uint64_t until_ns)
 
 	RP_ASSERT(e->kind != ENTRY_JOB && wait_is_delivery(wait));
 	e->until_ns = until_ns;
-	entry_change_state(e, ENTRY_DELAYED);
-	/* An orphaned task counts as running, and no longer as delayed. */
-	if (entry_task(e))
-		entry_count_task(e, -1);
-	e->wait = wait;
-	if (entry_task(e))
-		entry_count_task(e, 1);
+	entry_change_state(e, ENTRY_DELAYED, &wait);
 	tree_insert(&b->orphans, &e->by_worker, orphan_before, &worker);
 	b->orphan_count++;
 }

@@ -14,6 +14,7 @@
 
 #include <base/util/log.h>
 #include <queue/inspect.h>
+#include <queue/state.h>
 
 #include "world.h"
 
@@ -806,6 +807,27 @@ static void a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan(void 
 	assert_int_equal(revoked_id, delivered[0]);
 }
 
+static void an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep(void **state)
+{
+	struct rp_queue_info unused;
+	struct rp_queues *engine;
+	uint64_t polls_before;
+
+	policy.ack_timeout_ns = 600 * SEC;
+	policy.ttl_ns = SEC;
+	reload();
+	start_worker("");
+	assert_int_equal(submit("a"), RP_Q_OK);
+	cluster_run(c, 2 * SEC);
+	restart_all();
+
+	engine = cluster_engine(c, dispatcher(&unused), "q");
+	polls_before = engine->poll;
+	cluster_run(c, SEC);
+	assert_in_range(engine->poll - polls_before, 0, 200);
+	assert_task("a", RP_TASK_RUNNING, 1, "");
+}
+
 static void a_merge_keeps_one_outcome_for_each_id(void **state)
 {
 	cluster_set_zone(c, 1, 1);
@@ -1187,6 +1209,7 @@ int main(int argc, char **argv)
 		ONCE(a_node_without_the_policy_does_not_deny_a_task, on_disk),
 		ONCE(a_node_that_still_converts_the_queue_does_not_deny_a_task, in_memory),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
+		ONCE(an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),
 		ONCE(an_in_sync_copy_never_lacks_both_a_task_and_its_outcome, NULL),
 		ONCE(a_rebuilt_index_gives_each_id_its_latest_item, NULL),
