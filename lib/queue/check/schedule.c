@@ -529,7 +529,7 @@ static void count_for_groups(struct check *c, const struct entry *e)
 		struct tally *t = tally_of(c, e->message_group, TALLY_MESSAGE_GROUP);
 
 		t->references++;
-		if (e->state == ENTRY_ASSIGNED)
+		if (e->state == ENTRY_ASSIGNED || entry_is_orphan(e))
 			t->unacked++;
 		if (e->is_retrying)
 			t->returned++;

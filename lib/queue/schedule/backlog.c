@@ -482,9 +482,14 @@ static uint32_t entry_message_bytes(const struct entry *e)
 	return log_size(&r, 1);
 }
 
+static bool entry_is_with_worker(const struct entry *e)
+{
+	return e->state == ENTRY_ASSIGNED || entry_is_orphan(e);
+}
+
 static enum rp_task_state entry_task_state(const struct entry *e)
 {
-	if (e->state == ENTRY_ASSIGNED || entry_is_orphan(e))
+	if (entry_is_with_worker(e))
 		return RP_TASK_RUNNING;
 	return e->state == ENTRY_DELAYED ? RP_TASK_DELAYED : RP_TASK_WAITING;
 }
@@ -532,7 +537,7 @@ static void entry_leave_state(struct entry *e)
 	b->entries[e->state]--;
 	if (entry_task(e))
 		entry_count_task(e, -1);
-	if (g && e->state == ENTRY_ASSIGNED)
+	if (g && entry_is_with_worker(e))
 		g->unacked--;
 	if (e->is_retrying) {
 		g->retrying--;
@@ -560,12 +565,12 @@ static void entry_count_for_group(struct entry *e)
 	struct message_group *g = e->message_group;
 	bool is_delayed_retry = e->state == ENTRY_DELAYED && e->deliveries > 0;
 
-	if (is_delayed_retry || e->state == ENTRY_FENCING) {
+	if (entry_is_with_worker(e)) {
+		g->unacked++;
+	} else if (is_delayed_retry || e->state == ENTRY_FENCING) {
 		e->is_retrying = true;
 		g->retrying++;
 	}
-	if (e->state == ENTRY_ASSIGNED)
-		g->unacked++;
 	ready_recheck_limit(e->owner, g);
 }
 
@@ -658,7 +663,7 @@ void entry_record(struct entry *e)
 
 void entry_set_state(struct entry *e, enum entry_state state)
 {
-	bool was_with_worker = e->state == ENTRY_ASSIGNED || entry_is_orphan(e);
+	bool was_with_worker = entry_is_with_worker(e);
 
 	entry_change_state(e, state, /* wait= */ NULL);
 	/* An adopted orphan is still with its worker, and entry_park() records a parking. */

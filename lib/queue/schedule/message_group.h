@@ -27,7 +27,7 @@ struct message_group {
 	uint32_t ready;	  /**< The messages on `lists`. */
 	/* backlog.c sets the next three fields. */
 	uint32_t entries;  /**< The entries that refer to the group. */
-	uint32_t unacked;  /**< Those among them that a consumer has. */
+	uint32_t unacked;  /**< Those among them that a consumer has, and the orphans. */
 	uint32_t retrying; /**< Those among them that have come back, and are not ready yet. */
 	uint8_t name_bytes;
 	bool is_limited; /**< group_limit keeps one of `lists` from being due. */

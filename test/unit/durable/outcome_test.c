@@ -828,6 +828,26 @@ static void an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep(void **state)
 	assert_task("a", RP_TASK_RUNNING, 1, "");
 }
 
+static void orphans_count_towards_the_limit_of_their_group(void **state)
+{
+	policy.ack_timeout_ns = 600 * SEC;
+	policy.group_limit = 2;
+	reload();
+	fields.attributes.group = text("g");
+	submit_range(0, 4);
+	start_worker(";prefetch=4");
+	assert_int_equal(delivered_count, 2);
+	restart_all();
+
+	last_handle++;
+	cluster_subscribe(c, home, "q", WORKER + 1, last_handle, 0, ";prefetch=4");
+	cluster_run(c, SEC);
+	assert_int_equal(delivered_count, 2);
+	assert_int_equal(complete(text("done")), RP_Q_OK);
+	cluster_run(c, SEC);
+	assert_int_equal(delivered_count, 3);
+}
+
 static void a_merge_keeps_one_outcome_for_each_id(void **state)
 {
 	cluster_set_zone(c, 1, 1);
@@ -1210,6 +1230,7 @@ int main(int argc, char **argv)
 		ONCE(a_node_that_still_converts_the_queue_does_not_deny_a_task, in_memory),
 		ONCE(a_worker_that_resumes_learns_of_the_cancellation_of_its_orphan, on_disk),
 		ONCE(an_orphan_beyond_its_ttl_lets_the_dispatcher_sleep, on_disk),
+		ONCE(orphans_count_towards_the_limit_of_their_group, on_disk),
 		ONCE(a_merge_keeps_one_outcome_for_each_id, in_memory),
 		ONCE(an_in_sync_copy_never_lacks_both_a_task_and_its_outcome, NULL),
 		ONCE(a_rebuilt_index_gives_each_id_its_latest_item, NULL),
