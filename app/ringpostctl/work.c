@@ -77,7 +77,8 @@ struct delivery {
 	struct rp_list node;
 	struct worker *worker;
 	enum delivery_state state;
-	char *key; /**< The delivered key. */
+	/** The delivered key, which may contain zero bytes. A further zero byte follows it. */
+	ProtobufCBinaryData key;
 	int64_t attempt, revision;
 	uint64_t job_id, waited_ms;
 	enum delivery_kind kind;
@@ -110,9 +111,10 @@ struct worker {
 	struct rp_rand rand;
 };
 
+/* Returns the message key up to its first zero byte. */
 static const char *message_key(const struct delivery *d)
 {
-	return strrchr(d->key, '/') + 1;
+	return strrchr((const char *)d->key.data, '/') + 1;
 }
 
 static uint32_t worker_slots(const struct worker *w)
@@ -144,14 +146,14 @@ static void delivery_stop(struct delivery *d)
 }
 
 /* Stops the delivery with this delivered key, or all deliveries if `key` is NULL. */
-static void deliveries_stop(struct worker *w, const char *key)
+static void deliveries_stop(struct worker *w, const ProtobufCBinaryData *key)
 {
 	struct rp_list *node;
 
 	rp_list_foreach (node, &w->deliveries) {
 		struct delivery *d = rp_list_entry(node, struct delivery, node);
 
-		if (!key || strcmp(d->key, key) == 0)
+		if (!key || rp_span_equal(span_of(d->key), span_of(*key)))
 			delivery_stop(d);
 	}
 }
@@ -196,24 +198,23 @@ static struct rp_span details_read(struct delivery *d, const Mvccpb__KeyValue *p
 
 static void event_handle(struct worker *w, const Mvccpb__Event *event)
 {
-	char *key = strndup((const char *)event->kv->key.data, event->kv->key.len);
+	const ProtobufCBinaryData *key = &event->kv->key;
 	struct rp_span value = span_of(event->kv->value);
 	struct rp_envelope e = {0};
 	struct rp_span task_headers;
 	const char *why;
 	struct delivery *d;
 
-	RP_ASSERT(key != NULL);
 	/* A new delivery of a message replaces the earlier delivery. */
 	deliveries_stop(w, key);
 	if (event->type != MVCCPB__EVENT__EVENT_TYPE__PUT) {
 		slot_report_on_revocation(&w->report);
-		free(key);
 		return;
 	}
 	d = rp_zalloc(sizeof(*d));
 	d->worker = w;
-	d->key = key;
+	d->key = (ProtobufCBinaryData){.data = rp_zalloc(key->len + 1), .len = key->len};
+	memcpy(d->key.data, key->data, key->len);
 	d->attempt = RP_MAX(event->kv->version, (int64_t)1);
 	d->revision = event->kv->mod_revision;
 	d->job_id = (uint64_t)event->kv->lease;
@@ -450,10 +451,18 @@ static void delivery_send(struct delivery *d)
 	Etcdserverpb__DeleteRangeRequest ack = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
 	bool is_ack = d->request == REQUEST_ACK;
-	char chunk_key[KEY_BYTES];
+	struct rp_bytebuf chunk_key = {0};
 
-	snprintf(chunk_key, sizeof(chunk_key), "%s/%" PRIu64, d->key, d->chunk_count);
-	ack.key = put.key = bytes_of(d->request == REQUEST_CHUNK ? chunk_key : d->key);
+	ack.key = put.key = d->key;
+	if (d->request == REQUEST_CHUNK) {
+		char suffix[24];
+
+		snprintf(suffix, sizeof(suffix), "/%" PRIu64, d->chunk_count);
+		rp_gateway_append(&chunk_key, d->key.data, d->key.len);
+		rp_gateway_append(&chunk_key, suffix, strlen(suffix));
+		RP_ASSERT(!chunk_key.bad);
+		put.key = (ProtobufCBinaryData){.data = chunk_key.data, .len = chunk_key.length};
+	}
 	if (d->request == REQUEST_RESULT)
 		put.value = (ProtobufCBinaryData){.data = d->result.data, .len = d->result.length};
 	else if (d->request == REQUEST_PROGRESS)
@@ -463,6 +472,7 @@ static void delivery_send(struct delivery *d)
 	/* The call has no deadline, because a put waits while the requester is behind. */
 	d->call = call_start(d->worker->consumer.client, is_ack ? KV_DELETE : KV_PUT,
 		is_ack ? &ack.base : &put.base, RP_NEVER, on_sent, d);
+	rp_bytebuf_free(&chunk_key);
 }
 
 static void delivery_free(struct delivery *d)
@@ -473,7 +483,7 @@ static void delivery_free(struct delivery *d)
 	rp_bytebuf_free(&d->result);
 	free(d->pending);
 	free(d->headers);
-	free(d->key);
+	free(d->key.data);
 	free(d);
 }
 

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests `ringpostctl task` and `work`, and what an operator sees of tasks."""
+import contextlib
 import json
 import os
 import subprocess
 
 import pytest
 
-from harness import durable, schemas
+from harness import durable, nats_wire, schemas
 from harness.browser import Browser
 from harness.common import WAIT_S, wait_until
 from harness.shell import Shell, wait_for_exit
@@ -78,6 +79,17 @@ def test_failures(node):
 
     sh.ctl("publish", "sh", "exit 65")
     wait_until("the plain message is parked", lambda: node.stat("queue_parked") == 1)
+
+
+def test_a_key_with_a_zero_byte_frees_its_slot(start, enter):
+    sh = Shell(start(nats_wire.make_cluster()))
+    client = enter(contextlib.closing(nats_wire.connect(sh.cluster.nodes[0].nats)))
+    sh.work("sh", "--", "sh")
+    client.request("$RP.PUB.sh", b"touch message", {"Ringpost-Key": "\0a"})
+    client.request("$RP.TASK.SUBMIT.sh", b"echo first", {"Ringpost-Task-Id": "\0b"})
+
+    assert sh.ctl("task", "result", "sh", submit(sh, "ls message")) == b"message\n"
+    assert sh.cluster.nodes[0].ctl_json("queues", "sh")["queues"][0]["tasks"]["succeeded"] == 2
 
 
 def fill_every_state(sh):
