@@ -11,7 +11,7 @@ from harness.cluster import LONG_RESUME_MS
 from harness.common import MIB, WAIT_S, wait_until
 from harness.nats_wire import Client, connect, frame, header_block, make_cluster, with_listeners
 from harness.users import AuthCluster, User, nats_login
-from integration.nats.job_clients import Worker, headers_of, worker
+from integration.nats.job_clients import Worker, headers_of, outcome, worker
 from integration.nats.test_raft import make_raft_cluster
 
 LONG_WAIT = {"Ringpost-Timeout-Ms": 10 * WAIT_S * 1000}
@@ -71,6 +71,16 @@ def test_a_slow_reader_gets_more_results_than_fit_into_memory(start):
     assert ask(Client(node.nats), "RESULT", "a").data == result
     for _ in range(100):
         assert reader.take(sid).data == result
+
+
+def test_a_blank_error_does_not_look_like_a_success(start):
+    node, = start(make_cluster()).nodes
+    reader, session = connect(node.nats), worker(node.nats, "q", abilities=["tasks"])
+    for id_, error, expected in (("a", b" \nwhy", "WORKER_ERROR: why"), ("b", b"BAD\n\n", "BAD: BAD")):
+        submit(reader, id_)
+        delivery = wait_until("the task is delivered", lambda: (words := session.event()[0])[0] == "task" and words[1])
+        session.command(f"fail.{delivery}", error)
+        assert outcome(reader, start_wait(reader, id_)) == expected
 
 
 def test_a_stopping_node_answers_its_waits(start):

@@ -598,11 +598,20 @@ static uint8_t *put_line(uint8_t *out, struct rp_span text, size_t bytes_max)
 	return rp_span_write(out, SPAN("\r\n"));
 }
 
+/* Returns true if a header with the output of put_line() would have an empty value. */
+static bool is_blank_line(struct rp_span text, size_t bytes_max)
+{
+	for (size_t i = 0; i < text.length && i < bytes_max; i++) {
+		if (text.data[i] > ' ')
+			return false;
+	}
+	return true;
+}
+
 void job_send_error_with(struct rp_nats_conn *conn, struct rp_span to,
 	const struct job_error *error, struct rp_span lines)
 {
-	/* Client libraries recognize an error by a reason that is not empty. */
-	struct rp_span reason = error->reason.length > 0 ? error->reason : error->code;
+	struct rp_span code = error->code, reason = error->reason;
 	uint8_t block[RP_CHUNK_REASON_BYTES_MAX + ERROR_BLOCK_EXTRA_BYTES];
 	uint8_t *p;
 
@@ -614,8 +623,13 @@ void job_send_error_with(struct rp_nats_conn *conn, struct rp_span to,
 		return;
 	}
 	conn->nats->budget -= VIOLATION_COST;
+	/* Client libraries recognize an error by a code or a reason that is not empty. */
+	if (is_blank_line(code, UINT8_MAX))
+		code = SPAN("WORKER_ERROR");
+	if (is_blank_line(reason, RP_CHUNK_REASON_BYTES_MAX))
+		reason = code;
 	p = rp_span_write(block, SPAN("NATS/1.0\r\n" ERROR_CODE_HEADER ": "));
-	p = put_line(p, error->code, UINT8_MAX);
+	p = put_line(p, code, UINT8_MAX);
 	p = rp_span_write(p, SPAN(ERROR_HEADER ": "));
 	p = put_line(p, reason, RP_CHUNK_REASON_BYTES_MAX);
 	p = rp_span_write(p, lines);
