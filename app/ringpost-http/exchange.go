@@ -39,6 +39,7 @@ type exchange struct {
 	charged     int64 // bytes of the front door's memory
 	hasReadBody bool
 
+	taskNames []string           // the values of Idempotency-Key
 	taskID    string             // in the queue, or empty unless the request concerns a task
 	taskState ringpost.TaskState // that the response reports, or empty
 

@@ -47,13 +47,15 @@ func (x *exchange) selectTask(client *ringpost.Client, kind taskKind, name strin
 }
 
 // nameTask returns the client's name for a new task, or a name that nobody can guess.
-func nameTask(header http.Header) (string, error) {
-	values := header["Idempotency-Key"]
+func nameTask(values []string) (string, error) {
 	if len(values) == 0 {
 		return rand.Text(), nil
 	}
 	// The field is a quoted string by its specification, but most clients omit the quotes.
-	name := strings.Trim(values[0], `"`)
+	name := values[0]
+	if len(name) >= 2 && strings.HasPrefix(name, `"`) && strings.HasSuffix(name, `"`) {
+		name = name[1 : len(name)-1]
+	}
 	// Clients remove the path segments "." and "..".
 	if len(values) > 1 || !isLabel(name) || strings.Trim(name, ".") == "" {
 		return "", refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
@@ -64,7 +66,7 @@ func nameTask(header http.Header) (string, error) {
 
 // submitTask answers with the URL of a task, once the queue has the task.
 func (x *exchange) submitTask(kind taskKind, job *submission) error {
-	name, err := nameTask(x.request.Header)
+	name, err := nameTask(x.taskNames)
 	if err != nil {
 		return err
 	}

@@ -135,6 +135,15 @@ def test_a_task_belongs_to_the_name_of_its_key(rig, tmp_path):
         assert fetch(door, "/q/q/", {"Idempotency-Key": name, **ASYNC, **key("bob")}).error == (400, "INVALID_ARGUMENT")
 
 
+def test_each_idempotency_key_names_one_task(rig, tmp_path):
+    server, door = rig.server(), rig.door(write_keys(tmp_path / "keys", [{"name": "alice", "queues": ["q"]}]))
+    names = ["pizza-12", 'pizza-12"', secret("alice") + "-17"]
+    urls, repeated = ([submit(door, "/q/q/", {"Idempotency-Key": name, **key("alice")}) for name in names] for _ in range(2))
+    assert urls == repeated and len(set(urls)) == len(names)
+    assert [outcome(door, url, key("alice")).result for url in urls] == [OK] * len(names)
+    assert secret("alice") not in str((server.requests(), door.access_log()))
+
+
 def test_waits_count_against_their_key_and_end_with_the_front_door(rig, tmp_path):
     entries = [{"name": name, "queues": ["q"]} for name in ("alice", "bob")]
     door = rig.door(write_keys(tmp_path / "keys", entries), "--memory-mib=16")
