@@ -42,6 +42,10 @@ def test_background_tasks(tmp_path, preload):
     def request(method, name):
         return run("curl", "-s", "--noproxy", "*", "-X", method, f"localhost:8000/reports/{name}", "-d", name).stdout
 
+    def status(name, *options):
+        return run("curl", "-s", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", *options,
+                   f"localhost:8000/reports/{name}").stdout
+
     need("curl")
     need_library("raft")
     pytest.importorskip("django")
@@ -59,6 +63,15 @@ def test_background_tasks(tmp_path, preload):
         with faults.frozen(*(other for other in workers if other is not worker)):
             assert name in request("PUT", name)
             wait_until(f"task {name} has its result", lambda: request("GET", name) == name.upper() + "\n")
+
+    (tmp_path / "large").write_bytes(bytes(2 << 20))
+    assert status("large", "-T", tmp_path / "large") == "413"
+    assert status("x" * 256) == "400"
+    if preload:  # The outage takes the view's whole timeout, so one variant is enough.
+        shell = workers[0].parent().parent()
+        node, = (child for child in shell.children() if child.name() == "ringpostd")
+        node.kill()
+        assert status("lunch") == "503"
     assert "Traceback" not in (tmp_path / "web.log").read_text()
 
 
