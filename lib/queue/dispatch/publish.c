@@ -50,6 +50,7 @@ struct admission {
 	enum memory_use use;
 	bool may_interrupt;	/* The work budget may interrupt the dropping of old messages. */
 	bool is_task;		/* No old message is dropped for a task. */
+	bool has_jobs;		/* See counted_outcomes(). */
 	bool is_charged;	/* The memory quota on this node already pays for the messages. */
 	uint64_t dropped_bytes; /* The memory that the command has freed before an interruption. */
 };
@@ -60,22 +61,40 @@ static uint64_t admission_memory_bytes(const struct admission *a)
 	return a->bytes + a->count * sizeof(struct log_desc) + a->state_bytes;
 }
 
-/* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
-static enum rp_qstatus check_queue_limits(const struct state *s, uint32_t count, uint64_t bytes)
+/* A part of the queue's limits on its depth and its bytes. */
+struct limit_use {
+	uint64_t count, bytes;
+};
+
+/*
+ * Returns the kept outcomes that count against new messages. Jobs ignore the outcomes, because one
+ * client's old results would otherwise leave the workers idle until those results expire.
+ */
+static struct limit_use counted_outcomes(const struct state *s, const struct admission *a)
 {
+	if (a->has_jobs)
+		return (struct limit_use){0};
+	return (struct limit_use){s->backlog.kept, s->backlog.kept_bytes};
+}
+
+/* Returns the status for the queue's limit that new messages would exceed, or RP_Q_OK. */
+static enum rp_qstatus check_queue_limits(const struct state *s, const struct admission *a)
+{
+	const struct limit_use outcomes = counted_outcomes(s, a);
 	const struct backlog *b = &s->backlog;
 	/*
 	 * Messages that wait for the dead-letter queue do not count towards the depth, up to
 	 * DISCARDING_MAX of them.
 	 */
 	uint32_t discarding = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
+	uint64_t depth = backlog_depth(s) - discarding;
+	uint64_t bytes = b->log.bytes - b->kept_bytes - b->discarding_bytes;
 	uint64_t limit_bytes = state_bytes_limit(s);
 
-	/* The log's totals include the kept outcomes. */
-	if ((uint64_t)count + b->log.live - discarding > state_depth_limit(s))
+	if (depth + outcomes.count + a->count > state_depth_limit(s))
 		return RP_Q_QUEUE_DEPTH;
 	bytes += reservation_outcome_bytes(s, limit_bytes);
-	if (b->log.bytes - b->discarding_bytes + bytes > limit_bytes)
+	if (bytes + outcomes.bytes + a->bytes > limit_bytes)
 		return RP_Q_QUEUE_BYTES;
 	return RP_Q_OK;
 }
@@ -98,9 +117,11 @@ static bool drops_for(const struct rp_queue_policy *policy, enum rp_qstatus refu
 static bool drop_can_help(const struct state *s, const struct admission *a, enum rp_qstatus refusal,
 	uint64_t needed_bytes)
 {
+	const struct limit_use outcomes = counted_outcomes(s, a);
+
 	/* The messages would not even fit into a queue that has only its outcomes. */
-	if ((uint64_t)a->count + s->backlog.kept > state_depth_limit(s) ||
-		a->bytes + s->backlog.kept_bytes > state_bytes_limit(s))
+	if (a->count + outcomes.count > state_depth_limit(s) ||
+		a->bytes + outcomes.bytes > state_bytes_limit(s))
 		return false;
 	if (a->is_task)
 		return false;
@@ -140,7 +161,7 @@ static RP_NOINLINE enum rp_qstatus admit_near_limit(struct state *s, struct admi
 	for (uint32_t drops = 0;; drops++) {
 		uint64_t freed_bytes;
 
-		status = check_queue_limits(s, a.count, a.bytes);
+		status = check_queue_limits(s, &a);
 		if (status == RP_Q_OK && !node_has_space(s, &a, needed_bytes))
 			status = RP_Q_QUEUE_BUFFERS;
 		if (status == RP_Q_OK)
@@ -214,7 +235,7 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 }
 
 /* Returns true if the kept outcomes of tasks take much of the limit that has caused a refusal. */
-static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal)
+static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal, bool has_jobs)
 {
 	const struct backlog *b = &s->backlog;
 	const struct rp_quota *quota = s->policy->quota;
@@ -224,9 +245,9 @@ static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal
 	if (b->kept == 0)
 		return false;
 	if (refusal == RP_Q_QUEUE_DEPTH)
-		return b->kept >= backlog_depth(s);
+		return !has_jobs && b->kept >= backlog_depth(s);
 	if (refusal == RP_Q_QUEUE_BYTES)
-		return b->kept_bytes >= b->log.bytes / 2;
+		return !has_jobs && b->kept_bytes >= b->log.bytes / 2;
 	if (refusal == RP_Q_QUEUE_BUFFERS)
 		return memory_bytes >= memory_budget_bytes(s->memory) / 2;
 	if (refusal == RP_Q_QUOTA_MEMORY && quota)
@@ -237,10 +258,10 @@ static bool outcomes_are_to_blame(const struct state *s, enum rp_qstatus refusal
 }
 
 /* Counts a refused publish, and returns the status that names the real cause. */
-static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status)
+static RP_COLD enum rp_qstatus refuse(struct state *s, enum rp_qstatus status, bool has_jobs)
 {
 	count_refusal(s, status);
-	return outcomes_are_to_blame(s, status) ? RP_Q_OUTCOMES_FULL : status;
+	return outcomes_are_to_blame(s, status, has_jobs) ? RP_Q_OUTCOMES_FULL : status;
 }
 
 /* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
@@ -648,6 +669,7 @@ static enum rp_qstatus admit_batch(struct state *s, const struct rp_queue_publis
 		.state_bytes = is_slow ? state_bytes_of(s, summary, new_count, batch.length) : 0,
 		.use = is_dead_letter ? MEMORY_PROGRESS : MEMORY_NEW_WORK,
 		.may_interrupt = true,
+		.has_jobs = summary->flags & RP_MESSAGE_JOB,
 		.dropped_bytes = dropped_bytes};
 	/* A queue that is durable, or about to be, also needs the consent of lib/durable. */
 	if (s->asks_journal) {
@@ -683,7 +705,7 @@ enum rp_qstatus publish_batch(struct state *s, uint64_t node, const struct rp_qu
 	is_slow = needs_slow_path(s, head, &summary);
 	status = admit_batch(s, head, batch, &summary, is_slow, age_ns, dropped_bytes);
 	if (status != RP_Q_OK)
-		return refuse(s, status);
+		return refuse(s, status, /* has_jobs= */ summary.flags & RP_MESSAGE_JOB);
 
 	result->first_id = s->queue->next_id;
 	result->flags = head->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
@@ -818,7 +840,7 @@ RP_NOINLINE enum rp_qstatus publish_task(struct state *s, uint64_t node, struct 
 	}
 	status = admit_task(s, &m, body);
 	if (status != RP_Q_OK)
-		return refuse(s, status);
+		return refuse(s, status, /* has_jobs= */ false);
 
 	result->first_id = s->queue->next_id;
 	enqueue_message(s, &m, body, /* flags= */ 0, s->qs->now_ns - age_ns);

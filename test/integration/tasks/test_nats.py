@@ -83,6 +83,22 @@ def test_a_blank_error_does_not_look_like_a_success(start):
         assert outcome(reader, start_wait(reader, id_)) == expected
 
 
+@pytest.mark.parametrize("limits", [{}, {"depth_max": 3}], ids=["default_limits", "depth_max"])
+def test_a_queue_that_is_full_of_outcomes_still_runs_jobs(start, limits):
+    node, = start(make_cluster()).nodes
+    node.etcdctl("put", "/ringpost/queues/q", json.dumps(limits))
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    for number in range(300):
+        if refusal := error_of(submit(client, str(number))):
+            break
+        w.reply(w.job(), bytes(MIB))
+    assert refusal == "OVERLOADED"
+
+    sid = client.start("$RP.JOB.q", bytes(MIB))
+    w.reply(w.job(), b"done")
+    assert client.take(sid).data == b"done"
+
+
 def test_a_stopping_node_answers_its_waits(start):
     node, = start(make_cluster()).nodes
     reader, w = connect(node.nats), Worker(node.nats, "q")
