@@ -521,6 +521,13 @@ async def test_thousands_of_waits(rp, queue):
             assert not client._requester.connection._requests and not client._requester.connection._waiters
 
 
+async def test_a_refusal_does_not_hide_an_earlier_unknown_outcome(rp, queue):
+    errors = [ringpost.JobError("OUTCOME_UNKNOWN", "no reply"), ringpost.JobError("OVERLOADED", "too many requests")]
+    with unittest.mock.patch.object(ringpost.Task, "_exchange", side_effect=errors):
+        with pytest.raises(ringpost.JobError, match="OUTCOME_UNKNOWN"):
+            await rp.submit(queue)
+
+
 async def test_a_submission_without_a_reply(rp, queue):
     runs = []
     with Proxy(URL.removeprefix("nats://")) as proxy:

@@ -137,14 +137,16 @@ class Task:
                     return reply
                 raise self._refusal(refusal)
             except JobError as error:
-                if error.code not in transient:
-                    raise
                 if error.code == "OUTCOME_UNKNOWN":
                     doubt = error
-                await outage.pause(deadline)
-                if time.monotonic() >= deadline:
-                    # UNAVAILABLE promises that nothing has happened, which a later attempt cannot know.
-                    raise doubt or error from None
+                if error.code in transient:
+                    await outage.pause(deadline)
+                    if time.monotonic() < deadline:
+                        continue
+                # These codes promise that nothing has happened, which a later attempt cannot know.
+                if doubt and error.code in ("UNAVAILABLE", "OVERLOADED"):
+                    raise doubt from None
+                raise
 
     async def _reach_node(self, connection: Connection, deadline: float) -> None:
         if not await connection.wait_for_node(deadline):
