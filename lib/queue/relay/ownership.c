@@ -121,7 +121,8 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 
 RP_COLD void ownership_abstain(struct rp_queues *qs, struct queue *q)
 {
-	q->roles->abstain_until_ns = qs->now_ns + qs->config.dead_after_ns;
+	/* The record may never come, and a subscription ends after waiting for dead_after_ns. */
+	q->roles->abstain_until_ns = qs->now_ns + qs->config.dead_after_ns / 2;
 	/* This node has yet to see the end of an earlier record, which decides the view so far. */
 	if (queue_is_durable(q))
 		return;

@@ -70,8 +70,8 @@ void ownership_yield(struct rp_queues *qs, struct queue *q);
 void ownership_release(struct rp_queues *qs, struct queue *q);
 
 /**
- * Keeps this node from starting a memory queue for `dead_after_ns`, because a node is about to
- * create the queue's durable record. This node gives up its claim, or its ownership without a
+ * Keeps this node from starting a memory queue for half of `dead_after_ns`, because a node is about
+ * to create the queue's durable record. This node gives up its claim, or its ownership without a
  * state. Its commands wait for that record or for another dispatcher. `q` must have no state of a
  * memory queue.
  */

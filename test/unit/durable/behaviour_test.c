@@ -1235,6 +1235,29 @@ static void no_node_starts_a_memory_queue_while_another_creates_the_record(void 
 	}
 }
 
+static void a_record_that_never_arrives_delays_the_memory_queue_only_briefly(void **state)
+{
+	uint64_t since_ns;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(1, 1);
+	assert_int_equal(remove_queue(1), RP_Q_OK);
+	cluster_run(c, 5 * SEC);
+	/* Node 0 asks the others for a memory queue, and gives up before their answers arrive. */
+	cluster_subscribe(c, 0, "q", 2, ++last_handle, 0, ";match=none");
+	cluster_run(c, RP_NS_PER_US);
+	cluster_unsubscribe(c, 0, "q", last_handle, RP_QUEUE_CLOSE_LEFT);
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	change_policy((struct rp_queue_storage){RP_QUEUE_MEMORY});
+	cluster_run(c, 10 * MS);
+
+	since_ns = c->now_ns;
+	put_many(1, 1);
+	/* A subscription waits 3 s for a dispatcher. */
+	assert_in_range(c->now_ns - since_ns, SEC, 2 * SEC);
+}
+
 static void a_removal_reaches_the_only_copy_on_a_node_that_is_down(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -2405,6 +2428,7 @@ int main(int argc, char **argv)
 		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
 		TEST(no_node_starts_a_memory_queue_while_another_creates_the_record),
+		TEST(a_record_that_never_arrives_delays_the_memory_queue_only_briefly),
 		TEST(a_removal_reaches_the_only_copy_on_a_node_that_is_down),
 		TEST(a_removal_after_a_handover_waits_for_the_new_dispatcher),
 		TEST(a_removal_without_a_quorum_fails),
