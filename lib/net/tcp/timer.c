@@ -81,14 +81,22 @@ static uint64_t timer_probe_ns(const struct tcp_conn *c)
 	return RP_MAX(c->tlp_start_ns, c->sent_ns) + pto_ns + tcp_reo_window_ns(c);
 }
 
+/* Returns true if the peer's window is zero, or has shrunk too far for a retransmission. */
+static bool timer_window_is_closed(const struct tcp_conn *c)
+{
+	if (c->snd_wnd >= c->mss)
+		return false;
+	return c->snd_wnd == 0 || c->snd_wnd < c->snd_nxt - c->snd_una;
+}
+
 /* Returns the time from which the user timeout is measured. */
 static uint64_t timer_stalled_since(const struct tcp_conn *c)
 {
 	/*
-	 * A zero window causes no timeout while the peer responds (RFC 9293 MUST-37), unless the
-	 * application set the user timeout.
+	 * A closed window causes no timeout while the peer responds (RFC 9293 MUST-37 and SHLD-17),
+	 * unless the application set the user timeout.
 	 */
-	if (c->snd_wnd == 0 && tcp_synchronized(c) && !(c->flags & TCPF_OPTION_TIMEOUT))
+	if (timer_window_is_closed(c) && tcp_synchronized(c) && !(c->flags & TCPF_OPTION_TIMEOUT))
 		return RP_MAX(c->progress_ns, c->received_ns);
 	return c->progress_ns;
 }

@@ -88,7 +88,13 @@ def test_stopped_reader(options, mib, closed_s):
             time.sleep(1)
             return unsent() == before
 
-        server.wait("our stack probes the kernel's window", lambda: server.stat()["tcp.probes"])
+        def is_probing():
+            # After a loss, the kernel may shrink its window below the data in flight. Retransmissions are the probes then.
+            conn = server.reports("conn")[-1]
+            has_shrunk = conn["send_window"] < min(conn["unacked"], conn["mss"])
+            return server.stat()["tcp.probes"] or (has_shrunk and conn["backoff"])
+
+        server.wait("our stack probes the kernel's window", is_probing)
         wait_until("the kernel probes our window", lambda: kernel_counters()["TCPWinProbe"])
         time.sleep(closed_s)
         wait_until("flow control has stopped the sender", is_blocked)
