@@ -32,3 +32,9 @@ lib_control = static_library('rp_control',
 	override_options: control_plane_options,
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)
+
+# Nothing links this library. Compiling the stand-ins for Raft keeps them in step with their headers.
+if build_tests and dep_libraft.found()
+	static_library('rp_raft_absent', 'raft/raft_absent.c',
+		implicit_include_directories: false, include_directories: inc_lib, dependencies: control_deps)
+endif

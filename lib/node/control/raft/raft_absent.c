@@ -108,7 +108,7 @@ void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
 struct control_safety *control_safety_create(struct control_env *env,
 	struct control_broker_host *host, struct control_phase *phase, struct control_peers *peers,
 	struct control_catalog *catalog, struct control_durable *durable,
-	void (*on_refill)(void *ctx), void *ctx)
+	struct rp_snapshots *snapshots, void (*on_refill)(void *ctx), void *ctx)
 {
 	return NULL;
 }
