@@ -863,6 +863,8 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	const struct checker c = {conf, report};
 	uint64_t stored_bytes = rp_conf_message_bytes(conf) +
 				RP_MIN(rp_conf_message_bytes(conf), MESSAGE_EXTRA_BYTES_MAX);
+	/* Until its commit, a publish counts as a command and as a message, beside a reserve. */
+	uint64_t durable_bytes = 3 * (uint64_t)rp_conf_message_bytes(conf);
 	uint8_t uuid[RP_UUID_BYTES];
 
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
@@ -899,6 +901,10 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 			"%llu bytes, expected at least the size of two messages, %llu bytes",
 			(unsigned long long)conf->limits.queue_memory_bytes,
 			2 * (unsigned long long)rp_conf_message_bytes(conf));
+	else if (conf->data_dir[0] != '\0' && durable_bytes > conf->limits.queue_memory_bytes)
+		report_option(&c, RP_CONF_WARNING, at_option("limits", "queue_memory_bytes"),
+			"a durable queue may refuse the largest messages; raise the option to the size of three messages, %llu bytes, or lower limits.message_bytes",
+			(unsigned long long)durable_bytes);
 	if (conf->keepalive.timeout_s != 0 &&
 		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
 		report_option(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),

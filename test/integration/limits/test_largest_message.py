@@ -67,7 +67,8 @@ def make_cluster(setup, largest, ca):
                "shards": {"idle": "adaptive", "cpus": "0,1"}, "deliver": {"grpc_fallback": "fallback" in setup}}
     shm, nats = {}, {"tls": False}
     if "tight" in setup:
-        options["limits"] |= {"queue_bytes": size + 128 * 1024, "queue_memory_bytes": 2 * size, "replay_bytes": 4096,
+        messages = 3 if "disk" in setup else 2
+        options["limits"] |= {"queue_bytes": size + 128 * 1024, "queue_memory_bytes": messages * size, "replay_bytes": 4096,
                               "client_memory_bytes": 16 * MIB}
         options["deliver"]["window_kib"] = 64
         shm["backlog_bytes"], nats["memory_bytes"] = MIB, 16 * MIB
