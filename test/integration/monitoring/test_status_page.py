@@ -182,7 +182,8 @@ def visit_nodes(c, b):
     b.screenshot("dead-letters")
     c.nodes[0].etcdctl("put", "/ringpost/quotas/order", '{"queues":7}')
     b.click("Usage")
-    b.wait_text("order queues n0", "root n0")
+    # Root has a watch at n2. The browser's connection may still count for the user who has logged in first.
+    b.wait_text("order queues n0", "root n2")
     b.screenshot("usage")
     b.click("Nodes")
     b.wait_text("n1 n2 up", "n2 n0 up")
