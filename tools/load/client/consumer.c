@@ -135,6 +135,19 @@ static struct slot *slot_of(struct consumer *k, const char *key, uint32_t *numbe
 	return &k->queue->slots[node];
 }
 
+/*
+ * Returns true if a message may have been on its way to the queue's other consumer when the victim
+ * ended that consumer's watch. The dispatcher does not count such a delivery, so the message
+ * reaches `k` late, but with a delivery count of 1.
+ */
+static bool may_be_returned(const struct consumer *k, const struct slot *s, uint32_t number)
+{
+	const struct consumer *other = k->second;
+
+	return other && (int)other->node == k->load->o.victim &&
+	       number < other->missed_below[s->node];
+}
+
 static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	const Mvccpb__KeyValue *kv, const char *key)
 {
@@ -146,6 +159,7 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	 * ones.
 	 */
 	bool moves = (int)k->queue->first == f->o.victim;
+	bool is_returned = m->received == 0 && may_be_returned(k, s, number);
 	uint8_t sha[SHA_BYTES];
 
 	load_sha(kv->value.data, kv->value.len, sha);
@@ -155,10 +169,10 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	/* Only a message that the victim delivered may arrive again. */
 	if (m->received > m->received_by_victim)
 		load_fault(f, "%s: received again, attempt %" PRId64, key, kv->version);
-	else if (!moves && kv->version == 1 && (int64_t)number <= k->last[s->node])
+	else if (!moves && !is_returned && kv->version == 1 && (int64_t)number <= k->last[s->node])
 		load_fault(f, "%s: behind %" PRId64 " of the same producer", key, k->last[s->node]);
 	if (kv->version == 1)
-		k->last[s->node] = number;
+		k->last[s->node] = RP_MAX(k->last[s->node], (int64_t)number);
 	if (m->received == 0) {
 		load_slot_received(s);
 		f->tally.received++;
@@ -260,6 +274,8 @@ static void on_message(
 	if (a->created && !a->canceled && !k->open) {
 		k->open = true;
 		f->consumers_open++;
+		for (unsigned node = 0; node < f->o.nodes; node++)
+			k->missed_below[node] = k->queue->slots[node].count;
 		if (k == &k->queue->consumers[0] && !k->known)
 			look(k);
 	}
@@ -284,6 +300,8 @@ static void on_finish(
 		k->load->consumers_open--;
 	k->open = false;
 	k->call = NULL;
+	/* The client cannot tell when the dispatcher stops sending to this watch. */
+	memset(k->missed_below, 0xff, sizeof(k->missed_below));
 	if (!load_may_go(k->load)) {
 		load_fault(k->load, "watch of %s at node %u ended: %s: %s", k->queue->name, k->node,
 			rp_grpc_code_name(code), text);

@@ -94,6 +94,8 @@ struct consumer {
 	bool known;	     /* The next node knows the dispatcher. */
 	int64_t revision;    /* The last event's revision, for resuming with --roam. */
 	int64_t last[NODES]; /* The last message number per producer, or -1. */
+	/* Per producer: only lower message numbers can have been sent to a watch that has ended. */
+	uint32_t missed_below[NODES];
 };
 
 struct queue {
