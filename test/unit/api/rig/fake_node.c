@@ -308,6 +308,13 @@ static bool has_space(struct rp_channel *channel, const struct rp_queue_request 
 	return !node_of(channel)->no_tokens;
 }
 
+/* This node has no tasks. */
+static bool concerns_task(enum rp_queue_command type)
+{
+	return type == RP_QUEUE_TASK_SUBMIT || type == RP_QUEUE_TASK_GET ||
+	       type == RP_QUEUE_TASK_CANCEL;
+}
+
 static int submit(struct rp_channel *channel, const struct rp_queue_request *r, struct rp_span head,
 	struct rp_span rest)
 {
@@ -333,6 +340,8 @@ static int submit(struct rp_channel *channel, const struct rp_queue_request *r, 
 		a.count = queue_cancel(n, r->name, body);
 	else if (a.status == RP_Q_OK && r->type == RP_QUEUE_ACK)
 		queue_ack(n, r, body, &a);
+	else if (a.status == RP_Q_OK && concerns_task(r->type))
+		a.status = RP_Q_NOT_FOUND;
 	else if (a.status == RP_Q_OK)
 		queue_take(n, r, body, &a);
 	rp_service_callbacks.result(n->backend.service, r->token, &a);
@@ -340,6 +349,12 @@ static int submit(struct rp_channel *channel, const struct rp_queue_request *r, 
 	free(body);
 	fake_node_dispatch(n);
 	return 0;
+}
+
+static void follow_up(struct rp_channel *channel, const struct rp_queue_request *r,
+	struct rp_span head, struct rp_span rest)
+{
+	submit(channel, r, head, rest);
 }
 
 /* Opens a consumer. The name "closed" is reserved. */
@@ -390,6 +405,13 @@ static void unsubscribe(
 static void written(struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t event)
 {
 	node_of(channel)->last_written = (int64_t)event;
+}
+
+/* This node recalls nothing, so only a consumer that is about to unsubscribe calls this function.
+ */
+static void recalled(
+	struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t first_dropped)
+{
 }
 
 static uint32_t message_bytes(void *ctx)
@@ -544,10 +566,12 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 		.sync = peer_echo,
 		.deliver_one = peer_echo};
 	n->channel = (struct rp_channel){.submit = submit,
+		.follow_up = follow_up,
 		.has_space = has_space,
 		.subscribe = subscribe,
 		.unsubscribe = unsubscribe,
-		.written = written};
+		.written = written,
+		.recalled = recalled};
 	n->backend = (struct rp_api_backend){
 		.ctx = n,
 		.propose = propose,
