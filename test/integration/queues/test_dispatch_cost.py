@@ -4,6 +4,7 @@
 Each test compares two amounts of the node's CPU time, so the machine's speed does not matter.
 """
 import glob
+import statistics
 import uuid
 
 import pytest
@@ -44,9 +45,13 @@ def test_busy_workers(node, kv):
         calls.append(stubs.WatchStub(kv.channel).Watch(iter(creates), timeout=10 * WAIT_S))
         while workers > 0:
             workers -= len(next(calls[-1]).events)
-    costs = {name: min(cost_ns(node, lambda q=name: [kv.put(f"/q/{q}/p/k") for _ in range(100)])
-                       for _ in range(5)) for name in ("few", "many")}
-    assert costs["many"] < 3 * costs["few"], costs
+
+    def cost_of_puts(name):
+        return cost_ns(node, lambda: [kv.put(f"/q/{name}/p/k") for _ in range(20)])
+
+    # The cost of waking a shard changes severalfold with the machine's load, so only adjacent measurements are comparable.
+    excesses_ns = [cost_of_puts("many") - 3 * cost_of_puts("few") for _ in range(25)]
+    assert statistics.median(excesses_ns) < 0, excesses_ns
 
 
 def test_deep_backlog(start):
