@@ -863,7 +863,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	const struct checker c = {conf, report};
 	uint64_t stored_bytes = rp_conf_message_bytes(conf) +
 				RP_MIN(rp_conf_message_bytes(conf), MESSAGE_EXTRA_BYTES_MAX);
-	/* Until its commit, a publish counts as a command and as a message, beside a reserve. */
+	/* A durable publish is charged twice until its commit, and the node keeps a reserve. */
 	uint64_t durable_bytes = 3 * (uint64_t)rp_conf_message_bytes(conf);
 	uint8_t uuid[RP_UUID_BYTES];
 

@@ -61,7 +61,7 @@ static uint64_t admission_memory_bytes(const struct admission *a)
 	return a->bytes + a->count * sizeof(struct log_desc) + a->state_bytes;
 }
 
-/* A part of the queue's limits on its depth and its bytes. */
+/* The number and the size of some messages, as counted against the queue's limits. */
 struct limit_use {
 	uint64_t count, bytes;
 };

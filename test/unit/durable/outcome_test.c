@@ -44,12 +44,12 @@ static struct rp_queue_policy policy;
 static struct answer last;
 static uint8_t large[LARGE_BYTES];
 
-/* What the next submissions use. */
+/* The next submissions use these settings. */
 static struct rp_fields fields;
 static size_t payload_bytes;
 static unsigned home; /* The node of the clients. */
 
-/* What the worker has got. */
+/* These variables record the worker's deliveries and revocations. */
 static uint64_t delivered[DELIVERIES_MAX], revoked_id, last_event, last_handle;
 static unsigned delivered_count;
 static bool acks_at_once;
@@ -152,7 +152,7 @@ static const char *id_of(unsigned number)
 	return id;
 }
 
-/* Submits the tasks from `first` up to `end`, without waiting for each. */
+/* Submits the tasks from `first` up to `end`, without waiting for each confirmation. */
 static void submit_range(unsigned first, unsigned end)
 {
 	const struct rp_task_request request = {.caller = ALICE};

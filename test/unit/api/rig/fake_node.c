@@ -308,7 +308,7 @@ static bool has_space(struct rp_channel *channel, const struct rp_queue_request 
 	return !node_of(channel)->no_tokens;
 }
 
-/* This node has no tasks. */
+/* Returns true for the commands about tasks, which the fake node does not implement. */
 static bool concerns_task(enum rp_queue_command type)
 {
 	return type == RP_QUEUE_TASK_SUBMIT || type == RP_QUEUE_TASK_GET ||
@@ -407,8 +407,7 @@ static void written(struct rp_channel *channel, uint32_t hash, uint64_t handle, 
 	node_of(channel)->last_written = (int64_t)event;
 }
 
-/* This node recalls nothing, so only a consumer that is about to unsubscribe calls this function.
- */
+/* Ignores the report, which only a closing consumer sends to the fake node. */
 static void recalled(
 	struct rp_channel *channel, uint32_t hash, uint64_t handle, uint64_t first_dropped)
 {
