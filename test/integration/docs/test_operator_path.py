@@ -163,6 +163,18 @@ def test_path(shell, tmp_path):
     follow(shell, tmp_path, section("how-to/security.md", "## Renew a certificate", "## Change root's password"))
 
 
+def test_restore_on_empty_hosts(shell, tmp_path):
+    """The application keeps its CA and its login, and gets its message back."""
+    follow(shell, tmp_path, section("paths/operator.md", "## 3. ", "## 5. "))
+    follow(shell, tmp_path, section("paths/operator.md", "## 6. ", "## 7. "))
+    for host in HOSTS[:3]:
+        as_root(tmp_path, f"ssh root@{host} 'kill -9 $(cat log.pid); flock lock rm -r log.pid /var/lib/ringpost /etc/ringpost/*'")
+
+    follow(shell, tmp_path, section("paths/operator.md", "Copy the files to the hosts", "## 3. "))
+    as_root(tmp_path, "ringpostctl restore ringpost.backup")
+    follow(shell, tmp_path, section("paths/operator.md", "The message from step 4", "## Where to go next"))
+
+
 @pytest.fixture
 def clients():
     """The drivers of the SDKs, and the NATS CLI. The downloads must precede the move to another network."""
