@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 driver: net_af_packet
 match: [net_af_packet]
-description: any kernel interface, through a memory-mapped packet socket; needs CAP_NET_RAW
-remedy: the interface of iface= must exist and be up, and the process needs CAP_NET_RAW
+description: any kernel interface, through a memory-mapped packet socket; needs CAP_NET_ADMIN and CAP_NET_RAW
+remedy: the interface of iface= must exist and be up, and the process needs CAP_NET_ADMIN and CAP_NET_RAW
 tested: run
 tested_note: A veth pair, with the Linux stack as the peer.
 rings:
