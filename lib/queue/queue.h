@@ -163,7 +163,7 @@ struct rp_queue_delivery {
 	uint64_t job_id;
 	struct rp_span job_key;
 	bool ends_job; /**< The last chunk is final. */
-	/** The node is short of space for unwritten chunks, so their report should not linger. */
+	/** Memory or the consumer's window is scarce, so the chunks' report should not linger. */
 	bool is_urgent;
 
 	/** The buffer that contains `batch`, or NULL. A receiver may take a reference. */

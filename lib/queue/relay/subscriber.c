@@ -305,6 +305,17 @@ static void collect_credit(struct subscription *sub)
 	}
 }
 
+/*
+ * Returns true if the client should confirm further chunks soon. Events that it has confirmed
+ * may become credit only with its next confirmation, and the window must not stay full until then.
+ */
+static bool is_progress_urgent(const struct rp_queues *qs, const struct subscription *sub)
+{
+	if (sub->mark_bytes + sub->later_bytes >= CONSUMER_WINDOW_BYTES / 2)
+		return true;
+	return chunks_are_urgent(qs, sub->queue);
+}
+
 /* Sends the credit and the client's progress, if there is enough credit or with `must_report`. */
 static void return_credit(struct rp_queues *qs, struct subscription *sub, bool must_report)
 {
@@ -840,7 +851,7 @@ static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *s
 		.job_id = head->job_id,
 		.job_key = {(const uint8_t *)(head + 1), head->key_bytes},
 		.ends_job = head->ends_job,
-		.is_urgent = chunks_are_urgent(qs, sub->queue)};
+		.is_urgent = is_progress_urgent(qs, sub)};
 	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 
 	if (rc < 0)
@@ -955,8 +966,8 @@ bool subscriber_deliver(struct rp_queues *qs, uint64_t attach_id, const struct f
 	return pass_event(qs, sub, FRAME_DELIVER, d, batch, buffer);
 }
 
-int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
-	const struct rp_queue_delivery *d, bool may_forget)
+int subscriber_deliver_chunks(
+	struct rp_queues *qs, uint64_t attach_id, struct rp_queue_delivery *d, bool may_forget)
 {
 	struct subscription *sub = find_direct(qs, attach_id);
 	bool was_caught_up;
@@ -964,6 +975,7 @@ int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 
 	if (!sub)
 		return -EAGAIN;
+	d->is_urgent = is_progress_urgent(qs, sub);
 	rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, d);
 	if (rc < 0)
 		return rc;

@@ -116,14 +116,14 @@ static inline size_t chunks_bytes(const struct rp_queue_delivery *d)
 }
 
 /**
- * Works as subscriber_deliver() for chunks.
+ * Works as subscriber_deliver() for chunks, and sets `d->is_urgent`.
  *
  * @param may_forget The dispatcher needs no copy of chunks that the client has.
  * @return RP_QUEUE_WRITTEN if `may_forget` is set and the client has the chunks, which then use no
  *   credit. Otherwise 0, or -EAGAIN if the chunks have to be sent as a frame.
  */
-int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
-	const struct rp_queue_delivery *d, bool may_forget);
+int subscriber_deliver_chunks(
+	struct rp_queues *qs, uint64_t attach_id, struct rp_queue_delivery *d, bool may_forget);
 
 /** Returns the queue of a timer of type TIMER_SUBSCRIPTION. */
 const struct queue *subscriber_timer_queue(struct timer *timer);

@@ -165,7 +165,6 @@ int consumer_pass_chunks(struct consumer *c, struct rp_queue_delivery *d)
 	if (!consumer_may_skip_frames(c))
 		return -EAGAIN;
 	d->first_event = c->next_event;
-	d->is_urgent = chunks_are_urgent(s->qs, s->queue);
 	/* Only an inbox keeps no written chunks for a resume. */
 	rc = subscriber_deliver_chunks(s->qs, c->attach_id, d, s->queue->is_inbox);
 	/* No run will exist for these chunks, so their event numbers are used up here. */

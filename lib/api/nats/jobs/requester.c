@@ -227,7 +227,8 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 	/*
 	 * The inbox keeps the chunks for a resume until the client confirms them. A mark asks for
 	 * that now after many bytes, and otherwise from the timer. MARK_BYTES is far below the
-	 * credit of a job, so no worker waits for the timer.
+	 * credit of a job, so no worker waits for the timer. Chunks become urgent before they fill
+	 * the inbox's window, so no response waits for MARK_LINGER_NS.
 	 */
 	r->taken_event = rp_queue_last_event(d);
 	r->unmarked_bytes += d->batch.length + EVENT_BYTES;

@@ -1002,6 +1002,41 @@ static void a_node_that_is_short_of_memory_asks_for_a_mark_at_once(void **state)
 	assert_int_equal(count_marks(&r), 1);
 }
 
+/* Runs a job whose response has `bytes` bytes. The requester does not look at its events. */
+static void run_job(struct session *r, struct session *w, unsigned number, size_t bytes)
+{
+	const char *id;
+
+	while (count_mail(w->client, "e") > 0)
+		take(w->client, "e");
+	submit(r, number);
+	id = expect_job(w, "*");
+	command(w, text("final.%s.0.1", id), .raw_payload = random_bytes(bytes));
+}
+
+/* The large responses leave less of the inbox's window than the bytes that cause a mark. */
+static void no_response_waits_for_a_lingering_mark(void **state)
+{
+	static const size_t sizes[] = {970 * KIB, 1000 * KIB, 1020 * KIB};
+	struct session r = open_requester();
+	struct session w = open_worker();
+	unsigned number = 0;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(sizes); i++) {
+		/* The second response leaves before the answer to the first one's mark arrives. */
+		run_job(&r, &w, ++number, sizes[i]);
+		run_job(&r, &w, ++number, KIB);
+		for (unsigned small = 0; small < 64; small++) {
+			pass_ms(LINGER_MS);
+			count_marks(&r);
+			run_job(&r, &w, ++number, KIB);
+			expect_event(&r, text("final.%u.0.1", number), "*");
+		}
+		pass_ms(MARK_LINGER_MS);
+		count_marks(&r);
+	}
+}
+
 static void small_responses_share_a_confirmation_and_a_large_one_does_not_wait(void **state)
 {
 	struct session r = open_requester();
@@ -1097,6 +1132,7 @@ int main(void)
 		DIALOGUE(an_unread_final_chunk_holds_no_slot),
 		DIALOGUE(tokens_share_a_mark),
 		DIALOGUE(a_node_that_is_short_of_memory_asks_for_a_mark_at_once),
+		DIALOGUE(no_response_waits_for_a_lingering_mark),
 		DIALOGUE(small_responses_share_a_confirmation_and_a_large_one_does_not_wait),
 		DIALOGUE(numbers_of_every_length_are_read_and_written),
 	};
