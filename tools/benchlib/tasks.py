@@ -27,7 +27,8 @@ SYSTEMS = ('ringpost', 'celery')
 DURABLE = ('replicated', 'disk')
 PARTS = [*SYSTEMS, 'outcomes', 'durable']
 SUMMARY = [
-    Figure('tasks a second, client for asyncio / Celery', 'ringpost', 'rate', 'celery'),
+    Figure('tasks a second, blocking calls / Celery', 'ringpost', 'blocking_rate', 'celery'),
+    Figure('tasks a second, client for asyncio / Celery, which only blocks', 'ringpost', 'rate', 'celery'),
     Figure('median time from submission to result / Celery', 'ringpost', 'ms', 'celery'),
     Figure('bytes of memory for a kept outcome, besides its id', 'outcomes', 'memory'),
     Figure('round trip of `status()` with a million tasks / a thousand', 'million', 'us', 'thousand'),

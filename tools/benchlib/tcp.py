@@ -2,8 +2,8 @@
 """Compares Ringpost's TCP with the kernel's TCP and with raw Ethernet frames.
 
 These rows measure the transports alone, without queues, between two processes that poll on one CPU each. One way, TCP packs
-several messages into a segment, and so can beat raw frames. In a bulk transfer, ringperf reads every byte at both ends. ringperf
-does not reach the kernel's best bulk rate, so compare with iperf3. The CPUs are
+several messages into a segment, and so can beat raw frames. In a bulk transfer, ringperf reads every byte at both ends. iperf3
+gives an independent figure for the kernel's bulk rate. The CPUs are
 [near or far](../how-to/benchmarking.md#near-and-far-cpus).
 """
 import json
