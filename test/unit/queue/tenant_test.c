@@ -22,8 +22,8 @@ static struct cluster cluster, *const c = &cluster;
 static enum rp_qstatus last_status;
 static unsigned event_count, end_count;
 static enum rp_queue_end last_end;
-/* The client with this handle does not read. */
-static uint64_t stalled_handle;
+/* The clients up to this handle do not read. */
+static uint64_t last_stalled_handle;
 
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
@@ -40,7 +40,7 @@ static void on_ended(uint64_t handle, enum rp_queue_end reason)
 
 static bool is_stalled(uint64_t handle)
 {
-	return handle == stalled_handle;
+	return handle <= last_stalled_handle;
 }
 
 static void keep_status(void *ctx, const struct rp_queue_result *result)
@@ -70,7 +70,7 @@ static void start(unsigned nodes)
 	c->quota_bytes = QUOTA_BYTES;
 	event_count = 0;
 	end_count = 0;
-	stalled_handle = 0;
+	last_stalled_handle = 0;
 	for (unsigned i = 0; i < nodes; i++)
 		cluster_start(c, i);
 	cluster_run(c, 5 * SEC);
@@ -249,7 +249,7 @@ static void test_a_requester_that_does_not_confirm_stalls_only_itself(void **sta
 	uint64_t id = 1;
 
 	start(1);
-	stalled_handle = 1;
+	last_stalled_handle = 1;
 	open_inbox(stalled, 1, "eve");
 	while (respond(stalled, id) == RP_Q_OK)
 		id++;
@@ -296,13 +296,15 @@ static void test_invented_inboxes_leave_no_records_and_block_no_queue(void **sta
 
 static void test_a_user_at_half_of_its_limit_is_asked_to_confirm(void **state)
 {
-	char name[RP_INBOX_NAME_BYTES + 1];
+	/* With several inboxes, the user's memory becomes scarce before any inbox's window. */
+	char names[4][RP_INBOX_NAME_BYTES + 1];
 
 	start(1);
-	stalled_handle = 1;
-	open_inbox(name, 1, "eve");
+	last_stalled_handle = RP_ARRAY_SIZE(names);
+	for (uint16_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		open_inbox(names[i], i + 1, "eve");
 	for (uint64_t id = 1; c->urgent_chunks == 0; id++)
-		assert_int_equal(respond(name, id), RP_Q_OK);
+		assert_int_equal(respond(names[id % RP_ARRAY_SIZE(names)], id), RP_Q_OK);
 	assert_in_range(user_bytes(0, "eve"), BUDGET_BYTES / 10, BUDGET_BYTES / 7);
 }
 
@@ -313,7 +315,7 @@ static void test_an_inbox_with_unconfirmed_jobs_ends_soon_after_its_requester(vo
 		.key = {(const uint8_t *)key, RP_INBOX_KEY_BYTES}, .flags = RP_MESSAGE_FINAL};
 
 	start(1);
-	stalled_handle = 1;
+	last_stalled_handle = 1;
 	open_inbox(name, 1, "eve");
 	assert_int_equal(respond(name, 1), RP_Q_OK);
 	assert_int_equal(respond(name, 2), RP_Q_OK);
@@ -404,7 +406,7 @@ static void test_an_inbox_keeps_its_user_in_a_transfer(void **state)
 	char name[RP_INBOX_NAME_BYTES + 1];
 
 	start(2);
-	stalled_handle = 1;
+	last_stalled_handle = 1;
 	open_inbox(name, 1, "eve");
 	assert_int_equal(respond(name, 1), RP_Q_OK);
 	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
