@@ -26,6 +26,17 @@
 #define CALL_BYTES_PER_WORK 256
 /* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */
 #define DEAD_LETTER_BYTES_MAX (8u << 20)
+/* Nor may they fill a small memory budget, or their destination would refuse them. */
+#define DEAD_LETTER_BUDGET_DIVISOR 16
+
+/* Returns how many bytes of dead letters a queue may have in transit. */
+static uint64_t dead_letter_bytes_limit(const struct rp_queues *qs)
+{
+	uint64_t budget_bytes =
+		__atomic_load_n(&qs->allocator.budget->limit_bytes, __ATOMIC_RELAXED);
+
+	return RP_MIN(budget_bytes / DEAD_LETTER_BUDGET_DIVISOR, (uint64_t)DEAD_LETTER_BYTES_MAX);
+}
 
 static size_t call_bytes(const struct rp_queue_request *request)
 {
@@ -156,7 +167,9 @@ bool calls_may_open(const struct state *s)
 	if (s->call_count >= QUEUE_CALLS_MIN &&
 		workload_is_at_limit(s->qs, w, w->call_count, TENANT_CALLS_MAX))
 		return false;
-	return s->call_count < CALLS_MAX && s->dead_letter_bytes < DEAD_LETTER_BYTES_MAX;
+	if (s->dead_letter_bytes > 0 && s->dead_letter_bytes >= dead_letter_bytes_limit(s->qs))
+		return false;
+	return s->call_count < CALLS_MAX;
 }
 
 void calls_fini(struct state *s)

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness import bulk, libringpost, queue_client
+from harness import bulk, faults, libringpost, queue_client
 from harness.browser import Browser
 from harness.common import KIB, MIB, WAIT_S, wait_until
 from harness.durable import DISK, body
@@ -217,14 +217,17 @@ def test_discards(start, protocol, size):
 
 
 @pytest.mark.long
-def test_replay(start):
-    """A replay moves dead letters that are only on disk back to their queue."""
+@pytest.mark.parametrize("sync_ms", [0, 1, 20])
+def test_replay(start, sync_ms):
+    """A replay moves dead letters that are only on disk back to their queue, and does not outrun a slow disk."""
     rig = Rig(start, JetStream, SMALL, dead_letter="dead")
     queue = Backlog(rig, "Q")
     rig.set_policy(dead_letter="dead", ttl_ms=1)
     wait_until("the messages have expired", lambda: (rig.depth("Q"), rig.depth("dead")) == (0, rig.count))
     rig.set_policy(dead_letter="dead")
+    faults.slow_down_disk(rig.node, sync_ms)
     rig.node.ctl("dead-letters", "replay", "dead")
+    faults.slow_down_disk(rig.node, 0)
     assert (rig.depth("Q"), rig.depth("dead")) == (rig.count, 0)
     queue.consume(range(rig.count))
 
