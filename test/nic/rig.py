@@ -363,6 +363,15 @@ def wait_ping(*arguments):
     wait_for(f"ping {arguments} is answered", lambda: run("ping", "-c1", "-W3", *arguments, status=None).returncode == 0)
 
 
+def print_network_state(guest, *nodes):
+    """Shows where frames stop: the state of the guest's interfaces and bonds, and the nodes' counters."""
+    print(guest.run("ip -details -stats link; grep -rhs . /proc/net/bonding", seconds=30))
+    for node in nodes:
+        counters = {name: value for name, value in node.metrics().items()
+                    if value and re.fullmatch(r"(port|net|tcp|link)_\w+", name)}
+        print(f"--- counters of node {node.index}\n{counters}")
+
+
 @contextlib.contextmanager
 def testbed(guest):
     """Yields a node for the guest, and a running node on the host. The guest's IOMMU must report no fault."""
@@ -376,6 +385,7 @@ def testbed(guest):
         print(guest.console())
         with contextlib.suppress(OSError):
             print(f"--- guest node\n{guest.run(f'tail -n 60 {inside.dir}/log', seconds=30)}")
+            print_network_state(guest, inside, outside)
         raise
     finally:
         outside.stop("KILL")

@@ -284,13 +284,13 @@ def test_sizes(node):
     """A message on disk needs at most 64 bytes of memory. A crash removes the buffers of the traffic from the measurement."""
     for attributes in (lambda i: {"group": f"g{i % 10}", "priority": i % 2},
                        lambda i: {"group": f"g{i}", "delay_ms": HOUR_MS + i}):
-        queue, used = new_queue(node, "file"), []
-        for _ in range(2):
+        queue = new_queue(node, "file")
+        for depth in COUNT, 2 * COUNT:
             assert not jetstream(node, queue, ((padded("x"), attributes(i)) for i in range(COUNT)))
             crash(node, queue)
-            # The metric does not include the cached bodies.
-            used.append(node.stat("queue_memory_bytes"))
-        assert used[1] - used[0] <= 64 * COUNT
+            # The metric omits the cached bodies, but includes the recovered ones until the first checkpoint.
+            wait_until(f"{depth} messages take at most 64 bytes each",
+                       lambda depth=depth: 16 * depth < node.stat("queue_memory_bytes") <= 64 * depth)
         node.ctl("queue", "remove", queue, "--accept-loss")
 
 
