@@ -26,7 +26,7 @@
 #define CALL_BYTES_PER_WORK 256
 /* Dead letters in transit are copies, and must not use up the shard's limit on pending commands. */
 #define DEAD_LETTER_BYTES_MAX (8u << 20)
-/* Nor may they fill a small memory budget, or their destination would refuse them. */
+/* If those copies filled a small memory budget, their destination would refuse them. */
 #define DEAD_LETTER_BUDGET_DIVISOR 16
 
 /* Returns how many bytes of dead letters a queue may have in transit. */

@@ -289,6 +289,7 @@ def test_sizes(node):
             assert not jetstream(node, queue, ((padded("x"), attributes(i)) for i in range(COUNT)))
             crash(node, queue)
             # The metric omits the cached bodies, but includes the recovered ones until the first checkpoint.
+            # The lower bound shows that the metric already counts the backlog.
             wait_until(f"{depth} messages take at most 64 bytes each",
                        lambda depth=depth: 16 * depth < node.stat("queue_memory_bytes") <= 64 * depth)
         node.ctl("queue", "remove", queue, "--accept-loss")
