@@ -94,21 +94,56 @@ static int accept_flags(struct rp_port *p, uint32_t flags, char *error, size_t e
 	return 0;
 }
 
+static bool is_lacp_bond(const struct rp_port *p)
+{
+	return p->member_count > 0 && p->config.bond_mode == RP_PORT_BOND_LACP;
+}
+
+/* Makes a NIC receive the frames for the port's MAC address. */
+static void assign_mac(const struct rp_port *p, const struct port_nic *nic)
+{
+	struct rte_ether_addr mac;
+
+	memcpy(mac.addr_bytes, p->mac, sizeof(p->mac));
+	if (rte_eth_dev_default_mac_addr_set(nic->ethdev_id, &mac) != 0)
+		rte_eth_promiscuous_enable(nic->ethdev_id);
+}
+
+/* Reads a NIC's MAC address into *mac. Returns true if the NIC has one that is not the port's. */
+static bool has_other_mac(
+	const struct rp_port *p, const struct port_nic *nic, struct rte_ether_addr *mac)
+{
+	if (rte_eth_macaddr_get(nic->ethdev_id, mac) != 0 || rte_is_zero_ether_addr(mac))
+		return false;
+	return memcmp(mac->addr_bytes, p->mac, sizeof(p->mac)) != 0;
+}
+
 /* The stack also learns the MAC address once, so a replacement NIC is given the same address. */
 static void adopt_mac(struct rp_port *p)
 {
 	struct rte_ether_addr mac;
 
-	if (p->driver.own_mac || rte_eth_macaddr_get(p->nic.ethdev_id, &mac) != 0 ||
-		rte_is_zero_ether_addr(&mac) || memcmp(mac.addr_bytes, p->mac, sizeof(p->mac)) == 0)
+	if (p->driver.own_mac || !has_other_mac(p, &p->nic, &mac))
 		return;
-	if (!p->created) {
+	if (p->created)
+		assign_mac(p, &p->nic);
+	else
 		memcpy(p->mac, mac.addr_bytes, sizeof(p->mac));
-		return;
+}
+
+/*
+ * Gives the port's MAC address to all members of an LACP bond, because the switch may send a frame
+ * to any of them. The bonding driver skips a member whose link comes up after the bond's start.
+ */
+static void assign_member_macs(const struct rp_port *p)
+{
+	for (unsigned i = 0; i < p->member_count; i++) {
+		const struct port_nic *member = &p->members[i];
+		struct rte_ether_addr mac;
+
+		if (member->attached && has_other_mac(p, member, &mac))
+			assign_mac(p, member);
 	}
-	memcpy(mac.addr_bytes, p->mac, sizeof(p->mac));
-	if (rte_eth_dev_default_mac_addr_set(p->nic.ethdev_id, &mac) != 0)
-		rte_eth_promiscuous_enable(p->nic.ethdev_id);
 }
 
 static int configure(struct rp_port *p, char *error, size_t error_size)
@@ -168,7 +203,7 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 		q->distrust = false;
 		q->to_check = n.flags & RP_PORT_RX_CKSUM ? PORT_CHECK_RX : 0;
 		q->frame_bytes_max = p->mtu + RTE_ETHER_HDR_LEN + RTE_VLAN_HLEN;
-		q->lacp = i == 0 && p->member_count > 0 && p->config.bond_mode == RP_PORT_BOND_LACP;
+		q->lacp = i == 0 && is_lacp_bond(p);
 	}
 	rp_quiesce_release();
 	return 0;
@@ -189,7 +224,7 @@ static void set_multicast_filter(struct rp_port *p)
 	struct rte_ether_addr groups[PORT_ADDRESSES_MAX + 1] = {{{0x33, 0x33, 0, 0, 0, 1}}};
 	struct rp_port_address addresses[PORT_ADDRESSES_MAX];
 	unsigned address_count = port_addresses(p, addresses), count = 1;
-	bool lacp = p->member_count > 0 && p->config.bond_mode == RP_PORT_BOND_LACP;
+	bool lacp = is_lacp_bond(p);
 	uint16_t id = p->nic.ethdev_id;
 	int rc;
 
@@ -276,6 +311,8 @@ static int finish_start(struct rp_port *p, char *error, size_t error_size)
 	int rc;
 
 	adopt_mac(p);
+	if (is_lacp_bond(p))
+		assign_member_macs(p);
 	port_interrupts_start(p);
 	port_check_samples(p);
 	if (p->flow_isolation)
