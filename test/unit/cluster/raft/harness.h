@@ -15,6 +15,7 @@
 /** The format of a member's name, which takes the number of the slot. */
 #define HARNESS_NAME "n%u"
 #define HARNESS_LOG_MAX 8192
+#define HARNESS_ELECTIONS_MAX 8192
 #define HARNESS_WRITES_MAX 8192
 
 /** Ends the process with the seed and a message if `condition` is false. */
@@ -67,7 +68,12 @@ struct harness {
 	struct packet *packets;
 	size_t packet_count, packet_size;
 	/* The decisions that the cluster has made so far. */
-	uint64_t leaders[HARNESS_LOG_MAX], states[HARNESS_LOG_MAX], last_leader;
+	struct harness_election {
+		uint64_t term, leader;
+	} elections[HARNESS_ELECTIONS_MAX]; /**< a list, because a forced cluster skips many terms
+					     */
+	uint32_t election_count;
+	uint64_t states[HARNESS_LOG_MAX], last_leader;
 	int64_t acknowledged; /**< the highest revision that any client has seen */
 	uint32_t write_count;
 	struct harness_write {

@@ -143,23 +143,33 @@ static uint64_t state_hash(const struct member *n)
 	return hash | 1;
 }
 
+/* Records the leader of a term, which must not have had another one. */
+static void check_leader(uint64_t term, uint64_t leader)
+{
+	for (uint32_t i = harness.election_count; i > 0; i--) {
+		const struct harness_election *known = &harness.elections[i - 1];
+
+		if (known->term == term) {
+			CHECK(known->leader == leader, "term %" PRIu64 " has two leaders", term);
+			return;
+		}
+	}
+	CHECK(harness.election_count < HARNESS_ELECTIONS_MAX,
+		"too many elections for the simulation");
+	harness.elections[harness.election_count++] = (struct harness_election){term, leader};
+	if (harness.last_leader != 0 && harness.last_leader != leader)
+		totals.leader_changes++;
+	harness.last_leader = leader;
+}
+
 void clients_check(struct member *n)
 {
 	const struct rp_raft_status *s = rp_raft_status(n->raft);
-	/* A forced cluster skips many terms, and starts with an empty table. */
-	uint64_t *leader = &harness.leaders[s->term % HARNESS_LOG_MAX];
 	uint64_t hash;
 
 	CHECK(s->last_index < HARNESS_LOG_MAX, "the run is too long");
-	if (s->leader != 0) {
-		CHECK(*leader == 0 || *leader == s->leader, "term %" PRIu64 " has two leaders",
-			s->term);
-		totals.leader_changes += *leader == 0 && harness.last_leader != 0 &&
-					 harness.last_leader != s->leader;
-		if (*leader == 0)
-			harness.last_leader = s->leader;
-		*leader = s->leader;
-	}
+	if (s->leader != 0)
+		check_leader(s->term, s->leader);
 	CHECK(s->applied_index >= n->applied, "the applied index has decreased");
 	if (s->applied_index == n->applied)
 		return;

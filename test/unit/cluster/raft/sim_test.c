@@ -147,7 +147,6 @@ static void force_new_cluster(void)
 	}
 	/* The new cluster's history may differ after the survivor's log. */
 	memset(harness.states, 0, sizeof(harness.states));
-	memset(harness.leaders, 0, sizeof(harness.leaders));
 	survivor->force_new = true;
 	member_start(survivor);
 	recover();
@@ -204,7 +203,6 @@ static void force_survivors(void)
 		revision = RP_MAX(revision, rp_kv_revision(rp_raft_machine(n->raft)->kv));
 	}
 	memset(&harness.states[applied + 1], 0, (HARNESS_LOG_MAX - applied - 1) * sizeof(uint64_t));
-	memset(harness.leaders, 0, sizeof(harness.leaders));
 	clients_forget_writes_after(revision);
 	for (struct member *n = harness.nodes; n < harness.nodes + HARNESS_NODES; n++) {
 		bool survives = false;
