@@ -70,8 +70,7 @@ struct harness {
 	/* The decisions that the cluster has made so far. */
 	struct harness_election {
 		uint64_t term, leader;
-	} elections[HARNESS_ELECTIONS_MAX]; /**< a list, because a forced cluster skips many terms
-					     */
+	} elections[HARNESS_ELECTIONS_MAX]; /**< in the order of their discovery */
 	uint32_t election_count;
 	uint64_t states[HARNESS_LOG_MAX], last_leader;
 	int64_t acknowledged; /**< the highest revision that any client has seen */
