@@ -109,7 +109,7 @@ static void assign_mac(const struct rp_port *p, const struct port_nic *nic)
 		rte_eth_promiscuous_enable(nic->ethdev_id);
 }
 
-/* Reads a NIC's MAC address into *mac. Returns true if the NIC has one that is not the port's. */
+/* Reads a NIC's MAC address into *mac. Returns true if the address differs from the port's. */
 static bool has_other_mac(
 	const struct rp_port *p, const struct port_nic *nic, struct rte_ether_addr *mac)
 {
@@ -133,7 +133,7 @@ static void adopt_mac(struct rp_port *p)
 
 /*
  * Gives the port's MAC address to all members of an LACP bond, because the switch may send a frame
- * to any of them. The bonding driver skips a member whose link comes up after the bond's start.
+ * to any member. The bonding driver skips a member whose link comes up after the bond's start.
  */
 static void assign_member_macs(const struct rp_port *p)
 {
