@@ -447,7 +447,7 @@ static bool needs_more_nodes(const Mvccpb__KeyValue *kv, size_t nodes)
 
 	if (!rp_span_has_prefix(key, rp_span_of(RP_DEFINITION_PREFIX)))
 		return false;
-	d = rp_definition_parse(key, (struct rp_span){kv->value.data, kv->value.len}, error);
+	d = rp_definition_parse_stored(key, (struct rp_span){kv->value.data, kv->value.len}, error);
 	if (!d)
 		return false;
 	copies = RP_MAX(rp_definition_policy(d).copies, rp_definition_policy(d).min_copies);
@@ -565,7 +565,7 @@ static int prepare_queues(struct client *c, const struct keys *k, struct restore
 
 		if (!rp_span_starts_with(span_of(kv->key), RP_DEFINITION_PREFIX))
 			continue;
-		d = rp_definition_parse(span_of(kv->key), span_of(kv->value), error);
+		d = rp_definition_parse_stored(span_of(kv->key), span_of(kv->value), error);
 		if (d)
 			rp_catalog_put(&definitions, d);
 	}

@@ -479,6 +479,8 @@ static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 		return d->key.kind == RP_DEFINITION_PATTERN;
 	if (index == RP_CATALOG_QUOTAS)
 		return d->key.kind == RP_DEFINITION_QUOTA;
+	if (index == RP_CATALOG_PARTIAL)
+		return d->ignored != NULL;
 	if (index == RP_CATALOG_DURABLE)
 		return rp_definition_policy(d).durability != RP_QUEUE_MEMORY;
 	return index == RP_CATALOG_ALL || (d->dead_letter && d->dead_letter[0]);

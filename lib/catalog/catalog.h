@@ -28,6 +28,7 @@ enum rp_catalog_index {
 	RP_CATALOG_STREAMS,  /**< The definitions with subjects, and the consumer groups. */
 	RP_CATALOG_PATTERNS, /**< The patterns, from the longest to the shortest. */
 	RP_CATALOG_QUOTAS,
+	RP_CATALOG_PARTIAL, /**< The definitions with ignored settings. */
 	RP_CATALOG_DURABLE, /**< The definitions and patterns with a durability other than memory.
 			     */
 	RP_CATALOG_DEAD_LETTERS, /**< The definitions with dead_letter, in the order of that field.

@@ -172,9 +172,11 @@ static bool parse_subjects(struct rp_definition *d, const json_t *subjects, char
 
 	for (size_t i = 0; valid && i < json_array_size(subjects); i++)
 		valid = append_subject(&d->subjects, json_array_get(subjects, i), at);
-	return valid ||
-	       rp_definition_fail(
-		       error, "subjects: expected a list of NATS subjects, such as [\"orders.>\"]");
+	if (valid)
+		return true;
+	d->subjects = NULL;
+	return rp_definition_fail(
+		error, "subjects: expected a list of NATS subjects, such as [\"orders.>\"]");
 }
 
 /* Copies the options of a consumer group that concern other definitions or permissions. */
@@ -231,9 +233,11 @@ static bool parse_limit(struct rp_quota *quota, const char *name, const json_t *
 	for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
 		if (strcmp(name, rp_quota_resource_names[i]) != 0)
 			continue;
+		if (!json_is_integer(value) || json_integer_value(value) < 0)
+			return rp_definition_fail(
+				error, "%s: expected a whole number from 0", name);
 		quota->limits[i] = json_integer_value(value);
-		return (json_is_integer(value) && quota->limits[i] >= 0) ||
-		       rp_definition_fail(error, "%s: expected a whole number from 0", name);
+		return true;
 	}
 #define X(name, help) " " #name
 	return rp_definition_fail(
@@ -266,13 +270,37 @@ static bool parse_member(struct rp_definition *d, struct rp_queue_policy *p, con
 		       error, "stream: expected an object with options of a NATS stream");
 }
 
-static bool check_fields(const struct rp_queue_policy *p, char *error)
+/* Takes an invalid setting out of a definition, if `tolerated` has that setting with that value. */
+static bool tolerate(struct rp_definition *d, struct rp_queue_policy *p, const char *name,
+	json_t *value, const json_t *tolerated)
+{
+	const struct rp_queue_field *f = d->quota ? NULL : rp_queue_field_find(name);
+
+	if (!json_equal(value, json_object_get(tolerated, name)))
+		return false;
+	rp_definition_ignore(d, name, value);
+	if (f == &rp_queue_fields[RP_FIELD_durability]) {
+		/* The default, which is memory, could lose messages that the queue should keep. */
+		p->durability = RP_QUEUE_DISK;
+	} else if (f) {
+		d->set &= ~(1u << (f - rp_queue_fields));
+		memset((char *)p + f->offset, 0, f->bytes);
+	}
+	return true;
+}
+
+static bool check_fields(struct rp_definition *d, struct rp_queue_policy *p, const json_t *object,
+	const json_t *tolerated, char *error)
 {
 	char cause[RP_FIELD_ERROR_BYTES];
 
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
-		if (!rp_queue_field_check(&rp_queue_fields[i], p, cause))
-			return rp_definition_fail(error, "%s: %s", rp_queue_fields[i].name, cause);
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if (rp_queue_field_check(f, p, cause))
+			continue;
+		if (!tolerate(d, p, f->name, json_object_get(object, f->name), tolerated))
+			return rp_definition_fail(error, "%s: %s", f->name, cause);
 	}
 	return true;
 }
@@ -343,21 +371,28 @@ static json_t *load_object(struct rp_span value, char *error)
 	return NULL;
 }
 
-static bool parse_object(struct rp_definition *d, json_t *object, char *at, char *error)
+static bool parse_object(
+	struct rp_definition *d, json_t *object, const json_t *tolerated, char *at, char *error)
 {
 	struct rp_queue_policy policy = {0};
-	bool valid = true;
 	const char *name;
 	json_t *value;
 
-	json_object_foreach(d->key.kind == RP_DEFINITION_GROUP ? NULL : object, name, value)
-	{
-		valid = valid && parse_member(d, &policy, name, value, &at, error);
-	}
-	if (d->key.kind == RP_DEFINITION_GROUP)
+	if (d->key.kind == RP_DEFINITION_GROUP) {
 		parse_group(d, json_object_get(object, "config"), &at);
+		return true;
+	}
+	json_object_foreach(object, name, value)
+	{
+		if (parse_member(d, &policy, name, value, &at, error))
+			continue;
+		if (!tolerate(d, &policy, name, value, tolerated))
+			return false;
+	}
+	if (!check_fields(d, &policy, object, tolerated, error))
+		return false;
 	pack_fields(d, &policy);
-	return valid && check_fields(&policy, error);
+	return true;
 }
 
 /* Returns a bound on the size of the strings that parse_object() copies, with their NULs. */
@@ -387,8 +422,9 @@ static uint32_t count_subjects(const char *list)
 	return count;
 }
 
-struct rp_definition *rp_definition_parse(
-	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
+/* Parses a value. Only a stored value, or a setting that `tolerated` has, may be invalid. */
+static struct rp_definition *parse(struct rp_span key, struct rp_span value, bool is_stored,
+	const json_t *tolerated, char error[RP_DEFINITION_ERROR_BYTES])
 {
 	struct rp_definition_key k = rp_definition_key_parse(key);
 	struct rp_definition *d;
@@ -424,7 +460,7 @@ struct rp_definition *rp_definition_parse(
 	if (k.kind == RP_DEFINITION_QUOTA)
 		d->quota = quota_new((const char *)d->key.name.data);
 	d->value = append(&at, value.data, value.length);
-	valid = parse_object(d, object, at, error);
+	valid = parse_object(d, object, is_stored ? object : tolerated, at, error);
 	json_decref(object);
 	if (!valid) {
 		rp_definition_unref(d);
@@ -432,6 +468,45 @@ struct rp_definition *rp_definition_parse(
 	}
 	d->subject_count = count_subjects(d->filters ?: d->subjects);
 	return d;
+}
+
+struct rp_definition *rp_definition_parse(
+	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
+{
+	return rp_definition_parse_change(key, value, NULL, error);
+}
+
+struct rp_definition *rp_definition_parse_stored(
+	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
+{
+	return parse(key, value, /* is_stored= */ true, NULL, error);
+}
+
+struct rp_definition *rp_definition_parse_change(struct rp_span key, struct rp_span value,
+	const struct rp_definition *old, char error[RP_DEFINITION_ERROR_BYTES])
+{
+	return parse(key, value, /* is_stored= */ false, old ? old->ignored : NULL, error);
+}
+
+void rp_definition_ignore(struct rp_definition *d, const char *name, json_t *value)
+{
+	if (!d->ignored)
+		d->ignored = json_object();
+	json_object_set(d->ignored, name, value);
+}
+
+const char *rp_definition_describe_ignored(
+	const struct rp_definition *d, char text[RP_DEFINITION_ERROR_BYTES])
+{
+	char *settings = json_dumps(d->ignored, JSON_COMPACT);
+	char key[RP_DEFINITION_KEY_BYTES];
+
+	RP_ASSERT(settings != NULL);
+	rp_definition_key_format(key, d->key.path);
+	rp_definition_fail(
+		text, "%s has settings that this version cannot apply: %s", key, settings);
+	free(settings);
+	return text;
 }
 
 struct rp_span rp_definition_take_subject(const char **list)
@@ -462,5 +537,6 @@ void rp_definition_unref(struct rp_definition *d)
 	if (d->quota && --d->quota->usage->references == 0)
 		free(d->quota->usage);
 	free((void *)d->quota);
+	json_decref(d->ignored);
 	free(d);
 }

@@ -58,8 +58,10 @@ struct rp_definition {
 	const char *deliver_subject; /**< That of a push consumer, or NULL. */
 	const char *dead_letter;     /**< That field, by which the catalog has an index, or NULL. */
 	const struct rp_quota *quota; /**< NULL unless the definition is a quota. */
-	uint32_t subject_count;	      /**< The number of `filters`, or else of `subjects`. */
-	bool is_being_removed;	      /**< The value has RP_DEFINITION_REMOVING. */
+	/** An object with the settings of `value` that have no effect in this version, or NULL. */
+	struct json_t *ignored;
+	uint32_t subject_count; /**< The number of `filters`, or else of `subjects`. */
+	bool is_being_removed;	/**< The value has RP_DEFINITION_REMOVING. */
 	/**
 	 * The values of the fields in `set`, in their order, and then the strings. Most definitions
 	 * set few fields, and a whole struct rp_queue_policy would double their size.
@@ -92,6 +94,28 @@ struct rp_span rp_definition_key_format(char text[RP_DEFINITION_KEY_BYTES], stru
  */
 struct rp_definition *rp_definition_parse(
 	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES]);
+
+/**
+ * Works as rp_definition_parse() for a value that is stored already, which another version may have
+ * written. An unknown or invalid setting goes to rp_definition.ignored, and the others take effect.
+ * An unknown durability counts as "disk".
+ */
+struct rp_definition *rp_definition_parse_stored(
+	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES]);
+
+/**
+ * Works as rp_definition_parse() for a value that replaces `old`, which may be NULL. The value may
+ * repeat the ignored settings of `old`, so that a client can still change the other settings.
+ */
+struct rp_definition *rp_definition_parse_change(struct rp_span key, struct rp_span value,
+	const struct rp_definition *old, char error[RP_DEFINITION_ERROR_BYTES]);
+
+/** Adds a setting to rp_definition.ignored, with a new reference. No catalog may have `d` yet. */
+void rp_definition_ignore(struct rp_definition *d, const char *name, struct json_t *value);
+
+/** Writes a printable sentence that names the key and the ignored settings, and returns `text`. */
+const char *rp_definition_describe_ignored(
+	const struct rp_definition *d, char text[RP_DEFINITION_ERROR_BYTES]);
 
 /**
  * Removes the first item from a list such as rp_definition.subjects, and returns that item.

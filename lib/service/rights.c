@@ -360,7 +360,7 @@ static const struct rp_definition *old_get(struct old_definition *old)
 	char error[RP_DEFINITION_ERROR_BYTES];
 
 	if (!old->parsed)
-		old->parsed = rp_definition_parse(old->key, old->value, error);
+		old->parsed = rp_definition_parse_stored(old->key, old->value, error);
 	return old->parsed ? old->parsed : &none;
 }
 
@@ -422,7 +422,8 @@ const char *rp_rights_check_definition(
 
 	if (rp_rights_is_unrestricted(r))
 		return NULL;
-	d = rp_definition_parse(key, value, error);
+	/* A put may repeat ignored settings, which must not hide the others from this check. */
+	d = rp_definition_parse_stored(key, value, error);
 	if (!d)
 		return NULL;
 	why = check_named_queues(r, &before, d);

@@ -277,6 +277,13 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES]);
 
 /**
+ * Adds the options of a stored stream or consumer that this version does not support to
+ * rp_definition.ignored, below the name of their member. The listener then omits those options.
+ * The thread that has parsed `d` calls this function, before a catalog has `d`.
+ */
+void rp_nats_find_ignored(struct rp_definition *d);
+
+/**
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
  * rp_nats_set_catalog().
  *

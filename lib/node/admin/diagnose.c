@@ -20,6 +20,7 @@
 #include <base/util/escape.h>
 #include <base/util/node_name.h>
 #include <base/util/size.h>
+#include <catalog/catalog.h>
 #include <model/key.h>
 #include <model/restore_key.h>
 #include <node/admin/admin_priv.h>
@@ -171,6 +172,26 @@ static void check_restore(struct rp_admin *admin, struct findings *all)
 		"be off, and no automatic rebalance starts");
 	REMEDY(x, "if `ringpostctl restore` is not running, run the same command again, or give up "
 		  "the rest of the backup with `etcdctl del " RP_RESTORE_KEY "`");
+}
+
+static void check_definitions(struct rp_admin *admin, struct findings *all)
+{
+	struct rp_span path = rp_span_of("");
+
+	for (unsigned i = 0; i < ROWS_MAX; i++) {
+		const struct rp_definition *d =
+			rp_catalog_next(admin->config.catalog, RP_CATALOG_PARTIAL, path);
+		char text[RP_DEFINITION_ERROR_BYTES];
+		struct finding *x;
+
+		if (!d)
+			return;
+		x = report(all, false, "setting_ignored", "%s",
+			rp_definition_describe_ignored(d, text));
+		REMEDY(x,
+			"upgrade the node, or write the key's value without those settings with `etcdctl put`");
+		path = d->key.path;
+	}
 }
 
 static void check_expiry(struct findings *all, const char *option, int64_t expiry_s)
@@ -548,6 +569,7 @@ static void diagnose_reply(
 	all->count = 0;
 	check_resources(admin, all);
 	check_restore(admin, all);
+	check_definitions(admin, all);
 	check_certificates(admin, all);
 	check_restart(admin, all);
 	check_racks(admin, all);

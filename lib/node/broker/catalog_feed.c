@@ -18,17 +18,26 @@ struct catalog_snapshot {
 /* ---- Following the store ---- */
 
 /* A restored snapshot, or a peer with a newer version, can supply a value that is invalid here. */
-static struct rp_definition *parse_or_log(const struct rp_kv_record *record)
+static struct rp_definition *parse_or_log(
+	const struct rp_catalog_feed *feed, const struct rp_kv_record *record)
 {
 	char error[RP_DEFINITION_ERROR_BYTES], text[RP_DEFINITION_ERROR_BYTES];
-	struct rp_definition *definition = rp_definition_parse(record->key, record->value, error);
+	struct rp_definition *definition =
+		rp_definition_parse_stored(record->key, record->value, error);
 
-	if (definition)
-		return definition;
-	rp_definition_fail(text, "the key %.*s has no effect: %s",
-		(int)RP_MIN(record->key.length, LOGGED_KEY_BYTES), record->key.data, error);
-	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", text);
-	return NULL;
+	if (!definition) {
+		rp_definition_fail(text, "the key %.*s has no effect: %s",
+			(int)RP_MIN(record->key.length, LOGGED_KEY_BYTES), record->key.data, error);
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", text);
+		return NULL;
+	}
+	if (feed->config.find_ignored)
+		feed->config.find_ignored(definition);
+	if (definition->ignored)
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"%s; upgrade the node, or remove those settings",
+			rp_definition_describe_ignored(definition, text));
+	return definition;
 }
 
 void rp_catalog_feed_follow(struct rp_catalog_feed *feed, const struct rp_kv_record *record)
@@ -45,7 +54,7 @@ void rp_catalog_feed_follow(struct rp_catalog_feed *feed, const struct rp_kv_rec
 	}
 	if (old && rp_span_equal(rp_span_of(old->value), record->value))
 		return;
-	definition = parse_or_log(record);
+	definition = parse_or_log(feed, record);
 	if (!definition) {
 		rp_catalog_delete(catalog, path);
 		return;

@@ -21,6 +21,8 @@ struct rp_catalog_feed_config {
 	struct rp_broker *broker;
 	struct rp_catalog *catalog; /**< The catalog that the feed changes and publishes. */
 	uint32_t shard_count;	    /**< 0 in tests without shards. */
+	/** Adds the NATS options that have no effect to rp_definition.ignored. May be NULL. */
+	void (*find_ignored)(struct rp_definition *d);
 	/** Reports that `applied_version` has advanced. May be NULL. */
 	void (*on_applied)(void *ctx);
 	void *ctx;
@@ -43,8 +45,8 @@ void rp_catalog_feed_init(
 void rp_catalog_feed_fini(struct rp_catalog_feed *feed);
 
 /**
- * Applies the present state of a key below RP_CATALOG_PREFIX to the catalog. An invalid value is
- * logged, and counts as a deletion.
+ * Applies the present state of a key below RP_CATALOG_PREFIX to the catalog. Invalid settings are
+ * logged and ignored. A value that is no JSON object counts as a deletion.
  */
 void rp_catalog_feed_follow(struct rp_catalog_feed *feed, const struct rp_kv_record *record);
 

@@ -88,6 +88,49 @@ INVALID = [
     ("a/other", {}, "is for definitions")]
 
 
+def store_unchecked(node, values):
+    """Stores keys as a restore does, which is one way in which the values of another version arrive."""
+    ops = [{"requestPut": {"key": b64(key), "value": b64(json.dumps(value))}} for key, value in values.items()]
+    assert "header" in node.post("kv/txn", {"success": ops}, **{"Grpc-Metadata-ringpost-restore": "1"})
+
+
+def test_stored_definition_keeps_its_known_settings(node):
+    def ctl(*words, status=0):
+        return node.run_ctl(*words, endpoints=node.client, status=status).stdout
+
+    queues = {"name": {"newer": 1, "durability": "disk"}, "range": {"priority": 99, "durability": "disk"},
+              "conflict": {"delay_ms": 9_000_000, "ttl_ms": 9_000_000, "durability": "disk"}, "choice": {"durability": "tape"}}
+    store_unchecked(node, {PREFIX + name: value for name, value in queues.items()})
+    store_unchecked(node, {"/ringpost/quotas/t-": {"newer": 1, "queues": 0}})
+    for name in queues:
+        ctl("publish", name, "kept")
+    node.cluster.kill(node)
+    node.cluster.start(node)
+    for name in queues:
+        wait_until(f"{name} has its message", lambda: "kept" in ctl("peek", name, status=None))
+    assert "allows no more" in node.refusal(PREFIX + "t-1", {})
+    findings = ctl("doctor", status=None)
+    assert findings.count("setting_ignored") == 5 and '{"priority":99}' in findings
+
+    ctl("queue", "set", "name", "prefetch=2")
+    assert "newer: no such field" in node.refusal(PREFIX + "name", {"newer": 2})
+    assert "newer: no such field" in node.refusal(PREFIX + "other", {"newer": 1})
+    node.define("name", durability="disk")
+    assert ctl("doctor", status=None).count("setting_ignored") == 4
+
+
+def test_stored_stream_keeps_its_known_options(node):
+    consumer = {"config": {**group("g")["config"], "newer": 1}, "newest": 1}
+    store_unchecked(node, {PREFIX + "s": {"subjects": ["s"], "newer": 1, "stream": {"newer": 1, "description": "kept"}},
+                           PREFIX + "s/groups/g": consumer})
+    client = connect(node)
+    assert client.must(f"{API}STREAM.INFO.s")["config"]["description"] == "kept"
+    assert client.must(f"{API}CONSUMER.INFO.s.g")["name"] == "g"
+    findings = node.run_ctl("doctor", endpoints=node.client, status=None).stdout
+    assert '"stream":{"newer":1}' in findings and '"config":{"newer":1}' in findings
+    assert client.must(f"{API}STREAM.DELETE.s")["success"]
+
+
 @pytest.mark.cluster(local_prefix=["/q/here-"])
 def test_validation(node):
     """An invalid definition fails, names its field, and changes nothing."""

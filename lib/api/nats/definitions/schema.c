@@ -178,6 +178,28 @@ static bool option_has_type(const struct option *option, json_t *value)
 	return option->has_numbers || has_only_strings(value);
 }
 
+static bool option_is_supported(const struct option *option)
+{
+	return option->name && !option->refusal;
+}
+
+json_t *nats_unsupported_options(json_t *options, bool of_consumer)
+{
+	const struct option *table = of_consumer ? consumer_options : stream_options;
+	json_t *unsupported = json_object();
+	const char *name;
+	json_t *value;
+
+	json_object_foreach(options, name, value)
+	{
+		const struct option *option = option_find(table, name);
+
+		if (option_is_set(option, value) && !option_is_supported(option))
+			json_object_set(unsupported, name, value);
+	}
+	return unsupported;
+}
+
 /* Checks all options of a request, and copies the kept options into `config`. */
 static bool copy_options(json_t *request, const struct option *options, json_t *config,
 	int err_code, struct nats_error *error)
@@ -191,7 +213,7 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 
 		if (!option_is_set(option, value))
 			continue;
-		if (!option->name || option->refusal)
+		if (!option_is_supported(option))
 			return nats_fail(error, 500, err_code,
 				"ringpost: %.64s is not supported; %s", name,
 				option->refusal ? option->refusal : "leave the option unset");

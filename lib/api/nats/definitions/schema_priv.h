@@ -20,6 +20,9 @@ bool nats_name_is_valid(struct rp_span name);
 /** Returns true if a JSON value is absent, or is what clients send for an option that is off. */
 bool nats_is_unset(const json_t *value);
 
+/** Returns a new object with the unsupported options that are set. `options` may be NULL. */
+json_t *nats_unsupported_options(json_t *options, bool of_consumer);
+
 /** Converts the configuration of stream `name`. Returns a new object, or NULL with an error. */
 json_t *nats_stream_config(
 	json_t *request, const char *name, unsigned replicas_max, struct nats_error *error);

@@ -62,6 +62,64 @@ char *nats_path_of(struct rp_span key)
 	return path;
 }
 
+/* ---- Options of other versions ---- */
+
+/* Returns the member of a definition's value that has the NATS options. */
+static const char *options_member(const struct rp_definition *d)
+{
+	return d->key.kind == RP_DEFINITION_GROUP ? "config" : "stream";
+}
+
+void rp_nats_find_ignored(struct rp_definition *d)
+{
+	const bool is_group = d->key.kind == RP_DEFINITION_GROUP;
+	const char *member = options_member(d);
+	json_t *value, *unsupported, *setting;
+	const char *name;
+
+	/* Most definitions have no NATS options, and need not be parsed again. */
+	if (!strstr(d->value, member) || json_object_get(d->ignored, member))
+		return;
+	value = json_loads(d->value, 0, NULL);
+	unsupported = nats_unsupported_options(json_object_get(value, member), is_group);
+	if (!is_group)
+		json_object_del(unsupported, "created");
+	if (json_object_size(unsupported) > 0)
+		rp_definition_ignore(d, member, unsupported);
+	json_object_foreach(is_group ? value : NULL, name, setting)
+	{
+		if (strcmp(name, member) != 0 && strcmp(name, "created") != 0)
+			rp_definition_ignore(d, name, setting);
+	}
+	json_decref(unsupported);
+	json_decref(value);
+}
+
+/* Removes the members of `object` that `unwanted` has with the same value. Each may be NULL. */
+static void remove_members(json_t *object, json_t *unwanted)
+{
+	const char *name;
+	json_t *value;
+
+	json_object_foreach(unwanted, name, value)
+	{
+		if (json_equal(value, json_object_get(object, name)))
+			json_object_del(object, name);
+	}
+}
+
+/* Returns the value of `d` as a new object, without the settings in `ignored`, which may be NULL.
+ */
+static json_t *load_value(const struct rp_definition *d, json_t *ignored)
+{
+	const char *member = options_member(d);
+	json_t *value = json_loads(d->value, 0, NULL);
+
+	remove_members(json_object_get(value, member), json_object_get(ignored, member));
+	remove_members(value, ignored);
+	return value;
+}
+
 /* ---- From a definition to a configuration ---- */
 
 /* Returns true if a field is a limit that NATS has as a number. A duration is in nanoseconds. */
@@ -137,7 +195,7 @@ static json_t *record_new(const json_t *holder, json_t *config)
 json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_policy *in_force,
 	unsigned replicas_max, struct nats_error *error)
 {
-	json_t *value = json_loads(d->value, 0, NULL);
+	json_t *value = load_value(d, d->ignored);
 	json_t *config = stored_config(value, (const char *)d->key.path.data, error);
 	json_t *record;
 
@@ -150,7 +208,7 @@ json_t *nats_stream_record(const struct rp_definition *d, const struct rp_queue_
 
 json_t *nats_consumer_record(const struct rp_definition *d, struct nats_error *error)
 {
-	json_t *value = json_loads(d->value, 0, NULL);
+	json_t *value = load_value(d, d->ignored);
 	json_t *stored = json_object_get(value, "config");
 	/* The value may have only the member "config", and optionally "created". */
 	size_t known_members = json_is_string(json_object_get(value, "created")) ? 2 : 1;
@@ -561,7 +619,7 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 {
 	const int64_t allowance = RP_MIN(*work, (int64_t)NATS_CONFLICTS_WORK);
 	struct nats_conflicts conflicts = {catalog, old, allowance};
-	json_t *value = json_loads(d->value, 0, NULL);
+	json_t *value = load_value(d, old ? old->ignored : NULL);
 	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
 	bool is_stream = d->subjects || json_object_get(value, "stream");
 	char key[NATS_KEY_BYTES];

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include <api/nats/nats.h>
 #include <api/peer/service.h>
 #include <base/util/log.h>
 #include <node/broker/catalog_feed.h>
@@ -374,6 +375,7 @@ static int catalog_init(void *ctx, struct control_error *error)
 	const struct rp_catalog_feed_config feed = {.broker = control_broker(c->host),
 		.catalog = &c->current,
 		.shard_count = c->env->config.shards ? c->env->config.self.shards : 0,
+		.find_ignored = rp_nats_find_ignored,
 		.on_applied = on_applied,
 		.ctx = c};
 

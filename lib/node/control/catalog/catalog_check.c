@@ -227,6 +227,16 @@ static bool check_share(struct run *r, const struct rp_kv_put *put)
 		RP_QUOTA_PREFIX "%.64s: the definitions " CONTROL_SHARE_TEXT, quota->prefix);
 }
 
+static struct rp_definition *parse_put(struct run *r, const struct rp_kv_put *put)
+{
+	const struct rp_definition *old;
+
+	if (r->txn->restores)
+		return rp_definition_parse_stored(put->key, put->value, r->error);
+	old = rp_catalog_find(r->before, rp_definition_key_parse(put->key).path);
+	return rp_definition_parse_change(put->key, put->value, old, r->error);
+}
+
 /* Checks a put by itself. If the put `runs`, the copy receives the definition. */
 static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
 {
@@ -247,8 +257,8 @@ static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
 		return false;
 	if (put->ignore_value)
 		return true;
-	d = rp_definition_parse(put->key, put->value, r->error);
-	/* An invalid value had no effect in the cluster that saved the value, and has none here. */
+	d = parse_put(r, put);
+	/* A restore keeps even a key that is no definition, which then has no effect. */
 	if (!d)
 		return restores;
 	valid = check_durability(r, d);
