@@ -15,8 +15,9 @@ wire:
 offloads:
   checksum: hw
   chains: true
-  tso: true
+  tso: false
 redial:
   action: none
 quirks:
+  - TSO is off, because a driver that mishandles it can send wrong bytes with a correct checksum.
   - The port never enables MBUF_FAST_FREE, because TCP keeps a second reference to each mbuf for retransmission.

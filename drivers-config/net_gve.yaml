@@ -16,7 +16,7 @@ wire:
 offloads:
   checksum: hw
   chains: true
-  tso: true
+  tso: false
 segments:
   frame_max: 10
   tso_max: 0
@@ -25,6 +25,7 @@ redial:
   action: none
 devargs: {}
 quirks:
+  - TSO is off, because the driver sends wrong bytes with a correct checksum for a TSO frame of two buffers.
   - In DPDK 22.11 the driver supports an MTU of at most 1460, so set ports[].mtu to 1460.
   - In DPDK 22.11 the driver supports the GQI queue formats only. Machine types that use the DQO format need a later DPDK.
   - The RSS key and table cannot be set in DPDK 22.11, so shards redirect packets in software.

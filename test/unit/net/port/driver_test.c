@@ -347,6 +347,9 @@ static void matches_driver_names(void **state)
 		assert_string_equal(d.name, cases[i][1]);
 		assert_int_equal(d.bifurcated, strcmp(d.name, "net_mlx5") == 0);
 		assert_int_equal(d.quiesce_interrupts, strcmp(d.name, "net_memif") == 0);
+		/* A driver that mishandles TSO sends wrong bytes with a correct checksum. */
+		if (strcmp(d.name, "net_gve") == 0 || strcmp(d.name, "generic") == 0)
+			assert_false(d.tso);
 		/* The memory plan precedes the probe, so the plan uses the generic ring sizes. */
 		if (d.pci)
 			assert_true(
