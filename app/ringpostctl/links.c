@@ -127,11 +127,11 @@ static char (
 static void links_print(const struct cluster *cluster, Ringpost__V1__LinksReply **replies)
 {
 	static const char *const heads[] = {"FROM", "NODE", "ID", "STATE", "UPTIME", "RTT",
-		"QUEUED", "STREAMS", "BACKLOG", "GRPC FALLBACK", "LINKS", "DOWNS", "DOWN REASON",
-		NULL};
+		"QUEUED", "DELIVER STREAMS", "BACKLOG", "GRPC FALLBACK", "LINKS", "DOWNS",
+		"DOWN REASON", NULL};
 	static const char *const line_heads[] = {"FROM", "NODE", "LINK", "STATE", "SHARD",
-		"PLACEMENT", "PORT", "LOCAL", "PEER", "DIALER", "RTT", "QUEUED", "STREAMS", "BYTES",
-		NULL};
+		"PLACEMENT", "PORT", "LOCAL", "PEER", "DIALER", "RTT", "QUEUED", "DELIVER STREAMS",
+		"BYTES", NULL};
 	static const char *const path_heads[] = {"FROM", "NODE", "PATH", "STATE", "IN USE", "PORT",
 		"PEER PORT", "PEER", "LOSS", NULL};
 	bool several = cluster->count > 1;

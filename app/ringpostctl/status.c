@@ -59,7 +59,7 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 	printf("  memory     %s of %s bytes for messages\n", text_bytes(t[2], r->memory_bytes),
 		text_bytes(t[3], r->memory_limit_bytes));
 	printf("  consumers  %u here\n", r->consumers);
-	printf("  streams    %u open\n", r->streams);
+	printf("  streams    %u Deliver streams open\n", r->streams);
 	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
 		r->connections, r->keys, r->revision);
 	printf("  shards     %u, ports %u, %u of %u message buffers free\n", r->shards, r->ports,

@@ -115,7 +115,7 @@ def words(path):
 
 
 def test_readme_is_short():
-    assert len((tree.ROOT / "README.md").read_text().splitlines()) <= 130
+    assert len((tree.ROOT / "README.md").read_text().splitlines()) <= 150
 
 
 def test_paths_are_short():

@@ -418,7 +418,7 @@ int main(void)
 	RP_ASSERT(pool);
 	printf("# A capture of the peer protocol\n\n"
 	       "`tools/docgen/protocol_capture.c` generates this page, and [Wire protocol](wire-protocol.md) explains the bytes.\n"
-	       "Node A (id 10) dials node B (id 20), and the nodes open a stream.\n"
+	       "Node A (id 10) dials node B (id 20), and the nodes open a Deliver stream.\n"
 	       "B is the dispatcher of the queue `jobs`.\n"
 	       "A attaches a consumer, publishes a message, receives the message and acks it.\n"
 	       "The capture leaves out the [probe](wire-protocol.md#the-probe) that follows the handshake.\n\n");

@@ -67,7 +67,7 @@ enum rp_stream_path {
 	X(frames_stale, "Received stream frames dropped because their stream had been reset")      \
 	X(opens, "Times a stream completed its handshake")                                         \
 	X(resets, "Times a stream was reset because frames may have been lost")                    \
-	X(fallbacks, "Times the streams to a peer switched from its links to the gRPC fallback")   \
+	X(fallbacks, "Times the Deliver streams to a peer switched from its links to the gRPC fallback")   \
 	X(timeouts, "Times a peer did not answer a stream handshake within links.dead_after_ms")   \
 	X(version_mismatches, "Stream handshakes refused because no protocol version is common")   \
 	X(violations, "Received frames that violated the stream protocol or the queue protocol")   \

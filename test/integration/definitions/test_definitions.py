@@ -123,7 +123,7 @@ def test_stored_stream_keeps_its_known_options(node):
     consumer = {"config": {**group("g")["config"], "newer": 1}, "newest": 1}
     store_unchecked(node, {PREFIX + "s": {"subjects": ["s"], "newer": 1, "stream": {"newer": 1, "description": "kept"}},
                            PREFIX + "s/groups/g": consumer})
-    client = connect(node)
+    client = connect(node.nats)
     assert client.must(f"{API}STREAM.INFO.s")["config"]["description"] == "kept"
     assert client.must(f"{API}CONSUMER.INFO.s.g")["name"] == "g"
     findings = node.run_ctl("doctor", endpoints=node.client, status=None).stdout
