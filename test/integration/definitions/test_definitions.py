@@ -107,7 +107,7 @@ def test_stored_definition_keeps_its_known_settings(node):
     node.cluster.kill(node)
     node.cluster.start(node)
     for name in queues:
-        wait_until(f"{name} has its message", lambda: "kept" in ctl("peek", name, status=None))
+        wait_until(f"{name} has its message", lambda: "kept" in ctl("queue", "peek", name, status=None))
     assert "allows no more" in node.refusal(PREFIX + "t-1", {})
     findings = ctl("doctor", status=None)
     assert findings.count("setting_ignored") == 5 and '{"priority":99}' in findings
