@@ -120,6 +120,27 @@ static bool roles_cover(
 	return r->root || rp_key_set_covers(write ? &r->writable : &r->readable, key, end);
 }
 
+bool rp_rights_is_read_only(const struct rp_rights *r)
+{
+	return !r->root && r->writable.count == 0;
+}
+
+bool rp_rights_writes_less(const struct rp_rights *r, const struct rp_rights *earlier)
+{
+	const struct rp_span unbounded = {(const uint8_t *)"", 1};
+
+	if (earlier->root)
+		return !r->root;
+	for (uint32_t i = 0; i < earlier->writable.count; i++) {
+		const struct rp_key_interval *keys = &earlier->writable.at[i];
+		struct rp_span end = keys->end.length > 0 ? keys->end : unbounded;
+
+		if (!roles_cover(r, /* write= */ true, keys->start, end))
+			return true;
+	}
+	return false;
+}
+
 /* Checks a key or a range against the prefix policy, which also binds the role root. */
 static const char *check_prefixes(
 	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
@@ -273,9 +294,13 @@ const char *rp_rights_check_task(const struct rp_rights *r, enum rp_task_access 
 	if (rp_rights_is_unrestricted(r))
 		return NULL;
 	*reads_all = !rp_rights_check(r, /* write= */ false, task_key(text, queue, 't', id), none);
+	/* A cancellation both changes a task and reports its state. */
+	if (access == RP_TASK_ACCESS_CANCEL && *reads_all)
+		*reads_all =
+			roles_cover(r, /* write= */ true, task_key(text, queue, 't', id), none);
 	if (access == RP_TASK_ACCESS_SUBMIT || !*reads_all)
 		return rp_rights_check_publish(r, queue, id);
-	/* A reader needs no further role to cancel, but the prefix policy may forbid any change. */
+	/* The prefix policy may forbid any change of the queue's messages. */
 	if (access == RP_TASK_ACCESS_CANCEL)
 		return check_prefixes(r, /* write= */ true, task_key(text, queue, 'p', id), none);
 	return NULL;

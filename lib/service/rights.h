@@ -52,6 +52,12 @@ const char *rp_rights_user(const struct rp_rights *rights);
 /** Returns true if every key is permitted, so that only rp_rights_check_queue() can refuse. */
 bool rp_rights_is_unrestricted(const struct rp_rights *rights);
 
+/** Returns true if the client's roles let it write no key at all. */
+bool rp_rights_is_read_only(const struct rp_rights *rights);
+
+/** Returns true if the client's roles have lost write access to some key since `earlier`. */
+bool rp_rights_writes_less(const struct rp_rights *rights, const struct rp_rights *earlier);
+
 /**
  * Checks access to a key or a range, as the etcd API would. A role that covers /q/NAME also covers
  * the keys of the definition of NAME.
@@ -90,11 +96,12 @@ enum rp_task_access { RP_TASK_ACCESS_SUBMIT, RP_TASK_ACCESS_READ, RP_TASK_ACCESS
 /**
  * Checks access to a task. Write access to /q/QUEUE/p/ID lets a client submit the task, and read or
  * cancel the task if the client's user has submitted it. Read access to /q/QUEUE/t/ID lets a client
- * read or cancel the task of any user.
+ * read the task of any user. With write access to that key too, the client may also cancel the
+ * task.
  *
  * @param queue, id A valid name and a valid id.
- * @param reads_all Receives true if the client has that read access. Otherwise the task's queue
- *   checks the submitter; see struct rp_task_ref.
+ * @param reads_all Receives true if `access` extends to the task of any user. Otherwise the task's
+ * queue checks the submitter; see struct rp_task_ref.
  */
 const char *rp_rights_check_task(const struct rp_rights *rights, enum rp_task_access access,
 	struct rp_span queue, struct rp_span id, bool *reads_all);

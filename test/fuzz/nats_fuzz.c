@@ -89,6 +89,16 @@ bool rp_rights_is_unrestricted(const struct rp_rights *rights)
 	return false;
 }
 
+bool rp_rights_is_read_only(const struct rp_rights *rights)
+{
+	return false;
+}
+
+bool rp_rights_writes_less(const struct rp_rights *rights, const struct rp_rights *earlier)
+{
+	return !rp_rights_is_unrestricted(rights);
+}
+
 const char *rp_rights_check(
 	const struct rp_rights *rights, bool write, struct rp_span key, struct rp_span end)
 {

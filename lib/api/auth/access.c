@@ -182,9 +182,10 @@ static const struct auth_user *monitor_of(struct rp_auth *auth, const struct rp_
 int rp_auth_check_writer(
 	struct rp_auth *auth, const struct rp_api_caller *caller, const char **message)
 {
-	const struct auth_user *u = monitor_of(auth, caller);
+	struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
+	const struct rp_rights rights = auth_rights_of(auth, u, caller->loopback);
 
-	if (!u || u->m->n_roles > 1)
+	if (!rp_rights_is_read_only(&rights))
 		return RP_GRPC_OK;
 	*message = AUTH_TEXT_DENIED;
 	auth->rpc->stats.auth_denied++;
@@ -244,7 +245,7 @@ int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t
 
 	if ((!auth->enabled && !rp_auth_policy_is_active(auth)) || lease == 0)
 		return RP_GRPC_OK;
-	/* A lease without keys needs no permission. */
+	/* A lease without keys is open to every user who may write some key. */
 	if (access == RP_API_WRITE)
 		l.code = rp_auth_check_writer(auth, caller, message);
 	rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);

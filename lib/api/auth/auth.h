@@ -189,7 +189,7 @@ int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t lease,
 	const struct rp_api_caller *caller, const char **message);
 
-/** Refuses a caller whose only role is RP_AUTH_MONITOR_ROLE, and passes every other caller. */
+/** Refuses a user who may write no key at all, and passes every other caller. */
 int rp_auth_check_writer(
 	struct rp_auth *auth, const struct rp_api_caller *caller, const char **message);
 

@@ -69,9 +69,10 @@ struct rp_etcd_service {
 	struct rp_kv *kv;
 	struct rp_http_handler http[4]; /**< The health endpoints; borrowed by the server. */
 
-	struct rp_hmap backlogs;     /**< The struct etcd_backlog of each user; see kv_backlog.c. */
-	struct rp_list waiting;	     /**< The backlogs in which a call waits. */
-	uint32_t task_wait_count;    /**< The calls that wait for the outcome of a task. */
+	struct rp_hmap backlogs;  /**< The struct etcd_backlog of each user; see kv_backlog.c. */
+	struct rp_list task_gets; /**< The submitted calls that wait for the outcome of a task. */
+	struct rp_list waiting;	  /**< The backlogs in which a call waits. */
+	uint32_t task_wait_count; /**< The calls that wait for the outcome of a task. */
 	uint64_t waiting_changed_ns; /**< When a call last began to wait, or was submitted after
 					waiting. */
 	/**
@@ -129,7 +130,8 @@ struct rp_etcd_service {
 
 	/** The time at which blocked streams were last retried. */
 	uint64_t retried_ns;
-	uint32_t snapshots;		       /**< The number of Snapshot streams in progress. */
+	struct rp_list snapshots; /**< The Snapshot streams in progress. */
+	uint32_t snapshot_count;
 	struct etcd_alarm alarms[ETCD_ALARMS]; /**< NOSPACE and CORRUPT. */
 	/** The target version of a downgrade; "" if no downgrade is in progress. */
 	char downgrade_target[ETCD_DOWNGRADE_BYTES];
@@ -209,6 +211,9 @@ void etcd_observers_leader_lost(struct rp_etcd_service *e);
 
 /** Ends the Observe streams whose caller may no longer read the election's keys. */
 void etcd_observers_recheck(struct rp_etcd_service *e);
+
+/** Ends the Snapshot streams whose caller may no longer read all keys. */
+void etcd_snapshots_recheck(struct rp_etcd_service *e);
 
 /** Ends every Observe stream with UNAVAILABLE and a static `message`. */
 void etcd_observers_stop(struct rp_etcd_service *e, const char *message);

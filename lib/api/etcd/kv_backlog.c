@@ -76,6 +76,11 @@ static bool backlog_is_full(const struct etcd_backlog *b)
 	return b->open_count >= OPEN_MAX && b->by_user.key != 0;
 }
 
+static bool waits_for_task(const struct etcd_call *c)
+{
+	return c->ops->task && c->ops->task->wait_ms > 0;
+}
+
 /* Submits a call for which the shard has space. The call may be freed then. */
 static void backlog_submit(void *call)
 {
@@ -84,6 +89,8 @@ static void backlog_submit(void *call)
 
 	c->waits = false;
 	c->backlog->open_count++;
+	if (waits_for_task(c))
+		rp_list_push_back(&c->e->task_gets, &c->link);
 	/* The submission may free the call while the service still reads the conversion. */
 	c->converted = (struct rp_bytebuf){0};
 	if (converted.capacity > 0)
@@ -123,11 +130,6 @@ static bool has_large_json(const struct etcd_call *c)
 	return bytes > ONE_STEP_JSON_BYTES;
 }
 
-static bool waits_for_task(const struct etcd_call *c)
-{
-	return c->ops->task && c->ops->task->wait_ms > 0;
-}
-
 static bool has_too_many_task_waits(const struct rp_etcd_service *e, const struct etcd_backlog *b)
 {
 	if (e->task_wait_count > TASK_WAITS_MAX)
@@ -135,13 +137,24 @@ static bool has_too_many_task_waits(const struct rp_etcd_service *e, const struc
 	return b->task_wait_count > USER_TASK_WAITS_MAX && b->by_user.key != 0;
 }
 
-void etcd_call_queue(struct etcd_call *c)
+/* Remembers the caller for etcd_calls_recheck(). */
+static void save_login(struct etcd_call *c, const struct rp_api_caller *caller)
+{
+	if (c->login)
+		return;
+	c->login = rp_arena_alloc(&c->base.arena, sizeof(*c->login));
+	rp_auth_login_save(c->e->auth, caller, c->login);
+}
+
+void etcd_call_queue(struct etcd_call *c, const struct rp_api_caller *caller)
 {
 	struct rp_etcd_service *e = c->e;
-	struct etcd_backlog *b = backlog_open(e, c->user);
+	struct etcd_backlog *b = backlog_open(e, rp_auth_user_hash(caller));
 
+	c->user = b->by_user.key;
 	c->backlog = b;
 	if (waits_for_task(c)) {
+		save_login(c, caller);
 		e->task_wait_count++;
 		b->task_wait_count++;
 	}
@@ -158,6 +171,7 @@ void etcd_call_queue(struct etcd_call *c)
 		backlog_submit(c);
 		return;
 	}
+	save_login(c, caller);
 	e->waiting_changed_ns = rp_rpc_now_ns(e->rpc);
 	c->waits = true;
 	rp_list_push_back(&b->waiting, &c->link);
@@ -238,5 +252,87 @@ void etcd_calls_run(struct rp_etcd_service *e)
 		backlog_take_turn(b);
 		b->has_turn = false;
 		backlog_tidy(e, b);
+	}
+}
+
+/* ---- Changes of the rights ---- */
+
+static int recheck_task(struct rp_auth *auth, const struct etcd_task *t,
+	const struct rp_api_caller *caller, const char **message)
+{
+	bool reads_all;
+	int code = rp_auth_check_task(
+		auth, t->access, t->ref.queue, t->ref.id, caller, &reads_all, message);
+
+	if (code != RP_GRPC_OK || reads_all || !t->ref.reads_all)
+		return code;
+	/* Only the queue knows whether the task is the caller's own, so the call starts again. */
+	*message = RP_API_TEXT_AUTH_CHANGED;
+	return RP_GRPC_ABORTED;
+}
+
+static int recheck_op(struct rp_auth *auth, const struct etcd_queue_op *op,
+	const struct rp_api_caller *caller, const char **message)
+{
+	const struct rp_span none = {0};
+	int code = RP_GRPC_OK;
+
+	if (op->task)
+		return recheck_task(auth, op->task, caller, message);
+	if (op->command != RP_QUEUE_GET)
+		code = rp_auth_check(auth, RP_API_WRITE, op->client_key, none, caller, message);
+	if (code == RP_GRPC_OK && op->wants_message)
+		code = rp_auth_check(auth, RP_API_READ, op->client_key, none, caller, message);
+	return code;
+}
+
+/* Fails a call that the caller's present rights forbid. */
+static void recheck_call(struct etcd_call *c)
+{
+	struct rp_api_caller caller = rp_auth_login_caller(c->e->auth, c->base.call, c->login);
+	const char *message = NULL;
+	int code = RP_GRPC_OK;
+
+	for (uint32_t i = 0; code == RP_GRPC_OK && i < c->op_count; i++)
+		code = recheck_op(c->e->auth, &c->ops[i], &caller, &message);
+	if (code != RP_GRPC_OK)
+		rp_call_fail(&c->base, code, message);
+}
+
+static void recheck_calls(struct rp_list *calls)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, calls) {
+		struct etcd_call *c = rp_list_entry(n, struct etcd_call, link);
+
+		/* A submitted call outlasts a client that has gone. */
+		if (c->base.call)
+			recheck_call(c);
+	}
+}
+
+void etcd_calls_recheck(struct rp_etcd_service *e)
+{
+	struct rp_list *n, *next;
+
+	recheck_calls(&e->task_gets);
+	rp_list_foreach_safe (n, next, &e->waiting) {
+		struct etcd_backlog *b = rp_list_entry(n, struct etcd_backlog, turn);
+
+		/* The turn keeps the backlog from being freed with its last call. */
+		b->has_turn = true;
+		recheck_calls(&b->waiting);
+		b->has_turn = false;
+		backlog_tidy(e, b);
+	}
+}
+
+void etcd_task_gets_stop(struct rp_etcd_service *e, const char *message)
+{
+	while (!rp_list_empty(&e->task_gets)) {
+		struct etcd_call *c = rp_list_entry(e->task_gets.next, struct etcd_call, link);
+
+		rp_call_fail(&c->base, RP_GRPC_UNAVAILABLE, message);
 	}
 }

@@ -38,6 +38,7 @@ enum etcd_call_kind {
 /** The settings and the rights of a request on the key of a task. */
 struct etcd_task {
 	struct rp_task_ref ref;
+	enum rp_task_access access;
 	uint32_t wait_ms;	 /**< For a get. */
 	struct rp_fields fields; /**< For a submission. */
 };
@@ -61,7 +62,7 @@ struct etcd_queue_op {
 /** A KV call that waits for a write, a queue operation or a compaction. */
 struct etcd_call {
 	struct rp_call base;
-	/** The call is in the user's backlog or in rp_etcd_service.compactions, or in no list. */
+	/** In the user's backlog, in rp_etcd_service.task_gets or .compactions, or in no list. */
 	struct rp_list link;
 	struct rp_etcd_service *e;
 	enum etcd_call_kind kind;
@@ -75,6 +76,7 @@ struct etcd_call {
 	uint32_t op_count;
 	struct rp_operation operation; /**< Waits for the result of those operations. */
 	uint64_t user;		       /**< rp_auth_user_hash() of the caller. */
+	struct rp_api_login *login;    /**< The caller of a call that may wait, in the arena. */
 	struct etcd_backlog *backlog;  /**< Set by etcd_call_queue(). */
 	bool submits_job;
 	bool needs_scan;    /**< etcd_command_scan() has to run before the call is submitted. */
@@ -110,7 +112,13 @@ void etcd_compactions_run(struct rp_etcd_service *e);
  * Submits the queue operations of a call, or lets the call wait for etcd_calls_run(). The call may
  * have been completed and freed on return.
  */
-void etcd_call_queue(struct etcd_call *c);
+void etcd_call_queue(struct etcd_call *c, const struct rp_api_caller *caller);
+
+/** Fails the calls that wait in a backlog or for a task, if their caller has lost a permission. */
+void etcd_calls_recheck(struct rp_etcd_service *e);
+
+/** Fails the calls that wait for a task with UNAVAILABLE and `message`. */
+void etcd_task_gets_stop(struct rp_etcd_service *e, const char *message);
 
 /** Removes a call that is being freed from the user's backlog, if the call has a backlog. */
 void etcd_call_leave_backlog(struct etcd_call *c);

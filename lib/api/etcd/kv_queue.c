@@ -99,6 +99,7 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 		*message = rp_kv_error_text(RP_KV_KEY_NOT_FOUND);
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
+	out->client_key = p->key;
 	out->value = p->value;
 	if (out->key.kind == RP_KEY_PRODUCE || out->key.has_chunk) {
 		out->command = out->key.has_chunk || rp_inbox_home(out->key.name)
@@ -182,6 +183,10 @@ int etcd_queue_op_of(struct rp_etcd_service *e, struct etcd_queue_op *out,
 		out->command = key->has_chunk ? RP_QUEUE_RESPOND : RP_QUEUE_GET;
 		out->client_key = op->range.key;
 		out->wants_message = true;
+		/* The count is an empty response of the worker, which can end the delivery. */
+		if (key->has_chunk)
+			return rp_auth_check(e->auth, RP_API_WRITE, op->range.key,
+				(struct rp_span){0}, caller, message);
 		return RP_GRPC_OK;
 	case RP_KV_OP_NONE:
 	case RP_KV_OP_TXN:
@@ -376,9 +381,8 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = queue_op;
 	c->op_count = 1;
-	c->user = rp_auth_user_hash(&caller);
 	c->operation.done = on_result;
-	etcd_call_queue(c);
+	etcd_call_queue(c, &caller);
 }
 
 void etcd_queue_put(struct rp_etcd_service *e, struct rp_grpc_call *call,

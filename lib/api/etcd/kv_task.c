@@ -229,8 +229,9 @@ void etcd_task_call(struct rp_etcd_service *e, struct rp_grpc_call *call, Protob
 	t = rp_arena_alloc(&c->base.arena, sizeof(*t));
 	t->ref = (struct rp_task_ref){
 		.queue = key->name, .id = key->message_key, .user = user_copy(c, &caller)};
-	code = rp_auth_check_task(e->auth, access_of(op->type), key->name, key->message_key,
-		&caller, &t->ref.reads_all, &message);
+	t->access = access_of(op->type);
+	code = rp_auth_check_task(e->auth, t->access, key->name, key->message_key, &caller,
+		&t->ref.reads_all, &message);
 	if (code == RP_GRPC_OK && submits)
 		code = rp_auth_check_value(
 			e->auth, key->name, key->message_key, op->put.value, &caller, &message);
@@ -242,11 +243,10 @@ void etcd_task_call(struct rp_etcd_service *e, struct rp_grpc_call *call, Protob
 	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = (struct etcd_queue_op){.type = op->type, .key = *key, .task = t};
 	c->op_count = 1;
-	c->user = rp_auth_user_hash(&caller);
 	c->operation.done = on_result;
 	message = op_fill(c, t, op);
 	if (message)
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, message);
 	else
-		etcd_call_queue(c);
+		etcd_call_queue(c, &caller);
 }

@@ -327,14 +327,13 @@ static void queue_txn(struct etcd_call *c)
 			return;
 		}
 	}
-	c->user = rp_auth_user_hash(&caller);
 	c->operation.done = on_queue_result;
 	if (c->op_count == 0)
 		queue_txn_reply(c, NULL);
 	else if ((message = batch_refusal(c->ops, c->op_count)))
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, message);
 	else
-		etcd_call_queue(c);
+		etcd_call_queue(c, &caller);
 }
 
 /* ---- Txn ---- */

@@ -86,6 +86,8 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	e->backend = rpc->backend;
 	e->kv = rpc->kv;
 	rp_list_init(&e->waiting);
+	rp_list_init(&e->task_gets);
+	rp_list_init(&e->snapshots);
 	rp_list_init(&e->compactions);
 	rp_list_init(&e->sliced);
 	rp_list_init(&e->sliced_ended);
@@ -127,6 +129,7 @@ static void end_lasting_calls(struct rp_etcd_service *e, const char *message)
 	etcd_keepalives_stop(e, message);
 	etcd_mutexes_stop(e, message);
 	etcd_observers_stop(e, message);
+	etcd_task_gets_stop(e, message);
 }
 
 void rp_etcd_service_run(struct rp_etcd_service *e)
@@ -188,6 +191,8 @@ void rp_etcd_service_recheck(struct rp_etcd_service *e)
 	etcd_streams_recheck(e);
 	etcd_observers_recheck(e);
 	etcd_mutexes_recheck(e);
+	etcd_calls_recheck(e);
+	etcd_snapshots_recheck(e);
 }
 
 void rp_etcd_service_stop(struct rp_etcd_service *e)

@@ -62,6 +62,8 @@ struct snapshot_pairs {
 /* One snapshot in progress. */
 struct etcd_snapshot {
 	struct etcd_sliced sliced;
+	struct rp_list link; /* In rp_etcd_service.snapshots. */
+	struct rp_api_login login;
 	/* References to the versions for the bucket "key". */
 	struct rp_kv_dump dump;
 	struct rp_arena arena; /* Holds the bytes of `pairs`. */
@@ -295,7 +297,8 @@ static bool snapshot_release(struct etcd_sliced *sliced, int64_t *work)
 
 static void snapshot_free(struct etcd_snapshot *s)
 {
-	s->sliced.e->snapshots--;
+	s->sliced.e->snapshot_count--;
+	rp_list_remove(&s->link);
 	etcd_sliced_free(&s->sliced);
 }
 
@@ -377,12 +380,38 @@ static void snapshot_step(struct etcd_sliced *sliced, int64_t *work)
 static const struct etcd_sliced_ops snapshot_ops = {
 	.step = snapshot_step, .release = snapshot_release};
 
+/* A snapshot reveals every key, so the prefix policy must allow a read of the whole key space. */
+static int check_policy(
+	struct rp_etcd_service *e, const struct rp_api_caller *caller, const char **message)
+{
+	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
+
+	return rp_auth_check_policy(e->auth, RP_API_READ, zero, zero, caller, message);
+}
+
+void etcd_snapshots_recheck(struct rp_etcd_service *e)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &e->snapshots) {
+		struct etcd_snapshot *s = rp_list_entry(n, struct etcd_snapshot, link);
+		struct rp_api_caller caller =
+			rp_auth_login_caller(e->auth, s->sliced.call, &s->login);
+		const char *message = NULL;
+		int code = rp_auth_check_user(e->auth, &caller, /* root= */ true, &message);
+
+		if (code == RP_GRPC_OK)
+			code = check_policy(e, &caller, &message);
+		if (code != RP_GRPC_OK)
+			snapshot_end(s, code, message);
+	}
+}
+
 static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__SnapshotRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__snapshot_request__descriptor, data, length);
-	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
 	struct rp_api_caller caller;
 	char actor[RP_AUDIT_ACTOR_BYTES];
 	const char *message = NULL;
@@ -392,23 +421,20 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 		return;
 	rp_rpc_message_free(&request->base);
 	caller = rp_auth_identify(e->auth, call);
-	/*
-	 * A snapshot reveals every key, so the prefix policy must allow a read of the whole key
-	 * space.
-	 */
-	if (rp_auth_check_policy(e->auth, RP_API_READ, zero, zero, &caller, &message) !=
-		RP_GRPC_OK) {
+	if (check_policy(e, &caller, &message) != RP_GRPC_OK) {
 		rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
 		return;
 	}
-	if (e->snapshots >= SNAPSHOTS_MAX) {
+	if (e->snapshot_count >= SNAPSHOTS_MAX) {
 		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
 		return;
 	}
 	rp_audit(rp_audit_actor(actor, caller.user, rp_http_conn_peer(rp_grpc_call_conn(call))),
 		"save a snapshot of all keys, users and roles");
 	s = rp_zalloc(sizeof(*s));
-	e->snapshots++;
+	e->snapshot_count++;
+	rp_list_push_back(&e->snapshots, &s->link);
+	rp_auth_login_save(e->auth, &caller, &s->login);
 	etcd_sliced_init(&s->sliced, &snapshot_ops, e, call);
 	mbedtls_md_init(&s->sha);
 	RP_ASSERT(mbedtls_md_setup(&s->sha, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), 0) == 0);

@@ -16,7 +16,7 @@ enum rp_rpc_access {
 	RP_RPC_ACCESS_HANDLER, /**< No check; the handler checks the caller, usually key by key. */
 	RP_RPC_ACCESS_ANYONE,  /**< Anyone may call, even without a token. */
 	RP_RPC_ACCESS_USER,    /**< Any authenticated user may call. */
-	RP_RPC_ACCESS_WRITER,  /**< Any user may call, unless the user is only a monitor. */
+	RP_RPC_ACCESS_WRITER,  /**< Any user who may write some key may call. */
 	RP_RPC_ACCESS_ROOT,    /**< The caller needs the role root. */
 	RP_RPC_ACCESS_ALARM,   /**< Any user may list alarms; other actions need the role root. */
 	RP_RPC_ACCESS_STATUS,  /**< Any user may call; a dialling node receives only the ids. */

@@ -91,6 +91,10 @@ class Run:
                                  pb.AuthUserListRequest(), pb.AuthRoleListRequest()])
         self.call(request, self.token())
 
+    def has_keys(self, lease):
+        responses = self.call(pb.RangeRequest(key=b"\0", range_end=b"\0"), self.root())
+        return bool(responses) and any(kv.lease == lease for kv in responses[0].kvs)
+
     def keys(self):
         what = self.r.random()
         if what < 0.1:
@@ -98,7 +102,8 @@ class Run:
             id_ = self.r.choice(LEASES)
             request = pb.LeaseGrantRequest(ID=id_, TTL=600) if name == "LeaseGrant" else pb.LeaseRevokeRequest(ID=id_)
             # etcd 3.4 does not authenticate a grant, or the revocation of a lease without keys.
-            self.call(request, self.root() if name == "LeaseGrant" else self.token() or self.root())
+            needs_root = name == "LeaseGrant" or not self.has_keys(id_)
+            self.call(request, self.root() if needs_root else self.token() or self.root())
             return
         self.random.open_deletes = True
         if what < 0.4:

@@ -132,10 +132,10 @@ def test_work_of_a_queue_user_in_raft(start):
 
 
 @pytest.mark.long
-def test_leases_of_a_user_without_permissions(start):
+def test_leases_of_a_queue_user(start):
     node = start(AuthCluster()).nodes[0]
     wait_synced(node)
-    stranger = User(node, "root").tenant("stranger")
+    stranger = User(node, "root").tenant("stranger", write=["/q/own/p/"])
     stranger.call_all(GRANT, [field(1, 3600)] * 4096)
     assert QUEUE_USER in stranger.unary(GRANT, field(1, 3600)).error
     assert QUEUE_USER in stranger.post("lease/leases").error

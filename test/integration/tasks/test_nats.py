@@ -144,7 +144,9 @@ def test_rights(start):
     assert status(alice, "a")["state"] == status(auditor, "a")["state"] == "waiting"
 
     submit(alice, "b")
-    assert json.loads(ask(auditor, "CANCEL", "b").data)["state"] == "cancelled"
+    assert error_of(ask(auditor, "CANCEL", "b")) == "PERMISSION_DENIED"
+    admin.add_user("operator", readwrite=["/q/q/t/"])
+    assert json.loads(ask(nats_login(node, "operator"), "CANCEL", "b").data)["state"] == "cancelled"
 
     # A wait does not outlast the right with which it began.
     own, foreign = start_wait(alice, "a"), start_wait(auditor, "a")

@@ -104,6 +104,16 @@ bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct jo
 	return true;
 }
 
+bool job_check_producer(struct rp_nats_conn *conn, struct rp_span queue, struct rp_span key,
+	struct job_error *error)
+{
+	const char *why = rp_rights_check_publish(conn->client.rights, queue, key);
+
+	if (why)
+		return deny(conn, why, "write", queue, 'p', error);
+	return true;
+}
+
 /* ---- Subjects ---- */
 
 /* Reads eight decimal digits as one word. Returns false if any of the bytes is no digit. */
@@ -489,9 +499,8 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, e
 	}
 	if (rp_rights_is_unrestricted(conn->client.rights))
 		return true;
-	why = rp_rights_check_publish(conn->client.rights, r->queue, r->key);
-	if (why)
-		return deny(conn, why, "write", r->queue, 'p', error);
+	if (!job_check_producer(conn, r->queue, r->key, error))
+		return false;
 	/* A value can name a further queue, to which the node would write on the user's behalf. */
 	why = rp_rights_check_value(conn->client.rights, r->key, r->value);
 	if (!why)

@@ -29,6 +29,10 @@ bool job_fail_with(struct job_error *error, const char *code, const char *format
  */
 bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_qstatus status);
 
+/** Returns true if the client passes rp_rights_check_publish(). Otherwise counts a denial. */
+bool job_check_producer(struct rp_nats_conn *conn, struct rp_span queue, struct rp_span key,
+	struct job_error *error);
+
 /** Returns true if the client may be a worker of a queue. Otherwise counts a denial. */
 bool job_check_worker(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error);
 

@@ -391,23 +391,15 @@ bool nats_jobs_are_running(const struct rp_nats_conn *conn)
 	return false;
 }
 
-void nats_jobs_check_rights(struct rp_nats_conn *conn)
+void nats_jobs_check_rights(struct rp_nats_conn *conn, const struct rp_rights *earlier)
 {
 	struct rp_list *n;
 
 	rp_list_foreach (n, &conn->jobs.all) {
 		struct job_session *s = session_of(n);
-		const char *why;
 
-		if (!s->role->is_worker || job_session_is_ending(s))
-			continue;
-		why = nats_check_consume(conn, s->subscriber->name);
-		if (!why)
-			continue;
-		/* A basic session has no event that could carry the reason. */
-		if (job_session_is_basic(s))
-			nats_send_violation(conn, "Subscription", SPAN(JOB_PREFIX "JOB.>"), why);
-		job_session_end(s, "PERMISSION_DENIED", why, RP_QUEUE_CLOSE_CRASHED);
+		if (!job_session_is_ending(s))
+			s->role->recheck(s, earlier);
 	}
 }
 

@@ -53,8 +53,12 @@ void nats_jobs_set_silent(struct rp_nats_conn *conn, bool is_silent);
 /** Returns true if closing the connection would fail a job. */
 bool nats_jobs_are_running(const struct rp_nats_conn *conn);
 
-/** Ends the sessions of the workers whose user has lost the permission to consume. */
-void nats_jobs_check_rights(struct rp_nats_conn *conn);
+/**
+ * Ends the workers, the jobs and the waits for tasks that the client's new rights forbid.
+ *
+ * @param earlier The rights before the change.
+ */
+void nats_jobs_check_rights(struct rp_nats_conn *conn, const struct rp_rights *earlier);
 
 /**
  * Ends the newest session that counts towards the node's limit, and tells the client that its user

@@ -47,6 +47,9 @@ struct requester {
 	struct rp_inbox inbox;
 	struct rp_hash_key id_key; /* Turns the number of a job into the job's id, at any node. */
 	uint32_t job_count;
+	uint32_t unchecked_count; /* The first jobs of the inbox, which new rights may forbid. */
+	bool has_resumed_jobs;
+	bool has_lost_permission; /* The user has lost a write permission since the resume. */
 	/* The event `mark` asks the client to confirm the chunks so far, which frees them. */
 	uint64_t taken_event;  /* The queue's event of the last chunk that has been sent. */
 	uint64_t marked_event; /* The `taken_event` in the last mark. */
@@ -78,7 +81,8 @@ static struct submitted *submitted_of(struct rp_job *job)
 
 /*
  * Allocates the record of a job, and counts it for the requester and in the connection's memory.
- * The record keeps `reply` to address a basic requester's response, and `queue` for error texts.
+ * The record keeps `reply` to address a basic requester's response, and `queue` for error texts and
+ * for later checks of the rights.
  */
 static struct submitted *submitted_new(
 	struct requester *r, uint64_t number, struct rp_span queue, struct rp_span reply)
@@ -115,6 +119,11 @@ static uint64_t id_of(const struct requester *r, uint64_t number)
 static struct rp_span reply_address(const struct submitted *j)
 {
 	return (struct rp_span){j->reply, j->reply_bytes};
+}
+
+static struct rp_span queue_of(const struct submitted *j)
+{
+	return (struct rp_span){j->reply + j->reply_bytes, j->queue_bytes};
 }
 
 /* ---- Responses ---- */
@@ -303,8 +312,7 @@ static void on_lost(struct rp_job *job, enum rp_qstatus status)
 	struct submitted *j = submitted_of(job);
 	struct job_error error;
 
-	job_fail_by_status(
-		&error, (struct rp_span){j->reply + j->reply_bytes, j->queue_bytes}, status);
+	job_fail_by_status(&error, queue_of(j), status);
 	send_error(j, &error);
 }
 
@@ -318,10 +326,69 @@ static void on_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
 	job_session_on_ended(&RP_CONTAINER_OF(inbox, struct requester, inbox)->session, reason);
 }
 
+/* ---- Changes of the rights ---- */
+
+/* Returns true if the client's present rights permit a job, or false with an error. */
+static bool check_job(struct requester *r, const struct submitted *j, struct job_error *error)
+{
+	if (j->queue_bytes > 0)
+		return job_check_producer(r->session.conn, queue_of(j), /* key= */ SPAN(""), error);
+	/* A resume does not name a job's queue, so any lost permission may concern the job. */
+	if (r->has_lost_permission)
+		return job_fail_with(error, "PERMISSION_DENIED",
+			"the user has lost a write permission since the job was resumed; submit the job again");
+	return true;
+}
+
+/* Cancels the first job if the rights forbid it. Otherwise moves it behind the others. */
+static void check_first_job(struct requester *r)
+{
+	struct rp_job *job = rp_list_entry(r->inbox.jobs.next, struct rp_job, link);
+	struct job_error error;
+
+	r->session.conn->nats->budget -= JOB_COMMAND_COST;
+	if (check_job(r, submitted_of(job), &error)) {
+		rp_list_remove(&job->link);
+		rp_list_push_back(&r->inbox.jobs, &job->link);
+		return;
+	}
+	send_error(submitted_of(job), &error);
+	rp_job_drop(job);
+}
+
+/* Checks the unchecked jobs, as far as the budget permits. */
+static void check_jobs(struct requester *r)
+{
+	struct rp_nats *nats = r->session.conn->nats;
+
+	/* Jobs may have ended since the rights changed. */
+	r->unchecked_count = RP_MIN(r->unchecked_count, r->job_count);
+	while (r->unchecked_count > 0 && !job_session_is_ending(&r->session)) {
+		r->unchecked_count--;
+		check_first_job(r);
+		if (nats->budget <= 0) {
+			nats_timer_set(nats, &r->session.timer, NEXT_ITERATION_NS);
+			return;
+		}
+	}
+}
+
+static void on_recheck(struct job_session *s, const struct rp_rights *earlier)
+{
+	struct requester *r = (struct requester *)s;
+
+	if (r->has_resumed_jobs && rp_rights_writes_less(s->conn->client.rights, earlier))
+		r->has_lost_permission = true;
+	r->unchecked_count = r->job_count;
+	if (r->unchecked_count > 0)
+		job_session_tick_in(s, 0);
+}
+
 /* ---- Sessions ---- */
 
 static void on_tick(struct job_session *s)
 {
+	check_jobs((struct requester *)s);
 	if (!job_session_is_ending(s))
 		send_mark((struct requester *)s);
 }
@@ -357,7 +424,8 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 static struct requester *requester_new(
 	struct rp_nats_conn *conn, uint64_t key, struct job_error *error)
 {
-	static const struct job_role role = {on_tick, has_jobs, on_close, false, on_shrink};
+	static const struct job_role role = {
+		on_tick, has_jobs, on_close, false, on_shrink, on_recheck};
 	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
 	static const struct rp_inbox_ops full = {on_chunks, on_lost, on_released, on_ended};
 	const struct rp_client_info client =
@@ -446,6 +514,9 @@ bool job_requester_resume(struct job_session *s, struct rp_span payload)
 		return false;
 	if (rc == 0) {
 		job_send_open(s, SPAN_OF(r->inbox.name));
+		/* The rights may have changed while the jobs were being adopted. */
+		if (r->has_lost_permission)
+			on_recheck(s, s->conn->client.rights);
 		return true;
 	}
 	/* The event `closed` must not report a job as taken. */
@@ -471,6 +542,7 @@ static int start_resume(struct requester *r, const struct job_open *open, struct
 	bool is_done;
 
 	memcpy(r->inbox.name, name.data, sizeof(r->inbox.name));
+	r->has_resumed_jobs = open->jobs.length > 0;
 	r->list_bytes = open->jobs.length;
 	if (r->list_bytes > 0)
 		r->list_at = (size_t)(open->jobs.data - open->payload.data);
@@ -489,6 +561,12 @@ int job_requester_open(
 
 	if (!is_valid_open(name, open->jobs)) {
 		job_fail_with(error, "INVALID_ARGUMENT", TEXT_BAD_RESUME);
+		return -EINVAL;
+	}
+	if (name.length > 0 && rp_rights_is_read_only(conn->client.rights)) {
+		conn->nats->counters.denials++;
+		job_fail_with(error, "PERMISSION_DENIED",
+			"open: the user has no write permission, and so cannot resume jobs");
 		return -EINVAL;
 	}
 	r = requester_new(conn, open->session, error);

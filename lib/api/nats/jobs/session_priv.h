@@ -66,6 +66,12 @@ struct job_role {
 	 * Does a part of a long close() in advance. Returns true if little is left. May be NULL.
 	 */
 	bool (*shrink)(struct job_session *s);
+	/**
+	 * Begins to end whatever the client's new rights forbid.
+	 *
+	 * @param earlier The rights before the change.
+	 */
+	void (*recheck)(struct job_session *s, const struct rp_rights *earlier);
 };
 
 /** The start of a requester or a worker. */

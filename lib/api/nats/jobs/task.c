@@ -42,9 +42,10 @@
 struct reader {
 	struct job_session session;
 	/* Each wait is on exactly one of these lists. */
-	struct rp_list asking;	 /* The service has the wait's operation. */
-	struct rp_list due;	 /* The wait has to ask again, or to fetch its result. */
-	uint64_t fetching_bytes; /* The sum of `fetch_bytes` over the waits that are asking. */
+	struct rp_list asking;	  /* The service has the wait's operation. */
+	struct rp_list unchecked; /* Likewise, but the rights have changed since. */
+	struct rp_list due;	  /* The wait has to ask again, or to fetch its result. */
+	uint64_t fetching_bytes;  /* The sum of `fetch_bytes` over the waits that are asking. */
 };
 
 struct wait {
@@ -74,7 +75,7 @@ static void fail_by_status(struct rp_nats_conn *conn, struct job_error *error, s
 		conn->nats->counters.denials++;
 		job_fail_with(error, "PERMISSION_DENIED",
 			"queue \"%.*s\": the task \"%.*s\" belongs to another user; use another id, or "
-			"get read permission on the prefix /q/%.*s/t/",
+			"get read permission on the prefix /q/%.*s/t/, and write permission too to cancel",
 			SPAN_ARGS(queue), SPAN_ARGS(id), SPAN_ARGS(queue));
 	} else {
 		job_fail_by_status(error, queue, status);
@@ -95,8 +96,10 @@ static bool check_access(struct rp_nats_conn *conn, enum rp_task_access access,
 	conn->nats->counters.denials++;
 	return job_fail_with(error, "PERMISSION_DENIED",
 		"%s; user \"%s\" needs write permission on the prefix /q/%.*s/p/ for the user's own "
-		"tasks, or read permission on /q/%.*s/t/",
-		why, task->user, SPAN_ARGS(task->queue), SPAN_ARGS(task->queue));
+		"tasks, or %s permission on /q/%.*s/t/",
+		why, task->user, SPAN_ARGS(task->queue),
+		access == RP_TASK_ACCESS_CANCEL ? "read and write" : "read",
+		SPAN_ARGS(task->queue));
 }
 
 /* ---- Waits ---- */
@@ -118,7 +121,8 @@ static struct rp_span wait_reply(const struct wait *w)
 	return (struct rp_span){w->text + w->queue_bytes + w->id_bytes, w->reply_bytes};
 }
 
-static void wait_free(struct wait *w)
+/* Withdraws the command of a wait, if the wait has one. */
+static void wait_stop_asking(struct wait *w)
 {
 	struct rp_nats_conn *conn = w->reader->session.conn;
 	const struct rp_task_ref task = wait_task(w);
@@ -127,6 +131,13 @@ static void wait_free(struct wait *w)
 	if (is_asking)
 		w->reader->fetching_bytes -= w->fetch_bytes;
 	rp_service_end_wait(conn->nats->config.service, &w->op, &task);
+}
+
+static void wait_free(struct wait *w)
+{
+	struct rp_nats_conn *conn = w->reader->session.conn;
+
+	wait_stop_asking(w);
 	rp_list_remove(&w->link);
 	nats_charge(conn, -(int64_t)wait_size(w));
 	nats_limit_give(conn, RP_NATS_LIMIT_WAITS, 1);
@@ -281,9 +292,34 @@ static bool wait_ask(struct wait *w)
 /* Returns a wait of a reader, preferably the one that has asked last, or NULL. */
 static struct wait *newest_wait(const struct reader *r)
 {
-	const struct rp_list *list = rp_list_empty(&r->asking) ? &r->due : &r->asking;
+	const struct rp_list *list = &r->asking;
 
+	if (rp_list_empty(list))
+		list = &r->unchecked;
+	if (rp_list_empty(list))
+		list = &r->due;
 	return rp_list_empty(list) ? NULL : rp_list_entry(list->prev, struct wait, link);
+}
+
+static void on_recheck(struct job_session *s, const struct rp_rights *earlier)
+{
+	struct reader *r = (struct reader *)s;
+
+	rp_list_splice_back(&r->unchecked, &r->asking);
+	reader_wake(r);
+}
+
+/* Lets an unchecked wait go on, or makes the wait ask again with the client's new rights. */
+static void wait_recheck(struct wait *w)
+{
+	w->reader->session.conn->nats->budget -= JOB_COMMAND_COST;
+	if (has_other_rights(w)) {
+		wait_stop_asking(w);
+		wait_defer(w, 0);
+		return;
+	}
+	rp_list_remove(&w->link);
+	rp_list_push_back(&w->reader->asking, &w->link);
 }
 
 /* Serves the waits that are due, as far as the client's output and the budget permit. */
@@ -291,6 +327,13 @@ static void on_tick(struct job_session *s)
 {
 	struct reader *r = (struct reader *)s;
 
+	while (!rp_list_empty(&r->unchecked) && !job_session_is_ending(s)) {
+		wait_recheck(rp_list_entry(r->unchecked.next, struct wait, link));
+		if (s->conn->nats->budget <= 0) {
+			reader_wake(r);
+			return;
+		}
+	}
 	/* The end of a fetch, or space in the output, brings the reader back here. */
 	while (!rp_list_empty(&r->due) && r->fetching_bytes < FETCHING_BYTES_MAX) {
 		bool has_asked;
@@ -332,7 +375,8 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 /* Returns the reader of a connection, which the first call creates. */
 static struct reader *reader_open(struct rp_nats_conn *conn)
 {
-	static const struct job_role role = {on_tick, has_jobs, on_close, false, on_shrink};
+	static const struct job_role role = {
+		on_tick, has_jobs, on_close, false, on_shrink, on_recheck};
 	struct reader *r = (struct reader *)job_session_find(conn, READER_KEY);
 
 	if (r)
@@ -340,6 +384,7 @@ static struct reader *reader_open(struct rp_nats_conn *conn)
 	/* No limit counts this session, so there is no error. */
 	r = job_session_new(conn, &role, READER_KEY, sizeof(*r), /* error= */ NULL);
 	rp_list_init(&r->asking);
+	rp_list_init(&r->unchecked);
 	rp_list_init(&r->due);
 	return r;
 }

@@ -796,11 +796,23 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 	s->conn->jobs.worker_count--;
 }
 
+static void on_recheck(struct job_session *s, const struct rp_rights *earlier)
+{
+	const char *why = nats_check_consume(s->conn, s->subscriber->name);
+
+	if (!why)
+		return;
+	/* A basic session has no event that could carry the reason. */
+	if (job_session_is_basic(s))
+		nats_send_violation(s->conn, "Subscription", SPAN(JOB_PREFIX "JOB.>"), why);
+	job_session_end(s, "PERMISSION_DENIED", why, RP_QUEUE_CLOSE_CRASHED);
+}
+
 /* Returns a worker without a subscription, or NULL with an error. The caller writes the address. */
 static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct rp_span queue,
 	const uint8_t uuid[RP_UUID_BYTES], size_t address_bytes, struct job_error *error)
 {
-	static const struct job_role role = {on_tick, has_jobs, on_close, true};
+	static const struct job_role role = {on_tick, has_jobs, on_close, true, NULL, on_recheck};
 	struct worker *w;
 
 	if (!job_check_worker(conn, queue, error))

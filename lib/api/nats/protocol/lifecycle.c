@@ -408,11 +408,11 @@ static void on_logged_in(struct rp_nats_conn *conn)
 }
 
 /* Ends whatever the client's new rights no longer permit. */
-static void on_rights_changed(struct rp_nats_conn *conn)
+static void on_rights_changed(struct rp_nats_conn *conn, const struct rp_rights *earlier)
 {
 	nats_pullers_check_rights(conn);
 	nats_inboxes_recheck(conn);
-	nats_jobs_check_rights(conn);
+	nats_jobs_check_rights(conn, earlier);
 }
 
 /* Receives the result of the login, and every later change of the client's rights. */
@@ -420,6 +420,7 @@ static void on_login(
 	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason)
 {
 	struct rp_nats_conn *conn = ctx;
+	const struct rp_rights *earlier = conn->client.rights;
 
 	conn->client.rights = rights;
 	/* The control thread has logged the reason for a denial. Clients look for these texts. */
@@ -432,7 +433,7 @@ static void on_login(
 	else if (conn->state == CONN_LOGGING_IN)
 		on_logged_in(conn);
 	else
-		on_rights_changed(conn);
+		on_rights_changed(conn, earlier);
 }
 
 /* Applies the options of CONNECT other than the credentials. The first three are on by default. */
