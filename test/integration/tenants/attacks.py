@@ -179,7 +179,7 @@ def logins(eve):
     eve.fill("authentication failed")
 
 
-@attack
+@attack_with_role
 def leases(eve):
     """Takes leases up to the limit, lists them and renews them. The leases then expire together."""
     for c in crowd(eve, eve.grpc):
@@ -587,7 +587,7 @@ def every_session_command(eve):
     eve.fill("$RP.E.1.open")
 
 
-@attack
+@attack_with_role
 def resuming_sessions(eve):
     """Resumes with the longest list of jobs, and opens and closes sessions."""
     listed = [[i, 0] for i in range(1, 32769)]

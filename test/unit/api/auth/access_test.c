@@ -344,6 +344,34 @@ static void test_queue_keys(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
 }
 
+/* A put that waits for space at the shard fails when its user loses the permission. */
+static void test_backlog(void **state)
+{
+	struct rig *r = *state;
+	Etcdserverpb__PutRequest p = ETCDSERVERPB__PUT_REQUEST__INIT;
+	struct rp_grpc_call *waiting;
+	const char *root;
+
+	add_standard_users(r);
+	root = authenticate(r, "root", "rootpw");
+	fake_token = root;
+	permit(r, "letters", AUTHPB__PERMISSION__TYPE__WRITE, "/q/jobs/", B("/q/jobs0"));
+	fake_token = authenticate(r, "alice", "alicepw");
+	r->node.no_tokens = true;
+	p.key = B("/q/jobs/p/1");
+	waiting = fake_call_new(r->server, RIG_PUT, NULL);
+	rig_send(waiting, &p);
+
+	fake_token = root;
+	user_add(r, "unrelated", NULL);
+	rp_api_run(r->e, r->now_ns);
+	assert_false(waiting->over);
+	revoke_role(r, "alice", "letters");
+	rp_api_run(r->e, r->now_ns);
+	rig_take(r, waiting, &etcdserverpb__put_response__descriptor);
+	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
+}
+
 #define ASK(reply) "{\"v\":1,\"ttl_ms\":1000," reply "\"data\":1}"
 
 /* A job may name a reply queue only if the producer may write to that queue. */
@@ -406,6 +434,7 @@ int main(void)
 		T(test_lock),
 		T(test_methods),
 		T(test_queue_keys),
+		T(test_backlog),
 		T(test_reply_to),
 	};
 
