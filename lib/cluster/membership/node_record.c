@@ -228,3 +228,10 @@ int rp_node_record_parse(struct rp_node_record *r, const void *text, size_t leng
 	}
 	return r->boot ? 0 : -EINVAL;
 }
+
+bool rp_node_record_has_wildcard(const struct rp_node_record *r)
+{
+	static const uint8_t wildcard[4];
+
+	return r->ktcp.family == 4 && memcmp(r->ktcp.addr, wildcard, sizeof(wildcard)) == 0;
+}

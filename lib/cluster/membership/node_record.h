@@ -34,7 +34,11 @@ struct rp_node_record {
 	uint64_t boot;
 	struct rp_port_endpoint tcp[RP_NODE_ADDRESSES_MAX]; /**< the link addresses on the ports */
 	uint32_t tcp_count;
-	struct rp_endpoint ktcp; /**< the link address on kernel sockets; family 0 means none */
+	/**
+	 * The link address on kernel sockets; family 0 means none. The wildcard 0.0.0.0 stands for
+	 * the address at which the reader's gRPC connection has reached the node.
+	 */
+	struct rp_endpoint ktcp;
 	/** The number of links in each bundle (k), and the node's number of shards. */
 	uint32_t per_peer, shards;
 	bool per_peer_auto; /**< the node also accepts other numbers of links */
@@ -90,3 +94,6 @@ int rp_endpoint_format(const struct rp_endpoint *e, char *out, size_t size);
  * @return 0, or -EINVAL with e->family set to 0.
  */
 int rp_endpoint_parse(struct rp_endpoint *e, const char *text);
+
+/** Returns true if the record's link address on kernel sockets is the wildcard. */
+bool rp_node_record_has_wildcard(const struct rp_node_record *r);

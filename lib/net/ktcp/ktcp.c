@@ -48,7 +48,11 @@ static void endpoint_of(const struct sockaddr_storage *storage, struct rp_endpoi
 	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)storage;
 
 	memset(e, 0, sizeof(*e));
-	if (storage->ss_family == AF_INET6) {
+	if (storage->ss_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED(&v6->sin6_addr)) {
+		e->family = 4;
+		e->port = ntohs(v6->sin6_port);
+		memcpy(e->addr, &v6->sin6_addr.s6_addr[12], 4);
+	} else if (storage->ss_family == AF_INET6) {
 		e->family = 6;
 		e->port = ntohs(v6->sin6_port);
 		memcpy(e->addr, &v6->sin6_addr, 16);
@@ -154,14 +158,15 @@ static int listener_socket(const struct rp_ktcp *k, uint16_t port)
 {
 	struct sockaddr_storage address;
 	socklen_t length = address_of(&k->config.listen, port, &address);
-	const int on = 1;
+	const int on = 1, off = 0;
 	int fd = socket(address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), error;
 
 	if (fd < 0)
 		return -errno;
 	setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
+	/* A listener on :: accepts IPv4 as well. */
 	if (address.ss_family == AF_INET6)
-		setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof(on));
+		setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof(off));
 	if (bind(fd, (const struct sockaddr *)&address, length) == 0 && listen(fd, 1024) == 0)
 		return fd;
 	error = errno;

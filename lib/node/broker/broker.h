@@ -305,6 +305,13 @@ int rp_broker_peer_connected(struct rp_broker *b, rp_repl_peer_id peer, uint64_t
 	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now);
 
 /**
+ * Reports the IP address at which a successful dial has reached `node`. The links use that address
+ * if the node's record has a wildcard. The port is ignored.
+ */
+void rp_broker_peer_reached(
+	struct rp_broker *b, rp_repl_peer_id peer, uint64_t node, struct rp_endpoint address);
+
+/**
  * Reports that a dial or an established channel has failed, which also ends the gRPC fallback.
  *
  * @param absent See rp_repl_peer_failed().

@@ -272,7 +272,12 @@ struct rp_broker {
 	struct broker_leases leases;
 	char record_error[512]; /**< records.c: the text of the last refused write. */
 	struct broker_settings settings;
-	struct rp_list unpublished;    /**< publish.c: the keys to publish, oldest first. */
+	struct rp_list unpublished; /**< publish.c: the keys to publish, oldest first. */
+	/** Where the last dial of each peer has reached a node. No node has two entries. */
+	struct broker_reached {
+		uint64_t node;
+		struct rp_endpoint address;
+	} reached[RP_PEERS_MAX];
 	struct rp_list rules_versions; /**< zone_rules.c: those still in use, newest last. */
 	struct broker_peers peers;
 	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */

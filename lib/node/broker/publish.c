@@ -134,6 +134,15 @@ static void forget_node(struct rp_broker *b, uint64_t node)
 		broker_send(b, s, &m);
 }
 
+/* Returns where a dial has last reached a node, or NULL. */
+static struct broker_reached *reached_find(struct rp_broker *b, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (b->reached[i].node == node)
+			return &b->reached[i];
+	return NULL;
+}
+
 /* Sends a peer's link addresses and RSS configuration to all shards. */
 static int publish_node(struct rp_broker *b, uint64_t node)
 {
@@ -160,6 +169,15 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 	}
 	if (b->transport_ktcp)
 		peer.ktcp = r.ktcp;
+	if (b->transport_ktcp && rp_node_record_has_wildcard(&r)) {
+		const struct broker_reached *reached = reached_find(b, node);
+
+		/* rp_broker_peer_reached() will publish the node. */
+		if (!reached)
+			return 0;
+		peer.ktcp = reached->address;
+		peer.ktcp.port = r.ktcp.port;
+	}
 	for (uint32_t s = 0; s < b->shards; s++) {
 		struct rp_ring_msg m = rp_ring_msg_set_peer(
 			&peer, r.tcp, b->transport_tcp ? r.tcp_count : 0, r.host);
@@ -167,6 +185,19 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 		broker_send(b, s, &m);
 	}
 	return 0;
+}
+
+void rp_broker_peer_reached(
+	struct rp_broker *b, rp_repl_peer_id peer, uint64_t node, struct rp_endpoint address)
+{
+	struct broker_reached *earlier = reached_find(b, node);
+	struct rp_node_record r;
+
+	if (earlier)
+		earlier->node = 0;
+	b->reached[peer] = (struct broker_reached){node, address};
+	if (rp_broker_node_get(b, node, &r) && rp_node_record_has_wildcard(&r))
+		publish_node(b, node);
 }
 
 static int publish_one(struct rp_broker *b, struct rp_span key)

@@ -13,6 +13,10 @@
  * In Raft mode, the links use the address of the node's peer URL. Debian's installer maps a host's
  * own name to 127.0.1.1 in /etc/hosts, so that name can mean another address here than at the
  * peers.
+ *
+ * The links never depend on rule 4 or on such a name, because the host may get its address later.
+ * The node then advertises a wildcard, and each peer dials the address at which the peer's gRPC
+ * connection has reached this node.
  */
 
 #include <arpa/inet.h>
@@ -50,6 +54,9 @@ struct names {
 	} * items;
 	uint32_t count, size;
 };
+
+/** The link address of a node that leaves the choice to its peers. */
+static const struct rp_endpoint any_address = {.family = 4};
 
 static bool same_host(const struct rp_endpoint *a, const struct rp_endpoint *b)
 {
@@ -231,10 +238,11 @@ static struct rp_endpoint address_of_wildcard(const struct url *listener, const 
 	return best;
 }
 
-/* Applies the rules, and returns the listener that serves *address. `listeners` is not empty. */
+/* Applies the rules, and returns the listener that serves out->link. `listeners` is not empty. */
 static const struct url *choose(const struct urls *listeners, const struct urls *advertised,
-	const struct urls *peers, struct rp_endpoint *address)
+	const struct urls *peers, struct node_advertise *out)
 {
+	struct rp_endpoint *address = &out->link;
 	const struct url *configured = urls_find(advertised, is_routable);
 	const struct url *routable = urls_find(listeners, is_routable);
 	const struct url *wildcard = urls_find(listeners, is_wildcard);
@@ -258,11 +266,45 @@ static const struct url *choose(const struct urls *listeners, const struct urls 
 	*address = is_wildcard(&l->address) ? address_of_wildcard(l, peers) : l->address;
 	if (address->family == 0)
 		*address = (struct rp_endpoint){.family = 4, .addr = {127, 0, 0, 1}};
-	if (remote_peers && !is_routable(address))
+	if (!remote_peers || is_routable(address))
+		return l;
+	if (is_wildcard(&l->address))
+		out->lacks_address = true;
+	else
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 			"this node advertises a loopback address, which peers on other hosts cannot "
 			"reach; check listen_client_urls and set advertise_client_urls");
 	return l;
+}
+
+/* Returns true if one of the URLs gives this address, and other hosts can dial the address. */
+static bool urls_give(const struct urls *urls, const struct rp_endpoint *address)
+{
+	for (unsigned i = 0; i < urls->count; i++)
+		if (same_host(&urls->items[i].address, address))
+			return is_routable(address);
+	return false;
+}
+
+/* Returns this node's entry in the peer list, if that is a name for a loopback address, or NULL. */
+static const struct url *own_alias(
+	struct names *names, const struct urls *listeners, const struct urls *peers)
+{
+	for (const struct url *u = peers->items; u < peers->items + peers->count; u++)
+		if (is_loopback_alias(names, &u->text) && listener_behind(listeners, u))
+			return u;
+	return NULL;
+}
+
+/* Returns the wildcard that covers all address families of this host. */
+static struct rp_endpoint widest_wildcard(void)
+{
+	int fd = socket(AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+
+	if (fd < 0)
+		return (struct rp_endpoint){.family = 4};
+	close(fd);
+	return (struct rp_endpoint){.family = 6};
 }
 
 /* Appends a URL to a comma-separated list, unless the URL does not fit. */
@@ -287,9 +329,8 @@ static const struct rp_conf_endpoint *first_for_other_hosts(const struct rp_conf
 	return &all->items[0];
 }
 
-/* Chooses the address for NATS clients. `own` replaces a wildcard. */
-static void choose_nats(
-	const struct rp_conf *conf, const struct rp_endpoint *own, struct node_advertise *out)
+/* Chooses the address for NATS clients. `host` replaces a wildcard. */
+static void choose_nats(const struct rp_conf *conf, const char *host, struct node_advertise *out)
 {
 	const char *text = conf->nats.advertise[0] ? conf->nats.advertise : conf->nats.listen;
 	struct rp_conf_endpoints all;
@@ -299,7 +340,7 @@ static void choose_nats(
 		return;
 	e = *first_for_other_hosts(&all);
 	if (rp_conf_endpoint_is_wildcard(&e))
-		inet_ntop(own->family == 4 ? AF_INET : AF_INET6, own->addr, e.host, sizeof(e.host));
+		snprintf(e.host, sizeof(e.host), "%s", host);
 	if (rp_conf_endpoint_format(&e, out->nats, sizeof(out->nats)) >= (int)sizeof(out->nats))
 		out->nats[0] = '\0';
 }
@@ -335,7 +376,6 @@ static void choose_for_other_hosts(struct names *names, const struct rp_conf_mem
 {
 	struct urls others = members_resolve(names, m);
 	bool has_remote = urls_find(&others, may_be_remote) != NULL;
-	bool are_all_local = others.count > 0 && !has_remote;
 	bool needs_address = !is_routable(&out->link) && !rp_conf_endpoint_is_loopback(own);
 
 	if (has_remote && is_loopback_alias(names, &listener->text)) {
@@ -345,16 +385,10 @@ static void choose_for_other_hosts(struct names *names, const struct rp_conf_mem
 			"correct /etc/hosts",
 			listener->text.host);
 		snprintf(out->wildcard_host, sizeof(out->wildcard_host), "%s", listener->text.host);
-		listener->address = (struct rp_endpoint){.family = 6};
+		listener->address = widest_wildcard();
 	}
-	if (needs_address && !are_all_local) {
-		struct rp_endpoint address = is_wildcard(&listener->address)
-						     ? address_of_wildcard(listener, &others)
-						     : listener->address;
-
-		if (is_routable(&address))
-			out->link = address;
-	}
+	if (needs_address)
+		out->link = is_wildcard(&listener->address) ? any_address : listener->address;
 	if (has_remote && is_loopback(&listener->address))
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 			"listen_peer_urls: the node listens on the loopback address %s, which members "
@@ -367,7 +401,6 @@ static void choose_for_other_hosts(struct names *names, const struct rp_conf_mem
 static void choose_for_raft(
 	const struct rp_conf *conf, struct names *names, struct node_advertise *out)
 {
-	struct rp_endpoint client_address = out->link;
 	struct rp_conf_endpoint own;
 	struct rp_conf_members m;
 	struct url listener;
@@ -384,11 +417,7 @@ static void choose_for_raft(
 	out->link = address_of(names, own.host);
 	if (!is_routable(&out->link) || is_loopback(&listener.address))
 		choose_for_other_hosts(names, &m, &listener, &own, out);
-	if (out->link.family == 0)
-		out->link = client_address;
 	out->link_listen = listener.address;
-	if (is_wildcard(&listener.address))
-		out->link_listen = (struct rp_endpoint){.family = out->link.family};
 }
 
 static void warn_if_alias(struct names *names, const char *option, const struct rp_conf_endpoint *e)
@@ -434,14 +463,33 @@ static void choose_host(struct node_advertise *out)
 		snprintf(out->host, sizeof(out->host), "%s", e.host);
 }
 
+/* Returns the URL of a listener, with `host` in place of a wildcard. */
+static struct rp_conf_endpoint url_of_listener(const struct url *listener, const char *host)
+{
+	struct rp_conf_endpoint e = listener->text;
+
+	if (is_wildcard(&listener->address))
+		snprintf(e.host, sizeof(e.host), "%s", host);
+	return e;
+}
+
+/* Makes an address the host of `e`. */
+static void host_set(struct rp_conf_endpoint *e, const struct rp_endpoint *address)
+{
+	inet_ntop(
+		address->family == 4 ? AF_INET : AF_INET6, address->addr, e->host, sizeof(e->host));
+}
+
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out)
 {
 	const struct rp_conf_list none = {0};
 	struct names names = {0};
 	struct urls listeners = urls_resolve(&names, &conf->listen_client_urls), advertised, peers;
 	bool clustered = conf->cluster[0] != '\0';
-	struct rp_endpoint client_address;
-	struct rp_conf_endpoint e;
+	/* The host of `self` replaces the wildcard of a listener for clients. */
+	struct rp_conf_endpoint e, self = {.host = "127.0.0.1"};
+	const struct url *l = NULL;
+	bool is_guess = false, has_address = false;
 
 	/* A single specific listener leaves no choice, so the peers' names need not be resolved. */
 	bool obvious = listeners.count == 1 && is_routable(&listeners.items[0].address) &&
@@ -456,28 +504,37 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 		if (rp_conf_endpoint_parse(conf->advertise_client_urls.items[i], 2379, &e) == 0)
 			url_append(out->client_urls, &e);
 	if (listeners.count > 0) {
-		const struct url *l = choose(&listeners, &advertised, &peers, &out->link);
+		const struct url *alias = own_alias(&names, &listeners, &peers);
 
-		out->link_listen = l->address;
-		e = l->text;
-		if (is_wildcard(&l->address)) {
-			out->link_listen.family = out->link.family;
-			inet_ntop(out->link.family == 4 ? AF_INET : AF_INET6, out->link.addr,
-				e.host, sizeof(e.host));
-		}
+		l = choose(&listeners, &advertised, &peers, out);
+		has_address = is_routable(&out->link);
+		is_guess = is_wildcard(&l->address) && !urls_give(&advertised, &out->link) &&
+			   !urls_give(&peers, &out->link);
+		host_set(&self, &out->link);
+		if (is_guess && alias)
+			self = alias->text;
+		e = url_of_listener(l, self.host);
 		for (unsigned i = advertised.count; i-- > 0;)
 			if (same_host(&advertised.items[i].address, &out->link))
 				e = advertised.items[i].text;
 		url_append(out->peer_url, &e);
-		if (conf->advertise_client_urls.count == 0)
-			url_append(out->client_urls, &e);
+		out->link_listen = l->address;
+		if (is_guess)
+			out->link = any_address;
 	}
-	client_address = out->link;
 	choose_for_raft(conf, &names, out);
-	if (!is_routable(&client_address) && is_routable(&out->link))
-		client_address = out->link;
-	choose_nats(conf, &client_address, out);
 	choose_host(out);
+	if (!has_address && is_routable(&out->link))
+		host_set(&self, &out->link);
+	else if ((is_guess || !has_address) && is_wildcard(&out->link) && out->host[0] != '\0')
+		strcpy(self.host, out->host);
+	if (l && conf->advertise_client_urls.count == 0) {
+		e = url_of_listener(l, self.host);
+		url_append(out->client_urls, &e);
+	}
+	choose_nats(conf, self.host, out);
+	if (is_wildcard(&out->link_listen) && !is_wildcard(&out->link))
+		out->link_listen = (struct rp_endpoint){.family = out->link.family};
 	warn_about_aliases(conf, &names, out);
 	out->link.port = out->link_listen.port = conf->links.listen;
 	free(listeners.items);

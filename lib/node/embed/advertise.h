@@ -1,10 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * The addresses that a node publishes to its peers and clients. None of these addresses is a
- * wildcard.
- */
+/* The addresses that a node publishes to its peers and clients. */
 
 #include <base/util/transport.h>
 #include <node/conf/conf.h>
@@ -25,8 +22,10 @@ struct node_advertise {
 	char nats[RP_CONF_NATS_HOST_BYTES_MAX + 10];
 	/** Where links over kernel sockets listen. This address may be a wildcard. */
 	struct rp_endpoint link_listen;
-	/** Where peers dial links over kernel sockets. */
+	/** Where peers dial links over kernel sockets; see rp_node_record.ktcp for a wildcard. */
 	struct rp_endpoint link;
+	/** The URLs must come from an address of this host, and the host has none yet. */
+	bool lacks_address;
 };
 
 /**

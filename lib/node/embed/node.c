@@ -744,6 +744,10 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	if (create_pools(n, f) != 0 || create_ports(n, f) != 0 || create_rings(n, f) != 0)
 		return -1;
 	node_advertise_choose(n->conf, &n->advertise);
+	if (n->advertise.lacks_address)
+		return fail(f, RP_EXIT_LISTEN,
+			"listen_client_urls: this host has no address that its peers can reach; start "
+			"the node when the network is up, or set advertise_client_urls");
 	/* A standalone node does not listen for links. */
 	if (ktcp && rp_conf_is_clustered(n->conf) && create_ktcp(n, f) != 0)
 		return -1;

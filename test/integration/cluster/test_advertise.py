@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from harness.common import wait_until
+from harness.common import WAIT_S, wait_until
 from harness.namespaces import NamespaceCluster
 
 
@@ -31,4 +31,13 @@ def test_member_urls(start):
     wanted["n2"][0].insert(0, "http://localhost:2379")
     for n in c.nodes:
         wait_until(f"node {n.index} lists the members {wanted}", lambda: member_urls(n) == wanted)
-        assert "0.0.0.0" not in n.etcdctl("get", "--prefix", "/_ringpost/").stdout
+        # Only the links of the unlisted node leave the address to the peers.
+        records = n.etcdctl("get", "--prefix", "/_ringpost/").stdout
+        assert records.count("0.0.0.0") == records.count(f"0.0.0.0:{unlisted.link_port}") == 1
+
+    # Without an address, the node would announce a loopback URL until its next start.
+    unlisted.kill()
+    c.spaces[3].ip("addr", "flush", "dev", "eth")
+    unlisted.start()
+    unlisted.process.wait(WAIT_S)
+    assert unlisted.stop() == 10 and "this host has no address" in unlisted.log_text()

@@ -4,7 +4,7 @@ import pathlib
 import socket
 import threading
 
-from harness.common import WAIT_S, need_library
+from harness.common import WAIT_S, need_library, wait_until
 from harness.namespaces import PartitionedCluster
 
 ANSWERING, SILENT = "10.98.0.100", "10.98.0.101"
@@ -61,6 +61,29 @@ def test_members(start):
         assert f"listen_peer_urls: {n.name}.test is a loopback address" in n.log_text()
         assert f"metrics.listen: {n.name}.test is a loopback address" in n.log_text()
         n.kill()
+
+
+def test_late_address(start):
+    """Members link although they start before their hosts have an address, or have only that of a container bridge."""
+    c = NamedCluster(2, timeout_s=1, config={})
+    for n in c.nodes:
+        pathlib.Path(n.dir, "resolv.conf").write_text(f"nameserver {ANSWERING}\noptions timeout:1\n")
+    start(c)
+    c.kill()
+    c.spaces[0].ip("link", "add", "containers", "up", "type", "bridge")
+    c.spaces[0].ip("addr", "add", "10.97.0.1/24", "dev", "containers")
+    for n, space in zip(c.nodes, c.spaces):
+        space.ip("addr", "flush", "dev", "eth")
+        n.extra["listen_client_urls"] = "http://0.0.0.0:2379"
+        # The records from before the restart must not lead to a link.
+        n.link_port = 7400
+        n.start()
+        wait_until(f"{n.name} runs", lambda: n.log_text().count("clients on port") == 2)
+    for n, space in zip(c.nodes, c.spaces):
+        space.ip("addr", "add", f"{n.host}/24", "dev", "eth")
+    for n in c.nodes:
+        n.wait_stat("link_bundles_up", 1)
+    c.kill()
 
 
 def test_sink(start):

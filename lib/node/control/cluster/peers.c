@@ -16,6 +16,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -190,6 +191,28 @@ static bool is_misdirected(const struct control_peer *p)
 	return p->node == p->owner->env->config.self.node || (url_of_other && node_elsewhere);
 }
 
+/* Returns the IP address of a connected peer. A peer behind a unix socket is on this host. */
+static struct rp_endpoint reached_address(const struct control_peer *p)
+{
+	struct rp_endpoint e = {.family = 4, .addr = {127, 0, 0, 1}};
+	union {
+		struct sockaddr any;
+		struct sockaddr_in v4;
+		struct sockaddr_in6 v6;
+	} a = {0};
+	socklen_t length = sizeof(a);
+
+	/* After a failure the connection is lost, and the next dial corrects the address. */
+	(void)getpeername(rp_grpc_channel_socket(p->channel), &a.any, &length);
+	if (a.any.sa_family == AF_INET) {
+		memcpy(e.addr, &a.v4.sin_addr, 4);
+	} else if (a.any.sa_family == AF_INET6) {
+		e.family = 6;
+		memcpy(e.addr, &a.v6.sin6_addr, 16);
+	}
+	return e;
+}
+
 /*
  * Reports a completed dial to the broker. The broker may refuse the peer; the broker then logs the
  * reason once and dials less often.
@@ -222,6 +245,8 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 	if (rc == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
 			RP_NODE_TEXT(p->node));
+		rp_broker_peer_reached(
+			control_broker(peers->host), p->id, p->node, reached_address(p));
 		if (!peers->raft->kv)
 			announce_later(p);
 	} else {

@@ -198,6 +198,9 @@ static bool names_links(const struct rp_tls_session *session, const struct rp_no
 		if (names_address(session, &self->tcp[i].endpoint))
 			return true;
 	}
+	/* Only the peers know which address the certificate must name. */
+	if (self->tcp_count == 0 && rp_node_record_has_wildcard(self) && self->host[0] == '\0')
+		return true;
 	if (self->tcp_count == 0 && names_address(session, &self->ktcp))
 		return true;
 	return self->host[0] && rp_tls_peer_has_name(session, self->host);

@@ -82,6 +82,22 @@ static void loopback_name_listens_everywhere_for_remote_members(void **state)
 	assert_int_equal(a.link_listen.addr[0], 0);
 }
 
+static void loopback_name_leaves_the_address_to_others(void **state)
+{
+#define WILDCARDS "\nlisten_client_urls: 0.0.0.0:2379\nnats: {listen: '0.0.0.0:4222'}"
+	static const char *const texts[] = {MEMBER "192.0.2.2:2380" WILDCARDS,
+		"cluster: 5f0c2f5e-8a53-4c0b-9d55-0e6f1f3b7a11\n"
+		"initial_advertise_peer_urls: http://own.test:2379" WILDCARDS};
+
+	for (unsigned i = 0; i < 2; i++) {
+		struct node_advertise a = choose(texts[i]);
+
+		assert_memory_equal(a.link.addr, ((uint8_t[4]){0}), 4);
+		assert_string_equal(a.client_urls, "http://own.test:2379");
+		assert_string_equal(a.nats, "own.test:4222");
+	}
+}
+
 static void loopback_name_stays_among_local_members(void **state)
 {
 	struct node_advertise a = choose(MEMBER "127.0.0.2:2380");
@@ -107,6 +123,7 @@ int main(void)
 		cmocka_unit_test(routable_listener_wins_over_loopback),
 		cmocka_unit_test(advertised_url_replaces_a_wildcard),
 		cmocka_unit_test(loopback_name_listens_everywhere_for_remote_members),
+		cmocka_unit_test(loopback_name_leaves_the_address_to_others),
 		cmocka_unit_test(loopback_name_stays_among_local_members),
 		cmocka_unit_test(peer_listener_replaces_a_loopback_name),
 	};
