@@ -130,6 +130,7 @@ struct rp_join_call {
 	uint64_t token;			/**< the member's hash of initial_cluster_token */
 	/** NULL, or a static text that says why the node may not add itself, with the remedy. */
 	const char *refusal;
+	bool is_proposed; /**< false at first; true once the member has proposed to add the node */
 	/** Receives the answer, which is valid during the call. The callback may free `call`. */
 	void (*done)(struct rp_join_call *call, const struct rp_join_answer *answer);
 };

@@ -126,6 +126,7 @@ static void on_members_current(void *ctx, const struct rp_raft_result *result)
 		call->done(call, &a);
 		return;
 	}
+	call->is_proposed = true;
 	rp_raft_propose(call->raft,
 		&(struct rp_raft_command){.type = RP_RAFT_MEMBER_ADD,
 			.member = request->member,

@@ -68,6 +68,7 @@ struct rp_node {
 	 */
 	struct rp_control_link_tls tls;
 	bool eal_started;
+	sigset_t caller_signals; /**< the signal mask from before the start of EAL */
 	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
 	/* The send buffers of NATS clients, for each TCP stack that serves such clients. */
 	struct rte_mempool *guest_pools[RP_SHARDS_MAX][RP_CONF_PORTS_MAX];
@@ -129,6 +130,17 @@ static int check_inputs(const struct rp_node *n, const struct failure *f)
 	return exit_code == RP_EXIT_OK ? 0 : fail(f, exit_code, NULL);
 }
 
+static int drop_privileges(
+	struct rp_node *n, enum rp_privileges_stage stage, const struct failure *f)
+{
+	if (!n->process.drop_privileges && n->conf->user[0] == '\0')
+		return 0;
+	if (rp_privileges_drop(n->conf, n->ports, n->port_count, stage, f->error, f->error_size) !=
+		0)
+		return fail(f, RP_EXIT_START, NULL);
+	return 0;
+}
+
 /* ---- identity ---- */
 
 static int read_secret(const char *path, uint8_t **secret, size_t *length, const struct failure *f)
@@ -166,12 +178,18 @@ static int wait_for_peers(struct rp_node *n, const struct failure *f)
 		.wildcard_host = n->advertise.wildcard_host,
 		.no_signals = n->process.no_signals,
 		.events = n->process.events};
+	sigset_t blocked;
 	int rc;
 
+	if (drop_privileges(n, RP_PRIVILEGES_WAITING, f) != 0)
+		return -1;
+	/* A program that handles the signals itself must receive them during the wait. */
+	pthread_sigmask(SIG_SETMASK, n->process.no_signals ? &n->caller_signals : NULL, &blocked);
 	/* The node chooses again after the wait, when the names of more peers resolve. */
 	node_advertise_choose(n->conf, &n->advertise);
 	rc = rp_control_data_wait(
 		n->data, n->conf, &options, n->uuid, n->cluster_uuid, f->error, f->error_size);
+	pthread_sigmask(SIG_SETMASK, &blocked, NULL);
 	if (rc == -EINTR)
 		return fail(f, RP_EXIT_OK, NULL);
 	if (rc != 0)
@@ -179,8 +197,8 @@ static int wait_for_peers(struct rp_node *n, const struct failure *f)
 	return 0;
 }
 
-/* Chooses the node's UUID, id, cluster UUID and incarnation, and reads the cluster secrets. */
-static int make_identity(struct rp_node *n, const struct failure *f)
+/* Reads the cluster secrets and the UUIDs. The UUIDs of a new data_dir are provisional. */
+static int read_identity(struct rp_node *n, const struct failure *f)
 {
 	uint8_t random[RP_UUID_BYTES];
 
@@ -197,11 +215,17 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 			n->conf, n->uuid, n->cluster_uuid, f->error, f->error_size);
 		if (!n->data)
 			return fail(f, RP_EXIT_START, NULL);
-		if (rp_control_data_is_new(n->data) && wait_for_peers(n, f) != 0)
-			return -1;
 	} else if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "no cluster UUID is set; running standalone");
 	}
+	return 0;
+}
+
+/* Chooses the node's id and incarnation. The ports are open, so a wait needs few privileges. */
+static int settle_identity(struct rp_node *n, const struct failure *f)
+{
+	if (n->data && rp_control_data_is_new(n->data) && wait_for_peers(n, f) != 0)
+		return -1;
 	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(&n->boot, sizeof(n->boot));
 	n->boot |= 1;
@@ -225,7 +249,7 @@ static int node_tls_create(struct rp_node *n, const struct failure *f)
  * Blocks the signals that the event loop handles. EAL's threads start afterwards and inherit the
  * mask.
  */
-static void block_signals(void)
+static void block_signals(sigset_t *previous)
 {
 	sigset_t set;
 
@@ -233,7 +257,7 @@ static void block_signals(void)
 	sigaddset(&set, SIGTERM);
 	sigaddset(&set, SIGINT);
 	sigaddset(&set, SIGHUP);
-	pthread_sigmask(SIG_BLOCK, &set, NULL);
+	pthread_sigmask(SIG_BLOCK, &set, previous);
 	/* rp_privileges_drop() reaches the threads with SIGURG, which a parent may have blocked. */
 	sigemptyset(&set);
 	sigaddset(&set, SIGURG);
@@ -246,7 +270,7 @@ static int start_eal(struct rp_node *n, const struct failure *f)
 	struct rp_eal_info info;
 	char prefix[64], uuid[37], args[512] = "";
 
-	block_signals();
+	block_signals(&n->caller_signals);
 	rp_conf_uuid_format(n->uuid, uuid);
 	snprintf(prefix, sizeof(prefix), "ringpost-%s", uuid);
 	rp_eal_config_init(&c);
@@ -718,15 +742,6 @@ static int create_control(struct rp_node *n, const struct failure *f)
 	return 0;
 }
 
-static int drop_privileges(struct rp_node *n, const struct failure *f)
-{
-	if (!n->process.drop_privileges && n->conf->user[0] == '\0')
-		return 0;
-	if (rp_privileges_drop(n->conf, n->ports, n->port_count, f->error, f->error_size) != 0)
-		return fail(f, RP_EXIT_START, NULL);
-	return 0;
-}
-
 static int create_all(struct rp_node *n, const struct failure *f)
 {
 	bool ktcp = !n->plan.over_tcp;
@@ -738,10 +753,12 @@ static int create_all(struct rp_node *n, const struct failure *f)
 			f, RP_EXIT_CONF, "links.transport: tcp needs a port; configure ports[]");
 	if (check_inputs(n, f) != 0)
 		return -1;
-	if (make_identity(n, f) != 0 || node_tls_create(n, f) != 0 || start_eal(n, f) != 0)
+	if (read_identity(n, f) != 0 || node_tls_create(n, f) != 0 || start_eal(n, f) != 0)
 		return -1;
 	rp_clock_init(&n->clock, 5 * RP_NS_PER_MS);
 	if (create_pools(n, f) != 0 || create_ports(n, f) != 0 || create_rings(n, f) != 0)
+		return -1;
+	if (settle_identity(n, f) != 0)
 		return -1;
 	node_advertise_choose(n->conf, &n->advertise);
 	if (n->advertise.lacks_address)
@@ -753,7 +770,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 		return -1;
 	if (create_shards(n, f) != 0 || create_control(n, f) != 0)
 		return -1;
-	return drop_privileges(n, f);
+	return drop_privileges(n, RP_PRIVILEGES_SERVING, f);
 }
 
 struct rp_node *rp_node_create(struct rp_conf *conf, const struct rp_conf_plan *plan,

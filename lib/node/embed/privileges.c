@@ -14,6 +14,7 @@
 #include <libgen.h>
 #include <limits.h>
 #include <linux/capability.h>
+#include <netinet/in.h>
 #include <pwd.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -330,6 +331,56 @@ static bool connects_to_socket(const struct files *files)
 	return false;
 }
 
+/* ---- the rest of the start of a node that waits ---- */
+
+static void check_creatable(struct files *files, const char *path)
+{
+	char copy[PATH_MAX];
+
+	snprintf(copy, sizeof(copy), "%s", path);
+	if (is_denied(dirname(copy), W_OK | X_OK))
+		files->capabilities |= CAP(DAC_OVERRIDE);
+}
+
+static bool is_reserved_port(unsigned port)
+{
+	return port > 0 && port < IPPORT_RESERVED;
+}
+
+static bool listens_on_reserved_port(const struct rp_conf *conf)
+{
+	bool found = is_reserved_port(conf->links.listen);
+	struct rp_conf_endpoints nats = {0};
+	struct rp_conf_endpoint e;
+
+	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
+		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0)
+			found |= is_reserved_port(e.port);
+	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++)
+		found |= is_reserved_port(e.port);
+	rp_conf_endpoints_parse(conf->nats.listen, &nats);
+	for (unsigned i = 0; i < nats.count; i++)
+		found |= is_reserved_port(nats.items[i].port);
+	if (rp_conf_endpoint_parse(conf->metrics.listen, 0, &e) == 0)
+		found |= is_reserved_port(e.port);
+	return found;
+}
+
+/* Returns the capabilities for the listeners and files that a node opens only at its start. */
+static uint64_t start_capabilities(const struct rp_conf *conf)
+{
+	struct files files = {.conf = conf};
+
+	each_own_file(&files, check_creatable);
+	if (is_denied(conf->auth.jwt_private_key, R_OK) ||
+		is_denied(conf->auth.jwt_public_key, R_OK) || is_denied(conf->data_dir, X_OK))
+		files.capabilities |= CAP(DAC_READ_SEARCH);
+	if (listens_on_reserved_port(conf))
+		files.capabilities |= CAP(NET_BIND_SERVICE);
+	/* The next stage needs CAP_SETPCAP to remove these capabilities from the bounding set. */
+	return files.capabilities ? files.capabilities | CAP(SETPCAP) : 0;
+}
+
 /* ---- the node ---- */
 
 /* Finds the ids of the option `user`. Returns 0, or -ENOENT with a message in `error`. */
@@ -410,7 +461,7 @@ static void log_result(void)
 #define NAME(name) [CAP_##name] = " CAP_" #name
 	static const char *const names[64] = {NAME(DAC_OVERRIDE), NAME(DAC_READ_SEARCH),
 		NAME(NET_ADMIN), NAME(NET_RAW), NAME(IPC_LOCK), NAME(SYS_RAWIO), NAME(SYS_ADMIN),
-		NAME(BPF)};
+		NAME(BPF), NAME(NET_BIND_SERVICE), NAME(SETPCAP)};
 	uint64_t kept = permitted_capabilities();
 	char text[256] = "";
 
@@ -422,7 +473,7 @@ static void log_result(void)
 }
 
 int rp_privileges_drop(const struct rp_conf *conf, struct rp_port *const *ports,
-	uint32_t port_count, char *error, size_t error_size)
+	uint32_t port_count, enum rp_privileges_stage stage, char *error, size_t error_size)
 {
 	struct files files = {.conf = conf, .ports = ports, .port_count = port_count};
 	uint64_t keep = rp_port_capabilities();
@@ -439,6 +490,8 @@ int rp_privileges_drop(const struct rp_conf *conf, struct rp_port *const *ports,
 		check_writable(&files, conf->data_dir);
 	if (conf->user[0] == '\0' && connects_to_socket(&files))
 		keep |= CAP(DAC_OVERRIDE);
+	if (stage == RP_PRIVILEGES_WAITING)
+		keep |= start_capabilities(conf);
 	rc = call_in_all_threads(restrict_thread, keep | files.capabilities, error, error_size);
 	if (rc == 0)
 		log_result();

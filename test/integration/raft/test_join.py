@@ -6,7 +6,8 @@ import shutil
 import urllib.error
 import urllib.request
 
-from harness.common import WAIT_S, wait_until
+from harness import build
+from harness.common import WAIT_S, run, wait_until
 from harness.members import SmallCluster
 from harness.ports import free_port
 
@@ -76,6 +77,25 @@ def test_founding(enter):
     wait_one_cluster(c, 3)
 
 
+def test_strangers(enter, tmp_path):
+    """With auth.required, a waiting node describes itself and its peers only at admin_socket."""
+    password = tmp_path / "password"
+    password.touch(0o600)
+    password.write_text("a long password")
+    c = SmallCluster(2)
+    node, peer = c.nodes
+    node.extra["auth"] = {"required": True, "root_password_file": str(password)}
+    peer.start = lambda: None
+    enter(c)
+    wait_until("the operator gets the reason", lambda: "peer n1 is silent" in report(node, "doctor"))
+    answers = [probe(node.client, "/readyz")[1], probe(node.client, "/health")[1], node.refusal("k")]
+    for command in ("status", "nodes", "doctor"):
+        r = run(build.program("ringpostctl"), "--endpoints", node.client, command, status=None)
+        answers.append(r.stdout + r.stderr)
+    for answer in answers:
+        assert "belongs to no cluster yet" in answer and "n0" not in answer and "n1" not in answer
+
+
 def test_late_founder(enter):
     """A founder that answers but does not found gets its place later, and needs no secret for that."""
     c = SmallCluster()
@@ -99,6 +119,9 @@ def test_growth(start):
         wait_one_cluster(c, size)
         assert [n.get("k") for n in new] == ["v", "v"]
     assert sorted(m["name"] for m in members(first) if not m.get("isLearner")) == [n.name for n in c.nodes]
+    logs = "".join(n.log_text() for n in c.nodes)
+    for n in c.nodes[1:]:
+        assert f'asked to add itself as the member "{n.name}" with the peer URL {n.peer_url}' in logs
 
 
 def test_refusals(start, tmp_path):
@@ -111,6 +134,8 @@ def test_refusals(start, tmp_path):
     usual = dict(new.extra)
     for options, reason in [({"initial_cluster_token": "other"}, "differ in initial_cluster_token"),
                             ({"links": {"listen": new.link_port}}, "the new node has no secret"),
+                            # A stranger cannot test guesses of the token.
+                            ({"links": {"listen": new.link_port}, "initial_cluster_token": "other"}, "has no secret"),
                             ({"links": {"listen": new.link_port, "secret_file": str(wrong)}}, "has another secret")]:
         new.extra = {**usual, **options}
         start_empty(new)

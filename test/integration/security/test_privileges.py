@@ -10,11 +10,12 @@ import pytest
 from harness import build
 from harness.cluster import Cluster
 from harness.common import WAIT_S, need_root, wait_until
+from harness.members import SmallCluster
 from harness.namespaces import ip
 from harness.ports import free_port
 
-DAC_OVERRIDE, DAC_READ_SEARCH, NET_ADMIN, NET_RAW, IPC_LOCK, SYS_ADMIN, BPF = (
-    1 << n for n in (1, 2, 12, 13, 14, 21, 39))
+DAC_OVERRIDE, DAC_READ_SEARCH, SETPCAP, NET_BIND_SERVICE, NET_ADMIN, NET_RAW, IPC_LOCK, SYS_ADMIN, BPF = (
+    1 << n for n in (1, 2, 8, 10, 12, 13, 14, 21, 39))
 NOBODY = pwd.getpwnam("nobody")
 
 
@@ -93,6 +94,27 @@ def test_redial(start, port, user, client_capabilities):
     assert not os.path.exists(server.admin) and not list(pathlib.Path(c.dir).glob("port.sock*"))
     server.start()
     c.join()
+
+
+def test_waiting_to_join(netns, enter):
+    """A node drops its privileges before it waits for its peers, and can still complete its start."""
+    c = SmallCluster(4)
+    plain, with_port, demanding, late = c.nodes
+    with_port.extra.update(user="nobody", ports=[{"device": "net_tap0,iface=tap0", "ipv4": "10.77.0.1/24"}])
+    with_port.extra["dpdk"] = {"hugepages": "off"}
+    demanding.extra.update(user="nobody", metrics={"listen": "127.0.0.1:81"})
+    give_to_nobody(c.dir, c.secret, with_port.dir, plain.dir)
+    plain.extra["user"] = "nobody"
+    late.start = lambda: None
+    enter(c)
+    for node, capabilities in ((plain, 0), (with_port, NET_ADMIN), (demanding, DAC_OVERRIDE | SETPCAP | NET_BIND_SERVICE)):
+        node.wait_log("is new and waits")
+        assert_privileges(node.process.pid, capabilities, NOBODY)
+    del late.start
+    late.start()
+    c.wait_ready()
+    assert_privileges(demanding.process.pid, 0, NOBODY)
+    c.kill()
 
 
 def test_unknown_user(enter):

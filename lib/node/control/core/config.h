@@ -136,7 +136,7 @@ struct rp_control_wait {
 
 /**
  * Blocks until a new node may found or join a cluster, and gives the directory its identity. The
- * node's listeners report the reason for the wait. Call this function before EAL starts.
+ * node's listeners report the reason for the wait. Call this function before rp_control_create().
  *
  * @param node,cluster Receive the UUIDs.
  * @return 0, or with a message in `error`: -EINTR if a signal has stopped the node, -EADDRNOTAVAIL

@@ -20,6 +20,8 @@
 
 /* The name under which /readyz, `status` and `doctor` report the wait. */
 #define LOBBY_CONDITION "waiting_to_join"
+#define LOBBY_PUBLIC_REASON \
+	"this node is new, and belongs to no cluster yet; for the reason, read the node's log or run `ringpostctl doctor` at its admin_socket"
 #define LOBBY_ADMIN "/ringpost.v1.Admin/"
 
 struct lobby_method {
@@ -33,6 +35,7 @@ struct lobby {
 	const struct rp_join *join;
 	uint64_t started_ns;
 	struct rp_grpc_server *server;
+	int admin_listener; /**< the number of the listener on admin_socket, or -1 */
 	struct rp_gateway *gateway;
 	struct rp_health *health;
 	struct lobby_method *methods;
@@ -45,6 +48,20 @@ static char *lobby_reason(struct lobby *l)
 {
 	rp_join_explain(l->join, rp_loop_now_ns(l->loop), l->reason);
 	return l->reason;
+}
+
+/* Returns true for a caller that needs no login. The lobby has no users, and cannot check one. */
+static bool lobby_trusts(const struct lobby *l, const struct rp_http_conn *conn)
+{
+	if (l->admin_listener >= 0 && rp_http_conn_listener(conn) == l->admin_listener)
+		return true;
+	return !l->conf->auth.required && rp_http_conn_is_local(conn);
+}
+
+/* Returns as much of the reason as a caller may know. */
+static const char *lobby_reason_for(struct lobby *l, const struct rp_http_conn *conn)
+{
+	return lobby_trusts(l, conn) ? lobby_reason(l) : LOBBY_PUBLIC_REASON;
 }
 
 /* ---- the probes ---- */
@@ -63,7 +80,8 @@ static void lobby_on_readyz(struct rp_http_request *request, void *ctx)
 {
 	char body[RP_JOIN_TEXT_BYTES + 64];
 
-	snprintf(body, sizeof(body), "[-]" LOBBY_CONDITION " failed: %s\n", lobby_reason(ctx));
+	snprintf(body, sizeof(body), "[-]" LOBBY_CONDITION " failed: %s\n",
+		lobby_reason_for(ctx, rp_http_request_conn(request)));
 	lobby_reply_text(request, 503, body);
 }
 
@@ -87,7 +105,18 @@ static void lobby_on_join(struct rp_grpc_call *call, const uint8_t *data, size_t
 {
 	const struct lobby *l = ctx;
 	struct rp_join_answer answer = rp_join_answer_empty(l->join);
+	struct rp_join_request request;
+	struct rp_span mac;
 
+	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
+		!raft_join_parse((struct rp_span){data, length}, &request, &mac)) {
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"the request is malformed or was not sent to a peer URL");
+		return;
+	}
+	/* A fellow founder knows the cluster's id already, and nobody else needs the id. */
+	if (memcmp(request.self.cluster, answer.cluster, RP_UUID_BYTES) != 0)
+		memset(answer.cluster, 0, RP_UUID_BYTES);
 	raft_join_reply(call, &answer);
 }
 
@@ -152,7 +181,14 @@ static void lobby_on_diagnose(
 
 static void lobby_on_other(struct rp_grpc_call *call, void *ctx)
 {
-	rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, lobby_reason(ctx));
+	rp_grpc_call_finish(
+		call, RP_GRPC_UNAVAILABLE, lobby_reason_for(ctx, rp_grpc_call_conn(call)));
+}
+
+static void lobby_refuse_stranger(struct rp_grpc_call *call, void *ctx)
+{
+	if (!lobby_trusts(ctx, rp_grpc_call_conn(call)))
+		lobby_on_other(call, ctx);
 }
 
 /* The caller is a member, which quotes the text in its own report about this peer. */
@@ -174,9 +210,12 @@ static const struct rp_grpc_call_ops *lobby_ops_of(const char *path)
 	} served[] = {
 		{RAFT_PATH_JOIN, {.on_message = lobby_on_join}},
 		{"/etcdserverpb.Maintenance/Status", {.on_start = lobby_on_member_status}},
-		{LOBBY_ADMIN "Nodes", {.on_message = lobby_on_nodes}},
-		{LOBBY_ADMIN "Status", {.on_message = lobby_on_status}},
-		{LOBBY_ADMIN "Diagnose", {.on_message = lobby_on_diagnose}},
+		{LOBBY_ADMIN "Nodes",
+			{.on_start = lobby_refuse_stranger, .on_message = lobby_on_nodes}},
+		{LOBBY_ADMIN "Status",
+			{.on_start = lobby_refuse_stranger, .on_message = lobby_on_status}},
+		{LOBBY_ADMIN "Diagnose",
+			{.on_start = lobby_refuse_stranger, .on_message = lobby_on_diagnose}},
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(served); i++)
@@ -238,6 +277,7 @@ static int lobby_listen_for_admin(struct lobby *l, char *error, size_t error_siz
 	umask(mask | 0007);
 	listener = lobby_listen_on(l, "admin_socket", &e, NULL, error, error_size);
 	umask(mask);
+	l->admin_listener = listener;
 	return listener;
 }
 
@@ -275,7 +315,7 @@ struct lobby *lobby_create(
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
 	struct lobby *l = rp_zalloc(sizeof(*l));
 
-	*l = (struct lobby){loop, conf, join, rp_loop_now_ns(loop),
+	*l = (struct lobby){loop, conf, join, rp_loop_now_ns(loop), .admin_listener = -1,
 		.probes = {{"/livez", lobby_on_livez, .ctx = l, .any_host = true},
 			{"/readyz", lobby_on_readyz, .ctx = l, .any_host = true},
 			{"/health", lobby_on_health, .ctx = l, .any_host = true}}};

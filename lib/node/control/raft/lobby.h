@@ -5,7 +5,8 @@
  * The listeners of a new node that waits for its peers. Such a node has no id yet, so none of the
  * control thread's components exists. The lobby answers the probes, Raft.Join and the calls of
  * `ringpostctl doctor` and `status`. Every other call fails with UNAVAILABLE and the reason for the
- * wait. All functions run on the thread of the loop.
+ * wait. The reason names the peers, so a stranger learns only that the node waits.
+ * All functions run on the thread of the loop.
  */
 
 #include <base/loop/loop.h>

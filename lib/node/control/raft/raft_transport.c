@@ -12,6 +12,7 @@
 
 #include <stdio.h>
 
+#include <api/auth/audit.h>
 #include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <cluster/raft/raft.h>
@@ -253,21 +254,31 @@ struct join {
 	struct control_raft_transport *t;
 	struct rp_grpc_call *call; /* NULL once the caller has gone */
 	struct rp_join_call question;
+	char actor[RP_AUDIT_ACTOR_BYTES];
 };
 
-/* Returns NULL, or the reason why a node may not add itself to the cluster. */
-static const char *join_refusal(
+/* Returns NULL, or the reason why a request does not prove the secret of a cluster that has one. */
+static const char *join_secret_fault(
 	struct control_raft_transport *t, const struct rp_join_request *request, struct rp_span mac)
 {
-	struct rp_conf_endpoint e;
-
 	if (!control_secret(t->secrets).data)
-		return "the cluster has no secret, so a node cannot add itself; run `etcdctl member add` with the node's peer URL, or set links.secret_file on all nodes";
+		return NULL;
 	if (mac.length == 0)
 		return "the new node has no secret; set links.secret_file to the cluster's secret, and restart the node";
 	if (!raft_join_is_signed(request, mac, control_secret(t->secrets)) &&
 		!raft_join_is_signed(request, mac, control_secret_previous(t->secrets)))
 		return "the new node has another secret; set links.secret_file to the cluster's secret, and restart the node";
+	return NULL;
+}
+
+/* Returns NULL, or the reason why a node may not add itself to the cluster. */
+static const char *join_refusal(
+	struct control_raft_transport *t, const struct rp_join_request *request)
+{
+	struct rp_conf_endpoint e;
+
+	if (!control_secret(t->secrets).data)
+		return "the cluster has no secret, so a node cannot add itself; run `etcdctl member add` with the node's peer URL, or set links.secret_file on all nodes";
 	if (rp_conf_member_endpoint(request->self.urls, &e) != 0)
 		return "the peer URL of the new node is invalid; correct initial_cluster";
 	return control_auth_dial_refusal(t->auth, &e);
@@ -277,6 +288,10 @@ static void on_join_answered(struct rp_join_call *question, const struct rp_join
 {
 	struct join *j = RP_CONTAINER_OF(question, struct join, question);
 
+	/* A proposal that has timed out may still take effect, so the outcome does not matter. */
+	if (question->is_proposed)
+		rp_audit(j->actor, "add itself as the member \"%s\" with the peer URL %s",
+			question->request.self.name, question->request.self.urls);
 	if (j->call)
 		raft_join_reply(j->call, answer);
 	j->t->join_count--;
@@ -284,12 +299,23 @@ static void on_join_answered(struct rp_join_call *question, const struct rp_join
 	free(j);
 }
 
-/* Anybody may ask, because founders need no secret. Only a signed request can add a member. */
+static void join_refuse(
+	struct control_raft_transport *t, struct rp_grpc_call *call, const char *reason)
+{
+	struct rp_join_answer answer = {RP_JOIN_REFUSED};
+
+	memcpy(answer.cluster, t->env->config.cluster_uuid, RP_UUID_BYTES);
+	snprintf(answer.reason, sizeof(answer.reason), "%s", reason);
+	raft_join_reply(call, &answer);
+}
+
+/* A caller that lacks the cluster's secret learns nothing about the members or the token. */
 static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct control_raft_transport *t = ctx;
 	struct rp_join_request request;
 	struct rp_span mac;
+	const char *fault;
 	struct join *j;
 
 	if (raft_join_is_old((struct rp_span){data, length})) {
@@ -304,13 +330,20 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 			"the request is malformed or was not sent to a peer URL, or too many are open");
 		return;
 	}
+	fault = join_secret_fault(t, &request, mac);
+	if (fault) {
+		join_refuse(t, call, fault);
+		return;
+	}
 	j = rp_zalloc(sizeof(*j));
+	snprintf(j->actor, sizeof(j->actor), "a new node at %s",
+		rp_http_conn_peer(rp_grpc_call_conn(call)));
 	j->t = t;
 	j->call = call;
 	j->question = (struct rp_join_call){.raft = control_raft_core(t->member),
 		.request = request,
 		.token = raft_join_token(t->env->conf),
-		.refusal = join_refusal(t, &request, mac),
+		.refusal = join_refusal(t, &request),
 		.done = on_join_answered};
 	memcpy(j->question.cluster, t->env->config.cluster_uuid, RP_UUID_BYTES);
 	t->join_count++;

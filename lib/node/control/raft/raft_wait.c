@@ -2,7 +2,8 @@
 
 /*
  * Asks the peers of a new node until cluster/raft/join.h has a decision. The wait precedes the
- * start of EAL and of the control thread's components, and therefore has an event loop of its own.
+ * start of the shards and of the control thread's components, and therefore has an event loop of
+ * its own.
  */
 
 #include <errno.h>
