@@ -72,7 +72,8 @@ static void on_errors(void *ctx, uint32_t events)
 		pipe_close(&p->errors_fd, &p->errors_watch);
 	if (added <= 0)
 		return;
-	fwrite(text + length, 1, (size_t)added, stderr);
+	/* The stream stderr would mark the command's lines as warnings for the journal. */
+	(void)!write(STDERR_FILENO, text + length, (size_t)added);
 	length += (size_t)added;
 	start = length > CHILD_TAIL_BYTES ? length - CHILD_TAIL_BYTES : 0;
 	for (size_t i = start; i < length; i++)
@@ -98,7 +99,7 @@ static void execute(char *const *argv, const char *const *variables, const int f
 	for (; *variables; variables += 2)
 		setenv(variables[0], variables[1], 1);
 	execvp(argv[0], argv);
-	fprintf(stderr, "ringpostctl: cannot run %s: %s\n", argv[0], strerror(errno));
+	dprintf(STDERR_FILENO, "ringpostctl: cannot run %s: %s\n", argv[0], strerror(errno));
 	_exit(CHILD_NOT_FOUND);
 }
 

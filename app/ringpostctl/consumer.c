@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/journald.h>
 
 #include "consumer.h"
 
@@ -48,7 +49,8 @@ static void on_watch_message(
 		x->state = CONSUMER_WATCHING;
 		x->resume_revision = RP_MAX(x->resume_revision, (int64_t)1);
 		if (x->outage_reported)
-			fprintf(stderr, "ringpostctl: reconnected to %s\n", x->client->endpoint);
+			fprintf(stderr, "%sringpostctl: reconnected to %s\n",
+				rp_journald_prefix(stderr, RP_LOG_INFO), x->client->endpoint);
 		x->outage_reported = false;
 		x->client->outage = (struct outage){0};
 	} else if (r->header) {

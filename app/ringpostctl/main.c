@@ -13,6 +13,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/journald.h>
+
 #include "cluster.h"
 #include "commands.h"
 #include "definition.h"
@@ -123,8 +125,10 @@ static void print_help(const struct options *o)
 int main(int argc, char **argv)
 {
 	struct options o;
-	int rc = options_parse(&o, argc, argv);
+	int rc;
 
+	rp_journald_set_default(RP_LOG_WARNING);
+	rc = options_parse(&o, argc, argv);
 	/* The event loop or a socket must not take the number of a closed standard stream. */
 	for (int fd = 0; fd < 3; fd++)
 		if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDONLY) < 0)

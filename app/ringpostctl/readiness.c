@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <base/util/journald.h>
 #include <base/util/span.h>
 #include <model/json.h>
 
@@ -38,7 +39,8 @@ static void set_slots(struct readiness *r, uint32_t slots, const char *cause)
 	if (is_news && slots == 0)
 		fprintf(stderr, "ringpostctl: the worker is not ready: --ready: %s\n", cause);
 	else if (is_news)
-		fprintf(stderr, "ringpostctl: the worker is ready; slots: %u\n", slots);
+		fprintf(stderr, "%sringpostctl: the worker is ready; slots: %u\n",
+			rp_journald_prefix(stderr, RP_LOG_INFO), slots);
 }
 
 static void on_success(struct readiness *r)

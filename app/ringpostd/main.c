@@ -13,6 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <base/util/journald.h>
 #include <base/util/log.h>
 #include <node/conf/conf.h>
 #include <node/embed/node.h>
@@ -28,6 +29,7 @@ static _Atomic enum rp_conf_log_format log_format;
 /* Writes one log line to standard error, as text or as a JSON object. */
 static void log_sink(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
+	const char *priority = rp_journald_prefix(stderr, level);
 	struct timespec ts;
 	struct tm tm;
 	char when[40];
@@ -36,11 +38,12 @@ static void log_sink(enum rp_log_component component, enum rp_log_level level, c
 	gmtime_r(&ts.tv_sec, &tm);
 	strftime(when, sizeof(when), "%Y-%m-%dT%H:%M:%S", &tm);
 	if (log_format == RP_CONF_LOG_FORMAT_TEXT) {
-		fprintf(stderr, "%s.%06ldZ [%s] %s: %s\n", when, ts.tv_nsec / 1000,
+		fprintf(stderr, "%s%s.%06ldZ [%s] %s: %s\n", priority, when, ts.tv_nsec / 1000,
 			rp_log_component_name(component), rp_log_level_name(level), text);
 		return;
 	}
 	flockfile(stderr);
+	fputs(priority, stderr);
 	fprintf(stderr, "{\"ts\":\"%s.%06ldZ\",\"component\":\"%s\",\"level\":\"%s\",\"msg\":\"",
 		when, ts.tv_nsec / 1000, rp_log_component_name(component),
 		rp_log_level_name(level));
@@ -112,6 +115,8 @@ static void print_messages(const struct rp_conf_report *report, unsigned first)
 	for (unsigned i = first; i < report->count; i++) {
 		const struct rp_conf_message *m = &report->messages[i];
 
+		if (m->severity == RP_CONF_WARNING)
+			fputs(rp_journald_prefix(stderr, RP_LOG_WARNING), stderr);
 		fprintf(stderr, "ringpostd: %s%s%s%s\n",
 			m->severity == RP_CONF_WARNING ? "warning: " : "", m->path,
 			m->path[0] ? ": " : "", m->text);
@@ -180,6 +185,7 @@ int main(int argc, char **argv)
 	struct rp_conf conf;
 	int exit_code;
 
+	rp_journald_set_default(RP_LOG_ERROR);
 	rp_conf_load(argc, argv, &conf, &report);
 	rp_conf_check_environment(environ, &report);
 	rp_conf_report_print(&report, stderr);

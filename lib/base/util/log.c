@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <base/util/escape.h>
+#include <base/util/journald.h>
 #include <base/util/log.h>
 
 /* The control thread writes the levels at startup and on reload. All threads read them. */
@@ -29,7 +30,8 @@ static const char *const level_names[] = {"critical", "error", "warning", "info"
 
 static void stderr_sink(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
-	fprintf(stderr, "[%s] %s: %s\n", component_names[component], level_names[level], text);
+	fprintf(stderr, "%s[%s] %s: %s\n", rp_journald_prefix(stderr, level),
+		component_names[component], level_names[level], text);
 }
 
 static _Atomic(rp_log_sink_fn) current_sink = stderr_sink;

@@ -47,7 +47,7 @@ int port_fail(char *error, size_t error_size, int code, const char *format, ...)
 
 static enum rp_log_level level_of(uint32_t rte_level)
 {
-	if (rte_level <= RTE_LOG_ERR)
+	if (rte_level <= RTE_LOG_WARNING)
 		return RP_LOG_WARNING;
 	if (rte_level <= RTE_LOG_NOTICE)
 		return RP_LOG_INFO;

@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/journald.h>
+
 /* Messages beyond this number are counted but not stored. */
 #define MESSAGES_MAX 1000
 
@@ -97,6 +99,8 @@ void rp_conf_report_print(const struct rp_conf_report *r, FILE *out)
 		char line[6144];
 
 		rp_conf_message_format(&r->messages[i], line, sizeof(line));
+		if (r->messages[i].severity == RP_CONF_WARNING)
+			fputs(rp_journald_prefix(out, RP_LOG_WARNING), out);
 		fprintf(out, "%s\n", line);
 	}
 	if (r->errors + r->warnings > r->count)

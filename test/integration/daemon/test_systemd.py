@@ -4,15 +4,19 @@ import contextlib
 import ctypes
 import os
 import pathlib
+import re
 import signal
 import socket
 
 import pytest
 
+from harness import build
 from harness.cluster import Cluster
-from harness.common import WAIT_S, skip, wait_until
+from harness.common import WAIT_S, run, skip, wait_until
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WALL = 17, 0x4206, 0x4207, 0x40000000
+# Runs a command as systemd does when standard error leads to the journal.
+AS_SERVICE = ["sh", "-c", 'JOURNAL_STREAM=$(stat -Lc %d:%i /proc/$$/fd/2) exec "$@"', "sh"]
 
 
 class Manager:
@@ -111,3 +115,24 @@ def test_notifications(enter, tmp_path):
     assert "no-such-user" in manager.state()["STATUS"]
     node.process.wait(WAIT_S)
     assert node.stop() == 13
+
+
+@pytest.mark.parametrize("log_format", ["text", "json"])
+def test_journal_priorities(start, log_format):
+    """Each line for the journal has the priority of its level. A node that only inherits the variable adds none."""
+    c = Cluster(config={"log_format": log_format})
+    service, redirected = c.nodes
+    service.launcher = AS_SERVICE
+    redirected.launcher = ["env", "JOURNAL_STREAM=1:1"]
+    start(c)
+    redirected.kill()
+    service.wait_log("lost the connection")
+    service.kill()
+    found = {(line[:3], re.search("error|warning|info", line)[0]) for line in service.log_text().splitlines()}
+    assert found - {("<3>", "error")} == {("<4>", "warning"), ("<6>", "info")}
+    assert not re.search("^<", redirected.log_text(), re.M)
+
+
+def test_journal_priorities_outside_the_log():
+    assert run(*AS_SERVICE, build.program("ringpostd"), "--no-such-flag", status=2).stderr.startswith("<3>")
+    assert run(*AS_SERVICE, build.program("ringpostctl"), "work", status=2).stderr.startswith("<4>ringpostctl: ")
