@@ -339,7 +339,7 @@ static enum rp_qstatus check_new_job(
 	/* The job needs capabilities, and must not wait for a worker that has them. */
 	if (pools_accept(s, job, &fields.meta, (struct rp_span){0}))
 		return RP_Q_OK;
-	return has_worker ? RP_Q_INCAPABLE : RP_Q_NO_CONSUMER;
+	return RP_Q_INCAPABLE;
 }
 
 /* Returns true if a message has only allowed flags. check_new_job() checks a job's fields. */
