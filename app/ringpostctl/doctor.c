@@ -154,7 +154,7 @@ static void options_compare(json_t *findings, const struct member *m, json_t *ow
 		if (own_has ? !differs(own, expected, path) : !differs(expected, own, path))
 			continue;
 		report(findings, m, "warning", "config_differs",
-			"give the option the same value on every node, and run `ringpostctl --node NODE reload`",
+			"give the option the same value on every node, and run `ringpostctl --node NODE reload`, which says whether the change needs a restart",
 			"%s is %s on this node, but %s on node %s", path, option_text(own, path),
 			option_text(expected, path), MEMBER_NAME(first));
 		if (++count == DIFFERENCES_MAX)
@@ -256,20 +256,23 @@ static bool answers_directly(const struct cluster *cluster, const struct member 
 	return probe_endpoint(c->loop, &endpoint) != PROBE_NO_ANSWER;
 }
 
-/* Reports a member that has not answered. Only a client can tell a partition from a dead node. */
+/*
+ * Reports a member that has not answered. Only a client can tell a partition from a dead node. How
+ * to give up a member depends on the cluster's state, so the condition peer_unreachable says that.
+ */
 static void report_silence(json_t *findings, const struct cluster *cluster, const struct member *m)
 {
 	bool is_cut_off = !m->view->self && !m->view->connected && answers_directly(cluster, m);
 
 	if (is_cut_off)
 		report(findings, m, "error", "cut_off",
-			"check the network and the firewalls between the nodes' peer URLs, in both directions",
+			"check the network and the firewalls between the nodes' peer URLs, in both directions, and that the nodes have the same secret and CA",
 			"the node runs and answers at %s, but node %s cannot connect to it at %s",
 			m->view->client_url, NODE_TEXT(cluster->nodes->node), m->view->address);
 	else
 		report(findings, m, "error", "no_answer",
-			"start the node, check the network, or remove the member with `ringpostctl member remove`",
-			"%s", m->error);
+			"start the node, restart the node if it hangs, or repair the network", "%s",
+			m->error);
 }
 
 static void cluster_check(json_t *findings, struct cluster *cluster, const struct options *o)

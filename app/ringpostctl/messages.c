@@ -176,7 +176,7 @@ int consumer_remove(struct client *c, const struct options *o)
 	deleted = key_delete(c, bytes_of(key));
 	if (deleted == 0)
 		fprintf(stderr,
-			"ringpostctl: queue \"%s\" has no consumer %s; see ringpostctl consumers\n",
+			"ringpostctl: queue \"%s\" has no consumer %s with a consumer key; see ringpostctl consumers, and stop a NATS client instead of removing it\n",
 			ESCAPED(o->argv[0]), o->argv[1]);
 	else if (deleted > 0)
 		puts("consumer removed; its unacked messages return to the queue");

@@ -261,7 +261,7 @@ void rp_join_explain(const struct rp_join *j, uint64_t now_ns, char text[RP_JOIN
 			refuser->name, refuser->answer.reason);
 	else if (leaderless)
 		text_add(text,
-			"peer %.128s belongs to a cluster that has no leader; start a majority of that cluster's members",
+			"peer %.128s belongs to a cluster that has no leader; start a majority of that cluster's members, or if they are lost for good, see `ringpostctl force-new-cluster --help`",
 			leaderless->name);
 	else if (old)
 		text_add(text,

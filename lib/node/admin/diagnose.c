@@ -21,6 +21,7 @@
 #include <base/util/node_name.h>
 #include <base/util/size.h>
 #include <catalog/catalog.h>
+#include <cluster/raft/raft.h>
 #include <model/key.h>
 #include <model/restore_key.h>
 #include <node/admin/admin_priv.h>
@@ -74,6 +75,17 @@ __attribute__((format(printf, 4, 5))) static struct finding *report(
 
 #define REMEDY(x, ...) snprintf((x)->remedy, sizeof((x)->remedy), __VA_ARGS__)
 
+__attribute__((format(printf, 2, 3))) static void remedy_append(
+	struct finding *x, const char *format, ...)
+{
+	size_t length = strlen(x->remedy);
+	va_list args;
+
+	va_start(args, format);
+	vsnprintf(x->remedy + length, sizeof(x->remedy) - length, format, args);
+	va_end(args);
+}
+
 /* ---- the node ---- */
 
 /* Returns true for a condition in which some queues serve nobody, although the node stays ready. */
@@ -95,7 +107,8 @@ static void check_conditions(struct rp_admin *admin, struct findings *all)
 
 		REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
 	}
-	if (admin_node_state(admin).draining) {
+	/* The drain of a node that is stopping ends by itself, and cannot be undone. */
+	if (admin_node_state(admin).draining && !admin_node_state(admin).stopping) {
 		struct finding *x = report(all, false, "draining",
 			"the node is draining, so it takes no queues and no consumers");
 
@@ -124,6 +137,38 @@ static const struct rp_kv *store_of(struct rp_admin *admin)
 	return admin->config.keys ? admin->config.keys : rp_broker_kv(admin->broker);
 }
 
+/* Returns the beginning of a remedy that writes keys, which is impossible without a leader. */
+static const char *write_precondition(struct rp_admin *admin)
+{
+	const struct rp_raft_status *raft = admin_node_state(admin).raft;
+
+	return raft && raft->leader == 0 ? "resolve no_leader first; then " : "";
+}
+
+/* The alarm NOSPACE outlasts the shortage that has raised it. */
+static void check_store_usage(struct rp_admin *admin, struct findings *all)
+{
+	const struct rp_kv *store = store_of(admin);
+	bool has_alarm = rp_kv_alarm_active(store, RP_KV_ALARM_NOSPACE);
+	uint64_t quota_bytes = rp_kv_quota_bytes(store);
+	struct rp_kv_stats kv;
+	struct finding *x;
+	uint64_t percent;
+
+	rp_kv_stats_get(store, &kv);
+	percent = quota_bytes > 0 ? kv.bytes * 100 / quota_bytes : 0;
+	if (percent < USED_PERCENT && !has_alarm)
+		return;
+	x = report(all, has_alarm || percent >= 100, "store_full",
+		"the node uses %" PRIu64 " %% of quota_backend_bytes%s", percent,
+		has_alarm ? ", and the alarm NOSPACE refuses puts" : "");
+	REMEDY(x,
+		"%sraise quota_backend_bytes on all nodes, or delete keys and run `etcdctl compact "
+		"REVISION` with the revision from `ringpostctl status`%s",
+		write_precondition(admin),
+		has_alarm ? "; once there is space, run `etcdctl alarm disarm`" : "");
+}
+
 /* The store uses the Raft leader's quota, but the memory budgets assume this node's quota. */
 static void check_store_quota(struct rp_admin *admin, struct findings *all)
 {
@@ -146,11 +191,8 @@ static void check_resources(struct rp_admin *admin, struct findings *all)
 {
 	struct rp_grpc_server_stats server = rp_grpc_server_stats(admin->config.server);
 	const struct rp_conf *conf = admin->conf;
-	struct rp_kv_stats kv;
 
-	rp_kv_stats_get(store_of(admin), &kv);
-	check_usage(all, "store_full", "quota_backend_bytes", kv.bytes, conf->quota_backend_bytes,
-		"delete keys and run `etcdctl compact`");
+	check_store_usage(admin, all);
 	check_store_quota(admin, all);
 	check_usage(all, "client_memory_low", "limits.client_memory_bytes",
 		server.client_memory_bytes, conf->limits.client_memory_bytes,
@@ -170,8 +212,10 @@ static void check_restore(struct rp_admin *admin, struct findings *all)
 	x = report(all, false, "restore_unfinished",
 		"the restore of a backup has not ended, so messages and users may be missing, auth may "
 		"be off, and no automatic rebalance starts");
-	REMEDY(x, "if `ringpostctl restore` is not running, run the same command again, or give up "
-		  "the rest of the backup with `etcdctl del " RP_RESTORE_KEY "`");
+	REMEDY(x,
+		"%srepeat `ringpostctl restore` with the same file unless it is running, or give up "
+		"the rest of the backup with `etcdctl del " RP_RESTORE_KEY "`",
+		write_precondition(admin));
 }
 
 static void check_definitions(struct rp_admin *admin, struct findings *all)
@@ -189,7 +233,8 @@ static void check_definitions(struct rp_admin *admin, struct findings *all)
 		x = report(all, false, "setting_ignored", "%s",
 			rp_definition_describe_ignored(d, text));
 		REMEDY(x,
-			"upgrade the node, or write the key's value without those settings with `etcdctl put`");
+			"%supgrade the node, or write the key's value without those settings with `etcdctl put`",
+			write_precondition(admin));
 		path = d->key.path;
 	}
 }
@@ -271,6 +316,60 @@ static void check_racks(struct rp_admin *admin, struct findings *all)
 		"start or add nodes in further racks, lower `copies`, or correct the option rack");
 }
 
+static bool waits_for(const struct rp_queue_info *q, const char *cause)
+{
+	return q->waits_for && strcmp(q->waits_for, cause) == 0;
+}
+
+/* Begins a remedy with what makes a queue deliver faster. More consumers do not always help. */
+static void advise_delivery(struct finding *x, const struct rp_engine_view_row *row)
+{
+	const struct rp_queue_info *q = &row->queue;
+	const char *noun = q->has_jobs || rp_queue_has_tasks(q) ? "worker" : "consumer";
+	const char *word = shell_word(row->name);
+
+	if (q->paused)
+		REMEDY(x, "end the pause with `ringpostctl queue resume %s`", word);
+	else if (q->parked > q->depth / 2)
+		REMEDY(x, "requeue the parked messages with `ringpostctl parked requeue %s`", word);
+	else if (q->delayed > q->depth / 2)
+		REMEDY(x, "use shorter delays");
+	else if (waits_for(q, "rate limit"))
+		REMEDY(x, "raise rate_limit");
+	else if (waits_for(q, "group limit"))
+		REMEDY(x, "raise group_limit");
+	else if (waits_for(q, "space for outcome"))
+		REMEDY(x, "make space for the outcomes of tasks");
+	else if (q->unmatched && q->consumers_local + q->consumers_remote > 0)
+		REMEDY(x, "start a %s with a suitable filter and capabilities", noun);
+	else
+		REMEDY(x, "add %ss", noun);
+}
+
+/* Writes the remedy for a failure code. No worker has seen a job that the queue has given up. */
+static void advise_failure(
+	struct finding *x, const struct rp_engine_view_row *row, const char *code)
+{
+	if (strcmp(code, "DEADLINE_EXCEEDED") == 0) {
+		advise_delivery(x, row);
+		remedy_append(x, ", or give the jobs a longer deadline");
+	} else if (strcmp(code, "OVERLOADED") == 0) {
+		advise_delivery(x, row);
+		remedy_append(x,
+			", submit fewer jobs, or raise the limit that a failed job's error "
+			"names, such as its deadline or wait_max_ms");
+	} else if (strcmp(code, "TOO_LARGE") == 0) {
+		REMEDY(x,
+			"send smaller chunks, or raise the jobs' max_bytes or limits.message_bytes");
+	} else if (strcmp(code, "WORKER_LOST") == 0) {
+		REMEDY(x,
+			"find out why the workers crash or lose their connections or their nodes");
+	} else {
+		REMEDY(x,
+			"look for the cause in a failed job's error and in the logs of the workers");
+	}
+}
+
 static struct finding *report_failing(struct findings *all, const struct rp_engine_view_row *row)
 {
 	const struct rp_queue_recent *recent = &row->queue.recent;
@@ -281,10 +380,8 @@ static struct finding *report_failing(struct findings *all, const struct rp_engi
 		recent->failed, recent->ended, ESCAPED(row->name), RP_QUEUE_RECENT_MINUTES,
 		ESCAPED(code));
 
-	REMEDY(x, "%s; `ringpostctl queue show %s` counts the jobs with each code",
-		strcmp(code, "DEADLINE_EXCEEDED") == 0
-			? "add workers, or give the jobs a longer deadline"
-			: "look for the cause in the logs of the workers",
+	advise_failure(x, row, code);
+	remedy_append(x, "; `ringpostctl queue show %s` counts the jobs with each code",
 		shell_word(row->name));
 	return x;
 }
@@ -354,16 +451,24 @@ static struct finding *report_full(
 		by_bytes ? q->bytes_max : q->depth_max, by_bytes ? "bytes" : "messages",
 		kept > backlog ? ", mostly the kept outcomes of tasks" : "");
 
-	if (kept > backlog)
+	if (kept > backlog) {
 		REMEDY(x,
 			"submit tasks with a shorter keep, raise depth_max or bytes_max in the queue's "
 			"definition, or remove the outcomes with `ringpostctl queue purge %s --outcomes`",
 			shell_word(row->name));
-	else
+	} else if (q->unacked > q->depth / 2) {
+		/* Neither a purge nor a further consumer takes a message that is in flight. */
 		REMEDY(x,
-			"add consumers, raise depth_max or bytes_max in the queue's definition, or remove "
+			"raise depth_max or bytes_max in the queue's definition, or make the consumers "
+			"ack sooner; `ringpostctl consumers %s -x` shows who has the unacked messages",
+			shell_word(row->name));
+	} else {
+		advise_delivery(x, row);
+		remedy_append(x,
+			", raise depth_max or bytes_max in the queue's definition, or remove "
 			"messages with `ringpostctl queue purge %s`",
 			shell_word(row->name));
+	}
 	return x;
 }
 
@@ -413,8 +518,8 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			" s",
 			name, (uint64_t)(q->ready_oldest_ns / RP_NS_PER_S));
 		REMEDY(x,
-			"start a consumer, or remove the messages with `ringpostctl queue purge %s`",
-			word);
+			"start a consumer%s, or remove the messages with `ringpostctl queue purge %s`",
+			q->paused ? " and resume the paused queue" : "", word);
 	}
 	x->f.queue = row->row.name;
 }
@@ -424,17 +529,34 @@ struct suspect {
 	struct rp_ranking_row *row;
 	const struct rp_queue_consumer_info *info;
 	const char *queue_word; /**< See shell_word(). */
+	bool has_record; /**< `consumer remove` deletes the record, which a NATS client lacks. */
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 	/** Such as `gpu3:4711 (UUID) of queue "llm", on node n2,`. */
 	char title[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX) + 256];
 };
 
-static void suspect_init(struct suspect *who, struct rp_ranking_row *row)
+static bool consumer_has_record(struct rp_admin *admin, const struct rp_engine_view_row *row)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length =
+		rp_route_key_consumer(rp_span_of(row->name), row->consumer.uuid, key, sizeof(key));
+	struct rp_kv_record record;
+
+	if (length < 0)
+		return false;
+	if (!rp_kv_record_get(
+		    rp_broker_kv(admin->broker), (struct rp_span){key, (size_t)length}, &record))
+		return false;
+	return !record.deleted;
+}
+
+static void suspect_init(struct suspect *who, struct rp_admin *admin, struct rp_ranking_row *row)
 {
 	const struct rp_queue_consumer_info *c = &row->row.consumer;
 	bool has_label = c->label[0] != '\0';
 
 	*who = (struct suspect){.row = row, .info = c, .queue_word = shell_word(row->row.name)};
+	who->has_record = consumer_has_record(admin, &row->row);
 	rp_uuid_format(c->uuid, who->uuid);
 	snprintf(who->title, sizeof(who->title), "%s%s%s%s of queue \"%s\", on node %s,", c->label,
 		has_label ? " (" : "", who->uuid, has_label ? ")" : "", ESCAPED(row->row.name),
@@ -519,10 +641,17 @@ static struct finding *report_stuck(struct findings *all, const struct suspect *
 		"%" PRIu64 " s; it has %u unacked",
 		who->title, (uint64_t)(who->info->silent_ns / RP_NS_PER_S), who->info->unacked);
 
-	REMEDY(x,
-		"restart the client, or return its messages to the queue with `ringpostctl consumer "
-		"remove %s %s`",
-		who->queue_word, who->uuid);
+	if (who->has_record)
+		REMEDY(x,
+			"restart the client, or return its messages to the queue with `ringpostctl consumer "
+			"remove %s %s`",
+			who->queue_word, who->uuid);
+	else
+		REMEDY(x,
+			"find the client with `ringpostctl consumers %s -x`, and restart the client; "
+			"the queue's ack_timeout_ms, or a JetStream consumer's ack_wait, returns such "
+			"messages by itself",
+			who->queue_word);
 	return x;
 }
 
@@ -545,12 +674,13 @@ static struct finding *report_ailment(
 	return NULL;
 }
 
-static void report_consumer(struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)
+static void report_consumer(
+	struct rp_admin *admin, struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)
 {
 	struct suspect who;
 	struct finding *x;
 
-	suspect_init(&who, row);
+	suspect_init(&who, admin, row);
 	if (who.info->recalls >= RP_RANKING_RECALLS)
 		report_recalled(all, &who);
 	x = report_ailment(all, &who, stuck_ns);
@@ -576,7 +706,7 @@ static void diagnose_reply(
 	for (uint32_t i = 0; i < queues->count; i++)
 		report_queue(all, queues->sorted[i]);
 	for (uint32_t i = 0; i < consumers->count; i++)
-		report_consumer(all, consumers->sorted[i], consumers->query.stuck_ns);
+		report_consumer(admin, all, consumers->sorted[i], consumers->query.stuck_ns);
 	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */
 	check_conditions(admin, all);
 	r.node = admin->config.self.node;

@@ -49,7 +49,7 @@ struct fault {
 	enum fault_state state;
 	bool seen; /**< the current check has found the fault */
 	uint64_t since_ns;
-	char message[480];
+	char message[800];
 };
 
 /*
@@ -296,6 +296,24 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 				: "messages cannot reach it");
 }
 
+/* Returns true if this node can commit no change of the members or of the durable queues. */
+static bool lacks_leader(const struct control_health *h)
+{
+	return h->raft->kv && h->raft->status->leader == 0;
+}
+
+/* Returns the end of the remedy for an unreachable peer, which says how to give up that peer. */
+static const char *lost_peer_remedy(const struct control_health *h)
+{
+	if (!h->raft->kv)
+		return "remove its URL from initial_advertise_peer_urls on every node, and run "
+		       "`ringpostctl reload` there";
+	if (lacks_leader(h))
+		return "resolve no_leader first";
+	return "run `ringpostctl member remove NAME` or `ringpostctl member replace NAME`, with "
+	       "--user root if auth is on";
+}
+
 /*
  * Reports why a peer is not connected. `alias` means that the address leads to a node that is known
  * under another address.
@@ -305,19 +323,21 @@ static void check_disconnected(
 {
 	if (p->dial_result == CONTROL_DIAL_OWN_ID)
 		report(h, CONTROL_CONDITION_duplicate_node_id, p->id,
-			"the node at %.200s has the same node id as this node; give each node its "
-			"own UUID in the option node",
-			p->address);
+			"the node at %.200s has the same node id as this node; %s", p->address,
+			h->raft->kv ? "stop the node whose data_dir is a copy of the other's"
+				    : "give each node its own UUID in the option node");
 	else if (p->dial_result == CONTROL_DIAL_REJECTED)
 		report(h, CONTROL_CONDITION_peer_rejected, p->id,
-			"cannot join peer %.200s: %s; all nodes need the same cluster and "
-			"links.secret_file, and different node UUIDs",
-			p->address, p->dial_error);
+			"cannot join peer %.200s: %s; all nodes need %s", p->address, p->dial_error,
+			h->raft->kv
+				? "the same links.secret_file, and their own data_dir from the same cluster"
+				: "the same cluster and links.secret_file, and different node UUIDs");
 	else if (!alias)
 		report(h, CONTROL_CONDITION_peer_unreachable, p->id,
-			"peer %.200s is unreachable: %s; start it, check the network, or use "
-			"`ringpostctl member remove` or `member replace` if it is lost for good",
-			p->address, p->dial_error[0] ? p->dial_error : "no response");
+			"peer %.200s is unreachable: %s; start it, check the network and the peer "
+			"certificates, or if it is lost for good, %s",
+			p->address, p->dial_error[0] ? p->dial_error : "no response",
+			lost_peer_remedy(h));
 }
 
 /*
@@ -415,13 +435,19 @@ static void check_durable(struct control_health *h)
 			(uintmax_t)s->messages_missing);
 	if (s->queues_degraded + s->queues_few_copies > 0)
 		report(h, CONTROL_CONDITION_few_copies, 0,
-			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and start the missing nodes",
+			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and start the missing nodes, or %s",
 			(uintmax_t)(s->queues_degraded + s->queues_few_copies),
-			(uintmax_t)s->queues_few_copies);
+			(uintmax_t)s->queues_few_copies,
+			lacks_leader(h)
+				? "resolve no_leader first"
+				: "add members with free space, or lower copies and min_copies with `ringpostctl queue set`");
 	if (s->queues_offline > 0)
 		report(h, CONTROL_CONDITION_queue_offline, 0,
-			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes or run `ringpostctl recover --all --dry-run`",
-			(uintmax_t)s->queues_offline);
+			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes, or %s",
+			(uintmax_t)s->queues_offline,
+			lacks_leader(h)
+				? "resolve no_leader first"
+				: "check the loss with `ringpostctl recover --all --dry-run`, and accept it with `ringpostctl recover --all --accept-loss`");
 }
 
 #define TEXT_BEHIND "this member is behind the Raft leader and refuses clients, because "
@@ -439,7 +465,7 @@ static void check_behind(struct control_health *h)
 	case RP_RAFT_BEHIND_DISK_HUNG:
 		report(h, CONTROL_CONDITION_behind, 0,
 			TEXT_BEHIND
-			"the disk of data_dir %.200s hangs; repair the disk, or replace the member",
+			"the disk of data_dir %.200s hangs; repair the disk, or stop and replace the member",
 			h->env->conf->data_dir);
 		break;
 	case RP_RAFT_BEHIND_LAG:
@@ -450,17 +476,33 @@ static void check_behind(struct control_health *h)
 	}
 }
 
+/* Returns the remedy for a member without a leader. */
+static const char *no_leader_remedy(struct control_health *h)
+{
+	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
+	struct rp_repl_peer_info info;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		if (rp_repl_peer_get(repl, i, &info) && !info.self && !info.connected)
+			return "start or reconnect a majority of the members, or if a majority is lost "
+			       "for good and stays off, run `ringpostctl force-new-cluster SURVIVOR... "
+			       "--accept-loss` with the names of all running members";
+	}
+	return "no member is missing, so check the members' disks, and the network between the "
+	       "members in both directions";
+}
+
 static void check_raft(struct control_health *h)
 {
 	const struct control_raft_view *r = h->raft;
 
 	if (r->kv)
 		check_behind(h);
-	if (r->kv && r->status->leader == 0)
+	if (lacks_leader(h))
 		report(h, CONTROL_CONDITION_no_leader, 0,
 			"this member knows no Raft leader, so writes and linearizable reads of keys fail, "
-			"and queues keep their last definitions; "
-			"start or reconnect a majority of the members");
+			"and queues keep their last definitions; %s",
+			no_leader_remedy(h));
 	if (r->kv && (r->status->disk_full || r->snapshot_failed))
 		report(h, CONTROL_CONDITION_disk_full, 0,
 			"the disk of data_dir %.200s is full; free space there",
@@ -480,7 +522,8 @@ static void check_memory(struct control_health *h)
 			"messages use %" PRIu64 " of %" PRIu64
 			" MiB, and large queues refuse puts at "
 			"seven eighths of that limit; find the deep queues with `ringpostctl queues`, "
-			"and add consumers, purge the queues or raise limits.queue_memory_bytes",
+			"and add consumers, purge the queues (with --outcomes for finished tasks), or "
+			"raise limits.queue_memory_bytes and restart the node",
 			memory->used_bytes >> 20, memory->limit_bytes >> 20);
 }
 
