@@ -177,7 +177,7 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_ro
 int consumers(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"QUEUE", "NAME", "NODE", "STATE", "PREFETCH", "UNACKED",
-		"BUSY", "MEAN RUN", "LONGEST RUN", "FAILURES", "OLDEST UNACKED", "CONSUMER",
+		"REVOKED", "MEAN RUN", "LONGEST RUN", "FAILURES", "OLDEST UNACKED", "CONSUMER",
 		"CLIENT", "USER", "MATCH", NULL};
 	static const struct list l = {
 		.kind = LISTING_CONSUMERS,

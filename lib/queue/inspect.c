@@ -395,6 +395,7 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 		.local_inboxes = qs->local_inbox_count,
 		.consumers = qs->consumer_count,
 		.subscriptions = qs->handles.count,
+		.inbox_subscriptions = qs->inbox_handle_count,
 		.pending = qs->pending_count,
 		.transfers = qs->transfers.count,
 		.messages = qs->message_count,

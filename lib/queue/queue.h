@@ -592,6 +592,8 @@ struct rp_queues_totals {
 	uint32_t local_inboxes; /**< The inboxes among `local_queues`. */
 	uint32_t pending;	/**< The commands that wait for a result. */
 	uint32_t transfers;	/**< The transfers and merges in progress from this shard. */
+	/** The requesters among `subscriptions`, which read their inboxes. */
+	uint32_t inbox_subscriptions;
 	uint64_t messages; /**< The stored messages, including those of transfers and merges. */
 	uint64_t unacked;  /**< The messages among those that a consumer has. */
 	uint64_t bytes;	   /**< The encoded size of the messages in the logs. */

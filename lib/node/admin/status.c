@@ -34,6 +34,7 @@ static void status_peers(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 	}
 }
 
+/* Like the lists, the dispatched queues and the consumers leave out the inboxes of requesters. */
 static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
@@ -41,10 +42,10 @@ static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 
 		r->links_up += snap->has_links ? snap->links_up : 0;
 		r->queues += snap->queue.queues;
-		r->dispatched += snap->queue.local_queues;
+		r->dispatched += snap->queue.local_queues - snap->queue.local_inboxes;
 		r->messages += (uint32_t)snap->queue.messages;
 		r->message_bytes += snap->queue.bytes;
-		r->consumers += snap->queue.subscriptions;
+		r->consumers += snap->queue.subscriptions - snap->queue.inbox_subscriptions;
 		r->unacked += (uint32_t)snap->queue.unacked;
 		r->memory_bytes += snap->queue.memory_bytes;
 		r->memory_limit_bytes = snap->queue.budget.limit_bytes;

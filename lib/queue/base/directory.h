@@ -224,6 +224,7 @@ struct rp_queues {
 	uint32_t last_reset;	       /**< See reset.h. */
 	uint32_t census_count;	       /**< The peers with an open census. */
 	uint32_t local_inbox_count;    /**< The inboxes among `local_count`. */
+	uint32_t inbox_handle_count;   /**< The subscriptions to inboxes among `handles`. */
 	/** The pass of a draining node over `active`. */
 	struct {
 		struct rp_list_walk walk;

@@ -18,6 +18,7 @@ static void check_totals(struct check *c)
 	CHECK_EQUAL(c, counted, qs->message_bytes, found->message_bytes);
 	CHECK_EQUAL(c, counted, qs->unacked_count, found->unacked);
 	CHECK_EQUAL(c, counted, qs->consumer_count, found->consumers);
+	CHECK_EQUAL(c, counted, qs->inbox_handle_count, found->inbox_subscriptions);
 	CHECK_EQUAL(c, counted, qs->affinity_key_count, found->affinity_keys);
 	CHECK_EQUAL(c, counted, qs->replay_bytes, found->replay_bytes);
 	CHECK_EQUAL(c, counted, qs->finished_count, found->finished_replies);

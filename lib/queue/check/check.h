@@ -27,6 +27,7 @@ struct check_totals {
 	uint64_t consumers, attached_consumers, keyed, affinity_keys;
 	uint64_t replay_runs, replay_bytes, finished_replies, owned_calls;
 	uint64_t commands, command_bytes, probes, subscriptions, open_subscriptions;
+	uint64_t inbox_subscriptions;
 	uint64_t awaited_subscriptions, transfers, followers, timers;
 	struct check_workloads workloads;
 };

@@ -95,6 +95,7 @@ static void check_subscription(
 		CHECK(c, check_is_in_map(&c->qs->handles, &sub->by_handle), "%s: the handles",
 			invariant);
 		c->found.open_subscriptions++;
+		c->found.inbox_subscriptions += sub->queue->is_inbox;
 	}
 	if (sub->state != SUBSCRIPTION_CLOSED && sub->drain != DRAIN_EVICTS) {
 		CHECK(c, !rp_list_empty(&sub->awaited), "%s: the awaited clients", invariant);

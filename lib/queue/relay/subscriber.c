@@ -153,6 +153,7 @@ static void handle_remove(struct rp_queues *qs, struct subscription *sub)
 	rp_hmap_remove(&qs->handles, &sub->by_handle);
 	rp_quota_add(quota_of(qs, queue_name(sub->queue)), RP_QUOTA_consumers, -1);
 	sub->queue->roles->open_count--;
+	qs->inbox_handle_count -= sub->queue->is_inbox;
 	if (sub->drain == DRAIN_EVICTS)
 		return;
 	rp_list_unlink(&sub->awaited);
@@ -563,6 +564,7 @@ static struct subscription *subscription_new(
 	rp_hmap_add(&qs->subscriptions, &sub->by_id, id);
 	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
 	q->roles->open_count++;
+	qs->inbox_handle_count += q->is_inbox;
 	if (request->cannot_fail_over) {
 		rp_list_push_back(&qs->awaited.all, &sub->awaited);
 		qs->awaited.count++;

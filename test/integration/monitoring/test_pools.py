@@ -234,16 +234,16 @@ def test_bound(start):
 
 
 def visit(b, site, name, fragment, *texts):
-    """Opens a view at the width of a desktop and of a phone. On the phone, nothing may need a sideways scroll."""
+    """Opens a view at the width of a desktop and of a phone. Nothing may be clipped or need a sideways scroll."""
     b.open(f"http://{site.first.client}/ui#/{fragment}")
     for width in (1280, 360):
         b.resize(width, 900)
         b.wait_text(*texts)
         b.resize(width, min(b.evaluate("document.documentElement.scrollHeight"), 2400))
         b.screenshot(f"pools-{name}-{width}")
-    wide = b.evaluate("[...document.querySelectorAll('html, nav, .scroll, .card, td')]"
-                      ".filter(e => e.scrollWidth > e.clientWidth + 1).map(e => e.textContent)")
-    assert not wide, (name, wide)
+        wide = b.evaluate("[...document.querySelectorAll('html, nav, .scroll, .card, td')]"
+                          ".filter(e => e.scrollWidth > e.clientWidth + 1).map(e => e.textContent)")
+        assert not wide, (name, width, wide)
 
 
 @pytest.mark.long
@@ -252,6 +252,10 @@ def test_browser(enter, start):
     site = Site(start)
     start_pools(site)
     start_waiting(site)
+    long_name = "inference.llama-3-70b-instruct.eu-west-production"
+    site.work(long_name, "--name", "inference-worker-7d9f8b6c5d-x2k4q.gpu.example.com:4711")
+    site.hold(long_name)
+    visit(b, site, "long-name", f"queue?name={long_name}", "unacked")
     visit(b, site, "overview", "", "jobs failing", "pool saturated", "no capable consumer")
     visit(b, site, "queues", "queues", "broken failing", "busy saturated", "healthy active", "stopped paused", "83 %")
     b.click("Failed")

@@ -11,7 +11,10 @@ import pytest
 
 from harness.browser import Browser
 from harness.common import WAIT_S, b64, wait_until
+from harness.durable import dispatcher, fill, wait_state
 from harness.secure_cluster import PASSWORD, SecureCluster
+from integration.durable.clusters import make_cluster
+from integration.nats.job_clients import requester, worker
 
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
            "Quotas")
@@ -109,6 +112,19 @@ def test_many_queues(node):
         return last["messages"] == last["published"] == sum(depths.values()) and last
     at_us = wait_until("the history has the messages", sampled)["at_us"]
     assert all(s["at_us"] > at_us for s in post(connection, "/ui/api/History", {"after_us": at_us})["samples"])
+
+
+def test_totals(start):
+    """The totals agree with the lists, which leave out the inboxes of requesters."""
+    node = start(make_cluster(1, stop={"grace_ms": 0})).nodes[0]
+    r, w = requester(node.nats), worker(node.nats, "q", slots=1)
+    r.command("submit.1.600000.q", "x")
+    w.event()
+    assert node.stat("queue_dispatched") == 2, "the requester has an inbox"
+    status = node.ctl_json("status")
+    assert status["dispatched"] == len(node.ctl_json("queues")["queues"]) == 1
+    assert status["consumers"] == len(node.ctl_json("consumers")["consumers"]) == 1
+    assert status["messages"] == status["unacked"] == 1
 
 # ---- the page in a browser ----
 
@@ -227,3 +243,39 @@ def test_browser(enter, start):
     visit_nodes(c, b)
     assert not b.problems, b.problems
     assert all(url.startswith(c.nodes[0].client + "/") for url in b.urls), b.urls
+
+
+@pytest.mark.long
+def test_charts_after_restart(enter, start):
+    """A node forgets its history when it restarts. The charts must not show its queue as empty in the past."""
+    b = enter(Browser())
+    c = start(make_cluster(3))
+    fill(c.nodes[0], "single", 7)
+    holder = dispatcher(c, "single")
+    page = f"http://{c.others(holder)[0].client}/ui"
+
+    def depths():
+        """Returns the known values of the chart of queued messages, by time."""
+        points = b.evaluate("import('/ui/cluster.js').then(m => m.Cluster.load()).then(c => c.history())")
+        return {p["ms"]: p["messages"] for p in points if "messages" in p}
+
+    def full_times():
+        return {ms for ms, depth in depths().items() if depth == 7}
+
+    b.open(page)
+    wait_until("the chart shows the messages", lambda: len(full_times()) >= 3)
+    before = full_times()
+    c.restart(holder)
+    wait_state(c, "single")
+    restarted_ms = b.evaluate("Date.now()")
+    wait_until("the chart continues", lambda: max(full_times()) > restarted_ms + 4000)
+    assert before <= full_times(), "an open page keeps what it has seen"
+    b.wait_text("Entries behind")
+    b.screenshot("restart")
+    assert b.evaluate("[...document.querySelectorAll('.scroll')].every(e => e.scrollWidth <= e.clientWidth)")
+
+    b.open("about:blank")
+    b.open(page)
+    wait_until("a new page has a chart", full_times)
+    assert not before & depths().keys()
+    assert not b.problems, b.problems

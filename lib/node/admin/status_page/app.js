@@ -14,6 +14,7 @@ const OVERVIEW_QUEUES = 8;
 const OVERVIEW_FINDINGS = 5;
 const DEAD_LETTER_QUEUES_SHOWN = 5;
 const DURABLE_QUEUES_SHOWN = 100;
+const VALUE_CHARS_SHOWN = 60;
 const USAGE_ROWS_SHOWN = 200;
 // The nodes report a delivery without progress as a finding after this time.
 const STUCK_NS = 30e9;
@@ -43,7 +44,12 @@ function charts(points, arrivals) {
 		chart("Wait before delivery", points, [["Mean", "wait_ns", "blue"]], duration, duration, 200e3));
 }
 
-const fillOf = q => q.depth_max ? Math.max(q.messages / q.depth_max, q.bytes / q.bytes_max) : 0;
+// Returns the used share of a queue's limits, towards which the kept outcomes of tasks count.
+function fillOf(q) {
+	const {succeeded = 0, failed = 0, cancelled = 0, kept_bytes = 0} = q.tasks ?? {};
+	const depth = q.messages + succeeded + failed + cancelled;
+	return q.depth_max ? Math.max(depth / q.depth_max, (q.bytes + kept_bytes) / q.bytes_max) : 0;
+}
 
 const keyed = q => q.affinity_hits + q.affinity_misses;
 const failedShare = q => q.recent_failures / q.recent_jobs;
@@ -72,9 +78,9 @@ function queueState(q) {
 // `sort` maps an order to the link in a column's heading.
 function queueTable(cluster, rows, empty, sort = () => null) {
 	return table([
-		["Queue", "clip", q => queueLink(q.name), sort("name")],
+		["Queue", "text", q => queueLink(q.name), sort("name")],
 		["State", "state", queueState],
-		["Dispatcher", "minor", q => cluster.label(q.dispatcher)],
+		["Dispatcher", "text.minor", q => cluster.label(q.dispatcher)],
 		["Of limit", "minor", q => meter(fillOf(q))],
 		["Messages", "number", q => count(q.messages), sort("messages")],
 		["Unacked", "number.minor", q => count(q.in_flight), sort("unacked")],
@@ -89,13 +95,15 @@ function queueTable(cluster, rows, empty, sort = () => null) {
 	], rows, empty);
 }
 
+const revokedHandlers = c => c.busy > 0 &&
+	el("div.amber", {title: "Handlers that still run for jobs that were cancelled or have timed out"}, `+ ${count(c.busy)} revoked`);
+
 const consumerColumns = (cluster, sort = () => null) => [
-	["Consumer", "clip", c => el("span", {title: c.uuid}, c.name || c.uuid)],
-	["Node", "", c => cluster.label(c.node)],
+	["Consumer", "text", c => el("span", {title: c.uuid}, c.name || c.uuid)],
+	["Node", "text", c => cluster.label(c.node)],
 	["State", "", c => pill(c.state)],
-	["Unacked", "number", c => count(c.unacked), sort("unacked")],
+	["Unacked", "number", c => [count(c.unacked), revokedHandlers(c)], sort("unacked")],
 	["Prefetch", "number", c => count(c.prefetch)],
-	["Busy", "number.minor", c => count(c.busy)],
 	["Mean run", "number", c => age(c.run_mean_ns)],
 	["Longest run", "number.minor", c => age(c.run_longest_ns)],
 	["Failures", "number", c => count(c.failures)],
@@ -114,7 +122,7 @@ function quantile(buckets, share) {
 
 // Shows names with their counts, the largest first, and each count's share of `whole`.
 const tallyTable = ([name, unit], list, whole, colour) => table([
-	[name, "clip", t => t.name || el("span.muted", "name still on disk")],
+	[name, "text", t => t.name || el("span.muted", "name still on disk")],
 	[unit, "number", t => count(t.count)],
 	["Share", "number.span", t => [bar(0, t.count / whole, colour(t)), el("span.share", percent(t.count / whole))]],
 ], list.toSorted((a, b) => b.count - a.count), "None so far.");
@@ -138,7 +146,7 @@ function poolCards(q) {
 			tallyTable(["Group", "Ready"], q.largest_groups, q.ready, () => "blue")),
 		...(q.run_times.length > 0 ? jobCards(q) : []),
 	].filter(Boolean);
-	return cards.length > 0 && el("div.charts", cards);
+	return cards.length > 0 && el("div.pools", cards);
 }
 
 const whyWaiting = m => m.waits_for === "delay" ? `delay: ${duration(m.ready_in_ns)} left` : m.waits_for || DASH;
@@ -170,23 +178,23 @@ function messageTable(queue, reply) {
 	// A producer can forge a header, so a member may have any type.
 	const member = (m, name) => ["string", "number"].includes(typeof m.letter?.[name]) ? String(m.letter[name]) : "";
 	const details = rows.some(m => m.letter) ? [
-		["From queue", "clip", m => member(m, "queue") && queueLink(member(m, "queue"))],
-		["Reason", "clip", m => [member(m, "reason") && pill(member(m, "reason"), "red"), " ", member(m, "detail")]],
+		["From queue", "text", m => member(m, "queue") && queueLink(member(m, "queue"))],
+		["Reason", "text", m => [member(m, "reason") && pill(member(m, "reason"), "red"), " ", member(m, "detail")]],
 		["Deliveries", "number", m => member(m, "deliveries")],
 	] : [
 		["State", "", m => pill(m.state)],
 		["Why waiting", "", whyWaiting],
-		...(rows.some(m => m.group) ? [["Group", "clip", m => m.group || DASH]] : []),
+		...(rows.some(m => m.group) ? [["Group", "text", m => m.group || DASH]] : []),
 		["Deliveries", "number", m => count(m.attempt)],
-		["Last reason", "clip", m => m.reason || DASH],
+		["Last reason", "text", m => m.reason || DASH],
 	];
 	return [table([
 		["Message", "mono", m => link(url("trace", {queue, id: m.id}), m.id)],
-		["Key", "clip", m => m.task ? [pill("task", "blue"), " ", m.key] : m.key],
+		["Key", "text", m => m.task ? [pill("task", "blue"), " ", m.key] : m.key],
 		...details,
 		["Age", "number", m => duration(m.age_ns)],
 		["Size", "number", m => bytes(m.size)],
-		["Value", "clip.mono", m => m.text],
+		["Value", "text.mono", m => el("span", {title: m.text}, m.text.length > VALUE_CHARS_SHOWN ? `${m.text.slice(0, VALUE_CHARS_SHOWN)}\u2026` : m.text)],
 	], rows, "The queue is empty."), reply.page?.more && note(`These are the ${rows.length} oldest messages.`)];
 }
 
@@ -201,19 +209,19 @@ function nodeTable(cluster) {
 	const members = cluster.raft?.members ?? [];
 	const raft = fn => m => members.filter(r => r.node === m.node).map(fn)[0] ?? "?";
 	return table([
-		["Node", "clip", m => el("b", m.label)],
+		["Node", "text", m => el("b", m.label)],
 		["State", "state", m => pill(m.status?.state ?? "no answer")],
 		...(cluster.usesRaft ? [
 			["Raft", "", raft(r => pill(r.role, r.role === "leader" ? "blue" : "muted"))],
 			["Entries behind", "number", raft(r => count(r.lag_entries))],
 		] : []),
-		["Message memory", "span", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
-		...(cluster.usesRaft ? [["Disk", "span", figure(diskUsage)]] : []),
+		["Message memory", "span.usage", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
+		...(cluster.usesRaft ? [["Disk", "span.usage", figure(diskUsage)]] : []),
 		["Links up", "number", figure(s => el(s.links_up < s.peers ? "b.red" : "span", s.peers ? `${s.links_up} of ${s.peers}` : DASH))],
 		["Queues", "number", figure(s => count(s.dispatched))],
 		["Messages", "number", figure(s => count(s.messages))],
 		["Consumers", "number", figure(s => count(s.consumers))],
-		["Connections", "number", figure(s => count(s.connections))],
+		["etcd clients", "number", figure(s => count(s.connections))],
 		["Uptime", "number", figure(s => duration(s.uptime_ns))],
 		["Version", "", m => m.version || "?"],
 		["Id", "mono.muted", m => m.node === "0" ? "?" : hex(m.node)],
@@ -265,21 +273,21 @@ function rankedList(view, title, settings, {request, rows, matched}, body) {
 const overview = {
 	tab: "Overview",
 	async load(cluster) {
-		const [points, findings, queues] = await Promise.all([cluster.history(), loadFindings(cluster),
-			cluster.rank({order: "messages", limit: ROW_LIMITS[0]})]);
-		return {points, findings, queues};
+		const [points, findings, queues, consumers] = await Promise.all([cluster.history(), loadFindings(cluster),
+			cluster.rank({order: "messages", limit: ROW_LIMITS[0]}), cluster.rank({order: "silent", limit: ROW_LIMITS[0], consumers: true})]);
+		return {points, findings, queues, consumers};
 	},
-	draw(cluster, {points, findings, queues}, settings) {
+	draw(cluster, {points, findings, queues, consumers}, settings) {
 		const now = points.at(-1) ?? {}, partial = cluster.silent.length > 0;
-		const total = field => `${partial ? "\u2265 " : ""}${count(cluster.total(field))}`;
+		const total = n => `${partial ? "\u2265 " : ""}${count(n)}`;
 		const shown = settings.findings ? findings.list : findings.list.slice(0, OVERVIEW_FINDINGS);
 		return [
 			tiles([
 				["Nodes", `${cluster.members.length - cluster.silent.length} of ${cluster.members.length}`,
 					!cluster.usesRaft ? "answering" : cluster.raft ? `answering, leader ${cluster.label(cluster.raft.leader)}` : "answering, no leader"],
-				["Queues", total("dispatched"), partial ? "on the answering nodes" : "on all nodes"],
-				["Messages", total("messages"), `${count(cluster.total("unacked"))} unacked`],
-				["Consumers", total("consumers"), plural(cluster.total("connections"), "connection")],
+				["Queues", total(queues.matched), partial ? "on the answering nodes" : "on all nodes"],
+				["Messages", total(cluster.total("messages")), `${count(cluster.total("unacked"))} unacked`],
+				["Consumers", total(consumers.matched), `${count(cluster.total("consumers"))} connected`],
 				["Published", `${rate(now.published)}/s`, `${rate(now.acked)}/s acked`],
 				["Message memory", bytes(cluster.total("memory_bytes")), `of ${bytes(cluster.total("memory_limit_bytes"))}`],
 			]),
@@ -312,7 +320,7 @@ const consumers = {
 		return {request, ...await cluster.rank(request)};
 	},
 	draw: (cluster, data, settings) => rankedList("consumers", "Consumers", settings, data, sort => table(
-		[["Queue", "clip", c => queueLink(c.queue), sort("name")], ...consumerColumns(cluster, sort)], data.rows, "No consumer matches.")),
+		[["Queue", "text", c => queueLink(c.queue), sort("name")], ...consumerColumns(cluster, sort)], data.rows, "No consumer matches.")),
 };
 
 const queue = {
@@ -350,20 +358,20 @@ const queue = {
 		charts(q.points, "Enqueued"),
 		poolCards(q),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
-			["Node", "clip", c => cluster.label(c.node)],
+			["Node", "text", c => cluster.label(c.node)],
 			["State", "", c => pill(c.state)],
 			["Lag", "number", c => bytes(c.lag_bytes)],
 			["Waiting for", "number", c => age(c.lag_ns)],
 		], durable.copies, "The queue has no copy."))] : []),
 		card("Consumers", moreConsumers && el("span.muted", `the first ${attached.length}`), table([
 			...consumerColumns(cluster),
-			["Client", "clip", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
+			["Client", "text", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
 		], attached, "The queue has no consumer.")),
 		...(parked ? [card("Parked messages", el("span.muted", `${plural(q.parked, "message")}; requeue with `, el("code", "ringpostctl parked requeue QUEUE")),
 			messageTable(q.name, parked))] : []),
 		card("Messages", !messages.hidden && el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
 		card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
-			["Setting", "mono", s => s.name], ["Value", "clip", s => s.value], ["Source", "clip", s => s.source], ["Meaning", "wrap.muted", s => s.help],
+			["Setting", "mono", s => s.name], ["Value", "text", s => s.value], ["Source", "text", s => s.source], ["Meaning", "wrap.muted", s => s.help],
 		], settings.filter(s => s.source !== "default"), "Every setting has its default.")),
 		card("Counters on the dispatcher", null, table([
 			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
@@ -393,7 +401,7 @@ const replicas = {
 	draw: (cluster, rows) => [
 		el("h1", "Replicas"),
 		card("Durable queues", rows.length > DURABLE_QUEUES_SHOWN && el("span.muted", `${DURABLE_QUEUES_SHOWN} of ${count(rows.length)}, those with problems first`), table([
-			["Queue", "clip", q => queueLink(q.name)],
+			["Queue", "text", q => queueLink(q.name)],
 			["Durability", "", q => q.durability],
 			["State", "", q => pill(q.state === "remote" ? "no answer" : q.state)],
 			["Copies", "wrap", q => q.copies.map(c => [pill(`${cluster.label(c.node)}: ${c.state}`, stateColour(c.state)), " "])],
@@ -416,14 +424,14 @@ const nodes = {
 			el("h1", "Nodes"),
 			card("Members", null, nodeTable(cluster)),
 			conditions.length > 0 && card("Health conditions", null, table([
-				["Node", "", c => el("b", c.member.label)],
+				["Node", "text", c => el("b", c.member.label)],
 				["Condition", "", c => pill(c.name.replaceAll("_", " "), c.fails_readiness ? "red" : "amber")],
 				["For", "number", c => duration(c.duration_ns)],
 				["Cause and remedy", "wrap", c => withCommands(c.message)],
 			], conditions)),
 			card("Links", el("span.muted", "Each end reports its own view"), table([
-				["From", "", l => el("b", l.member.label)],
-				["To", "", l => cluster.label(l.node)],
+				["From", "text", l => el("b", l.member.label)],
+				["To", "text", l => cluster.label(l.node)],
 				["Link", "", l => pill(l.state, l.state === "up" ? "green" : "red")],
 				["gRPC fallback", "", l => !l.grpc_up ? pill("down") : l.fallback_streams > 0 ? pill("in use") : pill("standby", "muted")],
 				["Round trip", "number", l => age(l.rtt_ns)],
@@ -453,17 +461,17 @@ const usage = {
 		const usersCut = users.length > USAGE_ROWS_SHOWN || results.some(r => r.reply.users_omitted);
 		return [
 			card("Quotas", el("span.muted", quotasCut ? "Only the fullest are shown" : "Each node applies the limits to itself"), table([
-				["Prefix", "clip", q => el("b", q.prefix || "all queues")],
+				["Prefix", "text", q => el("b", q.prefix || "all queues")],
 				["Resource", "", q => q.resource],
-				["Node", "", q => q.member.label],
+				["Node", "text", q => q.member.label],
 				["Of limit", "minor", q => meter(usedShare(q))],
 				["Used", "number", q => amount(q, q.used)],
 				["Limit", "number", q => q.limited ? amount(q, q.limit) : DASH],
 				["Refusals", "number", q => count(q.refusals)],
 			], quotas.slice(0, USAGE_ROWS_SHOWN), "The cluster has no quotas.")),
 			card("Users", usersCut && el("span.muted", "Only the largest are shown"), table([
-				["User", "clip", u => u.name ? el("b", u.name) : el("span.muted", "requesters of other nodes")],
-				["Node", "", u => u.member.label],
+				["User", "text", u => u.name ? el("b", u.name) : el("span.muted", "requesters of other nodes")],
+				["Node", "text", u => u.member.label],
 				["Connections", "number", u => count(u.connections)],
 				["Sessions", "number.minor", u => count(u.sessions)],
 				["Consumers", "number.minor", u => count(u.consumers)],
@@ -490,9 +498,9 @@ function timeline(cluster, t) {
 			["Step", "", s => pill(s.step)],
 			["Timeline", "wide", s => bar(s.at_ns / end_ns, Math.max(s.until_ns / end_ns, 1e-9), s.step === "delivered" ? "blue" : s.last && t.ended ? "green" : "amber")],
 			["Lasted", "number", s => s.last && t.ended ? DASH : duration(Math.max(0, s.until_ns - s.at_ns))],
-			["Node", "", s => s.node === "0" ? DASH : cluster.label(s.node)],
+			["Node", "text", s => s.node === "0" ? DASH : cluster.label(s.node)],
 			["Consumer", "mono", s => s.consumer],
-			["Cause", "clip", s => s.why],
+			["Cause", "text", s => s.why],
 		], steps, "No step has been recorded.")),
 	];
 }

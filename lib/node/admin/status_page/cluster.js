@@ -188,24 +188,17 @@ export class Cluster {
 		return {rows: rows.slice(0, request.limit), matched: results.reduce((sum, r) => sum + r.reply.matched, 0)};
 	}
 
-	// Returns the points of the cluster's charts, summed over the members that answer.
+	// Returns the points of the cluster's charts.
 	async history() {
-		const results = await this.askAll("History", m => {
-			if (histories.get(m.node)?.incarnation !== m.status.incarnation)
-				histories.set(m.node, {incarnation: m.status.incarnation, samples: []});
-			return {after_us: String(histories.get(m.node).samples.at(-1)?.at_us ?? 0)};
-		});
-		const lists = results.map(({member, reply, received_ms}) => {
-			const h = histories.get(member.node), last_us = h?.samples.at(-1)?.at_us ?? 0;
-			if (h?.incarnation !== reply.incarnation)
-				return [];
-			h.samples = [...h.samples, ...reply.samples.filter(s => s.at_us > last_us)].slice(-HISTORY_MS / STEP_MS - 1);
-			// The node's clock is unrelated to the browser's, so a sample is placed by its age.
-			for (const s of h.samples)
-				s.ms ??= received_ms - (reply.now_us - s.at_us) / 1000;
-			return h.samples;
-		});
-		return sumHistories(lists.filter(samples => samples.length > 1));
+		const historyOf = m => histories.get(m.node) ?? histories.set(m.node, {samples: []}).get(m.node);
+		const results = await this.askAll("History", m => ({after_us: String(lastSampleTime(historyOf(m), m.status.incarnation))}));
+		for (const {member, reply, received_ms} of results)
+			addSamples(historyOf(member), reply, received_ms);
+		for (const m of this.silent) {
+			const condition = this.self.status.conditions.find(c => c.name === "peer_unreachable" && c.message.includes(`${m.address} `));
+			historyOf(m).silent_ms ??= Date.now() - (condition?.duration_ns ?? 0) / 1e6;
+		}
+		return sumHistories(this.members.map(historyOf));
 	}
 }
 
@@ -233,7 +226,8 @@ function compareNames(a, b) {
 
 // ---- rates ----
 
-// The samples of each node, by id.
+// The history of each node, by id. `samples` includes what the page has seen of earlier incarnations. `silent_ms` is the
+// time since which the node has not answered.
 const histories = new Map();
 // The recent points of the queues and consumers that the page has shown, least recently seen first.
 const tracked = new Map();
@@ -249,24 +243,41 @@ function pointBetween(before, now, seconds) {
 
 const withWait = point => ({...point, wait_ns: point.wait_sum_us * 1000 / point.waits});
 
-// Adds up the nodes' samples on a common grid of times. A node adds nothing before its first sample.
-function sumHistories(lists) {
-	const points = [], next = lists.map(() => 1);
-	const end = Math.max(Math.min(...lists.map(l => l.at(-1).ms)), Date.now() - 5 * STEP_MS);
-	const begin = Math.max(Math.min(...lists.map(l => l[0].ms)), end - HISTORY_MS);
-	for (let ms = (Math.floor(begin / STEP_MS) + 1) * STEP_MS; lists.length > 0 && ms <= end; ms += STEP_MS) {
-		const sum = {ms};
-		lists.forEach((samples, n) => {
-			while (next[n] < samples.length - 1 && samples[next[n]].ms < ms)
-				next[n]++;
-			const before = samples[next[n] - 1], now = samples[next[n]];
-			if (before.ms <= ms)
-				for (const [key, value] of Object.entries(pointBetween(before, now, (now.at_us - before.at_us) / 1e6)))
-					sum[key] = (sum[key] ?? 0) + value;
-		});
+const lastSampleTime = (history, incarnation) => history.samples.findLast(s => s.incarnation === incarnation)?.at_us ?? 0;
+
+function addSamples(history, {samples, incarnation, now_us}, received_ms) {
+	const last_us = lastSampleTime(history, incarnation);
+	// The node's clock is unrelated to the browser's, so a sample is placed by its age.
+	const added = samples.filter(s => s.at_us > last_us).map(s => ({...s, incarnation, ms: received_ms - (now_us - s.at_us) / 1000}));
+	history.samples = [...history.samples, ...added].slice(-HISTORY_MS / STEP_MS - 1);
+	history.silent_ms = undefined;
+}
+
+// Returns a node's part of the point at a time, or null if that part is unknown. A silent node adds nothing.
+function partAt({samples, silent_ms}, ms) {
+	if (ms >= silent_ms)
+		return {};
+	const i = samples.findIndex(s => s.ms >= ms), before = samples[i - 1], now = samples[i];
+	if (!before || before.incarnation !== now.incarnation)
+		return null;
+	return pointBetween(before, now, (now.at_us - before.at_us) / 1e6);
+}
+
+// Adds up the nodes' samples on a common grid of times. A node forgets its samples when it restarts, and a sum without
+// that node would look like an outage. A point therefore has values only if the part of every node is known.
+function sumHistories(list) {
+	const points = [], now_ms = Date.now();
+	for (let ms = Math.ceil((now_ms - HISTORY_MS) / STEP_MS) * STEP_MS; ms <= now_ms; ms += STEP_MS) {
+		const parts = list.map(history => partAt(history, ms)), sum = {ms};
+		if (!parts.includes(null))
+			for (const [key, value] of parts.flatMap(Object.entries))
+				sum[key] = (sum[key] ?? 0) + value;
 		points.push(withWait(sum));
 	}
-	return points;
+	// The newest points still await the nodes' next samples.
+	const last = points.findLastIndex(p => "messages" in p || p.ms < now_ms - 3 * STEP_MS);
+	const first = points.findIndex(p => "messages" in p);
+	return first < 0 ? [] : points.slice(first, last + 1);
 }
 
 // Records a row's counters, and returns the row's points. A node may repeat a reply, and the counters of

@@ -75,7 +75,7 @@ export const compact = format(n => n < 1000 ? rounded(n) : compactFormat.format(
 
 export const bytes = format(n => {
 	const step = Math.min(4, Math.floor(Math.log2(Math.max(n, 1)) / 10));
-	return `${rounded(n / 1024 ** step)} ${["B", "KiB", "MiB", "GiB", "TiB"][step]}`;
+	return `${rounded(n / 1024 ** step)}\u00a0${["B", "KiB", "MiB", "GiB", "TiB"][step]}`;
 });
 
 export const duration = format(ns => {
@@ -153,7 +153,7 @@ function ceiling(value) {
 	return [1, 2, 4, 6, 8, 10].find(n => n * power >= value * 0.9999) * power;
 }
 
-// Returns the paths of one series. An unknown value interrupts the line.
+// Returns the paths of one series. A dotted line bridges unknown values, because a gap would look like zero.
 function curve(points, key, x, y) {
 	const runs = [[]];
 	for (const p of points)
@@ -162,6 +162,7 @@ function curve(points, key, x, y) {
 	return [
 		el("path.area", {d: drawn.map(run => `${line(run)}V100H${run[0][0]}Z`).join("")}),
 		el("path.curve", {d: drawn.map(run => run.length > 1 ? line(run) : `${line(run)}h-.6`).join("")}),
+		el("path.curve.unknown", {d: drawn.slice(1).map((run, i) => line([drawn[i].at(-1), run[0]])).join("")}),
 	];
 }
 
