@@ -140,11 +140,13 @@ conda_install() {
 }
 
 # The Go toolchain for hosts without a recent one, with the SHA-256 of its archive for each architecture.
-go_version=1.26.8
+go_version=1.26.12
 declare -A go_sha256=(
-	[amd64]=30c2b1bf7dcc88d3eb0a1364e47ddd9128edb3110a30e8a0ef61cd5856b31de7
-	[arm64]=02b36b6787b3ac767668f630e2998df45a3b1f9ffee08d1bf3ef6487cd658d99
+	[amd64]=b4dfe500903d8957b1fe31e1aafe907dca15443ade3e95219005614fda43c386
+	[arm64]=f36ca5088cc5d79d5b440b8f51f7aad86f329398a34e97905df0b9e0843169c4
 )
+# The next series of Go has the security fixes of the pinned toolchain from this release on.
+go_next_version_min=1.27.5
 go_folder=$state_dir/go-$go_version
 
 go_version_min() { sed -n 's/^go //p' "$root/app/ringpost-http/go.mod"; }
@@ -154,7 +156,10 @@ host_go_env() { (cd / && GOTOOLCHAIN=local go env "$1" 2>/dev/null) || true; }
 
 host_go_is_recent() {
 	[[ $(host_go_env GOVERSION) =~ ^go([0-9]+\.[0-9]+\.[0-9]+) ]] || return 1
-	printf '%s\n' "$(go_version_min)" "${BASH_REMATCH[1]}" | sort --check=quiet --version-sort
+	local version=${BASH_REMATCH[1]} minimum
+	minimum=$(go_version_min)
+	[ "${version%.*}" != "${go_next_version_min%.*}" ] || minimum=$go_next_version_min
+	printf '%s\n' "$minimum" "$version" | sort --check=quiet --version-sort
 }
 
 # go_packages_install: installs the packages that go_require needs, if it has to download the toolchain.
@@ -174,16 +179,17 @@ go_require() {
 
 # go_install: creates $go_folder, which appears only when it is complete. The function needs a subshell for its trap.
 go_install() {
-	local arch module work file alternative
-	alternative="Alternatively, put Go $(go_version_min) or later on the PATH."
+	local arch module work file alternative wanted
+	wanted="Go $(go_version_min), $go_next_version_min or a later update"
+	alternative="Alternatively, put $wanted on the PATH."
 	case $(uname -m) in
 	x86_64) arch=amd64 ;;
 	aarch64) arch=arm64 ;;
-	*) die "no Go toolchain is pinned for $(uname -m); put Go $(go_version_min) or later on the PATH" ;;
+	*) die "no Go toolchain is pinned for $(uname -m); put $wanted on the PATH" ;;
 	esac
 	command -v curl >/dev/null && command -v unzip >/dev/null || die "downloading Go needs curl and unzip." \
 		"Install them as root: apt-get install -y $(packages_of go | xargs). $alternative"
-	say "the host has no Go $(go_version_min) or later; installing Go $go_version in $go_folder (250 MB)"
+	say "the host has no $wanted; installing Go $go_version in $go_folder (250 MB)"
 	mkdir -p "$state_dir" && work=$(mktemp -d "$go_folder.XXXXXX") ||
 		die "cannot write to $state_dir; name another folder in RP_STATE_DIR"
 	# shellcheck disable=SC2064

@@ -1,6 +1,6 @@
 module ringpost/http
 
-go 1.26.0
+go 1.26.12
 
 replace ringpost => ../../lib/sdk/go
 

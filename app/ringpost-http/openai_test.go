@@ -4,7 +4,9 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -83,4 +85,20 @@ func FuzzModel(f *testing.F) {
 			expectEqual(t, "the model", name, decoded.Model)
 		}
 	})
+}
+
+// This test fails with a Go that has CVE-2026-97048.
+func TestTheParametersOfAPartTakeLittleMemory(t *testing.T) {
+	body := []byte("--b\r\nContent-Disposition: form-data; name=file")
+	for i := range 100_000 {
+		body = fmt.Appendf(body, ";p%x*0=a", i)
+	}
+	body = append(body, "\r\n\r\n\r\n--b--\r\n"...)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, _ = modelsInForm(body, "b") // The form may be accepted or refused.
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 20*uint64(len(body)) {
+		t.Errorf("a form of %d bytes has allocated %d bytes", len(body), allocated)
+	}
 }

@@ -83,7 +83,7 @@ def test_pool(tmp_path):
 @pytest.mark.long
 @pytest.mark.downloads
 def test_http():
-    need("haproxy", "go")
+    need("haproxy")
     page = bench("http", "--only", "pool,lone-streams", "--program", http_proxy.program())
     assert "| most requests at one server | 1 |" in page
 

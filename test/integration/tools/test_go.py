@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests how tools/go chooses and installs a toolchain."""
+"""Tests how tools/go chooses and installs a toolchain, and checks for known vulnerabilities."""
 import os
 import platform
 import re
+import urllib.request
 
 import pytest
 
 from harness import build
-from harness.common import need, run
-from harness.toolchains import FETCH_S, GO
+from harness.common import WAIT_S, need, run, skip
+from harness.toolchains import BUILD_S, FETCH_S, GO
 
 PINNED = re.search(r"^go_version=(.*)$", (build.ROOT / "tools/common.sh").read_text(), re.M)[1]
+GOVULNCHECK = "golang.org/x/vuln/cmd/govulncheck@v1.11.0"
 
 
 @pytest.fixture
@@ -30,7 +32,7 @@ def test_recent_go_is_used(go, tmp_path, version):
     assert not (tmp_path / "state").exists()
 
 
-@pytest.mark.parametrize("version", ["go1.19.8", "go1.9.7", ""])
+@pytest.mark.parametrize("version", ["go1.19.8", "go1.9.7", "go1.26.8", "go1.27.0", ""])
 def test_old_go_needs_a_proxy(go, version):
     assert "GOPROXY" in go(version, "version", GOPROXY="off", status=1).stderr
 
@@ -53,3 +55,17 @@ def test_pinned_go_is_installed_once(go, tmp_path):
     assert go("go1.19.8", "env", "GOVERSION").stdout == f"go{PINNED}\n"
     again = go("go1.19.8", "env", "GOROOT", GOPROXY="off", GOROOT="/usr/lib/go-1.19")
     assert (again.stdout, again.stderr) == (f"{tmp_path}/state/go-{PINNED}\n", "")
+
+
+@pytest.mark.downloads
+@pytest.mark.release
+@pytest.mark.parametrize("module", ["app/ringpost-http", "lib/sdk/go"])
+def test_no_known_vulnerability_is_reachable(module):
+    """Checks the libraries of a module, and the standard library of the Go with which this host builds a release."""
+    database = os.environ.get("GOVULNDB", "https://vuln.go.dev")
+    try:
+        urllib.request.urlopen(f"{database}/index/db.json", timeout=WAIT_S).close()
+    except OSError as error:
+        skip(f"{module} was not checked: Go's vulnerability database is unreachable ({error}); name a copy in GOVULNDB")
+    run(GO, "run", GOVULNCHECK, f"-db={database}", "./...", cwd=build.ROOT / module,
+        env={**os.environ, "CGO_ENABLED": "0"}, timeout=BUILD_S)
