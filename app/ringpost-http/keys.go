@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net/http"
 	"regexp"
@@ -57,10 +58,8 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 	decoder.KnownFields(true)
 	var keys []*apiKey
 	err := decoder.Decode(&keys)
-	if err == io.EOF {
-		return nil, errors.New("the file is empty; write [] to refuse all clients")
-	}
-	if err != nil {
+	// A file without a YAML document is what remains when the last entry is deleted or commented out.
+	if err != nil && err != io.EOF {
 		return nil, fmt.Errorf("%s is invalid; the file must be a list of entries such as: %s",
 			cmp.Or(lineOfError.FindString(err.Error()), "the YAML"), exampleEntry)
 	}
@@ -68,6 +67,9 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 		return nil, errors.New("the file has several YAML documents; put all entries into one list")
 	}
 
+	if len(keys) == 0 {
+		slog.Warn("the file of --keys has no API key, so all clients are refused; add an entry to admit a client")
+	}
 	ring := keyring{}
 	for i, key := range keys {
 		if err := key.complete(); err != nil {
@@ -109,6 +111,16 @@ func isLabel(text string) bool {
 
 func (k *apiKey) mayUse(queue string) bool {
 	return slices.Contains(k.Queues, queue) || slices.Contains(k.Queues, allQueues)
+}
+
+// checkAgain refuses a key from an earlier keyring if the key has lost its name or its right to a queue.
+func (ring keyring) checkAgain(earlier *apiKey, queue string) error {
+	key := ring[sha256.Sum256([]byte(earlier.Secret))]
+	if key == nil || key.Name != earlier.Name || !key.mayUse(queue) {
+		return refuse(http.StatusUnauthorized, codeUnauthenticated,
+			"the API key %q was revoked for the queue %q during the request; ask for a new key", earlier.Name, queue)
+	}
+	return nil
 }
 
 // authenticate returns the key of a request, and removes the fields that can have a key.

@@ -31,10 +31,17 @@ func TestAKeyIsFoundAndRemoved(t *testing.T) {
 	}
 }
 
+func TestAFileWithoutEntriesHasNoKeys(t *testing.T) {
+	for _, content := range []string{"", " \n", "# " + testEntry, "---\n", "[]"} {
+		ring, err := parseKeys([][]byte{[]byte(content)})
+		must(t, err)
+		expectEqual(t, content, len(*ring), 0)
+	}
+}
+
 func TestErrorsInTheFileQuoteNoSecret(t *testing.T) {
 	changed := func(old, replacement string) string { return strings.Replace(testEntry, old, replacement, 1) }
 	for content, reason := range map[string]string{
-		"":                                    "write []",
 		"-":                                   "name is missing",
 		testSecret:                            "must be a list",
 		"- " + testSecret:                     "must be a list",

@@ -3,7 +3,8 @@
 // This file keeps a value up to date with the files that define it.
 //
 // The files are polled and compared by content. That works for editors, for renames, and for the symbolic links of a
-// Kubernetes secret. A change that is invalid leaves the previous value in force.
+// Kubernetes secret. A change that is invalid leaves the previous value in force. A file that has been deleted counts as
+// empty, which revokes all API keys and is invalid for a certificate.
 
 package main
 
@@ -11,6 +12,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -64,7 +66,8 @@ func (w *watched[T]) read() ([][]byte, error) {
 	var contents [][]byte
 	for _, path := range w.paths {
 		content, err := os.ReadFile(path)
-		if err != nil {
+		wasDeleted := w.loaded != nil && errors.Is(err, os.ErrNotExist)
+		if err != nil && !wasDeleted {
 			return nil, err
 		}
 		contents = append(contents, content)

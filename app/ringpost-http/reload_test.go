@@ -31,7 +31,7 @@ func TestOnlyAStableAndValidChangeIsLoaded(t *testing.T) {
 		value     int
 		hasFailed bool
 	}{{"2", 1, false}, {"23", 1, false}, {"23", 23, false}, {"x", 23, false}, {"x", 23, true}, {"23", 23, true},
-		{"23", 23, false}, {"", 23, true}, {"4", 23, true}, {"4", 4, false}} {
+		{"23", 23, false}, {"", 23, false}, {"", 23, true}, {"4", 23, true}, {"4", 4, false}} {
 		must(t, os.WriteFile(path, []byte(step.content), 0o600))
 		if step.content == "" {
 			must(t, os.Remove(path))

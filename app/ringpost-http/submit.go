@@ -10,10 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"ringpost"
@@ -118,7 +116,15 @@ func (x *exchange) readPlain() (*submission, error) {
 		}
 	}
 	job.options = append(job.options, ringpost.WithHeaders(header))
-	return job, x.readData(job, nil, len(appendFields(nil, header)))
+	if err := x.readData(job, nil, len(appendFields(nil, header))); err != nil {
+		return nil, err
+	}
+	// A relay would take this data for a request that a front door has checked, and would trust its fields and its group.
+	if hasFormatName(job.data) {
+		return nil, refuse(http.StatusBadRequest, ringpost.CodeInvalidArgument,
+			"the data of a plain job must not begin with %q; reach an HTTP server at /q/QUEUE/PATH", formatName)
+	}
+	return job, nil
 }
 
 // runPlain answers with the job's chunks, joined, or with the URL of a task.
@@ -165,24 +171,6 @@ func (x *exchange) readRelayed(target, pathPrefix string) (*submission, error) {
 	setForwarded(header, x.request, pathPrefix)
 	head := requestHead{group: job.group, method: x.request.Method, target: target, header: header}
 	return job, x.readData(job, head.encode(), 0)
-}
-
-// setForwarded tells the server how the client has reached the front door.
-func setForwarded(header http.Header, r *http.Request, pathPrefix string) {
-	client, _, _ := net.SplitHostPort(r.RemoteAddr)
-	if earlier := header["X-Forwarded-For"]; len(earlier) > 0 {
-		client = strings.Join(earlier, ", ") + ", " + client
-	}
-	header.Set("X-Forwarded-For", client)
-	header.Set("X-Forwarded-Host", r.Host)
-	header.Set("X-Forwarded-Proto", "http")
-	if connectionOf(r).all.tls != nil {
-		header.Set("X-Forwarded-Proto", "https")
-	}
-	header.Del("X-Forwarded-Prefix")
-	if pathPrefix != "" {
-		header.Set("X-Forwarded-Prefix", pathPrefix)
-	}
 }
 
 // relay answers with the response of an HTTP server, or with the URL of a task.

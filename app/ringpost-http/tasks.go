@@ -141,7 +141,13 @@ func (x *exchange) getTask(task *ringpost.Task, kind taskKind, name string) erro
 		// A node keeps a wait until its end. So the wait stays charged to the key even if the client leaves.
 		ctx, cancel := context.WithTimeout(x.door.monitor.running, wait)
 		defer cancel()
-		if result, err := task.Result(ctx); err == nil {
+		result, waitErr := task.Result(ctx)
+		if x.door.keys != nil {
+			if err := x.door.keys.Load().checkAgain(x.key, x.queue); err != nil {
+				return err
+			}
+		}
+		if waitErr == nil {
 			return x.writeResult(kind, result)
 		}
 		status, err = task.Status(x.request.Context())

@@ -160,10 +160,15 @@ func cutFields(data []byte) (fields, rest []byte, isFound bool) {
 	return nil, nil, false
 }
 
+// hasFormatName reports whether data claims to be in this format.
+func hasFormatName(data []byte) bool {
+	return bytes.HasPrefix(data, []byte(formatName+" "))
+}
+
 // decodeHead returns the three words after the format's name, the fields, and the remaining bytes.
 func decodeHead(data []byte) (words []string, header http.Header, rest []byte, err error) {
 	line, rest, _ := bytes.Cut(data, []byte(lineEnd))
-	if !bytes.HasPrefix(line, []byte(formatName+" ")) {
+	if !hasFormatName(line) {
 		return nil, nil, nil, errFormat
 	}
 	words = strings.SplitN(string(line), " ", 4)[1:]

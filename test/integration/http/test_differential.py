@@ -136,7 +136,7 @@ def check_hop_by_hop_fields_end(server, door):
     assert reply.result == OK and request.target == "/?x"
     assert not [name for name in hop if request.field(name) or reply.fields[name]]
     assert request.field("Host") == server.address
-    assert [request.field(name) for name in forged] == ["192.0.2.1, 127.0.0.1", "http", door.address, "/q/q"]
+    assert [request.field(name) for name in forged] == ["127.0.0.1", "http", door.address, "/q/q"]
 
 
 def test_ringpost_changes_nothing(rig, ca, tmp_path):
