@@ -358,6 +358,34 @@ static int environment_read(struct options *o)
 	return 0;
 }
 
+/* Removes a variable, and erases its value, which /proc/PID/environ would still show. */
+static void environment_erase(const struct options *o, const char *name)
+{
+	char *value = getenv(name);
+	/* A reconnection needs these values. The user's name has already lost its password. */
+	bool is_in_use = value == o->user || value == o->cert || value == o->key;
+
+	if (value && !is_in_use)
+		explicit_bzero(value, strlen(value));
+	unsetenv(name);
+}
+
+void options_erase_logins(const struct options *o)
+{
+	static const char *const names[] = {"RINGPOSTCTL_USER", "RINGPOSTCTL_PASSWORD",
+		"RINGPOSTCTL_CERT", "RINGPOSTCTL_KEY", "ETCDCTL_USER", "ETCDCTL_PASSWORD",
+		"ETCDCTL_CERT", "ETCDCTL_KEY", "ETCDCTL_AUTH_JWT_TOKEN", "NATS_USER",
+		"NATS_PASSWORD", "NATS_CERT", "NATS_KEY", "NATS_TOKEN", "NATS_CREDS", "NATS_NKEY",
+		"NATS_JWT", "NATS_SEED", "NATS_CONTEXT", "RINGPOST_PASSWORD"};
+	const char *url = getenv("NATS_URL");
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		environment_erase(o, names[i]);
+	/* A URL can have the form nats://USER:PASSWORD@HOST. */
+	if (url && strchr(url, '@'))
+		environment_erase(o, "NATS_URL");
+}
+
 /* ---- commands ---- */
 
 /* Reports an unknown or incomplete command, and suggests the most similar command. Returns 2. */

@@ -68,6 +68,12 @@ struct options {
 int options_parse(struct options *o, int argc, char **argv);
 
 /**
+ * Removes the logins of Ringpost's programs, etcdctl and nats from the environment, so that no
+ * child process inherits one. Call the function after client_open(), which copies the password.
+ */
+void options_erase_logins(const struct options *o);
+
+/**
  * Prints a usage error on standard error.
  *
  * @return 2, the exit status for a usage error.

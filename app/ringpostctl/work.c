@@ -15,6 +15,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sysexits.h>
+#include <sys/prctl.h>
 #include <unistd.h>
 
 #include <base/util/alloc.h>
@@ -588,6 +589,9 @@ int work(struct client *c, const struct options *o)
 			"\"%s\" is not a program in PATH or an executable file", o->argv[1]);
 	if (client_connect(c) != 0)
 		return 1;
+	/* A command must neither inherit a login nor read one from the memory of this process. */
+	options_erase_logins(o);
+	prctl(PR_SET_DUMPABLE, 0);
 	/* If SIGCHLD were ignored, the kernel would discard the exit status of each command. */
 	signal(SIGCHLD, SIG_DFL);
 	rp_list_init(&w.deliveries);

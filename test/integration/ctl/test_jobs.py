@@ -9,8 +9,9 @@ import time
 
 import pytest
 
+from harness import build
 from harness.cluster import Cluster, consumer_key
-from harness.common import WAIT_S, wait_until
+from harness.common import WAIT_S, run, wait_until
 from harness.faults import suspend
 from harness.shell import Shell, wait_for_exit
 
@@ -300,3 +301,20 @@ def test_login(sh):
     assert sh.run("sh", "echo hello") == b"hello\n"
     node.etcdctl("--user", "root:secret", "user", "passwd", "bob", "--interactive=false", data=b"secret\n")
     assert sh.run("sh", "echo again") == b"again\n"
+
+
+def test_commands_inherit_no_login(sh):
+    """The worker starts in a shell that has loaded the file of `init`, and has further logins."""
+    run(build.program("ringpostctl"), "init", "--dir", sh.folder / "files", "n1=127.0.0.1")
+    password = (sh.folder / "files/root-password").read_text().strip()
+    others = dict.fromkeys(["RINGPOSTCTL_PASSWORD", "ETCDCTL_PASSWORD", "RINGPOST_PASSWORD", "NATS_TOKEN"], password)
+    script = '. files/env; NATS_URL=nats://root:$NATS_PASSWORD@n1; exec "$@"'
+    subprocess.Popen(["sh", "-c", script, "sh", build.program("ringpostctl"), "--user=eve:own-secret",
+                      f"--endpoints=http://{sh.cluster.nodes[0].client}", "work", "sh",
+                      "--ready", "env >>of-check", "--", "sh"], cwd=sh.folder, env={**os.environ, **others, "OTHER": "kept"})
+    wait_until("the queue has a worker", lambda: sh.consumers("sh"))
+
+    # Only root can read the environment of the worker.
+    seen = sh.run("sh", "env; cat of-check /proc/$PPID/cmdline /proc/$PPID/environ || true").decode()
+    assert password not in seen and "own-secret" not in seen
+    assert sh.run("sh", "echo $OTHER $ETCDCTL_USER $NATS_USER $ETCDCTL_ENDPOINTS") == b"kept https://127.0.0.1:2379\n"
