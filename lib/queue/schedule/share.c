@@ -153,12 +153,16 @@ bool shares_fini(struct state *s)
 	if (!shares)
 		return true;
 	/* The runs of a state that ends are freed without share_end_job(). */
-	while (!rp_list_empty(&shares->busy)) {
+	while (shares->by_list.count > 0) {
+		const struct rp_list *accounts =
+			shares->idle_count > 0 ? &shares->idle : &shares->busy;
+
 		if (!work_is_left(s->qs))
 			return false;
-		account_free(s, account_first(&shares->busy));
+		account_free(s, account_first(accounts));
 	}
-	return shares_expire(s);
+	shares_free(s);
+	return true;
 }
 
 /* ---- Balances ---- */

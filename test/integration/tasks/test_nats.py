@@ -99,6 +99,23 @@ def test_a_queue_that_is_full_of_outcomes_still_runs_jobs(start, limits):
     assert client.take(sid).data == b"done"
 
 
+def test_a_queue_with_waiting_tasks_and_a_finished_job_leaks_nothing(start):
+    node, = start(make_raft_cluster(1)).nodes
+    node.etcdctl("put", "/ringpost/queues/q", json.dumps({"durability": "disk", "prefetch": 1}))
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    for _ in range(10):
+        assert not error_of(ask(client, "SUBMIT", b"task", {"Ringpost-Group": "a"}))
+    sid = client.start("$RP.JOB.q", b"job", {"Ringpost-Group": "b"})
+    assert not error_of(submit(client, "after-the-job"))
+    while (delivery := w.job()).data != b"job":
+        w.reply(delivery, b"done")
+    w.reply(delivery, b"done")
+    assert client.take(sid).data == b"done"
+    process = node.process
+    node.stop()
+    assert process.returncode == 0
+
+
 def test_a_stopping_node_answers_its_waits(start):
     node, = start(make_cluster()).nodes
     reader, w = connect(node.nats), Worker(node.nats, "q")
