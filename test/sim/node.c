@@ -40,7 +40,7 @@ struct rp_broker_limits sim_limits(const struct sim *s)
 		 */
 		.replay_bytes = (s->options.memory_bytes ?: 256u << 20) / 16,
 		.resume_ns = 2 * RP_NS_PER_S,
-		.idle_ns = 600 * RP_NS_PER_S,
+		.idle_ns = s->options.idle_ns ?: 600 * RP_NS_PER_S,
 		.grpc_fallback = s->options.grpc_fallback,
 	};
 }

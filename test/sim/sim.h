@@ -64,6 +64,7 @@ struct sim_options {
 	bool grpc_fallback;
 	unsigned shard_ring_slots; /**< The capacity of a ring between shards. 0 means no limit. */
 	uint32_t message_bytes_max;
+	uint64_t idle_ns;      /**< How long an unused queue exists. 0 means ten minutes. */
 	uint64_t memory_bytes; /**< The message memory of each node. 0 means 512 MiB. */
 	/** The nodes, as a bit for each index, that have `tight_memory_bytes` instead. */
 	unsigned tight_nodes;

@@ -111,9 +111,7 @@ def test_a_queue_with_waiting_tasks_and_a_finished_job_leaks_nothing(start):
         w.reply(delivery, b"done")
     w.reply(delivery, b"done")
     assert client.take(sid).data == b"done"
-    process = node.process
-    node.stop()
-    assert process.returncode == 0
+    assert node.stop() == 0
 
 
 def test_a_stopping_node_answers_its_waits(start):

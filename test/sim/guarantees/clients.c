@@ -470,7 +470,8 @@ bool clients_stop_worker(void)
 	struct consumer *k = &clients.consumers[random_below(clients.consumer_count)];
 
 	/* Only fixed settings can be replaced, and a filter must stay. */
-	if (k->queue != scenario.jobs || k->stopped || !strstr(k->settings, "prefetch"))
+	if (!scenario.jobs || k->queue != scenario.jobs || k->stopped ||
+		!strstr(k->settings, "prefetch"))
 		return false;
 	set_stopped(k, true);
 	return true;

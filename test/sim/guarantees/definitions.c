@@ -17,7 +17,7 @@ enum source { SOURCE_EXACT, SOURCE_PATTERN, SOURCE_COUNT };
 /* A key of the store. A definition without fields is deleted. */
 struct key {
 	char name[64];
-	char fields[256]; /* Each field of the JSON object, after a comma. */
+	char fields[768]; /* Each field of the JSON object, after a comma. */
 };
 
 /* The catalog of one node. The versions are values of definitions.version. */
@@ -30,6 +30,7 @@ struct view {
 static struct definitions {
 	unsigned version;
 	struct key keys[QUEUES_MAX][SOURCE_COUNT];
+	bool has_mixed_fields[QUEUES_MAX];
 	struct key quota;
 	struct view views[NODES_MAX];
 } definitions;
@@ -126,6 +127,34 @@ static void write_limit(struct key *keys, const char *name, uint64_t value)
 		ADD_FIELD(key, ",\"%s\":%" PRIu64, name, value);
 }
 
+/* Adds some of the fields whose effects the history of checker.c cannot follow. */
+static void write_mixed_fields(const struct queue *q, struct key *key)
+{
+	static const struct {
+		const char *name;
+		unsigned min, range;
+	} numbers[] = {{"ttl_ms", 300, 8000}, {"delay_ms", 1, 200}, {"dedup_s", 1, 5},
+		{"priority", 1, 3}, {"priority_aging_ms", 1, 1000}, {"group_limit", 1, 2},
+		{"group_depth_max", 1, 10}, {"affinity_wait_ms", 1, 2000}, {"rate_limit", 1, 100},
+		{"prefetch", 1, 3}, {"ack_timeout_ms", 1, 3000}, {"job_ttl_max_ms", 300, 8000},
+		{"wait_max_ms", 300, 4000}};
+	const struct queue *last = &scenario.queues[scenario.queue_count - 1];
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(numbers); i++) {
+		if (one_in(4))
+			ADD_FIELD(key, ",\"%s\":%" PRIu64, numbers[i].name,
+				numbers[i].min + random_below(numbers[i].range));
+	}
+	if (one_in(3))
+		ADD_FIELD(key, ",\"overflow\":\"drop-oldest\"");
+	if (one_in(10))
+		ADD_FIELD(key, ",\"paused\":true");
+	if (one_in(10))
+		ADD_FIELD(key, ",\"fail_fast\":true");
+	if (q != last && one_in(2))
+		ADD_FIELD(key, ",\"dead_letter\":\"%s\"", last->name);
+}
+
 static void write_definitions(const struct queue *q)
 {
 	const char *const *durabilities = rp_queue_fields[RP_FIELD_durability].choices;
@@ -143,6 +172,8 @@ static void write_definitions(const struct queue *q)
 	write_limit(keys, "depth_max", p->depth_max);
 	write_limit(keys, "bytes_max", p->bytes_max);
 	write_limit(keys, "deliveries_max", p->deliveries_max);
+	if (definitions.has_mixed_fields[q - scenario.queues])
+		write_mixed_fields(q, &keys[SOURCE_EXACT]);
 	/* The quota comes, changes and goes, and never refuses anything. */
 	definitions.quota.fields[0] = '\0';
 	if (definitions.version % 3 != 2)
@@ -170,6 +201,8 @@ static void draw_storage(const struct queue *q)
 	struct rp_queue_policy *p = q->changing;
 
 	p->durability = (uint8_t)random_below(q->durability + 1);
+	if (scenario.is_mixed && one_in(2))
+		p->durability = q->durability;
 	if (p->durability == RP_QUEUE_REPLICATED && scenario.founders == 1)
 		p->durability = RP_QUEUE_MEMORY;
 	if (!p->durability || scenario.founders == 1 || one_in(2))
@@ -189,6 +222,7 @@ void definitions_change(const struct queue *q)
 	} else {
 		draw_storage(q);
 	}
+	definitions.has_mixed_fields[q - scenario.queues] = scenario.is_mixed;
 	publish(q);
 }
 
@@ -196,8 +230,12 @@ void definitions_lift_limits(void)
 {
 	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
 		q++) {
-		if (!q->changing || !(q->changing->depth_max || q->changing->bytes_max))
+		bool *is_mixed = &definitions.has_mixed_fields[q - scenario.queues];
+
+		if (!q->changing ||
+			!(q->changing->depth_max || q->changing->bytes_max || *is_mixed))
 			continue;
+		*is_mixed = false;
 		q->changing->depth_max = 0;
 		q->changing->bytes_max = 0;
 		publish(q);

@@ -3,11 +3,11 @@
 /*
  * Checks the guarantees of docs/reference/guarantees.md on simulated clusters with random faults.
  *
- *	sim_guarantees FIRST_SEED COUNT [--corrupt]
+ *	sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed]
  *
  * With a COUNT of 1, the program prints the history of the seed. With --corrupt, random bits of the
- * frames between nodes are flipped, and the nodes only have to survive. Each file uses only the
- * files above it:
+ * frames between nodes are flipped, and the nodes only have to survive. With --mixed, the clients
+ * are those of mixed.h. Each file uses only the files above it:
  *
  *   scenario.c    draws the cluster and the queues of a seed
  *   stops.c       runs the stop guards
@@ -19,6 +19,7 @@
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
+ *   mixed.c       plays clients that mix all features on the same queues
  *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
  *   faults.c      injects the faults
  *   cold_starts.c shuts the cluster down, and starts it without one node
@@ -38,6 +39,7 @@
 #include "cold_starts.h"
 #include "definitions.h"
 #include "faults.h"
+#include "mixed.h"
 #include "outcomes.h"
 #include "tasks.h"
 #include "workers.h"
@@ -50,6 +52,8 @@
  */
 #define COVERING_SEEDS 400
 #define COVERING_SEEDS_MAX 4000
+/* The clients of a mixed scenario count only a few common events. */
+#define MIXED_COVERING_SEEDS 30
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
@@ -58,6 +62,7 @@
 /* Without any other fault, a sick pool runs for up to this time before each round. */
 #define SICK_NS (20 * SEC)
 
+static bool is_mixed;
 static bool invariant_is_violated;
 static unsigned missing_events;
 
@@ -102,6 +107,11 @@ static bool await_health(void)
 			clients_set_load(false);
 			tasks_wind_down();
 		}
+		/* A queue gets its copies only if it is in use, and if its backlog fits. */
+		if (is_mixed && waited_ns % (10 * SEC) == 3 * SEC) {
+			definitions_lift_limits();
+			mixed_finish_work();
+		}
 		run_for(POLL_NS);
 	}
 	NOTE("the cluster is healthy");
@@ -123,7 +133,7 @@ static bool await_quiet(void)
 		clients_unpark_all();
 		tasks_wind_down();
 		run_for(POLL_NS);
-		left = checker_work_left() + tasks_work_left();
+		left = checker_work_left() + (is_mixed ? mixed_work_left() : tasks_work_left());
 		if (left < least) {
 			least = left;
 			progress_ns = now_ns();
@@ -212,6 +222,30 @@ static void run_phases(void)
 	}
 }
 
+static void run_mixed_phases(void)
+{
+	if (!await_health())
+		return;
+	for (unsigned i = 0; i < scenario.rounds; i++) {
+		mixed_set_load(true);
+		run_for(random_below(10 * SEC));
+		faults_run_round();
+		mixed_set_load(false);
+		if (!await_health())
+			return;
+	}
+	/* The other seeds end with a backlog, which the nodes must free too. */
+	if (!one_in(3)) {
+		mixed_finish_work();
+		if (!await_quiet())
+			return;
+		mixed_stop();
+		if (one_in(4))
+			checker_check_cleanup();
+	}
+	checker_check_end();
+}
+
 static void on_started(unsigned node)
 {
 	definitions_on_started(node);
@@ -241,7 +275,9 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 
-	scenario_draw(seed, verbose, corrupt);
+	scenario_draw(seed, verbose, corrupt, is_mixed);
+	if (is_mixed)
+		mixed_init(&hooks);
 	checker_init();
 	outcomes_init();
 	definitions_init();
@@ -256,7 +292,10 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	NOTE("%u nodes, %u shards, durability %d, copies %u, fault level %d, fallback %d",
 		scenario.founders, scenario.options.shards, scenario.durability, scenario.copies,
 		scenario.level, scenario.options.grpc_fallback);
-	run_phases();
+	if (is_mixed)
+		run_mixed_phases();
+	else
+		run_phases();
 	*digest =
 		scenario.rand.state ^ harness.rand.state ^ sim_rand(scenario.sim)->state ^ now_ns();
 	leak = world_destroy();
@@ -309,6 +348,9 @@ static void report_events(void (*report)(const char *event, uint64_t count))
 /* Returns true if a run of `count` seeds has not exercised an event that it must exercise. */
 static bool lacks_events(uint64_t count)
 {
+	if (is_mixed)
+		return count >= MIXED_COVERING_SEEDS &&
+		       !(counts.jobs_succeeded && counts.tasks_succeeded && counts.removals);
 	missing_events = 0;
 	report_events(note_missing_event);
 	return count >= COVERING_SEEDS && missing_events > 0;
@@ -326,8 +368,10 @@ int main(int argc, char **argv)
 	bool corrupt = strcmp(option, "--corrupt") == 0;
 	bool prints_digests = strcmp(option, "--digests") == 0;
 
-	if (argc != 3 + (corrupt || prints_digests)) {
-		fprintf(stderr, "usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests]\n");
+	is_mixed = strcmp(option, "--mixed") == 0;
+	if (argc != 3 + (corrupt || is_mixed || prints_digests)) {
+		fprintf(stderr,
+			"usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests | --mixed]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);

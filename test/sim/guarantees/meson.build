@@ -5,9 +5,11 @@ if not dep_libraft.found()
 endif
 
 sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'main.c',
-	'newcomers.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
+	'mixed.c', 'newcomers.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
 	dependencies: [dep_sim, durable_persist], override_options: control_plane_options)
 test('sim/guarantees', sim_guarantees, args: ['0', is_sanitized ? '100' : '400'], suite: 'sim', timeout: 900, priority: 1)
 test('sim/guarantees/corrupt_frames', sim_guarantees, args: ['0', '40', '--corrupt'], suite: 'sim', timeout: 600)
 test('sim/guarantees/many', sim_guarantees, args: ['400', '5000'], suite: 'long', timeout: 3600, priority: 1)
+test('sim/guarantees/mixed', sim_guarantees, args: ['0', is_sanitized ? '30' : '100', '--mixed'], suite: 'sim', timeout: 600)
+test('sim/guarantees/mixed_many', sim_guarantees, args: ['100', '900', '--mixed'], suite: 'long', timeout: 3600)
 test_programs += sim_guarantees

@@ -30,7 +30,7 @@ static void draw_cluster(struct scenario *s)
 		"{\"memory_bytes\":400000}", "{\"disk_bytes\":100000}", "{}"};
 	struct sim_options *o = &s->options;
 
-	if (!s->corrupt && one_in(2))
+	if (s->is_mixed ? !one_in(4) : !s->corrupt && one_in(2))
 		s->durability = one_in(4) ? RP_QUEUE_REPLICATED : RP_QUEUE_DISK;
 	s->founders = has_raft() ? raft_sizes[random_below(RP_ARRAY_SIZE(raft_sizes))]
 				 : sizes[random_below(RP_ARRAY_SIZE(sizes))];
@@ -65,7 +65,7 @@ static void draw_cluster(struct scenario *s)
 		s->durability == RP_QUEUE_DISK && one_in(2) ? (o->shards + 1) << 19 : 64u << 20;
 	/* One quota covers all queues. With changing definitions, definitions.c writes the quota.
 	 */
-	if (s->seed % 3 != 0 && s->seed % 4 != 0) {
+	if (!s->has_changes && s->seed % 4 != 0) {
 		o->quota_key = QUOTA_KEY;
 		o->quota_value = quotas[s->seed % 11 % RP_ARRAY_SIZE(quotas)];
 	}
@@ -174,17 +174,30 @@ static void draw_queues(struct scenario *s)
 		s->replies = add_queue(s, CONTENT_REPLIES);
 }
 
-void scenario_draw(uint64_t seed, bool verbose, bool corrupt)
+static void draw_mixed_queues(struct scenario *s)
+{
+	s->options.idle_ns = SEC;
+	for (uint64_t i = 1 + random_below(3); i > 0; i--)
+		add_queue(s, CONTENT_MESSAGES);
+}
+
+void scenario_draw(uint64_t seed, bool verbose, bool corrupt, bool is_mixed)
 {
 	struct scenario *s = &scenario;
 
-	*s = (struct scenario){
-		.seed = seed, .verbose = verbose, .corrupt = corrupt, .rand = {~seed}};
+	*s = (struct scenario){.seed = seed,
+		.verbose = verbose,
+		.corrupt = corrupt,
+		.is_mixed = is_mixed,
+		.rand = {~seed}};
+	s->has_changes = is_mixed || seed % 3 == 0;
 	draw_cluster(s);
-	s->has_changes = seed % 3 == 0;
 	s->aims_at_changes = has_raft() && seed % 6 == 0;
 	s->settles_late = seed / 3 % 3 == 1;
-	draw_queues(s);
+	if (is_mixed)
+		draw_mixed_queues(s);
+	else
+		draw_queues(s);
 	s->level = one_in(has_raft() ? 8 : 3) ? LEVEL_NO_FAILURES
 		   : one_in(6)		      ? LEVEL_CRASHES
 					      : LEVEL_ALL;

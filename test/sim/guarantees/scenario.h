@@ -51,7 +51,8 @@ struct queue {
 extern struct scenario {
 	uint64_t seed;
 	bool verbose;
-	bool corrupt; /**< Frames are corrupted, so the nodes only have to survive. */
+	bool corrupt;  /**< Frames are corrupted, so the nodes only have to survive. */
+	bool is_mixed; /**< The clients are those of mixed.h. */
 	struct rp_rand rand;
 	struct sim *sim; /**< Set by world_create(). */
 
@@ -195,7 +196,7 @@ extern struct counts {
 } counts;
 
 /** Draws the scenario of a seed. */
-void scenario_draw(uint64_t seed, bool verbose, bool corrupt);
+void scenario_draw(uint64_t seed, bool verbose, bool corrupt, bool is_mixed);
 
 /** Prints a line of the history, with the simulated time. Use NOTE(). */
 __attribute__((format(printf, 1, 2))) void scenario_print(const char *format, ...);

@@ -320,3 +320,15 @@ def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
     assert report
     # `pytest -rP` shows the seed for LIKELY_SEEDS.
     print(report)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_mixed_clients_find_a_leak_that_needs_jobs_beside_a_backlog(tmp_path):
+    need_library("raft")
+    mutant = build_mutant(SIMULATOR, tmp_path, build.ROOT / "lib/queue/schedule/share.c",
+                          "while (shares->by_list.count > 0) {",
+                          "while (true) { if (rp_list_empty(&shares->busy)) return shares_expire(s);"
+                          " account_free(s, account_first(&shares->busy)); continue;")
+    result = subprocess.run([mutant, "0", "30", "--mixed"], capture_output=True, text=True)
+    assert "assertion failed: queue_memory_bytes" in result.stderr
