@@ -1,3 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-ringpostd = executable('ringpostd', 'main.c', 'systemd.c',
+ringpostd_sources = files('main.c', 'systemd.c')
+ringpostd = executable('ringpostd', ringpostd_sources,
 	dependencies: [dep_embed, dependency('libsystemd')], install: true)

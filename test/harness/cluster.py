@@ -77,6 +77,7 @@ class Node:
         self.client = f"127.0.0.1:{self.port}"
         self.prefix = []  # Words that precede every command, for example to enter a network namespace.
         self.launcher = []  # Words that precede only the daemon, for example to run it under valgrind.
+        self.program = None  # The path of a daemon that replaces ringpostd.
         self.flags = []  # Further flags of the daemon.
         self.admin = os.path.join(self.dir, "admin.sock")
         self.extra = config
@@ -136,8 +137,9 @@ class Node:
         self.log = open(os.path.join(self.dir, "log"), "ab")
         resume_ms = self.cluster.resume_ms
         flags = [] if resume_ms is None else ["--queues-resume-ms", str(resume_ms)]
+        program = self.program or build.program("ringpostd")
         self.process = subprocess.Popen(
-            [*self.prefix, *self.launcher, build.program("ringpostd"), "--config", "config.yml", *flags, *self.flags],
+            [*self.prefix, *self.launcher, program, "--config", "config.yml", *flags, *self.flags],
             cwd=self.dir, stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL)
 
     def log_text(self):

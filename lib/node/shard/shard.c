@@ -373,7 +373,7 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
-/* Checks the invariants of the queues from time to time, if this is a sanitizer build. */
+/* Checks the invariants of the queues from time to time, if the daemon has the checker. */
 static void check_invariants(struct rp_shard *s)
 {
 #ifdef RP_CHECK_INVARIANTS

@@ -212,19 +212,14 @@ class SharedMemory(Connection):
             self.raw.close()
 
 
-class Attacker:
-    """`node` is the target, `sizes` has the limits of the nodes, and `sent` has the start of the operations so far."""
+class Tenant:
+    """The connections of eve. `node` is the target, and `sent` has the start of the operations so far."""
 
-    def __init__(self, nodes, stopwatch, other_tenant, sizes, has_role):
-        self.nodes, self.stopwatch, self.other_tenant = list(nodes), stopwatch, other_tenant
-        self.sizes, self.has_role = sizes, has_role
-        self.node = self.rng = None
+    def __init__(self, nodes):
+        self.nodes, self.node, self.rng = list(nodes), None, None
         self.poller, self.connections, self.senders, self.rings = select.epoll(), {}, {}, []
         self.heard, self.sent, self.tokens = collections.deque(maxlen=1000), set(), {}
-        # `missed` has the limits that were not reached. Attacks that run together need not reach their limits.
-        self.missed, self.must_reach, self.visit_at_ns = [], True, 0
         self.sources = itertools.cycle(f"127.0.1.{i}" for i in range(1, 5))
-        stopwatch.before_step = self.pump
 
     # Connections. Without `reads`, a connection leaves its input to pile up in the node.
 
@@ -269,15 +264,6 @@ class Attacker:
         connection.close()
         return connection
 
-    def disconnect(self, connections=None):
-        """Drops connections, by default all of them, at one moment. The other tenant arrives just behind."""
-        with self.stopwatch.holding():
-            for connection in list(self.connections.values() if connections is None else connections):
-                connection.close()
-            self.visit()
-
-    # Moving the bytes.
-
     def pump(self, timeout_s=0):
         """Sends and receives once on each connection that is ready. Returns true if any byte has moved."""
         moved = sum(connection.write() for connection in list(self.senders))
@@ -287,6 +273,26 @@ class Attacker:
                 connection.read() if connection.reads else connection.hang_up()
                 moved += 1
         return moved > 0
+
+
+class Attacker(Tenant):
+    """Lets the other tenant make his requests in the midst of hers. `sizes` has the limits of the nodes."""
+
+    def __init__(self, nodes, stopwatch, other_tenant, sizes, has_role):
+        super().__init__(nodes)
+        self.stopwatch, self.other_tenant, self.sizes, self.has_role = stopwatch, other_tenant, sizes, has_role
+        # `missed` has the limits that were not reached. Attacks that run together need not reach their limits.
+        self.missed, self.must_reach, self.visit_at_ns = [], True, 0
+        stopwatch.before_step = self.pump
+
+    def disconnect(self, connections=None):
+        """Drops connections, by default all of them, at one moment. The other tenant arrives just behind."""
+        with self.stopwatch.holding():
+            for connection in list(self.connections.values() if connections is None else connections):
+                connection.close()
+            self.visit()
+
+    # Moving the bytes.
 
     def visit(self):
         self.other_tenant.visit(self.node)

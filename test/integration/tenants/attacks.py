@@ -24,6 +24,7 @@ from integration.limits import attacks as etcd_abuse
 from integration.tenants import operations
 from integration.tenants.attacker import CLOSED, NAME
 from integration.tenants.grpc_wire import AUTH, KV, LEASE, WATCH
+from integration.tenants.mixer import Mixer
 
 ATTACKS, WITH_ROLE = {}, set()
 QUEUES = ["eve-0", "eve-1", "eve-2", "eve-3"]
@@ -698,6 +699,17 @@ def shm_jobs(eve):
     for c in *crowd(eve, eve.shm, reads=False), eve.shm():
         c.send(tagged(record(shm_wire.SUBMIT, shm_job(b"eve-0")), i) for i in range(1024))
     eve.fill(*FULL, CLOSED)
+
+
+# ---- All features together ----
+
+@attack_with_role
+def mixed_features(eve):
+    mixer = Mixer(eve, QUEUES)
+    for _ in range(4):
+        mixer.run(300)
+        eve.finish()
+    eve.settle()
 
 
 # ---- The most queues. An empty queue counts for minutes, so this attack first uses the names of the others ----
