@@ -27,7 +27,7 @@ from harness.standalone import Etcd, Ringpostd  # noqa: E402
 
 def pytest_configure():
     # A leak aborts a node under test, although a production node only logs it.
-    os.environ["RP_FATAL_AUDITS"] = "1"
+    os.environ["RP_FATAL_SOFT_ASSERTS"] = "1"
     if not (build.folder() / "build.ninja").exists():
         raise pytest.UsageError(f"{build.folder()} is not a build folder; run tools/check, or name a folder in RP_BUILD")
 

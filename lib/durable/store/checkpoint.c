@@ -18,7 +18,7 @@
  * - move: the conversion of a copy from memory to disk.
  */
 
-#include <base/util/audit.h>
+#include <base/util/soft_assert.h>
 #include <durable/store/copy.h>
 
 /* The shard encodes one batch in one loop iteration. */
@@ -848,6 +848,6 @@ void checkpoint_fini(struct store *store)
 	vector_free(&store->io_memory, &checkpoint->batch);
 	vector_free(&store->io_memory, &checkpoint->data);
 	drop_shared(store);
-	RP_AUDIT(store->unstored_bytes == 0);
-	RP_AUDIT(store->cache.block_count == 0);
+	RP_SOFT_ASSERT(store->unstored_bytes == 0);
+	RP_SOFT_ASSERT(store->cache.block_count == 0);
 }

@@ -9,7 +9,7 @@
  * - incarnation: a copy's random id, which changes whenever the copy may have lost data.
  */
 
-#include <base/util/audit.h>
+#include <base/util/soft_assert.h>
 #include <durable/store/copy.h>
 
 void store_init(struct store *store, struct rp_queues *qs, const struct rp_durable_config *config,
@@ -41,7 +41,7 @@ void store_fini(struct store *store)
 	vector_free(&store->io_memory, &store->disk.batch);
 	rp_hmap_free(&store->copies_by_uid);
 	rp_hmap_free(&store->windows.tenants);
-	RP_AUDIT(store->io_memory.used_bytes == 0);
+	RP_SOFT_ASSERT(store->io_memory.used_bytes == 0);
 	allocator_fini(&store->io_allocator);
 }
 

@@ -22,10 +22,10 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <base/util/audit.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <base/util/soft_assert.h>
 #include <node/control/control.h>
 #include <node/embed/advertise.h>
 #include <node/embed/node.h>
@@ -781,7 +781,7 @@ struct rp_node *rp_node_create(struct rp_conf *conf, const struct rp_conf_plan *
 	struct rp_node *n = calloc(1, sizeof(*n));
 
 	RP_ASSERT(n != NULL);
-	rp_audit_relax();
+	rp_soft_assert_relax();
 	error[0] = '\0';
 	*exit_code = RP_EXIT_START;
 	n->conf = conf;

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <base/util/audit.h>
 #include <base/util/glob.h>
+#include <base/util/soft_assert.h>
 #include <model/inbox.h>
 #include <queue/base/directory.h>
 #include <queue/base/stats.h>
@@ -68,7 +68,7 @@ void directory_fini(struct rp_queues *qs)
 	free(qs->traces);
 	rp_slab_destroy(&qs->slab);
 	tenants_fini(&qs->tenants);
-	RP_AUDIT(qs->allocator.used_bytes == 0);
+	RP_SOFT_ASSERT(qs->allocator.used_bytes == 0);
 	allocator_fini(&qs->allocator);
 }
 
@@ -399,7 +399,7 @@ static void roles_free(struct rp_queues *qs, struct queue *q)
 	memory_free(&r->memory, r->merged, sizeof(*r->merged));
 	job_stats_free(&r->memory, r->jobs);
 	memory_move(&r->memory, &qs->memory, sizeof(*r));
-	RP_AUDIT(queue_memory_bytes(q) == 0);
+	RP_SOFT_ASSERT(queue_memory_bytes(q) == 0);
 	set_tenant(qs, r, /* tenant= */ NULL);
 	workload_release(qs, r->workload);
 	memory_free(&qs->memory, r, sizeof(*r));

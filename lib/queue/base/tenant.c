@@ -3,7 +3,7 @@
 /* The table of a shard's tenants. See tenant.h. */
 
 #include <base/util/assert.h>
-#include <base/util/audit.h>
+#include <base/util/soft_assert.h>
 #include <queue/base/tenant.h>
 
 /* The most users that a call of tenants_largest_users() examines. */
@@ -99,7 +99,7 @@ void tenant_close(struct tenants *all, struct tenant *t)
 	t->queue_count--;
 	if (t->queue_count > 0)
 		return;
-	RP_AUDIT(tenant_used_bytes(t) == 0);
+	RP_SOFT_ASSERT(tenant_used_bytes(t) == 0);
 	rp_hmap_remove(t->sum.quota ? &all->quotas_by_key : &all->users_by_key, &t->by_key);
 	rp_list_remove(&t->link);
 	memory_free(all->memory, t, sizeof(*t));

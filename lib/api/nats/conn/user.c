@@ -7,7 +7,7 @@
 #include <api/nats/conn/user_priv.h>
 #include <api/nats/conn/work_priv.h>
 #include <base/util/alloc.h>
-#include <base/util/audit.h>
+#include <base/util/soft_assert.h>
 
 /* Keeps the hash of a user's name apart from that of an address with the same bytes. */
 #define NAME_KEYS 1
@@ -44,7 +44,7 @@ void nats_user_unref(struct rp_nats *nats, struct nats_user *user)
 	if (user->references > 0)
 		return;
 	rp_hmap_remove(&nats->users.by_id, &user->by_id);
-	RP_AUDIT(user->memory.amount == 0);
+	RP_SOFT_ASSERT(user->memory.amount == 0);
 	rp_hmap_free(&user->pins);
 	nats_turns_free(nats, &user->turns);
 	free(user);

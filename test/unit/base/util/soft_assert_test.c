@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests when a failed audit ends the process. */
+/* Tests when a failed soft assertion ends the process. */
 
 #include <setjmp.h>
 #include <signal.h>
@@ -12,8 +12,8 @@
 
 #include <cmocka.h>
 
-#include <base/util/audit.h>
 #include <base/util/log.h>
+#include <base/util/soft_assert.h>
 
 #define ABORTED 255
 
@@ -29,8 +29,8 @@ static void on_abort(int number)
 	_exit(ABORTED);
 }
 
-/* Fails 100 audits in a child process. Returns the number of logged errors, or ABORTED. */
-static int fail_audits(void)
+/* Fails 100 soft assertions in a child process. Returns the number of logged errors, or ABORTED. */
+static int fail_assertions(void)
 {
 	pid_t child = fork();
 	int status;
@@ -39,7 +39,7 @@ static int fail_audits(void)
 		signal(SIGABRT, on_abort);
 		rp_log_set_sink(count_error);
 		for (int i = 0; i < 100; i++)
-			RP_AUDIT(i < 0);
+			RP_SOFT_ASSERT(i < 0);
 		_exit(errors);
 	}
 	assert_int_equal(waitpid(child, &status, 0), child);
@@ -48,18 +48,18 @@ static int fail_audits(void)
 
 static void test_only_a_production_node_survives(void **state)
 {
-	assert_int_equal(fail_audits(), ABORTED);
+	assert_int_equal(fail_assertions(), ABORTED);
 
-	setenv("RP_FATAL_AUDITS", "1", 1);
-	rp_audit_relax();
-	assert_int_equal(fail_audits(), ABORTED);
+	setenv("RP_FATAL_SOFT_ASSERTS", "1", 1);
+	rp_soft_assert_relax();
+	assert_int_equal(fail_assertions(), ABORTED);
 
-	unsetenv("RP_FATAL_AUDITS");
-	rp_audit_relax();
+	unsetenv("RP_FATAL_SOFT_ASSERTS");
+	rp_soft_assert_relax();
 #ifdef __SANITIZE_ADDRESS__
-	assert_int_equal(fail_audits(), ABORTED);
+	assert_int_equal(fail_assertions(), ABORTED);
 #else
-	assert_int_equal(fail_audits(), 7);
+	assert_int_equal(fail_assertions(), 7);
 #endif
 }
 
