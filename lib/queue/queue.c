@@ -725,7 +725,7 @@ static void forget_queue(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles)
 		directory_deactivate(qs, q);
-	if (q->ownership == OWNERSHIP_LOCAL)
+	if (directory_must_release(qs, q))
 		ownership_release(qs, q);
 	if (!q->recorded)
 		directory_remove(qs, q);

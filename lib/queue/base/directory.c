@@ -426,6 +426,14 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 		rp_list_push_back(&qs->active, &q->link);
 }
 
+bool directory_must_release(const struct rp_queues *qs, const struct queue *q)
+{
+	if (q->ownership == OWNERSHIP_LOCAL)
+		return true;
+	/* This node has lost the queue in a restart, and no other node deletes the record. */
+	return q->recorded && q->owner == qs->config.node;
+}
+
 void directory_deactivate(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
@@ -442,7 +450,7 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
 	 * does. */
 	leave_list(qs, q);
-	if (q->ownership == OWNERSHIP_LOCAL)
+	if (directory_must_release(qs, q))
 		rp_list_push_back(&qs->dormant, &q->link);
 	else if (!q->recorded)
 		rp_list_push_back(&qs->unrecorded, &q->link);

@@ -245,7 +245,7 @@ struct rp_queues {
 	/** A walk, a census or the examination of `awaited` continues in the next poll. */
 	bool has_walks;
 	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
-	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
+	struct rp_list dormant;	   /**< Queues to release that have no roles, oldest first. */
 	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
 	/** For each kind of line, the lines of the workloads in the order of their next turns. */
 	struct rp_list turns[LINE_KINDS];
@@ -501,6 +501,9 @@ void directory_rest(struct rp_queues *qs, struct queue *q);
 
 /** Frees the roles of a queue, which must all be empty. */
 void directory_deactivate(struct rp_queues *qs, struct queue *q);
+
+/** Returns true if this node has to give up the queue and its record once the queue is unused. */
+bool directory_must_release(const struct rp_queues *qs, const struct queue *q);
 
 /** Frees a queue that has no roles. */
 void directory_remove(struct rp_queues *qs, struct queue *q);

@@ -39,8 +39,8 @@ static void check_queue(
 
 /*
  * Checks that the shard's lists of queues have exactly the queues that the table says they should.
- * A dormant queue is local and has no roles. An unrecorded queue is any other queue without roles,
- * whose ownership record is missing.
+ * A dormant queue has no roles, and is this node's to release. An unrecorded queue is any other
+ * queue without roles, whose ownership record is missing.
  */
 static void check_queue_lists(struct check *c, const struct queue_counts *counts)
 {
@@ -57,7 +57,7 @@ static void check_queue_lists(struct check *c, const struct queue_counts *counts
 	foreach_checked (q, c, &qs->idle, struct queue, link)
 		CHECK(c, q->roles && q->roles->idle, "%s: the idle queues", invariant);
 	foreach_checked (q, c, &qs->dormant, struct queue, link)
-		CHECK(c, !q->roles && q->ownership == OWNERSHIP_LOCAL, "%s: the dormant queues",
+		CHECK(c, !q->roles && directory_must_release(qs, q), "%s: the dormant queues",
 			invariant);
 	foreach_checked (q, c, &qs->unrecorded, struct queue, link)
 		CHECK(c, !q->roles && q->ownership != OWNERSHIP_LOCAL, "%s: the unrecorded queues",
