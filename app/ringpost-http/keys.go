@@ -7,6 +7,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -75,6 +76,10 @@ func parseKeys(contents [][]byte) (*keyring, error) {
 		if err := key.complete(); err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i+1, err)
 		}
+		// An error would leave the previous file in force, and so keep the queue that the key has just lost.
+		if len(key.Queues) == 0 {
+			slog.Warn(`an API key may use no queue; list its queues, or write ["*"] for all`, "name", key.Name)
+		}
 		hash := sha256.Sum256([]byte(key.Secret))
 		if earlier := ring[hash]; earlier != nil {
 			return nil, fmt.Errorf("entry %d has the same key as %q; give each entry its own key", i+1, earlier.Name)
@@ -97,8 +102,6 @@ func (k *apiKey) complete() error {
 	case len(k.Secret) < secretBytesMin || !isLabel(k.Secret):
 		return fmt.Errorf("key must have %d to %d visible ASCII characters; make one with 'openssl rand -hex 24'",
 			secretBytesMin, nameBytesMax)
-	case len(k.Queues) == 0:
-		return fmt.Errorf("queues is missing; list the queues that the key may use, or write [%q] for all", allQueues)
 	case slices.ContainsFunc(k.Priorities, isInvalidPriority):
 		return fmt.Errorf("priorities must be from 0 to %d", priorityMax)
 	}
@@ -113,14 +116,35 @@ func (k *apiKey) mayUse(queue string) bool {
 	return slices.Contains(k.Queues, queue) || slices.Contains(k.Queues, allQueues)
 }
 
-// checkAgain refuses a key from an earlier keyring if the key has lost its name or its right to a queue.
-func (ring keyring) checkAgain(earlier *apiKey, queue string) error {
+var errRevoked = refuse(http.StatusUnauthorized, codeUnauthenticated,
+	"the API key has lost its right to the queue during the request; ask for a new key")
+
+// stillAllows reports whether a key from an earlier keyring has kept its name and its right to a queue.
+func (ring keyring) stillAllows(earlier *apiKey, queue string) bool {
 	key := ring[sha256.Sum256([]byte(earlier.Secret))]
-	if key == nil || key.Name != earlier.Name || !key.mayUse(queue) {
-		return refuse(http.StatusUnauthorized, codeUnauthenticated,
-			"the API key %q was revoked for the queue %q during the request; ask for a new key", earlier.Name, queue)
+	return key != nil && key.Name == earlier.Name && key.mayUse(queue)
+}
+
+// untilRevoked returns a context that ends with the cause errRevoked when the request's key loses the request's queue.
+func (x *exchange) untilRevoked(parent context.Context) (ctx context.Context, release func()) {
+	keys, key, queue := x.door.keys, x.key, x.queue
+	if keys == nil {
+		return parent, func() {}
 	}
-	return nil
+	ctx, cancel := context.WithCancelCause(parent)
+	go func() {
+		for ctx.Err() == nil {
+			replaced := *keys.replaced.Load()
+			if !keys.Load().stillAllows(key, queue) {
+				cancel(errRevoked)
+			}
+			select {
+			case <-replaced:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 // authenticate returns the key of a request, and removes the fields that can have a key.

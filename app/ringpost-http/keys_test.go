@@ -53,7 +53,6 @@ func TestErrorsInTheFileQuoteNoSecret(t *testing.T) {
 		changed("key: ", "key: *"):            "must be a list",
 		changed("key: ", "key: !!int "):       "must be a list",
 		changed("queues", "queue"):            "line 1",
-		changed("[q]", "[]"):                  "queues is missing",
 		changed("[q]", "[q], priorities: 1"):  "must be a list",
 		changed("q]", "q], priorities: [10]"): "from 0 to 9",
 		changed("name: a", "name: a b"):       "visible ASCII",

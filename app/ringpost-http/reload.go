@@ -27,8 +27,9 @@ const reloadInterval = 500 * time.Millisecond
 // A watched value comes from files. Any goroutine may call Load.
 type watched[T any] struct {
 	atomic.Pointer[T]
-	paths []string
-	parse func(contents [][]byte) (*T, error)
+	replaced atomic.Pointer[chan struct{}] // closed when the present value has been replaced
+	paths    []string
+	parse    func(contents [][]byte) (*T, error)
 
 	loaded   [][]byte // the contents from which the value comes
 	previous [][]byte // the contents at the last poll
@@ -81,6 +82,10 @@ func (w *watched[T]) load(contents [][]byte) error {
 		return fmt.Errorf("%s: %w", strings.Join(w.paths, " and "), err)
 	}
 	w.Store(value)
+	next := make(chan struct{})
+	if earlier := w.replaced.Swap(&next); earlier != nil {
+		close(*earlier)
+	}
 	w.loaded = contents
 	return nil
 }

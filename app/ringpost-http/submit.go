@@ -74,6 +74,8 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 		ctx, cancel = context.WithTimeout(ctx, job.timeout)
 		defer cancel()
 	}
+	ctx, release := x.untilRevoked(ctx)
+	defer release()
 	active := requestsActive.WithLabelValues(x.queue)
 	active.Inc()
 	defer active.Dec()
@@ -81,6 +83,9 @@ func (x *exchange) stream(ctx context.Context, job *submission, deliver func(chu
 	for chunk, err := range x.door.monitor.client.Load().Stream(ctx, x.queue, job.data, options...) {
 		if err != nil && x.request.Context().Err() != nil {
 			return errClientGone
+		}
+		if context.Cause(ctx) == errRevoked {
+			return errRevoked
 		}
 		// The SDK's reason for its own deadline names neither the queue nor a remedy.
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {

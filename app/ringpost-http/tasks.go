@@ -141,11 +141,11 @@ func (x *exchange) getTask(task *ringpost.Task, kind taskKind, name string) erro
 		// A node keeps a wait until its end. So the wait stays charged to the key even if the client leaves.
 		ctx, cancel := context.WithTimeout(x.door.monitor.running, wait)
 		defer cancel()
+		ctx, release := x.untilRevoked(ctx)
+		defer release()
 		result, waitErr := task.Result(ctx)
-		if x.door.keys != nil {
-			if err := x.door.keys.Load().checkAgain(x.key, x.queue); err != nil {
-				return err
-			}
+		if context.Cause(ctx) == errRevoked {
+			return errRevoked
 		}
 		if waitErr == nil {
 			return x.writeResult(kind, result)

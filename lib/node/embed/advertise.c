@@ -42,6 +42,7 @@ struct url {
 };
 
 struct urls {
+	bool has_unknown_name; /**< a URL is missing because its host did not resolve */
 	struct url *items;
 	unsigned count;
 };
@@ -147,6 +148,8 @@ static struct urls urls_resolve(struct names *names, const struct rp_conf_list *
 		u->address = address_of(names, u->text.host);
 		if (u->address.family != 0)
 			urls.count++;
+		else
+			urls.has_unknown_name = true;
 	}
 	return urls;
 }
@@ -266,6 +269,8 @@ static const struct url *choose(const struct urls *listeners, const struct urls 
 	*address = is_wildcard(&l->address) ? address_of_wildcard(l, peers) : l->address;
 	if (address->family == 0)
 		*address = (struct rp_endpoint){.family = 4, .addr = {127, 0, 0, 1}};
+	/* No name in the DNS resolves while this host has no address. */
+	remote_peers |= peers->has_unknown_name;
 	if (!remote_peers || is_routable(address))
 		return l;
 	if (is_wildcard(&l->address))

@@ -338,8 +338,13 @@ static void check_creatable(struct files *files, const char *path)
 	char copy[PATH_MAX];
 
 	snprintf(copy, sizeof(copy), "%s", path);
-	if (is_denied(dirname(copy), W_OK | X_OK))
-		files->capabilities |= CAP(DAC_OVERRIDE);
+	if (!is_denied(dirname(copy), W_OK | X_OK))
+		return;
+	files->capabilities |= CAP(DAC_OVERRIDE);
+	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+		"uid %d cannot create %s, so the node keeps CAP_DAC_OVERRIDE while it waits to join; "
+		"put the file in a directory that the user owns",
+		(int)geteuid(), path);
 }
 
 static bool is_reserved_port(unsigned port)

@@ -41,3 +41,8 @@ def test_member_urls(start):
     unlisted.start()
     unlisted.process.wait(WAIT_S)
     assert unlisted.stop() == 10 and "this host has no address" in unlisted.log_text()
+    # Such a host cannot resolve the names of its peers either.
+    unlisted.extra["initial_advertise_peer_urls"] = "http://peer.invalid:2379"
+    unlisted.start()
+    unlisted.process.wait(WAIT_S)
+    assert unlisted.stop() == 10

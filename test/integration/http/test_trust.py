@@ -48,12 +48,15 @@ def test_removing_the_last_key_revokes_it(rig, tmp_path):
     url = fetch(door, "/q/q/held", {**key, **ASYNC, **held.fields}).fields["Location"]
     waiting = Call(door, url, {**key, **WAIT})
     server.wait_request("/held")
+    job = Call(door, "/q/q/job", {**key, **held.fields})
     path.write_text(f"# {entry}")
     wait_status(401)
+    assert waiting.reply().status == job.reply().status == 401
     held.open()
-    assert waiting.reply().status == 401
 
     path.write_text(entry)
     wait_status(200)
+    path.write_text(entry.replace("[q]", "[]"))
+    wait_until("the key has lost its last queue", lambda: fetch(door, "/q/q/", key).status == 403)
     path.unlink()
     wait_status(401)

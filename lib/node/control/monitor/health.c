@@ -326,6 +326,11 @@ static void check_disconnected(
 			"the node at %.200s has the same node id as this node; %s", p->address,
 			h->raft->kv ? "stop the node whose data_dir is a copy of the other's"
 				    : "give each node its own UUID in the option node");
+	else if (p->dial_result == CONTROL_DIAL_REJECTED && !h->env->conf->links.secret_file[0])
+		report(h, CONTROL_CONDITION_peer_rejected, p->id,
+			"cannot join peer %.200s: %s; this node has no secret, so set links.secret_file to "
+			"the same secret on all nodes, and check that the nodes belong to the same cluster",
+			p->address, p->dial_error);
 	else if (p->dial_result == CONTROL_DIAL_REJECTED)
 		report(h, CONTROL_CONDITION_peer_rejected, p->id,
 			"cannot join peer %.200s: %s; all nodes need %s", p->address, p->dial_error,

@@ -142,8 +142,10 @@ int rte_eth_tx_done_cleanup(uint16_t id, uint16_t queue, uint32_t count)
 
 static struct rp_port *create(unsigned reported_buffers_max)
 {
+	char path[64];
 	const struct rp_port_config config = {
 		.device = "net_null0,no-rx=1",
+		.driver_config = path,
 		.queues = 1,
 		.rx_mbufs_extra = 256,
 		.addresses = {{.bytes = {10, 0, 0, 1}},
@@ -151,11 +153,17 @@ static struct rp_port *create(unsigned reported_buffers_max)
 		.address_count = 2,
 	};
 	char error[RP_PORT_ERROR_SIZE] = "";
+	FILE *file = tmpfile();
 	struct rp_port *port;
 
+	fputs("driver: test\nwire: {set_mtu: true}\n", file);
+	fputs("offloads: {checksum: hw, chains: true, tso: true}\n", file);
+	fflush(file);
+	snprintf(path, sizeof(path), "/proc/self/fd/%d", fileno(file));
 	memset(&nic, 0, sizeof(nic));
 	nic.reported_buffers_max = reported_buffers_max;
 	port = rp_port_create(&config, error, sizeof(error));
+	fclose(file);
 	if (!port)
 		fail_msg("%s", error);
 	nic.prepare_calls = 0;
