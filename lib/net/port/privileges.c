@@ -24,8 +24,8 @@ static const struct {
 	const char *name;
 	uint64_t capabilities;
 } kernel_drivers[] = {
-	/* Each start of the device sets the interface's flags and address. */
-	{"af_packet", CAP(NET_ADMIN) | CAP(NET_RAW)},
+	/* Each start of the device sets the interface's flags, and each probe locks the rings. */
+	{"af_packet", CAP(NET_ADMIN) | CAP(NET_RAW) | CAP(IPC_LOCK)},
 	{"pcap", CAP(NET_RAW)},
 	{"tap", CAP(NET_ADMIN)},
 	/* libxdp looks its program up by ID to detach it, which needs CAP_SYS_ADMIN. */

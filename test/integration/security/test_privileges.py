@@ -124,7 +124,7 @@ def test_unknown_user(enter):
 
 
 @pytest.mark.parametrize("device, capabilities", [
-    ("net_af_packet0,iface=vb", NET_ADMIN | NET_RAW), ("net_tap0,iface=tap0", NET_ADMIN),
+    ("net_af_packet0,iface=vb", NET_ADMIN | NET_RAW | IPC_LOCK), ("net_tap0,iface=tap0", NET_ADMIN),
     ("net_af_xdp0,iface=vb", NET_ADMIN | NET_RAW | IPC_LOCK | SYS_ADMIN | BPF)])
 def test_kernel_device(netns, start, device, capabilities):
     """A device keeps its capabilities, and leaves nothing in the kernel."""
