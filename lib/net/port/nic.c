@@ -28,7 +28,7 @@ static const enum rte_eth_event_type watched_events[] = {
  * The devices that ports have attached, by ethdev id. DPDK's ownership API would do the same, but
  * it hides a device from telemetry's /ethdev/list.
  */
-static bool in_use[RTE_MAX_ETHPORTS];
+static struct rte_device *in_use[RTE_MAX_ETHPORTS];
 
 /* Runs on EAL's interrupt thread, where a device must not be closed or reset. */
 static int on_ethdev_event(uint16_t id, enum rte_eth_event_type type, void *arg, void *ret)
@@ -53,6 +53,9 @@ static struct rte_device *device_of(uint16_t ethdev_id)
 {
 	struct rte_eth_dev_info info;
 
+	/* The driver of an attached device may be serving another thread, or may have failed. */
+	if (in_use[ethdev_id])
+		return in_use[ethdev_id];
 	return rte_eth_dev_info_get(ethdev_id, &info) == 0 ? info.device : NULL;
 }
 
@@ -61,16 +64,39 @@ static bool is_pci(const struct rte_device *device)
 	return device && strcmp(rte_bus_name(rte_dev_bus(device)), "pci") == 0;
 }
 
-/* A NIC is closed first so that its DMA ends, and a bond so that it gives up its members. */
-static void remove_device(uint16_t ethdev_id)
+/* Returns true if a port uses any ethdev of the device. mlx4 and mana have one for each NIC port.
+ */
+static bool is_device_in_use(const struct rte_device *device)
 {
-	struct rte_device *device = device_of(ethdev_id);
+	for (unsigned id = 0; id < RTE_MAX_ETHPORTS; id++)
+		if (in_use[id] == device)
+			return true;
+	return false;
+}
 
-	if (is_pci(device) ||
-		(device && strcmp(rte_driver_name(rte_dev_driver(device)), "net_bonding") == 0))
-		rte_eth_dev_close(ethdev_id);
-	if (device)
-		rte_dev_remove(device);
+static bool needs_close_before_removal(const struct rte_device *device)
+{
+	uint16_t id;
+
+	/* A NIC must end its DMA, and a bond must give up its members. */
+	if (is_pci(device) || strcmp(rte_driver_name(rte_dev_driver(device)), "net_bonding") == 0)
+		return true;
+	/* A virtual driver closes only the ethdev that has the device's name. */
+	return rte_eth_dev_get_port_by_name(rte_dev_name(device), &id) != 0;
+}
+
+/* Removes a device with all of its ethdevs, unless a port still uses one of them. */
+static void remove_device(struct rte_device *device)
+{
+	uint16_t id;
+
+	if (!device || is_device_in_use(device))
+		return;
+	if (needs_close_before_removal(device)) {
+		RTE_ETH_FOREACH_DEV_OF (id, device)
+			rte_eth_dev_close(id);
+	}
+	rte_dev_remove(device);
 }
 
 static bool has_mac(uint16_t ethdev_id, const uint8_t *bytes)
@@ -126,9 +152,34 @@ static int find_by_mac(struct port_nic *nic, char *error, size_t error_size)
 		nic->device.name);
 }
 
-static bool was_probed_with(uint16_t ethdev_id, const char *args)
+/*
+ * Finds the ethdev that belongs to the NIC's device. The ethdev's name is of no use, because mana,
+ * mlx4, idpf and a bonded mlx5 choose their own names. Among several ethdevs, the MAC address by
+ * which the NIC was configured decides, and otherwise the first ethdev is used.
+ */
+static bool find_ethdev(struct port_nic *nic)
 {
-	const struct rte_device *device = device_of(ethdev_id);
+	static const uint8_t no_mac[sizeof(nic->device.mac)];
+	bool by_mac = memcmp(nic->device.mac, no_mac, sizeof(no_mac)) != 0;
+	unsigned count = 0;
+	uint16_t id;
+
+	RTE_ETH_FOREACH_DEV (id) {
+		const struct rte_device *device = device_of(id);
+
+		if (!device || strcmp(rte_dev_name(device), nic->device.name) != 0)
+			continue;
+		nic->ethdev_id = id;
+		if (!by_mac || has_mac(id, nic->device.mac))
+			return true;
+		count++;
+	}
+	/* A replacement NIC has another MAC address. */
+	return count == 1;
+}
+
+static bool was_probed_with(const struct rte_device *device, const char *args)
+{
 	const struct rte_devargs *devargs = device ? rte_dev_devargs(device) : NULL;
 
 	return strcmp(devargs && devargs->args ? devargs->args : "", args) == 0;
@@ -146,15 +197,17 @@ static int probe(struct port_nic *nic, char *error, size_t error_size)
 	if (port_device_format_args(&nic->device, args, sizeof(args)) < 0)
 		return port_fail(
 			error, error_size, -EINVAL, "device %s: its arguments are too long", name);
-	if (rte_eth_dev_get_port_by_name(name, &nic->ethdev_id) == 0) {
+	if (find_ethdev(nic)) {
+		struct rte_device *device = device_of(nic->ethdev_id);
+
 		if (in_use[nic->ethdev_id])
 			return port_fail(error, error_size, -EEXIST, "device %s is used twice; %s",
 				name,
 				pci ? "give each port and each bond member its own NIC"
 				    : "number the devices (net_memif0, net_memif1)");
-		if (!pci || was_probed_with(nic->ethdev_id, args))
+		if (!pci || was_probed_with(device, args) || is_device_in_use(device))
 			return 0;
-		remove_device(nic->ethdev_id);
+		remove_device(device);
 	}
 	rc = pci ? port_pci_check_bound(name, error, error_size) : 0;
 	if (rc < 0)
@@ -168,8 +221,11 @@ static int probe(struct port_nic *nic, char *error, size_t error_size)
 	rc = pci ? rte_eal_hotplug_add("pci", name, args) : rte_vdev_init(name, args);
 	if (rc > 0)
 		rc = -ENOTSUP;
-	if (rc == 0 && rte_eth_dev_get_port_by_name(name, &nic->ethdev_id) < 0)
-		rc = -ENODEV;
+	if (rc == 0 && !find_ethdev(nic))
+		return port_fail(error, error_size, -ENODEV,
+			"device %s: the driver created no matching Ethernet port; check the device's "
+			"arguments, and for a NIC in a kernel bond, name the first PCI function",
+			name);
 	return rc < 0 ? port_nic_fail(nic, rc, mark, "add the device", error, error_size) : 0;
 }
 
@@ -197,7 +253,7 @@ int port_nic_attach(struct port_nic *nic, char *error, size_t error_size)
 		rc = probe(nic, error, error_size);
 	if (rc < 0)
 		return rc;
-	in_use[nic->ethdev_id] = true;
+	in_use[nic->ethdev_id] = device_of(nic->ethdev_id);
 	atomic_store(&nic->events, 0);
 	nic->stats = (struct rte_eth_stats){0};
 	nic->crc_errors = 0;
@@ -212,6 +268,8 @@ int port_nic_attach(struct port_nic *nic, char *error, size_t error_size)
 
 void port_nic_detach(struct port_nic *nic)
 {
+	struct rte_device *device;
+
 	if (!nic->attached)
 		return;
 	/* DPDK returns -EAGAIN while the callback runs. */
@@ -223,8 +281,10 @@ void port_nic_detach(struct port_nic *nic)
 		rte_dev_event_callback_unregister(nic->device.name, on_device_event, nic) ==
 			-EAGAIN)
 		usleep(UNREGISTER_PAUSE_US);
-	remove_device(nic->ethdev_id);
-	in_use[nic->ethdev_id] = nic->attached = false;
+	device = in_use[nic->ethdev_id];
+	in_use[nic->ethdev_id] = NULL;
+	nic->attached = false;
+	remove_device(device);
 }
 
 void rp_port_release_unused(void)
@@ -233,5 +293,5 @@ void rp_port_release_unused(void)
 
 	RTE_ETH_FOREACH_DEV (id)
 		if (!in_use[id] && is_pci(device_of(id)) && !accelerates_netvsc(id))
-			remove_device(id);
+			remove_device(device_of(id));
 }
