@@ -266,9 +266,11 @@ void perf_host_destroy(struct perf_host *h)
 	rp_tcp_destroy(w->stack);
 	rp_ktcp_destroy(w->ktcp);
 	perf_ports_destroy(&h->ports);
-	rte_mempool_free(w->pool);
-	rte_mempool_free(h->header_pool);
-	rte_mempool_free(h->control_pool);
+	if (!rp_port_any_abandoned()) {
+		rte_mempool_free(w->pool);
+		rte_mempool_free(h->header_pool);
+		rte_mempool_free(h->control_pool);
+	}
 	rte_mempool_free(h->ktcp_pool);
 	rp_eal_stop();
 }

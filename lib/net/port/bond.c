@@ -138,8 +138,10 @@ bool port_bond_member_returned(struct rp_port *p)
 {
 	bool returned = false;
 
+	port_hotplug_lock();
 	for (unsigned i = 0; i < p->member_count; i++)
 		returned |=
 			!p->members[i].attached && port_nic_attach(&p->members[i], NULL, 0) == 0;
+	port_hotplug_unlock();
 	return returned;
 }

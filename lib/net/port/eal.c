@@ -422,9 +422,11 @@ void rp_eal_stop(void)
 	if (!state.started || state.stopped)
 		return;
 	state.stopped = true;
-	quiesce_intr_end();
-	rte_eal_cleanup();
-	port_log_close();
+	if (!rp_port_any_abandoned()) {
+		quiesce_intr_end();
+		rte_eal_cleanup();
+		port_log_close();
+	}
 	remove_runtime_dir(state.runtime_dir);
 	drop(&state.arguments);
 }

@@ -86,7 +86,7 @@ int rp_eal_start(const struct rp_eal_config *config, struct rp_eal_info *info, c
 
 /**
  * Stops EAL and removes its runtime directory. Every shard must have returned, and every port must
- * be closed.
+ * be destroyed. EAL keeps running if a port was abandoned; see rp_port_any_abandoned().
  */
 void rp_eal_stop(void);
 

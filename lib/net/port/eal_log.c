@@ -30,8 +30,9 @@ static struct {
 	char kept[LINES_KEPT][LINE_BYTES];
 	uint32_t kept_level[LINES_KEPT];
 	uint64_t count; /* total number of lines so far */
-	bool quiet;
 } logs = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static _Thread_local bool is_quiet;
 
 int port_fail(char *error, size_t error_size, int code, const char *format, ...)
 {
@@ -66,7 +67,7 @@ static void end_line(void)
 	logs.kept_level[i] = logs.level;
 	logs.count++;
 	logs.length = 0;
-	RP_LOG(RP_LOG_PORT, logs.quiet ? RP_LOG_DEBUG : level_of(logs.level), "dpdk: %s",
+	RP_LOG(RP_LOG_PORT, is_quiet ? RP_LOG_DEBUG : level_of(logs.level), "dpdk: %s",
 		logs.kept[i]);
 }
 
@@ -112,9 +113,7 @@ void port_log_close(void)
 
 void port_log_quiet(bool quiet)
 {
-	pthread_mutex_lock(&logs.lock);
-	logs.quiet = quiet;
-	pthread_mutex_unlock(&logs.lock);
+	is_quiet = quiet;
 }
 
 uint64_t port_log_mark(void)

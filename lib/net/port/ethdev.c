@@ -15,6 +15,18 @@
 
 #define DRAIN_ROUNDS 64
 
+static pthread_mutex_t hotplug_lock = PTHREAD_RECURSIVE_MUTEX_INITIALIZER_NP;
+
+void port_hotplug_lock(void)
+{
+	pthread_mutex_lock(&hotplug_lock);
+}
+
+void port_hotplug_unlock(void)
+{
+	pthread_mutex_unlock(&hotplug_lock);
+}
+
 static void append_remedy(const struct rp_port *p, char *error, size_t error_size)
 {
 	size_t length = error ? strlen(error) : 0;
@@ -367,6 +379,7 @@ int port_plug(struct rp_port *p, char *error, size_t error_size)
 {
 	int rc;
 
+	port_hotplug_lock();
 	enter_driver(p);
 	rc = attach(p, error, error_size);
 	if (rc == 0)
@@ -381,6 +394,7 @@ int port_plug(struct rp_port *p, char *error, size_t error_size)
 			      p->driver.redial == PORT_REDIAL_RESTART))
 		port_unplug(p);
 	leave_driver(p);
+	port_hotplug_unlock();
 	return rc;
 }
 
@@ -409,10 +423,15 @@ void port_unplug(struct rp_port *p)
 		drain(p);
 	if (was_running)
 		stop_device(p);
+	leave_driver(p);
+	/* The device has stopped before the port waits for another port's driver. */
+	port_hotplug_lock();
+	enter_driver(p);
 	port_nic_detach(&p->nic);
 	for (unsigned i = 0; i < p->member_count; i++)
 		port_nic_detach(&p->members[i]);
 	leave_driver(p);
+	port_hotplug_unlock();
 }
 
 int port_reset(struct rp_port *p, char *error, size_t error_size)
@@ -428,7 +447,9 @@ int port_reset(struct rp_port *p, char *error, size_t error_size)
 	if (p->state == PORT_RUNNING && p->nic.device.bus == PORT_BUS_PCI) {
 		port_stop(p);
 		atomic_store(&p->nic.events, 0);
+		port_hotplug_lock();
 		rc = rte_eth_dev_reset(p->nic.ethdev_id);
+		port_hotplug_unlock();
 	}
 	if (rc != 0)
 		port_unplug(p);

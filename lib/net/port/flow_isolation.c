@@ -5,7 +5,7 @@
  * one rule for each of its IP addresses.
  *
  * ARP and IPv6 multicast cannot be divided by rules, because the kernel and the port both need
- * them. Those frames stay with the kernel. The control thread reads copies from a packet socket
+ * them. Those frames stay with the kernel. The helper thread reads copies from a packet socket
  * and passes them to the first receive queue through a ring.
  */
 #include <errno.h>

@@ -7,7 +7,7 @@
 
 #include "port_priv.h"
 
-void rp_port_info(const struct rp_port *p, struct rp_port_info *info)
+void port_describe(const struct rp_port *p, struct rp_port_info *info)
 {
 	*info = (struct rp_port_info){
 		.ethdev_id = p->nic.ethdev_id,
@@ -20,7 +20,6 @@ void rp_port_info(const struct rp_port *p, struct rp_port_info *info)
 					  ? RP_MIN(p->rss_table_size, RP_PORT_RSS_TABLE_MAX)
 					  : 0,
 		.socket = p->socket_id,
-		.link_up = rp_port_link_up(p),
 		.speed_mbps = p->speed_mbps,
 		.members = (uint8_t)p->member_count,
 	};

@@ -32,7 +32,7 @@ port_driver_texts = custom_target('port_driver_texts',
 
 lib_port = static_library('rp_port',
 	'bond.c', 'devargs.c', 'driver.c', 'eal.c', 'eal_log.c', 'ethdev.c', 'flow_isolation.c', 'gso.c',
-	'impair.c', 'info.c', 'interrupt.c', 'io.c', 'kernel_interface.c', 'nic.c', 'offload.c', 'quiesce.c', 'quiesce_intr.c',
+	'helper.c', 'impair.c', 'info.c', 'interrupt.c', 'io.c', 'kernel_interface.c', 'nic.c', 'offload.c', 'quiesce.c', 'quiesce_intr.c',
 	'pci.c', 'port.c', 'privileges.c', 'socket.c', 'supervise.c', 'tap.c', 'vhost.c', port_driver_texts,
 	c_args: '-DRP_DRIVERS_DIR="@0@"'.format(
 		get_option('prefix') / get_option('datadir') / 'ringpost' / 'drivers-config'),

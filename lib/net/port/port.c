@@ -459,6 +459,8 @@ static struct rp_port *allocate(const struct rp_port_config *c)
 	if (!p)
 		return NULL;
 	memset(p, 0, sizeof(*p));
+	pthread_mutex_init(&p->helper.lock, NULL);
+	pthread_cond_init(&p->helper.commanded, NULL);
 	p->config = *c;
 	p->config.device = p->config.driver_config = NULL;
 	p->config.members = NULL;
@@ -596,7 +598,10 @@ void rp_port_destroy(struct rp_port *p)
 {
 	if (!p)
 		return;
-	port_unplug(p);
+	if (!port_helper_close(p)) {
+		port_socket_release(&p->socket);
+		return;
+	}
 	for (uint16_t i = 0; p->queues && i < p->queues_made; i++) {
 		struct rp_port_queue *q = &p->queues[i];
 

@@ -12,7 +12,8 @@
  * receive while another lcore transmits, if the port has no impairment for sent frames.
  * 3. In every loop iteration, even an idle iteration, the shard calls rp_quiesce_point(),
  * rp_port_rx(), rp_port_tx_burst() and rp_port_tx_flush().
- * 4. The control thread calls rp_port_supervise() about every 100 ms.
+ * 4. The control thread calls rp_port_supervise() about every 100 ms. From then on, the port's
+ * helper thread makes the driver calls.
  * 5. After the shards have stopped, rp_port_destroy() closes the device.
  *
  * Received frames report their checksum status in ol_flags. GOOD means verified. NONE means that
@@ -195,7 +196,7 @@ struct rp_port_queue_counters {
 #include <net/port/port_counters.def>
 };
 
-/** Counters of a port. The control thread writes the fields, and any thread may read them. */
+/** Counters of a port. Its helper thread writes the fields, and any thread may read them. */
 struct rp_port_counters {
 #define RP_PORT_COUNTER(name, text) _Atomic uint64_t name;
 #include <net/port/port_counters.def>
@@ -278,11 +279,18 @@ int rp_port_create_pair(const struct rp_port_config *config, struct rp_port *por
 
 /**
  * Closes the device and frees the port with its pools. The control thread calls this function when
- * no lcore uses the port's queues any more.
+ * no lcore uses the port's queues any more. If the helper thread has not closed the device after
+ * three seconds, the function abandons the port.
  *
  * @param port May be NULL.
  */
 void rp_port_destroy(struct rp_port *port);
+
+/**
+ * Returns true if rp_port_destroy() has abandoned a port. The driver may still use that port's
+ * frames, so the caller must free no pool or buffer from which it has sent. Control thread only.
+ */
+bool rp_port_any_abandoned(void);
 
 /**
  * Fills *info with the port's current settings and link state. Only the control thread calls this
@@ -294,19 +302,19 @@ void rp_port_info(const struct rp_port *port, struct rp_port_info *info);
 const struct rp_port_counters *rp_port_counters(const struct rp_port *port);
 
 /**
- * Returns the link state that the control thread last observed. Any thread may call this function.
+ * Returns the link state that the port last observed. Any thread may call this function.
  */
 bool rp_port_link_up(const struct rp_port *port);
 
 /**
  * Follows the port's link state and keeps its device working. The control thread calls this
- * function about every 100 ms. The function redials an absent peer process, resets a device that
- * asks for a reset or has stopped transmitting, and releases a removed device until that device
- * returns. A reset blocks the caller for as long as the driver takes; the shards are quiesced only
- * briefly.
+ * function about every 100 ms. The function only wakes the port's helper thread, which the first
+ * call starts, and never waits for a driver. That thread redials an absent peer process, resets a
+ * device that asks for a reset or has stopped transmitting, and releases a removed device until
+ * that device returns. The shards are quiesced only briefly.
  *
  * @param now_ns the monotonic time
- * @return true if the link state changed
+ * @return true if the link state differs from that at the previous call
  */
 bool rp_port_supervise(struct rp_port *port, uint64_t now_ns);
 
@@ -319,7 +327,7 @@ void rp_port_request_reset(struct rp_port *port);
 /**
  * Stops the port's device until rp_port_start(). The link is down meanwhile, frames for the port
  * are dropped, and rp_port_supervise() leaves the device alone. Only the control thread calls this
- * function.
+ * function, which waits for the driver.
  */
 void rp_port_stop(struct rp_port *port);
 

@@ -2,11 +2,13 @@
 #pragma once
 
 /*
- * Types and functions that the files of lib/net/port and their unit tests share. The control thread
- * calls these functions unless a comment says otherwise. The functions on frames run on a queue's
- * lcore.
+ * Types and functions that the files of lib/net/port and their unit tests share. The port's owner
+ * calls these functions unless a comment says otherwise. The owner is the port's helper thread
+ * while that thread exists, and otherwise the control thread. The functions on frames run on a
+ * queue's lcore.
  */
 
+#include <pthread.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -37,7 +39,7 @@ void port_log_since(uint64_t mark, char *text, size_t text_size);
  */
 int port_log_open(void);
 
-/** Demotes DPDK's log lines to debug level while failures are expected, as during a redial. */
+/** Demotes the calling thread's DPDK log lines to debug level while failures are expected. */
 void port_log_quiet(bool quiet);
 
 /** Restores DPDK's default log stream and closes the stream of port_log_open(). */
@@ -361,8 +363,34 @@ struct rp_port_queue {
 	_Alignas(RP_CACHE_LINE) struct rp_port_queue_counters counters;
 };
 
-struct rp_port {
+enum port_command {
+	PORT_COMMAND_NONE,
+	PORT_COMMAND_SUPERVISE,
+	PORT_COMMAND_END,   /* give the port back to the control thread */
+	PORT_COMMAND_CLOSE, /* close the device, and then end */
+};
+
+/** A port's helper thread; see helper.c. */
+struct port_helper {
 	/* Private to the control thread. */
+	pthread_t thread;
+	bool exists;
+	int start_error;  /* the last result of pthread_create() */
+	bool reported_up; /* the link state at the last rp_port_supervise() */
+
+	/* Protected by `lock`, which no thread holds during a driver call. */
+	pthread_mutex_t lock;
+	pthread_cond_t commanded;
+	enum port_command command;
+	uint64_t now_ns; /* the time for PORT_COMMAND_SUPERVISE */
+	struct rp_port_info info;
+};
+
+struct rp_port {
+	struct port_helper helper;
+	atomic_bool reset_requested; /* by rp_port_request_reset() */
+
+	/* Written only by the port's owner. */
 	struct rp_port_config config; /* a copy without the strings */
 	struct port_nic nic;
 	struct port_nic members[RP_PORT_MEMBERS_MAX];
@@ -377,8 +405,7 @@ struct rp_port {
 	bool peer_lost; /* the link stays down until the device is added again */
 	bool held;	/* rp_port_stop() has stopped the device */
 	bool flow_isolation;
-	bool reset_requested; /* by rp_port_request_reset() */
-	int kernel_socket;    /* see flow_isolation.c; usually -1 */
+	int kernel_socket; /* see flow_isolation.c; usually -1 */
 	struct rte_ring *kernel_frames;
 	uint32_t speed_mbps;
 	uint64_t checked_ns;
@@ -394,11 +421,13 @@ struct rp_port {
 	uint8_t mac[6];
 	int socket_id;
 	uint64_t down_since_ns, tried_ns; /* 0 until first set */
+	uint64_t replug_ns;	  /* the next attempt to add an absent NIC; 0 if none is planned */
+	unsigned replug_attempts; /* since the last fault */
 	struct rte_mempool *linear_pool, *gso_pool;
 	struct rte_ring **rings; /* receive rings of a net_ring pair; otherwise NULL */
 	struct rp_port_queue *queues;
 
-	/* Written by the control thread, read by any thread. */
+	/* Written by the port's owner, read by any thread. */
 	_Alignas(RP_CACHE_LINE) atomic_bool link_up;
 	struct rp_port_counters counters;
 };
@@ -434,7 +463,34 @@ int port_reset(struct rp_port *p, char *error, size_t error_size);
 /** Lists the IP addresses of the stack on this port, and returns their number. */
 unsigned port_addresses(const struct rp_port *p, struct rp_port_address out[PORT_ADDRESSES_MAX]);
 
+/** Fills *info from the port's fields, except for the link state. */
+void port_describe(const struct rp_port *p, struct rp_port_info *info);
+
+/**
+ * Takes the recursive lock under which devices are added, reset and removed, because DPDK's buses
+ * are not thread-safe. The wait can be long, so take this lock before the quiesce mutex.
+ */
+void port_hotplug_lock(void);
+/** Releases a level of the lock of port_hotplug_lock(). */
+void port_hotplug_unlock(void);
+
+/* helper.c */
+
+/** Updates the description that rp_port_info() returns. */
+void port_helper_publish(struct rp_port *p);
+/** Waits for the helper thread to end, so that the calling control thread owns the port. */
+void port_helper_end(struct rp_port *p);
+/**
+ * Has the port's owner close the device. Only the control thread calls this function.
+ *
+ * @return False if the helper thread did not finish in time, and therefore keeps the port.
+ */
+bool port_helper_close(struct rp_port *p);
+
 /* supervise.c */
+
+/** Does the work of one rp_port_supervise(), which takes as long as the driver does. */
+void port_supervise(struct rp_port *p, uint64_t now_ns);
 
 /**
  * Reads the device's link state and publishes the state. The link counts as down while `peer_lost`

@@ -11,7 +11,7 @@ struct rp_port;
 /**
  * Returns the Linux capabilities that are needed to reset, add again and close the devices of this
  * process, including the members of bonds. Call it on the control thread after the ports are
- * created.
+ * created, and before the first rp_port_supervise().
  *
  * @return a mask with bit N set for capability N
  */

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Quiescing stops the polling lcores at a point where they use no device. The control thread
+ * Quiescing stops the polling lcores at a point where they use no device. A port's helper thread
  * quiesces the lcores briefly to grant or revoke their access to a device. If a driver file sets
  * interrupts.park, the lcores are also quiesced during that driver's interrupt callbacks; memif
  * needs this because it unmaps its rings when its peer disconnects.

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Watches a port from the control thread. This file follows the link state, reads the NIC's own
+ * Watches a port from its helper thread. This file follows the link state, reads the NIC's own
  * counters, detects a transmit queue that has stopped, and brings the device back after a reset, a
  * removal or the loss of its peer.
  */
@@ -8,7 +8,6 @@
 #include <string.h>
 
 #include <rte_ethdev.h>
-#include <rte_timer.h>
 
 #include <base/util/log.h>
 #include <net/port/quiesce.h>
@@ -22,8 +21,9 @@
  * device. Counting checks, not time, keeps a paused process from being taken for a stuck NIC.
  */
 #define WATCHDOG_STRIKES 5
-/** The interval between attempts to add a NIC that is gone. */
-#define REPLUG_INTERVAL_NS (2 * RP_NS_PER_S)
+/** The pause before an attempt to add a NIC that is gone. The first failures double the pause. */
+#define REPLUG_PAUSE_NS (2 * RP_NS_PER_S)
+#define REPLUG_DOUBLINGS_MAX 2u
 
 #define LOAD(counter) atomic_load_explicit(&(counter), memory_order_relaxed)
 
@@ -52,6 +52,9 @@ static bool read_link(struct rp_port *p)
 
 static void set_link(struct rp_port *p, bool up)
 {
+	if (!up)
+		p->speed_mbps = 0;
+	port_helper_publish(p);
 	if (up == rp_port_link_up(p))
 		return;
 	atomic_store_explicit(&p->link_up, up, memory_order_relaxed);
@@ -223,7 +226,32 @@ static void replug(struct rp_port *p)
 	if (p->state == PORT_UNPLUGGED && port_plug(p, error, sizeof(error)) < 0)
 		RP_LOG(RP_LOG_PORT, RP_LOG_DEBUG, "%s is still absent: %s", p->nic.device.name,
 			error);
+	/* A reset that only restarts the device has failed. */
+	if (p->state == PORT_STOPPED)
+		port_start(p, NULL, 0);
 	port_log_quiet(false);
+}
+
+static bool lacks_nic(const struct rp_port *p)
+{
+	for (unsigned i = 0; i < p->member_count; i++)
+		if (!p->members[i].attached)
+			return true;
+	return p->state != PORT_RUNNING;
+}
+
+/* A pause begins at the check that follows an attempt, because the attempt itself can be long. */
+static void replug_with_backoff(struct rp_port *p, uint64_t now_ns)
+{
+	if (p->replug_ns == 0) {
+		unsigned doublings = RP_MIN(p->replug_attempts, REPLUG_DOUBLINGS_MAX);
+
+		p->replug_ns = now_ns + (REPLUG_PAUSE_NS << doublings);
+	} else if (now_ns >= p->replug_ns) {
+		p->replug_ns = 0;
+		p->replug_attempts++;
+		replug(p);
+	}
 }
 
 static void supervise_nics(struct rp_port *p, uint64_t now_ns)
@@ -244,15 +272,12 @@ static void supervise_nics(struct rp_port *p, uint64_t now_ns)
 			reset(p, "a transmit queue has stopped although the link is up");
 		}
 	}
-	if (acted) {
-		p->tried_ns = now_ns;
-	} else if (now_ns - p->tried_ns >= REPLUG_INTERVAL_NS) {
-		p->tried_ns = now_ns;
-		replug(p);
+	if (acted || !lacks_nic(p)) {
+		p->replug_ns = 0;
+		p->replug_attempts = 0;
+	} else {
+		replug_with_backoff(p, now_ns);
 	}
-	/* The ena driver checks its device from a timer, which the application has to run. */
-	if (rte_lcore_id() < RTE_MAX_LCORE)
-		rte_timer_manage();
 	if (p->kernel_socket >= 0)
 		port_isolation_poll(p);
 }
@@ -289,11 +314,12 @@ static void redial(struct rp_port *p, uint64_t now_ns)
 
 void rp_port_request_reset(struct rp_port *p)
 {
-	p->reset_requested = true;
+	atomic_store(&p->reset_requested, true);
 }
 
 void rp_port_stop(struct rp_port *p)
 {
+	port_helper_end(p);
 	p->held = true;
 	port_stop(p);
 	port_update_link(p);
@@ -303,6 +329,7 @@ int rp_port_start(struct rp_port *p, char *error, size_t error_size)
 {
 	int rc = 0;
 
+	port_helper_end(p);
 	/* A device that must be added again to find its peer is left to the next redial. */
 	if (p->state == PORT_STOPPED && !p->peer_lost)
 		rc = port_start(p, error, error_size);
@@ -314,15 +341,15 @@ int rp_port_start(struct rp_port *p, char *error, size_t error_size)
 	return 0;
 }
 
-bool rp_port_supervise(struct rp_port *p, uint64_t now_ns)
+void port_supervise(struct rp_port *p, uint64_t now_ns)
 {
-	bool was_up = rp_port_link_up(p);
+	bool reset_requested = atomic_exchange(&p->reset_requested, false);
 
-	if (p->held)
-		return false;
-	if (p->reset_requested) {
-		p->reset_requested = false;
+	if (reset_requested) {
 		reset(p, "an operator asked for a reset");
+		port_update_link(p);
+		/* The other checks need the time after the reset. */
+		return;
 	}
 	/* A shared-memory device stops when its peer process does, which no reset would fix. */
 	if ((!p->driver.isolated || p->state == PORT_UNPLUGGED) && !p->redials)
@@ -334,7 +361,6 @@ bool rp_port_supervise(struct rp_port *p, uint64_t now_ns)
 		p->down_since_ns = now_ns;
 	else if (p->redials)
 		redial(p, now_ns);
-	return rp_port_link_up(p) != was_up;
 }
 
 enum rp_port_link_event rp_port_link_event(struct rp_port_queue *q)

@@ -880,21 +880,8 @@ static void drain_rings(struct rp_node *n)
 			rp_ring_msg_free(&m);
 }
 
-void rp_node_destroy(struct rp_node *n)
+static void free_pools(struct rp_node *n)
 {
-	if (!n)
-		return;
-	rp_control_destroy(n->ctl);
-	rp_control_data_close(n->data);
-	drain_rings(n);
-	for (uint32_t s = 0; s < n->shards; s++)
-		rp_shard_destroy(n->shard[s]);
-	rp_ktcp_destroy(n->ktcp);
-	for (uint32_t p = 0; p < n->port_count; p++)
-		rp_port_destroy(n->ports[p]);
-	for (uint32_t p = 0; p < n->port_count; p++)
-		free(n->place[p]);
-	rp_ring_set_destroy(n->rings);
 	/* A device may have kept mbufs that refer to buffers until the port was closed. */
 	for (uint32_t s = 0; s < n->shards; s++) {
 		rp_buffer_pool_destroy(n->buffers[s]);
@@ -908,9 +895,34 @@ void rp_node_destroy(struct rp_node *n)
 		for (uint32_t p = 0; p < RP_CONF_PORTS_MAX; p++)
 			rte_mempool_free(n->guest_pools[s][p]);
 	rte_mempool_free(n->record_pool);
+}
+
+void rp_node_destroy(struct rp_node *n)
+{
+	/* Tells a leak checker that the pools of an abandoned port are kept on purpose. */
+	static struct rp_node *kept __attribute__((used));
+
+	if (!n)
+		return;
+	rp_control_destroy(n->ctl);
+	rp_control_data_close(n->data);
+	drain_rings(n);
+	for (uint32_t s = 0; s < n->shards; s++)
+		rp_shard_destroy(n->shard[s]);
+	rp_ktcp_destroy(n->ktcp);
+	for (uint32_t p = 0; p < n->port_count; p++)
+		rp_port_destroy(n->ports[p]);
+	for (uint32_t p = 0; p < n->port_count; p++)
+		free(n->place[p]);
+	rp_ring_set_destroy(n->rings);
+	if (!rp_port_any_abandoned())
+		free_pools(n);
 	if (n->eal_started)
 		rp_eal_stop();
 	rp_control_link_tls_free(&n->tls);
 	forget_secrets(n);
-	free(n);
+	if (rp_port_any_abandoned())
+		kept = n;
+	else
+		free(n);
 }

@@ -15,6 +15,7 @@
 #include <cmocka.h>
 #include <rte_alarm.h>
 #include <rte_ethdev.h>
+#include <rte_timer.h>
 
 #include <base/util/rand.h>
 #include <net/port/port_priv.h>
@@ -34,6 +35,8 @@ static struct {
 	unsigned kernel_interface, configured_mtu, set_mtu;
 	struct rte_ether_addr groups[8];
 	atomic_bool answered;
+	struct rte_timer *timer; /* which each start arms, as ena does */
+	unsigned timer_calls;
 } nic;
 static struct rte_mempool *pool;
 
@@ -99,11 +102,18 @@ static void answer(void *arg)
 	nic.answered = true;
 }
 
+static void on_timer(struct rte_timer *timer, void *arg)
+{
+	nic.timer_calls++;
+}
+
 /* Like iavf and ena, the device starts only after an answer on EAL's interrupt thread. */
 int rte_eth_dev_start(uint16_t id)
 {
 	int rc;
 
+	if (nic.timer)
+		rte_timer_reset(nic.timer, 1, PERIODICAL, rte_lcore_id(), on_timer, NULL);
 	nic.answered = false;
 	rte_eal_alarm_set(1, answer, NULL);
 	for (unsigned i = 0; i < 20000 && !nic.answered; i++)
@@ -317,7 +327,7 @@ static void run(struct rp_port *port, unsigned seconds, bool sending)
 		if (sending)
 			send_frame(port, make_frame(0, 0, 0));
 		now_ns += RP_NS_PER_S;
-		rp_port_supervise(port, now_ns);
+		port_supervise(port, now_ns);
 	}
 }
 
@@ -393,6 +403,7 @@ static int set_up(void **state)
 	rp_eal_config_init(&c);
 	snprintf(prefix, sizeof(prefix), "nic-test-%d", (int)getpid());
 	c.file_prefix = prefix;
+	c.shards = 1;
 	c.hugepages = RP_EAL_HUGEPAGES_OFF;
 	if (rp_eal_start(&c, NULL, error, sizeof(error)) == 0)
 		pool = rp_pool_create("frames", 2047, 2048, 0, -1, error, sizeof(error));
@@ -432,11 +443,29 @@ static void the_mtu_is_set_again_after_a_requested_reset(void **state)
 	assert_int_equal(nic.set_mtu, 1400);
 	nic.set_mtu = 0;
 	rp_port_request_reset(port);
-	rp_port_supervise(port, 1);
-	rp_port_supervise(port, 2);
+	port_supervise(port, 1);
+	port_supervise(port, 2);
 	assert_int_equal(nic.starts, 2);
 	assert_int_equal(nic.set_mtu, 1400);
 	rp_port_destroy(port);
+}
+
+static void a_timer_of_the_driver_runs_after_a_reset(void **state)
+{
+	struct rp_port *port = create(0);
+	struct rte_timer timer;
+
+	rte_timer_subsystem_init();
+	rte_timer_init(&timer);
+	nic.timer = &timer;
+	rp_port_request_reset(port);
+	for (unsigned i = 0; i < 20000 && nic.timer_calls < 2; i++) {
+		rp_port_supervise(port, 1);
+		usleep(1000);
+	}
+	rp_port_destroy(port);
+	rte_timer_stop_sync(&timer);
+	assert_true(nic.timer_calls >= 2);
 }
 
 static void the_queues_are_rounded_down_to_a_power_of_two(void **state)
@@ -482,6 +511,7 @@ int main(void)
 		cmocka_unit_test(the_watchdog_resets_only_a_stopped_device),
 		cmocka_unit_test(a_device_returns_after_reset_and_removal_events),
 		cmocka_unit_test(the_mtu_is_set_again_after_a_requested_reset),
+		cmocka_unit_test(a_timer_of_the_driver_runs_after_a_reset),
 		cmocka_unit_test(the_queues_are_rounded_down_to_a_power_of_two),
 		cmocka_unit_test(a_bifurcated_nic_keeps_the_larger_mtu_of_the_kernel),
 		cmocka_unit_test(a_pci_address_is_normalized_and_checked),

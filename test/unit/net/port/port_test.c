@@ -541,7 +541,8 @@ static void a_port_waits_for_its_peer(void **state)
 		pc = rp_port_counters(p);
 		assert_false(rp_port_link_up(p));
 		for (uint64_t ms = 100; ms <= 4000; ms += 100)
-			assert_false(rp_port_supervise(p, RP_NS_PER_S * 100 + ms * RP_NS_PER_MS));
+			port_supervise(p, RP_NS_PER_S * 100 + ms * RP_NS_PER_MS);
+		assert_int_equal(get(&pc->link_ups), 0);
 		assert_in_range(get(&pc->redials), redials[i] - 1, redials[i] + 1);
 		rp_port_tx(rp_port_queue(p, 0), frame(0, 64, 1), 0);
 		rp_port_tx_flush(rp_port_queue(p, 0), 0);
@@ -592,7 +593,7 @@ static void redialling_leaks_nothing(void **state)
 				files = open_files();
 				bytes = heap_bytes();
 			}
-			rp_port_supervise(p, ns);
+			port_supervise(p, ns);
 			ns += RP_NS_PER_S;
 		}
 		assert_true(get(&rp_port_counters(p)->redials) > 280);
