@@ -15,18 +15,6 @@
 
 #define DRAIN_ROUNDS 64
 
-static pthread_mutex_t hotplug_lock = PTHREAD_RECURSIVE_MUTEX_INITIALIZER_NP;
-
-void port_hotplug_lock(void)
-{
-	pthread_mutex_lock(&hotplug_lock);
-}
-
-void port_hotplug_unlock(void)
-{
-	pthread_mutex_unlock(&hotplug_lock);
-}
-
 static void append_remedy(const struct rp_port *p, char *error, size_t error_size)
 {
 	size_t length = error ? strlen(error) : 0;

@@ -28,13 +28,6 @@ static bool any_abandoned;
 
 /* ---- the helper thread ---- */
 
-void port_helper_publish(struct rp_port *p)
-{
-	pthread_mutex_lock(&p->helper.lock);
-	port_describe(p, &p->helper.info);
-	pthread_mutex_unlock(&p->helper.lock);
-}
-
 static enum port_command wait_for_command(struct port_helper *h, uint64_t *now_ns)
 {
 	enum port_command command;
@@ -137,23 +130,38 @@ bool rp_port_supervise(struct rp_port *p, uint64_t now_ns)
 	return h->reported_up != was_up;
 }
 
-void rp_port_info(const struct rp_port *p, struct rp_port_info *info)
-{
-	pthread_mutex_t *lock = (pthread_mutex_t *)(uintptr_t)&p->helper.lock;
-
-	pthread_mutex_lock(lock);
-	*info = p->helper.info;
-	info->link_up = rp_port_link_up(p);
-	pthread_mutex_unlock(lock);
-}
-
-void port_helper_end(struct rp_port *p)
+/* Waits for the helper thread to end, so that the control thread owns the port. */
+static void end_thread(struct rp_port *p)
 {
 	if (!p->helper.exists)
 		return;
 	send_command(&p->helper, PORT_COMMAND_END, 0);
 	pthread_join(p->helper.thread, NULL);
 	p->helper.exists = false;
+}
+
+void rp_port_stop(struct rp_port *p)
+{
+	end_thread(p);
+	p->held = true;
+	port_stop(p);
+	port_update_link(p);
+}
+
+int rp_port_start(struct rp_port *p, char *error, size_t error_size)
+{
+	int rc = 0;
+
+	end_thread(p);
+	/* A device that must be added again to find its peer is left to the next redial. */
+	if (p->state == PORT_STOPPED && !p->peer_lost)
+		rc = port_start(p, error, error_size);
+	if (rc < 0 && !p->redials)
+		return rc;
+	p->held = false;
+	p->down_since_ns = 0;
+	port_update_link(p);
+	return 0;
 }
 
 bool port_helper_close(struct rp_port *p)

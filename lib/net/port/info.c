@@ -7,7 +7,7 @@
 
 #include "port_priv.h"
 
-void port_describe(const struct rp_port *p, struct rp_port_info *info)
+static void describe(const struct rp_port *p, struct rp_port_info *info)
 {
 	*info = (struct rp_port_info){
 		.ethdev_id = p->nic.ethdev_id,
@@ -29,6 +29,23 @@ void port_describe(const struct rp_port *p, struct rp_port_info *info)
 	snprintf(info->driver, sizeof(info->driver), "%s", p->driver.name);
 	snprintf(info->driver_config, sizeof(info->driver_config), "%s", p->driver.origin);
 	memcpy(info->mac, p->mac, sizeof(info->mac));
+}
+
+void port_publish_info(struct rp_port *p)
+{
+	pthread_mutex_lock(&p->helper.lock);
+	describe(p, &p->helper.info);
+	pthread_mutex_unlock(&p->helper.lock);
+}
+
+void rp_port_info(const struct rp_port *p, struct rp_port_info *info)
+{
+	pthread_mutex_t *lock = (pthread_mutex_t *)(uintptr_t)&p->helper.lock;
+
+	pthread_mutex_lock(lock);
+	*info = p->helper.info;
+	info->link_up = rp_port_link_up(p);
+	pthread_mutex_unlock(lock);
 }
 
 const struct rp_port_counters *rp_port_counters(const struct rp_port *p)

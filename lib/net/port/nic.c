@@ -30,6 +30,18 @@ static const enum rte_eth_event_type watched_events[] = {
  */
 static struct rte_device *in_use[RTE_MAX_ETHPORTS];
 
+static pthread_mutex_t hotplug_lock = PTHREAD_RECURSIVE_MUTEX_INITIALIZER_NP;
+
+void port_hotplug_lock(void)
+{
+	pthread_mutex_lock(&hotplug_lock);
+}
+
+void port_hotplug_unlock(void)
+{
+	pthread_mutex_unlock(&hotplug_lock);
+}
+
 /* Runs on EAL's interrupt thread, where a device must not be closed or reset. */
 static int on_ethdev_event(uint16_t id, enum rte_eth_event_type type, void *arg, void *ret)
 {

@@ -463,8 +463,8 @@ int port_reset(struct rp_port *p, char *error, size_t error_size);
 /** Lists the IP addresses of the stack on this port, and returns their number. */
 unsigned port_addresses(const struct rp_port *p, struct rp_port_address out[PORT_ADDRESSES_MAX]);
 
-/** Fills *info from the port's fields, except for the link state. */
-void port_describe(const struct rp_port *p, struct rp_port_info *info);
+/** Updates the description that rp_port_info() returns. */
+void port_publish_info(struct rp_port *p);
 
 /**
  * Takes the recursive lock under which devices are added, reset and removed, because DPDK's buses
@@ -476,10 +476,6 @@ void port_hotplug_unlock(void);
 
 /* helper.c */
 
-/** Updates the description that rp_port_info() returns. */
-void port_helper_publish(struct rp_port *p);
-/** Waits for the helper thread to end, so that the calling control thread owns the port. */
-void port_helper_end(struct rp_port *p);
 /**
  * Has the port's owner close the device. Only the control thread calls this function.
  *

@@ -54,7 +54,7 @@ static void set_link(struct rp_port *p, bool up)
 {
 	if (!up)
 		p->speed_mbps = 0;
-	port_helper_publish(p);
+	port_publish_info(p);
 	if (up == rp_port_link_up(p))
 		return;
 	atomic_store_explicit(&p->link_up, up, memory_order_relaxed);
@@ -315,30 +315,6 @@ static void redial(struct rp_port *p, uint64_t now_ns)
 void rp_port_request_reset(struct rp_port *p)
 {
 	atomic_store(&p->reset_requested, true);
-}
-
-void rp_port_stop(struct rp_port *p)
-{
-	port_helper_end(p);
-	p->held = true;
-	port_stop(p);
-	port_update_link(p);
-}
-
-int rp_port_start(struct rp_port *p, char *error, size_t error_size)
-{
-	int rc = 0;
-
-	port_helper_end(p);
-	/* A device that must be added again to find its peer is left to the next redial. */
-	if (p->state == PORT_STOPPED && !p->peer_lost)
-		rc = port_start(p, error, error_size);
-	if (rc < 0 && !p->redials)
-		return rc;
-	p->held = false;
-	p->down_since_ns = 0;
-	port_update_link(p);
-	return 0;
 }
 
 void port_supervise(struct rp_port *p, uint64_t now_ns)
