@@ -174,6 +174,8 @@ static int fill_stack(struct perf_host *h, struct rp_tcp_config *c)
 						.tx_csum_ip = i->flags & RP_PORT_TX_IPV4_CKSUM,
 						.tx_csum_tcp = i->flags & RP_PORT_TX_TCP_CKSUM,
 						.tx_tso = i->flags & RP_PORT_TX_TSO,
+						.tso_mbufs_max = i->tso_mbufs_max,
+						.tso_segment_mbufs_max = i->tso_segment_mbufs_max,
 					},
 				.header_pool = h->header_pool,
 				.control_pool = h->control_pool,

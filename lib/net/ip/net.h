@@ -154,6 +154,11 @@ struct rp_net_interface {
 	bool tx_tso;	  /**< the port segments mbufs that have RTE_MBUF_F_TX_TCP_SEG set */
 	uint8_t ttl;	  /**< TTL and hop limit of outgoing packets (RFC 9293 MUST-49); 0 = 64 */
 	uint8_t dscp;	  /**< DSCP of outgoing TCP segments (RFC 9293 MUST-48), 0..63 */
+	/**
+	 * The most mbufs that the device reads for a TSO packet, and for one segment of such a
+	 * packet. The header's mbuf counts in both. 0 = no limit.
+	 */
+	uint16_t tso_mbufs_max, tso_segment_mbufs_max;
 };
 
 /** Parameters of rp_net_create(). "0 = x" means that zero selects the default x. */

@@ -23,6 +23,10 @@ static void describe(const struct rp_port *p, struct rp_port_info *info)
 		.speed_mbps = p->speed_mbps,
 		.members = (uint8_t)p->member_count,
 	};
+	if (p->queues[0].tso) {
+		info->tso_mbufs_max = p->queues[0].limits.tso;
+		info->tso_segment_mbufs_max = p->queues[0].limits.tso_window;
+	}
 	for (unsigned i = 0; i < p->member_count; i++)
 		info->members_up += p->members[i].usable;
 	snprintf(info->device, sizeof(info->device), "%s", p->nic.device.name);

@@ -175,6 +175,8 @@ struct rp_port_info {
 	uint16_t queues;
 	uint16_t rx_descriptors, tx_descriptors;
 	uint32_t flags; /**< enum rp_port_flag */
+	/** most mbufs of a TSO frame, and of one of its segments; 0 unless the device segments */
+	uint16_t tso_mbufs_max, tso_segment_mbufs_max;
 	/** entries of the RSS table, a power of 2; 0 without RP_PORT_RSS */
 	uint16_t rss_table_size;
 	int socket; /**< NUMA node, or -1 for any */

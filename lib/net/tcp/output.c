@@ -548,7 +548,13 @@ static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint3
 
 /* Limits on the segments and mbufs of a TSO packet, whose length must fit the 16-bit IP field. */
 #define OUT_SUPER_SEGMENTS 44
-#define OUT_SUPER_MBUFS 48
+#define OUT_SUPER_MBUFS 48u
+
+/* Returns how many payload mbufs fit a device's limit, which includes the header and may be 0. */
+static inline uint32_t out_payload_mbufs_max(uint16_t device_max)
+{
+	return device_max > 0 ? RP_MIN(device_max - 1u, OUT_SUPER_MBUFS) : OUT_SUPER_MBUFS;
+}
 
 /*
  * Returns how many segments from t on can form a TSO packet, or 0 if they would make only one
@@ -558,6 +564,9 @@ static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint3
 static unsigned out_super_count(
 	struct tcp_conn *c, struct tseg *t, uint32_t flight, uint32_t quantum)
 {
+	const struct rp_net_interface *iface = &tcp_stack_of(c)->net_config.iface;
+	const uint32_t mbufs_max = out_payload_mbufs_max(iface->tso_mbufs_max);
+	const uint32_t segment_mbufs_max = out_payload_mbufs_max(iface->tso_segment_mbufs_max);
 	uint32_t bytes = 0, mbufs = 0, most;
 	unsigned n = 0;
 
@@ -577,7 +586,10 @@ static unsigned out_super_count(
 		if (t->length > c->mss && qualifies_in_part)
 			tcp_sendq_split_at(c, t, t->seq + RP_MIN(most - bytes, t->length - 1));
 		mbufs += t->payload->nb_segs;
-		if (bytes + t->length > most || mbufs > OUT_SUPER_MBUFS)
+		if (bytes + t->length > most || mbufs > mbufs_max)
+			break;
+		/* Such a segment leaves alone, so that the port copies only that segment. */
+		if (t->payload->nb_segs > segment_mbufs_max)
 			break;
 		if (t->flags & ~(TSEG_SUM | TSEG_OWNED))
 			break;
