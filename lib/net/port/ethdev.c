@@ -171,6 +171,9 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 	n.conf.intr_conf.rmv = (*info.dev_flags & RTE_ETH_DEV_INTR_RMV) != 0;
 	n.conf.intr_conf.rxq = port_wants_interrupts(p);
 	rc = rte_eth_dev_configure(id, p->queue_count, p->queue_count, &n.conf);
+	/* A driver's limits and defaults can depend on the configuration. */
+	if (rc == 0)
+		rc = rte_eth_dev_info_get(id, &info);
 	if (rc < 0)
 		return port_nic_fail(&p->nic, rc, mark, "configure the device", error, error_size);
 	rc = rte_eth_dev_adjust_nb_rx_tx_desc(id, &p->rx_descriptors, &p->tx_descriptors);
@@ -185,6 +188,9 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 			p->nic.device.name);
 	if (rc < 0)
 		return port_nic_fail(&p->nic, rc, mark, "set up its queues", error, error_size);
+	rc = port_read_limits(p, &info, &n, error, error_size);
+	if (rc < 0)
+		return rc;
 	rc = p->driver.set_mtu ? rte_eth_dev_set_mtu(id, (uint16_t)n.conf.rxmode.mtu) : 0;
 	if (rc < 0 && rc != -ENOTSUP)
 		return port_nic_fail(&p->nic, rc, mark, "set its MTU", error, error_size);

@@ -148,7 +148,7 @@ static void negotiate_limits(
 	uint16_t any = lower_limit(UINT16_MAX, device->nb_seg_max);
 	uint16_t wire = lower_limit(UINT16_MAX, device->nb_mtu_seg_max);
 
-	any = lower_limit(any, lower_limit(p->tx_descriptors, device->nb_max) / 2);
+	any = lower_limit(any, p->tx_descriptors / 2);
 	if (!(n->flags & RP_PORT_TX_CHAINS))
 		any = 1;
 	n->limits.frame = lower_limit(RP_MIN(any, wire), p->driver.frame_segments_max);
@@ -220,9 +220,6 @@ static const char *rss_fault(const struct rte_eth_dev_info *info)
 {
 	if (!(info->flow_type_rss_offloads & RTE_ETH_RSS_NONFRAG_IPV4_TCP))
 		return "the device does not support RSS for TCP";
-	if (info->reta_size == 0 || (info->reta_size & (info->reta_size - 1)) != 0 ||
-		info->reta_size > RETA_GROUPS_MAX * RTE_ETH_RETA_GROUP_SIZE)
-		return "the device has no usable RSS redirection table";
 	if (info->hash_key_size != 0 &&
 		(info->hash_key_size < RP_PORT_RSS_KEY_BYTES || info->hash_key_size > 64))
 		return "the device's RSS key length is not supported";
@@ -236,6 +233,16 @@ static void fill_key(const struct rp_port *p, uint8_t key[64])
 		key[i] = p->rss_key[i % RP_PORT_RSS_KEY_BYTES];
 }
 
+/* Returns 0 if the port may run without RSS, or else -ENOTSUP. */
+static int refuse_rss(struct rp_port *p, const char *fault, char *error, size_t error_size)
+{
+	if (p->config.rss == RP_PORT_CHOICE_ON)
+		return port_fail(error, error_size, -ENOTSUP, "port %s: %s; set rss: auto or off",
+			p->nic.device.name, fault);
+	refuse(p, &p->counters.refused_rss, fault);
+	return 0;
+}
+
 static int negotiate_rss(struct rp_port *p, const struct rte_eth_dev_info *info,
 	struct port_negotiated *n, char *error, size_t error_size)
 {
@@ -245,13 +252,8 @@ static int negotiate_rss(struct rp_port *p, const struct rte_eth_dev_info *info,
 	p->rss_table_size = 0;
 	if (p->queue_count < 2 || p->config.rss == RP_PORT_CHOICE_OFF || !p->has_rss_key)
 		return 0;
-	if (fault && p->config.rss == RP_PORT_CHOICE_ON)
-		return port_fail(error, error_size, -ENOTSUP, "port %s: %s; set rss: auto or off",
-			p->nic.device.name, fault);
-	if (fault) {
-		refuse(p, &p->counters.refused_rss, fault);
-		return 0;
-	}
+	if (fault)
+		return refuse_rss(p, fault, error, error_size);
 	n->conf.rxmode.mq_mode = RTE_ETH_MQ_RX_RSS;
 	p->rss_key_size =
 		info->hash_key_size ? info->hash_key_size : (uint8_t)RP_PORT_RSS_KEY_BYTES;
@@ -262,7 +264,6 @@ static int negotiate_rss(struct rp_port *p, const struct rte_eth_dev_info *info,
 		.rss_key = n->rss_key, .rss_key_len = p->rss_key_size, .rss_hf = p->rss_types};
 	if (info->rx_offload_capa & RTE_ETH_RX_OFFLOAD_RSS_HASH)
 		n->conf.rxmode.offloads |= RTE_ETH_RX_OFFLOAD_RSS_HASH;
-	p->rss_table_size = info->reta_size;
 	return 0;
 }
 
@@ -311,7 +312,6 @@ int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	if (rc < 0)
 		return rc;
 	negotiate_chains(p, info, n);
-	negotiate_limits(p, info, n);
 	negotiate_tso(p, info, n);
 	n->flags = promise(p, n->flags);
 	rc = negotiate_lro(p, info, n, error, error_size);
@@ -328,6 +328,20 @@ int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	if (rc < 0)
 		return rc;
 	n->conf.rxmode.mtu = (uint32_t)rc;
+	return 0;
+}
+
+int port_read_limits(struct rp_port *p, const struct rte_eth_dev_info *info,
+	struct port_negotiated *n, char *error, size_t error_size)
+{
+	negotiate_limits(p, info, n);
+	if (n->conf.rxmode.mq_mode != RTE_ETH_MQ_RX_RSS)
+		return 0;
+	if (!rte_is_power_of_2(info->reta_size) ||
+		info->reta_size > RETA_GROUPS_MAX * RTE_ETH_RETA_GROUP_SIZE)
+		return refuse_rss(
+			p, "the device has no usable RSS redirection table", error, error_size);
+	p->rss_table_size = info->reta_size;
 	return 0;
 }
 

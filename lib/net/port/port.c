@@ -241,6 +241,9 @@ uint64_t rp_port_memory_bytes(const struct rp_port_config *c)
 
 	if (read_config(c, &device, &driver, NULL, 0) < 0)
 		return 0;
+	/* The file of a NIC is unknown before the probe, and may allow TSO. */
+	if (device.bus != PORT_BUS_VDEV)
+		driver.tso = true;
 	rx = c->rx_descriptors > 0 ? c->rx_descriptors : driver.rings_rx;
 	tx = c->tx_descriptors > 0 ? c->tx_descriptors : driver.rings_tx;
 	return c->queues * rp_pool_bytes(rx_mbufs_of(c, rx), data_room_of(c), c->mbuf_priv_size) +

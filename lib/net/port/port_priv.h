@@ -586,6 +586,16 @@ int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	struct port_negotiated *n, char *error, size_t error_size);
 
 /**
+ * Completes port_negotiate() with the limits on buffers and the size of the RSS table.
+ *
+ * @param info Must be read between the device's configuration and its start. Before that time bnxt
+ *             reports no RSS table, and after that time mlx5 reports a shrunken one.
+ * @return 0, or -ENOTSUP with `error` filled if RSS is required and has no usable table.
+ */
+int port_read_limits(struct rp_port *p, const struct rte_eth_dev_info *info,
+	struct port_negotiated *n, char *error, size_t error_size);
+
+/**
  * Programs the RSS key and table of a started device, and sets RP_PORT_RSS if both read back
  * correctly.
  *
