@@ -140,7 +140,7 @@ static bool is_tso(const struct rte_mbuf *frame)
 /* Returns true if the frame asks for a TCP checksum that the device does not compute. */
 static inline bool lacks_checksum(const struct rp_port_queue *q, const struct rte_mbuf *frame)
 {
-	return frame->ol_flags & RTE_MBUF_F_TX_TCP_CKSUM && !q->checksums;
+	return frame->ol_flags & RTE_MBUF_F_TX_TCP_CKSUM && !(frame->ol_flags & q->checksums);
 }
 
 /* Completes the TCP checksum, whose field holds the sum of the pseudo-header. */
@@ -150,7 +150,7 @@ static void add_checksum(struct rp_port_queue *q, struct rte_mbuf *frame)
 
 	rte_pktmbuf_mtod_offset(frame, struct rte_tcp_hdr *, l4)->cksum =
 		(uint16_t)~port_l4_sum(frame, l4, frame->pkt_len - l4);
-	frame->ol_flags &= ~RTE_MBUF_F_TX_L4_MASK;
+	frame->ol_flags &= ~(RTE_MBUF_F_TX_L4_MASK | RTE_MBUF_F_TX_IPV6);
 	PORT_COUNT(&q->counters, tx_sw_checksums, 1);
 }
 
@@ -158,7 +158,7 @@ static void add_checksum(struct rp_port_queue *q, struct rte_mbuf *frame)
 static inline bool fits(const struct rp_port_queue *q, const struct rte_mbuf *frame)
 {
 	if (unlikely(is_tso(frame)))
-		return q->tso && port_tso_fits(frame, &q->limits);
+		return frame->ol_flags & q->tso && port_tso_fits(frame, &q->limits);
 	return frame->pkt_len <= q->frame_bytes_max && frame->nb_segs <= q->limits.frame &&
 	       !lacks_checksum(q, frame);
 }
@@ -218,7 +218,7 @@ static void enqueue_one(struct rp_port_queue *q, struct rte_mbuf *frame)
 static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX];
-	uint64_t keep = q->checksums ? RTE_MBUF_F_TX_TCP_CKSUM : 0;
+	uint64_t keep = 0;
 	unsigned n;
 
 	if (fits(q, frame) && prepare(q, frame)) {
@@ -226,7 +226,8 @@ static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
 		push(q, frame);
 		return;
 	}
-	keep |= q->checksums ? RTE_MBUF_F_TX_IP_CKSUM : 0;
+	if (frame->ol_flags & q->checksums)
+		keep = RTE_MBUF_F_TX_TCP_CKSUM | RTE_MBUF_F_TX_IP_CKSUM;
 	n = port_gso(q->gso_pool, frame, q->port->driver.chains, keep, out);
 	if (n == 0) {
 		PORT_COUNT(&q->counters, tx_nomem_drops, 1);

@@ -69,10 +69,14 @@ uint32_t port_flags_without_peer(const struct rp_port *p)
 
 void port_queue_set_offloads(struct rp_port_queue *q, uint32_t flags)
 {
-	q->checksums = flags & RP_PORT_TX_TCP_CKSUM && !(flags & RP_PORT_TX_SW_CKSUM);
-	q->tso = flags & RP_PORT_TX_TSO && !(flags & RP_PORT_TX_GSO);
+	const uint64_t both = RTE_MBUF_F_TX_IPV4 | RTE_MBUF_F_TX_IPV6;
+	bool checksums = flags & RP_PORT_TX_TCP_CKSUM && !(flags & RP_PORT_TX_SW_CKSUM);
+	bool tso = flags & RP_PORT_TX_TSO && !(flags & RP_PORT_TX_GSO);
+
+	q->checksums = checksums ? both : 0;
+	q->tso = tso ? both : 0;
 	/* rte_eth_tx_prepare() adapts the pseudo-header sum to the convention of the NIC. */
-	q->prepare = q->checksums;
+	q->prepare = checksums;
 }
 
 static int negotiate_checksums(struct rp_port *p, const struct rte_eth_dev_info *info,
@@ -475,25 +479,54 @@ static bool takes_sample(struct rp_port *p, bool six, bool super)
 	return taken;
 }
 
+/* Returns those of the IP `versions` for which the driver takes a sample frame. */
+static uint64_t versions_taken(struct rp_port *p, uint64_t versions, bool super)
+{
+	uint64_t taken = 0;
+
+	if (versions & RTE_MBUF_F_TX_IPV4 && takes_sample(p, false, super))
+		taken |= RTE_MBUF_F_TX_IPV4;
+	if (versions & RTE_MBUF_F_TX_IPV6 && takes_sample(p, true, super))
+		taken |= RTE_MBUF_F_TX_IPV6;
+	return taken;
+}
+
+/* Returns the IP versions of the port's addresses, or IPv4 for a port without addresses. */
+static uint64_t versions_used(const struct rp_port *p)
+{
+	uint64_t used = 0;
+
+	for (unsigned i = 0; i < p->config.address_count; i++)
+		used |= p->config.addresses[i].six ? RTE_MBUF_F_TX_IPV6 : RTE_MBUF_F_TX_IPV4;
+	return used != 0 ? used : RTE_MBUF_F_TX_IPV4;
+}
+
 void port_check_samples(struct rp_port *p)
 {
-	bool checksums = p->queues[0].checksums, tso = p->queues[0].tso;
+	const struct rp_port_queue *first = &p->queues[0];
+	const uint64_t used = versions_used(p);
+	const uint64_t checksums = versions_taken(p, first->checksums, false);
+	const uint64_t tso = versions_taken(p, first->tso & checksums, true);
+	const uint64_t without_checksums = used & first->checksums & ~checksums;
+	const uint64_t without_tso = used & first->tso & ~tso;
 
-	if (!checksums ||
-		(takes_sample(p, false, false) && takes_sample(p, true, false) &&
-			(!tso || (takes_sample(p, false, true) && takes_sample(p, true, true)))))
-		return;
-	refuse(p, &p->counters.refused_samples,
-		"the driver refused a sample frame that requests checksum offload or "
-		"TSO");
-	if (p->created)
-		return; /* the stack cannot change its offloads after creation */
-	p->flags &= ~(uint32_t)(RP_PORT_TX_TCP_CKSUM | RP_PORT_TX_IPV4_CKSUM);
-	p->flags &= ~(uint32_t)(p->config.tso == RP_PORT_CHOICE_ON ? 0 : RP_PORT_TX_TSO);
-	if (p->flags & RP_PORT_TX_TSO)
+	if (without_checksums || without_tso)
+		refuse(p, &p->counters.refused_samples,
+			"the driver refused a sample frame that requests checksum offload or "
+			"TSO; software does that work for the frame's IP version");
+	/* The port keeps an offload that works for at least one of its IP versions. */
+	if (without_checksums & RTE_MBUF_F_TX_IPV4)
+		p->flags &= ~(uint32_t)RP_PORT_TX_IPV4_CKSUM;
+	if (without_checksums == used)
+		p->flags &= ~(uint32_t)RP_PORT_TX_TCP_CKSUM;
+	if (without_tso == used && p->config.tso == RP_PORT_CHOICE_ON)
 		p->flags |= RP_PORT_TX_GSO;
-	for (uint16_t i = 0; i < p->queue_count; i++)
-		port_queue_set_offloads(&p->queues[i], p->flags);
+	else if (without_tso == used)
+		p->flags &= ~(uint32_t)RP_PORT_TX_TSO;
+	for (uint16_t i = 0; i < p->queue_count; i++) {
+		p->queues[i].checksums = checksums;
+		p->queues[i].tso = tso;
+	}
 }
 
 /* Returns false if the frame is a TCP segment with a wrong checksum. Unrecognized frames pass. */

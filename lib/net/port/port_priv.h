@@ -334,8 +334,6 @@ struct port_impairment {
 struct rp_port_queue {
 	/* Written with the lcores quiesced, read by the polling lcore. */
 	bool running;
-	bool tso;	 /* the device performs TSO */
-	bool checksums;	 /* the device computes TCP checksums */
 	bool prepare;	 /* frames go through rte_eth_tx_prepare() */
 	bool lacp;	 /* this queue lets the bond send its LACP frames */
 	bool interrupts; /* the device's receive interrupt is in epoll_fd */
@@ -343,6 +341,11 @@ struct rp_port_queue {
 	uint16_t ethdev_id, index;
 	uint32_t frame_bytes_max;
 	struct port_segment_limits limits;
+	/*
+	 * The IP versions for which the device computes TCP checksums, and for which it performs
+	 * TSO, as the flags RTE_MBUF_F_TX_IPV4 and RTE_MBUF_F_TX_IPV6.
+	 */
+	uint64_t checksums, tso;
 	struct rte_ring *kernel_frames; /* see flow_isolation.c; usually NULL */
 	struct rte_mempool *pool, *linear_pool, *gso_pool;
 	struct rp_port *port;
@@ -604,8 +607,8 @@ int port_read_limits(struct rp_port *p, const struct rte_eth_dev_info *info,
 int port_rss_program(struct rp_port *p, char *error, size_t error_size);
 
 /**
- * Passes sample frames to rte_eth_tx_prepare(), and disables the transmit offloads if the driver
- * refuses any sample.
+ * Passes sample frames to rte_eth_tx_prepare(), for each transmit offload and IP version.
+ * Software takes over the combinations that the driver refuses.
  */
 void port_check_samples(struct rp_port *p);
 
