@@ -28,11 +28,13 @@ redial:
 devargs: {}
 quirks:
   - With LRO, every frame takes as many receive descriptors as the largest merged frame needs. The limit of 8 KiB keeps that number at four.
+  - LRO thus leaves a quarter of the receive ring, and also disables the vector receive path, so LRO is off by default. To use LRO, set ports[].lro to on and ports[].rings.rx to 4096.
   - The driver is bifurcated. The device stays bound to mlx5_core, and the kernel interface keeps working beside the port. Do not bind the device to vfio-pci.
   - The kernel interface and the port share the MTU and the link state. The port never lowers the interface's MTU, and raises that MTU only if the kernel does not use the NIC.
   - The number of buffers in a frame depends on the inline settings (the txq_inline device arguments), so the port uses the limit that the device reports.
   - A TSO header may have at most 192 bytes.
 sources:
+  - "LRO: DPDK drivers/net/mlx5/mlx5_rxq.c (mlx5_rxq_new), mlx5_rxtx_vec.c (mlx5_rxq_check_vec_support)"
   - "binding: DPDK doc/guides/nics/mlx5.rst; drivers/net/mlx5/mlx5.c (RTE_PMD_REGISTER_KMOD_DEP)"
   - "driver names: DPDK drivers/common/mlx5/mlx5_common.h"
   - "segments: DPDK drivers/net/mlx5/mlx5_ethdev.c (mlx5_set_txlimit_params)"

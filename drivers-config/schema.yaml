@@ -47,7 +47,7 @@ properties:
       scatter: {type: boolean, description: "false: the port does not enable scattered receive, which LRO needs; the default is true"}
       tso: {type: boolean, description: "the port may use TSO on this device"}
       lro: {type: boolean, description: "the port may use LRO on this device; the driver must mark each merged frame with RTE_MBUF_F_RX_LRO"}
-      lro_bytes_max: {type: integer, minimum: 0, maximum: 65535, description: "largest merged frame, for a device that reports a limit of its own; 0 = that limit"}
+      lro_bytes_max: {type: integer, minimum: 0, maximum: 65535, description: "largest merged frame, for a device that reserves this much of its receive ring for every frame and therefore uses LRO only with lro: on; 0 = the device's limit"}
       vhost: {type: boolean, description: "the device is a vhost back end: the port uses the transmit offloads that the peer has accepted, and sets the argument tso for LRO"}
   segments:
     type: object

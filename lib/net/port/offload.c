@@ -43,6 +43,9 @@ static bool wants_tso(const struct rp_port *p)
 /* A frame of merged segments has no valid checksum, so the device must verify the segments. */
 bool port_wants_lro(const struct rp_port *p)
 {
+	/* Such a device divides its receive ring among frames of the largest merged size. */
+	if (p->config.lro == RP_PORT_CHOICE_AUTO && p->driver.lro_bytes_max > 0)
+		return false;
 	return p->config.lro != RP_PORT_CHOICE_OFF && p->driver.lro && wants_checksums(p);
 }
 

@@ -509,6 +509,9 @@ static void lro_follows_the_device_and_the_options(void **state)
 			bool lro = cases[i].lro && want != RP_PORT_CHOICE_OFF;
 			struct port_negotiated n;
 
+			/* LRO would leave mlx5 a quarter of its receive ring. */
+			if (strcmp(cases[i].driver, "mlx5_pci") == 0)
+				lro = want == RP_PORT_CHOICE_ON;
 			p = (struct rp_port){.queue_count = 1,
 				.mtu = 1500,
 				.config = {.lro = want, .checksum = cases[i].checksum}};
