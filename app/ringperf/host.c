@@ -347,28 +347,34 @@ static void run_end(struct perf_run *r, uint64_t now_ns)
 }
 
 /*
- * Polls the ports. Frames go to the mode if the mode wants them. Otherwise frames go to the TCP
- * stack, which thus answers ARP between runs too.
+ * Passes received frames to the mode if the mode wants them. Otherwise frames go to the TCP stack,
+ * which thus answers ARP between runs too.
  */
+static void deliver(struct perf_worker *w, struct perf_run *r, unsigned stream,
+	struct rte_mbuf **burst, uint16_t n, uint64_t now_ns)
+{
+	if (r && r->mode->frames)
+		r->mode->frames(r, w, stream, burst, n, now_ns);
+	else if (w->stack && w->ports->streams[stream].rx_port == 0)
+		rp_tcp_rx(w->stack, burst, n, now_ns);
+	else
+		rte_pktmbuf_free_bulk(burst, n);
+}
+
+/* Polls the ports. If --burst is too small for a vector driver, a poll yields several bursts. */
 static bool receive(struct perf_worker *w, struct perf_run *r, uint64_t now_ns)
 {
-	bool mine = r && r->mode->frames, worked = false;
+	const unsigned burst_max = r ? RP_MIN(w->options->burst, RP_PORT_BURST_MAX) : 32;
+	const uint16_t poll_max = (uint16_t)RP_MAX(burst_max, (unsigned)RP_PORT_BURST_STEP);
+	bool worked = false;
 
 	for (unsigned s = w->first_stream; s < w->end_stream; s++) {
-		const struct perf_stream *stream = &w->ports->streams[s];
-		struct rte_mbuf *burst[RP_PORT_BURST_MAX];
-		uint16_t max = r ? (uint16_t)RP_MIN(w->options->burst, RP_PORT_BURST_MAX) : 32;
-		uint16_t n = rp_port_rx(stream->rx, burst, max, now_ns);
+		struct rte_mbuf *frames[RP_PORT_BURST_MAX];
+		unsigned n = rp_port_rx(w->ports->streams[s].rx, frames, poll_max, now_ns);
 
-		if (n == 0)
-			continue;
-		worked = true;
-		if (mine)
-			r->mode->frames(r, w, s, burst, n, now_ns);
-		else if (w->stack && stream->rx_port == 0)
-			rp_tcp_rx(w->stack, burst, n, now_ns);
-		else
-			rte_pktmbuf_free_bulk(burst, n);
+		for (unsigned at = 0; at < n; at += burst_max)
+			deliver(w, r, s, frames + at, (uint16_t)RP_MIN(burst_max, n - at), now_ns);
+		worked |= n > 0;
 	}
 	if (w->ktcp)
 		worked |= rp_ktcp_poll(w->ktcp, now_ns) > 0;

@@ -37,6 +37,8 @@ struct rte_mempool;
 struct rp_port;
 struct rp_port_queue;
 
+/** Vector drivers round the size of a receive burst down to a multiple of 4 or of this number. */
+#define RP_PORT_BURST_STEP 8
 /** Maximum number of frames that rp_port_rx() returns. */
 #define RP_PORT_BURST_MAX 64
 /** Default of rp_port_config.rx_mbufs_extra. */
@@ -367,6 +369,7 @@ const struct rp_port_queue_counters *rp_port_queue_counters(const struct rp_port
  * calls this function.
  *
  * @param burst Receives up to `max` frames (at most RP_PORT_BURST_MAX), which the caller then owns.
+ * @param max At least RP_PORT_BURST_STEP, or else some drivers never return a frame.
  * @return The number of frames.
  */
 uint16_t rp_port_rx(
