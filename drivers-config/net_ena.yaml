@@ -3,8 +3,8 @@ driver: net_ena
 match: [net_ena]
 description: Amazon Elastic Network Adapter (EC2)
 binding: vfio-pci
-tested: read
-tested_note: The values were read from DPDK 22.11; no such NIC was available.
+tested: modelled
+tested_note: The values were read from DPDK 22.11, and the tests use them on a model; no such NIC was available.
 rings:
   rx: 1024
   tx: 1024

@@ -3,8 +3,8 @@ driver: net_i40e
 match: [net_i40e]
 description: Intel Ethernet 700 series (X710, XL710, XXV710, X722), physical functions
 binding: vfio-pci
-tested: read
-tested_note: The values were read from DPDK 22.11; no such NIC was available.
+tested: modelled
+tested_note: The values were read from DPDK 22.11, and the tests use them on a model; no such NIC was available.
 rings:
   rx: 1024
   tx: 1024

@@ -4,8 +4,8 @@ match: [net_iavf]
 description: Virtual functions of Intel Ethernet 700 and 800 series NICs
 binding: vfio-pci
 remedy: check that the physical function is up
-tested: read
-tested_note: The values were read from DPDK 22.11; no such NIC was available.
+tested: modelled
+tested_note: The values were read from DPDK 22.11, and the tests use them on a model; no such NIC was available.
 rings:
   rx: 1024
   tx: 1024

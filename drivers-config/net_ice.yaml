@@ -4,8 +4,8 @@ match: [net_ice]
 description: Intel Ethernet 800 series (E810, E82x), physical functions
 binding: vfio-pci
 remedy: check that the DDP package /lib/firmware/intel/ice/ddp/ice.pkg is installed
-tested: read
-tested_note: The values were read from DPDK 22.11; no such NIC was available.
+tested: modelled
+tested_note: The values were read from DPDK 22.11, and the tests use them on a model; no such NIC was available.
 rings:
   rx: 1024
   tx: 1024

@@ -4,8 +4,8 @@ match: [mlx5_pci, mlx5_auxiliary, net_mlx5]
 description: NVIDIA (Mellanox) ConnectX-4 and later, and BlueField
 binding: kernel
 remedy: keep the device bound to mlx5_core, load the modules mlx5_ib and ib_uverbs, and install ibverbs-providers and DPDK's mlx5 driver
-tested: read
-tested_note: The values were read from DPDK 22.11; no such NIC was available.
+tested: modelled
+tested_note: The values were read from DPDK 22.11, and the tests use them on a model; no such NIC was available.
 rings:
   rx: 1024
   tx: 1024

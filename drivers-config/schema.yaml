@@ -11,7 +11,7 @@ properties:
     description: "the ethdev driver names (rte_eth_dev_info.driver_name) that the file applies to; at most 8"
   description: {type: string, maxLength: 255}
   binding: {type: string, enum: [vfio-pci, kernel, uio_hv_generic], description: "the kernel driver that a NIC needs: vfio-pci, its own (a bifurcated driver), or uio_hv_generic on VMBus; absent for virtual devices"}
-  tested: {type: string, enum: [run, read], description: "run: the project's tests use the driver; read: the values come from documentation and source code only"}
+  tested: {type: string, enum: [run, modelled, read], description: "run: the project's tests use the driver; modelled: the tests use this file on a virtual device that imitates some traits of the driver; read: the values come from documentation and source code only"}
   tested_note: {type: string, maxLength: 255, description: "what the driver was run on, or what was read"}
   remedy: {type: string, maxLength: 255, description: "advice that is appended to the error when the device cannot be added"}
   rings:

@@ -199,7 +199,7 @@ static int read_value(const struct reading *r, const struct field *f, const yaml
 	static const char *const checksums[] = {"sw", "hw"};
 	static const char *const redials[] = {"none", "restart", "replug"};
 	static const char *const bindings[] = {"vfio-pci", "kernel", "uio_hv_generic"};
-	static const char *const tests[] = {"run", "read"};
+	static const char *const tests[] = {"run", "modelled", "read"};
 	char *at = (char *)r->driver + f->offset;
 	int word = 0;
 
@@ -236,7 +236,8 @@ static int read_value(const struct reading *r, const struct field *f, const yaml
 		r->driver->pci = true;
 		break;
 	case KIND_TESTED:
-		word = read_word(r, n, tests, RP_ARRAY_SIZE(tests), "must be run or read");
+		word = read_word(
+			r, n, tests, RP_ARRAY_SIZE(tests), "must be run, modelled or read");
 		return word < 0 ? word : 0;
 	case KIND_REMARK:
 	case KIND_MATCH:
