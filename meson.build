@@ -79,6 +79,7 @@ dep_curl = dependency('libcurl', required: get_option('clickhouse'))
 dep_pq = dependency('libpq', required: get_option('postgres'))
 dep_yaml = dependency('yaml-0.1')
 dep_threads = dependency('threads')
+dep_isal = dependency('libisal')
 dep_lmdb = dependency('lmdb')
 # Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge. The guards in
 # lib/cluster/raft depend on the internals of this one version.

@@ -7,8 +7,7 @@
 #include <stdint.h>
 #include <string.h>
 
-/** Computes the same value as rp_queue_hash(), without the CRC32 instruction of SSE 4.2. */
-uint32_t rp_queue_hash_portable(const void *name, size_t length);
+#include <base/util/crc32c.h>
 
 /**
  * Returns the CRC32C of a queue's name, which has `length` bytes and needs no terminating NUL. The
@@ -21,6 +20,7 @@ static inline uint32_t
 rp_queue_hash(const void *name, size_t length)
 {
 #ifdef __x86_64__
+	/* A name is so short that a call of the library would cost more than the CRC. */
 	const uint8_t *p = name;
 	uint64_t crc = 0xffffffff, eight;
 	uint32_t four;
@@ -44,7 +44,7 @@ rp_queue_hash(const void *name, size_t length)
 		crc = __builtin_ia32_crc32qi((uint32_t)crc, *p);
 	return ~(uint32_t)crc;
 #else
-	return rp_queue_hash_portable(name, length);
+	return rp_crc32c(0, name, length);
 #endif
 }
 

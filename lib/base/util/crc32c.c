@@ -1,37 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Computes CRC-32C; see crc32c.h. DPDK requires SSE 4.2 on x86-64, so the instruction exists. */
+/* Computes CRC-32C with ISA-L, which selects the code for the processor; see crc32c.h. */
 
+#include <limits.h>
 #include <string.h>
+
+#include <isa-l/crc.h>
 
 #include <base/util/crc32c.h>
 
-#ifdef __x86_64__
-__attribute__((target("sse4.2")))
-#endif
-uint32_t
-rp_crc32c(uint32_t crc, const void *data, size_t length)
+uint32_t rp_crc32c(uint32_t crc, const void *data, size_t length)
 {
-	const uint8_t *p = data;
-	uint64_t state = ~crc;
-	size_t at = 0;
+	/* ISA-L only reads the bytes. It takes an int as the length, and does not invert the CRC.
+	 */
+	unsigned char *p = (unsigned char *)(uintptr_t)data;
+	uint32_t state = ~crc;
 
+	while (length > 0) {
+		size_t n = RP_MIN(length, (size_t)INT_MAX);
+
+		state = crc32_iscsi(p, (int)n, state);
+		p += n;
+		length -= n;
+	}
 #ifdef __x86_64__
-#pragma GCC unroll 4
-	for (uint64_t word; at + sizeof(word) <= length; at += sizeof(word)) {
-		memcpy(&word, p + at, sizeof(word));
-		state = __builtin_ia32_crc32di(state, word);
-	}
-	for (; at < length; at++)
-		state = __builtin_ia32_crc32qi((uint32_t)state, p[at]);
-#else
-	for (; at < length; at++) {
-		state ^= p[at];
-		for (unsigned bit = 0; bit < 8; bit++)
-			state = (state >> 1) ^ (state & 1 ? RP_CRC32C_POLYNOMIAL : 0);
-	}
+	/* ISA-L 2.30 leaves the upper halves of the vector registers in use, which slows SSE code.
+	 */
+	if (__builtin_cpu_supports("avx512f"))
+		__asm__ volatile("vzeroupper");
 #endif
-	return ~(uint32_t)state;
+	return ~state;
 }
 
 bool rp_crc32c_matches(struct rp_span bytes)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* CRC-32C (RFC 3720, appendix B.4), the checksum of everything that a node stores on disk. */
+/* CRC-32C (RFC 3720, appendix B.4), the checksum of links and of all data on disk. */
 
 #include <base/util/units.h>
 
