@@ -6,6 +6,8 @@
  * In the first byte, bit 0 makes the node the acceptor instead of the dialer. Bit 1 removes the
  * secret, so that the input can get past the handshake. The other bits select the size of the
  * reads. At the end the handshake must have finished or timed out, and no mbuf may have leaked.
+ *
+ * The same input then selects bits to flip between two real nodes. No changed frame may arrive.
  */
 
 #include <errno.h>
@@ -20,6 +22,7 @@
 #include <cluster/link/link.h>
 
 #include "../eal.h"
+#include "../unit/cluster/link/fake_transport.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -184,6 +187,84 @@ static void feed(struct wire *w, const uint8_t *data, size_t size, uint32_t piec
 	}
 }
 
+/* ---- damage between two nodes ---- */
+
+#define PAIR_FRAME_BYTES 2500
+
+static struct {
+	struct fake_net net;
+	struct rp_links *links[2];
+	uint8_t frame[PAIR_FRAME_BYTES];
+} pair;
+
+static void pair_on_frames(
+	void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now)
+{
+	uint8_t bytes[PAIR_FRAME_BYTES];
+
+	for (unsigned i = 0; i < n; i++) {
+		RP_ASSERT(frames[i]->pkt_len == sizeof(bytes));
+		rp_mbuf_copy_out(frames[i], 0, bytes, sizeof(bytes));
+		RP_ASSERT(memcmp(bytes, pair.frame, sizeof(bytes)) == 0);
+		rte_pktmbuf_free(frames[i]);
+	}
+}
+
+static void pair_settle(uint64_t now)
+{
+	do {
+		for (unsigned i = 0; i < 2; i++) {
+			rp_links_poll(pair.links[i], now);
+			rp_links_flush(pair.links[i], now);
+		}
+	} while (fake_step(&pair.net, now));
+}
+
+/* Connects two nodes, and returns the number of the dialer's bundle. */
+static uint32_t pair_start(struct rp_links_config config, uint64_t now)
+{
+	struct rp_links_ops pair_ops = ops;
+	struct rp_link_info info;
+
+	pair_ops.on_frames = pair_on_frames;
+	fake_init(&pair.net, pool);
+	for (unsigned i = 0; i < 2; i++) {
+		const struct rp_link_path path = {.transport = &pair.net.side[i].transport};
+
+		config.node = 1 + i;
+		pair.links[i] = rp_links_create(&config, &pair_ops, NULL);
+		RP_ASSERT(rp_links_listen(pair.links[i], path.transport, 1) == 0);
+		RP_ASSERT(rp_links_add_peer(pair.links[i], 2 - i, &path, 1, now) == 0);
+	}
+	pair_settle(now);
+	RP_ASSERT(rp_links_info(pair.links[0], 2, &info) == 0 && info.up);
+	return info.bundle;
+}
+
+/* Sends two frames. Each three bytes of the input are an offset, and the bits to flip there. */
+static void flip_bits(const struct rp_links_config *config, const uint8_t *data, size_t size)
+{
+	const struct rp_frame_header h = {
+		.type = RP_FRAME_DATA, .length = PAIR_FRAME_BYTES - RP_FRAME_HEADER_BYTES};
+	const uint64_t now = RP_NS_PER_S;
+	uint32_t bundle = pair_start(*config, now);
+	struct fake_conn *c = rp_list_entry(pair.net.conns.next, struct fake_conn, entry);
+
+	rp_frame_header_write(&h, pair.frame);
+	for (unsigned i = 0; i < 2; i++)
+		RP_ASSERT(rp_links_send(pair.links[0], 2, bundle, 0,
+				  rp_mbuf_from(pool, pair.frame, PAIR_FRAME_BYTES)) == 0);
+	rp_links_flush(pair.links[0], now);
+	/* With more flips, a fuzzer that watches comparisons could repair the CRC. */
+	for (size_t i = 1; i + 3 <= RP_MIN(size, (size_t)7); i += 3)
+		c->out[(data[i] + 256u * data[i + 1]) % c->out_length] ^= data[i + 2];
+	pair.net.piece = 1 + 16u * data[0];
+	pair_settle(now);
+	rp_links_destroy(pair.links[0]);
+	rp_links_destroy(pair.links[1]);
+	fake_fini(&pair.net);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	static const uint8_t secret[32] = {1, 2, 3};
@@ -242,6 +323,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	if (w.alive && w.closing)
 		w.events->on_close(w.ctx, &w.conn, RP_CLOSE_FIN, now);
 	rp_links_destroy(l);
+	flip_bits(&config, data, size);
 	RP_ASSERT(rte_mempool_avail_count(pool) == pool_start);
 	return 0;
 }

@@ -12,6 +12,9 @@
 #include <string.h>
 
 #include <rte_cycles.h>
+#include <rte_ether.h>
+#include <rte_ip.h>
+#include <rte_tcp.h>
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
@@ -61,9 +64,32 @@ struct sim *sim_create(const struct sim_options *options, const struct sim_hooks
 
 /* ---- executing events ---- */
 
-static bool is_lost(struct sim *s, double fraction)
+static bool happens(struct sim *s, double fraction)
 {
 	return fraction > 0 && (double)rp_rand_below(&s->rand, 1000000) < fraction * 1e6;
+}
+
+/* Swaps a bit between two 16-bit words of a TCP payload over IPv4, which preserves their sum. */
+static void damage_payload(struct sim *s, struct rte_mbuf *frame)
+{
+	const struct rte_ether_hdr *ether = rte_pktmbuf_mtod(frame, const void *);
+	const struct rte_ipv4_hdr *ip = (const void *)(ether + 1);
+	const struct rte_tcp_hdr *tcp = (const void *)(ip + 1);
+	uint8_t *bytes = rte_pktmbuf_mtod(frame, uint8_t *);
+	size_t start, end, at;
+	uint8_t different, bit;
+
+	if (ether->ether_type != RTE_BE16(RTE_ETHER_TYPE_IPV4) || ip->next_proto_id != IPPROTO_TCP)
+		return;
+	start = sizeof(*ether) + sizeof(*ip) + 4u * (tcp->data_off >> 4);
+	end = RP_MIN(sizeof(*ether) + rte_be_to_cpu_16(ip->total_length), (size_t)frame->data_len);
+	if (end < start + 3)
+		return;
+	at = start + rp_rand_below(&s->rand, end - start - 2);
+	different = bytes[at] ^ bytes[at + 2];
+	bit = different & -different;
+	bytes[at] ^= bit;
+	bytes[at + 2] ^= bit;
 }
 
 /*
@@ -84,7 +110,7 @@ static void transmit(struct sim_node *n, unsigned port, struct rte_mbuf *frame)
 			(memcmp(dst, broadcast, 6) != 0 && (dst[5] != i + 1 || dst[4] != to)))
 			continue;
 		if (to >= s->nodes[i].options.ports || (to != port && !s->options.one_subnet) ||
-			is_lost(s, n->loss_sent[port]) || is_lost(s, s->nodes[i].loss_received[to]))
+			happens(s, n->loss_sent[port]) || happens(s, s->nodes[i].loss_received[to]))
 			continue;
 		v = rp_impair_decide(&n->impair);
 		for (unsigned c = 0; c < v.copies; c++) {
@@ -93,6 +119,8 @@ static void transmit(struct sim_node *n, unsigned port, struct rte_mbuf *frame)
 
 			if (!copy)
 				continue;
+			if (happens(s, n->damage[port]))
+				damage_payload(s, copy);
 			sim_schedule(s, (struct event){.at_ns = s->now_ns + 1000 + v.delay_ns[c] +
 								n->slow_ns + s->nodes[i].slow_ns,
 						.type = EVENT_FRAME,
@@ -734,6 +762,11 @@ void sim_network(struct sim *s, const struct rp_impair_spec *spec)
 {
 	for (unsigned i = 0; i < s->options.nodes; i++)
 		rp_impair_set(&s->nodes[i].impair, spec);
+}
+
+void sim_port_damage(struct sim *s, unsigned node, unsigned port, double fraction)
+{
+	s->nodes[node].damage[port] = fraction;
 }
 
 void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, double received)

@@ -380,6 +380,9 @@ void sim_inbox_close(struct sim_inbox *inbox);
 
 /* ---- faults ---- */
 
+/** Makes a port flip bits in a fraction of the TCP payloads that it sends, unnoticed by TCP. */
+void sim_port_damage(struct sim *s, unsigned node, unsigned port, double fraction);
+
 /** Replaces the impairments of the network between all ports. */
 void sim_network(struct sim *s, const struct rp_impair_spec *spec);
 

@@ -6,7 +6,7 @@
  *   sim_paths [SEEDS]
  *
  * In every scenario, node 0 keeps putting messages on queues that node 1 consumes. Each message
- * must arrive once and in order, and the gRPC fallback must carry nothing while a path works.
+ * must arrive once, intact and in order. The gRPC fallback must carry nothing while a path works.
  */
 
 #include <inttypes.h>
@@ -23,6 +23,7 @@
 #define PUT_INTERVAL_NS (5 * RP_NS_PER_MS)
 #define TOKEN_ACK (1ull << 40)
 #define TIMER_PUT UINT64_MAX
+#define VALUE_WORDS 500
 #define ACKS 16384
 /*
  * A monitor samples 32 packets in a second, so the time to detect a loss of 5 % is random. The
@@ -66,6 +67,12 @@ static const char *queue_name(unsigned queue)
 	return name;
 }
 
+static void fill_value(uint32_t value[VALUE_WORDS], uint32_t number)
+{
+	for (uint32_t i = 0; i < VALUE_WORDS; i++)
+		value[i] = number + i * 0x9e3779b9u;
+}
+
 static void on_answered(void *ctx, unsigned node, uint64_t token, const struct sim_result *a)
 {
 	CHECK(a->status == RP_Q_OK);
@@ -74,10 +81,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 
 static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct sim_delivery *d)
 {
-	uint32_t number;
+	uint32_t value[VALUE_WORDS];
 
-	memcpy(&number, d->value.data, sizeof(number));
-	CHECK(number == run.expected[consumer - 1]++);
+	fill_value(value, run.expected[consumer - 1]++);
+	CHECK(d->value.length == sizeof(value) && memcmp(d->value.data, value, sizeof(value)) == 0);
 	run.acks[run.delivered % ACKS].id = d->message_id;
 	run.acks[run.delivered % ACKS].queue = (unsigned)consumer - 1;
 	sim_at(run.sim, 0, run.delivered++);
@@ -85,13 +92,14 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 
 static void on_timer(void *ctx, uint64_t id)
 {
-	uint32_t value[500] = {run.put / QUEUES};
+	uint32_t value[VALUE_WORDS];
 
 	if (id != TIMER_PUT) {
 		if (sim_ack(run.sim, 1, queue_name(run.acks[id % ACKS].queue),
 			    run.acks[id % ACKS].id, uuid, TOKEN_ACK) != 0)
 			sim_at(run.sim, sim_now(run.sim) + RP_NS_PER_MS, id);
 	} else if (run.putting) {
+		fill_value(value, run.put / QUEUES);
 		run.put += sim_put(run.sim, 0, queue_name(run.put % QUEUES), "x", value,
 				   sizeof(value), run.put) == 0;
 		sim_at(run.sim, sim_now(run.sim) + PUT_INTERVAL_NS, TIMER_PUT);
@@ -335,6 +343,29 @@ static void bundle_is_reset(void)
 	end(false);
 }
 
+/* The bundle leaves a port that damages bytes, and the receiver names that port. */
+static void port_damages_bytes(unsigned sender)
+{
+	begin(__func__, (struct sim_options){0});
+	sim_port_damage(run.sim, sender, 0, 0.05);
+	CHECK(moves_within(1, 5000));
+	CHECK(bundle_of(1 - sender).damages > 0 && bundle_of(sender).damages == 0);
+	CHECK(bundle_of(1 - sender).last_damage.port == 0);
+	CHECK(bundle_of(1 - sender).last_damage.peer_port == 0);
+	run_ms(15000);
+	end(false);
+}
+
+static void all_ports_damage_bytes(unsigned sender, double fraction)
+{
+	begin(__func__, (struct sim_options){0});
+	sim_port_damage(run.sim, sender, 0, fraction);
+	sim_port_damage(run.sim, sender, 1, fraction);
+	run_ms(20000);
+	CHECK(bundle_of(0).downs <= 12);
+	end(true);
+}
+
 static void switches_fail_at_random(void)
 {
 	static const double fractions[] = {1, 1, 0.5, 0.2, 0.03};
@@ -380,6 +411,11 @@ int main(int argc, char **argv)
 		path_flaps();
 		node_pauses();
 		bundle_is_reset();
+		for (unsigned sender = 0; sender < 2; sender++) {
+			port_damages_bytes(sender);
+			all_ports_damage_bytes(sender, 0.02);
+			all_ports_damage_bytes(sender, 0.3);
+		}
 		switches_fail_at_random();
 	}
 	/* The mean has room for one unlucky run, which matters with few seeds. */

@@ -117,6 +117,7 @@ struct sim_node {
 	uint8_t *regions[SIM_SHARDS_MAX];
 	struct rp_impair impair;
 	double loss_sent[SIM_PORTS_MAX], loss_received[SIM_PORTS_MAX]; /* See sim_port_loss(). */
+	double damage[SIM_PORTS_MAX];				       /* See sim_port_damage(). */
 	struct rp_place place;
 	/* The number of messages in the rings from and to the control thread, for each shard. */
 	uint32_t to_shard[SIM_SHARDS_MAX], to_control[SIM_SHARDS_MAX];

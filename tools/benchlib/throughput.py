@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures large messages through a queue between two nodes: rates, CPU time, copies, and the cost of TLS.
+"""Measures large messages through a queue between two nodes: rates, CPU time, copies, and the cost of checksums and TLS.
 
 Two nodes with one shard each are linked by vhost/virtio-user. **TSO and LRO pass frames of up to 64 KiB whole**, and
 [the rates without those offloads](appliance.md#throughput-without-tso-and-lro) are far lower.
@@ -40,6 +40,8 @@ ROWS = {
     'bare': ('bare TCP', 'Gbit/s'),
     '64k': ('a queue with 64 KiB messages', 'Gbit/s'),
     '1m': ('a queue with 1 MiB messages', 'Gbit/s'),
+    '64k-unchecked': ('a queue with 64 KiB messages and `links.checksum: false`', 'Gbit/s'),
+    '1m-unchecked': ('a queue with 1 MiB messages and `links.checksum: false`', 'Gbit/s'),
     'tls': ('a queue with 64 KiB messages and `links.tls`', 'Gbit/s'),
     'delay': ('delay of small messages by 1 MiB messages on the same link', 'ms'),
     'cpu-dpdk': ('64 KiB messages over DPDK', 'Gbit for each CPU second'),
@@ -50,6 +52,8 @@ PAUSES = [Figure('1,000 TLS logins, 500 at a time', 'logins', 'value'),
 PAUSES_METHOD = "The figures are ms of the shard's CPU time. Except for the logins, the load is messages of almost 32 MiB."
 SUMMARY = [
     Figure('Gbit/s through a queue with 64 KiB messages / bare TCP', '64k', 'value', 'bare'),
+    Figure('Gbit/s of 64 KiB messages with `links.checksum` / without', '64k', 'value', '64k-unchecked'),
+    Figure('Gbit/s of 1 MiB messages with `links.checksum` / without', '1m', 'value', '1m-unchecked'),
     Figure('Gbit/s with `links.tls` / without', 'tls', 'value', '64k'),
     Figure('Gbit for each CPU second with 64 KiB messages, DPDK / kernel sockets', 'cpu-dpdk', 'value', 'cpu-kernel'),
     Figure('copies of a 64 KiB body between two libringpost clients, outside the device', 'copies', 'value'),
@@ -88,11 +92,13 @@ def load(size):
     return ['--queue', QUEUE, '--size', size, '--window', IN_FLIGHT_BYTES // size, '--json']
 
 
-def queue_rate(args, size, tls, port_options=None):
+def queue_rate(args, size, tls, port_options=None, checksum=True):
     """Returns the Gbit/s of bodies that reach the consumer, through a queue between two embedded nodes."""
     with embedded.pair(args, 'vhost') as (cluster, start):
         consumer, producer = cluster.nodes
         consumer.port_options = producer.port_options = port_options or {}
+        for node in cluster.nodes:
+            node.extra['links'] = {**node.extra.get('links', {}), 'checksum': 'on' if checksum else 'off'}
         if tls:
             secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
         consuming = start(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json')
@@ -115,6 +121,9 @@ def measure_rates(args, found):
         for name, (size, tls) in QUEUES.items():
             found.wait_until_quiet()
             found.add(name, {'value': queue_rate(args, size, tls)})
+            if not tls:
+                found.wait_until_quiet()
+                found.add(f'{name}-unchecked', {'value': queue_rate(args, size, tls, checksum=False)})
 
 
 @contextlib.contextmanager

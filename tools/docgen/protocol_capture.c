@@ -95,7 +95,7 @@ static void show_handshake(struct node *from, struct rp_reader *r)
 		field(r, 8, "acceptor");
 		field(r, 8, "boot id of the dialer");
 		field(r, 8, "epoch of the bundle");
-		line(r, 32, "nonce of the dialer");
+		line(r, 32, "nonce of the dialer, with its flags");
 		field(r, 1, "k");
 		field(r, 1, "link");
 		field(r, 1, "mode");
@@ -108,7 +108,7 @@ static void show_handshake(struct node *from, struct rp_reader *r)
 		show_message(r, "Challenge");
 		field(r, 8, "acceptor");
 		field(r, 8, "boot id of the acceptor");
-		line(r, 32, "nonce of the acceptor");
+		line(r, 32, "nonce of the acceptor, with its flags");
 		line(r, 32, "MAC of the acceptor");
 	} else {
 		show_message(r, "Verdict");
@@ -187,9 +187,11 @@ static void show_frame(struct rp_reader *r)
 	struct rp_frame_header h;
 	struct rp_reader body;
 
-	rp_frame_header_read(&h, r->pos);
+	/* The link is checked, so the type and the length follow the CRC. */
+	h = (struct rp_frame_header){.type = r->pos[4], .length = r->pos[6] + 256u * r->pos[7]};
 	printf("\n%s\n", type_name(h.type));
-	fields(r, "1 type,3 reserved,4 hash,4 length");
+	line(r, 4, "CRC");
+	fields(r, "1 type,1 guard,2 length,4 hash");
 	body = rp_reader_of(rp_read_bytes(r, h.length), h.length);
 	if (!rp_frame_is_stream(h.type))
 		fields(&body, "8 clock of the node that sent the PING");

@@ -115,6 +115,11 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "the links of {{ $labels.instance }} to {{ $value }} peers fail repeatedly"}
+      - alert: RingpostLinkDamage
+        expr: ringpost_health_condition{condition="link_damage"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} discards damaged bytes from ports[{{ $labels.peer_port }}] of node {{ $labels.peer }}; set `tso: off` and `checksum: sw` for that port, and see `ringpostctl doctor`"}
       - alert: RingpostMtuBlackHole
         expr: ringpost_health_condition{condition="mtu_black_hole"} > 0
         for: 30s

@@ -172,6 +172,7 @@ static void step_hello(struct link_conn *c, const uint8_t *bytes, uint64_t now_n
 	c->refusal = hello_check(c);
 	c->hello.acceptor_boot = l->config.boot;
 	l->ops.random(l->ctx, c->hello.acceptor_nonce, LINK_NONCE_BYTES);
+	link_checksum_offer(l, c->hello.acceptor_nonce);
 	if (!link_tls_binding(c, c->hello.binding) || !own_mac(c, LINK_FROM_ACCEPTOR, mac)) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 		return;
@@ -349,6 +350,7 @@ static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	};
 	memcpy(c->hello.cluster_uuid, l->config.cluster_uuid, RP_UUID_BYTES);
 	l->ops.random(l->ctx, c->hello.dialer_nonce, LINK_NONCE_BYTES);
+	link_checksum_offer(l, c->hello.dialer_nonce);
 	link_preamble_write(
 		&(struct link_preamble){
 			.version = LINK_VERSION,

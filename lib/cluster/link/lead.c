@@ -194,6 +194,9 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	/* A restart of the peer explains the earlier failures. */
 	if (lead->boot != p->boot)
 		lead->flaps = lead->flaps_until_ns = 0;
+	/* The peer may have restarted with other offloads. */
+	if (lead->boot != lead->damage_boot)
+		lead->damages = 0;
 	if (lead->dial_since_ns != 0)
 		l->counters.time_to_up_ns += now_ns - lead->dial_since_ns;
 	lead->dial_since_ns = 0;
@@ -381,6 +384,17 @@ static void on_black_hole(struct link_lead *lead, const struct rp_link_msg *m)
 	lead->black_hole_mtu = m->mtu;
 }
 
+static void on_damaged(struct link_peer *p, const struct rp_link_msg *m, uint64_t now_ns)
+{
+	struct link_lead *lead = &p->lead;
+
+	lead->damages++;
+	lead->last_damage = m->damage;
+	lead->damage_boot = m->boot;
+	lead->damages_until_ns = now_ns + LINK_DAMAGE_REPORT_NS;
+	link_arm_timer(p->links, lead->damages_until_ns);
+}
+
 static void drain_bundle(struct link_peer *p, uint64_t now_ns)
 {
 	broadcast(p->links,
@@ -419,6 +433,8 @@ void link_lead_on_msg(
 		on_proven(p, m, now_ns);
 	else if (m->type == LINK_MSG_FAILED)
 		on_failed(p, m, now_ns);
+	else if (m->type == LINK_MSG_DAMAGED)
+		on_damaged(p, m, now_ns);
 	else if (m->type == LINK_MSG_PATHS)
 		on_paths(p, m, now_ns);
 	else if (m->type == LINK_MSG_BLACK_HOLE && p->lead.bundle == m->bundle)
@@ -476,6 +492,10 @@ void link_lead_poll(struct link_peer *p, uint64_t now_ns)
 		else
 			link_arm_timer(l, lead->deadline_ns);
 	}
+	if (lead->damages_until_ns > now_ns)
+		link_arm_timer(l, lead->damages_until_ns);
+	else
+		lead->damages = 0;
 	expire_flaps(p, now_ns);
 	if (lead->held_until_ns != 0) {
 		link_arm_timer(l, RP_MIN(lead->held_until_ns, now_ns + LINK_HOLD_CHECK_NS));

@@ -29,8 +29,11 @@
 
 #define PING_BODY_BYTES 8
 #define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + PING_BODY_BYTES)
-/* Frames are delivered after this much decryption, while their bytes are in the CPU's cache. */
-#define PLAINTEXT_BYTES RP_TLS_RECORD_BYTES
+/*
+ * Frames are delivered after this many bytes have been decrypted or verified, so that the stream
+ * layer copies the bytes while they are in the CPU's cache.
+ */
+#define CACHED_BYTES RP_TLS_RECORD_BYTES
 
 void link_line_attach(struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns)
 {
@@ -114,6 +117,10 @@ static bool decrypt_received(struct link_conn *c, size_t enough_bytes, uint64_t 
 	if (rc == -ENOBUFS) {
 		c->rx_starved = true;
 		link_arm_timer(c->links, now_ns + LINK_RETRY_NS);
+	} else if (rc == -EPROTO) {
+		/* The peer is authenticated, so a bad record has been changed on the way. */
+		link_owner_damaged(c, now_ns);
+		return false;
 	} else if (rc != 0) {
 		link_owner_lost(
 			c, rc == -EPIPE ? RP_LINK_DOWN_CLOSED : RP_LINK_DOWN_VIOLATION, now_ns);
@@ -122,13 +129,21 @@ static bool decrypt_received(struct link_conn *c, size_t enough_bytes, uint64_t 
 	return true;
 }
 
-/* The reason why burst_cut() stopped. */
-enum line_stop {
-	LINE_ALL,	/* no complete frame remains */
-	LINE_FULL,	/* the burst is full, and more frames remain */
-	LINE_HEARTBEAT, /* the next frame is a PING or PONG */
-	LINE_STARVED,	/* no mbuf is available */
-	LINE_BAD,	/* the next header is invalid */
+/* What is at the start of c->rx, or why burst_cut() stopped. */
+enum line_next {
+	LINE_INCOMPLETE, /* no complete frame */
+	LINE_STREAM,	 /* a frame of the stream layer */
+	LINE_HEARTBEAT,	 /* a PING or PONG */
+	LINE_BAD,	 /* an invalid header */
+	LINE_DAMAGED,	 /* a frame that fails the checksum */
+	LINE_FULL,	 /* the burst is full */
+	LINE_STARVED,	 /* no mbuf is available */
+};
+
+/* The frame at the start of c->rx. */
+struct line_frame {
+	struct rp_frame_header header;
+	uint32_t crc; /* 0 unless the link is checked */
 };
 
 /* Frames that are delivered together. */
@@ -138,70 +153,74 @@ struct line_burst {
 	uint32_t bytes;
 };
 
-/*
- * Returns the next frame's header and the bytes of a possible heartbeat body, either in place or in
- * `copy`. Returns NULL if the header is incomplete.
- */
-static const uint8_t *next_head(const struct rte_mbuf *rx, uint8_t copy[HEARTBEAT_BYTES])
+/* Examines the frame at the start of c->rx. Every received frame passes through this function. */
+static enum line_next frame_peek(const struct link_conn *c, struct line_frame *f)
 {
-	if (unlikely(!rx || rx->pkt_len < RP_FRAME_HEADER_BYTES))
-		return NULL;
-	if (likely(rx->data_len >= HEARTBEAT_BYTES))
-		return rte_pktmbuf_mtod(rx, const uint8_t *);
-	rp_mbuf_copy_out(rx, 0, copy, HEARTBEAT_BYTES);
-	return copy;
-}
+	uint8_t copy[RP_FRAME_HEADER_BYTES];
+	const uint8_t *head = copy;
 
-/* Moves complete frames from c->rx into the burst. */
-static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
-{
-	struct rte_mempool *pool = c->links->config.pool;
-	uint8_t copy[HEARTBEAT_BYTES];
-	const uint8_t *head;
+	if (!c->rx || c->rx->pkt_len < RP_FRAME_HEADER_BYTES)
+		return LINE_INCOMPLETE;
+	if (likely(c->rx->data_len >= RP_FRAME_HEADER_BYTES))
+		head = rte_pktmbuf_mtod(c->rx, const uint8_t *);
+	else
+		rp_mbuf_copy_out(c->rx, 0, copy, sizeof(copy));
+	if (c->is_checked) {
+		int rc = link_checksum_verify(c, head, &f->header, &f->crc);
 
-	while ((head = next_head(c->rx, copy)) != NULL) {
-		struct rp_frame_header h;
-		uint32_t n;
-
-		rp_frame_header_read(&h, head);
-		if (!header_ok(&h))
-			return LINE_BAD;
-		n = RP_FRAME_HEADER_BYTES + h.length;
-		if (c->rx->pkt_len < n)
-			break;
-		if (!rp_frame_is_stream(h.type))
-			return LINE_HEARTBEAT;
-		if (b->count == RP_LINK_BURST)
-			return LINE_FULL;
-		b->frames[b->count] = rp_chain_cut(pool, &c->rx, n, RP_FRAME_HEADER_BYTES);
-		if (!b->frames[b->count])
-			return LINE_STARVED;
-		b->count++;
-		b->bytes += n;
+		if (rc != 0)
+			return rc == -EAGAIN ? LINE_INCOMPLETE : LINE_DAMAGED;
+	} else {
+		rp_frame_header_read(&f->header, head);
+		f->crc = 0;
 	}
-	return LINE_ALL;
+	if (!header_ok(&f->header))
+		return LINE_BAD;
+	if (c->rx->pkt_len < RP_FRAME_HEADER_BYTES + f->header.length)
+		return LINE_INCOMPLETE;
+	return rp_frame_is_stream(f->header.type) ? LINE_STREAM : LINE_HEARTBEAT;
 }
 
-static uint64_t heartbeat_value(const uint8_t *head)
+/* Moves stream frames from c->rx into the burst. With LINE_HEARTBEAT, `f` is that heartbeat. */
+static enum line_next burst_cut(struct link_conn *c, struct line_burst *b, struct line_frame *f)
 {
-	struct rp_reader r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, PING_BODY_BYTES);
+	while (b->count < RP_LINK_BURST && b->bytes < CACHED_BYTES) {
+		enum line_next next = frame_peek(c, f);
+		struct rte_mbuf *frame;
 
-	return rp_read_le64(&r);
+		if (next != LINE_STREAM)
+			return next;
+		frame = rp_chain_cut(c->links->config.pool, &c->rx,
+			RP_FRAME_HEADER_BYTES + f->header.length, RP_FRAME_HEADER_BYTES);
+		if (!frame)
+			return LINE_STARVED;
+		/* The layers above know only the plain header. */
+		if (c->is_checked)
+			rp_frame_header_write(&f->header, rte_pktmbuf_mtod(frame, void *));
+		c->received_crc = f->crc;
+		b->frames[b->count++] = frame;
+		b->bytes += frame->pkt_len;
+	}
+	return LINE_FULL;
 }
 
-/* Consumes and processes the complete PING or PONG at the start of c->rx. */
-static RP_COLD void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
+/* Consumes and processes the PING or PONG at the start of c->rx, which may end the probe. */
+static RP_COLD void heartbeat_receive(struct link_conn *c, struct line_frame f, uint64_t now_ns)
 {
-	uint8_t copy[HEARTBEAT_BYTES];
-	const uint8_t *head = next_head(c->rx, copy);
-	uint64_t value = heartbeat_value(head);
-	struct rp_frame_header h;
+	uint8_t body[PING_BODY_BYTES] = {0};
+	struct rp_reader r = rp_reader_of(body, sizeof(body));
+	uint64_t value;
 
-	rp_frame_header_read(&h, head);
+	rp_mbuf_copy_out(c->rx, RP_FRAME_HEADER_BYTES, body, sizeof(body));
+	value = rp_read_le64(&r);
 	rp_chain_skip(&c->rx, HEARTBEAT_BYTES);
+	c->received_crc = f.crc;
 	consumed(c, HEARTBEAT_BYTES, now_ns);
-	if (!heartbeat_frame(c->line, &h, value, now_ns) && link_conn_established(c))
+	if (!heartbeat_frame(c->line, &f.header, value, now_ns) && link_conn_established(c))
 		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
+	else if (c->state == LINK_PROBING && f.header.type == RP_FRAME_PONG &&
+		 value == c->line->last_ping_ns)
+		link_owner_proven(c, now_ns);
 }
 
 static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t now_ns)
@@ -221,24 +240,27 @@ static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t no
 static RP_FLATTEN void frames_receive(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
-	enum line_stop stop = LINE_FULL;
+	enum line_next stop = LINE_FULL;
 
 	/* A callback may close the link, so check the state in every iteration. */
 	while (c->state == LINK_UP && (stop == LINE_FULL || stop == LINE_HEARTBEAT)) {
+		struct line_frame f = {0};
 		struct line_burst b;
 
 		b.count = 0;
 		b.bytes = 0;
-		stop = burst_cut(c, &b);
+		stop = burst_cut(c, &b, &f);
 		if (b.count > 0)
 			burst_deliver(c, &b, now_ns);
 		if (stop == LINE_HEARTBEAT && c->state == LINK_UP)
-			heartbeat_receive(c, now_ns);
+			heartbeat_receive(c, f, now_ns);
 	}
 	if (c->state != LINK_UP)
 		return;
 	if (stop == LINE_BAD) {
 		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
+	} else if (stop == LINE_DAMAGED) {
+		link_owner_damaged(c, now_ns);
 	} else if (stop == LINE_STARVED) {
 		l->counters.no_buffers++;
 		c->rx_starved = true;
@@ -250,7 +272,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 {
 	c->rx_starved = false;
 	do {
-		if (c->tls && !decrypt_received(c, PLAINTEXT_BYTES, now_ns))
+		if (c->tls && !decrypt_received(c, CACHED_BYTES, now_ns))
 			return;
 		frames_receive(c, now_ns);
 	} while (unlikely(c->cipher) && c->state == LINK_UP && !c->rx_starved);
@@ -261,6 +283,7 @@ void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 	struct rp_links *l = c->links;
 
 	c->peer_boot = boot;
+	link_checksum_begin(c, now_ns);
 	if (l->config.probe_bytes == 0) {
 		link_owner_proven(c, now_ns);
 		return;
@@ -275,31 +298,23 @@ void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 
 RP_COLD void link_line_probe_receive(struct link_conn *c, uint64_t now_ns)
 {
-	uint8_t copy[HEARTBEAT_BYTES];
-	const uint8_t *head;
-
 	c->rx_starved = false;
 	if (c->tls && !decrypt_received(c, SIZE_MAX, now_ns))
 		return;
-	while (c->state == LINK_PROBING && (head = next_head(c->rx, copy)) != NULL) {
-		struct rp_frame_header h;
-		uint64_t value;
+	while (c->state == LINK_PROBING) {
+		struct line_frame f = {0};
+		enum line_next next = frame_peek(c, &f);
 
-		rp_frame_header_read(&h, head);
-		if (!header_ok(&h)) {
-			link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
-		} else if (rp_frame_is_stream(h.type)) {
-			/* A peer of version 0.2.0 does not probe, and already uses the link. */
-			link_owner_proven(c, now_ns);
-		} else if (c->rx->pkt_len < HEARTBEAT_BYTES) {
+		if (next == LINE_INCOMPLETE)
 			return;
-		} else {
-			value = heartbeat_value(head);
-			heartbeat_receive(c, now_ns);
-			if (c->state == LINK_PROBING && h.type == RP_FRAME_PONG &&
-				value == c->line->last_ping_ns)
-				link_owner_proven(c, now_ns);
-		}
+		if (next == LINE_HEARTBEAT)
+			heartbeat_receive(c, f, now_ns);
+		else if (next == LINE_STREAM) /* The peer does not probe, and uses the link. */
+			link_owner_proven(c, now_ns);
+		else if (next == LINE_DAMAGED)
+			link_owner_damaged(c, now_ns);
+		else
+			link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 	}
 }
 
@@ -373,6 +388,13 @@ int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash)
 	return p && p->sending ? p->owners[rp_hash_pick(hash, p->per_peer)] : -ENOTCONN;
 }
 
+static void batch_add(struct link_line *line, struct rp_chain_batch *batch, struct rte_mbuf *frame)
+{
+	if (line->conn->is_checked)
+		link_checksum_seal(line->conn, frame);
+	rp_chain_join(batch, frame);
+}
+
 static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
 	enum rp_frame_type type, uint64_t value)
 {
@@ -389,7 +411,7 @@ static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batc
 		link_line_mark(line);
 		return false;
 	}
-	rp_chain_join(batch, m);
+	batch_add(line, batch, m);
 	return true;
 }
 
@@ -407,9 +429,11 @@ static RP_COLD bool batch_ping(
 	struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
 {
 	bool probing = line->conn->state == LINK_PROBING;
+	uint32_t crc_before = line->conn->sent_crc;
 
 	if ((probing && !batch_padding(line, batch)) ||
 		!batch_heartbeat(line, batch, RP_FRAME_PING, now_ns)) {
+		line->conn->sent_crc = crc_before;
 		rte_pktmbuf_free(batch->first);
 		*batch = (struct rp_chain_batch){NULL, NULL};
 		return false;
@@ -458,7 +482,7 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 		line->waiting--;
 		line->peer->links->counters.frames_sent++;
 		line->frames_sent++;
-		rp_chain_join(&batch, frame);
+		batch_add(line, &batch, frame);
 	}
 	return batch.first;
 }

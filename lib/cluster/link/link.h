@@ -63,6 +63,7 @@ struct rp_links;
 	X(TIMEOUT, "no TCP acknowledgement within links.dead_after_ms") \
 	X(DEAD, "no heartbeat within links.dead_after_ms")              \
 	X(VIOLATION, "protocol violation")                              \
+	X(DAMAGED, "damaged bytes arrived")                             \
 	X(SUPERSEDED, "the peer started a new bundle")                  \
 	X(REMOVED, "the peer was removed")                              \
 	X(STOPPED, "this node is stopping")                             \
@@ -132,6 +133,8 @@ enum rp_link_refusal {
 	X(pongs_received, "Responses to heartbeats received on links")                             \
 	X(pings_received, "Heartbeats received on links")                                          \
 	X(no_buffers, "Times a link could not allocate a buffer")                                  \
+	X(checksum_errors,                                                                         \
+		"Times a link was closed because damaged bytes had passed the TCP checksum")       \
 	X(hold_downs, "Times a bundle was held down because it had failed repeatedly")             \
 	X(path_faults, "Times a path that was up began to lose packets or went down")              \
 	X(failovers, "Times this node moved a bundle away from a faulty path")                     \
@@ -177,6 +180,13 @@ struct rp_link_path_report {
 	uint8_t state, dialer_port, acceptor_port, loss_percent;
 };
 
+/** The ports between which damaged bytes have travelled. */
+struct rp_link_damage {
+	/** The indexes of the receiving and the sending port; -1 for a kernel socket, or if
+	 * unknown. */
+	int8_t port, peer_port;
+};
+
 /**
  * A message between shards, which the caller copies unchanged. See enum link_msg in link_priv.h.
  */
@@ -188,6 +198,7 @@ struct rp_link_msg {
 	union {
 		uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link */
 		struct rp_link_path_report paths[RP_LINK_PATHS_MAX];
+		struct rp_link_damage damage;
 	};
 };
 
@@ -247,6 +258,7 @@ struct rp_links_config {
 	 */
 	uint32_t owner_shards;
 	bool skip_shard_zero;	     /**< prefer other owners to shard 0 */
+	bool skip_checksum;	     /**< use the checksum only if the peer wants it */
 	const void *secret;	     /**< copied; NULL disables authentication */
 	size_t secret_length;	     /**< RP_LINK_SECRET_BYTES_MIN or more */
 	const void *secret_previous; /**< copied; also accepted from peers; may be NULL */
@@ -397,7 +409,8 @@ void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns);
  *
  * @param bundle The bundle that the frame was built for, from on_up().
  * @param hash The hash of the frame's queue, which selects the link.
- * @param frame A complete frame. The link takes ownership only on success.
+ * @param frame A complete frame, with a contiguous header that the link may overwrite. The link
+ *   takes ownership only on success.
  * @return 0; -EAGAIN if the link's queue is full, and on_space() follows; or -ENOTCONN if that
  *   bundle is not up or another shard owns the link.
  */
@@ -490,9 +503,11 @@ struct rp_link_info {
 	uint32_t downs;
 	enum rp_link_down last_down;
 	uint64_t down_ns;
-	uint32_t flaps;		 /**< recent failures if the bundle is flapping, and otherwise 0 */
-	uint64_t flap_ns;	 /**< the time of the last of those failures */
-	uint64_t held_until_ns;	 /**< the end of the current hold-down, or 0 */
+	uint32_t flaps;		/**< recent failures if the bundle is flapping, and otherwise 0 */
+	uint64_t flap_ns;	/**< the time of the last of those failures */
+	uint64_t held_until_ns; /**< the end of the current hold-down, or 0 */
+	uint32_t damages;	/**< how often damaged bytes have recently arrived */
+	struct rp_link_damage last_damage;
 	uint32_t black_hole_mtu; /**< a link's packet size if its path drops larger packets, or 0 */
 	uint8_t per_peer;
 	uint8_t path_count; /**< 0 except on the lead */

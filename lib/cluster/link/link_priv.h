@@ -19,6 +19,7 @@
  *   peer.c       the table of peers and their lines
  *   conn.c       the pool of connections
  *   tls.c        TLS between a link and its transport
+ *   checksum.c   the checksum of the frames on a link without TLS
  *   hello.c      the encoding of handshake messages
  *   chain.c      splitting and joining mbuf chains
  *   status.c     status reports and texts
@@ -59,6 +60,8 @@
 #define LINK_HOLD_NS_MAX (60 * RP_NS_PER_S)
 /* The interval at which the lead checks that a bundle that is held down still has a fallback. */
 #define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
+/* Damaged bytes are reported for this long, which is far longer than a hold-down. */
+#define LINK_DAMAGE_REPORT_NS (600 * RP_NS_PER_S)
 /* The monitor of path i is the link with the index LINK_MONITOR_FIRST + i. */
 #define LINK_MONITOR_FIRST RP_SHARDS_MAX
 /* The capacity of a monitor's send queue. */
@@ -114,6 +117,8 @@ enum link_msg {
 	LINK_MSG_DRAIN,
 	/* Lead to all: no path has replaced the bundle that was moving. Fields: why. */
 	LINK_MSG_STRANDED,
+	/* Owner to lead: a link or a monitor has received damaged bytes. Fields: boot, damage. */
+	LINK_MSG_DAMAGED,
 };
 
 /** A flag of LINK_MSG_OPEN: request ECN, but allow the connection without ECN. */
@@ -150,17 +155,19 @@ struct link_conn {
 	uint32_t generation; /* counts reuses of the entry, to detect stale tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
-	uint64_t peer_boot;	      /* the peer's incarnation, from LINK_PROBING on */
-	uint32_t black_hole_mtu;      /* the value last reported to the lead */
-	uint32_t black_hole_tests;    /* a monitor's consecutive tests with a black hole */
-	struct rp_endpoint source;    /* the remote address of an inbound connection */
-	struct rte_mbuf *rx;	      /* received plaintext that is not yet parsed */
-	struct rp_tls_session *tls;   /* NULL without TLS, or before TLS starts */
-	struct rte_mbuf *cipher;      /* received bytes that are not yet decrypted */
-	struct rp_chain_batch sealed; /* ciphertext of the running call in tls.c */
-	bool aimed;		      /* the source port targets a shard of the peer */
-	bool rx_starved;	      /* out of mbufs; the next poll retries the receive */
-	enum rp_link_refusal refusal; /* a refusal to send after the dialer is authenticated */
+	uint64_t peer_boot;		 /* the peer's incarnation, from LINK_PROBING on */
+	uint32_t black_hole_mtu;	 /* the value last reported to the lead */
+	uint32_t black_hole_tests;	 /* a monitor's consecutive tests with a black hole */
+	struct rp_endpoint source;	 /* the remote address of an inbound connection */
+	struct rte_mbuf *rx;		 /* received plaintext that is not yet parsed */
+	struct rp_tls_session *tls;	 /* NULL without TLS, or before TLS starts */
+	struct rte_mbuf *cipher;	 /* received bytes that are not yet decrypted */
+	struct rp_chain_batch sealed;	 /* ciphertext of the running call in tls.c */
+	uint32_t sent_crc, received_crc; /* the CRC of the latest frame in each direction */
+	bool is_checked;		 /* the frames carry a checksum */
+	bool aimed;			 /* the source port targets a shard of the peer */
+	bool rx_starved;		 /* out of mbufs; the next poll retries the receive */
+	enum rp_link_refusal refusal;	 /* a refusal to send after the dialer is authenticated */
 	struct link_hello hello;
 };
 
@@ -252,6 +259,11 @@ struct link_lead {
 	struct rp_link_path_report report[RP_LINK_PATHS_MAX];
 	uint8_t report_count, report_path;
 	bool announce; /* the next poll sends the dialer's view on the monitors */
+	/* Recent arrivals of damaged bytes, the sender's incarnation, and when they are forgotten.
+	 */
+	uint32_t damages;
+	struct rp_link_damage last_damage;
+	uint64_t damage_boot, damages_until_ns;
 };
 
 struct link_peer {
@@ -300,6 +312,7 @@ struct rp_links {
 	bool stopping;
 	struct rp_link_counters counters;
 	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
+	struct rp_log_limit checksum_log;
 };
 
 /** Looks up a peer by node id. Returns NULL if the peer is unknown. */
@@ -385,7 +398,7 @@ static inline bool link_lead_dials(const struct link_peer *p)
 /** Starts to move a bundle whose path is no longer the best. */
 void link_lead_reconsider_path(struct link_peer *p, uint64_t now_ns);
 
-/** Processes a PROVEN, FAILED, ADMIT, LOST, BLACK_HOLE or PATHS message from the shard `from`. */
+/** Processes a message that the shard `from` has addressed to the lead. */
 void link_lead_on_msg(
 	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns);
 
@@ -412,6 +425,9 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 
 /** Closes the connection of a proven or established link, and reports the loss to the lead. */
 void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
+
+/** Aborts a link that has received damaged bytes, and reports its ports to the lead. */
+void link_owner_damaged(struct link_conn *c, uint64_t now_ns);
 
 /** Aborts an outbound connection whose handshake failed, and reports the reason to the lead. */
 void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
@@ -498,6 +514,25 @@ void link_monitor_on_frames(
 
 /** Aborts the monitors that this shard has for a peer. */
 void link_monitors_close(struct link_peer *p, uint64_t now_ns);
+
+/* checksum.c */
+/** Writes into the end of this node's random nonce whether this node wants the checksum. */
+void link_checksum_offer(const struct rp_links *l, uint8_t nonce[LINK_NONCE_BYTES]);
+
+/** Decides from the nonces of a complete handshake whether the link is checked. */
+void link_checksum_begin(struct link_conn *c, uint64_t now_ns);
+
+/** Gives a frame its checked header. Frames must be sent in the order of these calls. */
+void link_checksum_seal(struct link_conn *c, struct rte_mbuf *frame);
+
+/**
+ * Decodes the checked header `head` of the first frame in c->rx, and verifies that frame.
+ *
+ * @param crc Receives the value for c->received_crc after the frame has been consumed.
+ * @return 0, -EAGAIN if the frame is incomplete, or -EBADMSG if the frame is damaged.
+ */
+int link_checksum_verify(
+	const struct link_conn *c, const uint8_t *head, struct rp_frame_header *h, uint32_t *crc);
 
 /* tls.c */
 /**

@@ -2,6 +2,7 @@
 # Compiled as one file, as lib/net/tcp is.
 lib_link = static_library('rp_link',
 	'chain.c',
+	'checksum.c',
 	'conn.c',
 	'handshake.c',
 	'hello.c',

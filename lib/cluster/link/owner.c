@@ -72,6 +72,43 @@ RP_COLD void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_
 	report_end(l, &m, now_ns);
 }
 
+/* Finds the ports at both ends of a connection. An acceptor has not been told the path. */
+static struct rp_link_damage ports_of(const struct link_conn *c)
+{
+	const struct rp_transport *transport = c->conn->transport;
+	const struct link_peer *p = c->line->peer;
+	struct rp_link_damage ports = {.port = -1, .peer_port = -1};
+	struct rp_endpoint local, remote;
+	size_t address_bytes;
+
+	if (transport->single_shard)
+		return ports;
+	transport->ops->endpoints(c->conn, &local, &remote);
+	address_bytes = remote.family == 4 ? 4 : sizeof(remote.addr);
+	for (unsigned i = 0; i < p->path_count; i++) {
+		const struct rp_link_path *route = &p->paths[i].route;
+
+		if (route->transport == transport)
+			ports.port = (int8_t)route->port;
+		if (route->endpoint.family == remote.family &&
+			memcmp(route->endpoint.addr, remote.addr, address_bytes) == 0)
+			ports.peer_port = (int8_t)route->peer_port;
+	}
+	return ports;
+}
+
+RP_COLD void link_owner_damaged(struct link_conn *c, uint64_t now_ns)
+{
+	struct rp_link_msg m = {.type = LINK_MSG_DAMAGED,
+		.node = c->line->peer->node,
+		.boot = c->peer_boot,
+		.damage = ports_of(c)};
+
+	c->links->counters.checksum_errors++;
+	post_to_lead(c->links, &m, now_ns);
+	link_owner_lost(c, RP_LINK_DOWN_DAMAGED, now_ns);
+}
+
 void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
@@ -426,6 +463,7 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
 	case LINK_MSG_BLACK_HOLE:
+	case LINK_MSG_DAMAGED:
 	case LINK_MSG_PATHS:
 		break;
 	}
@@ -441,6 +479,7 @@ void rp_links_on_msg(
 	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
 	case LINK_MSG_BLACK_HOLE:
+	case LINK_MSG_DAMAGED:
 	case LINK_MSG_PATHS:
 		link_lead_on_msg(l, from, m, now_ns);
 		return;

@@ -88,6 +88,8 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 		.flaps = p->lead.flaps >= LINK_FLAPS_MIN ? p->lead.flaps : 0,
 		.flap_ns = p->lead.flap_ns,
 		.held_until_ns = p->lead.held_until_ns,
+		.damages = p->lead.damages,
+		.last_damage = p->lead.last_damage,
 		.black_hole_mtu = p->up && p->lead.black_holes != 0 ? p->lead.black_hole_mtu : 0,
 		.per_peer = p->per_peer,
 	};

@@ -529,6 +529,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.per_peer = (uint8_t)c->links.per_peer,
 			.per_peer_auto = n->plan.per_peer_auto,
 			.skip_shard_zero = c->links.skip_shard_zero,
+			.skip_checksum = !c->links.checksum,
 			.secret = n->secret,
 			.secret_length = n->secret_length,
 			.secret_previous = n->secret_previous,

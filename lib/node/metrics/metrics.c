@@ -246,6 +246,7 @@ static const char *const down_reasons[] = {
 	[RP_LINK_DOWN_TIMEOUT] = "ack_timeout",
 	[RP_LINK_DOWN_DEAD] = "heartbeat_timeout",
 	[RP_LINK_DOWN_VIOLATION] = "protocol_violation",
+	[RP_LINK_DOWN_DAMAGED] = "damaged_bytes",
 	[RP_LINK_DOWN_SUPERSEDED] = "superseded",
 	[RP_LINK_DOWN_REMOVED] = "peer_removed",
 	[RP_LINK_DOWN_STOPPED] = "node_stopping",

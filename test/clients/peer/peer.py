@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """An independent implementation of a cluster node, which tests that the wire protocol is fully documented.
 
-The node follows only docs/reference/wire-protocol.md and proto/ringpost/v1. It has no links, and exchanges frames
-through the gRPC fallback, the method DeliverOne of ringpost.v1.Peer.
+The node follows only docs/reference/wire-protocol.md and proto/ringpost/v1. Its streams use the gRPC fallback,
+the method DeliverOne of ringpost.v1.Peer. The class Link has the handshake and the frames of a link.
 
     peer = Peer(pb, cluster_uuid, secret)      # pb has the message classes of the .proto files
     peer.serve(); peer.dial("127.0.0.1:2379")
@@ -11,6 +11,7 @@ import hashlib
 import hmac
 import os
 import random
+import socket
 import struct
 import threading
 import time
@@ -20,7 +21,7 @@ from concurrent import futures
 import grpc
 
 VERSION, WINDOW = 4, 1 << 20
-OPEN, OPENED, DATA = 3, 4, 5
+PING, PONG, OPEN, OPENED, DATA = 1, 2, 3, 4, 5
 # The types of the queue frames.
 PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
 RESULT, ELECT, LOOKUP, ELECTED, DELIVER, REFUSE, OFFER = 32, 35, 36, 37, 39, 45, 48
@@ -29,8 +30,8 @@ COMMAND, RESULT_FIELDS, DELIVER_FIELDS = struct.Struct("<5Q3IB"), struct.Struct(
 OK = 0
 
 
-def crc32c(data):
-    crc = 0xffffffff
+def crc32c(data, crc=0):
+    crc ^= 0xffffffff
     for byte in data:
         crc ^= byte
         for _ in range(8):
@@ -138,6 +139,44 @@ class Stream:
             self.changed.notify()
 
 
+class Link:
+    """A dialed link without TLS, to a node that wants the checksum. Without `checked`, the dialer acts like version 0.4."""
+
+    def __init__(self, peer, node, address, epoch, checked):
+        self.checked, self.socket = checked, socket.create_connection(address, timeout=60)
+        self.read = self.socket.makefile("rb").read
+        nonce = os.urandom(24) + b"RPFLAGS\1" if checked else os.urandom(32)
+        ids = peer.cluster.bytes + struct.pack("<QQQ", peer.node, node, peer.boot)
+        self.socket.sendall(struct.pack("<4s4BQ", b"RPLK", 2, 0, 0, 1, peer.node)
+                            + struct.pack("<BBH40sQ32s4B", 1, 2, 88, ids, epoch, nonce, 1, 0, 0, 0))
+        boot, their_nonce, mac = struct.unpack("<12xQ32s32s", self.read(84))
+        text = b"ringpost link 1\0" + ids + struct.pack("<QQ32s32s3B32x", boot, epoch, nonce, their_nonce, 1, 0, 0)
+        assert mac == hmac.digest(peer.secret, text + b"\1", "sha256") and their_nonce.endswith(b"RPFLAGS\1")
+        self.socket.sendall(struct.pack("<BBH", 3, 2, 36) + hmac.digest(peer.secret, text + b"\0", "sha256"))
+        assert self.read(8)[4] == 0
+        self.sent_crc, self.received_crc = crc32c(nonce), crc32c(their_nonce)
+
+    def encode(self, kind, body):
+        if not self.checked:
+            return struct.pack("<III", kind, 0, len(body)) + body
+        rest = struct.pack("<BBHI", kind, len(body) % 256 ^ len(body) // 256, len(body), 0) + body
+        self.sent_crc = crc32c(rest, self.sent_crc)
+        return struct.pack("<I", self.sent_crc) + rest
+
+    def receive(self):
+        """Returns the type and the body of the next frame."""
+        header = self.read(12)
+        if not self.checked:
+            kind, _, length = struct.unpack("<III", header)
+            return kind, self.read(length)
+        crc, kind, guard, length, _ = struct.unpack("<IBBHI", header)
+        assert guard == header[6] ^ header[7]
+        body = self.read(length)
+        self.received_crc = crc32c(header[4:] + body, self.received_crc)
+        assert crc == self.received_crc
+        return kind, body
+
+
 def connect(address):
     """Opens a channel that shares no connection with others, because authentication applies to one connection."""
     return grpc.insecure_channel(address, options=(("grpc.use_local_subchannel_pool", 1),))
@@ -189,9 +228,9 @@ class Other:
 
 
 class Peer:
-    def __init__(self, pb, cluster, secret):
+    def __init__(self, pb, cluster, secret, uuid=None):
         self.pb = pb
-        self.uuid = uuids.uuid4()
+        self.uuid = uuid or uuids.uuid4()
         self.node, self.cluster, self.secret = node_id(self.uuid), cluster, secret
         self.boot = int(time.time() * 1e6)
         self.store, self.lock = {}, threading.RLock()  # key: ReplRecord

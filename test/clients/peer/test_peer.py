@@ -172,3 +172,20 @@ def test_python_node_takes_part(cluster, messages):
         assert n.stat("stream_violations") == 0
     strangers(messages, cluster)
     peer.stop()
+
+
+@pytest.mark.cluster(config={"links": {"dead_after_ms": 60000, "handshake_grace_ms": 120000}})
+def test_python_node_dials_links(cluster, messages):
+    node = cluster.nodes[0]
+    # The node with the lower id dials.
+    peer = wire.Peer(messages, uuid.UUID(cluster.uuid), pathlib.Path(cluster.secret).read_bytes(), uuid.UUID(int=1))
+    join(peer, cluster.nodes)
+    for epoch, checked in ((1, False), (2, True)):
+        link = wire.Link(peer, node.node_id, ("127.0.0.1", node.link_port), epoch, checked)
+        assert {link.receive()[0] for _ in range(481)} == {wire.PING}
+        link.socket.sendall(link.encode(wire.PING, b"my clock"))
+        assert link.receive() == (wire.PONG, b"my clock")
+    node.wait_log("has no checksum")
+    link.socket.sendall(link.encode(wire.PING, b"my clock").replace(b"clock", b"block"))
+    node.wait_stat("link_checksum_errors", 1)
+    peer.stop()

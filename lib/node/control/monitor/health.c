@@ -203,7 +203,7 @@ static void check_link_quality(struct control_health *h, const struct control_pe
 		report(h, CONTROL_CONDITION_link_flapping, p->id,
 			"the link to node %s is flapping: it has failed %u times in a row (%s)%s; "
 			"check the cables, the switches and their MTU, and that neither node is short "
-			"of CPU time",
+			"of CPU time or reports damaged bytes",
 			RP_NODE_TEXT(p->node), bundle->flaps, rp_link_down_text(bundle->last_down),
 			bundle->held_until_ns != 0 ? ", and is held down" : "");
 	if (bundle->black_hole_mtu != 0)
@@ -218,6 +218,28 @@ static void check_link_quality(struct control_health *h, const struct control_pe
 			"down; raise the MTU of the switches on the path, or lower the MTU of both "
 			"nodes (links.mtu, or the interface's MTU for kernel sockets)",
 			RP_NODE_TEXT(p->node));
+}
+
+/* Reports damaged bytes. The sender is the first suspect, because its NIC checksums any bytes. */
+static void check_link_damage(struct control_health *h, const struct control_peer_info *p,
+	const struct rp_link_info *bundle)
+{
+	const struct rp_link_damage *last = &bundle->last_damage;
+
+	if (bundle->damages == 0)
+		return;
+	if (last->port < 0 || last->peer_port < 0)
+		report(h, CONTROL_CONDITION_link_damage, p->id,
+			"damaged bytes from node %s were discarded (checksum errors: %u); turn off TSO and "
+			"checksum offload on that node's NIC (`ethtool -K INTERFACE tso off tx off`), "
+			"and if that does not help, LRO and checksum offload on this node's NIC",
+			RP_NODE_TEXT(p->node), bundle->damages);
+	else
+		report(h, CONTROL_CONDITION_link_damage, p->id,
+			"damaged bytes from ports[%d] of node %s were discarded (checksum errors: %u); "
+			"set `tso: off` and `checksum: sw` for that port, and if that does not help, "
+			"`lro: off` and `checksum: sw` for ports[%d] of this node",
+			last->peer_port, RP_NODE_TEXT(p->node), bundle->damages, last->port);
 }
 
 /* Reports the worst of several paths to a peer. check_link() reports a peer that has none left. */
@@ -264,6 +286,7 @@ static void check_link(struct control_health *h, const struct control_peer_info 
 	for (uint32_t i = 0; i < h->bundle_count; i++)
 		if (h->bundles[i].node == p->node)
 			bundle = h->bundles[i];
+	check_link_damage(h, p, &bundle);
 	check_link_quality(h, p, &bundle);
 	check_paths(h, p, &bundle);
 	/* A peer that offers no links is meant to use gRPC. */
@@ -713,13 +736,31 @@ void control_health_status(void *health, struct rp_api_status *status)
 	status->condition_count = h->active_kind_count;
 }
 
+/* Adds a sample for each peer that has sent damaged bytes, so that an alert can name the port. */
+static void add_damaging_ports(const struct control_health *h, struct rp_metrics *m)
+{
+	for (const struct rp_link_info *b = h->bundles; b < h->bundles + h->bundle_count; b++) {
+		char labels[96];
+
+		if (b->damages == 0)
+			continue;
+		snprintf(labels, sizeof(labels),
+			"condition=\"link_damage\",peer=\"%" RP_PRI_NODE "\",peer_port=\"%d\"",
+			b->node, b->last_damage.peer_port);
+		rp_metrics_add(m, RP_METRIC_health_condition, labels, 1);
+	}
+}
+
 void control_health_metrics(const struct control_health *h, struct rp_metrics *m)
 {
 	char labels[64];
 
 	for (unsigned k = 0; k < CONTROL_CONDITION_COUNT; k++) {
 		snprintf(labels, sizeof(labels), "condition=\"%s\"", kinds[k].name);
-		rp_metrics_add(m, RP_METRIC_health_condition, labels, h->active[k]);
+		if (k == CONTROL_CONDITION_link_damage && h->active[k] > 0)
+			add_damaging_ports(h, m);
+		else
+			rp_metrics_add(m, RP_METRIC_health_condition, labels, h->active[k]);
 	}
 }
 

@@ -40,6 +40,7 @@ struct rp_metrics;
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
 	X(path_degraded,     false, "one of several paths to a peer is down or loses packets") \
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \
+	X(link_damage,       false, "damaged bytes have arrived from a peer") \
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
 	X(port_down,         false, "the link of a port is down") \
 	X(duplicate_address, false, "another host uses an IP address of a port") \
@@ -87,7 +88,7 @@ const char *control_health_state(const struct control_health *h);
  * until the next check.
  */
 void control_health_status(void *health, struct rp_api_status *status);
-/** Adds one sample of ringpost_health_condition for each kind of condition. */
+/** Adds the samples of ringpost_health_condition for each kind of condition. */
 void control_health_metrics(const struct control_health *h, struct rp_metrics *m);
 
 /** Allocates the state, and updates the gRPC health service when a drain starts or is cancelled. */

@@ -502,7 +502,7 @@ static void violation_closes_and_old_frames_are_refused(void **state)
 
 static void bad_frames_close_the_bundle(void **state)
 {
-	const struct rp_links_config a = node_config(0), b = node_config(1);
+	struct rp_links_config a = node_config(0), b = node_config(1);
 	const struct rp_frame_header bad[] = {
 		{.type = 0, .length = 1},
 		{.type = RP_FRAME_LARGE + 1, .length = 1},
@@ -512,6 +512,8 @@ static void bad_frames_close_the_bundle(void **state)
 		{.type = RP_FRAME_PONG, .length = 8},
 	};
 
+	/* The checksum would find the wrong lengths first. */
+	a.skip_checksum = b.skip_checksum = true;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
 		/* The body makes the PONG echo a time in the future. */
 		uint8_t bytes[RP_FRAME_HEADER_BYTES + 8] = {[RP_FRAME_HEADER_BYTES + 7] = 0x7f};
@@ -529,6 +531,53 @@ static void bad_frames_close_the_bundle(void **state)
 		assert_int_equal(COUNTERS(1)->downs[RP_LINK_DOWN_VIOLATION], 1);
 		world_end();
 	}
+}
+
+/* Makes node A write test frame 0, which has only a header, and returns A's connection. */
+static struct fake_conn *write_first_frame(bool a_skips, bool b_skips)
+{
+	struct rp_links_config a = node_config(0), b = node_config(1);
+
+	a.skip_checksum = a_skips;
+	b.skip_checksum = b_skips;
+	world_start(&a, &b);
+	run_for(50 * RP_NS_PER_MS);
+	assert_int_equal(
+		rp_links_send(nodes[0].links, NODE_B, nodes[0].bundle, 0, frame_make(0)), 0);
+	rp_links_flush(nodes[0].links, now);
+	return rp_list_entry(net.conns.next, struct fake_conn, entry);
+}
+
+static void every_header_bit_is_checked_if_either_node_asks(void **state)
+{
+	for (unsigned bit = 0; bit < 8 * RP_FRAME_HEADER_BYTES; bit++) {
+		struct fake_conn *c = write_first_frame(bit % 3 == 0, bit % 3 == 1);
+
+		c->out[bit / 8] ^= 1u << bit % 8;
+		turn();
+		assert_int_equal(nodes[1].frames, 0);
+		assert_int_equal(nodes[1].why, RP_LINK_DOWN_DAMAGED);
+		world_end();
+	}
+	assert_memory_equal(write_first_frame(true, true)->out, "\5\0\0\0", 4);
+	world_end();
+}
+
+static void a_stale_frame_is_reported_as_damage(void **state)
+{
+	struct fake_conn *c = write_first_frame(false, false);
+	struct rp_link_info info;
+
+	memcpy(c->out + c->out_length, c->out, c->out_length);
+	c->out_length *= 2;
+	run_for(RP_NS_PER_S);
+	assert_int_equal(nodes[1].frames, 1);
+	assert_int_equal(rp_links_info(nodes[1].links, NODE_A, &info), 0);
+	assert_true(info.up && info.damages == 1);
+	run_for(600 * RP_NS_PER_S);
+	assert_int_equal(rp_links_info(nodes[1].links, NODE_A, &info), 0);
+	assert_int_equal(info.damages, 0);
+	world_end();
 }
 
 static void restarted_peer_supersedes(void **state)
@@ -759,6 +808,8 @@ int main(void)
 		cmocka_unit_test(removed_peer_is_gone),
 		cmocka_unit_test(a_link_needs_full_sized_packets),
 		cmocka_unit_test(a_peer_need_not_probe),
+		cmocka_unit_test(every_header_bit_is_checked_if_either_node_asks),
+		cmocka_unit_test(a_stale_frame_is_reported_as_damage),
 		cmocka_unit_test(a_flapping_link_is_held_down),
 		cmocka_unit_test(a_bundle_fails_over_and_returns),
 	};

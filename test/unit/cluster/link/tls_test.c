@@ -236,6 +236,22 @@ static void revocation_ends_a_link(void **state)
 	secure_end();
 }
 
+static void a_changed_record_counts_as_damage(void **state)
+{
+	const struct rp_links_config a = secure_config(0, &cert_a), b = secure_config(1, &cert_b);
+
+	world_start(&a, &b);
+	run_for(RP_NS_PER_S);
+	assert_int_equal(
+		rp_links_send(nodes[0].links, NODE_B, nodes[0].bundle, 0, frame_make(1)), 0);
+	rp_links_flush(nodes[0].links, now);
+	rp_list_entry(net.conns.next, struct fake_conn, entry)->out[20] ^= 1;
+	turn();
+	assert_int_equal(nodes[1].frames, 0);
+	assert_int_equal(nodes[1].why, RP_LINK_DOWN_DAMAGED);
+	secure_end();
+}
+
 /* Version 0.2 uses mbedtls for its links. Either node can be the dialer. */
 static void mbedtls_peer_connects(void **state)
 {
@@ -426,6 +442,7 @@ int main(void)
 		cmocka_unit_test(certificate_may_name_the_host),
 		cmocka_unit_test(certificates_change_in_place),
 		cmocka_unit_test(revocation_ends_a_link),
+		cmocka_unit_test(a_changed_record_counts_as_damage),
 		cmocka_unit_test(mbedtls_peer_connects),
 		cmocka_unit_test(plain_and_tls_do_not_mix),
 		cmocka_unit_test(wrong_channel_binding_is_refused),

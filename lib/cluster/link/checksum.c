@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The checksum of a link without TLS. See "The checksum" in docs/reference/wire-protocol.md.
+ *
+ * TCP's checksum does not protect against a NIC or driver that sends the wrong bytes, because the
+ * NIC computes that checksum. Each frame therefore travels with a checked header, which has the
+ * size of the plain header of frame.h and overwrites that header:
+ *
+ *   0 u32 CRC   4 u8 type   5 u8 guard   6 u16 length   8 u32 hash   12 ... `length` bytes
+ *
+ * The CRC covers the rest of the frame. It continues the CRC of the previous frame, so that an
+ * intact frame from a stale buffer fails too. The guard reveals a damaged length at once, where the
+ * receiver would otherwise wait for bytes that never come.
+ */
+
+#include <base/util/assert.h>
+#include <base/util/crc32c.h>
+#include <base/util/log.h>
+#include <base/util/mbuf.h>
+#include <base/util/node_name.h>
+
+#include "link_priv.h"
+
+#define CRC_BYTES 4
+
+/*
+ * A nonce ends with the marker and a byte of flags, much as in RFC 8446, section 4.1.3. The MAC
+ * covers both, and a node of version 0.4 takes them for random bytes.
+ */
+static const uint8_t nonce_marker[7] = {'R', 'P', 'F', 'L', 'A', 'G', 'S'};
+#define NONCE_FLAGS_AT (LINK_NONCE_BYTES - 1)
+#define NONCE_MARKER_AT (NONCE_FLAGS_AT - sizeof(nonce_marker))
+#define NONCE_WANTS_CHECKSUM 1
+
+_Static_assert(RP_FRAME_LENGTH_MAX <= UINT16_MAX, "a checked header has 16 bits for the length");
+
+void link_checksum_offer(const struct rp_links *l, uint8_t nonce[LINK_NONCE_BYTES])
+{
+	memcpy(nonce + NONCE_MARKER_AT, nonce_marker, sizeof(nonce_marker));
+	nonce[NONCE_FLAGS_AT] = l->config.skip_checksum ? 0 : NONCE_WANTS_CHECKSUM;
+}
+
+void link_checksum_begin(struct link_conn *c, uint64_t now_ns)
+{
+	bool dialed = c->hello.dialer == c->links->config.node;
+	const uint8_t *own = dialed ? c->hello.dialer_nonce : c->hello.acceptor_nonce;
+	const uint8_t *other = dialed ? c->hello.acceptor_nonce : c->hello.dialer_nonce;
+	bool is_wanted = !c->links->config.skip_checksum;
+
+	if (c->tls)
+		return;
+	if (memcmp(other + NONCE_MARKER_AT, nonce_marker, sizeof(nonce_marker)) == 0) {
+		c->is_checked = is_wanted || (other[NONCE_FLAGS_AT] & NONCE_WANTS_CHECKSUM);
+		c->sent_crc = rp_crc32c(0, own, LINK_NONCE_BYTES);
+		c->received_crc = rp_crc32c(0, other, LINK_NONCE_BYTES);
+	} else if (is_wanted && rp_log_limit_allow(&c->links->checksum_log, RP_LOG_LINK,
+					"link checksums", now_ns)) {
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+			"the link to node %s has no checksum, because that node's version lacks links.checksum; upgrade that node",
+			RP_NODE_TEXT(c->line->peer->node));
+	}
+}
+
+static uint8_t guard_of(uint32_t length)
+{
+	return (uint8_t)(length ^ (length >> 8));
+}
+
+/* Continues `crc` over the frame of `frame_bytes` that starts a chain, except for its CRC field. */
+static uint32_t frame_crc(uint32_t crc, const struct rte_mbuf *m, uint32_t frame_bytes)
+{
+	uint32_t offset = CRC_BYTES, left = frame_bytes - CRC_BYTES;
+
+	for (; offset >= m->data_len; m = m->next)
+		offset -= m->data_len;
+	for (; left > 0; m = m->next) {
+		uint32_t n = RP_MIN(left, m->data_len - offset);
+
+		crc = rp_crc32c(crc, rte_pktmbuf_mtod_offset(m, const void *, offset), n);
+		left -= n;
+		offset = 0;
+	}
+	return crc;
+}
+
+void link_checksum_seal(struct link_conn *c, struct rte_mbuf *frame)
+{
+	uint8_t *head = rte_pktmbuf_mtod(frame, uint8_t *);
+	struct rp_writer crc = rp_writer_of(head, CRC_BYTES);
+	struct rp_writer fields = rp_writer_of(head + CRC_BYTES, RP_FRAME_HEADER_BYTES - CRC_BYTES);
+	struct rp_frame_header h;
+
+	RP_ASSERT(frame->data_len >= RP_FRAME_HEADER_BYTES);
+	rp_frame_header_read(&h, head);
+	rp_write_u8(&fields, h.type);
+	rp_write_u8(&fields, guard_of(h.length));
+	rp_write_le16(&fields, (uint16_t)h.length);
+	rp_write_le32(&fields, h.hash);
+	c->sent_crc = frame_crc(c->sent_crc, frame, frame->pkt_len);
+	rp_write_le32(&crc, c->sent_crc);
+}
+
+int link_checksum_verify(
+	const struct link_conn *c, const uint8_t *head, struct rp_frame_header *h, uint32_t *crc)
+{
+	struct rp_reader r = rp_reader_of(head, RP_FRAME_HEADER_BYTES);
+	uint32_t frame_bytes;
+	uint8_t guard;
+
+	*crc = rp_read_le32(&r);
+	h->type = rp_read_u8(&r);
+	guard = rp_read_u8(&r);
+	h->length = rp_read_le16(&r);
+	h->hash = rp_read_le32(&r);
+	if (guard != guard_of(h->length) || h->length > RP_FRAME_LENGTH_MAX)
+		return -EBADMSG;
+	frame_bytes = RP_FRAME_HEADER_BYTES + h->length;
+	if (c->rx->pkt_len < frame_bytes)
+		return -EAGAIN;
+	return frame_crc(c->received_crc, c->rx, frame_bytes) == *crc ? 0 : -EBADMSG;
+}
