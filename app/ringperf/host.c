@@ -200,6 +200,11 @@ static int make_stack(struct perf_host *h)
 	if (fill_stack(h, &w->tcp_config) != 0)
 		return -EIO;
 	w->stack = rp_tcp_create(&w->tcp_config, perf_now_ns());
+	if (!w->stack && errno == EINVAL && h->options->gateway[0]) {
+		snprintf(h->error, sizeof(h->error),
+			"--gateway does not fit --ipv4; name another host of that subnet, or give --ipv4 the length /32");
+		return -EINVAL;
+	}
 	if (!w->stack) {
 		snprintf(h->error, sizeof(h->error), "cannot create the TCP stack: %s",
 			strerror(errno));

@@ -180,6 +180,29 @@ static bool addr_is_host4(const struct net_addr *a, const union rp_ip *ip)
 	return a->prefix_length >= 31 || (host != 0 && host != ~mask);
 }
 
+static bool addr_is_unicast(const union rp_ip *ip)
+{
+	uint8_t first = ip->b[12];
+
+	if (!rp_ip_is4(ip))
+		return !net_is_multicast6(ip);
+	return ip->w[2] == RTE_BE32(0xffff) && first != 0 && first != 127 && first < 224;
+}
+
+/*
+ * Returns true if `ip` is the gateway and `a` is a /32 or a /128. Such a prefix contains no other
+ * host, so the gateway is on the link although it is outside the prefix.
+ */
+static bool addr_is_host_gateway(
+	const struct rp_net *net, const struct net_addr *a, const union rp_ip *ip)
+{
+	if (!addr_is_unicast(ip))
+		return false;
+	if (rp_ip_is4(&a->ip))
+		return a->prefix_length == 32 && rp_ip_equal(ip, &net->iface.gateway4);
+	return a->prefix_length == 128 && rp_ip_equal(ip, &net->iface.gateway6);
+}
+
 bool net_on_link(const struct rp_net *net, const union rp_ip *ip)
 {
 	bool is4 = rp_ip_is4(ip), in = false;
@@ -190,7 +213,9 @@ bool net_on_link(const struct rp_net *net, const union rp_ip *ip)
 	for (; i < end; i++) {
 		const struct net_addr *a = &net->addrs[i];
 
-		if (!net_in_prefix(a, ip) || a->state == NET_ADDR_DUPLICATE)
+		if (a->state == NET_ADDR_DUPLICATE)
+			continue;
+		if (!net_in_prefix(a, ip) && !addr_is_host_gateway(net, a, ip))
 			continue;
 		if (is4 && !addr_is_host4(a, ip))
 			return false;
@@ -222,9 +247,11 @@ static unsigned addr_score(
 		return 0;
 	if (net_in_prefix(a, remote))
 		return 512 + common;
-	if (is4)
-		return net_in_prefix(a, &net->iface.gateway4) ? 2 : 1;
-	return 1 + common;
+	if (!is4)
+		return 1 + common;
+	if (net_in_prefix(a, &net->iface.gateway4))
+		return 3;
+	return addr_is_host_gateway(net, a, &net->iface.gateway4) ? 2 : 1;
 }
 
 int rp_net_source(const struct rp_net *net, const union rp_ip *remote)
@@ -248,15 +275,6 @@ int rp_net_source(const struct rp_net *net, const union rp_ip *remote)
 const union rp_ip *rp_net_local(const struct rp_net *net, uint32_t local)
 {
 	return &net->addrs[local].ip;
-}
-
-static bool addr_is_unicast(const union rp_ip *ip)
-{
-	uint8_t first = ip->b[12];
-
-	if (!rp_ip_is4(ip))
-		return !net_is_multicast6(ip);
-	return ip->w[2] == RTE_BE32(0xffff) && first != 0 && first != 127 && first < 224;
 }
 
 /* Returns true if `ip` is in a local subnet, even as the network or broadcast address. */

@@ -436,7 +436,7 @@ bool net_in_group(const struct rp_net *net, const union rp_ip *ip);
 /** Returns the solicited-node multicast address of an IPv6 address (RFC 4291 section 2.7.1). */
 union rp_ip net_solicited_node(const union rp_ip *ip);
 
-/** Returns true if `ip` is a valid host address in a local subnet, or is link-local. */
+/** Returns true if `ip` is a valid host address in a local subnet, a gateway, or link-local. */
 bool net_on_link(const struct rp_net *net, const union rp_ip *ip);
 
 /**

@@ -145,6 +145,22 @@ static bool is_unicast(const struct address *a)
 	return first != 0 && first != 127 && first < 224;
 }
 
+static bool is_gateway(const struct rp_conf_port *p, const struct address *a)
+{
+	for (unsigned k = 0; k < p->gateway.count; k++) {
+		struct address gateway;
+		uint8_t bytes[16];
+		bool six;
+
+		if (rp_conf_ip_parse(p->gateway.items[k], bytes, &six) < 0)
+			continue;
+		gateway = address_of(bytes, six, 0);
+		if (memcmp(gateway.bytes, a->bytes, 16) == 0)
+			return true;
+	}
+	return false;
+}
+
 /* Returns true if the address belongs to another host in a network of the port. */
 static bool on_link(const struct rp_conf_port *p, const struct address *a)
 {
@@ -159,6 +175,8 @@ static bool on_link(const struct rp_conf_port *p, const struct address *a)
 		if (memcmp(own[i].bytes, a->bytes, 16) == 0)
 			return false;
 		in |= same_bits(own[i].bytes, a->bytes, own[i].bits);
+		/* The gateway is the only neighbour of a /32 or a /128. */
+		in |= own[i].bits == 128 && is_gateway(p, a);
 	}
 	return in && is_unicast(a);
 }
@@ -184,8 +202,9 @@ static void check_gateways(const struct checker *c, unsigned i)
 				text);
 		if (!on_link(p, &a))
 			report_option(c, RP_CONF_ERROR, at,
-				"%s is not in the port's network, expected another host's address within %s",
-				text, six ? "ipv6" : "ipv4");
+				"%s is not in the port's network, expected another host's address within %s; "
+				"only a /%d address may have its gateway elsewhere",
+				text, six ? "ipv6" : "ipv4", six ? 128 : 32);
 	}
 }
 

@@ -18,7 +18,7 @@ from harness import packets
 from harness.common import WAIT_S, run, skip, wait_until
 from harness.namespaces import sh
 from harness.nats_wire import THREE_SHARDS, Client, connect
-from harness.wiring import cable, play_host, wired_cluster
+from harness.wiring import cable, exchange_on_link, play_host, total, wired_cluster
 
 NODE4, NODE6 = "10.78.0.1", "fd78::1"
 LINK_PORT = 7400
@@ -68,6 +68,26 @@ def test_no_route(start_node):
             inspect(node)
     assert node.stat("tcp_connections") == 0
     connect(node.nats).add_queue("q")
+
+
+@pytest.mark.parametrize("family, base, length", [("ipv4", "10.78.0.", 32), ("ipv6", "fd78::", 128)])
+def test_gateway_outside_host_prefix(netns, start, family, base, length):
+    """The kernel routes between two nodes whose only neighbour is the gateway. One node has a static entry for it."""
+    ports, gateway = [], f"{base}1"
+    sh("echo 1 >/proc/sys/net/ipv6/conf/all/forwarding")
+    for i in (2, 3):
+        cable(f"nic{i}", f"router{i}")
+        sh(f"""ip link set router{i} address {HOST_MAC}
+               echo 1 >/proc/sys/net/ipv6/conf/nic{i}/disable_ipv6
+               echo 0 >/proc/sys/net/ipv4/conf/nic{i}/forwarding
+               echo 1 >/proc/sys/net/ipv4/conf/router{i}/forwarding""")
+        play_host(f"router{i}", f"{gateway}/{length}", "fe80::9/64")
+        sh(f"ip route add {base}{i} dev router{i}")
+        ports.append({"device": f"net_af_packet0,iface=nic{i}", family: f"{base}{i}/{length}", "gateway": gateway})
+    ports[0]["neighbours"] = [f"{gateway}={HOST_MAC}"]
+    cluster = start(wired_cluster(ports))
+    wait_until("the nodes link", lambda: total(cluster, "link_bundles_up") == 2 and total(cluster, "stream_on_fallback") == 0)
+    exchange_on_link(cluster, "q", [100, 100_000])
 
 
 @pytest.mark.parametrize("listen, base, suffix", [(NODE4, "10.78.1.0", "/16"), (f"[{NODE6}]", "fd78::1:0", "/64 nodad")],

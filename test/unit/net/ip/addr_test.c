@@ -206,6 +206,32 @@ static void several_addresses(void **state)
 	bench_end(&b);
 }
 
+static void host_prefix(void **state)
+{
+	union rp_ip hop;
+	struct bench b;
+
+	bench_start(&b);
+	b.config.iface.addresses[1] = (struct rp_net_address){ip6_of("::ffff:10.1.0.2"), 32};
+	b.config.iface.gateway4 = ip6_of("::ffff:10.1.0.1");
+	bench_restart(&b);
+	while (bench_tx(&b, out))
+		;
+	/* The gateway belongs to the /32, and not to the port's first address. */
+	assert_ip(source(&b, "::ffff:10.1.0.3"), "::ffff:10.1.0.2");
+	/* A host outside the prefix gets an ARP reply, but stays behind the gateway. */
+	bench_rx(&b, f,
+		frame_arp(f, 1, peer_mac, (const uint8_t[]){10, 1, 0, 3},
+			(const uint8_t[]){10, 1, 0, 2}),
+		0, &p);
+	assert_int_equal(bench_tx(&b, out), 42);
+	assert_int_equal(hop_of(&b, "::ffff:10.1.0.3", &hop), 0);
+	assert_ip(hop, "::ffff:10.1.0.1");
+	b.config.iface.gateway4 = ip6_of("::ffff:224.0.0.1");
+	assert_null(rp_net_create(&b.config, 0));
+	bench_end(&b);
+}
+
 static void groups(void **state)
 {
 	union rp_ip ip;
@@ -380,6 +406,7 @@ int main(void)
 		cmocka_unit_test(vlan_tag_stripped_by_the_device),
 		cmocka_unit_test(vlan_out),
 		cmocka_unit_test(several_addresses),
+		cmocka_unit_test(host_prefix),
 		cmocka_unit_test(groups),
 		cmocka_unit_test(bad_addresses),
 		cmocka_unit_test(configured_neighbours),
