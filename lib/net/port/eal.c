@@ -29,6 +29,7 @@
 
 #include <base/util/log.h>
 #include <net/port/eal.h>
+#include <net/port/pci.h>
 
 #include "port_priv.h"
 
@@ -311,6 +312,8 @@ static int build(struct arguments *a, const struct rp_eal_config *c, struct rp_e
 	rc = format_lcores(c, lcores, sizeof(lcores), error, error_size);
 	if (rc == 0)
 		rc = choose_hugepages(c, info, error, error_size);
+	if (rc == 0 && !info->hugepages)
+		rc = rp_pci_check_ordinary_pages(c, info->memory_mib, error, error_size);
 	if (rc < 0)
 		return rc;
 

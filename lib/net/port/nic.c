@@ -249,6 +249,12 @@ int port_nic_fail(const struct port_nic *nic, int rc, uint64_t mark, const char 
 	if (rc >= 0)
 		rc = -EIO;
 	port_log_since(mark, reason, sizeof(reason));
+	/* ice does not name the file that it lacks, and a failed probe selects no driver file. */
+	if (strstr(reason, "ice_load_pkg") || strstr(reason, "DDP package"))
+		return port_fail(error, error_size, rc,
+			"port %s: cannot load the NIC's firmware (%s); install "
+			"/lib/firmware/intel/ice/ddp/ice.pkg, without compression",
+			nic->device.name, reason);
 	return port_fail(error, error_size, rc, "port %s: cannot %s: %s%s%s%s", nic->device.name,
 		action, strerror(-rc), *reason ? " (" : "", reason, *reason ? ")" : "");
 }

@@ -19,9 +19,15 @@
 #include <linux/capability.h>
 #include <linux/vfio.h>
 
+#include <rte_version.h>
+
+#include <base/util/host.h>
+#include <net/port/pci.h>
+
 #include "port_priv.h"
 
 #define PCI_DEVICES "/sys/bus/pci/devices"
+#define DMA_ENTRY_LIMIT "/sys/module/vfio_iommu_type1/parameters/dma_entry_limit"
 #define PCI_CLASS_NETWORK 0x02
 #define NAME_SIZE 64
 
@@ -171,4 +177,41 @@ int port_pci_check_access(
 			"uses; bind every device in /sys/kernel/iommu_groups/%s/devices to vfio-pci",
 			address, group, group);
 	return has_iommu ? check_memlock(address, memory_bytes, error, error_size) : 0;
+}
+
+/* Returns the number of pages that DPDK can map through VFIO. */
+static unsigned long long mappable_pages(void)
+{
+	char text[32];
+
+	/* vfio_type1_dma_map() merges adjacent pages in DPDK 22.11, but maps each page in 24.11. */
+	if (strstr(rte_version(), " 22.11."))
+		return ULLONG_MAX;
+	if (!rp_host_read_line(text, sizeof(text), DMA_ENTRY_LIMIT))
+		return ULLONG_MAX;
+	return strtoull(text, NULL, 10);
+}
+
+int rp_pci_check_ordinary_pages(
+	const struct rp_eal_config *config, uint32_t memory_mib, char *error, size_t error_size)
+{
+	unsigned long long pages = ((uint64_t)memory_mib << 20) / (unsigned)getpagesize();
+	unsigned long long limit = mappable_pages();
+
+	if (pages <= limit)
+		return 0;
+	for (unsigned i = 0; i < config->nic_count; i++) {
+		char driver[NAME_SIZE];
+		struct port_device d;
+
+		if (port_device_parse(config->nics[i], &d, NULL, 0) < 0 || d.bus != PORT_BUS_PCI)
+			continue;
+		read_link_name(d.name, "driver", driver);
+		if (strcmp(driver, "vfio-pci") == 0)
+			return port_fail(error, error_size, -ENOMEM,
+				"PCI device %s needs %llu VFIO mappings without hugepages, but the kernel "
+				"allows %llu; reserve and use %u MiB of hugepages, or raise %s",
+				d.name, pages, limit, memory_mib, DMA_ENTRY_LIMIT);
+	}
+	return 0;
 }

@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include <net/port/pci.h>
 #include <node/embed/node.h>
 #include <node/embed/privileges.h>
 
@@ -30,9 +31,15 @@ int node_check_port(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 {
 	struct rp_port_config c = node_port_config(conf, &conf->ports[port], plan->shards_count);
 	size_t used = (size_t)snprintf(error, error_size, "ports[%u]: ", port);
-
-	return rp_port_check_host(
+	int rc = rp_port_check_host(
 		&c, (uint64_t)plan->memory_mib << 20, error + used, error_size - used);
+	struct rp_eal_config eal;
+
+	if (rc != 0 || plan->hugepages)
+		return rc;
+	rp_eal_config_init(&eal);
+	rp_port_allow_devices(&c, &eal);
+	return rp_pci_check_ordinary_pages(&eal, plan->memory_mib, error + used, error_size - used);
 }
 
 static void check_ports(const struct rp_conf *conf, const struct rp_conf_plan *plan,

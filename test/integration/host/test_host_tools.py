@@ -107,6 +107,29 @@ def refused(words, *texts):
     assert not os.path.exists("/sys/driverctl.log")
 
 
+def test_vfio_mappings_without_hugepages(tmp_path):
+    """A preloaded function makes the programs see either version of DPDK."""
+    run("cc", "-shared", "-fPIC", "-xc", "-o", tmp_path / "version.so", "-",
+        input='#include <stdlib.h>\nconst char *rte_version(void) { return getenv("VERSION"); }')
+    limit = "/sys/module/vfio_iommu_type1/parameters/dma_entry_limit"
+    node = ["ringpostd", "--config=/sys/config.yml", "--dpdk-memory-mib=600"]
+
+    def refuses(version, program, *words):
+        done = run("env", f"LD_PRELOAD={tmp_path}/version.so", f"VERSION=DPDK {version}", "ASAN_OPTIONS=verify_asan_link_order=0",
+                   build.program(program), *words, status=None, cwd=tmp_path)
+        return done.returncode != 0 and f"hugepages, or raise {limit}" in done.stdout + done.stderr
+
+    put(limit, 65535)
+    assert not refuses("24.11.3", *node, "--check-config")
+    hugepages(1, 2048, 0)
+    assert refuses("24.11.3", *node, "--check-config")
+    assert refuses("24.11.3", *node)
+    assert refuses("24.11.3", "ringperf", "--no-huge", "-m", 600, "-a", NIC, "--", "rxonly", "--idle", "adaptive")
+    assert not refuses("22.11.11", *node, "--check-config")
+    put(limit, 600 * 256)
+    assert not refuses("24.11.3", *node, "--check-config")
+
+
 class TestCheckHost:
     def test_prepared_host(self):
         check_host(0, "2048 MiB free on NUMA node 1", "IOMMU group 7", "is bound to vfio-pci", "errors: 0")
@@ -130,6 +153,14 @@ class TestCheckHost:
         check_host(1, "not behind an IOMMU", "intel_iommu=on", "bound to ixgbe, not to vfio-pci", f"bind-nic {NIC}")
         (PCI / NIC).unlink()
         check_host(1, f"{NIC} of ports[0] does not exist")
+
+    def test_e810_needs_its_firmware(self):
+        if os.path.exists("/lib/firmware"):
+            sh("mount -t tmpfs fake /lib/firmware")
+        put(PCI / NIC / "device", "0x1592")
+        check_host(1, "needs /lib/firmware/intel/ice/ddp/ice.pkg", "firmware-intel-misc")
+        put(PCI / NIC / "device", "0x1889")  # A virtual function needs no package.
+        check_host(0)
 
     def test_mellanox_keeps_its_driver(self):
         put(PCI / NIC / "vendor", "0x15b3")
