@@ -359,6 +359,54 @@ static void on_help(const struct syntax_words *w)
 			printf("  %-11s %s\n", mode->name, mode->text);
 }
 
+/* The first words of testpmd's commands that the shell lacks. The first match counts. */
+static const struct {
+	const char *syntax, *equivalent;
+} testpmd_commands[] = {
+	{"port config PORT|all rxq|txq|rxd|txd",
+		"start ringperf with --rxq, --txq, --rxd or --txd"},
+	{"port config PORT|all burst", "use \"set burst NUMBER\""},
+	{"port config PORT|all max-pkt-len", "start ringperf with --mtu"},
+	{"port config mtu", "start ringperf with --mtu"},
+	{"port config PORT|all rss", "start ringperf with --rxq and --txq above 1 to use RSS"},
+	{"port config",
+		"ports are configured at the start, with the options of ringperf --help-all"},
+	{"port attach|detach", "start ringperf with -a, --vdev or --device for each port"},
+	{"port reset|close", "use \"port stop PORT\" and \"port start PORT\""},
+	{"set link-up|link-down", "use \"port start PORT\" or \"port stop PORT\""},
+	{"set nbcore|corelist|coremask", "start ringperf with -l and --nb-cores"},
+	{"set nbport|portlist|portmask", "start ringperf with --portmask"},
+	{"set promisc|allmulti",
+		"give the sender this port's address with \"set eth-peer PORT MAC\""},
+	{"mac_addr", "give the sender this port's address with \"set eth-peer PORT MAC\""},
+	{"set verbose|log", "start ringperf with --verbose for debug messages"},
+	{"set txtimes", "use \"set rate NUMBER\""},
+	{"set txsplit", "use \"set txpkts BYTES,BYTES\""},
+	{"set fwd mac|5tswap|icmpecho", "use \"set fwd macswap\" to reflect frames"},
+	{"set fwd flowgen", "use \"set fwd txonly\" and \"set flows NUMBER\""},
+	{"set fwd csum", "run the mode tcp-stream with --checksum, --tso or --lro"},
+	{"csum|tso", "run the mode tcp-stream with --checksum, --tso or --lro"},
+	{"vlan|rx_vlan|tx_vlan", "start ringperf with --vlan"},
+	{"flow", "ringperf has no flow rules; --rxq and --txq spread the frames with RSS"},
+	{"show rxq|txq", "use \"show config rxtx\""},
+	{"show config cores", "use \"show config fwd\""},
+	{"show port PORT rss|rss-hash|rx_offload|tx_offload|macs", "use \"show port info PORT\""},
+	{"show device", "use \"show port info all\""},
+};
+
+/* Reports the equivalent of a command that only testpmd has. Returns false for any other line. */
+static bool refuse_testpmd_command(const struct syntax_words *typed)
+{
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(testpmd_commands); i++) {
+		if (syntax_begins(testpmd_commands[i].syntax, typed)) {
+			command_error("This testpmd command is not available; %s.",
+				testpmd_commands[i].equivalent);
+			return true;
+		}
+	}
+	return false;
+}
+
 static void suggest(const struct syntax_words *typed)
 {
 	char best[SYNTAX_LINE_BYTES] = "help", candidate[SYNTAX_LINE_BYTES];
@@ -395,6 +443,8 @@ static bool execute(const char *line)
 	shell.failed = false;
 	syntax_split(&typed, line, " \t\r");
 	if (typed.count == 0 || typed.word[0][0] == '#')
+		return true;
+	if (refuse_testpmd_command(&typed))
 		return true;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(commands); i++)
 		if (syntax_matches(commands[i].syntax, &typed)) {

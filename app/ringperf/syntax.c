@@ -60,6 +60,14 @@ bool syntax_matches(const char *syntax, const struct syntax_words *typed)
 	return typed->count == words.count && fitting(&words, typed) == words.count;
 }
 
+bool syntax_begins(const char *syntax, const struct syntax_words *typed)
+{
+	struct syntax_words words;
+
+	syntax_split(&words, syntax, " ");
+	return fitting(&words, typed) == words.count;
+}
+
 void syntax_next(const char *syntax, const struct syntax_words *typed, unsigned position,
 	struct syntax_words *alternatives)
 {

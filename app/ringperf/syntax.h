@@ -27,6 +27,9 @@ void syntax_split(struct syntax_words *words, const char *line, const char *sepa
 /** Returns true if the typed words are a complete command of this syntax. */
 bool syntax_matches(const char *syntax, const struct syntax_words *typed);
 
+/** Returns true if the typed words begin with a complete command of this syntax. */
+bool syntax_begins(const char *syntax, const struct syntax_words *typed);
+
 /**
  * Finds the command of this syntax that is most similar to the typed words.
  *

@@ -240,6 +240,43 @@ static void nearest_flag(const struct flag *f, char *text, size_t size)
 	}
 }
 
+/* The common arguments of DPDK's EAL. Each name is between spaces. */
+static const struct {
+	const char *names, *remedy;
+} eal_arguments[] = {
+	{" -l --lcores --main-lcore ", "; list the shards' CPUs in --shards-cpus (shards.cpus)"},
+	{" -c ",
+		"; list the shards' CPUs in --shards-cpus (shards.cpus), or name a file with --config"},
+	{" -a -w -b --allow --block --vdev --no-pci ",
+		"; the node uses exactly the devices of --ports-device (ports[].device)"},
+	{" -m --socket-mem ", "; use --dpdk-memory-mib (dpdk.memory_mib)"},
+	{" --no-huge ", "; use --dpdk-hugepages=off (dpdk.hugepages)"},
+	{" --telemetry --no-telemetry ", "; use --dpdk-telemetry (dpdk.telemetry)"},
+	{" --file-prefix --in-memory --no-shconf --single-file-segments --huge-dir --huge-unlink --proc-type ",
+		"; omit the argument, because the node shares no DPDK files with other processes"},
+	{" -n -d --iova-mode --vfio-intr --vfio-vf-token --base-virtaddr --force-max-simd-bitwidth ",
+		"; list the argument in dpdk.extra_args"},
+	{" -- ", "; omit the separator, and list special EAL arguments in dpdk.extra_args"},
+};
+
+/* Reports an EAL argument with its equivalent. Returns false for any other argument. */
+static bool refuse_eal_argument(struct conf_loader *l, const char *argument)
+{
+	/* A short option may have a number attached, as in -l0-1. */
+	int length = (int)strcspn(argument, "=0123456789");
+	char word[64];
+
+	snprintf(word, sizeof(word), " %.*s ", length, argument);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(eal_arguments); i++) {
+		if (strstr(eal_arguments[i].names, word)) {
+			unknown(l, argument, "the node takes no EAL arguments",
+				eal_arguments[i].remedy);
+			return true;
+		}
+	}
+	return false;
+}
+
 /* Handles --config and the action flags such as --help. Returns false for any other flag. */
 static bool scan_request(struct conf_loader *l, struct flag *f, const char *argument,
 	const char *next, struct conf_flags *flags)
@@ -275,6 +312,12 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 		char nearest[160];
 		struct flag f;
 
+		if (refuse_eal_argument(l, argv[i])) {
+			/* Skip the argument's value. */
+			if (next && next[0] != '-')
+				i++;
+			continue;
+		}
 		if (strncmp(argv[i], "--", 2) != 0 || argv[i][2] == '\0') {
 			unknown(l, argv[i], "unexpected argument, expected --flag or --flag=value",
 				"");

@@ -43,6 +43,8 @@ def refused(what, status, texts, *flags, config=None):
 
 def test_usage():
     exits("an unknown flag", 2, ["--no-such: unknown flag"], "--no-such")
+    exits("EAL's CPUs", 2, ["-l: the node takes no EAL arguments", "--shards-cpus", "omit the separator"], "-l", "0-1", "--")
+    exits("other EAL arguments", 2, ["dpdk.extra_args", "--ports-device", "--dpdk-hugepages"], "-n4", "--vdev=x", "--no-huge")
     exits("a flag without its value", 2, ["--log-level: needs a value"], "--log-level")
     exits("a flag with a bad value", 2, ["limits.queue_depth", "expected a number"], "--limits-queue-depth=none")
     exits("--version", 0, ["ringpostd "], "--version")

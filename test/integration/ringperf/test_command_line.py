@@ -85,7 +85,8 @@ def test_the_shell_has_the_commands_of_testpmd(enter, tmp_path):
                 "show port xstats all", "show port summary all", "show port info 1", "show config txpkts",
                 "clear port stats 0", "clear fwd stats all", "clear port xstats all", "set burst 0",
                 "set fwd txonyl", "set rate 10", "set peer 10.0.0.x", "shwo port stat 0", "show stats all",
-                "set promisc all on", "show config", "sh\tconfig rx\t")
+                "set promisc all on", "port config all rxq 4", "set fwd flowgen", "set promise all on",
+                "show config", "sh\tconfig rx\t")
     out = client.quit()
     for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode",
                  "io packet forwarding - ports=1", "RX P=0/Q=0 -> TX P=0/Q=0", "rxonly forwarding started",
@@ -94,7 +95,8 @@ def test_the_shell_has_the_commands_of_testpmd(enter, tmp_path):
                  "Number of available ports: 1", "Invalid port 1", "Segment sizes: 100,28", "Invalid value for burst: 0",
                  "Invalid value for peer: 10.0.0.x", 'did you mean "set fwd txonly"', 'did you mean "show port stats 0"',
                  'did you mean "show fwd stats all"', 'did you mean "show config fwd"', "packets/burst=32", "tcp-crr",
-                 'the nearest is "set txpkts BYTES'):
+                 'the nearest is "set burst|size', 'address with "set eth-peer', "start ringperf with --rxq",
+                 'use "set fwd txonly" and'):
         assert text in out
     packets, size = map(int, re.search(r"RX-packets: (\d+) +RX-bytes: (\d+)", out).groups())
     assert size == 128 * packets > 0
