@@ -21,6 +21,9 @@ and the recovery from a reset. The tool then measures a queue, the latency of jo
 under load, TCP and frames. Both hosts write the same report, which contains no
 addresses, host names or paths.
 
+The tool verifies the payload under packet loss with each offload, and prints the
+port settings with which each NIC passed.
+
 *--help* lists the options, and /usr/share/doc/ringpost/how-to/qualify-nic.md
 explains each check.
 

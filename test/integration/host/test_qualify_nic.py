@@ -8,10 +8,10 @@ import types
 
 import pytest
 
-from harness import build
+from harness import build, model_nic
 from harness.common import need
 from harness.namespaces import sh
-from harness.wiring import add_switch, cable
+from harness.wiring import add_switch, cable, play_host
 
 TOOL = build.ROOT / "tools/qualify-nic"
 VHOST = ("net_vhost0,iface={}/port.sock", "net_virtio_user0,path={}/port.sock")
@@ -20,9 +20,10 @@ VHOST = ("net_vhost0,iface={}/port.sock", "net_virtio_user0,path={}/port.sock")
 @pytest.fixture
 def qualify(netns, tmp_path):
     """qualify() returns the exit status, and maps each check and host of the report to the result and its details."""
-    def run_both_ends(devices, *options):
+    def run_both_ends(devices, *options, launchers=((), ()), length=24):
         ends = [subprocess.Popen(
-            [TOOL, role, "127.0.0.1", "--device", devices[i].format(tmp_path), "--ipv4", f"10.79.0.{i + 1}/24",
+            [*launchers[i], TOOL, role, "127.0.0.1", "--device", devices[i].format(tmp_path),
+             "--ipv4", f"10.79.0.{i + 1}/{length}",
              "--programs", build.folder() / "app", "--output", tmp_path / f"{i}.md", "--hugepages", "off",
              "--idle", "adaptive", "--queues", "2", "--seconds", "0.2", *options], stdout=subprocess.DEVNULL)
             for i, role in enumerate(("--listen", "--connect"))]
@@ -77,7 +78,8 @@ def test_bad_switch(qualify):
         sh(f"ethtool -K to-{nic} tx off")
     devices = ("net_pcap0,iface=nica", "net_pcap0,iface=nicb")
     status, rows = qualify(devices, "--only", "offloads,mtu,vlan")
-    assert status == 0 and having(rows, "passed") == {("link", "both"), ("MTU 9000", "both"), ("VLAN 100", "both")}
+    assert status == 0 and having(rows, "passed") == {
+        (check, "both") for check in ("link", "payload under loss", "MTU 9000", "VLAN 100")}
     assert len(having(rows, "not supported")) == 8
 
     sh("""ip link set to-nicb mtu 1500
@@ -91,6 +93,35 @@ def test_bad_switch(qualify):
     status, rows = qualify(devices, "--timeout", "30")
     assert status == 1 and list(rows) == [("link", "both")]
     assert re.search(r"host B: .* of which [1-9]\d* had a wrong checksum", rows["link", "both"][1])
+
+
+def test_nic_that_damages_the_payload(qualify, tmp_path):
+    """Both NICs use TSO. The driver of host A sends stale bytes with a correct checksum, as gve does."""
+    add_switch()
+    cable("nic0")
+    cable("nic1")
+    driver_file = tmp_path / "net_gve.yaml"
+    driver_file.write_text((build.ROOT / "drivers-config/net_gve.yaml").read_text().replace("  tso: false", "  tso: true"))
+    status, rows = qualify([model_nic.port(i, "net_gve")["device"] for i in range(2)],
+                           "--only", "offloads", "--mtu", "1460", "--driver-config", driver_file,
+                           launchers=(model_nic.launcher(stale_tso_payload=1), model_nic.launcher()))
+    assert status == 1 and having(rows, "failed") == {("TSO", "A")}
+    report = (tmp_path / "0.md").read_text()
+    assert "host A: `checksum: hw, tso: off," in report and "host B: `checksum: hw, tso: auto," in report
+
+
+@pytest.mark.long
+def test_through_a_gateway(qualify):
+    """The nodes and ringperf have /32 addresses, and the kernel routes between them."""
+    for i in (1, 2):
+        cable(f"nic{i}", f"router{i}")
+        play_host(f"router{i}", "10.79.0.9/32")
+        sh(f"""ip route add 10.79.0.{i} dev router{i}
+               echo 0 >/proc/sys/net/ipv4/conf/nic{i}/forwarding
+               echo 1 >/proc/sys/net/ipv4/conf/router{i}/forwarding""")
+    status, rows = qualify([f"net_af_packet0,iface=nic{i}" for i in (1, 2)], "--gateway", "10.79.0.9",
+                           "--only", "tcp,frames", length=32)
+    assert status == 0 and having(rows, "passed") == {("link", "both"), ("TCP", "from A"), ("TCP", "from B")}
 
 
 @pytest.fixture
@@ -128,10 +159,10 @@ def test_faulty_offload_is_isolated(tool, broken, failed):
         tool.require(broken <= disabled.keys(), "fault")
         return [("passed", "")] * 4
 
-    nic = types.SimpleNamespace(offloads=[{}], try_offloads=try_offloads)
+    nic = types.SimpleNamespace(try_offloads=try_offloads)
     results = tool.Qualification.isolate_fault(nic, 0, "fault")
     assert [i for i, (result, _) in enumerate(results) if result == "failed"] == failed
-    assert broken <= nic.offloads[0].keys()
+    assert all(tool.passed_offloads(results)[name] in ("off", "sw") for name in broken)
 
 
 def test_report_is_redacted(tool):
