@@ -206,11 +206,21 @@ struct perf_queue_counters perf_ports_counters(const struct perf_ports *p, unsig
 	return sum;
 }
 
+/* Returns a port's ethdev, which no helper thread resets or closes until the next supervision. */
+static uint16_t take_ethdev(const struct perf_ports *p, unsigned port)
+{
+	struct rp_port_info info;
+
+	rp_port_end_helper(p->port[port]);
+	rp_port_info(p->port[port], &info);
+	return info.ethdev_id;
+}
+
 struct perf_device_stats perf_ports_device_stats(const struct perf_ports *p, unsigned port)
 {
 	struct rte_eth_stats stats = {0};
 
-	(void)rte_eth_stats_get(p->infos[port].ethdev_id, &stats);
+	(void)rte_eth_stats_get(take_ethdev(p, port), &stats);
 	return (struct perf_device_stats){
 		.rx_missed = stats.imissed,
 		.rx_errors = stats.ierrors,
@@ -220,7 +230,7 @@ struct perf_device_stats perf_ports_device_stats(const struct perf_ports *p, uns
 
 void perf_ports_print_xstats(const struct perf_ports *p, unsigned port)
 {
-	uint16_t id = p->infos[port].ethdev_id;
+	uint16_t id = take_ethdev(p, port);
 	int n = rte_eth_xstats_get_names(id, NULL, 0);
 	struct rte_eth_xstat_name *names = calloc(n > 0 ? (size_t)n : 1, sizeof(*names));
 	struct rte_eth_xstat *values = calloc(n > 0 ? (size_t)n : 1, sizeof(*values));
@@ -235,14 +245,14 @@ void perf_ports_print_xstats(const struct perf_ports *p, unsigned port)
 
 void perf_ports_reset_device_stats(const struct perf_ports *p, unsigned port)
 {
-	(void)rte_eth_xstats_reset(p->infos[port].ethdev_id);
+	(void)rte_eth_xstats_reset(take_ethdev(p, port));
 }
 
 const char *perf_ports_driver_name(const struct perf_ports *p, unsigned port)
 {
 	struct rte_eth_dev_info info;
 
-	if (rte_eth_dev_info_get(p->infos[port].ethdev_id, &info) != 0)
+	if (rte_eth_dev_info_get(take_ethdev(p, port), &info) != 0)
 		return p->infos[port].driver;
 	return info.driver_name;
 }

@@ -130,8 +130,7 @@ bool rp_port_supervise(struct rp_port *p, uint64_t now_ns)
 	return h->reported_up != was_up;
 }
 
-/* Waits for the helper thread to end, so that the control thread owns the port. */
-static void end_thread(struct rp_port *p)
+void rp_port_end_helper(struct rp_port *p)
 {
 	if (!p->helper.exists)
 		return;
@@ -142,7 +141,7 @@ static void end_thread(struct rp_port *p)
 
 void rp_port_stop(struct rp_port *p)
 {
-	end_thread(p);
+	rp_port_end_helper(p);
 	p->held = true;
 	port_stop(p);
 	port_update_link(p);
@@ -152,7 +151,7 @@ int rp_port_start(struct rp_port *p, char *error, size_t error_size)
 {
 	int rc = 0;
 
-	end_thread(p);
+	rp_port_end_helper(p);
 	/* A device that must be added again to find its peer is left to the next redial. */
 	if (p->state == PORT_STOPPED && !p->peer_lost)
 		rc = port_start(p, error, error_size);

@@ -323,6 +323,12 @@ bool rp_port_link_up(const struct rp_port *port);
 bool rp_port_supervise(struct rp_port *port, uint64_t now_ns);
 
 /**
+ * Waits for the port's helper thread to end, which takes as long as the driver does. The control
+ * thread may then call the driver itself, until its next rp_port_supervise().
+ */
+void rp_port_end_helper(struct rp_port *port);
+
+/**
  * Makes the next rp_port_supervise() reset the device, as it does after a fault. A device whose
  * driver has no reset is removed and added again. Only the control thread may call this function.
  */

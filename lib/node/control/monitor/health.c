@@ -237,7 +237,8 @@ static void check_link_damage(struct control_health *h, const struct control_pee
 	else
 		report(h, CONTROL_CONDITION_link_damage, p->id,
 			"damaged bytes from ports[%d] of node %s were discarded (checksum errors: %u); "
-			"set `tso: off` and `checksum: sw` for that port, and if that does not help, "
+			"set `tso: off` and `checksum: sw` for that port and any other with its driver, "
+			"and if that does not help, "
 			"`lro: off` and `checksum: sw` for ports[%d] of this node",
 			last->peer_port, RP_NODE_TEXT(p->node), bundle->damages, last->port);
 }
