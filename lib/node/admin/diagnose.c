@@ -150,7 +150,7 @@ static void check_store_usage(struct rp_admin *admin, struct findings *all)
 {
 	const struct rp_kv *store = store_of(admin);
 	bool has_alarm = rp_kv_alarm_active(store, RP_KV_ALARM_NOSPACE);
-	uint64_t quota_bytes = rp_kv_quota_bytes(store);
+	uint64_t quota_bytes = admin->conf->quota_backend_bytes;
 	struct rp_kv_stats kv;
 	struct finding *x;
 	uint64_t percent;

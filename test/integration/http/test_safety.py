@@ -93,11 +93,13 @@ def check_reload(server, door, path):
     held = Script(GATE, whole())
     running = Call(door, "/q/q/running", {**key("alice"), **held.fields})
     server.wait_request("/running")
-    write_keys(path, [{"name": "carol", "queues": ["q"]}])
+    write_keys(path, [{"name": "alice", "queues": ["q"]}])
     door.wait_log("reloaded")
-    assert [fetch(door, "/q/q/", key(name)).status for name in ("alice", "bob")] == [401, 401]
+    assert fetch(door, "/q/q/", key("bob")).status == 401
     held.open()
     assert running.reply().result == OK
+    write_keys(path, [{"name": "carol", "queues": ["q"]}])
+    wait_until("alice is refused", lambda: fetch(door, "/v1/models", key("alice")).status == 401)
 
     # YAML's own error would quote this key.
     replace_file(path, f"- {secret('dave')}\n")
