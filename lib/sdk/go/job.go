@@ -110,7 +110,7 @@ const (
 //
 // Send waits while the requester is behind. It returns a [*JobError] if the job has ended, as after a cancellation or the
 // deadline, and the handler should then return. A chunk above the size limit fails the job. The chunks of a task are
-// joined, and leave as its result. The chunks of a plain message are dropped.
+// joined, and leave as its result. The chunks of a plain message are dropped. Both count as [Job.Progress].
 func (job *Job) Send(chunk []byte) error {
 	if job.worker == nil {
 		job.record(chunk)
@@ -121,7 +121,12 @@ func (job *Job) Send(chunk []byte) error {
 	if job.worker.busy > 1 {
 		job.worker.client.outbox.expectsChunks = true
 	}
-	return job.add(chunk)
+	err := job.add(chunk)
+	if err == nil && !job.isJob() {
+		job.hasUnreportedProgress = true
+		job.reportProgress()
+	}
+	return err
 }
 
 // Progress restarts the queue's ack timeout for a task or a plain message. Any goroutine may call Progress, and frequent

@@ -543,6 +543,18 @@ async def test_a_submission_without_a_reply(rp, queue):
     assert runs == [first.id, second.id]
 
 
+async def test_a_chunk_of_a_task_is_progress(rp, queue):
+    def handle(job):
+        while proxy.seen[UP].count(b".progress.") < 2:
+            time.sleep(0.01)
+            yield b"."
+
+    with Proxy(URL.removeprefix("nats://")) as proxy:
+        async with ringpost.connect(proxy.url) as client, working(client, queue, handle):
+            task = await rp.submit(queue)
+            assert await task.result(WAIT_S)
+
+
 async def test_a_stopping_worker_reports_progress_and_finishes_its_task(rp, queue):
     started, release = threading.Event(), threading.Event()
 

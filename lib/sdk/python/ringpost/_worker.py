@@ -99,7 +99,7 @@ class Job:
         self.is_fault = True
 
     def progress(self) -> None:
-        """Restarts the ack timeout of a task or a plain message. The deadline of a job does not change.
+        """Restarts the ack timeout of a task or a plain message, as a chunk does. The deadline of a job does not change.
 
         Any thread may call this method, at any rate. The method does not wait for the node.
         """
@@ -194,6 +194,7 @@ class Response:
             raise asyncio.CancelledError
         if self.job.key is not None:
             self._join(value)
+            self.job.progress()
             return False
         chunk = check_bytes("a chunk or result of the handler", value)
         if len(chunk) > self.session.message_bytes:

@@ -192,6 +192,18 @@ func TestProgressExtendsTheAckTimeout(t *testing.T) {
 	expectResult(t, submit(t, client, "timed-progress", "done", ringpost.WithAttempts(20)), "done")
 }
 
+func TestAChunkIsProgress(t *testing.T) {
+	p := newProxy(t)
+	client := connect(t, p.url)
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		return nil, job.Send(job.Data)
+	})
+	expectResult(t, submit(t, client, t.Name(), "done"), "done")
+	if !p.hasReported.Load() {
+		t.Error("the worker has reported no progress")
+	}
+}
+
 func TestAResumeTakesARunningTaskOver(t *testing.T) {
 	p := newProxy(t)
 	client := connect(t, p.url)
