@@ -54,6 +54,11 @@ struct rp_consumer_settings {
 	bool basic;
 	/** The worker's jobs count as started on delivery, unless the worker gives them back. */
 	bool at_most_once;
+	/**
+	 * After a failover, the worker keeps only the deliveries that it names in a command. The
+	 * ack timeout does not extend its time to return. See queue/schedule/orphan.h.
+	 */
+	bool names_deliveries;
 	/** The consumer's node has not heard from the client, which gets no new deliveries. */
 	bool silent;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */

@@ -264,7 +264,9 @@ struct rp_queue_ops {
 	int (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
 	/**
 	 * Tells a client that a message has been revoked. An id of 0 only advances the client's
-	 * revision, as a progress notification does. Returns as deliver() does.
+	 * revision, as a progress notification does, unless the event has a key. Such a *roll call*
+	 * asks a worker with `names_deliveries` to name the message whose 8-byte id is the key.
+	 * Returns as deliver() does.
 	 */
 	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
 	/** Asks the owner to drop a client's unwritten events, and to call rp_queue_recalled(). */

@@ -720,10 +720,13 @@ static uint32_t on_deliver(
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct socket *s = &consumer_of(sub)->socket;
+	struct sim_delivery d = {.revision = (int64_t)event, .message_id = id};
 
 	if (!socket_has_space(s))
 		return false;
-	socket_add(s, (struct sim_delivery){.revision = (int64_t)event, .message_id = id});
+	if (id == 0 && key.length == sizeof(d.called_id))
+		memcpy(&d.called_id, key.data, key.length);
+	socket_add(s, d);
 	return true;
 }
 
@@ -808,6 +811,8 @@ static void consumer_write(struct sim_node *n, struct consumer *k)
 		}
 		if (d->attempt > 0 && hooks->delivered)
 			hooks->delivered(hooks->ctx, n->index, k->handle, d);
+		else if (d->called_id != 0 && hooks->roll_called)
+			hooks->roll_called(hooks->ctx, k->handle, d->called_id);
 		else if (d->attempt == 0 && hooks->withdrawn)
 			hooks->withdrawn(
 				hooks->ctx, n->index, k->handle, d->message_id, d->revision);

@@ -101,6 +101,7 @@ struct sim_delivery {
 	uint32_t attempt;    /**< The delivery count. */
 	uint64_t arrived_ns; /**< When the message reached the consumer's node. */
 	struct rp_span key, value;
+	uint64_t called_id; /**< The message of a roll call, and otherwise 0. */
 
 	bool is_chunk, is_final;
 	uint32_t number;     /**< The chunk's number within its job. */
@@ -154,6 +155,8 @@ struct sim_hooks {
 	/** A delivery was revoked. A `message_id` of 0 only advances the revision. */
 	void (*withdrawn)(
 		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
+	/** The dispatcher asks `consumer` to name a delivery; see rp_queue_ops.revoke(). */
+	void (*roll_called)(void *ctx, uint64_t consumer, uint64_t message_id);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, enum sim_end reason);
 	/** A chunk has reached the requester of an inbox. A final chunk ends the job. */
 	void (*chunk)(void *ctx, struct sim_job *job, const struct sim_delivery *d);

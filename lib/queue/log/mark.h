@@ -26,7 +26,7 @@ enum wait_kind {
 	WAIT_RETRY,	    /**< The message is delivered again at `retry_age_ms`. */
 	WAIT_PENDING_RETRY, /**< As WAIT_RETRY, and a consumer group counts the message. */
 	WAIT_DEADLINE,	    /**< A worker has the message until the age in `detail`. */
-	WAIT_WORKER,	    /**< A worker has the message without an ack timeout. */
+	WAIT_WORKER,	    /**< A worker has the message if it resumes in time. */
 };
 
 /** The unit of an ack deadline. */

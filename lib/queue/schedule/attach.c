@@ -223,6 +223,9 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		consumer_greet(c);
 	c->attach_event = c->next_event;
 	c->unseen_event = UINT64_MAX;
+	/* The worker's absence says nothing about the progress of its handlers. */
+	if (settings->names_deliveries && c->unacked > 0 && !(is_same && consumer_is_attached(c)))
+		c->grace_until_ns = s->qs->now_ns + REPORT_GRACE_NS;
 
 	/* An attached consumer is indexed by its attach id, so it is detached while that changes.
 	 */

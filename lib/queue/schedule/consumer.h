@@ -30,6 +30,8 @@ struct state;
 
 /** The prefetch that applies if neither the consumer nor the policy sets one. */
 #define PREFETCH_DEFAULT 256
+/** A worker that could not reach the dispatcher has this long to report its progress afterwards. */
+#define REPORT_GRACE_NS RP_NS_PER_S
 
 /** The reasons for which a consumer loses a message without an ack. */
 enum failure {
@@ -115,6 +117,7 @@ struct consumer {
 	uint64_t attach_event;
 	/** The first event that a departed client cannot have got, or UINT64_MAX. */
 	uint64_t unseen_event;
+	uint64_t grace_until_ns; /**< No ack timeout passes before this time. */
 };
 
 struct consumers {

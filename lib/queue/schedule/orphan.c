@@ -17,8 +17,6 @@
 #include <queue/schedule/send.h>
 #include <queue/schedule/trace.h>
 
-/* No worker could report progress during the failover, so no deadline passes right after it. */
-#define ORPHAN_GRACE_NS RP_NS_PER_S
 /* A dispatcher is at most one gap, and the events that are on their way, ahead of a client. */
 #define UNSEEN_EVENTS_MAX ((EVENT_GAP_MAX + EVENT_GAP_MIN) / RP_QUEUE_EVENT_STRIDE)
 #define ADOPT_WORK 8
@@ -32,7 +30,7 @@ bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
 static uint64_t orphan_end_ns(const struct entry *e)
 {
 	const struct state *s = e->owner;
-	uint64_t least_ns = e->wait.kind == WAIT_DEADLINE ? ORPHAN_GRACE_NS : consumer_resume_ns(s);
+	uint64_t least_ns = e->wait.kind == WAIT_DEADLINE ? REPORT_GRACE_NS : consumer_resume_ns(s);
 
 	return RP_MAX(e->until_ns, s->backlog.served_ns + least_ns);
 }
@@ -146,6 +144,62 @@ void message_revoke(struct state *s, const struct log_ref *r)
 		revoke_orphaned_task(backlog_entry(s, r), log_summary(r).key);
 }
 
+/* Fails the delivery of an orphan whose worker has not taken it over. The entry may be freed. */
+static void orphan_expire(struct entry *e)
+{
+	struct state *s = e->owner;
+	bool has_deadline = e->wait.kind == WAIT_DEADLINE;
+	enum failure why = has_deadline ? FAILURE_RETRY : FAILURE_LOST;
+
+	if (has_deadline)
+		STATE_COUNT(s, ack_timeouts, 1);
+	TRACE(s, e->id, 1, .step = "returned",
+		.why = has_deadline ? "ack timeout" : "the consumer was lost",
+		.deliveries = e->deliveries);
+	if (entry_task(e))
+		task_note_unanswered(e, why);
+	orphan_fail(e, why, 0);
+}
+
+/* Asks a worker to name an orphan within the resume time. A connected worker sees no failover. */
+static void orphan_call_roll(struct consumer *c, struct entry *e)
+{
+	uint64_t until_ns = c->owner->qs->now_ns + REPORT_GRACE_NS;
+	union mark_wait wait = e->wait;
+
+	if (wait.kind == WAIT_WORKER)
+		until_ns = RP_MAX(until_ns, e->until_ns);
+	/* The wait loses its deadline, or its event number, which a later resume could misread. */
+	wait.kind = WAIT_WORKER;
+	wait.detail = 0;
+	entry_orphan(e, wait, until_ns);
+	entry_record(e);
+	consumer_call_roll(c, e->id);
+	consumer_update_credit(c);
+	work_spend(c->owner->qs, ADOPT_WORK);
+}
+
+/* Works as orphans_claim() for one orphan. The entry may be freed. */
+static void orphan_claim(struct consumer *c, struct entry *e, uint64_t from)
+{
+	/* Such a client is a new one, or has lost its first delivery. */
+	bool has_no_events = from <= 1;
+
+	if (!has_no_events && orphan_is_unseen(e, from)) {
+		orphan_fail(e, FAILURE_UNDELIVERED, 0);
+	} else if (c->settings.names_deliveries) {
+		if (has_no_events)
+			orphan_expire(e);
+		else
+			orphan_call_roll(c, e);
+	} else if (has_no_events) {
+		orphan_set_deadline(e);
+	} else if (e->wait.kind != WAIT_DEADLINE || consumer_ack_timeout_ns(c) > 0) {
+		/* Any other consumer would not enforce the deadline. */
+		orphan_adopt(c, e);
+	}
+}
+
 void orphans_claim(struct consumer *c, uint64_t from)
 {
 	uint32_t worker = worker_hash(c->uuid);
@@ -158,16 +212,7 @@ void orphans_claim(struct consumer *c, uint64_t from)
 		struct entry *e = next;
 
 		next = after ? RP_CONTAINER_OF(after, struct entry, by_worker) : NULL;
-		/* The consumer would not enforce the deadline. */
-		if (e->wait.kind == WAIT_DEADLINE && consumer_ack_timeout_ns(c) == 0)
-			continue;
-		/* A client without events is probably a new one, which lacks the message. */
-		if (from <= 1)
-			orphan_set_deadline(e);
-		else if (orphan_is_unseen(e, from))
-			orphan_fail(e, FAILURE_UNDELIVERED, 0);
-		else
-			orphan_adopt(c, e);
+		orphan_claim(c, e, from);
 	}
 }
 
@@ -226,20 +271,8 @@ void orphan_set_deadline(struct entry *e)
 
 void orphan_on_timer(struct entry *e)
 {
-	struct state *s = e->owner;
-	bool has_deadline = e->wait.kind == WAIT_DEADLINE;
-	enum failure why = has_deadline ? FAILURE_RETRY : FAILURE_LOST;
-
-	if (orphan_end_ns(e) > s->qs->now_ns) {
+	if (orphan_end_ns(e) > e->owner->qs->now_ns)
 		entry_orphan(e, e->wait, orphan_end_ns(e));
-		return;
-	}
-	if (has_deadline)
-		STATE_COUNT(s, ack_timeouts, 1);
-	TRACE(s, e->id, 1, .step = "returned",
-		.why = has_deadline ? "ack timeout" : "the consumer was lost",
-		.deliveries = e->deliveries);
-	if (entry_task(e))
-		task_note_unanswered(e, why);
-	orphan_fail(e, why, 0);
+	else
+		orphan_expire(e);
 }

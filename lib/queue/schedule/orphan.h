@@ -13,6 +13,9 @@
  * A consumer with the worker's uuid *adopts* an orphan when the consumer resumes, or sends a
  * command for the message. The client has the message already, so the new run has no event.
  *
+ * A worker with the setting `names_deliveries` adopts only by a command, for which a roll call asks
+ * when the consumer resumes. Its orphans wait for the resume time, whatever the ack timeout is.
+ *
  * Only the shard's thread may call these functions.
  */
 
@@ -25,10 +28,11 @@ bool orphan_belongs_to(const struct entry *e, const uint8_t uuid[RP_UUID_BYTES])
 void orphan_adopt(struct consumer *c, struct entry *e);
 
 /**
- * Gives an attached consumer its orphans, and requeues those that have never reached the client.
+ * Gives an attached consumer its orphans or their roll calls, and requeues those that have never
+ * reached the client.
  *
  * @param from The first event of an earlier consumer with this uuid that the client lacks. With 0
- *   or 1, the consumer adopts nothing, and the orphans get deadlines.
+ *   or 1, the consumer adopts nothing.
  */
 void orphans_claim(struct consumer *c, uint64_t from);
 

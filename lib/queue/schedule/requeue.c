@@ -480,10 +480,18 @@ bool delivery_is_last(const struct consumer *c, const struct entry *e)
 	return limit > 0 && failures + 1 >= limit;
 }
 
+/* Returns the ack timeout for which an absent worker keeps a delivery, or 0 for the resume time. */
+static uint64_t absence_timeout_ns(const struct consumer *c, uint32_t deliveries)
+{
+	if (c->settings.names_deliveries)
+		return 0;
+	return consumer_delivery_timeout_ns(c, deliveries);
+}
+
 union mark_wait delivery_wait(const struct run *run, const struct log_ref *r)
 {
 	const struct consumer *c = run->consumer;
-	uint64_t timeout_ns = consumer_delivery_timeout_ns(c, message_deliveries(r));
+	uint64_t timeout_ns = absence_timeout_ns(c, message_deliveries(r));
 	union mark_wait wait = {0};
 
 	wait.is_last = delivery_is_last(c, desc_entry(log_desc(r)));
@@ -533,7 +541,7 @@ static uint64_t kept_until_ns(const struct entry *e, enum failure why)
 
 	if (why != FAILURE_LOST || !run->consumer->leaves_orphans || e->kind == ENTRY_JOB)
 		return 0;
-	timeout_ns = consumer_delivery_timeout_ns(run->consumer, e->deliveries);
+	timeout_ns = absence_timeout_ns(run->consumer, e->deliveries);
 	/* Without a timeout, only a progress report adds to the time for which the consumer waited.
 	 */
 	return run->since_ns + (timeout_ns > 0 ? timeout_ns : consumer_resume_ns(e->owner));
@@ -625,7 +633,8 @@ void consumer_extend(struct run *run)
 	run->since_ns = run->consumer->owner->qs->now_ns;
 	/* consumer_check_ack_timeout() can no longer assume that the later runs are younger. */
 	run->extended = true;
-	if (consumer_ack_timeout_ns(run->consumer) > 0)
+	/* Only a mark with a deadline has changed. */
+	if (consumer_ack_timeout_ns(run->consumer) > 0 && !run->consumer->settings.names_deliveries)
 		run_plan_record(run);
 }
 
@@ -668,6 +677,10 @@ void consumer_check_ack_timeout(struct consumer *c)
 	struct rp_queues *qs = c->owner->qs;
 	struct rp_list *n;
 
+	if (qs->now_ns < c->grace_until_ns) {
+		queue_timer_by(qs, &c->timer, c->grace_until_ns);
+		return;
+	}
 	if (c->timeout_cursor) {
 		/* An interrupted search continues. */
 		n = &c->timeout_cursor->link;

@@ -125,6 +125,15 @@ void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key)
 		send_revoke(run);
 }
 
+void consumer_call_roll(struct consumer *c, uint64_t id)
+{
+	const struct rp_span key = {(const uint8_t *)&id, sizeof(id)};
+	const struct run *run = run_new(c, RUN_REVOKE, 0, 1, key);
+
+	if (consumer_is_caught_up(c))
+		send_revoke(run);
+}
+
 /* ---- Chunks ---- */
 
 /* Charges sent chunks to the consumer's window and to the work budget. */

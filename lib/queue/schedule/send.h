@@ -25,6 +25,9 @@ void consumer_send_messages(struct consumer *c, uint64_t event, const struct log
 /** Adds an event that tells the client that it no longer has an entry's message. */
 void consumer_revoke(struct consumer *c, uint64_t id, struct rp_span key);
 
+/** Adds a roll call for the message `id`; see rp_queue_ops.revoke(). */
+void consumer_call_roll(struct consumer *c, uint64_t id);
+
 /**
  * Passes chunks that have no run yet straight to a consumer's client on this node.
  *

@@ -192,13 +192,51 @@ class TaskWorker:
         for id_ in self.ids.values():
             self.session.command(f"progress.{id_}")
 
-    def next_event(self):
+    def next_event(self, skip=("resend",)):
         """Returns the verb and the first argument of the next event that concerns a delivery."""
         while True:
-            (verb, *arguments), payload = self.session.event(skip=())
+            (verb, *arguments), payload = self.session.event(skip=skip)
             id_ = payload.split()[0].decode() if verb == "confirmed" else arguments[0]
             if id_ != "0":
                 return verb, id_
+
+    def answer_roll_call(self):
+        """Waits until a new dispatcher has asked for every delivery, and names them."""
+        unasked = set(self.ids.values())
+        while unasked:
+            verb, id_ = self.next_event(skip=())
+            assert verb == "resend"
+            unasked.discard(id_)
+        for id_ in self.ids.values():
+            self.session.command(f"progress.{id_}")
+        # The answer about an unknown id shows that the dispatcher has the earlier reports.
+        self.session.command("progress.1")
+        assert self.next_event() == ("revoked", "1")
+
+
+def kill_after_recording(dispatcher, client):
+    """A delivery is recorded in the background within a second. A confirmed write commits the earlier records."""
+    time.sleep(1)
+    for id_ in ("first", "second"):
+        ask(client, "SUBMIT", b"", {"Ringpost-Task-Id": id_, "Ringpost-Delay-Ms": 3600000})
+    dispatcher.kill()
+
+
+def test_a_failover_takes_the_tasks_that_no_worker_names(start):
+    policy = {"match": "q", "durability": "disk", "ack_timeout_ms": 1800000}
+    cluster = start(make_raft_cluster(3, queues={"policies": [policy], "rebalance_s": 0}))
+    first = connect(cluster.nodes[0].nats)
+    for id_ in "abcdef":
+        submit(first, id_)
+    dispatcher = durable.dispatcher(cluster, "q")
+    near, far = cluster.others(dispatcher)
+    connected, lost = TaskWorker(near), TaskWorker(dispatcher)
+    connected.session.command("stop")
+    rival = worker(far.nats, "q", slots=6, abilities=["tasks"])
+    kill_after_recording(dispatcher, connect(far.nats))
+
+    taken = {rival.event(skip=("revoked",))[0][-1] for _ in range(6)}
+    assert taken == {*connected.ids, *lost.ids}
 
 
 @pytest.mark.parametrize("disruption", ["failover", "drain", "resume", "failover and resume"])
@@ -219,13 +257,11 @@ def test_a_worker_keeps_what_it_runs(start, disruption):
     if disruption == "drain":
         assert dispatcher.stop() == 0
     elif disruption != "resume":
-        # A delivery is recorded in the background within a second. A confirmed write commits the earlier records.
-        time.sleep(1)
-        for id_ in ("first", "second"):
-            ask(reader, "SUBMIT", b"", {"Ringpost-Task-Id": id_, "Ringpost-Delay-Ms": 3600000})
-        dispatcher.kill()
+        kill_after_recording(dispatcher, reader)
     if disruption != "failover":
         w.resume(near)
+    if "failover" in disruption:
+        w.answer_roll_call()
 
     # The rival gets a new message, and would have got any older one before.
     wait_until("the queue serves", lambda: not error_of(submit(reader, "probe")))

@@ -7,6 +7,7 @@
 #include "checker.h"
 #include "clients.h"
 #include "definitions.h"
+#include "holdings.h"
 #include "outcomes.h"
 #include "tasks.h"
 #include "workers.h"
@@ -344,10 +345,22 @@ static void consumer_add(const struct queue *q, const char *settings)
 	connect_consumer(k);
 }
 
+/* Most workers of tasks act as a session of the job protocol does. */
+static const char *draw_settings(const struct queue *q)
+{
+	static const char *const plain[] = {"", "", ";prefetch=3", ";prefetch=8"};
+	static const char *const for_tasks[] = {"", ";names_deliveries",
+		";names_deliveries;prefetch=3", ";names_deliveries;prefetch=8"};
+
+	if (q == scenario.replies)
+		return "";
+	if (q->has_tasks)
+		return for_tasks[random_below(RP_ARRAY_SIZE(for_tasks))];
+	return plain[random_below(RP_ARRAY_SIZE(plain))];
+}
+
 void clients_connect(void)
 {
-	static const char *const settings[] = {"", "", ";prefetch=3", ";prefetch=8"};
-
 	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
 		q++) {
 		bool has_group = q->content == CONTENT_MESSAGES && one_in(4);
@@ -365,10 +378,7 @@ void clients_connect(void)
 			continue;
 		}
 		for (unsigned i = 0; i < q->consumers; i++)
-			consumer_add(q, has_group ? group_settings[0]
-					: q == scenario.replies
-						? ""
-						: settings[random_below(RP_ARRAY_SIZE(settings))]);
+			consumer_add(q, has_group ? group_settings[0] : draw_settings(q));
 		/* A filter makes the dispatcher keep ready lists. */
 		if (q != scenario.replies && one_in(4))
 			consumer_add(q, q->content == CONTENT_MESSAGES && q->consumers > 1
@@ -1072,11 +1082,62 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id,
 	workers_on_event(k->number, revision, /* is_revocation= */ true);
 }
 
+/* Returns the action for the last delivery of a message to a consumer, or NULL. */
+static struct action *last_action(const struct consumer *k, uint64_t id)
+{
+	for (unsigned i = clients.action_count; i > 0; i--) {
+		struct action *a = &actions[i - 1];
+
+		if (a->consumer == k && a->id == id)
+			return a;
+	}
+	return NULL;
+}
+
+static void on_roll_called(void *ctx, uint64_t handle, uint64_t id)
+{
+	const struct consumer *k = &clients.consumers[handle % CONSUMERS_MAX];
+	struct action *a = last_action(k, id);
+
+	if (k->handle != handle || k->deaf || !a || !is_current(a) || a->step == ACTION_DONE)
+		return;
+	NOTE("message %u: consumer %u names its delivery", a->message->number, k->number);
+	counts.named_deliveries++;
+	report(a, k->node, (struct rp_verdict){RP_VERDICT_PROGRESS}, 0);
+}
+
+static void check_holding(void *consumer, uint64_t id, uint64_t event)
+{
+	const struct consumer *k = consumer;
+	bool is_on_its_way = (int64_t)event >= k->revision;
+
+	if (!is_on_its_way && !last_action(k, id))
+		checker_fail("presence: consumer %u holds the task %" PRIx64
+			     ", which it has never received",
+			k->number, id);
+}
+
+void clients_check_holdings(void)
+{
+	for (unsigned i = 0; i < clients.consumer_count; i++) {
+		struct consumer *k = &clients.consumers[i];
+		unsigned node;
+
+		if (!strstr(k->settings, "names_deliveries"))
+			continue;
+		node = world_dispatcher(k->queue);
+		if (world_is_up(node))
+			holdings_list(world_engine(node, k->queue), span_of(k->queue->name),
+				k->uuid, check_holding, k);
+	}
+}
+
 struct sim_hooks clients_init(void)
 {
 	struct sim_hooks hooks = {.answered = on_answered,
 		.delivered = on_delivered,
 		.withdrawn = on_withdrawn,
+		.roll_called = on_roll_called,
 		.ended = on_ended,
 		.ready = on_ready};
 

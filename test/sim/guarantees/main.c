@@ -18,6 +18,7 @@
  *   definitions.c changes the definitions, and passes them to the nodes
  *   requesters.c  plays the requesters that have an inbox
  *   workers.c     keeps the slots and the sicknesses of workers
+ *   holdings.c    reads which tasks a dispatcher has assigned to a worker
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   mixed.c       plays clients that mix all features on the same queues
  *   newcomers.c   runs the nodes with an empty data directory, and allows only one cluster
@@ -117,6 +118,7 @@ static bool await_health(void)
 	NOTE("the cluster is healthy");
 	clients_set_divided(false);
 	checker_on_health();
+	clients_check_holdings();
 	outcomes_check_copies();
 	return true;
 }
@@ -130,6 +132,7 @@ static bool await_quiet(void)
 		uint64_t left;
 
 		definitions_lift_limits();
+		clients_check_holdings();
 		clients_unpark_all();
 		tasks_wind_down();
 		run_for(POLL_NS);

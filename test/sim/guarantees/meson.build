@@ -4,8 +4,8 @@ if not dep_libraft.found()
 	subdir_done()
 endif
 
-sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'main.c',
-	'mixed.c', 'newcomers.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
+sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'cold_starts.c', 'definitions.c', 'faults.c', 'holdings.c',
+	'main.c', 'mixed.c', 'newcomers.c', 'outcomes.c', 'requesters.c', 'scenario.c', 'stops.c', 'tasks.c', 'workers.c', 'world.c',
 	dependencies: [dep_sim, durable_persist], override_options: control_plane_options)
 test('sim/guarantees', sim_guarantees, args: ['0', is_sanitized ? '100' : '400'], suite: 'sim', timeout: 900, priority: 1)
 test('sim/guarantees/corrupt_frames', sim_guarantees, args: ['0', '40', '--corrupt'], suite: 'sim', timeout: 600)

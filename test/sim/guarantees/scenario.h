@@ -109,6 +109,7 @@ extern struct scenario {
 	X(retries_kept, "retries whose time outlasted a failover")              \
 	X(last_deliveries, "last permitted deliveries of durable queues")       \
 	X(progress_reports, "progress reports")                                 \
+	X(named_deliveries, "deliveries named after a roll call")               \
 	X(ack_timeouts, "ack timeouts")                                         \
 	X(tasks_succeeded, "tasks that succeeded")                              \
 	X(tasks_failed, "tasks that their worker failed")                       \

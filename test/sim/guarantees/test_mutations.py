@@ -103,6 +103,8 @@ MUTATIONS = [
      "bool has_gap = number > reply->chunk_count;", "bool has_gap = false;\nnumber = RP_MIN(number, reply->chunk_count);"),
     ("G9", "a resumed requester skips a chunk", "service/requester.c",
      "job->next_number = chunk_count;", "job->next_number = chunk_count + (chunk_count > 0);"),
+    ("presence", "a worker adopts the deliveries that it has not named", "queue/schedule/orphan.c",
+     "orphan_claim(c, e, from);", "if (c->settings.names_deliveries) orphan_adopt(c, e); else orphan_claim(c, e, from);"),
     ("G8", "a resume does not resend the lost deliveries", "queue/schedule/attach.c",
      "c->resend = first_run_from(c, from);", ""),
     ("G1", "a subscription does not attach again after a reset, so messages never arrive", "queue/relay/subscriber.c",

@@ -19,6 +19,7 @@
 #define CHECKPOINT_NS (62 * SEC)
 #define FAILOVER_NS (DEAD_AFTER_NS + SEC)
 #define ACK_TIMEOUT ";ack_timeout_ms=100000"
+#define SESSION ";names_deliveries" ACK_TIMEOUT
 /* With a work budget of SMALL_WORK_MAX, a walk over this many messages takes several steps. */
 #define MANY 400
 #define SMALL_WORK_MAX 64
@@ -476,6 +477,63 @@ static void a_delivery_outlasts_the_stop_of_its_workers_node(void **state)
 	expect_delivery_at(persist_dispatcher("q"), deadline_ns, 2);
 }
 
+static void an_ack_timeout_does_not_extend_the_resume_time(void **state)
+{
+	start_with(NODES, RP_QUEUE_DISK);
+	subscribe(FIRST, follower(1), SESSION);
+	subscribe(SECOND, follower(2), "");
+	cluster_unsubscribe(c, follower(1), "q", FIRST, RP_QUEUE_CLOSE_EVICTED);
+	run(DEAD_AFTER_NS + RESUME_NS - SEC);
+	assert_int_equal(workers[SECOND].received, 0);
+	run(2 * SEC);
+	assert_int_equal(workers[SECOND].deliveries, 2);
+}
+
+static void a_named_delivery_stays_until_the_ack_timeout(void **state)
+{
+	start_with(NODES, RP_QUEUE_DISK);
+	subscribe(FIRST, follower(1), SESSION);
+	run(SEC);
+	fail_over();
+	assert_int_equal(send_for(FIRST, workers[FIRST].node, RP_QUEUE_EXTEND, 0), RP_Q_OK);
+	run(99 * SEC);
+	assert_int_equal(workers[FIRST].received, 1);
+	run(2 * SEC);
+	assert_int_equal(workers[FIRST].received, 2);
+}
+
+static void a_delivery_that_never_arrived_uses_no_attempt(void **state)
+{
+	const char *settings = SESSION ";deliveries_max=1";
+	const uint64_t from = 1001;
+
+	start_with(1, RP_QUEUE_DISK);
+	policy.resume_ns = HOUR;
+	cluster_set_policies(c, 0, &policy, 1);
+	cluster_subscribe(c, 0, "q", FIRST, FIRST, from, settings);
+	run(SEC);
+	restart_all();
+	cluster_subscribe(c, 0, "q", FIRST, FIRST, from, settings);
+	run(SEC);
+	assert_int_equal(workers[FIRST].received, 2);
+	assert_int_equal(workers[FIRST].deliveries, 1);
+}
+
+static void a_worker_can_report_progress_after_a_long_absence(void **state)
+{
+	start_with(1, RP_QUEUE_DISK);
+	policy.resume_ns = HOUR;
+	cluster_set_policies(c, 0, &policy, 1);
+	subscribe(FIRST, 0, SESSION);
+	cluster_unsubscribe(c, 0, "q", FIRST, RP_QUEUE_CLOSE_LOST);
+	run(200 * SEC);
+	cluster_subscribe(c, 0, "q", FIRST, FIRST, workers[FIRST].event + 1, SESSION);
+	run(100 * MS);
+	assert_int_equal(send_for(FIRST, 0, RP_QUEUE_EXTEND, 0), RP_Q_OK);
+	run(50 * SEC);
+	assert_int_equal(workers[FIRST].received, 1);
+}
+
 static void progress_reports_do_not_grow_the_files(void **state)
 {
 	start_with(1, RP_QUEUE_DISK);
@@ -528,6 +586,10 @@ int main(int argc, char **argv)
 		TEST(progress_keeps_a_message_without_a_consumer),
 		TEST(a_delivery_outlasts_the_stop_of_its_workers_node),
 		TEST(a_memory_queue_leaves_a_delivery_with_the_member_of_a_group),
+		TEST(an_ack_timeout_does_not_extend_the_resume_time),
+		TEST(a_named_delivery_stays_until_the_ack_timeout),
+		TEST(a_delivery_that_never_arrived_uses_no_attempt),
+		TEST(a_worker_can_report_progress_after_a_long_absence),
 		TEST(progress_reports_do_not_grow_the_files),
 	};
 

@@ -182,6 +182,26 @@ static void send_revoked(struct worker *w, uint64_t id, uint64_t event, const ch
 		nats_span(reason));
 }
 
+static void send_resend(struct worker *w, uint64_t id, const char *reason)
+{
+	const struct job_event e = {.verb = SPAN("resend"), .count = 1, .numbers = {id}};
+
+	job_event_send(&w->session, &e, nats_span(reason));
+}
+
+/* Passes on a revocation or a roll call; see rp_queue_ops.revoke(). */
+static void send_queue_event(struct worker *w, uint64_t event, uint64_t id, struct rp_span key)
+{
+	uint64_t called_id;
+
+	if (id != 0 || key.length != sizeof(called_id)) {
+		send_revoked(w, id, event, /* reason= */ NULL);
+		return;
+	}
+	memcpy(&called_id, key.data, sizeof(called_id));
+	send_resend(w, called_id, "the dispatcher asks whether the worker has the delivery");
+}
+
 /* ---- Commands ---- */
 
 static void command_free(struct command *c)
@@ -234,9 +254,7 @@ static void report_result(const struct command *c, const struct rp_queue_result 
 		send_revoked(w, c->id, 0, rp_qstatus_text(status));
 	} else {
 		/* The failure may pass, so the worker is asked to send the command again. */
-		const struct job_event e = {.verb = SPAN("resend"), .count = 1, .numbers = {c->id}};
-
-		job_event_send(&w->session, &e, nats_span(rp_qstatus_text(status)));
+		send_resend(w, c->id, rp_qstatus_text(status));
 	}
 }
 
@@ -677,7 +695,7 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 	if (!job_session_admit(&w->session))
 		return false;
 	if (!job_session_is_basic(&w->session))
-		send_revoked(w, id, event, /* reason= */ NULL);
+		send_queue_event(w, event, id, key);
 	else if (w->unsubscribed)
 		job_session_tick_in(&w->session, 0);
 	return true;
@@ -718,6 +736,7 @@ static int subscribe(struct worker *w)
 		.fixed = true,
 		.exact_slots = w->exact_slots,
 		.at_most_once = w->at_most_once,
+		.names_deliveries = w->takes_tasks && !job_session_is_basic(&w->session),
 		.busy = w->busy,
 		.busy_event = w->busy_event,
 		.basic = job_session_is_basic(&w->session),

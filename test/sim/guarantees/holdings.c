@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The tasks that a dispatcher has assigned to a worker. See holdings.h. */
+
+#include <queue/state.h>
+
+#include "holdings.h"
+
+void holdings_list(const struct rp_queues *qs, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], holding_fn *fn, void *ctx)
+{
+	const struct queue *q = directory_find(qs, name, rp_queue_hash(name.data, name.length));
+	const struct consumer *c;
+	struct rp_list *n;
+
+	if (!q || !q->roles || !q->roles->state || !state_is_served(q->roles->state))
+		return;
+	c = consumer_find(q->roles->state, uuid);
+	if (!c || c->state != CONSUMER_ACTIVE)
+		return;
+	rp_list_foreach (n, &c->runs) {
+		const struct run *run = run_of(n);
+
+		if (run->kind == RUN_ENTRY && entry_task(run_entry(run)))
+			fn(ctx, run->first_id, run->first_event);
+	}
+}
