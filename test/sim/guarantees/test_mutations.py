@@ -39,6 +39,7 @@ OUTCOME_CASES = {
 }
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
 LIKELY_SEEDS = {
+    "a worker adopts the deliveries that it has not named": 116,
     "a follower reports changes before their sync": 991,
     "a commit ignores the new set while a swap is open": 1007,
     "a copy outside the set takes over": 183,
