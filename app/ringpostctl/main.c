@@ -47,7 +47,8 @@ static bool is_among(const struct options *o, command_fn *const list[])
 static bool fails_over(const struct options *o)
 {
 	static command_fn *const list[] = {run, work, task_submit_command, task_status_command,
-		task_result_command, task_cancel_command, NULL};
+		task_result_command, task_cancel_command, task_list_command, task_input_command,
+		task_retry_command, task_forget_command, NULL};
 
 	if (commands[o->command] == consume)
 		return has_several_endpoints(o);

@@ -228,6 +228,7 @@ static int option_store(struct options *o, const struct entry *e, char *value)
 		{"--create", &o->create},
 		{"--all", &o->all},
 		{"--outcomes", &o->outcomes},
+		{"--state", NULL, &o->task_state},
 		{"--id", NULL, &o->task_id},
 		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},

@@ -44,7 +44,7 @@ struct options {
 	int priority;	   /**< negative if the option was not given */
 	uint32_t delay_ms; /**< the --delay of a message or a job */
 	char *group, *affinity;
-	char *task_id;
+	char *task_id, *task_state;
 	uint32_t attempts;
 	uint64_t keep_ns;
 	bool wait, fail_fast;

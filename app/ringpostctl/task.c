@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The commands `task submit`, `task status`, `task result` and `task cancel`, which use the key of
- * the task (docs/reference/keys.md). Every request is idempotent, so a command repeats its request
- * at any endpoint until a node answers.
+ * The commands for tasks. Submit, status, result and cancel use the key of the task
+ * (docs/reference/keys.md), and the others use the Admin service. A command repeats its request at
+ * any endpoint until a node answers.
  */
 
 #include <inttypes.h>
@@ -11,12 +11,14 @@
 #include <stdlib.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
+#include <ringpost/v1/admin.pb-c.h>
 
 #include <queue/task.h>
 
 #include "commands.h"
 #include "json.h"
 #include "keys.h"
+#include "table.h"
 
 /** The default of --timeout, except for `task result`. */
 #define TIMEOUT_NS (30 * RP_NS_PER_S)
@@ -27,6 +29,9 @@
 #define CROWDED_PAUSE_NS RP_NS_PER_S
 /** The exit status of `task result` after its timeout. */
 #define STATUS_UNFINISHED 4
+#define LIST_COUNT_DEFAULT 1000
+/** The timeout of a call that visits all tasks of a queue. */
+#define SCAN_TIMEOUT_NS (600 * RP_NS_PER_S)
 
 /** The state of a command about one task. */
 struct request {
@@ -257,6 +262,10 @@ static int submission_print(struct request *r, const Etcdserverpb__PutResponse *
 {
 	if (!r->client->options->json) {
 		puts(r->id);
+		if (m->prev_kv)
+			fprintf(stderr,
+				"ringpostctl: task \"%s\" already exists, and is unchanged; use `task retry` or `task forget` to run it again\n",
+				ESCAPED(r->id));
 		return 0;
 	}
 	r->node = m->header ? m->header->member_id : 0;
@@ -411,4 +420,230 @@ int task_cancel_command(struct client *c, const struct options *o)
 	etcdserverpb__delete_range_response__free_unpacked(m, NULL);
 	json_decref(r.task);
 	return rc;
+}
+
+/* ---- list, input, retry and forget ---- */
+
+/* Converts a task of the Admin service to the form of a task's key. Returns a new reference. */
+static json_t *task_of_view(const Ringpost__V1__TaskView *view)
+{
+	json_t *task = json_pack("{s:o, s:o, s:I}", "id", json_text(view->id), "state",
+		json_text(view->state), "attempt", (json_int_t)view->attempt);
+
+	if (view->code[0] != '\0')
+		json_object_set_new(task, "error",
+			json_pack("{s:o, s:o}", "code", json_text(view->code), "reason",
+				json_text(view->reason)));
+	return task;
+}
+
+/* Makes a call about all tasks of the queue. Returns the reply, or NULL after printing an error. */
+static void *scan_call(struct client *c, const char *path, const ProtobufCMessage *message,
+	const ProtobufCMessageDescriptor *reply)
+{
+	struct request r = {.client = c, .queue = c->options->argv[0]};
+	struct response a;
+
+	request_set_deadline(&r, TIMEOUT_NS);
+	c->timeout_ns = SCAN_TIMEOUT_NS;
+	request_call(&r, path, message, &a);
+	if (!a.failed)
+		return response_unpack(&a, reply);
+	fprintf(stderr, "ringpostctl: the request for the tasks of queue \"%s\" has failed: %s%s\n",
+		ESCAPED(r.queue), a.text, login_hint(a.text));
+	return NULL;
+}
+
+/* Prints a line for each task. The cells of a table would cut the ids and the errors. */
+static void list_print(const json_t *tasks)
+{
+	int id_width = (int)strlen("ID");
+	const json_t *task;
+	size_t i;
+
+	json_array_foreach(tasks, i, task)
+	{
+		id_width = RP_MAX(id_width, (int)strlen(member_text(task, "id")));
+	}
+	printf("%-*s  %-9s  %7s  %7s  %s\n", id_width, "ID", "STATE", "ATTEMPT", "AGE", "ERROR");
+	json_array_foreach(tasks, i, task)
+	{
+		const json_t *error = json_object_get(task, "error");
+		char age[TABLE_CELL_SIZE];
+
+		text_ns(age, (uint64_t)json_integer_value(json_object_get(task, "age_ns")));
+		printf("%-*s  %-9s  %7" JSON_INTEGER_FORMAT "  %7s", id_width,
+			ESCAPED(member_text(task, "id")), ESCAPED(member_text(task, "state")),
+			json_integer_value(json_object_get(task, "attempt")), age);
+		if (error)
+			printf("  %s: %s", ESCAPED(member_text(error, "code")),
+				ESCAPED(member_text(error, "reason")));
+		putchar('\n');
+	}
+}
+
+/* Appends the selected tasks to the array `tasks`, and stores the answering node. Returns 0 or 1.
+ */
+static int list_fetch(struct client *c, json_t *tasks, uint64_t *node)
+{
+	Ringpost__V1__TasksRequest q = RINGPOST__V1__TASKS_REQUEST__INIT;
+	uint32_t count_max = c->options->count ?: LIST_COUNT_DEFAULT;
+
+	q.queue = c->options->argv[0];
+	if (c->options->task_state)
+		q.state = c->options->task_state;
+	do {
+		Ringpost__V1__TasksReply *m;
+
+		q.max = count_max - (uint32_t)json_array_size(tasks);
+		m = scan_call(c, "/ringpost.v1.Admin/Tasks", &q.base,
+			&ringpost__v1__tasks_reply__descriptor);
+		if (!m)
+			return 1;
+		for (size_t i = 0; i < m->n_tasks; i++) {
+			json_t *task = task_of_view(m->tasks[i]);
+
+			json_object_set_new(
+				task, "age_ns", json_integer((json_int_t)m->tasks[i]->age_ns));
+			json_array_append_new(tasks, task);
+		}
+		*node = m->node;
+		q.cursor = m->cursor;
+		ringpost__v1__tasks_reply__free_unpacked(m, NULL);
+	} while (q.cursor != 0 && json_array_size(tasks) < count_max);
+	if (q.cursor != 0)
+		fprintf(stderr,
+			"ringpostctl: the list ends after %u tasks; raise --count for more\n",
+			count_max);
+	return 0;
+}
+
+int task_list_command(struct client *c, const struct options *o)
+{
+	json_t *tasks = json_array();
+	uint64_t node = 0;
+	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
+
+	if (rc == 0)
+		rc = list_fetch(c, tasks, &node);
+	if (rc == 0 && o->json) {
+		json_t *root = json_head("ringpost.task_list", node);
+
+		json_object_set_new(root, "queue", json_text(o->argv[0]));
+		json_object_set(root, "tasks", tasks);
+		rc = json_print(root);
+	} else if (rc == 0) {
+		list_print(tasks);
+	}
+	json_decref(tasks);
+	return rc;
+}
+
+/* Prints the reply to an act of Admin.Task, and returns the exit status. */
+typedef int act_print_fn(const struct request *r, const Ringpost__V1__TaskReply *m);
+
+/* Runs an act of Admin.Task, which errors call `verb`. Returns the exit status. */
+static int act_run(struct client *c, const char *act, const char *verb, act_print_fn *print)
+{
+	Ringpost__V1__TaskRequest q = RINGPOST__V1__TASK_REQUEST__INIT;
+	Ringpost__V1__TaskReply *m;
+	struct response a;
+	struct request r;
+	int rc = request_open(&r, c, TIMEOUT_NS);
+
+	if (rc != 0)
+		return rc;
+	q.queue = (char *)r.queue;
+	q.id = (char *)r.id;
+	q.act = (char *)act;
+	request_call(&r, "/ringpost.v1.Admin/Task", &q.base, &a);
+	if (a.failed)
+		return request_fail(&r, verb, &a);
+	m = response_unpack(&a, &ringpost__v1__task_reply__descriptor);
+	if (!m)
+		return 1;
+	r.node = m->node;
+	r.task = m->task ? task_of_view(m->task) : NULL;
+	rc = print(&r, m);
+	json_decref(r.task);
+	ringpost__v1__task_reply__free_unpacked(m, NULL);
+	return rc;
+}
+
+/* Prints why an act does not apply to a task in its present state, and returns 1. */
+static int act_refuse(const struct request *r, const char *rule)
+{
+	fprintf(stderr, "ringpostctl: task \"%s\" has the state %s; %s\n", ESCAPED(r->id),
+		ESCAPED(member_text(r->task, "state")), rule);
+	return 1;
+}
+
+static int input_print(const struct request *r, const Ringpost__V1__TaskReply *m)
+{
+	if (task_is_finished(r->task) && !task_is(r->task, "failed"))
+		return act_refuse(r, "only unfinished and failed tasks keep their input");
+	if (m->input.len > 0)
+		fwrite(m->input.data, 1, m->input.len, stdout);
+	return 0;
+}
+
+static int retry_print(const struct request *r, const Ringpost__V1__TaskReply *m)
+{
+	if (m->changed)
+		return task_print(r);
+	if (task_is(r->task, "failed"))
+		return act_refuse(
+			r, "version 0.4 kept no input, so forget the task and submit it again");
+	return act_refuse(r, "only a failed task can be retried");
+}
+
+static int forget_print(const struct request *r, const Ringpost__V1__TaskReply *m)
+{
+	return m->changed ? task_print(r) : act_refuse(r, "cancel the task before you forget it");
+}
+
+static int retry_all(struct client *c, const struct options *o)
+{
+	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
+	Ringpost__V1__ClearReply *m;
+	int rc = queue_name_check(o->argv[0]) ?: client_connect(c);
+
+	if (rc != 0)
+		return rc;
+	q.queue = o->argv[0];
+	q.act = (char *)"retry";
+	m = scan_call(
+		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
+	if (!m)
+		return 1;
+	if (o->json) {
+		json_t *root = json_head("ringpost.task", m->node);
+
+		json_object_set_new(root, "queue", json_text(q.queue));
+		json_object_set_new(root, "retried", json_integer(m->messages));
+		rc = json_print(root);
+	} else {
+		printf("%u failed task%s retried\n", m->messages, text_plural(m->messages));
+	}
+	ringpost__v1__clear_reply__free_unpacked(m, NULL);
+	return rc;
+}
+
+int task_input_command(struct client *c, const struct options *o)
+{
+	return act_run(c, "input", "read", input_print);
+}
+
+int task_retry_command(struct client *c, const struct options *o)
+{
+	bool has_id = o->argc > 1;
+
+	if (has_id == o->all)
+		return bad_usage("task retry: give either the id of a task or --all");
+	return o->all ? retry_all(c, o) : act_run(c, "retry", "retry", retry_print);
+}
+
+int task_forget_command(struct client *c, const struct options *o)
+{
+	return act_run(c, "forget", "forget", forget_print);
 }

@@ -180,6 +180,19 @@ enum rp_queue_command {
 	 * an ack may. RP_Q_NOT_FOUND means that the message has left the queue.
 	 */
 	RP_QUEUE_FINISH = 131,
+	/**
+	 * Replaces a failure with its task, which waits with fresh attempts. No limit refuses that
+	 * task. The body and the result are those of RP_QUEUE_TASK_CANCEL. The result's `count` is
+	 * 0 if the task is unchanged.
+	 */
+	RP_QUEUE_TASK_RETRY = 132,
+	/** Works as RP_QUEUE_TASK_RETRY, but reports an outcome and then removes that outcome. */
+	RP_QUEUE_TASK_FORGET = 133,
+	/**
+	 * Lists a page of the tasks of all submitters. Body: struct rp_task_listing. The result's
+	 * data is the body for the next page, and the rows for rp_task_row_take().
+	 */
+	RP_QUEUE_TASK_LIST = 134,
 };
 
 /**
@@ -352,8 +365,8 @@ enum rp_queue_purge_act {
 	RP_QUEUE_REMOVE_ANY,
 	RP_QUEUE_REMOVE_PARKED,
 	RP_QUEUE_REQUEUE_PARKED,
-	RP_QUEUE_REMOVE_OUTCOMES, /**< Only the kept outcomes of tasks, which no other act removes.
-				   */
+	RP_QUEUE_REMOVE_OUTCOMES, /**< Only the kept outcomes of tasks. */
+	RP_QUEUE_RETRY_FAILED,	  /**< Applies RP_QUEUE_TASK_RETRY to the failed tasks. */
 };
 
 struct RP_PACKED rp_queue_purge {

@@ -50,13 +50,27 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 
 static bool task_header_is_valid(const struct rp_task_header *h)
 {
-	if (h->attempts == 0 || h->code_bytes > RP_TASK_CODE_BYTES_MAX)
+	if (h->attempts == 0 ||
+		(size_t)(h->code_bytes & ~RP_TASK_HAS_INPUT) > RP_TASK_CODE_BYTES_MAX)
 		return false;
 	if (h->keep_ms < RP_TASK_KEEP_MS_MIN || h->keep_ms > RP_TASK_KEEP_MS_MAX)
 		return false;
 	if (h->state == RP_TASK_WAITING)
 		return h->last_attempt == 0 && h->code_bytes == 0;
 	return rp_task_is_finished(h->state) && h->state < RP_TASK_STATE_COUNT;
+}
+
+/* Removes the reason of a failure with an input from `rest`. Returns false if it is malformed. */
+static bool task_reason_read(struct rp_task_fields *task, struct rp_span *rest)
+{
+	uint16_t bytes;
+	const void *length = span_take(rest, sizeof(bytes));
+
+	if (!length || task->state != RP_TASK_FAILED)
+		return false;
+	memcpy(&bytes, length, sizeof(bytes));
+	task->reason = (struct rp_span){span_take(rest, bytes), bytes};
+	return task->reason.data && bytes <= RP_QUEUE_REASON_BYTES_MAX;
 }
 
 /* Removes the task part from `rest`. Returns false if that part is malformed. */
@@ -73,9 +87,13 @@ static bool task_part_read(struct rp_fields *out, struct rp_span *rest)
 		.submitter = h->submitter,
 		.state = h->state,
 		.last_attempt = h->last_attempt,
-		.code = {span_take(rest, h->code_bytes), h->code_bytes},
+		.code.length = h->code_bytes & ~RP_TASK_HAS_INPUT,
+		.has_input = h->code_bytes & RP_TASK_HAS_INPUT,
 	};
-	return out->task.code.data != NULL;
+	out->task.code.data = span_take(rest, out->task.code.length);
+	if (!out->task.code.data)
+		return false;
+	return out->task.has_input ? task_reason_read(&out->task, rest) : true;
 }
 
 bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
@@ -163,12 +181,16 @@ size_t rp_fields_size(const struct rp_fields *f)
 			 f->attributes.affinity.length;
 	if (rp_fields_have_task(f))
 		bytes += sizeof(struct rp_task_header) + f->task.code.length;
+	if (f->task.has_input)
+		bytes += sizeof(uint16_t) + f->task.reason.length;
 	return bytes;
 }
 
 /* Encodes a task part at `out`, and returns the address after that part. */
 static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
 {
+	const uint16_t reason_bytes = (uint16_t)task->reason.length;
+
 	*(struct rp_task_header *)out = (struct rp_task_header){
 		.submitter = task->submitter,
 		.keep_ms = task->keep_ms,
@@ -176,9 +198,14 @@ static uint8_t *task_part_write(uint8_t *out, const struct rp_task_fields *task)
 		.attempts = task->attempts,
 		.last_attempt = task->last_attempt,
 		.state = (uint8_t)task->state,
-		.code_bytes = (uint8_t)task->code.length,
+		.code_bytes =
+			(uint8_t)task->code.length | (task->has_input ? RP_TASK_HAS_INPUT : 0),
 	};
-	return rp_span_write(out + sizeof(struct rp_task_header), task->code);
+	out = rp_span_write(out + sizeof(struct rp_task_header), task->code);
+	if (!task->has_input)
+		return out;
+	memcpy(out, &reason_bytes, sizeof(reason_bytes));
+	return rp_span_write(out + sizeof(reason_bytes), task->reason);
 }
 
 uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)

@@ -9,7 +9,8 @@
  *
  *   RP_MESSAGE_JOB         struct rp_job_header, and the metadata of model/job_meta.h
  *   RP_MESSAGE_ATTRIBUTES  struct rp_attributes_header, the group and the affinity key
- *   RP_MESSAGE_TASK        struct rp_task_header, and the code of an outcome's error
+ *   RP_MESSAGE_TASK        struct rp_task_header, the code of an outcome's error and, with
+ *                          RP_TASK_HAS_INPUT, the reason after its 16-bit length
  *   RP_MESSAGE_HEADERS     for each header: the lengths of the name and of the value as 16-bit
  *                          integers, the name and the value
  *
@@ -73,6 +74,9 @@ static inline bool rp_task_is_finished(enum rp_task_state state)
 /** The dispatcher keeps this much of the code of a task's error. */
 #define RP_TASK_CODE_BYTES_MAX ((size_t)64)
 
+/** A flag in rp_task_header.code_bytes; see rp_task_fields.has_input. */
+#define RP_TASK_HAS_INPUT 0x80
+
 struct RP_PACKED rp_task_header {
 	uint64_t submitter, keep_ms;
 	uint32_t max_bytes;
@@ -91,6 +95,9 @@ struct rp_task_fields {
 	enum rp_task_state state; /**< A state for which rp_task_is_finished() is true. */
 	uint16_t last_attempt;
 	struct rp_span code;
+	/** The value is the encoded task instead. Set in every failure since version 0.5. */
+	bool has_input;
+	struct rp_span reason; /**< The error's reason, with `has_input`. */
 };
 
 /** The attributes that a dispatcher needs while a message waits. */

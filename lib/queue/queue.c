@@ -267,7 +267,7 @@ static void queue_catch_up(struct rp_queues *qs, struct queue *q)
 /* The size of each type's fixed part. A type with the size 0 is unknown. */
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
-	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_FINISH] = sizeof(struct frame_command),
+	[RP_QUEUE_TASK_SUBMIT... RP_QUEUE_TASK_LIST] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -2063,7 +2063,7 @@ static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 		submit_removal(qs, q, request->token);
 		return false;
 	}
-	if (request->type == RP_QUEUE_TASK_GET || request->type == RP_QUEUE_TASK_CANCEL) {
+	if (command_reports_task(request->type)) {
 		enum task_wait_start start = task_wait_submit(qs, q, request, head, rest);
 
 		if (start == TASK_WAIT_STARTED)

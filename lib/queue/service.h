@@ -338,12 +338,16 @@ int rp_service_get_task(struct rp_service *service, struct rp_operation *op,
 void rp_service_end_wait(
 	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task);
 
-/** Cancels an unfinished task, and then works as rp_service_get_task() without a wait. */
-int rp_service_cancel_task(
-	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task);
+/**
+ * Cancels, retries or forgets a task. Returns and reports as rp_service_get_task() without a wait.
+ *
+ * @param type RP_QUEUE_TASK_CANCEL, _RETRY or _FORGET, which all need RP_TASK_ACCESS_CANCEL.
+ */
+int rp_service_change_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, enum rp_queue_command type);
 
 /**
- * Decodes the result of rp_service_get_task() or rp_service_cancel_task(). Any thread.
+ * Decodes the result of rp_service_get_task() or rp_service_change_task(). Any thread.
  *
  * @param report Receives the report, which points into the result, if the status is RP_Q_OK.
  * @return RP_Q_NOT_FOUND for an unknown or expired id, RP_Q_DENIED for the task of another user,

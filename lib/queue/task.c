@@ -52,6 +52,35 @@ bool rp_task_report_read(struct rp_task_report *out, struct rp_span data)
 	return data.length == 0 || data.length == h->result_bytes;
 }
 
+bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows)
+{
+	const struct rp_task_row_header *h = span_take(rows, sizeof(*h));
+	struct rp_span report;
+
+	if (!h || rows->length < (size_t)h->id_bytes + h->report_bytes)
+		return false;
+	out->age_ns = h->age_ns;
+	out->id = (struct rp_span){span_take(rows, h->id_bytes), h->id_bytes};
+	report = (struct rp_span){span_take(rows, h->report_bytes), h->report_bytes};
+	return rp_task_report_read(&out->report, report);
+}
+
+bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter)
+{
+	struct rp_batch_summary summary;
+	struct rp_fields fields;
+	struct rp_message m;
+
+	if (!rp_batch_check(bytes, 1, &summary) || (summary.flags & ~RP_TASK_MESSAGE_FLAGS))
+		return false;
+	m = rp_message_read(bytes.data);
+	if (!rp_task_id_is_valid(m.key) || !rp_fields_read(&fields, &m))
+		return false;
+	if (!rp_fields_have_task(&fields) || rp_task_is_finished(fields.task.state))
+		return false;
+	return fields.task.submitter == submitter;
+}
+
 /* Cuts a text to at most `bytes_max` bytes, and not within a UTF-8 character. */
 static struct rp_span text_cut(struct rp_span text, size_t bytes_max)
 {

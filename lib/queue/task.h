@@ -40,13 +40,15 @@ uint64_t rp_task_user(struct rp_span name);
 #define RP_TASK_ONLY_SHORT 0x04
 /** For RP_QUEUE_TASK_GET: the request only ends the wait of the request with the same token. */
 #define RP_TASK_END_WAIT 0x08
+/** With RP_TASK_WANT_LONG: the report has the task's input, if any, in place of the result. */
+#define RP_TASK_WANT_INPUT 0x10
 /**
  * With RP_TASK_WANT_RESULT: an earlier report has omitted the result. Without this flag and
  * RP_TASK_ONLY_SHORT, the engine asks for such a result by itself.
  */
 #define RP_TASK_WANT_LONG 0x80
 
-/** Begins the body of RP_QUEUE_TASK_SUBMIT, _GET and _CANCEL. */
+/** Begins the body of each command for a single task. */
 struct RP_PACKED rp_task_request {
 	uint64_t caller;  /**< rp_task_user() of the client's user. */
 	uint32_t wait_ms; /**< For RP_QUEUE_TASK_GET: the longest wait for the outcome, or 0. */
@@ -78,6 +80,35 @@ struct rp_task_report {
  * @return False if the data is malformed.
  */
 bool rp_task_report_read(struct rp_task_report *out, struct rp_span data);
+
+/** The body of RP_QUEUE_TASK_LIST. */
+struct RP_PACKED rp_task_listing {
+	uint64_t next_id; /**< The first message id to visit. In a result, 0 marks the last page. */
+	uint32_t rows_left;
+	uint8_t states; /**< A bit for each enum rp_task_state to list. */
+};
+
+/** Begins a row of a listing. The id follows, and then a report without a result. */
+struct RP_PACKED rp_task_row_header {
+	uint64_t age_ns;
+	uint16_t report_bytes;
+	uint8_t id_bytes;
+};
+
+/** A listed task. The spans are borrowed. */
+struct rp_task_row {
+	struct rp_span id;
+	uint64_t age_ns; /**< The age of the outcome, or else of the task. */
+	struct rp_task_report report;
+};
+
+/** Removes the first row from untrusted bytes. Returns false if there is no valid row. */
+bool rp_task_row_take(struct rp_task_row *out, struct rp_span *rows);
+
+/**
+ * Returns true if untrusted bytes are the message of one unfinished task of `submitter`.
+ */
+bool rp_task_is_valid(struct rp_span bytes, uint64_t submitter);
 
 /** The most bytes that rp_task_error_write() writes. */
 #define RP_TASK_ERROR_BYTES_MAX (RP_TASK_CODE_BYTES_MAX + 1 + RP_QUEUE_REASON_BYTES_MAX)

@@ -86,10 +86,10 @@ void rp_service_end_wait(
 	service->channel->follow_up(service->channel, &request, SPAN_OF(head), task->id);
 }
 
-int rp_service_cancel_task(
-	struct rp_service *service, struct rp_operation *op, const struct rp_task_ref *task)
+int rp_service_change_task(struct rp_service *service, struct rp_operation *op,
+	const struct rp_task_ref *task, enum rp_queue_command type)
 {
-	struct rp_queue_request request = request_for(RP_QUEUE_TASK_CANCEL, task->queue);
+	struct rp_queue_request request = request_for(type, task->queue);
 	const struct rp_task_request head = task_request_of(task);
 
 	return rp_service_submit(service, op, &request, SPAN_OF(head), task->id);

@@ -485,8 +485,8 @@ static int ask_task(struct rp_service *service, struct request *r)
 	if (task->type == RP_QUEUE_TASK_SUBMIT)
 		return rp_service_submit_task(
 			service, &r->operation, &ref, &task->fields, r->body, NULL);
-	if (task->type == RP_QUEUE_TASK_CANCEL)
-		return rp_service_cancel_task(service, &r->operation, &ref);
+	if (task->type != RP_QUEUE_TASK_GET)
+		return rp_service_change_task(service, &r->operation, &ref, task->type);
 	return rp_service_get_task(service, &r->operation, &ref, task->wait_ms, task->wants);
 }
 

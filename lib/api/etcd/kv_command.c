@@ -485,7 +485,7 @@ static void submit_task_command(struct etcd_call *c)
 		rp_service_get_task(b->service, &c->operation, &t->ref, t->wait_ms,
 			op->wants_message ? RP_TASK_WANT_RESULT : 0);
 	else if (op->command == RP_QUEUE_TASK_CANCEL)
-		rp_service_cancel_task(b->service, &c->operation, &t->ref);
+		rp_service_change_task(b->service, &c->operation, &t->ref, RP_QUEUE_TASK_CANCEL);
 	else if (op->value.length > b->message_bytes(b->ctx))
 		refuse(c, RP_Q_TOO_LARGE, NULL);
 	else

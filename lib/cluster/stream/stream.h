@@ -34,8 +34,8 @@ struct rte_mempool;
 struct rp_streams;
 
 /** The range of versions of the queue protocol that this build implements. */
-#define RP_STREAM_VERSION_MIN 4
-#define RP_STREAM_VERSION_MAX 4
+#define RP_STREAM_VERSION_MIN 5
+#define RP_STREAM_VERSION_MAX 5
 /** rp_stream_send() treats a record of this size as large. No batch of small messages is. */
 #define RP_STREAM_LARGE_BYTES (80u << 10)
 /** A larger head of a record in rp_stream_send_shared() takes frames of its own. */

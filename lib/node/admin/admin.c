@@ -27,6 +27,7 @@ static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_lists_register,
 	admin_log_register,
 	admin_messages_register,
+	admin_tasks_register,
 	admin_network_register,
 	admin_rank_register,
 	admin_route_register,
@@ -55,6 +56,7 @@ int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
 	admin->snapshots = config->snapshots;
 	admin->trusted_listener = -1;
 	rp_list_init(&admin->clears);
+	rp_list_init(&admin->task_calls);
 	rp_list_init(&admin->forwards);
 	if (config->register_more)
 		rc = config->register_more(config->ctx, admin);
@@ -70,6 +72,7 @@ void rp_admin_destroy(struct rp_admin *admin)
 	admin_capture_fini(admin);
 	admin_history_fini(admin);
 	admin_messages_fini(admin);
+	admin_tasks_fini(admin);
 	admin_restart_fini(admin);
 	admin_scan_fini(admin);
 	rp_gateway_destroy(admin->page_gateway);

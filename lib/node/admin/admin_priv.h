@@ -46,7 +46,8 @@ struct rp_admin {
 	struct rp_gateway *page_gateway; /**< serves the data of the status page */
 	struct rp_list forwards;	 /**< calls that wait for a peer; private to forward.c */
 	uint32_t forward_count;
-	struct rp_list clears; /**< calls of Clear and Cancel that wait for their shard */
+	struct rp_list task_calls; /**< calls of Tasks and Task that wait for their shard */
+	struct rp_list clears;	   /**< calls of Clear and Cancel that wait for their shard */
 };
 
 /** Schedules a run of the broker. Call this function after giving the broker work. */
@@ -106,6 +107,9 @@ int admin_log_register(struct rp_admin *admin);
  * admin_add_methods().
  */
 int admin_messages_register(struct rp_admin *admin);
+
+/** Registers Admin.Tasks and Admin.Task. Returns as admin_messages_register() does. */
+int admin_tasks_register(struct rp_admin *admin);
 /**
  * Registers Admin.Connections and Admin.Neighbours. Returns 0 or an error of admin_add_methods().
  */
@@ -134,3 +138,6 @@ void admin_capture_fini(struct rp_admin *admin);
 void admin_history_fini(struct rp_admin *admin);
 /** Frees the Clear and Cancel calls that still wait. */
 void admin_messages_fini(struct rp_admin *admin);
+
+/** Frees the Tasks and Task calls that still wait. */
+void admin_tasks_fini(struct rp_admin *admin);

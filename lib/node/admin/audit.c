@@ -30,6 +30,8 @@ static void log_clear(const char *actor, const void *request)
 	if (strcmp(q->act, "remove") == 0)
 		rp_audit(actor, "remove the message %016" PRIx64 " from the queue " NAME, q->id,
 			q->queue);
+	else if (strcmp(q->act, "retry") == 0)
+		rp_audit(actor, "retry the failed tasks of the queue " NAME, q->queue);
 	else if (strcmp(q->act, "purge outcomes") == 0)
 		rp_audit(actor, "purge the outcomes of the queue " NAME, q->queue);
 	else if (strcmp(q->act, "purge") == 0 || strcmp(q->act, "replay") == 0 ||
@@ -40,6 +42,17 @@ static void log_clear(const char *actor, const void *request)
 			q->id, q->queue);
 	else if (strcmp(q->act, "requeue") == 0 || strcmp(q->act, "drop") == 0)
 		rp_audit(actor, "%s the parked messages of the queue " NAME, q->act, q->queue);
+}
+
+static void log_task(const char *actor, const void *request)
+{
+	const Ringpost__V1__TaskRequest *q = request;
+
+	if (strcmp(q->act, "input") == 0)
+		rp_audit(actor, "read the input of the task " NAME " of the queue " NAME, q->id,
+			q->queue);
+	else if (strcmp(q->act, "retry") == 0 || strcmp(q->act, "forget") == 0)
+		rp_audit(actor, "%s the task " NAME " of the queue " NAME, q->act, q->id, q->queue);
 }
 
 static void log_cancel(const char *actor, const void *request)
@@ -93,6 +106,7 @@ static const struct audited_method {
 } audited[] = {
 	{"Messages", &ringpost__v1__list_request__descriptor, log_messages},
 	{"Clear", &ringpost__v1__clear_request__descriptor, log_clear},
+	{"Task", &ringpost__v1__task_request__descriptor, log_task},
 	{"Cancel", &ringpost__v1__cancel_request__descriptor, log_cancel},
 	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
 	{"Export", &ringpost__v1__export_request__descriptor, log_export},

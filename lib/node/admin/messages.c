@@ -126,6 +126,7 @@ static const struct act acts[] = {
 	{"drop", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_PARKED},
 	{"requeue", RP_QUEUE_PURGE, RP_QUEUE_REQUEUE_PARKED},
 	{"purge outcomes", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_OUTCOMES},
+	{"retry", RP_QUEUE_PURGE, RP_QUEUE_RETRY_FAILED},
 	{"delete", RP_QUEUE_REMOVE},
 };
 
@@ -267,7 +268,7 @@ static void clear_ask(
 	}
 	if (!act) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: act: expected purge, purge outcomes, replay, remove, drop, requeue or delete");
+			"ringpost: act: expected purge, purge outcomes, replay, remove, drop, requeue, retry or delete");
 		return;
 	}
 	if ((strcmp(act->name, "remove") == 0 && q->id == 0) || q->id == UINT64_MAX) {

@@ -22,8 +22,8 @@
 
 /** The methods that the page may call. None of these methods changes a queue or the node. */
 static const char *const page_methods[] = {"Status", "Nodes", "Links", "Route", "Copies", "Queues",
-	"Settings", "Quotas", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
-	NULL};
+	"Settings", "Quotas", "Consumers", "Messages", "Tasks", "Trace", "Rank", "Diagnose",
+	"History", NULL};
 
 /* Trusted Types make the browser refuse every assignment of a string as HTML. */
 static const struct rp_http_field page_headers[] = {

@@ -102,6 +102,13 @@ static inline bool command_publishes(uint8_t type)
 	       type == RP_QUEUE_TASK_SUBMIT;
 }
 
+/** Returns true for a command that finds a task by its id, and answers with a report. */
+static inline bool command_reports_task(uint8_t type)
+{
+	return type == RP_QUEUE_TASK_GET || type == RP_QUEUE_TASK_CANCEL ||
+	       type == RP_QUEUE_TASK_RETRY || type == RP_QUEUE_TASK_FORGET;
+}
+
 /** The command may have been executed before, because a reset may have lost the result. */
 #define FRAME_COMMAND_DOUBTFUL 0x01
 /** Only the dispatcher of a durable queue may execute the command. */

@@ -82,8 +82,7 @@ static void check_unfinished(
 	CHECK(c, !rp_task_is_finished(task_fields(r).state),
 		"an outcome is never delivered: message %" PRIu64, log_id(r));
 	task = task_at(s, r);
-	CHECK(c, !e || (entry_task(e) == task && e->state != ENTRY_DISCARDING),
-		"a task's entry refers to the task, and is no dead letter: message %" PRIu64,
+	CHECK(c, !e || entry_task(e) == task, "a task's entry refers to the task: message %" PRIu64,
 		log_id(r));
 	counts->states[state]++;
 	counts->items++;

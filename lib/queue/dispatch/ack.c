@@ -911,7 +911,8 @@ static enum rp_qstatus finish_with_error(
 	/* The command is a repetition, or is late for a message that has failed too often. */
 	if (message_is_parked(r))
 		return RP_Q_OK;
-	status = await_summary(s, r);
+	/* The result confirms a task's outcome, which contains the input. */
+	status = log_desc(r)->is_task ? await_message(s, r) : await_summary(s, r);
 	if (status != RP_Q_OK)
 		return status;
 	e = backlog_entry(s, r);

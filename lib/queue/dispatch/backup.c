@@ -77,7 +77,7 @@ static void export_message(struct state *s, const struct log_ref *r, struct rp_q
 	else if (e && e->state == ENTRY_DELAYED && !entry_is_orphan(e))
 		saved.due_ns = e->until_ns + offset_ns;
 	/* The dead-letter queue may not have the message yet. A replay is not continued. */
-	if (e && e->state == ENTRY_DISCARDING && e->outcome != RP_QUEUE_REPLAYED)
+	if (e && !desc->is_task && e->state == ENTRY_DISCARDING && e->outcome != RP_QUEUE_REPLAYED)
 		saved.outcome = e->outcome;
 	out = vector_append(&s->qs->memory, &s->qs->found, sizeof(saved) + bytes.length);
 	memcpy(out, &saved, sizeof(saved));

@@ -346,6 +346,12 @@ static enum rp_qstatus execute(struct state *s, const struct frame *f, struct fr
 		return task_execute_get(s, f->node, f->rest);
 	case RP_QUEUE_TASK_CANCEL:
 		return task_execute_cancel(s, f->rest);
+	case RP_QUEUE_TASK_RETRY:
+		return task_execute_retry(s, f->rest, result);
+	case RP_QUEUE_TASK_FORGET:
+		return task_execute_forget(s, f->rest, result);
+	case RP_QUEUE_TASK_LIST:
+		return task_execute_list(s, f->rest);
 	case RP_QUEUE_FINISH:
 		return ack_execute_finish(s, f->node, f->rest);
 	}
@@ -858,10 +864,14 @@ RP_NOINLINE void dispatcher_start_calls(struct state *s)
 			job_start_call(e);
 			continue;
 		}
-		/* A dead letter needs the body. The end of the read wakes the queue. */
+		/* A dead letter and a failed task need the body. The read wakes the queue. */
 		is_in_memory = state_fetch(s, &r, FETCH_ONE);
 		if (!is_in_memory)
 			return;
+		if (entry_task(e)) {
+			backlog_remove(s, &r, e->outcome);
+			continue;
+		}
 		rp_list_pop_front(&s->backlog.calls_due);
 		dead_letter_send(e);
 	}

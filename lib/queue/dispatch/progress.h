@@ -35,6 +35,7 @@ struct deferred {
 
 struct command_progress {
 	uint64_t next_id; /**< The message at which a scan continues. */
+	uint64_t end_id;  /**< The end of a purge's range. */
 	uint32_t visited; /**< The messages that the command has examined. */
 	uint32_t count;	  /**< The messages that were removed, or that a count has left out. */
 	uint64_t dropped_bytes;	   /**< The memory that a publish has freed under drop_oldest. */

@@ -783,23 +783,6 @@ RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct 
 
 /* ---- RP_QUEUE_TASK_SUBMIT ---- */
 
-/* Returns true if untrusted bytes are a single unfinished task that the caller may submit. */
-static bool is_new_task(struct rp_span bytes, const struct rp_task_request *request)
-{
-	struct rp_batch_summary summary;
-	struct rp_fields fields;
-	struct rp_message m;
-
-	if (!rp_batch_check(bytes, 1, &summary) || (summary.flags & ~RP_TASK_MESSAGE_FLAGS))
-		return false;
-	m = rp_message_read(bytes.data);
-	if (!rp_task_id_is_valid(m.key) || !rp_fields_read(&fields, &m))
-		return false;
-	if (!rp_fields_have_task(&fields) || rp_task_is_finished(fields.task.state))
-		return false;
-	return fields.task.submitter == request->caller;
-}
-
 /* Decides whether the queue takes a valid task. RP_Q_STALL means an interrupted command. */
 static enum rp_qstatus admit_task(struct state *s, const struct rp_message *m, struct rp_span bytes)
 {
@@ -830,7 +813,7 @@ RP_NOINLINE enum rp_qstatus publish_task(struct state *s, uint64_t node, struct 
 	struct log_ref known;
 
 	progress_forget(s);
-	if (!request || !is_new_task(body, request) || s->queue->is_inbox)
+	if (!request || !rp_task_is_valid(body, request->caller) || s->queue->is_inbox)
 		return RP_Q_INVALID;
 	m = rp_message_read(body.data);
 	if (task_table_find(s, m.key, &known)) {

@@ -16,6 +16,7 @@
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
+#include <queue/dispatch/task_report.h>
 #include <queue/journal.h>
 #include <queue/schedule/orphan.h>
 
@@ -291,12 +292,17 @@ RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 
 /* ---- RP_QUEUE_PURGE, RP_QUEUE_REMOVE and RP_QUEUE_CANCEL ---- */
 
+static bool concerns_outcomes(uint8_t act)
+{
+	return act == RP_QUEUE_REMOVE_OUTCOMES || act == RP_QUEUE_RETRY_FAILED;
+}
+
 /* Finds the first message of a purge's range that the purge's kind applies to. */
 static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
 {
 	bool is_found;
 
-	if (range->act == RP_QUEUE_REMOVE_ANY || range->act == RP_QUEUE_REMOVE_OUTCOMES)
+	if (range->act == RP_QUEUE_REMOVE_ANY || concerns_outcomes(range->act))
 		is_found = log_seek(&s->backlog.log, range->first_id, r);
 	else
 		is_found = backlog_seek_parked(s, range->first_id, r);
@@ -310,6 +316,8 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
 {
 	bool matches;
 
+	if (act == RP_QUEUE_RETRY_FAILED)
+		return task_can_be_retried(s, r) ? backlog_retry_task(s, r) : false;
 	if (act == RP_QUEUE_REMOVE_OUTCOMES) {
 		if (log_desc(r)->state != DESC_KEPT)
 			return false;
@@ -330,8 +338,8 @@ static bool purge_item(struct state *s, const struct log_ref *r, uint8_t act, st
 
 /*
  * Discards the messages of a range of ids that match a filter, requeues the parked ones among
- * them, or removes the outcomes, as the request's `act` says. One command visits at most VISITS_MAX
- * messages.
+ * them, or removes or retries outcomes, as the request's `act` says. One command visits at most
+ * VISITS_MAX messages.
  */
 RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
@@ -342,12 +350,15 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct rp_queue_purge remaining;
 	struct log_ref r;
 
-	if (!in || in->act > RP_QUEUE_REMOVE_OUTCOMES || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_RETRY_FAILED || filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	if (in->act == RP_QUEUE_REMOVE_OUTCOMES && filter.length > 0)
+	if (concerns_outcomes(in->act) && filter.length > 0)
 		return RP_Q_INVALID;
+	/* A task that fails again during an interruption must not be retried twice. */
+	if (progress.end_id == 0)
+		progress.end_id = RP_MIN(in->end_id, s->queue->next_id);
 	remaining = (struct rp_queue_purge){.first_id = RP_MAX(in->first_id, progress.next_id),
-		.end_id = RP_MIN(in->end_id, s->queue->next_id),
+		.end_id = progress.end_id,
 		.act = in->act};
 	while (purge_seek(s, &remaining, &r)) {
 		enum rp_qstatus status;
@@ -361,6 +372,9 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 		/* The search for a parked message can use up the budget, so it is not repeated. */
 		progress.next_id = log_id(&r);
 		status = begin_visit(s, &progress, &r, filter);
+		if (status == RP_Q_OK && in->act == RP_QUEUE_RETRY_FAILED &&
+			task_can_be_retried(s, &r))
+			status = task_prepare_retry(s, &r, &progress);
 		if (status != RP_Q_OK)
 			return status;
 		progress.visited++;

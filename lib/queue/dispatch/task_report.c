@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Reports and cancels tasks. See task_report.h.
+ * Reports, lists, cancels, retries and forgets tasks. See task_report.h.
  *
  * Terms (lib/queue/state.h defines the general ones):
  * - interrupted command: a command that has saved its progress, and runs again in a later step.
@@ -15,12 +15,36 @@
 #include <queue/journal.h>
 #include <queue/schedule/marks.h>
 #include <queue/schedule/orphan.h>
+#include <queue/schedule/outcome.h>
 
 /* A report has a result of up to this size without RP_TASK_WANT_LONG. */
 #define SHORT_RESULT_BYTES_MAX 16384
+/* The limits of a page of a listing. */
+#define LIST_VISITS_MAX 1024
+#define LIST_BYTES_MAX 16384
 /* Work in the units of work_spend(). */
 #define REPORT_WORK 4
 #define REPORT_BYTES_PER_WORK 256
+
+/*
+ * Completes the failure of a task that only waits for its input, and moves `r` to the outcome.
+ * Returns RP_Q_STALL for an interrupted command.
+ */
+static enum rp_qstatus complete_failure(struct state *s, struct rp_span id, struct log_ref *r)
+{
+	const struct entry *e = entry_if_any(r);
+	bool is_in_memory;
+
+	if (!e || e->state != ENTRY_DISCARDING)
+		return RP_Q_OK;
+	is_in_memory = state_fetch(s, r, FETCH_ONE);
+	if (!is_in_memory) {
+		progress_await_read(s, NULL);
+		return RP_Q_STALL;
+	}
+	backlog_remove(s, r, e->outcome);
+	return task_table_find(s, id, r) ? RP_Q_OK : RP_Q_NOT_FOUND;
+}
 
 /* Finds the task or the outcome with an id, if the caller may know about that task. */
 static enum rp_qstatus find_for_caller(struct state *s, const struct rp_task_request *request,
@@ -30,10 +54,12 @@ static enum rp_qstatus find_for_caller(struct state *s, const struct rp_task_req
 		return RP_Q_INVALID;
 	if (!task_table_find(s, id, r))
 		return RP_Q_NOT_FOUND;
-	return task_is_visible(r, request) ? RP_Q_OK : RP_Q_DENIED;
+	if (!task_is_visible(r, request))
+		return RP_Q_DENIED;
+	return complete_failure(s, id, r);
 }
 
-/* Makes a report the result data. */
+/* Appends a report to the result data. */
 static void append_report(struct state *s, const struct rp_task_report *report)
 {
 	const struct rp_task_report_header header = {
@@ -54,13 +80,32 @@ static void append_report(struct state *s, const struct rp_task_report *report)
 	work_spend(s->qs, REPORT_WORK + bytes / REPORT_BYTES_PER_WORK);
 }
 
-static void report_unfinished(struct state *s, const struct log_ref *r)
+/* Returns true for an outcome whose value is the reason of its error. */
+static bool has_reason_as_value(const struct rp_task_fields *fields)
 {
-	struct rp_task_report report = {
-		.state = backlog_task_state(r), .attempt = message_deliveries(r)};
+	return fields->state > RP_TASK_SUCCEEDED && !fields->has_input;
+}
 
-	task_get_error(task_at(s, r), &report.code, &report.reason);
-	append_report(s, &report);
+/* Returns a report without the result. A value that is a reason must be in memory. */
+static struct rp_task_report report_of(const struct state *s, const struct log_ref *r)
+{
+	const struct rp_task_fields fields = task_fields(r);
+	struct rp_task_report report = {.state = fields.state,
+		.attempt = fields.last_attempt,
+		.code = fields.code,
+		.reason = fields.reason};
+
+	if (log_desc(r)->state != DESC_KEPT) {
+		report.state = backlog_task_state(r);
+		report.attempt = message_deliveries(r);
+		task_get_error(task_at(s, r), &report.code, &report.reason);
+	} else if (fields.state == RP_TASK_SUCCEEDED) {
+		report.result_bytes = (uint32_t)log_summary(r).value.length;
+	} else if (has_reason_as_value(&fields)) {
+		report.reason = log_message(r).value;
+		report.reason.length = RP_MIN(report.reason.length, RP_QUEUE_REASON_BYTES_MAX);
+	}
+	return report;
 }
 
 /*
@@ -77,33 +122,47 @@ static bool includes_result(const struct state *s, uint8_t flags, size_t bytes)
 	       memory_fits(s->client_memory, bytes, MEMORY_NEW_WORK);
 }
 
-/* Reports an outcome. Returns RP_Q_STALL for an interrupted command, whose value is being read. */
-static enum rp_qstatus report_outcome(struct state *s, const struct log_ref *r, uint8_t flags)
+/* Returns the input of a task or an outcome that is in memory, or an empty span. */
+static struct rp_span input_of(const struct log_ref *r)
+{
+	struct rp_span task = log_desc(r)->state == DESC_KEPT ? outcome_task(r) : log_bytes(r, 1);
+
+	return task.length > 0 ? rp_message_read(task.data).value : task;
+}
+
+/* Reports a task. Returns RP_Q_STALL for an interrupted command, whose value is being read. */
+static enum rp_qstatus report_task(struct state *s, const struct log_ref *r, uint8_t flags)
 {
 	const struct rp_task_fields fields = task_fields(r);
-	struct rp_task_report report = {
-		.state = fields.state, .attempt = fields.last_attempt, .code = fields.code};
-	bool has_succeeded = fields.state == RP_TASK_SUCCEEDED;
 	size_t value_bytes = log_summary(r).value.length;
-	struct rp_span value = {0};
+	bool has_result = fields.state == RP_TASK_SUCCEEDED && value_bytes > 0;
+	bool adds_result = has_result && includes_result(s, flags, value_bytes);
+	bool adds_input = flags & RP_TASK_WANT_INPUT;
+	struct rp_task_report report;
 
-	if (value_bytes > 0 && (!has_succeeded || includes_result(s, flags, value_bytes))) {
+	if (adds_result || adds_input || has_reason_as_value(&fields)) {
 		enum rp_qstatus status = ack_admit_read(s, r);
 
 		if (status != RP_Q_OK)
 			return status;
-		value = log_message(r).value;
-		ack_count_read(s, value.length);
+		ack_count_read(s, value_bytes);
 	}
-	if (has_succeeded) {
-		report.result = value;
-		report.result_bytes = (uint32_t)value_bytes;
-	} else {
-		report.reason.data = value.data;
-		report.reason.length = RP_MIN(value.length, RP_QUEUE_REASON_BYTES_MAX);
+	report = report_of(s, r);
+	if (adds_result || adds_input) {
+		report.result = adds_input ? input_of(r) : log_message(r).value;
+		report.result_bytes = (uint32_t)report.result.length;
 	}
 	append_report(s, &report);
 	return RP_Q_OK;
+}
+
+/* Works as report_task() for a command that has left its task unchanged. */
+static enum rp_qstatus report_unchanged(struct state *s, const struct log_ref *r, uint8_t flags)
+{
+	/* A state that a client sees must outlast a crash. */
+	if (s->journal && log_desc(r)->state != DESC_KEPT)
+		marks_hasten(r);
+	return report_task(s, r, flags);
 }
 
 RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, struct rp_span body)
@@ -116,15 +175,11 @@ RP_NOINLINE enum rp_qstatus task_execute_get(struct state *s, uint64_t node, str
 	status = find_for_caller(s, request, body, &r);
 	if (status != RP_Q_OK)
 		return status;
-	if (log_desc(&r)->state == DESC_KEPT)
-		return report_outcome(s, &r, request->flags);
-	/* No client sees the first answer to a wait. Any other state must outlast a crash. */
-	if (request->wait_ms > 0)
-		task_watch(s, task_at(s, &r), node);
-	else if (s->journal)
-		marks_hasten(&r);
-	report_unfinished(s, &r);
-	return RP_Q_OK;
+	if (log_desc(&r)->state == DESC_KEPT || request->wait_ms == 0)
+		return report_unchanged(s, &r, request->flags);
+	/* No client sees the first answer to a wait. */
+	task_watch(s, task_at(s, &r), node);
+	return report_task(s, &r, /* flags= */ 0);
 }
 
 RP_COLD enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body)
@@ -142,5 +197,157 @@ RP_COLD enum rp_qstatus task_execute_cancel(struct state *s, struct rp_span body
 		backlog_remove(s, &r, RP_QUEUE_CANCELLED);
 		task_table_find(s, body, &r);
 	}
-	return report_outcome(s, &r, /* flags= */ 0);
+	return report_task(s, &r, /* flags= */ 0);
+}
+
+/* ---- Retrying and forgetting ---- */
+
+bool task_can_be_retried(const struct state *s, const struct log_ref *r)
+{
+	return log_desc(r)->state == DESC_KEPT && task_fields(r).has_input && task_item_at(s, r);
+}
+
+/* The task is smaller than the outcome that it replaces, so only backpressure applies. */
+enum rp_qstatus task_prepare_retry(
+	struct state *s, const struct log_ref *r, const struct command_progress *progress)
+{
+	bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+	enum rp_qstatus status = RP_Q_OK;
+	uint32_t bytes = log_size(r, 1);
+
+	if (is_in_memory && s->journal)
+		status = s->qs->journal->admit(s, bytes, bytes, MEMORY_PROGRESS);
+	if (is_in_memory && status != RP_Q_STALL)
+		return RP_Q_OK;
+	progress_await_read(s, progress);
+	return RP_Q_STALL;
+}
+
+RP_COLD enum rp_qstatus task_execute_retry(
+	struct state *s, struct rp_span body, struct frame_result *result)
+{
+	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	enum rp_qstatus status;
+	struct log_ref r;
+
+	progress_forget(s);
+	status = find_for_caller(s, request, body, &r);
+	if (status != RP_Q_OK)
+		return status;
+	if (!task_can_be_retried(s, &r))
+		return report_unchanged(s, &r, /* flags= */ 0);
+	status = task_prepare_retry(s, &r, /* progress= */ NULL);
+	if (status != RP_Q_OK)
+		return status;
+	result->count = backlog_retry_task(s, &r);
+	task_table_find(s, body, &r);
+	return report_task(s, &r, /* flags= */ 0);
+}
+
+RP_NOINLINE enum rp_qstatus task_execute_forget(
+	struct state *s, struct rp_span body, struct frame_result *result)
+{
+	const struct rp_task_request *request = span_take(&body, sizeof(*request));
+	enum rp_qstatus status;
+	struct log_ref r;
+
+	progress_forget(s);
+	status = find_for_caller(s, request, body, &r);
+	if (status != RP_Q_OK)
+		return status;
+	status = report_unchanged(s, &r, /* flags= */ 0);
+	if (status != RP_Q_OK || log_desc(&r)->state != DESC_KEPT)
+		return status;
+	backlog_forget_task(s, &r, RP_QUEUE_PURGED);
+	result->count = 1;
+	/* A delivery may be waiting for the outcome's space. */
+	queue_wake(s->qs, s->queue);
+	return RP_Q_OK;
+}
+
+/* ---- Listing ---- */
+
+static bool has_tasks_in(const struct state *s, uint8_t states)
+{
+	for (unsigned state = 0; s->tasks && state < RP_TASK_STATE_COUNT; state++) {
+		if ((states & (1u << state)) && s->tasks->counts[state] > 0)
+			return true;
+	}
+	return false;
+}
+
+static bool is_listed(const struct state *s, const struct log_ref *r, uint8_t states)
+{
+	const struct log_desc *desc = log_desc(r);
+
+	if (desc->state == DESC_SETTLED || !desc->is_task)
+		return false;
+	if (desc->state != DESC_KEPT)
+		return states & (1u << backlog_task_state(r));
+	return (states & (1u << task_fields(r).state)) && task_item_at(s, r);
+}
+
+/* Appends the row of a task to the result data. Returns false while its reason is being read. */
+static bool append_row(struct state *s, const struct log_ref *r)
+{
+	const struct rp_task_fields fields = task_fields(r);
+	const struct rp_span id = log_summary(r).key;
+	struct rp_task_row_header header = {
+		.age_ns = s->qs->now_ns - log_desc(r)->born_ns, .id_bytes = (uint8_t)id.length};
+	struct rp_task_report report;
+
+	if (has_reason_as_value(&fields)) {
+		bool is_in_memory = state_fetch(s, r, FETCH_ONE);
+
+		if (!is_in_memory)
+			return false;
+	}
+	report = report_of(s, r);
+	header.report_bytes = (uint16_t)(sizeof(struct rp_task_report_header) + report.code.length +
+					 report.reason.length);
+	found_append(s->qs, &header, sizeof(header));
+	found_append(s->qs, id.data, id.length);
+	append_report(s, &report);
+	return true;
+}
+
+RP_COLD enum rp_qstatus task_execute_list(struct state *s, struct rp_span body)
+{
+	const struct rp_task_listing *in = span_take(&body, sizeof(*in));
+	struct rp_task_listing next;
+	struct log_ref r;
+	bool more;
+
+	progress_forget(s);
+	if (!in)
+		return RP_Q_INVALID;
+	if (!work_is_left(s->qs)) {
+		progress_save(s, NULL);
+		return RP_Q_STALL;
+	}
+	next = *in;
+	/* The head precedes the rows, but is complete only after them. */
+	found_append(s->qs, &next, sizeof(next));
+	more = has_tasks_in(s, in->states) && log_seek(&s->backlog.log, in->next_id, &r);
+	for (unsigned visits = 0; more && visits < LIST_VISITS_MAX; visits++) {
+		if (is_listed(s, &r, in->states)) {
+			bool is_appended;
+
+			if (next.rows_left == 0 || s->qs->found.length >= LIST_BYTES_MAX)
+				break;
+			is_appended = append_row(s, &r);
+			if (!is_appended && visits > 0)
+				break;
+			if (!is_appended) {
+				progress_await_read(s, NULL);
+				return RP_Q_STALL;
+			}
+			next.rows_left--;
+		}
+		work_spend(s->qs, 1);
+		more = log_next(&s->backlog.log, &r);
+	}
+	next.next_id = more ? log_id(&r) : 0;
+	memcpy(s->qs->found.data, &next, sizeof(next));
+	return RP_Q_OK;
 }

@@ -98,6 +98,9 @@ static enum claim claim_of(uint8_t type)
 	case RP_QUEUE_RESPOND:
 	case RP_QUEUE_TASK_GET:
 	case RP_QUEUE_TASK_CANCEL:
+	case RP_QUEUE_TASK_RETRY:
+	case RP_QUEUE_TASK_FORGET:
+	case RP_QUEUE_TASK_LIST:
 		return CLAIM_IF_LOST;
 	default:
 		return CLAIM_NEVER;

@@ -173,7 +173,7 @@ struct task_waiter {
 	struct rp_hmap_node by_token; /**< The key is the token of the client's request. */
 	uint32_t round;		      /**< The value of task_waits.round at the last question. */
 	uint16_t body_bytes;
-	uint8_t type;	  /**< RP_QUEUE_TASK_GET or RP_QUEUE_TASK_CANCEL. */
+	uint8_t type;	  /**< See command_reports_task(). */
 	uint8_t question; /**< An enum question. */
 	bool is_indexed;  /**< `by_id` is linked. */
 	/** The node had no record of a durable queue at the last question. */

@@ -1345,7 +1345,7 @@ void entry_park(struct entry *e)
 	struct log_ref r = entry_ref(e);
 
 	if (entry_task(e)) {
-		backlog_remove(s, &r, RP_QUEUE_REJECTED);
+		backlog_discard(s, &r, RP_QUEUE_REJECTED);
 		return;
 	}
 	STATE_COUNT(s, parkings, 1);
@@ -1623,6 +1623,31 @@ void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_s
 	end_task(s, r, RP_QUEUE_ACKED, result);
 }
 
+bool backlog_retry_task(struct state *s, const struct log_ref *r)
+{
+	struct allocator *allocator = &s->qs->allocator;
+	struct rp_buffer *input = allocator->input;
+	const struct rp_span task = outcome_task(r);
+	struct new_outcome copy;
+	struct log_ref added;
+	uint64_t id;
+
+	if (task.length == 0)
+		return false;
+	copy = outcome_copy_task(s, task);
+	remove_outcome(s, r);
+
+	id = s->queue->next_id++;
+	allocator->input = copy.buffer;
+	backlog_append(s, id, copy.bytes, 1, s->qs->now_ns);
+	allocator->input = input;
+	outcome_free(s, &copy);
+	log_find(&s->backlog.log, id, &added);
+	backlog_schedule(s, &added);
+	queue_wake(s->qs, s->queue);
+	return true;
+}
+
 RP_NOINLINE void backlog_expire_outcomes(struct state *s)
 {
 	struct backlog *b = &s->backlog;
@@ -1677,6 +1702,21 @@ static bool is_republished(const struct state *s, enum rp_queue_outcome outcome)
 	return has_dead_letter_queue(s);
 }
 
+/* Removes a task. A failure waits for dispatcher_start_calls() if the input is only on disk. */
+static void discard_task(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	struct entry *e;
+
+	if (r->segment->data || !outcome_needs_input(outcome)) {
+		backlog_remove(s, r, outcome);
+		return;
+	}
+	e = backlog_entry(s, r);
+	e->outcome = (uint8_t)outcome;
+	entry_set_state(e, ENTRY_DISCARDING);
+	queue_wake(s->qs, s->queue);
+}
+
 RP_NOINLINE void backlog_discard(
 	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
@@ -1684,8 +1724,13 @@ RP_NOINLINE void backlog_discard(
 	bool has_reply = e && e->has_reply;
 
 	work_spend(s->qs, e ? ENTRY_DISCARD_WORK : 1);
-	/* No other queue has to be told. A task has its outcome in place of a dead letter. */
-	if (log_desc(r)->is_task || (!has_reply && !is_republished(s, outcome))) {
+	/* A task has its outcome in place of a dead letter. */
+	if (log_desc(r)->is_task) {
+		discard_task(s, r, outcome);
+		return;
+	}
+	/* No other queue has to be told. */
+	if (!has_reply && !is_republished(s, outcome)) {
 		backlog_remove(s, r, outcome);
 		return;
 	}

@@ -444,6 +444,12 @@ void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queu
  */
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
+/**
+ * Replaces an outcome that is in memory with the task in it, under a new message id. A durable
+ * queue commits both changes in one batch. Returns false if the outcome contains no task.
+ */
+bool backlog_retry_task(struct state *s, const struct log_ref *r);
+
 /** Works as backlog_remove() for a task that has succeeded with a result. */
 void backlog_complete_task(struct state *s, const struct log_ref *r, struct rp_span result);
 

@@ -47,12 +47,34 @@ static struct ending ending_of(
 	return failure;
 }
 
-/* The code is among the fields, and so stays in memory when the value is only on disk. */
+bool outcome_needs_input(enum rp_queue_outcome cause)
+{
+	return cause != RP_QUEUE_ACKED && cause != RP_QUEUE_CANCELLED && cause != RP_QUEUE_PURGED;
+}
+
+/* Gives an outcome its bytes, and returns their address. */
+static uint8_t *outcome_allocate(struct state *s, struct new_outcome *outcome, size_t bytes)
+{
+	uint8_t *out;
+
+	if (bytes >= RP_BUFFER_BYTES_MIN) {
+		outcome->buffer = rp_buffer_new(s->qs->allocator.pool, bytes);
+		out = outcome->buffer->data;
+	} else {
+		out = memory_alloc(s->memory, bytes);
+	}
+	outcome->bytes = (struct rp_span){out, bytes};
+	work_spend(s->qs, OUTCOME_WORK + bytes / OUTCOME_BYTES_PER_WORK);
+	return out;
+}
+
+/* A failure's error is among the fields, so a report never reads a large input from disk. */
 struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	enum rp_queue_outcome cause, uint32_t attempt, struct rp_span result)
 {
 	uint8_t encoded_fields[sizeof(struct rp_attributes_header) + sizeof(struct rp_task_header) +
-			       RP_TASK_CODE_BYTES_MAX];
+			       RP_TASK_CODE_BYTES_MAX + sizeof(uint16_t) +
+			       RP_QUEUE_REASON_BYTES_MAX];
 	const struct ending ending = ending_of(task_at(s, r), cause, result);
 	struct rp_message m = {.key = log_summary(r).key, .value = ending.value};
 	struct new_outcome outcome = {.state = ending.state};
@@ -62,20 +84,42 @@ struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	fields.task.state = ending.state;
 	fields.task.code = ending.code;
 	fields.task.last_attempt = (uint16_t)RP_MIN(attempt, (uint32_t)UINT16_MAX);
+	if (outcome_needs_input(cause)) {
+		RP_ASSERT(r->segment->data);
+		fields.task.has_input = true;
+		fields.task.reason = ending.value;
+		m.value = log_bytes(r, 1);
+	}
 	m.flags = rp_fields_write(encoded_fields, &fields);
 	m.fields = (struct rp_span){encoded_fields, rp_fields_size(&fields)};
 
-	outcome.bytes.length = rp_message_size(&m);
-	if (outcome.bytes.length >= RP_BUFFER_BYTES_MIN) {
-		outcome.buffer = rp_buffer_new(s->qs->allocator.pool, outcome.bytes.length);
-		out = outcome.buffer->data;
-	} else {
-		out = memory_alloc(s->memory, outcome.bytes.length);
-	}
+	out = outcome_allocate(s, &outcome, rp_message_size(&m));
 	rp_message_write(out, &m);
-	outcome.bytes.data = out;
-	work_spend(s->qs, OUTCOME_WORK + outcome.bytes.length / OUTCOME_BYTES_PER_WORK);
 	return outcome;
+}
+
+struct rp_span outcome_task(const struct log_ref *r)
+{
+	const struct rp_task_fields fields = task_fields(r);
+	const struct rp_message m = log_message(r);
+
+	/* The outcome may have come from a backup or from a faulty node. */
+	if (!fields.has_input || !rp_task_is_valid(m.value, fields.submitter))
+		return (struct rp_span){0};
+	if (!rp_span_equal(rp_message_read(m.value.data).key, m.key))
+		return (struct rp_span){0};
+	return m.value;
+}
+
+struct new_outcome outcome_copy_task(struct state *s, struct rp_span task)
+{
+	size_t attributes_offset = (size_t)(rp_message_read(task.data).fields.data - task.data);
+	struct new_outcome copy = {.state = RP_TASK_WAITING};
+	uint8_t *out = outcome_allocate(s, &copy, task.length);
+
+	rp_span_write(out, task);
+	((struct rp_attributes_header *)(out + attributes_offset))->delay_ms = 0;
+	return copy;
 }
 
 void outcome_free(struct state *s, struct new_outcome *outcome)

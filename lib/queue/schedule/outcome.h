@@ -11,7 +11,7 @@
 /** The most space that an outcome takes besides a result: its key, its error and its index. */
 #define OUTCOME_BYTES_MAX 1024u
 
-/** An encoded outcome that is not in the log yet. */
+/** An encoded outcome, or the task that replaces an outcome, that is not in the log yet. */
 struct new_outcome {
 	enum rp_task_state state;
 	struct rp_span bytes;
@@ -27,6 +27,15 @@ struct new_outcome {
  */
 struct new_outcome outcome_encode(struct state *s, const struct log_ref *r,
 	enum rp_queue_outcome cause, uint32_t attempt, struct rp_span result);
+
+/** Returns true if a cause fails a task. outcome_encode() then needs the task in memory. */
+bool outcome_needs_input(enum rp_queue_outcome cause);
+
+/** Returns the encoded task within an outcome that is in memory, or an empty span. */
+struct rp_span outcome_task(const struct log_ref *r);
+
+/** Copies a result of outcome_task() without the task's delay. outcome_free() must follow. */
+struct new_outcome outcome_copy_task(struct state *s, struct rp_span task);
 
 /** Frees the bytes of an encoded outcome. */
 void outcome_free(struct state *s, struct new_outcome *outcome);

@@ -639,10 +639,10 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 		return false;
 	if (in->delay_ns > DURATION_NS_MAX || message_run(r))
 		return false;
-	/* An outcome has no delivery state, and a task is never parked or dead-lettered. */
+	/* An outcome has no delivery state, and a task is never parked. */
 	if (log_desc(r)->state == DESC_KEPT)
 		return false;
-	if (log_desc(r)->is_task && (in->state == ENTRY_PARKED || in->state == ENTRY_DISCARDING))
+	if (log_desc(r)->is_task && in->state == ENTRY_PARKED)
 		return false;
 	/* A plain message gets its entry from one frame, and has no reply queue to ask. */
 	if (!e)

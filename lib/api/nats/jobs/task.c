@@ -3,7 +3,7 @@
 /*
  * The plain requests for tasks. See task_priv.h.
  *
- * SUBMIT, STATUS and CANCEL are ordinary commands of the connection. A RESULT request is a *wait*,
+ * All requests but RESULT are ordinary commands of the connection. A RESULT request is a *wait*,
  * which may last for hours. A wait therefore neither pauses the parser nor delays a drain. The
  * waits of a connection belong to its *reader*, a basic session that answers the waits when the
  * connection ends.
@@ -69,13 +69,13 @@ static void fail_by_status(struct rp_nats_conn *conn, struct job_error *error, s
 	if (status == RP_Q_NOT_FOUND) {
 		job_fail_with(error, "NOT_FOUND",
 			"queue \"%.*s\" has no task \"%.*s\"; the task was never submitted, or its "
-			"outcome has expired",
+			"outcome has expired or was forgotten",
 			SPAN_ARGS(queue), SPAN_ARGS(id));
 	} else if (status == RP_Q_DENIED) {
 		conn->nats->counters.denials++;
 		job_fail_with(error, "PERMISSION_DENIED",
 			"queue \"%.*s\": the task \"%.*s\" belongs to another user; use another id, or "
-			"get read permission on the prefix /q/%.*s/t/, and write permission too to cancel",
+			"get read permission on the prefix /q/%.*s/t/, and write permission too to change it",
 			SPAN_ARGS(queue), SPAN_ARGS(id), SPAN_ARGS(queue));
 	} else {
 		job_fail_by_status(error, queue, status);
@@ -575,9 +575,11 @@ static void on_reported(const struct nats_request *r, const struct rp_queue_resu
 	nats_send_reply(r->conn, command_reply(r), nats_span_between(text, p));
 }
 
-/* Executes STATUS or CANCEL, which have the same payload and the same reply. */
-static enum execution execute_report(struct request *r, enum rp_task_access access)
+/* Executes STATUS, CANCEL, RETRY or FORGET, which have the same payload and the same reply. */
+static enum execution execute_report(struct request *r, enum rp_queue_command type)
 {
+	enum rp_task_access access =
+		type == RP_QUEUE_TASK_GET ? RP_TASK_ACCESS_READ : RP_TASK_ACCESS_CANCEL;
 	struct rp_service *service = r->conn->nats->config.service;
 	struct rp_operation *op;
 	int rc;
@@ -586,7 +588,7 @@ static enum execution execute_report(struct request *r, enum rp_task_access acce
 		return EXECUTION_REFUSED;
 	op = operation_new(r, 0, on_reported);
 	if (access == RP_TASK_ACCESS_CANCEL)
-		rc = rp_service_cancel_task(service, op, &r->task);
+		rc = rp_service_change_task(service, op, &r->task, type);
 	else
 		rc = rp_service_get_task(service, op, &r->task, /* wait_ms= */ 0, /* wants= */ 0);
 	return operation_check(op, rc);
@@ -617,11 +619,16 @@ static enum execution execute(struct request *r, struct rp_span verb)
 	if (rp_span_equal(verb, SPAN("RESULT")))
 		return execute_result(r);
 	if (rp_span_equal(verb, SPAN("STATUS")))
-		return execute_report(r, RP_TASK_ACCESS_READ);
+		return execute_report(r, RP_QUEUE_TASK_GET);
 	if (rp_span_equal(verb, SPAN("CANCEL")))
-		return execute_report(r, RP_TASK_ACCESS_CANCEL);
+		return execute_report(r, RP_QUEUE_TASK_CANCEL);
+	if (rp_span_equal(verb, SPAN("RETRY")))
+		return execute_report(r, RP_QUEUE_TASK_RETRY);
+	if (rp_span_equal(verb, SPAN("FORGET")))
+		return execute_report(r, RP_QUEUE_TASK_FORGET);
 	job_fail_with(&r->error, "INVALID_ARGUMENT",
-		"the subject must be $RP.TASK.VERB.QUEUE, with SUBMIT, STATUS, RESULT or CANCEL");
+		"the subject must be $RP.TASK.VERB.QUEUE, with SUBMIT, STATUS, RESULT, CANCEL, "
+		"RETRY or FORGET");
 	return EXECUTION_REFUSED;
 }
 

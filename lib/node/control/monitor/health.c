@@ -23,8 +23,8 @@
 #include <api/gateway/health.h>
 
 /** The first release that has a version of the peer protocol in common with this build. */
-#define PEER_RELEASE_MIN "0.4"
-_Static_assert(RP_STREAM_VERSION_MIN == 4, "PEER_RELEASE_MIN must follow the peer protocol");
+#define PEER_RELEASE_MIN "0.5"
+_Static_assert(RP_STREAM_VERSION_MIN == 5, "PEER_RELEASE_MIN must follow the peer protocol");
 
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
 #define MEMORY_LOW_PERCENT 75
@@ -379,7 +379,8 @@ static void check_version(struct control_health *h, const struct control_peer_in
 
 	if (!rp_broker_node_get(control_broker(h->host), p->node, &r))
 		return;
-	if (strverscmp(r.version, PEER_RELEASE_MIN) >= 0)
+	/* A development build can have a new protocol before it has that release's number. */
+	if (strverscmp(r.version, PEER_RELEASE_MIN) >= 0 || strcmp(r.version, RP_VERSION) == 0)
 		return;
 	report(h, CONTROL_CONDITION_peer_version, p->id,
 		"node %s at %.200s runs version %s, and cannot exchange messages with this node, "

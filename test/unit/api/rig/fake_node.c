@@ -312,7 +312,8 @@ static bool has_space(struct rp_channel *channel, const struct rp_queue_request 
 static bool concerns_task(enum rp_queue_command type)
 {
 	return type == RP_QUEUE_TASK_SUBMIT || type == RP_QUEUE_TASK_GET ||
-	       type == RP_QUEUE_TASK_CANCEL;
+	       type == RP_QUEUE_TASK_CANCEL || type == RP_QUEUE_TASK_RETRY ||
+	       type == RP_QUEUE_TASK_FORGET;
 }
 
 static int submit(struct rp_channel *channel, const struct rp_queue_request *r, struct rp_span head,
