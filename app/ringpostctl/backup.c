@@ -7,8 +7,8 @@
  * that are still there. A message can move to a dead-letter queue that has had its pass, so every
  * pass is followed by a pass over the dead-letter queue's new messages.
  *
- * A task that ends ahead of the pass leaves its outcome beyond the pass's end. A queue with
- * outcomes therefore gets a second pass. If the file then has a task and its outcome, the restore
+ * A task that ends or is retried ahead of the pass moves beyond the pass's end. A queue with tasks
+ * therefore gets further passes. If the file then has a task and its outcome, the restore
  * keeps the outcome.
  *
  * A queue that does not answer is put aside. A *survey* asks all such queues at the same time, so
@@ -51,6 +51,8 @@
 #define SURVEY_PAUSE_NS (250 * RP_NS_PER_MS)
 /* A node refuses a longer chain of dead-letter queues. */
 #define DEAD_LETTER_HOPS_MAX 64
+/** Ends the backup of a queue whose tasks arrive faster than they are saved. */
+#define EXTRA_PASSES_MAX 6
 
 enum source_state {
 	SOURCE_WAITING,	  /* The queue needs a pass, and has not answered since the last failure. */
@@ -64,7 +66,7 @@ struct source {
 	enum source_state state;
 	uint64_t uid, next_id;
 	uint64_t end_id; /* 0 at the start of a pass. */
-	bool is_in_second_pass;
+	unsigned extra_passes;
 	uint64_t message_count;
 	unsigned hops;	 /* The length of the chain of passes that has caused this one. */
 	unsigned stalls; /* The number of pages that the queue has failed to deliver. */
@@ -470,14 +472,16 @@ static void survey_sources(struct backup *b)
 	await_calls(b, 0);
 }
 
-/* Ends a pass. The second pass finds the outcomes of the tasks that the first pass has missed. */
-static void end_pass(struct source *s, bool has_outcomes)
+/* Ends a pass. A further pass finds the tasks that have moved during this one. */
+static void end_pass(struct source *s, bool may_miss_tasks)
 {
-	s->is_in_second_pass = has_outcomes && !s->is_in_second_pass;
-	if (s->is_in_second_pass)
+	if (may_miss_tasks && s->extra_passes < EXTRA_PASSES_MAX) {
+		s->extra_passes++;
 		s->end_id = 0;
-	else
+	} else {
+		s->extra_passes = 0;
 		s->state = SOURCE_SAVED;
+	}
 }
 
 /* Saves the next page of a queue, or puts the queue aside. Returns 1 if the backup has failed. */
@@ -509,8 +513,9 @@ static int save_next(struct backup *b, struct source *s)
 	s->uid = r->uid;
 	s->next_id = r->next_id;
 	s->end_id = r->end_id;
+	/* Nothing can move during a pass that begins and ends in one call. */
 	if (s->next_id >= s->end_id)
-		end_pass(s, r->has_outcomes);
+		end_pass(s, r->has_tasks && q.end_id != 0);
 	ringpost__v1__export_reply__free_unpacked(r, NULL);
 	return b->error != 0;
 }

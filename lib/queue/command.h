@@ -400,7 +400,7 @@ struct RP_PACKED rp_queue_exported {
 	uint64_t bytes;			 /**< The encoded size of all messages in the queue. */
 	uint32_t count;			 /**< The number of messages in the page. */
 	uint8_t durability;		 /**< An enum rp_queue_durability. */
-	uint8_t has_outcomes;		 /**< 1 if the queue keeps an outcome of a task. */
+	uint8_t has_tasks;		 /**< 1 if the queue may have tasks or outcomes. */
 	char dead_letter[UINT8_MAX + 1]; /**< The queue's dead-letter queue, or "". */
 };
 

@@ -103,7 +103,7 @@ static void on_exported(struct rp_operation *op, const struct rp_queue_result *r
 		r.durability = page.durability;
 		r.dead_letter = page.dead_letter;
 		r.count = page.count;
-		r.has_outcomes = page.has_outcomes != 0;
+		r.has_tasks = page.has_tasks != 0;
 		r.page = (ProtobufCBinaryData){result->data.length - sizeof(page),
 			(uint8_t *)result->data.data + sizeof(page)};
 		admin_reply(x->call, &r.base);

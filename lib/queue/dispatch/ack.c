@@ -885,6 +885,14 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 			return RP_Q_NOT_FOUND;
 		return get_message(s, &r, ref->flags, slice);
 	}
+	/* The result may confirm a task's failure, whose outcome contains the input. */
+	if (is_found && log_desc(&r)->is_task &&
+		(type == RP_QUEUE_DISCARD || type == RP_QUEUE_REJECT)) {
+		enum rp_qstatus status = await_message(s, &r);
+
+		if (status != RP_Q_OK)
+			return status;
+	}
 	if (is_found && message_run(&r))
 		return execute_unacked(s, &r, type, ref, body);
 	if (is_found && message_is_orphan(&r))

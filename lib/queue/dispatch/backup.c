@@ -132,7 +132,7 @@ RP_COLD enum rp_qstatus backup_export(
 	const struct rp_queue_export *in = span_take(&body, sizeof(*in));
 	struct rp_queue_exported page = {.bytes = s->backlog.log.bytes,
 		.durability = durability_of(s),
-		.has_outcomes = s->backlog.kept > 0};
+		.has_tasks = s->tasks != NULL};
 	bool is_same_queue;
 
 	/* An interrupted export starts its page again. */
