@@ -143,6 +143,13 @@ static void task_action(struct side *s, enum action action, uint8_t value)
 			.wait_ms = value & 1 ? 5000 : 0, .flags = RP_TASK_WANT_RESULT};
 	}
 	*end++ = id;
+	if (action != SUBSCRIBE && (value & 3) != 0) {
+		/* The three commands from RP_QUEUE_TASK_RETRY on. A listing reads the flags as
+		 * states. */
+		((struct rp_task_request *)body)->flags = value;
+		submit(s, RP_QUEUE_TASK_RETRY + (value & 3) - 1, body, (size_t)(end - body));
+		return;
+	}
 	submit(s, action == SUBSCRIBE ? RP_QUEUE_TASK_GET : RP_QUEUE_TASK_CANCEL, body,
 		(size_t)(end - body));
 }

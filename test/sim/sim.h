@@ -292,7 +292,7 @@ int sim_remove(struct sim *s, unsigned node, const char *queue, uint64_t token);
 
 /** A request of a task's submitter or reader. Only the strings and the attributes are borrowed. */
 struct sim_task_request {
-	enum rp_queue_command type; /**< RP_QUEUE_TASK_SUBMIT, _GET or _CANCEL. */
+	enum rp_queue_command type; /**< RP_QUEUE_TASK_SUBMIT, _GET, _CANCEL, _RETRY or _FORGET. */
 	const char *queue, *user;
 	char id[16];
 	bool reads_all;
@@ -302,7 +302,7 @@ struct sim_task_request {
 	struct rp_span value;	 /**< For a submission. */
 };
 
-/** Submits, reads or cancels a task. hooks.task_answered receives the result. */
+/** Submits, reads or changes a task. hooks.task_answered receives the result. */
 int sim_ask_task(struct sim *s, unsigned node, const struct sim_task_request *task, uint64_t token);
 
 /** Frees the kept outcomes of a queue's tasks, as an operator does. */

@@ -73,7 +73,7 @@ static const char tasks[] =
 	"A task command that loses its node tries all of --endpoints until its --timeout.\n"
 	"A repeated submission has the same id, so the task is created only once.\n"
 	"A signal does not cancel the task.\n"
-	"The submitter needs write permission on /q/QUEUE/p/, and any other user needs read permission on /q/QUEUE/t/ to read the task, and write permission too to cancel it.\n\n"
+	"The commands list, input, retry and forget need an administrator, and the others the rights to the task's key.\n\n"
 	"When work runs a task, RINGPOST_MESSAGE_KEY is the id, and any output restarts the queue's ack timeout.\n"
 	"A result that exceeds its limit or max_request_bytes fails the task with TOO_LARGE.\n"
 	"For a plain message, COMMAND writes to the standard output of the worker.\n\n"

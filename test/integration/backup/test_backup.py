@@ -353,6 +353,25 @@ def test_tasks():
         assert [m["key"] for m in peek(node, "q")][:2] == ids[1:3]
 
 
+def test_failed_tasks():
+    """A backup has the input of each failed task, also if all tasks are retried meanwhile."""
+    ids = [f"t{i}" for i in range(200)]
+    with running(1) as (c, node):
+        node.define("q", ttl_ms=1, **DISK)
+        client = nats_wire.Client(node.nats)
+        for task_id in ids:
+            client.must("$RP.TASK.SUBMIT.q", task_id.encode().ljust(10000), {"Ringpost-Task-Id": task_id})
+        wait_until("all have failed", lambda: len(node.ctl_json("task", "list", "q", "--state", "failed")["tasks"]) == 200)
+        node.define("q", ttl_ms=3600000, **DISK)
+        with interrupted(node, MIB // 2, "backup", "file"):
+            node.ctl("task", "retry", "q", "--all")
+    with running(1) as (c, node):
+        ctl(node, "restore", "file")
+        assert node.ctl_json("task", "retry", "q", "--all")["retried"] > 0
+        assert len(node.ctl_json("task", "list", "q", "--state", "waiting")["tasks"]) == 200
+        assert [ctl(node, "task", "input", "q", task_id).strip() for task_id in ("t0", "t199")] == ["t0", "t199"]
+
+
 @pytest.mark.long
 def test_failover():
     """Both commands continue when a dispatcher dies. A backup that loses its own node fails, and keeps the old file."""

@@ -18,7 +18,7 @@ from integration.nats.job_clients import requester, worker
 
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History",
            "Quotas")
-OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats")
+OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats", "Task")
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
 
 

@@ -41,7 +41,8 @@ def test_a_reader_changes_nothing(node, root):
     root.put("/q/q/t/a")
     for name, user in ("reader", reader), ("producer", producer):
         assert user.post("kv/deleterange", key=b64("/q/q/t/a")).error
-        assert call(nats_login(node, name), "$RP.TASK.CANCEL.q", "a").startswith("PERMISSION_DENIED")
+        for verb in ("CANCEL", "RETRY", "FORGET"):
+            assert call(nats_login(node, name), f"$RP.TASK.{verb}.q", "a").startswith("PERMISSION_DENIED")
     assert b'"waiting"' in reader.call(RANGE, field(1, "/q/q/t/a"))
     producer.put("/q/q/t/own")
     assert producer.ok("kv/deleterange", key=b64("/q/q/t/own"))["deleted"] == "1"

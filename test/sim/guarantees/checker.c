@@ -103,7 +103,7 @@ static bool is_sick_pool(const struct queue *q)
 
 bool checker_is_undisturbed(const struct message *m)
 {
-	return checker_is_calm_since(m->put_ns) && !m->meets_removal;
+	return checker_is_calm_since(m->put_ns) && !m->meets_removal && !m->may_rerun;
 }
 
 static bool is_strict(const struct message *m)
@@ -116,9 +116,14 @@ static struct queue_history *history_of(const struct queue *q)
 	return &checker.queues[q - scenario.queues];
 }
 
+bool checker_is_kept(const struct message *m)
+{
+	return (checker_is_calm_since(m->put_ns) || is_durable(m)) && !m->meets_removal;
+}
+
 bool checker_is_remembered(const struct message *m)
 {
-	return checker_is_undisturbed(m) || (is_durable(m) && !m->meets_removal);
+	return checker_is_kept(m) && !m->may_rerun;
 }
 
 struct milestone checker_milestone(const struct message *m)
@@ -175,7 +180,7 @@ static void check_copies(const struct message *m)
 {
 	unsigned differ;
 
-	if (is_job(m) || !is_durable(m) || !m->id || m->meets_removal ||
+	if (is_job(m) || !is_durable(m) || !m->id || m->meets_removal || m->may_rerun ||
 		!(m->settled_ns || (m->confirmed && !m->may_leave)))
 		return;
 	EXPECT(m->may_leave ||
@@ -210,7 +215,7 @@ static void set_id(struct message *m, uint64_t id)
 	/* The dispatcher of a removed queue works until its Raft member learns of the removal. */
 	if (rp_route_idx_epoch(id) <= history_of(m->queue)->removed_epoch && !is_strict(m))
 		meet_removal(m);
-	EXPECT(!m->id || m->id == id || !is_durable(m) || m->meets_removal,
+	EXPECT(!m->id || m->id == id || !is_durable(m) || m->meets_removal || m->may_rerun,
 		"G3: message %u was stored twice despite dedup_s", m->number);
 	m->id = id;
 }
@@ -756,7 +761,7 @@ static void check_job_delivery(const struct message *m, unsigned consumer)
 /* Returns true if a delivery must not follow a result that a consumer has received at `at_ns`. */
 static bool is_too_late(const struct message *m, const struct sim_delivery *d, uint64_t at_ns)
 {
-	return at_ns && (is_durable(m) || is_strict(m)) &&
+	return at_ns && !m->may_rerun && (is_durable(m) || is_strict(m)) &&
 	       d->arrived_ns >= at_ns + (scenario.level == LEVEL_ALL && !is_strict(m)
 							? STALE_NS
 							: IN_FLIGHT_NS);

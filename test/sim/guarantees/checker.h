@@ -93,6 +93,8 @@ struct message {
 	uint64_t requeued_ns; /**< The first confirmed retry or reject in a durable queue, or 0. */
 	bool unparked;	      /**< An operator has asked to requeue the parked message. */
 
+	bool may_rerun; /**< A client has asked to retry the failed task, whose history ends there.
+			 */
 	bool meets_removal;  /**< A removal of the queue may have taken the message. */
 	uint64_t removed_ns; /**< When a removal that began after the put was confirmed, or 0. */
 	unsigned remover;    /**< The node that has confirmed that removal. */
@@ -118,6 +120,9 @@ bool checker_is_undisturbed(const struct message *m);
 
 /** Returns true if the queue must remember everything that it has confirmed about a message. */
 bool checker_is_remembered(const struct message *m);
+
+/** Works as checker_is_remembered() for the existence of a task, which a retry does not end. */
+bool checker_is_kept(const struct message *m);
 
 /** Returns the present moment of a message's queue. */
 struct milestone checker_milestone(const struct message *m);

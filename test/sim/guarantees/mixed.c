@@ -342,6 +342,16 @@ static void cancel_task(unsigned node, const struct queue *q)
 	ask_task(node, &(struct sim_task_request){RP_QUEUE_TASK_CANCEL, q->name});
 }
 
+static void retry_task(unsigned node, const struct queue *q)
+{
+	ask_task(node, &(struct sim_task_request){RP_QUEUE_TASK_RETRY, q->name});
+}
+
+static void forget_task(unsigned node, const struct queue *q)
+{
+	ask_task(node, &(struct sim_task_request){RP_QUEUE_TASK_FORGET, q->name});
+}
+
 static void change_worker(unsigned node, const struct queue *q)
 {
 	struct worker *w = &PICK(mixed.workers);
@@ -392,6 +402,8 @@ static const struct action {
 	{change_worker, 6},
 	{cancel_job, 12},
 	{cancel_task, 12},
+	{retry_task, 4},
+	{forget_task, 12},
 	{purge, 30},
 	{define, 30},
 	{reconnect_inbox, 100},

@@ -38,7 +38,8 @@ struct task {
 	uint64_t unfinished_ns;	   /* The task has not ended before this time. */
 	struct milestone finished; /* When a client first learned of `outcome`. */
 	struct outcome outcome;
-	bool has_report; /* A reader has seen the outcome, with `attempt`. */
+	struct milestone forgotten; /* When the removal of the outcome was confirmed. */
+	bool has_report;	    /* A reader has seen the outcome, with `attempt`. */
 	uint32_t attempt;
 };
 
@@ -245,11 +246,17 @@ void outcomes_on_rejection(struct message *m)
 
 void outcomes_on_reading(struct message *m, const struct reading *reading)
 {
-	NOTE("message %u: a %s %s at node %u, and waits for %u ms", m->number,
-		reading->is_stranger ? "stranger" : "reader", reading->cancels ? "cancels" : "asks",
-		reading->node, reading->wait_ms);
-	if (reading->cancels && !reading->is_stranger)
+	NOTE("message %u: a %s sends command %d at node %u, and waits for %u ms", m->number,
+		reading->is_stranger ? "stranger" : "reader", reading->type, reading->node,
+		reading->wait_ms);
+	if (reading->is_stranger)
+		return;
+	if (reading->type == RP_QUEUE_TASK_CANCEL)
 		task_of(m)->cancel_sent = m->may_leave = m->may_be_gone = true;
+	else if (reading->type == RP_QUEUE_TASK_RETRY)
+		m->may_rerun = true;
+	else if (reading->type == RP_QUEUE_TASK_FORGET)
+		task_of(m)->is_purged = true;
 }
 
 static bool has_code(const struct rp_task_report *report, const char *code)
@@ -341,7 +348,8 @@ static void on_unfinished(struct task *t, const struct reading *reading)
 {
 	const struct message *m = t->message;
 
-	EXPECT(!reading->cancels, "G10: task %u is unfinished after its cancellation", m->number);
+	EXPECT(reading->type != RP_QUEUE_TASK_CANCEL,
+		"G10: task %u is unfinished after its cancellation", m->number);
 	EXPECT(now_ns() + MS >= reading->asked_ns + reading->wait_ms * MS,
 		"G10: a wait for task %u has ended early", m->number);
 	/* A dispatcher that has been replaced may still report an outdated state. */
@@ -353,6 +361,36 @@ static void on_unfinished(struct task *t, const struct reading *reading)
 		t->unfinished_ns = RP_MAX(t->unfinished_ns, reading->asked_ns);
 	/* A queue reports only what is committed, so the task is committed. */
 	note_known(t);
+}
+
+/* Checks the answer to a retry or to a request to forget. Deliveries verify the kept input. */
+static void on_change(
+	struct task *t, const struct reading *reading, const struct sim_result *result)
+{
+	const struct message *m = t->message;
+	enum rp_task_state state = result->report.state;
+	bool has_changed = result->count > 0;
+
+	if (reading->type == RP_QUEUE_TASK_RETRY) {
+		EXPECT(state != RP_TASK_FAILED, "G10: the failed task %u was not retried",
+			m->number);
+		EXPECT(!has_changed || result->report.attempt == 0,
+			"G11: the retried task %u lacks fresh attempts", m->number);
+		counts.tasks_retried += has_changed;
+	} else if (reading->type == RP_QUEUE_TASK_FORGET) {
+		EXPECT(has_changed == rp_task_is_finished(state),
+			"G10: task %u must be forgotten exactly if it is finished", m->number);
+		counts.tasks_forgotten += has_changed;
+		if (has_changed)
+			t->forgotten = checker_milestone(m);
+	}
+}
+
+/* Returns true if a reader must find a task, even a retried one, unless its outcome has ended. */
+static bool was_known(const struct task *t, const struct reading *reading)
+{
+	return t->known.at_ns > 0 && reading->asked_ns > t->known.at_ns &&
+	       checker_is_kept(t->message);
 }
 
 void outcomes_on_answer(
@@ -371,7 +409,7 @@ void outcomes_on_answer(
 		"G10: a request for task %u returns %s", m->number, sim_status_name(status));
 	counts.tasks_denied += status == RP_Q_DENIED;
 	check_told_in_time(t, reading);
-	if (status == RP_Q_NOT_FOUND && follows(t, reading, t->known)) {
+	if (status == RP_Q_NOT_FOUND && was_known(t, reading)) {
 		EXPECT(may_have_expired(t), "G10: task %u of %s has vanished", m->number,
 			m->queue->name);
 		counts.outcomes_expired += !t->is_purged;
@@ -379,6 +417,10 @@ void outcomes_on_answer(
 	if (status != RP_Q_OK)
 		return;
 	EXPECT(m->maybe_stored || m->put_open, "G10: the refused task %u is known", m->number);
+	EXPECT(!follows(t, reading, t->forgotten) ||
+			checker_is_behind(reading->node, m, t->forgotten),
+		"G10: the forgotten task %u is known", m->number);
+	on_change(t, reading, result);
 	if (rp_task_is_finished(report->state))
 		on_finished(t, reading, report);
 	else
@@ -425,7 +467,7 @@ static void check_copy(const struct queue *q, unsigned node)
 	FOR_TASKS (t, q) {
 		const struct message *m = t->message;
 
-		if (t->known.at_ns == 0 || !m->promised.durability || !checker_is_remembered(m))
+		if (t->known.at_ns == 0 || !m->promised.durability || !checker_is_kept(m))
 			continue;
 		EXPECT(contents.has_key[m->number] || may_have_expired(t),
 			"G10: the copy on node %u has neither task %u nor its outcome", node,

@@ -36,8 +36,8 @@ struct reading {
 	uint64_t asked_ns;
 	uint32_t wait_ms;
 	bool wants_result;
-	bool cancels;
-	bool is_stranger; /**< The reader has no right to the task. */
+	enum rp_queue_command type; /**< RP_QUEUE_TASK_GET, _CANCEL, _RETRY or _FORGET. */
+	bool is_stranger;	    /**< The reader has no right to the task. */
 };
 
 /** Forgets the previous seed. */
@@ -65,7 +65,7 @@ void outcomes_on_offer_result(
 /** Reports that a consumer is about to discard or park a message. */
 void outcomes_on_rejection(struct message *m);
 
-/** Reports that a reader is about to ask for a task, or to cancel the task. */
+/** Reports that a reader is about to ask for a task, or to change the task. */
 void outcomes_on_reading(struct message *m, const struct reading *reading);
 
 /** Reports the answer to a reader. */

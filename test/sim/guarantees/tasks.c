@@ -19,6 +19,8 @@ enum role {
 	ROLE_SUBMITTER,
 	ROLE_READER,
 	ROLE_CANCELLER,
+	ROLE_RETRIER, /* A waiter that has seen a failure. */
+	ROLE_FORGETTER,
 	ROLE_STRANGER,
 	ROLE_WAITER,	  /* Waits until the task has ended. */
 	ROLE_LAST_READER, /* Reads the task after the faults, and then waits as a last waiter. */
@@ -63,14 +65,33 @@ static void finish(struct client *c)
 	tasks.active[c->role]--;
 }
 
+static enum rp_queue_command draw_command(enum role role)
+{
+	static const enum rp_queue_command all[] = {
+		RP_QUEUE_TASK_GET, RP_QUEUE_TASK_CANCEL, RP_QUEUE_TASK_RETRY, RP_QUEUE_TASK_FORGET};
+
+	switch (role) {
+	case ROLE_STRANGER:
+		return all[random_below(RP_ARRAY_SIZE(all))];
+	case ROLE_CANCELLER:
+		return RP_QUEUE_TASK_CANCEL;
+	case ROLE_RETRIER:
+		return RP_QUEUE_TASK_RETRY;
+	case ROLE_FORGETTER:
+		return RP_QUEUE_TASK_FORGET;
+	default:
+		return RP_QUEUE_TASK_GET;
+	}
+}
+
 static void draw_reading(struct client *c, unsigned node)
 {
 	struct reading *r = &c->reading;
 
 	*r = (struct reading){.node = node, .asked_ns = now_ns()};
 	r->is_stranger = c->role == ROLE_STRANGER;
-	r->cancels = c->role == ROLE_CANCELLER || (r->is_stranger && one_in(2));
-	r->wants_result = !r->cancels && (is_last(c) || !one_in(4));
+	r->type = draw_command(c->role);
+	r->wants_result = r->type == RP_QUEUE_TASK_GET && (is_last(c) || !one_in(4));
 	if (c->role == ROLE_WAITER || c->role == ROLE_LAST_WAITER)
 		r->wait_ms = one_in(3) ? 1 + (uint32_t)random_below(2000) : RP_TASK_WAIT_MS_MAX;
 }
@@ -88,7 +109,7 @@ static void ask_at(struct client *c, unsigned node)
 		checker_on_put(m, node);
 	} else {
 		draw_reading(c, node);
-		request.type = c->reading.cancels ? RP_QUEUE_TASK_CANCEL : RP_QUEUE_TASK_GET;
+		request.type = c->reading.type;
 		request.wait_ms = c->reading.wait_ms;
 		request.wants = c->reading.wants_result ? RP_TASK_WANT_RESULT : 0;
 		request.reads_all = c->role != ROLE_STRANGER && one_in(4);
@@ -166,6 +187,7 @@ static void on_answered(void *ctx, uint64_t token, const struct sim_result *resu
 {
 	struct client *c = (struct client *)(uintptr_t)token;
 	enum rp_qstatus status = result->status;
+	bool has_failed = status == RP_Q_OK && result->report.state == RP_TASK_FAILED;
 	bool is_unfinished = status == RP_Q_OK && !rp_task_is_finished(result->report.state);
 
 	tasks.open_requests--;
@@ -174,6 +196,13 @@ static void on_answered(void *ctx, uint64_t token, const struct sim_result *resu
 		return;
 	}
 	outcomes_on_answer(c->message, &c->reading, result);
+	if (has_failed && c->role == ROLE_WAITER && one_in(3)) {
+		set_role(c, ROLE_RETRIER);
+		after(random_delay_ns(), ask, c);
+		return;
+	}
+	if (is_unfinished && c->role == ROLE_RETRIER)
+		set_role(c, ROLE_WAITER);
 	if (is_unfinished && c->role == ROLE_LAST_READER)
 		set_role(c, ROLE_LAST_WAITER);
 	if (status != RP_Q_OK && status != RP_Q_NOT_FOUND && status != RP_Q_DENIED)
@@ -227,6 +256,9 @@ void tasks_submit(struct message *m, unsigned node)
 		start_soon(ROLE_WAITER, m);
 	if (one_in(6))
 		start_soon(ROLE_CANCELLER, m);
+	/* No submitter repeats such a task, and so creates a second one. */
+	if (submitter->fields.keep_ms != LONG_KEEP_MS && one_in(3))
+		start_soon(ROLE_FORGETTER, m);
 	if (one_in(15))
 		start_soon(ROLE_STRANGER, m);
 }

@@ -723,6 +723,34 @@ static void a_failover_keeps_outcomes_running_tasks_and_waits(void **state)
 	assert_int_equal(delivered_count, 2);
 }
 
+/* After a restart, the inputs are only in the files when the tasks fail and are retried. */
+static void a_failure_keeps_an_input_that_is_only_on_disk(void **state)
+{
+	const struct rp_task_request input = {ALICE, 0, RP_TASK_WANT_INPUT | RP_TASK_WANT_LONG};
+	const struct rp_queue_purge all = {0, UINT64_MAX, RP_QUEUE_RETRY_FAILED};
+
+	fields.attributes.delay_ms = HOUR_MS;
+	payload_bytes = 2000;
+	submit_range(0, 300);
+	payload_bytes = LARGE_BYTES;
+	assert_int_equal(submit("large"), RP_Q_OK);
+	cluster_run(c, CHECKPOINT_NS);
+	policy.ttl_ns = CHECKPOINT_NS;
+	restart_all();
+	assert_task("large", RP_TASK_FAILED, 0, "DEADLINE_EXCEEDED");
+	cluster_run(c, CHECKPOINT_NS);
+	assert_int_equal(info().tasks[RP_TASK_FAILED], 301);
+
+	restart_all();
+	assert_int_equal(command(RP_QUEUE_PURGE, span_of(&all, sizeof(all)), text("")), RP_Q_OK);
+	assert_int_equal(last.count, 301);
+	restart_all();
+	ask(home, RP_QUEUE_TASK_GET, input, "large", &last);
+	assert_int_equal(await(&last), RP_Q_OK);
+	assert_int_equal(last.result_bytes, LARGE_BYTES);
+	assert_int_equal(info().tasks[RP_TASK_WAITING], 301);
+}
+
 static void a_task_that_was_seen_running_stays_so_after_a_crash(void **state)
 {
 	start_worker("");
@@ -1224,6 +1252,7 @@ int main(int argc, char **argv)
 		ON_BOTH(a_deletion_and_a_stop_end_the_waits),
 		ONCE(waiters_cannot_exhaust_the_memory, NULL),
 		ONCE(a_failover_keeps_outcomes_running_tasks_and_waits, on_disk),
+		ONCE(a_failure_keeps_an_input_that_is_only_on_disk, on_disk),
 		ONCE(a_task_that_was_seen_running_stays_so_after_a_crash, on_disk),
 		ONCE(a_task_that_crashes_the_dispatcher_too_uses_its_attempts, on_disk),
 		ONCE(a_node_without_the_policy_does_not_deny_a_task, on_disk),

@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that failed tasks can be listed, run again and forgotten."""
+import json
+import os
+
+import pytest
+
+from harness import durable, nats_wire, schemas
+from harness.common import wait_until
+from harness.shell import Shell
+
+# The worker fails each task for good until the file `fixed` exists.
+HANDLER = ("--", "sh", "-c", "[ -e fixed ] && exec cat; echo no database >&2; exit 65")
+
+
+def listed(sh, *options):
+    return schemas.validate("task_list", json.loads(sh.ctl("task", "list", "q", "-j", *options)))["tasks"]
+
+
+def fail_task(sh, task_id, data):
+    sh.ctl("task", "submit", "q", "--id", task_id, "--create", data=data)
+    assert "no database" in sh.ctl("task", "result", "q", task_id, status=1)
+
+
+@pytest.mark.core
+def test_an_operator_repairs_failures(node):
+    sh = Shell(node.cluster)
+    sh.work("q", *HANDLER)
+    for task_id in "abcd":
+        fail_task(sh, task_id, task_id.upper().encode())
+    sh.ctl("task", "submit", "q", "soon", "--id", "later", "--delay", "1h")
+    assert [t["id"] for t in listed(sh, "--state", "failed")] == list("abcd")
+    assert [t["state"] for t in listed(sh)] == 4 * ["failed"] + ["delayed"]
+    assert b"no database" in sh.ctl("task", "list", "q")
+    assert "expected waiting" in sh.ctl("task", "list", "q", "--state", "broken", status=1)
+    assert [sh.ctl("task", "input", "q", task_id) for task_id in ("a", "later")] == [b"A", b"soon"]
+    again = sh.start("task", "submit", "q", "other", "--id", "a")
+    assert b"already exists" in again.stderr.read()
+
+    (sh.folder / "fixed").touch()
+    assert schemas.validate("task", json.loads(sh.ctl("task", "retry", "q", "a", "-j")))["attempt"] == 0
+    assert sh.ctl("task", "result", "q", "a") == b"A"
+    assert "only a failed task" in sh.ctl("task", "retry", "q", "a", status=1)
+    assert "cancel the task" in sh.ctl("task", "forget", "q", "later", status=1)
+    sh.ctl("task", "forget", "q", "b")
+    assert "has no task" in sh.ctl("task", "retry", "q", "b", status=1)
+    assert "--all" in sh.ctl("task", "retry", "q", status=2)
+    assert sh.ctl("task", "retry", "q", "--all") == b"2 failed tasks retried\n"
+    assert sh.ctl("task", "result", "q", "d") == b"D"
+
+
+def test_a_full_queue_retries_and_forgets(raft_cluster):
+    node = raft_cluster.nodes[0]
+    sh = Shell(raft_cluster)
+    client = nats_wire.Client(node.nats)
+    node.define("q", ttl_ms=1)
+    for i in range(300):
+        client.must("$RP.TASK.SUBMIT.q", b"data", {"Ringpost-Task-Id": f"t{i}"})
+    wait_until("all tasks have failed", lambda: len(listed(sh, "--state", "failed")) == 300)
+    node.define("q", ttl_ms=3600000, depth_max=1)
+
+    for task_id in ("t0", "t1", "t1"):
+        assert client.request("$RP.TASK.RETRY.q", task_id.encode()) == {"id": task_id, "state": "waiting", "attempt": 0}
+    assert client.request("$RP.TASK.FORGET.q", b"t0")["state"] == "waiting"
+    assert client.request("$RP.TASK.FORGET.q", b"t2")["error"]["code"] == "DEADLINE_EXCEEDED"
+    sh.ctl("task", "retry", "q", "--all")
+    assert [t["state"] for t in listed(sh)] == 299 * ["waiting"]
+
+
+@pytest.mark.parametrize("on_disk", [False, True])
+def test_the_input_moves_with_the_queue(raft_cluster, on_disk):
+    c = raft_cluster
+    data = os.urandom(1 << 20)
+    if on_disk:
+        c.nodes[0].define("q", **durable.DISK)
+    c.nodes[0].ctl("task", "submit", "q", "x", "--create", "--delay", "1h")
+    old = durable.dispatcher(c, "q") if on_disk else c.nodes[0]
+    sh = Shell(c)
+    sh.options = ["--endpoints", c.others(old)[0].client]
+    sh.work("q", *HANDLER)
+    fail_task(sh, "a", data)
+    if not on_disk:
+        old.ctl("drain")
+    old.kill()
+
+    assert sh.ctl("task", "input", "q", "a") == data
+    (sh.folder / "fixed").touch()
+    sh.ctl("task", "retry", "q", "a")
+    assert sh.ctl("task", "result", "q", "a") == data
