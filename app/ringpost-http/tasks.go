@@ -64,6 +64,9 @@ func nameTask(values []string) (string, error) {
 	return name, nil
 }
 
+// taskAttempts is below the default, because an HTTP server may not expect a request to be repeated.
+const taskAttempts = 3
+
 // submitTask answers with the URL of a task, once the queue has the task.
 func (x *exchange) submitTask(kind taskKind, job *submission) error {
 	name, err := nameTask(x.taskNames)
@@ -71,7 +74,7 @@ func (x *exchange) submitTask(kind taskKind, job *submission) error {
 		return err
 	}
 	client := x.door.monitor.client.Load()
-	options := []ringpost.TaskOption{ringpost.WithID(x.selectTask(client, kind, name).ID)}
+	options := []ringpost.TaskOption{ringpost.WithID(x.selectTask(client, kind, name).ID), ringpost.WithAttempts(taskAttempts)}
 	for _, option := range job.options {
 		options = append(options, option)
 	}

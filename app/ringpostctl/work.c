@@ -35,7 +35,7 @@
 #include "slot_report.h"
 
 #define CHUNK_BYTES_MAX 65536
-/** The longest delay before a task or a message is retried doubles from 1 s up to this limit. */
+/** The longest delay before a plain message is retried doubles from 1 s up to this limit. */
 #define BACKOFF_MS_MAX 60000
 /** The output of a task's command counts as progress at most this often. */
 #define PROGRESS_INTERVAL_NS (250 * RP_NS_PER_MS)
@@ -269,21 +269,21 @@ static int job_report(struct delivery *d, enum verdict verdict, const char *fail
 		"{\"v\":1,\"final\":true,\"error\":{\"code\":\"%s\",\"reason\":%s}}", code, reason);
 }
 
-/* Returns the delay that the command has asked for, or else a backoff with jitter. */
-static uint32_t retry_delay_ms(const struct delivery *d)
+/* Returns the backoff of a plain message, with jitter. */
+static uint32_t message_backoff_ms(const struct delivery *d)
 {
 	uint32_t doubled_ms = 1000u << RP_MIN(d->attempt - 1, (int64_t)6);
 	uint32_t longest_ms = RP_MIN(doubled_ms, (uint32_t)BACKOFF_MS_MAX);
-	uint32_t asked_ms;
 
-	if (d->child.status == EX_TEMPFAIL && child_retry_delay(&d->child, &asked_ms))
-		return asked_ms;
 	return longest_ms - (uint32_t)rp_rand_below(&d->worker->rand, longest_ms / 2);
 }
 
 /* Prepares the report about a task or a plain message. Returns as asprintf() does. */
 static int message_report(struct delivery *d, enum verdict verdict, const char *failure)
 {
+	const char *word = verdict == VERDICT_FAULT ? "fault:retry" : "retry";
+	uint32_t asked_ms;
+
 	if (verdict == VERDICT_SUCCEEDED) {
 		d->request = d->has_output ? REQUEST_RESULT : REQUEST_ACK;
 		return 0;
@@ -291,8 +291,12 @@ static int message_report(struct delivery *d, enum verdict verdict, const char *
 	d->request = REQUEST_WORD;
 	if (d->child.status == EX_DATAERR)
 		return asprintf(&d->pending, "fail:COMMAND_FAILED:%s", failure);
-	return asprintf(&d->pending, "%sretry:%u:%s", verdict == VERDICT_FAULT ? "fault:" : "",
-		retry_delay_ms(d), failure);
+	if (d->child.status == EX_TEMPFAIL && child_retry_delay(&d->child, &asked_ms))
+		return asprintf(&d->pending, "%s:%u:%s", word, asked_ms, failure);
+	/* The dispatcher chooses the backoff of a task. */
+	if (d->kind == KIND_TASK)
+		return asprintf(&d->pending, "%s:%s", word, failure);
+	return asprintf(&d->pending, "%s:%u:%s", word, message_backoff_ms(d), failure);
 }
 
 /* Prepares the failure of a task whose result cannot be sent. */

@@ -298,6 +298,11 @@ struct RP_PACKED rp_queue_range {
 /** The dispatcher keeps this much of the reason for a reject or a retry. */
 #define RP_QUEUE_REASON_BYTES_MAX ((size_t)256)
 
+/** The `delay_ms` of a retry that names no delay: the backoff for a task, and otherwise 1 s. */
+#define RP_QUEUE_RETRY_DEFAULT UINT32_MAX
+/** A longer delay that a client names is cut to this one. */
+#define RP_QUEUE_RETRY_MS_MAX (UINT32_MAX - 1)
+
 struct RP_PACKED rp_queue_message_ref {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t id;

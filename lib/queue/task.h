@@ -18,7 +18,8 @@
 /** The flags that the message of a task or an outcome may have. */
 #define RP_TASK_MESSAGE_FLAGS (RP_MESSAGE_TASK | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)
 
-#define RP_TASK_ATTEMPTS_DEFAULT 3
+/** The backoffs between this many attempts last over five minutes; see task_backoff_ns(). */
+#define RP_TASK_ATTEMPTS_DEFAULT 12
 #define RP_TASK_KEEP_MS_DEFAULT (24 * 3600 * UINT64_C(1000))
 /** The longest wait of one RP_QUEUE_TASK_GET. A longer wait is cut. */
 #define RP_TASK_WAIT_MS_MAX 60000u

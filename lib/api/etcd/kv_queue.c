@@ -26,7 +26,6 @@
 #include "kv_priv.h"
 
 /** The delay of a retry that names none. */
-#define RETRY_DEFAULT_MS 1000
 
 /*
  * Removes `word` from the front of `value`, together with the colon after the word. Returns false,
@@ -51,9 +50,11 @@ static bool take_delay(struct etcd_queue_op *out)
 
 	for (; digits < out->value.length && isdigit(out->value.data[digits]); digits++)
 		delay_ms = RP_MIN(delay_ms * 10 + out->value.data[digits] - '0', UINT32_MAX + 1ull);
-	if (digits == 0 || !take_word(&out->value, (const char *)out->value.data, digits))
-		delay_ms = RETRY_DEFAULT_MS;
-	out->delay_ms = (uint32_t)delay_ms;
+	if (digits == 0 || !take_word(&out->value, (const char *)out->value.data, digits)) {
+		out->delay_ms = RP_QUEUE_RETRY_DEFAULT;
+		return true;
+	}
+	out->delay_ms = (uint32_t)RP_MIN(delay_ms, RP_QUEUE_RETRY_MS_MAX);
 	return delay_ms <= UINT32_MAX;
 }
 

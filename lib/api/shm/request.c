@@ -277,7 +277,8 @@ static int on_ack(
 static RP_NOINLINE int on_requeue(
 	struct shm_consumer *c, const struct shm_request *r, struct rp_span body)
 {
-	struct rp_queue_message_ref head = {.id = r->id, .delay_ms = r->arg};
+	struct rp_queue_message_ref head = {
+		.id = r->id, .delay_ms = RP_MIN(r->arg, RP_QUEUE_RETRY_MS_MAX)};
 
 	if (body.length > SHM_REJECT_REASON_BYTES_MAX)
 		return -EPROTO;

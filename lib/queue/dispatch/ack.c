@@ -595,6 +595,14 @@ static void entry_keep_error(struct entry *e, struct error error)
 	task_set_error(e->owner, e->task, error.code, error.reason);
 }
 
+/* Returns the delay for the `delay_ms` of RP_QUEUE_RETRY. */
+static uint64_t retry_delay_ns(const struct entry *e, uint32_t delay_ms)
+{
+	if (delay_ms != RP_QUEUE_RETRY_DEFAULT)
+		return delay_ms * RP_NS_PER_MS;
+	return entry_task(e) ? task_backoff_ns(e) : RP_NS_PER_S;
+}
+
 /* Returns true if the node has the memory to give a retried message its entry. */
 static bool retry_fits(const struct state *s)
 {
@@ -621,9 +629,10 @@ static enum rp_qstatus await_summary(struct state *s, const struct log_ref *r)
  * other retry does, and therefore gets an entry with a delivery.
  */
 static enum rp_qstatus retry_late(
-	struct state *s, const struct log_ref *r, uint64_t delay_ns, struct error error)
+	struct state *s, const struct log_ref *r, uint32_t delay_ms, struct error error)
 {
 	enum rp_qstatus status;
+	uint64_t delay_ns;
 	struct entry *e;
 
 	if (log_desc(r)->state != DESC_ENTRY && !retry_fits(s))
@@ -636,6 +645,7 @@ static enum rp_qstatus retry_late(
 	if (entry_task(e))
 		entry_keep_error(e, error);
 	entry_seek_group(e);
+	delay_ns = retry_delay_ns(e, delay_ms);
 	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
 	entry_record(e);
 	if (s->backlog.log.pager)
@@ -664,10 +674,10 @@ static void extend_late(struct state *s, const struct log_ref *r)
  * retry of a parked message, succeed without effect.
  */
 static enum rp_qstatus execute_late(struct state *s, const struct log_ref *r,
-	enum rp_queue_command type, uint64_t delay_ns, struct error error)
+	enum rp_queue_command type, uint32_t delay_ms, struct error error)
 {
 	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
-		return retry_late(s, r, delay_ns, error);
+		return retry_late(s, r, delay_ms, error);
 	if (type == RP_QUEUE_DISCARD) {
 		struct entry *e = backlog_entry(s, r);
 
@@ -762,7 +772,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 		(const char *)e->reason.data, e->run ? e->run->consumer : NULL, e->deliveries, 0);
 	if (type == RP_QUEUE_RETRY) {
 		STATE_COUNT(s, retries, 1);
-		fail_delivery(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS, is_fault);
+		fail_delivery(e, FAILURE_RETRY, retry_delay_ns(e, ref->delay_ms), is_fault);
 		return;
 	}
 	STATE_COUNT(s, rejects, 1);
@@ -773,7 +783,7 @@ static void nack(struct entry *e, enum rp_queue_command type,
 	/* The client may ask for parking as a substitute for a missing dead-letter queue. */
 	must_park = (ref->flags & RP_QUEUE_MAY_PARK) && e->kind == ENTRY_PLAIN &&
 		    !has_dead_letter_queue(s);
-	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, 0, is_fault);
+	fail_delivery(e, must_park ? FAILURE_PARK : FAILURE_REJECT, task_backoff_ns(e), is_fault);
 }
 
 /*
@@ -899,8 +909,7 @@ RP_NOINLINE enum rp_qstatus ack_execute_for_message(
 		return execute_orphaned(s, &r, type, ref, body);
 	/* No consumer of this dispatcher has the message. */
 	if (is_found && (ref->flags & RP_QUEUE_LATE) && accepts_late_ack(s, &r))
-		return execute_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS,
-			error_of(type, ref->flags, body));
+		return execute_late(s, &r, type, ref->delay_ms, error_of(type, ref->flags, body));
 	if (may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node))
 		return RP_Q_NO_DISPATCHER;
 	return RP_Q_NOT_FOUND;

@@ -158,7 +158,7 @@ static void orphan_expire(struct entry *e)
 		.deliveries = e->deliveries);
 	if (entry_task(e))
 		task_note_unanswered(e, why);
-	orphan_fail(e, why, 0);
+	orphan_fail(e, why, task_backoff_ns(e));
 }
 
 /* Asks a worker to name an orphan within the resume time. A connected worker sees no failover. */

@@ -40,6 +40,10 @@
 /* The backoff of a message that every consumer has rejected. */
 #define REJECTED_NS_MIN RP_NS_PER_S
 #define REJECTED_NS_MAX (60 * RP_NS_PER_S)
+/* The backoff of a task, before the jitter. */
+#define TASK_BACKOFF_NS_MIN RP_NS_PER_S
+#define TASK_BACKOFF_NS_MAX (120 * RP_NS_PER_S)
+#define TASK_BACKOFF_DOUBLINGS_MAX 7u
 /* Recalls form a series if they are at most this many accept_ns, plus dead_after_ns, apart. */
 #define RECALL_SERIES_PERIODS 3
 
@@ -144,10 +148,14 @@ void consumers_requeue(struct entry *e)
 	struct state *s = e->owner;
 	bool is_job = e->kind == ENTRY_JOB;
 
+	/* A task has its own backoff and limit, so all workers may simply try again. */
+	if (entry_task(e) && is_rejected_by_all(e)) {
+		STATE_COUNT(s, rejected_by_all, 1);
+		e->rejectors.length = 0;
+	}
 	/* A job waits for a worker until its deadline, whichever workers have left. */
 	if (!is_job && is_rejected_by_all(e)) {
-		/* A task has a limit on its attempts in place of a dead letter. */
-		if (has_dead_letter_queue(s) && !entry_task(e)) {
+		if (has_dead_letter_queue(s)) {
 			entry_discard(e, RP_QUEUE_REJECTED);
 			return;
 		}
@@ -248,8 +256,30 @@ static bool failure_counts(
 		return true;
 	if (!failure_is_crash(why))
 		return false;
+	if (entry_task(e))
+		return true;
 	/* A limit of 1 allows no redelivery, whichever message is to blame. */
 	return was_only_message || failure_limit(c, e) == 1;
+}
+
+uint64_t task_backoff_ns(const struct entry *e)
+{
+	uint32_t doublings = RP_MIN(e->failures, TASK_BACKOFF_DOUBLINGS_MAX);
+	uint64_t longest_ns = RP_MIN(TASK_BACKOFF_NS_MIN << doublings, TASK_BACKOFF_NS_MAX);
+
+	if (!entry_task(e))
+		return 0;
+	return longest_ns - rp_rand_below(&e->owner->qs->rand, longest_ns / 2);
+}
+
+/*
+ * Counts a crash as one of a task's `limit` attempts. If only one attempt is left, the task becomes
+ * a suspect, so that the crash of another task cannot fail this one.
+ */
+static void record_task_crash(struct entry *e, uint32_t limit)
+{
+	e->failures++;
+	e->crashes = e->failures + 1 >= limit ? CRASHES_OF_SUSPECT : 0;
 }
 
 /* Notes that a message has been in a crash. `counts` says that the message is to blame. */
@@ -257,6 +287,10 @@ static void record_crash(const struct consumer *c, struct entry *e, bool counts)
 {
 	bool is_job = e->kind == ENTRY_JOB;
 
+	if (entry_task(e)) {
+		record_task_crash(e, failure_limit(c, e));
+		return;
+	}
 	/* Without a limit, there is no use in finding the message to blame. */
 	if (is_job || failure_limit(c, e) > 0)
 		e->crashes = RP_MIN(e->crashes + 1u, CRASHES_MAX);
@@ -428,18 +462,6 @@ static void add_rejector(struct entry *e, const struct consumer *c)
 	memcpy(rejector, c->uuid, RP_UUID_BYTES);
 }
 
-/*
- * Keeps a task from a failing worker, if another worker can take the task. A broken worker is
- * always free, and would otherwise use up the task's attempts while the healthy workers are busy.
- * Ejection does not prevent that, because it has probes, and spares half of the workers.
- */
-static RP_COLD void task_avoid_worker(struct entry *e, const struct consumer *c)
-{
-	add_rejector(e, c);
-	if (is_rejected_by_all(e))
-		e->rejectors.length -= RP_UUID_BYTES;
-}
-
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault)
 {
 	struct consumer *c = e->run->consumer;
@@ -455,8 +477,6 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is
 		health_record(c, e->run, DELIVERY_FAULT);
 	else if (e->kind == ENTRY_JOB)
 		health_record(c, e->run, failure_result(why));
-	if (why == FAILURE_RETRY && is_fault && entry_task(e) && c->health.is_failing)
-		task_avoid_worker(e, c);
 	consumer_release(e, /* revoke= */ false);
 	/*
 	 * The client has named this very message, so the blame is as certain as for an only
@@ -514,13 +534,13 @@ void orphan_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 	bool is_exhausted = e->wait.is_last && !is_undone;
 
 	e->until_ns = e->owner->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns);
-	/*
-	 * A lost worker may have had other messages, so only a last delivery counts. A task always
-	 * uses an attempt, or else a task that crashes its worker's whole host would never fail.
-	 */
+	/* A lost worker may have had other messages, so only a task or a last delivery counts. */
 	if (is_undone)
 		e->deliveries--;
-	else if (failure_is_refusal(why) || is_exhausted || entry_task(e))
+	else if (failure_is_crash(why) && entry_task(e))
+		record_task_crash(
+			e, lower_limit(e->owner->policy->deliveries_max, e->task->attempts));
+	else if (failure_is_refusal(why) || is_exhausted)
 		record_refusal(e);
 
 	if (why == FAILURE_DISCARD)
@@ -607,8 +627,10 @@ static bool run_fail(struct run *run, uint64_t id, enum failure why, bool was_on
 		} else {
 			TRACE(s, e->id, 1, .step = "returned", .why = causes[why], .consumer = c,
 				.deliveries = e->deliveries);
-			if (entry_task(e))
+			if (entry_task(e) && failure_counts(c, e, why, was_only_message)) {
 				task_note_unanswered(e, why);
+				e->until_ns = s->qs->now_ns + task_backoff_ns(e);
+			}
 			consumer_release(e, revoke);
 			requeue_failed(c, e, why, was_only_message);
 		}

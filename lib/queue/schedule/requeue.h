@@ -27,9 +27,17 @@ void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count
 void consumer_release(struct entry *e, bool revoke);
 
 /**
+ * Draws the delay after a task's present attempt, whose failure has not been counted yet. The delay
+ * doubles from 1 s to 2 minutes, less a random part of up to half.
+ *
+ * @return 0 for a message that is not a task.
+ */
+uint64_t task_backoff_ns(const struct entry *e);
+
+/**
  * Takes an assigned entry from its consumer, and requeues or discards the message.
  *
- * @param delay_ns For FAILURE_RETRY, the time for which the message is not delivered.
+ * @param delay_ns The time for which the message is not delivered.
  * @param is_fault The worker has marked the failure as its own fault.
  */
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns, bool is_fault);

@@ -9,7 +9,6 @@
  * - edge: the link from a ready list to a pool that may take the list's messages.
  * - run: the record of consecutive events of one consumer, kept for acks and for a resume.
  * - candidate: a consumer that could take a list's suspects if the consumer had no messages.
- * - proven consumer: one that has completed a message.
  */
 
 #include <queue/schedule/ready.h>
@@ -27,14 +26,10 @@
 /* The patience doubles with each review, so that it outlasts jobs of any length in the end. */
 #define PATIENCE_NS_MIN RP_NS_PER_S
 #define PATIENCE_NS_MAX (24 * 3600 * RP_NS_PER_S)
-/* A task waits for a proven consumer until the patience has grown to this. */
-#define PROOF_PATIENCE_NS (64 * RP_NS_PER_S)
 
 /* The first lists of ready.suspects. */
 struct suspect_lists {
 	struct ready_list *at[TRIAL_LISTS_MAX];
-	bool needs_proof[TRIAL_LISTS_MAX]; /* Only a proven consumer may get a suspect of the list.
-					    */
 	unsigned count;
 };
 
@@ -43,7 +38,6 @@ struct candidates {
 	struct consumer *best; /* NULL until a candidate has been compared. */
 	uint64_t best_busy_ns; /* The age of that consumer's oldest delivery. */
 	unsigned count;	       /* The candidates of the present list. */
-	bool needs_proof;      /* Only a proven consumer is a candidate of the present list. */
 };
 
 static struct consumer *consumer_in_role(const struct rp_list *n)
@@ -66,7 +60,6 @@ static void collect_lists(const struct state *s, struct suspect_lists *lists)
 	lists->count = 0;
 	while (n && lists->count < TRIAL_LISTS_MAX) {
 		lists->at[lists->count] = RP_CONTAINER_OF(n, struct ready_list, rank.node);
-		lists->needs_proof[lists->count] = false;
 		lists->count++;
 		n = tree_next(n);
 	}
@@ -85,11 +78,6 @@ static uint64_t busy_ns(const struct consumer *c)
 		n = n->next;
 	}
 	return 0;
-}
-
-static bool lacks_proof(const struct consumer *c, bool needs_proof)
-{
-	return needs_proof && c->acks == 0;
 }
 
 /* ---- Starting a trial ---- */
@@ -127,8 +115,6 @@ static struct ready_list *list_to_try(const struct suspect_lists *lists, const s
 	for (unsigned i = 0; i < lists->count; i++) {
 		struct ready_list *list = lists->at[i];
 
-		if (lacks_proof(c, lists->needs_proof[i]))
-			continue;
 		if (can_start_trial(list, c) && ready_suits(c->owner, list, c))
 			return list;
 	}
@@ -174,7 +160,7 @@ static bool is_candidate(const struct ready_list *list, const struct consumer *c
 static bool is_candidate_of_any(const struct suspect_lists *lists, const struct consumer *c)
 {
 	for (unsigned i = 0; i < lists->count; i++) {
-		if (!lacks_proof(c, lists->needs_proof[i]) && is_candidate(lists->at[i], c))
+		if (is_candidate(lists->at[i], c))
 			return true;
 	}
 	return false;
@@ -220,31 +206,9 @@ static void candidates_search(struct state *s, struct candidates *found,
 			if (found->count == CANDIDATES_MAX)
 				return;
 			work_spend(s->qs, 1);
-			if (!lacks_proof(c, found->needs_proof) && is_candidate(list, c))
+			if (is_candidate(list, c))
 				candidates_add(found, c);
 		}
-	}
-}
-
-/*
- * Keeps the trials of tasks for proven consumers, where a list has such a candidate. A worker that
- * crashes on every task is idle after each restart, and would get every suspect blamed.
- */
-static void require_proof(struct state *s, struct suspect_lists *lists)
-{
-	/* A job has a deadline, and cannot wait for a busy worker. */
-	if (!s->tasks || s->backlog.job_count > 0)
-		return;
-	/* The proven consumers may hang. */
-	if (s->trials.patience_ns >= PROOF_PATIENCE_NS)
-		return;
-	for (unsigned i = 0; i < lists->count; i++) {
-		const struct ready_list *list = lists->at[i];
-		struct candidates found = {.needs_proof = true};
-
-		candidates_search(s, &found, list, &list->active);
-		candidates_search(s, &found, list, &list->inactive);
-		lists->needs_proof[i] = found.count > 0;
 	}
 }
 
@@ -257,7 +221,6 @@ static struct consumer *choose_candidate(struct state *s, const struct suspect_l
 		struct ready_list *list = lists->at[i];
 
 		found.count = 0;
-		found.needs_proof = lists->needs_proof[i];
 		candidates_search(s, &found, list, &list->active);
 		candidates_search(s, &found, list, &list->inactive);
 		if (found.count > 0)
@@ -347,7 +310,6 @@ RP_COLD struct consumer *trials_advance(struct state *s, struct ready_list **lis
 		struct consumer *c;
 
 		collect_lists(s, &lists);
-		require_proof(s, &lists);
 		c = match_idle_consumer(s, &lists, list);
 		if (c)
 			return c;

@@ -741,7 +741,7 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 	json = nats_json_parse(argument, NAK_ARGUMENT_BYTES_MAX);
 	delay_ms = (nats_positive(json, "delay") + RP_NS_PER_MS - 1) / RP_NS_PER_MS;
 	json_decref(json);
-	return (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
+	return (uint32_t)RP_MIN(delay_ms, RP_QUEUE_RETRY_MS_MAX);
 }
 
 /*

@@ -29,8 +29,9 @@
 
 /* The space for the JSON of the event `open`, without the inbox's name. */
 #define OPEN_JSON_BYTES 96
-#define ABILITIES_MEMBER \
-	"\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\",\"" JOB_TASKS "\"]"
+#define ABILITIES_MEMBER                                                               \
+	"\"abilities\":[\"" JOB_EXACT_SLOTS "\",\"" JOB_AT_MOST_ONCE "\",\"" JOB_TASKS \
+	"\",\"" JOB_BACKOFF "\"]"
 
 /* ---- Events ---- */
 

@@ -29,6 +29,8 @@
 #define JOB_AT_MOST_ONCE "at_most_once"
 /** The ability of a worker that gives tasks their results, and of a node that has tasks. */
 #define JOB_TASKS "tasks"
+/** With this ability, the node takes the same word in place of the delay of a `retry`. */
+#define JOB_BACKOFF "backoff"
 
 /** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
 struct job_open {

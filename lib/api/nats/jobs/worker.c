@@ -35,7 +35,6 @@
 #define LINGERING_BYTES_MAX (64u << 10)
 #define REOPEN_NS (100 * RP_NS_PER_MS)
 #define PROGRESS_RETRY_NS (250 * RP_NS_PER_MS)
-#define BASIC_RETRY_MS 1000
 /* No ability that the node knows has a longer name. */
 #define ABILITY_BYTES_MAX 32
 /* The `count` of a command that ends a job or settles a message. */
@@ -1305,16 +1304,32 @@ static RP_NOINLINE void execute_finish(
 	submit_verdict(c, &verdict);
 }
 
+/* Takes the DELAY_MS of a retry, which is a number or JOB_BACKOFF. Returns false if malformed. */
+static bool take_retry_delay(struct rp_span *arguments, uint32_t *delay_ms)
+{
+	struct rp_span word = rp_subject_cut(arguments, '.');
+	uint64_t number;
+
+	if (rp_span_equal(word, SPAN(JOB_BACKOFF))) {
+		*delay_ms = RP_QUEUE_RETRY_DEFAULT;
+		return true;
+	}
+	if (!job_take_number(&word, &number))
+		return false;
+	*delay_ms = (uint32_t)RP_MIN(number, RP_QUEUE_RETRY_MS_MAX);
+	return true;
+}
+
 /* Executes "retry.ID.DELAY_MS[.ATTEMPT[.CODE]]". Returns 0, or -EINVAL for a malformed command. */
 static RP_NOINLINE int execute_retry(
 	struct worker *w, uint64_t id, struct rp_span arguments, struct rp_span reason)
 {
 	struct rp_verdict verdict = {.kind = RP_VERDICT_RETRY, .reason = reason};
-	uint64_t delay_ms, attempt = 0;
+	uint64_t attempt = 0;
 	uint8_t code[RP_NAME_BYTES_MAX];
 	struct command *c;
 
-	if (!job_take_number(&arguments, &delay_ms))
+	if (!take_retry_delay(&arguments, &verdict.delay_ms))
 		return -EINVAL;
 	if (arguments.length > 0) {
 		if (!job_take_number(&arguments, &attempt))
@@ -1324,7 +1339,6 @@ static RP_NOINLINE int execute_retry(
 		if (!job_unescape(arguments, code, &verdict.code))
 			return -EINVAL;
 	}
-	verdict.delay_ms = (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
 	verdict.attempt = (uint32_t)RP_MIN(attempt, UINT32_MAX);
 	c = verdict_command_new(w, id, &verdict);
 	c->op.done = on_retried;
@@ -1536,7 +1550,7 @@ static int submit_reply_verdict(
 
 	if (reply->has_failed) {
 		verdict.kind = RP_VERDICT_RETRY;
-		verdict.delay_ms = BASIC_RETRY_MS;
+		verdict.delay_ms = RP_QUEUE_RETRY_DEFAULT;
 		verdict.code = reply->error.code;
 		verdict.reason = reply->error.reason;
 		verdict.is_fault = rp_span_equal(verdict.code, SPAN(RP_CODE_WORKER_ERROR));
