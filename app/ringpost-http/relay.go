@@ -91,7 +91,7 @@ func (r *relay) runTask(ctx context.Context, job *ringpost.Job) (status int, res
 	status, result, err = r.run(ctx, job)
 	if errors.Is(err, context.DeadlineExceeded) {
 		// The client can choose the deadline, so this error must not count as a fault.
-		err = &ringpost.JobError{Code: ringpost.CodeDeadlineExceeded,
+		err = &ringpost.JobError{Code: ringpost.CodeDeadlineExceeded, Retryable: true,
 			Reason: fmt.Sprintf("the HTTP server has not answered within %v; check the server, or raise Ringpost-Timeout-Ms or --timeout", timeout)}
 	}
 	return status, result, err
@@ -168,7 +168,7 @@ func (r *relay) broken(ctx context.Context, job *ringpost.Job, cause error) erro
 	slog.Warn("a request has failed at the server", "job", job.ID, "cause", cause)
 	r.health.noteFailure(cause)
 	job.MarkFault()
-	return &ringpost.JobError{Code: ringpost.CodeWorkerLost, Reason: "the HTTP server has not sent a complete response"}
+	return &ringpost.JobError{Code: ringpost.CodeWorkerLost, Retryable: true, Reason: "the HTTP server has not sent a complete response"}
 }
 
 // exchange sends the request, and streams or collects the response.

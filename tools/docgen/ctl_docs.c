@@ -79,7 +79,7 @@ static const char tasks[] =
 	"For a plain message, COMMAND writes to the standard output of the worker.\n\n"
 	"The exit status 0 completes the task or acknowledges the message.\n"
 	"The status 65 fails the task for good, and dead-letters or parks the message.\n"
-	"Any other status asks for another attempt, after a random delay whose limit doubles from 1 s to 60 s.\n"
+	"Any other status asks for another attempt, after a backoff that doubles from 1 s.\n"
 	"To choose the delay, COMMAND ends its standard error with the line retry_after=SECONDS, and exits with 75.\n";
 static const char environment[] =
 	"The options from --endpoints to --command-timeout can also come from the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME, as in ETCDCTL_DIAL_TIMEOUT.\n";

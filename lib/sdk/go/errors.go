@@ -34,6 +34,9 @@ type JobError struct {
 	Code   string // one of the Code constants, or a worker's own code
 	Reason string // a text for people
 
+	// Retryable gives a task another attempt after a handler's own error, which would otherwise end the task.
+	Retryable bool
+
 	// TaskID is the id of the task that the error concerns, or empty.
 	TaskID string
 	// TaskState is set only if the error is the task's own, and not that of a call about the task.

@@ -314,7 +314,7 @@ func (job *Job) run() {
 	}()
 	result, err := w.handler(&job.ctx, job)
 	if err != nil {
-		described := failureOf(err)
+		described := job.failureOf(err)
 		job.logIfUnseen(err, described.retry)
 		failure = described
 	}
@@ -349,7 +349,7 @@ func (job *Job) logIfUnseen(err error, retry retryChoice) {
 }
 
 // failureOf returns what the requester learns about a handler's error.
-func failureOf(err error) *JobError {
+func (job *Job) failureOf(err error) *JobError {
 	own, ok := errors.AsType[*JobError](err)
 	switch {
 	case ok && own == nil:
@@ -365,6 +365,9 @@ func failureOf(err error) *JobError {
 		// The reason keeps the text that the handler has wrapped around the error.
 		failure := *own
 		failure.Reason = strings.Replace(err.Error(), own.Error(), own.Reason, 1)
+		if job.IsTask && !own.Retryable && own.Code != CodeRejected {
+			failure.retry = retryNever
+		}
 		return &failure
 	}
 }
@@ -460,7 +463,7 @@ func (job *Job) sendRefusal() {
 	case job.IsMessage && job.state == rejected:
 		job.sendRetry(job.backoff()) // The message may come back to this worker.
 	default:
-		job.sendRetry(0)
+		job.sendRetry("0")
 	}
 }
 
@@ -471,15 +474,14 @@ func (job *Job) sendFailure() {
 	case failure.retry == retryNever && w.hasTasks:
 		w.command("fail").number(job.id).send(job.reason(failure.Code + "\n"))
 	case failure.retry == retryRequested:
-		job.sendRetry(failure.retryAfter)
+		job.sendRetry(formatDelay(failure.retryAfter))
 	default:
 		job.sendRetry(job.backoff())
 	}
 }
 
-func (job *Job) sendRetry(delay time.Duration) {
-	delayMs := (delay + time.Millisecond - 1).Milliseconds()
-	command := job.worker.command("retry").number(job.id).number(uint64(delayMs))
+func (job *Job) sendRetry(delay string) {
+	command := job.worker.command("retry").number(job.id).name(delay)
 	// With the attempt, the node can tell a resent command from one about the next delivery.
 	if job.worker.hasTasks {
 		command.number(uint64(job.Attempt))
@@ -492,8 +494,16 @@ func (job *Job) sendRetry(delay time.Duration) {
 }
 
 // backoff returns the delay before the next attempt at a task or a plain message.
-func (job *Job) backoff() time.Duration {
-	return withJitter(min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax))
+func (job *Job) backoff() string {
+	if job.IsTask && job.worker.hasBackoff {
+		return backoffAbility
+	}
+	return formatDelay(withJitter(min(backoffMin<<min(max(job.Attempt-1, 0), 16), backoffMax)))
+}
+
+// formatDelay returns a delay as the command `retry` takes it.
+func formatDelay(delay time.Duration) string {
+	return fmt.Sprint((delay + time.Millisecond - 1).Milliseconds())
 }
 
 func (job *Job) sendFaultMark() {

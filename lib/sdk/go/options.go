@@ -175,7 +175,7 @@ func WithID(id string) TaskOption {
 	return attribute(idAttribute, id, cmp.Or(checkName("task id", id), checkAttribute("task id", id)))
 }
 
-// WithAttempts sets the number of failed attempts after which a task fails. The default is 3.
+// WithAttempts sets the number of failed attempts after which a task fails. The default is 12.
 func WithAttempts(attempts int) TaskOption {
 	return attribute("Attempts", strconv.Itoa(attempts), checkRange("the number of attempts", attempts, 1, attemptsMax))
 }

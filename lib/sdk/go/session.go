@@ -24,6 +24,9 @@ const atMostOnce = "at_most_once"
 // tasksAbility stands for the event `task`, and for the commands `result`, `fail` and `progress`.
 const tasksAbility = "tasks"
 
+// backoffAbility is a word that the node takes in place of the delay of a `retry`.
+const backoffAbility = "backoff"
+
 // A role is a requester or a worker. The session calls these methods with Client.mu locked.
 type role interface {
 	// hello returns the members of the command `open`, apart from the token.
@@ -61,6 +64,8 @@ type session struct {
 	messageBytes int // the size limit of a job or a chunk, or 0 until a node has answered
 	// hasExactSlots tells that the node of the latest open session has the ability exactSlots.
 	hasExactSlots bool
+	// hasBackoff tells the same about the ability backoffAbility.
+	hasBackoff bool
 	// hasTasks tells the same about the ability tasksAbility.
 	hasTasks     bool
 	isAtMostOnce bool
@@ -190,6 +195,7 @@ func (c *Client) onEvent(m *nats.Msg) {
 		s.messageBytes = min(reply.MessageBytes, c.maxPayload)
 		s.hasExactSlots = slices.Contains(reply.Abilities, exactSlots)
 		s.hasTasks = slices.Contains(reply.Abilities, tasksAbility)
+		s.hasBackoff = slices.Contains(reply.Abilities, backoffAbility)
 		s.setState(open)
 		s.role.opened(reply.Inbox)
 	case s.state == open:

@@ -29,8 +29,8 @@ const stopPatience = 10 * time.Second
 //
 // For a task, the chunks and the returned bytes, joined, are the result, and ctx ends when the task is cancelled. For a
 // plain message, a nil error acks the message. An error or a panic returns either to the queue, for another attempt after
-// a delay. The delay starts at one second and doubles up to one minute, and a random part of up to half is left out. An
-// error from [Retry] chooses the delay, and an error from [Fail] allows no further attempt.
+// a backoff. An error from [Retry] chooses the delay, and an error from [Fail] allows no further attempt. The handler's own
+// JobError also ends a task, unless the error is Retryable.
 //
 // A panic and any error but the handler's own JobError count as faults of the worker. See [Job.MarkFault].
 //

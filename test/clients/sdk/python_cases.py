@@ -444,14 +444,19 @@ async def test_the_handler_controls_the_retries_of_a_task(rp, queue):
               b"late": ringpost.Fail("DEADLINE_EXCEEDED"), b"rejected": ringpost.Fail("REJECTED")}
 
     async def handle(job):
+        if job.data == b"text":
+            return "not bytes"
+        if job.data == b"nested":
+            await rp.task(queue, "unknown").status()
         raise errors[job.data]
 
     async with working(rp, queue, handle):
         for data, attempts, attempt, code, reason in (
-                (b"soon", 3, 3, "WORKER_ERROR", "the handler has asked for a retry"), (b"bad", 3, 1, "BAD_INPUT", "empty"),
-                (b"own", 2, 2, "NO.DISK", "full"), (b"bug", 1, 1, "WORKER_ERROR", "oops"),
+                (b"soon", None, 12, "WORKER_ERROR", "the handler has asked for a retry"),
+                (b"bad", 3, 1, "BAD_INPUT", "empty"), (b"text", 3, 1, "WORKER_ERROR", None),
+                (b"own", 2, 1, "NO.DISK", "full"), (b"bug", 1, 1, "WORKER_ERROR", "ValueError: oops"),
                 (b"unavailable", 3, 1, "UNAVAILABLE", None), (b"late", 3, 1, "DEADLINE_EXCEEDED", None),
-                (b"rejected", 3, 1, "REJECTED", None)):
+                (b"rejected", 3, 1, "REJECTED", None), (b"nested", 2, 2, "WORKER_ERROR", None)):
             task = await rp.submit(queue, data, attempts=attempts)
             failure, status = pickle.loads(pickle.dumps(await failure_of(task))), await task.status()
             assert (failure.code, failure.task_id) == (code, task.id)

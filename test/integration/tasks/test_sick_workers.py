@@ -17,63 +17,35 @@ def next_task(session):
     return delivery, id_
 
 
-def fail_arrived_tasks(session):
-    session.flush()
-    while session.mail["e"]:
-        verb, *arguments = session.take("e").subject.split(".")[3:]
-        if verb == "task":
-            session.command(f"fault.{arguments[0]}")
-            session.command(f"retry.{arguments[0]}.0.{arguments[2]}")
-
-
-def test_broken_workers_leave_a_task_to_the_healthy_one(start):
-    """The dispatcher may eject only one of the two broken workers."""
-    def has_settled(id_):
-        for session in broken:
-            fail_arrived_tasks(session)
-        task = status(client, id_)
-        return task["attempt"] > 0 and task["state"] != "running"
-
+def test_only_the_last_attempt_after_a_crash_runs_alone(start):
     node, = start(make_cluster()).nodes
-    client, healthy = connect(node.nats), task_worker(node)
-    submit(client, "long")
-    delivery, _ = next_task(healthy)
-    broken = [task_worker(node), task_worker(node)]
-    # These tasks show the dispatcher that both workers are failing.
-    for id_ in map(str, range(20)):
-        ask(client, "SUBMIT", b"", {"Ringpost-Task-Id": id_, "Ringpost-Attempts": 1})
-        wait_until("the task has failed", lambda: has_settled(id_))
-
-    submit(client, "a")
-    for _ in range(10):
-        wait_until("no broken worker has the task", lambda: has_settled("a"))
-    assert status(client, "a")["state"] != "failed"
-    for session in broken:
-        session.command("close")
-    healthy.command(f"ack.{delivery}")
-    assert next_task(healthy)[1] == "a"
-
-
-def test_a_worker_that_always_crashes_gets_no_trial(start):
-    node, = start(make_cluster()).nodes
-    client, healthy = connect(node.nats), task_worker(node)
-    submit(client, "short")
-    healthy.command(f"ack.{next_task(healthy)[0]}")
-    submit(client, "long")
-    delivery, _ = next_task(healthy)
-    for id_ in "ab":
-        submit(client, id_)
-    for _ in range(2):
+    client = connect(node.nats)
+    for id_ in ("poison", "innocent"):
+        ask(client, "SUBMIT", b"", {"Ringpost-Task-Id": id_, "Ringpost-Attempts": 4})
+    for _ in range(3):
         crashing = task_worker(node, slots=2)
-        assert {next_task(crashing)[1] for _ in "ab"} == {"a", "b"}
+        assert {next_task(crashing)[1] for _ in range(2)} == {"poison", "innocent"}
         crashing.close()
-        wait_until("both tasks wait again", lambda: all(status(client, id_)["state"] == "waiting" for id_ in "ab"))
+    wait_until("both backoffs are over", lambda: all(status(client, id_)["state"] == "waiting" for id_ in ("poison", "innocent")))
 
-    restarted = task_worker(node, slots=2)
-    submit(client, "new")
-    assert next_task(restarted)[1] == "new"
-    healthy.command(f"ack.{delivery}")
-    assert next_task(healthy)[1] == "a"
+    crashing = task_worker(node, slots=2)
+    assert next_task(crashing)[1] == "poison"
+    assert status(client, "innocent")["state"] == "waiting"
+    crashing.close()
+    healthy = task_worker(node)
+    healthy.command(f"ack.{next_task(healthy)[0]}")
+    assert not error_of(ask(client, "RESULT", "innocent"))
+    assert error_of(ask(client, "RESULT", "poison")) == "WORKER_LOST"
+
+
+def test_a_graceful_stop_uses_no_attempt(start):
+    node, = start(make_cluster()).nodes
+    client = connect(node.nats)
+    ask(client, "SUBMIT", b"", {"Ringpost-Task-Id": "a", "Ringpost-Attempts": 1})
+    for _ in range(3):
+        leaving = task_worker(node)
+        assert next_task(leaving)[1] == "a"
+        leaving.command("close")
 
 
 def test_the_reservations_of_hung_workers_leave_memory_for_other_queues(start):

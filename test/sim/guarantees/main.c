@@ -58,6 +58,8 @@
 #define POLL_NS (50 * MS)
 /* The time within which the cluster must recover. A rejected message can wait for a minute. */
 #define PATIENCE_NS (120 * SEC)
+/* A task can wait for two minutes after each attempt, and a worker may fail several in a row. */
+#define WORK_PATIENCE_NS (600 * SEC)
 /* The longest ejection ends within this time. */
 #define EJECTION_NS (330 * SEC)
 /* Without any other fault, a sick pool runs for up to this time before each round. */
@@ -140,7 +142,7 @@ static bool await_quiet(void)
 		if (left < least) {
 			least = left;
 			progress_ns = now_ns();
-		} else if (now_ns() - progress_ns >= PATIENCE_NS) {
+		} else if (now_ns() - progress_ns >= WORK_PATIENCE_NS) {
 			checker_fail("G8: the nodes keep %" PRIu64
 				     " messages, commands, transfers or jobs",
 				left);

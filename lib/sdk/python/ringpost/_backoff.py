@@ -27,7 +27,7 @@ def probe_pauses() -> Iterator[float]:
 
 
 def retry_delay(attempt: int) -> float:
-    """Returns the seconds after a failed attempt of a message or task. Those that fail together return spread out."""
+    """Returns the seconds after a failed attempt of a plain message. Those that fail together return spread out."""
     ceiling_s = min(_FIRST_RETRY_S << min(max(attempt - 1, 0), 16), _RETRY_MAX_S)
     return _random.uniform(ceiling_s / 2, ceiling_s)
 

@@ -202,7 +202,7 @@ class BlockingClient:
         runner.run(runner.client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
                                          group=group, affinity=affinity, timeout=timeout))
 
-    def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int = 3, keep: float = 86400,
+    def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None, keep: float = 86400,
                max_bytes: int | None = None, headers: Mapping[str, str] | None = None, priority: int | None = None,
                delay: float = 0, group: str | None = None, affinity: str | None = None,
                timeout: float = 30) -> "BlockingTask":

@@ -158,7 +158,7 @@ class Client:
                 raise error
             await asyncio.sleep(_PUBLISH_RETRY_S)
 
-    async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int = 3,
+    async def submit(self, queue: str, data: Bytes = b"", *, id: str | None = None, attempts: int | None = None,
                      keep: float = 86400, max_bytes: int | None = None, headers: Mapping[str, str] | None = None,
                      priority: int | None = None, delay: float = 0, group: str | None = None,
                      affinity: str | None = None, timeout: float = 30) -> Task:
@@ -169,7 +169,7 @@ class Client:
             data: The task's body.
             id: 1 to 255 bytes without a slash. The default is random. While the queue knows an id, submitting that id
                 returns the existing task and ignores the other arguments.
-            attempts: The number of failed attempts after which the task fails.
+            attempts: The number of failed attempts after which the task fails. The node's default is 12.
             keep: The seconds for which the queue keeps the outcome, from 1 second to 366 days.
             max_bytes: The size limit of the result. The default and the maximum is limits.message_bytes.
             headers, priority, delay, group, affinity: As for stream().
@@ -198,7 +198,7 @@ class Client:
         Args:
             queue: The name of the queue.
             handler: Takes a Job, and yields chunks or returns one, as bytes. Blocking functions and generators
-                run in threads. A JobError fails the job with its code, and any other exception with WORKER_ERROR.
+                run in threads. A JobError fails a job or task with its code, and other exceptions give WORKER_ERROR.
                 Reject, before the first chunk, passes the job to another worker.
                 Returning completes a task, with the joined chunks as its result, or acks a plain message.
                 Retry chooses the time of their next attempt, and Fail ends them for good. After any other exception,

@@ -31,8 +31,8 @@ _NOT_IN_WORKER_NAME = re.compile(r"[^!-~]|;")
 class JobError(Exception):
     """Reports that a job, a task or a message was refused or has failed.
 
-    A handler can raise this exception to fail its job with a code of its own. An exception that a client has raised
-    is about another job, so it fails the handler's job with WORKER_ERROR.
+    A handler can raise this exception to fail its job or task for good, with a code of its own. An exception that a
+    client has raised is about another job, so it counts as any other exception: a job fails, and a task is retried.
 
     Attributes:
         code: The kind of failure, such as "DEADLINE_EXCEEDED". A code has 1 to 255 visible ASCII characters.
@@ -66,7 +66,7 @@ class Reject(JobError):
 
 
 class Fail(JobError):
-    """Fails a handler's task or message for good, whatever attempts it has left. For a job, this is a JobError."""
+    """Fails a handler's plain message for good. For a job or a task, this is a JobError."""
 
 
 class Retry(Exception):
@@ -270,10 +270,11 @@ def message_headers(headers: Mapping[str, str] | None, priority: int | None, del
     return result
 
 
-def task_headers(result: dict[str, str], id: str, attempts: int, keep: float, max_bytes: int | None) -> dict[str, str]:
+def task_headers(result: dict[str, str], id: str, attempts: int | None, keep: float, max_bytes: int | None) -> dict[str, str]:
     """Adds the attributes that only a task has to a result of message_headers(), and returns that result."""
     result["Ringpost-Task-Id"] = check_attribute("id", id)
-    result["Ringpost-Attempts"] = str(check_integer("attempts", attempts, 1, _ATTEMPTS))
+    if attempts is not None:
+        result["Ringpost-Attempts"] = str(check_integer("attempts", attempts, 1, _ATTEMPTS))
     result["Ringpost-Keep-Ms"] = str(math.ceil(check_seconds("keep", keep, 1, _KEEP_S) * 1000))
     if max_bytes is not None:
         result["Ringpost-Max-Bytes"] = str(check_integer("max_bytes", max_bytes, 1, _UINT32_MAX))

@@ -33,6 +33,8 @@ from ._wire import Message
 _EXACT_SLOTS = "exact_slots"
 # The ability that stands for the event `task`, the commands `result`, `fail` and `progress`, and the long form of `retry`.
 _TASKS = "tasks"
+# A node with this ability takes the word in place of the delay of a `retry`.
+_BACKOFF = "backoff"
 # The limits of one message, which are also the distance between two requests for a confirmation.
 _BATCH_BYTES = 64 << 10
 _BATCH_CHUNKS = 256
@@ -116,7 +118,7 @@ class ChunkTooLarge(JobError):
     """Fails a job with its code like a handler's own JobError, but is logged as a fault of the handler."""
 
 
-class ResultTooLarge(Fail):
+class BadResult(Fail):
     """Fails a task for good, because another attempt would produce the same result."""
 
 
@@ -249,21 +251,21 @@ class Response:
         """Fails or rejects the job, or ends the attempt of the task or message."""
         if isinstance(error, Retry) and self.job.key is None:
             error = Reject(str(error))
-        code, text = "WORKER_ERROR", _text_of(error)
+        code, text = "WORKER_ERROR", _text_of(error, with_type=self.is_task)
         if _has_own_code(error):
             code, text = error.code, str(error.reason)
         limit = self.session.message_bytes
         reason = text.encode(errors="replace")[:min(_REASON_BYTES, limit)].decode(errors="ignore").encode()
         payload = (code.encode() + b"\n" + reason)[:limit]
         count = self.confirmed + len(self.chunks)
-        is_for_good = isinstance(error, Fail) and self.job.key is not None
+        is_for_good = self._forbids_retry(error)
         if code == "REJECTED" and count == 0 and not is_for_good:
             self.refusal = Command(f"reject.{self.id}", reason)
         if self.job.key is not None:
             # The node does not tell a fault from the code of a task or message.
             if code == "WORKER_ERROR" and not isinstance(error, Retry):
                 self.job.mark_fault()
-            retry = f"retry.{self.id}.{self._retry_delay_ms(error)}"
+            retry = f"retry.{self.id}.{self._retry_delay(error)}"
             if is_for_good:
                 self.failure = Command(f"fail.{self.id}", payload)
             else:
@@ -318,16 +320,28 @@ class Response:
         """Appends a chunk to a task's result. The chunks of a plain message are dropped."""
         if self.max_bytes is None:
             return
-        chunk = check_bytes("a chunk or result of the handler", value)
+        try:
+            chunk = check_bytes("a chunk or result of the handler", value)
+        except TypeError as error:
+            raise BadResult("WORKER_ERROR", f"TypeError: {error}") from None
         limit = min(self.max_bytes, self.session.message_bytes)
         if len(self.joined) + len(chunk) > limit:
-            raise ResultTooLarge("TOO_LARGE", f"the result has more than {limit} bytes; store the result elsewhere and "
-                                              "return its address, or raise max_bytes and limits.message_bytes")
+            raise BadResult("TOO_LARGE", f"the result has more than {limit} bytes; store the result elsewhere and "
+                                         "return its address, or raise max_bytes and limits.message_bytes")
         self.joined += chunk
 
-    def _retry_delay_ms(self, error: BaseException) -> int:
+    def _forbids_retry(self, error: BaseException) -> bool:
+        """Returns true if an error ends the task or message, whatever attempts are left."""
+        if isinstance(error, Fail):
+            return self.job.key is not None
+        return self.is_task and _has_own_code(error) and error.code != "REJECTED"
+
+    def _retry_delay(self, error: BaseException) -> int | str:
+        """Returns the DELAY_MS of the command `retry`."""
         if isinstance(error, Retry) and error.after is not None:
             return math.ceil(error.after * 1000)
+        if self.is_task and self.session.has_backoff:
+            return _BACKOFF
         return math.ceil(retry_delay(self.job.attempt) * 1000)
 
     def _send_progress(self) -> None:
@@ -405,9 +419,10 @@ class Worker(Session):
     def __init__(self, connection: Connection, queue: str, handler: Handler, slots: Slots, capabilities: list[str],
                  name: str) -> None:
         super().__init__(connection)
-        # The node of the latest session has the abilities _EXACT_SLOTS and _TASKS.
+        # The node of the latest session has the abilities _EXACT_SLOTS, _TASKS and _BACKOFF.
         self.has_exact_slots = False
         self.has_tasks = False
+        self.has_backoff = False
         self._queue = queue
         self._handler = handler
         self._capabilities = capabilities
@@ -477,6 +492,7 @@ class Worker(Session):
         abilities = details.get("abilities")
         self.has_exact_slots = isinstance(abilities, list) and _EXACT_SLOTS in abilities
         self.has_tasks = isinstance(abilities, list) and _TASKS in abilities
+        self.has_backoff = isinstance(abilities, list) and _BACKOFF in abilities
         if self._state is not State.WORKING:
             self.command("close" if self._state is State.LEAVING else "stop")
         self._report_soon()
@@ -708,7 +724,7 @@ class Worker(Session):
         self._follow_slots()
         try:
             response.succeed(result)
-        except ResultTooLarge as error:
+        except BadResult as error:
             self._on_failure(response, error)
 
     def _free_slot(self, response: Response) -> None:
@@ -750,7 +766,7 @@ class Worker(Session):
         is_cancellation = response.job.cancelled and isinstance(cause, _CANCELLATIONS)
         # Nobody but the log learns why a plain message or a cancelled job has failed.
         has_reader = (response.job.key is None or response.is_task) and not response.job.cancelled
-        is_answer = has_reader and _has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, ResultTooLarge))
+        is_answer = has_reader and _has_own_code(cause) and not isinstance(cause, (ChunkTooLarge, BadResult))
         if is_exit:
             self._stop_with(cause)
         elif not is_cancellation and not is_answer and not isinstance(cause, Retry):
@@ -842,13 +858,16 @@ def _has_own_code(error: BaseException) -> TypeGuard[JobError]:
     return isinstance(error.code, str) and _CODE.fullmatch(error.code) is not None
 
 
-def _text_of(error: BaseException) -> str:
+def _text_of(error: BaseException, with_type: bool) -> str:
     if isinstance(error, SystemExit):
         return f"the handler has called sys.exit({error.code!r})"
     if isinstance(error, JobError) and error._from_client:
         return f"a call of the handler has failed with {error}"
     with contextlib.suppress(Exception):
-        return str(error) or type(error).__name__
+        text = str(error)
+        if text and with_type and not isinstance(error, Retry):
+            return f"{type(error).__name__}: {text}"
+        return text or type(error).__name__
     return type(error).__name__
 
 

@@ -105,6 +105,10 @@ func TestTheHandlerDecidesHowATaskEnds(t *testing.T) {
 			return nil, ringpost.Retry(time.Hour, "rate limit")
 		case "code":
 			return nil, &ringpost.JobError{Code: "NO.GPU", Reason: "none left"}
+		case "retryable":
+			return nil, &ringpost.JobError{Code: "NO.GPU", Reason: "busy", Retryable: true}
+		case "nested":
+			return client.Task(t.Name(), "unknown").Result(t.Context())
 		case "large":
 			_ = job.Send(make([]byte, 60))
 			return make([]byte, 41), nil
@@ -117,7 +121,8 @@ func TestTheHandlerDecidesHowATaskEnds(t *testing.T) {
 		attempt            int
 	}{
 		{"fail", "BAD_INPUT", "wrapped: empty", 1}, {"late", ringpost.CodeDeadlineExceeded, "too late", 1},
-		{"retry", ringpost.CodeWorkerError, "again", 2}, {"code", "NO.GPU", "none left", 2},
+		{"retry", ringpost.CodeWorkerError, "again", 2}, {"code", "NO.GPU", "none left", 1},
+		{"retryable", "NO.GPU", "busy", 2}, {"nested", ringpost.CodeWorkerError, "NOT_FOUND", 2},
 		{"large", ringpost.CodeTooLarge, "100 bytes", 1}, {"error", ringpost.CodeWorkerError, "broken", 2},
 	} {
 		task := submit(t, client, t.Name(), want.data, ringpost.WithAttempts(2), ringpost.WithMaxBytes(100))

@@ -392,6 +392,39 @@ static void a_worker_without_the_ability_sees_a_message(void **state)
 	assert_result(result(c, "a"), "", "1");
 }
 
+static void the_default_attempts_outlast_five_minutes(void **state)
+{
+	static const unsigned longest_s[] = {1, 2, 4, 8, 16, 32, 64, 120, 120, 120, 120};
+	struct client *c = connect_client();
+	struct client *w = open_worker("'tasks'", 0);
+
+	submit(c, "a", "");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(longest_s); i++) {
+		const char *id = expect_delivery(w, "task.*").id;
+
+		command(w, text(i % 2 ? "reject.%s" : "retry.%s.backoff", id), "down");
+		pass_ms(longest_s[i] * 500 - 10);
+		assert_json(status(c, "a"), "{'state':'delayed'}");
+		expect(w, "e", "* end");
+		pass_ms(longest_s[i] * 500 + 20);
+	}
+	command(w, text("retry.%s.backoff", expect_delivery(w, "task.*").id), "down");
+	assert_json(status(c, "a"), "{'state':'failed','attempt':12}");
+}
+
+static void an_ack_timeout_has_the_backoff_too(void **state)
+{
+	struct client *c = connect_client();
+
+	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ns = RP_NS_PER_S});
+	open_worker("'tasks'", 0);
+	submit(c, "a", "Ringpost-Attempts: 2\r\n");
+	pass_ms(1400);
+	assert_json(status(c, "a"), "{'state':'delayed','attempt':1}");
+	pass_ms(2000);
+	assert_json(status(c, "a"), "{'state':'failed','attempt':2}");
+}
+
 static void a_resent_retry_uses_no_second_attempt(void **state)
 {
 	struct client *c = connect_client();
@@ -468,6 +501,8 @@ int main(void)
 		DIALOGUE(a_session_gives_results_and_failures),
 		DIALOGUE(a_plain_message_that_fails_for_good_is_parked),
 		DIALOGUE(a_worker_without_the_ability_sees_a_message),
+		DIALOGUE(the_default_attempts_outlast_five_minutes),
+		DIALOGUE(an_ack_timeout_has_the_backoff_too),
 		DIALOGUE(a_resent_retry_uses_no_second_attempt),
 		DIALOGUE(progress_extends_the_ack_timeout_until_a_cancellation),
 		DIALOGUE(the_node_repeats_a_progress_report_that_has_failed),
