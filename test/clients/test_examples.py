@@ -11,7 +11,9 @@ from clients.programs import DOWNLOADS, Program, available, c_flags, sdk_python
 from harness import build, toolchains
 from harness.cluster import Cluster
 from harness.common import run, wait_until
-from harness.nats_wire import with_listeners
+from harness.nats_wire import connect, make_cluster, with_listeners
+from integration.nats.job_clients import outcome
+from integration.tasks.test_nats import start_wait, status, submit
 
 pytestmark = [*DOWNLOADS, pytest.mark.long]
 
@@ -44,6 +46,21 @@ def c(scratch):
     folder = toolchains.copy_sources(EXAMPLES / "c", scratch / "c")
     run("make", "--always-make", cwd=folder)
     return lambda name: [folder / name]
+
+
+def test_the_node_task_worker(enter, start):
+    command = node(None)("task_worker")
+    server, = start(make_cluster()).nodes
+    client = connect(server.nats)
+    worker = enter(Program(*command, f"nats://{server.nats}", "q", "2"))
+    submit(client, "bad", b"soon")
+    assert outcome(client, start_wait(client, "bad")).startswith("INVALID_ARGUMENT: ")
+    assert status(client, "bad")["attempt"] == 1
+
+    submit(client, "nap", b"1")
+    wait_until("the task has begun", lambda: status(client, "nap")["attempt"] == 1)
+    assert worker.stop() == 0
+    assert client.take(start_wait(client, "nap")).data == b"nap slept in attempt 1\n"
 
 
 def test_examples_outlast_a_rolling_restart(enter, start, tmp_path):

@@ -569,7 +569,9 @@ static void check_entry(struct check *c, const struct state *s, const struct log
 	}
 	if (e->run)
 		check_assigned(c, s, id, e->run);
-	/* The tally of a consumer counts only its jobs. */
+	/* The tally of a consumer has its tasks in `unacked`, and its jobs in `messages`. */
+	if (e->run && entry_task(e))
+		tally_of(c, e->run->consumer, TALLY_CONSUMER)->unacked++;
 	if (e->run && e->kind == ENTRY_JOB)
 		tally_of(c, e->run->consumer, TALLY_CONSUMER)->messages++;
 	if (e->state == ENTRY_DISCARDING)
@@ -736,6 +738,7 @@ static void check_runs(
 		"the runs of a consumer end before its next event");
 	CHECK_EQUAL(c, invariant, consumer->unacked, unacked);
 	CHECK_EQUAL(c, invariant, consumer->responded, responded);
+	CHECK_EQUAL(c, invariant, consumer->tasks, tally_of(c, consumer, TALLY_CONSUMER)->unacked);
 	CHECK_EQUAL(c, invariant, consumer->jobs, tally_of(c, consumer, TALLY_CONSUMER)->messages);
 	CHECK_EQUAL(c, invariant, check_list(c, &consumer->unwritten, "unwritten"), unwritten);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cursors); i++) {

@@ -78,6 +78,17 @@ static bool may_run_job(const struct consumer *c)
 	return c->jobs > c->responded || c->kept.count > 0;
 }
 
+/* Returns true if a basic worker has only one slot, and a task would have to wait for that slot. */
+static bool only_slot_is_taken(const struct consumer *c)
+{
+	if (!c->settings.basic || configured_prefetch(c) > 0)
+		return false;
+	if (c->tasks > 0 || c->kept.count > 0)
+		return true;
+	/* The credit for plain messages beside a job would also admit a task. */
+	return c->owner->tasks && may_run_job(c);
+}
+
 /* Returns true if an excluded worker may be the only one for some jobs. */
 static bool is_last_resort(const struct consumer *c)
 {
@@ -105,6 +116,8 @@ static enum credit credit_of(const struct consumer *c)
 	if (!consumer_wants_messages(c))
 		return CREDIT_NONE;
 	if (c->health.state != HEALTH_HEALTHY && !health_allows_delivery(c))
+		return CREDIT_NONE;
+	if (only_slot_is_taken(c))
 		return CREDIT_NONE;
 	/* A consumer that pulls cannot run jobs. */
 	if (c->settings.pull)
@@ -273,6 +286,8 @@ void consumer_assign(struct consumer *c, struct entry *e)
 	consumer_count_unacked(c, 1);
 	if (e->kind == ENTRY_JOB)
 		c->jobs++;
+	else if (entry_task(e))
+		c->tasks++;
 	if (entry_is_suspect(e))
 		consumer_set_trial_role(c, TRIAL_RUNNING);
 	entry_set_state(e, ENTRY_ASSIGNED);
@@ -394,7 +409,7 @@ bool consumer_has_jobs(const struct consumer *c)
 {
 	const struct state *s = c->owner;
 
-	if (c->jobs > 0)
+	if (c->jobs > 0 || c->tasks > 0)
 		return true;
 	if (!s->queue->is_inbox)
 		return false;

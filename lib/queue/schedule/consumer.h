@@ -102,6 +102,7 @@ struct consumer {
 	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
 	uint32_t jobs;	     /**< The jobs among them. */
 	uint32_t responded;  /**< The jobs among those that no longer take a slot. */
+	uint32_t tasks;	     /**< The tasks among the unacked messages. */
 	uint64_t unwritten_bytes;  /**< The used part of CONSUMER_WINDOW_BYTES. */
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 	uint64_t recalled_ns;	   /**< The time of the last recall. */
@@ -244,7 +245,7 @@ void subscription_send_ended(
 /** Sends FRAME_ENDED to a consumer's subscriber, if the consumer has a subscriber. */
 void consumer_send_ended(struct consumer *c, enum rp_queue_end reason);
 
-/** Returns true if a consumer is a worker with a job, or the requester of an inbox with a job. */
+/** Returns true for a worker with a job or a task, and for the requester of an inbox with a job. */
 bool consumer_has_jobs(const struct consumer *c);
 
 /** Ends the subscription of a consumer for which a drain waits, once its jobs have ended. */

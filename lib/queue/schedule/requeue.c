@@ -83,6 +83,8 @@ void consumer_release(struct entry *e, bool revoke)
 	if (e->kind == ENTRY_JOB) {
 		times_record(&s->queue->roles->jobs->run, s->qs->now_ns - run->since_ns);
 		c->jobs--;
+	} else if (entry_task(e)) {
+		c->tasks--;
 	}
 	if (run->account) {
 		if (revoke)
@@ -103,7 +105,7 @@ void consumer_release(struct entry *e, bool revoke)
 	}
 	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
 	consumer_update_credit(c);
-	/* A drain of the consumer's node may have been waiting for this job. */
+	/* A drain of the consumer's node may have been waiting for this job or task. */
 	consumer_check_drain(c);
 }
 

@@ -449,6 +449,18 @@ def test_drain(nodes):
     assert not client.events, client.events
 
 
+def test_a_drain_waits_for_a_task(nodes):
+    here, there = nodes(2)
+    client = Client(here.socket)
+    client.subscribe("q")
+    there.etcdctl("put", "/q/q/t/a", "data")
+    task = client.take("MESSAGE")
+    assert here.run_ctl("drain", "--seconds", "2", check=False).returncode == 1
+    client.ack(task)
+    here.ctl("drain")
+    assert "succeeded" in there.ctl("task", "status", "q", "a")
+
+
 @pytest.mark.sanitizer
 def test_buffers(nodes, freeze):
     """Large messages survive a consumer's death, a reset and a transfer, and every buffer returns to its pool."""

@@ -20,6 +20,7 @@
 
 #define ERROR_HEADER "Nats-Service-Error"
 #define ERROR_CODE_HEADER "Nats-Service-Error-Code"
+#define RETRY_HEADER "Ringpost-Retry"
 
 /* Costs in the units of rp_nats.budget. */
 #define REQUEST_HEADER_BYTE_COST 3
@@ -190,18 +191,32 @@ static bool needs_escape(struct rp_span name, size_t index)
 	return c == '%' || c == '*' || c == '>';
 }
 
+static uint8_t *put_escaped(uint8_t *out, uint8_t c)
+{
+	*out++ = '%';
+	*out++ = (uint8_t) "0123456789ABCDEF"[c >> 4];
+	*out++ = (uint8_t) "0123456789ABCDEF"[c & 15];
+	return out;
+}
+
 uint8_t *job_escape(uint8_t *out, struct rp_span name)
 {
 	for (size_t i = 0; i < name.length; i++) {
-		uint8_t c = name.data[i];
+		if (needs_escape(name, i))
+			out = put_escaped(out, name.data[i]);
+		else
+			*out++ = name.data[i];
+	}
+	return out;
+}
 
-		if (!needs_escape(name, i)) {
-			*out++ = c;
-			continue;
-		}
-		*out++ = '%';
-		*out++ = (uint8_t) "0123456789ABCDEF"[c >> 4];
-		*out++ = (uint8_t) "0123456789ABCDEF"[c & 15];
+uint8_t *job_escape_header(uint8_t *out, struct rp_span text)
+{
+	for (size_t i = 0; i < text.length; i++) {
+		if (text.data[i] < ' ')
+			out = put_escaped(out, text.data[i]);
+		else
+			*out++ = text.data[i];
 	}
 	return out;
 }
@@ -539,7 +554,25 @@ bool job_wait_read(
 	return true;
 }
 
-bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error)
+/* Reads the value of RETRY_HEADER, or returns false with an error. */
+static bool retry_read(struct rp_span value, struct job_retry *retry, struct job_error *error)
+{
+	uint64_t delay_ms;
+
+	if (is_like(value, SPAN("never"))) {
+		retry->kind = JOB_RETRY_NEVER;
+		return true;
+	}
+	if (!read_range(value, 0, INT32_MAX, &delay_ms))
+		return job_fail_with(error, "WORKER_ERROR",
+			"the reply's header " RETRY_HEADER
+			" must be \"never\", or a number of milliseconds below 2^31");
+	*retry = (struct job_retry){JOB_RETRY_AFTER_DELAY, (uint32_t)delay_ms};
+	return true;
+}
+
+bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error,
+	struct job_retry *retry)
 {
 	struct nats_error fault;
 	bool failed = false;
@@ -559,6 +592,12 @@ bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job
 	while (rp_headers_next(&list, &h)) {
 		struct rp_span *part;
 
+		if (retry && is_like(h.name, SPAN(RETRY_HEADER))) {
+			if (!retry_read(h.value, retry, error))
+				return true;
+			failed = true;
+			continue;
+		}
 		if (is_like(h.name, SPAN(ERROR_CODE_HEADER)))
 			part = &error->code;
 		else if (is_like(h.name, SPAN(ERROR_HEADER)))

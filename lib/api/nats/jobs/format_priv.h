@@ -42,6 +42,9 @@ bool job_take_number(struct rp_span *subject, uint64_t *out);
 /** Writes a name as subject tokens, and returns the address after them. */
 uint8_t *job_escape(uint8_t *out, struct rp_span name);
 
+/** Works as job_escape() for the value of a header, and escapes only control characters. */
+uint8_t *job_escape_header(uint8_t *out, struct rp_span text);
+
 /**
  * Undoes job_escape(), or returns false if the tokens are malformed or the name is too long.
  *
@@ -94,8 +97,19 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, e
 bool job_wait_read(
 	struct rp_nats *nats, struct rp_span block, uint64_t *wait_ms, struct job_error *error);
 
-/** Returns true if the headers of a reply report an error, to which `error` then points. */
-bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
+/** What a basic worker wants after an error, according to the header Ringpost-Retry. */
+struct job_retry {
+	enum { JOB_RETRY_DEFAULT, JOB_RETRY_AFTER_DELAY, JOB_RETRY_NEVER } kind;
+	uint32_t delay_ms;
+};
+
+/**
+ * Returns true if the headers of a reply report an error, to which `error` then points.
+ *
+ * @param retry Stays as it is without the header. NULL unless the reply concerns a task.
+ */
+bool job_reply_read_error(struct rp_nats *nats, struct rp_span block, struct job_error *error,
+	struct job_retry *retry);
 
 /** Returns a header block, or nothing for a client that cannot parse HMSG. */
 static inline struct rp_span job_headers_for(

@@ -23,6 +23,7 @@
 
 #include <api/nats/conn/headers_priv.h>
 #include <api/nats/conn/request_priv.h>
+#include <api/nats/jobs/running_priv.h>
 #include <api/nats/jobs/worker_priv.h>
 #include <model/job_output.h>
 #include <model/record.h>
@@ -50,8 +51,8 @@
 /* The space for a reply subject's prefix, dots and numbers. */
 #define REPLY_SUBJECT_EXTRA_BYTES 128
 
-/* The space for the version line and the timeout header of a delivery. */
-#define TIMEOUT_HEADER_BYTES 64
+/* The space for the version line and the node's own headers of a delivery. */
+#define OWN_HEADERS_BYTES (128 + JOB_ESCAPED_BYTES_MAX)
 
 struct worker {
 	struct job_session session;
@@ -81,6 +82,8 @@ struct worker {
 	uint64_t unacked;	/* The plain messages without a reply on this shard. */
 	struct rp_span address; /* "SUBJECT SID". */
 	uint8_t token[JOB_TOKEN_BYTES];
+	struct running_tasks running;
+	uint32_t late_replies; /* The replies to revoked tasks that have no result yet. */
 
 	uint8_t text[]; /* The queue's name, and the address. */
 };
@@ -511,18 +514,35 @@ static void failure_append(
 
 /* ---- Deliveries ---- */
 
-/* Returns the header block of a job for a basic worker, which begins with the time that is left. */
-static struct rp_span with_time_left(struct rp_nats *nats, struct rp_span block, uint64_t left_ms)
+/* What a basic worker is told about a delivery, besides the message itself. */
+struct basic_delivery {
+	enum job_kind kind;
+	uint64_t id;
+	uint32_t attempt;
+	uint64_t left_ms; /* Only for a job. */
+};
+
+/* Returns the header block of a job or a task for a basic worker. */
+static struct rp_span basic_headers(
+	struct rp_nats *nats, const struct basic_delivery *d, const struct job_event *e)
 {
+	struct rp_span block = e->headers;
 	uint8_t *start, *p;
 
 	nats->jobs.delivery_headers.length = 0;
-	start = nats_bytebuf_reserve(/* conn= */ NULL, &nats->jobs.delivery_headers,
-		block.length + TIMEOUT_HEADER_BYTES);
-	p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
-	p = nats_put_number(p, left_ms);
+	start = nats_bytebuf_reserve(
+		/* conn= */ NULL, &nats->jobs.delivery_headers, block.length + OWN_HEADERS_BYTES);
+	if (d->kind == JOB_KIND_JOB) {
+		p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
+		p = nats_put_number(p, d->left_ms);
+	} else {
+		p = rp_span_write(start, SPAN("NATS/1.0\r\nRingpost-Task-Id: "));
+		p = job_escape_header(p, e->key);
+		p = rp_span_write(p, SPAN("\r\nRingpost-Task-Attempt: "));
+		p = nats_put_number(p, d->attempt);
+	}
 	p = rp_span_write(p, SPAN("\r\n"));
-	/* The job's own headers follow, or else only the empty line. */
+	/* The submitter's headers follow, or else only the empty line. */
 	if (!nats_skip(&block, SPAN("NATS/1.0\r\n")))
 		block = SPAN("\r\n");
 	p = rp_span_write(p, block);
@@ -569,31 +589,37 @@ static void unsubscribe(struct worker *w)
 	rp_hmap_add(&conn->jobs.by_key, &w->session.by_key, key_of(conn, SPAN_OF(w->token)));
 }
 
-/* Sends a message to a basic worker as a request. Only a job has `left_ms`. */
-static void send_basic(struct worker *w, enum job_kind kind, uint64_t id, struct rp_span headers,
-	uint64_t left_ms, struct rp_buffer *buffer, struct rp_span body)
+/* Sends a message to a basic worker as a request, in place of the event `e`. */
+static void send_basic(struct worker *w, const struct basic_delivery *d, const struct job_event *e,
+	struct rp_span body)
 {
 	static const uint8_t letters[] = {
 		[JOB_KIND_JOB] = 'R', [JOB_KIND_MESSAGE] = 'A', [JOB_KIND_TASK] = 'T'};
 	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + REPLY_SUBJECT_EXTRA_BYTES];
 	struct rp_nats_conn *conn = w->session.conn;
+	struct rp_span headers = e->headers;
 	uint8_t *p;
 
 	/* The reply subject has all that another node needs to execute the reply. */
 	p = rp_span_write(address, w->address);
 	p = rp_span_write(p, SPAN(" " JOB_PREFIX));
-	*p++ = letters[kind];
+	*p++ = letters[d->kind];
 	*p++ = '.';
 	p = rp_span_write(p, SPAN_OF(w->token));
+	if (d->kind == JOB_KIND_TASK) {
+		*p++ = '-';
+		p = nats_put_number(p, d->attempt);
+		running_add(&w->running, d->id, d->attempt);
+	}
 	*p++ = '.';
-	p = nats_put_number(p, id);
+	p = nats_put_number(p, d->id);
 	*p++ = '.';
 	p = job_escape(p, w->subscriber.name);
-	if (kind == JOB_KIND_JOB)
-		headers = with_time_left(conn->nats, headers, left_ms);
-	else
+	if (d->kind == JOB_KIND_MESSAGE)
 		w->unacked++;
-	job_message_send(conn, nats_span_between(address, p), headers, buffer, body);
+	else
+		headers = basic_headers(conn->nats, d, e);
+	job_message_send(conn, nats_span_between(address, p), headers, e->buffer, body);
 	w->deliveries++;
 	/* The client has asked, with UNSUB and a count, for only this many messages. */
 	if (w->deliveries == w->deliveries_max)
@@ -649,7 +675,8 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	}
 	nats->counters.deliveries++;
 	if (job_session_is_basic(&w->session))
-		send_basic(w, kind, id, e.headers, left_ms, d->buffer, rp_message_body(m));
+		send_basic(w, &(struct basic_delivery){kind, id, d->deliveries, left_ms}, &e,
+			rp_message_body(m));
 	else
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
@@ -683,9 +710,17 @@ static uint32_t on_deliver(
 	return d->count;
 }
 
+/* Answers a revocation with a report, in the place of a basic worker, which cannot be told. */
+static void revoke_basic(struct worker *w, uint64_t event, uint64_t id)
+{
+	running_revoke(&w->running, id);
+	w->busy_event = event;
+	job_worker_reconfigure(&w->session);
+}
+
 /*
- * Tells a worker that the queue has taken the message `id` away. A basic worker cannot be told, but
- * may now be idle and free to end. Returns false if the service must repeat the event later.
+ * Tells a worker that the queue has taken the message `id` away. Returns false if the service must
+ * repeat the event later.
  */
 static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
@@ -695,8 +730,8 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 		return false;
 	if (!job_session_is_basic(&w->session))
 		send_queue_event(w, event, id, key);
-	else if (w->unsubscribed)
-		job_session_tick_in(&w->session, 0);
+	else
+		revoke_basic(w, event, id);
 	return true;
 }
 
@@ -745,12 +780,12 @@ static int subscribe(struct worker *w)
 	return rp_subscriber_open(conn->nats->config.service, &w->subscriber, &request);
 }
 
-/* Returns true while a command of the worker has no result, or a delivered job may still run. */
+/* Returns true while a command has no result, or a job or a basic worker's task may still run. */
 static bool has_jobs(const struct job_session *s)
 {
 	const struct worker *w = (const struct worker *)s;
 
-	if (!rp_list_empty(&w->commands))
+	if (!rp_list_empty(&w->commands) || w->running.by_id.count > 0)
 		return true;
 	/*
 	 * The service keeps a job whose reply went to another node, but no job outlives its
@@ -764,6 +799,61 @@ static bool is_idle(const struct worker *w)
 	return !has_jobs(&w->session) && w->unacked == 0;
 }
 
+/* Handles the result of check_oldest_task(). */
+static void on_task_checked(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+	struct worker *w = c->worker;
+	struct running_task *t = running_find_assigned(&w->running, c->id);
+
+	if (t && is_permanent(result->status)) {
+		running_remove(&w->running, t);
+		job_session_tick_in(&w->session, 0);
+	}
+	command_free(c);
+}
+
+/*
+ * Asks the queue, once a second, whether a stopped basic worker still has its oldest task. A task
+ * has no deadline, so a drain would wait for good for a reply that has gone to another shard.
+ */
+static void check_oldest_task(struct worker *w)
+{
+	struct rp_queue_request request = queue_request(RP_QUEUE_GET, w->subscriber.name);
+	struct rp_service *service = w->session.conn->nats->config.service;
+	struct rp_queue_message_ref ref = {.flags = RP_QUEUE_WITHOUT_VALUE};
+	const struct running_task *t = running_oldest(&w->running);
+	struct command *c;
+	int rc;
+
+	if (!t)
+		return;
+	job_session_tick_in(&w->session, RP_NS_PER_S);
+	/* The previous question may still be open. */
+	if (!rp_list_empty(&w->commands))
+		return;
+	ref.id = t->by_id.key;
+	memcpy(ref.consumer, w->subscriber.uuid, RP_UUID_BYTES);
+	c = command_new(w, ref.id, COUNT_END, 0);
+	c->op.done = on_task_checked;
+	rc = rp_service_submit(service, &c->op, &request, SPAN_OF(ref), SPAN(""));
+	if (rc != 0)
+		refuse_for_now(c);
+}
+
+/* Brings the report of a basic worker up to date. */
+static void count_revoked_tasks(struct worker *w)
+{
+	uint64_t due_ns = running_expire(&w->running);
+	uint32_t busy = w->running.revoked_count + w->late_replies;
+
+	if (due_ns != RP_NEVER)
+		job_session_tick_in(&w->session, due_ns);
+	if (busy != w->busy)
+		w->must_configure = true;
+	w->busy = busy;
+}
+
 /* Sends the collected confirmations, and brings the subscription into the state that is wanted. */
 static void on_tick(struct job_session *s)
 {
@@ -773,6 +863,10 @@ static void on_tick(struct job_session *s)
 	if (job_session_is_ending(s))
 		return;
 	progress_repeat(w);
+	if (w->has_stopped)
+		check_oldest_task(w);
+	if (job_session_is_basic(s))
+		count_revoked_tasks(w);
 	/* A basic worker that has unsubscribed ends after its last reply. */
 	if (w->unsubscribed && is_idle(w)) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
@@ -784,8 +878,11 @@ static void on_tick(struct job_session *s)
 		/* Revision 0 would start afresh and requeue the jobs that the worker has. */
 		if (w->deliveries > 0 && w->subscriber.next_event == 0)
 			w->subscriber.next_event = 1;
+		/* A revocation during the call asks for another report. */
+		w->must_configure = false;
 		rc = subscribe(w);
-		w->must_configure = rc != 0;
+		if (rc != 0)
+			w->must_configure = true;
 	}
 	/* No event reports that the deadline of an unsubscribed worker's last job has passed. */
 	if (w->must_configure)
@@ -810,6 +907,7 @@ static void on_close(struct job_session *s, enum rp_queue_close how)
 		command_abandon(rp_list_entry(w->commands.next, struct command, link));
 	rp_hmap_free(&w->questions);
 	rp_subscriber_close(&w->subscriber, how);
+	running_free(&w->running);
 	nats_bytebuf_free(s->conn, &w->confirmations);
 	s->conn->jobs.worker_count--;
 }
@@ -853,6 +951,7 @@ static struct worker *worker_new(struct rp_nats_conn *conn, uint64_t key, struct
 	w->slots = SLOTS_DEFAULT;
 	w->takes_tasks = job_session_is_basic(&w->session);
 	w->questions.secret = &conn->nats->config.node->hash_key;
+	running_init(&w->running, conn, w->subscriber.name);
 	rp_list_init(&w->commands);
 	rp_list_init(&w->failed_progress);
 	conn->jobs.worker_count++;
@@ -1481,6 +1580,7 @@ void job_worker_subscribe(
 		return;
 	}
 	memcpy(w->token, token, sizeof(token));
+	w->exact_slots = true;
 	/* This fills in `w->address`, which follows the queue's name. */
 	p = rp_span_write(w->text + queue.length, subject);
 	*p++ = ' ';
@@ -1510,6 +1610,8 @@ struct basic_reply {
 	struct rp_span queue;
 	struct rp_queue_message_ref ref;
 	const struct nats_message *message;
+	uint32_t attempt; /* The attempt of a task, or 0. */
+	struct job_retry retry;
 	bool has_failed;
 	struct job_error error; /* Valid if `has_failed`. */
 };
@@ -1541,7 +1643,7 @@ static int submit_response(struct rp_nats *nats, const struct basic_reply *reply
 	return rc;
 }
 
-/* Submits the result of a task, or asks for another attempt after an error reply. */
+/* Submits the result of a task, or the error of a task or a plain message. */
 static int submit_reply_verdict(
 	struct rp_service *service, struct rp_operation *op, const struct basic_reply *reply)
 {
@@ -1559,7 +1661,64 @@ static int submit_reply_verdict(
 		verdict.result = reply->message->payload;
 		verdict.buffer = reply->message->buffer;
 	}
+	verdict.attempt = reply->attempt;
+	if (reply->retry.kind == JOB_RETRY_NEVER)
+		verdict.kind = RP_VERDICT_FAILURE;
+	if (reply->retry.kind == JOB_RETRY_AFTER_DELAY)
+		verdict.delay_ms = reply->retry.delay_ms;
+	/* A worker that decides about the task is not broken. */
+	if (reply->retry.kind != JOB_RETRY_DEFAULT)
+		verdict.is_fault = false;
 	return rp_service_report(service, op, &verdict);
+}
+
+/*
+ * Frees the slot of a revoked task. An earlier report could overtake the reply, and the worker
+ * would then get the task again that it has just completed.
+ */
+static void on_late_reply_done(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct command *c = RP_CONTAINER_OF(op, struct command, op);
+
+	c->worker->late_replies--;
+	job_session_tick_in(&c->worker->session, 0);
+	command_free(c);
+}
+
+/* Works as submit_reply() for a task of a worker on this shard. */
+static bool submit_task_reply(struct worker *w, const struct basic_reply *reply)
+{
+	struct running_task *t = running_find(&w->running, reply->ref.id, reply->attempt);
+	const struct running_task *assigned = running_find_assigned(&w->running, reply->ref.id);
+	bool is_replaced = assigned && assigned->attempt != reply->attempt;
+	bool is_late = t && t->is_revoked;
+	struct command *c;
+	int rc;
+
+	/* The queue would take the reply for that of the attempt in the worker's other slot. */
+	if (is_replaced) {
+		if (t)
+			running_remove(&w->running, t);
+		job_session_tick_in(&w->session, 0);
+		return true;
+	}
+	c = command_new(w, reply->ref.id, COUNT_END, reply->message->payload.length);
+	if (is_late) {
+		c->op.done = on_late_reply_done;
+		w->late_replies++;
+	}
+	/* The submission may cause the next delivery, which must not displace another task. */
+	if (t)
+		running_set_outdated(&w->running, t);
+	rc = submit_reply_verdict(w->session.conn->nats->config.service, &c->op, reply);
+	if (rc != 0) {
+		refuse_for_now(c);
+		return false;
+	}
+	t = running_find(&w->running, reply->ref.id, reply->attempt);
+	if (t)
+		running_remove(&w->running, t);
+	return true;
 }
 
 /* Submits the reply of a basic worker. Returns false if the reply has to wait. */
@@ -1604,20 +1763,24 @@ static bool submit_reply(
 }
 
 /*
- * Reads "TOKEN.ID.QUEUE" into `reply`, or returns false with an error. `name` receives the queue.
+ * Reads "TOKEN[-ATTEMPT].ID.QUEUE" into `reply`, or returns false with an error. `name` receives
+ * the queue.
  */
 static bool reply_address_read(struct rp_nats_conn *conn, struct rp_span address,
 	uint8_t name[RP_NAME_BYTES_MAX], struct basic_reply *reply)
 {
-	struct rp_span token = rp_subject_cut(&address, '.');
+	struct rp_span suffix = rp_subject_cut(&address, '.');
+	struct rp_span token = rp_subject_cut(&suffix, '-');
 	bool has_uuid = job_uuid_of(conn, token, reply->ref.consumer);
-	uint64_t id;
+	uint64_t id, attempt;
+	bool has_attempt = job_take_number(&suffix, &attempt);
 	bool has_id = job_take_number(&address, &id);
 
 	if (!has_uuid || !has_id)
 		return job_fail_with(
 			&reply->error, "INVALID_ARGUMENT", "this is no reply subject of a job");
 	reply->ref.id = id;
+	reply->attempt = has_attempt ? (uint32_t)RP_MIN(attempt, UINT32_MAX) : 0;
 	if (!job_queue_read(conn, address, name, &reply->queue, &reply->error))
 		return false;
 	return job_check_worker(conn, reply->queue, &reply->error);
@@ -1641,6 +1804,10 @@ bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, enum jo
 	sub = rp_subscriber_find(nats->config.service, reply.queue, reply.ref.consumer);
 	/* The subscriber may belong to another protocol. */
 	reply.worker = sub && sub->ops == &subscriber_ops ? worker_of(sub) : NULL;
-	reply.has_failed = job_reply_read_error(nats, m->headers, &reply.error);
+	reply.retry = (struct job_retry){JOB_RETRY_DEFAULT};
+	reply.has_failed = job_reply_read_error(
+		nats, m->headers, &reply.error, kind == JOB_KIND_TASK ? &reply.retry : NULL);
+	if (reply.worker && kind == JOB_KIND_TASK)
+		return submit_task_reply(reply.worker, &reply);
 	return submit_reply(conn, &reply, kind);
 }

@@ -60,7 +60,7 @@ void job_worker_stop(struct job_session *s);
 /**
  * Executes the reply of a basic worker, which may have got the job at another node.
  *
- * @param address The tokens "TOKEN.ID.QUEUE" of the reply subject.
+ * @param address The tokens "TOKEN[-ATTEMPT].ID.QUEUE" of the reply subject.
  * @param kind What the worker has got.
  * @return False if the message has to wait.
  */

@@ -81,7 +81,8 @@ static void the_reply_of_a_plain_worker_is_the_result(void **state)
 	inbox = start_wait(c, "a", MINUTE_MS);
 	w = subscribe_worker();
 	task = expect(w, "w", "a");
-	assert_string_equal(task->headers, "NATS/1.0\r\nTrace: 1\r\n\r\n");
+	assert_string_equal(task->headers,
+		"NATS/1.0\r\nRingpost-Task-Id: a\r\nRingpost-Task-Attempt: 1\r\nTrace: 1\r\n\r\n");
 	assert_json(status(c, "a"), "{'state':'running','attempt':1}");
 	expect_nothing(c);
 
@@ -90,6 +91,29 @@ static void the_reply_of_a_plain_worker_is_the_result(void **state)
 	assert_result(result(connect_client(), "a"), "done", "1");
 	assert_json(submit(c, "a", ""), "{'created':false}");
 	expect_nothing(w);
+}
+
+static void a_plain_worker_keeps_its_slot_for_ten_ack_timeouts(void **state)
+{
+	struct client *c = connect_client();
+	const struct message *first, *second;
+	struct client *w;
+
+	rig_set_policy(&(struct rp_queue_policy){.match = "q", .ack_timeout_ns = RP_NS_PER_S / 2});
+	w = subscribe_worker();
+	submit(c, "a", "");
+	first = take(w, "w");
+	pass_ms(4900);
+	expect_nothing(w);
+	pass_ms(200);
+	second = take(w, "w");
+	assert_header(second, "Ringpost-Task-Attempt", "2");
+
+	publish(w, first->reply, "", "Nats-Service-Error: late\r\n");
+	publish(w, first->reply, "late");
+	assert_json(status(c, "a"), "{'state':'running','attempt':2}");
+	publish(w, second->reply, "done");
+	assert_result(result(c, "a"), "done", "2");
 }
 
 static void a_task_without_an_id_gets_a_random_one(void **state)
@@ -487,6 +511,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		DIALOGUE(the_reply_of_a_plain_worker_is_the_result),
+		DIALOGUE(a_plain_worker_keeps_its_slot_for_ten_ack_timeouts),
 		DIALOGUE(a_task_without_an_id_gets_a_random_one),
 		DIALOGUE(error_replies_use_up_the_attempts),
 		DIALOGUE(an_invalid_request_is_refused),

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Long tasks at workers that use a stock NATS client: slots, late replies, retries and drains."""
+import json
+
+import pytest
+
+from harness.common import wait_until
+from harness.nats_wire import connect, frame, make_cluster
+from integration.nats.job_clients import Worker, headers_of, outcome
+from integration.tasks.test_nats import ask, start_wait, status, submit
+
+
+@pytest.fixture
+def node(start):
+    return start(make_cluster()).nodes[0]
+
+
+def define(node, **fields):
+    node.etcdctl("put", "/ringpost/queues/q", json.dumps(fields))
+
+
+def result(client, id_):
+    return client.take(start_wait(client, id_)).data
+
+
+@pytest.mark.parametrize("fields, slots", [({}, 1), ({"prefetch": 3}, 3)])
+def test_a_slot_has_one_task_even_after_a_cancellation(node, fields, slots):
+    define(node, **fields)
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    for id_ in [*map(str, range(slots)), "next", "last"]:
+        submit(client, id_, id_)
+    first, *_ = [w.job() for _ in range(slots)]
+    assert headers_of(first) == {"Ringpost-Task-Id": "0", "Ringpost-Task-Attempt": "1"}
+    ask(client, "CANCEL", "0")
+    rival = Worker(node.nats, "q")
+    assert rival.job().data == b"next"
+
+    for number in range(slots):
+        submit(client, f"more-{number}")
+    w.reply(first)
+    assert w.job()
+
+
+def test_an_id_cannot_add_a_header(node):
+    node.etcdctl("put", "/q/q/t/a b\r\nAdmin: yes", "data")
+    assert headers_of(Worker(node.nats, "q").job())["Ringpost-Task-Id"] == "a b%0D%0AAdmin: yes"
+
+
+def test_a_late_result_counts(node):
+    define(node, ack_timeout_ms=2000)
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    submit(client, "slow")
+    submit(client, "next", b"next")
+    task = w.job()
+    wait_until("the attempt has timed out", lambda: "error" in status(client, "slow"))
+    assert status(client, "next")["state"] == "waiting"
+    w.reply(task, b"late")
+    assert result(client, "slow") == b"late"
+    assert w.job().data == b"next"
+
+
+def test_a_reply_decides_about_the_retry(node):
+    client, w = connect(node.nats), Worker(node.nats, "q")
+    submit(client, "later")
+    w.reply(w.job(), headers={"Ringpost-Retry": 3600000})
+    ask(client, "SUBMIT", b"", {"Ringpost-Task-Id": "a", "Ringpost-Attempts": 9})
+    w.reply(w.job(), headers={"Ringpost-Retry": 0})
+    w.reply(w.job(), headers={"Ringpost-Retry": "soon"})
+    task = w.job()
+    assert headers_of(task) == {"Ringpost-Task-Id": "a", "Ringpost-Task-Attempt": "3"}
+    assert "Ringpost-Retry must be" in status(client, "a")["error"]["reason"]
+    w.reply(task, headers={"Ringpost-Retry": "never", "Nats-Service-Error-Code": 400, "Nats-Service-Error": "no video"})
+    assert outcome(client, start_wait(client, "a")) == "400: no video"
+    assert status(client, "later")["state"] == "delayed"
+
+
+@pytest.mark.parametrize("replies_elsewhere", [False, True])
+def test_a_drain_waits_for_a_task(start, replies_elsewhere):
+    here, there = start(make_cluster(2)).nodes
+    client, w = connect(there.nats), Worker(here.nats, "q")
+    submit(client, "a")
+    task = w.job()
+    assert here.run_ctl("drain", "--seconds", "3", check=False).returncode == 1
+    w.flush()
+    (client if replies_elsewhere else w).send(frame(task.reply, b"once"))
+    here.ctl("drain")
+    assert result(client, "a") == b"once"
+    assert status(client, "a")["attempt"] == 1
