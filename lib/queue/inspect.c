@@ -396,6 +396,7 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 		.consumers = qs->consumer_count,
 		.subscriptions = qs->handles.count,
 		.inbox_subscriptions = qs->inbox_handle_count,
+		.awaited_subscriptions = qs->awaited.count,
 		.pending = qs->pending_count,
 		.transfers = qs->transfers.count,
 		.messages = qs->message_count,

@@ -596,6 +596,8 @@ struct rp_queues_totals {
 	uint32_t transfers;	/**< The transfers and merges in progress from this shard. */
 	/** The requesters among `subscriptions`, which read their inboxes. */
 	uint32_t inbox_subscriptions;
+	/** The clients among `subscriptions` that cannot fail over, for which a drain waits. */
+	uint32_t awaited_subscriptions;
 	uint64_t messages; /**< The stored messages, including those of transfers and merges. */
 	uint64_t unacked;  /**< The messages among those that a consumer has. */
 	uint64_t bytes;	   /**< The encoded size of the messages in the logs. */

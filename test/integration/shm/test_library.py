@@ -455,7 +455,7 @@ def test_a_drain_waits_for_a_task(nodes):
     client.subscribe("q")
     there.etcdctl("put", "/q/q/t/a", "data")
     task = client.take("MESSAGE")
-    assert here.run_ctl("drain", "--seconds", "2", check=False).returncode == 1
+    here.run_ctl("drain", "--seconds", "2", status=1)
     client.ack(task)
     here.ctl("drain")
     assert "succeeded" in there.ctl("task", "status", "q", "a")

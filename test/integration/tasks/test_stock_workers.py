@@ -80,7 +80,7 @@ def test_a_drain_waits_for_a_task(start, replies_elsewhere):
     client, w = connect(there.nats), Worker(here.nats, "q")
     submit(client, "a")
     task = w.job()
-    assert here.run_ctl("drain", "--seconds", "3", check=False).returncode == 1
+    here.run_ctl("drain", "--seconds", "4", status=1)
     w.flush()
     (client if replies_elsewhere else w).send(frame(task.reply, b"once"))
     here.ctl("drain")

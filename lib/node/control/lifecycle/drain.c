@@ -70,7 +70,12 @@ static struct rp_admin_drain_progress count_remaining(struct control_drain *d)
 	for (uint32_t s = 0; s < d->env->config.self.shards; s++) {
 		left.queues += d->snapshots->shards[s].queue.local_queues;
 		left.messages += (uint32_t)d->snapshots->shards[s].queue.messages;
+		left.consumers += d->snapshots->shards[s].queue.awaited_subscriptions;
 	}
+	/* A stock NATS worker may run its task for long, and the report must show what is left. */
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_FLUSHING_SINKS &&
+		control_nats_busy(d->nats))
+		left.consumers = RP_MAX(left.consumers, 1u);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
