@@ -70,18 +70,13 @@ static enum rp_queue_command draw_command(enum role role)
 	static const enum rp_queue_command all[] = {
 		RP_QUEUE_TASK_GET, RP_QUEUE_TASK_CANCEL, RP_QUEUE_TASK_RETRY, RP_QUEUE_TASK_FORGET};
 
-	switch (role) {
-	case ROLE_STRANGER:
+	if (role == ROLE_STRANGER)
 		return all[random_below(RP_ARRAY_SIZE(all))];
-	case ROLE_CANCELLER:
+	if (role == ROLE_CANCELLER)
 		return RP_QUEUE_TASK_CANCEL;
-	case ROLE_RETRIER:
+	if (role == ROLE_RETRIER)
 		return RP_QUEUE_TASK_RETRY;
-	case ROLE_FORGETTER:
-		return RP_QUEUE_TASK_FORGET;
-	default:
-		return RP_QUEUE_TASK_GET;
-	}
+	return role == ROLE_FORGETTER ? RP_QUEUE_TASK_FORGET : RP_QUEUE_TASK_GET;
 }
 
 static void draw_reading(struct client *c, unsigned node)
