@@ -113,7 +113,7 @@ func (x *exchange) routeToTask(rest string) error {
 	case http.MethodGet:
 		return x.getTask(task, kind, name)
 	case http.MethodDelete:
-		status, err := task.Cancel(x.request.Context())
+		status, err := deleteTask(x.request.Context(), task)
 		if err != nil {
 			return x.failureOfCall(err)
 		}
@@ -122,6 +122,26 @@ func (x *exchange) routeToTask(rest string) error {
 	default:
 		return x.refuseMethod("GET, DELETE")
 	}
+}
+
+// deleteTask cancels an unfinished task or forgets a finished one, and returns the task's last status.
+func deleteTask(ctx context.Context, task *ringpost.Task) (ringpost.TaskStatus, error) {
+	status, err := task.Status(ctx)
+	if err != nil {
+		return status, err
+	}
+	if !status.State.IsFinal() {
+		status, err = task.Cancel(ctx)
+		if err != nil || status.State == ringpost.TaskCancelled {
+			return status, err
+		}
+	}
+	isFree, err := task.Forget(ctx)
+	if err == nil && !isFree {
+		// Somebody has just retried the task.
+		return task.Cancel(ctx)
+	}
+	return status, err
 }
 
 func parseTaskPath(rest string) (kind taskKind, queue, name string, isValid bool) {

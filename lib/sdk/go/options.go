@@ -210,6 +210,18 @@ func WithSlotsFrom(slots *Slots) WorkOption {
 	}
 }
 
+// WithExitIfStuck calls [os.Exit] with status 1 once handlers that have timed out or were cancelled have held all slots
+// for the given time. A supervisor can then restart the process.
+func WithExitIfStuck(after time.Duration) WorkOption {
+	return func(w *worker) error {
+		if after <= 0 {
+			return errorf(CodeInvalidArgument, "the time of WithExitIfStuck must be positive")
+		}
+		w.stuckMax = after
+		return nil
+	}
+}
+
 // WithAtMostOnce keeps a job from running again after a crash of this worker. The job fails with [CodeWorkerLost] instead,
 // even if it has had no chunk. [Reject] still passes a job on, and tasks and plain messages are still redelivered.
 // [Client.Work] fails at a node of version 0.3, which cannot honour the option.

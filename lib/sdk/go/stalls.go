@@ -68,5 +68,6 @@ func (w *worker) watchStalls() {
 		w.client.mu.Lock()
 		w.stalls.noteAwake(time.Now())
 		w.client.mu.Unlock()
+		w.exitIfStuck()
 	}
 }

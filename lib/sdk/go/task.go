@@ -9,6 +9,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ import (
 const (
 	// resultWaitMax is the longest wait of one query. A node keeps a wait for so long even if its caller has left.
 	resultWaitMax = time.Minute
-	// unknownSubjectReason begins the answer of a node of version 0.3 to any query about a task.
+	// unknownSubjectReason begins the answer of an older node to a query that it does not know.
 	unknownSubjectReason = "the subjects under $RP. are reserved"
 )
 
@@ -47,9 +48,12 @@ type TaskStatus struct {
 // A Task refers to a message that keeps its outcome. Any number of goroutines can use a Task at the same time.
 //
 // Any error of a method is a [*JobError]. An unknown or expired id gives [CodeNotFound]. While no node can answer, a method
-// keeps trying until its context ends. Without a deadline, [Task.Status] and [Task.Cancel] give up after 30 s.
+// keeps trying until its context ends. Without a deadline, all methods but [Task.Result] give up after 30 s.
 type Task struct {
 	Queue, ID string
+	// Created tells that [Client.Submit] has created the task, and is false if the queue already knew the id of [WithID].
+	// A submission that the client has repeated after a lost reply can find its own task, and then gives false.
+	Created bool
 
 	client *Client
 }
@@ -64,15 +68,23 @@ func (c *Client) Task(queue, id string) *Task { return &Task{Queue: queue, ID: i
 // a [*JobError]. After [CodeOutcomeUnknown], [CodeDeadlineExceeded] or [CodeCancelled], the task may be in the queue, and
 // the error's TaskID lets the caller ask about the task or submit it again.
 func (c *Client) Submit(ctx context.Context, queue string, data []byte, options ...TaskOption) (*Task, error) {
-	options = append([]TaskOption{WithID(rand.Text())}, options...)
+	randomID := rand.Text()
+	options = append([]TaskOption{WithID(randomID)}, options...)
 	header, err := headerOf(queue, options, TaskOption.applyToTask)
 	if err != nil {
 		return nil, err
 	}
 	task := c.Task(queue, header.Get(attributePrefix+idAttribute))
-	if _, err := task.ask(ctx, "SUBMIT", data, header); err != nil {
+	answer, err := task.ask(ctx, "SUBMIT", data, header)
+	if err != nil {
 		return nil, err
 	}
+	var receipt struct{ Created bool }
+	if err := json.Unmarshal(answer, &receipt); err != nil {
+		return nil, errorf(CodeInternal, "the node's confirmation of task %q is malformed: %v", task.ID, err)
+	}
+	// Only this call can have submitted the random id.
+	task.Created = receipt.Created || task.ID == randomID
 	return task, nil
 }
 
@@ -82,6 +94,20 @@ func (t *Task) Status(ctx context.Context) (TaskStatus, error) { return t.askSta
 // Cancel removes a task that waits, or cancels the context of its handler, and returns the resulting status. A task that
 // has finished keeps its outcome.
 func (t *Task) Cancel(ctx context.Context) (TaskStatus, error) { return t.askStatus(ctx, "CANCEL") }
+
+// Retry runs a failed task again with fresh attempts, and returns the resulting status. Any other task is unchanged.
+func (t *Task) Retry(ctx context.Context) (TaskStatus, error) { return t.askStatus(ctx, "RETRY") }
+
+// Forget deletes the task's outcome, and reports whether the id is now free. An unfinished task is unchanged. An unknown
+// id is no error, because a query that is repeated after a lost reply finds no task.
+func (t *Task) Forget(ctx context.Context) (bool, error) {
+	status, err := t.askStatus(ctx, "FORGET")
+	var refusal *JobError
+	if errors.As(err, &refusal) && refusal.Code == CodeNotFound {
+		return true, nil
+	}
+	return status.State.IsFinal(), err
+}
 
 // Result waits until the task has finished, and returns its result. The wait does not poll, and survives the loss of any
 // node. The end of ctx ends only the wait.
@@ -184,7 +210,7 @@ func (t *Task) errorOf(cause *JobError, state TaskState) *JobError {
 	err := clientError(cause.Code, cause.Reason)
 	err.TaskID, err.TaskState = t.ID, state
 	if state == "" && strings.HasPrefix(err.Reason, unknownSubjectReason) {
-		err.Reason = "the node has no tasks; upgrade the node to version 0.4"
+		err.Reason = "the node is too old for this request about a task; upgrade the cluster"
 	}
 	return err
 }

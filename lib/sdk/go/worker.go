@@ -113,6 +113,9 @@ type worker struct {
 
 	stalls stalls
 
+	stuckSince time.Time     // since when the same orphans have held all slots, or zero
+	stuckMax   time.Duration // of WithExitIfStuck, or 0
+
 	slots, taken, orphans   int        // See slotUse. `taken` includes the orphans.
 	backlog                 fifo[*Job] // the deliveries of a node of version 0.3 that wait for a slot
 	reported                slotReport // what the node knows

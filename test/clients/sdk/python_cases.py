@@ -411,6 +411,28 @@ async def failure_of(task):
     return caught.value
 
 
+async def test_a_caller_retries_and_forgets_a_task(rp, queue):
+    errors = [ringpost.Fail("BROKEN", "try later")]
+
+    async def handle(job):
+        if errors:
+            raise errors.pop()
+        return job.data
+
+    task = await rp.submit(queue, b"first", id="a")
+    assert task.created
+    assert not await task.forget()
+    assert not (await rp.submit(queue, b"ignored", id="a")).created
+    async with working(rp, queue, handle):
+        await reaches(task, "failed")
+        assert (await task.retry()).state != "failed"
+        assert await task.result() == b"first"
+        assert (await task.retry()).state == "succeeded"
+        assert [await task.forget(), await task.forget()] == [True, True]
+        assert (await rp.submit(queue, b"second", id="a")).created
+        assert await task.result() == b"second"
+
+
 async def test_the_life_of_a_task(rp, queue):
     id, release, jobs = "a.b c%\u00e9", asyncio.Event(), []
 

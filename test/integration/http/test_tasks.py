@@ -54,14 +54,23 @@ def test_any_front_door_gives_the_state_and_the_stored_response(rig):
     assert reply.fields.get_all("Access-Control-Expose-Headers") == ["X-Own", STATE]
     request, = server.requests()
     assert (request.method, request.body, request.field("Prefer")) == ("POST", b"pizza", "return=minimal")
-    assert state(fetch(door, url, method="DELETE")) == (200, "succeeded", 1)
 
     door.wait_metric("requests_total", 3, queue="q", status="202")
-    wait_until("the log has all requests", lambda: len(door.access_log()) == 4)
+    wait_until("the log has all requests", lambda: len(door.access_log()) == 3)
     assert {(line["path"], line["task"]) for line in door.access_log()} == {("/tasks/", first.access_log()[0]["task"])}
     for wrong in (url + "x", url + "/x", url.replace("/q/q/", "/jobs/q/"), url.replace("/q/q/", "/q/other/")):
         assert fetch(door, wrong).error == (404, "NOT_FOUND")
     assert fetch(door, url, body="").error == (405, "INVALID_ARGUMENT")
+
+
+def test_delete_frees_the_name_of_a_finished_task(rig):
+    rig.server()
+    door = rig.door()
+    for text in (b"first", b"second"):
+        url = submit(door, "/q/q/", {"Idempotency-Key": "order-17", **Script(whole(200, text)).fields})
+        assert outcome(door, url).result == (200, text)
+        assert state(fetch(door, url, method="DELETE")) == (200, "succeeded", 1)
+        assert [fetch(door, url, method=method).status for method in ("GET", "DELETE")] == [404, 404]
 
 
 def test_every_route_and_kind_of_response(rig):

@@ -51,6 +51,14 @@ class _Handoff(Generic[T]):
         """Passes the coroutine to the event loop."""
         self._loop.call_soon_threadsafe(self._create_task, coroutine)
 
+    def retry(self, timeout: float = 30) -> TaskStatus:
+        """Runs a failed task again, and returns the new state. See Task.retry()."""
+        return self._run(Task.retry, timeout)
+
+    def forget(self, timeout: float = 30) -> bool:
+        """Deletes the task's outcome, and returns True if the id is now free. See Task.forget()."""
+        return self._run(Task.forget, timeout)
+
     def result(self) -> T:
         """Waits for the coroutine, and returns its result or raises its exception."""
         self._unfinished.acquire()
@@ -218,10 +226,10 @@ class BlockingClient:
         return BlockingTask(self, self._runner.client.task(queue, id))
 
     def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1, capabilities: str | Iterable[str] = (),
-             name: str | None = None) -> None:
+             name: str | None = None, exit_if_stuck: float | None = None) -> None:
         """Runs `handler` for each job, task and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
         async def add() -> Worker:
-            return runner.client._add_worker(queue, handler, slots, capabilities, name)
+            return runner.client._add_worker(queue, handler, slots, capabilities, name, exit_if_stuck)
 
         runner = self._own_runner()
         # The worker exists before the signals are handled, so that no signal finds nothing to stop.
@@ -259,6 +267,7 @@ class BlockingTask:
         self._client = client
         self.queue = task.queue
         self.id = task.id
+        self.created = task.created
 
     def __repr__(self) -> str:
         return f"<BlockingTask {self.id!r} of queue {self.queue!r}>"

@@ -182,7 +182,9 @@ class Client:
         task = self.task(queue, secrets.token_hex(16) if id is None else id)
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
         attributes = _protocol.task_headers(attributes, task.id, attempts, keep, max_bytes)
-        await task._submit(_protocol.check_bytes("data", data), attributes, timeout)
+        is_new = await task._submit(_protocol.check_bytes("data", data), attributes, timeout)
+        # Only this call can have submitted a random id.
+        task.created = is_new or id is None
         return task
 
     def task(self, queue: str, id: str) -> Task:
@@ -190,7 +192,8 @@ class Client:
         return Task(self._connection, _protocol.check_name("queue", queue), _protocol.check_name("id", id))
 
     async def work(self, queue: str, handler: Handler, *, slots: int | Slots = 1,
-                   capabilities: str | Iterable[str] = (), name: str | None = None) -> None:
+                   capabilities: str | Iterable[str] = (), name: str | None = None,
+                   exit_if_stuck: float | None = None) -> None:
         """Runs `handler` for each job, task and plain message of a queue, until SIGTERM, SIGINT or stop().
 
         The worker then finishes its jobs and returns. Cancelling the task cancels the handlers instead.
@@ -207,13 +210,15 @@ class Client:
                 The handler of a cancelled job keeps its slot until the handler has ended.
             capabilities: What this worker offers to jobs with `need`.
             name: What operators see, in 1 to 63 visible ASCII characters without a semicolon. The default is HOST:PID.
+            exit_if_stuck: Ends the process with status 1 and without cleanup, once handlers that have timed out or were
+                cancelled have held all slots for this many seconds. A supervisor can then restart the process.
 
         Raises:
             JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.
             SystemExit: A handler has called sys.exit(). The worker has finished its other jobs.
             RuntimeError: Python cannot start a thread for a blocking handler.
         """
-        worker = self._add_worker(queue, handler, slots, capabilities, name)
+        worker = self._add_worker(queue, handler, slots, capabilities, name, exit_if_stuck)
         with stop_on_signal(self.stop):
             await self._run_worker(worker)
 
@@ -223,10 +228,13 @@ class Client:
             requester.connection.loop.call_soon_threadsafe(self._stop_workers)
 
     def _add_worker(self, queue: str, handler: Handler, slots: int | Slots, capabilities: str | Iterable[str],
-                    name: str | None) -> Worker:
+                    name: str | None, exit_if_stuck: float | None) -> Worker:
         _check_handler(handler)
+        if exit_if_stuck is not None:
+            _protocol.check_seconds("exit_if_stuck", exit_if_stuck)
         worker = Worker(self._connection(), _protocol.check_name("queue", queue), handler, check_slots(slots),
-                        _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name))
+                        _protocol.check_capabilities("capabilities", capabilities), _protocol.check_worker_name(name),
+                        exit_if_stuck)
         self._workers.add(worker)
         return worker
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Submits, reads and cancels tasks with the requests of docs/reference/tasks.md. Each request is idempotent."""
+"""Submits and manages tasks with the requests of docs/reference/tasks.md. Each request is idempotent."""
 import asyncio
 import json
 import math
@@ -21,7 +21,7 @@ _REPLY_S = 5
 _TRANSIENT = ("UNAVAILABLE", "OUTCOME_UNKNOWN")
 # A full queue does not refuse a read, so OVERLOADED then means that the node has too many requests for now.
 _TRANSIENT_FOR_READS = (*_TRANSIENT, "OVERLOADED")
-# A node of version 0.3 refuses each request for a task with this text.
+# An older node refuses a request that it does not know with this text.
 _UNKNOWN_SUBJECT = "the subjects under $RP. are reserved"
 
 
@@ -42,18 +42,21 @@ class TaskStatus(NamedTuple):
 class Task:
     """Names a task. Client.submit() and Client.task() return this object, which holds nothing at the node.
 
-    Each method raises JobError with the code NOT_FOUND if the id is unknown or has expired, and with PERMISSION_DENIED
-    if the user has not submitted the task and may not read the queue.
+    Each method raises JobError with the code PERMISSION_DENIED if the user has not submitted the task and may not read
+    the queue. Except for forget(), an unknown or expired id gives the code NOT_FOUND.
 
     Attributes:
         queue: The name of the task's queue.
         id: The task's id within that queue.
+        created: True if Client.submit() has created the task, and False if the queue already knew the caller's id.
+            A submission that the client has repeated after a lost reply can find its own task, and then gives False.
     """
 
     def __init__(self, connection: Callable[[], Connection], queue: str, id: str) -> None:
         self._connection = connection
         self.queue = queue
         self.id = id
+        self.created = False
 
     def __repr__(self) -> str:
         return f"<Task {self.id!r} of queue {self.queue!r}>"
@@ -67,6 +70,22 @@ class Task:
         """Cancels the task and its handler unless the task has finished, and returns the final state."""
         reply = await self._repeat("CANCEL", self.id.encode(), {}, timeout, _TRANSIENT_FOR_READS)
         return self._status_of(reply)
+
+    async def retry(self, timeout: float = 30) -> TaskStatus:
+        """Runs a failed task again with fresh attempts, and returns the new state. Any other task is unchanged."""
+        reply = await self._repeat("RETRY", self.id.encode(), {}, timeout, _TRANSIENT_FOR_READS)
+        return self._status_of(reply)
+
+    async def forget(self, timeout: float = 30) -> bool:
+        """Deletes the task's outcome, and returns True if the id is now free. An unfinished task is unchanged."""
+        try:
+            reply = await self._repeat("FORGET", self.id.encode(), {}, timeout, _TRANSIENT_FOR_READS)
+        except JobError as error:
+            # A request that is repeated after a lost reply finds no task.
+            if error.code == "NOT_FOUND":
+                return True
+            raise
+        return self._status_of(reply).state in ("succeeded", "failed", "cancelled")
 
     async def result(self, timeout: float | None = None) -> bytes:
         """Waits until the task has finished, and returns its result. Ending the wait does not cancel the task.
@@ -102,8 +121,10 @@ class Task:
                 outage = _Outage()
                 longest_s = min(2 * longest_s, _WAIT_MAX_S)
 
-    async def _submit(self, data: bytes, headers: dict[str, str], timeout: float) -> None:
-        await self._repeat("SUBMIT", data, headers, timeout, _TRANSIENT)
+    async def _submit(self, data: bytes, headers: dict[str, str], timeout: float) -> bool:
+        """Returns true if the last request has created the task."""
+        reply = await self._repeat("SUBMIT", data, headers, timeout, _TRANSIENT)
+        return bool(json.loads(reply.data)["created"])
 
     async def _wait_once(self, connection: Connection, wait_s: float) -> Message:
         """Returns the reply about a task that has succeeded or has not finished. Raises JobError otherwise."""
@@ -167,7 +188,7 @@ class Task:
     def _refusal(self, error: JobError) -> JobError:
         """Returns what the application gets for the failure of a request."""
         if error.code == "INVALID_ARGUMENT" and error.reason.startswith(_UNKNOWN_SUBJECT):
-            error = client_error("UNIMPLEMENTED", "the node has no tasks; upgrade the cluster to version 0.4 or later")
+            error = client_error("UNIMPLEMENTED", "the node is too old for this request about a task; upgrade the cluster")
         error.task_id = self.id
         return error
 

@@ -417,7 +417,7 @@ class Worker(Session):
     """
 
     def __init__(self, connection: Connection, queue: str, handler: Handler, slots: Slots, capabilities: list[str],
-                 name: str) -> None:
+                 name: str, stuck_max_s: float | None) -> None:
         super().__init__(connection)
         # The node of the latest session has the abilities _EXACT_SLOTS, _TASKS and _BACKOFF.
         self.has_exact_slots = False
@@ -437,6 +437,9 @@ class Worker(Session):
         # The deliveries that take a slot, and those among them that the worker no longer has.
         self._running: set[Response] = set()
         self._orphans: set[Response] = set()
+        # Since when the same orphans have held all slots, and after how long that ends the process.
+        self._stuck_since = math.inf
+        self._stuck_max_s = stuck_max_s
         # The deliveries that wait for a slot, in their order.
         self._waiting: dict[str, Response] = {}
         # What the node knows from the last `open` or `slots`.
@@ -542,6 +545,7 @@ class Worker(Session):
 
     def tick(self, now: float) -> None:
         self._stalls.note_awake()
+        self._exit_if_stuck(now)
         for response in list(self._responses.values()):
             if now > response.job._deadline + _LATE_S:
                 self._drop(response.id)
@@ -558,6 +562,19 @@ class Worker(Session):
         self.connection.detach(self)
         if not self._done.done():
             self._done.set_result(None)
+
+    def _exit_if_stuck(self, now: float) -> None:
+        if self._stuck_max_s is None:
+            return
+        has_only_orphans = len(self._orphans) == len(self._running)
+        if not (has_only_orphans and 0 < self._slots <= len(self._orphans)):
+            self._stuck_since = math.inf
+        elif self._stuck_since == math.inf:
+            self._stuck_since = now
+        elif now - self._stuck_since >= self._stuck_max_s:
+            log.critical("the worker of queue %s exits, because handlers that have timed out or were cancelled hold all "
+                         "its slots; give their blocking calls a timeout", self._queue)
+            os._exit(1)  # An ordinary exit would wait for the handlers.
 
     def _leave_if_unconfirmed(self, now: float) -> None:
         has_task = any(response.is_task and not response.is_returned for response in self._responses.values())
@@ -732,6 +749,7 @@ class Worker(Session):
         response.job._request_report = None  # The cycle would keep the data until the next garbage collection.
         if response in self._orphans:
             self._orphans.remove(response)
+            self._stuck_since = math.inf
             self._report_soon()
         self._start_waiting()
 

@@ -77,6 +77,35 @@ func TestAnotherClientFetchesTheResult(t *testing.T) {
 	expect(t, err, ringpost.CodeNotFound, "")
 }
 
+func TestACallerRetriesAndForgetsATask(t *testing.T) {
+	client, id := connect(t, os.Getenv("RP_NATS")), ringpost.WithID("a")
+	task := submit(t, client, t.Name(), "first", id)
+	forget := func(want bool) {
+		t.Helper()
+		if isFree, err := task.Forget(t.Context()); err != nil || isFree != want {
+			t.Fatalf("Forget gives %v, %v", isFree, err)
+		}
+	}
+	forget(false)
+	if repeated := submit(t, client, t.Name(), "ignored", id); !task.Created || repeated.Created {
+		t.Errorf("Created is %v, and then %v", task.Created, repeated.Created)
+	}
+	var calls atomic.Int32
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		if calls.Add(1) == 1 {
+			return nil, ringpost.Fail("BROKEN", "try later")
+		}
+		return job.Data, nil
+	})
+	awaitState(t, task, ringpost.TaskFailed, 1)
+	_, err := task.Retry(t.Context())
+	must(t, err)
+	expectResult(t, task, "first")
+	forget(true)
+	forget(true)
+	expectResult(t, submit(t, client, t.Name(), "second", id), "second")
+}
+
 func TestWrongArgumentsOfTasks(t *testing.T) {
 	client, ctx := connect(t, os.Getenv("RP_NATS")), t.Context()
 	for _, option := range []ringpost.TaskOption{
@@ -320,5 +349,5 @@ func TestANodeWithoutTasksGivesAClearError(t *testing.T) {
 	defer listener.Close()
 	go answerAsVersion03(listener)
 	_, err = connect(t, listener.Addr().String()).Submit(t.Context(), t.Name(), nil)
-	expect(t, err, ringpost.CodeInvalidArgument, "the node has no tasks; upgrade")
+	expect(t, err, ringpost.CodeInvalidArgument, "upgrade the cluster")
 }
