@@ -205,6 +205,10 @@ groups:
         expr: sum by (instance) (increase(ringpost_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} put {{ $value }} messages into dead-letter queues"}
+      - alert: RingpostTasksFailed
+        expr: sum by (instance) (increase(ringpost_queue_tasks_failed_total[15m])) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Tasks have failed for good on {{ $labels.instance }}; ringpostctl doctor names their queues"}
       - alert: RingpostCertificateExpires
         expr: ringpost_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

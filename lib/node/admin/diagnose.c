@@ -31,7 +31,7 @@
 #define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
 /** The most queues to report, and separately the most consumers. */
 #define ROWS_MAX 20
-#define FINDINGS_MAX 128
+#define FINDINGS_MAX 148
 /** A resource is reported when this share of its limit is in use. */
 #define USED_PERCENT 80
 #define DAY_S 86400
@@ -472,6 +472,20 @@ static struct finding *report_full(
 	return x;
 }
 
+static void report_failed_tasks(struct findings *all, struct rp_engine_view_row *row)
+{
+	uint32_t count = row->queue.tasks[RP_TASK_FAILED];
+	const char *word = shell_word(row->name);
+	struct finding *x = report(all, false, "failed_tasks", "queue \"%s\" has %u failed task%s",
+		ESCAPED(row->name), count, count == 1 ? "" : "s");
+
+	REMEDY(x,
+		"see the errors with `ringpostctl task list --state failed %s`, and then forget "
+		"the tasks, or run them again with `ringpostctl task retry --all %s`",
+		word, word);
+	x->f.queue = row->name;
+}
+
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -703,8 +717,14 @@ static void diagnose_reply(
 	check_certificates(admin, all);
 	check_restart(admin, all);
 	check_racks(admin, all);
-	for (uint32_t i = 0; i < queues->count; i++)
-		report_queue(all, queues->sorted[i]);
+	for (uint32_t i = 0; i < queues->count; i++) {
+		struct rp_ranking_row *row = queues->sorted[i];
+
+		if (row->score != RP_QUEUE_PROBLEM_FAILED_TASKS)
+			report_queue(all, row);
+		if (row->row.queue.tasks[RP_TASK_FAILED] > 0)
+			report_failed_tasks(all, &row->row);
+	}
 	for (uint32_t i = 0; i < consumers->count; i++)
 		report_consumer(admin, all, consumers->sorted[i], consumers->query.stuck_ns);
 	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */

@@ -116,6 +116,11 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 	return q->saturated ? RP_QUEUE_PROBLEM_SATURATED : RP_QUEUE_PROBLEM_NONE;
 }
 
+static enum rp_queue_problem problem_of_outcomes(const struct rp_queue_info *q)
+{
+	return q->tasks[RP_TASK_FAILED] > 0 ? RP_QUEUE_PROBLEM_FAILED_TASKS : RP_QUEUE_PROBLEM_NONE;
+}
+
 static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
 {
 	switch (s->r->query.order) {
@@ -126,7 +131,7 @@ static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
 	case RP_RANKING_OLDEST:
 		return RP_MAX(q->ready_oldest_ns, q->unacked_oldest_ns);
 	case RP_RANKING_PROBLEMS:
-		return problem_of(s, q);
+		return RP_MAX(problem_of(s, q), problem_of_outcomes(q));
 	case RP_RANKING_SILENT:
 		return q->silent_ns;
 	case RP_RANKING_FAILURES:

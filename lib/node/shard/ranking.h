@@ -40,6 +40,8 @@ enum rp_ranking_order {
 /** The problems of a queue, from the least to the most urgent. A queue reports its most urgent. */
 enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NONE,
+	/** The queue keeps failed tasks. They stay for long, and must not hide another problem. */
+	RP_QUEUE_PROBLEM_FAILED_TASKS,
 	/** A message has waited for a free slot for a third of `stuck_ns`. */
 	RP_QUEUE_PROBLEM_SATURATED,
 	/** A message has waited equally long, and none of the queue's consumers accepts it. */

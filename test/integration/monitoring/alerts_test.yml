@@ -20,6 +20,18 @@ tests:
           - exp_labels: {severity: warning, queue: half}
             exp_annotations: {summary: 50% of the jobs of half fail; ringpostctl queue show lists the codes}
       - {eval_time: 16m, alertname: RingpostJobsFailing, exp_alerts: []}
+  - name: failed tasks
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_queue_tasks_failed_total{instance="a",shard="0"}', values: 0x5 1x25}
+      - {series: 'ringpost_queue_tasks_failed_total{instance="b",shard="0"}', values: 7x30}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RingpostTasksFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: Tasks have failed for good on a; ringpostctl doctor names their queues}
+      - {eval_time: 25m, alertname: RingpostTasksFailed, exp_alerts: []}
   - name: expiring certificates
     interval: 1m
     input_series:

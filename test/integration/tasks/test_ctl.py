@@ -130,7 +130,26 @@ def test_status_page(node, enter):
     browser = enter(Browser())
     browser.open(f"http://{node.client}/ui#/queue?name=sh")
     browser.wait_text("Tasks", "the kept outcomes take", "task long")
+    sh = Shell(node.cluster)
+    sh.work("broken", "--", "sh")
+    sh.ctl("task", "submit", "broken", "echo '<b>no frames' >&2; exit 65", "--id", "film-7")
+    browser.open(f"http://{node.client}/ui#/queue?name=broken")
+    browser.wait_text("Failed tasks", "film-7", "<b>no frames")
     assert not browser.problems
+
+
+def test_the_doctor_reports_failed_tasks(node):
+    def findings():
+        reply = json.loads(node.run_ctl("doctor", "-j", status=None).stdout)
+        return [f["message"] for f in reply["findings"] if f["check"] == "failed_tasks"]
+
+    sh = Shell(node.cluster)
+    sh.work("sh", "--", "sh")
+    failed = submit(sh, "exit 65")
+    sh.ctl("task", "result", "sh", failed, status=1)
+    assert findings() == ['queue "sh" has 1 failed task']
+    sh.ctl("task", "forget", "sh", failed)
+    assert findings() == []
 
 
 def test_outcomes_are_no_backlog(cluster):

@@ -5,7 +5,7 @@
 // The fragment of the URL selects a view and holds all of its settings, as in #/queues?order=bytes. A
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
-import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
+import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, failedTasks, firstMessages, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
 import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, percent, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
@@ -14,6 +14,7 @@ const OVERVIEW_QUEUES = 8;
 const OVERVIEW_FINDINGS = 5;
 const DEAD_LETTER_QUEUES_SHOWN = 5;
 const DURABLE_QUEUES_SHOWN = 100;
+const FAILED_TASKS_SHOWN = 25;
 const VALUE_CHARS_SHOWN = 60;
 const USAGE_ROWS_SHOWN = 200;
 // The nodes report a delivery without progress as a finding after this time.
@@ -170,6 +171,16 @@ function taskCard(tasks) {
 	const columns = TASK_STATES.map(state => [state, "number", t => count(t[state.toLowerCase()])]);
 	return card("Tasks", el("span.muted", `the kept outcomes take ${bytes(tasks.kept_bytes)}`), table(columns, [tasks]));
 }
+
+const failureCard = (total, reply) => card("Failed tasks",
+	el("span.muted", `${plural(total, "task")}; run again with `, el("code", "ringpostctl task retry QUEUE --all")),
+	reply.hidden ? note("Only a user with the role root sees tasks.") : [table([
+		["Task", "text", t => t.id],
+		["Code", "", t => pill(t.code, "red")],
+		["Reason", "wrap", t => t.reason || DASH],
+		["Attempts", "number", t => count(t.attempt)],
+		["Failed", "number", t => `${duration(t.age_ns)} ago`],
+	], reply.tasks, "No failed task is left."), total > FAILED_TASKS_SHOWN && note(`These are the ${reply.tasks.length} oldest failures.`)]);
 
 function messageTable(queue, reply) {
 	if (reply.hidden)
@@ -334,13 +345,15 @@ const queue = {
 		if (!state.queues[0]?.here)
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
 		const parked = state.queues[0].parked > 0 && await firstMessages(name, node, true);
+		const failed = Math.min(state.queues[0].tasks?.failed ?? 0, FAILED_TASKS_SHOWN);
+		const failures = failed > 0 && await failedTasks(name, node, failed);
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
 		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
-		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, parked, durable, settings};
+		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, parked, failures, durable, settings};
 	},
-	draw: (cluster, {q, attached, moreConsumers, clients, messages, parked, durable, settings}) => [
+	draw: (cluster, {q, attached, moreConsumers, clients, messages, parked, failures, durable, settings}) => [
 		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
 			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
 			!messages.hidden && button(url("trace", {queue: q.name}), "Trace the next message")),
@@ -355,6 +368,7 @@ const queue = {
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
 		...(q.tasks ? [taskCard(q.tasks)] : []),
+		...(failures ? [failureCard(q.tasks.failed, failures)] : []),
 		charts(q.points, "Enqueued"),
 		poolCards(q),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([

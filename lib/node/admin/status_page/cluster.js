@@ -67,13 +67,13 @@ export function call(method, request = {}, node = null) {
 	return post(`/ui/api/${method}`, request, headers);
 }
 
-// Returns the first page of a queue's messages, or {hidden: true} if the user is only a monitor. The node logs each
+// Returns the reply of `fetchReply`, or {hidden: true} if the user is only a monitor. The node logs each
 // refusal, so the page asks only once in a session.
-export async function firstMessages(queue, node, parked = false) {
+async function unlessMonitor(fetchReply) {
 	if (sessionStorage.getItem("monitor"))
 		return {hidden: true};
 	try {
-		return await fetchMessages(queue, node, parked);
+		return await fetchReply();
 	} catch (e) {
 		if (e.code !== PERMISSION_DENIED || e.needsLogin)
 			throw e;
@@ -81,6 +81,9 @@ export async function firstMessages(queue, node, parked = false) {
 		return {hidden: true};
 	}
 }
+
+export const firstMessages = (queue, node, parked = false) => unlessMonitor(() => fetchMessages(queue, node, parked));
+export const failedTasks = (queue, node, max) => unlessMonitor(() => call("Tasks", {queue, state: "failed", max}, node));
 
 // Fetches the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
 // disk, and starts to read that message.
