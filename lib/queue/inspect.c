@@ -274,7 +274,8 @@ static struct unacked_times unacked_times(const struct consumer *c)
 
 /*
  * Returns the highest delivery count among the oldest messages, apart from parked ones and first
- * deliveries. A message that is never acked soon becomes the oldest.
+ * deliveries. A message that is never acked soon becomes the oldest. Tasks do not count, because
+ * their attempts are limited.
  */
 static uint32_t oldest_deliveries(struct state *s)
 {
@@ -288,6 +289,8 @@ static uint32_t oldest_deliveries(struct state *s)
 	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
 		i++, more = log_next(&s->backlog.log, &r)) {
 		log_pass_outcomes(&r);
+		if (log_desc(&r)->is_task)
+			continue;
 		if (log_desc(&r)->state != DESC_ASSIGNED && !message_is_parked(&r))
 			most = RP_MAX(most, message_deliveries(&r));
 	}
