@@ -2,6 +2,7 @@
 """Tests that failed tasks can be listed, run again and forgotten."""
 import json
 import os
+import subprocess
 
 import pytest
 
@@ -34,7 +35,7 @@ def test_an_operator_repairs_failures(node):
     assert b"no database" in sh.ctl("task", "list", "q")
     assert "expected waiting" in sh.ctl("task", "list", "q", "--state", "broken", status=1)
     assert [sh.ctl("task", "input", "q", task_id) for task_id in ("a", "later")] == [b"A", b"soon"]
-    again = sh.start("task", "submit", "q", "other", "--id", "a")
+    again = sh.start("task", "submit", "q", "other", "--id", "a", stderr=subprocess.PIPE)
     assert b"already exists" in again.stderr.read()
 
     (sh.folder / "fixed").touch()
@@ -49,9 +50,9 @@ def test_an_operator_repairs_failures(node):
     assert sh.ctl("task", "result", "q", "d") == b"D"
 
 
-def test_a_full_queue_retries_and_forgets(raft_cluster):
-    node = raft_cluster.nodes[0]
-    sh = Shell(raft_cluster)
+def test_a_full_queue_retries_and_forgets(start):
+    node, = start(nats_wire.make_cluster()).nodes
+    sh = Shell(node.cluster)
     client = nats_wire.Client(node.nats)
     node.define("q", ttl_ms=1)
     for i in range(300):
