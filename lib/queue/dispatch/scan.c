@@ -16,7 +16,7 @@
 #include <queue/dispatch/common.h>
 #include <queue/dispatch/job.h>
 #include <queue/dispatch/scan.h>
-#include <queue/dispatch/task_report.h>
+#include <queue/dispatch/task_retry.h>
 #include <queue/journal.h>
 #include <queue/schedule/orphan.h>
 

@@ -6,7 +6,6 @@
  * Only the shard's thread may call these functions.
  */
 
-#include <queue/dispatch/progress.h>
 #include <queue/state.h>
 
 /**
@@ -28,13 +27,3 @@ enum rp_qstatus task_execute_forget(
 
 /** Executes RP_QUEUE_TASK_LIST, and appends the page to rp_queues.found. */
 enum rp_qstatus task_execute_list(struct state *s, struct rp_span body);
-
-/** Returns true if the item at `r` is the outcome of a failed task, and has the task's input. */
-bool task_can_be_retried(const struct state *s, const struct log_ref *r);
-
-/**
- * Returns RP_Q_OK if backlog_retry_task() may follow for such an item. Otherwise the function
- * interrupts the command with `progress`, which may be NULL, and returns RP_Q_STALL.
- */
-enum rp_qstatus task_prepare_retry(
-	struct state *s, const struct log_ref *r, const struct command_progress *progress);

@@ -54,11 +54,11 @@ def test_a_full_queue_retries_and_forgets(start):
     node, = start(nats_wire.make_cluster()).nodes
     sh = Shell(node.cluster)
     client = nats_wire.Client(node.nats)
-    node.define("q", ttl_ms=1)
+    sh.ctl("queue", "set", "q", "ttl_ms=1")
     for i in range(300):
         client.must("$RP.TASK.SUBMIT.q", b"data", {"Ringpost-Task-Id": f"t{i}"})
     wait_until("all tasks have failed", lambda: len(listed(sh, "--state", "failed")) == 300)
-    node.define("q", ttl_ms=3600000, depth_max=1)
+    sh.ctl("queue", "set", "q", "ttl_ms=3600000", "depth_max=1")
 
     for task_id in ("t0", "t1", "t1"):
         assert client.request("$RP.TASK.RETRY.q", task_id.encode()) == {"id": task_id, "state": "waiting", "attempt": 0}

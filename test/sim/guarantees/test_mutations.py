@@ -231,7 +231,7 @@ MUTATIONS = [
     ("G10", "an outcome lacks the worker's result", "queue/schedule/outcome.c",
      "{.state = RP_TASK_SUCCEEDED, .value = result};", "{.state = RP_TASK_SUCCEEDED};"),
     ("G10", "a stranger may read a task", "queue/dispatch/task_report.c",
-     "task_is_visible(r, request) ? RP_Q_OK : RP_Q_DENIED;", "RP_Q_OK;"),
+     "!task_is_visible(r, request)", "false"),
     ("G11", "a failover forgets the time of a retry", "queue/schedule/marks.c",
      "if (!is_delivery && until_ns <= s->qs->now_ns) {", "if (!is_delivery) {"),
     ("G11", "a last permitted delivery is sent before it is recorded", "queue/schedule/marks.c",
