@@ -346,7 +346,7 @@ const queue = {
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
 		const parked = state.queues[0].parked > 0 && await firstMessages(name, node, true);
 		const failed = Math.min(state.queues[0].tasks?.failed ?? 0, FAILED_TASKS_SHOWN);
-		const failures = failed > 0 && await failedTasks(name, node, failed);
+		const failures = failed > 0 && await failedTasks(name, failed);
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];

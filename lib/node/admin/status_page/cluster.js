@@ -83,7 +83,7 @@ async function unlessMonitor(fetchReply) {
 }
 
 export const firstMessages = (queue, node, parked = false) => unlessMonitor(() => fetchMessages(queue, node, parked));
-export const failedTasks = (queue, node, max) => unlessMonitor(() => call("Tasks", {queue, state: "failed", max}, node));
+export const failedTasks = (queue, max) => unlessMonitor(() => call("Tasks", {queue, state: "failed", max}));
 
 // Fetches the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
 // disk, and starts to read that message.
